@@ -1,5 +1,5 @@
-//! Replies of the transmission phase. A `ReplyStyle` is what the handshake settled about them; whoever writes replies has a
-//! copy, so that the reading and the writing side of a connection share no state of the protocol.
+//! Encodes the replies of the transmission phase. A `ReplyStyle` is the format that the handshake negotiated. The
+//! writer has its own copy, so that it shares no protocol state with the reader.
 
 use super::context::{Context, allocation_flags};
 use super::request::{Command, Failure, Request, past_the_end};
@@ -24,15 +24,15 @@ pub enum Headers {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ReplyStyle {
     pub headers: Headers,
-    /// In the order of their ids.
+    /// The negotiated metadata contexts, in the order of their ids.
     pub contexts: Vec<Context>,
 }
 
 impl ReplyStyle {
-    /// The answer to anything but a successful read of at least a byte or block status.
+    /// Encodes a success without data: the reply to anything except a non-empty read or a block status.
     pub fn done(&self, request: &Request, out: &mut BytesMut) {
         match (self.headers, request.command) {
-            // "MUST NOT use a simple reply for `NBD_CMD_READ`"; with extended headers for nothing.
+            // "MUST NOT use a simple reply for `NBD_CMD_READ`", nor for any command with extended headers.
             (Headers::Extended, _) | (Headers::Structured, Command::Read { .. }) => {
                 self.chunk(NBD_REPLY_TYPE_NONE, true, request, 0, out);
             }
@@ -40,13 +40,13 @@ impl ReplyStyle {
         }
     }
 
-    /// Whether the answer to this read may come in several chunks, and so have holes.
+    /// Whether the reply to this read may have several chunks, and therefore holes.
     pub fn may_fragment(&self, request: &Request) -> bool {
         self.headers != Headers::Simple && request.command == Command::Read { whole: false }
     }
 
-    /// What stands before the `len` bytes at `offset` of a successful read. Chunks go in order, so that the one that
-    /// ends with the request is the final one.
+    /// Encodes the header for `len` bytes at `offset` of a successful read. Chunks are sent in order, so the one that
+    /// reaches the request's end is final.
     pub fn data_header(&self, request: &Request, offset: u64, len: u32, out: &mut BytesMut) {
         if self.headers == Headers::Simple {
             return simple(0, request.cookie, out);
@@ -55,20 +55,21 @@ impl ReplyStyle {
         out.put_u64(offset);
     }
 
-    /// In the place of `len` zeroes at `offset`.
+    /// Encodes a hole chunk, which replaces `len` zeroes at `offset`.
     pub fn hole(&self, request: &Request, offset: u64, len: u32, out: &mut BytesMut) {
         self.chunk(NBD_REPLY_TYPE_OFFSET_HOLE, request.ends_with(offset, len), request, 12, out);
         out.put_u64(offset);
         out.put_u32(len);
     }
 
-    /// Block status of `base:allocation` alone. `extents` start at the request's offset; what reaches past its end is cut.
+    /// Encodes the block status for `base:allocation` alone. `extents` start at the request's offset, and are truncated
+    /// at its end.
     pub fn block_status(&self, request: &Request, extents: &[Extent], out: &mut BytesMut) {
         let flags = |_, extent: &Extent| (extent.len, allocation_flags(extent.allocated, extent.zero));
         self.statuses(request, extents, flags, out);
     }
 
-    /// The same of any contexts.
+    /// Like [`ReplyStyle::block_status`], for any contexts.
     pub fn layers_status(&self, request: &Request, extents: &[LayerExtent], out: &mut BytesMut) {
         self.statuses(request, extents, |context, extent| (extent.len, context.flags(extent)), out);
     }
@@ -108,7 +109,8 @@ impl ReplyStyle {
         }
     }
 
-    /// "The server SHOULD prefer sending errors via a structured reply, as the error can then be accompanied by a string".
+    /// "The server SHOULD prefer sending errors via a structured reply, as the error can then be accompanied by a
+    /// string".
     pub fn failure(&self, request: &Request, failure: &Failure, out: &mut BytesMut) {
         if self.headers == Headers::Simple {
             return simple(failure.error, request.cookie, out);
@@ -120,9 +122,9 @@ impl ReplyStyle {
         out.extend_from_slice(message.as_bytes());
     }
 
-    /// The head of a "Structured reply chunk message" or an "Extended reply chunk message".
+    /// Encodes the header of a "Structured reply chunk message" or an "Extended reply chunk message".
     fn chunk(&self, kind: u16, is_last: bool, request: &Request, len: u32, out: &mut BytesMut) {
-        assert!(self.headers != Headers::Simple, "P2: what needs chunks is refused without them");
+        assert!(self.headers != Headers::Simple, "a request that needs chunks is refused with simple replies");
         let is_extended = self.headers == Headers::Extended;
         out.put_u32(if is_extended { NBD_EXTENDED_REPLY_MAGIC } else { NBD_STRUCTURED_REPLY_MAGIC });
         out.put_u16(if is_last { NBD_REPLY_FLAG_DONE } else { 0 });
@@ -137,7 +139,7 @@ impl ReplyStyle {
     }
 }
 
-/// Lengths and what is said of each, of `left` bytes at most; equal neighbours become one.
+/// Returns lengths and flags that cover at most `left` bytes. Adjacent extents with equal flags are merged.
 fn descriptors(extents: impl Iterator<Item = (u64, u32)>, mut left: u64, count_max: usize) -> Vec<(u64, u32)> {
     let mut descriptors: Vec<(u64, u32)> = Vec::new();
     for (len, flags) in extents {
@@ -162,7 +164,7 @@ fn simple(error: u32, cookie: u64, out: &mut BytesMut) {
     out.put_u64(cookie);
 }
 
-/// The longest beginning of `text` that has at most `max` bytes.
+/// The longest prefix of `text` that has at most `max` bytes.
 pub(super) fn clip(text: &str, max: usize) -> &str {
     let mut end = max.min(text.len());
     while !text.is_char_boundary(end) {
@@ -172,13 +174,13 @@ pub(super) fn clip(text: &str, max: usize) -> &str {
 }
 
 impl Failure {
-    /// The device's refusals in the protocol's words.
+    /// Maps a device error to an NBD error.
     pub fn from_device(error: &BlockError, command: Command) -> Failure {
         let code = match error {
             BlockError::NoSpace => NBD_ENOSPC,
             BlockError::ReadOnly => NBD_EPERM,
             BlockError::OutOfRange => return past_the_end(command),
-            // Not ESHUTDOWN: a client may come back after that, and find the same.
+            // ESHUTDOWN would invite the client to reconnect, only to get the same error.
             BlockError::Fenced | BlockError::Medium { .. } | BlockError::Written | BlockError::Differs { .. } => {
                 NBD_EIO
             }

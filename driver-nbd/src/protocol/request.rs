@@ -1,4 +1,4 @@
-//! Requests of the transmission phase: decoding, and which are refused before they reach the device.
+//! Decodes and validates the requests of the transmission phase before they reach the device.
 
 use super::context::{Context, ContextIds};
 use super::handshake::Violation;
@@ -6,7 +6,7 @@ use super::reply::{Headers, ReplyStyle};
 use super::spec::*;
 use bytes::Buf;
 
-/// What a request asks of the device. FUA is not among it: a write that has completed is durable (R1).
+/// A request's operation. There is no FUA flag, because every completed write is durable (R1).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Command {
     /// `whole`: `NBD_CMD_FLAG_DF`.
@@ -17,13 +17,13 @@ pub enum Command {
     Flush,
     Trim,
     Cache,
-    /// To the request's offset.
+    /// The request's offset is the new size.
     Resize,
     /// `keep_allocated`: `NBD_CMD_FLAG_NO_HOLE`.
     WriteZeroes {
         keep_allocated: bool,
     },
-    /// `one`: `NBD_CMD_FLAG_REQ_ONE`. `by_layers`: it is answered from which layer has what.
+    /// `one`: `NBD_CMD_FLAG_REQ_ONE`. `by_layers`: the reply is built from a query of which layer has each block.
     BlockStatus {
         one: bool,
         contexts: ContextIds,
@@ -31,7 +31,7 @@ pub enum Command {
     },
 }
 
-/// A request, and what its reply needs to know of it.
+/// A decoded request, with the fields that its reply needs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Request {
     /// The client's own number, sent back with the reply ("cookie", in older texts "handle").
@@ -47,12 +47,12 @@ impl Request {
     }
 }
 
-/// Why a request failed, in the protocol's words.
+/// Why a request failed, as an NBD error.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Failure {
     /// One of the specification's "Error values".
     pub error: u32,
-    /// For people; sent where structured replies were negotiated.
+    /// A human-readable text, sent if structured replies were negotiated.
     pub message: std::borrow::Cow<'static, str>,
 }
 
@@ -62,7 +62,7 @@ impl Failure {
     }
 }
 
-/// A request as it stood on the wire.
+/// A request header as it was received.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Header {
     pub flags: u16,
@@ -70,7 +70,7 @@ pub(super) struct Header {
     pub cookie: u64,
     pub offset: u64,
     pub len: u64,
-    /// Bytes that follow the header, whatever becomes of the request.
+    /// The bytes that follow the header, even if the request is refused.
     pub payload_bytes: u64,
 }
 
@@ -78,14 +78,15 @@ pub(super) struct Header {
 const FILTER_BYTES_MAX: u64 = 8 + 4 * CONTEXTS_MAX as u64;
 
 impl Header {
-    /// The header at the front of `input` and what stands behind it; `None` while it is not whole ("Request message").
+    /// Decodes the "Request message" header at the front of `input`, and returns it with the remaining input. Returns
+    /// `None` if the header is incomplete.
     pub fn decode(input: &[u8], headers: Headers) -> Result<Option<(Header, &[u8])>, Violation> {
         let is_extended = headers == Headers::Extended;
         let (magic, len) = match is_extended {
             true => (NBD_EXTENDED_REQUEST_MAGIC, EXTENDED_REQUEST_BYTES),
             false => (NBD_REQUEST_MAGIC, REQUEST_BYTES),
         };
-        // A wrong magic is seen as early as possible.
+        // Detect a wrong magic number at its first wrong byte.
         let seen = input.len().min(4);
         if input[..seen] != magic.to_be_bytes()[..seen] {
             let mut start = [0; 4];
@@ -104,13 +105,13 @@ impl Header {
         Ok(Some((Header { flags, kind, cookie, offset, len, payload_bytes }, rest)))
     }
 
-    /// Of the payload, what belongs to the request itself: the filter of a block status, unless it is too long to be one.
+    /// The payload bytes that are parsed with the header: the filter of a block status, unless it is too long.
     pub fn filter_bytes(&self) -> usize {
         let is_filter = self.kind == NBD_CMD_BLOCK_STATUS && self.payload_bytes <= FILTER_BYTES_MAX;
         if is_filter { self.payload_bytes as usize } else { 0 }
     }
 
-    /// What a refusal needs: what was asked no longer matters, only that an answer is owed.
+    /// A placeholder request with only the fields that an error reply needs.
     pub fn refused(&self) -> Request {
         Request { cookie: self.cookie, command: Command::Flush, offset: self.offset, len: 0 }
     }
@@ -119,7 +120,7 @@ impl Header {
         self.flags & flag != 0
     }
 
-    /// The request, for a kind that exists and flags that are "documented for the particular command".
+    /// Builds the request. Fails for an unknown command, or for flags not "documented for the particular command".
     pub fn request(&self, filter: &[u8], style: &ReplyStyle) -> Result<Request, Failure> {
         let payload_len = if style.headers == Headers::Extended { NBD_CMD_FLAG_PAYLOAD_LEN } else { 0 };
         let mut len = self.len;
@@ -163,9 +164,9 @@ impl Header {
             return Err(Failure::new(NBD_EINVAL, "block status requires a negotiated context"));
         }
         let one = self.has(NBD_CMD_FLAG_REQ_ONE);
-        // A question for layers passes over what is empty, and so gets much further at a time.
-        let is_survey = !one && len > u32::MAX.into();
-        let by_layers = is_survey || contexts.of(&style.contexts).any(|(_, context)| context != Context::Allocation);
+        // A layer query skips empty chunks, and so covers a much longer range at a time.
+        let is_long_scan = !one && len > u32::MAX.into();
+        let by_layers = is_long_scan || contexts.of(&style.contexts).any(|(_, context)| context != Context::Allocation);
         Ok(Command::BlockStatus { one, contexts, by_layers })
     }
 }
@@ -177,7 +178,7 @@ fn decode_filter(filter: &[u8], selected: &[Context]) -> Option<(u64, ContextIds
     Some((u64::from_be_bytes(*len), ContextIds::filter(selected, ids.iter().copied().map(u32::from_be_bytes))?))
 }
 
-/// What a client may do to an export beside reading it.
+/// What a client may do to an export besides reading it.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Rights {
     pub may_write: bool,
@@ -186,7 +187,7 @@ pub(super) struct Rights {
     pub alignment: u32,
 }
 
-/// What of a request does not depend on the device's size.
+/// Runs the checks that do not depend on the device's size.
 pub(super) fn check(header: &Header, request: &Request, rights: Rights) -> Result<(), Failure> {
     let is_too_long = request.len > PAYLOAD_BYTES_MAX.into();
     let is_unaligned = (request.offset | request.len) & u64::from(rights.alignment - 1) != 0;
@@ -204,7 +205,7 @@ pub(super) fn check(header: &Header, request: &Request, rights: Rights) -> Resul
         Command::Flush if request.len != 0 || request.offset != 0 => {
             (NBD_EINVAL, "a flush must have offset 0 and length 0")
         }
-        // As any command that was not advertised.
+        // The same error as for any command that was not advertised.
         Command::Resize if !rights.may_resize => (NBD_EINVAL, "the export is not resizable"),
         Command::Resize if request.len != 0 => {
             (NBD_EINVAL, "a resize must have the new size as its offset, and length 0")
@@ -212,7 +213,7 @@ pub(super) fn check(header: &Header, request: &Request, rights: Rights) -> Resul
         Command::BlockStatus { .. } if request.len == 0 => {
             (NBD_EINVAL, "a block status request must not have length 0")
         }
-        // Zeroes that keep their space are written like data; others are only noted.
+        // Zeroes that stay allocated are written like data. Other zeroes only change metadata.
         Command::WriteZeroes { keep_allocated: true } if header.has(NBD_CMD_FLAG_FAST_ZERO) => {
             (NBD_ENOTSUP, "zeroing without a hole is no faster than writing")
         }
@@ -221,7 +222,7 @@ pub(super) fn check(header: &Header, request: &Request, rights: Rights) -> Resul
     Err(Failure::new(error, message))
 }
 
-/// What a request gets that reaches past the end ("Error values").
+/// The error for a request that extends past the end of the export ("Error values").
 pub(crate) fn past_the_end(command: Command) -> Failure {
     match command {
         Command::Write | Command::WriteZeroes { .. } => Failure::new(NBD_ENOSPC, "past the end of the export"),

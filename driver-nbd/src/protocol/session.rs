@@ -1,9 +1,9 @@
-//! One connection's protocol: first the handshake, then requests.
+//! The protocol state of one connection: first the handshake, then requests.
 //!
-//! S1: each event but `Incomplete` consumed input or asks the shell for one answer, so a loop over `on_bytes` ends.
-//! S2: input that is left with the session while it is `Incomplete` is shorter than one message's longest header or option.
-//! S3: a request is handed out once it is known to lie inside the device, or it is refused; sizes are asked for anew
-//!     before anything is refused for lying outside, so a device may grow under its clients.
+//! S1: every event except `Incomplete` consumes input or needs one call from the shell, so a loop over `on_bytes` ends.
+//! S2: the input that remains after `Incomplete` is shorter than the longest header or option of one message.
+//! S3: a request is passed on only if it lies inside the device. The size is refreshed before a request is refused as
+//!     out of range, so a device may grow while clients use it.
 
 use super::handshake::{Handshake, Offer, OpenError, Tls, Violation};
 use super::reply::ReplyStyle;
@@ -18,28 +18,29 @@ pub enum Event {
     Incomplete,
     /// An option was answered.
     Answered,
-    /// The exports are wanted: [`Session::on_exports`].
+    /// The shell lists the exports and calls [`Session::on_exports`].
     List,
-    /// This export is wanted: [`Session::on_opened`].
+    /// The shell opens this export and calls [`Session::on_opened`].
     Open { name: String, with_snapshots: bool },
-    /// Once `out` is sent, TLS begins. Input that is left belongs to no TLS session: [`Violation::PlainTextAfterStartTls`].
+    /// TLS starts once `out` is sent. Any remaining input is outside the TLS session, and so is a
+    /// [`Violation::PlainTextAfterStartTls`].
     StartTls,
-    /// The device's size now is wanted: [`Session::on_size`].
+    /// The shell looks up the device's current size and calls [`Session::on_size`].
     Size,
-    /// For the device. A read of `len` bytes never exceeds [`PAYLOAD_BYTES_MAX`].
+    /// A request for the device. A read never exceeds [`PAYLOAD_BYTES_MAX`].
     Request(Request),
-    /// A write for the device. The next `len` bytes of the connection are its payload and belong to the shell, which
-    /// reports them by [`Session::on_payload`]; they are 1 to [`PAYLOAD_BYTES_MAX`].
+    /// A write for the device. The connection's next `len` bytes, 1 to [`PAYLOAD_BYTES_MAX`], are its payload. The
+    /// shell receives them and calls [`Session::on_payload`].
     Payload(Request),
-    /// To be answered as done without troubling the device: it touches no byte.
+    /// A request of length zero, which succeeds without reaching the device.
     Empty(Request),
-    /// To be answered with this. Of the request only cookie and offset mean something.
+    /// The shell replies with `failure`. Only the request's cookie and offset are valid.
     Refused { request: Request, failure: Failure },
-    /// The client is done; it gets the replies it still waits for, then the connection ends.
+    /// The client is done. The connection closes after the outstanding replies.
     Disconnect,
 }
 
-/// See the module's header.
+/// The state machine that parses one connection's input into [`Event`]s.
 #[derive(Debug)]
 pub struct Session {
     state: State,
@@ -66,11 +67,11 @@ enum Awaits {
     /// The shell looks up the device's size for this request.
     Size(Request),
     /// The size was looked up.
-    Fresh(Request),
+    SizeRefreshed(Request),
     /// The shell receives a payload.
     Payload,
-    /// A refused write's payload passes by; it is answered after that. (A client need not expect an answer to what it has
-    /// not finished asking: libnbd then gives the connection up.)
+    /// The payload of a refused write is discarded before the reply is sent. A client need not expect a reply to a
+    /// request that it is still sending, and libnbd closes the connection if it gets one.
     Skip {
         left: u64,
         request: Request,
@@ -84,18 +85,19 @@ impl Session {
         Session { state: State::Handshake(Handshake::new(tls, out)), shutting_down: false }
     }
 
-    /// In the transmission phase, before a request: another session has negotiated `style`. Any alignment is served.
+    /// Starts in the transmission phase, between requests, with the `style` that another session negotiated. Requests
+    /// of any alignment are served.
     pub fn resume(style: ReplyStyle, offer: &Offer) -> Session {
         Session { state: State::transmitting(style, offer, BLOCK_SIZE_MIN), shutting_down: false }
     }
 
-    /// Whether the input that is left begins with a request, so that [`Session::resume`] could go on with it.
+    /// Whether the remaining input starts at a request boundary, so that [`Session::resume`] could continue with it.
     pub fn is_between_requests(&self) -> bool {
         matches!(self.state, State::Transmission(Transmission { awaits: Awaits::Header, .. }))
     }
 
-    /// Takes one message, or part of one, from the front of `input`. Replies to options go to `out`. After a `Violation`
-    /// the connection is closed.
+    /// Takes one message, or part of one, from the front of `input`. Replies to options go to `out`. After a
+    /// `Violation` the connection is closed.
     pub fn on_bytes(&mut self, input: &mut BytesMut, out: &mut BytesMut) -> Result<Event, Violation> {
         match &mut self.state {
             State::Handshake(handshake) => handshake.on_bytes(self.shutting_down, input, out),
@@ -115,12 +117,12 @@ impl Session {
         }
     }
 
-    /// After [`Event::Open`]: whether the client wants to use the export, and does not only ask about it.
+    /// After [`Event::Open`], whether the client opens the export rather than only querying it.
     pub fn is_choosing(&self) -> bool {
         matches!(&self.state, State::Handshake(handshake) if handshake.is_choosing())
     }
 
-    /// The answer to [`Event::Open`]. When it returns how replies look, the transmission phase has begun.
+    /// The answer to [`Event::Open`]. If it returns a reply style, the transmission phase has begun.
     pub fn on_opened(
         &mut self,
         opened: Result<&Offer, OpenError>,
@@ -147,13 +149,13 @@ impl Session {
         match transmission.awaits {
             Awaits::Size(request) => {
                 transmission.size = size;
-                transmission.awaits = Awaits::Fresh(request);
+                transmission.awaits = Awaits::SizeRefreshed(request);
             }
             _ => unreachable!("a size that was not asked for"),
         }
     }
 
-    /// The payload of [`Event::Payload`] is with the shell; the next byte starts a request.
+    /// Records that the shell has received the payload of [`Event::Payload`]. The next byte starts a request.
     pub fn on_payload(&mut self) {
         match &mut self.state {
             State::Transmission(Transmission { awaits: awaits @ Awaits::Payload, .. }) => *awaits = Awaits::Header,
@@ -178,7 +180,7 @@ impl Transmission {
     fn on_bytes(&mut self, shutting_down: bool, input: &mut BytesMut) -> Result<Event, Violation> {
         match std::mem::replace(&mut self.awaits, Awaits::Header) {
             Awaits::Header => self.on_header(shutting_down, input),
-            Awaits::Fresh(request) => Ok(self.admit(request, true, input)),
+            Awaits::SizeRefreshed(request) => Ok(self.admit(request, true, input)),
             Awaits::Skip { left, request, failure } => Ok(self.skip(left, request, failure, input)),
             Awaits::Size(_) | Awaits::Payload => {
                 unreachable!("the shell answers on_size or on_payload before it brings more bytes")
@@ -205,7 +207,7 @@ impl Transmission {
         }
     }
 
-    /// Looks at where the request lies (S3).
+    /// Checks the request's range against the device's size (S3).
     fn admit(&mut self, request: Request, size_is_fresh: bool, input: &mut BytesMut) -> Event {
         if request.command == Command::Resize {
             return Event::Request(request);
@@ -233,9 +235,9 @@ impl Transmission {
     }
 
     fn skip(&mut self, left: u64, request: Request, failure: Failure, input: &mut BytesMut) -> Event {
-        let here = usize::try_from(left).unwrap_or(usize::MAX).min(input.len());
-        input.advance(here);
-        let left = left - here as u64;
+        let buffered = usize::try_from(left).unwrap_or(usize::MAX).min(input.len());
+        input.advance(buffered);
+        let left = left - buffered as u64;
         if left == 0 {
             return Event::Refused { request, failure };
         }

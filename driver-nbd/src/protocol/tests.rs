@@ -242,7 +242,7 @@ fn an_option_longer_than_the_limit_passes_by_without_being_kept() {
     let mut left = u64::from(SKIPPED_OPTION_BYTES_MAX);
     while left > 0 {
         assert_eq!(session.on_bytes(&mut input, &mut out), Ok(Event::Incomplete));
-        assert!(input.is_empty(), "S2");
+        assert!(input.is_empty(), "a skipped option is not buffered");
         let now = left.min(1 << 20);
         input.resize(now as usize, 0);
         left -= now;
@@ -338,7 +338,11 @@ fn a_failed_selection_deselects() {
     opened(&mut session, NBD_OPT_SET_META_CONTEXT, &select, &disk(false));
     assert_eq!(reply_types(&answered(&mut session, NBD_OPT_SET_META_CONTEXT, b"bad")), [NBD_REP_ERR_INVALID]);
     opened(&mut session, NBD_OPT_GO, &[string("d"), vec![0, 0]].concat(), &disk(false));
-    assert_eq!(error_of(&event(&mut session, request(0, NBD_CMD_BLOCK_STATUS, 0, 512), 0)), NBD_EINVAL, "H2");
+    assert_eq!(
+        error_of(&event(&mut session, request(0, NBD_CMD_BLOCK_STATUS, 0, 512), 0)),
+        NBD_EINVAL,
+        "a failed selection leaves no context selected"
+    );
 }
 
 #[test]

@@ -3,15 +3,15 @@
 use super::accounts::Seat;
 use super::crowd::Party;
 use super::export::{Export, Peer, offer};
-use super::flight::Flight;
+use super::flight::InFlight;
 use super::handover::Parked;
-use super::link::{Inlet, Link, Outlet};
-use super::reader::{Ended, Reader};
+use super::link::{Link, LinkReader, LinkWriter};
+use super::reader::{Reader, StopReason};
 use super::registry::Place;
 use super::tls::TlsServer;
 use super::turnstile::STEP_PATIENCE;
 use super::window::Window;
-use super::writer::{WriterSide, write_replies};
+use super::writer::{WriterGuard, write_replies};
 use super::{OpenError, Shared};
 use crate::protocol::{Event, Offer, ReplyStyle, Session, Tls, Violation};
 use ashlar_types::WakeGate;
@@ -121,7 +121,7 @@ impl Haggling<'_> {
         }
     }
 
-    async fn options(&mut self, link: &mut Link) -> Result<Haggled, Ended> {
+    async fn options(&mut self, link: &mut Link) -> Result<Haggled, StopReason> {
         loop {
             self.send(link).await?;
             if !self.input.is_empty() {
@@ -164,7 +164,7 @@ impl Haggling<'_> {
                 }
                 Event::Disconnect => {
                     self.send(link).await?;
-                    return Err(Ended::Disconnected);
+                    return Err(StopReason::Disconnected);
                 }
                 event => unreachable!("{event:?} belongs to the transmission phase"),
             }
@@ -202,17 +202,17 @@ impl Haggling<'_> {
         Ok((export, Some(seat), offer))
     }
 
-    async fn receive(&mut self, link: &mut Link) -> Result<(), Ended> {
+    async fn receive(&mut self, link: &mut Link) -> Result<(), StopReason> {
         self.input.reserve(HANDSHAKE_BYTES);
         let received = timeout(self.shared.limits.handshake_silence, link.read.read_buf(&mut self.input)).await;
-        if received.map_err(|_| Ended::Silent)?? == 0 {
-            return Err(if self.input.is_empty() { Ended::Closed } else { Ended::CutOff });
+        if received.map_err(|_| StopReason::IdleTimeout)?? == 0 {
+            return Err(if self.input.is_empty() { StopReason::Closed } else { StopReason::Truncated });
         }
         self.place.expose();
         Ok(())
     }
 
-    async fn send(&mut self, link: &mut Link) -> Result<(), Ended> {
+    async fn send(&mut self, link: &mut Link) -> Result<(), StopReason> {
         if !self.out.is_empty() {
             link.write.write_all(&self.out).await?;
             link.write.flush().await?;
@@ -245,10 +245,10 @@ async fn serve_requests(shared: Arc<Shared>, place: Place, link: Link, establish
     let Established { export, seat, session, input, style, is_adopted } = established;
     let (name, peer, limits) = (export.name(), link.peer.clone(), &shared.limits);
     tracing::debug!(volume = %name, %peer, "NBD client connected");
-    let flight = Arc::new(Flight::new(limits.requests_max, limits.payload_bytes_max, seat));
+    let flight = Arc::new(InFlight::new(limits.requests_max, limits.payload_bytes_max, seat));
     if is_adopted {
         // It has taken all that it was owed (T1), and a restart must not put a guest behind newcomers.
-        flight.on_replies_taken();
+        flight.on_replies_consumed();
     }
     let device = export.device();
     let window = Arc::new(Window::new(device.clone(), flight.clone(), style.clone(), limits.read_bytes_first));
@@ -268,10 +268,10 @@ async fn serve_requests(shared: Arc<Shared>, place: Place, link: Link, establish
     };
     let reason = tokio::select! {
         reason = read_and_write(reader, link.write, link.peer, style) => reason,
-        () = WakeGate::around(shared.held_up(&name, &flight, &window)) => Ended::HeldUp,
+        () = WakeGate::around(shared.held_up(&name, &flight, &window)) => StopReason::HandoverTimeout,
     };
     match reason {
-        Ended::Violation(_) | Ended::Stalled | Ended::HeldUp | Ended::Revoked => {
+        StopReason::Violation(_) | StopReason::Stalled | StopReason::HandoverTimeout | StopReason::Revoked => {
             tracing::info!(volume = %name, %peer, %reason, "NBD connection closed");
         }
         _ => tracing::debug!(volume = %name, %peer, %reason, "NBD connection ended"),
@@ -279,13 +279,18 @@ async fn serve_requests(shared: Arc<Shared>, place: Place, link: Link, establish
 }
 
 /// Whichever way it ends, a client that still listens gets the replies that are owed.
-async fn read_and_write(mut reader: Reader<'_>, mut write: Box<dyn Outlet>, peer: Peer, style: ReplyStyle) -> Ended {
+async fn read_and_write(
+    mut reader: Reader<'_>,
+    mut write: Box<dyn LinkWriter>,
+    peer: Peer,
+    style: ReplyStyle,
+) -> StopReason {
     let Reader { shared, flight, window, place, .. } = reader;
     // A task of its own: with reader and writer in one, a request took more CPU (tests/throughput.rs, one run each on a busy
     // machine, compared with nbdkit's in the same run). In a set so that it ends with this task, should that be aborted.
     let mut writer = JoinSet::new();
     writer.spawn({
-        let side = WriterSide { flight: flight.clone(), window: window.clone() };
+        let side = WriterGuard { flight: flight.clone(), window: window.clone() };
         let (style, limits, turnstile) = (style.clone(), shared.limits.clone(), shared.turnstile.clone());
         async move {
             let side = side; // all of it, so that it is dropped with the task
@@ -295,22 +300,22 @@ async fn read_and_write(mut reader: Reader<'_>, mut write: Box<dyn Outlet>, peer
                 count_reply();
             };
             write_replies(&side.flight, &style, &limits, &mut write, on_written).await?;
-            Ok::<_, Ended>(write)
+            Ok::<_, StopReason>(write)
         }
     });
     let export = reader.export.clone();
     let ended = tokio::select! {
         // Before the first request too: a handshake may have opened the export a while ago.
         biased;
-        () = WakeGate::around(export.revoked()) => Ended::Revoked,
+        () = WakeGate::around(export.revoked()) => StopReason::Revoked,
         ended = reader.read_requests() => ended,
         failed = WakeGate::around(writer.join_next()) => match failed {
             Some(Ok(Err(ended))) => return ended,
-            Some(Err(_)) | None => return Ended::Shutdown, // the runtime is going down
+            Some(Err(_)) | None => return StopReason::Shutdown, // the runtime is going down
             Some(Ok(Ok(_))) => unreachable!("the writer goes on until the reader is done"),
         },
     };
-    if let Ended::Stalled | Ended::Socket(_) = ended {
+    if let StopReason::Stalled | StopReason::Socket(_) = ended {
         return ended; // and the replies with it, which hold memory, and which nobody takes
     }
     // A client that ended the connection may still listen, or may be gone: who knows, if the device takes long to answer?
@@ -322,8 +327,8 @@ async fn read_and_write(mut reader: Reader<'_>, mut write: Box<dyn Outlet>, peer
     drop(export); // whoever waits for it need not wait for the client's manners
     match ended {
         // Its client sends again what was not answered. Nobody waits for it to close.
-        Ended::Parked if peer.tls.is_some() => drop(write.shutdown().await),
-        Ended::Parked => match write.into_socket() {
+        StopReason::Parked if peer.tls.is_some() => drop(write.shutdown().await),
+        StopReason::Parked => match write.into_socket() {
             Ok(socket) => {
                 let parked = Parked { export: name, grant, peer, style, input: input.to_vec() };
                 shared.parked.lock().expect("nobody panics with it").push((socket, parked));
@@ -340,7 +345,7 @@ async fn read_and_write(mut reader: Reader<'_>, mut write: Box<dyn Outlet>, peer
 
 /// Closes so that what was said last arrives: closing with input unread would reset the connection and take replies along
 /// that the client has not read yet. Nothing can go wrong here that still matters.
-async fn close(mut read: Inlet, mut write: Box<dyn Outlet>) {
+async fn close(mut read: LinkReader, mut write: Box<dyn LinkWriter>) {
     let _ = timeout(CLOSING_TIME, async move {
         let _ = write.shutdown().await;
         let _ = tokio::io::copy(&mut read, &mut tokio::io::sink()).await;

@@ -1,18 +1,21 @@
-//! The requests of one connection that are under way: from the reader, through the device, to the writer.
+//! Tracks the in-flight requests of one connection, from the reader through the device to the writer.
 //!
-//! F1: a slot belongs to one request from `reserve` to the writer's release; its index is the request's tag.
+//! F1: a slot belongs to one request from `reserve` until the writer releases it. Its index is the request's tag.
 //! F2: at most `requests_max` slots are taken, and `bytes <= bytes_max` unless a single request is longer than that.
-//!     Who finds no room waits, and so reads no further: the client's own socket holds it back.
-//! F3: a slot completes once, if it is read in slices with the last. Once the writer is gone, that frees it.
-//! F4: `own <= OWN_BYTES`, whatever others have under way. All that goes beyond is taken from what connections share;
-//!     who finds that empty waits until others give something back (O2), or until the request is one of its own.
-//! F5: a read beyond `OWN_BYTES` whose reply must be in one piece is fetched whole before the client can show that it takes it. Until it has
-//!     shown that, it needs trust for such a read, of which its export has little. One is enough: the window begins them in turn (W1).
+//!     The reader waits when there is no room, so the socket gives the client backpressure.
+//! F3: a slot completes once; a sliced read completes with its last slice. After the writer has ended, completion frees
+//!     the slot.
+//! F4: `own <= OWN_BYTES`, regardless of other connections. Further memory comes from the shared pool. If the pool is
+//!     empty, the reader waits until others return memory (O2 in pool.rs) or the request fits into `OWN_BYTES`.
+//! F5: a read above `OWN_BYTES` whose reply cannot be fragmented is fetched whole before the client can show that it
+//!     consumes replies. Until then, such a read draws on a small budget of the export, called trust. A connection
+//!     needs trust for only one read, because the window starts them one at a time (W1 in window.rs).
 //!
-//! One lock per connection, held for a push or a swap; completions come from any thread and never wait for the client.
+//! Each connection has one lock, held only for a push or a swap. Completions come from any thread and never wait for
+//! the client.
 
 use super::accounts::Seat;
-use super::pace::{Halts, Hold};
+use super::pace::{MemoryUse, WaitMarker};
 use super::pool::Rank;
 use super::slices::Slice;
 use crate::protocol::spec::{BLOCK_SIZE_PREFERRED, DESCRIPTORS_MAX, PAYLOAD_BYTES_MAX};
@@ -24,7 +27,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Mutex, MutexGuard};
 use std::task::{Poll, Waker, ready};
 
-/// How a request ended, or a slice of it.
+/// The result of a request, or of one slice of a read.
 #[derive(Debug)]
 pub(super) enum Outcome {
     Device(Result<BlockReply, BlockError>),
@@ -41,47 +44,47 @@ impl Outcome {
     }
 }
 
-/// A request that awaits its reply being written.
+/// A request whose reply is ready to be written.
 #[derive(Debug)]
 pub(super) struct Finished {
-    /// To be freed when it is written; none while further slices follow.
+    /// The slot to free once the reply is written. `None` if further slices follow.
     slot: Option<u32>,
     pub request: Request,
     pub outcome: Outcome,
 }
 
-/// Payload bytes that a connection may have under way whatever the others have: a QD of 256 at 4 KiB.
+/// Payload bytes that a connection may have in flight regardless of other connections: queue depth 256 at 4 KiB.
 pub(super) const OWN_BYTES: usize = 1 << 20;
-/// Who has been served so much of the pool's is at work, and not hurried when others wait: a copy may halt for seconds at its other end, and
-/// does not connect again.
-const AT_WORK_BYTES: usize = 8 << 20;
+/// A client that has been served this many pooled bytes counts as active, and keeps the longer stall timeout when
+/// others wait for memory. A copy job may pause for seconds at its other end, and does not reconnect.
+const ACTIVE_CLIENT_BYTES: usize = 8 << 20;
 
 #[derive(Debug)]
-pub(super) struct Flight {
+pub(super) struct InFlight {
     requests_max: usize,
     bytes_max: usize,
     seat: Seat,
     state: Mutex<State>,
-    /// One of the taken slots waits for its payload, and so is not at the device.
+    /// Whether one of the taken slots still waits for its payload, and so has not reached the device.
     is_receiving: AtomicBool,
-    pub reader_halts: Halts,
-    pub writer_halts: Halts,
+    pub reader_wait: WaitMarker,
+    pub writer_wait: WaitMarker,
 }
 
 #[derive(Debug, Default)]
 struct State {
     slots: Vec<Slot>,
     free: Vec<u32>,
-    /// Payload bytes of taken slots: the connection's own, and the pool's.
+    /// Payload bytes of the taken slots that are charged to the connection (`own`) and to the shared pool (`pooled`).
     own: usize,
     pooled: usize,
-    /// Of the export's trust (F5), and the read that it was taken for: the next that was reserved.
+    /// Bytes taken from the export's trust (F5). They belong to the read that is reserved next, in `trusted_slot`.
     trusted: usize,
     trusted_slot: Option<u32>,
-    takes_replies: bool,
-    /// Of the pool's, in requests that have been answered.
+    consumes_replies: bool,
+    /// The pooled bytes of all requests whose replies have been written.
     served_bytes: usize,
-    /// Completed, in that order.
+    /// Results that wait for the writer, in order of completion.
     ready: Vec<(u32, Outcome)>,
     reader_is_done: bool,
     writer_is_gone: bool,
@@ -99,20 +102,20 @@ enum Slot {
 #[derive(Clone, Copy, Debug)]
 struct Entry {
     request: Request,
-    counted: Counted,
+    charge: Charge,
 }
 
-/// Where the memory of a request is counted.
+/// The budget that a request's memory is charged to, and its bytes.
 #[derive(Clone, Copy, Debug)]
-enum Counted {
+enum Charge {
     Own(usize),
     Pooled(usize),
 }
 
-/// Bytes of an extent in a reply, at most, for each context.
+/// The most bytes that one extent takes in a reply, for each context.
 const DESCRIPTOR_BYTES: usize = 16;
 
-/// What a request may keep in memory: its payload, in whichever direction, or the extents of its range.
+/// The memory that a request may need: its read or write payload, or the extents of its range.
 fn memory_bytes(request: &Request) -> usize {
     match request.command {
         Command::Read { .. } | Command::Write | Command::Cache => request.len.min(PAYLOAD_BYTES_MAX.into()) as usize,
@@ -124,7 +127,8 @@ fn memory_bytes(request: &Request) -> usize {
     }
 }
 
-/// How many extents of a device's answer are kept: a reply has no more, and a device rarely knows smaller ones than blocks.
+/// How many extents of a device's result are kept. A reply holds no more, and a device rarely reports extents that are
+/// smaller than a block.
 fn extents_max(request: &Request) -> usize {
     match request.command {
         Command::BlockStatus { one: true, .. } => 1,
@@ -132,45 +136,45 @@ fn extents_max(request: &Request) -> usize {
     }
 }
 
-impl Flight {
-    pub fn new(requests_max: usize, bytes_max: usize, seat: Seat) -> Flight {
-        Flight {
+impl InFlight {
+    pub fn new(requests_max: usize, bytes_max: usize, seat: Seat) -> InFlight {
+        InFlight {
             requests_max: requests_max.max(1),
             bytes_max,
             seat,
             state: Mutex::default(),
             is_receiving: AtomicBool::new(false),
-            reader_halts: Halts::default(),
-            writer_halts: Halts::default(),
+            reader_wait: WaitMarker::default(),
+            writer_wait: WaitMarker::default(),
         }
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().expect("nobody panics with it")
+        self.state.lock().expect("no thread panics while holding the lock")
     }
 
-    /// Takes a slot, as soon as there is room (F2, F4). Only the reader calls this.
+    /// Takes a slot as soon as there is room (F2, F4). Only the reader calls this.
     pub async fn reserve(&self, request: Request) -> Reserved<'_> {
         let bytes = memory_bytes(&request);
         let mut pooled = pin!(self.seat.take(bytes, self.rank(bytes)));
         poll_fn(|context| {
             let mut state = self.state();
-            let counted = if !state.has_room(bytes, self) {
+            let charge = if !state.has_room(bytes, self) {
                 Poll::Pending
             } else if state.own + bytes <= OWN_BYTES {
-                Poll::Ready(Counted::Own(bytes))
+                Poll::Ready(Charge::Own(bytes))
             } else {
-                // From here on there is room until this request takes it, as nobody else reserves: the pool gives nothing
-                // to who can't use it at once (O2).
-                pooled.as_mut().poll(context).map(Counted::Pooled)
+                // Only the reader reserves, so the room remains until this request takes it. The pool therefore never
+                // grants bytes that cannot be used at once (O2 in pool.rs).
+                pooled.as_mut().poll(context).map(Charge::Pooled)
             };
-            match counted {
-                Poll::Ready(counted) => {
-                    let slot = state.take(Entry { request, counted });
+            match charge {
+                Poll::Ready(charge) => {
+                    let slot = state.take(Entry { request, charge });
                     Poll::Ready(Reserved {
                         flight: self,
                         slot,
-                        is_pooled: matches!(counted, Counted::Pooled(_)),
+                        is_pooled: matches!(charge, Charge::Pooled(_)),
                         is_kept: false,
                     })
                 }
@@ -183,7 +187,7 @@ impl Flight {
         .await
     }
 
-    /// Of the request that is reserved next (A3).
+    /// The priority in the pool of the request that is reserved next (A3 in accounts.rs).
     fn rank(&self, bytes: usize) -> Rank {
         let has_trust = || {
             let state = self.state();
@@ -192,8 +196,8 @@ impl Flight {
         if bytes > OWN_BYTES && has_trust() { Rank::First } else { Rank::Usual }
     }
 
-    /// Before a read that can't be sliced is reserved (F5). Only the reader calls this.
-    pub async fn gain_trust(&self, request: &Request) {
+    /// Acquires trust, if needed, before a read that cannot be sliced is reserved (F5). Only the reader calls this.
+    pub async fn acquire_trust(&self, request: &Request) {
         let bytes = memory_bytes(request);
         if bytes <= OWN_BYTES {
             return;
@@ -201,7 +205,7 @@ impl Flight {
         let mut trust = pin!(self.seat.trust().acquire(bytes, Rank::Usual));
         poll_fn(|context| {
             let mut state = self.state();
-            if !state.takes_replies && state.trusted == 0 {
+            if !state.consumes_replies && state.trusted == 0 {
                 state.reader = Some(context.waker().clone());
                 ready!(trust.as_mut().poll(context)).keep();
                 state.trusted = bytes;
@@ -211,12 +215,12 @@ impl Flight {
         .await;
     }
 
-    /// The client has taken more than the kernel's buffers do: it needs no trust from now on.
-    pub fn on_replies_taken(&self) {
+    /// Records that the client has consumed more than the kernel can buffer, so it no longer needs trust.
+    pub fn on_replies_consumed(&self) {
         let reader = {
             let mut state = self.state();
-            state.takes_replies = true;
-            state.give_trust_back(&self.seat);
+            state.consumes_replies = true;
+            state.release_trust(&self.seat);
             state.reader.take()
         };
         if let Some(reader) = reader {
@@ -227,18 +231,18 @@ impl Flight {
     fn extents_max(&self, slot: u32) -> usize {
         match self.state().slots.get(slot as usize) {
             Some(Slot::Taken(entry)) => extents_max(&entry.request),
-            _ => 0, // and `finish` will say what is wrong
+            _ => 0, // `finish` will report the bad slot.
         }
     }
 
-    /// What stays taken while its replies are not.
-    pub fn hold(&self) -> Hold {
+    /// The memory that the connection ties up while its client does not read replies.
+    pub fn memory_use(&self) -> MemoryUse {
         let state = self.state();
         let is_trust_wanted = state.trusted > 0 && self.seat.trust().is_wanted();
         match state.pooled {
-            _ if is_trust_wanted => Hold::Wanted,
-            0 => Hold::Own,
-            _ => state.hold_of_pooled(&self.seat),
+            _ if is_trust_wanted => MemoryUse::Contended,
+            0 => MemoryUse::Own,
+            _ => state.pooled_memory_use(&self.seat),
         }
     }
 
@@ -246,13 +250,14 @@ impl Flight {
         self.is_receiving.store(is_receiving, Ordering::Relaxed);
     }
 
-    /// If not, and the connection is not at rest, it waits for a client. `held`: requests that its window holds back.
-    pub fn waits_for_device(&self, held: usize) -> bool {
+    /// Whether a request is at the device. If not, a connection that is not quiesced waits for a client. `deferred` is
+    /// the number of reads that its window holds back.
+    pub fn waits_for_device(&self, deferred: usize) -> bool {
         let taken = self.state().slots.iter().filter(|slot| matches!(slot, Slot::Taken(_))).count();
-        taken > held + usize::from(self.is_receiving.load(Ordering::Relaxed))
+        taken > deferred + usize::from(self.is_receiving.load(Ordering::Relaxed))
     }
 
-    /// No more requests; the writer ends when it has answered all there are.
+    /// Records that no more requests will come. The writer ends after it has replied to the remaining ones.
     pub fn reader_is_done(&self) {
         let writer = {
             let mut state = self.state();
@@ -264,8 +269,8 @@ impl Flight {
         }
     }
 
-    /// Frees the slots of `batch`, whose replies are written, and fills it with what is ready; waits until something is.
-    /// An empty batch: there will be nothing more. Only the writer calls this.
+    /// Frees the slots of `batch`, whose replies have been written, then waits for results and refills it. An empty
+    /// batch means that no more will come. Only the writer calls this.
     pub async fn next_batch(&self, batch: &mut Vec<Finished>) {
         self.free(batch);
         poll_fn(|context| {
@@ -281,7 +286,9 @@ impl Flight {
             }
             let State { slots, ready, .. } = &mut *state;
             for (slot, outcome) in ready.drain(..) {
-                let (Slot::Taken(entry) | Slot::Completed(entry)) = slots[slot as usize] else { unreachable!("F3") };
+                let (Slot::Taken(entry) | Slot::Completed(entry)) = slots[slot as usize] else {
+                    unreachable!("a slot with a result is not free")
+                };
                 let slot = outcome.ends(&entry.request).then_some(slot);
                 batch.push(Finished { slot, request: entry.request, outcome });
             }
@@ -309,7 +316,7 @@ impl Flight {
         }
     }
 
-    /// Nobody writes replies any more, and those that were on their way are gone with the writer.
+    /// Records that the writer has ended, and discards the replies that it had not written.
     pub fn writer_is_gone(&self) {
         let unwritten = {
             let mut state = self.state();
@@ -324,12 +331,12 @@ impl Flight {
         drop(unwritten);
     }
 
-    /// The request has ended, or a slice of it; its reply may be written.
+    /// Queues the result of a request, or of one slice, for the writer.
     pub fn finish(&self, slot: u32, outcome: Outcome) {
         let writer = {
             let mut state = self.state();
             let Some(Slot::Taken(entry)) = state.slots.get(slot as usize).copied() else {
-                panic!("F3: a device completed request {slot}, which it does not have");
+                panic!("a device completed request {slot}, which it does not have");
             };
             match (state.writer_is_gone, outcome.ends(&entry.request)) {
                 (true, true) => return state.release(slot, &self.seat),
@@ -351,26 +358,30 @@ impl State {
         self.slots.len() - self.free.len()
     }
 
-    fn hold_of_pooled(&self, seat: &Seat) -> Hold {
-        if self.served_bytes < AT_WORK_BYTES && seat.is_wanted() { Hold::Wanted } else { Hold::Shared }
+    fn pooled_memory_use(&self, seat: &Seat) -> MemoryUse {
+        if self.served_bytes < ACTIVE_CLIENT_BYTES && seat.is_wanted() {
+            MemoryUse::Contended
+        } else {
+            MemoryUse::Shared
+        }
     }
 
-    fn has_room(&self, bytes: usize, limits: &Flight) -> bool {
+    fn has_room(&self, bytes: usize, limits: &InFlight) -> bool {
         let before = self.own + self.pooled;
         self.taken() < limits.requests_max && (before == 0 || before + bytes <= limits.bytes_max)
     }
 
     fn take(&mut self, entry: Entry) -> u32 {
-        match entry.counted {
-            Counted::Own(bytes) => self.own += bytes,
-            Counted::Pooled(bytes) => self.pooled += bytes,
+        match entry.charge {
+            Charge::Own(bytes) => self.own += bytes,
+            Charge::Pooled(bytes) => self.pooled += bytes,
         }
-        assert!(self.own <= OWN_BYTES, "F4");
+        assert!(self.own <= OWN_BYTES, "a connection stays within its own memory budget");
         let slot = self.free.pop().unwrap_or_else(|| {
             self.slots.push(Slot::Free);
             u32::try_from(self.slots.len() - 1).expect("a connection has few slots")
         });
-        assert!(matches!(self.slots[slot as usize], Slot::Free), "F1");
+        assert!(matches!(self.slots[slot as usize], Slot::Free), "a slot belongs to one request at a time");
         self.slots[slot as usize] = Slot::Taken(entry);
         if self.trusted > 0 {
             self.trusted_slot.get_or_insert(slot);
@@ -380,43 +391,47 @@ impl State {
 
     fn release(&mut self, slot: u32, seat: &Seat) {
         let slot_was = std::mem::replace(&mut self.slots[slot as usize], Slot::Free);
-        let (Slot::Taken(entry) | Slot::Completed(entry)) = slot_was else { panic!("F1: slot {slot} is free") };
-        match entry.counted {
-            Counted::Own(bytes) => self.own -= bytes,
-            Counted::Pooled(bytes) => {
+        let (Slot::Taken(entry) | Slot::Completed(entry)) = slot_was else {
+            panic!("slot {slot} was released while free")
+        };
+        match entry.charge {
+            Charge::Own(bytes) => self.own -= bytes,
+            Charge::Pooled(bytes) => {
                 self.pooled -= bytes;
                 seat.give_back(bytes);
             }
         }
-        // It may have failed, so that there was nothing to take.
+        // The read may have failed, which left the client no data to consume.
         if self.trusted_slot == Some(slot) {
-            self.give_trust_back(seat);
+            self.release_trust(seat);
         }
         self.free.push(slot);
     }
 
-    fn give_trust_back(&mut self, seat: &Seat) {
+    fn release_trust(&mut self, seat: &Seat) {
         self.trusted_slot = None;
         seat.trust().give_back(std::mem::take(&mut self.trusted));
     }
 }
 
-/// A slot whose request isn't at the device yet. Dropped, it is free again: the payload never came, there will be no reply.
+/// A slot whose request has not reached the device. Dropping it frees the slot: the payload never arrived, and there
+/// will be no reply.
 #[derive(Debug)]
 pub(super) struct Reserved<'a> {
-    flight: &'a Flight,
+    flight: &'a InFlight,
     slot: u32,
     is_pooled: bool,
     is_kept: bool,
 }
 
 impl Reserved<'_> {
-    /// What stays taken while its payload does not come. The connection's other requests go on without that.
-    pub fn hold(&self) -> Hold {
-        if self.is_pooled { self.flight.state().hold_of_pooled(&self.flight.seat) } else { Hold::Own }
+    /// The memory that is tied up while the payload does not arrive. The connection's other requests do not count,
+    /// because they complete without it.
+    pub fn memory_use(&self) -> MemoryUse {
+        if self.is_pooled { self.flight.state().pooled_memory_use(&self.flight.seat) } else { MemoryUse::Own }
     }
 
-    /// The slot, which completes (F3).
+    /// Returns the slot, which must now be completed (F3).
     pub fn keep(mut self) -> u32 {
         self.is_kept = true;
         self.slot
@@ -431,19 +446,19 @@ impl Drop for Reserved<'_> {
     }
 }
 
-impl Drop for Flight {
-    /// The last requests of a connection that broke off end with it.
+impl Drop for InFlight {
+    /// Returns the memory of the last requests of a broken connection.
     fn drop(&mut self) {
         let mut state = self.state();
         self.seat.give_back(state.pooled);
-        state.give_trust_back(&self.seat);
+        state.release_trust(&self.seat);
     }
 }
 
-impl Completions for Flight {
+impl Completions for InFlight {
     fn complete(&self, tag: u64, mut result: Result<BlockReply, BlockError>) {
-        let slot = u32::try_from(tag).expect("F1: tags are slots");
-        // "The server MAY return less data than requested": no more than was reserved.
+        let slot = u32::try_from(tag).expect("tags are slots");
+        // "The server MAY return less data than requested", so keep no more extents than memory was reserved for.
         match &mut result {
             Ok(BlockReply::Extents(extents)) => {
                 extents.truncate(self.extents_max(slot));

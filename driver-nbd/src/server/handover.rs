@@ -9,7 +9,7 @@
 
 use super::crowd::Party;
 use super::export::Peer;
-use super::flight::Flight;
+use super::flight::InFlight;
 use super::window::Window;
 use super::{Export, OpenError, Server, Shared, connection, link::Link};
 use crate::protocol::ReplyStyle;
@@ -123,7 +123,7 @@ impl Server {
 
     /// Goes on with a connection of [`Server::hand_over`]. The caller has opened its export again.
     pub fn adopt(&self, socket: OwnedFd, parked: Parked, export: Arc<dyn Export>) -> Result<(), AdoptError> {
-        let link = Link::of_socket(socket, parked.peer.origin)?;
+        let link = Link::from_socket(socket, parked.peer.origin)?;
         let party = Party::new(&parked.export, parked.peer.origin);
         let established = connection::Established::of_parked(&self.shared, parked, export)?;
         let shared = self.shared.clone();
@@ -145,7 +145,7 @@ impl Shared {
     }
 
     /// Resolves when the connection's client has used up its time (T2).
-    pub(super) async fn held_up(&self, export: &str, flight: &Flight, window: &Window) {
+    pub(super) async fn held_up(&self, export: &str, flight: &InFlight, window: &Window) {
         if self.is_stuck(flight).await {
             return;
         }
@@ -153,16 +153,16 @@ impl Shared {
         let mut looks = 0;
         while looks < LOOKS {
             tokio::time::sleep(self.limits.handover_time / LOOKS).await;
-            looks += u32::from(!flight.waits_for_device(window.held()));
+            looks += u32::from(!flight.waits_for_device(window.deferred()));
         }
     }
 
     /// Once a hand-over is prepared: whether a message in which the client has halted does not end in time (T3).
-    async fn is_stuck(&self, flight: &Flight) -> bool {
+    async fn is_stuck(&self, flight: &InFlight) -> bool {
         let mut preparing = self.preparing.subscribe();
         // It fails only without the sender, which is in `self`.
         let _ = preparing.wait_for(|is_preparing| *is_preparing).await;
-        let halts = [&flight.reader_halts, &flight.writer_halts].map(|halts| (halts, halts.current()));
+        let halts = [&flight.reader_wait, &flight.writer_wait].map(|halts| (halts, halts.current()));
         let (look, mut waited) = ((self.limits.handover_time / LOOKS).min(LOOK_MAX), Duration::ZERO);
         while halts.iter().any(|(halts, first)| first.is_some() && halts.current() == *first) {
             if waited >= self.limits.handover_time {

@@ -1,4 +1,4 @@
-//! A connection's two directions, whatever carries them: TCP, a Unix socket, or TLS over either.
+//! The two directions of a connection over any transport: TCP, a Unix socket, or TLS over either.
 
 use super::export::{Origin, Peer};
 use super::socket::{Socket, Stream};
@@ -11,31 +11,32 @@ use std::task::{Context, Poll, ready};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpStream, UnixStream};
 
-/// What the kernel keeps of a new connection's replies that it can't send yet; else it takes 4 MiB (`tcp_wmem`) for a client that reads
-/// nothing. A Unix socket takes about 200 KiB by itself.
-const UNSENT_BYTES_FIRST: u32 = 128 << 10;
-/// After so many the kernel keeps what it likes: that saves wake-ups, and bridges the time in which this thread serves others.
+/// Limits the unsent replies that the kernel queues for a new connection. Otherwise it buffers 4 MiB (`tcp_wmem`) for a
+/// client that reads nothing. A Unix socket buffers only about 200 KiB anyway.
+const INITIAL_UNSENT_BYTES: u32 = 128 << 10;
+/// The limit is lifted after this many bytes. A longer queue saves wake-ups, and bridges the time in which this thread
+/// serves other connections.
 const SHORT_QUEUE_BYTES: usize = 8 << 20;
 
-pub(super) type Inlet = Box<dyn AsyncRead + Send + Unpin>;
+pub(super) type LinkReader = Box<dyn AsyncRead + Send + Unpin>;
 
-pub(super) trait Outlet: AsyncWrite + Send + Unpin {
-    /// The socket, still open in both directions, if all the state of the connection is in the kernel.
+pub(super) trait LinkWriter: AsyncWrite + Send + Unpin {
+    /// Returns the socket, still open in both directions. Fails unless all connection state is in the kernel.
     fn into_socket(self: Box<Self>) -> io::Result<OwnedFd>;
 }
 
 pub(super) struct Link {
-    pub read: Inlet,
-    pub write: Box<dyn Outlet>,
+    pub read: LinkReader,
+    pub write: Box<dyn LinkWriter>,
     pub peer: Peer,
-    /// Beneath both directions, and beneath TLS.
+    /// The raw socket below both directions and below TLS.
     pub socket: Socket,
 }
 
 impl Link {
     pub fn tcp(stream: TcpStream) -> io::Result<Link> {
         let peer = Peer { origin: Origin::Tcp(stream.peer_addr()?), tls: None };
-        SockRef::from(&stream).set_tcp_notsent_lowat(UNSENT_BYTES_FIRST)?;
+        SockRef::from(&stream).set_tcp_notsent_lowat(INITIAL_UNSENT_BYTES)?;
         Ok(Link::new(Stream::Tcp(stream), peer, SHORT_QUEUE_BYTES))
     }
 
@@ -46,12 +47,12 @@ impl Link {
 
     fn new(stream: Stream, peer: Peer, short_queue_bytes_left: usize) -> Link {
         let socket = Socket::new(stream);
-        let write = SocketOutlet { socket: socket.clone(), short_queue_bytes_left, is_handed_over: false };
+        let write = SocketWriter { socket: socket.clone(), short_queue_bytes_left, is_handed_over: false };
         Link { read: Box::new(socket.clone()), write: Box::new(write), peer, socket }
     }
 
-    /// Of what [`Outlet::into_socket`] gave; it is non-blocking still.
-    pub fn of_socket(socket: OwnedFd, origin: Origin) -> io::Result<Link> {
+    /// Rebuilds a link from the result of [`LinkWriter::into_socket`], which is still non-blocking.
+    pub fn from_socket(socket: OwnedFd, origin: Origin) -> io::Result<Link> {
         match origin {
             Origin::Tcp(_) => Link::tcp(TcpStream::from_std(socket.into())?),
             Origin::Unix { .. } => Link::unix(UnixStream::from_std(socket.into())?),
@@ -59,21 +60,21 @@ impl Link {
     }
 }
 
-/// Lifts [`UNSENT_BYTES_FIRST`] by itself, since nobody reaches the socket through TLS.
-struct SocketOutlet {
+/// The socket's write side. It lifts [`INITIAL_UNSENT_BYTES`] itself, because TLS hides the socket from callers.
+struct SocketWriter {
     socket: Socket,
     short_queue_bytes_left: usize,
     is_handed_over: bool,
 }
 
-impl SocketOutlet {
+impl SocketWriter {
     fn shut_down(&self) -> io::Result<()> {
         self.socket.with_fd(|fd| SockRef::from(&fd).shutdown(Shutdown::Write))
     }
 
     fn on_written(&mut self, count: usize) -> io::Result<usize> {
         if (1..=count).contains(&self.short_queue_bytes_left) {
-            // Zero stands for the system's setting.
+            // Zero selects the system's default.
             self.socket.with_fd(|fd| SockRef::from(&fd).set_tcp_notsent_lowat(0))?;
         }
         self.short_queue_bytes_left = self.short_queue_bytes_left.saturating_sub(count);
@@ -81,7 +82,7 @@ impl SocketOutlet {
     }
 }
 
-impl AsyncWrite for SocketOutlet {
+impl AsyncWrite for SocketWriter {
     fn poll_write(self: Pin<&mut Self>, context: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
         self.poll_write_vectored(context, &[IoSlice::new(bytes)])
     }
@@ -108,7 +109,7 @@ impl AsyncWrite for SocketOutlet {
     }
 }
 
-impl Outlet for SocketOutlet {
+impl LinkWriter for SocketWriter {
     fn into_socket(mut self: Box<Self>) -> io::Result<OwnedFd> {
         let socket = self.socket.with_fd(|fd| fd.try_clone_to_owned())?;
         self.is_handed_over = true;
@@ -116,10 +117,10 @@ impl Outlet for SocketOutlet {
     }
 }
 
-impl Drop for SocketOutlet {
+impl Drop for SocketWriter {
     fn drop(&mut self) {
         if !self.is_handed_over {
-            // It fails if the client is gone already.
+            // This fails if the client has already disconnected.
             let _ = self.shut_down();
         }
     }
@@ -133,7 +134,7 @@ mod tests {
     use tokio::net::TcpListener;
 
     #[tokio::test]
-    async fn the_kernel_keeps_little_unsent_until_the_client_has_taken_much() {
+    async fn the_send_queue_is_limited_until_the_client_has_read_enough() {
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("a free port");
         let mut client = TcpStream::connect(listener.local_addr().expect("bound")).await.expect("it listens");
         let (stream, _) = listener.accept().await.expect("connected");
@@ -142,7 +143,7 @@ mod tests {
         tokio::spawn(async move { tokio::io::copy(&mut client, &mut tokio::io::sink()).await });
         let mut link = Link::tcp(stream).expect("connected");
         link.write.write_all(&vec![1; SHORT_QUEUE_BYTES - 1]).await.expect("it reads");
-        assert_eq!(unsent_max(), UNSENT_BYTES_FIRST);
+        assert_eq!(unsent_max(), INITIAL_UNSENT_BYTES);
         assert_eq!(link.write.write_vectored(&[IoSlice::new(&[1])]).await.expect("it reads"), 1);
         assert_eq!(unsent_max(), 0);
     }

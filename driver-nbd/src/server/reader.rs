@@ -1,10 +1,11 @@
-//! Requests: socket to device. Stops reading while the connection has too much under way (F2).
+//! Reads requests from the socket and submits them to the device. Reading pauses while the connection has too much in
+//! flight (F2 in flight.rs).
 
 use super::Shared;
 use super::export::Export;
-use super::flight::{Flight, OWN_BYTES, Outcome, Reserved};
-use super::link::Inlet;
-use super::pace::{Halts, Hold, Pace, Stalled};
+use super::flight::{InFlight, OWN_BYTES, Outcome, Reserved};
+use super::link::LinkReader;
+use super::pace::{MemoryUse, StallTimer, Stalled, WaitMarker};
 use super::registry::Place;
 use super::window::Window;
 use crate::protocol::spec::{EXTENDED_REQUEST_BYTES, PAYLOAD_BYTES_MAX};
@@ -18,26 +19,26 @@ use std::sync::Arc;
 use std::task::Poll;
 use tokio::io::AsyncReadExt;
 
-/// Read ahead at most: many small requests with one call.
+/// The read-ahead limit. Reading ahead receives many small requests with one system call.
 const READ_AHEAD_BYTES: usize = 64 << 10;
-/// After a payload as long as this the next request's head is read alone, so that its payload, likely as long, is received
-/// where it belongs rather than copied there.
+/// After a payload of this size, the next header is read without read-ahead. The next payload is probably as large, and
+/// is then received into its final buffer without a copy.
 const LARGE_PAYLOAD_BYTES: u64 = 32 << 10;
-/// Other connections get their turn after so many requests for which the socket was not waited for. The runtime alone would let reader and writer
-/// wake each other for milliseconds where requests are answered at once, as flushes and refusals are.
+/// The reader yields to other connections after this many requests without waiting for the socket. Otherwise reader and
+/// writer could wake each other for milliseconds when requests complete at once, as flushes and refusals do.
 const TURN_REQUESTS: usize = 64;
-/// So many bytes that are read ahead count as a request, since a refused payload has none.
+/// This many bytes of read-ahead count as one request, so that skipping a refused payload also uses up the turn.
 const TURN_BYTES_PER_REQUEST: usize = 8 << 10;
 
 /// Why a connection stopped being read.
 #[derive(Debug, thiserror::Error)]
-pub(super) enum Ended {
+pub(super) enum StopReason {
     #[error("the client closed the connection")]
     Closed,
     #[error("the client disconnected")]
     Disconnected,
     #[error("the connection ended in the middle of a message")]
-    CutOff,
+    Truncated,
     #[error(transparent)]
     Violation(#[from] Violation),
     #[error(transparent)]
@@ -47,47 +48,47 @@ pub(super) enum Ended {
     #[error("the server shut down")]
     Shutdown,
     #[error("the client was idle for too long")]
-    Silent,
+    IdleTimeout,
     #[error("the client's access to the export was revoked")]
     Revoked,
     #[error("the server was handed over")]
     Parked,
     #[error("the client delayed a handover for too long")]
-    HeldUp,
+    HandoverTimeout,
 }
 
-impl From<Stalled> for Ended {
-    fn from(Stalled: Stalled) -> Ended {
-        Ended::Stalled
+impl From<Stalled> for StopReason {
+    fn from(Stalled: Stalled) -> StopReason {
+        StopReason::Stalled
     }
 }
 
 pub(super) struct Reader<'a> {
-    pub socket: Inlet,
+    pub socket: LinkReader,
     pub session: Session,
-    /// Received and not yet understood.
+    /// Bytes that were received but not yet parsed.
     pub input: BytesMut,
-    /// [`Export::name`]
+    /// The export's name, from [`Export::name`].
     pub name: &'a str,
     pub export: Arc<dyn Export>,
     pub device: Arc<dyn BlockDevice>,
-    pub flight: &'a Arc<Flight>,
+    pub flight: &'a Arc<InFlight>,
     pub window: &'a Arc<Window>,
     pub place: &'a Place,
-    /// Whether it has made a request.
+    /// Whether the client has sent a request.
     pub is_used: bool,
-    /// Of [`TURN_REQUESTS`].
+    /// How many of the [`TURN_REQUESTS`] this turn has used.
     pub turn_used: usize,
     pub shared: &'a Shared,
 }
 
 impl<'a> Reader<'a> {
-    /// Ends when the client does, between two requests at a hand-over, or when the server shuts down: at once, or after a
-    /// while during which requests are refused with `NBD_ESHUTDOWN`.
-    pub async fn read_requests(&mut self) -> Ended {
+    /// Reads requests until the client leaves, a handover stops the reader between two requests, or the server shuts
+    /// down. A shutdown takes effect at once, or after a period in which requests are refused with `NBD_ESHUTDOWN`.
+    pub async fn read_requests(&mut self) -> StopReason {
         let shared = self.shared;
         let mut shutdown = pin!(WakeGate::around(async {
-            // It fails only without the sender, which is in `shared`.
+            // This fails only if the sender is dropped, and `shared` owns the sender.
             let _ = shared.shutdown.subscribe().wait_for(|shutdown| *shutdown).await;
         }));
         let mut linger = pin!(async { tokio::time::sleep(shared.limits.shutdown_linger).await });
@@ -107,37 +108,39 @@ impl<'a> Reader<'a> {
                     if is_idle {
                         return Ok(read.await?);
                     }
-                    // Half a header is handed over as it is, so nobody need know of it.
-                    let untold = Halts::default();
-                    let halts = if may_park { &untold } else { &self.flight.reader_halts };
-                    Ok(Pace::new(&shared.limits, halts).keep(read, || Hold::Own).await??)
+                    // A partial header can be handed over as it is, so a handover need not know about this wait.
+                    let unobserved = WaitMarker::default();
+                    let marker = if may_park { &unobserved } else { &self.flight.reader_wait };
+                    Ok(StallTimer::new(&shared.limits, marker).watch(read, || MemoryUse::Own).await??)
                 });
                 poll_fn(|context| {
                     let shutdown: Pin<&mut dyn Future<Output = ()>> =
                         if shutting_down { linger.as_mut() } else { shutdown.as_mut() };
-                    // A client may never let the socket run empty.
+                    // Shutdown is checked first, because a busy client may never let the socket run empty.
                     if shutdown.poll(context).is_ready() {
-                        return Poll::Ready(Woken::Shutdown);
+                        return Poll::Ready(WakeReason::Shutdown);
                     }
                     if let Poll::Ready(result) = read.as_mut().poll(context) {
-                        return Poll::Ready(Woken::Read(result));
+                        return Poll::Ready(WakeReason::Read(result));
                     }
                     self.turn_used = 0;
                     if may_park && parking.as_mut().poll(context).is_ready() {
-                        return Poll::Ready(Woken::Parking);
+                        return Poll::Ready(WakeReason::Parking);
                     }
                     Poll::Pending
                 })
                 .await
             };
             match woken {
-                Woken::Read(Ok(0)) if self.input.is_empty() => return Ended::Closed,
-                Woken::Read(Ok(0)) => return Ended::CutOff,
-                Woken::Read(Ok(count)) => self.turn_used += count / TURN_BYTES_PER_REQUEST,
-                Woken::Read(Err(ended)) => return ended,
-                Woken::Parking => return Ended::Parked,
-                Woken::Shutdown if shutting_down || !shared.limits.refuses_at_shutdown => return Ended::Shutdown,
-                Woken::Shutdown => {
+                WakeReason::Read(Ok(0)) if self.input.is_empty() => return StopReason::Closed,
+                WakeReason::Read(Ok(0)) => return StopReason::Truncated,
+                WakeReason::Read(Ok(count)) => self.turn_used += count / TURN_BYTES_PER_REQUEST,
+                WakeReason::Read(Err(ended)) => return ended,
+                WakeReason::Parking => return StopReason::Parked,
+                WakeReason::Shutdown if shutting_down || !shared.limits.refuses_at_shutdown => {
+                    return StopReason::Shutdown;
+                }
+                WakeReason::Shutdown => {
                     shutting_down = true;
                     self.session.on_shutdown();
                 }
@@ -145,9 +148,9 @@ impl<'a> Reader<'a> {
         }
     }
 
-    /// Hands all requests that are wholly here to the device.
-    async fn on_input(&mut self, read_ahead: &mut usize) -> Result<(), Ended> {
-        let mut nothing = BytesMut::new();
+    /// Submits all complete requests in the input buffer to the device.
+    async fn on_input(&mut self, read_ahead: &mut usize) -> Result<(), StopReason> {
+        let mut no_output = BytesMut::new();
         loop {
             if self.turn_used >= TURN_REQUESTS {
                 self.turn_used = 0;
@@ -155,9 +158,9 @@ impl<'a> Reader<'a> {
             }
             self.turn_used += 1;
             if self.shared.is_parking(self.name) && self.session.is_between_requests() {
-                return Err(Ended::Parked);
+                return Err(StopReason::Parked);
             }
-            match self.session.on_bytes(&mut self.input, &mut nothing)? {
+            match self.session.on_bytes(&mut self.input, &mut no_output)? {
                 Event::Incomplete => return Ok(()),
                 Event::Size => {
                     self.export.learn_size().await;
@@ -171,7 +174,7 @@ impl<'a> Reader<'a> {
                     *read_ahead =
                         if request.len >= LARGE_PAYLOAD_BYTES { EXTENDED_REQUEST_BYTES } else { READ_AHEAD_BYTES };
                     if request.len > OWN_BYTES as u64 {
-                        self.receive_beginning().await?;
+                        self.receive_prefix().await?;
                     }
                     let reserved = self.reserve(request).await;
                     let data = self.receive(request.len as usize, &reserved).await?;
@@ -186,7 +189,7 @@ impl<'a> Reader<'a> {
                     let reserved = self.reserve(request).await;
                     self.flight.finish(reserved.keep(), Outcome::Refused(failure));
                 }
-                Event::Disconnect => return Err(Ended::Disconnected),
+                Event::Disconnect => return Err(StopReason::Disconnected),
                 event @ (Event::Answered | Event::List | Event::Open { .. } | Event::StartTls) => {
                     unreachable!("{event:?} belongs to the handshake")
                 }
@@ -199,14 +202,14 @@ impl<'a> Reader<'a> {
         let (flight, is_whole_read) = (self.flight, self.window.is_whole_read(&request));
         let reserving = async {
             if is_whole_read {
-                flight.gain_trust(&request).await;
+                flight.acquire_trust(&request).await;
             }
             flight.reserve(if is_idle { Request { len: 0, ..request } } else { request }).await
         };
         let reserved = self.wait_for_room(reserving).await;
         let outcome = match request.command {
             _ if is_idle => Ok(()),
-            // Nothing more is read meanwhile, so that requests behind it find the new size.
+            // Reading pauses during the resize, so that later requests see the new size.
             Command::Resize => self.export.resize(request.offset).await,
             _ => return self.window.submit(reserved.keep(), &request, operation(&request)),
         };
@@ -214,8 +217,8 @@ impl<'a> Reader<'a> {
         self.flight.finish(reserved.keep(), outcome);
     }
 
-    /// Gives the export up.
-    pub fn into_input(self) -> (Inlet, BytesMut) {
+    /// Releases the export, and returns the socket with the unparsed input.
+    pub fn into_input(self) -> (LinkReader, BytesMut) {
         (self.socket, self.input)
     }
 
@@ -229,14 +232,14 @@ impl<'a> Reader<'a> {
             self.place.on_used();
         }
         let mut reserving = pin!(reserving);
-        // There is usually room, which then costs no timer.
+        // There is usually room, so poll once before paying for a timer.
         if let Poll::Ready(reserved) = poll_fn(|context| Poll::Ready(reserving.as_mut().poll(context))).await {
             return reserved;
         }
         match tokio::time::timeout(self.shared.limits.stall_time, &mut reserving).await {
             Ok(reserved) => reserved,
             Err(_) => {
-                // Nothing was read for so long that the client may have gone unseen.
+                // The socket has not been read for so long that the client may have disconnected unnoticed.
                 self.place.leave();
                 let reserved = reserving.await;
                 self.place.keep();
@@ -245,35 +248,35 @@ impl<'a> Reader<'a> {
         }
     }
 
-    /// Of a long payload, before anything is taken for it: a header alone keeps nothing from anybody. No more than is read ahead anyway,
-    /// since it has to be copied.
-    async fn receive_beginning(&mut self) -> Result<(), Ended> {
-        let mut pace = Pace::new(&self.shared.limits, &self.flight.reader_halts);
+    /// Receives the start of a large payload before memory is reserved for it, so that a header alone cannot tie up
+    /// shared memory. These bytes have to be copied, so they are limited to the usual read-ahead.
+    async fn receive_prefix(&mut self) -> Result<(), StopReason> {
+        let mut timer = StallTimer::new(&self.shared.limits, &self.flight.reader_wait);
         while self.input.len() < READ_AHEAD_BYTES {
             let missing = READ_AHEAD_BYTES - self.input.len();
-            if pace.keep(fill(&mut self.socket, &mut self.input, missing), || Hold::Own).await?? == 0 {
-                return Err(Ended::CutOff);
+            if timer.watch(fill(&mut self.socket, &mut self.input, missing), || MemoryUse::Own).await?? == 0 {
+                return Err(StopReason::Truncated);
             }
         }
         Ok(())
     }
 
-    /// A write's payload, straight into the buffer that goes to the device; only what was read ahead is copied.
-    async fn receive(&mut self, len: usize, reserved: &Reserved<'_>) -> Result<Bytes, Ended> {
+    /// Receives a write's payload into the buffer that goes to the device. Only the read-ahead is copied.
+    async fn receive(&mut self, len: usize, reserved: &Reserved<'_>) -> Result<Bytes, StopReason> {
         let mut payload = BytesMut::with_capacity(len);
-        let here = len.min(self.input.len());
-        payload.extend_from_slice(&self.input[..here]);
-        self.input.advance(here);
-        let mut pace = Pace::new(&self.shared.limits, &self.flight.reader_halts);
+        let buffered = len.min(self.input.len());
+        payload.extend_from_slice(&self.input[..buffered]);
+        self.input.advance(buffered);
+        let mut timer = StallTimer::new(&self.shared.limits, &self.flight.reader_wait);
         let flight = self.flight;
         flight.set_receiving(true);
         while payload.len() < len {
             let missing = len - payload.len();
             let mut room = (&mut payload).limit(missing);
             let received = self.socket.read_buf(&mut room);
-            match pace.keep(received, || reserved.hold()).await?? {
-                0 => return Err(Ended::CutOff),
-                count => pace.on_bytes(count),
+            match timer.watch(received, || reserved.memory_use()).await?? {
+                0 => return Err(StopReason::Truncated),
+                count => timer.on_bytes(count),
             }
         }
         flight.set_receiving(false);
@@ -281,22 +284,23 @@ impl<'a> Reader<'a> {
     }
 }
 
-enum Woken {
-    Read(Result<usize, Ended>),
+enum WakeReason {
+    Read(Result<usize, StopReason>),
     Parking,
     Shutdown,
 }
 
-/// Reads up to `len` bytes more.
-async fn fill(socket: &mut Inlet, input: &mut BytesMut, len: usize) -> io::Result<usize> {
+/// Appends up to `len` bytes from the socket to `input`.
+async fn fill(socket: &mut LinkReader, input: &mut BytesMut, len: usize) -> io::Result<usize> {
     if !input.try_reclaim(len) {
-        // Growing would copy the unused room as well, and so give a client that has sent a few bytes all its pages.
+        // Growing the buffer would also copy its unused capacity, and so fault in all of its pages for a client that
+        // has sent only a few bytes.
         let mut larger = BytesMut::with_capacity(input.len() + len + EXTENDED_REQUEST_BYTES);
         larger.extend_from_slice(input);
         *input = larger;
     }
     match socket.read_buf(&mut input.limit(len)).await {
-        // TLS that ends without a word. NBD's own framing tells whether something was cut off.
+        // TLS ended without `close_notify`. NBD's own framing shows whether a message was truncated.
         Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => Ok(0),
         read => read,
     }
@@ -305,7 +309,7 @@ async fn fill(socket: &mut Inlet, input: &mut BytesMut, len: usize) -> io::Resul
 fn operation(request: &Request) -> BlockOp {
     let Request { offset, len, .. } = *request;
     match request.command {
-        // Of a longer range to be cached, the beginning is.
+        // If the range of a cache request exceeds the largest payload, only its start is cached.
         Command::Read { .. } | Command::Cache => {
             BlockOp::Read { offset, len: len.min(PAYLOAD_BYTES_MAX.into()) as u32 }
         }
@@ -313,7 +317,7 @@ fn operation(request: &Request) -> BlockOp {
         Command::Trim => BlockOp::Discard { offset, len },
         Command::WriteZeroes { keep_allocated } => BlockOp::WriteZeroes { offset, len, keep_allocated },
         Command::BlockStatus { by_layers: false, .. } => BlockOp::Extents { offset, len },
-        // QEMU asks for one extent of all the rest, again and again: that must not be a survey each time.
+        // QEMU repeatedly requests one extent of the whole remaining range, which must not be scanned each time.
         Command::BlockStatus { one: true, .. } => BlockOp::Layers { offset, len: len.min(1 << 32), with_base: true },
         Command::BlockStatus { .. } => BlockOp::Layers { offset, len, with_base: true },
         Command::Write | Command::Resize => unreachable!("{request:?} is not for the device as it is"),

@@ -5,7 +5,7 @@
 //! L2: after a slice that failed, all have its error. The last one tells it: an error chunk may follow data chunks, and nothing
 //!     may follow `NBD_REPLY_FLAG_DONE` ("Structured reply chunk message").
 
-use super::flight::{Flight, Outcome};
+use super::flight::{InFlight, Outcome};
 use ashlar_types::{BlockError, BlockReply, Completions};
 use bytes::Bytes;
 use std::collections::VecDeque;
@@ -20,7 +20,7 @@ pub(super) struct Slice {
 
 /// The tag of a slice is its offset.
 pub(super) struct Slices {
-    flight: Arc<Flight>,
+    flight: Arc<InFlight>,
     slot: u32,
     state: Mutex<State>,
 }
@@ -39,7 +39,7 @@ struct Begun {
 }
 
 impl Slices {
-    pub fn new(flight: Arc<Flight>, slot: u32) -> Slices {
+    pub fn new(flight: Arc<InFlight>, slot: u32) -> Slices {
         Slices { flight, slot, state: Mutex::default() }
     }
 

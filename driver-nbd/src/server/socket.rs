@@ -23,7 +23,7 @@ struct State {
     /// `None` after a registration has failed, which closes the socket.
     stream: Option<Stream>,
     runtime: Handle,
-    /// A new registration does not know who waited for the old one.
+    /// The reading task's waker, because a new registration does not inherit the waiters of the old one.
     reader: Waker,
     unblocked_writes: u32,
 }
@@ -43,7 +43,7 @@ impl Socket {
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
-        self.0.lock().expect("nobody panics with it")
+        self.0.lock().expect("no thread panics while holding the lock")
     }
 
     /// Lets `runtime` wait for the socket from now on. No write may be pending.

@@ -4,7 +4,7 @@
 //! guests' requests must not wait for that.
 
 use super::export::Peer;
-use super::link::{Link, Outlet};
+use super::link::{Link, LinkWriter};
 use rustls::crypto::CryptoProvider;
 use rustls::pki_types::pem::{self, PemObject};
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
@@ -122,7 +122,7 @@ impl TlsServer {
     }
 }
 
-impl<S: AsyncWrite + Send> Outlet for WriteHalf<S> {
+impl<S: AsyncWrite + Send> LinkWriter for WriteHalf<S> {
     fn into_socket(self: Box<Self>) -> io::Result<OwnedFd> {
         Err(io::Error::new(io::ErrorKind::Unsupported, "a TLS session cannot be handed over to another process"))
     }

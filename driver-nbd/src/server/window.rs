@@ -1,16 +1,18 @@
-//! Slow start: the way from a connection to its device. Asking for data costs a client 28 bytes, and everybody else the time and the memory
-//! to fetch it; so a connection has few reads begun until it has shown that it takes their replies.
+//! Submits a connection's requests to its device, with a slow start for reads. A read costs its client 28 bytes, but
+//! fetching the data takes time and memory from all other clients. So a connection may start only a few reads until it
+//! has shown that it consumes their replies.
 //!
-//! W1: a read is begun if those that are begun and whose replies are not written leave room for it in the window, or there are none.
-//! W2: only reads are held back. A write that waited for the client might be done long after that has given the connection up and
-//!     written something newer over another. Reads of what it changes are begun before it, whatever the window says.
-//! W3: the reader goes on meanwhile, so a client that sends all its requests before it reads a reply is not stuck.
-//! W4: a read that is longer than the whole window is begun a window's length at a time, if its reply may have several chunks. The window
-//!     doubles meanwhile, so the device sees a few requests more in a connection's life. Any other is fetched whole: after the head of its reply
-//!     an error could be told only by closing the connection.
-//! W5: a range to be cached is a read like these, but its reply has no data, and so widens nothing.
+//! W1: a read starts if it fits into the window beside the started reads whose replies are not yet written, or if there
+//!     are no such reads.
+//! W2: only reads are deferred. A deferred write might run long after its client has abandoned the connection and
+//!     written newer data over another. Deferred reads that overlap a write start before it, regardless of the window.
+//! W3: the reader continues meanwhile, so a client may send all its requests before it reads a reply.
+//! W4: a read that exceeds the whole window starts in window-sized slices, if its reply may have several chunks. The
+//!     window doubles meanwhile, so this adds only a few device requests in a connection's life. Any other read is
+//!     fetched whole, because after its reply header an error could be reported only by closing the connection.
+//! W5: a cache request counts as a read, but its reply has no data and so does not grow the window.
 
-use super::flight::{Finished, Flight, Outcome};
+use super::flight::{Finished, InFlight, Outcome};
 use super::slices::Slices;
 use crate::protocol::spec::{BLOCK_SIZE_PREFERRED, PAYLOAD_BYTES_MAX};
 use crate::protocol::{Command, ReplyStyle, Request};
@@ -18,75 +20,73 @@ use ashlar_types::{BlockDevice, BlockError, BlockOp, BlockRequest, Completions};
 use std::collections::VecDeque;
 use std::sync::{Arc, Mutex, MutexGuard};
 
-/// What the kernel's buffers take of a client that reads nothing, with room to spare (link.rs keeps ours short). Only what is written
-/// beyond this widens the window, byte for byte: it doubles with each round trip.
+/// A generous bound on what the kernel buffers for a client that reads nothing (link.rs keeps the send queue short).
+/// Only bytes written beyond this grow the window, byte for byte, so that it doubles with each round trip.
 pub(super) const BUFFERED_BYTES: u64 = 1 << 20;
 
 pub(super) struct Window {
     device: Arc<dyn BlockDevice>,
-    flight: Arc<Flight>,
-    /// The same, as the device knows it.
+    flight: Arc<InFlight>,
+    /// `flight`, as the trait object that the device takes.
     completions: Arc<dyn Completions>,
     style: ReplyStyle,
-    first_bytes: u64,
-    /// Held while the device is given a request (W2), which never blocks.
+    initial_bytes: u64,
+    /// Stays locked while a request is submitted to the device (W2), which never blocks.
     state: Mutex<State>,
 }
 
 #[derive(Default)]
 struct State {
-    /// In order of arrival. They have slots, so there are no more than those.
-    held: VecDeque<Held>,
-    begun_bytes: u64,
+    /// The deferred reads, in order of arrival. Each has a slot, which bounds their number.
+    deferred: VecDeque<DeferredRead>,
+    started_bytes: u64,
     written_bytes: u64,
     is_closed: bool,
 }
 
-/// A read, or what is not yet begun of it.
-struct Held {
+/// A read that has not started, or the remainder of a sliced read.
+struct DeferredRead {
     slot: u32,
     offset: u64,
     len: u32,
     may_fragment: bool,
-    /// If some of it is begun.
+    /// Set once the first slice has started.
     slices: Option<Arc<Slices>>,
 }
 
-/// How much of the window some replies have.
+/// The bytes of the window that a batch of replies occupies.
 #[derive(Clone, Copy, Debug, Default)]
-pub(super) struct Answered {
+pub(super) struct WindowUsage {
     read_bytes: u64,
     cached_bytes: u64,
 }
 
-impl Answered {
-    pub fn of(batch: &[Finished]) -> Answered {
-        let mut answered = Answered::default();
+impl WindowUsage {
+    pub fn of(batch: &[Finished]) -> WindowUsage {
+        let mut usage = WindowUsage::default();
         for Finished { request, outcome, .. } in batch {
             match (outcome, request.command) {
-                (Outcome::Slice(slice), _) => answered.read_bytes += u64::from(slice.len),
-                (Outcome::Device(_), Command::Read { .. }) => answered.read_bytes += request.len,
-                (Outcome::Device(_), Command::Cache) => {
-                    answered.cached_bytes += request.len.min(PAYLOAD_BYTES_MAX.into())
-                }
+                (Outcome::Slice(slice), _) => usage.read_bytes += u64::from(slice.len),
+                (Outcome::Device(_), Command::Read { .. }) => usage.read_bytes += request.len,
+                (Outcome::Device(_), Command::Cache) => usage.cached_bytes += request.len.min(PAYLOAD_BYTES_MAX.into()),
                 _ => {}
             }
         }
-        answered
+        usage
     }
 }
 
 impl Window {
-    pub fn new(device: Arc<dyn BlockDevice>, flight: Arc<Flight>, style: ReplyStyle, first_bytes: usize) -> Window {
-        let (completions, first_bytes) = (flight.clone(), first_bytes as u64);
-        Window { device, flight, completions, style, first_bytes, state: Mutex::default() }
+    pub fn new(device: Arc<dyn BlockDevice>, flight: Arc<InFlight>, style: ReplyStyle, initial_bytes: usize) -> Window {
+        let (completions, initial_bytes) = (flight.clone(), initial_bytes as u64);
+        Window { device, flight, completions, style, initial_bytes, state: Mutex::default() }
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().expect("nobody panics with it")
+        self.state.lock().expect("no thread panics while holding the lock")
     }
 
-    /// Whether it is fetched at once, however long it is (W4).
+    /// Whether the request is a read that is fetched whole, however long it is (W4).
     pub fn is_whole_read(&self, request: &Request) -> bool {
         matches!(request.command, Command::Read { .. }) && !self.style.may_fragment(request)
     }
@@ -96,16 +96,16 @@ impl Window {
         match (request.command, &op) {
             (command, &BlockOp::Read { offset, len }) => {
                 let may_fragment = command != Command::Cache && self.style.may_fragment(request);
-                state.held.push_back(Held { slot, offset, len, may_fragment, slices: None });
-                return self.go_on(&mut state);
+                state.deferred.push_back(DeferredRead { slot, offset, len, may_fragment, slices: None });
+                return self.start_deferred(&mut state);
             }
-            (Command::Write | Command::Trim | Command::WriteZeroes { .. }, _) if !state.held.is_empty() => {
-                let overlaps = |read: &Held| {
+            (Command::Write | Command::Trim | Command::WriteZeroes { .. }, _) if !state.deferred.is_empty() => {
+                let overlaps = |read: &DeferredRead| {
                     read.offset < request.offset + request.len && request.offset < read.offset + u64::from(read.len)
                 };
-                let (before, held): (VecDeque<Held>, _) = state.held.drain(..).partition(overlaps);
-                state.held = held;
-                before.iter().for_each(|read| self.begin(&mut state, read, read.len));
+                let (before, deferred): (VecDeque<DeferredRead>, _) = state.deferred.drain(..).partition(overlaps);
+                state.deferred = deferred;
+                before.iter().for_each(|read| self.start(&mut state, read, read.len));
             }
             (Command::BlockStatus { contexts, .. }, _) => {
                 if let Some(above) = contexts.oldest_snapshot(&self.style.contexts) {
@@ -117,58 +117,58 @@ impl Window {
         self.device.submit(BlockRequest { tag: slot.into(), op }, &self.completions);
     }
 
-    pub fn on_written(&self, Answered { read_bytes, cached_bytes }: Answered) {
+    pub fn on_written(&self, WindowUsage { read_bytes, cached_bytes }: WindowUsage) {
         let bytes = read_bytes + cached_bytes;
         if bytes > 0 {
             let mut state = self.state();
-            state.begun_bytes = state.begun_bytes.checked_sub(bytes).expect("W1: what is answered was begun");
+            state.started_bytes = state.started_bytes.checked_sub(bytes).expect("a read with a reply was started");
             state.written_bytes = state.written_bytes.saturating_add(read_bytes);
-            self.go_on(&mut state);
+            self.start_deferred(&mut state);
         }
     }
 
-    /// Reads that wait for the client.
-    pub fn held(&self) -> usize {
+    /// The number of reads that wait for the client to consume replies.
+    pub fn deferred(&self) -> usize {
         self.state()
-            .held
+            .deferred
             .iter()
             .filter(|read| !read.slices.as_ref().is_some_and(|slices| slices.is_at_device()))
             .count()
     }
 
-    /// Nobody writes replies any more. What is held is never read.
+    /// Cancels all deferred reads, because the writer has ended.
     pub fn close(&self) {
         let mut state = self.state();
         state.is_closed = true;
-        self.go_on(&mut state);
+        self.start_deferred(&mut state);
     }
 
-    fn go_on(&self, state: &mut State) {
-        let window = self.first_bytes.saturating_add(state.written_bytes.saturating_sub(BUFFERED_BYTES));
-        while let Some(mut read) = state.held.pop_front() {
+    fn start_deferred(&self, state: &mut State) {
+        let window = self.initial_bytes.saturating_add(state.written_bytes.saturating_sub(BUFFERED_BYTES));
+        while let Some(mut read) = state.deferred.pop_front() {
             if state.is_closed || read.slices.as_ref().is_some_and(|slices| slices.has_failed()) {
-                self.give_up(state, &read);
-            } else if state.begun_bytes + u64::from(read.len) <= window {
-                self.begin(state, &read, read.len);
-            } else if state.begun_bytes > 0 {
-                return state.held.push_front(read);
+                self.cancel(state, &read);
+            } else if state.started_bytes + u64::from(read.len) <= window {
+                self.start(state, &read, read.len);
+            } else if state.started_bytes > 0 {
+                return state.deferred.push_front(read);
             } else if let Some(len) = read.slice_len(window) {
                 read.slices.get_or_insert_with(|| Arc::new(Slices::new(self.flight.clone(), read.slot)));
-                self.begin(state, &read, len);
-                return state.held.push_front(Held {
+                self.start(state, &read, len);
+                return state.deferred.push_front(DeferredRead {
                     offset: read.offset + u64::from(len),
                     len: read.len - len,
                     ..read
                 });
             } else {
-                self.begin(state, &read, read.len);
+                self.start(state, &read, read.len);
             }
         }
     }
 
-    /// The first `len` bytes of it.
-    fn begin(&self, state: &mut State, read: &Held, len: u32) {
-        state.begun_bytes += u64::from(len);
+    /// Submits the first `len` bytes of a read to the device.
+    fn start(&self, state: &mut State, read: &DeferredRead, len: u32) {
+        state.started_bytes += u64::from(len);
         let op = BlockOp::Read { offset: read.offset, len };
         match &read.slices {
             None => self.device.submit(BlockRequest { tag: read.slot.into(), op }, &self.completions),
@@ -179,9 +179,10 @@ impl Window {
         }
     }
 
-    /// Frees its slot. Nobody hears this error: there is no writer, or an earlier one is told (L2).
-    fn give_up(&self, state: &mut State, read: &Held) {
-        state.begun_bytes += u64::from(read.len);
+    /// Fails a read in order to free its slot. The client never sees this error: either the writer has ended, or an
+    /// earlier error is reported (L2 in slices.rs).
+    fn cancel(&self, state: &mut State, read: &DeferredRead) {
+        state.started_bytes += u64::from(read.len);
         match &read.slices {
             None => self.completions.complete(read.slot.into(), Err(BlockError::ShuttingDown)),
             Some(slices) => {
@@ -192,8 +193,9 @@ impl Window {
     }
 }
 
-impl Held {
-    /// Where to cut it, if at all (W4): between two blocks, so that none is torn by a write or lost as a hole.
+impl DeferredRead {
+    /// The length of the next slice, if the read is to be sliced (W4). Slices end at block boundaries, so that no block
+    /// is torn by a write or missed as a hole.
     fn slice_len(&self, window: u64) -> Option<u32> {
         let block = u64::from(BLOCK_SIZE_PREFERRED);
         let end = self.offset.saturating_add(window.max(block)) / block * block;

@@ -1,11 +1,11 @@
-//! Replies: what is ready together leaves in one write, payloads by reference.
+//! Writes replies to the socket. Replies that are ready together go into one write, and payloads are not copied.
 
 use super::Limits;
-use super::flight::{Finished, Flight, Outcome};
-use super::pace::Pace;
-use super::reader::Ended;
+use super::flight::{Finished, InFlight, Outcome};
+use super::pace::StallTimer;
+use super::reader::StopReason;
 use super::slices::Slice;
-use super::window::{Answered, BUFFERED_BYTES, Window};
+use super::window::{BUFFERED_BYTES, Window, WindowUsage};
 use crate::protocol::{Command, Failure, ReplyStyle, Request, Run, find_runs};
 use ashlar_types::BlockReply;
 use bytes::{Bytes, BytesMut};
@@ -14,34 +14,34 @@ use std::ops::Range;
 use std::sync::Arc;
 use tokio::io::{AsyncWrite, AsyncWriteExt};
 
-/// Pieces handed to one write call; more is only a further call.
+/// The most buffers in one vectored write. More only cost another call.
 const SLICES_MAX: usize = 64;
 
-/// An arena that grew beyond this is given back: what is longer than most batches need is rarely needed twice.
-const HEADS_KEPT_BYTES: usize = 64 << 10;
+/// A header arena that has grown beyond this is freed, because an unusually large batch rarely recurs.
+const ARENA_CAPACITY_MAX: usize = 64 << 10;
 
-/// Held by the writer; tells when it ends, also if it is aborted.
-pub(super) struct WriterSide {
-    pub flight: Arc<Flight>,
+/// Held by the writer task. Dropping it signals that the writer has ended, even if the task was aborted.
+pub(super) struct WriterGuard {
+    pub flight: Arc<InFlight>,
     pub window: Arc<Window>,
 }
 
-impl Drop for WriterSide {
+impl Drop for WriterGuard {
     fn drop(&mut self) {
         self.flight.writer_is_gone();
         self.window.close();
     }
 }
 
-/// Writes replies until the reader is done and everything is answered, or the client can't be written to. `on_written` is told the
-/// bytes of reads that a device has answered.
+/// Writes replies until the reader is done and every request has its reply, or until writing fails. After each batch,
+/// `on_written` receives the bytes of its reads that the device completed.
 pub(super) async fn write_replies<W: AsyncWrite + Unpin>(
-    flight: &Flight,
+    flight: &InFlight,
     style: &ReplyStyle,
     limits: &Limits,
     socket: &mut W,
-    mut on_written: impl FnMut(Answered),
-) -> Result<(), Ended> {
+    mut on_written: impl FnMut(WindowUsage),
+) -> Result<(), StopReason> {
     let mut batch = Vec::new();
     let mut outgoing = Outgoing::default();
     loop {
@@ -49,30 +49,30 @@ pub(super) async fn write_replies<W: AsyncWrite + Unpin>(
         if batch.is_empty() {
             return Ok(());
         }
-        let answered = Answered::of(&batch);
+        let usage = WindowUsage::of(&batch);
         for finished in &mut batch {
             outgoing.push(style, finished);
         }
-        outgoing.send(flight, Pace::new(limits, &flight.writer_halts), socket).await?;
-        on_written(answered);
+        outgoing.send(flight, StallTimer::new(limits, &flight.writer_wait), socket).await?;
+        on_written(usage);
     }
 }
 
-/// Replies on their way out, in order. The heads of all of them stand in one arena.
+/// The replies to be written, in order. Their headers share one arena.
 #[derive(Default)]
 struct Outgoing {
-    heads: BytesMut,
+    headers: BytesMut,
     pieces: Vec<Piece>,
-    /// How much of `heads` is in `pieces`.
-    heads_placed: usize,
-    /// Kept only for its room.
+    /// How many bytes of `headers` are already in `pieces`.
+    headers_queued: usize,
+    /// A scratch buffer, kept to reuse its allocation.
     runs: Vec<Run>,
-    /// That the socket has ever taken.
+    /// The total bytes written to the socket.
     sent_bytes: u64,
 }
 
 enum Piece {
-    Heads(Range<usize>),
+    Header(Range<usize>),
     Payload(Bytes),
 }
 
@@ -80,20 +80,20 @@ impl Outgoing {
     fn push(&mut self, style: &ReplyStyle, finished: &mut Finished) {
         let request = finished.request;
         match std::mem::replace(&mut finished.outcome, Outcome::Device(Ok(BlockReply::Done))) {
-            Outcome::Refused(failure) => style.failure(&request, &failure, &mut self.heads),
+            Outcome::Refused(failure) => style.failure(&request, &failure, &mut self.headers),
             Outcome::Device(Err(error)) => {
-                style.failure(&request, &Failure::from_device(&error, request.command), &mut self.heads);
+                style.failure(&request, &Failure::from_device(&error, request.command), &mut self.headers);
             }
             Outcome::Device(Ok(reply)) => self.push_success(style, &request, reply),
             Outcome::Slice(Slice { offset, len, data }) => match data {
                 Ok(data) => self.push_data(style, &request, offset..offset + u64::from(len), data),
                 Err(error) if request.ends_with(offset, len) => {
-                    style.failure(&request, &Failure::from_device(&error, request.command), &mut self.heads);
+                    style.failure(&request, &Failure::from_device(&error, request.command), &mut self.headers);
                 }
-                Err(_) => {} // L2
+                Err(_) => {} // The last slice reports the error (L2 in slices.rs).
             },
         }
-        self.place_heads();
+        self.queue_headers();
     }
 
     fn push_success(&mut self, style: &ReplyStyle, request: &Request, reply: BlockReply) {
@@ -102,14 +102,14 @@ impl Outgoing {
                 self.push_data(style, request, request.offset..request.offset + request.len, data)
             }
             (Command::BlockStatus { .. }, BlockReply::Extents(extents)) => {
-                style.block_status(request, &extents, &mut self.heads);
+                style.block_status(request, &extents, &mut self.headers);
             }
             (Command::BlockStatus { .. }, BlockReply::Layers(extents)) => {
-                style.layers_status(request, &extents, &mut self.heads);
+                style.layers_status(request, &extents, &mut self.headers);
             }
-            (Command::Cache, BlockReply::Data(_)) => style.done(request, &mut self.heads),
+            (Command::Cache, BlockReply::Data(_)) => style.done(request, &mut self.headers),
             (command, BlockReply::Done) if !matches!(command, Command::Read { .. }) || request.len == 0 => {
-                style.done(request, &mut self.heads);
+                style.done(request, &mut self.headers);
             }
             (command, reply) => panic!("a device answered {command:?} with {reply:?}"),
         }
@@ -127,10 +127,10 @@ impl Outgoing {
         let (mut offset, mut data, mut piece) = (range.start, data.into_iter(), Bytes::new());
         for Run { len, is_hole } in runs.drain(..) {
             match is_hole {
-                true => style.hole(request, offset, len, &mut self.heads),
-                false => style.data_header(request, offset, len, &mut self.heads),
+                true => style.hole(request, offset, len, &mut self.headers),
+                false => style.data_header(request, offset, len, &mut self.headers),
             }
-            self.place_heads();
+            self.queue_headers();
             offset += u64::from(len);
             let mut left = len as usize;
             while left > 0 {
@@ -147,24 +147,24 @@ impl Outgoing {
         self.runs = runs;
     }
 
-    /// What was put into `heads` goes out next.
-    fn place_heads(&mut self) {
-        let new = std::mem::replace(&mut self.heads_placed, self.heads.len())..self.heads.len();
+    /// Queues the bytes that were appended to `headers` since the previous call.
+    fn queue_headers(&mut self) {
+        let new = std::mem::replace(&mut self.headers_queued, self.headers.len())..self.headers.len();
         match self.pieces.last_mut() {
             _ if new.is_empty() => {}
-            Some(Piece::Heads(last)) => last.end = new.end,
-            _ => self.pieces.push(Piece::Heads(new)),
+            Some(Piece::Header(last)) => last.end = new.end,
+            _ => self.pieces.push(Piece::Header(new)),
         }
     }
 
     async fn send<W: AsyncWrite + Unpin>(
         &mut self,
-        flight: &Flight,
-        mut pace: Pace<'_>,
+        flight: &InFlight,
+        mut timer: StallTimer<'_>,
         socket: &mut W,
-    ) -> Result<(), Ended> {
-        let mut first = 0; // the piece that is not wholly written
-        let mut skip = 0; // bytes of it that are
+    ) -> Result<(), StopReason> {
+        let mut first = 0; // The first piece that is not completely written.
+        let mut skip = 0; // The bytes of that piece that are written.
         while first < self.pieces.len() {
             let mut slices = [IoSlice::new(&[]); SLICES_MAX];
             let mut count = 0;
@@ -173,11 +173,11 @@ impl Outgoing {
                 *slice = IoSlice::new(if count == 0 { &bytes[skip..] } else { bytes });
                 count += 1;
             }
-            let mut written = pace.keep(socket.write_vectored(&slices[..count]), || flight.hold()).await??;
+            let mut written = timer.watch(socket.write_vectored(&slices[..count]), || flight.memory_use()).await??;
             if written == 0 {
                 return Err(io::Error::from(io::ErrorKind::WriteZero).into());
             }
-            pace.on_bytes(written);
+            timer.on_bytes(written);
             self.on_sent(written as u64, flight);
             while written > 0 {
                 let left = self.bytes(&self.pieces[first]).len() - skip;
@@ -190,29 +190,30 @@ impl Outgoing {
                 first += 1;
             }
         }
-        // What TLS has taken may still wait for the socket.
-        pace.keep(socket.flush(), || flight.hold()).await??;
+        // TLS may still buffer data that the socket has not accepted.
+        timer.watch(socket.flush(), || flight.memory_use()).await??;
         self.pieces.clear();
-        self.heads.clear();
-        self.heads_placed = 0;
-        if self.heads.capacity() > HEADS_KEPT_BYTES {
+        self.headers.clear();
+        self.headers_queued = 0;
+        if self.headers.capacity() > ARENA_CAPACITY_MAX {
             *self = Outgoing { sent_bytes: self.sent_bytes, ..Outgoing::default() };
         }
         Ok(())
     }
 
-    /// Also in the middle of a reply, so that a client behind a slow link does not keep its trust for long.
-    fn on_sent(&mut self, count: u64, flight: &Flight) {
+    /// Counts written bytes even in the middle of a reply, so that a client on a slow link returns its trust early (F5
+    /// in flight.rs).
+    fn on_sent(&mut self, count: u64, flight: &InFlight) {
         let before = self.sent_bytes;
         self.sent_bytes = before.saturating_add(count);
         if (before..self.sent_bytes).contains(&BUFFERED_BYTES) {
-            flight.on_replies_taken();
+            flight.on_replies_consumed();
         }
     }
 
     fn bytes<'a>(&'a self, piece: &'a Piece) -> &'a [u8] {
         match piece {
-            Piece::Heads(range) => &self.heads[range.clone()],
+            Piece::Header(range) => &self.headers[range.clone()],
             Piece::Payload(bytes) => bytes,
         }
     }
@@ -227,7 +228,7 @@ mod tests {
     use std::pin::Pin;
     use std::task::{Context, Poll};
 
-    /// Takes at most so many bytes with each write.
+    /// A socket that accepts up to `at_most` bytes in each write.
     struct Sink {
         at_most: usize,
         writes: usize,
@@ -267,9 +268,9 @@ mod tests {
         Arc::new(Accounts::new(1, 0, 0)).seat("disk").expect("the first")
     }
 
-    /// A read in pieces, a write, a refused read and block status, all completed; what the writer makes of them.
+    /// Returns the writer's output for a read in several buffers, a write, a failed read and a block status.
     fn written(at_most: usize) -> Sink {
-        let flight = Flight::new(100, 1 << 20, seat());
+        let flight = InFlight::new(100, 1 << 20, seat());
         let mut sink = Sink { at_most, writes: 0, bytes: Vec::new() };
         let style = ReplyStyle { headers: Headers::Structured, contexts: vec![Meta::Allocation] };
         let runtime = tokio::runtime::Builder::new_current_thread().enable_time().build().expect("a runtime");
@@ -294,20 +295,20 @@ mod tests {
     }
 
     #[test]
-    fn a_long_reply_leaves_no_long_arena_behind() {
+    fn an_oversized_header_arena_is_freed() {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_time().build().expect("a runtime");
-        let flight = Flight::new(1, 1 << 20, seat());
+        let flight = InFlight::new(1, 1 << 20, seat());
         let mut sink = Sink { at_most: usize::MAX / 2, writes: 0, bytes: Vec::new() };
         let mut outgoing = Outgoing::default();
-        outgoing.heads.extend_from_slice(&[0; 1 << 20]);
-        outgoing.pieces.push(Piece::Heads(0..1 << 20));
+        outgoing.headers.extend_from_slice(&[0; 1 << 20]);
+        outgoing.pieces.push(Piece::Header(0..1 << 20));
         runtime.block_on(async {
             outgoing
-                .send(&flight, Pace::new(&Limits::default(), &flight.writer_halts), &mut sink)
+                .send(&flight, StallTimer::new(&Limits::default(), &flight.writer_wait), &mut sink)
                 .await
                 .expect("the sink takes all");
         });
-        assert!(sink.bytes.len() == 1 << 20 && outgoing.heads.capacity() <= HEADS_KEPT_BYTES);
+        assert!(sink.bytes.len() == 1 << 20 && outgoing.headers.capacity() <= ARENA_CAPACITY_MAX);
     }
 
     #[test]
@@ -320,7 +321,7 @@ mod tests {
     }
 
     #[test]
-    fn writes_cut_anywhere_leave_the_same_bytes() {
+    fn short_writes_produce_the_same_bytes() {
         let whole = written(usize::MAX / 2).bytes;
         for at_most in 1..whole.len() {
             assert_eq!(written(at_most).bytes, whole, "{at_most} bytes at a time");

@@ -4,7 +4,7 @@ use super::*;
 use ashlar_types::{BlockError, Extent, LayerExtent, LayerPlace};
 
 #[test]
-fn replies_are_these_bytes() {
+fn replies_match_their_golden_bytes() {
     let read = Request { cookie: 0x0102_0304_0506_0708, command: READ, offset: 0x1000, len: 0x200 };
     let both = Request { command: status(false, 2, true), len: 0x3000, ..read };
     let one = Request { command: status(true, 1, false), ..both };
@@ -94,7 +94,7 @@ fn replies_are_these_bytes() {
 }
 
 #[test]
-fn status_of_a_shredded_range_is_cut_short() {
+fn the_status_of_a_fragmented_range_is_truncated() {
     let shreds: Vec<Extent> =
         (0..DESCRIPTORS_MAX + 9).map(|number| Extent { len: 512, allocated: number % 2 == 0, zero: false }).collect();
     let status = Request { cookie: 1, command: status(false, 1, false), offset: 0, len: u32::MAX.into() };
@@ -108,7 +108,7 @@ fn status_of_a_shredded_range_is_cut_short() {
 }
 
 #[test]
-fn the_devices_errors_have_their_numbers() {
+fn device_errors_map_to_nbd_errors() {
     let medium = BlockError::Medium { detail: "x".repeat(5000) };
     let cases = [
         (BlockError::NoSpace, Command::Write, NBD_ENOSPC),

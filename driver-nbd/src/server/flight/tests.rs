@@ -10,36 +10,36 @@ fn read(len: usize) -> Request {
     Request { cookie: 0, command: Command::Read { whole: false }, offset: 0, len: len as u64 }
 }
 
-/// So many connections of an export that has so many bytes to share.
-fn flights(count: usize, bytes: usize) -> Vec<Flight> {
+/// Creates `count` connections to an export with a shared pool of `bytes`.
+fn flights(count: usize, bytes: usize) -> Vec<InFlight> {
     let accounts = Arc::new(Accounts::new(count, bytes, bytes));
-    (0..count).map(|_| Flight::new(256, 64 * MIB, accounts.seat("disk").expect("one for each"))).collect()
+    (0..count).map(|_| InFlight::new(256, 64 * MIB, accounts.seat("disk").expect("one for each"))).collect()
 }
 
-/// The slot, if there is room now.
-fn reserve_for(flight: &Flight, request: Request) -> Option<Reserved<'_>> {
+/// Reserves a slot if there is room now.
+fn reserve_for(flight: &InFlight, request: Request) -> Option<Reserved<'_>> {
     match pin!(flight.reserve(request)).poll(&mut Context::from_waker(Waker::noop())) {
         Poll::Ready(reserved) => Some(reserved),
         Poll::Pending => None,
     }
 }
 
-fn reserve(flight: &Flight, len: usize) -> Option<Reserved<'_>> {
+fn reserve(flight: &InFlight, len: usize) -> Option<Reserved<'_>> {
     reserve_for(flight, read(len))
 }
 
 #[test]
-fn a_long_request_is_charged_to_the_pool_also_where_it_is_the_first() {
+fn a_large_request_is_charged_to_the_pool_even_on_an_idle_connection() {
     let flights = flights(100, 64 * MIB);
     let mut reserved: Vec<Reserved> = flights.iter().filter_map(|flight| reserve(flight, 32 * MIB)).collect();
     assert_eq!(reserved.len(), 2);
-    assert!(reserve(&flights[50], MIB).is_some(), "its own is left to each");
+    assert!(reserve(&flights[50], MIB).is_some(), "each connection still has its own budget");
     reserved.pop();
     assert!(reserve(&flights[70], 32 * MIB).is_some());
 }
 
 #[test]
-fn block_status_is_kept_no_longer_than_its_reply_and_charged() {
+fn block_status_extents_are_charged_and_truncated_to_fit_the_reply() {
     let flight = flights(1, MIB).remove(0);
     let contexts = ContextIds::all(&[Meta::Allocation]);
     let status = |one, len: u32| Request {
@@ -66,7 +66,7 @@ fn block_status_is_kept_no_longer_than_its_reply_and_charged() {
 }
 
 #[test]
-fn who_waited_longest_is_overtaken_by_its_own_length_at_most_and_who_gives_up_gives_back() {
+fn the_oldest_waiter_is_overtaken_by_at_most_its_length_and_cancelling_returns_memory() {
     let flights = flights(4, 8 * MIB);
     let left = || flights[0].seat.left();
     let context = &mut Context::from_waker(Waker::noop());
@@ -76,9 +76,9 @@ fn who_waited_longest_is_overtaken_by_its_own_length_at_most_and_who_gives_up_gi
         let mut short = pin!(flights[2].reserve(read(2 * MIB)));
         assert!(long.as_mut().poll(context).is_pending());
         for _ in 0..4 {
-            assert!(reserve(&flights[3], 2 * MIB).is_some(), "O3");
+            assert!(reserve(&flights[3], 2 * MIB).is_some(), "a shorter request goes first");
         }
-        assert!(short.as_mut().poll(context).is_pending(), "O1: no more overtaking, though there are 2 MiB");
+        assert!(short.as_mut().poll(context).is_pending(), "no more overtaking, though there are 2 MiB");
         drop(first);
         let Poll::Ready(reserved) = long.as_mut().poll(context) else { panic!("it waited longest") };
         assert!(short.as_mut().poll(context).is_pending());
@@ -93,20 +93,20 @@ fn who_waited_longest_is_overtaken_by_its_own_length_at_most_and_who_gives_up_gi
 }
 
 #[test]
-fn a_newcomer_does_not_wait_for_a_whole_queue_of_requests_like_its_own() {
+fn a_new_request_does_not_wait_for_a_whole_queue_of_equal_requests() {
     let flights = flights(20, 8 * MIB);
     let context = &mut Context::from_waker(Waker::noop());
     let first = reserve(&flights[0], 8 * MIB).expect("there is room");
     let mut queue: Vec<_> = flights[1..].iter().map(|flight| Box::pin(flight.reserve(read(4 * MIB)))).collect();
     assert!(queue.iter_mut().all(|waiter| waiter.as_mut().poll(context).is_pending()));
-    assert_eq!(first.hold(), Hold::Wanted);
+    assert_eq!(first.memory_use(), MemoryUse::Contended);
     drop(first);
     let polled: Vec<_> = queue.iter_mut().map(|waiter| waiter.as_mut().poll(context)).collect();
     assert_eq!((0..19).filter(|place| polled[*place].is_ready()).collect::<Vec<_>>(), [0, 18]);
 }
 
 #[test]
-fn what_a_gone_connection_has_at_the_device_is_given_back_answer_by_answer() {
+fn a_closed_connection_returns_its_memory_as_its_requests_complete() {
     let flight = Arc::new(flights(1, 8 * MIB).remove(0));
     let slots: Vec<u32> = (0..4).map(|_| reserve(&flight, 2 * MIB).expect("there is room").keep()).collect();
     assert_eq!(flight.seat.left(), 0);
@@ -118,15 +118,15 @@ fn what_a_gone_connection_has_at_the_device_is_given_back_answer_by_answer() {
     assert_eq!(flight.seat.left(), 4 * MIB);
     assert!(flight.state().ready.is_empty());
     let accounts = flight.seat.accounts();
-    assert!(accounts.seat("disk").is_none(), "A1: two are at the device");
+    assert!(accounts.seat("disk").is_none(), "the seat stays taken while two requests are at the device");
     drop(flight);
     assert!(accounts.seat("disk").is_some());
 }
 
 #[test]
-fn an_export_takes_its_part_and_leaves_the_rest() {
+fn an_export_cannot_exceed_its_share_of_the_pool() {
     let accounts = Arc::new(Accounts::new(2, 4 * MIB, 6 * MIB));
-    let flight = |export| Flight::new(256, 64 * MIB, accounts.seat(export).expect("a seat"));
+    let flight = |export| InFlight::new(256, 64 * MIB, accounts.seat(export).expect("a seat"));
     let [stuck, too, other] = [flight("stuck"), flight("stuck"), flight("other")];
     assert!(accounts.seat("stuck").is_none());
     let first = reserve(&stuck, 2 * MIB).expect("of its part");
@@ -134,14 +134,14 @@ fn an_export_takes_its_part_and_leaves_the_rest() {
     assert!(reserve(&too, 2 * MIB).is_none());
     let rest = reserve(&other, 2 * MIB).expect("not all of it is stuck's");
     assert!(reserve(&other, 2 * MIB).is_none(), "no more is shared");
-    assert_eq!(other.seat.left(), 2 * MIB, "who waits holds nothing");
+    assert_eq!(other.seat.left(), 2 * MIB, "a waiting request holds no memory");
     drop([first, second, rest]);
     assert_eq!((stuck.seat.left(), other.seat.left()), (4 * MIB, 4 * MIB));
 }
 
 #[test]
-fn who_waits_for_the_pool_goes_on_when_its_own_is_free_again() {
-    let [flight, other] = <[Flight; 2]>::try_from(flights(2, MIB)).expect("two");
+fn a_request_stops_waiting_for_the_pool_when_it_fits_the_connections_own_budget() {
+    let [flight, other] = <[InFlight; 2]>::try_from(flights(2, MIB)).expect("two");
     let _taken = reserve(&other, 2 * MIB).expect("takes what is shared");
     let own = reserve(&flight, MIB).expect("its own");
     let mut waiting = pin!(flight.reserve(read(4096)));
@@ -152,7 +152,7 @@ fn who_waits_for_the_pool_goes_on_when_its_own_is_free_again() {
 }
 
 #[test]
-fn a_client_that_has_been_at_work_is_not_hurried_when_others_wait() {
+fn an_active_client_keeps_the_longer_stall_timeout_under_contention() {
     let flights = flights(2, 8 * MIB);
     let context = &mut Context::from_waker(Waker::noop());
     let slot = reserve(&flights[0], 8 * MIB).expect("there is room").keep();
@@ -163,5 +163,5 @@ fn a_client_that_has_been_at_work_is_not_hurried_when_others_wait() {
     let second = reserve(&flights[0], 8 * MIB).expect("it has given them back");
     let mut other = pin!(flights[1].reserve(read(4 * MIB)));
     assert!(other.as_mut().poll(context).is_pending());
-    assert_eq!((second.hold(), flights[0].hold()), (Hold::Shared, Hold::Shared));
+    assert_eq!((second.memory_use(), flights[0].memory_use()), (MemoryUse::Shared, MemoryUse::Shared));
 }
