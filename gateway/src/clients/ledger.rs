@@ -1,5 +1,5 @@
-//! The account of one client's requests: rates, latencies, and what the slow ones waited for. No clock and no I/O; its size is bounded by
-//! what the client has in flight.
+//! The statistics of one client's requests: rates, latencies, and what the slow ones waited for. A ledger has no clock
+//! and does no I/O. Its size is bounded by the requests that the client has in flight.
 
 use super::Totals;
 use crate::report::{Client, Latency, SLOW_MS, SlowRequest, Traffic, Waited, Who};
@@ -8,13 +8,13 @@ use std::collections::VecDeque;
 use std::time::{Duration, Instant};
 
 const SLOW: Duration = Duration::from_millis(SLOW_MS);
-/// Figures are of the window that is being filled and the one before.
+/// Rates and latencies cover the current window and the previous one.
 const WINDOW: Duration = Duration::from_secs(5);
-/// Slow requests that are told: of those in flight, and of those that have ended.
+/// A report lists up to this many slow requests in flight, and as many completed ones.
 const SLOW_MAX: usize = 4;
-/// How long one that has ended is told.
-const SLOW_KEPT: Duration = Duration::from_secs(600);
-/// Different things that one request is seen to wait for.
+/// How long a slow request is reported after it has completed.
+const SLOW_RETENTION: Duration = Duration::from_secs(600);
+/// The most wait reasons that are recorded for one request.
 const WAITS_MAX: usize = 6;
 
 #[derive(Clone, Copy)]
@@ -24,20 +24,20 @@ enum Kind {
     Other,
 }
 
-/// `T`: whom a request is answered to.
+/// `T` identifies the caller that receives a request's completion.
 pub struct Ledger<T> {
     connected: Instant,
-    /// By key.
+    /// The requests in flight, indexed by key.
     open: Vec<Option<(Request, T)>>,
     free: Vec<usize>,
-    /// The earlier and the present one.
+    /// The previous window and the current one.
     windows: [Window; 2],
     requests: u64,
     errors: u64,
     slow_requests: u64,
-    /// With their ends, latest first.
+    /// Completed slow requests with their completion times, newest first.
     slow: VecDeque<(Request, Instant)>,
-    /// Since the metrics last took them.
+    /// The counts since the metrics last took them.
     totals: Option<Box<Totals>>,
 }
 
@@ -47,14 +47,14 @@ struct Request {
     offset: u64,
     bytes: u64,
     began: Instant,
-    /// Up to when its time is in `waited`.
-    seen: Instant,
+    /// The time up to which `waited` accounts for the request.
+    sampled_at: Instant,
     waited: Vec<(Wait, Duration)>,
 }
 
 struct Window {
     began: Instant,
-    /// By [`Kind`]: bytes and microseconds. Nothing is allocated for an idle client.
+    /// Bytes and latencies in microseconds, indexed by [`Kind`]. Nothing is allocated for an idle client.
     done: [Option<Box<(u64, Histogram)>>; 3],
 }
 
@@ -65,24 +65,24 @@ impl<T> Ledger<T> {
         Ledger { connected: now, open, free, windows, requests: 0, errors: 0, slow_requests: 0, slow, totals: None }
     }
 
-    /// Gives its key.
-    pub fn begin(&mut self, now: Instant, op: &BlockOp, asker: T) -> u64 {
+    /// Records the start of a request, and returns its key.
+    pub fn begin(&mut self, now: Instant, op: &BlockOp, caller: T) -> u64 {
         let key = self.free.pop().unwrap_or_else(|| {
             self.open.push(None);
             self.open.len() - 1
         });
-        self.open[key] = Some((Request::new(now, op), asker));
+        self.open[key] = Some((Request::new(now, op), caller));
         key as u64
     }
 
-    /// A sample, which stands for the time since the last one.
+    /// Records a sample, which attributes the time since the previous sample to `wait`.
     pub fn waits(&mut self, now: Instant, key: u64, wait: Wait) {
         let Some(Some((request, _))) = self.open.get_mut(key as usize) else { return };
-        let time = now.saturating_duration_since(std::mem::replace(&mut request.seen, now));
+        let time = now.saturating_duration_since(std::mem::replace(&mut request.sampled_at, now));
         match request.waited.iter().position(|(known, _)| *known == wait) {
             Some(index) => request.waited[index].1 += time,
             None => {
-                // The least gives way, so that what a request waits for now is always there.
+                // Evict the shortest wait, so that the current one is always listed.
                 let least = (0..request.waited.len()).min_by_key(|index| request.waited[*index].1);
                 if let Some(least) = least.filter(|_| request.waited.len() == WAITS_MAX) {
                     request.waited.remove(least);
@@ -92,13 +92,13 @@ impl<T> Ledger<T> {
         }
     }
 
-    pub fn end(&mut self, now: Instant, key: u64, is_done: bool) -> T {
-        let (request, asker) = self.open[key as usize].take().expect("a device completes each request once");
+    pub fn end(&mut self, now: Instant, key: u64, succeeded: bool) -> T {
+        let (request, caller) = self.open[key as usize].take().expect("a device completes each request once");
         self.free.push(key as usize);
         let took = now.saturating_duration_since(request.began);
         let (bytes, latencies) = &mut **self.windows[1].done[request.kind as usize].get_or_insert_default();
         let micros = took.as_micros() as u64;
-        let moved = if is_done && !matches!(request.kind, Kind::Other) { request.bytes } else { 0 };
+        let moved = if succeeded && !matches!(request.kind, Kind::Other) { request.bytes } else { 0 };
         latencies.add(micros);
         *bytes += moved;
         let totals = self.totals.get_or_insert_default();
@@ -107,15 +107,15 @@ impl<T> Ledger<T> {
             Kind::Write => totals.write.add(moved, micros),
             Kind::Other => totals.others += 1,
         }
-        totals.errors += u64::from(!is_done);
+        totals.errors += u64::from(!succeeded);
         self.requests += 1;
-        self.errors += u64::from(!is_done);
+        self.errors += u64::from(!succeeded);
         if took >= SLOW {
             self.slow_requests += 1;
             self.slow.truncate(SLOW_MAX - 1);
             self.slow.push_front((request, now));
         }
-        asker
+        caller
     }
 
     /// Takes the counts of the requests that have completed since the previous call.
@@ -127,7 +127,7 @@ impl<T> Ledger<T> {
         !self.is_idle() && self.in_flight().any(|request| now >= request.began + age)
     }
 
-    /// Bytes of the requests in flight that began no later than this, if there are any.
+    /// Sums the bytes of the in-flight requests that began no later than `then`. Returns `None` if there are none.
     pub fn backlog(&self, then: Instant) -> Option<u64> {
         self.in_flight()
             .filter(|request| request.began <= then)
@@ -136,10 +136,10 @@ impl<T> Ledger<T> {
     }
 
     pub fn is_idle(&self) -> bool {
-        self.under_way() == 0
+        self.in_flight_count() == 0
     }
 
-    pub fn under_way(&self) -> usize {
+    pub fn in_flight_count(&self) -> usize {
         self.open.len() - self.free.len()
     }
 
@@ -147,12 +147,12 @@ impl<T> Ledger<T> {
         self.open.iter().flatten().map(|(request, _)| request)
     }
 
-    /// To be asked regularly: this is what moves the window on.
+    /// Builds the client's report. It must be called regularly, because it also advances the window.
     pub fn report(&mut self, now: Instant, who: Who) -> Client {
         let mut stuck: Vec<&Request> = self.in_flight().filter(|request| now >= request.began + SLOW).collect();
         stuck.sort_by_key(|request| request.began);
         let stuck = stuck.into_iter().take(SLOW_MAX).map(|request| request.describe(now, None));
-        let ended = self.slow.iter().filter(|(_, end)| now < *end + SLOW_KEPT);
+        let ended = self.slow.iter().filter(|(_, end)| now < *end + SLOW_RETENTION);
         let slow = stuck.chain(ended.map(|(request, end)| request.describe(now, Some(*end)))).collect();
         let window = now.saturating_duration_since(self.windows[0].began).max(Duration::from_millis(1));
         let [read, write, other] = [Kind::Read, Kind::Write, Kind::Other].map(|kind| self.traffic(kind, window));
@@ -162,7 +162,7 @@ impl<T> Ledger<T> {
         Client {
             who,
             connected_seconds: now.saturating_duration_since(self.connected).as_secs(),
-            in_flight: self.under_way(),
+            in_flight: self.in_flight_count(),
             requests: self.requests,
             errors: self.errors,
             slow_requests: self.slow_requests,
@@ -214,7 +214,7 @@ impl Request {
                 (Kind::Other, "block status", *offset, *len)
             }
         };
-        Request { kind, name, offset, bytes, began: now, seen: now, waited: Vec::new() }
+        Request { kind, name, offset, bytes, began: now, sampled_at: now, waited: Vec::new() }
     }
 
     fn describe(&self, now: Instant, end: Option<Instant>) -> SlowRequest {
@@ -246,7 +246,7 @@ mod tests {
     }
 
     #[test]
-    fn rates_and_latencies_are_of_the_last_seconds_and_totals_of_all() {
+    fn rates_and_latencies_cover_recent_requests_and_totals_cover_all() {
         let at = clock();
         let mut ledger = Ledger::new(at(0));
         for n in 0..100 {
@@ -264,7 +264,7 @@ mod tests {
     }
 
     #[test]
-    fn a_slow_request_is_told_with_its_waits_in_flight_and_for_a_while_after() {
+    fn a_slow_request_is_reported_with_its_waits_in_flight_and_for_a_while_after() {
         let at = clock();
         let mut ledger = Ledger::new(at(0));
         let key = ledger.begin(at(0), &read(8192), ());
@@ -273,18 +273,18 @@ mod tests {
             ledger.waits(at(ms), key, wait);
         }
         let waited = vec![Waited { what: "QoS limit".into(), ms: 50 }, Waited { what: "osd.2".into(), ms: 120 }];
-        let told =
+        let expected =
             SlowRequest { op: "read".into(), offset: 8192, bytes: 4096, took_ms: 180, ended_seconds_ago: None, waited };
-        assert_eq!(ledger.report(at(180), Who::default()).slow, std::slice::from_ref(&told));
+        assert_eq!(ledger.report(at(180), Who::default()).slow, std::slice::from_ref(&expected));
         ledger.end(at(200), key, true);
-        let told = SlowRequest { took_ms: 200, ended_seconds_ago: Some(3), ..told };
-        assert_eq!(ledger.report(at(3200), Who::default()).slow, [told]);
+        let expected = SlowRequest { took_ms: 200, ended_seconds_ago: Some(3), ..expected };
+        assert_eq!(ledger.report(at(3200), Who::default()).slow, [expected]);
         let later = ledger.report(at(601_000), Who::default());
         assert_eq!((later.slow, later.slow_requests), (vec![], 1));
     }
 
     #[test]
-    fn of_many_slow_requests_the_oldest_in_flight_and_the_last_that_ended_are_told() {
+    fn a_report_lists_the_oldest_slow_requests_in_flight_and_the_latest_completed() {
         let at = clock();
         let mut ledger = Ledger::new(at(0));
         let keys: Vec<u64> = (0..20).map(|n| ledger.begin(at(n), &read(n), ())).collect();

@@ -1,5 +1,5 @@
-//! A gateway's clients, whatever their protocol: each one's requests pass a meter, and the metadata service is told what the meters say.
-//! Why so: docs/internals/gateway.md#meters.
+//! Meters the requests of each client of a gateway, for all protocols, and reports the figures to the metadata service.
+//! The design is explained in docs/internals/gateway.md#meters.
 
 mod ledger;
 mod totals;
@@ -17,20 +17,21 @@ use std::time::{Duration, Instant};
 use tokio::sync::Notify;
 
 const REPORT_PERIOD: Duration = Duration::from_secs(1);
-const REPORT_PATIENCE: Duration = Duration::from_secs(2);
-/// A request that is this old is asked about, this often: so each slow one is, at least once.
+const REPORT_TIMEOUT: Duration = Duration::from_secs(2);
+/// The sampling interval, and the age at which a request is sampled. So every slow request is sampled at least once.
 const SAMPLE_PERIOD: Duration = Duration::from_millis(SLOW_MS * 2 / 5);
-/// A sample looks at every request, on a thread that serves guests. More than these are sampled more rarely.
+/// A sample visits every request, on a thread that serves guests. Above this many requests, the interval grows.
 const SAMPLED_PER_PERIOD: usize = 4096;
 const PERIODS_MAX: usize = 25;
 
-/// A handle; clones are the same. A client is listed until it has gone and its last request has completed.
+/// A shared handle to the list of clients. A client is listed until it has disconnected and its last request has
+/// completed.
 #[derive(Clone, Default)]
 pub struct Clients {
     accounts: Accounts,
-    /// Those that may have requests under way. The others, of which there may be thousands, cost a sample nothing.
+    /// The clients that may have requests in flight. Sampling skips the idle ones, of which there may be thousands.
     busy: Accounts,
-    /// One has come among them. While there is none, nothing wakes the gateway for samples.
+    /// Signals that a client was added to `busy`. While that is empty, sampling does not wake the gateway.
     got_busy: Arc<Notify>,
     /// The last counts of clients that have gone, until the metrics take them.
     departed: Arc<Mutex<BTreeMap<String, Activity>>>,
@@ -45,10 +46,10 @@ pub struct Activity {
     pub in_flight: usize,
 }
 
-/// One client's.
+/// Measures the requests of one client.
 pub struct Meter {
     account: Arc<Account>,
-    /// The same, as devices know it.
+    /// `account`, as the trait object that devices take.
     completions: Arc<dyn Completions>,
     clients: Clients,
 }
@@ -61,9 +62,9 @@ struct Account {
 
 struct State {
     ledger: Ledger<(u64, Arc<dyn Completions>)>,
-    /// Where the last request went.
+    /// The device that received the last request.
     device: Option<Weak<dyn BlockDevice>>,
-    /// Whether it is among [`Clients::busy`].
+    /// Whether the client is in [`Clients::busy`].
     is_busy: bool,
 }
 
@@ -80,17 +81,17 @@ impl Clients {
         Meter { completions: account.clone(), account, clients: self.clone() }
     }
 
-    /// For a client that has one device as long as it stays.
+    /// Wraps a device in a meter, for a client that uses the same device for as long as it is connected.
     pub fn metered(&self, who: Who, device: Arc<dyn BlockDevice>) -> Arc<dyn BlockDevice> {
         Arc::new(Metered { device, meter: self.meter(who) })
     }
 
-    /// Samples and reports, until it is dropped.
+    /// Samples and reports until the future is dropped.
     pub async fn work(&self, control: &ControlClient, gateway: &str) {
         tokio::join!(self.sample(), self.report(control, gateway));
     }
 
-    /// The exports that have requests under way which began no later than this, and the bytes of their ranges.
+    /// Sums, by export, the range lengths of the in-flight requests that began no later than `then`.
     pub fn backlogs(&self, then: Instant) -> BTreeMap<String, u64> {
         let mut backlogs = BTreeMap::<String, u64>::new();
         for account in self.all() {
@@ -132,7 +133,7 @@ impl Clients {
         }
     }
 
-    /// Gives the time until the next one.
+    /// Takes one sample, and returns the time until the next.
     fn sample_at(&self, now: Instant) -> Duration {
         let (mut busy, mut requests) = (std::mem::take(&mut *lock(&self.busy)), 0);
         busy.retain(|account| {
@@ -140,9 +141,9 @@ impl Clients {
             let mut state = lock(&account.state);
             let is_busy = !state.ledger.is_idle();
             state.is_busy = is_busy;
-            requests += state.ledger.under_way();
+            requests += state.ledger.in_flight_count();
             let device = state.device.clone().filter(|_| state.ledger.has_older_than(now, SAMPLE_PERIOD));
-            // The device may answer at once.
+            // Unlock first, because the device may call back at once.
             drop(state);
             device.and_then(|device| device.upgrade()).inspect(|device| device.tell_waits());
             is_busy
@@ -160,8 +161,8 @@ impl Clients {
                 gateway: gateway.to_owned(),
                 report: Report::encode(clients.collect()),
             };
-            // An older metadata node takes none.
-            if let Err(error) = control.request_within(request, REPORT_PATIENCE).await {
+            // Older metadata nodes do not accept this report.
+            if let Err(error) = control.request_within(request, REPORT_TIMEOUT).await {
                 tracing::debug!(%error, "cannot send the client report to the metadata service");
             }
             tokio::time::sleep(REPORT_PERIOD).await;
@@ -170,7 +171,7 @@ impl Clients {
 }
 
 impl Meter {
-    fn pass(&self, device: &Arc<dyn BlockDevice>, request: BlockRequest, completions: &Arc<dyn Completions>) {
+    fn forward(&self, device: &Arc<dyn BlockDevice>, request: BlockRequest, completions: &Arc<dyn Completions>) {
         device.submit(self.begin(device, request, completions), &self.completions);
     }
 
@@ -199,7 +200,7 @@ impl Meter {
 
 impl ashlar_driver_iscsi::Tap for Meter {
     fn submit(&self, device: &Arc<dyn BlockDevice>, request: BlockRequest, completions: &Arc<dyn Completions>) {
-        self.pass(device, request, completions);
+        self.forward(device, request, completions);
     }
 }
 
@@ -213,7 +214,7 @@ impl BlockDevice for Metered {
     }
 
     fn submit(&self, request: BlockRequest, completions: &Arc<dyn Completions>) {
-        self.meter.pass(&self.device, request, completions);
+        self.meter.forward(&self.device, request, completions);
     }
 
     fn submit_changes(&self, above: ashlar_types::LayerId, request: BlockRequest, completions: &Arc<dyn Completions>) {
@@ -229,7 +230,7 @@ impl Account {
         if completed.is_some() || !ledger.is_idle() {
             let activity = exports.entry(self.who.export.clone()).or_default();
             activity.completed.merge(&completed.unwrap_or_default());
-            activity.in_flight += ledger.under_way();
+            activity.in_flight += ledger.in_flight_count();
         }
     }
 }
@@ -242,9 +243,9 @@ impl Drop for Account {
 
 impl Completions for Account {
     fn complete(&self, key: u64, result: Result<BlockReply, BlockError>) {
-        // A comparison that finds a difference has done what it was asked.
-        let is_done = matches!(result, Ok(_) | Err(BlockError::Differs { .. }));
-        let (tag, completions) = lock(&self.state).ledger.end(Instant::now(), key, is_done);
+        // A miscompare is a valid result of compare-and-write, so it does not count as an error.
+        let succeeded = matches!(result, Ok(_) | Err(BlockError::Differs { .. }));
+        let (tag, completions) = lock(&self.state).ledger.end(Instant::now(), key, succeeded);
         completions.complete(tag, result);
     }
 
@@ -262,11 +263,11 @@ mod tests {
     use super::*;
     use ashlar_types::BlockOp;
 
-    /// A device that keeps what it is given.
+    /// A device that stores its requests without completing them.
     #[derive(Default)]
-    struct Keeper(Mutex<Vec<(u64, Arc<dyn Completions>)>>);
+    struct StalledDevice(Mutex<Vec<(u64, Arc<dyn Completions>)>>);
 
-    impl BlockDevice for Keeper {
+    impl BlockDevice for StalledDevice {
         fn info(&self) -> DeviceInfo {
             DeviceInfo { size: 0, read_only: true, description: String::new() }
         }
@@ -276,15 +277,15 @@ mod tests {
         }
     }
 
-    impl Completions for Keeper {
+    impl Completions for StalledDevice {
         fn complete(&self, _: u64, _: Result<BlockReply, BlockError>) {}
     }
 
     #[test]
     fn very_many_requests_are_sampled_more_rarely() {
-        let (clients, keeper) = (Clients::default(), Arc::new(Keeper::default()));
-        let device = clients.metered(Who::default(), keeper.clone());
-        let completions: Arc<dyn Completions> = keeper;
+        let (clients, stalled) = (Clients::default(), Arc::new(StalledDevice::default()));
+        let device = clients.metered(Who::default(), stalled.clone());
+        let completions: Arc<dyn Completions> = stalled;
         let pauses = [0, SAMPLED_PER_PERIOD, 1, PERIODS_MAX * SAMPLED_PER_PERIOD].map(|more| {
             (0..more).for_each(|_| device.submit(BlockRequest { tag: 0, op: BlockOp::Flush }, &completions));
             clients.sample_at(Instant::now()).as_millis()
@@ -293,10 +294,10 @@ mod tests {
     }
 
     #[test]
-    fn only_clients_with_requests_under_way_are_sampled() {
-        let (clients, keeper) = (Clients::default(), Arc::new(Keeper::default()));
-        let devices: Vec<_> = (0..3).map(|_| clients.metered(Who::default(), keeper.clone())).collect();
-        let completions: Arc<dyn Completions> = keeper.clone();
+    fn only_clients_with_requests_in_flight_are_sampled() {
+        let (clients, stalled) = (Clients::default(), Arc::new(StalledDevice::default()));
+        let devices: Vec<_> = (0..3).map(|_| clients.metered(Who::default(), stalled.clone())).collect();
+        let completions: Arc<dyn Completions> = stalled.clone();
         let sampled = || {
             clients.sample_at(Instant::now());
             lock(&clients.busy).len()
@@ -304,7 +305,7 @@ mod tests {
         for _ in 0..2 {
             (0..2).for_each(|tag| devices[1].submit(BlockRequest { tag, op: BlockOp::Flush }, &completions));
             assert_eq!([sampled(), sampled()], [1, 1]);
-            lock(&keeper.0).drain(..).for_each(|(tag, to)| to.complete(tag, Ok(BlockReply::Done)));
+            lock(&stalled.0).drain(..).for_each(|(tag, to)| to.complete(tag, Ok(BlockReply::Done)));
             assert_eq!(sampled(), 0);
         }
     }

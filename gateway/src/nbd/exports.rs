@@ -3,7 +3,7 @@
 
 use super::clearances::{Clearance, Clearances};
 use super::in_use::InUse;
-use super::pieces::InPieces;
+use super::pieces::ZeroSplitter;
 use crate::clients::Clients;
 use crate::report::Who;
 use ashlar_client::{Gateway, OpenError, OpenVolume};
@@ -82,7 +82,7 @@ impl Volumes {
         let (export, tls) = (volume.name().to_string(), peer.tls.is_some());
         let device = self.clients.metered(
             Who { export, protocol: "nbd".into(), peer: peer.to_string(), tls },
-            Arc::new(InPieces(volume.clone())),
+            Arc::new(ZeroSplitter(volume.clone())),
         );
         self.in_use.add(&volume);
         let (gateway, in_use) = (self.gateway.clone(), self.in_use.clone());

@@ -1,7 +1,9 @@
-//! Zeroes that keep their space, in pieces. A limit lets a request of any length go on when nothing is owed, and only NBD has requests that
-//! write gigabytes: whole, they would be written at full speed.
+//! Splits large write-zeroes requests that allocate space, so that QoS limits apply to them. The limiter admits a
+//! request of any length when it has no debt, so an unsplit request would run at full speed. Only NBD has requests that
+//! write gigabytes.
 //!
-//! All pieces are submitted at once. One that was kept back here could land on what its client has written since over another connection.
+//! All pieces are submitted at once. A piece that was delayed here could overwrite data that its client has since
+//! written over another connection.
 
 use ashlar_client::OpenVolume;
 use ashlar_types::qos::Limits;
@@ -10,14 +12,14 @@ use ashlar_types::{
 };
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-/// As the longest write.
+/// The size of the largest NBD write.
 const PIECE_BYTES: u64 = 32 << 20;
-/// Bounds what a request takes in the volume's queue. Beyond 2 GiB, the most that QEMU asks for, pieces get longer.
+/// Bounds one request's entries in the volume's queue. Above 2 GiB, the most that QEMU requests, pieces get longer.
 const PIECES_MAX: u64 = 64;
 
-pub struct InPieces(pub Arc<OpenVolume>);
+pub struct ZeroSplitter(pub Arc<OpenVolume>);
 
-impl InPieces {
+impl ZeroSplitter {
     fn is_limited(&self) -> bool {
         let terms = self.0.terms();
         let terms = terms.borrow();
@@ -25,7 +27,7 @@ impl InPieces {
     }
 }
 
-impl BlockDevice for InPieces {
+impl BlockDevice for ZeroSplitter {
     fn info(&self) -> DeviceInfo {
         self.0.info()
     }
@@ -45,7 +47,7 @@ impl BlockDevice for InPieces {
         let count = len.div_ceil(piece_bytes);
         let state = Mutex::new(State { left: count, error: None });
         let whole: Arc<dyn Completions> =
-            Arc::new(Whole { tag: request.tag, last: count - 1, completions: completions.clone(), state });
+            Arc::new(SplitRequest { tag: request.tag, last: count - 1, completions: completions.clone(), state });
         for tag in 0..count {
             let done = tag * piece_bytes;
             let op =
@@ -63,9 +65,9 @@ impl BlockDevice for InPieces {
     }
 }
 
-struct Whole {
+struct SplitRequest {
     tag: u64,
-    /// The piece that speaks for all of what they wait for.
+    /// The tag of the last piece, whose wait reason is reported for the whole request.
     last: u64,
     completions: Arc<dyn Completions>,
     state: Mutex<State>,
@@ -73,17 +75,17 @@ struct Whole {
 
 struct State {
     left: u64,
-    /// The first.
+    /// The first error of any piece.
     error: Option<BlockError>,
 }
 
-impl Whole {
+impl SplitRequest {
     fn state(&self) -> MutexGuard<'_, State> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-impl Completions for Whole {
+impl Completions for SplitRequest {
     fn complete(&self, _: u64, result: Result<BlockReply, BlockError>) {
         let mut state = self.state();
         state.left -= 1;
