@@ -1,97 +1,101 @@
-//! What a linked clone reads where none of its layers was ever written: the same place of its base
-//! (docs/internals/replication.md#layers-and-jobs), which is another disk to this core. It asks its shell for it, and
-//! goes on with the part when it has come.
-//! B1: a base never changes, so what it has may be fetched after the clone's own answer; what counts is the moment of that one.
-//! B2: beyond the end of its base a clone reads as zeroes.
-//! B3: a base that is gone ([`BlockError::Fenced`]) was needed no more when it went: the clone was flattened, and its PGs refuse who doesn't know
-//! that. So the clone's own PG is asked again, once.
-//! B4: where the clone is expected to have nothing (hint.rs), the base is asked at the same time as the clone's PG: a guess. By B1 it may be. What it gives
-//! counts only for what that PG then calls unwritten; what the PG has itself wins, whichever came first. A guess that fails says nothing: the base is
-//! asked again when it is needed, so that B3 is about an answer that was asked for after the clone's own.
-//! B5: a guess ends with its part, so there are at most as many as parts under way, of [`GUESS_BYTES_MAX`] each.
+//! Reads a linked clone's unwritten ranges from the same offsets of its base, the clone's parent
+//! (docs/internals/replication.md#layers-and-jobs). To this core the base is another disk: the shell reads it, and the
+//! part continues when the result arrives.
+//!
+//! B1: a base never changes, so it may be read after the clone's own reply. That reply fixes the time of the read.
+//! B2: beyond the end of its base, a clone reads as zeroes.
+//! B3: a base is gone ([`BlockError::Fenced`]) only when it is no longer needed: the clone was flattened, and its PGs
+//!     refuse sessions that do not know this. So the part is retried once at the clone's own PG.
+//! B4: where the clone is probably unwritten (hint.rs), the base is prefetched in parallel with the read from the
+//!     clone's PG, which B1 allows. The prefetch is used only for ranges that the PG reports as unwritten, whichever
+//!     reply arrives first. A failed prefetch is ignored and the base is read again if needed, so that B3 applies only
+//!     to a read that was issued after the clone's own reply.
+//! B5: a prefetch ends with its part, so there is at most one, of up to [`PREFETCH_BYTES_MAX`], per part in flight.
 
 use super::ClientAction;
 use super::data::{join_extents, zeroes};
 use super::hint::Hints;
 use super::layers::{below, in_no_layer, join_layers};
-use super::part::{Part, PartOutput, Wanted};
+use super::part::{Part, PartOutput, ReadKind};
 use ashlar_types::control::BaseLayer;
 use ashlar_types::{BLOCK_BYTES, BlockError, BlockOp, BlockReply, CHUNK_BYTES, Extent, OpNumber};
 use ashlar_wire::IoKind;
 use bytes::{Bytes, BytesMut};
 use std::collections::BTreeMap;
 
-/// A longer part waits for the clone's own answer: of much data the way is the smaller share, and what is fetched in vain the larger.
-const GUESS_BYTES_MAX: u32 = 128 << 10;
+/// A longer part waits for the clone's own reply. For large reads the round trip matters less, and a wasted prefetch
+/// costs more.
+const PREFETCH_BYTES_MAX: u32 = 128 << 10;
 
-/// A stretch of what a part reads.
+/// A range of a reading part, which comes either from the clone or from its base.
 #[derive(Debug)]
-pub(super) enum Stretch {
+pub(super) enum Segment {
     Own(PartOutput),
-    /// Unwritten: so many bytes from there in the chunk.
+    /// An unwritten range. `offset` is relative to the chunk.
     Base {
         offset: u32,
         len: u32,
     },
 }
 
-/// A part that is complete.
+/// The result for a part whose reads from the base have all completed.
 #[derive(Debug)]
 pub(super) enum Fetched {
-    /// One that reads.
+    /// A reading part with its complete output.
     Read(Part, Result<PartOutput, BlockError>),
-    /// What the base has in the blocks that a write covers partly, whole and in order.
+    /// The base's whole blocks, in order, for those that a write covers only partly.
     Write(OpNumber, Result<Vec<Bytes>, BlockError>),
 }
 
 #[derive(Debug)]
-enum Asker {
+enum Requester {
     Read(Part),
     Write(OpNumber),
 }
 
-/// A part that waits for answers of the base.
+/// A part that waits for replies from the base.
 #[derive(Debug)]
-struct Waiting {
-    asker: Asker,
-    /// In order; `None` where the answer is missing.
+struct WaitingPart {
+    requester: Requester,
+    /// The output of each segment, in order; `None` while its reply is outstanding.
     outputs: Vec<Option<PartOutput>>,
     error: Option<BlockError>,
 }
 
-/// A question to the base.
+/// An outstanding request to the base.
 #[derive(Debug)]
-struct Question {
-    /// Of the part that waits.
+struct BaseRequest {
+    /// The key of the waiting part.
     waiting: u64,
-    place: usize,
-    /// Bytes asked for, and those that belong to the answer beyond the end of the base (B2).
+    index: usize,
+    /// The bytes requested (`inside`), and those to append beyond the end of the base (`beyond`, B2).
     inside: u32,
     beyond: u32,
 }
 
-/// What the base was asked for together with the clone (B4).
+/// A speculative read of the base, issued together with the read of the clone (B4).
 #[derive(Debug)]
-struct Guess {
+struct Prefetch {
     chunk: u64,
     offset: u32,
     len: u32,
     /// Bytes beyond the end of the base (B2).
     beyond: u32,
-    state: GuessState,
+    state: PrefetchState,
 }
 
 #[derive(Debug)]
-enum GuessState {
+enum PrefetchState {
     /// Neither the clone nor the base has answered.
-    Asked,
-    /// All of it.
+    Pending,
+    /// The data of the whole range.
     Fetched(Vec<Bytes>),
     Failed,
-    /// The clone needs it: the stretches of the part that waits, by place, first byte in the chunk and length.
+    /// The clone has replied and needs the data. Each segment of the waiting part is given as its index, its offset in
+    /// the chunk and its length.
     Needed {
         waiting: u64,
-        stretches: Vec<(usize, u32, u32)>,
+        segments: Vec<(usize, u32, u32)>,
     },
 }
 
@@ -99,30 +103,30 @@ enum GuessState {
 pub(super) struct Base {
     layer: Option<BaseLayer>,
     next_key: u64,
-    waiting: BTreeMap<u64, Waiting>,
-    questions: BTreeMap<u64, Question>,
-    guesses: BTreeMap<u64, Guess>,
+    waiting: BTreeMap<u64, WaitingPart>,
+    requests: BTreeMap<u64, BaseRequest>,
+    prefetches: BTreeMap<u64, Prefetch>,
     hints: Hints,
 }
 
 impl Base {
     pub(super) fn new(layer: Option<BaseLayer>) -> Base {
-        let (waiting, questions, guesses) = Default::default();
-        Base { layer, next_key: 0, waiting, questions, guesses, hints: Hints::default() }
+        let (waiting, requests, prefetches) = Default::default();
+        Base { layer, next_key: 0, waiting, requests, prefetches, hints: Hints::default() }
     }
 
-    /// Nobody waits any more; answers that still come are for nobody.
+    /// Forgets all waiting parts. Replies that arrive later are ignored.
     pub(super) fn clear(&mut self) {
         self.waiting.clear();
-        self.questions.clear();
-        self.guesses.clear();
+        self.requests.clear();
+        self.prefetches.clear();
         self.hints.clear();
     }
 
-    /// The volume stands on something else from now on. Gives the parts that were reading the old base.
+    /// Switches to another base, and returns the parts that were reading the old one.
     pub(super) fn replace(&mut self, layer: Option<BaseLayer>) -> Vec<Part> {
         let old = std::mem::replace(self, Base { next_key: self.next_key, ..Base::new(layer) });
-        let read = |waiting: Waiting| if let Asker::Read(part) = waiting.asker { Some(part) } else { None };
+        let read = |waiting: WaitingPart| if let Requester::Read(part) = waiting.requester { Some(part) } else { None };
         old.waiting.into_values().filter_map(read).collect()
     }
 
@@ -131,10 +135,10 @@ impl Base {
         self.next_key
     }
 
-    /// A part is about to be sent: asks the base too, if the clone is expected to have nothing there (B4).
-    pub(super) fn guess(&mut self, part: &mut Part, actions: &mut Vec<ClientAction>) {
-        let may_guess = part.kind == IoKind::Read && part.guess.is_none() && !part.lost_base;
-        if !may_guess || part.len > GUESS_BYTES_MAX || !self.hints.expects_nothing(part.chunk) {
+    /// Starts a prefetch for a part that is about to be sent, if the clone is probably unwritten there (B4).
+    pub(super) fn prefetch(&mut self, part: &mut Part, actions: &mut Vec<ClientAction>) {
+        let may_prefetch = part.kind == IoKind::Read && part.prefetch.is_none() && !part.lost_base;
+        if !may_prefetch || part.len > PREFETCH_BYTES_MAX || !self.hints.expects_nothing(part.chunk) {
             return;
         }
         let (chunk, offset, len) = (u64::from(part.chunk.0), part.offset, part.len);
@@ -143,62 +147,63 @@ impl Base {
             return;
         }
         let key = self.key();
-        self.guesses.insert(key, Guess { chunk, offset, len, beyond: len - inside, state: GuessState::Asked });
-        part.guess = Some(key);
+        self.prefetches
+            .insert(key, Prefetch { chunk, offset, len, beyond: len - inside, state: PrefetchState::Pending });
+        part.prefetch = Some(key);
         actions.push(ClientAction::ReadBase { key, op: BlockOp::Read { offset: at, len: inside } });
     }
 
-    /// A part has its answer from the clone alone.
-    pub(super) fn on_own(&mut self, part: &mut Part, is_done: bool) {
+    /// Records that the clone answered a part without needing the base.
+    pub(super) fn on_clone_reply(&mut self, part: &mut Part, succeeded: bool) {
         if self.layer.is_none() || part.kind != IoKind::Read {
             return;
         }
-        let guess = part.guess.take().and_then(|key| self.guesses.remove(&key));
-        if is_done {
-            self.hints.learn(part.chunk, false, guess.is_some());
+        let prefetch = part.prefetch.take().and_then(|key| self.prefetches.remove(&key));
+        if succeeded {
+            self.hints.learn(part.chunk, false, prefetch.is_some());
         }
     }
 
-    /// Completes a part that reads: now, or when the base has answered.
+    /// Completes a reading part, either now or when the base has replied.
     pub(super) fn complete(
         &mut self,
         mut part: Part,
-        stretches: Vec<Stretch>,
+        segments: Vec<Segment>,
         actions: &mut Vec<ClientAction>,
     ) -> Option<Fetched> {
-        let (key, chunk, wanted) = (self.key(), u64::from(part.chunk.0), part.wanted());
-        let guess = part.guess.take().and_then(|guess| self.guesses.remove_entry(&guess));
+        let (key, chunk, read_kind) = (self.key(), u64::from(part.chunk.0), part.read_kind());
+        let prefetch = part.prefetch.take().and_then(|prefetch| self.prefetches.remove_entry(&prefetch));
         if part.kind == IoKind::Read {
-            self.hints.learn(part.chunk, true, guess.is_some());
+            self.hints.learn(part.chunk, true, prefetch.is_some());
         }
-        let mut outputs = Vec::with_capacity(stretches.len());
+        let mut outputs = Vec::with_capacity(segments.len());
         let mut needed = Vec::new();
-        for (place, stretch) in stretches.into_iter().enumerate() {
-            let (offset, len) = match stretch {
-                Stretch::Own(output) => {
+        for (index, segment) in segments.into_iter().enumerate() {
+            let (offset, len) = match segment {
+                Segment::Own(output) => {
                     outputs.push(Some(output));
                     continue;
                 }
-                Stretch::Base { offset, len } => (offset, len),
+                Segment::Base { offset, len } => (offset, len),
             };
-            outputs.push(match guess.as_ref().map(|(_, guess)| (guess.offset, &guess.state)) {
-                Some((start, GuessState::Fetched(pieces))) => {
+            outputs.push(match prefetch.as_ref().map(|(_, prefetch)| (prefetch.offset, &prefetch.state)) {
+                Some((start, PrefetchState::Fetched(pieces))) => {
                     Some(PartOutput::Data(slice(pieces, offset - start, len)))
                 }
-                Some((_, GuessState::Asked)) => {
-                    needed.push((place, offset, len));
+                Some((_, PrefetchState::Pending)) => {
+                    needed.push((index, offset, len));
                     None
                 }
-                _ => self.ask((key, place), wanted, (chunk, offset, len), actions),
+                _ => self.request((key, index), read_kind, (chunk, offset, len), actions),
             });
         }
-        if let Some((guess_key, guess)) = guess
+        if let Some((prefetch_key, prefetch)) = prefetch
             && !needed.is_empty()
         {
-            let state = GuessState::Needed { waiting: key, stretches: needed };
-            self.guesses.insert(guess_key, Guess { state, ..guess });
+            let state = PrefetchState::Needed { waiting: key, segments: needed };
+            self.prefetches.insert(prefetch_key, Prefetch { state, ..prefetch });
         }
-        self.wait(key, Waiting { asker: Asker::Read(part), outputs, error: None })
+        self.wait(key, WaitingPart { requester: Requester::Read(part), outputs, error: None })
     }
 
     /// Gets the blocks that a write covers only partly, or that it compares.
@@ -210,43 +215,43 @@ impl Base {
             _ => partly_covered(part.offset, part.len),
         };
         for block in blocks {
-            let place = outputs.len();
-            outputs.push(self.ask((key, place), Wanted::Data, (chunk, block, BLOCK_BYTES), actions));
+            let index = outputs.len();
+            outputs.push(self.request((key, index), ReadKind::Data, (chunk, block, BLOCK_BYTES), actions));
         }
-        self.wait(key, Waiting { asker: Asker::Write(number), outputs, error: None })
+        self.wait(key, WaitingPart { requester: Requester::Write(number), outputs, error: None })
     }
 
-    /// Where that begins in the base, and how many bytes of it the base has (B2).
+    /// Returns a range's offset in the base, and how many of its bytes lie inside the base (B2).
     fn inside(&self, chunk: u64, offset: u32, len: u32) -> (u64, u32) {
         let size = self.layer.map_or(0, |layer| layer.size);
         let at = chunk * u64::from(CHUNK_BYTES) + u64::from(offset);
         (at, u32::try_from(size.saturating_sub(at)).unwrap_or(u32::MAX).min(len))
     }
 
-    /// What the base has there, if that is known without asking.
-    fn ask(
+    /// Requests a range from the base, or returns the output at once if the range lies beyond the base's end.
+    fn request(
         &mut self,
-        (waiting, place): (u64, usize),
-        wanted: Wanted,
+        (waiting, index): (u64, usize),
+        read_kind: ReadKind,
         (chunk, offset, len): (u64, u32, u32),
         actions: &mut Vec<ClientAction>,
     ) -> Option<PartOutput> {
         let (at, inside) = self.inside(chunk, offset, len);
         if inside == 0 {
-            return Some(nothing(wanted, len));
+            return Some(zero_output(read_kind, len));
         }
         let key = self.key();
-        self.questions.insert(key, Question { waiting, place, inside, beyond: len - inside });
-        let op = match wanted {
-            Wanted::Data => BlockOp::Read { offset: at, len: inside },
-            Wanted::Extents => BlockOp::Extents { offset: at, len: u64::from(inside) },
-            Wanted::Layers => BlockOp::Layers { offset: at, len: u64::from(inside), with_base: true },
+        self.requests.insert(key, BaseRequest { waiting, index, inside, beyond: len - inside });
+        let op = match read_kind {
+            ReadKind::Data => BlockOp::Read { offset: at, len: inside },
+            ReadKind::Extents => BlockOp::Extents { offset: at, len: u64::from(inside) },
+            ReadKind::Layers => BlockOp::Layers { offset: at, len: u64::from(inside), with_base: true },
         };
         actions.push(ClientAction::ReadBase { key, op });
         None
     }
 
-    fn wait(&mut self, key: u64, waiting: Waiting) -> Option<Fetched> {
+    fn wait(&mut self, key: u64, waiting: WaitingPart) -> Option<Fetched> {
         if waiting.outputs.iter().any(Option::is_none) {
             self.waiting.insert(key, waiting);
             return None;
@@ -254,17 +259,17 @@ impl Base {
         Some(waiting.finish())
     }
 
-    /// The base has answered. Gives the part that this completes.
-    pub(super) fn on_answer(
+    /// Handles a reply from the base, and returns the part that it completes, if any.
+    pub(super) fn on_reply(
         &mut self,
         key: u64,
         result: Result<BlockReply, BlockError>,
         actions: &mut Vec<ClientAction>,
     ) -> Option<Fetched> {
-        if self.guesses.contains_key(&key) {
-            return self.on_guessed(key, result, actions);
+        if self.prefetches.contains_key(&key) {
+            return self.on_prefetched(key, result, actions);
         }
-        let Question { waiting: of, place, inside, beyond } = self.questions.remove(&key)?;
+        let BaseRequest { waiting: of, index, inside, beyond } = self.requests.remove(&key)?;
         let waiting = self.waiting.get_mut(&of)?;
         let output = match result {
             Ok(BlockReply::Data(mut pieces)) => {
@@ -274,11 +279,11 @@ impl Base {
                 PartOutput::Data(pieces)
             }
             Ok(BlockReply::Extents(mut extents)) => {
-                // Of what it doesn't say, that there may be data is never wrong.
-                let said = extents.iter().map(|extent| extent.len).sum::<u64>();
-                let unsaid = u64::from(inside).saturating_sub(said);
-                if unsaid > 0 {
-                    extents.push(Extent { len: unsaid, allocated: true, zero: false });
+                // It is always safe to report the undescribed rest as allocated.
+                let described = extents.iter().map(|extent| extent.len).sum::<u64>();
+                let undescribed = u64::from(inside).saturating_sub(described);
+                if undescribed > 0 {
+                    extents.push(Extent { len: undescribed, allocated: true, zero: false });
                 }
                 if beyond > 0 {
                     extents.push(hole(beyond));
@@ -286,15 +291,15 @@ impl Base {
                 PartOutput::Extents(extents)
             }
             Ok(BlockReply::Layers(mut extents)) => {
-                let said = extents.iter().map(|extent| extent.len).sum::<u64>();
-                if said < u64::from(inside) {
+                let described = extents.iter().map(|extent| extent.len).sum::<u64>();
+                if described < u64::from(inside) {
                     let detail = "the clone's parent reported the status of fewer bytes than requested".to_owned();
                     waiting.error.get_or_insert(BlockError::Medium { detail });
                 }
                 if beyond > 0 {
                     extents.push(in_no_layer(beyond.into()));
                 }
-                let above = if let Asker::Read(part) = &waiting.asker { part.layers_above } else { 0 };
+                let above = if let Requester::Read(part) = &waiting.requester { part.layers_above } else { 0 };
                 PartOutput::Layers { extents: below(above, extents), next: None }
             }
             Ok(BlockReply::Done | BlockReply::Filled { .. }) => unreachable!("a base is only read"),
@@ -303,7 +308,7 @@ impl Base {
                 PartOutput::Done
             }
         };
-        waiting.outputs[place] = Some(output);
+        waiting.outputs[index] = Some(output);
         self.finish_if_complete(of)
     }
 
@@ -311,35 +316,35 @@ impl Base {
         if self.waiting.get(&key)?.outputs.iter().any(Option::is_none) {
             return None;
         }
-        self.waiting.remove(&key).map(Waiting::finish)
+        self.waiting.remove(&key).map(WaitingPart::finish)
     }
 
-    /// The base has answered a guess.
-    fn on_guessed(
+    /// Handles the base's reply to a prefetch.
+    fn on_prefetched(
         &mut self,
         key: u64,
         result: Result<BlockReply, BlockError>,
         actions: &mut Vec<ClientAction>,
     ) -> Option<Fetched> {
-        let guess = self.guesses.get_mut(&key)?;
-        let fetched = guess.fetched(result);
-        let (start, chunk) = (guess.offset, guess.chunk);
-        match &mut guess.state {
-            GuessState::Asked => {
-                guess.state = fetched.map_or(GuessState::Failed, GuessState::Fetched);
+        let prefetch = self.prefetches.get_mut(&key)?;
+        let fetched = prefetch.fetched(result);
+        let (start, chunk) = (prefetch.offset, prefetch.chunk);
+        match &mut prefetch.state {
+            PrefetchState::Pending => {
+                prefetch.state = fetched.map_or(PrefetchState::Failed, PrefetchState::Fetched);
                 None
             }
-            GuessState::Fetched(_) | GuessState::Failed => None,
-            GuessState::Needed { waiting, stretches } => {
-                let (waiting, stretches) = (*waiting, std::mem::take(stretches));
-                self.guesses.remove(&key);
-                for (place, offset, len) in stretches {
+            PrefetchState::Fetched(_) | PrefetchState::Failed => None,
+            PrefetchState::Needed { waiting, segments } => {
+                let (waiting, segments) = (*waiting, std::mem::take(segments));
+                self.prefetches.remove(&key);
+                for (index, offset, len) in segments {
                     let output = match &fetched {
                         Some(pieces) => Some(PartOutput::Data(slice(pieces, offset - start, len))),
-                        None => self.ask((waiting, place), Wanted::Data, (chunk, offset, len), actions),
+                        None => self.request((waiting, index), ReadKind::Data, (chunk, offset, len), actions),
                     };
                     if let Some(waiting) = self.waiting.get_mut(&waiting) {
-                        waiting.outputs[place] = output;
+                        waiting.outputs[index] = output;
                     }
                 }
                 self.finish_if_complete(waiting)
@@ -348,8 +353,8 @@ impl Base {
     }
 }
 
-impl Guess {
-    /// All that was asked for, and the zeroes beyond the end of the base; `None`: it failed.
+impl Prefetch {
+    /// Returns the whole range, padded with zeroes beyond the end of the base, or `None` if the read failed.
     fn fetched(&self, result: Result<BlockReply, BlockError>) -> Option<Vec<Bytes>> {
         let Ok(BlockReply::Data(mut pieces)) = result else { return None };
         if self.beyond > 0 {
@@ -360,19 +365,19 @@ impl Guess {
     }
 }
 
-impl Waiting {
+impl WaitingPart {
     fn finish(self) -> Fetched {
         let outputs = self.outputs.into_iter().flatten();
-        match (self.asker, self.error) {
-            (Asker::Read(part), Some(error)) => Fetched::Read(part, Err(error)),
-            (Asker::Write(number), Some(error)) => Fetched::Write(number, Err(error)),
-            (Asker::Read(part), None) => Fetched::Read(part, Ok(join(outputs))),
-            (Asker::Write(number), None) => Fetched::Write(number, Ok(outputs.map(whole_block).collect())),
+        match (self.requester, self.error) {
+            (Requester::Read(part), Some(error)) => Fetched::Read(part, Err(error)),
+            (Requester::Write(number), Some(error)) => Fetched::Write(number, Err(error)),
+            (Requester::Read(part), None) => Fetched::Read(part, Ok(join(outputs))),
+            (Requester::Write(number), None) => Fetched::Write(number, Ok(outputs.map(whole_block).collect())),
         }
     }
 }
 
-/// The first bytes of the blocks that a write covers only partly, in order.
+/// The offsets of the blocks that a write covers only partly, in order.
 fn partly_covered(offset: u32, len: u32) -> Vec<u32> {
     let block = |at: u32| at - at % BLOCK_BYTES;
     let mut blocks = Vec::new();
@@ -386,11 +391,11 @@ fn partly_covered(offset: u32, len: u32) -> Vec<u32> {
     blocks
 }
 
-fn nothing(wanted: Wanted, len: u32) -> PartOutput {
-    match wanted {
-        Wanted::Data => PartOutput::Data(vec![zeroes(len)]),
-        Wanted::Extents => PartOutput::Extents(vec![hole(len)]),
-        Wanted::Layers => PartOutput::Layers { extents: vec![in_no_layer(len.into())], next: None },
+fn zero_output(read_kind: ReadKind, len: u32) -> PartOutput {
+    match read_kind {
+        ReadKind::Data => PartOutput::Data(vec![zeroes(len)]),
+        ReadKind::Extents => PartOutput::Extents(vec![hole(len)]),
+        ReadKind::Layers => PartOutput::Layers { extents: vec![in_no_layer(len.into())], next: None },
     }
 }
 
@@ -398,7 +403,7 @@ fn hole(len: u32) -> Extent {
     Extent { len: u64::from(len), allocated: false, zero: true }
 }
 
-/// Outputs of one kind, one behind the other.
+/// Concatenates outputs of one kind.
 fn join(outputs: impl Iterator<Item = PartOutput>) -> PartOutput {
     let (mut data, mut extents, mut layers) = (Vec::new(), Vec::new(), Vec::new());
     for output in outputs {
@@ -415,7 +420,7 @@ fn join(outputs: impl Iterator<Item = PartOutput>) -> PartOutput {
     if extents.is_empty() { PartOutput::Data(data) } else { PartOutput::Extents(join_extents(extents)) }
 }
 
-/// `len` bytes from byte `from` of these pieces, which have as many.
+/// Returns `len` bytes starting at byte `from` of `pieces`, which must be long enough.
 fn slice(pieces: &[Bytes], from: u32, len: u32) -> Vec<Bytes> {
     let (mut skip, mut left) = (from as usize, len as usize);
     let mut slices = Vec::with_capacity(1);

@@ -1,28 +1,28 @@
-//! Bytes and checksums of one part: fragments of a write, blocks of a read, stretches of an extents answer. Nothing
-//! here copies a payload.
+//! The data and checksums of one part: the fragments of a write, the blocks of a read, and the ranges of an extents
+//! reply. Nothing here copies a payload.
 
-use super::base::Stretch;
+use super::base::Segment;
 use super::part::PartOutput;
 use ashlar_types::{BLOCK_BYTES, BlockIndex, BlockRange, CHUNK_BYTES, Crc, Extent};
 use bytes::Bytes;
 use std::sync::LazyLock;
 
-/// As many zero bytes as a part can have. Never written, so the kernel backs it with its one page of zeroes.
+/// Zeroes for the largest possible part. They are never written, so the kernel backs them with its shared zero page.
 static ZERO_CHUNK: LazyLock<Bytes> = LazyLock::new(|| Bytes::from(vec![0; CHUNK_BYTES as usize]));
 static ZERO_BLOCK_CRC: LazyLock<Crc> = LazyLock::new(|| Crc::of(&ZERO_CHUNK[..BLOCK_BYTES as usize]));
 
-/// `len` zero bytes, shared by all.
+/// Returns `len` bytes of the shared zero buffer.
 pub(crate) fn zeroes(len: u32) -> Bytes {
     ZERO_CHUNK.slice(..len as usize)
 }
 
-/// Whether these are the zero bytes that are shared by all: then they take no memory.
+/// Whether `bytes` is a slice of the shared zero buffer, and so takes no memory.
 pub(crate) fn is_zeroes(bytes: &Bytes) -> bool {
     let (shared, these) = (ZERO_CHUNK.as_ptr_range(), bytes.as_ptr_range());
     shared.start <= these.start && these.end <= shared.end
 }
 
-/// How `len` bytes from `offset` fall onto blocks: the length of each fragment, in order.
+/// Splits `len` bytes from `offset` at block boundaries, and returns the length of each fragment in order.
 fn fragment_lengths(offset: u64, len: u64) -> impl Iterator<Item = u32> {
     let mut at = offset;
     let end = offset + len;
@@ -49,14 +49,14 @@ pub(super) fn fragment_crcs(offset: u64, data: &[u8]) -> Vec<Crc> {
         .collect()
 }
 
-/// [`fragment_crcs`] of zeroes, without looking at them block by block.
+/// [`fragment_crcs`] of zeroes, without computing the CRC of each whole block.
 pub(super) fn zero_crcs(offset: u32, len: u32) -> Vec<Crc> {
     fragment_lengths(u64::from(offset), u64::from(len))
         .map(|len| if len == BLOCK_BYTES { *ZERO_BLOCK_CRC } else { Crc::of(&ZERO_CHUNK[..len as usize]) })
         .collect()
 }
 
-/// What is wrong with an answer that doesn't say what was asked or whose data isn't what its checksums say.
+/// How a reply fails to match its request or its checksums.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub(super) enum DamagedReply {
     #[error("the reply has {found} blocks, expected {expected}")]
@@ -75,8 +75,8 @@ pub(super) enum DamagedReply {
     Checksum { block: u16, expected: Crc, found: Crc },
 }
 
-/// The bytes `offset..offset + len` of a chunk out of a read's answer, every block verified: slices of the payload, and
-/// shared zeroes for absent blocks. Neighbouring blocks of one sort are one piece.
+/// Verifies every block of a read reply, and returns the chunk's bytes `offset..offset + len`. Each run of present
+/// blocks is one slice of the payload, and each run of absent blocks is one slice of the shared zeroes.
 pub(super) fn verified_read(
     offset: u32,
     len: u32,
@@ -87,7 +87,8 @@ pub(super) fn verified_read(
     Ok(read_pieces(offset, len, range, blocks, payload))
 }
 
-/// The first of the bytes from `offset` in a chunk that is not as it was expected, by an answer that shows their block.
+/// Verifies the block in a miscompare reply, and returns the index of the first byte of `expected` that differs.
+/// `offset` is the position of `expected` in the chunk.
 pub(super) fn verified_difference(
     offset: u32,
     expected: &[u8],
@@ -100,48 +101,49 @@ pub(super) fn verified_difference(
     Ok(u32::try_from(at).expect("within a block"))
 }
 
-/// [`verified_read`] of a volume over a base: what is unwritten is left open.
+/// [`verified_read`] for a volume with a base. Unwritten ranges are left to be read from the base.
 pub(super) fn verified_read_over(
     offset: u32,
     len: u32,
     blocks: &[Option<Crc>],
     unwritten: &[BlockRange],
     payload: &Bytes,
-) -> Result<Vec<Stretch>, DamagedReply> {
+) -> Result<Vec<Segment>, DamagedReply> {
     let range = verify(offset, len, blocks, payload)?;
     let mut taken = 0;
-    stretches(offset, len, range, blocks, unwritten, |start, end, range, blocks| {
+    segments(offset, len, range, blocks, unwritten, |start, end, range, blocks| {
         let own = payload.slice(taken..);
         taken += blocks.iter().flatten().count() * BLOCK_BYTES as usize;
         PartOutput::Data(read_pieces(start, end - start, range, blocks, &own))
     })
 }
 
-/// [`verified_extents`] of a volume over a base.
+/// [`verified_extents`] for a volume with a base.
 pub(super) fn verified_extents_over(
     offset: u32,
     len: u32,
     blocks: &[Option<Crc>],
     unwritten: &[BlockRange],
-) -> Result<Vec<Stretch>, DamagedReply> {
+) -> Result<Vec<Segment>, DamagedReply> {
     let range = checked_range(offset, len, blocks)?;
-    stretches(offset, len, range, blocks, unwritten, |start, end, range, blocks| {
+    segments(offset, len, range, blocks, unwritten, |start, end, range, blocks| {
         PartOutput::Extents(extents(start, end - start, range, blocks))
     })
 }
 
-/// Parts a range into what is unwritten and what is the volume's own, which `own` is called for: with first byte, end, blocks and their CRCs.
-fn stretches(
+/// Splits a range into unwritten runs and the volume's own runs. Calls `own` for each of the latter with its first
+/// byte, end, blocks and CRCs.
+fn segments(
     offset: u32,
     len: u32,
     range: BlockRange,
     blocks: &[Option<Crc>],
     unwritten: &[BlockRange],
     mut own: impl FnMut(u32, u32, BlockRange, &[Option<Crc>]) -> PartOutput,
-) -> Result<Vec<Stretch>, DamagedReply> {
+) -> Result<Vec<Segment>, DamagedReply> {
     let is_unwritten = |block: u16| unwritten.iter().any(|run| run.contains(BlockIndex(block)));
     let indexes: Vec<(u16, bool)> = range.iter().map(|block| (block.0, is_unwritten(block.0))).collect();
-    let mut stretches = Vec::new();
+    let mut segments = Vec::new();
     for run in indexes.chunk_by(|a, b| a.1 == b.1) {
         let (first, of_base) = run[0];
         let count = u16::try_from(run.len()).expect("a chunk has fewer blocks");
@@ -151,18 +153,18 @@ fn stretches(
         let from = usize::from(first - range.first().0);
         let blocks = &blocks[from..from + usize::from(count)];
         if !of_base {
-            stretches.push(Stretch::Own(own(start, end, run, blocks)));
+            segments.push(Segment::Own(own(start, end, run, blocks)));
             continue;
         }
         if let Some(at) = blocks.iter().position(Option::is_some) {
             return Err(DamagedReply::Unwritten { block: first + at as u16 });
         }
-        stretches.push(Stretch::Base { offset: start, len: end - start });
+        segments.push(Segment::Base { offset: start, len: end - start });
     }
-    Ok(stretches)
+    Ok(segments)
 }
 
-/// Looks at every block of an answer.
+/// Checks a reply's length and the CRC of every block.
 fn verify(offset: u32, len: u32, blocks: &[Option<Crc>], payload: &Bytes) -> Result<BlockRange, DamagedReply> {
     let range = checked_range(offset, len, blocks)?;
     let expected = blocks.iter().flatten().count() * BLOCK_BYTES as usize;
@@ -216,7 +218,7 @@ fn checked_range(offset: u32, len: u32, blocks: &[Option<Crc>]) -> Result<BlockR
     range_of(offset, len, blocks.len())
 }
 
-/// The blocks of a part, if an answer tells of as many.
+/// Returns a part's blocks, or an error if the reply has a different number of them.
 pub(super) fn range_of(offset: u32, len: u32, found: usize) -> Result<BlockRange, DamagedReply> {
     let range = BlockRange::covering(offset, len).expect("a part lies inside its chunk");
     let expected = usize::from(range.count());
@@ -234,7 +236,7 @@ fn runs(range: BlockRange, blocks: &[Option<Crc>]) -> impl Iterator<Item = (u32,
     })
 }
 
-/// One list out of the lists of neighbouring parts; equal neighbours become one.
+/// Concatenates the extents of consecutive parts, and merges adjacent extents of the same kind.
 pub(super) fn join_extents(parts: Vec<Vec<Extent>>) -> Vec<Extent> {
     let mut joined: Vec<Extent> = Vec::new();
     for extent in parts.into_iter().flatten() {

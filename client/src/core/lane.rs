@@ -1,13 +1,13 @@
-//! The lane of one PG for reads or for writes: the parts that wait, and the pace at which the PG is tried. When it refuses,
-//! one part at a time tries again, after a pause that doubles; when that one gets through, the others follow. So a PG
-//! that is being reconfigured sees one request now and then, however much is waiting.
+//! A lane queues the reads or the writes for one PG, and paces their retries. After a refusal, one part at a time
+//! probes the PG with exponential backoff. When a probe succeeds, the other parts follow. So a PG that is being
+//! reconfigured sees only an occasional request, however many are waiting.
 
 use super::ClientLimits;
 use super::limits::Backoff;
 use ashlar_types::{OpNumber, Tick};
 use std::collections::BTreeSet;
 
-/// Reads and writes don't share a lane: below `min_size` (R12) a PG takes the ones and not the others.
+/// Reads and writes have separate lanes, because a PG below `min_size` serves reads but refuses writes (R12).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(super) struct LaneId {
     /// The PG's index in the volume's pool.
@@ -17,7 +17,7 @@ pub(super) struct LaneId {
 
 #[derive(Debug, Default)]
 pub(super) struct Lane {
-    /// Parts that aren't being done, lowest number first.
+    /// The unsent parts, lowest number first.
     pub(super) waiting: BTreeSet<OpNumber>,
     pub(super) gate: Gate,
     backoff: Backoff,
@@ -25,41 +25,42 @@ pub(super) struct Lane {
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) enum Gate {
-    /// Parts go as they come.
+    /// Parts are sent as they arrive.
     #[default]
     Open,
-    /// Nothing goes until then; then one.
+    /// Nothing is sent before `until`, and then one probe.
     Paused { until: Tick },
-    /// One may go and find out.
+    /// One part may be sent as a probe.
     Probe,
-    /// That one is being done. Refusals come at once, so no answer by `until` is none: a write may lawfully take long.
+    /// The probe is in flight. Refusals come at once while a write may take long, so no reply by `until` means that the
+    /// probe was accepted.
     Probing { number: OpNumber, until: Tick },
 }
 
 impl Lane {
-    /// Whether a new part may go at once.
+    /// Whether a new part may be sent at once.
     pub(super) fn is_free(&self) -> bool {
         self.gate == Gate::Open && self.waiting.is_empty()
     }
 
-    /// Whether a new lane could take its place.
+    /// Whether the lane can be dropped, because a new one would serve as well.
     pub(super) fn is_idle(&self) -> bool {
         matches!(self.gate, Gate::Open | Gate::Probe) && self.waiting.is_empty()
     }
 
-    /// Takes in a part that isn't being done.
+    /// Queues an unsent part.
     pub(super) fn wait(&mut self, number: OpNumber) {
         self.waiting.insert(number);
     }
 
-    /// A part that is no longer on its way: if the lane was waiting for it, another goes.
+    /// Records that a part is no longer in flight. If it was the probe, another part may probe.
     pub(super) fn probe_lost(&mut self, part: OpNumber) {
         if matches!(self.gate, Gate::Probing { number, .. } if number == part) {
             self.gate = Gate::Probe;
         }
     }
 
-    /// The PG refused a part. Several refusals of one burst are one reason to pause.
+    /// Records that the PG refused a part. All refusals of one burst cause a single pause.
     pub(super) fn refused(&mut self, now: Tick, limits: &ClientLimits) {
         match self.gate {
             Gate::Paused { .. } | Gate::Probing { .. } => {}
@@ -77,7 +78,7 @@ impl Lane {
         }
     }
 
-    /// There is a new configuration: try it at once, all at once if it is the first that is known.
+    /// Allows an immediate probe of a new configuration. For the `first` known configuration, all parts may be sent.
     pub(super) fn reconfigured(&mut self, first: bool) {
         self.gate = if first { Gate::Open } else { Gate::Probe };
         self.backoff.reset();

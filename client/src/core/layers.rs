@@ -3,7 +3,7 @@
 //!
 //! E1: a chunk is passed over only if its PG has said, while the request was under way, that no layer of the stack has anything there.
 
-use super::base::Stretch;
+use super::base::Segment;
 use super::data::{DamagedReply, range_of};
 use super::part::PartOutput;
 use ashlar_types::view::place_chunk;
@@ -98,18 +98,18 @@ pub(super) fn verified_layers(
 }
 
 /// Leaves open what is in no layer: the base may have it.
-pub(super) fn open_layers(offset: u32, extents: Vec<LayerExtent>) -> Vec<Stretch> {
+pub(super) fn open_layers(offset: u32, extents: Vec<LayerExtent>) -> Vec<Segment> {
     let mut at = offset;
-    let stretch = |extent: LayerExtent| {
+    let segment = |extent: LayerExtent| {
         let len = u32::try_from(extent.len).expect("inside a chunk");
         let offset = at;
         at += len;
         match extent.layer {
-            Some(_) => Stretch::Own(PartOutput::Layers { extents: vec![extent], next: None }),
-            None => Stretch::Base { offset, len },
+            Some(_) => Segment::Own(PartOutput::Layers { extents: vec![extent], next: None }),
+            None => Segment::Base { offset, len },
         }
     };
-    extents.into_iter().map(stretch).collect()
+    extents.into_iter().map(segment).collect()
 }
 
 /// What the base has told of a stretch, below so many layers of the volume itself.
@@ -152,8 +152,8 @@ mod tests {
         ];
         assert_eq!(extents, expected);
         assert_eq!(join_layers([extents.clone(), vec![in_no_layer(0)]]).len(), 4);
-        let stretches = open_layers(100, extents);
-        assert!(matches!(stretches[1], Stretch::Base { offset: 4096, len: 8192 }));
+        let segments = open_layers(100, extents);
+        assert!(matches!(segments[1], Segment::Base { offset: 4096, len: 8192 }));
     }
 
     #[test]

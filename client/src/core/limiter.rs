@@ -1,8 +1,9 @@
-//! Limits of operations and bytes a second, in front of a session (docs/guide/qos.md). No I/O, no clock.
+//! Limits a session's operations and bytes per second (docs/guide/qos.md). It has no I/O or clock.
 //!
-//! M1: a request goes on when no bucket that applies to it is in debt, and is then charged in full; so one of any size gets through.
-//! M2: reads keep their order, and so do writes. One kind overtakes the other, unless their ranges overlap (V3).
-//! M3: nothing is refused or copied: what waits here is what callers have in flight, which they bound.
+//! M1: a request is released when none of its buckets is in debt, and is then charged in full. So a request of any size
+//!     gets through.
+//! M2: reads keep their order, and so do writes. One kind may overtake the other unless their ranges overlap (V3).
+//! M3: no request is refused or copied. The queues hold only what callers have in flight, which the callers bound.
 
 mod bucket;
 #[cfg(test)]
@@ -16,7 +17,7 @@ use bucket::{Bucket, UNIT};
 use std::collections::VecDeque;
 use std::ops::Range;
 
-/// So many waiting requests of the other kind are compared with a new one; older ones count as overlapping.
+/// A new request is compared with this many waiting requests of the other kind. Older ones count as overlapping.
 const COMPARED_MAX: usize = 1024;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -31,17 +32,17 @@ impl Kind {
     }
 }
 
-/// What a request takes.
+/// The properties of a request that determine its cost and order.
 #[derive(Clone, Debug)]
 struct Demand {
     kind: Kind,
     range: Range<u64>,
-    /// That are moved or stored.
+    /// The bytes that are transferred or stored.
     bytes: u64,
 }
 
 impl Demand {
-    /// `None`: of a flush, which is free and concerns only what has completed.
+    /// Returns `None` for a flush, which is free and concerns only completed writes.
     fn of(op: &BlockOp) -> Option<Demand> {
         let (kind, offset, len, has_data) = match op {
             BlockOp::Flush => return None,
@@ -63,11 +64,11 @@ enum Owner {
     Attachment,
 }
 
-/// Which of the twelve limits one is.
+/// Identifies one of the twelve limits.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Scope {
     owner: Owner,
-    /// `None`: both.
+    /// `None` for a limit on reads and writes together.
     kind: Option<Kind>,
     counts_bytes: bool,
 }
@@ -80,7 +81,7 @@ struct Limit {
 }
 
 impl Limit {
-    /// In parts of [`UNIT`].
+    /// The request's cost in tokens, of which one operation or byte takes [`UNIT`].
     fn cost(&self, demand: &Demand) -> i128 {
         let bytes = i128::from(demand.bytes) * UNIT;
         match (self.scope.kind.is_none_or(|kind| kind == demand.kind), self.scope.counts_bytes) {
@@ -96,17 +97,17 @@ struct Waiter {
     /// Rises from 1 in the order of submission.
     number: u64,
     /// Requests of the other kind up to this number go first (M2).
-    behind: u64,
+    after: u64,
     since: Tick,
     demand: Demand,
     request: BlockRequest,
 }
 
-/// See the header of this file.
+/// A token-bucket rate limiter that delays requests to enforce the QoS limits of a volume and its attachment.
 #[derive(Debug, Default)]
 pub struct Limiter {
     limits: Vec<Limit>,
-    /// By [`Kind`].
+    /// The waiting requests, indexed by [`Kind`].
     queues: [VecDeque<Waiter>; 2],
     last_number: u64,
     filled_at: Tick,
@@ -114,7 +115,8 @@ pub struct Limiter {
 }
 
 impl Limiter {
-    /// From now on these hold, for a volume of `size` bytes. A limit that was there keeps its credit or debt; a new one begins with a full burst.
+    /// Sets the limits for a volume of `size` bytes. An existing limit keeps its credit or debt, and a new one starts
+    /// with a full burst.
     pub fn set(&mut self, now: Tick, terms: &Terms, size: u64) {
         self.fill(now);
         let before = std::mem::take(&mut self.limits);
@@ -133,7 +135,7 @@ impl Limiter {
         }
     }
 
-    /// Nothing waits, and nothing would have to.
+    /// Whether there are no limits and no waiting requests.
     pub fn is_unused(&self) -> bool {
         self.limits.is_empty() && self.is_empty()
     }
@@ -142,7 +144,7 @@ impl Limiter {
         self.queues.iter().all(VecDeque::is_empty)
     }
 
-    /// Gives the request back if it may go on now; else [`Limiter::release`] does later.
+    /// Returns the request if it may proceed now. Otherwise queues it for [`Limiter::release`].
     pub fn admit(&mut self, now: Tick, request: BlockRequest) -> Option<BlockRequest> {
         let Some(demand) = Demand::of(&request.op) else { return Some(request) };
         self.fill(now);
@@ -152,15 +154,15 @@ impl Limiter {
         }
         let mut others = self.queues[demand.kind.other() as usize].iter().rev().enumerate();
         let overlaps = |other: &Demand| other.range.start < demand.range.end && demand.range.start < other.range.end;
-        let behind = others.find(|(age, other)| *age == COMPARED_MAX || overlaps(&other.demand));
-        let behind = behind.map_or(0, |(_, other)| other.number);
+        let after = others.find(|(age, other)| *age == COMPARED_MAX || overlaps(&other.demand));
+        let after = after.map_or(0, |(_, other)| other.number);
         self.last_number += 1;
-        let waiter = Waiter { number: self.last_number, behind, since: now, demand, request };
+        let waiter = Waiter { number: self.last_number, after, since: now, demand, request };
         self.queues[waiter.demand.kind as usize].push_back(waiter);
         None
     }
 
-    /// The oldest request that may go on now.
+    /// Dequeues the oldest request that may proceed now.
     pub fn release(&mut self, now: Tick) -> Option<BlockRequest> {
         self.fill(now);
         let ready = self.heads().filter(|head| self.ready_at(&head.demand) <= now);
@@ -176,15 +178,15 @@ impl Limiter {
         std::mem::take(&mut self.delay)
     }
 
-    /// When [`Limiter::release`] has something, if anything waits.
+    /// When [`Limiter::release`] will next return a request, if any is waiting.
     pub fn next_release(&self) -> Option<Tick> {
         self.heads().map(|head| self.ready_at(&head.demand)).min()
     }
 
-    /// Those that wait for no other request. The older of the two first ones always is one.
+    /// The queue heads that wait for no other request. The older of the two heads always qualifies.
     fn heads(&self) -> impl Iterator<Item = &Waiter> {
         let is_free = |head: &&Waiter| {
-            self.queues[head.demand.kind.other() as usize].front().is_none_or(|other| other.number > head.behind)
+            self.queues[head.demand.kind.other() as usize].front().is_none_or(|other| other.number > head.after)
         };
         self.queues.iter().filter_map(VecDeque::front).filter(is_free)
     }
@@ -201,13 +203,13 @@ impl Limiter {
     }
 
     fn fill(&mut self, now: Tick) {
-        let (passed, is_awaited) = (now - self.filled_at, !self.is_empty());
+        let (elapsed, is_backlogged) = (now - self.filled_at, !self.is_empty());
         self.filled_at = self.filled_at.max(now);
-        self.limits.iter_mut().for_each(|limit| limit.bucket.fill(passed, is_awaited));
+        self.limits.iter_mut().for_each(|limit| limit.bucket.fill(elapsed, is_backlogged));
     }
 }
 
-/// Each with the kind that it applies to, and whether it counts bytes.
+/// Lists each rate with the kind of request that it applies to, and whether it counts bytes.
 fn rates(limits: &Limits) -> [(Option<Kind>, bool, Rate); 6] {
     [
         (Some(Kind::Read), false, limits.read_iops),

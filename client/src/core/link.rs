@@ -1,7 +1,7 @@
-//! The connection to one OSD: dialled when something waits for it, greeted, watched for silence.
+//! The state of the connection to one OSD, which is dialled on demand, starts with a hello, and is watched for silence.
 
 use super::limits::Backoff;
-use super::stacks::Told;
+use super::stacks::SentStacks;
 use ashlar_types::{BootId, Tick};
 
 #[derive(Debug)]
@@ -10,15 +10,15 @@ pub(super) struct Link {
     /// The process that was dialled, as the view knew it. While `Up`, the one that answered.
     pub(super) boot: BootId,
     pub(super) address: String,
-    /// When the OSD was last heard.
+    /// When the last message from the OSD arrived.
     pub(super) heard_at: Tick,
     pub(super) backoff: Backoff,
-    pub(super) told: Told,
+    pub(super) sent_stacks: SentStacks,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum LinkState {
-    /// Not dialled again before then.
+    /// The OSD is not dialled again until `not_before`.
     Closed {
         not_before: Tick,
     },
@@ -40,7 +40,7 @@ pub(super) enum LinkState {
 impl Default for Link {
     fn default() -> Link {
         let state = LinkState::Closed { not_before: Tick(0) };
-        let (backoff, told) = Default::default();
-        Link { state, boot: BootId(0), address: String::new(), heard_at: Tick(0), backoff, told }
+        let (backoff, sent_stacks) = Default::default();
+        Link { state, boot: BootId(0), address: String::new(), heard_at: Tick(0), backoff, sent_stacks }
     }
 }

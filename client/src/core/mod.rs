@@ -1,10 +1,13 @@
-//! One attachment session as a state machine: requests of a disk in, messages to OSDs out, answers in, completions out.
-//! No I/O, no clock, the same inputs give the same outputs.
+//! One attachment session as a state machine. It turns block requests into messages to OSDs, and their replies into
+//! completions. It is deterministic, and has no I/O or clock.
 //!
-//! V1: each request gets exactly one completion. V2: a part keeps its number until it is answered, and an answered number is
-//! never sent again (R10). V3: requests that overlap, one of them writing, take effect in the order of submission.
-//! V4: a reconfiguration is never seen by the caller; it takes time, that is all. V5: behind a hold nothing is begun but by who asked for it.
-//! Called by the shell's engine and by the simulator. Knows nothing of sockets, tasks or how the view is fetched.
+//! V1: each request gets exactly one completion.
+//! V2: a part keeps its number until it is answered, and an answered number is never sent again (R10).
+//! V3: overlapping requests take effect in the order of submission if either of them writes.
+//! V4: the caller sees a reconfiguration only as a delay.
+//! V5: only the owner of a hold can start requests that extend beyond it.
+//!
+//! The shell's engine and the simulator both drive it. It knows nothing of sockets, tasks or how the view is fetched.
 
 #![deny(clippy::disallowed_methods, clippy::disallowed_types)]
 
@@ -56,40 +59,42 @@ use ashlar_wire::{Message, OverReply};
 use base::{Base, Fetched};
 use part::{Part, PartOutput};
 use request::{Finished, Requests};
-use router::{Router, Verdict};
+use router::{Outcome, Router};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// Why a write fails that must not be done twice, when its answer was lost and its session was away until the volume had migrated.
+/// The error detail for a write that must not be repeated, if its reply was lost and its session was cut off until the
+/// volume had migrated.
 pub const OUTCOME_UNKNOWN: &str = "the volume has migrated, and the old pool no longer knows whether this was written";
 
-/// What a session needs to know.
+/// An input to a session.
 #[derive(Clone, Debug)]
 pub enum ClientEvent {
-    /// Its tag comes back in [`ClientAction::Complete`]; it needn't be unique.
+    /// A new request. Its tag is returned in [`ClientAction::Complete`], and need not be unique.
     Submit(BlockRequest),
-    /// A view or a difference to an earlier one; a late or repeated one does no harm. Shared by all sessions of a gateway.
+    /// A view, or a difference to an earlier one, shared by all sessions of a gateway. A late or repeated one is
+    /// harmless.
     View(Arc<ClusterView>),
-    /// The connection asked for by the newest [`ClientAction::Link`] stands.
+    /// The connection requested by the newest [`ClientAction::Link`] is established.
     LinkUp(OsdId),
-    /// It broke, or couldn't be made.
+    /// The connection broke, or could not be established.
     LinkDown(OsdId),
-    /// From the connection that stands; what comes from dropped ones is better left out, and does no harm.
+    /// A message from the current connection. Messages from dropped connections should be left out, but are harmless.
     Received(OsdId, Message),
     /// The volume has this many bytes now.
     Resized(u64),
-    /// What reaches behind this byte is refused from now on, as what is outside of the volume; [`ClientAction::Held`] says when nothing of it is under
-    /// way any more. One at a time.
+    /// Starts a hold: requests that extend beyond this byte are refused as out of range. [`ClientAction::Held`] follows
+    /// once none is in flight. Only one hold may exist at a time.
     Hold(u64),
-    /// As `Submit`, of who has asked for the hold.
+    /// Like `Submit`, for the owner of the hold, whose requests may extend beyond it.
     SubmitBehind(BlockRequest),
     /// The hold ends, and the volume has this many bytes.
     Release(u64),
-    /// The session's grant as it is now: the answer to [`ClientAction::WantStack`]. An older one does no harm. A clone that was flattened stands on
-    /// nothing from this revision on; a volume begins to stand on something only when it has migrated, under a newer id.
+    /// The session's current grant, in reply to [`ClientAction::WantStack`]. An older one is harmless. A flattened
+    /// clone has no base from this revision on. A volume gains a base only by migrating, which gives it a newer id.
     Stack(Box<AttachGrant>),
-    /// The metadata service knows the session no more: another answer to [`ClientAction::WantStack`]. Who waits for a stack sends nothing, so no
-    /// OSD would tell it.
+    /// The other reply to [`ClientAction::WantStack`]: the metadata service no longer knows the session. A session that
+    /// waits for a stack sends nothing, so it would not learn this from an OSD.
     Gone,
     /// The answer to [`ClientAction::ReadBase`].
     BaseRead { key: u64, result: Result<BlockReply, BlockError> },
@@ -103,35 +108,38 @@ impl From<AttachGrant> for ClientEvent {
     }
 }
 
-/// What a session wants done, in order for each OSD.
+/// An action for the shell. Actions for the same OSD must run in order.
 #[derive(Clone, Debug)]
 pub enum ClientAction {
-    /// Open a connection, dropping the one that stands; answered by `LinkUp` or `LinkDown`.
+    /// Open a connection in place of the current one, and report `LinkUp` or `LinkDown`.
     Link { osd: OsdId, boot: BootId, address: String },
-    /// Over the connection that stands; lost if it is broken, `LinkDown` tells.
+    /// Send over the current connection. If that is broken, the message is lost and `LinkDown` follows.
     LinkSend(OsdId, Message),
-    /// Read that of the disk that the volume stands on ([`AttachGrant::base`]); answered by [`ClientEvent::BaseRead`] with the same key.
+    /// Read from the volume's base ([`AttachGrant::base`]), and report [`ClientEvent::BaseRead`] with the same key.
     ReadBase { key: u64, op: BlockOp },
-    /// The answer to the request with this tag.
+    /// Complete the request with this tag.
     Complete(u64, Result<BlockReply, BlockError>),
-    /// The view seems stale: fetch what is newer now. An answer without news needn't be handed in.
+    /// Fetch a newer view now, because this one seems stale. A reply without changes need not be delivered.
     WantView,
-    /// Tell any metadata node that these OSDs answer nothing, and bring the view that it answers with. Repeated while it is so.
+    /// Report these unresponsive OSDs to any metadata node, and deliver the view in its reply. The action is repeated
+    /// while they stay unresponsive.
     Unreachable(Vec<OsdId>),
-    /// Nobody's request reaches behind what [`ClientEvent::Hold`] has said.
+    /// No request in flight extends beyond the byte given in [`ClientEvent::Hold`].
     Held,
-    /// The volume has another stack than this session knows, or its capability is due for renewal: ask for the grant again, and hand in what it says. Said again after a while.
+    /// Fetch the grant again and deliver the result, because the volume's stack has changed or the capability is due
+    /// for renewal. The action is repeated after a while.
     WantStack,
-    /// The session has followed its volume to another pool, where it stands on this. Drop all connections, and hand in the whole view.
+    /// The session has cut over to another pool, where the volume has this base. Drop all connections, and deliver the
+    /// full view.
     ChangedOver(Option<BaseLayer>),
-    /// One timer, replaced by each of these.
+    /// Set the session's only timer, replacing the previous time.
     WakeAt(Tick),
-    /// The session is over for good; all requests have failed and will fail. Drop its connections.
+    /// The session has ended permanently. All pending requests have failed, and so will new ones. Drop its connections.
     Fenced,
 }
 
-/// How far the numbers of a session have got. Who gives up a client and makes another for the same session in the same
-/// process hands it on, since no number may be used twice (R10).
+/// A session's next op number and connection number. A process that replaces a client with another for the same session
+/// must pass this on, because no number may be used twice (R10).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct SessionProgress {
     next_number: u64,
@@ -151,13 +159,13 @@ pub struct VolumeClient {
     router: Router,
     base: Base,
     fenced: bool,
-    /// A hold was asked for, and not yet said to be there.
+    /// Whether a hold was requested and [`ClientAction::Held`] has not been emitted yet.
     awaits_hold: bool,
     samples: stall::Samples,
 }
 
 impl VolumeClient {
-    /// For a session that was never used.
+    /// Creates the client for a session that has never been used.
     ///
     /// # Panics
     /// If the grant names no layer.
@@ -165,7 +173,7 @@ impl VolumeClient {
         VolumeClient::resume(grant, limits, SessionProgress::default())
     }
 
-    /// For a session of which an earlier client of this process gives its progress.
+    /// Creates a client that continues a session from the `progress` of an earlier client in this process.
     ///
     /// # Panics
     /// If the grant names no layer.
@@ -194,17 +202,17 @@ impl VolumeClient {
         self.fenced
     }
 
-    /// Whether every request has its completion.
+    /// Whether every request has completed.
     pub fn is_idle(&self) -> bool {
         self.requests.is_empty()
     }
 
-    /// Requests without completion.
+    /// The number of requests that have not completed.
     pub fn pending(&self) -> usize {
         self.requests.len()
     }
 
-    /// What each request without completion waits for, by tag; one of several parts for what its oldest does.
+    /// The tag and wait reason of each pending request. A request with several parts reports that of its oldest part.
     pub fn waits(&self) -> Vec<(u64, Wait)> {
         let mut of_parts = BTreeMap::new();
         for (request, wait) in self.router.waits() {
@@ -223,27 +231,27 @@ impl VolumeClient {
         self.router.osds_dropping_large_packets(now)
     }
 
-    /// The parts that have a number and no answer (R10), lowest first.
+    /// The numbers of the unanswered parts (R10), lowest first.
     pub fn unanswered(&self) -> impl Iterator<Item = OpNumber> {
         self.router.window().iter().map(|(number, _)| number)
     }
 
-    /// The newest stack that it knows.
+    /// The newest stack that the session knows.
     pub(crate) fn stack(&self) -> StackState {
         self.router.stack()
     }
 
-    /// The id that the volume has in the pool where the session is.
+    /// The volume's id in the pool that the session currently uses.
     pub fn volume(&self) -> VolumeId {
         self.router.grant().volume
     }
 
-    /// Bytes of the volume.
+    /// The volume's size in bytes.
     pub fn size(&self) -> u64 {
         self.requests.size()
     }
 
-    /// The only way in.
+    /// Handles one event, and appends the resulting actions. All events enter here.
     pub fn step(&mut self, now: Tick, event: ClientEvent, actions: &mut Vec<ClientAction>) {
         match event {
             ClientEvent::Submit(request) => self.on_submit(request, false, actions),
@@ -271,13 +279,13 @@ impl VolumeClient {
             }
             ClientEvent::Gone => self.on_fenced(actions),
             ClientEvent::BaseRead { key, result } => {
-                let fetched = self.base.on_answer(key, result, actions);
+                let fetched = self.base.on_reply(key, result, actions);
                 self.on_fetched(now, fetched, actions);
             }
             ClientEvent::Timer => self.router.on_timer(now, actions),
         }
         if !self.fenced {
-            self.change_over(actions);
+            self.cut_over(actions);
         }
         if self.awaits_hold && self.requests.is_held() {
             self.awaits_hold = false;
@@ -290,16 +298,16 @@ impl VolumeClient {
         }
     }
 
-    fn on_submit(&mut self, request: BlockRequest, is_behind: bool, actions: &mut Vec<ClientAction>) {
+    fn on_submit(&mut self, request: BlockRequest, ignores_hold: bool, actions: &mut Vec<ClientAction>) {
         if self.fenced {
             actions.push(ClientAction::Complete(request.tag, Err(BlockError::Fenced)));
-        } else if let Some(refused) = self.requests.submit(request, is_behind) {
+        } else if let Some(refused) = self.requests.submit(request, ignores_hold) {
             complete(refused, actions);
         }
     }
 
     fn on_received(&mut self, now: Tick, from: OsdId, message: Message, actions: &mut Vec<ClientAction>) {
-        let verdict = match message {
+        let outcome = match message {
             Message::IoReply(reply) => self.router.on_io_reply(now, from, reply, &[], actions),
             Message::OverReply(OverReply { reply, unwritten }) => {
                 self.router.on_io_reply(now, from, reply, &unwritten, actions)
@@ -317,25 +325,25 @@ impl VolumeClient {
                 self.router.on_offer(now, from, offer, actions);
                 None
             }
-            // Nothing else is for a client.
+            // No other message is meant for a client.
             _ => None,
         };
-        self.on_verdict(now, verdict, actions);
+        self.on_outcome(now, outcome, actions);
     }
 
-    fn on_verdict(&mut self, now: Tick, verdict: Option<Verdict>, actions: &mut Vec<ClientAction>) {
-        match verdict {
+    fn on_outcome(&mut self, now: Tick, outcome: Option<Outcome>, actions: &mut Vec<ClientAction>) {
+        match outcome {
             None => {}
-            Some(Verdict::Fenced) => self.on_fenced(actions),
-            Some(Verdict::Settled(mut part, result)) => {
-                self.base.on_own(&mut part, result.is_ok());
+            Some(Outcome::Fenced) => self.on_fenced(actions),
+            Some(Outcome::Settled(mut part, result)) => {
+                self.base.on_clone_reply(&mut part, result.is_ok());
                 self.settle(&part, result, actions);
             }
-            Some(Verdict::Open(part, stretches)) => {
-                let fetched = self.base.complete(part, stretches, actions);
+            Some(Outcome::Partial(part, segments)) => {
+                let fetched = self.base.complete(part, segments, actions);
                 self.on_fetched(now, fetched, actions);
             }
-            Some(Verdict::NeedsBase(number)) => {
+            Some(Outcome::NeedsBase(number)) => {
                 let part = self.router.window().get(number).expect("R10: it keeps its number");
                 let fetched = self.base.fetch(number, part, actions);
                 self.on_fetched(now, fetched, actions);
@@ -344,14 +352,14 @@ impl VolumeClient {
     }
 
     fn on_fetched(&mut self, now: Tick, fetched: Option<Fetched>, actions: &mut Vec<ClientAction>) {
-        let verdict = match fetched {
+        let outcome = match fetched {
             None => None,
-            Some(Fetched::Read(part, Err(BlockError::Fenced))) => self.router.ask_anew(part),
+            Some(Fetched::Read(part, Err(BlockError::Fenced))) => self.router.retry_without_base(part),
             Some(Fetched::Read(part, result)) => return self.settle(&part, result, actions),
             Some(Fetched::Write(number, blocks)) => self.router.resend(now, number, blocks, actions),
         };
-        if verdict.is_some() {
-            self.on_verdict(now, verdict, actions);
+        if outcome.is_some() {
+            self.on_outcome(now, outcome, actions);
         }
     }
 
@@ -361,10 +369,10 @@ impl VolumeClient {
         }
     }
 
-    fn change_over(&mut self, actions: &mut Vec<ClientAction>) {
-        let Some(failed) = self.router.change_over() else { return };
+    fn cut_over(&mut self, actions: &mut Vec<ClientAction>) {
+        let Some(failed) = self.router.cut_over() else { return };
         let base = self.router.grant().base;
-        self.router.begin_anew(self.base.replace(base));
+        self.router.restart_in_new_pool(self.base.replace(base));
         self.requests.set_base(base);
         self.requests.forget_unwritten();
         actions.push(ClientAction::ChangedOver(base));
@@ -375,7 +383,7 @@ impl VolumeClient {
 
     fn on_fenced(&mut self, actions: &mut Vec<ClientAction>) {
         self.fenced = true;
-        // What was under way is over now because nobody is served any more.
+        // Do not emit `Held`: the requests in flight end only because the session is fenced.
         self.awaits_hold = false;
         self.base.clear();
         for finished in self.requests.fail_all(&BlockError::Fenced) {
@@ -392,7 +400,7 @@ impl VolumeClient {
             let part = self.router.next_restart(now).or_else(|| self.requests.next_part(self.router.placement()));
             let Some(mut part) = part else { return };
             if self.router.has_base() {
-                self.base.guess(&mut part, actions);
+                self.base.prefetch(&mut part, actions);
             }
             self.router.take(now, part, actions);
         }

@@ -1,5 +1,5 @@
-//! A part: what a request asks of one chunk, and what has become of it on its way. A request makes it (request.rs), the router carries
-//! it to its PG, and it ends as a [`PartOutput`] or an error.
+//! A part is the portion of a request that falls into one chunk, together with its retry state. A request creates it
+//! (request.rs), the router sends it to its PG, and it ends as a [`PartOutput`] or an error.
 
 use super::lane::LaneId;
 use ashlar_types::{ChunkIndex, Crc, Epoch, Extent, LayerExtent, OsdId, StackRevision, Tick};
@@ -10,74 +10,74 @@ use bytes::Bytes;
 #[derive(Debug)]
 pub(super) struct Part {
     pub(super) request: u64,
-    /// Its place among the parts of its request.
+    /// The index among the parts of the request.
     pub(super) slot: usize,
     pub(super) chunk: ChunkIndex,
     pub(super) offset: u32,
     pub(super) len: u32,
     pub(super) kind: IoKind,
-    /// Of kind `Extents`: which layer has what is asked.
+    /// For kind `Extents`, whether the part queries which layer has each block.
     pub(super) is_layers: bool,
-    /// And what the volume stands on is asked too.
+    /// Whether that layer query includes the volume's base.
     pub(super) with_base: bool,
-    /// How many layers the stack has that it was sent with.
+    /// The number of layers in the stack that the part was sent with.
     pub(super) layers_above: u32,
     pub(super) crcs: Vec<Crc>,
     pub(super) payload: Bytes,
-    /// Where it waits, or was sent from.
+    /// The lane in which the part waits, or from which it was sent.
     pub(super) lane: LaneId,
-    /// Where it is being done; `None` while it waits in its lane.
+    /// The attempt in flight; `None` while the part waits in its lane.
     pub(super) sent: Option<Sent>,
-    /// The stack that it was sent with.
+    /// The stack that the part was sent with.
     pub(super) stack: Option<StackRevision>,
-    /// What the base has in the blocks that it covers only partly, once that was needed.
+    /// The base's data for the blocks that a write covers only partly, once it has been needed.
     pub(super) base: Vec<Bytes>,
-    /// Waits for that, with its number.
+    /// Whether the part waits for `base`. It keeps its number meanwhile.
     pub(super) needs_base: bool,
-    /// The base was gone when it was asked.
+    /// Whether a read of the base has found the base gone.
     pub(super) lost_base: bool,
-    /// The base was asked at once (B4 in base.rs), by this key.
-    pub(super) guess: Option<u64>,
-    /// It had to be sent again, so an earlier copy of this number may have been done.
-    pub(super) has_lost_answer: bool,
-    /// And the PG could not say any more whether it was.
+    /// The key of the speculative read of the base, if there is one (B4 in base.rs).
+    pub(super) prefetch: Option<u64>,
+    /// Whether the part had to be retried, so that an earlier attempt with this number may have taken effect.
+    pub(super) has_lost_reply: bool,
+    /// Whether the PG could no longer determine the outcome of such an attempt.
     pub(super) is_in_doubt: bool,
-    /// From now on it goes to the primary (router/keepers.rs).
-    pub(super) has_tried_keeper: bool,
+    /// Whether all further attempts go to the primary (router/direct_reads.rs).
+    pub(super) is_primary_only: bool,
     pub(super) timeouts: u32,
     pub(super) damaged: u32,
 }
 
-/// What a part that reads asks for.
+/// What a reading part returns.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Wanted {
+pub(super) enum ReadKind {
     Data,
     Extents,
     Layers,
 }
 
 impl Part {
-    /// Without what it has learnt in the pool that its volume has left.
-    pub(super) fn anew(self) -> Part {
+    /// Clears the state that belongs to the pool that the volume has left.
+    pub(super) fn reset(self) -> Part {
         Part {
             sent: None,
             stack: None,
             base: Vec::new(),
             needs_base: false,
             lost_base: false,
-            guess: None,
-            has_lost_answer: false,
+            prefetch: None,
+            has_lost_reply: false,
             is_in_doubt: false,
             timeouts: 0,
             ..self
         }
     }
 
-    pub(super) fn wanted(&self) -> Wanted {
+    pub(super) fn read_kind(&self) -> ReadKind {
         match self.kind {
-            _ if self.is_layers => Wanted::Layers,
-            IoKind::Extents => Wanted::Extents,
-            IoKind::Read | IoKind::Write | IoKind::Zero | IoKind::Fill | IoKind::CompareAndWrite => Wanted::Data,
+            _ if self.is_layers => ReadKind::Layers,
+            IoKind::Extents => ReadKind::Extents,
+            IoKind::Read | IoKind::Write | IoKind::Zero | IoKind::Fill | IoKind::CompareAndWrite => ReadKind::Data,
         }
     }
 
@@ -85,7 +85,7 @@ impl Part {
         self.kind.is_write()
     }
 
-    /// The most data that its answer may bring.
+    /// The most data that the reply may carry.
     pub(super) fn read_bytes(&self) -> u64 {
         if self.kind == IoKind::Read { self.len.into() } else { 0 }
     }
@@ -97,11 +97,11 @@ pub(super) struct Sent {
     pub(super) epoch: Epoch,
     pub(super) at: Tick,
     pub(super) deadline: Tick,
-    /// `osd` is not the primary.
-    pub(super) is_to_keeper: bool,
+    /// Whether `osd` is a member other than the primary.
+    pub(super) is_direct_read: bool,
 }
 
-/// What a part that was done gives its request.
+/// The result of a successful part.
 #[derive(Debug)]
 pub(super) enum PartOutput {
     Done,
@@ -112,7 +112,7 @@ pub(super) enum PartOutput {
     Extents(Vec<Extent>),
     Layers {
         extents: Vec<LayerExtent>,
-        /// What the PG has told of the chunks behind the part's, if it has.
+        /// What the PG reported about its next chunk after this part's, if it reported anything.
         next: Option<Option<ChunkIndex>>,
     },
 }

@@ -1,5 +1,5 @@
-//! Overlapping requests of one attachment take effect in the order of their arrival, unless both only read.
-//! A request waits for each earlier one that it conflicts with, running or waiting itself, so nobody is overtaken.
+//! Overlapping requests of one attachment take effect in the order of their arrival, unless both only read. A request
+//! waits for every earlier conflicting request, whether running or waiting, so none is overtaken.
 
 mod line;
 
@@ -7,13 +7,13 @@ use ashlar_types::FlatMap;
 use line::Line;
 use std::collections::BTreeMap;
 
-/// A request that waits for so many begins a [`Line`].
-const CROWD: u32 = 128;
+/// A request with this many blockers starts a [`Line`].
+const CONTENTION_THRESHOLD: u32 = 128;
 /// Up to this many ranges are cheaper to scan than to keep sorted.
 const UNSORTED_MAX: usize = 64;
 
-/// Requests that hold or await their range. A gateway's volume may have 1,000 connections with 256 requests each, so none of
-/// them may look at all the others.
+/// The requests that hold or await their range. A volume may have 1,000 connections with 256 requests each, so a
+/// request must not be compared with all the others.
 #[derive(Debug, Default)]
 pub(super) struct RangeLock {
     held: FlatMap<u64, Held>,
@@ -30,13 +30,14 @@ struct Held {
     writes: bool,
 }
 
-/// Ranges of similar length (from `1 << class` to less than twice that) by where they start: those of a class that reach into a
-/// given range start inside it or less than their length before it, and of those that start there, most do.
+/// Ranges, grouped by length (from `1 << class` to less than twice that) and sorted by start. A range that overlaps a
+/// given one starts inside it or less than its own length before it. Within a class, most ranges that start there do
+/// overlap.
 #[derive(Debug, Default)]
 struct Ranges {
-    /// With their keys. Only what does not fit here goes into `classes`.
+    /// Keys and their ranges. Only those that do not fit here go into `classes`.
     unsorted: Vec<(u64, Held)>,
-    /// By class, then start and key; gives the end. No class is empty.
+    /// Maps the class, and then start and key, to the range's end. No class is empty.
     classes: BTreeMap<u32, BTreeMap<(u64, u64), u64>>,
 }
 
@@ -77,7 +78,7 @@ impl Ranges {
         }
     }
 
-    /// Keys and ends of all in `classes` that reach into the range, and of some that end before it.
+    /// The keys and ends of all ranges in `classes` that overlap `range`, and of some that end before it.
     fn candidates(&self, range: &Held) -> impl Iterator<Item = (u64, u64)> {
         let (start, end) = (range.start, range.end);
         self.classes.iter().flat_map(move |(class, ranges)| {
@@ -88,7 +89,7 @@ impl Ranges {
 }
 
 impl RangeLock {
-    /// Takes in a request of at least a byte, later than all before. Gives the number of releases it must await.
+    /// Adds the newest request, which must not be empty. Returns the number of releases that it must wait for.
     pub(super) fn acquire(&mut self, key: u64, start: u64, len: u64, writes: bool) -> u32 {
         assert!(len > 0, "a request for nothing is answered at once");
         assert!(self.last_key < Some(key), "keys rise in order of arrival");
@@ -98,13 +99,14 @@ impl RangeLock {
             return 1;
         }
         let blockers = self.hold(key, new);
-        if blockers >= CROWD {
+        if blockers >= CONTENTION_THRESHOLD {
             self.line.begin(key, new);
         }
         blockers
     }
 
-    /// All that it overlaps are earlier, also when it comes out of the line (N1).
+    /// Inserts a range, and counts its blockers. All ranges that it overlaps are earlier, even if it comes from the
+    /// line (N1 in line.rs).
     #[inline]
     fn hold(&mut self, key: u64, new: Held) -> u32 {
         let mut blockers = 0;
@@ -114,7 +116,8 @@ impl RangeLock {
         blockers
     }
 
-    /// Ends a request; calls `released` with each later one that was waiting for it, and the number of releases that this one awaits instead.
+    /// Removes a request. Calls `released` with each later request that waited for it, and the number of releases that
+    /// the later request must wait for instead.
     pub(super) fn release(&mut self, key: u64, mut released: impl FnMut(u64, u32)) {
         let ended = self.held.remove(&key).expect("only what was acquired is released");
         if ended.writes { &mut self.writes } else { &mut self.reads }.remove(key, &ended);
@@ -163,14 +166,14 @@ mod tests {
         assert_eq!(lock.acquire(2, 512, 512, true), 0);
     }
 
-    /// Looks at every pair.
+    /// Finds conflicts by comparing every pair.
     fn naive(held: &[(u64, Held)], key: u64, with: &Held) -> Vec<u64> {
         let conflicts =
             |other: &Held| (with.writes || other.writes) && with.start < other.end && other.start < with.end;
         held.iter().filter(|(other, range)| *other != key && conflicts(range)).map(|(other, _)| *other).collect()
     }
 
-    fn dice(mut seed: u64) -> impl FnMut(u64) -> u64 {
+    fn rng(mut seed: u64) -> impl FnMut(u64) -> u64 {
         move |bound| {
             seed = seed.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
             (seed >> 33) % bound
@@ -178,16 +181,16 @@ mod tests {
     }
 
     #[test]
-    fn in_a_crowd_nobody_overtakes_nobody_waits_without_an_overlap_and_all_end() {
+    fn contended_requests_keep_their_order_wait_only_for_overlaps_and_all_complete() {
         for seed in 0..50 {
-            let (mut lock, mut dice, mut has_lined_up) = (RangeLock::default(), dice(seed), false);
+            let (mut lock, mut rng, mut has_lined_up) = (RangeLock::default(), rng(seed), false);
             let mut pending: BTreeMap<u64, (Held, u32)> = BTreeMap::new();
             let mut keys = 0..1000;
             while !(keys.is_empty() && pending.is_empty()) {
-                let coming = if keys.start == 0 || dice(500) == 0 { 300 } else { dice(2) as usize };
+                let coming = if keys.start == 0 || rng(500) == 0 { 300 } else { rng(2) as usize };
                 for key in keys.by_ref().take(coming) {
-                    let (start, longest) = (dice(200), [1, 8, 400][dice(3) as usize]);
-                    let new = Held { start, end: start + 1 + dice(longest), writes: dice(2) == 0 };
+                    let (start, longest) = (rng(200), [1, 8, 400][rng(3) as usize]);
+                    let new = Held { start, end: start + 1 + rng(longest), writes: rng(2) == 0 };
                     pending.insert(key, (new, lock.acquire(key, start, new.end - start, new.writes)));
                 }
                 has_lined_up |= !lock.line.is_empty();
@@ -199,10 +202,10 @@ mod tests {
                         assert!(overlapped.all(|other| !other.writes && !own.writes), "seed {seed}: {key} overtakes");
                         running.push(*key);
                     } else {
-                        assert!(overlapped.next().is_some(), "seed {seed}: {key} waits for nobody");
+                        assert!(overlapped.next().is_some(), "seed {seed}: {key} waits without an overlap");
                     }
                 }
-                let Some(ended) = running.get(dice(running.len().max(1) as u64) as usize) else { continue };
+                let Some(ended) = running.get(rng(running.len().max(1) as u64) as usize) else { continue };
                 pending.remove(ended);
                 lock.release(*ended, |later, instead| {
                     let (_, blockers) = pending.get_mut(&later).expect("pending");
@@ -216,28 +219,28 @@ mod tests {
     #[test]
     fn ten_thousand_writes_that_all_overlap_wait_for_few_each() {
         let (mut lock, mut waits) = (RangeLock::default(), 0);
-        (0..10_000).for_each(|key| assert!(lock.acquire(key, key, 1 << 20, true) <= CROWD));
+        (0..10_000).for_each(|key| assert!(lock.acquire(key, key, 1 << 20, true) <= CONTENTION_THRESHOLD));
         assert_eq!(lock.acquire(10_000, 1 << 30, 1, true), 0, "one elsewhere passes");
         (0..10_000).for_each(|key| lock.release(key, |_, _| waits += 1));
         assert!(waits < 20_000, "{waits}");
     }
 
     #[test]
-    fn finds_what_a_look_at_every_pair_finds() {
-        let mut dice = dice(1);
+    fn conflicts_match_a_pairwise_comparison() {
+        let mut rng = rng(1);
         let mut lock = RangeLock::default();
         let mut held: Vec<(u64, Held)> = Vec::new();
         for key in 0..5000 {
-            let longest = [1, 8, 100, 5000][dice(4) as usize];
-            let len = 1 + dice(longest);
-            let start = if dice(50) == 0 { 0 } else { dice(5000) };
-            let new = Held { start, end: start + len, writes: dice(3) == 0 };
+            let longest = [1, 8, 100, 5000][rng(4) as usize];
+            let len = 1 + rng(longest);
+            let start = if rng(50) == 0 { 0 } else { rng(5000) };
+            let new = Held { start, end: start + len, writes: rng(3) == 0 };
             let expected = naive(&held, key, &new);
-            // Past the line, which the test of crowds covers.
+            // Bypass the line, which the contention test covers.
             assert_eq!(lock.hold(key, new) as usize, expected.len());
             held.push((key, new));
-            while held.len() > 4 * UNSORTED_MAX || (!held.is_empty() && dice(3) == 0) {
-                let (key, ended) = held.remove(dice(held.len() as u64) as usize);
+            while held.len() > 4 * UNSORTED_MAX || (!held.is_empty() && rng(3) == 0) {
+                let (key, ended) = held.remove(rng(held.len() as u64) as usize);
                 let mut later = naive(&held, key, &ended);
                 later.retain(|other| *other > key);
                 let mut released = Vec::new();
@@ -246,7 +249,7 @@ mod tests {
             }
         }
         lock.acquire(5000, 0, u64::MAX, true);
-        lock.release(5000, |_, _| panic!("nobody came later"));
+        lock.release(5000, |_, _| panic!("there is no later request"));
     }
 
     #[test]

@@ -1,6 +1,8 @@
-//! One request of the caller: how it falls into parts, one of one chunk each, and how their answers become its own. A part is made when
-//! there is room for it, so a discard of a whole device costs no more memory than a small one. `queue` holds all requests, and says whose
-//! turn it is; what it calls for each part is `#[inline]`, since a module is compiled by itself.
+//! Splits a request into parts of one chunk each, and combines their results. A part is created only when there is room
+//! for it, so a discard of a whole device needs no more memory than a small one.
+//!
+//! `queue` holds all requests and schedules them. The functions that it calls for each part are `#[inline]`, because
+//! each module is compiled separately.
 
 mod queue;
 
@@ -15,13 +17,14 @@ use ashlar_types::{BLOCK_BYTES, BlockError, BlockReply, CHUNK_BYTES, ChunkIndex,
 use ashlar_wire::IoKind;
 use bytes::Bytes;
 
-/// Parts under way of one request for zeroes that keep their space. Each is a write of a whole chunk, and nobody's socket holds them back.
+/// The most parts in flight for one write-zeroes request that allocates space. Each writes a whole chunk, and no client
+/// socket gives them backpressure.
 const ZEROES_PARTS_MAX: usize = 8;
 
 #[derive(Debug)]
 enum Work {
     Read {
-        /// Of the first part, which is usually the only one.
+        /// The data of the first part, which is usually the only one.
         first: Vec<Bytes>,
         later: Vec<Vec<Bytes>>,
     },
@@ -30,7 +33,7 @@ enum Work {
         crcs: Vec<Crc>,
         fills: bool,
     },
-    /// What is expected, and behind it what is written. It has one part.
+    /// `both` is the expected data followed by the new data. The request has one part.
     CompareAndWrite {
         both: Bytes,
         crcs: Vec<Crc>,
@@ -48,13 +51,14 @@ struct LayersWork {
     with_base: bool,
     found: Vec<Vec<LayerExtent>>,
     extents: usize,
-    /// `None` where chunks in which the volume has nothing are asked of its base, and none is passed over.
+    /// The chunks known to be unwritten. `None` if such chunks are looked up in the base, so that none is skipped.
     unwritten: Option<Unwritten>,
-    /// The slot of what was passed over last, while it is the last one.
-    passed: Option<usize>,
-    /// How far the window is below [`PARTS_MAX`]. It shrinks with each query that an earlier answer made unnecessary, and
-    /// grows with every other. Otherwise each isolated chunk would cost a whole window of queries for its empty neighbours.
-    restraint: u8,
+    /// The slot of the last skipped range, which can be extended while no other slot follows it.
+    skipped: Option<usize>,
+    /// How far the window is below [`PARTS_MAX`]. The window shrinks with each query that an earlier reply made
+    /// unnecessary, and grows with every other. Otherwise each isolated chunk would cost a whole window of queries for
+    /// its empty neighbours.
+    window_reduction: u8,
 }
 
 impl Work {
@@ -72,22 +76,22 @@ struct Request {
     work: Work,
     offset: u64,
     len: u64,
-    /// Bytes of it that are in parts already.
+    /// The bytes for which parts have already been created.
     issued: u64,
     slots: usize,
     outstanding: usize,
-    /// Has no further part until one of its parts is answered.
+    /// Whether the request can issue no further part until one of its parts is answered.
     is_parked: bool,
-    /// Earlier requests that it still waits for.
+    /// The number of earlier requests that this one still waits for.
     blockers: u32,
-    /// A part of a fill was done beside others' requests.
+    /// Whether a part of a fill ran while the OSD had small requests from other clients.
     is_busy: bool,
-    /// The first failure of a part. Nothing more is issued then; what is issued is awaited.
+    /// The first error of any part. After it, the request issues no more parts and waits for those in flight.
     error: Option<BlockError>,
 }
 
 impl Request {
-    /// Only if it [has one](Request::has_next).
+    /// Creates the next part. [`Request::has_next`] must be true.
     #[inline]
     fn next_part(&mut self, key: u64, placement: Placement) -> Part {
         let found = if let Work::Zero(sweep) = &mut self.work { sweep.take_found() } else { None };
@@ -109,7 +113,7 @@ impl Request {
         }
         self.slots += 1;
         self.outstanding += 1;
-        self.pass_over(placement);
+        self.skip_unneeded(placement);
         let (lane, sent, stack, timeouts, damaged) = (LaneId::default(), None, None, 0, 0);
         let (base, needs_base, lost_base) = (Vec::new(), false, false);
         Part {
@@ -130,17 +134,17 @@ impl Request {
             base,
             needs_base,
             lost_base,
-            guess: None,
-            has_lost_answer: false,
+            prefetch: None,
+            has_lost_reply: false,
             is_in_doubt: false,
-            has_tried_keeper: false,
+            is_primary_only: false,
             timeouts,
             damaged,
         }
     }
 
-    /// Goes on to the next chunk that has to be asked for (E1 in layers.rs, Z1 in sweep.rs).
-    fn pass_over(&mut self, placement: Placement) {
+    /// Advances to the next chunk that needs a part (E1 in layers.rs, Z1 in sweep.rs).
+    fn skip_unneeded(&mut self, placement: Placement) {
         let chunk_bytes = u64::from(CHUNK_BYTES);
         if let Work::Zero(sweep) = &self.work {
             let (at, end) = (self.offset + self.issued, self.offset + self.len);
@@ -154,31 +158,31 @@ impl Request {
         let Some(unwritten) = &work.unwritten else { return };
         let (at, end) = (self.offset + self.issued, self.offset + self.len);
         let needed = unwritten.first_outside(at / chunk_bytes..end.div_ceil(chunk_bytes), placement);
-        let passed = (needed * chunk_bytes).clamp(at, end) - at;
-        self.issued += passed;
-        if passed == 0 {
+        let skipped = (needed * chunk_bytes).clamp(at, end) - at;
+        self.issued += skipped;
+        if skipped == 0 {
             return;
         }
-        match work.passed.filter(|slot| slot + 1 == self.slots) {
-            Some(slot) => work.found[slot].iter_mut().for_each(|extent| extent.len += passed),
+        match work.skipped.filter(|slot| slot + 1 == self.slots) {
+            Some(slot) => work.found[slot].iter_mut().for_each(|extent| extent.len += skipped),
             None => {
-                put(&mut work.found, self.slots, vec![in_no_layer(passed)]);
-                work.passed = Some(self.slots);
+                put(&mut work.found, self.slots, vec![in_no_layer(skipped)]);
+                work.skipped = Some(self.slots);
                 self.slots += 1;
             }
         }
     }
 
-    /// Whether another part can be made of it now. If not, it is done, or has parts under way.
+    /// Whether another part can be created now. If not, the request is done or has parts in flight.
     #[inline]
     fn has_next(&self, placement: Placement) -> bool {
         let is_left = self.issued < self.len;
         let has_next = match &self.work {
             Work::Zero(sweep) => {
-                let goes_on = is_left && !sweep.awaits(chunk_at(self.offset + self.issued), placement);
-                (goes_on || sweep.has_found()) && self.outstanding < PARTS_MAX
+                let can_advance = is_left && !sweep.awaits(chunk_at(self.offset + self.issued), placement);
+                (can_advance || sweep.has_found()) && self.outstanding < PARTS_MAX
             }
-            Work::Layers(work) => is_left && self.outstanding + usize::from(work.restraint) < PARTS_MAX,
+            Work::Layers(work) => is_left && self.outstanding + usize::from(work.window_reduction) < PARTS_MAX,
             Work::WriteZeroes => is_left && self.outstanding < ZEROES_PARTS_MAX,
             Work::Read { .. } | Work::Write { .. } | Work::CompareAndWrite { .. } | Work::Extents { .. } => is_left,
         };
@@ -192,7 +196,7 @@ impl Request {
         match (result, &mut self.work) {
             (answer, Work::Zero(sweep)) if part.is_layers => {
                 sweep.on_answer(part, answer, placement);
-                self.pass_over(placement);
+                self.skip_unneeded(placement);
             }
             (Err(error), _) => {
                 self.error.get_or_insert(error);
@@ -205,20 +209,20 @@ impl Request {
                 let was_needless = extents.iter().all(|extent| extent.layer.is_none())
                     && work.unwritten.as_ref().is_some_and(|unwritten| unwritten.contains(part.chunk, placement));
                 let step = if was_needless { 1 } else { -1 };
-                work.restraint = work.restraint.saturating_add_signed(step).min(PARTS_MAX as u8 - 1);
+                work.window_reduction = work.window_reduction.saturating_add_signed(step).min(PARTS_MAX as u8 - 1);
                 work.extents += extents.len();
                 put(&mut work.found, slot, extents);
                 if let (Some(next), Some(unwritten)) = (next, &mut work.unwritten) {
                     unwritten.learn(part.chunk, next, placement);
                 }
-                self.pass_over(placement);
+                self.skip_unneeded(placement);
             }
             (Ok(_), _) => {}
         }
     }
 
-    /// A question that may be long under way holds up no write.
-    fn takes_turn(&self) -> bool {
+    /// A layer query takes no range lock, because it may run for a long time and must not delay writes.
+    fn needs_range_lock(&self) -> bool {
         !matches!(self.work, Work::Layers(_))
     }
 
@@ -256,7 +260,8 @@ fn put<T: Default>(list: &mut Vec<T>, slot: usize, item: T) {
 }
 
 impl Work {
-    /// Kind, CRCs and payload of the part of `len` bytes that begins `issued` bytes into the request and `within` bytes into its chunk.
+    /// Returns the kind, CRCs and payload of the part of `len` bytes that begins `issued` bytes into the request and
+    /// `within` bytes into its chunk.
     #[inline]
     fn content(&mut self, start: u64, issued: u64, within: u32, len: u32) -> (IoKind, Vec<Crc>, Bytes) {
         match self {

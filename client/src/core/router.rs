@@ -1,25 +1,29 @@
-//! Brings each part to the primary of its PG and its answer back, whatever happens on the way: one number for each part, sent
-//! again under the same number until it is answered (R10). Here are its state and its timer. A part leaves in `send`, over one of the
-//! `links`, and ends in `answers`; `view` and `grant` take in what the metadata service says. Some reads try a short cut first (`keepers`, `replicas`).
+//! Delivers each part to the primary of its PG and returns the reply, across any failure. A part gets one number, and
+//! is retried under that number until it is answered (R10).
 //!
-//! T1: a part waits in the lane of its PG, or is sent, or waits for its base; one of them. T2: a part that is answered is out of the window, so it
-//! can't be sent again. T3 is in links.rs, T4 in send.rs.
+//! This file has the router's state and timer. `send` sends parts over the `links`, and `replies` completes them.
+//! `view` and `grant` apply updates from the metadata service. Some reads try another member first (`direct_reads`,
+//! `replicas`).
+//!
+//! T1: a part is in exactly one state: waiting in the lane of its PG, sent, or waiting for its base.
+//! T2: an answered part has left the window, so it cannot be sent again.
+//! T3 is in links.rs, and T4 in send.rs.
 
-mod answers;
-mod change_over;
+mod cutover;
+mod direct_reads;
 mod grant;
-mod keepers;
 mod links;
 mod load;
 mod reach;
 mod replicas;
+mod replies;
 mod send;
 mod view;
 mod waits;
 
 pub use replicas::ReadPolicy;
 
-use super::base::Stretch;
+use super::base::Segment;
 use super::lane::{Gate, Lane, LaneId};
 use super::layers::Placement;
 use super::link::Link;
@@ -36,14 +40,14 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
 /// A session with more lanes drops the idle ones. Otherwise each open volume would keep two for every PG of its pool.
-const LANES_KEPT: usize = 256;
+const LANE_PRUNE_THRESHOLD: usize = 256;
 
-/// What an answer means for the request behind it.
-pub(super) enum Verdict {
+/// What a reply means for the part's request.
+pub(super) enum Outcome {
     Settled(Part, Result<PartOutput, BlockError>),
-    /// A part that reads was answered; what is open is the base's.
-    Open(Part, Vec<Stretch>),
-    /// A write that needs blocks of the base, and goes on with [`Router::resend`].
+    /// A reading part was answered, but its unwritten ranges must still be read from the base.
+    Partial(Part, Vec<Segment>),
+    /// A write needs blocks of the base, and continues with [`Router::resend`].
     NeedsBase(OpNumber),
     /// The session is over.
     Fenced,
@@ -52,20 +56,20 @@ pub(super) enum Verdict {
 #[derive(Debug)]
 pub(super) struct Router {
     grant: AttachGrant,
-    /// In the pool that the volume has migrated to, until the session has changed over.
+    /// The grant in the pool that the volume has migrated to, until the session has cut over.
     next: Option<Box<AttachGrant>>,
     limits: ClientLimits,
     cluster: ClusterId,
     revision: Revision,
-    /// PGs of the volume's pool; `None` until the view names the pool.
+    /// The number of PGs in the volume's pool; `None` until the view names the pool.
     pg_count: Option<u32>,
     osds: Osds,
     configs: Configs,
-    /// For the next view.
+    /// The shared routes that result from the next view.
     offered: Option<Arc<Routes>>,
-    /// Whether it has applied a view by itself. The shared routes may then differ from what it has acted on.
+    /// Whether the router has applied a view itself. The shared routes may then differ from those that it has used.
     has_own_routes: bool,
-    keepers: keepers::Keepers,
+    direct_reads: direct_reads::DirectReads,
     replicas: replicas::Replicas,
     lanes: FlatMap<LaneId, Lane>,
     links: BTreeMap<OsdId, Link>,
@@ -74,17 +78,17 @@ pub(super) struct Router {
     window: Window,
     stacks: Stacks,
     renewal: Renewal,
-    /// Of a clone that was flattened: the first stack with which it stands on nothing. What an OSD calls unwritten in answer to a part with an older
-    /// one may have been filled since.
+    /// For a flattened clone, the first stack revision without a base. Blocks that an OSD reports as unwritten for a
+    /// part with an older revision may have been filled since.
     flattened: Option<StackRevision>,
     /// Parts whose stack was too old, to be sent with a newer one under a new number.
     restarts: VecDeque<Part>,
-    /// No demand for the stack before then.
+    /// The earliest time for the next stack request.
     stack_not_before: Tick,
     next_connection: u64,
-    /// No demand for the view before then.
+    /// The earliest time for the next view request.
     view_not_before: Tick,
-    /// The earliest time at which something must be looked at, as far as found in this step.
+    /// The earliest deadline found so far in this step.
     wake_wanted: Option<Tick>,
     wake_armed: Option<Tick>,
 }
@@ -112,7 +116,7 @@ impl Router {
             configs: Configs::default(),
             offered: None,
             has_own_routes: false,
-            keepers: keepers::Keepers::default(),
+            direct_reads: direct_reads::DirectReads::default(),
             replicas: replicas::Replicas::default(),
             lanes: FlatMap::new(),
             links: BTreeMap::new(),
@@ -155,7 +159,7 @@ impl Router {
         StackState { revision: self.stacks.newest(), has_base: self.has_base() }
     }
 
-    /// Known when parts are: they are made when the pool is known.
+    /// The mapping of chunks to PGs. It is valid whenever parts exist, because none is created until the pool is known.
     pub(super) fn placement(&self) -> Placement {
         Placement { key: self.grant.placement_key, pg_count: self.pg_count.unwrap_or(1) }
     }
@@ -166,12 +170,12 @@ impl Router {
 
     pub(super) fn on_timer(&mut self, now: Tick, actions: &mut Vec<ClientAction>) {
         self.wake_armed = None;
-        self.give_up_slow_links(now, actions);
-        self.repeat_unanswered(now, actions);
+        self.close_timed_out_links(now, actions);
+        self.retry_overdue(now, actions);
         self.probe_doubted(now, actions);
         self.want_stack(now, actions);
         self.pump_all(now, actions);
-        if self.lanes.len() > LANES_KEPT {
+        if self.lanes.len() > LANE_PRUNE_THRESHOLD {
             self.lanes.retain(|_, lane| !lane.is_idle());
         }
     }
@@ -180,7 +184,7 @@ impl Router {
         self.wake_wanted = Some(self.wake_wanted.map_or(at, |wanted| wanted.min(at)));
     }
 
-    /// At the end of each step: asks for the clock if it is needed earlier than it was asked for.
+    /// Sets the timer if it is needed earlier than it is set for. This runs at the end of each step.
     pub(super) fn arm(&mut self, actions: &mut Vec<ClientAction>) {
         let Some(wanted) = self.wake_wanted.take() else { return };
         if self.wake_armed.is_none_or(|armed| wanted < armed) {
@@ -195,13 +199,13 @@ impl Router {
             for (number, part) in self.window.iter() {
                 let waits = self.lanes.get(&part.lane).is_some_and(|lane| lane.waiting.contains(&number));
                 let states = [waits, part.sent.is_some(), part.needs_base];
-                assert!(states.iter().filter(|is| **is).count() == 1, "T1: {number} waits or is sent: {states:?}");
+                assert!(states.iter().filter(|is| **is).count() == 1, "{number} is in exactly one state: {states:?}");
             }
             let waiting = self.lanes.sum(|lane| lane.waiting.len());
-            assert!(waiting <= self.window.unanswered(), "T2: only unanswered parts wait");
+            assert!(waiting <= self.window.unanswered(), "only unanswered parts wait");
             let is_sent = |number| self.window.get(number).is_some_and(|part| part.sent.is_some());
             let is_stuck = |lane: &Lane| matches!(lane.gate, Gate::Probing { number, .. } if !is_sent(number));
-            assert!(!self.lanes.any(is_stuck), "a lane waits only for a part that is being done");
+            assert!(!self.lanes.any(is_stuck), "a lane waits only for a probe that is in flight");
         }
     }
 }

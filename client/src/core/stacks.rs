@@ -1,7 +1,8 @@
-//! The stacks of layers that a session knows (docs/internals/replication.md#fencing): the newest one, with which
-//! everything is sent that was not sent before, and older ones while a part that went out with one of them has no
-//! answer. K1: a number is sent with one revision only, so that a refusal says which one is too old, however late it
-//! comes; and a write that is sent anew, under another number, is not there by the older one: the PG said so.
+//! The layer stacks that a session knows (docs/internals/replication.md#fencing). New parts are sent with the newest
+//! stack. An older stack is kept while a part that was sent with it is unanswered.
+//!
+//! K1: a number is sent with only one revision, so even a late refusal identifies the stale revision. A write restarts
+//!     under a new number only after the PG has said that it did not execute it with the older stack.
 
 use ashlar_types::capability::Signature;
 use ashlar_types::{Duration, LayerId, StackRevision, Tick};
@@ -13,11 +14,11 @@ const PROBE_INTERVAL: Duration = Duration::from_millis(250);
 
 #[derive(Debug)]
 pub(super) struct Stacks {
-    /// Never empty. Layers top first, at least one.
+    /// The layers of each revision, top first. Neither the map nor a stack is ever empty.
     known: BTreeMap<StackRevision, Vec<LayerId>>,
-    /// Of those that came with a capability.
+    /// The signatures of the stacks that came with a capability.
     signatures: BTreeMap<StackRevision, Signature>,
-    /// There is one of at least this revision.
+    /// A stack of at least this revision exists, and has yet to be fetched.
     wanted: Option<StackRevision>,
     /// When a refused part may next be sent with the outdated stack.
     probe_at: Option<Tick>,
@@ -25,7 +26,7 @@ pub(super) struct Stacks {
 
 impl Stacks {
     /// # Panics
-    /// Without a layer.
+    /// If `layers` is empty.
     pub(super) fn new(revision: StackRevision, layers: Vec<LayerId>) -> Stacks {
         assert!(!layers.is_empty(), "a volume has a layer");
         Stacks {
@@ -41,21 +42,21 @@ impl Stacks {
     }
 
     /// # Panics
-    /// For a revision that is neither the newest nor held by anything ([`Stacks::forget_but`]).
+    /// If the revision is neither the newest nor still in use ([`Stacks::forget_except`]).
     pub(super) fn layers(&self, revision: StackRevision) -> &[LayerId] {
-        self.known.get(&revision).expect("K1: what is under way holds its stack")
+        self.known.get(&revision).expect("the stack of an unanswered part is kept")
     }
 
-    /// Takes over the layers that were signed, and says whether they are others: a merge takes one out without a new revision.
+    /// Adopts the signed layers, and returns whether they differ. A merge removes a layer without a new revision.
     pub(super) fn sign_newest(&mut self, layers: Vec<LayerId>, signature: Signature) -> bool {
         let newest = self.newest();
-        let are_others = self.layers(newest) != layers;
+        let have_changed = self.layers(newest) != layers;
         self.known.insert(newest, layers);
         self.signatures.insert(newest, signature);
-        are_others
+        have_changed
     }
 
-    /// What tells it to an OSD.
+    /// The message that sends a stack to an OSD.
     pub(super) fn message(&self, revision: StackRevision) -> Message {
         let stack = Stack { revision, layers: self.layers(revision).to_vec() };
         match self.signatures.get(&revision) {
@@ -68,13 +69,13 @@ impl Stacks {
         self.layers(revision)[0]
     }
 
-    /// There is one of at least this revision; whether that is news.
+    /// Records that a stack of at least this revision exists, and returns whether that was unknown.
     pub(super) fn want(&mut self, revision: StackRevision) -> bool {
-        let is_news = revision > self.newest() && self.wanted.is_none_or(|wanted| revision > wanted);
-        if is_news {
+        let is_new = revision > self.newest() && self.wanted.is_none_or(|wanted| revision > wanted);
+        if is_new {
             self.wanted = Some(revision);
         }
-        is_news
+        is_new
     }
 
     pub(super) fn is_wanted(&self) -> bool {
@@ -87,7 +88,7 @@ impl Stacks {
         self.probe_at.take_if(|at| *at <= now).is_some()
     }
 
-    /// Takes over a newer one; an older one is late.
+    /// Adopts a newer stack and returns true. An older one has arrived late, and is ignored.
     pub(super) fn learn(&mut self, revision: StackRevision, layers: Vec<LayerId>) -> bool {
         if revision <= self.newest() || layers.is_empty() {
             return false;
@@ -98,23 +99,23 @@ impl Stacks {
         true
     }
 
-    /// Keeps the newest and these.
-    pub(super) fn forget_but(&mut self, held: &BTreeSet<StackRevision>) {
+    /// Drops all stacks except the newest and those in `held`.
+    pub(super) fn forget_except(&mut self, held: &BTreeSet<StackRevision>) {
         let newest = self.newest();
         self.known.retain(|revision, _| *revision == newest || held.contains(revision));
         self.signatures.retain(|revision, _| self.known.contains_key(revision));
     }
 }
 
-/// The stacks that one connection was told, as its OSD keeps them: the last few, in the order of telling.
+/// The last few stacks that were sent on one connection, in order. This mirrors what the OSD keeps.
 #[derive(Debug, Default)]
-pub(super) struct Told {
+pub(super) struct SentStacks {
     revisions: VecDeque<StackRevision>,
 }
 
-impl Told {
-    /// Whether it has to be told before a request names it.
-    pub(super) fn is_news(&mut self, revision: StackRevision) -> bool {
+impl SentStacks {
+    /// Records a revision, and returns whether its stack must be sent before a request names it.
+    pub(super) fn insert(&mut self, revision: StackRevision) -> bool {
         if self.revisions.contains(&revision) {
             return false;
         }
@@ -125,7 +126,7 @@ impl Told {
         true
     }
 
-    /// A new connection knows none.
+    /// Forgets all revisions, as for a new connection.
     pub(super) fn clear(&mut self) {
         self.revisions.clear();
     }
@@ -142,7 +143,7 @@ mod tests {
     }
 
     #[test]
-    fn a_newer_stack_is_the_newest_and_an_older_one_is_late() {
+    fn a_newer_stack_is_adopted_and_an_older_one_ignored() {
         let mut stacks = Stacks::new(FIRST, layers(1));
         assert!(stacks.learn(StackRevision(3), layers(3)));
         assert!(!stacks.learn(StackRevision(2), layers(2)) && !stacks.learn(StackRevision(4), vec![]));
@@ -153,14 +154,14 @@ mod tests {
     fn an_older_stack_stays_while_it_is_held() {
         let mut stacks = Stacks::new(FIRST, layers(1));
         stacks.learn(StackRevision(2), layers(2));
-        stacks.forget_but(&BTreeSet::from([FIRST]));
+        stacks.forget_except(&BTreeSet::from([FIRST]));
         assert_eq!(stacks.top(FIRST), LayerId(1));
-        stacks.forget_but(&BTreeSet::new());
+        stacks.forget_except(&BTreeSet::new());
         assert_eq!(stacks.known.len(), 1);
     }
 
     #[test]
-    fn one_is_wanted_until_it_has_come() {
+    fn a_stack_is_wanted_until_it_arrives() {
         let mut stacks = Stacks::new(FIRST, layers(1));
         assert!(!stacks.want(FIRST) && !stacks.is_wanted());
         assert!(stacks.want(StackRevision(3)) && !stacks.want(StackRevision(2)));
@@ -171,12 +172,12 @@ mod tests {
     }
 
     #[test]
-    fn a_connection_is_told_again_what_its_osd_has_forgotten() {
-        let mut told = Told::default();
-        assert!(told.is_news(FIRST) && !told.is_news(FIRST));
-        assert!((2..=5).all(|revision| told.is_news(StackRevision(revision))));
-        assert!(told.is_news(FIRST), "the OSD keeps four");
-        told.clear();
-        assert!(told.is_news(FIRST));
+    fn a_stack_that_the_osd_has_evicted_is_sent_again() {
+        let mut sent_stacks = SentStacks::default();
+        assert!(sent_stacks.insert(FIRST) && !sent_stacks.insert(FIRST));
+        assert!((2..=5).all(|revision| sent_stacks.insert(StackRevision(revision))));
+        assert!(sent_stacks.insert(FIRST), "the OSD keeps four");
+        sent_stacks.clear();
+        assert!(sent_stacks.insert(FIRST));
     }
 }

@@ -1,8 +1,8 @@
 //! The session against scripted answers (`scripted`), and against a small cluster that loses and refuses (`model`).
 
 mod base;
+mod direct_reads;
 mod fake;
-mod keepers;
 mod layers;
 mod migration;
 mod model;

@@ -1,7 +1,9 @@
-//! The numbered parts of requests that have no answer yet (R10). Numbers rise by one; `lowest` is the lowest unanswered
-//! number, or the next one to be given. Both the count of unanswered parts and the span of their numbers are bounded: an
-//! OSD keeps the id of each write from `lowest` on, so one part that is stuck must not let the others run away. So are the bytes that
-//! reads ask for: an OSD ends a connection for which it has too many answers, and would be asked for the same again.
+//! The window of numbered parts that are still unanswered (R10). Numbers rise by one. `lowest` is the lowest unanswered
+//! number, or the next number if there is none.
+//!
+//! Both the count of unanswered parts and the span of their numbers are bounded. An OSD keeps the id of each write from
+//! `lowest` on, so the other parts must not run far ahead of a stuck one. The bytes of reads are bounded too: an OSD
+//! closes a connection with too many queued replies, and the same reads would then be retried.
 
 use super::ClientLimits;
 use super::part::Part;
@@ -11,12 +13,12 @@ use std::collections::VecDeque;
 #[derive(Debug)]
 pub(super) struct Window {
     lowest: u64,
-    /// By number from `lowest`; `None` is answered. The first, if any, is unanswered.
+    /// The parts by number, starting at `lowest`. `None` marks an answered part, and is never the first entry.
     parts: VecDeque<Option<Part>>,
     unanswered: usize,
     unanswered_max: usize,
     span_max: usize,
-    /// That unanswered parts ask for.
+    /// The bytes that unanswered reads have requested.
     read_bytes: u64,
     read_bytes_max: u64,
 }
@@ -88,7 +90,7 @@ impl Window {
         self.parts.get_mut(index)?.as_mut()
     }
 
-    /// Takes out a part that has its answer: its number is never sent again.
+    /// Removes an answered part. Its number is never sent again.
     #[inline]
     pub(super) fn settle(&mut self, number: OpNumber) -> Option<Part> {
         let index = self.index(number)?;
@@ -102,7 +104,7 @@ impl Window {
         Some(part)
     }
 
-    /// Takes out all parts; their numbers are never sent again.
+    /// Removes all parts. Their numbers are never sent again.
     pub(super) fn drain(&mut self) -> impl Iterator<Item = Part> + use<> {
         (self.lowest, self.unanswered, self.read_bytes) = (self.next().0, 0, 0);
         std::mem::take(&mut self.parts).into_iter().flatten()

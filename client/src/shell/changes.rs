@@ -34,7 +34,7 @@ pub(super) struct Changes {
 impl Changes {
     pub(super) fn new(cluster: &Cluster, grant: &AttachGrant, granted_by: &GrantedBy) -> Changes {
         let id = match granted_by {
-            GrantedBy::Looking(id) | GrantedBy::Changes(id, _) | GrantedBy::Snapshot(id) => Some(*id),
+            GrantedBy::Observer(id) | GrantedBy::Changes(id, _) | GrantedBy::Snapshot(id) => Some(*id),
             GrantedBy::Attachment(_) | GrantedBy::Clones(_) | GrantedBy::Job(_) => None,
         };
         let frozen_top = grant.name.snapshot.as_ref().and(grant.layers.first().copied());

@@ -1,5 +1,5 @@
-//! One connection to an OSD. What is to be sent is collected and written in one vectored write; what comes is read as much as
-//! there is, into buffers of which payloads are slices.
+//! One connection to an OSD. Outgoing messages are batched into one vectored write. All available input is read into
+//! buffers, and payloads are slices of those buffers.
 
 use super::same_host::{Stream, Target};
 use ashlar_trust::{Credentials, Distrust, Role};
@@ -14,24 +14,24 @@ use std::task::{Context, Poll};
 use tokio::io::{AsyncReadExt, AsyncWrite};
 use tokio_rustls::{TlsConnector, rustls};
 
-/// Pieces for one write; the kernel takes 1,024 at most (IOV_MAX), and this many fit on the stack.
+/// The most buffers in one write. The kernel accepts up to 1,024 (IOV_MAX), and this many fit on the stack.
 const PIECES_PER_WRITE: usize = 64;
-/// So many bytes of an incomplete frame are a sign of life. Fewer may be replies that a damaged length has swallowed.
+/// This many bytes of an incomplete frame count as progress. Fewer may be replies that a corrupt length has swallowed.
 const PROGRESS_BYTES: usize = 64 << 10;
 
-/// Why a connection is of no use any more.
+/// Why a connection has failed.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum LinkError {
     #[error("{0}")]
     Io(io::Error),
-    #[error("{}", explained(.0))]
+    #[error("{}", describe_tls_error(.0))]
     Tls(Box<rustls::Error>),
     #[error("the cluster requires TLS on the data path, and this process has no `credentials`")]
     NoCredentials,
     #[error("closed by the peer")]
     Closed,
     #[error("the OSD did not reply in time")]
-    Silent,
+    TimedOut,
     #[error(transparent)]
     Frame(#[from] FrameError),
 }
@@ -42,7 +42,7 @@ impl From<io::Error> for LinkError {
     }
 }
 
-fn explained(error: &rustls::Error) -> String {
+fn describe_tls_error(error: &rustls::Error) -> String {
     Distrust::of(error).map_or_else(|| error.to_string(), ToString::to_string)
 }
 
@@ -52,7 +52,7 @@ pub(super) fn dial(target: Target) -> Dial {
     Box::pin(async { Ok(target.connect().await?) })
 }
 
-/// Over a Unix socket too: any process of this host can take the name of an OSD that is elsewhere.
+/// Connects with TLS, even over a Unix socket, because any local process can bind the socket name of a remote OSD.
 pub(super) fn dial_tls(target: Target, credentials: Option<Credentials>) -> Dial {
     Box::pin(async move {
         let connector = TlsConnector::from(credentials.ok_or(LinkError::NoCredentials)?.client_config(Role::Osd));
@@ -61,25 +61,25 @@ pub(super) fn dial_tls(target: Target, credentials: Option<Credentials>) -> Dial
     })
 }
 
-pub(super) struct Open {
+pub(super) struct Connection {
     stream: Box<dyn Stream>,
     decoder: Decoder,
     backlog: Backlog,
     encoder: Encoder,
     out: VecDeque<Bytes>,
     out_bytes: usize,
-    /// TLS takes more than the socket does, and keeps the rest until it is flushed.
+    /// TLS accepts more data than the socket does, and buffers the rest until it is flushed.
     needs_flush: bool,
     /// The last write found the socket full.
     is_blocked: bool,
-    /// Bytes received since [`Open::take_progress`] last returned true.
+    /// Bytes received since [`Connection::take_progress`] last returned true.
     received: usize,
     has_progress: bool,
 }
 
-impl Open {
-    pub(super) fn new(stream: Box<dyn Stream>, cluster: ClusterId) -> Open {
-        Open {
+impl Connection {
+    pub(super) fn new(stream: Box<dyn Stream>, cluster: ClusterId) -> Connection {
+        Connection {
             stream,
             decoder: Decoder::greeting_first(cluster).with_channels(),
             backlog: Backlog::default(),
@@ -111,7 +111,7 @@ impl Open {
         has_progress
     }
 
-    /// Reads and decodes until there is nothing more for now. What was decoded before an error counts.
+    /// Reads and decodes all available input. Messages that were decoded before an error are still delivered.
     pub(super) fn poll_receive(
         &mut self,
         cx: &mut Context<'_>,
@@ -130,7 +130,7 @@ impl Open {
         }
     }
 
-    /// Writes what was collected, as far as the socket takes it.
+    /// Writes the queued messages until the socket is full.
     pub(super) fn poll_flush(&mut self, cx: &mut Context<'_>) -> Result<(), LinkError> {
         loop {
             self.backlog.refill(&mut self.encoder, self.out_bytes);

@@ -1,6 +1,6 @@
-//! The task of one volume: takes requests out of the queue in batches, runs the core, writes and reads its connections, keeps
-//! its clock. Everything that happened since it last ran is taken in before anything is written, so that many requests
-//! ride on one write. It has no opinion about the protocol.
+//! The task of one volume. It takes requests from the queue in batches, runs the core, and drives the connections and
+//! the timer. It handles all pending events before it writes, so that many requests share one socket write. It makes no
+//! protocol decisions.
 
 use super::base::{BaseDisk, ReplyTo};
 use super::cluster::Cluster;
@@ -32,44 +32,45 @@ use tokio::task::JoinHandle;
 use tokio::time::{Instant, Sleep};
 
 const COMMANDS_PER_BATCH: usize = 256;
-const SAMPLE_EVERY: ashlar_types::Duration = ashlar_types::Duration::from_millis(1000);
-const WARN_EVERY: Duration = Duration::from_secs(60);
+const SAMPLE_INTERVAL: ashlar_types::Duration = ashlar_types::Duration::from_millis(1000);
+const WARN_INTERVAL: Duration = Duration::from_secs(60);
 
 pub(super) enum Command {
     Submit(BlockRequest, Arc<dyn Completions>),
     /// A view or a difference, and the routes that result from it.
     View(Arc<ClusterView>, Arc<Routes>),
     Resized(u64),
-    TellWaits,
+    ReportWaits,
     TakeDelays(oneshot::Sender<Delays>),
-    /// The limits that hold from now on.
+    /// Replaces the QoS limits.
     Terms(Box<Terms>),
-    /// None hold any more, whatever terms come.
+    /// Disables the QoS limits permanently, regardless of later `Terms`.
     LiftLimits,
-    /// Holds off what reaches behind this byte; answered when nothing of it is under way. Dropped without an answer when the session ends.
+    /// Refuses requests that extend beyond byte `end`, and signals `held` once none is in flight. If the session ends
+    /// first, `held` is dropped.
     Hold {
         end: u64,
         held: oneshot::Sender<()>,
     },
-    /// Of who holds off the others.
-    SubmitBehind(BlockRequest, Arc<dyn Completions>),
-    /// Ends the hold; the volume has this many bytes.
+    /// A request from the owner of the hold, which may extend beyond it.
+    SubmitBeyondHold(BlockRequest, Arc<dyn Completions>),
+    /// Ends the hold, and sets the volume's size in bytes.
     Release(u64),
-    /// What the volume stands on has answered.
+    /// The result of a read from the clone's parent.
     BaseRead {
         key: u64,
         result: Result<BlockReply, BlockError>,
     },
-    /// Ends the engine when all requests are done, or at the deadline; those that aren't done then fail.
+    /// Ends the engine when all requests have completed, or at the deadline, when the remaining ones fail.
     Close {
         deadline: Instant,
         closed: oneshot::Sender<SessionProgress>,
     },
 }
 
-/// What the metadata service has said of the session.
-enum Told {
-    /// With what the volume stands on in its new pool, if it has migrated.
+/// The metadata service's reply to a request for the session's current stack.
+enum StackReply {
+    /// The current grant and, if the volume has migrated, its base in the new pool.
     Grant(Box<AttachGrant>, Option<Arc<BaseDisk>>),
     Gone,
 }
@@ -80,20 +81,20 @@ pub(super) struct Engine {
     shared: Arc<Shared>,
     cluster: Cluster,
     base: Option<Arc<BaseDisk>>,
-    /// Of grants in another pool, until the core has changed over by one of them.
+    /// The bases of grants in another pool, kept until the core has cut over with one of those grants.
     next_bases: BTreeMap<BaseLayer, Arc<BaseDisk>>,
     commands: mpsc::UnboundedReceiver<Command>,
-    /// Leads to `commands`, for answers of the base; weak, so that the engine ends when nobody else can submit.
-    own: WeakUnboundedSender<Command>,
+    /// A sender to `commands` for the base's replies. It is weak, so that the engine ends with the last other sender.
+    weak_sender: WeakUnboundedSender<Command>,
     batch: Vec<Command>,
-    waiting: Waiting,
+    callers: Callers,
     throttle: Throttle,
     connections: BTreeMap<OsdId, Link>,
-    /// Whether they have TLS, by the newest view.
+    /// Whether the connections use TLS, according to the newest view.
     has_tls: bool,
-    /// Whether they share sockets with other sessions, which needs level 6.
+    /// Whether the connections share sockets with other sessions, which needs level 6.
     shares_sockets: bool,
-    /// Of a failure of TLS, which comes again with each attempt.
+    /// When a TLS failure was last logged. The warning is rate-limited, because every attempt fails again.
     warned_at: Option<Instant>,
     inbox: Vec<Message>,
     actions: Vec<ClientAction>,
@@ -103,22 +104,22 @@ pub(super) struct Engine {
     /// A connection or the timer is new, and has to be polled before the task sleeps.
     has_new_source: bool,
     wake_at: Option<Tick>,
-    /// When the throttle lets the next request go on.
+    /// When the throttle releases the next request.
     release_at: Option<Tick>,
     /// When to look for stuck requests. An idle session is not woken for that.
     sample_at: Option<Tick>,
     stuck: Option<Listing>,
     sleep: Pin<Box<Sleep>>,
-    /// Whether `sleep` is to be waited for.
+    /// Whether `sleep` is set and must be polled.
     armed: bool,
-    /// The question for the present stack, while it is under way.
-    asked: Option<JoinHandle<Option<Told>>>,
+    /// The task that fetches the current stack, while one is running.
+    stack_fetch: Option<JoinHandle<Option<StackReply>>>,
     closing: Option<(Instant, oneshot::Sender<SessionProgress>)>,
-    /// Who waits for a hold.
-    holding: Option<oneshot::Sender<()>>,
-    /// Once for a batch, however many connections have asked.
-    owes_waits: bool,
-    /// Nobody can submit any more.
+    /// Notifies the caller that waits for a hold to take effect.
+    hold_waiter: Option<oneshot::Sender<()>>,
+    /// Whether wait reasons were requested. They are reported once per batch, however many connections requested them.
+    waits_requested: bool,
+    /// Whether all senders of `commands` have been dropped.
     abandoned: bool,
 }
 
@@ -129,7 +130,7 @@ impl Engine {
         shared: Arc<Shared>,
         cluster: Cluster,
         base: Option<Arc<BaseDisk>>,
-        (own, commands): (WeakUnboundedSender<Command>, mpsc::UnboundedReceiver<Command>),
+        (weak_sender, commands): (WeakUnboundedSender<Command>, mpsc::UnboundedReceiver<Command>),
     ) -> Engine {
         let started = Instant::now();
         Engine {
@@ -140,9 +141,9 @@ impl Engine {
             base,
             next_bases: BTreeMap::new(),
             commands,
-            own,
+            weak_sender,
             batch: Vec::with_capacity(COMMANDS_PER_BATCH),
-            waiting: Waiting::default(),
+            callers: Callers::default(),
             throttle: Throttle::default(),
             connections: BTreeMap::new(),
             has_tls: false,
@@ -159,10 +160,10 @@ impl Engine {
             stuck: None,
             sleep: Box::pin(tokio::time::sleep_until(started)),
             armed: false,
-            asked: None,
+            stack_fetch: None,
             closing: None,
-            holding: None,
-            owes_waits: false,
+            hold_waiter: None,
+            waits_requested: false,
             abandoned: false,
         }
     }
@@ -170,9 +171,9 @@ impl Engine {
     pub(super) async fn run(mut self) {
         std::future::poll_fn(|cx| self.poll(cx)).await;
         self.connections.clear();
-        self.refuse_the_rest();
+        self.fail_remaining();
         if let Some((_, closed)) = self.closing.take() {
-            // Who asked may have gone.
+            // The caller may have gone.
             let _ = closed.send(self.core.progress());
         }
     }
@@ -182,19 +183,19 @@ impl Engine {
             self.now.set(None);
             // Replies first: their completions may submit requests, which then leave in this pass.
             self.poll_connections(cx);
-            // Only an empty queue registers the waker. A second look usually finds that, and saves a whole pass.
+            // Only an empty queue registers the waker. A second poll usually finds it empty, and saves a whole pass.
             let mut busy = (0..2).all(|_| self.poll_commands(cx));
             busy |= self.poll_clock(cx);
             busy |= self.poll_throttle();
-            // Behind those whose steps may ask, so that a new question is polled before the task sleeps.
+            // The steps above may start a stack request, which must be polled before the task sleeps.
             busy |= self.poll_stack(cx);
             self.connections.values_mut().for_each(Link::flush);
             if self.sample_at.is_none() && !self.core.is_idle() {
-                self.sample_at = Some(self.now() + SAMPLE_EVERY);
+                self.sample_at = Some(self.now() + SAMPLE_INTERVAL);
                 self.arm();
             }
             busy |= std::mem::take(&mut self.has_new_source);
-            if self.is_over() {
+            if self.should_stop() {
                 return Poll::Ready(());
             }
             if !busy {
@@ -203,14 +204,14 @@ impl Engine {
         }
     }
 
-    fn is_over(&self) -> bool {
+    fn should_stop(&self) -> bool {
         match &self.closing {
             Some((deadline, _)) => self.core.is_idle() || Instant::now() >= *deadline,
             None => self.abandoned,
         }
     }
 
-    // ---- what happens
+    // ---- event sources
 
     fn poll_commands(&mut self, cx: &mut Context<'_>) -> bool {
         let mut busy = false;
@@ -231,8 +232,8 @@ impl Engine {
                 break;
             }
         }
-        if std::mem::take(&mut self.owes_waits) {
-            self.waiting.tell(&self.core.waits().into_iter().collect());
+        if std::mem::take(&mut self.waits_requested) {
+            self.callers.report_waits(&self.core.waits().into_iter().collect());
         }
         busy
     }
@@ -243,7 +244,7 @@ impl Engine {
                 if self.closing.is_some() {
                     return completions.complete(request.tag, Err(BlockError::ShuttingDown));
                 }
-                request.tag = self.waiting.put(request.tag, completions);
+                request.tag = self.callers.put(request.tag, completions);
                 if self.throttle.limiter.is_unused() {
                     return self.step(ClientEvent::Submit(request));
                 }
@@ -254,30 +255,30 @@ impl Engine {
             }
             Command::Terms(terms) => self.throttle.set_terms(self.now(), *terms, self.core.size()),
             Command::LiftLimits => self.throttle.lift(self.now()),
-            Command::SubmitBehind(request, completions) if self.closing.is_some() => {
+            Command::SubmitBeyondHold(request, completions) if self.closing.is_some() => {
                 completions.complete(request.tag, Err(BlockError::ShuttingDown));
             }
-            Command::SubmitBehind(mut request, completions) => {
-                request.tag = self.waiting.put(request.tag, completions);
+            Command::SubmitBeyondHold(mut request, completions) => {
+                request.tag = self.callers.put(request.tag, completions);
                 self.step(ClientEvent::SubmitBehind(request));
             }
-            // Who asks hears that there is nothing to hold.
+            // Dropping `held` shows the caller that the session has ended.
             Command::Hold { .. } if self.core.is_fenced() => {}
             Command::Hold { end, held } => {
-                self.holding = Some(held);
+                self.hold_waiter = Some(held);
                 self.step(ClientEvent::Hold(end));
             }
             Command::Release(size) => {
-                self.holding = None;
+                self.hold_waiter = None;
                 self.step(ClientEvent::Release(size));
             }
-            Command::TellWaits => self.owes_waits = true,
+            Command::ReportWaits => self.waits_requested = true,
             Command::TakeDelays(reply) => {
                 // The caller may have gone.
                 let _ = reply.send(self.core.take_delays(&mut self.throttle.limiter));
             }
             Command::View(view, routes) => self.on_view(view, routes),
-            // Who told of a smaller size last was late: without a hold volumes only grow.
+            // A smaller size is stale, because a volume can only grow without a hold.
             Command::Resized(size) if size <= self.core.size() => {}
             Command::Resized(size) => self.step(ClientEvent::Resized(size)),
             Command::BaseRead { key, result } => self.step(ClientEvent::BaseRead { key, result }),
@@ -304,7 +305,7 @@ impl Engine {
 
     fn poll_connections(&mut self, cx: &Context<'_>) {
         let (mut inbox, mut after) = (std::mem::take(&mut self.inbox), Bound::Unbounded);
-        // A step may add and remove connections, so the search starts again behind the last one.
+        // A step may add and remove connections, so each search restarts after the previous OSD.
         while let Some((osd, change)) = self.next_ready(cx, after, &mut inbox) {
             after = Bound::Excluded(osd);
             self.now.set(None);
@@ -339,7 +340,7 @@ impl Engine {
         }
         self.armed = false;
         self.now.set(None);
-        // `poll_throttle` follows, and sets it anew.
+        // `poll_throttle` runs next, and sets this again.
         self.release_at = None;
         if self.wake_at.is_some_and(|at| at <= self.now()) {
             self.wake_at = None;
@@ -381,39 +382,41 @@ impl Engine {
     }
 
     fn poll_stack(&mut self, cx: &mut Context<'_>) -> bool {
-        let Some(asked) = &mut self.asked else { return false };
-        let Poll::Ready(answer) = Pin::new(asked).poll(cx) else { return false };
-        self.asked = None;
-        // What did not come, the core asks for again.
-        match answer {
-            Ok(Some(Told::Grant(grant, base))) => {
-                // The core may have changed over while this was asked for.
+        let Some(stack_fetch) = &mut self.stack_fetch else { return false };
+        let Poll::Ready(reply) = Pin::new(stack_fetch).poll(cx) else { return false };
+        self.stack_fetch = None;
+        // After a failure, the core repeats its request.
+        match reply {
+            Ok(Some(StackReply::Grant(grant, base))) => {
+                // The core may have cut over while the request was in flight.
                 if grant.volume > self.core.volume() {
                     self.next_bases.extend(grant.base.zip(base));
                 }
                 self.step(ClientEvent::Stack(grant));
             }
-            Ok(Some(Told::Gone)) => self.step(ClientEvent::Gone),
+            Ok(Some(StackReply::Gone)) => self.step(ClientEvent::Gone),
             Ok(None) | Err(_) => {}
         }
         true
     }
 
-    /// In a task of its own: the metadata service may take its time, and requests to other blocks go on. One at a time.
-    fn ask_for_stack(&mut self) {
-        if self.asked.is_some() {
+    /// Fetches the stack unless a fetch is already running. It gets its own task, because the metadata service may be
+    /// slow and requests to other blocks must continue.
+    fn start_stack_fetch(&mut self) {
+        if self.stack_fetch.is_some() {
             return;
         }
-        self.asked = Some(tokio::spawn(ask(self.cluster.clone(), self.shared.clone(), self.core.volume())));
+        self.stack_fetch =
+            Some(tokio::spawn(fetch_stack(self.cluster.clone(), self.shared.clone(), self.core.volume())));
     }
 
     fn on_link_error(&mut self, osd: OsdId, error: &LinkError) {
         match error {
-            LinkError::Io(_) | LinkError::Closed | LinkError::Silent => {
+            LinkError::Io(_) | LinkError::Closed | LinkError::TimedOut => {
                 tracing::debug!(volume = %self.shared.name, %osd, %error, "lost the connection to an OSD");
             }
             LinkError::Tls(_) | LinkError::NoCredentials => {
-                if self.warned_at.is_none_or(|at| at.elapsed() >= WARN_EVERY) {
+                if self.warned_at.is_none_or(|at| at.elapsed() >= WARN_INTERVAL) {
                     self.warned_at = Some(Instant::now());
                     tracing::warn!(
                         volume = %self.shared.name,
@@ -436,7 +439,7 @@ impl Engine {
     fn now(&self) -> Tick {
         let now = self.now.get().unwrap_or_else(|| {
             let elapsed = self.started.elapsed();
-            // Not 0, which the core takes for "never".
+            // Ticks start at 1, because the core treats 0 as "never".
             Tick(u64::try_from(elapsed.as_micros()).expect("a process doesn't live for 500,000 years") + 1)
         });
         self.now.set(Some(now));
@@ -450,7 +453,7 @@ impl Engine {
         let volume = self.core.volume();
         self.core.step(now, event, &mut actions);
         if is_stack {
-            // Before anything is completed that was asked with it (X2 in core/presence.rs).
+            // Publish the stack before completing any request that used it (X2 in core/presence.rs).
             self.shared.stack.store(self.core.stack().to_bits(), Ordering::Release);
         }
         for action in actions.drain(..) {
@@ -480,16 +483,16 @@ impl Engine {
                 }
             }
             ClientAction::ReadBase { key, op } => match &self.base {
-                Some(base) => base.submit(op, ReplyTo::Clone { key, engine: self.own.clone() }),
-                None => unreachable!("who is granted a volume over a base opens the base first"),
+                Some(base) => base.submit(op, ReplyTo::Clone { key, engine: self.weak_sender.clone() }),
+                None => unreachable!("a volume's base is opened before its session starts"),
             },
-            ClientAction::Complete(key, result) => self.waiting.complete(key, result),
+            ClientAction::Complete(key, result) => self.callers.complete(key, result),
             ClientAction::WantView => self.cluster.want_view(),
             ClientAction::Unreachable(osds) => {
                 self.cluster.note_dropped_packets(self.core.osds_dropping_large_packets(self.now()));
                 self.cluster.report_unreachable(osds);
             }
-            ClientAction::WantStack => self.ask_for_stack(),
+            ClientAction::WantStack => self.start_stack_fetch(),
             ClientAction::ChangedOver(base) => {
                 tracing::info!(
                     volume = %self.shared.name,
@@ -500,8 +503,8 @@ impl Engine {
                 let mut bases = std::mem::take(&mut self.next_bases);
                 self.base = base.and_then(|base| bases.remove(&base));
             }
-            // Who asked may have gone.
-            ClientAction::Held => _ = self.holding.take().map(|held| held.send(())),
+            // The caller may have gone.
+            ClientAction::Held => _ = self.hold_waiter.take().map(|held| held.send(())),
             ClientAction::WakeAt(at) => {
                 self.wake_at = Some(at);
                 self.arm();
@@ -509,15 +512,16 @@ impl Engine {
             ClientAction::Fenced => {
                 tracing::warn!(volume = %self.shared.name, "fenced: the attachment was taken over, or the volume deleted");
                 self.shared.fenced.store(true, Ordering::Release);
-                // What waits for a limit fails now, not at its pace.
+                // Throttled requests fail now, not at the limited rate.
                 self.throttle.lift(self.now());
                 self.connections.clear();
-                self.holding = None;
+                self.hold_waiter = None;
             }
         }
     }
 
-    /// Sets the one timer to what comes first: what the core asked for, the throttle's next request, a sample, or the end.
+    /// Sets the single timer to the earliest of the core's wake-up, the throttle's next release, the next sample and
+    /// the deadline for closing.
     fn arm(&mut self) {
         let wake = [self.wake_at, self.release_at, self.sample_at]
             .into_iter()
@@ -532,24 +536,24 @@ impl Engine {
         }
     }
 
-    /// Every request gets its completion, also those that came too late.
-    fn refuse_the_rest(&mut self) {
+    /// Fails all remaining requests, including those still in the queue, so that every request gets its completion.
+    fn fail_remaining(&mut self) {
         self.commands.close();
         while let Ok(command) = self.commands.try_recv() {
-            if let Command::Submit(request, completions) | Command::SubmitBehind(request, completions) = command {
+            if let Command::Submit(request, completions) | Command::SubmitBeyondHold(request, completions) = command {
                 completions.complete(request.tag, Err(BlockError::ShuttingDown));
             }
         }
-        self.waiting.fail_all();
+        self.callers.fail_all();
     }
 }
 
-/// `known`: the id under which the session has the volume.
-async fn ask(cluster: Cluster, shared: Arc<Shared>, known: VolumeId) -> Option<Told> {
+/// Fetches the session's current grant. `known` is the volume id that the session uses now.
+async fn fetch_stack(cluster: Cluster, shared: Arc<Shared>, known: VolumeId) -> Option<StackReply> {
     let volume = &shared.name;
     let grant = match request_stack(&cluster, &shared).await {
         Ok(grant) => grant?,
-        Err(ControlClientError::Refused(ControlError::NotFound { .. })) => return Some(Told::Gone),
+        Err(ControlClientError::Refused(ControlError::NotFound { .. })) => return Some(StackReply::Gone),
         Err(error) => {
             tracing::debug!(%volume, %error, "cannot refresh the layer stack");
             return None;
@@ -562,7 +566,7 @@ async fn ask(cluster: Cluster, shared: Arc<Shared>, known: VolumeId) -> Option<T
         "refreshed the layer stack"
     );
     let base = match &shared.granted_by {
-        // A base that is gone by now is named by no later grant.
+        // If the base has been deleted meanwhile, later grants no longer name it.
         GrantedBy::Attachment(bases) if grant.volume > known => bases
             .under(&grant)
             .await
@@ -570,27 +574,27 @@ async fn ask(cluster: Cluster, shared: Arc<Shared>, known: VolumeId) -> Option<T
             .ok()?,
         _ => None,
     };
-    Some(Told::Grant(Box::new(grant), base))
+    Some(StackReply::Grant(Box::new(grant), base))
 }
 
 impl Drop for Engine {
-    /// A runtime that is shut down drops the task wherever it is.
+    /// Cleans up here too, because a runtime that shuts down drops the task at any await point.
     fn drop(&mut self) {
-        if let Some(asked) = self.asked.take() {
-            asked.abort();
+        if let Some(stack_fetch) = self.stack_fetch.take() {
+            stack_fetch.abort();
         }
-        self.refuse_the_rest();
+        self.fail_remaining();
     }
 }
 
-/// Who waits for which request: tags of different connections may be equal, so the core gets keys of our own.
+/// The caller of each pending request. Tags of different connections may collide, so the core gets unique keys instead.
 #[derive(Default)]
-struct Waiting {
+struct Callers {
     entries: Vec<Option<(u64, Arc<dyn Completions>)>>,
     free: Vec<usize>,
 }
 
-impl Waiting {
+impl Callers {
     fn put(&mut self, tag: u64, completions: Arc<dyn Completions>) -> u64 {
         let entry = Some((tag, completions));
         let index = match self.free.pop() {
@@ -608,13 +612,13 @@ impl Waiting {
 
     fn complete(&mut self, key: u64, result: Result<BlockReply, BlockError>) {
         let index = usize::try_from(key).expect("our own key");
-        let (tag, completions) = self.entries[index].take().expect("V1: one completion for each request");
+        let (tag, completions) = self.entries[index].take().expect("one completion for each request");
         self.free.push(index);
         completions.complete(tag, result);
     }
 
-    /// What the core doesn't have yet, the throttle has.
-    fn tell(&self, of_core: &BTreeMap<u64, Wait>) {
+    /// Reports each request's wait reason. A request that the core does not have yet is in the throttle.
+    fn report_waits(&self, of_core: &BTreeMap<u64, Wait>) {
         for (key, entry) in (0..).zip(&self.entries) {
             if let Some((tag, completions)) = entry {
                 completions.waits(*tag, of_core.get(&key).copied().unwrap_or(Wait::Limit));

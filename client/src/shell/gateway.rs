@@ -1,7 +1,8 @@
-//! The volumes and snapshots of one gateway process, by name. Connections to one volume share its session; it is closed when the last of them
-//! has been gone for a while, and opened again with the numbers it had not used.
+//! The open volumes and snapshots of one gateway process, by name. Connections to a volume share its session. The
+//! session closes some time after its last connection, and continues with unused op numbers when it is reopened.
 //!
-//! G1: at most one session of a volume is open. G2: a session number is never served from its beginning twice (R10).
+//! G1: at most one session of a volume is open.
+//! G2: the op numbers of a session id never restart from the beginning (R10).
 
 mod monitors;
 mod questions;
@@ -33,15 +34,15 @@ use tokio::task::JoinSet;
 pub struct GatewayOptions {
     /// How long a volume stays open without connections. Default 10 s.
     pub close_after: Duration,
-    /// How long requests under way may take when a volume is closed. Default 5 s.
+    /// How long closing a volume waits for requests in flight. Default 5 s.
     pub close_patience: Duration,
     /// How long an open waits for a takeover. Default 20 s, which fits into the handshake of a front end.
     pub open_patience: Duration,
-    /// How long the metadata service is asked for a volume that is open already. Default 1 s.
+    /// The timeout for the metadata service when opening a volume that is already open. Default 1 s.
     pub renew_patience: Duration,
-    /// What blocks of frozen layers that linked clones stand on may take in memory, of all volumes together. Default 256 MiB.
+    /// The size of the cache for the frozen layers of linked clones' parents, shared by all volumes. Default 256 MiB.
     pub base_cache_bytes: u64,
-    /// Jobs that the process works on at a time. Default 2; with 0 it leaves them to others.
+    /// The most jobs that the process runs at a time. Default 2; 0 leaves them to other gateways.
     pub jobs_max: usize,
     pub limits: ClientLimits,
 }
@@ -73,12 +74,12 @@ struct Inner {
     options: GatewayOptions,
     slots: Mutex<BTreeMap<DiskName, Arc<Slot>>>,
     threads: Option<IoThreads>,
-    ending: AtomicBool,
-    /// For terms.rs.
+    shutting_down: AtomicBool,
+    /// Wakes the task in terms.rs when a volume was opened with an outdated policy revision.
     opened: Arc<Notify>,
 }
 
-/// Doesn't keep the gateway alive.
+/// A handle that does not keep the gateway alive.
 pub(super) struct WeakGateway(Weak<Inner>);
 
 impl WeakGateway {
@@ -87,10 +88,10 @@ impl WeakGateway {
     }
 }
 
-/// The place of one volume. Slots stay that hold how far a session got.
+/// The entry for one volume. It outlives the session if it records that session's progress.
 #[derive(Default)]
 struct Slot {
-    /// G1: held while the volume is opened or closed.
+    /// Locked while the volume is being opened or closed (G1).
     changing: tokio::sync::Mutex<()>,
     state: Mutex<SlotState>,
 }
@@ -102,15 +103,15 @@ struct SlotState {
     placement: Option<Arc<Placement>>,
     /// Connections to `volume`.
     users: usize,
-    /// Counts how often it was left without users, so that an old timer doesn't close it.
-    left: u64,
-    /// The last session that was closed, and what it had used (G2).
-    used: Option<(SessionId, SessionProgress)>,
+    /// Counts how often the last user has left, so that a stale idle timer does not close the volume.
+    idle_count: u64,
+    /// The last session that was closed, and the numbers that it had reached (G2).
+    last_session: Option<(SessionId, SessionProgress)>,
 }
 
 impl SlotState {
     fn is_empty(&self) -> bool {
-        self.volume.is_none() && self.used.is_none()
+        self.volume.is_none() && self.last_session.is_none()
     }
 }
 
@@ -121,7 +122,8 @@ impl Slot {
 }
 
 impl Gateway {
-    /// Connects to the cluster. `id` names the gateway, `boot` is of this process: drawn at random at its start.
+    /// Connects to the cluster. `id` names the gateway. `boot` identifies this process, and is chosen at random when
+    /// the process starts.
     pub async fn connect(
         control: Arc<dyn Control>,
         id: String,
@@ -140,16 +142,17 @@ impl Gateway {
         options: GatewayOptions,
     ) -> Result<Gateway, ControlClientError> {
         let cluster = Cluster::connect(control).await?;
-        let (slots, ending) = (Mutex::new(BTreeMap::new()), AtomicBool::new(false));
+        let (slots, shutting_down) = (Mutex::new(BTreeMap::new()), AtomicBool::new(false));
         let holder = Holder { gateway: id, boot };
         let bases = Arc::new(Bases::new(cluster.clone(), options.limits, options.base_cache_bytes));
         let (revisions, opened) = (cluster.terms_revision(), Arc::new(Notify::new()));
-        let inner = Arc::new(Inner { cluster, bases, holder, options, slots, threads, ending, opened: opened.clone() });
+        let inner =
+            Arc::new(Inner { cluster, bases, holder, options, slots, threads, shutting_down, opened: opened.clone() });
         tokio::spawn(super::terms::follow(WeakGateway(Arc::downgrade(&inner)), revisions, opened));
         Ok(Gateway { inner })
     }
 
-    /// Works on jobs of the cluster, until it is dropped.
+    /// Runs the cluster's jobs until the future is dropped.
     pub async fn work(&self) {
         let Inner { cluster, holder, options, .. } = &*self.inner;
         Worker::new(cluster.clone(), holder.clone(), self.clone(), options.limits).run(options.jobs_max).await;
@@ -168,7 +171,8 @@ impl Gateway {
         self.inner.slots().values().filter_map(|slot| slot.lock().volume.clone()).collect()
     }
 
-    /// The policy last heard of, if it has a session here that is not known to be fenced, with or without connections.
+    /// The last known export policy, if the volume has a session here that is not known to be fenced. The session need
+    /// not have connections.
     pub fn policy_if_open(&self, name: &DiskName) -> Option<ExportPolicy> {
         let volume = self.inner.slots().get(name)?.lock().volume.clone()?;
         (!volume.is_fenced()).then(|| volume.terms().borrow().policy.clone())
@@ -183,37 +187,38 @@ impl Gateway {
         }
     }
 
-    /// One connection's use of `VOLUME` or `VOLUME@SNAPSHOT`, until it is dropped. Asks the metadata service each time, so that a size is up to
-    /// date and an attachment that is gone isn't served; while that can't be reached, what is open stays in use.
+    /// Opens `VOLUME` or `VOLUME@SNAPSHOT` for one connection, until the result is dropped. Every call queries the
+    /// metadata service, so that the size is current and a removed attachment is not served. While that service is
+    /// unreachable, volumes that are already open remain usable.
     pub async fn open(&self, name: &str) -> Result<Arc<OpenVolume>, OpenError> {
         let name: DiskName = name.parse()?;
-        let slot = SlotUse::new(&self.inner, &name);
+        let slot = SlotGuard::new(&self.inner, &name);
         if let Some(open) = self.share_open(&slot.slot, &name).await {
             return Ok(open);
         }
         self.open_in(&slot.slot, name).await
     }
 
-    /// What is open already, unless it is lost, or the metadata service says anything else of it. Nobody waits for another
-    /// here: all connections of a volume may come back at a time, when that service doesn't answer.
+    /// Shares the open session, unless it is fenced or the metadata service contradicts it. Callers do not wait for
+    /// each other here, because all connections of a volume may reconnect at once while that service is unresponsive.
     async fn share_open(&self, slot: &Arc<Slot>, name: &DiskName) -> Option<Arc<OpenVolume>> {
         let volume = slot.lock().volume.clone()?;
         if volume.is_fenced() {
             return None;
         }
         let Inner { cluster, holder, options, .. } = &*self.inner;
-        let asked = volume.size_mark();
+        let mark = volume.size_mark();
         let grant = request_grant(cluster, name, holder, options.renew_patience);
         match tokio::time::timeout(options.renew_patience, grant).await {
             Ok(Ok((grant, _))) if grant.session == volume.session() => {
-                volume.resize(grant.size, asked);
-                volume.learn_terms(*grant.terms);
+                volume.resize(grant.size, mark);
+                volume.update_terms(*grant.terms);
             }
             Ok(Err(OpenError::Control { .. })) | Err(_) => {}
             Ok(Ok(_) | Err(_)) => return None,
         }
         let mut state = slot.lock();
-        // It may have been lost or closed meanwhile, and another one opened.
+        // The session may have been fenced or closed meanwhile, and another one opened.
         if volume.is_fenced() || !state.volume.as_ref().is_some_and(|open| Arc::ptr_eq(open, &volume)) {
             return None;
         }
@@ -224,19 +229,19 @@ impl Gateway {
 
     async fn open_in(&self, slot: &Arc<Slot>, name: DiskName) -> Result<Arc<OpenVolume>, OpenError> {
         let _changing = slot.changing.lock().await;
-        if self.inner.ending.load(Ordering::Acquire) {
+        if self.inner.shutting_down.load(Ordering::Acquire) {
             return Err(OpenError::ShuttingDown);
         }
         let open = slot.lock().volume.clone();
         let Inner { cluster, holder, options, .. } = &*self.inner;
-        let asked = open.as_ref().map(|volume| volume.size_mark());
+        let mark = open.as_ref().map(|volume| volume.size_mark());
         let (grant, sector_size) = match (request_grant(cluster, &name, holder, options.open_patience).await, open) {
             (Ok((grant, _)), Some(volume)) if volume.session() == grant.session => {
                 if volume.is_fenced() {
                     return Err(OpenError::Fenced { name });
                 }
-                asked.into_iter().for_each(|asked| volume.resize(grant.size, asked));
-                volume.learn_terms(*grant.terms);
+                mark.into_iter().for_each(|mark| volume.resize(grant.size, mark));
+                volume.update_terms(*grant.terms);
                 return Ok(self.share(slot, volume));
             }
             (Ok(granted), _) => granted,
@@ -246,12 +251,12 @@ impl Gateway {
             (Err(_), Some(volume)) if volume.is_fenced() => return Err(OpenError::Fenced { name }),
             (Err(error), _) => return Err(error),
         };
-        let used = slot.lock().used.filter(|(session, _)| *session == grant.session);
-        let progress = used.map_or_else(SessionProgress::default, |(_, progress)| progress);
+        let last_session = slot.lock().last_session.filter(|(session, _)| *session == grant.session);
+        let progress = last_session.map_or_else(SessionProgress::default, |(_, progress)| progress);
         let placement = self.place(&name);
         let volume = self.start(placement.runtime(), grant, sector_size, progress).await?;
         let mut state = slot.lock();
-        // Connections to a session that is over keep it until they go; it has nothing more to do.
+        // Connections to an ended session keep it until they close. It has no work left.
         state.volume = Some(volume.clone());
         state.placement = Some(placement);
         state.users = 0;
@@ -274,29 +279,30 @@ impl Gateway {
         let start = async move {
             Volume::start(&inner.cluster, grant, sector_size, inner.options.limits, progress, &inner.bases).await
         };
-        // In a set, so that it ends if the caller gives up.
+        // A `JoinSet` aborts the task if the caller is cancelled.
         let mut task = JoinSet::new();
         task.spawn_on(start, runtime);
         task.join_next().await.and_then(Result::ok).ok_or(OpenError::ShuttingDown)?
     }
 
-    /// For a process that is about to end: what waits for a limit goes on at once, so that front ends needn't wait for it.
+    /// Releases all throttled requests, so that the front ends of a process that is about to exit need not wait.
     pub fn lift_limits(&self) {
         self.open_volumes().iter().for_each(|volume| volume.lift_limits());
     }
 
-    /// Closes all volumes; nothing is opened any more.
+    /// Closes all volumes, and refuses further opens.
     pub async fn shutdown(&self) {
         self.shutdown_within(self.inner.options.close_patience).await;
     }
 
-    /// The same, but requests under way fail after `patience`. Such a write may yet be done, until its session is fenced.
-    pub async fn shutdown_within(&self, patience: Duration) {
-        self.inner.ending.store(true, Ordering::Release);
+    /// Like [`Gateway::shutdown`], but requests in flight fail after `timeout`. A write that fails this way may still
+    /// take effect until its session is fenced.
+    pub async fn shutdown_within(&self, timeout: Duration) {
+        self.inner.shutting_down.store(true, Ordering::Release);
         let slots: Vec<Arc<Slot>> = self.inner.slots().values().cloned().collect();
-        let closing: Vec<_> = slots.into_iter().map(|slot| tokio::spawn(close(slot, patience, |_| true))).collect();
+        let closing: Vec<_> = slots.into_iter().map(|slot| tokio::spawn(close(slot, timeout, |_| true))).collect();
         for task in closing {
-            // It can only have been cancelled with the runtime.
+            // The task fails only if it was cancelled by the runtime's shutdown.
             let _ = task.await;
         }
     }
@@ -319,25 +325,25 @@ impl Inner {
     }
 }
 
-/// One open's use of a slot, which it may give up at any time. Names that lead to nothing must not fill the memory: the last
-/// one that uses a slot takes it away if nothing came of it.
-struct SlotUse {
+/// Holds a slot during one open, which may be cancelled at any time. The last guard removes a slot that is still empty,
+/// so that unknown names cannot fill the memory.
+struct SlotGuard {
     inner: Arc<Inner>,
     name: DiskName,
     slot: Arc<Slot>,
 }
 
-impl SlotUse {
-    fn new(inner: &Arc<Inner>, name: &DiskName) -> SlotUse {
+impl SlotGuard {
+    fn new(inner: &Arc<Inner>, name: &DiskName) -> SlotGuard {
         let slot = inner.slots().entry(name.clone()).or_default().clone();
-        SlotUse { inner: inner.clone(), name: name.clone(), slot }
+        SlotGuard { inner: inner.clone(), name: name.clone(), slot }
     }
 }
 
-impl Drop for SlotUse {
+impl Drop for SlotGuard {
     fn drop(&mut self) {
         let mut slots = self.inner.slots();
-        // Given back under the lock, so that of several that end at a time the last one finds the map's alone.
+        // Drop the reference under the lock, so that the last of several concurrent guards sees only the map's.
         drop(std::mem::take(&mut self.slot));
         let is_unused = |slot: &Arc<Slot>| Arc::strong_count(slot) == 1 && slot.lock().is_empty();
         if slots.get(&self.name).is_some_and(is_unused) {
@@ -346,19 +352,19 @@ impl Drop for SlotUse {
     }
 }
 
-/// Closes what is in the slot, if that is still right once nobody else changes it.
-async fn close(slot: Arc<Slot>, patience: Duration, is_right: impl Fn(&SlotState) -> bool) {
+/// Waits until no other task is opening or closing the slot's volume, and closes it if `should_close` still holds.
+async fn close(slot: Arc<Slot>, timeout: Duration, should_close: impl Fn(&SlotState) -> bool) {
     let _changing = slot.changing.lock().await;
     let volume = {
         let mut state = slot.lock();
-        if !is_right(&state) {
+        if !should_close(&state) {
             return;
         }
         state.volume.take()
     };
     let Some(volume) = volume else { return };
-    if let Some(progress) = volume.close(patience).await {
-        slot.lock().used = Some((volume.session(), progress));
+    if let Some(progress) = volume.close(timeout).await {
+        slot.lock().last_session = Some((volume.session(), progress));
     }
     drop(slot.lock().placement.take());
     tracing::info!(volume = %volume.name(), "volume closed");
@@ -390,12 +396,12 @@ impl OpenVolume {
         self.volume.runtime()
     }
 
-    /// As the metadata service said when this was opened, or since.
+    /// The export policy that the metadata service reported at the open, or a newer one.
     pub fn policy(&self) -> ExportPolicy {
         self.terms().borrow().policy.clone()
     }
 
-    /// The policy and the limits as they are now, and each change of them.
+    /// Subscribes to the current export policy and QoS limits.
     pub fn terms(&self) -> watch::Receiver<Terms> {
         self.volume.terms()
     }
@@ -444,15 +450,15 @@ impl Drop for OpenVolume {
         if state.users > 0 {
             return;
         }
-        state.left += 1;
-        let left = state.left;
+        state.idle_count += 1;
+        let idle_count = state.idle_count;
         drop(state);
         // Without a runtime the process is ending, and the volume with it.
         let Ok(runtime) = Handle::try_current() else { return };
         let (slot, options) = (self.slot.clone(), self.options);
         runtime.spawn(async move {
             tokio::time::sleep(options.close_after).await;
-            close(slot, options.close_patience, |state| state.users == 0 && state.left == left).await;
+            close(slot, options.close_patience, |state| state.users == 0 && state.idle_count == idle_count).await;
         });
     }
 }

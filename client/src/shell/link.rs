@@ -1,8 +1,8 @@
-//! A session's link to an OSD: a channel of a socket that the sessions of one runtime share, or below level 6 a socket of
-//! its own. To the core, both are a connection.
+//! A session's link to an OSD: a channel of a socket that the sessions of one runtime share, or below level 6 a socket
+//! of its own. To the core, both are a connection.
 //!
-//! A socket has no task. It wakes the session that sent last, which reads for all sessions and wakes those that got a reply.
-//! So a session that is alone on its socket pays for no second task, and no request leaves its thread.
+//! A socket has no task. It wakes the session that sent last, which reads for all sessions and wakes those that got a
+//! reply. So a session that is alone on its socket pays for no second task, and no request leaves its thread.
 
 mod pool;
 mod socket;
@@ -21,7 +21,7 @@ pub(super) struct Link {
     socket: Arc<Socket>,
     channel: Channel,
     /// Set by whichever session leaves a message or a change for this one.
-    has_news: Arc<AtomicBool>,
+    has_events: Arc<AtomicBool>,
     unsent: Vec<Message>,
 }
 
@@ -36,10 +36,11 @@ impl Link {
         self.unsent.push(message);
     }
 
-    /// Appends the messages that have arrived, which precede the change that is returned. Only one task may poll a link.
+    /// Appends the messages that have arrived, which precede the change that is returned. Only one task may poll a
+    /// link.
     #[inline]
     pub(super) fn poll(&mut self, cx: &Context<'_>, inbox: &mut Vec<Message>) -> Option<LinkChange> {
-        if !self.has_news.load(Ordering::Relaxed) && !self.socket.is_woken() {
+        if !self.has_events.load(Ordering::Relaxed) && !self.socket.is_woken() {
             return None;
         }
         self.socket.poll(self.channel, cx.waker(), inbox)

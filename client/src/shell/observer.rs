@@ -144,7 +144,7 @@ impl Observer {
         let state = DiskState::look(cluster, name).await.map_err(named)?;
         let grant = state.clone().grant(cluster, name.clone(), SessionId::drawn(random())).await.map_err(named)?;
         let (limits, progress) = (ClientLimits::default(), SessionProgress::default());
-        let volume = Volume::run(cluster, grant, limits, progress, None, GrantedBy::Looking(state.id));
+        let volume = Volume::run(cluster, grant, limits, progress, None, GrantedBy::Observer(state.id));
         Ok(Observer { volume, state })
     }
 

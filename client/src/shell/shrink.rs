@@ -54,7 +54,7 @@ impl<'a> Shrinking<'a> {
                     ShrinkJobAction::Resize(size) => volume.resize(size, volume.size_mark()),
                     ShrinkJobAction::Disk(ShrinkAction::Hold(end)) => held = Some(volume.hold(end)),
                     ShrinkJobAction::Disk(ShrinkAction::Submit(op)) => {
-                        volume.submit_behind(BlockRequest { tag: 0, op }, &completions);
+                        volume.submit_beyond_hold(BlockRequest { tag: 0, op }, &completions);
                     }
                     ShrinkJobAction::Release(size) => {
                         volume.release(size);

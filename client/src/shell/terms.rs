@@ -30,7 +30,7 @@ pub(super) async fn follow(gateway: WeakGateway, mut revisions: watch::Receiver<
                 let mut stale: BTreeMap<_, _> = stale.iter().map(|v| (v.attachment(), v)).collect();
                 for attachment in attachments {
                     if let Some(volume) = stale.remove(&attachment.id) {
-                        volume.learn_terms(*attachment.terms);
+                        volume.update_terms(*attachment.terms);
                     }
                 }
             }

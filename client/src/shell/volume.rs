@@ -1,4 +1,4 @@
-//! A volume, or a snapshot of one, that this process has attached, as a disk.
+//! The block device for a volume or snapshot that this process has attached.
 
 use super::base::{BaseDisk, Bases, request_base};
 use super::changes::Changes;
@@ -23,41 +23,42 @@ use tokio::runtime::Handle;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::Instant;
 
-/// How often a volume that is being taken over is asked for: soon, and then each time twice as late, up to this. A barrier takes some milliseconds where all is well.
-const FENCING_PAUSE_FIRST: Duration = Duration::from_millis(3);
-const FENCING_PAUSE: Duration = Duration::from_millis(50);
+/// The first retry delay when opening a volume that is being taken over. It doubles up to [`FENCING_RETRY_MAX`]. In a
+/// healthy cluster, a barrier takes a few milliseconds.
+const FENCING_RETRY_MIN: Duration = Duration::from_millis(3);
+const FENCING_RETRY_MAX: Duration = Duration::from_millis(50);
 
-/// What a volume that is opened by itself may keep of the disk that it stands on.
+/// The size of the cache for a clone's parent, if the clone is opened without a gateway.
 const BASE_CACHE_BYTES: u64 = 64 << 20;
 
-/// Why a volume can't be had. The texts are for people.
+/// Why a volume cannot be opened. The messages are meant for users.
 #[derive(Debug, thiserror::Error)]
 pub enum OpenError {
     #[error("{0}")]
     Name(#[from] NameError),
     /// There is no such volume, or it isn't attached to this gateway.
-    #[error("{} is not attached to gateway {gateway}: {reason}", called(.name))]
+    #[error("{} is not attached to gateway {gateway}: {reason}", describe(.name))]
     NotAttached { name: DiskName, gateway: String, reason: ControlError },
-    /// Its older holder isn't fenced yet; maybe later.
-    #[error("{} is still being taken over: waiting for {waiting_for}", called(.name))]
+    /// The previous holder is not fenced yet. A later attempt may succeed.
+    #[error("{} is still being taken over: waiting for {waiting_for}", describe(.name))]
     Fencing { name: DiskName, waiting_for: String },
-    /// This process had it and lost it, and was not given it anew.
-    #[error("{} was fenced here: it was taken over or deleted; attach it again to use it", called(.name))]
+    /// This process lost the attachment, and has not been granted it again.
+    #[error("{} was fenced here: it was taken over or deleted; attach it again to use it", describe(.name))]
     Fenced { name: DiskName },
-    #[error("{}: {reason}", called(.name))]
+    #[error("{}: {reason}", describe(.name))]
     Refused { name: DiskName, reason: ControlError },
-    #[error("{}: {source}", called(.name))]
+    #[error("{}: {source}", describe(.name))]
     Control { name: DiskName, source: ControlClientError },
     #[error("the gateway is shutting down")]
     ShuttingDown,
 }
 
-fn called(name: &DiskName) -> String {
+fn describe(name: &DiskName) -> String {
     let kind = if name.snapshot.is_some() { "snapshot" } else { "volume" };
     format!("{kind} {name}")
 }
 
-/// Who asks for attachments: a process of a gateway.
+/// The gateway process that opens attachments.
 #[derive(Clone, Debug)]
 pub(super) struct Holder {
     /// The gateway's name in the cluster.
@@ -65,45 +66,45 @@ pub(super) struct Holder {
     pub(super) boot: BootId,
 }
 
-/// What the engine tells those who hold the volume.
+/// The state that the engine shares with the volume's handles.
 #[derive(Debug)]
 pub(super) struct Shared {
     pub(super) name: DiskName,
-    /// Bytes.
+    /// The volume's size in bytes.
     pub(super) size: AtomicU64,
     pub(super) fenced: AtomicBool,
-    /// [`StackState`] in bits: the newest one that the core knows.
+    /// The newest [`StackState`] that the core knows, packed into bits.
     pub(super) stack: AtomicU64,
     read_only: bool,
     pub(super) session: SessionId,
     pub(super) granted_by: GrantedBy,
 }
 
-/// By what right a volume is in use, and so who is asked for its present stack.
+/// The source of a session's grant, which determines how its stack is refreshed.
 #[derive(Clone, Debug)]
 pub(super) enum GrantedBy {
-    /// With what opens the base that the volume gets when it migrates.
+    /// An attachment. `Bases` opens the base that the volume gets when it migrates.
     Attachment(Arc<Bases>),
-    /// It is read as what clones stand on, without an attachment.
+    /// The volume is read as the parent of clones, without an attachment.
     Clones(BaseLayer),
-    /// It is only asked for its layers, without an attachment.
-    Looking(DiskId),
-    /// Like `Looking`, for only the layers above this one.
+    /// Only the volume's layers are queried, without an attachment.
+    Observer(DiskId),
+    /// Like `Observer`, for only the layers above this one.
     Changes(DiskId, LayerId),
     /// A snapshot is read without an attachment.
     Snapshot(DiskId),
-    /// A worker fills it.
+    /// A job's worker fills the volume.
     Job(JobId),
 }
 
-/// A volume's session. When the last handle is dropped, the session ends with it, and requests under way fail; so end with
-/// [`Volume::close`].
+/// A volume's session. Dropping the last handle ends the session and fails the requests in flight, so call
+/// [`Volume::close`] first.
 #[derive(Debug)]
 pub struct Volume {
     shared: Arc<Shared>,
     commands: mpsc::UnboundedSender<Command>,
     size: Mutex<KnownSize>,
-    /// One shrink after the other.
+    /// Serializes shrinks.
     shrinking: tokio::sync::Mutex<()>,
     id: VolumeId,
     attachment: AttachmentId,
@@ -115,24 +116,24 @@ pub struct Volume {
 }
 
 impl Volume {
-    /// Opens what is attached to `gateway`. `boot` is of this process; the same one may open a volume a second time only
-    /// through a [`Gateway`](super::Gateway), which knows which numbers the session has used. Waits for a takeover for up to
-    /// `patience`.
+    /// Opens a volume or snapshot that is attached to `gateway`, and waits up to `timeout` for a takeover. `boot`
+    /// identifies this process. The same process may reopen a volume only through a [`Gateway`](super::Gateway), which
+    /// remembers the op numbers that the session has used.
     pub async fn open(
         cluster: &Cluster,
         name: &DiskName,
         gateway: &str,
         boot: BootId,
-        patience: Duration,
+        timeout: Duration,
     ) -> Result<Arc<Volume>, OpenError> {
         let holder = Holder { gateway: gateway.to_owned(), boot };
-        let (grant, sector_size) = request_grant(cluster, name, &holder, patience).await?;
+        let (grant, sector_size) = request_grant(cluster, name, &holder, timeout).await?;
         let limits = ClientLimits::default();
         let bases = Arc::new(Bases::new(cluster.clone(), limits, BASE_CACHE_BYTES));
         Volume::start(cluster, grant, sector_size, limits, SessionProgress::default(), &bases).await
     }
 
-    /// Serves a grant, from where an earlier session of the same number in this process has ended.
+    /// Starts the session for a grant. `progress` is where this process last stopped using the same session id.
     pub(super) async fn start(
         cluster: &Cluster,
         grant: AttachGrant,
@@ -145,7 +146,8 @@ impl Volume {
         Ok(Volume::spawn(cluster, grant, sector_size, limits, progress, base, GrantedBy::Attachment(bases.clone())))
     }
 
-    /// Reads a frozen layer for clones, which stands on `base` if it is a clone's itself.
+    /// Starts a session that reads a frozen layer for its clones. If the layer belongs to a clone itself, `base` is
+    /// that clone's parent.
     pub(super) fn start_base(
         cluster: &Cluster,
         grant: AttachGrant,
@@ -177,7 +179,7 @@ impl Volume {
         base: Option<Arc<BaseDisk>>,
         granted_by: GrantedBy,
     ) -> Arc<Volume> {
-        assert!(grant.base.is_some() == base.is_some(), "who is granted a volume over a base opens the base first");
+        assert!(grant.base.is_some() == base.is_some(), "a volume's base is opened before its session starts");
         let size = grant.size;
         tracing::info!(
             volume = %grant.name, id = %grant.volume, session = %grant.session, generation = %grant.generation,
@@ -197,7 +199,7 @@ impl Volume {
         let (commands, receiver) = mpsc::unbounded_channel();
         cluster.add_volume(&commands);
         let (attachment, terms) = (grant.attachment, watch::Sender::new(Terms::clone(&grant.terms)));
-        // Before any request. The receiver is still here.
+        // The limits are queued before any request. Sending cannot fail, because the receiver is still in scope.
         let _ = commands.send(Command::Terms(grant.terms.clone()));
         let (id, generation) = (grant.first_id, grant.generation);
         let mut core = VolumeClient::resume(grant, limits, progress);
@@ -245,31 +247,31 @@ impl Volume {
         self.generation
     }
 
-    /// As they are now, and each change of them.
+    /// Subscribes to the current export policy and QoS limits.
     pub(super) fn terms(&self) -> watch::Receiver<Terms> {
         self.terms.subscribe()
     }
 
-    /// Answers may overtake each other: older terms than the known ones change nothing.
-    pub(super) fn learn_terms(&self, terms: Terms) {
+    /// Updates the export policy and QoS limits. Replies may arrive out of order, so older revisions are ignored.
+    pub(super) fn update_terms(&self, terms: Terms) {
         self.terms.send_if_modified(|known| {
             if terms.revision <= known.revision {
                 return false;
             }
             known.revision = terms.revision;
-            let is_news = *known != terms;
+            let has_changed = *known != terms;
             *known = terms;
-            if is_news {
-                // Under the lock, so that the engine gets them in order. One that has ended limits nothing.
+            if has_changed {
+                // Sending under the lock keeps the updates in order. An engine that has ended needs no limits.
                 let _ = self.commands.send(Command::Terms(Box::new(known.clone())));
             }
-            is_news
+            has_changed
         });
     }
 
-    /// For as long as it is open, no request waits for a limit.
+    /// Disables the QoS limits for as long as the volume is open.
     pub(super) fn lift_limits(&self) {
-        // An engine that has ended limits nothing.
+        // An engine that has ended has no limits to lift.
         let _ = self.commands.send(Command::LiftLimits);
     }
 
@@ -285,7 +287,7 @@ impl Volume {
         self.shared.fenced.load(Ordering::Acquire)
     }
 
-    /// The newest stack that the session knows. What was completed was asked with this one or an older one.
+    /// The newest stack that the session knows. Every completed request used this stack or an older one.
     pub(super) fn stack(&self) -> StackState {
         StackState::from_bits(self.shared.stack.load(Ordering::Acquire))
     }
@@ -298,42 +300,43 @@ impl Volume {
         self.size.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// The volume has this size, as was said to somebody who asked at `asked`.
-    pub fn resize(&self, size: u64, asked: SizeMark) {
+    /// Records the size that the metadata service reported. `mark` is the [`Volume::size_mark`] from before the query.
+    pub fn resize(&self, size: u64, mark: SizeMark) {
         let mut known = self.known_size();
-        if known.learn(size, asked) {
-            // First, so that it stands in the queue before any request of who has seen the new size. Fails when the engine has
-            // ended, and then nothing is served at any size.
+        if known.learn(size, mark) {
+            // Queue this before publishing the size, so that it precedes every request that relies on the new size.
+            // Sending fails only if the engine has ended, and then the size does not matter.
             let _ = self.commands.send(Command::Resized(size));
         }
-        // At once, so that who opens now sees it.
+        // Publish without waiting for the engine, so that a client that opens the volume now sees the size.
         self.shared.size.store(known.bytes(), Ordering::Release);
     }
 
-    /// Whoever shrinks it waits for his turn.
+    /// Waits until no other shrink is running.
     pub(super) async fn shrinking(&self) -> tokio::sync::MutexGuard<'_, ()> {
         self.shrinking.lock().await
     }
 
-    /// Holds off what reaches behind this byte. Resolves when nothing of it is under way; never answered by a session that ends.
+    /// Refuses requests that extend beyond byte `end`. The receiver resolves once none is in flight, and fails if the
+    /// session ends first.
     pub(super) fn hold(&self, end: u64) -> oneshot::Receiver<()> {
-        let (held, answer) = oneshot::channel();
+        let (held, reply) = oneshot::channel();
         let mut known = self.known_size();
         known.hold();
-        // Fails when the engine has ended: then the answer does, too.
+        // If the engine has ended, the receiver fails.
         let _ = self.commands.send(Command::Hold { end, held });
-        answer
+        reply
     }
 
-    /// Of who holds off the others.
-    pub(super) fn submit_behind(&self, request: BlockRequest, completions: &Arc<dyn Completions>) {
+    /// Submits a request for the owner of the hold, which may extend beyond it.
+    pub(super) fn submit_beyond_hold(&self, request: BlockRequest, completions: &Arc<dyn Completions>) {
         let tag = request.tag;
-        if self.commands.send(Command::SubmitBehind(request, completions.clone())).is_err() {
+        if self.commands.send(Command::SubmitBeyondHold(request, completions.clone())).is_err() {
             completions.complete(tag, Err(BlockError::ShuttingDown));
         }
     }
 
-    /// Ends the hold. `size` was asked for after all that might change it.
+    /// Ends the hold. `size` must have been queried after every operation that might change it.
     pub(super) fn release(&self, size: u64) {
         let mut known = self.known_size();
         known.release(size);
@@ -341,12 +344,12 @@ impl Volume {
         self.shared.size.store(size, Ordering::Release);
     }
 
-    /// Takes nothing more, waits for requests under way until `patience` is over, and fails the others. Gives how far the session
-    /// has used its numbers; `None` if it was closed before.
-    pub async fn close(&self, patience: Duration) -> Option<SessionProgress> {
-        let (closed, answer) = oneshot::channel();
-        self.commands.send(Command::Close { deadline: Instant::now() + patience, closed }).ok()?;
-        answer.await.ok()
+    /// Refuses new requests, waits up to `timeout` for those in flight, and fails the rest. Returns the numbers that
+    /// the session has reached, or `None` if it was already closed.
+    pub async fn close(&self, timeout: Duration) -> Option<SessionProgress> {
+        let (closed, reply) = oneshot::channel();
+        self.commands.send(Command::Close { deadline: Instant::now() + timeout, closed }).ok()?;
+        reply.await.ok()
     }
 }
 
@@ -356,7 +359,7 @@ impl BlockDevice for Volume {
         DeviceInfo {
             size,
             read_only: self.shared.read_only,
-            description: format!("Ashlar {}, {}", called(&self.shared.name), format_bytes(size)),
+            description: format!("Ashlar {}, {}", describe(&self.shared.name), format_bytes(size)),
         }
     }
 
@@ -364,7 +367,7 @@ impl BlockDevice for Volume {
         self.sector_size
     }
 
-    /// Puts the request into the engine's queue, which is as long as the callers have requests under way.
+    /// Puts the request into the engine's queue, which is bounded only by what the callers keep in flight.
     fn submit(&self, request: BlockRequest, completions: &Arc<dyn Completions>) {
         let tag = request.tag;
         if self.commands.send(Command::Submit(request, completions.clone())).is_err() {
@@ -399,12 +402,12 @@ impl BlockDevice for Volume {
 
     fn tell_waits(&self) {
         // An engine that has ended has no requests.
-        let _ = self.commands.send(Command::TellWaits);
+        let _ = self.commands.send(Command::ReportWaits);
     }
 }
 
-/// Asks what the session has now. Changes nothing: a session that has ended without hearing of it takes nothing back. `None`: it was
-/// answered with something else.
+/// Fetches the session's current grant. The request changes nothing, so a session that has ended without noticing
+/// cannot take the volume back. Returns `None` for an unexpected reply.
 pub(super) async fn request_stack(
     cluster: &Cluster,
     shared: &Shared,
@@ -416,10 +419,10 @@ pub(super) async fn request_stack(
         GrantedBy::Changes(id, above) => return request_changes(cluster, id, above).await.map(Some),
         GrantedBy::Snapshot(id) => return request_snapshot(cluster, id).await.map(Some),
         GrantedBy::Job(job) => return Ok(Some(request_work(cluster, job, session).await?.grant)),
-        GrantedBy::Looking(id) => {
+        GrantedBy::Observer(id) => {
             let state = DiskState::look(cluster, name).await?;
             let gone = || ControlError::NotFound { what: "disk".to_owned(), name: name.to_string() };
-            // Its name is another one's by now.
+            // The name may belong to another disk by now.
             let state = Some(state).filter(|state| state.id == id).ok_or_else(gone)?;
             return state.grant(cluster, name.clone(), session).await.map(Some);
         }
@@ -441,20 +444,20 @@ pub(super) async fn request_unattached(
     }
 }
 
-/// Of the keys that the standard library draws for its hash maps.
+/// Returns a random number, derived from the keys that the standard library generates for its hash maps.
 pub(super) fn random() -> u64 {
     RandomState::new().build_hasher().finish()
 }
 
-/// Asks for the attachment until its older holder is fenced.
+/// Opens the attachment, and retries for up to `timeout` until the previous holder is fenced.
 pub(super) async fn request_grant(
     cluster: &Cluster,
     name: &DiskName,
     holder: &Holder,
-    patience: Duration,
+    timeout: Duration,
 ) -> Result<(AttachGrant, SectorSize), OpenError> {
-    let deadline = Instant::now() + patience;
-    let mut pause = FENCING_PAUSE_FIRST;
+    let deadline = Instant::now() + timeout;
+    let mut pause = FENCING_RETRY_MIN;
     loop {
         let Holder { gateway, boot } = holder.clone();
         let request = ControlRequest::OpenAttachment { name: name.clone(), gateway, boot };
@@ -467,10 +470,10 @@ pub(super) async fn request_grant(
             Err(ControlClientError::Refused(refusal)) => refusal,
             Err(source) => return Err(OpenError::Control { name: name.clone(), source }),
         };
-        let is_passing = matches!(refusal, ControlError::Fencing { .. } | ControlError::Busy);
-        if is_passing && Instant::now() + pause < deadline {
+        let is_transient = matches!(refusal, ControlError::Fencing { .. } | ControlError::Busy);
+        if is_transient && Instant::now() + pause < deadline {
             tokio::time::sleep(pause).await;
-            pause = (pause * 2).min(FENCING_PAUSE);
+            pause = (pause * 2).min(FENCING_RETRY_MAX);
             continue;
         }
         let name = name.clone();

@@ -1,31 +1,32 @@
-//! One limit as two token buckets: one fills at the sustained rate and holds what a burst takes beyond that, the other bounds the burst's rate.
+//! One limit as two token buckets. The first fills at the sustained rate and holds the extra tokens for a burst. The
+//! second bounds the rate during the burst.
 
 use ashlar_types::Duration;
 use ashlar_types::qos::Rate;
 
-/// Tokens for one operation or byte. A rate per second then is as many tokens per microsecond.
+/// The tokens for one operation or byte, chosen so that a rate per second equals the tokens per microsecond.
 pub(super) const UNIT: i128 = 1_000_000;
-/// Without a burst, so much of the rate can be saved up while nothing waits: requests don't come evenly.
-const SAVED_IDLE: Duration = Duration::from_millis(10);
-/// And so much while requests wait, so that a timer that is late costs them nothing.
-const SAVED_AWAITED: Duration = Duration::from_millis(100);
+/// Apart from a burst, tokens accumulate for this long while no request waits, because requests arrive unevenly.
+const CREDIT_IDLE: Duration = Duration::from_millis(10);
+/// Tokens accumulate for this long while requests wait, so that a late timer costs no throughput.
+const CREDIT_BACKLOGGED: Duration = Duration::from_millis(100);
 
 #[derive(Clone, Copy, Debug)]
 struct Tokens {
     per_second: i128,
     for_burst: i128,
-    /// Below 0: debt.
+    /// The available tokens. A negative level is debt.
     level: i128,
 }
 
 impl Tokens {
     fn full(per_second: i128, for_burst: i128) -> Tokens {
         let empty = Tokens { per_second, for_burst, level: 0 };
-        Tokens { level: empty.capacity(SAVED_IDLE), ..empty }
+        Tokens { level: empty.capacity(CREDIT_IDLE), ..empty }
     }
 
-    fn capacity(&self, saved: Duration) -> i128 {
-        self.for_burst + self.per_second * i128::from(saved.0)
+    fn capacity(&self, credit: Duration) -> i128 {
+        self.for_burst + self.per_second * i128::from(credit.0)
     }
 }
 
@@ -33,7 +34,7 @@ impl Tokens {
 pub(super) struct Bucket([Tokens; 2]);
 
 impl Bucket {
-    /// For one of `parts` that divide the rate among them. `None`: it bounds nothing.
+    /// Creates the bucket for one of `parts` equal shares of the rate. Returns `None` if the rate is unlimited.
     pub(super) fn new(rate: &Rate, size: u64, parts: u64) -> Option<Bucket> {
         let part = |whole: u64| i128::from((whole.min(Rate::MAX) / parts).max(1));
         let sustained = part(rate.sustained(size)?);
@@ -46,10 +47,10 @@ impl Bucket {
         self.0.iter_mut().zip(old.0).for_each(|(new, old)| new.level = new.level.min(old.level));
     }
 
-    pub(super) fn fill(&mut self, passed: Duration, is_awaited: bool) {
+    pub(super) fn fill(&mut self, elapsed: Duration, is_backlogged: bool) {
         for tokens in &mut self.0 {
-            let capacity = tokens.capacity(if is_awaited { SAVED_AWAITED } else { SAVED_IDLE });
-            let filled = tokens.level + tokens.per_second * i128::from(passed.0);
+            let capacity = tokens.capacity(if is_backlogged { CREDIT_BACKLOGGED } else { CREDIT_IDLE });
+            let filled = tokens.level + tokens.per_second * i128::from(elapsed.0);
             tokens.level = filled.min(capacity).max(tokens.level);
         }
     }
@@ -58,7 +59,7 @@ impl Bucket {
         self.0.iter_mut().for_each(|tokens| tokens.level -= cost);
     }
 
-    /// Until there is no debt.
+    /// The time until the debt is paid off.
     pub(super) fn wait(&self) -> Duration {
         let owing = self.0.iter().filter(|tokens| tokens.level < 0);
         let micros = owing.map(|tokens| tokens.level.unsigned_abs().div_ceil(tokens.per_second.unsigned_abs())).max();

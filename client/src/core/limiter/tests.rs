@@ -1,4 +1,4 @@
-//! In simulated time, with a timer that fires at whole milliseconds as tokio's does.
+//! These tests run in simulated time, with a timer that fires at whole milliseconds as tokio's does.
 
 use super::*;
 use ashlar_types::Duration;
@@ -32,18 +32,18 @@ struct Load {
     now: Tick,
     ops: Vec<BlockOp>,
     in_flight: Vec<usize>,
-    /// Of the timer, in microseconds.
-    raster: u64,
+    /// The timer's resolution in microseconds.
+    resolution: u64,
 }
 
 impl Load {
     fn new(terms: &Terms, ops: &[BlockOp]) -> Load {
         let mut limiter = Limiter::default();
         limiter.set(Tick(0), terms, 10 * GIB);
-        Load { limiter, now: Tick(0), ops: ops.to_vec(), in_flight: vec![0; ops.len()], raster: 1000 }
+        Load { limiter, now: Tick(0), ops: ops.to_vec(), in_flight: vec![0; ops.len()], resolution: 1000 }
     }
 
-    /// Requests of each client that go on within so many seconds.
+    /// Runs for `seconds`, and returns how many requests of each client were released.
     fn run(&mut self, seconds: u64) -> Vec<u64> {
         let (end, mut done) = (self.now + Duration(seconds * SECOND), vec![0; self.ops.len()]);
         while self.now < end {
@@ -60,8 +60,8 @@ impl Load {
                 }
                 None => {
                     let next = self.limiter.next_release().expect("requests wait");
-                    assert!(next > self.now, "who is woken for nothing would spin");
-                    self.now = next.up_to_multiple_of(Duration(self.raster)).min(end);
+                    assert!(next > self.now, "a wake-up that releases nothing would spin");
+                    self.now = next.up_to_multiple_of(Duration(self.resolution)).min(end);
                 }
             }
         }
@@ -90,7 +90,7 @@ fn a_burst_has_its_rate_and_its_length_and_each_later_second_the_sustained_rate(
     for expected in [10_000, 10_000, 10_000, 10_000, 5000, 5000, 5000] {
         assert_near(load.run(1)[0], expected);
     }
-    // Two seconds unused are two seconds of burst; however many more, four.
+    // Two idle seconds earn two seconds of burst, and no idle time earns more than four.
     for (rest, burst) in [(2, 2), (3600, 4)] {
         load.rest(rest);
         assert_near(load.run(burst)[0], burst * 10_000);
@@ -101,7 +101,7 @@ fn a_burst_has_its_rate_and_its_length_and_each_later_second_the_sustained_rate(
 #[test]
 fn a_late_timer_costs_nothing() {
     let mut load = Load::new(&of_volume("total_iops_sec=5000"), &[read(0, 4096)]);
-    load.raster = 50_000;
+    load.resolution = 50_000;
     assert_near(load.run(5)[0], 25_000);
 }
 
@@ -141,7 +141,7 @@ fn reads_do_not_wait_for_limited_writes_and_both_share_a_total() {
 }
 
 #[test]
-fn a_change_holds_at_once_and_setting_the_same_again_earns_no_burst() {
+fn a_new_limit_applies_at_once_and_repeating_a_limit_earns_no_burst() {
     let bursty = of_volume("total_iops_sec=1000 total_iops_sec_max=3000");
     let mut load = Load::new(&bursty, &[write(0)]);
     assert_near(load.run(2)[0], 4000);
@@ -179,7 +179,7 @@ fn overlapping_requests_keep_their_order_however_many_wait() {
             if random >> 63 == 0 { read(block, 8192) } else { write(block) }
         };
         let mut ops: Vec<BlockOp> = (0..2 * COMPARED_MAX + 200).map(&mut draw).collect();
-        // Too far apart to be compared.
+        // These two overlap, but are too far apart in the queue to be compared.
         ops.insert(9, write(200_000));
         ops.push(read(200_000, 1));
         let requests = (0..).zip(&ops).map(|(tag, op)| BlockRequest { tag, op: op.clone() });
@@ -195,7 +195,7 @@ fn overlapping_requests_keep_their_order_however_many_wait() {
             for overtaken in order[at..].iter().filter(|later| *later < first) {
                 let (a, b) = (&demands[*first as usize], &demands[*overtaken as usize]);
                 let is_apart = a.range.end <= b.range.start || b.range.end <= a.range.start;
-                assert!(a.kind != b.kind && is_apart, "M2: {a:?} has overtaken {b:?}");
+                assert!(a.kind != b.kind && is_apart, "{a:?} has overtaken {b:?}");
             }
         }
     }

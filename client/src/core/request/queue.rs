@@ -1,7 +1,7 @@
-//! The requests that the caller has no answer to: which are taken in, and whose next part is made.
+//! Admits requests, and decides which pending request issues the next part.
 //!
-//! Each ends exactly once (V1). One that overlaps an earlier one, either of them writing, has no part before that one is over (V3). What
-//! reaches behind the volume's end or behind a hold is refused at once (V5).
+//! Each request completes exactly once (V1). If two overlap and either writes, the later one issues no part until the
+//! earlier one has completed (V3). A request that extends beyond the volume's end or a hold is refused at once (V5).
 
 use super::{LayersWork, Request, Work};
 use crate::core::ClientLimits;
@@ -15,29 +15,30 @@ use ashlar_types::{BLOCK_BYTES, BlockError, BlockOp, BlockReply, BlockRequest, C
 use bytes::Bytes;
 use std::collections::{BTreeMap, VecDeque};
 
-/// A request that is over, or one refused at once.
+/// A request that has completed, or was refused at once.
 #[derive(Debug)]
 pub(in crate::core) struct Finished {
     pub(in crate::core) tag: u64,
     pub(in crate::core) result: Result<BlockReply, BlockError>,
 }
 
-/// All requests that the caller has no answer to.
+/// All pending requests of a session.
 #[derive(Debug)]
 pub(in crate::core) struct Requests {
     size: u64,
-    /// What reaches behind it is refused (V5).
+    /// Requests that extend beyond this byte are refused (V5).
     held_from: Option<u64>,
     read_only: bool,
-    /// What none of the volume's layers has may be in what it stands on.
+    /// The clone's parent, which may have the blocks that none of the volume's layers has.
     base: Option<BaseLayer>,
     extents_bytes_max: u64,
     layers_bytes_max: u64,
     next_key: u64,
-    /// In order of arrival.
+    /// Keys rise in order of arrival.
     pending: FlatMap<u64, Request>,
     lock: RangeLock,
-    /// Wait for nobody and have bytes that are in no part yet. Served in turn, so that a long one doesn't hold up the others.
+    /// Unblocked requests with parts left to issue. They are served round-robin, so that a long one does not delay the
+    /// others.
     ready: VecDeque<u64>,
 }
 
@@ -66,7 +67,7 @@ impl Requests {
         self.base = base;
     }
 
-    /// Chunks fall to other PGs now: what the old ones have told of theirs says nothing (E1 in layers.rs).
+    /// Forgets which chunks the old PGs reported as unwritten, because chunks now map to other PGs (E1 in layers.rs).
     pub(in crate::core) fn forget_unwritten(&mut self) {
         for request in self.pending.values_mut() {
             match &mut request.work {
@@ -77,7 +78,7 @@ impl Requests {
         }
     }
 
-    /// A chunk index has 32 bits; nothing beyond can be reached.
+    /// Sets the size, capped at what a 32-bit chunk index can address.
     pub(in crate::core) fn resize(&mut self, size: u64) {
         self.size = size.min(u64::from(CHUNK_BYTES) << 32);
     }
@@ -86,7 +87,8 @@ impl Requests {
         self.held_from = from;
     }
 
-    /// Whether nothing that is under way reaches behind where it is held. Asked only while a hold is waited for, so it may look at each.
+    /// Whether there is a hold and no pending request extends beyond it. Scanning all requests is acceptable, because
+    /// this is called only while a hold is awaited.
     pub(in crate::core) fn is_held(&self) -> bool {
         self.held_from.is_some_and(|from| !self.pending.any(|request| request.offset + request.len > from))
     }
@@ -103,13 +105,14 @@ impl Requests {
         self.pending.len()
     }
 
-    /// By tag. `of_parts`: by key, of those with a part at the router. `unbegun`: what keeps parts from being made.
-    pub(in crate::core) fn waits(&self, of_parts: &BTreeMap<u64, Wait>, unbegun: Wait) -> Vec<(u64, Wait)> {
+    /// Returns each request's tag and wait reason. `of_parts` has the reasons, by key, of requests with a part in the
+    /// router. `not_started` is the reason why no new parts are created.
+    pub(in crate::core) fn waits(&self, of_parts: &BTreeMap<u64, Wait>, not_started: Wait) -> Vec<(u64, Wait)> {
         let wait = |key, request: &Request| match of_parts.get(key) {
             Some(wait) => *wait,
             None if request.blockers > 0 => Wait::Overlap,
             None if request.outstanding > 0 => Wait::Base,
-            None => unbegun,
+            None => not_started,
         };
         self.pending.iter().map(|(key, request)| (request.tag, wait(key, request))).collect()
     }
@@ -120,12 +123,12 @@ impl Requests {
         begun.map(|(key, request)| (*key, request.slots - request.outstanding))
     }
 
-    /// Takes a request in, or says how it ends at once.
-    pub(in crate::core) fn submit(&mut self, request: BlockRequest, is_behind: bool) -> Option<Finished> {
+    /// Queues a request, or returns its result if it completes at once.
+    pub(in crate::core) fn submit(&mut self, request: BlockRequest, ignores_hold: bool) -> Option<Finished> {
         let tag = request.tag;
-        let end = if is_behind { self.size } else { self.size.min(self.held_from.unwrap_or(u64::MAX)) };
+        let end = if ignores_hold { self.size } else { self.size.min(self.held_from.unwrap_or(u64::MAX)) };
         let (work, offset, len) = match request.op {
-            // R1: what completed is durable, so there is nothing to wait for.
+            // Completed writes are durable (R1), so a flush has nothing to wait for.
             BlockOp::Flush => return Some(Finished { tag, result: Ok(BlockReply::Done) }),
             BlockOp::Read { offset, len } => {
                 (Work::Read { first: Vec::new(), later: Vec::new() }, offset, u64::from(len))
@@ -147,8 +150,14 @@ impl Requests {
             BlockOp::Extents { offset, len } => (Work::Extents { found: Vec::new() }, offset, len),
             BlockOp::Layers { offset, len, with_base } => {
                 let unwritten = (!with_base || self.base.is_none()).then(Unwritten::default);
-                let work =
-                    LayersWork { with_base, found: Vec::new(), extents: 0, unwritten, passed: None, restraint: 0 };
+                let work = LayersWork {
+                    with_base,
+                    found: Vec::new(),
+                    extents: 0,
+                    unwritten,
+                    skipped: None,
+                    window_reduction: 0,
+                };
                 (Work::Layers(work), offset, len)
             }
         };
@@ -179,7 +188,7 @@ impl Requests {
         }
         let key = self.next_key;
         self.next_key += 1;
-        if request.takes_turn() {
+        if request.needs_range_lock() {
             request.blockers = self.lock.acquire(key, offset, len, request.work.writes());
         }
         if request.blockers == 0 {
@@ -196,7 +205,7 @@ impl Requests {
         (Work::Write { data, crcs, fills }, offset, len)
     }
 
-    /// `size`: what may be reached.
+    /// Returns the error if the request must be refused. `size` is the end of the accessible range.
     fn refusal(&self, offset: u64, len: u64, writes: bool, size: u64) -> Option<BlockError> {
         if writes && self.read_only {
             return Some(BlockError::ReadOnly);
@@ -212,7 +221,7 @@ impl Requests {
     /// The next part to be sent.
     pub(in crate::core) fn next_part(&mut self, placement: Placement) -> Option<Part> {
         while let Some(key) = self.ready.pop_front() {
-            // A request that failed is over, or ends with the parts it has out.
+            // A failed request has already completed, or completes with its parts in flight.
             let Some(request) = self.pending.get_mut(&key) else { continue };
             let part = request.has_next(placement).then(|| request.next_part(key, placement));
             request.is_parked = !request.has_next(placement);
@@ -226,7 +235,7 @@ impl Requests {
         None
     }
 
-    /// A part is over. Gives the request if that ends it.
+    /// Records a part's result, and returns the request if that completes it.
     pub(in crate::core) fn settle(
         &mut self,
         part: &Part,
@@ -243,7 +252,7 @@ impl Requests {
             return None;
         }
         let request = self.pending.remove(&part.request).expect("just seen");
-        if !request.takes_turn() {
+        if !request.needs_range_lock() {
             return Some(Finished { tag: request.tag, result: request.into_result() });
         }
         let (pending, ready) = (&mut self.pending, &mut self.ready);
@@ -257,7 +266,7 @@ impl Requests {
         Some(Finished { tag: request.tag, result: request.into_result() })
     }
 
-    /// Ends everything, in order of arrival.
+    /// Fails all requests, in order of arrival.
     pub(in crate::core) fn fail_all(&mut self, error: &BlockError) -> impl Iterator<Item = Finished> {
         self.lock = RangeLock::default();
         self.ready.clear();

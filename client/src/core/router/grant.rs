@@ -4,7 +4,7 @@
 use super::Router;
 use crate::core::ClientAction;
 use crate::core::link::LinkState;
-use crate::core::part::{Part, Wanted};
+use crate::core::part::{Part, ReadKind};
 use ashlar_types::capability::Capability;
 use ashlar_types::control::BaseLayer;
 use ashlar_types::{LayerId, OpNumber, OsdId, StackRevision, Tick};
@@ -51,7 +51,7 @@ impl Router {
 
     fn use_newest_stack(&mut self, now: Tick, actions: &mut Vec<ClientAction>) {
         let held = self.window.iter().filter_map(|(_, part)| part.stack).collect();
-        self.stacks.forget_but(&held);
+        self.stacks.forget_except(&held);
         self.pump_all(now, actions);
     }
 
@@ -67,7 +67,7 @@ impl Router {
         let has_other_layers = self.stacks.sign_newest(layers, capability.stack);
         for (osd, link) in &mut self.links {
             if is_renewed || has_other_layers {
-                link.told.clear();
+                link.sent_stacks.clear();
             }
             if is_renewed
                 && matches!(link.state, LinkState::Greeting { .. } | LinkState::Probing { .. } | LinkState::Up)
@@ -84,11 +84,11 @@ impl Router {
 
     /// Answers that are under way name places in the stack as it was. Under new numbers, those answers count for nothing.
     fn ask_for_layers_anew(&mut self, now: Tick, actions: &mut Vec<ClientAction>) {
-        let is_asked = |part: &Part| part.wanted() == Wanted::Layers && part.stack.is_some();
+        let is_asked = |part: &Part| part.read_kind() == ReadKind::Layers && part.stack.is_some();
         let asked: Vec<OpNumber> =
             self.window.iter().filter(|(_, part)| is_asked(part)).map(|(number, _)| number).collect();
         for number in asked {
-            if let Some(mut part) = self.take_out(now, number, actions) {
+            if let Some(mut part) = self.remove_part(now, number, actions) {
                 (part.sent, part.stack) = (None, None);
                 self.restarts.push_back(part);
             }

@@ -1,5 +1,5 @@
-//! Connections to OSDs: dialled when one is needed, greeted, and given up when they break or are slow to come up. What was sent over
-//! one that is given up is sent again.
+//! Manages the connections to OSDs. A link is dialled on demand, starts with a hello, and is closed if it breaks or is
+//! slow to come up. The parts that were sent over a closed link are retried.
 //!
 //! T3: a link that is `Up` leads to the process that the view names.
 
@@ -16,7 +16,7 @@ impl Router {
         let LinkState::Dialing { .. } = link.state else { return };
         let deadline = now + self.limits.connect_timeout;
         link.state = LinkState::Greeting { deadline };
-        link.told.clear();
+        link.sent_stacks.clear();
         let client = ClientHello::from(&self.grant);
         let hello =
             Hello { cluster: self.cluster, to: osd, from: PeerHello::Client(client), connection: self.next_connection };
@@ -53,7 +53,7 @@ impl Router {
     ) {
         let Some(link) = self.links.get_mut(&from) else { return };
         let LinkState::Greeting { deadline } = link.state else { return };
-        // R7: another process than the view names can't serve; dialling again gives the view time to catch up.
+        // Only the process that the view names may serve (R7). Dialling again gives the view time to catch up.
         let expected = reply.osd == from && reply.boot == link.boot;
         let round_trip = (now + self.limits.connect_timeout) - deadline;
         if expected && reply.status == HelloStatus::Welcome && self.reach.begin_test(from, now, round_trip) {
@@ -110,18 +110,19 @@ impl Router {
     pub(super) fn on_heard(&mut self, now: Tick, from: OsdId) {
         if let Some(link) = self.links.get_mut(&from) {
             link.heard_at = now;
-            // Not for a greeting alone: who welcomes us and then hangs up would be dialled, and sent everything, in a tight loop.
+            // A hello reply does not reset the backoff. Otherwise an OSD that accepts the hello and then disconnects
+            // would be dialled, and sent every part, in a tight loop.
             link.backoff.reset();
         }
     }
 
-    /// Whether the link to an OSD is up. If not, sees to it that it will be.
+    /// Returns whether the link to an OSD is up. If it is closed, starts or schedules a dial.
     pub(super) fn open_link(&mut self, now: Tick, osd: OsdId, actions: &mut Vec<ClientAction>) -> bool {
         let Some(info) = self.osds.get(&osd) else { return false };
         let link = self.links.entry(osd).or_default();
         match link.state {
             LinkState::Up => {
-                assert!(link.boot == info.boot, "T3: a link that is up leads to the process that the view names");
+                assert!(link.boot == info.boot, "a link that is up leads to the process that the view names");
                 return true;
             }
             LinkState::Dialing { .. } | LinkState::Greeting { .. } | LinkState::Probing { .. } => {}
@@ -139,12 +140,12 @@ impl Router {
         false
     }
 
-    /// A link is of no use any more; what was sent over it is sent again.
+    /// Closes a link, and queues the parts that were sent over it for a retry.
     pub(super) fn close_link(&mut self, osd: OsdId, not_before: Tick) {
         if let Some(link) = self.links.get_mut(&osd) {
             link.state = LinkState::Closed { not_before };
         }
-        self.unsend_where(|_, sent| sent.osd == osd);
+        self.requeue_where(|_, sent| sent.osd == osd);
     }
 
     fn back_off_link(&mut self, now: Tick, osd: OsdId) {
@@ -154,7 +155,7 @@ impl Router {
         self.close_link(osd, now + pause);
     }
 
-    pub(super) fn give_up_slow_links(&mut self, now: Tick, actions: &mut Vec<ClientAction>) {
+    pub(super) fn close_timed_out_links(&mut self, now: Tick, actions: &mut Vec<ClientAction>) {
         let mut slow = Vec::new();
         let mut next = None;
         for (osd, link) in &self.links {

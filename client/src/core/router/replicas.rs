@@ -1,5 +1,5 @@
 //! Chooses the copy that serves a read in a replicated pool (R19). The choice affects only speed: a replica refuses
-//! what it cannot serve, and `keepers` then turns to the primary.
+//! what it cannot serve, and `direct_reads` then turns to the primary.
 
 use super::Router;
 use super::load::{Loads, SLOW};

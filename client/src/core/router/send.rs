@@ -1,18 +1,18 @@
-//! A part's way out: it gets its number, waits in the lane of its PG until the primary can be reached, and is sent. When its answer is
-//! overdue or can't come any more, it goes back into the lane with the same number (T1).
+//! Sends parts. A part gets its number, waits in the lane of its PG until the primary is reachable, and is sent. If its
+//! reply is overdue or can no longer arrive, it returns to the lane with the same number (T1).
 //!
-//! T4: a connection is told a stack before a request that names it.
+//! T4: a stack is sent on a connection before any request that names it.
 
 use super::Router;
 use crate::core::ClientAction;
 use crate::core::lane::{Gate, LaneId};
 use crate::core::link::LinkState;
-use crate::core::part::{Part, Sent, Wanted};
+use crate::core::part::{Part, ReadKind, Sent};
 use ashlar_types::view::place_chunk;
 use ashlar_types::{ChunkId, Crc, Duration, Epoch, OpId, OpNumber, OsdId, PgId, Tick};
 use ashlar_wire::{IoKind, IoRequest, LayersRequest, Message, OverRequest};
 
-/// A link that passes the probes in time carries about this much.
+/// The approximate throughput of the slowest link that passes the probes in time.
 const SLOWEST_BYTES_PER_SECOND: u64 = 32 << 10;
 
 /// How long the data of a part may take on a link that is slow but works.
@@ -27,7 +27,7 @@ impl Router {
         part.lane = id;
         let number = self.window.admit(part);
         if self.lanes.entry(id).or_default().is_free()
-            && let Some((osd, epoch)) = self.open_way(now, id.pg, actions)
+            && let Some((osd, epoch)) = self.connect_primary(now, id.pg, actions)
         {
             return self.send(now, number, osd, epoch, actions);
         }
@@ -40,32 +40,32 @@ impl Router {
         LaneId { pg: place_chunk(self.grant.placement_key, part.chunk, pg_count), writes: part.is_write() }
     }
 
-    /// Puts a part that isn't sent into its lane.
+    /// Puts an unsent part into its lane.
     pub(super) fn enqueue(&mut self, number: OpNumber) -> LaneId {
         let lane = self.lane_of(self.window.get(number).expect("an unanswered part"));
         let part = self.window.get_mut(number).expect("an unanswered part");
-        assert!(part.sent.is_none(), "T1: a part that waits isn't sent");
+        assert!(part.sent.is_none(), "a part that waits isn't sent");
         part.lane = lane;
         self.lanes.entry(lane).or_default().wait(number);
         lane
     }
 
-    /// A part must be sent again, maybe to another PG, if its own has split.
-    pub(super) fn unsend(&mut self, number: OpNumber) -> LaneId {
+    /// Queues a part for a retry. If its PG has split, it may move to the lane of another PG.
+    pub(super) fn requeue(&mut self, number: OpNumber) -> LaneId {
         let part = self.window.get_mut(number).expect("an unanswered part");
-        (part.sent, part.has_lost_answer) = (None, true);
+        (part.sent, part.has_lost_reply) = (None, true);
         if let Some(lane) = self.lanes.get_mut(&part.lane) {
             lane.probe_lost(number);
         }
         self.enqueue(number)
     }
 
-    pub(super) fn unsend_where(&mut self, must: impl Fn(&Part, Sent) -> bool) {
-        let is_meant = |part: &Part| part.sent.is_some_and(|sent| must(part, sent));
+    pub(super) fn requeue_where(&mut self, predicate: impl Fn(&Part, Sent) -> bool) {
+        let is_selected = |part: &Part| part.sent.is_some_and(|sent| predicate(part, sent));
         let again: Vec<OpNumber> =
-            self.window.iter().filter(|(_, part)| is_meant(part)).map(|(number, _)| number).collect();
+            self.window.iter().filter(|(_, part)| is_selected(part)).map(|(number, _)| number).collect();
         for number in again {
-            self.unsend(number);
+            self.requeue(number);
         }
     }
 
@@ -80,7 +80,7 @@ impl Router {
         }
     }
 
-    /// Sends what waits in a lane, as far as that can be done now; else sees to it that it will be.
+    /// Sends as many of a lane's waiting parts as possible, and arranges for the rest to be tried later.
     pub(super) fn pump(&mut self, now: Tick, id: LaneId, actions: &mut Vec<ClientAction>) {
         loop {
             let Some(lane) = self.lanes.get_mut(&id) else { return };
@@ -94,7 +94,7 @@ impl Router {
                 Gate::Paused { .. } => lane.gate = Gate::Probe,
                 Gate::Open | Gate::Probe => {}
             }
-            let Some((osd, epoch)) = self.open_way(now, id.pg, actions) else { return };
+            let Some((osd, epoch)) = self.connect_primary(now, id.pg, actions) else { return };
             let until = now + self.limits.retry_max;
             let lane = self.lanes.get_mut(&id).expect("just seen");
             let number = lane.waiting.pop_first().expect("just seen");
@@ -106,24 +106,24 @@ impl Router {
     }
 
     fn send(&mut self, now: Tick, number: OpNumber, primary: OsdId, epoch: Epoch, actions: &mut Vec<ClientAction>) {
-        let keeper = self.way_to_keeper(now, number, primary, actions);
-        let (osd, is_to_keeper) = (keeper.unwrap_or(primary), keeper.is_some());
+        let member = self.direct_read_target(now, number, primary, actions);
+        let (osd, is_direct_read) = (member.unwrap_or(primary), member.is_some());
         let lowest_unanswered = self.window.lowest();
         let newest = self.stacks.newest();
-        let part = self.window.get_mut(number).expect("T1: what waits is unanswered");
-        // K1.
+        let part = self.window.get_mut(number).expect("a waiting part is unanswered");
+        // A number is sent with only one stack revision (K1 in stacks.rs).
         let stack_revision = *part.stack.get_or_insert(newest);
         let layers = self.stacks.layers(stack_revision);
         part.layers_above = u32::try_from(layers.len()).expect("a stack has few layers");
-        if self.links.get_mut(&osd).is_some_and(|link| link.told.is_news(stack_revision)) {
+        if self.links.get_mut(&osd).is_some_and(|link| link.sent_stacks.insert(stack_revision)) {
             actions.push(ClientAction::LinkSend(osd, self.stacks.message(stack_revision)));
         }
-        assert!(part.sent.is_none(), "T1: a part that waits isn't sent");
+        assert!(part.sent.is_none(), "a part that waits isn't sent");
         let doubled = |times: u32| Duration(self.limits.answer_timeout.0 << times);
-        let patience = doubled(part.timeouts.min(8)).min(doubled(4).max(transfer_time_max(part)));
-        let deadline = now + if is_to_keeper { self.limits.keeper_timeout } else { patience };
-        part.sent = Some(Sent { osd, epoch, at: now, deadline, is_to_keeper });
-        part.has_tried_keeper = true;
+        let timeout = doubled(part.timeouts.min(8)).min(doubled(4).max(transfer_time_max(part)));
+        let deadline = now + if is_direct_read { self.limits.keeper_timeout } else { timeout };
+        part.sent = Some(Sent { osd, epoch, at: now, deadline, is_direct_read });
+        part.is_primary_only = true;
         let mut request = IoRequest {
             op: OpId { session: self.grant.session, number },
             lowest_unanswered,
@@ -141,9 +141,9 @@ impl Router {
             payload: part.payload.clone(),
         };
         let message = match self.grant.base {
-            _ if part.wanted() == Wanted::Layers => Message::LayersRequest(LayersRequest { request }),
+            _ if part.read_kind() == ReadKind::Layers => Message::LayersRequest(LayersRequest { request }),
             None => Message::IoRequest(request),
-            // What is unwritten is all that it asks.
+            // A fill depends only on which blocks are unwritten, so it needs nothing from the base.
             Some(_) if part.kind == IoKind::Fill => Message::IoRequest(request),
             Some(_) => {
                 let base = part.base.iter().map(|block| Crc::of(block)).collect();
@@ -157,11 +157,11 @@ impl Router {
         actions.push(ClientAction::LinkSend(osd, message));
     }
 
-    /// The primary of a PG and its epoch if a request can be sent there now. If not, what is missing is asked for.
-    fn open_way(&mut self, now: Tick, pg: u32, actions: &mut Vec<ClientAction>) -> Option<(OsdId, Epoch)> {
+    /// Returns a PG's primary and epoch if a request can be sent now. Otherwise requests the missing view or link.
+    fn connect_primary(&mut self, now: Tick, pg: u32, actions: &mut Vec<ClientAction>) -> Option<(OsdId, Epoch)> {
         let served_by = self.configs.get(&pg).and_then(|config| {
             let info = self.osds.get(&config.primary?)?;
-            // R7: if the process isn't the one that may serve this epoch, a newer epoch is under way.
+            // If this is not the process that may serve the epoch, a newer epoch is coming (R7).
             (info.boot == config.primary_boot).then_some((info, config.epoch))
         });
         let Some((info, epoch)) = served_by else {
@@ -172,8 +172,8 @@ impl Router {
         self.open_link(now, osd, actions).then_some((osd, epoch))
     }
 
-    /// Whether a large part that is not overdue may still occupy the link. A new connection would start it from its first
-    /// byte, so a stream of small requests could keep it from ever arriving.
+    /// Whether a large part that is not overdue may still occupy the link. A new connection would start it from its
+    /// first byte, so a stream of small requests could keep it from ever arriving.
     fn is_behind_transfer(&self, now: Tick, overdue: &Sent) -> bool {
         self.window.iter().any(|(_, part)| {
             let ahead = part.sent.filter(|sent| sent.osd == overdue.osd && sent.at <= overdue.at);
@@ -181,8 +181,9 @@ impl Router {
         })
     }
 
-    /// Parts whose answer is overdue. If the OSD has been silent since, the connection may be dead: take another.
-    pub(super) fn repeat_unanswered(&mut self, now: Tick, actions: &mut Vec<ClientAction>) {
+    /// Retries the parts whose reply is overdue. If the OSD has been silent since a part was sent, the connection may
+    /// be dead and is replaced.
+    pub(super) fn retry_overdue(&mut self, now: Tick, actions: &mut Vec<ClientAction>) {
         let mut overdue = Vec::new();
         let mut next = None;
         for (number, part) in self.window.iter() {
@@ -197,8 +198,8 @@ impl Router {
             self.wake_by(at);
         }
         for (number, sent) in &overdue {
-            if sent.is_to_keeper {
-                self.turn_to_primary(now, *number, None, actions);
+            if sent.is_direct_read {
+                self.fall_back_to_primary(now, *number, None, actions);
                 continue;
             }
             if let Some(part) = self.window.get_mut(*number) {
@@ -208,7 +209,7 @@ impl Router {
             if silent && !self.is_behind_transfer(now, sent) {
                 self.on_silence(now, sent.osd, sent.at);
             } else if self.window.get(*number).is_some_and(|part| part.sent.is_some()) {
-                self.unsend(*number);
+                self.requeue(*number);
             }
         }
         if !overdue.is_empty() {

@@ -40,7 +40,7 @@ impl Router {
             if !routes::is_newer(&self.configs, pg, config) {
                 continue;
             }
-            self.keepers.on_epoch(pg);
+            self.direct_reads.on_epoch(pg);
             for writes in [false, true] {
                 if let Some(lane) = self.lanes.get_mut(&LaneId { pg, writes }) {
                     lane.reconfigured(!self.configs.contains_key(&pg));
@@ -63,7 +63,7 @@ impl Router {
         self.want_stack(now, actions);
         // What was sent under an older configuration may be lost, and is refused if it is late: send it again.
         let configs = self.configs.clone();
-        self.unsend_where(|part, sent| configs.get(&part.lane.pg).is_none_or(|config| config.epoch != sent.epoch));
+        self.requeue_where(|part, sent| configs.get(&part.lane.pg).is_none_or(|config| config.epoch != sent.epoch));
         self.pump_all(now, actions);
     }
 
@@ -71,11 +71,11 @@ impl Router {
         let Some(offered) = offered else {
             self.has_own_routes = true;
             routes::update_osds(&mut self.osds, view);
-            return routes::update_pool(&mut self.configs, &mut self.keepers.codings, self.grant.pool, view);
+            return routes::update_pool(&mut self.configs, &mut self.direct_reads.codings, self.grant.pool, view);
         };
         self.osds = offered.osds.clone();
         if let Some(pool) = offered.pools.get(&self.grant.pool) {
-            (self.configs, self.keepers.codings) = pool.clone();
+            (self.configs, self.direct_reads.codings) = pool.clone();
         }
     }
 
@@ -91,7 +91,7 @@ impl Router {
             self.enqueue(number);
         }
         let key = self.grant.placement_key;
-        self.unsend_where(|part, _| place_chunk(key, part.chunk, pg_count) != part.lane.pg);
+        self.requeue_where(|part, _| place_chunk(key, part.chunk, pg_count) != part.lane.pg);
     }
 
     pub(in crate::core) fn want_view(&mut self, now: Tick, actions: &mut Vec<ClientAction>) {

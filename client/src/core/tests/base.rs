@@ -105,7 +105,7 @@ fn a_read_of_a_chunk_of_which_nothing_is_known_asks_the_clone_first() {
 }
 
 #[test]
-fn where_the_clone_had_nothing_the_base_is_asked_at_the_same_time() {
+fn the_base_is_prefetched_where_the_clone_was_unwritten() {
     let mut rig = unwritten_clone();
     read(&mut rig, 1, 1, 1);
     assert_eq!(base_reads(&mut rig), [(BLOCK.into(), BLOCK)], "the clone has not answered");
@@ -128,7 +128,7 @@ fn a_base_that_answers_after_the_clone_is_waited_for() {
 }
 
 #[test]
-fn what_the_clone_has_itself_wins_whichever_answer_comes_first() {
+fn the_clones_own_data_wins_whichever_reply_comes_first() {
     for base_first in [true, false] {
         let mut rig = unwritten_clone();
         read(&mut rig, 1, 1, 1);
@@ -149,11 +149,11 @@ fn what_the_clone_has_itself_wins_whichever_answer_comes_first() {
 }
 
 #[test]
-fn of_a_guess_only_what_the_clone_calls_unwritten_is_used() {
+fn a_prefetch_is_used_only_for_unwritten_ranges() {
     for base_first in [true, false] {
         let mut rig = unwritten_clone();
         read(&mut rig, 1, 0, 4);
-        assert_eq!(base_reads(&mut rig), [(0, BASE_BYTES as u32)], "B2: what the base has of it");
+        assert_eq!(base_reads(&mut rig), [(0, BASE_BYTES as u32)], "only the bytes inside the base are read");
         let pieces = vec![block(10), block(11), Bytes::from(vec![12; 512])];
         let of_base = ClientEvent::BaseRead { key: last_key(&rig), result: Ok(BlockReply::Data(pieces)) };
         if base_first {
@@ -169,7 +169,7 @@ fn of_a_guess_only_what_the_clone_calls_unwritten_is_used() {
 }
 
 #[test]
-fn a_guess_that_fails_is_asked_again_when_the_clone_has_answered() {
+fn a_failed_prefetch_is_repeated_after_the_clones_reply() {
     let failures = [Err(BlockError::Fenced), Err(BlockError::OutOfRange), Ok(data(7, 512)), Ok(BlockReply::Done)];
     for (nth, failure) in failures.into_iter().enumerate() {
         let mut rig = unwritten_clone();
@@ -190,7 +190,7 @@ fn a_guess_that_fails_is_asked_again_when_the_clone_has_answered() {
 }
 
 #[test]
-fn a_base_that_is_gone_sends_the_read_to_the_clone_once_more_and_asks_nothing_at_once() {
+fn a_read_whose_base_is_gone_is_retried_once_without_a_prefetch() {
     let mut rig = unwritten_clone();
     read(&mut rig, 1, 1, 1);
     assert_eq!(base_reads(&mut rig).len(), 1);
@@ -204,7 +204,7 @@ fn a_base_that_is_gone_sends_the_read_to_the_clone_once_more_and_asks_nothing_at
 }
 
 #[test]
-fn beyond_the_end_of_the_base_and_for_long_reads_nothing_is_asked_at_once() {
+fn long_reads_and_reads_beyond_the_base_are_not_prefetched() {
     let mut rig = unwritten_clone();
     read(&mut rig, 1, 3, 1);
     assert!(base_reads(&mut rig).is_empty());
@@ -215,7 +215,7 @@ fn beyond_the_end_of_the_base_and_for_long_reads_nothing_is_asked_at_once() {
 }
 
 #[test]
-fn a_flattened_clone_asks_its_base_nothing_at_once() {
+fn a_flattened_clone_does_not_prefetch() {
     let mut rig = unwritten_clone();
     rig.step(AttachGrant { stack_revision: StackRevision(2), ..grant(MIB) }.into());
     read(&mut rig, 1, 1, 1);

@@ -122,7 +122,7 @@ impl FakeCluster {
             }
             Some(Message::IoRequest(request)) => {
                 let named = &self.wires[osd.0 as usize].stacks;
-                assert!(named.contains(&request.stack_revision), "T4: a stack is named before it is used");
+                assert!(named.contains(&request.stack_revision), "a stack is named before it is used");
                 assert!(self.wires[osd.0 as usize].greeted, "nothing is sent before the greeting is answered");
                 let reply = self.serve(osd, &request, random);
                 self.answer(osd, Message::IoReply(reply), random);

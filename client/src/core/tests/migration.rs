@@ -1,4 +1,4 @@
-//! C1 to C3 in router/change_over.rs.
+//! C1 to C3 in router/cutover.rs.
 
 use super::*;
 use ashlar_types::BLOCK_BYTES;
@@ -20,7 +20,7 @@ fn migrated() -> ClientEvent {
 }
 
 /// With one request that was sent to the old pool and has no answer.
-fn under_way(shared: bool, op: BlockOp) -> (Rig, IoRequest) {
+fn in_flight(shared: bool, op: BlockOp) -> (Rig, IoRequest) {
     let mut rig = Rig::new(AttachGrant { shared, ..grant(MIB) }, ClientLimits::default());
     rig.step(ClientEvent::View(Arc::new(view(1, 1, 1, Some(0)))));
     rig.submit(1, op);
@@ -53,7 +53,7 @@ fn sent_to_new_pool(rig: &mut Rig) -> Vec<IoRequest> {
 
 #[test]
 fn the_only_writer_writes_again_in_the_new_pool_at_once_under_a_new_number() {
-    let (mut rig, old) = under_way(false, write());
+    let (mut rig, old) = in_flight(false, write());
     rig.step(migrated());
     rig.reply(0, ok(&old));
     rig.step(grant(MIB).into());
@@ -66,11 +66,11 @@ fn the_only_writer_writes_again_in_the_new_pool_at_once_under_a_new_number() {
 }
 
 #[test]
-fn what_must_not_be_done_twice_waits_for_the_word_of_the_old_pool() {
+fn a_write_that_must_not_be_repeated_waits_for_the_old_pools_reply() {
     let compare = || BlockOp::CompareAndWrite { offset: 0, expected: block(), data: block() };
     for (shared, op) in [(true, write()), (false, compare())] {
         for (status, again) in [(IoStatus::Ok, 0), (IoStatus::StaleStack, 1)] {
-            let (mut rig, old) = under_way(shared, op.clone());
+            let (mut rig, old) = in_flight(shared, op.clone());
             lose_answer(&mut rig);
             rig.step(migrated());
             assert!(rig.changes.is_empty());
@@ -83,7 +83,7 @@ fn what_must_not_be_done_twice_waits_for_the_word_of_the_old_pool() {
 #[test]
 fn a_shared_write_fails_only_if_an_answer_was_lost_and_the_old_pool_has_forgotten_it() {
     for (shared, is_lost) in [(true, true), (true, false), (false, true)] {
-        let (mut rig, old) = under_way(shared, write());
+        let (mut rig, old) = in_flight(shared, write());
         if is_lost {
             lose_answer(&mut rig);
         }
@@ -97,7 +97,7 @@ fn a_shared_write_fails_only_if_an_answer_was_lost_and_the_old_pool_has_forgotte
 
 #[test]
 fn a_session_whose_capability_has_expired_does_not_wait_for_the_old_pool() {
-    let (mut rig, _) = under_way(true, write());
+    let (mut rig, _) = in_flight(true, write());
     rig.step(migrated());
     rig.step(ClientEvent::LinkDown(OsdId(0)));
     rig.sleep();

@@ -135,7 +135,7 @@ impl Run {
 
     fn check_number(&self, request: &IoRequest) {
         let number = request.op.number;
-        assert!(!self.answered.contains(&number), "V2: {number} is answered and sent again");
+        assert!(!self.answered.contains(&number), "{number} is answered and sent again");
         assert!(
             (1..request.lowest_unanswered.0).all(|n| self.answered.contains(&OpNumber(n))),
             "R10: below {} all is answered",
@@ -145,14 +145,14 @@ impl Run {
     }
 
     fn check_completion(&mut self, tag: u64, result: Result<BlockReply, BlockError>) {
-        match (self.expected.remove(&tag).expect("V1: one completion each"), result) {
+        match (self.expected.remove(&tag).expect("one completion each"), result) {
             (Expected::Done, Ok(BlockReply::Done | BlockReply::Filled { .. })) => {}
             (Expected::Written, Err(BlockError::Written)) => {}
             (Expected::Differs { at }, Err(BlockError::Differs { at: found })) => assert_eq!(at, found as usize),
             (Expected::Refused, Err(BlockError::OutOfRange)) => {}
             (Expected::Shrinks, result) => self.answer_of_shrink = Some(result),
             (Expected::Data(expected), Ok(BlockReply::Data(pieces))) => {
-                assert!(pieces.concat() == expected, "V3: request {tag} read something else");
+                assert!(pieces.concat() == expected, "request {tag} read something else");
             }
             (Expected::Extents { len }, Ok(BlockReply::Extents(extents))) => {
                 assert_eq!(extents.iter().map(|e| e.len).sum::<u64>(), len);
@@ -160,7 +160,7 @@ impl Run {
             (Expected::Extents { len }, Ok(BlockReply::Layers(extents))) => {
                 assert_eq!(extents.iter().map(|e| e.len).sum::<u64>(), len);
             }
-            (_, other) => panic!("V4: request {tag} ended with {other:?}"),
+            (_, other) => panic!("request {tag} ended with {other:?}"),
         }
     }
 

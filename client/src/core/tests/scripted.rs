@@ -36,7 +36,7 @@ fn a_write_across_chunks_goes_in_parts_and_completes_once() {
     rig.reply(0, ok(&sent[1]));
     assert!(matches!(rig.completed[..], [(9, Ok(BlockReply::Done))]));
     rig.reply(0, ok(&sent[1]));
-    assert_eq!(rig.completed.len(), 1, "V1: a repeated answer is ignored");
+    assert_eq!(rig.completed.len(), 1, "a repeated answer is ignored");
 }
 
 #[test]
@@ -151,7 +151,7 @@ fn a_probe_that_is_neither_refused_nor_done_soon_lets_the_others_follow() {
 }
 
 #[test]
-fn a_dial_without_answer_is_given_up_and_tried_again() {
+fn a_dial_that_times_out_is_retried() {
     let mut rig = Rig::new(grant(MIB), ClientLimits::default());
     rig.step(ClientEvent::View(Arc::new(view(1, 1, 1, Some(0)))));
     rig.submit(1, write(0, 512, 1));
@@ -241,7 +241,7 @@ fn an_osd_that_welcomes_and_hangs_up_is_dialled_ever_less_often() {
 }
 
 #[test]
-fn a_silent_osd_is_dialled_anew_and_asked_again() {
+fn a_silent_osd_is_redialled_and_its_parts_are_retried() {
     let mut rig = Rig::connected(MIB);
     rig.submit(1, write(0, 512, 1));
     let first = rig.sent();
@@ -254,7 +254,7 @@ fn a_silent_osd_is_dialled_anew_and_asked_again() {
 }
 
 #[test]
-fn overlapping_requests_take_turns_and_others_pass() {
+fn overlapping_requests_are_serialized_and_others_pass() {
     let mut rig = Rig::connected(MIB);
     rig.submit(1, write(0, 8192, 1));
     rig.submit(2, BlockOp::Read { offset: 4096, len: 8192 });
@@ -270,7 +270,7 @@ fn overlapping_requests_take_turns_and_others_pass() {
 }
 
 #[test]
-fn a_write_behind_a_crowd_also_waits_for_one_beside_it() {
+fn a_write_to_a_contended_range_also_waits_for_an_overlap_outside_it() {
     let mut rig = Rig::connected(MIB);
     rig.submit(0, write(512, 512, 0));
     let beside = rig.sent().pop().expect("sent");
@@ -287,7 +287,7 @@ fn a_write_behind_a_crowd_also_waits_for_one_beside_it() {
 }
 
 #[test]
-fn damaged_answers_are_asked_again_then_a_medium_error() {
+fn corrupt_replies_cause_retries_and_then_a_medium_error() {
     let mut rig = Rig::connected(MIB);
     rig.submit(1, BlockOp::Read { offset: 0, len: 4096 });
     let payload = Bytes::from(vec![7; BLOCK_BYTES as usize]);
@@ -312,7 +312,7 @@ fn damaged_answers_are_asked_again_then_a_medium_error() {
 }
 
 #[test]
-fn fencing_fails_everything_for_good_in_order() {
+fn fencing_permanently_fails_all_requests_in_order() {
     let mut rig = Rig::connected(MIB);
     rig.submit(1, write(0, 4096, 1));
     rig.submit(2, write(0, 4096, 1));
@@ -430,7 +430,7 @@ fn extents_are_merged_across_chunks_and_cut_at_the_bound() {
 }
 
 #[test]
-fn what_lies_outside_or_may_not_be_written_is_refused_at_once() {
+fn out_of_range_requests_and_read_only_writes_are_refused_at_once() {
     let mut rig = Rig::connected(MIB);
     rig.submit(1, BlockOp::Read { offset: MIB - 512, len: 1024 });
     rig.submit(2, BlockOp::Discard { offset: u64::MAX, len: 2 });
@@ -499,7 +499,7 @@ fn difference(request: &IoRequest) -> IoReply {
 }
 
 #[test]
-fn a_difference_is_told_with_its_place() {
+fn a_miscompare_is_reported_with_its_offset() {
     let mut rig = Rig::connected(MIB);
     rig.submit(1, compare(512, 0, 2));
     let sent = rig.sent();
@@ -510,7 +510,7 @@ fn a_difference_is_told_with_its_place() {
 
 /// The copy of this epoch may find what the other did not.
 #[test]
-fn a_difference_of_an_earlier_epoch_is_no_answer() {
+fn a_miscompare_from_an_earlier_epoch_is_ignored() {
     let mut rig = Rig::connected(MIB);
     rig.submit(1, compare(0, 0, 2));
     let first = rig.sent();

@@ -34,7 +34,7 @@ fn snapshot_under_way(revision: u64) -> ClusterView {
 }
 
 #[test]
-fn a_connection_is_told_the_stack_once_before_what_names_it() {
+fn a_stack_is_sent_once_before_the_requests_that_name_it() {
     let mut rig = Rig::connected(MIB);
     let first = Stack { revision: OLD, layers: vec![LayerId(7)] };
     assert_eq!(rig.stacks, [(OsdId(0), first.clone())]);
@@ -50,7 +50,7 @@ fn a_connection_is_told_the_stack_once_before_what_names_it() {
 }
 
 #[test]
-fn what_was_sent_keeps_its_stack_and_what_comes_later_has_the_newest() {
+fn sent_parts_keep_their_stack_and_later_parts_use_the_newest() {
     let mut rig = Rig::connected(MIB);
     rig.submit(1, write(0));
     rig.submit(2, read(1));
@@ -69,7 +69,7 @@ fn what_was_sent_keeps_its_stack_and_what_comes_later_has_the_newest() {
 }
 
 #[test]
-fn a_write_whose_stack_is_too_old_goes_anew_under_another_number() {
+fn a_write_with_a_stale_stack_restarts_under_a_new_number() {
     let mut rig = Rig::connected(MIB);
     rig.submit(1, write(0));
     let first = rig.sent().remove(0);
@@ -84,7 +84,7 @@ fn a_write_whose_stack_is_too_old_goes_anew_under_another_number() {
 }
 
 #[test]
-fn what_is_refused_before_the_new_stack_is_known_waits_for_it() {
+fn a_part_refused_before_the_new_stack_is_known_waits_for_it() {
     let mut rig = Rig::connected(MIB);
     rig.submit(1, write(0));
     rig.submit(2, read(1));
@@ -128,7 +128,7 @@ fn without_a_grant_a_refused_part_is_repeated_until_its_primary_offers_the_stack
 }
 
 #[test]
-fn what_waits_for_a_stack_fails_when_the_session_is_gone() {
+fn a_part_that_waits_for_a_stack_fails_when_the_session_is_gone() {
     let mut rig = Rig::connected(MIB);
     rig.submit(1, write(0));
     let first = rig.sent().remove(0);

@@ -30,7 +30,7 @@ async fn dial(own: Option<Credentials>, server: Credentials) -> Result<(), Strin
 }
 
 #[tokio::test]
-async fn only_an_osd_of_the_cluster_is_spoken_to_and_the_error_says_why_not() {
+async fn tls_accepts_only_an_osd_of_the_cluster_and_explains_a_failure() {
     let (issuer, other) = (Issuer::new(), Issuer::new());
     let own = Some(issuer.issue(Role::Gateway));
     assert_eq!(dial(own.clone(), issuer.issue(Role::Osd)).await, Ok(()));
@@ -45,14 +45,14 @@ async fn only_an_osd_of_the_cluster_is_spoken_to_and_the_error_says_why_not() {
 }
 
 #[tokio::test]
-async fn what_tls_has_taken_and_the_socket_has_not_is_sent_without_a_further_message() {
+async fn data_buffered_by_tls_is_flushed_without_a_further_message() {
     const FRAMES: usize = 40;
     let (issuer, (near, far)) = (Issuer::new(), tokio::io::duplex(4096));
     let connector = TlsConnector::from(issuer.issue(Role::Gateway).client_config(Role::Osd));
     let acceptor = TlsAcceptor::from(issuer.issue(Role::Osd).server_config());
     let both = tokio::try_join!(connector.connect(ashlar_trust::server_name(), near), acceptor.accept(far));
     let (near, far) = both.expect("a handshake");
-    let (mut near, mut far) = (Open::new(Box::new(near), CLUSTER), Open::new(Box::new(far), CLUSTER));
+    let (mut near, mut far) = (Connection::new(Box::new(near), CLUSTER), Connection::new(Box::new(far), CLUSTER));
     let message = Message::HelloReply(HelloReply { osd: OsdId(1), boot: BootId(1), status: HelloStatus::Welcome });
     (0..FRAMES).for_each(|_| near.send(Channel::NONE, message.clone()));
     let mut inbox = Vec::new();

@@ -7,18 +7,18 @@ use std::pin::pin;
 use std::task::{Context, Poll, Waker};
 use tokio::sync::{Semaphore, mpsc};
 
-/// A metadata service that knows no volume, and says so when it gets a permit.
-struct Nothing {
-    answers: Semaphore,
+/// A metadata service without volumes. Each `NotFound` reply waits for a permit.
+struct EmptyCluster {
+    replies: Semaphore,
 }
 
-impl Control for Nothing {
+impl Control for EmptyCluster {
     fn request(&self, request: ControlRequest) -> ControlFuture<'_> {
         Box::pin(async move {
             if let ControlRequest::ViewSince { .. } = request {
                 return Ok(ControlReply::View(Box::default()));
             }
-            self.answers.acquire().await.expect("never closed").forget();
+            self.replies.acquire().await.expect("never closed").forget();
             Err(ControlError::NotFound { what: "volume".to_owned(), name: "nothing".to_owned() }.into())
         })
     }
@@ -29,8 +29,8 @@ impl Control for Nothing {
 }
 
 #[tokio::test]
-async fn an_open_that_finds_nothing_or_is_given_up_leaves_no_slot() {
-    let control = Arc::new(Nothing { answers: Semaphore::new(0) });
+async fn a_failed_or_cancelled_open_leaves_no_slot() {
+    let control = Arc::new(EmptyCluster { replies: Semaphore::new(0) });
     let options = GatewayOptions::default();
     let gateway = Gateway::connect(control.clone(), "gw".to_owned(), BootId(1), options).await.expect("a view");
     let slots = || gateway.inner.slots().len();
@@ -40,7 +40,7 @@ async fn an_open_that_finds_nothing_or_is_given_up_leaves_no_slot() {
         let mut second = pin!(gateway.open("nothing"));
         assert!(first.as_mut().poll(context).is_pending());
         assert!(second.as_mut().poll(context).is_pending());
-        control.answers.add_permits(2);
+        control.replies.add_permits(2);
         let Poll::Ready(Err(OpenError::NotAttached { .. })) = first.as_mut().poll(context) else { panic!("not there") };
         assert_eq!(slots(), 1, "the second uses it");
         let Poll::Ready(Err(OpenError::NotAttached { .. })) = second.as_mut().poll(context) else {
@@ -49,8 +49,8 @@ async fn an_open_that_finds_nothing_or_is_given_up_leaves_no_slot() {
     }
     assert_eq!(slots(), 0);
     {
-        let mut given_up = pin!(gateway.open("nothing"));
-        assert!(given_up.as_mut().poll(context).is_pending());
+        let mut cancelled = pin!(gateway.open("nothing"));
+        assert!(cancelled.as_mut().poll(context).is_pending());
         assert_eq!(slots(), 1);
     }
     assert_eq!(slots(), 0);

@@ -1,12 +1,12 @@
 //! One socket to an OSD, and the sessions on it.
 //!
 //! K1: while the socket has sessions, its events wake one of them, the driver.
-//! K2: a session that suspects its link opens another channel and says hello again. If the socket itself is dead, that hello
-//! gets no reply, and the socket is replaced before the session would report the OSD as unreachable.
+//! K2: a session that suspects its link opens another channel and says hello again. If the socket itself is dead, that
+//!     hello gets no reply, and the socket is replaced before the session would report the OSD as unreachable.
 
 use super::{Link, LinkChange};
 use crate::core::ClientLimits;
-use crate::shell::connection::{Dial, LinkError, Open};
+use crate::shell::connection::{Connection, Dial, LinkError};
 use ashlar_types::ClusterId;
 use ashlar_wire::{CHANNELS_MAX, Channel, Message};
 use std::collections::BTreeMap;
@@ -21,9 +21,10 @@ use tokio::time::{Instant, Sleep};
 pub(super) struct Socket {
     cluster: ClusterId,
     is_shared: bool,
-    /// For connecting, and then for the first reply.
+    /// The timeout for connecting, and then for the first reply.
     connect_timeout: Duration,
-    /// A later hello fails the socket when the OSD has been silent for `answer_timeout`, and for `probe_timeout` since (K2).
+    /// A later hello fails the socket once the OSD has been silent for `answer_timeout`, but no sooner than
+    /// `probe_timeout` after that hello (K2).
     answer_timeout: Duration,
     probe_timeout: Duration,
     signal: Arc<Signal>,
@@ -63,7 +64,7 @@ struct State {
 
 enum Phase {
     Dialing(Dial),
-    Open(Box<Open>),
+    Open(Box<Connection>),
     Failed(Arc<LinkError>),
 }
 
@@ -71,20 +72,20 @@ type Sessions = BTreeMap<Channel, Session>;
 
 struct Session {
     inbox: Vec<Message>,
-    has_news: Arc<AtomicBool>,
-    /// Known from its first poll.
+    has_events: Arc<AtomicBool>,
+    /// The session's waker, set by its first poll.
     task: Option<Waker>,
     is_up: bool,
     /// Whether the OSD may know the channel.
-    has_greeted: bool,
-    /// By the OSD.
+    has_sent_hello: bool,
+    /// Whether the OSD has closed the channel.
     is_closed: bool,
 }
 
 impl Session {
     fn notify(&self) {
-        if !self.has_news.load(Ordering::Relaxed) {
-            self.has_news.store(true, Ordering::Release);
+        if !self.has_events.load(Ordering::Relaxed) {
+            self.has_events.store(true, Ordering::Release);
             self.task.iter().for_each(Waker::wake_by_ref);
         }
     }
@@ -104,7 +105,7 @@ impl Socket {
             sessions: Sessions::new(),
             last_channel: 0,
             driver: None,
-            // The core times a socket that is its own.
+            // The core handles the timeouts of a socket that is not shared.
             deadline: is_shared.then(|| Box::pin(tokio::time::sleep(connect_timeout))),
             heard_at: None,
         };
@@ -120,24 +121,24 @@ impl Socket {
             return None;
         }
         state.last_channel += u64::from(socket.is_shared);
-        let (channel, has_news) = (Channel(state.last_channel), Arc::new(AtomicBool::new(true)));
+        let (channel, has_events) = (Channel(state.last_channel), Arc::new(AtomicBool::new(true)));
         let session = Session {
             inbox: Vec::new(),
-            has_news: has_news.clone(),
+            has_events: has_events.clone(),
             task: None,
             is_up: false,
-            has_greeted: false,
+            has_sent_hello: false,
             is_closed: false,
         };
         state.sessions.insert(channel, session);
-        Some(Link { socket: socket.clone(), channel, has_news, unsent: Vec::new() })
+        Some(Link { socket: socket.clone(), channel, has_events, unsent: Vec::new() })
     }
 
     pub(super) fn leave(&self, channel: Channel) {
         let state = &mut *lock(&self.state);
         let Some(session) = state.sessions.remove(&channel) else { return };
         if state.driver == Some(channel) {
-            // K1. A session that has not polled yet takes over when it does.
+            // Choose another driver (K1). A session that has not polled yet takes over when it does.
             let next = state.sessions.iter().find(|(_, session)| session.task.is_some()).map(|(channel, _)| *channel);
             self.set_driver(state, next);
         }
@@ -145,11 +146,11 @@ impl Socket {
             && self.is_shared
         {
             open.discard(channel);
-            if session.has_greeted && !session.is_closed {
+            if session.has_sent_hello && !session.is_closed {
                 open.send(channel, Message::Close);
             }
         }
-        // The driver writes that, because a link may be dropped outside its runtime.
+        // The driver writes the `Close`, because a link may be dropped outside its runtime.
         self.waker.wake_by_ref();
     }
 
@@ -168,7 +169,7 @@ impl Socket {
         let session = state.sessions.get_mut(&channel).expect("a link has its session");
         session.task.get_or_insert_with(|| task.clone());
         // Set while the socket is read, so that this task does not wake itself.
-        session.has_news.store(true, Ordering::Relaxed);
+        session.has_events.store(true, Ordering::Relaxed);
         inbox.append(&mut session.inbox);
         if state.driver.is_none() {
             self.set_driver(state, Some(channel));
@@ -179,7 +180,7 @@ impl Socket {
             state.fail(error);
         }
         let session = state.sessions.get_mut(&channel).expect("a link has its session");
-        session.has_news.store(false, Ordering::Relaxed);
+        session.has_events.store(false, Ordering::Relaxed);
         match &state.phase {
             Phase::Failed(error) => Some(LinkChange::Down(error.clone())),
             _ if session.is_closed => Some(LinkChange::Down(Arc::new(LinkError::Closed))),
@@ -197,7 +198,7 @@ impl Socket {
         if let Phase::Dialing(dial) = &mut state.phase
             && let Poll::Ready(stream) = dial.as_mut().poll(cx)
         {
-            state.phase = Phase::Open(Box::new(Open::new(stream?, self.cluster)));
+            state.phase = Phase::Open(Box::new(Connection::new(stream?, self.cluster)));
             state.deadline = None;
             state.sessions.values().for_each(Session::notify);
         }
@@ -212,7 +213,7 @@ impl Socket {
             state.note_progress();
         }
         match state.deadline.as_mut().map(|deadline| deadline.as_mut().poll(cx)) {
-            Some(Poll::Ready(())) => Err(LinkError::Silent),
+            Some(Poll::Ready(())) => Err(LinkError::TimedOut),
             Some(Poll::Pending) | None => Ok(()),
         }
     }
@@ -224,7 +225,7 @@ impl Socket {
             self.set_driver(state, Some(channel));
         }
         if self.is_shared && matches!(messages.first(), Some(Message::Hello(_) | Message::SignedHello(_))) {
-            state.sessions.get_mut(&channel).expect("a link has its session").has_greeted = true;
+            state.sessions.get_mut(&channel).expect("a link has its session").has_sent_hello = true;
             state.note_progress();
             self.expect_reply(state);
         }
@@ -235,7 +236,7 @@ impl Socket {
         }
     }
 
-    /// K2.
+    /// Sets the deadline for the reply to a hello, unless one is already set (K2).
     fn expect_reply(&self, state: &mut State) {
         if state.deadline.is_some() {
             return;
@@ -251,7 +252,7 @@ impl Socket {
     }
 }
 
-/// A channel without a session was closed while the message was on its way.
+/// Updates and wakes a channel's session. If there is none, the channel was closed while the message was in transit.
 fn deliver(sessions: &mut Sessions, channel: Channel, change: impl FnOnce(&mut Session)) {
     if let Some(session) = sessions.get_mut(&channel) {
         change(session);

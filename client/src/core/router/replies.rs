@@ -1,16 +1,16 @@
-//! What an OSD's answer means for a part: it is over (T2), is sent again under its number, begins anew with a newer stack, or needs
-//! what the volume stands on.
+//! Handles the replies of OSDs. A part then completes (T2), is retried under its number, restarts with a newer stack,
+//! or needs data from the volume's base.
 //!
-//! No data is handed on before its checksums are verified. A refusal counts only if it is of the attempt under way; that the session is
-//! fenced counts always.
+//! No data is passed on before its checksums are verified. A refusal counts only for the current attempt, except that
+//! `Fenced` always counts.
 
-use super::{Router, Verdict};
+use super::{Outcome, Router};
 use crate::core::ClientAction;
 use crate::core::data::{
     DamagedReply, verified_difference, verified_extents, verified_extents_over, verified_read, verified_read_over,
 };
 use crate::core::layers::{open_layers, verified_layers};
-use crate::core::part::{Part, PartOutput, Wanted};
+use crate::core::part::{Part, PartOutput, ReadKind};
 use ashlar_types::{BlockError, BlockRange, ChunkId, Epoch, OpNumber, OsdId, StackRevision, Tick};
 use ashlar_wire::{IoKind, IoReply, IoStatus, LayersReply};
 use bytes::Bytes;
@@ -23,32 +23,32 @@ impl Router {
         reply: IoReply,
         unwritten: &[BlockRange],
         actions: &mut Vec<ClientAction>,
-    ) -> Option<Verdict> {
+    ) -> Option<Outcome> {
         self.on_heard(now, from);
         if reply.op.session != self.grant.session {
             return None;
         }
         let number = reply.op.number;
-        // No such part: answered before, and this is the answer to a repetition.
+        // If the part is gone, it was already answered and this is the reply to a retry.
         let part = self.window.get(number)?;
-        // A refusal counts only if it is of the attempt under way: a late one says nothing of what that attempt does.
+        // A refusal counts only for the current attempt. A late one says nothing about that attempt's outcome.
         let current = part.sent.is_some_and(|sent| sent.osd == from);
         match reply.status {
             IoStatus::Ok | IoStatus::OkBusy => self.on_done(now, number, &reply, unwritten, actions),
-            IoStatus::Fenced => Some(Verdict::Fenced),
+            IoStatus::Fenced => Some(Outcome::Fenced),
             _ if !current => None,
-            status if part.sent.is_some_and(|sent| sent.is_to_keeper) => {
-                self.turn_to_primary(now, number, Some(status), actions);
+            status if part.sent.is_some_and(|sent| sent.is_direct_read) => {
+                self.fall_back_to_primary(now, number, Some(status), actions);
                 None
             }
             IoStatus::StaleStack | IoStatus::LayerGone => {
                 let part = self.window.get_mut(number)?;
-                part.is_in_doubt |= std::mem::take(&mut part.has_lost_answer) && reply.status == IoStatus::LayerGone;
+                part.is_in_doubt |= std::mem::take(&mut part.has_lost_reply) && reply.status == IoStatus::LayerGone;
                 self.restart(now, number, actions);
                 None
             }
-            IoStatus::NeedsBase if self.grant.base.is_some() => self.hold_for_base(now, number, actions),
-            // Said before the clone was flattened; what it has not now is zeroes.
+            IoStatus::NeedsBase if self.grant.base.is_some() => self.wait_for_base(now, number, actions),
+            // The reply predates the flatten. Blocks that the clone still lacks are now zeroes.
             IoStatus::NeedsBase if self.flattened.is_some() => {
                 self.on_refused(now, number, reply.epoch, actions);
                 None
@@ -62,7 +62,7 @@ impl Router {
             IoStatus::Written if part.kind == IoKind::Fill => {
                 self.settle(now, number, Err(BlockError::Written), actions)
             }
-            // What was told of an earlier epoch says nothing of the copy that is under way in this one, which may find what is expected.
+            // A miscompare from an earlier epoch does not count, because the retry in this epoch may still match.
             IoStatus::Differs if part.sent.is_some_and(|sent| sent.epoch != reply.epoch) => None,
             IoStatus::Differs if part.kind == IoKind::CompareAndWrite => {
                 let expected = &part.payload[..part.len as usize];
@@ -71,7 +71,7 @@ impl Router {
                     Err(damage) => self.on_damaged(now, number, damage.to_string(), actions),
                 }
             }
-            // So an OSD says that it knows no such request (body.rs of the wire).
+            // This is how an OSD rejects a kind of request that it does not know (body.rs in ashlar-wire).
             IoStatus::Invalid if part.kind == IoKind::CompareAndWrite => {
                 let detail =
                     format!("{from} runs a version that does not support compare-and-write; it must be upgraded");
@@ -95,22 +95,22 @@ impl Router {
         from: OsdId,
         reply: &LayersReply,
         actions: &mut Vec<ClientAction>,
-    ) -> Option<Verdict> {
+    ) -> Option<Outcome> {
         self.on_heard(now, from);
         let number = reply.op.number;
         if reply.op.session != self.grant.session {
             return None;
         }
         let part = self.window.get(number)?;
-        // K1: whichever attempt it answers, it was made with this stack.
-        let layers = match part.stack.filter(|_| part.wanted() == Wanted::Layers) {
+        // Every attempt under this number used the same stack (K1 in stacks.rs).
+        let layers = match part.stack.filter(|_| part.read_kind() == ReadKind::Layers) {
             Some(stack) => verified_layers(part.offset, part.len, &reply.runs, self.stacks.layers(stack)),
             None => Err(DamagedReply::Form),
         };
         let (offset, is_open) = (part.offset, part.with_base && self.grant.base.is_some());
         match layers {
             Ok(extents) if is_open && extents.iter().any(|extent| extent.layer.is_none()) => {
-                Some(Verdict::Open(self.take_out(now, number, actions)?, open_layers(offset, extents)))
+                Some(Outcome::Partial(self.remove_part(now, number, actions)?, open_layers(offset, extents)))
             }
             Ok(extents) if self.is_before_flatten(part) && extents.iter().any(|extent| extent.layer.is_none()) => {
                 self.restart(now, number, actions);
@@ -130,9 +130,9 @@ impl Router {
         reply: &IoReply,
         unwritten: &[BlockRange],
         actions: &mut Vec<ClientAction>,
-    ) -> Option<Verdict> {
+    ) -> Option<Outcome> {
         let part = self.window.get(number)?;
-        if part.wanted() == Wanted::Layers {
+        if part.read_kind() == ReadKind::Layers {
             return self.on_damaged(now, number, DamagedReply::Form.to_string(), actions);
         }
         if !unwritten.is_empty() && self.flattened.is_some() && !part.is_write() {
@@ -141,12 +141,12 @@ impl Router {
         }
         if !unwritten.is_empty() && self.grant.base.is_some() && !part.is_write() {
             let (offset, len, blocks) = (part.offset, part.len, &reply.blocks);
-            let stretches = match part.kind {
+            let segments = match part.kind {
                 IoKind::Extents => verified_extents_over(offset, len, blocks, unwritten),
                 _ => verified_read_over(offset, len, blocks, unwritten, &reply.payload),
             };
-            return match stretches {
-                Ok(stretches) => Some(Verdict::Open(self.take_out(now, number, actions)?, stretches)),
+            return match segments {
+                Ok(segments) => Some(Outcome::Partial(self.remove_part(now, number, actions)?, segments)),
                 Err(damage) => self.on_damaged(now, number, damage.to_string(), actions),
             };
         }
@@ -162,14 +162,14 @@ impl Router {
         }
     }
 
-    /// Data that isn't what its checksums say, on the way there or back: ask again, a few times.
+    /// Retries a part, a limited number of times, after its request or reply was corrupted in transit.
     fn on_damaged(
         &mut self,
         now: Tick,
         number: OpNumber,
         what: String,
         actions: &mut Vec<ClientAction>,
-    ) -> Option<Verdict> {
+    ) -> Option<Outcome> {
         let part = self.window.get_mut(number)?;
         part.damaged += 1;
         if part.damaged > self.limits.damaged_retries_max {
@@ -177,16 +177,16 @@ impl Router {
             let detail = format!("{}: {what}", self.chunk_of(part));
             return self.settle(now, number, Err(BlockError::Medium { detail }), actions);
         }
-        let lane = self.unsend(number);
+        let lane = self.requeue(number);
         self.pump(now, lane, actions);
         None
     }
 
-    /// The PG has a newer stack, and says that the part was not done by the older one.
+    /// Restarts a part under a new number. The PG has a newer stack, and did not execute the part with the older one.
     fn restart(&mut self, now: Tick, number: OpNumber, actions: &mut Vec<ClientAction>) {
         let Some(mut part) = self.window.settle(number) else { return };
         let lane = self.lanes.entry(part.lane).or_default();
-        // A late answer may find it waiting to be sent again.
+        // A late reply may arrive while the part is queued for a retry.
         lane.waiting.remove(&number);
         lane.answered(number);
         let id = part.lane;
@@ -202,7 +202,7 @@ impl Router {
     }
 
     fn on_refused(&mut self, now: Tick, number: OpNumber, known: Epoch, actions: &mut Vec<ClientAction>) {
-        let lane = self.unsend(number);
+        let lane = self.requeue(number);
         let limits = self.limits;
         self.lanes.entry(lane).or_default().refused(now, &limits);
         if self.configs.get(&lane.pg).is_none_or(|config| config.epoch < known) {
@@ -217,12 +217,12 @@ impl Router {
         number: OpNumber,
         result: Result<PartOutput, BlockError>,
         actions: &mut Vec<ClientAction>,
-    ) -> Option<Verdict> {
-        Some(Verdict::Settled(self.take_out(now, number, actions)?, result))
+    ) -> Option<Outcome> {
+        Some(Outcome::Settled(self.remove_part(now, number, actions)?, result))
     }
 
-    /// A part has its answer.
-    pub(super) fn take_out(&mut self, now: Tick, number: OpNumber, actions: &mut Vec<ClientAction>) -> Option<Part> {
+    /// Removes an answered part from the window and its lane.
+    pub(super) fn remove_part(&mut self, now: Tick, number: OpNumber, actions: &mut Vec<ClientAction>) -> Option<Part> {
         let part = self.window.settle(number)?;
         if let Some(sent) = part.sent.filter(|_| part.kind == IoKind::Read) {
             self.note_read_latency(now, sent.osd, now - sent.at);
@@ -240,38 +240,38 @@ impl Router {
         Some(part)
     }
 
-    /// A write keeps its number, so that of all copies of it one takes effect (R10).
-    fn hold_for_base(&mut self, now: Tick, number: OpNumber, actions: &mut Vec<ClientAction>) -> Option<Verdict> {
+    /// Parks a write until the base's blocks arrive. It keeps its number, so that only one attempt takes effect (R10).
+    fn wait_for_base(&mut self, now: Tick, number: OpNumber, actions: &mut Vec<ClientAction>) -> Option<Outcome> {
         let part = self.window.get_mut(number)?;
         (part.sent, part.needs_base) = (None, true);
         let id = part.lane;
         self.lanes.entry(id).or_default().answered(number);
         self.pump(now, id, actions);
-        Some(Verdict::NeedsBase(number))
+        Some(Outcome::NeedsBase(number))
     }
 
     fn is_before_flatten(&self, part: &Part) -> bool {
         self.flattened.is_some_and(|flattened| part.stack.is_some_and(|stack| stack < flattened))
     }
 
-    /// B3 in base.rs: what was unwritten of a part that reads is asked for anew.
-    pub(in crate::core) fn ask_anew(&mut self, mut part: Part) -> Option<Verdict> {
+    /// Restarts a reading part once after its base has gone, to query the unwritten ranges again (B3 in base.rs).
+    pub(in crate::core) fn retry_without_base(&mut self, mut part: Part) -> Option<Outcome> {
         if std::mem::replace(&mut part.lost_base, true) {
-            return Some(Verdict::Settled(part, Err(base_is_gone())));
+            return Some(Outcome::Settled(part, Err(base_is_gone())));
         }
         (part.sent, part.stack) = (None, None);
         self.restarts.push_back(part);
         None
     }
 
-    /// The base's blocks for a write have come, or can't be had.
+    /// Continues a write after the read of the base's blocks has succeeded or failed.
     pub(in crate::core) fn resend(
         &mut self,
         now: Tick,
         number: OpNumber,
         base: Result<Vec<Bytes>, BlockError>,
         actions: &mut Vec<ClientAction>,
-    ) -> Option<Verdict> {
+    ) -> Option<Outcome> {
         let part = self.window.get_mut(number)?;
         part.needs_base = false;
         match base {
@@ -281,7 +281,7 @@ impl Router {
                 self.pump(now, lane, actions);
                 None
             }
-            // B3 in base.rs.
+            // The base is gone, so try the clone's own PG once more (B3 in base.rs).
             Err(BlockError::Fenced) if !std::mem::replace(&mut part.lost_base, true) => {
                 let lane = self.enqueue(number);
                 self.pump(now, lane, actions);

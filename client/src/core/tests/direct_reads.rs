@@ -29,7 +29,7 @@ fn last(rig: &mut Rig) -> (u32, IoRequest) {
 }
 
 #[test]
-fn only_a_read_of_one_block_goes_to_the_member_that_keeps_it() {
+fn only_a_single_block_read_goes_to_the_shard_owner() {
     let mut rig = coded();
     let asked = [(2, 1), (3, 1), (5, 2)].map(|(block, blocks)| read(&mut rig, block, blocks).0);
     assert_eq!(asked, [0, 1, 0]);
@@ -49,7 +49,7 @@ fn whatever_a_member_refuses_goes_to_the_primary_at_once() {
 }
 
 #[test]
-fn a_member_that_serves_no_reads_is_left_alone_for_a_while() {
+fn a_member_that_refuses_reads_is_avoided_for_a_while() {
     let mut rig = coded();
     let (_, request) = read(&mut rig, 1, 1);
     rig.reply(1, refusal(&request, IoStatus::WrongEpoch, 1));
