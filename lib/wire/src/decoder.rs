@@ -1,8 +1,10 @@
-//! Decoder: a stream of bytes becomes messages whose payloads are slices of the buffer they were received into.
-//! D1: the buffer begins with a frame, at a multiple of 512 in memory; so every payload is aligned. D2: only the part of a frame
-//! that straddles the end of a buffer is moved. D3: memory grows with what has arrived, not with what a header promises:
-//! that is believed up to the longest frame that has come whole.
-//! Does no I/O: the shell receives into `buffer`, then calls `next` until it has nothing more.
+//! Decodes a byte stream into messages whose payloads are slices of the receive buffer. It does no I/O: the shell
+//! receives into `buffer`, then calls `next` until that returns `None`.
+//!
+//! - D1: the buffer begins with a frame, at an address that is a multiple of 512, so every payload is aligned.
+//! - D2: only the part of a frame that straddles the end of a buffer is moved.
+//! - D3: memory grows with the bytes received. The length in a header is trusted only up to that of the longest
+//!   complete frame so far.
 
 use crate::channel::Channel;
 use crate::error::FrameError;
@@ -14,7 +16,7 @@ use bytes::BytesMut;
 /// Sizes of receive buffers, in bytes: a quiet connection holds little, a busy one receives much at once.
 const BUFFER_BYTES_MIN: usize = 16 << 10;
 const BUFFER_BYTES_MAX: usize = 256 << 10;
-/// Buffers kept for use again once nobody holds a slice of them.
+/// Buffers kept for reuse once all of their slices are dropped.
 const SPENT_BUFFERS: usize = 2;
 /// Less room than this isn't worth a receive.
 const ROOM_BYTES_MIN: usize = 4096;
@@ -27,12 +29,12 @@ pub struct Decoder {
     cluster: ClusterId,
     is_greeted: bool,
     takes_channels: bool,
-    /// Of the last message.
+    /// The channel of the last message.
     channel: Channel,
     buffer: BytesMut,
     /// The first frame's header, once its bytes are there.
     header: Option<Header>,
-    /// What the buffer was made with.
+    /// The size with which the current buffer was allocated.
     buffer_bytes: usize,
     /// The next buffer's size.
     size: usize,
@@ -40,7 +42,7 @@ pub struct Decoder {
     received_max: usize,
     /// Bytes in the buffer when it was handed out.
     len_before: usize,
-    /// Of the frames that have come whole, in bytes.
+    /// The length of the longest complete frame so far, in bytes.
     longest_frame: usize,
     spent: Vec<BytesMut>,
 }
@@ -63,12 +65,13 @@ impl Decoder {
         }
     }
 
-    /// A decoder that takes nothing but a hello (or its reply) as the first frame, so that strangers cannot make it hold much.
+    /// A decoder whose first frame must be a hello or its reply, so that unauthorized peers cannot tie up much memory.
     pub fn greeting_first(cluster: ClusterId) -> Decoder {
         Decoder { is_greeted: false, ..Decoder::new(cluster) }
     }
 
-    /// Also accepts the frames of a shared connection. The caller must then check [`Decoder::channel`] for each message.
+    /// Also accepts the frames of a shared connection. The caller must then check [`Decoder::channel`] for each
+    /// message.
     pub fn with_channels(self) -> Decoder {
         Decoder { takes_channels: true, ..self }
     }
@@ -79,14 +82,16 @@ impl Decoder {
         self.channel
     }
 
-    /// Where to receive: append to it, up to its capacity, for example with tokio's `read_buf`. There is always room.
+    /// The buffer to append received bytes to, up to its capacity, for example with tokio's `read_buf`. It always has
+    /// room.
     pub fn buffer(&mut self) -> &mut BytesMut {
         self.make_room();
         self.len_before = self.buffer.len();
         &mut self.buffer
     }
 
-    /// The same buffer by value, for a kernel that writes into it while it is elsewhere; hand it back with [`Decoder::put_buffer`].
+    /// Like [`Decoder::buffer`], but by value, for an asynchronous receive by the kernel. Return the buffer with
+    /// [`Decoder::put_buffer`].
     pub fn take_buffer(&mut self) -> BytesMut {
         std::mem::take(self.buffer())
     }
@@ -102,9 +107,8 @@ impl Decoder {
         self.buffer.len()
     }
 
-    /// The next message, or `None` until more is received. After an error the stream is lost.
-    ///
-    /// Named like an iterator's method, but an end is never the end.
+    /// Returns the next message, or `None` until more is received. Unlike an iterator's, this `None` is not final.
+    /// After an error, the stream is unusable.
     #[allow(clippy::should_implement_trait)] // `None` means "not yet"
     pub fn next(&mut self) -> Result<Option<Message>, FrameError> {
         self.received_max = self.received_max.max(self.buffer.len().saturating_sub(self.len_before));
@@ -118,7 +122,8 @@ impl Decoder {
         self.len_before = self.buffer.len() - frame_bytes;
         self.longest_frame = self.longest_frame.max(frame_bytes);
         if frame_bytes > BUFFER_BYTES_MAX {
-            // Another such frame is likely, and all that comes with its header has to be moved into a buffer that holds it.
+            // Another long frame is likely. Use a small buffer, because the bytes that arrive with its header must be
+            // copied into one that holds the frame.
             (self.size, self.received_max) = (BUFFER_BYTES_MIN, 0);
             self.spent.clear();
         }
@@ -197,10 +202,10 @@ impl Decoder {
         self.received_max = 0;
     }
 
-    /// An empty buffer that begins at a page: one that is no longer in use, else a new one.
+    /// Returns an empty, page-aligned buffer, reusing a spent one if possible.
     fn fresh_buffer(&mut self, bytes: usize) -> BytesMut {
         for i in 0..self.spent.len() {
-            // What lies before the first page's start in the allocation is lost again, hence the page more.
+            // Alignment skips the bytes before the first page boundary, so reclaim one more page.
             if self.spent[i].try_reclaim(bytes + PAGE_BYTES - 1) {
                 let mut buffer = self.spent.swap_remove(i);
                 let skip = buffer.as_ptr().align_offset(PAGE_BYTES);

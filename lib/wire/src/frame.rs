@@ -1,9 +1,11 @@
-//! Frame: the bytes of one message. Header, body, zeroes up to 512, payload, zeroes up to 512.
-//! W1: a frame is a multiple of 512 bytes long, so in a stream received into an aligned buffer every payload is aligned.
-//! W2: header and body are covered by one CRC; the payload by CRCs of its blocks in the body, else by one in the header.
-//! W3: numbers of kinds, statuses and outcomes are never used twice.
-//! Called by both ends' shells. Never looks into a payload that carries its CRCs in the body: the core checks those.
-//! Bytes of each body: body.rs. Reading a stream: decoder.rs. Why: docs/internals/protocol.md.
+//! The frame of one message: header and body, then the payload, each padded with zeroes to a multiple of 512 bytes.
+//!
+//! - W1: a frame is a multiple of 512 bytes long, so every payload is aligned in an aligned receive buffer.
+//! - W2: one CRC covers header and body. The payload has a CRC per block in the body, or else one in the header.
+//! - W3: the numbers of kinds, statuses and outcomes are never reused.
+//!
+//! The shells at both ends call this module. It never reads a payload whose CRCs are in the body: the core checks
+//! those. body.rs encodes the bodies, decoder.rs reads a stream, and docs/internals/protocol.md gives the reasons.
 
 use crate::body;
 use crate::channel::Channel;
@@ -12,8 +14,8 @@ use crate::message::Message;
 use ashlar_types::{BLOCK_BYTES, CHUNK_BYTES, ClusterId, Crc};
 use bytes::{Buf, Bytes, BytesMut};
 
-/// What each version of the data protocol changed. A frame names the one that gave its kind the form it has, so what didn't change is read by
-/// older receivers, and what they would misread is refused by them.
+/// The versions of the data protocol. A frame carries the version that last changed its kind, so older receivers read
+/// unchanged kinds, and refuse those that they would misread.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 #[repr(u16)]
 pub enum DataVersion {
@@ -21,10 +23,10 @@ pub enum DataVersion {
     V1 = 1,
     /// `Stack`: a client names the layers of its volume before it asks for anything.
     V2 = 2,
-    /// `OverRequest`, `OverReply`: volumes that stand on layers of others (linked clones).
+    /// `OverRequest`, `OverReply`: linked clones, which read through to the layers of a parent.
     V3 = 3,
-    /// `LayersRequest`, `LayersReply`: which layer has each block (differences between snapshots). `ReservedRequest`, `ReservedGrant`: space that is
-    /// reserved.
+    /// `LayersRequest`, `LayersReply`: which layer has each block (differences between snapshots). `ReservedRequest`,
+    /// `ReservedGrant`: space that is reserved.
     V4 = 4,
     /// `SignedHello`, `SignedStack`, `Renew`: capabilities.
     V5 = 5,
@@ -40,7 +42,7 @@ impl DataVersion {
     pub const NEWEST: DataVersion = DataVersion::V7;
 }
 
-/// Every part of a frame is filled up to this, in bytes.
+/// Every part of a frame is padded to a multiple of this many bytes.
 pub const FRAME_ALIGN: usize = 512;
 pub const HEADER_BYTES: usize = 64;
 /// The longest body; header and body together take at most 4 MiB.
@@ -49,7 +51,7 @@ pub const MAX_BODY_BYTES: usize = (4 << 20) - HEADER_BYTES;
 pub const MAX_PAYLOAD_BYTES: usize = CHUNK_BYTES as usize;
 /// The longest frame.
 pub const MAX_FRAME_BYTES: usize = HEADER_BYTES + MAX_BODY_BYTES + MAX_PAYLOAD_BYTES + MAX_BASE_BYTES;
-/// Of a write of nearly a whole chunk, what its base has at its first and at its last block.
+/// A write of nearly a whole chunk to a clone may also carry the parent's data for its first and last block.
 const MAX_BASE_BYTES: usize = 2 * BLOCK_BYTES as usize;
 
 const MAGIC: [u8; 4] = *b"ASHD";
@@ -268,7 +270,8 @@ impl Kind {
         self == Kind::FetchReply
     }
 
-    /// Hellos are read whatever cluster they come from, so that their receiver can say what is wrong.
+    /// Whether this is a hello or its reply. These are decoded from any cluster, so that the receiver can report a
+    /// mismatch.
     #[inline]
     pub fn is_greeting(self) -> bool {
         matches!(self, Kind::Hello | Kind::SignedHello | Kind::HelloReply)
@@ -394,12 +397,12 @@ pub struct EncodedFrame {
 }
 
 impl EncodedFrame {
-    /// The zeroes behind the payload.
+    /// The padding after the payload.
     pub fn tail(&self) -> &'static [u8] {
         tail_of(&self.payload)
     }
 
-    /// Bytes in all.
+    /// The length of the whole frame.
     pub fn frame_bytes(&self) -> usize {
         self.head.len() + self.payload.len() + self.tail().len()
     }
@@ -447,8 +450,8 @@ fn put_head<'m>(message: &'m Message, cluster: ClusterId, channel: Channel, out:
     payload
 }
 
-/// Collects many frames for one connection into few pieces for one vectored write: heads and small payloads are written one
-/// behind the other into one buffer, larger payloads are passed by handle.
+/// Collects one connection's frames into a few pieces for a vectored write. Heads and small payloads are appended to
+/// one buffer, and larger payloads are passed by handle.
 #[derive(Debug)]
 pub struct Encoder {
     cluster: ClusterId,
@@ -458,7 +461,7 @@ pub struct Encoder {
 }
 
 impl Encoder {
-    /// Payloads up to this are copied behind their head: a piece more in a vectored write costs as much.
+    /// Payloads up to this size are copied after their head, because another piece in a vectored write costs as much.
     const COPIED_PAYLOAD_BYTES: usize = 512;
     const BUFFER_BYTES: usize = 16 << 10;
 

@@ -1,7 +1,8 @@
-//! Space credit, the granter's side: how much of this disk each placement group may still fill
+//! Space credit at the grantor: how much of this disk each placement group may still fill
 //! (docs/internals/replication.md#store).
-//! C1: the free blocks of the store are never fewer than what is granted and not yet used.
-//! So a prepare within its credit never fails for space, on any member.
+//!
+//! C1: the store's free blocks always cover the unused credit. So a prepare within its credit never fails for lack of
+//! space, on any member.
 
 use ashlar_types::{Epoch, FlatMap, PgId};
 
@@ -22,7 +23,7 @@ pub(crate) struct CreditLedger {
 }
 
 impl CreditLedger {
-    /// Ends what was granted in older epochs.
+    /// Revokes the credit of older epochs.
     pub(crate) fn begin_epoch(&mut self, pg: PgId, epoch: Epoch) {
         let account = self.accounts.entry(pg).or_default();
         if account.epoch < epoch {
@@ -31,8 +32,8 @@ impl CreditLedger {
         }
     }
 
-    /// Ends what was granted in this epoch: the member joins anew, and its primary begins to count anew with it. What the primary took out
-    /// for messages that never arrived would stay promised to nobody.
+    /// Revokes the credit of this epoch when the member starts a new join, at which the primary also restarts its
+    /// count. Otherwise, credit that the primary took for lost messages would leak.
     pub(crate) fn restart(&mut self, pg: PgId, epoch: Epoch) {
         self.begin_epoch(pg, epoch);
         if let Some(account) = self.accounts.get_mut(&pg).filter(|a| a.epoch == epoch) {
@@ -76,8 +77,8 @@ impl CreditLedger {
         true
     }
 
-    /// Takes what a write needs out of a PG's credit, and what that lacks out of what nobody was promised: a primary of another version may
-    /// reckon otherwise than this OSD.
+    /// Takes a write's cost from a PG's credit, and any shortfall from ungranted space, because a primary of another
+    /// version may compute a different cost.
     #[must_use]
     pub(crate) fn spend_or_take(&mut self, pg: PgId, epoch: Epoch, blocks: u64, free: u64) -> bool {
         let account = self.accounts.get(&pg).filter(|a| a.epoch == epoch);
@@ -85,12 +86,12 @@ impl CreditLedger {
         blocks - left <= self.available(free) && self.spend(pg, epoch, left)
     }
 
-    /// What is granted and not used.
+    /// The blocks that are granted and not used.
     pub(crate) fn outstanding(&self) -> u64 {
         self.outstanding
     }
 
-    /// What is free and not granted to anybody.
+    /// The blocks that are free and not granted.
     pub(crate) fn available(&self, free: u64) -> u64 {
         self.within_host_limit(free).saturating_sub(self.outstanding)
     }

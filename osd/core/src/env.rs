@@ -25,7 +25,7 @@ use ashlar_wire::{IoKind, IoRequest, LeaseRequest, Message};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
-/// Clients with small requests are at work for so long after each of them.
+/// How long the OSD counts as busy after a small client request.
 const SMALL_LATELY: Duration = Duration::from_millis(200);
 
 /// How long an unanswered request to the metadata service waits before it is sent again.
@@ -36,13 +36,14 @@ const MERGES_MAX: usize = 4;
 
 /// Rounds of destage that one OSD leads at a time; each holds up to 3 MiB.
 const DESTAGES_MAX: usize = 8;
-/// The overlay of a PG may hold so many blocks however small the disk is.
+/// The lowest limit on a PG's overlay, in blocks, however small the disk is.
 const OVERLAY_BLOCKS_MIN: u64 = 16;
 
 /// PGs that one OSD scrubs as their primary at a time.
 const SCRUBS_MAX: usize = 1;
-/// Chunks that one OSD reads for deep scrubs at a time, its own and those of others; each takes up to 4 MiB while it is read. As many
-/// more have only their index read: writes may be held for such a digest, so it must not wait for the others.
+/// The most chunks that one OSD reads at a time for deep scrubs, its own and those of other OSDs. Each takes up to 4
+/// MiB. Index-only digests have a separate limit of the same size: writes may be held for them, so they must not wait
+/// for deep ones.
 const DIGESTS_MAX: usize = 4;
 const DIGESTS_WAITING_MAX: usize = 1024;
 
@@ -52,12 +53,13 @@ pub(crate) struct Env<P: Policy> {
     pub config: OsdConfig,
     pub store: Store<P>,
     pub mounted: bool,
-    /// The log was damaged: this OSD cannot tell what it had (R4).
+    /// The log was damaged, so this OSD cannot report which writes it had (R4).
     pub damaged: bool,
     pub view: ClusterView,
     pub net: Net,
     pub grants: Grants,
-    /// OSDs that have let a member wait for a lease in vain, and granted none since: they are cut off, or of an older program.
+    /// OSDs at which a member's lease request has timed out, and that have granted no lease since. They are unreachable
+    /// or run an older version.
     pub ungranting: BTreeSet<OsdId>,
     pub credit: CreditLedger,
     pub actions: Vec<Action>,
@@ -66,9 +68,9 @@ pub(crate) struct Env<P: Policy> {
     pub recoded_rows: u64,
     pub outdated_copies: u64,
     pub dropped: Dropped,
-    /// When a client last asked for something.
+    /// When the last client request arrived.
     pub client_at: Tick,
-    /// The same of what is small, and no fill: of somebody who feels it when he waits behind a large write.
+    /// When the last latency-sensitive request arrived: a small one, other than a fill, that a large write would delay.
     small_at: Option<Tick>,
     pub digests: Digests,
     pub perf: Perf,
@@ -77,12 +79,12 @@ pub(crate) struct Env<P: Policy> {
     last_control: u64,
     asked: BTreeMap<PgId, Asked>,
     timers: BTreeSet<(Tick, PgId)>,
-    /// Barriers passed, to be told with the next poll.
+    /// The PGs that have passed each barrier, to be reported in the next poll.
     passed: BTreeMap<u64, BTreeSet<PgId>>,
     pub relayed_waits: RelayedWaits,
     pub renewals: Renewals,
     pub unsent_commits: UnsentCommits,
-    /// Merges that a PG is done with, likewise.
+    /// The PGs that have finished each merge, to be reported in the next poll.
     merged: BTreeMap<u64, BTreeSet<PgId>>,
     merges: usize,
     merge_waiters: BTreeSet<PgId>,
@@ -94,9 +96,9 @@ pub(crate) struct Env<P: Policy> {
     scrub_waiters: BTreeSet<PgId>,
     pub codecs: BTreeMap<Code, Arc<Codec>>,
     pub destage_turns: Turns,
-    /// Of each erasure-coded PG that this OSD leads.
+    /// The limit on the overlay of each erasure-coded PG that this OSD leads.
     pub overlay_blocks_max: u64,
-    /// What the store was last told to reserve; `None` if the reserved volumes have changed since.
+    /// The reservation last passed to the store, or `None` if the reserved volumes have changed since.
     pub reserved_blocks: Option<u64>,
     /// The floor digests of each primary whose promise has not been answered yet.
     pub primary_digests: BTreeMap<PgId, (Epoch, BTreeMap<u8, u64>)>,
@@ -104,7 +106,7 @@ pub(crate) struct Env<P: Policy> {
     pub next_join_at: Tick,
 }
 
-/// The digest of a chunk for a scrub: for this OSD as primary, or for whoever asked on a connection.
+/// A read of a chunk's digest for a scrub, either for this OSD as primary or for the OSD on `conn`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct DigestRead {
     pub pg: PgId,
@@ -125,13 +127,13 @@ impl DigestRead {
 
 #[derive(Debug, Default)]
 pub(crate) struct Digests {
-    /// Numbers the questions of all scrubs of this process.
+    /// Numbers the requests of all scrubs of this process.
     pub last_question: u64,
     reading: Vec<DigestRead>,
     waiting: VecDeque<DigestRead>,
 }
 
-/// When each change of a PG's epoch was last asked for.
+/// When each configuration change was last requested in a PG's epoch.
 #[derive(Debug, Default)]
 struct Asked {
     epoch: Epoch,
@@ -196,31 +198,33 @@ impl<P: Policy> Env<P> {
         }
     }
 
-    /// Whether a write may take what is kept free for its volume. That is for the top layer: what fills one below it is something more.
+    /// Whether a write may use its volume's reserved space. The reservation covers the top layer, so a fill of a lower
+    /// layer may not.
     pub(crate) fn is_reserved(&self, request: &IoRequest) -> bool {
         let top = self.view.reservations.as_ref().and_then(|reserved| reserved.volumes.get(&request.volume));
         top.is_some_and(|top| request.kind != IoKind::Fill || *top == request.chunk.layer)
     }
 
-    /// Blocks for volumes that have nothing reserved.
+    /// The blocks available to volumes without a reservation.
     pub(crate) fn open_space(&self) -> u64 {
         let space = self.store.space();
         self.credit.within_host_limit(if P::has(Bug::ReservationGivenAway) { space.free } else { space.open() })
     }
 
-    /// The PGs of an OSD share its part for overlays evenly. Placement gives each OSD PGs by its size, so a PG's share is about the same at all its members.
+    /// Divides the OSD's overlay space evenly among its PGs. Placement assigns PGs in proportion to capacity, so a PG's
+    /// share is about the same at all of its members.
     pub(crate) fn refresh_overlay_bound(&mut self) {
         let me = self.me();
         let pgs = self.view.codings.values().filter(|coding| coding.positions.contains_key(&me)).count() as u64;
         self.overlay_blocks_max = (self.store.space().total / OVERLAY_PART / pgs.max(1)).max(OVERLAY_BLOCKS_MIN);
     }
 
-    /// What the view says is reserved on this OSD, as a member of its PGs.
+    /// Reserves the space that the view requires for the PGs of which this OSD is a member.
     pub(crate) fn refresh_reservations(&mut self) {
         let Some(reserved) = &self.view.reservations else { return };
         let me = self.me();
         let is_here = |pg: &PgId| self.view.pgs.get(pg).is_some_and(|config| config.is_member(me));
-        // Twice: for their own overlay, and for what the destage of other volumes may take of a disk that is full.
+        // One overlay is for the reserved volumes, and one for what destaging other volumes may take from a full disk.
         let overlay = 2 * self.overlay_blocks_max;
         let of = |(pg, chunks): (&PgId, &u64)| reserved_blocks(*chunks, self.view.code_of(pg.pool), overlay);
         let blocks: u64 = reserved.chunks.iter().filter(|(pg, _)| is_here(pg)).map(of).sum();
@@ -233,7 +237,7 @@ impl<P: Policy> Env<P> {
         self.store.set_reserved(blocks + headroom, layers);
     }
 
-    /// Layers of which what they give up is wiped.
+    /// Passes on to the store which layers have their blocks zeroed when they are freed.
     pub(crate) fn refresh_wiped_layers(&mut self) {
         if let Some(told) = &self.view.wipe_freed {
             self.store.set_wiped_layers(told);
@@ -244,7 +248,7 @@ impl<P: Policy> Env<P> {
         self.config.store.osd
     }
 
-    /// A number that no operation of this process has had.
+    /// Returns a token that is unique in this process.
     pub(crate) fn new_token(&mut self) -> Token {
         self.last_token += 1;
         Token(self.last_token)
@@ -301,7 +305,7 @@ impl<P: Policy> Env<P> {
         token
     }
 
-    /// Goes on with a read under its token, in another chunk.
+    /// Continues a read in another chunk, under the same token.
     pub(crate) fn read_on(
         &mut self,
         token: Token,
@@ -317,7 +321,7 @@ impl<P: Policy> Env<P> {
         self.store.read_as(class, token, pg, chunk, range, kind);
     }
 
-    /// The data of several runs of a chunk. `token` is a new one, or that of a read that has ended.
+    /// Reads several runs of a chunk. `token` must be new, or belong to a completed read.
     pub(crate) fn read_runs(&mut self, token: Token, pg: PgId, chunk: ChunkId, runs: &[BlockRange], pending: Pending) {
         let class = pending.io_class(self.store.is_seeking());
         let older = self.tokens.insert(token, (pg, pending));
@@ -330,7 +334,7 @@ impl<P: Policy> Env<P> {
         self.net.reply(conn, message, &mut self.actions);
     }
 
-    /// Sends a request to another OSD if the link is ready; wants the link in any case.
+    /// Sends a request to another OSD if the link is ready, and starts to connect otherwise.
     #[inline]
     pub(crate) fn send(&mut self, pg: PgId, osd: OsdId, message: Message) {
         self.want_link(pg, osd);
@@ -368,7 +372,7 @@ impl<P: Policy> Env<P> {
         earliest([self.timers.first().map(|(at, _)| *at), self.unsent_commits.deadline()])
     }
 
-    /// Asks for a new configuration; repeated calls repeat the request every so often, until the epoch has changed.
+    /// Requests a new configuration. Further calls in the same epoch resend the request once per [`CONTROL_RETRY`].
     pub(crate) fn ask(&mut self, pg: PgId, epoch: Epoch, change: PgChange) {
         let now = self.now;
         let asked = self.asked.entry(pg).or_default();
@@ -380,7 +384,7 @@ impl<P: Policy> Env<P> {
         if is_due {
             *at = now.max(Tick(1));
         }
-        // Always the same tick for the same request, so that asking often does not breed timers.
+        // The same request always yields the same tick, so frequent calls do not multiply timers.
         let again = *at + CONTROL_RETRY;
         if is_due {
             let from = self.me();
@@ -396,12 +400,12 @@ impl<P: Policy> Env<P> {
         }
     }
 
-    /// Whether clients wait for small things here.
+    /// Whether clients have recently sent small requests to this OSD.
     pub(crate) fn is_busy(&self) -> bool {
         self.small_at.is_some_and(|at| self.now < at + SMALL_LATELY)
     }
 
-    /// Returns the number that the answer will carry.
+    /// Sends a request to the metadata service, and returns the number that the reply will carry.
     pub(crate) fn control(&mut self, request: ControlRequest) -> u64 {
         self.last_control += 1;
         self.actions.push(Action::Control(self.last_control, request));
@@ -441,7 +445,7 @@ impl<P: Policy> Env<P> {
         self.merged.entry(merge).or_default().insert(pg);
     }
 
-    /// Takes the right to merge one more batch; without it the PG is woken when one has ended.
+    /// Takes a slot for one batch of merges. If none is free, the PG is woken when a batch ends.
     pub(crate) fn take_merge_slot(&mut self, pg: PgId) -> bool {
         if self.merges < MERGES_MAX {
             self.merges += 1;
@@ -463,7 +467,7 @@ impl<P: Policy> Env<P> {
         self.net.drop_fenced_sessions(pg.pool, fences);
     }
 
-    /// Takes the right to have one more push under way; without it the PG is woken when it is its turn.
+    /// Takes a slot for one push. If none is free, the PG is woken in its turn.
     pub(crate) fn take_push_slot(&mut self, config: &PgConfig) -> bool {
         self.pace.take(config.pg, Need::of(config, &self.view), &self.perf.slack, self.now)
     }
@@ -472,7 +476,7 @@ impl<P: Policy> Env<P> {
         self.pace.release(count);
     }
 
-    /// Lets recovery go on as far as its pace allows.
+    /// Resumes recovery as far as its throttle allows.
     pub(crate) fn resume_pushes(&mut self) {
         while let Some(receipt) = self.pace.next_receipt(&self.perf.slack, self.now) {
             self.reply(receipt.conn, receipt.message);
@@ -482,7 +486,7 @@ impl<P: Policy> Env<P> {
         }
     }
 
-    /// Takes the right to scrub one more PG; without it the PG is woken when a scrub ends.
+    /// Takes a slot for one scrub. If none is free, the PG is woken when a scrub ends.
     pub(crate) fn take_scrub_slot(&mut self, pg: PgId) -> bool {
         if self.scrubs < SCRUBS_MAX {
             self.scrubs += 1;
@@ -495,14 +499,14 @@ impl<P: Policy> Env<P> {
     pub(crate) fn release_scrub_slot(&mut self) {
         assert!(self.scrubs > 0, "a scrub ends once");
         self.scrubs -= 1;
-        // One that does not want it any more lets the next one try.
+        // Wake all waiters, because the first may no longer need the slot.
         for pg in std::mem::take(&mut self.scrub_waiters) {
             self.wake(pg, self.now);
         }
     }
 
-    /// Reads the digest of a chunk, or keeps it until others are read. A repeated request joins the first. One that finds no room
-    /// is asked for again.
+    /// Starts or queues the read of a chunk's digest. A duplicate request shares the first one's read. If the queue is
+    /// full, the request is dropped, and its sender repeats it.
     pub(crate) fn read_digest(&mut self, digest: DigestRead) {
         if self.digests.reading.iter().chain(&self.digests.waiting).any(|other| other.is_same(&digest)) {
             return;

@@ -1,4 +1,4 @@
-//! What happens to an OSD core, and what it wants done.
+//! The inputs and outputs of an OSD core.
 
 use ashlar_types::control::{ControlError, ControlReply, ControlRequest};
 use ashlar_types::history::DiskEvidence;
@@ -7,22 +7,23 @@ use ashlar_types::{BootId, OsdId};
 use ashlar_wire::Message;
 use bytes::Bytes;
 
-/// A connection that somebody else opened to this OSD; numbered by the shell, never twice in one process.
+/// An inbound connection. The shell assigns the numbers, which are unique in a process.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ConnId(pub u64);
 
-/// A disk operation under way; numbered by the core.
+/// A disk operation in flight. The core assigns the numbers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct IoId(pub u64);
 
-/// An operation on the OSD's disk. Offsets and lengths are multiples of 4096; operations that are under way together take
-/// effect in any order.
+/// An operation on the OSD's disk. Offsets and lengths are multiples of 4096. Concurrent operations take effect in any
+/// order.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum DiskOp {
-    /// The pieces go one behind the other. Each is a multiple of 512 bytes long and lies at such an address in memory where the shell
-    /// received or allocated it so; a shell copies those that its disk does not take.
+    /// Writes the pieces contiguously. Each is a multiple of 512 bytes long, and is aligned to 512 bytes in memory if
+    /// the shell received or allocated it that way. The shell copies pieces that its disk does not accept.
     ///
-    /// `through`: on stable storage when it completes, without a flush (FUA). Says nothing of other writes.
+    /// With `through`, the data is on stable storage at completion, without a flush (FUA). That implies nothing about
+    /// other writes.
     Write {
         at: u64,
         data: Vec<Bytes>,
@@ -44,7 +45,7 @@ pub enum DiskOp {
 /// The bytes of a read; empty for everything else.
 pub type DiskResult = Result<Bytes, DiskError>;
 
-/// What the operating system said. Never retried: a failed write or flush latches the store
+/// An error from the operating system. It is never retried: a failed write or flush latches the store
 /// (docs/internals/replication.md#store).
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{kind:?} (os error {code:?})")]
@@ -53,19 +54,21 @@ pub struct DiskError {
     pub code: Option<i32>,
 }
 
-/// Everything that an OSD core hears of.
+/// An input of an OSD core.
 #[derive(Clone, Debug)]
 #[expect(clippy::large_enum_variant, reason = "handed over one at a time, never kept in bulk")]
 pub enum Event {
-    /// First of all: mount the store.
+    /// The first event, after which the store is mounted.
     Start,
     Disk(IoId, DiskResult),
-    /// A message on a connection that a client or another OSD opened. The first is its hello. Replies leave on the same connection.
+    /// A message on a connection that a client or another OSD opened. The first is its hello. Replies leave on the same
+    /// connection.
     Received(ConnId, Message),
     Closed(ConnId),
-    /// The connection that this OSD opened to another one stands; the hello can be sent.
+    /// The connection that this OSD opened to another one is established, so the hello can be sent.
     LinkUp(OsdId),
-    /// It broke, or could not be made; with everything that was in it. The core asks for a new one when it wants one.
+    /// The link broke or could not be established, and its messages are lost. The core requests a new link when it
+    /// needs one.
     LinkDown(OsdId),
     /// A reply on the connection that this OSD opened.
     LinkReceived(OsdId, Message),
@@ -79,31 +82,32 @@ pub enum Event {
     Beat,
 }
 
-/// Everything that an OSD core wants done. The order within a step means nothing for durability, but messages to one
-/// receiver leave in the order of their actions.
+/// An output of an OSD core. The order within a step means nothing for durability, but messages to one receiver are
+/// sent in the order of their actions.
 #[derive(Clone, Debug)]
 pub enum Action {
     Disk(IoId, DiskOp),
     Send(ConnId, Message),
     Close(ConnId),
-    /// Open a connection to this OSD process, dropping the one that stands. Answered by `LinkUp` or `LinkDown`.
+    /// Open a connection to this OSD process, replacing any existing one. `LinkUp` or `LinkDown` follows.
     Link {
         osd: OsdId,
         boot: BootId,
         address: String,
     },
     LinkSend(OsdId, Message),
-    /// Ask the metadata service. Answered by `ControlAnswer` with the same number, unless the shell loses it: the core asks again.
+    /// Send a request to the metadata service. `ControlAnswer` follows with the same number. If the shell loses the
+    /// request, the core retries.
     Control(u64, ControlRequest),
     /// Call again with `Event::Timer` at this time; replaces the time asked for before.
     WakeAt(ashlar_types::Tick),
-    /// The store is mounted; its usage and whether it found damage (the daemon registers with the metadata service now).
+    /// The store is mounted, and reports whether it found damage. The daemon now registers with the metadata service.
     Mounted {
         damaged: bool,
         evidence: Box<DiskEvidence>,
     },
     /// The disk failed or an operator must act: stop this process. The text says what and where.
     Fail(String),
-    /// Something that an operator must hear of.
+    /// A warning for the operator.
     Warn(String),
 }

@@ -1,10 +1,11 @@
-//! Who is connected: connections that others opened to this OSD, and the links that it opened to other OSDs.
-//! N1: at most one connection of a session, or of another OSD, is live; a newer one closes the older (R10).
-//! N2: requests to another OSD leave only on a ready link, after the hello was answered by the boot that was meant.
-//! N3: a link on which something was asked and nothing at all is heard is given up. A frame whose length was damaged on the way makes its
-//! receiver wait for megabytes that nobody sends; whatever comes behind it would be lost in there.
-//! N6: from level 6, the link that follows one given up for silence is ready only when its probes have come back.
-//! Called by `Osd`. Knows nothing of placement groups.
+//! The OSD's inbound connections, and its links to other OSDs. `Osd` calls this module, which knows nothing of
+//! placement groups.
+//!
+//! - N1: each session and each other OSD has at most one live connection. A newer one closes the older (R10).
+//! - N2: requests to another OSD are sent only on a ready link, after the intended boot has replied to the hello.
+//! - N3: a link that stays completely silent after a request is closed. A frame with a corrupted length makes its
+//!   receiver wait for megabytes that never come, and would swallow all later frames.
+//! - N6: from level 6, the link that replaces a silent one is ready only when its probes have come back.
 
 mod probing;
 mod signed;
@@ -27,12 +28,12 @@ use std::sync::Arc;
 
 /// How long after a failed attempt a link is tried again.
 const LINK_RETRY: Duration = Duration::from_millis(30);
-/// How long a link may take to be ready before it is opened anew.
+/// How long a link may take to become ready before it is reopened.
 const LINK_PATIENCE: Duration = Duration::from_millis(1000);
-/// How long a ready link may be silent after something was asked. Members answer pings whatever their disks do (`peers.rs`).
+/// How long a ready link may be silent after a request. Members reply to pings even if their disks hang (`peers.rs`).
 const LINK_SILENCE: Duration = Duration::from_millis(5000);
-/// Sessions without a connection that are remembered, the last ones to end. What an older connection of a forgotten session still brings
-/// is met by the retry ids and by `lowest_unanswered`, which are durable.
+/// How many of the most recently disconnected sessions are remembered. Late requests on an older connection of a
+/// forgotten session are caught by the retry ids and by `lowest_unanswered`, which are durable.
 const ENDED_SESSIONS_MAX: usize = 4096;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -44,15 +45,15 @@ pub(crate) enum Peer {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Client {
     pub hello: ClientHello,
-    /// `None` where no capability was asked for.
+    /// `None` if no capability was required.
     scope: Option<Scope>,
-    /// What it has named lately, by revision.
+    /// The stacks that the client has sent most recently, one per revision.
     stacks: Vec<NamedStack>,
-    /// What it was told of blocks that were not as it expected (Q3 in pg/compare.rs).
+    /// The replies to its compare-and-writes that found a mismatch (Q3 in pg/compare.rs).
     differences: BTreeMap<OpNumber, IoReply>,
 }
 
-/// Differences that are remembered for a client. A block each, so it takes at most a mebibyte.
+/// The most mismatch replies remembered for a client. Each holds a block, so they take at most 1 MiB.
 const DIFFERENCES_MAX: usize = 256;
 
 /// The stack that a client means by a revision.
@@ -61,7 +62,7 @@ pub(crate) struct NamedStack {
     revision: StackRevision,
     pub top: LayerId,
     pub below: Below,
-    /// N5.
+    /// Whether the stack is authenticated (N5 in net/signed.rs).
     pub is_proven: bool,
 }
 
@@ -88,7 +89,7 @@ impl Client {
         self.stacks.push(NamedStack { revision: stack.revision, top: *top, below, is_proven });
     }
 
-    /// What it was told when it asked for this before, of the PG in this epoch.
+    /// The mismatch reply that this request has already received in this epoch of the PG, if any.
     pub(crate) fn difference(&self, op: OpNumber, epoch: Epoch) -> Option<&IoReply> {
         self.differences.get(&op).filter(|told| told.epoch == epoch)
     }
@@ -107,9 +108,9 @@ enum LinkState {
 struct Link {
     boot: BootId,
     state: LinkState,
-    /// Since when something is asked and nothing was heard (N3).
+    /// When the first request since the last received message was sent (N3).
     asked: Option<Tick>,
-    /// The same over all connections to this process, hellos included.
+    /// The start of the silence across all connections to this process. Hellos count as requests here.
     unheard: Option<Tick>,
     /// The test that the path has yet to pass (N6).
     test: Option<PathTest>,
@@ -127,13 +128,13 @@ impl Link {
 
 #[derive(Debug)]
 struct Session {
-    /// The number of its newest connection. It outlives that, so that an older one is still known as older.
+    /// The number of the newest connection. It is kept after that closes, so that older connections are still refused.
     connection: u64,
     conn: ConnId,
     client: ClientHello,
-    /// As its capability says, if it has one.
+    /// The pool in the session's capability, if it has one.
     pool: Option<PoolId>,
-    /// Its place among those without a connection.
+    /// The session's key in [`Net::ended`], while it has no connection.
     ended: Option<u64>,
 }
 
@@ -159,7 +160,7 @@ pub(crate) struct Net {
     last_connection: u64,
     /// No link can have been silent for too long before this time, so most polls need not look.
     silent_not_before: Tick,
-    /// Links that something was sent on since the last poll; commits ride along.
+    /// The links used since the last poll, on which commits can be piggybacked.
     touched: Vec<OsdId>,
 }
 
@@ -186,7 +187,7 @@ impl Net {
         }
     }
 
-    /// Plant `BootIdIgnored`: says the name of another process of this OSD from now on.
+    /// For the planted bug `BootIdIgnored`: uses the boot id of another process of this OSD from now on.
     pub(crate) fn pose_as(&mut self, boot: BootId) {
         self.boot = boot;
     }
@@ -201,8 +202,8 @@ impl Net {
         self.osds.get(&osd).map(|(_, _, conn)| *conn)
     }
 
-    /// Handles the first message of a connection. One that says hello again would be two peers, of which only the last is forgotten when it
-    /// closes: it is closed now.
+    /// Handles the first message of a connection. A second hello closes the connection: it would register two peers, of
+    /// which only the last is forgotten on close.
     pub(crate) fn on_hello(
         &mut self,
         conn: ConnId,
@@ -249,7 +250,8 @@ impl Net {
         actions.push(Action::Close(conn));
     }
 
-    /// A client is about to be told of a difference, and has the answers to all that it asked for before `lowest`. False: there is no room to remember it.
+    /// Remembers a mismatch reply before it is sent, and forgets those below `lowest`, which the client has received.
+    /// Returns false if there is no room.
     pub(crate) fn remember_difference(&mut self, conn: ConnId, lowest: OpNumber, reply: &IoReply) -> bool {
         let Some(Peer::Client(client)) = self.conns.get_mut(&conn) else { return true };
         client.differences = client.differences.split_off(&lowest);
@@ -313,7 +315,8 @@ impl Net {
         Some(session)
     }
 
-    /// Forgets the sessions that are refused from now on. The ids that a PG calls gone take in the living volumes of other pools.
+    /// Forgets the sessions of `pool` that are now fenced. The pool matters, because a PG's set of deleted volume ids
+    /// includes live volumes of other pools.
     pub(crate) fn drop_fenced_sessions(&mut self, pool: PoolId, fences: &Fences) {
         let named = fences.volumes().flat_map(|volumes| sessions_in(&self.by_volume, volumes));
         for id in named.map(|(_, id)| id).collect::<BTreeSet<_>>() {
@@ -331,7 +334,7 @@ impl Net {
         }
     }
 
-    /// Sees to it that there is a link to this OSD, or will be. Returns when to look again, if it isn't ready.
+    /// Opens a link to this OSD if necessary. Returns when to check again, if the link is not ready.
     pub(crate) fn want(
         &mut self,
         osd: OsdId,
@@ -420,7 +423,8 @@ impl Net {
         self.links.get(&osd).is_some_and(|link| link.state == LinkState::Ready)
     }
 
-    /// Sends a request on a ready link; else drops it. Whoever has requests outstanding sends them again when the link is ready (N2).
+    /// Sends a request if the link is ready, and drops it otherwise. Callers resend their outstanding requests when the
+    /// link becomes ready (N2).
     #[inline]
     pub(crate) fn send(&mut self, osd: OsdId, message: Message, now: Tick, actions: &mut Vec<Action>) {
         if let Some(link) = self.links.get_mut(&osd).filter(|link| link.state == LinkState::Ready) {
@@ -438,7 +442,7 @@ impl Net {
         }
     }
 
-    /// Something arrived on a link.
+    /// Records that a message has arrived on a link.
     #[inline]
     pub(crate) fn on_heard(&mut self, osd: OsdId) {
         if let Some(link) = self.links.get_mut(&osd) {
@@ -451,7 +455,7 @@ impl Net {
         self.links.iter().filter_map(|(osd, link)| Some((*osd, link.unheard?)))
     }
 
-    /// Processes that are down or replaced owe nothing.
+    /// Stops expecting replies from processes that are down or replaced.
     pub(crate) fn excuse_absent(&mut self, view: &ClusterView) {
         for (osd, link) in &mut self.links {
             if !view.osds.get(osd).is_some_and(|info| info.up && info.boot == link.boot) {
@@ -464,7 +468,7 @@ impl Net {
         self.links.keys().copied()
     }
 
-    /// Links to be given up (N3).
+    /// The links that have been silent for too long, and must be closed (N3).
     #[inline]
     pub(crate) fn silent(&mut self, now: Tick) -> Vec<OsdId> {
         if now < self.silent_not_before {
@@ -492,7 +496,7 @@ impl Net {
         self.touched.clear();
     }
 
-    /// Gives up a link that seems to damage what it carries; the shell drops it, `want` opens a new one.
+    /// Abandons a link that seems to corrupt data. The shell drops it when `want` opens a new one.
     pub(crate) fn reset(&mut self, osd: OsdId, now: Tick) {
         if let Some(link) = self.links.get_mut(&osd) {
             link.state = LinkState::Idle { retry_at: now };
@@ -559,7 +563,7 @@ mod tests {
             Rig { net, last_conn: 0 }
         }
 
-        /// Says hello; the connection, if it was welcome.
+        /// Sends a hello, and returns the connection if it was accepted.
         fn hello(&mut self, session: u64, connection: u64) -> Option<ConnId> {
             self.last_conn += 1;
             let conn = ConnId(self.last_conn);

@@ -1,11 +1,12 @@
-//! Which volume's request goes to its PG next, where volumes with shares compete: reservations first, then by weight, after mClock (Gulati,
-//! Merchant, Varman 2010). Only so many requests are in the PGs at a time, so that the queue forms here. Why: docs/internals/osd.md#shares.
+//! Schedules the requests of competing volumes with shares: reservations first, then by weight, after mClock (Gulati,
+//! Merchant, Varman 2010). The number of requests in the PGs is limited, so that the queue forms here. See
+//! docs/internals/osd.md#shares. `Osd` calls this module, which knows nothing of placement groups.
 //!
-//! Z1: the requests of a volume keep their order, and nothing about one is judged before it leaves. To the PGs, waiting here is a slow
-//! network: fencing, epochs and retries (R10) need to know nothing of it.
-//! Z2: nothing waits for longer than [`WAIT_MAX`], and at most [`WAITING_MAX`] requests or [`WAITING_BYTES_MAX`] bytes wait beyond a batch.
-//! Z3: nothing waits unless two volumes are at work here, one of which has a share.
-//! Called by `Osd`. Knows nothing of placement groups.
+//! - Z1: a volume's requests keep their order, and are not checked before they leave the queue. To the PGs the wait
+//!   looks like a slow network, so fencing, epochs and retries (R10) are unaffected.
+//! - Z2: no request waits longer than [`WAIT_MAX`], and at most [`WAITING_MAX`] requests or [`WAITING_BYTES_MAX`] bytes
+//!   wait beyond one batch.
+//! - Z3: no request waits unless two volumes are active on this OSD, and one of them has a share.
 
 #[cfg(test)]
 mod tests;
@@ -16,25 +17,27 @@ use ashlar_types::view::ClusterView;
 use ashlar_types::{Duration, OpId, OsdId, PoolId, Tick, VolumeId};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-/// Well within a client's patience, after which it would send the request again.
+/// Well below the timeout after which a client resends a request.
 const WAIT_MAX: Duration = Duration::from_millis(400);
 const WAITING_MAX: usize = 8192;
 const WAITING_BYTES_MAX: u64 = 256 << 20;
-/// A request that is unanswered for so long waits for something else than the disk, such as a member that hangs, and makes room.
+/// A request releases its slot after this long without a reply. It is then waiting for something other than the disk,
+/// such as a hung member.
 const SERVICE_MAX: Duration = Duration::from_millis(200);
-/// A volume is at work for one to two times this after a request.
+/// A volume counts as active for one to two of these periods after a request.
 const ACTIVE: Duration = Duration::from_millis(1000);
-/// A request counts once more for each so many bytes.
+/// A request costs one unit, plus one for each multiple of this size.
 const BYTES_PER_COST: u32 = 64 << 10;
 /// How far a volume may be behind or ahead of its reservation, in nanoseconds.
 const RESERVATION_SLACK: u64 = 100_000_000;
-/// After a moment without a waiting request a volume may catch up what this OSD serves in this time, so long the others wait for it at most. Its client
-/// may have lost the processor for some slices, in which a fast disk does hundreds of requests.
+/// A volume that was briefly idle may catch up as much as this OSD serves in this time, which bounds the delay for
+/// other volumes. Its client may have been descheduled for a few time slices, in which a fast disk serves hundreds of
+/// requests.
 const CATCH_UP: Duration = Duration::from_millis(20);
-/// The cost that it may catch up however slow the disk is.
+/// The cost that a volume may catch up, however slow the disk is.
 const CATCH_UP_COST_MIN: u128 = 16;
 
-/// A request that is sent again on a newer connection is another one here.
+/// A request that is resent on a newer connection counts as a different request.
 type RequestId = (ConnId, OpId);
 
 /// A share as it counts on this OSD.
@@ -60,14 +63,14 @@ struct Waiter<T> {
     request: T,
 }
 
-/// A volume that is at work here.
+/// A volume that is active on this OSD.
 #[derive(Debug)]
 struct Flow<T> {
     claim: Claim,
     queue: VecDeque<Waiter<T>>,
     /// The virtual time of its next request.
     tag: u128,
-    /// From then on, in nanoseconds, it has had less than is reserved.
+    /// The time, in nanoseconds, from which the volume has received less than its reservation.
     due: u64,
     seen_at: Tick,
 }
@@ -98,14 +101,14 @@ impl Orders {
     }
 }
 
-/// See the header of this file. `T` is a request.
+/// The scheduler, with one queue of requests of type `T` for each active volume.
 #[derive(Debug)]
 pub(crate) struct Shares<T> {
     depth: usize,
-    /// Of the volumes that have a share.
+    /// The claims of the volumes that have a share.
     claims: BTreeMap<VolumeId, Claim>,
     flows: BTreeMap<VolumeId, Flow<T>>,
-    /// Z3.
+    /// Whether volumes compete, so that requests must queue (Z3).
     is_contended: bool,
     sweep_at: Tick,
     orders: Orders,
@@ -115,12 +118,12 @@ pub(crate) struct Shares<T> {
     period_end: Tick,
     waiting: usize,
     waiting_bytes: u64,
-    /// What the PGs were given and have not answered, oldest first.
+    /// The dispatched requests that have no reply yet, oldest first.
     serving: VecDeque<(Tick, RequestId)>,
 }
 
 impl<T> Shares<T> {
-    /// `depth`: requests in the PGs at a time.
+    /// `depth` is the most requests that the PGs serve at a time.
     pub(crate) fn new(depth: usize) -> Shares<T> {
         assert!(depth > 0, "something is served");
         Shares {
@@ -139,7 +142,8 @@ impl<T> Shares<T> {
         }
     }
 
-    /// Chunks are spread evenly over PGs, so of a reservation this OSD keeps the part that it leads of the pool's PGs.
+    /// Updates the claims. Chunks are spread evenly over PGs, so this OSD's fraction of a reservation is the fraction
+    /// of the pool's PGs that it leads.
     pub(crate) fn on_view(&mut self, view: &ClusterView, me: OsdId) {
         let shares = view.shares.iter().flatten();
         if self.claims.is_empty() && shares.clone().next().is_none() {
@@ -159,14 +163,14 @@ impl<T> Shares<T> {
         for (volume, flow) in &mut self.flows {
             self.orders.remove(*volume, flow);
             flow.claim = claim_of(&self.claims, *volume);
-            // What it owes by an earlier, lower weight is forgiven.
+            // Cancel any debt that the volume incurred under an earlier, lower weight.
             flow.tag = flow.tag.min(self.virtual_now + flow.claim.stride * CATCH_UP_COST_MIN);
             self.orders.insert(*volume, flow);
         }
         self.judge_contention();
     }
 
-    /// No volume has a share and nothing waits: requests needn't be offered.
+    /// Whether requests can bypass the scheduler, because no volume has a share and nothing waits.
     pub(crate) fn is_unused(&self) -> bool {
         self.claims.is_empty() && self.waiting == 0
     }
@@ -179,7 +183,7 @@ impl<T> Shares<T> {
         !self.serving.is_empty()
     }
 
-    /// Gives the request back if it needn't wait. `bytes`: that it moves.
+    /// Queues a request that transfers `bytes`, or returns it if it need not wait.
     pub(crate) fn offer(&mut self, now: Tick, volume: VolumeId, id: RequestId, bytes: u32, request: T) -> Option<T> {
         if now >= self.sweep_at {
             self.sweep_at = now + ACTIVE;
@@ -199,7 +203,7 @@ impl<T> Shares<T> {
         let flow = self.flows.get_mut(&volume).expect("it was just entered");
         flow.queue.push_back(Waiter { since: now, id, bytes, request });
         if flow.queue.len() == 1 {
-            // Who was idle has saved nothing more up.
+            // An idle volume accumulates no credit beyond the catch-up allowance.
             let catch_up = self.served[0].max(CATCH_UP_COST_MIN);
             flow.tag = flow.tag.max(self.virtual_now.saturating_sub(flow.claim.stride * catch_up));
             self.orders.insert(volume, flow);
@@ -213,7 +217,7 @@ impl<T> Shares<T> {
         self.is_contended = self.flows.len() > 1 && self.flows.keys().any(|volume| self.claims.contains_key(volume));
     }
 
-    /// The request that goes to its PG now, if one does.
+    /// Takes the next request, if one may be dispatched now.
     pub(crate) fn take(&mut self, now: Tick) -> Option<T> {
         let (since, oldest) = *self.orders.age.first()?;
         while self.serving.front().is_some_and(|(begun, _)| *begun + SERVICE_MAX <= now) {
@@ -237,7 +241,8 @@ impl<T> Shares<T> {
         self.served[1] += u128::from(cost);
         let flow = self.flows.get_mut(&volume).expect("a request of it has waited");
         self.orders.remove(volume, flow);
-        // All that it gets counts towards its reservation, which so is a floor and no extra.
+        // All service counts towards the reservation, which makes it a minimum and not an addition to the weighted
+        // share.
         let due = flow.due.max(nanos.saturating_sub(RESERVATION_SLACK));
         let spent = flow.claim.interval.unwrap_or(0).saturating_mul(cost);
         flow.due = match owed {
@@ -272,12 +277,12 @@ impl<T> Shares<T> {
         self.serving.retain(|(_, serving)| *serving != id);
     }
 
-    /// Nothing is answered on a connection that has ended.
+    /// Releases the slots of requests whose connection has closed, since they get no reply.
     pub(crate) fn forget_closed(&mut self, is_open: impl Fn(ConnId) -> bool) {
         self.serving.retain(|(_, (conn, _))| is_open(*conn));
     }
 
-    /// When [`Shares::take`] has something at the latest.
+    /// The latest time at which [`Shares::take`] returns a request.
     pub(crate) fn next(&self, now: Tick) -> Option<Tick> {
         let (since, _) = self.orders.age.first()?;
         let room_at = match self.serving.front() {

@@ -1,6 +1,8 @@
-//! One connection: its stream of messages in, its queue of messages out, and how it ends.
-//! C1: at most one receive and one send are in flight. C2: what waits to be sent is bounded by the shell, which asks `queued_bytes`.
-//! C3: a connection whose operations are in flight is kept until they have completed, even when it is dead.
+//! One connection: its incoming stream, its outgoing queue and its shutdown.
+//!
+//! - C1: at most one receive and one send are in flight.
+//! - C2: the shell bounds the outgoing queue, using `queued_bytes`.
+//! - C3: even a dead connection is kept until its operations have completed.
 
 use crate::ring::{Descriptor, MAX_PIECES, Op};
 use crate::tls::Tls;
@@ -15,11 +17,12 @@ use std::collections::{BTreeMap, VecDeque};
 use std::io::{self, IoSlice};
 use std::time::Duration;
 
-/// What a Unix socket may hold of what its peer hasn't read: else a payload of 1 MiB wakes both of them half a dozen times. The system may grant less.
+/// The send buffer of a Unix socket. With the default size, a 1 MiB payload wakes both sides about six times. The
+/// system may grant less.
 const SAME_HOST_BUFFER_BYTES: usize = 1 << 20;
-/// Until a hello is welcomed, a client sends only short frames, so a stranger cannot tie up memory with a long one.
+/// Until a hello is accepted, only short frames are allowed, so that an unauthorized client cannot tie up memory.
 const UNWELCOMED_BYTES_MAX: usize = 16 << 10;
-/// A Unix socket says nothing of who connected it.
+/// The peer's name in the log for a Unix socket, which has no peer address.
 const SAME_HOST: &str = "a local process";
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -32,12 +35,12 @@ pub(crate) enum Role {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum State {
-    /// Waits for the peer's first message; ended at this time.
+    /// Waits for the peer's first message, and is closed if none arrives by `until`.
     Greeting {
         until: Tick,
     },
     Open,
-    /// Sends what is queued, then ends; at this time in any case.
+    /// Sends the queued messages and then closes, by `until` at the latest.
     Closing {
         until: Tick,
     },
@@ -45,7 +48,7 @@ enum State {
     Dead,
 }
 
-/// Why nothing more is taken from a connection.
+/// An error that ends a connection's incoming stream.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum StreamError {
     #[error(transparent)]
@@ -63,7 +66,7 @@ pub(crate) enum StreamError {
 #[derive(Debug)]
 pub(crate) struct Connection {
     pub role: Role,
-    /// Who it is, for the log.
+    /// The peer's name, for the log.
     pub peer: String,
     /// Whether its hello is a client's.
     pub is_client: bool,
@@ -82,7 +85,7 @@ pub(crate) struct Connection {
     decoder: Decoder,
     backlog: Backlog,
     encoder: Encoder,
-    /// Cut off the encoder, not yet handed to the kernel.
+    /// Pieces taken from the encoder and not yet passed to the kernel.
     waiting: VecDeque<Bytes>,
     waiting_bytes: usize,
     sending_bytes: usize,
@@ -134,12 +137,12 @@ impl Connection {
         }
     }
 
-    /// Whether the core should still hear of it and may still send on it.
+    /// Whether the core still receives this connection's messages, and may send on it.
     pub(crate) fn is_usable(&self) -> bool {
         matches!(self.state, State::Greeting { .. } | State::Open)
     }
 
-    /// Whether the core has heard of it.
+    /// Whether the first message has arrived, so that the core knows the connection.
     pub(crate) fn is_greeted(&self) -> bool {
         !matches!(self.state, State::Greeting { .. })
     }
@@ -149,7 +152,7 @@ impl Connection {
         self.state == State::Dead && !self.is_receiving && !self.is_sending
     }
 
-    /// When it must be looked at, if at all.
+    /// When the connection times out, if it has a deadline.
     pub(crate) fn deadline(&self) -> Option<Tick> {
         match self.state {
             State::Greeting { until } | State::Closing { until } => Some(until),
@@ -239,11 +242,11 @@ impl Connection {
         }
     }
 
-    /// Sends what the socket takes at once: a call of its own costs less than an operation's completion. What is left, unless all is
-    /// sent, goes on as the operation that is returned; no send begins while one runs.
+    /// Sends as much as the socket accepts without blocking, because a direct system call costs less than a completion.
+    /// Returns the bytes sent, and an operation for any remainder. No other send starts while that is in flight.
     ///
     /// # Errors
-    /// As the system says; the connection must be ended.
+    /// Returns the system's error, after which the connection must be closed.
     pub(crate) fn send(&mut self) -> io::Result<(usize, Option<Op>)> {
         let mut sent = 0;
         while let Some(mut pieces) = self.next_pieces()? {
@@ -304,19 +307,19 @@ impl Connection {
         }
     }
 
-    /// Whether a connection that is closing has nothing left to say.
+    /// Whether a closing connection has sent all of its messages.
     pub(crate) fn has_said_all(&self) -> bool {
         matches!(self.state, State::Closing { .. }) && self.queued_bytes() == 0
     }
 
-    /// Ends it now; what runs in the kernel completes soon.
+    /// Shuts the connection down at once. Its operations in the kernel complete soon afterwards.
     pub(crate) fn kill(&mut self) {
         self.state = State::Dead;
         self.backlog = Backlog::default();
         self.waiting.clear();
         self.waiting_bytes = 0;
         self.encoder.take(&mut Vec::new());
-        // Fails where the peer has ended it already, which is as good.
+        // This fails if the peer has already closed the connection, which is harmless.
         let _ = rustix::net::shutdown(&self.socket, rustix::net::Shutdown::Both);
     }
 }
@@ -351,7 +354,7 @@ fn advance(pieces: &mut Vec<Bytes>, mut bytes: usize) {
     }
 }
 
-/// Small messages leave at once; a peer whose machine is gone is noticed. A Unix socket needs neither, but room.
+/// Makes TCP send small messages at once and detect dead hosts. A Unix socket needs only a larger buffer.
 fn prepare_socket(socket: &Descriptor) {
     use rustix::net::sockopt;
     let results = match sockopt::socket_domain(socket) {

@@ -1,11 +1,13 @@
-//! Ring: one io_uring for the disk, the sockets and the eventfd of the data thread, behind a safe interface.
-//! G1: what the kernel may read or write (buffers, pieces, vectors, message headers) and the descriptor it does it through belong to a
-//! slot from before the submission until the completion is reaped. G2: a slot's heap memory never moves while it is in flight.
-//! G3: a ring that is dropped with operations in flight leaks their memory instead of freeing what the kernel may still write.
-//! Called by `shell`. Knows operations; knows no message and no disk layout.
+//! A safe interface to the data thread's io_uring, which serves the disk, the sockets and the eventfd. `shell` calls
+//! this module, which knows nothing of messages or the disk layout.
 //!
-//! JUSTIFICATION for unsafe code here: 4 KiB direct I/O at queue depth 32 reaches 249k reads and 287k writes per second this way, 41k
-//! and 60k by blocking calls on a thread pool, 222k and 262k by the safe wrapper tokio-uring, which has no maintainer.
+//! - G1: a slot owns the descriptor and all memory that the kernel may access (buffers, pieces, vectors and message
+//!   headers), from before the submission until the completion is reaped.
+//! - G2: a slot's heap memory never moves while it is in flight.
+//! - G3: a ring that is dropped with operations in flight leaks their memory, because the kernel may still write to it.
+//!
+//! JUSTIFICATION for unsafe code: 4 KiB direct I/O at queue depth 32 reaches 249k reads and 287k writes per second this
+//! way. Blocking calls on a thread pool reach 41k and 60k, and the unmaintained safe wrapper tokio-uring 222k and 262k.
 #![allow(unsafe_code)] // io_uring's operations are raw pointers; no other module holds them
 
 use bytes::{Bytes, BytesMut};
@@ -17,7 +19,7 @@ use std::os::fd::{AsRawFd, FromRawFd, OwnedFd};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-/// A descriptor that stays open while an operation uses it, whoever else drops it (G1).
+/// A descriptor that stays open while an operation uses it, even if its other owners drop it (G1).
 pub type Descriptor = Arc<OwnedFd>;
 
 /// The most pieces of one vectored write (UIO_MAXIOV).
@@ -31,28 +33,29 @@ const PLAIN: &str = "plain";
 const RECVSEND_POLL_FIRST: u16 = 1;
 /// The tag of a cancellation, which has no slot.
 const NO_SLOT: u64 = u64::MAX;
-/// How long a disk operation is resubmitted after EAGAIN or EINTR before it counts as failed: the usual timeout of a SCSI command.
+/// How long a disk operation is resubmitted after EAGAIN or EINTR before it counts as failed: the usual timeout of a
+/// SCSI command.
 const RESUBMIT_LIMIT: Duration = Duration::from_secs(30);
 
 /// An operation; given back with its completion, buffers and all.
 pub enum Op {
     /// Waits for a connection on a listening socket.
     Accept { listener: Descriptor },
-    /// Appends to the buffer what a socket has, up to the buffer's capacity. Completes with 0 at the stream's end. `is_drained`: there was
-    /// nothing left last time, so the kernel waits for more before it looks.
+    /// Appends received bytes to the buffer, up to its capacity. Completes with 0 at the end of the stream.
+    /// `is_drained` means that the last receive emptied the socket, so the kernel polls before it tries to read.
     Receive { socket: Descriptor, buffer: BytesMut, is_drained: bool },
     /// Sends all pieces in order; at most [`MAX_PIECES`].
     Send { socket: Descriptor, pieces: Vec<Bytes> },
     /// Fills an empty buffer with the `len` bytes at `at`, all of them.
     Read { file: Descriptor, at: u64, len: usize, buffer: BytesMut },
-    /// Writes all pieces one behind the other; at most [`MAX_PIECES`]. `through`: they are on stable storage when it completes (RWF_DSYNC,
-    /// for which the kernel asks a block device for FUA).
+    /// Writes at most [`MAX_PIECES`] pieces contiguously. With `through`, they are on stable storage at completion
+    /// (RWF_DSYNC, which the kernel turns into FUA on a block device).
     Write { file: Descriptor, at: u64, pieces: Vec<Bytes>, through: bool },
     /// fdatasync.
     Flush { file: Descriptor },
     /// Punches a hole into a file. Not for block devices, where the same call writes zeroes.
     Discard { file: Descriptor, at: u64, len: u64 },
-    /// Waits until somebody adds to an eventfd.
+    /// Waits until an eventfd is signalled.
     WaitEvent { event: Descriptor },
     /// Completes after this time.
     Timer { span: Duration },
@@ -81,14 +84,14 @@ pub enum Done {
     Accepted(OwnedFd),
 }
 
-/// What [`Ring::look`] saw.
+/// The result of [`Ring::look`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Looked {
-    /// Something has ended.
+    /// An operation has completed.
     Found,
-    /// Nothing has, within the time.
+    /// No operation completed in time.
     Nothing,
-    /// Others had the processor for so long.
+    /// Other threads held the CPU for this long.
     Contended(Duration),
 }
 
@@ -121,7 +124,8 @@ impl<T> Slot<T> {
         Slot { running: None, done: 0, interrupted_at: None, vectors: Vec::new(), message, event, span }
     }
 
-    /// Whether an operation that failed with this error is submitted again. Older kernels pass on the EAGAIN of a full device queue.
+    /// Whether an operation that failed with this error is submitted again. Older kernels pass on the EAGAIN of a full
+    /// device queue.
     fn should_resubmit(&mut self, op: &Op, errno: i32) -> bool {
         matches!(errno, libc::EAGAIN | libc::EINTR)
             && matches!(op, Op::Read { .. } | Op::Write { .. } | Op::Flush { .. } | Op::Discard { .. })
@@ -178,7 +182,7 @@ impl<T> Ring<T> {
         self.queue(index);
     }
 
-    /// Makes the entry of a slot's operation, or of what is left of it.
+    /// Queues the submission entry for a slot's operation, or for its remainder.
     fn queue(&mut self, index: usize) {
         let slot = &mut self.slots[index];
         let Some((_, op)) = &mut slot.running else { unreachable!("G1: called for a slot in use") };
@@ -228,13 +232,14 @@ impl<T> Ring<T> {
                 opcode::Timeout::new(&*slot.span).build()
             }
         };
-        // A worker thread of the kernel waits for room in the device's queue, where another non-blocking attempt would fail again.
+        // A worker thread of the kernel waits for room in the device's queue, where another non-blocking attempt would
+        // fail again.
         let entry = if slot.interrupted_at.is_some() { entry.flags(squeue::Flags::ASYNC) } else { entry };
         self.queued.push_back(entry.user_data(index as u64));
     }
 
-    /// Starts everything that was submitted, with one call to the kernel, and waits until `count` operations are done or `timeout` is over.
-    /// `None` waits for as long as it takes.
+    /// Starts everything that was submitted, with one call to the kernel, and waits until `count` operations are done
+    /// or `timeout` is over. `None` waits for as long as it takes.
     pub fn enter(&mut self, count: usize, timeout: Option<Duration>) -> io::Result<()> {
         loop {
             self.fill();
@@ -251,7 +256,7 @@ impl<T> Ring<T> {
             match result {
                 Ok(_) => {}
                 Err(e) => match e.raw_os_error() {
-                    // Time is over, a signal came, or completions must be reaped first: all are reasons to look.
+                    // After a timeout, a signal or a full completion queue, the caller should check for completions.
                     Some(libc::ETIME | libc::EINTR | libc::EBUSY | libc::EAGAIN) => return Ok(()),
                     _ => return Err(e),
                 },
@@ -262,8 +267,8 @@ impl<T> Ring<T> {
         }
     }
 
-    /// Starts everything that was submitted, and looks for ends without going to sleep, for up to `span`. Between two looks whoever else is
-    /// ready to run goes first; should that take longer than `yield_max`, it gives up: the processor is awake without it.
+    /// Starts the submitted operations, and busy-polls for completions for up to `span`. It yields the CPU between
+    /// polls, and stops if a yield takes longer than `yield_max`, since other threads then keep the CPU awake.
     pub fn look(&mut self, span: Duration, yield_max: Duration) -> io::Result<Looked> {
         self.fill();
         self.start()?;
@@ -317,7 +322,7 @@ impl<T> Ring<T> {
         }
     }
 
-    /// Moves what is done to the end of `out`.
+    /// Appends the completed operations to `out`.
     pub fn completions(&mut self, out: &mut Vec<Completion<T>>) {
         let mut reaped = std::mem::take(&mut self.reaped);
         reaped.extend(self.ring.completion().map(|entry| (entry.user_data(), entry.result())));
@@ -344,8 +349,10 @@ impl<T> Ring<T> {
                 if let Op::Receive { buffer, .. } | Op::Read { buffer, .. } = &mut op {
                     let len = buffer.len() + bytes;
                     assert!(len <= buffer.capacity(), "G1: the kernel was given this room");
-                    // SAFETY: the kernel has written `bytes` bytes behind the old length, within the capacity (asserted above).
-                    // JUSTIFICATION: the safe way is to zero 256 KiB before each receive; that costs as much as the copy saved.
+                    // SAFETY: the kernel has written `bytes` bytes after the old length, within the capacity (asserted
+                    // above).
+                    // JUSTIFICATION: the safe way is to zero 256 KiB before each receive, which costs as much as the
+                    // copy saved.
                     unsafe { buffer.set_len(len) };
                 }
                 slot.done += bytes;
@@ -371,8 +378,8 @@ impl<T> Ring<T> {
         out.push(Completion { tag, op, result });
     }
 
-    /// Asks the kernel to end everything in flight; the completions come as always. Each operation is cancelled by itself, because
-    /// IORING_ASYNC_CANCEL_ANY needs Linux 5.19.
+    /// Asks the kernel to end everything in flight; the completions come as always. Each operation is cancelled by
+    /// itself, because IORING_ASYNC_CANCEL_ANY needs Linux 5.19.
     pub fn cancel_all(&mut self) {
         let running = self.slots.iter().enumerate().filter(|(_, slot)| slot.running.is_some());
         self.queued.extend(running.map(|(index, _)| opcode::AsyncCancel::new(index as u64).build().user_data(NO_SLOT)));
@@ -382,7 +389,7 @@ impl<T> Ring<T> {
 impl<T> Drop for Ring<T> {
     fn drop(&mut self) {
         if self.in_flight > 0 {
-            // G3.
+            // G3: the kernel may still write to this memory.
             std::mem::forget(std::mem::take(&mut self.slots));
         }
     }
@@ -414,8 +421,8 @@ fn done(op: &Op, result: usize) -> Done {
     match op {
         Op::Accept { .. } => {
             let raw = i32::try_from(result).expect("descriptors are i32");
-            // SAFETY: the kernel has just made this descriptor for us; nobody else knows its number.
-            // JUSTIFICATION: io_uring gives descriptors as numbers.
+            // SAFETY: the kernel has just created this descriptor, and it has no other owner.
+            // JUSTIFICATION: io_uring returns descriptors as numbers.
             Done::Accepted(unsafe { OwnedFd::from_raw_fd(raw) })
         }
         Op::Receive { .. } | Op::Send { .. } | Op::Read { .. } | Op::Write { .. } => Done::Bytes(result),
@@ -423,7 +430,7 @@ fn done(op: &Op, result: usize) -> Done {
     }
 }
 
-/// Why an operation got no further.
+/// The error for a transfer that made no progress.
 fn short(op: &Op) -> io::Error {
     match op {
         Op::Read { .. } => io::ErrorKind::UnexpectedEof.into(),

@@ -1,9 +1,11 @@
-//! Shell: the data thread. Turns completions into events, actions into operations, and has no opinion about the protocol.
-//! S1: all that a wake-up brought is handled as one batch, then whoever asked is answered, then the core is polled once, then everything
-//! is started with one enter.
-//! S2: messages to one receiver leave in the order of their actions. S3: every queue is bounded: a connection whose peer doesn't read is
-//! no longer read from, and closed when more than that piles up; large reads wait while much is queued (`admission`).
-//! One thread, no lock; the control thread talks to it by a channel and an eventfd.
+//! The data thread. It turns completions into events and actions into operations, and makes no protocol decisions. It
+//! takes no locks: the control thread reaches it through a channel and an eventfd.
+//!
+//! - S1: all completions of a wake-up are handled as one batch. Then replies are sent, the core is polled once, and one
+//!   `io_uring_enter` starts all operations.
+//! - S2: messages to one receiver are sent in the order of their actions.
+//! - S3: every queue is bounded. A connection whose peer does not read is paused, and closed if its queue still grows.
+//!   Large reads wait while much is queued (`admission`).
 
 mod admission;
 mod channels;
@@ -48,28 +50,29 @@ use workload::Workload;
 
 /// How long a new connection may take for its hello.
 const GREETING_TIME: Duration = Duration::from_millis(5000);
-/// How long a connection that the core closed may take to read what was said last.
+/// How long the peer has to read the last messages of a connection that the core has closed.
 const CLOSING_TIME: Duration = Duration::from_millis(2000);
 /// How long no connection is accepted after the system refused one.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 /// How long operations may take to end at an orderly stop.
 const STOP_TIME: Duration = Duration::from_millis(5000);
-/// For so many ends of what was started together the thread waits before it wakes,
+/// The most completions that the thread waits for before it wakes, after starting several operations together.
 const ENDS_AWAITED_MAX: usize = 4;
-/// but only so long: what comes meanwhile must not wait for a slow disk or peer.
+/// The limit on that wait, so that a slow disk or peer does not delay new requests.
 const ENDS_AWAITED_TIME: std::time::Duration = std::time::Duration::from_micros(100);
-/// While the thread looks for ends, others may have its processor for so long: less than a time slice, more than what the kernel does
-/// for a device or a socket, or another OSD for a few requests.
+/// How long other threads may hold the CPU before busy polling stops. This is less than a time slice, but more than the
+/// kernel needs for a device or a socket, or another OSD for a few requests.
 const YIELD_MAX: std::time::Duration = std::time::Duration::from_micros(200);
-/// Bytes queued for one connection from which on it is not read from.
+/// A connection is not read from while more than this many bytes are queued for it.
 const QUEUED_BYTES_PAUSE: usize = 2 << 20;
-/// The same for a shared connection. It is more than `admission` lets large reads queue, so they hold up no other session.
+/// The same for a shared connection. It is more than `admission` lets large reads queue, so they hold up no other
+/// session.
 const QUEUED_BYTES_PAUSE_SHARED: usize = 128 << 20;
-/// Bytes queued for one session or OSD that end its connection or channel.
+/// A session's or OSD's connection or channel is closed when more than this many bytes are queued for it.
 const QUEUED_BYTES_MAX: usize = 128 << 20;
-/// Bytes queued for all connections, beyond which [`QUEUED_BYTES_CROWDED`] end one.
+/// When all connections together have more bytes queued, the limit for each drops to [`QUEUED_BYTES_CROWDED`].
 const QUEUED_BYTES_ALL: usize = 256 << 20;
-/// More than the one answer that a session may always ask for.
+/// This exceeds the one reply that a session may always request.
 const QUEUED_BYTES_CROWDED: usize = QUEUED_BYTES_PAUSE + ashlar_types::CHUNK_BYTES as usize;
 
 /// What the shell drives: the OSD core, or a smaller one in tests.
@@ -94,12 +97,12 @@ pub(crate) enum ToData {
         serial: u64,
         result: io::Result<OwnedFd>,
     },
-    /// From the thread of handshakes.
+    /// From the handshake thread.
     Secured(Side, Secured),
     /// This and the next come from the disk's thread.
     Discarded(IoId, io::Result<()>),
     HostBudget(Option<Budget>),
-    /// Asks for a sign of life: the number is written to `Alive`.
+    /// A liveness check. The data thread writes the number to [`Shared::alive`].
     Beat(u64),
     Stop,
 }
@@ -120,11 +123,11 @@ pub(crate) enum ToControl {
     },
     /// The connection to this process broke.
     Suspect(OsdId, BootId),
-    /// It stands again.
+    /// The connection to this OSD is established again.
     Trust(OsdId),
     /// Histograms that have changed.
     Perf(PerfReport),
-    /// With each beat.
+    /// The disk's usage, sent with each beat.
     Space(Box<SpaceNews>),
 }
 
@@ -151,7 +154,7 @@ impl DataPort {
     }
 }
 
-/// What both threads see.
+/// State shared by the data thread and the control thread.
 #[derive(Debug, Default)]
 pub(crate) struct Shared {
     pub counters: Counters,
@@ -181,7 +184,7 @@ struct LinkState {
     key: Option<u64>,
 }
 
-/// What a shell is made of.
+/// The arguments of [`Shell::new`].
 pub(crate) struct Parts<C> {
     pub core: C,
     pub osd: OsdId,
@@ -205,10 +208,10 @@ pub(crate) struct Shell<C> {
     host: Host,
     can_discard: bool,
     is_host_full: bool,
-    /// Listening sockets on which no connection is awaited.
+    /// Listening sockets that have no accept in flight.
     listeners: Vec<Descriptor>,
     accept_again_at: Option<Tick>,
-    /// Whether connections have TLS, by the newest view. All that are usable are of that kind.
+    /// Whether the newest view requires TLS. All usable connections match this setting.
     has_tls: bool,
     view_revision: Revision,
     keyed_view: KeyedView,
@@ -220,7 +223,7 @@ pub(crate) struct Shell<C> {
     shared: Arc<Shared>,
     ring: Ring<Tag>,
     now: Tick,
-    /// By number. That of an inbound one which is not shared is its `ConnId`.
+    /// The connections by key. The key of an unshared inbound connection is its `ConnId`.
     connections: BTreeMap<u64, Box<Connection>>,
     /// The channels of shared connections.
     routes: FlatMap<ConnId, Route>,
@@ -238,9 +241,9 @@ pub(crate) struct Shell<C> {
     queued_bytes: usize,
     admission: Admission,
     wake_at: Option<Tick>,
-    /// When the timers under way end.
+    /// When the timers in flight expire.
     clocks: BTreeSet<Tick>,
-    /// Disk operations under way.
+    /// Disk operations in flight.
     disk_ops: usize,
     /// Disk writes, and requests to other OSDs, since the last wait.
     started: usize,
@@ -323,7 +326,7 @@ impl<C: Core> Shell<C> {
         }
     }
 
-    /// Starts everything and waits for something to do.
+    /// Submits the queued operations, and waits for completions.
     fn wait(&mut self) -> io::Result<()> {
         self.workload.on_turn(self.now, self.started, self.disk_ops);
         let (count, timeout) = self.patience();
@@ -350,7 +353,7 @@ impl<C: Core> Shell<C> {
         Ok(())
     }
 
-    /// S1.
+    /// Handles the completions of one wake-up (S1).
     fn batch(&mut self, completions: &mut Vec<Completion<Tag>>) -> Result<(), OsdError> {
         self.now = clock::now();
         add(&self.shared.counters.batches_total, 1);
@@ -361,7 +364,8 @@ impl<C: Core> Shell<C> {
             self.on_completion(completion);
         }
         self.on_time();
-        // Whoever is answered goes on while the rest of the batch is seen to. What goes to other OSDs waits: commits ride on it.
+        // Reply first, so that peers can continue during the rest of the batch. Requests to other OSDs wait for the
+        // poll, which piggybacks commits on them.
         self.act_on_all()?;
         self.answer();
         self.core.poll(self.now, &mut self.actions);
@@ -370,7 +374,8 @@ impl<C: Core> Shell<C> {
         self.core.perf().on_turn_end(end);
         self.longest_turn.add(end - self.now);
         self.flush_touched();
-        // Last: what was sent just now may have been all that a read waited for, and no completion would tell. The core is polled for it at once.
+        // This comes last, because the sends above may have unblocked a read without causing a completion. The deferred
+        // event makes the next poll follow at once.
         if self.admit_waiting() {
             self.deferred.push(Event::Timer);
         }
@@ -391,7 +396,7 @@ impl<C: Core> Shell<C> {
         self.core.step(self.now, event, &mut self.actions);
     }
 
-    /// How many completions to wait for, and how long. `None` where only completions bring something to do.
+    /// How many completions to wait for, and the timeout. There is no timeout if only a completion can bring new work.
     fn patience(&mut self) -> (usize, Option<std::time::Duration>) {
         if !self.deferred.is_empty() {
             return (1, Some(std::time::Duration::ZERO));
@@ -402,15 +407,16 @@ impl<C: Core> Shell<C> {
         if let Some(next) = next {
             self.keep_clock(next);
         }
-        // A batch of the log, its data and the other members' answers come at nearly the same time, and nothing follows from the first of them.
+        // A log batch, its data and the other members' replies complete at nearly the same time, and the first alone
+        // allows no progress.
         match std::mem::take(&mut self.started) {
             0 | 1 => (1, None),
             started => (started.min(ENDS_AWAITED_MAX), Some(ENDS_AWAITED_TIME)),
         }
     }
 
-    /// Sees to it that the thread wakes at this time. A timer that is set for later goes on; one that is set for earlier does it: waits
-    /// come many times as often as deadlines, and a time limit for each costs two settings of the processor's timer.
+    /// Makes sure that the thread wakes by `next`. An earlier timer suffices, and a later one keeps running. Waits are
+    /// far more frequent than deadlines, and a timeout on each wait would program the CPU's timer twice.
     fn keep_clock(&mut self, next: Tick) {
         if self.clocks.first().is_none_or(|at| *at > next) {
             self.clocks.insert(next);
@@ -419,7 +425,7 @@ impl<C: Core> Shell<C> {
         }
     }
 
-    /// What is due by the clock.
+    /// Handles the deadlines that have passed.
     fn on_time(&mut self) {
         if self.wake_at.is_some_and(|at| at <= self.now) {
             self.wake_at = None;
@@ -532,7 +538,7 @@ impl<C: Core> Shell<C> {
         if self.is_host_full { OsdError::HostFull { disk } } else { OsdError::Failed { disk, reason } }
     }
 
-    /// Ends connections and waits for what the disk has under way, within a bound.
+    /// Closes all connections, and waits a limited time for the disk operations in flight.
     fn stop(mut self) -> Result<(), OsdError> {
         let keys: Vec<u64> = self.connections.keys().copied().collect();
         keys.into_iter().for_each(|key| self.kill(key));
@@ -540,7 +546,7 @@ impl<C: Core> Shell<C> {
         let mut completions = Vec::new();
         let mut has_cancelled = false;
         while self.ring.in_flight() > 0 && clock::now() < until {
-            // What is left beside the disk's operations (the accept, the eventfd, timers) ends only so.
+            // The remaining operations (accepts, the eventfd and timers) end only by cancellation.
             if !has_cancelled && self.disk_ops == 0 {
                 self.ring.cancel_all();
                 has_cancelled = true;

@@ -1,4 +1,5 @@
-//! Between a client and a primary: requests for a part of one chunk, their answers, and the stack of layers that they name.
+//! Messages between a client and a primary: requests for a part of one chunk, their replies, and the layer stacks that
+//! they name.
 
 #[cfg(doc)]
 use super::SignedHello;
@@ -21,56 +22,57 @@ pub struct IoRequest {
     pub attachment: AttachmentId,
     pub generation: Generation,
     pub stack_revision: StackRevision,
-    /// Of the top layer of the [`Stack`] that this connection was told with this revision.
+    /// A chunk in the top layer of the [`Stack`] that was sent on this connection for `stack_revision`.
     pub chunk: ChunkId,
     /// Bytes in the chunk, `offset + len <= CHUNK_BYTES`, `len > 0`.
     pub offset: u32,
     pub len: u32,
     pub kind: IoKind,
-    /// `Write`, `Fill`: the CRC of each fragment, that is of the payload's part in each block that the range touches, in order. `CompareAndWrite`: of each
-    /// half of the payload. Else empty.
+    /// For `Write` and `Fill`, the CRC of each fragment in order; a fragment is the part of the payload in one block.
+    /// For `CompareAndWrite`, the CRC of each half of the payload. Empty otherwise.
     pub crcs: Vec<Crc>,
-    /// `Write`, `Fill`: `len` bytes. `CompareAndWrite`: as many that must be there, then as many that are written. Else empty.
+    /// For `Write` and `Fill`, `len` bytes. For `CompareAndWrite`, `len` bytes to compare, then `len` bytes to write.
+    /// Empty otherwise.
     pub payload: Bytes,
 }
 
-/// A request for a volume that stands on a base: a layer of another volume, which this PG doesn't have (a linked clone,
-/// docs/internals/replication.md#layers-and-jobs). Where no layer of its own was ever written, the block is the base's.
+/// A request for a linked clone (docs/internals/replication.md#layers-and-jobs). Its parent is a layer of another
+/// volume, which this PG does not have. A block that none of the clone's own layers has written comes from the parent.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct OverRequest {
-    /// Its payload ends with the blocks that `base` is of.
+    /// Its payload ends with the parent's blocks, whose CRCs are in `base`.
     pub request: IoRequest,
-    /// Of a `Write` or `Zero` that covers its first or last block only partly, and of the block of a `CompareAndWrite`, the CRCs of what the base has there,
-    /// whole blocks in order: used only where the block is unwritten. Either all of them or none; without them such a write is answered
-    /// [`IoStatus::NeedsBase`]. At most two.
+    /// The CRCs of at most two whole blocks of the parent, in order: the partly covered first and last block of a
+    /// `Write` or `Zero`, or the block of a `CompareAndWrite`. A block is used only if it is unwritten in the clone. A
+    /// request has either all of them or none, and gets [`IoStatus::NeedsBase`] if one is needed and missing.
     pub base: Vec<Crc>,
 }
 
-/// The answer to an [`OverRequest`] that reads where not all is written; where all is, an `IoReply` answers it.
+/// The reply to an [`OverRequest`] that reads unwritten blocks. If all blocks are written, the reply is an `IoReply`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct OverReply {
-    /// Its absent blocks read as zeroes, but for those:
+    /// Its absent blocks read as zeroes, except those in `unwritten`.
     pub reply: IoReply,
-    /// blocks that no layer was ever written in, which are the base's. Rising, none touches another.
+    /// The blocks that no layer has written, which come from the parent. The ranges ascend and are not adjacent.
     pub unwritten: Vec<BlockRange>,
 }
 
-/// Which layer has each block: what a read would give is not asked for, but where it would come from.
+/// Requests the layer from which each block would be read, instead of its data.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LayersRequest {
     /// Of kind `Extents`.
     pub request: IoRequest,
 }
 
-/// The answer to a [`LayersRequest`] that was done; an `IoReply` refuses one.
+/// The reply to a successful [`LayersRequest`]. A refusal is an `IoReply`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LayersReply {
     pub op: OpId,
     pub epoch: Epoch,
-    /// Of the blocks that the request touches, in order.
+    /// The runs of the blocks that the request touches, in order.
     pub runs: Vec<LayerRun>,
-    /// The next chunk of this PG behind the one asked for in which any layer of the stack has anything, `None` if there is none: so that whoever
-    /// looks through a large and mostly empty volume needn't ask for each chunk.
+    /// The next chunk of this PG that exists in any layer of the stack, if there is one. It lets a scan of a large,
+    /// sparse volume skip the empty chunks.
     pub next: Option<ChunkIndex>,
 }
 
@@ -79,14 +81,15 @@ pub struct LayersReply {
 pub struct LayerRun {
     /// Blocks, at least one.
     pub count: u16,
-    /// The place in the stack, 0 for the top, of the highest layer in which the block was ever written; `None` where it was in none.
+    /// The position in the stack of the highest layer that has written the blocks, or `None` if no layer has. The top
+    /// is 0.
     pub depth: Option<u16>,
     /// Whether that layer has data; else it says that the block reads as zeroes.
     pub has_data: bool,
 }
 
-/// The layers of the session's volume, or of its snapshot, as of one revision. Told on each connection before the first request that names the
-/// revision; the last few are kept.
+/// The layers of the session's volume or snapshot at one revision. A client sends it on each connection before the
+/// first request that names the revision, and the OSD keeps the last few.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Stack {
     pub revision: StackRevision,
@@ -94,15 +97,15 @@ pub struct Stack {
     pub layers: Vec<LayerId>,
 }
 
-/// Takes the place of [`Stack`] behind a [`SignedHello`].
+/// Replaces [`Stack`] after a [`SignedHello`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SignedStack {
     pub stack: Stack,
     pub signature: Signature,
 }
 
-/// Stacks that an OSD keeps of a connection, the last ones it was told. A client needs the newest, and those of writes that it sent with an older
-/// one and that have no answer yet.
+/// How many of a connection's most recent stacks an OSD keeps. A client needs the newest, and the older ones that its
+/// outstanding writes name.
 pub const STACKS_KEPT: usize = 4;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -113,9 +116,10 @@ pub enum IoKind {
     Zero,
     /// Which blocks are present; like `Read` without the data.
     Extents,
-    /// A `Write` of whole blocks that is done if none of them was ever written in any layer of the stack, and else not at all.
+    /// A `Write` of whole blocks that is applied only if no layer of the stack has ever written any of them.
     Fill,
-    /// A `Write` within one block that is done if what it brings along to compare is there, and else answered [`IoStatus::Differs`].
+    /// A `Write` within one block that is applied only if the block has the expected bytes. Otherwise the status is
+    /// [`IoStatus::Differs`].
     CompareAndWrite,
 }
 
@@ -152,7 +156,8 @@ pub struct IoReply {
     pub status: IoStatus,
     /// The epoch that the OSD knows of this PG, `Epoch(0)` if none.
     pub epoch: Epoch,
-    /// `Read`, `Extents`, and with `Differs`: for each block that the range touches its CRC, or `None` where no layer has it and it reads as zeroes.
+    /// For `Read`, `Extents` and the status `Differs`: the CRC of each block that the range touches, or `None` for a
+    /// block that no layer has, and that reads as zeroes.
     pub blocks: Vec<Option<Crc>>,
     /// `Read`, and with `Differs`: the present blocks, whole, one after the other.
     pub payload: Bytes,
@@ -161,9 +166,10 @@ pub struct IoReply {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum IoStatus {
     Ok,
-    /// The request's epoch isn't the PG's, or this OSD isn't its primary, or it isn't active yet: look at the view, ask again.
+    /// The request's epoch is not the PG's, or this OSD is not its primary or not active yet. Check the view, and
+    /// retry.
     WrongEpoch,
-    /// Nothing was done, because the configuration changed meanwhile or a bound was reached: ask again with the same number.
+    /// Nothing was done, because the configuration changed or a limit was reached. Retry with the same number.
     Retry,
     /// The pool is full; nothing was done.
     NoSpace,
@@ -171,9 +177,9 @@ pub enum IoStatus {
     Fenced,
     /// The stack revision is below the floor: fetch the new stack.
     StaleStack,
-    /// The layer was retired, or its volume has left the pool. What earlier copies of the request have done is not known any more.
+    /// The layer was retired, or its volume has left the pool. The outcome of earlier attempts is no longer known.
     LayerGone,
-    /// The number lies below what the session said it has answers for (R10).
+    /// The request's number is below the session's `lowest_unanswered` (R10).
     StaleOp,
     /// The request contradicts itself or its capability.
     Invalid,
@@ -181,12 +187,14 @@ pub enum IoStatus {
     Medium,
     /// A fragment's CRC doesn't match its payload: it was damaged on the way.
     BadChecksum,
-    /// Nothing was done: the write covers an unwritten block only partly. Ask again with the same number, and with what the base has there.
+    /// Nothing was done: the write covers an unwritten block only partly. Retry with the same number and the parent's
+    /// data for that block.
     NeedsBase,
     /// Nothing was done: a block that was to be filled is written already.
     Written,
-    /// A `Fill` was done, and others want small things of this OSD, who wait for nobody gladly: fill gently.
+    /// A `Fill` succeeded, but this OSD is also serving small, latency-sensitive requests. The client should fill more
+    /// slowly.
     OkBusy,
-    /// Nothing was done: the block of a `CompareAndWrite` holds something else. The answer shows it.
+    /// Nothing was done: a `CompareAndWrite` found a mismatch. The reply carries the block.
     Differs,
 }

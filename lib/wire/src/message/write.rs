@@ -18,14 +18,15 @@ pub enum Change {
     Zero {
         range: BlockRange,
     },
-    /// Takes over what the chunk of a frozen layer below has of the blocks that this one never had written, and drops that chunk. No byte
-    /// that a client reads changes, and none is copied.
+    /// Takes over, from the chunk of a frozen layer below, the blocks that this chunk has never written, and drops the
+    /// lower chunk. No data is copied, and clients read the same bytes as before.
     Merge {
         from: LayerId,
-        /// The version of the chunk below, of which nothing is undecided: who has another is not in the same history (R9).
+        /// The version of the lower chunk, which has no undecided writes. A member with another version has diverged
+        /// (R9).
         at: Version,
     },
-    /// In an erasure-coded PG, whatever isn't one of the others at this member.
+    /// A change in an erasure-coded PG that no other variant describes for this member.
     Coded(Box<Coded>),
 }
 
@@ -65,7 +66,7 @@ impl Change {
         matches!(self, Change::Coded(coded) if coded.is_destage)
     }
 
-    /// Whether it only moves data: no client asked for it, and none reads anything else afterwards.
+    /// Whether the change only moves data: no client requested it, and reads return the same bytes afterwards.
     #[inline]
     pub fn is_transparent(&self) -> bool {
         self.is_merge() || self.is_destage()
@@ -82,7 +83,7 @@ impl Change {
 pub struct WriteMeta {
     pub chunk: ChunkId,
     pub version: Version,
-    /// The version before it of this chunk (R9).
+    /// The chunk's previous version (R9).
     pub prev: Version,
     pub op: OpId,
     pub lowest_unanswered: OpNumber,
@@ -120,7 +121,7 @@ pub struct Prepared {
     pub outcome: Outcome,
 }
 
-/// These versions, and all before them of their chunks, are committed.
+/// Commits each listed version, and all earlier versions of its chunk.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Commit {
     pub pg: PgId,

@@ -1,4 +1,4 @@
-//! Clients' requests on their way to a PG: at once, or when it is their volume's turn (shares.rs).
+//! Dispatches client requests to their PGs, either at once or in their volume's turn (shares.rs).
 
 use super::Osd;
 use crate::net::Peer;
@@ -9,7 +9,7 @@ use crate::{Action, ConnId};
 use ashlar_types::{CHUNK_BYTES, Epoch};
 use ashlar_wire::{IoKind, IoRequest, IoStatus, Message};
 
-/// A request of fewer bytes takes so little time that one notices when it waits behind a large one.
+/// Smaller requests are latency-sensitive: waiting behind a large request delays them noticeably.
 const SMALL_BYTES: u32 = 256 << 10;
 
 impl<P: Policy> Osd<P> {
@@ -17,7 +17,7 @@ impl<P: Policy> Osd<P> {
         if self.shares.is_unused() {
             return self.serve(conn, request, form);
         }
-        // By its capability: the request itself is not judged yet, and could name another's volume.
+        // Use the capability's volume. The request is not checked yet, and could name another client's volume.
         let Some(Peer::Client(client)) = self.env.net.peer(conn) else { return };
         let (volume, id) = (client.hello.volume, (conn, request.op));
         let payload = u32::try_from(request.payload.len()).unwrap_or(u32::MAX);
@@ -32,13 +32,13 @@ impl<P: Policy> Osd<P> {
         while let Some((conn, request, form)) = self.shares.take(self.env.now) {
             match self.env.net.peer(conn) {
                 Some(_) => self.serve(conn, request, form),
-                // N1: it is lost with its connection, and nobody will answer it.
+                // N1 in net.rs: the request is lost with its connection, and gets no reply.
                 None => self.shares.on_answered((conn, request.op)),
             }
         }
     }
 
-    /// A connection keeps few stacks: a new one may displace the one that a waiting request names.
+    /// Serves the volume's waiting requests. A connection keeps few stacks, so a new one may evict one that they name.
     pub(super) fn serve_before_stack(&mut self, conn: ConnId) {
         let Some(Peer::Client(client)) = self.env.net.peer(conn) else { return };
         let volume = client.hello.volume;
@@ -47,7 +47,7 @@ impl<P: Policy> Osd<P> {
         }
     }
 
-    /// Tells the shares which requests have left the PGs.
+    /// Notifies the scheduler of the requests that the PGs have replied to.
     pub(super) fn note_answers(&mut self) {
         if !self.shares.is_serving() {
             return;

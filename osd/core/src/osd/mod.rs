@@ -1,7 +1,7 @@
-//! The OSD as one state machine: routes what happens to the store, the placement groups and the network.
-//! Driven by the daemon and by the simulator, by nobody else: `step` for each event, `poll` once after each batch of them.
+//! The OSD as one state machine, which routes events to the store, the placement groups and the network. Only the
+//! daemon and the simulator drive it: they call `step` for each event, and `poll` once after each batch of events.
 //!
-//! O1: nothing is served before the store is mounted; nothing at all is done after it has failed.
+//! O1: nothing is served before the store is mounted, and nothing is done after it has failed.
 
 mod clients;
 mod host_space;
@@ -35,24 +35,24 @@ use views::Views;
 
 const ROUNDS_MAX: usize = 16;
 
-/// Layers that one heartbeat tells of.
+/// The most layers that one heartbeat reports.
 const LAYERS_TOLD_MAX: usize = 2048;
 
-/// How full the disk is, and with what.
+/// The disk's usage, in total and by layer.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct SpaceNews {
-    /// By what this view says is reserved.
+    /// The view whose reservations the figures include.
     pub view: Revision,
     pub usage: OsdUsage,
     /// `None` below level 6, where it cannot be reported.
     pub fragmentation: Option<Fragmentation>,
-    /// Blocks of layers that have changed; 0 of one that is gone.
+    /// The block counts of the layers that have changed. A removed layer has 0.
     pub layers: Vec<(LayerId, u64)>,
 }
 
-/// The usual [`OsdConfig::destage_after`].
+/// The default of [`OsdConfig::destage_after`].
 pub const DESTAGE_AFTER: Duration = Duration::from_millis(3000);
-/// The usual [`OsdConfig::lost_after`].
+/// The default of [`OsdConfig::lost_after`].
 pub const LOST_AFTER: Duration = Duration::from_millis(20_000);
 
 #[derive(Clone, Debug)]
@@ -62,9 +62,9 @@ pub struct OsdConfig {
     pub boot: BootId,
     /// Seconds since 1970 at tick 0, for reports that people read.
     pub unix_at_tick_0: u64,
-    /// An erasure-coded chunk that nobody has written for so long is destaged.
+    /// An erasure-coded chunk is destaged after this long without a write.
     pub destage_after: Duration,
-    /// A member joins without a block that nobody could read for so long.
+    /// A member joins without a block that has been unreadable everywhere for this long.
     pub lost_after: Duration,
     /// Requests of clients that are served at a time while volumes with shares compete; at least 1.
     pub share_depth: usize,
@@ -97,7 +97,7 @@ pub struct Osd<P: Policy = Honest> {
 }
 
 impl<P: Policy> Osd<P> {
-    /// `now` is the start of the process, from which R5's waiting after a restart counts.
+    /// `now` is the start of the process. The wait for leases after a restart (R5) counts from then.
     pub fn new(config: OsdConfig, now: Tick) -> Osd<P> {
         Osd {
             shares: Shares::new(config.share_depth),
@@ -118,7 +118,7 @@ impl<P: Policy> Osd<P> {
         }
     }
 
-    /// The only way in, together with [`Osd::poll`].
+    /// Handles one event. This and [`Osd::poll`] are the only entry points.
     pub fn step(&mut self, now: Tick, event: Event, actions: &mut Vec<Action>) {
         if self.has_failed {
             return;
@@ -146,7 +146,7 @@ impl<P: Policy> Osd<P> {
                     pg.on_scrub_cursor(number, cursor.as_deref(), &mut self.env);
                 }
             }
-            // A refused request was of an older epoch, which the view tells; a lost one is repeated by its PG.
+            // A refused request had an older epoch, as the next view shows. A PG repeats a lost request.
             Event::ControlAnswer(number, result) => self.key_fetch.on_answer(number, &result, &mut self.env),
             Event::Timer => {}
             Event::Beat => self.report_idle_layers(),
@@ -156,7 +156,7 @@ impl<P: Policy> Osd<P> {
         actions.append(&mut self.env.actions);
     }
 
-    /// After each batch of events: starts disk operations, tells commits, asks for leases, says when to be woken.
+    /// Ends a batch of events: starts disk operations, sends commits, requests leases and sets the next wake-up.
     pub fn poll(&mut self, now: Tick, actions: &mut Vec<Action>) {
         if self.has_failed {
             return;
@@ -197,7 +197,8 @@ impl<P: Policy> Osd<P> {
         if self.shares.has_waiting() {
             self.serve_by_shares();
         }
-        // What the store reports may make work for it: until it has nothing to say, which takes two rounds at most times.
+        // Handling the store's events can submit more work to it. Repeat until it has none, which usually takes two
+        // rounds.
         for _ in 0..ROUNDS_MAX {
             self.handle_store_events();
             self.forget_damage();
@@ -246,7 +247,7 @@ impl<P: Policy> Osd<P> {
         self.env.send_lease_requests();
     }
 
-    /// Sends the commits that can ride on this turn's messages, and those that have waited long enough.
+    /// Sends the commits that can be piggybacked on this turn's messages, and those that are due.
     fn send_commits(&mut self) {
         if !self.env.net.is_any_touched() && self.env.unsent_commits.due(self.env.now).is_empty() {
             return;
@@ -258,7 +259,7 @@ impl<P: Policy> Osd<P> {
         }
     }
 
-    /// Returns whether there were any.
+    /// Handles the store's events, and returns whether there were any.
     fn handle_store_events(&mut self) -> bool {
         let mut had_any = false;
         loop {
@@ -325,7 +326,7 @@ impl<P: Policy> Osd<P> {
         }
     }
 
-    /// Takes up the PGs that the view gives this OSD, and tells each of them that the view has changed.
+    /// Creates the PGs that the view assigns to this OSD, and notifies every PG of the new view.
     fn refresh_pgs(&mut self) {
         self.env.refresh_overlay_bound();
         self.env.refresh_reservations();
@@ -369,7 +370,7 @@ impl<P: Policy> Osd<P> {
         }
     }
 
-    /// A PG that this OSD has left is forgotten with the last of its chunks; what it promised stays in the store.
+    /// Forgets a PG that this OSD has left once its last chunk is dropped. Its promise stays in the store.
     fn leave_pgs(&mut self) {
         for pg in self.leaving.act(&mut self.env) {
             let is_member = |config: &ashlar_types::view::PgConfig| config.is_member(self.env.me());
@@ -406,12 +407,12 @@ impl<P: Policy> Osd<P> {
                 let from = (*id, *boot);
                 self.on_peer_request(conn, from, message);
             }
-            // N1: nothing counts before a hello or on a connection that was replaced.
+            // N1 in net.rs: no message is accepted before a hello, or on a connection that was replaced.
             (_, _) => self.env.actions.push(Action::Close(conn)),
         }
     }
 
-    /// Every PG has been brought back whole since damage was found (R4).
+    /// Clears the damage flag once every PG has been fully recovered (R4).
     fn forget_damage(&mut self) {
         let is_told = self.env.mounted && self.env.view.revision.0 > 0;
         if self.env.damaged && is_told && !self.pgs.any(Pg::is_in_doubt) {
@@ -420,7 +421,7 @@ impl<P: Policy> Osd<P> {
         }
     }
 
-    /// For heartbeats.
+    /// The disk's usage and counters, for heartbeats.
     pub fn usage(&self) -> OsdUsage {
         let (space, accounting) = (self.env.store.space(), self.env.store.accounting());
         let bytes = |blocks: u64| blocks * u64::from(BLOCK_BYTES);
@@ -449,29 +450,29 @@ impl<P: Policy> Osd<P> {
         }
     }
 
-    /// For a heartbeat.
+    /// Takes the report for the next heartbeat.
     pub fn space_news(&mut self) -> SpaceNews {
         let layers = self.env.store.take_changed_layers(LAYERS_TOLD_MAX);
         let fragmentation = self.env.view.has_level(Level::SIX).then(|| self.env.store.fragmentation());
         SpaceNews { view: self.env.view.revision, usage: self.usage(), fragmentation, layers }
     }
 
-    /// What [`Osd::space_news`] gave was lost.
+    /// Takes back a result of [`Osd::space_news`] that was not delivered, so that its layers are reported again.
     pub fn on_space_news_lost(&mut self, news: &SpaceNews) {
         self.env.store.on_changed_layers_lost(&news.layers);
     }
 
-    /// For whoever drives this: what it measures itself, and the end of each turn, go in here; reports come out.
+    /// The latency statistics. The shell adds its own measurements and the end of each turn, and takes the reports.
     pub fn perf(&mut self) -> &mut Perf {
         &mut self.env.perf
     }
 
-    /// Blocks that placement groups may still fill by what this OSD has granted them.
+    /// Blocks of credit that this OSD has granted to placement groups, and that are not used yet.
     pub fn promised_blocks(&self) -> u64 {
         self.env.credit.outstanding()
     }
 
-    /// For the simulator's checkers and for `ashlar` commands: what is on disk.
+    /// The store, for the simulator's checkers and for `ashlar` commands.
     pub fn store(&self) -> &Store<P> {
         &self.env.store
     }
@@ -481,12 +482,12 @@ impl<P: Policy> Osd<P> {
         self.pgs.values().all(Pg::is_destaged)
     }
 
-    /// For the simulator's aim: whether a round of the PG is under way,
+    /// Whether a destage round of the PG is running. The simulator times faults by this.
     pub fn is_destaging(&self, pg: PgId) -> bool {
         self.pgs.get(&pg).is_some_and(Pg::is_destaging)
     }
 
-    /// and whether shards are made for a member that joins it.
+    /// Whether shards are being rebuilt for a joining member of the PG. The simulator times faults by this.
     pub fn is_rebuilding(&self, pg: PgId) -> bool {
         self.pgs.get(&pg).is_some_and(Pg::is_rebuilding)
     }
@@ -496,7 +497,7 @@ impl<P: Policy> Osd<P> {
         self.env.outdated_copies
     }
 
-    /// Checks the invariants of every PG. It takes time in proportion to the requests under way, so daemons don't call it.
+    /// Checks the invariants of every PG. The cost grows with the requests in flight, so daemons do not call it.
     pub fn assert_invariants(&self) {
         if !self.has_failed {
             self.pgs.values().for_each(|pg| pg.assert_invariants(&self.env));

@@ -1,4 +1,4 @@
-//! What other OSDs ask and answer, on its way to the PG that it is about.
+//! Dispatches the requests and replies of other OSDs to their PGs.
 
 use super::Osd;
 use crate::pg::Pg;
@@ -31,7 +31,7 @@ impl<P: Policy> Osd<P> {
             Message::ReservedRequest(m) => m.pg,
             Message::Decide(m) => m.pg,
             Message::RaiseFloor(m) => m.pg,
-            // A new member that the view has not reached: unanswered, its primary would wait for seconds.
+            // This OSD is a new member and lacks the view. Without a reply, the primary would wait for seconds.
             Message::JoinStart(JoinStart { pg, epoch, join, after, .. }) if !self.pgs.contains_key(pg) => {
                 let (pg, epoch, join, after, outcome) = (*pg, *epoch, *join, *after, Outcome::NotYet);
                 let refusal = JoinChunks { pg, epoch, join, outcome, after, chunks: vec![], last: false };
@@ -49,12 +49,12 @@ impl<P: Policy> Osd<P> {
                 return self.env.dropped.count(DropReason::Unexpected);
             }
         };
-        // Unknown: the view is behind. The primary sends again when its patience ends or the link is made anew.
+        // The PG is unknown if the view is out of date. The primary resends after a timeout or a reconnect.
         let Some(pg) = self.pgs.get_mut(&pg) else { return self.env.dropped.count(DropReason::UnknownPg) };
         let env = &mut self.env;
         let is_beginning = matches!(message, Message::JoinStart(_));
         if !is_beginning && !pg.is_member(env.me()) {
-            // Of a primary that has not heard yet: it would leave something here that belongs to nobody (Q1).
+            // The sender's configuration is stale. Its request would leave orphaned data here (Q1 in leaving.rs).
             return env.dropped.count(DropReason::NotMember);
         }
         match message {
@@ -75,7 +75,8 @@ impl<P: Policy> Osd<P> {
         }
     }
 
-    /// R5, L2: a lease is granted to the process that the view names, for the epochs that this OSD has promised.
+    /// Grants leases to the process that the view names, for the epochs that this OSD has promised (R5, L2 in
+    /// lease.rs).
     fn on_lease_request(&mut self, conn: ConnId, (holder, boot): (OsdId, BootId), request: LeaseRequest) {
         if self.env.view.osds.get(&holder).is_none_or(|info| info.boot != boot) {
             return self.env.dropped.count(DropReason::UnknownSender);
@@ -173,7 +174,7 @@ impl<P: Policy> Osd<P> {
         }
     }
 
-    /// A PG that this OSD has not heard of yet is taken up with the configuration that the request names.
+    /// Handles a request for a promise. An unknown PG is created with the configuration in the request.
     pub(super) fn on_promise(&mut self, conn: ConnId, promise: Promise) {
         let config = &promise.config;
         if self.env.view.is_deleted(config.pg.pool) {

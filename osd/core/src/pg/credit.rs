@@ -1,7 +1,9 @@
-//! Space credit at the primary (docs/internals/replication.md#store): each participant grants a PG so many blocks, and
-//! a write takes what it needs out of what all of them have granted before any of it is applied. What is kept free for
-//! volumes that have their space reserved is granted only for them, by name, and just as much as their next writes need
-//! (docs/decisions/033-reservations.md). The granter's side: credit.rs above, member.rs.
+//! Space credit at the primary (docs/internals/replication.md#store).
+//!
+//! Each participant grants the PG a number of blocks, and a write takes its cost from every participant's grant before
+//! any of it is applied. Reserved space is granted only on an explicit request for volumes with a reservation, and only
+//! as much as their next writes need (docs/decisions/033-reservations.md). The grantor's side is in ../credit.rs and
+//! member.rs.
 
 use super::Pg;
 use super::join::Join;
@@ -12,18 +14,20 @@ use crate::store::Store;
 use ashlar_types::{ChunkId, Duration, Epoch, OsdId};
 use ashlar_wire::{Change, CreditGrant, CreditRequest, IoStatus, Message, ReservedGrant, ReservedRequest};
 
-/// How many blocks of credit are asked for beyond what is needed: a few large writes' worth; where little is free only a small part of that, so
-/// that one PG doesn't hold what others need.
+/// Blocks of credit requested in advance: enough for a few large writes. When space is short, only a small fraction of
+/// the free space is requested, so that one PG does not hold what others need.
 const CREDIT_AHEAD: u64 = 512;
 const CREDIT_AHEAD_PART: u64 = 64;
-/// A PG that has not written for so long gives its credit back.
+/// A PG returns its credit after this long without a write.
 const CREDIT_IDLE: Duration = Duration::from_millis(1000);
 
-/// A request for so much asks for nothing. Answers keep the order of requests, so its answer ends those to all earlier ones.
+/// A request for this total is only a marker. Replies keep the order of requests, so no reply to an earlier request
+/// follows the reply to the marker.
 const MARK: u64 = 0;
 
-/// Credit that one member has given (docs/internals/replication.md#store), in blocks of this epoch. C2: `granted`
-/// includes nothing that was given back.
+/// The credit that one member has granted in this epoch, in blocks (docs/internals/replication.md#store).
+///
+/// C2: `granted` includes no credit that was returned.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct CreditLine {
     pub granted: u64,
@@ -31,7 +35,7 @@ pub(super) struct CreditLine {
     wanted: u64,
     /// Requests on this link that may still be answered.
     unanswered: u32,
-    /// C2: answers that come before that to the [`MARK`] grant what has been given back since.
+    /// C2: until the reply to the [`MARK`] arrives, replies grant credit that has since been returned.
     awaits_mark: bool,
 }
 
@@ -41,7 +45,7 @@ impl CreditLine {
         self.unanswered = self.unanswered.saturating_add(1);
     }
 
-    /// Whether an answer counts.
+    /// Records a reply, and returns whether its grant is valid.
     fn hear(&mut self, wanted_total: u64) -> bool {
         if wanted_total == MARK || self.awaits_mark {
             self.awaits_mark &= wanted_total != MARK;
@@ -51,7 +55,7 @@ impl CreditLine {
         true
     }
 
-    /// Gives up what is not used. Whether a [`MARK`] must follow the message that says so.
+    /// Returns the unused credit. The result says whether a [`MARK`] must follow the message that returns it.
     fn give_back(&mut self) -> bool {
         self.granted = self.used;
         self.awaits_mark = std::mem::take(&mut self.unanswered) > 0;
@@ -62,26 +66,28 @@ impl CreditLine {
 /// Why a member has granted less than was asked for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Refused {
-    /// It has no more that is not reserved.
+    /// It has no unreserved space left.
     Open,
-    /// Nor that is.
+    /// It has no reserved space left either.
     Reserved,
-    /// It has none of either now, and will have some in a moment.
+    /// It has neither now, but is reclaiming space.
     ForNow,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum DestageCredit {
     Taken,
-    /// Members are to answer first.
+    /// The grants of other members are outstanding.
     Asked,
     /// This OSD has no room.
     Refused,
 }
 
 impl Pg {
-    /// As [`Pg::take_credit`], for a destage of so many blocks. It may take what recovery may: a full pool must be able to free what was overwritten.
-    /// Who has to ask again has been overtaken by clients' writes; it asks for some ahead, or they would overtake it each time.
+    /// Like [`Pg::take_credit`], for a destage.
+    ///
+    /// A destage may use recovery's space, because a full pool must be able to free overwritten blocks. `is_again`
+    /// means that client writes have used up its last grant. It then requests extra credit, or they would starve it.
     pub(super) fn take_destage_credit<P: Policy>(
         &mut self,
         chunk: ChunkId,
@@ -91,7 +97,7 @@ impl Pg {
     ) -> DestageCredit {
         let (pg, me, epoch, space) = (self.id, env.me(), self.config.epoch, env.store.space());
         if blocks == 0 {
-            // As for a zero.
+            // The same rule applies to a zero in `propose`.
             let has_room = env.credit.available(space.free) >= pages || env.store.has_reserve_for(pages);
             return if has_room { DestageCredit::Taken } else { DestageCredit::Refused };
         }
@@ -133,7 +139,7 @@ impl Pg {
         self.on_granted(from, grant.granted_total, None, env);
     }
 
-    /// Takes blocks out of the credit of every participant, or asks those for more whose credit doesn't suffice.
+    /// Takes `blocks` from every participant's credit. If any has too little, requests more and returns false.
     pub(super) fn take_credit<P: Policy>(&mut self, proposal: &Proposal, blocks: u64, env: &mut Env<P>) -> bool {
         let (pg, me, epoch, now) = (self.id, env.me(), self.config.epoch, env.now);
         let everyone = self.participants::<P>(proposal.request.chunk);
@@ -146,7 +152,7 @@ impl Pg {
                 let free = env.open_space();
                 line.granted = env.credit.request(pg, epoch, line.used + blocks + credit_ahead(free), free);
                 if line.granted - line.used < blocks && env.is_reserved(&proposal.request) {
-                    // Nothing ahead: what is taken out of what is reserved is spent on it.
+                    // Take nothing in advance, so that reserved space is spent only on this write.
                     line.granted = env.credit.request(pg, epoch, line.used + blocks, env.store.space().free);
                 }
             }
@@ -176,7 +182,7 @@ impl Pg {
         if !self.hears_grant(from, grant.epoch, grant.wanted_total) {
             return;
         }
-        // Less than was asked: the member is full, as far as it can know. What is still short is refused.
+        // A partial grant means that the member is full, as far as it knows. Writes that still lack credit are refused.
         let is_full = grant.granted_total < grant.wanted_total;
         self.on_granted(from, grant.granted_total, is_full.then_some(Refused::Open), env);
     }
@@ -193,7 +199,7 @@ impl Pg {
         self.on_granted(from, grant.granted_total, refused, env);
     }
 
-    /// Whether a member's answer is of the account that is kept with it now.
+    /// Records a member's grant, and returns whether it belongs to the current credit line.
     fn hears_grant(&mut self, from: OsdId, epoch: Epoch, wanted_total: u64) -> bool {
         let Some(primary) = self.primary().filter(|p| p.epoch == epoch) else { return false };
         !primary.joins.get(&from).is_some_and(Join::is_beginning)
@@ -206,7 +212,7 @@ impl Pg {
         line.granted = line.granted.max(granted_total);
         line.wanted = 0;
         if refused == Some(Refused::ForNow) {
-            // It is asked again with the next tick.
+            // The next tick repeats the request.
             return self.await_space(env);
         }
         if refused.is_some() && self.back_off_full_joiner(from, env) {
@@ -224,7 +230,7 @@ impl Pg {
         let (pg, epoch) = (self.id, self.config.epoch);
         let Some(primary) = self.primary() else { return };
         let ahead = credit_ahead(free);
-        // Each block may be in a quarter of its own.
+        // In the worst case, each block dirties an index page of its own.
         let queued: u64 = primary.uncredited.iter().map(|p| 2 * u64::from(p.change.range().count())).sum();
         let line = primary.credit.entry(member).or_default();
         let wanted = line.used + blocks + queued.min(CREDIT_AHEAD) + ahead;
@@ -235,8 +241,8 @@ impl Pg {
         }
     }
 
-    /// What the first waiting write needs, and those right behind it that have their space reserved too: they take it before anybody else. Not a
-    /// block more, since others could take that.
+    /// The cost of the first waiting write, and of the writes with reserved space that directly follow it. These take
+    /// the grant first. It must not be any larger, because other writes could take the surplus.
     fn reserved_need<P: Policy>(&mut self, first: u64, env: &mut Env<P>) -> u64 {
         let Some(primary) = self.primary() else { return first };
         let cost = |p: &Proposal| match &p.change {
@@ -266,7 +272,7 @@ impl Pg {
         env.send(pg, member, Message::ReservedRequest(ReservedRequest { pg, epoch, wanted_total }));
     }
 
-    /// Space that is reserved for the first waiting write is being given back: nobody is late meanwhile.
+    /// Waits while reserved space is reclaimed for the first waiting write. No member times out meanwhile.
     fn await_space<P: Policy>(&mut self, env: &mut Env<P>) {
         let now = env.now;
         if let Some(primary) = self.primary() {
@@ -275,7 +281,7 @@ impl Pg {
         self.keep_timer(env);
     }
 
-    /// An idle PG keeps no space from others.
+    /// Returns an idle PG's credit, so that other PGs can use the space.
     pub(super) fn return_credit<P: Policy>(&mut self, env: &mut Env<P>) {
         let (pg, me, now) = (self.id, env.me(), env.now);
         let Some(primary) = self.primary() else { return };
@@ -301,7 +307,7 @@ impl Pg {
         }
     }
 
-    /// Answers may have been lost, or not given because a member had not heard of the epoch.
+    /// Repeats credit requests. Replies may have been lost, or a member may not have known the epoch yet.
     pub(super) fn repeat_credit<P: Policy>(&mut self, env: &mut Env<P>) {
         let Some(primary) = self.primary().filter(|p| !p.uncredited.is_empty()) else { return };
         primary.credit.values_mut().for_each(|line| line.wanted = 0);
@@ -312,7 +318,7 @@ impl Pg {
         let (pg, epoch) = (self.id, self.config.epoch);
         if let Some(line) = self.primary().and_then(|p| p.credit.get_mut(&member)) {
             *line = CreditLine { granted: line.granted, used: line.used, ..CreditLine::default() };
-            // What it granted in an answer that was lost nobody would use or give back.
+            // Credit granted in a lost reply would otherwise never be used or returned.
             let wanted_total = line.granted;
             let request = CreditRequest { pg, epoch, wanted_total, is_return: true };
             env.net.send(member, Message::CreditRequest(request), env.now, &mut env.actions);
@@ -320,9 +326,11 @@ impl Pg {
         self.retry_uncredited(None, env);
     }
 
-    /// Goes on with writes that wait for credit. `refused_by` has just said what it gives, with or without what is reserved: a write that finds it
-    /// short is refused for space before any of it is applied (docs/internals/replication.md#store); one that has space
-    /// reserved asks for that first.
+    /// Resumes the writes that wait for credit.
+    ///
+    /// `refused_by` is a member that has just granted less than requested, of its unreserved or its reserved space. A
+    /// write that lacks credit there fails with `NoSpace` before any of it is applied
+    /// (docs/internals/replication.md#store). A write with a reservation first requests reserved space.
     fn retry_uncredited<P: Policy>(&mut self, mut refused_by: Option<(OsdId, Refused)>, env: &mut Env<P>) {
         while let Some(proposal) = self.primary().and_then(|p| p.uncredited.pop_front()) {
             let (chunk, op) = (proposal.request.chunk, proposal.request.op);
@@ -354,7 +362,7 @@ impl Pg {
                 if let Some(primary) = self.primary() {
                     primary.uncredited_since = now;
                 }
-                // What was said of reserved space was said to the first one, with what those behind it need.
+                // The refusal of reserved space applied only to the first write, whose request included those after it.
                 refused_by = refused_by.map(|(member, _)| (member, Refused::Open));
                 continue;
             }
@@ -371,7 +379,7 @@ impl Pg {
         }
     }
 
-    /// The next one to get credit.
+    /// Puts a write back at the front of the queue for credit.
     fn put_back(&mut self, proposal: Proposal) {
         if let Some(primary) = self.primary() {
             primary.uncredited.push_front(proposal);

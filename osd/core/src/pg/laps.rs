@@ -1,4 +1,4 @@
-//! What a write waits for between its being prepared and its answer.
+//! Latency measurements of a write between its prepare and its reply.
 
 use super::primary::InFlight;
 use crate::peers::Peers;
@@ -7,16 +7,17 @@ use ashlar_types::perf::Stage;
 use ashlar_types::{OsdId, Tick};
 
 impl InFlight {
-    /// Holds the time that a member took against that of the others.
+    /// Records a member's latency, for comparison with that of the other members.
     pub(super) fn compare(&mut self, member: OsdId, peers: &mut Peers, now: Tick) {
         let before = std::mem::replace(&mut self.answered, now);
-        // A write that is sent again behind a push begins anew, for that member alone.
+        // A write that is resent after a push restarts its clock, for that member alone.
         if self.watch.is_some() && before >= self.since {
             peers.on_prepared(member, now - self.since, self.waiting.is_empty().then(|| before - self.since), now);
         }
     }
 
-    /// One of those who are awaited has it durable. The wait for this OSD's own store comes first; that for the others is what they take longer.
+    /// Records that the write is durable at one participant. Time counts as the local store's until that is done, and
+    /// only the remainder counts as the other members'.
     pub(super) fn on_prepared(&mut self, is_own: bool, perf: &mut Perf, now: Tick) {
         let Some(watch) = &mut self.watch else { return };
         if !is_own {

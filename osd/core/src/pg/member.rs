@@ -1,5 +1,5 @@
-//! What every member does when a primary tells it: prepare, commit, promise and report, decide, raise floors, begin to join,
-//! take pushes, grant leases and credit.
+//! A member's handlers for the primary's requests: prepares, commits, promises and reports, decisions, floors, joins,
+//! pushes, leases and credit.
 
 use super::{Pending, Pg, Withheld, payload_matches, promised};
 use crate::ConnId;
@@ -22,13 +22,13 @@ use ashlar_wire::{
 };
 use std::collections::BTreeMap;
 
-/// How much of what a PG refuses goes into one record of the log: a few tens of KiB.
+/// The most fences in one log record, which then takes a few tens of KiB.
 const FENCES_PER_RECORD: usize = 1024;
 /// Index pages of an erasure-coded chunk and its shards.
 const CODED_PAGES_MAX: u64 = 6;
 
 impl Pg {
-    /// R1, R3, R8, R9: logs a write as prepared, or says why not.
+    /// R1, R3, R8, R9: logs a write as prepared, or replies with the reason for refusing it.
     pub(crate) fn on_prepare<P: Policy>(&mut self, conn: ConnId, prepare: Prepare, env: &mut Env<P>) {
         let Prepare { pg, epoch, mut write, payload } = prepare;
         let (chunk, version) = (write.chunk, write.version);
@@ -37,7 +37,7 @@ impl Pg {
             && epoch == promised(env, pg)
             && let Some((answer_on, _)) = self.preparing.get_mut(&(chunk, version))
         {
-            // Told again while its pages are read.
+            // The merge was resent while its index pages are being read.
             *answer_on = conn;
             return;
         }
@@ -45,7 +45,7 @@ impl Pg {
             if outcome == Outcome::Ok
                 && let Some((answer_on, _)) = self.preparing.get_mut(&(chunk, version))
             {
-                // Told again while it is under way: the answer goes to the newer connection.
+                // The prepare was resent while it is in flight, so the reply goes to the newer connection.
                 *answer_on = conn;
                 return;
             }
@@ -133,7 +133,8 @@ impl Pg {
         watch: Option<Stopwatch>,
         env: &mut Env<P>,
     ) {
-        // The same version may have been rolled back by a join and prepared again: only the last attempt's end counts.
+        // A join may have rolled this version back before it was prepared again. Only the last attempt's completion
+        // counts.
         let is_last = |(_, last): &mut (ConnId, u64)| *last == attempt;
         if self.preparing.get_mut(&(chunk, version)).is_some_and(is_last)
             && let Some((conn, _)) = self.preparing.remove(&(chunk, version))
@@ -147,7 +148,8 @@ impl Pg {
         }
     }
 
-    /// The primary says what is decided. What this member doesn't have prepared (it is joining, or it was told again) is passed over.
+    /// Applies the primary's commits. Versions that are not prepared here are skipped: this member may be joining, or
+    /// the message may be a duplicate.
     pub(crate) fn on_commit<P: Policy>(&mut self, commit: Commit, env: &mut Env<P>) {
         if commit.epoch != promised(env, self.id) {
             return env.dropped.count(DropReason::OtherEpoch);
@@ -166,7 +168,7 @@ impl Pg {
         }
     }
 
-    /// R3 to R5: promise, unless a higher epoch was promised or a lease still runs.
+    /// R3 to R5: promises the epoch, unless a higher one was promised or a lease has not expired.
     pub(crate) fn on_promise<P: Policy>(&mut self, conn: ConnId, promise: Promise, env: &mut Env<P>) {
         let epoch = promise.config.epoch;
         let promised = promised(env, self.id);
@@ -204,7 +206,7 @@ impl Pg {
         }
     }
 
-    /// L3 in lease.rs: a promise that is withheld is judged anew.
+    /// Retries a withheld promise, because a lease has ended early (L3 in lease.rs).
     pub(crate) fn on_lease_given_back<P: Policy>(&mut self, env: &mut Env<P>) {
         if let Some(withheld) = &mut self.withheld {
             withheld.until = env.now;
@@ -212,9 +214,10 @@ impl Pg {
         }
     }
 
-    /// As primary: waits for what this OSD itself has granted to its predecessor. Returns whether the promise must wait.
+    /// Withholds a new primary's own promise until the leases that it granted to its predecessor expire. Returns
+    /// whether the promise must wait.
     pub(super) fn withhold_own<P: Policy>(&mut self, promise: Promise, env: &mut Env<P>) -> bool {
-        // A predecessor that is cut off from the view goes on asking for leases, and each one granted would put the promise off again.
+        // A predecessor that receives no views keeps requesting leases, and each grant would delay the promise again.
         self.wanted = self.wanted.max(promise.config.epoch);
         let Some(until) = self.withheld_until(&promise, env) else { return false };
         let is_higher = |w: &Withheld| w.promise.config.epoch > promise.config.epoch;
@@ -242,7 +245,7 @@ impl Pg {
         );
     }
 
-    /// R4: the promise is durable, and with it, in the order of the log, every prepare accepted before.
+    /// R4: sends the report once the promise is durable. The log is ordered, so every earlier prepare is durable too.
     pub(super) fn answer_promise<P: Policy>(&mut self, conn: ConnId, promise: Promise, env: &mut Env<P>) {
         let epoch = promise.config.epoch;
         let digests = env.primary_digests.remove(&self.id).filter(|(of, _)| *of == epoch);
@@ -262,8 +265,8 @@ impl Pg {
         env.reply(conn, message);
     }
 
-    /// What this member knows of undecided and recent writes, and of the chunks that the primary asks about. It has the
-    /// floors of `buckets` only.
+    /// Reports this member's undecided and recent writes, and the chunks in `also`, which the primary has requested.
+    /// Only the floors of `buckets` are included.
     pub(super) fn report<P: Policy>(&self, also: &[ChunkId], buckets: &[u8], env: &Env<P>) -> Report {
         let mut chunks: BTreeMap<ChunkId, ReportedChunk> = BTreeMap::new();
         let committed = |chunk| env.store.versions(self.id, chunk).committed;
@@ -293,7 +296,7 @@ impl Pg {
         }
     }
 
-    /// R4: takes over the primary's decisions, durably, before it answers.
+    /// R4: applies the primary's decisions, and replies when they are durable.
     pub(crate) fn on_decide<P: Policy>(&mut self, conn: ConnId, decide: Decide, env: &mut Env<P>) {
         let epoch = decide.epoch;
         let promised = promised(env, self.id);
@@ -306,7 +309,8 @@ impl Pg {
         self.apply_decisions(&decide, Pending::Answer { conn, message: Box::new(answer) }, env);
     }
 
-    /// Both sides of R4. The last operation's completion covers all of them: they end in order.
+    /// Applies the decisions of R4, at the primary or at a member. Store operations complete in order, so `done` on the
+    /// last one covers all of them.
     pub(super) fn apply_decisions<P: Policy>(&mut self, decide: &Decide, done: Pending, env: &mut Env<P>) {
         let (mut commit, mut rollback, mut rolled_back) = (vec![], vec![], vec![]);
         for decision in &decide.decisions {
@@ -321,7 +325,8 @@ impl Pg {
             }
             rolled_back.extend(decision.rolled_back.iter().map(|v| (chunk, *v)));
         }
-        // Kept though its data is bad on this disk, for it is good on another (A2): fetched from there at once.
+        // These writes are kept although their data is bad here, because another member has a good copy (A2 in
+        // activation.rs). Verifying them starts the repair at once.
         let suspects: Vec<_> = env
             .store
             .prepared(self.id)
@@ -339,15 +344,15 @@ impl Pg {
         for (chunk, range) in suspects {
             env.read(self.id, chunk, range, ReadKind::Verify, Pending::Check);
         }
-        // Last, since it drops the chunks of layers that others know to be retired.
+        // This comes last, because it drops the chunks of layers that other members know to be retired.
         self.raise_own_fences(&decide.fences, env);
         self.note_activated(decide.epoch);
         self.note_processes(env);
-        // A promise that stands already changes nothing; its completion says that all before it is durable.
+        // Repeating the promise changes nothing, but its completion shows that all earlier operations are durable.
         env.store(self.id, StoreOp::Promise { pg: self.id, epoch: decide.epoch }, done);
     }
 
-    /// What is new of them, in records that fit the smallest log.
+    /// Stores the fences that are new to this member, in records that fit the smallest log.
     fn raise_own_fences<P: Policy>(&mut self, fences: &Fences, env: &mut Env<P>) {
         let fresh = match env.store.pg(self.id) {
             Some(state) => fences.beyond(&state.fences),
@@ -376,7 +381,7 @@ impl Pg {
         env.store(pg, StoreOp::RaiseFloor { pg, fences }, Pending::Answer { conn, message: Box::new(answer) });
     }
 
-    /// R8: begins a join session, or goes on with its list.
+    /// R8: begins a join session, or sends the next page of its chunk list.
     pub(crate) fn on_join_start<P: Policy>(&mut self, conn: ConnId, start: JoinStart, env: &mut Env<P>) {
         let JoinStart { pg, epoch, join, after, meta } = start;
         let promised = promised(env, pg);
@@ -386,8 +391,8 @@ impl Pg {
             env.reply(conn, refuse(Outcome::WrongEpoch { promised }));
             return;
         }
-        // What this OSD had of the PG in an earlier time as a member must be gone, of which the view tells. One that is an epoch behind does as well: nobody leaves
-        // and comes back in one, and no PG splits in one.
+        // Data from an earlier membership of this PG must be gone first, and only the view reveals such data. A view
+        // that is one epoch old suffices: within one epoch, no member leaves and returns, and no PG splits.
         let is_told = env.view.pgs.get(&pg).is_some_and(|config| config.epoch >= epoch || config.epoch.next() == epoch);
         if !is_told || !crate::splitting::is_split_alike(env, pg) || crate::leaving::has_useless(env, pg) {
             env.reply(conn, refuse(Outcome::NotYet));
@@ -403,7 +408,8 @@ impl Pg {
         };
         self.wanted = self.wanted.max(epoch);
         if epoch > promised {
-            // R5: a former in-sync member may have granted leases. It is out of `in_sync` now, but an older primary may not know.
+            // R5: a former in-sync member may have granted leases. It is out of `in_sync` now, but an older primary may
+            // not know.
             let holder = env.net.peer(conn).cloned();
             let Some(crate::net::Peer::Osd { id, boot }) = holder else { return };
             if env.grants.withheld_until(pg, (id, boot), &[], env.now, &env.view).is_some() {
@@ -491,7 +497,8 @@ impl Pg {
     pub(crate) fn on_credit_request<P: Policy>(&mut self, conn: ConnId, request: CreditRequest, env: &mut Env<P>) {
         let CreditRequest { pg, epoch, wanted_total, is_return } = request;
         if epoch != promised(env, pg) {
-            // Says nothing of space. The asker's epoch is over, or has not begun here: it asks again while it lasts.
+            // A reply would be taken for a lack of space. The sender's epoch is over or has not begun here, and the
+            // sender retries while its epoch lasts.
             return env.dropped.count(DropReason::OtherEpoch);
         }
         if is_return {
@@ -506,7 +513,7 @@ impl Pg {
     pub(crate) fn on_reserved_request<P: Policy>(&mut self, conn: ConnId, request: ReservedRequest, env: &mut Env<P>) {
         let ReservedRequest { pg, epoch, wanted_total } = request;
         if epoch != promised(env, pg) {
-            // As above.
+            // See `on_credit_request`.
             return env.dropped.count(DropReason::OtherEpoch);
         }
         let space = env.store.space();
@@ -520,11 +527,12 @@ impl Pg {
     pub(crate) fn on_destage_request<P: Policy>(&mut self, conn: ConnId, request: ReservedRequest, env: &mut Env<P>) {
         let ReservedRequest { pg, epoch, wanted_total } = request;
         if epoch != promised(env, pg) {
-            // As above.
+            // See `on_credit_request`.
             return env.dropped.count(DropReason::OtherEpoch);
         }
         let mut granted_total = env.credit.request(pg, epoch, 0, 0);
-        // All or nothing: what a destage can't use, clients would take out of the reserve.
+        // Grant all or nothing: a destage cannot use a partial grant, and clients would then spend it out of the
+        // reserve.
         if granted_total + env.credit.available(env.store.space().recovery) >= wanted_total {
             granted_total = env.credit.request(pg, epoch, wanted_total, env.store.space().recovery);
         }
@@ -532,7 +540,7 @@ impl Pg {
         env.reply(conn, Message::DestageGrant(ReservedGrant { pg, epoch, wanted_total, granted_total, is_reclaiming }));
     }
 
-    /// Who joins is recovered: what else its chunks take comes from the same part of the reserve.
+    /// Whether this member is being recovered. New writes to its chunks then use recovery's part of the reserve too.
     fn is_being_joined<P: Policy>(&self, epoch: Epoch, env: &Env<P>) -> bool {
         self.joining.is_some_and(|(of, _)| of == epoch) && !self.config.is_in_sync(env.me())
     }
@@ -544,7 +552,7 @@ impl Pg {
         }
     }
 
-    /// R5: as what this OSD may grant `holder` a lease of this PG in this epoch, if at all.
+    /// R5: the role in which `holder` may be granted a lease of this PG in this epoch, or `None` if it may not.
     pub(crate) fn may_grant<P: Policy>(&self, holder: OsdId, epoch: Epoch, env: &Env<P>) -> Option<Lessee> {
         let lessee = if self.member_reads.is_reader(holder, epoch) { Lessee::Member } else { Lessee::Primary };
         let is_giving_back = self.config.epoch == epoch && self.config.primary != Some(holder);

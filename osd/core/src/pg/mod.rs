@@ -1,10 +1,11 @@
-//! One placement group on one OSD (docs/internals/replication.md#placement-groups). Every member answers the primary
-//! (`member`); one of them, by the configuration, is the primary: it first settles what is undecided (`activation`,
-//! R4), then serves (`primary`, `write`, `read`), brings back members (`join`, R8) and passes barriers (`floor`). What
-//! is different in an erasure-coded one is in `coded`.
+//! One placement group on one OSD (docs/internals/replication.md#placement-groups).
 //!
-//! P1: a PG acts as primary only in the newest configuration it knows, in which it is named with this boot (R7).
-//! P2: what a primary does ends with its epoch: a newer configuration drops the whole role; clients ask again.
+//! Every member handles the primary's requests (`member`). The member that the configuration names as primary first
+//! resolves undecided writes (`activation`, R4). It then serves clients (`primary`, `write`, `read`), recovers members
+//! (`join`, R8) and applies barriers (`floor`). `coded` has the differences of an erasure-coded PG.
+//!
+//! - P1: a PG acts as primary only in the newest configuration it knows, and only if that names this boot (R7).
+//! - P2: a primary's work ends with its epoch. A newer configuration drops the whole role, and clients retry.
 
 mod activation;
 mod coded;
@@ -56,10 +57,10 @@ pub(crate) use primary::{UnsentCommits, refusal};
 use repair::Repairs;
 use std::sync::Arc;
 
-/// What a completion of the store means to its PG.
+/// The purpose of a store operation, which decides how its PG handles the completion.
 #[derive(Clone, Debug)]
 pub(crate) enum Pending {
-    /// Nobody waits.
+    /// The completion needs no handling.
     Nothing,
     /// The primary's own prepare.
     OwnPrepare {
@@ -67,23 +68,23 @@ pub(crate) enum Pending {
         chunk: ChunkId,
         version: Version,
     },
-    /// A member's prepare; the answer goes to whoever asked last ([`Pg::preparing`]).
+    /// A member's prepare. The reply goes to the connection that sent it last ([`Pg::preparing`]).
     MemberPrepare {
         epoch: Epoch,
         chunk: ChunkId,
         version: Version,
         attempt: u64,
-        /// `None`: no client waits for it.
+        /// `None` if no client waits for the write.
         watch: Option<Stopwatch>,
     },
-    /// A member's answer that may go once the operation is durable.
+    /// A member's reply, which is sent once the operation is durable.
     Answer {
         conn: ConnId,
         message: Box<Message>,
     },
-    /// The same of a push, which goes when the pace of recovery allows.
+    /// The reply to a push, which also waits for the recovery throttle.
     Pushed(Box<Receipt>),
-    /// A member's promise: what it reports is built then, when every earlier prepare is settled.
+    /// A member's promise. Its report is built on completion, when every earlier prepare is durable.
     MemberPromise {
         conn: ConnId,
         promise: Box<Promise>,
@@ -100,7 +101,7 @@ pub(crate) enum Pending {
         epoch: Epoch,
         barrier: u64,
     },
-    /// A member that begins to join.
+    /// The start of a join, at the joining member.
     JoinBegun {
         conn: ConnId,
         epoch: Epoch,
@@ -141,9 +142,9 @@ pub(crate) enum Pending {
         member: OsdId,
         join: u32,
     },
-    /// The medium of blocks whose data was in doubt when they were committed.
+    /// Verifies blocks whose data was suspect when they were committed.
     Check,
-    /// The lower chunk of a merge in a degraded PG (M5).
+    /// Verifies the lower chunk of a merge in a degraded PG (M5 in merge/verify.rs).
     BeforeMerge {
         epoch: Epoch,
     },
@@ -161,12 +162,12 @@ pub(crate) enum Pending {
     Digest(DigestRead),
     /// A deep scrub reads the index of this member's shards of a chunk.
     ShardIndex,
-    /// What another member gathers.
+    /// Shards that another member is gathering.
     Shards {
         conn: ConnId,
         request: ShardRequest,
     },
-    /// This member's part of what it gathers itself.
+    /// The local shards for this member's own gather.
     OwnShards {
         gather: Token,
         class: IoClass,
@@ -175,7 +176,7 @@ pub(crate) enum Pending {
     Census {
         epoch: Epoch,
     },
-    /// The index or the data of what is destaged.
+    /// The index or the data of a chunk that is being destaged.
     Destage {
         epoch: Epoch,
     },
@@ -197,7 +198,7 @@ impl Pending {
         }
     }
 
-    /// What a timeout, here or at another OSD, waits for with this operation.
+    /// The kind of work that this operation counts as, if a timeout here or at another OSD waits for it.
     pub(crate) fn awaited_work(&self) -> Option<Work> {
         match self {
             Pending::MemberPrepare { .. }
@@ -217,7 +218,7 @@ impl Pending {
         }
     }
 
-    /// Of a read by a primary that needs the blocks wherever they are.
+    /// The epoch of a primary's read that needs its blocks even if other members store them.
     fn epoch_of_data_read(&self) -> Option<Epoch> {
         match self {
             Pending::ClientRead { epoch }
@@ -253,23 +254,25 @@ pub(crate) struct Pg {
     /// The newest configuration known, from the view or from a primary.
     config: PgConfig,
     role: Role,
-    /// Prepares that this member has under way, with the connection to answer on.
+    /// This member's prepares in flight, each with the connection to reply on and its attempt number.
     preparing: FlatMap<(ChunkId, Version), (ConnId, u64)>,
     attempts: u64,
-    /// The highest epoch that anybody, this OSD included, has asked to promise: no lease of an older one is granted any more (R5).
+    /// The highest epoch for which any OSD, including this one, has requested a promise. Leases of older epochs are no
+    /// longer granted (R5).
     wanted: Epoch,
     withheld: Option<Withheld>,
     /// The session of the join that this member is in, if its epoch is the promised one.
     joining: Option<(Epoch, u32)>,
-    /// Something of this PG that was durable is lost on this disk: it cannot tell what it had (R4), until a join has brought it back.
+    /// Durable state of this PG is lost on this disk. The member cannot report which writes it had (R4) until a join
+    /// has recovered it.
     in_doubt: bool,
     outdated: outdated::Outdated,
     repairs: Repairs,
-    /// `None`: it is replicated, or the view has not told of it yet.
+    /// `None` if the PG is replicated, or not in the view yet.
     scheme: Option<Arc<Scheme>>,
     gathers: Gathers,
     member_reads: MemberReads,
-    /// When it last needed its leases.
+    /// When the PG last needed its leases.
     read_at: Tick,
 }
 
@@ -307,7 +310,8 @@ impl Pg {
         self.in_doubt
     }
 
-    /// What is lost here cannot be told apart from what never was: somebody else must lead, and this member begin again.
+    /// Handles a loss that cannot be distinguished from unwritten blocks. Another member must lead, and this one must
+    /// be rebuilt.
     fn doubt<P: Policy>(&mut self, env: &mut Env<P>) {
         if !std::mem::replace(&mut self.in_doubt, true) {
             env.warn(format!(
@@ -319,7 +323,7 @@ impl Pg {
         self.leave_in_doubt(env);
     }
 
-    /// R4: who cannot tell leaves `in_sync`, unless it is among the last.
+    /// R4: a member in doubt leaves `in_sync`, unless too few members would remain.
     fn leave_in_doubt<P: Policy>(&mut self, env: &mut Env<P>) {
         if self.in_doubt && self.config.in_sync.len() > self.in_sync_min() && self.config.is_in_sync(env.me()) {
             let is_primary = !matches!(self.role, Role::Follower);
@@ -333,18 +337,18 @@ impl Pg {
         matches!(self.role, Role::Active(_))
     }
 
-    /// Why an answer to a request of an active primary of `epoch` is of no use, if it is not.
+    /// Why a reply to the active primary of `epoch` must be dropped, or `None` if this is that primary.
     #[inline]
     pub(crate) fn why_not_serving(&self, epoch: Epoch) -> Option<DropReason> {
         (epoch != self.config.epoch || !self.is_active()).then(|| self.why_dropped(epoch))
     }
 
-    /// For a message of `epoch` that the present role has no use for.
+    /// Classifies a message of `epoch` that the current role does not expect.
     fn why_dropped(&self, epoch: Epoch) -> DropReason {
         if epoch == self.config.epoch { DropReason::OtherRole } else { DropReason::OtherEpoch }
     }
 
-    /// Of an erasure-coded PG that this OSD leads.
+    /// The size of the overlay, if the PG is erasure-coded and this OSD leads it.
     pub(crate) fn overlay_blocks(&self) -> Option<u64> {
         let Role::Active(primary) = &self.role else { return None };
         self.scheme.as_ref().map(|_| primary.destage.overlay_blocks())
@@ -362,7 +366,7 @@ impl Pg {
         !matches!(&self.role, Role::Active(primary) if !primary.destage.is_done())
     }
 
-    /// The configuration in the view may be newer, or other OSDs may have come or gone.
+    /// Handles a new view, in which the configuration may be newer and other OSDs may have gone up or down.
     pub(crate) fn on_view<P: Policy>(&mut self, env: &mut Env<P>) {
         let Some(newer) = env.view.pgs.get(&self.id).cloned() else { return };
         let begins = newer.epoch > self.config.epoch || matches!(self.role, Role::Follower);
@@ -395,7 +399,7 @@ impl Pg {
         env.credit.begin_epoch(self.id, Epoch::MAX);
     }
 
-    /// P1. A configuration that names an older boot of this OSD is not for this process (R7).
+    /// Whether this process is to lead the PG (P1). A configuration that names an older boot does not count (R7).
     fn is_mine<P: Policy>(&self, env: &Env<P>) -> bool {
         self.config.primary == Some(env.me())
             && (self.config.primary_boot == env.config.boot || P::has(Bug::BootIdIgnored))
@@ -403,7 +407,7 @@ impl Pg {
             && splitting::is_split_alike(env, self.id)
     }
 
-    /// P2.
+    /// Becomes a follower, and replies `Retry` to all waiting requests (P2).
     fn leave_role<P: Policy>(&mut self, env: &mut Env<P>) {
         if let Role::Active(primary) = std::mem::replace(&mut self.role, Role::Follower) {
             primary.refuse_all(self.id, env);
@@ -416,7 +420,7 @@ impl Pg {
         }
     }
 
-    /// A newer epoch was promised to another primary before the view told.
+    /// Adopts a newer configuration from another primary, which may arrive before the view that has it.
     fn yield_to<P: Policy>(&mut self, config: &PgConfig, env: &mut Env<P>) {
         if config.epoch > self.config.epoch {
             self.leave_role(env);
@@ -424,7 +428,7 @@ impl Pg {
         }
     }
 
-    /// A link to `osd` is ready: what was sent on an older one may be lost.
+    /// Resends requests on a new link to `osd`, because those on the previous link may be lost.
     pub(crate) fn on_link_ready<P: Policy>(&mut self, osd: OsdId, env: &mut Env<P>) {
         match &self.role {
             Role::Follower => self.ask_member_lease_again(osd, env),
@@ -458,7 +462,7 @@ impl Pg {
         self.leave_in_doubt(env);
     }
 
-    /// A change is durable.
+    /// Handles a store operation that has become durable.
     pub(crate) fn on_stored<P: Policy>(&mut self, pending: Pending, env: &mut Env<P>) {
         match pending {
             Pending::OwnPrepare { epoch, chunk, version } => {
@@ -509,7 +513,7 @@ impl Pg {
         }
     }
 
-    /// A read is done.
+    /// Handles a completed read of the local store.
     pub(crate) fn on_read<P: Policy>(
         &mut self,
         token: Token,
@@ -524,7 +528,7 @@ impl Pg {
         }
     }
 
-    /// It has the data of other members too, where that is needed.
+    /// Handles a read that includes any data it needed from other members.
     fn on_whole_read<P: Policy>(&mut self, token: Token, pending: Pending, outcome: ReadOutcome, env: &mut Env<P>) {
         let Some(outcome) = self.look_below(token, &pending, outcome, env) else { return };
         match pending {
@@ -561,7 +565,7 @@ pub(crate) fn promised<P: Policy>(env: &Env<P>, pg: PgId) -> Epoch {
     env.store.pg(pg).map_or(Epoch(0), |state| state.promised)
 }
 
-/// Whether each block of a payload has the CRC that was said of it.
+/// Whether each block of a payload matches its CRC.
 fn payload_matches(payload: &[u8], crcs: &[Crc]) -> bool {
     let block = ashlar_types::BLOCK_BYTES as usize;
     payload.len() == crcs.len() * block

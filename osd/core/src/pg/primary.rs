@@ -1,8 +1,10 @@
-//! The primary of an active epoch: what it has under way, who takes part, and what it looks after when its timer is due.
-//! A request comes in by `admission` (W3) and waits for its turn in `order` (W2). `commits` tells the members what is committed, `patience`
-//! gives up on those that don't answer, `adopted` goes on with the writes of earlier epochs.
+//! The primary of an active epoch: its requests in flight, their participants, and its periodic work.
 //!
-//! W1: a chunk's undecided writes form a chain; they commit in its order, each when all who take part have it durable (R1).
+//! A request enters through `admission` (W3) and waits for its turn in `order` (W2). `commits` notifies members of
+//! commits, `patience` handles unresponsive members, and `adopted` continues the writes of earlier epochs.
+//!
+//! W1: a chunk's undecided writes form a chain. They commit in chain order, each when it is durable at all participants
+//! (R1).
 
 mod admission;
 mod adopted;
@@ -36,29 +38,29 @@ use bytes::Bytes;
 use commits::Commits;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-/// How often an active primary with work under way looks after it.
+/// The timer interval of an active primary that has work in flight.
 const TICK: Duration = Duration::from_millis(100);
 
 #[derive(Debug)]
 pub(super) struct Primary {
     pub epoch: Epoch,
     pub chunks: FlatMap<ChunkId, ChunkOps>,
-    /// Every admitted request that changes something, with the connection to answer on (W3).
+    /// Every admitted write, with the connection to reply on (W3).
     pub ops: FlatMap<OpId, AnswerTo>,
     /// Boxed, so that the table that a burst leaves behind in each PG is small.
     pub reads: FlatMap<Token, Box<ReadOp>>,
-    /// Reads through more than one layer that are under way, of clients and for merges.
+    /// Multi-layer reads in flight, for clients and for read-modify-writes.
     pub stack_reads: BTreeMap<Token, StackRead>,
     /// Reads that wait for leases (R5).
     pub unleased: VecDeque<Queued>,
     pub unleased_since: Tick,
-    /// Zeroes that change nothing, whose answers wait for leases; their blocks are taken.
+    /// Zeroes that change nothing, and whose replies wait for leases. Their blocks are locked.
     pub idle_zeroes: Vec<Proposal>,
-    /// The same for writes that found something else than they expected.
+    /// Compare-and-writes that found a mismatch, and whose replies wait for leases. Their blocks are locked.
     pub unleased_differing: Vec<Queued>,
-    /// And for `reads` that have their data.
+    /// Entries of `reads` that have their data, and whose replies wait for leases.
     pub unleased_data: Vec<(Token, ReadOutcome)>,
-    /// Until when each member's lease runs, by this OSD's clock.
+    /// When each member's lease expires, by this OSD's clock.
     pub leases: BTreeMap<OsdId, Tick>,
     pub lease_asked: BTreeMap<OsdId, Tick>,
     pub joins: BTreeMap<OsdId, Join>,
@@ -71,7 +73,7 @@ pub(super) struct Primary {
     pub credit_used_at: Tick,
     /// Writes that wait for space credit, in order.
     pub uncredited: VecDeque<Proposal>,
-    /// Since when the first of them has waited.
+    /// When the first write of `uncredited` began to wait.
     pub uncredited_since: Tick,
     pub commits: Commits,
     pub joins_begun: u32,
@@ -79,28 +81,28 @@ pub(super) struct Primary {
     pub merges: Merges,
     pub destage: Destage,
     pub timer_at: Option<Tick>,
-    /// Chunks whose queues are to be looked at; a list, so that a long row of refused requests takes no stack.
+    /// Chunks whose queues must be checked. A work list avoids deep recursion when many requests in a row are refused.
     to_start: Vec<ChunkId>,
     is_starting: bool,
 }
 
-/// What is under way on one chunk.
+/// The requests in flight on one chunk.
 #[derive(Debug, Default)]
 pub(super) struct ChunkOps {
-    /// Prepared here and elsewhere, undecided, in the order of their chain.
+    /// Prepared but undecided writes, in version order.
     pub chain: VecDeque<InFlight>,
-    /// Writes that first read what they cover only partly, or wait for credit: their blocks are taken.
+    /// The block ranges locked by writes that are in a read-modify-write or wait for credit.
     pub begun: Vec<(OpId, BlockRange)>,
     pub merging: BTreeMap<OpId, super::write::Merging>,
     /// Requests that wait for an overlapping one.
     pub queue: VecDeque<Queued>,
     /// Joining members for which the chunk is being read: its committed state must not change meanwhile (R8).
     pub pinned: u32,
-    /// A scrub that has tried in vain to see all copies at one version holds new writes back for a moment.
+    /// New writes wait briefly, because a scrub has failed to read all replicas at the same version.
     pub is_held: bool,
     /// New writes wait until the chunk below is merged into this one.
     pub is_held_for_merge: bool,
-    /// Or until its destage is in the chain.
+    /// New writes wait until the chunk's destage is in the chain.
     pub is_held_for_destage: bool,
 }
 
@@ -117,7 +119,7 @@ impl ChunkOps {
             && !self.is_held_for_destage
     }
 
-    /// Nothing that could change the chunk is under way.
+    /// Whether nothing that could change the chunk is in flight.
     pub(super) fn is_quiet(&self) -> bool {
         self.has_no_writes() && self.pinned == 0 && !self.is_held
     }
@@ -131,7 +133,8 @@ impl ChunkOps {
         self.pinned > 0 || self.is_held || self.is_held_for_merge || self.is_held_for_destage
     }
 
-    /// A merge or a destage is in nobody's way who only reads (M2 in merge.rs, D1 in coded/destage.rs).
+    /// Whether a started write overlaps `range`. Merges and destages do not block reads (M2 in merge.rs, D1 in
+    /// coded/destage.rs).
     #[inline]
     fn is_busy(&self, range: BlockRange, is_write: bool) -> bool {
         self.chain
@@ -150,21 +153,21 @@ pub(super) struct InFlight {
     pub is_loaded: bool,
     pub waiting: MemberSet,
     pub since: Tick,
-    /// When somebody last said that it is durable.
+    /// When a participant last acknowledged the prepare.
     pub answered: Tick,
-    /// Of a write kept from an earlier epoch: how often its data could not be read, and when it is tried again.
+    /// For a write adopted from an earlier epoch: how often reading its data has failed, and when to retry.
     pub unread: Option<(u32, Tick)>,
-    /// Commits told up to this telling were sent before it: who answers it has heard of them.
+    /// The last round of commits sent before this write. A member that acknowledges the write has received them.
     pub telling: u64,
     /// `None` for a write kept from an earlier epoch.
     pub watch: Option<Stopwatch>,
     pub sent: Moment,
-    /// In an erasure-coded PG.
+    /// How the write is distributed over the members of an erasure-coded PG.
     pub spread: Option<Box<Spread>>,
 }
 
 impl InFlight {
-    /// What a member takes of it.
+    /// The record and the payload that a member stores.
     #[inline]
     pub(super) fn share_of(&self, member: OsdId) -> (WriteMeta, Bytes) {
         match &self.spread {
@@ -207,10 +210,10 @@ pub(super) struct Proposal {
     pub change: Change,
     pub payload: Bytes,
     pub below: Below,
-    /// Whether what it leaves unwritten is read from a base.
+    /// Whether unwritten blocks are read from a clone's parent.
     pub is_over: bool,
     pub watch: Stopwatch,
-    /// Of the rows that it covers whole, in an erasure-coded PG; `payload` is the rest then.
+    /// In an erasure-coded PG, the shards of the rows that the change covers completely. `payload` then has the rest.
     pub shards: Shards,
 }
 
@@ -222,7 +225,7 @@ impl Proposal {
     }
 }
 
-/// Who asked for a write.
+/// Where the reply to a write goes.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct AnswerTo {
     pub conn: ConnId,
@@ -238,7 +241,7 @@ impl AnswerTo {
 #[derive(Debug)]
 pub(super) struct ReadOp {
     pub queued: Queued,
-    /// Of a read through more than one layer: in which one each block was found, 0 for the top.
+    /// For a multi-layer read, the layer in which each block was found. The top layer is 0.
     pub depths: Vec<u16>,
 }
 
@@ -276,7 +279,8 @@ impl Primary {
         }
     }
 
-    /// Whether a write to some of these blocks is prepared and not decided. A merge or a destage changes nothing for a reader.
+    /// Whether a write to some of these blocks is prepared and not decided. A merge or a destage changes nothing for a
+    /// reader.
     pub(super) fn is_undecided(&self, chunk: ChunkId, range: BlockRange) -> bool {
         let changes = |w: &InFlight| !w.write.change.is_transparent() && w.write.change.range().overlaps(range);
         self.chunks.get(&chunk).is_some_and(|ops| ops.chain.iter().any(changes))
@@ -289,7 +293,7 @@ impl Primary {
             || !self.unleased_data.is_empty()
     }
 
-    /// P2: nobody is left without an answer; the clients ask the next primary.
+    /// Releases the role's resources and replies `Retry` to every request, so that clients go to the next primary (P2).
     pub(super) fn refuse_all<P: Policy>(self, pg: PgId, env: &mut Env<P>) {
         let held: usize = self.joins.values().map(Join::slots).sum();
         env.release_push_slots(held);
@@ -324,13 +328,13 @@ impl Pg {
         }
     }
 
-    /// In-sync members, this OSD among them.
+    /// Whether a member, which may be this OSD, is in sync or proposed for `in_sync`.
     #[inline]
     pub(super) fn is_awaited(&self, member: OsdId) -> bool {
         self.config.is_in_sync(member) || matches!(&self.role, Role::Active(p) if p.pending_add.contains(&member))
     }
 
-    /// Activation is done: goes on with what it kept, brings back members, passes barriers.
+    /// Starts serving after activation: adopts undecided writes, recovers members and applies barriers.
     pub(super) fn begin_primary<P: Policy>(&mut self, env: &mut Env<P>) {
         self.adopt_undecided(env);
         self.begin_destage(env);
@@ -346,7 +350,7 @@ impl Pg {
         }
     }
 
-    /// A member's link is ready again: what it has not answered is sent again.
+    /// Resends all outstanding requests to a member whose link is ready again.
     pub(super) fn resend_to<P: Policy>(&mut self, member: OsdId, env: &mut Env<P>) {
         let (pg, is_coded) = (self.id, self.scheme.is_some());
         let has_heard_first = self.hears_commits_first();
@@ -359,7 +363,8 @@ impl Pg {
         let unanswered = primary.chunks.values().flat_map(|ops| &ops.chain).filter(|w| w.waiting.contains(&member));
         let mut unanswered: Vec<&InFlight> = unanswered.collect();
         if is_coded {
-            // All members must log the writes in one order (torn.rs). A merge that is not logged here yet is the newest.
+            // All members must log the writes in one order (torn.rs). A merge that is not logged here yet is the
+            // newest.
             unanswered.sort_by_key(|w| env.store.arrival(pg, w.write.chunk, w.write.version).unwrap_or(u64::MAX));
         }
         for in_flight in unanswered {
@@ -404,7 +409,7 @@ impl Pg {
         self.keep_timer(env);
     }
 
-    /// Looks again soon while anything is under way; an idle primary sleeps.
+    /// Schedules the next tick if there is work in flight. An idle primary has no timer.
     pub(super) fn keep_timer<P: Policy>(&mut self, env: &mut Env<P>) {
         let (pg, now) = (self.id, env.now);
         if self.primary().is_none_or(|p| p.timer_at.is_some_and(|at| now < at)) {

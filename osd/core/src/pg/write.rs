@@ -1,5 +1,5 @@
-//! The path of a write through its primary: merge what covers blocks only partly, get credit (credit.rs), number it, prepare it everywhere,
-//! commit it, answer (R1, R9, R12).
+//! The path of a write through its primary: read-modify-write of partial blocks, space credit (credit.rs), a new
+//! version, a prepare at every participant, the commit and the reply (R1, R9, R12).
 
 use super::coded::{self, Shards};
 use super::compare;
@@ -22,20 +22,21 @@ use bytes::Bytes;
 use smallvec::SmallVec;
 use std::collections::BTreeSet;
 
-/// After how long the data of a write kept from an earlier epoch is read again that could not be read; twice as long after each attempt.
+/// The delay before a failed read of a write adopted from an earlier epoch is retried. It doubles with each attempt.
 const ADOPTED_AGAIN: Duration = Duration::from_millis(200);
 const ADOPTED_DOUBLINGS_MAX: u32 = 5;
 
-/// A write that waits for the old contents of its first or last block, or a fill that is to find nothing.
+/// A write that waits for the old contents of its first or last block, or a fill that waits for the check that its
+/// blocks are unwritten.
 #[derive(Debug)]
 pub(super) struct Merging {
     pub queued: Queued,
-    /// Reads of this attempt that have not ended; those of an earlier one are passed over.
+    /// The outstanding reads of this attempt. Completions from an earlier attempt are ignored.
     pub awaited: BTreeSet<Token>,
     pub old: Vec<(BlockIndex, Bytes)>,
 }
 
-/// The parts of a request's payload that fall into each block, with where they begin in it.
+/// Splits a request's payload at block boundaries. Each fragment comes with its offset in its block.
 fn fragments(request: &IoRequest) -> impl Iterator<Item = (u32, &[u8])> {
     let mut at = request.offset;
     let end = request.offset + request.len;
@@ -51,7 +52,7 @@ fn fragments(request: &IoRequest) -> impl Iterator<Item = (u32, &[u8])> {
     })
 }
 
-/// Whether every fragment of a write has its CRC. The lengths have been checked.
+/// Whether every fragment of a write matches its CRC. The caller must have checked the lengths.
 pub(super) fn fragments_match(request: &IoRequest) -> bool {
     if request.kind == IoKind::CompareAndWrite {
         return compare::halves_match(request);
@@ -61,7 +62,8 @@ pub(super) fn fragments_match(request: &IoRequest) -> bool {
     all && crcs.next().is_none()
 }
 
-/// The blocks at the ends of its range of which a write needs the old data: those that it covers only partly, and the one of a compare-and-write.
+/// The blocks whose old data a write needs: a first or last block that it covers only partly, and the block of a
+/// compare-and-write.
 #[inline]
 pub(super) fn edges(request: &IoRequest, range: BlockRange) -> impl Iterator<Item = BlockIndex> + use<> {
     let needs_first = !request.offset.is_multiple_of(BLOCK_BYTES) || request.kind == IoKind::CompareAndWrite;
@@ -71,7 +73,7 @@ pub(super) fn edges(request: &IoRequest, range: BlockRange) -> impl Iterator<Ite
 }
 
 impl Pg {
-    /// The request's blocks are taken (`ChunkOps::begun`).
+    /// Starts a write whose blocks are locked (`ChunkOps::begun`).
     pub(super) fn begin_write<P: Policy>(&mut self, mut queued: Queued, env: &mut Env<P>) {
         if !self.has_min_size::<P>(false) {
             self.end_begun(queued.request.chunk, queued.request.op, env);
@@ -95,13 +97,13 @@ impl Pg {
         self.read_first(queued, ReadKind::Data, env);
     }
 
-    /// R12.
+    /// Whether enough members are in sync to admit or acknowledge a write (R12).
     pub(super) fn has_min_size<P: Policy>(&self, at_answer: bool) -> bool {
         self.config.in_sync.len() >= usize::from(self.config.min_size)
             || (at_answer && P::has(Bug::MinSizeAtAdmissionOnly))
     }
 
-    /// What has to be known before the write: the data of the blocks that it covers only partly, or whether what it fills is unwritten.
+    /// Starts the reads that must precede a write: the data of its partial blocks, or the block states for a fill.
     fn read_first<P: Policy>(&mut self, queued: Queued, kind: ReadKind, env: &mut Env<P>) {
         let ranges: Vec<BlockRange> = match kind {
             ReadKind::Data => {
@@ -140,7 +142,7 @@ impl Pg {
             return;
         }
         if !outcome.bad.is_empty() {
-            // Repaired from another member, then the edges are read again.
+            // The block is repaired from another member, and then the write starts again.
             let Some(merging) = ops.merging.remove(&op) else { return };
             let queued = merging.queued;
             self.repair_for(super::repair::Waiting::Merge(queued), &outcome, env);
@@ -176,7 +178,7 @@ impl Pg {
         self.propose(proposal, env);
     }
 
-    /// What a fill would be written over, if it is.
+    /// Proposes a fill if all of its blocks are unwritten, and refuses it otherwise.
     fn on_fill_read<P: Policy>(&mut self, chunk: ChunkId, op: OpId, outcome: &ReadOutcome, env: &mut Env<P>) {
         let Some(ops) = self.primary().and_then(|primary| primary.chunks.get_mut(&chunk)) else { return };
         let Some(Merging { queued, .. }) = ops.merging.remove(&op) else { return };
@@ -189,18 +191,19 @@ impl Pg {
         self.propose(Proposal::new(queued, change, payload), env);
     }
 
-    /// Old contents or space could not be had: nothing was done.
+    /// Fails a write before it has changed anything, for example for lack of old contents or of space.
     pub(super) fn fail_write<P: Policy>(&mut self, chunk: ChunkId, op: OpId, status: IoStatus, env: &mut Env<P>) {
         self.finish_begun(chunk, op, status, env);
     }
 
-    /// Answers a begun request that leaves no record.
+    /// Replies to a started request that leaves no log record.
     pub(super) fn finish_begun<P: Policy>(&mut self, chunk: ChunkId, op: OpId, status: IoStatus, env: &mut Env<P>) {
         self.end_begun(chunk, op, env);
         self.answer(op, status, env);
     }
 
-    /// Gives a begun request's blocks free for others. Does nothing for one that is in the chain already.
+    /// Unlocks a started request's blocks, and starts queued requests. A write that is already in the chain is
+    /// unaffected.
     pub(super) fn end_begun<P: Policy>(&mut self, chunk: ChunkId, op: OpId, env: &mut Env<P>) {
         let Some(primary) = self.primary() else { return };
         if let Some(ops) = primary.chunks.get_mut(&chunk) {
@@ -217,7 +220,8 @@ impl Pg {
         }
     }
 
-    /// Everybody who must have the write: in sync, about to be, or joining with this chunk already pushed (R1).
+    /// The members that must store a write to this chunk (R1): those in sync, those proposed for `in_sync`, and joining
+    /// members to which the chunk has been pushed.
     pub(super) fn participants<P: Policy>(&self, chunk: ChunkId) -> MemberSet {
         let mut everyone = MemberSet::of(&self.config.in_sync);
         if let Role::Active(primary) = &self.role
@@ -229,7 +233,7 @@ impl Pg {
         everyone
     }
 
-    /// A whole-block change whose blocks are taken.
+    /// Replicates a whole-block change, or queues it until it has space credit. Its blocks must be locked.
     pub(super) fn propose<P: Policy>(&mut self, mut proposal: Proposal, env: &mut Env<P>) {
         if self.is_fenced_off(&proposal, env) {
             return;
@@ -237,7 +241,8 @@ impl Pg {
         if let Change::Zero { range } = &mut proposal.change
             && !proposal.is_over
         {
-            // What was never written, in no layer, needs no record that it is absent: whoever discards a whole new volume would fill the index with them.
+            // Blocks that no layer has ever written need no record of their absence. Otherwise, discarding a whole new
+            // volume would fill the index with such records.
             match self.touched(proposal.request.chunk, &proposal.below, *range, env) {
                 Some(touched) => *range = touched,
                 None => return self.answer_idle_zero(proposal, env),
@@ -266,27 +271,29 @@ impl Pg {
         }
     }
 
-    /// The space credit that a change needs at each participant, who all reckon the same: the blocks of a write and the index pages that it
-    /// makes due; of a zero the pages that nobody had, for the others replace one when the checkpoint ends, within the reserve.
+    /// The space credit that a change needs. Every participant computes the same amount.
+    ///
+    /// A write pays for its blocks and for the index pages that it dirties. A zero pays only for new pages: the others
+    /// replace an old page when the checkpoint ends, and the reserve covers them until then.
     pub(super) fn cost_of<P: Policy>(&self, chunk: ChunkId, change: &Change, env: &Env<P>) -> u64 {
         match change {
             Change::Write { range, .. } => u64::from(range.count()) + Store::<P>::pages_of(*range),
             Change::Zero { range } => env.store.untouched_quarters(self.id, chunk, *range),
-            // The store itself sees to it that its pages have room.
+            // The store itself makes sure that a merge's pages have room.
             Change::Merge { .. } => 0,
             Change::Coded(coded) => coded::cost_of::<P>(coded),
         }
     }
 
-    /// A floor may have been raised while this write merged or waited for credit. Looked at before it takes credit, which only
-    /// what is prepared uses up.
+    /// Fails the write and returns true if a floor raised during its read-modify-write or its wait for credit refuses
+    /// it. This must come before taking credit, because only a prepare consumes what was taken.
     pub(super) fn is_fenced_off<P: Policy>(&mut self, proposal: &Proposal, env: &mut Env<P>) -> bool {
         let Err(status) = self.judge_floors(&proposal.request, env) else { return false };
         self.fail_write(proposal.request.chunk, proposal.request.op, status, env);
         true
     }
 
-    /// Numbers the write and has it prepared, here and at everybody else at once.
+    /// Assigns the write's version, and prepares it at all participants in parallel.
     pub(super) fn replicate<P: Policy>(&mut self, proposal: Proposal, env: &mut Env<P>) {
         let (pg, now) = (self.id, env.now);
         let Proposal { request, mut change, payload, mut watch, shards, .. } = proposal;
@@ -314,7 +321,8 @@ impl Pg {
         self.prepare_everywhere(write, payload, shards, Some(watch), env);
     }
 
-    /// The write is the next of its chunk, and its credit is taken.
+    /// Sends the prepares and submits the local one. The write must be the next of its chunk, and have taken its
+    /// credit.
     pub(super) fn prepare_everywhere<P: Policy>(
         &mut self,
         write: WriteMeta,
@@ -371,7 +379,7 @@ impl Pg {
         outcome: Outcome,
         env: &mut Env<P>,
     ) {
-        // Of two, the other member has the network against it.
+        // Slow-member detection needs three members: with two, the remote one always looks slower than the local one.
         let has_peers = self.config.in_sync.len() > 2;
         let Some(primary) = self.primary().filter(|p| p.epoch == epoch) else { return };
         if outcome != Outcome::Ok {
@@ -394,11 +402,11 @@ impl Pg {
         }
     }
 
-    /// R9: a member that cannot take the next write of a chunk has lost its place; it is brought back by a join.
+    /// R9: a member that cannot accept the next write of a chunk is out of sync, and must be recovered by a join.
     fn on_prepare_refused<P: Policy>(&mut self, from: OsdId, chunk: ChunkId, outcome: Outcome, env: &mut Env<P>) {
         let (pg, epoch) = (self.id, self.config.epoch);
         match outcome {
-            // Another primary has taken over, or the member has not heard of this epoch: the view will tell.
+            // Another primary has taken over, or the member does not know this epoch yet. A new view resolves both.
             Outcome::Ok | Outcome::WrongEpoch { .. } | Outcome::NotYet | Outcome::Missing => {}
             Outcome::BadChecksum => {
                 env.warn(format!("{pg}: data sent to {from} was damaged in transit; reconnecting"));
@@ -425,7 +433,8 @@ impl Pg {
         }
     }
 
-    /// W1, R1, R12: commits the front of the chain as far as everybody has it, and answers.
+    /// Commits and acknowledges the writes at the front of the chain that are durable at all participants (W1 in
+    /// primary.rs, R1, R12).
     pub(super) fn try_commit<P: Policy>(&mut self, chunk: ChunkId, env: &mut Env<P>) {
         if !self.has_min_size::<P>(true) {
             return;
@@ -477,7 +486,7 @@ impl Pg {
         let Some(ops) = primary.chunks.get_mut(&chunk) else { return };
         let Some(write) = ops.chain.iter_mut().find(|w| w.write.version == version) else { return };
         if !outcome.bad.is_empty() {
-            // It may have been acknowledged, so it is not given up. A disk's error may pass.
+            // The write may have been acknowledged, so it must not be dropped. The disk error may be transient.
             let tries = write.unread.map_or(0, |(tries, _)| tries);
             let span = ADOPTED_AGAIN.as_micros() << tries.min(ADOPTED_DOUBLINGS_MAX);
             write.unread = Some((tries + 1, env.now + Duration::from_micros(span)));

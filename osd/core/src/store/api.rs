@@ -1,4 +1,4 @@
-//! What the replication core asks of the store and hears from it. Plain data; the store itself is beside this file.
+//! The operations and events between the replication core and the store, as plain data. The store is in mod.rs.
 
 use crate::DiskError;
 use ashlar_types::history::Position;
@@ -26,39 +26,45 @@ pub struct StoreConfig {
     pub log_bytes: u64,
     /// Bytes of index pages kept in memory.
     pub index_cache_bytes: u64,
-    /// Whether the disk may lose writes that were not flushed. Without, no flush is sent.
+    /// Whether the disk may lose writes that were not flushed. If not, no flush is sent.
     pub volatile_cache: bool,
-    /// Whether few writes are better made durable each by itself than by a flush after them (docs/decisions/010-store-log.md).
+    /// Whether a few writes are cheaper with FUA than with a flush after them (docs/decisions/010-store-log.md).
     pub write_through: bool,
     /// Whether the disk seeks.
     pub is_rotational: bool,
 }
 
-/// An operation that changes state. Its effect on what the store's queries answer is immediate and in the order of submission;
-/// [`StoreEvent::Stored`] comes when it is durable, in the order of submission within one PG.
+/// An operation that changes state. The store's queries see its effect immediately, in submission order.
+/// [`StoreEvent::Stored`] follows when it is durable, in submission order within one PG.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum StoreOp {
-    /// Logs a write as prepared: its data goes to fresh blocks, its record to the log. `write.prev` is the chunk's newest version (asserted, R9).
-    /// A merge may have to read index pages first: it takes effect when they are here, its `Stored` may come after those of later operations, and
-    /// it may be refused ([`StoreEvent::MergeRefused`]). Whatever changes the chunk below takes a prepared merge back.
+    /// Logs a write as prepared: its data goes to fresh blocks, and its record to the log. `write.prev` must be the
+    /// chunk's newest version (asserted, R9).
+    ///
+    /// A merge may have to read index pages first, and takes effect only then. Its `Stored` may follow those of later
+    /// operations, and it may be refused ([`StoreEvent::MergeRefused`]). Any change to the lower chunk rolls a prepared
+    /// merge back.
     Prepare { pg: PgId, write: WriteMeta, payload: Bytes },
-    /// Decides prepared writes: all up to `.1` of each chunk of `commit` become what reads see; all beyond `.1` of each chunk of `rollback` are
-    /// undone, and recorded in [`PgState::rolled_back`] together with the versions in `rolled_back` (which this store may never have had).
+    /// Decides prepared writes. For each chunk in `commit`, the writes up to the given version become visible. For each
+    /// chunk in `rollback`, the writes after the given version are undone. They are recorded in
+    /// [`PgState::rolled_back`], together with the versions in `rolled_back`, which this store may never have had.
     Resolve {
         pg: PgId,
         commit: Vec<(ChunkId, Version)>,
         rollback: Vec<(ChunkId, Version)>,
         rolled_back: Vec<(ChunkId, Version)>,
     },
-    /// R3. Never downward (asserted). The same epoch again is a barrier: it ends when all before it in this PG is durable.
+    /// Stores a promise (R3). The epoch must not decrease (asserted). Repeating an epoch acts as a barrier: it
+    /// completes when all earlier operations of this PG are durable.
     Promise { pg: PgId, epoch: Epoch },
-    /// Refuses more: raises floors, drops the retry ids of sessions below them or of volumes that are gone, and drops every chunk of the
-    /// retired layers in this PG.
+    /// Raises floors, drops the retry ids of fenced sessions and deleted volumes, and drops this PG's chunks of retired
+    /// layers.
     RaiseFloor { pg: PgId, fences: Fences },
-    /// R8, the start of a join: takes over `meta` (its fences as `RaiseFloor` does), rolls back every prepared write of the PG, and
-    /// drops each chunk whose committed version is among `meta.rolled_back`, so that it is missing.
+    /// R8, the start of a join: takes over `meta` (its fences as `RaiseFloor` does), rolls back every prepared write of
+    /// the PG, and drops each chunk whose committed version is among `meta.rolled_back`, so that it is missing.
     Join { pg: PgId, meta: JoinMeta },
-    /// R8: applies pushed blocks as one record; the chunk is at `from` with nothing prepared (asserted) and then committed at `to`.
+    /// R8: applies pushed blocks as one record; the chunk is at `from` with nothing prepared (asserted) and then
+    /// committed at `to`.
     Push {
         pg: PgId,
         chunk: ChunkId,
@@ -71,16 +77,20 @@ pub enum StoreOp {
     },
     /// Drops a chunk that the PG's primary does not have.
     DropChunk { pg: PgId, chunk: ChunkId },
-    /// Gives a committed block whose medium failed a good copy, if it still has this stamp and CRC (or if its state was lost with its
-    /// index page, see [`ReadOutcome::bad`]; or if it is a shard of this stamp whose CRC nobody knew); at a fresh place. May have to read first: its `Stored` may come after those of later operations.
+    /// Writes a good copy of a damaged, committed block to a new location. This happens only if the block still has
+    /// this stamp and CRC, if its state was lost with its index page (see [`ReadOutcome::bad`]), or if it is a shard
+    /// with this stamp and an unknown CRC.
+    ///
+    /// A repair may have to read first, so its `Stored` may follow those of later operations.
     Repair { pg: PgId, chunk: ChunkId, block: BlockIndex, stamp: Version, crc: Crc, payload: Bytes },
-    /// R11: all members are in sync: the list of rolled-back versions has served.
+    /// R11: clears the list of rolled-back versions, once all members are in sync.
     ForgetRolledBack { pg: PgId },
-    /// These chunks, in order, go to the child with their prepared writes and retry ids. The child, of which this store knows nothing yet
-    /// (asserted), gets the rest of the parent's [`PgState`] too. Both promise the split's epoch, which is higher than any before (asserted).
+    /// Moves these chunks, which are sorted, to the child PG with their prepared writes and retry ids. The child must
+    /// be new to this store (asserted), and also gets the rest of the parent's [`PgState`]. Both promise the split's
+    /// epoch, which must exceed all earlier ones (asserted).
     Split { split: Split, chunks: Vec<ChunkId> },
-    /// Every PG of this store has been joined anew, or was told apart otherwise, since damage was found. Until then each mount
-    /// reports [`MountReport::damaged`] again, so a crash in between does not turn "cannot tell" into a veto (R4).
+    /// Clears the damage flag, once every PG of this store has rejoined or was otherwise cleared of doubt. Until then
+    /// each mount reports [`MountReport::damaged`] again, so that a crash does not turn "unknown" into a veto (R4).
     ForgetDamage,
     /// R14: records a view. The log keeps its order, so nothing that follows from the view is durable without this.
     Seen(Position),
@@ -90,14 +100,14 @@ pub enum StoreOp {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ReadKind {
-    /// The data too.
+    /// Stamps, CRCs and data.
     Data,
     /// Stamps and CRCs only.
     States,
-    /// Data read and verified, not handed over (scrub).
+    /// Reads and verifies the data without returning it, for scrubs.
     Verify,
-    /// The data of one prepared, undecided write, whose own range is asked for: a primary sends it on to a joining member (R12).
-    /// All of it is `bad` if that version is not prepared (any more).
+    /// The data of one prepared, undecided write, which a primary forwards to a joining member (R12). The range must be
+    /// the write's own. All blocks are `bad` if that version is not prepared, or no longer is.
     Prepared(Version),
 }
 
@@ -121,16 +131,17 @@ pub enum StoreEvent {
 pub enum MergeRefusal {
     /// One of the two chunks is not at the version that was named.
     Mismatch,
-    /// What an index page said of them is lost.
+    /// An index page of one of the chunks is lost.
     Lost,
-    /// A promise of a higher epoch, or a join, came before its pages.
+    /// A promise of a higher epoch, or a join, arrived before the index pages were read.
     Cancelled,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Default)]
 pub struct MountReport {
-    /// Something that was durable is damaged: the log ends before what was known to be flushed, so this OSD cannot tell what it had
-    /// beyond (R4), or an index page is lost. What lies before is good. Said again at each mount until [`StoreOp::ForgetDamage`].
+    /// Durable state is damaged: an index page is lost, or the log ends before a point known to be flushed, so that
+    /// this OSD cannot report its later writes (R4). The log before that end is intact. Every mount reports this until
+    /// [`StoreOp::ForgetDamage`].
     pub damaged: bool,
     /// Records replayed since the checkpoint.
     pub records: u64,
@@ -140,7 +151,7 @@ pub struct MountReport {
     pub suspect: u64,
     /// The whole index was read, because the disk had no usable space map.
     pub has_scanned_index: bool,
-    /// For the log and for people.
+    /// Messages for the daemon's log and the operator.
     pub findings: Vec<String>,
 }
 
@@ -152,17 +163,21 @@ pub struct ReadOutcome {
     pub committed: Version,
     /// One per block of the range.
     pub states: Vec<BlockState>,
-    /// `ReadKind::Data`: one per block of the range: its 4096 bytes if present and good, else empty. Slices of what was read, not copies.
+    /// For `ReadKind::Data`, one entry per block of the range: its 4096 bytes if it is present and good, and empty
+    /// otherwise. The entries are slices of the read buffers, not copies.
     pub data: Vec<Bytes>,
-    /// The longest run of several blocks that was read in one piece, unchecked. `data` may be all of it, and need not be put together then.
+    /// The longest multi-block run that was read in one piece, unverified. If `data` covers exactly this run, the
+    /// caller need not concatenate it.
     pub run: Bytes,
-    /// Present blocks whose medium or CRC failed, in order (`Data`, `Verify`). With every kind also blocks whose state was lost with a damaged
-    /// index page: their entry in `states` is `BlockState::default()` and says nothing. A `Repair` or a write makes such a block good
-    /// again; a `Join` drops its chunk, so that it is pushed whole.
+    /// The damaged blocks, in order. `Data` and `Verify` list present blocks with a media or CRC error. Every kind
+    /// lists blocks whose state was lost with an index page; their entry in `states` is a meaningless
+    /// `BlockState::default()`. A `Repair` or a write restores such a block. A `Join` drops its chunk, so that the
+    /// chunk is pushed in full.
     pub bad: Vec<BlockIndex>,
     /// Erasure-coded: the blocks that have a checksum in `states` and whose data is not here, in order.
     pub remote: Vec<ashlar_wire::Entry>,
-    /// Of [`Store::read_runs`](super::Store::read_runs): what was asked for. The blocks between look as if never written. Else empty.
+    /// The runs passed to [`Store::read_runs`](super::Store::read_runs), between which blocks appear unwritten. Empty
+    /// for other reads.
     pub runs: Box<[BlockRange]>,
 }
 
@@ -172,7 +187,7 @@ impl ReadOutcome {
         ReadOutcome { chunk, range, committed: Version::NONE, states, data, run, bad, remote, runs }
     }
 
-    /// The parts of the range that were read, rising.
+    /// The parts of the range that were read, in ascending order.
     pub fn asked(&self) -> &[BlockRange] {
         if self.runs.is_empty() { std::slice::from_ref(&self.range) } else { &self.runs }
     }
@@ -182,7 +197,7 @@ impl ReadOutcome {
         self.states[usize::from(block.0 - self.range.first().0)]
     }
 
-    /// Each block of the range with its stamp and what it is here; `Content::Zero` also where it was never written.
+    /// Each block of the range with its stamp and local content. Unwritten blocks are `Content::Zero` too.
     pub fn contents(&self) -> impl Iterator<Item = (BlockIndex, Version, Content)> {
         let mut remote = self.remote.iter().peekable();
         self.range.iter().zip(&self.states).map(move |(block, state)| {
@@ -218,8 +233,8 @@ pub struct PgState {
     pub sessions: BTreeMap<SessionId, SessionState>,
 }
 
-/// The retry ids of one session in one PG (R10). An id is here from its prepare until the session says it has the answer
-/// (`lowest_unanswered`), or the write is rolled back, or the session is fenced.
+/// The retry ids of one session in one PG (R10). An id is kept from its prepare until the session confirms the reply
+/// (`lowest_unanswered`), the write is rolled back, or the session is fenced.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SessionState {
     pub volume: VolumeId,
@@ -229,13 +244,14 @@ pub struct SessionState {
     pub writes: BTreeMap<OpNumber, (ChunkId, Version)>,
 }
 
-/// In blocks of 4096 bytes.
+/// The disk's capacity and free space, in blocks of 4096 bytes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Default)]
 pub struct Space {
     pub total: u64,
     /// Holding data, index or log.
     pub used: u64,
-    /// What new writes may take now: free, less the reserve that keeps deletes, recovery and checkpoints working on a full disk.
+    /// What new writes may take now: free, less the reserve that keeps deletes, recovery and checkpoints working on a
+    /// full disk.
     pub free: u64,
     /// What recovery may take: `free` and half of the reserve.
     pub recovery: u64,
@@ -244,7 +260,7 @@ pub struct Space {
 }
 
 impl Space {
-    /// What volumes may take now that have nothing reserved.
+    /// The blocks now available to volumes without a reservation.
     pub fn open(&self) -> u64 {
         self.free.saturating_sub(self.unfilled)
     }
@@ -257,7 +273,7 @@ pub struct Accounting {
     pub fixed: u64,
     /// Index, directory and checkpoint.
     pub index: u64,
-    /// Data of layers; of a block that was overwritten or dropped, until a checkpoint, the old one too.
+    /// The data of layers. Overwritten and dropped blocks count until the next checkpoint.
     pub data: u64,
     /// The rest: undecided writes, and what is about to be free.
     pub garbage: u64,

@@ -65,7 +65,7 @@ impl Batch {
         }
     }
 
-    /// The token of an operation that needed no record; it is answered with those before it.
+    /// Adds the token of an operation that needed no record. It completes with the operations before it.
     pub(super) fn answer(&mut self, token: Token) {
         self.tokens.push(token);
         self.is_awaited = true;

@@ -76,7 +76,8 @@ impl Purpose {
 pub(crate) struct DiskProgress {
     pub started: u64,
     pub completed: u64,
-    /// The number of the oldest operation in flight, or `started`. Discards do not count: some drives take seconds for one.
+    /// The number of the oldest operation in flight, or `started`. Discards do not count: some drives take seconds for
+    /// one.
     pub oldest: u64,
 }
 
@@ -187,7 +188,7 @@ impl Device {
         }
     }
 
-    /// What a finished operation was for, and the error it would be; `None` for a number that is not under way.
+    /// Completes an operation. Returns its purpose and a constructor for its error, or `None` if it is not in flight.
     #[inline]
     pub(super) fn finish(&mut self, io: IoId) -> Option<(Purpose, impl FnOnce(DiskError) -> StoreError + use<>)> {
         let UnderWay { purpose, class, name, at, len } = self.under_way.remove(&io)?;

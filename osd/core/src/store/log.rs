@@ -1,9 +1,14 @@
-//! Log: the only thing that decides what happened. A ring of checksummed batches; all records submitted since the last batch form the next.
-//! L1: a batch's seq is its predecessor's plus one. L2: `durable <= written < next seq`. L3: a batch is never written over one that
-//! the last durable checkpoint does not contain. L4: `Stored` is told in order, when the batch and its data are durable.
-//! A batch may go out while an earlier flush is under way; one flush at a time; what was written when it starts rides on it.
-//! L5: a batch that is written through is sent only when all before it are durable or written through: it is durable when they are.
-//! Bytes: format/log_batch.rs. Called by `store::Store`.
+//! The log, which alone decides what has happened. It is a ring of checksummed batches, each with all records submitted
+//! since the previous one. `store::Store` calls this module, and format/log_batch.rs has the encoding.
+//!
+//! - L1: a batch's seq is its predecessor's plus one.
+//! - L2: `durable <= written < next_seq`.
+//! - L3: a batch never overwrites one that the last durable checkpoint does not contain.
+//! - L4: `Stored` is reported in order, when the batch and its data are durable.
+//! - L5: a batch is written through only if all earlier ones are durable or written through, so it is durable when they
+//!   are.
+//!
+//! One flush runs at a time, and covers everything written when it starts. A batch may be sent during a flush.
 
 use super::allocator::Near;
 use super::api::Token;
@@ -18,32 +23,32 @@ use ashlar_types::Crc;
 use bytes::Bytes;
 use std::collections::VecDeque;
 
-/// Batches that may be under way: few, so that records gather while the disk is busy.
+/// The limit is low, so that records accumulate into larger batches while the disk is busy.
 const BATCHES_IN_FLIGHT_MAX: usize = 4;
 /// A batch takes no further record when it has this many bytes (less in a small ring).
 const BATCH_BYTES: usize = 128 << 10;
-/// A batch of few writes is written through, if the disk is better at that: with more of them one flush is cheaper.
+/// A batch of at most this many writes is written through, if that suits the disk. With more, one flush is cheaper.
 const THROUGH_WRITES_MAX: usize = 3;
 /// Durable batches that are kept for reuse.
 const SPARE_MAX: usize = 2 * BATCHES_IN_FLIGHT_MAX;
-/// Batches over which it is reckoned how many blocks go out together.
+/// The window of the moving average of data blocks per batch, in batches.
 const BLOCKS_MEAN_OF: u64 = 16;
-/// Up to this mean each write goes out by itself.
+/// Up to this average, each write is assumed to have a batch of its own.
 const BLOCKS_ALONE_MAX: u64 = 2;
 
 /// Which batches are sent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Sending {
-    /// Those that somebody waits for, while not too many are under way.
+    /// The batches that an operation waits for, up to the limit on batches in flight.
     Ready {
-        /// Whether the disk takes writes that are durable by themselves.
+        /// Whether the disk accepts write-through (FUA) writes.
         through: bool,
     },
     /// All, for a checkpoint.
     All,
 }
 
-/// A batch under way or not yet durable.
+/// A batch that was sent to the disk and is not durable yet.
 #[derive(Debug)]
 struct Sent {
     seq: u64,
@@ -65,7 +70,7 @@ pub(super) struct Log {
     next_seq: u64,
     /// Logical position of the next batch.
     head: u64,
-    /// Of the first batch that the last durable checkpoint does not contain.
+    /// Logical position of the first batch that the last durable checkpoint does not contain.
     tail: u64,
     previous: Crc,
     /// All batches up to here are written, with their data.
@@ -73,11 +78,11 @@ pub(super) struct Log {
     /// All batches up to here are on stable storage, with their data.
     durable: u64,
     batch_bytes: usize,
-    /// Blocks of data of the last batches, times [`BLOCKS_MEAN_OF`].
+    /// The moving average of data blocks per batch, times [`BLOCKS_MEAN_OF`].
     blocks_mean: u64,
 }
 
-/// Where the log goes on.
+/// The point at which the log continues.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct LogPoint {
     pub position: u64,
@@ -122,7 +127,7 @@ impl Log {
         self.open.back_mut().expect("a record was encoded into it")
     }
 
-    /// Data that goes out with the record that was just encoded.
+    /// Adds the data of the record just encoded to its batch.
     pub(super) fn add_data(&mut self, runs: &[Run], payload: Bytes) {
         self.current().data.add(runs, payload);
     }
@@ -144,7 +149,7 @@ impl Log {
         self.open.is_empty() && self.sent.is_empty()
     }
 
-    /// Where the data of the next write had best be, by how many went out together lately.
+    /// The allocation hint for the next write's data, based on the size of recent batches.
     pub(super) fn near(&self) -> Near {
         if self.blocks_mean <= BLOCKS_ALONE_MAX * BLOCKS_MEAN_OF { Near::Anything } else { Near::Last }
     }
@@ -170,17 +175,17 @@ impl Log {
         LogPoint { position: self.head, seq: self.next_seq, previous: self.previous }
     }
 
-    /// Whoever's records wait for company: they leave now.
+    /// Marks all open batches for sending, even those that no operation waits for.
     pub(super) fn settle(&mut self) {
         self.open.iter_mut().for_each(|batch| batch.is_awaited = true);
     }
 
-    /// The batches that were not sent, for a checkpoint that makes their records needless.
+    /// Takes the unsent batches, for a checkpoint that supersedes their records.
     pub(super) fn take_open(&mut self) -> Vec<Batch> {
         self.open.drain(..).map(|batch| *batch).collect()
     }
 
-    /// The next open batch has no place in the ring before a checkpoint has freed some.
+    /// Whether the next open batch must wait for a checkpoint to free space in the ring.
     #[inline]
     pub(super) fn is_blocked(&self) -> bool {
         self.open.front().is_some_and(|b| !self.fits(b))
@@ -259,7 +264,7 @@ impl Log {
         assert!(self.written < self.next_seq, "L2");
     }
 
-    /// All batches up to here are on stable storage without a flush (L5).
+    /// The last batch up to which the log is on stable storage without a further flush (L5).
     pub(super) fn durable_by_itself(&self) -> u64 {
         let through = self.sent.iter().take_while(|s| s.through && s.seq <= self.written).last();
         through.map_or(self.durable, |s| s.seq)
@@ -284,7 +289,7 @@ impl Log {
         open.chain(self.sent.iter().map(|sent| &sent.batch.released)).map(blocks_to_wipe).sum()
     }
 
-    /// Plant `AckBeforeFlush`: the tokens of what is written, durable or not.
+    /// For the planted bug `AckBeforeFlush`: takes the tokens of all written batches, durable or not.
     pub(super) fn take_written_tokens(&mut self) -> Vec<Token> {
         let written = self.written;
         self.sent
@@ -294,7 +299,7 @@ impl Log {
             .collect()
     }
 
-    /// A durable checkpoint contains everything before this position.
+    /// Frees the ring up to `position`. A durable checkpoint must contain everything before it.
     pub(super) fn trim(&mut self, position: u64) {
         assert!(self.tail <= position && position <= self.head, "L3");
         self.tail = position;
@@ -307,10 +312,10 @@ impl Log {
     }
 }
 
-/// The flush that is under way.
+/// The flush in flight.
 #[derive(Debug)]
 pub(super) struct FlushUnderWay {
-    /// Batches that it covers.
+    /// The last batch that the flush covers.
     pub upto: u64,
     /// Whether it covers the writes of a checkpoint's step.
     pub for_checkpoint: bool,

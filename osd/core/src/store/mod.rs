@@ -1,11 +1,15 @@
-//! The store of one disk (docs/internals/replication.md#store): log, index, blocks, as a state machine without I/O.
-//! O1: `Stored` is told only when the operation's records and data are on stable storage. O2: what reads see is committed.
-//! O3: after a failed write or flush nothing more is done. The letters L, S, K, P, D, A, C stand in the files of the parts.
-//! Called by the replication core (`pg`), which also hands the disk's completions in.
+//! The store of one disk (docs/internals/replication.md#store): log, index and blocks, as a state machine without I/O.
+//! The replication core (`pg`) calls it, and passes in the disk's completions.
 //!
-//! A write's way: [`Store::submit`] takes blocks (`space`), encodes the record into the open batch (`log`) and applies it (`state`);
-//! [`Store::poll`] sends the batch with its data; [`Store::on_disk`] hears that both are written, then that a flush covers them, and
-//! tells [`StoreEvent::Stored`].
+//! - O1: `Stored` is reported only when the operation's records and data are on stable storage.
+//! - O2: reads see only committed state.
+//! - O3: after a failed write or flush, the store does nothing more.
+//!
+//! The submodules define the invariants with the letters L, S, K, P, D, A and C.
+//!
+//! For a write, [`Store::submit`] allocates blocks (`space`), encodes the record into the open batch (`log`) and
+//! applies it (`state`). [`Store::poll`] sends the batch and its data to the disk. [`Store::on_disk`] handles the
+//! completion of both, then that of a flush that covers them, and reports [`StoreEvent::Stored`].
 
 pub mod api;
 pub mod fsck;
@@ -89,7 +93,7 @@ use wiped_layers::WipedLayers;
 
 /// The smallest log: room for one record of the largest write several times.
 pub const LOG_BYTES_MIN: u64 = 256 << 10;
-/// The smallest disk beside its log, in blocks.
+/// The minimum size of a disk without its log, in blocks.
 const DATA_BLOCKS_MIN: u64 = 512;
 
 #[derive(Debug)]
@@ -100,7 +104,7 @@ enum Phase {
     Failed,
 }
 
-/// See the head of this file.
+/// Stores the chunks and PG state of one disk. It emits disk operations, and reports results as [`StoreEvent`]s.
 #[derive(Debug)]
 pub struct Store<P = Honest> {
     config: StoreConfig,
@@ -115,7 +119,8 @@ pub struct Store<P = Honest> {
 }
 
 impl<P: Policy> Store<P> {
-    /// What makes a disk a store: perform in order, then flush. Takes the disk's contents for nothing.
+    /// Returns the operations that format a disk, whatever it contains. The caller performs them in order, then
+    /// flushes.
     pub fn format(config: &StoreConfig) -> Result<Vec<DiskOp>, StoreError> {
         let block = PAGE_BYTES as u64;
         let need = LOG_AT + LOG_BYTES_MIN.max(config.log_bytes) + DATA_BLOCKS_MIN * block;
@@ -197,12 +202,12 @@ impl<P: Policy> Store<P> {
         self.state.is_format_2
     }
 
-    /// Whether [`StoreEvent::Mounted`] was told and nothing has failed since.
+    /// Whether [`StoreEvent::Mounted`] was reported and nothing has failed since.
     pub fn is_mounted(&self) -> bool {
         matches!(&self.phase, Phase::Running(r) if r.report.is_none())
     }
 
-    /// An operation that changes state. `Store` is mounted; see [`StoreOp`] for what else is asserted.
+    /// Submits an operation that changes state. The store must be mounted; [`StoreOp`] lists the other preconditions.
     pub fn submit(&mut self, token: Token, op: StoreOp) {
         match &mut self.phase {
             Phase::Failed => {}
@@ -220,8 +225,9 @@ impl<P: Policy> Store<P> {
         }
     }
 
-    /// Decides prepared writes as committed (see [`StoreOp::Resolve`]). Nobody waits for that to be durable: its record goes out with the next
-    /// that somebody waits for, or at [`Store::settle`]. A crash before leaves the writes undecided, as one before this call.
+    /// Commits prepared writes (see [`StoreOp::Resolve`]) without waiting for durability. The record is written with
+    /// the next awaited record, or after [`Store::settle`]. A crash before then leaves the writes undecided, like a
+    /// crash before this call.
     pub fn commit(&mut self, pg: PgId, commit: &[(ChunkId, Version)]) {
         match &mut self.phase {
             Phase::Failed => {}
@@ -243,7 +249,7 @@ impl<P: Policy> Store<P> {
         matches!(&self.phase, Phase::Running(r) if r.log.has_open() || r.has_space_to_settle())
     }
 
-    /// Sends them with the next `poll`.
+    /// Makes the next `poll` send all unwritten records.
     pub fn settle(&mut self) {
         if let Phase::Running(running) = &mut self.phase {
             running.log.settle();
@@ -255,7 +261,7 @@ impl<P: Policy> Store<P> {
         self.device.stats.records
     }
 
-    /// Blocks that were freed since they were last trimmed, about.
+    /// The approximate number of blocks that have been freed and not trimmed since.
     pub fn untrimmed_blocks(&self) -> u64 {
         match &self.phase {
             Phase::Running(r) => r.space.untrimmed_blocks(),
@@ -263,7 +269,7 @@ impl<P: Policy> Store<P> {
         }
     }
 
-    /// Gives one more piece of the free space back to the device, unless one is under way. To be called at times when nobody is disturbed.
+    /// Discards one more run of free space, unless a discard is in flight. Call it only when it delays no other I/O.
     pub fn trim(&mut self) {
         if let Phase::Running(running) = &mut self.phase
             && let Some(run) = running.space.next_trim()
@@ -291,10 +297,10 @@ impl<P: Policy> Store<P> {
         self.start_read(class, token, pg, ReadOutcome::empty(chunk, range), kind);
     }
 
-    /// The data of several runs of a chunk, as one read from the first to the last.
+    /// Reads several runs of a chunk, as one read that spans them all.
     ///
     /// # Panics
-    /// If there are none, or they overlap or don't rise.
+    /// If `runs` is empty, overlaps or is not in ascending order.
     pub fn read_runs(&mut self, class: IoClass, token: Token, pg: PgId, chunk: ChunkId, runs: &[BlockRange]) {
         assert!(runs.is_sorted_by(|a, b| a.end() <= b.first().0), "the runs of a read rise");
         let (first, last) = runs.first().zip(runs.last()).expect("something is read");
@@ -324,8 +330,11 @@ impl<P: Policy> Store<P> {
         }
     }
 
-    /// Of `wanted`, blocks of one chunk in order that none of the first `from` layers of `below` has: in which of the others the first of them is, or may
-    /// be. `None`: none has any. As of this moment; a layer with a write that is prepared is always looked at.
+    /// Finds the next layer of `below` to read: the one that has, or may have, the first of the `wanted` blocks.
+    /// Returns `None` if no layer has any of them.
+    ///
+    /// `wanted` lists, in order, blocks of one chunk that the first `from` layers lack. The result holds only for the
+    /// current state. A layer with a prepared write is never skipped.
     pub fn next_below(
         &mut self,
         pg: PgId,
@@ -340,12 +349,12 @@ impl<P: Policy> Store<P> {
         next
     }
 
-    /// What [`Store::next_below`] knows of the stacks that this chunk is part of is found out anew.
+    /// Invalidates what [`Store::next_below`] has cached for the stacks that include this chunk.
     pub fn forget_resolved(&mut self, pg: PgId, chunk: ChunkId) {
         self.state.resolved.forget(pg, chunk);
     }
 
-    /// An operation that `poll` asked for has ended.
+    /// Handles the completion of a disk operation that `poll` emitted.
     pub fn on_disk(&mut self, io: IoId, result: DiskResult) {
         if matches!(self.phase, Phase::Failed) {
             return;
@@ -419,8 +428,8 @@ impl<P: Policy> Store<P> {
         self.events.push(StoreEvent::Failed(error));
     }
 
-    /// The allocator disagrees with the index, so nothing more may be written to the blocks that it has handed out. Destroying
-    /// the stored space map makes the next mount rebuild it (SM2).
+    /// The allocator disagrees with the index, so nothing more may be written to the blocks that it has handed out.
+    /// Destroying the stored space map makes the next mount rebuild it (SM2).
     #[cold]
     fn discard_space_map(&mut self) {
         let Phase::Running(running) = &mut self.phase else { return };
@@ -458,7 +467,8 @@ impl<P: Policy> Store<P> {
         }
     }
 
-    /// Starts what can start. Called once for each batch of events: all that was submitted since goes into one batch of the log.
+    /// Starts all disk operations that can start. Call it once per batch of events, so that everything submitted since
+    /// the last call shares one log batch.
     pub fn poll(&mut self, actions: &mut Vec<Action>) {
         match &mut self.phase {
             Phase::New => {
@@ -491,7 +501,7 @@ impl<P: Policy> Store<P> {
         }
     }
 
-    /// Everything is in memory; what was found may have to be made durable before anybody hears of it.
+    /// Starts running once the state is loaded. That state may have to be made durable before the mount is reported.
     fn run(&mut self, mut mounted: mount::Mounted) {
         mounted.map.skips_frees = P::has(Bug::FreesMissingFromSpaceMap);
         self.phase = Phase::Running(Box::new(Running::new(mounted)));
@@ -546,7 +556,7 @@ impl<P: Policy> Store<P> {
         }
     }
 
-    /// Nothing is under way and nothing waits; what was freed is free again.
+    /// Whether no operation is in flight or waiting, and all freed blocks are allocatable again.
     pub fn is_idle(&self) -> bool {
         match &self.phase {
             Phase::Running(r) => {
@@ -588,7 +598,7 @@ impl<P: Policy> Store<P> {
         stats
     }
 
-    /// All of them; O(everything in memory).
+    /// Checks all invariants, in time proportional to the state in memory.
     pub fn assert_invariants(&self) {
         if let Phase::Running(running) = &self.phase {
             self.state.assert_invariants();
@@ -596,7 +606,7 @@ impl<P: Policy> Store<P> {
             for addr in self.state.blocks_in_memory() {
                 assert!(!running.space.allocator.is_free(addr), "A1: {addr} is in use and free");
             }
-            // Of damaged pages nobody knows what they named.
+            // It is unknown which blocks a damaged page referred to.
             if self.is_idle() && self.device.stats.bad_pages == 0 {
                 let Accounting { garbage, .. } = self.accounting();
                 assert_eq!(garbage, self.state.blocks_in_no_layer(), "N1: {:?}", self.accounting());

@@ -1,4 +1,4 @@
-//! A mounted store at work: when batches, flushes and checkpoints start, and what follows when they end.
+//! A mounted store: when batches, flushes and checkpoints start, and how their completions are handled.
 
 use super::api::{Accounting, MergeRefusal, Space, StoreError, StoreEvent, Token};
 use super::cache::PageCache;
@@ -22,14 +22,14 @@ use crate::{DiskOp, DiskResult};
 const ZEROED_WORTH: u64 = 1024;
 /// Runs that are freed at a time while there are writes: less than a millisecond.
 const RUNS_SETTLED_MAX: usize = 4096;
-/// And otherwise.
+/// Runs that are freed at a time while the log is idle.
 const RUNS_SETTLED_IDLE_MAX: usize = 65_536;
-/// Blocks that a dropped index page may bring back: its own and 256.
+/// Blocks that dropping an index page may free: the page and its 256 data blocks.
 const PAGE_WORTH: u64 = 257;
-/// Blocks that a lone change keeps: what it has replaced, and room for its page.
+/// Blocks that a single-block index delta (lone.rs) holds: the block it replaced, and room for its page.
 const LONE_WORTH: u64 = 2;
 
-/// What a mounted store has.
+/// The state of a mounted store.
 #[derive(Debug)]
 pub(super) struct Running {
     pub superblock: Superblock,
@@ -38,18 +38,19 @@ pub(super) struct Running {
     pub space: SpaceKeeper,
     pub reads: Reads,
     pub checkpoint: Option<Checkpoint>,
-    /// Records that had no place in the ring when the running checkpoint began: it contains them, and answers them. Until then no
-    /// batch is sent, since a replay from the old superblock would miss them.
+    /// Records that did not fit in the ring when the running checkpoint began. The checkpoint contains them, and
+    /// completes their operations. Until then no batch is sent, because a replay from the old superblock would miss
+    /// them.
     subsumed: Option<Subsumed>,
     flush: Option<FlushUnderWay>,
-    /// Waits for what mount left to be made durable before anybody hears of it.
+    /// The mount report, which is held back until the mounted state is durable.
     pub report: Option<Box<Pending>>,
     pub repairs: Vec<WaitingRepair>,
     pub merges: Vec<WaitingMerge>,
-    /// To be told with the next poll.
+    /// Refusals to report in the next poll.
     pub refused_merges: Vec<(Token, MergeRefusal)>,
     wipe: Option<Wipe>,
-    /// What was wiped without being asked for.
+    /// The totals of the wipes that ran without an explicit request.
     pub wiped_owed: WipeReport,
     pub rewriter: Rewriter,
 }
@@ -86,7 +87,7 @@ impl Running {
         self.checkpoint.as_mut().expect("its operation was under way")
     }
 
-    /// Goes on with the repairs and merges that wait for a page, for room or for a rewrite.
+    /// Resumes the repairs and merges that wait for a page, for space or for a rewrite.
     #[inline]
     pub(super) fn retry_waiting(
         &mut self,
@@ -124,15 +125,15 @@ impl Running {
         }
     }
 
-    /// Index pages that are to be written: by the running checkpoint, by the next one, and for prepared writes when they commit. But for lone changes,
-    /// whose pages come later.
+    /// The index pages still to be written: by the running checkpoint, by the next one, and for prepared writes once
+    /// they commit. This excludes single-block deltas, whose pages are written later.
     #[inline]
     pub(super) fn pages_due(&self, state: &State) -> u64 {
         let running = self.checkpoint.as_ref().map_or(0, Checkpoint::pages_left);
         (running + state.active_pages + state.prepared_pages) as u64
     }
 
-    /// What is free beyond the index pages that are due.
+    /// The disk's space, after subtracting the index pages that are still to be written.
     #[inline]
     pub(super) fn space(&self, state: &State) -> Space {
         let rewrite = self.checkpoint.as_ref().and_then(|checkpoint| checkpoint.rewrite.as_ref());
@@ -140,7 +141,7 @@ impl Running {
         Space { unfilled: state.counts.reservation.unfilled(), ..self.space.space(pages) }
     }
 
-    /// Whether space will come back without anybody's doing; begins what has to be done for it.
+    /// Starts reclaiming space, and returns whether any will become free without further action.
     pub(super) fn reclaim(&mut self, state: &mut State) -> bool {
         self.tidy(state);
         state.is_all_wanted = state.lone_len() > 0;
@@ -153,7 +154,7 @@ impl Running {
         state.is_space_wanted = state.reclaimable > 0 || state.has_dropped();
     }
 
-    /// Whether little is going on, and what was dropped since the last checkpoint began is worth one.
+    /// Whether the store is quiet, and enough was dropped since the last checkpoint began to justify another.
     #[inline]
     pub(super) fn has_dropped(&self, state: &State) -> bool {
         let has_some = state.has_dropped() || state.zeroed >= ZEROED_WORTH;
@@ -179,7 +180,8 @@ impl Running {
         true
     }
 
-    /// Not while something is trimmed: what is out of the allocator for that would be passed over.
+    /// Starts wiping freed blocks, except during a trim: the wipe would miss blocks that the trim has taken from the
+    /// allocator.
     pub(super) fn begin_owed_wipe(&mut self) -> bool {
         if self.wipe.is_some() || self.space.is_trimming() || self.space.unwiped.owed.blocks() == 0 {
             return false;
@@ -199,12 +201,12 @@ impl Running {
         self.wipe.as_ref().map(|wipe| wipe.left(&self.space))
     }
 
-    /// Blocks that may hold what was there before, about.
+    /// The approximate number of blocks that may still hold old data.
     pub(super) fn unwiped(&self) -> u64 {
         self.space.unwiped.blocks() + self.wipe.as_ref().map_or(0, Wipe::taken_over)
     }
 
-    /// F4
+    /// The blocks that still have to be wiped (F4 in wiped_layers.rs).
     pub(super) fn owed(&self, state: &State) -> u64 {
         let to_be_found = state.wiped_layers.held() + state.dropped.blocks_to_wipe();
         let found = self.checkpoint.as_ref().map_or(0, Checkpoint::blocks_to_wipe) + state.freed.deferred_to_wipe;
@@ -241,7 +243,7 @@ impl Running {
         }
     }
 
-    /// N1, and the rest.
+    /// Divides the used blocks into the layers' data (N1 in counts.rs) and the other categories.
     pub(super) fn accounting(&self, state: &State) -> Accounting {
         let fixed = fixed_blocks(self.superblock.log_bytes);
         let tables = self.root.fences.pages() + self.space.map.table.pages();
@@ -267,14 +269,15 @@ impl Running {
         !self.space.has_settled(self.reads.oldest())
     }
 
-    /// Index pages are kept in what changes leave of the memory for both.
+    /// Limits the page cache to the index memory that deltas do not use.
     #[inline]
     pub(super) fn share_memory(&self, state: &State, cache: &mut PageCache) {
         let merging = self.checkpoint.as_ref().map_or(0, Checkpoint::load);
         cache.leave_to_others(state.changes_bytes(merging));
     }
 
-    /// Whether so many pages more can come out of the reserve for a while, which keeps the other half for directory and checkpoint.
+    /// Whether this many more pages can be borrowed from the reserve. Half of it is kept for the directory and
+    /// checkpoint.
     pub(super) fn has_reserve_for(&self, pages: u64, state: &State) -> bool {
         self.pages_due(state) + pages <= self.space.reserve() / 2
     }
@@ -284,7 +287,7 @@ impl Running {
         if !self.log.has_open() {
             return;
         }
-        // On a disk that is nearly full nobody is refused for blocks that a record in memory would free.
+        // On a nearly full disk, no write should fail for lack of blocks that an unwritten record would free.
         if self.space(state).free < self.space.reserve() {
             self.log.settle();
         }
@@ -302,8 +305,11 @@ impl Running {
         }
     }
 
-    /// While a checkpoint runs, the pages that the next one must write stay within the reserve, or within what is free for those that somebody had credit
-    /// for. Of these so many may come as the running one has written: on a slow disk clients wait for a few pages at a time, not for the end of it.
+    /// Whether new batches must wait for the running checkpoint.
+    ///
+    /// The pages of the next checkpoint must fit in the reserve or, if credit covered them, in the free space. The
+    /// latter may grow in step with the running checkpoint's progress, so that clients of a slow disk wait for a few
+    /// pages at a time, and not for the whole checkpoint.
     fn is_ahead_of_checkpoint(&self, state: &State) -> bool {
         let Some(checkpoint) = &self.checkpoint else { return false };
         let least = self.space.reserve() / 4;
@@ -311,7 +317,8 @@ impl Running {
         unpaid > least || (all > least && state.delta_load() > checkpoint.part_done(self.load_max(state)))
     }
 
-    /// Whether there are so many deltas that they are worth a checkpoint. Those that somebody had credit for may be many where much is free.
+    /// Whether there are enough deltas to justify a checkpoint. The limit on those covered by credit grows with the
+    /// free space.
     fn has_many_deltas(&self, state: &State) -> bool {
         let least = self.space.reserve() / 8;
         let (unpaid, all) = (state.unpaid_pages.min(state.active_pages) as u64, state.active_pages as u64);
@@ -321,12 +328,13 @@ impl Running {
     fn load_max(&self, state: &State) -> u64 {
         let (pages, free, reserve) = (state.counts.index_pages(), self.space(state).free, self.space.reserve());
         let load = state.index_memory.load_max(pages, free, reserve / 8);
-        // A delta changes one page of the directory at most. Those come out of the reserve, like all that belongs to the checkpoint.
+        // A delta changes one page of the directory at most. Those come out of the reserve, like all that belongs to
+        // the checkpoint.
         let directory = reserve / 8 * 3;
         if load > directory && state.directory_pages() > directory { directory } else { load }
     }
 
-    /// The log is half full, or much space may come back, or somebody wants what there is.
+    /// Whether the log is half full, a checkpoint may free much space, or reclaiming was requested.
     fn checkpoint_is_due(&self, state: &State) -> bool {
         if let Some(pending) = &self.report {
             return pending.wants_checkpoint;
@@ -346,7 +354,8 @@ impl Running {
             || (self.is_converting(state) && space.free > self.space.reserve())
     }
 
-    /// Whether the tables of format 2 still have to be filled. A store without an index can wait for its first checkpoint.
+    /// Whether the tables of format 2 still have to be filled. A store without an index can wait for its first
+    /// checkpoint.
     #[inline]
     fn is_converting(&self, state: &State) -> bool {
         let has_space_map = || self.space.map.has_leaked || self.space.map.table.is_complete();
@@ -386,7 +395,7 @@ impl Running {
     }
 
     pub(super) fn begin_checkpoint(&mut self, state: &mut State, device: &mut Device) {
-        // Its moment is the end of a batch, since an open one has applied its records already.
+        // A checkpoint must begin at the end of a batch, because an open batch has already applied its records.
         self.send(device, Sending::All);
         self.retire_lone(state);
         let (number, point) = (self.superblock.seq + 1, self.log.head());
@@ -407,7 +416,8 @@ impl Running {
         self.checkpoint = Some(checkpoint);
     }
 
-    /// Gives lone changes that are too many to the checkpoint that is about to begin. Where all have to go, others follow until they have.
+    /// Hands excess single-block deltas to the checkpoint that is about to begin. If all must be retired, further
+    /// checkpoints follow until none is left.
     fn retire_lone(&mut self, state: &mut State) {
         let (pages, open) = (state.counts.index_pages(), self.space(state).open());
         let max = if state.is_all_wanted { 0 } else { state.index_memory.lone_max(pages, open) };
@@ -474,7 +484,7 @@ impl Running {
         device.stats.checkpoints += 1;
     }
 
-    /// One flush at a time; everything written when it starts rides on it.
+    /// Starts a flush if one is needed and none is in flight. It covers everything written when it starts.
     #[inline]
     pub(super) fn maybe_flush(&mut self, device: &mut Device, uses_flush: bool) {
         let for_checkpoint = self.checkpoint.as_ref().is_some_and(Checkpoint::wants_flush);
@@ -486,7 +496,8 @@ impl Running {
         }
     }
 
-    /// Tells of the mount when what it read is on stable storage: a record that it found may have been in the disk's volatile cache only.
+    /// Reports the mount once its state is on stable storage. A replayed record may have been only in the disk's
+    /// volatile cache.
     #[inline]
     pub(super) fn finish_mount(&mut self, events: &mut Vec<StoreEvent>, uses_flush: bool, hides_damage: bool) {
         let Some(pending) = &mut self.report else { return };

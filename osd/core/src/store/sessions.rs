@@ -74,7 +74,8 @@ impl PgMem {
             index.add_volume(key, &session, &self.state.fences);
             session
         });
-        // A session that migrates back into this pool comes with a newer volume id, and must not be forgotten with the older one.
+        // A session that migrates back into this pool comes with a newer volume id, and must not be forgotten with the
+        // older one.
         if id.volume > session.volume {
             index.remove_volume(key, session);
             session.volume = id.volume;

@@ -1,4 +1,4 @@
-//! What each operation does when it is submitted: takes its blocks, encodes its record, applies it.
+//! Submission of store operations. Each allocates its blocks, encodes its log record and applies it in memory.
 
 use super::allocator::Near;
 use super::api::{StoreOp, Token};
@@ -109,7 +109,7 @@ pub(super) fn submit(cx: &mut SubmitContext<'_>, token: Token, op: StoreOp) {
     added(cx, Some(token));
 }
 
-/// Nobody waits for it, so it doesn't make its batch leave.
+/// Logs commits lazily. No operation waits for the record, so it does not cause its batch to be sent.
 pub(super) fn commit(cx: &mut SubmitContext<'_>, pg: PgId, commit: &[(ChunkId, Version)]) {
     commit.iter().for_each(|(chunk, upto)| cx.state.commit(pg, *chunk, *upto));
     log_record::encode_resolve(&mut cx.running.log.open_batch().bytes, pg, commit, &[], &[]);
@@ -117,7 +117,7 @@ pub(super) fn commit(cx: &mut SubmitContext<'_>, pg: PgId, commit: &[(ChunkId, V
     cx.device.stats.records += 1;
 }
 
-/// A record was encoded; what it freed is freed when it is durable.
+/// Counts the record just encoded. The blocks that it releases are freed when it is durable.
 pub(super) fn added(cx: &mut SubmitContext<'_>, token: Option<Token>) {
     cx.running.log.current().added(token, &mut cx.state.freed.released);
     cx.device.stats.records += 1;
@@ -151,8 +151,8 @@ fn push(cx: &mut SubmitContext<'_>, token: Token, op: StoreOp) {
     added(cx, Some(token));
 }
 
-/// Chunks some of whose states are lost are dropped as well, so that they are pushed whole; by records of their own, since replay does not
-/// know what this process found out.
+/// Starts a join. Chunks with lost block states are also dropped, so that they are pushed in full. Each drop has its
+/// own record, because replay does not know which losses this process has found.
 fn join(cx: &mut SubmitContext<'_>, token: Token, pg: PgId, meta: &JoinMeta) {
     merge::cancel_merges(cx.running, pg);
     cx.state.join(pg, meta);
@@ -183,7 +183,8 @@ fn repair(
     assert_eq!(payload.len(), PAGE_BYTES, "a repair is of one block");
     assert_eq!(Crc::of(&payload), crc, "a repair brings a good copy");
     let (quarter, slot) = ((usize::from(block.0) / SLOTS) as u8, (usize::from(block.0) % SLOTS) as u8);
-    // RL1. The block is found again, and repaired, in the upper chunk.
+    // RL1 in relabel.rs: skip a chunk that is being relabelled. The damage is found again, and repaired, in the upper
+    // chunk.
     let view = cx.state.view(pg, chunk, quarter).filter(|_| !cx.state.pgs[&pg].is_being_relabelled(chunk));
     let Some(view) = view else { return cx.running.log.open_batch().answer(token) };
     let addr = view.page.addr();
@@ -223,7 +224,7 @@ fn is_same(slot: Slot, stamp: Version, crc: Crc) -> bool {
     matches!(slot, Slot::Present { crc: c, stamp: s, .. } if c == crc && s == stamp)
 }
 
-/// Goes on with repairs whose page has come.
+/// Resumes the repairs whose index page has been read.
 pub(super) fn retry_repairs(cx: &mut SubmitContext<'_>) {
     let (ready, waiting) = std::mem::take(&mut cx.running.repairs).into_iter().partition(|r| r.page.is_some());
     cx.running.repairs = waiting;

@@ -80,8 +80,8 @@ impl<C: Core> Shell<C> {
         self.deliver(key);
     }
 
-    /// Goes on reading, unless the peer leaves too many replies unread. Replies on a link are read in any case: two OSDs that
-    /// each wait for the other to read would wait forever.
+    /// Starts the next receive, unless the peer leaves too many replies unread. A link is always read, because two OSDs
+    /// that each wait for the other to read would deadlock.
     pub(super) fn receive(&mut self, key: u64) {
         let Some(connection) = self.connections.get_mut(&key) else { return };
         let has_room = connection.is_shared && connection.was_welcomed && self.queued_bytes <= QUEUED_BYTES_ALL;
@@ -109,7 +109,7 @@ impl<C: Core> Shell<C> {
         self.deliver(key);
     }
 
-    /// Offers the reads that wait again. Returns whether the core got anything.
+    /// Retries the admission of waiting reads. Returns whether the core received any.
     pub(super) fn admit_waiting(&mut self) -> bool {
         let mut resumed = std::mem::take(&mut self.resumed);
         for key in self.admission.waiting() {
@@ -135,7 +135,7 @@ impl<C: Core> Shell<C> {
         !resumed.is_empty()
     }
 
-    /// Gives the core all messages that have arrived, unless too many have to wait; else goes on receiving.
+    /// Passes the received messages to the core and starts the next receive. It stops if too many wait for admission.
     fn deliver(&mut self, key: u64) {
         while let Some((route, message)) = self.deliver_requests(key) {
             self.on_open_or_close(route, message);
@@ -182,7 +182,7 @@ impl<C: Core> Shell<C> {
             self.core.step(self.now, event, &mut self.actions);
         };
         match error {
-            // One of the two views is behind, as it is for a moment after a start or a change.
+            // The view of one side is out of date, which is normal just after a start or a change.
             StreamError::Frame(FrameError::Magic { found: [TLS_HANDSHAKE, ..] }) if !connection.is_greeted() => {
                 self.end(key, "TLS is off");
             }
@@ -260,7 +260,7 @@ impl<C: Core> Shell<C> {
         self.answered = inbound;
     }
 
-    /// Starts a send for each connection that has something to say and none under way.
+    /// Starts a send on each connection that has queued messages and no send in flight.
     pub(super) fn flush_touched(&mut self) {
         let mut touched = std::mem::take(&mut self.touched);
         touched.sort_unstable();
@@ -268,7 +268,7 @@ impl<C: Core> Shell<C> {
         for key in touched.drain(..) {
             self.send(key);
         }
-        // What ends a connection touches others, at the next batch.
+        // Closing a connection can touch others. The next batch handles them.
         touched.append(&mut self.touched);
         self.touched = touched;
     }
@@ -279,7 +279,7 @@ impl<C: Core> Shell<C> {
         let result = connection.send();
         let after = connection.queued_bytes();
         let has_said_all = connection.has_said_all();
-        // Records are a little longer than what they carry.
+        // TLS records are slightly longer than their plaintext.
         self.queued_bytes = self.queued_bytes + after - before;
         match result {
             Ok((bytes, op)) => {
@@ -296,7 +296,7 @@ impl<C: Core> Shell<C> {
         }
     }
 
-    /// A connection broke or must not go on: tells the core, and ends it.
+    /// Closes a connection that broke or must not continue, and notifies the core.
     pub(super) fn end(&mut self, key: u64, why: &str) {
         let Some(connection) = self.connections.get(&key) else { return };
         tracing::debug!(osd = self.osd.0, peer = connection.peer, role = ?connection.role, why, "connection closed");
@@ -368,7 +368,7 @@ impl<C: Core> Shell<C> {
         self.links.get(&osd).is_some_and(|link| link.serial == serial)
     }
 
-    /// The newest link to this OSD is no more.
+    /// Reports the loss of the newest link to this OSD.
     pub(super) fn link_down(&mut self, osd: OsdId) {
         if let Some(link) = self.links.remove(&osd) {
             self.tell(ToControl::Suspect(osd, link.boot));

@@ -1,6 +1,7 @@
-//! Which requests a primary takes: capability, epoch, floor, retry id and checksums are judged before anything is queued.
+//! Admission of requests: capability, epoch, floor, retry id and checksums are checked before anything is queued.
 //!
-//! W3: at most one entry of `ops` for a retry id, from admission to the answer; a repeated request only moves the answer (R10).
+//! W3: `ops` has at most one entry for a retry id, from admission until the reply. A repeated request only redirects
+//! the reply (R10).
 
 use super::{AnswerTo, Primary, Queued, ReadOp, refusal};
 use crate::ConnId;
@@ -18,7 +19,7 @@ use ashlar_wire::{IoKind, IoRequest, IoStatus};
 pub(super) const OPS_MAX: usize = 8192;
 
 impl Pg {
-    /// The entrance for clients: checks what can be checked at once, then queues or starts.
+    /// Handles a client's request: runs the checks that need no waiting, then starts or queues it.
     pub(crate) fn on_request<P: Policy>(&mut self, conn: ConnId, mut request: IoRequest, form: Form, env: &mut Env<P>) {
         let epoch = self.config.epoch;
         let is_layers = matches!(form, Form::Layers);
@@ -34,7 +35,8 @@ impl Pg {
         let below = match judged {
             Ok(below) => below,
             Err(status) => {
-                // A write that came into the layer before it was frozen is there: written again into the next one, it would be there twice.
+                // The write may have reached the layer before it was frozen. A retry in the next layer would apply it
+                // twice.
                 let is_stale_write = status == IoStatus::StaleStack && request.kind.is_write();
                 if is_stale_write && self.is_repeated(conn, &request, env) {
                     return;
@@ -83,8 +85,8 @@ impl Pg {
         self.start_or_queue(queued, env);
     }
 
-    /// Fencing comes first (docs/internals/replication.md#fencing), then epochs, then the request itself. Gives the
-    /// layers below the one it names.
+    /// Checks fencing (docs/internals/replication.md#fencing), then epochs, then the request itself. Returns the layers
+    /// below the one that the request names.
     fn judge_request<P: Policy>(
         &self,
         conn: ConnId,
@@ -142,7 +144,7 @@ impl Pg {
         Ok(stack.below.clone())
     }
 
-    /// docs/internals/replication.md#fencing: by what is durable, and by what is about to be.
+    /// Checks a request against the durable floors and those being raised (docs/internals/replication.md#fencing).
     pub(in crate::pg) fn judge_floors<P: Policy>(&self, request: &IoRequest, env: &Env<P>) -> Result<(), IoStatus> {
         let coming = match &self.role {
             Role::Active(primary) => Some(&primary.floors).filter(|floors| !floors.is_empty()),
@@ -151,7 +153,7 @@ impl Pg {
         };
         let fences = env.store.pg(self.id).map(|s| &s.fences);
         if fences.is_some_and(|f| f.gone.contains(request.volume)) {
-            // An attachment may go on in another pool: the metadata service knows.
+            // The attachment may continue in another pool, which only the metadata service knows.
             return Err(if request.attachment == AttachmentId::FROZEN {
                 IoStatus::Fenced
             } else {
@@ -169,12 +171,13 @@ impl Pg {
                 is_coming |= op.is_raising(request.stack_revision);
             }
         }
-        // L2: a new stack is served when nobody can write or read by the old one any more.
+        // L2 in pg/floor.rs: a new stack is served only when no client can read or write through the old one.
         let passed = durable.map_or(StackRevision::FIRST, |f| f.stack_revision.max(StackRevision::FIRST));
         if request.stack_revision > passed || is_coming { Err(IoStatus::Retry) } else { Ok(()) }
     }
 
-    /// R10: a request that was done is answered again; one that is under way is answered on the newer connection.
+    /// Handles a duplicate write, and returns whether it was one (R10). A committed write is acknowledged again, and a
+    /// write in flight gets its reply on the newer connection.
     fn is_repeated<P: Policy>(&mut self, conn: ConnId, request: &IoRequest, env: &mut Env<P>) -> bool {
         let (pg, op) = (self.id, request.op);
         let done = env.store.pg(pg).and_then(|s| s.sessions.get(&op.session)).and_then(|s| {
@@ -208,14 +211,14 @@ impl Pg {
 }
 
 impl Primary {
-    /// A read that is repeated while it waits is answered once, on the newer connection.
+    /// If the read duplicates a waiting one, redirects that read's reply to the newer connection and returns true.
     fn moves_answer(&mut self, repeated: &Queued) -> bool {
         let in_chunk = self.chunks.get_mut(&repeated.request.chunk).into_iter().flat_map(|c| &mut c.queue);
         let waiting = in_chunk.chain(&mut self.unleased).find(|q| q.request.op == repeated.request.op);
         waiting.map(|q| q.conn = repeated.conn).is_some()
     }
 
-    /// The same for a read that is at the disk already.
+    /// Like [`Primary::moves_answer`], for a read that is already at the disk.
     fn joins_running_read(&mut self, repeated: &Queued) -> bool {
         let is_it = |read: &ReadOp| read.queued.request.op == repeated.request.op;
         // `values_mut` sorts, and `any` does not.

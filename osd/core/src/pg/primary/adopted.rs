@@ -1,5 +1,5 @@
-//! Writes that activation has kept and could not commit (A3 in activation.rs, R12). They are the front of their chunks' chains in the new
-//! epoch, and their data is read from the disk for the members that join.
+//! Writes that activation has kept and could not commit (A3 in activation.rs, R12). They are the front of their chunks'
+//! chains in the new epoch, and their data is read from the disk for the members that join.
 
 use super::InFlight;
 use crate::env::Env;
@@ -12,7 +12,7 @@ use ashlar_wire::{Change, WriteMeta};
 use bytes::Bytes;
 
 impl Pg {
-    /// A3, R12: what was kept but not committed waits for more members; whoever has it already is not awaited again.
+    /// A3, R12: undecided writes wait for more members. Members that already have them are not awaited again.
     pub(super) fn adopt_undecided<P: Policy>(&mut self, env: &mut Env<P>) {
         let now = env.now;
         let undecided: Vec<WriteMeta> = env.store.prepared(self.id).map(|p| p.write.clone()).collect();
@@ -43,7 +43,7 @@ impl Pg {
         }
     }
 
-    /// Nobody can be brought back without the data of such a write, so it is read until the disk gives it.
+    /// Retries failed reads of adopted writes, without limit: no member can be recovered without their data.
     pub(super) fn reread_adopted<P: Policy>(&mut self, env: &mut Env<P>) {
         let now = env.now;
         let Some(primary) = self.primary() else { return };

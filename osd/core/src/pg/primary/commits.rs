@@ -1,5 +1,7 @@
-//! How members hear of commits: with another message if there is one soon, else in one of their own. A commit has no reply, so it is
-//! remembered until the member answers a later write, and told again if the link breaks before.
+//! Commit notifications. They are piggybacked on another message if one leaves soon, and are sent alone otherwise.
+//!
+//! A commit has no reply. The primary remembers it until the member acknowledges a later write, and resends it if the
+//! link breaks first.
 
 use super::admission::OPS_MAX;
 use crate::env::Env;
@@ -9,18 +11,18 @@ use ashlar_types::{ChunkId, Duration, OsdId, PgId, Tick, Version};
 use ashlar_wire::{Commit, Message};
 use std::collections::VecDeque;
 
-/// Commits told in one message.
+/// This many queued commits are due at once, in one message.
 const COMMITS_MAX: usize = 256;
-/// Commits remembered for a member whose link breaks. What a member may not have heard of it was told after it was sent the last write that
-/// it has answered; so these are commits of writes that were under way at one time.
+/// The most commits remembered per member for resending. Unconfirmed commits were sent after the last write that the
+/// member has acknowledged, so their writes were all in flight at the same time.
 const TOLD_MAX: usize = OPS_MAX;
-/// How long a commit waits at least for a message to ride on before it gets one of its own,
+/// The minimum time that a commit waits to be piggybacked before it is sent alone.
 const COMMIT_DELAY: Duration = Duration::from_millis(3);
-/// and the raster of the times at which that is looked at: a time of its own for each write is a wake-up for each write.
+/// Deadlines are rounded up to a multiple of this, so that each write does not cause a wake-up of its own.
 const COMMIT_RASTER: Duration = Duration::from_millis(4);
 
-/// The PGs of an OSD whose commits wait for a message to ride on. Unlike a PG's timer, their shared deadline ends when the
-/// commits have left, so a steady writer causes no wake-up.
+/// The PGs of an OSD whose commits wait to be piggybacked. Unlike a PG's timer, their shared deadline is cancelled when
+/// the commits are sent, so a steady writer causes no wake-up.
 #[derive(Debug, Default)]
 pub(crate) struct UnsentCommits {
     pgs: Vec<PgId>,
@@ -45,13 +47,13 @@ impl UnsentCommits {
     }
 }
 
-/// The commits of one PG that its members may not have heard of.
+/// The commits of one PG that its members may not have received.
 #[derive(Debug, Default)]
 pub(in crate::pg) struct Commits {
     outboxes: Vec<Outbox>,
-    /// How often commits were told.
+    /// The number of the last round of sending.
     pub tellings: u64,
-    /// When the untold ones get a message of their own. Those for a broken link wait for the link instead.
+    /// When unsent commits get a message of their own. Those for a broken link wait for the link instead.
     due_at: Option<Tick>,
     /// Whether the PG is in [`UnsentCommits`].
     is_listed: bool,
@@ -66,10 +68,10 @@ struct Outbox {
     told: VecDeque<Told>,
 }
 
-/// A commit that a member was told of and has not shown to have heard.
+/// A commit that was sent to a member, but is not known to have arrived.
 #[derive(Clone, Copy, Debug)]
 struct Told {
-    /// Which telling it was part of.
+    /// The round in which it was sent.
     telling: u64,
     chunk: ChunkId,
     version: Version,
@@ -112,7 +114,7 @@ impl Commits {
         }
     }
 
-    /// Makes sure that what is queued leaves, with other messages or at its deadline.
+    /// Makes sure that queued commits are sent, with other messages or at their deadline.
     pub(in crate::pg) fn schedule(&mut self, pg: PgId, now: Tick, unsent: &mut UnsentCommits) {
         if self.outboxes.iter().all(|outbox| outbox.untold.is_empty()) {
             self.due_at = None;
@@ -125,7 +127,7 @@ impl Commits {
         }
     }
 
-    /// The member has answered what was sent after these, on the same link.
+    /// Forgets the commits up to a round, because the member has replied to a later message on the same link.
     pub(in crate::pg) fn on_heard(&mut self, member: OsdId, telling: u64) {
         let Some(outbox) = self.outboxes.iter_mut().find(|outbox| outbox.member == member) else { return };
         while outbox.told.front().is_some_and(|told| told.telling <= telling) {
@@ -135,7 +137,7 @@ impl Commits {
 }
 
 impl Pg {
-    /// Tells members what is committed: with the next message to them, or when it has waited long enough.
+    /// Sends queued commits to each member that gets another message in this turn, or to all once they are due.
     pub(super) fn tell_commits<P: Policy>(&mut self, env: &mut Env<P>) {
         let (pg, now) = (self.id, env.now);
         let Some(primary) = self.primary() else { return };
@@ -168,7 +170,7 @@ impl Pg {
         self.tell_commits(env);
     }
 
-    /// The member's link is ready again. It may not have heard of the commits that it was told of lately.
+    /// Queues the unconfirmed commits again for a member whose link has been re-established.
     pub(super) fn tell_again<P: Policy>(&mut self, member: OsdId, env: &mut Env<P>) {
         let pg = self.id;
         let Some(primary) = self.primary() else { return };

@@ -1,5 +1,6 @@
-//! Offers a volume's new stack to a client whose request names an older one, so that a snapshot does not make the client
-//! depend on the metadata service (docs/decisions/026-stacks-are-named-by-clients.md#without-the-metadata-service).
+//! Offers a volume's new stack to a client whose request names an older one, so that a snapshot does not make the
+//! client depend on the metadata service
+//! (docs/decisions/026-stacks-are-named-by-clients.md#without-the-metadata-service).
 
 use crate::ConnId;
 use crate::env::Env;

@@ -1,6 +1,7 @@
-//! When an admitted request begins: it waits in the queue of its chunk while something overlaps it, or the chunk holds writes back.
+//! Ordering of admitted requests. A request waits in its chunk's queue while another overlaps it, or while the chunk
+//! holds writes back.
 //!
-//! W2: requests to one chunk whose blocks overlap take effect in the order in which they were admitted.
+//! W2: requests to one chunk whose blocks overlap take effect in the order of their admission.
 
 use super::{ChunkOps, Queued};
 use crate::env::Env;
@@ -29,7 +30,7 @@ impl Pg {
         }
     }
 
-    /// W2: starts every queued request of a chunk that nothing before it stands in the way of.
+    /// W2: starts every queued request of a chunk that no earlier request blocks.
     pub(in crate::pg) fn start_queued<P: Policy>(&mut self, chunk: ChunkId, env: &mut Env<P>) {
         let Some(primary) = self.primary() else { return };
         primary.to_start.push(chunk);

@@ -1,5 +1,5 @@
-//! Members that keep a primary waiting: for a write, a lease, credit or a floor. The primary never goes on without one that is in sync by
-//! itself; it asks the metadata service for a new configuration (R2).
+//! Timeouts for members that owe the primary a write, a lease, credit or a floor. The primary never drops an in-sync
+//! member on its own authority: it requests a new configuration from the metadata service (R2).
 
 use super::InFlight;
 use crate::env::Env;
@@ -15,7 +15,8 @@ use std::collections::BTreeSet;
 const MEMBER_PATIENCE: Duration = Duration::from_millis(1500);
 
 impl Pg {
-    /// R2: a member that leaves writes unanswered is taken out by the metadata service, and awaited until then.
+    /// R2: requests the removal of members that have timed out. They are awaited until the metadata service removes
+    /// them.
     pub(super) fn lose_patience_with_members<P: Policy>(&mut self, env: &mut Env<P>) {
         let (pg, now, me) = (self.id, env.now, env.me());
         let is_late = |member: OsdId, since, timeout| {
@@ -69,7 +70,7 @@ impl Pg {
         }
         for member in late {
             if self.primary().is_some_and(|p| p.pending_add.contains(&member)) {
-                // J3
+                // J3 in pg/join.rs: a proposed member is awaited until the epoch ends.
                 env.ask(pg, epoch, PgChange::NextEpoch);
                 return;
             }
@@ -77,8 +78,10 @@ impl Pg {
         }
     }
 
-    /// What to ask for when these in-sync members do not answer: to go on without the first of them; or, where too few would be left and
-    /// the metadata service takes the others for up, that one of them leads, for the trouble may be on this side.
+    /// The change to request when these in-sync members do not respond.
+    ///
+    /// Normally the first of them is removed. If too few members would remain and the metadata service considers the
+    /// others up, the fault may be local, so the primary resigns in favour of one of them.
     pub(in crate::pg) fn without<P: Policy>(&self, lost: &[OsdId], env: &Env<P>) -> Option<PgChange> {
         let first = lost.first()?;
         let left = self.config.in_sync.len() - lost.len();
