@@ -1,7 +1,7 @@
 //! An OSD core as the simulator sees it, whatever bug is planted in it: one world serves all policies.
 
 use ashlar_osd_core::store::api::{ChunkVersions, PreparedWrite};
-use ashlar_osd_core::{Action, Event, Osd, Policy, SpaceNews};
+use ashlar_osd_core::{Action, Event, Osd, Policy, SpaceUpdate};
 use ashlar_types::control::OsdUsage;
 use ashlar_types::view::Fences;
 use ashlar_types::{ChunkId, Epoch, PgId, Tick};
@@ -15,7 +15,7 @@ pub trait OsdMachine: std::fmt::Debug {
     fn is_destaged(&self) -> bool;
     fn is_destaging(&self, pg: PgId) -> bool;
     fn is_rebuilding(&self, pg: PgId) -> bool;
-    fn space_news(&mut self) -> SpaceNews;
+    fn take_space_update(&mut self) -> SpaceUpdate;
     /// PGs that it leads and serves.
     fn active_pgs(&self) -> Vec<(PgId, Epoch)>;
     fn chunks(&self, pg: PgId) -> Vec<(ChunkId, ChunkVersions)>;
@@ -62,8 +62,8 @@ impl<P: Policy> OsdMachine for Osd<P> {
         Osd::is_rebuilding(self, pg)
     }
 
-    fn space_news(&mut self) -> SpaceNews {
-        Osd::space_news(self)
+    fn take_space_update(&mut self) -> SpaceUpdate {
+        Osd::take_space_update(self)
     }
 
     fn active_pgs(&self) -> Vec<(PgId, Epoch)> {

@@ -11,7 +11,7 @@ use ashlar_osd_core::format::log_batch::BatchHeader;
 use ashlar_osd_core::format::{Identity, superblock};
 use ashlar_osd_core::store::Store;
 use ashlar_osd_core::store::api::{StoreConfig, StoreError};
-use ashlar_osd_core::{Action, ConnId, DiskOp, Event, Honest, IoId, OsdConfig, SpaceNews};
+use ashlar_osd_core::{Action, ConnId, DiskOp, Event, Honest, IoId, OsdConfig, SpaceUpdate};
 use ashlar_sim_disk::SimDisk;
 use ashlar_types::control::{ControlError, ControlReply, ControlRequest, OsdHeartbeat};
 use ashlar_types::history::{self, DiskEvidence};
@@ -249,7 +249,7 @@ impl World {
         match purpose {
             Purpose::Core(number) => {
                 self.trace(|| format!("{osd} <- mds: {request:?}: {result:?}"));
-                self.step_osd(osd, Event::ControlAnswer(number, result));
+                self.step_osd(osd, Event::ControlResult(number, result));
             }
             Purpose::Watch => {
                 if let Ok(ControlReply::View(view)) = result
@@ -405,7 +405,8 @@ impl World {
     fn heartbeat(&mut self, osd: OsdId) {
         let o = self.osds.get_mut(&osd).expect("it was made");
         let suspects = o.suspects.iter().map(|(osd, boot)| (*osd, *boot)).collect();
-        let SpaceNews { view, usage, layers, .. } = o.machine.as_mut().map(|m| m.space_news()).unwrap_or_default();
+        let SpaceUpdate { view, usage, layers, .. } =
+            o.machine.as_mut().map(|m| m.take_space_update()).unwrap_or_default();
         let (usage, perf) = (Box::new(usage), PerfReport::new());
         let heartbeat = OsdHeartbeat { osd, boot: o.boot, suspects, usage, view, layers, perf };
         let request = ControlRequest::OsdHeartbeat(heartbeat);

@@ -125,7 +125,7 @@ mod tests {
     }
 
     #[test]
-    fn what_credit_lacks_is_taken_from_what_nobody_was_promised() {
+    fn a_credit_shortfall_is_taken_from_ungranted_space() {
         let (a, b) = (PgId::default(), PgId { index: 1, ..PgId::default() });
         let mut ledger = CreditLedger::default();
         ledger.request(a, Epoch(1), 10, 100);

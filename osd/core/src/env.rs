@@ -26,7 +26,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
 /// How long the OSD counts as busy after a small client request.
-const SMALL_LATELY: Duration = Duration::from_millis(200);
+const BUSY_PERIOD: Duration = Duration::from_millis(200);
 
 /// How long an unanswered request to the metadata service waits before it is sent again.
 const CONTROL_RETRY: Duration = Duration::from_millis(300);
@@ -60,7 +60,7 @@ pub(crate) struct Env<P: Policy> {
     pub grants: Grants,
     /// OSDs at which a member's lease request has timed out, and that have granted no lease since. They are unreachable
     /// or run an older version.
-    pub ungranting: BTreeSet<OsdId>,
+    pub unresponsive_grantors: BTreeSet<OsdId>,
     pub credit: CreditLedger,
     pub actions: Vec<Action>,
     pub repaired_blocks: u64,
@@ -77,7 +77,7 @@ pub(crate) struct Env<P: Policy> {
     tokens: FlatMap<Token, (PgId, Pending)>,
     last_token: u64,
     last_control: u64,
-    asked: BTreeMap<PgId, Asked>,
+    requested: BTreeMap<PgId, RequestedChanges>,
     timers: BTreeSet<(Tick, PgId)>,
     /// The PGs that have passed each barrier, to be reported in the next poll.
     passed: BTreeMap<u64, BTreeSet<PgId>>,
@@ -128,14 +128,14 @@ impl DigestRead {
 #[derive(Debug, Default)]
 pub(crate) struct Digests {
     /// Numbers the requests of all scrubs of this process.
-    pub last_question: u64,
+    pub last_request: u64,
     reading: Vec<DigestRead>,
     waiting: VecDeque<DigestRead>,
 }
 
 /// When each configuration change was last requested in a PG's epoch.
 #[derive(Debug, Default)]
-struct Asked {
+struct RequestedChanges {
     epoch: Epoch,
     at: BTreeMap<PgChange, Tick>,
 }
@@ -158,7 +158,7 @@ impl<P: Policy> Env<P> {
             view: ClusterView::default(),
             net: Net::new(config.store.osd, config.boot, config.store.cluster),
             grants: Grants::new(now),
-            ungranting: BTreeSet::new(),
+            unresponsive_grantors: BTreeSet::new(),
             credit: CreditLedger::default(),
             actions: Vec::new(),
             repaired_blocks: 0,
@@ -175,7 +175,7 @@ impl<P: Policy> Env<P> {
             last_control: 0,
             primary_digests: BTreeMap::new(),
             next_join_at: Tick(0),
-            asked: BTreeMap::new(),
+            requested: BTreeMap::new(),
             timers: BTreeSet::new(),
             passed: BTreeMap::new(),
             relayed_waits: RelayedWaits::default(),
@@ -239,8 +239,8 @@ impl<P: Policy> Env<P> {
 
     /// Passes on to the store which layers have their blocks zeroed when they are freed.
     pub(crate) fn refresh_wiped_layers(&mut self) {
-        if let Some(told) = &self.view.wipe_freed {
-            self.store.set_wiped_layers(told);
+        if let Some(layers) = &self.view.wipe_freed {
+            self.store.set_wiped_layers(layers);
         }
     }
 
@@ -373,13 +373,13 @@ impl<P: Policy> Env<P> {
     }
 
     /// Requests a new configuration. Further calls in the same epoch resend the request once per [`CONTROL_RETRY`].
-    pub(crate) fn ask(&mut self, pg: PgId, epoch: Epoch, change: PgChange) {
+    pub(crate) fn request_change(&mut self, pg: PgId, epoch: Epoch, change: PgChange) {
         let now = self.now;
-        let asked = self.asked.entry(pg).or_default();
-        if asked.epoch != epoch {
-            *asked = Asked { epoch, at: BTreeMap::new() };
+        let requested = self.requested.entry(pg).or_default();
+        if requested.epoch != epoch {
+            *requested = RequestedChanges { epoch, at: BTreeMap::new() };
         }
-        let at = asked.at.entry(change).or_insert(Tick(0));
+        let at = requested.at.entry(change).or_insert(Tick(0));
         let is_due = *at == Tick(0) || *at + CONTROL_RETRY <= now;
         if is_due {
             *at = now.max(Tick(1));
@@ -393,7 +393,7 @@ impl<P: Policy> Env<P> {
         self.wake(pg, again);
     }
 
-    pub(crate) fn client_asks(&mut self, is_small: bool) {
+    pub(crate) fn on_client_request(&mut self, is_small: bool) {
         self.client_at = self.now;
         if is_small {
             self.small_at = Some(self.now);
@@ -402,7 +402,7 @@ impl<P: Policy> Env<P> {
 
     /// Whether clients have recently sent small requests to this OSD.
     pub(crate) fn is_busy(&self) -> bool {
-        self.small_at.is_some_and(|at| self.now < at + SMALL_LATELY)
+        self.small_at.is_some_and(|at| self.now < at + BUSY_PERIOD)
     }
 
     /// Sends a request to the metadata service, and returns the number that the reply will carry.
@@ -413,7 +413,7 @@ impl<P: Policy> Env<P> {
     }
 
     /// R5, the holder's side: requests of one poll to one OSD leave in one message.
-    pub(crate) fn ask_lease(&mut self, member: OsdId, pg: PgId, epoch: Epoch) {
+    pub(crate) fn request_lease(&mut self, member: OsdId, pg: PgId, epoch: Epoch) {
         self.renewals.ask(member, pg, epoch);
     }
 
@@ -429,7 +429,7 @@ impl<P: Policy> Env<P> {
         self.passed.entry(barrier).or_default().insert(pg);
     }
 
-    pub(crate) fn tell_passed_barriers(&mut self) {
+    pub(crate) fn report_barriers_and_merges(&mut self) {
         if self.passed.is_empty() && self.merged.is_empty() {
             return;
         }

@@ -75,7 +75,7 @@ pub enum Event {
     /// What changed in the cluster view (or all of it).
     View(ClusterView),
     /// The answer to `Action::Control`.
-    ControlAnswer(u64, Result<ControlReply, ControlError>),
+    ControlResult(u64, Result<ControlReply, ControlError>),
     /// The time asked for by `Action::WakeAt` has come. May come early or needlessly.
     Timer,
     /// The shell is about to send a heartbeat. Other periodic reports use this wake-up instead of timers of their own.
@@ -96,7 +96,7 @@ pub enum Action {
         address: String,
     },
     LinkSend(OsdId, Message),
-    /// Send a request to the metadata service. `ControlAnswer` follows with the same number. If the shell loses the
+    /// Send a request to the metadata service. `ControlResult` follows with the same number. If the shell loses the
     /// request, the core retries.
     Control(u64, ControlRequest),
     /// Call again with `Event::Timer` at this time; replaces the time asked for before.

@@ -33,6 +33,6 @@ pub mod format;
 pub mod store;
 
 pub use event::{Action, ConnId, DiskError, DiskOp, DiskResult, Event, IoId};
-pub use osd::{DESTAGE_AFTER, LOST_AFTER, Osd, OsdConfig, SpaceNews};
+pub use osd::{DESTAGE_AFTER, LOST_AFTER, Osd, OsdConfig, SpaceUpdate};
 pub use perf::{Moment, Perf};
 pub use policy::{Bug, Honest, Policy};

@@ -29,9 +29,9 @@ use std::sync::Arc;
 /// How long after a failed attempt a link is tried again.
 const LINK_RETRY: Duration = Duration::from_millis(30);
 /// How long a link may take to become ready before it is reopened.
-const LINK_PATIENCE: Duration = Duration::from_millis(1000);
+const LINK_SETUP_TIMEOUT: Duration = Duration::from_millis(1000);
 /// How long a ready link may be silent after a request. Members reply to pings even if their disks hang (`peers.rs`).
-const LINK_SILENCE: Duration = Duration::from_millis(5000);
+const LINK_SILENCE_TIMEOUT: Duration = Duration::from_millis(5000);
 /// How many of the most recently disconnected sessions are remembered. Late requests on an older connection of a
 /// forgotten session are caught by the retry ids and by `lowest_unanswered`, which are durable.
 const ENDED_SESSIONS_MAX: usize = 4096;
@@ -50,11 +50,11 @@ pub(crate) struct Client {
     /// The stacks that the client has sent most recently, one per revision.
     stacks: Vec<NamedStack>,
     /// The replies to its compare-and-writes that found a mismatch (Q3 in pg/compare.rs).
-    differences: BTreeMap<OpNumber, IoReply>,
+    mismatches: BTreeMap<OpNumber, IoReply>,
 }
 
 /// The most mismatch replies remembered for a client. Each holds a block, so they take at most 1 MiB.
-const DIFFERENCES_MAX: usize = 256;
+const MISMATCHES_MAX: usize = 256;
 
 /// The stack that a client means by a revision.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -71,7 +71,7 @@ pub(crate) type Below = Option<Arc<[LayerId]>>;
 
 impl Client {
     fn new(hello: ClientHello, scope: Option<Scope>) -> Client {
-        Client { hello, scope, stacks: Vec::new(), differences: BTreeMap::new() }
+        Client { hello, scope, stacks: Vec::new(), mismatches: BTreeMap::new() }
     }
 
     #[inline]
@@ -90,8 +90,8 @@ impl Client {
     }
 
     /// The mismatch reply that this request has already received in this epoch of the PG, if any.
-    pub(crate) fn difference(&self, op: OpNumber, epoch: Epoch) -> Option<&IoReply> {
-        self.differences.get(&op).filter(|told| told.epoch == epoch)
+    pub(crate) fn mismatch(&self, op: OpNumber, epoch: Epoch) -> Option<&IoReply> {
+        self.mismatches.get(&op).filter(|reply| reply.epoch == epoch)
     }
 }
 
@@ -109,9 +109,9 @@ struct Link {
     boot: BootId,
     state: LinkState,
     /// When the first request since the last received message was sent (N3).
-    asked: Option<Tick>,
+    requested_at: Option<Tick>,
     /// The start of the silence across all connections to this process. Hellos count as requests here.
-    unheard: Option<Tick>,
+    silent_since: Option<Tick>,
     /// The test that the path has yet to pass (N6).
     test: Option<PathTest>,
     /// Whether a ping is to follow the next write.
@@ -122,7 +122,15 @@ struct Link {
 
 impl Link {
     fn new(boot: BootId, state: LinkState) -> Link {
-        Link { boot, state, asked: None, unheard: None, test: None, times_next_write: false, timed_at: None }
+        Link {
+            boot,
+            state,
+            requested_at: None,
+            silent_since: None,
+            test: None,
+            times_next_write: false,
+            timed_at: None,
+        }
     }
 }
 
@@ -146,7 +154,7 @@ pub(crate) struct Net {
     admission: Admission,
     conns: FlatMap<ConnId, Peer>,
     /// The key that each connection was last signed with (N4).
-    vouched: BTreeMap<ConnId, KeyNumber>,
+    signed_with: BTreeMap<ConnId, KeyNumber>,
     forgeries: u64,
     warn_not_before: Tick,
     sessions: BTreeMap<SessionId, Session>,
@@ -172,7 +180,7 @@ impl Net {
             cluster,
             admission: Admission::Nobody,
             conns: FlatMap::new(),
-            vouched: BTreeMap::new(),
+            signed_with: BTreeMap::new(),
             forgeries: 0,
             warn_not_before: Tick(0),
             sessions: BTreeMap::new(),
@@ -217,14 +225,14 @@ impl Net {
             return self.close(conn, actions);
         }
         let pool = signed.and_then(|(scope, _)| Some(scope?.pool));
-        let judged = match self.judge(&hello, mounted) {
+        let checked = match self.check_hello(&hello, mounted) {
             HelloStatus::Welcome => self.authenticate(conn, &hello.from, signed, now, actions),
             refusal => Err(refusal),
         };
-        let status = judged.as_ref().err().copied().unwrap_or(HelloStatus::Welcome);
+        let status = checked.as_ref().err().copied().unwrap_or(HelloStatus::Welcome);
         let reply = HelloReply { osd: self.me, boot: self.boot, status };
         actions.push(Action::Send(conn, Message::HelloReply(reply)));
-        let Ok(peer) = judged else { return actions.push(Action::Close(conn)) };
+        let Ok(peer) = checked else { return actions.push(Action::Close(conn)) };
         let older = match &hello.from {
             PeerHello::Osd { id, boot } => {
                 self.osds.insert(*id, (*boot, hello.connection, conn)).map(|(_, _, older)| older)
@@ -239,7 +247,7 @@ impl Net {
         };
         if let Some(older) = older.filter(|o| *o != conn) {
             self.conns.remove(&older);
-            self.vouched.remove(&older);
+            self.signed_with.remove(&older);
             actions.push(Action::Close(older));
         }
         self.conns.insert(conn, peer);
@@ -252,17 +260,17 @@ impl Net {
 
     /// Remembers a mismatch reply before it is sent, and forgets those below `lowest`, which the client has received.
     /// Returns false if there is no room.
-    pub(crate) fn remember_difference(&mut self, conn: ConnId, lowest: OpNumber, reply: &IoReply) -> bool {
+    pub(crate) fn remember_mismatch(&mut self, conn: ConnId, lowest: OpNumber, reply: &IoReply) -> bool {
         let Some(Peer::Client(client)) = self.conns.get_mut(&conn) else { return true };
-        client.differences = client.differences.split_off(&lowest);
-        let has_room = client.differences.len() < DIFFERENCES_MAX;
+        client.mismatches = client.mismatches.split_off(&lowest);
+        let has_room = client.mismatches.len() < MISMATCHES_MAX;
         if has_room {
-            client.differences.insert(reply.op.number, reply.clone());
+            client.mismatches.insert(reply.op.number, reply.clone());
         }
         has_room
     }
 
-    fn judge(&self, hello: &Hello, mounted: bool) -> HelloStatus {
+    fn check_hello(&self, hello: &Hello, mounted: bool) -> HelloStatus {
         if hello.cluster != self.cluster {
             return HelloStatus::WrongCluster;
         }
@@ -284,7 +292,7 @@ impl Net {
     }
 
     pub(crate) fn on_closed(&mut self, conn: ConnId) {
-        self.vouched.remove(&conn);
+        self.signed_with.remove(&conn);
         match self.conns.remove(&conn) {
             Some(Peer::Osd { id, .. }) if self.osds.get(&id).is_some_and(|(_, _, c)| *c == conn) => {
                 self.osds.remove(&id);
@@ -351,8 +359,8 @@ impl Net {
         match self.links.get(&osd) {
             Some(link) if link.boot == info.boot => match link.state {
                 LinkState::Ready => return None,
-                LinkState::Connecting { since } | LinkState::Greeting { since } if now < since + LINK_PATIENCE => {
-                    return Some(since + LINK_PATIENCE);
+                LinkState::Connecting { since } | LinkState::Greeting { since } if now < since + LINK_SETUP_TIMEOUT => {
+                    return Some(since + LINK_SETUP_TIMEOUT);
                 }
                 LinkState::Probing { until } if now < until => return Some(until),
                 LinkState::Idle { retry_at } if now < retry_at => return Some(retry_at),
@@ -361,15 +369,15 @@ impl Net {
             _ => {}
         }
         self.open(info, now, actions);
-        Some(now + LINK_PATIENCE)
+        Some(now + LINK_SETUP_TIMEOUT)
     }
 
     fn open(&mut self, info: &OsdInfo, now: Tick, actions: &mut Vec<Action>) {
         let older = self.links.get(&info.id).filter(|link| link.boot == info.boot);
-        let unheard = older.and_then(|link| link.unheard).or(Some(now));
+        let silent_since = older.and_then(|link| link.silent_since).or(Some(now));
         let test = older.and_then(|link| link.test);
         self.links
-            .insert(info.id, Link { unheard, test, ..Link::new(info.boot, LinkState::Connecting { since: now }) });
+            .insert(info.id, Link { silent_since, test, ..Link::new(info.boot, LinkState::Connecting { since: now }) });
         actions.push(Action::Link { osd: info.id, boot: info.boot, address: info.address.clone() });
     }
 
@@ -413,7 +421,7 @@ impl Net {
             link.probe(osd, Probe::first(), now, actions);
             return false;
         }
-        link.unheard = link.unheard.filter(|_| !right);
+        link.silent_since = link.silent_since.filter(|_| !right);
         link.state = if right { LinkState::Ready } else { LinkState::Idle { retry_at: now + LINK_RETRY } };
         right
     }
@@ -429,8 +437,8 @@ impl Net {
     pub(crate) fn send(&mut self, osd: OsdId, message: Message, now: Tick, actions: &mut Vec<Action>) {
         if let Some(link) = self.links.get_mut(&osd).filter(|link| link.state == LinkState::Ready) {
             if message.is_answered() {
-                link.asked.get_or_insert(now);
-                link.unheard.get_or_insert(now);
+                link.requested_at.get_or_insert(now);
+                link.silent_since.get_or_insert(now);
             }
             if !self.touched.contains(&osd) {
                 self.touched.push(osd);
@@ -444,22 +452,22 @@ impl Net {
 
     /// Records that a message has arrived on a link.
     #[inline]
-    pub(crate) fn on_heard(&mut self, osd: OsdId) {
+    pub(crate) fn on_link_message(&mut self, osd: OsdId) {
         if let Some(link) = self.links.get_mut(&osd) {
-            (link.asked, link.unheard) = (None, None);
+            (link.requested_at, link.silent_since) = (None, None);
         }
     }
 
     /// OSDs that owe an answer, and since when.
-    pub(crate) fn unheard(&self) -> impl Iterator<Item = (OsdId, Tick)> + '_ {
-        self.links.iter().filter_map(|(osd, link)| Some((*osd, link.unheard?)))
+    pub(crate) fn silent_since(&self) -> impl Iterator<Item = (OsdId, Tick)> + '_ {
+        self.links.iter().filter_map(|(osd, link)| Some((*osd, link.silent_since?)))
     }
 
     /// Stops expecting replies from processes that are down or replaced.
     pub(crate) fn excuse_absent(&mut self, view: &ClusterView) {
         for (osd, link) in &mut self.links {
             if !view.osds.get(osd).is_some_and(|info| info.up && info.boot == link.boot) {
-                link.unheard = None;
+                link.silent_since = None;
             }
         }
     }
@@ -474,10 +482,12 @@ impl Net {
         if now < self.silent_not_before {
             return Vec::new();
         }
-        let asked = self.links.values().filter(|link| link.state == LinkState::Ready).filter_map(|link| link.asked);
-        self.silent_not_before = asked.fold(now, Tick::min) + LINK_SILENCE;
-        let is_silent =
-            |link: &Link| link.state == LinkState::Ready && link.asked.is_some_and(|since| since + LINK_SILENCE <= now);
+        let requested_at =
+            self.links.values().filter(|link| link.state == LinkState::Ready).filter_map(|link| link.requested_at);
+        self.silent_not_before = requested_at.fold(now, Tick::min) + LINK_SILENCE_TIMEOUT;
+        let is_silent = |link: &Link| {
+            link.state == LinkState::Ready && link.requested_at.is_some_and(|since| since + LINK_SILENCE_TIMEOUT <= now)
+        };
         self.links.iter().filter(|(_, link)| is_silent(link)).map(|(osd, _)| *osd).collect()
     }
 
@@ -518,7 +528,7 @@ mod tests {
         net
     }
 
-    fn question() -> Message {
+    fn request() -> Message {
         Message::CreditRequest(CreditRequest {
             pg: PgId::default(),
             epoch: Epoch(1),
@@ -528,27 +538,27 @@ mod tests {
     }
 
     #[test]
-    fn a_link_that_answers_nothing_is_given_up() {
+    fn a_link_times_out_without_a_reply() {
         let mut net = ready_link();
-        let asked = Tick(1_000_000);
-        net.send(PEER, question(), asked, &mut Vec::new());
-        net.send(PEER, question(), asked + LINK_SILENCE, &mut Vec::new());
-        assert_eq!(net.silent(Tick((asked + LINK_SILENCE).0 - 1)), []);
-        assert_eq!(net.silent(asked + LINK_SILENCE), [PEER]);
-        net.on_link_down(PEER, asked + LINK_SILENCE);
-        assert_eq!(net.silent(asked + LINK_SILENCE), []);
+        let requested_at = Tick(1_000_000);
+        net.send(PEER, request(), requested_at, &mut Vec::new());
+        net.send(PEER, request(), requested_at + LINK_SILENCE_TIMEOUT, &mut Vec::new());
+        assert_eq!(net.silent(Tick((requested_at + LINK_SILENCE_TIMEOUT).0 - 1)), []);
+        assert_eq!(net.silent(requested_at + LINK_SILENCE_TIMEOUT), [PEER]);
+        net.on_link_down(PEER, requested_at + LINK_SILENCE_TIMEOUT);
+        assert_eq!(net.silent(requested_at + LINK_SILENCE_TIMEOUT), []);
     }
 
     #[test]
-    fn a_link_that_was_asked_nothing_may_be_silent() {
+    fn a_link_without_outstanding_requests_does_not_time_out() {
         let mut net = ready_link();
-        let told = Tick(1_000_000);
+        let sent_at = Tick(1_000_000);
         let commit = Commit { pg: PgId::default(), epoch: Epoch(1), committed: vec![] };
-        net.send(PEER, Message::Commit(commit), told, &mut Vec::new());
-        assert_eq!(net.silent(told + LINK_SILENCE), []);
-        net.send(PEER, question(), told, &mut Vec::new());
-        net.on_heard(PEER);
-        assert_eq!(net.silent(told + LINK_SILENCE), []);
+        net.send(PEER, Message::Commit(commit), sent_at, &mut Vec::new());
+        assert_eq!(net.silent(sent_at + LINK_SILENCE_TIMEOUT), []);
+        net.send(PEER, request(), sent_at, &mut Vec::new());
+        net.on_link_message(PEER);
+        assert_eq!(net.silent(sent_at + LINK_SILENCE_TIMEOUT), []);
     }
 
     struct Rig {
@@ -600,7 +610,7 @@ mod tests {
     }
 
     #[test]
-    fn a_connection_that_says_hello_twice_is_closed_with_all_that_it_said() {
+    fn a_second_hello_closes_the_connection_and_leaks_no_session() {
         let mut rig = Rig::new();
         for session in 1..=2 * ENDED_SESSIONS_MAX as u64 {
             let conn = rig.hello(session, 1).expect("welcome");

@@ -26,7 +26,7 @@ const PUSH_BYTES_MIN: u64 = 16 << 10;
 /// How much of the least rate can be saved up, and how much of it can be spent ahead.
 const SAVED_MAX: Duration = Duration::from_millis(100);
 const OWED_MAX: Duration = Duration::from_millis(1000);
-/// Well within a primary's patience with a joining member.
+/// Well within a primary's timeout for a joining member.
 const HOLD_MAX: Duration = Duration::from_millis(2000);
 const HELD_MAX: usize = 1024;
 /// A round takes up to 1 MiB.

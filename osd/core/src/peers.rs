@@ -124,7 +124,7 @@ impl<P: Policy> Env<P> {
         self.peers.look_at = now + LOOK_EVERY;
         self.net.excuse_absent(&self.view);
         let before = std::mem::take(&mut self.peers.silent);
-        for (osd, since) in self.net.unheard() {
+        for (osd, since) in self.net.silent_since() {
             let looks = before.get(&osd).filter(|(known, _)| *known == since).map_or(0, |(_, looks)| *looks);
             self.peers.silent.insert(osd, (since, looks.saturating_add(1)));
         }
@@ -141,7 +141,7 @@ impl<P: Policy> Env<P> {
 
     pub(crate) fn next_look_at_peers(&self) -> Option<Tick> {
         let peers = &self.peers;
-        (!peers.silent.is_empty() || !peers.slow.is_empty() || self.net.unheard().next().is_some())
+        (!peers.silent.is_empty() || !peers.slow.is_empty() || self.net.silent_since().next().is_some())
             .then_some(peers.look_at)
     }
 

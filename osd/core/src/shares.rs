@@ -167,7 +167,7 @@ impl<T> Shares<T> {
             flow.tag = flow.tag.min(self.virtual_now + flow.claim.stride * CATCH_UP_COST_MIN);
             self.orders.insert(*volume, flow);
         }
-        self.judge_contention();
+        self.update_contention();
     }
 
     /// Whether requests can bypass the scheduler, because no volume has a share and nothing waits.
@@ -188,14 +188,14 @@ impl<T> Shares<T> {
         if now >= self.sweep_at {
             self.sweep_at = now + ACTIVE;
             self.flows.retain(|_, flow| !flow.queue.is_empty() || now < flow.seen_at + ACTIVE);
-            self.judge_contention();
+            self.update_contention();
         }
         let known = self.flows.len();
         let new =
             || Flow { claim: claim_of(&self.claims, volume), queue: VecDeque::new(), tag: 0, due: 0, seen_at: now };
         self.flows.entry(volume).or_insert_with(new).seen_at = now;
         if self.flows.len() > known && !self.is_contended {
-            self.judge_contention();
+            self.update_contention();
         }
         if !self.is_contended && self.waiting == 0 {
             return Some(request);
@@ -213,7 +213,7 @@ impl<T> Shares<T> {
         None
     }
 
-    fn judge_contention(&mut self) {
+    fn update_contention(&mut self) {
         self.is_contended = self.flows.len() > 1 && self.flows.keys().any(|volume| self.claims.contains_key(volume));
     }
 
@@ -273,7 +273,7 @@ impl<T> Shares<T> {
         Some(waiter)
     }
 
-    pub(crate) fn on_answered(&mut self, id: RequestId) {
+    pub(crate) fn on_replied(&mut self, id: RequestId) {
         self.serving.retain(|(_, serving)| *serving != id);
     }
 

@@ -308,7 +308,7 @@ impl Connection {
     }
 
     /// Whether a closing connection has sent all of its messages.
-    pub(crate) fn has_said_all(&self) -> bool {
+    pub(crate) fn is_ready_to_close(&self) -> bool {
         matches!(self.state, State::Closing { .. }) && self.queued_bytes() == 0
     }
 

@@ -12,7 +12,7 @@ use crate::same_host;
 use crate::shell::{DataPort, Shared, ToControl, ToData};
 use crate::space_outbox::SpaceOutbox;
 use ashlar_metrics::{Daemon, Monitor};
-use ashlar_osd_core::SpaceNews;
+use ashlar_osd_core::SpaceUpdate;
 use ashlar_types::control::{ControlError, ControlRequest, OsdHeartbeat, OsdReport};
 use ashlar_types::history::{DiskEvidence, OsdProcess};
 use ashlar_types::view::ClusterView;
@@ -228,7 +228,7 @@ impl Control {
     fn on_message(self: &Arc<Self>, message: ToControl) {
         match message {
             ToControl::Mounted { .. } => unreachable!("handled by serve"),
-            ToControl::Ask(id, request) => self.spawn(self.clone().ask(id, request)),
+            ToControl::Request(id, request) => self.spawn(self.clone().ask(id, request)),
             ToControl::Connect { osd, boot, serial, address } => {
                 self.spawn(self.clone().connect(osd, boot, serial, address));
             }
@@ -286,7 +286,7 @@ impl Control {
                 return;
             }
         };
-        self.port.send(ToData::ControlAnswer(id, answer));
+        self.port.send(ToData::ControlResult(id, answer));
     }
 
     async fn connect(self: Arc<Self>, osd: OsdId, boot: BootId, serial: u64, address: String) {
@@ -374,7 +374,7 @@ impl Control {
     async fn send_heartbeat(&self, stream: &mut ashlar_wire_control::HeartbeatStream) -> bool {
         let suspects = self.suspects().iter().map(|(osd, boot)| (*osd, *boot)).collect();
         let Identity { osd, boot, .. } = self.identity;
-        let (SpaceNews { view, usage, layers, .. }, perf) = (self.space().take(), self.perf().take());
+        let (SpaceUpdate { view, usage, layers, .. }, perf) = (self.space().take(), self.perf().take());
         let usage = Box::new(usage);
         let heartbeat = OsdHeartbeat { osd, boot, suspects, usage, view, layers, perf };
         let sent = stream.send(heartbeat).await;

@@ -34,7 +34,7 @@ pub use error::OsdError;
 pub use locate::{locate, owner, why_disk_is_absent};
 pub use mkfs::{check_disk, check_size, create_disk_file, mkfs};
 
-use ashlar_osd_core::{Action, Event, Honest, Osd, OsdConfig, Perf, Policy, SpaceNews};
+use ashlar_osd_core::{Action, Event, Honest, Osd, OsdConfig, Perf, Policy, SpaceUpdate};
 use ashlar_types::control::OsdUsage;
 use ashlar_types::{BootId, Tick};
 use ashlar_wire_control::ControlClient;
@@ -63,12 +63,12 @@ impl<P: Policy> Core for Osd<P> {
         Osd::usage(self)
     }
 
-    fn space_news(&mut self) -> SpaceNews {
-        Osd::space_news(self)
+    fn take_space_update(&mut self) -> SpaceUpdate {
+        Osd::take_space_update(self)
     }
 
-    fn on_space_news_lost(&mut self, news: &SpaceNews) {
-        Osd::on_space_news_lost(self, news);
+    fn on_space_update_lost(&mut self, update: &SpaceUpdate) {
+        Osd::on_space_update_lost(self, update);
     }
 
     fn set_host_limit(&mut self, bytes: u64, is_short: bool) {

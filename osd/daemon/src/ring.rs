@@ -84,9 +84,9 @@ pub enum Done {
     Accepted(OwnedFd),
 }
 
-/// The result of [`Ring::look`].
+/// The result of [`Ring::busy_poll`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Looked {
+pub enum PollOutcome {
     /// An operation has completed.
     Found,
     /// No operation completed in time.
@@ -269,7 +269,7 @@ impl<T> Ring<T> {
 
     /// Starts the submitted operations, and busy-polls for completions for up to `span`. It yields the CPU between
     /// polls, and stops if a yield takes longer than `yield_max`, since other threads then keep the CPU awake.
-    pub fn look(&mut self, span: Duration, yield_max: Duration) -> io::Result<Looked> {
+    pub fn busy_poll(&mut self, span: Duration, yield_max: Duration) -> io::Result<PollOutcome> {
         self.fill();
         self.start()?;
         let begin = Instant::now();
@@ -280,15 +280,15 @@ impl<T> Ring<T> {
                 self.start()?;
             }
             if !self.ring.completion().is_empty() {
-                return Ok(Looked::Found);
+                return Ok(PollOutcome::Found);
             }
             if now - begin >= span {
-                return Ok(Looked::Nothing);
+                return Ok(PollOutcome::Nothing);
             }
             std::thread::yield_now();
             let before = std::mem::replace(&mut now, Instant::now());
             if now - before > yield_max {
-                return Ok(Looked::Contended(now - before));
+                return Ok(PollOutcome::Contended(now - before));
             }
         }
     }

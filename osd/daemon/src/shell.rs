@@ -26,9 +26,9 @@ use crate::disk_thread::{self, Job};
 use crate::error::OsdError;
 use crate::handshake::{Handshaker, Secured, Side};
 use crate::host_space::Budget;
-use crate::ring::{Completion, Descriptor, Looked, Op, Ring};
+use crate::ring::{Completion, Descriptor, Op, PollOutcome, Ring};
 use admission::Admission;
-use ashlar_osd_core::{Action, ConnId, Event, IoId, Moment, Perf, SpaceNews};
+use ashlar_osd_core::{Action, ConnId, Event, IoId, Moment, Perf, SpaceUpdate};
 use ashlar_trust::Credentials;
 use ashlar_types::control::{ControlError, ControlReply, ControlRequest, OsdUsage};
 use ashlar_types::history::DiskEvidence;
@@ -49,17 +49,17 @@ use std::sync::mpsc;
 use workload::Workload;
 
 /// How long a new connection may take for its hello.
-const GREETING_TIME: Duration = Duration::from_millis(5000);
+const HELLO_TIMEOUT: Duration = Duration::from_millis(5000);
 /// How long the peer has to read the last messages of a connection that the core has closed.
-const CLOSING_TIME: Duration = Duration::from_millis(2000);
+const CLOSE_TIMEOUT: Duration = Duration::from_millis(2000);
 /// How long no connection is accepted after the system refused one.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 /// How long operations may take to end at an orderly stop.
-const STOP_TIME: Duration = Duration::from_millis(5000);
+const STOP_TIMEOUT: Duration = Duration::from_millis(5000);
 /// The most completions that the thread waits for before it wakes, after starting several operations together.
-const ENDS_AWAITED_MAX: usize = 4;
+const COALESCED_COMPLETIONS_MAX: usize = 4;
 /// The limit on that wait, so that a slow disk or peer does not delay new requests.
-const ENDS_AWAITED_TIME: std::time::Duration = std::time::Duration::from_micros(100);
+const COALESCE_TIMEOUT: std::time::Duration = std::time::Duration::from_micros(100);
 /// How long other threads may hold the CPU before busy polling stops. This is less than a time slice, but more than the
 /// kernel needs for a device or a socket, or another OSD for a few requests.
 const YIELD_MAX: std::time::Duration = std::time::Duration::from_micros(200);
@@ -70,18 +70,18 @@ const QUEUED_BYTES_PAUSE: usize = 2 << 20;
 const QUEUED_BYTES_PAUSE_SHARED: usize = 128 << 20;
 /// A session's or OSD's connection or channel is closed when more than this many bytes are queued for it.
 const QUEUED_BYTES_MAX: usize = 128 << 20;
-/// When all connections together have more bytes queued, the limit for each drops to [`QUEUED_BYTES_CROWDED`].
+/// When all connections together have more bytes queued, the limit for each drops to [`QUEUED_BYTES_UNDER_PRESSURE`].
 const QUEUED_BYTES_ALL: usize = 256 << 20;
 /// This exceeds the one reply that a session may always request.
-const QUEUED_BYTES_CROWDED: usize = QUEUED_BYTES_PAUSE + ashlar_types::CHUNK_BYTES as usize;
+const QUEUED_BYTES_UNDER_PRESSURE: usize = QUEUED_BYTES_PAUSE + ashlar_types::CHUNK_BYTES as usize;
 
 /// What the shell drives: the OSD core, or a smaller one in tests.
 pub(crate) trait Core {
     fn step(&mut self, now: Tick, event: Event, actions: &mut Vec<Action>);
     fn poll(&mut self, now: Tick, actions: &mut Vec<Action>);
     fn usage(&self) -> OsdUsage;
-    fn space_news(&mut self) -> SpaceNews;
-    fn on_space_news_lost(&mut self, news: &SpaceNews);
+    fn take_space_update(&mut self) -> SpaceUpdate;
+    fn on_space_update_lost(&mut self, update: &SpaceUpdate);
     fn set_host_limit(&mut self, bytes: u64, is_short: bool);
     fn committed_bytes(&self) -> u64;
     fn perf(&mut self) -> &mut Perf;
@@ -91,7 +91,7 @@ pub(crate) trait Core {
 #[derive(Debug)]
 pub(crate) enum ToData {
     View(Box<ClusterView>),
-    ControlAnswer(u64, Result<ControlReply, ControlError>),
+    ControlResult(u64, Result<ControlReply, ControlError>),
     Connected {
         osd: OsdId,
         serial: u64,
@@ -114,7 +114,7 @@ pub(crate) enum ToControl {
         damaged: bool,
         evidence: Box<DiskEvidence>,
     },
-    Ask(u64, ControlRequest),
+    Request(u64, ControlRequest),
     Connect {
         osd: OsdId,
         boot: BootId,
@@ -128,7 +128,7 @@ pub(crate) enum ToControl {
     /// Histograms that have changed.
     Perf(PerfReport),
     /// The disk's usage, sent with each beat.
-    Space(Box<SpaceNews>),
+    Space(Box<SpaceUpdate>),
 }
 
 /// Where the control thread leaves messages for the data thread.
@@ -170,7 +170,7 @@ enum Tag {
     Send(u64),
     /// An operation, and when it was given to the disk.
     Disk(IoId, Moment),
-    Clock(Tick),
+    Timer(Tick),
     /// The pause of writes that wait for space on the host.
     RetryWrites,
 }
@@ -236,13 +236,13 @@ pub(crate) struct Shell<C> {
     deadlines: BTreeSet<(Tick, u64)>,
     /// Connections with something new to send.
     touched: Vec<u64>,
-    /// Scratch space of [`Shell::answer`].
-    answered: Vec<u64>,
+    /// Scratch space of [`Shell::send_replies`].
+    reply_keys: Vec<u64>,
     queued_bytes: usize,
     admission: Admission,
     wake_at: Option<Tick>,
     /// When the timers in flight expire.
-    clocks: BTreeSet<Tick>,
+    timers: BTreeSet<Tick>,
     /// Disk operations in flight.
     disk_ops: usize,
     /// Disk writes, and requests to other OSDs, since the last wait.
@@ -295,11 +295,11 @@ impl<C: Core> Shell<C> {
             last_serial: 0,
             deadlines: BTreeSet::new(),
             touched: Vec::new(),
-            answered: Vec::new(),
+            reply_keys: Vec::new(),
             queued_bytes: 0,
             admission: Admission::default(),
             wake_at: None,
-            clocks: BTreeSet::new(),
+            timers: BTreeSet::new(),
             disk_ops: 0,
             started: 0,
             longest_turn: LongestTurn::default(),
@@ -329,19 +329,19 @@ impl<C: Core> Shell<C> {
     /// Submits the queued operations, and waits for completions.
     fn wait(&mut self) -> io::Result<()> {
         self.workload.on_turn(self.now, self.started, self.disk_ops);
-        let (count, timeout) = self.patience();
+        let (count, timeout) = self.wait_limits();
         if timeout == Some(std::time::Duration::ZERO) {
             return self.ring.enter(count, timeout);
         }
         if self.busy_poll.is_on(self.now) && self.workload.gains_from_polling(self.now) {
             let span = std::time::Duration::from_micros(BusyPoll::SPAN.as_micros());
-            match self.ring.look(span, YIELD_MAX)? {
-                Looked::Found => {
+            match self.ring.busy_poll(span, YIELD_MAX)? {
+                PollOutcome::Found => {
                     self.busy_poll.on_news(Duration::ZERO);
                     return Ok(());
                 }
-                Looked::Nothing => {}
-                Looked::Contended(others) => {
+                PollOutcome::Nothing => {}
+                PollOutcome::Contended(others) => {
                     let others = u64::try_from(others.as_micros()).unwrap_or(u64::MAX);
                     self.busy_poll.on_yielded(clock::now(), Duration::from_micros(others));
                 }
@@ -367,7 +367,7 @@ impl<C: Core> Shell<C> {
         // Reply first, so that peers can continue during the rest of the batch. Requests to other OSDs wait for the
         // poll, which piggybacks commits on them.
         self.act_on_all()?;
-        self.answer();
+        self.send_replies();
         self.core.poll(self.now, &mut self.actions);
         self.act_on_all()?;
         let end = clock::now();
@@ -397,7 +397,7 @@ impl<C: Core> Shell<C> {
     }
 
     /// How many completions to wait for, and the timeout. There is no timeout if only a completion can bring new work.
-    fn patience(&mut self) -> (usize, Option<std::time::Duration>) {
+    fn wait_limits(&mut self) -> (usize, Option<std::time::Duration>) {
         if !self.deferred.is_empty() {
             return (1, Some(std::time::Duration::ZERO));
         }
@@ -405,23 +405,23 @@ impl<C: Core> Shell<C> {
         let next = [self.wake_at, self.accept_again_at, deadline, self.admission.next()];
         let next = next.into_iter().flatten().min();
         if let Some(next) = next {
-            self.keep_clock(next);
+            self.arm_timer(next);
         }
         // A log batch, its data and the other members' replies complete at nearly the same time, and the first alone
         // allows no progress.
         match std::mem::take(&mut self.started) {
             0 | 1 => (1, None),
-            started => (started.min(ENDS_AWAITED_MAX), Some(ENDS_AWAITED_TIME)),
+            started => (started.min(COALESCED_COMPLETIONS_MAX), Some(COALESCE_TIMEOUT)),
         }
     }
 
     /// Makes sure that the thread wakes by `next`. An earlier timer suffices, and a later one keeps running. Waits are
     /// far more frequent than deadlines, and a timeout on each wait would program the CPU's timer twice.
-    fn keep_clock(&mut self, next: Tick) {
-        if self.clocks.first().is_none_or(|at| *at > next) {
-            self.clocks.insert(next);
+    fn arm_timer(&mut self, next: Tick) {
+        if self.timers.first().is_none_or(|at| *at > next) {
+            self.timers.insert(next);
             let span = std::time::Duration::from_micros((next - clock::now()).as_micros());
-            self.ring.submit(Tag::Clock(next), Op::Timer { span });
+            self.ring.submit(Tag::Timer(next), Op::Timer { span });
         }
     }
 
@@ -457,8 +457,8 @@ impl<C: Core> Shell<C> {
                     self.on_received(key, completion.result);
                 }
             }
-            (Tag::Clock(at), _) => {
-                self.clocks.remove(&at);
+            (Tag::Timer(at), _) => {
+                self.timers.remove(&at);
             }
             (Tag::RetryWrites, _) => self.retry_writes(),
             (Tag::Send(key), _) => self.on_sent(key, completion.result),
@@ -480,28 +480,28 @@ impl<C: Core> Shell<C> {
             ToData::Secured(side, result) => self.on_secured(side, result),
             ToData::Discarded(id, result) => self.on_discarded(id, result),
             ToData::HostBudget(budget) => self.on_host_budget(budget),
-            ToData::ControlAnswer(id, answer) => {
-                self.keyed_view.on_answer(id, &answer);
-                self.event(Event::ControlAnswer(id, answer));
+            ToData::ControlResult(id, result) => {
+                self.keyed_view.on_answer(id, &result);
+                self.event(Event::ControlResult(id, result));
             }
             ToData::Connected { osd, serial, result } => self.on_connected(osd, serial, result),
             ToData::Beat(number) => {
-                self.tell_space();
+                self.report_space();
                 self.shared.alive.store(number, Ordering::Release);
-                self.tell_perf();
+                self.report_perf();
                 self.event(Event::Beat);
                 self.measure_host_if_due();
             }
-            ToData::Stop => self.stop_at = Some(self.now + STOP_TIME),
+            ToData::Stop => self.stop_at = Some(self.now + STOP_TIMEOUT),
         }
     }
 
-    fn tell(&mut self, message: ToControl) -> bool {
-        let told = self.outbox.try_send(message).is_ok();
-        if !told {
+    fn send_to_control(&mut self, message: ToControl) -> bool {
+        let is_sent = self.outbox.try_send(message).is_ok();
+        if !is_sent {
             self.shared.counters.control_dropped_total.fetch_add(1, Ordering::Relaxed);
         }
-        told
+        is_sent
     }
 
     // ---- Actions.
@@ -519,12 +519,12 @@ impl<C: Core> Shell<C> {
                 }
             }
             Action::Control(id, request) => {
-                self.tell(ToControl::Ask(id, request));
+                self.send_to_control(ToControl::Request(id, request));
             }
             Action::WakeAt(at) => self.wake_at = Some(at),
             Action::Mounted { damaged, evidence } => {
                 self.shared.counters.set_usage(self.core.usage());
-                self.tell(ToControl::Mounted { damaged, evidence });
+                self.send_to_control(ToControl::Mounted { damaged, evidence });
                 self.measure_host();
             }
             Action::Fail(reason) => return Err(self.failure(reason)),
@@ -542,7 +542,7 @@ impl<C: Core> Shell<C> {
     fn stop(mut self) -> Result<(), OsdError> {
         let keys: Vec<u64> = self.connections.keys().copied().collect();
         keys.into_iter().for_each(|key| self.kill(key));
-        let until = clock::now() + STOP_TIME;
+        let until = clock::now() + STOP_TIMEOUT;
         let mut completions = Vec::new();
         let mut has_cancelled = false;
         while self.ring.in_flight() > 0 && clock::now() < until {

@@ -1,7 +1,7 @@
 //! What is used, and by which layers, on its way to the metadata service. Of layers its leader is told what has changed; a leader that may be
 //! another one is told all.
 
-use ashlar_osd_core::SpaceNews;
+use ashlar_osd_core::SpaceUpdate;
 use ashlar_types::LayerId;
 use ashlar_types::control::Fragmentation;
 use ashlar_types::history::DiskMark;
@@ -12,7 +12,7 @@ const LAYERS_MAX: usize = 2048;
 
 #[derive(Debug, Default)]
 pub(crate) struct SpaceOutbox {
-    newest: SpaceNews,
+    newest: SpaceUpdate,
     /// Those that have something.
     layers: BTreeMap<LayerId, u64>,
     unsent: BTreeSet<LayerId>,
@@ -24,7 +24,7 @@ pub(crate) struct SpaceOutbox {
 
 impl SpaceOutbox {
     /// The data thread has told these.
-    pub(crate) fn add(&mut self, news: SpaceNews) {
+    pub(crate) fn add(&mut self, news: SpaceUpdate) {
         for (layer, blocks) in &news.layers {
             self.unsent.insert(*layer);
             match blocks {
@@ -32,7 +32,7 @@ impl SpaceOutbox {
                 _ => self.layers.insert(*layer, *blocks),
             };
         }
-        self.newest = SpaceNews { layers: Vec::new(), ..news };
+        self.newest = SpaceUpdate { layers: Vec::new(), ..news };
     }
 
     pub(crate) fn mark(&self) -> DiskMark {
@@ -44,7 +44,7 @@ impl SpaceOutbox {
     }
 
     /// What goes with the next heartbeat.
-    pub(crate) fn take(&mut self) -> SpaceNews {
+    pub(crate) fn take(&mut self) -> SpaceUpdate {
         let mut news = self.newest.clone();
         self.sent.clear();
         if let Some(from) = self.resend_from.filter(|_| self.unsent.len() < LAYERS_MAX) {
@@ -72,9 +72,9 @@ impl SpaceOutbox {
 mod tests {
     use super::*;
 
-    fn news(layers: &[(u64, u64)]) -> SpaceNews {
+    fn news(layers: &[(u64, u64)]) -> SpaceUpdate {
         let layers = layers.iter().map(|(layer, blocks)| (LayerId(*layer), *blocks)).collect();
-        SpaceNews { layers, ..SpaceNews::default() }
+        SpaceUpdate { layers, ..SpaceUpdate::default() }
     }
 
     #[test]

@@ -96,7 +96,7 @@ fn a_payload_that_contradicts_its_message_is_refused() {
 }
 
 #[test]
-fn strangers_may_say_nothing_but_a_hello_and_that_of_any_cluster() {
+fn the_first_frame_must_be_a_hello_and_may_name_any_cluster() {
     let mut rng = Rng::new(6);
     let other = frame_of(&message(Kind::Commit, &mut rng));
     let refused = decode_all(&mut Decoder::greeting_first(CLUSTER), &other, usize::MAX);

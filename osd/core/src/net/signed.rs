@@ -49,7 +49,7 @@ impl Net {
 
     /// N4, for the connections of others and for this OSD's own.
     pub(crate) fn on_keys(&mut self, keys: KeyRing, actions: &mut Vec<Action>) {
-        let is_over = |conn: &ConnId| self.vouched.get(conn).is_none_or(|key| key.is_expired_by(keys.number));
+        let is_over = |conn: &ConnId| self.signed_with.get(conn).is_none_or(|key| key.is_expired_by(keys.number));
         let over: Vec<ConnId> = self.conns.keys().copied().filter(is_over).collect();
         for conn in over {
             self.close(conn, actions);
@@ -99,7 +99,7 @@ impl Net {
         };
         match self.admission.verify(self.cluster, peer.claim(self.me).zip(signature)) {
             Ok(key) => {
-                self.vouched.extend(key.map(|key| (conn, key)));
+                self.signed_with.extend(key.map(|key| (conn, key)));
                 Ok(peer)
             }
             Err(Rejection::UnknownKey) => Err(HelloStatus::Starting),
@@ -115,7 +115,7 @@ impl Net {
     pub(crate) fn on_renew(&mut self, conn: ConnId, signature: Signature) {
         let claim = self.conns.get(&conn).and_then(|peer| peer.claim(self.me));
         if let Ok(Some(key)) = self.admission.verify(self.cluster, claim.zip(Some(signature))) {
-            self.vouched.insert(conn, key);
+            self.signed_with.insert(conn, key);
         }
     }
 

@@ -33,7 +33,7 @@ impl<P: Policy> Osd<P> {
             match self.env.net.peer(conn) {
                 Some(_) => self.serve(conn, request, form),
                 // N1 in net.rs: the request is lost with its connection, and gets no reply.
-                None => self.shares.on_answered((conn, request.op)),
+                None => self.shares.on_replied((conn, request.op)),
             }
         }
     }
@@ -48,15 +48,15 @@ impl<P: Policy> Osd<P> {
     }
 
     /// Notifies the scheduler of the requests that the PGs have replied to.
-    pub(super) fn note_answers(&mut self) {
+    pub(super) fn note_replies(&mut self) {
         if !self.shares.is_serving() {
             return;
         }
         for action in &self.env.actions {
             match action {
-                Action::Send(conn, Message::IoReply(reply)) => self.shares.on_answered((*conn, reply.op)),
-                Action::Send(conn, Message::OverReply(over)) => self.shares.on_answered((*conn, over.reply.op)),
-                Action::Send(conn, Message::LayersReply(reply)) => self.shares.on_answered((*conn, reply.op)),
+                Action::Send(conn, Message::IoReply(reply)) => self.shares.on_replied((*conn, reply.op)),
+                Action::Send(conn, Message::OverReply(over)) => self.shares.on_replied((*conn, over.reply.op)),
+                Action::Send(conn, Message::LayersReply(reply)) => self.shares.on_replied((*conn, reply.op)),
                 _ => {}
             }
         }
@@ -64,7 +64,7 @@ impl<P: Policy> Osd<P> {
 
     fn serve(&mut self, conn: ConnId, request: IoRequest, form: Form) {
         let is_small = request.len < SMALL_BYTES && request.kind != IoKind::Fill && !matches!(form, Form::Layers);
-        self.env.client_asks(is_small);
+        self.env.on_client_request(is_small);
         self.env.perf.on_request(if request.kind.is_write() { Job::Write } else { Job::Read }, self.env.now);
         match self.pgs.get_mut(&request.pg) {
             Some(pg) => pg.on_request(conn, request, form, &mut self.env),

@@ -36,11 +36,11 @@ use views::Views;
 const ROUNDS_MAX: usize = 16;
 
 /// The most layers that one heartbeat reports.
-const LAYERS_TOLD_MAX: usize = 2048;
+const REPORTED_LAYERS_MAX: usize = 2048;
 
 /// The disk's usage, in total and by layer.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct SpaceNews {
+pub struct SpaceUpdate {
     /// The view whose reservations the figures include.
     pub view: Revision,
     pub usage: OsdUsage,
@@ -81,7 +81,7 @@ impl OsdConfig {
 pub struct Osd<P: Policy = Honest> {
     env: Env<P>,
     pgs: FlatMap<PgId, Pg>,
-    keeping: Housekeeping,
+    housekeeping: Housekeeping,
     rewriting: Rewriting,
     key_fetch: KeyFetch,
     views: Views,
@@ -103,7 +103,7 @@ impl<P: Policy> Osd<P> {
             shares: Shares::new(config.share_depth),
             env: Env::new(config, now),
             pgs: FlatMap::new(),
-            keeping: Housekeeping::default(),
+            housekeeping: Housekeeping::default(),
             rewriting: Rewriting::default(),
             key_fetch: KeyFetch::default(),
             views: Views::default(),
@@ -137,22 +137,22 @@ impl<P: Policy> Osd<P> {
             Event::LinkDown(osd) => self.on_link_down(osd),
             Event::LinkReceived(osd, message) => self.on_reply(osd, message),
             Event::View(view) => self.on_view(view),
-            Event::ControlAnswer(_, Ok(ControlReply::LayerVolumes(volumes))) => {
+            Event::ControlResult(_, Ok(ControlReply::LayerVolumes(volumes))) => {
                 self.splitting.on_volumes(volumes, self.env.now);
             }
-            Event::ControlAnswer(_, Ok(ControlReply::IdleProbe(probe))) => self.on_idle_probe(*probe),
-            Event::ControlAnswer(number, Ok(ControlReply::ScrubCursor(pg, cursor))) => {
+            Event::ControlResult(_, Ok(ControlReply::IdleProbe(probe))) => self.on_idle_probe(*probe),
+            Event::ControlResult(number, Ok(ControlReply::ScrubCursor(pg, cursor))) => {
                 if let Some(pg) = self.pgs.get_mut(&pg) {
                     pg.on_scrub_cursor(number, cursor.as_deref(), &mut self.env);
                 }
             }
             // A refused request had an older epoch, as the next view shows. A PG repeats a lost request.
-            Event::ControlAnswer(number, result) => self.key_fetch.on_answer(number, &result, &mut self.env),
+            Event::ControlResult(number, result) => self.key_fetch.on_answer(number, &result, &mut self.env),
             Event::Timer => {}
             Event::Beat => self.report_idle_layers(),
         }
         self.handle_store_events();
-        self.note_answers();
+        self.note_replies();
         actions.append(&mut self.env.actions);
     }
 
@@ -182,7 +182,7 @@ impl<P: Policy> Osd<P> {
                 }
             }
         }
-        self.keeping.act(self.env.now, &mut self.env.store);
+        self.housekeeping.act(self.env.now, &mut self.env.store);
         self.rewriting.act(&mut self.env);
         self.key_fetch.act(&mut self.env);
         self.wiping.act(&mut self.env);
@@ -204,14 +204,14 @@ impl<P: Policy> Osd<P> {
             self.forget_damage();
             self.renew_leases();
             self.send_commits();
-            self.env.tell_passed_barriers();
+            self.env.report_barriers_and_merges();
             self.env.store.poll(&mut self.env.actions);
             if !self.handle_store_events() {
                 break;
             }
         }
         self.env.net.clear_touched();
-        self.note_answers();
+        self.note_replies();
         actions.append(&mut self.env.actions);
         if let Some(at) = self.next_wake() {
             actions.push(Action::WakeAt(at));
@@ -224,7 +224,7 @@ impl<P: Policy> Osd<P> {
             env.next_timer(),
             env.pace.next(&env.perf.slack, now).map(|at| at.max(now)),
             env.next_look_at_peers(),
-            self.keeping.next(now, &env.store),
+            self.housekeeping.next(now, &env.store),
             self.rewriting.next(now, &env.store),
             self.wiping.next(now),
             self.wiping_freed.next(env),
@@ -254,7 +254,7 @@ impl<P: Policy> Osd<P> {
         }
         for pg in self.env.unsent_commits.take() {
             if let Some(pg) = self.pgs.get_mut(&pg) {
-                pg.tell_listed_commits(&mut self.env);
+                pg.send_listed_commits(&mut self.env);
             }
         }
     }
@@ -414,8 +414,8 @@ impl<P: Policy> Osd<P> {
 
     /// Clears the damage flag once every PG has been fully recovered (R4).
     fn forget_damage(&mut self) {
-        let is_told = self.env.mounted && self.env.view.revision.0 > 0;
-        if self.env.damaged && is_told && !self.pgs.any(Pg::is_in_doubt) {
+        let has_view = self.env.mounted && self.env.view.revision.0 > 0;
+        if self.env.damaged && has_view && !self.pgs.any(Pg::is_in_doubt) {
             self.env.damaged = false;
             self.env.forget_damage();
         }
@@ -451,15 +451,15 @@ impl<P: Policy> Osd<P> {
     }
 
     /// Takes the report for the next heartbeat.
-    pub fn space_news(&mut self) -> SpaceNews {
-        let layers = self.env.store.take_changed_layers(LAYERS_TOLD_MAX);
+    pub fn take_space_update(&mut self) -> SpaceUpdate {
+        let layers = self.env.store.take_changed_layers(REPORTED_LAYERS_MAX);
         let fragmentation = self.env.view.has_level(Level::SIX).then(|| self.env.store.fragmentation());
-        SpaceNews { view: self.env.view.revision, usage: self.usage(), fragmentation, layers }
+        SpaceUpdate { view: self.env.view.revision, usage: self.usage(), fragmentation, layers }
     }
 
-    /// Takes back a result of [`Osd::space_news`] that was not delivered, so that its layers are reported again.
-    pub fn on_space_news_lost(&mut self, news: &SpaceNews) {
-        self.env.store.on_changed_layers_lost(&news.layers);
+    /// Takes back a result of [`Osd::take_space_update`] that was not delivered, so that its layers are reported again.
+    pub fn on_space_update_lost(&mut self, update: &SpaceUpdate) {
+        self.env.store.on_changed_layers_lost(&update.layers);
     }
 
     /// The latency statistics. The shell adds its own measurements and the end of each turn, and takes the reports.

@@ -112,7 +112,7 @@ impl<P: Policy> Osd<P> {
         if !self.env.net.is_ready(from) {
             return self.env.dropped.count(DropReason::UnknownSender);
         }
-        self.env.net.on_heard(from);
+        self.env.net.on_link_message(from);
         if let Message::Progress(report) = &message {
             return self.env.on_progress(from, report);
         }
@@ -146,7 +146,7 @@ impl<P: Policy> Osd<P> {
         };
         let Some(pg) = self.pgs.get_mut(&pg) else { return self.env.dropped.count(DropReason::UnknownPg) };
         let env = &mut self.env;
-        if let Some(why) = epoch_of_answer_to_primary(&message).and_then(|epoch| pg.why_not_serving(epoch)) {
+        if let Some(why) = epoch_of_reply_to_primary(&message).and_then(|epoch| pg.why_not_serving(epoch)) {
             return env.dropped.count(why);
         }
         match message {
@@ -189,7 +189,7 @@ impl<P: Policy> Osd<P> {
 }
 
 /// The epoch of a message that only an active primary waits for.
-fn epoch_of_answer_to_primary(message: &Message) -> Option<Epoch> {
+fn epoch_of_reply_to_primary(message: &Message) -> Option<Epoch> {
     Some(match message {
         Message::Prepared(m) => m.epoch,
         Message::CreditGrant(m) => m.epoch,

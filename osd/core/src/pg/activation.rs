@@ -33,7 +33,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 /// How long a member that the metadata service takes for up may leave a promise or a decision unanswered before its removal is asked for.
 /// Longer than a withheld promise (R5) and the detection of a dead process together.
-const PATIENCE: Duration = Duration::from_millis(1500);
+const ACTIVATION_TIMEOUT: Duration = Duration::from_millis(1500);
 
 #[derive(Debug)]
 enum Stage {
@@ -132,41 +132,44 @@ impl Pg {
             Stage::Promises { reports, .. } => {
                 let missing: Vec<_> =
                     self.config.in_sync.iter().copied().filter(|m| !reports.contains_key(m)).collect();
-                self.lose_patience(missing, env);
+                self.check_activation_timeouts(missing, env);
             }
             Stage::Decisions { missing, .. } => {
                 let missing = missing.iter().copied().collect();
-                self.lose_patience(missing, env);
+                self.check_activation_timeouts(missing, env);
             }
             // A5: all of them may be damaged, and would use up the epochs by handing over at once.
-            Stage::Stuck { change: PgChange::Resign } if is_among_last && env.now < activation.since + PATIENCE => {
-                env.wake(self.id, activation.since + PATIENCE);
+            Stage::Stuck { change: PgChange::Resign }
+                if is_among_last && env.now < activation.since + ACTIVATION_TIMEOUT =>
+            {
+                env.wake(self.id, activation.since + ACTIVATION_TIMEOUT);
             }
             Stage::Stuck { change } => {
                 let change = *change;
-                env.ask(self.id, epoch, change);
+                env.request_change(self.id, epoch, change);
             }
         }
     }
 
     /// R2: only the metadata service takes out a member that does not answer.
-    fn lose_patience<P: Policy>(&mut self, missing: Vec<OsdId>, env: &mut Env<P>) {
+    fn check_activation_timeouts<P: Policy>(&mut self, missing: Vec<OsdId>, env: &mut Env<P>) {
         let Role::Activating(activation) = &self.role else { return };
         let (since, epoch, me) = (activation.since, activation.epoch, env.me());
         let missing: Vec<OsdId> = missing.into_iter().filter(|m| *m != me).collect();
         for member in &missing {
             env.want_link(self.id, *member);
         }
-        let deadline = |m: &OsdId| env.progress.deadline(self.id, Work::StoringForClients, *m, since, PATIENCE);
+        let deadline =
+            |m: &OsdId| env.progress.deadline(self.id, Work::StoringForClients, *m, since, ACTIVATION_TIMEOUT);
         let late: Vec<OsdId> = missing.into_iter().filter(|member| deadline(member) <= env.now).collect();
-        if let Some(change) = self.without(&late, env) {
-            env.ask(self.id, epoch, change);
+        if let Some(change) = self.change_for_unresponsive(&late, env) {
+            env.request_change(self.id, epoch, change);
             return;
         }
         if let Role::Activating(activation) = &mut self.role
             && activation.wake_at <= env.now
         {
-            activation.wake_at = (since + PATIENCE).max(env.now + Duration::from_millis(100));
+            activation.wake_at = (since + ACTIVATION_TIMEOUT).max(env.now + Duration::from_millis(100));
             env.wake(self.id, activation.wake_at);
         }
     }
@@ -190,7 +193,7 @@ impl Pg {
         for member in others {
             self.resend_activation(member, env);
         }
-        env.wake_in(self.id, PATIENCE);
+        env.wake_in(self.id, ACTIVATION_TIMEOUT);
         self.decide_if_all_reported(env);
     }
 
@@ -237,7 +240,7 @@ impl Pg {
                 differing.extend(buckets);
                 self.decide_if_all_reported(env);
             }
-            // It waits for a lease to run out, which is no reason to lose patience with it.
+            // It waits for a lease to run out, which is no reason to time it out.
             (Outcome::NotYet, _) => activation.since = env.now,
             // A higher epoch exists; the view will tell.
             _ => {}

@@ -4,11 +4,12 @@
 //! Q3: a client that heard of a difference must not find its write done later. It may have sent a second copy of the request over the same
 //! connection, or a third; those are answered as the first one was. Copies of other epochs and on older connections count for nothing (R3, R10), and the client
 //! takes a difference for an answer only if it is of the epoch in which it asked last.
-//! Called by write.rs, which reads and merges as for any write of a part of a block. Why: docs/decisions/049-compare-and-write.md.
+//! Called by write.rs, which does a read-modify-write as for any partial block.
+//! Why: docs/decisions/049-compare-and-write.md.
 
 use super::Pg;
 use super::primary::Queued;
-use super::write::{Merging, merge};
+use super::write::{ReadModifyWrite, apply_to_old_blocks};
 use crate::ConnId;
 use crate::env::Env;
 use crate::net::Peer;
@@ -38,30 +39,30 @@ fn is_as_expected(request: &IoRequest, old: &[u8]) -> bool {
 }
 
 /// Q3: answers a copy of a request whose client was told of a difference.
-pub(super) fn is_told_again<P: Policy>(conn: ConnId, request: &IoRequest, env: &mut Env<P>) -> bool {
+pub(super) fn resends_mismatch<P: Policy>(conn: ConnId, request: &IoRequest, env: &mut Env<P>) -> bool {
     let Some(Peer::Client(client)) = env.net.peer(conn) else { return false };
-    let Some(told) = client.difference(request.op.number, request.epoch).cloned() else { return false };
+    let Some(told) = client.mismatch(request.op.number, request.epoch).cloned() else { return false };
     env.reply(conn, Message::IoReply(told));
     true
 }
 
 impl Pg {
     /// Q1: the old data is there.
-    pub(super) fn compare<P: Policy>(&mut self, merging: Merging, env: &mut Env<P>) {
-        let old = merging.old.first().map(|(_, old)| old.clone()).unwrap_or_default();
-        if !is_as_expected(&merging.queued.request, &old) {
-            self.tell_difference(merging.queued, old, env);
+    pub(super) fn compare<P: Policy>(&mut self, rmw: ReadModifyWrite, env: &mut Env<P>) {
+        let old = rmw.old.first().map(|(_, old)| old.clone()).unwrap_or_default();
+        if !is_as_expected(&rmw.queued.request, &old) {
+            self.report_mismatch(rmw.queued, old, env);
         } else if P::has(Bug::ComparedTooEarly) {
-            self.write_later(merging.queued, env);
+            self.write_later(rmw.queued, env);
         } else {
-            self.propose(merge(merging), env);
+            self.propose(apply_to_old_blocks(rmw), env);
         }
     }
 
     /// Q2
-    fn tell_difference<P: Policy>(&mut self, queued: Queued, old: Bytes, env: &mut Env<P>) {
+    fn report_mismatch<P: Policy>(&mut self, queued: Queued, old: Bytes, env: &mut Env<P>) {
         let (chunk, op) = (queued.request.chunk, queued.request.op);
-        if let Err(status) = self.judge_standing(&queued.request, env) {
+        if let Err(status) = self.recheck_request(&queued.request, env) {
             return self.fail_write(chunk, op, status, env);
         }
         let has_leases = self.has_leases::<P>(env.me(), env.now);
@@ -70,9 +71,9 @@ impl Pg {
             if !primary.awaits_leases() {
                 primary.unleased_since = env.now;
             }
-            primary.unleased_differing.push(queued);
-            self.ask_leases(env);
-            self.keep_timer(env);
+            primary.unleased_mismatches.push(queued);
+            self.request_leases(env);
+            self.arm_timer(env);
             return;
         }
         let (epoch, to) = (primary.epoch, primary.ops.get(&op).map(|to| to.conn));
@@ -80,7 +81,7 @@ impl Pg {
         let blocks = vec![(!old.is_empty()).then(|| Crc::of(&old))];
         let reply = IoReply { op, status: IoStatus::Differs, epoch, blocks, payload: old };
         let lowest = queued.request.lowest_unanswered;
-        let Some(to) = to.filter(|to| env.net.remember_difference(*to, lowest, &reply)) else {
+        let Some(to) = to.filter(|to| env.net.remember_mismatch(*to, lowest, &reply)) else {
             return self.fail_write(chunk, op, IoStatus::Retry, env);
         };
         if let Some(primary) = self.primary() {

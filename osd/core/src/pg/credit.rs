@@ -40,13 +40,13 @@ pub(super) struct CreditLine {
 }
 
 impl CreditLine {
-    fn ask(&mut self, wanted_total: u64) {
+    fn on_request(&mut self, wanted_total: u64) {
         self.wanted = wanted_total;
         self.unanswered = self.unanswered.saturating_add(1);
     }
 
     /// Records a reply, and returns whether its grant is valid.
-    fn hear(&mut self, wanted_total: u64) -> bool {
+    fn on_reply(&mut self, wanted_total: u64) -> bool {
         if wanted_total == MARK || self.awaits_mark {
             self.awaits_mark &= wanted_total != MARK;
             return false;
@@ -67,18 +67,18 @@ impl CreditLine {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Refused {
     /// It has no unreserved space left.
-    Open,
+    Unreserved,
     /// It has no reserved space left either.
     Reserved,
     /// It has neither now, but is reclaiming space.
-    ForNow,
+    Reclaiming,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum DestageCredit {
     Taken,
     /// The grants of other members are outstanding.
-    Asked,
+    Requested,
     /// This OSD has no room.
     Refused,
 }
@@ -101,22 +101,22 @@ impl Pg {
             let has_room = env.credit.available(space.free) >= pages || env.store.has_reserve_for(pages);
             return if has_room { DestageCredit::Taken } else { DestageCredit::Refused };
         }
-        let everyone = self.participants::<P>(chunk);
+        let participants = self.participants::<P>(chunk);
         let ahead = if is_again { credit_ahead(env.open_space()) } else { 0 };
         let Some(primary) = self.primary() else { return DestageCredit::Refused };
         primary.credit_used_at = env.now;
         let mut suffices = true;
-        for member in everyone.iter().filter(|member| **member != me) {
+        for member in participants.iter().filter(|member| **member != me) {
             let line = primary.credit.entry(*member).or_default();
             let (needed, wanted_total) = (line.used + blocks, line.used + blocks + ahead);
             suffices &= line.granted >= needed;
             if line.granted < needed && line.wanted < needed {
-                line.ask(wanted_total);
+                line.on_request(wanted_total);
                 env.send(pg, *member, Message::DestageRequest(ReservedRequest { pg, epoch, wanted_total }));
             }
         }
         if !suffices {
-            return DestageCredit::Asked;
+            return DestageCredit::Requested;
         }
         let own = primary.credit.entry(me).or_default();
         if own.granted - own.used + env.credit.available(space.recovery) < blocks {
@@ -124,13 +124,13 @@ impl Pg {
             return DestageCredit::Refused;
         }
         own.granted = env.credit.request(pg, epoch, own.used + blocks, space.recovery);
-        everyone.iter().for_each(|member| primary.credit.entry(*member).or_default().used += blocks);
+        participants.iter().for_each(|member| primary.credit.entry(*member).or_default().used += blocks);
         assert!(env.credit.spend(pg, epoch, blocks), "C1: own credit was just checked");
         DestageCredit::Taken
     }
 
     pub(crate) fn on_destage_grant<P: Policy>(&mut self, from: OsdId, grant: &ReservedGrant, env: &mut Env<P>) {
-        if !self.hears_grant(from, grant.epoch, grant.wanted_total) {
+        if !self.accepts_grant(from, grant.epoch, grant.wanted_total) {
             return;
         }
         if grant.granted_total < grant.wanted_total {
@@ -142,11 +142,11 @@ impl Pg {
     /// Takes `blocks` from every participant's credit. If any has too little, requests more and returns false.
     pub(super) fn take_credit<P: Policy>(&mut self, proposal: &Proposal, blocks: u64, env: &mut Env<P>) -> bool {
         let (pg, me, epoch, now) = (self.id, env.me(), self.config.epoch, env.now);
-        let everyone = self.participants::<P>(proposal.request.chunk);
+        let participants = self.participants::<P>(proposal.request.chunk);
         let Some(primary) = self.primary() else { return false };
         let mut suffices = true;
         let mut short = Vec::new();
-        for member in everyone.iter() {
+        for member in participants.iter() {
             let line = primary.credit.entry(*member).or_default();
             if line.granted - line.used < blocks && *member == me {
                 let free = env.open_space();
@@ -165,12 +165,12 @@ impl Pg {
             }
         }
         for member in short {
-            self.ask_credit(member, blocks, env);
+            self.request_credit(member, blocks, env);
         }
         let Some(primary) = self.primary() else { return false };
         if suffices {
             primary.credit_used_at = now;
-            for member in everyone.iter() {
+            for member in participants.iter() {
                 primary.credit.entry(*member).or_default().used += blocks;
             }
             assert!(env.credit.spend(pg, epoch, blocks), "C1: own credit was just checked");
@@ -179,20 +179,20 @@ impl Pg {
     }
 
     pub(crate) fn on_credit_grant<P: Policy>(&mut self, from: OsdId, grant: &CreditGrant, env: &mut Env<P>) {
-        if !self.hears_grant(from, grant.epoch, grant.wanted_total) {
+        if !self.accepts_grant(from, grant.epoch, grant.wanted_total) {
             return;
         }
         // A partial grant means that the member is full, as far as it knows. Writes that still lack credit are refused.
         let is_full = grant.granted_total < grant.wanted_total;
-        self.on_granted(from, grant.granted_total, is_full.then_some(Refused::Open), env);
+        self.on_granted(from, grant.granted_total, is_full.then_some(Refused::Unreserved), env);
     }
 
     pub(crate) fn on_reserved_grant<P: Policy>(&mut self, from: OsdId, grant: &ReservedGrant, env: &mut Env<P>) {
-        if !self.hears_grant(from, grant.epoch, grant.wanted_total) {
+        if !self.accepts_grant(from, grant.epoch, grant.wanted_total) {
             return;
         }
         let refused = match grant.granted_total < grant.wanted_total {
-            true if grant.is_reclaiming => Some(Refused::ForNow),
+            true if grant.is_reclaiming => Some(Refused::Reclaiming),
             true => Some(Refused::Reserved),
             false => None,
         };
@@ -200,10 +200,10 @@ impl Pg {
     }
 
     /// Records a member's grant, and returns whether it belongs to the current credit line.
-    fn hears_grant(&mut self, from: OsdId, epoch: Epoch, wanted_total: u64) -> bool {
+    fn accepts_grant(&mut self, from: OsdId, epoch: Epoch, wanted_total: u64) -> bool {
         let Some(primary) = self.primary().filter(|p| p.epoch == epoch) else { return false };
         !primary.joins.get(&from).is_some_and(Join::is_beginning)
-            && primary.credit.entry(from).or_default().hear(wanted_total)
+            && primary.credit.entry(from).or_default().on_reply(wanted_total)
     }
 
     fn on_granted<P: Policy>(&mut self, from: OsdId, granted_total: u64, refused: Option<Refused>, env: &mut Env<P>) {
@@ -211,7 +211,7 @@ impl Pg {
         let line = primary.credit.entry(from).or_default();
         line.granted = line.granted.max(granted_total);
         line.wanted = 0;
-        if refused == Some(Refused::ForNow) {
+        if refused == Some(Refused::Reclaiming) {
             // The next tick repeats the request.
             return self.await_space(env);
         }
@@ -219,12 +219,12 @@ impl Pg {
             return;
         }
         self.retry_uncredited(refused.map(|refused| (from, refused)), env);
-        self.go_on_destaging(env);
+        self.resume_destage(env);
         self.drive_joins(env);
     }
 
     /// Asks a member for credit that some writes lack.
-    pub(super) fn ask_credit<P: Policy>(&mut self, member: OsdId, blocks: u64, env: &mut Env<P>) {
+    pub(super) fn request_credit<P: Policy>(&mut self, member: OsdId, blocks: u64, env: &mut Env<P>) {
         // The members of a PG are about equally full.
         let free = env.credit.within_host_limit(env.store.space().free);
         let (pg, epoch) = (self.id, self.config.epoch);
@@ -235,7 +235,7 @@ impl Pg {
         let line = primary.credit.entry(member).or_default();
         let wanted = line.used + blocks + queued.min(CREDIT_AHEAD) + ahead;
         if line.wanted < wanted {
-            line.ask(wanted);
+            line.on_request(wanted);
             let request = CreditRequest { pg, epoch, wanted_total: wanted, is_return: false };
             env.send(pg, member, Message::CreditRequest(request));
         }
@@ -263,12 +263,12 @@ impl Pg {
     }
 
     /// Asks a member for just the credit that waiting writes lack, out of what is reserved there.
-    fn ask_reserved<P: Policy>(&mut self, member: OsdId, blocks: u64, env: &mut Env<P>) {
+    fn request_reserved<P: Policy>(&mut self, member: OsdId, blocks: u64, env: &mut Env<P>) {
         let (pg, epoch) = (self.id, self.config.epoch);
         let Some(primary) = self.primary() else { return };
         let line = primary.credit.entry(member).or_default();
         let wanted_total = line.used + blocks;
-        line.ask(wanted_total);
+        line.on_request(wanted_total);
         env.send(pg, member, Message::ReservedRequest(ReservedRequest { pg, epoch, wanted_total }));
     }
 
@@ -278,7 +278,7 @@ impl Pg {
         if let Some(primary) = self.primary() {
             primary.uncredited_since = now;
         }
-        self.keep_timer(env);
+        self.arm_timer(env);
     }
 
     /// Returns an idle PG's credit, so that other PGs can use the space.
@@ -337,18 +337,18 @@ impl Pg {
             let is_reserved = env.is_reserved(&proposal.request);
             let blocks = self.cost_of(chunk, &proposal.change, env);
             let is_short = |line: Option<&CreditLine>| line.is_none_or(|l| l.granted - l.used < blocks);
-            let everyone = self.participants::<P>(chunk);
+            let participants = self.participants::<P>(chunk);
             if self.is_fenced_off(&proposal, env) {
                 continue;
             }
             let refused = refused_by
-                .filter(|(m, _)| everyone.contains(m))
+                .filter(|(m, _)| participants.contains(m))
                 .filter(|(m, _)| self.primary().is_some_and(|p| is_short(p.credit.get(m))));
             match refused {
-                Some((member, Refused::Open)) if is_reserved => {
-                    self.put_back(proposal);
+                Some((member, Refused::Unreserved)) if is_reserved => {
+                    self.requeue_first(proposal);
                     let blocks = self.reserved_need(blocks, env);
-                    return self.ask_reserved(member, blocks, env);
+                    return self.request_reserved(member, blocks, env);
                 }
                 Some(_) => {
                     self.fail_write(chunk, op, IoStatus::NoSpace, env);
@@ -363,16 +363,16 @@ impl Pg {
                     primary.uncredited_since = now;
                 }
                 // The refusal of reserved space applied only to the first write, whose request included those after it.
-                refused_by = refused_by.map(|(member, _)| (member, Refused::Open));
+                refused_by = refused_by.map(|(member, _)| (member, Refused::Unreserved));
                 continue;
             }
             let me = env.me();
             let own_is_short = self.primary().is_some_and(|p| is_short(p.credit.get(&me)));
             if !own_is_short {
-                return self.put_back(proposal);
+                return self.requeue_first(proposal);
             }
             if is_reserved && env.store.reclaim() {
-                self.put_back(proposal);
+                self.requeue_first(proposal);
                 return self.await_space(env);
             }
             self.fail_write(chunk, op, IoStatus::NoSpace, env);
@@ -380,7 +380,7 @@ impl Pg {
     }
 
     /// Puts a write back at the front of the queue for credit.
-    fn put_back(&mut self, proposal: Proposal) {
+    fn requeue_first(&mut self, proposal: Proposal) {
         if let Some(primary) = self.primary() {
             primary.uncredited.push_front(proposal);
         }
@@ -396,14 +396,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_grant_that_crosses_the_return_of_credit_does_not_count_though_the_same_is_asked_again() {
+    fn a_grant_in_flight_when_credit_is_returned_is_ignored_even_if_requested_again() {
         let mut line = CreditLine { granted: 10, used: 4, ..CreditLine::default() };
-        line.ask(20);
+        line.on_request(20);
         assert!(line.give_back());
-        line.ask(20);
-        assert!(!line.hear(20));
-        assert!(!line.hear(MARK));
-        assert!(line.hear(20));
+        line.on_request(20);
+        assert!(!line.on_reply(20));
+        assert!(!line.on_reply(MARK));
+        assert!(line.on_reply(20));
         assert!(!line.give_back(), "everything is answered");
     }
 }

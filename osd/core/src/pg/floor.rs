@@ -11,7 +11,7 @@
 //! stack only when its barrier is passed here, and from the moment that the barrier is known nothing by an older one: so all clients of a
 //! volume see the same stack, whoever has heard of it first.
 
-use super::primary::{Queued, judge_floor, refusal};
+use super::primary::{Queued, check_floor, refusal};
 use super::{Pending, Pg, Role};
 use crate::env::Env;
 use crate::policy::{Bug, Policy};
@@ -147,7 +147,7 @@ impl Pg {
         for id in ids {
             self.drive_floor(id, env);
         }
-        self.keep_timer(env);
+        self.arm_timer(env);
     }
 
     /// Takes up new barriers, and forgets those that the view has forgotten.
@@ -206,7 +206,7 @@ impl Pg {
                 .insert(id, FloorOp { barrier, raises_stack: true, relayed: Some(view), stage: Stage::Draining });
             self.refuse_below(volume, floor, env);
             self.drive_floor(id, env);
-            self.keep_timer(env);
+            self.arm_timer(env);
         }
         false
     }
@@ -214,7 +214,7 @@ impl Pg {
     /// Queued requests below the floor will never start.
     fn refuse_below<P: Policy>(&mut self, volume: VolumeId, floor: &Floor, env: &mut Env<P>) {
         let epoch = self.config.epoch;
-        let is_below = |q: &Queued| q.request.volume == volume && judge_floor::<P>(floor, &q.request).is_err();
+        let is_below = |q: &Queued| q.request.volume == volume && check_floor::<P>(floor, &q.request).is_err();
         let Some(primary) = self.primary() else { return };
         let mut refused = Vec::new();
         for ops in primary.chunks.values_mut() {
@@ -225,7 +225,7 @@ impl Pg {
         primary.unleased.retain(|q| !is_below(q));
         for queued in refused {
             primary.ops.remove(&queued.request.op);
-            let status = judge_floor::<P>(floor, &queued.request).err().unwrap_or(IoStatus::Fenced);
+            let status = check_floor::<P>(floor, &queued.request).err().unwrap_or(IoStatus::Fenced);
             env.reply(queued.conn, refusal(queued.request.op, status, epoch));
         }
         let chunks: Vec<_> = primary.chunks.keys().copied().collect();
@@ -255,7 +255,7 @@ impl Pg {
                     op.stage = Stage::Raising { missing, since: now };
                 }
                 // Who knows the floor knows what was decided before it.
-                self.tell_commits_now(env);
+                self.send_commits_now(env);
                 let mut told: BTreeSet<OsdId> = in_sync.into_iter().chain(joining).collect();
                 told.remove(&me);
                 for member in told {

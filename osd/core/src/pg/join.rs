@@ -41,7 +41,7 @@ const PUSHES_PER_TURN: usize = 256;
 const FLOORS_PER_MILLISECOND: usize = 400;
 const BACK_OFF: Duration = Duration::from_millis(200);
 /// A join that makes no progress for so long begins again: the member may not have known this PG yet.
-const PATIENCE: Duration = Duration::from_millis(5000);
+const JOIN_TIMEOUT: Duration = Duration::from_millis(5000);
 const BACK_OFF_SPACE: Duration = Duration::from_millis(1000);
 
 #[derive(Debug)]
@@ -154,7 +154,7 @@ impl Join {
             false if self.slots() > 0 => env.progress.last_read(pg),
             false => return false,
         };
-        self.heard.max(progress) + PATIENCE <= env.now
+        self.heard.max(progress) + JOIN_TIMEOUT <= env.now
     }
 }
 
@@ -178,7 +178,7 @@ impl Pg {
                 }
                 if primary.pending_add.contains(&member) {
                     // J3
-                    env.ask(pg, epoch, PgChange::NextEpoch);
+                    env.request_change(pg, epoch, PgChange::NextEpoch);
                     continue;
                 }
                 self.lose_joiner(member, env);
@@ -198,7 +198,7 @@ impl Pg {
             let stage = send_floors(pg, epoch, number, member, VolumeId(0), env);
             primary.joins.insert(member, Join::new(number, boot, stage, now));
         }
-        self.keep_timer(env);
+        self.arm_timer(env);
     }
 
     /// The member is gone or must begin again. Nobody waits for it any more, unless it was proposed (J3).
@@ -255,7 +255,7 @@ impl Pg {
         let (pg, epoch, until) = (self.id, self.config.epoch, env.now + span);
         let Some(primary) = self.primary() else { return };
         if primary.pending_add.contains(&member) {
-            env.ask(pg, epoch, PgChange::NextEpoch);
+            env.request_change(pg, epoch, PgChange::NextEpoch);
             return;
         }
         let Some(join) = primary.joins.get(&member) else { return };
@@ -352,7 +352,7 @@ impl Pg {
                 if primary.pending_add.insert(member) {
                     self.await_floors_of(member, env);
                 }
-                env.ask(pg, epoch, PgChange::Add(member));
+                env.request_change(pg, epoch, PgChange::Add(member));
             }
         }
     }

@@ -8,8 +8,8 @@ use ashlar_types::{OsdId, Tick};
 
 impl InFlight {
     /// Records a member's latency, for comparison with that of the other members.
-    pub(super) fn compare(&mut self, member: OsdId, peers: &mut Peers, now: Tick) {
-        let before = std::mem::replace(&mut self.answered, now);
+    pub(super) fn record_latency(&mut self, member: OsdId, peers: &mut Peers, now: Tick) {
+        let before = std::mem::replace(&mut self.last_ack_at, now);
         // A write that is resent after a push restarts its clock, for that member alone.
         if self.watch.is_some() && before >= self.since {
             peers.on_prepared(member, now - self.since, self.waiting.is_empty().then(|| before - self.since), now);

@@ -35,18 +35,18 @@ impl Pg {
         if write.change.is_merge()
             && env.store.awaits_merge(pg, chunk, version)
             && epoch == promised(env, pg)
-            && let Some((answer_on, _)) = self.preparing.get_mut(&(chunk, version))
+            && let Some((reply_conn, _)) = self.preparing.get_mut(&(chunk, version))
         {
             // The merge was resent while its index pages are being read.
-            *answer_on = conn;
+            *reply_conn = conn;
             return;
         }
-        if let Err(outcome) = self.judge_prepare(epoch, &mut write, &payload, env) {
+        if let Err(outcome) = self.check_prepare(epoch, &mut write, &payload, env) {
             if outcome == Outcome::Ok
-                && let Some((answer_on, _)) = self.preparing.get_mut(&(chunk, version))
+                && let Some((reply_conn, _)) = self.preparing.get_mut(&(chunk, version))
             {
                 // The prepare was resent while it is in flight, so the reply goes to the newer connection.
-                *answer_on = conn;
+                *reply_conn = conn;
                 return;
             }
             env.reply(conn, Message::Prepared(Prepared { pg, epoch, chunk, version, outcome }));
@@ -65,7 +65,7 @@ impl Pg {
         env.store(pg, StoreOp::Prepare { pg, write, payload }, pending);
     }
 
-    fn judge_prepare<P: Policy>(
+    fn check_prepare<P: Policy>(
         &mut self,
         epoch: Epoch,
         write: &mut ashlar_wire::WriteMeta,
@@ -124,7 +124,7 @@ impl Pg {
             || env.store.prepared_of(self.id, chunk).any(|p| p.write.version == version)
     }
 
-    pub(super) fn answer_prepare<P: Policy>(
+    pub(super) fn reply_to_prepare<P: Policy>(
         &mut self,
         epoch: Epoch,
         chunk: ChunkId,
@@ -139,8 +139,8 @@ impl Pg {
         if self.preparing.get_mut(&(chunk, version)).is_some_and(is_last)
             && let Some((conn, _)) = self.preparing.remove(&(chunk, version))
         {
-            let answer = Prepared { pg: self.id, epoch, chunk, version, outcome: Outcome::Ok };
-            env.reply(conn, Message::Prepared(answer));
+            let reply = Prepared { pg: self.id, epoch, chunk, version, outcome: Outcome::Ok };
+            env.reply(conn, Message::Prepared(reply));
             if let Some(mut watch) = watch {
                 watch.come(Lap::Answer, &env.perf, env.now);
                 env.perf.finish(Job::Member, watch);
@@ -234,7 +234,7 @@ impl Pg {
         self.joining = None;
         env.credit.begin_epoch(self.id, epoch);
         if P::has(Bug::LatePrepareAfterReport) {
-            self.answer_promise(conn, promise.clone(), env);
+            self.reply_to_promise(conn, promise.clone(), env);
             env.store(self.id, StoreOp::Promise { pg: self.id, epoch }, Pending::Nothing);
             return;
         }
@@ -246,7 +246,7 @@ impl Pg {
     }
 
     /// R4: sends the report once the promise is durable. The log is ordered, so every earlier prepare is durable too.
-    pub(super) fn answer_promise<P: Policy>(&mut self, conn: ConnId, promise: Promise, env: &mut Env<P>) {
+    pub(super) fn reply_to_promise<P: Policy>(&mut self, conn: ConnId, promise: Promise, env: &mut Env<P>) {
         let epoch = promise.config.epoch;
         let digests = env.primary_digests.remove(&self.id).filter(|(of, _)| *of == epoch);
         if epoch < promised(env, self.id) {
@@ -305,8 +305,8 @@ impl Pg {
             env.reply(conn, Message::Decided(Decided { pg: self.id, epoch, outcome }));
             return;
         }
-        let answer = Message::Decided(Decided { pg: self.id, epoch, outcome: Outcome::Ok });
-        self.apply_decisions(&decide, Pending::Answer { conn, message: Box::new(answer) }, env);
+        let reply = Message::Decided(Decided { pg: self.id, epoch, outcome: Outcome::Ok });
+        self.apply_decisions(&decide, Pending::Reply { conn, message: Box::new(reply) }, env);
     }
 
     /// Applies the decisions of R4, at the primary or at a member. Store operations complete in order, so `done` on the
@@ -376,9 +376,9 @@ impl Pg {
             env.reply(conn, Message::FloorRaised(FloorRaised { pg, epoch, barrier, outcome }));
             return;
         }
-        let answer = Message::FloorRaised(FloorRaised { pg, epoch, barrier, outcome: Outcome::Ok });
+        let reply = Message::FloorRaised(FloorRaised { pg, epoch, barrier, outcome: Outcome::Ok });
         env.drop_fenced_sessions(pg, &fences);
-        env.store(pg, StoreOp::RaiseFloor { pg, fences }, Pending::Answer { conn, message: Box::new(answer) });
+        env.store(pg, StoreOp::RaiseFloor { pg, fences }, Pending::Reply { conn, message: Box::new(reply) });
     }
 
     /// R8: begins a join session, or sends the next page of its chunk list.
@@ -393,14 +393,15 @@ impl Pg {
         }
         // Data from an earlier membership of this PG must be gone first, and only the view reveals such data. A view
         // that is one epoch old suffices: within one epoch, no member leaves and returns, and no PG splits.
-        let is_told = env.view.pgs.get(&pg).is_some_and(|config| config.epoch >= epoch || config.epoch.next() == epoch);
-        if !is_told || !crate::splitting::is_split_alike(env, pg) || crate::leaving::has_useless(env, pg) {
+        let is_view_recent =
+            env.view.pgs.get(&pg).is_some_and(|config| config.epoch >= epoch || config.epoch.next() == epoch);
+        if !is_view_recent || !crate::splitting::is_split_alike(env, pg) || crate::leaving::has_useless(env, pg) {
             env.reply(conn, refuse(Outcome::NotYet));
             return;
         }
         let Some(meta) = meta else {
             if self.joining == Some((epoch, join)) {
-                self.answer_join(conn, epoch, join, after, env);
+                self.reply_to_join(conn, epoch, join, after, env);
             } else {
                 env.reply(conn, refuse(Outcome::Missing));
             }
@@ -418,7 +419,7 @@ impl Pg {
             }
         }
         if epoch > self.config.epoch {
-            // P2. The configuration itself comes with the view; until then `is_mine` finds a higher promise.
+            // P2. The configuration itself comes with the view; until then `should_lead` finds a higher promise.
             self.leave_role(env);
         }
         if let Some(config) = env.view.pgs.get(&pg).filter(|c| c.epoch == epoch).cloned() {
@@ -435,7 +436,7 @@ impl Pg {
         env.store(pg, StoreOp::Join { pg, meta }, Pending::JoinBegun { conn, epoch, join });
     }
 
-    pub(super) fn answer_join<P: Policy>(
+    pub(super) fn reply_to_join<P: Policy>(
         &mut self,
         conn: ConnId,
         epoch: Epoch,
@@ -449,14 +450,14 @@ impl Pg {
         let page = env.store.chunks(self.id, after, env.config.scan_page);
         let last = page.len() < env.config.scan_page;
         let chunks = page.into_iter().map(|(chunk, versions)| (chunk, versions.newest)).collect();
-        let answer = JoinChunks { pg: self.id, epoch, join, outcome: Outcome::Ok, after, chunks, last };
-        env.reply(conn, Message::JoinChunks(answer));
+        let reply = JoinChunks { pg: self.id, epoch, join, outcome: Outcome::Ok, after, chunks, last };
+        env.reply(conn, Message::JoinChunks(reply));
     }
 
     /// R8: one chunk, once, only upward, from exactly what this member has.
     pub(crate) fn on_push<P: Policy>(&mut self, conn: ConnId, push: Push, stripes: PushedStripes, env: &mut Env<P>) {
         let Push { pg, epoch, join, chunk, from, to, blocks, ids, payload } = push;
-        let answer = |outcome| Message::Pushed(Pushed { pg, epoch, join, chunk, to, outcome });
+        let reply = |outcome| Message::Pushed(Pushed { pg, epoch, join, chunk, to, outcome });
         let versions = env.store.versions(pg, chunk);
         let promised = promised(env, pg);
         let crcs: Vec<_> = pushed_crcs(&blocks, &stripes).collect();
@@ -481,11 +482,11 @@ impl Pg {
             None
         };
         if let Some(outcome) = refused {
-            env.reply(conn, answer(outcome));
+            env.reply(conn, reply(outcome));
             return;
         }
         env.perf.on_push(env.now);
-        let receipt = Receipt { conn, message: answer(Outcome::Ok), bytes: payload.len() };
+        let receipt = Receipt { conn, message: reply(Outcome::Ok), bytes: payload.len() };
         let op = if to == Version::NONE {
             StoreOp::DropChunk { pg, chunk }
         } else {

@@ -34,7 +34,7 @@ const READS_MAX: usize = 1024;
 /// On a seeking disk, a read of more blocks may outlast the client's timeout for members, and would be read again by the primary.
 const SEEKING_BLOCKS_MAX: u16 = 16;
 /// Reads wait so long for a lease.
-const LEASE_PATIENCE: Duration = Duration::from_millis(100);
+const LEASE_WAIT_TIMEOUT: Duration = Duration::from_millis(100);
 
 #[derive(Debug, Default)]
 pub(super) struct MemberReads {
@@ -130,7 +130,7 @@ impl Pg {
             return self.fail_read(&queued, IoStatus::Retry, env);
         }
         self.renew_leases(env);
-        if self.lacking_lessors(env).any(|member| env.ungranting.contains(&member)) {
+        if self.lacking_lessors(env).any(|member| env.unresponsive_grantors.contains(&member)) {
             return self.fail_read(&queued, IoStatus::WrongEpoch, env);
         }
         queued.watch.go(Lap::Store, &env.perf, env.now);
@@ -194,7 +194,7 @@ impl Pg {
 
     /// MR2. A lease that comes later shows as well that this member was in sync when it read.
     fn end_member_read<P: Policy>(&mut self, mut queued: Queued, outcome: ReadOutcome, env: &mut Env<P>) {
-        if let Err(status) = self.judge_standing(&queued.request, env) {
+        if let Err(status) = self.recheck_request(&queued.request, env) {
             return self.fail_read(&queued, status, env);
         }
         if self.has_member_leases(env) {
@@ -205,7 +205,7 @@ impl Pg {
         if self.member_reads.unleased.is_empty() {
             self.member_reads.unleased_since = env.now;
             env.wake_in(self.id, ASK_AGAIN);
-            env.wake_in(self.id, LEASE_PATIENCE);
+            env.wake_in(self.id, LEASE_WAIT_TIMEOUT);
         }
         queued.watch.come(Lap::Lease, &env.perf, env.now);
         self.member_reads.unleased.push((queued, outcome));
@@ -234,7 +234,7 @@ impl Pg {
             if is_due(member, until) && reads.asked.get(&member).is_none_or(|at| *at + ASK_AGAIN <= now) {
                 reads.asked.insert(member, now);
                 env.want_link(self.id, member);
-                env.ask_lease(member, self.id, self.config.epoch);
+                env.request_lease(member, self.id, self.config.epoch);
             }
         }
     }
@@ -243,7 +243,7 @@ impl Pg {
         if !self.member_reads.is_reader(env.me(), epoch) {
             return;
         }
-        env.ungranting.remove(&from);
+        env.unresponsive_grantors.remove(&from);
         let lease = self.member_reads.leases.entry(from).or_default();
         *lease = (*lease).max(until);
         if self.has_member_leases(env) {
@@ -254,11 +254,11 @@ impl Pg {
     }
 
     /// What was asked before the link was ready is lost.
-    pub(super) fn ask_member_lease_again<P: Policy>(&mut self, member: OsdId, env: &mut Env<P>) {
+    pub(super) fn resend_member_lease_request<P: Policy>(&mut self, member: OsdId, env: &mut Env<P>) {
         let is_needed = self.member_reads.is_reading() || !self.member_reads.unleased.is_empty();
         if is_needed && self.config.is_in_sync(member) {
             self.member_reads.asked.insert(member, env.now);
-            env.ask_lease(member, self.id, self.config.epoch);
+            env.request_lease(member, self.id, self.config.epoch);
         }
     }
 
@@ -266,11 +266,11 @@ impl Pg {
         if self.member_reads.unleased.is_empty() {
             return;
         }
-        if env.now < self.member_reads.unleased_since + LEASE_PATIENCE {
+        if env.now < self.member_reads.unleased_since + LEASE_WAIT_TIMEOUT {
             return self.renew_leases(env);
         }
         let lacking: Vec<OsdId> = self.lacking_lessors(env).collect();
-        env.ungranting.extend(lacking);
+        env.unresponsive_grantors.extend(lacking);
         // By this refusal clients know that the next read would fare no better.
         for (queued, _) in std::mem::take(&mut self.member_reads.unleased) {
             self.fail_read(&queued, IoStatus::WrongEpoch, env);
@@ -282,7 +282,7 @@ impl Pg {
         if !newer.is_in_sync(env.me()) {
             let asked = std::mem::take(&mut self.member_reads.asked).into_iter();
             let lessors: Vec<_> = asked.filter(|(_, at)| env.now < *at + LEASE + GRANT).collect();
-            lessors.into_iter().for_each(|(member, _)| env.ask_lease(member, self.id, newer.epoch));
+            lessors.into_iter().for_each(|(member, _)| env.request_lease(member, self.id, newer.epoch));
         }
     }
 

@@ -46,7 +46,7 @@ const CLIENTS_LATELY: Duration = Duration::from_millis(1000);
 /// That a PG is done is told again after this time, while the view still waits for it.
 const TELL_AGAIN: Duration = Duration::from_millis(300);
 /// How long a member may leave a merge unanswered: it may have to read eight index pages, or wait for a checkpoint.
-pub(super) const MERGE_PATIENCE: Duration = Duration::from_millis(6000);
+pub(super) const MERGE_TIMEOUT: Duration = Duration::from_millis(6000);
 /// Merges and destages are nobody's requests.
 pub(super) const NO_OP: OpId = OpId { session: SessionId(0), number: OpNumber(0) };
 
@@ -122,7 +122,7 @@ impl Pg {
                 is_busy = self.start_batch(merge, env);
             }
         }
-        self.keep_timer(env);
+        self.arm_timer(env);
     }
 
     pub(super) fn has_merges_to_do<P: Policy>(&self, env: &Env<P>) -> bool {
@@ -222,7 +222,7 @@ impl Pg {
         let (prev, at) = (env.store.versions(pg, upper).newest, versions.committed);
         // A store can only re-label the lower chunk if the version is above all of its stamps.
         let Some(version) = prev.max(at).successor(epoch) else {
-            env.ask(pg, epoch, PgChange::NextEpoch);
+            env.request_change(pg, epoch, PgChange::NextEpoch);
             return self.put_off_merge(env);
         };
         let write = WriteMeta {
@@ -240,7 +240,7 @@ impl Pg {
         batch.waiting.remove(&index);
         batch.begun.insert(index, Begun { prev, at });
         // Who is told of the merge must have both chunks as they are here.
-        self.tell_commits_now(env);
+        self.send_commits_now(env);
         self.leave_joiners_out_of_merge(upper, lower, prev);
         self.prepare_everywhere(write, Bytes::new(), Shards::default(), None, env);
     }
@@ -313,10 +313,10 @@ impl Pg {
                     self.go_on_with(Waiting::Read(queued), env);
                 }
             }
-            Pending::Merge { chunk, op, .. } => {
-                let merging = primary.chunks.get_mut(chunk).and_then(|ops| ops.merging.remove(op));
-                if let Some(merging) = merging {
-                    self.begin_write(merging.queued, env);
+            Pending::ReadModifyWrite { chunk, op, .. } => {
+                let rmw = primary.chunks.get_mut(chunk).and_then(|ops| ops.read_modify_writes.remove(op));
+                if let Some(rmw) = rmw {
+                    self.begin_write(rmw.queued, env);
                 }
             }
             _ => unreachable!("nothing else reads through a stack"),
@@ -325,7 +325,7 @@ impl Pg {
 
     pub(super) fn go_on_with<P: Policy>(&mut self, waiting: Waiting, env: &mut Env<P>) {
         match waiting {
-            Waiting::Read(queued) => match self.judge_standing(&queued.request, env) {
+            Waiting::Read(queued) => match self.recheck_request(&queued.request, env) {
                 Ok(()) => {
                     // Back through the queue: a write may have come between (R6).
                     let chunk = queued.request.chunk;
@@ -335,7 +335,7 @@ impl Pg {
                 }
                 Err(status) => self.fail_read(&queued, status, env),
             },
-            Waiting::Merge(queued) => self.begin_write(queued, env),
+            Waiting::ReadModifyWrite(queued) => self.begin_write(queued, env),
             Waiting::Joiner | Waiting::Nobody => {}
         }
     }
@@ -353,7 +353,7 @@ impl Pg {
     pub(crate) fn on_merge_refused<P: Policy>(&mut self, pending: &Pending, why: MergeRefusal, env: &mut Env<P>) {
         let (pg, own_epoch) = (self.id, self.config.epoch);
         if why == MergeRefusal::Lost {
-            self.doubt(env);
+            self.enter_doubt(env);
         }
         match *pending {
             Pending::MemberPrepare { epoch, chunk, version, attempt, .. } => {
@@ -366,19 +366,19 @@ impl Pg {
             }
             Pending::OwnPrepare { epoch, chunk, .. } if epoch == own_epoch && why == MergeRefusal::Mismatch => {
                 env.warn(format!("{pg}: the primary cannot merge into {chunk}; starting a new epoch"));
-                env.ask(pg, epoch, PgChange::NextEpoch);
+                env.request_change(pg, epoch, PgChange::NextEpoch);
             }
             _ => {}
         }
     }
 
     /// Whether a request may be answered, also after it has waited: below the floor, or of a layer that was dropped meanwhile, it may not.
-    pub(super) fn judge_standing<P: Policy>(
+    pub(super) fn recheck_request<P: Policy>(
         &self,
         request: &ashlar_wire::IoRequest,
         env: &Env<P>,
     ) -> Result<(), IoStatus> {
-        self.judge_floors(request, env)?;
+        self.check_floors(request, env)?;
         if self.is_given_up(request.chunk.layer, env) { Err(IoStatus::LayerGone) } else { Ok(()) }
     }
 
@@ -397,7 +397,7 @@ impl Pg {
     }
 
     /// Whether a member must hear of commits before anything else: of a merge's predecessors, or before what it has merged is dropped.
-    pub(super) fn hears_commits_first(&mut self) -> bool {
+    pub(super) fn needs_commits_first(&mut self) -> bool {
         self.primary().is_some_and(|p| {
             p.chunks.values().flat_map(|c| &c.chain).any(|w| w.write.change.is_merge())
                 || p.floors.values().any(FloorOp::retires)

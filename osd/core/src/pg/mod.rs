@@ -78,7 +78,7 @@ pub(crate) enum Pending {
         watch: Option<Stopwatch>,
     },
     /// A member's reply, which is sent once the operation is durable.
-    Answer {
+    Reply {
         conn: ConnId,
         message: Box<Message>,
     },
@@ -114,7 +114,7 @@ pub(crate) enum Pending {
     /// A client's read at a member.
     MemberRead,
     /// Old contents of the blocks that a write covers only partly.
-    Merge {
+    ReadModifyWrite {
         epoch: Epoch,
         chunk: ChunkId,
         op: OpId,
@@ -202,7 +202,7 @@ impl Pending {
     pub(crate) fn awaited_work(&self) -> Option<Work> {
         match self {
             Pending::MemberPrepare { .. }
-            | Pending::Answer { .. }
+            | Pending::Reply { .. }
             | Pending::Pushed(_)
             | Pending::MemberPromise { .. }
             | Pending::JoinBegun { .. } => Some(Work::Storing),
@@ -222,7 +222,7 @@ impl Pending {
     fn epoch_of_data_read(&self) -> Option<Epoch> {
         match self {
             Pending::ClientRead { epoch }
-            | Pending::Merge { epoch, .. }
+            | Pending::ReadModifyWrite { epoch, .. }
             | Pending::Prefetch { epoch, .. }
             | Pending::PushData { epoch, .. }
             | Pending::BeforeMerge { epoch }
@@ -312,7 +312,7 @@ impl Pg {
 
     /// Handles a loss that cannot be distinguished from unwritten blocks. Another member must lead, and this one must
     /// be rebuilt.
-    fn doubt<P: Policy>(&mut self, env: &mut Env<P>) {
+    fn enter_doubt<P: Policy>(&mut self, env: &mut Env<P>) {
         if !std::mem::replace(&mut self.in_doubt, true) {
             env.warn(format!(
                 "{}: part of its index is lost on this disk; leaving in_sync for a full rebuild",
@@ -328,7 +328,7 @@ impl Pg {
         if self.in_doubt && self.config.in_sync.len() > self.in_sync_min() && self.config.is_in_sync(env.me()) {
             let is_primary = !matches!(self.role, Role::Follower);
             let change = if is_primary { PgChange::Resign } else { PgChange::Remove(env.me()) };
-            env.ask(self.id, self.config.epoch, change);
+            env.request_change(self.id, self.config.epoch, change);
         }
     }
 
@@ -383,7 +383,7 @@ impl Pg {
         }
         self.take_coding(env);
         self.review_outdated(env);
-        if begins && self.is_mine(env) {
+        if begins && self.should_lead(env) {
             self.begin_activation(env);
         }
         match &self.role {
@@ -400,7 +400,7 @@ impl Pg {
     }
 
     /// Whether this process is to lead the PG (P1). A configuration that names an older boot does not count (R7).
-    fn is_mine<P: Policy>(&self, env: &Env<P>) -> bool {
+    fn should_lead<P: Policy>(&self, env: &Env<P>) -> bool {
         self.config.primary == Some(env.me())
             && (self.config.primary_boot == env.config.boot || P::has(Bug::BootIdIgnored))
             && promised(env, self.id) <= self.config.epoch
@@ -431,7 +431,7 @@ impl Pg {
     /// Resends requests on a new link to `osd`, because those on the previous link may be lost.
     pub(crate) fn on_link_ready<P: Policy>(&mut self, osd: OsdId, env: &mut Env<P>) {
         match &self.role {
-            Role::Follower => self.ask_member_lease_again(osd, env),
+            Role::Follower => self.resend_member_lease_request(osd, env),
             Role::Activating(_) => self.resend_activation(osd, env),
             Role::Active(_) => self.resend_to(osd, env),
         }
@@ -470,14 +470,14 @@ impl Pg {
                 self.on_prepared_by(me, epoch, chunk, version, Outcome::Ok, env);
             }
             Pending::MemberPrepare { epoch, chunk, version, attempt, watch } => {
-                self.answer_prepare(epoch, chunk, version, attempt, watch, env);
+                self.reply_to_prepare(epoch, chunk, version, attempt, watch, env);
             }
-            Pending::Answer { conn, message } => env.reply(conn, *message),
+            Pending::Reply { conn, message } => env.reply(conn, *message),
             Pending::Pushed(receipt) => {
                 env.perf.on_push(env.now);
                 env.pace.hold(*receipt, Need::of(&self.config, &env.view), env.now);
             }
-            Pending::MemberPromise { conn, promise } => self.answer_promise(conn, *promise, env),
+            Pending::MemberPromise { conn, promise } => self.reply_to_promise(conn, *promise, env),
             Pending::OwnPromise { epoch } => self.on_own_promise(epoch, env),
             Pending::OwnDecision { epoch } => {
                 let me = env.me();
@@ -490,13 +490,13 @@ impl Pg {
             Pending::JoinBegun { conn, epoch, join } => {
                 self.in_doubt = false;
                 self.forget_outdated();
-                self.answer_join(conn, epoch, join, None, env);
+                self.reply_to_join(conn, epoch, join, None, env);
             }
             Pending::Repaired { chunk, block } => self.on_repaired(chunk, block, env),
             Pending::Nothing
             | Pending::ClientRead { .. }
             | Pending::MemberRead
-            | Pending::Merge { .. }
+            | Pending::ReadModifyWrite { .. }
             | Pending::AdoptedData { .. }
             | Pending::Prefetch { .. }
             | Pending::PushStates { .. }
@@ -534,7 +534,9 @@ impl Pg {
         match pending {
             Pending::ClientRead { epoch } => self.on_client_read(token, epoch, outcome, env),
             Pending::MemberRead => self.on_member_read(token, outcome, env),
-            Pending::Merge { epoch, chunk, op } => self.on_merge_read(token, epoch, chunk, op, outcome, env),
+            Pending::ReadModifyWrite { epoch, chunk, op } => {
+                self.on_old_blocks_read(token, epoch, chunk, op, outcome, env)
+            }
             Pending::AdoptedData { epoch, chunk, version } => self.on_adopted_data(epoch, chunk, version, outcome, env),
             Pending::Prefetch { epoch, member, join } => {
                 self.on_prefetch_read(token, epoch, member, join, outcome, env)
@@ -549,7 +551,7 @@ impl Pg {
                 }
             }
             Pending::BeforeMerge { epoch } => self.on_verified(epoch, &outcome, env),
-            Pending::Fetch { conn, request } => self.answer_fetch(conn, request, outcome, env),
+            Pending::Fetch { conn, request } => self.reply_to_fetch(conn, request, outcome, env),
             Pending::Digest(digest) => self.on_digest_read(&digest, outcome, env),
             Pending::Shards { conn, request } => self.on_shards_read(conn, request, outcome, env),
             Pending::OwnShards { gather, .. } => self.on_own_shards_read(gather, outcome, env),

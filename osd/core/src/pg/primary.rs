@@ -1,7 +1,7 @@
 //! The primary of an active epoch: its requests in flight, their participants, and its periodic work.
 //!
 //! A request enters through `admission` (W3) and waits for its turn in `order` (W2). `commits` notifies members of
-//! commits, `patience` handles unresponsive members, and `adopted` continues the writes of earlier epochs.
+//! commits, `timeouts` handles unresponsive members, and `adopted` continues the writes of earlier epochs.
 //!
 //! W1: a chunk's undecided writes form a chain. They commit in chain order, each when it is durable at all participants
 //! (R1).
@@ -11,9 +11,9 @@ mod adopted;
 mod commits;
 mod offer;
 mod order;
-mod patience;
+mod timeouts;
 
-pub(super) use admission::judge_floor;
+pub(super) use admission::check_floor;
 pub(crate) use commits::UnsentCommits;
 
 use super::coded::{Destage, Shards, Spread};
@@ -46,7 +46,7 @@ pub(super) struct Primary {
     pub epoch: Epoch,
     pub chunks: FlatMap<ChunkId, ChunkOps>,
     /// Every admitted write, with the connection to reply on (W3).
-    pub ops: FlatMap<OpId, AnswerTo>,
+    pub ops: FlatMap<OpId, ReplyTo>,
     /// Boxed, so that the table that a burst leaves behind in each PG is small.
     pub reads: FlatMap<Token, Box<ReadOp>>,
     /// Multi-layer reads in flight, for clients and for read-modify-writes.
@@ -57,12 +57,12 @@ pub(super) struct Primary {
     /// Zeroes that change nothing, and whose replies wait for leases. Their blocks are locked.
     pub idle_zeroes: Vec<Proposal>,
     /// Compare-and-writes that found a mismatch, and whose replies wait for leases. Their blocks are locked.
-    pub unleased_differing: Vec<Queued>,
+    pub unleased_mismatches: Vec<Queued>,
     /// Entries of `reads` that have their data, and whose replies wait for leases.
     pub unleased_data: Vec<(Token, ReadOutcome)>,
     /// When each member's lease expires, by this OSD's clock.
     pub leases: BTreeMap<OsdId, Tick>,
-    pub lease_asked: BTreeMap<OsdId, Tick>,
+    pub lease_requested_at: BTreeMap<OsdId, Tick>,
     pub joins: BTreeMap<OsdId, Join>,
     /// Proposed for `in_sync`; awaited like an in-sync member until the epoch ends (R1).
     pub pending_add: BTreeSet<OsdId>,
@@ -93,13 +93,13 @@ pub(super) struct ChunkOps {
     pub chain: VecDeque<InFlight>,
     /// The block ranges locked by writes that are in a read-modify-write or wait for credit.
     pub begun: Vec<(OpId, BlockRange)>,
-    pub merging: BTreeMap<OpId, super::write::Merging>,
+    pub read_modify_writes: BTreeMap<OpId, super::write::ReadModifyWrite>,
     /// Requests that wait for an overlapping one.
     pub queue: VecDeque<Queued>,
     /// Joining members for which the chunk is being read: its committed state must not change meanwhile (R8).
     pub pinned: u32,
     /// New writes wait briefly, because a scrub has failed to read all replicas at the same version.
-    pub is_held: bool,
+    pub is_held_for_scrub: bool,
     /// New writes wait until the chunk below is merged into this one.
     pub is_held_for_merge: bool,
     /// New writes wait until the chunk's destage is in the chain.
@@ -111,26 +111,26 @@ impl ChunkOps {
     pub(super) fn is_idle(&self) -> bool {
         self.chain.is_empty()
             && self.begun.is_empty()
-            && self.merging.is_empty()
+            && self.read_modify_writes.is_empty()
             && self.queue.is_empty()
             && self.pinned == 0
-            && !self.is_held
+            && !self.is_held_for_scrub
             && !self.is_held_for_merge
             && !self.is_held_for_destage
     }
 
     /// Whether nothing that could change the chunk is in flight.
     pub(super) fn is_quiet(&self) -> bool {
-        self.has_no_writes() && self.pinned == 0 && !self.is_held
+        self.has_no_writes() && self.pinned == 0 && !self.is_held_for_scrub
     }
 
     pub(super) fn has_no_writes(&self) -> bool {
-        self.chain.is_empty() && self.begun.is_empty() && self.merging.is_empty()
+        self.chain.is_empty() && self.begun.is_empty() && self.read_modify_writes.is_empty()
     }
 
     #[inline]
     pub(super) fn holds_writes(&self) -> bool {
-        self.pinned > 0 || self.is_held || self.is_held_for_merge || self.is_held_for_destage
+        self.pinned > 0 || self.is_held_for_scrub || self.is_held_for_merge || self.is_held_for_destage
     }
 
     /// Whether a started write overlaps `range`. Merges and destages do not block reads (M2 in merge.rs, D1 in
@@ -154,11 +154,11 @@ pub(super) struct InFlight {
     pub waiting: MemberSet,
     pub since: Tick,
     /// When a participant last acknowledged the prepare.
-    pub answered: Tick,
+    pub last_ack_at: Tick,
     /// For a write adopted from an earlier epoch: how often reading its data has failed, and when to retry.
-    pub unread: Option<(u32, Tick)>,
+    pub read_retry: Option<(u32, Tick)>,
     /// The last round of commits sent before this write. A member that acknowledges the write has received them.
-    pub telling: u64,
+    pub commit_round: u64,
     /// `None` for a write kept from an earlier epoch.
     pub watch: Option<Stopwatch>,
     pub sent: Moment,
@@ -227,14 +227,14 @@ impl Proposal {
 
 /// Where the reply to a write goes.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct AnswerTo {
+pub(super) struct ReplyTo {
     pub conn: ConnId,
     pub is_fill: bool,
 }
 
-impl AnswerTo {
-    fn new(conn: ConnId, request: &IoRequest) -> AnswerTo {
-        AnswerTo { conn, is_fill: request.kind == IoKind::Fill }
+impl ReplyTo {
+    fn new(conn: ConnId, request: &IoRequest) -> ReplyTo {
+        ReplyTo { conn, is_fill: request.kind == IoKind::Fill }
     }
 }
 
@@ -256,10 +256,10 @@ impl Primary {
             unleased: VecDeque::new(),
             unleased_since: Tick(0),
             idle_zeroes: Vec::new(),
-            unleased_differing: Vec::new(),
+            unleased_mismatches: Vec::new(),
             unleased_data: Vec::new(),
             leases: BTreeMap::new(),
-            lease_asked: BTreeMap::new(),
+            lease_requested_at: BTreeMap::new(),
             joins: BTreeMap::new(),
             pending_add: BTreeSet::new(),
             floors: BTreeMap::new(),
@@ -289,7 +289,7 @@ impl Primary {
     pub(super) fn awaits_leases(&self) -> bool {
         !self.unleased.is_empty()
             || !self.idle_zeroes.is_empty()
-            || !self.unleased_differing.is_empty()
+            || !self.unleased_mismatches.is_empty()
             || !self.unleased_data.is_empty()
     }
 
@@ -353,10 +353,10 @@ impl Pg {
     /// Resends all outstanding requests to a member whose link is ready again.
     pub(super) fn resend_to<P: Policy>(&mut self, member: OsdId, env: &mut Env<P>) {
         let (pg, is_coded) = (self.id, self.scheme.is_some());
-        let has_heard_first = self.hears_commits_first();
-        if has_heard_first {
-            self.tell_again(member, env);
-            self.tell_commits_now(env);
+        let commits_first = self.needs_commits_first();
+        if commits_first {
+            self.requeue_commits(member, env);
+            self.send_commits_now(env);
         }
         let Some(primary) = self.primary() else { return };
         let epoch = primary.epoch;
@@ -370,16 +370,16 @@ impl Pg {
         for in_flight in unanswered {
             env.net.send(member, in_flight.prepare_for(member, pg, epoch), env.now, &mut env.actions);
         }
-        if !has_heard_first {
-            self.tell_again(member, env);
+        if !commits_first {
+            self.requeue_commits(member, env);
         }
         self.resend_floors(member, env);
         self.resend_credit(member, env);
         if let Some(primary) = self.primary() {
-            primary.lease_asked.remove(&member);
+            primary.lease_requested_at.remove(&member);
         }
         self.begin_joins(env);
-        self.ask_leases(env);
+        self.request_leases(env);
     }
 
     pub(super) fn on_primary_view<P: Policy>(&mut self, env: &mut Env<P>) {
@@ -393,24 +393,24 @@ impl Pg {
         for member in self.others_in_sync(env) {
             env.want_link(self.id, member);
         }
-        self.tell_commits(env);
+        self.send_commits(env);
         self.repeat_credit(env);
         self.return_credit(env);
-        self.lose_patience_with_members(env);
+        self.check_member_timeouts(env);
         self.reread_adopted(env);
         self.begin_joins(env);
         self.drive_joins(env);
         self.drive_floors(env);
-        self.ask_leases(env);
+        self.request_leases(env);
         self.drive_scrub(env);
         self.drive_merges(env);
         self.drive_census(env);
         self.drive_destage(env);
-        self.keep_timer(env);
+        self.arm_timer(env);
     }
 
     /// Schedules the next tick if there is work in flight. An idle primary has no timer.
-    pub(super) fn keep_timer<P: Policy>(&mut self, env: &mut Env<P>) {
+    pub(super) fn arm_timer<P: Policy>(&mut self, env: &mut Env<P>) {
         let (pg, now) = (self.id, env.now);
         if self.primary().is_none_or(|p| p.timer_at.is_some_and(|at| now < at)) {
             return;
@@ -446,7 +446,7 @@ impl Pg {
         };
         let lease = primary.leases.entry(from).or_default();
         *lease = (*lease).max(until);
-        primary.lease_asked.remove(&from);
+        primary.lease_requested_at.remove(&from);
         self.retry_unleased(env);
     }
 }

@@ -32,8 +32,8 @@ impl Pg {
                 }
                 primary.unleased.push_back(queued);
             }
-            self.ask_leases(env);
-            self.keep_timer(env);
+            self.request_leases(env);
+            self.arm_timer(env);
             return;
         }
         queued.watch.go(Lap::Store, &env.perf, now);
@@ -65,13 +65,13 @@ impl Pg {
     }
 
     /// Asks for leases that are missing.
-    pub(super) fn ask_leases<P: Policy>(&mut self, env: &mut Env<P>) {
+    pub(super) fn request_leases<P: Policy>(&mut self, env: &mut Env<P>) {
         if self.primary().is_none_or(|p| !p.awaits_leases()) {
             return;
         }
         let lessors: Vec<OsdId> = self.lessors(env.me()).collect();
         for member in lessors {
-            self.ask_lease(member, env);
+            self.request_lease(member, env);
         }
     }
 
@@ -94,19 +94,19 @@ impl Pg {
         let super::Role::Active(primary) = &self.role else { return self.renew_member_leases(is_due, env) };
         let due = self.lessors(env.me()).filter(|m| is_due(*m, primary.leases.get(m).copied().unwrap_or_default()));
         for member in due.collect::<Vec<_>>() {
-            self.ask_lease(member, env);
+            self.request_lease(member, env);
         }
     }
 
-    fn ask_lease<P: Policy>(&mut self, member: OsdId, env: &mut Env<P>) {
+    fn request_lease<P: Policy>(&mut self, member: OsdId, env: &mut Env<P>) {
         let (pg, now, epoch) = (self.id, env.now, self.config.epoch);
         let Some(primary) = self.primary() else { return };
-        if primary.lease_asked.get(&member).is_some_and(|at| now < *at + ASK_AGAIN) {
+        if primary.lease_requested_at.get(&member).is_some_and(|at| now < *at + ASK_AGAIN) {
             return;
         }
-        primary.lease_asked.insert(member, now);
+        primary.lease_requested_at.insert(member, now);
         env.want_link(pg, member);
-        env.ask_lease(member, pg, epoch);
+        env.request_lease(member, pg, epoch);
     }
 
     /// L3 in lease.rs. The caller leaves the role for good: the view has `newer`.
@@ -115,8 +115,8 @@ impl Pg {
         let Some(primary) = self.primary().filter(|_| newer.primary != Some(me)) else { return };
         // A grant outlasts its lease, and one that was asked for may be on its way.
         let held = primary.leases.iter().filter(|(_, until)| env.now < **until + GRANT);
-        let lessors: BTreeSet<OsdId> = held.chain(&primary.lease_asked).map(|(member, _)| *member).collect();
-        lessors.into_iter().for_each(|member| env.ask_lease(member, pg, newer.epoch));
+        let lessors: BTreeSet<OsdId> = held.chain(&primary.lease_requested_at).map(|(member, _)| *member).collect();
+        lessors.into_iter().for_each(|member| env.request_lease(member, pg, newer.epoch));
     }
 
     pub(super) fn retry_unleased<P: Policy>(&mut self, env: &mut Env<P>) {
@@ -135,7 +135,7 @@ impl Pg {
         for zero in zeroes {
             self.propose(zero, env);
         }
-        let differing = self.primary().map(|p| std::mem::take(&mut p.unleased_differing)).unwrap_or_default();
+        let differing = self.primary().map(|p| std::mem::take(&mut p.unleased_mismatches)).unwrap_or_default();
         for queued in differing {
             self.begin_write(queued, env);
         }
@@ -148,7 +148,7 @@ impl Pg {
     /// Answers a zero in whose range nothing was ever written: it changes nothing, so nobody need have it. But as with a read it takes leases to
     /// know that nobody else has written there meanwhile (R5). Repeated after its answer was lost it is judged anew, which does no harm: it
     /// then takes effect there and then.
-    pub(super) fn answer_idle_zero<P: Policy>(&mut self, zero: Proposal, env: &mut Env<P>) {
+    pub(super) fn reply_to_idle_zero<P: Policy>(&mut self, zero: Proposal, env: &mut Env<P>) {
         let now = env.now;
         if self.has_leases::<P>(env.me(), now) {
             self.renew_leases(env);
@@ -161,8 +161,8 @@ impl Pg {
             primary.unleased_since = now;
         }
         primary.idle_zeroes.push(zero);
-        self.ask_leases(env);
-        self.keep_timer(env);
+        self.request_leases(env);
+        self.arm_timer(env);
     }
 
     pub(super) fn on_client_read<P: Policy>(
@@ -180,8 +180,8 @@ impl Pg {
                 primary.unleased_since = env.now;
             }
             primary.unleased_data.push((token, outcome));
-            self.ask_leases(env);
-            return self.keep_timer(env);
+            self.request_leases(env);
+            return self.arm_timer(env);
         }
         let Some(read) = primary.reads.remove(&token) else { return };
         if !outcome.bad.is_empty() {
@@ -191,7 +191,7 @@ impl Pg {
         let ReadOp { mut queued, depths } = *read;
         // L2: a layer may have been dropped while the read waited, for a lease or an index page. What it had then looks as if never written.
         let rests_on_absence = queued.below.is_some() || outcome.states.iter().any(|s| s.stamp == Version::NONE);
-        let standing = if rests_on_absence { self.judge_standing(&queued.request, env) } else { Ok(()) };
+        let standing = if rests_on_absence { self.recheck_request(&queued.request, env) } else { Ok(()) };
         if let Err(status) = standing {
             self.fail_read(&queued, status, env);
             return;

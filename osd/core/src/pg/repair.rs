@@ -17,7 +17,7 @@ use bytes::Bytes;
 use std::collections::BTreeMap;
 
 /// How long one member may take to answer before another is asked.
-const FETCH_PATIENCE: Duration = Duration::from_millis(300);
+const FETCH_TIMEOUT: Duration = Duration::from_millis(300);
 /// How often every member must have answered that it has no good copy before a block is given up as lost: one that had not yet heard of the
 /// block's commit has it the next time. One that doesn't answer may have it; it is waited for as long as it is in sync.
 const ROUNDS: u32 = 3;
@@ -30,7 +30,7 @@ const FAILED_MAX: usize = 4096;
 #[derive(Debug)]
 pub(super) enum Waiting {
     Read(Queued),
-    Merge(Queued),
+    ReadModifyWrite(Queued),
     /// A member that joins: it is told of the chunk later; that a block is lost is said and counted.
     Joiner,
     /// A scrub or a fetch found it; nobody waits.
@@ -101,7 +101,7 @@ impl Pg {
         let state_of = |block: &BlockIndex| outcome.states.get(usize::from(block.0 - outcome.range.first().0));
         if outcome.bad.iter().any(|block| state_of(block).is_none_or(|state| state.crc.is_none())) {
             // Not the block but what the index said of it is lost: no copy can be compared.
-            self.doubt(env);
+            self.enter_doubt(env);
             self.fail_waiting(
                 waiting,
                 if self.config.in_sync.len() > self.in_sync_min() { IoStatus::Retry } else { IoStatus::Medium },
@@ -133,7 +133,7 @@ impl Pg {
             });
             repair.waiting.extend(waiting.take());
         }
-        self.tell_commits_now(env);
+        self.send_commits_now(env);
         self.drive_repairs(env);
     }
 
@@ -144,7 +144,7 @@ impl Pg {
                 self.repairs.blocks.insert((chunk, block), repair);
             } else {
                 child.repairs.blocks.insert((chunk, block), Repair { asked: None, in_vain: BTreeMap::new(), ..repair });
-                env.wake_in(child.id, FETCH_PATIENCE);
+                env.wake_in(child.id, FETCH_TIMEOUT);
             }
         }
     }
@@ -157,7 +157,7 @@ impl Pg {
         let (pg, epoch, now) = (self.id, self.config.epoch, env.now);
         let (mut lost, mut to_rebuild, myself) = (Vec::new(), Vec::new(), [env.me()]);
         for ((chunk, block), repair) in &mut self.repairs.blocks {
-            let deadline = |(member, at)| env.progress.deadline(pg, Work::Reading, member, at, FETCH_PATIENCE);
+            let deadline = |(member, at)| env.progress.deadline(pg, Work::Reading, member, at, FETCH_TIMEOUT);
             if repair.is_writing || repair.asked.is_some_and(|asked| now < deadline(asked)) {
                 continue;
             }
@@ -181,7 +181,7 @@ impl Pg {
             env.send(pg, member, Message::FetchRequest(request));
         }
         if self.repairs.wake_at <= now {
-            self.repairs.wake_at = now + FETCH_PATIENCE;
+            self.repairs.wake_at = now + FETCH_TIMEOUT;
             env.wake(pg, self.repairs.wake_at);
         }
         for (chunk, block) in lost {
@@ -215,7 +215,9 @@ impl Pg {
     fn fail_waiting<P: Policy>(&mut self, waiting: Option<Waiting>, status: IoStatus, env: &mut Env<P>) {
         match waiting {
             Some(Waiting::Read(queued)) => self.fail_read(&queued, status, env),
-            Some(Waiting::Merge(queued)) => self.fail_write(queued.request.chunk, queued.request.op, status, env),
+            Some(Waiting::ReadModifyWrite(queued)) => {
+                self.fail_write(queued.request.chunk, queued.request.op, status, env)
+            }
             Some(Waiting::Joiner | Waiting::Nobody) | None => {}
         }
     }
@@ -231,7 +233,7 @@ impl Pg {
         env.read(pg, chunk, range, ReadKind::Data, Pending::Fetch { conn, request });
     }
 
-    pub(super) fn answer_fetch<P: Policy>(
+    pub(super) fn reply_to_fetch<P: Policy>(
         &mut self,
         conn: ConnId,
         request: FetchRequest,
@@ -289,7 +291,7 @@ impl Pg {
         for waiting in repair.waiting {
             match waiting {
                 Waiting::Read(queued) => self.begin_read(queued, env),
-                Waiting::Merge(queued) => self.begin_write(queued, env),
+                Waiting::ReadModifyWrite(queued) => self.begin_write(queued, env),
                 Waiting::Joiner | Waiting::Nobody => {}
             }
         }

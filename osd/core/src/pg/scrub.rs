@@ -31,7 +31,7 @@ const BATCH_DEEP: usize = 2;
 /// Chunks that wait for another look; beyond that no new ones are taken up.
 const KEPT_MAX: usize = 16;
 /// Members that have not answered are asked again after this time without progress.
-const PATIENCE: Duration = Duration::from_millis(2000);
+const DIGEST_TIMEOUT: Duration = Duration::from_millis(2000);
 /// How soon a chunk is looked at again that was seen at different versions.
 const LOOK_AGAIN: Duration = Duration::from_millis(10);
 /// After so many such looks its writes wait.
@@ -274,7 +274,7 @@ impl Pg {
                 } else if round.ask_at.is_some_and(|at| at <= now) {
                     self.ask_digests(env);
                 } else if round.ask_at.is_none()
-                    && stretched(round.asked_at, env.progress.last_read(pg), PATIENCE) <= now
+                    && stretched(round.asked_at, env.progress.last_read(pg), DIGEST_TIMEOUT) <= now
                 {
                     self.ask_missing_digests(env);
                 }
@@ -285,7 +285,7 @@ impl Pg {
             }
             Scrub::Done { .. } => {}
         }
-        self.keep_timer(env);
+        self.arm_timer(env);
     }
 
     /// Every member that could be in sync is: a scrub that a joining one is not part of would have to be done again.
@@ -315,8 +315,8 @@ impl Pg {
             env.wake(pg, at);
             return;
         }
-        env.digests.last_question += 1;
-        round.number = env.digests.last_question;
+        env.digests.last_request += 1;
+        round.number = env.digests.last_request;
         round.ask_at = None;
         round.asked_at = now;
         let asked: Vec<ChunkId> = round.asked.iter().copied().collect();
@@ -333,7 +333,7 @@ impl Pg {
     /// Asks everybody for what he has not answered (SC1).
     fn ask_missing_digests<P: Policy>(&mut self, env: &mut Env<P>) {
         let (pg, epoch, me, now) = (self.id, self.config.epoch, env.me(), env.now);
-        self.tell_commits_now(env);
+        self.send_commits_now(env);
         let in_sync = self.config.in_sync.clone();
         for member in in_sync {
             let Some(round) = self.round() else { return };
@@ -351,15 +351,16 @@ impl Pg {
                 }
             }
         }
-        self.keep_timer(env);
+        self.arm_timer(env);
     }
 
     /// SC2.
     fn hold_writes<P: Policy>(&mut self, chunk: ChunkId, is_held: bool, env: &mut Env<P>) {
         let Some(primary) = self.primary() else { return };
         if is_held {
-            primary.chunks.entry(chunk).or_default().is_held = true;
-        } else if primary.chunks.get_mut(&chunk).is_some_and(|ops| std::mem::replace(&mut ops.is_held, false)) {
+            primary.chunks.entry(chunk).or_default().is_held_for_scrub = true;
+        } else if primary.chunks.get_mut(&chunk).is_some_and(|ops| std::mem::replace(&mut ops.is_held_for_scrub, false))
+        {
             self.start_queued(chunk, env);
         }
     }
@@ -485,7 +486,7 @@ impl Pg {
         let Role::Active(primary) = &mut self.role else { return };
         primary.scrub = Scrub::Done { report, told };
         env.control(ControlRequest::ScrubDone { pg, epoch, from, report });
-        self.keep_timer(env);
+        self.arm_timer(env);
     }
 
     /// The round is over, done or not.

@@ -194,9 +194,9 @@ impl Pg {
                     self.fail_read(&read.queued, IoStatus::Retry, env);
                 }
             }
-            Pending::Merge { chunk, op, .. } => {
+            Pending::ReadModifyWrite { chunk, op, .. } => {
                 if let Some(ops) = primary.chunks.get_mut(chunk) {
-                    ops.merging.remove(op);
+                    ops.read_modify_writes.remove(op);
                 }
                 self.fail_write(*chunk, *op, IoStatus::Retry, env);
             }

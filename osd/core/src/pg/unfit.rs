@@ -1,5 +1,5 @@
 //! What a primary does about members that are unreachable or slow (`peers.rs`), before a write has to wait for them.
-//! It never asks for a removal that would stop writes; that is left to the patience of the writes themselves.
+//! It never asks for a removal that would stop writes; that is left to the timeouts of the writes themselves.
 
 use super::{Pg, Role};
 use crate::env::Env;
@@ -28,7 +28,7 @@ impl Pg {
         let slow =
             others.iter().find(|osd| env.peers.is_slow(**osd) && answering > min_size + 1 && !self.is_moving(env));
         if let Some(member) = unreachable.or(slow) {
-            env.ask(self.id, self.config.epoch, PgChange::Remove(*member));
+            env.request_change(self.id, self.config.epoch, PgChange::Remove(*member));
         }
     }
 

@@ -23,13 +23,13 @@ use smallvec::SmallVec;
 use std::collections::BTreeSet;
 
 /// The delay before a failed read of a write adopted from an earlier epoch is retried. It doubles with each attempt.
-const ADOPTED_AGAIN: Duration = Duration::from_millis(200);
+const ADOPTED_READ_RETRY: Duration = Duration::from_millis(200);
 const ADOPTED_DOUBLINGS_MAX: u32 = 5;
 
 /// A write that waits for the old contents of its first or last block, or a fill that waits for the check that its
 /// blocks are unwritten.
 #[derive(Debug)]
-pub(super) struct Merging {
+pub(super) struct ReadModifyWrite {
     pub queued: Queued,
     /// The outstanding reads of this attempt. Completions from an earlier attempt are ignored.
     pub awaited: BTreeSet<Token>,
@@ -77,12 +77,12 @@ impl Pg {
     pub(super) fn begin_write<P: Policy>(&mut self, mut queued: Queued, env: &mut Env<P>) {
         if !self.has_min_size::<P>(false) {
             self.end_begun(queued.request.chunk, queued.request.op, env);
-            self.answer(queued.request.op, IoStatus::Retry, env);
+            self.reply(queued.request.op, IoStatus::Retry, env);
             return;
         }
         let request = &mut queued.request;
         if request.kind == IoKind::Fill {
-            self.read_first(queued, ReadKind::States, env);
+            self.read_old_blocks(queued, ReadKind::States, env);
             return;
         }
         if edges(request, queued.range).next().is_none() {
@@ -94,17 +94,17 @@ impl Pg {
             self.propose(Proposal::new(queued, change, payload), env);
             return;
         }
-        self.read_first(queued, ReadKind::Data, env);
+        self.read_old_blocks(queued, ReadKind::Data, env);
     }
 
     /// Whether enough members are in sync to admit or acknowledge a write (R12).
-    pub(super) fn has_min_size<P: Policy>(&self, at_answer: bool) -> bool {
+    pub(super) fn has_min_size<P: Policy>(&self, is_at_ack: bool) -> bool {
         self.config.in_sync.len() >= usize::from(self.config.min_size)
-            || (at_answer && P::has(Bug::MinSizeAtAdmissionOnly))
+            || (is_at_ack && P::has(Bug::MinSizeAtAdmissionOnly))
     }
 
     /// Starts the reads that must precede a write: the data of its partial blocks, or the block states for a fill.
-    fn read_first<P: Policy>(&mut self, queued: Queued, kind: ReadKind, env: &mut Env<P>) {
+    fn read_old_blocks<P: Policy>(&mut self, queued: Queued, kind: ReadKind, env: &mut Env<P>) {
         let ranges: Vec<BlockRange> = match kind {
             ReadKind::Data => {
                 edges(&queued.request, queued.range).filter_map(|block| BlockRange::new(block, 1)).collect()
@@ -118,16 +118,16 @@ impl Pg {
         let ops = primary.chunks.entry(chunk).or_default();
         let mut awaited = BTreeSet::new();
         for range in ranges {
-            let token = env.read(pg, chunk, range, kind, Pending::Merge { epoch, chunk, op });
+            let token = env.read(pg, chunk, range, kind, Pending::ReadModifyWrite { epoch, chunk, op });
             awaited.insert(token);
             if let Some(below) = &queued.below {
                 primary.stack_reads.insert(token, StackRead::new(kind, chunk, below.clone()));
             }
         }
-        ops.merging.insert(op, Merging { queued, awaited, old: vec![] });
+        ops.read_modify_writes.insert(op, ReadModifyWrite { queued, awaited, old: vec![] });
     }
 
-    pub(super) fn on_merge_read<P: Policy>(
+    pub(super) fn on_old_blocks_read<P: Policy>(
         &mut self,
         token: Token,
         epoch: Epoch,
@@ -138,50 +138,50 @@ impl Pg {
     ) {
         let Some(primary) = self.primary().filter(|p| p.epoch == epoch) else { return };
         let Some(ops) = primary.chunks.get_mut(&chunk) else { return };
-        if !ops.merging.get(&op).is_some_and(|m| m.awaited.contains(&token)) {
+        if !ops.read_modify_writes.get(&op).is_some_and(|m| m.awaited.contains(&token)) {
             return;
         }
         if !outcome.bad.is_empty() {
             // The block is repaired from another member, and then the write starts again.
-            let Some(merging) = ops.merging.remove(&op) else { return };
-            let queued = merging.queued;
-            self.repair_for(super::repair::Waiting::Merge(queued), &outcome, env);
+            let Some(rmw) = ops.read_modify_writes.remove(&op) else { return };
+            let queued = rmw.queued;
+            self.repair_for(super::repair::Waiting::ReadModifyWrite(queued), &outcome, env);
             return;
         }
-        let Some(merging) = ops.merging.get_mut(&op) else { return };
-        if merging.queued.request.kind == IoKind::Fill {
+        let Some(rmw) = ops.read_modify_writes.get_mut(&op) else { return };
+        if rmw.queued.request.kind == IoKind::Fill {
             return self.on_fill_read(chunk, op, &outcome, env);
         }
         let block = outcome.range.first();
         let is_unwritten = outcome.states.first().is_none_or(|state| state.stamp == Version::NONE);
-        let old = match &merging.queued.over {
+        let old = match &rmw.queued.over {
             Some(base) if is_unwritten && !P::has(Bug::ForgottenBase) => match base.get(&block) {
                 Some(old) => old.clone(),
                 None => {
-                    ops.merging.remove(&op);
+                    ops.read_modify_writes.remove(&op);
                     self.fail_write(chunk, op, IoStatus::NeedsBase, env);
                     return;
                 }
             },
             _ => outcome.data.into_iter().next().unwrap_or_default(),
         };
-        merging.old.push((block, old));
-        merging.awaited.remove(&token);
-        if !merging.awaited.is_empty() {
+        rmw.old.push((block, old));
+        rmw.awaited.remove(&token);
+        if !rmw.awaited.is_empty() {
             return;
         }
-        let Some(merging) = ops.merging.remove(&op) else { return };
-        if merging.queued.request.kind == IoKind::CompareAndWrite {
-            return self.compare(merging, env);
+        let Some(rmw) = ops.read_modify_writes.remove(&op) else { return };
+        if rmw.queued.request.kind == IoKind::CompareAndWrite {
+            return self.compare(rmw, env);
         }
-        let proposal = merge(merging);
+        let proposal = apply_to_old_blocks(rmw);
         self.propose(proposal, env);
     }
 
     /// Proposes a fill if all of its blocks are unwritten, and refuses it otherwise.
     fn on_fill_read<P: Policy>(&mut self, chunk: ChunkId, op: OpId, outcome: &ReadOutcome, env: &mut Env<P>) {
         let Some(ops) = self.primary().and_then(|primary| primary.chunks.get_mut(&chunk)) else { return };
-        let Some(Merging { queued, .. }) = ops.merging.remove(&op) else { return };
+        let Some(ReadModifyWrite { queued, .. }) = ops.read_modify_writes.remove(&op) else { return };
         if outcome.states.iter().any(|state| state.stamp != Version::NONE) && !P::has(Bug::StaleJobWorker) {
             self.fail_write(chunk, op, IoStatus::Written, env);
             return;
@@ -199,7 +199,7 @@ impl Pg {
     /// Replies to a started request that leaves no log record.
     pub(super) fn finish_begun<P: Policy>(&mut self, chunk: ChunkId, op: OpId, status: IoStatus, env: &mut Env<P>) {
         self.end_begun(chunk, op, env);
-        self.answer(op, status, env);
+        self.reply(op, status, env);
     }
 
     /// Unlocks a started request's blocks, and starts queued requests. A write that is already in the chain is
@@ -212,7 +212,7 @@ impl Pg {
         self.start_queued(chunk, env);
     }
 
-    pub(super) fn answer<P: Policy>(&mut self, op: OpId, status: IoStatus, env: &mut Env<P>) {
+    pub(super) fn reply<P: Policy>(&mut self, op: OpId, status: IoStatus, env: &mut Env<P>) {
         let epoch = self.config.epoch;
         if let Some(to) = self.primary().and_then(|p| p.ops.remove(&op)) {
             let status = if status == IoStatus::Ok && to.is_fill && env.is_busy() { IoStatus::OkBusy } else { status };
@@ -223,14 +223,14 @@ impl Pg {
     /// The members that must store a write to this chunk (R1): those in sync, those proposed for `in_sync`, and joining
     /// members to which the chunk has been pushed.
     pub(super) fn participants<P: Policy>(&self, chunk: ChunkId) -> MemberSet {
-        let mut everyone = MemberSet::of(&self.config.in_sync);
+        let mut participants = MemberSet::of(&self.config.in_sync);
         if let Role::Active(primary) = &self.role
             && !primary.joins.is_empty()
         {
             let joins = primary.joins.iter().filter(|(_, join)| join.covers(chunk) || P::has(Bug::WriteOnMissingChunk));
-            joins.for_each(|(member, _)| everyone.insert(*member));
+            joins.for_each(|(member, _)| participants.insert(*member));
         }
-        everyone
+        participants
     }
 
     /// Replicates a whole-block change, or queues it until it has space credit. Its blocks must be locked.
@@ -245,7 +245,7 @@ impl Pg {
             // volume would fill the index with such records.
             match self.touched(proposal.request.chunk, &proposal.below, *range, env) {
                 Some(touched) => *range = touched,
-                None => return self.answer_idle_zero(proposal, env),
+                None => return self.reply_to_idle_zero(proposal, env),
             }
         }
         self.stripe_whole_rows(&mut proposal);
@@ -267,7 +267,7 @@ impl Pg {
                 primary.uncredited_since = now;
             }
             primary.uncredited.push_back(proposal);
-            self.keep_timer(env);
+            self.arm_timer(env);
         }
     }
 
@@ -288,7 +288,7 @@ impl Pg {
     /// Fails the write and returns true if a floor raised during its read-modify-write or its wait for credit refuses
     /// it. This must come before taking credit, because only a prepare consumes what was taken.
     pub(super) fn is_fenced_off<P: Policy>(&mut self, proposal: &Proposal, env: &mut Env<P>) -> bool {
-        let Err(status) = self.judge_floors(&proposal.request, env) else { return false };
+        let Err(status) = self.check_floors(&proposal.request, env) else { return false };
         self.fail_write(proposal.request.chunk, proposal.request.op, status, env);
         true
     }
@@ -302,7 +302,7 @@ impl Pg {
         let prev = env.store.versions(pg, chunk).newest;
         let epoch = self.config.epoch;
         let Some(version) = prev.successor(epoch) else {
-            env.ask(pg, epoch, PgChange::NextEpoch);
+            env.request_change(pg, epoch, PgChange::NextEpoch);
             self.fail_write(chunk, op, IoStatus::Retry, env);
             return;
         };
@@ -333,8 +333,9 @@ impl Pg {
     ) {
         let (pg, epoch, me, now) = (self.id, self.config.epoch, env.me(), env.now);
         let (chunk, version, spread) = (write.chunk, write.version, self.spread(me, &write, shards));
-        let everyone = self.participants::<P>(chunk);
-        let mut waiting = MemberSet::of(if P::has(Bug::JoinerNotAwaited) { &self.config.in_sync } else { &everyone });
+        let participants = self.participants::<P>(chunk);
+        let mut waiting =
+            MemberSet::of(if P::has(Bug::JoinerNotAwaited) { &self.config.in_sync } else { &participants });
         if P::has(Bug::SwitchBeforeDurable) && matches!(write.change, Change::Coded(_)) {
             waiting = MemberSet::of(&[me]);
         }
@@ -348,14 +349,14 @@ impl Pg {
             is_loaded: true,
             waiting,
             since: now,
-            answered: now,
-            unread: None,
-            telling: primary.commits.tellings,
+            last_ack_at: now,
+            read_retry: None,
+            commit_round: primary.commits.last_round,
             watch,
             sent: env.perf.when_sent(now),
             spread,
         };
-        for member in everyone.iter().copied().filter(|m| *m != me) {
+        for member in participants.iter().copied().filter(|m| *m != me) {
             env.send(pg, member, in_flight.prepare_for(member, pg, epoch));
         }
         let (write, payload) = in_flight.share_of(me);
@@ -363,11 +364,11 @@ impl Pg {
         let ops = primary.chunks.entry(chunk).or_default();
         ops.begun.retain(|(op, _)| *op != in_flight.write.op);
         ops.chain.push_back(in_flight);
-        self.keep_timer(env);
+        self.arm_timer(env);
     }
 
-    pub(crate) fn on_prepared<P: Policy>(&mut self, from: OsdId, answer: &Prepared, env: &mut Env<P>) {
-        self.on_prepared_by(from, answer.epoch, answer.chunk, answer.version, answer.outcome, env);
+    pub(crate) fn on_prepared<P: Policy>(&mut self, from: OsdId, reply: &Prepared, env: &mut Env<P>) {
+        self.on_prepared_by(from, reply.epoch, reply.chunk, reply.version, reply.outcome, env);
     }
 
     pub(super) fn on_prepared_by<P: Policy>(
@@ -393,10 +394,10 @@ impl Pg {
         if in_flight.waiting.remove(&from) {
             in_flight.on_prepared(from == env.config.store.osd, &mut env.perf, env.now);
             if has_peers {
-                in_flight.compare(from, &mut env.peers, env.now);
+                in_flight.record_latency(from, &mut env.peers, env.now);
             }
         }
-        primary.commits.on_heard(from, in_flight.telling);
+        primary.commits.confirm(from, in_flight.commit_round);
         if ops.chain.front().is_some_and(|first| first.waiting.is_empty()) {
             self.try_commit(chunk, env);
         }
@@ -421,11 +422,11 @@ impl Pg {
             }
             Outcome::Mismatch { .. } | Outcome::NoSpace if self.config.is_in_sync(from) => {
                 env.warn(format!("{pg}: {from} refused a write ({outcome:?}); taking it out of in_sync"));
-                env.ask(pg, epoch, PgChange::Remove(from));
+                env.request_change(pg, epoch, PgChange::Remove(from));
             }
             Outcome::Mismatch { .. } | Outcome::NoSpace => {
                 if self.primary().is_some_and(|p| p.pending_add.contains(&from)) {
-                    env.ask(pg, epoch, PgChange::NextEpoch);
+                    env.request_change(pg, epoch, PgChange::NextEpoch);
                 } else {
                     self.lose_joiner(from, env);
                 }
@@ -440,7 +441,7 @@ impl Pg {
             return;
         }
         let (pg, me) = (self.id, env.me());
-        let (mut answered, mut merged) = (SmallVec::<[_; 2]>::new(), Vec::new());
+        let (mut committed, mut merged) = (SmallVec::<[_; 2]>::new(), Vec::new());
         let Role::Active(primary) = &mut self.role else { return };
         let Some(ops) = primary.chunks.get_mut(&chunk) else { return };
         if ops.pinned > 0 {
@@ -452,7 +453,7 @@ impl Pg {
             newest = Some(done.write.version);
             is_destaged |= done.write.change.is_destage();
             merged.extend(done.write.merged_chunk());
-            answered.push((done.write.op, done.watch));
+            committed.push((done.write.op, done.watch));
         }
         let Some(newest) = newest else { return };
         for member in self.config.in_sync.iter().filter(|m| **m != me).chain(primary.joins.keys()) {
@@ -463,8 +464,8 @@ impl Pg {
         for lower in merged {
             self.on_merged(chunk, lower, env);
         }
-        for &(op, watch) in &answered {
-            self.answer(op, IoStatus::Ok, env);
+        for &(op, watch) in &committed {
+            self.reply(op, IoStatus::Ok, env);
             watch.into_iter().for_each(|watch| env.perf.finish(Job::Write, watch));
         }
         if is_destaged {
@@ -487,9 +488,9 @@ impl Pg {
         let Some(write) = ops.chain.iter_mut().find(|w| w.write.version == version) else { return };
         if !outcome.bad.is_empty() {
             // The write may have been acknowledged, so it must not be dropped. The disk error may be transient.
-            let tries = write.unread.map_or(0, |(tries, _)| tries);
-            let span = ADOPTED_AGAIN.as_micros() << tries.min(ADOPTED_DOUBLINGS_MAX);
-            write.unread = Some((tries + 1, env.now + Duration::from_micros(span)));
+            let tries = write.read_retry.map_or(0, |(tries, _)| tries);
+            let span = ADOPTED_READ_RETRY.as_micros() << tries.min(ADOPTED_DOUBLINGS_MAX);
+            write.read_retry = Some((tries + 1, env.now + Duration::from_micros(span)));
             if tries == 0 {
                 env.warn(format!(
                     "{}: the data of undecided write {version} of {chunk} cannot be read; retrying, and no member \
@@ -497,10 +498,10 @@ impl Pg {
                     self.id
                 ));
             }
-            self.keep_timer(env);
+            self.arm_timer(env);
             return;
         }
-        write.unread = None;
+        write.read_retry = None;
         let mut payload = aligned_payload(outcome.range.bytes() as usize);
         outcome.data.iter().for_each(|block| payload.extend_from_slice(block));
         write.payload = payload.freeze();
@@ -510,13 +511,13 @@ impl Pg {
 }
 
 /// Lays a request's fragments over the old contents of the blocks that it covers only partly.
-pub(super) fn merge(merging: Merging) -> Proposal {
-    let request = &merging.queued.request;
-    let range = merging.queued.range;
+pub(super) fn apply_to_old_blocks(rmw: ReadModifyWrite) -> Proposal {
+    let request = &rmw.queued.request;
+    let range = rmw.queued.range;
     let block = BLOCK_BYTES as usize;
     let mut payload = aligned_payload(range.bytes() as usize);
     payload.resize(range.bytes() as usize, 0);
-    for (index, old) in &merging.old {
+    for (index, old) in &rmw.old {
         let at = usize::from(index.0 - range.first().0) * block;
         payload[at..at + old.len()].copy_from_slice(old);
     }
@@ -528,5 +529,5 @@ pub(super) fn merge(merging: Merging) -> Proposal {
         _ => payload[from..to].fill(0),
     }
     let crcs = payload.chunks_exact(block).map(Crc::of).collect();
-    Proposal::new(merging.queued, Change::Write { range, crcs }, payload.freeze())
+    Proposal::new(rmw.queued, Change::Write { range, crcs }, payload.freeze())
 }

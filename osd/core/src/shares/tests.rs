@@ -87,7 +87,7 @@ impl Bench {
             self.take_all();
             let (op, bytes) = self.disk.pop_front().expect("the disk never idles while requests wait");
             self.now = self.now + Duration(MICROS_PER_COST * u64::from(1 + bytes / BYTES_PER_COST));
-            self.shares.on_answered((ConnId(op.session.0), op));
+            self.shares.on_replied((ConnId(op.session.0), op));
             let volume = op.session.0 as usize;
             assert!(std::mem::replace(&mut self.last_done[volume], op.number.0) < op.number.0, "Z1");
             self.in_flight[volume] -= 1;
@@ -117,13 +117,13 @@ fn busy_volumes_are_served_by_weight_whatever_their_depth_and_size() {
 }
 
 #[test]
-fn a_client_that_loses_the_processor_now_and_then_keeps_its_share() {
+fn a_briefly_descheduled_client_keeps_its_share() {
     let mut bench = Bench { pause: 9000, ..Bench::new(&[(1000, 0), (3000, 0)]) };
     assert_near(&bench.run(&[BUSY, BUSY]), &[2500, 7500]);
 }
 
 #[test]
-fn a_reservation_is_a_floor_and_no_extra() {
+fn a_reservation_is_a_minimum_and_does_not_add_to_the_weighted_share() {
     // This OSD keeps half of each.
     assert_near(&Bench::new(&[(1000, 12_000), (9000, 0)]).run(&[BUSY, BUSY]), &[6200, 3800]);
     let mut bench = Bench::new(&[(1000, 4000), (1000, 0)]);
@@ -134,7 +134,7 @@ fn a_reservation_is_a_floor_and_no_extra() {
 }
 
 #[test]
-fn who_was_idle_has_saved_nothing_and_new_weights_hold_at_once() {
+fn an_idle_volume_accumulates_no_credit_and_new_weights_apply_at_once() {
     let mut bench = Bench::new(&[(1000, 0), (3000, 0), (1, 0)]);
     bench.run(&[BUSY, (0, 0), BUSY]);
     bench.run(&[BUSY, (0, 0), (0, 0)]);

@@ -66,7 +66,7 @@ impl Batch {
     }
 
     /// Adds the token of an operation that needed no record. It completes with the operations before it.
-    pub(super) fn answer(&mut self, token: Token) {
+    pub(super) fn add_token(&mut self, token: Token) {
         self.tokens.push(token);
         self.is_awaited = true;
     }

@@ -82,7 +82,7 @@ pub(crate) struct DiskProgress {
 }
 
 #[derive(Debug)]
-struct UnderWay {
+struct InFlight {
     purpose: Purpose,
     class: u8,
     name: &'static str,
@@ -93,7 +93,7 @@ struct UnderWay {
 #[derive(Debug, Default)]
 pub(super) struct Device {
     next: u64,
-    under_way: FlatMap<IoId, UnderWay>,
+    in_flight: FlatMap<IoId, InFlight>,
     queue: Queue<(Purpose, DiskOp)>,
     seeks: SeekDetector,
     actions: Vec<Action>,
@@ -164,10 +164,10 @@ impl Device {
                 stats.discarded_bytes += len;
             }
         }
-        if self.under_way.is_empty() {
+        if self.in_flight.is_empty() {
             self.seeks.on_busy();
         }
-        self.under_way.insert(io, UnderWay { purpose, class, name, at, len });
+        self.in_flight.insert(io, InFlight { purpose, class, name, at, len });
         self.actions.push(Action::Disk(io, op));
     }
 
@@ -191,7 +191,7 @@ impl Device {
     /// Completes an operation. Returns its purpose and a constructor for its error, or `None` if it is not in flight.
     #[inline]
     pub(super) fn finish(&mut self, io: IoId) -> Option<(Purpose, impl FnOnce(DiskError) -> StoreError + use<>)> {
-        let UnderWay { purpose, class, name, at, len } = self.under_way.remove(&io)?;
+        let InFlight { purpose, class, name, at, len } = self.in_flight.remove(&io)?;
         self.queue.on_completed(class);
         if self.seeks.on_completed(len) {
             self.queue.set_seeking(self.seeks.is_seeking());
@@ -200,7 +200,7 @@ impl Device {
     }
 
     pub(super) fn is_idle(&self) -> bool {
-        self.under_way.is_empty() && self.queue.is_empty()
+        self.in_flight.is_empty() && self.queue.is_empty()
     }
 }
 
@@ -218,9 +218,9 @@ impl<P: Policy> Store<P> {
     }
 
     pub(crate) fn disk_progress(&self) -> DiskProgress {
-        let Device { next, under_way, .. } = &self.device;
-        let oldest = under_way.iter().find(|(_, op)| !matches!(op.purpose, Purpose::Discard(_)));
-        let completed = next - under_way.len() as u64;
+        let Device { next, in_flight, .. } = &self.device;
+        let oldest = in_flight.iter().find(|(_, op)| !matches!(op.purpose, Purpose::Discard(_)));
+        let completed = next - in_flight.len() as u64;
         DiskProgress { started: *next, completed, oldest: oldest.map_or(*next, |(io, _)| io.0) }
     }
 }

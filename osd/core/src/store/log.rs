@@ -32,7 +32,7 @@ const THROUGH_WRITES_MAX: usize = 3;
 /// Durable batches that are kept for reuse.
 const SPARE_MAX: usize = 2 * BATCHES_IN_FLIGHT_MAX;
 /// The window of the moving average of data blocks per batch, in batches.
-const BLOCKS_MEAN_OF: u64 = 16;
+const BLOCKS_MEAN_WINDOW: u64 = 16;
 /// Up to this average, each write is assumed to have a batch of its own.
 const BLOCKS_ALONE_MAX: u64 = 2;
 
@@ -78,7 +78,7 @@ pub(super) struct Log {
     /// All batches up to here are on stable storage, with their data.
     durable: u64,
     batch_bytes: usize,
-    /// The moving average of data blocks per batch, times [`BLOCKS_MEAN_OF`].
+    /// The moving average of data blocks per batch, times [`BLOCKS_MEAN_WINDOW`].
     blocks_mean: u64,
 }
 
@@ -151,7 +151,7 @@ impl Log {
 
     /// The allocation hint for the next write's data, based on the size of recent batches.
     pub(super) fn near(&self) -> Near {
-        if self.blocks_mean <= BLOCKS_ALONE_MAX * BLOCKS_MEAN_OF { Near::Anything } else { Near::Last }
+        if self.blocks_mean <= BLOCKS_ALONE_MAX * BLOCKS_MEAN_WINDOW { Near::Anything } else { Near::Last }
     }
 
     pub(super) fn used_bytes(&self) -> u64 {
@@ -223,7 +223,7 @@ impl Log {
         let blocks = batch.data.blocks();
         if blocks > 0 {
             self.blocks_mean += blocks;
-            self.blocks_mean -= self.blocks_mean / BLOCKS_MEAN_OF;
+            self.blocks_mean -= self.blocks_mean / BLOCKS_MEAN_WINDOW;
         }
         let at = self.head % self.ring_bytes;
         let room = (self.ring_bytes - at) as usize;
@@ -265,7 +265,7 @@ impl Log {
     }
 
     /// The last batch up to which the log is on stable storage without a further flush (L5).
-    pub(super) fn durable_by_itself(&self) -> u64 {
+    pub(super) fn durable_without_flush(&self) -> u64 {
         let through = self.sent.iter().take_while(|s| s.through && s.seq <= self.written).last();
         through.map_or(self.durable, |s| s.seq)
     }
@@ -314,7 +314,7 @@ impl Log {
 
 /// The flush in flight.
 #[derive(Debug)]
-pub(super) struct FlushUnderWay {
+pub(super) struct FlushInFlight {
     /// The last batch that the flush covers.
     pub upto: u64,
     /// Whether it covers the writes of a checkpoint's step.

@@ -461,7 +461,7 @@ impl<P: Policy> Store<P> {
             let tokens = running.log.take_written_tokens();
             self.events.extend(tokens.into_iter().map(StoreEvent::Stored));
         }
-        let upto = if needs_flush { running.log.durable_by_itself() } else { running.log.written() };
+        let upto = if needs_flush { running.log.durable_without_flush() } else { running.log.written() };
         if upto > running.log.durable() {
             running.settle_log(upto, &mut self.events);
         }

@@ -5,7 +5,7 @@ use super::cache::PageCache;
 use super::checkpoint::{Checkpoint, CheckpointContext, Root};
 use super::delta::{FreedRun, blocks_to_wipe};
 use super::device::{Device, Purpose};
-use super::log::{FlushUnderWay, Log, Sending};
+use super::log::{FlushInFlight, Log, Sending};
 use super::merge::{WaitingMerge, retry_merges};
 use super::mount::{Mounted, Pending};
 use super::read::Reads;
@@ -42,7 +42,7 @@ pub(super) struct Running {
     /// completes their operations. Until then no batch is sent, because a replay from the old superblock would miss
     /// them.
     subsumed: Option<Subsumed>,
-    flush: Option<FlushUnderWay>,
+    flush: Option<FlushInFlight>,
     /// The mount report, which is held back until the mounted state is durable.
     pub report: Option<Box<Pending>>,
     pub repairs: Vec<WaitingRepair>,
@@ -492,7 +492,7 @@ impl Running {
         let upto = self.log.written();
         if uses_flush && self.flush.is_none() && (upto > self.log.durable() || for_checkpoint || for_mount) {
             device.start(Purpose::Flush, DiskOp::Flush);
-            self.flush = Some(FlushUnderWay { upto, for_checkpoint });
+            self.flush = Some(FlushInFlight { upto, for_checkpoint });
         }
     }
 

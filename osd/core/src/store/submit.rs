@@ -166,7 +166,7 @@ fn join(cx: &mut SubmitContext<'_>, token: Token, pg: PgId, meta: &JoinMeta) {
         log_record::encode_drop_chunk(&mut cx.running.log.open_batch().bytes, pg, chunk);
         added(cx, None);
     }
-    cx.running.log.current().answer(token);
+    cx.running.log.current().add_token(token);
 }
 
 #[expect(clippy::too_many_arguments, reason = "the fields of one operation")]
@@ -186,7 +186,7 @@ fn repair(
     // RL1 in relabel.rs: skip a chunk that is being relabelled. The damage is found again, and repaired, in the upper
     // chunk.
     let view = cx.state.view(pg, chunk, quarter).filter(|_| !cx.state.pgs[&pg].is_being_relabelled(chunk));
-    let Some(view) = view else { return cx.running.log.open_batch().answer(token) };
+    let Some(view) = view else { return cx.running.log.open_batch().add_token(token) };
     let addr = view.page.addr();
     let known = view.get(slot).or_else(|| {
         if view.page.is_none() {
@@ -216,7 +216,7 @@ fn repair(
             cx.state.repair(pg, chunk, block, stamp, crc, runs[0].first);
             added(cx, Some(token));
         }
-        Some(_) => cx.running.log.open_batch().answer(token),
+        Some(_) => cx.running.log.open_batch().add_token(token),
     }
 }
 

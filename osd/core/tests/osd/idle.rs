@@ -23,7 +23,7 @@ fn node() -> Node {
 fn probe(node: &mut Node, version: u64, layers: Option<Vec<u64>>) -> ProbeStamp {
     let stamp = ProbeStamp { term: 1, version, sent_at: Tick(node.now.0) };
     let probe = IdleProbe { stamp, layers: layers.map(|ids| ids.into_iter().map(LayerId).collect()) };
-    node.step(Event::ControlAnswer(0, Ok(ControlReply::IdleProbe(Box::new(probe)))));
+    node.step(Event::ControlResult(0, Ok(ControlReply::IdleProbe(Box::new(probe)))));
     stamp
 }
 

@@ -39,7 +39,7 @@ fn show_split(node: &mut Node, epoch: u32, halves: [PgConfig; 2]) {
 }
 
 fn tell_volume(node: &mut Node) {
-    node.step(Event::ControlAnswer(0, Ok(ControlReply::LayerVolumes(vec![(LayerId(1), Some(VolumeId(1)))]))));
+    node.step(Event::ControlResult(0, Ok(ControlReply::LayerVolumes(vec![(LayerId(1), Some(VolumeId(1)))]))));
     node.settle();
 }
 

@@ -602,7 +602,7 @@ impl Node {
                 }
                 Action::Control(number, ControlRequest::CapabilityKeys) => {
                     let reply = self.keys.clone().map(ControlReply::CapabilityKeys);
-                    follow.extend(reply.map(|reply| Event::ControlAnswer(number, Ok(reply))));
+                    follow.extend(reply.map(|reply| Event::ControlResult(number, Ok(reply))));
                 }
                 Action::Control(_, request) => self.controls.push(request),
                 Action::WakeAt(at) => self.wake = Some(at),

@@ -1,4 +1,4 @@
-use super::{Completion, Done, Looked, MAX_PIECES, Op, Ring};
+use super::{Completion, Done, MAX_PIECES, Op, PollOutcome, Ring};
 use ashlar_types::aligned_payload;
 use bytes::{Bytes, BytesMut};
 use std::io::{Read, Write};
@@ -158,7 +158,7 @@ fn more_operations_than_the_queue_holds_all_complete() {
 }
 
 #[test]
-fn a_look_finds_what_comes_from_elsewhere_meanwhile() {
+fn busy_polling_finds_a_completion_that_arrives_meanwhile() {
     let mut ring = Ring::new().expect("a ring");
     let event = Arc::new(rustix::event::eventfd(0, rustix::event::EventfdFlags::CLOEXEC).expect("an eventfd"));
     ring.submit(1, Op::WaitEvent { event: event.clone() });
@@ -167,7 +167,7 @@ fn a_look_finds_what_comes_from_elsewhere_meanwhile() {
         rustix::io::write(&event, &1u64.to_ne_bytes())
     });
     let long = Duration::from_secs(60);
-    assert_eq!(ring.look(long, long).expect("io_uring works"), Looked::Found);
+    assert_eq!(ring.busy_poll(long, long).expect("io_uring works"), PollOutcome::Found);
     let mut completions = Vec::new();
     ring.completions(&mut completions);
     assert_eq!(completions.iter().map(bytes_of).collect::<Vec<_>>(), [0]);
@@ -175,11 +175,11 @@ fn a_look_finds_what_comes_from_elsewhere_meanwhile() {
 }
 
 #[test]
-fn a_look_in_vain_ends_and_what_it_started_goes_on() {
+fn busy_polling_times_out_and_leaves_its_operations_in_flight() {
     let mut ring = Ring::new().expect("a ring");
     ring.submit(1, Op::Timer { span: Duration::from_millis(30) });
-    let looked = ring.look(Duration::from_micros(50), Duration::from_secs(60)).expect("io_uring works");
-    assert_eq!(looked, Looked::Nothing);
+    let outcome = ring.busy_poll(Duration::from_micros(50), Duration::from_secs(60)).expect("io_uring works");
+    assert_eq!(outcome, PollOutcome::Nothing);
     let mut completions = Vec::new();
     while completions.is_empty() {
         ring.enter(1, None).expect("io_uring works");
@@ -189,12 +189,12 @@ fn a_look_in_vain_ends_and_what_it_started_goes_on() {
 }
 
 #[test]
-fn a_look_ends_when_others_have_the_processor_for_longer_than_allowed() {
+fn busy_polling_stops_when_the_cpu_is_contended() {
     let mut ring = Ring::new().expect("a ring");
     ring.submit(1, Op::Timer { span: Duration::from_millis(1) });
     // Letting others run always takes longer than no time at all.
-    let looked = ring.look(Duration::from_secs(60), Duration::ZERO).expect("io_uring works");
-    assert!(matches!(looked, Looked::Contended(_)), "{looked:?}");
+    let outcome = ring.busy_poll(Duration::from_secs(60), Duration::ZERO).expect("io_uring works");
+    assert!(matches!(outcome, PollOutcome::Contended(_)), "{outcome:?}");
 }
 
 /// Submits an operation, and gives it these results before the kernel sees it.

@@ -1,7 +1,7 @@
 //! Maps the core's connections to sockets. Each channel of a shared connection is a connection of its own to the core, so
 //! capabilities, fencing and R10 apply to each session as if it had its own socket.
 
-use super::{Core, GREETING_TIME, Shell};
+use super::{Core, HELLO_TIMEOUT, Shell};
 use crate::counters::add;
 use ashlar_osd_core::{ConnId, Event};
 use ashlar_wire::{CHANNELS_MAX, Channel, HelloStatus, Message, PeerHello, SignedHello};
@@ -101,7 +101,7 @@ impl<C: Core> Shell<C> {
         let connection = self.connections.get_mut(&route.key)?;
         let conn = connection.channels.remove(&route.channel)?;
         // A client whose capabilities have expired must not keep its place under the connection limit.
-        let until = self.now + GREETING_TIME;
+        let until = self.now + HELLO_TIMEOUT;
         if connection.channels.is_empty() && connection.expect_welcome(until) {
             self.deadlines.insert((until, route.key));
         }

@@ -3,8 +3,8 @@
 use super::admission::Queued;
 use super::channels::{Route, opens_or_closes};
 use super::{
-    ACCEPT_PAUSE, CLOSING_TIME, Core, GREETING_TIME, LinkState, QUEUED_BYTES_ALL, QUEUED_BYTES_CROWDED,
-    QUEUED_BYTES_MAX, QUEUED_BYTES_PAUSE, QUEUED_BYTES_PAUSE_SHARED, Shell, Tag, ToControl,
+    ACCEPT_PAUSE, CLOSE_TIMEOUT, Core, HELLO_TIMEOUT, LinkState, QUEUED_BYTES_ALL, QUEUED_BYTES_MAX,
+    QUEUED_BYTES_PAUSE, QUEUED_BYTES_PAUSE_SHARED, QUEUED_BYTES_UNDER_PRESSURE, Shell, Tag, ToControl,
 };
 use crate::clock;
 use crate::connection::{Connection, Role, StreamError};
@@ -63,7 +63,7 @@ impl<C: Core> Shell<C> {
         };
         self.last_key += 1;
         let key = self.last_key;
-        let until = self.now + GREETING_TIME;
+        let until = self.now + HELLO_TIMEOUT;
         self.connections.insert(key, Box::new(Connection::new(role, Arc::new(socket), tls, self.cluster, until)));
         self.deadlines.insert((until, key));
         self.shared.counters.connections_open.store(self.connections.len() as u64, Ordering::Relaxed);
@@ -71,7 +71,7 @@ impl<C: Core> Shell<C> {
             if let Some(link) = self.links.get_mut(&osd) {
                 link.key = Some(key);
             }
-            self.tell(ToControl::Trust(osd));
+            self.send_to_control(ToControl::Trust(osd));
             self.event(Event::LinkUp(osd));
         } else {
             self.count_accepted(key);
@@ -222,7 +222,7 @@ impl<C: Core> Shell<C> {
         self.queued_bytes += after - before;
         add(&self.shared.counters.messages_sent_total, 1);
         self.touched.push(route.key);
-        let most = if self.queued_bytes > QUEUED_BYTES_ALL { QUEUED_BYTES_CROWDED } else { QUEUED_BYTES_MAX };
+        let most = if self.queued_bytes > QUEUED_BYTES_ALL { QUEUED_BYTES_UNDER_PRESSURE } else { QUEUED_BYTES_MAX };
         if after <= most || is_last {
             return;
         }
@@ -247,8 +247,8 @@ impl<C: Core> Shell<C> {
     }
 
     /// Starts the sends of [`Shell::flush_touched`] on the connections that others opened.
-    pub(super) fn answer(&mut self) {
-        let mut inbound = std::mem::take(&mut self.answered);
+    pub(super) fn send_replies(&mut self) {
+        let mut inbound = std::mem::take(&mut self.reply_keys);
         let is_inbound = |key: &mut u64| self.connections.get(key).is_some_and(|c| c.role == Role::Inbound);
         self.touched.sort_unstable();
         self.touched.dedup();
@@ -257,7 +257,7 @@ impl<C: Core> Shell<C> {
             self.core.perf().on_answered(clock::now());
         }
         inbound.drain(..).for_each(|key| self.send(key));
-        self.answered = inbound;
+        self.reply_keys = inbound;
     }
 
     /// Starts a send on each connection that has queued messages and no send in flight.
@@ -278,7 +278,7 @@ impl<C: Core> Shell<C> {
         let before = connection.queued_bytes();
         let result = connection.send();
         let after = connection.queued_bytes();
-        let has_said_all = connection.has_said_all();
+        let is_ready_to_close = connection.is_ready_to_close();
         // TLS records are slightly longer than their plaintext.
         self.queued_bytes = self.queued_bytes + after - before;
         match result {
@@ -287,7 +287,7 @@ impl<C: Core> Shell<C> {
                 add(&self.shared.counters.bytes_sent_total, bytes as u64);
                 match op {
                     Some(op) => self.ring.submit(Tag::Send(key), op),
-                    None if has_said_all => self.kill(key),
+                    None if is_ready_to_close => self.kill(key),
                     // It may have been paused while too much was queued.
                     None => self.receive(key),
                 }
@@ -330,7 +330,7 @@ impl<C: Core> Shell<C> {
 
     pub(super) fn close_when_sent(&mut self, key: u64) {
         if let Some(connection) = self.connections.get_mut(&key).filter(|c| c.is_usable()) {
-            let until = self.now + CLOSING_TIME;
+            let until = self.now + CLOSE_TIMEOUT;
             connection.close_when_sent(until);
             self.admission.forget_connection(key);
             self.deadlines.insert((until, key));
@@ -346,7 +346,7 @@ impl<C: Core> Shell<C> {
         if let Some(key) = self.links.insert(osd, LinkState { boot, serial, key: None }).and_then(|old| old.key) {
             self.kill(key);
         }
-        if !self.tell(ToControl::Connect { osd, boot, serial, address }) {
+        if !self.send_to_control(ToControl::Connect { osd, boot, serial, address }) {
             self.link_down(osd);
         }
     }
@@ -371,7 +371,7 @@ impl<C: Core> Shell<C> {
     /// Reports the loss of the newest link to this OSD.
     pub(super) fn link_down(&mut self, osd: OsdId) {
         if let Some(link) = self.links.remove(&osd) {
-            self.tell(ToControl::Suspect(osd, link.boot));
+            self.send_to_control(ToControl::Suspect(osd, link.boot));
             self.deferred.push(Event::LinkDown(osd));
         }
     }

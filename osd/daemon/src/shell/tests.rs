@@ -153,7 +153,7 @@ fn clients_that_together_ask_for_more_than_may_be_queued_all_get_their_answers()
 }
 
 #[test]
-fn a_connection_that_the_core_closes_hears_the_last_message() {
+fn a_connection_that_the_core_closes_receives_the_last_message() {
     let shell = start(Vec::new());
     let mut client = shell.client();
     client.send(&request(5, IoKind::Extents, 0, 13, Bytes::new()));
@@ -216,7 +216,7 @@ fn replies_on_a_link_are_read_while_its_requests_wait() {
 }
 
 #[test]
-fn timers_ring_and_beats_are_answered() {
+fn timers_fire_and_beats_are_acknowledged() {
     let soon = Tick(crate::clock::now().0 + 30_000);
     let shell = start(vec![Action::WakeAt(Tick(u64::MAX)), Action::WakeAt(soon)]);
     shell.hears(Heard::Timer);

@@ -31,7 +31,7 @@ use std::collections::BTreeSet;
 /// A chunk that a push, a merge or a scrub has is looked at again after this time.
 const BUSY_AGAIN: Duration = Duration::from_millis(50);
 /// So long a round waits for credit. A member that doesn't answer is taken out by the writes that waited.
-const CREDIT_PATIENCE: Duration = Duration::from_millis(500);
+const CREDIT_TIMEOUT: Duration = Duration::from_millis(500);
 /// Under pressure one of so many rounds is for a chunk that is due: one that failed, was inherited, or is to be merged is never the fullest.
 const DUE_EVERY: u64 = 4;
 /// A round without progress for this long waits for a member that is away. It gives its turn back, or a few such PGs would stop all others of the OSD.
@@ -166,8 +166,8 @@ impl Pg {
                 env.destage_turns.release().into_iter().for_each(|next| env.wake(next, now));
             }
             return match round.stage {
-                Stage::Credit { since, .. } if since + CREDIT_PATIENCE <= now => self.fail_round(FULL_AGAIN, env),
-                _ => self.go_on_destaging(env),
+                Stage::Credit { since, .. } if since + CREDIT_TIMEOUT <= now => self.fail_round(FULL_AGAIN, env),
+                _ => self.resume_destage(env),
             };
         }
         match self.next_to_destage(env) {
@@ -252,11 +252,11 @@ impl Pg {
             read,
             has_unreadable: false,
         });
-        self.go_on_destaging(env);
+        self.resume_destage(env);
     }
 
     /// What the round waits for may have come: the end of the chunk's writes, or credit.
-    pub(in crate::pg) fn go_on_destaging<P: Policy>(&mut self, env: &mut Env<P>) {
+    pub(in crate::pg) fn resume_destage<P: Policy>(&mut self, env: &mut Env<P>) {
         let (pg, epoch) = (self.id, self.config.epoch);
         let Some(code) = self.scheme.as_ref().map(|scheme| scheme.code()) else { return };
         let Some(primary) = self.primary() else { return };
@@ -277,7 +277,7 @@ impl Pg {
                 }
                 match self.take_destage_credit(chunk, (blocks, pages), is_again, env) {
                     DestageCredit::Taken => self.propose_round(env),
-                    DestageCredit::Asked => {}
+                    DestageCredit::Requested => {}
                     DestageCredit::Refused => self.on_destage_refused(env),
                 }
             }
@@ -295,7 +295,7 @@ impl Pg {
         let Some(primary) = self.primary().filter(|primary| primary.epoch == epoch) else { return };
         let Some(round) = primary.destage.round.as_mut().filter(|round| round.awaited.contains(&token)) else { return };
         if outcome.bad.iter().any(|block| outcome.state(*block).crc.is_none()) {
-            self.doubt(env);
+            self.enter_doubt(env);
             return self.fail_round(UNREADABLE_AGAIN, env);
         }
         round.awaited.remove(&token);
@@ -396,8 +396,8 @@ impl Pg {
         let leaves_clean = plan.is_all && !round.has_unreadable;
         let coded = Box::new(Coded { range, blocks, shards: shards.any_entries(), is_destage: true, leaves_clean });
         round.stage = Stage::Credit { coded, shards, since: env.now };
-        env.wake_in(pg, CREDIT_PATIENCE);
-        self.go_on_destaging(env);
+        env.wake_in(pg, CREDIT_TIMEOUT);
+        self.resume_destage(env);
     }
 
     /// The credit is taken.
@@ -410,7 +410,7 @@ impl Pg {
         };
         let (chunk, prev) = (round.chunk, env.store.versions(pg, round.chunk).newest);
         let Some(version) = prev.successor(epoch) else {
-            env.ask(pg, epoch, PgChange::NextEpoch);
+            env.request_change(pg, epoch, PgChange::NextEpoch);
             return self.fail_round(BUSY_AGAIN, env);
         };
         let ops = primary.chunks.entry(chunk).or_default();

@@ -27,10 +27,10 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 /// All members are asked after this time without progress.
-const PATIENCE: Duration = Duration::from_millis(200);
+const SHARD_TIMEOUT: Duration = Duration::from_millis(200);
 /// On seeking disks, a gather of more rows than this, or one of low priority, waits long enough for a first progress report.
 const FEW_ROWS: usize = 8;
-const PATIENCE_SEEKING: Duration = Duration::from_millis(1000);
+const SHARD_TIMEOUT_SEEKING: Duration = Duration::from_millis(1000);
 /// Members that have not answered are asked again, since they may not have known the PG yet. The time doubles with each repetition.
 const ASK_AGAIN: Duration = Duration::from_millis(2000);
 
@@ -279,7 +279,7 @@ impl Pg {
         let (pg, epoch) = (self.id, self.config.epoch);
         if !asks.is_empty() {
             // G2
-            self.tell_commits_now(env);
+            self.send_commits_now(env);
         }
         let Some(gather) = self.gathers.active.get(&token) else { return };
         let is_for_repair = matches!(gather.goal, Goal::Repair);
@@ -413,8 +413,8 @@ impl Pg {
             let is_long = gather.stripes.len() > FEW_ROWS || gather.class > IoClass::Client;
             // Otherwise another member is likely to be faster than a busy one.
             let widen_at = match env.store.is_seeking() && is_long {
-                true => since.max(progress) + PATIENCE_SEEKING,
-                false => since + PATIENCE,
+                true => since.max(progress) + SHARD_TIMEOUT_SEEKING,
+                false => since + SHARD_TIMEOUT,
             };
             if stretched(since, progress, Duration(ASK_AGAIN.0 << gather.repeats.min(3))) <= now {
                 (gather.asked_at, gather.repeats) = (now, gather.repeats + 1);
@@ -428,7 +428,7 @@ impl Pg {
 
     fn keep_gather_timer<P: Policy>(&mut self, env: &mut Env<P>) {
         if !self.gathers.active.is_empty() && self.gathers.wake_at <= env.now {
-            self.gathers.wake_at = env.now + PATIENCE;
+            self.gathers.wake_at = env.now + SHARD_TIMEOUT;
             env.wake(self.id, self.gathers.wake_at);
         }
     }

@@ -43,7 +43,7 @@ impl Pg {
         let failure = self.gathers.failures.remove(&token);
         let is_current = self.is_active() && pending.epoch_of_data_read() == Some(self.config.epoch);
         let is_same = |failure: &Failure| failure.blocks.iter().all(|(at, stamp)| outcome.state(*at).stamp == *stamp);
-        let is_clients = matches!(pending, Pending::ClientRead { .. } | Pending::Merge { .. });
+        let is_clients = matches!(pending, Pending::ClientRead { .. } | Pending::ReadModifyWrite { .. });
         if is_current && is_clients && failure.as_ref().is_some_and(|failure| !is_same(failure)) {
             // The layer may have been given up meanwhile, and would read as zeroes: the request is judged again (M4 in merge.rs).
             self.primary()?.stack_reads.remove(&token);

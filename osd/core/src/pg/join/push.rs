@@ -351,7 +351,7 @@ impl Pg {
         if suffices {
             return true;
         }
-        self.ask_credit(member, blocks, env);
+        self.request_credit(member, blocks, env);
         self.cancel_push(member, chunk, true, env);
         false
     }

@@ -3,7 +3,7 @@
 //! W3: `ops` has at most one entry for a retry id, from admission until the reply. A repeated request only redirects
 //! the reply (R10).
 
-use super::{AnswerTo, Primary, Queued, ReadOp, refusal};
+use super::{Primary, Queued, ReadOp, ReplyTo, refusal};
 use crate::ConnId;
 use crate::env::Env;
 use crate::net::{Below, Peer};
@@ -27,12 +27,12 @@ impl Pg {
         let is_over = base.is_some();
         let base = over::split(&mut request, base.unwrap_or_default());
         let is_right = !is_layers || request.kind == IoKind::Extents;
-        let judged = if is_right {
-            self.judge_request(conn, &request, is_layers, base.as_ref(), env)
+        let checked = if is_right {
+            self.check_request(conn, &request, is_layers, base.as_ref(), env)
         } else {
             Err(IoStatus::Invalid)
         };
-        let below = match judged {
+        let below = match checked {
             Ok(below) => below,
             Err(status) => {
                 // The write may have reached the layer before it was frozen. A retry in the next layer would apply it
@@ -62,12 +62,12 @@ impl Pg {
         if queued.is_write() && self.is_repeated(conn, &queued.request, env) {
             return;
         }
-        if queued.request.kind == IoKind::CompareAndWrite && compare::is_told_again(conn, &queued.request, env) {
+        if queued.request.kind == IoKind::CompareAndWrite && compare::resends_mismatch(conn, &queued.request, env) {
             return;
         }
         let Some(primary) = self.primary() else { return };
         let waiting = primary.chunks.get(&queued.request.chunk).map_or(0, |c| c.queue.len());
-        if waiting + primary.unleased.len() > 0 && primary.moves_answer(&queued) {
+        if waiting + primary.unleased.len() > 0 && primary.joins_waiting_read(&queued) {
             return;
         }
         // A client repeats a read only after a long wait, so a fast disk is spared the search.
@@ -80,14 +80,14 @@ impl Pg {
             return;
         }
         if queued.is_write() {
-            primary.ops.insert(queued.request.op, AnswerTo::new(conn, &queued.request));
+            primary.ops.insert(queued.request.op, ReplyTo::new(conn, &queued.request));
         }
         self.start_or_queue(queued, env);
     }
 
     /// Checks fencing (docs/internals/replication.md#fencing), then epochs, then the request itself. Returns the layers
     /// below the one that the request names.
-    fn judge_request<P: Policy>(
+    fn check_request<P: Policy>(
         &self,
         conn: ConnId,
         request: &IoRequest,
@@ -123,7 +123,7 @@ impl Pg {
         if crate::splitting::is_misplaced(env, request) {
             return Err(IoStatus::Invalid);
         }
-        self.judge_standing(request, env)?;
+        self.recheck_request(request, env)?;
         if self.is_stranded() {
             // What can't be decoded now may be when another member has joined.
             return Err(IoStatus::Retry);
@@ -145,7 +145,7 @@ impl Pg {
     }
 
     /// Checks a request against the durable floors and those being raised (docs/internals/replication.md#fencing).
-    pub(in crate::pg) fn judge_floors<P: Policy>(&self, request: &IoRequest, env: &Env<P>) -> Result<(), IoStatus> {
+    pub(in crate::pg) fn check_floors<P: Policy>(&self, request: &IoRequest, env: &Env<P>) -> Result<(), IoStatus> {
         let coming = match &self.role {
             Role::Active(primary) => Some(&primary.floors).filter(|floors| !floors.is_empty()),
             _ if self.serves_as_member(request, env) => None,
@@ -162,12 +162,12 @@ impl Pg {
         }
         let durable = fences.and_then(|f| f.floors.get(&request.volume));
         if let Some(floor) = durable {
-            judge_floor::<P>(floor, request)?;
+            check_floor::<P>(floor, request)?;
         }
         let mut is_coming = false;
         if let Some(floors) = coming {
             for op in floors.values().filter(|op| op.volume() == request.volume) {
-                judge_floor::<P>(op.floor(), request)?;
+                check_floor::<P>(op.floor(), request)?;
                 is_coming |= op.is_raising(request.stack_revision);
             }
         }
@@ -196,7 +196,7 @@ impl Pg {
                 true
             }
             Some(false) => {
-                primary.ops.insert(op, AnswerTo::new(conn, request));
+                primary.ops.insert(op, ReplyTo::new(conn, request));
                 true
             }
             None => match primary.ops.get_mut(&op) {
@@ -212,13 +212,13 @@ impl Pg {
 
 impl Primary {
     /// If the read duplicates a waiting one, redirects that read's reply to the newer connection and returns true.
-    fn moves_answer(&mut self, repeated: &Queued) -> bool {
+    fn joins_waiting_read(&mut self, repeated: &Queued) -> bool {
         let in_chunk = self.chunks.get_mut(&repeated.request.chunk).into_iter().flat_map(|c| &mut c.queue);
         let waiting = in_chunk.chain(&mut self.unleased).find(|q| q.request.op == repeated.request.op);
         waiting.map(|q| q.conn = repeated.conn).is_some()
     }
 
-    /// Like [`Primary::moves_answer`], for a read that is already at the disk.
+    /// Like [`Primary::joins_waiting_read`], for a read that is already at the disk.
     fn joins_running_read(&mut self, repeated: &Queued) -> bool {
         let is_it = |read: &ReadOp| read.queued.request.op == repeated.request.op;
         // `values_mut` sorts, and `any` does not.
@@ -230,7 +230,7 @@ impl Primary {
     }
 }
 
-pub(in crate::pg) fn judge_floor<P: Policy>(
+pub(in crate::pg) fn check_floor<P: Policy>(
     floor: &ashlar_types::view::Floor,
     request: &IoRequest,
 ) -> Result<(), IoStatus> {

@@ -26,9 +26,9 @@ impl Pg {
                 is_loaded: !matches!(write.change, Change::Write { .. }),
                 waiting: MemberSet::default(),
                 since: now,
-                answered: now,
-                unread: None,
-                telling: 0,
+                last_ack_at: now,
+                read_retry: None,
+                commit_round: 0,
                 watch: None,
                 sent: env.perf.when_sent(now),
                 spread: None,
@@ -50,8 +50,8 @@ impl Pg {
         let epoch = primary.epoch;
         let mut due = Vec::new();
         for in_flight in primary.chunks.values_mut().flat_map(|c| &mut c.chain) {
-            if let Some((tries, _)) = in_flight.unread.filter(|(_, at)| *at <= now) {
-                in_flight.unread = Some((tries, Tick(u64::MAX)));
+            if let Some((tries, _)) = in_flight.read_retry.filter(|(_, at)| *at <= now) {
+                in_flight.read_retry = Some((tries, Tick(u64::MAX)));
                 due.push((in_flight.write.chunk, in_flight.write.version, in_flight.write.change.range()));
             }
         }

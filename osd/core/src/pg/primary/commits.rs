@@ -15,11 +15,11 @@ use std::collections::VecDeque;
 const COMMITS_MAX: usize = 256;
 /// The most commits remembered per member for resending. Unconfirmed commits were sent after the last write that the
 /// member has acknowledged, so their writes were all in flight at the same time.
-const TOLD_MAX: usize = OPS_MAX;
+const UNCONFIRMED_MAX: usize = OPS_MAX;
 /// The minimum time that a commit waits to be piggybacked before it is sent alone.
 const COMMIT_DELAY: Duration = Duration::from_millis(3);
 /// Deadlines are rounded up to a multiple of this, so that each write does not cause a wake-up of its own.
-const COMMIT_RASTER: Duration = Duration::from_millis(4);
+const COMMIT_TIMER_GRANULARITY: Duration = Duration::from_millis(4);
 
 /// The PGs of an OSD whose commits wait to be piggybacked. Unlike a PG's timer, their shared deadline is cancelled when
 /// the commits are sent, so a steady writer causes no wake-up.
@@ -41,7 +41,7 @@ impl UnsentCommits {
         if self.deadline.is_some_and(|at| at <= now) { &self.pgs } else { &[] }
     }
 
-    /// Empties the list. The caller must call [`Pg::tell_listed_commits`] for each PG.
+    /// Empties the list. The caller must call [`Pg::send_listed_commits`] for each PG.
     pub(crate) fn take(&mut self) -> Vec<PgId> {
         std::mem::take(self).pgs
     }
@@ -52,7 +52,7 @@ impl UnsentCommits {
 pub(in crate::pg) struct Commits {
     outboxes: Vec<Outbox>,
     /// The number of the last round of sending.
-    pub tellings: u64,
+    pub last_round: u64,
     /// When unsent commits get a message of their own. Those for a broken link wait for the link instead.
     due_at: Option<Tick>,
     /// Whether the PG is in [`UnsentCommits`].
@@ -63,43 +63,43 @@ pub(in crate::pg) struct Commits {
 struct Outbox {
     member: OsdId,
     /// The newest version of each chunk, sorted by chunk.
-    untold: Vec<(ChunkId, Version)>,
+    queued: Vec<(ChunkId, Version)>,
     /// Oldest first.
-    told: VecDeque<Told>,
+    unconfirmed: VecDeque<SentCommit>,
 }
 
 /// A commit that was sent to a member, but is not known to have arrived.
 #[derive(Clone, Copy, Debug)]
-struct Told {
+struct SentCommit {
     /// The round in which it was sent.
-    telling: u64,
+    round: u64,
     chunk: ChunkId,
     version: Version,
 }
 
 impl Outbox {
     fn add(&mut self, chunk: ChunkId, version: Version) {
-        match self.untold.binary_search_by_key(&chunk, |(chunk, _)| *chunk) {
-            Ok(at) => self.untold[at].1 = self.untold[at].1.max(version),
-            Err(at) => self.untold.insert(at, (chunk, version)),
+        match self.queued.binary_search_by_key(&chunk, |(chunk, _)| *chunk) {
+            Ok(at) => self.queued[at].1 = self.queued[at].1.max(version),
+            Err(at) => self.queued.insert(at, (chunk, version)),
         }
     }
 
-    fn take_untold(&mut self, telling: u64) -> Vec<(ChunkId, Version)> {
-        for &(chunk, version) in &self.untold {
-            if self.told.len() == TOLD_MAX {
-                self.told.pop_front();
+    fn take_queued(&mut self, round: u64) -> Vec<(ChunkId, Version)> {
+        for &(chunk, version) in &self.queued {
+            if self.unconfirmed.len() == UNCONFIRMED_MAX {
+                self.unconfirmed.pop_front();
             }
-            self.told.push_back(Told { telling, chunk, version });
+            self.unconfirmed.push_back(SentCommit { round, chunk, version });
         }
-        std::mem::take(&mut self.untold)
+        std::mem::take(&mut self.queued)
     }
 }
 
 impl Commits {
     fn outbox(&mut self, member: OsdId) -> &mut Outbox {
         let at = self.outboxes.iter().position(|outbox| outbox.member == member).unwrap_or_else(|| {
-            self.outboxes.push(Outbox { member, untold: Vec::new(), told: VecDeque::new() });
+            self.outboxes.push(Outbox { member, queued: Vec::new(), unconfirmed: VecDeque::new() });
             self.outboxes.len() - 1
         });
         &mut self.outboxes[at]
@@ -109,18 +109,18 @@ impl Commits {
     pub(in crate::pg) fn add(&mut self, member: OsdId, chunk: ChunkId, version: Version) {
         let outbox = self.outbox(member);
         outbox.add(chunk, version);
-        if outbox.untold.len() >= COMMITS_MAX {
+        if outbox.queued.len() >= COMMITS_MAX {
             self.due_at = Some(Tick(0));
         }
     }
 
     /// Makes sure that queued commits are sent, with other messages or at their deadline.
     pub(in crate::pg) fn schedule(&mut self, pg: PgId, now: Tick, unsent: &mut UnsentCommits) {
-        if self.outboxes.iter().all(|outbox| outbox.untold.is_empty()) {
+        if self.outboxes.iter().all(|outbox| outbox.queued.is_empty()) {
             self.due_at = None;
             return;
         }
-        let at = self.due_at.get_or_insert(now + COMMIT_DELAY).up_to_multiple_of(COMMIT_RASTER).max(now);
+        let at = self.due_at.get_or_insert(now + COMMIT_DELAY).up_to_multiple_of(COMMIT_TIMER_GRANULARITY).max(now);
         unsent.deadline = Some(unsent.deadline.map_or(at, |other| other.min(at)));
         if !std::mem::replace(&mut self.is_listed, true) {
             unsent.pgs.push(pg);
@@ -128,25 +128,25 @@ impl Commits {
     }
 
     /// Forgets the commits up to a round, because the member has replied to a later message on the same link.
-    pub(in crate::pg) fn on_heard(&mut self, member: OsdId, telling: u64) {
+    pub(in crate::pg) fn confirm(&mut self, member: OsdId, round: u64) {
         let Some(outbox) = self.outboxes.iter_mut().find(|outbox| outbox.member == member) else { return };
-        while outbox.told.front().is_some_and(|told| told.telling <= telling) {
-            outbox.told.pop_front();
+        while outbox.unconfirmed.front().is_some_and(|sent| sent.round <= round) {
+            outbox.unconfirmed.pop_front();
         }
     }
 }
 
 impl Pg {
     /// Sends queued commits to each member that gets another message in this turn, or to all once they are due.
-    pub(super) fn tell_commits<P: Policy>(&mut self, env: &mut Env<P>) {
+    pub(super) fn send_commits<P: Policy>(&mut self, env: &mut Env<P>) {
         let (pg, now) = (self.id, env.now);
         let Some(primary) = self.primary() else { return };
         let (epoch, commits) = (primary.epoch, &mut primary.commits);
         let Some(is_due) = commits.due_at.map(|at| at <= now) else { return };
-        commits.tellings += 1;
-        for outbox in commits.outboxes.iter_mut().filter(|outbox| !outbox.untold.is_empty()) {
+        commits.last_round += 1;
+        for outbox in commits.outboxes.iter_mut().filter(|outbox| !outbox.queued.is_empty()) {
             if (is_due || env.net.is_touched(outbox.member)) && env.net.is_ready(outbox.member) {
-                let commit = Commit { pg, epoch, committed: outbox.take_untold(commits.tellings) };
+                let commit = Commit { pg, epoch, committed: outbox.take_queued(commits.last_round) };
                 env.net.send(outbox.member, Message::Commit(commit), now, &mut env.actions);
             }
         }
@@ -157,25 +157,25 @@ impl Pg {
         }
     }
 
-    /// As [`Pg::tell_commits`], for a PG that was taken out of [`UnsentCommits`].
-    pub(crate) fn tell_listed_commits<P: Policy>(&mut self, env: &mut Env<P>) {
+    /// As [`Pg::send_commits`], for a PG that was taken out of [`UnsentCommits`].
+    pub(crate) fn send_listed_commits<P: Policy>(&mut self, env: &mut Env<P>) {
         let Some(primary) = self.primary() else { return };
         primary.commits.is_listed = false;
-        self.tell_commits(env);
+        self.send_commits(env);
     }
 
-    pub(in crate::pg) fn tell_commits_now<P: Policy>(&mut self, env: &mut Env<P>) {
+    pub(in crate::pg) fn send_commits_now<P: Policy>(&mut self, env: &mut Env<P>) {
         let Some(primary) = self.primary() else { return };
         primary.commits.due_at = Some(Tick(0));
-        self.tell_commits(env);
+        self.send_commits(env);
     }
 
     /// Queues the unconfirmed commits again for a member whose link has been re-established.
-    pub(super) fn tell_again<P: Policy>(&mut self, member: OsdId, env: &mut Env<P>) {
+    pub(super) fn requeue_commits<P: Policy>(&mut self, member: OsdId, env: &mut Env<P>) {
         let pg = self.id;
         let Some(primary) = self.primary() else { return };
         let outbox = primary.commits.outbox(member);
-        for Told { chunk, version, .. } in std::mem::take(&mut outbox.told) {
+        for SentCommit { chunk, version, .. } in std::mem::take(&mut outbox.unconfirmed) {
             outbox.add(chunk, version);
         }
         primary.commits.due_at = Some(Tick(0));

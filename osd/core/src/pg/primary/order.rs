@@ -55,14 +55,15 @@ impl Pg {
             }
             return;
         }
-        let mut kept: VecDeque<Queued> = VecDeque::new();
+        let mut blocked: VecDeque<Queued> = VecDeque::new();
         let mut ready = Vec::new();
         for queued in std::mem::take(&mut ops.queue) {
-            let is_behind = kept.iter().any(|k| k.range.overlaps(queued.range) && (k.is_write() || queued.is_write()));
+            let is_behind =
+                blocked.iter().any(|k| k.range.overlaps(queued.range) && (k.is_write() || queued.is_write()));
             let mut is_throttled = |code| primary.destage.throttles(&queued, code, env.overlay_blocks_max, env.now);
             let is_held = queued.is_write() && (ops.holds_writes() || code.is_some_and(&mut is_throttled));
             if is_behind || is_held || ops.is_busy(queued.range, queued.is_write()) {
-                kept.push_back(queued);
+                blocked.push_back(queued);
                 continue;
             }
             if queued.is_write() {
@@ -70,7 +71,7 @@ impl Pg {
             }
             ready.push(queued);
         }
-        ops.queue = kept;
+        ops.queue = blocked;
         for queued in ready {
             if queued.is_write() {
                 self.begin_write(queued, env);
@@ -82,7 +83,7 @@ impl Pg {
             self.begin_held_merge(env);
         }
         if self.primary().and_then(|p| p.chunks.get(&chunk)).is_some_and(|ops| ops.is_held_for_destage) {
-            self.go_on_destaging(env);
+            self.resume_destage(env);
         }
         self.forget_idle_chunk(chunk);
     }

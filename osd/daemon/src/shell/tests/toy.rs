@@ -3,7 +3,7 @@
 use super::super::{ConnectionLimit, Core, DataPort, Parts, Shared, Shell, ToControl, ToData};
 use crate::disk::Disk;
 use crate::error::OsdError;
-use ashlar_osd_core::{Action, ConnId, DiskOp, Event, IoId, Perf, SpaceNews};
+use ashlar_osd_core::{Action, ConnId, DiskOp, Event, IoId, Perf, SpaceUpdate};
 use ashlar_trust::Credentials;
 use ashlar_types::control::OsdUsage;
 use ashlar_types::{
@@ -125,17 +125,17 @@ impl Core for Toy {
             Event::LinkReceived(..) => self.note(Heard::LinkReceived),
             Event::Timer => self.note(Heard::Timer),
             Event::View(_) => self.note(Heard::View),
-            Event::ControlAnswer(..) | Event::Beat => {}
+            Event::ControlResult(..) | Event::Beat => {}
         }
     }
 
     fn poll(&mut self, _now: Tick, _actions: &mut Vec<Action>) {}
 
-    fn space_news(&mut self) -> SpaceNews {
-        SpaceNews { usage: self.usage(), ..SpaceNews::default() }
+    fn take_space_update(&mut self) -> SpaceUpdate {
+        SpaceUpdate { usage: self.usage(), ..SpaceUpdate::default() }
     }
 
-    fn on_space_news_lost(&mut self, _: &SpaceNews) {}
+    fn on_space_update_lost(&mut self, _: &SpaceUpdate) {}
 
     fn usage(&self) -> OsdUsage {
         OsdUsage { total: DISK_BYTES, used: 4096, ..OsdUsage::default() }

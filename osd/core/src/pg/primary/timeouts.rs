@@ -4,7 +4,7 @@
 use super::InFlight;
 use crate::env::Env;
 use crate::pg::Pg;
-use crate::pg::merge::MERGE_PATIENCE;
+use crate::pg::merge::MERGE_TIMEOUT;
 use crate::policy::Policy;
 use crate::progress::Work;
 use ashlar_types::control::PgChange;
@@ -12,12 +12,12 @@ use ashlar_types::{Duration, OsdId};
 use std::collections::BTreeSet;
 
 /// How long a write may wait for a member that reports no progress, before the member's removal is asked for.
-const MEMBER_PATIENCE: Duration = Duration::from_millis(1500);
+const MEMBER_TIMEOUT: Duration = Duration::from_millis(1500);
 
 impl Pg {
     /// R2: requests the removal of members that have timed out. They are awaited until the metadata service removes
     /// them.
-    pub(super) fn lose_patience_with_members<P: Policy>(&mut self, env: &mut Env<P>) {
+    pub(super) fn check_member_timeouts<P: Policy>(&mut self, env: &mut Env<P>) {
         let (pg, now, me) = (self.id, env.now, env.me());
         let is_late = |member: OsdId, since, timeout| {
             member != me && env.progress.deadline(pg, Work::StoringForClients, member, since, timeout) <= now
@@ -28,20 +28,20 @@ impl Pg {
         let Some(primary) = self.primary() else { return };
         let mut late: BTreeSet<OsdId> = BTreeSet::new();
         for ops in primary.chunks.values() {
-            let patience = |w: &InFlight| if w.write.change.is_merge() { MERGE_PATIENCE } else { MEMBER_PATIENCE };
-            for in_flight in ops.chain.iter().filter(|w| w.since + patience(w) <= now) {
+            let timeout_of = |w: &InFlight| if w.write.change.is_merge() { MERGE_TIMEOUT } else { MEMBER_TIMEOUT };
+            for in_flight in ops.chain.iter().filter(|w| w.since + timeout_of(w) <= now) {
                 late.extend(
-                    in_flight.waiting.iter().copied().filter(|m| is_late(*m, in_flight.since, patience(in_flight))),
+                    in_flight.waiting.iter().copied().filter(|m| is_late(*m, in_flight.since, timeout_of(in_flight))),
                 );
             }
         }
-        if primary.awaits_leases() && primary.unleased_since + MEMBER_PATIENCE <= now {
+        if primary.awaits_leases() && primary.unleased_since + MEMBER_TIMEOUT <= now {
             let awaited = in_sync.iter().chain(&primary.pending_add);
             late.extend(
                 awaited.copied().filter(|m| *m != me && primary.leases.get(m).is_none_or(|until| *until <= now)),
             );
         }
-        if primary.uncredited_since + MEMBER_PATIENCE <= now
+        if primary.uncredited_since + MEMBER_TIMEOUT <= now
             && let Some(first) = primary.uncredited.front()
         {
             let blocks = first_cost;
@@ -51,27 +51,27 @@ impl Pg {
         }
         let raising = primary.floors.values().flat_map(|floor| floor.awaited());
         late.extend(
-            raising.filter(|(member, since)| is_late(*member, *since, MEMBER_PATIENCE)).map(|(member, _)| member),
+            raising.filter(|(member, since)| is_late(*member, *since, MEMBER_TIMEOUT)).map(|(member, _)| member),
         );
         if !late.is_empty() {
-            self.give_up_on(late, env);
+            self.on_members_timed_out(late, env);
         }
     }
 
-    fn give_up_on<P: Policy>(&mut self, late: BTreeSet<OsdId>, env: &mut Env<P>) {
+    fn on_members_timed_out<P: Policy>(&mut self, late: BTreeSet<OsdId>, env: &mut Env<P>) {
         let (pg, epoch) = (self.id, self.config.epoch);
         for member in &late {
             env.want_link(pg, *member);
         }
         let lost: Vec<OsdId> = self.config.in_sync.iter().copied().filter(|m| late.contains(m)).collect();
-        if let Some(change) = self.without(&lost, env) {
-            env.ask(pg, epoch, change);
+        if let Some(change) = self.change_for_unresponsive(&lost, env) {
+            env.request_change(pg, epoch, change);
             return;
         }
         for member in late {
             if self.primary().is_some_and(|p| p.pending_add.contains(&member)) {
                 // J3 in pg/join.rs: a proposed member is awaited until the epoch ends.
-                env.ask(pg, epoch, PgChange::NextEpoch);
+                env.request_change(pg, epoch, PgChange::NextEpoch);
                 return;
             }
             self.lose_joiner(member, env);
@@ -82,7 +82,7 @@ impl Pg {
     ///
     /// Normally the first of them is removed. If too few members would remain and the metadata service considers the
     /// others up, the fault may be local, so the primary resigns in favour of one of them.
-    pub(in crate::pg) fn without<P: Policy>(&self, lost: &[OsdId], env: &Env<P>) -> Option<PgChange> {
+    pub(in crate::pg) fn change_for_unresponsive<P: Policy>(&self, lost: &[OsdId], env: &Env<P>) -> Option<PgChange> {
         let first = lost.first()?;
         let left = self.config.in_sync.len() - lost.len();
         let are_up = lost.iter().all(|m| env.view.osds.get(m).is_some_and(|o| o.up));
