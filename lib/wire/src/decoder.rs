@@ -98,7 +98,7 @@ impl Decoder {
 
     /// Takes back the buffer of [`Decoder::take_buffer`], with what was received appended.
     pub fn put_buffer(&mut self, buffer: BytesMut) {
-        assert!(self.buffer.is_empty() && self.buffer.capacity() == 0, "D1: one buffer at a time");
+        assert!(self.buffer.is_empty() && self.buffer.capacity() == 0, "one buffer at a time");
         self.buffer = buffer;
     }
 
@@ -127,7 +127,7 @@ impl Decoder {
             (self.size, self.received_max) = (BUFFER_BYTES_MIN, 0);
             self.spent.clear();
         }
-        debug_assert!((self.buffer.as_ptr() as usize).is_multiple_of(FRAME_ALIGN), "D1");
+        debug_assert!((self.buffer.as_ptr() as usize).is_multiple_of(FRAME_ALIGN), "a frame is aligned in memory");
         let message = header.take_message(&mut self.buffer);
         self.is_greeted |= message.is_ok();
         message.map(Some)

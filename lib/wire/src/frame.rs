@@ -173,7 +173,7 @@ impl Kind {
     fn from_number(number: u16) -> Result<Kind, FrameError> {
         let index = usize::from(number).checked_sub(1);
         let kind = index.and_then(|i| Kind::ALL.get(i)).copied().ok_or(FrameError::Kind { found: number })?;
-        assert!(kind as u16 == number, "W3: Kind::ALL is in the order of the numbers");
+        assert!(kind as u16 == number, "Kind::ALL is in the order of the numbers");
         Ok(kind)
     }
 

@@ -350,7 +350,7 @@ impl Net {
         view: &ClusterView,
         actions: &mut Vec<Action>,
     ) -> Option<Tick> {
-        assert!(osd != self.me, "N2: an OSD has no link to itself");
+        assert!(osd != self.me, "an OSD has no link to itself");
         let info = view.osds.get(&osd).filter(|info| info.up)?;
         if matches!(self.admission, Admission::Nobody) && !self.is_ready(osd) {
             // Its hello would be refused.

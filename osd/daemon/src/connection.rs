@@ -233,7 +233,7 @@ impl Connection {
     }
 
     pub(crate) fn on_received(&mut self, buffer: BytesMut) {
-        assert!(self.is_receiving, "C1");
+        assert!(self.is_receiving, "exactly one receive was in flight");
         self.is_receiving = false;
         self.is_drained = buffer.len() < buffer.capacity();
         match &mut self.tls {
@@ -295,7 +295,7 @@ impl Connection {
     }
 
     pub(crate) fn on_sent(&mut self) {
-        assert!(self.is_sending, "C1");
+        assert!(self.is_sending, "exactly one send was in flight");
         self.is_sending = false;
         self.sending_bytes = 0;
     }

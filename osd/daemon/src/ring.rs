@@ -174,7 +174,7 @@ impl<T> Ring<T> {
             self.slots.len() - 1
         });
         let slot = &mut self.slots[index];
-        assert!(slot.running.is_none(), "G1: a free slot has no operation");
+        assert!(slot.running.is_none(), "a free slot has no operation");
         slot.running = Some((tag, op));
         slot.done = 0;
         slot.interrupted_at = None;
@@ -185,7 +185,7 @@ impl<T> Ring<T> {
     /// Queues the submission entry for a slot's operation, or for its remainder.
     fn queue(&mut self, index: usize) {
         let slot = &mut self.slots[index];
-        let Some((_, op)) = &mut slot.running else { unreachable!("G1: called for a slot in use") };
+        let Some((_, op)) = &mut slot.running else { unreachable!("called for a slot in use") };
         let done = slot.done;
         let entry = match op {
             Op::Accept { listener } => opcode::Accept::new(fd(listener), std::ptr::null_mut(), std::ptr::null_mut())
@@ -204,7 +204,7 @@ impl<T> Ring<T> {
                 opcode::SendMsg::new(fd(socket), &*slot.message).flags(flags as u32).build()
             }
             Op::Read { file, at, len, buffer } => {
-                assert!(buffer.len() == done && *len <= buffer.capacity(), "G1: there is room for all of a read");
+                assert!(buffer.len() == done && *len <= buffer.capacity(), "there is room for all of a read");
                 let room = &mut buffer.spare_capacity_mut()[..*len - done];
                 let start = room.as_mut_ptr().cast();
                 opcode::Read::new(fd(file), start, length(room.len())).offset(*at + done as u64).build()
@@ -336,7 +336,7 @@ impl<T> Ring<T> {
 
     fn on_completion(&mut self, index: usize, result: i32, out: &mut Vec<Completion<T>>) {
         let slot = &mut self.slots[index];
-        let Some((tag, mut op)) = slot.running.take() else { unreachable!("G1: a completion has its slot") };
+        let Some((tag, mut op)) = slot.running.take() else { unreachable!("a completion has its slot") };
         let is_time_over = matches!(op, Op::Timer { .. }) && result == -libc::ETIME;
         let result = match usize::try_from(if is_time_over { 0 } else { result }) {
             Err(_) if slot.should_resubmit(&op, -result) => {
@@ -348,7 +348,7 @@ impl<T> Ring<T> {
             Ok(bytes) => {
                 if let Op::Receive { buffer, .. } | Op::Read { buffer, .. } = &mut op {
                     let len = buffer.len() + bytes;
-                    assert!(len <= buffer.capacity(), "G1: the kernel was given this room");
+                    assert!(len <= buffer.capacity(), "the kernel was given this room");
                     // SAFETY: the kernel has written `bytes` bytes after the old length, within the capacity (asserted
                     // above).
                     // JUSTIFICATION: the safe way is to zero 256 KiB before each receive, which costs as much as the

@@ -359,7 +359,7 @@ impl<P: Policy> Osd<P> {
         let done = self.splitting.act(&mut self.env);
         for split in &done {
             let Some(mut parent) = self.pgs.remove(&split.parent) else { continue };
-            assert!(!parent.is_active(), "X1: {} is not served while it splits", parent.id);
+            assert!(!parent.is_active(), "{} is not served while it splits", parent.id);
             if let Some(child) = self.pgs.get_mut(&split.child) {
                 parent.hand_repairs_to(child, &mut self.env);
             }

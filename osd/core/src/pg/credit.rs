@@ -125,7 +125,7 @@ impl Pg {
         }
         own.granted = env.credit.request(pg, epoch, own.used + blocks, space.recovery);
         participants.iter().for_each(|member| primary.credit.entry(*member).or_default().used += blocks);
-        assert!(env.credit.spend(pg, epoch, blocks), "C1: own credit was just checked");
+        assert!(env.credit.spend(pg, epoch, blocks), "own credit was just checked");
         DestageCredit::Taken
     }
 
@@ -173,7 +173,7 @@ impl Pg {
             for member in participants.iter() {
                 primary.credit.entry(*member).or_default().used += blocks;
             }
-            assert!(env.credit.spend(pg, epoch, blocks), "C1: own credit was just checked");
+            assert!(env.credit.spend(pg, epoch, blocks), "own credit was just checked");
         }
         suffices
     }

@@ -244,7 +244,7 @@ impl Log {
         self.sent.push_back(Sent { seq: self.next_seq, outstanding, through, batch });
         self.next_seq += 1;
         self.head += padded(used) as u64;
-        assert!(self.used_bytes() <= self.ring_bytes, "L3");
+        assert!(self.used_bytes() <= self.ring_bytes, "the log never overwrites a batch that replay needs");
     }
 
     /// A write of batch `seq` is done.
@@ -261,7 +261,7 @@ impl Log {
         {
             self.written += 1;
         }
-        assert!(self.written < self.next_seq, "L2");
+        assert!(self.written < self.next_seq, "only sent batches are written");
     }
 
     /// The last batch up to which the log is on stable storage without a further flush (L5).
@@ -272,7 +272,7 @@ impl Log {
 
     /// Everything up to `upto` is on stable storage. `settle` takes the tokens and the released blocks of each batch.
     pub(super) fn on_durable(&mut self, upto: u64, mut settle: impl FnMut(&mut Batch)) {
-        assert!(upto <= self.written, "L2");
+        assert!(upto <= self.written, "only written batches become durable");
         self.durable = self.durable.max(upto);
         while self.sent.front().is_some_and(|s| s.seq <= upto) {
             let mut batch = self.sent.pop_front().expect("it was just looked at").batch;
@@ -301,14 +301,17 @@ impl Log {
 
     /// Frees the ring up to `position`. A durable checkpoint must contain everything before it.
     pub(super) fn trim(&mut self, position: u64) {
-        assert!(self.tail <= position && position <= self.head, "L3");
+        assert!(self.tail <= position && position <= self.head, "the log is trimmed between its tail and its head");
         self.tail = position;
     }
 
     pub(super) fn assert_invariants(&self) {
-        assert!(self.durable <= self.written && self.written < self.next_seq, "L2");
-        assert!(self.used_bytes() <= self.ring_bytes, "L3");
-        assert!(self.sent.iter().zip(self.sent.iter().skip(1)).all(|(a, b)| a.seq + 1 == b.seq), "L1");
+        assert!(self.durable <= self.written && self.written < self.next_seq, "a batch is sent, written, then durable");
+        assert!(self.used_bytes() <= self.ring_bytes, "the log never overwrites a batch that replay needs");
+        assert!(
+            self.sent.iter().zip(self.sent.iter().skip(1)).all(|(a, b)| a.seq + 1 == b.seq),
+            "batches have consecutive sequence numbers"
+        );
     }
 }
 

@@ -604,12 +604,17 @@ impl<P: Policy> Store<P> {
             self.state.assert_invariants();
             running.log.assert_invariants();
             for addr in self.state.blocks_in_memory() {
-                assert!(!running.space.allocator.is_free(addr), "A1: {addr} is in use and free");
+                assert!(!running.space.allocator.is_free(addr), "{addr} is in use and free");
             }
             // It is unknown which blocks a damaged page referred to.
             if self.is_idle() && self.device.stats.bad_pages == 0 {
                 let Accounting { garbage, .. } = self.accounting();
-                assert_eq!(garbage, self.state.blocks_in_no_layer(), "N1: {:?}", self.accounting());
+                assert_eq!(
+                    garbage,
+                    self.state.blocks_in_no_layer(),
+                    "the block counts match the allocator: {:?}",
+                    self.accounting()
+                );
             }
         }
     }

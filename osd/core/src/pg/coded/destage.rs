@@ -414,7 +414,7 @@ impl Pg {
             return self.fail_round(BUSY_AGAIN, env);
         };
         let ops = primary.chunks.entry(chunk).or_default();
-        assert!(ops.is_held_for_destage && ops.has_no_writes(), "D1: {chunk} was written during its destage");
+        assert!(ops.is_held_for_destage && ops.has_no_writes(), "{chunk} was written during its destage");
         ops.is_held_for_destage = false;
         env.recoded_rows += round.lower.map_or(0, |_| coded.shards.len() as u64);
         let change = Change::Coded(coded);

@@ -151,7 +151,11 @@ impl Pg {
     pub(in crate::pg) fn spread(&self, me: OsdId, write: &WriteMeta, shards: Shards) -> Option<Box<Spread>> {
         let scheme = self.scheme.clone()?;
         let code = scheme.code();
-        assert!(self.config.in_sync.len() >= code.data().into(), "EC1: {:?} of {code}", self.config);
+        assert!(
+            self.config.in_sync.len() >= code.data().into(),
+            "at least k members are in sync: {:?} of {code}",
+            self.config
+        );
         let others = self.config.in_sync.iter().copied().filter(|member| *member != me);
         let count = self.config.in_sync.len() - 1;
         let mut bystanders: SmallVec<[OsdId; 8]> =
@@ -166,7 +170,11 @@ impl Pg {
         };
         bystanders.sort_by_key(|member| scheme.position(*member).is_none_or(|position| kept >> position & 1 == 0));
         bystanders.drain(..count.min(code.parity().into()));
-        assert!(bystanders.len() < code.data().into(), "EC1: {:?} of {code}", self.config);
+        assert!(
+            bystanders.len() < code.data().into(),
+            "fewer than k members lack the data: {:?} of {code}",
+            self.config
+        );
         Some(Box::new(Spread { scheme, bystanders, shards }))
     }
 }

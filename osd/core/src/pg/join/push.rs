@@ -107,7 +107,7 @@ impl Pg {
         }
         if outcome.committed != reading.to {
             // Nothing commits while the chunk is pinned (J1), but its layer may have been retired: the member is told so too.
-            assert!(outcome.committed == Version::NONE, "J1: {chunk} moved while it was pinned");
+            assert!(outcome.committed == Version::NONE, "{chunk} moved while it was pinned");
             self.cancel_push(member, chunk, false, env);
             env.wake(pg, env.now);
             return;

@@ -16,7 +16,7 @@ impl Pg {
     pub(super) fn adopt_undecided<P: Policy>(&mut self, env: &mut Env<P>) {
         let now = env.now;
         let undecided: Vec<WriteMeta> = env.store.prepared(self.id).map(|p| p.write.clone()).collect();
-        assert!(undecided.is_empty() || self.scheme.is_none(), "EC1: min_size is k, so {} has decided all", self.id);
+        assert!(undecided.is_empty() || self.scheme.is_none(), "min_size is k, so {} has decided all", self.id);
         let Some(primary) = self.primary() else { return };
         let epoch = primary.epoch;
         for write in &undecided {
