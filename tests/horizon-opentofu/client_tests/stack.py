@@ -7,7 +7,7 @@ from cloud import ashlar, services
 from cloud.processes import HOST, Site
 from manual.pages import FENCE, ROOT
 
-PAGE = "docs/openstack/horizon.md"
+PAGE = "docs/openstack/setup.md"
 HORIZON = f"http://{HOST}:8080"
 MEMBER = services.ADMIN | {"username": "demo", "project_name": "demo"}
 

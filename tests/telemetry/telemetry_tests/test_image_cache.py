@@ -35,7 +35,7 @@ class ImageCache(unittest.TestCase):
         self.stored.unlink()
         second = stack.create("volume", size=1, imageRef=self.image)
         self.assertEqual(cached(), [(self.image, "ready", 2)])
-        section = ("docs/openstack/image-cache.md", "Showing and emptying the cache")
+        section = ("docs/openstack/setup.md", "The image cache")
         script = subprocess.check_output((sys.executable, "-m", "manual.examples", *section), text=True)
         site.run("manual", "bash", "-c", script, IMAGE=self.image)
         self.assertEqual(cached(), [])
