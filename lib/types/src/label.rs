@@ -19,8 +19,11 @@ impl Label {
 /// Splits a list into at least one label. Keys and values are not checked.
 ///
 /// A comma within a value ends it only if a `=` follows before the next comma, so `note=a,b` is one label. A comma
-/// after a backslash never does: `dn=cn=a\,ou=b` is one label too.
-pub fn parse_labels(text: &str) -> Vec<Label> {
+/// after a backslash never does: `dn=cn=a\,ou=b` is one label too. Any other comma at the end only ends the list.
+pub fn parse_labels(mut text: &str) -> Vec<Label> {
+    while let Some(rest) = text.trim_end().strip_suffix(',').filter(|rest| !rest.ends_with('\\')) {
+        text = rest;
+    }
     let mut labels: Vec<Label> = Vec::new();
     for piece in text.split(',') {
         match labels.last_mut().and_then(|label| label.value.as_mut()) {
@@ -57,10 +60,21 @@ mod tests {
         assert_eq!(parsed("a=b,c=d"), ["a: b", "c: d"]);
         assert_eq!(parsed("a=, c=d=e"), ["a: ", "c: d=e"]);
         assert_eq!(parsed("a,b,c=d"), ["a", "b", "c: d"]);
-        assert_eq!(parsed("note=one, two,,c=d,"), ["note: one, two,", "c: d,"]);
+        assert_eq!(parsed("note=one, two,,c=d,"), ["note: one, two,", "c: d"]);
         assert_eq!(parsed(r"dn=cn=a\,ou=b,c=d"), ["dn: cn=a,ou=b", "c: d"]);
         assert_eq!(parsed(r"path=a\b\\,c"), [r"path: a\b\,c"]);
         assert_eq!(parsed(""), [""]);
+    }
+
+    #[test]
+    fn a_trailing_comma_belongs_to_the_value_only_after_a_backslash() {
+        for text in ["a=b,c=d,", "a=b,c=d,,", "a=b, c=d, "] {
+            assert_eq!(parsed(text), ["a: b", "c: d"], "{text}");
+        }
+        assert_eq!(parsed("a,"), ["a"]);
+        assert_eq!(parsed(r"a=b\,"), ["a: b,"]);
+        assert_eq!(parsed(r"a=b\,,"), ["a: b,"]);
+        assert_eq!(parsed(","), [""]);
     }
 
     #[test]
