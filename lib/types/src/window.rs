@@ -35,7 +35,7 @@ impl FromStr for DailyWindow {
     type Err = WindowError;
     fn from_str(text: &str) -> Result<DailyWindow, WindowError> {
         let (from, to) = text.split_once('-').ok_or(WindowError)?;
-        let (from, to) = (minute(from)?, minute(to)?);
+        let (from, to) = (minute(from.trim_end())?, minute(to.trim_start())?);
         // Is that a day or nothing?
         if from == to || from == DAY_MINUTES {
             return Err(WindowError);
@@ -90,7 +90,9 @@ mod tests {
         assert!(open("22:30-04:00", "23:00") && open("22:30-04:00", "03:59") && !open("22:30-04:00", "12:00"));
         assert!(open("00:00-24:00", "00:00") && open("00:00-24:00", "23:59"));
         assert_eq!("00:00-24:00".parse(), Ok(DailyWindow::WHOLE_DAY));
-        assert_eq!("1:00-5:30".parse::<DailyWindow>().expect("a window").to_string(), "01:00-05:30");
+        for text in ["1:00-5:30", "1:00 - 5:30", "01:00 -05:30"] {
+            assert_eq!(text.parse::<DailyWindow>().expect("a window").to_string(), "01:00-05:30");
+        }
         for text in ["01:00-05:00", "22:30-04:00", "00:00-24:00"] {
             assert_eq!(text.parse::<DailyWindow>().expect("a window").to_string(), text);
         }
