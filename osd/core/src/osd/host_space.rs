@@ -9,7 +9,7 @@ impl<P: Policy> Osd<P> {
     /// discarded without pauses, because only a discard returns their space to the host.
     pub fn set_host_limit(&mut self, bytes: u64, is_short: bool) {
         self.env.credit.set_host_limit(bytes / u64::from(BLOCK_BYTES));
-        self.keeping.set_host_short(is_short, &mut self.env.store);
+        self.housekeeping.set_host_short(is_short, &mut self.env.store);
     }
 
     /// The bytes that this OSD may write whatever the limit becomes: granted credit, and the index pages that are due.
