@@ -1,6 +1,7 @@
 //! What can go wrong in a measurement. The texts are for people.
 
 use ashlar_client::OpenError;
+use ashlar_http_client::HttpError;
 use ashlar_types::BlockError;
 use ashlar_wire_control::ControlClientError;
 use std::io;
@@ -26,7 +27,7 @@ pub enum BenchError {
     #[error(transparent)]
     Hosts(#[from] ashlar_hosts::HostsError),
     #[error("the volume API gave no answer to {request}: {source}")]
-    Http { request: String, source: hyper::Error },
+    Http { request: String, source: HttpError },
     #[error("{op} of {len} bytes at {offset}: {reason}")]
     Io { op: &'static str, offset: u64, len: u32, reason: BlockError },
     #[error("I/O over {protocol} failed: {source}")]
@@ -46,7 +47,7 @@ impl BenchError {
         move |source| BenchError::File { action, path, source }
     }
 
-    pub fn http(request: &str) -> impl FnOnce(hyper::Error) -> BenchError {
+    pub fn http(request: &str) -> impl FnOnce(HttpError) -> BenchError {
         let request = request.to_owned();
         move |source| BenchError::Http { request, source }
     }

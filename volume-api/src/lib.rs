@@ -12,5 +12,3 @@ pub mod http;
 pub mod keystone;
 pub mod nova;
 pub mod service;
-
-pub use ashlar_http_client::{https, proxy};

@@ -2,11 +2,9 @@
 //! and says which attachment a server uses.
 
 use crate::core::compute::{Event, Notice};
-use crate::https::{self, Http};
 use crate::keystone::{self, AskError, KeystoneError, KeystoneOptions};
-use bytes::Bytes;
-use http_body_util::Full;
-use hyper::{Request, StatusCode, Uri};
+use ashlar_http_client::{Client, is_http_url};
+use hyper::{Request, StatusCode};
 use serde::Deserialize;
 use serde_json::{Value, json};
 use std::time::Duration;
@@ -74,8 +72,7 @@ impl TellError {
 pub struct Nova {
     /// Without a slash at its end.
     url: String,
-    events: Uri,
-    http: Http<Full<Bytes>>,
+    http: Client,
     user: keystone::Client,
     pub(crate) pause: Duration,
     pub(crate) size_delay: Duration,
@@ -95,14 +92,12 @@ impl Nova {
     /// Asks nothing yet.
     pub fn new(options: NovaOptions) -> Result<Nova, SetUpError> {
         let NovaOptions { url, user, pause, size_delay } = options;
-        let events = format!("{}/os-server-external-events", url.trim_end_matches('/')).parse::<Uri>().ok();
-        let Some(events) = events.filter(|uri| matches!(uri.scheme_str(), Some("http" | "https"))) else {
+        if !is_http_url(&url) {
             return Err(SetUpError::Url(url));
-        };
-        let http = https::client(&url).map_err(SetUpError::Roots)?;
+        }
+        let http = Client::for_url(&url).map_err(SetUpError::Roots)?;
         Ok(Nova {
             url: url.trim_end_matches('/').to_owned(),
-            events,
             http,
             user: keystone::Client::new(user)?,
             pause,
@@ -139,7 +134,7 @@ impl Nova {
         let request = Request::get(format!("{}/servers/{server}/os-volume_attachments/{volume}", self.url))
             .header("x-auth-token", self.admin_token().await?)
             .header("openstack-api-version", "compute 2.89")
-            .body(Full::default());
+            .body(String::new());
         let answer = keystone::send(&self.http, request.map_err(AskError::Header)?).await?;
         if answer.status == StatusCode::UNAUTHORIZED {
             self.user.forget_own().await;
@@ -153,7 +148,7 @@ impl Nova {
         }
     }
 
-    fn request(&self, token: &str, notice: &Notice) -> Result<Request<Full<Bytes>>, hyper::http::Error> {
+    fn request(&self, token: &str, notice: &Notice) -> Result<Request<String>, hyper::http::Error> {
         let (name, status, version) = match notice.event {
             Event::Extended => ("volume-extended", "completed", "compute 2.51"),
             Event::Reimaged => ("volume-reimaged", "completed", "compute 2.93"),
@@ -162,10 +157,10 @@ impl Nova {
         let event =
             |server: &String| json!({ "name": name, "status": status, "server_uuid": server, "tag": notice.volume });
         let events: Vec<Value> = notice.servers.iter().map(event).collect();
-        Request::post(self.events.clone())
+        Request::post(format!("{}/os-server-external-events", self.url))
             .header("x-auth-token", token)
             .header("openstack-api-version", version)
             .header("content-type", "application/json")
-            .body(Full::new(Bytes::from(json!({ "events": events }).to_string())))
+            .body(json!({ "events": events }).to_string())
     }
 }

@@ -2,15 +2,12 @@
 
 use crate::cluster::Cluster;
 use crate::error::BenchError;
+use ashlar_http_client::{Connection, read_body};
 use bytes::Bytes;
-use http_body_util::{BodyExt, Full};
-use hyper::client::conn::http1::{SendRequest, handshake};
-use hyper::header::{CONTENT_TYPE, HOST};
+use hyper::header::CONTENT_TYPE;
 use hyper::{Request, Response};
-use hyper_util::rt::TokioIo;
 use serde_json::{Value, json};
 use std::path::Path;
-use tokio::net::TcpStream;
 
 /// What it takes to ask for something.
 #[derive(Clone, Debug)]
@@ -24,7 +21,7 @@ pub struct Access {
 #[derive(Debug)]
 pub struct Client {
     access: Access,
-    sender: SendRequest<Full<Bytes>>,
+    connection: Connection,
 }
 
 impl Access {
@@ -61,13 +58,9 @@ fn parse(path: &str, body: &[u8]) -> Result<Value, BenchError> {
 
 impl Client {
     pub async fn connect(access: &Access) -> Result<Client, BenchError> {
-        let stream =
-            TcpStream::connect(&access.address).await.map_err(BenchError::file("connect to", &access.address))?;
-        stream.set_nodelay(true).map_err(BenchError::file("connect to", &access.address))?;
-        let (sender, connection) = handshake(TokioIo::new(stream)).await.map_err(BenchError::http(&access.address))?;
-        // It ends with the sender, which also hears what goes wrong.
-        tokio::spawn(connection);
-        Ok(Client { access: access.clone(), sender })
+        let connection =
+            Connection::open(&access.address).await.map_err(BenchError::file("connect to", &access.address))?;
+        Ok(Client { access: access.clone(), connection })
     }
 
     /// The body of the answer.
@@ -85,18 +78,16 @@ impl Client {
 
     /// The answer, which is no refusal.
     async fn send(&mut self, method: &str, path: &str, body: &Value) -> Result<Response<Bytes>, BenchError> {
-        let content = if body.is_null() { Bytes::new() } else { body.to_string().into() };
+        let content = if body.is_null() { String::new() } else { body.to_string() };
         let request = Request::builder()
             .method(method)
             .uri(path)
-            .header(HOST, &self.access.address)
             .header(CONTENT_TYPE, "application/json")
             .header("x-auth-token", &self.access.token)
-            .body(Full::new(content))
+            .body(content)
             .map_err(|error| BenchError::Wrong(format!("{method} {path} is no request: {error}")))?;
-        self.sender.ready().await.map_err(BenchError::http(path))?;
-        let (head, body) = self.sender.send_request(request).await.map_err(BenchError::http(path))?.into_parts();
-        let body = body.collect().await.map_err(BenchError::http(path))?.to_bytes();
+        let (head, body) = self.connection.send(request).await.map_err(BenchError::http(path))?.into_parts();
+        let body = read_body(body, usize::MAX).await.map_err(BenchError::http(path))?;
         if !head.status.is_success() {
             let said = String::from_utf8_lossy(&body);
             return Err(BenchError::Wrong(format!("{method} {path} was refused with {}: {said}", head.status)));

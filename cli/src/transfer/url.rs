@@ -1,24 +1,20 @@
 //! Downloads an image over http or https, as a stream that the import's thread reads.
 
+use ashlar_http_client::{BodyReader, Client, HttpError};
 use ashlar_images::Input;
-use ashlar_volume_api::https;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use http_body_util::BodyExt;
-use hyper::body::{Body, Buf, Bytes, Incoming};
+use hyper::body::{Body, Incoming};
 use hyper::header::{AUTHORIZATION, LOCATION, USER_AGENT};
 use hyper::{Request, Response, StatusCode};
 use std::error::Error;
-use std::io::{self, Read};
+use std::io;
 use std::time::Duration;
-use tokio::sync::mpsc;
 use tokio::time::timeout;
 use url::{Position, Url};
 
 const REDIRECTS_MAX: usize = 10;
 const SILENCE_MAX: Duration = Duration::from_secs(60);
-/// Frames that wait to be read.
-const FRAMES: usize = 16;
 
 #[derive(Debug, thiserror::Error)]
 pub enum UrlError {
@@ -56,13 +52,8 @@ pub async fn download(text: &str) -> Result<Input, UrlError> {
             (StatusCode::OK, _) => {
                 let body = response.into_body();
                 let length = body.size_hint().exact().filter(|length| *length > 0);
-                let (sender, frames) = mpsc::channel(FRAMES);
-                tokio::spawn(receive(body, sender));
-                return Ok(Input::Stream {
-                    name,
-                    from: Box::new(Download { frames, frame: Bytes::new(), is_whole: false }),
-                    length,
-                });
+                let from = Box::new(BodyReader::spawn(body, SILENCE_MAX, interrupted));
+                return Ok(Input::Stream { name, from, length });
             }
             (status, Some(location)) if status.is_redirection() => {
                 // A location that names a host replaces the credentials too, so they reach no other server.
@@ -84,14 +75,14 @@ fn without_secrets(url: &Url) -> String {
 }
 
 async fn get(url: &Url) -> Result<Response<Incoming>, Box<dyn Error + Send + Sync>> {
-    let client = https::client(url.as_str())?;
+    let client = Client::for_url(url.as_str())?;
     let target = format!("{}://{}", url.scheme(), &url[Position::BeforeHost..Position::AfterQuery]);
     let mut request = Request::get(target).header(USER_AGENT, concat!("ashlar/", env!("CARGO_PKG_VERSION")));
     if !url.username().is_empty() || url.password().is_some() {
         let credentials = [url.username(), url.password().unwrap_or_default()].map(percent_decoded).join(":");
         request = request.header(AUTHORIZATION, format!("Basic {}", STANDARD.encode(credentials)));
     }
-    let response = timeout(SILENCE_MAX, client.request(request.body(String::new())?)).await;
+    let response = timeout(SILENCE_MAX, client.send(request.body(String::new())?)).await;
     Ok(response.map_err(|_| silence())??)
 }
 
@@ -103,43 +94,9 @@ fn silence() -> io::Error {
     io::Error::new(io::ErrorKind::TimedOut, format!("the server sent nothing for {} s", SILENCE_MAX.as_secs()))
 }
 
-/// Ends with the body, at its first error, or when the reader is dropped.
-async fn receive(mut body: Incoming, frames: mpsc::Sender<io::Result<Option<Bytes>>>) {
-    loop {
-        let frame = match timeout(SILENCE_MAX, body.frame()).await {
-            Ok(None) => Ok(None),
-            Ok(Some(Ok(frame))) => Ok(Some(frame.into_data().unwrap_or_default())),
-            Ok(Some(Err(error))) => Err(io::Error::other(format!("the download was interrupted: {error}"))),
-            Err(_) => Err(silence()),
-        };
-        let is_last = !matches!(frame, Ok(Some(_)));
-        if frames.send(frame).await.is_err() || is_last {
-            return;
-        }
-    }
-}
-
-struct Download {
-    /// `None` is the end of the body.
-    frames: mpsc::Receiver<io::Result<Option<Bytes>>>,
-    frame: Bytes,
-    is_whole: bool,
-}
-
-impl Read for Download {
-    fn read(&mut self, to: &mut [u8]) -> io::Result<usize> {
-        while self.frame.is_empty() && !self.is_whole {
-            match self
-                .frames
-                .blocking_recv()
-                .unwrap_or_else(|| Err(io::Error::other("the download was interrupted")))?
-            {
-                Some(frame) => self.frame = frame,
-                None => self.is_whole = true,
-            }
-        }
-        let count = to.len().min(self.frame.len());
-        self.frame.copy_to_slice(&mut to[..count]);
-        Ok(count)
+fn interrupted(error: HttpError) -> io::Error {
+    match error {
+        HttpError::Timeout(_) => silence(),
+        error => io::Error::other(format!("the download was interrupted: {error}")),
     }
 }

@@ -11,6 +11,7 @@ use crate::error::{CliError, EXIT_ADDRESS_IN_USE};
 use crate::layout::{Layout, Service};
 use crate::output::note;
 use crate::process;
+use ashlar_http_client::Connection;
 use ashlar_trust::Role;
 use ashlar_types::control::{ControlReply, ControlRequest};
 use ashlar_types::history::Rollback;
@@ -18,10 +19,10 @@ use ashlar_types::monitoring::Startup;
 use ashlar_types::view::ClusterView;
 use ashlar_types::{BootId, OsdId, format_bytes};
 use ashlar_volume_api::http::CLUSTER_HEADER;
+use hyper::Request;
 use std::collections::BTreeMap;
 use std::process::Child;
 use std::time::{Duration, Instant};
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpStream, UnixStream};
 
 /// How long a daemon may take to serve. For an OSD this counts from the last progress of its mount.
@@ -377,18 +378,12 @@ pub fn all_addresses(cluster: &ClusterFile) -> Vec<String> {
 
 /// S1: whether the API of this very cluster answers there.
 async fn serves_api(address: &str, cluster: &str) -> bool {
-    const PATIENCE: Duration = Duration::from_millis(500);
-    let ask = async {
-        let mut stream = TcpStream::connect(address).await?;
-        stream
-            .write_all(format!("GET /healthcheck HTTP/1.1\r\nHost: {address}\r\nConnection: close\r\n\r\n").as_bytes())
-            .await?;
-        let mut answer = Vec::new();
-        stream.take(4096).read_to_end(&mut answer).await?;
-        std::io::Result::Ok(String::from_utf8_lossy(&answer).to_ascii_lowercase())
+    let probe = async {
+        let request = Request::get("/healthcheck").body(String::new()).ok()?;
+        let response = Connection::open(address).await.ok()?.send(request).await.ok()?;
+        Some(response.headers().get(CLUSTER_HEADER)? == cluster)
     };
-    let answer = tokio::time::timeout(PATIENCE, ask).await;
-    answer.is_ok_and(|answer| answer.is_ok_and(|text| text.contains(&format!("\r\n{CLUSTER_HEADER}: {cluster}\r\n"))))
+    tokio::time::timeout(PROBE_TIMEOUT, probe).await == Ok(Some(true))
 }
 
 fn boot_of(view: &ClusterView, service: Service) -> Option<BootId> {

@@ -137,7 +137,7 @@ fn tls_server(cluster: &Cluster) -> Arc<ServerConfig> {
     let pem = format!("-----BEGIN CERTIFICATE-----\n{}\n-----END CERTIFICATE-----\n", STANDARD.encode(made.cert.der()));
     std::fs::write(path(cluster, "server.pem"), pem).expect("written");
     let key = PrivatePkcs8KeyDer::from(made.signing_key.serialize_der());
-    let config = ServerConfig::builder_with_provider(Arc::new(ashlar_volume_api::https::provider()));
+    let config = ServerConfig::builder_with_provider(Arc::new(ashlar_http_client::https::provider()));
     let config = config.with_safe_default_protocol_versions().expect("known").with_no_client_auth();
     Arc::new(config.with_single_cert(vec![made.cert.der().clone()], key.into()).expect("its own key"))
 }

@@ -2,7 +2,7 @@
 
 mod connector;
 
-pub use connector::{ProxyConnector, Stream};
+pub(crate) use connector::ProxyConnector;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;

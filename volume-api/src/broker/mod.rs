@@ -3,7 +3,7 @@
 mod frames;
 mod session;
 
-use crate::https;
+use ashlar_http_client::https;
 use frames::Frames;
 use rustls::RootCertStore;
 use rustls::pki_types::ServerName;

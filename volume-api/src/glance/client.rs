@@ -3,19 +3,19 @@
 use super::{SetUpError, Upload};
 use crate::core::image::Image;
 use crate::http::escape;
-use crate::https::{self, Http};
+use ashlar_http_client::{Client, HttpError, is_http_url, read_body, within};
 use bytes::Bytes;
-use http_body_util::{BodyExt, Either, Full, Limited};
+use http_body_util::{Either, Full};
 use hyper::body::Incoming;
 use hyper::header::CONTENT_TYPE;
-use hyper::{Method, Request, Response, StatusCode, Uri};
+use hyper::{Method, Request, Response, StatusCode};
 use serde::Deserialize;
 use serde_json::{Map, Value, json};
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 /// Until an answer begins. What it stores lies with yet other services.
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 /// Without a byte that it takes, or until it says that it has all.
 const UPLOAD_SILENCE_MAX: Duration = Duration::from_secs(300);
 const ANSWER_BYTES_MAX: usize = 4 << 20;
@@ -26,7 +26,7 @@ type Body = Either<Full<Bytes>, Upload>;
 /// See the header of this file.
 pub struct Glance {
     url: String,
-    http: Http<Body>,
+    http: Client<Body>,
 }
 
 #[derive(Debug, thiserror::Error)]
@@ -34,15 +34,25 @@ pub enum GlanceError {
     #[error("the image service did not respond")]
     Late,
     #[error("the image service can't be reached: {0}")]
-    Http(#[from] hyper_util::client::legacy::Error),
+    Http(#[source] HttpError),
     #[error("the image service sent an incomplete response: {0}")]
-    Body(Box<dyn std::error::Error + Send + Sync>),
+    Body(HttpError),
     #[error("the image service returned {status}: {reason}")]
     Refused { status: StatusCode, reason: String },
     #[error("invalid response from Glance: {0}")]
     Form(#[from] serde_json::Error),
     #[error("the token is not a valid HTTP header value")]
     Header(#[from] hyper::http::Error),
+}
+
+impl From<HttpError> for GlanceError {
+    fn from(error: HttpError) -> GlanceError {
+        match error {
+            HttpError::Timeout(_) => GlanceError::Late,
+            HttpError::Proxy(_) | HttpError::NoResponse(_) => GlanceError::Http(error),
+            HttpError::Incomplete(_) | HttpError::TooLarge => GlanceError::Body(error),
+        }
+    }
 }
 
 impl GlanceError {
@@ -90,10 +100,10 @@ struct Images {
 
 impl Glance {
     pub fn new(url: &str) -> Result<Glance, SetUpError> {
-        if !url.parse::<Uri>().is_ok_and(|uri| matches!(uri.scheme_str(), Some("http" | "https"))) {
+        if !is_http_url(url) {
             return Err(SetUpError::Url(url.to_owned()));
         }
-        let http = https::client(url).map_err(SetUpError::Roots)?;
+        let http = Client::for_url(url).map_err(SetUpError::Roots)?;
         Ok(Glance { url: url.trim_end_matches('/').to_owned(), http })
     }
 
@@ -133,7 +143,7 @@ impl Glance {
     /// The data of an image, which begin to arrive.
     pub async fn download(&self, token: &str, id: &str) -> Result<Incoming, GlanceError> {
         let request = self.request(token, Method::GET, &path(id, "/file")).body(Either::Left(Full::default()))?;
-        let response = self.send(request).await?;
+        let response = within(TIMEOUT, self.http.send(request)).await?;
         match response.status() {
             StatusCode::OK => Ok(response.into_body()),
             _ => Err(refusal(response).await),
@@ -144,7 +154,7 @@ impl Glance {
         let sent = data.sent();
         let request = self.request(token, Method::PUT, &path(id, "/file"));
         let request = request.header(CONTENT_TYPE, "application/octet-stream").body(Either::Right(data))?;
-        let mut response = self.http.request(request);
+        let mut response = std::pin::pin!(self.http.send(request));
         let response = loop {
             let before = sent.load(Ordering::Relaxed);
             match tokio::time::timeout(UPLOAD_SILENCE_MAX, &mut response).await {
@@ -161,11 +171,6 @@ impl Glance {
         request.header("x-auth-token", token)
     }
 
-    async fn send(&self, request: Request<Body>) -> Result<Response<Incoming>, GlanceError> {
-        let response = tokio::time::timeout(PATIENCE, self.http.request(request)).await;
-        Ok(response.map_err(|_| GlanceError::Late)??)
-    }
-
     async fn ask(
         &self,
         token: &str,
@@ -180,7 +185,7 @@ impl Glance {
             }
             None => request.body(Either::Left(Full::default())),
         };
-        let response = self.send(request?).await?;
+        let response = within(TIMEOUT, self.http.send(request?)).await?;
         if response.status().is_success() { whole(response.into_body()).await } else { Err(refusal(response).await) }
     }
 }
@@ -190,8 +195,7 @@ fn path(id: &str, rest: &str) -> String {
 }
 
 async fn whole(body: Incoming) -> Result<Bytes, GlanceError> {
-    let body = tokio::time::timeout(PATIENCE, Limited::new(body, ANSWER_BYTES_MAX).collect()).await;
-    Ok(body.map_err(|_| GlanceError::Late)?.map_err(GlanceError::Body)?.to_bytes())
+    Ok(within(TIMEOUT, read_body(body, ANSWER_BYTES_MAX)).await?)
 }
 
 async fn refusal(response: Response<Incoming>) -> GlanceError {

@@ -2,18 +2,13 @@
 
 use crate::core::image::Image;
 use crate::core::metadata::hex;
-use bytes::{Buf, Bytes};
-use http_body_util::BodyExt;
+use ashlar_http_client::{BodyReader, HttpError};
 use hyper::body::Incoming;
 use ring::digest::{Context, SHA256, SHA384, SHA512};
 use std::io::{self, Read};
 use std::time::Duration;
-use tokio::sync::mpsc;
 
-/// Without a byte.
-const SILENCE_MAX: Duration = Duration::from_secs(60);
-/// Frames that wait to be read, of some KiB each.
-const FRAMES: usize = 16;
+const STALL_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// It comes out of [`Read`] within an [`io::Error`].
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -35,8 +30,7 @@ impl From<DownloadError> for io::Error {
 
 /// See the header of this file. Its end is reached only when everything has come and is right.
 pub struct Download {
-    frames: mpsc::Receiver<Result<Bytes, DownloadError>>,
-    frame: Bytes,
+    body: BodyReader,
     wanted: u64,
     got: u64,
     /// Its name, what there is of it, and what it should be.
@@ -45,9 +39,8 @@ pub struct Download {
 
 impl Download {
     pub fn new(body: Incoming, image: &Image) -> Download {
-        let (sender, frames) = mpsc::channel(FRAMES);
-        tokio::spawn(receive(body, sender));
-        Download { frames, frame: Bytes::new(), wanted: image.size.unwrap_or(0), got: 0, hash: hash_of(image) }
+        let body = BodyReader::spawn(body, STALL_TIMEOUT, interrupted);
+        Download { body, wanted: image.size.unwrap_or(0), got: 0, hash: hash_of(image) }
     }
 
     fn check(&self) -> Result<(), DownloadError> {
@@ -61,36 +54,24 @@ impl Download {
     }
 }
 
-/// Ends with the image, or when nobody reads it any more.
-async fn receive(mut body: Incoming, frames: mpsc::Sender<Result<Bytes, DownloadError>>) {
-    loop {
-        let frame = match tokio::time::timeout(SILENCE_MAX, body.frame()).await {
-            Ok(None) => return,
-            Ok(Some(Ok(frame))) => Ok(frame.into_data().unwrap_or_default()),
-            Ok(Some(Err(error))) => Err(DownloadError::BrokenOff(error.to_string())),
-            Err(_) => Err(DownloadError::BrokenOff(format!("no data received for {} s", SILENCE_MAX.as_secs()))),
-        };
-        let is_last = frame.is_err();
-        if frames.send(frame).await.is_err() || is_last {
-            return;
-        }
-    }
+fn interrupted(error: HttpError) -> io::Error {
+    let reason = match error {
+        HttpError::Timeout(waited) => format!("no data received for {} s", waited.as_secs()),
+        error => error.to_string(),
+    };
+    DownloadError::BrokenOff(reason).into()
 }
 
 impl Read for Download {
     fn read(&mut self, to: &mut [u8]) -> io::Result<usize> {
-        while self.frame.is_empty() {
-            match self.frames.blocking_recv() {
-                None => return self.check().map(|()| 0).map_err(Into::into),
-                Some(frame) => self.frame = frame?,
-            }
-            self.got += self.frame.len() as u64;
-            if let Some((_, hash, _)) = &mut self.hash {
-                hash.update(&self.frame);
-            }
+        let len = self.body.read(to)?;
+        if len == 0 && !to.is_empty() {
+            self.check()?;
         }
-        let len = to.len().min(self.frame.len());
-        self.frame.copy_to_slice(&mut to[..len]);
+        self.got += len as u64;
+        if let Some((_, hash, _)) = &mut self.hash {
+            hash.update(&to[..len]);
+        }
         Ok(len)
     }
 }

@@ -3,21 +3,19 @@
 use super::token::{Token, Wrapped};
 use super::{KeystoneError, KeystoneOptions};
 use crate::core::access_rule;
-use crate::https::{self, Http};
+use ashlar_http_client::{Client as HttpClient, HttpError, Limits, is_http_url};
 use bytes::Bytes;
-use http_body_util::{BodyExt, Full, Limited};
 use hyper::{Method, Request, StatusCode, Uri};
 use serde_json::json;
 use std::time::{Duration, Instant};
 use tokio::sync::Mutex;
 
-/// One question with its answer. Keystone takes some ten milliseconds.
-const PATIENCE: Duration = Duration::from_secs(10);
-const ANSWER_BYTES_MAX: usize = 4 << 20;
+/// Keystone usually replies within tens of milliseconds.
+const LIMITS: Limits = Limits { timeout: Duration::from_secs(10), body_bytes_max: 4 << 20 };
 
 pub(crate) struct Client {
     options: KeystoneOptions,
-    http: Http<Full<Bytes>>,
+    http: HttpClient,
     /// Held while it is renewed: one asks, the others wait.
     own: Mutex<Option<Own>>,
 }
@@ -31,12 +29,12 @@ struct Own {
 
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum AskError {
-    #[error("no response within {} s", PATIENCE.as_secs())]
+    #[error("no response within {} s", LIMITS.timeout.as_secs())]
     Late,
     #[error("no response: {0}")]
-    Http(#[from] hyper_util::client::legacy::Error),
+    Http(#[source] HttpError),
     #[error("incomplete response: {0}")]
-    Body(Box<dyn std::error::Error + Send + Sync>),
+    Body(HttpError),
     #[error("invalid response from Keystone: {0}")]
     Form(#[from] serde_json::Error),
     #[error("Keystone returned {status} for {to}{hint}")]
@@ -60,15 +58,10 @@ impl std::fmt::Debug for Client {
 impl Client {
     pub fn new(options: KeystoneOptions) -> Result<Client, KeystoneError> {
         let url = options.url.trim_end_matches('/').to_owned();
-        let is_right = url.parse::<Uri>().is_ok_and(|uri| {
-            uri.authority().is_some()
-                && matches!(uri.scheme_str(), Some("http" | "https"))
-                && uri.path().ends_with("/v3")
-        });
-        if !is_right {
+        if !is_http_url(&url) || !url.parse::<Uri>().is_ok_and(|uri| uri.path().ends_with("/v3")) {
             return Err(KeystoneError::Url(options.url));
         }
-        let http = https::client(&url).map_err(KeystoneError::Roots)?;
+        let http = HttpClient::for_url(&url).map_err(KeystoneError::Roots)?;
         Ok(Client { options: KeystoneOptions { url, ..options }, http, own: Mutex::new(None) })
     }
 
@@ -88,7 +81,7 @@ impl Client {
                 .header("x-auth-token", &own)
                 .header("x-subject-token", token)
                 .header(access_rule::SUPPORT_HEADER, "1")
-                .body(Full::default())?;
+                .body(String::new())?;
             let answer = send(&self.http, request).await?;
             match answer.status {
                 StatusCode::OK => return Ok(Some(serde_json::from_slice::<Wrapped>(&answer.body)?.token)),
@@ -120,7 +113,7 @@ impl Client {
             request = request.header("x-auth-token", token).header("x-subject-token", token);
         }
         let body = body.map(|body| body.to_string()).unwrap_or_default();
-        send(&self.http, request.header("content-type", "application/json").body(Full::from(body))?).await
+        send(&self.http, request.header("content-type", "application/json").body(body)?).await
     }
 
     async fn forget(&self, token: &str) {
@@ -169,7 +162,7 @@ impl Client {
             .method(Method::POST)
             .uri(format!("{}/auth/tokens?nocatalog", options.url))
             .header("content-type", "application/json")
-            .body(Full::new(Bytes::from(body.to_string())))?;
+            .body(body.to_string())?;
         let asked_at = Instant::now();
         let answer = send(&self.http, request).await?;
         let refused = |hint| AskError::Refused { status: answer.status, to: "the service user's sign-in", hint };
@@ -187,13 +180,12 @@ impl Client {
 }
 
 /// For any service whose answers are short and prompt.
-pub(crate) async fn send(http: &Http<Full<Bytes>>, request: Request<Full<Bytes>>) -> Result<Answer, AskError> {
-    let answer = async {
-        let response = http.request(request).await?;
-        let (head, body) = response.into_parts();
-        let body = Limited::new(body, ANSWER_BYTES_MAX).collect().await.map_err(AskError::Body)?.to_bytes();
-        let subject = head.headers.get("x-subject-token").and_then(|value| value.to_str().ok()).map(str::to_owned);
-        Ok(Answer { status: head.status, subject, body })
-    };
-    tokio::time::timeout(PATIENCE, answer).await.unwrap_or(Err(AskError::Late))
+pub(crate) async fn send(http: &HttpClient, request: Request<String>) -> Result<Answer, AskError> {
+    let response = http.fetch(request, LIMITS).await.map_err(|error| match error {
+        HttpError::Timeout(_) => AskError::Late,
+        HttpError::Proxy(_) | HttpError::NoResponse(_) => AskError::Http(error),
+        HttpError::Incomplete(_) | HttpError::TooLarge => AskError::Body(error),
+    })?;
+    let subject = response.headers().get("x-subject-token").and_then(|value| value.to_str().ok()).map(str::to_owned);
+    Ok(Answer { status: response.status(), subject, body: response.into_body() })
 }

@@ -1,6 +1,6 @@
 //! What an S3 server or a proxy before it receives. Every repository here has a credentials file and an endpoint on loopback.
 
-use ashlar_volume_api::proxy::Proxies;
+use ashlar_http_client::proxy::Proxies;
 use ashlar_volume_api::service::{Repository, S3Options};
 use tempfile::TempDir;
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};

@@ -1,8 +1,8 @@
 //! Loads the HTTPS certificate from the operator's files, and reloads it when they change.
 
 use crate::error::reasons;
+use ashlar_http_client::https::pem::{self, PemError};
 use ashlar_trust::{tls_provider, unix_now, validity};
-use ashlar_volume_api::https::pem::{self, PemError};
 use rustls::pki_types::CertificateDer;
 use rustls::server::ParsedCertificate;
 use rustls::sign::CertifiedKey;

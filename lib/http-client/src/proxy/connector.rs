@@ -1,10 +1,10 @@
 //! Opens connections for hyper's client: directly, to a proxy that forwards http requests, or through a proxy's tunnel for https.
 
 use super::{Proxies, is_https};
-use crate::https;
+use crate::error::BoxError;
 use hyper::Uri;
 use hyper::rt::{Read, ReadBufCursor, Write};
-use hyper_rustls::{HttpsConnector, MaybeHttpsStream};
+use hyper_rustls::{HttpsConnector, HttpsConnectorBuilder, MaybeHttpsStream};
 use hyper_util::client::legacy::connect::proxy::Tunnel;
 use hyper_util::client::legacy::connect::{Connected, Connection, HttpConnector};
 use hyper_util::rt::TokioIo;
@@ -19,8 +19,6 @@ use tokio::net::TcpStream;
 use tokio::time::{Instant, Sleep};
 use tower::{Service, ServiceExt};
 
-type BoxError = Box<dyn std::error::Error + Send + Sync>;
-
 /// Without this limit the kernel takes megabytes at once, and a slow upload would then look like a stalled one.
 const UNSENT_BYTES_MAX: u32 = 64 << 10;
 
@@ -29,8 +27,8 @@ const UNSENT_BYTES_MAX: u32 = 64 << 10;
 pub struct ProxyConnector {
     proxies: Arc<Proxies>,
     direct: HttpConnector,
-    to_proxy: https::Connector,
-    stall_timeout: Duration,
+    to_proxy: HttpsConnector<HttpConnector>,
+    stall_timeout: Option<Duration>,
 }
 
 impl ProxyConnector {
@@ -39,9 +37,9 @@ impl ProxyConnector {
     pub fn with_tls(
         proxies: Arc<Proxies>,
         tls: ClientConfig,
-        stall_timeout: Duration,
+        stall_timeout: Option<Duration>,
     ) -> HttpsConnector<ProxyConnector> {
-        let builder = || https::connector_builder(tls.clone());
+        let builder = || HttpsConnectorBuilder::new().with_tls_config(tls.clone()).https_or_http().enable_http1();
         let mut direct = HttpConnector::new();
         direct.enforce_http(false);
         builder().wrap_connector(ProxyConnector { proxies, direct, to_proxy: builder().build(), stall_timeout })
@@ -73,8 +71,8 @@ impl Service<Uri> for ProxyConnector {
     }
 
     fn call(&mut self, destination: Uri) -> Self::Future {
-        let timeout = self.stall_timeout;
         let connecting: Self::Future = Box::pin(self.clone().connect(destination));
+        let Some(timeout) = self.stall_timeout else { return connecting };
         Box::pin(async move {
             match tokio::time::timeout(timeout, connecting).await {
                 Ok(connected) => connected,
@@ -93,29 +91,30 @@ fn stalled(timeout: Duration) -> io::Error {
 pub struct Stream {
     io: MaybeHttpsStream<TokioIo<TcpStream>>,
     is_forwarded: bool,
-    stall_timeout: Duration,
-    deadline: Pin<Box<Sleep>>,
+    /// The stall timeout and its timer.
+    stall: Option<(Duration, Pin<Box<Sleep>>)>,
 }
 
 impl Stream {
-    fn new(io: MaybeHttpsStream<TokioIo<TcpStream>>, is_forwarded: bool, stall_timeout: Duration) -> Stream {
+    fn new(io: MaybeHttpsStream<TokioIo<TcpStream>>, is_forwarded: bool, stall_timeout: Option<Duration>) -> Stream {
+        let Some(timeout) = stall_timeout else { return Stream { io, is_forwarded, stall: None } };
         let socket: &TcpStream = match &io {
             MaybeHttpsStream::Http(plain) => plain.inner(),
             MaybeHttpsStream::Https(tls) => tls.inner().get_ref().0.inner().inner(),
         };
         // Without the option, only very slow uploads fail.
         let _ = SockRef::from(socket).set_tcp_notsent_lowat(UNSENT_BYTES_MAX);
-        Stream { io, is_forwarded, stall_timeout, deadline: Box::pin(tokio::time::sleep(stall_timeout)) }
+        Stream { io, is_forwarded, stall: Some((timeout, Box::pin(tokio::time::sleep(timeout)))) }
     }
 
     /// Takes the result of a read or a write. Progress in either direction postpones the deadline of both.
     fn watch<T>(&mut self, context: &mut Context<'_>, polled: Poll<io::Result<T>>) -> Poll<io::Result<T>> {
-        let timeout = self.stall_timeout;
+        let Some((timeout, deadline)) = &mut self.stall else { return polled };
         if polled.is_ready() {
-            self.deadline.as_mut().reset(Instant::now() + timeout);
+            deadline.as_mut().reset(Instant::now() + *timeout);
             return polled;
         }
-        self.deadline.as_mut().poll(context).map(|()| Err(stalled(timeout)))
+        deadline.as_mut().poll(context).map(|()| Err(stalled(*timeout)))
     }
 }
 
@@ -139,6 +138,20 @@ impl Read for Stream {
 impl Write for Stream {
     fn poll_write(mut self: Pin<&mut Self>, context: &mut Context<'_>, buffer: &[u8]) -> Poll<io::Result<usize>> {
         let polled = Pin::new(&mut self.io).poll_write(context, buffer);
+        self.watch(context, polled)
+    }
+
+    // Without vectored writes, hyper copies each body into its own buffer.
+    fn is_write_vectored(&self) -> bool {
+        self.io.is_write_vectored()
+    }
+
+    fn poll_write_vectored(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        buffers: &[io::IoSlice<'_>],
+    ) -> Poll<io::Result<usize>> {
+        let polled = Pin::new(&mut self.io).poll_write_vectored(context, buffers);
         self.watch(context, polled)
     }
 

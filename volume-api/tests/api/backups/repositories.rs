@@ -4,10 +4,10 @@ use super::Kept;
 use crate::support::s3::{Bucket, KEY};
 use crate::support::{ADMIN, MEMBER, eventually};
 use ashlar_backup::{Settings, Task};
+use ashlar_http_client::proxy::Proxies;
 use ashlar_types::control::{ControlReply, ControlRequest, PropertyChange, Provision};
 use ashlar_types::qos::{Qos, Share};
 use ashlar_types::{Name, SectorSize};
-use ashlar_volume_api::proxy::Proxies;
 use ashlar_volume_api::service::{Repository, S3Options};
 use serde_json::{Value, json};
 
