@@ -1,9 +1,10 @@
 //! `ashlar volume attach` and `detach` through the API: attachments of a host, which belong to no server.
 
+use super::TenantError;
 use super::volume::{self, Volume, belonging_to};
-use super::{Session, TenantError};
 use crate::args::AttachArgs;
 use crate::output::{Output, note};
+use ashlar_tenant::{Session, SessionError};
 use ashlar_types::DiskName;
 use serde::Serialize;
 use serde_json::{Value, json};
@@ -43,7 +44,7 @@ pub async fn detach(session: &Session, name: &DiskName) -> Result<Output, Tenant
     // An administrator finds any volume by its id, and lists only the attachments of the openrc's project.
     if attachments.is_empty() && matches!(volume.status.as_str(), "reserved" | "attaching" | "in-use" | "detaching") {
         let why = "this project has no attachment of the volume".to_owned();
-        return Err(TenantError::Failed { what: format!("volume {name}"), status: volume.status, why });
+        return Err(SessionError::Failed { what: format!("volume {name}"), status: volume.status, why }.into());
     }
     for attachment in &attachments {
         session.delete(&format!("/attachments/{}", text(attachment, "id")?)).await?;
@@ -56,7 +57,7 @@ async fn find(session: &Session, name: &DiskName, verb: &str) -> Result<Volume, 
         let instead = "to read a snapshot, attach a clone of it";
         return Err(TenantError::NotOffered { what: format!("volume {verb} {name}"), instead });
     }
-    volume::find(session, &name.volume).await
+    Ok(volume::find(session, &name.volume).await?)
 }
 
 async fn complete(
@@ -104,8 +105,8 @@ fn describe_iscsi(info: &Value) -> Result<(String, ConnectionJson), TenantError>
     Ok((lines, ConnectionJson::Iscsi(value)))
 }
 
-fn text<'a>(value: &'a Value, field: &'static str) -> Result<&'a str, TenantError> {
-    value[field].as_str().ok_or(TenantError::Form { what: field, source: None })
+fn text<'a>(value: &'a Value, field: &'static str) -> Result<&'a str, SessionError> {
+    value[field].as_str().ok_or(SessionError::InvalidReply { what: field, source: None })
 }
 
 #[derive(Serialize)]

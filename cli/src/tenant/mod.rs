@@ -2,32 +2,24 @@
 //! Nothing here knows a cluster's folder or its metadata service. Why there are two ways: docs/guide/tenants.md.
 
 mod attach;
-mod blocking;
 mod error;
-mod http;
-mod openrc;
-mod resource;
-mod session;
 mod snapshot;
 mod volume;
 mod way;
 
-pub use blocking::BlockingSession;
 pub use error::TenantError;
-pub use http::Http;
 pub use way::{OFFERED, is_chosen};
 
 use crate::args::Command;
 use crate::error::CliError;
 use crate::output::Output;
+use ashlar_tenant::Session;
 use clap::ArgMatches;
-use openrc::Openrc;
-use session::Session;
 
 /// `given`: what `command` was read from.
 pub async fn run(command: Command, given: &ArgMatches) -> Result<Output, CliError> {
     way::check(given)?;
-    let session = Session::open(&Openrc::from_environment()).await?;
+    let session = Session::open().await?;
     match command {
         Command::Volume(command) => volume::run(&session, command).await,
         Command::Snapshot(command) => snapshot::run(&session, command).await,

@@ -1,12 +1,11 @@
 //! `ashlar snapshot` through the API. The options that are not read here are refused by `way::check`.
 
-use super::resource::{Kind, PATIENCE, Resource};
 use super::volume::{self, Volume, belonging_to, volume_json};
-use super::{Session, TenantError};
 use crate::args::{SnapshotArg, SnapshotCommand};
 use crate::commands::time::{parse_utc, utc};
 use crate::error::CliError;
 use crate::output::{Output, Table};
+use ashlar_tenant::{Kind, Resource, Session, SessionError, WAIT_TIMEOUT};
 use ashlar_types::{Name, format_bytes};
 use serde::{Deserialize, Serialize};
 use serde_json::json;
@@ -50,7 +49,8 @@ pub async fn run(session: &Session, command: SnapshotCommand) -> Result<Output, 
         }
         SnapshotCommand::Revert { snapshot, .. } => {
             let (volume, snapshot) = resolve(session, &snapshot).await?;
-            let volume = volume.act(session, &json!({ "revert": { "snapshot_id": snapshot.id } }), PATIENCE).await?;
+            let volume =
+                volume.act(session, &json!({ "revert": { "snapshot_id": snapshot.id } }), WAIT_TIMEOUT).await?;
             let (name, size) = (volume.label(), format_bytes(volume.bytes()));
             let text = format!("volume {name} reverted to {name}@{}: {size}", snapshot.label());
             Ok(Output::new(text, volume_json(&volume)))
@@ -59,12 +59,12 @@ pub async fn run(session: &Session, command: SnapshotCommand) -> Result<Output, 
     }
 }
 
-pub async fn find(session: &Session, volume: &Volume, name: &Name) -> Result<Snapshot, TenantError> {
+pub async fn find(session: &Session, volume: &Volume, name: &Name) -> Result<Snapshot, SessionError> {
     match Snapshot::find(session, name, &belonging_to(volume)).await {
         // An id may be that of another volume's snapshot.
         Ok(snapshot) if snapshot.own.volume_id == volume.id => Ok(snapshot),
-        Ok(_) | Err(TenantError::NotFound { .. }) => {
-            Err(TenantError::NotFound { kind: OfSnapshot::WORD, name: format!("{}@{name}", volume.label()) })
+        Ok(_) | Err(SessionError::NotFound { .. }) => {
+            Err(SessionError::NotFound { kind: OfSnapshot::WORD, name: format!("{}@{name}", volume.label()) })
         }
         Err(error) => Err(error),
     }

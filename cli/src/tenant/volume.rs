@@ -1,11 +1,11 @@
 //! `ashlar volume` through the API. The options that are not read here are refused by `way::check`.
 
-use super::resource::{GIB, Kind, PATIENCE, Resource};
-use super::{Session, TenantError, attach, snapshot};
+use super::{TenantError, attach, snapshot};
 use crate::args::{CloneArgs, NewSize, VolumeCommand, VolumeSetArgs};
 use crate::commands::clone::stopped;
 use crate::error::CliError;
 use crate::output::{Output, Table, to_value};
+use ashlar_tenant::{GIB, Kind, Resource, Session, SessionError, WAIT_TIMEOUT};
 use ashlar_types::{Name, format_bytes};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
@@ -38,7 +38,7 @@ pub async fn run(session: &Session, command: VolumeCommand) -> Result<Output, Cl
         VolumeCommand::Clone(args) => clone(session, &args).await,
         VolumeCommand::List => list(session).await,
         VolumeCommand::Show { name } => show(session, &name).await,
-        VolumeCommand::Extend { name, size } => extend(session, &name, size, PATIENCE).await,
+        VolumeCommand::Extend { name, size } => extend(session, &name, size, WAIT_TIMEOUT).await,
         VolumeCommand::Set(VolumeSetArgs { name, size: Some(size), reserve, .. }) => {
             extend(session, &name, size, Duration::from_secs(reserve.timeout)).await
         }
@@ -54,7 +54,7 @@ pub async fn run(session: &Session, command: VolumeCommand) -> Result<Output, Cl
     }
 }
 
-pub async fn find(session: &Session, name: &Name) -> Result<Volume, TenantError> {
+pub async fn find(session: &Session, name: &Name) -> Result<Volume, SessionError> {
     Volume::find(session, name, "").await
 }
 
@@ -63,7 +63,7 @@ pub fn belonging_to(volume: &Volume) -> String {
     format!("&volume_id={}", volume.id)
 }
 
-async fn create(session: &Session, name: &Name, fields: Value, timeout: u64) -> Result<Volume, TenantError> {
+async fn create(session: &Session, name: &Name, fields: Value, timeout: u64) -> Result<Volume, SessionError> {
     Volume::create(session, name, "", fields).await?.settled(session, Duration::from_secs(timeout)).await
 }
 
@@ -133,10 +133,10 @@ async fn show(session: &Session, name: &Name) -> Result<Output, CliError> {
     Ok(Output::new(text, value))
 }
 
-async fn extend(session: &Session, name: &Name, size: NewSize, patience: Duration) -> Result<Output, CliError> {
+async fn extend(session: &Session, name: &Name, size: NewSize, timeout: Duration) -> Result<Output, CliError> {
     let volume = find(session, name).await?;
     let action = json!({ "os-extend": { "new_size": whole_gib(size.given(volume.bytes()))? } });
-    let volume = volume.act(session, &action, patience).await?;
+    let volume = volume.act(session, &action, timeout).await?;
     let text = format!("volume {} extended to {}", volume.label(), format_bytes(volume.bytes()));
     Ok(Output::new(text, volume_json(&volume)))
 }

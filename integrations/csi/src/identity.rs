@@ -1,7 +1,8 @@
 //! What the plugin is and what it can do.
 
+use crate::controller::Controller;
 use crate::proto::*;
-use crate::{Controller, DRIVER_NAME, Node, Result};
+use crate::{DRIVER_NAME, Node, Result};
 
 #[derive(Debug)]
 pub struct Identity {

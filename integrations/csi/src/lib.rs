@@ -1,19 +1,21 @@
 //! The Container Storage Interface plugin (docs/guide/kubernetes.md).
 //!
-//! The [`Controller`] turns calls into requests to the volume API, and keeps no state. The [`Node`] formats and mounts
+//! The `Controller` turns calls into requests to the volume API, and keeps no state. The [`Node`] formats and mounts
 //! the block devices that an [`Attacher`] provides. Neither is on the data path. Both are blocking code, which
-//! [`Server`] runs on a thread for each call. [`Failover`] releases the volumes of unreachable nodes.
+//! `Server` runs on a thread for each call. `Failover` releases the volumes of unreachable nodes.
 
 mod access;
 mod api;
 mod config;
 mod connection;
 mod controller;
+mod error;
 mod failover;
 mod identity;
 mod locks;
 mod node;
 mod request;
+mod run;
 mod server;
 mod wait;
 
@@ -22,13 +24,11 @@ pub mod proto {
     tonic::include_proto!("csi.v1");
 }
 
-pub use api::{ApiError, Method, Transport};
 pub use config::{CsiConfig, NodeConfig};
 pub use connection::{Connection, Target};
-pub use controller::Controller;
-pub use failover::{Failover, Kubernetes};
-pub use node::{Attacher, Iscsi, Node, enter_mount_namespace};
-pub use server::Server;
+pub use error::CsiError;
+pub use node::{Attacher, Node, enter_mount_namespace};
+pub use run::run;
 
 pub const DRIVER_NAME: &str = "csi.ashlar.io";
 pub const ZONE_KEY: &str = "topology.csi.ashlar.io/zone";

@@ -1,8 +1,9 @@
 //! The gRPC server on the plugin's Unix socket.
 
+use crate::controller::Controller;
 use crate::identity::Identity;
 use crate::proto::*;
-use crate::{Controller, CsiConfig, Node, Result};
+use crate::{CsiConfig, Node, Result};
 use std::os::unix::fs::{FileTypeExt, PermissionsExt};
 use std::path::Path;
 use std::sync::Arc;

@@ -1,26 +1,21 @@
 //! A typed client of the volume API.
 
 mod resources;
+mod session;
 
 pub use resources::*;
+pub use session::BlockingSession;
 
 use crate::Result;
 use crate::request::is_id;
 use crate::wait::{TIMEOUT, wait_for};
+use hyper::Method;
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
-pub use tonic::codegen::http::Method;
 use tonic::{Code, Status};
 
 const PAGE_ROWS: usize = 200;
-
-/// A project's signed-in connection to the volume API, at microversion 3.66 or later.
-pub trait Transport: std::fmt::Debug + Send + Sync {
-    fn project_id(&self) -> &str;
-    /// Must not repeat a request that got no response, because it may have taken effect.
-    fn send(&self, method: Method, path: &str, body: &Value) -> std::result::Result<Value, ApiError>;
-}
 
 #[derive(Debug)]
 pub struct ApiError {
@@ -45,7 +40,7 @@ impl From<ApiError> for Status {
 }
 
 #[derive(Debug)]
-pub struct Api(pub Box<dyn Transport>);
+pub struct Api(pub BlockingSession);
 
 impl Api {
     /// Returns the field `key` of the response.

@@ -10,7 +10,7 @@ mod publish;
 mod snapshot;
 mod volume;
 
-use crate::api::{Api, Transport};
+use crate::api::{Api, BlockingSession};
 use crate::locks::Locks;
 
 #[derive(Debug)]
@@ -21,7 +21,7 @@ pub struct Controller {
 }
 
 impl Controller {
-    pub fn new(transport: Box<dyn Transport>, has_topology: bool) -> Controller {
-        Controller { api: Api(transport), has_topology, locks: Locks::default() }
+    pub fn new(session: BlockingSession, has_topology: bool) -> Controller {
+        Controller { api: Api(session), has_topology, locks: Locks::default() }
     }
 }

@@ -7,11 +7,15 @@
 //! Each round starts from the state in Kubernetes, so a controller can be killed or run twice.
 
 mod objects;
+mod service_account;
 #[cfg(test)]
 mod tests;
 
-use crate::api::optional;
-use crate::{ApiError, DRIVER_NAME, Method, Result};
+pub use service_account::ServiceAccount;
+
+use crate::api::{ApiError, optional};
+use crate::{DRIVER_NAME, Result};
+use hyper::Method;
 use jiff::Timestamp;
 use objects::{Attachment, List, Metadata, Node, Pod, Storage};
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};

@@ -1,6 +1,6 @@
 //! The variables that an openrc sets: who signs in where, and which endpoint of the catalog is meant.
 
-use super::TenantError;
+use crate::SessionError;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 
@@ -18,26 +18,26 @@ impl Openrc {
         self.0.get(variable).map(String::as_str).filter(|value| !value.is_empty())
     }
 
-    fn need(&self, variable: &'static str) -> Result<&str, TenantError> {
-        self.get(variable).ok_or(TenantError::Unset { variable })
+    fn need(&self, variable: &'static str) -> Result<&str, SessionError> {
+        self.get(variable).ok_or(SessionError::Unset { variable })
     }
 
     /// Clouds hand it out with and without the version.
-    pub fn identity_url(&self) -> Result<String, TenantError> {
+    pub fn identity_url(&self) -> Result<String, SessionError> {
         Ok(format!("{}/v3", self.need("OS_AUTH_URL")?.trim_end_matches('/').trim_end_matches("/v3")))
     }
 
     /// The body of `POST /auth/tokens`.
-    pub fn sign_in(&self) -> Result<Value, TenantError> {
+    pub fn sign_in(&self) -> Result<Value, SessionError> {
         match self.get("OS_AUTH_TYPE") {
             Some("v3applicationcredential") => self.by_credential(),
             None if self.get("OS_APPLICATION_CREDENTIAL_SECRET").is_some() => self.by_credential(),
             None | Some("password" | "v3password") => self.by_password(),
-            Some(kind) => Err(TenantError::AuthType { kind: kind.to_owned() }),
+            Some(kind) => Err(SessionError::AuthType { kind: kind.to_owned() }),
         }
     }
 
-    fn by_password(&self) -> Result<Value, TenantError> {
+    fn by_password(&self) -> Result<Value, SessionError> {
         let mut user = self.user()?;
         user["password"] = self.need("OS_PASSWORD")?.into();
         let project = match self.get("OS_PROJECT_ID") {
@@ -49,7 +49,7 @@ impl Openrc {
     }
 
     /// It has its project: Keystone refuses a scope beside it.
-    fn by_credential(&self) -> Result<Value, TenantError> {
+    fn by_credential(&self) -> Result<Value, SessionError> {
         let mut credential =
             match (self.need("OS_APPLICATION_CREDENTIAL_ID"), self.get("OS_APPLICATION_CREDENTIAL_NAME")) {
                 (Ok(id), _) => json!({ "id": id }),
@@ -61,7 +61,7 @@ impl Openrc {
         Ok(json!({ "auth": { "identity": identity } }))
     }
 
-    fn user(&self) -> Result<Value, TenantError> {
+    fn user(&self) -> Result<Value, SessionError> {
         Ok(match self.get("OS_USER_ID") {
             Some(id) => json!({ "id": id }),
             None => json!({ "name": self.need("OS_USERNAME")?, "domain": self.domain("USER") }),
@@ -76,7 +76,7 @@ impl Openrc {
     }
 
     /// The URL of the volume API. Regions are different clusters, so none is guessed.
-    pub fn endpoint<'a>(&'a self, catalog: &'a Value) -> Result<&'a str, TenantError> {
+    pub fn endpoint<'a>(&'a self, catalog: &'a Value) -> Result<&'a str, SessionError> {
         if let Some(url) = self.get("OS_BLOCK_STORAGE_ENDPOINT_OVERRIDE") {
             return Ok(url);
         }
@@ -97,10 +97,10 @@ impl Openrc {
             }
         }
         if urls.len() > 1 {
-            return Err(TenantError::Regions { regions: urls.into_keys().collect::<Vec<_>>().join(", ") });
+            return Err(SessionError::Regions { regions: urls.into_keys().collect::<Vec<_>>().join(", ") });
         }
         let wanted = format!("the interface {interface} in {}", region.unwrap_or("any region"));
-        urls.into_values().next().ok_or(TenantError::NoEndpoint { wanted })
+        urls.into_values().next().ok_or(SessionError::NoEndpoint { wanted })
     }
 }
 
@@ -129,8 +129,8 @@ mod tests {
         ]);
         assert_eq!(openrc("OS_REGION_NAME=a").endpoint(&catalog).ok(), Some("public-a"));
         assert_eq!(openrc("OS_INTERFACE=internalURL").endpoint(&catalog).ok(), Some("internal-b"));
-        assert!(matches!(openrc("").endpoint(&catalog), Err(TenantError::Regions { .. })));
-        assert!(matches!(openrc("OS_REGION_NAME=c").endpoint(&catalog), Err(TenantError::NoEndpoint { .. })));
+        assert!(matches!(openrc("").endpoint(&catalog), Err(SessionError::Regions { .. })));
+        assert!(matches!(openrc("OS_REGION_NAME=c").endpoint(&catalog), Err(SessionError::NoEndpoint { .. })));
     }
 
     #[test]

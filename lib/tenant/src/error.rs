@@ -1,0 +1,56 @@
+//! Why a sign-in or an operation through the volume API failed.
+
+use hyper::StatusCode;
+use rustls::CertificateError;
+use std::error::Error;
+use std::io;
+use std::time::Duration;
+
+#[derive(Debug, thiserror::Error)]
+pub enum SessionError {
+    #[error("${variable} is not set; source your project's openrc first: `. ./openrc`")]
+    Unset { variable: &'static str },
+    #[error("$OS_AUTH_TYPE is {kind:?}; the supported types are `password` and `v3applicationcredential`")]
+    AuthType { kind: String },
+    #[error("{url:?} is not a URL like https://HOST:PORT/v3; check $OS_AUTH_URL and the catalog")]
+    Url { url: String },
+    #[error("cannot read CA certificates from {from} (set $OS_CACERT to a PEM file)")]
+    Authorities { from: String, source: io::Error },
+    #[error("cannot sign in at {url} with the openrc's credentials ({status}): {message}")]
+    SignIn { url: String, status: StatusCode, message: String },
+    #[error("the catalog has no volume API for {wanted}; check $OS_INTERFACE and $OS_REGION_NAME")]
+    NoEndpoint { wanted: String },
+    #[error("there is a volume API in each of the regions {regions}; choose one with $OS_REGION_NAME")]
+    Regions { regions: String },
+    #[error("cannot verify the certificate of {url}: {}", explain(cause))]
+    Untrusted { url: String, cause: CertificateError },
+    #[error("no response to {request}")]
+    NoResponse { request: String, source: Box<dyn Error + Send + Sync> },
+    #[error("the response has no valid {what}; check that the openrc and the catalog name the right services")]
+    InvalidReply { what: &'static str, source: Option<serde_json::Error> },
+    #[error("the volume API rejected the request ({}): {message}", status.as_u16())]
+    Refused { status: StatusCode, message: String },
+    #[error("{kind} {name:?} does not exist")]
+    NotFound { kind: &'static str, name: String },
+    #[error("{kind} {name:?} already exists")]
+    Exists { kind: &'static str, name: String },
+    #[error("several {kind}s are named {name:?}; specify one by ID: {ids}")]
+    Ambiguous { kind: &'static str, name: String, ids: String },
+    #[error("{what} is left in state {status}: {why}")]
+    Failed { what: String, status: String, why: String },
+    #[error("{what} is still {status} after {} s; the operation continues in the background, and `show` reports its status", waited.as_secs())]
+    Timeout { what: String, status: String, waited: Duration },
+}
+
+fn explain(error: &CertificateError) -> String {
+    match error {
+        CertificateError::UnknownIssuer | CertificateError::BadSignature => {
+            "it is not signed by a trusted CA; set $OS_CACERT to the CA's certificate file".to_owned()
+        }
+        // rustls passes this error of webpki on without a variant of its own.
+        CertificateError::Other(cause) if cause.to_string().contains("CaUsedAsEndEntity") => {
+            "it is a CA certificate; the server needs one with basicConstraints=CA:FALSE".to_owned()
+        }
+        other => other.to_string(),
+    }
+}
