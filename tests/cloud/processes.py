@@ -11,6 +11,8 @@ from collections.abc import Callable, Mapping
 from contextlib import suppress
 from pathlib import Path
 
+from polling import NotYetError, retry
+
 Sections = Mapping[str, Mapping[str, object]]
 
 TIMEOUT_SECONDS = 600
@@ -18,14 +20,13 @@ TIMEOUT_SECONDS = 600
 HOST = os.environ.get("CLOUD_HOST", "127.0.0.1")
 
 
-def wait_until(goal: str, is_reached: Callable[[], object]) -> None:
-    deadline = time.monotonic() + TIMEOUT_SECONDS
-    pause = 0.2
-    while not is_reached():
-        if time.monotonic() > deadline:
-            raise TimeoutError(f"timed out waiting for {goal}")
-        time.sleep(pause)
-        pause = min(2 * pause, 2)
+def wait_until(goal: str, is_reached: Callable[[], object], pause_max: float = 2) -> None:
+    def attempt() -> None:
+        if not is_reached():
+            raise NotYetError(f"timed out waiting for {goal}")
+
+    pauses = iter((0.2, 0.4, 0.8, 1.6))
+    retry(attempt, TIMEOUT_SECONDS, lambda: time.sleep(min(next(pauses, pause_max), pause_max)), (NotYetError,))
 
 
 class Site:

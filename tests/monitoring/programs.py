@@ -6,6 +6,8 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import TypeVar
 
+from polling import retry
+
 T = TypeVar("T")
 TIMEOUT_SECONDS = 240
 
@@ -18,14 +20,7 @@ def run(*command: str | Path) -> str:
 
 def until(attempt: Callable[[], T]) -> T:
     """Repeats `attempt` while an assertion or a connection fails. After the timeout, the last error is raised."""
-    deadline = time.monotonic() + TIMEOUT_SECONDS
-    while True:
-        try:
-            return attempt()
-        except (AssertionError, OSError):
-            if time.monotonic() > deadline:
-                raise
-        time.sleep(1)
+    return retry(attempt, TIMEOUT_SECONDS, lambda: time.sleep(1), (AssertionError, OSError))
 
 
 class Servers:

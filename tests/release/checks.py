@@ -5,6 +5,7 @@ from collections.abc import Callable
 from typing import Any, TypeVar
 
 from binaries import TIMEOUT_SECONDS
+from polling import retry
 
 T = TypeVar("T")
 BLOCK = 4096
@@ -17,14 +18,7 @@ def require(condition: object, message: str) -> None:
 
 def eventually(attempt: Callable[[], T]) -> T:
     """Repeats `attempt` until it raises no AssertionError. After the timeout, the last error is raised."""
-    deadline = time.monotonic() + TIMEOUT_SECONDS
-    while True:
-        try:
-            return attempt()
-        except AssertionError:
-            if time.monotonic() > deadline:
-                raise
-        time.sleep(0.05)
+    return retry(attempt, TIMEOUT_SECONDS, lambda: time.sleep(0.05))
 
 
 def require_same_bytes(what: str, actual: bytes, expected: bytes, offset: int = 0) -> None:

@@ -1,6 +1,6 @@
 """The recorded interface of the release. As a program, this prints the interface of $ASHLAR_RELEASED:
 
-ASHLAR_RELEASE=VERSION ASHLAR_RELEASED=/path/to/ashlar python3 -B tests/release/interface.py
+ASHLAR_RELEASE=VERSION ASHLAR_RELEASED=/path/to/ashlar PYTHONPATH=tests python3 -B tests/release/interface.py
 """
 
 import tempfile

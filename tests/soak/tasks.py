@@ -6,6 +6,7 @@ from collections.abc import Callable
 from typing import Self, TypeVar
 
 from binaries import TIMEOUT_SECONDS
+from polling import retry
 
 T = TypeVar("T")
 POLL_SECONDS = 0.3
@@ -40,14 +41,10 @@ def pause(seconds: float) -> None:
 
 def until(attempt: Callable[[], T], poll: float = POLL_SECONDS) -> T:
     """Repeats `attempt` until it raises no AssertionError. After the timeout, the last error is fatal."""
-    deadline = time.monotonic() + TIMEOUT_SECONDS
-    while True:
-        try:
-            return attempt()
-        except AssertionError as error:
-            if time.monotonic() > deadline:
-                raise FatalError(f"after {TIMEOUT_SECONDS} s: {error}") from error
-        pause(poll)
+    try:
+        return retry(attempt, TIMEOUT_SECONDS, lambda: pause(poll))
+    except AssertionError as error:
+        raise FatalError(f"after {TIMEOUT_SECONDS} s: {error}") from error
 
 
 class Repeating:

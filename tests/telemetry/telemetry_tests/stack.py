@@ -5,14 +5,13 @@ import os
 import re
 import select
 import signal
-import time
 import tomllib
 from pathlib import Path
 from typing import Any
 from urllib.request import urlopen
 
 from cloud import ashlar, services
-from cloud.processes import HOST, TIMEOUT_SECONDS, Site
+from cloud.processes import HOST, TIMEOUT_SECONDS, Site, wait_until
 from manual.pages import FENCE, ROOT
 
 BROKER = f"{HOST}:5672"
@@ -27,7 +26,7 @@ PASSWORD = site.directory / "rabbit-password"
 
 
 def documented(page: str, table: str) -> dict[str, Any]:
-    [text] = (body for language, body in FENCE.findall((ROOT / page).read_text()) if language == "toml")
+    [text] = (body for _, body in FENCE.findall((ROOT / page).read_text()) if body.startswith(f"[{table}]\n"))
     return dict(tomllib.loads(text)[table])
 
 
@@ -58,7 +57,7 @@ def start() -> None:
     services.start_database(site)
     services.start_keystone(site)
     services.start_glance(site)
-    limits = documented("docs/openstack/image-cache.md", "glance")
+    limits = documented("docs/openstack/setup.md", "glance")
     del limits["url"]
     ashlar.start(site, glance=as_toml(limits))
     CONFIG.write_text(f'metrics_listen = "{METRICS}"\n{CONFIG.read_text()}')
@@ -93,11 +92,13 @@ def begin(kind: str, **fields: Any) -> str:
 
 def wait_until_available(kind: str, resource: str) -> None:
     """Polls at a fixed rate, because the measurement times it."""
-    deadline = time.monotonic() + TIMEOUT_SECONDS
-    while (status := api.get(f"/{kind}s/{resource}").json()[kind]["status"]) != "available":
-        if status == "error" or time.monotonic() > deadline:
-            raise AssertionError(f"{kind} {resource} is {status}")
-        time.sleep(0.05)
+
+    def is_available() -> bool:
+        status: str = api.get(f"/{kind}s/{resource}").json()[kind]["status"]
+        assert status != "error", f"{kind} {resource} has failed"
+        return status == "available"
+
+    wait_until(f"{kind} {resource}", is_available, pause_max=0.05)
 
 
 def create(kind: str, **fields: Any) -> str:
