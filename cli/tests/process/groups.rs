@@ -1,5 +1,6 @@
 //! Snapshots of several volumes at one moment, through the programs that people use.
 
+use crate::snapshots::fails_just_after_osd_kill;
 use crate::support::Cluster;
 use crate::support::cluster::Export;
 use crate::support::nbd::Nbd;
@@ -146,13 +147,8 @@ fn a_group_that_cannot_be_finished_says_what_it_waits_for_and_can_be_given_up() 
     let cluster = Cluster::up(&["--osds", "1"]);
     let volume = cluster.volume("a", "64MiB");
     cluster.ok(&["volume", "create", "b", "--size", "64MiB"]);
-    cluster.ok(&["osd", "kill", "1"]);
-    let line = cluster.fails(&["snapshot", "group", "create", "g", "--volumes", "a,b", "--timeout", "1"]);
-    if line.contains("has no primary") {
-        // The metadata service has heard of it sooner than of the wish: then nothing is begun.
-        assert_eq!(groups_of(&cluster), json!([]));
-        return;
-    }
+    let create = ["snapshot", "group", "create", "g", "--volumes", "a,b", "--timeout", "1"];
+    let line = fails_just_after_osd_kill(&cluster, &create);
     assert!(line.contains("waiting for pg.1.0") && line.contains("snapshot group show g"), "{line}");
     assert_eq!(cluster.json(&["snapshot", "group", "show", "g"])["state"], "creating");
     cluster.ok(&["snapshot", "group", "delete", "g"]);

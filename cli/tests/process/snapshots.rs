@@ -219,17 +219,29 @@ fn mistakes_with_snapshots_make_one_clear_line() {
     cluster.ok(&["volume", "delete", "v", "--snapshots"]);
 }
 
+/// Kills the only OSD, and returns the error of a snapshot that begins while that OSD still counts as up. If the
+/// metadata service notices first, it refuses the snapshot, and the OSD is started and killed again.
+pub fn fails_just_after_osd_kill(cluster: &Cluster, create: &[&str]) -> String {
+    let mut line = String::new();
+    wait_until("no snapshot has begun", Duration::from_secs(120), || {
+        cluster.wait_in_sync(Duration::from_secs(60));
+        cluster.ok(&["osd", "kill", "1"]);
+        line = cluster.fails(create);
+        if !line.contains("has no primary") {
+            return Ok(());
+        }
+        assert_eq!(cluster.json(&["snapshot", "list"]), serde_json::json!([]));
+        cluster.ok(&["osd", "start", "1"]);
+        Err(line.clone())
+    });
+    line
+}
+
 #[test]
 fn a_snapshot_that_cannot_be_finished_says_what_it_waits_for() {
     let cluster = Cluster::up(&["--osds", "1"]);
     cluster.ok(&["volume", "create", "v", "--size", "64MiB"]);
-    cluster.ok(&["osd", "kill", "1"]);
-    let line = cluster.fails(&["snapshot", "create", "v@s", "--timeout", "1"]);
-    if line.contains("has no primary") {
-        // The metadata service has heard of it sooner than of the wish: then nothing is begun.
-        assert!(!cluster.ok(&["snapshot", "list"]).contains("v@s"));
-        return;
-    }
+    let line = fails_just_after_osd_kill(&cluster, &["snapshot", "create", "v@s", "--timeout", "1"]);
     assert!(line.contains("waiting for pg.1.0") && line.contains("snapshot show v@s"), "{line}");
     assert_eq!(cluster.json(&["snapshot", "show", "v@s"])["state"], "creating");
     assert!(cluster.fails(&["snapshot", "revert", "v@s"]).contains("still being created"));
