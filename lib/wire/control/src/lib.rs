@@ -3,13 +3,18 @@
 //! - [`proto`]: what is generated from proto/control.proto; servers implement its service traits.
 //! - [`convert`]: proto to plain types and back. What comes from the network is checked; a [`ProtoError`] names the field.
 //! - [`ControlClient`]: finds the leader, retries what is safe to retry, watches the view, sends heartbeats.
+//! - [`MetadataService`] and [`FromReply`]: typed calls.
+//! - [`records`]: the client of the records in which services keep their state.
 
+mod call;
 mod client;
 pub mod convert;
 mod dial;
 mod notice;
+pub mod records;
 mod resolver;
 
+pub use call::{FromReply, MetadataService, ReplyFuture, if_found, if_understood};
 pub use client::{ControlClient, ControlClientError, HeartbeatStream, Joined, claimed_user, on_behalf_of};
 pub use convert::ProtoError;
 pub use dial::{DialError, Security, Untrusted, dial};
