@@ -8,7 +8,7 @@ use ashlar_types::monitoring::MonitorStatus;
 use ashlar_types::perf::OsdPerf;
 use ashlar_types::view::{ClusterView, PoolInfo};
 use ashlar_types::{ClusterId, Name, OsdId, PgId, Revision};
-use ashlar_wire_control::ControlClient;
+use ashlar_wire_control::{ControlClient, FromReply, MetadataService, ReplyFuture};
 use std::collections::BTreeMap;
 use std::path::Path;
 use std::time::Duration;
@@ -34,6 +34,17 @@ pub struct ServiceStatus {
     pub volumes_in_bin: u64,
     /// Their sizes together.
     pub bin_bytes: u64,
+}
+
+impl MetadataService for Control {
+    fn request(&self, request: ControlRequest) -> ReplyFuture<'_> {
+        Box::pin(async move {
+            let notice = crate::owner_notice::prepare(&self.client, &request, self.patience).await?;
+            let reply = self.client.request_within(request, self.patience).await?;
+            notice.print();
+            Ok(reply)
+        })
+    }
 }
 
 impl Control {
@@ -72,32 +83,30 @@ impl Control {
         Control { patience, ..self }
     }
 
+    /// Sends a request whose reply does not matter, or can be of several kinds.
     pub async fn ask(&self, request: ControlRequest) -> Result<ControlReply, CliError> {
-        let notice = crate::owner_notice::prepare(&self.client, &request, self.patience).await?;
-        let reply = self.client.request_within(request, self.patience).await?;
-        notice.print();
-        Ok(reply)
+        Ok(self.request(request).await?)
+    }
+
+    /// Sends a request and unpacks its reply.
+    pub async fn call<T: FromReply>(&self, request: ControlRequest) -> Result<T, CliError> {
+        Ok(T::from_reply(self.ask(request).await?)?)
     }
 
     pub async fn status(&self) -> Result<ServiceStatus, CliError> {
-        match self.ask(ControlRequest::ServiceStatus).await? {
-            ControlReply::Status(status) => Ok(ServiceStatus {
-                leader: status.address,
-                usage: status.usage.into_iter().filter(|(_, usage)| usage.total > 0).collect(),
-                volumes_kept: status.volumes_kept,
-                volumes_in_bin: status.volumes_in_bin,
-                bin_bytes: status.bin_bytes,
-            }),
-            reply => Err(CliError::unexpected("status", &reply)),
-        }
+        let status: ashlar_types::control::ServiceStatus = self.call(ControlRequest::ServiceStatus).await?;
+        Ok(ServiceStatus {
+            leader: status.address,
+            usage: status.usage.into_iter().filter(|(_, usage)| usage.total > 0).collect(),
+            volumes_kept: status.volumes_kept,
+            volumes_in_bin: status.volumes_in_bin,
+            bin_bytes: status.bin_bytes,
+        })
     }
 
     /// Empty if the leader is too old to know, or does not answer.
     pub async fn monitor_status(&self) -> MonitorStatus {
-        match self.ask(ControlRequest::MonitorStatus).await {
-            Ok(ControlReply::Monitor(monitor)) => *monitor,
-            _ => MonitorStatus::default(),
-        }
+        self.call(ControlRequest::MonitorStatus).await.unwrap_or_default()
     }
 
     pub async fn view(&self) -> Result<ClusterView, CliError> {
@@ -106,57 +115,35 @@ impl Control {
 
     /// What changed since.
     pub async fn view_since(&self, revision: Revision) -> Result<ClusterView, CliError> {
-        match self.ask(ControlRequest::ViewSince { revision }).await? {
-            ControlReply::View(mut view) => {
-                placement::forget_removed(&mut view);
-                Ok(*view)
-            }
-            reply => Err(CliError::unexpected("a view", &reply)),
-        }
+        let mut view = self.call(ControlRequest::ViewSince { revision }).await?;
+        placement::forget_removed(&mut view);
+        Ok(view)
     }
 
     /// The number of the wish, and the PGs that the request was for.
     pub async fn scrub(&self, request: ControlRequest) -> Result<(u64, Vec<PgId>), CliError> {
-        match self.ask(request).await? {
-            ControlReply::Scrub { number, pgs } => Ok((number, pgs)),
-            reply => Err(CliError::unexpected("scrub", &reply)),
-        }
+        self.call(request).await
     }
 
     /// What OSDs have told of the time of their requests.
     pub async fn perf(&self) -> Result<Vec<OsdPerf>, CliError> {
-        match self.ask(ControlRequest::PerfStatus).await? {
-            ControlReply::Perf(osds) => Ok(osds),
-            reply => Err(CliError::unexpected("perf", &reply)),
-        }
+        self.call(ControlRequest::PerfStatus).await
     }
 
     pub async fn pools(&self) -> Result<Vec<PoolInfo>, CliError> {
-        match self.ask(ControlRequest::PoolList).await? {
-            ControlReply::Pools(pools) => Ok(pools),
-            reply => Err(CliError::unexpected("pool list", &reply)),
-        }
+        self.call(ControlRequest::PoolList).await
     }
 
     pub async fn volumes(&self) -> Result<Vec<VolumeInfo>, CliError> {
-        match self.ask(ControlRequest::VolumeList).await? {
-            ControlReply::Volumes(volumes) => Ok(volumes),
-            reply => Err(CliError::unexpected("volume list", &reply)),
-        }
+        self.call(ControlRequest::VolumeList).await
     }
 
     pub async fn volume(&self, name: Name) -> Result<VolumeInfo, CliError> {
-        match self.ask(ControlRequest::VolumeShow { name }).await? {
-            ControlReply::Volume(volume) => Ok(volume),
-            reply => Err(CliError::unexpected("volume show", &reply)),
-        }
+        self.call(ControlRequest::VolumeShow { name }).await
     }
 
     /// Takes the next OSD id.
     pub async fn osd_create(&self, host: String) -> Result<(OsdId, ClusterId), CliError> {
-        match self.ask(ControlRequest::OsdCreate { host }).await? {
-            ControlReply::OsdCreated { osd, cluster } => Ok((osd, cluster)),
-            reply => Err(CliError::unexpected("osd create", &reply)),
-        }
+        self.call(ControlRequest::OsdCreate { host }).await
     }
 }

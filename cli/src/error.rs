@@ -6,9 +6,11 @@ use crate::layout::Service;
 use ashlar_client::{AttachError, OpenError};
 use ashlar_gateway::GatewayError;
 use ashlar_mirror_link::LinkError;
-use ashlar_types::control::{ControlError, ControlReply};
+use ashlar_ops::AttachmentError;
+use ashlar_types::control::ControlError;
 use ashlar_types::{BlockError, JobId, Name, NameError, OsdId, WipeId};
 use ashlar_wire_control::ControlClientError;
+use ashlar_wire_control::records::RecordsError;
 use std::error::Error;
 use std::io;
 use std::path::PathBuf;
@@ -68,9 +70,8 @@ pub enum CliError {
     Trust(#[from] ashlar_trust::TrustError),
     #[error(transparent)]
     Token(#[from] ashlar_trust::TokenError),
-    /// A peer of another version, or our bug.
-    #[error("unexpected reply from the metadata service to the request for {request}: {reply}")]
-    Unexpected { request: &'static str, reply: String },
+    #[error(transparent)]
+    Records(RecordsError),
     #[error(
         "gateway {gateway:?} does not serve iSCSI: its configuration has no [iscsi] section, or it has not started \
          yet"
@@ -179,6 +180,8 @@ pub enum CliError {
     Mds(#[from] ashlar_mds::MdsError),
     #[error(transparent)]
     GatewayDaemon(GatewayError),
+    #[error(transparent)]
+    Csi(ashlar_csi::CsiError),
     /// A daemon could not begin or go on.
     #[error("{what}")]
     Daemon { what: &'static str, source: Box<dyn Error + Send + Sync> },
@@ -202,14 +205,38 @@ impl From<AttachError> for CliError {
     }
 }
 
-impl From<ashlar_health::GatherError> for CliError {
-    fn from(error: ashlar_health::GatherError) -> CliError {
+impl From<RecordsError> for CliError {
+    fn from(error: RecordsError) -> CliError {
         match error {
-            ashlar_health::GatherError::Control(error) => CliError::Control(error),
-            ashlar_health::GatherError::UnexpectedReply(request) => {
-                CliError::Unexpected { request, reply: "a reply of another kind".into() }
-            }
+            RecordsError::Control(error) => CliError::Control(error),
+            error => CliError::Records(error),
         }
+    }
+}
+
+/// Adds the options and commands that help.
+impl From<AttachmentError> for CliError {
+    fn from(error: AttachmentError) -> CliError {
+        let what = match error {
+            AttachmentError::Control(error) => return error.into(),
+            AttachmentError::Records(error) => return error.into(),
+            AttachmentError::LocksOutNbd { volume, gateway } => format!(
+                "{volume} is attached to {gateway} over NBD, and --initiator or --chap would lock out the NBD \
+                 clients; detach it there first"
+            ),
+            AttachmentError::SharedLimits { .. } => {
+                format!("{error}; set its limits with `ashlar qos set --attachment`")
+            }
+            AttachmentError::OpenTarget { .. } => format!("{error}; detach it without --initiator"),
+            AttachmentError::IscsiOnly { .. } | AttachmentError::UnknownInitiator { .. } => error.to_string(),
+        };
+        CliError::Conflict { what }
+    }
+}
+
+impl From<ashlar_tenant::SessionError> for CliError {
+    fn from(error: ashlar_tenant::SessionError) -> CliError {
+        CliError::Tenant(error.into())
     }
 }
 
@@ -233,10 +260,6 @@ impl From<GatewayError> for CliError {
 }
 
 impl CliError {
-    pub fn unexpected(request: &'static str, reply: &ControlReply) -> CliError {
-        CliError::Unexpected { request, reply: format!("{reply:?}").chars().take(200).collect() }
-    }
-
     /// Whether the metadata service has refused because its state is older than a disk.
     pub fn is_rollback(&self) -> bool {
         matches!(self, CliError::Control(ControlClientError::Rollback(_)))

@@ -1,6 +1,5 @@
 //! Tells an operator when a command has changed a volume that belongs to a tenant of the volume API.
 
-use crate::error::CliError;
 use crate::output;
 use ashlar_types::Name;
 use ashlar_types::control::{ControlReply, ControlRequest, VolumeInfo};
@@ -18,7 +17,11 @@ impl Notice {
 }
 
 /// Looks up the owners before the request is sent, because it may delete or rename their volumes.
-pub async fn prepare(client: &ControlClient, request: &ControlRequest, timeout: Duration) -> Result<Notice, CliError> {
+pub async fn prepare(
+    client: &ControlClient,
+    request: &ControlRequest,
+    timeout: Duration,
+) -> Result<Notice, ControlClientError> {
     use ControlRequest as R;
     const RESIZED: &str = "the API and the project's quota follow the new size";
     const DELETED: &str = "the API no longer lists it or counts it in the project's quota";
@@ -67,15 +70,14 @@ struct Lookup<'a> {
 
 impl Lookup<'_> {
     /// Returns `None` for a refusal, so that the operator sees the error of the command itself.
-    async fn ask(&self, request: ControlRequest) -> Result<Option<ControlReply>, CliError> {
-        // Boxed, because this future is part of the future of every control request.
-        match Box::pin(self.client.request_within(request, self.timeout)).await {
+    async fn ask(&self, request: ControlRequest) -> Result<Option<ControlReply>, ControlClientError> {
+        match self.client.request_within(request, self.timeout).await {
             Err(ControlClientError::Refused(_)) => Ok(None),
             reply => Ok(Some(reply?)),
         }
     }
 
-    async fn volumes(&self, request: ControlRequest) -> Result<Vec<VolumeInfo>, CliError> {
+    async fn volumes(&self, request: ControlRequest) -> Result<Vec<VolumeInfo>, ControlClientError> {
         Ok(match self.ask(request).await? {
             Some(ControlReply::Volume(volume)) => vec![volume],
             Some(ControlReply::Volumes(volumes)) => volumes,
@@ -84,11 +86,11 @@ impl Lookup<'_> {
         })
     }
 
-    async fn named(&self, name: &Name) -> Result<Vec<VolumeInfo>, CliError> {
+    async fn named(&self, name: &Name) -> Result<Vec<VolumeInfo>, ControlClientError> {
         self.volumes(ControlRequest::VolumeShow { name: name.clone() }).await
     }
 
-    async fn of_group(&self, name: &Name) -> Result<Vec<VolumeInfo>, CliError> {
+    async fn of_group(&self, name: &Name) -> Result<Vec<VolumeInfo>, ControlClientError> {
         let mut volumes = Vec::new();
         let shown = self.ask(ControlRequest::SnapshotGroupShow { name: name.clone() }).await?;
         if let Some(ControlReply::SnapshotGroup(group)) = shown {

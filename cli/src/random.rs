@@ -1,11 +1,10 @@
 //! Randomness of the kernel, for ids that must never meet again.
 
 use crate::error::CliError;
-use std::fs::File;
-use std::io::Read;
+use rustix::rand::{GetRandomFlags, getrandom};
 
 pub fn fill(bytes: &mut [u8]) -> Result<(), CliError> {
-    File::open("/dev/urandom")
-        .and_then(|mut file| file.read_exact(bytes))
-        .map_err(|source| CliError::System { what: "cannot read /dev/urandom", source })
+    // The kernel never returns less than was requested if that is at most 256 bytes.
+    let drawn = bytes.chunks_mut(256).try_for_each(|part| getrandom(part, GetRandomFlags::empty()).map(drop));
+    drawn.map_err(|errno| CliError::System { what: "cannot get random bytes", source: errno.into() })
 }

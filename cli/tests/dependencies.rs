@@ -13,6 +13,8 @@ const ALLOWED: &[(&str, &[&str], &[&str])] = &[
     ("ashlar-wire", &["ashlar-types"], &[]),
     ("ashlar-trust", &["ashlar-types"], &[]),
     ("ashlar-wire-control", &["ashlar-trust", "ashlar-types"], &[]),
+    // Every crate that changes the cluster shares these procedures, so they depend on nothing above the protocol.
+    ("ashlar-ops", &["ashlar-types", "ashlar-wire-control"], &[]),
     ("ashlar-health", &["ashlar-schedule-types", "ashlar-types", "ashlar-wire-control"], &[]),
     // Every daemon serves metrics and reports to the metadata service.
     ("ashlar-metrics", &["ashlar-types", "ashlar-wire-control"], &[]),
@@ -60,6 +62,7 @@ const ALLOWED: &[(&str, &[&str], &[&str])] = &[
             "ashlar-driver-nbd",
             "ashlar-driver-vhost",
             "ashlar-metrics",
+            "ashlar-ops",
             "ashlar-trust",
             "ashlar-types",
             "ashlar-wire-control",
@@ -77,6 +80,7 @@ const ALLOWED: &[(&str, &[&str], &[&str])] = &[
             "ashlar-health",
             "ashlar-mirror-core",
             "ashlar-mirror-link",
+            "ashlar-ops",
             "ashlar-types",
             "ashlar-wire-control",
         ],
@@ -93,10 +97,12 @@ const ALLOWED: &[(&str, &[&str], &[&str])] = &[
             "ashlar-health",
             "ashlar-http-client",
             "ashlar-images",
+            "ashlar-mirror-core",
+            "ashlar-ops",
             "ashlar-types",
             "ashlar-wire-control",
         ],
-        &["ashlar-mds-core", "ashlar-mirror-core"],
+        &["ashlar-mds-core"],
     ),
     // Changes tenants' volumes through the volume API, and reads the gateways' reports of their clients.
     (
@@ -105,7 +111,9 @@ const ALLOWED: &[(&str, &[&str], &[&str])] = &[
             "ashlar-gateway",
             "ashlar-health",
             "ashlar-metrics",
+            "ashlar-ops",
             "ashlar-schedule-types",
+            "ashlar-trust",
             "ashlar-types",
             "ashlar-volume-api",
             "ashlar-wire-control",
@@ -116,12 +124,13 @@ const ALLOWED: &[(&str, &[&str], &[&str])] = &[
     // One backup engine serves the volume API, schedules and the command line.
     (
         "ashlar-backup",
-        &["ashlar-client", "ashlar-http-client", "ashlar-types", "ashlar-wire-control"],
+        &["ashlar-client", "ashlar-http-client", "ashlar-ops", "ashlar-trust", "ashlar-types", "ashlar-wire-control"],
         &["ashlar-memory-disk"],
     ),
     // Health checks and metadata nodes read schedules, and must not link the client or the backup engine.
     ("ashlar-schedule-types", &["ashlar-types"], &[]),
-    ("ashlar-schedule-core", &["ashlar-schedule-types", "ashlar-types"], &["ashlar-mds-core"]),
+    // Uses only the parts of the control protocol that do no I/O: unpacking replies, and paging through records.
+    ("ashlar-schedule-core", &["ashlar-schedule-types", "ashlar-types", "ashlar-wire-control"], &["ashlar-mds-core"]),
     (
         "ashlar-schedule",
         &[
@@ -129,13 +138,15 @@ const ALLOWED: &[(&str, &[&str], &[&str])] = &[
             "ashlar-client",
             "ashlar-schedule-core",
             "ashlar-schedule-types",
+            "ashlar-trust",
             "ashlar-types",
             "ashlar-wire-control",
         ],
         &[],
     ),
-    // A tenant of the volume API, which it reaches through the command line's HTTP client.
-    ("ashlar-csi", &["ashlar-types"], &[]),
+    // Tenants know the volume API only by its HTTP interface.
+    ("ashlar-tenant", &["ashlar-http-client", "ashlar-types"], &[]),
+    ("ashlar-csi", &["ashlar-tenant", "ashlar-types"], &[]),
     ("ashlar-sim-disk", &["ashlar-osd-core", "ashlar-types"], &[]),
     ("ashlar-plants", &["ashlar-osd-core", "ashlar-types"], &[]),
     ("ashlar-mirror-sim", &["ashlar-mds-core", "ashlar-mirror-core", "ashlar-sim-disk", "ashlar-types"], &[]),
@@ -149,8 +160,8 @@ const ALLOWED: &[(&str, &[&str], &[&str])] = &[
 /// The package that unifies features. It is a dev-dependency of all others.
 const FEATURES: &str = "ashlar-features";
 
-/// May depend on everything below; but only the command line may depend on the other two.
-const TOP: &[&str] = &["ashlar", "ashlar-chaos", "ashlar-benches"];
+/// May depend on everything below; but only the command line may depend on the others.
+const TOP: &[&str] = &["ashlar", "ashlar-chaos", "ashlar-benches", "ashlar-fuzz"];
 
 fn workspace_packages() -> Vec<Value> {
     let output = Command::new(env!("CARGO"))
@@ -198,7 +209,8 @@ fn dependencies_point_down_only() {
 fn third_party_features(package: &Value) -> BTreeSet<String> {
     let mut found = BTreeSet::new();
     for dependency in package["dependencies"].as_array().expect("dependencies") {
-        if dependency["path"].is_null() {
+        // No test build enables an optional dependency, such as the fuzzing engine.
+        if dependency["path"].is_null() && dependency["optional"] == false {
             let table = if dependency["kind"] == "build" { "build-dependencies" } else { "dependencies" };
             let name = format!("[{table}] {} {}", dependency["name"], dependency["req"]);
             let features = dependency["features"].as_array().expect("features");

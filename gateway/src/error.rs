@@ -2,8 +2,8 @@
 
 use ashlar_driver_nbd::TlsError;
 use ashlar_trust::TrustError;
-use ashlar_types::control::ControlReply;
 use ashlar_wire_control::ControlClientError;
+use ashlar_wire_control::records::RecordsError;
 use std::io;
 use std::path::PathBuf;
 
@@ -22,14 +22,8 @@ pub enum GatewayError {
     InvalidSecret { path: PathBuf, reason: String },
     #[error(transparent)]
     Control(#[from] ControlClientError),
-    /// The metadata node has another version, or one side has a bug.
-    #[error("unexpected reply from the metadata service to {request}: {reply}")]
-    Unexpected { request: &'static str, reply: String },
-    /// The record was written by a newer version, or is damaged.
-    #[error("the cluster's record {key} is not readable: {source}")]
-    Document { key: String, source: serde_json::Error },
     #[error(transparent)]
-    DocumentKey(#[from] ashlar_types::records::RecordKeyError),
+    Records(RecordsError),
     #[error("the cluster has reached the limit of {} iSCSI gateways", u16::MAX)]
     TooManyPortals,
     #[error("{gateway} was not restarted: {reason}")]
@@ -40,11 +34,16 @@ pub enum GatewayError {
     System { what: &'static str, source: io::Error },
 }
 
-impl GatewayError {
-    pub(crate) fn unexpected(request: &'static str, reply: &ControlReply) -> GatewayError {
-        GatewayError::Unexpected { request, reply: format!("{reply:?}").chars().take(200).collect() }
+impl From<RecordsError> for GatewayError {
+    fn from(error: RecordsError) -> GatewayError {
+        match error {
+            RecordsError::Control(error) => GatewayError::Control(error),
+            error => GatewayError::Records(error),
+        }
     }
+}
 
+impl GatewayError {
     /// Returns the error and its sources on one line.
     pub fn one_line(&self) -> String {
         ashlar_types::error_text::one_line(self)

@@ -10,7 +10,6 @@ mod volumes;
 
 use crate::clients::Clients;
 use crate::config::IscsiConfig;
-use crate::documents::{self, Kept};
 use crate::error::GatewayError;
 use ashlar_client::Gateway;
 use ashlar_driver_iscsi::{Server, SessionInfo, Settings};
@@ -18,6 +17,7 @@ use ashlar_types::control::ControlError;
 use ashlar_types::iscsi::{GATEWAYS, IscsiGateway, IscsiSession, IscsiSessions, SESSIONS};
 use ashlar_types::records::{Condition, RecordsChange};
 use ashlar_types::{BootId, ClusterId};
+use ashlar_wire_control::records::{self, Versioned};
 use ashlar_wire_control::{ControlClient, ControlClientError};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -70,23 +70,21 @@ pub async fn serve(portal: Portal, config: &IscsiConfig, grace: Duration) -> Res
 async fn register(portal: &Portal, address: Option<&str>) -> Result<u16, GatewayError> {
     let mut tries = 0;
     loop {
-        let (since, known) = documents::all_at::<IscsiGateway>(&portal.control, GATEWAYS).await?;
+        let (since, known) = records::all_at::<IscsiGateway>(&portal.control, GATEWAYS).await?;
         let own = known.iter().find(|kept| kept.value.name == portal.name);
         let taken: BTreeSet<u16> = known.iter().map(|kept| kept.value.group).collect();
         let free = (1..=u16::MAX).find(|group| !taken.contains(group));
         let group = own.map(|kept| kept.value.group).or(free).ok_or(GatewayError::TooManyPortals)?;
         let address = address.or(own.map(|kept| kept.value.address.as_str())).unwrap_or_default().to_owned();
         let entry = IscsiGateway { name: portal.name.clone(), boot: portal.boot, address, group };
-        let mut change = documents::put(&format!("{GATEWAYS}{}", portal.name), own.map(|kept| kept.revision), &entry)?;
+        let mut change = records::put(&format!("{GATEWAYS}{}", portal.name), own.map(|kept| kept.revision), &entry)?;
         if own.is_none() {
             // Else two that are new could take the same.
             change.conditions.push(Condition::Unchanged { prefix: GATEWAYS.into(), since });
         }
-        match documents::change(&portal.control, change).await {
-            Err(GatewayError::Control(ControlClientError::Refused(ControlError::Conflict(_)))) if tries < TRIES => {
-                tries += 1
-            }
-            changed => return changed.map(|_| group),
+        match records::change(&portal.control, change).await {
+            Err(ControlClientError::Refused(ControlError::Conflict(_))) if tries < TRIES => tries += 1,
+            changed => return Ok(changed.map(|_| group)?),
         }
     }
 }
@@ -94,10 +92,13 @@ async fn register(portal: &Portal, address: Option<&str>) -> Result<u16, Gateway
 /// For a gateway that no longer serves iSCSI: nobody is sent to its old portal. It keeps its group for when it does again.
 pub async fn withdraw(control: &ControlClient, name: &str) -> Result<(), GatewayError> {
     let key = format!("{GATEWAYS}{name}");
-    let known: Option<Kept<IscsiGateway>> = documents::one(control, &key).await?;
-    let Some(Kept { revision, value }) = known.filter(|known| !known.value.address.is_empty()) else { return Ok(()) };
+    let known: Option<Versioned<IscsiGateway>> = records::one(control, &key).await?;
+    let Some(Versioned { revision, value }) = known.filter(|known| !known.value.address.is_empty()) else {
+        return Ok(());
+    };
     let entry = IscsiGateway { address: String::new(), ..value };
-    documents::change(control, documents::put(&key, Some(revision), &entry)?).await.map(drop)
+    records::change(control, records::put(&key, Some(revision), &entry)?).await?;
+    Ok(())
 }
 
 /// I1, and tells the cluster who is logged in.
@@ -186,11 +187,11 @@ async fn look(
 }
 
 async fn tell(portal: &Portal, sessions: &IscsiSessions) -> bool {
-    let Ok(key) = documents::key(&format!("{SESSIONS}{}", portal.name)) else { return true };
+    let Ok(key) = records::key(&format!("{SESSIONS}{}", portal.name)) else { return true };
     let value = serde_json::to_vec(sessions).expect("our own structures have a JSON form");
     let change = match sessions.sessions.is_empty() {
         true => RecordsChange { delete: vec![key], ..RecordsChange::default() },
         false => RecordsChange { put: vec![(key, value)], ..RecordsChange::default() },
     };
-    documents::change(&portal.control, change).await.is_ok()
+    records::change(&portal.control, change).await.is_ok()
 }

@@ -18,8 +18,6 @@ mod serve;
 mod vhost;
 
 pub mod chap_secret;
-pub mod documents;
-pub mod iscsi_only;
 pub mod report;
 pub mod restart;
 pub mod vhost_socket;

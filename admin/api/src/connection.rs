@@ -1,5 +1,6 @@
 //! The text that a user copies to connect to an NBD export.
 
+use ashlar_ops::nbd_uri;
 use serde::Serialize;
 use utoipa::ToSchema;
 
@@ -22,7 +23,7 @@ impl Connection {
         let host = host.trim_matches(['[', ']']);
         let when = |condition: bool, text: &'static str| if condition { text } else { "" };
         Some(Connection {
-            uri: format!("nbd{}://{address}/{export}", when(is_tls, "s")),
+            uri: nbd_uri::tcp(address, export, is_tls, None),
             command: format!(
                 "sudo nbd-client -N {export} {host} {port} /dev/nbd0{}{}",
                 when(read_only, " -readonly"),

@@ -1,5 +1,6 @@
 //! The API's one error format, and its mapping from the errors of the metadata service and the volume API.
 
+use ashlar_ops::AttachmentError;
 use ashlar_types::control::ControlError;
 use ashlar_volume_api::core::Fault;
 use ashlar_wire_control::ControlClientError;
@@ -81,6 +82,16 @@ impl IntoResponse for Error {
             ErrorCode::MetadataUnavailable | ErrorCode::Unavailable => StatusCode::SERVICE_UNAVAILABLE,
         };
         (status, Json(ErrorBody { error: self })).into_response()
+    }
+}
+
+impl From<AttachmentError> for Error {
+    fn from(error: AttachmentError) -> Error {
+        match error {
+            AttachmentError::Control(error) => error.into(),
+            AttachmentError::Records(error) => Error::new(ErrorCode::Unavailable, error),
+            refusal => Error::conflict(refusal),
+        }
     }
 }
 

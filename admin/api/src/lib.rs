@@ -4,7 +4,6 @@
 //! Changes never rely on that cache. Those to a project's volume go through the volume API (`tenant`), which enforces quotas.
 
 mod connection;
-mod control;
 mod error;
 mod http;
 mod metrics;
@@ -16,6 +15,7 @@ mod tenant;
 pub use http::DASHBOARD_PATH;
 pub use metrics::ApiMetrics;
 
+use ashlar_trust::unix_now;
 use ashlar_types::ClusterId;
 use ashlar_types::control::{ControlReply, ControlRequest};
 use ashlar_volume_api::http::Logins;
@@ -26,6 +26,10 @@ use monitor::Monitor;
 use quick_cache::sync::Cache;
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::time::Duration;
+
+/// How long a page waits for data that it can do without.
+const OPTIONAL_TIMEOUT: Duration = Duration::from_secs(1);
 
 pub struct Options {
     pub cluster: ClusterId,
@@ -83,7 +87,7 @@ impl Admin {
 
     /// Fetches data that is not cached and that a page can do without.
     async fn ask_optional(&self, request: ControlRequest) -> Option<ControlReply> {
-        self.monitor.unless_outage(self.control.request_within(request, control::OPTIONAL_TIMEOUT)).await.ok()?.ok()
+        self.monitor.unless_outage(self.control.request_within(request, OPTIONAL_TIMEOUT)).await.ok()?.ok()
     }
 }
 
@@ -91,8 +95,4 @@ impl std::fmt::Debug for Admin {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("Admin").field("cluster", &self.cluster).finish_non_exhaustive()
     }
-}
-
-fn unix_now() -> u64 {
-    Service::now().unix()
 }

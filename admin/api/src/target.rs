@@ -1,11 +1,10 @@
 //! Finds the volume or snapshot that a change refers to, in the current state, and decides which way the change takes.
 
-use crate::control::ask;
 use crate::error::{Error, Result};
 use crate::http::Call;
 use crate::tenant::{self, VolumeApi};
 use ashlar_types::Name;
-use ashlar_types::control::{ControlRequest, VolumeInfo};
+use ashlar_types::control::VolumeInfo;
 use ashlar_volume_api::core::{Snapshot, State, Volume};
 use std::sync::Arc;
 
@@ -68,5 +67,5 @@ pub fn name(text: &str) -> Result<Name> {
 }
 
 pub async fn show(call: &Call, name: &Name) -> Result<VolumeInfo> {
-    ask!(call.admin.control, ControlRequest::VolumeShow { name: name.clone() }, Volume)
+    Ok(ashlar_ops::volume(&call.admin.control, name).await?)
 }

@@ -6,7 +6,7 @@ use crate::control::Control;
 use crate::error::CliError;
 use crate::output::Output;
 use ashlar_types::DiskName;
-use ashlar_types::control::{AttachmentInfo, ControlReply, ControlRequest};
+use ashlar_types::control::{AttachmentInfo, ControlRequest};
 use ashlar_types::export::ExportPolicy;
 
 pub async fn run(control: &Control, args: AccessArgs) -> Result<Output, CliError> {
@@ -42,13 +42,9 @@ pub async fn find(control: &Control, name: &DiskName, gateway: Option<&str>) -> 
 
 pub async fn set_policy(control: &Control, of: &AttachmentInfo, policy: ExportPolicy) -> Result<Output, CliError> {
     let (name, policy) = (of.name.clone(), Box::new(policy));
-    match control.ask(ControlRequest::AttachmentSetPolicy { name, attachment: of.id, policy }).await? {
-        ControlReply::Attachment(now) => Ok(Output::new(
-            format!("{}: {}", now.name, describe_attachment(&now, &Default::default())),
-            attachment_json(&now),
-        )),
-        reply => Err(CliError::unexpected("a change of policy", &reply)),
-    }
+    let now: AttachmentInfo =
+        control.call(ControlRequest::AttachmentSetPolicy { name, attachment: of.id, policy }).await?;
+    Ok(Output::new(format!("{}: {}", now.name, describe_attachment(&now, &Default::default())), attachment_json(&now)))
 }
 
 /// As `--allow` takes them.

@@ -4,8 +4,6 @@ mod iscsi;
 mod libvirt;
 mod vhost;
 
-pub use iscsi::{dismiss, forget, leave, remove_unattached_target, target_keys};
-
 use super::barrier;
 use super::volume::attachment_json;
 use crate::args::AttachArgs;
@@ -16,12 +14,10 @@ use crate::nbd_probe;
 use crate::output::{Output, note};
 use crate::place::Place;
 use crate::up::nbd_tls;
-use ashlar_gateway::documents;
-use ashlar_types::control::{AttachMode, AttachmentInfo, ControlError, ControlReply, ControlRequest};
-use ashlar_types::records::{Condition, RecordsChange};
-use ashlar_types::{Generation, Name, SectorSize};
-use ashlar_wire_control::ControlClientError;
-use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
+use ashlar_ops::attachment::AttachOptions;
+use ashlar_ops::nbd_uri;
+use ashlar_types::SectorSize;
+use ashlar_types::control::{AttachMode, AttachmentInfo, VolumeInfo};
 use serde::Serialize;
 use serde_json::Value;
 use std::path::PathBuf;
@@ -50,16 +46,12 @@ async fn attach(control: &Control, place: &Place, args: AttachArgs) -> Result<Ou
     if args.gateway.is_some() && !is_ours {
         super::gateway::check_registered(control, &gateway).await?;
     }
-    if args.shared && args.name.snapshot.is_none() {
-        iscsi::check_open_to_others(control, &args.name.volume, &gateway).await?;
+    let options = options(&args, gateway)?;
+    let volume = control.volume(args.name.volume.clone()).await?;
+    let attachment = ashlar_ops::attachment::attach(control, &volume, args.name.snapshot.clone(), &options).await?;
+    if !args.shared && args.name.snapshot.is_none() {
+        note_removed_access_list(&volume, &attachment);
     }
-    let request = request(&args, gateway)?;
-    let reply = match (mode(&args), &args.name.snapshot) {
-        // Who has it alone from now on finds no target that others have left.
-        (AttachMode::Force | AttachMode::Exclusive, None) => alone(control, &args.name.volume, request).await?,
-        _ => control.ask(request).await?,
-    };
-    let ControlReply::Attachment(attachment) = reply else { return Err(CliError::unexpected("attach", &reply)) };
     let is_tls = wait_until_served(control, &attachment, is_ours).await?;
     if args.vhost_user {
         return vhost::describe(&attachment, &args).await;
@@ -87,49 +79,28 @@ fn note_sector_size(size: SectorSize) {
     }
 }
 
-/// Without a policy it is a request that clusters below level 3 know too.
-fn request(args: &AttachArgs, gateway: String) -> Result<ControlRequest, CliError> {
-    let (name, mode, read_only, policy) = (args.name.clone(), mode(args), args.read_only, args.policy()?);
-    Ok(ControlRequest::Attach { name, gateway, mode, read_only, policy: Box::new(policy) })
-}
-
-fn mode(args: &AttachArgs) -> AttachMode {
-    match (args.shared, args.force) {
+fn options(args: &AttachArgs, gateway: String) -> Result<AttachOptions, CliError> {
+    let mut options = AttachOptions::new(gateway);
+    options.mode = match (args.shared, args.force) {
         (true, _) => AttachMode::Shared,
         (_, true) => AttachMode::Force,
         _ => AttachMode::Exclusive,
-    }
+    };
+    options.read_only = args.read_only;
+    options.policy = args.policy()?;
+    Ok(options)
 }
 
-async fn alone(control: &Control, name: &Name, attach: ControlRequest) -> Result<ControlReply, CliError> {
-    let volume = control.volume(name.clone()).await?;
-    let change = forget(control.view().await?.cluster, volume.first_id, attach)?;
-    let reply = carry_out(control, change).await?.expect("a change that carries a request has its answer");
+/// `volume` is its state before the attachment.
+fn note_removed_access_list(volume: &VolumeInfo, new: &AttachmentInfo) {
+    let name = &volume.name;
     let is_open = |attachment: &AttachmentInfo| attachment.terms.policy.allow.is_empty();
     let had_list = volume.attachments.iter().any(|old| old.name.snapshot.is_none() && !is_open(old));
-    if had_list && matches!(&reply, ControlReply::Attachment(new) if is_open(new)) {
+    if had_list && is_open(new) {
         note(&format!(
             "the previous access list of {name} was removed; set a new one with `ashlar volume access {name} \
              --allow ...`"
         ));
-    }
-    Ok(reply)
-}
-
-/// A takeover for the gateway that has the volume is made twice. That gateway may be restarting in place, and takes one step of the generation
-/// for its own: it would go on with the connections that were to be fenced (docs/decisions/066-restart-in-place.md).
-async fn carry_out(control: &Control, change: RecordsChange) -> Result<Option<ControlReply>, CliError> {
-    let (revision, reply) = documents::change(control.client(), change.clone()).await?;
-    let is_forced = matches!(change.command, Some(ControlRequest::Attach { mode: AttachMode::Force, .. }));
-    let was_in_use = matches!(&reply, Some(ControlReply::Attachment(kept)) if kept.generation > Generation(1));
-    if !(is_forced && was_in_use) {
-        return Ok(reply);
-    }
-    let conditions = change.put.iter().map(|(key, _)| Condition::At { key: key.clone(), revision }).collect();
-    match documents::change(control.client(), RecordsChange { conditions, ..change }).await.map_err(CliError::from) {
-        // Another gateway has taken the target since, which fences this one as well.
-        Err(CliError::Control(ControlClientError::Refused(ControlError::Conflict(_)))) => Ok(reply),
-        again => Ok(again?.1),
     }
 }
 
@@ -173,20 +144,12 @@ async fn wait_until_served(control: &Control, attachment: &AttachmentInfo, is_ou
 }
 
 fn describe(attachment: &AttachmentInfo, is_tls: bool, certificates: Option<PathBuf>) -> Output {
-    let (name, scheme) = (&attachment.name, if is_tls { "nbds" } else { "nbd" });
-    let query = certificates.map(|folder| format!("?tls-certificates={}", percent_encode(&folder.to_string_lossy())));
-    let tcp = format!("{scheme}://{}/{name}{}", attachment.nbd_address, query.unwrap_or_default());
-    let unix = format!("nbd+unix:///{name}?socket={}", percent_encode(&attachment.nbd_socket));
+    let export = attachment.name.to_string();
+    let tcp = nbd_uri::tcp(&attachment.nbd_address, &export, is_tls, certificates.as_deref());
+    let unix = nbd_uri::unix(&attachment.nbd_socket, &export);
     let value = NbdAttachmentJson { attachment: attachment_json(attachment), uri: tcp.clone(), unix_uri: unix.clone() };
     let text = if attachment.nbd_socket.is_empty() { tcp } else { format!("{tcp}\n{unix}") };
     Output::new(text, value)
-}
-
-/// For the query of a URI (RFC 3986, 2.1), so that a socket's path may have any bytes.
-fn percent_encode(text: &str) -> String {
-    const ESCAPED: &AsciiSet =
-        &NON_ALPHANUMERIC.remove(b'/').remove(b'.').remove(b'_').remove(b'-').remove(b'~').remove(b':').remove(b'@');
-    utf8_percent_encode(text, ESCAPED).to_string()
 }
 
 #[derive(Serialize)]
@@ -195,15 +158,4 @@ struct NbdAttachmentJson {
     attachment: Value,
     uri: String,
     unix_uri: String,
-}
-
-#[cfg(test)]
-mod tests {
-    use super::percent_encode;
-
-    #[test]
-    fn paths_in_uris_are_escaped() {
-        assert_eq!(percent_encode("/tmp/a b/nbd.sock"), "/tmp/a%20b/nbd.sock");
-        assert_eq!(percent_encode("/tmp/a&b?c"), "/tmp/a%26b%3Fc");
-    }
 }

@@ -5,9 +5,10 @@ use crate::control::Control;
 use crate::error::CliError;
 use crate::output::{Output, Table, note};
 use ashlar_gateway::report::{Client, Report, SLOW_MS, SlowRequest, Traffic};
-use ashlar_types::control::{AttachmentInfo, ControlReply, ControlRequest};
+use ashlar_types::control::{AttachmentInfo, ControlRequest};
 use ashlar_types::iscsi::{IscsiTarget, TARGETS};
 use ashlar_types::{Name, VolumeId, format_bytes};
+use ashlar_wire_control::records;
 use serde::Serialize;
 use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
@@ -37,13 +38,10 @@ type Place<'a> = (&'a str, String);
 pub async fn run(control: &Control, name: Option<Name>) -> Result<Output, CliError> {
     let mut attachments = match name {
         Some(name) => control.volume(name).await?.attachments,
-        None => match control.ask(ControlRequest::AttachmentList { gateway: None }).await? {
-            ControlReply::Attachments(attachments) => attachments,
-            reply => return Err(CliError::unexpected("attachments", &reply)),
-        },
+        None => control.call(ControlRequest::AttachmentList { gateway: None }).await?,
     };
     attachments.sort_by(|a, b| (&a.name, &a.gateway).cmp(&(&b.name, &b.gateway)));
-    let targets = ashlar_gateway::documents::all::<IscsiTarget>(control.client(), TARGETS).await?;
+    let targets = records::all::<IscsiTarget>(control.client(), TARGETS).await?;
     let targets: BTreeMap<VolumeId, IscsiTarget> =
         targets.into_iter().map(|kept| (kept.value.volume, kept.value)).collect();
     let places: Vec<_> = attachments.iter().map(|attachment| places(attachment, &targets)).collect();
@@ -102,10 +100,7 @@ fn places<'a>(attachment: &'a AttachmentInfo, targets: &'a BTreeMap<VolumeId, Is
 }
 
 async fn report_of(control: &Control, gateway: &str) -> Result<Option<Report>, CliError> {
-    let bytes = match control.ask(ControlRequest::ClientsOf { gateway: gateway.to_owned() }).await? {
-        ControlReply::Clients(bytes) => bytes,
-        reply => return Err(CliError::unexpected("clients", &reply)),
-    };
+    let bytes: Vec<u8> = control.call(ControlRequest::ClientsOf { gateway: gateway.to_owned() }).await?;
     match serde_json::from_slice::<Report>(&bytes) {
         Ok(report) if report.left_out == 0 => return Ok(Some(report)),
         Ok(report) => {

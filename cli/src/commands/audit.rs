@@ -8,7 +8,7 @@ use crate::error::CliError;
 use crate::output::{Output, Table, note, to_value};
 use ashlar_mds::AuditChange;
 use ashlar_types::audit::{AuditEntry, AuditHash, AuditPage, ChainError};
-use ashlar_types::control::{ControlReply, ControlRequest};
+use ashlar_types::control::ControlRequest;
 use ashlar_wire_control::ControlClientError;
 use serde::Serialize;
 use serde_json::Value;
@@ -227,10 +227,7 @@ async fn entries(control: &Control, after: u64) -> Result<Vec<AuditEntry>, CliEr
 }
 
 async fn page(control: &Control, after: u64) -> Result<AuditPage, CliError> {
-    match control.ask(ControlRequest::AuditList { after }).await? {
-        ControlReply::Audit(page) => Ok(page),
-        reply => Err(CliError::unexpected("audit list", &reply)),
-    }
+    control.call(ControlRequest::AuditList { after }).await
 }
 
 /// A line of an export. It has only what the hash covers, so that all of it can be verified.

@@ -1,38 +1,31 @@
-//! Waits until a volume's floor holds everywhere: then nobody whom it fences can write any more, and who was given the volume has it.
+//! The command line's timeout and messages for operations that wait for a barrier.
 
 use crate::control::Control;
 use crate::error::CliError;
 use ashlar_health::text::name_some;
+use ashlar_ops::{WaitError, fence};
 use ashlar_types::{DiskName, VolumeId};
 use std::time::Duration;
-use tokio::time::Instant;
 
 /// Every PG of the pool passes the barrier, which may first have to replace a primary that died.
-const PATIENCE: Duration = Duration::from_secs(60);
-/// Barriers take milliseconds.
-const PAUSE: Duration = Duration::from_millis(10);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
-/// The answer to a request says that the floor has risen; OSDs refuse what lies below it once they have passed the barrier that
-/// carries it. Until then a gateway that lives may still write. `done` says what was asked for, for the error.
+/// Waits until the previous holders are fenced. `done` names the operation, for the error.
 pub async fn wait_until_passed(
     control: &Control,
     name: &DiskName,
     volume: VolumeId,
     done: &'static str,
 ) -> Result<(), CliError> {
-    let deadline = Instant::now() + PATIENCE;
-    loop {
-        let Some(pgs) = pending(control, volume).await? else { return Ok(()) };
-        if Instant::now() >= deadline {
-            return Err(CliError::NotFenced { name: name.to_string(), done, waited: PATIENCE, pgs });
-        }
-        tokio::time::sleep(PAUSE).await;
-    }
+    let not_fenced = |pgs| CliError::NotFenced { name: name.to_string(), done, waited: TIMEOUT, pgs };
+    fence::wait(control, volume, TIMEOUT).await.map_err(|error| explain(error, not_fenced))
 }
 
-/// The PGs that have not passed the volume's barrier; `None` when all have.
-pub async fn pending(control: &Control, volume: VolumeId) -> Result<Option<String>, CliError> {
-    let view = control.view().await?;
-    let barrier = view.barriers.iter().find(|barrier| barrier.volume == volume);
-    Ok(barrier.map(|barrier| name_some(barrier.pgs.iter().copied())))
+/// `timed_out` gets a description of what the barrier is waiting for.
+pub fn explain(error: WaitError, timed_out: impl FnOnce(String) -> CliError) -> CliError {
+    match error {
+        WaitError::Control(error) => error.into(),
+        WaitError::TimedOut { pgs: Some(pgs) } => timed_out(name_some(pgs.iter().copied())),
+        WaitError::TimedOut { pgs: None } => timed_out("the final confirmation".to_owned()),
+    }
 }

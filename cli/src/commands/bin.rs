@@ -1,6 +1,5 @@
 //! `ashlar volume delete` and `ashlar bin`: what was deleted and is kept for a while.
 
-use super::scrub::unix_now;
 use super::time::utc;
 use super::volume::volume_json;
 use super::wipe;
@@ -8,7 +7,8 @@ use crate::args::{BinCommand, DeleteArgs, PurgeArgs};
 use crate::control::Control;
 use crate::error::CliError;
 use crate::output::{Output, Table};
-use ashlar_types::control::{BinInfo, ControlError, ControlReply, ControlRequest};
+use ashlar_trust::unix_now;
+use ashlar_types::control::{BinInfo, ControlError, ControlReply, ControlRequest, VolumeInfo};
 use ashlar_types::{Name, VolumeId, format_bytes};
 use ashlar_wire_control::ControlClientError;
 use serde::Serialize;
@@ -26,7 +26,7 @@ pub async fn delete(control: &Control, args: DeleteArgs) -> Result<Output, CliEr
     match control.ask(request).await? {
         ControlReply::Bin(infos) => {
             let [info] = &infos[..] else {
-                return Err(CliError::unexpected("volume delete", &ControlReply::Bin(infos)));
+                return Err(ControlClientError::missing("the deleted volume").into());
             };
             let until = utc(info.expires_at);
             let text =
@@ -56,10 +56,7 @@ pub async fn run(control: &Control, command: BinCommand) -> Result<Output, CliEr
 }
 
 pub async fn list(control: &Control) -> Result<Vec<BinInfo>, CliError> {
-    match control.ask(ControlRequest::BinList).await? {
-        ControlReply::Bin(infos) => Ok(infos),
-        reply => Err(CliError::unexpected("bin list", &reply)),
-    }
+    control.call(ControlRequest::BinList).await
 }
 
 /// Those that were named so, and the one that has this id.
@@ -94,13 +91,12 @@ fn find<'a>(infos: &'a [BinInfo], text: &str) -> Result<&'a BinInfo, CliError> {
 async fn restore(control: &Control, text: &str, name: Option<Name>) -> Result<Output, CliError> {
     let infos = list(control).await?;
     let volume = find(&infos, text)?.id;
-    match control.ask(ControlRequest::BinRestore { volume, name }).await {
-        Ok(ControlReply::Volume(volume)) => {
+    match control.call::<VolumeInfo>(ControlRequest::BinRestore { volume, name }).await {
+        Ok(volume) => {
             let text =
                 format!("volume {} restored: {} in pool {}", volume.name, format_bytes(volume.size), volume.pool_name);
             Ok(Output::new(text, volume_json(&volume)))
         }
-        Ok(reply) => Err(CliError::unexpected("bin restore", &reply)),
         Err(CliError::Control(ControlClientError::Refused(ControlError::Exists { what, name }))) => {
             let way = "use --name to restore the volume under another name";
             Err(CliError::Conflict { what: format!("{what} {name:?} exists already; {way}") })
@@ -144,10 +140,8 @@ fn if_expired(info: &BinInfo, secure: bool) -> ControlRequest {
 }
 
 async fn purge_if_expired(control: &Control, info: &BinInfo) -> Result<bool, CliError> {
-    match control.ask(if_expired(info, false)).await? {
-        ControlReply::Bin(purged) => Ok(!purged.is_empty()),
-        reply => Err(CliError::unexpected("bin purge", &reply)),
-    }
+    let purged: Vec<BinInfo> = control.call(if_expired(info, false)).await?;
+    Ok(!purged.is_empty())
 }
 
 /// Somebody may have brought it back since it was listed, or it has expired.

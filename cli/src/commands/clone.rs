@@ -1,13 +1,13 @@
 //! `ashlar volume clone`: one, or many by a template.
 
-use super::scrub::unix_now;
-use super::volume::{ask_volume, if_reserved, volume_json};
+use super::volume::{if_reserved, volume_json};
 use super::{job, mode, reserve};
 use crate::args::{CloneArgs, JobArgs};
 use crate::control::Control;
 use crate::error::CliError;
 use crate::output::Output;
-use ashlar_types::control::{ControlError, ControlReply, ControlRequest, Provision, VolumeInfo};
+use ashlar_trust::unix_now;
+use ashlar_types::control::{ControlError, ControlRequest, Provision, VolumeInfo};
 use ashlar_types::{Name, format_bytes};
 use ashlar_wire_control::ControlClientError;
 use std::time::Duration;
@@ -61,7 +61,7 @@ async fn reserve_all(
     let mut asked = Vec::with_capacity(clones.len());
     for volume in clones {
         let request = ControlRequest::VolumeSet { name: volume.name.clone(), provision: Provision::Lazy };
-        asked.push(ask_volume(control, "volume set", request).await?);
+        asked.push(control.call(request).await?);
     }
     for volume in asked {
         let volume = reserve::wait(control, volume, patience).await?;
@@ -112,7 +112,7 @@ async fn make_eager(control: &Control, clones: &[VolumeInfo]) -> Result<(), CliE
     let mut eager = Vec::with_capacity(clones.len());
     for volume in clones {
         let request = ControlRequest::VolumeSet { name: volume.name.clone(), provision: Provision::Eager };
-        eager.push(ask_volume(control, "volume set", request).await?);
+        eager.push(control.call(request).await?);
     }
     for volume in eager {
         job::zeroed(control, volume, how).await?;
@@ -121,15 +121,14 @@ async fn make_eager(control: &Control, clones: &[VolumeInfo]) -> Result<(), CliE
 }
 
 async fn show(control: &Control, volume: &VolumeInfo) -> Result<VolumeInfo, CliError> {
-    ask_volume(control, "volume show", ControlRequest::VolumeShow { name: volume.name.clone() }).await
+    control.volume(volume.name.clone()).await
 }
 
 async fn clone(control: &Control, args: &CloneArgs, names: &[Name]) -> Result<Vec<VolumeInfo>, CliError> {
     let (source, pool) = (args.source.clone(), args.pool.clone());
-    match control.ask(ControlRequest::VolumeClone { source, names: names.to_vec(), pool }).await? {
-        ControlReply::Volumes(made) if made.len() == names.len() => Ok(made),
-        reply => Err(CliError::unexpected("volume clone", &reply)),
-    }
+    let made: Vec<VolumeInfo> =
+        control.call(ControlRequest::VolumeClone { source, names: names.to_vec(), pool }).await?;
+    if made.len() == names.len() { Ok(made) } else { Err(ControlClientError::missing("a clone").into()) }
 }
 
 /// Says how to go on, if some are made.

@@ -3,15 +3,16 @@
 
 use super::move_job;
 use super::osd_set::{out, set};
-use super::plan::{self, CopyBytes, count};
+use super::plan::{CopyBytes, count};
 use crate::control::Control;
 use crate::error::CliError;
 use crate::output::Output;
 use crate::placement;
 use crate::transfer::{Progress, Unit, interrupts};
+use ashlar_ops::drain;
 use ashlar_types::OsdId;
 use ashlar_types::control::ControlRequest;
-use ashlar_types::layout::{OsdChange, Supposition};
+use ashlar_types::layout::OsdChange;
 use ashlar_types::view::ClusterView;
 use serde::Serialize;
 use std::time::Duration;
@@ -24,7 +25,7 @@ const DOUBT: Duration = Duration::from_secs(30);
 pub async fn run(control: &Control, id: OsdId, wait: bool) -> Result<Output, CliError> {
     let view = control.view().await?;
     let copies = placement::copies_on(&view, id);
-    let stay = if copies > 0 { staying(control, id).await? } else { 0 };
+    let stay = if copies > 0 { drain::check(control, &[id]).await?.stuck } else { 0 };
     if stay > 0 {
         let what = format!(
             "cannot drain {id}: no other OSD can take {stay} of its {}, because its pools need more OSDs, hosts, racks or zones; \
@@ -59,12 +60,6 @@ async fn attend(control: &Control, id: OsdId, view: ClusterView) -> Result<Outpu
     let drain =
         Drain { id, copies, copy_bytes: CopyBytes::new(&view, &service.usage).of_osd(id), begun: Instant::now() };
     drain.wait(control, view).await
-}
-
-/// How many copies would be left on it.
-pub async fn staying(control: &Control, id: OsdId) -> Result<u32, CliError> {
-    let plan = plan::ask(control, vec![Supposition::Change(id, OsdChange::Out(true))]).await?;
-    Ok(plan.copies.get(&id).map_or(0, |(_, then)| *then))
 }
 
 struct Drain {
@@ -105,7 +100,7 @@ impl Drain {
                 (left, changed) = (now, Instant::now());
             } else if changed.elapsed() > DOUBT {
                 changed = Instant::now();
-                if staying(control, self.id).await? > 0 {
+                if drain::check(control, &[self.id]).await?.stuck > 0 {
                     progress.note(&format!(
                         "no other OSD can take the remaining data of {}: add OSDs, or run `ashlar osd in {}`",
                         self.id, self.id.0

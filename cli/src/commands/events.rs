@@ -5,7 +5,7 @@ use crate::args::{EventsArgs, LowestSeverity};
 use crate::control::Control;
 use crate::error::CliError;
 use crate::output::{Output, note, print_to_reader, to_value};
-use ashlar_types::control::{ControlReply, ControlRequest};
+use ashlar_types::control::ControlRequest;
 use ashlar_types::monitoring::{EVENT_PAGE_MAX, Event, EventCursor, EventPage, EventSeverity};
 use ashlar_wire_control::ControlClientError;
 use std::time::Duration;
@@ -95,10 +95,7 @@ async fn next_events(control: &Control, seen: &mut Option<Event>) -> Result<Vec<
 }
 
 async fn page(control: &Control, cursor: EventCursor) -> Result<EventPage, CliError> {
-    match control.ask(ControlRequest::EventList { cursor, limit: EVENT_PAGE_MAX }).await? {
-        ControlReply::Events(page) => Ok(page),
-        reply => Err(CliError::unexpected("events", &reply)),
-    }
+    control.call(ControlRequest::EventList { cursor, limit: EVENT_PAGE_MAX }).await
 }
 
 fn is_selected(args: &EventsArgs, event: &Event) -> bool {

@@ -1,7 +1,7 @@
 //! `ashlar volume flatten`.
 
 use super::job;
-use super::volume::{ask_volume, describe_origin, volume_json};
+use super::volume::{describe_origin, volume_json};
 use crate::args::FlattenArgs;
 use crate::control::Control;
 use crate::error::CliError;
@@ -10,8 +10,7 @@ use ashlar_types::control::ControlRequest;
 
 pub async fn run(control: &Control, args: FlattenArgs) -> Result<Output, CliError> {
     let FlattenArgs { name, job: how } = args;
-    let show = || ControlRequest::VolumeShow { name: name.clone() };
-    let before = ask_volume(control, "volume show", show()).await?;
+    let before = control.volume(name.clone()).await?;
     let begun = job::ask(control, ControlRequest::VolumeFlatten { name: name.clone(), rate: how.rate }).await?;
     if how.no_wait {
         job::attend(control, begun.clone(), how).await?;
@@ -19,7 +18,7 @@ pub async fn run(control: &Control, args: FlattenArgs) -> Result<Output, CliErro
     }
     let id = begun.id;
     job::attend(control, begun, how).await?;
-    let volume = ask_volume(control, "volume show", show()).await?;
+    let volume = control.volume(name.clone()).await?;
     if volume.first_id != before.first_id || volume.origin.is_some() {
         return Err(CliError::JobGivenUp { job: id, volume: name });
     }

@@ -1,14 +1,14 @@
 //! `ashlar snapshot group`: what several volumes held at one moment.
 
 use super::barrier;
-use super::scrub::unix_now;
-use super::snapshot::{disk_name, snapshot_json, state_word};
+use super::snapshot::{WAIT, disk_name, snapshot_json, state_word};
 use super::time::utc;
 use crate::args::SnapshotGroupCommand;
 use crate::control::Control;
 use crate::error::CliError;
 use crate::output::{self, Output, Table};
-use ashlar_types::control::{ControlReply, ControlRequest, SnapshotGroupInfo, SnapshotState};
+use ashlar_trust::unix_now;
+use ashlar_types::control::{ControlRequest, SnapshotGroupInfo, SnapshotState};
 use ashlar_types::{Name, format_bytes};
 use serde::Serialize;
 use serde_json::Value;
@@ -16,19 +16,13 @@ use std::fmt::Write as _;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// As for a single snapshot; and the volumes' writes wait meanwhile.
-const PAUSE: Duration = Duration::from_millis(2);
-
 pub async fn run(control: &Control, command: SnapshotGroupCommand) -> Result<Output, CliError> {
     match command {
         SnapshotGroupCommand::Create { name, volumes, timeout } => {
             create(control, name, volumes, Duration::from_secs(timeout)).await
         }
         SnapshotGroupCommand::List => {
-            let groups = match control.ask(ControlRequest::SnapshotGroupList).await? {
-                ControlReply::SnapshotGroups(groups) => groups,
-                reply => return Err(CliError::unexpected("snapshot group list", &reply)),
-            };
+            let groups: Vec<SnapshotGroupInfo> = control.call(ControlRequest::SnapshotGroupList).await?;
             let mut table = Table::new(&["NAME", "TAKEN", "STATE", "VOLUMES"]);
             for group in &groups {
                 let mut volumes = volumes_of(group);
@@ -40,7 +34,7 @@ pub async fn run(control: &Control, command: SnapshotGroupCommand) -> Result<Out
             Ok(Output::new(table.render(), groups.iter().map(group_json).collect::<Vec<_>>()))
         }
         SnapshotGroupCommand::Show { name } => {
-            let group = ask(control, "snapshot group show", ControlRequest::SnapshotGroupShow { name }).await?;
+            let group = control.call(ControlRequest::SnapshotGroupShow { name }).await?;
             Ok(Output::new(describe(&group), group_json(&group)))
         }
         SnapshotGroupCommand::Delete { name } => {
@@ -54,40 +48,17 @@ pub async fn run(control: &Control, command: SnapshotGroupCommand) -> Result<Out
 async fn create(control: &Control, name: Name, volumes: Vec<Name>, patience: Duration) -> Result<Output, CliError> {
     let deadline = Instant::now() + patience;
     let request = ControlRequest::SnapshotGroupCreate { name: name.clone(), volumes, taken_at: unix_now() };
-    let mut group = ask(control, "snapshot group create", request).await?;
-    let left_out = std::mem::take(&mut group.left_out);
+    let SnapshotGroupInfo { left_out, .. } = control.call(request).await?;
     for volume in &left_out {
         output::note(&format!("ashlar: volume {volume} is an independent disk and was left out of the group"));
     }
-    while group.state == SnapshotState::Creating {
-        if Instant::now() >= deadline {
-            let pgs = pending(control, &group).await?;
-            return Err(CliError::GroupNotAvailable { name: name.to_string(), waited: patience, pgs });
-        }
-        tokio::time::sleep(PAUSE).await;
-        let request = ControlRequest::SnapshotGroupShow { name: name.clone() };
-        group = ask(control, "snapshot group show", request).await?;
-    }
+    let timed_out = |pgs| CliError::GroupNotAvailable { name: name.to_string(), waited: patience, pgs };
+    let options = WAIT.within(deadline.saturating_duration_since(Instant::now()));
+    let available = ashlar_ops::snapshot::wait_for_group(control, &name, options).await;
+    let group = available.map_err(|error| barrier::explain(error, timed_out))?;
     let names: Vec<String> = group.snapshots.iter().map(|snapshot| disk_name(snapshot).to_string()).collect();
     let value = CreatedGroupJson { group: group_json(&group), left_out };
     Ok(Output::new(format!("snapshot group {name} created: {}", names.join(", ")), value))
-}
-
-/// What the first of its volumes that waits is waiting for.
-async fn pending(control: &Control, group: &SnapshotGroupInfo) -> Result<String, CliError> {
-    for snapshot in group.snapshots.iter().filter(|snapshot| snapshot.state == SnapshotState::Creating) {
-        if let Some(pgs) = barrier::pending(control, snapshot.volume).await? {
-            return Ok(pgs);
-        }
-    }
-    Ok("the final confirmation".to_owned())
-}
-
-async fn ask(control: &Control, what: &'static str, request: ControlRequest) -> Result<SnapshotGroupInfo, CliError> {
-    match control.ask(request).await? {
-        ControlReply::SnapshotGroup(group) => Ok(group),
-        reply => Err(CliError::unexpected(what, &reply)),
-    }
 }
 
 fn volumes_of(group: &SnapshotGroupInfo) -> Vec<String> {

@@ -17,13 +17,13 @@ use crate::output::{Output, Table, note};
 use crate::place::Place;
 use crate::setup::osd_journal::Journal;
 use crate::setup::{invitations, plan, services};
-use crate::up::gateways;
-use ashlar_gateway::documents::{self, Kept};
+use ashlar_ops::fence::revoke_grants;
 use ashlar_trust::hosts::{HOSTS, Host, MOVED_OSDS, REVOKED};
 use ashlar_trust::{Credentials, JoinToken, Role, span, unix_now};
-use ashlar_types::control::{AttachmentInfo, ControlError, ControlReply, ControlRequest};
+use ashlar_types::control::ControlError;
 use ashlar_types::records::RecordsChange;
 use ashlar_types::{Name, OsdId, Revision};
+use ashlar_wire_control::records::{self, Versioned};
 use ashlar_wire_control::{ControlClient, ControlClientError};
 use serde::Serialize;
 use std::collections::{BTreeMap, BTreeSet};
@@ -65,11 +65,11 @@ pub fn words<'a>(roles: impl IntoIterator<Item = &'a Role>) -> String {
     roles.into_iter().map(|role| role.word()).collect::<Vec<_>>().join(",")
 }
 
-async fn find(control: &Control, name: &Name) -> Result<Option<Kept<Host>>, CliError> {
-    Ok(documents::one(control.client(), &format!("{HOSTS}{name}")).await?)
+async fn find(control: &Control, name: &Name) -> Result<Option<Versioned<Host>>, CliError> {
+    Ok(records::one(control.client(), &format!("{HOSTS}{name}")).await?)
 }
 
-async fn known(control: &Control, name: &Name) -> Result<Kept<Host>, CliError> {
+async fn known(control: &Control, name: &Name) -> Result<Versioned<Host>, CliError> {
     find(control, name).await?.ok_or_else(|| unknown(name))
 }
 
@@ -80,7 +80,7 @@ fn unknown(name: &Name) -> CliError {
 /// The lowest generation of certificates that is accepted for a name. It outlasts the removal of the host, and is 0
 /// for a name that was never revoked.
 pub async fn generation(control: &Control, name: &Name) -> Result<u64, CliError> {
-    let found: Option<Kept<u64>> = documents::one(control.client(), &format!("{REVOKED}{name}")).await?;
+    let found: Option<Versioned<u64>> = records::one(control.client(), &format!("{REVOKED}{name}")).await?;
     Ok(found.map_or(0, |kept| kept.value))
 }
 
@@ -104,7 +104,7 @@ pub async fn record_founder(control: &Control, own: &Credentials) -> Result<(), 
     if find(control, &host.name).await?.is_some() {
         return Ok(());
     }
-    match documents::change(control.client(), documents::put(&format!("{HOSTS}{}", host.name), None, &host)?)
+    match records::change(control.client(), records::put(&format!("{HOSTS}{}", host.name), None, &host)?)
         .await
         .map_err(CliError::from)
     {
@@ -115,7 +115,7 @@ pub async fn record_founder(control: &Control, own: &Credentials) -> Result<(), 
 
 async fn list(control: &Control, own: &Credentials) -> Result<Output, CliError> {
     let mut hosts: Vec<Host> =
-        documents::all(control.client(), HOSTS).await?.into_iter().map(|kept| kept.value).collect();
+        records::all(control.client(), HOSTS).await?.into_iter().map(|kept| kept.value).collect();
     if hosts.is_empty() {
         hosts.push(founder(own));
     }
@@ -155,13 +155,13 @@ async fn add(control: &Control, own: &Credentials, args: HostAddArgs) -> Result<
     let HostAddArgs { name, roles, jobs, expires } = args;
     record_founder(control, own).await?;
     let token = JoinToken::draw(own, name.clone(), mds::addresses(control).await?)?;
-    let all: Vec<Host> = documents::all(control.client(), HOSTS).await?.into_iter().map(|kept| kept.value).collect();
+    let all: Vec<Host> = records::all(control.client(), HOSTS).await?.into_iter().map(|kept| kept.value).collect();
     let (revision, host) = find(control, &name).await?.map(|kept| (kept.revision, kept.value)).unzip();
     let mut host = host.unwrap_or_else(|| Host::new(name.clone()));
     host.generation = host.generation.max(generation(control, &name).await?);
     host.takes_jobs |= jobs;
     let invited = invitations::invite(&mut host, &token, roles, expires, plan::read(control).await?, &all);
-    documents::change(control.client(), documents::put(&format!("{HOSTS}{name}"), revision, &host)?).await?;
+    records::change(control.client(), records::put(&format!("{HOSTS}{name}"), revision, &host)?).await?;
     let (left, roles) = (span(expires), words(&invited.roles));
     note(&format!(
         "Within {left}, run `ashlar join TOKEN --start` on {name}. Keep the token secret: it grants the roles {roles}."
@@ -172,7 +172,7 @@ async fn add(control: &Control, own: &Credentials, args: HostAddArgs) -> Result<
 async fn revoke(control: &Control, name: &Name, force: bool) -> Result<Output, CliError> {
     credentials(control).await?;
     check_not_own(control, name, "revoke")?;
-    let Kept { revision, value: host } = known(control, name).await?;
+    let Versioned { revision, value: host } = known(control, name).await?;
     let had_authority = host.roles.contains(&Role::Mds);
     if had_authority && !force {
         check_spare_node(control, name).await?;
@@ -216,9 +216,9 @@ fn needs_new_keys(host: &Host) -> bool {
 
 /// Stores a host's record in place of the one of `revision`, and refuses all certificates of earlier generations.
 async fn save_revoked(control: &Control, revision: Revision, host: &Host) -> Result<(), CliError> {
-    let mut change = documents::put(&format!("{HOSTS}{}", host.name), Some(revision), host)?;
-    change.put.extend(documents::put(&format!("{REVOKED}{}", host.name), None, &host.generation)?.put);
-    Ok(documents::change(control.client(), change).await.map(drop)?)
+    let mut change = records::put(&format!("{HOSTS}{}", host.name), Some(revision), host)?;
+    change.put.extend(records::put(&format!("{REVOKED}{}", host.name), None, &host.generation)?.put);
+    Ok(records::change(control.client(), change).await.map(drop)?)
 }
 
 /// Ends all capabilities of today. Gives the OSDs of other hosts that are down: one that is merely cut off still accepts them.
@@ -251,59 +251,31 @@ async fn check_spare_node(control: &Control, name: &Name) -> Result<(), CliError
     })
 }
 
-/// I/O doesn't pass the metadata service, so the grants that the gateway holds must end at the OSDs. Volumes stay attached: a detach would
-/// drop what was written to a non-persistent one.
+/// I/O doesn't pass the metadata service, so the grants that the gateway holds must end at the OSDs.
 async fn fence(control: &Control, gateway: &str) -> Result<Vec<String>, CliError> {
-    let attachments = begin_fence(control, gateway).await?;
+    let attachments = revoke_grants(control, gateway).await?;
     for attachment in &attachments {
         barrier::wait_until_passed(control, &attachment.name, attachment.volume, "taken from the revoked host").await?;
     }
     Ok(attachments.iter().map(|attachment| attachment.name.to_string()).collect())
 }
 
-/// Starts the barriers that fence a gateway, and returns its attachments.
-async fn begin_fence(control: &Control, gateway: &str) -> Result<Vec<AttachmentInfo>, CliError> {
-    let attachments = gateways::attachments(control, gateway).await?;
-    for name in attachments.iter().map(|attachment| attachment.name.clone()) {
-        let request = match name.snapshot {
-            Some(_) => ControlRequest::Detach { name, gateway: Some(gateway.into()) },
-            None => ControlRequest::MoveAttachment { name, from: gateway.into(), to: gateway.into() },
-        };
-        match control.ask(request).await {
-            // Somebody has taken it meanwhile, which fences too.
-            Err(CliError::Control(ControlClientError::Refused(ControlError::NotFound { .. }))) => {}
-            done => drop(done?),
-        }
-    }
-    Ok(attachments)
-}
-
 /// The hosts to which OSDs were assigned. Any other OSD belongs to the host on which it ran last.
 pub async fn assignments(control: &Control) -> Result<BTreeMap<OsdId, String>, CliError> {
-    let (mut found, mut after) = (BTreeMap::new(), None);
-    loop {
-        let page = match control.ask(ControlRequest::RecordsOf { prefix: MOVED_OSDS.into(), after }).await? {
-            ControlReply::Records(page) => page,
-            reply => return Err(CliError::unexpected("records", &reply)),
-        };
-        for record in &page.records {
-            let id = record.key.as_str().rsplit('.').next().and_then(|id| id.parse().ok()).map(OsdId);
-            found.extend(id.zip(serde_json::from_slice::<String>(&record.value).ok()));
-        }
-        after = page.records.last().filter(|_| page.more).map(|record| record.key.clone());
-        if after.is_none() {
-            return Ok(found);
-        }
+    let mut found = BTreeMap::new();
+    for record in records::list(control, MOVED_OSDS).await?.1 {
+        let id = record.key.as_str().rsplit('.').next().and_then(|id| id.parse().ok()).map(OsdId);
+        found.extend(id.zip(serde_json::from_slice::<String>(&record.value).ok()));
     }
+    Ok(found)
 }
 
 pub async fn assign(control: &Control, host: &str, osd: OsdId) -> Result<(), CliError> {
     if !control.view().await?.osds.contains_key(&osd) {
         return Err(CliError::Conflict { what: format!("{osd} does not exist; see `ashlar osd list`") });
     }
-    let change =
-        RecordsChange { conditions: Vec::new(), ..documents::put(&format!("{MOVED_OSDS}{osd}"), None, &host)? };
-    Ok(documents::change(control.client(), change).await.map(drop)?)
+    let change = RecordsChange { conditions: Vec::new(), ..records::put(&format!("{MOVED_OSDS}{osd}"), None, &host)? };
+    Ok(records::change(control.client(), change).await.map(drop)?)
 }
 
 async fn refresh(control: &Control, place: &Place) -> Result<Output, CliError> {

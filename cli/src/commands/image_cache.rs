@@ -5,12 +5,12 @@ use crate::args::ImageCacheCommand;
 use crate::control::Control;
 use crate::error::CliError;
 use crate::output::{Output, Table};
-use ashlar_gateway::documents;
 use ashlar_types::control::{ControlError, VolumeInfo, VolumeState};
 use ashlar_types::{Name, format_bytes};
 use ashlar_volume_api::core::image_cache::{Entry, Status};
 use ashlar_volume_api::core::state::key;
 use ashlar_volume_api::service::delete_cached_image;
+use ashlar_wire_control::records;
 use serde::Serialize;
 
 #[derive(Serialize)]
@@ -72,7 +72,7 @@ pub async fn clear_unused_pool(control: &Control, pool: &Name) -> Result<bool, C
 }
 
 async fn entries(control: &Control) -> Result<Vec<Entry>, CliError> {
-    let all = documents::all::<Entry>(control.client(), &key::<Entry>("")).await?;
+    let all = records::all::<Entry>(control.client(), &key::<Entry>("")).await?;
     Ok(all.into_iter().map(|kept| kept.value).collect())
 }
 

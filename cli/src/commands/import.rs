@@ -1,6 +1,5 @@
 //! `ashlar volume import`: makes a volume of a file.
 
-use super::volume::ask_volume;
 use super::{job, mirrored, mode, reserve, sectors};
 use crate::args::{ImportArgs, JobArgs};
 use crate::control::Control;
@@ -8,9 +7,7 @@ use crate::error::{CliError, reasons};
 use crate::output::{Output, note};
 use crate::transfer::{CopyError, Disk, Progress, attach, interrupts, open_source};
 use ashlar_images::{Before, Source, TransferError, fill};
-use ashlar_types::control::{
-    AttachMode, ControlError, ControlReply, ControlRequest, DiskMode, Provision, VolumeInfo, VolumeState,
-};
+use ashlar_types::control::{AttachMode, ControlError, ControlRequest, DiskMode, Provision, VolumeInfo, VolumeState};
 use ashlar_types::{BlockError, DiskName, Name, SectorSize, format_bytes};
 use ashlar_wire_control::ControlClientError;
 use serde::Serialize;
@@ -100,7 +97,7 @@ pub async fn run(control: &Control, args: ImportArgs) -> Result<Output, CliError
     }
     if let Some(mode) = disk_mode {
         // Not before: what is written to a non-persistent one is dropped.
-        let volume = ask_volume(control, "volume show", ControlRequest::VolumeShow { name: name.clone() }).await?;
+        let volume = control.volume(name.clone()).await?;
         mode::set_new(control, volume, mode.into(), PATIENCE).await?;
     }
     let seconds = progress.elapsed().as_secs_f64();
@@ -159,8 +156,8 @@ fn warn_of_doubts(source: &Source, sector_size: SectorSize, is_given: bool) {
 
 /// Spares a long download. Whatever else keeps the volume from being created is reported when that is tried.
 async fn check_name_is_free(control: &Control, name: &Name) -> Result<(), CliError> {
-    match control.ask(ControlRequest::VolumeShow { name: name.clone() }).await {
-        Ok(ControlReply::Volume(volume)) if matches!(volume.state, VolumeState::Available | VolumeState::Attached) => {
+    match control.volume(name.clone()).await {
+        Ok(volume) if matches!(volume.state, VolumeState::Available | VolumeState::Attached) => {
             let exists = ControlError::Exists { what: "volume".to_owned(), name: name.to_string() };
             Err(ControlClientError::Refused(exists).into())
         }
@@ -194,10 +191,7 @@ async fn create(
         provision: before_copy(provision),
         wipe_freed: false,
     };
-    let volume = match control.ask(request).await? {
-        ControlReply::Volume(volume) => volume,
-        reply => return Err(CliError::unexpected("volume create", &reply)),
-    };
+    let volume = control.call(request).await?;
     let volume = sectors::set(control, volume, sector_size).await?;
     match reserve::wait(control, volume, PATIENCE).await {
         Ok(_) => Ok(()),
@@ -212,7 +206,7 @@ async fn create(
 
 async fn set_provision(control: &Control, name: &Name, provision: Provision) -> Result<VolumeInfo, CliError> {
     let request = ControlRequest::VolumeSet { name: name.clone(), provision };
-    let volume = ask_volume(control, "volume set", request).await?;
+    let volume: VolumeInfo = control.call(request).await?;
     let volume = reserve::wait(control, volume, PATIENCE).await?;
     match volume.provision == provision {
         true => Ok(volume),
@@ -230,11 +224,11 @@ async fn undo(control: &Control, name: &Name) -> String {
 }
 
 async fn check_volume(control: &Control, name: &Name, size: u64, pool: Option<&Name>) -> Result<(), CliError> {
-    match control.ask(ControlRequest::VolumeShow { name: name.clone() }).await? {
-        ControlReply::Volume(volume) if pool.is_some_and(|pool| *pool != volume.pool_name) => {
+    match control.volume(name.clone()).await? {
+        volume if pool.is_some_and(|pool| *pool != volume.pool_name) => {
             Err(CliError::Conflict { what: format!("volume {name} is in pool {}", volume.pool_name) })
         }
-        ControlReply::Volume(volume) if volume.disk_mode == DiskMode::IndependentNonpersistent => {
+        volume if volume.disk_mode == DiskMode::IndependentNonpersistent => {
             let mode = volume.disk_mode.word();
             Err(CliError::Conflict {
                 what: format!(
@@ -242,13 +236,12 @@ async fn check_volume(control: &Control, name: &Name, size: u64, pool: Option<&N
                 ),
             })
         }
-        ControlReply::Volume(volume) if volume.size == size => Ok(()),
-        ControlReply::Volume(volume) => {
+        volume if volume.size == size => Ok(()),
+        volume => {
             let (has, needs) = (format_bytes(volume.size), format_bytes(size));
             let what = format!("cannot resume the import: volume {name} is {has}, but the image is {needs}");
             Err(CliError::Conflict { what })
         }
-        reply => Err(CliError::unexpected("volume show", &reply)),
     }
 }
 

@@ -6,11 +6,11 @@ use crate::control::Control;
 use crate::error::CliError;
 use crate::output::{Output, Table, note};
 use ashlar_driver_iscsi::scsi::{Nexus, Reservations};
-use ashlar_gateway::documents;
 use ashlar_types::Name;
 use ashlar_types::iscsi::{
     GATEWAYS, IscsiGateway, IscsiInitiator, IscsiSessions, IscsiTarget, RESERVATIONS, SESSIONS, TARGETS,
 };
+use ashlar_wire_control::records;
 use serde::Serialize;
 use std::collections::BTreeMap;
 
@@ -23,13 +23,13 @@ pub async fn run(control: &Control, command: IscsiCommand) -> Result<Output, Cli
 }
 
 async fn known(control: &Control) -> Result<Vec<IscsiTarget>, CliError> {
-    let found = documents::all(control.client(), TARGETS).await?;
+    let found = records::all(control.client(), TARGETS).await?;
     Ok(found.into_iter().map(|kept| kept.value).collect())
 }
 
 /// By name: `HOST:PORT`.
 async fn portals(control: &Control) -> Result<BTreeMap<String, String>, CliError> {
-    let found = documents::all::<IscsiGateway>(control.client(), GATEWAYS).await?;
+    let found = records::all::<IscsiGateway>(control.client(), GATEWAYS).await?;
     Ok(found.into_iter().map(|kept| (kept.value.name, kept.value.address)).collect())
 }
 
@@ -73,7 +73,7 @@ async fn sessions(control: &Control) -> Result<Output, CliError> {
     let mut table = Table::new(&["VOLUME", "INITIATOR", "ADDRESS", "GATEWAY"]);
     let mut values = Vec::new();
     let down = gateway::down(control).await;
-    for kept in documents::all::<IscsiSessions>(control.client(), SESSIONS).await? {
+    for kept in records::all::<IscsiSessions>(control.client(), SESSIONS).await? {
         let IscsiSessions { gateway, sessions, total, .. } = kept.value;
         // A gateway's record outlasts its process.
         if total > 0 && down.contains(&gateway) {
@@ -109,7 +109,7 @@ async fn reservations(control: &Control, name: Option<Name>) -> Result<Output, C
     for target in known(control).await?.into_iter().filter(|t| name.as_ref().is_none_or(|name| *name == t.volume_name))
     {
         let key = format!("{RESERVATIONS}{}", target.name);
-        let Some(kept) = documents::one::<Reservations>(control.client(), &key).await? else { continue };
+        let Some(kept) = records::one::<Reservations>(control.client(), &key).await? else { continue };
         let Reservations { registrations, reservation, generation, .. } = kept.value;
         for registration in &registrations {
             let nexus = &registration.nexus;

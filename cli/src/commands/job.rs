@@ -1,14 +1,13 @@
 //! `ashlar job`, and waiting for one.
 
 use super::move_job;
-use super::volume::ask_volume;
 use crate::args::{JobArgs, JobCommand};
 use crate::control::Control;
 use crate::error::CliError;
 use crate::output::{Output, Table, to_value};
 use crate::transfer::{Progress, Unit};
 use ashlar_health::text::doing;
-use ashlar_types::control::{ControlReply, ControlRequest, Provision, VolumeInfo};
+use ashlar_types::control::{ControlRequest, Provision, VolumeInfo};
 use ashlar_types::job::{JobInfo, JobKind, JobState};
 use ashlar_types::{JobId, Name, VolumeId, format_bytes};
 use serde::Serialize;
@@ -87,17 +86,11 @@ async fn set(
 }
 
 pub async fn ask(control: &Control, request: ControlRequest) -> Result<JobInfo, CliError> {
-    match control.ask(request).await? {
-        ControlReply::Job(job) => Ok(*job),
-        reply => Err(CliError::unexpected("a job", &reply)),
-    }
+    control.call(request).await
 }
 
 pub async fn list(control: &Control) -> Result<Vec<JobInfo>, CliError> {
-    match control.ask(ControlRequest::JobList).await? {
-        ControlReply::Jobs(jobs) => Ok(jobs),
-        reply => Err(CliError::unexpected("job list", &reply)),
-    }
+    control.call(ControlRequest::JobList).await
 }
 
 async fn find(control: &Control, id: JobId) -> Result<JobInfo, CliError> {
@@ -181,7 +174,7 @@ pub async fn zeroed(control: &Control, volume: VolumeInfo, args: JobArgs) -> Res
     let Some(job) = of_volume(control, volume.id).await? else { return Ok(volume) };
     let (id, name) = (job.id, volume.name.clone());
     attend(control, job, args).await?;
-    let now = ask_volume(control, "volume show", ControlRequest::VolumeShow { name: name.clone() }).await?;
+    let now = control.volume(name.clone()).await?;
     match now.id == volume.id && now.provision == Provision::Eager {
         true => Ok(now),
         false => Err(CliError::JobGivenUp { job: id, volume: name }),

@@ -3,7 +3,7 @@
 
 use crate::control::Control;
 use crate::error::CliError;
-use ashlar_types::control::{BaseLayer, ControlError, ControlReply, ControlRequest, OriginInfo, VolumeInfo};
+use ashlar_types::control::{AttachGrant, BaseLayer, ControlError, ControlRequest, OriginInfo, VolumeInfo};
 use ashlar_types::{LayerId, Name, VolumeId};
 use ashlar_wire_control::ControlClientError;
 use std::collections::{BTreeMap, BTreeSet};
@@ -35,9 +35,8 @@ pub async fn find(control: &Control, volumes: &[VolumeInfo]) -> Result<KeptForCl
             continue;
         }
         let request = ControlRequest::BaseGrant { volume: base.volume, layer: base.layer };
-        let grant = match control.ask(request).await {
-            Ok(ControlReply::Opened(grant)) => grant,
-            Ok(reply) => return Err(CliError::unexpected("a frozen layer", &reply)),
+        let grant: AttachGrant = match control.call(request).await {
+            Ok(grant) => grant,
             // Its last clone has gone since they were listed.
             Err(CliError::Control(ControlClientError::Refused(ControlError::NotFound { .. }))) => continue,
             Err(error) => return Err(error),

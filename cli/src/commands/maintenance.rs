@@ -6,12 +6,12 @@ use crate::args::MaintenanceCommand;
 use crate::control::Control;
 use crate::error::CliError;
 use crate::output::{Output, Table};
-use ashlar_gateway::documents::{self, Kept};
 use ashlar_trust::hosts::{HOSTS, Host};
 use ashlar_trust::{Role, unix_now};
 use ashlar_types::OsdId;
-use ashlar_types::control::{ControlReply, ControlRequest};
+use ashlar_types::control::ControlRequest;
 use ashlar_types::view::{ClusterView, OsdInfo};
+use ashlar_wire_control::records::{self, Versioned};
 use serde::Serialize;
 
 /// A host and the state of its maintenance.
@@ -71,8 +71,8 @@ pub async fn run(control: &Control, command: MaintenanceCommand) -> Result<Outpu
 }
 
 /// Returns the records of all joined hosts. The first host may have none, nor have those of a cluster without TLS.
-async fn records_if_known(control: &Control, view: &ClusterView, host: &str) -> Result<Vec<Kept<Host>>, CliError> {
-    let records: Vec<Kept<Host>> = documents::all(control.client(), HOSTS).await?;
+async fn records_if_known(control: &Control, view: &ClusterView, host: &str) -> Result<Vec<Versioned<Host>>, CliError> {
+    let records: Vec<Versioned<Host>> = records::all(control.client(), HOSTS).await?;
     let state = Maintenance::of(view, host);
     if state.maintenance || !state.osds.is_empty() || records.iter().any(|record| record.value.name.as_str() == host) {
         return Ok(records);
@@ -84,7 +84,7 @@ async fn records_if_known(control: &Control, view: &ClusterView, host: &str) -> 
 async fn check_majority(
     control: &Control,
     view: &ClusterView,
-    records: &[Kept<Host>],
+    records: &[Versioned<Host>],
     host: &str,
 ) -> Result<(), CliError> {
     let may_run_node = |host: &str| {
@@ -116,10 +116,7 @@ async fn check_majority(
 }
 
 async fn enter(control: &Control, host: String, seconds: u64) -> Result<Output, CliError> {
-    let attached = match control.ask(ControlRequest::AttachmentList { gateway: Some(host.clone()) }).await? {
-        ControlReply::Attachments(attachments) => attachments.len(),
-        reply => return Err(CliError::unexpected("attachment list", &reply)),
-    };
+    let attached = ashlar_ops::gateway::attachments(control, &host).await?.len();
     control.ask(ControlRequest::MaintenanceEnter { host: host.clone(), seconds, at: unix_now() }).await?;
     let state = Maintenance::of(&control.view().await?, &host);
     let mut text = state.sentence();

@@ -12,7 +12,7 @@ use crate::setup::{services, systemd};
 use crate::up::site::Site;
 use ashlar_trust::{Role, local};
 use ashlar_types::MdsId;
-use ashlar_types::control::{ControlReply, ControlRequest, MdsNode};
+use ashlar_types::control::{ControlRequest, MdsNode};
 use serde::Serialize;
 use serde_json::Value;
 use std::net::{SocketAddr, UdpSocket};
@@ -35,10 +35,7 @@ pub async fn transfer_leader(control: &Control, id: MdsId) -> Result<Output, Cli
 }
 
 pub async fn nodes(control: &Control) -> Result<Vec<MdsNode>, CliError> {
-    match control.ask(ControlRequest::MdsList).await? {
-        ControlReply::MdsNodes(nodes) => Ok(nodes),
-        reply => Err(CliError::unexpected("mds list", &reply)),
-    }
+    control.call(ControlRequest::MdsList).await
 }
 
 pub async fn addresses(control: &Control) -> Result<Vec<String>, CliError> {

@@ -17,25 +17,21 @@ use crate::up::site::Site;
 use crate::up::{configs, inventory};
 use crate::{private_file, process};
 use ashlar_mds::backup::{self, ClusterState, Command, Finding, FormatError};
-use ashlar_types::control::{ControlError, ControlReply, ControlRequest};
+use ashlar_types::control::{ControlError, ControlRequest};
 use ashlar_types::survey::Survey;
 use ashlar_wire_control::ControlClientError;
 use serde::Serialize;
 use std::path::{Path, PathBuf};
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::Duration;
 
 /// For the state of the largest cluster to arrive.
 const PATIENCE: Duration = Duration::from_secs(120);
 
 pub async fn backup(control: &Control, file: &Path) -> Result<Output, CliError> {
-    match control.clone().with_patience(PATIENCE).ask(ControlRequest::MdsBackup).await? {
-        ControlReply::MdsBackup(bytes) => {
-            let output = save(&bytes, file)?;
-            record_backup(control).await;
-            Ok(output)
-        }
-        reply => Err(CliError::unexpected("mds backup", &reply)),
-    }
+    let bytes: Vec<u8> = control.clone().with_patience(PATIENCE).call(ControlRequest::MdsBackup).await?;
+    let output = save(&bytes, file)?;
+    record_backup(control).await;
+    Ok(output)
 }
 
 /// The file is good even if this fails.
@@ -95,7 +91,7 @@ pub fn restore(place: Option<Place>, args: &MdsRestoreArgs) -> Result<Output, Cl
     for file in &args.survey {
         surveys.push(load(file, backup::decode_survey)?);
     }
-    let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_secs();
+    let now = ashlar_trust::unix_now();
     let (mut state, findings) =
         state.restored(&surveys, now).map_err(|error| CliError::Conflict { what: error.to_string() })?;
     let is_restored = args.accept_data_loss || !findings.iter().any(Finding::is_loss);

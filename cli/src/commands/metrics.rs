@@ -3,8 +3,8 @@
 use crate::control::Control;
 use crate::error::CliError;
 use crate::output::{Output, Table};
-use ashlar_types::control::{ControlReply, ControlRequest};
-use ashlar_types::monitoring::{DaemonKind, DaemonState, DaemonStatus};
+use ashlar_types::control::ControlRequest;
+use ashlar_types::monitoring::{DaemonKind, DaemonState, DaemonStatus, MonitorStatus};
 use serde::Serialize;
 
 #[derive(Default, Serialize)]
@@ -25,17 +25,14 @@ struct Endpoint {
 
 /// The host of each daemon that was not retired, and whether the daemon is up. Empty if the leader is too old to know.
 pub async fn daemons_in_service(control: &Control) -> Vec<(String, bool)> {
-    let Ok(ControlReply::Monitor(status)) = control.ask(ControlRequest::MonitorStatus).await else { return Vec::new() };
+    let status = control.monitor_status().await;
     let daemons =
         status.daemons.into_iter().filter(|it| it.state != DaemonState::Stopped || it.id.kind == DaemonKind::Osd);
     daemons.map(|daemon| (daemon.info.host, daemon.state == DaemonState::Up)).collect()
 }
 
 pub async fn run(control: &Control) -> Result<Output, CliError> {
-    let status = match control.ask(ControlRequest::MonitorStatus).await? {
-        ControlReply::Monitor(status) => status,
-        reply => return Err(CliError::unexpected("the daemons", &reply)),
-    };
+    let status: MonitorStatus = control.call(ControlRequest::MonitorStatus).await?;
     let (mut endpoints, mut table) = (Endpoints::default(), Table::new(&["DAEMON", "STATE", "HOST", "METRICS"]));
     for DaemonStatus { id, info, state, .. } in status.daemons {
         let url_of = |path| info.metrics_address.as_ref().map(|address| format!("http://{address}/{path}"));

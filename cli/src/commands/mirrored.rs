@@ -2,7 +2,7 @@
 
 use crate::control::Control;
 use crate::error::CliError;
-use ashlar_types::control::{ControlError, ControlReply, ControlRequest, DiskMode};
+use ashlar_types::control::{ControlError, ControlRequest, DiskMode};
 use ashlar_types::mirror::{Mirror, MirrorAction, MirrorList, MirrorQuery, MirrorRole, Point, PointId};
 use ashlar_types::{DiskName, Name};
 use ashlar_wire_control::ControlClientError;
@@ -14,12 +14,10 @@ const HOLD_MS: u64 = 30_000;
 const POINT_TIMEOUT: Duration = Duration::from_secs(60);
 
 pub async fn list(control: &Control, query: MirrorQuery) -> Result<MirrorList, CliError> {
-    match control.ask(ControlRequest::MirrorList(Box::new(query))).await {
-        Ok(ControlReply::Mirrors(list)) => Ok(*list),
-        Ok(reply) => Err(CliError::unexpected("mirror list", &reply)),
+    match control.call(ControlRequest::MirrorList(Box::new(query))).await {
         // A node that predates mirrors can only lead a cluster that has none.
         Err(CliError::Control(ControlClientError::NotUnderstood { .. })) => Ok(MirrorList::default()),
-        Err(error) => Err(error),
+        listed => listed,
     }
 }
 

@@ -4,7 +4,8 @@ use super::{barrier, reserve};
 use crate::control::Control;
 use crate::error::CliError;
 use ashlar_types::Name;
-use ashlar_types::control::{ControlReply, ControlRequest, DiskMode, Provision, VolumeInfo};
+use ashlar_types::control::{ControlRequest, DiskMode, Provision, VolumeInfo};
+use ashlar_wire_control::ControlClientError;
 use std::time::Duration;
 
 /// As many as the metadata service sets at once.
@@ -32,7 +33,7 @@ pub async fn set(
     let (name, id, was) = (volume.name, volume.id, volume.provision);
     let mut volumes = ask(control, vec![name.clone()], mode).await?;
     let Some(volume) = volumes.pop().filter(|volume| volume.id == id) else {
-        return Err(CliError::unexpected("volume set", &ControlReply::Volumes(volumes)));
+        return Err(ControlClientError::missing("the changed volume").into());
     };
     barrier::wait_until_passed(control, &name.clone().into(), id, "switched to another disk mode").await?;
     let volume = reserve::wait(control, volume, patience).await?;
@@ -87,8 +88,6 @@ fn not_set(made: String, name: String, mode: DiskMode, error: CliError) -> CliEr
 
 async fn ask(control: &Control, names: Vec<Name>, mode: DiskMode) -> Result<Vec<VolumeInfo>, CliError> {
     let count = names.len();
-    match control.ask(ControlRequest::VolumeSetMode { names, mode }).await? {
-        ControlReply::Volumes(volumes) if volumes.len() == count => Ok(volumes),
-        reply => Err(CliError::unexpected("volume set", &reply)),
-    }
+    let volumes: Vec<VolumeInfo> = control.call(ControlRequest::VolumeSetMode { names, mode }).await?;
+    if volumes.len() == count { Ok(volumes) } else { Err(ControlClientError::missing("a changed volume").into()) }
 }

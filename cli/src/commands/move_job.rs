@@ -5,7 +5,7 @@ use crate::args::JobCommand;
 use crate::control::Control;
 use crate::error::CliError;
 use crate::output::{Output, Table, to_value};
-use ashlar_types::control::{ControlReply, ControlRequest};
+use ashlar_types::control::ControlRequest;
 use ashlar_types::recovery::{MoveGoal, MoveJob, RecoveryStatus};
 use ashlar_types::view::ClusterView;
 use ashlar_wire_control::ControlClientError;
@@ -13,11 +13,10 @@ use serde::Serialize;
 use serde_json::Value;
 
 pub async fn status(control: &Control) -> Result<RecoveryStatus, CliError> {
-    match control.ask(ControlRequest::RecoveryStatus).await {
-        Ok(ControlReply::Recovery(status)) => Ok(status),
+    match control.call(ControlRequest::RecoveryStatus).await {
         // An older leader keeps neither faults nor such jobs.
         Err(CliError::Control(ControlClientError::NotUnderstood { .. })) => Ok(RecoveryStatus::default()),
-        other => Err(CliError::unexpected("recovery status", &other?)),
+        other => other,
     }
 }
 

@@ -12,6 +12,7 @@ use crate::layout::{Layout, Service};
 use crate::output::{Output, note};
 use crate::place::Place;
 use crate::{placement, process};
+use ashlar_ops::drain;
 use ashlar_types::control::ControlRequest;
 use ashlar_types::layout::OsdChange;
 use ashlar_types::{Name, OsdId, PgId, format_bytes};
@@ -30,7 +31,7 @@ pub async fn out(control: &Control, id: OsdId) -> Result<Output, CliError> {
     let copies = placement::copies_on(&view, id);
     let bytes = copies as u64 * CopyBytes::new(&view, &service.usage).of_osd(id);
     // The OSD is out already, also for a caller that may not ask for a plan.
-    let stuck = if copies > 0 { super::drain::staying(control, id).await.unwrap_or(0) } else { 0 };
+    let stuck = if copies > 0 { drain::check(control, &[id]).await.map_or(0, |check| check.stuck) } else { 0 };
     let text = match copies {
         0 => format!("{id} is out and empty"),
         _ if stuck > 0 => format!(

@@ -4,7 +4,7 @@ use crate::control::{Control, ServiceStatus};
 use crate::error::CliError;
 use crate::placement::{self, Candidate};
 pub use ashlar_health::moves::CopyBytes;
-use ashlar_types::control::{ControlReply, ControlRequest};
+use ashlar_types::control::ControlRequest;
 use ashlar_types::layout::{MovePlan, MoveReason, OsdChange, OsdPlace, Out, PgMove, Supposition};
 use ashlar_types::view::ClusterView;
 use ashlar_types::{OsdId, format_bytes};
@@ -17,10 +17,7 @@ use tokio::time::Instant;
 const RATE_SECONDS: u64 = 3;
 
 pub async fn ask(control: &Control, suppose: Vec<Supposition>) -> Result<MovePlan, CliError> {
-    match control.ask(ControlRequest::MovePlan { suppose }).await? {
-        ControlReply::MovePlan(plan) => Ok(*plan),
-        reply => Err(CliError::unexpected("a plan", &reply)),
-    }
+    control.call(ControlRequest::MovePlan { suppose }).await
 }
 
 fn reason_word(reason: MoveReason) -> &'static str {

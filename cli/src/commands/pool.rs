@@ -8,7 +8,7 @@ use crate::output::{Output, Table};
 use crate::placement;
 use ashlar_health::PoolState;
 use ashlar_health::pgs::pool_state;
-use ashlar_types::control::{ControlReply, ControlRequest};
+use ashlar_types::control::ControlRequest;
 use ashlar_types::erasure::Code;
 use ashlar_types::layout::{FailureDomain, PoolSpec, Scope};
 use ashlar_types::recovery::MoveGoal;
@@ -73,8 +73,7 @@ async fn create(control: &Control, args: PoolCreateArgs) -> Result<Output, CliEr
     } else {
         ControlRequest::pool_create(name, replicas, min_size, over_commit)
     };
-    let reply = control.ask(request).await?;
-    let ControlReply::Pool(pool) = reply else { return Err(CliError::unexpected("pool create", &reply)) };
+    let pool: PoolInfo = control.call(request).await?;
     if failure_domain.is_some() && !has_rule {
         let failure_domain = failure_domain.map(Into::into);
         let name = pool.name.clone();
@@ -153,8 +152,7 @@ async fn set(control: &Control, args: PoolSetArgs) -> Result<Output, CliError> {
     if replicas.is_some() || min_size.is_some() || failure_domain.is_some() {
         let failure_domain = failure_domain.map(Into::into);
         let request = ControlRequest::PoolSetCopies { name: name.clone(), replicas, min_size, failure_domain };
-        let reply = control.ask(request).await?;
-        let ControlReply::Pool(pool) = reply else { return Err(CliError::unexpected("pool set", &reply)) };
+        let pool: PoolInfo = control.call(request).await?;
         let view = control.view().await?;
         begun = replicas.and(Some(MoveGoal::Replicas(pool.id)));
         let apart = placement::apart(&view, pool.id).describe();
@@ -165,8 +163,7 @@ async fn set(control: &Control, args: PoolSetArgs) -> Result<Output, CliError> {
         json.pool = ChangedPoolJson::Whole(pool_json(&pool, &view));
     }
     if let Some(pgs) = pgs {
-        let reply = control.ask(ControlRequest::PoolSetPgs { name: name.clone(), pgs: pgs.0 }).await?;
-        let ControlReply::Pool(pool) = reply else { return Err(CliError::unexpected("pool set", &reply)) };
+        let pool: PoolInfo = control.call(ControlRequest::PoolSetPgs { name: name.clone(), pgs: pgs.0 }).await?;
         let view = control.view().await?;
         said.push(format!("placement groups of pool {name}: {}", growth::describe(&view, &pool)));
         json.pool = ChangedPoolJson::Whole(pool_json(&pool, &view));

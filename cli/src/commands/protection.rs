@@ -1,6 +1,5 @@
 //! `ashlar protection`: the newest copies of each volume, and the volumes that have none or have lost theirs.
 
-use super::scrub::unix_now;
 use crate::args::{ProtectionAction, ProtectionArgs, StandingArg};
 use crate::control::Control;
 use crate::error::CliError;
@@ -10,6 +9,7 @@ use ashlar_health::text::{name_some, span};
 use ashlar_schedule::Service;
 use ashlar_schedule_core::{Metadata, protection};
 use ashlar_schedule_types::protection::{Coverage, Standing};
+use ashlar_trust::unix_now;
 use ashlar_types::{Level, Name};
 use serde::Serialize;
 use std::collections::{BTreeMap, BTreeSet};

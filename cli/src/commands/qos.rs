@@ -6,7 +6,7 @@ use crate::control::Control;
 use crate::error::CliError;
 use crate::output::{Output, Table};
 use ashlar_types::Name;
-use ashlar_types::control::{ControlReply, ControlRequest, VolumeInfo};
+use ashlar_types::control::{ControlRequest, VolumeInfo};
 use ashlar_types::export::ExportPolicy;
 use ashlar_types::qos::{Limits, Qos, Setting};
 use serde::Serialize;
@@ -17,10 +17,7 @@ pub async fn run(control: &Control, command: QosCommand) -> Result<Output, CliEr
         QosCommand::Set { of, settings } => change(control, of, Some(&settings)).await,
         QosCommand::Clear(of) => change(control, of, None).await,
         QosCommand::Show { name: Some(name) } => Ok(show(&[control.volume(name).await?])),
-        QosCommand::Show { name: None } => match control.ask(ControlRequest::VolumeList).await? {
-            ControlReply::Volumes(volumes) => Ok(show(&volumes)),
-            reply => Err(CliError::unexpected("volume list", &reply)),
-        },
+        QosCommand::Show { name: None } => Ok(show(&control.volumes().await?)),
     }
 }
 

@@ -2,7 +2,7 @@
 
 use crate::control::Control;
 use crate::error::CliError;
-use ashlar_types::control::{ControlError, ControlReply, ControlRequest, VolumeInfo, VolumeState};
+use ashlar_types::control::{ControlError, VolumeInfo, VolumeState};
 use ashlar_wire_control::ControlClientError;
 use std::time::Duration;
 use tokio::time::Instant;
@@ -21,10 +21,9 @@ pub async fn wait(control: &Control, mut volume: VolumeInfo, patience: Duration)
             return Err(CliError::StillReserving { name: name.to_string(), waited: patience });
         }
         tokio::time::sleep(PAUSE).await;
-        volume = match control.ask(ControlRequest::VolumeShow { name: name.clone() }).await {
-            Ok(ControlReply::Volume(volume)) if volume.id == id => volume,
-            Ok(ControlReply::Volume(_)) => return Err(no_room()),
-            Ok(reply) => return Err(CliError::unexpected("volume show", &reply)),
+        volume = match control.volume(name.clone()).await {
+            Ok(volume) if volume.id == id => volume,
+            Ok(_) => return Err(no_room()),
             Err(CliError::Control(ControlClientError::Refused(ControlError::NotFound { .. }))) => return Err(no_room()),
             Err(error) => return Err(error),
         };

@@ -12,7 +12,7 @@ use ashlar_types::control::ControlRequest;
 use ashlar_types::scrub::{PgScrub, ScrubReport};
 use ashlar_types::view::ClusterView;
 use serde::Serialize;
-use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
+use std::time::{Duration, Instant};
 
 /// How often the view is looked at.
 const LOOK: Duration = Duration::from_millis(100);
@@ -144,11 +144,6 @@ impl Outcome {
         };
         Output::new(text, json).failed(failure)
     }
-}
-
-/// Seconds since 1970.
-pub fn unix_now() -> u64 {
-    SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_secs()
 }
 
 /// One line for `status`.

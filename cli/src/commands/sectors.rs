@@ -1,7 +1,6 @@
 //! The sector size of a volume, for `volume create`, `volume set` and `volume import`.
 
 use super::upgrade;
-use super::volume::ask_volume;
 use crate::control::Control;
 use crate::error::CliError;
 use ashlar_types::SectorSize;
@@ -29,7 +28,7 @@ pub async fn set(control: &Control, volume: VolumeInfo, sector_size: SectorSize)
         return Ok(volume);
     }
     let changes = vec![PropertyChange::SetSectorSize(sector_size)];
-    ask_volume(control, "volume set", ControlRequest::VolumeUpdate { name: volume.name, changes }).await
+    control.call(ControlRequest::VolumeUpdate { name: volume.name, changes }).await
 }
 
 /// A clause for a command's output. The default sector size gets none.

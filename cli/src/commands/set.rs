@@ -1,7 +1,7 @@
 //! `ashlar volume set`: when a volume gets its space, and its size. To shrink one that nobody has (else: shrink.rs) this process takes it for itself,
 //! looks at what lies behind the new end and discards it, so that a volume that grows again reads as zeroes there.
 
-use super::volume::{ask_volume, if_reserved, provision_word, volume_json};
+use super::volume::{if_reserved, provision_word, volume_json};
 use super::{job, mirrored, mode, reserve, sectors, shrink, wipe_freed};
 use crate::args::{SwitchArg, VolumeSetArgs};
 use crate::control::Control;
@@ -32,7 +32,7 @@ pub async fn run(control: &Control, args: VolumeSetArgs) -> Result<Output, CliEr
     } = args;
     job::check(provision.map(Into::into), may_shrink, how)?;
     let patience = Duration::from_secs(reserve.timeout);
-    let mut volume = ask_volume(control, "volume show", ControlRequest::VolumeShow { name: name.clone() }).await?;
+    let mut volume = control.volume(name.clone()).await?;
     mirrored::check_disk_mode(control, &name, disk_mode.map(Into::into)).await?;
     match size.map(|size| size.for_volume(&volume)) {
         Some(size) if size < volume.size => mirrored::check_not_mirrored(control, &name, "shrink").await?,
@@ -77,7 +77,7 @@ pub async fn run(control: &Control, args: VolumeSetArgs) -> Result<Output, CliEr
             false => {
                 let request = ControlRequest::VolumeExtend { name: name.clone(), size };
                 let was = volume.provision;
-                let volume = ask_volume(control, "volume extend", request).await?;
+                let volume: VolumeInfo = control.call(request).await?;
                 let volume = reserve::wait(control, volume, patience).await?;
                 if was != Provision::Thin && volume.provision == Provision::Thin {
                     let done = format!("volume {name} was extended to {}", format_bytes(volume.size));
@@ -89,7 +89,7 @@ pub async fn run(control: &Control, args: VolumeSetArgs) -> Result<Output, CliEr
     }
     if let Some(provision) = provision {
         let request = ControlRequest::VolumeSet { name, provision: provision.into() };
-        volume = ask_volume(control, "volume set", request).await?;
+        volume = control.call(request).await?;
         volume = reserve::wait(control, volume, patience).await?;
         if volume.provision != provision.into() {
             return Err(CliError::NotReserved { name: volume.name.to_string() });
@@ -181,7 +181,7 @@ async fn shrink_at_rest(
     let shrunk = match clear(&disk, &volume.name, size, force).await {
         Ok(()) => {
             let request = ControlRequest::VolumeShrink { name: volume.name.clone(), size, gateway };
-            ask_volume(control, "volume set", request).await
+            control.call(request).await
         }
         Err(error) => Err(error),
     };

@@ -4,7 +4,7 @@ use crate::args::{ConfigCommand, SettingKey};
 use crate::control::Control;
 use crate::error::CliError;
 use crate::output::{Output, Table, to_value};
-use ashlar_types::control::{ControlReply, ControlRequest};
+use ashlar_types::control::ControlRequest;
 use ashlar_types::operations::Settings;
 use clap::ValueEnum;
 use clap::builder::PossibleValue;
@@ -34,10 +34,7 @@ struct Values {
 impl Values {
     async fn read(control: &Control) -> Result<Values, CliError> {
         let set = control.view().await?.layout.unwrap_or_default().operations.settings;
-        match control.ask(ControlRequest::SettingList).await? {
-            ControlReply::Settings(in_force) => Ok(Values { in_force, set }),
-            reply => Err(CliError::unexpected("config get", &reply)),
-        }
+        Ok(Values { in_force: control.call(ControlRequest::SettingList).await?, set })
     }
 
     fn of(&self, key: SettingKey) -> Setting {

@@ -1,7 +1,6 @@
 //! `ashlar volume set --shrink` of a volume that a gateway has: that one shrinks it, by a job.
 
 use super::job;
-use super::volume::ask_volume;
 use crate::args::JobArgs;
 use crate::control::Control;
 use crate::error::CliError;
@@ -36,7 +35,7 @@ pub async fn run(
         let what = failed.trouble.unwrap_or_else(|| format!("volume {name} was not shrunk"));
         return Err(CliError::Conflict { what });
     }
-    let now = ask_volume(control, "volume show", ControlRequest::VolumeShow { name: name.clone() }).await?;
+    let now = control.volume(name.clone()).await?;
     match now.id == volume.id && now.size == size {
         true => Ok((now, None)),
         false => Err(CliError::ShrinkGivenUp { job: id, volume: name }),

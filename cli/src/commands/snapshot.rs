@@ -1,14 +1,15 @@
 //! `ashlar snapshot`: what a volume held at a moment, under a name.
 
-use super::scrub::unix_now;
 use super::time::utc;
-use super::volume::{ask_volume, volume_json};
-use super::{attach, barrier, diff, group, reserve};
+use super::volume::volume_json;
+use super::{barrier, diff, group, reserve};
 use crate::args::{SnapshotArg, SnapshotCommand};
 use crate::control::Control;
 use crate::error::CliError;
 use crate::output::{Output, Table, to_value};
-use ashlar_types::control::{ControlReply, ControlRequest, Provision, SnapshotInfo, SnapshotState};
+use ashlar_ops::snapshot::WaitOptions;
+use ashlar_trust::unix_now;
+use ashlar_types::control::{ControlRequest, Provision, SnapshotInfo, SnapshotState};
 use ashlar_types::{DiskName, Name, format_bytes};
 use serde::Serialize;
 use serde_json::Value;
@@ -17,7 +18,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 /// Barriers take milliseconds, and who takes a snapshot may hold something up meanwhile.
-const PAUSE: Duration = Duration::from_millis(2);
+pub const WAIT: WaitOptions = WaitOptions::every(Duration::from_millis(2));
 
 pub async fn run(control: &Control, command: SnapshotCommand, json: bool) -> Result<Output, CliError> {
     match command {
@@ -36,7 +37,7 @@ pub async fn run(control: &Control, command: SnapshotCommand, json: bool) -> Res
         }
         SnapshotCommand::Show { snapshot } => {
             let (volume, name) = snapshot.resolve()?;
-            let info = ask(control, "snapshot show", ControlRequest::SnapshotShow { volume, name }).await?;
+            let info = control.call(ControlRequest::SnapshotShow { volume, name }).await?;
             Ok(Output::new(describe(&info), snapshot_json(&info)))
         }
         SnapshotCommand::Diff(args) => diff::run(control, args.compared()?, json).await,
@@ -52,17 +53,11 @@ async fn create(control: &Control, snapshot: &SnapshotArg, thin: bool, patience:
     let deadline = Instant::now() + patience;
     let taken_at = unix_now();
     let request = ControlRequest::SnapshotCreate { volume: volume.clone(), name: name.clone(), taken_at, thin };
-    let mut info = ask(control, "snapshot create", request).await?;
-    while info.state == SnapshotState::Creating {
-        if Instant::now() >= deadline {
-            let pgs =
-                barrier::pending(control, info.volume).await?.unwrap_or_else(|| "the final confirmation".to_owned());
-            return Err(CliError::NotAvailable { name: disk_name(&info).to_string(), waited: patience, pgs });
-        }
-        tokio::time::sleep(PAUSE).await;
-        let request = ControlRequest::SnapshotShow { volume: volume.clone(), name: name.clone() };
-        info = ask(control, "snapshot show", request).await?;
-    }
+    let created = control.call(request).await?;
+    let timed_out = |pgs| CliError::NotAvailable { name: disk_name(&created).to_string(), waited: patience, pgs };
+    let options = WAIT.within(deadline.saturating_duration_since(Instant::now()));
+    let available = ashlar_ops::snapshot::wait(control, &volume, &name, options).await;
+    let info = available.map_err(|error| barrier::explain(error, timed_out))?;
     check_reserved(control, &info, deadline.saturating_duration_since(Instant::now())).await?;
     let text = format!("snapshot {} created: {}", disk_name(&info), format_bytes(info.size));
     Ok(Output::new(text, snapshot_json(&info)))
@@ -71,7 +66,7 @@ async fn create(control: &Control, snapshot: &SnapshotArg, thin: bool, patience:
 /// A volume that has its space reserved has as much reserved again for what it overwrites now, or is thin.
 async fn check_reserved(control: &Control, snapshot: &SnapshotInfo, patience: Duration) -> Result<(), CliError> {
     let name = snapshot.volume_name.clone();
-    let volume = ask_volume(control, "volume show", ControlRequest::VolumeShow { name }).await?;
+    let volume = control.volume(name).await?;
     if volume.is_reserving && reserve::wait(control, volume, patience).await?.provision == Provision::Thin {
         let done = format!("snapshot {} was created", disk_name(snapshot));
         return Err(CliError::BecameThin { name: snapshot.volume_name.to_string(), done });
@@ -91,33 +86,16 @@ async fn delete(control: &Control, snapshot: &SnapshotArg) -> Result<Output, Cli
 async fn revert(control: &Control, snapshot: &SnapshotArg, force: bool) -> Result<Output, CliError> {
     let (volume, name) = snapshot.resolve()?;
     let disk = DiskName { volume: volume.clone(), snapshot: Some(name.clone()) };
-    let request = ControlRequest::VolumeRevert { volume: volume.clone(), snapshot: name, force };
-    let info = match control.ask(request).await {
-        Ok(ControlReply::Volume(info)) => info,
-        Ok(reply) => return Err(CliError::unexpected("snapshot revert", &reply)),
-        Err(error) => return Err(error.suggest_force("snapshot revert")),
-    };
-    if force {
-        attach::remove_unattached_target(control, &info).await?;
-    }
+    let reverted = ashlar_ops::snapshot::revert(control, volume.clone(), name, force).await;
+    let info = reverted.map_err(|error| CliError::from(error).suggest_force("snapshot revert"))?;
     barrier::wait_until_passed(control, &volume.into(), info.id, "reverted").await?;
     let text = format!("volume {} reverted to {disk}: {}", info.name, format_bytes(info.size));
     Ok(Output::new(text, volume_json(&info)))
 }
 
-async fn ask(control: &Control, what: &'static str, request: ControlRequest) -> Result<SnapshotInfo, CliError> {
-    match control.ask(request).await? {
-        ControlReply::Snapshot(info) => Ok(info),
-        reply => Err(CliError::unexpected(what, &reply)),
-    }
-}
-
 /// In the order in which they were taken, volume by volume.
 pub async fn list(control: &Control, volume: Option<Name>) -> Result<Vec<SnapshotInfo>, CliError> {
-    match control.ask(ControlRequest::SnapshotList { volume }).await? {
-        ControlReply::Snapshots(snapshots) => Ok(snapshots),
-        reply => Err(CliError::unexpected("snapshot list", &reply)),
-    }
+    control.call(ControlRequest::SnapshotList { volume }).await
 }
 
 pub fn disk_name(snapshot: &SnapshotInfo) -> DiskName {

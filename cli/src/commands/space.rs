@@ -4,7 +4,7 @@ use super::pool;
 use crate::control::Control;
 use crate::error::CliError;
 use crate::output::to_value;
-use ashlar_types::control::{ControlReply, ControlRequest, OsdUsage, PoolSpace, SpaceReport, SpaceUse};
+use ashlar_types::control::{ControlRequest, OsdUsage, PoolSpace, SpaceReport, SpaceUse};
 use ashlar_types::{Name, VolumeId, format_bytes};
 use ashlar_wire_control::ControlClientError;
 use serde::Serialize;
@@ -22,20 +22,16 @@ pub async fn of_pools(control: &Control) -> Result<SpaceReport, CliError> {
 
 /// Returns an empty report if the leader runs an older version, or if the caller is not an administrator.
 pub async fn of_all_volumes(control: &Control) -> Result<SpaceReport, CliError> {
-    match control.ask(ControlRequest::SpaceUseOfAll).await {
-        Ok(ControlReply::Space(report)) => Ok(report),
+    match control.call(ControlRequest::SpaceUseOfAll).await {
         Err(CliError::Control(ControlClientError::NotUnderstood { .. } | ControlClientError::Denied { .. })) => {
             Ok(SpaceReport::default())
         }
-        other => Err(CliError::unexpected("space", &other?)),
+        other => other,
     }
 }
 
 async fn ask(control: &Control, volume: Option<Name>) -> Result<SpaceReport, CliError> {
-    match control.ask(ControlRequest::SpaceUse { volume }).await? {
-        ControlReply::Space(report) => Ok(report),
-        reply => Err(CliError::unexpected("space", &reply)),
-    }
+    control.call(ControlRequest::SpaceUse { volume }).await
 }
 
 /// Returns the raw bytes that are stored, without the reservation.

@@ -158,7 +158,7 @@ fn for_people(facts: &Facts) -> String {
     if !view.codings.is_empty() {
         let _ = write!(text, "\noverlay  {}", describe_overlay(facts));
     }
-    let _ = write!(text, "\nscrub    {}", scrub::summary(view, scrub::unix_now()));
+    let _ = write!(text, "\nscrub    {}", scrub::summary(view, ashlar_trust::unix_now()));
     let bytes: u64 = facts.volumes.iter().map(|volume| volume.size).sum();
     let kept = match facts.service.volumes_kept {
         0 => String::new(),

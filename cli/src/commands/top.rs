@@ -5,7 +5,7 @@ use crate::args::{TopArgs, TopOrder};
 use crate::control::Control;
 use crate::error::CliError;
 use crate::output::{Output, Table, print_raw};
-use ashlar_types::control::{ControlReply, ControlRequest};
+use ashlar_types::control::ControlRequest;
 use ashlar_types::format_bytes;
 use ashlar_types::monitoring::{DaemonKind, DaemonLoad, IoLoad, Load, OpLoad};
 use ashlar_wire_control::ControlClientError;
@@ -74,10 +74,7 @@ pub async fn run(control: &Control, args: &TopArgs, as_json: bool) -> Result<Out
 }
 
 async fn fetch(control: &Control) -> Result<Vec<DaemonLoad>, CliError> {
-    match control.ask(ControlRequest::LoadStatus { volumes_max: VOLUMES_MAX, volume: None }).await? {
-        ControlReply::Load(loads) => Ok(loads),
-        reply => Err(CliError::unexpected("load", &reply)),
-    }
+    control.call(ControlRequest::LoadStatus { volumes_max: VOLUMES_MAX, volume: None }).await
 }
 
 impl Top {

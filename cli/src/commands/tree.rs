@@ -8,7 +8,7 @@ use super::{bin, snapshot};
 use crate::control::Control;
 use crate::error::CliError;
 use crate::output::{Output, to_value};
-use ashlar_types::control::{BinInfo, ControlError, ControlReply, ControlRequest, DiskMode, SnapshotInfo, VolumeInfo};
+use ashlar_types::control::{BinInfo, ControlError, DiskMode, SnapshotInfo, VolumeInfo};
 use ashlar_types::view::ClusterView;
 use ashlar_types::{LayerId, Name, VolumeId, format_bytes};
 use ashlar_wire_control::ControlClientError;
@@ -54,9 +54,8 @@ fn is_in(binned: &[BinInfo], id: VolumeId) -> bool {
 
 /// The volume of this name; or those in the bin that had it, or the one there that has it as its id.
 async fn find(control: &Control, name: &Name, binned: &[BinInfo]) -> Result<Vec<VolumeInfo>, CliError> {
-    let refused = match control.ask(ControlRequest::VolumeShow { name: name.clone() }).await {
-        Ok(ControlReply::Volume(volume)) => return Ok(vec![volume]),
-        Ok(reply) => return Err(CliError::unexpected("volume show", &reply)),
+    let refused = match control.volume(name.clone()).await {
+        Ok(volume) => return Ok(vec![volume]),
         Err(error) => error,
     };
     if !matches!(&refused, CliError::Control(ControlClientError::Refused(ControlError::NotFound { .. }))) {

@@ -5,7 +5,7 @@ use crate::control::Control;
 use crate::error::CliError;
 use crate::output::{Output, Table};
 use ashlar_types::Level;
-use ashlar_types::control::{ControlReply, ControlRequest};
+use ashlar_types::control::ControlRequest;
 use ashlar_types::daemon::LevelReport;
 use ashlar_wire_control::ControlClientError;
 use serde::Serialize;
@@ -47,10 +47,7 @@ pub fn describe(level: Level) -> String {
 }
 
 async fn report(control: &Control) -> Result<LevelReport, CliError> {
-    match control.ask(ControlRequest::LevelStatus).await? {
-        ControlReply::Levels(report) => Ok(report),
-        reply => Err(CliError::unexpected("upgrade status", &reply)),
-    }
+    control.call(ControlRequest::LevelStatus).await
 }
 
 #[derive(Serialize)]

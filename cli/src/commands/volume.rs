@@ -19,8 +19,7 @@ use crate::output::{Output, to_value};
 use crate::place::Place;
 use crate::tenant::TenantError;
 use ashlar_types::control::{
-    AttachmentInfo, ControlReply, ControlRequest, OriginInfo, Provision, SnapshotInfo, SpaceUse, VolumeInfo,
-    VolumeState,
+    AttachmentInfo, ControlRequest, OriginInfo, Provision, SnapshotInfo, SpaceUse, VolumeInfo, VolumeState,
 };
 use ashlar_types::{Name, SectorSize, format_bytes};
 use std::collections::BTreeSet;
@@ -51,12 +50,12 @@ pub async fn run(control: &Control, place: &Place, command: VolumeCommand, json:
             let provision = if zeroes_later { Provision::Lazy } else { provision.into() };
             let size = sector_size.round_up(size);
             let request = ControlRequest::VolumeCreate { name, size, pool, provision, wipe_freed };
-            let volume = ask_volume(control, "volume create", request).await?;
+            let volume: VolumeInfo = control.call(request).await?;
             let volume = sectors::set(control, volume, sector_size).await?;
             let mut volume = reserve::wait(control, volume, patience).await?;
             if zeroes_later {
                 let request = ControlRequest::VolumeSet { name: volume.name, provision: Provision::Eager };
-                volume = ask_volume(control, "volume create", request).await?;
+                volume = control.call(request).await?;
             }
             let volume = mode::set_new(control, volume, disk_mode.into(), patience).await?;
             let volume = job::zeroed(control, volume, how).await?;
@@ -74,7 +73,7 @@ pub async fn run(control: &Control, place: &Place, command: VolumeCommand, json:
         VolumeCommand::Show { name } => show(control, name).await,
         VolumeCommand::Rename { name, to } => {
             let text = format!("volume {name} renamed to {to}");
-            let volume = ask_volume(control, "volume rename", ControlRequest::VolumeRename { name, to }).await?;
+            let volume: VolumeInfo = control.call(ControlRequest::VolumeRename { name, to }).await?;
             Ok(Output::new(text, volume_json(&volume)))
         }
         VolumeCommand::Label { name, set, remove } => {
@@ -84,7 +83,7 @@ pub async fn run(control: &Control, place: &Place, command: VolumeCommand, json:
         VolumeCommand::Delete(args) => bin::delete(control, args).await,
         VolumeCommand::Extend { name, size } => {
             let size = size.for_volume(&control.volume(name.clone()).await?);
-            let volume = ask_volume(control, "volume extend", ControlRequest::VolumeExtend { name, size }).await?;
+            let volume: VolumeInfo = control.call(ControlRequest::VolumeExtend { name, size }).await?;
             let text = format!(
                 "volume {} extended to {}; clients see the new size when they reconnect",
                 volume.name,
@@ -101,7 +100,7 @@ pub async fn run(control: &Control, place: &Place, command: VolumeCommand, json:
 }
 
 async fn show(control: &Control, name: Name) -> Result<Output, CliError> {
-    let volume = ask_volume(control, "volume show", ControlRequest::VolumeShow { name }).await?;
+    let volume = control.volume(name).await?;
     let snapshots = snapshot::list(control, Some(volume.name.clone())).await?;
     let view = control.view().await?;
     let merges = merges::of(&view, volume.id);
@@ -130,18 +129,6 @@ async fn show(control: &Control, name: Name) -> Result<Output, CliError> {
         unwiped: waiting.as_deref().map(wipe_freed::waiting_json),
     };
     Ok(Output::new(text, to_value(details)))
-}
-
-/// The answer to create, show and extend: some of them may only say that they are done.
-pub async fn ask_volume(
-    control: &Control,
-    what: &'static str,
-    request: ControlRequest,
-) -> Result<VolumeInfo, CliError> {
-    match control.ask(request).await? {
-        ControlReply::Volume(volume) => Ok(volume),
-        reply => Err(CliError::unexpected(what, &reply)),
-    }
 }
 
 fn state_word(state: VolumeState) -> &'static str {

@@ -9,6 +9,7 @@ use crate::transfer::Progress;
 use ashlar_types::control::{ControlReply, ControlRequest, OsdUsage};
 use ashlar_types::wipe::{WipeInfo, WipePart, WipeState};
 use ashlar_types::{Name, OsdId, WipeId, format_bytes};
+use ashlar_wire_control::FromReply;
 use serde::Serialize;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
@@ -51,14 +52,7 @@ pub async fn run(control: &Control, command: WipeCommand) -> Result<Output, CliE
 }
 
 pub async fn list(control: &Control) -> Result<Vec<WipeInfo>, CliError> {
-    infos(control.ask(ControlRequest::WipeList).await?)
-}
-
-fn infos(reply: ControlReply) -> Result<Vec<WipeInfo>, CliError> {
-    match reply {
-        ControlReply::Wipes(wipes) => Ok(wipes),
-        reply => Err(CliError::unexpected("wipe list", &reply)),
-    }
+    control.call(ControlRequest::WipeList).await
 }
 
 async fn find(control: &Control, id: WipeId) -> Result<WipeInfo, CliError> {
@@ -73,7 +67,7 @@ pub async fn delete(control: &Control, requests: Vec<ControlRequest>, no_wait: b
         match control.ask(request).await? {
             // It is in the bin, and its time isn't over.
             ControlReply::Bin(purged) if purged.is_empty() => {}
-            reply => begun.extend(infos(reply)?),
+            reply => begun.extend(Vec::<WipeInfo>::from_reply(reply)?),
         }
     }
     let ended = if no_wait { begun } else { attend(control, begun).await? };

@@ -3,9 +3,10 @@
 use crate::control::{Control, ServiceStatus};
 use crate::error::CliError;
 use crate::output::to_value;
-use ashlar_types::control::{ControlReply, ControlRequest, VolumeInfo};
+use ashlar_types::control::{ControlRequest, VolumeInfo};
 use ashlar_types::view::ClusterView;
 use ashlar_types::{OsdId, format_bytes};
+use ashlar_wire_control::ControlClientError;
 use serde::Serialize;
 use serde_json::Value;
 
@@ -13,9 +14,10 @@ pub async fn set(control: &Control, volume: VolumeInfo, on: bool) -> Result<Volu
     if volume.wipe_freed == on {
         return Ok(volume);
     }
-    match control.ask(ControlRequest::VolumeSetWipeFreed { names: vec![volume.name.clone()], on }).await? {
-        ControlReply::Volumes(mut volumes) if volumes.len() == 1 && volumes[0].id == volume.id => Ok(volumes.remove(0)),
-        reply => Err(CliError::unexpected("volume set", &reply)),
+    let request = ControlRequest::VolumeSetWipeFreed { names: vec![volume.name.clone()], on };
+    match control.call::<Vec<VolumeInfo>>(request).await?.as_slice() {
+        [changed] if changed.id == volume.id => Ok(changed.clone()),
+        _ => Err(ControlClientError::missing("the changed volume").into()),
     }
 }
 

@@ -1,14 +1,14 @@
 //! Fetches the names of volumes and other objects for completion.
 
-use crate::commands::{gateway, mirrored, snapshot};
+use crate::commands::{mirrored, snapshot};
 use crate::control::Control;
 use crate::dispatch::block_on;
 use crate::error::CliError;
 use crate::place::Place;
-use ashlar_gateway::documents::{self, Kept};
 use ashlar_trust::Role;
 use ashlar_trust::hosts::{HOSTS, Host};
 use ashlar_types::{Name, OsdId};
+use ashlar_wire_control::records::{self, Versioned};
 use clap::Arg;
 use std::any::TypeId;
 use std::time::Duration;
@@ -87,7 +87,9 @@ async fn fetch(place: &Place, kind: Kind, prefix: &str) -> Result<Vec<String>, C
                 .map(|id| if is_bare { id.0.to_string() } else { id.to_string() })
                 .collect()
         }
-        (Kind::Gateway, _) => gateway::all(&control).await?.into_iter().map(|gateway| gateway.name).collect(),
+        (Kind::Gateway, _) => {
+            ashlar_ops::gateway::list(&control).await?.into_iter().map(|gateway| gateway.name).collect()
+        }
         (Kind::Pool, _) => control.pools().await?.iter().map(|pool| pool.name.to_string()).collect(),
         (Kind::Mirror, _) => {
             mirrored::list(&control, Default::default()).await?.mirrors.iter().map(|one| one.name.to_string()).collect()
@@ -106,7 +108,7 @@ async fn fetch(place: &Place, kind: Kind, prefix: &str) -> Result<Vec<String>, C
 
 /// The hosts of the OSDs, and those that have joined. A cluster without a CA records none of the latter.
 async fn hosts(control: &Control) -> Result<Vec<String>, CliError> {
-    let joined: Vec<Kept<Host>> = documents::all(control.client(), HOSTS).await.unwrap_or_default();
+    let joined: Vec<Versioned<Host>> = records::all(control.client(), HOSTS).await.unwrap_or_default();
     let of_osds = control.view().await?.osds.into_values().map(|osd| osd.host);
     Ok(of_osds.chain(joined.into_iter().map(|host| host.value.name.to_string())).collect())
 }

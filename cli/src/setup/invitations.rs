@@ -9,11 +9,11 @@ use crate::error::CliError;
 use crate::keyring::Keyring;
 use crate::output::note;
 use crate::private_file::{read_json, write_json};
-use ashlar_gateway::documents::{self, Kept};
 use ashlar_trust::hosts::{HOSTS, Host, Invitation};
 use ashlar_trust::plan::{Bootstrap, Plan};
 use ashlar_trust::{Credentials, Fingerprint, JoinToken, Role, unix_now};
 use ashlar_types::Name;
+use ashlar_wire_control::records::{self, Versioned};
 use serde::{Deserialize, Serialize};
 
 const FILE_NAME: &str = "invitations.json";
@@ -91,7 +91,7 @@ pub async fn while_running(
     let own = Credentials::load(&keyring.path(Role::Admin))?;
     host::record_founder(control, &own).await?;
     plan::update(control, new).await?;
-    let before: Vec<Kept<Host>> = documents::all(control.client(), HOSTS).await?;
+    let before: Vec<Versioned<Host>> = records::all(control.client(), HOSTS).await?;
     let mut hosts: Vec<Host> = before.iter().map(|kept| kept.value.clone()).collect();
     let mut wanted = Vec::new();
     for name in names {
@@ -105,8 +105,8 @@ pub async fn while_running(
     for host in &hosts {
         let old = before.iter().find(|kept| kept.value.name == host.name);
         if old.is_none_or(|kept| kept.value != *host) {
-            let change = documents::put(&format!("{HOSTS}{}", host.name), old.map(|kept| kept.revision), host)?;
-            documents::change(control.client(), change).await?;
+            let change = records::put(&format!("{HOSTS}{}", host.name), old.map(|kept| kept.revision), host)?;
+            records::change(control.client(), change).await?;
         }
     }
     Ok(invited)

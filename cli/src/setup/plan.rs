@@ -5,11 +5,11 @@ use crate::commands::mds;
 use crate::control::Control;
 use crate::error::CliError;
 use crate::output::note;
-use ashlar_gateway::documents::{self, Kept};
 use ashlar_trust::plan::{DefaultPool, PLAN, POOL_NAME, POOL_REPLICAS, Plan, hosts_missing};
 use ashlar_types::MdsId;
 use ashlar_types::control::{ControlError, ControlRequest};
 use ashlar_wire_control::ControlClientError::{Denied, Refused};
+use ashlar_wire_control::records::{self, Versioned};
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
@@ -18,7 +18,7 @@ const POOL_TIMEOUT: Duration = Duration::from_secs(60);
 const POLL_PERIOD: Duration = Duration::from_millis(100);
 
 pub async fn read(control: &Control) -> Result<Plan, CliError> {
-    match documents::one(control.client(), PLAN).await.map_err(CliError::from) {
+    match records::one(control.client(), PLAN).await.map_err(CliError::from) {
         // Older metadata nodes have no plan, and let few roles read records.
         Err(CliError::Control(Denied { .. })) => Ok(Plan::default()),
         found => Ok(found?.map(|kept| kept.value).unwrap_or_default()),
@@ -34,11 +34,11 @@ pub fn merge(old: Plan, new: Plan) -> Plan {
 }
 
 pub async fn update(control: &Control, new: Plan) -> Result<(), CliError> {
-    let found: Option<Kept<Plan>> = documents::one(control.client(), PLAN).await?;
+    let found: Option<Versioned<Plan>> = records::one(control.client(), PLAN).await?;
     let (revision, old) = found.map(|kept| (kept.revision, kept.value)).unzip();
     let plan = merge(old.unwrap_or_default(), new);
     if plan != old.unwrap_or_default() {
-        documents::change(control.client(), documents::put(PLAN, revision, &plan)?).await?;
+        records::change(control.client(), records::put(PLAN, revision, &plan)?).await?;
     }
     Ok(())
 }

@@ -7,7 +7,6 @@ use crate::control::Control;
 use crate::error::CliError;
 use crate::host_folder::HostFolder;
 use ashlar_types::OsdId;
-use ashlar_types::control::{ControlReply, ControlRequest};
 use std::time::Duration;
 use tokio::io::AsyncReadExt;
 use tokio::net::UnixStream;
@@ -39,7 +38,7 @@ pub async fn start_gateway(control: &Control, folder: &HostFolder) -> Result<Str
             return Err(format!("it does not serve NBD on {}", config.nbd_socket.display()));
         }
         // `volume attach` chooses from this list, which not every role may read.
-        if let Ok(ControlReply::Gateways(all)) = control.ask(ControlRequest::GatewayList).await
+        if let Ok(all) = ashlar_ops::gateway::list(&control).await
             && !all.iter().any(|gateway| gateway.name == config.name && gateway.up && !gateway.host.is_empty())
         {
             return Err("it has not reported to the metadata service".into());

@@ -3,18 +3,19 @@
 
 use super::{ports, services};
 use crate::cluster_file::{ClusterFile, GatewayEntry};
-use crate::commands::attach;
 use crate::config::SOCKET_PATH_BYTES_MAX;
 use crate::control::Control;
 use crate::down;
 use crate::error::CliError;
 use crate::layout::{Layout, Service};
 use crate::output::note;
-use ashlar_gateway::documents::{self, Kept};
-use ashlar_types::control::{AttachmentInfo, ControlError, ControlReply, ControlRequest};
+use ashlar_ops::AttachmentError;
+use ashlar_ops::gateway::attachments;
+use ashlar_types::control::ControlError;
 use ashlar_types::iscsi::{GATEWAYS, IscsiTarget, SESSIONS, TARGETS};
 use ashlar_types::records::RecordsChange;
 use ashlar_wire_control::ControlClientError;
+use ashlar_wire_control::records::{self, Versioned};
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -97,33 +98,25 @@ async fn check_free(control: &Control, wanted: u8, name: &str) -> Result<(), Cli
 /// Deletes a gateway's iSCSI portal and sessions, and takes it out of the paths of all targets.
 pub async fn forget_portal(control: &Control, name: &str) -> Result<(), CliError> {
     forget_paths(control, name).await?;
-    let keys = [GATEWAYS, SESSIONS].map(|kind| documents::key(&format!("{kind}{name}")));
+    let keys = [GATEWAYS, SESSIONS].map(|kind| records::key(&format!("{kind}{name}")));
     let delete = keys.into_iter().collect::<Result<_, _>>()?;
-    documents::change(control.client(), RecordsChange { delete, ..RecordsChange::default() }).await?;
+    records::change(control.client(), RecordsChange { delete, ..RecordsChange::default() }).await?;
     Ok(())
-}
-
-pub async fn attachments(control: &Control, gateway: &str) -> Result<Vec<AttachmentInfo>, CliError> {
-    match control.ask(ControlRequest::AttachmentList { gateway: Some(gateway.to_owned()) }).await? {
-        ControlReply::Attachments(attachments) => Ok(attachments),
-        other => Err(CliError::unexpected("attachment list", &other)),
-    }
 }
 
 /// Hosts had it as one way to volumes that another gateway has.
 async fn forget_paths(control: &Control, gateway: &str) -> Result<(), CliError> {
     let mut tries = 0;
     loop {
-        let known: Vec<Kept<IscsiTarget>> = documents::all(control.client(), TARGETS).await?;
+        let known: Vec<Versioned<IscsiTarget>> = records::all(control.client(), TARGETS).await?;
         let leads_there = |target: &IscsiTarget| !target.is_at(gateway) && target.gateways.iter().any(|g| g == gateway);
         let Some(target) = known.into_iter().map(|kept| kept.value).find(leads_there) else { return Ok(()) };
         let volume = control.volume(target.volume_name).await?;
-        let change = attach::leave(control, &volume, gateway).await?;
-        match documents::change(control.client(), change).await.map_err(CliError::from) {
-            Err(CliError::Control(ControlClientError::Refused(ControlError::Conflict(_)))) if tries < TRIES => {
+        match ashlar_ops::attachment::detach(control, &volume, None, Some(gateway)).await {
+            Err(AttachmentError::Control(ControlClientError::Refused(ControlError::Conflict(_)))) if tries < TRIES => {
                 tries += 1;
             }
-            changed => drop(changed?),
+            changed => changed?,
         }
     }
 }

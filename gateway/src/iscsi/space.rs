@@ -3,11 +3,10 @@
 use super::volumes::Volumes;
 use crate::error::GatewayError;
 use ashlar_driver_iscsi::Server;
-use ashlar_types::control::{ControlReply, ControlRequest, OsdUsage, Provision, VolumeInfo};
+use ashlar_types::control::{ControlRequest, OsdUsage, Provision, SpaceReport};
 use ashlar_types::iscsi::IscsiTarget;
 use ashlar_types::view::ClusterView;
 use ashlar_types::{OsdId, PoolId};
-use ashlar_wire_control::ControlClient;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
@@ -33,14 +32,11 @@ pub async fn watch(volumes: Arc<Volumes>, server: Server) {
 
 async fn look(volumes: &Volumes, server: &Server, targets: &[IscsiTarget]) -> Result<(), GatewayError> {
     let portal = volumes.portal();
-    let usage = match portal.control.request(ControlRequest::SpaceUse { volume: None }).await? {
-        ControlReply::Space(report) => report.osds,
-        reply => return Err(GatewayError::unexpected("space", &reply)),
-    };
+    let SpaceReport { osds: usage, .. } = portal.control.call(ControlRequest::SpaceUse { volume: None }).await?;
     let view = portal.gateway.cluster().view();
     let mut free_by_pool = BTreeMap::new();
     for target in targets {
-        let volume = volume(&portal.control, target).await?;
+        let volume = ashlar_ops::volume(&portal.control, &target.volume_name).await?;
         let free = *free_by_pool.entry(volume.pool).or_insert_with(|| free_percent(&view, &usage, volume.pool));
         // What is reserved is there, however little the others have.
         let free = free.filter(|_| volume.provision == Provision::Thin);
@@ -49,13 +45,6 @@ async fn look(volumes: &Volumes, server: &Server, targets: &[IscsiTarget]) -> Re
         }
     }
     Ok(())
-}
-
-async fn volume(control: &ControlClient, target: &IscsiTarget) -> Result<VolumeInfo, GatewayError> {
-    match control.request(ControlRequest::VolumeShow { name: target.volume_name.clone() }).await? {
-        ControlReply::Volume(volume) => Ok(volume),
-        reply => Err(GatewayError::unexpected("volume show", &reply)),
-    }
 }
 
 /// Of the OSD that has least of those that keep the pool: when it is full, writes fail.

@@ -3,7 +3,6 @@
 use super::device::{Observation, TargetVolume};
 use super::discovery;
 use crate::config::IscsiConfig;
-use crate::documents::{self, Kept};
 use crate::error::GatewayError;
 use crate::report::Who;
 use ashlar_client::OpenError;
@@ -11,12 +10,15 @@ use ashlar_driver_iscsi::scsi::{self, Identity, KeepError, Naa, PortGroup, Reser
 use ashlar_driver_iscsi::{
     Access, Chap, Credentials, Names, Opened, Portal, Refusal, Tap, TargetEntry, Targets, TargetsFuture, Tenure,
 };
-use ashlar_types::control::{ControlError, ControlReply, ControlRequest, VolumeInfo};
-use ashlar_types::iscsi::{GATEWAYS, IscsiGateway, IscsiLogin, IscsiTarget, RESERVATIONS, TARGETS, unit_id};
+use ashlar_types::control::{ControlError, ControlRequest, VolumeInfo};
+use ashlar_types::error_text::one_line;
+use ashlar_types::iscsi::{IscsiGateway, IscsiLogin, IscsiTarget, RESERVATIONS, TARGETS, unit_id};
 use ashlar_types::records::{Condition, RecordsChange};
 use ashlar_types::{BlockDevice, ClusterId, DeviceInfo};
 use ashlar_wire_control::ControlClientError;
+use ashlar_wire_control::records::{self, Versioned};
 use std::collections::BTreeMap;
+use std::error::Error;
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::Instant;
@@ -67,7 +69,7 @@ impl Volumes {
 
     /// Those that this gateway serves.
     pub async fn targets(&self) -> Result<Vec<IscsiTarget>, GatewayError> {
-        let known: Vec<Kept<IscsiTarget>> = documents::all(&self.portal.control, TARGETS).await?;
+        let known: Vec<Versioned<IscsiTarget>> = records::all(&self.portal.control, TARGETS).await?;
         Ok(known.into_iter().map(|kept| kept.value).filter(|target| self.serves(target)).collect())
     }
 
@@ -75,13 +77,13 @@ impl Volumes {
         target.gateways.contains(&self.portal.name)
     }
 
-    async fn target(&self, name: &str) -> Result<Kept<IscsiTarget>, Refusal> {
+    async fn target(&self, name: &str) -> Result<Versioned<IscsiTarget>, Refusal> {
         // What isn't a key of a record is no target's name either.
         if !ashlar_types::iscsi::is_name(name) || !name.is_ascii() {
             return Err(Refusal::NotFound);
         }
-        let found = documents::one(&self.portal.control, &format!("{TARGETS}{name}")).await;
-        let found: Option<Kept<IscsiTarget>> = found.map_err(|error| silence(&error))?;
+        let found = records::one(&self.portal.control, &format!("{TARGETS}{name}")).await;
+        let found: Option<Versioned<IscsiTarget>> = found.map_err(|error| silence(&error))?;
         found.filter(|kept| self.serves(&kept.value)).ok_or(Refusal::NotFound)
     }
 
@@ -157,26 +159,23 @@ impl Volumes {
     }
 
     async fn kept_reservations(&self, target: &str) -> Result<Reservations, GatewayError> {
-        let kept = documents::one(&self.portal.control, &format!("{RESERVATIONS}{target}")).await?;
-        Ok(kept.map(|kept: Kept<Reservations>| kept.value).unwrap_or_default())
+        let kept = records::one(&self.portal.control, &format!("{RESERVATIONS}{target}")).await?;
+        Ok(kept.map(|kept: Versioned<Reservations>| kept.value).unwrap_or_default())
     }
 
     pub async fn gateways(&self) -> Result<Vec<IscsiGateway>, GatewayError> {
-        let known = documents::all(&self.portal.control, GATEWAYS).await?;
-        Ok(known.into_iter().map(|kept| kept.value).collect())
+        Ok(ashlar_ops::iscsi::portals(&self.portal.control).await?)
     }
 
     async fn ask(&self, target: &IscsiTarget) -> Result<Observation, Refusal> {
         let (asked, is_here) = (Instant::now(), target.is_at(&self.portal.name));
-        let request = ControlRequest::VolumeShow { name: target.volume_name.clone() };
-        match self.portal.control.request(request).await {
-            Ok(ControlReply::Volume(volume)) => {
+        match ashlar_ops::volume(&self.portal.control, &target.volume_name).await {
+            Ok(volume) => {
                 let (info, sector_size) = (device_info(&volume), volume.properties.sector_size);
                 Ok(Observation { asked, info, sector_size, is_here })
             }
-            Ok(reply) => Err(silence(&GatewayError::unexpected("volume show", &reply))),
             Err(ControlClientError::Refused(ControlError::NotFound { .. })) => Err(Refusal::NotFound),
-            Err(error) => Err(silence(&error.into())),
+            Err(error) => Err(silence(&error)),
         }
     }
 
@@ -196,7 +195,7 @@ impl Volumes {
         let own = &self.portal.name;
         for _ in 0..TRIES {
             let begun = Instant::now();
-            let Kept { revision, value: target } = self.target(name).await?;
+            let Versioned { revision, value: target } = self.target(name).await?;
             if target.is_at(own) {
                 match self.open_unless_moved(&target).await? {
                     Some(opened) => return Ok(opened),
@@ -213,9 +212,9 @@ impl Volumes {
                 from: target.gateways.first().cloned().unwrap_or_default(),
                 to: own.clone(),
             };
-            let put = documents::put(&format!("{TARGETS}{name}"), Some(revision), &moved);
+            let put = records::put(&format!("{TARGETS}{name}"), Some(revision), &moved);
             let put = put.map_err(|error| silence(&error))?;
-            match documents::change(&self.portal.control, RecordsChange { command: Some(command), ..put }).await {
+            match records::change(&self.portal.control, RecordsChange { command: Some(command), ..put }).await {
                 // It is opened next.
                 Ok(_) => tracing::info!(
                     target_name = name,
@@ -251,9 +250,9 @@ impl Volumes {
                 Some(tenure) => Some(self.condition(target, tenure).await?),
             };
             let present =
-                documents::one(&self.portal.control, &key).await.map_err(|error| unavailable(target, &error))?;
+                records::one(&self.portal.control, &key).await.map_err(|error| unavailable(target, &error))?;
             let (revision, present): (_, Reservations) = match present {
-                Some(Kept { revision, value }) => (Some(revision), value),
+                Some(Versioned { revision, value }) => (Some(revision), value),
                 None => (None, Reservations::default()),
             };
             if present == reservations {
@@ -264,9 +263,9 @@ impl Volumes {
                 return Err(KeepError::Stale(Box::new(present)));
             }
             let mut change =
-                documents::put(&key, revision, &reservations).map_err(|error| unavailable(target, &error))?;
+                records::put(&key, revision, &reservations).map_err(|error| unavailable(target, &error))?;
             change.conditions.extend(still_here);
-            match documents::change(&self.portal.control, change).await {
+            match records::change(&self.portal.control, change).await {
                 Ok(_) => return Ok(()),
                 Err(error) if was_overtaken(&error) => {}
                 Err(error) => return Err(unavailable(target, &error)),
@@ -281,7 +280,7 @@ impl Volumes {
         if !known.value.is_at(&self.portal.name) || known.value.tenure != tenure {
             return Err(KeepError::Unavailable);
         }
-        let key = documents::key(&format!("{TARGETS}{target}")).map_err(|error| unavailable(target, &error))?;
+        let key = records::key(&format!("{TARGETS}{target}")).map_err(|error| unavailable(target, &error))?;
         Ok(Condition::At { key, revision: known.revision })
     }
 }
@@ -334,23 +333,21 @@ fn taken_from_each_other() -> Refusal {
     Refusal::Unavailable("several gateways are competing for the volume".to_owned())
 }
 
-fn silence(error: &GatewayError) -> Refusal {
-    Refusal::Unavailable(error.one_line())
+fn silence(error: &dyn Error) -> Refusal {
+    Refusal::Unavailable(one_line(error))
 }
 
 /// Whether a change was not done because of another one, or it isn't known whether it was.
-fn was_overtaken(error: &GatewayError) -> bool {
+fn was_overtaken(error: &ControlClientError) -> bool {
     matches!(
         error,
-        GatewayError::Control(
-            ControlClientError::Refused(ControlError::Conflict(_) | ControlError::Undecided)
-                | ControlClientError::Broken { .. }
-        )
+        ControlClientError::Refused(ControlError::Conflict(_) | ControlError::Undecided)
+            | ControlClientError::Broken { .. }
     )
 }
 
-fn unavailable(target: &str, error: &GatewayError) -> KeepError {
-    tracing::warn!(target_name = %target, error = %error.one_line(), "cannot store SCSI reservations");
+fn unavailable(target: &str, error: &dyn Error) -> KeepError {
+    tracing::warn!(target_name = %target, error = %one_line(error), "cannot store SCSI reservations");
     KeepError::Unavailable
 }
 

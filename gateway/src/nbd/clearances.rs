@@ -2,10 +2,9 @@
 //! C1: no session is served before the metadata service has said so. What it said holds while it can't be reached.
 //! C2: connections end soon after their volume's target has come to ask who is there.
 
-use crate::error::GatewayError;
-use crate::iscsi_only;
 use ashlar_client::{Gateway, OpenVolume};
 use ashlar_driver_nbd::OpenError as Refusal;
+use ashlar_ops::iscsi_only;
 use ashlar_types::{SessionId, VolumeId};
 use ashlar_wire_control::ControlClient;
 use std::collections::BTreeMap;
@@ -70,7 +69,7 @@ impl Clearances {
             return Err(Refusal::Forbidden(format!("{asked} is attached over iSCSI, for certain initiators only")));
         }
         // A target goes together with its attachment, whose session works on until the barrier has passed.
-        if !gateway.is_granted(name, session).await.map_err(|error| unavailable(error.into()))? {
+        if !gateway.is_granted(name, session).await.map_err(unavailable)? {
             return Err(Refusal::Busy(format!("{asked} was detached or taken over just now")));
         }
         let new = || Cleared { volume, holders: watch::Sender::new(()), idle_looks: 0 };
@@ -105,6 +104,6 @@ impl Clearances {
     }
 }
 
-fn unavailable(error: GatewayError) -> Refusal {
-    Refusal::Unavailable(error.one_line())
+fn unavailable(error: impl std::error::Error) -> Refusal {
+    Refusal::Unavailable(ashlar_types::error_text::one_line(&error))
 }

@@ -3,10 +3,10 @@
 //! U2: unasked, the gateway puts one question a second at most, and only for volumes whose limits follow their size.
 
 use ashlar_client::{Gateway, OpenVolume};
-use ashlar_types::control::{ControlError, ControlReply, ControlRequest, VolumeInfo};
+use ashlar_types::control::VolumeInfo;
 use ashlar_types::qos::Limits;
 use ashlar_types::{BlockDevice, DiskName, Name};
-use ashlar_wire_control::{ControlClient, ControlClientError};
+use ashlar_wire_control::{ControlClient, ControlClientError, if_found};
 use std::collections::BTreeMap;
 use std::ops::Bound;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
@@ -58,11 +58,7 @@ impl InUse {
 
     /// What the metadata service says of a volume, if there is one.
     pub async fn show(&self, name: &Name) -> Result<Option<VolumeInfo>, ControlClientError> {
-        match self.control.request(ControlRequest::VolumeShow { name: name.clone() }).await {
-            Ok(ControlReply::Volume(volume)) => Ok(Some(volume)),
-            Ok(_) | Err(ControlClientError::Refused(ControlError::NotFound { .. })) => Ok(None),
-            Err(error) => Err(error),
-        }
+        if_found(ashlar_ops::volume(&self.control, name).await)
     }
 
     /// Without an answer, the size that is known stays.

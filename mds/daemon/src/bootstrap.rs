@@ -5,8 +5,9 @@ use crate::node_thread::NodeHandle;
 use ashlar_trust::hosts::HOSTS;
 use ashlar_trust::plan::{Bootstrap, DefaultPool, PLAN, POOL_NAME, POOL_REPLICAS, Plan, hosts_missing};
 use ashlar_types::control::{ControlError, ControlReply, ControlRequest};
-use ashlar_types::records::{Condition, RecordKey, RecordsChange};
+use ashlar_types::records::{RecordsChange, RecordsDelta};
 use ashlar_types::{Name, Revision};
+use ashlar_wire_control::{FromReply, records};
 use serde::Serialize;
 use std::io;
 use std::path::{Path, PathBuf};
@@ -65,9 +66,8 @@ async fn import(node: &NodeHandle, file: &Path) -> io::Result<()> {
 
 /// Creates the pool if it is wanted and there are enough hosts. Returns its state afterwards.
 async fn create_default_pool(node: &NodeHandle) -> Result<DefaultPool, ControlError> {
-    let found = ask(node, ControlRequest::RecordsOf { prefix: PLAN.into(), after: None }).await?;
-    let ControlReply::Records(page) = found else { return Ok(DefaultPool::Unwanted) };
-    let Some(record) = page.records.first() else { return Ok(DefaultPool::Unwanted) };
+    let read = |request| async { ask(node, request).await.map(|it| RecordsDelta::from_reply(it).unwrap_or_default()) };
+    let Some(record) = records::get_with(read, PLAN).await? else { return Ok(DefaultPool::Unwanted) };
     let plan: Plan = serde_json::from_slice(&record.value).map_err(|error| ControlError::Invalid(error.to_string()))?;
     if plan.default_pool != DefaultPool::Wanted {
         return Ok(plan.default_pool);
@@ -87,10 +87,7 @@ async fn create_default_pool(node: &NodeHandle) -> Result<DefaultPool, ControlEr
 }
 
 fn put(key: &str, revision: Revision, value: &impl Serialize) -> RecordsChange {
-    let key = RecordKey::new(key).expect("names are valid in keys");
-    let value = serde_json::to_vec(value).expect("our own structures have a JSON form");
-    let conditions = vec![Condition::At { key: key.clone(), revision }];
-    RecordsChange { conditions, put: vec![(key, value)], ..RecordsChange::default() }
+    records::put(key, Some(revision), value).expect("names are valid in keys")
 }
 
 async fn ask(node: &NodeHandle, request: ControlRequest) -> Result<ControlReply, ControlError> {

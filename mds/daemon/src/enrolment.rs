@@ -11,9 +11,10 @@ use ashlar_trust::{
 };
 use ashlar_types::ClusterId;
 use ashlar_types::control::{ControlError, ControlReply, ControlRequest};
-use ashlar_types::records::{Condition, RecordKey, RecordsChange};
+use ashlar_types::records::{Condition, RecordKey, RecordsChange, RecordsDelta};
 use ashlar_wire_control::proto::enrolment_server::Enrolment;
 use ashlar_wire_control::proto::{Enrolled, JoinRequest, RenewRequest};
+use ashlar_wire_control::{FromReply, records};
 use std::path::Path;
 use std::sync::Arc;
 use tokio::sync::{Semaphore, watch};
@@ -99,9 +100,8 @@ impl EnrolmentService {
         }
         let unknown = || invalid(JoinRefusal::Unknown);
         let key = RecordKey::new(&format!("{HOSTS}{}", request.host)).map_err(|_| unknown())?;
-        let found = self.ask(ControlRequest::RecordsOf { prefix: key.to_string(), after: None }).await?;
-        let ControlReply::Records(found) = found else { return Err(unknown()) };
-        let record = found.records.first().filter(|record| record.key == key).ok_or_else(unknown)?;
+        let read = |request| async { RecordsDelta::from_reply(self.ask(request).await?).map_err(|_| unknown()) };
+        let record = records::get_with(read, key.as_str()).await?.ok_or_else(unknown)?;
         let mut host: Host = serde_json::from_slice(&record.value).map_err(|_| unknown())?;
 
         let public_key = |role: Role| request.public_keys.get(role.word()).map_or(&[][..], Vec::as_slice);

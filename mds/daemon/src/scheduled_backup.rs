@@ -8,6 +8,8 @@ use ashlar_schedule_types::{METADATA_PREFIX, Outcome, Schedule, ScheduleId, Stor
 use ashlar_trust::{TrustError, unix_now};
 use ashlar_types::Level;
 use ashlar_types::control::{ControlError, ControlReply, ControlRequest};
+use ashlar_wire_control::FromReply;
+use ashlar_wire_control::records::{self, Changed};
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::error::Error;
@@ -49,16 +51,9 @@ pub(crate) async fn run(node: NodeHandle) {
 }
 
 async fn schedules(node: &NodeHandle) -> Fallible<Vec<Stored>> {
-    let (mut all, mut after) = (Vec::new(), None);
-    loop {
-        let request = ControlRequest::RecordsOf { prefix: METADATA_PREFIX.to_owned(), after };
-        let ControlReply::Records(page) = ask(node, request).await? else { unreachable!("the reply of this node") };
-        all.extend(page.records.iter().filter_map(Stored::from_record));
-        after = page.records.last().filter(|_| page.more).map(|record| record.key.clone());
-        if after.is_none() {
-            return Ok(all);
-        }
-    }
+    let mut all = Vec::new();
+    records::scan(|request| call(node, request), METADATA_PREFIX, |it| all.extend(Stored::from_record(&it))).await?;
+    Ok(all)
 }
 
 async fn attempt(node: NodeHandle, stored: Stored) {
@@ -75,13 +70,9 @@ async fn back_up(node: &NodeHandle, stored: Stored) -> Fallible<()> {
     let mut schedule = stored.schedule.clone();
     let Target::Metadata { directory } = &stored.schedule.target else { return Ok(()) };
     let Some(started_at) = schedule.begin(unix_now())? else { return Ok(()) };
-    let ControlReply::RecordsChanged { revision, .. } = ask(node, stored.replace(&schedule)).await? else {
-        unreachable!("the reply of this node")
-    };
+    let Changed { revision, .. } = call(node, stored.replace(&schedule)).await?;
     let claimed = Stored { schedule: schedule.clone(), revision };
-    let ControlReply::MdsBackup(state) = ask(node, ControlRequest::MdsBackup).await? else {
-        unreachable!("the reply of this node")
-    };
+    let state = call(node, ControlRequest::MdsBackup).await?;
 
     let host = ashlar_trust::hosts::host_name();
     let is_known = schedule.progress.saved_on.contains(&host);
@@ -117,6 +108,10 @@ async fn expire(node: &NodeHandle, claimed: &Stored, files: &Files, saved: Optio
         return Ok(0);
     }
     files.on_thread(move |_| expired.iter().try_for_each(|path| remove(path)).map(|()| expired.len() as u64)).await
+}
+
+async fn call<T: FromReply>(node: &NodeHandle, request: ControlRequest) -> Fallible<T> {
+    Ok(T::from_reply(ask(node, request).await?)?)
 }
 
 async fn ask(node: &NodeHandle, request: ControlRequest) -> Fallible<ControlReply> {

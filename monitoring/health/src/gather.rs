@@ -3,8 +3,10 @@
 use crate::roster::{self, Condition};
 use crate::{Leaderless, ProtectionCache, Report, Snapshot, checks, placement, probe};
 use ashlar_types::Revision;
-use ashlar_types::control::{ControlReply as Reply, ControlRequest as Request};
-use ashlar_wire_control::{ControlClient, ControlClientError};
+use ashlar_types::control::{ControlReply as Reply, ControlRequest as Request, ServiceStatus, SpaceReport};
+use ashlar_types::monitoring::MonitorStatus;
+use ashlar_types::view::ClusterView;
+use ashlar_wire_control::{ControlClient, ControlClientError, FromReply, if_understood};
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
@@ -12,16 +14,8 @@ use std::time::{Duration, Instant};
 const NEW_LEADER_MS: u64 = 6000;
 const NEW_LEADER_TIMEOUT: Duration = Duration::from_millis(200);
 
-#[derive(Debug, thiserror::Error)]
-pub enum GatherError {
-    #[error(transparent)]
-    Control(#[from] ControlClientError),
-    #[error("the metadata service sent an unexpected reply to the request for {0}")]
-    UnexpectedReply(&'static str),
-}
-
 /// Gathers and evaluates. A missing leader and outdated metadata are problems in the report, not errors.
-pub async fn check(client: &ControlClient, timeout: Duration) -> Result<Report, GatherError> {
+pub async fn check(client: &ControlClient, timeout: Duration) -> Result<Report, ControlClientError> {
     match gather(client, timeout, &ProtectionCache::default()).await {
         Ok(snapshot) => Ok(checks::evaluate(&snapshot)),
         Err(error) => explain_failure(client, timeout, error).await,
@@ -33,48 +27,34 @@ pub async fn gather(
     client: &ControlClient,
     timeout: Duration,
     cache: &ProtectionCache,
-) -> Result<Snapshot, GatherError> {
+) -> Result<Snapshot, ControlClientError> {
     gather_with(|request| client.request_within(request, timeout), cache).await
 }
 
 /// Like [`gather`], for a caller that has its own way to the leader.
-pub async fn gather_with<F>(ask: impl Fn(Request) -> F, cache: &ProtectionCache) -> Result<Snapshot, GatherError>
+pub async fn gather_with<F>(ask: impl Fn(Request) -> F, cache: &ProtectionCache) -> Result<Snapshot, ControlClientError>
 where
     F: Future<Output = Result<Reply, ControlClientError>>,
 {
-    let unexpected = |what| Err(GatherError::UnexpectedReply(what));
-    let Reply::View(view) = ask(Request::ViewSince { revision: Revision(0) }).await? else {
-        return unexpected("the cluster view");
-    };
-    let (monitor, protection) = match if_understood(ask(Request::MonitorStatus).await)? {
-        Some(Reply::Monitor(monitor)) => {
+    let mut view: ClusterView = call(&ask, Request::ViewSince { revision: Revision(0) }).await?;
+    let (monitor, protection) = match if_understood::<MonitorStatus>(call(&ask, Request::MonitorStatus).await)? {
+        Some(monitor) => {
             let protection = cache.get(&ask, monitor.now, Instant::now()).await?;
-            (*monitor, protection)
+            (monitor, protection)
         }
-        Some(_) => return unexpected("the daemons' reports"),
         None => Default::default(),
     };
-    let recovery = match if_understood(ask(Request::RecoveryStatus).await)? {
-        Some(Reply::Recovery(recovery)) => recovery,
-        Some(_) => return unexpected("the state of recovery"),
-        None => Default::default(),
+    let recovery = if_understood(call(&ask, Request::RecoveryStatus).await)?.unwrap_or_default();
+    let status: ServiceStatus = call(&ask, Request::ServiceStatus).await?;
+    let nodes = call(&ask, Request::MdsList).await?;
+    let mut space: SpaceReport = call(&ask, Request::SpaceUse { volume: None }).await?;
+    let jobs = call(&ask, Request::JobList).await?;
+    let wipes = call(&ask, Request::WipeList).await?;
+    let listing = call(&ask, Request::GatewayList);
+    let gateways = match monitor.leading_ms < NEW_LEADER_MS {
+        true => tokio::time::timeout(NEW_LEADER_TIMEOUT, listing).await.ok().and_then(Result::ok).unwrap_or_default(),
+        false => listing.await?,
     };
-    let Reply::Status(status) = ask(Request::ServiceStatus).await? else { return unexpected("its status") };
-    let Reply::MdsNodes(nodes) = ask(Request::MdsList).await? else { return unexpected("its nodes") };
-    let Reply::Space(mut space) = ask(Request::SpaceUse { volume: None }).await? else { return unexpected("space") };
-    let Reply::Jobs(jobs) = ask(Request::JobList).await? else { return unexpected("jobs") };
-    let Reply::Wipes(wipes) = ask(Request::WipeList).await? else { return unexpected("wipes") };
-    let listed = match monitor.leading_ms < NEW_LEADER_MS {
-        true => tokio::time::timeout(NEW_LEADER_TIMEOUT, ask(Request::GatewayList)).await.ok().and_then(Result::ok),
-        false => Some(ask(Request::GatewayList).await?),
-    };
-    let gateways = match listed {
-        Some(Reply::Gateways(gateways)) => gateways,
-        Some(_) => return unexpected("gateways"),
-        None => Vec::new(),
-    };
-
-    let mut view = *view;
     placement::forget_removed(&mut view);
     space.osds.retain(|(osd, _)| view.osds.contains_key(osd));
     let mut snapshot = Snapshot {
@@ -97,12 +77,14 @@ where
     Ok(snapshot)
 }
 
-/// Returns `None` if the leader runs a version that lacks the request.
-pub(crate) fn if_understood(reply: Result<Reply, ControlClientError>) -> Result<Option<Reply>, ControlClientError> {
-    match reply {
-        Err(ControlClientError::NotUnderstood { .. }) => Ok(None),
-        other => other.map(Some),
-    }
+pub(crate) async fn call<T: FromReply, F>(
+    ask: &impl Fn(Request) -> F,
+    request: Request,
+) -> Result<T, ControlClientError>
+where
+    F: Future<Output = Result<Reply, ControlClientError>>,
+{
+    T::from_reply(ask(request).await?)
 }
 
 fn unheard(snapshot: &Snapshot) -> BTreeSet<String> {
@@ -130,21 +112,17 @@ pub async fn gather_leaderless(tried: Vec<String>) -> Leaderless {
 pub async fn explain_failure(
     client: &ControlClient,
     timeout: Duration,
-    error: GatherError,
-) -> Result<Report, GatherError> {
+    error: ControlClientError,
+) -> Result<Report, ControlClientError> {
     match error {
-        GatherError::Control(ControlClientError::Unreachable { tried, .. }) => {
+        ControlClientError::Unreachable { tried, .. } => {
             Ok(checks::evaluate_leaderless(&gather_leaderless(tried).await))
         }
         // A leader that refuses everything else still reports its status.
-        GatherError::Control(ControlClientError::Rollback(_)) => {
-            match client.request_within(Request::ServiceStatus, timeout).await? {
-                Reply::Status(status) if !status.rollbacks.is_empty() => {
-                    Ok(checks::evaluate_refusal(&status.rollbacks))
-                }
-                _ => Err(error),
-            }
-        }
+        ControlClientError::Rollback(_) => match client.request_within(Request::ServiceStatus, timeout).await? {
+            Reply::Status(status) if !status.rollbacks.is_empty() => Ok(checks::evaluate_refusal(&status.rollbacks)),
+            _ => Err(error),
+        },
         error => Err(error),
     }
 }

@@ -23,7 +23,7 @@ pub mod text;
 
 pub use checks::{evaluate, evaluate_leaderless, is_scrub_overdue, unverified_wipe};
 pub use code::{Code, UnknownCode};
-pub use gather::{GatherError, check, explain_failure, gather, gather_leaderless, gather_with};
+pub use gather::{check, explain_failure, gather, gather_leaderless, gather_with};
 pub use protection::{Protection, ProtectionCache};
 pub use report::{Muted, PoolHealth, PoolState, Problem, Report, Severity, Symptom};
 pub use snapshot::{Leaderless, LocalDirectory, Probe, Snapshot};

@@ -1,12 +1,11 @@
 //! Fetches mirrors and schedules. These lists can be long, so periodic collectors reuse them for a while.
 
-use crate::GatherError;
-use crate::gather::if_understood;
+use crate::gather::call;
 use ashlar_schedule_types::protection::Summary;
 use ashlar_schedule_types::{KEY_PREFIX, Schedule};
 use ashlar_types::control::{ControlReply as Reply, ControlRequest as Request};
-use ashlar_types::mirror::{Link, Mirror};
-use ashlar_wire_control::ControlClientError;
+use ashlar_types::mirror::{Link, Mirror, MirrorList};
+use ashlar_wire_control::{ControlClientError, if_understood, records};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant, UNIX_EPOCH};
 
@@ -70,7 +69,7 @@ impl ProtectionCache {
         ask: impl Fn(Request) -> F,
         leader_time: u64,
         now: Instant,
-    ) -> Result<Arc<Protection>, GatherError>
+    ) -> Result<Arc<Protection>, ControlClientError>
     where
         F: Future<Output = Result<Reply, ControlClientError>>,
     {
@@ -83,30 +82,19 @@ impl ProtectionCache {
     }
 }
 
-async fn fetch<F>(ask: impl Fn(Request) -> F, leader_time: u64) -> Result<Protection, GatherError>
+async fn fetch<F>(ask: impl Fn(Request) -> F, leader_time: u64) -> Result<Protection, ControlClientError>
 where
     F: Future<Output = Result<Reply, ControlClientError>>,
 {
     // The caller's clock may be wrong, so it only refines the leader's whole second.
     let own_ms = UNIX_EPOCH.elapsed().unwrap_or_default().as_millis() as u64;
     let at_ms = own_ms.clamp(leader_time * 1000, leader_time * 1000 + 999);
-    let mut list = match if_understood(ask(Request::MirrorList(Box::default())).await)? {
-        Some(Reply::Mirrors(list)) => *list,
-        Some(_) => return Err(GatherError::UnexpectedReply("mirrors")),
-        None => return Ok(Protection::default()),
-    };
-    let (mut schedules, mut summary, mut after) = (Vec::new(), None::<Summary>, None);
-    loop {
-        let Reply::Records(page) = ask(Request::RecordsOf { prefix: KEY_PREFIX.into(), after }).await? else {
-            return Err(GatherError::UnexpectedReply("schedules"));
-        };
-        schedules.extend(page.records.iter().filter_map(Schedule::from_record));
-        summary = summary.or_else(|| page.records.iter().find_map(Summary::from_record));
-        after = page.records.last().filter(|_| page.more).map(|record| record.key.clone());
-        if after.is_none() {
-            break;
-        }
-    }
+    let listed = if_understood::<MirrorList>(call(&ask, Request::MirrorList(Box::default())).await)?;
+    let Some(mut list) = listed else { return Ok(Protection::default()) };
+    let mut found = Vec::new();
+    records::scan(|request| call(&ask, request), KEY_PREFIX, |record| found.push(record)).await?;
+    let mut schedules: Vec<_> = found.iter().filter_map(Schedule::from_record).collect();
+    let summary = found.iter().find_map(Summary::from_record);
     list.mirrors.sort_by_cached_key(|mirror| mirror.name.clone());
     schedules.sort_by_cached_key(|schedule| schedule.name.clone());
     Ok(Protection { at_ms, mirrors: list.mirrors, links: list.links, schedules, summary: summary.unwrap_or_default() })

@@ -4,8 +4,10 @@ use crate::Daemon;
 use crate::http::{self, Response};
 use crate::listen::public_host;
 use ashlar_types::Revision;
-use ashlar_types::control::{ControlReply, ControlRequest};
-use ashlar_types::monitoring::{DaemonInfo, DaemonKind, DaemonState, DaemonStatus};
+use ashlar_types::control::ControlRequest;
+use ashlar_types::monitoring::{DaemonInfo, DaemonKind, DaemonState, DaemonStatus, MonitorStatus};
+use ashlar_types::view::ClusterView;
+use ashlar_wire_control::FromReply;
 use hyper::StatusCode;
 use serde_json::{Value, json};
 use std::net::IpAddr;
@@ -18,14 +20,15 @@ pub(crate) async fn respond(node: &Daemon, peer: IpAddr) -> Response {
     let ask = |request| node.control.request_within(request, TIMEOUT);
     // Only the cluster's id is needed of the view.
     let no_changes = ControlRequest::ViewSince { revision: Revision(u64::MAX) };
-    let reason = match tokio::try_join!(ask(ControlRequest::MonitorStatus), ask(no_changes)) {
-        Ok((ControlReply::Monitor(status), ControlReply::View(view))) => {
+    let replies = tokio::try_join!(ask(ControlRequest::MonitorStatus), ask(no_changes));
+    let unpack = |(status, view)| Ok((MonitorStatus::from_reply(status)?, ClusterView::from_reply(view)?));
+    let reason = match replies.and_then(unpack) {
+        Ok((status, view)) => {
             let is_local = |other: &DaemonInfo| peer.is_loopback() && shares_machine(&node.host, &node.address, other);
             let cluster = view.cluster.to_string();
             let groups = status.daemons.iter().filter_map(|daemon| group(&cluster, daemon, is_local(&daemon.info)));
             return http::ok("application/json", groups.collect::<Value>().to_string());
         }
-        Ok(_) => "the leader sent an unexpected reply".to_owned(),
         Err(error) => error.to_string(),
     };
     http::error(StatusCode::SERVICE_UNAVAILABLE, &format!("cannot list the daemons: {reason}"))

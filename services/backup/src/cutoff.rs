@@ -3,7 +3,8 @@
 
 use ashlar_types::SnapshotId;
 use ashlar_types::control::{ControlRequest, SnapshotInfo};
-use ashlar_types::records::{Record, RecordKey, RecordsChange};
+use ashlar_types::records::{RecordKey, RecordsChange};
+use ashlar_wire_control::{ControlClientError, MetadataService, records};
 use serde::{Deserialize, Serialize};
 
 const KEY: &str = "metadata-restore/base-cutoff";
@@ -27,14 +28,10 @@ impl BaseCutoff {
         ControlRequest::RecordsChange(Box::new(RecordsChange { put, ..RecordsChange::default() }))
     }
 
-    pub fn query() -> ControlRequest {
-        ControlRequest::RecordsOf { prefix: KEY.to_owned(), after: None }
-    }
-
-    /// Takes the reply to [`BaseCutoff::query`]. An unreadable record trusts no snapshot.
-    pub fn from_records(records: &[Record]) -> BaseCutoff {
-        let Some(record) = records.first() else { return BaseCutoff::default() };
-        serde_json::from_slice(&record.value).unwrap_or(BaseCutoff { newest: None, restored_at: u64::MAX })
+    /// An unreadable record trusts no snapshot.
+    pub async fn load(service: &dyn MetadataService) -> Result<BaseCutoff, ControlClientError> {
+        let Some(record) = records::get(service, KEY).await? else { return Ok(BaseCutoff::default()) };
+        Ok(serde_json::from_slice(&record.value).unwrap_or(BaseCutoff { newest: None, restored_at: u64::MAX }))
     }
 
     pub fn trusts(&self, base: &SnapshotInfo) -> bool {

@@ -33,8 +33,6 @@ pub enum BackupError {
     Cancelled,
     #[error("{source}; volume {name} is partly overwritten, and cannot be attached until you repeat the restore")]
     PartlyOverwritten { name: Name, source: Box<BackupError> },
-    #[error("the metadata service sent an unexpected reply")]
-    UnexpectedReply,
 }
 
 impl BackupError {

@@ -21,12 +21,14 @@ pub use download::{Target, download};
 pub use error::{BackupError, TransferError};
 pub use record::{BackupId, BackupInfo, Provenance, RecordError, SourceSnapshot, Span, is_api_directory};
 pub use repository::{
-    Catalog, Checked, Freed, Initialized, Metadata, Removal, ReplyFuture, Repository, RepositoryError, S3Error,
-    S3Options, Unreadable, Writer, Wrong,
+    Catalog, Checked, Freed, Initialized, Removal, Repository, RepositoryError, S3Error, S3Options, Unreadable, Writer,
+    Wrong,
 };
 pub use settings::Settings;
 pub use task::{Phase, Progress, Task};
 pub use upload::{Plan, Upload, Uploaded};
+
+use ashlar_trust::unix_now as now;
 
 /// The size of one read or write of a volume.
 const REQUEST_BYTES: usize = 1 << 20;
@@ -36,11 +38,6 @@ const BLOCK_BYTES: usize = 4096;
 fn is_zero(data: &[u8]) -> bool {
     static ZEROES: [u8; BLOCK_BYTES] = [0; BLOCK_BYTES];
     data.chunks(BLOCK_BYTES).all(|block| *block == ZEROES[..block.len()])
-}
-
-/// Seconds since 1970.
-fn now() -> u64 {
-    std::time::UNIX_EPOCH.elapsed().unwrap_or_default().as_secs()
 }
 
 fn random() -> u64 {

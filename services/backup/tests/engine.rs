@@ -2,14 +2,15 @@
 
 use ashlar_backup::manifest::{Hash, PIECE_BYTES};
 use ashlar_backup::{
-    BackupId, Freed, Metadata, Phase, Plan, Removal, ReplyFuture, Repository, RepositoryError, Target, Task,
-    TransferError, Upload, Uploaded, Writer, download,
+    BackupId, Freed, Phase, Plan, Removal, Repository, RepositoryError, Target, Task, TransferError, Upload, Uploaded,
+    Writer, download,
 };
 use ashlar_client::Disk;
 use ashlar_memory_disk::{Completing, MemoryDevice};
 use ashlar_types::Revision;
 use ashlar_types::control::{ControlReply, ControlRequest};
 use ashlar_types::records::{Record, RecordKey, RecordsDelta};
+use ashlar_wire_control::{MetadataService, ReplyFuture};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::ffi::OsStr;
@@ -304,8 +305,8 @@ async fn stray_files_are_no_backups_and_stay() {
 #[derive(Default)]
 struct Records(Mutex<BTreeMap<RecordKey, Vec<u8>>>);
 
-impl Metadata for Records {
-    fn send(&self, request: ControlRequest) -> ReplyFuture<'_> {
+impl MetadataService for Records {
+    fn request(&self, request: ControlRequest) -> ReplyFuture<'_> {
         let mut all = self.0.lock().unwrap();
         let reply = match request {
             ControlRequest::RecordsOf { prefix, .. } => {

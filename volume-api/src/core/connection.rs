@@ -2,6 +2,7 @@
 
 use super::attachment::{Attachment, initiator};
 use super::{State, Volume, qos, volume_type};
+use ashlar_ops::nbd_uri;
 use ashlar_types::SectorSize;
 use ashlar_types::iscsi::{IscsiGateway, IscsiTarget};
 use serde_json::{Map, Value, json};
@@ -48,7 +49,7 @@ fn nbd(address: &str, is_tls: bool, volume: &Volume) -> Option<Value> {
         "hosts": [host],
         "ports": [port],
         "tls": is_tls,
-        "uri": format!("{}://{address}/{}", if is_tls { "nbds" } else { "nbd" }, volume.cluster_name),
+        "uri": nbd_uri::tcp(address, volume.cluster_name.as_str(), is_tls, None),
     }))
 }
 

@@ -6,7 +6,7 @@ use super::{Body, Call, NoContent};
 use crate::core::attachment::{self, Attachment, Detacher, NewAttachment, Unit};
 use crate::core::{Draft, Fault, Microversion, State, Volume, listing, volume};
 use crate::service::random_secret;
-use ashlar_types::control::{AttachmentInfo, ControlReply, ControlRequest, VolumeInfo};
+use ashlar_types::control::{AttachmentInfo, ControlRequest, VolumeInfo};
 use ashlar_types::{Name, SectorSize};
 use ashlar_wire_control::ControlClientError;
 use axum::Json;
@@ -224,9 +224,8 @@ async fn served(call: &Call, volume_id: &str) -> Result<(AttachmentInfo, SectorS
 }
 
 async fn shown(call: &Call, name: Name) -> Result<Option<VolumeInfo>, Fault> {
-    match call.api.service.cluster().request(ControlRequest::VolumeShow { name }).await {
-        Ok(ControlReply::Volume(volume)) => Ok(Some(volume)),
-        Ok(_) => unreachable!("the control client gives each request its own kind of answer"),
+    match call.api.service.cluster().call(ControlRequest::VolumeShow { name }).await {
+        Ok(volume) => Ok(Some(volume)),
         Err(ControlClientError::Refused(_)) => Ok(None),
         Err(error) => Err(Fault::unavailable(format!("The storage cluster did not respond: {error}"))),
     }

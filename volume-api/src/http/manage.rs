@@ -11,7 +11,8 @@ use crate::core::listing::{self, Query};
 use crate::core::manage::{self, Described, ManageVolume, Manageable};
 use crate::core::{Fault, volume};
 use ashlar_types::Name;
-use ashlar_types::control::{ControlReply, ControlRequest, SnapshotInfo, VolumeInfo};
+use ashlar_types::control::{ControlRequest, SnapshotInfo, VolumeInfo};
+use ashlar_wire_control::FromReply;
 use axum::Json;
 use axum::http::StatusCode;
 use axum::middleware::from_fn_with_state;
@@ -109,8 +110,8 @@ fn rows(call: &Call, all: Vec<Manageable>, with_detail: bool) -> Result<Vec<Mana
     Ok(page.rows.iter().map(row).collect())
 }
 
-async fn ask(call: &Call, request: ControlRequest) -> Result<ControlReply, Fault> {
-    call.api.service.cluster().request(request).await.map_err(|error| match error {
+async fn ask<T: FromReply>(call: &Call, request: ControlRequest) -> Result<T, Fault> {
+    call.api.service.cluster().call(request).await.map_err(|error| match error {
         ashlar_wire_control::ControlClientError::Refused(refusal) => refusal.into(),
         error => Fault::unavailable(error.to_string()),
     })
@@ -119,10 +120,7 @@ async fn ask(call: &Call, request: ControlRequest) -> Result<ControlReply, Fault
 async fn list_volumes(call: &Call, with_detail: bool) -> Result<ManageableVolumes, Fault> {
     call.caller.must_see_all("volume_extension:list_manageable")?;
     let pool = pool(call.query.get("host"))?;
-    let infos: Vec<VolumeInfo> = match ask(call, ControlRequest::VolumeList).await? {
-        ControlReply::Volumes(infos) => infos,
-        _ => unreachable!("the control client gives each request its own kind of answer"),
-    };
+    let infos: Vec<VolumeInfo> = ask(call, ControlRequest::VolumeList).await?;
     call.api.service.refresh_mirrors().await?;
     let all = call.read(|state| Ok(manage::volumes(state, &infos, &pool))).await?;
     Ok(ManageableVolumes { rows: rows(call, all, with_detail)? })
@@ -131,10 +129,7 @@ async fn list_volumes(call: &Call, with_detail: bool) -> Result<ManageableVolume
 async fn list_snapshots(call: &Call, with_detail: bool) -> Result<ManageableSnapshots, Fault> {
     call.caller.must_see_all("snapshot_extension:list_manageable")?;
     let pool = pool(call.query.get("host"))?;
-    let infos: Vec<SnapshotInfo> = match ask(call, ControlRequest::SnapshotList { volume: None }).await? {
-        ControlReply::Snapshots(infos) => infos,
-        _ => unreachable!("the control client gives each request its own kind of answer"),
-    };
+    let infos: Vec<SnapshotInfo> = ask(call, ControlRequest::SnapshotList { volume: None }).await?;
     call.api.service.refresh_mirrors().await?;
     let all = call.read(|state| Ok(manage::snapshots(state, &infos, &pool))).await?;
     Ok(ManageableSnapshots { rows: rows(call, all, with_detail)? })
@@ -200,10 +195,10 @@ async fn manage_volume(call: Call, Body(body): Body<ManageVolumeBody>) -> Result
     call.caller.must_be_admin("volume_extension:volume_manage")?;
     let body = body.volume;
     let (pool, name) = (pool(body.host.as_deref())?, name(body.reference)?);
-    let info = match ask(&call, ControlRequest::VolumeShow { name }).await? {
-        ControlReply::Volume(info) if info.pool_name == pool => info,
-        _ => return Err(Fault::bad_request(format!("Invalid input: the volume isn't in pool {pool}."))),
-    };
+    let info: VolumeInfo = ask(&call, ControlRequest::VolumeShow { name }).await?;
+    if info.pool_name != pool {
+        return Err(Fault::bad_request(format!("Invalid input: the volume isn't in pool {pool}.")));
+    }
     let request = ManageVolume {
         described: Described {
             name: body.name,
@@ -253,9 +248,7 @@ async fn manage_snapshot(
     let name = name(body.reference)?;
     let volume = call.read(|state| volume::visible(state, &call.caller, &volume_id).cloned()).await?;
     let question = ControlRequest::SnapshotShow { volume: volume.cluster_name.clone(), name };
-    let ControlReply::Snapshot(info) = ask(&call, question).await? else {
-        unreachable!("the control client gives each request its own kind of answer")
-    };
+    let info: SnapshotInfo = ask(&call, question).await?;
     let request =
         Described { name: body.name, description: body.description, metadata: body.metadata.unwrap_or_default() };
     let id = Uuid::new_v4();

@@ -1,21 +1,17 @@
 //! Which services there are, and whether they are up.
 
-use super::{Service, unreachable};
+use super::Service;
 use crate::core::Fault;
 use crate::core::scheduler::{ZONE, zones_of_pool};
 use crate::core::service::{Binary, HOST, Running, backend};
 use ashlar_types::Revision;
-use ashlar_types::control::{ControlReply, ControlRequest};
+use ashlar_types::control::ControlRequest;
 use ashlar_types::view::ClusterView;
 
 impl Service {
     /// The metadata service, which has answered, the pools, and what this instance does itself.
     pub async fn running(&self) -> Result<Vec<Running>, Fault> {
-        let question = ControlRequest::ViewSince { revision: Revision(0) };
-        let answer = self.cluster.request(question).await.map_err(|error| unreachable(&error))?;
-        let ControlReply::View(view) = answer else {
-            unreachable!("the control client gives each request its own kind of answer")
-        };
+        let view: ClusterView = self.query(ControlRequest::ViewSince { revision: Revision(0) }).await?;
         let backup = Running {
             binary: Binary::Backup,
             host: HOST.to_owned(),

@@ -10,7 +10,7 @@ use crate::core::{Draft, Fault, Time, notification, report};
 use ashlar_types::Revision;
 use ashlar_types::control::{ControlError, ControlReply, ControlRequest};
 use ashlar_types::records::{Condition, RecordKey, RecordsChange};
-use ashlar_wire_control::ControlClientError;
+use ashlar_wire_control::{ControlClientError, records};
 use serde::{Deserialize, Serialize};
 use std::sync::PoisonError;
 use uuid::Uuid;
@@ -152,12 +152,11 @@ impl Service {
                     continue;
                 }
             };
-            match self.cluster.request(request(revision, &changes)?).await {
-                Ok(ControlReply::RecordsChanged { revision, reply }) => {
+            match self.cluster.call(request(revision, &changes)?).await {
+                Ok(records::Changed { revision, reply }) => {
                     self.take_over(revision, &changes);
-                    return Ok(Some(Changed { value, reply: reply.map(|reply| *reply) }));
+                    return Ok(Some(Changed { value, reply }));
                 }
-                Ok(_) => unreachable!("the control client gives each request its own kind of answer"),
                 // Only a mirror's revision is such a condition.
                 Err(ControlClientError::Refused(ControlError::Conflict(Condition::At { .. }))) => {
                     self.refresh_mirrors().await?

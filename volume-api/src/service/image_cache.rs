@@ -1,14 +1,15 @@
 //! Deletes entries of the image cache (core/image_cache.rs). Any instance may do so at any time, and so may the command line.
 
-use super::{Cluster, Service};
+use super::Service;
 use crate::core::image::Image;
 use crate::core::image_cache::{Entry, Status, fingerprint, garbage, snapshot_name};
 use crate::core::state::key;
 use crate::glance::Images;
-use ashlar_types::control::{ControlError, ControlReply, ControlRequest};
+use ashlar_types::control::{ControlError, ControlRequest, SnapshotInfo};
+use ashlar_types::daemon::LevelReport;
 use ashlar_types::records::{Condition, RecordsChange};
 use ashlar_types::{Level, Name};
-use ashlar_wire_control::ControlClientError;
+use ashlar_wire_control::{ControlClientError, MetadataService, if_found, records};
 use std::sync::Arc;
 
 /// The entries are compared with Glance and the cluster once in so many heartbeats: every ten minutes.
@@ -18,11 +19,9 @@ const TRIES_MAX: usize = 20;
 impl Service {
     /// Whether a new volume gets this image through the cache. Below level 5 there may be instances that cannot resume such a task.
     pub(crate) async fn caches(&self, image: &Image) -> bool {
+        let has_level = |levels: LevelReport| levels.cluster >= Level::FIVE;
         self.images().is_some_and(|images| images.cache.allow(image))
-            && matches!(
-                self.cluster.request(ControlRequest::LevelStatus).await,
-                Ok(ControlReply::Levels(levels)) if levels.cluster >= Level::FIVE
-            )
+            && self.cluster.call(ControlRequest::LevelStatus).await.is_ok_and(has_level)
     }
 
     pub(super) async fn maintain_image_cache(&self) {
@@ -80,10 +79,7 @@ impl Service {
     /// Returns the status that names the entry's present snapshot, if it has one.
     pub(super) async fn frozen_status(&self, entry: &Entry) -> Result<Option<Status>, ControlClientError> {
         let question = ControlRequest::SnapshotShow { volume: entry.volume.clone(), name: snapshot_name() };
-        Ok(match if_found(self.cluster.request(question).await)? {
-            Some(ControlReply::Snapshot(info)) => Some(Status::Ready { snapshot: info.id }),
-            _ => None,
-        })
+        Ok(if_found(self.cluster.call(question).await)?.map(|info: SnapshotInfo| Status::Ready { snapshot: info.id }))
     }
 
     /// Returns whether the entry is gone, and logs why not.
@@ -94,7 +90,7 @@ impl Service {
 }
 
 /// Deletes an entry in any status together with its volume (I1). The cluster keeps the data for as long as clones read it.
-pub async fn delete_cached_image(cluster: &dyn Cluster, volume: &Name) -> Result<(), ControlClientError> {
+pub async fn delete_cached_image(cluster: &dyn MetadataService, volume: &Name) -> Result<(), ControlClientError> {
     for _ in 1..TRIES_MAX {
         match try_delete(cluster, volume).await {
             Err(ControlClientError::Refused(ControlError::Conflict(_) | ControlError::NotFound { .. })) => {}
@@ -104,22 +100,18 @@ pub async fn delete_cached_image(cluster: &dyn Cluster, volume: &Name) -> Result
     try_delete(cluster, volume).await
 }
 
-async fn try_delete(cluster: &dyn Cluster, volume: &Name) -> Result<(), ControlClientError> {
+async fn try_delete(cluster: &dyn MetadataService, volume: &Name) -> Result<(), ControlClientError> {
     let key = key::<Entry>(volume.as_str());
-    let question = ControlRequest::RecordsOf { prefix: key.clone(), after: None };
-    let ControlReply::Records(page) = cluster.request(question).await? else {
-        unreachable!("the control client gives each request its own kind of answer")
-    };
-    let Some(record) = page.records.into_iter().find(|record| record.key.as_str() == key) else { return Ok(()) };
+    let Some(record) = records::get(cluster, &key).await? else { return Ok(()) };
     let status = serde_json::from_slice::<Entry>(&record.value).ok().map(|entry| entry.status);
     let mut change = RecordsChange {
         conditions: vec![Condition::At { key: record.key.clone(), revision: record.revision }],
         delete: vec![record.key],
         ..RecordsChange::default()
     };
-    let shown = if_found(cluster.request(ControlRequest::VolumeShow { name: volume.clone() }).await)?;
+    let shown = if_found(ashlar_ops::volume(cluster, volume).await)?;
     // An instance of an older version would let an administrator give the volume to a tenant.
-    if let Some(ControlReply::Volume(info)) = shown
+    if let Some(info) = shown
         && info.owner.is_none()
     {
         for attachment in info.attachments {
@@ -144,21 +136,14 @@ async fn try_delete(cluster: &dyn Cluster, volume: &Name) -> Result<(), ControlC
 
 /// Whether the volume is still the one that the entry describes. An operator may have given its name to another.
 async fn is_copy_of_image(
-    cluster: &dyn Cluster,
+    cluster: &dyn MetadataService,
     volume: &Name,
     status: Option<Status>,
 ) -> Result<bool, ControlClientError> {
     let question = ControlRequest::SnapshotShow { volume: volume.clone(), name: snapshot_name() };
-    Ok(match (status, if_found(cluster.request(question).await)?) {
+    Ok(match (status, if_found(cluster.call::<SnapshotInfo>(question).await)?) {
         (Some(Status::Filling { .. }), _) | (Some(Status::Evicted), Some(_)) => true,
-        (Some(Status::Ready { snapshot }), Some(ControlReply::Snapshot(found))) => found.id == snapshot,
+        (Some(Status::Ready { snapshot }), Some(found)) => found.id == snapshot,
         _ => false,
     })
-}
-
-fn if_found(reply: Result<ControlReply, ControlClientError>) -> Result<Option<ControlReply>, ControlClientError> {
-    match reply {
-        Err(ControlClientError::Refused(ControlError::NotFound { .. })) => Ok(None),
-        reply => reply.map(Some),
-    }
 }

@@ -5,13 +5,13 @@
 
 mod backends;
 mod change;
-mod cluster;
 mod disks;
 mod fence;
 mod identity;
 mod image_cache;
 mod keys;
 mod login;
+mod nbd_probe;
 mod notifications;
 mod pools;
 mod readings;
@@ -25,11 +25,11 @@ mod work;
 pub use ashlar_backup::{Checked, Repository, RepositoryError, S3Error, S3Options, Wrong};
 pub(crate) use change::Instance;
 pub use change::{ChangeError, Changed};
-pub use cluster::{Cluster, ClusterFuture, NbdProbe, ProbeFuture};
 pub use disks::{DiskFuture, Disks};
 pub use identity::{Identity, Proof, Wanted, new_id};
 pub use image_cache::delete_cached_image;
 pub use keys::{random_key, random_secret, random_transfer_key};
+pub use nbd_probe::{NbdProbe, ProbeFuture};
 pub use notifications::Backlog;
 
 use crate::core::secret::seal::MasterKey;
@@ -37,9 +37,9 @@ use crate::core::task::Pace;
 use crate::core::{Fault, State, Time, notification};
 use crate::glance::Images;
 use crate::nova::Nova;
-use ashlar_types::control::{ControlReply, ControlRequest};
-use ashlar_types::{ClusterId, Revision};
-use ashlar_wire_control::ControlClientError;
+use ashlar_types::ClusterId;
+use ashlar_types::control::ControlRequest;
+use ashlar_wire_control::{ControlClientError, FromReply, MetadataService};
 use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard};
 use std::time::{SystemTime, UNIX_EPOCH};
 use tokio::sync::{Mutex, Notify};
@@ -69,7 +69,7 @@ pub struct Parts {
 
 /// See the header of this file.
 pub struct Service {
-    cluster: Arc<dyn Cluster>,
+    cluster: Arc<dyn MetadataService>,
     /// For what this instance copies itself.
     disks: Option<Arc<dyn Disks>>,
     /// Where backups are kept, if they are.
@@ -97,21 +97,25 @@ pub struct Service {
 
 impl Service {
     /// Without backups.
-    pub fn new(cluster: Arc<dyn Cluster>) -> Arc<Service> {
+    pub fn new(cluster: Arc<dyn MetadataService>) -> Arc<Service> {
         Service::with(cluster, Parts::default())
     }
 
     /// Without backups.
-    pub fn with_pace(cluster: Arc<dyn Cluster>, pace: Pace) -> Arc<Service> {
+    pub fn with_pace(cluster: Arc<dyn MetadataService>, pace: Pace) -> Arc<Service> {
         Service::with(cluster, Parts { pace, ..Parts::default() })
     }
 
-    pub fn with_backups(cluster: Arc<dyn Cluster>, disks: Arc<dyn Disks>, repository: Repository) -> Arc<Service> {
+    pub fn with_backups(
+        cluster: Arc<dyn MetadataService>,
+        disks: Arc<dyn Disks>,
+        repository: Repository,
+    ) -> Arc<Service> {
         let parts = Parts { disks: Some(disks), repository: Some(repository), ..Parts::default() };
         Service::with(cluster, parts)
     }
 
-    pub fn with(cluster: Arc<dyn Cluster>, parts: Parts) -> Arc<Service> {
+    pub fn with(cluster: Arc<dyn MetadataService>, parts: Parts) -> Arc<Service> {
         let Parts { pace, disks, repository, images, nova, notifications, nbd_probe, master_key, place } = parts;
         Arc::new(Service {
             cluster,
@@ -137,16 +141,17 @@ impl Service {
     }
 
     /// For what is asked of the cluster itself.
-    pub fn cluster(&self) -> &dyn Cluster {
+    pub fn cluster(&self) -> &dyn MetadataService {
         &*self.cluster
     }
 
     pub async fn cluster_id(&self) -> Result<ClusterId, Fault> {
-        let nothing_new = ControlRequest::ViewSince { revision: Revision(u64::MAX) };
-        match self.cluster.request(nothing_new).await.map_err(|error| unreachable(&error))? {
-            ControlReply::View(view) => Ok(view.cluster),
-            _ => unreachable!("the control client gives each request its own kind of answer"),
-        }
+        ashlar_ops::cluster_id(self.cluster()).await.map_err(|error| unreachable(&error))
+    }
+
+    /// Sends a request that the cluster has no reason to refuse, so that any failure is an outage.
+    async fn query<T: FromReply>(&self, request: ControlRequest) -> Result<T, Fault> {
+        self.cluster.call(request).await.map_err(|error| unreachable(&error))
     }
 
     pub async fn requires_nbd_tls(&self, address: &str) -> bool {

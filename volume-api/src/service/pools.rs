@@ -1,10 +1,10 @@
 //! What the cluster's pools report, for the scheduler.
 
-use super::{Service, unreachable};
+use super::Service;
 use crate::core::Fault;
 use crate::core::scheduler::Pool;
 use ashlar_types::Revision;
-use ashlar_types::control::{ControlReply, ControlRequest, PoolSpace, SpaceReport};
+use ashlar_types::control::{ControlRequest, PoolSpace, SpaceReport};
 use ashlar_types::view::{ClusterView, PoolInfo};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -26,11 +26,8 @@ pub(super) struct Report {
 
 impl Service {
     pub async fn pools(&self) -> Result<Arc<[Pool]>, Fault> {
-        let ask = |request| async { self.cluster.request(request).await.map_err(|error| unreachable(&error)) };
         // The list is cheap, and a volume scheduled to a pool that was just renamed or deleted would fail.
-        let ControlReply::Pools(infos) = ask(ControlRequest::PoolList).await? else {
-            unreachable!("the control client gives each request its own kind of answer")
-        };
+        let infos: Vec<PoolInfo> = self.query(ControlRequest::PoolList).await?;
         let peers = || self.look(|state| state.mirrors().peers().iter().map(ToString::to_string).collect::<Vec<_>>());
         let mut reported = self.pools.lock().await;
         if let Some(Report { at, pools, .. }) = &*reported
@@ -42,9 +39,7 @@ impl Service {
         }
         self.refresh().await?;
         let peers = peers();
-        let ControlReply::Space(space) = ask(ControlRequest::SpaceUse { volume: None }).await? else {
-            unreachable!("the control client gives each request its own kind of answer")
-        };
+        let space: SpaceReport = self.query(ControlRequest::SpaceUse { volume: None }).await?;
         let mut view = reported.take().map(|report| report.view).unwrap_or_default();
         let newer = self.view_since(view.revision).await?;
         // After a rollback of the metadata, a difference does not fit the view that was kept.
@@ -57,11 +52,7 @@ impl Service {
     }
 
     async fn view_since(&self, revision: Revision) -> Result<ClusterView, Fault> {
-        let reply = self.cluster.request(ControlRequest::ViewSince { revision }).await;
-        let ControlReply::View(view) = reply.map_err(|error| unreachable(&error))? else {
-            unreachable!("the control client gives each request its own kind of answer")
-        };
-        Ok(*view)
+        self.query(ControlRequest::ViewSince { revision }).await
     }
 }
 

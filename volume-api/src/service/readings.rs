@@ -4,7 +4,7 @@
 use super::{ChangeError, Service, unreachable};
 use crate::core::{Fault, State};
 use ashlar_types::Revision;
-use ashlar_types::control::{ControlReply, ControlRequest};
+use ashlar_types::control::ControlRequest;
 use ashlar_types::records::RecordsDelta;
 use ashlar_wire_control::ControlClientError;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -115,9 +115,7 @@ impl Service {
     async fn read_page(&self) -> Result<bool, ControlClientError> {
         let asked = Position::of(&self.state());
         let question = ControlRequest::RecordsSince { revision: asked.revision, whole_at: asked.whole_at };
-        let ControlReply::Records(delta) = self.cluster.request(question).await? else {
-            unreachable!("the control client gives each request its own kind of answer")
-        };
+        let delta: RecordsDelta = self.cluster.call(question).await?;
         let mut state = self.state.write().unwrap_or_else(PoisonError::into_inner);
         let now = Position::of(&state);
         let goes_on_from_asked = !delta.whole && now.whole_at == asked.whole_at && now.revision >= asked.revision;

@@ -5,7 +5,7 @@ use crate::core::backup::{self, Release};
 use crate::core::volume::InCluster;
 use crate::core::{Fault, State, Volume};
 use ashlar_backup::is_base_snapshot;
-use ashlar_types::control::{ControlError, ControlReply, ControlRequest};
+use ashlar_types::control::{ControlError, ControlRequest, SnapshotInfo};
 
 impl Service {
     /// Deletes those of a volume that may go. Returns whether there were any.
@@ -37,8 +37,9 @@ impl Service {
             state.get::<Volume>(volume_id).filter(|volume| volume.is_placed()).map(|volume| volume.cluster_name.clone())
         };
         let Some(volume) = self.read(name).await? else { return Ok(false) };
-        let listed = self.cluster().request(ControlRequest::SnapshotList { volume: Some(volume) }).await;
-        let Ok(ControlReply::Snapshots(snapshots)) = listed else { return Ok(false) };
+        let listed =
+            self.cluster().call::<Vec<SnapshotInfo>>(ControlRequest::SnapshotList { volume: Some(volume) }).await;
+        let Ok(snapshots) = listed else { return Ok(false) };
         let mut has_released = false;
         for base in snapshots.into_iter().filter(|snapshot| is_base_snapshot(&snapshot.name)) {
             let request = ControlRequest::SnapshotDelete { volume: base.volume_name, name: base.name };

@@ -3,6 +3,7 @@
 use super::{ChangeError, Instance, Service, work};
 use crate::core::task::Task;
 use crate::core::{Draft, Fault, State};
+use ashlar_wire_control::ControlClientError;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
@@ -32,6 +33,12 @@ pub(crate) enum StepError {
     /// It is tried again.
     #[error("{0}")]
     Again(String),
+}
+
+impl From<ControlClientError> for StepError {
+    fn from(error: ControlClientError) -> StepError {
+        StepError::Again(error.to_string())
+    }
 }
 
 impl Held {

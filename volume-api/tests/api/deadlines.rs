@@ -9,8 +9,8 @@ use crate::support::{ADMIN, Cloud, TestCluster};
 use ashlar_types::DiskName;
 use ashlar_types::control::{ControlReply, ControlRequest, Provision, SnapshotState};
 use ashlar_volume_api::core::task::Pace;
-use ashlar_volume_api::service::{Cluster, ClusterFuture, DiskFuture, Disks, Parts, Repository, Service};
-use ashlar_wire_control::ControlClientError;
+use ashlar_volume_api::service::{DiskFuture, Disks, Parts, Repository, Service};
+use ashlar_wire_control::{ControlClientError, MetadataService, ReplyFuture};
 use serde_json::{Value, json};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -27,8 +27,8 @@ struct Stuck {
     is_deaf_to_detach: AtomicBool,
 }
 
-impl Cluster for Stuck {
-    fn request(&self, request: ControlRequest) -> ClusterFuture<'_> {
+impl MetadataService for Stuck {
+    fn request(&self, request: ControlRequest) -> ReplyFuture<'_> {
         if matches!(request, ControlRequest::Detach { .. }) && self.is_deaf_to_detach.load(Ordering::SeqCst) {
             return Box::pin(async {
                 Err(ControlClientError::Unreachable { tried: Vec::new(), waited: Duration::ZERO })

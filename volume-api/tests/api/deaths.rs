@@ -4,7 +4,8 @@ use crate::snapshots::{snapshot, volume};
 use crate::support::{ADMIN, Cloud, TestCluster};
 use ashlar_types::control::ControlRequest;
 use ashlar_volume_api::core::task::{Pace, Task};
-use ashlar_volume_api::service::{Cluster, ClusterFuture, Parts, Service};
+use ashlar_volume_api::service::{Parts, Service};
+use ashlar_wire_control::{MetadataService, ReplyFuture};
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -33,8 +34,8 @@ impl Mortal {
     }
 }
 
-impl Cluster for Mortal {
-    fn request(&self, request: ControlRequest) -> ClusterFuture<'_> {
+impl MetadataService for Mortal {
+    fn request(&self, request: ControlRequest) -> ReplyFuture<'_> {
         let number = self.sent.fetch_add(1, Ordering::SeqCst);
         if number < self.dies_at {
             return self.cluster.request(request);

@@ -12,7 +12,8 @@ use ashlar_types::control::{ControlReply, ControlRequest, Provision, VolumeInfo}
 use ashlar_types::{Level, Name};
 use ashlar_volume_api::core::image_cache::{Entry, Limits};
 use ashlar_volume_api::core::task::Pace;
-use ashlar_volume_api::service::{Cluster, Parts, Service, delete_cached_image};
+use ashlar_volume_api::service::{Parts, Service, delete_cached_image};
+use ashlar_wire_control::MetadataService;
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -49,7 +50,7 @@ impl Site {
     }
 
     /// Takes over at once from the instance that was started in this way before.
-    async fn successor(&self, way: Arc<dyn Cluster>) -> Cloud {
+    async fn successor(&self, way: Arc<dyn MetadataService>) -> Cloud {
         let parts = parts_with_cache(&self.glance, self.disks.clone(), true, ROOMY).await;
         let parts = Parts { pace: PATIENT, place: Some(PLACE.to_owned()), ..parts };
         Cloud::of(Service::with(way, parts), self.cluster.clone())

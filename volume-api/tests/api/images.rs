@@ -11,7 +11,8 @@ use ashlar_volume_api::core::task::{Pace, Task};
 use ashlar_volume_api::glance::{GlanceOptions, Images};
 use ashlar_volume_api::http::{Api, app};
 use ashlar_volume_api::keystone::KeystoneOptions;
-use ashlar_volume_api::service::{Cluster, ClusterFuture, Identity, Parts, Proof, Service, Wanted};
+use ashlar_volume_api::service::{Identity, Parts, Proof, Service, Wanted};
+use ashlar_wire_control::{MetadataService, ReplyFuture};
 use serde_json::{Value, json};
 use std::io::Write;
 use std::process::Command;
@@ -349,8 +350,8 @@ struct Way {
     is_dead: AtomicBool,
 }
 
-impl Cluster for Way {
-    fn request(&self, request: ControlRequest) -> ClusterFuture<'_> {
+impl MetadataService for Way {
+    fn request(&self, request: ControlRequest) -> ReplyFuture<'_> {
         match self.is_dead.load(Ordering::SeqCst) {
             true => Box::pin(std::future::pending()),
             false => self.cluster.request(request),

@@ -5,7 +5,8 @@ use crate::support::{Cloud, MEMBER, TestCluster};
 use ashlar_types::Name;
 use ashlar_types::control::{ControlError, ControlRequest as R};
 use ashlar_volume_api::core::task::Pace;
-use ashlar_volume_api::service::{Cluster, ClusterFuture, Service};
+use ashlar_volume_api::service::Service;
+use ashlar_wire_control::{MetadataService, ReplyFuture};
 use serde_json::{Value, json};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -25,8 +26,8 @@ fn busy() -> Result<(), ControlError> {
     Err(ControlError::Unavailable("try again in a moment".to_owned()))
 }
 
-impl Cluster for Intercepted {
-    fn request(&self, request: R) -> ClusterFuture<'_> {
+impl MetadataService for Intercepted {
+    fn request(&self, request: R) -> ReplyFuture<'_> {
         if let R::RecordsChange(change) = &request
             && let Some(command) = &change.command
             && let Err(refusal) = self.1.lock().expect("no panic")(command)

@@ -12,7 +12,8 @@ use ashlar_types::control::ControlRequest;
 use ashlar_volume_api::broker::{Broker, BrokerError, PublishFuture};
 use ashlar_volume_api::core::image_cache::Limits;
 use ashlar_volume_api::core::notification::Settings;
-use ashlar_volume_api::service::{Cluster, Parts, Repository, Service};
+use ashlar_volume_api::service::{Parts, Repository, Service};
+use ashlar_wire_control::MetadataService;
 use serde_json::{Value, json};
 use std::sync::{Arc, Mutex};
 
@@ -76,7 +77,7 @@ impl Sender {
         Sender::with(&cluster, cluster.clone(), parts(settings))
     }
 
-    fn with(cluster: &Arc<TestCluster>, way: Arc<dyn Cluster>, parts: Parts) -> Sender {
+    fn with(cluster: &Arc<TestCluster>, way: Arc<dyn MetadataService>, parts: Parts) -> Sender {
         let (service, queue) = (Service::with(way, parts), Arc::new(Queue::default()));
         let sender = Sender {
             cloud: Cloud::of(service.clone(), cluster.clone()),

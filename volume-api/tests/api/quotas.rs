@@ -4,7 +4,8 @@ use ashlar_types::control::ControlRequest;
 use ashlar_volume_api::core::quota::{self, Counter, Resource};
 use ashlar_volume_api::core::volume::{self, CreateVolume, Delete, InCluster};
 use ashlar_volume_api::core::{Caller, Volume};
-use ashlar_volume_api::service::{Cluster, ClusterFuture, Service};
+use ashlar_volume_api::service::Service;
+use ashlar_wire_control::{MetadataService, ReplyFuture};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -139,8 +140,8 @@ impl Links {
     }
 }
 
-impl Cluster for Links {
-    fn request(&self, request: ControlRequest) -> ClusterFuture<'_> {
+impl MetadataService for Links {
+    fn request(&self, request: ControlRequest) -> ReplyFuture<'_> {
         Box::pin(async move {
             self.dice.wait(6).await;
             let is_change = matches!(request, ControlRequest::RecordsChange(_));

@@ -6,7 +6,8 @@ use ashlar_types::control::ControlRequest;
 use ashlar_types::records::{RecordKey, RecordsChange};
 use ashlar_volume_api::core::State;
 use ashlar_volume_api::core::quota::{self, Counter, Resource};
-use ashlar_volume_api::service::{Cluster, ClusterFuture, Service};
+use ashlar_volume_api::service::Service;
+use ashlar_wire_control::{MetadataService, ReplyFuture};
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicI64, Ordering};
 use std::sync::{Arc, Mutex};
@@ -39,8 +40,8 @@ struct Holding {
     hold: Mutex<Option<oneshot::Receiver<()>>>,
 }
 
-impl Cluster for Holding {
-    fn request(&self, request: ControlRequest) -> ClusterFuture<'_> {
+impl MetadataService for Holding {
+    fn request(&self, request: ControlRequest) -> ReplyFuture<'_> {
         let (answer, hold) = (self.cluster.ask(request), self.hold.lock().expect("nobody panicked").take());
         Box::pin(async move {
             if let Some(hold) = hold {
@@ -156,8 +157,8 @@ struct Uneven {
     dice: Dice,
 }
 
-impl Cluster for Uneven {
-    fn request(&self, request: ControlRequest) -> ClusterFuture<'_> {
+impl MetadataService for Uneven {
+    fn request(&self, request: ControlRequest) -> ReplyFuture<'_> {
         Box::pin(async move {
             self.dice.wait(8).await;
             let answer = self.cluster.ask(request);

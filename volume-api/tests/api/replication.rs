@@ -9,7 +9,8 @@ use crate::support::{ADMIN, Cloud, MEMBER, STRANGER, TestCluster};
 use ashlar_types::control::{ControlReply, ControlRequest};
 use ashlar_types::mirror::{MirrorAction, PointId};
 use ashlar_types::{Level, Revision};
-use ashlar_volume_api::service::{Cluster, ClusterFuture, Service};
+use ashlar_volume_api::service::Service;
+use ashlar_wire_control::{MetadataService, ReplyFuture};
 use serde_json::{Value, json};
 use sites::{Sites, TRUE, cluster_name, name, pace};
 use std::sync::{Arc, Mutex};
@@ -149,8 +150,8 @@ async fn a_mirror_that_an_operator_disables_stays_disabled() {
 /// Remembers the requests of one instance.
 struct Watched(Arc<TestCluster>, Mutex<Vec<ControlRequest>>);
 
-impl Cluster for Watched {
-    fn request(&self, request: ControlRequest) -> ClusterFuture<'_> {
+impl MetadataService for Watched {
+    fn request(&self, request: ControlRequest) -> ReplyFuture<'_> {
         self.1.lock().expect("nobody panicked").push(request.clone());
         self.0.request(request)
     }

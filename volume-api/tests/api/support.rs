@@ -15,7 +15,8 @@ use ashlar_types::job::JobState;
 use ashlar_types::{BootId, ClusterId, Level, Name, Revision};
 use ashlar_volume_api::core::{Caller, Fault};
 use ashlar_volume_api::http::{Api, AuthFuture, Authenticate, app, key_manager_routes, whole};
-use ashlar_volume_api::service::{Cluster, ClusterFuture, Disks, Repository, Service};
+use ashlar_volume_api::service::{Disks, Repository, Service};
+use ashlar_wire_control::{MetadataService, ReplyFuture};
 use axum::Router;
 use axum::body::{Body, to_bytes};
 use axum::http::{HeaderMap, Request};
@@ -162,8 +163,8 @@ fn space(state: &ClusterState) -> SpaceReport {
     SpaceReport { pools: pools.collect(), ..SpaceReport::default() }
 }
 
-impl Cluster for TestCluster {
-    fn request(&self, request: ControlRequest) -> ClusterFuture<'_> {
+impl MetadataService for TestCluster {
+    fn request(&self, request: ControlRequest) -> ReplyFuture<'_> {
         let answer = self.ask(request);
         Box::pin(async move { answer.map_err(Into::into) })
     }

@@ -1,7 +1,6 @@
 //! All volumes, snapshots, backups and bin entries, joined from the cluster's lists and the volume API's records.
 
 use super::index::{Index, Indexed};
-use crate::control::ask;
 use crate::error::{Error, Result};
 use crate::tenant::{self, Project};
 use ashlar_types::control::{BinInfo, ControlRequest, SnapshotInfo, VolumeInfo};
@@ -57,9 +56,9 @@ impl Catalog {
         if let Some(previous) = previous.filter(|previous| previous.revision == revision) {
             return Ok(previous);
         }
-        let volumes = ask!(control, ControlRequest::VolumeList, Volumes)?;
-        let snapshots = ask!(control, ControlRequest::SnapshotList { volume: None }, Snapshots)?;
-        let bin = ask!(control, ControlRequest::BinList, Bin)?;
+        let volumes = control.call(ControlRequest::VolumeList).await?;
+        let snapshots = control.call(ControlRequest::SnapshotList { volume: None }).await?;
+        let bin = control.call(ControlRequest::BinList).await?;
         let records =
             service.read(|state| Records::copy(state, bin)).await.map_err(|_| Error::metadata_unavailable())?;
         let build = move || Arc::new(Catalog::new(revision, volumes, snapshots, records));

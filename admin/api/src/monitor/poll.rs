@@ -7,11 +7,9 @@ use super::history::Subject;
 use super::index::Indexed;
 use super::load::{Loads, Traffic};
 use super::{Monitor, protection, stages};
-use crate::control::ask;
 use crate::error::{Error, ErrorCode, Result};
 use crate::unix_now;
-use ashlar_health::GatherError;
-use ashlar_types::control::{ControlReply, ControlRequest};
+use ashlar_types::control::{ControlReply, ControlRequest, SpaceReport};
 use ashlar_wire_control::ControlClientError;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -33,7 +31,7 @@ const LOAD_VOLUMES_MAX: u32 = 1000;
 impl Monitor {
     pub async fn run(&self) {
         let space = || async {
-            let report = ask!(self.control, ControlRequest::SpaceUseOfAll, Space)?;
+            let report: SpaceReport = self.control.call(ControlRequest::SpaceUseOfAll).await?;
             Ok(Arc::new(report.volumes.into_iter().collect()))
         };
         tokio::join!(
@@ -66,7 +64,7 @@ impl Monitor {
                 Ok(Arc::new(ClusterState::new(snapshot, unix_now())))
             }
             // An older leader is up, but does not let the API read this.
-            Err(GatherError::Control(denied @ ControlClientError::Denied { .. })) => {
+            Err(denied @ ControlClientError::Denied { .. }) => {
                 self.stale_since.send_replace(None);
                 Err(denied.into())
             }

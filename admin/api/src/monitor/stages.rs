@@ -1,11 +1,10 @@
 //! Where each OSD currently spends the time of its requests.
 
 use super::load::mean_ms;
-use crate::control::ask;
 use crate::error::Result;
 use ashlar_types::OsdId;
 use ashlar_types::control::ControlRequest;
-use ashlar_types::perf::PerfReport;
+use ashlar_types::perf::{OsdPerf, PerfReport};
 use ashlar_wire_control::ControlClient;
 use serde::Serialize;
 use std::collections::BTreeMap;
@@ -26,10 +25,10 @@ pub struct Stage {
 
 /// Takes two samples, because the histograms count from the start of each process.
 pub async fn measure(control: &ControlClient) -> Result<Arc<OsdStages>> {
-    let before = ask!(control, ControlRequest::PerfStatus, Perf)?;
+    let before: Vec<OsdPerf> = control.call(ControlRequest::PerfStatus).await?;
     let before: BTreeMap<_, _> = before.into_iter().map(|osd| ((osd.osd, osd.boot), osd.stages)).collect();
     tokio::time::sleep(WINDOW).await;
-    let after = ask!(control, ControlRequest::PerfStatus, Perf)?;
+    let after: Vec<OsdPerf> = control.call(ControlRequest::PerfStatus).await?;
     Ok(Arc::new(after.iter().map(|osd| (osd.osd, since(before.get(&(osd.osd, osd.boot)), &osd.stages))).collect()))
 }
 

@@ -1,17 +1,17 @@
 //! Attachments: attaching over NBD, detaching, and how to connect.
 
 use super::clients::iscsi_target;
+use crate::OPTIONAL_TIMEOUT;
 use crate::connection::Connection;
-use crate::control::{OPTIONAL_TIMEOUT, ask};
 use crate::error::{Error, Result};
 use crate::http::{Body, Call, Path, Permission};
 use crate::monitor::catalog::Entry;
 use crate::target::{self, Target};
 use crate::tenant::VolumeApi;
+use ashlar_ops::attachment::{self, AttachOptions};
+use ashlar_ops::gateway::{self, ChoiceOptions};
 use ashlar_types::Name;
-use ashlar_types::control::{AttachMode, AttachmentInfo, ControlRequest, VolumeInfo};
-use ashlar_types::iscsi::{RESERVATIONS, TARGETS, target_name};
-use ashlar_types::records::{RecordKey, RecordsChange};
+use ashlar_types::control::{AttachmentInfo, VolumeInfo};
 use ashlar_volume_api::core::Volume;
 use ashlar_volume_api::core::attachment::Attachment as Record;
 use axum::Json;
@@ -112,18 +112,15 @@ pub async fn attach_volume(
 
 async fn attach_in_cluster(call: &Call, name: Name, new: NewAttachment) -> Result<Option<Connection>> {
     let volume = target::show(call, &name).await?;
-    let mut gateways = ask!(call.admin.control, ControlRequest::GatewayList, Gateways)?;
-    gateways.retain(|it| it.up && !it.nbd_address.is_empty() && new.gateway.as_ref().is_none_or(|own| *own == it.name));
-    let chosen = gateways.into_iter().min_by_key(|gateway| gateway.attachments);
+    let mut choice = ChoiceOptions::default();
+    choice.name = new.gateway.as_deref();
+    choice.needs_nbd = true;
+    let chosen = gateway::choose(&call.admin.control, &choice).await?;
     let gateway = chosen.ok_or_else(|| Error::conflict("No suitable gateway is up. See `ashlar gateway list`."))?;
-    let attach = ControlRequest::Attach {
-        name: name.clone().into(),
-        gateway: gateway.name,
-        mode: AttachMode::Exclusive,
-        read_only: new.read_only,
-        policy: Box::default(),
-    };
-    change_holder(call, &volume, attach).await?;
+    let mut options = AttachOptions::new(gateway.name);
+    options.read_only = new.read_only;
+    attachment::attach(&call.admin.control, &volume, None, &options).await?;
+    wait_until_fenced(call, &volume).await?;
     let is_tls = call.admin.service.requires_nbd_tls(&gateway.nbd_address).await;
     Ok(Connection::nbd(&gateway.nbd_address, name.as_str(), is_tls, new.read_only))
 }
@@ -159,7 +156,8 @@ pub async fn detach_volume(call: Call, Path(id): Path<String>) -> Result<NoConte
         },
     };
     let volume = target::show(&call, &name).await?;
-    change_holder(&call, &volume, ControlRequest::Detach { name: name.into(), gateway: None }).await?;
+    attachment::detach(&call.admin.control, &volume, None, None).await?;
+    wait_until_fenced(&call, &volume).await?;
     Ok(NoContent)
 }
 
@@ -176,13 +174,7 @@ async fn detach_in_project(api: &VolumeApi, records: &[Arc<Record>]) -> Result<N
     Ok(NoContent)
 }
 
-/// Applies the command, removes the volume's iSCSI target with it, and waits until earlier holders are fenced.
-async fn change_holder(call: &Call, volume: &VolumeInfo, command: ControlRequest) -> Result<()> {
-    let target = target_name(call.admin.cluster, volume.first_id);
-    let key = |kind| RecordKey::new(&format!("{kind}{target}")).expect("a target's name is short and printable");
-    let delete = vec![key(TARGETS), key(RESERVATIONS)];
-    let change = RecordsChange { command: Some(command), delete, ..RecordsChange::default() };
-    call.admin.control.request(ControlRequest::RecordsChange(Box::new(change))).await?;
+async fn wait_until_fenced(call: &Call, volume: &VolumeInfo) -> Result<()> {
     call.admin.service.wait_until_fenced(&volume.name).await.map_err(|fault| Error {
         message: "The change is made, but earlier clients may not be fenced yet. See `ashlar health`.".to_owned(),
         ..fault.into()

@@ -2,13 +2,12 @@
 
 use super::paging::{Page, Paging};
 use super::{Created, apply};
-use crate::control::ask;
 use crate::error::Result;
 use crate::http::{Body, Call, Path, Query};
 use crate::target;
 use crate::tenant::Project;
 use ashlar_types::VolumeId;
-use ashlar_types::control::ControlRequest;
+use ashlar_types::control::{ControlRequest, VolumeInfo};
 use axum::Json;
 use axum::response::NoContent;
 use serde::{Deserialize, Serialize};
@@ -54,7 +53,7 @@ pub async fn list_bin(call: Call, Query(paging): Query<Paging>) -> Result<Json<P
 #[utoipa::path(post, path = "/bin/{id}/restore", request_body = Restore, responses((status = 201, body = Created)))]
 pub async fn restore_volume(call: Call, Path(id): Path<u64>, Body(restore): Body<Restore>) -> Result<Created> {
     let name = restore.name.as_deref().map(target::name).transpose()?;
-    let volume = ask!(call.admin.control, ControlRequest::BinRestore { volume: VolumeId(id), name }, Volume)?;
+    let volume: VolumeInfo = call.admin.control.call(ControlRequest::BinRestore { volume: VolumeId(id), name }).await?;
     Ok(Created { id: volume.name.into() })
 }
 

@@ -1,13 +1,13 @@
 //! Draining an OSD, and the plan that shows its effect first.
 
 use super::apply;
-use crate::control::ask;
 use crate::error::{Error, Result};
 use crate::http::{Call, Path};
 use ashlar_health::moves::{CopyBytes, least_rate};
+use ashlar_ops::drain::{self, DrainCheck};
 use ashlar_types::OsdId;
 use ashlar_types::control::ControlRequest;
-use ashlar_types::layout::{MovePlan, OsdChange, Supposition};
+use ashlar_types::layout::OsdChange;
 use axum::Json;
 use axum::response::NoContent;
 use serde::Serialize;
@@ -41,7 +41,8 @@ struct OsdCopies {
 /// Shows what a drain would move. Changes nothing.
 #[utoipa::path(get, path = "/osds/{id}/drain-plan", responses((status = 200, body = DrainPlan)))]
 pub async fn plan_drain(call: Call, Path(id): Path<u32>) -> Result<Json<DrainPlan>> {
-    let (plan, copies_stuck) = call.admin.monitor.unless_lasting_outage(plan(&call, OsdId(id))).await??;
+    let DrainCheck { plan, stuck: copies_stuck } =
+        call.admin.monitor.unless_lasting_outage(drain::check(&call.admin.control, &[OsdId(id)])).await??;
     let cluster = call.admin.monitor.cluster().await?;
     let arriving = CopyBytes::new(&cluster.snapshot.view, &cluster.snapshot.usage).arriving(&plan);
     let osds = plan.copies.iter();
@@ -64,7 +65,7 @@ pub async fn plan_drain(call: Call, Path(id): Path<u32>) -> Result<Json<DrainPla
 #[utoipa::path(put, path = "/osds/{id}/drain", responses((status = 204)))]
 pub async fn start_drain(call: Call, Path(id): Path<u32>) -> Result<NoContent> {
     let osd = OsdId(id);
-    match plan(&call, osd).await?.1 {
+    match drain::check(&call.admin.control, &[osd]).await?.stuck {
         0 => apply(&call, ControlRequest::OsdSet { osd, change: OsdChange::Out(true) }).await,
         stuck => Err(Error::conflict(format!(
             "Cannot drain {osd}: no other OSD can take {stuck} of its copies. Add OSDs, hosts, racks or zones first."
@@ -76,12 +77,4 @@ pub async fn start_drain(call: Call, Path(id): Path<u32>) -> Result<NoContent> {
 #[utoipa::path(delete, path = "/osds/{id}/drain", responses((status = 204)))]
 pub async fn undo_drain(call: Call, Path(id): Path<u32>) -> Result<NoContent> {
     apply(&call, ControlRequest::OsdSet { osd: OsdId(id), change: OsdChange::Out(false) }).await
-}
-
-/// Returns the plan, and the number of copies that would stay on the OSD.
-async fn plan(call: &Call, osd: OsdId) -> Result<(Box<MovePlan>, u32)> {
-    let suppose = vec![Supposition::Change(osd, OsdChange::Out(true))];
-    let plan = ask!(call.admin.control, ControlRequest::MovePlan { suppose }, MovePlan)?;
-    let stuck = plan.copies.get(&osd).map_or(0, |(_, after)| *after);
-    Ok((plan, stuck))
 }

@@ -2,7 +2,6 @@
 
 use super::apply;
 use super::paging::{Page, Paging};
-use crate::control::ask;
 use crate::error::Result;
 use crate::http::{Call, Path, Query};
 use crate::monitor::catalog::Catalog;
@@ -127,7 +126,7 @@ pub async fn cancel_job(call: Call, Path(id): Path<u64>) -> Result<NoContent> {
 }
 
 async fn set_paused(call: &Call, job: JobId, paused: bool) -> Result<NoContent> {
-    let jobs = ask!(call.admin.control, ControlRequest::JobList, Jobs)?;
+    let jobs: Vec<JobInfo> = call.admin.control.call(ControlRequest::JobList).await?;
     let rate = jobs.iter().find(|known| known.id == job).and_then(|known| known.rate);
     apply(call, ControlRequest::JobSet { job, rate, paused }).await
 }

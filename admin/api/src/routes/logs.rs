@@ -1,12 +1,11 @@
 //! The cluster's events and its audit trail. Both are read from the metadata service, and are not cached.
 
 use super::paging;
-use crate::control::ask;
 use crate::error::Result;
 use crate::http::{Call, Query};
 use ashlar_types::audit::{self, AuditPage};
 use ashlar_types::control::ControlRequest;
-use ashlar_types::monitoring::EventCursor;
+use ashlar_types::monitoring::{EventCursor, EventPage};
 use axum::Json;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
@@ -57,8 +56,8 @@ pub struct AuditEntry {
 pub async fn list_events(call: Call, Query(cursor): Query<Cursor>) -> Result<Json<Log<Event>>> {
     let limit = paging::limit(cursor.limit)? as u32;
     let cursor = cursor.before.map_or(EventCursor::NEWEST, EventCursor::Before);
-    let fetch = async { ask!(call.admin.control, ControlRequest::EventList { cursor, limit }, Events) };
-    let page = call.admin.monitor.unless_lasting_outage(fetch).await??;
+    let fetch = call.admin.control.call(ControlRequest::EventList { cursor, limit });
+    let page: EventPage = call.admin.monitor.unless_lasting_outage(fetch).await??;
     let next = page.events.first().map(|event| event.number).filter(|number| *number > page.oldest);
     let items = page.events.into_iter().rev().map(|event| Event {
         number: event.number,
@@ -84,8 +83,8 @@ pub async fn list_audit(call: Call, Query(cursor): Query<Cursor>) -> Result<Json
 }
 
 async fn audit_after(call: &Call, after: u64) -> Result<AuditPage> {
-    let fetch = async { ask!(call.admin.control, ControlRequest::AuditList { after }, Audit) };
-    call.admin.monitor.unless_lasting_outage(fetch).await?
+    let fetch = call.admin.control.call(ControlRequest::AuditList { after });
+    Ok(call.admin.monitor.unless_lasting_outage(fetch).await??)
 }
 
 fn describe(entry: audit::AuditEntry) -> AuditEntry {

@@ -1,13 +1,12 @@
 //! Schedules of snapshots and backups.
 
 use super::paging::{Page, Paging};
-use crate::control::ask;
 use crate::error::{Error, Result};
 use crate::http::{Call, Path, Query};
 use crate::unix_now;
 use ashlar_schedule_types::{Policy, Schedule as Record, Stored};
-use ashlar_types::control::{ControlError, ControlRequest};
-use ashlar_wire_control::ControlClientError;
+use ashlar_types::control::ControlError;
+use ashlar_wire_control::{ControlClientError, records};
 use axum::Json;
 use axum::response::NoContent;
 use serde::Serialize;
@@ -101,15 +100,7 @@ async fn set_paused(call: &Call, name: &str, paused: bool) -> Result<NoContent> 
 }
 
 async fn read(call: &Call, name: &str) -> Result<Stored> {
-    let mut after = None;
-    loop {
-        let request = ControlRequest::RecordsOf { prefix: ashlar_schedule_types::KEY_PREFIX.into(), after };
-        let page = ask!(call.admin.control, request, Records)?;
-        let mut all = page.records.iter().filter_map(Stored::from_record);
-        if let Some(stored) = all.find(|stored| stored.schedule.name.as_str() == name) {
-            return Ok(stored);
-        }
-        let last = page.records.last().filter(|_| page.more).ok_or_else(|| Error::not_found("schedule", name))?;
-        after = Some(last.key.clone());
-    }
+    let (_, all) = records::list(&call.admin.control, ashlar_schedule_types::KEY_PREFIX).await?;
+    let found = all.iter().filter_map(Stored::from_record).find(|stored| stored.schedule.name.as_str() == name);
+    found.ok_or_else(|| Error::not_found("schedule", name))
 }

@@ -2,12 +2,12 @@
 
 use super::protection::Reporter;
 use super::repository::{Opened, Unused};
-use crate::commands::scrub::unix_now;
 use crate::error::{CliError, reasons};
 use crate::output::Output;
 use crate::transfer::Progress;
 use ashlar_backup::{BackupInfo, Backups, Catalog, Checked, Unreadable, Wrong};
 use ashlar_schedule_core::protection::BackupEvent;
+use ashlar_trust::unix_now;
 use ashlar_types::format_bytes;
 use serde::Serialize;
 use std::collections::BTreeSet;

@@ -7,7 +7,7 @@ use crate::error::CliError;
 use crate::output::{Output, Table};
 use crate::placement;
 use ashlar_health::pgs::pg_state;
-use ashlar_types::layout::{OsdChange, PgMove, Supposition};
+use ashlar_types::layout::PgMove;
 use ashlar_types::view::{ClusterView, PgConfig};
 use ashlar_types::{OsdId, PgId};
 use serde::Serialize;
@@ -37,7 +37,7 @@ async fn ask(control: &Control, view: &ClusterView, config: &PgConfig) -> Result
         if placement::place(view, osd).takes_nothing() {
             continue;
         }
-        let without = plan::ask(control, vec![Supposition::Change(osd, OsdChange::Out(true))]).await?;
+        let without = ashlar_ops::drain::check(control, &[osd]).await?.plan;
         let replaced = without.moves.iter().find(|next| of_it(next) && next.from == Some(osd));
         substitutes.push((osd, replaced.and_then(|next| next.to)));
     }

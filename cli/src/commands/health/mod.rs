@@ -12,8 +12,8 @@ use crate::control::Control;
 use crate::error::CliError;
 use crate::output::Output;
 use crate::place::Place;
-use ashlar_health::{GatherError, Leaderless, ProtectionCache, Report, Snapshot};
-use ashlar_types::control::{ControlReply, ControlRequest};
+use ashlar_health::{Leaderless, ProtectionCache, Report, Snapshot};
+use ashlar_types::control::ControlRequest;
 use ashlar_types::daemon::GatewayInfo;
 use ashlar_types::{DiskName, OsdId};
 use ashlar_wire_control::ControlClientError;
@@ -45,7 +45,7 @@ pub async fn run(control: &Control, place: &Place, args: HealthArgs) -> Result<O
 }
 
 /// Adds what only this machine shows to the cluster's evidence.
-pub async fn snapshot(control: &Control, place: &Place) -> Result<Snapshot, GatherError> {
+pub async fn snapshot(control: &Control, place: &Place) -> Result<Snapshot, ControlClientError> {
     let snapshot = ashlar_health::gather(control.client(), control.timeout(), &ProtectionCache::default()).await?;
     Ok(Snapshot {
         local_logs: local::measure(place).logs,
@@ -61,17 +61,16 @@ async fn stranded(control: &Control, gateways: &[GatewayInfo]) -> BTreeMap<Strin
     const GATEWAYS_MAX: usize = 10;
     let mut found = BTreeMap::new();
     for gateway in gateways.iter().filter(|gateway| !gateway.up && gateway.attachments > 0).take(GATEWAYS_MAX) {
-        let request = ControlRequest::AttachmentList { gateway: Some(gateway.name.clone()) };
-        let Ok(ControlReply::Attachments(attachments)) = control.ask(request).await else { break };
+        let Ok(attachments) = ashlar_ops::gateway::attachments(control, &gateway.name).await else { break };
         found.extend(attachments.into_iter().next().map(|first| (gateway.name.clone(), first.name)));
     }
     found
 }
 
-async fn report(control: &Control, place: &Place) -> Result<Report, GatherError> {
+async fn report(control: &Control, place: &Place) -> Result<Report, ControlClientError> {
     match snapshot(control, place).await {
         Ok(snapshot) => Ok(ashlar_health::evaluate(&snapshot)),
-        Err(GatherError::Control(ControlClientError::Unreachable { tried, .. })) => {
+        Err(ControlClientError::Unreachable { tried, .. }) => {
             let (local, probed) = (local::measure(place), ashlar_health::gather_leaderless(tried).await);
             let evidence = Leaderless { local_metadata: local.metadata, local_logs: local.logs, ..probed };
             Ok(ashlar_health::evaluate_leaderless(&evidence))

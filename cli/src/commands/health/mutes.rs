@@ -9,8 +9,8 @@ use crate::error::CliError;
 use crate::output::{Output, Table};
 use crate::place::Place;
 use ashlar_health::{Code, Severity};
-use ashlar_types::control::{ControlReply, ControlRequest};
-use ashlar_types::monitoring::Mute;
+use ashlar_types::control::ControlRequest;
+use ashlar_types::monitoring::{MonitorStatus, Mute};
 use serde::Serialize;
 
 pub async fn set(
@@ -44,10 +44,7 @@ pub async fn remove(control: &Control, check: CheckArgs) -> Result<Output, CliEr
 }
 
 pub async fn list(control: &Control) -> Result<Output, CliError> {
-    let mutes = match control.ask(ControlRequest::MonitorStatus).await? {
-        ControlReply::Monitor(status) => status.mutes,
-        reply => return Err(CliError::unexpected("health mutes", &reply)),
-    };
+    let MonitorStatus { mutes, .. } = control.call(ControlRequest::MonitorStatus).await?;
     let mut table = Table::new(&["CODE", "SUBJECT", "UP TO", "EXPIRES", "REASON"]);
     for mute in &mutes {
         let severity = if mute.error { Severity::Error } else { Severity::Warning };

@@ -1,24 +1,23 @@
 //! Everything that the cluster knows of one host, and the checks that come before the host leaves.
 
 use super::{assignments, generation};
-use crate::commands::{gateway, mds};
+use crate::commands::mds;
 use crate::control::Control;
 use crate::error::CliError;
-use crate::up::gateways;
-use ashlar_gateway::documents::{self, Kept};
 use ashlar_health::text::name_some;
 use ashlar_trust::Role;
 use ashlar_trust::hosts::{HOSTS, Host};
-use ashlar_types::control::{ControlReply, ControlRequest, MdsNode};
-use ashlar_types::monitoring::{DaemonId, DaemonKind, DaemonState, Mute};
+use ashlar_types::control::{ControlRequest, MdsNode};
+use ashlar_types::monitoring::{DaemonId, DaemonKind, DaemonState, MonitorStatus, Mute};
 use ashlar_types::view::{ClusterView, PgConfig};
 use ashlar_types::{MdsId, Name, OsdId, PgId};
+use ashlar_wire_control::records::{self, Versioned};
 use std::collections::BTreeSet;
 
 pub struct Inventory {
     pub name: Name,
     /// `None` if the host never joined, as in a cluster without TLS, or was removed.
-    pub record: Option<Kept<Host>>,
+    pub record: Option<Versioned<Host>>,
     /// See [`generation`].
     pub generation: u64,
     pub osds: Vec<OsdId>,
@@ -37,15 +36,12 @@ pub struct Inventory {
 
 impl Inventory {
     pub async fn take(control: &Control, name: &Name) -> Result<Inventory, CliError> {
-        let hosts: Vec<Kept<Host>> = documents::all(control.client(), HOSTS).await?;
+        let hosts: Vec<Versioned<Host>> = records::all(control.client(), HOSTS).await?;
         let record = hosts.iter().find(|kept| kept.value.name == *name).cloned();
         let is_host = |other: &str| hosts.iter().any(|kept| kept.value.name.as_str() == other);
         let generation = generation(control, name).await?;
         let (view, assigned) = (control.view().await?, assignments(control).await?);
-        let monitor = match control.ask(ControlRequest::MonitorStatus).await? {
-            ControlReply::Monitor(monitor) => *monitor,
-            reply => return Err(CliError::unexpected("monitor status", &reply)),
-        };
+        let monitor: MonitorStatus = control.call(ControlRequest::MonitorStatus).await?;
         let all_nodes = mds::nodes(control).await?;
         let own = name.as_str();
 
@@ -55,7 +51,7 @@ impl Inventory {
             osds.iter().filter(|id| view.osds[*id].up).map(|id| DaemonId::from(*id)).collect();
         // A gateway that has a host's name belongs to that host, whichever host it reports.
         let has_gateway = |gateway: &str, host: &str| gateway == own || (host == own && !is_host(gateway));
-        let registered = gateway::all(control).await?.into_iter();
+        let registered = ashlar_ops::gateway::list(control).await?.into_iter();
         let mut gateways: BTreeSet<String> =
             registered.filter(|it| has_gateway(&it.name, &it.host)).map(|it| it.name).collect();
         // The node of a renamed host reports the old name until it is restarted.
@@ -117,7 +113,7 @@ impl Inventory {
     pub async fn check_detached(&self, control: &Control, verb: &str) -> Result<(), CliError> {
         // A volume can also be attached to a gateway that has never registered.
         for gateway in self.gateways.iter().map(String::as_str).chain([self.name.as_str()]) {
-            let attached = gateways::attachments(control, gateway).await?;
+            let attached = ashlar_ops::gateway::attachments(control, gateway).await?;
             if !attached.is_empty() {
                 let why = format!(
                     "its gateway has volumes attached ({}); detach them, or move each with `ashlar volume attach NAME \

@@ -9,14 +9,15 @@ use crate::error::CliError;
 use crate::output::{Output, note};
 use crate::place::Place;
 use crate::up::gateways;
-use ashlar_gateway::documents;
 use ashlar_trust::Role;
 use ashlar_trust::hosts::{HOSTS, MOVED_OSDS, RENAMED};
-use ashlar_types::control::{ControlError, ControlReply, ControlRequest};
-use ashlar_types::layout::{OsdChange, Supposition};
+use ashlar_types::control::{ControlError, ControlRequest};
+use ashlar_types::layout::OsdChange;
 use ashlar_types::records::RecordsChange;
+use ashlar_types::view::ClusterView;
 use ashlar_types::{Level, Name, OsdId, Revision, format_bytes};
 use ashlar_wire_control::ControlClientError::Refused;
+use ashlar_wire_control::records;
 use serde::Serialize;
 use std::time::{Duration, Instant};
 
@@ -67,10 +68,8 @@ async fn check(control: &Control, host: &Inventory) -> Result<(), CliError> {
 
 /// Removed OSDs are all that is left of a host that never had certificates.
 async fn had_osds(control: &Control, name: &Name) -> Result<bool, CliError> {
-    match control.ask(ControlRequest::ViewSince { revision: Revision(0) }).await? {
-        ControlReply::View(view) => Ok(view.osds.values().any(|osd| osd.host == name.as_str())),
-        reply => Err(CliError::unexpected("a view", &reply)),
-    }
+    let view: ClusterView = control.call(ControlRequest::ViewSince { revision: Revision(0) }).await?;
+    Ok(view.osds.values().any(|osd| osd.host == name.as_str()))
 }
 
 async fn is_any_up(control: &Control, osds: &[OsdId]) -> Result<bool, CliError> {
@@ -99,9 +98,9 @@ async fn evacuate(control: &Control, host: &Inventory, force: bool) -> Result<()
 }
 
 async fn check_room(control: &Control, host: &Inventory, drained: &[OsdId], force: bool) -> Result<(), CliError> {
-    let all_out = host.osds.iter().map(|id| Supposition::Change(*id, OsdChange::Out(true))).collect();
-    let (before, after) = (plan::ask(control, Vec::new()).await?, plan::ask(control, all_out).await?);
-    let staying: u32 = drained.iter().filter_map(|id| after.copies.get(id)).map(|(_, then)| *then).sum();
+    let before = plan::ask(control, Vec::new()).await?;
+    let after = ashlar_ops::drain::check(control, &host.osds).await?.plan;
+    let staying = ashlar_ops::drain::stuck(&after, drained);
     let usage = control.status().await?.usage;
     let needed: u64 = drained.iter().filter_map(|id| usage.get(id)).map(|usage| usage.data).sum();
     let free: u64 = usage.iter().filter(|(id, _)| !host.osds.contains(id)).map(|(_, usage)| usage.free).sum();
@@ -196,8 +195,8 @@ async fn ask_until_done(control: &Control, request: ControlRequest) -> Result<()
 
 async fn delete(control: &Control, keys: Vec<String>) -> Result<(), CliError> {
     if !keys.is_empty() {
-        let delete = keys.iter().map(|key| documents::key(key)).collect::<Result<_, _>>()?;
-        documents::change(control.client(), RecordsChange { delete, ..RecordsChange::default() }).await?;
+        let delete = keys.iter().map(|key| records::key(key)).collect::<Result<_, _>>()?;
+        records::change(control.client(), RecordsChange { delete, ..RecordsChange::default() }).await?;
     }
     Ok(())
 }

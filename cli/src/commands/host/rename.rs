@@ -13,7 +13,6 @@ use crate::output::{Output, note};
 use crate::place::Place;
 use crate::setup::invitations::{self, LIFETIME};
 use crate::setup::{join_attempt, services, systemd};
-use ashlar_gateway::documents::{self, Kept};
 use ashlar_health::text::name_some;
 use ashlar_trust::hosts::{HOSTS, Host, MOVED_OSDS, RENAMED};
 use ashlar_trust::plan::Plan;
@@ -21,6 +20,7 @@ use ashlar_trust::{JoinToken, span};
 use ashlar_types::Name;
 use ashlar_types::control::ControlRequest;
 use ashlar_types::monitoring::{DaemonId, DaemonKind};
+use ashlar_wire_control::records::{self, Versioned};
 use serde::Serialize;
 
 pub async fn run(control: &Control, place: &Place, args: HostRenameArgs) -> Result<Output, CliError> {
@@ -92,7 +92,7 @@ async fn check_names(control: &Control, host: &Inventory, target: &Inventory) ->
         let is_finished = host.generation > 0 && target.record.is_some();
         return if is_finished { Ok(()) } else { Err(unknown(&host.name)) };
     };
-    let begun: Option<Kept<Name>> = documents::one(control.client(), &format!("{RENAMED}{}", host.name)).await?;
+    let begun: Option<Versioned<Name>> = records::one(control.client(), &format!("{RENAMED}{}", host.name)).await?;
     let why = match begun.map(|kept| kept.value) {
         Some(new) if new == target.name => return Ok(()),
         Some(other) => format!("it is being renamed to {other}; repeat that command first"),
@@ -127,12 +127,12 @@ async fn invite(control: &Control, host: &Inventory, target: &Inventory) -> Resu
     };
     invitations::invite(&mut record, &token, roles, LIFETIME, Plan::default(), &[]);
     let revision = target.record.as_ref().map(|kept| kept.revision);
-    let mut change = documents::put(&format!("{HOSTS}{new}"), revision, &record)?;
+    let mut change = records::put(&format!("{HOSTS}{new}"), revision, &record)?;
     let assignments = host.osds.iter().map(|osd| format!("{MOVED_OSDS}{osd}"));
     for key in assignments.chain([format!("{RENAMED}{}", host.name)]) {
-        change.put.extend(documents::put(&key, None, new)?.put);
+        change.put.extend(records::put(&key, None, new)?.put);
     }
-    documents::change(control.client(), change).await?;
+    records::change(control.client(), change).await?;
     Ok(token)
 }
 

@@ -1,9 +1,7 @@
 //! `ashlar host replace`: shuts a dead host out, and invites another machine to take its name and roles.
 
 use super::inventory::Inventory;
-use super::{
-    begin_fence, check_not_own, credentials, needs_new_keys, remove, replace_keys, save_revoked, unknown, words,
-};
+use super::{check_not_own, credentials, needs_new_keys, remove, replace_keys, save_revoked, unknown, words};
 use crate::args::HostReplaceArgs;
 use crate::commands::mds;
 use crate::control::Control;
@@ -11,11 +9,12 @@ use crate::error::CliError;
 use crate::output::{Output, note};
 use crate::place::Place;
 use crate::setup::{invitations, plan};
-use ashlar_gateway::documents;
 use ashlar_health::text::name_some;
+use ashlar_ops::fence::revoke_grants;
 use ashlar_trust::hosts::{HOSTS, Host};
 use ashlar_trust::plan::Plan;
 use ashlar_trust::{JoinToken, Role, span};
+use ashlar_wire_control::records;
 
 pub async fn run(control: &Control, place: &Place, args: HostReplaceArgs) -> Result<Output, CliError> {
     let HostReplaceArgs { name, disks_lost, expires } = args;
@@ -47,13 +46,13 @@ pub async fn run(control: &Control, place: &Place, args: HostReplaceArgs) -> Res
     let token = JoinToken::draw(own, name.clone(), mds::addresses(control).await?)?;
     let mut successor = Host { takes_jobs: record.value.takes_jobs, ..record.value.clone().revoked() };
     // A host that was revoked before has no roles left, and gets those that `host add` would give it.
-    let all: Vec<Host> = documents::all(control.client(), HOSTS).await?.into_iter().map(|kept| kept.value).collect();
+    let all: Vec<Host> = records::all(control.client(), HOSTS).await?.into_iter().map(|kept| kept.value).collect();
     let (roles, plan) = (roles_of(&record.value), plan::read(control).await?);
     let invited = invitations::invite(&mut successor, &token, roles, expires, plan, &all);
     save_revoked(control, record.revision, &successor).await?;
 
     // The barriers are not waited for: they may need the very disks that the new machine brings back.
-    let mut failure = begin_fence(control, name.as_str()).await.err();
+    let mut failure = revoke_grants(control, name.as_str()).await.err().map(CliError::from);
     if needs_new_keys(&record.value) {
         failure = failure.or(replace_keys(control, name.as_str()).await.err());
     }

@@ -5,7 +5,8 @@ use crate::error::CliError;
 use ashlar_backup::BaseCutoff;
 use ashlar_mds::backup::ClusterState;
 use ashlar_schedule_types::{KEY_PREFIX, Stored};
-use ashlar_types::control::{ControlReply, ControlRequest};
+use ashlar_types::control::{ControlRequest, SnapshotInfo};
+use ashlar_wire_control::FromReply;
 
 /// An overdue run would copy a damaged volume at once, and expire its good copies. Returns a line for each schedule.
 pub fn pause_schedules(state: &mut ClusterState) -> Result<Vec<String>, CliError> {
@@ -26,9 +27,7 @@ pub fn pause_schedules(state: &mut ClusterState) -> Result<Vec<String>, CliError
 
 /// Makes the next backup of each volume read all data.
 pub fn invalidate_bases(state: &mut ClusterState, now: u64) -> Result<(), CliError> {
-    let Some(Ok(ControlReply::Snapshots(snapshots))) = state.query(&ControlRequest::SnapshotList { volume: None })
-    else {
-        unreachable!("listing all snapshots cannot fail")
-    };
+    let listed = state.query(&ControlRequest::SnapshotList { volume: None }).and_then(Result::ok);
+    let snapshots = Vec::<SnapshotInfo>::from_reply(listed.expect("listing all snapshots cannot fail"))?;
     apply(state, BaseCutoff::new(&snapshots, now).store())
 }

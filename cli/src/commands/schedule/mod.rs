@@ -4,7 +4,6 @@ mod options;
 mod run;
 mod show;
 
-use super::scrub::unix_now;
 use super::upgrade;
 use crate::args::{ScheduleCommand, ScheduleOptions};
 use crate::control::Control;
@@ -13,6 +12,7 @@ use crate::output::Output;
 use ashlar_schedule::Service;
 use ashlar_schedule_core::{Metadata, RequestError, local_id, protection, reads};
 use ashlar_schedule_types::{Action, Invalid, Policy, Retention, Schedule, Stored, Target};
+use ashlar_trust::unix_now;
 use ashlar_types::control::{ControlError, ControlRequest};
 use ashlar_types::{Level, Name};
 use serde::Serialize;

@@ -1,6 +1,5 @@
 //! Prints schedules.
 
-use crate::commands::scrub::unix_now;
 use crate::error::CliError;
 use crate::output::{Output, Table};
 use crate::style;
@@ -8,6 +7,7 @@ use ashlar_health::text::span;
 use ashlar_schedule::Service;
 use ashlar_schedule_core::{reads, select};
 use ashlar_schedule_types::{LabelSelector, Outcome, Policy, Retention, Schedule, State, Stored, Target, Timing, Zone};
+use ashlar_trust::unix_now;
 use ashlar_types::Name;
 use serde::Serialize;
 

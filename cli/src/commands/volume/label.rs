@@ -1,11 +1,10 @@
 //! `ashlar volume label`.
 
-use super::ask_volume;
 use crate::control::Control;
 use crate::error::CliError;
 use crate::output::{Output, to_value};
 use ashlar_types::Name;
-use ashlar_types::control::{ControlRequest, PropertyChange};
+use ashlar_types::control::{ControlRequest, PropertyChange, VolumeInfo};
 use serde::Serialize;
 use std::collections::BTreeMap;
 
@@ -30,7 +29,7 @@ pub async fn run(
         true => ControlRequest::VolumeShow { name },
         false => ControlRequest::VolumeUpdate { name, changes },
     };
-    let volume = ask_volume(control, "volume label", request).await?;
+    let volume: VolumeInfo = control.call(request).await?;
     let (name, labels) = (volume.name, volume.properties.labels);
     let text = match labels.is_empty() {
         true => format!("volume {name} has no labels"),

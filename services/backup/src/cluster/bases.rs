@@ -75,7 +75,7 @@ impl Backups {
     pub async fn prune_snapshots(&self) -> Result<usize, BackupError> {
         // In the wrong repository, no base has a record.
         self.check_repository().await?;
-        let mut snapshots = ask!(self, ControlRequest::SnapshotList { volume: None }, Snapshots)?;
+        let mut snapshots: Vec<SnapshotInfo> = self.call(ControlRequest::SnapshotList { volume: None }).await?;
         snapshots.retain(|snapshot| is_base_snapshot(&snapshot.name));
         snapshots.dedup_by_key(|snapshot| snapshot.volume);
         let mut count = 0;

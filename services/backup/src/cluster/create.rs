@@ -189,7 +189,7 @@ impl Creation<'_> {
         let Some(snapshot) = snapshots.iter().find(|listed| listed.id == snapshot.id) else {
             return Err(BackupError::SnapshotGone(name));
         };
-        let cutoff = BaseCutoff::from_records(&ask!(self.backups, BaseCutoff::query(), Records)?.records);
+        let cutoff = BaseCutoff::load(&self.backups.control).await?;
         let plan = match self.request.full {
             true => Plan::full(snapshot.size, true),
             false => Plan::since(writer, snapshot, &candidates(&snapshots, earlier, cutoff)).await?,

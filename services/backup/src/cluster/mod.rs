@@ -1,16 +1,5 @@
 //! An operator's backups of a cluster's volumes. The repository is their only catalog, so they outlive the cluster.
 
-/// Sends a request and unwraps its kind of reply. A function could not take the variant as a pattern.
-macro_rules! ask {
-    ($backups:expr, $request:expr, $kind:ident) => {
-        match $backups.request($request).await {
-            Ok(ashlar_types::control::ControlReply::$kind(reply)) => Ok(reply),
-            Ok(_) => Err(BackupError::UnexpectedReply),
-            Err(error) => Err(error),
-        }
-    };
-}
-
 mod bases;
 mod create;
 mod ownership;
@@ -24,8 +13,9 @@ pub use restore::{RestoreRequest, Restored, is_being_restored};
 use crate::{BackupError, BackupInfo, Freed, Initialized, Repository, Task, is_api_directory, record};
 use ashlar_client::Cluster;
 use ashlar_types::control::{ControlError, ControlReply, ControlRequest, SnapshotInfo, VolumeInfo};
-use ashlar_types::{ClusterId, Level, Name, Revision, owner};
-use ashlar_wire_control::{ControlClient, ControlClientError};
+use ashlar_types::daemon::LevelReport;
+use ashlar_types::{ClusterId, Level, Name, owner};
+use ashlar_wire_control::{ControlClient, ControlClientError, FromReply, records};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use tokio::sync::OnceCell;
@@ -57,7 +47,7 @@ impl Backups {
     /// All volumes, by the directory that an operator's backups of each go to.
     pub async fn volumes_by_directory(&self) -> Result<BTreeMap<String, VolumeInfo>, BackupError> {
         let mut all = BTreeMap::new();
-        for volume in ask!(self, ControlRequest::VolumeList, Volumes)? {
+        for volume in self.call::<Vec<VolumeInfo>>(ControlRequest::VolumeList).await? {
             all.insert(self.directory(&volume).await?, volume);
         }
         Ok(all)
@@ -94,8 +84,12 @@ impl Backups {
         Ok(Box::pin(self.control.request(request)).await?)
     }
 
+    async fn call<T: FromReply>(&self, request: ControlRequest) -> Result<T, BackupError> {
+        Ok(self.control.call(request).await?)
+    }
+
     async fn connect(&self) -> Result<Cluster, BackupError> {
-        let level = ask!(self, ControlRequest::LevelStatus, Levels)?.cluster;
+        let level = self.call::<LevelReport>(ControlRequest::LevelStatus).await?.cluster;
         if level < Level::FIVE {
             return Err(BackupError::Refused(format!(
                 "this needs cluster level 5, and the cluster is at level {}; see `ashlar upgrade status`",
@@ -106,24 +100,22 @@ impl Backups {
     }
 
     async fn directory(&self, volume: &VolumeInfo) -> Result<String, BackupError> {
-        let request = ControlRequest::ViewSince { revision: Revision(0) };
-        let cluster = self.cluster_id.get_or_try_init(|| async { ask!(self, request, View).map(|view| view.cluster) });
+        let cluster = self.cluster_id.get_or_try_init(|| ashlar_ops::cluster_id(&self.control));
         Ok(record::directory(*cluster.await?, volume.first_id))
     }
 
     async fn volume(&self, name: &Name) -> Result<VolumeInfo, BackupError> {
-        ask!(self, ControlRequest::VolumeShow { name: name.clone() }, Volume)
+        self.call(ControlRequest::VolumeShow { name: name.clone() }).await
     }
 
     async fn snapshots(&self, volume: &Name) -> Result<Vec<SnapshotInfo>, BackupError> {
-        ask!(self, ControlRequest::SnapshotList { volume: Some(volume.clone()) }, Snapshots)
+        self.call(ControlRequest::SnapshotList { volume: Some(volume.clone()) }).await
     }
 
     /// The id of the key with which hosts encrypt a tenant's volume.
     async fn encryption_key_id(&self, volume: &VolumeInfo) -> Result<Option<String>, BackupError> {
         let Some(tenant) = &volume.owner else { return Ok(None) };
-        let request = ControlRequest::RecordsOf { prefix: format!("{}{}", owner::VOLUMES, tenant.id), after: None };
-        Ok(ask!(self, request, Records)?.records.first().and_then(|record| {
+        Ok(records::get(&self.control, &format!("{}{}", owner::VOLUMES, tenant.id)).await?.and_then(|record| {
             let fields: serde_json::Value = serde_json::from_slice(&record.value).ok()?;
             fields["encryption_key_id"].as_str().map(str::to_owned)
         }))

@@ -5,6 +5,7 @@ use super::Backups;
 use crate::{BackupError, BackupInfo, Provenance, Span};
 use ashlar_types::control::{ControlRequest, SnapshotInfo, VolumeInfo};
 use ashlar_types::history::{Era, Position};
+use ashlar_types::view::ClusterView;
 use ashlar_types::{Revision, VolumeIdentity};
 
 pub(super) struct Owned {
@@ -19,7 +20,8 @@ impl Backups {
     pub(super) async fn owned(&self, volume: &VolumeInfo, all: Vec<BackupInfo>) -> Result<Owned, BackupError> {
         // The view has the eras from this revision on.
         let oldest = all.iter().filter_map(|backup| Some(backup.provenance?.position.revision)).min();
-        let view = ask!(self, ControlRequest::ViewSince { revision: oldest.unwrap_or(Revision(u64::MAX)) }, View)?;
+        let view: ClusterView =
+            self.call(ControlRequest::ViewSince { revision: oldest.unwrap_or(Revision(u64::MAX)) }).await?;
         let mut snapshots = Vec::new();
         if all.iter().any(|backup| backup.provenance.is_none()) {
             snapshots = self.snapshots(&volume.name).await?;

@@ -9,6 +9,7 @@ use crate::{BackupError, BackupInfo, Checked, Phase, Settings, Target, Task, dow
 use ashlar_client::{Cluster, Disk};
 use ashlar_types::control::{AttachMode, ControlRequest, DiskMode, Provision, VolumeInfo, VolumeState};
 use ashlar_types::mirror::Mirror;
+use ashlar_types::view::PoolInfo;
 use ashlar_types::{BootId, DiskName, Name};
 
 /// Starts the names of temporary volumes and of the gateways that write them.
@@ -95,7 +96,7 @@ impl Backups {
     }
 
     async fn delete_temporary(&self, prefix: &str) -> Result<(), BackupError> {
-        let mut volumes = ask!(self, ControlRequest::VolumeList, Volumes)?;
+        let mut volumes: Vec<VolumeInfo> = self.call(ControlRequest::VolumeList).await?;
         volumes.retain(|volume| volume.name.as_str().starts_with(prefix));
         for volume in volumes {
             let request = match restoring_gateway(&volume) {
@@ -120,7 +121,7 @@ impl Backups {
 impl Restore<'_> {
     async fn create(&self) -> Result<Restored, BackupError> {
         let (backups, backup, name) = (self.backups, self.backup, &self.attempt);
-        let pools = ask!(backups, ControlRequest::PoolList, Pools)?;
+        let pools: Vec<PoolInfo> = backups.call(ControlRequest::PoolList).await?;
         let original = backup.pool.clone().filter(|name| pools.iter().any(|pool| pool.name == *name));
         let create = ControlRequest::VolumeCreate {
             name: name.clone(),
@@ -129,11 +130,11 @@ impl Restore<'_> {
             provision: Provision::Thin,
             wipe_freed: backup.wipe_freed,
         };
-        let volume = ask!(backups, create, Volume)?;
+        let volume = backups.call(create).await?;
         self.attach(&volume).await?;
         let written_bytes = self.fill(&volume, true).await?;
         let rename = ControlRequest::VolumeRename { name: name.clone(), to: self.request.name.clone() };
-        Ok(Restored { volume: ask!(backups, rename, Volume)?, written_bytes })
+        Ok(Restored { volume: backups.call(rename).await?, written_bytes })
     }
 
     async fn overwrite(&self, volume: VolumeInfo) -> Result<Restored, BackupError> {

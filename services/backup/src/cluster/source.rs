@@ -2,9 +2,11 @@
 
 use super::{Backups, is_being_restored, refusal};
 use crate::{BackupError, Task, now};
+use ashlar_ops::WaitError;
+use ashlar_ops::snapshot::WaitOptions;
 use ashlar_types::Name;
-use ashlar_types::control::{ControlError, ControlRequest, DiskMode, SnapshotInfo, SnapshotState, VolumeInfo};
-use ashlar_types::mirror::{Mirror, MirrorAction, MirrorQuery, MirrorRole, PointId};
+use ashlar_types::control::{ControlError, ControlRequest, DiskMode, SnapshotInfo, VolumeInfo};
+use ashlar_types::mirror::{Mirror, MirrorAction, MirrorList, MirrorQuery, MirrorRole, PointId};
 use std::convert::Infallible;
 use std::time::{Duration, Instant};
 
@@ -52,7 +54,7 @@ impl Backups {
 
     pub(super) async fn mirror(&self, volume: &VolumeInfo) -> Result<Option<Mirror>, BackupError> {
         let query = MirrorQuery { name: Some(volume.name.clone()), ..MirrorQuery::default() };
-        let list = ask!(self, ControlRequest::MirrorList(Box::new(query)), Mirrors)?;
+        let list: MirrorList = self.call(ControlRequest::MirrorList(Box::new(query))).await?;
         Ok(list.mirrors.into_iter().find(|mirror| mirror.members.iter().any(|member| member.volume == Some(volume.id))))
     }
 
@@ -90,16 +92,12 @@ impl Backups {
     }
 
     pub(super) async fn available_snapshot(&self, volume: &Name, name: &Name) -> Result<SnapshotInfo, BackupError> {
-        let started = Instant::now();
-        while started.elapsed() < BARRIER_TIMEOUT {
-            let request = ControlRequest::SnapshotShow { volume: volume.clone(), name: name.clone() };
-            let snapshot = ask!(self, request, Snapshot)?;
-            if snapshot.state == SnapshotState::Available {
-                return Ok(snapshot);
+        let (options, seconds) = (WaitOptions::every(POLL).within(BARRIER_TIMEOUT), BARRIER_TIMEOUT.as_secs());
+        ashlar_ops::snapshot::wait(&self.control, volume, name, options).await.map_err(|error| match error {
+            WaitError::Control(error) => error.into(),
+            WaitError::TimedOut { .. } => {
+                BackupError::Refused(format!("its snapshot is not available after {seconds} s; see `ashlar status`"))
             }
-            tokio::time::sleep(POLL).await;
-        }
-        let seconds = BARRIER_TIMEOUT.as_secs();
-        Err(BackupError::Refused(format!("its snapshot is not available after {seconds} s; see `ashlar status`")))
+        })
     }
 }

@@ -7,29 +7,14 @@
 use super::{Repository, RepositoryError};
 use crate::BackupError;
 use crate::manifest::Hash;
-use ashlar_types::control::{ControlReply, ControlRequest};
-use ashlar_types::records::{Record, RecordKey, RecordsChange};
-use ashlar_wire_control::{ControlClient, ControlClientError};
+use ashlar_types::records::{RecordKey, RecordsChange};
+use ashlar_wire_control::{MetadataService, records};
 use object_store::path::Path;
 use serde::{Deserialize, Serialize};
-use std::pin::Pin;
 use uuid::Uuid;
 
 const FILE_PREFIX: &str = "repository.";
 const KEY_PREFIX: &str = "backup-repository/";
-
-pub type ReplyFuture<'a> = Pin<Box<dyn Future<Output = Result<ControlReply, ControlClientError>> + Send + 'a>>;
-
-/// The metadata service of the cluster that remembers its repositories.
-pub trait Metadata: Sync {
-    fn send(&self, request: ControlRequest) -> ReplyFuture<'_>;
-}
-
-impl Metadata for ControlClient {
-    fn send(&self, request: ControlRequest) -> ReplyFuture<'_> {
-        Box::pin(ControlClient::request(self, request))
-    }
-}
 
 /// The cluster's record of one place. The field names are a stored format.
 #[derive(Debug, Default, Serialize, Deserialize)]
@@ -50,11 +35,11 @@ impl Repository {
     /// Must succeed before a backup is written. It initializes the repository only if the cluster has never used this
     /// place, and fails if the repository that it used is gone. `has_backups` says that the caller knows of earlier
     /// backups, which matters only while the cluster remembers no repository at all.
-    pub async fn claim(&self, cluster: &dyn Metadata, has_backups: bool) -> Result<(), BackupError> {
+    pub async fn claim(&self, cluster: &dyn MetadataService, has_backups: bool) -> Result<(), BackupError> {
         let is_expected = match self.remembered(cluster).await? {
             Some(Remembered { identity: Some(identity), .. }) => return Ok(self.confirm(identity).await?),
             Some(_) => true,
-            None => has_backups && first_record(cluster, KEY_PREFIX.to_owned()).await?.is_none(),
+            None => has_backups && records::list(cluster, KEY_PREFIX).await?.1.is_empty(),
         };
         if is_expected && !self.exists().await? {
             // The next caller may no longer know of the earlier backups.
@@ -67,7 +52,7 @@ impl Repository {
 
     /// Fails if the repository that the cluster has used here is gone, and writes nothing. Returns whether the cluster
     /// remembers this place.
-    pub async fn check(&self, cluster: &dyn Metadata) -> Result<bool, BackupError> {
+    pub async fn check(&self, cluster: &dyn MetadataService) -> Result<bool, BackupError> {
         let Some(remembered) = self.remembered(cluster).await? else { return Ok(false) };
         match remembered.identity {
             Some(identity) => self.confirm(identity).await?,
@@ -78,7 +63,7 @@ impl Repository {
     }
 
     /// Makes the cluster accept the repository that is here now, or a new one if there is none.
-    pub async fn init(&self, cluster: &dyn Metadata) -> Result<Initialized, BackupError> {
+    pub async fn init(&self, cluster: &dyn MetadataService) -> Result<Initialized, BackupError> {
         let is_new = !self.exists().await?;
         let identity = self.identify().await?;
         self.remember(cluster, Some(identity)).await?;
@@ -135,25 +120,18 @@ impl Repository {
         format!("{KEY_PREFIX}{}", Hash::of(self.place.as_bytes()))
     }
 
-    async fn remembered(&self, cluster: &dyn Metadata) -> Result<Option<Remembered>, BackupError> {
-        let record = first_record(cluster, self.key()).await?;
+    async fn remembered(&self, cluster: &dyn MetadataService) -> Result<Option<Remembered>, BackupError> {
+        let record = records::get(cluster, &self.key()).await?;
         // Even an unreadable record proves that the place was used.
         Ok(record.map(|record| serde_json::from_slice(&record.value).unwrap_or_default()))
     }
 
-    async fn remember(&self, cluster: &dyn Metadata, identity: Option<Uuid>) -> Result<(), BackupError> {
+    async fn remember(&self, cluster: &dyn MetadataService, identity: Option<Uuid>) -> Result<(), BackupError> {
         let value = serde_json::to_vec(&Remembered { place: self.place.clone(), identity }).expect("two strings");
         let put = vec![(RecordKey::new(&self.key()).expect("a word and a hash"), value)];
         let change = RecordsChange { put, ..RecordsChange::default() };
-        cluster.send(ControlRequest::RecordsChange(Box::new(change))).await?;
+        records::change(cluster, change).await?;
         Ok(())
-    }
-}
-
-async fn first_record(cluster: &dyn Metadata, prefix: String) -> Result<Option<Record>, BackupError> {
-    match cluster.send(ControlRequest::RecordsOf { prefix, after: None }).await? {
-        ControlReply::Records(page) => Ok(page.records.into_iter().next()),
-        _ => Err(BackupError::UnexpectedReply),
     }
 }
 

@@ -1,25 +1,18 @@
 //! Requests about mirrors to this cluster's metadata service.
 
 use crate::MirrorError;
-use ashlar_types::control::{ControlReply, ControlRequest};
+use ashlar_types::control::ControlRequest;
 use ashlar_types::mirror::{Mirror, MirrorChange, MirrorList, MirrorQuery};
 use ashlar_wire_control::ControlClient;
 use std::time::{SystemTime, UNIX_EPOCH};
 
 pub async fn list(control: &ControlClient, query: MirrorQuery) -> Result<MirrorList, MirrorError> {
-    request(control, ControlRequest::MirrorList(Box::new(query))).await
+    Ok(control.call(ControlRequest::MirrorList(Box::new(query))).await?)
 }
 
 /// Returns the changed mirror, or `None` if the change has removed it.
 pub async fn change(control: &ControlClient, change: MirrorChange) -> Result<Option<Mirror>, MirrorError> {
-    Ok(request(control, change.into()).await?.mirrors.pop())
-}
-
-async fn request(control: &ControlClient, request: ControlRequest) -> Result<MirrorList, MirrorError> {
-    match control.request(request).await? {
-        ControlReply::Mirrors(list) => Ok(*list),
-        _ => Err(MirrorError::UnexpectedReply),
-    }
+    Ok(control.call::<MirrorList>(change.into()).await?.mirrors.pop())
 }
 
 /// Milliseconds since 1970.

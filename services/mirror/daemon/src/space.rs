@@ -4,7 +4,7 @@ use crate::MirrorError;
 use crate::site::Site;
 use ashlar_health::space::available;
 use ashlar_types::Name;
-use ashlar_types::control::{ControlReply, ControlRequest, Provision};
+use ashlar_types::control::{ControlRequest, Provision, ServiceStatus};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -59,14 +59,9 @@ pub(crate) async fn check_retry(site: &Site, volume: &Name, written: u64) -> Res
 
 /// Returns `None` if the room is unknown, or if the volume has its own reservation. The OSDs still refuse what does not fit.
 async fn room(site: &Site, volume: &Name) -> Option<u64> {
-    let show = ControlRequest::VolumeShow { name: volume.clone() };
-    let pool = match site.control.request(show).await.ok()? {
-        ControlReply::Volume(info) if info.provision == Provision::Thin => info.pool,
-        _ => return None,
-    };
-    let ControlReply::Status(status) = site.control.request(ControlRequest::ServiceStatus).await.ok()? else {
-        return None;
-    };
+    let info = ashlar_ops::volume(&site.control, volume).await.ok()?;
+    let pool = (info.provision == Provision::Thin).then_some(info.pool)?;
+    let status: ServiceStatus = site.control.call(ControlRequest::ServiceStatus).await.ok()?;
     let view = site.cluster().await.ok()?.view();
     let mut usage: BTreeMap<_, _> = status.usage.into_iter().collect();
     for osd in usage.values_mut() {

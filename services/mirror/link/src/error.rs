@@ -9,8 +9,6 @@ use std::io;
 pub enum LinkError {
     #[error(transparent)]
     Control(#[from] ControlClientError),
-    #[error("the metadata service sent an unexpected reply")]
-    UnexpectedReply,
     #[error("cannot read the peers: the metadata service does not answer")]
     MetadataTimeout,
     #[error("cannot decode the record {key}")]

@@ -10,8 +10,8 @@ use crate::tls::{ClusterKey, Identity, key_error};
 use crate::token::Secret;
 use crate::{Failure, LinkError, Peer, PeerChange, Refusal, Token, check_endpoint, store};
 use ashlar_trust::{Fingerprint, tls_provider, unix_now};
-use ashlar_types::control::{ControlReply, ControlRequest};
-use ashlar_types::mirror::MirrorQuery;
+use ashlar_types::control::ControlRequest;
+use ashlar_types::mirror::{MirrorList, MirrorQuery};
 use ashlar_types::{ClusterId, Level, Name};
 use ashlar_wire_control::ControlClient;
 
@@ -177,8 +177,6 @@ async fn prepare(control: &ControlClient, name: &Name, options: &PairOptions) ->
 
 async fn mirrors_of(control: &ControlClient, peer: &Name) -> Result<Vec<String>, LinkError> {
     let query = MirrorQuery { peer: Some(peer.clone()), ..MirrorQuery::default() };
-    match control.request(ControlRequest::MirrorList(Box::new(query))).await? {
-        ControlReply::Mirrors(list) => Ok(list.mirrors.iter().map(|mirror| mirror.name.to_string()).collect()),
-        _ => Err(LinkError::UnexpectedReply),
-    }
+    let list: MirrorList = control.call(ControlRequest::MirrorList(Box::new(query))).await?;
+    Ok(list.mirrors.iter().map(|mirror| mirror.name.to_string()).collect())
 }

@@ -2,10 +2,11 @@
 
 use crate::registry::{Invitation, Registry};
 use crate::{LinkError, Peer};
-use ashlar_types::control::{ControlError, ControlReply, ControlRequest};
+use ashlar_types::control::{ControlError, ControlRequest};
+use ashlar_types::daemon::LevelReport;
 use ashlar_types::records::{Condition, Record, RecordKey, RecordsChange};
 use ashlar_types::{Level, Revision};
-use ashlar_wire_control::{ControlClient, ControlClientError};
+use ashlar_wire_control::{ControlClient, ControlClientError, if_understood, records};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use std::collections::BTreeMap;
@@ -18,12 +19,8 @@ const TOKENS: &str = "mirror-peering/token/";
 const ATTEMPTS_MAX: usize = 32;
 
 pub(crate) async fn level(control: &ControlClient) -> Result<Level, LinkError> {
-    match control.request(ControlRequest::LevelStatus).await {
-        Ok(ControlReply::Levels(report)) => Ok(report.cluster),
-        Ok(_) => Err(LinkError::UnexpectedReply),
-        Err(ControlClientError::NotUnderstood { .. }) => Ok(Level::ONE),
-        Err(error) => Err(error.into()),
-    }
+    let report: Option<LevelReport> = if_understood(control.call(ControlRequest::LevelStatus).await)?;
+    Ok(report.map_or(Level::ONE, |report| report.cluster))
 }
 
 /// Lists the peers by name.
@@ -55,8 +52,8 @@ pub(crate) async fn update<T>(
             return Ok(result);
         }
         let conditions = vec![Condition::Unchanged { prefix: PREFIX.into(), since }];
-        let records = RecordsChange { conditions, command: None, put, delete: old.into_keys().collect() };
-        match control.request(ControlRequest::RecordsChange(Box::new(records))).await {
+        let transaction = RecordsChange { conditions, command: None, put, delete: old.into_keys().collect() };
+        match records::change(control, transaction).await {
             Ok(_) => return Ok(result),
             Err(ControlClientError::Refused(ControlError::Conflict(_))) => {}
             Err(error) => return Err(error.into()),
@@ -66,12 +63,9 @@ pub(crate) async fn update<T>(
 }
 
 async fn read(control: &ControlClient, prefix: &str) -> Result<(Registry, Revision), LinkError> {
-    let page = match control.request(ControlRequest::RecordsOf { prefix: prefix.into(), after: None }).await? {
-        ControlReply::Records(page) if !page.more => page,
-        _ => return Err(LinkError::UnexpectedReply),
-    };
+    let (since, found) = records::list(control, prefix).await?;
     let mut registry = Registry::default();
-    for record in &page.records {
+    for record in &found {
         match record.key.as_str() {
             KEY => registry.key = Some(decode(record)?),
             ENDPOINT => registry.endpoint = Some(decode(record)?),
@@ -86,7 +80,7 @@ async fn read(control: &ControlClient, prefix: &str) -> Result<(Registry, Revisi
             _ => {}
         }
     }
-    Ok((registry, page.revision))
+    Ok((registry, since))
 }
 
 fn decode<T: DeserializeOwned>(record: &Record) -> Result<T, LinkError> {

@@ -5,6 +5,7 @@
 use ashlar_schedule_types::Schedule;
 use ashlar_types::control::{ControlError, ControlReply, ControlRequest, ScheduledSnapshot, VolumeInfo};
 use ashlar_types::{Level, Name};
+use ashlar_wire_control::{ControlClientError, FromReply};
 
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum RequestError {
@@ -32,8 +33,22 @@ impl From<ControlError> for RequestError {
     }
 }
 
+impl From<ControlClientError> for RequestError {
+    fn from(error: ControlClientError) -> RequestError {
+        match error {
+            ControlClientError::Refused(refusal) => refusal.into(),
+            other => RequestError::Unanswered(other.to_string()),
+        }
+    }
+}
+
 pub trait Metadata {
     async fn request(&self, request: ControlRequest) -> Result<ControlReply, RequestError>;
+
+    /// Sends a request and unpacks its reply.
+    async fn call<T: FromReply>(&self, request: ControlRequest) -> Result<T, RequestError> {
+        Ok(T::from_reply(self.request(request).await?)?)
+    }
 
     async fn level(&self) -> Result<Level, RequestError>;
 

@@ -2,7 +2,7 @@
 
 use crate::{Host, Metadata, Repository, RequestError, reads};
 use ashlar_schedule_types::protection::{Assessment, Entry, Facts, StoredEntry, Summary, TenantBackup};
-use ashlar_types::control::{ControlReply, ControlRequest, VolumeInfo, VolumeState};
+use ashlar_types::control::{ControlRequest, VolumeInfo, VolumeState};
 use ashlar_types::records::{Condition, RecordKey, RecordsChange};
 use ashlar_types::{Level, Name, VolumeId};
 use std::collections::{BTreeMap, BTreeSet};
@@ -32,11 +32,7 @@ pub enum BackupEvent {
 /// Assesses all volumes, with their snapshots and their tenants' backups. It changes nothing.
 pub async fn list(service: &impl Metadata, now: u64) -> Result<Assessment, RequestError> {
     let mut facts = read_facts(service, &Facts::LIST_PREFIXES).await?;
-    let ControlReply::Snapshots(snapshots) = service.request(ControlRequest::SnapshotList { volume: None }).await?
-    else {
-        return Err(reads::unexpected());
-    };
-    facts.snapshots = snapshots;
+    facts.snapshots = service.call(ControlRequest::SnapshotList { volume: None }).await?;
     Ok(facts.assess(now))
 }
 

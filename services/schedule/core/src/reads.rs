@@ -2,10 +2,11 @@
 
 use crate::{Metadata, RequestError};
 use ashlar_schedule_types::{KEY_PREFIX, ScheduleId, Stored};
-use ashlar_types::control::{ControlReply, ControlRequest, ScheduledSnapshot, VolumeInfo};
-use ashlar_types::mirror::Mirror;
+use ashlar_types::control::{ControlRequest, ScheduledSnapshot, VolumeInfo};
+use ashlar_types::mirror::{Mirror, MirrorList};
 use ashlar_types::records::Record;
 use ashlar_types::{VolumeId, owner};
+use ashlar_wire_control::records;
 
 /// All schedules, by name.
 pub async fn schedules(service: &impl Metadata) -> Result<Vec<Stored>, RequestError> {
@@ -37,16 +38,9 @@ pub(crate) async fn records<T>(
     prefix: &str,
     parse: fn(&Record) -> Option<T>,
 ) -> Result<Vec<T>, RequestError> {
-    let (mut all, mut after) = (Vec::new(), None);
-    loop {
-        let request = ControlRequest::RecordsOf { prefix: prefix.to_owned(), after };
-        let ControlReply::Records(page) = service.request(request).await? else { return Err(unexpected()) };
-        all.extend(page.records.iter().filter_map(parse));
-        after = page.records.last().filter(|_| page.more).map(|record| record.key.clone());
-        if after.is_none() {
-            return Ok(all);
-        }
-    }
+    let mut all = Vec::new();
+    records::scan(|request| service.call(request), prefix, |record| all.extend(parse(&record))).await?;
+    Ok(all)
 }
 
 /// A schedule's snapshots of these volumes or of all, oldest first.
@@ -55,26 +49,13 @@ pub async fn snapshots(
     schedule: ScheduleId,
     volumes: Option<Vec<VolumeId>>,
 ) -> Result<Vec<ScheduledSnapshot>, RequestError> {
-    match service.request(ControlRequest::ScheduledList { schedule, volumes }).await? {
-        ControlReply::Scheduled(snapshots) => Ok(snapshots),
-        _ => Err(unexpected()),
-    }
+    service.call(ControlRequest::ScheduledList { schedule, volumes }).await
 }
 
 pub(crate) async fn volumes(service: &impl Metadata) -> Result<Vec<VolumeInfo>, RequestError> {
-    match service.request(ControlRequest::VolumeList).await? {
-        ControlReply::Volumes(volumes) => Ok(volumes),
-        _ => Err(unexpected()),
-    }
+    service.call(ControlRequest::VolumeList).await
 }
 
 pub(crate) async fn mirrors(service: &impl Metadata) -> Result<Vec<Mirror>, RequestError> {
-    match service.request(ControlRequest::MirrorList(Box::default())).await? {
-        ControlReply::Mirrors(list) => Ok(list.mirrors),
-        _ => Err(unexpected()),
-    }
-}
-
-pub(crate) fn unexpected() -> RequestError {
-    RequestError::Unanswered("the metadata service sent an unexpected kind of reply".into())
+    Ok(service.call::<MirrorList>(ControlRequest::MirrorList(Box::default())).await?.mirrors)
 }

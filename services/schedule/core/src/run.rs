@@ -1,10 +1,11 @@
 //! One attempt at a run, from claiming it to storing its outcome.
 
 use crate::protection::BackupEvent;
-use crate::{Host, RequestError, reads, select};
+use crate::{Host, RequestError, select};
 use ashlar_schedule_types::{Action, Invalid, Outcome, Schedule, Stored, Zone};
 use ashlar_types::VolumeId;
-use ashlar_types::control::{ControlError, ControlReply, RunId, VolumeInfo};
+use ashlar_types::control::{ControlError, RunId, VolumeInfo};
+use ashlar_wire_control::records::Changed;
 use std::collections::BTreeMap;
 
 /// Every pending snapshot enlarges each update of the cluster view, so only this many are taken at a time.
@@ -49,9 +50,7 @@ pub async fn run(host: &impl Host, mut stored: Stored) -> Result<Option<Outcome>
     let mut schedule = stored.schedule.clone();
     let Some(started_at) = schedule.begin(host.now()).map_err(invalid)? else { return Ok(None) };
     if schedule != stored.schedule {
-        let ControlReply::RecordsChanged { revision, .. } = host.request(stored.replace(&schedule)).await? else {
-            return Err(reads::unexpected());
-        };
+        let Changed { revision, .. } = host.call(stored.replace(&schedule)).await?;
         stored = Stored { schedule: schedule.clone(), revision };
     }
     let attempt = Attempt {

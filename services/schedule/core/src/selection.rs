@@ -2,8 +2,9 @@
 
 use crate::{Metadata, RequestError, reads};
 use ashlar_schedule_types::{Failure, Target};
-use ashlar_types::control::{ControlReply, ControlRequest, DiskMode, VolumeInfo, VolumeState};
+use ashlar_types::control::{ControlRequest, DiskMode, VolumeInfo, VolumeState};
 use ashlar_types::mirror::MirrorRole;
+use ashlar_types::view::PoolInfo;
 use ashlar_types::{Level, Name, VolumeId};
 use std::collections::BTreeSet;
 
@@ -63,11 +64,10 @@ async fn missing(service: &impl Metadata, target: &Target, found: &[VolumeInfo])
             let missing = members.iter().filter(|member| !found.iter().any(|volume| volume.first_id == member.id));
             missing.map(|member| gone(format!("volume {}", member.name))).collect()
         }
-        Target::Pool { id, .. } if found.is_empty() => match service.request(ControlRequest::PoolList).await? {
-            ControlReply::Pools(pools) if pools.iter().any(|pool| pool.id == *id) => Vec::new(),
-            ControlReply::Pools(_) => vec![gone(target.to_string())],
-            _ => return Err(reads::unexpected()),
-        },
+        Target::Pool { id, .. } if found.is_empty() => {
+            let pools: Vec<PoolInfo> = service.call(ControlRequest::PoolList).await?;
+            if pools.iter().any(|pool| pool.id == *id) { Vec::new() } else { vec![gone(target.to_string())] }
+        }
         _ => Vec::new(),
     })
 }

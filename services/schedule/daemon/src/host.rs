@@ -5,10 +5,11 @@ use ashlar_client::{Cluster, Observer};
 use ashlar_schedule_core::{Host, Metadata, Repository, RequestError};
 use ashlar_types::Level;
 use ashlar_types::control::{ControlReply, ControlRequest, ScheduledSnapshot, VolumeInfo};
-use ashlar_wire_control::{ControlClient, ControlClientError};
+use ashlar_types::daemon::LevelReport;
+use ashlar_wire_control::ControlClient;
 use std::error::Error;
 use std::sync::Arc;
-use std::time::{Duration, UNIX_EPOCH};
+use std::time::Duration;
 use tokio::task::JoinSet;
 
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
@@ -28,10 +29,7 @@ impl Metadata for Service {
     }
 
     async fn level(&self) -> Result<Level, RequestError> {
-        match self.request(ControlRequest::LevelStatus).await? {
-            ControlReply::Levels(levels) => Ok(levels.cluster),
-            _ => Err(RequestError::Unanswered("the metadata service did not report its level".into())),
-        }
+        Ok(self.call::<LevelReport>(ControlRequest::LevelStatus).await?.cluster)
     }
 
     fn is_being_restored(&self, volume: &VolumeInfo) -> bool {
@@ -40,10 +38,7 @@ impl Metadata for Service {
 
     async fn request(&self, request: ControlRequest) -> Result<ControlReply, RequestError> {
         // Boxed, because this large future would be part of every other one.
-        Box::pin(self.0.request_within(request, REQUEST_TIMEOUT)).await.map_err(|error| match error {
-            ControlClientError::Refused(refusal) => refusal.into(),
-            other => RequestError::Unanswered(other.to_string()),
-        })
+        Ok(Box::pin(self.0.request_within(request, REQUEST_TIMEOUT)).await?)
     }
 }
 
@@ -72,7 +67,7 @@ impl Metadata for Site {
 
 impl Host for Site {
     fn now(&self) -> u64 {
-        UNIX_EPOCH.elapsed().unwrap_or_default().as_secs()
+        ashlar_trust::unix_now()
     }
 
     async fn sleep(&self, millis: u64) {

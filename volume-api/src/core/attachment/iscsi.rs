@@ -3,10 +3,10 @@
 
 use super::{Attachment, is_connected};
 use crate::core::{Document, Draft, State};
-use ashlar_types::control::{AttachmentInfo, ControlRequest};
+use ashlar_ops::iscsi::{record_keys, reopen};
+use ashlar_types::control::AttachmentInfo;
 use ashlar_types::iscsi::{
-    IscsiGateway, IscsiInitiator, IscsiLogin, IscsiTarget, NBD_HOSTS, PATHS, RESERVATIONS, gateways_for, is_name,
-    target_name,
+    IscsiGateway, IscsiInitiator, IscsiLogin, IscsiTarget, NBD_HOSTS, PATHS, gateways_for, is_name, target_name,
 };
 use ashlar_types::{ClusterId, Name, VolumeId};
 
@@ -155,7 +155,7 @@ pub(super) fn leave_target(draft: &mut Draft<'_>, attachment: &Attachment) {
             .retain(|entry| entry.name.as_ref().is_none_or(|name| name == NBD_HOSTS || left.contains(name)));
         // Clients over NBD would get errors. Beside them a host that has let go is kept out only when the gateway looks next.
         if target.initiators.len() < before && !has_others_over_nbd(state, attachment) {
-            draft.command(open_anew(&mut target));
+            draft.command(reopen(target.volume_name.clone(), &mut target));
         }
         draft.put(&target);
     }
@@ -174,16 +174,8 @@ fn leave_nbd(draft: &mut Draft<'_>, attachment: &Attachment) {
     }
 }
 
-/// The gateway that has the volume is fenced until it has asked again who may use it.
-fn open_anew(target: &mut IscsiTarget) -> ControlRequest {
-    let gateway = target.gateways.first().cloned().unwrap_or_default();
-    target.tenure += 1;
-    let name = target.volume_name.clone().into();
-    ControlRequest::MoveAttachment { name, from: gateway.clone(), to: gateway }
-}
-
-/// Who gets the volume next finds no reservations of those who had it.
 pub(super) fn close_target(draft: &mut Draft<'_>, name: &str) {
-    draft.delete::<IscsiTarget>(name);
-    draft.delete_record(format!("{RESERVATIONS}{name}"));
+    for key in record_keys(name) {
+        draft.delete_record(key);
+    }
 }

@@ -19,7 +19,7 @@ use crate::service::tasks::{Held, StepError};
 use ashlar_backup::manifest::ManifestError;
 use ashlar_backup::{BackupError, RepositoryError, TransferError};
 use ashlar_client::AttachError;
-use ashlar_types::control::{ControlError, ControlReply, ControlRequest, VolumeInfo};
+use ashlar_types::control::{ControlError, ControlRequest, VolumeInfo};
 use ashlar_types::{BlockError, DiskName, Name};
 use ashlar_wire_control::ControlClientError;
 use std::time::Duration;
@@ -53,6 +53,15 @@ enum CopyError {
     Overdue,
     #[error(transparent)]
     Step(#[from] StepError),
+}
+
+impl From<ControlClientError> for CopyError {
+    fn from(error: ControlClientError) -> CopyError {
+        match error {
+            ControlClientError::Refused(refusal) => CopyError::Refused(refusal),
+            error => StepError::from(error).into(),
+        }
+    }
 }
 
 impl From<ManifestError> for CopyError {
@@ -133,24 +142,14 @@ pub(super) async fn must_be_held(held: &Held) -> Result<(), StepError> {
     if is_held { Ok(()) } else { Err(StepError::Lost) }
 }
 
-async fn ask(held: &Held, request: ControlRequest) -> Result<ControlReply, CopyError> {
-    match held.service.cluster().request(request).await {
-        Ok(reply) => Ok(reply),
-        Err(ControlClientError::Refused(error)) => Err(CopyError::Refused(error)),
-        Err(error) => Err(StepError::Again(error.to_string()).into()),
-    }
-}
-
 async fn show_volume(held: &Held, name: &Name) -> Result<VolumeInfo, CopyError> {
-    match ask(held, ControlRequest::VolumeShow { name: name.clone() }).await? {
-        ControlReply::Volume(volume) => Ok(volume),
-        _ => unreachable!("the control client gives each request its own kind of answer"),
-    }
+    Ok(ashlar_ops::volume(held.service.cluster(), name).await?)
 }
 
 /// Takes a disk from a worker that has died with it, where this one has not come so far as to do it by opening it.
 pub(super) async fn take_back(held: &Held, name: DiskName, gateway: String) -> Result<(), StepError> {
-    match ask(held, ControlRequest::Detach { name, gateway: Some(gateway) }).await {
+    let detach = ControlRequest::Detach { name, gateway: Some(gateway) };
+    match held.service.cluster().request(detach).await.map_err(CopyError::from) {
         Err(CopyError::Step(error)) => Err(error),
         // It is refused where nobody has it.
         _ => Ok(()),

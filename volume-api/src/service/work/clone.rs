@@ -7,9 +7,9 @@ use crate::core::volume::{self, Status, name_of_copy};
 use crate::core::{Draft, Fault, Volume, volume_type};
 use crate::service::ChangeError;
 use crate::service::tasks::{Held, StepError};
-use ashlar_types::control::{ControlError, ControlReply, ControlRequest, Provision, VolumeInfo};
+use ashlar_types::control::{ControlError, ControlRequest, Provision, VolumeInfo};
 use ashlar_types::{DiskName, Name};
-use ashlar_wire_control::ControlClientError;
+use ashlar_wire_control::if_found;
 use std::time::Duration;
 use uuid::Uuid;
 
@@ -136,12 +136,7 @@ async fn is_done(held: &Held, goal: &Goal, command: ControlRequest) -> Result<bo
 }
 
 pub(super) async fn show(held: &Held, name: &Name) -> Result<Option<VolumeInfo>, StepError> {
-    match held.service.cluster().request(ControlRequest::VolumeShow { name: name.clone() }).await {
-        Ok(ControlReply::Volume(info)) => Ok(Some(info)),
-        Ok(_) => unreachable!("the control client gives each request its own kind of answer"),
-        Err(ControlClientError::Refused(ControlError::NotFound { .. })) => Ok(None),
-        Err(error) => Err(StepError::Again(error.to_string())),
-    }
+    Ok(if_found(ashlar_ops::volume(held.service.cluster(), name).await)?)
 }
 
 /// An administrator may have said something else in the meantime. `next`: the id of what follows, a task or a message.

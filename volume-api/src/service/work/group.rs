@@ -1,5 +1,6 @@
 //! Groups that are being made from others or deleted, and group snapshots whose barrier is under way.
 
+use super::snapshot::{WAIT, unless_gone};
 use crate::core::backup::Release;
 use crate::core::group::{Group, Status};
 use crate::core::group_snapshot::{self, GroupSnapshot};
@@ -8,13 +9,9 @@ use crate::core::volume::{self, InCluster, Volume};
 use crate::core::{Draft, Fault, Snapshot, State, snapshot};
 use crate::service::ChangeError;
 use crate::service::tasks::{Held, StepError};
-use ashlar_types::control::{ControlError, ControlReply, ControlRequest, SnapshotState};
+use ashlar_types::control::{ControlError, ControlRequest};
 use ashlar_types::{DiskName, Name};
-use ashlar_wire_control::ControlClientError;
-use std::time::Duration;
 use uuid::Uuid;
-
-const POLL: Duration = Duration::from_millis(5);
 
 async fn read<T>(held: &Held, look: impl FnOnce(&State) -> T) -> Result<T, StepError> {
     held.service.read(look).await.map_err(|fault| StepError::Again(fault.message))
@@ -23,17 +20,8 @@ async fn read<T>(held: &Held, look: impl FnOnce(&State) -> T) -> Result<T, StepE
 /// Waits until nothing that is written can come into the snapshots any more. The volumes of those that were taken, or `None`: there is no such
 /// group of snapshots (any more).
 async fn taken(held: &Held, name: &Name) -> Result<Option<Vec<Name>>, StepError> {
-    loop {
-        match held.service.cluster().request(ControlRequest::SnapshotGroupShow { name: name.clone() }).await {
-            Ok(ControlReply::SnapshotGroup(info)) if info.state == SnapshotState::Available => {
-                return Ok(Some(info.snapshots.into_iter().map(|snapshot| snapshot.volume_name).collect()));
-            }
-            Ok(_) => {}
-            Err(ControlClientError::Refused(ControlError::NotFound { .. })) => return Ok(None),
-            Err(error) => return Err(StepError::Again(error.to_string())),
-        }
-        tokio::time::sleep(POLL).await;
-    }
+    let group = unless_gone(ashlar_ops::snapshot::wait_for_group(held.service.cluster(), name, WAIT).await)?;
+    Ok(group.map(|group| group.snapshots.into_iter().map(|snapshot| snapshot.volume_name).collect()))
 }
 
 /// A group snapshot is what its parts are: an `error` if the cluster left out one of them.

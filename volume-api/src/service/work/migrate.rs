@@ -5,7 +5,7 @@ use crate::core::backup::Release;
 use crate::core::volume::{self, Destination, Status, Successor, Volume, is_copied};
 use crate::service::ChangeError;
 use crate::service::tasks::{Held, StepError};
-use ashlar_types::control::{ControlError, ControlReply, ControlRequest, Provision};
+use ashlar_types::control::{ControlError, ControlRequest, Provision};
 use ashlar_types::job::{JobInfo, JobState};
 use ashlar_types::{Name, VolumeId};
 use std::time::Duration;
@@ -52,11 +52,8 @@ pub(super) async fn migrate(held: &Held, id: &str, to: &Destination) -> Result<(
 /// A volume has one job at a time. One that an operator has paused is not waited for.
 async fn is_being_filled(held: &Held, volume: VolumeId) -> Result<bool, StepError> {
     let goes_on = |job: &JobInfo| job.volume == volume && !job.paused && job.state != JobState::Failed;
-    match held.service.cluster().request(ControlRequest::JobList).await {
-        Ok(ControlReply::Jobs(jobs)) => Ok(jobs.iter().any(goes_on)),
-        Ok(_) => unreachable!("the control client gives each request its own kind of answer"),
-        Err(error) => Err(StepError::Again(error.to_string())),
-    }
+    let jobs: Vec<JobInfo> = held.service.cluster().call(ControlRequest::JobList).await?;
+    Ok(jobs.iter().any(goes_on))
 }
 
 async fn settle(held: &Held, id: &str, to: &Destination, goal: Goal) -> Result<(), StepError> {

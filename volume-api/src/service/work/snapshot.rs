@@ -5,13 +5,15 @@ use crate::core::snapshot::{Snapshot, Status};
 use crate::core::{Draft, State, Volume};
 use crate::service::ChangeError;
 use crate::service::tasks::{Held, StepError};
+use ashlar_ops::WaitError;
+use ashlar_ops::snapshot::WaitOptions;
 use ashlar_types::Name;
-use ashlar_types::control::{ControlError, ControlReply, ControlRequest, SnapshotState};
+use ashlar_types::control::{ControlError, ControlRequest};
 use ashlar_wire_control::ControlClientError;
 use std::time::{Duration, Instant};
 use uuid::Uuid;
 
-const POLL: Duration = Duration::from_millis(5);
+pub(super) const WAIT: WaitOptions = WaitOptions::every(Duration::from_millis(5));
 /// For as long none can be taken while the cluster replaces an OSD. What is refused for longer isn't a matter of waiting.
 const TRIED_FOR: Duration = Duration::from_secs(10);
 const TRY_EVERY: Duration = Duration::from_millis(50);
@@ -68,14 +70,12 @@ pub(super) async fn take(held: &Held, volume: &Name, name: &Name) -> Result<Resu
 
 /// Returns when its barrier has passed. `false`: the cluster has no such snapshot any more.
 pub(super) async fn is_available(held: &Held, volume: &Name, name: &Name) -> Result<bool, StepError> {
-    loop {
-        let question = ControlRequest::SnapshotShow { volume: volume.clone(), name: name.clone() };
-        match held.service.cluster().request(question).await {
-            Ok(ControlReply::Snapshot(info)) if info.state == SnapshotState::Creating => {}
-            Ok(_) => return Ok(true),
-            Err(ControlClientError::Refused(ControlError::NotFound { .. })) => return Ok(false),
-            Err(error) => return Err(StepError::Again(error.to_string())),
-        }
-        tokio::time::sleep(POLL).await;
+    Ok(unless_gone(ashlar_ops::snapshot::wait(held.service.cluster(), volume, name, WAIT).await)?.is_some())
+}
+
+pub(super) fn unless_gone<T>(waited: Result<T, WaitError>) -> Result<Option<T>, StepError> {
+    match waited {
+        Err(WaitError::Control(ControlClientError::Refused(ControlError::NotFound { .. }))) => Ok(None),
+        other => other.map(Some).map_err(|error| StepError::Again(error.to_string())),
     }
 }

@@ -4,9 +4,8 @@ use crate::core::message::{self, Action, Detail, Subject, To};
 use crate::core::volume::{Status, fill_if_eager};
 use crate::core::{State, Volume, volume_type};
 use crate::service::tasks::{Held, StepError};
-use ashlar_types::control::{ControlError, ControlReply, ControlRequest, PropertyChange, VolumeState};
+use ashlar_types::control::{ControlRequest, PropertyChange, VolumeState};
 use ashlar_types::{Name, SectorSize};
-use ashlar_wire_control::ControlClientError;
 use std::time::Duration;
 use uuid::Uuid;
 
@@ -84,11 +83,9 @@ pub(super) async fn settle(held: &Held, id: &str, request: &str) -> Result<(), S
 /// Returns when the cluster has said whether it has room for it. `false`: it has no such volume any more.
 pub(super) async fn is_made(held: &Held, name: &Name) -> Result<bool, StepError> {
     loop {
-        match held.service.cluster().request(ControlRequest::VolumeShow { name: name.clone() }).await {
-            Ok(ControlReply::Volume(info)) if info.state == VolumeState::Creating || info.is_reserving => {}
-            Ok(_) => return Ok(true),
-            Err(ControlClientError::Refused(ControlError::NotFound { .. })) => return Ok(false),
-            Err(error) => return Err(StepError::Again(error.to_string())),
+        match super::clone::show(held, name).await? {
+            Some(info) if info.state == VolumeState::Creating || info.is_reserving => {}
+            shown => return Ok(shown.is_some()),
         }
         tokio::time::sleep(POLL).await;
     }

@@ -4,7 +4,7 @@ use super::*;
 use crate::deaths::Mortal;
 use ashlar_types::control::ControlError;
 use ashlar_volume_api::core::task::Pace;
-use ashlar_volume_api::service::ClusterFuture;
+use ashlar_wire_control::{MetadataService, ReplyFuture};
 use std::collections::BTreeSet;
 use std::time::Duration;
 
@@ -104,8 +104,8 @@ async fn large_metadata_is_left_out_so_that_no_event_is() {
 /// A metadata service whose records have reached their limit.
 struct Full(Arc<TestCluster>);
 
-impl Cluster for Full {
-    fn request(&self, request: ControlRequest) -> ClusterFuture<'_> {
+impl MetadataService for Full {
+    fn request(&self, request: ControlRequest) -> ReplyFuture<'_> {
         match &request {
             ControlRequest::RecordsChange(change)
                 if change.put.iter().any(|(key, _)| key.as_str().starts_with("notification/")) =>

@@ -2,8 +2,7 @@
 //! still has what that was read from. A new worker begins from the beginning and finds what is kept already, so it only reads again.
 
 use super::{
-    CopyError, ask, find, must_be_held, read, release_source, report_failure, show_volume, take_back, verdict,
-    wait_for_turn,
+    CopyError, find, must_be_held, read, release_source, report_failure, show_volume, take_back, verdict, wait_for_turn,
 };
 use crate::core::backup::{self, Backup, Release, Status};
 use crate::core::task::Task;
@@ -15,7 +14,7 @@ use crate::service::work::snapshot::{is_available, take};
 use ashlar_backup::manifest::Hash;
 use ashlar_backup::{BaseCutoff, Plan, Settings, Upload, Uploaded, Writer};
 use ashlar_client::Disk;
-use ashlar_types::control::{ControlError, ControlReply, ControlRequest};
+use ashlar_types::control::{ControlError, ControlRequest, SnapshotInfo};
 use ashlar_types::{DiskName, Name, SnapshotId};
 use std::time::{Duration, Instant};
 use uuid::Uuid;
@@ -85,7 +84,7 @@ async fn copy_out(held: &Held, backup: &Backup) -> Result<Whole, CopyError> {
     let (disks, repository) = held.service.backups().ok_or(CopyError::NoRepository)?;
     let (volume, snapshot) = source(held, backup).await?.ok_or(CopyError::Gone)?;
     let has_backups = read(held, |state| state.all::<Backup>().any(|other| other.root.is_some())).await?;
-    repository.claim(&*held.service, has_backups).await?;
+    repository.claim(held.service.cluster(), has_backups).await?;
     if backup.snapshot_id.is_none() {
         take(held, &volume, &snapshot).await?.map_err(CopyError::Snapshot)?;
     }
@@ -116,16 +115,11 @@ async fn upload(
     let progress = ashlar_backup::Task::default();
     writer.ready(&progress).await?;
     let question = ControlRequest::SnapshotList { volume: Some(name.volume.clone()) };
-    let ControlReply::Snapshots(snapshots) = ask(held, question).await? else {
-        unreachable!("the control client gives each request its own kind of answer")
-    };
+    let snapshots: Vec<SnapshotInfo> = held.service.cluster().call(question).await?;
     let own = snapshots.iter().find(|found| Some(&found.name) == name.snapshot.as_ref()).ok_or(CopyError::Gone)?;
     let mut bases = Vec::new();
     if backup.parent_id.is_some() {
-        let ControlReply::Records(page) = ask(held, BaseCutoff::query()).await? else {
-            unreachable!("the control client gives each request its own kind of answer")
-        };
-        let cutoff = BaseCutoff::from_records(&page.records);
+        let cutoff = BaseCutoff::load(held.service.cluster()).await?;
         for (base, root) in read(held, |state| backup::earlier(state, backup)).await? {
             bases
                 .extend(snapshots.iter().find(|found| found.id == base && cutoff.trusts(found)).zip(root.parse().ok()));

@@ -54,7 +54,7 @@ async fn remove_data(held: &Held, backup: &Backup) -> Result<(), CopyError> {
         return if root.is_none() { Ok(()) } else { Err(CopyError::NoRepository) };
     };
     // Otherwise the backup would be forgotten, and its data would stay for good.
-    if !repository.check(&*held.service).await? && root.is_some() && !repository.exists().await? {
+    if !repository.check(held.service.cluster()).await? && root.is_some() && !repository.exists().await? {
         return Err(repository.gone().into());
     }
     let others = read(held, |state| {

@@ -101,7 +101,7 @@ async fn copy_in(held: &Held, backup: &Backup, volume_id: &str, name: &Name, gat
     let manifest = repository.manifest(&backup.volume_id, root).await;
     if manifest.is_err() {
         // A missing repository is the more useful reason.
-        repository.check(&*held.service).await?;
+        repository.check(held.service.cluster()).await?;
     }
     let manifest = manifest?;
     let settings = repository.settings(&backup.volume_id, &backup.id, root).await?;

@@ -1,0 +1,42 @@
+//! Why an operation failed. The messages name no command-line options, because not every caller has them.
+
+use ashlar_types::{Name, PgId};
+use ashlar_wire_control::ControlClientError;
+use ashlar_wire_control::records::RecordsError;
+
+#[derive(Debug, thiserror::Error)]
+pub enum WaitError {
+    #[error(transparent)]
+    Control(#[from] ControlClientError),
+    /// The change stays in force. `pgs` have not passed its barrier; `None` if only the confirmation is missing.
+    #[error("the volume's barrier has not passed in time")]
+    TimedOut { pgs: Option<Vec<PgId>> },
+}
+
+#[derive(Debug, thiserror::Error)]
+pub enum AttachmentError {
+    #[error(transparent)]
+    Control(#[from] ControlClientError),
+    /// A record is unreadable, or its key is invalid.
+    #[error(transparent)]
+    Records(RecordsError),
+    #[error("{volume} is attached to {gateway} over iSCSI, for certain initiators only; detach it there first")]
+    IscsiOnly { volume: Name, gateway: String },
+    #[error("{volume} is attached to {gateway} over NBD, and a restricted target would lock out the NBD clients")]
+    LocksOutNbd { volume: Name, gateway: String },
+    #[error("hosts that share {volume} over iSCSI use a single attachment")]
+    SharedLimits { volume: Name },
+    #[error("{volume} is not attached for {initiator}")]
+    UnknownInitiator { volume: Name, initiator: String },
+    #[error("cannot detach a single initiator: any host may use {volume}")]
+    OpenTarget { volume: Name },
+}
+
+impl From<RecordsError> for AttachmentError {
+    fn from(error: RecordsError) -> AttachmentError {
+        match error {
+            RecordsError::Control(error) => AttachmentError::Control(error),
+            error => AttachmentError::Records(error),
+        }
+    }
+}

@@ -1,0 +1,41 @@
+//! Finds the volumes that must not be served over NBD. A gateway has one attachment of a volume for all protocols, and
+//! NBD has neither initiator names nor CHAP, so it would bypass a target that requires them.
+
+use ashlar_types::iscsi::{IscsiInitiator, IscsiTarget, NBD_HOSTS, TARGETS};
+use ashlar_types::{ClusterId, VolumeId};
+use ashlar_wire_control::records::{self, RecordsError};
+use ashlar_wire_control::{ControlClientError, MetadataService};
+
+/// Whether `gateway` has the volume for its target's initiators alone.
+pub async fn ask(
+    service: &dyn MetadataService,
+    cluster: ClusterId,
+    first_id: VolumeId,
+    gateway: &str,
+) -> Result<bool, RecordsError> {
+    let found = crate::iscsi::find(service, cluster, first_id).await;
+    Ok(or_none(found)?.is_some_and(|target| holds(&target.value, gateway)))
+}
+
+/// Returns the first ids of all volumes that `gateway` has for their targets' initiators alone.
+pub async fn volumes(service: &dyn MetadataService, gateway: &str) -> Result<Vec<VolumeId>, RecordsError> {
+    let targets = or_none(records::all::<IscsiTarget>(service, TARGETS).await)?;
+    Ok(targets.iter().filter(|target| holds(&target.value, gateway)).map(|target| target.value.volume).collect())
+}
+
+/// Another gateway's attachment is a separate one, with its own access list.
+fn holds(target: &IscsiTarget, gateway: &str) -> bool {
+    target.is_at(gateway) && !target.initiators.iter().any(lets_anybody_in)
+}
+
+pub(crate) fn lets_anybody_in(entry: &IscsiInitiator) -> bool {
+    entry.name.as_deref().map_or(entry.login.is_none(), |name| name == NBD_HOSTS)
+}
+
+/// A metadata node that is too old to be asked for targets has none.
+fn or_none<T: Default>(found: Result<T, RecordsError>) -> Result<T, RecordsError> {
+    match found {
+        Err(RecordsError::Control(ControlClientError::NotUnderstood { .. })) => Ok(T::default()),
+        found => found,
+    }
+}

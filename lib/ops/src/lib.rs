@@ -1,0 +1,34 @@
+//! Cluster operations that take more than one request, and their safety rules (docs/internals/control-plane.md).
+//!
+//! The command line, both APIs and the services share them. A caller supplies its way to the metadata service and its
+//! policies, and words the errors for its own users.
+
+pub mod attachment;
+pub mod drain;
+mod error;
+pub mod fence;
+pub mod gateway;
+pub mod iscsi;
+pub mod iscsi_only;
+pub mod nbd_uri;
+pub mod snapshot;
+
+pub use error::{AttachmentError, WaitError};
+
+use ashlar_types::control::{ControlRequest, VolumeInfo};
+use ashlar_types::view::ClusterView;
+use ashlar_types::{ClusterId, Name, Revision};
+use ashlar_wire_control::{ControlClientError, MetadataService};
+
+pub async fn cluster_id(service: &dyn MetadataService) -> Result<ClusterId, ControlClientError> {
+    Ok(brief_view(service).await?.cluster)
+}
+
+pub async fn volume(service: &dyn MetadataService, name: &Name) -> Result<VolumeInfo, ControlClientError> {
+    service.call(ControlRequest::VolumeShow { name: name.clone() }).await
+}
+
+/// Returns a view without OSDs, pools or PGs. It still has the cluster's id and all barriers.
+async fn brief_view(service: &dyn MetadataService) -> Result<ClusterView, ControlClientError> {
+    service.call(ControlRequest::ViewSince { revision: Revision(u64::MAX) }).await
+}
