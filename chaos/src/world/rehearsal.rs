@@ -32,7 +32,12 @@ impl World {
     pub(super) fn rehearse_restores(&mut self) -> Result<(), Reason> {
         // A rolled-back disk may have forgotten a stack.
         let Some(newest) = self.newest_state().filter(|_| self.stats.rollbacks == 0) else { return Ok(()) };
-        let (surveys, barriers) = (self.survey_disks(), newest.view_since(Revision(0)).barriers);
+        let ClusterView { revision, barriers, .. } = newest.view_since(Revision(0));
+        // After all nodes have restarted, their state can be older than the disks until they elect a leader.
+        if revision < self.truth.revision {
+            return Ok(());
+        }
+        let surveys = self.survey_disks();
         let mut current = volumes(newest);
         current.retain(|volume| barriers.iter().all(|barrier| barrier.volume != volume.id));
         let mut rebuilt = 0;
