@@ -143,7 +143,7 @@ impl Pg {
     pub(super) fn take_credit<P: Policy>(&mut self, proposal: &Proposal, blocks: u64, env: &mut Env<P>) -> bool {
         let (pg, me, epoch, now) = (self.id, env.me(), self.config.epoch, env.now);
         let participants = self.participants::<P>(proposal.request.chunk);
-        let Some(primary) = self.primary() else { return false };
+        let primary = self.expect_primary();
         let mut suffices = true;
         let mut short = Vec::new();
         for member in participants.iter() {
@@ -167,7 +167,7 @@ impl Pg {
         for member in short {
             self.request_credit(member, blocks, env);
         }
-        let Some(primary) = self.primary() else { return false };
+        let primary = self.expect_primary();
         if suffices {
             primary.credit_used_at = now;
             for member in participants.iter() {
@@ -244,7 +244,7 @@ impl Pg {
     /// The cost of the first waiting write, and of the writes with reserved space that directly follow it. These take
     /// the grant first. It must not be any larger, because other writes could take the surplus.
     fn reserved_need<P: Policy>(&mut self, first: u64, env: &mut Env<P>) -> u64 {
-        let Some(primary) = self.primary() else { return first };
+        let primary = self.expect_primary();
         let cost = |p: &Proposal| match &p.change {
             Change::Write { range, .. } if env.is_reserved(&p.request) => {
                 Some(u64::from(range.count()) + Store::<P>::pages_of(*range))
@@ -265,7 +265,7 @@ impl Pg {
     /// Asks a member for just the credit that waiting writes lack, out of what is reserved there.
     fn request_reserved<P: Policy>(&mut self, member: OsdId, blocks: u64, env: &mut Env<P>) {
         let (pg, epoch) = (self.id, self.config.epoch);
-        let Some(primary) = self.primary() else { return };
+        let primary = self.expect_primary();
         let line = primary.credit.entry(member).or_default();
         let wanted_total = line.used + blocks;
         line.on_request(wanted_total);
@@ -274,10 +274,7 @@ impl Pg {
 
     /// Waits while reserved space is reclaimed for the first waiting write. No member times out meanwhile.
     fn await_space<P: Policy>(&mut self, env: &mut Env<P>) {
-        let now = env.now;
-        if let Some(primary) = self.primary() {
-            primary.uncredited_since = now;
-        }
+        self.expect_primary().uncredited_since = env.now;
         self.arm_timer(env);
     }
 
@@ -381,9 +378,7 @@ impl Pg {
 
     /// Puts a write back at the front of the queue for credit.
     fn requeue_first(&mut self, proposal: Proposal) {
-        if let Some(primary) = self.primary() {
-            primary.uncredited.push_front(proposal);
-        }
+        self.expect_primary().uncredited.push_front(proposal);
     }
 }
 

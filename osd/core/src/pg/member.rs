@@ -444,6 +444,7 @@ impl Pg {
         after: Option<ChunkId>,
         env: &mut Env<P>,
     ) {
+        // A promise or another join may have replaced this join while its record was being written.
         if self.joining != Some((epoch, join)) {
             return;
         }

@@ -320,6 +320,18 @@ pub(crate) fn refusal(op: OpId, status: IoStatus, epoch: Epoch) -> Message {
 }
 
 impl Pg {
+    /// The primary's state, for a caller that has already found the role active.
+    ///
+    /// # Panics
+    /// If the PG is not active. Use [`Pg::primary`] for a message or completion, which can outlive its epoch, and after
+    /// a call that may end the role, as finding an outdated member does (R16).
+    #[inline]
+    #[track_caller]
+    pub(super) fn expect_primary(&mut self) -> &mut Primary {
+        self.primary().expect("the PG is an active primary")
+    }
+
+    /// The primary's state, or `None` if this OSD does not serve the PG as primary, or no longer does.
     #[inline]
     pub(super) fn primary(&mut self) -> Option<&mut Primary> {
         match &mut self.role {
@@ -358,7 +370,7 @@ impl Pg {
             self.requeue_commits(member, env);
             self.send_commits_now(env);
         }
-        let Some(primary) = self.primary() else { return };
+        let primary = self.expect_primary();
         let epoch = primary.epoch;
         let unanswered = primary.chunks.values().flat_map(|ops| &ops.chain).filter(|w| w.waiting.contains(&member));
         let mut unanswered: Vec<&InFlight> = unanswered.collect();
@@ -416,7 +428,7 @@ impl Pg {
             return;
         }
         let has_merges = self.has_merges_to_do(env);
-        let Some(primary) = self.primary() else { return };
+        let primary = self.expect_primary();
         let has_work = primary.chunks.any(|c| !c.chain.is_empty())
             || primary.awaits_leases()
             || !primary.uncredited.is_empty()

@@ -136,6 +136,7 @@ impl Pg {
         outcome: ReadOutcome,
         env: &mut Env<P>,
     ) {
+        // The completion is stale if the role has ended, or if the write has since failed or restarted.
         let Some(primary) = self.primary().filter(|p| p.epoch == epoch) else { return };
         let Some(ops) = primary.chunks.get_mut(&chunk) else { return };
         if !ops.read_modify_writes.get(&op).is_some_and(|m| m.awaited.contains(&token)) {
@@ -143,12 +144,12 @@ impl Pg {
         }
         if !outcome.bad.is_empty() {
             // The block is repaired from another member, and then the write starts again.
-            let Some(rmw) = ops.read_modify_writes.remove(&op) else { return };
+            let rmw = ops.read_modify_writes.remove(&op).expect("the write awaits this read");
             let queued = rmw.queued;
             self.repair_for(super::repair::Waiting::ReadModifyWrite(queued), &outcome, env);
             return;
         }
-        let Some(rmw) = ops.read_modify_writes.get_mut(&op) else { return };
+        let rmw = ops.read_modify_writes.get_mut(&op).expect("the write awaits this read");
         if rmw.queued.request.kind == IoKind::Fill {
             return self.on_fill_read(chunk, op, &outcome, env);
         }
@@ -170,7 +171,7 @@ impl Pg {
         if !rmw.awaited.is_empty() {
             return;
         }
-        let Some(rmw) = ops.read_modify_writes.remove(&op) else { return };
+        let rmw = ops.read_modify_writes.remove(&op).expect("the write awaits this read");
         if rmw.queued.request.kind == IoKind::CompareAndWrite {
             return self.compare(rmw, env);
         }
@@ -180,8 +181,8 @@ impl Pg {
 
     /// Proposes a fill if all of its blocks are unwritten, and refuses it otherwise.
     fn on_fill_read<P: Policy>(&mut self, chunk: ChunkId, op: OpId, outcome: &ReadOutcome, env: &mut Env<P>) {
-        let Some(ops) = self.primary().and_then(|primary| primary.chunks.get_mut(&chunk)) else { return };
-        let Some(ReadModifyWrite { queued, .. }) = ops.read_modify_writes.remove(&op) else { return };
+        let ops = self.expect_primary().chunks.get_mut(&chunk).expect("the chunk has a fill in flight");
+        let queued = ops.read_modify_writes.remove(&op).expect("the fill awaits this read").queued;
         if outcome.states.iter().any(|state| state.stamp != Version::NONE) && !P::has(Bug::StaleJobWorker) {
             self.fail_write(chunk, op, IoStatus::Written, env);
             return;
@@ -382,11 +383,13 @@ impl Pg {
     ) {
         // Slow-member detection needs three members: with two, the remote one always looks slower than the local one.
         let has_peers = self.config.in_sync.len() > 2;
+        // The local prepare can complete after the role has ended.
         let Some(primary) = self.primary().filter(|p| p.epoch == epoch) else { return };
         if outcome != Outcome::Ok {
             self.on_prepare_refused(from, chunk, outcome, env);
             return;
         }
+        // A duplicate or late reply can arrive after its write has committed.
         let Some(ops) = primary.chunks.get_mut(&chunk) else { return env.dropped.count(DropReason::NotAwaited) };
         let Some(in_flight) = ops.chain.iter_mut().find(|w| w.write.version == version) else {
             return env.dropped.count(DropReason::NotAwaited);
@@ -449,7 +452,7 @@ impl Pg {
         }
         let (mut newest, mut is_destaged) = (None, false);
         while ops.chain.front().is_some_and(|w| w.waiting.is_empty()) {
-            let Some(done) = ops.chain.pop_front() else { break };
+            let done = ops.chain.pop_front().expect("the chain is not empty");
             newest = Some(done.write.version);
             is_destaged |= done.write.change.is_destage();
             merged.extend(done.write.merged_chunk());
@@ -483,6 +486,7 @@ impl Pg {
         outcome: ReadOutcome,
         env: &mut Env<P>,
     ) {
+        // The completion is stale if the role has ended, or if the write has left the chain.
         let Some(primary) = self.primary().filter(|p| p.epoch == epoch) else { return };
         let Some(ops) = primary.chunks.get_mut(&chunk) else { return };
         let Some(write) = ops.chain.iter_mut().find(|w| w.write.version == version) else { return };

@@ -53,7 +53,7 @@ impl Pg {
                 return;
             }
         };
-        let Some(range) = BlockRange::covering(request.offset, request.len) else { return };
+        let range = BlockRange::covering(request.offset, request.len).expect("the request's range was checked");
         let over = is_over.then(|| base.unwrap_or_default().into_blocks());
         let queued = Queued { conn, request, range, below, over, is_layers, watch: Stopwatch::start(env.now) };
         if !self.is_active() {
@@ -65,7 +65,7 @@ impl Pg {
         if queued.request.kind == IoKind::CompareAndWrite && compare::resends_mismatch(conn, &queued.request, env) {
             return;
         }
-        let Some(primary) = self.primary() else { return };
+        let primary = self.expect_primary();
         let waiting = primary.chunks.get(&queued.request.chunk).map_or(0, |c| c.queue.len());
         if waiting + primary.unleased.len() > 0 && primary.joins_waiting_read(&queued) {
             return;

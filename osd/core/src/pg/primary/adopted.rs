@@ -17,7 +17,7 @@ impl Pg {
         let now = env.now;
         let undecided: Vec<WriteMeta> = env.store.prepared(self.id).map(|p| p.write.clone()).collect();
         assert!(undecided.is_empty() || self.scheme.is_none(), "min_size is k, so {} has decided all", self.id);
-        let Some(primary) = self.primary() else { return };
+        let primary = self.expect_primary();
         let epoch = primary.epoch;
         for write in &undecided {
             let in_flight = InFlight {

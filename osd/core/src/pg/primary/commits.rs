@@ -140,7 +140,7 @@ impl Pg {
     /// Sends queued commits to each member that gets another message in this turn, or to all once they are due.
     pub(super) fn send_commits<P: Policy>(&mut self, env: &mut Env<P>) {
         let (pg, now) = (self.id, env.now);
-        let Some(primary) = self.primary() else { return };
+        let primary = self.expect_primary();
         let (epoch, commits) = (primary.epoch, &mut primary.commits);
         let Some(is_due) = commits.due_at.map(|at| at <= now) else { return };
         commits.last_round += 1;
@@ -159,6 +159,7 @@ impl Pg {
 
     /// As [`Pg::send_commits`], for a PG that was taken out of [`UnsentCommits`].
     pub(crate) fn send_listed_commits<P: Policy>(&mut self, env: &mut Env<P>) {
+        // The role may have ended since the PG was listed.
         let Some(primary) = self.primary() else { return };
         primary.commits.is_listed = false;
         self.send_commits(env);
@@ -173,7 +174,7 @@ impl Pg {
     /// Queues the unconfirmed commits again for a member whose link has been re-established.
     pub(super) fn requeue_commits<P: Policy>(&mut self, member: OsdId, env: &mut Env<P>) {
         let pg = self.id;
-        let Some(primary) = self.primary() else { return };
+        let primary = self.expect_primary();
         let outbox = primary.commits.outbox(member);
         for SentCommit { chunk, version, .. } in std::mem::take(&mut outbox.unconfirmed) {
             outbox.add(chunk, version);

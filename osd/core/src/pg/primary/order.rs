@@ -16,7 +16,7 @@ impl Pg {
     pub(super) fn start_or_queue<P: Policy>(&mut self, queued: Queued, env: &mut Env<P>) {
         let (chunk, is_write) = (queued.request.chunk, queued.is_write());
         let may_be_throttled = is_write && self.scheme.is_some();
-        let Some(primary) = self.primary() else { return };
+        let primary = self.expect_primary();
         let is_in_the_way =
             |ops: &ChunkOps| !ops.queue.is_empty() || ops.holds_writes() || ops.is_busy(queued.range, is_write);
         if may_be_throttled || primary.chunks.get(&chunk).is_some_and(is_in_the_way) {
