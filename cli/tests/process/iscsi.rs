@@ -36,7 +36,8 @@ fn what_came_in_over_iscsi_goes_out_over_nbd() {
     let cluster = Cluster::up(&[]);
     cluster.ok(&["volume", "create", "v", "--size", "64MiB"]);
     let target = attach(&cluster, "v", &[]);
-    if !run(Command::new("qemu-img").args(["info", "-f", "raw", &uri(&target)])).ok {
+    let info = run(Command::new("qemu-img").args(["info", "-f", "raw", &uri(&target)]));
+    if info.stderr.contains("Unknown protocol") || info.stderr.contains("Unable to load") {
         return crate::support::tools::skipped(test, "this QEMU has no iSCSI block driver");
     }
     let image = cluster.dir().join("image");

@@ -34,10 +34,12 @@ fn two_paths(test: &str) -> Option<Paths> {
         format!("iscsi://{}/{}/0", text(&attached["portals"][path]), text(&attached["target"]))
     };
     let uris = [uri(0), uri(1)];
-    if !run(Command::new("qemu-io").args(["-f", "raw", "-c", "read 0 512", &uris[0]])).ok {
+    let read = run(Command::new("qemu-io").args(["-f", "raw", "-c", "read 0 512", &uris[0]]));
+    if read.stderr.contains("Unknown protocol") || read.stderr.contains("Unable to load") {
         skipped(test, "this QEMU has no iSCSI block driver");
         return None;
     }
+    assert!(read.ok, "{}", read.stderr);
     Some(Paths { cluster, uris })
 }
 

@@ -2,12 +2,12 @@
 
 use crate::support::{MIB, Running, iqn};
 use ashlar_driver_iscsi::{Access, Chap, Credentials, Settings};
-use ashlar_memory_disk::{Completing, Dice, has, run, succeed};
+use ashlar_memory_disk::{Completing, Dice, has, run, skipped, succeed};
 
 #[test]
 fn libiscsi_finds_the_disk_and_says_how_large_it_is() {
     let (running, _device) = Running::with_disk(64 * MIB, Completing::Later { seed: 1 });
-    if !has("iscsi-inq", &[&running.url("disk")]) {
+    if !has("iscsi-inq", &["--help"]) {
         return;
     }
     let portal = format!("iscsi://{}", running.portals[0]);
@@ -27,9 +27,10 @@ fn libiscsi_logs_in_with_chap_where_md5_is_allowed() {
         let running = Running::new(Settings { allows_md5, ..Settings::default() });
         running.add("open", MIB, Completing::AtOnce, Access::Free);
         running.add("safe", MIB, Completing::AtOnce, access.clone());
-        if !has("iscsi-inq", &[&running.url("open")]) {
+        if !has("iscsi-inq", &["--help"]) {
             return;
         }
+        succeed("iscsi-inq", &[&running.url("open")]);
         let url = |user: &str| running.url("safe").replace("//", &format!("//{user}"));
         assert_eq!(run("iscsi-inq", &[&url("me%twelve-bytes@")]).status.success(), allows_md5);
         let mutual = |secret| url("me%twelve-bytes@") + "?target_user=you&target_password=" + secret;
@@ -44,8 +45,12 @@ fn libiscsi_logs_in_with_chap_where_md5_is_allowed() {
 fn qemu_copies_an_image_in_and_out() {
     let (running, device) = Running::with_disk(32 * MIB, Completing::Later { seed: 2 });
     let url = running.url("disk");
-    if !has("qemu-img", &["info", "-f", "raw", &url]) {
+    if !has("qemu-img", &["--version"]) {
         return;
+    }
+    let error = String::from_utf8_lossy(&run("qemu-img", &["info", "-f", "raw", &url]).stderr).into_owned();
+    if error.contains("Unknown protocol") || error.contains("Unable to load") {
+        return skipped("this QEMU has no iSCSI block driver");
     }
     let folder = tempfile::tempdir().expect("a temporary folder");
     let path = |name: &str| folder.path().join(name).display().to_string();

@@ -18,9 +18,10 @@ fn guarded() -> Running {
 #[test]
 fn libiscsi_lists_targets_when_it_proves_who_it_is() {
     let running = guarded();
-    if !has("iscsi-inq", &[&running.url("disk")]) {
+    if !has("iscsi-inq", &["--help"]) {
         return;
     }
+    succeed("iscsi-inq", &[&running.url("disk")]);
     let url = |user: &str| format!("iscsi://{user}{}", running.portals[0]);
     assert!(succeed("iscsi-ls", &[&url("finder%twelve-bytes@")]).contains(&iqn("disk")));
     for user in ["", "finder%something-else@", "other%twelve-bytes@"] {
