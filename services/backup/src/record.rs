@@ -175,11 +175,11 @@ impl From<ApiRecord> for BackupInfo {
 }
 
 impl BackupInfo {
-    pub(crate) fn encode(&self) -> String {
+    pub fn encode(&self) -> String {
         serde_json::to_string(&Versioned { version: VERSION, fields: self }).expect("all keys are strings")
     }
 
-    pub(crate) fn decode(directory: &str, file: &str, record: &str) -> Result<BackupInfo, RecordError> {
+    pub fn decode(directory: &str, file: &str, record: &str) -> Result<BackupInfo, RecordError> {
         let Versioned { version, fields } = serde_json::from_str(record)?;
         let backup: BackupInfo = match version {
             1 | 2 => serde_json::from_value::<ApiRecord>(fields)?.into(),
