@@ -3,7 +3,6 @@
 mod chain;
 mod changes;
 mod fake;
-mod released;
 mod shared;
 mod shrinks;
 mod terms;
