@@ -104,7 +104,7 @@ def main() -> int:
     given = {name: getattr(options, name) for name in ("seeds", "first_seed", "rounds")}
     numbers = Numbers(**{name: value for name, value in given.items() if value is not None})
     workspace = Workspace.of_this_checkout()
-    steps = all_steps(numbers, workspace.checkout)
+    steps = all_steps(numbers)
     if options.list:
         list_steps(steps)
         return 0

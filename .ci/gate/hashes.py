@@ -5,6 +5,7 @@ import json
 import os
 import subprocess
 from dataclasses import dataclass
+from functools import cached_property
 from pathlib import Path
 
 from .model import Files, Step
@@ -44,13 +45,17 @@ class Sources:
             return None
         return owner
 
-    def hash_of(self, files: Files) -> str:
+    @cached_property
+    def owners(self) -> dict[str, str | None]:
+        return {path: self.package_of(path) for path in self.files}
+
+    def paths_of(self, files: Files) -> set[str]:
         packages = self.closure(files.packages)
         prefixes = files.paths + (BUILD_SETTINGS if packages else ())
-        chosen = [
-            item for item in self.files.items() if item[0].startswith(prefixes) or self.package_of(item[0]) in packages
-        ]
-        return digest(sorted(chosen))
+        return {path for path, owner in self.owners.items() if path.startswith(prefixes) or owner in packages}
+
+    def hash_of(self, files: Files) -> str:
+        return digest([(path, self.files[path]) for path in sorted(self.paths_of(files))])
 
     def of_inputs(self, step: Step) -> str:
         return digest((self.hash_of(step.inputs), step.command, step.environment, self.toolchain))

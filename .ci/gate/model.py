@@ -28,9 +28,11 @@ class Files:
     def plus(self, *paths: str) -> "Files":
         return Files(self.packages, self.paths + paths)
 
+    def __or__(self, other: "Files") -> "Files":
+        return Files(self.packages + other.packages, self.paths + other.paths)
+
 
 EVERYTHING = Files(paths=("",))
-PRODUCT = Files(("ashlar",), ("admin/dashboard/dist/",))
 
 
 @dataclass(frozen=True)

@@ -1,11 +1,12 @@
 """The heavy steps that run Ashlar under a real OpenStack, Kubernetes or libvirt."""
 
-from .model import PRODUCT, Files, Step, Tier
+from .model import Files, Step, Tier
+from .parts import GATEWAY, PRODUCT, SUITE_SUPPORT, VOLUME_API
 
-CINDER = Files(paths=("integrations/cinder/", "tests/cinder-driver/", "tests/cloud/", "docs/openstack/cinder.md"))
-CLOUD = Files(paths=("tests/cloud/", "docs/openstack/setup.md", "volume-api/src/"))
-CSI = Files(paths=("integrations/csi/", "cli/src/daemon/csi", "integrations/kubernetes/", "packaging/image"))
-ISCSI_HOSTS = ("tests/machine/", "docs/guide/iscsi.md", "driver-iscsi/src/", "gateway/src/iscsi")
+CLOUD = VOLUME_API.plus("docs/openstack/")
+CINDER = (CLOUD | GATEWAY).plus("integrations/cinder/", "tests/cinder-driver/")
+CSI = Files(("ashlar-csi",), ("integrations/kubernetes/", "packaging/")) | VOLUME_API
+HOSTS = GATEWAY.plus("tests/machine/", "tests/installation/roots.sh", "docs/guide/iscsi.md")
 
 
 def stack(name: str, about: str, command: str, watches: Files, seconds: int, first_seconds: int) -> Step:
@@ -15,8 +16,8 @@ def stack(name: str, about: str, command: str, watches: Files, seconds: int, fir
         about,
         tuple(command.split()),
         group="stacks",
-        inputs=PRODUCT.plus(*watches.paths, ".ci/", "tests/", "docs/"),
-        watches=watches,
+        inputs=(PRODUCT | watches).plus(".ci/", "tests/", "docs/"),
+        watches=watches | SUITE_SUPPORT.plus("tests/cloud/"),
         seconds=seconds,
         first_seconds=first_seconds,
     )
@@ -28,7 +29,7 @@ def stack_steps() -> list[Step]:
             "cinder-driver",
             "the driver's tests in a real Cinder",
             "tests/cinder-driver/run driver",
-            CINDER.plus("volume-api/src/"),
+            CINDER,
             seconds=180,
             first_seconds=60,
         ),
@@ -44,15 +45,15 @@ def stack_steps() -> list[Step]:
             "nova",
             "servers in a real Nova with two emulated compute hosts",
             "tests/nova/run",
-            CLOUD.plus("tests/nova/", "docs/openstack/nova.md", *ISCSI_HOSTS),
+            CLOUD.plus("tests/nova/") | HOSTS,
             seconds=1200,
             first_seconds=240,
         ),
         stack(
-            "cloud-clients",
+            "horizon-opentofu",
             "Horizon's forms in a browser, and OpenTofu",
             "tests/horizon-opentofu/run",
-            CLOUD.plus("tests/horizon-opentofu/", "docs/openstack/horizon.md"),
+            CLOUD.plus("tests/horizon-opentofu/"),
             seconds=360,
             first_seconds=90,
         ),
@@ -60,7 +61,7 @@ def stack_steps() -> list[Step]:
             "telemetry",
             "notifications and the image cache with a real RabbitMQ and Glance",
             "tests/telemetry/run",
-            CLOUD.plus("tests/telemetry/", "docs/openstack/telemetry.md", "docs/openstack/image-cache.md"),
+            CLOUD.plus("tests/telemetry/"),
             seconds=240,
             first_seconds=60,
         ),
@@ -68,7 +69,7 @@ def stack_steps() -> list[Step]:
             "kubernetes",
             "the CSI driver in a real Kubernetes with two emulated nodes",
             "tests/kubernetes/run",
-            CSI.plus("tests/kubernetes/", "docs/guide/kubernetes.md", *ISCSI_HOSTS),
+            CSI.plus("tests/kubernetes/", "docs/guide/kubernetes.md") | HOSTS,
             seconds=1200,
             first_seconds=180,
         ),
@@ -76,15 +77,7 @@ def stack_steps() -> list[Step]:
             "libvirt",
             "domains in a real libvirtd",
             "tests/libvirt/run",
-            Files(
-                paths=(
-                    "tests/libvirt/",
-                    "tests/machine/",
-                    "docs/guide/libvirt.md",
-                    "cli/src/commands/attach",
-                    "driver-",
-                )
-            ),
+            (HOSTS | Files(("ashlar-ops",))).plus("tests/libvirt/", "docs/guide/libvirt.md", "cli/src/commands/attach"),
             seconds=120,
             first_seconds=120,
         ),

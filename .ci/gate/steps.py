@@ -2,68 +2,29 @@
 
 import os
 from dataclasses import dataclass
-from pathlib import Path
 
-from .model import PRODUCT, Files, Step, Tier
+from .model import Files, Step, Tier
+from .parts import API_DAEMON, GATEWAY, PRODUCT, STORAGE, SUITE_SUPPORT, VOLUME_API
 from .stacks import stack_steps
 
 CARGO = ("--locked", "--profile", "ci")
+FUZZ_TARGETS = "--features=ashlar-fuzz/targets"
 
 SIMULATOR = Files(packages=("ashlar-chaos",))
 SIMULATOR_TESTS = SIMULATOR.plus("chaos/tests/", "chaos/seeds/")
-PROCESS_TESTS = Files(("ashlar", "ashlar-guest", "ashlar-hosts", "ashlar-powerloss"), ("cli/tests/",))
-OPENSTACK = PRODUCT.plus("tests/openstack", "tests/openstack-clients/")
-
-FORMATS_AND_PROTOCOLS = Files(
-    paths=(
-        "Cargo.lock",
-        "lib/types/src/",
-        "lib/wire/",
-        "osd/core/src/format",
-        "osd/core/src/store/",
-        "osd/core/golden/",
-        "mds/",
-    )
-)
-STORED_DATA_AND_INTERFACES = FORMATS_AND_PROTOCOLS.plus(
-    *(
-        "cli/src/",
-        "gateway/src/",
-        "osd/daemon/src/config.rs",
-        "volume-api/src/",
-        "admin/api/src/",
-        "services/backup/src/",
-    ),
-    *(
-        "integrations/csi/src/",
-        "monitoring/metrics/src/",
-        "services/mirror/",
-        "services/schedule/",
-        "client/src/",
-        "monitoring/health/src/",
-        "tests/release/",
-    ),
-)
-ERASURE_CODING = Files(paths=("osd/core/src/", "client/src/core/", "lib/types/src/erasure", "cli/tests/process/"))
-REPLICATION = Files(
-    paths=(
-        "osd/core/src/pg/",
-        "osd/daemon/src/",
-        "mds/core/src/node/",
-        "mds/daemon/src/",
-        "client/src/",
-        "lib/wire/control/src/client/",
-        "chaos/hosts/",
-        "cli/tests/partitions.rs",
-    )
-)
-VOLUME_API = Files(paths=("volume-api/src/", "tests/openstack", "tests/openstack-clients/"))
+PROCESS_TESTS = PRODUCT | Files(("ashlar-guest", "ashlar-hosts", "ashlar-powerloss"), ("cli/tests/", ".config/"))
+CLUSTER_TESTS = STORAGE | GATEWAY | Files(("ashlar-hosts", "ashlar-ops"), ("cli/tests/process/support/",))
+"""What every slow process test watches."""
+OPENSTACK_SUITE = Files(paths=("tests/openstack", "tests/openstack-clients/"))
+OPENSTACK = PRODUCT | OPENSTACK_SUITE
+RELEASE = PRODUCT.plus("tests/release/", "tests/polling.py")
 PACKAGING = Files(paths=("packaging/", "integrations/", "tests/installation/", "README.md", "docs/guide/install.md"))
-HEALTH = Files(paths=("monitoring/health/src/", "monitoring/metrics/src/", "mds/core/src/node/", "mds/daemon/src/"))
-MONITORING = Files(paths=("integrations/prometheus/", "integrations/grafana/", "tests/monitoring/", "tests/isolation"))
+MONITORING = SUITE_SUPPORT.plus("integrations/prometheus/", "integrations/grafana/", "tests/monitoring/")
+MIRRORS = Files(("ashlar-mirror",), ("cli/src/commands/mirror/", "cli/tests/process/mirrors"))
+BENCHMARKS = Files(("ashlar-benches",))
 DASHBOARD = Files(paths=("admin/dashboard/", "admin/api/openapi.json", "tests/dashboard"))
 CHART = PRODUCT.plus("tests/chart", "tests/isolation", "integrations/kubernetes/")
-MANUAL = PRODUCT.plus("tests/manual/", "tests/isolation", "README.md", "docs/")
+MANUAL = (PRODUCT | SUITE_SUPPORT).plus("README.md", "docs/")
 
 PLANTS = "binary_id(ashlar-chaos::plants)"
 PARTITIONS = "binary_id(ashlar::partitions)"
@@ -109,8 +70,8 @@ class Numbers:
     rounds: int = 1
 
 
-def all_steps(numbers: Numbers, checkout: Path) -> list[Step]:
-    return [*gate_steps(numbers), *heavy_steps(numbers), *requested_steps(checkout)]
+def all_steps(numbers: Numbers) -> list[Step]:
+    return [*gate_steps(numbers), *heavy_steps(numbers), *requested_steps()]
 
 
 def test_threads(per_core: float) -> str:
@@ -207,10 +168,18 @@ def gate_steps(numbers: Numbers) -> list[Step]:
         Step(
             "clippy",
             gate,
-            "lints of Rust",
-            ("cargo", "clippy", *CARGO, "--workspace", "--all-targets", "--", "-D", "warnings"),
+            "lints of Rust, including the fuzz targets",
+            ("cargo", "clippy", *CARGO, "--workspace", "--all-targets", FUZZ_TARGETS, "--", "-D", "warnings"),
             is_background=True,
             needs_build=False,
+        ),
+        Step(
+            "release-client",
+            gate,
+            "a program that uses the released API of ashlar-client compiles",
+            ("cargo", "build", *CARGO, "--package=ashlar-client", "--test=released"),
+            group="release",
+            is_background=True,
         ),
         Step(
             "tests",
@@ -247,7 +216,7 @@ def gate_steps(numbers: Numbers) -> list[Step]:
             gate,
             "instruction counts against their record",
             ("ashlar-instructions",),
-            inputs=Files(packages=("ashlar-benches",)),
+            inputs=BENCHMARKS,
             is_deterministic=True,
             is_background=True,
         ),
@@ -276,7 +245,7 @@ def coded_slices(numbers: Numbers) -> list[Step]:
             {"ASHLAR_TEST_EC": code},
             group="coded",
             inputs=PROCESS_TESTS,
-            watches=ERASURE_CODING,
+            watches=CLUSTER_TESTS.plus("cli/tests/process/", "services/images/src/"),
             seconds=seconds,
         )
         for code, parts, per_core, seconds in (("2+1", 2, 1.5, 150), ("4+2", 3, 1, 150))
@@ -292,7 +261,7 @@ def observability_steps(numbers: Numbers) -> list[Step]:
             "health names the cause of each injected fault",
             nextest(numbers, HEALTH_FAULTS),
             inputs=PROCESS_TESTS,
-            watches=HEALTH.plus("cli/tests/process/health_faults"),
+            watches=CLUSTER_TESTS.plus("cli/tests/process/health_faults", "cli/src/commands/health"),
             seconds=150,
         ),
         Step(
@@ -300,8 +269,8 @@ def observability_steps(numbers: Numbers) -> list[Step]:
             Tier.HEAVY,
             "alerts and boards with a real Prometheus and Alertmanager",
             ("tests/monitoring/run", "live"),
-            inputs=PRODUCT.plus(*MONITORING.paths),
-            watches=HEALTH.plus(*MONITORING.paths),
+            inputs=PRODUCT | MONITORING,
+            watches=STORAGE | GATEWAY | VOLUME_API | MONITORING,
             seconds=310,
         ),
         Step(
@@ -309,8 +278,8 @@ def observability_steps(numbers: Numbers) -> list[Step]:
             Tier.HEAVY,
             "the dashboard in headless Chromium",
             ("tests/dashboard", "browser"),
-            inputs=PRODUCT.plus(*DASHBOARD.paths),
-            watches=DASHBOARD.plus("admin/api/src/"),
+            inputs=PRODUCT | DASHBOARD,
+            watches=DASHBOARD | Files(("ashlar-admin-api",)) | API_DAEMON,
             seconds=180,
             first_seconds=60,
         ),
@@ -327,8 +296,7 @@ def heavy_steps(numbers: Numbers) -> list[Step]:
                 f"the data and interfaces of {version}",
                 ("tests/release/run", "--release", version),
                 group="release",
-                inputs=PRODUCT.plus("tests/release/", ".ci/old-binary"),
-                watches=STORED_DATA_AND_INTERFACES,
+                inputs=RELEASE.plus(".ci/old-binary"),
                 seconds=seconds,
                 first_seconds=130,
                 is_urgent=True,
@@ -341,7 +309,7 @@ def heavy_steps(numbers: Numbers) -> list[Step]:
             "a rolling upgrade from the previous level",
             (".ci/previous", *nextest(numbers, UPGRADE)),
             inputs=PROCESS_TESTS.plus(".ci/previous", ".ci/old-binary"),
-            watches=FORMATS_AND_PROTOCOLS.plus("gateway/src/restart", "cli/tests/process/upgrade.rs"),
+            watches=(PRODUCT | CLUSTER_TESTS).plus(".ci/previous", ".ci/old-binary", "cli/tests/process/upgrade.rs"),
             seconds=60,
             first_seconds=130,
         ),
@@ -365,7 +333,7 @@ def heavy_steps(numbers: Numbers) -> list[Step]:
             "hosts in network namespaces are cut off and lost",
             nextest(numbers, PARTITIONS),
             inputs=PROCESS_TESTS,
-            watches=REPLICATION,
+            watches=CLUSTER_TESTS.plus("cli/tests/partitions"),
             seconds=125,
         ),
         Step(
@@ -374,9 +342,7 @@ def heavy_steps(numbers: Numbers) -> list[Step]:
             "a mirror between network namespaces, over a flapping link",
             nextest(numbers, TWO_SITES),
             inputs=PROCESS_TESTS,
-            watches=Files(
-                paths=("services/mirror/", "mds/core/src/state/mirror/", "cli/tests/process/mirrors/flapping")
-            ),
+            watches=CLUSTER_TESTS | API_DAEMON | MIRRORS,
             seconds=240,
         ),
         Step(
@@ -384,14 +350,22 @@ def heavy_steps(numbers: Numbers) -> list[Step]:
             heavy,
             f"{SOAK_MINUTES} minutes of churn, schedules, mirrors and faults lose no data and leak nothing",
             ("tests/soak/run", "--minutes", str(SOAK_MINUTES), "--seed", str(numbers.first_seed)),
-            inputs=PRODUCT.plus("tests/soak/", "tests/release/"),
+            inputs=RELEASE.plus("tests/soak/"),
             # The rest is for its last round and its checks.
             seconds=(SOAK_MINUTES + 10) * 60,
         ),
         *observability_steps(numbers),
         *stack_steps(),
         *(
-            Step(name, heavy, about, ("tests/openstack", "--only", name), {}, None, OPENSTACK, VOLUME_API, seconds)
+            Step(
+                name,
+                heavy,
+                about,
+                ("tests/openstack", "--only", name),
+                inputs=OPENSTACK,
+                watches=VOLUME_API | OPENSTACK_SUITE,
+                seconds=seconds,
+            )
             for name, about, seconds in (
                 ("tempest", "OpenStack's API tests", 130),
                 ("schemathesis", "requests generated from the OpenAPI document", 135),
@@ -402,8 +376,8 @@ def heavy_steps(numbers: Numbers) -> list[Step]:
             heavy,
             "install, upgrade, reboot and purge in systemd containers",
             ("tests/installation/run",),
-            inputs=PRODUCT.plus(*PACKAGING.paths, "tests/release/", ".ci/packages", "CHANGELOG.md", "docs/"),
-            watches=PACKAGING.plus("cli/src/setup/", "cli/src/commands/enrol.rs", "gateway/src/restart"),
+            inputs=(RELEASE | PACKAGING).plus(".ci/packages", "CHANGELOG.md", "docs/"),
+            watches=RELEASE | PACKAGING,
             seconds=300,
             first_seconds=150,
         ),
@@ -413,7 +387,7 @@ def heavy_steps(numbers: Numbers) -> list[Step]:
             "an RBD image is imported from a real Ceph cluster",
             ("tests/manual/run", "ceph"),
             inputs=MANUAL,
-            watches=Files(paths=("docs/guide/ceph.md", "tests/manual/", "services/images/", "cli/src/transfer/")),
+            watches=Files(("ashlar-images",), ("docs/guide/ceph.md", "cli/src/transfer/")) | GATEWAY | SUITE_SUPPORT,
             seconds=120,
             first_seconds=60,
         ),
@@ -422,8 +396,8 @@ def heavy_steps(numbers: Numbers) -> list[Step]:
             heavy,
             "a short run of the benchmarks that checks their data",
             ("ashlar-bench", "--smoke"),
-            inputs=Files(packages=("ashlar", "ashlar-benches")),
-            watches=Files(paths=("benches/src/",)),
+            inputs=PRODUCT | BENCHMARKS,
+            watches=BENCHMARKS | STORAGE | GATEWAY,
             seconds=100,
         ),
         Step(
@@ -431,8 +405,8 @@ def heavy_steps(numbers: Numbers) -> list[Step]:
             heavy,
             "a catch-up and a deep scrub of an aged volume on the HDD model drop no member",
             ("ashlar-bench", "hdd"),
-            inputs=Files(packages=("ashlar", "ashlar-benches")),
-            watches=Files(paths=("osd/", "client/src/core/", "chaos/disk/src/hdd.rs", "benches/src/hdd.rs")),
+            inputs=PRODUCT | BENCHMARKS,
+            watches=BENCHMARKS | STORAGE,
             seconds=180,
         ),
         Step(
@@ -440,16 +414,14 @@ def heavy_steps(numbers: Numbers) -> list[Step]:
             heavy,
             "rustdoc and the examples in it",
             (".ci/rustdoc",),
-            inputs=Files(("ashlar", "ashlar-benches", "ashlar-guest", "ashlar-memory-disk", "ashlar-powerloss")),
+            inputs=(PRODUCT | BENCHMARKS).plus("chaos/", "tests/fuzz/src/", ".ci/rustdoc"),
             seconds=90,
             first_seconds=90,
         ),
     ]
 
 
-def requested_steps(checkout: Path) -> list[Step]:
-    guest_script = checkout.parent / "shared/conformance/attach/guest-attach.sh"
-    guest_options = ("--script", str(guest_script)) if guest_script.exists() else ()
+def requested_steps() -> list[Step]:
     many_seeds = "binary_id(ashlar-osd-core::store) & test(over_many_seeds)"
     scripts = (
         (
@@ -460,7 +432,7 @@ def requested_steps(checkout: Path) -> list[Step]:
         ("libvirt-xml", "the XML in the docs against libvirt's schema", ("tests/libvirt-xml",)),
         ("fuse-fsx", "fsx on ext4 on nbdfuse, under faults", ("tests/fuse-fsx",)),
         ("slow-shares", "weights and reservations on a slow disk", ("tests/slow-shares",)),
-        ("guest-attach", "a Linux guest in each way to attach", ("tests/guest-attach", *guest_options)),
+        ("guest-attach", "a Linux guest in each way to attach", ("tests/guest-attach",)),
         ("guest-paths", "a Linux host with two iSCSI paths", ("tests/guest-paths",)),
         ("client-suites", "the OpenStack clients' own tests", ("tests/openstack", "--only", "suites")),
         ("keystone", "OpenStack's clients with a real Keystone", ("tests/openstack", "--keystone")),

@@ -104,7 +104,7 @@ class Table(unittest.TestCase):
     def test_the_slices_of_the_simulator_run_each_seed_once(self):
         for count, first in ((2000, 0), (1, 0), (205, 7), (100_000, 1_000_000)):
             seeds = {False: [], True: []}
-            for step in select(all_steps(Numbers(count, first), ROOT), ["simulator"]):
+            for step in select(all_steps(Numbers(count, first)), ["simulator"]):
                 start = int(step.command[-3])
                 seeds["--ec" in step.command] += range(start, start + int(step.command[-1]))
             self.assertEqual(sorted(seeds[False]), list(range(first, first + count)))
@@ -112,19 +112,27 @@ class Table(unittest.TestCase):
 
     def test_every_package_and_path_that_a_step_names_exists(self):
         real = read_sources(ROOT)
-        for step in all_steps(Numbers(), ROOT):
+        for step in all_steps(Numbers()):
             for files in filter(None, (step.inputs, step.watches)):
                 self.assertLessEqual(set(files.packages), set(real.packages), step.name)
                 for prefix in files.paths:
                     self.assertTrue(any(path.startswith(prefix) for path in real.files), f"{step.name}: {prefix}")
 
+    def test_a_step_watches_its_own_script_and_nothing_but_its_inputs(self):
+        real = read_sources(ROOT)
+        for step in all_steps(Numbers()):
+            watched = real.paths_of(step.watches or step.inputs)
+            self.assertEqual(watched - real.paths_of(step.inputs), set(), step.name)
+            if step.command[0] in real.files:
+                self.assertTrue(step.command[0] in watched, step.name)
+
     def test_names_are_unique_and_heavy_steps_have_an_estimate(self):
-        steps = all_steps(Numbers(), ROOT)
+        steps = all_steps(Numbers())
         self.assertEqual(len({step.name for step in steps}), len(steps))
         self.assertEqual([step.name for step in select(steps, ["heavy"]) if step.seconds <= 0], [])
 
     def test_the_soak_is_in_the_full_tier_and_starts_in_the_gate_only_with_time_to_finish(self):
-        soak = select(select(all_steps(Numbers(), ROOT), ["heavy"]), ["soak"])
+        soak = select(select(all_steps(Numbers()), ["heavy"]), ["soak"])
         planner = Planner(sources(), Record())
         soak = [replace(step, inputs=Files()) for step in soak]
         for minutes in (BUDGET_MINUTES, CORES_BUDGET_MINUTES, SOAK_MINUTES + 5):
@@ -137,4 +145,4 @@ class Table(unittest.TestCase):
 
     def test_an_unknown_name_is_refused(self):
         with self.assertRaisesRegex(UnknownStepError, "no step 'simulatr'"):
-            select(all_steps(Numbers(), ROOT), ["format", "simulatr"])
+            select(all_steps(Numbers()), ["format", "simulatr"])
