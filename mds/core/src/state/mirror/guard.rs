@@ -7,6 +7,8 @@ use ashlar_types::mirror::{Mirror, MirrorRole};
 use ashlar_types::{DiskName, Name, VolumeId};
 
 impl ClusterState {
+    /// The match has no wildcard, so that a new request must state what it may do to a mirrored volume. The log is
+    /// replayed through it, so the decision for a released request must never change.
     pub(in crate::state) fn check_mirror_rules(&self, request: &ControlRequest) -> Checked {
         use ControlRequest as R;
         match request {
@@ -37,7 +39,134 @@ impl ClusterState {
             R::SnapshotGroupDelete { name } => {
                 self.group_volumes(name).try_for_each(|volume| check_not_point(self.mirror_of(volume), name))
             }
-            _ => Ok(()),
+            // A snapshot can be read on any side, and a mirrored volume is allowed to be a dependent disk.
+            R::Attach { .. } | R::VolumeClone { .. } | R::VolumeSetMode { .. } => Ok(()),
+            // The mirror's own handlers check these.
+            R::MirrorChange(_) | R::MirrorContact { .. } => Ok(()),
+            // These change a volume only through another request, which is checked in its turn.
+            R::RecordsChange(_) | R::ScheduledCreate { .. } | R::VolumeDeleteUnused { .. } => Ok(()),
+            // This deletes only a schedule's snapshots, which are never points.
+            R::ScheduledExpire { .. } => Ok(()),
+            // These leave the contents of a volume and of its snapshots as they are.
+            R::AttachmentSetPolicy { .. }
+            | R::Detach { .. }
+            | R::MergeDone { .. }
+            | R::OpenAttachment { .. }
+            | R::VolumeFlatten { .. }
+            | R::VolumeSet { .. }
+            | R::VolumeSetQos { .. }
+            | R::VolumeSetWipeFreed { .. }
+            | R::VolumeUpdate { .. } => Ok(()),
+            // These continue a job whose start was checked. No mirror is enabled during a shrink or a cutover.
+            R::JobCancel { .. }
+            | R::JobDone { .. }
+            | R::JobProgress { .. }
+            | R::JobSet { .. }
+            | R::JobTake { .. }
+            | R::ShrinkEnd { .. } => Ok(()),
+            // A new or a deleted volume has no mirror.
+            R::BinPurge { .. }
+            | R::BinPurgeExpired { .. }
+            | R::BinRestore { .. }
+            | R::BinWipe { .. }
+            | R::VolumeCreate { .. }
+            | R::WipeDone { .. }
+            | R::WipeForget { .. } => Ok(()),
+            // These concern pools, daemons or the cluster, and treat all volumes alike.
+            R::BalancePause { .. }
+            | R::BarrierPassed { .. }
+            | R::ClientsReport { .. }
+            | R::DaemonForget { .. }
+            | R::DaemonReport(_)
+            | R::DataTlsSet { .. }
+            | R::DutyTake { .. }
+            | R::GatewayHeartbeat { .. }
+            | R::GatewayRemove { .. }
+            | R::HealthMute { .. }
+            | R::HealthUnmute { .. }
+            | R::IdleReport(_)
+            | R::KeysRotate
+            | R::LevelRaise { .. }
+            | R::MaintenanceEnter { .. }
+            | R::MaintenanceExit { .. }
+            | R::MdsAdd { .. }
+            | R::MdsBackupDone { .. }
+            | R::MdsLead { .. }
+            | R::MdsRemove { .. }
+            | R::MediaErrorsClear { .. }
+            | R::OsdAbandon { .. }
+            | R::OsdCreate { .. }
+            | R::OsdHeartbeat(_)
+            | R::OsdRegister { .. }
+            | R::OsdRemove { .. }
+            | R::OsdReplace { .. }
+            | R::OsdReport(_)
+            | R::OsdResync { .. }
+            | R::OsdSet { .. }
+            | R::OsdSetClass { .. }
+            | R::OsdStart { .. }
+            | R::OsdStarting { .. }
+            | R::OsdStopping { .. }
+            | R::OsdsUnreachable { .. }
+            | R::PathReport(_)
+            | R::PeersFailing { .. }
+            | R::PgChange { .. }
+            | R::PoolCreate { .. }
+            | R::PoolDelete { .. }
+            | R::PoolKeepDeleted { .. }
+            | R::PoolRename { .. }
+            | R::PoolSet { .. }
+            | R::PoolSetCopies { .. }
+            | R::PoolSetPgs { .. }
+            | R::PoolSetScope { .. }
+            | R::RegisterGateway { .. }
+            | R::ScrubCancel { .. }
+            | R::ScrubDone { .. }
+            | R::ScrubProgress { .. }
+            | R::ScrubStart { .. }
+            | R::SettingSet { .. } => Ok(()),
+            // These only read.
+            R::AttachmentList { .. }
+            | R::AuditList { .. }
+            | R::BaseGrant { .. }
+            | R::BinList
+            | R::CapabilityKeys
+            | R::ChangesGrant { .. }
+            | R::ClientsOf { .. }
+            | R::EventList { .. }
+            | R::GatewayList
+            | R::JobGrant { .. }
+            | R::JobList
+            | R::LayerVolumes { .. }
+            | R::LayersGrant { .. }
+            | R::LevelStatus
+            | R::LoadStatus { .. }
+            | R::MdsBackup
+            | R::MdsList
+            | R::MirrorList(_)
+            | R::MonitorStatus
+            | R::MovePlan { .. }
+            | R::PerfStatus
+            | R::PoolList
+            | R::RecordsOf { .. }
+            | R::RecordsSince { .. }
+            | R::RecoveryStatus
+            | R::ScheduledList { .. }
+            | R::ScrubCursor { .. }
+            | R::ServiceStatus
+            | R::SessionGrant { .. }
+            | R::SettingList
+            | R::SnapshotGrant { .. }
+            | R::SnapshotGroupList
+            | R::SnapshotGroupShow { .. }
+            | R::SnapshotList { .. }
+            | R::SnapshotShow { .. }
+            | R::SpaceUse { .. }
+            | R::SpaceUseOfAll
+            | R::ViewSince { .. }
+            | R::VolumeList
+            | R::VolumeShow { .. }
+            | R::WipeList => Ok(()),
         }
     }
 
