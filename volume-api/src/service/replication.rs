@@ -5,9 +5,9 @@ use super::{ChangeError, Service, unreachable};
 use crate::core::replication::{self, Facts, Replication};
 use crate::core::{Draft, Fault, State, report};
 use ashlar_types::Revision;
-use ashlar_types::control::{ControlError, ControlReply, ControlRequest};
+use ashlar_types::control::{ControlError, ControlRequest};
 use ashlar_types::mirror::{MirrorId, MirrorList};
-use ashlar_wire_control::ControlClientError;
+use ashlar_wire_control::{ControlClientError, FromReply};
 use std::collections::BTreeMap;
 use std::sync::{Arc, PoisonError};
 use std::time::{Duration, Instant};
@@ -49,11 +49,8 @@ impl Service {
         // The second list is a whole one.
         for _ in 0..2 {
             let (query, changes) = self.look(|state| (state.mirrors().query(), state.mirrors().record_changes()));
-            let reply = self.cluster.request(ControlRequest::MirrorList(query.into())).await;
-            let ControlReply::Mirrors(list) = reply.map_err(|error| unreachable(&error))? else {
-                unreachable!("the control client gives each request its own kind of answer")
-            };
-            if self.state.write().unwrap_or_else(PoisonError::into_inner).mirrors_mut().apply(*list, changes) {
+            let list = self.query(ControlRequest::MirrorList(query.into())).await?;
+            if self.state.write().unwrap_or_else(PoisonError::into_inner).mirrors_mut().apply(list, changes) {
                 break;
             }
         }
@@ -135,9 +132,7 @@ impl Service {
         }
         let mut replicas = Vec::new();
         for name in self.look(|state| replication::unknown_members(state, id)) {
-            if let ControlReply::Volume(info) = self.ask(ControlRequest::VolumeShow { name }).await? {
-                replicas.push(info);
-            }
+            replicas.push(self.ask(ControlRequest::VolumeShow { name }).await?);
         }
         let pools = if replicas.is_empty() { Arc::default() } else { self.pools().await? };
         let facts = Facts { volumes, replicas: &replicas, pools: &pools, pace: &self.pace, random: Uuid::new_v4() };
@@ -150,7 +145,7 @@ impl Service {
         };
         if planned.records.is_empty() {
             let Some(command) = planned.command else { return Ok(false) };
-            return self.ask(command).await.map(|_| true);
+            return self.ask::<MirrorList>(command).await.map(|_| true);
         }
         let committed = self.commit(|draft| {
             if is_ready(draft.state()) {
@@ -161,8 +156,8 @@ impl Service {
         committed.await.map(|_| true)
     }
 
-    async fn ask(&self, request: ControlRequest) -> Result<ControlReply, ChangeError> {
-        self.cluster.request(request).await.map_err(|error| match error {
+    async fn ask<T: FromReply>(&self, request: ControlRequest) -> Result<T, ChangeError> {
+        self.cluster.call(request).await.map_err(|error| match error {
             ControlClientError::Refused(ControlError::Unavailable(reason)) => ChangeError::Transient(reason),
             ControlClientError::Refused(refusal) => ChangeError::Refused(refusal),
             error => unreachable(&error).into(),

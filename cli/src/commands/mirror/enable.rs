@@ -3,7 +3,6 @@
 use super::report::Report;
 use super::runner::Runner;
 use super::select;
-use super::stage::Stage;
 use super::status::{MirrorJson, span};
 use crate::args::MirrorEnableArgs;
 use crate::commands::{mirrored, upgrade, volume_group};
@@ -11,9 +10,9 @@ use crate::control::Control;
 use crate::error::CliError;
 use crate::output::Output;
 use ashlar_mirror::{now_ms, random_id};
+use ashlar_mirror_core::procedure::Stage;
 use ashlar_mirror_link::{LinkError, peers};
 use ashlar_types::Level;
-use ashlar_types::control::ControlReply;
 use ashlar_types::mirror::{
     Mirror, MirrorAction, MirrorChange, MirrorId, MirrorList, MirrorQuery, MirrorSettings, MirrorState,
 };
@@ -49,8 +48,8 @@ pub async fn run(control: &Control, args: MirrorEnableArgs) -> Result<Output, Cl
 
     let settings = MirrorSettings { rpo_seconds: rpo, keep, pool, notes: BTreeMap::new() };
     let (id, action) = (MirrorId(random_id()), MirrorAction::Enable { peer: peer.clone(), volumes, settings });
-    let created =
-        change(control, MirrorChange { id, name: name.clone(), expected: None, at: now_ms(), action }).await?;
+    let enable = MirrorChange { id, name: name.clone(), expected: None, at: now_ms(), action };
+    let created: MirrorList = control.call(enable.into()).await?;
     let runner = Runner { control, command: "enable", timeout: Duration::from_secs(stall.timeout) };
     let stage = Stage::Accept { queued_at: (may_queue && !wait).then(|| now_ms() + QUEUE_MS), wait };
     if let Some(why) = runner.run(created.mirrors, stage).await?.pop().and_then(|task| task.failure) {
@@ -81,7 +80,7 @@ pub async fn set(control: &Control, mirrors: Vec<Mirror>, action: MirrorAction) 
             report.result(name, (), Some(format!("cannot change the pool of mirror {name}: {why}")));
             continue;
         }
-        match change(control, mirror.change(now_ms(), action.clone())).await {
+        match control.call::<MirrorList>(mirror.change(now_ms(), action.clone()).into()).await {
             Ok(list) => {
                 let changed = list.mirrors.first().unwrap_or(mirror);
                 let MirrorSettings { rpo_seconds, keep, .. } = changed.settings;
@@ -92,11 +91,4 @@ pub async fn set(control: &Control, mirrors: Vec<Mirror>, action: MirrorAction) 
         }
     }
     report.finish()
-}
-
-async fn change(control: &Control, change: MirrorChange) -> Result<MirrorList, CliError> {
-    match control.ask(change.into()).await? {
-        ControlReply::Mirrors(list) => Ok(*list),
-        reply => Err(CliError::unexpected("mirror change", &reply)),
-    }
 }

@@ -1,6 +1,5 @@
 //! Estimates what a failover would lose, and says so before anything changes.
 
-use super::stage::is_lossless;
 use super::status::span;
 use crate::commands::mirrored::{self, point_of};
 use crate::commands::time::utc;
@@ -8,6 +7,7 @@ use crate::control::Control;
 use crate::error::CliError;
 use crate::output::note;
 use ashlar_mirror::{now_ms, unsent_bytes};
+use ashlar_mirror_core::procedure::is_lossless;
 use ashlar_types::format_bytes;
 use ashlar_types::mirror::{Mirror, MirrorId, MirrorQuery, PointId};
 use serde::Serialize;

@@ -7,7 +7,6 @@ mod report;
 mod roles;
 mod runner;
 mod select;
-mod stage;
 mod status;
 mod test_failover;
 mod verify;

@@ -4,13 +4,13 @@ use super::loss::{self, Loss};
 use super::report::Report;
 use super::runner::Runner;
 use super::select;
-use super::stage::{AfterSync, Failback, Stage, is_peers_own};
 use super::status::MirrorJson;
 use crate::args::{MirrorBatch, MirrorSide};
 use crate::commands::mirrored;
 use crate::control::Control;
 use crate::error::CliError;
 use crate::output::Output;
+use ashlar_mirror_core::procedure::{AfterSync, Failback, Stage, select_for_failback};
 use ashlar_types::mirror::MirrorRole::{self, Demoted, Ended, Primary, Replica};
 use ashlar_types::mirror::{Mirror, MirrorId, MirrorQuery, PointId, Resync};
 use serde::Serialize;
@@ -94,21 +94,20 @@ pub async fn failback(
     resync_only: bool,
 ) -> Result<Output, CliError> {
     let mut batch = Batch::new(control, "failback", args, &|role| role != Ended).await?;
-    // Two sites can protect each other, and the peer's own volumes stay where they are.
-    if args.mirrors.all && !batch.mirrors.iter().all(is_peers_own) {
-        batch.mirrors.retain(|mirror| !is_peers_own(mirror));
-        // Each promotion adds one to the term, so an odd one suggests that the primary is back where it began.
-        let doubtful = batch.mirrors.iter().filter(|mirror| mirror.role == Replica && mirror.term % 2 == 1);
-        let doubtful: Vec<&str> = doubtful.map(|mirror| mirror.name.as_str()).collect();
-        if !resync_only && (1..batch.mirrors.len()).contains(&doubtful.len()) {
-            return refuse(&format!(
-                "these mirrors have moved back to the peer, and may belong there: {}; name the mirrors to fail back \
-                 instead of --all",
-                doubtful.join(", ")
-            ));
-        }
+    let how = Failback { force, claim: !resync_only };
+    if args.mirrors.all {
+        batch.mirrors = match select_for_failback(batch.mirrors, how) {
+            Ok(mirrors) => mirrors,
+            Err(doubtful) => {
+                return refuse(&format!(
+                    "these mirrors have moved back to the peer, and may belong there: {}; name the mirrors to fail \
+                     back instead of --all",
+                    doubtful.iter().map(|name| name.as_str()).collect::<Vec<_>>().join(", ")
+                ));
+            }
+        };
     }
-    batch.run(Stage::Failback(Failback { force, claim: !resync_only }), &describe_role).await
+    batch.run(Stage::Failback(how), &describe_role).await
 }
 
 pub async fn disable(

@@ -1,17 +1,15 @@
 //! Takes any number of mirrors through their stages side by side, so that one failure does not hold up the others.
 
 use super::advice;
-use super::stage::{Facts, Next, Stage};
 use super::status::transferred_bytes;
-use crate::commands::{attach, barrier, mirrored};
+use crate::commands::{barrier, mirrored};
 use crate::control::Control;
 use crate::error::CliError;
 use crate::transfer::{Progress, interrupts};
-use ashlar_gateway::documents;
 use ashlar_mirror::{now_ms, random_id};
+use ashlar_mirror_core::procedure::{Facts, Next, Refusal, Stage};
 use ashlar_types::control::{ControlError, ControlRequest};
 use ashlar_types::mirror::{Mirror, MirrorAction, MirrorChange, MirrorList, MirrorQuery, MirrorState, PointId};
-use ashlar_types::records::RecordsChange;
 use ashlar_wire_control::ControlClientError;
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -61,7 +59,7 @@ impl Runner<'_> {
                         format!("no progress for {} s: {why}", self.timeout.as_secs())
                     }
                 };
-                format!("{why}; {}", task.stage.aftermath(&task.mirror))
+                format!("{why}; {}", advice::aftermath(task.stage, &task.mirror))
             });
             if let Some(action) = task.stage.undo()
                 && let Err(error) = self.control.ask(task.mirror.change(now_ms(), action).into()).await
@@ -114,18 +112,19 @@ impl Runner<'_> {
         let Some(mirror) = list.mirrors.iter().find(|mirror| mirror.id == task.mirror.id) else {
             let was_expected = matches!(task.stage, Stage::Disable { .. } | Stage::AwaitRemoval);
             task.stage = Stage::Done;
-            return if was_expected { Ok(()) } else { Err("it has been disabled".to_owned()) };
+            return if was_expected { Ok(()) } else { Err(advice::refusal(Refusal::Disabled, &task.mirror)) };
         };
         task.mirror = mirror.clone();
-        let facts = Facts { mirror, link: list.link(&mirror.peer), now: now_ms(), new_point: PointId(random_id()) };
+        let link = list.link(&mirror.peer);
+        let facts = Facts::new(mirror, link, now_ms(), PointId(random_id()));
         let doubted_at = task.doubt.take().map_or_else(Instant::now, |(_, at)| at);
         match task.stage.next(facts) {
             Next::Go(stage) => task.stage = stage,
-            Next::Wait => task.trouble = advice::trouble(mirror, facts.link),
-            Next::Doubt(why) if doubted_at.elapsed() < NEWS_DELAY && !facts.is_link_down() => {
-                task.doubt = Some((why, doubted_at));
+            Next::Wait => task.trouble = advice::trouble(mirror, link),
+            Next::Refuse(why) if why.is_provisional() && doubted_at.elapsed() < NEWS_DELAY && !facts.is_link_down => {
+                task.doubt = Some((advice::refusal(why, mirror), doubted_at));
             }
-            Next::Doubt(why) | Next::Refuse(why) => return Err(why),
+            Next::Refuse(why) => return Err(advice::refusal(why, mirror)),
             Next::Send(action, stage) => match self.send(mirror, action).await {
                 Ok(()) => task.stage = stage,
                 Err(CliError::Control(ControlClientError::Refused(ControlError::Conflict(_)))) => {}
@@ -163,15 +162,11 @@ fn bytes_ahead(pending: &[&Task], list: &MirrorList) -> u64 {
 
 /// Deletes the volumes' iSCSI targets together with their attachments, and waits until no client can write.
 async fn fence(control: &Control, mirror: &Mirror, demotion: ControlRequest) -> Result<(), CliError> {
-    let cluster = control.view().await?.cluster;
-    let (mut volumes, mut delete) = (Vec::new(), Vec::new());
+    let mut volumes = Vec::new();
     for member in &mirror.members {
-        let volume = control.volume(member.name.clone()).await?;
-        delete.extend(attach::target_keys(cluster, volume.first_id)?);
-        volumes.push(volume);
+        volumes.push(control.volume(member.name.clone()).await?);
     }
-    let change = RecordsChange { command: Some(demotion), delete, ..RecordsChange::default() };
-    documents::change(control.client(), change).await?;
+    ashlar_ops::attachment::end_all(control.client(), &volumes, demotion).await?;
     for volume in volumes {
         barrier::wait_until_passed(control, &volume.name.into(), volume.id, "demoted").await?;
     }

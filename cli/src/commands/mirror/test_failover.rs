@@ -2,16 +2,16 @@
 
 use super::report::Report;
 use crate::args::TestFailoverArgs;
-use crate::commands::scrub::unix_now;
 use crate::commands::time::utc;
 use crate::commands::{mirrored, snapshot};
 use crate::control::Control;
 use crate::error::CliError;
 use crate::output::Output;
+use ashlar_trust::unix_now;
 use ashlar_types::Name;
-use ashlar_types::control::{ControlError, ControlRequest, PropertyChange, VolumeInfo, VolumeState};
+use ashlar_types::control::{ControlRequest, PropertyChange, VolumeInfo, VolumeState};
 use ashlar_types::mirror::{Member, Mirror, MirrorRole, PointId};
-use ashlar_wire_control::ControlClientError;
+use ashlar_wire_control::if_found;
 use serde::Serialize;
 
 /// Marks the clones that a clean-up may delete. Its value is the mirror's id.
@@ -123,10 +123,7 @@ fn clone_name(member: &Member, suffix: &Name) -> Result<Name, CliError> {
 }
 
 async fn existing(control: &Control, name: &Name) -> Result<Option<VolumeInfo>, CliError> {
-    match control.volume(name.clone()).await {
-        Err(CliError::Control(ControlClientError::Refused(ControlError::NotFound { .. }))) => Ok(None),
-        found => Ok(Some(found?).filter(|volume| volume.state != VolumeState::Deleting)),
-    }
+    Ok(if_found(ashlar_ops::volume(control, name).await)?.filter(|volume| volume.state != VolumeState::Deleting))
 }
 
 fn refusal(what: String) -> CliError {

@@ -1,4 +1,6 @@
 //! Failover and failback. Either site can ask for them, and each changes only its own side of a mirror.
+//!
+//! [`Request`] decides the steps. This module maps Cinder's targets to it, and words its refusals.
 
 use super::{Replication, send};
 use crate::core::group::part_id;
@@ -6,10 +8,9 @@ use crate::core::message::{self, Action, Detail, Subject, To};
 use crate::core::task::Pace;
 use crate::core::volume::Status;
 use crate::core::{Draft, Fault, State, attachment};
+use ashlar_mirror_core::procedure::{Facts, Refusal, Request, RequestPolicy, Step, has_arrived, is_superseded};
 use ashlar_types::Name;
-use ashlar_types::mirror::{Mirror, MirrorAction, MirrorRole, MirrorState, PointId, Resync};
-use serde::{Deserialize, Serialize};
-use std::time::Duration;
+use ashlar_types::mirror::{Mirror, MirrorRole, MirrorState, PointId};
 use uuid::Uuid;
 
 /// The backend id of this site. A cluster does not know the name that its peers give it.
@@ -28,17 +29,6 @@ const ATTACHED: &str = "A volume is attached, but allow_attached_volume is false
 const BEING_WRITTEN: &str = "A volume is being restored, reimaged or deleted, or that has failed.";
 const ENCRYPTED: &str = "A volume is encrypted, and the other site does not have its key.";
 pub(super) const REFUSED: &str = "The cluster refused a step. The API's log has the reason.";
-
-/// A failover in progress. Times are milliseconds since 1970.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Failover {
-    /// Whether this site or the peer is to be the primary.
-    is_inbound: bool,
-    allows_attached: bool,
-    /// Not before the last contact with the peer, so that a later contact shows that the peer has answered since.
-    began_at: u64,
-    claimed_until: Option<u64>,
-}
 
 /// The site that is to be the primary.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -106,25 +96,6 @@ fn has_work(replication: &Replication, mirror: &Mirror, is_inbound: bool) -> boo
     !has_arrived(mirror, is_inbound) || replication.is_failing_over() || replication.has_failover_error
 }
 
-fn has_arrived(mirror: &Mirror, is_inbound: bool) -> bool {
-    match is_inbound {
-        true => mirror.role == MirrorRole::Primary && !is_superseded(mirror),
-        false => mirror.role == MirrorRole::Replica && mirror.state() == MirrorState::Mirroring,
-    }
-}
-
-/// Whether the peer took over by force while this site was the primary.
-fn is_superseded(mirror: &Mirror) -> bool {
-    mirror.state() == MirrorState::SplitBrain && mirror.peer_state().is_some_and(|peer| peer.term > mirror.term)
-}
-
-/// Whether this side may lack all that the peer wrote since it took over, as during a failback. A promotion would make
-/// the old data current, and the next resync would set the peer's aside.
-fn is_outdated(mirror: &Mirror) -> bool {
-    mirror.role == MirrorRole::Demoted { hand_over: false }
-        || matches!(mirror.state(), MirrorState::Diverged | MirrorState::Resyncing)
-}
-
 /// Starts a failover. If it cannot succeed, the draft still gets it, so that a caller who starts many can ignore the
 /// error and have it reported as `failover-error`.
 pub fn request_failover(
@@ -134,7 +105,7 @@ pub fn request_failover(
     allows_attached: bool,
     pace: &Pace,
 ) -> Result<(), Fault> {
-    let (state, now) = (draft.state(), draft.now().millis());
+    let state = draft.state();
     let refusal = |why: &str| Fault::bad_request(format!("Unable to fail over: {why}"));
     let replication: &Replication = draft.find(id)?;
     let mirror = state.mirrors().get(replication.mirror).ok_or_else(|| refusal(NO_REPLICA))?;
@@ -142,120 +113,89 @@ pub fn request_failover(
     if !has_work(replication, mirror, is_inbound) {
         return Err(refusal("That site is the primary already."));
     }
-    let began_at = now.max(state.mirrors().reached_at(&mirror.peer));
-    let failover = Failover { is_inbound, allows_attached, began_at, claimed_until: None };
-    draft.put(&Replication { failover: Some(failover), has_failover_error: false, ..replication.clone() });
-    failover.next(draft, replication, mirror, pace).map(drop).map_err(refusal)
+    // The first step is only checked here, so it needs no id for a point.
+    let facts = facts(draft, mirror, PointId::UNKNOWN);
+    let request = Request::new(is_inbound, allows_attached, facts);
+    draft.put(&Replication { failover: Some(request), has_failover_error: false, ..replication.clone() });
+    next(state, request, replication, facts, pace).map(drop).map_err(refusal)
 }
 
-enum Next {
-    Done,
-    Wait,
-    Claim,
-    Demote { hand_over: bool },
-    ForcePromotion,
-    Resync,
-}
-
-impl Failover {
-    pub(super) fn step(self, draft: &mut Draft<'_>, own: &Replication, mirror: &Mirror, pace: &Pace, random: Uuid) {
-        match self.next(draft, own, mirror, pace) {
-            Ok(Next::Done) => {
-                withdraw_claim(draft, mirror);
-                draft.put(&Replication { failover: None, ..own.clone() });
+pub(super) fn step(
+    draft: &mut Draft<'_>,
+    request: Request,
+    own: &Replication,
+    mirror: &Mirror,
+    pace: &Pace,
+    random: Uuid,
+) {
+    let (high, low) = random.as_u64_pair();
+    let facts = facts(draft, mirror, PointId(high ^ low));
+    let action = match next(draft.state(), request, own, facts, pace) {
+        Ok(Step::Wait) => None,
+        Ok(Step::Send(action, changed)) => {
+            if changed != request {
+                draft.put(&Replication { failover: Some(changed), ..own.clone() });
             }
-            Ok(Next::Wait) => {}
-            Ok(Next::Claim) => {
-                let until = draft.now().millis() + 2 * pace.silence_max.as_millis() as u64;
-                draft.put(&Replication {
-                    failover: Some(Failover { claimed_until: Some(until), ..self }),
-                    ..own.clone()
-                });
-                send(draft, mirror, MirrorAction::Claim { until });
-            }
-            Ok(Next::Demote { hand_over }) => {
-                let (high, low) = random.as_u64_pair();
-                send(
-                    draft,
-                    mirror,
-                    MirrorAction::Demote { point: PointId(high ^ low), hand_over, force: self.allows_attached },
-                );
-            }
-            Ok(Next::ForcePromotion) => send(draft, mirror, MirrorAction::Promote { force: true, point: None }),
-            Ok(Next::Resync) => send(draft, mirror, MirrorAction::Resync(Resync::Difference)),
-            Err(why) => {
-                withdraw_claim(draft, mirror);
-                fail(draft, own, why, random);
-            }
+            Some(action)
         }
-    }
-
-    fn next(self, draft: &Draft<'_>, own: &Replication, mirror: &Mirror, pace: &Pace) -> Result<Next, &'static str> {
-        use MirrorRole::{Demoted, Primary, Replica};
-        use MirrorState as S;
-        let (state, now) = (draft.state(), draft.now().millis());
-        let age = |time: u64| Duration::from_millis(now.saturating_sub(time));
-        let reached_at = state.mirrors().reached_at(&mirror.peer);
-        let has_answered = reached_at > self.began_at;
-        if has_arrived(mirror, self.is_inbound) {
-            return Ok(Next::Done);
+        Ok(Step::Done) => {
+            draft.put(&Replication { failover: None, ..own.clone() });
+            Request::withdrawal(facts)
         }
-        if age(self.began_at) > pace.patience {
-            return Err(OVERDUE);
+        Err(why) => {
+            fail(draft, own, why, random);
+            Request::withdrawal(facts)
         }
-        if state.mirrors().is_unreachable(&mirror.peer) {
-            // A planned failover never turns into a forced one, and a brief outage of the link forces nothing.
-            return match self.is_inbound && mirror.role != Primary && !has_answered {
-                _ if age(reached_at) < pace.sign_every => Ok(Next::Wait),
-                true if is_outdated(mirror) => Err(OUTDATED),
-                true => Ok(Next::ForcePromotion),
-                false => Err(UNREACHABLE),
-            };
-        }
-        if mirror.role == Primary {
-            self.check_volumes(state, own, is_superseded(mirror))?;
-        }
-        // A failback, like a move to the peer, means that the peer's data counts. This side's stays as a snapshot (M6).
-        let prefers_peer = own.is_home || !self.is_inbound;
-        match (mirror.role, mirror.state()) {
-            (Primary, S::SplitBrain) if is_superseded(mirror) && prefers_peer => Ok(Next::Demote { hand_over: false }),
-            (Primary, S::SplitBrain | S::Diverged) => Err(PEER_DIVERGED),
-            (Primary, S::FirstCopy) => Err(NO_REPLICA),
-            (Primary, S::WaitingForPeer) if mirror.points.is_empty() => Err(NO_REPLICA),
-            // Stopping the writers for a peer that has just died would leave no primary.
-            (Primary, S::Mirroring) if has_answered => Ok(Next::Demote { hand_over: true }),
-            (Demoted { hand_over: false }, S::HandingOver | S::HandedOver) => Ok(Next::Demote { hand_over: true }),
-            (Replica, S::Diverged) if prefers_peer => Ok(Next::Resync),
-            (Replica, S::Mirroring) if self.claimed_until.is_some_and(|until| now > until) => Err(NOT_HANDED_OVER),
-            // A claim that the peer may never see must not end the wait for a forced promotion.
-            (Replica, S::Mirroring | S::HandingOver | S::HandedOver)
-                if self.is_inbound && has_answered && self.claimed_until.is_none() =>
-            {
-                Ok(Next::Claim)
-            }
-            (_, S::Diverged | S::NoPrimary | S::Orphaned | S::Ending) => Err(NEEDS_OPERATOR),
-            _ => Ok(Next::Wait),
-        }
-    }
-
-    /// Checks that the primary's volumes may be demoted.
-    fn check_volumes(self, state: &State, own: &Replication, is_superseded: bool) -> Result<(), &'static str> {
-        use Status::{Deleting, Downloading, Error, ErrorRestoring, RestoringBackup};
-        own.volumes(state).try_for_each(|volume| match volume.status {
-            _ if !self.allows_attached && attachment::is_used(state, &volume.id) => Err(ATTACHED),
-            _ if is_superseded => Ok(()),
-            _ if volume.encryption_key_id.is_some() => Err(ENCRYPTED),
-            Deleting | Downloading | Error | ErrorRestoring | RestoringBackup => Err(BEING_WRITTEN),
-            _ => Ok(()),
-        })
+    };
+    if let Some(action) = action {
+        send(draft, mirror, action);
     }
 }
 
-/// Otherwise the peer could still hand over after the failover has ended.
-fn withdraw_claim(draft: &mut Draft<'_>, mirror: &Mirror) {
-    if mirror.claim_until > draft.now().millis() {
-        send(draft, mirror, MirrorAction::Claim { until: 0 });
-    }
+fn facts<'a>(draft: &Draft<'_>, mirror: &'a Mirror, new_point: PointId) -> Facts<'a> {
+    let mirrors = draft.state().mirrors();
+    let (is_link_down, reached_at) = (mirrors.is_unreachable(&mirror.peer), mirrors.reached_at(&mirror.peer));
+    Facts { mirror, is_link_down, reached_at, now: draft.now().millis(), new_point }
+}
+
+fn next(
+    state: &State,
+    request: Request,
+    own: &Replication,
+    facts: Facts<'_>,
+    pace: &Pace,
+) -> Result<Step, &'static str> {
+    let mirror = facts.mirror;
+    let obstacle = check_volumes(state, request, own, is_superseded(mirror)).err();
+    let policy = RequestPolicy {
+        is_home: own.is_home,
+        may_demote: obstacle.is_none(),
+        outage_ms: pace.sign_every.as_millis() as u64,
+        claim_ms: 2 * pace.silence_max.as_millis() as u64,
+        timeout_ms: pace.patience.as_millis() as u64,
+    };
+    request.next(policy, facts).map_err(|refusal| match (refusal, mirror.state()) {
+        (Refusal::TimedOut, _) => OVERDUE,
+        (Refusal::Unreachable, _) => UNREACHABLE,
+        (Refusal::Outdated, _) => OUTDATED,
+        (Refusal::DemotionForbidden, _) => obstacle.expect("only an obstacle forbids the demotion"),
+        (Refusal::FirstCopyIncomplete, _) => NO_REPLICA,
+        (Refusal::ClaimExpired, _) => NOT_HANDED_OVER,
+        (_, MirrorState::SplitBrain | MirrorState::Diverged) if mirror.role == MirrorRole::Primary => PEER_DIVERGED,
+        _ => NEEDS_OPERATOR,
+    })
+}
+
+/// Checks that the primary's volumes may be demoted.
+fn check_volumes(state: &State, request: Request, own: &Replication, is_superseded: bool) -> Result<(), &'static str> {
+    use Status::{Deleting, Downloading, Error, ErrorRestoring, RestoringBackup};
+    own.volumes(state).try_for_each(|volume| match volume.status {
+        _ if !request.allows_attached && attachment::is_used(state, &volume.id) => Err(ATTACHED),
+        _ if is_superseded => Ok(()),
+        _ if volume.encryption_key_id.is_some() => Err(ENCRYPTED),
+        Deleting | Downloading | Error | ErrorRestoring | RestoringBackup => Err(BEING_WRITTEN),
+        _ => Ok(()),
+    })
 }
 
 /// Ends a failover as `failover-error`, with a user message for each volume.

@@ -15,7 +15,7 @@ mod specs;
 mod status;
 mod step;
 
-pub use failover::{Failover, Target, of_backends, request_failover};
+pub use failover::{Target, of_backends, request_failover};
 pub use follow::follow;
 pub use group::{disable_group, enable_group, fail_group_over, targets_of_group};
 pub use guard::{check_members, check_not_replicated, check_removable, guard, is_point, is_replicated};
@@ -27,6 +27,7 @@ pub use step::{Facts, end_for_deletion, record_refusal, step, volumes_by_mirror}
 
 use super::group::Group;
 use super::{Document, Draft, State, Volume};
+use ashlar_mirror_core::procedure::Request;
 use ashlar_types::mirror::{Mirror, MirrorAction, MirrorChange, MirrorId};
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
@@ -47,7 +48,7 @@ pub struct Replication {
     /// It began with `enable_replication`, so the group's project controls it even at a site that lacks the group type.
     is_for_group: bool,
     goal: Option<Goal>,
-    failover: Option<Failover>,
+    failover: Option<Request>,
     has_failover_error: bool,
     /// The last attempt to create or update the mirror failed.
     has_error: bool,

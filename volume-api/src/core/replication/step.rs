@@ -61,7 +61,7 @@ pub fn step(draft: &mut Draft<'_>, id: MirrorId, facts: &Facts<'_>) -> Result<()
     }
     match own.failover {
         _ if !draft.is_empty() => {}
-        Some(failover) => failover.step(draft, own, mirror, facts.pace, facts.random),
+        Some(request) => failover::step(draft, request, own, mirror, facts.pace, facts.random),
         None if own.has_error && bound.is_ok() => draft.put(&Replication { has_error: false, ..own.clone() }),
         None => return bound,
     }

@@ -2,6 +2,7 @@
 
 mod driver;
 mod pages;
+mod procedure;
 mod transfer;
 
 use crate::{Page, Run};
