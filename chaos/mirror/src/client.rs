@@ -72,7 +72,9 @@ impl Site {
             if !self.conditions().is_busy {
                 return;
             }
-            self.run_session(&group, self.between(1, 25)).await;
+            if self.idle_until.get() <= self.now() {
+                self.run_session(&group, self.between(1, 25)).await;
+            }
         }
     }
 

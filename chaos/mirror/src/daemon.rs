@@ -106,7 +106,10 @@ impl Site {
                 return Outcome::Superseded;
             }
             Err(error) => {
-                self.count_if(is_begin && matches!(error, ControlError::Limit(_)), "fault: over-commit limit");
+                if matches!(error, ControlError::Limit(_)) {
+                    self.count_if(is_begin, "fault: over-commit limit");
+                    self.has_hit_limit.set(true);
+                }
                 Err(error.into())
             }
         };

@@ -5,6 +5,7 @@
 mod client;
 mod cluster;
 mod daemon;
+mod disaster;
 mod disks;
 mod faults;
 mod history;
@@ -12,6 +13,7 @@ mod operator;
 mod oracle;
 mod osds;
 mod plant;
+mod procedures;
 mod report;
 mod restore;
 mod run;

@@ -2,8 +2,10 @@
 
 use crate::client::{CHUNK, attach};
 use crate::cluster::{Group, name};
+use crate::procedures::Procedure;
 use crate::report::Check;
 use crate::world::{Sender, Site};
+use ashlar_mirror_core::procedure::{AfterSync, Failback, Stage};
 use ashlar_types::Name;
 use ashlar_types::control::{ControlRequest as R, PropertyChange};
 use ashlar_types::mirror::{Mirror, MirrorAction as A, MirrorRole, Point, PointId, Resync};
@@ -33,14 +35,31 @@ impl Site {
             return;
         }
         let point = self.choose(&mirror.points).filter(|point| self.point_truth(&group, point.id).is_ok());
-        match (self.between(0, 19), point) {
+        match (self.between(0, 23), point) {
             (0, Some(point)) => self.test_failover(&group, point).await,
             (1, Some(point)) => self.verify(&mirror, point).await,
             (2, Some(point)) => self.attach_point(&group, point).await,
             (3, Some(point)) => self.try_forbidden(&group, &mirror, point),
             (4..=8, _) => self.change_volume(&group, &mirror),
+            (9..=13, _) => self.clone().run_procedure(group, self.draw_procedure(point)).await,
+            // The metadata service must also be safe from single steps that no procedure would take.
             _ => drop(self.call(Sender::Operator, mirror.change(self.clock(), self.draw_action(point))).await),
         }
+    }
+
+    fn draw_procedure(&self, point: Option<&Point>) -> Procedure {
+        let (conditions, force) = (self.conditions(), !self.one_in(3));
+        Procedure::Command(match self.between(0, 15) {
+            0..=1 => Stage::HandOver { force },
+            2..=3 => Stage::Claim { is_sent: false, is_failback: false },
+            4..=6 => Stage::Failback(Failback { force, claim: !self.one_in(4) }),
+            7 => {
+                let point = point.filter(|_| conditions.has_rewinds).map(|point| point.id);
+                Stage::Promote { force: force && conditions.has_force, point }
+            }
+            8 => self.pick(&[Stage::Sync(AfterSync::Stop), Stage::Demote { force }, Stage::Resync(Resync::Full)]),
+            _ => return Procedure::Request { is_inbound: self.one_in(2), is_home: self.is_first(), fences: force },
+        })
     }
 
     fn draw_action(&self, point: Option<&Point>) -> A {

@@ -1,7 +1,7 @@
 //! Bugs that test the simulator. They are in its own shell and disks, so the product has no switch for them.
 
 use crate::report::Check;
-use ashlar_types::mirror::{Mirror, MirrorList, MirrorRole};
+use ashlar_types::mirror::{Mirror, MirrorList, MirrorRole, PeerView, Traffic};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
 pub enum Plant {
@@ -23,6 +23,10 @@ pub enum Plant {
     AssumedIdle,
     /// A site that was rolled back keeps the ids of its unsettled points.
     ReusedPointId,
+    /// A failback demotes the side that took over.
+    FailbackOnSurvivor,
+    /// A repeated failback forces the promotion of a returned site that has not diverged, but has not caught up either.
+    OldDataPromoted,
 }
 
 impl Plant {
@@ -32,7 +36,17 @@ impl Plant {
             Plant::BaseDroppedEarly => Check::OnlyDifferences,
             Plant::UnaskedResync => Check::LostWrite,
             Plant::AssumedIdle => Check::CurrentAt,
+            Plant::FailbackOnSurvivor | Plant::OldDataPromoted => Check::Consent,
             _ => Check::Contents,
+        }
+    }
+
+    /// Falsifies the record from which a procedure decides.
+    pub fn mislead(self, mirror: &mut Mirror) {
+        match (self, &mut mirror.peer_view) {
+            (Plant::FailbackOnSurvivor, PeerView::Known(peer)) => std::mem::swap(&mut mirror.term, &mut peer.term),
+            (Plant::OldDataPromoted, _) => mirror.last_transfer = Some(Traffic::default()),
+            _ => {}
         }
     }
 

@@ -57,6 +57,9 @@ impl Site {
             tasks.spawn(&Scope::default(), site.supervise());
         }
         tasks.spawn(&busy, self.clone().inject_faults());
+        if self.conditions().has_force && self.one_in(4) {
+            self.lose_and_recover_primary(&self.world.groups[0]).await;
+        }
         tasks.spawn(&busy, self.clone().run_operator());
         if self.conditions().has_rewinds {
             tasks.spawn(&busy, self.either().restore_once());

@@ -2,6 +2,7 @@
 
 use crate::cluster::Group;
 use crate::world::Site;
+use ashlar_mirror_core::procedure::{Facts, Next, Stage};
 use ashlar_types::control::ControlRequest as R;
 use ashlar_types::mirror::{
     Mirror, MirrorAction as A, MirrorChange, MirrorId, MirrorRole, MirrorSettings, MirrorState, PointId, Resync,
@@ -10,10 +11,7 @@ use ashlar_types::mirror::{
 impl Site {
     /// Takes at most one step at this site.
     pub fn follow_runbook(&self, group: &Group) {
-        let troubles: Vec<String> =
-            self.cluster().state.mirrors().filter_map(|mirror| mirror.trouble.clone()).collect();
-        let is_told = |advice: &str| troubles.iter().any(|trouble| trouble.contains(advice));
-        if is_told("--over-commit") {
+        if self.cluster().state.mirrors().any(|mirror| mirror.trouble.is_some()) && self.has_hit_limit.take() {
             return self.limit_pool(None);
         }
         let Some(mirror) = self.mirror(group) else { return self.start_over(group) };
@@ -21,37 +19,48 @@ impl Site {
         if mirror.has_data_without_point() && self.one_in(2) {
             mirror.kept.iter().for_each(|kept| self.delete_kept(group, kept));
         }
-        if let Some(action) = self.remedy(group, &mirror) {
-            let _ = self.order(mirror.change(self.clock(), action));
-        } else if is_told("ashlar volume flatten") {
-            group.volumes.iter().for_each(|volume| self.flatten(volume));
-        } else if let Some(kept) = mirror.kept.iter().find(|kept| is_told(kept.as_str())) {
-            self.delete_kept(group, kept);
+        if let Some(stage) = self.remedy(group, &mirror) {
+            if let Next::Send(action, _) = stage.next(Facts::new(&mirror, None, self.clock(), PointId(self.random()))) {
+                let _ = self.order(mirror.change(self.clock(), action));
+            }
+        } else if mirror.role == MirrorRole::Replica && mirror.trouble.is_some() {
+            self.unblock_transfer(group, &mirror);
         }
     }
 
-    fn remedy(&self, group: &Group, mirror: &Mirror) -> Option<A> {
+    /// A clone cannot receive a full copy, and a kept snapshot can have the name that the next point needs.
+    fn unblock_transfer(&self, group: &Group, mirror: &Mirror) {
+        let is_clone = |name| self.cluster().volume(name).is_some_and(|volume| volume.origin.is_some());
+        let next = mirror.peer_state().and_then(|peer| peer.points.last()).map(|point| point.snapshot());
+        if let Some(kept) = next.filter(|name| mirror.kept.contains(name)) {
+            self.delete_kept(group, &kept);
+        } else if mirror.next_base().is_none() && group.volumes.iter().any(is_clone) {
+            group.volumes.iter().for_each(|volume| self.flatten(volume));
+        }
+    }
+
+    /// The command that the operator chooses.
+    fn remedy(&self, group: &Group, mirror: &Mirror) -> Option<Stage> {
         use MirrorState as S;
-        let (peer, disable) = (self.peer(), A::Disable { delete_replica: false });
+        let (peer, disable) = (self.peer(), Stage::Disable { delete_replica: false, force: true });
         let (has_data, peer_has_data) = (self.expect(group).line.is_some(), peer.expect(group).line.is_some());
         let other = peer.mirror(group);
         // A restore can make a primary unreadable. Its replica then takes over.
         let is_peer_lost = !peer_has_data && other.as_ref().is_some_and(|other| other.role.is_source());
         let is_primary = mirror.role == MirrorRole::Primary;
-        let demote = A::Demote { point: PointId(self.random()), hand_over: false, force: true };
         self.count_if(mirror.state() == S::SplitBrain, "role: both primary");
         Some(match mirror.state() {
             _ if other.as_ref().is_some_and(|other| other.id != mirror.id) => disable,
             _ if !has_data && mirror.role.is_source() && (!peer_has_data || other.is_none()) => disable,
-            _ if is_peer_lost && has_data && !is_primary => A::Promote { force: true, point: None },
+            _ if is_peer_lost && has_data && !is_primary => Stage::Promote { force: true, point: None },
             S::Orphaned => disable,
             S::Ending if mirror.trouble.is_some() => disable,
-            S::SplitBrain if peer_has_data && other?.role == MirrorRole::Primary => demote,
-            S::Diverged if !is_primary => A::Resync(Resync::Difference),
-            S::NoPrimary if has_data => A::Promote { force: true, point: None },
+            S::SplitBrain if peer_has_data && other?.role == MirrorRole::Primary => Stage::Demote { force: true },
+            S::Diverged if !is_primary => Stage::Resync(Resync::Difference),
+            S::NoPrimary if has_data => Stage::Promote { force: true, point: None },
             S::NoPrimary if !peer_has_data => disable,
             S::HandedOver if mirror.peer_state()?.role == (MirrorRole::Demoted { hand_over: false }) => {
-                A::Promote { force: false, point: None }
+                Stage::Promote { force: false, point: None }
             }
             _ => return None,
         })

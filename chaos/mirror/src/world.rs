@@ -3,7 +3,7 @@
 use crate::cluster::{Answer, Cluster, Group, name};
 use crate::disks::Refusal;
 use crate::faults::Conditions;
-use crate::oracle::{Expected, Truth};
+use crate::oracle::{Consent, Expected, Truth};
 use crate::plant::Plant;
 use crate::report::{Check, Checked, Coverage, Failure};
 use crate::tasks::{Scope, Tasks};
@@ -49,6 +49,10 @@ pub struct SiteState {
     /// Until then, this site cannot connect to its peer.
     pub cut_until: Cell<u64>,
     pub full_until: Cell<u64>,
+    /// Until then, the applications at this site start no session.
+    pub idle_until: Cell<u64>,
+    /// A step of the daemon was refused with `ControlError::Limit`, and the operator has not reacted yet.
+    pub has_hit_limit: Cell<bool>,
     pub restored_at: Cell<Option<u64>>,
     /// Those of all volumes that the site has created, even in histories that it has lost.
     identities: RefCell<BTreeSet<VolumeIdentity>>,
@@ -57,6 +61,8 @@ pub struct SiteState {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Sender {
     Operator,
+    /// A procedure that an operator has started.
+    Procedure(Consent),
     System,
 }
 
@@ -96,6 +102,8 @@ impl Site {
             clock_offset: Cell::new(1_800_000_000_000 + rng.below(3) * 3_600_000 + rng.below(10_000)),
             cut_until: Cell::default(),
             full_until: Cell::default(),
+            idle_until: Cell::default(),
+            has_hit_limit: Cell::default(),
             restored_at: Cell::default(),
             identities: RefCell::default(),
         });
@@ -117,6 +125,10 @@ impl Site {
 
     pub fn peer(&self) -> Site {
         Site { world: self.world.clone(), index: 1 - self.index }
+    }
+
+    pub fn is_first(&self) -> bool {
+        self.index == 0
     }
 
     pub fn both(&self) -> [Site; 2] {

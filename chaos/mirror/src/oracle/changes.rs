@@ -12,6 +12,7 @@ impl Site {
         use MirrorAction as A;
         let Some(before) = before.filter(Mirror::has_volumes) else { return Ok(()) };
         let group = self.group_of(&change.name);
+        self.check_consent(sender, group, &change.action, &before)?;
         match &change.action {
             A::Take { point } => self.on_take(group, *point),
             A::Demote { point, .. } => {
@@ -27,12 +28,12 @@ impl Site {
                 let is_needed = before.points.is_empty() || self.truth(group).was_rewound;
                 Check::OnlyDifferences.require(is_needed, || format!("{} is copied in full again", group.name))?;
             }
-            A::Resync(_) => self.expect(group).may_resync |= sender == Sender::Operator,
+            A::Resync(_) => self.expect(group).may_resync |= sender != Sender::System,
             A::Commit { traffic, .. } => self.on_commit(group, &before, traffic)?,
             A::Discard { .. } => self.on_discard(group, &before)?,
             A::Skip { .. } => self.count("full: point skipped"),
             A::Promote { force, point } => {
-                self.on_promote(group, &before, *force && sender == Sender::Operator, *point)?
+                self.on_promote(group, &before, *force && sender != Sender::System, *point)?
             }
             A::Disable { .. } => {
                 self.count_if(before.role == MirrorRole::Replica, "operator: disable a replica");

@@ -1,8 +1,11 @@
 //! What each volume and point must contain, derived from the applications' writes and the accepted commands.
 
 mod changes;
+mod consent;
 mod deletions;
 mod invariants;
+
+pub use consent::{Consent, Loss};
 
 use crate::cluster::Group;
 use crate::history::{History, Version};
@@ -52,6 +55,8 @@ pub struct Expected {
     pub kept: BTreeMap<Name, (Line, Vec<u64>)>,
     /// The operator has asked for the resync in progress.
     pub may_resync: bool,
+    /// The site has stepped down without a handover or has begun a resync, and has received no point since.
+    pub is_rejoining: bool,
 }
 
 /// A point that late writes can still enter.
