@@ -99,7 +99,10 @@ async fn watched<T>(action: String, work: impl AsyncFnOnce(&Task) -> Result<T, B
                 now.total,
             );
             if phase == Phase::WaitingForLock {
-                bar.note("waiting for a deletion in this volume's backups; a dead process's lock expires in 5 minutes");
+                bar.note(
+                    "waiting for a deletion in this volume's backups; a dead process's lock expires in 5 minutes, \
+                     or 25 in a bucket",
+                );
             }
         }
         bar.set(now.done, now.total);

@@ -6,6 +6,7 @@
 mod catalog;
 mod fence;
 mod identity;
+mod lease;
 mod listing;
 mod lock;
 mod remove;
@@ -14,7 +15,7 @@ mod verify;
 mod writer;
 
 pub use catalog::{Catalog, Unreadable};
-pub use identity::{Initialized, Metadata, ReplyFuture};
+pub use identity::Initialized;
 pub use remove::{Freed, Removal};
 pub use s3::{S3Error, S3Options};
 pub use verify::{Checked, Wrong};
@@ -49,6 +50,16 @@ pub enum RepositoryError {
          `ashlar backup prune`"
     )]
     NoRoomForLock,
+    #[error(
+        "a deletion has stopped while the backup repository was full, and could damage a new backup if it resumes; let \
+         it finish, or make sure that its process ({pid} on its host) has ended and delete {path}"
+    )]
+    Pinned { path: String, pid: u64 },
+    #[error(
+        "this host's clock is several minutes ahead of the S3 server's, so data cannot be freed safely; correct the \
+         clocks, and run `ashlar backup prune`"
+    )]
+    ClockAhead,
     #[error(
         "the bucket denies the deletion of objects, which locks and expiry need; allow s3:DeleteObject, and protect the \
          backups with versioning or Object Lock"
@@ -96,6 +107,8 @@ impl RepositoryError {
             }
             RepositoryError::DeleteDenied => "the backup repository denies the deletion of objects",
             RepositoryError::LockLost => "the lock in the backup repository has expired",
+            RepositoryError::Pinned { .. } => "an unfinished deletion has locked the backup repository",
+            RepositoryError::ClockAhead => "the clocks of the service and the backup repository differ",
             RepositoryError::Store(_) => "the backup repository returned an error",
         }
     }

@@ -5,7 +5,7 @@
 
 use super::{RepositoryError, blocking};
 use std::io::{self, ErrorKind};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 /// A subdirectory of a volume's directory.
 #[derive(Clone, Debug)]
@@ -26,9 +26,12 @@ impl Fence {
     /// The paths are relative to the volume's directory. This does nothing once the fence has been removed.
     pub async fn delete(&self, files: Vec<PathBuf>) -> Result<(), RepositoryError> {
         let volume = self.0.join("..");
-        let delete = move |file| ignoring(ErrorKind::NotFound, std::fs::remove_file(volume.join(file)));
-        blocking(move || files.into_iter().try_for_each(delete)).await
+        blocking(move || delete_below(&volume, &files)).await
     }
+}
+
+pub(super) fn delete_below(directory: &Path, files: &[PathBuf]) -> io::Result<()> {
+    files.iter().try_for_each(|file| ignoring(ErrorKind::NotFound, std::fs::remove_file(directory.join(file))))
 }
 
 fn ignoring(kind: ErrorKind, result: io::Result<()>) -> io::Result<()> {
@@ -50,7 +53,7 @@ mod tests {
         fs::create_dir_all(volume.join("0")).expect("created");
         ["0/first", "0/reused"].iter().for_each(|file| fs::write(volume.join(file), "piece").expect("written"));
         let sweep = Lock::announce(&repository, "v", Kind::Sweep, "old").await.expect("locked");
-        let fence = sweep.confirm_fenced().await.expect("held").expect("a directory has fences");
+        let fence = sweep.confirm_fenced().await.expect("held");
         fence.delete(vec!["0/first".into()]).await.expect("deleted");
         assert!(!volume.join("0/first").exists());
         fs::create_dir(fence.0.join("@eaDir")).expect("created");

@@ -3,6 +3,7 @@
 //!
 //! Deletions rely on what a listing lacks. So a name that exists is never left out: it is listed, or the listing fails.
 
+use super::lease::ServerTime;
 use super::{Repository, RepositoryError, blocking};
 use object_store::ObjectMeta;
 use object_store::path::Path;
@@ -15,6 +16,8 @@ use std::os::unix::fs::MetadataExt;
 pub(super) struct Listing {
     pub files: Vec<File>,
     pub directories: Vec<String>,
+    /// The clock of a bucket's server, in seconds since 1970.
+    pub served_at: Option<u64>,
 }
 
 #[derive(Debug)]
@@ -49,6 +52,7 @@ impl Repository {
             // A directory marker is listed as an object with the directory's own path.
             files: found.objects.iter().filter(|object| object.location != *path).filter_map(file).collect(),
             directories: found.common_prefixes.iter().filter_map(Path::filename).map(str::to_owned).collect(),
+            served_at: found.extensions.get::<ServerTime>().map(|time| time.0),
         })
     }
 }

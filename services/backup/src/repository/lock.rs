@@ -5,26 +5,33 @@
 //! the lock would hide from its holder that it had been broken.
 //!
 //! No data is deleted without a lock. A sweep that has no room for a new file gets one from [`rename`] or [`spare`].
+//! A sweep's lock is broken only when the sweep can delete nothing more: see [`Fence`], [`Lease`] and [`pin`].
 
+mod pin;
 mod rename;
 mod spare;
 #[cfg(test)]
 mod tests;
 
 use super::fence::Fence;
+use super::lease::{FENCED_SECONDS, LEASE_SECONDS, Lease};
 use super::{Repository, RepositoryError};
 use crate::manifest::Hash;
 use crate::{now, random};
 use object_store::path::Path;
+use pin::PinnedFile;
 use rustix::process::{Pid, test_kill_process};
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::LazyLock;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 use tokio::task::JoinSet;
 
 pub(super) const HEARTBEAT: Duration = Duration::from_secs(30);
 /// Longer than a request to S3 with all its retries.
 const EXPIRY_SECONDS: u64 = 300;
+/// Takes the place of the owner in the name of a pinned lock, so that version 0.2.0 still sees a lock.
+const PINNED: u64 = 0;
 
 /// Equal for processes that see the same process ids.
 static PID_SPACE: LazyLock<u64> = LazyLock::new(|| {
@@ -56,7 +63,7 @@ impl Kind {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 struct Holder {
     kind: Kind,
-    /// A digest of the backup's id.
+    /// A digest of the backup's id, or [`PINNED`].
     owner: u64,
     pid_space: u64,
     pid: u64,
@@ -85,9 +92,15 @@ impl Holder {
 
 #[derive(Debug, Default)]
 struct Files {
-    /// `None` without a lock file. Both times are seconds since 1970, by the repository's clock.
-    locked_at: Option<u64>,
+    has_lock: bool,
+    /// Seconds since 1970, by the repository's clock.
     touched_at: u64,
+}
+
+impl Files {
+    fn is_silent(&self, now: u64) -> bool {
+        now > self.touched_at + EXPIRY_SECONDS
+    }
 }
 
 #[derive(Debug, Default)]
@@ -98,11 +111,17 @@ pub(super) struct Locks {
     /// The tokens of a bucket's spare locks, and of those that no sweep has taken.
     spares: BTreeSet<u64>,
     idle: BTreeSet<u64>,
-    /// For how many seconds the caller of [`Lock::others`] has held its lock, at least.
-    own_age: u64,
+    /// When spares were revoked.
+    revoked: BTreeMap<u64, u64>,
+    /// A time that the repository's clock has reached, or 0.
+    now: u64,
 }
 
 impl Locks {
+    pub fn has_running_sweep(&self) -> bool {
+        self.holders.iter().any(|(holder, files)| holder.kind == Kind::Sweep && !files.is_silent(self.now))
+    }
+
     pub fn has(&self, kind: Kind) -> bool {
         self.holders.keys().any(|holder| holder.kind == kind)
     }
@@ -110,8 +129,8 @@ impl Locks {
 
 impl Repository {
     async fn locks(&self, volume_id: &str) -> Result<Locks, RepositoryError> {
-        let mut locks = Locks::default();
         let listing = self.list(&Path::from_iter([volume_id])).await?;
+        let mut locks = Locks { now: listing.served_at.unwrap_or(0), ..Locks::default() };
         // A fence without its lock counts as stale, so nobody goes on before it has been removed.
         for name in listing.directories.iter().map(String::as_str).filter(|_| self.folder.is_some()) {
             let holder =
@@ -124,18 +143,20 @@ impl Repository {
                 Some(("garbage", token)) if u64::from_str_radix(token, 16).is_ok() => {
                     locks.marks.push(Path::from_iter([volume_id, name]));
                 }
-                Some((prefix @ ("spare" | "idle"), text)) if self.folder.is_none() => {
-                    let tokens = if prefix == "spare" { &mut locks.spares } else { &mut locks.idle };
-                    tokens.extend(u64::from_str_radix(text, 16).ok().filter(|token| format!("{token:x}") == text));
+                Some((prefix @ ("spare" | "idle" | "revoked"), text)) if self.folder.is_none() => {
+                    let token = u64::from_str_radix(text, 16).ok().filter(|token| format!("{token:x}") == text);
+                    match prefix {
+                        "spare" => locks.spares.extend(token),
+                        "idle" => locks.idle.extend(token),
+                        _ => locks.revoked.extend(token.map(|token| (token, file.modified_at))),
+                    }
                 }
                 Some((prefix @ ("lock" | "beat"), rest)) => {
                     let Some(holder) = Holder::parse(rest).filter(|holder| holder.file(prefix) == name) else {
                         continue;
                     };
                     let files = locks.holders.entry(holder).or_default();
-                    if prefix == "lock" {
-                        files.locked_at = Some(file.modified_at);
-                    }
+                    files.has_lock |= prefix == "lock";
                     files.touched_at = files.touched_at.max(file.modified_at);
                 }
                 _ => {}
@@ -145,9 +166,12 @@ impl Repository {
     }
 
     fn is_stale(&self, holder: &Holder, files: &Files, now: u64) -> bool {
-        // A bucket may still carry out the last deletion of a process that has exited.
-        let ends_with_process = holder.kind == Kind::Write || self.folder.is_some();
-        now > files.touched_at + EXPIRY_SECONDS || (ends_with_process && holder.has_exited())
+        if holder.kind == Kind::Sweep && self.folder.is_none() {
+            // A bucket may still carry out the last deletion of a process that has exited.
+            return now > files.touched_at + FENCED_SECONDS;
+        }
+        let is_pinned = holder.owner == PINNED && files.has_lock;
+        holder.has_exited() || (files.is_silent(now) && !is_pinned)
     }
 
     /// The tokens of the running writers. This uses the local clock, so no stored data may depend on it.
@@ -161,13 +185,15 @@ impl Repository {
         Ok(!self.locks(volume_id).await?.marks.is_empty())
     }
 
-    async fn is_held(&self, volume_id: &str, holder: &Holder) -> Result<bool, RepositoryError> {
-        Ok(self.locks(volume_id).await?.holders.get(holder).is_some_and(|files| files.locked_at.is_some()))
+    /// The time of the last heartbeat, or `None` if the lock has been broken.
+    async fn held_at(&self, volume_id: &str, holder: &Holder) -> Result<Option<u64>, RepositoryError> {
+        let locks = self.locks(volume_id).await?;
+        Ok(locks.holders.get(holder).filter(|files| files.has_lock).map(|files| files.touched_at))
     }
 
     /// A broken lock gets no heartbeat, or a process that hangs would block the others again.
     async fn renew(&self, volume_id: &str, holder: &Holder) -> Result<(), RepositoryError> {
-        if !self.is_held(volume_id, holder).await? {
+        if self.held_at(volume_id, holder).await?.is_none() {
             return Ok(());
         }
         let path = |prefix: &str| Path::from_iter([volume_id, &holder.file(prefix)]);
@@ -192,6 +218,11 @@ pub(super) struct Lock {
     pub repository: Repository,
     pub volume_id: String,
     holder: Holder,
+    /// The holder's owner from before the lock was pinned.
+    owner: u64,
+    pinned: Option<Arc<PinnedFile>>,
+    /// Shared with this lock's leases.
+    in_flight: Arc<AtomicUsize>,
     announced_at: u64,
     pub origin: Origin,
     /// Whether the store keeps the versions of deleted files.
@@ -232,7 +263,9 @@ impl Lock {
                 return Ok(lock);
             }
         }
-        let token = repository.locks(volume_id).await?.any_spare().ok_or(RepositoryError::NoRoomForLock)?;
+        let locks = repository.locks(volume_id).await?;
+        // A spare has no heartbeat, so its leases need a server that reports its time.
+        let token = locks.any_spare().filter(|_| locks.now > 0).ok_or(RepositoryError::NoRoomForLock)?;
         Ok(Lock { origin: Origin::Spare(token), ..lock })
     }
 
@@ -253,6 +286,9 @@ impl Lock {
             repository: repository.clone(),
             volume_id: volume_id.to_owned(),
             holder,
+            owner: holder.owner,
+            pinned: None,
+            in_flight: Arc::default(),
             announced_at: now(),
             origin: Origin::Created,
             is_versioned: false,
@@ -262,8 +298,14 @@ impl Lock {
             // A bucket that denies deletions must fail now, before it has a lock that no process can remove.
             repository.delete(vec![lock.path(&holder.file("lock"))]).await?;
         }
-        let (repository, volume_id) = (repository.clone(), volume_id.to_owned());
-        lock.heartbeat.spawn(async move {
+        lock.start_heartbeat();
+        Ok(lock)
+    }
+
+    fn start_heartbeat(&mut self) {
+        let (repository, volume_id, holder) = (self.repository.clone(), self.volume_id.clone(), self.holder);
+        self.heartbeat.abort_all();
+        self.heartbeat.spawn(async move {
             loop {
                 tokio::time::sleep(HEARTBEAT).await;
                 if let Err(error) = repository.renew(&volume_id, &holder).await {
@@ -271,7 +313,6 @@ impl Lock {
                 }
             }
         });
-        Ok(lock)
     }
 
     async fn announce_if_room(&mut self) -> Result<bool, RepositoryError> {
@@ -308,15 +349,16 @@ impl Lock {
         Path::from_iter([&self.volume_id, file])
     }
 
-    /// Renews the lock unless it is new, and fails with `LockLost` if it has been broken.
-    pub async fn confirm(&self) -> Result<(), RepositoryError> {
+    /// Renews the lock unless it is new, and fails with `LockLost` if it has been broken. Returns the time from
+    /// which its expiry counts at the earliest, by the repository's clock.
+    pub async fn confirm(&self) -> Result<u64, RepositoryError> {
         if let Origin::Spare(token) = self.origin {
             return self.confirm_spare(token).await;
         }
         if now().abs_diff(self.announced_at) >= HEARTBEAT.as_secs() {
             self.renew().await?;
         }
-        if self.is_held().await? { Ok(()) } else { Err(RepositoryError::LockLost) }
+        self.repository.held_at(&self.volume_id, &self.holder).await?.ok_or(RepositoryError::LockLost)
     }
 
     fn fence(&self, holder: &Holder) -> Option<Fence> {
@@ -324,61 +366,67 @@ impl Lock {
     }
 
     /// Creates the fence before it confirms the lock, so that whoever breaks the lock afterwards finds the fence.
-    pub async fn confirm_fenced(&self) -> Result<Option<Fence>, RepositoryError> {
-        let Some(fence) = self.fence(&self.holder) else { return self.confirm().await.map(|()| None) };
+    pub async fn confirm_fenced(&self) -> Result<Fence, RepositoryError> {
+        let fence = self.fence(&self.holder).expect("the repository is a directory");
         let created = fence.create().await;
         self.confirm().await?;
-        match created {
-            // Backups must be deletable from a full file system. The first deletions make room for a fence.
-            Err(RepositoryError::Full) => Ok(None),
-            created => created.map(|()| Some(fence)),
-        }
+        created.map(|()| fence)
     }
 
     /// Deletes files of the volume, unless the lock has been broken.
     pub async fn delete(&self, paths: Vec<Path>) -> Result<(), RepositoryError> {
-        let asked_at = now();
-        let Some(fence) = self.confirm_fenced().await? else {
-            // After a stall, the listing that confirmed the lock is outdated.
-            if now().abs_diff(asked_at) >= EXPIRY_SECONDS / 2 {
-                return Err(RepositoryError::LockLost);
-            }
-            return self.repository.delete(paths).await;
-        };
+        if self.repository.folder.is_none() {
+            return self.delete_with_lease(paths).await;
+        }
         let relative = |path: &Path| path.as_ref().split('/').skip(1).collect();
-        fence.delete(paths.iter().map(relative).collect()).await?;
-        self.confirm().await
+        let files = paths.iter().map(relative).collect();
+        if let Some(pinned) = self.pinned.clone() {
+            // An operator or version 0.2.0 may have removed it.
+            self.confirm().await?;
+            return pinned.delete(files).await;
+        }
+        self.confirm_fenced().await?.delete(files).await?;
+        self.confirm().await.map(drop)
+    }
+
+    async fn delete_with_lease(&self, paths: Vec<Path>) -> Result<(), RepositoryError> {
+        let checked_at = now();
+        let ends_at = self.confirm().await? + LEASE_SECONDS;
+        // Requests are dated by this host's clock. It was read before the renewal, so no stall explains this.
+        if checked_at + HEARTBEAT.as_secs() > ends_at {
+            return Err(RepositoryError::ClockAhead);
+        }
+        let lease = Lease { ends_at, in_flight: self.in_flight.clone() };
+        let deleted = lease.cover(self.repository.delete(paths)).await;
+        deleted.map_err(|error| if now() > ends_at { RepositoryError::LockLost } else { error })
     }
 
     pub async fn is_held(&self) -> Result<bool, RepositoryError> {
-        self.repository.is_held(&self.volume_id, &self.holder).await
+        Ok(self.repository.held_at(&self.volume_id, &self.holder).await?.is_some())
     }
 
-    /// Breaks stale locks, and returns the rest. Ages are measured against this lock's own files, so that the clocks of
-    /// hosts do not matter.
+    /// Breaks stale locks, and returns the rest. Ages are measured against this lock's own files, or for a spare
+    /// against the server's clock, so that the clocks of hosts do not matter.
     pub async fn others(&self) -> Result<Locks, RepositoryError> {
         loop {
             let mut locks = self.repository.locks(&self.volume_id).await?;
-            let Files { locked_at, touched_at: own_time } = locks.holders.remove(&self.holder).unwrap_or_default();
-            locks.own_age = locked_at.map_or(0, |since| own_time - since);
-            // With a spare there is only the local clock. A writer whose lock it breaks too early notices that.
-            let writers_time = if self.is_spare() { now() } else { own_time };
-            let stale = locks.holders.iter().find(|(holder, files)| {
-                let time = if holder.kind == Kind::Write { writers_time } else { own_time };
-                self.repository.is_stale(holder, files, time)
-            });
+            if !self.is_spare() {
+                locks.now = locks.holders.remove(&self.holder).unwrap_or_default().touched_at;
+            }
+            let stale = locks.holders.iter().find(|(holder, files)| self.repository.is_stale(holder, files, locks.now));
             let Some((holder, files)) = stale else { return Ok(locks) };
             // The heartbeat goes only after another listing, which shows whether its holder has just woken up.
-            self.remove(holder, if files.locked_at.is_some() { &["lock"] } else { &["beat"] }, true).await?;
+            self.remove(holder, if files.has_lock { &["lock"] } else { &["beat"] }, true).await?;
         }
     }
 
     /// Breaks the locks of earlier attempts to create or delete the same backup.
     pub async fn break_predecessors(&self, leave_garbage: bool) -> Result<(), RepositoryError> {
         for holder in self.repository.locks(&self.volume_id).await?.holders.keys() {
-            // Only the volume API makes sure that a single process deletes a backup.
-            let is_replaced = holder.kind == Kind::Write || crate::is_api_directory(&self.volume_id);
-            if *holder != self.holder && holder.owner == self.holder.owner && is_replaced {
+            // Only the volume API makes sure that a single process deletes a backup, and only a fence stops it at once.
+            let is_replaced = holder.kind == Kind::Write
+                || (crate::is_api_directory(&self.volume_id) && self.repository.folder.is_some());
+            if *holder != self.holder && holder.owner == self.owner && is_replaced {
                 self.remove(holder, &["lock", "beat"], leave_garbage).await?;
             }
         }
@@ -408,6 +456,12 @@ impl Lock {
 
     pub async fn release(mut self, leaves_garbage: bool) -> Result<(), RepositoryError> {
         self.heartbeat.shutdown().await;
+        if self.in_flight.load(Ordering::SeqCst) > 0 {
+            tracing::warn!(
+                "the bucket has not answered a deletion, so the volume's backups wait for its lock to expire"
+            );
+            return Ok(());
+        }
         self.remove(&self.holder, &["beat"], false).await?;
         self.remove(&self.holder, &["lock"], leaves_garbage).await
     }

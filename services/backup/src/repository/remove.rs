@@ -61,6 +61,7 @@ pub struct Removal {
 
 impl Removal {
     async fn plan(&mut self, root: Option<Hash>, known: &BTreeMap<String, Hash>) -> Result<(), RepositoryError> {
+        self.lock.fence_or_pin().await?;
         self.lock.break_predecessors(true).await?;
         let locks = self.lock.others().await?;
         let others = match locks.has(Kind::Write) {

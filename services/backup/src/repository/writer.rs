@@ -9,6 +9,8 @@ use std::time::{Duration, Instant};
 
 const POLL: Duration = Duration::from_millis(500);
 
+type IsBusy = fn(&Lock, &Locks) -> Result<bool, RepositoryError>;
+
 #[derive(Debug)]
 pub struct Writer {
     lock: Lock,
@@ -52,8 +54,9 @@ impl Repository {
                 return work.await;
             }
         };
-        // A deletion with a spare lock stops by itself, and a reader reuses nothing that it may still delete.
-        let result = match task.unless_cancelled(writer.wait_while(task, |locks| locks.has(Kind::Sweep))).await {
+        // A reader reuses nothing that a stalled deletion may still delete, and one with a spare lock stops by itself.
+        let waited = writer.wait_while(task, |_, locks| Ok(locks.has_running_sweep()));
+        let result = match task.unless_cancelled(waited).await {
             Err(BackupError::Cancelled) => Err(BackupError::Cancelled),
             // An append-only repository refuses the removal of stale locks.
             Ok(_) | Err(_) => work.await,
@@ -66,17 +69,24 @@ impl Repository {
 impl Writer {
     /// Waits for the deletions that are already running. It must succeed before the writer is used.
     pub async fn ready(&mut self, task: &Task) -> Result<(), RepositoryError> {
-        let locks = self.wait_while(task, |locks| locks.has(Kind::Sweep) || locks.has_active_spare()).await?;
-        self.lock.replace_spares(&locks).await?;
-        self.is_ready = true;
-        Ok(())
+        let is_busy: IsBusy = |lock, locks| {
+            lock.refuse_stalled_pin(locks)?;
+            Ok(locks.has(Kind::Sweep) || locks.has_pending_revocation())
+        };
+        loop {
+            let locks = self.wait_while(task, is_busy).await?;
+            if self.lock.replace_spares(&locks).await? {
+                self.is_ready = true;
+                return Ok(());
+            }
+        }
     }
 
-    async fn wait_while(&mut self, task: &Task, is_busy: fn(&Locks) -> bool) -> Result<Locks, RepositoryError> {
+    async fn wait_while(&mut self, task: &Task, is_busy: IsBusy) -> Result<Locks, RepositoryError> {
         let mut renewed_at = Instant::now();
         loop {
             let locks = self.lock.others().await?;
-            if !is_busy(&locks) {
+            if !is_busy(&self.lock, &locks)? {
                 return Ok(locks);
             }
             task.begin(Phase::WaitingForLock, 0);
@@ -118,7 +128,7 @@ impl Writer {
     async fn secure(&mut self, root: Hash) -> Result<(), RepositoryError> {
         match self.lock.confirm().await {
             Err(RepositoryError::LockLost) => {}
-            result => return result,
+            result => return result.map(drop),
         }
         let is_complete = async {
             self.lock.announce_again().await?;

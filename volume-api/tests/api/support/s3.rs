@@ -51,6 +51,8 @@ impl Bucket {
 
     fn list(&self, prefix: &str) -> String {
         let objects = self.objects.lock().expect("nobody panicked");
+        // No lock expires, and the server's clock agrees with the host's.
+        let now = jiff::Timestamp::now();
         let (mut contents, mut folders) = (String::new(), BTreeSet::new());
         for (key, content) in objects.iter().filter(|(key, _)| key.starts_with(prefix)) {
             match key[prefix.len()..].find('/') {
@@ -58,7 +60,7 @@ impl Bucket {
                     folders.insert(&key[..=prefix.len() + end]);
                 }
                 None => contents.push_str(&format!(
-                    "<Contents><Key>{key}</Key><LastModified>2026-01-01T00:00:00.000Z</LastModified><Size>{}</Size></Contents>",
+                    "<Contents><Key>{key}</Key><LastModified>{now}</LastModified><Size>{}</Size></Contents>",
                     content.len()
                 )),
             }

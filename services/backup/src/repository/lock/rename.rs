@@ -68,7 +68,7 @@ fn set_time(path: &std::path::Path) -> io::Result<()> {
     Ok(utimensat(CWD, path, &Timestamps { last_access: now, last_modification: now }, AtFlags::empty())?)
 }
 
-fn if_possible<T>(result: io::Result<T>) -> io::Result<Option<T>> {
+pub(super) fn if_possible<T>(result: io::Result<T>) -> io::Result<Option<T>> {
     use ErrorKind::{CrossesDevices, NotFound, QuotaExceeded, StorageFull};
     match result {
         Err(error) if matches!(error.kind(), NotFound | StorageFull | QuotaExceeded | CrossesDevices) => Ok(None),

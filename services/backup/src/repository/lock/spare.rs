@@ -1,29 +1,40 @@
 //! Locks in a bucket that refuses all uploads, where a sweep can announce itself only by deleting something.
 //!
 //! Each writer replaces the volume's spare lock, which is two empty objects: `spare.TOKEN` and `idle.TOKEN`. A sweep
-//! chooses a spare before it reads the records, and takes it by deleting `idle.TOKEN`. It deletes data only while that
-//! spare exists and no writer has a lock.
+//! chooses a spare before it reads the records. It deletes `idle.TOKEN` and then looks for `revoked.TOKEN`; a writer
+//! creates `revoked.TOKEN` and then looks for `idle.TOKEN`. So at least one sees the other, whatever has become of the
+//! writer's own lock.
 //!
 //! A bucket does not say which request has deleted an object, so several sweeps may hold one spare, and none may
-//! release it. A writer removes it when its own lock, at which they all stop, is older than any request can be.
+//! release it. A writer waits until the server refuses all requests from before the revocation.
 
-use super::{EXPIRY_SECONDS, Kind, Lock, Locks};
+use super::{Kind, Lock, Locks};
+use crate::random;
 use crate::repository::RepositoryError;
-use crate::{BackupId, random};
+use crate::repository::lease::FENCED_SECONDS;
 use object_store::path::Path;
+use std::collections::BTreeSet;
 
 impl Locks {
-    fn taken_spare(&self) -> Option<u64> {
-        self.spares.difference(&self.idle).next().copied()
+    fn is_taken(&self, token: u64) -> bool {
+        self.spares.contains(&token) && !self.idle.contains(&token)
+    }
+
+    fn is_usable(&self, token: u64) -> bool {
+        self.spares.contains(&token) && !self.revoked.contains_key(&token)
+    }
+
+    /// Whether a sweep that holds this spare may still delete something.
+    fn is_active(&self, token: u64) -> bool {
+        self.is_taken(token) && self.revoked.get(&token).is_none_or(|since| self.now <= since + FENCED_SECONDS)
     }
 
     pub(super) fn any_spare(&self) -> Option<u64> {
-        self.taken_spare().or(self.spares.first().copied())
+        self.spares.iter().copied().filter(|token| self.is_usable(*token)).max_by_key(|token| self.is_taken(*token))
     }
 
-    /// Whether a sweep that holds a spare may still have a request in flight.
-    pub fn has_active_spare(&self) -> bool {
-        self.taken_spare().is_some() && self.own_age <= EXPIRY_SECONDS
+    pub fn has_pending_revocation(&self) -> bool {
+        self.revoked.keys().any(|token| self.is_active(*token))
     }
 }
 
@@ -32,29 +43,27 @@ impl Lock {
         self.path(&format!("{prefix}.{token:x}"))
     }
 
-    /// Takes the spare. Fails with `LockLost` if a writer has begun since the spare was chosen.
-    pub(super) async fn confirm_spare(&self, token: u64) -> Result<(), RepositoryError> {
+    /// Takes the spare, and returns a time before its revocation. Fails with `LockLost` if a writer has begun since
+    /// the spare was chosen.
+    pub(super) async fn confirm_spare(&self, token: u64) -> Result<u64, RepositoryError> {
         self.repository.delete(vec![self.spare_path("idle", token)]).await?;
-        // The order matters: a writer has its lock until it has removed the spare.
-        let is_held = !self.others().await?.has(Kind::Write)
-            && self.repository.locks(&self.volume_id).await?.spares.contains(&token);
-        if is_held { Ok(()) } else { Err(RepositoryError::LockLost) }
+        // Restores and version 0.2.0 take a writer's lock, but revoke nothing.
+        let before = self.others().await?;
+        let is_held = !before.has(Kind::Write) && self.repository.locks(&self.volume_id).await?.is_usable(token);
+        if is_held { Ok(before.now) } else { Err(RepositoryError::LockLost) }
     }
 
-    /// For a writer that has found no active spare in `locks`.
-    pub async fn replace_spares(&self, locks: &Locks) -> Result<(), RepositoryError> {
+    /// Replaces the spares in `locks`. Returns `false` if the writer must wait for a revocation, and try again.
+    pub async fn replace_spares(&self, locks: &Locks) -> Result<bool, RepositoryError> {
         if self.repository.folder.is_some() {
-            return Ok(());
+            return Ok(true);
         }
+        // The new one comes first, so that the bucket has a usable spare whenever it becomes full.
         let token = random();
         for prefix in ["idle", "spare"] {
             self.repository.touch(&self.spare_path(prefix, token)).await?;
         }
-        if locks.taken_spare().is_some() {
-            // The sweep had no room to mark what it has left.
-            self.mark_garbage().await;
-        }
-        self.remove_spares(Vec::from_iter(locks.spares.iter().copied())).await
+        self.revoke(locks.spares.iter().chain(locks.revoked.keys()).copied().collect(), locks).await
     }
 
     /// For a sweep that has freed all of the volume's data. A spare that has been taken stays.
@@ -62,18 +71,27 @@ impl Lock {
         if self.repository.folder.is_some() || self.is_spare() {
             return Ok(());
         }
-        // Only a writer's lock stops a sweep that takes a spare just now.
-        let owner = BackupId::random().to_string();
-        let writer = Lock::announce(&self.repository, &self.volume_id, Kind::Write, &owner).await?;
-        let removed = async { self.remove_spares(Vec::from_iter(writer.others().await?.idle)).await }.await;
-        removed.and(writer.release(false).await)
+        let locks = self.others().await?;
+        self.revoke(locks.idle.clone(), &locks).await.map(drop)
     }
 
-    async fn remove_spares(&self, tokens: Vec<u64>) -> Result<(), RepositoryError> {
-        // In this order, an interruption leaves none that looks taken.
-        for prefix in ["spare", "idle"] {
-            self.repository.delete(tokens.iter().map(|token| self.spare_path(prefix, *token)).collect()).await?;
+    /// Revokes spares, and removes those under which nothing can be deleted any more. Returns whether that is all.
+    async fn revoke(&self, tokens: BTreeSet<u64>, before: &Locks) -> Result<bool, RepositoryError> {
+        for &token in &tokens {
+            if !before.revoked.contains_key(&token) {
+                self.repository.touch(&self.spare_path("revoked", token)).await?;
+            }
         }
-        Ok(())
+        let locks = self.others().await?;
+        let ended = Vec::from_iter(tokens.iter().copied().filter(|token| !locks.is_active(*token)));
+        if ended.iter().any(|token| locks.is_taken(*token)) {
+            // The sweep had no room to mark what it has left.
+            self.mark_garbage().await;
+        }
+        // In this order, an interruption leaves none that looks taken or usable.
+        for prefix in ["spare", "idle", "revoked"] {
+            self.repository.delete(ended.iter().map(|token| self.spare_path(prefix, *token)).collect()).await?;
+        }
+        Ok(ended.len() == tokens.len())
     }
 }

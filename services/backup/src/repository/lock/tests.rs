@@ -1,6 +1,10 @@
 //! Deletions that have no room for a lock, and backups, interrupted after each of their file operations.
 
+mod bucket;
+
+use super::{Holder, Kind, PID_SPACE, PINNED};
 use crate::manifest::Hash;
+use crate::repository::lease::ServerTime;
 use crate::{BackupId, Checked, Freed, Phase, Plan, Repository, RepositoryError, Task, Upload, Writer};
 use ashlar_client::Disk;
 use ashlar_memory_disk::{Completing, MemoryDevice};
@@ -70,7 +74,11 @@ impl ObjectStore for Full {
     }
 
     fn list_with_delimiter<'a: 'c, 'b: 'c, 'c>(&'a self, prefix: Option<&'b Path>) -> Reply<'c, ListResult> {
-        self.0.list_with_delimiter(prefix)
+        Box::pin(async move {
+            let mut listing = self.0.list_with_delimiter(prefix).await?;
+            listing.extensions.insert(ServerTime(crate::now()));
+            Ok(listing)
+        })
     }
 }
 
@@ -112,9 +120,9 @@ impl Site {
         all.filter(|file| file.file_name().to_string_lossy().starts_with(prefix)).map(|file| file.path()).collect()
     }
 
-    /// Ages all locks, while the writers keep up their heartbeats.
+    /// Ages all locks and revocations, while the writers keep up their heartbeats.
     fn pass_time(&self) {
-        for lock in self.files("lock.") {
+        for lock in [self.files("lock."), self.files("revoked.")].concat() {
             fs::File::open(lock).unwrap().set_modified(UNIX_EPOCH).unwrap();
         }
         for lock in self.files("lock.write.") {
@@ -126,13 +134,17 @@ impl Site {
         self.root.path().join(format!("{VOLUME}/0/{}", Hash::of(&[byte; 512]))).exists()
     }
 
-    /// Returns the ids of the backups.
     async fn verify(&self, case: &str) -> Vec<String> {
-        let backups = self.roomy.intact(VOLUME).await.unwrap();
-        let check = |checked: Checked| assert!(matches!(checked, Checked::Right(_)), "{case}: {checked:?}");
-        self.roomy.verify(VOLUME, &backups, check).await;
-        backups.iter().map(|backup| backup.id.to_string()).collect()
+        verify(&self.roomy, case).await
     }
+}
+
+/// Returns the ids of the backups.
+async fn verify(repository: &Repository, case: &str) -> Vec<String> {
+    let backups = repository.intact(VOLUME).await.unwrap();
+    let check = |checked: Checked| assert!(matches!(checked, Checked::Right(_)), "{case}: {checked:?}");
+    repository.verify(VOLUME, &backups, check).await;
+    backups.iter().map(|backup| backup.id.to_string()).collect()
 }
 
 /// Returns the writer if it has to wait for a deletion.
@@ -208,6 +220,51 @@ fn a_backup_that_begins_during_a_deletion_without_room_keeps_its_data() {
         }
         assert_eq!(site.verify(case).await.len(), 2, "{case}");
     });
+}
+
+#[test]
+fn a_deletion_without_a_fence_damages_nothing_however_long_it_is_suspended() {
+    runtime().block_on(async {
+        let mut refusals = 0;
+        for steps in 0..200 {
+            let site = Site::new(false).await;
+            let mut deletion = Box::pin(site.delete(1));
+            if advance(deletion.as_mut(), steps).await {
+                break;
+            }
+            site.pass_time();
+            let mut writer = site.writer(1, "new").await;
+            if let Err(error) = writer.ready(&Task::default()).await {
+                assert!(matches!(error, RepositoryError::Pinned { .. }), "step {steps}: {error}");
+                refusals += 1;
+                deletion.await.unwrap();
+                assert!(try_backup(writer, 1, "new").await.is_none());
+            } else {
+                assert!(try_backup(writer, 1, "new").await.is_none());
+                assert!(matches!(deletion.await, Ok(_) | Err(RepositoryError::LockLost)), "step {steps}");
+            }
+            assert_eq!(site.verify(&format!("step {steps}")).await.len(), 2);
+        }
+        assert!(refusals > 10, "{refusals}");
+    });
+}
+
+#[tokio::test]
+async fn a_pinned_lock_ends_with_its_process_or_by_hand_and_stops_no_restore_or_deletion() {
+    let (site, task) = (Site::new(false).await, Task::default());
+    for pid_space in [*PID_SPACE, !*PID_SPACE] {
+        // No process has this id, but only its own host can tell.
+        let holder = Holder { kind: Kind::Sweep, owner: PINNED, pid_space, pid: i32::MAX as u64, token: 1 };
+        fs::write(site.root.path().join(VOLUME).join(holder.file("lock")), "").unwrap();
+    }
+    site.pass_time();
+    site.roomy.protecting(VOLUME, &task, async { Ok(()) }).await.unwrap();
+    site.delete(1).await.unwrap();
+    assert!(!site.has_piece(1));
+    let mut writer = site.writer(1, "new").await;
+    let Err(RepositoryError::Pinned { path, .. }) = writer.ready(&task).await else { panic!("it is not refused") };
+    fs::remove_file(site.root.path().join(path.trim_start_matches('/'))).unwrap();
+    assert!(try_backup(writer, 1, "new").await.is_none());
 }
 
 #[test]

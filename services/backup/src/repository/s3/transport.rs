@@ -2,15 +2,13 @@
 
 use super::super::MANIFEST_BYTES_MAX;
 use crate::manifest::PIECE_BYTES;
-use ashlar_http_client::https;
-use ashlar_http_client::proxy::{Proxies, ProxyConnector};
+use crate::repository::lease::{Lease, ServerTime};
+use ashlar_http_client::proxy::Proxies;
+use ashlar_http_client::{Client, HttpError as ClientError, Options, https, read_body};
 use ashlar_types::error_text::reasons;
 use http_body_util::BodyExt;
-use hyper::body::{Body, Incoming};
-use hyper::header::PROXY_AUTHORIZATION;
+use hyper::body::Body;
 use hyper::{Method, StatusCode};
-use hyper_rustls::HttpsConnector;
-use hyper_util::client::legacy::Client;
 use object_store::ClientOptions;
 use object_store::client::{
     HttpClient, HttpConnector, HttpError, HttpErrorKind, HttpRequest, HttpRequestBody, HttpResponse, HttpResponseBody,
@@ -38,33 +36,39 @@ impl HttpConnector for Transport {
 }
 
 #[derive(Debug)]
-struct Connections {
-    client: Client<HttpsConnector<ProxyConnector>, HttpRequestBody>,
-    proxies: Arc<Proxies>,
-}
+struct Connections(Client<HttpRequestBody>);
 
 impl Connections {
     fn new(proxies: Arc<Proxies>, stall_timeout: Duration) -> io::Result<Connections> {
-        let connector = ProxyConnector::with_tls(proxies.clone(), https::machine_trust()?, stall_timeout);
-        Ok(Connections { client: https::client_over(connector, IDLE_MAX), proxies })
+        let options = Options { proxies, idle_timeout: IDLE_MAX, stall_timeout: Some(stall_timeout) };
+        Ok(Connections(Client::new(https::machine_trust()?, options)))
     }
 
-    async fn send(&self, mut request: HttpRequest) -> Result<HttpResponse, HttpError> {
-        let authorization = self.proxies.authorization(request.uri());
-        if let Some(value) = authorization.map_err(|error| HttpError::new(HttpErrorKind::Unknown, error))? {
-            request.headers_mut().insert(PROXY_AUTHORIZATION, value);
-        }
-        let is_upload = *request.method() == Method::PUT;
+    async fn send(&self, request: HttpRequest) -> Result<HttpResponse, HttpError> {
         let is_deletion =
             *request.method() == Method::DELETE || matches!(request.uri().query(), Some("delete" | "delete="));
+        let attempt = if is_deletion { Lease::admit(request.headers())? } else { None };
+        let result = self.exchange(request, is_deletion).await;
+        if let Some(attempt) = attempt {
+            attempt.end(&result);
+        }
+        result
+    }
+
+    async fn exchange(&self, request: HttpRequest, is_deletion: bool) -> Result<HttpResponse, HttpError> {
+        let is_upload = *request.method() == Method::PUT;
         let is_listing = request.uri().query().is_some_and(|query| query.contains("list-type="));
-        let (head, body) = self.client.request(request).await.map_err(|error| retryable(&error))?.into_parts();
+        let (mut head, body) = self.0.send(request).await.map_err(classify)?.into_parts();
+        if let Some(time) = ServerTime::of(&head.headers) {
+            head.extensions.insert(time);
+        }
         // The caller checks the length of a large object before it reads it, and resumes an interrupted read.
         if body.size_hint().lower() > PIECE_BYTES as u64 {
             let body = HttpResponseBody::new(body.map_err(|error| retryable(&error)));
             return Ok(HttpResponse::from_parts(head, body));
         }
-        let mut content = collect(body).await?;
+        // The body is read here, because `object_store` does not repeat a listing or a deletion whose body breaks off.
+        let mut content = read_body(body, MANIFEST_BYTES_MAX).await.map_err(classify)?;
         if is_upload && is_out_of_space(head.status, &content) {
             return Err(HttpError::new(HttpErrorKind::Unknown, io::Error::from(io::ErrorKind::StorageFull)));
         }
@@ -78,7 +82,7 @@ impl Connections {
                 return Err(HttpError::new(HttpErrorKind::Decode, io::Error::other(reason)));
             }
             let objects = without_invalid_names(listing, "Contents", "Key");
-            content = without_invalid_names(&objects, "CommonPrefixes", "Prefix").into_bytes();
+            content = without_invalid_names(&objects, "CommonPrefixes", "Prefix").into();
         }
         Ok(HttpResponse::from_parts(head, HttpResponseBody::from(content)))
     }
@@ -98,18 +102,12 @@ impl HttpService for Connections {
     }
 }
 
-/// Reads a body as part of its request, because `object_store` does not repeat a listing or a deletion whose body breaks off.
-async fn collect(mut body: Incoming) -> Result<Vec<u8>, HttpError> {
-    let mut content = Vec::with_capacity(body.size_hint().lower() as usize);
-    while let Some(frame) = body.frame().await {
-        if let Ok(data) = frame.map_err(|error| retryable(&error))?.into_data() {
-            content.extend_from_slice(&data);
-        }
-        if content.len() > MANIFEST_BYTES_MAX {
-            return Err(HttpError::new(HttpErrorKind::Decode, io::Error::other("the response is too large")));
-        }
+fn classify(error: ClientError) -> HttpError {
+    match error {
+        ClientError::Proxy(_) => HttpError::new(HttpErrorKind::Unknown, error),
+        ClientError::TooLarge => HttpError::new(HttpErrorKind::Decode, error),
+        _ => retryable(&error),
     }
-    Ok(content)
 }
 
 /// All requests of a repository are idempotent. Deletions are POST requests, which `object_store` repeats only after
