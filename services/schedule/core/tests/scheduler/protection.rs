@@ -181,6 +181,31 @@ fn deleting_the_last_backup_is_no_loss_at_any_step_of_an_inspection() {
 }
 
 #[test]
+fn deleting_a_backup_before_its_run_has_recorded_it_is_no_loss() {
+    for is_inspected_between in [false, true] {
+        let world = World::new(1, &["a"]);
+        world.create("s", pool(), policy(Action::Backup, 1));
+        let mut running = Box::pin(run(&world, world.stored()));
+        while world.backups.borrow().is_empty() {
+            assert!(step(running.as_mut()).is_pending());
+        }
+        world.backups.borrow_mut().clear();
+        complete(protection::record(&world, &[(world.volume("a").first_id, BackupEvent::Deleted(START))])).unwrap();
+        if is_inspected_between {
+            survey(&world);
+        }
+        complete(running).unwrap();
+        assert_eq!(coverage(&world, "a").backup_at, Some(START), "the run has recorded it late");
+        assert_eq!((survey(&world).lost, coverage(&world, "a").backup_at), (0, None));
+
+        world.run_at(1, &[]);
+        assert_eq!(survey(&world).with_backup, 1);
+        world.backups.borrow_mut().clear();
+        assert_eq!(survey(&world).lost, 1, "the same snapshot's next backup can be lost");
+    }
+}
+
+#[test]
 fn a_damaged_backup_fails_the_run_and_pushes_no_good_one_out() {
     let world = World::new(1, &["a"]);
     world.create("s", pool(), Policy { verify: Some(0), ..policy(Action::Backup, 1) });

@@ -34,6 +34,10 @@ pub struct Entry {
     /// The backups that an operator has begun to delete, so that their absence is no loss.
     #[serde(skip_serializing_if = "is_default")]
     pub deleting: BTreeSet<u64>,
+    /// The newest backup that an operator has deleted, until an inspection finds one that is as new. The run that has
+    /// saved it may record that only after the deletion.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub deleted: Option<u64>,
     /// The deletions since the last inspection. Each changes the record, so that an older listing cannot be stored.
     #[serde(skip_serializing_if = "is_default")]
     pub deletions: u64,
@@ -79,6 +83,7 @@ impl Entry {
     /// An operator has deleted the backup, so its absence is no loss.
     pub fn backup_deleted(&mut self, data_at: u64) {
         self.deleting.remove(&data_at);
+        self.deleted = self.deleted.max(Some(data_at));
         self.deletions += 1;
         self.backup_expired(data_at);
         self.damaged_at = self.damaged_at.filter(|at| *at != data_at);
@@ -93,6 +98,10 @@ impl Entry {
             }
         }
         self.deletions = 0;
+        self.deleted = self.deleted.filter(|deleted| times.iter().all(|at| at < deleted));
+        if let Some(data_at) = self.deleted {
+            self.backup_expired(data_at);
+        }
         match times.iter().max() {
             Some(newest) => {
                 (self.backup_at, self.gone) = (Some(*newest), None);
