@@ -63,7 +63,8 @@ class Workspace:
 
     def copy_in(self) -> None:
         options = ["--recursive", "--links", "--perms", "--checksum", "--delete"]
-        excludes = [f"--exclude={pattern}" for pattern in NOT_COPIED]
+        # The rules are perishable, so that an excluded file does not keep a directory that the checkout no longer has.
+        excludes = [f"--filter=-p {pattern}" for pattern in NOT_COPIED]
         subprocess.run(["rsync", *options, *excludes, f"{self.checkout}/", str(self.tree)], check=True)
 
     def copy_out(self, path: str) -> None:
