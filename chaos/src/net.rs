@@ -260,16 +260,6 @@ impl Net {
         self.break_conn(now, id);
     }
 
-    /// Breaks every connection between two processes.
-    pub fn break_between(&mut self, now: Instant, a: ProcId, b: ProcId) {
-        let ends = [(a, b), (b, a)];
-        let ids: Vec<u64> =
-            self.conns.iter().filter(|(_, c)| ends.contains(&c.ends(Way::ToServer))).map(|(id, _)| *id).collect();
-        for id in ids {
-            self.break_conn(now, id);
-        }
-    }
-
     fn break_conn(&mut self, now: Instant, id: u64) {
         for way in [Way::ToServer, Way::ToClient] {
             self.lose_suffix(id, way);

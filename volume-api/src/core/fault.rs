@@ -53,10 +53,6 @@ impl Fault {
         Fault::new(413, message)
     }
 
-    pub fn not_implemented(message: impl Into<String>) -> Fault {
-        Fault::new(501, message)
-    }
-
     pub fn unavailable(message: impl Into<String>) -> Fault {
         Fault::new(503, message)
     }
