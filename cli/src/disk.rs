@@ -60,7 +60,7 @@ fn check_now(config: &OsdDaemonConfig, new: &NewDisk) -> Result<(), CliError> {
     guard::check_free(path, config.cluster, new.force)?;
     match (new.bytes, found) {
         (Some(_), Some(found)) if !found.is_file() => {
-            Err(CliError::Conflict { what: format!("cannot use --size: {} is not a regular file", path.display()) })
+            Err(CliError::Usage { what: format!("cannot use --size: {} is not a regular file", path.display()) })
         }
         (Some(_), Some(found)) if found.len() > 0 => Ok(ashlar_osd::check_disk(config, new.force)?),
         // It is made, or filled, with this size.
@@ -76,7 +76,7 @@ fn prepare_now(config: &OsdDaemonConfig, new: &NewDisk) -> Result<(), CliError> 
     let is_remade = owner(path) == Some((config.cluster, config.osd));
     if is_remade && has_placement_groups(path)? {
         let what = format!("disk {} holds data of {}, so it is not formatted again", path.display(), config.osd);
-        return Err(CliError::Conflict { what });
+        return Err(CliError::Precondition { what });
     }
     Ok(ashlar_osd::mkfs(config, new.force || is_remade)?)
 }

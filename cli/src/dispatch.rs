@@ -24,7 +24,7 @@ pub fn run(command_line: CommandLine, given: &ArgMatches) -> Result<Output, CliE
             (Some(action), _) => mds_action(place, action),
             (None, Some(args)) => daemon::mds::run(&args),
             (None, None) => {
-                Err(CliError::Conflict { what: "a subcommand or --config is required; see `ashlar mds --help`".into() })
+                Err(CliError::Usage { what: "a subcommand or --config is required; see `ashlar mds --help`".into() })
             }
         },
         Command::Gateway(gateway) => match (gateway.command, gateway.daemon) {
@@ -49,7 +49,7 @@ pub fn run(command_line: CommandLine, given: &ArgMatches) -> Result<Output, CliE
             (Some(action), _) => osd_action(place, action),
             (None, Some(args)) => daemon::osd::run(&args, osd.wait_for_disk),
             (None, None) => {
-                Err(CliError::Conflict { what: "a subcommand or --config is required; see `ashlar osd --help`".into() })
+                Err(CliError::Usage { what: "a subcommand or --config is required; see `ashlar osd --help`".into() })
             }
         },
         Command::Init(args) => block_on(commands::enrol::init(args)),

@@ -31,9 +31,18 @@ pub enum CliError {
     NoCluster { folder: PathBuf },
     #[error("`{command}` needs a cluster directory on this machine; specify it with --cluster DIR")]
     NeedsFolder { command: &'static str },
-    /// An option contradicts the cluster that is there.
+    /// The arguments are invalid or contradict each other. The caller has to change the command.
     #[error("{what}")]
-    Conflict { what: String },
+    Usage { what: String },
+    /// A name or a selection identifies nothing, or is ambiguous. The caller has to look up what exists.
+    #[error("{what}")]
+    NotFound { what: String },
+    /// The state of the cluster or the host forbids the command. The caller has to change that state first.
+    #[error("{what}")]
+    Precondition { what: String },
+    /// Something is busy, late or was interrupted. The same command may succeed later.
+    #[error("{what}")]
+    Unavailable { what: String },
     #[error("{service} is not in this cluster directory, which has {have}")]
     UnknownService { service: Service, have: String },
     #[error("another ashlar command has held the lock on {} for {} s; try again when it has finished", folder.display(), waited.as_secs())]
@@ -191,6 +200,8 @@ pub enum CliError {
     System { what: &'static str, source: io::Error },
     #[error(transparent)]
     Link(LinkError),
+    #[error("{0}")]
+    Schedule(ashlar_schedule_core::RequestError),
 }
 
 /// The exit status of a daemon whose address is taken, so that `up` knows to choose another.
@@ -230,7 +241,7 @@ impl From<AttachmentError> for CliError {
             AttachmentError::OpenTarget { .. } => format!("{error}; detach it without --initiator"),
             AttachmentError::IscsiOnly { .. } | AttachmentError::UnknownInitiator { .. } => error.to_string(),
         };
-        CliError::Conflict { what }
+        CliError::Precondition { what }
     }
 }
 
@@ -269,7 +280,9 @@ impl CliError {
     pub fn suggest_force(self, command: &str) -> CliError {
         match self {
             CliError::Control(ControlClientError::Refused(refusal @ ControlError::Attached { .. })) => {
-                CliError::Conflict { what: format!("{refusal}, or fence its holder with `ashlar {command} --force`") }
+                CliError::Precondition {
+                    what: format!("{refusal}, or fence its holder with `ashlar {command} --force`"),
+                }
             }
             other => other,
         }

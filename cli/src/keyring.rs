@@ -114,7 +114,7 @@ impl Keyring {
         }
         if !self.authority().exists() {
             let way = format!("create a token with `ashlar host add {name} --roles {role}` and join with it");
-            return Err(CliError::Conflict {
+            return Err(CliError::Precondition {
                 what: format!("{} has no certificate for {role}:{name}; {way}", self.0.display()),
             });
         }
@@ -131,5 +131,5 @@ impl Keyring {
 }
 
 pub fn holder_name(text: &str) -> Result<Name, CliError> {
-    Name::new(text).map_err(|error| CliError::Conflict { what: format!("invalid name for a certificate: {error}") })
+    Name::new(text).map_err(|error| CliError::Usage { what: format!("invalid name for a certificate: {error}") })
 }

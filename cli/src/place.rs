@@ -52,7 +52,7 @@ impl Place {
         }
         match std::env::var("ASHLAR_CLUSTER") {
             Ok(text) if !text.trim().is_empty() => {
-                Place::parse(&text).map_err(|error| CliError::Conflict { what: format!("$ASHLAR_CLUSTER: {error}") })
+                Place::parse(&text).map_err(|error| CliError::Usage { what: format!("$ASHLAR_CLUSTER: {error}") })
             }
             _ => {
                 let own = Place::default_folder();
@@ -67,7 +67,7 @@ impl Place {
     pub fn folder_for(dir: Option<PathBuf>, place: Option<Place>, command: &'static str) -> Result<PathBuf, CliError> {
         match (dir, Place::or_default(place)) {
             (Some(dir), _) if HostFolder::at(&dir).is_none() => Ok(dir),
-            (Some(_), _) | (None, Ok(Place::Host(_))) => Err(CliError::Conflict {
+            (Some(_), _) | (None, Ok(Place::Host(_))) => Err(CliError::Usage {
                 what: format!(
                     "`{command}` works only on a cluster of `ashlar up`; on a host of `ashlar init` or `ashlar join`, use systemctl"
                 ),
@@ -88,7 +88,7 @@ impl Place {
     pub fn host_for(&self, what: &str) -> Result<&HostFolder, CliError> {
         match self {
             Place::Host(folder) => Ok(folder),
-            _ => Err(CliError::Conflict {
+            _ => Err(CliError::Usage {
                 what: format!(
                     "{what} needs the directory of `ashlar init` or `ashlar join`; select it with --cluster, usually {FOLDER_DEFAULT}"
                 ),

@@ -24,7 +24,7 @@ impl SnapshotDiffArgs {
     pub fn compared(&self) -> Result<Compared, CliError> {
         let of = |volume: &Name, name: &DiskName| match &name.snapshot {
             None => Ok(DiskName { volume: volume.clone(), snapshot: Some(name.volume.clone()) }),
-            Some(_) => Err(CliError::Conflict {
+            Some(_) => Err(CliError::Usage {
                 what: format!("unexpected argument {volume}: {name} already includes a volume name"),
             }),
         };
@@ -32,16 +32,14 @@ impl SnapshotDiffArgs {
             [from, to] => {
                 if let Some(volume) = [from, to].into_iter().find(|name| name.snapshot.is_none()) {
                     let way = "name two snapshots, as VOLUME@FROM VOLUME@TO or VOLUME FROM TO";
-                    return Err(CliError::Conflict { what: format!("{volume} is not a snapshot name; {way}") });
+                    return Err(CliError::Usage { what: format!("{volume} is not a snapshot name; {way}") });
                 }
                 Ok(Compared { from: Some(from.clone()), to: to.clone() })
             }
             [DiskName { volume, snapshot: None }, from, to] => {
                 Ok(Compared { from: Some(of(volume, from)?), to: of(volume, to)? })
             }
-            _ => Err(CliError::Conflict {
-                what: "name two snapshots, as VOLUME@FROM VOLUME@TO or VOLUME FROM TO".into(),
-            }),
+            _ => Err(CliError::Usage { what: "name two snapshots, as VOLUME@FROM VOLUME@TO or VOLUME FROM TO".into() }),
         }
     }
 }
@@ -66,7 +64,7 @@ impl VolumeDiffArgs {
             }
             (None, false) => {
                 let what = format!("nothing to compare {volume} with; use {volume}@SNAPSHOT, or --origin for a clone");
-                Err(CliError::Conflict { what })
+                Err(CliError::Usage { what })
             }
         }
     }

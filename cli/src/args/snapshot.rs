@@ -82,12 +82,10 @@ impl SnapshotArg {
         let volume = self.disk.volume.clone();
         match (self.disk.snapshot.clone(), self.name.clone()) {
             (Some(snapshot), None) | (None, Some(snapshot)) => Ok((volume, snapshot)),
-            (None, None) => {
-                Err(CliError::Conflict { what: format!("the snapshot name is missing; use {volume}@NAME") })
-            }
+            (None, None) => Err(CliError::Usage { what: format!("the snapshot name is missing; use {volume}@NAME") }),
             (Some(snapshot), Some(name)) => {
                 let what = format!("unexpected argument {name}: {volume}@{snapshot} already names a snapshot");
-                Err(CliError::Conflict { what })
+                Err(CliError::Usage { what })
             }
         }
     }

@@ -181,7 +181,7 @@ impl CloneArgs {
                 let names = (self.first..).take(usize::try_from(count).unwrap_or(usize::MAX)).map(|n| template.name(n));
                 names.collect::<Result<_, _>>().map_err(|source| CliError::NameTemplate { source })
             }
-            _ => Err(CliError::Conflict { what: "give the clone a name, or --count and --name-template".into() }),
+            _ => Err(CliError::Usage { what: "give the clone a name, or --count and --name-template".into() }),
         }
     }
 }
@@ -285,7 +285,7 @@ fn virtio_device(text: &str) -> Result<String, String> {
 impl AttachArgs {
     pub fn policy(&self) -> Result<ExportPolicy, CliError> {
         if self.resizable && self.name.snapshot.is_some() {
-            return Err(CliError::Conflict { what: format!("{} is a snapshot and cannot be resized", self.name) });
+            return Err(CliError::Usage { what: format!("{} is a snapshot and cannot be resized", self.name) });
         }
         let limits = attachment_limits(Limits::default(), &self.limit)?;
         Ok(ExportPolicy { allow: self.allow.clone(), resizable: self.resizable, limits, vhost_user: self.vhost_user })

@@ -17,7 +17,7 @@ pub async fn run(control: &Control, args: AccessArgs) -> Result<Output, CliError
     }
     match args.resizable {
         Some(SwitchArg::On) if attachment.read_only => {
-            return Err(CliError::Conflict {
+            return Err(CliError::Precondition {
                 what: format!("cannot let clients resize {}: it is attached read-only", args.name),
             });
         }
@@ -37,7 +37,7 @@ pub async fn find(control: &Control, name: &DiskName, gateway: Option<&str>) -> 
         (0, None) => format!("{name} is not attached"),
         _ => format!("{name} is attached to several gateways; name one with --gateway"),
     };
-    Err(CliError::Conflict { what })
+    Err(CliError::NotFound { what })
 }
 
 pub async fn set_policy(control: &Control, of: &AttachmentInfo, policy: ExportPolicy) -> Result<Output, CliError> {

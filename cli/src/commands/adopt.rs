@@ -96,7 +96,7 @@ impl Adoption<'_> {
         if disks.is_empty() {
             let what = "no disk of this host holds an OSD of this cluster; see `ashlar disk list`, and name a partition \
                         or a file with --disk";
-            return Err(CliError::Conflict { what: what.into() });
+            return Err(CliError::NotFound { what: what.into() });
         }
         Ok(disks.into_iter().map(|disk| disk.path).collect())
     }
@@ -157,7 +157,7 @@ impl Adoption<'_> {
         let name = self.own.name.as_str();
         if !["", name].contains(&self.host_of(id)) {
             host::assign(self.control, name, id).await.map_err(|error| match error {
-                CliError::Control(Denied { .. }) => CliError::Conflict {
+                CliError::Control(Denied { .. }) => CliError::Precondition {
                     what: format!(
                         "{id} belongs to {}; run `ashlar host assign {name} {id}` on a host with the admin role, and \
                          then this command again",

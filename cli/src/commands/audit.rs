@@ -92,7 +92,7 @@ impl Export<'_> {
         match rustix::fs::flock(&file, rustix::fs::FlockOperation::NonBlockingLockExclusive) {
             Ok(()) => Ok(Export { path, file, chain: read_export(path)?, appended: 0 }),
             Err(rustix::io::Errno::WOULDBLOCK) => {
-                Err(CliError::Conflict { what: format!("another export is writing to {}", path.display()) })
+                Err(CliError::Unavailable { what: format!("another export is writing to {}", path.display()) })
             }
             Err(errno) => Err(failed(errno.into())),
         }
@@ -164,7 +164,7 @@ impl Chain {
                 ),
             };
             if let Some(why) = why {
-                return Err(CliError::Conflict {
+                return Err(CliError::Precondition {
                     what: format!("the cluster's audit trail does not continue from entry {number} of the file: {why}"),
                 });
             }

@@ -85,7 +85,7 @@ fn find<'a>(infos: &'a [BinInfo], text: &str) -> Result<&'a BinInfo, CliError> {
             format!("{text} is the name of one volume in the bin and the id of another: {}", ways.join(", "))
         }
     };
-    Err(CliError::Conflict { what })
+    Err(CliError::NotFound { what })
 }
 
 async fn restore(control: &Control, text: &str, name: Option<Name>) -> Result<Output, CliError> {
@@ -99,7 +99,7 @@ async fn restore(control: &Control, text: &str, name: Option<Name>) -> Result<Ou
         }
         Err(CliError::Control(ControlClientError::Refused(ControlError::Exists { what, name }))) => {
             let way = "use --name to restore the volume under another name";
-            Err(CliError::Conflict { what: format!("{what} {name:?} exists already; {way}") })
+            Err(CliError::Precondition { what: format!("{what} {name:?} exists already; {way}") })
         }
         Err(error) => Err(error),
     }

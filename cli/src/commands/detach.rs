@@ -17,7 +17,7 @@ pub async fn run(
     let volume = control.volume(name.volume.clone()).await?;
     match initiator {
         Some(_) if name.snapshot.is_some() => {
-            return Err(CliError::Conflict {
+            return Err(CliError::Usage {
                 what: format!("--initiator does not apply to {name}: a snapshot cannot be attached over iSCSI"),
             });
         }

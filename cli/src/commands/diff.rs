@@ -49,7 +49,7 @@ async fn open(cluster: &Cluster, name: &DiskName) -> Result<Observer, CliError> 
         true => Ok(observer),
         false => {
             let what = format!("snapshot {name} is still being created; compare it when it is available");
-            Err(CliError::Conflict { what })
+            Err(CliError::Unavailable { what })
         }
     }
 }
@@ -64,12 +64,12 @@ fn sides(compared: &Compared, from: Option<&Observer>, to: &Observer) -> Result<
     let Some((from, from_name)) = from.zip(compared.from.as_ref()) else {
         return match to.base {
             Some(_) => Ok(Sides::new(&[], to)),
-            None => Err(CliError::Conflict { what: format!("volume {} is not a clone", to_name.volume) }),
+            None => Err(CliError::Usage { what: format!("volume {} is not a clone", to_name.volume) }),
         };
     };
     if from.state().id.volume != to.id.volume {
         let what = format!("cannot compare {from_name} and {to_name}: they belong to different volumes");
-        return Err(CliError::Conflict { what });
+        return Err(CliError::Usage { what });
     }
     Ok(Sides::new(&from.state().layers, to))
 }
@@ -154,7 +154,7 @@ async fn look_again(
         "volume {} was reverted during the comparison, so the result is invalid; compare again",
         to_name.volume
     );
-    Err(CliError::Conflict { what })
+    Err(CliError::Unavailable { what })
 }
 
 async fn look(cluster: &Cluster, name: &DiskName, observer: &Observer) -> Result<DiskState, CliError> {
@@ -167,7 +167,7 @@ async fn look(cluster: &Cluster, name: &DiskName, observer: &Observer) -> Result
 
 fn gone(name: &DiskName) -> CliError {
     let kind = if name.snapshot.is_some() { "snapshot" } else { "volume" };
-    CliError::Conflict { what: format!("{kind} {name} was deleted during the comparison") }
+    CliError::NotFound { what: format!("{kind} {name} was deleted during the comparison") }
 }
 
 fn unwritten(source: std::io::Error) -> CliError {

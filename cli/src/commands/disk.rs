@@ -63,7 +63,7 @@ pub async fn create(control: &Control, place: &Place, args: OsdCreateArgs) -> Re
         let stage = creation.check(path, &paths).await?;
         if stage != Stage::New && stages.contains(&stage) {
             let what = format!("disk {} is a copy of another of these disks; leave one of them out", path.display());
-            return Err(CliError::Conflict { what });
+            return Err(CliError::Usage { what });
         }
         stages.push(stage);
     }
@@ -108,7 +108,7 @@ pub fn distinct(typed: &[PathBuf]) -> Result<Vec<PathBuf>, CliError> {
                 continue;
             }
         };
-        return Err(CliError::Conflict { what });
+        return Err(CliError::Usage { what });
     }
     Ok(paths)
 }
@@ -159,7 +159,7 @@ impl<'a> Creation<'a> {
         });
         if disks.is_empty() {
             let what = "this host has no blank, unused disk; `ashlar disk list` shows why each disk is not usable";
-            return Err(CliError::Conflict { what: what.into() });
+            return Err(CliError::NotFound { what: what.into() });
         }
         Ok(disks.into_iter().map(|disk| disk.path).collect())
     }

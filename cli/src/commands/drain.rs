@@ -32,7 +32,7 @@ pub async fn run(control: &Control, id: OsdId, wait: bool) -> Result<Output, Cli
              add some first",
             count(copies, "copy", "copies")
         );
-        return Err(CliError::Conflict { what });
+        return Err(CliError::Precondition { what });
     }
     if !wait {
         return out(control, id).await;

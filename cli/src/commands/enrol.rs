@@ -34,7 +34,7 @@ pub async fn init(args: InitArgs) -> Result<Output, CliError> {
     let mut names = BTreeSet::from([&name]);
     if let Some(twice) = args.hosts.iter().find(|host| !names.insert(*host)) {
         let what = format!("the host name {twice} is used twice; --hosts lists each host other than {name} once");
-        return Err(CliError::Conflict { what });
+        return Err(CliError::Usage { what });
     }
     let (folder, present, _lock) = open(&args.site)?;
     let host = match present {
@@ -81,7 +81,7 @@ fn found(folder: &HostFolder, name: Name, args: &InitArgs) -> Result<HostFile, C
             "{} already belongs to a metadata node; use --existing-cluster to keep its cluster, or move it away",
             path.display()
         );
-        return Err(CliError::Conflict { what });
+        return Err(CliError::Precondition { what });
     }
     let listen = args.address.map_or_else(|| address::only().map(|ip| SocketAddr::new(ip, MDS_PORT)), Ok)?;
     let storage_address = args.site.storage_address.unwrap_or(listen.ip());
@@ -265,7 +265,7 @@ fn connect(folder: &HostFolder, host: &HostFile) -> Result<Control, CliError> {
 
 fn taken(folder: &HostFolder, by: &HostFile) -> CliError {
     let (path, HostFile { name, cluster, .. }) = (folder.root().display(), by);
-    CliError::Conflict {
+    CliError::Precondition {
         what: format!(
             "{path} already belongs to the host {name} of cluster {cluster}; check that this is the right machine, or \
              choose another directory with --dir"

@@ -40,7 +40,7 @@ pub async fn restart(place: Option<Place>, args: RestartArgs) -> Result<Output, 
             "no matching gateway is running in a local cluster directory; specify the gateway's configuration file \
              with --config"
                 .to_owned();
-        return Err(CliError::Conflict { what });
+        return Err(CliError::Usage { what });
     }
     let (mut lines, mut values) = (Vec::new(), Vec::new());
     for (name, socket) in gateways {
@@ -76,7 +76,7 @@ pub async fn check_registered(control: &Control, name: &str) -> Result<(), CliEr
     // An older leader doesn't list them.
     if if_understood(gateway::list(control).await)?.is_some_and(|all| all.iter().all(|gateway| gateway.name != name)) {
         let what = format!("no gateway {name:?} has ever started; see `ashlar gateway list`");
-        return Err(CliError::Conflict { what });
+        return Err(CliError::NotFound { what });
     }
     Ok(())
 }

@@ -58,7 +58,9 @@ async fn credentials(control: &Control) -> Result<&Credentials, CliError> {
     }
     // A cluster with TLS says itself what is missing.
     control.status().await?;
-    Err(CliError::Conflict { what: "this cluster has no CA; see docs/guide/security.md for how to enable TLS".into() })
+    Err(CliError::Precondition {
+        what: "this cluster has no CA; see docs/guide/security.md for how to enable TLS".into(),
+    })
 }
 
 pub fn words<'a>(roles: impl IntoIterator<Item = &'a Role>) -> String {
@@ -74,7 +76,7 @@ async fn known(control: &Control, name: &Name) -> Result<Versioned<Host>, CliErr
 }
 
 fn unknown(name: &Name) -> CliError {
-    CliError::Conflict { what: format!("there is no host {name}; see `ashlar host list`") }
+    CliError::NotFound { what: format!("there is no host {name}; see `ashlar host list`") }
 }
 
 /// The lowest generation of certificates that is accepted for a name. It outlasts the removal of the host, and is 0
@@ -89,7 +91,7 @@ fn check_not_own(control: &Control, name: &Name, verb: &str) -> Result<(), CliEr
     if control.client().credentials().is_some_and(|own| own.identity().name == *name) {
         let what =
             format!("{name} is this host, and would lock itself out; {verb} it from another host with the admin role");
-        return Err(CliError::Conflict { what });
+        return Err(CliError::Precondition { what });
     }
     Ok(())
 }
@@ -242,7 +244,7 @@ async fn check_spare_node(control: &Control, name: &Name) -> Result<(), CliError
     if heard.saturating_sub(1) > voters.len() / 2 {
         return Ok(());
     }
-    Err(CliError::Conflict {
+    Err(CliError::Precondition {
         what: format!(
             "{heard} of {} metadata nodes are up; if one of them is on {name}, the service loses its majority, and only a restore brings \
              it back. Remove that node with `ashlar mds remove` first, or use --force if no running node is on that host",
@@ -272,7 +274,7 @@ pub async fn assignments(control: &Control) -> Result<BTreeMap<OsdId, String>, C
 
 pub async fn assign(control: &Control, host: &str, osd: OsdId) -> Result<(), CliError> {
     if !control.view().await?.osds.contains_key(&osd) {
-        return Err(CliError::Conflict { what: format!("{osd} does not exist; see `ashlar osd list`") });
+        return Err(CliError::NotFound { what: format!("{osd} does not exist; see `ashlar osd list`") });
     }
     let change = RecordsChange { conditions: Vec::new(), ..records::put(&format!("{MOVED_OSDS}{osd}"), None, &host)? };
     Ok(records::change(control.client(), change).await.map(drop)?)

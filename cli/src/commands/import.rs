@@ -129,7 +129,7 @@ async fn resumed_sector_size(
     let has = control.volume(name.clone()).await?.properties.sector_size;
     match wanted.filter(|wanted| *wanted != has) {
         None => Ok(has),
-        Some(wanted) => Err(CliError::Conflict {
+        Some(wanted) => Err(CliError::Precondition {
             what: format!(
                 "cannot resume the import: volume {name} has {has}-byte sectors, not {wanted}; import into a new \
                  volume, or use --sector-size {has}"
@@ -226,11 +226,11 @@ async fn undo(control: &Control, name: &Name) -> String {
 async fn check_volume(control: &Control, name: &Name, size: u64, pool: Option<&Name>) -> Result<(), CliError> {
     match control.volume(name.clone()).await? {
         volume if pool.is_some_and(|pool| *pool != volume.pool_name) => {
-            Err(CliError::Conflict { what: format!("volume {name} is in pool {}", volume.pool_name) })
+            Err(CliError::Precondition { what: format!("volume {name} is in pool {}", volume.pool_name) })
         }
         volume if volume.disk_mode == DiskMode::IndependentNonpersistent => {
             let mode = volume.disk_mode.word();
-            Err(CliError::Conflict {
+            Err(CliError::Precondition {
                 what: format!(
                     "volume {name} is {mode} and would discard the import; run `ashlar volume set {name} --disk-mode dependent` first"
                 ),
@@ -240,7 +240,7 @@ async fn check_volume(control: &Control, name: &Name, size: u64, pool: Option<&N
         volume => {
             let (has, needs) = (format_bytes(volume.size), format_bytes(size));
             let what = format!("cannot resume the import: volume {name} is {has}, but the image is {needs}");
-            Err(CliError::Conflict { what })
+            Err(CliError::Precondition { what })
         }
     }
 }

@@ -27,7 +27,7 @@ pub fn inspect(args: &InspectArgs) -> Result<Output, CliError> {
         (InspectKind::Pgs, _) => InspectWhat::Pgs,
         (InspectKind::Chunk, Some(chunk)) => InspectWhat::Chunk(chunk),
         (InspectKind::Chunk, None) => {
-            return Err(CliError::Conflict { what: "specify the chunk as LAYER/INDEX".into() });
+            return Err(CliError::Usage { what: "specify the chunk as LAYER/INDEX".into() });
         }
     };
     let inspection = look(&mut |at, len| read(&file, at, len), what);

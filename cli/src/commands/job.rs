@@ -156,12 +156,12 @@ pub async fn attend(control: &Control, mut job: JobInfo, args: JobArgs) -> Resul
 pub fn check(provision: Option<Provision>, shrinks: bool, args: JobArgs) -> Result<(), CliError> {
     let is_eager = provision == Some(Provision::Eager);
     if args.rate.is_some() && shrinks && !is_eager {
-        return Err(CliError::Conflict {
+        return Err(CliError::Usage {
             what: "--rate requires `--provision eager`: shrinking writes nothing".to_owned(),
         });
     }
     match (args.rate.is_some() || args.no_wait) && !is_eager && !shrinks {
-        true => Err(CliError::Conflict { what: "--rate and --no-wait require `--provision eager`".to_owned() }),
+        true => Err(CliError::Usage { what: "--rate and --no-wait require `--provision eager`".to_owned() }),
         false => Ok(()),
     }
 }

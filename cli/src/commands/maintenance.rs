@@ -77,7 +77,7 @@ async fn records_if_known(control: &Control, view: &ClusterView, host: &str) -> 
     if state.maintenance || !state.osds.is_empty() || records.iter().any(|record| record.value.name.as_str() == host) {
         return Ok(records);
     }
-    Err(CliError::Conflict { what: format!("host {host:?} does not exist; `ashlar osd list` shows the hosts") })
+    Err(CliError::NotFound { what: format!("host {host:?} does not exist; `ashlar osd list` shows the hosts") })
 }
 
 /// Metadata nodes are not recorded by host, so every host that may run one counts as running one.
@@ -106,7 +106,7 @@ async fn check_majority(
         Some(other) => format!("end the maintenance of {other} first"),
         None => "start or add metadata nodes first".to_owned(),
     };
-    Err(CliError::Conflict {
+    Err(CliError::Precondition {
         what: format!(
             "cannot put {host} into maintenance: the metadata service ({up} of {} nodes up) could lose its majority; \
              {advice}, or use --force if {host} runs no metadata node",

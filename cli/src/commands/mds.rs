@@ -59,7 +59,7 @@ pub async fn add(control: &Control, place: &Place, args: MdsAddArgs) -> Result<O
             let what = format!(
                 "cannot use --start: run this on the host at {address}, which needs the mds role and must not have another node's mds.toml"
             );
-            return Err(CliError::Conflict { what });
+            return Err(CliError::Usage { what });
         }
     }
     let _lock = own_folder.map(HostFolder::lock).transpose()?;

@@ -93,7 +93,7 @@ pub fn restore(place: Option<Place>, args: &MdsRestoreArgs) -> Result<Output, Cl
     }
     let now = ashlar_trust::unix_now();
     let (mut state, findings) =
-        state.restored(&surveys, now).map_err(|error| CliError::Conflict { what: error.to_string() })?;
+        state.restored(&surveys, now).map_err(|error| CliError::Precondition { what: error.to_string() })?;
     let is_restored = args.accept_data_loss || !findings.iter().any(Finding::is_loss);
     let mut lines: Vec<String> = findings.iter().map(ToString::to_string).collect();
     lines.extend(tasks::cancel_overwrites(&mut state)?);
@@ -131,7 +131,7 @@ fn survey_folder(place: Option<Place>) -> Result<(PathBuf, Vec<Survey>), CliErro
     let (layout, cluster) = Place::local(place, "mds restore without --config")?;
     for service in cluster.services() {
         if process::running(&layout.pid_file(service))?.is_some() {
-            return Err(CliError::Conflict {
+            return Err(CliError::Precondition {
                 what: format!("{service} is running; stop the cluster with `ashlar down` first"),
             });
         }

@@ -57,7 +57,7 @@ async fn check_pool(control: &Control, change: PeerChange) -> Result<PeerChange,
     if let Some(Some(name)) = &change.pool
         && !control.pools().await?.iter().any(|pool| pool.name == *name)
     {
-        return Err(CliError::Conflict { what: format!("pool {name} does not exist; see `ashlar pool list`") });
+        return Err(CliError::NotFound { what: format!("pool {name} does not exist; see `ashlar pool list`") });
     }
     Ok(change)
 }

@@ -36,7 +36,7 @@ pub async fn check_not_mirrored(control: &Control, volume: &Name, verb: &str) ->
     let Some(Mirror { name, peer, .. }) = of_volume(control, volume).await? else { return Ok(()) };
     let what =
         format!("cannot {verb} volume {volume}: it is mirrored with {peer}; run `ashlar mirror disable {name}` first");
-    Err(CliError::Conflict { what })
+    Err(CliError::Precondition { what })
 }
 
 pub async fn check_disk_mode(control: &Control, volume: &Name, mode: Option<DiskMode>) -> Result<(), CliError> {
@@ -49,7 +49,7 @@ pub async fn check_disk_mode(control: &Control, volume: &Name, mode: Option<Disk
 pub async fn check_not_replica(control: &Control, volume: &Name, verb: &str) -> Result<(), CliError> {
     if of_volume(control, volume).await?.is_some_and(|mirror| mirror.role != MirrorRole::Primary) {
         let what = format!("cannot {verb} volume {volume}: this side of its mirror is not the primary");
-        return Err(CliError::Conflict { what });
+        return Err(CliError::Precondition { what });
     }
     Ok(())
 }
@@ -76,7 +76,7 @@ pub fn point_of(mirror: &Mirror, wanted: Option<PointId>) -> Result<&Point, Stri
 
 /// Waits until a point is available, and briefly keeps the mirror from deleting it.
 pub async fn hold(control: &Control, mirror: &Mirror, wanted: Option<PointId>) -> Result<Point, CliError> {
-    let refuse = |why: &str| CliError::Conflict { what: format!("cannot read mirror {}: {why}", mirror.name) };
+    let refuse = |why: &str| CliError::Precondition { what: format!("cannot read mirror {}: {why}", mirror.name) };
     let deadline = Instant::now() + POINT_TIMEOUT;
     while Instant::now() < deadline {
         let found = list(control, MirrorQuery { id: Some(mirror.id), ..MirrorQuery::default() }).await?;

@@ -18,7 +18,7 @@ pub fn check(provision: Provision, mode: DiskMode) -> Result<(), CliError> {
             "an {} volume cannot be eager-zeroed: the zeroes would be discarded like every other write",
             mode.word()
         );
-        return Err(CliError::Conflict { what });
+        return Err(CliError::Usage { what });
     }
     Ok(())
 }

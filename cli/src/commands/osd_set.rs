@@ -123,7 +123,7 @@ pub async fn remove(
     if copies > 0 && view.osds.get(&id).is_some_and(|osd| osd.up) {
         let copies = count(copies, "replica", "replicas");
         let what = format!("{id} has {copies}; move them first with `ashlar osd drain {} --wait`", id.0);
-        return Err(CliError::Conflict { what });
+        return Err(CliError::Precondition { what });
     }
     let request = match force {
         true => ControlRequest::OsdAbandon { osd: id, accept_data_loss },

@@ -58,7 +58,7 @@ async fn look(control: &Control, only: Option<OsdId>) -> Result<Snapshot, CliErr
     let view = control.view().await?;
     if let Some(osd) = only.filter(|osd| !view.osds.contains_key(osd)) {
         let have = view.osds.keys().map(OsdId::to_string).collect::<Vec<_>>().join(", ");
-        return Err(CliError::Conflict { what: format!("{osd} does not exist; the cluster has {have}") });
+        return Err(CliError::NotFound { what: format!("{osd} does not exist; the cluster has {have}") });
     }
     Ok(Snapshot::new(&view, control.perf().await?, only))
 }

@@ -123,7 +123,7 @@ fn check_domains(view: &ClusterView, spec: &PoolSpec, code: Code, is_asked_for: 
         false => "add more, or use a smaller code; even --degraded-ok needs an OSD for each data shard",
     };
     let within = if spec.scope == Default::default() { "" } else { " in the requested class and zone" };
-    Err(CliError::Conflict {
+    Err(CliError::Precondition {
         what: format!("{code} needs {need} {}, and the cluster has {have}{within}; {way}", placement::plural(domain)),
     })
 }
@@ -135,7 +135,7 @@ async fn set(control: &Control, args: PoolSetArgs) -> Result<Output, CliError> {
             "the erasure code of pool {name} cannot be changed in place; run `ashlar pool create NEW --ec {code}`, \
              then `ashlar volume migrate VOLUME --pool NEW` for each volume; the volumes can stay in use"
         );
-        return Err(CliError::Conflict { what });
+        return Err(CliError::Usage { what });
     }
     let mut said = Vec::new();
     let mut json =

@@ -26,7 +26,7 @@ pub async fn run(control: &Control, args: ProtectionArgs) -> Result<Output, CliE
     match args.action {
         None => list(service, &existing(control, args.volumes).await?, &args.state).await,
         Some(_) if !args.volumes.is_empty() || !args.state.is_empty() => {
-            Err(CliError::Conflict { what: "--volumes and --state apply only to the list".to_owned() })
+            Err(CliError::Usage { what: "--volumes and --state apply only to the list".to_owned() })
         }
         Some(ProtectionAction::Accept { volumes, all }) => {
             let names = existing(control, volumes).await?;

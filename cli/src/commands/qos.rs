@@ -31,7 +31,7 @@ async fn change(control: &Control, of: QosTarget, settings: Option<&[Setting]>) 
             .await;
     }
     if of.name.snapshot.is_some() {
-        return Err(CliError::Conflict {
+        return Err(CliError::Usage {
             what: format!("{} is a snapshot; use --attachment to limit one of its attachments", of.name),
         });
     }
@@ -45,7 +45,7 @@ async fn change(control: &Control, of: QosTarget, settings: Option<&[Setting]>) 
 }
 
 fn with(qos: Qos, settings: &[Setting]) -> Result<Qos, CliError> {
-    qos.with(settings).map_err(|error| CliError::Conflict { what: error.to_string() })
+    qos.with(settings).map_err(|error| CliError::Usage { what: error.to_string() })
 }
 
 pub fn attachment_limits(limits: Limits, settings: &[Setting]) -> Result<Limits, CliError> {
@@ -53,7 +53,7 @@ pub fn attachment_limits(limits: Limits, settings: &[Setting]) -> Result<Limits,
         let what =
             "weight and reservation apply to a volume, not to an attachment; set them with `ashlar qos set VOLUME`"
                 .to_owned();
-        return Err(CliError::Conflict { what });
+        return Err(CliError::Usage { what });
     }
     Ok(with(Qos { limits, ..Qos::default() }, settings)?.limits)
 }

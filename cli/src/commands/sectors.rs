@@ -19,7 +19,7 @@ pub async fn check_level(control: &Control, sector_size: SectorSize) -> Result<(
         "a volume with {sector_size}-byte sectors needs {needed}, and the cluster is at {level}; upgrade all daemons \
          and run `ashlar upgrade finish`, or use --sector-size 512"
     );
-    Err(CliError::Conflict { what })
+    Err(CliError::Precondition { what })
 }
 
 /// Sends nothing if the volume has this sector size, so that the default works at every level.

@@ -64,7 +64,7 @@ pub async fn run(control: &Control, args: VolumeSetArgs) -> Result<Output, CliEr
             true if may_shrink => shrink_unused(control, &volume, size, force).await?,
             true => {
                 let (has, way) = (format_bytes(volume.size), "use --shrink to make it smaller");
-                return Err(CliError::Conflict {
+                return Err(CliError::Usage {
                     what: format!("volume {name} is {has}, larger than the requested size; {way}"),
                 });
             }
@@ -72,7 +72,7 @@ pub async fn run(control: &Control, args: VolumeSetArgs) -> Result<Output, CliEr
                 let has = format_bytes(volume.size);
                 let what =
                     format!("volume {name} is {has}, smaller than the requested size; omit --shrink to extend it");
-                return Err(CliError::Conflict { what });
+                return Err(CliError::Usage { what });
             }
             false => {
                 let request = ControlRequest::VolumeExtend { name: name.clone(), size };
@@ -124,7 +124,7 @@ async fn shrink_unused(control: &Control, volume: &VolumeInfo, size: u64, force:
         let (name, why) = (&volume.name, "its base would still hold the data beyond the new size");
         let way = "add `--disk-mode dependent` to the command";
         let what = format!("volume {name} is {} and cannot be shrunk: {why}; {way}", volume.disk_mode.word());
-        return Err(CliError::Conflict { what });
+        return Err(CliError::Precondition { what });
     }
     let job = job::of_volume(control, volume.id).await?.filter(|job| job.kind == JobKind::Zero && !job.paused);
     let Some(job) = job else { return shrink_at_rest(control, volume, size, force).await };
@@ -146,7 +146,7 @@ async fn shrink_unused(control: &Control, volume: &VolumeInfo, size: u64, force:
         _ = interrupt.recv() => {
             let name = &volume.name;
             let way = format!("release it with `ashlar volume detach {name}`, and check its size with `ashlar volume show {name}`");
-            Err(CliError::Conflict { what: format!("interrupted while volume {name} was being shrunk; {way}") })
+            Err(CliError::Unavailable { what: format!("interrupted while volume {name} was being shrunk; {way}") })
         }
     };
     resume(control, &job).await;
@@ -198,7 +198,7 @@ async fn clear(disk: &Disk, name: &Name, end: u64, force: bool) -> Result<(), Cl
     let refuse = |at: u64| {
         let what =
             format!("volume {name} has data beyond {end} bytes, starting at {at}; use --force to shrink it anyway");
-        Err(CliError::Conflict { what })
+        Err(CliError::Precondition { what })
     };
     let whole = end.next_multiple_of(BLOCK_BYTES.into()).min(disk.size());
     if end < whole {

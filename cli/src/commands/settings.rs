@@ -76,7 +76,7 @@ async fn list(control: &Control) -> Result<Output, CliError> {
 }
 
 async fn change(control: &Control, key: SettingKey, value: Option<&str>) -> Result<Output, CliError> {
-    let change = key.change(value).map_err(|form| CliError::Conflict {
+    let change = key.change(value).map_err(|form| CliError::Usage {
         what: format!("cannot set {} to {:?}: it takes {form}", definition(key).get_name(), value.unwrap_or_default()),
     })?;
     control.ask(ControlRequest::SettingSet { change }).await?;

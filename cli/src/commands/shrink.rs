@@ -33,7 +33,7 @@ pub async fn run(
     let ended = job::attend(control, begun, JobArgs { rate: None, no_wait: false }).await?;
     if let Some(failed) = ended.filter(|job| job.state == JobState::Failed) {
         let what = failed.trouble.unwrap_or_else(|| format!("volume {name} was not shrunk"));
-        return Err(CliError::Conflict { what });
+        return Err(CliError::Precondition { what });
     }
     let now = control.volume(name.clone()).await?;
     match now.id == volume.id && now.size == size {

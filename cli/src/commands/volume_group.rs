@@ -28,7 +28,7 @@ pub async fn members(control: &Control, group: &Name, volumes: &[Name]) -> Resul
         Err(error) => return Err(error),
     };
     if found.is_empty() {
-        return Err(CliError::Conflict { what: format!("group {group} has no volumes") });
+        return Err(CliError::NotFound { what: format!("group {group} has no volumes") });
     }
     Ok(found)
 }
@@ -48,5 +48,5 @@ async fn of_tenant(control: &Control, name: &str) -> Result<Vec<Name>, CliError>
         [] => format!("no mirror, snapshot group or tenant's group is named {name}; list the volumes with --volumes"),
         _ => format!("several tenants' groups are named {name}; specify one by its id: {}", ids.join(", ")),
     };
-    Err(CliError::Conflict { what })
+    Err(CliError::NotFound { what })
 }

@@ -211,7 +211,7 @@ async fn begin(config: &ApiConfig, identity: &Identity) -> Result<(), CliError> 
     }
     let Some(path) = &config.openrc else {
         let what = "openrc: is required at the first start, because the first administrator's password is written to that file";
-        return Err(CliError::Conflict { what: what.to_owned() });
+        return Err(CliError::Precondition { what: what.to_owned() });
     };
     // One that is there already is a person's choice, or was drawn by a start that was interrupted.
     let password = match openrc::password(path)? {

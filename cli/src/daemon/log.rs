@@ -24,7 +24,7 @@ static IS_JSON: AtomicBool = AtomicBool::new(false);
 
 pub fn start(args: &DaemonArgs) -> Result<(), CliError> {
     let filter = EnvFilter::try_new(&args.log)
-        .map_err(|error| CliError::Conflict { what: format!("--log {}: {error}", args.log) })?;
+        .map_err(|error| CliError::Usage { what: format!("--log {}: {error}", args.log) })?;
     let Settings { format, file, max_bytes, keep } = Settings::of(args)?;
     let writer = match file {
         None => BoxMakeWriter::new(stderr),

@@ -40,7 +40,7 @@ fn create_at_first_start(config: &MdsConfig, config_file: &Path) -> Result<(), C
         // Also finishes a creation that was interrupted.
         (None, _) => ashlar_mds::create(config)?,
         (Some(objection), Err(empty @ MdsError::Store(StoreError::NoNode { .. }))) => {
-            return Err(CliError::Conflict { what: format!("{empty}. {objection}") });
+            return Err(CliError::Precondition { what: format!("{empty}. {objection}") });
         }
         (Some(_), checked) => checked?,
     }

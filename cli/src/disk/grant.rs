@@ -21,7 +21,7 @@ pub fn run(config: Option<PathBuf>, check: Option<PathBuf>) -> Result<Output, Cl
         let journal = Journal(&folder);
         // Formatting causes a udev event while the OSD is still pending.
         if owner(&device).and_then(|osd| journal.pending(osd).or_else(|| journal.finished(osd))).is_none() {
-            return Err(CliError::Conflict { what: format!("{} holds no OSD of this host", device.display()) });
+            return Err(CliError::Precondition { what: format!("{} holds no OSD of this host", device.display()) });
         }
     }
     if let Some(path) = config {
@@ -31,7 +31,7 @@ pub fn run(config: Option<PathBuf>, check: Option<PathBuf>) -> Result<Output, Cl
 }
 
 fn grant_device(config: &OsdDaemonConfig) -> Result<(), CliError> {
-    let missing = || CliError::Conflict { what: format!("the user {USER} does not exist; run `systemd-sysusers`") };
+    let missing = || CliError::Precondition { what: format!("the user {USER} does not exist; run `systemd-sysusers`") };
     let account = Account::of_daemons().ok_or_else(missing)?;
     give(&ashlar_osd::locate(config)?, config, account, |found| found.file_type().is_block_device())
 }

@@ -97,7 +97,7 @@ pub fn check_free(path: &Path, cluster: ClusterId, wipe: bool) -> Result<(), Cli
     ashlar_osd::check_not_zoned(path)?;
     if let Some(holder) = with_partitions(path).iter().flat_map(|part| inventory::loops_over(part)).next() {
         let what = format!("disk {} is in use by the loop device {holder}; nothing was written", path.display());
-        return Err(CliError::Conflict { what });
+        return Err(CliError::Precondition { what });
     }
     match osds_on(path)?.into_iter().find(|(_, found)| found.identity.cluster != cluster) {
         Some((part, Superblock { identity, .. })) if !wipe => Err(refusal(
@@ -113,7 +113,7 @@ pub fn check_free(path: &Path, cluster: ClusterId, wipe: bool) -> Result<(), Cli
 }
 
 pub fn refusal(path: &Path, contents: &str) -> CliError {
-    CliError::Conflict { what: format!("disk {} holds {contents}", path.display()) }
+    CliError::Precondition { what: format!("disk {} holds {contents}", path.display()) }
 }
 
 #[cfg(test)]

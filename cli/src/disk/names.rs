@@ -16,7 +16,7 @@ pub fn as_typed(paths: &[PathBuf]) -> Result<Vec<PathBuf>, CliError> {
         let disk = disk.map_err(|source| CliError::File { action: "find disk", path: path.clone(), source })?;
         if let Some(first) = disks.iter().find(|first| **first != disk && is_same(first, &disk)) {
             let what = format!("--disk {} is given twice, also as {}", first.display(), disk.display());
-            return Err(CliError::Conflict { what });
+            return Err(CliError::Usage { what });
         }
         disks.push(disk);
     }

@@ -23,7 +23,7 @@ fn choose(fib_trie: &str, if_inet6: &str) -> Result<IpAddr, CliError> {
         }
         None => "this machine has no network address; configure one, or use --address 127.0.0.1".into(),
     };
-    Err(CliError::Conflict { what })
+    Err(CliError::Usage { what })
 }
 
 fn ipv4_addresses(fib_trie: &str) -> BTreeSet<IpAddr> {
@@ -50,7 +50,7 @@ pub fn towards(mds: &[String]) -> Result<IpAddr, CliError> {
         let socket = UdpSocket::bind(if node.is_ipv4() { "0.0.0.0:0" } else { "[::]:0" }).ok()?;
         socket.connect(node).and_then(|()| socket.local_addr()).ok()
     });
-    found.map(|own| own.ip()).ok_or_else(|| CliError::Conflict {
+    found.map(|own| own.ip()).ok_or_else(|| CliError::Unavailable {
         what: format!(
             "cannot reach the cluster at {}: there is no route; check the network, then run this command again",
             mds.join(", ")
@@ -59,12 +59,12 @@ pub fn towards(mds: &[String]) -> Result<IpAddr, CliError> {
 }
 
 pub fn check_own(ip: IpAddr) -> Result<(), CliError> {
-    let foreign = |error| CliError::Conflict { what: format!("{ip} is not an address of this machine: {error}") };
+    let foreign = |error| CliError::Usage { what: format!("{ip} is not an address of this machine: {error}") };
     UdpSocket::bind((ip, 0)).map(drop).map_err(foreign)
 }
 
 pub fn check_free(address: SocketAddr) -> Result<(), CliError> {
-    TcpListener::bind(address).map(drop).map_err(|error| CliError::Conflict {
+    TcpListener::bind(address).map(drop).map_err(|error| CliError::Precondition {
         what: format!("a metadata node cannot listen on {address}: {error}; free the port, or use --address IP:PORT"),
     })
 }

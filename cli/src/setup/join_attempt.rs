@@ -36,7 +36,7 @@ pub async fn redeem(keyring: &Keyring, token: &JoinToken) -> Result<(), CliError
                  port, then run this command again with the same token",
                 tried.join(", ")
             );
-            return Err(CliError::Conflict { what });
+            return Err(CliError::Unavailable { what });
         }
         joined => joined?,
     };

@@ -75,7 +75,9 @@ pub async fn add_node(control: &Control, wanted: usize, listen: SocketAddr) -> R
             added => return added.map(|_| Some(MdsId(id))),
         }
     }
-    Err(CliError::Conflict { what: format!("cannot find a free metadata node id; run `ashlar mds add ID {address}`") })
+    Err(CliError::Unavailable {
+        what: format!("cannot find a free metadata node id; run `ashlar mds add ID {address}`"),
+    })
 }
 
 /// Waits for the default pool if it is due, so that the next command can create a volume. Returns its state in words.
@@ -90,7 +92,7 @@ pub async fn wait_for_pool(control: &Control) -> Result<String, CliError> {
         if begin.elapsed() >= POOL_TIMEOUT {
             let command = format!("ashlar pool create {POOL_NAME} --replicas {POOL_REPLICAS}");
             let what = format!("the OSDs are up, but the default pool was not created; run `{command}`");
-            return Err(CliError::Conflict { what });
+            return Err(CliError::Unavailable { what });
         }
         tokio::time::sleep(POLL_PERIOD).await;
     }

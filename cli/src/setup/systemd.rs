@@ -17,7 +17,8 @@ pub fn unit(daemon: &str) -> String {
 
 /// Refuses `--start` unless systemd can run these daemons from `folder`. Changes nothing.
 pub fn check(folder: &HostFolder, daemons: &[&str]) -> Result<(), CliError> {
-    let refused = |why: String| CliError::Conflict { what: format!("cannot use --start: {why}, or leave out --start") };
+    let refused =
+        |why: String| CliError::Precondition { what: format!("cannot use --start: {why}, or leave out --start") };
     for daemon in daemons {
         let (unit, config) = (unit(daemon), folder.config(daemon));
         let state = State::of(&unit)
@@ -99,7 +100,7 @@ fn failure(unit: &str, what: &str) -> CliError {
     let is_problem = |line: &&str| line.starts_with("ashlar: ") || line.contains("ERROR") || line.contains("WARN");
     let cause = log.lines().rfind(is_problem).map(|line| format!(": {}", line.trim_start_matches("ashlar: ")));
     let cause = cause.unwrap_or_default();
-    CliError::Conflict {
+    CliError::Unavailable {
         what: format!("{unit} {what}{cause}; see `journalctl -u {unit}`, then run this command again"),
     }
 }

@@ -39,7 +39,7 @@ pub fn run(place: Option<Place>, args: SupportBundleArgs) -> Result<Output, CliE
     let path = args.file.unwrap_or_else(|| PathBuf::from(format!("{name}.tar.gz")));
     let file = path.display().to_string();
     if path.symlink_metadata().is_ok() {
-        return Err(CliError::Conflict { what: format!("{file} already exists; choose another name") });
+        return Err(CliError::Usage { what: format!("{file} already exists; choose another name") });
     }
     let (manifest, bytes) =
         write(&place, &path, name).map_err(|source| CliError::File { action: "write", path, source })?;

@@ -92,7 +92,7 @@ async fn check_free(control: &Control, wanted: u8, name: &str) -> Result<(), Cli
         others => format!(", and {others} more"),
     };
     let way = format!("detach it first with `ashlar volume detach {disk} --gateway {name}`");
-    Err(CliError::Conflict { what: format!("--gateways {wanted}: {disk} is attached to {name}{others}; {way}") })
+    Err(CliError::Precondition { what: format!("--gateways {wanted}: {disk} is attached to {name}{others}; {way}") })
 }
 
 /// Deletes a gateway's iSCSI portal and sessions, and takes it out of the paths of all targets.

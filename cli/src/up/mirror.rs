@@ -41,8 +41,8 @@ pub fn plan(services: &Services<'_>, option: Option<MirrorListen>) -> Result<Opt
         Some(port) => check(port),
         None => DEFAULT_PORTS.flat_map(check).next().ok_or("all default ports are in use".into()),
     };
-    let port = port
-        .map_err(|why| CliError::Conflict { what: format!("--mirror-listen: {why}; choose another with IP:PORT") })?;
+    let port =
+        port.map_err(|why| CliError::Usage { what: format!("--mirror-listen: {why}; choose another with IP:PORT") })?;
     let to = Some(SocketAddr::new(ip, port));
     Ok((to != from).then_some(Change { from, to }))
 }

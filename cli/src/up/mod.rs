@@ -177,7 +177,7 @@ async fn check_disk(layout: &Layout, cluster: &ClusterFile, pending: &PendingOsd
     match disk::check(config, new_disk(pending)).await {
         Err(CliError::Osd(OsdError::Failed { reason, .. })) if pending.disk.is_none() => {
             let size = format_bytes(pending.bytes.unwrap_or_default());
-            Err(CliError::Conflict { what: format!("--osd-size {size}: {reason}") })
+            Err(CliError::Usage { what: format!("--osd-size {size}: {reason}") })
         }
         checked => checked,
     }
@@ -365,7 +365,7 @@ async fn make_default_pool(services: &Services<'_>, control: &Control, code: Opt
                 "--ec {code} applies only to a new cluster; add an erasure-coded pool to this one with `ashlar pool \
                  create NAME --ec {code}`"
             );
-            return Err(CliError::Conflict { what });
+            return Err(CliError::Usage { what });
         }
     }
     if !pools.is_empty() || services.cluster.osd.is_empty() {

@@ -44,7 +44,7 @@ impl Origin {
         let (here, there) = (layout.root().display(), self.roots[0].display());
         let what =
             format!("{here} was {how} from {there}, and its files still point there; run `ashlar up --dir {here}`");
-        CliError::Conflict { what }
+        CliError::Precondition { what }
     }
 }
 

@@ -29,7 +29,7 @@ pub fn plan(
     bytes_of: impl Fn(&Path) -> Option<u64>,
 ) -> Result<Vec<PendingOsd>, CliError> {
     if let Some(twice) = wish.disks.iter().enumerate().find(|(at, disk)| wish.disks[..*at].contains(disk)) {
-        return conflict(format!("--disk {} is given twice", twice.1.display()));
+        return usage_error(format!("--disk {} is given twice", twice.1.display()));
     }
     let have = cluster.osd.len() + cluster.pending.len();
     let have_u32 = u32::try_from(have).unwrap_or(u32::MAX);
@@ -38,7 +38,7 @@ pub fn plan(
         false => plan_disks(wish, cluster, have_u32)?,
     };
     match wish.code.filter(|code| have + added.len() < code.shards().into()) {
-        Some(code) => conflict(format!("--ec {code} needs {} OSDs, not {}", code.shards(), have + added.len())),
+        Some(code) => usage_error(format!("--ec {code} needs {} OSDs, not {}", code.shards(), have + added.len())),
         None => Ok(added),
     }
 }
@@ -57,7 +57,7 @@ fn plan_disks(wish: &Wish, cluster: &ClusterFile, have: u32) -> Result<Vec<Pendi
     let total = have.saturating_add(u32::try_from(new.len()).unwrap_or(u32::MAX));
     match wish.osds {
         Some(osds) if osds != total => {
-            conflict(format!("--osds {osds} contradicts --disk: with these disks the cluster has {total} OSDs"))
+            usage_error(format!("--osds {osds} contradicts --disk: with these disks the cluster has {total} OSDs"))
         }
         _ => Ok(new),
     }
@@ -72,7 +72,7 @@ fn plan_files(
     let usual = wish.code.map_or(OSDS_DEFAULT, |code| code.shards().into());
     let wanted = wish.osds.unwrap_or(if have == 0 { usual } else { have });
     if wanted < have {
-        return conflict(format!("--osds {wanted}: this cluster has {have} OSDs, and `up` does not remove OSDs"));
+        return usage_error(format!("--osds {wanted}: this cluster has {have} OSDs, and `up` does not remove OSDs"));
     }
     // Those that are unfinished take the size on.
     if wanted == have && cluster.pending.is_empty() {
@@ -82,7 +82,7 @@ fn plan_files(
         });
         if let (Some((osd, bytes)), Some(asked)) = (other, wish.osd_bytes) {
             let (asked, bytes) = (format_bytes(asked), format_bytes(bytes));
-            return conflict(format!(
+            return usage_error(format!(
                 "--osd-size {asked}: {} already has {bytes}; the size is for new OSDs only",
                 osd.id
             ));
@@ -110,8 +110,8 @@ pub fn correct_unfinished(wish: &Wish, cluster: &mut ClusterFile) {
     }
 }
 
-fn conflict<T>(what: String) -> Result<T, CliError> {
-    Err(CliError::Conflict { what })
+fn usage_error<T>(what: String) -> Result<T, CliError> {
+    Err(CliError::Usage { what })
 }
 
 #[cfg(test)]

@@ -39,7 +39,7 @@ pub async fn run(layout: &Layout, cluster: &mut ClusterFile) -> Result<(), CliEr
     if let Some(service) = origin::first_running(layout, cluster)? {
         let what =
             format!("{service} is still running with the paths of {there}; run `ashlar down --dir {here}` first");
-        return Err(CliError::Conflict { what });
+        return Err(CliError::Precondition { what });
     }
     let mut change = Change { layout, origin: &origin, replaced: BTreeMap::new() };
     // A copy that has run on the original's disks has outdated ones of its own.
@@ -49,7 +49,7 @@ pub async fn run(layout: &Layout, cluster: &mut ClusterFile) -> Result<(), CliEr
     }
     if let Some(original) = &origin.original {
         if let Some(shared) = find_shared(&change, cluster, original)? {
-            return Err(CliError::Conflict {
+            return Err(CliError::Precondition {
                 what: format!("{here} is a copy of {there}, and both would use {shared}"),
             });
         }
@@ -82,7 +82,7 @@ fn check_stopped(layout: &Layout, (original, cluster): &(Layout, ClusterFile)) -
         "{here} is a copy of {there}, where {service} is running; stop the original for the copy's first start, and \
          then both can run"
     );
-    Err(CliError::Conflict { what })
+    Err(CliError::Precondition { what })
 }
 
 /// Finds a running copy whose directory is not known: the OSDs of the two would accept each other's writes.
@@ -102,7 +102,7 @@ async fn check_no_twin_answers(layout: &Layout, cluster: &ClusterFile) -> Result
                 "cannot start {id}: this cluster is already running at {address}, from a copy of the directory or a \
                  manually started node; stop that instance first"
             );
-            return Err(CliError::Conflict { what });
+            return Err(CliError::Precondition { what });
         }
     }
     Ok(())

@@ -84,7 +84,7 @@ impl Waiting {
             return Ok(());
         };
         if self.refused_since.get_or_insert_with(Instant::now).elapsed() > REFUSAL_TIMEOUT {
-            return Err(CliError::Conflict { what: refusal.to_string() });
+            return Err(CliError::Precondition { what: refusal.to_string() });
         }
         Ok(())
     }
@@ -239,7 +239,7 @@ impl<'a> Services<'a> {
                 "{service} is running as process {}, but its pid file was deleted; run `ashlar down` first",
                 lost.pid
             );
-            return Err(CliError::Conflict { what });
+            return Err(CliError::Precondition { what });
         }
         if !ports::is_free(self.address(service)) {
             self.give_new_port(service)?;

@@ -20,7 +20,7 @@ use std::path::PathBuf;
 const ROLES: [Role; 3] = [Role::Mds, Role::Api, Role::Admin];
 
 pub fn decide(layout: &Layout, cluster: &mut ClusterFile, args: &UpArgs) -> Result<(), CliError> {
-    let refuse = |what: &str| Err(CliError::Conflict { what: what.to_owned() });
+    let refuse = |what: &str| Err(CliError::Precondition { what: what.to_owned() });
     if cluster.tls {
         return if args.plaintext {
             refuse("--plaintext: this cluster uses TLS, which cannot be turned off")

@@ -26,7 +26,7 @@ pub async fn run(control: &Control, gateway: String, args: AttachArgs) -> Result
             "cannot attach snapshot {} over iSCSI; attach it over NBD, or clone it and attach the clone",
             args.name
         );
-        return Err(CliError::Conflict { what });
+        return Err(CliError::Usage { what });
     }
     let volume = control.volume(args.name.volume.clone()).await?;
     // Before anything changes: without a portal nobody could log in.

@@ -16,7 +16,7 @@ pub(super) fn check(args: &AttachArgs) -> Result<(), CliError> {
     if args.libvirt && args.chap.is_some() && args.chap_secret_file.is_none() {
         let what = "libvirt's disk XML cannot hold a generated CHAP secret; supply one with --chap-secret-file, and \
                     store it with `virsh secret-set-value`";
-        return Err(CliError::Conflict { what: what.to_owned() });
+        return Err(CliError::Usage { what: what.to_owned() });
     }
     Ok(())
 }
@@ -73,7 +73,7 @@ pub(super) fn vhost_user(args: &AttachArgs, socket: &str) -> Result<String, CliE
              or '; detach it, and either use NBD or change the gateway's nbd_socket",
             args.name
         );
-        return Err(CliError::Conflict { what });
+        return Err(CliError::Usage { what });
     }
     let reconnect = "<reconnect enabled='yes' timeout='1'/>".to_owned();
     let source = element("source", &format!("type='unix' path='{}'", Escaped(socket)), &[reconnect]);

@@ -26,7 +26,7 @@ pub async fn create(
     {
         let own = backups.list(&disk.volume).await.map_err(|error| failed(format!("back up {disk}"), error))?;
         if !own.contains(&other) {
-            return Err(CliError::Conflict { what: format!("{id} is already the id of another volume's backup") });
+            return Err(CliError::Precondition { what: format!("{id} is already the id of another volume's backup") });
         }
     }
     let plain = CreateRequest::new(id.unwrap_or_else(BackupId::random), disk.clone());
@@ -52,7 +52,7 @@ pub async fn create(
 
 pub async fn restore(backups: &Backups, backup: &BackupInfo, args: RestoreArgs) -> Result<Output, CliError> {
     let name = args.name.or_else(|| backup.volume.parse().ok());
-    let name = name.ok_or_else(|| CliError::Conflict { what: "give a name for the restored volume".to_owned() })?;
+    let name = name.ok_or_else(|| CliError::Usage { what: "give a name for the restored volume".to_owned() })?;
     let (request, started) = (RestoreRequest { name, pool: args.pool, overwrite: args.overwrite }, Instant::now());
     let restored =
         watched(format!("restore {}", request.name), async |task| backups.restore(backup, &request, task).await);

@@ -90,7 +90,7 @@ impl Opened {
             },
             (count, _) => format!("{count} backups have ids that start with {prefix}; give more of the id"),
         };
-        Err(CliError::Conflict { what })
+        Err(CliError::NotFound { what })
     }
 
     pub async fn backup(&self, prefix: &str) -> Result<BackupInfo, CliError> {
@@ -118,5 +118,5 @@ fn default_config(place: Option<Place>) -> Result<PathBuf, CliError> {
         },
     };
     let what = "no volume API is configured here; name the backup repository with --repository or --config";
-    path.ok_or_else(|| CliError::Conflict { what: what.to_owned() })
+    path.ok_or_else(|| CliError::Usage { what: what.to_owned() })
 }

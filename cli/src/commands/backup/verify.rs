@@ -30,7 +30,7 @@ pub async fn verify(
         report.add(&Wrong { reason, backups: vec![id], offset: None });
     }
     if let Some(id) = id.filter(|_| report.backups == 0) {
-        return Err(CliError::Conflict { what: format!("{} has no backup {id}", opened.name) });
+        return Err(CliError::NotFound { what: format!("{} has no backup {id}", opened.name) });
     }
     let total = backups.iter().map(BackupInfo::data_bytes).fold(0, u64::saturating_add);
     let mut progress = Progress::new("verifying backups".to_owned(), total);

@@ -30,7 +30,7 @@ struct Facts<'a> {
 pub async fn explain(control: &Control, id: OsdId) -> Result<Output, CliError> {
     let (view, service) = (control.view().await?, control.status().await?);
     let Some(info) = view.osds.get(&id) else {
-        return Err(CliError::Conflict { what: format!("{id} does not exist; see `ashlar osd list`") });
+        return Err(CliError::NotFound { what: format!("{id} does not exist; see `ashlar osd list`") });
     };
     let plan = plan::ask(control, Vec::new()).await?;
     let moving = placement::moving(&view);

@@ -23,7 +23,7 @@ struct Future {
 pub async fn explain(control: &Control, pg: PgId) -> Result<Output, CliError> {
     let view = control.view().await?;
     let Some(config) = view.pgs.get(&pg) else {
-        return Err(CliError::Conflict { what: format!("placement group {pg} does not exist") });
+        return Err(CliError::NotFound { what: format!("placement group {pg} does not exist") });
     };
     let future = ask(control, &view, config).await?;
     Ok(Output::new(describe(&view, config, &future), to_json(&view, config, &future)))

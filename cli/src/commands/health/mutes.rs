@@ -22,7 +22,7 @@ pub async fn set(
 ) -> Result<Output, CliError> {
     let (name, CheckArgs { code, subject }) = (name(&check), check);
     if code == Code::MdsNoLeader {
-        return Err(CliError::Conflict { what: format!("cannot mute {code}: mutes are kept by the metadata service") });
+        return Err(CliError::Usage { what: format!("cannot mute {code}: mutes are kept by the metadata service") });
     }
     let snapshot = super::snapshot(control, place).await?;
     let report = ashlar_health::evaluate(&snapshot);

@@ -107,7 +107,7 @@ impl Inventory {
     }
 
     pub fn refusal(&self, verb: &str, why: &str) -> CliError {
-        CliError::Conflict { what: format!("cannot {verb} {}: {why}", self.name) }
+        CliError::Precondition { what: format!("cannot {verb} {}: {why}", self.name) }
     }
 
     pub async fn check_detached(&self, control: &Control, verb: &str) -> Result<(), CliError> {

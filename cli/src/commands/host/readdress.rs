@@ -36,7 +36,7 @@ pub async fn run(
     let _lock = folder.lock()?;
     let nodes = folder.load()?.mds;
     if let Some(taken) = nodes.iter().filter_map(|node| replaced(node, old, new)).find(|at| nodes.contains(at)) {
-        return Err(CliError::Conflict { what: format!("{taken} is already the address of a metadata node") });
+        return Err(CliError::Precondition { what: format!("{taken} is already the address of a metadata node") });
     }
     let (mut changed, mut files) = (Vec::new(), Vec::new());
     for (name, table) in folder.tables()? {
@@ -55,7 +55,7 @@ pub async fn run(
     }
     if files.is_empty() {
         let what = format!("the configuration in {} does not have the address {old}", folder.root().display());
-        return Err(CliError::Conflict { what });
+        return Err(CliError::NotFound { what });
     }
     let daemons = if restart { services::in_use(files.clone()) } else { Vec::new() };
     let has_node = daemons.iter().any(|daemon| daemon == "mds");
@@ -98,7 +98,7 @@ async fn check_quorum(control: &Control, folder: &HostFolder) -> Result<(), CliE
     }
     let what = "cannot restart this host's metadata node: the service would lose its majority; start the nodes that \
                 are down first";
-    Err(CliError::Conflict { what: what.into() })
+    Err(CliError::Precondition { what: what.into() })
 }
 
 /// Waits until the leader has recorded the address of this host's node, so that `host refresh` finds it on other hosts.

@@ -37,7 +37,7 @@ pub async fn run(control: &Control, place: &Place, args: HostRenameArgs) -> Resu
             services::in_use(folder.tables()?.into_iter().map(|(daemon, _)| daemon))
         }
         Some(_) => Vec::new(),
-        None if restart => return Err(CliError::Conflict { what: format!("--restart works only on {old} itself") }),
+        None if restart => return Err(CliError::Usage { what: format!("--restart works only on {old} itself") }),
         None => check_not_own(control, &old, "rename").map(|()| Vec::new())?,
     };
     let (mut host, target) = (Inventory::take(control, &old).await?, Inventory::take(control, &new).await?);

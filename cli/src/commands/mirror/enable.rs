@@ -26,7 +26,7 @@ pub async fn run(control: &Control, args: MirrorEnableArgs) -> Result<Output, Cl
     let MirrorEnableArgs { volume, group, volumes, peer, rpo, keep, pool, wait, stall } = args;
     if upgrade::level(control).await? < Level::FIVE {
         let what = "mirroring requires level 5; upgrade all daemons, and run `ashlar upgrade finish`".to_owned();
-        return Err(CliError::Conflict { what });
+        return Err(CliError::Precondition { what });
     }
     if !peers(control.client()).await?.iter().any(|known| known.name == peer) {
         return Err(LinkError::UnknownPeer(peer).into());
@@ -39,7 +39,7 @@ pub async fn run(control: &Control, args: MirrorEnableArgs) -> Result<Output, Cl
         // Nothing would mark the replica as incomplete.
         if ashlar_backup::is_being_restored(&control.volume(volume.clone()).await?) {
             let what = format!("cannot mirror volume {volume}: it holds an unfinished restore");
-            return Err(CliError::Conflict { what });
+            return Err(CliError::Precondition { what });
         }
     }
     let name = group.or(volume).expect("the parser requires one of them");
@@ -53,7 +53,7 @@ pub async fn run(control: &Control, args: MirrorEnableArgs) -> Result<Output, Cl
     let runner = Runner { control, command: "enable", timeout: Duration::from_secs(stall.timeout) };
     let stage = Stage::Accept { queued_at: (may_queue && !wait).then(|| now_ms() + QUEUE_MS), wait };
     if let Some(why) = runner.run(created.mirrors, stage).await?.pop().and_then(|task| task.failure) {
-        return Err(CliError::Conflict { what: format!("cannot mirror {name} to {peer}: {why}") });
+        return Err(CliError::Precondition { what: format!("cannot mirror {name} to {peer}: {why}") });
     }
 
     let list = mirrored::list(control, MirrorQuery { id: Some(id), ..MirrorQuery::default() }).await?;

@@ -194,5 +194,5 @@ fn describe_role(mirror: &Mirror) -> String {
 }
 
 fn refuse(what: &str) -> Result<Output, CliError> {
-    Err(CliError::Conflict { what: what.to_owned() })
+    Err(CliError::Usage { what: what.to_owned() })
 }

@@ -22,7 +22,7 @@ pub async fn mirrors(
         let with = selection.peer.as_ref().map_or_else(String::new, |peer| format!(" with {peer}"));
         let which = if list.mirrors.is_empty() { "" } else { " whose role allows this command" };
         let what = format!("this cluster has no mirrors{with}{which}; see `ashlar mirror status`");
-        return Err(CliError::Conflict { what });
+        return Err(CliError::NotFound { what });
     }
     found.sort_by(|a, b| (&a.name, a.id).cmp(&(&b.name, b.id)));
     found.dedup_by_key(|mirror| mirror.id);
@@ -30,7 +30,7 @@ pub async fn mirrors(
 }
 
 pub fn named<'a>(list: &'a MirrorList, name: &Name) -> Result<&'a Mirror, CliError> {
-    list.find(name).ok_or_else(|| CliError::Conflict {
+    list.find(name).ok_or_else(|| CliError::NotFound {
         what: format!("no mirror or mirrored volume is named {name}; see `ashlar mirror status`"),
     })
 }

@@ -127,5 +127,5 @@ async fn existing(control: &Control, name: &Name) -> Result<Option<VolumeInfo>, 
 }
 
 fn refusal(what: String) -> CliError {
-    CliError::Conflict { what }
+    CliError::Precondition { what }
 }

@@ -87,21 +87,25 @@ async fn check_not_of_peer(control: &Control, name: &Name) -> Result<(), CliErro
     }
     let peers = ashlar_mirror_link::peers(control.client()).await?;
     match peers.iter().map(|peer| &peer.name).find(|peer| name.as_str().ends_with(&format!(".{peer}"))) {
-        Some(peer) => Err(refuse(format!("names that end in .{peer} are reserved for the schedules of peer {peer}"))),
+        Some(peer) => Err(CliError::Usage {
+            what: format!("names that end in .{peer} are reserved for the schedules of peer {peer}"),
+        }),
         None => Ok(()),
     }
 }
 
 async fn set(control: &Control, service: &Service, name: &Name, given: &ScheduleOptions) -> Result<Output, CliError> {
     if *given == ScheduleOptions::default() {
-        return Err(refuse("nothing to change; see `ashlar schedule set --help`"));
+        return Err(CliError::Usage { what: "nothing to change; see `ashlar schedule set --help`".into() });
     }
     let target = options::target(control, given).await?;
     let change = update(service, name, |stored, schedule| {
         if let Some(mut target) = target.clone() {
             check_local(schedule, "change the volumes of")?;
             if given.metadata.is_some() != schedule.is_of_metadata() {
-                return Err(refuse("a schedule cannot change between volumes and the metadata; create another one"));
+                return Err(CliError::Usage {
+                    what: "a schedule cannot change between volumes and the metadata; create another one".into(),
+                });
             }
             // New members must not silently cost a group its consistency.
             if let Target::Volumes { group: group @ None, .. } = &mut target {
@@ -196,18 +200,18 @@ fn not_found(what: &str, name: &Name) -> CliError {
 }
 
 fn refuse(what: impl ToString) -> CliError {
-    CliError::Conflict { what: what.to_string() }
+    CliError::Precondition { what: what.to_string() }
 }
 
 impl From<Invalid> for CliError {
     fn from(error: Invalid) -> CliError {
-        refuse(error)
+        CliError::Usage { what: error.to_string() }
     }
 }
 
 impl From<RequestError> for CliError {
     fn from(error: RequestError) -> CliError {
-        refuse(error)
+        CliError::Schedule(error)
     }
 }
 

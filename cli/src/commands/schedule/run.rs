@@ -35,7 +35,8 @@ pub async fn run(service: &Service, name: &Name, wait: bool) -> Result<Output, C
         if schedule.is_running() {
             idle_since = Instant::now();
         } else if idle_since.elapsed() > START_TIMEOUT {
-            return Err(refuse(format!("the run of schedule {name} has not started yet; see `ashlar health`")));
+            let what = format!("the run of schedule {name} has not started yet; see `ashlar health`");
+            return Err(CliError::Unavailable { what });
         }
     }
 }

@@ -21,7 +21,7 @@ pub async fn run(
     remove: Vec<String>,
 ) -> Result<Output, CliError> {
     if let Some((key, _)) = set.iter().find(|(key, _)| remove.contains(key)) {
-        return Err(CliError::Conflict { what: format!("cannot both set and remove label {key:?}") });
+        return Err(CliError::Usage { what: format!("cannot both set and remove label {key:?}") });
     }
     let set = set.into_iter().map(|(key, value)| PropertyChange::SetLabel { key, value });
     let changes: Vec<_> = set.chain(remove.into_iter().map(|key| PropertyChange::RemoveLabel { key })).collect();

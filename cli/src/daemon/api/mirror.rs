@@ -20,7 +20,7 @@ pub async fn start(config: &ApiConfig, control: &Control, cluster: ClusterId) ->
 
 fn listen(config: &MirrorConfig) -> Result<TcpListener, CliError> {
     // With an I/O error as the source, the exit status would make `up` try other ports for the volume API.
-    TcpListener::bind(config.listen).map_err(|error| CliError::Conflict {
+    TcpListener::bind(config.listen).map_err(|error| CliError::Precondition {
         what: format!(
             "cannot listen for mirror peers on {}: {error}; free the port, or change `mirror.listen` (`ashlar up --mirror-listen`)",
             config.listen

@@ -24,7 +24,7 @@ impl Settings {
         let inherited = Settings::of_environment()?;
         let file = args.log_file.clone().or(inherited.file);
         if file.is_none() && (args.log_max_size.is_some() || args.log_keep.is_some()) {
-            return Err(CliError::Conflict { what: "--log-max-size and --log-keep need --log-file".into() });
+            return Err(CliError::Usage { what: "--log-max-size and --log-keep need --log-file".into() });
         }
         Ok(Settings {
             format: args.log_format.unwrap_or(inherited.format),
@@ -64,5 +64,5 @@ fn variable(name: &str) -> Option<OsString> {
 
 fn parsed<T>(name: &str, parse: impl Fn(&str) -> Result<T, String>) -> Result<Option<T>, CliError> {
     let value = variable(name).map(|text| parse(&text.to_string_lossy())).transpose();
-    value.map_err(|reason| CliError::Conflict { what: format!("${name}: {reason}") })
+    value.map_err(|reason| CliError::Usage { what: format!("${name}: {reason}") })
 }
