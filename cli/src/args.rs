@@ -75,7 +75,7 @@ pub use placement::{BalanceArgs, BalanceCommand, ExplainCommand, FailureDomainAr
 pub use pool::{PoolCommand, PoolCreateArgs, PoolSetArgs};
 pub use protection::{ProtectionAction, ProtectionArgs, StandingArg};
 pub use provision::{OverCommitArg, ProvisionArg, ReserveArgs, VolumeSetArgs};
-pub use qos::{QosCommand, QosTarget};
+pub use qos::{QosCommand, QosTarget, apply_qos, attachment_limits};
 pub use schedule::{ScheduleCommand, ScheduleOptions};
 pub use scrub::ScrubArgs;
 pub use settings::{ConfigCommand, SettingKey};
@@ -83,14 +83,14 @@ pub use snapshot::{SnapshotArg, SnapshotCommand};
 pub use support_bundle::SupportBundleArgs;
 pub use top::{TopArgs, TopOrder};
 pub use transfer::{ExportArgs, ExportFormat, ImportArgs};
-pub use up::{DownArgs, MirrorListen, UpArgs};
+pub use up::{DownArgs, UpArgs};
 pub use upgrade::UpgradeCommand;
 pub use volume::{AccessArgs, AttachArgs, CloneArgs, VolumeCommand};
 pub use wipe::WipeCommand;
 pub use wipe_freed::SwitchArg;
 
-use crate::place::Place;
 use crate::version;
+use ashlar_deploy::place::Place;
 use ashlar_types::{DiskName, Name, PgId, PoolId, parse_seconds, parse_size};
 use clap::{Args, CommandFactory, Parser, Subcommand, ValueHint};
 use osd::osd;

@@ -2,7 +2,8 @@
 
 use crate::error::CliError;
 use crate::placement;
-use ashlar_trust::{Credentials, Role};
+use ashlar_deploy::cluster;
+use ashlar_trust::Credentials;
 use ashlar_types::control::{ControlReply, ControlRequest, OsdUsage, VolumeInfo};
 use ashlar_types::monitoring::MonitorStatus;
 use ashlar_types::perf::OsdPerf;
@@ -49,19 +50,7 @@ impl MetadataService for Control {
 
 impl Control {
     pub fn new(addresses: Vec<String>, credentials: Option<&Path>) -> Result<Control, CliError> {
-        let credentials = credentials.map(Credentials::load_renewed).transpose()?;
-        Ok(Control { client: ControlClient::with_credentials(addresses, credentials)?, patience: PATIENCE })
-    }
-
-    /// By a daemon's configuration. One without credentials that is started by hand beside a cluster of `ashlar up` has those of its user.
-    pub fn of_daemon(
-        mds: &[String],
-        credentials: Option<&Path>,
-        role: Role,
-        name: Option<&str>,
-    ) -> Result<Control, CliError> {
-        let credentials = Credentials::of_daemon(mds, credentials, role, name)?;
-        Ok(Control { client: ControlClient::with_credentials(mds.to_vec(), credentials)?, patience: PATIENCE })
+        Ok(Control { client: cluster::connect(addresses, credentials)?, patience: PATIENCE })
     }
 
     /// Connects to these nodes afresh, with the credentials that the same file holds now.

@@ -8,8 +8,9 @@ use crate::commands::{self, mds, mds_backup, osd_set};
 use crate::control::Control;
 use crate::error::CliError;
 use crate::output::{self, Output};
-use crate::place::Place;
-use crate::{completion, daemon, disk, doctor, down, help, support_bundle, tenant, up};
+use crate::{completion, daemon, help, tenant};
+use ashlar_deploy::disk;
+use ashlar_deploy::place::Place;
 use ashlar_trust::Role;
 use clap::ArgMatches;
 
@@ -56,13 +57,13 @@ pub fn run(command_line: CommandLine, given: &ArgMatches) -> Result<Output, CliE
         Command::Disk(command) => commands::disk_list::run(place, command),
         Command::Join(args) => block_on(commands::enrol::join(args)),
         Command::Host(command) => ask(place, async |control, place| commands::host::run(control, place, command).await),
-        Command::Down(args) => down::run(&args, place),
-        Command::Up(args) => block_on(up::run(args, place, json)),
+        Command::Down(args) => commands::down::run(&args, place),
+        Command::Up(args) => block_on(commands::up::run(args, place, json)),
         Command::Status => ask(place, async |control, place| commands::status::run(control, place).await),
         Command::Health(args) => ask(place, async |control, place| commands::health::run(control, place, args).await),
         Command::Config(command) => ask(place, async |control, _| commands::settings::run(control, command).await),
-        Command::Doctor => block_on(doctor::run(place)),
-        Command::SupportBundle(args) => support_bundle::run(place, args),
+        Command::Doctor => block_on(commands::doctor::run(place)),
+        Command::SupportBundle(args) => commands::support_bundle::run(place, args),
         Command::Df => ask(place, async |control, _| commands::df::run(control).await),
         Command::Pool(command) => ask(place, async |control, _| commands::pool::run(control, command).await),
         Command::Balance(args) => {
@@ -145,7 +146,7 @@ fn osd_action(place: Option<Place>, action: OsdAction) -> Result<Output, CliErro
         OsdAction::Adopt(args) => {
             ask_as(Role::Osd, place, async |control, place| commands::adopt::run(control, place, args).await)
         }
-        OsdAction::GrantDisk { config, check } => disk::grant::run(config, check),
+        OsdAction::GrantDisk { config, check } => Ok(disk::grant::run(config, check).map(|()| Output::silent())?),
         OsdAction::Inspect(args) => commands::inspect::inspect(&args),
         OsdAction::Survey { disk, file } => mds_backup::survey(&disk, &file),
         OsdAction::Fsck(args) => commands::inspect::fsck(&args),

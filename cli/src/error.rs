@@ -2,13 +2,15 @@
 
 pub use ashlar_types::error_text::reasons;
 
-use crate::layout::Service;
+use ashlar_api_daemon::DaemonError;
 use ashlar_client::{AttachError, OpenError};
+use ashlar_deploy::DeployError;
+use ashlar_deploy::process::EXIT_ADDRESS_IN_USE;
 use ashlar_gateway::GatewayError;
 use ashlar_mirror_link::LinkError;
 use ashlar_ops::AttachmentError;
 use ashlar_types::control::ControlError;
-use ashlar_types::{BlockError, JobId, Name, NameError, OsdId, WipeId};
+use ashlar_types::{BlockError, JobId, Name, NameError, WipeId};
 use ashlar_wire_control::ControlClientError;
 use ashlar_wire_control::records::RecordsError;
 use std::error::Error;
@@ -22,15 +24,6 @@ pub enum CliError {
     File { action: &'static str, path: PathBuf, source: io::Error },
     #[error("{}: {reason}", path.display())]
     Config { path: PathBuf, reason: String },
-    #[error("cannot determine the home directory; specify the cluster with --cluster")]
-    NoHome,
-    #[error(
-        "no cluster in {}; start one with `ashlar up`, or name another with --cluster DIR|HOST:PORT",
-        folder.display()
-    )]
-    NoCluster { folder: PathBuf },
-    #[error("`{command}` needs a cluster directory on this machine; specify it with --cluster DIR")]
-    NeedsFolder { command: &'static str },
     /// The arguments are invalid or contradict each other. The caller has to change the command.
     #[error("{what}")]
     Usage { what: String },
@@ -43,34 +36,6 @@ pub enum CliError {
     /// Something is busy, late or was interrupted. The same command may succeed later.
     #[error("{what}")]
     Unavailable { what: String },
-    #[error("{service} is not in this cluster directory, which has {have}")]
-    UnknownService { service: Service, have: String },
-    #[error("another ashlar command has held the lock on {} for {} s; try again when it has finished", folder.display(), waited.as_secs())]
-    FolderBusy { folder: PathBuf, waited: Duration },
-    #[error("{} is locked by process {holder}, which is already running", path.display())]
-    AlreadyRuns { path: PathBuf, holder: i32 },
-    #[error("cannot start {service}")]
-    Start { service: Service, source: io::Error },
-    #[error("cannot stop {service}")]
-    Stop { service: Service, source: io::Error },
-    #[error("{service} exited during startup ({status}): {last_line}; its log is {}", log.display())]
-    Died { service: Service, status: String, last_line: String, log: PathBuf },
-    #[error(
-        "cannot start {service}: {address} is taken by another program, and {told} expect it at that address; stop \
-         that program, or move {service} with `ashlar down` and `ashlar up`, which interrupts attached volumes"
-    )]
-    AddressTaken { service: Service, address: String, told: String },
-    #[error(
-        "cannot create {id}: that id has been used, so the metadata or cluster.toml is older than the disks; no \
-         disk was formatted. Restore the current state (see docs/guide/recover.md)"
-    )]
-    OsdIdUsed { id: OsdId },
-    #[error("no free port for {service} at or above {first}")]
-    NoPort { service: Service, first: u16 },
-    #[error("{what} after {} s; see {}", waited.as_secs(), log.display())]
-    NotReady { what: String, waited: Duration, log: PathBuf },
-    #[error("the cluster in {} is down; start it with `ashlar up`", folder.display())]
-    Down { folder: PathBuf },
     #[error(transparent)]
     Control(#[from] ControlClientError),
     #[error(transparent)]
@@ -194,18 +159,29 @@ pub enum CliError {
     /// A daemon could not begin or go on.
     #[error("{what}")]
     Daemon { what: &'static str, source: Box<dyn Error + Send + Sync> },
-    #[error("{} is in use by a running OSD; stop the OSD first", path.display())]
-    DiskInUse { path: PathBuf },
     #[error("{what}")]
     System { what: &'static str, source: io::Error },
     #[error(transparent)]
     Link(LinkError),
+    #[error(transparent)]
+    Deploy(DeployError),
+    #[error(transparent)]
+    Api(#[from] DaemonError),
+    #[error(transparent)]
+    Host(#[from] ashlar_system::SystemError),
     #[error("{0}")]
     Schedule(ashlar_schedule_core::RequestError),
 }
 
-/// The exit status of a daemon whose address is taken, so that `up` knows to choose another.
-pub const EXIT_ADDRESS_IN_USE: u8 = 4;
+impl From<DeployError> for CliError {
+    fn from(error: DeployError) -> CliError {
+        match error {
+            DeployError::Control(error) => error.into(),
+            DeployError::Attachment(error) => error.into(),
+            error => CliError::Deploy(error),
+        }
+    }
+}
 
 impl From<AttachError> for CliError {
     fn from(error: AttachError) -> CliError {
@@ -271,11 +247,6 @@ impl From<GatewayError> for CliError {
 }
 
 impl CliError {
-    /// Whether the metadata service has refused because its state is older than a disk.
-    pub fn is_rollback(&self) -> bool {
-        matches!(self, CliError::Control(ControlClientError::Rollback(_)))
-    }
-
     /// Adds the running command's own `--force` to a refusal of an attached volume. Most commands have none.
     pub fn suggest_force(self, command: &str) -> CliError {
         match self {
@@ -326,15 +297,22 @@ mod tests {
         let error = CliError::Control(refusal.into());
         assert!(!error.one_line().contains("--force"), "{error}");
         assert!(error.suggest_force("snapshot revert").one_line().ends_with("`ashlar snapshot revert --force`"));
-        assert!(matches!(CliError::NoHome.suggest_force("volume attach"), CliError::NoHome));
+        let other = CliError::from(DeployError::NoHome).suggest_force("volume attach");
+        assert!(matches!(other, CliError::Deploy(DeployError::NoHome)));
     }
 
     #[test]
     fn a_taken_address_has_its_own_exit_status() {
         let taken: Box<dyn Error + Send + Sync> = Box::new(io::Error::from(io::ErrorKind::AddrInUse));
-        assert_eq!(CliError::Daemon { what: "mds", source: taken }.exit_status(), EXIT_ADDRESS_IN_USE);
+        assert_eq!(
+            CliError::from(DaemonError::Start { what: "api", source: taken }).exit_status(),
+            EXIT_ADDRESS_IN_USE
+        );
         let listen = GatewayError::System { what: "cannot listen", source: io::ErrorKind::AddrInUse.into() };
         assert_eq!(CliError::from(listen).exit_status(), EXIT_ADDRESS_IN_USE);
+        let mirror =
+            DaemonError::MirrorListen { address: ([127, 0, 0, 1], 1).into(), error: io::ErrorKind::AddrInUse.into() };
+        assert_eq!(CliError::from(mirror).exit_status(), 1, "`up` must not move the API to another port");
         let other: Box<dyn Error + Send + Sync> = Box::new(io::Error::from(io::ErrorKind::NotFound));
         assert_eq!(CliError::Daemon { what: "mds", source: other }.exit_status(), 1);
     }

@@ -1,40 +1,20 @@
 //! `ashlar`: every daemon a subcommand, and the admin commands.
 
 mod args;
-mod cluster_file;
 mod commands;
 mod completion;
-mod config;
 mod control;
 mod daemon;
-mod disk;
 mod dispatch;
-mod doctor;
-mod down;
 mod error;
 mod help;
-mod host_folder;
-mod installation;
-mod keyring;
-mod layout;
-mod master_key;
 mod name_template;
-mod nbd_probe;
-mod openrc;
 mod output;
 mod owner_notice;
-mod place;
 mod placement;
-mod private_file;
-mod process;
-mod random;
-mod setup;
 mod style;
-mod subprocess;
-mod support_bundle;
 mod tenant;
 mod transfer;
-mod up;
 mod version;
 
 /// Payload buffers come and go by the thousand each second, up to 1 MiB each: docs/architecture.md#libraries.

@@ -3,9 +3,9 @@
 use super::maintenance::MaintenanceCommand;
 use super::name;
 use super::osd::osd;
-use crate::config::parse_cluster;
-use crate::host_folder::FOLDER_DEFAULT;
-use crate::up::MDS_PORT;
+use ashlar_deploy::config::parse_cluster;
+use ashlar_deploy::up::MDS_PORT;
+use ashlar_system::FOLDER_DEFAULT;
 use ashlar_trust::Role;
 use ashlar_types::{ClusterId, Name, OsdId};
 use clap::{Args, Subcommand};

@@ -1,7 +1,8 @@
 //! What `ashlar qos` takes.
 
 use super::disk;
-use ashlar_types::qos::Setting;
+use crate::error::CliError;
+use ashlar_types::qos::{Limits, Qos, Setting};
 use ashlar_types::{DiskName, Name};
 use clap::{Args, Subcommand};
 
@@ -59,4 +60,18 @@ pub struct QosTarget {
 pub(super) fn setting(text: &str) -> Result<Setting, String> {
     let (name, value) = text.split_once('=').ok_or("expected SETTING=VALUE, such as total_iops_sec=5000")?;
     Setting::new(name, value).map_err(|error| error.to_string())
+}
+
+pub fn apply_qos(qos: Qos, settings: &[Setting]) -> Result<Qos, CliError> {
+    qos.with(settings).map_err(|error| CliError::Usage { what: error.to_string() })
+}
+
+pub fn attachment_limits(limits: Limits, settings: &[Setting]) -> Result<Limits, CliError> {
+    if !settings.iter().all(Setting::is_limit) {
+        let what =
+            "weight and reservation apply to a volume, not to an attachment; set them with `ashlar qos set VOLUME`"
+                .to_owned();
+        return Err(CliError::Usage { what });
+    }
+    Ok(apply_qos(Qos { limits, ..Qos::default() }, settings)?.limits)
 }

@@ -1,10 +1,11 @@
 //! Arguments of `ashlar up` and `ashlar down`.
 
 use super::{TIMEOUT_SECONDS_MAX, size};
-use crate::cluster_file::GATEWAYS_MAX;
-use crate::down::STOP_SECONDS;
+use ashlar_deploy::cluster_file::GATEWAYS_MAX;
+use ashlar_deploy::down::STOP_SECONDS;
+use ashlar_deploy::up::MirrorListen;
 use clap::Args;
-use std::net::{IpAddr, SocketAddr};
+use std::net::SocketAddr;
 use std::path::PathBuf;
 
 #[derive(Debug, Args)]
@@ -50,12 +51,6 @@ pub struct UpArgs {
     /// The default port is the current one, or else the first free one from 7380.
     #[arg(long, value_name = "IP[:PORT]", value_parser = mirror_listen)]
     pub mirror_listen: Option<MirrorListen>,
-}
-
-#[derive(Clone, Copy, Debug)]
-pub enum MirrorListen {
-    Off,
-    On { ip: IpAddr, port: Option<u16> },
 }
 
 fn mirror_listen(text: &str) -> Result<MirrorListen, &'static str> {

@@ -2,9 +2,8 @@
 
 use super::{
     DeleteArgs, DiskModeArg, ExportArgs, FlattenArgs, ImportArgs, JobArgs, MigrateArgs, ProvisionArg, ReserveArgs,
-    SwitchArg, VolumeDiffArgs, VolumeSetArgs, disk, name, size,
+    SwitchArg, VolumeDiffArgs, VolumeSetArgs, attachment_limits, disk, name, size,
 };
-use crate::commands::qos::attachment_limits;
 use crate::error::CliError;
 use crate::name_template::NameTemplate;
 use ashlar_types::export::{ExportPolicy, Principal};

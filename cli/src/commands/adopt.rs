@@ -2,22 +2,23 @@
 //! checks all disks before it changes anything.
 
 use super::disk::distinct;
-use super::{host, mds, osd_set};
+use super::{host, osd_set};
 use crate::args::OsdAdoptArgs;
-use crate::config::{ConfigFile as _, OsdDaemonConfig};
 use crate::control::Control;
-use crate::disk::inventory::{self, State};
-use crate::disk::names::is_same;
-use crate::disk::{self, NewDisk, grant, guard};
 use crate::error::CliError;
-use crate::host_folder::{HostFile, HostFolder};
-use crate::keyring::Keyring;
 use crate::output::{Output, note};
-use crate::place::Place;
 use crate::placement;
-use crate::setup::account::Account;
-use crate::setup::osd_journal::Journal;
-use crate::setup::{services, systemd};
+use ashlar_deploy::config::{ConfigFile as _, OsdDaemonConfig};
+use ashlar_deploy::disk::inventory::{self, State};
+use ashlar_deploy::disk::names::is_same;
+use ashlar_deploy::disk::{self, NewDisk, grant, guard};
+use ashlar_deploy::host_folder::{HostFile, HostFolder};
+use ashlar_deploy::keyring::Keyring;
+use ashlar_deploy::place::Place;
+use ashlar_deploy::setup::osd_journal::Journal;
+use ashlar_deploy::setup::{hosts, services, systemd};
+use ashlar_deploy::{DeployError, cluster};
+use ashlar_system::account::Account;
 use ashlar_trust::{Credentials, Role};
 use ashlar_types::layout::OsdChange;
 use ashlar_types::view::ClusterView;
@@ -54,7 +55,7 @@ pub async fn run(control: &Control, place: &Place, args: OsdAdoptArgs) -> Result
         let (config, is_new) = adoption.check(path).await?;
         if let Some((first, _)) = checked.iter().find(|(other, _)| other.osd == config.osd) {
             let what = format!("{}, and so does {}; name only one with --disk", config.osd, first.disk.display());
-            return Err(guard::refusal(path, &what));
+            return Err(guard::refusal(path, &what).into());
         }
         checked.push((config, is_new));
     }
@@ -82,7 +83,7 @@ pub async fn run(control: &Control, place: &Place, args: OsdAdoptArgs) -> Result
     drop(lock);
     if args.start {
         let ids: Vec<OsdId> = checked.iter().map(|(config, _)| config.osd).collect();
-        lines.push(format!("Enabled and running: {}.", services::start_osds(control, &ids).await?.join(", ")));
+        lines.push(format!("Enabled and running: {}.", services::start_osds(control.client(), &ids).await?.join(", ")));
     }
     Ok(Output::new(lines.join("\n"), values))
 }
@@ -108,7 +109,7 @@ impl Adoption<'_> {
 
     /// Returns the OSD's configuration, and whether that has yet to be written.
     async fn check(&self, path: &Path) -> Result<(OsdDaemonConfig, bool), CliError> {
-        let refused = |what: String| guard::refusal(path, &what);
+        let refused = |what: String| CliError::from(guard::refusal(path, &what));
         let size = disk::bytes(path).map_err(|source| CliError::File { action: "open", path: path.into(), source })?;
         let superblock = guard::superblock(path)?;
         let superblock = superblock.ok_or_else(|| refused("no OSD; `ashlar osd create` formats a new one".into()))?;
@@ -139,8 +140,10 @@ impl Adoption<'_> {
         let host = self.own.name.to_string();
         let config = OsdDaemonConfig {
             disk: path.into(),
-            mds: mds::addresses(self.control).await?,
-            credentials: Keyring::of(self.control).map(|keyring| keyring.provide(Role::Osd, &host)).transpose()?,
+            mds: cluster::mds_addresses(self.control).await?,
+            credentials: Keyring::of(self.control.client())
+                .map(|keyring| keyring.provide(Role::Osd, &host))
+                .transpose()?,
             listen: SocketAddr::new(self.own.storage_address, 0).to_string(),
             advertise: None,
             host,
@@ -156,15 +159,15 @@ impl Adoption<'_> {
     async fn claim(&self, id: OsdId) -> Result<(), CliError> {
         let name = self.own.name.as_str();
         if !["", name].contains(&self.host_of(id)) {
-            host::assign(self.control, name, id).await.map_err(|error| match error {
-                CliError::Control(Denied { .. }) => CliError::Precondition {
+            hosts::assign(self.control, name, id).await.map_err(|error| match error {
+                DeployError::Control(Denied { .. }) => CliError::Precondition {
                     what: format!(
                         "{id} belongs to {}; run `ashlar host assign {name} {id}` on a host with the admin role, and \
                          then this command again",
                         self.host_of(id)
                     ),
                 },
-                other => other,
+                other => other.into(),
             })?;
         }
         if ["", name].contains(&self.view.osds[&id].host.as_str()) {

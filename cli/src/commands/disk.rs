@@ -1,24 +1,24 @@
 //! `ashlar osd create`: formats disks as OSDs. All disks are checked before the first one is written.
 
-use super::{mds, osd_set};
+use super::osd_set;
 use crate::args::OsdCreateArgs;
-use crate::config::ConfigFile as _;
-use crate::config::{self, OsdDaemonConfig};
 use crate::control::Control;
-use crate::disk::inventory::{self, State};
-use crate::disk::names::is_same;
-use crate::disk::{self, NewDisk, grant, guard};
 use crate::error::CliError;
-use crate::host_folder::HostFolder;
-use crate::keyring::Keyring;
-use crate::layout::{Layout, Service};
 use crate::output::{Output, note};
-use crate::place::Place;
-use crate::setup::account::Account;
-use crate::setup::osd_journal::Journal;
-use crate::setup::{plan, services, systemd};
-use crate::up::host_name;
+use ashlar_deploy::config::{self, ConfigFile as _, OsdDaemonConfig};
+use ashlar_deploy::disk::inventory::{self, State};
+use ashlar_deploy::disk::names::is_same;
+use ashlar_deploy::disk::{self, NewDisk, grant, guard};
+use ashlar_deploy::host_folder::HostFolder;
+use ashlar_deploy::keyring::Keyring;
+use ashlar_deploy::layout::{Layout, Service};
+use ashlar_deploy::place::Place;
+use ashlar_deploy::setup::osd_journal::Journal;
+use ashlar_deploy::setup::{plan, services, systemd};
+use ashlar_deploy::{DeployError, cluster};
+use ashlar_system::account::Account;
 use ashlar_trust::Role;
+use ashlar_trust::hosts::host_name;
 use ashlar_trust::plan::DefaultPool;
 use ashlar_types::control::ControlRequest;
 use ashlar_types::view::ClusterView;
@@ -82,7 +82,7 @@ pub async fn create(control: &Control, place: &Place, args: OsdCreateArgs) -> Re
     if args.start {
         let is_pool_wanted = plan::read(control).await?.default_pool == DefaultPool::Wanted;
         let ids: Vec<OsdId> = osds.iter().map(|osd| OsdId(osd.osd)).collect();
-        lines.push(format!("Enabled and running: {}.", services::start_osds(control, &ids).await?.join(", ")));
+        lines.push(format!("Enabled and running: {}.", services::start_osds(control.client(), &ids).await?.join(", ")));
         if is_pool_wanted {
             lines.push(plan::wait_for_pool(control).await?);
         }
@@ -126,10 +126,11 @@ impl<'a> Creation<'a> {
             let own = folder.load()?;
             (args.rack, args.zone) = (args.rack.or(own.rack), args.zone.or(own.zone));
             args.host = args.host.or(Some(own.name.into()));
-            (listen, nodes) = (SocketAddr::new(own.storage_address, 0).to_string(), mds::addresses(control).await?);
+            (listen, nodes) =
+                (SocketAddr::new(own.storage_address, 0).to_string(), cluster::mds_addresses(control).await?);
         }
         let host = args.host.clone().unwrap_or_else(host_name);
-        let credentials = Keyring::of(control).map(|keyring| keyring.provide(Role::Osd, &host)).transpose()?;
+        let credentials = Keyring::of(control.client()).map(|keyring| keyring.provide(Role::Osd, &host)).transpose()?;
         let view = control.view().await?;
         let template =
             OsdDaemonConfig { listen, credentials, host, ..OsdDaemonConfig::new("", OsdId(0), view.cluster, nodes) };
@@ -211,7 +212,7 @@ impl<'a> Creation<'a> {
                     path.display()
                 )
             };
-            return Err(guard::refusal(path, &what));
+            return Err(guard::refusal(path, &what).into());
         }
         disk::check(self.config(path, OsdId(0)), self.new_disk()).await?;
         Ok(self.pending_id(path, all).map_or(Stage::New, Stage::Pending))
@@ -259,7 +260,7 @@ impl<'a> Creation<'a> {
             }
             removed => drop(removed?),
         }
-        self.journal.map_or(Ok(()), |journal| journal.retire((self.view.cluster, id)))
+        Ok(self.journal.map_or(Ok(()), |journal| journal.retire((self.view.cluster, id)))?)
     }
 
     async fn take_id(&self) -> Result<OsdId, CliError> {
@@ -313,7 +314,7 @@ fn check_id_is_new(place: &Place, id: OsdId, cluster: ClusterId) -> Result<(), C
         Place::Addresses(_) => return Ok(()),
     };
     match config::read::<OsdDaemonConfig>(&path) {
-        Ok(present) if (present.cluster, present.osd) == (cluster, id) => Err(CliError::OsdIdUsed { id }),
+        Ok(present) if (present.cluster, present.osd) == (cluster, id) => Err(DeployError::OsdIdUsed { id }.into()),
         _ => Ok(()),
     }
 }

@@ -2,10 +2,10 @@
 
 use super::osd::or_dash;
 use crate::args::DiskCommand;
-use crate::disk::inventory::{self, Disk, State};
 use crate::error::CliError;
 use crate::output::{Output, Table};
-use crate::place::Place;
+use ashlar_deploy::disk::inventory::{self, Disk, State};
+use ashlar_deploy::place::Place;
 use ashlar_types::format_bytes;
 use serde::Serialize;
 use std::path::PathBuf;

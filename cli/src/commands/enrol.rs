@@ -1,232 +1,41 @@
-//! `ashlar init` and `ashlar join`: make this machine a host of a cluster. Both can be run again at any point.
+//! `ashlar init` and `ashlar join`: set up this host, and print the next steps.
 
-use super::mds;
 use crate::args::{InitArgs, JoinArgs, SiteArgs};
-use crate::cluster_file::to_toml;
-use crate::config::{self, ConfigFile as _, GatewayConfig, MdsConfig};
-use crate::control::Control;
-use crate::daemon::mds::first_start;
 use crate::error::CliError;
-use crate::host_folder::{HostFile, HostFolder};
-use crate::keyring::holder_name;
-use crate::layout::Layout;
 use crate::output::Output;
-use crate::place::Place;
-use crate::setup::invitations::{self, Invited};
-use crate::setup::{address, join_attempt, plan, services, systemd};
-use crate::up::{API_PORT, MDS_PORT, NBD_PORT, host_name, random_u128};
-use ashlar_trust::plan::{Bootstrap, DefaultPool, Plan};
-use ashlar_trust::{Credentials, JoinToken, Role, known_nodes, span, unix_now};
-use ashlar_types::view::OsdInfo;
-use ashlar_types::{ClusterId, Name};
+use ashlar_deploy::host_folder::HostFile;
+use ashlar_deploy::place::Place;
+use ashlar_deploy::setup::enrol::{self, Enrolment, InitOptions, JoinOptions, SiteOptions, start_option};
+use ashlar_deploy::setup::invitations::Invited;
+use ashlar_trust::{JoinToken, Role, span, unix_now};
+use ashlar_types::Name;
 use serde::Serialize;
-use serde_json::json;
-use std::collections::BTreeSet;
-use std::fs::File;
-use std::io::{ErrorKind, Read};
-use std::net::{IpAddr, SocketAddr};
+use std::io::Read;
+use std::net::IpAddr;
 use std::path::PathBuf;
 
 const TOKEN_BYTES_MAX: u64 = 16 << 10;
 
 pub async fn init(args: InitArgs) -> Result<Output, CliError> {
-    let name = args.name.clone().map_or_else(|| holder_name(&host_name()), Ok)?;
-    let mut names = BTreeSet::from([&name]);
-    if let Some(twice) = args.hosts.iter().find(|host| !names.insert(*host)) {
-        let what = format!("the host name {twice} is used twice; --hosts lists each host other than {name} once");
-        return Err(CliError::Usage { what });
+    let InitArgs { address, name, hosts, mds_nodes, default_pool, certificate_lifetime, existing_cluster, site } = args;
+    let site = site_options(site);
+    let options =
+        InitOptions { address, name, hosts, mds_nodes, default_pool, certificate_lifetime, existing_cluster, site };
+    let mut output = report(enrol::init(options).await?);
+    if existing_cluster.is_some() {
+        output.human.push_str("\nNext, enable TLS on each daemon as docs/guide/security.md describes.");
     }
-    let (folder, present, _lock) = open(&args.site)?;
-    let host = match present {
-        Some(present) => check_repeated(&folder, &present, &name, &args).map(|()| present)?,
-        None => found(&folder, name, &args)?,
-    };
-    if args.existing_cluster.is_some() {
-        let next = "Next, enable TLS on each daemon as docs/guide/security.md describes.";
-        let output = report(&folder, host, Vec::new(), Vec::new(), Vec::new());
-        return Ok(Output { human: format!("{}\n{next}", output.human), ..output });
-    }
-
-    let (keyring, control) = (folder.keyring(), connect(&folder, &host)?);
-    let default_pool = if args.default_pool { DefaultPool::Wanted } else { DefaultPool::Unwanted };
-    let plan = Plan { mds_nodes: args.mds_nodes.unwrap_or(0), default_pool };
-    let has_records = plan != Plan::default() || !args.hosts.is_empty();
-    // A node that failed to start has not imported its first records either.
-    let is_unused = first_start::is_unused(&keyring) || Bootstrap::path_beside(&keyring.path(Role::Mds)).exists();
-    let (mut invited, mut started) = (Vec::new(), Vec::new());
-    if has_records && is_unused {
-        invited = invitations::before_first_start(&keyring, &host.mds, &args.hosts, plan)?;
-    }
-    if args.site.start {
-        started.push(services::start_mds(&control, &folder).await?);
-        started.push(services::start_gateway(&control, &folder).await?);
-    }
-    if has_records && (!is_unused || args.site.start) {
-        invited = invitations::while_running(&control, &keyring, &args.hosts, plan).await?;
-    }
-    let mut next = next_steps(&folder, args.site.start);
-    next.extend(args.hosts.is_empty().then(|| "ashlar host add NAME".to_owned()));
-    Ok(report(&folder, host, started, next, invited))
-}
-
-/// Creates the CA and this host's files. `host.toml` is written last, and marks this step as complete.
-fn found(folder: &HostFolder, name: Name, args: &InitArgs) -> Result<HostFile, CliError> {
-    let (keyring, data, is_new) = (folder.keyring(), folder.data().join("mds"), args.existing_cluster.is_none());
-    // The data directory may be the root of a new file system.
-    let has_data =
-        data.read_dir().map_or(data.exists(), |all| all.flatten().any(|one| one.file_name() != "lost+found"));
-    if is_new && (has_data || (folder.config("mds").exists() && !keyring.authority().exists())) {
-        let path = if has_data { data } else { folder.config("mds") };
-        let what = format!(
-            "{} already belongs to a metadata node; use --existing-cluster to keep its cluster, or move it away",
-            path.display()
-        );
-        return Err(CliError::Precondition { what });
-    }
-    let listen = args.address.map_or_else(|| address::only().map(|ip| SocketAddr::new(ip, MDS_PORT)), Ok)?;
-    let storage_address = args.site.storage_address.unwrap_or(listen.ip());
-    [listen.ip(), storage_address].into_iter().try_for_each(address::check_own)?;
-    if args.site.start {
-        address::check_free(listen)?;
-    }
-    let cluster = args.existing_cluster.map_or_else(|| random_u128().map(ClusterId), Ok)?;
-    // The credentials of an interrupted `init` are worth nothing.
-    if !first_start::is_unused(&keyring) {
-        keyring.check_reusable(cluster)?;
-    }
-    let address = listen.to_string();
-    if is_new {
-        check_leftovers(folder, &name, &address)?;
-        first_start::permit(&keyring, cluster)?;
-        // Its tokens name the CA that is about to be replaced.
-        let path = Bootstrap::path_beside(&keyring.path(Role::Mds));
-        if let Some(source) = std::fs::remove_file(&path).err().filter(|error| error.kind() != ErrorKind::NotFound) {
-            return Err(CliError::File { action: "remove", path, source });
-        }
-    }
-    keyring.create(cluster, &name, &Role::ALL, args.certificate_lifetime)?;
-
-    let (rack, zone) = (args.site.rack.clone(), args.site.zone.clone());
-    let host = HostFile { cluster: cluster.to_string(), name, mds: vec![address.clone()], storage_address, rack, zone };
-    if is_new {
-        // Without the cluster's id, which the node takes from its certificate: the file suits a second attempt too.
-        let config = json!({
-            "id": 1,
-            "data_dir": data,
-            "listen": address,
-            "credentials": keyring.path(Role::Mds),
-            "peers": [{ "id": 1, "address": address }],
-        });
-        folder.write_config("mds", &to_toml(&config))?;
-        write_configs(folder, &host)?;
-    }
-    known_nodes::save(&keyring.path(Role::Mds), &host.mds)?;
-    folder.save(&host)?;
-    Ok(host)
-}
-
-/// Configuration files are never replaced, so those of an interrupted `init` must fit this one.
-fn check_leftovers(folder: &HostFolder, name: &Name, address: &str) -> Result<(), CliError> {
-    let (mds, gateway) = (folder.config("mds"), folder.config("gateway"));
-    let path = if config::read::<MdsConfig>(&mds).is_ok_and(|old| old.peers.iter().all(|peer| peer.address != address))
-    {
-        mds
-    } else if config::read::<GatewayConfig>(&gateway).is_ok_and(|old| old.name != name.as_str()) {
-        gateway
-    } else {
-        return Ok(());
-    };
-    let reason = "was written for another --address or --name; use the same options, or move the .toml files away";
-    Err(CliError::Config { path, reason: reason.into() })
-}
-
-/// Accepts a second `init` only if it describes the host that the first one created.
-fn check_repeated(folder: &HostFolder, host: &HostFile, name: &Name, args: &InitArgs) -> Result<(), CliError> {
-    let is_founder = match args.existing_cluster {
-        Some(cluster) => cluster.to_string() == host.cluster && folder.keyring().authority().exists(),
-        None => config::read::<MdsConfig>(&folder.config("mds")).is_ok_and(|node| !node.join),
-    };
-    if !is_founder || host.name != *name {
-        return Err(taken(folder, host));
-    }
-    let lifetime = Credentials::load(&folder.keyring().path(Role::Mds))?.certificate().lifetime();
-    let options = [
-        ("--address", args.address.is_some_and(|address| !host.mds.contains(&address.to_string()))),
-        ("--storage-address", args.site.storage_address.is_some_and(|ip| ip != host.storage_address)),
-        ("--rack", args.site.rack.is_some() && args.site.rack != host.rack),
-        ("--zone", args.site.zone.is_some() && args.site.zone != host.zone),
-        ("--certificate-lifetime", args.certificate_lifetime != lifetime),
-    ];
-    let Some((option, _)) = options.iter().find(|(_, differs)| *differs) else { return Ok(()) };
-    let reason = format!("is already set up with a different {option}, which `ashlar init` cannot change");
-    Err(CliError::Config { path: folder.root().into(), reason })
+    Ok(output)
 }
 
 pub async fn join(args: JoinArgs) -> Result<Output, CliError> {
-    let token = read_token(args.token)?;
-    let (folder, present, _lock) = open(&args.site)?;
-    let SiteArgs { storage_address, rack, zone, start, .. } = args.site;
-    let (keyring, cluster, name) = (folder.keyring(), token.cluster.to_string(), token.host.clone());
-    let is_other = |present: &&HostFile| present.cluster != cluster || (present.name != name && !args.rename);
-    if let Some(other) = present.as_ref().filter(is_other) {
-        return Err(taken(&folder, other));
-    }
-    let old_name = present.as_ref().map(|present| present.name.clone()).filter(|old| *old != name);
-    keyring.check_cluster(token.cluster)?;
-    let listen =
-        args.address.map_or_else(|| address::towards(&token.mds).map(|ip| SocketAddr::new(ip, MDS_PORT)), Ok)?;
-    let storage_address = storage_address.or(present.as_ref().map(|old| old.storage_address)).unwrap_or(listen.ip());
-    [listen.ip(), storage_address].into_iter().try_for_each(address::check_own)?;
-    let (old_rack, old_zone) = present.map_or((None, None), |present| (present.rack, present.zone));
-    let (rack, zone) = (rack.or(old_rack), zone.or(old_zone));
-    let mut host = HostFile { cluster, name, mds: token.mds.clone(), storage_address, rack, zone };
-
-    join_attempt::redeem(&keyring, &token).await?;
-    if let Some(old) = &old_name {
-        folder.rename(old, &host.name)?;
-    }
-    let control = connect(&folder, &host)?;
-    let has_role = |role| keyring.path(role).exists();
-    let is_node = || folder.config("mds").exists();
-    let wanted = if has_role(Role::Mds) && !is_node() { plan::read(&control).await?.mds_nodes } else { 0 };
-    if wanted > 0
-        && let Some(id) = plan::add_node(&control, wanted, listen).await?
-    {
-        let (data, credentials) = (folder.data().join("mds"), Some(keyring.path(Role::Mds)));
-        let config = mds::joining_config(&control, id, &listen.to_string(), data, credentials).await?;
-        folder.write_config("mds", &config.to_toml())?;
-    }
-    // The token lists only the nodes that existed when it was created.
-    host.mds = mds::addresses(&control).await?;
-    known_nodes::save(&keyring.path(Role::Mds), &host.mds)?;
-    write_configs(&folder, &host)?;
-    folder.save(&host)?;
-
-    let mut started = Vec::new();
-    if start && has_role(Role::Mds) && is_node() {
-        started.push(services::start_mds(&control, &folder).await?);
-    }
-    if start && has_role(Role::Gateway) {
-        started.push(services::start_gateway(&control, &folder).await?);
-    }
-    if start && args.rename {
-        let daemons: Vec<String> = folder.tables()?.into_iter().map(|(daemon, _)| daemon).collect();
-        started.extend(services::start_known_osds(&control, &daemons).await?);
-    }
-    let mut next = next_steps(&folder, start);
-    let lacks_config =
-        |osd: &OsdInfo| osd.host == host.name.as_str() && !folder.config(&format!("osd-{}", osd.id.0)).exists();
-    if control.view().await.is_ok_and(|view| view.osds.values().any(lacks_config)) {
-        next.insert(0, format!("ashlar osd adopt{}", start_option(start)));
-    }
-    if has_role(Role::Mds) && !is_node() && wanted == 0 {
-        next.insert(0, format!("ashlar mds add ID {listen}{}", start_option(start)));
-    }
-    Ok(report(&folder, host, started, next, Vec::new()))
+    let JoinArgs { token, address, rename, site } = args;
+    let token: JoinToken = token_text(token)?.parse()?;
+    Ok(report(enrol::join(token, JoinOptions { address, rename, site: site_options(site) }).await?))
 }
 
-fn read_token(text: String) -> Result<JoinToken, CliError> {
-    Ok(token_text(text)?.parse()?)
+fn site_options(SiteArgs { start, dir, storage_address, rack, zone }: SiteArgs) -> SiteOptions {
+    SiteOptions { start, dir, storage_address, rack, zone }
 }
 
 /// Returns a token argument, or standard input if the argument is `-`.
@@ -238,85 +47,8 @@ pub(super) fn token_text(mut text: String) -> Result<String, CliError> {
     Ok(text)
 }
 
-/// Returns the directory, the host that it belongs to so far, and its lock.
-fn open(site: &SiteArgs) -> Result<(HostFolder, Option<HostFile>, File), CliError> {
-    let (dir, folder) = (&site.dir, HostFolder::new(&site.dir)?);
-    let refused = |reason: &str| Err(CliError::Config { path: dir.into(), reason: reason.into() });
-    if Layout::new(dir)?.cluster_file().exists() {
-        return refused("is a directory of `ashlar up`; choose another with --dir");
-    }
-    if folder.root().to_str().is_none() {
-        return refused("is not valid UTF-8, so it cannot be used in a configuration file");
-    }
-    if site.start {
-        systemd::check(&folder, &["mds", "gateway"])?;
-    }
-    let lock = folder.lock()?;
-    Ok((folder, HostFolder::at(dir).map(|folder| folder.load()).transpose()?, lock))
-}
-
-fn connect(folder: &HostFolder, host: &HostFile) -> Result<Control, CliError> {
-    // After a join with fewer roles than before, the other certificates may have expired.
-    let keyring = folder.keyring();
-    let mut paths = [Role::Admin].into_iter().chain(Role::ALL).map(|role| keyring.path(role));
-    let valid = paths.find(|path| Credentials::load_renewed(path).is_ok_and(|own| own.check_time(unix_now()).is_ok()));
-    Control::new(host.mds.clone(), Some(&valid.unwrap_or_else(|| keyring.for_command(Role::Mds))))
-}
-
-fn taken(folder: &HostFolder, by: &HostFile) -> CliError {
-    let (path, HostFile { name, cluster, .. }) = (folder.root().display(), by);
-    CliError::Precondition {
-        what: format!(
-            "{path} already belongs to the host {name} of cluster {cluster}; check that this is the right machine, or \
-             choose another directory with --dir"
-        ),
-    }
-}
-
-/// NBD and HTTP have no TLS by default, so they begin on loopback.
-fn write_configs(folder: &HostFolder, host: &HostFile) -> Result<(), CliError> {
-    let keyring = folder.keyring();
-    for role in keyring.roles() {
-        let mut config = match role {
-            Role::Gateway => json!({
-                "name": host.name,
-                "host": host.name,
-                "nbd_listen": format!("127.0.0.1:{NBD_PORT}"),
-                "nbd_socket": folder.data().join("nbd.sock"),
-            }),
-            Role::Api => json!({ "listen": format!("127.0.0.1:{API_PORT}"), "openrc": folder.data().join("openrc") }),
-            Role::Mds | Role::Osd | Role::Admin => continue,
-        };
-        config["mds"] = json!(host.mds);
-        config["credentials"] = json!(keyring.path(role));
-        folder.write_config(role.word(), &to_toml(&config))?;
-    }
-    Ok(())
-}
-
-fn start_option(start: bool) -> &'static str {
-    if start { " --start" } else { "" }
-}
-
-fn next_steps(folder: &HostFolder, is_started: bool) -> Vec<String> {
-    let stopped = ["mds", "gateway", "api"].into_iter().filter(|daemon| !is_started && folder.config(daemon).exists());
-    let mut next: Vec<String> = stopped.map(|daemon| folder.start_command(daemon)).collect();
-    if folder.keyring().path(Role::Osd).exists() {
-        next.extend([
-            "ashlar disk list".into(),
-            format!("ashlar osd create --all-available{}", start_option(is_started)),
-        ]);
-    }
-    next
-}
-
-fn report(
-    folder: &HostFolder,
-    host: HostFile,
-    started: Vec<String>,
-    mut next: Vec<String>,
-    hosts: Vec<Invited>,
-) -> Output {
+fn report(enrolment: Enrolment) -> Output {
+    let Enrolment { folder, host, started, mut next, invited: hosts } = enrolment;
     let HostFile { cluster, name, mds, storage_address, .. } = host;
     let roles: Vec<Role> = folder.keyring().roles().collect();
     let (path, words) = (folder.root().display(), super::host::words(&roles));

@@ -3,10 +3,10 @@
 use super::mirrored;
 use crate::args::{ExportArgs, ExportFormat};
 use crate::control::Control;
-use crate::disk::guard;
 use crate::error::{CliError, reasons};
 use crate::output::{Output, note};
 use crate::transfer::{CopyError, Disk, Progress, Sink, SinkError, attach, export_format, interrupts, is_stdout};
+use ashlar_deploy::disk::guard;
 use ashlar_images::{ImageFormat, Piece, TransferError, WINDOW, drain};
 use ashlar_types::control::AttachMode;
 use ashlar_types::format_bytes;

@@ -2,14 +2,14 @@
 
 use super::osd::or_dash;
 use crate::args::{AttachArgs, RestartArgs};
-use crate::config::{self, GatewayConfig};
 use crate::control::Control;
 use crate::error::CliError;
 use crate::output::{Output, Table};
-use crate::place::Place;
-use crate::up::host_name;
+use ashlar_deploy::config::{self, GatewayConfig};
+use ashlar_deploy::place::Place;
 use ashlar_gateway::restart::{self, Restarted};
 use ashlar_ops::gateway::{self, ChoiceOptions};
+use ashlar_trust::hosts::host_name;
 use ashlar_types::control::{ControlReply, ControlRequest};
 use ashlar_types::daemon::GatewayInfo;
 use ashlar_wire_control::if_understood;

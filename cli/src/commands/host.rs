@@ -7,24 +7,23 @@ mod remove;
 mod rename;
 mod replace;
 
-use super::{barrier, data_path, maintenance, mds};
+use super::{barrier, data_path, maintenance};
 use crate::args::{HostAddArgs, HostCommand};
 use crate::control::Control;
-use crate::disk;
 use crate::error::CliError;
-use crate::host_folder::HostFolder;
 use crate::output::{Output, Table, note};
-use crate::place::Place;
-use crate::setup::osd_journal::Journal;
-use crate::setup::{invitations, plan, services};
+use ashlar_deploy::host_folder::HostFolder;
+use ashlar_deploy::place::Place;
+use ashlar_deploy::setup::hosts::{assign, find, founder, generation, record_founder};
+use ashlar_deploy::setup::osd_journal::Journal;
+use ashlar_deploy::setup::{invitations, plan, services};
+use ashlar_deploy::{cluster, disk};
 use ashlar_ops::fence::revoke_grants;
 use ashlar_trust::hosts::{HOSTS, Host, MOVED_OSDS, REVOKED};
 use ashlar_trust::{Credentials, JoinToken, Role, span, unix_now};
-use ashlar_types::control::ControlError;
-use ashlar_types::records::RecordsChange;
 use ashlar_types::{Name, OsdId, Revision};
+use ashlar_wire_control::ControlClient;
 use ashlar_wire_control::records::{self, Versioned};
-use ashlar_wire_control::{ControlClient, ControlClientError};
 use serde::Serialize;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -67,23 +66,12 @@ pub fn words<'a>(roles: impl IntoIterator<Item = &'a Role>) -> String {
     roles.into_iter().map(|role| role.word()).collect::<Vec<_>>().join(",")
 }
 
-async fn find(control: &Control, name: &Name) -> Result<Option<Versioned<Host>>, CliError> {
-    Ok(records::one(control.client(), &format!("{HOSTS}{name}")).await?)
-}
-
 async fn known(control: &Control, name: &Name) -> Result<Versioned<Host>, CliError> {
     find(control, name).await?.ok_or_else(|| unknown(name))
 }
 
 fn unknown(name: &Name) -> CliError {
     CliError::NotFound { what: format!("there is no host {name}; see `ashlar host list`") }
-}
-
-/// The lowest generation of certificates that is accepted for a name. It outlasts the removal of the host, and is 0
-/// for a name that was never revoked.
-pub async fn generation(control: &Control, name: &Name) -> Result<u64, CliError> {
-    let found: Option<Versioned<u64>> = records::one(control.client(), &format!("{REVOKED}{name}")).await?;
-    Ok(found.map_or(0, |kept| kept.value))
 }
 
 /// Refuses to revoke the credentials that the command itself uses.
@@ -94,25 +82,6 @@ fn check_not_own(control: &Control, name: &Name, verb: &str) -> Result<(), CliEr
         return Err(CliError::Precondition { what });
     }
     Ok(())
-}
-
-/// The host that made the CA did so before there was a cluster that could keep a record of it.
-pub fn founder(own: &Credentials) -> Host {
-    Host { roles: Role::ALL.into(), takes_jobs: true, ..Host::new(own.identity().name) }
-}
-
-pub async fn record_founder(control: &Control, own: &Credentials) -> Result<(), CliError> {
-    let host = founder(own);
-    if find(control, &host.name).await?.is_some() {
-        return Ok(());
-    }
-    match records::change(control.client(), records::put(&format!("{HOSTS}{}", host.name), None, &host)?)
-        .await
-        .map_err(CliError::from)
-    {
-        Err(CliError::Control(ControlClientError::Refused(ControlError::Conflict(_)))) => Ok(()),
-        changed => changed.map(drop),
-    }
 }
 
 async fn list(control: &Control, own: &Credentials) -> Result<Output, CliError> {
@@ -156,7 +125,7 @@ async fn list(control: &Control, own: &Credentials) -> Result<Output, CliError> 
 async fn add(control: &Control, own: &Credentials, args: HostAddArgs) -> Result<Output, CliError> {
     let HostAddArgs { name, roles, jobs, expires } = args;
     record_founder(control, own).await?;
-    let token = JoinToken::draw(own, name.clone(), mds::addresses(control).await?)?;
+    let token = JoinToken::draw(own, name.clone(), cluster::mds_addresses(control).await?)?;
     let all: Vec<Host> = records::all(control.client(), HOSTS).await?.into_iter().map(|kept| kept.value).collect();
     let (revision, host) = find(control, &name).await?.map(|kept| (kept.revision, kept.value)).unzip();
     let mut host = host.unwrap_or_else(|| Host::new(name.clone()));
@@ -238,7 +207,7 @@ async fn replace_keys(control: &Control, host: &str) -> Result<Vec<String>, CliE
 
 /// Nodes are not known by their hosts, so one that is heard is taken to be on this one.
 async fn check_spare_node(control: &Control, name: &Name) -> Result<(), CliError> {
-    let mut voters = mds::nodes(control).await?;
+    let mut voters = cluster::mds_nodes(control).await?;
     voters.retain(|node| node.votes);
     let heard = voters.iter().filter(|node| node.heard || node.leads).count();
     if heard.saturating_sub(1) > voters.len() / 2 {
@@ -272,18 +241,10 @@ pub async fn assignments(control: &Control) -> Result<BTreeMap<OsdId, String>, C
     Ok(found)
 }
 
-pub async fn assign(control: &Control, host: &str, osd: OsdId) -> Result<(), CliError> {
-    if !control.view().await?.osds.contains_key(&osd) {
-        return Err(CliError::NotFound { what: format!("{osd} does not exist; see `ashlar osd list`") });
-    }
-    let change = RecordsChange { conditions: Vec::new(), ..records::put(&format!("{MOVED_OSDS}{osd}"), None, &host)? };
-    Ok(records::change(control.client(), change).await.map(drop)?)
-}
-
 async fn refresh(control: &Control, place: &Place) -> Result<Output, CliError> {
     credentials(control).await?;
     let folder = place.host_for("`host refresh`")?;
-    let mds = mds::addresses(control).await?;
+    let mds = cluster::mds_addresses(control).await?;
     folder.set_mds(&mds)?;
     let roles: Vec<Role> = folder.keyring().roles().collect();
     // One that has expired doesn't keep the others from being renewed.

@@ -1,15 +1,13 @@
 //! `ashlar identity restore-admin`: the way back to an administrator who may do everything, for who has the machine.
 
 use crate::args::RestoreAdminArgs;
-use crate::config::{self, ApiConfig, NotificationsConfig};
-use crate::control::Control;
 use crate::error::CliError;
-use crate::layout;
-use crate::openrc;
 use crate::output::Output;
-use crate::place::Place;
-use crate::up::host_name;
-use ashlar_trust::Role;
+use ashlar_api_daemon::openrc;
+use ashlar_deploy::config::{self, ApiConfig, NotificationsConfig};
+use ashlar_deploy::layout;
+use ashlar_deploy::place::Place;
+use ashlar_trust::hosts::host_name;
 use ashlar_volume_api::core::Fault;
 use ashlar_volume_api::service::{Identity, Parts, Service};
 use serde::Serialize;
@@ -30,15 +28,15 @@ pub async fn restore_admin(place: Option<Place>, args: &RestoreAdminArgs) -> Res
         .openrc
         .as_ref()
         .ok_or_else(|| refused("openrc: must be set to the file that receives the new password"))?;
-    let control = Control::of_daemon(&config.mds, config.credentials.as_deref(), Role::Api, None)?;
+    let control = config.connect()?;
     // Who can't reach the cluster keeps his old password.
-    control.view().await?;
+    ashlar_ops::cluster_id(&control).await?;
     let url = config.identity_url();
     let password = openrc::create(openrc, &config)?;
     // Like any instance, this one applies the pending reports of operators' commands, which cause notifications.
     let parts =
         Parts { notifications: config.notifications.as_ref().map(NotificationsConfig::settings), ..Parts::default() };
-    let identity = Identity::new(Service::with(Arc::new(control.client().clone()), parts), url);
+    let identity = Identity::new(Service::with(Arc::new(control), parts), url);
     let failed = |source: Fault| CliError::Daemon { what: "cannot restore the user admin", source: source.into() };
     identity.restore_admin(&password, &host_name()).await.map_err(failed)?;
     let text =

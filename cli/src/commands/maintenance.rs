@@ -1,11 +1,11 @@
 //! `ashlar host maintenance`. The metadata service checks the data; this file checks the service's own majority.
 
-use super::mds;
 use super::time::utc;
 use crate::args::MaintenanceCommand;
 use crate::control::Control;
 use crate::error::CliError;
 use crate::output::{Output, Table};
+use ashlar_deploy::cluster;
 use ashlar_trust::hosts::{HOSTS, Host};
 use ashlar_trust::{Role, unix_now};
 use ashlar_types::OsdId;
@@ -94,7 +94,7 @@ async fn check_majority(
     if !may_run_node(host) {
         return Ok(());
     }
-    let mut voters = mds::nodes(control).await?;
+    let mut voters = cluster::mds_nodes(control).await?;
     voters.retain(|node| node.votes);
     let up = voters.iter().filter(|node| node.heard || node.leads).count();
     let others: Vec<String> =

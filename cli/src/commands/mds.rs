@@ -1,25 +1,28 @@
 //! `ashlar mds list|add|remove|transfer-leader`: the group of metadata nodes.
 
 use crate::args::MdsAddArgs;
-use crate::config::{self, ConfigFile as _, MdsConfig, PeerConfig};
 use crate::control::Control;
 use crate::error::CliError;
-use crate::host_folder::{FOLDER_DEFAULT, HostFolder};
-use crate::keyring::Keyring;
 use crate::output::{Output, Table, note};
-use crate::place::Place;
-use crate::setup::{services, systemd};
-use crate::up::site::Site;
-use ashlar_trust::{Role, local};
+use ashlar_deploy::cluster;
+use ashlar_deploy::config::{self, ConfigFile as _, MdsConfig};
+use ashlar_deploy::host_folder::HostFolder;
+use ashlar_deploy::keyring::Keyring;
+use ashlar_deploy::place::Place;
+use ashlar_deploy::setup::enrol::joining_config;
+use ashlar_deploy::setup::{services, systemd};
+use ashlar_deploy::up::site::Site;
+use ashlar_system::FOLDER_DEFAULT;
+use ashlar_trust::Role;
 use ashlar_types::MdsId;
 use ashlar_types::control::{ControlRequest, MdsNode};
 use serde::Serialize;
 use serde_json::Value;
-use std::net::{SocketAddr, UdpSocket};
+use std::net::UdpSocket;
 use std::path::{Path, PathBuf};
 
 pub async fn list(control: &Control) -> Result<Output, CliError> {
-    let nodes = nodes(control).await?;
+    let nodes = cluster::mds_nodes(control).await?;
     Ok(Output::new(describe(&nodes), nodes.iter().map(node_json).collect::<Vec<_>>()))
 }
 
@@ -34,19 +37,11 @@ pub async fn transfer_leader(control: &Control, id: MdsId) -> Result<Output, Cli
     Ok(Output::new(format!("{id} is the leader"), LeaderJson { mds: id.0, leads: true }))
 }
 
-pub async fn nodes(control: &Control) -> Result<Vec<MdsNode>, CliError> {
-    control.call(ControlRequest::MdsList).await
-}
-
-pub async fn addresses(control: &Control) -> Result<Vec<String>, CliError> {
-    Ok(nodes(control).await?.into_iter().map(|node| node.address).collect())
-}
-
 pub async fn add(control: &Control, place: &Place, args: MdsAddArgs) -> Result<Output, CliError> {
     let MdsAddArgs { id, address, data_dir, start } = args;
     // The node is to run on this machine if it has that address, and the CA's key.
     let is_here = UdpSocket::bind(address.as_str()).is_ok();
-    let own_keys = Keyring::of(control).filter(|keyring| is_here && keyring.authority().exists());
+    let own_keys = Keyring::of(control.client()).filter(|keyring| is_here && keyring.authority().exists());
     let is_free =
         |path: PathBuf| !path.exists() || config::read::<MdsConfig>(&path).is_ok_and(|old| old.join && old.id == id.0);
     let own_folder = match place {
@@ -67,22 +62,24 @@ pub async fn add(control: &Control, place: &Place, args: MdsAddArgs) -> Result<O
     let data_dir = data_dir.unwrap_or_else(|| own_folder.unwrap_or(&usual).data().join("mds"));
     let credentials = control.client().credentials().map(|_| own_keys.unwrap_or(usual.keyring()).path(Role::Mds));
     let saved = own_folder.and_then(|folder| config::read::<MdsConfig>(&folder.config("mds")).ok());
-    if saved.is_none() || !nodes(control).await?.iter().any(|node| node.id == id && node.address == address) {
+    if saved.is_none()
+        || !cluster::mds_nodes(control).await?.iter().any(|node| node.id == id && node.address == address)
+    {
         control.ask(ControlRequest::MdsAdd { node: id, address: address.clone() }).await?;
     }
     // The node is added, so its configuration must be printed in any case.
-    if let Err(error) = record_nodes(place, &nodes(control).await?) {
+    if let Err(error) = record_nodes(place, &cluster::mds_nodes(control).await?) {
         note(&format!("ashlar: {}; the next `ashlar up` records the node's address", error.one_line()));
     }
     let config = saved.unwrap_or(joining_config(control, id, &address, data_dir, credentials).await?);
     let toml = config.to_toml();
     if let Some(folder) = own_folder {
         folder.write_config("mds", &toml)?;
-        folder.set_mds(&addresses(control).await?)?;
+        folder.set_mds(&cluster::mds_addresses(control).await?)?;
     }
     let text = match own_folder {
         Some(folder) if start => {
-            format!("{id} has joined.\nEnabled and running: {}.", services::start_mds(control, folder).await?)
+            format!("{id} has joined.\nEnabled and running: {}.", services::start_mds(control.client(), folder).await?)
         }
         Some(folder) => {
             let (file, command) = (folder.config("mds"), folder.start_command("mds"));
@@ -93,37 +90,11 @@ pub async fn add(control: &Control, place: &Place, args: MdsAddArgs) -> Result<O
     Ok(Output::new(text, AddedNodeJson { mds: id.0, config: config.to_json(), config_toml: toml }))
 }
 
-/// The configuration of a node that has just been added to the group.
-pub async fn joining_config(
-    control: &Control,
-    id: MdsId,
-    address: &str,
-    data_dir: PathBuf,
-    credentials: Option<PathBuf>,
-) -> Result<MdsConfig, CliError> {
-    let port = address.rsplit_once(':').map_or("", |(_, port)| port);
-    let listen = address.parse::<SocketAddr>().map_or_else(|_| format!("0.0.0.0:{port}"), |listen| listen.to_string());
-    let peers = nodes(control).await?.into_iter().map(|node| PeerConfig { id: node.id.0, address: node.address });
-    Ok(MdsConfig {
-        id: id.0,
-        data_dir,
-        allow_plaintext: credentials.is_none() && local::loopback_port(&listen).is_none(),
-        credentials,
-        listen,
-        peers: peers.collect(),
-        join: true,
-        cluster: Some(control.view().await?.cluster.to_string()),
-        bin_window: ashlar_mds::bin_window_default(),
-        osd_out_after: ashlar_mds::osd_out_after_default(),
-        metrics_listen: None,
-    })
-}
-
 /// Lets a directory of `up` reach the cluster without its own node.
 fn record_nodes(place: &Place, nodes: &[MdsNode]) -> Result<(), CliError> {
     let Place::Folder(_) = place else { return Ok(()) };
     let (layout, mut cluster) = Place::local(Some(place.clone()), "mds add")?;
-    Site::record_nodes(&layout, &mut cluster, nodes)
+    Ok(Site::record_nodes(&layout, &mut cluster, nodes)?)
 }
 
 fn node_json(node: &MdsNode) -> NodeJson {

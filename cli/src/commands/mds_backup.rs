@@ -3,20 +3,21 @@
 mod tasks;
 mod volume_backups;
 
-use super::inspect;
 use crate::args::MdsRestoreArgs;
-use crate::cluster_file::ClusterFile;
-use crate::config::{self, MdsConfig};
 use crate::control::Control;
 use crate::error::CliError;
-use crate::layout::{Layout, Service};
 use crate::output::{Output, note};
-use crate::place::Place;
-use crate::setup::account::as_owner_of;
-use crate::up::site::Site;
-use crate::up::{configs, inventory};
-use crate::{private_file, process};
+use ashlar_deploy::cluster_file::ClusterFile;
+use ashlar_deploy::config::{self, MdsConfig};
+use ashlar_deploy::disk::offline;
+use ashlar_deploy::layout::{Layout, Service};
+use ashlar_deploy::place::Place;
+use ashlar_deploy::up::site::Site;
+use ashlar_deploy::up::{configs, inventory};
+use ashlar_deploy::{DeployError, process};
 use ashlar_mds::backup::{self, ClusterState, Command, Finding, FormatError};
+use ashlar_system::account::as_owner_of;
+use ashlar_system::private_file;
 use ashlar_types::control::{ControlError, ControlRequest};
 use ashlar_types::survey::Survey;
 use ashlar_wire_control::ControlClientError;
@@ -136,7 +137,7 @@ fn survey_folder(place: Option<Place>) -> Result<(PathBuf, Vec<Survey>), CliErro
             });
         }
     }
-    let node = cluster.mds.first().ok_or_else(|| CliError::NoCluster { folder: layout.root().to_owned() })?;
+    let node = cluster.mds.first().ok_or_else(|| DeployError::NoCluster { folder: layout.root().to_owned() })?;
     inventory::check_osds(&layout, &cluster)?;
     if !layout.config(Service::Mds(node.id)).exists() {
         configs::write(&layout, &cluster, Service::Mds(node.id))?;
@@ -147,24 +148,24 @@ fn survey_folder(place: Option<Place>) -> Result<(PathBuf, Vec<Survey>), CliErro
 }
 
 fn survey_disk(path: &Path) -> Result<Survey, CliError> {
-    let disk = inspect::open_stopped(path)?;
-    let survey = ashlar_osd_core::store::survey::survey(&mut |at, len| inspect::read(&disk, at, len));
+    let disk = offline::open_stopped(path)?;
+    let survey = ashlar_osd_core::store::survey::survey(&mut |at, len| offline::read(&disk, at, len));
     survey.ok_or_else(|| CliError::Config { path: path.to_owned(), reason: "is not an OSD disk".into() })
 }
 
 /// Arguments in the wrong order must not cost a disk.
 fn write(path: &Path, bytes: &[u8]) -> Result<(), CliError> {
-    if path.exists() && (!path.is_file() || crate::disk::owner(path).is_some()) {
+    if path.exists() && (!path.is_file() || ashlar_osd::owner(path).is_some()) {
         return Err(CliError::Config {
             path: path.to_owned(),
             reason: "is a disk or a directory; refusing to overwrite it".into(),
         });
     }
-    private_file::write(path, bytes)
+    Ok(private_file::write(path, bytes)?)
 }
 
 fn load<T>(path: &Path, decode: fn(&[u8]) -> Result<T, FormatError>) -> Result<T, CliError> {
-    if crate::disk::owner(path).is_some() {
+    if ashlar_osd::owner(path).is_some() {
         return Err(CliError::Config {
             path: path.to_owned(),
             reason: "is an OSD disk, not a backup or survey file; create a survey of it with `ashlar osd survey`"

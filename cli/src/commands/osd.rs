@@ -1,14 +1,15 @@
 //! `ashlar osd`: the OSDs of the cluster, those of this machine, and their disks.
 
 use super::space;
-use crate::cluster_file::ClusterFile;
 use crate::control::{Control, ServiceStatus};
 use crate::error::CliError;
-use crate::layout::Layout;
 use crate::output::{Output, Table};
-use crate::place::Place;
-use crate::up::Services;
-use crate::{placement, process};
+use crate::placement;
+use ashlar_deploy::cluster_file::ClusterFile;
+use ashlar_deploy::layout::Layout;
+use ashlar_deploy::place::Place;
+use ashlar_deploy::up::Services;
+use ashlar_deploy::{DeployError, process};
 use ashlar_types::control::Fragmentation;
 use ashlar_types::layout::{OsdPlace, Out};
 use ashlar_types::monitoring::{MonitorStatus, Startup};
@@ -176,7 +177,7 @@ pub async fn start(place: Option<Place>, id: OsdId) -> Result<Output, CliError> 
     let was_running = process::running(&layout.pid_file(service))?.is_some();
     let mut services = Services::new(&layout, cluster);
     if let Some(failure) = services.bring_up(&[service]).await?.into_iter().next() {
-        return Err(failure);
+        return Err(failure.into());
     }
     let text = if was_running { format!("{service} is already running") } else { format!("{service} is up") };
     Ok(Output::new(text, StartedJson { osd: id.0, started: !was_running }))
@@ -184,7 +185,7 @@ pub async fn start(place: Option<Place>, id: OsdId) -> Result<Output, CliError> 
 
 /// Under the folder's lock, so that nobody changes it any more.
 pub fn load(layout: &Layout) -> Result<ClusterFile, CliError> {
-    ClusterFile::load(layout)?.ok_or_else(|| CliError::NoCluster { folder: layout.root().to_owned() })
+    ClusterFile::load(layout)?.ok_or_else(|| DeployError::NoCluster { folder: layout.root().to_owned() }.into())
 }
 
 #[derive(Serialize)]

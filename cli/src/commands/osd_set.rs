@@ -5,13 +5,14 @@ use super::osd::load;
 use super::plan::{CopyBytes, count};
 use crate::args::OsdPlaceArgs;
 use crate::control::Control;
-use crate::disk::{guard, owner};
-use crate::down::{self, STOP_SECONDS};
 use crate::error::CliError;
-use crate::layout::{Layout, Service};
 use crate::output::{Output, note};
-use crate::place::Place;
-use crate::{placement, process};
+use crate::placement;
+use ashlar_deploy::disk::{guard, owner};
+use ashlar_deploy::down::{self, STOP_SECONDS};
+use ashlar_deploy::layout::{Layout, Service};
+use ashlar_deploy::place::Place;
+use ashlar_deploy::process;
 use ashlar_ops::drain;
 use ashlar_types::control::ControlRequest;
 use ashlar_types::layout::OsdChange;
@@ -147,7 +148,7 @@ pub async fn remove(
     let file = layout.osd_disk(id);
     if let Some((cluster, other)) = owner(&file).filter(|found| *found != (view.cluster, id)) {
         let what = format!("{other} of cluster {cluster}, and would be deleted with {id}; move it away first");
-        return Err(guard::refusal(&file, &what));
+        return Err(guard::refusal(&file, &what).into());
     }
     if copies > 0 {
         // It is down already, and a refusal must leave it able to start.

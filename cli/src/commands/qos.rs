@@ -1,14 +1,14 @@
 //! `ashlar qos`: the limits and the share of a volume, and the limits of an attachment.
 
 use super::access;
-use crate::args::{QosCommand, QosTarget};
+use crate::args::{QosCommand, QosTarget, apply_qos, attachment_limits};
 use crate::control::Control;
 use crate::error::CliError;
 use crate::output::{Output, Table};
 use ashlar_types::Name;
 use ashlar_types::control::{ControlRequest, VolumeInfo};
 use ashlar_types::export::ExportPolicy;
-use ashlar_types::qos::{Limits, Qos, Setting};
+use ashlar_types::qos::Setting;
 use serde::Serialize;
 use serde_json::Value;
 
@@ -36,26 +36,12 @@ async fn change(control: &Control, of: QosTarget, settings: Option<&[Setting]>) 
         });
     }
     let volume = control.volume(of.name.volume).await?;
-    let qos = settings.map(|settings| with(*volume.qos, settings)).transpose()?.unwrap_or_default();
+    let qos = settings.map(|settings| apply_qos(*volume.qos, settings)).transpose()?.unwrap_or_default();
     control.ask(ControlRequest::VolumeSetQos { names: vec![volume.name.clone()], qos: Box::new(qos) }).await?;
     let settings = qos.settings();
     let text = if settings.is_empty() { "no limits, default weight".to_owned() } else { describe(&settings) };
     let value = VolumeQosJson { volume: volume.name.clone(), qos: settings_json(&settings) };
     Ok(Output::new(format!("volume {}: {text}", volume.name), value))
-}
-
-fn with(qos: Qos, settings: &[Setting]) -> Result<Qos, CliError> {
-    qos.with(settings).map_err(|error| CliError::Usage { what: error.to_string() })
-}
-
-pub fn attachment_limits(limits: Limits, settings: &[Setting]) -> Result<Limits, CliError> {
-    if !settings.iter().all(Setting::is_limit) {
-        let what =
-            "weight and reservation apply to a volume, not to an attachment; set them with `ashlar qos set VOLUME`"
-                .to_owned();
-        return Err(CliError::Usage { what });
-    }
-    Ok(with(Qos { limits, ..Qos::default() }, settings)?.limits)
 }
 
 fn show(volumes: &[VolumeInfo]) -> Output {

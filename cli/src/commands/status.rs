@@ -5,16 +5,16 @@ mod protection;
 use super::maintenance::Maintenance;
 use super::osd::{osd_table, osds_json};
 use super::pool::pool_json;
+use super::up::{self, describe_gateway};
 use super::volume::{attachment_json, describe_attachment};
 use super::{balance, gateway, health, job, move_job, scrub, upgrade, wipe, wipe_freed};
-use crate::cluster_file::GatewayEntry;
 use crate::control::{Control, ServiceStatus};
 use crate::error::CliError;
 use crate::output::Output;
-use crate::place::Place;
 use crate::placement::{self, Moving};
 use crate::style;
-use crate::up::describe_gateway;
+use ashlar_deploy::cluster_file::GatewayEntry;
+use ashlar_deploy::place::Place;
 use ashlar_health::pgs::{PgState, PgSummary, pool_state, summarize};
 use ashlar_health::{PoolHealth, PoolState, Problem, Report, Severity, Snapshot};
 use ashlar_types::control::{AttachmentInfo, VolumeInfo};
@@ -225,7 +225,7 @@ fn describe_forecast(pool: &PoolHealth) -> Option<String> {
 }
 
 fn gateway_json((gateway, runs): &(GatewayEntry, bool), down: &BTreeSet<String>) -> GatewayStatusJson {
-    GatewayStatusJson { gateway: crate::up::gateway_json(gateway), up: *runs && !down.contains(&gateway.name) }
+    GatewayStatusJson { gateway: up::gateway_json(gateway), up: *runs && !down.contains(&gateway.name) }
 }
 
 /// By OSD and by reason.
@@ -295,7 +295,7 @@ fn for_programs(facts: &Facts) -> StatusJson {
 #[derive(Serialize)]
 struct GatewayStatusJson {
     #[serde(flatten)]
-    gateway: crate::up::GatewayJson,
+    gateway: up::GatewayJson,
     up: bool,
 }
 

@@ -16,8 +16,8 @@ use crate::args::VolumeCommand;
 use crate::control::Control;
 use crate::error::CliError;
 use crate::output::{Output, to_value};
-use crate::place::Place;
 use crate::tenant::TenantError;
+use ashlar_deploy::place::Place;
 use ashlar_types::control::{
     AttachmentInfo, ControlRequest, OriginInfo, Provision, SnapshotInfo, SpaceUse, VolumeInfo, VolumeState,
 };

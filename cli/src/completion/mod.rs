@@ -7,7 +7,7 @@ mod names;
 
 use crate::args::Shell;
 use crate::help;
-use crate::place::Place;
+use ashlar_deploy::place::Place;
 use clap::{Arg, ValueHint};
 use clap_complete::engine::{ArgValueCompleter, CompletionCandidate, complete};
 use names::Kind;

@@ -4,7 +4,7 @@ use crate::commands::{mirrored, snapshot};
 use crate::control::Control;
 use crate::dispatch::block_on;
 use crate::error::CliError;
-use crate::place::Place;
+use ashlar_deploy::place::Place;
 use ashlar_trust::Role;
 use ashlar_trust::hosts::{HOSTS, Host};
 use ashlar_types::{Name, OsdId};

@@ -2,16 +2,9 @@
 
 use super::asked_to_end;
 use crate::args::DaemonArgs;
-use crate::config::ConfigFile;
 use crate::error::CliError;
 use crate::output::Output;
 use ashlar_csi::{CsiConfig, CsiError};
-
-impl ConfigFile for CsiConfig {
-    fn refusal(&self) -> Option<String> {
-        self.check().err().map(str::to_owned)
-    }
-}
 
 pub fn run(args: &DaemonArgs) -> Result<Output, CliError> {
     super::run("csi", args, |config: CsiConfig| {

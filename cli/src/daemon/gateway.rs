@@ -4,7 +4,7 @@ use super::asked_to_end;
 use crate::args::{DaemonArgs, TakeOverArgs};
 use crate::error::CliError;
 use crate::output::Output;
-use crate::{config, down, process};
+use ashlar_deploy::{config, down, process};
 use ashlar_gateway::SHUTDOWN_TIME_MAX;
 use ashlar_gateway::restart::{self, Invocation};
 use rustix::thread::disable_transparent_huge_pages;

@@ -1,15 +1,13 @@
 //! `ashlar mds --config FILE`.
 
-pub mod first_start;
-
-use super::{asked_to_end, main_runtime};
+use super::asked_to_end;
 use crate::args::DaemonArgs;
-use crate::config::MdsConfig;
 use crate::error::CliError;
-use crate::layout::Layout;
 use crate::output::Output;
+use ashlar_deploy::config::MdsConfig;
+use ashlar_deploy::layout::Layout;
+use ashlar_deploy::setup::first_start::Record;
 use ashlar_mds::{MdsError, StoreError};
-use first_start::Record;
 use std::path::Path;
 
 pub fn run(args: &DaemonArgs) -> Result<Output, CliError> {
@@ -21,7 +19,8 @@ pub fn run(args: &DaemonArgs) -> Result<Output, CliError> {
             }
         };
         // One thread for the network beside the node's own: two would hand each message to each other.
-        let runtime = main_runtime(1)?;
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
+        let runtime = runtime.map_err(|source| CliError::System { what: "cannot start the I/O runtime", source })?;
         // A joining node begins no history: it gets its state from the others.
         if config.join {
             return Ok(runtime.block_on(ashlar_mds::run(config, shutdown))?);

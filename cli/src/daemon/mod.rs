@@ -11,12 +11,11 @@ pub mod osd;
 pub use log::log_exit_as_json;
 
 use crate::args::DaemonArgs;
-use crate::config::{self, ConfigFile};
 use crate::error::CliError;
 use crate::output::Output;
-use crate::process;
+use ashlar_deploy::config::{self, ConfigFile};
+use ashlar_deploy::process;
 use serde_json::Value;
-use std::time::{Duration, Instant};
 use tokio::signal::unix::{SignalKind, signal};
 
 /// Runs `body` as a daemon with the configuration that the command line names.
@@ -64,15 +63,6 @@ fn runtime(threads: usize) -> Result<tokio::runtime::Runtime, CliError> {
         .map_err(|source| CliError::System { what: "cannot start threads", source })
 }
 
-/// The runtime of a daemon whose main thread only waits in it. If one thread is wanted it is that one, which spares each task the handing over.
-fn main_runtime(threads: usize) -> Result<tokio::runtime::Runtime, CliError> {
-    if threads > 1 {
-        return runtime(threads);
-    }
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
-    runtime.map_err(|source| CliError::System { what: "cannot start the I/O runtime", source })
-}
-
 /// Returns when the process is asked to end. A second signal ends it at once.
 pub async fn asked_to_end() -> Result<(), CliError> {
     let wrap = |source| CliError::System { what: "cannot install signal handlers", source };
@@ -92,13 +82,4 @@ pub async fn asked_to_end() -> Result<(), CliError> {
         std::process::exit(1);
     });
     Ok(())
-}
-
-/// A certificate is refused at once, so without a limit this would be said several times a second.
-fn tell_of_waiting(told: &mut Option<Instant>, error: &dyn std::error::Error) {
-    const PERIOD: Duration = Duration::from_secs(10);
-    if told.is_none_or(|told| told.elapsed() >= PERIOD) {
-        *told = Some(Instant::now());
-        tracing::warn!(error = crate::error::reasons(error), "waiting for the metadata service");
-    }
 }

@@ -2,9 +2,9 @@
 
 use super::{asked_to_end, runtime};
 use crate::args::DaemonArgs;
-use crate::config::OsdDaemonConfig;
 use crate::error::CliError;
 use crate::output::Output;
+use ashlar_deploy::config::OsdDaemonConfig;
 use ashlar_osd::{OsdError, Shutdown};
 use ashlar_osd_core::format::superblock::LOG_AT;
 use std::time::{Duration, Instant};

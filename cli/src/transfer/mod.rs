@@ -14,8 +14,8 @@ pub use target::{export_format, is_stdout};
 
 use crate::control::Control;
 use crate::error::CliError;
-use crate::random;
 use ashlar_images::TransferError;
+use ashlar_system::random;
 use ashlar_types::control::AttachMode;
 use ashlar_types::{BootId, DiskName};
 use tokio::signal::unix::{Signal, SignalKind, signal};

@@ -82,7 +82,7 @@ fn entry(args: &AttachArgs) -> Result<IscsiInitiator, CliError> {
 
 fn new_login(user: &str) -> Result<IscsiLogin, CliError> {
     let mut random = [0; 12];
-    crate::random::fill(&mut random)?;
+    ashlar_system::random::fill(&mut random)?;
     let secret = random.iter().map(|byte| format!("{byte:02x}")).collect();
     Ok(IscsiLogin { user: user.to_owned(), secret })
 }

@@ -6,6 +6,7 @@ use super::{failed, watched};
 use crate::error::CliError;
 use crate::output::{self, Output};
 use ashlar_backup::{BackupError, Backups, Freed, is_api_directory};
+use ashlar_deploy::DeployError;
 use ashlar_schedule_core::protection::BackupEvent;
 use ashlar_types::format_bytes;
 use serde::Serialize;
@@ -66,7 +67,7 @@ async fn in_cluster<T>(
 ) -> Option<T> {
     let result = match cluster {
         Ok(backups) => work(backups).await.map_err(|error| failed("delete unneeded base snapshots".to_owned(), error)),
-        Err(CliError::NoCluster { .. }) => return None,
+        Err(CliError::Deploy(DeployError::NoCluster { .. })) => return None,
         Err(error) => Err(error),
     };
     result.inspect_err(|error| output::note(&format!("warning: {}", error.one_line()))).ok()

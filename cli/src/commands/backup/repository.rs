@@ -1,13 +1,14 @@
 //! Opens the repository that a command names, and finds backups in it.
 
 use crate::args::backup::RepositoryArgs;
-use crate::config::{self, ApiConfig};
 use crate::error::CliError;
-use crate::layout::Service;
-use crate::place::Place;
 use ashlar_backup::{
     BackupError, BackupInfo, Backups, Catalog, Repository, RepositoryError, S3Options, TransferError, Unreadable,
 };
+use ashlar_deploy::DeployError;
+use ashlar_deploy::config::{self, ApiConfig};
+use ashlar_deploy::layout::Service;
+use ashlar_deploy::place::Place;
 use std::error::Error;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -113,7 +114,7 @@ fn default_config(place: Option<Place>) -> Result<PathBuf, CliError> {
         Place::Host(host) => Some(host.config("api")).filter(|path| path.exists()),
         Place::Addresses(_) => None,
         directory => match Place::local(Some(directory), "backup") {
-            Err(CliError::NoCluster { .. }) => None,
+            Err(DeployError::NoCluster { .. }) => None,
             local => Some(local?.0.config(Service::Api)),
         },
     };

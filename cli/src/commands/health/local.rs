@@ -1,10 +1,10 @@
 //! What this machine shows and no daemon reports: its file systems, and the processes of `ashlar up`.
 
-use crate::cluster_file::ClusterFile;
-use crate::config::{self, MdsConfig};
-use crate::layout::{Layout, Service};
-use crate::place::Place;
-use crate::process;
+use ashlar_deploy::cluster_file::ClusterFile;
+use ashlar_deploy::config::{self, MdsConfig};
+use ashlar_deploy::layout::{Layout, Service};
+use ashlar_deploy::place::Place;
+use ashlar_deploy::process;
 use ashlar_health::LocalDirectory;
 use ashlar_types::monitoring::{DaemonId, DaemonKind, MonitorStatus};
 use std::collections::BTreeSet;

@@ -11,7 +11,7 @@ use crate::args::{HealthAction, HealthArgs};
 use crate::control::Control;
 use crate::error::CliError;
 use crate::output::Output;
-use crate::place::Place;
+use ashlar_deploy::place::Place;
 use ashlar_health::{Leaderless, ProtectionCache, Report, Snapshot};
 use ashlar_types::control::ControlRequest;
 use ashlar_types::daemon::GatewayInfo;

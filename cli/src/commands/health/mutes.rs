@@ -7,7 +7,7 @@ use crate::commands::time::utc;
 use crate::control::Control;
 use crate::error::CliError;
 use crate::output::{Output, Table};
-use crate::place::Place;
+use ashlar_deploy::place::Place;
 use ashlar_health::{Code, Severity};
 use ashlar_types::control::ControlRequest;
 use ashlar_types::monitoring::{MonitorStatus, Mute};

@@ -1,9 +1,10 @@
 //! Everything that the cluster knows of one host, and the checks that come before the host leaves.
 
-use super::{assignments, generation};
-use crate::commands::mds;
+use super::assignments;
 use crate::control::Control;
 use crate::error::CliError;
+use ashlar_deploy::cluster;
+use ashlar_deploy::setup::hosts::generation;
 use ashlar_health::text::name_some;
 use ashlar_trust::Role;
 use ashlar_trust::hosts::{HOSTS, Host};
@@ -42,7 +43,7 @@ impl Inventory {
         let generation = generation(control, name).await?;
         let (view, assigned) = (control.view().await?, assignments(control).await?);
         let monitor: MonitorStatus = control.call(ControlRequest::MonitorStatus).await?;
-        let all_nodes = mds::nodes(control).await?;
+        let all_nodes = cluster::mds_nodes(control).await?;
         let own = name.as_str();
 
         let osds = view.osds.values().filter(|osd| assigned.get(&osd.id).unwrap_or(&osd.host) == own);

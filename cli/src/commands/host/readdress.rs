@@ -1,15 +1,15 @@
 //! `ashlar host readdress`: replaces an IP address in this host's files. Daemons register their addresses when they
 //! start, so the cluster needs no other change, and need not be reachable.
 
-use crate::cluster_file::to_toml;
-use crate::commands::mds;
-use crate::config::{self, MdsConfig};
 use crate::control::Control;
 use crate::error::CliError;
-use crate::host_folder::{HostFolder, NAME_KEYS};
 use crate::output::{Output, note};
-use crate::place::Place;
-use crate::setup::{address, services, systemd};
+use ashlar_deploy::cluster;
+use ashlar_deploy::cluster_file::to_toml;
+use ashlar_deploy::config::{self, MdsConfig};
+use ashlar_deploy::host_folder::{HostFolder, NAME_KEYS};
+use ashlar_deploy::place::Place;
+use ashlar_deploy::setup::{address, services, systemd};
 use ashlar_trust::known_nodes;
 use ashlar_types::control::MdsNode;
 use serde::Serialize;
@@ -76,7 +76,7 @@ pub async fn run(
     let mut restarted = Vec::new();
     if restart {
         let control = control.reconnect(folder.load()?.mds)?;
-        restarted = services::restart(&control, folder, &daemons).await?;
+        restarted = services::restart(control.client(), folder, &daemons).await?;
         if has_node {
             wait_until_listed(&control, folder).await?;
         }
@@ -90,7 +90,7 @@ pub async fn run(
 /// Refuses to restart a node that a group of three or more needs for its majority now.
 async fn check_quorum(control: &Control, folder: &HostFolder) -> Result<(), CliError> {
     let own = config::read::<MdsConfig>(&folder.config("mds"))?.id;
-    let Ok(mut voters) = mds::nodes(&control.clone().with_patience(PROBE_TIMEOUT)).await else { return Ok(()) };
+    let Ok(mut voters) = cluster::mds_nodes(&control.clone().with_patience(PROBE_TIMEOUT)).await else { return Ok(()) };
     voters.retain(|node| node.votes);
     let others = voters.iter().filter(|node| node.heard && node.id.0 != own).count();
     if voters.len() < 3 || others * 2 > voters.len() {
@@ -106,7 +106,7 @@ async fn wait_until_listed(control: &Control, folder: &HostFolder) -> Result<(),
     let (config, begin) = (config::read::<MdsConfig>(&folder.config("mds"))?, Instant::now());
     let is_listed =
         |node: &MdsNode| config.peers.iter().any(|peer| peer.id == node.id.0 && peer.address == node.address);
-    while mds::nodes(control).await?.iter().any(|node| node.id.0 == config.id && !is_listed(node)) {
+    while cluster::mds_nodes(control).await?.iter().any(|node| node.id.0 == config.id && !is_listed(node)) {
         if begin.elapsed() >= LISTING_TIMEOUT {
             note("`ashlar mds list` shows the node's old address until it votes, or leads if the leader is older.");
             break;

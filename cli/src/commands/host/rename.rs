@@ -3,16 +3,17 @@
 
 use super::inventory::Inventory;
 use super::replace::roles_of;
-use super::{check_not_own, credentials, record_founder, remove, save_revoked, unknown};
+use super::{check_not_own, credentials, remove, save_revoked, unknown};
 use crate::args::HostRenameArgs;
-use crate::commands::mds;
 use crate::control::Control;
 use crate::error::CliError;
-use crate::host_folder::HostFolder;
 use crate::output::{Output, note};
-use crate::place::Place;
-use crate::setup::invitations::{self, LIFETIME};
-use crate::setup::{join_attempt, services, systemd};
+use ashlar_deploy::cluster;
+use ashlar_deploy::host_folder::HostFolder;
+use ashlar_deploy::place::Place;
+use ashlar_deploy::setup::hosts::record_founder;
+use ashlar_deploy::setup::invitations::{self, LIFETIME};
+use ashlar_deploy::setup::{join_attempt, services, systemd};
 use ashlar_health::text::name_some;
 use ashlar_trust::hosts::{HOSTS, Host, MOVED_OSDS, RENAMED};
 use ashlar_trust::plan::Plan;
@@ -59,9 +60,9 @@ pub async fn run(control: &Control, place: &Place, args: HostRenameArgs) -> Resu
             join_attempt::redeem(&folder.keyring(), &token).await?;
             folder.rename(&old, &new)?;
         }
-        control = control.reconnect(mds::addresses(&control).await?)?;
+        control = control.reconnect(cluster::mds_addresses(&control).await?)?;
         if restart {
-            let units = services::restart(&control, folder, &daemons).await?;
+            let units = services::restart(control.client(), folder, &daemons).await?;
             text.push_str(&format!("\nRestarted: {}.", units.join(", ")));
         } else {
             text.push_str(" Start its daemons, and restart its metadata node if it has one.");
@@ -116,7 +117,7 @@ fn check_stopped(host: &Inventory, is_here: bool, restart: bool) -> Result<(), C
 /// Invites the new name with the host's roles and assigns the host's OSDs to it, in one change.
 async fn invite(control: &Control, host: &Inventory, target: &Inventory) -> Result<JoinToken, CliError> {
     let new = &target.name;
-    let token = JoinToken::draw(credentials(control).await?, new.clone(), mds::addresses(control).await?)?;
+    let token = JoinToken::draw(credentials(control).await?, new.clone(), cluster::mds_addresses(control).await?)?;
     let (roles, mut record) = match (&target.record, &host.record) {
         (Some(begun), _) => (roles_of(&begun.value), begun.value.clone()),
         (None, Some(old)) => {

@@ -3,12 +3,12 @@
 use super::inventory::Inventory;
 use super::{check_not_own, credentials, needs_new_keys, remove, replace_keys, save_revoked, unknown, words};
 use crate::args::HostReplaceArgs;
-use crate::commands::mds;
 use crate::control::Control;
 use crate::error::CliError;
 use crate::output::{Output, note};
-use crate::place::Place;
-use crate::setup::{invitations, plan};
+use ashlar_deploy::cluster;
+use ashlar_deploy::place::Place;
+use ashlar_deploy::setup::{invitations, plan};
 use ashlar_health::text::name_some;
 use ashlar_ops::fence::revoke_grants;
 use ashlar_trust::hosts::{HOSTS, Host};
@@ -43,7 +43,7 @@ pub async fn run(control: &Control, place: &Place, args: HostReplaceArgs) -> Res
         remove::remove_osds(control, &host, true).await?;
     }
     // One change revokes and invites, so that an interruption cannot lose the roles.
-    let token = JoinToken::draw(own, name.clone(), mds::addresses(control).await?)?;
+    let token = JoinToken::draw(own, name.clone(), cluster::mds_addresses(control).await?)?;
     let mut successor = Host { takes_jobs: record.value.takes_jobs, ..record.value.clone().revoked() };
     // A host that was revoked before has no roles left, and gets those that `host add` would give it.
     let all: Vec<Host> = records::all(control.client(), HOSTS).await?.into_iter().map(|kept| kept.value).collect();

@@ -61,7 +61,7 @@ async fn create(
         verify: None,
     };
     let mut random = [0; 8];
-    crate::random::fill(&mut random)?;
+    ashlar_system::random::fill(&mut random)?;
     let id = local_id(u64::from_le_bytes(random));
     let schedule = Schedule::new(id, name.clone(), target, options::policy(defaults, given), unix_now())?;
     let others = reads::schedules(service).await?;

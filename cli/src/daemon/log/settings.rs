@@ -4,7 +4,7 @@
 
 use crate::args::{DaemonArgs, LogFormat, log_keep, log_max_size};
 use crate::error::CliError;
-use crate::process::LOG_FILE_VARIABLE;
+use ashlar_deploy::process::LOG_FILE_VARIABLE;
 use clap::ValueEnum;
 use std::ffi::OsString;
 use std::path::PathBuf;

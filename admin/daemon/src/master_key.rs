@@ -1,0 +1,80 @@
+//! The file with the master key, by which the API seals the keys of encrypted volumes: 64 hexadecimal digits. Without it those volumes can't be read any more.
+
+use crate::error::DaemonError;
+use ashlar_system::{private_file, random};
+use ashlar_volume_api::core::secret::seal::MasterKey;
+use std::io::ErrorKind;
+use std::os::unix::fs::PermissionsExt;
+use std::path::Path;
+
+/// For others than owner and group.
+const OTHERS: u32 = 0o007;
+
+pub fn read(path: &Path) -> Result<MasterKey, DaemonError> {
+    let file = |source| DaemonError::File { action: "read the master key", path: path.to_owned(), source };
+    let wrong = |reason: &str| DaemonError::Config { path: path.to_owned(), reason: reason.to_owned() };
+    let text = match std::fs::read_to_string(path) {
+        Err(error) if error.kind() == ErrorKind::NotFound => {
+            return Err(wrong(
+                "the master key (master_key_file) is missing; encrypted volumes need it, so restore it from your \
+                 backup",
+            ));
+        }
+        text => text.map_err(file)?,
+    };
+    if path.metadata().map_err(file)?.permissions().mode() & OTHERS != 0 {
+        return Err(wrong("the master key is accessible to other users; restrict it with `chmod o=`"));
+    }
+    parse(text.trim_start_matches('\u{feff}').trim()).map(|key| MasterKey::new(&key)).ok_or_else(|| {
+        wrong("is not a valid master key: expected exactly 64 hexadecimal digits, as printed by `openssl rand -hex 32`")
+    })
+}
+
+fn parse(text: &str) -> Option<[u8; 32]> {
+    let mut key = [0; 32];
+    if text.len() != 64 || !text.bytes().all(|byte| byte.is_ascii_hexdigit()) {
+        return None;
+    }
+    for (at, byte) in key.iter_mut().enumerate() {
+        *byte = u8::from_str_radix(text.get(at * 2..at * 2 + 2)?, 16).ok()?;
+    }
+    Some(key)
+}
+
+/// One that is there stays.
+pub fn make(path: &Path) -> Result<(), DaemonError> {
+    if path.exists() {
+        return Ok(());
+    }
+    let mut key = [0; 32];
+    random::fill(&mut key)?;
+    let digits: String = key.iter().map(|byte| format!("{byte:02x}")).collect();
+    Ok(private_file::write(path, &format!("{digits}\n"))?)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_master_key_is_made_once_and_what_is_wrong_with_it_is_said_without_it() {
+        let folder = tempfile::tempdir().expect("temporary folder");
+        let path = folder.path().join("master-key");
+        assert!(read(&path).expect_err("not there").one_line().contains("from your backup"));
+        make(&path).expect("writable");
+        let name = read(&path).expect("readable").name().to_owned();
+        make(&path).expect("there");
+        assert_eq!(read(&path).expect("readable").name(), name);
+
+        let text = std::fs::read_to_string(&path).expect("readable");
+        std::fs::set_permissions(&path, PermissionsExt::from_mode(0o644)).expect("ours");
+        let open = read(&path).expect_err("open to all").one_line();
+        std::fs::set_permissions(&path, PermissionsExt::from_mode(0o600)).expect("ours");
+        std::fs::write(&path, format!("\u{feff}{text}")).expect("ours");
+        assert_eq!(read(&path).expect("readable").name(), name);
+        std::fs::write(&path, &text[1..]).expect("ours");
+        let short = read(&path).expect_err("too short").one_line();
+        assert!(open.contains("chmod") && short.contains("64 hexadecimal digits"), "{open} {short}");
+        assert!(!short.contains(&text[1..9]), "{short}");
+    }
+}

@@ -1,0 +1,300 @@
+//! Builds the services that the configuration names, and serves them until shutdown.
+
+mod certificate_files;
+mod cluster_certificate;
+mod metrics;
+mod mirror;
+mod tls;
+
+use crate::config::{ApiConfig, KeystoneConfig, NotificationsConfig};
+use crate::error::DaemonError;
+use crate::{master_key, nbd_probe, openrc};
+use ashlar_admin_api::{Admin, ApiMetrics};
+use ashlar_http_client::https::pem;
+use ashlar_trust::hosts::host_name;
+use ashlar_types::ClusterId;
+use ashlar_types::error_text::reasons;
+use ashlar_volume_api::broker::Rabbit;
+use ashlar_volume_api::core::Fault;
+use ashlar_volume_api::core::secret::seal::MasterKey;
+use ashlar_volume_api::glance::{GlanceOptions, Images};
+use ashlar_volume_api::http::{Api, Logins, ServeLimits, app, identity_routes, key_manager_routes, serve, whole};
+use ashlar_volume_api::keystone::{Keystone, KeystoneOptions};
+use ashlar_volume_api::nova::{Nova, NovaOptions};
+use ashlar_volume_api::service::{Identity, NbdProbe, Parts, ProbeFuture, Service};
+use ashlar_wire_control::ControlClient;
+use std::path::Path;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+use tokio::net::TcpListener;
+use tokio::runtime::Builder;
+
+/// How long requests under way may take when the process is asked to end.
+pub const SHUTDOWN_GRACE: Duration = Duration::from_secs(8);
+
+/// Between two tries to reach the metadata service at the start.
+const PAUSE: Duration = Duration::from_millis(200);
+/// A certificate is refused at once, so without a limit the warning would appear several times a second.
+const WARNING_PERIOD: Duration = Duration::from_secs(10);
+/// A host waits for its answer meanwhile.
+const PROBE_PATIENCE: Duration = Duration::from_secs(5);
+
+/// Asks a gateway what an NBD client would.
+struct AsClient;
+
+impl NbdProbe for AsClient {
+    fn requires_tls<'a>(&'a self, address: &'a str) -> ProbeFuture<'a> {
+        Box::pin(async move {
+            // The hosts may reach what this one doesn't, so that is no reason to refuse them.
+            nbd_probe::wait_whether_tls(address, PROBE_PATIENCE).await.unwrap_or_else(|error| {
+                tracing::warn!(address, %error, "cannot determine whether the gateway requires TLS; returning connection info without TLS");
+                false
+            })
+        })
+    }
+}
+
+/// Runs the daemon on a runtime of its own until `shutdown` completes. `config` must have passed [`ApiConfig::check`].
+pub fn run(config: ApiConfig, shutdown: impl Future<Output = ()>) -> Result<(), DaemonError> {
+    let (built, what) = match threads() {
+        // The calling thread does the work itself, which saves a handover for each task.
+        1 => (Builder::new_current_thread().enable_all().build(), "cannot start the I/O runtime"),
+        threads => (Builder::new_multi_thread().worker_threads(threads).enable_all().build(), "cannot start threads"),
+    };
+    built.map_err(|source| DaemonError::Start { what, source: source.into() })?.block_on(serve_api(config, shutdown))
+}
+
+/// Two are enough for thousands of requests a second, and leave the others to whoever works for those who ask.
+fn threads() -> usize {
+    std::thread::available_parallelism().map_or(1, usize::from).div_ceil(2).min(2)
+}
+
+async fn serve_api(config: ApiConfig, shutdown: impl Future<Output = ()>) -> Result<(), DaemonError> {
+    let daemon = |what| move |source: std::io::Error| DaemonError::Start { what, source: source.into() };
+    let control = config.connect()?;
+    tokio::spawn(control.clone().keep_renewed());
+    let mut ended = std::pin::pin!(shutdown);
+    let (tls, https) = tokio::select! {
+        tls = tls::start(&config, &control) => tls?.unzip(),
+        () = &mut ended => return Ok(()),
+    };
+    let cluster = tokio::select! {
+        cluster = find_cluster(&control) => cluster,
+        () = &mut ended => return Ok(()),
+    };
+    let client = Arc::new(control.clone());
+    let broker = config.notifications.as_ref().map(broker).transpose()?;
+    let parts = Parts {
+        disks: Some(client.clone()),
+        repository: config.repository()?,
+        images: images(&config)?,
+        nova: nova(&config)?,
+        notifications: config.notifications.as_ref().map(NotificationsConfig::settings),
+        nbd_probe: Some(Arc::new(AsClient)),
+        master_key: master_key(config.master_key_file.as_deref())?,
+        place: Some(format!("{}/{}", host_name(), config.listen)),
+        ..Parts::default()
+    };
+    let repository = parts.repository.clone();
+    let service = Service::with(client, parts);
+    // Before the identity begins: who finds the port taken leaves nothing behind.
+    let listener = TcpListener::bind(config.listen).await.map_err(daemon("cannot listen on the `listen` address"))?;
+    mirror::start(&config, &control, cluster).await?;
+    ashlar_schedule::start(control.clone(), cluster, format!("{}/{}", host_name(), config.listen), repository)
+        .map_err(daemon("cannot start the scheduler"))?;
+    check_master_key(&service).await?;
+    let (logins, identity): (Arc<dyn Logins>, _) = match &config.keystone {
+        Some(keystone) => (Arc::new(ask_keystone(keystone)?), None),
+        None => {
+            let identity = Arc::new(Identity::new(service.clone(), config.identity_url()));
+            (identity.clone(), Some(identity))
+        }
+    };
+    let api = Api {
+        service: service.clone(),
+        authenticate: logins.clone(),
+        gateway: config.gateway.clone().unwrap_or_default(),
+        iscsi_chap: config.iscsi_chap,
+        public_endpoint: config.public_endpoint.clone(),
+    };
+    let of_identity = identity.clone().map(|identity| identity_routes(identity, config.public_endpoint.clone()));
+    let others = of_identity.unwrap_or_default().merge(key_manager_routes(&api));
+    let volume_api = app(api);
+    let admin = Admin::new(ashlar_admin_api::Options {
+        cluster,
+        control: control.clone(),
+        service: service.clone(),
+        logins,
+        volume_api: volume_api.clone(),
+        is_https: config.endpoint().starts_with("https:"),
+        history_file: config.history_path(),
+    });
+    let metrics = ApiMetrics::new(service.clone());
+    let routes = metrics.clone().observe(whole(volume_api, Some(others.merge(admin.routes())), &cluster));
+    // Now that what stays is in its place: each password then has the same memory for its hash.
+    if let Some(identity) = identity {
+        begin(&config, &identity).await?;
+        // The operator may keep these files read-only, and the API works without them.
+        if let Err(error) = openrc::follow_tls(&config) {
+            tracing::warn!(error = error.one_line(), "cannot update the URL and CA file in the openrc");
+        }
+    }
+    let limits = ServeLimits { connections_max: config.connections_max, shutdown_grace: SHUTDOWN_GRACE };
+    tracing::info!(address = %config.listen, url = config.endpoint(), "serving the volume API");
+    let worker = service.clone();
+    let work = tokio::spawn(async move { worker.work().await });
+    if let Some(broker) = broker {
+        tokio::spawn(async move { service.notify(&broker).await });
+    }
+    tokio::spawn(admin.clone().watch_cluster());
+    let monitor = metrics::start(&config, &control, metrics, https).await;
+    let stopping = tokio::sync::Notify::new();
+    // This runs while the last requests finish, so that it adds nothing to the grace period.
+    let stop = async {
+        ended.await;
+        stopping.notify_one();
+        tokio::join!(monitor.stop(), admin.save_history());
+    };
+    tokio::join!(serve(listener, tls, routes, limits, stopping.notified()), stop);
+    // What it leaves undone, another instance goes on with, or this one when it is back.
+    work.abort();
+    Ok(())
+}
+
+/// Daemons may start in any order: waits for the metadata service as long as it takes.
+async fn find_cluster(control: &ControlClient) -> ClusterId {
+    let mut warned_at: Option<Instant> = None;
+    loop {
+        match ashlar_ops::cluster_id(control).await {
+            Ok(cluster) => return cluster,
+            Err(error) if warned_at.is_none_or(|at| at.elapsed() >= WARNING_PERIOD) => {
+                warned_at = Some(Instant::now());
+                tracing::warn!(error = reasons(&error), "waiting for the metadata service");
+            }
+            Err(_) => {}
+        }
+        tokio::time::sleep(PAUSE).await;
+    }
+}
+
+/// One that is not there is only said: everything but encrypted volumes can be used without it.
+fn master_key(path: Option<&Path>) -> Result<Option<MasterKey>, DaemonError> {
+    match path {
+        Some(path) if !path.exists() => {
+            tracing::error!(master_key_file = %path.display(), "the master key file is missing; restore it from your backup");
+            Ok(None)
+        }
+        path => path.map(master_key::read).transpose(),
+    }
+}
+
+/// Says so where the cluster's keys can't be opened here. All that isn't encrypted can be used all the same.
+async fn check_master_key(service: &Service) -> Result<(), DaemonError> {
+    let missing = service.missing_master_key().await;
+    let missing = missing.map_err(|source| DaemonError::Start {
+        what: "cannot read the API's state from the metadata service",
+        source: source.into(),
+    })?;
+    if let Some(name) = missing {
+        tracing::error!(
+            master_key = name,
+            "master_key_file does not contain the master key that protects the keys of encrypted volumes; restore it \
+             from your backup and restart the API. If the key is lost, so are those volumes: delete them, their \
+             backups and all other secrets to use a new master key"
+        );
+    }
+    Ok(())
+}
+
+/// The first instance ever makes the administrator of the built-in identity service.
+async fn begin(config: &ApiConfig, identity: &Identity) -> Result<(), DaemonError> {
+    let failed =
+        |source: Fault| DaemonError::Start { what: "cannot initialize the identity service", source: source.into() };
+    if identity.has_begun().await.map_err(failed)? {
+        return Ok(());
+    }
+    let Some(path) = &config.openrc else {
+        return Err(DaemonError::NoOpenrc);
+    };
+    // One that is there already is a person's choice, or was drawn by a start that was interrupted.
+    let password = match openrc::password(path)? {
+        Some(password) => password,
+        None => openrc::create(path, config)?,
+    };
+    identity.begin(&password).await.map_err(failed)?;
+    tracing::info!(openrc = %path.display(), "created the first administrator");
+    Ok(())
+}
+
+fn ask_keystone(config: &KeystoneConfig) -> Result<Keystone, DaemonError> {
+    let keystone = Keystone::new(keystone_options(config)?);
+    keystone.map_err(|source| DaemonError::Start { what: "cannot use Keystone", source: source.into() })
+}
+
+fn images(config: &ApiConfig) -> Result<Option<Images>, DaemonError> {
+    let Some(glance) = &config.glance else { return Ok(None) };
+    let user = config.keystone.as_ref().map(keystone_options).transpose()?;
+    let images = Images::new(GlanceOptions {
+        url: glance.url.clone(),
+        user,
+        folder: glance.folder.clone(),
+        cache: glance.cache_limits(),
+    });
+    images.map(Some).map_err(|source| DaemonError::Start { what: "cannot use Glance", source: source.into() })
+}
+
+fn nova(config: &ApiConfig) -> Result<Option<Nova>, DaemonError> {
+    let (Some(nova), Some(keystone)) = (&config.nova, &config.keystone) else { return Ok(None) };
+    let user = keystone_options(keystone)?;
+    let nova = Nova::new(NovaOptions {
+        url: nova.url.clone(),
+        user,
+        pause: NovaOptions::PAUSE_DEFAULT,
+        size_delay: NovaOptions::SIZE_DELAY_DEFAULT,
+    });
+    nova.map(Some).map_err(|source| DaemonError::Start { what: "cannot use Nova", source: source.into() })
+}
+
+fn broker(config: &NotificationsConfig) -> Result<Rabbit, DaemonError> {
+    let broker = Rabbit::new(config.broker_options(), read_password(&config.password_file)?);
+    if !config.tls {
+        return Ok(broker);
+    }
+    let read = |path: &Path| {
+        pem::authorities(path).map_err(|source| DaemonError::File { action: "read", path: path.to_owned(), source })
+    };
+    let secured = broker.with_tls(config.ca_file.as_deref().map(read).transpose()?);
+    secured.map_err(|source| DaemonError::Start { what: "cannot use TLS for notifications", source: source.into() })
+}
+
+fn read_password(path: &Path) -> Result<String, DaemonError> {
+    let password = std::fs::read_to_string(path).map_err(|source| DaemonError::File {
+        action: "read password",
+        path: path.to_owned(),
+        source,
+    })?;
+    Ok(password.trim_start_matches('\u{feff}').trim_end_matches(['\r', '\n']).to_owned())
+}
+
+/// How the API's own user signs in.
+fn keystone_options(config: &KeystoneConfig) -> Result<KeystoneOptions, DaemonError> {
+    Ok(KeystoneOptions {
+        url: config.url.clone(),
+        username: config.username.clone(),
+        password: read_password(&config.password_file)?,
+        user_domain: config.user_domain.clone(),
+        project: config.project.clone(),
+        project_domain: config.project_domain.clone(),
+        remember: Duration::from_secs(config.remember_seconds),
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn a_byte_order_mark_is_not_part_of_a_password() {
+        let file = tempfile::NamedTempFile::new().expect("a file");
+        std::fs::write(&file, "\u{feff} pass word \r\n").expect("written");
+        assert_eq!(super::read_password(file.path()).expect("readable"), " pass word ");
+    }
+}

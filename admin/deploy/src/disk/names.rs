@@ -1,0 +1,67 @@
+//! The names by which `ashlar up` knows disks. A name is kept as it was typed, because a link in `/dev/disk/by-id` outlasts a reboot and
+//! the kernel name behind it does not.
+
+use super::owner;
+use crate::cluster_file::ClusterFile;
+use crate::error::DeployError;
+use rustix::fs::{major, minor};
+use std::os::unix::fs::{FileTypeExt, MetadataExt};
+use std::path::{Path, PathBuf};
+
+/// Makes the paths of `--disk` absolute without following links. Refuses a missing disk, and two names for one disk.
+pub fn as_typed(paths: &[PathBuf]) -> Result<Vec<PathBuf>, DeployError> {
+    let mut disks: Vec<PathBuf> = Vec::new();
+    for path in paths {
+        let disk = std::fs::metadata(path).and_then(|_| std::path::absolute(path));
+        let disk = disk.map_err(|source| DeployError::File { action: "find disk", path: path.clone(), source })?;
+        if let Some(first) = disks.iter().find(|first| **first != disk && is_same(first, &disk)) {
+            let what = format!("--disk {} is given twice, also as {}", first.display(), disk.display());
+            return Err(DeployError::Usage { what });
+        }
+        disks.push(disk);
+    }
+    Ok(disks)
+}
+
+/// Recognises the cluster's own disks under other names, so that they are neither added again nor wiped. An OSD takes the typed name if
+/// its disk has moved there, or if that name is a link. Returns the disks, with the names that the cluster has for its own.
+pub fn recognise(typed: &[PathBuf], cluster: &mut ClusterFile) -> Vec<PathBuf> {
+    for disk in typed {
+        let Some(found) = owner(disk).filter(|(of, _)| of.to_string() == cluster.cluster) else { continue };
+        if cluster.osd.iter().any(|osd| osd.disk == *disk) {
+            continue;
+        }
+        let Some(osd) = cluster.osd.iter_mut().find(|osd| osd.id == found.1) else { continue };
+        // If the recorded disk holds this OSD too and is another disk, the typed one is a copy, which `up` refuses.
+        if owner(&osd.disk) != Some(found) || (disk.is_symlink() && is_same(disk, &osd.disk)) {
+            osd.disk.clone_from(disk);
+        }
+    }
+    let pending = cluster.pending.iter().filter_map(|osd| osd.disk.as_ref());
+    let known: Vec<&PathBuf> = cluster.osd.iter().map(|osd| &osd.disk).chain(pending).collect();
+    let name = |disk: &PathBuf| {
+        let other = known.iter().find(|known| is_same(known, disk)).filter(|_| !known.contains(&disk));
+        other.map_or_else(|| disk.clone(), |known| (*known).clone())
+    };
+    typed.iter().map(name).collect()
+}
+
+/// Whether two paths share storage: they name one file or device, or a disk and one of its partitions.
+pub fn overlap(a: &Path, b: &Path) -> bool {
+    let (Ok(first), Ok(second)) = (a.metadata(), b.metadata()) else {
+        let is_in_same_directory = a.parent().zip(b.parent()).is_some_and(|(a, b)| a == b || is_same(a, b));
+        return is_in_same_directory && a.file_name() == b.file_name();
+    };
+    if !(first.file_type().is_block_device() && second.file_type().is_block_device()) {
+        return (first.dev(), first.ino()) == (second.dev(), second.ino());
+    }
+    let in_sysfs = |device| std::fs::canonicalize(format!("/sys/dev/block/{}:{}", major(device), minor(device))).ok();
+    first.rdev() == second.rdev()
+        || in_sysfs(first.rdev())
+            .zip(in_sysfs(second.rdev()))
+            .is_some_and(|(a, b)| a.starts_with(&b) || b.starts_with(&a))
+}
+
+pub fn is_same(a: &Path, b: &Path) -> bool {
+    matches!((a.canonicalize(), b.canonicalize()), (Ok(a), Ok(b)) if a == b)
+}

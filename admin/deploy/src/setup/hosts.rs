@@ -1,0 +1,46 @@
+//! The cluster's records of its hosts, as far as setup reads and writes them.
+
+use crate::cluster;
+use crate::error::DeployError;
+use ashlar_trust::hosts::{HOSTS, Host, MOVED_OSDS, REVOKED};
+use ashlar_trust::{Credentials, Role};
+use ashlar_types::control::ControlError;
+use ashlar_types::records::RecordsChange;
+use ashlar_types::{Name, OsdId};
+use ashlar_wire_control::records::{self, Versioned};
+use ashlar_wire_control::{ControlClientError, MetadataService};
+
+pub async fn find(control: &dyn MetadataService, name: &Name) -> Result<Option<Versioned<Host>>, DeployError> {
+    Ok(records::one(control, &format!("{HOSTS}{name}")).await?)
+}
+
+/// The lowest generation of certificates that is accepted for a name. It outlasts the removal of the host, and is 0
+/// for a name that was never revoked.
+pub async fn generation(control: &dyn MetadataService, name: &Name) -> Result<u64, DeployError> {
+    let found: Option<Versioned<u64>> = records::one(control, &format!("{REVOKED}{name}")).await?;
+    Ok(found.map_or(0, |kept| kept.value))
+}
+
+/// The host that made the CA did so before there was a cluster that could keep a record of it.
+pub fn founder(own: &Credentials) -> Host {
+    Host { roles: Role::ALL.into(), takes_jobs: true, ..Host::new(own.identity().name) }
+}
+
+pub async fn record_founder(control: &dyn MetadataService, own: &Credentials) -> Result<(), DeployError> {
+    let host = founder(own);
+    if find(control, &host.name).await?.is_some() {
+        return Ok(());
+    }
+    match records::change(control, records::put(&format!("{HOSTS}{}", host.name), None, &host)?).await {
+        Err(ControlClientError::Refused(ControlError::Conflict(_))) => Ok(()),
+        changed => Ok(changed.map(drop)?),
+    }
+}
+
+pub async fn assign(control: &dyn MetadataService, host: &str, osd: OsdId) -> Result<(), DeployError> {
+    if !cluster::view(control).await?.osds.contains_key(&osd) {
+        return Err(DeployError::UnknownOsd { osd });
+    }
+    let change = RecordsChange { conditions: Vec::new(), ..records::put(&format!("{MOVED_OSDS}{osd}"), None, &host)? };
+    Ok(records::change(control, change).await.map(drop)?)
+}

@@ -1,0 +1,192 @@
+//! The daemons' configuration files as `up` decides them.
+
+use super::{nbd_tls, tls};
+use crate::cluster_file::ClusterFile;
+use crate::config::{
+    self, ApiConfig, GatewayConfig, IscsiConfig, MdsConfig, NbdTlsConfig, OsdDaemonConfig, PeerConfig,
+};
+use crate::error::DeployError;
+use crate::layout::{Layout, Service};
+use crate::progress::note;
+use ashlar_api_daemon::{master_key, openrc};
+use ashlar_types::{MdsId, OsdId};
+use std::path::{Path, PathBuf};
+
+/// Writes the file of one daemon, or corrects the addresses and paths in it.
+pub fn write(layout: &Layout, cluster: &ClusterFile, service: Service) -> Result<(), DeployError> {
+    match service {
+        Service::Mds(id) => write_mds(layout, cluster, id),
+        Service::Osd(id) => write_osd(layout, cluster, id),
+        Service::Gateway(number) => write_gateway(layout, cluster, number),
+        Service::Api => write_api(layout, cluster),
+    }
+}
+
+fn write_mds(layout: &Layout, cluster: &ClusterFile, id: MdsId) -> Result<(), DeployError> {
+    let Some(entry) = cluster.mds.iter().find(|mds| mds.id == id) else { return Ok(()) };
+    let fresh = MdsConfig {
+        id: id.0,
+        data_dir: layout.mds_data(id),
+        listen: entry.address.clone(),
+        peers: cluster.mds.iter().map(|mds| PeerConfig { id: mds.id.0, address: mds.address.clone() }).collect(),
+        cluster: Some(cluster.cluster.clone()),
+        bin_window: ashlar_mds::bin_window_default(),
+        osd_out_after: ashlar_mds::osd_out_after_default(),
+        metrics_listen: None,
+        join: false,
+        credentials: tls::credentials(layout, cluster, Service::Mds(id))?,
+        allow_plaintext: false,
+    };
+    // All but these three is up's own.
+    config::write_decided(&layout.config(Service::Mds(id)), fresh, |config, fresh| {
+        let bin_window = std::mem::take(&mut config.bin_window);
+        *config = MdsConfig {
+            bin_window,
+            osd_out_after: config.osd_out_after,
+            metrics_listen: config.metrics_listen.take(),
+            ..fresh
+        };
+    })
+}
+
+fn write_osd(layout: &Layout, cluster: &ClusterFile, id: OsdId) -> Result<(), DeployError> {
+    let Some(entry) = cluster.osd.iter().find(|osd| osd.id == id) else { return Ok(()) };
+    let fresh = osd_config(layout, cluster, id, &entry.disk, &entry.address)?;
+    let fresh = OsdDaemonConfig { credentials: tls::credentials(layout, cluster, Service::Osd(id))?, ..fresh };
+    config::write_decided(&layout.config(Service::Osd(id)), fresh, |config, fresh| {
+        config.disk = fresh.disk;
+        config.osd = fresh.osd;
+        config.cluster = fresh.cluster;
+        config.mds = fresh.mds;
+        config.credentials = fresh.credentials;
+        config.listen = fresh.listen;
+    })
+}
+
+/// An OSD of this folder, with defaults for all that `up` has no opinion about.
+pub fn osd_config(
+    layout: &Layout,
+    cluster: &ClusterFile,
+    id: OsdId,
+    disk: &Path,
+    address: &str,
+) -> Result<OsdDaemonConfig, DeployError> {
+    let config = OsdDaemonConfig::new(disk, id, cluster.id(layout)?, cluster.mds_addresses());
+    Ok(OsdDaemonConfig { listen: address.to_owned(), ..config })
+}
+
+fn write_gateway(layout: &Layout, cluster: &ClusterFile, number: u8) -> Result<(), DeployError> {
+    let entry = cluster.gateway(number);
+    let nbd_listen = entry.nbd.parse().map_err(|_| DeployError::Config {
+        path: layout.cluster_file(),
+        reason: format!("nbd of {}: {:?} is not ADDRESS:PORT", entry.name, entry.nbd),
+    })?;
+    let iscsi = entry.iscsi.as_ref().map(|address| match address.parse() {
+        // Nobody but this machine reaches it, and its QEMU has nothing better than MD5.
+        Ok(listen) => {
+            Ok(IscsiConfig { listen, advertise: None, chap_md5: true, discovery: None, discovery_mutual: None })
+        }
+        Err(_) => Err(DeployError::Config {
+            path: layout.cluster_file(),
+            reason: format!("iscsi of {}: {address:?} is not ADDRESS:PORT", entry.name),
+        }),
+    });
+    let fresh = GatewayConfig {
+        name: entry.name.clone(),
+        host: None,
+        mds: cluster.mds_addresses(),
+        credentials: tls::credentials(layout, cluster, Service::Gateway(number))?,
+        nbd_listen,
+        nbd_advertise: None,
+        nbd_socket: entry.nbd_socket.clone(),
+        nbd_connections_max: GatewayConfig::CONNECTIONS_DEFAULT,
+        nbd_tls: nbd_tls::config(layout),
+        nbd_refuse_at_shutdown: false,
+        iscsi: iscsi.transpose()?,
+        read_from: None,
+        clone_cache_bytes: None,
+        jobs_max: None,
+        io_threads: None,
+        metrics_listen: None,
+        metrics_volumes_max: None,
+    };
+    config::write_decided(&layout.config(Service::Gateway(number)), fresh, |config, fresh| {
+        config.name = fresh.name;
+        config.mds = fresh.mds;
+        config.credentials = fresh.credentials;
+        config.nbd_listen = fresh.nbd_listen;
+        config.nbd_socket = fresh.nbd_socket;
+        if let Some(fresh) = fresh.nbd_tls {
+            config.nbd_tls = Some(NbdTlsConfig { unix: config.is_tls_on_socket(), ..fresh });
+        }
+        config.iscsi = match (config.iscsi.take(), fresh.iscsi) {
+            (Some(present), Some(fresh)) => Some(IscsiConfig { listen: fresh.listen, ..present }),
+            (_, fresh) => fresh,
+        };
+    })
+}
+
+fn write_api(layout: &Layout, cluster: &ClusterFile) -> Result<(), DeployError> {
+    let Some(entry) = &cluster.api else { return Ok(()) };
+    let listen = entry.address.parse().map_err(|_| DeployError::Config {
+        path: layout.cluster_file(),
+        reason: format!("api.address: {:?} is not ADDRESS:PORT", entry.address),
+    })?;
+    let path = layout.config(Service::Api);
+    let fresh = ApiConfig {
+        listen,
+        mds: cluster.mds_addresses(),
+        credentials: tls::credentials(layout, cluster, Service::Api)?,
+        public_endpoint: None,
+        gateway: Some(cluster.gateway.name.clone()),
+        iscsi_chap: true,
+        connections_max: ApiConfig::CONNECTIONS_DEFAULT,
+        backup_folder: Some(layout.backups()?),
+        backup_s3: None,
+        openrc: Some(layout.openrc()),
+        master_key_file: Some(master_key_file(layout, &path)?),
+        metrics_listen: None,
+        history_file: None,
+        glance: None,
+        nova: None,
+        notifications: None,
+        keystone: None,
+        mirror: None,
+        tls: None,
+    };
+    config::write_decided(&path, fresh, |config, fresh| {
+        config.listen = fresh.listen;
+        config.mds = fresh.mds;
+        config.credentials = fresh.credentials;
+        config.gateway = fresh.gateway;
+        config.openrc = fresh.openrc;
+        config.master_key_file = fresh.master_key_file;
+        if config.backup_s3.is_none() {
+            config.backup_folder = config.backup_folder.take().or(fresh.backup_folder);
+        }
+    })?;
+    let config: ApiConfig = config::load(&path)?;
+    // With a Keystone they are a person's, if they are there.
+    if config.keystone.is_none() { Ok(openrc::update(&layout.openrc(), &config)?) } else { Ok(()) }
+}
+
+/// Makes the key before the configuration names it, and never again: in the place of one that is lost another would be of no use.
+fn master_key_file(layout: &Layout, config: &Path) -> Result<PathBuf, DeployError> {
+    let named = if config.exists() { config::load::<ApiConfig>(config)?.master_key_file } else { None };
+    let own = layout.master_key();
+    let path = match named {
+        // The API has run, and its configuration was lost.
+        None if !config.exists() && (layout.openrc().exists() || layout.log(Service::Api).exists()) => own,
+        None => master_key::make(&own).map(|()| own)?,
+        // The folder may have moved, and the file with it.
+        Some(named) if named.exists() || !own.exists() => named,
+        Some(_) => own,
+    };
+    if !path.exists() {
+        note(&format!(
+            "the master key {} is missing; encrypted volumes need it, so restore it from your backup",
+            path.display()
+        ));
+    }
+    Ok(path)
+}

@@ -1,0 +1,214 @@
+//! `ashlar up`: starts a cluster in one directory, and prints how to reach it.
+
+use crate::args::UpArgs;
+use crate::error::CliError;
+use crate::output::Output;
+use ashlar_deploy::cluster_file::GatewayEntry;
+use ashlar_deploy::config::{self, ApiConfig};
+use ashlar_deploy::disk;
+use ashlar_deploy::layout::Service;
+use ashlar_deploy::place::Place;
+use ashlar_deploy::up::{self, Options, Outcome, Report, nbd_tls};
+use ashlar_types::{Name, format_bytes};
+use serde::Serialize;
+use std::fmt::Write as _;
+use std::path::{Path, PathBuf};
+
+pub async fn run(args: UpArgs, place: Option<Place>, as_json: bool) -> Result<Output, CliError> {
+    let folder = Place::folder_for(args.dir, place, "up")?;
+    let options = Options {
+        code: args.ec,
+        osd_bytes: args.osd_size,
+        disks: args.disk,
+        osds: args.osds,
+        gateways: args.gateways,
+        preallocate: args.preallocate,
+        wipe: args.wipe,
+        foreground: args.foreground,
+        plaintext: args.plaintext,
+        tls: args.tls,
+        nbd_tls: args.nbd_tls,
+        mirror_listen: args.mirror_listen,
+    };
+    Ok(match up::run(&folder, options, |report| render(report).print(as_json)).await? {
+        Outcome::Running(report) => render(&report),
+        Outcome::Stopped { killed } => Output::new("", StoppedJson { stopped: true, killed }),
+    })
+}
+
+fn render(report: &Report) -> Output {
+    let Report { layout, cluster, view, started, took } = report;
+    let started: Vec<String> = started.iter().map(Service::to_string).collect();
+    let pools: Vec<_> = view.pools.values().collect();
+    let api_config = config::read::<ApiConfig>(&layout.config(Service::Api)).ok();
+    let has_tls = api_config.as_ref().is_some_and(|config| config.tls.is_some());
+    let scheme = if has_tls { "https" } else { "http" };
+    let api = cluster.api.as_ref().map(|api| format!("{scheme}://{}/v3", api.address));
+    let dashboard = api_config.as_ref().map(ApiConfig::dashboard_url);
+    let mirror_address = api_config.as_ref().and_then(|config| Some(config.mirror.as_ref()?.address()));
+    let osds: Vec<_> = cluster
+        .osd
+        .iter()
+        .map(|osd| OsdJson {
+            id: osd.id.0,
+            address: osd.address.clone(),
+            disk: osd.disk.clone(),
+            bytes: disk::bytes(&osd.disk).ok(),
+        })
+        .collect();
+    let value = ClusterJson {
+        folder: layout.root().to_owned(),
+        cluster: cluster.cluster.clone(),
+        mds: cluster.mds_addresses(),
+        tls: cluster.tls,
+        nbd_address: cluster.gateway.nbd.clone(),
+        nbd_socket: cluster.gateway.nbd_socket.clone(),
+        nbd_certificates: nbd_tls::folder(layout),
+        iscsi_address: cluster.gateway.iscsi.clone(),
+        gateway: cluster.gateway.name.clone(),
+        gateways: cluster.gateways().map(|(_, gateway)| gateway_json(gateway)).collect(),
+        api: api.clone(),
+        dashboard: dashboard.clone(),
+        mirror_address: mirror_address.clone(),
+        openrc: layout.openrc(),
+        osds,
+        pools: pools.iter().map(|pool| PoolJson { name: pool.name.clone(), replicas: pool.replicas }).collect(),
+        started: started.clone(),
+    };
+    let mut text = String::new();
+    let what = if started.is_empty() {
+        "is already running".to_owned()
+    } else {
+        format!("is up after {:.1} s", took.as_secs_f64())
+    };
+    let _ = writeln!(text, "The cluster in {} {what}.", layout.root().display());
+    let _ = writeln!(text, "  mds   {}", cluster.mds_addresses().join(", "));
+    for osd in &cluster.osd {
+        let _ = writeln!(text, "  {} {}, {}", osd.id, osd.address, describe_disk(&osd.disk));
+    }
+    for pool in &pools {
+        let kept = view
+            .code_of(pool.id)
+            .map_or_else(|| format!("{} replicas", pool.replicas), |code| format!("erasure-coded {code}"));
+        let _ = writeln!(text, "  pool  {}, {kept}, writes need {}", pool.name, pool.min_size);
+    }
+    let _ = writeln!(text, "  NBD   {} and {}", cluster.gateway.nbd, cluster.gateway.nbd_socket.display());
+    if let Some(folder) = nbd_tls::folder(layout) {
+        let _ = writeln!(text, "        TCP connections require TLS; client certificates are in {}", folder.display());
+    }
+    if let Some(iscsi) = &cluster.gateway.iscsi {
+        let _ = writeln!(text, "  iSCSI {iscsi}");
+    }
+    for gateway in &cluster.more_gateways {
+        let _ = writeln!(text, "  {}: {}", gateway.name, describe_gateway(gateway));
+    }
+    if let Some(api) = &api {
+        let _ = writeln!(text, "  API   {api}, for OpenStack clients: `. {}`", shell_word(&layout.openrc()));
+    }
+    if let Some(address) = &mirror_address {
+        let _ = writeln!(text, "  peers {address}, for mirroring: `ashlar mirror peer token NAME`");
+    }
+    if let Some(dashboard) = &dashboard {
+        // The password itself is not printed, because this output often ends up in logs.
+        let account = match api_config.and_then(|config| config.keystone) {
+            Some(_) => "with your Keystone account".to_owned(),
+            None => format!("as admin, with the password from `grep OS_PASSWORD {}`", shell_word(&layout.openrc())),
+        };
+        let _ = writeln!(text, "Dashboard: {dashboard}\n  Sign in {account}.");
+    }
+    let _ = writeln!(text, "Try next:");
+    if Place::default_folder().ok().as_deref() != Some(layout.root()) {
+        let _ = writeln!(text, "  export ASHLAR_CLUSTER={}", shell_word(layout.root()));
+    }
+    text.push_str("  ashlar volume create disk1 --size 1GiB\n  ashlar volume attach disk1\n  ashlar status\n");
+    Output::new(text, value)
+}
+
+pub fn describe_gateway(gateway: &GatewayEntry) -> String {
+    let iscsi = gateway.iscsi.as_ref().map(|address| format!(", iSCSI {address}")).unwrap_or_default();
+    format!("NBD {} and {}{iscsi}", gateway.nbd, gateway.nbd_socket.display())
+}
+
+pub fn gateway_json(gateway: &GatewayEntry) -> GatewayJson {
+    GatewayJson {
+        name: gateway.name.clone(),
+        nbd_address: gateway.nbd.clone(),
+        nbd_socket: gateway.nbd_socket.clone(),
+        iscsi_address: gateway.iscsi.clone(),
+    }
+}
+
+fn describe_disk(path: &Path) -> String {
+    match disk::bytes(path) {
+        Ok(bytes) => format!("{} on {}", format_bytes(bytes), path.display()),
+        Err(_) => path.display().to_string(),
+    }
+}
+
+fn shell_word(path: &Path) -> String {
+    let text = path.display().to_string();
+    let is_plain = |c: char| c.is_ascii_alphanumeric() || "/._-+:@%=,".contains(c);
+    if text.chars().all(is_plain) { text } else { format!("'{}'", text.replace('\'', r"'\''")) }
+}
+
+#[derive(Serialize)]
+struct OsdJson {
+    id: u32,
+    address: String,
+    disk: PathBuf,
+    bytes: Option<u64>,
+}
+
+#[derive(Serialize)]
+struct ClusterJson {
+    folder: PathBuf,
+    cluster: String,
+    mds: Vec<String>,
+    tls: bool,
+    nbd_address: String,
+    nbd_socket: PathBuf,
+    nbd_certificates: Option<PathBuf>,
+    iscsi_address: Option<String>,
+    gateway: String,
+    gateways: Vec<GatewayJson>,
+    api: Option<String>,
+    dashboard: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    mirror_address: Option<String>,
+    openrc: PathBuf,
+    osds: Vec<OsdJson>,
+    pools: Vec<PoolJson>,
+    started: Vec<String>,
+}
+
+#[derive(Serialize)]
+struct PoolJson {
+    name: Name,
+    replicas: u8,
+}
+
+#[derive(Serialize)]
+pub struct GatewayJson {
+    name: String,
+    nbd_address: String,
+    nbd_socket: PathBuf,
+    iscsi_address: Option<String>,
+}
+
+#[derive(Serialize)]
+struct StoppedJson {
+    stopped: bool,
+    killed: Vec<String>,
+}
+
+#[cfg(test)]
+mod tests {
+    use super::shell_word;
+    use std::path::Path;
+
+    #[test]
+    fn odd_folders_are_quoted_for_the_shell() {
+        assert_eq!(shell_word(Path::new("/tmp/a-b")), "/tmp/a-b");
+        assert_eq!(shell_word(Path::new("/tmp/it's mine")), r"'/tmp/it'\''s mine'");
+    }
+}
