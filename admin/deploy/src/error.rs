@@ -1,6 +1,8 @@
 //! Why a step of deployment failed.
 
 use crate::layout::Service;
+use ashlar_mds::MdsError;
+use ashlar_mirror_link::LinkError;
 use ashlar_types::OsdId;
 use ashlar_wire_control::ControlClientError;
 use ashlar_wire_control::records::RecordsError;
@@ -77,17 +79,29 @@ pub enum DeployError {
     #[error(transparent)]
     Osd(#[from] ashlar_osd::OsdError),
     #[error(transparent)]
-    Mds(#[from] ashlar_mds::MdsError),
+    Mds(Box<MdsError>),
     #[error(transparent)]
     Attachment(#[from] ashlar_ops::AttachmentError),
     #[error(transparent)]
     Gateway(#[from] ashlar_gateway::GatewayError),
     #[error(transparent)]
-    Link(#[from] ashlar_mirror_link::LinkError),
+    Link(Box<LinkError>),
     #[error(transparent)]
     Api(#[from] ashlar_api_daemon::DaemonError),
     #[error(transparent)]
     Host(#[from] ashlar_system::SystemError),
+}
+
+impl From<MdsError> for DeployError {
+    fn from(error: MdsError) -> DeployError {
+        DeployError::Mds(Box::new(error))
+    }
+}
+
+impl From<LinkError> for DeployError {
+    fn from(error: LinkError) -> DeployError {
+        DeployError::Link(Box::new(error))
+    }
 }
 
 impl From<RecordsError> for DeployError {
