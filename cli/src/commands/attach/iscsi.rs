@@ -29,6 +29,7 @@ pub async fn run(control: &Control, gateway: String, args: AttachArgs) -> Result
         return Err(CliError::Usage { what });
     }
     let volume = control.volume(args.name.volume.clone()).await?;
+    let cluster = ashlar_ops::cluster_id(control).await?;
     // Before anything changes: without a portal nobody could log in.
     let chosen = portal(control, &gateway).await?;
     let known = iscsi::portals(control).await?;
@@ -51,7 +52,6 @@ pub async fn run(control: &Control, gateway: String, args: AttachArgs) -> Result
     // Hosts that share the volume through different gateways would move it back and forth.
     let owner = known.iter().find(|gateway| target.is_at(&gateway.name) && !gateway.address.is_empty());
     let portal = &owner.unwrap_or(&chosen).address;
-    let cluster = ashlar_ops::cluster_id(control).await?;
     Ok(libvirt::with_xml(output, libvirt::iscsi(&args, cluster, &volume, &target.name, portal)))
 }
 
