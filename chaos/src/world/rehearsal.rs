@@ -80,8 +80,14 @@ fn check_members(restored: &ClusterState, newest: &ClusterState, surveys: &[Surv
         };
         let Some((real, chosen)) = in_sync(&real_view).zip(in_sync(&restored_view)) else { continue };
         let oldest = real.iter().map(|copy| copy.committed.get(&chunk).copied()).min().flatten();
+        // A member may have committed a merge that is still undecided at the others. The upper chunk then has the data.
+        let has_merged = |copy: &PgSurvey| {
+            real.iter().filter_map(|other| other.merging.get(&chunk)).any(|(upper, merge)| {
+                volume.layers.contains(&upper.layer) && copy.committed.get(upper).is_some_and(|at| at >= merge)
+            })
+        };
         if let Some(version) = oldest.filter(|version| *version != Version::NONE)
-            && chosen.iter().any(|copy| !copy.has(chunk, version))
+            && chosen.iter().any(|copy| !copy.has(chunk, version) && !has_merged(copy))
         {
             return Err(Reason::Stores(format!("a restore takes a member without {version:?} of {chunk} for in sync")));
         }
