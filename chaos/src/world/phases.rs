@@ -140,9 +140,11 @@ impl World {
                     self.phase_until = self.now + STORES_LOOK;
                     return Ok(());
                 }
-                // One disk or another may be busy all that time, and a checkpoint run at the end of it. A leak outlasts that too.
-                let is_mid_checkpoint = || self.now < self.stores_until + STORES_TIME && self.check_space().is_err();
-                if !is_idle && (self.now < self.stores_until || is_mid_checkpoint()) {
+                // A checkpoint may be running, or an OSD may have yet to free the chunks of a PG that it has just left.
+                // A leak outlasts both.
+                let is_freeing = || self.check_left().is_err() || self.check_space().is_err();
+                let may_wait = self.now < self.stores_until + STORES_TIME;
+                if (!is_idle && self.now < self.stores_until) || (may_wait && is_freeing()) {
                     self.phase_until = self.now + STORES_LOOK;
                     return Ok(());
                 }
