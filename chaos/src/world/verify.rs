@@ -6,7 +6,7 @@ use crate::run::Reason;
 use ashlar_osd_core::store::Store;
 use ashlar_osd_core::store::api::{ReadKind, ReadOutcome, StoreEvent, Token};
 use ashlar_osd_core::store::fsck::{FsckReport, fsck};
-use ashlar_osd_core::{Action, Honest};
+use ashlar_osd_core::{Action, Honest, IoId};
 use ashlar_sim_disk::SimDisk;
 use ashlar_types::control::ControlReply;
 use ashlar_types::history::DiskEvidence;
@@ -323,8 +323,10 @@ impl Aside {
             }
             for action in actions.drain(..) {
                 let Action::Disk(io, op) = action else { continue };
-                self.disk.submit(io, op);
-                let result = self.disk.complete(io);
+                // The copy still has the running OSD's operations in flight, whose numbers this store may reuse.
+                let unused = IoId(u64::MAX);
+                self.disk.submit(unused, op);
+                let result = self.disk.complete(unused);
                 self.store.on_disk(io, result);
             }
         }
