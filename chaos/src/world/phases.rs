@@ -259,6 +259,10 @@ impl World {
             if !osd.process.is_up {
                 return Some(format!("{id} is down"));
             }
+            // Its PGs can heal without it, once it has been marked out.
+            if !osd.is_mounted {
+                return Some(format!("{id} is still starting"));
+            }
         }
         for config in self.truth.pgs.values() {
             if config.in_sync.len() != config.members.len() {
