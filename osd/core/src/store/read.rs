@@ -11,7 +11,7 @@ use crate::format::index_page::{IndexPage, PagePlace, Slot};
 use crate::format::placeholder::is_placeholder;
 use crate::format::{BlockAddr, Identity, PAGE_BYTES};
 use crate::{DiskOp, DiskResult};
-use ashlar_types::{BLOCK_BYTES, BlockIndex, ChunkId, Crc, FlatMap, PgId, Version};
+use ashlar_types::{BLOCK_BYTES, BlockIndex, BlockRange, ChunkId, Crc, FlatMap, PgId, Version};
 use ashlar_wire::{BlockState, Change, Content, Entry};
 use bytes::Bytes;
 
@@ -33,6 +33,12 @@ struct ReadOp {
 }
 
 impl ReadOp {
+    /// A scrub also reads a page whose entries have all been overwritten, because the next checkpoint needs it.
+    #[inline]
+    fn reads_every_page(&self) -> bool {
+        self.class == IoClass::Scrub && self.outcome.range == BlockRange::WHOLE
+    }
+
     /// Starts one device read for each run of adjacent blocks.
     fn read_blocks(&mut self, cx: &mut ReadContext<'_>, number: u64, addrs: &[Option<BlockAddr>]) {
         if self.kind != ReadKind::Verify {
@@ -172,10 +178,11 @@ impl Reads {
     fn load_pages(&mut self, cx: &mut ReadContext<'_>, number: u64, op: &mut ReadOp) {
         let (chunk, pg) = (op.outcome.chunk, op.pg);
         for (quarter, first, count) in quarters(op.outcome.range) {
-            let view = cx.state.view(pg, chunk, quarter);
-            let Some(page) = view.filter(|v| v.needs_page(&cx.state.summaries, first, count)).map(|v| v.page) else {
+            let Some(view) = cx.state.view(pg, chunk, quarter) else { continue };
+            let page = view.page;
+            if page.is_none() || !(op.reads_every_page() || view.needs_page(&cx.state.summaries, first, count)) {
                 continue;
-            };
+            }
             if op.pages.iter().any(|(addr, _)| *addr == page.addr()) {
                 continue;
             }
@@ -282,6 +289,7 @@ impl Reads {
 
 /// Fills in the states of a read's range, and adds the places of its blocks to `addrs`. Returns false, with no states, if an index page is missing.
 fn committed_states(cx: &mut ReadContext<'_>, op: &mut ReadOp, addrs: &mut Vec<Option<BlockAddr>>) -> bool {
+    let reads_every_page = op.reads_every_page();
     let outcome = &mut op.outcome;
     outcome.states = Vec::with_capacity(outcome.range.count().into());
     let mut runs = outcome.runs.iter().peekable();
@@ -293,7 +301,7 @@ fn committed_states(cx: &mut ReadContext<'_>, op: &mut ReadOp, addrs: &mut Vec<O
             let addr = view.page.addr();
             let held = op.pages.iter().find(|(at, _)| *at == addr).map(|(_, page)| page);
             page = held.or_else(|| cx.cache.get_ref(addr));
-            if page.is_none() && view.needs_page(&cx.state.summaries, first, blocks) {
+            if page.is_none() && (reads_every_page || view.needs_page(&cx.state.summaries, first, blocks)) {
                 outcome.states.clear();
                 outcome.bad.clear();
                 outcome.remote.clear();
