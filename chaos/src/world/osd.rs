@@ -40,6 +40,8 @@ pub struct OsdProcess {
     linked: BTreeMap<OsdId, BootId>,
     slow_until: Instant,
     slow_factor: u64,
+    /// When the last slowed operation ends, which can be long after the disk is fast again.
+    pub(super) slowed_ends_at: Instant,
     slow_reads_until: Instant,
     /// Until when the disk transfers what was submitted so far.
     busy_until: Instant,
@@ -82,6 +84,7 @@ impl World {
             linked: BTreeMap::new(),
             slow_until: 0,
             slow_factor: 1,
+            slowed_ends_at: 0,
             slow_reads_until: 0,
             busy_until: 0,
             hdd: None,
@@ -429,6 +432,7 @@ impl World {
         let o = self.osds.get_mut(&osd).expect("it has just acted");
         if self.now < o.slow_until {
             delay *= o.slow_factor;
+            o.slowed_ends_at = o.slowed_ends_at.max(self.now + delay);
         }
         if self.now < o.slow_reads_until && matches!(op, DiskOp::Read { .. }) && self.rng.permille(300) {
             delay += self.rng.below(60 * MS);

@@ -143,6 +143,12 @@ impl World {
                 // A checkpoint may be running, or an OSD may have yet to free the chunks of a PG that it has just left.
                 // A leak outlasts both.
                 let is_freeing = || self.check_left().is_err() || self.check_space().is_err();
+                let slowed_ends_at = self.osds.values().map(|osd| osd.slowed_ends_at).max().unwrap_or(0);
+                if self.now < slowed_ends_at && is_freeing() {
+                    self.stores_until = slowed_ends_at + STORES_TIME;
+                    self.phase_until = slowed_ends_at;
+                    return Ok(());
+                }
                 let may_wait = self.now < self.stores_until + STORES_TIME;
                 if (!is_idle && self.now < self.stores_until) || (may_wait && is_freeing()) {
                     self.phase_until = self.now + STORES_LOOK;
