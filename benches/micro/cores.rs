@@ -198,6 +198,7 @@ impl Process {
             volatile_cache: true,
             write_through: true,
             is_rotational: false,
+            flash: None,
         };
         let mut disk = MemoryDisk::new(capacity);
         for op in Store::<Honest>::format(&store).expect("the configuration is good") {
@@ -452,7 +453,11 @@ impl Cores {
                 }
                 Action::WakeAt(at) => process.wake = Some(at),
                 Action::Mounted { damaged, .. } => assert!(!damaged, "memory keeps what it was given"),
-                other @ (Action::Close(_) | Action::Control(..) | Action::Fail(_) | Action::Warn(_)) => {
+                other @ (Action::Flash(..)
+                | Action::Close(_)
+                | Action::Control(..)
+                | Action::Fail(_)
+                | Action::Warn(_)) => {
                     panic!("nothing fails here, but {} says {other:?}", osd_id(index))
                 }
             }

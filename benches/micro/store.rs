@@ -83,6 +83,7 @@ impl Rig {
             volatile_cache: true,
             write_through: true,
             is_rotational: false,
+            flash: None,
         };
         let mut disk = MemoryDisk::new(CAPACITY);
         for op in Store::<Honest>::format(&config).expect("the configuration is good") {

@@ -72,6 +72,7 @@ impl Driver {
             volatile_cache: true,
             write_through: true,
             is_rotational: false,
+            flash: None,
         };
         let bytes = usize::from(CHUNK_BLOCKS) * BLOCK_BYTES as usize;
         let mut payload = aligned_payload(bytes);

@@ -81,6 +81,9 @@ plants! {
         OldMetadataTrusted, "old-metadata-trusted";
         MarkNotReported, "mark-not-reported";
         CopiesNotCompared, "copies-not-compared";
+        MoverSkipsFlush, "mover-skips-flush";
+        MoverKeepsOlderVersion, "mover-keeps-older-version";
+        BypassIgnoresBuffer, "bypass-ignores-buffer";
     }
     between {
         ScratchKept, "scratch-kept";
@@ -120,6 +123,11 @@ impl Plant {
     /// Whether it shows only when gateways read from replicas.
     pub fn needs_replica_reads(self) -> bool {
         matches!(self, Plant::ReplicaReadsPastPrepared | Plant::NoReplicaLease)
+    }
+
+    /// Whether it is a bug of hybrid OSDs only.
+    pub fn needs_flash(self) -> bool {
+        matches!(self, Plant::MoverSkipsFlush | Plant::MoverKeepsOlderVersion | Plant::BypassIgnoresBuffer)
     }
 
     /// Whether it is a bug of erasure-coded pools only.

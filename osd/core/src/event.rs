@@ -87,6 +87,8 @@ pub enum Event {
 #[derive(Clone, Debug)]
 pub enum Action {
     Disk(IoId, DiskOp),
+    /// An operation on the cache device of a hybrid OSD, other than a discard. [`Event::Disk`] completes it.
+    Flash(IoId, DiskOp),
     Send(ConnId, Message),
     Close(ConnId),
     /// Open a connection to this OSD process, replacing any existing one. `LinkUp` or `LinkDown` follows.

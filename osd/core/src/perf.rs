@@ -1,11 +1,13 @@
-//! Where the time of requests goes: a histogram for each stage, kept here, filled by the placement groups and by the shell.
-//! The core never looks at the histograms; only the pace of recovery depends on what is measured here (`slack.rs`).
+//! Latency histograms for each stage of a request, which the PGs and the shell fill. The core never reads them; only
+//! the pace of recovery depends on these measurements (`slack.rs`).
 //!
-//! The core knows the time at which each turn of the shell's loop began; the shell says when all of it is handled, with one more look at the
-//! clock, before it gives to the kernel what leaves: whoever that wakes must not be able to have done something before it was asked.
-//! M1: what comes (a request, a completion) comes at the beginning of its turn; what goes (an answer, an operation, a message) goes at the
-//! end of its turn, but for answers that the shell sends before. So the time that this process works on a turn is in the stage that ends
-//! with it, and not in what it waits for next.
+//! The core knows when each turn of the shell's loop began. The shell reads the clock once more to mark the turn's end.
+//! It does so before it submits the turn's output to the kernel, so that a woken process cannot appear to act before it
+//! got its request.
+//!
+//! M1: input (requests and completions) arrives at the start of its turn. Output (replies, disk operations and
+//! messages) leaves at the end, except for replies that the shell sends early. A turn's processing time therefore
+//! counts towards the stage that the turn ends, and not towards the next wait.
 
 mod slack;
 mod stopwatch;
@@ -16,18 +18,18 @@ pub(crate) use stopwatch::{Job, Lap, Stopwatch};
 use ashlar_types::perf::{PerfReport, Stage};
 use ashlar_types::{Duration, Histogram, Tick};
 
-/// Turns whose end is remembered. What began earlier has taken so long that the length of one turn tells nothing.
+/// The number of turns whose end times are kept. For a longer span, the length of one turn is negligible.
 const TURNS: u64 = 256;
-/// Requests that may wait for the end of their turn; with more, those that there are have ended.
+/// The most finished requests that wait for the end of their turn. At this limit they are recorded at once.
 const FINISHED_MAX: usize = 1024;
-/// How often histograms are told at most.
-const TELL: Duration = Duration::from_millis(1000);
+/// The minimum interval between reports.
+const REPORT_INTERVAL: Duration = Duration::from_millis(1000);
 
-/// When something began: at a time, or at the end of the turn that began then.
+/// The start of a span: either a time, or the end of the turn that began at that time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Moment {
     at: Tick,
-    /// `NO_TURN` where it is not the end of one.
+    /// `NO_TURN` unless the moment is the end of a turn.
     turn: u64,
 }
 
@@ -36,15 +38,15 @@ const NO_TURN: u64 = u64::MAX;
 #[derive(Debug)]
 pub struct Perf {
     histograms: Box<[Histogram; Stage::COUNT]>,
-    /// Stages that were added to since they were last told, one bit each.
+    /// One bit for each stage that has new samples since its last report.
     changed: u32,
-    tell_at: Tick,
+    report_at: Tick,
     turn: u64,
     turn_began: Tick,
-    /// Of the last turns, each at its number modulo `TURNS`.
+    /// The end times of recent turns, indexed by turn number modulo `TURNS`.
     ends: Box<[Tick; TURNS as usize]>,
     messages: u64,
-    /// Whether this turn had anything to do with I/O: a process that only keeps itself alive has nothing to tell.
+    /// Whether this turn handled any I/O. Turns with only keep-alive work are not recorded.
     has_io: bool,
     finished: Vec<(Job, Stopwatch)>,
     pub(crate) slack: Slack,
@@ -59,7 +61,7 @@ impl Perf {
         Perf {
             histograms: Box::new(std::array::from_fn(|_| Histogram::default())),
             changed: 0,
-            tell_at: now,
+            report_at: now,
             turn: 0,
             turn_began: now,
             ends: Box::new([Tick(0); TURNS as usize]),
@@ -85,7 +87,7 @@ impl Perf {
         self.push_turn = Some(self.when_sent(now));
     }
 
-    /// A client's request is received. Right after a turn that worked on a push, it has waited for that turn.
+    /// Notes a client's request. If it arrives right after a turn that worked on a push, it has waited for that turn.
     #[inline]
     pub(crate) fn on_request(&mut self, job: Job, now: Tick) {
         if let Some(began) = self.push_turn.filter(|began| began.turn + 1 == self.turn) {
@@ -96,13 +98,13 @@ impl Perf {
         }
     }
 
-    /// What the present turn, which began at `now`, gives to others leaves at its end (M1).
+    /// Returns the end of the current turn, which began at `now`. That is when its output leaves (M1).
     #[inline]
     pub fn when_sent(&self, now: Tick) -> Moment {
         Moment { at: now, turn: self.turn }
     }
 
-    /// An operation or an answer that was begun or asked for then is there in the turn that began at `now`.
+    /// Records an operation or request that started at `begun`, and completed in the turn that began at `now`.
     pub fn on_done(&mut self, stage: Stage, begun: Moment, now: Tick) {
         self.turn_began = now;
         self.has_io = true;
@@ -110,17 +112,17 @@ impl Perf {
         self.add(stage, span.as_micros());
     }
 
-    /// The answers that this turn has given so far leave, ahead of its end.
+    /// Records the requests whose replies are sent now, before the end of the turn.
     pub fn on_answered(&mut self, now: Tick) {
-        self.settle(now);
+        self.record_finished(now);
     }
 
-    /// All of the turn is handled, and what it has given leaves. Whoever drives a core without saying so gets spans that are short by the time of turns.
+    /// Marks the end of a turn, when its output leaves. Without this call, spans omit the turns' processing time.
     pub fn on_turn_end(&mut self, now: Tick) {
         self.ends[(self.turn % TURNS) as usize] = now;
         self.turn += 1;
         if !self.finished.is_empty() {
-            self.settle(now);
+            self.record_finished(now);
         }
         if std::mem::take(&mut self.has_io) {
             self.add(Stage::TurnBusy, (now - self.turn_began).as_micros());
@@ -129,37 +131,37 @@ impl Perf {
         self.messages = 0;
     }
 
-    /// What has changed since it was last told, each stage whole; nothing more often than each second.
+    /// Returns the full histogram of each stage that has changed since the last report, at most once a second.
     pub fn news(&mut self, now: Tick) -> Option<PerfReport> {
-        if self.changed == 0 || now < self.tell_at {
+        if self.changed == 0 || now < self.report_at {
             return None;
         }
-        self.tell_at = now + TELL;
+        self.report_at = now + REPORT_INTERVAL;
         let changed = std::mem::take(&mut self.changed);
         let stages = Stage::ALL.into_iter().filter(|stage| changed & bit(*stage) != 0);
         Some(stages.map(|stage| (stage, self.of(stage).clone())).collect())
     }
 
-    /// What [`Perf::news`] gave was lost.
+    /// Includes the stages of a lost report in the next one.
     pub fn on_news_lost(&mut self, news: &PerfReport) {
         self.changed |= news.keys().fold(0, |bits, stage| bits | bit(*stage));
     }
 
-    /// Since the start.
+    /// Returns a stage's histogram since the OSD started.
     pub fn of(&self, stage: Stage) -> &Histogram {
         &self.histograms[stage as usize]
     }
 
-    /// The request is answered; its last lap runs until the answer leaves.
+    /// Finishes a request. Its last lap runs until the reply is sent.
     #[inline]
     pub(crate) fn finish(&mut self, job: Job, watch: Stopwatch) {
         self.finished.push((job, watch));
         if self.finished.len() >= FINISHED_MAX {
-            self.settle(self.turn_began);
+            self.record_finished(self.turn_began);
         }
     }
 
-    fn settle(&mut self, now: Tick) {
+    fn record_finished(&mut self, now: Tick) {
         let mut finished = std::mem::take(&mut self.finished);
         for (job, watch) in finished.drain(..) {
             watch.stop(job, self, now);
@@ -175,7 +177,7 @@ impl Perf {
 
     #[inline]
     fn time_of(&self, moment: Moment) -> Tick {
-        // Neither the present turn nor one that is long gone.
+        // The end time is unknown for the current turn and for very old ones.
         if moment.turn < self.turn && self.turn - moment.turn <= TURNS {
             self.ends[(moment.turn % TURNS) as usize].max(moment.at)
         } else {

@@ -85,6 +85,12 @@ pub enum Bug {
     RelabelKeepsStamps,
     /// RW2: a merge records addresses that a rewrite is about to free.
     MergeDuringRewrite,
+    /// HY4: the mover frees the write buffer without flushing the disk.
+    MoverSkipsFlush,
+    /// HY1: of two versions of a block in one round, the mover writes the older one.
+    MoverKeepsOlderVersion,
+    /// HY2: a large write goes only to the disk, although the write buffer has an older version of a block.
+    BypassIgnoresBuffer,
 }
 
 /// Which bugs a core has. The answers stay the same for as long as the core lives.

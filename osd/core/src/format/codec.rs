@@ -1,4 +1,4 @@
-//! Reading and writing the words that structures are made of. Little-endian throughout.
+//! Encodes and decodes the fields of on-disk structures. All are little-endian.
 
 use super::{BlockAddr, FormatError, Run};
 use ashlar_types::{
@@ -36,7 +36,7 @@ pub(super) fn check_zero(bytes: &[u8]) -> Result<(), FormatError> {
     if super::is_blank(bytes) { Ok(()) } else { Err(FormatError::Reserved) }
 }
 
-/// Takes words off the front of some bytes.
+/// Decodes fields from the front of a byte slice.
 pub(super) struct Reader<'a> {
     bytes: &'a [u8],
 }
@@ -87,7 +87,7 @@ impl<'a> Reader<'a> {
         check_zero(self.take(len)?)
     }
 
-    /// `count` items of at least `least` bytes each; refused before anything is allocated if they cannot be there.
+    /// Reads `count` items of at least `least` bytes each. Fails before allocating if the input is too short for them.
     pub(super) fn list<T>(
         &mut self,
         count: usize,
@@ -101,7 +101,7 @@ impl<'a> Reader<'a> {
         (0..count).map(|_| item(self)).collect()
     }
 
-    /// As [`Reader::list`], after its count as a u32.
+    /// Like [`Reader::list`], but first reads the count as a u32.
     pub(super) fn counted<T>(
         &mut self,
         least: usize,
@@ -208,7 +208,7 @@ const MERGE: u32 = 3;
 const CODED: u32 = 4;
 
 pub(super) const PG_BYTES: usize = 8;
-/// Up to and including the range.
+/// The encoded size of a write's metadata, up to and including its range.
 pub(super) const WRITE_META_BYTES: usize = 80;
 pub(super) const CHUNK_VERSION_BYTES: usize = 20;
 pub(super) const PUSHED_BLOCK_BYTES: usize = 16;

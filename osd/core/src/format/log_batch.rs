@@ -1,11 +1,12 @@
-//! Log batch: the records that became durable together. A multiple of 4096 bytes, at its logical position modulo the ring's size.
+//! A log batch holds the records that become durable together. Its size is a multiple of 4096 bytes, and its offset in
+//! the ring is its logical position modulo the ring's size.
 
 use super::codec::{check_zero, put_u32_at, put_u64_at, u32_at, u64_at};
 use super::{FormatError, Identity, PAGE_BYTES, prefix};
 use ashlar_types::Crc;
 
 pub const MAGIC: u64 = u64::from_le_bytes(*b"ASHLbtch");
-/// Records begin here.
+/// The offset of the first record.
 pub const HEADER_BYTES: usize = 96;
 
 pub(super) const SEQ_AT: usize = prefix::PREFIX_BYTES;
@@ -20,15 +21,16 @@ const _: () = assert!(END <= HEADER_BYTES && HEADER_BYTES < PAGE_BYTES);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct BatchHeader {
-    /// One more than that of the batch before.
+    /// The previous batch's sequence number plus one.
     pub seq: u64,
-    /// Logical: rises for ever.
+    /// The logical position in the log, which never wraps.
     pub position: u64,
-    /// All batches up to this one, and their data, were on stable storage when this one was sent.
+    /// All batches up to this sequence number, and their data, were durable when this batch was submitted.
     pub flushed: u64,
-    /// The last checkpoint that was durable when this batch was sent: proves a superblock of that sequence to have existed.
+    /// The last checkpoint that was durable when this batch was submitted. It proves that a superblock with that
+    /// sequence number existed.
     pub checkpoint: u64,
-    /// The CRC of the batch before.
+    /// The CRC of the previous batch.
     pub previous: Crc,
     pub records: u32,
     /// Bytes of header and records; the rest up to a multiple of 4096 is zero.
@@ -55,7 +57,7 @@ impl BatchHeader {
         prefix::seal(bytes, MAGIC, identity)
     }
 
-    /// The length of the batch that seems to begin here, unchecked; `None` where surely none does.
+    /// Reads a batch's length without verifying the batch. Returns `None` if no batch can begin here.
     pub fn peek_len(bytes: &[u8]) -> Option<usize> {
         if bytes.len() < HEADER_BYTES || u64_at(bytes, 0) != MAGIC {
             return None;
@@ -64,7 +66,7 @@ impl BatchHeader {
         (used >= HEADER_BYTES).then(|| padded(used))
     }
 
-    /// The sequence of the batch that seems to begin here, unchecked.
+    /// Reads a batch's sequence number without verifying the batch.
     pub fn peek_seq(bytes: &[u8]) -> Option<u64> {
         BatchHeader::peek_len(bytes).map(|_| u64_at(bytes, SEQ_AT))
     }

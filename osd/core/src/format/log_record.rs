@@ -1,4 +1,4 @@
-//! Log records: what was done, in order. A record is a kind, the length of its body, and the body.
+//! Log records describe the store's changes in order. A record consists of its kind, its body's length, and the body.
 
 use super::codec::{CHUNK_VERSION_BYTES, PG_BYTES, PUSHED_BLOCK_BYTES, Put, RETRY_ID_BYTES, Reader, WRITE_META_BYTES};
 use super::moved::{self, MovedBlock};
@@ -21,14 +21,14 @@ pub enum Record {
     Prepare {
         pg: PgId,
         write: WriteMeta,
-        /// Where its blocks are; together as many as it writes.
+        /// The addresses of the data. The runs add up to the number of blocks written.
         runs: Vec<Run>,
     },
-    /// A prepared write that is a merge, with what replay could not know without reading index pages.
+    /// A prepared merge. It lists the moved blocks, so that replay need not read index pages.
     PrepareMerge {
         pg: PgId,
         write: WriteMeta,
-        /// In order.
+        /// Sorted by block.
         moved: Vec<MovedBlock>,
     },
     /// A prepared merge that gives the lower chunk's index pages to the upper chunk as they are.
@@ -81,19 +81,19 @@ pub enum Record {
     },
     ForgetDamage,
     Split(SplitRecord),
-    /// The records after this one may follow from this view (R14).
+    /// Later records may depend on this view (R14).
     Seen(Position),
     /// The disk has format 2 from here on.
     Upgrade,
 }
 
-/// A PG gives chunks to a new one. A long list takes several records in a row, which take effect with the last.
+/// Moves chunks from a PG to a new one. A long list takes several consecutive records, which take effect with the last.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SplitRecord {
     pub split: Split,
     pub is_first: bool,
     pub is_last: bool,
-    /// In order.
+    /// Sorted by id.
     pub chunks: Vec<ChunkId>,
 }
 
@@ -107,7 +107,7 @@ const DROP_CHUNK: u8 = 7;
 const REPAIR: u8 = 8;
 const FORGET_ROLLED_BACK: u8 = 9;
 const FORGET_DAMAGE: u8 = 10;
-/// Not written any more.
+/// This kind is still read, but no longer written.
 const PREPARE_MERGE_LISTED: u8 = 11;
 const PREPARE_MERGE: u8 = 12;
 const SPLIT: u8 = 13;
@@ -123,7 +123,7 @@ const SPLIT_FIRST: u32 = 1;
 const SPLIT_LAST: u32 = 2;
 const CHUNK_ID_BYTES: usize = 12;
 
-/// Adds a record of some kind whose body `body` writes.
+/// Appends a record. `body` writes its body.
 fn put_record(out: &mut BytesMut, kind: u8, body: impl FnOnce(&mut BytesMut)) {
     let at = out.len();
     out.put_u64_le(u64::from(kind));
@@ -132,7 +132,8 @@ fn put_record(out: &mut BytesMut, kind: u8, body: impl FnOnce(&mut BytesMut)) {
     super::codec::put_u32_at(out, at + 4, u32::try_from(len).expect("a record fits a batch"));
 }
 
-/// The same for a body of known length. Each field is then a store into a slice, where a `BytesMut` takes a call and a copy.
+/// Like [`put_record`], for a body of known length. Each field is then a store into a slice, whereas a `BytesMut` needs
+/// a call and a copy.
 #[inline]
 fn put_sized_record(out: &mut BytesMut, kind: u8, len: usize, body: impl FnOnce(&mut &mut [u8])) {
     let at = out.len();
@@ -430,7 +431,7 @@ impl Record {
     }
 }
 
-/// The checksums of the blocks that a push brings, in the order of its payload.
+/// The checksums of a push's blocks, in the order of its payload.
 pub fn pushed_crcs(blocks: &[PushedBlock], stripes: &PushedStripes) -> impl Iterator<Item = Crc> {
     blocks.iter().filter_map(|block| block.state.crc).chain(stripes.local_crcs())
 }

@@ -8,6 +8,7 @@
 pub mod change_page;
 pub mod checkpoint;
 pub mod directory_page;
+pub mod hybrid;
 pub mod index_page;
 pub mod log_batch;
 pub mod log_record;

@@ -1,10 +1,10 @@
-//! What every structure begins with: 40 bytes.
+//! The 40-byte prefix of every on-disk structure.
 
 use super::codec::{Reader, u32_at, u64_at};
 use super::{FORMAT_VERSION, FormatError, Identity};
 use ashlar_types::{ClusterId, Crc, OsdId};
 
-/// Offsets of the prefix: magic u64, version u32, CRC u32, cluster u128, OSD u32, reserved u32.
+/// The prefix holds: magic u64, version u32, CRC u32, cluster u128, OSD u32, reserved u32.
 pub const PREFIX_BYTES: usize = 40;
 pub(super) const VERSION_AT: usize = 8;
 pub(super) const CRC_AT: usize = 12;
@@ -17,9 +17,9 @@ pub fn seal(bytes: &mut [u8], magic: u64, identity: Identity) -> Crc {
     seal_as(bytes, magic, FORMAT_VERSION, identity)
 }
 
-/// As [`seal`], in another version.
+/// Like [`seal`], with an explicit format version.
 pub fn seal_as(bytes: &mut [u8], magic: u64, version: u32, identity: Identity) -> Crc {
-    assert!(bytes.len() >= PREFIX_BYTES, "F1");
+    assert!(bytes.len() >= PREFIX_BYTES, "F1: every structure has a prefix");
     bytes[..VERSION_AT].copy_from_slice(&magic.to_le_bytes());
     bytes[VERSION_AT..CRC_AT].copy_from_slice(&version.to_le_bytes());
     bytes[CLUSTER_AT..OSD_AT].copy_from_slice(&identity.cluster.0.to_le_bytes());
@@ -31,12 +31,12 @@ pub fn seal_as(bytes: &mut [u8], magic: u64, version: u32, identity: Identity) -
     crc
 }
 
-/// Checks the prefix and the checksum of a whole structure. Says "foreign" only of what is undamaged.
+/// Checks the prefix and the checksum of a whole structure. Only an intact structure is reported as foreign.
 pub(super) fn open(bytes: &[u8], magic: u64, identity: Identity) -> Result<Crc, FormatError> {
     open_versions(bytes, magic, FORMAT_VERSION, identity).map(|(crc, _)| crc)
 }
 
-/// As [`open`], of any version up to `newest`; also says which.
+/// Like [`open`], but accepts any version up to `newest`, and also returns the version.
 pub(super) fn open_versions(
     bytes: &[u8],
     magic: u64,
@@ -51,7 +51,7 @@ pub(super) fn open_versions(
     Ok(opened)
 }
 
-/// As [`open_versions`], whoever wrote it.
+/// Like [`open_versions`], without checking the identity.
 pub(super) fn open_up_to(bytes: &[u8], magic: u64, newest: u32) -> Result<(Crc, u32), FormatError> {
     if bytes.len() < PREFIX_BYTES {
         return Err(FormatError::Short { need: PREFIX_BYTES, have: bytes.len() });
@@ -74,7 +74,7 @@ pub(super) fn open_up_to(bytes: &[u8], magic: u64, newest: u32) -> Result<(Crc, 
     Ok((found, version))
 }
 
-/// Who wrote a structure.
+/// Returns the identity of the OSD that wrote a structure.
 pub(super) fn owner(bytes: &[u8]) -> Result<Identity, FormatError> {
     let mut reader = Reader::new(bytes.get(CLUSTER_AT..).unwrap_or(&[]));
     Ok(Identity { cluster: ClusterId(reader.u128()?), osd: OsdId(reader.u32()?) })

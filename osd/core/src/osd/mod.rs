@@ -26,7 +26,7 @@ use crate::store::api::{StoreConfig, StoreEvent};
 use crate::wiping::Wiping;
 use crate::wiping_freed::WipingFreed;
 use crate::{Action, ConnId, Event};
-use ashlar_types::control::{ControlReply, Fragmentation, OsdUsage};
+use ashlar_types::control::{CacheStats, ControlReply, Fragmentation, OsdUsage};
 use ashlar_types::{BLOCK_BYTES, BootId, Duration, Epoch, FlatMap, LayerId, Level, PgId, Revision, Tick};
 use ashlar_wire::{IoRequest, LayersRequest, Message, OverRequest, SignedHello, SignedStack};
 use idle::IdleWatch;
@@ -46,6 +46,8 @@ pub struct SpaceUpdate {
     pub usage: OsdUsage,
     /// `None` below level 6, where it cannot be reported.
     pub fragmentation: Option<Fragmentation>,
+    /// `None` without a cache device.
+    pub cache: Option<CacheStats>,
     /// The block counts of the layers that have changed. A removed layer has 0.
     pub layers: Vec<(LayerId, u64)>,
 }
@@ -224,6 +226,7 @@ impl<P: Policy> Osd<P> {
             env.next_timer(),
             env.pace.next(&env.perf.slack, now).map(|at| at.max(now)),
             env.next_look_at_peers(),
+            env.store.wake_at(),
             self.housekeeping.next(now, &env.store),
             self.rewriting.next(now, &env.store),
             self.wiping.next(now),
@@ -454,7 +457,8 @@ impl<P: Policy> Osd<P> {
     pub fn take_space_update(&mut self) -> SpaceUpdate {
         let layers = self.env.store.take_changed_layers(REPORTED_LAYERS_MAX);
         let fragmentation = self.env.view.has_level(Level::SIX).then(|| self.env.store.fragmentation());
-        SpaceUpdate { view: self.env.view.revision, usage: self.usage(), fragmentation, layers }
+        let cache = self.env.store.cache_stats();
+        SpaceUpdate { view: self.env.view.revision, usage: self.usage(), fragmentation, cache, layers }
     }
 
     /// Takes back a result of [`Osd::take_space_update`] that was not delivered, so that its layers are reported again.

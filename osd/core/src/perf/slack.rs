@@ -1,38 +1,40 @@
-//! How much more recovery may disturb clients: the feedback for `pace.rs`.
-//! The p99 stays within 1.5 times the usual one as long as fewer than 1 % of requests take longer than that. So each request earns a little less
-//! than a hundredth, each late one costs one, and recovery goes on while the balance is not negative.
+//! The latency budget of recovery, which is the feedback for `pace.rs`.
+//!
+//! The p99 stays within 1.5 times its baseline as long as fewer than 1 % of requests exceed that limit. So each request
+//! earns a little less than a hundredth of a point, each late one costs a point, and recovery continues while the
+//! balance is not negative.
 
 use super::Job;
 use ashlar_types::{Duration, Histogram, Tick};
 
-/// What a late request costs.
+/// The cost of a late request.
 const LATE: i64 = 1000;
-/// What any request earns. Not all of the 1 %: a push also delays requests at OSDs that know nothing of it.
+/// The credit for each request. It is below 1 %, because a push also delays requests at OSDs that take no part in it.
 const EARNED: i64 = 8;
 const BALANCE_MAX: i64 = 8 * LATE;
-/// One long stall with deep queues must not be paid for during minutes.
+/// Limits the debt, so that one long stall with deep queues does not throttle recovery for minutes.
 const BALANCE_MIN: i64 = -256 * LATE;
-/// Requests from which a p99 is taken; fewer for the first one.
+/// The number of samples for each p99. The first p99 uses fewer.
 const SAMPLES: u32 = 1000;
 const SAMPLES_AT_FIRST: u32 = 200;
-/// The usual p99 is the median of so many, so that the stall at a failure doesn't become the measure for the recovery after it.
+/// The baseline is the median of this many p99s, so that the stall at a failure does not set it for the recovery.
 const P99S: usize = 5;
-/// If this quantile is late even between pushes, the load has changed and the usual p99 is out of date.
+/// If this quantile is late even between pushes, the load has changed and the baseline is out of date.
 const CHANGED_PERMILLE: u32 = 970;
-/// Recovery is going on for this long after a push.
+/// Recovery counts as active for this long after a push.
 const RECOVERY_LASTS: Duration = Duration::from_millis(3000);
 
-/// The usual latency of one kind of request.
+/// The baseline latency of one kind of request.
 #[derive(Debug, Default)]
-struct Usual {
+struct Baseline {
     samples: Histogram,
     count: u32,
     p99s: [u64; P99S],
-    /// Microseconds beyond which a request is late; `None` until enough were seen.
+    /// The latency in microseconds above which a request is late. It is `None` until there are enough samples.
     limit: Option<u64>,
 }
 
-impl Usual {
+impl Baseline {
     fn learn(&mut self, micros: u64, is_recovering: bool) {
         self.samples.add(micros);
         self.count += 1;
@@ -48,7 +50,7 @@ impl Usual {
         let p99 = samples.quantile(990);
         match self.limit {
             None => self.p99s = [p99; P99S],
-            // Pushes of other OSDs are in these samples: the limit would creep up with the harm that it allows.
+            // Other OSDs' pushes affect these samples, so the limit would creep up with the delay that it allows.
             Some(limit) if is_recovering && p99 + p99 / 2 > limit && samples.quantile(CHANGED_PERMILLE) <= limit => {
                 return;
             }
@@ -65,7 +67,7 @@ impl Usual {
 
 #[derive(Debug, Default)]
 pub(crate) struct Slack {
-    usual: [Usual; 3],
+    baseline: [Baseline; 3],
     balance: i64,
     /// When a request last ended.
     served_at: Option<Tick>,
@@ -77,20 +79,20 @@ impl Slack {
     pub(crate) fn on_served(&mut self, job: Job, micros: u64, now: Tick) {
         self.served_at = Some(now);
         let since_push = self.pushed_at.map(|at| now - at).filter(|span| *span < RECOVERY_LASTS);
-        let usual = &mut self.usual[job as usize];
-        let Some(since_push) = since_push else { return usual.learn(micros, false) };
-        let has_met_push = since_push.as_micros() <= micros;
-        // With nothing to compare with, whatever has met a push counts as delayed by it.
-        let is_late = usual.limit.map_or(has_met_push, |limit| micros > limit);
-        if !has_met_push {
-            usual.learn(micros, true);
+        let baseline = &mut self.baseline[job as usize];
+        let Some(since_push) = since_push else { return baseline.learn(micros, false) };
+        let overlaps_push = since_push.as_micros() <= micros;
+        // Without a baseline, every request that overlapped a push counts as late.
+        let is_late = baseline.limit.map_or(overlaps_push, |limit| micros > limit);
+        if !overlaps_push {
+            baseline.learn(micros, true);
         }
         self.book(if is_late { EARNED - LATE } else { EARNED });
     }
 
-    /// A request may have lain in its socket for this long, which its own stopwatch doesn't see.
+    /// Accounts for the time that a request may have waited in its socket, which its stopwatch does not include.
     pub(super) fn on_waited(&mut self, job: Job, span: Duration) {
-        if self.usual[job as usize].limit.is_some_and(|limit| span.as_micros() > limit) {
+        if self.baseline[job as usize].limit.is_some_and(|limit| span.as_micros() > limit) {
             self.book(-LATE);
         }
     }
@@ -99,7 +101,7 @@ impl Slack {
         self.balance = (self.balance + amount).clamp(BALANCE_MIN, BALANCE_MAX);
     }
 
-    /// A push is read, sent or written here.
+    /// Notes that this OSD reads, sends or writes a push.
     pub(crate) fn on_push(&mut self, now: Tick) {
         if self.pushed_at.replace(now).is_none_or(|at| at + RECOVERY_LASTS <= now) {
             self.balance = 0;
@@ -114,7 +116,7 @@ impl Slack {
         self.balance < 0
     }
 
-    /// Pushes have harmed nobody for long.
+    /// Whether pushes have not delayed clients for a long time.
     pub(crate) fn is_ample(&self) -> bool {
         self.balance > BALANCE_MAX / 2
     }

@@ -1,10 +1,10 @@
-//! The laps of one request. They add up to the whole, since each begins where the one before it ended.
+//! Times the laps of one request. They add up to its total latency, because each begins where the previous one ended.
 
 use super::{Moment, NO_TURN, Perf};
 use ashlar_types::perf::Stage;
 use ashlar_types::{Duration, Tick};
 
-/// What is measured as a whole.
+/// The kind of request that is timed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Job {
     Write,
@@ -16,14 +16,15 @@ pub(crate) enum Job {
 /// What a request is doing or waiting for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Lap {
-    /// Until its operations and messages leave: what stands in its way, old contents of its blocks, space; and the work itself.
+    /// The time until its operations and messages are sent: processing, and waiting for conflicting requests, for the
+    /// old contents of its blocks, and for space.
     Admit,
     Lease,
     /// This OSD's own store.
     Store,
-    /// The other members, after the own store.
+    /// The wait for the other members after the local store has finished.
     Members,
-    /// Until the answer leaves.
+    /// The time until the reply is sent.
     Answer,
 }
 
@@ -32,21 +33,21 @@ const LAPS: usize = 5;
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Stopwatch {
     lap: Lap,
-    /// The lap before it, to which the rest of the turn belongs at whose end this one began.
+    /// The previous lap. If the current lap began at the end of a turn, the rest of that turn counts towards this one.
     before: Lap,
     since: Moment,
-    /// Microseconds of each so far; more than an hour is an hour.
+    /// The microseconds of each lap so far. They saturate after about an hour.
     laps: [u32; LAPS],
 }
 
 impl Stopwatch {
-    /// Has been received in the turn that began at `now`.
+    /// Starts timing a request that arrived in the turn that began at `now`.
     #[inline]
     pub(crate) fn start(now: Tick) -> Stopwatch {
         Stopwatch { lap: Lap::Admit, before: Lap::Admit, since: Moment { at: now, turn: NO_TURN }, laps: [0; LAPS] }
     }
 
-    /// The next lap begins with what has come in the turn that began at `now`.
+    /// Starts the next lap at `now`, when this turn's input arrived.
     #[inline]
     pub(crate) fn come(&mut self, next: Lap, perf: &Perf, now: Tick) {
         let begun = perf.time_of(self.since);
@@ -56,7 +57,7 @@ impl Stopwatch {
         self.since = Moment { at: now.max(begun), turn: NO_TURN };
     }
 
-    /// The next lap begins when what this turn gives leaves (M1).
+    /// Starts the next lap when this turn's output leaves (M1).
     #[inline]
     pub(crate) fn go(&mut self, next: Lap, perf: &Perf, now: Tick) {
         self.come(next, perf, now);

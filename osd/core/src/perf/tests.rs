@@ -11,7 +11,7 @@ fn sums(perf: &Perf, stages: &[Stage]) -> Vec<u64> {
 }
 
 #[test]
-fn what_this_process_works_is_in_the_stage_that_its_turn_ends() {
+fn processing_time_counts_towards_the_stage_that_the_turn_ends() {
     let mut perf = Perf::new(Tick(0));
     let mut watch = Stopwatch::start(Tick(100));
     watch.go(Lap::Store, &perf, Tick(100));
@@ -27,7 +27,7 @@ fn what_this_process_works_is_in_the_stage_that_its_turn_ends() {
 }
 
 #[test]
-fn what_needs_nobody_is_answered_in_its_turn() {
+fn a_request_without_waits_finishes_in_its_turn() {
     let mut perf = Perf::new(Tick(0));
     let mut watch = Stopwatch::start(Tick(100));
     watch.go(Lap::Store, &perf, Tick(100));
@@ -38,7 +38,7 @@ fn what_needs_nobody_is_answered_in_its_turn() {
 }
 
 #[test]
-fn an_answer_that_leaves_before_the_end_of_its_turn_waits_no_longer() {
+fn an_early_reply_excludes_the_rest_of_its_turn() {
     let mut perf = Perf::new(Tick(0));
     let mut watch = Stopwatch::start(Tick(100));
     watch.come(Lap::Answer, &perf, Tick(100));
@@ -49,7 +49,7 @@ fn an_answer_that_leaves_before_the_end_of_its_turn_waits_no_longer() {
 }
 
 #[test]
-fn the_end_of_a_turn_that_is_long_gone_is_its_beginning() {
+fn a_very_old_turn_counts_from_its_start() {
     let mut perf = Perf::new(Tick(0));
     let begun = perf.when_sent(Tick(10));
     perf.on_turn_end(Tick(15));
@@ -60,7 +60,7 @@ fn the_end_of_a_turn_that_is_long_gone_is_its_beginning() {
     assert_eq!(perf.of(Stage::DiskFlush).max(), 2000);
 }
 
-/// Whatever happens in between, and however long: all laps of all requests add up to their wholes.
+/// The laps of all requests add up to their totals, for any sequence of events and delays.
 #[test]
 fn the_parts_add_up_to_the_whole() {
     let mut perf = Perf::new(Tick(0));
@@ -108,10 +108,10 @@ fn the_parts_add_up_to_the_whole() {
 }
 
 #[test]
-fn news_come_each_second_and_only_of_what_has_changed() {
+fn changed_stages_are_reported_once_a_second() {
     let mut perf = Perf::new(Tick(0));
     assert_eq!(perf.news(Tick(5)), None);
-    // A turn in which nothing came is none to tell of.
+    // A turn without input is not reported.
     perf.on_turn_end(Tick(10));
     assert_eq!(perf.news(Tick(10)), None);
     perf.on_message(Tick(20));
@@ -129,7 +129,7 @@ fn news_come_each_second_and_only_of_what_has_changed() {
 }
 
 #[test]
-fn who_never_ends_a_turn_keeps_no_more_than_a_bound() {
+fn finished_requests_are_bounded_if_no_turn_ends() {
     let mut perf = Perf::new(Tick(0));
     for now in 0..10_000 {
         perf.on_message(Tick(now));

@@ -22,8 +22,8 @@ use ashlar_types::{Duration, Epoch, LayerId, OsdId, Revision, StackRevision, Tic
 use ashlar_wire::{IoStatus, Message, Outcome, RaiseFloor, RelayedFloor, WriteMeta};
 use std::collections::BTreeSet;
 
-/// A passed barrier is told again after this time, while the view still waits for it.
-const TELL_AGAIN: Duration = Duration::from_millis(300);
+/// A passed barrier is reported again after this time, while the view still waits for it.
+const REPORT_INTERVAL: Duration = Duration::from_millis(300);
 /// Marks the id of a relayed barrier. It drops no layers, so a member's reply to it must not count for the whole barrier.
 const RELAYED: u64 = 1 << 63;
 
@@ -72,7 +72,7 @@ enum Stage {
         since: Tick,
     },
     Passed {
-        told: Tick,
+        reported_at: Tick,
     },
 }
 
@@ -256,9 +256,9 @@ impl Pg {
                 }
                 // Who knows the floor knows what was decided before it.
                 self.send_commits_now(env);
-                let mut told: BTreeSet<OsdId> = in_sync.into_iter().chain(joining).collect();
-                told.remove(&me);
-                for member in told {
+                let mut recipients: BTreeSet<OsdId> = in_sync.into_iter().chain(joining).collect();
+                recipients.remove(&me);
+                for member in recipients {
                     env.send(pg, member, message.clone());
                 }
                 let fences = barrier.fences();
@@ -266,9 +266,9 @@ impl Pg {
                 env.store(pg, StoreOp::RaiseFloor { pg, fences }, Pending::OwnFloor { epoch, barrier: id });
             }
             Stage::Raising { .. } => {}
-            Stage::Passed { told } if *told + TELL_AGAIN <= now => {
+            Stage::Passed { reported_at } if *reported_at + REPORT_INTERVAL <= now => {
                 if let Some(op) = primary.floors.get_mut(&id) {
-                    op.stage = Stage::Passed { told: now };
+                    op.stage = Stage::Passed { reported_at: now };
                 }
                 env.barrier_passed(id, pg);
             }
@@ -296,7 +296,7 @@ impl Pg {
             // The metadata service hears of it when the view has brought the whole barrier.
             primary.floors.remove(&barrier);
         } else if missing.is_empty() {
-            op.stage = Stage::Passed { told: now };
+            op.stage = Stage::Passed { reported_at: now };
             env.barrier_passed(barrier, pg);
         }
     }

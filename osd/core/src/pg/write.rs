@@ -382,7 +382,7 @@ impl Pg {
         env: &mut Env<P>,
     ) {
         // Slow-member detection needs three members: with two, the remote one always looks slower than the local one.
-        let has_peers = self.config.in_sync.len() > 2;
+        let has_peers = self.config.in_sync.len() > 2 && env.view.drives().can_keep_up(from, &self.config.in_sync);
         // The local prepare can complete after the role has ended.
         let Some(primary) = self.primary().filter(|p| p.epoch == epoch) else { return };
         if outcome != Outcome::Ok {

@@ -1,8 +1,15 @@
-//! Allocator: which blocks of the disk are free. One bit per block, resident; space_map.rs stores it (docs/decisions/011-store-index-and-checkpoints.md).
-//! A1: a block is handed out only while its bit is clear. A2: a block is given back only while its bit is set, and it is not indexed (SM1).
-//! What was in use before is used again before what never was: a file, a thin device or a flash disk stays as small as what it holds, and
-//! writes to blocks that it has already are cheaper for it. But runs come first: what is written together should stay together.
-//! Called by `store::Store` and its checkpoint. Knows nothing of logs or reads: whoever frees a block has made sure that nobody needs it.
+//! The block allocator: a bitmap in memory with one bit per block. space_map.rs persists it
+//! (docs/decisions/011-store-index-and-checkpoints.md).
+//!
+//! A1: a block is allocated only while its bit is clear.
+//! A2: a block is freed only while its bit is set and it is not indexed (SM1).
+//!
+//! Freed blocks are reused before untouched ones. A sparse file, thin device or SSD then maps no more than it stores,
+//! and overwriting mapped blocks is cheaper for it. Contiguity has priority, so data that is written together stays
+//! together.
+//!
+//! `store::Store` and its checkpoint call this module. It knows nothing of the log or of reads, so the caller must make
+//! sure that a block is no longer needed before freeing it.
 
 use crate::format::{BlockAddr, Run};
 use ashlar_types::FlatMap;
@@ -15,32 +22,32 @@ pub(super) type Runs = SmallVec<[Run; 1]>;
 const WORD_BITS: u64 = 64;
 /// A free word of the bitmap is an *extent*, of 256 KiB. Other free blocks are *holes*.
 pub(super) const EXTENT_BLOCKS: u64 = WORD_BITS;
-/// Blocks whose free ones are counted together, so that full parts of the disk are passed over.
+/// The size of a group. Free blocks are counted per group, so that searches skip full regions.
 const GROUP_BITS: u64 = 4096;
 const GROUP_WORDS: usize = (GROUP_BITS / WORD_BITS) as usize;
-/// A run of neighbouring blocks is looked for in this many groups; then pieces are taken.
+/// The number of groups that are searched for a contiguous run before an allocation is fragmented.
 const GROUPS_SEARCHED_MAX: usize = 64;
-/// Groups without an extent that one search passes over.
+/// The most groups without an extent that one search skips.
 const GROUPS_SKIPPED_MAX: usize = 4096;
-/// So much is taken from the space that was never in use before runs that became free are looked for again.
+/// The number of untouched blocks that are allocated before freed extents are searched for again.
 const FRONTIER_STEP: u64 = 1024;
-/// Allocations of at most so many blocks are worth a hole between others, where the caller says that few blocks are written together.
+/// The largest allocation that goes into a hole, if the caller passes [`Near::Anything`].
 const HOLE_BLOCKS_MAX: u32 = 2;
-/// Holes looked at for one allocation.
+/// The most holes that one allocation examines.
 const HOLES_SEARCHED_MAX: usize = 16;
 
-/// Where an allocation had best be.
+/// A placement hint for an allocation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Near {
-    /// Behind the one before, as far as it goes: they are written together.
+    /// After the previous allocation if possible, because both are written together.
     Last,
-    /// Anywhere: it is written alone.
+    /// Anywhere, because the blocks are written alone.
     Anything,
 }
 
 #[derive(Debug)]
 pub(super) struct Allocator {
-    /// Set: in use.
+    /// The bitmap. A set bit marks a block in use.
     words: Vec<u64>,
     group_free: Vec<u16>,
     group_extents: Vec<u8>,
@@ -53,20 +60,20 @@ pub(super) struct Allocator {
     fingerprint: u128,
     /// The zone that the rewrite is emptying. It is used only when everything else is full.
     avoided: Range<u64>,
-    /// Where the last allocation ended: neighbours in time become neighbours on disk.
+    /// The end of the last allocation, so that consecutive allocations are adjacent on disk.
     cursor: u64,
-    /// Up to here the cursor goes on in what it has found.
+    /// The end of the extent that the cursor is filling.
     extent_end: u64,
     /// Blocks from here on have not been in use since mount.
     frontier: u64,
-    /// The word where extents are looked for.
+    /// The word at which the next search for an extent starts.
     extent_cursor: u64,
-    /// Where holes are looked for.
+    /// The block at which the next search for a hole starts.
     hole_cursor: u64,
 }
 
 impl Allocator {
-    /// All blocks free.
+    /// Creates an allocator whose blocks are all free.
     pub(super) fn new(blocks: u64) -> Allocator {
         let groups = blocks.div_ceil(GROUP_BITS) as usize;
         let mut allocator = Allocator {
@@ -123,12 +130,12 @@ impl Allocator {
         self.words[word as usize] & !self.unindexed.get(&(word as usize)).copied().unwrap_or(0)
     }
 
-    /// False outside the disk.
+    /// Returns false for a block beyond the end of the disk.
     pub(super) fn is_indexed(&self, block: BlockAddr) -> bool {
         block.0 < self.blocks && self.indexed_word(block.0 / WORD_BITS) >> (block.0 % WORD_BITS) & 1 == 1
     }
 
-    /// Marks a run as used if all of it is free, and on the disk.
+    /// Marks a run as used if all of it is free and within the disk.
     pub(super) fn take_run(&mut self, run: Run) -> bool {
         if run.end() > self.blocks || masks(run).any(|(word, mask, _)| self.words[word] & mask != 0) {
             return false;
@@ -161,7 +168,8 @@ impl Allocator {
             })
     }
 
-    /// For mount: makes a run's blocks indexed or free, as `bits` says for each word. Returns false if it leaves the disk.
+    /// Makes a run's blocks indexed or free during mount, with `bits` as the pattern for each word. Returns false if
+    /// the run extends beyond the disk.
     pub(super) fn load(&mut self, run: Run, bits: u64) -> bool {
         if run.end() > self.blocks {
             return false;
@@ -225,7 +233,7 @@ impl Allocator {
         u64::from(self.group_free[group]) - u64::from(self.group_extents[group]) * EXTENT_BLOCKS
     }
 
-    /// Avoids so many blocks, beginning where there are holes at or after `from`. Returns the end of that zone.
+    /// Sets an avoided zone of `blocks` blocks at the first holes at or after `from`, and returns its end.
     pub(super) fn avoid_holes_from(&mut self, from: u64, blocks: u64) -> u64 {
         let groups = self.frontier.div_ceil(GROUP_BITS) as usize;
         let from = if from < self.frontier { from } else { 0 };
@@ -265,7 +273,7 @@ impl Allocator {
         has_room
     }
 
-    /// Leaves out the groups inside the avoided zone. A disk has up to a million groups, so most are passed over in bulk.
+    /// Omits the groups in the avoided zone. A disk has up to a million groups, so most are skipped in bulk.
     fn groups_with_extents(&self, groups: Range<usize>) -> impl Iterator<Item = usize> {
         const BULK: usize = 512;
         let zone = self.avoided.start.div_ceil(GROUP_BITS) as usize..(self.avoided.end / GROUP_BITS) as usize;
@@ -296,7 +304,7 @@ impl Allocator {
             } else {
                 let most = count.min((WORD_BITS - free % WORD_BITS) as u32);
                 let run = Run { first: BlockAddr(free), count: self.free_length(free, most) };
-                assert!(self.take_run(run), "A1");
+                assert!(self.take_run(run), "A1: only free blocks are allocated");
                 (at, count) = (run.end(), count - run.count);
                 out.push(run);
             }
@@ -318,7 +326,7 @@ impl Allocator {
             && let Some(first) = self.find_hole(count)
         {
             let run = Run { first: BlockAddr(first), count };
-            assert!(self.take_run(run), "A1");
+            assert!(self.take_run(run), "A1: only free blocks are allocated");
             self.hole_cursor = run.end();
             out.push(run);
             return;
@@ -338,11 +346,11 @@ impl Allocator {
     }
 
     fn take_and_move(&mut self, run: Run) {
-        assert!(self.take_run(run), "A1");
+        assert!(self.take_run(run), "A1: only free blocks are allocated");
         self.cursor = if run.end() < self.blocks { run.end() } else { 0 };
     }
 
-    /// A free place for `count` blocks among those that were in use before.
+    /// Finds a hole of `count` blocks below the frontier.
     fn find_hole(&mut self, count: u32) -> Option<u64> {
         for _ in 0..HOLES_SEARCHED_MAX {
             let Some(free) = self.next_free(self.hole_cursor).filter(|free| *free < self.frontier) else {
@@ -358,8 +366,8 @@ impl Allocator {
         None
     }
 
-    /// A place for `count` blocks: where the cursor is, as long as the extent that it is in lasts; then in the next extent that became
-    /// free; then where nothing was yet. `None`: there are only pieces.
+    /// Finds `count` contiguous blocks: in the cursor's extent, else in the next freed extent, else at the frontier.
+    /// Returns `None` if only fragments are left.
     fn find_in_extent(&mut self, count: u32) -> Option<u64> {
         let fits = |at: u64, end: u64| at + u64::from(count) <= end && self.free_length(at, count) == count;
         if fits(self.cursor, self.extent_end) {
@@ -377,7 +385,7 @@ impl Allocator {
         })
     }
 
-    /// A whole word of free blocks below the frontier with room for `count`. Goes on where the last search ended.
+    /// Finds an extent below the frontier with room for `count` blocks. It resumes where the last search ended.
     fn next_extent(&mut self, count: u32) -> Option<u64> {
         let words = self.frontier / WORD_BITS;
         let groups = words.div_ceil(GROUP_WORDS as u64) as usize;
@@ -406,7 +414,7 @@ impl Allocator {
         None
     }
 
-    /// The first block of `count` free neighbours, if one is near.
+    /// Searches near the cursor for `count` contiguous free blocks, and returns the first.
     fn find(&self, count: u32) -> Option<u64> {
         let mut at = self.cursor;
         let mut searched = 0;
@@ -437,7 +445,7 @@ impl Allocator {
         Run { first: BlockAddr(first), count: self.free_length(first, most) }
     }
 
-    /// Outside the avoided zone.
+    /// Finds the next free block outside the avoided zone.
     fn next_free(&self, from: u64) -> Option<u64> {
         let free = self.first_free(if self.avoided.contains(&from) { self.avoided.end } else { from })?;
         if self.avoided.contains(&free) { self.first_free(self.avoided.end) } else { Some(free) }
@@ -501,7 +509,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn neighbours_in_time_are_neighbours_on_disk() {
+    fn consecutive_allocations_are_adjacent() {
         let mut allocator = Allocator::new(10_000);
         let mut runs = Runs::new();
         allocator.allocate(3, Near::Last, &mut runs);
@@ -528,7 +536,7 @@ mod tests {
     }
 
     #[test]
-    fn pieces_are_taken_where_no_run_is_long_enough() {
+    fn an_allocation_is_fragmented_if_no_run_is_long_enough() {
         let mut allocator = Allocator::new(4096);
         for block in (0..4096).step_by(2) {
             assert!(allocator.take_run(Run::one(BlockAddr(block))));
@@ -547,7 +555,7 @@ mod tests {
     }
 
     #[test]
-    fn what_became_free_is_used_before_what_never_was() {
+    fn freed_blocks_are_reused_before_untouched_ones() {
         let mut allocator = Allocator::new(1_000_000);
         allocate(&mut allocator, 5000, Near::Last);
         allocator.give_back(Run { first: BlockAddr(1000), count: 300 });
@@ -564,7 +572,7 @@ mod tests {
     }
 
     #[test]
-    fn without_holes_a_lone_block_goes_where_others_go() {
+    fn without_holes_a_single_block_goes_to_the_cursor() {
         let mut allocator = Allocator::new(10_000);
         allocate(&mut allocator, 100, Near::Last);
         assert_eq!(allocate(&mut allocator, 1, Near::Anything).first, BlockAddr(100));
@@ -572,7 +580,7 @@ mod tests {
     }
 
     #[test]
-    fn a_used_up_disk_is_searched_everywhere() {
+    fn a_nearly_full_disk_is_searched_completely() {
         let mut allocator = Allocator::new(300_000);
         let all = allocate(&mut allocator, 300_000, Near::Last);
         assert_eq!(allocator.free_blocks(), 0);

@@ -1,6 +1,7 @@
 //! The operations and events between the replication core and the store, as plain data. The store is in mod.rs.
 
 use crate::DiskError;
+use crate::format::hybrid::Medium;
 use ashlar_types::history::Position;
 use ashlar_types::split::Split;
 use ashlar_types::view::Fences;
@@ -32,6 +33,16 @@ pub struct StoreConfig {
     pub write_through: bool,
     /// Whether the disk seeks.
     pub is_rotational: bool,
+    /// The cache device of a hybrid OSD.
+    pub flash: Option<FlashConfig>,
+}
+
+/// The fields mean the same as the disk's in [`StoreConfig`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct FlashConfig {
+    pub capacity: u64,
+    pub volatile_cache: bool,
+    pub write_through: bool,
 }
 
 /// An operation that changes state. The store's queries see its effect immediately, in submission order.
@@ -304,5 +315,30 @@ pub enum StoreError {
     #[error("format version {found} is not supported by this binary (supported: {known})")]
     UnknownVersion { found: u32, known: u32 },
     #[error("the disk has {have} bytes, the store needs {need}")]
+    TooSmall { have: u64, need: u64 },
+    #[error(transparent)]
+    Pair(#[from] PairError),
+}
+
+/// Why a disk and a cache device cannot be used together.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum PairError {
+    #[error("the disk's cache device is missing; it holds the log and the newest writes")]
+    Missing,
+    #[error("the disk is not paired with a cache device: adding or draining one was interrupted, or the disk is older")]
+    NotPaired,
+    #[error("the {0} is blank: it has no Ashlar label")]
+    Blank(Medium),
+    #[error("the label of the {0} cannot be read")]
+    Unreadable(Medium),
+    #[error("the {medium} belongs to {osd} of cluster {cluster}")]
+    Foreign { medium: Medium, cluster: ClusterId, osd: OsdId },
+    #[error("the disk and the cache device are swapped")]
+    Swapped,
+    #[error("the disk and the cache device are from different pairings, so one of them is older")]
+    OtherPairing,
+    #[error("the {0} is older than the other device of its pair: it was restored from an image, or has lost writes")]
+    Older(Medium),
+    #[error("the cache device is too small: it has {} MiB, and this disk needs {} MiB", .have >> 20, .need.div_ceil(1 << 20))]
     TooSmall { have: u64, need: u64 },
 }

@@ -1,8 +1,10 @@
-//! How many blocks of data each layer has on this disk, without a look at the index.
-//! N1: at every moment, the count of a layer is that of the slots with data in its chunks' index pages, in its lone changes and active deltas, and in
-//! those frozen deltas that the running checkpoint has not merged into a page yet; less those that a merge has moved to another layer. So a block that a newer
-//! one replaces is counted until a checkpoint has compared the two, and a dropped chunk's until one has read its pages.
-//! A damaged page says nothing of what it named: that is counted on until the next mount after it was replaced.
+//! Counts the data blocks of each layer on this disk, without reading the index.
+//!
+//! N1: a layer's count is always the number of slots with data in its index pages, its lone changes, its active deltas
+//! and the frozen deltas that the running checkpoint has not yet merged into a page, less the slots that a merge has
+//! moved to another layer. An overwritten block therefore counts until a checkpoint has compared it with its
+//! replacement, and a dropped chunk's blocks count until a checkpoint has read its pages. The blocks of a damaged page
+//! are unknown, so they count until the first mount after the page was replaced.
 
 use super::reserve::Reservation;
 use super::state::State;
@@ -11,13 +13,13 @@ use std::collections::{BTreeMap, BTreeSet};
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Counts {
-    /// In replay, before the pages have been looked at, a count may be below zero.
+    /// In replay, before the pages have been counted, a count may be below zero.
     layers: BTreeMap<LayerId, i64>,
     /// The sum of the counts above zero. Every heartbeat asks for it.
     total: i64,
-    /// Of live and of dropped chunks; a page and the one that replaces it count as one.
+    /// The pages of live and dropped chunks; a page and the one that replaces it count as one.
     index_pages: u64,
-    /// Layers whose count is another one than was told.
+    /// Layers whose count has changed since it was last reported.
     changed: BTreeSet<LayerId>,
     pub reservation: Reservation,
 }
@@ -54,19 +56,19 @@ impl Counts {
         self.layers.get(&layer).map_or(0, |count| u64::try_from(*count).unwrap_or(0))
     }
 
-    /// Some of those that have changed since they were told, with what they have now.
+    /// Returns the current counts of up to `limit` changed layers, and marks them as reported.
     pub(super) fn take_changed(&mut self, limit: usize) -> Vec<(LayerId, u64)> {
-        let mut told = Vec::new();
-        while told.len() < limit
+        let mut reported = Vec::new();
+        while reported.len() < limit
             && let Some(layer) = self.changed.pop_first()
         {
-            told.push((layer, self.of(layer)));
+            reported.push((layer, self.of(layer)));
         }
-        told
+        reported
     }
 
-    pub(super) fn on_lost(&mut self, told: impl Iterator<Item = LayerId>) {
-        self.changed.extend(told);
+    pub(super) fn on_lost(&mut self, reported: impl Iterator<Item = LayerId>) {
+        self.changed.extend(reported);
     }
 
     pub(super) fn total(&self) -> u64 {

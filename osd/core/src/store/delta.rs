@@ -1,4 +1,4 @@
-//! Delta: what has changed in a quarter of a chunk since its index page was written. In the order of the blocks.
+//! A delta holds the changes to a quarter of a chunk since its index page was written, sorted by block.
 
 use crate::format::index_page::{SLOTS, Slot};
 use crate::format::{BlockAddr, Run};
@@ -10,7 +10,7 @@ pub(super) type Deltas = BTreeMap<(ChunkId, u8), Delta>;
 
 const WORD_BITS: usize = 64;
 
-/// Some blocks of a quarter.
+/// A set of blocks within a quarter.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct BlockSet([u64; SLOTS.div_ceil(WORD_BITS)]);
 
@@ -29,7 +29,7 @@ impl BlockSet {
     }
 }
 
-/// Blocks that nobody names any more.
+/// A run of blocks that are no longer referenced.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct FreedRun {
     pub run: Run,
@@ -37,20 +37,20 @@ pub(super) struct FreedRun {
     pub wipe: bool,
 }
 
-/// How many of these are wiped when they are free.
+/// Counts the blocks that are wiped once they are free.
 pub(super) fn blocks_to_wipe<'a>(runs: impl IntoIterator<Item = &'a FreedRun>) -> u64 {
     runs.into_iter().filter(|freed| freed.wipe).map(|freed| u64::from(freed.run.count)).sum()
 }
 
-/// Blocks of data whose last mention went away.
+/// Data blocks that have lost their last reference.
 #[derive(Debug, Default)]
 pub(super) struct Freed {
-    /// Only the log named them: free when the record that dropped them is durable.
+    /// Blocks that only the log referenced. They are free once the record that dropped them is durable.
     pub released: Vec<FreedRun>,
-    /// A page of a chunk that was merged away may name them still, to which the last superblock leads (K1): free with a checkpoint that begins
-    /// later.
+    /// Blocks that the last superblock may still reach (K1), through a page of a chunk that was merged away. The next
+    /// checkpoint to begin frees them.
     pub deferred: Vec<FreedRun>,
-    /// Blocks of the latter that are wiped then.
+    /// The number of blocks in `deferred` that are to be wiped.
     pub deferred_to_wipe: u64,
 }
 
@@ -66,9 +66,9 @@ impl Freed {
 pub(super) struct Delta {
     /// Which blocks have changed.
     changed: BlockSet,
-    /// What those are now, in their order.
+    /// The new states of the changed blocks, in block order.
     slots: Vec<Slot>,
-    /// Those whose data a merge took over from a page, not from a delta.
+    /// The blocks whose data a merge took from an index page rather than from a delta.
     borrowed: Option<Box<BlockSet>>,
     /// How many of the slots have data.
     present: u16,
@@ -83,7 +83,7 @@ impl Delta {
         self.borrowed.as_ref().is_some_and(|set| set.has(block))
     }
 
-    /// Frees the data of a block, unless it is told otherwise.
+    /// Releases a block's data, or defers that if the block is borrowed.
     pub(super) fn free(&self, block: u8, slot: Slot, freed: &mut Freed, wipe: bool) {
         let Some(addr) = slot.addr() else { return };
         if self.is_borrowed(block) {
@@ -94,7 +94,7 @@ impl Delta {
         }
     }
 
-    /// What a merge moves here, into a block that nothing was known of.
+    /// Stores a slot that a merge moves into a block without any earlier state.
     pub(super) fn take_over(&mut self, block: u8, slot: Slot, is_borrowed: bool, freed: &mut Freed, wipe: bool) {
         self.set(block, std::iter::once(slot), freed, wipe);
         if is_borrowed && slot.addr().is_some() {
@@ -119,18 +119,18 @@ impl Delta {
         blocks.zip(self.slots.iter().copied())
     }
 
-    /// Blocks that have data.
+    /// The number of blocks that have data.
     pub(super) fn present(&self) -> u16 {
         self.present
     }
 
-    /// With its place in a map, which is two thirds full.
+    /// Estimates the delta's memory, including its entry in a map that is two thirds full.
     pub(super) fn memory_bytes(&self) -> usize {
         let place = size_of::<((ChunkId, u8), Delta)>() * 3 / 2;
         place + self.slots.capacity() * size_of::<Slot>() + self.borrowed.as_ref().map_or(0, |_| size_of::<BlockSet>())
     }
 
-    /// Replaces neighbouring blocks from `first` on; the data of what was there is released. Returns how many.
+    /// Replaces consecutive blocks from `first` on, and releases their old data. Returns the number of blocks set.
     pub(super) fn set(&mut self, first: u8, new: impl Iterator<Item = Slot>, freed: &mut Freed, wipe: bool) -> usize {
         let begin = self.rank(first);
         let mut at = begin;
@@ -145,7 +145,7 @@ impl Delta {
                 self.free(block, old, freed, wipe);
                 self.borrowed.iter_mut().for_each(|set| set.remove(block));
             } else {
-                // Where writes are scattered there are many deltas of one or two blocks.
+                // Scattered writes create many deltas of one or two blocks, so the vector starts small.
                 if self.slots.len() == self.slots.capacity() {
                     self.slots.reserve_exact(self.slots.len().max(1));
                 }
@@ -158,7 +158,7 @@ impl Delta {
     }
 }
 
-/// Adds a block to a list of runs, joining it to the last where it goes on.
+/// Appends a block to a list of runs, and extends the last run if the block follows it.
 pub(super) fn release(released: &mut Vec<FreedRun>, addr: BlockAddr, wipe: bool) {
     match released.last_mut() {
         Some(last) if last.wipe == wipe && last.run.end() == addr.0 && last.run.count < 1024 => last.run.count += 1,
@@ -180,7 +180,7 @@ mod tests {
     }
 
     #[test]
-    fn holds_what_a_map_would_hold() {
+    fn a_delta_behaves_like_a_map() {
         let (mut delta, mut map) = (Delta::default(), BTreeMap::new());
         let (mut freed, mut expected) = (Freed::default(), Vec::new());
         let mut random = 1u64;
@@ -202,7 +202,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_borrowed_is_freed_later() {
+    fn freeing_a_borrowed_block_is_deferred() {
         let (mut delta, mut freed) = (Delta::default(), Freed::default());
         delta.take_over(7, slot(70), true, &mut freed, true);
         delta.take_over(8, slot(80), false, &mut freed, true);

@@ -5,12 +5,15 @@ mod seeks;
 
 pub use queue::IoClass;
 
-use super::Store;
-use super::api::{StoreError, Token};
+use super::api::{StoreConfig, StoreError, Token};
+use super::hybrid::{Hybrid, Part};
 use super::stats::StoreStats;
+use super::{Phase, Store};
+use crate::format::hybrid::Medium;
 use crate::format::{BlockAddr, Run, directory_page::PageRef, index_page::PagePlace};
 use crate::policy::Policy;
 use crate::{Action, DiskError, DiskOp, IoId};
+use ashlar_types::control::CacheStats;
 use ashlar_types::{FlatMap, PgId, Tick};
 use queue::Queue;
 use seeks::SeekDetector;
@@ -46,6 +49,8 @@ pub(super) enum Purpose {
     /// The n-th page that the checkpoint's present step needs.
     CheckpointRead(usize),
     CheckpointWrite,
+    /// The data of a batch that a checkpoint has taken over.
+    SubsumedWrite,
     Superblock,
     /// The n-th read of the data that the checkpoint's window moves.
     RewriteRead(usize),
@@ -56,6 +61,7 @@ pub(super) enum Purpose {
     WipeRead(usize),
     WipeWrite(usize),
     WipeFlush,
+    Hybrid(Part),
 }
 
 impl Purpose {
@@ -84,6 +90,7 @@ pub(crate) struct DiskProgress {
 #[derive(Debug)]
 struct InFlight {
     purpose: Purpose,
+    medium: Medium,
     class: u8,
     name: &'static str,
     at: u64,
@@ -95,14 +102,20 @@ pub(super) struct Device {
     next: u64,
     in_flight: FlatMap<IoId, InFlight>,
     queue: Queue<(Purpose, DiskOp)>,
+    flash_queue: Queue<(Purpose, DiskOp)>,
+    /// With a cache device, every operation passes through this before it is queued.
+    pub hybrid: Option<Box<Hybrid>>,
     seeks: SeekDetector,
     actions: Vec<Action>,
     pub stats: StoreStats,
 }
 
 impl Device {
-    pub(super) fn new(is_rotational: bool) -> Device {
-        Device { queue: Queue::new(is_rotational), seeks: SeekDetector::new(is_rotational), ..Device::default() }
+    pub(super) fn new<P: Policy>(config: &StoreConfig) -> Device {
+        let hybrid = config.flash.map(|flash| Box::new(Hybrid::new(config, flash, P::has)));
+        // The flash's completions would mislead the seek detector.
+        let is_seeking = config.is_rotational || hybrid.is_some();
+        Device { queue: Queue::new(is_seeking), seeks: SeekDetector::new(is_seeking), hybrid, ..Device::default() }
     }
 
     /// Queues an operation in the class of its purpose. It leaves with a later [`Device::drain`].
@@ -113,22 +126,35 @@ impl Device {
 
     #[inline]
     pub(super) fn start_as(&mut self, class: IoClass, purpose: Purpose, op: DiskOp) {
-        if self.queue.try_bypass(class) {
-            self.issue(class as u8, purpose, op);
+        self.start_with(class, purpose, op, true);
+    }
+
+    /// Lets a read choose whether a copy on flash may stand in for the disk.
+    #[inline]
+    pub(super) fn start_with(&mut self, class: IoClass, purpose: Purpose, op: DiskOp, may_use_copies: bool) {
+        if let Some(hybrid) = &mut self.hybrid {
+            hybrid.start(class, purpose, op, may_use_copies);
+        } else if self.queue.try_bypass(class) {
+            self.issue(Medium::Disk, class as u8, purpose, op);
         } else {
-            self.enqueue(class, purpose, op);
+            self.enqueue(Medium::Disk, class, purpose, op);
         }
     }
 
+    #[inline]
+    fn queue_of(&mut self, medium: Medium) -> &mut Queue<(Purpose, DiskOp)> {
+        if medium == Medium::Disk { &mut self.queue } else { &mut self.flash_queue }
+    }
+
     #[cold]
-    fn enqueue(&mut self, class: IoClass, purpose: Purpose, op: DiskOp) {
+    fn enqueue(&mut self, medium: Medium, class: IoClass, purpose: Purpose, op: DiskOp) {
         let (at, is_urgent) = match op {
             DiskOp::Flush => (0, true),
             DiskOp::Write { at, .. } | DiskOp::Read { at, .. } | DiskOp::Discard { at, .. } => {
                 (at, matches!(purpose, Purpose::Page { .. }))
             }
         };
-        self.queue.push(class, at, is_urgent, (purpose, op));
+        self.queue_of(medium).push(class, at, is_urgent, (purpose, op));
     }
 
     /// A read of `class` now waits for an index page that another read has asked for.
@@ -136,15 +162,10 @@ impl Device {
         self.queue.promote(addr.byte_offset(), class);
     }
 
-    fn issue(&mut self, class: u8, purpose: Purpose, op: DiskOp) {
+    fn issue(&mut self, medium: Medium, class: u8, purpose: Purpose, op: DiskOp) {
         let io = IoId(self.next);
         self.next += 1;
-        let (name, at, len) = match &op {
-            DiskOp::Write { at, data, .. } => ("write", *at, data.iter().map(|d| d.len() as u64).sum()),
-            DiskOp::Read { at, len } => ("read", *at, u64::from(*len)),
-            DiskOp::Flush => ("flush", 0, 0),
-            DiskOp::Discard { at, len } => ("discard", *at, *len),
-        };
+        let (name, at, len) = describe(medium, &op);
         let stats = &mut self.stats;
         match &op {
             DiskOp::Write { .. } => {
@@ -167,20 +188,28 @@ impl Device {
         if self.in_flight.is_empty() {
             self.seeks.on_busy();
         }
-        self.in_flight.insert(io, InFlight { purpose, class, name, at, len });
-        self.actions.push(Action::Disk(io, op));
+        self.in_flight.insert(io, InFlight { purpose, medium, class, name, at, len });
+        self.actions.push(if medium == Medium::Disk { Action::Disk(io, op) } else { Action::Flash(io, op) });
     }
 
     #[cold]
     fn issue_queued(&mut self) {
-        while let Some((class, (purpose, op))) = self.queue.pop() {
-            self.issue(class, purpose, op);
+        let routed = self.hybrid.as_mut().map(|hybrid| hybrid.take_started());
+        for (medium, class, purpose, op) in routed.into_iter().flatten() {
+            self.enqueue(medium, class, purpose, op);
+        }
+        for medium in [Medium::Flash, Medium::Disk] {
+            while !self.queue_of(medium).is_empty()
+                && let Some((class, (purpose, op))) = self.queue_of(medium).pop()
+            {
+                self.issue(medium, class, purpose, op);
+            }
         }
     }
 
     #[inline]
     pub(super) fn drain(&mut self, actions: &mut Vec<Action>) {
-        if !self.queue.is_empty() {
+        if !self.queue.is_empty() || self.hybrid.is_some() {
             self.issue_queued();
         }
         if !self.actions.is_empty() {
@@ -191,8 +220,8 @@ impl Device {
     /// Completes an operation. Returns its purpose and a constructor for its error, or `None` if it is not in flight.
     #[inline]
     pub(super) fn finish(&mut self, io: IoId) -> Option<(Purpose, impl FnOnce(DiskError) -> StoreError + use<>)> {
-        let InFlight { purpose, class, name, at, len } = self.in_flight.remove(&io)?;
-        self.queue.on_completed(class);
+        let InFlight { purpose, medium, class, name, at, len } = self.in_flight.remove(&io)?;
+        self.queue_of(medium).on_completed(class);
         if self.seeks.on_completed(len) {
             self.queue.set_seeking(self.seeks.is_seeking());
         }
@@ -200,14 +229,59 @@ impl Device {
     }
 
     pub(super) fn is_idle(&self) -> bool {
-        self.in_flight.is_empty() && self.queue.is_empty()
+        self.in_flight.is_empty()
+            && self.queue.is_empty()
+            && self.flash_queue.is_empty()
+            && self.hybrid.as_ref().is_none_or(|hybrid| hybrid.is_idle())
+    }
+
+    /// Whether writers wait for the mover, which other background work must then leave the disk to.
+    pub(super) fn is_mover_behind(&self) -> bool {
+        self.hybrid.as_ref().is_some_and(|hybrid| hybrid.is_behind())
+    }
+}
+
+/// Returns the name, offset and length of an operation.
+#[inline]
+pub(super) fn describe(medium: Medium, op: &DiskOp) -> (&'static str, u64, u64) {
+    let name = |of_disk, of_flash| if medium == Medium::Disk { of_disk } else { of_flash };
+    match op {
+        DiskOp::Write { at, data, .. } => {
+            (name("write", "cache write"), *at, data.iter().map(|d| d.len() as u64).sum())
+        }
+        DiskOp::Read { at, len } => (name("read", "cache read"), *at, u64::from(*len)),
+        DiskOp::Flush => (name("flush", "cache flush"), 0, 0),
+        DiskOp::Discard { at, len } => ("discard", *at, *len),
     }
 }
 
 impl<P: Policy> Store<P> {
-    /// The time serves only to measure the disk.
+    /// When a hybrid store must be polled, even if no operation completes.
     #[inline]
-    pub(crate) fn set_time(&mut self, now: Tick) {
+    pub fn wake_at(&self) -> Option<Tick> {
+        self.device.hybrid.as_ref().filter(|_| !matches!(self.phase, Phase::Failed))?.wake_at()
+    }
+
+    pub fn cache_stats(&self) -> Option<CacheStats> {
+        self.device.hybrid.as_ref().map(|hybrid| hybrid.stats())
+    }
+
+    #[inline]
+    pub(super) fn poll_hybrid(&mut self) {
+        let Some(hybrid) = &mut self.device.hybrid else { return };
+        let allocator = match &self.phase {
+            Phase::Running(running) => Some(&running.space.allocator),
+            Phase::New | Phase::Mounting(_) => None,
+            Phase::Failed => return,
+        };
+        if let Err(error) = hybrid.poll(self.device.seeks.now, allocator) {
+            self.fail(error);
+        }
+    }
+
+    /// The time serves only to measure the disk, and to pace the mover and the writers of a hybrid store.
+    #[inline]
+    pub fn set_time(&mut self, now: Tick) {
         self.device.seeks.now = now;
     }
 

@@ -225,6 +225,7 @@ pub(super) struct LoneTally {
 pub(super) struct IndexMemory {
     /// For all of them.
     pub bytes: u64,
+    pub is_hybrid: bool,
 }
 
 impl IndexMemory {
@@ -245,7 +246,8 @@ impl IndexMemory {
 
     /// How large the load of deltas may be when a checkpoint begins; at least `least`.
     pub(super) fn load_max(self, index_pages: u64, free: u64, least: u64) -> u64 {
-        if self.holds(index_pages) {
+        // The mover takes as long for a page as for a block of data, so a hybrid store collects more deltas for each.
+        if self.holds(index_pages) && !self.is_hybrid {
             least
         } else {
             (self.bytes.min(CHANGES_BUDGET_MAX) / 16 * DELTA_PARTS / DELTA_BYTES).min(free / 16).max(least)

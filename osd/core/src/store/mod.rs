@@ -14,6 +14,7 @@
 pub mod api;
 pub mod fsck;
 pub mod inspect;
+pub mod pair;
 
 mod allocator;
 mod batch;
@@ -31,6 +32,7 @@ mod empty_layers;
 mod evidence;
 mod fence_table;
 mod floor_digests;
+mod hybrid;
 mod log;
 mod log_scan;
 mod lone;
@@ -81,6 +83,7 @@ use ashlar_types::{BlockIndex, BlockRange, ChunkId, ChunkIndex, Crc, LayerId, Pg
 use bytes::Bytes;
 use cache::PageCache;
 use device::{Device, Purpose};
+use hybrid::Part;
 use lone::IndexMemory;
 use mount::Mount;
 use read::ReadContext;
@@ -161,9 +164,9 @@ impl<P: Policy> Store<P> {
         let cache = PageCache::new(config.index_cache_bytes);
         let resolved = Resolved::new(config.index_cache_bytes / 8);
         let wiped_layers = WipedLayers::new(P::has(Bug::ReplacedNotWiped));
-        let index_memory = IndexMemory { bytes: config.index_cache_bytes };
+        let index_memory = IndexMemory { bytes: config.index_cache_bytes, is_hybrid: config.flash.is_some() };
         let retry_ids_max = if P::has(Bug::ForgottenRetryId) { Some(4) } else { None };
-        let device = Device::new(config.is_rotational);
+        let device = Device::new::<P>(&config);
         Store {
             config,
             phase: Phase::New,
@@ -190,11 +193,11 @@ impl<P: Policy> Store<P> {
     }
 
     fn uses_flush(&self) -> bool {
-        self.config.volatile_cache && !P::has(Bug::NoFlush)
+        self.config.flash.map_or(self.config.volatile_cache, |flash| flash.volatile_cache) && !P::has(Bug::NoFlush)
     }
 
     fn writes_through(&self) -> bool {
-        self.config.write_through && self.uses_flush()
+        self.config.flash.map_or(self.config.write_through, |flash| flash.write_through) && self.uses_flush()
     }
 
     /// Whether [`StoreOp::Upgrade`] was submitted, by this process or an earlier one.
@@ -371,16 +374,29 @@ impl<P: Policy> Store<P> {
                 | Purpose::RewriteRead(_)
                 | Purpose::Discard(_)
                 | Purpose::WipeRead(_)
+                | Purpose::Hybrid(Part::Read { .. } | Part::TaskRead { .. })
         );
         let result = match result {
             Err(source) if !is_read => return self.fail(error(source)),
             other => other,
         };
+        let Purpose::Hybrid(part) = purpose else { return self.on_completed(purpose, result) };
+        self.device.hybrid.as_mut().expect("it started the operation").on_done(part, result);
+        while !matches!(self.phase, Phase::Failed)
+            && let Some((purpose, result)) =
+                self.device.hybrid.as_mut().and_then(|hybrid| hybrid.io.finished.pop_front())
+        {
+            self.on_completed(purpose, result);
+        }
+    }
+
+    #[inline(always)]
+    fn on_completed(&mut self, purpose: Purpose, result: DiskResult) {
         let (identity, uses_flush) = (self.identity(), self.uses_flush());
         match &mut self.phase {
             Phase::Mounting(mount) => {
                 let Purpose::Mount(nth) = purpose else { unreachable!("only mount reads before it is done") };
-                mount.on_read(nth, result, error);
+                mount.on_read(nth, result);
             }
             Phase::Running(running) => {
                 let mut cx = ReadContext {
@@ -394,6 +410,7 @@ impl<P: Policy> Store<P> {
                 };
                 match purpose {
                     Purpose::Mount(_) => unreachable!("mount is done"),
+                    Purpose::Hybrid(_) => unreachable!("it is only a part of an operation"),
                     Purpose::Page { pg, addr, place } => running.reads.on_page(&mut cx, pg, addr, place, result),
                     Purpose::RepairPage(token) => {
                         let waiting = running.repairs.iter_mut().find(|r| r.token() == token);
@@ -410,7 +427,9 @@ impl<P: Policy> Store<P> {
                     Purpose::Flush => running.on_flushed(&mut self.events),
                     Purpose::CheckpointRead(nth) => running.checkpoint_mut().on_read(identity, nth, result),
                     Purpose::RewriteRead(nth) => running.checkpoint_mut().on_rewrite_read(nth, result),
-                    Purpose::CheckpointWrite | Purpose::RewriteWrite => running.checkpoint_mut().on_written(),
+                    Purpose::CheckpointWrite | Purpose::SubsumedWrite | Purpose::RewriteWrite => {
+                        running.checkpoint_mut().on_written()
+                    }
                     Purpose::SpaceMapDiscard => self.fail_on_disagreement(),
                     Purpose::Superblock => running.checkpoint_mut().on_superblock_written(),
                     Purpose::WipeRead(nth) | Purpose::WipeWrite(nth) => {
@@ -470,7 +489,10 @@ impl<P: Policy> Store<P> {
     /// Starts all disk operations that can start. Call it once per batch of events, so that everything submitted since
     /// the last call shares one log batch.
     pub fn poll(&mut self, actions: &mut Vec<Action>) {
+        // The mount and wipes wait for the flash's tasks.
+        self.poll_hybrid();
         match &mut self.phase {
+            Phase::New if self.device.hybrid.as_ref().is_some_and(|hybrid| !hybrid.is_ready()) => {}
             Phase::New => {
                 self.phase = Phase::Mounting(Box::new(Mount::begin(&self.config, &mut self.device)));
             }
@@ -496,6 +518,7 @@ impl<P: Policy> Store<P> {
         if disagrees(&self.phase) {
             self.discard_space_map();
         }
+        self.poll_hybrid();
         if !matches!(self.phase, Phase::Failed) {
             self.device.drain(actions);
         }
@@ -513,7 +536,7 @@ impl<P: Policy> Store<P> {
         let Phase::Running(running) = &mut self.phase else { return };
         running.retry_waiting(&mut self.state, &mut self.cache, &mut self.device, &mut self.events);
         running.finish_mount(&mut self.events, uses_flush, P::has(Bug::DamagedTailVetoes));
-        running.advance_wipe(&mut self.state, &self.device, &mut self.events);
+        running.advance_wipe(&mut self.state, &mut self.device, &mut self.events);
         running.share_memory(&self.state, &mut self.cache);
         running.send_batches(&self.state, &mut self.device, writes_through);
         running.maybe_begin_checkpoint(&mut self.state, &mut self.device);
@@ -533,13 +556,13 @@ impl<P: Policy> Store<P> {
             running.settle_space();
             running.retry_waiting(&mut self.state, &mut self.cache, &mut self.device, &mut self.events);
             running.send_batches(&self.state, &mut self.device, writes_through);
-            running.advance_wipe(&mut self.state, &self.device, &mut self.events);
+            running.advance_wipe(&mut self.state, &mut self.device, &mut self.events);
             running.maybe_begin_checkpoint(&mut self.state, &mut self.device);
         }
         running.maybe_flush(&mut self.device, uses_flush);
         running.settle_space();
         self.state.merged.pop();
-        running.advance_wipe(&mut self.state, &self.device, &mut self.events);
+        running.advance_wipe(&mut self.state, &mut self.device, &mut self.events);
     }
 
     /// Describes the damaged index pages that reads have found since the last call.

@@ -6,12 +6,13 @@
 mod scan;
 
 use super::allocator::Allocator;
-use super::api::{MountReport, StoreConfig, StoreError};
+use super::api::{MountReport, PairError, StoreConfig, StoreError};
 use super::cache::PageCache;
 use super::checkpoint::Root;
-use super::device::{Device, Purpose};
+use super::device::{Device, IoClass, Purpose};
 use super::directory::Leaf;
 use super::fence_table;
+use super::hybrid::{Admission, blocks_of};
 use super::log::{Log, LogPoint};
 use super::log_scan::{LogScan, Ring, scan};
 use super::replay::{Replay, Suspicion};
@@ -21,10 +22,11 @@ use super::state::State;
 use super::table::{Damage, first_page, read_segment};
 use crate::format::change_page::ChangePage;
 use crate::format::checkpoint::{ChainPage, CheckpointBody, LeafRef, Tables};
+use crate::format::hybrid::{Label, Medium, is_intact};
 use crate::format::superblock::{LOG_AT, SLOTS as SUPERBLOCKS, Superblock, VERSION_MAX};
 use crate::format::table::{Segment, Table};
 use crate::format::{BlockAddr, FormatError, Identity, PAGE_BYTES, Run, is_blank};
-use crate::{DiskError, DiskOp, DiskResult};
+use crate::{DiskOp, DiskResult};
 use bytes::Bytes;
 use scan::{Scan, referenced_twice, take_indexed};
 use std::collections::BTreeSet;
@@ -73,6 +75,12 @@ enum Step {
     /// The whole index, if there is no space map.
     Pages,
     Done,
+}
+
+impl Step {
+    fn reads_pages(self) -> bool {
+        !matches!(self, Step::Superblocks | Step::Log | Step::LogPieces | Step::Data)
+    }
 }
 
 #[derive(Debug)]
@@ -159,17 +167,19 @@ impl Mount {
         let most = if self.step == Step::Log { LOG_READS_IN_FLIGHT_MAX } else { READS_IN_FLIGHT_MAX };
         while self.started < self.reads.len() && self.outstanding < most {
             let (at, len) = self.reads[self.started];
-            device.start(Purpose::Mount(self.started), DiskOp::Read { at, len });
+            let read = DiskOp::Read { at, len };
+            device.start_with(IoClass::Client, Purpose::Mount(self.started), read, self.step.reads_pages());
             self.started += 1;
             self.outstanding += 1;
         }
     }
 
-    pub(super) fn on_read(&mut self, nth: usize, result: DiskResult, error: impl FnOnce(DiskError) -> StoreError) {
+    pub(super) fn on_read(&mut self, nth: usize, result: DiskResult) {
         self.outstanding -= 1;
         let needed = matches!(self.step, Step::Chain | Step::Leaves | Step::Changes | Step::Fences);
         if let (Err(source), true) = (&result, needed) {
-            self.error.get_or_insert_with(|| error(source.clone()));
+            let (at, len) = self.reads[nth];
+            self.error.get_or_insert(StoreError::Device { op: "read", at, len: len.into(), source: source.clone() });
         }
         self.results[nth] = Some(match result {
             Ok(bytes) if self.step == Step::Log => {
@@ -192,6 +202,7 @@ impl Mount {
             }
             let results: Vec<DiskResult> =
                 std::mem::take(&mut self.results).into_iter().map(|r| r.expect("all reads are done")).collect();
+            self.copy_pages_to_flash(cx.device, &results);
             match self.step {
                 Step::Superblocks => self.on_superblocks(cx, &results)?,
                 Step::Chain => self.on_chain(cx, &results)?,
@@ -205,6 +216,17 @@ impl Mount {
                 Step::Data => self.on_data(cx, &results)?,
                 Step::Pages => self.on_pages(cx, &results)?,
                 Step::Done => return Ok(Some(Box::new(self.finish(cx)))),
+            }
+        }
+    }
+
+    /// A cache that was added later lacks the pages that only a mount reads.
+    fn copy_pages_to_flash(&self, device: &mut Device, results: &[DiskResult]) {
+        let Some(hybrid) = device.hybrid.as_mut().filter(|_| self.step.reads_pages()) else { return };
+        for ((at, _), result) in self.reads.iter().zip(results) {
+            let pages = (at / PAGE_BYTES as u64..).zip(result.iter().flat_map(blocks_of));
+            for (addr, page) in pages.filter(|(_, page)| is_intact(page)) {
+                hybrid.offer(BlockAddr(addr), &page, Admission::Page, None);
             }
         }
     }
@@ -442,9 +464,14 @@ impl Mount {
         let replay = self.replay.as_mut().expect("the log was replayed");
         let Suspicion { suspect, undone } = replay.judge(&superblock, cx.state, results)?;
         self.report.suspect = suspect.len() as u64;
+        let again = (!undone.is_empty()).then(|| replay.unproven(cx.state, superblock.capacity));
         for what in suspect.into_iter().chain(undone) {
             self.report.findings.push(what);
             self.wants_checkpoint = true;
+        }
+        if let Some(reads) = again {
+            self.fetch(Step::Data, reads);
+            return Ok(());
         }
         cx.cache.leave_to_others(cx.state.changes_bytes(0));
         // The blocks that replay has released are not taken in the first place.
@@ -583,6 +610,13 @@ pub(super) fn choose_superblock(results: &[DiskResult], identity: Identity) -> R
     let mut details = Vec::new();
     for (nth, at) in SUPERBLOCKS.iter().enumerate() {
         let Some(result) = results.get(nth) else { continue };
+        if let Ok(Ok(Label { identity: owner, medium, .. })) = result.as_deref().map(Label::decode) {
+            return Err(StoreError::Pair(match medium {
+                _ if owner != identity => PairError::Foreign { medium, cluster: owner.cluster, osd: owner.osd },
+                Medium::Disk => PairError::Missing,
+                Medium::Flash => PairError::Swapped,
+            }));
+        }
         match result.as_ref().map(|bytes| Superblock::decode(bytes)) {
             Ok(Ok(superblock)) if superblock.slot() == *at => found.push(superblock),
             Ok(Ok(_)) => details.push(format!("at {at}: it belongs in the other slot")),

@@ -4,6 +4,7 @@
 use super::api::{ReadKind, ReadOutcome, StoreEvent, Token};
 use super::cache::{CachedPage, PageCache};
 use super::device::{Device, IoClass, Purpose};
+use super::hybrid::Admission;
 use super::log::Log;
 use super::space::SpaceKeeper;
 use super::state::{State, quarters};
@@ -30,6 +31,8 @@ struct ReadOp {
     /// Pages brought in for it, kept until it has all.
     pages: Vec<(BlockAddr, CachedPage)>,
     outstanding: u32,
+    /// Set for a client's read of a hybrid store. Other reads neither use nor make copies of data.
+    admission: Option<Admission>,
 }
 
 impl ReadOp {
@@ -69,7 +72,7 @@ impl ReadOp {
         self.outstanding += 1;
         let read = DiskOp::Read { at: run.at.byte_offset(), len: u32::from(run.count) * BLOCK_BYTES };
         let class = if self.outstanding > SMALL_READ_RUNS { self.class.max(IoClass::LargeRead) } else { self.class };
-        device.start_as(class, Purpose::Data { read: number, run }, read);
+        device.start_with(class, Purpose::Data { read: number, run }, read, self.admission.is_some());
     }
 }
 
@@ -143,10 +146,12 @@ impl Reads {
     ) {
         let number = self.next;
         self.next += 1;
+        let hybrid = cx.device.hybrid.as_mut().filter(|_| kind == ReadKind::Data && class <= IoClass::LargeRead);
+        let admission = hybrid.map(|hybrid| hybrid.scans.classify(outcome.chunk, outcome.range));
         self.advance(
             cx,
             number,
-            Box::new(ReadOp { class, token, pg, kind, outcome, pages: Vec::new(), outstanding: 0 }),
+            Box::new(ReadOp { class, token, pg, kind, outcome, pages: Vec::new(), outstanding: 0, admission }),
         );
     }
 
@@ -196,7 +201,10 @@ impl Reads {
             if waiting.len() == 1 {
                 let place = PagePlace::of(chunk, quarter, page);
                 let read = DiskOp::Read { at: page.addr().byte_offset(), len: PAGE_BYTES as u32 };
-                cx.device.start_as(op.class, Purpose::Page { pg, addr: page.addr(), place }, read);
+                let purpose = Purpose::Page { pg, addr: page.addr(), place };
+                let is_deep_scrub =
+                    matches!((op.kind, op.class), (ReadKind::Verify, _) | (ReadKind::Data, IoClass::Scrub));
+                cx.device.start_with(op.class, purpose, read, !is_deep_scrub);
             } else {
                 cx.device.promote_page(page.addr(), op.class);
             }
@@ -214,6 +222,13 @@ impl Reads {
         result: DiskResult,
     ) {
         let page = check_page(result, cx.identity, place);
+        match (&mut cx.device.hybrid, &page) {
+            (Some(hybrid), CachedPage::Good(bytes)) => {
+                hybrid.offer(addr, bytes, Admission::Page, Some(&cx.space.allocator))
+            }
+            (Some(hybrid), CachedPage::Damaged) => hybrid.on_damaged(addr),
+            (None, _) => {}
+        }
         let mut is_cached = true;
         if page == CachedPage::Damaged {
             cx.device.stats.bad_pages += 1;
@@ -258,7 +273,16 @@ impl Reads {
             let from = usize::from(i) * BLOCK_BYTES as usize;
             let block =
                 if count == 1 { bytes.take() } else { bytes.as_ref().map(|b| b.slice(from..from + PAGE_BYTES)) };
-            match block.filter(|b| Crc::of(b) == expected) {
+            let block = block.filter(|b| Crc::of(b) == expected);
+            if let Some(hybrid) = &mut cx.device.hybrid {
+                let addr = BlockAddr(run.at.0 + u64::from(i));
+                match (&block, op.admission) {
+                    (Some(good), Some(why)) => hybrid.offer(addr, good, why, Some(&cx.space.allocator)),
+                    (Some(_), None) => {}
+                    (None, _) => hybrid.on_damaged(addr),
+                }
+            }
+            match block {
                 Some(_) if op.outcome.data.is_empty() => {}
                 Some(good) => op.outcome.data[at] = good,
                 None => op.outcome.bad.push(BlockIndex(op.outcome.range.first().0 + first + i)),

@@ -120,11 +120,11 @@ impl Replay {
             for (nth, record) in ring.records(batch).map_err(corrupt)?.into_iter().enumerate() {
                 let id = (batch.header.seq, nth);
                 self.records += 1;
-                if batch.header.seq > self.scan.flushed {
+                if batch.header.seq > self.scan.flushed && !self.skip.contains(&id) {
                     note_unproven(id, &record, &mut self.unproven);
                 }
                 let Some(record) = parts.join(record).map_err(corrupt)? else { continue };
-                if let Some(record) = passed_over(id, record, &self.skip, &mut undone) {
+                if let Some(record) = passed_over(id, record, &self.skip, &mut undone, state) {
                     state.replay(record).map_err(corrupt)?;
                 }
             }
@@ -150,7 +150,8 @@ impl Replay {
         self.unproven.iter().map(|u| (u.addr.byte_offset(), BLOCK_BYTES)).collect()
     }
 
-    /// Looks at what the reads brought. Replays again where something has to be undone.
+    /// Looks at what the reads brought. If a record has to be undone, it replays again, and the caller must repeat the
+    /// reads and this call: the blocks that the record had replaced may be unproven too.
     pub(super) fn judge(
         &mut self,
         superblock: &Superblock,
@@ -190,8 +191,9 @@ impl Replay {
                 }
             }
         }
-        if !self.skip.is_empty() {
+        if !suspicion.undone.is_empty() {
             self.run(superblock, state)?;
+            return Ok(suspicion);
         }
         for (chunk, version, runs) in suspects {
             // Found by its blocks: a split may have moved it to another PG than its record names.
@@ -217,13 +219,20 @@ struct Undone {
 }
 
 /// Whether a record counts: not if its data was bad, nor if it builds on such a push, nor if it is a merge that moves such data.
-fn passed_over(id: RecordId, record: Record, skip: &BTreeSet<RecordId>, undone: &mut Undone) -> Option<Record> {
+fn passed_over(
+    id: RecordId,
+    record: Record,
+    skip: &BTreeSet<RecordId>,
+    undone: &mut Undone,
+    state: &mut State,
+) -> Option<Record> {
     let about = match &record {
         Record::Prepare { pg, write, .. } => (*pg, write.chunk),
         Record::PrepareMerge { pg, write, .. } | Record::PrepareRelabel { pg, write } => {
             let about = (*pg, write.chunk);
             let below = (*pg, write.merged_chunk().unwrap_or(write.chunk));
-            if undone.pushes.contains(&below) || undone.repairs.contains(&below) {
+            // The lower chunk then outlives its merge, so its later records do not fit either.
+            if undone.pushes.contains(&about) || undone.pushes.contains(&below) || undone.repairs.contains(&below) {
                 undone.pushes.extend([about, below]);
             }
             about
@@ -246,14 +255,20 @@ fn passed_over(id: RecordId, record: Record, skip: &BTreeSet<RecordId>, undone: 
         }
         _ => return Some(record),
     };
-    if skip.contains(&id) {
-        match record {
-            Record::Push { .. } => undone.pushes.insert(about),
-            _ => undone.repairs.insert(about),
-        };
-        return None;
+    if !skip.contains(&id) && !undone.pushes.contains(&about) {
+        return Some(record);
     }
-    if undone.pushes.contains(&about) { None } else { Some(record) }
+    let (pg, chunk) = about;
+    if matches!(record, Record::Repair { .. }) {
+        // A prepared merge would have handed the repaired block to its upper chunk.
+        let upper = state.pgs.get(&pg).and_then(|mem| mem.merges.get(&chunk)).map(|(upper, _)| (pg, *upper));
+        undone.repairs.extend(upper.into_iter().chain([about]));
+    } else {
+        undone.pushes.insert(about);
+        // S4: the upper chunk's later records rely on this effect of the record.
+        state.take_back_merge_of(pg, chunk);
+    }
+    None
 }
 
 fn note_unproven(record: RecordId, what: &Record, unproven: &mut Vec<Unproven>) {

@@ -189,7 +189,7 @@ impl<P: Policy> Store<P> {
         let state = &mut self.state;
         let jobs_max = JOBS_MAX.min(running.space.reserve() as usize / 8);
         let allowance = limits.blocks.min(running.space(state).open()).saturating_sub(jobs_max as u64);
-        if allowance < SLOTS as u64 || !running.can_begin_rewrite() {
+        if allowance < SLOTS as u64 || !running.can_begin_rewrite() || self.device.is_mover_behind() {
             return RewriteStep::Blocked;
         }
         let mut pass = running.rewriter.pass.take().unwrap_or_else(|| {

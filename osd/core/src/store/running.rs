@@ -221,13 +221,13 @@ impl Running {
     }
 
     #[inline]
-    pub(super) fn advance_wipe(&mut self, state: &mut State, device: &Device, events: &mut Vec<StoreEvent>) {
+    pub(super) fn advance_wipe(&mut self, state: &mut State, device: &mut Device, events: &mut Vec<StoreEvent>) {
         if self.wipe.is_none() {
             return;
         }
         let now = self.moment(state);
         let Some(wipe) = &mut self.wipe else { return };
-        if let Some(mut report) = wipe.advance(now, &mut self.space) {
+        if let Some(mut report) = wipe.advance(now, &mut self.space, device) {
             let is_of_owed = wipe.is_of_owed;
             self.wipe = None;
             self.space.is_wiping = false;
@@ -386,7 +386,9 @@ impl Running {
             None if self.checkpoint_is_due(state) => self.begin_checkpoint(state, device),
             // A rewrite must not keep a checkpoint running that others are waiting for.
             Some(Checkpoint { rewrite: Some(_), .. })
-                if self.rewriter.is_overtaken(self.activity(device)) || self.checkpoint_is_due(state) =>
+                if self.rewriter.is_overtaken(self.activity(device))
+                    || self.checkpoint_is_due(state)
+                    || device.is_mover_behind() =>
             {
                 self.interrupt_rewrite();
             }
@@ -407,7 +409,7 @@ impl Running {
                 subsumed.released.extend(batch.released);
                 for op in batch.data.writes(false) {
                     checkpoint.adopt_write();
-                    device.start(Purpose::CheckpointWrite, op);
+                    device.start(Purpose::SubsumedWrite, op);
                 }
                 self.log.subsumed_data.push(batch.data);
             }

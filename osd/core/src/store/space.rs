@@ -1,6 +1,8 @@
-//! Space: what may be written, what waits to be free, what waits to be trimmed.
-//! P1: a freed block is handed out again only when the record or checkpoint that freed it is durable and every read that was under way
-//! then has ended. P2: writes leave a reserve that checkpoints live on, so deletes and recovery work on a full disk.
+//! Space accounting: the blocks that are available for writes, waiting to be freed, or waiting to be trimmed.
+//!
+//! P1: a freed block is reused only after the record or checkpoint that freed it is durable, and every read that was in
+//! flight at that time has completed.
+//! P2: writes leave a reserve for checkpoints, so deletions and recovery work on a full disk.
 
 use super::allocator::{Allocator, Near, Runs};
 use super::api::{Space, StoreError};
@@ -11,7 +13,7 @@ use super::wipe::Unwiped;
 use crate::format::Run;
 use std::collections::VecDeque;
 
-/// The most that one discard gives back: what a device does in a few milliseconds.
+/// The size limit of one discard, which a device completes in a few milliseconds.
 const TRIM_BLOCKS_MAX: u64 = 1024;
 
 #[derive(Debug)]
@@ -19,15 +21,15 @@ pub(super) struct SpaceKeeper {
     pub allocator: Allocator,
     pub map: SpaceMap,
     reserve: u64,
-    /// Freed, with the number of the first read that began after.
+    /// Freed runs, each with the number of the first read that began after it was freed.
     limbo: VecDeque<(u64, FreedRun)>,
     trim: TrimMap,
-    /// Taken from the allocator while they are being trimmed.
+    /// Blocks that are taken out of the allocator while they are being trimmed.
     trimming_blocks: u64,
     pub unwiped: Unwiped,
-    /// Likewise, while they are being wiped.
+    /// Blocks that are taken out of the allocator while they are being wiped.
     wiping_blocks: u64,
-    /// Nothing is trimmed while something is wiped: what is out of the allocator for it would be passed over.
+    /// Trimming pauses during a wipe, which would skip the blocks that a trim has taken out of the allocator.
     pub is_wiping: bool,
 }
 
@@ -57,7 +59,7 @@ impl SpaceKeeper {
         self.reserve
     }
 
-    /// `pages_due`: index pages that checkpoints may have to add.
+    /// Reports the space, given that checkpoints may have to add `pages_due` index pages.
     #[inline]
     pub(super) fn space(&self, pages_due: u64) -> Space {
         let free = self.allocator.free_blocks() + self.trimming_blocks + self.wiping_blocks;
@@ -70,7 +72,8 @@ impl SpaceKeeper {
         }
     }
 
-    /// For data. What was promised as free is there, however many pages have come due since: they are in the reserve.
+    /// Allocates data blocks. Space that was reported as free is still available, because index pages that have become
+    /// due since then come from the reserve.
     pub(super) fn allocate_data(&mut self, blocks: u32, near: Near) -> Runs {
         if blocks == 0 {
             return Runs::new();
@@ -82,10 +85,10 @@ impl SpaceKeeper {
         runs
     }
 
-    /// For a checkpoint, from the reserve if need be.
+    /// Allocates pages for a checkpoint, from the reserve if necessary.
     ///
     /// # Errors
-    /// Not even the reserve has them. What is on the disk stays as it is.
+    /// Fails if even the reserve is too small. The disk is unchanged.
     pub(super) fn allocate_pages(&mut self, pages: usize) -> Result<Runs, StoreError> {
         let (free, total) = (self.allocator.free_blocks(), self.allocator.blocks());
         let need = pages as u64;
@@ -97,12 +100,12 @@ impl SpaceKeeper {
         Ok(runs)
     }
 
-    /// What freed them is durable; reads numbered below `next_read` may still look at them.
+    /// Queues runs whose release is durable. Reads with numbers below `next_read` may still access them.
     pub(super) fn free_after_reads(&mut self, next_read: u64, runs: impl IntoIterator<Item = FreedRun>) {
         self.limbo.extend(runs.into_iter().map(|run| (next_read, run)));
     }
 
-    /// All reads below `oldest_read` have ended. Frees at most so many runs.
+    /// Frees up to `most` queued runs, given that all reads below `oldest_read` have completed.
     pub(super) fn settle(&mut self, oldest_read: u64, most: usize) {
         for _ in 0..most {
             if self.limbo.front().is_none_or(|(until, _)| *until > oldest_read) {
@@ -118,12 +121,12 @@ impl SpaceKeeper {
         }
     }
 
-    /// Blocks to be wiped that a read may still look at.
+    /// The number of blocks that are to be wiped, but that a read may still access.
     pub(super) fn blocks_to_wipe(&self) -> u64 {
         blocks_to_wipe(self.limbo.iter().map(|(_, freed)| freed))
     }
 
-    /// Whether all that was freed before the read of this number is free.
+    /// Whether all runs that were queued before this read began are free.
     #[inline]
     pub(super) fn has_settled(&self, next_read: u64) -> bool {
         self.limbo.front().is_none_or(|(until, _)| *until > next_read)
@@ -133,12 +136,12 @@ impl SpaceKeeper {
         self.trimming_blocks > 0
     }
 
-    /// So many are out of the allocator to be wiped.
+    /// Records how many blocks are out of the allocator for wiping.
     pub(super) fn set_wiping(&mut self, blocks: u64) {
         self.wiping_blocks = blocks;
     }
 
-    /// A run that was out to be wiped is free again, and what was zeroed may be trimmed.
+    /// Returns a run to the allocator after wiping. If it was zeroed, it may be trimmed.
     pub(super) fn wiped(&mut self, run: Run, is_zero: bool) {
         self.allocator.give_back(run);
         self.trim.freed(run);
@@ -156,12 +159,12 @@ impl SpaceKeeper {
         self.trim.blocks()
     }
 
-    /// A run to discard now: taken out of the allocator until [`SpaceKeeper::trimmed`].
+    /// Returns the next run to discard, and takes it out of the allocator until [`SpaceKeeper::trimmed`].
     pub(super) fn next_trim(&mut self) -> Option<Run> {
         if self.is_trimming() || self.is_wiping {
             return None;
         }
-        // While it is away, writes can go on.
+        // The run is small enough for writes to continue without it.
         let most = (self.reserve / 4).min(TRIM_BLOCKS_MAX);
         let run = self.trim.next(&self.allocator, most as u32)?;
         assert!(self.allocator.take_run(run), "A1: what is trimmed is free");
@@ -169,7 +172,7 @@ impl SpaceKeeper {
         Some(run)
     }
 
-    /// A discard has ended. A device that refuses one is not asked again.
+    /// Completes a discard. A device that refuses one gets no further discards.
     pub(super) fn trimmed(&mut self, run: Run, is_ok: bool) {
         self.allocator.give_back(run);
         self.trimming_blocks = 0;
@@ -179,7 +182,7 @@ impl SpaceKeeper {
     }
 }
 
-/// The blocks that are never handed out: superblocks and log.
+/// The number of blocks that are never allocated: those of the superblocks and the log.
 pub(super) fn fixed_blocks(log_bytes: u64) -> u64 {
     (crate::format::superblock::LOG_AT + log_bytes) / u64::from(ashlar_types::BLOCK_BYTES)
 }

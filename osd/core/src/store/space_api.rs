@@ -14,12 +14,12 @@ impl<P: Policy> Store<P> {
         }
     }
 
-    /// How much volumes with reserved space may have here in all, and the layers that they write to. Until it is told that is nothing.
+    /// Sets the total blocks reserved on this disk, and the layers that may use them. Initially, none are reserved.
     pub fn set_reserved(&mut self, blocks: u64, layers: BTreeSet<LayerId>) {
         self.state.set_reserved(blocks, layers);
     }
 
-    /// Whether space is on its way back, of what was overwritten or dropped. Sees to it that it is: to be called by who lacks it.
+    /// Starts to free overwritten and dropped blocks for a caller that lacks space. Returns whether any will be freed.
     pub fn reclaim(&mut self) -> bool {
         match &mut self.phase {
             Phase::Running(running) => running.reclaim(&mut self.state),
@@ -27,19 +27,19 @@ impl<P: Policy> Store<P> {
         }
     }
 
-    /// Has a checkpoint give back what was overwritten or dropped, but for what that costs an index page for each block.
+    /// Requests a checkpoint that frees overwritten and dropped blocks, except where each would cost an index page.
     pub fn tidy(&mut self) {
         if let Phase::Running(running) = &mut self.phase {
             running.tidy(&mut self.state);
         }
     }
 
-    /// Whether something was written since the last checkpoint began that may have replaced something.
+    /// Whether a write since the start of the last checkpoint may have replaced a block.
     pub fn has_overwritten(&self) -> bool {
         self.state.reclaimable > 0
     }
 
-    /// Whether layers or much of one were given up, and nothing is going on that a checkpoint would be in the way of.
+    /// Whether layers or a large part of one were dropped, and a checkpoint would delay no other work.
     pub fn has_dropped(&self) -> bool {
         match &self.phase {
             Phase::Running(running) => running.has_dropped(&self.state),
@@ -70,19 +70,19 @@ impl<P: Policy> Store<P> {
         }
     }
 
-    /// Blocks of data that a layer has here, over all PGs. Of those that were overwritten since the last checkpoint, both count.
+    /// A layer's data blocks in all PGs. A block that was overwritten since the last checkpoint counts twice.
     pub fn layer_blocks(&self, layer: LayerId) -> u64 {
         self.state.counts.of(layer)
     }
 
-    /// Blocks of the layers of which that is another number than was told by this, at most `limit` of them; 0 of one that is gone.
+    /// Returns up to `limit` block counts that have changed since they were last returned. A deleted layer has 0.
     pub fn take_changed_layers(&mut self, limit: usize) -> Vec<(LayerId, u64)> {
         self.state.counts.take_changed(limit)
     }
 
-    /// What [`Store::take_changed_layers`] gave was lost.
-    pub fn on_changed_layers_lost(&mut self, told: &[(LayerId, u64)]) {
-        self.state.counts.on_lost(told.iter().map(|(layer, _)| *layer));
+    /// Marks layers as changed again, after a report from [`Store::take_changed_layers`] was lost.
+    pub fn on_changed_layers_lost(&mut self, reported: &[(LayerId, u64)]) {
+        self.state.counts.on_lost(reported.iter().map(|(layer, _)| *layer));
     }
 
     /// Whether a discard may make so many index pages due without space for them: they replace others when the checkpoint ends.

@@ -1,9 +1,14 @@
-//! State: what the records say, applied in order. The running store and replay after a crash use the same functions, so they agree.
-//! S1: a block of data is in exactly one place: a prepared write, a lone change (lone.rs), an active delta, a frozen delta, or an index page (where a
-//! newer change may lie over it). S2: a chunk with changes or prepared writes has a directory entry. S3: prepared writes of a chunk form a chain (R9).
-//! S4: what a prepared merge moves belongs to the chunk below until it commits, and is there as the merge says; whatever else changes that chunk
-//! takes the merge back. Merges: merge.rs.
-//! Blocks whose last mention went away are put into `released`; who freed them decides when they may be used again.
+//! The store's state in memory: the log's records, applied in order. The running store and crash replay use the same
+//! functions, so they agree.
+//!
+//! S1: a data block is referenced from exactly one place: a prepared write, a single-block delta (lone.rs), an active
+//! delta, a frozen delta, or an index page (where a newer change may override it).
+//! S2: a chunk with changes or prepared writes has a directory entry.
+//! S3: the prepared writes of a chunk form a chain (R9).
+//! S4: the blocks that a prepared merge moves belong to the lower chunk until it commits, and are in the state that the
+//! merge records. Any other change to that chunk aborts the merge (merge.rs).
+//!
+//! Blocks that lose their last reference go into `released`. The caller decides when they may be reused.
 
 use super::allocator::Runs;
 use super::api::{ChunkVersions, PgState, PreparedWrite};
@@ -33,15 +38,16 @@ use ashlar_types::{BlockIndex, BlockRange, ChunkId, Crc, IdSet, LayerId, PgId, V
 use ashlar_wire::{Change, JoinMeta, PushedBlock, PushedStripes, RetryId, WriteMeta};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// An index page whose chunk was merged away, or dropped while the page was written: the next checkpoint reads it to learn which blocks it frees.
+/// An index page whose chunk was merged away, or was dropped while the page was being written. The next checkpoint
+/// reads it to find the blocks to free.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Purge {
     pub chunk: ChunkId,
     pub quarter: u8,
     pub page: PageRef,
-    /// Those of its blocks that a merge has moved away.
+    /// The blocks that a merge has moved to another chunk.
     pub kept: BlockSet,
-    /// Whether the others are wiped when they are free.
+    /// Whether the other blocks are wiped once they are free.
     pub wipe: bool,
 }
 
@@ -49,9 +55,9 @@ pub(super) struct Purge {
 pub(super) struct PreparedEntry {
     pub public: PreparedWrite,
     pub runs: Runs,
-    /// What a merge moves.
+    /// The blocks that a merge moves.
     pub moved: Vec<MovedBlock>,
-    /// It is a merge that hands over whole pages instead (relabel.rs).
+    /// Whether this is a merge that hands over whole index pages instead (relabel.rs).
     pub is_relabel: bool,
 }
 
@@ -66,13 +72,13 @@ pub(super) struct PgMem {
     pub arrivals: u64,
     /// Changes since the beginning of the last checkpoint.
     pub active: Deltas,
-    /// Changes that checkpoints carry along.
+    /// Single-block deltas, which checkpoints carry over without rewriting their pages.
     pub lone: LoneChanges,
     /// Changes that the running checkpoint is merging into pages.
     pub frozen: Deltas,
-    /// By the chunk below: the prepared merge that takes it over.
+    /// The prepared merge that takes over each lower chunk.
     pub merges: BTreeMap<ChunkId, (ChunkId, Version)>,
-    /// Of quarters in `frozen` whose chunk was merged away: the blocks that were moved.
+    /// The moved blocks of each quarter in `frozen` whose chunk was merged away.
     pub moved_away: BTreeMap<(ChunkId, u8), BlockSet>,
     pub unsaved: Unsaved,
 }
@@ -80,7 +86,7 @@ pub(super) struct PgMem {
 #[derive(Debug, Default)]
 pub(super) struct State {
     pub pgs: PgTable,
-    /// Something durable was lost (see `MountReport::damaged`).
+    /// Whether durable state was lost (see `MountReport::damaged`).
     pub damaged: bool,
     /// Whether any directory entry may be marked as lost. If not, a join need not look for them.
     pub has_lost_chunks: bool,
@@ -93,39 +99,39 @@ pub(super) struct State {
     pub is_format_2: bool,
     /// Damaged index pages that reads have found, for the log.
     pub findings: Vec<String>,
-    /// Rises with each checkpoint begun in this process.
+    /// Advances with each checkpoint that this process begins.
     pub generation: u32,
-    /// What the last checkpoint has merged into pages, by PG. That of one is dropped at a time, since so much takes a while.
+    /// The deltas that the last checkpoint merged into pages. They are dropped one PG at a time, because that is slow.
     pub merged: Vec<Deltas>,
     /// Whether a checkpoint is running, so that frozen deltas count.
     pub is_merging: bool,
-    /// Chunks with frozen deltas that a split has moved since, and where to (B3 in split.rs).
+    /// The new PG of each chunk that a split moved after its deltas were frozen (B3 in split.rs).
     pub split_off: BTreeMap<(PgId, ChunkId), PgId>,
-    /// Blocks that the next checkpoint may free, at most.
+    /// An upper bound on the blocks that the next checkpoint frees.
     pub reclaimable: u64,
     /// Blocks that were zeroed since the last checkpoint began.
     pub zeroed: u64,
     pub active_pages: usize,
-    /// How many of those, at most, nobody had credit for: of zeroes, merges, pushes and repairs.
+    /// An upper bound on the active pages that no space credit covers: those of zeroes, merges, pushes and repairs.
     pub unpaid_pages: usize,
     pub lone: LoneTally,
     pub index_memory: IndexMemory,
-    /// Quarters that prepared writes may add to those, each write by itself.
+    /// The pages that prepared writes may add, counted separately for each write.
     pub prepared_pages: usize,
-    /// Plant `ForgottenRetryId`.
+    /// For the planted bug `ForgottenRetryId`.
     pub retry_ids_max: Option<usize>,
-    /// Plant `SplitForgetsRetryIds`.
+    /// For the planted bug `SplitForgetsRetryIds`.
     pub split_forgets_ids: bool,
-    /// Plant `FencesMissingFromTable`.
+    /// For the planted bug `FencesMissingFromTable`.
     pub skips_fence_changes: bool,
-    /// Plant `RelabelKeepsStamps`.
+    /// For the planted bug `RelabelKeepsStamps`.
     pub keeps_relabelled_stamps: bool,
     pub counts: Counts,
     /// The watched layers that have no chunk in any PG.
     pub empty_layers: BTreeSet<LayerId>,
-    /// Somebody lacks space that a checkpoint may give back.
+    /// Whether an operation needs space that a checkpoint may reclaim.
     pub is_space_wanted: bool,
-    /// And what lone changes have replaced, too.
+    /// Whether it also needs the blocks that single-block deltas have replaced.
     pub is_all_wanted: bool,
     pub resolved: Resolved,
     pub wiped_layers: WipedLayers,
@@ -135,23 +141,23 @@ pub(super) struct State {
 #[derive(Clone, Copy, Debug)]
 pub(super) struct QuarterView<'a> {
     pub active: Option<&'a Delta>,
-    /// The quarter's only change, if that is all there is beside the next two.
+    /// The quarter's single-block delta, if that is its only state besides `frozen` and `page`.
     pub lone: Option<(u8, Slot)>,
     pub frozen: Option<&'a Delta>,
     pub page: PageRef,
     /// The version of the chunk.
     pub committed: Version,
-    /// Applies to what `page` says.
+    /// The lower bound for the stamps in `page`.
     pub stamp_floor: Version,
 }
 
 impl QuarterView<'_> {
-    /// Whether it has more than its page.
+    /// Whether the quarter has changes that are not in its index page.
     pub(super) fn has_changes(&self) -> bool {
         self.active.is_some() || self.lone.is_some() || self.frozen.is_some()
     }
 
-    /// Nothing of this quarter was ever written, discarded or pushed.
+    /// Whether no block of this quarter was ever written, discarded or pushed.
     pub(super) fn is_empty(&self) -> bool {
         !self.has_changes() && self.page.is_none()
     }
@@ -166,21 +172,21 @@ impl QuarterView<'_> {
         })
     }
 
-    /// Whether the state of one of these blocks stands in the quarter's page.
+    /// Whether the state of any of these blocks must be read from the quarter's index page.
     pub(super) fn needs_page(&self, summaries: &Summaries, first: u8, count: u16) -> bool {
         let summary = summaries.get(self.page.addr());
         let mut blocks = (first..=u8::MAX).take(count.into());
         !self.page.is_none() && blocks.any(|block| summary.is_written(block) && self.get(block).is_none())
     }
 
-    /// `None`: ask the page.
+    /// Returns a block's state from the deltas, or `None` if the index page has to be consulted.
     pub(super) fn get(&self, block: u8) -> Option<Slot> {
         let lone = self.lone.filter(|(at, _)| *at == block).map(|(_, slot)| slot);
         self.active.and_then(|d| d.get(block)).or(lone).or_else(|| self.frozen.and_then(|d| d.get(block)))
     }
 }
 
-/// The blocks of a range by quarter: quarter, first slot in it, count.
+/// Splits a range into quarters. Each item is the quarter, the first slot in it, and the number of slots.
 pub(super) fn quarters(range: BlockRange) -> impl Iterator<Item = (u8, u8, u16)> {
     let mut at = range.first().0;
     std::iter::from_fn(move || {
@@ -216,7 +222,7 @@ impl PgMem {
         self.chain(chunk).map(|entry| &entry.public)
     }
 
-    /// Whether a new delta of a quarter stands over a page, or over one that is being merged into a page.
+    /// Whether a new delta of this quarter would override an index page or a frozen delta.
     pub(super) fn has_older(&self, chunk: ChunkId, quarter: u8) -> bool {
         let has_page = |entry: &Entry| !entry.pages[usize::from(quarter)].is_none();
         self.directory.get(chunk).is_some_and(has_page) || self.frozen.contains_key(&(chunk, quarter))
@@ -252,8 +258,8 @@ impl State {
         })
     }
 
-    /// Whether anything was ever written in a quarter, or is about to be by a prepared write. A commit must not change the answer: members
-    /// hear of it later than the primary, and all reckon a zero's credit by this (docs/decisions/015).
+    /// Whether a quarter was ever written, or has a prepared write. A commit must not change the result: members learn
+    /// of it later than the primary, and all compute the credit for a zeroing write from this (docs/decisions/015).
     fn is_touched(&self, pg: PgId, chunk: ChunkId, quarter: u8) -> bool {
         let slots = SLOTS as u16;
         let whole = BlockRange::new(BlockIndex(u16::from(quarter) * slots), slots).expect("a quarter of a chunk");
@@ -261,7 +267,7 @@ impl State {
         self.view(pg, chunk, quarter).is_some_and(|view| !view.is_empty()) || self.pgs.get(&pg).is_some_and(is_prepared)
     }
 
-    /// The smallest part of a range in which anything was ever written, by whole quarters; `None`: nothing was.
+    /// Narrows a range to the span of its quarters that were ever written. Returns `None` if there are none.
     pub(super) fn touched(&self, pg: PgId, chunk: ChunkId, range: BlockRange) -> Option<BlockRange> {
         let mut touched = quarters(range).filter(|(quarter, ..)| self.is_touched(pg, chunk, *quarter));
         let (quarter, slot, count) = touched.next()?;
@@ -298,7 +304,7 @@ impl State {
             attachment: write.attachment,
             generation: write.generation,
         };
-        // Nobody asks for a merge or a destage, so nobody asks again.
+        // No client requests a merge or a destage, so neither is retried.
         if !write.change.is_transparent() {
             mem.remember_id(&id, ids_max);
         }
@@ -340,7 +346,7 @@ impl State {
                 Change::Write { range, crcs } => {
                     let addrs = entry.runs.iter().flat_map(|run| run.blocks());
                     let slots = addrs.zip(crcs).map(|(addr, crc)| Slot::Present { addr, crc: *crc, stamp });
-                    // Its credit was for them, too (docs/decisions/015).
+                    // The write's credit covered these pages too (docs/decisions/015).
                     let unpaid = self.unpaid_pages;
                     self.set_slots(pg, chunk, *range, slots);
                     self.unpaid_pages = unpaid;
@@ -356,7 +362,7 @@ impl State {
         }
     }
 
-    /// Puts new states over the blocks of a range.
+    /// Sets the states of the blocks in a range.
     pub(super) fn set_slots(
         &mut self,
         pg: PgId,
@@ -423,7 +429,8 @@ impl State {
         retired.ranges().for_each(|(first, last)| self.drop_layers(pg, first, last));
     }
 
-    /// Does not look at `Entry::is_lost`: that is found out at run time, so replay could not do the same (`Store::submit` drops those).
+    /// Ignores `Entry::is_lost`, which is discovered at run time and so unknown to replay. `Store::submit` drops the
+    /// lost chunks.
     pub(super) fn join(&mut self, pg: PgId, meta: &JoinMeta) {
         self.wiped_layers.join_begins();
         self.apply_join(pg, meta);
@@ -487,7 +494,7 @@ impl State {
         }
     }
 
-    /// Whether a write is undecided of which mount found the record but not the data.
+    /// Whether there is an undecided write for which mount found the record but not the data.
     pub(super) fn has_suspects(&self) -> bool {
         self.pgs.values().any(|mem| mem.prepared.values().any(|entry| !entry.public.data_good))
     }
@@ -510,7 +517,7 @@ impl State {
         let wipe = self.wiped_layers.has(chunk.data_layer());
         let has_frozen = is_merging && !entry.is_born_in(generation);
         for quarter in 0..QUARTERS as u8 {
-            // What is being merged now gets a new page; the end of the checkpoint finds its chunk gone and purges that.
+            // A frozen delta gets a new page. The checkpoint purges that page when it ends and finds the chunk gone.
             if has_frozen && mem.frozen.contains_key(&(chunk, quarter)) {
                 self.wiped_layers.hold_in_running(chunk.data_layer(), SLOTS);
                 entry.pages[usize::from(quarter)] = PageRef::NONE;
@@ -540,7 +547,7 @@ impl State {
         self.pg_mut(pg).repair_moved(chunk, block, at, crc);
     }
 
-    /// Applies a record from the log. What contradicts the state is damage, not our bug.
+    /// Applies a record from the log. A record that contradicts the state is corruption, and returns an error.
     pub(super) fn replay(&mut self, record: Record) -> Result<(), FormatError> {
         self.check_replay(&record)?;
         match record {
@@ -586,7 +593,7 @@ impl State {
         if fits { Ok(()) } else { Err(FormatError::Invalid("a record that contradicts those before it")) }
     }
 
-    /// Every block of data that the records (not the pages) name.
+    /// Returns every data block that log records reference, as opposed to index pages.
     pub(super) fn blocks_in_memory(&self) -> impl Iterator<Item = BlockAddr> {
         self.pgs.values().flat_map(|mem| {
             let deltas = mem.active.values().chain(mem.frozen.values());
@@ -596,7 +603,8 @@ impl State {
         })
     }
 
-    /// Those of them that a merge has taken out of an index page since the last checkpoint began. They are indexed (SM1).
+    /// Returns the blocks in memory that a merge has taken out of an index page since the last checkpoint began. They
+    /// count as indexed (SM1).
     pub(super) fn borrowed_blocks(&self) -> impl Iterator<Item = BlockAddr> {
         let deltas = self.pgs.values().flat_map(|mem| mem.active.values());
         let slots = deltas.flat_map(|delta| delta.iter().filter(|(block, _)| delta.is_borrowed(*block)));
@@ -615,7 +623,7 @@ impl State {
             assert!(mem.active.keys().all(|(c, _)| mem.directory.get(*c).is_some()), "S2: {pg}");
             let mut last: Option<(ChunkId, Version)> = None;
             for ((chunk, version), entry) in mem.prepared.iter() {
-                let committed = mem.directory.get(*chunk).expect("S2").committed;
+                let committed = mem.directory.get(*chunk).expect("S2: a changed chunk has a directory entry").committed;
                 let before = last.filter(|(c, _)| c == chunk).map_or(committed, |(_, v)| v);
                 assert_eq!(entry.public.write.prev, before, "S3: {chunk} {version}");
                 last = Some((*chunk, *version));

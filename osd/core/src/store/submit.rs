@@ -126,7 +126,9 @@ pub(super) fn added(cx: &mut SubmitContext<'_>, token: Option<Token>) {
 fn prepare(cx: &mut SubmitContext<'_>, token: Token, pg: PgId, write: WriteMeta, payload: Bytes) {
     let blocks = write.change.local_blocks();
     assert_eq!(payload.len(), blocks * PAGE_BYTES, "a payload fills its blocks");
-    let runs = cx.running.space.allocate_data(blocks as u32, cx.running.log.near());
+    // The mover of a hybrid store writes even lone blocks together.
+    let near = if cx.device.hybrid.is_some() { Near::Last } else { cx.running.log.near() };
+    let runs = cx.running.space.allocate_data(blocks as u32, near);
     let batch = cx.running.log.open_batch();
     log_record::encode_prepare(&mut batch.bytes, pg, &write, &runs);
     cx.device.stats.client_bytes += payload.len() as u64;

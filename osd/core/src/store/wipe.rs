@@ -138,6 +138,8 @@ enum Phase {
     Wipes,
     /// W4
     Ends(Settling),
+    /// A hybrid store erases the old versions on its flash.
+    Erases,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -229,7 +231,7 @@ impl Wipe {
                 now.checkpoint < settling.checkpoint && !now.checkpoint_runs
             }
             Phase::Waits => now.has_covered && !now.has_suspects && !now.checkpoint_runs,
-            Phase::Wipes => false,
+            Phase::Wipes | Phase::Erases => false,
         }
     }
 
@@ -237,23 +239,27 @@ impl Wipe {
     pub(super) fn left(&self, space: &SpaceKeeper) -> u64 {
         match &self.phase {
             Phase::Waits | Phase::Begins(_) => space.unwiped.blocks(),
-            Phase::Wipes | Phase::Ends(_) => self.taken_over(),
+            Phase::Wipes | Phase::Ends(_) | Phase::Erases => self.taken_over(),
         }
     }
 
     /// Of the same what is not in [`SpaceKeeper::unwiped`] any more.
     pub(super) fn taken_over(&self) -> u64 {
         let round = self.round.iter().flat_map(|round| &round.pieces).map(|piece| u64::from(piece.run.count));
-        self.left.blocks() + self.left.owed.blocks() + round.sum::<u64>()
+        self.left.blocks()
+            + self.left.owed.blocks()
+            + round.sum::<u64>()
+            + u64::from(matches!(self.phase, Phase::Erases))
     }
 
     /// Of what was owed when it took that over: what may not be wiped yet. One of all that is free doesn't know where in that it lies.
     pub(super) fn owed(&self) -> u64 {
-        if self.is_of_owed { self.taken_over() } else { self.owed }
+        // After its last round, a hybrid store still has old versions on its flash.
+        if self.is_of_owed { self.taken_over().max(1) } else { self.owed }
     }
 
     /// Goes from one phase to the next; the report when it has ended.
-    pub(super) fn advance(&mut self, now: Moment, space: &mut SpaceKeeper) -> Option<WipeReport> {
+    pub(super) fn advance(&mut self, now: Moment, space: &mut SpaceKeeper, device: &mut Device) -> Option<WipeReport> {
         match &mut self.phase {
             Phase::Waits => {
                 if !now.has_suspects && !now.has_covered {
@@ -273,14 +279,33 @@ impl Wipe {
                 if self.round.is_some() || !self.left.is_empty() {
                     return None;
                 }
-                if self.is_of_owed {
-                    return Some(self.report);
+                // The erasure covers a block that a writer has taken only if that write has completed (W4).
+                let awaits_writers = device.hybrid.is_some() && self.report.overwritten != self.owed;
+                if self.is_of_owed && !awaits_writers {
+                    return self.finish(device);
                 }
                 self.phase = Phase::Ends(Settling::begin(now));
                 None
             }
-            Phase::Ends(settling) => settling.is_done(now, space).then_some(self.report),
+            Phase::Ends(settling) => {
+                if settling.is_done(now, space) {
+                    self.finish(device)
+                } else {
+                    None
+                }
+            }
+            Phase::Erases => {
+                self.report.unverified += device.hybrid.as_ref()?.erased()?;
+                Some(self.report)
+            }
         }
+    }
+
+    fn finish(&mut self, device: &mut Device) -> Option<WipeReport> {
+        let Some(hybrid) = &mut device.hybrid else { return Some(self.report) };
+        hybrid.begin_erasure();
+        self.phase = Phase::Erases;
+        None
     }
 
     /// Begins the next round, unless one is under way or there is nothing to do now.

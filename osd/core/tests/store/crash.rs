@@ -29,12 +29,15 @@ struct History<P: Policy> {
 impl<P: Policy> History<P> {
     /// `is_scattered`: single blocks over more index than there is memory for, so that checkpoints carry lone changes.
     fn new(seed: u64, volatile_cache: bool, is_scattered: bool) -> History<P> {
-        let mut config = config(8 * MIB, MIB / 4, volatile_cache);
+        History::of(Workload::new(seed), seed, volatile_cache, is_scattered)
+    }
+
+    fn of(mut workload: Workload, seed: u64, volatile_cache: bool, is_scattered: bool) -> History<P> {
+        let mut config = workload.configure(config(8 * MIB, MIB / 4, volatile_cache), seed);
         config.write_through = seed.is_multiple_of(2);
         if is_scattered {
             config.index_cache_bytes = 2 * 4096;
         }
-        let mut workload = Workload::new(seed);
         workload.upgrades = seed % 3 == 1;
         let disk = if workload.upgrades { formatted_as_released(&config) } else { formatted(&config) };
         let rig = Rig::mount(config, disk, seed);
@@ -193,7 +196,7 @@ fn crash_and_check<P: Policy>(
     rig.poll();
     let had_crash = rng.one_in(3);
     if had_crash {
-        for _ in 0..rng.below(30) {
+        for _ in 0..rng.below(if history.workload.is_hybrid { 80 } else { 30 }) {
             rig.step();
         }
         rig.disk.crash(rng);
@@ -204,7 +207,7 @@ fn crash_and_check<P: Policy>(
         return Err(format!("mount: {:?}", rig.failed));
     }
     // Without the data: this workload commits before it hears that the data is stored.
-    let fsck = fsck(&mut |at, len| rig.disk.read_now(at, len), false);
+    let fsck = fsck(&mut rig.disk.reader(), false);
     if !fsck.is_clean() {
         return Err(format!("fsck: {fsck}"));
     }
@@ -290,7 +293,7 @@ fn run_history<P: Policy>(mut history: History<P>, seed: u64, operations: usize)
             history.rig.rewrite_some();
         }
         history.rig.poll();
-        for _ in 0..1 + rng.below(10) {
+        for _ in 0..1 + rng.below(if history.workload.is_hybrid { 20 } else { 10 }) {
             history.take_answers();
             let by_power = !rng.one_in(5);
             let disk = history.rig.disk.clone();
@@ -318,7 +321,7 @@ fn what_was_stored_survives_a_power_failure_at_any_disk_action() {
 }
 
 fn has_change_pages(disk: &SimDisk) -> bool {
-    let checkpoint = inspect(&mut |at, len| disk.read_now(at, len), InspectWhat::Checkpoint);
+    let checkpoint = inspect(&mut disk.reader(), InspectWhat::Checkpoint);
     checkpoint.items.iter().any(|item| item.title.starts_with("change page"))
 }
 
@@ -386,6 +389,26 @@ fn what_was_stored_survives_a_power_failure_over_many_seeds() {
         run::<Honest>(seed, 250, seed % 3 != 2).unwrap_or_else(|e| panic!("{e}"));
         let scattered: History<Honest> = History::new(seed, seed % 3 != 2, true);
         run_history(scattered, seed, 400).unwrap_or_else(|e| panic!("{e}"));
+    }
+}
+
+fn run_hybrid<P: Policy>(seed: u64, operations: usize) -> Result<u64, String> {
+    let mut history: History<P> = History::of(Workload::hybrid(seed), seed, seed % 7 != 5, seed % 4 == 2);
+    history.workload.has_many_merges = seed.is_multiple_of(3);
+    run_history(history, seed, operations).map(|crashes| crashes.all)
+}
+
+#[test]
+fn a_hybrid_store_survives_a_power_failure_at_any_action_of_either_device() {
+    let crashes: u64 = (0..5).map(|seed| run_hybrid::<Honest>(seed, 100).unwrap_or_else(|e| panic!("{e}"))).sum();
+    assert!(crashes > 1000, "{crashes}");
+}
+
+#[test]
+#[ignore = "the same for more seeds and longer histories: some minutes"]
+fn a_hybrid_store_survives_a_power_failure_over_many_seeds() {
+    for seed in 3000..3020 {
+        run_hybrid::<Honest>(seed, 200).unwrap_or_else(|e| panic!("{e}"));
     }
 }
 

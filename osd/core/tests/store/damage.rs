@@ -10,10 +10,11 @@ use ashlar_osd_core::store::inspect::{InspectWhat, inspect};
 use ashlar_osd_core::{Bug, DiskOp, Honest, Policy};
 use ashlar_sim_disk::{Fault, Rng, SimDisk};
 use ashlar_types::{BlockIndex, BlockRange, ChunkId, ChunkIndex, ClusterId, LayerId, OsdId, PgId, PoolId};
-use ashlar_wire::JoinMeta;
+use ashlar_wire::{BlockState, Change, JoinMeta, PushedBlock};
 
 const PG: PgId = PgId { pool: PoolId(1), index: 0 };
 const CHUNK: ChunkId = ChunkId { layer: LayerId(1), index: ChunkIndex(0) };
+const UPPER: ChunkId = ChunkId { layer: LayerId(2), ..CHUNK };
 const LOG_AT: u64 = 128 << 10;
 
 struct Bench {
@@ -43,6 +44,33 @@ impl Bench {
         let commit = StoreOp::Resolve { pg: PG, commit: vec![(CHUNK, newest)], rollback: vec![], rolled_back: vec![] };
         self.submit(Op { op: commit, tags: vec![] });
         self.rig.run();
+    }
+
+    fn prepare(&mut self, chunk: ChunkId, change: Change) {
+        let op = self.workload.prepare_change(&self.model, PG, chunk, change, vec![]);
+        self.submit(op);
+    }
+
+    fn prepare_merge(&mut self) {
+        self.prepare(UPPER, Change::Merge { from: CHUNK.layer, at: self.rig.store.versions(PG, CHUNK).committed });
+    }
+
+    fn push(&mut self, chunk: ChunkId) {
+        let (from, newest) = (self.rig.store.versions(PG, chunk).newest, self.rig.store.versions(PG, CHUNK).newest);
+        let to = newest.successor(newest.epoch()).expect("not used up");
+        let blocks = vec![PushedBlock { block: BlockIndex(0), state: BlockState { stamp: to, crc: Some(crc_of(2)) } }];
+        let (stripes, ids) = Default::default();
+        let op = StoreOp::Push { pg: PG, chunk, from, to, blocks, stripes, ids, payload: contents(&[2]) };
+        self.submit(Op { op, tags: vec![2] });
+    }
+
+    /// Mounts the disk as a power cut leaves it that has let the open batch through, but none of its data.
+    fn tear(mut self) -> Rig {
+        let mut disk = self.rig.disk.clone();
+        self.rig.poll();
+        let is_log = |op: &DiskOp| matches!(op, DiskOp::Write { at, .. } if *at < LOG_AT + small().log_bytes);
+        disk.perform(self.rig.disk.pending().map(|(_, op)| op.clone()).filter(is_log));
+        Rig::mount(small(), disk, 2)
     }
 
     /// Flips a bit of a block's data, wherever that is.
@@ -109,6 +137,47 @@ fn damage_is_reported_whatever_older_damage_the_log_forgets() {
     let report = rig.mounted.clone().expect("it mounts");
     assert!(report.damaged && report.records >= 5, "{report:?}");
     assert!(rig.restarted(3).mounted.is_some_and(|r| r.damaged), "still said after another start");
+}
+
+#[test]
+fn a_torn_repair_is_undone_with_the_torn_push_that_replaced_it() {
+    let mut bench = Bench::new(small());
+    bench.write(0, 1);
+    let (before, stamp) = (bench.model.clone(), bench.rig.store.versions(PG, CHUNK).newest);
+    let (block, payload) = (BlockIndex(0), contents(&[1]));
+    bench.rig.submit(StoreOp::Repair { pg: PG, chunk: CHUNK, block, stamp, crc: crc_of(1), payload });
+    bench.push(CHUNK);
+    let mut rig = bench.tear();
+    let findings = &rig.mounted.as_ref().expect("it mounts").findings;
+    assert_eq!(findings.iter().filter(|finding| finding.contains("undone")).count(), 2, "{findings:?}");
+    check(&mut rig, &before, &|_, _, _, _| false).expect("the block is as it was");
+}
+
+#[test]
+fn a_torn_push_still_takes_back_the_merge_of_its_chunk() {
+    let mut bench = Bench::new(small());
+    bench.write(0, 1);
+    bench.prepare_merge();
+    bench.rig.run();
+    let lower = bench.rig.store.versions(PG, CHUNK);
+    bench.push(CHUNK);
+    bench.prepare(UPPER, Change::Zero { range: BlockRange::WHOLE });
+    let upper = bench.rig.store.versions(PG, UPPER);
+    let rig = bench.tear();
+    assert_eq!((rig.store.versions(PG, CHUNK), rig.store.versions(PG, UPPER)), (lower, upper));
+}
+
+#[test]
+fn a_merge_into_a_torn_push_is_undone_for_both_chunks() {
+    let mut bench = Bench::new(small());
+    bench.write(0, 1);
+    let before = bench.model.clone();
+    bench.push(UPPER);
+    bench.prepare_merge();
+    let commit = vec![(UPPER, bench.rig.store.versions(PG, UPPER).newest)];
+    bench.submit(Op { op: StoreOp::Resolve { pg: PG, commit, rollback: vec![], rolled_back: vec![] }, tags: vec![] });
+    bench.prepare(CHUNK, Change::Zero { range: BlockRange::WHOLE });
+    check(&mut bench.tear(), &before, &|_, _, _, _| false).expect("both chunks are as they were");
 }
 
 #[derive(Debug)]

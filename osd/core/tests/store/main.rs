@@ -5,6 +5,7 @@ mod support;
 
 mod crash;
 mod damage;
+mod hybrid;
 mod lone_changes;
 mod model;
 mod rewrite;

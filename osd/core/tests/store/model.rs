@@ -23,7 +23,7 @@ fn run_workload(
     volatile_cache: bool,
     cache_pages: u64,
 ) -> u32 {
-    let mut config = config(capacity, MIB / 4, volatile_cache);
+    let mut config = workload.configure(config(capacity, MIB / 4, volatile_cache), seed);
     config.index_cache_bytes = cache_pages * 4096;
     config.write_through = seed % 4 < 2;
     workload.upgrades = seed % 5 == 1;
@@ -156,6 +156,21 @@ fn erasure_coded_chunks_are_as_the_model_says_over_many_seeds() {
     for seed in 1000..1400 {
         run_coded(seed, 600);
     }
+}
+
+fn run_hybrid(seed: u64) {
+    run_workload(Workload::hybrid(seed), seed, 500, 32 * MIB, seed % 7 != 2, if seed % 8 < 5 { 2 } else { 256 });
+}
+
+#[test]
+fn a_hybrid_store_does_what_the_model_does() {
+    (0..10).for_each(run_hybrid);
+}
+
+#[test]
+#[ignore = "the same for more seeds: about a minute"]
+fn a_hybrid_store_does_what_the_model_does_over_many_seeds() {
+    (1000..1200).for_each(run_hybrid);
 }
 
 /// What the resolved index has said.

@@ -23,7 +23,7 @@ fn run_workload(
     steps: u32,
     volatile_cache: bool,
 ) -> Result<u32, String> {
-    let mut config = config(16 * MIB, MIB / 4, volatile_cache);
+    let mut config = workload.configure(config(16 * MIB, MIB / 4, volatile_cache), seed);
     config.write_through = seed % 4 < 2;
     config.index_cache_bytes = index_cache_bytes;
     let mut rig: Rig<Honest> = Rig::mount(config.clone(), formatted(&config), seed);
@@ -32,6 +32,10 @@ fn run_workload(
     let mut under_way: Option<BTreeSet<Tag>> = None;
     let mut wipes = 0;
     for step in 0..steps {
+        if workload.is_hybrid && workload.rng.one_in(20) {
+            // Reading makes copies on flash.
+            tags_in_store(&mut rig);
+        }
         for _ in 0..workload.rng.below(3) {
             let op = workload.next(&model);
             written.extend(op.tags.iter().copied());
@@ -43,7 +47,7 @@ fn run_workload(
             under_way = Some(dead(&rig, &model, &written));
         }
         rig.poll();
-        for _ in 0..workload.rng.below(12) {
+        for _ in 0..workload.rng.below(if workload.is_hybrid { 40 } else { 12 }) {
             if workload.rng.one_in(3) {
                 rig.store.wipe_more();
             }
@@ -129,6 +133,22 @@ fn nothing_that_was_freed_is_left_over_many_seeds() {
     for seed in 1000..1200 {
         run(seed, 1500, seed % 3 != 2).unwrap_or_else(|e| panic!("{e}"));
     }
+}
+
+fn run_hybrid(seed: u64) -> u32 {
+    run_workload(Workload::hybrid(seed), MIB, seed, 300, seed % 7 != 2).unwrap_or_else(|e| panic!("{e}"))
+}
+
+#[test]
+fn nothing_is_left_on_either_device_of_a_hybrid_store() {
+    let wipes: u32 = (0..8).map(run_hybrid).sum();
+    assert!(wipes > 20, "{wipes}");
+}
+
+#[test]
+#[ignore = "the same for more seeds: about a minute"]
+fn nothing_is_left_on_a_hybrid_store_over_many_seeds() {
+    assert!((1000..1100).map(run_hybrid).sum::<u32>() > 250);
 }
 
 const PG: PgId = PgId { pool: PoolId(1), index: 0 };

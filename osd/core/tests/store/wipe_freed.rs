@@ -86,7 +86,7 @@ fn run_workload<P: Policy>(
     steps: u32,
     volatile_cache: bool,
 ) -> Result<Done, String> {
-    let mut config = config(16 * MIB, MIB / 4, volatile_cache);
+    let mut config = workload.configure(config(16 * MIB, MIB / 4, volatile_cache), seed);
     config.write_through = seed % 4 < 2;
     config.index_cache_bytes = index_cache_bytes;
     let mut rig: Rig<P> = Rig::mount(config.clone(), formatted(&config), seed);
@@ -98,6 +98,10 @@ fn run_workload<P: Policy>(
     rig.store.set_wiped_layers(&told);
     let mut written: BTreeMap<Tag, LayerId> = BTreeMap::new();
     for step in 0..steps {
+        if workload.is_hybrid && workload.rng.one_in(20) {
+            // Reading makes copies on flash.
+            tags_in_store(&mut rig);
+        }
         steps_with_lone_changes += u32::from(rig.store.stats().lone_changes > 0);
         for _ in 0..workload.rng.below(3) {
             let op = workload.next(&model);
@@ -153,6 +157,14 @@ fn run_workload<P: Policy>(
     check(&mut rig, &model, &|_, _, _, _| false).map_err(|e| format!("seed {seed}: {e}"))?;
     assert_eq!(rig.store.wiped_owed().unverified, 0, "seed {seed}");
     Ok(Done { overwritten: rig.store.wiped_owed().overwritten, steps_with_lone_changes })
+}
+
+#[test]
+fn freed_data_is_wiped_from_both_devices_of_a_hybrid_store() {
+    for seed in 0..10 {
+        let done = run_workload::<Honest>(Workload::hybrid(seed), MIB, seed, 300, seed % 7 != 2);
+        assert!(done.unwrap_or_else(|e| panic!("{e}")).overwritten > 0, "seed {seed}");
+    }
 }
 
 #[test]

@@ -8,12 +8,13 @@ pub mod volume;
 pub mod workload;
 
 use ashlar_osd_core::store::api::{
-    MountReport, ReadKind, ReadOutcome, StoreConfig, StoreError, StoreEvent, StoreOp, Token,
+    FlashConfig, MountReport, ReadKind, ReadOutcome, StoreConfig, StoreError, StoreEvent, StoreOp, Token,
 };
+use ashlar_osd_core::store::pair::{self, Medium};
 use ashlar_osd_core::store::{RewriteLimits, Store, WipeReport};
-use ashlar_osd_core::{Action, Honest, IoId, Policy};
+use ashlar_osd_core::{Action, DiskOp, Honest, IoId, Policy};
 use ashlar_sim_disk::{Rng, SimDisk};
-use ashlar_types::{BlockRange, ChunkId, ClusterId, OsdId, PgId, Version};
+use ashlar_types::{BlockRange, ChunkId, ClusterId, OsdId, PgId, Tick, Version};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 pub const MIB: u64 = 1 << 20;
@@ -29,7 +30,15 @@ pub fn config(capacity: u64, log_bytes: u64, volatile_cache: bool) -> StoreConfi
         volatile_cache,
         write_through: false,
         is_rotational: false,
+        flash: None,
     }
+}
+
+/// Adds a cache device, whose size and kind vary with the seed. Seed 0 gives the smallest size.
+pub fn with_flash(config: StoreConfig, seed: u64) -> StoreConfig {
+    let capacity = pair::flash_bytes_min(config.capacity, config.log_bytes) + seed % 2 * 8 * MIB;
+    let flash = FlashConfig { capacity, volatile_cache: seed % 5 != 4, write_through: seed % 3 == 1 };
+    StoreConfig { flash: Some(flash), ..config }
 }
 
 /// An empty disk of format 2.
@@ -44,6 +53,10 @@ pub fn formatted(config: &StoreConfig) -> SimDisk {
 pub fn formatted_as_released(config: &StoreConfig) -> SimDisk {
     let mut disk = SimDisk::new(config.capacity, config.volatile_cache);
     disk.perform(Store::<Honest>::format(config).expect("the configuration is good"));
+    if let Some(flash) = config.flash {
+        disk.flash = Some(Box::new(SimDisk::new(flash.capacity, flash.volatile_cache)));
+        pair::attach(config, 1, &mut |medium, op| disk.perform_on(medium, op)).expect("the cache is large enough");
+    }
     disk
 }
 
@@ -64,6 +77,10 @@ pub struct Rig<P: Policy = Honest> {
     pub next_token: u64,
     /// Disk operations so far.
     pub actions: u64,
+    /// Records the operations while it is set.
+    pub trace: Option<Vec<(Medium, DiskOp)>>,
+    /// Stands still, except in [`Rig::rest`].
+    pub now: Tick,
 }
 
 impl<P: Policy> Rig<P> {
@@ -81,6 +98,8 @@ impl<P: Policy> Rig<P> {
             wiped: None,
             next_token: 1,
             actions: 0,
+            trace: None,
+            now: Tick(0),
         }
     }
 
@@ -96,8 +115,15 @@ impl<P: Policy> Rig<P> {
         let mut actions = Vec::new();
         self.store.poll(&mut actions);
         for action in actions {
-            let Action::Disk(io, op) = action else { panic!("a store only asks for disk operations") };
-            self.disk.submit(io, op);
+            let (medium, io, op) = match action {
+                Action::Disk(io, op) => (Medium::Disk, io, op),
+                Action::Flash(io, op) => (Medium::Flash, io, op),
+                _ => panic!("a store only asks for disk operations"),
+            };
+            if let Some(trace) = &mut self.trace {
+                trace.push((medium, op.clone()));
+            }
+            self.disk.device_mut(medium).submit(io, op);
             self.actions += 1;
         }
         let mut events = Vec::new();
@@ -136,10 +162,28 @@ impl<P: Policy> Rig<P> {
     /// Completes one operation of the disk, any; false if none is under way.
     pub fn step(&mut self) -> bool {
         let Some(io) = self.pick() else { return false };
-        let result = self.disk.complete(io);
-        self.store.on_disk(io, result);
-        self.poll();
+        self.complete(io);
         true
+    }
+
+    pub fn complete(&mut self, io: IoId) {
+        self.store.on_disk(io, self.disk.complete(io));
+        self.poll();
+    }
+
+    pub fn traced(&self, medium: Medium) -> impl Iterator<Item = &DiskOp> {
+        self.trace.as_ref().expect("it was set").iter().filter(move |(of, _)| *of == medium).map(|(_, op)| op)
+    }
+
+    /// Lets time pass until a hybrid store has emptied its buffer and needs no more timers.
+    pub fn rest(&mut self) {
+        for _ in 0..100 {
+            self.run();
+            let Some(at) = self.store.wake_at() else { return };
+            self.now = at;
+            self.store.set_time(at);
+        }
+        panic!("the mover never comes to rest");
     }
 
     /// Until nothing is under way.

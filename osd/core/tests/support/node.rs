@@ -564,6 +564,7 @@ impl Node {
         for action in actions {
             match action {
                 Action::Disk(io, op) => self.disk.submit(io, op),
+                Action::Flash(..) => unreachable!("this OSD has no cache device"),
                 Action::Send(_, Message::OverReply(OverReply { reply, unwritten })) => {
                     self.answers.insert(reply.op.number, reply.status);
                     let runs = unwritten.iter().map(|run| run.first().0..run.end()).collect();

@@ -17,7 +17,7 @@ pub fn tag_of(bytes: &[u8]) -> Option<Tag> {
 }
 
 pub fn tags_on(disk: &SimDisk) -> BTreeSet<Tag> {
-    disk.blocks_from(0).filter_map(|(_, bytes)| tag_of(bytes)).collect()
+    disk.devices().flat_map(|(_, device)| device.blocks_from(0)).filter_map(|(_, bytes)| tag_of(bytes)).collect()
 }
 
 /// What reads see, and what may still become that.

@@ -16,8 +16,6 @@ use bytes::Bytes;
 
 pub const PG: PgId = PgId { pool: PoolId(1), index: 0 };
 pub const LOG_BYTES: u64 = 4 * MIB;
-/// Operations that share a log batch.
-const DEPTH: u64 = 128;
 
 pub fn chunk(layer: u64, index: u64) -> ChunkId {
     ChunkId { layer: LayerId(layer), index: ChunkIndex(index as u32) }
@@ -25,6 +23,8 @@ pub fn chunk(layer: u64, index: u64) -> ChunkId {
 
 pub struct Volume<P: Policy = Honest> {
     pub rig: Rig<P>,
+    /// The store runs until it is idle after this many operations, which therefore share a log batch.
+    pub depth: u64,
     payload: Bytes,
     operations: u64,
 }
@@ -38,7 +38,7 @@ impl Volume {
 
 impl<P: Policy> Volume<P> {
     pub fn on(disk: SimDisk, config: StoreConfig) -> Volume<P> {
-        Volume { rig: Rig::mount(config, disk, 1), payload: contents(&[1; 256]), operations: 0 }
+        Volume { rig: Rig::mount(config, disk, 1), depth: 128, payload: contents(&[1; 256]), operations: 0 }
     }
 
     fn change(&mut self, chunk: ChunkId, change: Change, payload: Bytes) {
@@ -60,7 +60,7 @@ impl<P: Policy> Volume<P> {
         };
         self.rig.submit(StoreOp::Prepare { pg: PG, write, payload });
         self.rig.store.commit(PG, &[(chunk, version)]);
-        if self.operations.is_multiple_of(DEPTH) {
+        if self.operations.is_multiple_of(self.depth) {
             self.run();
         }
     }

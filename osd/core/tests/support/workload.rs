@@ -3,7 +3,7 @@
 mod coded;
 
 use super::model::{Block, Model, Op, Tag, contents, crc_of};
-use ashlar_osd_core::store::api::StoreOp;
+use ashlar_osd_core::store::api::{StoreConfig, StoreOp};
 use ashlar_sim_disk::Rng;
 use ashlar_types::split::Split;
 use ashlar_types::view::{Fences, Floor, Lineage};
@@ -35,6 +35,8 @@ pub struct Workload {
     pub row_blocks: Option<u16>,
     /// The disk has format 1, and is upgraded at some point.
     pub upgrades: bool,
+    /// The store has a cache device, and some writes are large enough to bypass it.
+    pub is_hybrid: bool,
 }
 
 impl Workload {
@@ -53,7 +55,17 @@ impl Workload {
             pgs_max: 0,
             row_blocks: None,
             upgrades: false,
+            is_hybrid: false,
         }
+    }
+
+    pub fn hybrid(seed: u64) -> Workload {
+        Workload { is_hybrid: true, ..if seed % 4 == 3 { Workload::coded(seed) } else { Workload::new(seed) } }
+    }
+
+    /// Adds the cache device, if this workload needs one.
+    pub fn configure(&self, config: StoreConfig, seed: u64) -> StoreConfig {
+        if self.is_hybrid { super::with_flash(config, seed) } else { config }
     }
 
     fn tags(&mut self, count: usize) -> Vec<Tag> {
@@ -72,7 +84,8 @@ impl Workload {
 
     /// Mostly where quarters meet, so that blocks are written again and pages are crossed.
     pub fn range(&mut self) -> BlockRange {
-        let count = 1 + self.rng.below(u64::from(self.blocks_max)) as u16;
+        let least = if self.is_hybrid && self.rng.one_in(10) { 32 } else { 1 };
+        let count = least + self.rng.below(u64::from(self.blocks_max)) as u16;
         let first = match self.rng.below(4) {
             0 => self.rng.below(8) as u16,
             1 => 256 - count.min(250) / 2,
@@ -142,7 +155,7 @@ impl Workload {
         self.prepare_change(model, pg, chunk, change, tags)
     }
 
-    fn prepare_change(&mut self, model: &Model, pg: PgId, chunk: ChunkId, change: Change, tags: Vec<Tag>) -> Op {
+    pub fn prepare_change(&mut self, model: &Model, pg: PgId, chunk: ChunkId, change: Change, tags: Vec<Tag>) -> Op {
         let prev = model.pgs.get(&pg).and_then(|p| p.chunks.get(&chunk)).map(|c| c.newest()).unwrap_or_default();
         let id = self.id(chunk, prev.successor(epoch(model, pg).max(prev.epoch())).expect("not used up"));
         let write = WriteMeta {

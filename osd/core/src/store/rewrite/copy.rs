@@ -32,6 +32,7 @@ pub(super) struct Job {
 #[derive(Debug)]
 struct Block {
     slot: u8,
+    addr: BlockAddr,
     crc: Crc,
     data: Option<Bytes>,
 }
@@ -127,7 +128,7 @@ impl Rewrite {
         }
         let (first_read, mut at) = (self.reads.len(), self.blocks.len());
         self.moves.push(Move { quarter: job.quarter, is_whole, blocks: at..at + present.len() });
-        self.blocks.extend(present.iter().map(|(slot, _, crc)| Block { slot: *slot, crc: *crc, data: None }));
+        self.blocks.extend(present.iter().map(|&(slot, addr, crc)| Block { slot, addr, crc, data: None }));
         for run in runs_of(present.iter().map(|(_, addr, _)| *addr)) {
             let read = DiskOp::Read { at: run.first.byte_offset(), len: run.bytes() as u32 };
             device.start_as(self.class, Purpose::RewriteRead(self.reads.len()), read);
@@ -153,15 +154,16 @@ impl Rewrite {
         device: &mut Device,
         writes: &mut usize,
     ) -> BTreeMap<Quarter, Vec<(u8, BlockAddr)>> {
-        let (mut moved, mut data) = (BTreeMap::new(), BatchData::default());
+        let (mut moved, mut data, mut pairs) = (BTreeMap::new(), BatchData::default(), Vec::new());
         for Move { quarter, is_whole, blocks } in self.moves.drain(..) {
             let blocks = self.blocks[blocks].iter_mut();
-            let good: Vec<(u8, Bytes)> = blocks.filter_map(|block| Some((block.slot, block.data.take()?))).collect();
+            let good: Vec<_> = blocks.filter_map(|block| Some((block.slot, block.addr, block.data.take()?))).collect();
             let runs = allocate(space, good.len() as u32, is_whole);
             let mut places = Vec::with_capacity(good.len());
-            for ((slot, bytes), addr) in good.into_iter().zip(runs.iter().flat_map(|run| run.blocks())) {
+            for ((slot, from, bytes), addr) in good.into_iter().zip(runs.iter().flat_map(|run| run.blocks())) {
                 data.add(&[crate::format::Run::one(addr)], bytes);
                 places.push((slot, addr));
+                pairs.push((from, addr));
             }
             self.allowance -= places.len() as u64;
             device.stats.rewritten_bytes += (places.len() * PAGE_BYTES) as u64;
@@ -172,6 +174,11 @@ impl Rewrite {
         for op in data.writes(false) {
             *writes += 1;
             device.start_as(self.class, Purpose::RewriteWrite, op);
+        }
+        if let Some(hybrid) = &mut device.hybrid {
+            for (from, to) in pairs {
+                hybrid.on_rewritten(from, to, &data.get(to).expect("it was just added"), &space.allocator);
+            }
         }
         moved
     }
