@@ -3,6 +3,7 @@
 
 use crate::control::OverCommit;
 use crate::erasure::Code;
+use crate::hardware::Drives;
 use crate::operations::Operations;
 use crate::split::PgTarget;
 use crate::{Epoch, Name, OsdId, PgId, PoolId};
@@ -94,6 +95,8 @@ pub struct Layout {
     /// The cluster's level; `None` below level 6.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub level: Option<crate::Level>,
+    #[serde(default, skip_serializing_if = "crate::tagged::is_default")]
+    pub drives: Drives,
 }
 
 impl Layout {
@@ -201,6 +204,8 @@ pub enum Supposition {
         class: Option<Name>,
         capacity: u64,
     },
+    /// These OSDs are lost together, as with a drive that they share.
+    LoseOsds(Vec<OsdId>),
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]

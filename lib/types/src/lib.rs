@@ -33,6 +33,7 @@ pub mod dropped;
 pub mod erasure;
 pub mod error_text;
 pub mod export;
+pub mod hardware;
 pub mod history;
 pub mod iscsi;
 pub mod job;

@@ -2,6 +2,7 @@
 
 use crate::capability::DataPath;
 use crate::erasure::{Code, Coding};
+use crate::hardware::{Drives, NO_DRIVES};
 use crate::history::Position;
 use crate::layout::{Layout, Turnover};
 use crate::qos::Shares;
@@ -98,6 +99,11 @@ impl ClusterView {
     /// Whether the cluster has reached `level`. Views carry only levels from 6 on.
     pub fn has_level(&self, level: crate::Level) -> bool {
         self.layout.as_ref().and_then(|layout| layout.level).is_some_and(|reached| reached >= level)
+    }
+
+    #[inline]
+    pub fn drives(&self) -> &Drives {
+        self.layout.as_ref().map_or(&NO_DRIVES, |layout| &layout.drives)
     }
 
     pub fn is_deleted(&self, pool: PoolId) -> bool {

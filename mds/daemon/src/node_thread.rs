@@ -16,9 +16,9 @@ use ashlar_types::control::{ControlError, ControlReply, ControlRequest};
 use ashlar_types::history::Rollback;
 use ashlar_types::view::ClusterView;
 use ashlar_types::{Duration, Level, Revision, Tick};
+use rustix::rand::{GetRandomFlags, getrandom};
 use rustix::time::{ClockId, clock_gettime};
 use std::collections::{BTreeSet, HashMap};
-use std::io::Read;
 use std::sync::mpsc::{Receiver, RecvTimeoutError, SyncSender, TrySendError, sync_channel};
 use std::sync::{Arc, Mutex, Weak};
 use std::time::{SystemTime, UNIX_EPOCH};
@@ -203,7 +203,7 @@ pub(crate) fn start(
 
 fn draw_entropy() -> std::io::Result<Secret> {
     let mut entropy = Secret([0; 32]);
-    std::fs::File::open("/dev/urandom")?.read_exact(&mut entropy.0)?;
+    getrandom(&mut entropy.0, GetRandomFlags::empty())?;
     Ok(entropy)
 }
 

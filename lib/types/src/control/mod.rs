@@ -22,7 +22,7 @@ pub use attachment::{AttachGrant, AttachMode, AttachmentInfo};
 pub use error::ControlError;
 pub use handling::{Access, Handling, RequestProperties};
 pub use idle::{IdleProbe, IdleReport, ProbeStamp};
-pub use osd::{Fragmentation, OsdHeartbeat, OsdReport, OsdUsage, PgChange};
+pub use osd::{CacheReport, CacheStats, Fragmentation, OsdHeartbeat, OsdReport, OsdUsage, PgChange};
 pub use properties::{PropertyChange, VolumeProperties};
 pub use reply::ControlReply;
 pub use request::ControlRequest;

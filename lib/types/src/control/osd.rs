@@ -2,6 +2,7 @@
 
 use super::HostSpace;
 use crate::dropped::Dropped;
+use crate::hardware::Hardware;
 use crate::history::DiskMark;
 use crate::perf::PerfReport;
 use crate::{BootId, LayerId, OsdId, PgId, Revision};
@@ -74,11 +75,68 @@ pub struct OsdUsage {
 pub struct OsdReport {
     pub osd: OsdId,
     pub fragmentation: Fragmentation,
+    #[serde(default)]
+    pub cache: Option<CacheReport>,
+    /// Repeated here for a process that registered before the cluster reached level 6.
+    #[serde(default)]
+    pub hardware: Hardware,
 }
 
 impl OsdReport {
     pub fn new(osd: OsdId, fragmentation: Fragmentation) -> OsdReport {
-        OsdReport { osd, fragmentation }
+        OsdReport { osd, fragmentation, cache: None, hardware: Hardware::default() }
+    }
+}
+
+/// The statistics of a hybrid OSD's cache. The counters start at zero with each process.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct CacheStats {
+    /// The size of the cache device.
+    pub size_bytes: u64,
+    /// The size of the write buffer.
+    pub buffer_bytes: u64,
+    /// Buffered writes that have not reached the disk.
+    pub dirty_bytes: u64,
+    /// Copies of blocks that are kept for reads.
+    pub cached_bytes: u64,
+    /// Blocks that were read from the cache.
+    pub hit_blocks: u64,
+    /// Blocks that had to be read from the disk.
+    pub missed_blocks: u64,
+    /// Bytes written to the cache device.
+    pub written_bytes: u64,
+    /// Bytes moved from the write buffer to the disk.
+    pub moved_bytes: u64,
+    /// Blocks that the cache device has returned damaged.
+    pub damaged_blocks: u64,
+    /// The time for which writes were delayed because the write buffer was filling.
+    pub delayed_micros: u64,
+}
+
+impl CacheStats {
+    /// `None` before the first read.
+    pub fn hit_percent(&self) -> Option<f64> {
+        let blocks = self.hit_blocks.saturating_add(self.missed_blocks);
+        (blocks > 0).then(|| self.hit_blocks as f64 * 100.0 / blocks as f64)
+    }
+}
+
+/// A cache's statistics, with the SMART data of its drive where that is available.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct CacheReport {
+    pub stats: CacheStats,
+    pub smart_passed: Option<bool>,
+    /// The part of the drive's rated endurance that is used. It can exceed 100.
+    pub wear_percent: Option<u8>,
+}
+
+impl CacheReport {
+    pub fn new(stats: CacheStats, smart_passed: Option<bool>, wear_percent: Option<u8>) -> CacheReport {
+        CacheReport { stats, smart_passed, wear_percent }
     }
 }
 

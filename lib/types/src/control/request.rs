@@ -616,6 +616,13 @@ pub enum ControlRequest {
         process: Box<crate::history::OsdProcess>,
         disk: Box<crate::history::DiskEvidence>,
     },
+    /// Like `OsdStart`, and records the OSD's drives in the same log entry, so that no copy is placed before they are
+    /// known. They are ignored below level 6.
+    OsdStartOn {
+        process: Box<crate::history::OsdProcess>,
+        disk: Box<crate::history::DiskEvidence>,
+        hardware: Box<crate::hardware::Hardware>,
+    },
     /// Drops an OSD's copy of one PG, or of all its PGs, and rebuilds it from the other members.
     OsdResync {
         osd: OsdId,
@@ -796,7 +803,7 @@ impl ControlRequest {
             R::OsdResync { .. } => logged(5, Admin).repeatable(),
             R::OsdSet { .. } => logged(1, ByRule).repeatable(),
             R::OsdSetClass { .. } => logged(2, ByRule).repeatable(),
-            R::OsdStart { .. } => leader(5, ByRule).repeatable(),
+            R::OsdStart { .. } | R::OsdStartOn { .. } => leader(5, ByRule).repeatable(),
             R::OsdStarting { .. } => leader(6, ByRule).repeatable(),
             R::OsdStopping { .. } => logged(1, ByRule).repeatable(),
             R::OsdsUnreachable { .. } => leader(2, ByRule).repeatable(),

@@ -1,7 +1,8 @@
 //! The leader's evidence for health checks and service discovery.
 
 use super::{DaemonId, DaemonInfo, Lockout, MediaCounts, PathReport};
-use crate::control::Fragmentation;
+use crate::control::{CacheReport, Fragmentation};
+use crate::hardware::Hardware;
 use crate::tagged::is_default;
 use crate::{Name, OsdId, PoolId};
 use serde::{Deserialize, Serialize};
@@ -53,6 +54,12 @@ pub struct MonitorStatus {
     /// From each OSD's last report to this leader. Empty below level 6.
     #[serde(skip_serializing_if = "is_default")]
     pub fragmentation: BTreeMap<OsdId, Fragmentation>,
+    /// From each hybrid OSD's last report to this leader.
+    #[serde(skip_serializing_if = "is_default")]
+    pub caches: BTreeMap<OsdId, CacheReport>,
+    /// The drives that each OSD last registered with. Empty below level 6.
+    #[serde(skip_serializing_if = "is_default")]
+    pub hardware: BTreeMap<OsdId, Hardware>,
 }
 
 /// The progress of an OSD's mount.

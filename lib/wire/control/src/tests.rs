@@ -9,6 +9,7 @@ use ashlar_types::daemon::{GatewayInfo, LevelReport};
 use ashlar_types::dropped::Dropped;
 use ashlar_types::erasure::{Code, Coding};
 use ashlar_types::export::{ExportPolicy, Terms};
+use ashlar_types::hardware::{DriveKind, Drives, Hardware};
 use ashlar_types::history::{DiskEvidence, DiskMark, Era, OsdProcess, Position, Rollback};
 use ashlar_types::job::*;
 use ashlar_types::layout::*;
@@ -109,6 +110,7 @@ fn view() -> ClusterView {
             deleted_pools: [PoolId(9)].into(),
             operations: Default::default(),
             level: Some(ashlar_types::Level::SIX),
+            drives: Drives::new(&[(OsdId(1), "h", &hardware()), (OsdId(2), "h", &hardware())]),
             classes: [(OsdId(1), Name::new("ssd").expect("a name"))].into(),
             scopes: [(PoolId(1), scope())].into(),
             osds: BTreeMap::from([
@@ -275,6 +277,10 @@ fn wipe(state: WipeState) -> WipeInfo {
         clones: 9,
         parts: vec![WipePart { osd: OsdId(1), up: true, report, given_up: report.is_none() }],
     }
+}
+
+fn hardware() -> Hardware {
+    Hardware::new(Some(DriveKind::Hdd), ["disk".into()], ["cache".into()])
 }
 
 fn origin(snapshot: Option<Name>) -> OriginInfo {
@@ -489,6 +495,11 @@ fn requests_come_back_the_same() {
                 promises: vec![(OLDER_PG, Epoch(6))],
             }),
         },
+        R::OsdStartOn {
+            process: Box::new(OsdProcess { osd, boot: BOOT, address: "a".into(), host: "h".into(), capacity: 9 }),
+            disk: Box::default(),
+            hardware: Box::new(hardware()),
+        },
         R::OsdResync { osd, pg: None },
         R::OsdResync { osd, pg: Some(OLDER_PG) },
         R::OsdStopping { osd, boot: BOOT },
@@ -547,6 +558,7 @@ fn requests_come_back_the_same() {
             suppose: vec![
                 Supposition::Change(osd, place()),
                 Supposition::LoseHost("h".into()),
+                Supposition::LoseOsds(vec![osd]),
                 Supposition::Add {
                     host: "h".into(),
                     rack: "r".into(),

@@ -8,8 +8,8 @@ mod paths;
 mod registry;
 
 use super::MetadataNode;
-use crate::state::check_text;
-use ashlar_types::control::{ControlError, ControlReply, Fragmentation, OsdReport};
+use crate::state::{Command, check_hardware, check_text};
+use ashlar_types::control::{CacheReport, ControlError, ControlReply, Fragmentation, OsdReport};
 use ashlar_types::monitoring::{
     CERTIFICATES_MAX, DaemonId, DaemonKind, DaemonReport, DaemonStatus, MediaErrors, MonitorStatus, PathReport,
     PoolVolumes,
@@ -37,6 +37,7 @@ pub(super) struct Monitor {
     /// With the time of their arrival.
     paths: BTreeMap<DaemonId, (Tick, PathReport)>,
     fragmentation: BTreeMap<OsdId, Fragmentation>,
+    caches: BTreeMap<OsdId, CacheReport>,
     summary: Option<VolumeSummary>,
 }
 
@@ -129,7 +130,18 @@ impl MetadataNode {
         if self.state.osd_info(report.osd).is_none() {
             return Err(ControlError::NotFound { what: "OSD".into(), name: report.osd.to_string() });
         }
+        if self.state.hardware_of(report.osd).is_none() {
+            check_hardware(&report.hardware)?;
+            self.propose_own(Command::OsdHardwareFound {
+                osd: report.osd,
+                hardware: Box::new(report.hardware.clone()),
+            });
+        }
         self.monitor.fragmentation.insert(report.osd, report.fragmentation);
+        match report.cache {
+            Some(cache) => self.monitor.caches.insert(report.osd, cache),
+            None => self.monitor.caches.remove(&report.osd),
+        };
         Ok(ControlReply::Done { revision: self.state.view_revision() })
     }
 
@@ -209,6 +221,8 @@ impl MetadataNode {
             lockouts: Vec::new(),
             scrubs_since: self.state.scrubs_since().clone(),
             fragmentation: self.monitor.fragmentation.clone(),
+            caches: self.monitor.caches.clone(),
+            hardware: self.state.hardware().map(|(osd, _, hardware)| (osd, hardware.clone())).collect(),
         })))
     }
 

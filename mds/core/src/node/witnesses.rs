@@ -3,8 +3,9 @@
 //! (R18). What it has heard is in its memory only, so each leader asks anew.
 
 use super::{MetadataNode, NodeAction};
-use crate::state::Command;
+use crate::state::{Command, check_hardware};
 use ashlar_types::control::{ControlError, ControlRequest, OsdHeartbeat};
+use ashlar_types::hardware::Hardware;
 use ashlar_types::history::{DiskEvidence, DiskMark, OsdProcess, Rollback};
 use ashlar_types::{BootId, Duration, Level, OsdId, Tick};
 use std::collections::{BTreeMap, BTreeSet};
@@ -96,7 +97,7 @@ impl MetadataNode {
         }
         let Some(rollback) = self.halted_by() else { return Ok(()) };
         let is_allowed = match request {
-            R::ServiceStatus | R::OsdStart { .. } | R::OsdHeartbeat(_) => true,
+            R::ServiceStatus | R::OsdStart { .. } | R::OsdStartOn { .. } | R::OsdHeartbeat(_) => true,
             _ if matches!(rollback, Rollback::NodeOlder { .. }) => false,
             R::MdsList | R::MdsLead { .. } => true,
             R::RecordsOf { prefix, .. } => prefix.starts_with(TRUST_RECORDS),
@@ -200,14 +201,16 @@ impl MetadataNode {
     pub(super) fn on_osd_start(
         &mut self,
         id: u64,
-        (process, disk): (Box<OsdProcess>, &DiskEvidence),
+        (process, disk, hardware): (Box<OsdProcess>, &DiskEvidence, Option<Box<Hardware>>),
         deadline: Tick,
         actions: &mut Vec<NodeAction>,
     ) {
-        let command = match self.judge_start(&process, disk) {
+        let hardware = hardware.filter(|_| self.state.level() >= Level::SIX);
+        let checked = hardware.as_deref().map_or(Ok(()), check_hardware);
+        let command = match checked.and_then(|()| self.judge_start(&process, disk)) {
             Err(refusal) => return self.reply(id, Err(refusal), actions),
             Ok(_) if self.state.level() < Level::FIVE => Command::Request((*process).into()),
-            Ok((mark, reached)) => Command::OsdStarted { process, mark, reached },
+            Ok((mark, reached)) => Command::OsdStarted { process, mark, reached, hardware },
         };
         self.propose(id, command, deadline, actions);
     }

@@ -4,9 +4,11 @@ use super::Observation;
 use ashlar_types::capability::KeyRing;
 use ashlar_types::control::ControlRequest;
 use ashlar_types::erasure::Code;
+use ashlar_types::hardware::Hardware;
 use ashlar_types::history::{DiskMark, OsdProcess};
 use ashlar_types::layout::{PgMove, PoolSpec};
 use ashlar_types::recovery::Fault;
+use ashlar_types::tagged::is_default;
 use ashlar_types::{BootId, Epoch, JobId, LayerId, OsdId, PgId, PoolId, Revision, SessionId, VolumeId};
 use serde::{Deserialize, Serialize};
 
@@ -57,7 +59,15 @@ pub enum Command {
     /// How far disks have got (R15). Also publishes a view if anything else has changed since the last one.
     MarksRecord { marks: Vec<(OsdId, BootId, DiskMark)> },
     /// Registers a process whose disk is at `mark`, and which the leader has last known to be at `reached`.
-    OsdStarted { process: Box<OsdProcess>, mark: DiskMark, reached: DiskMark },
+    OsdStarted {
+        process: Box<OsdProcess>,
+        mark: DiskMark,
+        reached: DiskMark,
+        #[serde(default, skip_serializing_if = "is_default")]
+        hardware: Option<Box<Hardware>>,
+    },
+    /// The drives of an OSD that registered below level 6. Ignored if they are known by now.
+    OsdHardwareFound { osd: OsdId, hardware: Box<Hardware> },
     /// The leader's clock says `now`, in seconds since 1970: maintenance expires, and scrub windows open or close.
     ClockReached { now: u64 },
     /// Changes of the monitoring data at time `at`. Ignored unless that data still has this version.

@@ -2,6 +2,7 @@
 
 use super::{ClusterState, Outcome, invalid, not_found, unavailable};
 use ashlar_types::control::ControlError;
+use ashlar_types::hardware::Hardware;
 use ashlar_types::history::{DiskEvidence, DiskMark, Era, OsdProcess, Position, Rollback};
 use ashlar_types::layout::Out;
 use ashlar_types::view::PgConfig;
@@ -102,7 +103,13 @@ impl ClusterState {
 
     /// Registers a process. If its disk went back, the OSD leaves every in-sync set in the same step (R15).
     /// `reached` is the highest mark that the leader knew of, which the log may not have yet.
-    pub(super) fn osd_started(&mut self, process: OsdProcess, mark: DiskMark, reached: DiskMark) -> Outcome {
+    pub(super) fn osd_started(
+        &mut self,
+        process: OsdProcess,
+        mark: DiskMark,
+        reached: DiskMark,
+        hardware: Option<Box<Hardware>>,
+    ) -> Outcome {
         self.check_registration(&process)?;
         let osd = process.osd;
         // A process that repeats its request presents the mark that it started with.
@@ -120,6 +127,9 @@ impl ClusterState {
         }
         // R18: the disk is a witness from now on, even in a copy of the metadata from before its first mark.
         self.history.marks.entry(osd).or_default();
+        if let Some(hardware) = hardware {
+            self.set_hardware(osd, *hardware, self.boot_of(osd) == BootId(0));
+        }
         self.osd_register(process)
     }
 

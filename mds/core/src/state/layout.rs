@@ -35,6 +35,7 @@ impl ClusterState {
             pg_targets: self.pg_targets(),
             classes: self.classes(),
             scopes: self.scopes(),
+            drives: self.drives(),
             deleted_pools: self.deleted_pools.keys().copied().collect(),
             operations: self.operations.value.clone(),
             level: Some(self.level()).filter(|level| *level >= ashlar_types::Level::SIX),
@@ -165,6 +166,9 @@ impl ClusterState {
         if self.code_of(id).is_none() {
             let able = self.osds_for(&self.scope_of(id)).count();
             super::pool::check_copies(info.replicas, info.min_size, able.max(usize::from(before.info.replicas)))?;
+        }
+        if info.replicas > before.info.replicas {
+            self.check_drives(&self.scope_of(id), info.replicas, "copies")?;
         }
         let needs_more = |config: &&PgConfig| config.pg.pool == id && config.in_sync.len() < info.min_size.into();
         let waiting = self.pgs.values().map(|pg| &pg.value).filter(needs_more).count();

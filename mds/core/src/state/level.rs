@@ -36,7 +36,7 @@ impl Command {
             C::Request(request) => request.properties().level,
             C::Audited { command, .. } => command.level().max(Level::TWO),
             C::Seeded { command, .. } => command.level().max(Level::SIX),
-            C::BinClock { .. } => Level::SIX,
+            C::BinClock { .. } | C::OsdStarted { hardware: Some(_), .. } | C::OsdHardwareFound { .. } => Level::SIX,
             C::OsdDown { .. }
             | C::OsdUp { .. }
             | C::Rebalance { .. }

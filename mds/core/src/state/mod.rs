@@ -20,6 +20,7 @@ mod coded;
 mod command;
 pub(crate) mod format;
 mod group;
+mod hardware;
 mod history;
 mod holders;
 mod identity;
@@ -66,6 +67,7 @@ mod tests;
 pub use audit::AuditChange;
 pub use command::{Command, Verdict};
 pub use format::FormatError;
+pub(crate) use hardware::check_hardware;
 pub(crate) use job::NO_GATEWAY;
 pub(crate) use mirror::UnsentLayers;
 pub(crate) use monitoring::check_monitoring_texts;
@@ -300,7 +302,10 @@ impl ClusterState {
             Command::MergesReview(review) => self.merges_review(review),
             Command::EraBegin { id } => self.era_begin(id),
             Command::MarksRecord { marks } => self.marks_record(&marks),
-            Command::OsdStarted { process, mark, reached } => self.osd_started(*process, mark, reached),
+            Command::OsdStarted { process, mark, reached, hardware } => {
+                self.osd_started(*process, mark, reached, hardware)
+            }
+            Command::OsdHardwareFound { osd, hardware } => self.osd_hardware_found(osd, *hardware),
         }
     }
 

@@ -4,6 +4,7 @@
 
 use super::{ClusterState, Outcome, invalid, not_found, wrong_state};
 use ashlar_types::control::ControlReply;
+use ashlar_types::hardware::Drives;
 use ashlar_types::layout::{MoveReason, OsdPlace, Out, PgMove};
 use ashlar_types::recovery::{MoveGoal, MoveJob};
 use ashlar_types::view::{PgConfig, PoolInfo};
@@ -114,9 +115,11 @@ impl ClusterState {
     fn stand_together(&self, a: OsdId, b: OsdId) -> bool {
         let stands = |osd: OsdId| {
             let OsdPlace { rack, zone, .. } = self.place(osd);
-            (&self.osds[&osd].value.info.host, rack, zone, self.class_of(osd))
+            (&self.osds[&osd].value.info.host, rack, zone)
         };
-        stands(a) == stands(b)
+        // A new OSD gets a class by itself, and that excludes it from no pool of an OSD without one.
+        let may_gain_class = self.class_of(a).is_none() && self.hardware_of(b).is_some();
+        stands(a) == stands(b) && (may_gain_class || self.class_of(a) == self.class_of(b))
     }
 
     /// Whether it moves data between OSDs, rather than working on a volume.
@@ -265,7 +268,15 @@ impl ClusterState {
     }
 
     fn steer_replacement(&self, osd: OsdId, with: OsdId, arriving_max: u32, steering: &mut Steering) {
-        let is_due = |c: &&PgConfig| !c.is_member(with) && !self.leaving(c.pg).contains(&osd);
+        let drives = self.drives();
+        // A copy that would newly share a drive or a cache with another one is left to the planner.
+        let is_apart = |c: &PgConfig| {
+            [Drives::disk_group, Drives::cache_group].iter().all(|group| {
+                let shares = |other: &OsdId| group(&drives, *other) == group(&drives, with);
+                shares(&osd) || !c.members.iter().any(shares)
+            })
+        };
+        let is_due = |c: &&PgConfig| !c.is_member(with) && is_apart(c) && !self.leaving(c.pg).contains(&osd);
         let mut due: Vec<&PgConfig> = self.pgs.of_member(osd).filter(is_due).collect();
         due.sort_by_key(|config| config.in_sync.len());
         let arriving = self.pgs.roles(with).joining;

@@ -3,7 +3,9 @@
 
 use super::{ClusterState, Outcome, Revised, check_text, invalid, limit, not_found};
 use ashlar_types::control::{ControlError, ControlReply};
+use ashlar_types::hardware::Hardware;
 use ashlar_types::history::OsdProcess;
+use ashlar_types::tagged::is_default;
 use ashlar_types::view::OsdInfo;
 use ashlar_types::{BootId, Name, OsdId};
 use serde::{Deserialize, Serialize};
@@ -19,6 +21,17 @@ pub(super) struct OsdRecord {
     /// All boots that were replaced. Eight bytes for each start of a process are worth never being fooled by a late message.
     pub(super) replaced: BTreeSet<BootId>,
     pub(super) class: Option<Name>,
+    /// An administrator has asked for no class, so none is detected.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub(super) is_class_removed: bool,
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub(super) hardware: Option<Hardware>,
+}
+
+impl OsdRecord {
+    pub(super) fn new(info: OsdInfo, stopped: bool, replaced: BTreeSet<BootId>) -> OsdRecord {
+        OsdRecord { info, stopped, replaced, class: None, is_class_removed: false, hardware: None }
+    }
 }
 
 impl ClusterState {
@@ -31,7 +44,7 @@ impl ClusterState {
         self.next.osd += 1;
         let modified = self.touch_view();
         let info = OsdInfo { id, boot: BootId(0), up: false, address: String::new(), host, capacity: 0 };
-        let value = OsdRecord { info, stopped: false, replaced: BTreeSet::new(), class: None };
+        let value = OsdRecord::new(info, false, BTreeSet::new());
         self.osds.insert(id, Revised { modified, value });
         Ok(ControlReply::OsdCreated { osd: id, cluster: self.cluster })
     }
@@ -40,7 +53,7 @@ impl ClusterState {
     pub(super) fn osd_found_stopped(&mut self, osd: OsdId) {
         let info =
             OsdInfo { id: osd, boot: BootId(0), up: false, address: String::new(), host: String::new(), capacity: 0 };
-        let value = OsdRecord { info, stopped: true, replaced: BTreeSet::new(), class: None };
+        let value = OsdRecord::new(info, true, BTreeSet::new());
         self.osds.entry(osd).or_insert(Revised { modified: self.view_revision, value }).value.stopped = true;
         self.next.osd = self.next.osd.max(osd.0 + 1);
         self.set_up(osd, false);

@@ -220,6 +220,13 @@ impl ClusterState {
                         lost.insert(site.osd);
                     }
                 }
+                Supposition::LoseOsds(osds) => {
+                    for osd in osds {
+                        let at = sites.binary_search_by_key(osd, |site| site.osd).map_err(|_| not_found("OSD", osd))?;
+                        sites[at].place.to_mut().out = Some(Out::Silent);
+                        lost.insert(*osd);
+                    }
+                }
                 Supposition::Add { host, rack, zone, class, capacity } => {
                     let place = Cow::Owned(OsdPlace { rack: rack.clone(), zone: zone.clone(), ..OsdPlace::default() });
                     sites.push(Site { osd: OsdId(next), host, capacity: *capacity, class: class.as_ref(), place });
@@ -232,12 +239,15 @@ impl ClusterState {
 
     fn disks(&self, sites: &[Site<'_>]) -> Vec<Disk> {
         let (mut hosts, mut racks, mut zones) = (BTreeMap::new(), BTreeMap::new(), BTreeMap::new());
+        let drives = self.drives();
         let mut disks = Vec::with_capacity(sites.len());
         for site @ Site { osd, host, place, .. } in sites {
             let roles = self.pgs.roles(*osd);
             // A place has the number of its first OSD. A host has its name in the whole cluster, a rack in its zone.
             disks.push(Disk {
                 osd: *osd,
+                drive: drives.disk_group(*osd).0,
+                cache: drives.cache_group(*osd).0,
                 host: *hosts.entry(*host).or_insert(osd.0),
                 rack: *racks.entry((&place.rack, &place.zone)).or_insert(osd.0),
                 zone: *zones.entry(&place.zone).or_insert(osd.0),

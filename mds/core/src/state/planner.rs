@@ -3,6 +3,7 @@
 //! each pool by itself, so that a full pool beside an empty one is spread like it. Among equals, what an OSD holds of all pools decides.
 //! Y1: a copy goes only where the PG's copies are as far apart as the pool wants, or as there are hosts, racks and zones at all.
 //! Y2: a move for balance leaves the more loaded of its two OSDs with less than it had, and the other one with less than that: so they end.
+//! Y3: a copy never goes to the drive of another one, and as few share a cache as the OSDs allow.
 //! OSDs are kept in order of their load, so a move costs the logarithm of their number. Only the leader plans; no log entry depends on this code.
 
 use super::mix;
@@ -15,6 +16,9 @@ use std::collections::{BTreeMap, BTreeSet};
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Disk {
     pub osd: OsdId,
+    /// Its groups in `Drives`. Both lie within its host.
+    pub drive: u32,
+    pub cache: u32,
     pub host: u32,
     pub rack: u32,
     pub zone: u32,
@@ -31,7 +35,7 @@ pub(super) struct Disk {
 impl Disk {
     fn part(&self, domain: FailureDomain) -> u32 {
         match domain {
-            FailureDomain::Osd => self.osd.0,
+            FailureDomain::Osd => self.drive,
             FailureDomain::Host => self.host,
             FailureDomain::Rack => self.rack,
             FailureDomain::Zone => self.zone,
@@ -88,6 +92,8 @@ pub(super) struct Planner<'a> {
     in_scope: Vec<bool>,
     loads: Vec<u32>,
     rule: Rule,
+    /// Y3: how many copies of a PG may share a cache; `None` if the rule keeps them apart anyway.
+    per_cache: Option<usize>,
     limits: Limits,
     pgs: Vec<Copies>,
     /// Who may get a copy, by its load with that copy.
@@ -96,7 +102,7 @@ pub(super) struct Planner<'a> {
 }
 
 impl<'a> Planner<'a> {
-    /// The rule is relaxed to what the disks can give: with two hosts three copies can only be on different OSDs.
+    /// The rule is relaxed to what the disks can give: with two hosts three copies can only be on different drives.
     pub(super) fn new(
         disks: &'a mut [Disk],
         in_scope: Vec<bool>,
@@ -114,11 +120,33 @@ impl<'a> Planner<'a> {
         let rule = Rule { domain: domain.unwrap_or(FailureDomain::Osd), ..rule };
         let mut loads = vec![0; disks.len()];
         pgs.iter().flat_map(|copies| &copies.members).for_each(|osd| loads[position(disks, *osd)] += 1);
-        let mut planner =
-            Planner { disks, in_scope, loads, rule, limits, pgs, takers: BTreeSet::new(), moves: Vec::new() };
+        let mut planner = Planner {
+            disks,
+            in_scope,
+            loads,
+            rule,
+            per_cache: None,
+            limits,
+            pgs,
+            takers: BTreeSet::new(),
+            moves: Vec::new(),
+        };
         let takers = (0..planner.disks.len()).filter(|disk| planner.may_take(*disk));
         planner.takers = takers.map(|disk| planner.rank(disk, 1)).collect();
+        planner.per_cache = planner.least_per_cache();
         planner
+    }
+
+    fn least_per_cache(&self) -> Option<usize> {
+        if self.rule.domain > FailureDomain::Osd || self.disks.iter().all(|disk| disk.cache == disk.drive) {
+            return None;
+        }
+        let mut caches: BTreeMap<u32, BTreeSet<u32>> = BTreeMap::new();
+        for disk in self.holders() {
+            caches.entry(disk.cache).or_default().insert(disk.drive);
+        }
+        let room = |each: usize| caches.values().map(|drives| drives.len().min(each)).sum::<usize>();
+        (1..self.rule.replicas).find(|each| room(*each) >= self.rule.replicas)
     }
 
     /// The next moves, in their order, as far as the limits allow; and the PGs as they are after them.
@@ -145,7 +173,8 @@ impl<'a> Planner<'a> {
             Ordering::Greater => {
                 let worst = |osd: &OsdId| {
                     let disk = position(self.disks, *osd);
-                    (!self.is_to_hold(disk), self.meets(copies, *osd), self.rank(disk, 0))
+                    let is_apart = self.is_apart(&self.disks[disk], self.staying(copies, Some(*osd)));
+                    (!self.is_to_hold(disk), !is_apart, self.meets(copies, *osd), self.rank(disk, 0))
                 };
                 let from = copies.members.iter().copied().max_by_key(worst);
                 Some(PgMove { pg: copies.pg, from, to: None, reason: MoveReason::Copies })
@@ -181,11 +210,11 @@ impl<'a> Planner<'a> {
             let from = self.disks[giver.disk].osd;
             let own = held.get_mut(&from).expect("each giver has an entry");
             let movable = own.iter().filter(|pg| !self.pgs[**pg].is_busy);
-            let movable: Vec<(usize, Vec<u32>)> =
-                movable.map(|pg| (*pg, self.parts_taken(&self.pgs[*pg], Some(from)))).collect();
+            let movable: Vec<(usize, Vec<Disk>)> =
+                movable.map(|pg| (*pg, self.staying(&self.pgs[*pg], Some(from)).collect())).collect();
             let found = self.takers.iter().take_while(|taker| taker.of_pool < giver.of_pool).find_map(|taker| {
                 let disk = &self.disks[taker.disk];
-                let (pg, _) = movable.iter().find(|(_, taken)| !taken.contains(&disk.part(self.rule.domain)))?;
+                let (pg, _) = movable.iter().find(|(_, others)| self.fits(disk, others.iter().copied()))?;
                 Some((*pg, disk.osd))
             });
             let Some((pg, to)) = found else { continue };
@@ -201,25 +230,42 @@ impl<'a> Planner<'a> {
 
     /// Y1: to the least loaded OSD where another copy may be, in the place of `from` if that is given.
     fn exchange(&self, copies: &Copies, from: Option<OsdId>, reason: MoveReason) -> Option<PgMove> {
-        let taken = self.parts_taken(copies, from);
-        let mut takers = self.takers.iter().map(|rank| &self.disks[rank.disk]);
-        let to = takers.find(|disk| Some(disk.osd) != from && !taken.contains(&disk.part(self.rule.domain)))?;
+        let others: Vec<Disk> = self.staying(copies, from).collect();
+        let fits = |disk: &&Disk| self.fits(disk, others.iter().copied());
+        let is_other = |disk: &&Disk| Some(disk.osd) != from;
+        let takers = || self.takers.iter().map(|rank| &self.disks[rank.disk]).filter(is_other);
+        let to = takers().find(fits).or_else(|| {
+            // A copy behind a shared cache is better than none, unless a better OSD is merely busy.
+            let is_last_resort = self.per_cache.is_some()
+                && reason != MoveReason::Domain
+                && !self.holders().filter(is_other).filter(fits).any(|disk| disk.takes);
+            is_last_resort.then(takers)?.find(|disk| self.is_apart(disk, others.iter().copied()))
+        })?;
         Some(PgMove { pg: copies.pg, from, to: Some(to.osd), reason })
     }
 
-    /// The failure domains of the members that stay.
-    fn parts_taken(&self, copies: &Copies, from: Option<OsdId>) -> Vec<u32> {
-        copies.members.iter().filter(|osd| Some(**osd) != from).map(|osd| self.part(*osd)).collect()
+    fn staying(&self, copies: &Copies, from: Option<OsdId>) -> impl Iterator<Item = Disk> + Clone {
+        copies.members.iter().filter(move |osd| Some(**osd) != from).map(|osd| self.disks[position(self.disks, *osd)])
     }
 
-    /// Whether another copy of the PG shares the domain of the one on this OSD.
+    /// Whether `disk` is in another failure domain than all `others`.
+    fn is_apart(&self, disk: &Disk, mut others: impl Iterator<Item = Disk>) -> bool {
+        others.all(|other| other.part(self.rule.domain) != disk.part(self.rule.domain))
+    }
+
+    /// Y1, Y3
+    fn fits(&self, disk: &Disk, others: impl Iterator<Item = Disk> + Clone) -> bool {
+        self.is_apart(disk, others.clone())
+            && self.per_cache.is_none_or(|most| others.filter(|other| other.cache == disk.cache).count() < most)
+    }
+
+    /// Whether the copy on this OSD shares more with the others than it may.
     fn meets(&self, copies: &Copies, osd: OsdId) -> bool {
-        let own = self.part(osd);
-        copies.members.iter().any(|other| *other != osd && self.part(*other) == own)
+        !self.fits(&self.disks[position(self.disks, osd)], self.staying(copies, Some(osd)))
     }
 
-    fn part(&self, osd: OsdId) -> u32 {
-        self.disks[position(self.disks, osd)].part(self.rule.domain)
+    fn holders(&self) -> impl Iterator<Item = &Disk> {
+        (0..self.disks.len()).filter(|disk| self.is_to_hold(*disk)).map(|disk| &self.disks[disk])
     }
 
     fn is_to_hold(&self, disk: usize) -> bool {
@@ -258,10 +304,11 @@ impl<'a> Planner<'a> {
     }
 }
 
-/// Whether two of these members share what this domain says they must not.
+/// Whether two of these members share a cache, or what this domain says they must not.
 pub(super) fn is_shared(disks: &[Disk], members: &[OsdId], domain: FailureDomain) -> bool {
     let mut seen = BTreeSet::new();
-    members.iter().any(|osd| !seen.insert(disks[position(disks, *osd)].part(domain)))
+    let part = |disk: &Disk| if domain == FailureDomain::Osd { disk.cache } else { disk.part(domain) };
+    members.iter().any(|osd| !seen.insert(part(&disks[position(disks, *osd)])))
 }
 
 pub(super) fn position(disks: &[Disk], osd: OsdId) -> usize {

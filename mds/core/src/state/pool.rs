@@ -45,6 +45,10 @@ impl ClusterState {
     /// An entry of level 1, which names no members.
     pub(super) fn pool_create(&mut self, spec: PoolSpec) -> Outcome {
         let osds = self.check_pool(&spec, None)?;
+        // The placement of such an entry is frozen, and knows nothing of drives.
+        if self.drives().has_shared_disks() {
+            return Err(wrong_state("some OSDs share a drive, so a pool cannot be created together with records"));
+        }
         let (id, pg_count) = (PoolId(self.next.pool), pg_count(osds.len(), spec.replicas));
         let map = placement_v9::place(id, pg_count, spec.replicas, &osds, self.pgs.values().map(|pg| &pg.value));
         self.pool_placed(spec, None, map)
@@ -115,6 +119,8 @@ impl ClusterState {
             Some(code) => super::coded::check_shards(spec, code, osds.len())?,
             None => check_copies(spec.replicas, min_size(spec), osds.len())?,
         }
+        let (needed, what) = code.map_or((spec.replicas, "copies"), |code| (code.data(), "data shards"));
+        self.check_drives(&spec.scope, needed, what)?;
         Ok(osds)
     }
 

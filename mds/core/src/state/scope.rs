@@ -5,7 +5,7 @@ use super::{ClusterState, Outcome, invalid, not_found, wrong_state};
 use ashlar_types::control::ControlError;
 use ashlar_types::layout::{FailureDomain, Scope};
 use ashlar_types::view::OsdInfo;
-use ashlar_types::{BootId, Name, OsdId, PoolId};
+use ashlar_types::{BootId, Level, Name, OsdId, PoolId};
 use std::collections::BTreeMap;
 
 impl ClusterState {
@@ -13,7 +13,9 @@ impl ClusterState {
         if !self.osds.contains_key(&osd) || self.is_removed(osd) {
             return Err(not_found("OSD", osd));
         }
-        self.osds.get_mut(&osd).expect("looked up above").value.class = class;
+        let record = &mut self.osds.get_mut(&osd).expect("looked up above").value;
+        record.is_class_removed = class.is_none() && self.level >= Level::SIX;
+        record.class = class;
         self.layout_changes();
         self.done()
     }
@@ -22,6 +24,9 @@ impl ClusterState {
         let id = self.pool_for_volume(Some(name))?;
         let pool = &self.pools[&id].value;
         self.check_scope(&scope, pool.info.replicas, pool.failure_domain)?;
+        if scope != Scope::default() {
+            self.check_drives(&scope, pool.info.replicas, "copies")?;
+        }
         self.set_scope(id, scope);
         self.done()
     }

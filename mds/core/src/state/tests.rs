@@ -20,6 +20,7 @@ mod capabilities;
 mod clones;
 mod coded;
 mod groups;
+mod hardware;
 mod identities;
 mod jobs;
 mod labels;

@@ -116,6 +116,26 @@ fn the_last_fragmentation_of_a_known_osd_is_kept() {
 }
 
 #[test]
+fn a_report_supplies_missing_drives_and_the_statistics_of_a_cache() {
+    use ashlar_types::OsdId;
+    use ashlar_types::control::{CacheReport, OsdReport};
+    let mut cluster = Monitored::new();
+    let mut report = Box::new(OsdReport::new(OsdId(1), Default::default()));
+    report.hardware.cache = ["bad\nid".into()].into();
+    assert!(matches!(cluster.group.request(R::OsdReport(report.clone())), Err(ControlError::Invalid(_))));
+    report.hardware.cache = ["ssd".into()].into();
+    for cache in [Some(CacheReport::new(Default::default(), Some(true), Some(3))), None] {
+        report.cache = cache;
+        cluster.ask(R::OsdReport(report.clone()));
+        assert_eq!(cluster.status().caches.get(&OsdId(1)).copied(), cache);
+    }
+    cluster.pass(1, &[]);
+    cluster.restart_all();
+    cluster.pass(7, &[]);
+    assert_eq!(cluster.status().hardware[&OsdId(1)], report.hardware);
+}
+
+#[test]
 fn a_path_report_is_shown_until_it_is_no_longer_repeated() {
     let mut cluster = Monitored::new();
     let of = |from: &str| {

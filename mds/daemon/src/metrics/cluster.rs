@@ -2,9 +2,9 @@
 
 use ashlar_health::pgs::{PgState, pg_state};
 use ashlar_health::{Report, Snapshot, is_scrub_overdue};
-use ashlar_metrics::{Labels, Page};
+use ashlar_metrics::{Labels, Page, seconds};
 use ashlar_types::OsdId;
-use ashlar_types::control::Fragmentation;
+use ashlar_types::control::{CacheReport, Fragmentation};
 use ashlar_types::job::{JobKind, JobState};
 use ashlar_types::scrub::PgScrub;
 use ashlar_types::view::{ClusterView, PgConfig};
@@ -98,6 +98,9 @@ fn osds(page: &mut Page, Snapshot { view, usage, monitor, .. }: &Snapshot) {
         if let Some(reported) = monitor.fragmentation.get(id) {
             fragmentation(page, labels, reported);
         }
+        if let Some(reported) = monitor.caches.get(id) {
+            cache(page, labels, reported);
+        }
     }
     gauge(page, "cluster_capacity_bytes", "Size of all OSDs.", &[], capacity);
     gauge(page, "cluster_used_bytes", "Used space of the OSDs that the leader has heard.", &[], used);
@@ -111,6 +114,30 @@ fn fragmentation(page: &mut Page, osd: &Labels<'_>, of: &Fragmentation) {
         page.gauge("osd_free_fragmented_ratio", "Free space in extents below 256 KiB.").add(osd, percent / 100.0);
     }
     page.counter("osd_rewritten_bytes", "Data moved by the background rewrite.").add(osd, of.rewritten_bytes as f64);
+}
+
+fn cache(page: &mut Page, osd: &Labels<'_>, CacheReport { stats, smart_passed, wear_percent, .. }: &CacheReport) {
+    gauge(page, "osd_cache_size_bytes", "Size of the OSD's cache.", osd, stats.size_bytes);
+    gauge(page, "osd_cache_buffer_bytes", "Size of the cache's write buffer.", osd, stats.buffer_bytes);
+    gauge(page, "osd_cache_dirty_bytes", "Buffered writes that have not reached the disk.", osd, stats.dirty_bytes);
+    gauge(page, "osd_cache_cached_bytes", "Copies that the cache keeps for reads.", osd, stats.cached_bytes);
+    for (name, help, value) in [
+        ("osd_cache_hit_blocks", "Blocks read from the cache.", stats.hit_blocks),
+        ("osd_cache_missed_blocks", "Blocks that had to be read from the disk.", stats.missed_blocks),
+        ("osd_cache_written_bytes", "Bytes written to the cache.", stats.written_bytes),
+        ("osd_cache_moved_bytes", "Bytes moved from the write buffer to the disk.", stats.moved_bytes),
+        ("osd_cache_damaged_blocks", "Blocks that the cache has returned damaged.", stats.damaged_blocks),
+    ] {
+        page.counter(name, help).add(osd, value as f64);
+    }
+    page.counter("osd_cache_delayed_seconds", "Time for which a filling write buffer has delayed writes.")
+        .add(osd, seconds(stats.delayed_micros));
+    if let Some(passed) = *smart_passed {
+        gauge(page, "osd_cache_smart_passed", "Whether the cache's drive passes its SMART check.", osd, passed.into());
+    }
+    if let Some(percent) = *wear_percent {
+        page.gauge("osd_cache_wear_ratio", "Used endurance of the cache's drive.").add(osd, f64::from(percent) / 100.0);
+    }
 }
 
 fn pools(page: &mut Page, Snapshot { view, usage, space, monitor, .. }: &Snapshot) {

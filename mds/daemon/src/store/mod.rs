@@ -17,7 +17,8 @@ use rocksdb::{
     WriteBatch, WriteOptions,
 };
 use rustix::fs::{FlockOperation, flock};
-use std::io::{self, Read};
+use rustix::rand::{GetRandomFlags, getrandom};
+use std::io;
 use std::os::unix::fs::{DirBuilderExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 use torn::Tail;
@@ -31,6 +32,8 @@ const IF_LOST: &str = "replace this node with `ashlar mds add` and `ashlar mds r
 pub enum StoreError {
     #[error("{path}: {source}")]
     Folder { path: PathBuf, source: io::Error },
+    #[error("cannot generate a cluster id")]
+    Random(#[source] io::Error),
     #[error("{path} holds other files and no metadata node; choose an empty directory")]
     NotOurs { path: PathBuf },
     #[error("{path} holds no metadata node; mount it or put it back. If it is lost, {IF_LOST}")]
@@ -318,10 +321,8 @@ fn put(batch: &mut WriteBatch, key: Key, payload: Vec<u8>) {
 }
 
 fn draw_cluster() -> Result<ClusterId, StoreError> {
-    let path = PathBuf::from("/dev/urandom");
-    let mut bytes = [0; 16];
-    let read = std::fs::File::open(&path).and_then(|mut f| f.read_exact(&mut bytes));
-    read.map_err(|source| StoreError::Folder { path, source })?;
+    let mut bytes = [0_u8; 16];
+    getrandom(&mut bytes, GetRandomFlags::empty()).map_err(|errno| StoreError::Random(errno.into()))?;
     // All zeroes stands for no cluster.
     Ok(ClusterId(u128::from_be_bytes(bytes).max(1)))
 }

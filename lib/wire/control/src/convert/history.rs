@@ -1,6 +1,6 @@
 //! `ashlar_types::history`.
 
-use super::{ProtoError, pg_from_proto, pg_required, pg_to_proto, required};
+use super::{ProtoError, part_from_proto, pg_from_proto, pg_required, pg_to_proto, required};
 use crate::proto;
 use crate::proto::rollback::Kind;
 use ashlar_types::control::ControlRequest;
@@ -30,11 +30,11 @@ pub(super) fn start_to_proto(process: OsdProcess, disk: DiskEvidence) -> proto::
         promises: disk.promises.into_iter().map(promise).collect(),
     };
     let OsdProcess { osd, boot, address, host, capacity } = process;
-    proto::OsdRegister { osd: osd.0, boot: boot.0, address, host, capacity, disk: Some(disk) }
+    proto::OsdRegister { osd: osd.0, boot: boot.0, address, host, capacity, disk: Some(disk), hardware: None }
 }
 
 pub(super) fn registration_from_proto(request: proto::OsdRegister) -> Result<ControlRequest, ProtoError> {
-    let proto::OsdRegister { osd, boot, address, host, capacity, disk } = request;
+    let proto::OsdRegister { osd, boot, address, host, capacity, disk, hardware } = request;
     let (osd, boot) = (OsdId(osd), BootId(boot));
     let Some(disk) = disk else { return Ok(ControlRequest::OsdRegister { osd, boot, address, host, capacity }) };
     let promise = |p: proto::disk_evidence::Promise| Ok((pg_required("DiskEvidence.promises", p.pg)?, Epoch(p.epoch)));
@@ -46,7 +46,9 @@ pub(super) fn registration_from_proto(request: proto::OsdRegister) -> Result<Con
         promises: disk.promises.into_iter().map(promise).collect::<Result<_, ProtoError>>()?,
     };
     let process = Box::new(OsdProcess { osd, boot, address, host, capacity });
-    Ok(ControlRequest::OsdStart { process, disk: Box::new(disk) })
+    let disk = Box::new(disk);
+    let Some(hardware) = hardware else { return Ok(ControlRequest::OsdStart { process, disk }) };
+    Ok(ControlRequest::OsdStartOn { process, disk, hardware: part_from_proto("OsdRegister.hardware", &hardware)? })
 }
 
 pub(super) fn copy_to_proto((pg, osd): (PgId, OsdId)) -> proto::OlderCopy {

@@ -61,6 +61,7 @@ impl From<Layout> for proto::Layout {
             pg_targets: layout.pg_targets.into_iter().map(target_to_proto).collect(),
             deleted_pools: layout.deleted_pools.into_iter().map(|pool| pool.0).collect(),
             operations: part_to_proto(&layout.operations),
+            drives: part_to_proto(&layout.drives),
             level: layout.level.map_or(0, |level| level.0),
             pools: layout.domains.into_iter().map(pool).collect(),
             classes: layout.classes.into_iter().map(|(osd, class)| (osd.0, class.into())).collect(),
@@ -95,6 +96,7 @@ impl TryFrom<proto::Layout> for Layout {
             pg_targets: layout.pg_targets.into_iter().map(target_from_proto).collect(),
             deleted_pools: layout.deleted_pools.into_iter().map(PoolId).collect(),
             operations: part_from_proto("Layout.operations", &layout.operations)?,
+            drives: part_from_proto("Layout.drives", &layout.drives)?,
             level: (layout.level > 0).then_some(ashlar_types::Level(layout.level)),
             domains: layout.pools.into_iter().map(pool).collect::<Result<_, ProtoError>>()?,
             is_paused: layout.is_paused,
@@ -191,6 +193,9 @@ impl From<Supposition> for proto::Supposition {
         let what = match supposition {
             Supposition::Change(osd, change) => What::Change(proto::OsdSet { osd: osd.0, change: Some(change.into()) }),
             Supposition::LoseHost(host) => What::LoseHost(host),
+            Supposition::LoseOsds(osds) => {
+                What::LoseOsds(proto::supposition::Osds { osds: osds.into_iter().map(|osd| osd.0).collect() })
+            }
             Supposition::Add { host, rack, zone, class, capacity } => {
                 What::Add(proto::supposition::NewOsd { host, rack, zone, class: class.map(Into::into), capacity })
             }
@@ -208,6 +213,7 @@ impl TryFrom<proto::Supposition> for Supposition {
                 Supposition::Change(OsdId(set.osd), required("OsdSet.change", set.change)?.try_into()?)
             }
             What::LoseHost(host) => Supposition::LoseHost(host),
+            What::LoseOsds(lost) => Supposition::LoseOsds(lost.osds.into_iter().map(OsdId).collect()),
             What::Add(osd) => {
                 let class = optional_name("Supposition.class", osd.class)?;
                 Supposition::Add { class, host: osd.host, rack: osd.rack, zone: osd.zone, capacity: osd.capacity }

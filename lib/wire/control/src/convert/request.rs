@@ -208,10 +208,20 @@ impl From<ControlRequest> for proto::ControlRequest {
                 Kind::RegisterGateway(proto::RegisterGateway { gateway, boot: boot.0, nbd_address, nbd_socket })
             }
             R::OsdCreate { host } => Kind::OsdCreate(proto::OsdCreate { host }),
-            R::OsdRegister { osd, boot, address, host, capacity } => {
-                Kind::OsdRegister(proto::OsdRegister { osd: osd.0, boot: boot.0, address, host, capacity, disk: None })
-            }
+            R::OsdRegister { osd, boot, address, host, capacity } => Kind::OsdRegister(proto::OsdRegister {
+                osd: osd.0,
+                boot: boot.0,
+                address,
+                host,
+                capacity,
+                disk: None,
+                hardware: None,
+            }),
             R::OsdStart { process, disk } => Kind::OsdRegister(start_to_proto(*process, *disk)),
+            R::OsdStartOn { process, disk, hardware } => Kind::OsdRegister(proto::OsdRegister {
+                hardware: Some(tagged::encode(&hardware)),
+                ..start_to_proto(*process, *disk)
+            }),
             R::OsdResync { osd, pg } => Kind::OsdResync(proto::OsdResync { osd: osd.0, pg: pg.map(pg_to_proto) }),
             R::OsdHeartbeat(heartbeat) => Kind::OsdHeartbeat(heartbeat.into()),
             R::OsdStopping { osd, boot } => Kind::OsdStopping(proto::OsdStopping { osd: osd.0, boot: boot.0 }),

@@ -135,7 +135,7 @@ impl Command {
             | Command::ScrubsSchedule { .. }
             | Command::MergesReview(_)
             | Command::Observed { .. } => return None,
-            Command::OsdStarted { process, mark, reached } => {
+            Command::OsdStarted { process, mark, reached, .. } => {
                 let change = AuditChange::of(&R::from((**process).clone()));
                 if mark < reached { change.with("finding", "outdated disk") } else { change }
             }

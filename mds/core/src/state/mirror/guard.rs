@@ -105,6 +105,7 @@ impl ClusterState {
             | R::OsdSet { .. }
             | R::OsdSetClass { .. }
             | R::OsdStart { .. }
+            | R::OsdStartOn { .. }
             | R::OsdStarting { .. }
             | R::OsdStopping { .. }
             | R::OsdsUnreachable { .. }

@@ -5,6 +5,8 @@ use ashlar_types::PoolId;
 fn disks(hosts: &[u32]) -> Vec<Disk> {
     let disk = |(host, id): (&u32, u32)| Disk {
         osd: OsdId(id),
+        drive: id,
+        cache: id,
         host: *host,
         rack: host / 2,
         size: 10,
@@ -31,7 +33,8 @@ impl Pool {
 
     fn add(&mut self, hosts: &[u32]) {
         let count = self.disks.len() as u32;
-        self.disks.extend(disks(hosts).into_iter().map(|disk| Disk { osd: OsdId(disk.osd.0 + count), ..disk }));
+        let new = disks(hosts).into_iter().zip(count + 1..);
+        self.disks.extend(new.map(|(disk, id)| Disk { osd: OsdId(id), drive: id, cache: id, ..disk }));
     }
 
     /// How many copies it had.
@@ -144,4 +147,40 @@ fn so_many_begin_at_once() {
     let limits = Limits { arriving: 4, one_each: true, balance: true };
     assert_eq!(pool.plan(limits).len(), 4);
     assert!(pool.plan(limits).is_empty(), "these are under way");
+}
+
+/// OSDs of one host, each on its own drive and behind the given cache.
+fn behind(caches: &[u32]) -> Vec<Disk> {
+    disks(&vec![0; caches.len()]).into_iter().zip(caches).map(|(disk, cache)| Disk { cache: *cache, ..disk }).collect()
+}
+
+fn most_behind_one_cache(pool: &Pool) -> Option<usize> {
+    let cache = |osd: &OsdId| pool.disks[position(&pool.disks, *osd)].cache;
+    let beside = |pg: &Copies, osd: &OsdId| pg.members.iter().filter(|other| cache(other) == cache(osd)).count();
+    pool.pgs.iter().flat_map(|pg| pg.members.iter().map(move |osd| beside(pg, osd))).max()
+}
+
+#[test]
+fn as_few_copies_share_a_cache_as_possible() {
+    for (caches, most) in [([1, 1, 2, 2, 3, 3], 1), ([1, 1, 1, 2, 2, 2], 2), ([1; 6], 3)] {
+        let mut pool = Pool::new(behind(&caches), 3, FailureDomain::Host, 128);
+        assert!(pool.pgs.iter().all(|copies| copies.members.len() == 3));
+        assert_eq!(most_behind_one_cache(&pool), Some(most));
+        pool.assert_balanced();
+        assert_eq!(pool.plan(Limits::NONE), []);
+    }
+}
+
+#[test]
+fn a_lost_copy_is_rebuilt_behind_a_shared_cache_only_as_a_last_resort() {
+    let mut pool = Pool::new(behind(&[1, 1, 2, 2, 3, 3]), 3, FailureDomain::Host, 64);
+    pool.disks[0].size = 0;
+    pool.disks[1].arriving = 4;
+    assert_eq!(pool.plan(Limits { arriving: 4, ..Limits::NONE }), [], "the OSD beside it is only busy");
+    pool.disks[1].takes = false;
+    pool.plan(Limits::NONE);
+    assert_eq!((pool.disks[0].copies, most_behind_one_cache(&pool)), (0, Some(2)));
+    pool.disks[1].takes = true;
+    pool.plan(Limits::NONE);
+    assert_eq!(most_behind_one_cache(&pool), Some(1));
 }

@@ -12,7 +12,7 @@ fn commands() -> Vec<Command> {
     vec![
         Command::EraBegin { id: 77 },
         Command::MarksRecord { marks: vec![(osd, BootId(11), mark(5))] },
-        Command::OsdStarted { process, mark: mark(4), reached: mark(6) },
+        Command::OsdStarted { process, mark: mark(4), reached: mark(6), hardware: None },
         Command::Request(ControlRequest::OsdResync { osd: OsdId(2), pg: Some(PgId { pool: PoolId(1), index: 0 }) }),
         Command::Request(ControlRequest::PoolRename { name: name("p"), to: name("q") }),
     ]
@@ -62,6 +62,6 @@ fn a_disk_is_a_witness_before_its_first_mark_is_recorded() {
     let (osd, address, host) = (OsdId(1), "a:1".into(), "host1".into());
     let process = Box::new(OsdProcess { osd, boot: BootId(21), address, host, capacity: 1 << 40 });
     let none = DiskMark::default();
-    cluster.command(Command::OsdStarted { process, mark: none, reached: none }).expect("accepted");
+    cluster.command(Command::OsdStarted { process, mark: none, reached: none, hardware: None }).expect("accepted");
     assert_eq!(cluster.state.witnesses().collect::<Vec<_>>(), [osd]);
 }

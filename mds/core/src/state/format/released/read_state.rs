@@ -72,7 +72,7 @@ impl Reader<'_> {
         (state.applied, state.view_revision) = self.take()?;
         state.osds = self.map(|reader| {
             let (modified, info, stopped, replaced) = reader.take()?;
-            Ok(Revised { modified, value: OsdRecord { info, stopped, replaced, class: None } })
+            Ok(Revised { modified, value: OsdRecord::new(info, stopped, replaced) })
         })?;
         state.pools = self.map(|reader| {
             let (modified, info, stored) = reader.take()?;
