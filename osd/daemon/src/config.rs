@@ -16,6 +16,9 @@ const PAGE: u64 = 4096;
 pub struct OsdDaemonConfig {
     /// Path of a block device, or of a file standing in for one. No default.
     pub disk: PathBuf,
+    /// Path of the flash drive on which this OSD has its cache. Default: none.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub cache: Option<PathBuf>,
     /// The OSD's id, as `OsdCreate` gave it out. No default.
     pub osd: OsdId,
     /// The cluster's id, 32 hexadecimal digits. No default.
@@ -69,6 +72,7 @@ impl OsdDaemonConfig {
     pub fn new(disk: impl Into<PathBuf>, osd: OsdId, cluster: ClusterId, mds: Vec<String>) -> OsdDaemonConfig {
         OsdDaemonConfig {
             disk: disk.into(),
+            cache: None,
             osd,
             cluster,
             mds,
@@ -87,6 +91,11 @@ impl OsdDaemonConfig {
         }
     }
 
+    /// The identity that the OSD's devices carry.
+    pub fn owner(&self) -> (ClusterId, OsdId) {
+        (self.cluster, self.osd)
+    }
+
     /// Reads and checks a TOML file.
     pub fn from_file(path: &Path) -> Result<OsdDaemonConfig, OsdError> {
         let text =
@@ -102,6 +111,9 @@ impl OsdDaemonConfig {
         let refuse = |key, reason: String| Err(OsdError::Config { key, reason });
         if self.disk.as_os_str().is_empty() {
             return refuse("disk", "is empty".into());
+        }
+        if self.cache.as_ref().is_some_and(|cache| cache.as_os_str().is_empty() || *cache == self.disk) {
+            return refuse("cache", "must name a device other than `disk`".into());
         }
         if self.cluster == ClusterId::default() {
             return refuse("cluster", "is zero".into());
@@ -254,6 +266,7 @@ mod tests {
             ("log_bytes = 4097", "log_bytes"),
             ("log_bytes = 4096", "log_bytes"),
             ("index_cache_bytes = 0", "index_cache_bytes"),
+            ("cache = \"/dev/sdz\"", "cache"),
             ("share_depth = 0", "share_depth"),
             ("tcp_only = \"yes\"", "tcp_only"),
             ("client_connections_max = 0", "client_connections_max"),

@@ -14,6 +14,7 @@ use crate::space_outbox::SpaceOutbox;
 use ashlar_metrics::{Daemon, Monitor};
 use ashlar_osd_core::SpaceUpdate;
 use ashlar_types::control::{ControlError, ControlRequest, OsdHeartbeat, OsdReport};
+use ashlar_types::hardware::Hardware;
 use ashlar_types::history::{DiskEvidence, OsdProcess};
 use ashlar_types::view::ClusterView;
 use ashlar_types::{BootId, ClusterId, OsdId, Revision};
@@ -79,6 +80,7 @@ pub(crate) struct Identity {
     pub host: String,
     /// Bytes.
     pub capacity: u64,
+    pub hardware: Hardware,
     pub metrics_listen: Option<String>,
 }
 
@@ -217,7 +219,10 @@ impl Control {
                 tokio::time::sleep(HEARTBEAT_PERIOD).await;
                 continue;
             };
-            let request = ControlRequest::OsdReport(Box::new(OsdReport::new(osd, fragmentation)));
+            let mut report = Box::new(OsdReport::new(osd, fragmentation));
+            report.cache = self.space().cache().map(|stats| self.metrics.cache_report(stats));
+            report.hardware.clone_from(&self.identity.hardware);
+            let request = ControlRequest::OsdReport(report);
             if let Err(error) = self.client.request_within(request, REPORT_PERIOD).await {
                 tracing::debug!(osd = osd.0, %error, "cannot report statistics to the metadata service");
             }
@@ -312,9 +317,9 @@ impl Control {
     }
 
     async fn register(&self, disk: Box<DiskEvidence>) -> Result<(), ControlError> {
-        let Identity { osd, boot, address, host, capacity, .. } = self.identity.clone();
-        let request =
-            ControlRequest::OsdStart { process: Box::new(OsdProcess { osd, boot, address, host, capacity }), disk };
+        let Identity { osd, boot, address, host, capacity, hardware, .. } = self.identity.clone();
+        let process = Box::new(OsdProcess { osd, boot, address, host, capacity });
+        let request = ControlRequest::OsdStartOn { process, disk, hardware: Box::new(hardware) };
         let mut has_warned = false;
         loop {
             match self.client.request(request.clone()).await {

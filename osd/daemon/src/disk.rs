@@ -1,9 +1,12 @@
-//! The OSD's disk: a block device or a file, opened exclusively and for direct I/O.
+//! An OSD's disk or cache: a block device, a file or a part of one, opened exclusively and for direct I/O.
 //! Knows what the device wants (alignment, flushes, discards); knows nothing of what is on it.
 
+mod blocking;
 mod discard;
+pub(crate) mod range_lock;
 
 use crate::error::OsdError;
+use crate::parts::Table;
 use crate::ring::{Descriptor, MAX_PIECES};
 use ashlar_types::aligned_payload;
 use bytes::Bytes;
@@ -29,8 +32,11 @@ const ALIGN_UNKNOWN: usize = 4096;
 pub(crate) struct Disk {
     pub path: PathBuf,
     pub file: Descriptor,
-    /// Bytes.
+    /// The offset of the part in bytes, or 0 for a whole drive.
+    pub start: u64,
+    /// Bytes from `start`.
     pub size: u64,
+    pub drive_size: u64,
     pub is_block_device: bool,
     /// Whether it is a file with holes, which takes space from its host as it fills. Only such a file gets holes punched into it, so
     /// a file that was preallocated stays so.
@@ -49,8 +55,27 @@ pub(crate) struct Disk {
 }
 
 impl Disk {
-    /// Opens and locks a disk for reading and writing.
+    /// Opens and locks a whole drive for reading and writing.
     pub(crate) fn open(path: &Path) -> Result<Disk, OsdError> {
+        Disk::open_locking(path, Table::read(path).map(|_| (0, 0)))
+    }
+
+    /// Opens a divided drive, and locks only this range of it.
+    pub(crate) fn open_range(path: &Path, start: u64, size: u64) -> Result<Disk, OsdError> {
+        let drive = Disk::open_locking(path, Some((start, size)))?;
+        if drive.size < start + size {
+            let reason = format!("has only {} bytes, but one of its parts ends at {}", drive.size, start + size);
+            return Err(OsdError::Failed { disk: drive.path, reason });
+        }
+        Ok(Disk { start, size, ..drive })
+    }
+
+    /// The offset on the drive of `len` bytes at `at`, unless they end beyond this part.
+    pub(crate) fn offset(&self, at: u64, len: u64) -> Option<u64> {
+        (at.checked_add(len)? <= self.size).then(|| self.start + at)
+    }
+
+    fn open_locking(path: &Path, range: Option<(u64, u64)>) -> Result<Disk, OsdError> {
         let failed = |action, source: Errno| OsdError::Disk { disk: path.to_owned(), action, source: source.into() };
         let status = fs::stat(path).map_err(|e| failed("found", e))?;
         let is_block_device = match FileType::from_raw_mode(status.st_mode) {
@@ -59,7 +84,7 @@ impl Disk {
             _ => return Err(OsdError::NotADisk { disk: path.to_owned() }),
         };
         check_not_zoned(path)?;
-        let (file, is_direct) = open_patiently(path, is_block_device).map_err(|e| match e {
+        let (file, is_direct) = open_patiently(path, is_block_device, range).map_err(|e| match e {
             Errno::BUSY | Errno::WOULDBLOCK => OsdError::InUse { disk: path.to_owned() },
             Errno::ROFS | Errno::ACCESS | Errno::PERM if fs::access(path, fs::Access::READ_OK).is_ok() => {
                 OsdError::ReadOnly { disk: path.to_owned() }
@@ -83,7 +108,9 @@ impl Disk {
         Ok(Disk {
             path,
             file,
+            start: 0,
             size,
+            drive_size: size,
             is_block_device,
             is_sparse,
             is_direct,
@@ -151,27 +178,29 @@ impl Disk {
 }
 
 /// Opens and locks, waiting for who is about to let go ([`IN_USE_PATIENCE`]); whether it is for direct I/O.
-fn open_patiently(path: &Path, is_block_device: bool) -> Result<(OwnedFd, bool), Errno> {
+fn open_patiently(path: &Path, is_block_device: bool, range: Option<(u64, u64)>) -> Result<(OwnedFd, bool), Errno> {
     let until = Instant::now() + IN_USE_PATIENCE;
     loop {
-        match open_and_lock(path, is_block_device) {
+        match open_and_lock(path, is_block_device, range) {
             Err(Errno::BUSY | Errno::WOULDBLOCK) if Instant::now() < until => std::thread::sleep(IN_USE_PAUSE),
             result => return result,
         }
     }
 }
 
-fn open_and_lock(path: &Path, is_block_device: bool) -> Result<(OwnedFd, bool), Errno> {
-    // On a block device, O_EXCL is refused while it is mounted or part of something.
+fn open_and_lock(path: &Path, is_block_device: bool, range: Option<(u64, u64)>) -> Result<(OwnedFd, bool), Errno> {
+    // On a block device, O_EXCL is refused while it is mounted or part of something. Parts cannot share it.
     let mut flags = OFlags::RDWR | OFlags::CLOEXEC;
-    flags.set(OFlags::EXCL, is_block_device);
+    flags.set(OFlags::EXCL, is_block_device && range.is_none_or(|(at, _)| at == 0));
     let (file, is_direct) = match fs::open(path, flags | OFlags::DIRECT, Mode::empty()) {
         Err(Errno::INVAL) => (fs::open(path, flags, Mode::empty())?, false),
         opened => (opened?, true),
     };
     // O_EXCL is the lock of a block device. While one has a `flock`, udev ignores it, and so loses its links and its owner.
-    if !is_block_device {
-        fs::flock(&file, FlockOperation::NonBlockingLockExclusive)?;
+    match range {
+        Some((at, len)) => range_lock::lock(&file, at, len, true)?,
+        None if is_block_device => {}
+        None => fs::flock(&file, FlockOperation::NonBlockingLockExclusive)?,
     }
     Ok((file, is_direct))
 }

@@ -1,5 +1,6 @@
 //! Why an OSD daemon or `mkfs` gave up. Each says what and where; a variant is what an operator does next.
 
+use ashlar_types::OsdId;
 use std::io;
 use std::path::PathBuf;
 
@@ -23,9 +24,9 @@ pub enum OsdError {
     ReadOnly { disk: PathBuf },
     #[error("disk {}: another process uses it (a running OSD, a mounted file system, LVM, or RAID)", disk.display())]
     InUse { disk: PathBuf },
-    #[error("disk {}: does not hold this OSD, and both {} and {} do; set `disk` to the stable name of the right one",
+    #[error("{key} {}: does not hold this OSD, and both {} and {} do; set `{key}` to the stable name of the right one",
             disk.display(), first.display(), second.display())]
-    Ambiguous { disk: PathBuf, first: PathBuf, second: PathBuf },
+    Ambiguous { key: &'static str, disk: PathBuf, first: PathBuf, second: PathBuf },
     #[error("disk {}: has {have} bytes, the configuration says {need}", disk.display())]
     TooSmall { disk: PathBuf, have: u64, need: u64 },
     #[error("disk {}: holds {found}; nothing was written. Use --wipe to destroy it", disk.display())]
@@ -36,6 +37,17 @@ pub enum OsdError {
     /// The store gave up: wrong disk, damage, a failed write or flush.
     #[error("disk {}: {reason}", disk.display())]
     Failed { disk: PathBuf, reason: String },
+    #[error("cache {} of {osd}: {found}; connect the right device. {}", cache.display(), if_lost(*osd))]
+    CacheAbsent { osd: OsdId, cache: PathBuf, found: String },
+    #[error("disk {}: {osd} has a cache, and `cache` is not set; set it to that device. {}", disk.display(),
+            if_lost(*osd))]
+    CacheNotSet { osd: OsdId, disk: PathBuf },
+    #[error("disk {}: {osd} has no cache, but `cache` is set; repeat the interrupted `ashlar osd cache` command, or \
+             connect the current disk if this is an older copy", disk.display())]
+    NotPaired { osd: OsdId, disk: PathBuf },
+    /// The store of a hybrid OSD gave up, or refused the two devices as a pair.
+    #[error("disk {} with cache {}: {reason}. {}", disk.display(), cache.display(), if_lost(*osd))]
+    PairFailed { osd: OsdId, disk: PathBuf, cache: PathBuf, reason: String },
 
     #[error("cannot listen on {address}: {source}")]
     Listen { address: String, source: io::Error },
@@ -51,5 +63,9 @@ pub enum OsdError {
     Credentials(#[from] ashlar_trust::TrustError),
     /// Another process serves this OSD now, or the cluster doesn't know it.
     #[error("{osd} is refused by the metadata service: {source}")]
-    Refused { osd: ashlar_types::OsdId, source: ashlar_types::control::ControlError },
+    Refused { osd: OsdId, source: ashlar_types::control::ControlError },
+}
+
+fn if_lost(osd: OsdId) -> String {
+    format!("If a device is lost, run `ashlar osd remove {} --force` and see docs/guide/flash.md", osd.0)
 }

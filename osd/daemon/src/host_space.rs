@@ -54,6 +54,9 @@ impl HostFileSystem {
         let file = std::fs::canonicalize(&disk.path).ok().filter(|file| device(file) == file.parent().and_then(device));
         let reserve = file.map(|file| {
             let mut name = file.into_os_string();
+            if disk.start > 0 {
+                name.push(format!(".{}", disk.start / MIB));
+            }
             name.push(format!(".{RESERVE_NAME}"));
             Reserve::at(name.into())
         });

@@ -13,11 +13,15 @@ mod disk;
 mod disk_thread;
 mod error;
 mod handshake;
+mod hardware;
 mod host_space;
+mod hybrid;
 mod locate;
 mod metrics;
 mod mkfs;
+pub mod parts;
 mod perf_outbox;
+mod probe;
 mod ring;
 mod same_host;
 mod shell;
@@ -31,15 +35,16 @@ pub use control::Shutdown;
 pub use counters::Counters;
 pub use disk::check_not_zoned;
 pub use error::OsdError;
-pub use locate::{locate, owner, why_disk_is_absent};
+pub use hybrid::{attach_cache, cache_bytes_min, check_cache, detach_cache, find_cache};
+pub use locate::{locate, locate_cache, search_cache, why_disk_is_absent};
 pub use mkfs::{check_disk, check_size, create_disk_file, mkfs};
+pub use probe::{Window, holds, is_paired, owner, owners};
 
 use ashlar_osd_core::{Action, Event, Honest, Osd, OsdConfig, Perf, Policy, SpaceUpdate};
 use ashlar_types::control::OsdUsage;
 use ashlar_types::{BootId, Tick};
 use ashlar_wire_control::ControlClient;
 use control::{Control, Identity};
-use disk::Disk;
 use ring::Descriptor;
 use shell::{ConnectionLimit, Core, DataPort, Parts, Shared, Shell};
 use std::net::{SocketAddr, TcpListener};
@@ -95,14 +100,16 @@ pub fn run_planted<P: Policy>(config: OsdDaemonConfig, shutdown: Shutdown) -> Re
     tracing::info!(osd = config.osd.0, ?config, "loaded the OSD configuration");
     let credentials = config.load_credentials()?;
     let limit = ConnectionLimit::new(config.client_connections_max(), allow_many_descriptors());
-    let disk = Disk::open(&locate::locate(&config)?)?;
+    check_cache(&config)?;
+    let (disk, cache) = hybrid::open(&config)?;
     if disk.path != config.disk {
         let (configured, found) = (config.disk.display(), disk.path.display());
         tracing::warn!(osd = config.osd.0, %configured, %found, "the disk's kernel name has changed");
     }
-    let store = mkfs::store_config(&config, &disk)?;
+    let store = mkfs::store_config(&config, &disk, cache.as_ref())?;
     let boot = draw_boot_id()?;
     let (listeners, bound) = listen(&config, boot)?;
+    let cache_path = cache.as_ref().map(|cache| cache.path.as_path());
     let identity = Identity {
         cluster: config.cluster,
         osd: config.osd,
@@ -110,6 +117,7 @@ pub fn run_planted<P: Policy>(config: OsdDaemonConfig, shutdown: Shutdown) -> Re
         address: config.advertised(bound),
         host: config.host.clone(),
         capacity: store.capacity,
+        hardware: hardware::probe(&disk.path, cache_path),
         metrics_listen: config.metrics_listen.clone(),
     };
     tracing::info!(
@@ -126,7 +134,8 @@ pub fn run_planted<P: Policy>(config: OsdDaemonConfig, shutdown: Shutdown) -> Re
     let (port, inbox) = DataPort::new().map_err(|source| OsdError::System { what: "eventfd", source })?;
     let (outbox, control_inbox) = tokio::sync::mpsc::channel(CONTROL_WAITING_MAX);
     let shared = Arc::new(Shared::default());
-    let metrics = metrics::OsdMetrics::new(boot, shared.clone(), smart::watch(&disk.path));
+    let metrics =
+        metrics::OsdMetrics::new(boot, shared.clone(), smart::watch(&disk.path), cache_path.map(smart::watch));
     let control = Control::new(identity, client, port.clone(), shared.clone(), metrics);
     let control = std::thread::Builder::new()
         .name("control".into())
@@ -144,7 +153,7 @@ pub fn run_planted<P: Policy>(config: OsdDaemonConfig, shutdown: Shutdown) -> Re
     };
     let core = Osd::<P>::new(core_config, clock::now());
     let (osd, cluster) = (config.osd, config.cluster);
-    let parts = Parts { core, osd, cluster, disk, listeners, limit, credentials, port, inbox, outbox, shared };
+    let parts = Parts { core, osd, cluster, disk, cache, listeners, limit, credentials, port, inbox, outbox, shared };
     let served = Shell::new(parts).and_then(Shell::run);
     // The data thread's end of the channel is gone now, so the control thread ends too.
     let controlled = control.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic));

@@ -1,14 +1,15 @@
 //! The OSD's metrics and reports, made on the control thread from what the data thread already counts.
 
 use crate::shell::Shared;
+use crate::smart::Smart;
 use ashlar_metrics::{Page, Source, seconds};
 use ashlar_types::BootId;
+use ashlar_types::control::{CacheReport, CacheStats};
 use ashlar_types::monitoring::{DaemonReport, IoLoad, Load, MediaCounts, OpLoad};
 use ashlar_types::perf::{PerfReport, Stage};
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
-use tokio::sync::watch;
 
 /// A busy data thread sends its histograms about once a second, and an idle one never.
 const IDLE_AFTER: Duration = Duration::from_millis(1500);
@@ -16,7 +17,8 @@ const IDLE_AFTER: Duration = Duration::from_millis(1500);
 pub(crate) struct OsdMetrics {
     boot: BootId,
     shared: Arc<Shared>,
-    smart_passed: watch::Receiver<Option<bool>>,
+    disk: Smart,
+    cache: Option<Smart>,
     state: Mutex<State>,
 }
 
@@ -31,10 +33,10 @@ struct State {
 }
 
 impl OsdMetrics {
-    pub(crate) fn new(boot: BootId, shared: Arc<Shared>, smart_passed: watch::Receiver<Option<bool>>) -> OsdMetrics {
+    pub(crate) fn new(boot: BootId, shared: Arc<Shared>, disk: Smart, cache: Option<Smart>) -> OsdMetrics {
         let stages = Stage::ALL.into_iter().map(|stage| (stage, Default::default())).collect();
         let state = State { stages, updated: Instant::now(), total: IoLoad::default(), load: Load::default() };
-        OsdMetrics { boot, shared, smart_passed, state: Mutex::new(state) }
+        OsdMetrics { boot, shared, disk, cache, state: Mutex::new(state) }
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
@@ -64,6 +66,11 @@ impl OsdMetrics {
             lost_blocks: counters.lost_blocks_total.load(Relaxed),
             io_errors: counters.media_errors_total.load(Relaxed),
         }
+    }
+
+    pub(crate) fn cache_report(&self, stats: CacheStats) -> CacheReport {
+        let smart = self.cache.as_ref();
+        CacheReport::new(stats, smart.and_then(Smart::passed), smart.and_then(Smart::wear_percent))
     }
 
     fn collect_counters(&self, page: &mut Page) {
@@ -126,7 +133,7 @@ impl Source for OsdMetrics {
     async fn collect(&self, page: &mut Page) {
         self.collect_counters(page);
         self.collect_stages(page);
-        if let Some(passed) = *self.smart_passed.borrow() {
+        if let Some(passed) = self.disk.passed() {
             page.gauge("osd_smart_passed", "Whether the disk passes its SMART self-assessment.")
                 .add(&[], passed.into());
         }
@@ -135,7 +142,7 @@ impl Source for OsdMetrics {
     async fn report(&self, report: &mut DaemonReport) {
         report.boot = self.boot;
         report.media = self.media();
-        report.smart_passed = *self.smart_passed.borrow();
+        report.smart_passed = self.disk.passed();
         let state = self.state();
         let idle = Load { window_ms: IDLE_AFTER.as_millis() as u64, ..Load::default() };
         report.load = Some(if state.updated.elapsed() < IDLE_AFTER { state.load.clone() } else { idle });

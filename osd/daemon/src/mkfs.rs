@@ -3,21 +3,25 @@
 use crate::config::OsdDaemonConfig;
 use crate::disk::Disk;
 use crate::error::OsdError;
-use crate::ring::{Completion, Done, Op, Ring};
-use crate::signature;
+use crate::ring::Ring;
+use crate::{parts, signature};
 use ashlar_osd_core::store::Store;
-use ashlar_osd_core::store::api::StoreConfig;
+use ashlar_osd_core::store::api::{FlashConfig, StoreConfig};
+use ashlar_osd_core::store::pair::Medium;
 use ashlar_osd_core::{DiskOp, Honest};
-use ashlar_types::aligned_payload;
 use bytes::Bytes;
 use rustix::fs::FallocateFlags;
-use std::io;
 use std::path::Path;
 
 const PAGE: u64 = 4096;
 
 /// What the store of this configuration is on this disk.
-pub(crate) fn store_config(config: &OsdDaemonConfig, disk: &Disk) -> Result<StoreConfig, OsdError> {
+pub(crate) fn store_config(
+    config: &OsdDaemonConfig,
+    disk: &Disk,
+    cache: Option<&Disk>,
+) -> Result<StoreConfig, OsdError> {
+    let write_through = |disk: &Disk| disk.has_volatile_cache && disk.is_block_device && disk.is_direct;
     let capacity = config.capacity.unwrap_or(disk.size / PAGE * PAGE);
     if disk.size < capacity {
         return Err(OsdError::TooSmall { disk: disk.path.clone(), have: disk.size, need: capacity });
@@ -29,8 +33,13 @@ pub(crate) fn store_config(config: &OsdDaemonConfig, disk: &Disk) -> Result<Stor
         log_bytes: config.log_bytes(capacity),
         index_cache_bytes: config.index_cache_bytes(capacity),
         volatile_cache: disk.has_volatile_cache,
-        write_through: disk.has_volatile_cache && disk.is_block_device && disk.is_direct,
+        write_through: write_through(disk),
         is_rotational: disk.is_rotational,
+        flash: cache.map(|cache| FlashConfig {
+            capacity: cache.size,
+            volatile_cache: cache.has_volatile_cache,
+            write_through: write_through(cache),
+        }),
     })
 }
 
@@ -47,18 +56,21 @@ pub fn create_disk_file(path: &Path, bytes: u64) -> Result<(), OsdError> {
 
 /// Writes an empty store. Without `force`, a disk that holds an OSD, a file system, a partition table or the like is
 /// left as it is. With `force`, the signatures at both ends are cleared. Only the log is written, not the whole disk.
+/// If the OSD has a part of the disk, that part is formatted. A cache is added by [`crate::attach_cache`].
 pub fn mkfs(config: &OsdDaemonConfig, force: bool) -> Result<(), OsdError> {
-    let (mut maker, store) = examine(config, force)?;
+    let (disk, store) = examine(config, force)?;
     let ops = format(config, &store)?;
     // First, so that an interrupted run never leaves an OSD that also looks like a member of a RAID.
-    if force {
-        maker.clear_end()?;
+    if force && disk.start == 0 {
+        clear_end(&disk)?;
     }
-    let is_zeroed = maker.release(store.capacity);
-    for op in ops {
-        maker.perform(op, is_zeroed)?;
+    let is_zeroed = release(&disk, store.capacity);
+    for op in ops.into_iter().chain([DiskOp::Flush]) {
+        match op {
+            DiskOp::Write { data, .. } if is_zeroed && data.iter().all(|d| d.iter().all(|b| *b == 0)) => {}
+            op => drop(disk.perform(op)?),
+        }
     }
-    maker.perform(DiskOp::Flush, is_zeroed)?;
     tracing::info!(osd = config.osd.0, disk = %config.disk.display(), capacity = store.capacity, "formatted the disk");
     Ok(())
 }
@@ -83,20 +95,22 @@ pub fn check_size(config: &OsdDaemonConfig, bytes: u64) -> Result<(), OsdError> 
         volatile_cache: true,
         write_through: false,
         is_rotational: false,
+        flash: None,
     };
     format(config, &store).map(drop)
 }
 
 /// The disk, opened, and what its store would be.
-fn examine(config: &OsdDaemonConfig, force: bool) -> Result<(Maker, StoreConfig), OsdError> {
+fn examine(config: &OsdDaemonConfig, force: bool) -> Result<(Disk, StoreConfig), OsdError> {
     config.check()?;
-    let disk = Disk::open(&config.disk)?;
-    let store = store_config(config, &disk)?;
-    let mut maker = Maker { ring: Ring::new().map_err(|source| OsdError::Ring { source })?, disk };
-    if !force && let Some(found) = maker.find_signature()? {
-        return Err(OsdError::Occupied { disk: maker.disk.path.clone(), found });
+    let disk = parts::open(&config.disk, config.owner(), Medium::Disk)?.map_or_else(|| Disk::open(&config.disk), Ok)?;
+    let store = store_config(config, &disk, None)?;
+    // The OSD could not run without it.
+    Ring::<()>::new().map_err(|source| OsdError::Ring { source })?;
+    if !force && let Some(found) = find_signature(&disk)? {
+        return Err(OsdError::Occupied { disk: disk.path, found });
     }
-    Ok((maker, store))
+    Ok((disk, store))
 }
 
 /// What has to be written; refuses a size on which no store fits.
@@ -104,93 +118,40 @@ fn format(config: &OsdDaemonConfig, store: &StoreConfig) -> Result<Vec<DiskOp>, 
     Store::<Honest>::format(store).map_err(|e| OsdError::Failed { disk: config.disk.clone(), reason: e.to_string() })
 }
 
-/// One disk and a ring that works on it, one operation at a time.
-struct Maker {
-    ring: Ring<()>,
-    disk: Disk,
+pub(crate) fn beginning(disk: &Disk) -> Result<Bytes, OsdError> {
+    disk.perform(DiskOp::Read { at: 0, len: (disk.size / PAGE * PAGE).min(signature::LOOK_BYTES as u64) as u32 })
 }
 
-impl Maker {
-    fn run(&mut self, op: Op) -> io::Result<Op> {
-        self.ring.submit((), op);
-        let mut completions: Vec<Completion<()>> = Vec::new();
-        while completions.is_empty() {
-            self.ring.enter(1, None)?;
-            self.ring.completions(&mut completions);
-        }
-        let Completion { op, result, .. } = completions.remove(0);
-        match result? {
-            Done::Bytes(_) => Ok(op),
-            Done::Accepted(_) => unreachable!("nothing is accepted here"),
-        }
-    }
+fn end(disk: &Disk) -> Result<Vec<u8>, OsdError> {
+    disk.read_end(signature::LOOK_BYTES as u64).map_err(|source| disk.failed("read", source))
+}
 
-    fn beginning(&mut self) -> Result<Bytes, OsdError> {
-        let len = signature::LOOK_BYTES.min(usize::try_from(self.disk.size / PAGE * PAGE).unwrap_or(usize::MAX));
-        if len == 0 {
-            return Ok(Bytes::new());
-        }
-        let read = Op::Read { file: self.disk.file.clone(), at: 0, len, buffer: aligned_payload(len) };
-        match self.run(read) {
-            Ok(Op::Read { buffer, .. }) => Ok(buffer.freeze()),
-            Ok(_) => unreachable!("the ring gives back what was submitted"),
-            Err(source) => Err(self.failed("read", source)),
-        }
+pub(crate) fn find_signature(disk: &Disk) -> Result<Option<String>, OsdError> {
+    match signature::find(&beginning(disk)?) {
+        None if disk.start == 0 => Ok(signature::find_at_end(&end(disk)?, disk.size)),
+        found => Ok(found),
     }
+}
 
-    fn end(&self) -> Result<Vec<u8>, OsdError> {
-        self.disk.read_end(signature::LOOK_BYTES as u64).map_err(|source| self.failed("read", source))
+/// Clears the signatures at the end of a whole drive. The superblocks and the log cover those at its beginning.
+pub(crate) fn clear_end(disk: &Disk) -> Result<(), OsdError> {
+    if end(disk)?.iter().all(|byte| *byte == 0) {
+        return Ok(());
     }
+    disk.zero_end(signature::LOOK_BYTES as u64).map_err(|source| disk.failed("written", source))
+}
 
-    fn find_signature(&mut self) -> Result<Option<String>, OsdError> {
-        match signature::find(&self.beginning()?) {
-            None => Ok(signature::find_at_end(&self.end()?, self.disk.size)),
-            found => Ok(found),
+/// Drops the old contents where that takes no writing. Returns whether they read as zeroes now.
+fn release(disk: &Disk, len: u64) -> bool {
+    if disk.is_block_device {
+        if let Err(error) = disk.discard_blocks(disk.start, len) {
+            tracing::info!(disk = %disk.path.display(), %error, "cannot discard the disk's blocks");
         }
+        return false;
     }
-
-    /// The beginning needs no such step: the superblocks and the log cover it.
-    fn clear_end(&self) -> Result<(), OsdError> {
-        if self.end()?.iter().all(|byte| *byte == 0) {
-            return Ok(());
-        }
-        self.disk.zero_end(signature::LOOK_BYTES as u64).map_err(|source| self.failed("written", source))
-    }
-
-    /// Drops the old contents where that takes no writing. Returns whether they read as zeroes now.
-    fn release(&mut self, len: u64) -> bool {
-        if self.disk.is_block_device {
-            if let Err(error) = self.disk.discard_blocks(0, len) {
-                tracing::info!(disk = %self.disk.path.display(), %error, "cannot discard the disk's blocks");
-            }
-            false
-        } else if self.disk.is_sparse {
-            self.run(Op::Discard { file: self.disk.file.clone(), at: 0, len }).is_ok()
-        } else {
-            rustix::fs::fallocate(&self.disk.file, FallocateFlags::ZERO_RANGE, 0, len).is_ok()
-        }
-    }
-
-    fn perform(&mut self, op: DiskOp, is_zeroed: bool) -> Result<(), OsdError> {
-        let file = self.disk.file.clone();
-        let (action, op) = match op {
-            DiskOp::Write { data, .. } if is_zeroed && data.iter().all(|d| d.iter().all(|b| *b == 0)) => return Ok(()),
-            DiskOp::Write { at, data, through } => {
-                ("written", Op::Write { file, at, pieces: self.disk.aligned(data).0, through })
-            }
-            DiskOp::Flush => ("flushed", Op::Flush { file }),
-            DiskOp::Discard { .. } | DiskOp::Read { .. } => unreachable!("formatting writes and flushes"),
-        };
-        self.run(op).map(drop).map_err(|source| self.failed(action, source))
-    }
-
-    fn failed(&self, action: &'static str, source: io::Error) -> OsdError {
-        let disk = self.disk.path.clone();
-        if source.kind() == io::ErrorKind::StorageFull && !self.disk.is_block_device {
-            return OsdError::HostFull { disk };
-        }
-        OsdError::Disk { disk, action, source }
-    }
+    let punch = FallocateFlags::PUNCH_HOLE | FallocateFlags::KEEP_SIZE;
+    let mode = if disk.is_sparse { punch } else { FallocateFlags::ZERO_RANGE };
+    rustix::fs::fallocate(&disk.file, mode, disk.start, len).is_ok()
 }
 
 #[cfg(test)]

@@ -1,30 +1,30 @@
-//! Histograms on their way to the metadata service. Its leader keeps what it is told, so it is told only what has changed; a leader that may be
-//! another one is told everything.
+//! Queues histograms for the metadata service. The leader keeps what it receives, so only changed stages are sent,
+//! unless the leader may have changed.
 
 use ashlar_types::perf::{PerfReport, Stage};
 use std::collections::BTreeSet;
 
 #[derive(Debug, Default)]
 pub(crate) struct PerfOutbox {
-    /// Since the start of this process.
+    /// The latest histograms, which count from the start of this process.
     known: PerfReport,
     unsent: BTreeSet<Stage>,
 }
 
 impl PerfOutbox {
-    /// The data thread has told these.
-    pub(crate) fn add(&mut self, news: PerfReport) {
-        self.unsent.extend(news.keys());
-        self.known.extend(news);
+    /// Adds a report from the data thread.
+    pub(crate) fn add(&mut self, report: PerfReport) {
+        self.unsent.extend(report.keys());
+        self.known.extend(report);
     }
 
-    /// What goes with the next heartbeat.
+    /// Returns the histograms for the next heartbeat.
     pub(crate) fn take(&mut self) -> PerfReport {
         let unsent = std::mem::take(&mut self.unsent);
         unsent.into_iter().filter_map(|stage| Some((stage, self.known.get(&stage)?.clone()))).collect()
     }
 
-    /// A heartbeat was lost, or whoever hears the next one may have heard none.
+    /// Queues all stages again, after a lost heartbeat or a possible change of leader.
     pub(crate) fn send_all(&mut self) {
         self.unsent.extend(self.known.keys());
     }

@@ -28,6 +28,7 @@ use crate::handshake::{Handshaker, Secured, Side};
 use crate::host_space::Budget;
 use crate::ring::{Completion, Descriptor, Op, PollOutcome, Ring};
 use admission::Admission;
+use ashlar_osd_core::store::pair::Medium;
 use ashlar_osd_core::{Action, ConnId, Event, IoId, Moment, Perf, SpaceUpdate};
 use ashlar_trust::Credentials;
 use ashlar_types::control::{ControlError, ControlReply, ControlRequest, OsdUsage};
@@ -190,6 +191,7 @@ pub(crate) struct Parts<C> {
     pub osd: OsdId,
     pub cluster: ClusterId,
     pub disk: Disk,
+    pub cache: Option<Disk>,
     pub listeners: Vec<Descriptor>,
     pub limit: ConnectionLimit,
     pub credentials: Option<Credentials>,
@@ -204,6 +206,7 @@ pub(crate) struct Shell<C> {
     osd: OsdId,
     cluster: ClusterId,
     disk: Disk,
+    cache: Option<Disk>,
     disk_jobs: mpsc::Sender<Job>,
     host: Host,
     can_discard: bool,
@@ -272,6 +275,7 @@ impl<C: Core> Shell<C> {
             host: Host::new(&parts.disk),
             can_discard: parts.disk.is_block_device || parts.disk.is_sparse,
             disk: parts.disk,
+            cache: parts.cache,
             is_host_full: false,
             listeners: parts.listeners,
             accept_again_at: None,
@@ -508,7 +512,8 @@ impl<C: Core> Shell<C> {
 
     fn act(&mut self, action: Action) -> Result<(), OsdError> {
         match action {
-            Action::Disk(id, op) => self.start_disk(id, op),
+            Action::Disk(id, op) => self.start_disk(Medium::Disk, id, op),
+            Action::Flash(id, op) => self.start_disk(Medium::Flash, id, op),
             Action::Send(conn, message) => self.reply(conn, message),
             Action::Close(conn) => self.close(conn),
             Action::Link { osd, boot, address } => self.link(osd, boot, address),
@@ -535,7 +540,11 @@ impl<C: Core> Shell<C> {
 
     fn failure(&self, reason: String) -> OsdError {
         let disk = self.disk.path.clone();
-        if self.is_host_full { OsdError::HostFull { disk } } else { OsdError::Failed { disk, reason } }
+        match &self.cache {
+            _ if self.is_host_full => OsdError::HostFull { disk },
+            Some(cache) => OsdError::PairFailed { osd: self.osd, disk, cache: cache.path.clone(), reason },
+            None => OsdError::Failed { disk, reason },
+        }
     }
 
     /// Closes all connections, and waits a limited time for the disk operations in flight.

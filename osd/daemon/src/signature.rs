@@ -1,7 +1,11 @@
 //! What a disk holds already, told by the marks that file systems, partition tables and volume managers leave. `mkfs` takes only a blank disk
 //! unless it is forced.
 
+use crate::parts::{Part, Table};
 use ashlar_osd_core::format::superblock::{SLOTS, Superblock};
+use ashlar_osd_core::store::pair::{self, Medium};
+use ashlar_types::{ClusterId, OsdId};
+use std::io;
 
 /// Bytes at each end of a disk that must be looked at.
 pub(crate) const LOOK_BYTES: usize = 1 << 20;
@@ -46,12 +50,24 @@ const MARKS: &[Mark] = &[
 /// The little-endian magic of ZFS's uberblocks, at every KiB of its ring.
 const ZFS: (std::ops::Range<usize>, [u8; 8]) = (128 << 10..256 << 10, 0x00ba_b10c_u64.to_le_bytes());
 
+/// The OSD that a disk's superblock or label names.
+pub(crate) fn osd(read: &mut dyn FnMut(u64, u32) -> io::Result<Vec<u8>>) -> Option<(ClusterId, OsdId)> {
+    let plain = SLOTS.iter().find_map(|at| Some(Superblock::decode(&read(*at, 4096).ok()?).ok()?.identity));
+    plain.or_else(|| Some(pair::label(read)?.identity)).map(|identity| (identity.cluster, identity.osd))
+}
+
 /// What the beginning of a disk says that it is; `None` if it is blank.
 pub(crate) fn find(beginning: &[u8]) -> Option<String> {
-    let superblock = SLOTS.iter().find_map(|at| Superblock::decode(beginning.get(usize::try_from(*at).ok()?..)?).ok());
-    if let Some(superblock) = superblock {
-        let identity = superblock.identity;
-        return Some(format!("{} of cluster {}", identity.osd, identity.cluster));
+    let slice = |at: u64, len: u32| beginning.get(at as usize..at as usize + len as usize);
+    if let Some((cluster, osd)) = osd(&mut |at, len| Ok(slice(at, len).ok_or(io::ErrorKind::UnexpectedEof)?.to_vec())) {
+        return Some(format!("{osd} of cluster {cluster}"));
+    }
+    if let Some(table) = Table::in_header(beginning) {
+        let describe = |Part { owner: (cluster, osd), medium, .. }: Part| match medium {
+            Medium::Disk => format!("{osd} of cluster {cluster}"),
+            Medium::Flash => format!("the cache of {osd} of cluster {cluster}"),
+        };
+        return Some(table.parts.into_iter().map(describe).collect::<Vec<_>>().join(", "));
     }
     let is_there = |at: usize, bytes: &[u8]| beginning.get(at..).is_some_and(|rest| rest.starts_with(bytes));
     if let Some(mark) = MARKS.iter().find(|m| is_there(m.at, m.bytes)) {

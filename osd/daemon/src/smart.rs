@@ -1,5 +1,5 @@
-//! The disk's SMART self-assessment, from `smartctl`. A result belongs to a serial number, because the kernel gives
-//! the name of a removed disk to the next one.
+//! A drive's SMART self-assessment and wear, from `smartctl`. A result belongs to a serial number, because the kernel
+//! gives the name of a removed disk to the next one.
 
 use serde_json::Value;
 use std::collections::BTreeSet;
@@ -27,13 +27,27 @@ struct Device {
 struct Assessment {
     serial: Option<String>,
     passed: bool,
+    wear_percent: Option<u8>,
+}
+
+/// The latest assessment of a drive.
+pub(crate) struct Smart(watch::Receiver<Option<Assessment>>);
+
+impl Smart {
+    pub(crate) fn passed(&self) -> Option<bool> {
+        self.0.borrow().as_ref().map(|result| result.passed)
+    }
+
+    pub(crate) fn wear_percent(&self) -> Option<u8> {
+        self.0.borrow().as_ref()?.wear_percent
+    }
 }
 
 /// Follows whether the disk passes. There is no result for a file, a disk without SMART, or a host without `smartctl`.
 /// The caller must hold the disk open.
 ///
 /// The checks have their own thread, because `smartctl` can hang on a failing disk.
-pub(crate) fn watch(disk: &Path) -> watch::Receiver<Option<bool>> {
+pub(crate) fn watch(disk: &Path) -> Smart {
     let (sender, receiver) = watch::channel(None);
     if let Ok(found) = disk.metadata()
         && found.file_type().is_block_device()
@@ -53,21 +67,20 @@ pub(crate) fn watch(disk: &Path) -> watch::Receiver<Option<bool>> {
             tracing::warn!(%error, "cannot start the thread for SMART checks");
         }
     }
-    receiver
+    Smart(receiver)
 }
 
-fn check(device: &Device) -> Option<bool> {
-    let Assessment { serial, passed } =
-        query(&device.path).or_else(|| read_saved(Path::new(SAVED_DIRECTORY), device))?;
-    if !passed {
-        let serial = serial.as_deref().unwrap_or("unknown");
+fn check(device: &Device) -> Option<Assessment> {
+    let result = query(&device.path).or_else(|| read_saved(Path::new(SAVED_DIRECTORY), device))?;
+    if !result.passed {
+        let serial = result.serial.as_deref().unwrap_or("unknown");
         tracing::warn!(disk = %device.path.display(), serial, "the disk fails its SMART self-assessment");
     }
-    Some(passed)
+    Some(result)
 }
 
 /// Reads the serial numbers from a device's directory in sysfs and from its record in udev's database.
-fn serials(sys: &Path, udev: &Path) -> BTreeSet<String> {
+pub(crate) fn serials(sys: &Path, udev: &Path) -> BTreeSet<String> {
     let whole = if sys.join("partition").exists() { sys.join("..") } else { sys.to_owned() };
     // NVMe, virtio, and SCSI or SATA, whose page of vital product data has a header.
     let of_kernel =
@@ -87,7 +100,9 @@ fn unpadded(serial: &str) -> Option<String> {
 
 fn query(device: &Path) -> Option<Assessment> {
     // The exit status is not zero for a failing disk either, so only the output counts.
-    parse(&Command::new("smartctl").args(["--health", "--json"]).arg(device).arg("--info").output().ok()?.stdout)
+    let output =
+        Command::new("smartctl").args(["--health", "--json"]).arg(device).args(["--info", "--attributes"]).output();
+    parse(&output.ok()?.stdout)
 }
 
 /// Returns the newest saved result that is of this disk.
@@ -114,7 +129,28 @@ fn read_saved(directory: &Path, device: &Device) -> Option<Assessment> {
 fn parse(output: &[u8]) -> Option<Assessment> {
     let output: Value = serde_json::from_slice(output).ok()?;
     let serial = output["serial_number"].as_str().and_then(unpadded);
-    Some(Assessment { serial, passed: output["smart_status"]["passed"].as_bool()? })
+    Some(Assessment {
+        serial,
+        passed: output["smart_status"]["passed"].as_bool()?,
+        wear_percent: wear_percent(&output),
+    })
+}
+
+/// NVMe and SCSI report the used endurance. SATA vendors each have an attribute that counts down from 100.
+fn wear_percent(output: &Value) -> Option<u8> {
+    const USED: [&str; 3] = [
+        "/endurance_used/current_percent",
+        "/nvme_smart_health_information_log/percentage_used",
+        "/scsi_percentage_used_endurance_indicator",
+    ];
+    const LEFT: [&str; 4] =
+        ["Percent_Lifetime_Remain", "SSD_Life_Left", "Media_Wearout_Indicator", "Wear_Leveling_Count"];
+    let used = USED.iter().find_map(|path| output.pointer(path)?.as_u64()).or_else(|| {
+        let table = output["ata_smart_attributes"]["table"].as_array()?;
+        let attribute = LEFT.iter().find_map(|name| table.iter().find(|row| row["name"] == *name))?;
+        100_u64.checked_sub(attribute["value"].as_u64()?)
+    })?;
+    Some(u8::try_from(used).unwrap_or(u8::MAX))
 }
 
 #[cfg(test)]
@@ -141,10 +177,26 @@ mod tests {
     #[test]
     fn an_error_of_smartctl_is_not_a_failed_disk() {
         let failed = br#"{"smartctl":{"exit_status":8},"serial_number":" A1","smart_status":{"passed":false}}"#;
-        assert_eq!(parse(failed), Some(Assessment { serial: Some("A1".into()), passed: false }));
-        assert_eq!(parse(br#"{"smart_status":{"passed":true}}"#), Some(Assessment { serial: None, passed: true }));
+        assert_eq!(parse(failed), Some(Assessment { serial: Some("A1".into()), passed: false, wear_percent: None }));
+        assert_eq!(
+            parse(br#"{"smart_status":{"passed":true}}"#),
+            Some(Assessment { serial: None, passed: true, wear_percent: None })
+        );
         for output in [r#"{"smartctl":{"exit_status":2}}"#, "UNRECOGNIZED OPTION: json", "[]", ""] {
             assert_eq!(parse(output.as_bytes()), None, "{output}");
+        }
+    }
+
+    #[test]
+    fn wear_is_read_from_nvme_scsi_and_sata_drives() {
+        for (output, wear) in [
+            (r#"{"nvme_smart_health_information_log":{"percentage_used":104}}"#, Some(104)),
+            (r#"{"scsi_percentage_used_endurance_indicator":7}"#, Some(7)),
+            (r#"{"ata_smart_attributes":{"table":[{"name":"Wear_Leveling_Count","value":88}]}}"#, Some(12)),
+            (r#"{"ata_smart_attributes":{"table":[{"name":"Wear_Leveling_Count","value":200}]}}"#, None),
+            (r#"{"ata_smart_attributes":{"table":[{"name":"Spin_Up_Time","value":3}]}}"#, None),
+        ] {
+            assert_eq!(wear_percent(&serde_json::from_str(output).expect("JSON")), wear, "{output}");
         }
     }
 

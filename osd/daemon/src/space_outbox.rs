@@ -3,7 +3,7 @@
 
 use ashlar_osd_core::SpaceUpdate;
 use ashlar_types::LayerId;
-use ashlar_types::control::Fragmentation;
+use ashlar_types::control::{CacheStats, Fragmentation};
 use ashlar_types::history::DiskMark;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -41,6 +41,10 @@ impl SpaceOutbox {
 
     pub(crate) fn fragmentation(&self) -> Option<Fragmentation> {
         self.newest.fragmentation
+    }
+
+    pub(crate) fn cache(&self) -> Option<CacheStats> {
+        self.newest.cache
     }
 
     /// What goes with the next heartbeat.

@@ -12,7 +12,7 @@ use std::io;
 const BLKDISCARD: Opcode = opcode::none(0x12, 119);
 
 impl Disk {
-    /// Discards a range of a block device and waits for it. The range may read as anything afterwards.
+    /// Discards a range, counted from the start of the block device, and waits for it. The range may read as anything afterwards.
     /// A device without discards answers EOPNOTSUPP, and nothing is written to it.
     pub(crate) fn discard_blocks(&self, at: u64, len: u64) -> io::Result<()> {
         assert!(self.is_block_device, "the ioctl means something else for other files");

@@ -1,35 +1,37 @@
-//! A request of a few bytes asks for an answer of megabytes. So large reads count as queued from when the core gets them, and wait in front of it while
-//! too much is queued; to the core that is a slow network.
+//! Admission control for large reads, where a request of a few bytes causes a reply of megabytes. A reply counts as
+//! queued from when the core gets the request, and requests are held back while too much is queued. To the core, that
+//! looks like a slow network.
 //!
-//! A1: a session that has nothing queued or asked for is served unless its own connection is full. So clients that don't read can slow the large reads
-//! of others, but not stop them.
-//! A2: a session's large reads keep their order, and no request passes a stack or is passed by one. Its other requests go ahead.
-//! A3: a read that waits holds up no other session, until [`WAITING_BYTES_MAX`] wait on its connection.
+//! A1: a session with nothing queued or in flight is served unless its own connection is full. So clients that do not
+//! read their replies can slow the large reads of others, but cannot stop them.
+//! A2: a session's large reads keep their order, and no request is reordered with a `Stack` message. Its other requests
+//! may overtake the reads.
+//! A3: a waiting read blocks no other session until [`WAITING_BYTES_MAX`] are waiting on its connection.
 
 use ashlar_osd_core::ConnId;
 use ashlar_types::{CHUNK_BYTES, Duration, OpNumber, Tick};
 use ashlar_wire::{IoKind, IoRequest, Message, OverReply, OverRequest, queued_bytes};
 use std::collections::{BTreeMap, VecDeque};
 
-/// Smaller reads cost nothing here: how many of them are under way is bounded by what one receive brings.
+/// Smaller reads are not counted, because the size of one receive bounds how many are in flight.
 const LARGE_BYTES: u32 = 64 << 10;
-/// Bytes asked for and queued, of all connections, from which on each session has one large read at a time.
+/// With this many bytes in flight and queued on all connections, each session gets one large read at a time.
 const BYTES_MAX: usize = 128 << 20;
-/// The same for one connection.
+/// The same threshold for one connection.
 const CONNECTION_BYTES_BUSY: usize = 64 << 20;
-/// Bytes asked for and queued on one connection, from which on all its large reads wait,
+/// With this many bytes in flight and queued on one connection, all its large reads wait.
 const CONNECTION_BYTES_MAX: usize = 96 << 20;
-/// and the same while all connections have twice [`BYTES_MAX`].
-const CONNECTION_BYTES_CROWDED: usize = CHUNK_BYTES as usize;
+/// Replaces [`CONNECTION_BYTES_MAX`] while all connections together have twice [`BYTES_MAX`].
+const CONNECTION_BYTES_OVERLOADED: usize = CHUNK_BYTES as usize;
 /// A shared connection is not read from while its waiting messages have more bytes.
 const WAITING_BYTES_MAX: usize = 32 << 20;
-/// A read that is unanswered for so long waits for something else than the disk, or is never answered.
+/// A read stops counting after this time, because it is not waiting for the disk, and may never get a reply.
 const COUNTED_FOR: Duration = Duration::from_millis(1000);
 
-/// Connections go by their numbers, and sessions by the core's.
+/// Connections are identified by the shell's keys, and sessions by the core's [`ConnId`].
 #[derive(Debug, Default)]
 pub(super) struct Admission {
-    asked: Asked,
+    in_flight: InFlight,
     waiting: BTreeMap<u64, Waiting>,
 }
 
@@ -41,9 +43,9 @@ pub(super) struct Queued {
     pub all: usize,
 }
 
-/// The large reads that the core has.
+/// The large reads that the core is serving.
 #[derive(Debug, Default)]
-struct Asked {
+struct InFlight {
     reads: BTreeMap<(ConnId, OpNumber), Read>,
     bytes: usize,
     bytes_by_connection: BTreeMap<u64, usize>,
@@ -87,7 +89,7 @@ fn large_read(message: &Message) -> Option<&IoRequest> {
 }
 
 impl Admission {
-    /// Gives the message back unless it has to wait.
+    /// Returns the message if it is admitted, and queues it otherwise.
     #[inline]
     pub(super) fn offer(
         &mut self,
@@ -99,7 +101,7 @@ impl Admission {
         let held = self.waiting.get(&key).and_then(|waiting| waiting.sessions.get(&session));
         let is_request = matches!(message, Message::IoRequest(_) | Message::OverRequest(_) | Message::LayersRequest(_));
         let must_wait = match large_read(&message) {
-            Some(read) => held.is_some() || self.asked.admit((key, session), read, queued(), now).is_err(),
+            Some(read) => held.is_some() || self.in_flight.admit((key, session), read, queued(), now).is_err(),
             None => held.is_some_and(|held| held.others > 0 || !is_request),
         };
         if !must_wait {
@@ -109,13 +111,13 @@ impl Admission {
         None
     }
 
-    /// The next waiting message of this connection that may go on.
+    /// Returns this connection's next waiting message that can be admitted.
     pub(super) fn take(&mut self, key: u64, queued: impl Fn(ConnId) -> Queued, now: Tick) -> Option<(ConnId, Message)> {
         let waiting = self.waiting.get_mut(&key)?;
         for _ in 0..waiting.turns.len() {
             let session = waiting.turns[0];
             let first = large_read(&waiting.sessions[&session].messages[0]);
-            match first.map_or(Ok(()), |read| self.asked.admit((key, session), read, queued(session), now)) {
+            match first.map_or(Ok(()), |read| self.in_flight.admit((key, session), read, queued(session), now)) {
                 Ok(()) => {
                     let message = waiting.pop();
                     if waiting.turns.is_empty() {
@@ -130,16 +132,16 @@ impl Admission {
         None
     }
 
-    /// The message counts as queued from now on.
+    /// Stops counting a read as in flight, because its reply now counts as queued.
     pub(super) fn on_sending(&mut self, session: ConnId, message: &Message) {
         if let Message::IoReply(reply) | Message::OverReply(OverReply { reply, .. }) = message
-            && let Some(read) = self.asked.reads.remove(&(session, reply.op.number))
+            && let Some(read) = self.in_flight.reads.remove(&(session, reply.op.number))
         {
-            self.asked.subtract(read);
+            self.in_flight.subtract(read);
         }
     }
 
-    /// Whether nothing more may be taken from the connection (A3).
+    /// Whether the shell must stop reading from the connection (A3).
     #[inline]
     pub(super) fn is_full(&self, key: u64, is_shared: bool) -> bool {
         self.waiting.get(&key).is_some_and(|waiting| !is_shared || waiting.bytes > WAITING_BYTES_MAX)
@@ -165,13 +167,13 @@ impl Admission {
         self.waiting.keys().copied().collect()
     }
 
-    /// When a read that waits may go on although nothing has happened.
+    /// Returns the time at which a waiting read may be admitted without any other event.
     pub(super) fn next(&self) -> Option<Tick> {
-        (!self.waiting.is_empty()).then_some(self.asked.sweep_at)
+        (!self.waiting.is_empty()).then_some(self.in_flight.sweep_at)
     }
 }
 
-impl Asked {
+impl InFlight {
     /// Counts the read if there is room for its reply (A1).
     fn admit(
         &mut self,
@@ -188,14 +190,14 @@ impl Asked {
         }
         let all = self.bytes + queued.all;
         let own = self.bytes_by_connection.get(&key).unwrap_or(&0) + queued.connection;
-        if own >= if all >= 2 * BYTES_MAX { CONNECTION_BYTES_CROWDED } else { CONNECTION_BYTES_MAX } {
+        if own >= if all >= 2 * BYTES_MAX { CONNECTION_BYTES_OVERLOADED } else { CONNECTION_BYTES_MAX } {
             return Err(Full::Connection);
         }
-        let has_asked = || self.reads.range((session, OpNumber(0))..=(session, OpNumber(u64::MAX))).next().is_some();
-        if (all >= BYTES_MAX || own >= CONNECTION_BYTES_BUSY) && (queued.session > 0 || has_asked()) {
+        let is_reading = || self.reads.range((session, OpNumber(0))..=(session, OpNumber(u64::MAX))).next().is_some();
+        if (all >= BYTES_MAX || own >= CONNECTION_BYTES_BUSY) && (queued.session > 0 || is_reading()) {
             return Err(Full::Session);
         }
-        // No answer is longer than a chunk, whatever is asked for.
+        // No reply is longer than a chunk, whatever length was requested.
         let bytes = read.len.min(CHUNK_BYTES) as usize;
         self.bytes += bytes;
         *self.bytes_by_connection.entry(key).or_default() += bytes;

@@ -1,5 +1,5 @@
-//! Maps the core's connections to sockets. Each channel of a shared connection is a connection of its own to the core, so
-//! capabilities, fencing and R10 apply to each session as if it had its own socket.
+//! Maps the core's connections to sockets. The core sees each channel of a shared connection as a separate connection,
+//! so capabilities, fencing and R10 apply to each session as if it had its own socket.
 
 use super::{Core, HELLO_TIMEOUT, Shell};
 use crate::counters::add;
@@ -27,7 +27,7 @@ pub(super) fn opens_or_closes(message: &Message) -> bool {
 }
 
 impl<C: Core> Shell<C> {
-    /// Channels and connections take their numbers from one counter, so the route of a closed channel leads nowhere.
+    /// Channels and connections are numbered from one counter, so a closed channel's route matches no connection.
     #[inline]
     fn route(&self, conn: ConnId) -> Route {
         self.routes.get(&conn).copied().unwrap_or(Route::unshared(conn.0))
@@ -43,7 +43,7 @@ impl<C: Core> Shell<C> {
         let conn = match connection.channels.get(&route.channel) {
             None if route.channel == Channel::NONE => ConnId(route.key),
             _ if !connection.is_client => return self.end_malformed(route.key, &"an OSD's hello on a channel"),
-            // The core closes a session that says hello twice.
+            // The core closes a session that sends a second hello.
             Some(conn) => *conn,
             None if connection.channels.len() >= CHANNELS_MAX => {
                 self.report_refusal(route.key, "a shared connection has too many sessions");
@@ -86,7 +86,7 @@ impl<C: Core> Shell<C> {
         }
     }
 
-    /// Ends a channel without sending its queued replies, and tells the core.
+    /// Ends a channel without sending its queued replies, and notifies the core.
     pub(super) fn drop_channel(&mut self, route: Route) {
         let Some(connection) = self.connections.get_mut(&route.key) else { return };
         let before = connection.queued_bytes();

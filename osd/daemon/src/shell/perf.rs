@@ -1,5 +1,5 @@
-//! The way of histograms and of what is used from the core to the control thread: by message, so that neither thread waits for the other. With each beat, since
-//! nothing else wakes an idle data thread.
+//! Passes histograms and space usage from the core to the control thread. They go by message, so that neither thread
+//! waits for the other, and with each heartbeat, because nothing else wakes an idle data thread.
 
 use super::{Core, Shell, ToControl};
 use ashlar_types::{Duration, Tick};

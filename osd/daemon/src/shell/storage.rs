@@ -1,37 +1,45 @@
-//! The shell's disk: the core's operations on the ring, and their results as events.
+//! The shell's disk and cache: the core's operations on the ring, and their results as events.
 
 use super::{Core, Shell, Tag};
 use crate::counters::add;
+use crate::disk::Disk;
 use crate::disk_thread::Job;
 use crate::ring::{Done, Op};
 use ashlar_host_space::is_full;
+use ashlar_osd_core::store::pair::Medium;
 use ashlar_osd_core::{DiskError, DiskOp, Event, IoId, Moment};
 use ashlar_types::aligned_payload;
 use ashlar_types::perf::Stage;
 use bytes::Bytes;
 use std::io;
+use std::sync::Arc;
 
 impl<C: Core> Shell<C> {
     // ---- The disk.
 
-    pub(super) fn start_disk(&mut self, id: IoId, op: DiskOp) {
+    pub(super) fn start_disk(&mut self, medium: Medium, id: IoId, op: DiskOp) {
         let counters = &self.shared.counters;
-        let file = self.disk.file.clone();
-        let inside = |at: u64, len: u64| at.checked_add(len).is_some_and(|end| end <= self.disk.size);
+        let device = match medium {
+            Medium::Disk => &self.disk,
+            Medium::Flash => self.cache.as_ref().expect("only a store with a cache uses flash"),
+        };
+        let file = device.file.clone();
+        let offset = |at: u64, len: u64| device.offset(at, len).expect("the store stays within its device");
         let op = match op {
             DiskOp::Write { at, data, through } => {
                 let bytes: usize = data.iter().map(Bytes::len).sum();
-                assert!(inside(at, bytes as u64), "the store stays within its disk");
-                self.started += 1;
-                let (pieces, copied) = self.disk.aligned(data);
+                let (at, through) = (offset(at, bytes as u64), through || !device.has_volatile_cache);
+                // A write to the disk behind a cache takes too long to share a wake-up with the others.
+                self.started += usize::from(medium == Medium::Flash || self.cache.is_none());
+                let (pieces, copied) = device.aligned(data);
                 add(&counters.disk_writes_total, 1);
                 add(&counters.disk_write_bytes_total, bytes as u64);
                 add(&counters.disk_write_copied_bytes_total, copied as u64);
                 self.count_host_bytes(bytes as u64);
-                Op::Write { file, at, pieces, through: through || !self.disk.has_volatile_cache }
+                Op::Write { file, at, pieces, through }
             }
             DiskOp::Read { at, len } => {
-                assert!(inside(at, u64::from(len)), "the store stays within its disk");
+                let at = offset(at, u64::from(len));
                 add(&counters.disk_reads_total, 1);
                 add(&counters.disk_read_bytes_total, u64::from(len));
                 Op::Read { file, at, len: len as usize, buffer: aligned_payload(len as usize) }
@@ -41,7 +49,8 @@ impl<C: Core> Shell<C> {
                 Op::Flush { file }
             }
             DiskOp::Discard { at, len } => {
-                assert!(inside(at, len), "the store stays within its disk");
+                assert!(medium == Medium::Disk, "a cache gets no discards");
+                let at = offset(at, len);
                 if !self.can_discard {
                     return self.deferred.push(Event::Disk(id, Ok(Bytes::new())));
                 }
@@ -57,6 +66,11 @@ impl<C: Core> Shell<C> {
         };
         let begun = self.core.perf().when_sent(self.now);
         self.submit_disk(id, begun, op);
+    }
+
+    fn device_of(&self, op: &Op) -> &Disk {
+        let (Op::Read { file, .. } | Op::Write { file, .. } | Op::Flush { file }) = op else { return &self.disk };
+        self.cache.as_ref().filter(|cache| Arc::ptr_eq(&cache.file, file)).unwrap_or(&self.disk)
     }
 
     pub(super) fn submit_disk(&mut self, id: IoId, begun: Moment, op: Op) {
@@ -90,7 +104,7 @@ impl<C: Core> Shell<C> {
             }
             (Ok(_), _) => Ok(Bytes::new()),
             (Err(error), op @ (Op::Write { .. } | Op::Discard { .. }))
-                if is_full(&error) && !self.disk.is_block_device =>
+                if is_full(&error) && !self.device_of(&op).is_block_device =>
             {
                 return self.on_host_full(id, begun, op);
             }
@@ -98,8 +112,8 @@ impl<C: Core> Shell<C> {
             (Err(error), op) => {
                 add(&self.shared.counters.disk_errors_total, 1);
                 add(&self.shared.counters.media_errors_total, u64::from(!is_full(&error)));
-                self.is_host_full |= is_full(&error) && !self.disk.is_block_device;
-                tracing::error!(osd = self.osd.0, "{}", self.disk.describe(&format!("{op:?}"), &error));
+                self.is_host_full |= is_full(&error) && !self.device_of(&op).is_block_device;
+                tracing::error!(osd = self.osd.0, "{}", self.device_of(&op).describe(&format!("{op:?}"), &error));
                 Err(DiskError { kind: error.kind(), code: error.raw_os_error() })
             }
         };

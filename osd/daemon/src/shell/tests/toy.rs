@@ -219,6 +219,7 @@ pub(super) fn start_limited(first: Vec<Action>, credentials: Option<Credentials>
         osd: OSD,
         cluster: CLUSTER,
         disk,
+        cache: None,
         listeners: vec![Arc::new(listener.into())],
         limit,
         credentials,
