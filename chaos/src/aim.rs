@@ -64,6 +64,7 @@ aims! {
     Stripes, "stripes", 0, "an erasure-coded pool has a crash, a power loss or the loss of a member at a given step of a destage, a write of whole rows or a recovery";
     Migrations, "migrations", 0, "volumes migrate between two pools and back, while their gateways are paused, cut off or crash, answers are lost, and OSDs and workers fail";
     Rollbacks, "rollbacks", 0, "disks and metadata directories come back older, empty or twice, and the metadata is restored";
+    Flash, "flash", 0, "hybrid OSDs lose power, their cached copies rot, and their caches are added, drained, replaced or lost";
 }
 
 /// What came after the others: each is drawn from a copy, so that the rest of the seeds stay what they were, by this stream and so many of a thousand seeds.
@@ -129,6 +130,8 @@ pub fn aims_for(plant: Plant) -> &'static [Aim] {
         Plant::MemberReadsPastPrepared | Plant::ReplicaReadsPastPrepared => &[Aim::Gentle, Aim::BreakConnections],
         Plant::NoMemberLease | Plant::NoReplicaLease => &[Aim::IsolatePrimary],
         Plant::InsyncBelowK => &[Aim::BelowMinSize],
+        Plant::MoverSkipsFlush => &[Aim::PowerLoss],
+        Plant::MoverKeepsOlderVersion | Plant::BypassIgnoresBuffer => &[Aim::Flash],
         Plant::ScratchKept => &[Aim::DiskModes],
         Plant::UnfencedMove => &[Aim::Moves],
         Plant::OldMetadataTrusted | Plant::MarkNotReported | Plant::CopiesNotCompared | Plant::TwinEvictsOriginal => {

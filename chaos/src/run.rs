@@ -21,6 +21,8 @@ pub struct Options {
     pub is_coded: bool,
     /// Replicated pools are read at their primaries, whatever the seed draws.
     pub primary_reads: bool,
+    /// Whether the OSDs have cache devices. `None`: the seed draws it. With the aim `flash` they always have.
+    pub is_hybrid: Option<bool>,
     /// Prints the event log.
     pub trace: bool,
 }
@@ -72,8 +74,13 @@ pub struct SeedReport {
 impl SeedReport {
     /// The command that does the same again.
     pub fn replay(&self) -> String {
-        let command = if self.options.primary_reads { "ashlar-chaos sim --primary-reads" } else { "ashlar chaos sim" };
-        let mut line = format!("{command} --seed {}", self.seed);
+        let reads = self.options.primary_reads.then_some(" --primary-reads");
+        let hybrid =
+            self.options.is_hybrid.map(|is_hybrid| if is_hybrid { " --hybrid true" } else { " --hybrid false" });
+        // Only the separate binary has these options.
+        let flags: String = reads.into_iter().chain(hybrid).collect();
+        let command = if flags.is_empty() { "ashlar chaos sim" } else { "ashlar-chaos sim" };
+        let mut line = format!("{command}{flags} --seed {}", self.seed);
         if let Some(plant) = self.options.plant {
             line.push_str(&format!(" --plant {plant}"));
         }

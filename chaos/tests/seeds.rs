@@ -4,10 +4,10 @@ use ashlar_chaos::{Aim, Options, run_seed};
 use std::fs;
 use std::path::Path;
 
-/// `seed = 4711`, `aim = "joiner"` (optional), `ec = true` (optional), `found = "what it was"`; nothing else.
+/// `seed = 4711` and `found = "what it was"`; optionally `aim = "joiner"`, `ec = true` and `hybrid = true`.
 fn parse(text: &str) -> Result<(u64, Options), String> {
     let mut seed = None;
-    let mut options = Options::default();
+    let mut options = Options { is_hybrid: Some(false), ..Options::default() };
     for line in text.lines().map(str::trim).filter(|l| !l.is_empty() && !l.starts_with('#')) {
         let (key, value) = line.split_once('=').ok_or_else(|| format!("{line:?} is not key = value"))?;
         let value = value.trim().trim_matches('"');
@@ -15,6 +15,7 @@ fn parse(text: &str) -> Result<(u64, Options), String> {
             "seed" => seed = Some(value.parse::<u64>().map_err(|e| e.to_string())?),
             "ec" => options.is_coded = value.parse::<bool>().map_err(|e| e.to_string())?,
             "aim" => options.aim = Some(value.parse::<Aim>().map_err(|e| e.to_string())?),
+            "hybrid" => options.is_hybrid = Some(value.parse::<bool>().map_err(|e| e.to_string())?),
             "found" => {}
             other => return Err(format!("unknown key {other:?}")),
         }

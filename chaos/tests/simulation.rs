@@ -70,6 +70,21 @@ fn stripes_survive_each_kind_of_fault_at_each_step_of_their_making() {
 }
 
 #[test]
+fn hybrid_osds_survive_full_buffers_rot_and_changed_or_lost_caches() {
+    let mut seen = [0; 4];
+    for (seeds, is_coded) in [(10, false), (4, true)] {
+        let summary = run(0, seeds, Options { aim: Some(Aim::Flash), is_coded, ..Options::default() }, 2, |report| {
+            let stats = report.stats;
+            let counts =
+                [stats.throttled_reports, stats.flash_damage_reports, stats.cache_changes, stats.shared_caches_lost];
+            seen = std::array::from_fn(|nth| seen[nth] + counts[nth]);
+        });
+        assert!(summary.failures.is_empty(), "{}", summary.failures[0]);
+    }
+    assert!(!seen.contains(&0), "a scenario never occurred: {seen:?}");
+}
+
+#[test]
 fn the_same_seed_gives_the_same_run() {
     for seed in 100..106 {
         let first = run_seed(seed, Options::default());

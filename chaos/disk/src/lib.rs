@@ -8,6 +8,7 @@
 #![forbid(unsafe_code)]
 
 pub mod hdd;
+mod hybrid;
 pub mod rng;
 
 pub use rng::Rng;
@@ -49,6 +50,8 @@ struct UnderWay {
 /// See the head of this file.
 #[derive(Clone, Debug, Default)]
 pub struct SimDisk {
+    /// The cache device of a hybrid OSD. Crashes, [`SimDisk::pending`] and [`SimDisk::complete`] include it.
+    pub flash: Option<Box<SimDisk>>,
     capacity: u64,
     volatile_cache: bool,
     /// What reads see. Blocks that are missing are zeroes.
@@ -127,13 +130,13 @@ impl SimDisk {
         number
     }
 
-    /// The operations that are under way, in order of number.
+    /// The operations that are in flight: first the disk's, in order of number.
     pub fn pending(&self) -> impl Iterator<Item = (IoId, &DiskOp)> {
-        self.under_way.iter().map(|(io, u)| (*io, &u.op))
+        self.devices().flat_map(|(_, device)| &device.under_way).map(|(io, u)| (*io, &u.op))
     }
 
     pub fn is_idle(&self) -> bool {
-        self.under_way.is_empty()
+        self.pending().next().is_none()
     }
 
     /// Lets an operation take effect; the caller hands the result to the store when it likes.
@@ -141,6 +144,9 @@ impl SimDisk {
     /// # Panics
     /// If no such operation is under way.
     pub fn complete(&mut self, io: IoId) -> DiskResult {
+        if let Some(flash) = self.flash.as_mut().filter(|flash| flash.under_way.contains_key(&io)) {
+            return flash.complete(io);
+        }
         let UnderWay { op, fault, writes } = self.under_way.remove(&io).expect("the operation is under way");
         if fault == Some(Fault::Fail) {
             return Err(io_error());
@@ -173,7 +179,15 @@ impl SimDisk {
                 }
                 // What was to be written there is forgotten as well.
                 let end = at + len;
-                self.unflushed.retain(|_, w| !w.completed || w.at + w.data.len() as u64 <= at || w.at >= end);
+                self.unflushed.retain(|_, w| !w.completed || w.at < at || w.at + w.data.len() as u64 > end);
+                for write in self.unflushed.values_mut().filter(|w| w.completed) {
+                    let [from, to] = [at, end].map(|at| (at.saturating_sub(write.at) as usize).min(write.data.len()));
+                    if from < to {
+                        let mut data = write.data.to_vec();
+                        data[from..to].fill(0);
+                        write.data = data.into();
+                    }
+                }
                 Ok(Bytes::new())
             }
         }
@@ -231,6 +245,7 @@ impl SimDisk {
 
     /// The power fails: nothing is under way any more, and what no flush covered is kept, dropped or torn.
     pub fn crash(&mut self, rng: &mut Rng) {
+        self.flash.iter_mut().for_each(|flash| flash.crash(rng));
         for write in std::mem::take(&mut self.unflushed).into_values() {
             match rng.below(3) {
                 0 => {}
@@ -252,6 +267,7 @@ impl SimDisk {
 
     /// The process dies, the machine does not: what is under way is done or not; the cache stays.
     pub fn kill(&mut self, rng: &mut Rng) {
+        self.flash.iter_mut().for_each(|flash| flash.kill(rng));
         for (_, UnderWay { op, writes, .. }) in std::mem::take(&mut self.under_way) {
             for number in writes {
                 if !matches!(op, DiskOp::Write { .. }) {

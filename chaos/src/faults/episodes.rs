@@ -37,6 +37,7 @@ impl Faults {
             Aim::LostBlocks => self.lost_blocks(world),
             Aim::LostShards => self.lost_shards(world),
             Aim::Rollbacks => self.rollbacks(world),
+            Aim::Flash => self.flash(world),
             Aim::Stripes => self.stripes(world),
             Aim::DamagedFrames => self.damaged_frames(world),
             Aim::TakeOver => self.take_over(world),

@@ -7,6 +7,7 @@
 mod clones;
 mod cluster;
 mod episodes;
+mod flash;
 mod links;
 mod lost_shards;
 mod migrations;
@@ -192,7 +193,13 @@ impl Faults {
             *weight = if rng.permille(500) { rng.between(1, 10) } else { 0 };
         }
         let background_permille = match aim {
-            Aim::Gentle | Aim::DamagedTail | Aim::BitRot | Aim::BadDisk | Aim::Cluster | Aim::Rollbacks => 0,
+            Aim::Gentle
+            | Aim::DamagedTail
+            | Aim::BitRot
+            | Aim::BadDisk
+            | Aim::Cluster
+            | Aim::Rollbacks
+            | Aim::Flash => 0,
             _ if rng.permille(300) => rng.between(1, 5),
             _ => 0,
         };

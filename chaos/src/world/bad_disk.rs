@@ -5,10 +5,12 @@
 //! Writes of the log and of checkpoints are not lost or misdirected here: of the newest of them nobody could tell that they ever were.
 
 use super::World;
+use super::osd::log_at;
 use crate::clock::{Instant, MS};
 use crate::rng::Rng;
 use crate::run::Reason;
-use ashlar_osd_core::format::{index_page, superblock};
+use ashlar_osd_core::format::index_page;
+use ashlar_osd_core::store::pair::Medium;
 use ashlar_osd_core::{DiskOp, IoId};
 use ashlar_sim_disk::Fault;
 use ashlar_types::OsdId;
@@ -48,9 +50,9 @@ impl DiskFault {
 #[derive(Debug, Default)]
 pub(super) struct Trouble {
     /// Hits the next operation that it is for, unless that comes too late.
-    armed: Option<(DiskFault, Instant)>,
-    /// Until then every write and flush fails.
-    broken_until: Instant,
+    armed: Option<(DiskFault, Medium, Instant)>,
+    /// By medium: until then every write and flush fails.
+    broken_until: [Instant; 2],
     pub(super) hidden: Option<super::lost_blocks::Hidden>,
     /// Writes and flushes that will fail when they end.
     failing: BTreeSet<IoId>,
@@ -69,19 +71,21 @@ impl Trouble {
 impl World {
     /// Something will go wrong soon.
     pub fn arm_disk(&mut self, osd: OsdId, fault: DiskFault) {
-        self.trace(|| format!("{osd}: its disk is going to do a {fault:?}"));
+        let medium = self.draw_medium(osd);
+        self.trace(|| format!("{osd}: its {medium} is going to do a {fault:?}"));
         let until = self.now + ARMED_MAX;
         if let Some(o) = self.osds.get_mut(&osd) {
-            o.trouble.armed = Some((fault, until));
+            o.trouble.armed = Some((fault, medium, until));
         }
     }
 
     /// No write or flush succeeds any more: each process of this OSD stops at its first.
     pub fn break_disk(&mut self, osd: OsdId, span: Instant) {
-        self.trace(|| format!("{osd}: nothing can be written to its disk for {} ms", span / MS));
+        let medium = self.draw_medium(osd);
+        self.trace(|| format!("{osd}: nothing can be written to its {medium} for {} ms", span / MS));
         let until = self.now + span;
         if let Some(o) = self.osds.get_mut(&osd) {
-            o.trouble.broken_until = until;
+            o.trouble.broken_until[medium as usize] = until;
         }
     }
 
@@ -89,18 +93,18 @@ impl World {
     pub(super) fn mend_disks(&mut self) {
         for osd in self.osds.values_mut() {
             osd.trouble.armed = None;
-            osd.trouble.broken_until = 0;
+            osd.trouble.broken_until = [0; 2];
             osd.trouble.hidden = None;
         }
     }
 
     /// Some blocks of clients' data cannot be read until they are written again.
     pub fn make_unreadable(&mut self, osd: OsdId, rng: &mut Rng) {
-        let places = self.blocks_that(osd, super::osd::is_data);
+        let places = self.places_that(osd, super::osd::is_data);
         let count = rng.between(1, 3);
         for _ in 0..count {
-            let (Some(at), Some(o)) = (rng.choose(&places).copied(), self.osds.get_mut(&osd)) else { return };
-            o.disk.make_unreadable(at);
+            let (Some((medium, at)), Some(o)) = (rng.choose(&places).copied(), self.osds.get_mut(&osd)) else { return };
+            o.disk.device_mut(medium).make_unreadable(at);
             self.damaged.insert(osd);
         }
         self.trace(|| format!("{osd}: {count} blocks cannot be read"));
@@ -108,11 +112,18 @@ impl World {
 
     /// Pages of the index are damaged; whether they are in use or were replaced since, nobody knows.
     pub fn rot_index(&mut self, osd: OsdId, rng: &mut Rng) {
-        let places = self.blocks_that(osd, |block| block[..8] == index_page::MAGIC.to_le_bytes());
+        let places = self.places_that(osd, |block| block[..8] == index_page::MAGIC.to_le_bytes());
         let count = rng.between(1, 4);
         for _ in 0..count {
-            let (Some(at), Some(o)) = (rng.choose(&places).copied(), self.osds.get_mut(&osd)) else { return };
-            o.disk.rot(at + rng.below(BLOCK), 2);
+            let (Some((medium, at)), Some(o)) = (rng.choose(&places).copied(), self.osds.get_mut(&osd)) else { return };
+            let page = o.disk.device(medium).read_now(at, BLOCK as u32).unwrap_or_default();
+            o.disk.device_mut(medium).rot(at + rng.below(BLOCK), 2);
+            // A good copy would put the page into memory, where it hides the damage from scrubs.
+            if let Some(flash) = o.disk.flash.as_mut().filter(|_| medium == Medium::Disk) {
+                let copies: Vec<u64> =
+                    flash.blocks_from(0).filter(|(_, copy)| **copy == page).map(|(at, _)| at).collect();
+                copies.into_iter().for_each(|at| flash.rot(at, 2));
+            }
             self.damaged.insert(osd);
         }
         self.trace(|| format!("{osd}: {count} index pages rot"));
@@ -120,25 +131,40 @@ impl World {
 
     /// Blocks behind the log whose contents are such.
     pub(super) fn blocks_that(&self, osd: OsdId, is_such: impl Fn(&[u8]) -> bool) -> Vec<u64> {
-        let Some(o) = self.osds.get(&osd) else { return Vec::new() };
-        let behind_log = superblock::LOG_AT + self.shape.log_bytes;
-        o.disk.blocks_from(behind_log).filter(|(_, block)| is_such(block)).map(|(at, _)| at).collect()
+        self.blocks_on(osd, Medium::Disk, is_such)
+    }
+
+    /// Like [`World::blocks_that`], on both devices.
+    pub(super) fn places_that(&self, osd: OsdId, is_such: impl Fn(&[u8]) -> bool) -> Vec<(Medium, u64)> {
+        let on = |medium| self.blocks_on(osd, medium, &is_such).into_iter().map(move |at| (medium, at));
+        on(Medium::Disk).chain(on(Medium::Flash)).collect()
+    }
+
+    fn blocks_on(&self, osd: OsdId, medium: Medium, is_such: impl Fn(&[u8]) -> bool) -> Vec<u64> {
+        let device = self.osds.get(&osd).and_then(|o| o.disk.devices().find(|(found, _)| *found == medium));
+        let Some((_, device)) = device else { return Vec::new() };
+        let blocks = device.blocks_from(log_at(medium) + self.shape.log_bytes);
+        blocks.filter(|(_, block)| is_such(block)).map(|(at, _)| at).collect()
     }
 
     /// The disk takes an operation: it is this one's turn to go wrong, or not.
-    pub(super) fn trouble_for(&mut self, osd: OsdId, io: IoId, op: &DiskOp) {
-        let (now, behind_log) = (self.now, superblock::LOG_AT + self.shape.log_bytes);
+    pub(super) fn trouble_for(&mut self, osd: OsdId, medium: Medium, io: IoId, op: &DiskOp) {
+        let (now, behind_log) = (self.now, log_at(medium) + self.shape.log_bytes);
         let o = self.osds.get_mut(&osd).expect("it has just acted");
         let is_write = matches!(op, DiskOp::Write { .. } | DiskOp::Flush);
-        if is_write && now < o.trouble.broken_until {
+        if is_write && now < o.trouble.broken_until[medium as usize] {
             o.trouble.failing.insert(io);
+            return o.disk.device_mut(medium).inject(0, Fault::Fail);
+        }
+        // What a mount can't read it takes for a write that was torn. Blocks that the mover cannot read from flash would
+        // be lost for good, at all members.
+        if o.is_mounted
+            && medium == Medium::Disk
+            && o.trouble.hidden.is_some_and(|hidden| hidden.hits(op, &o.disk, now))
+        {
             return o.disk.inject(0, Fault::Fail);
         }
-        // What a mount can't read it takes for a write that was torn.
-        if o.is_mounted && o.trouble.hidden.is_some_and(|hidden| hidden.hits(op, &o.disk, now)) {
-            return o.disk.inject(0, Fault::Fail);
-        }
-        let Some((fault, until)) = o.trouble.armed else { return };
+        let Some((fault, _, until)) = o.trouble.armed.filter(|(_, hit, _)| *hit == medium) else { return };
         if now > until {
             o.trouble.armed = None;
             return;
@@ -171,12 +197,12 @@ impl World {
             }
             DiskFault::LostWrite => Fault::Lose,
             DiskFault::MisdirectedRead | DiskFault::MisdirectedWrite => {
-                let others = self.blocks_that(osd, super::osd::is_data);
+                let others = self.blocks_on(osd, medium, super::osd::is_data);
                 let Some(to) = self.rng.choose(&others).copied() else { return };
                 match one_block {
                     // At once: later the place may have been given to a page of the directory, without which there is no mount.
                     Some(data) => {
-                        self.osds.get_mut(&osd).expect("it has just acted").disk.overwrite(to, data);
+                        self.osds.get_mut(&osd).expect("it has just acted").disk.device_mut(medium).overwrite(to, data);
                         Fault::Lose
                     }
                     None => Fault::Misdirect { to },
@@ -185,7 +211,7 @@ impl World {
         };
         self.trace(|| format!("{osd}: {fault:?} is {injected:?} at {}", described(op)));
         self.damaged.insert(osd);
-        self.osds.get_mut(&osd).expect("it has just acted").disk.inject(0, injected);
+        self.osds.get_mut(&osd).expect("it has just acted").disk.device_mut(medium).inject(0, injected);
     }
 
     /// An operation is about to end. Returns whether it is one of those that must end its process (B1).

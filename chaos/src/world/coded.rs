@@ -136,7 +136,7 @@ impl World {
     /// X3 of a restore: at no moment does a disk rule out the position that it has in sync.
     pub(super) fn check_positions(&self) -> Result<(), Reason> {
         for (osd, host) in self.osds.iter().filter(|_| !self.truth.codings.is_empty()) {
-            let copies = survey(&mut |at, len| host.disk.read_now(at, len)).unwrap_or_default().pgs;
+            let copies = survey(&mut host.disk.reader()).unwrap_or_default().pgs;
             for (pg, coding) in self.truth.codings.iter().filter(|(pg, _)| self.truth.pgs[pg].is_in_sync(*osd)) {
                 let position = coding.positions[osd];
                 if copies.get(pg).is_some_and(|copy| copy.ruled_out.contains(coding.code.data(), position)) {

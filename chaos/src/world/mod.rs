@@ -13,6 +13,7 @@ mod coded;
 mod control;
 #[cfg(test)]
 mod drills;
+mod hybrid;
 mod jobs;
 mod keys;
 mod lost_blocks;
@@ -188,6 +189,12 @@ pub struct Stats {
     pub salvaged: u64,
     /// Disks and metadata directories that were replaced.
     pub rollbacks: u64,
+    /// Caches that were added, drained or replaced, and lost cache drives that had several OSDs.
+    pub cache_changes: u64,
+    pub shared_caches_lost: u64,
+    /// Heartbeats of OSDs that had throttled their writers, and that had found damage on their flash.
+    pub throttled_reports: u64,
+    pub flash_damage_reports: u64,
     /// Volumes whose layers a rehearsed restore has taken from the disks.
     pub rebuilt_stacks: u64,
     /// A bit for each kind of blow at each step that has come (`steps`).
@@ -211,7 +218,7 @@ pub struct Stats {
 
 impl World {
     pub fn new(seed: u64, options: Options) -> World {
-        World::shaped(seed, options, |_, _| {})
+        World::shaped(seed, hybrid::complete(seed, options), |_, _| {})
     }
 
     /// With changes to what the seed has drawn.
@@ -240,6 +247,9 @@ impl World {
         shape.drive = seeking::drive_of(seed, options);
         shape.is_rotational = shape.drive.is_some() && seed % 40 != 9;
         shape.interrupts_barriers = seed % 4 == 3 && options.plant.or(options.aim_as_if).is_none();
+        if options.is_hybrid == Some(true) || aim == crate::aim::Aim::Flash {
+            hybrid::draw(&mut rng, aim, &mut shape, &mut workload);
+        }
         change(&mut shape, &mut workload);
         let profile = NetProfile {
             delay: *rng.choose(&[30, 100, 100, 400]).expect("not empty"),

@@ -1,6 +1,7 @@
 //! OSD processes: the core, its disk, and the shell between them.
 
 use super::bad_disk::Trouble;
+use super::hybrid::Caches;
 use super::{Happening, Input, Process, Purpose, Withheld, World};
 use crate::clock::{Instant, MS};
 use crate::net::{NetEvent, ProcId};
@@ -11,6 +12,7 @@ use ashlar_osd_core::format::log_batch::BatchHeader;
 use ashlar_osd_core::format::{Identity, superblock};
 use ashlar_osd_core::store::Store;
 use ashlar_osd_core::store::api::{StoreConfig, StoreError};
+use ashlar_osd_core::store::pair::Medium;
 use ashlar_osd_core::{Action, ConnId, DiskOp, Event, Honest, IoId, OsdConfig, SpaceUpdate};
 use ashlar_sim_disk::SimDisk;
 use ashlar_types::control::{ControlError, ControlReply, ControlRequest, OsdHeartbeat};
@@ -24,8 +26,6 @@ use std::collections::BTreeMap;
 const HEARTBEAT: Instant = 100 * MS;
 /// Checking all PGs after every event would take longer than the events do.
 const INVARIANTS_EVERY: u64 = 16;
-/// Where the log begins on a disk.
-const LOG_AT: u64 = superblock::LOG_AT;
 const BLOCK: usize = ashlar_types::BLOCK_BYTES as usize;
 
 #[derive(Debug)]
@@ -50,7 +50,7 @@ pub struct OsdProcess {
 }
 
 impl World {
-    pub(super) fn store_config(&self, osd: OsdId) -> StoreConfig {
+    pub(super) fn store_config(&self, osd: OsdId, disk: &SimDisk) -> StoreConfig {
         StoreConfig {
             cluster: self.cluster,
             osd,
@@ -60,6 +60,7 @@ impl World {
             volatile_cache: true,
             write_through: self.shape.write_through,
             is_rotational: self.shape.is_rotational,
+            flash: disk.flash_config(self.shape.write_through),
         }
     }
 
@@ -68,7 +69,7 @@ impl World {
         if self.osds.contains_key(&osd) {
             return;
         }
-        let disk = match self.format_disk(&self.store_config(osd)) {
+        let disk = match self.format_disk(osd) {
             Ok(disk) => disk,
             Err(error) => return self.fail(Reason::Setup(format!("{osd}: mkfs: {error}"))),
         };
@@ -108,8 +109,10 @@ impl World {
         }
         let boot = BootId(self.rng.next_u64() | 1);
         let destage_after = ashlar_types::Duration::from_micros(self.shape.destage_after);
+        self.maybe_change_cache(osd);
+        let Some(store) = self.osds.get(&osd).map(|o| self.store_config(osd, &o.disk)) else { return };
         let config = OsdConfig {
-            store: self.store_config(osd),
+            store,
             boot,
             unix_at_tick_0: 0,
             share_depth: super::shares::DEPTH,
@@ -331,7 +334,8 @@ impl World {
         use super::trace::brief;
         let me = ProcId::Osd(osd);
         match action {
-            Action::Disk(io, op) => self.submit_disk(osd, io, op),
+            Action::Disk(io, op) => self.submit_disk(osd, Medium::Disk, io, op),
+            Action::Flash(io, op) => self.submit_disk(osd, Medium::Flash, io, op),
             Action::Send(conn, message) => {
                 self.trace(|| format!("{osd} -> conn {} {}", conn.0, brief(&message)));
                 self.check_reply(osd, conn.0, &message);
@@ -394,7 +398,11 @@ impl World {
 
     fn on_mounted(&mut self, osd: OsdId, disk: Box<DiskEvidence>) {
         let process = Box::new(self.osd_process(osd, self.osds[&osd].boot));
-        self.call(ProcId::Osd(osd), Purpose::Shell, ControlRequest::OsdStart { process, disk });
+        let request = match self.shape.caches {
+            Caches::None => ControlRequest::OsdStart { process, disk },
+            _ => ControlRequest::OsdStartOn { process, disk, hardware: Box::new(self.hardware_of(osd)) },
+        };
+        self.call(ProcId::Osd(osd), Purpose::Shell, request);
         if self.plant == Some(Plant::BootIdIgnored) {
             self.on_registered(osd);
         }
@@ -408,8 +416,10 @@ impl World {
     fn heartbeat(&mut self, osd: OsdId) {
         let o = self.osds.get_mut(&osd).expect("it was made");
         let suspects = o.suspects.iter().map(|(osd, boot)| (*osd, *boot)).collect();
-        let SpaceUpdate { view, usage, layers, .. } =
+        let SpaceUpdate { view, usage, layers, cache, .. } =
             o.machine.as_mut().map(|m| m.take_space_update()).unwrap_or_default();
+        self.stats.throttled_reports += u64::from(cache.is_some_and(|cache| cache.delayed_micros > 0));
+        self.stats.flash_damage_reports += u64::from(cache.is_some_and(|cache| cache.damaged_blocks > 0));
         let (usage, perf) = (Box::new(usage), PerfReport::new());
         let heartbeat = OsdHeartbeat { osd, boot: o.boot, suspects, usage, view, layers, perf };
         let request = ControlRequest::OsdHeartbeat(heartbeat);
@@ -417,7 +427,7 @@ impl World {
         self.put(self.now + HEARTBEAT, ProcId::Osd(osd), Input::Heartbeat);
     }
 
-    fn submit_disk(&mut self, osd: OsdId, io: IoId, op: DiskOp) {
+    fn submit_disk(&mut self, osd: OsdId, medium: Medium, io: IoId, op: DiskOp) {
         let typical = match &op {
             DiskOp::Write { .. } => self.shape.disk_write,
             DiskOp::Read { .. } => self.shape.disk_write,
@@ -428,7 +438,7 @@ impl World {
         if matches!(op, DiskOp::Read { .. }) {
             delay += self.busy_read_delay(osd);
         }
-        self.trouble_for(osd, io, &op);
+        self.trouble_for(osd, medium, io, &op);
         let o = self.osds.get_mut(&osd).expect("it has just acted");
         if self.now < o.slow_until {
             delay *= o.slow_factor;
@@ -446,8 +456,8 @@ impl World {
             o.busy_until = o.busy_until.max(self.now) + bytes / rate;
             delay += o.busy_until - self.now;
         }
-        self.schedule_disk(osd, io, &op, delay);
-        self.osds.get_mut(&osd).expect("it has just acted").disk.submit(io, op);
+        self.schedule_disk(osd, medium, io, &op, delay);
+        self.osds.get_mut(&osd).expect("it has just acted").disk.device_mut(medium).submit(io, op);
     }
 
     pub fn slow_disk(&mut self, osd: OsdId, factor: u64, span: Instant) {
@@ -501,32 +511,38 @@ impl World {
     /// One of the last batches of the log that the log itself knows to have been durable: of later ones nobody could tell
     /// whether they are damaged or torn.
     pub fn damage_log_tail(&mut self, osd: OsdId, rng: &mut Rng) {
-        let end = LOG_AT + self.shape.log_bytes;
         let identity = Identity { cluster: self.cluster, osd };
         let Some(o) = self.osds.get_mut(&osd) else { return };
-        let in_log = (LOG_AT..end).step_by(BLOCK);
+        let medium = if o.disk.flash.is_some() { Medium::Flash } else { Medium::Disk };
+        let device = o.disk.device_mut(medium);
+        let in_log = (log_at(medium)..log_at(medium) + self.shape.log_bytes).step_by(BLOCK);
         let mut batches: Vec<(u64, BatchHeader)> =
-            in_log.filter_map(|at| Some((at, batch_at(&o.disk, at, identity)?))).collect();
+            in_log.filter_map(|at| Some((at, batch_at(device, at, identity)?))).collect();
         batches.sort_by_key(|(_, header)| header.seq);
         let known = batches.iter().map(|(_, header)| header.flushed).max().unwrap_or_default();
         let durable: Vec<u64> = batches.iter().filter(|(_, h)| h.seq <= known).map(|(at, _)| *at).collect();
         let Some(at) = rng.choose(&durable[durable.len().saturating_sub(6)..]).copied() else { return };
-        o.disk.rot(at + rng.below(96), 3);
+        device.rot(at + rng.below(96), 3);
         self.trace(|| format!("{osd}: its log is damaged at {at}"));
     }
 
     /// Some blocks of clients' data are not any more what was written.
     pub fn rot(&mut self, osd: OsdId, rng: &mut Rng) {
-        let data = self.blocks_that(osd, is_data);
+        let data = self.places_that(osd, is_data);
         let Some(o) = self.osds.get_mut(&osd) else { return };
         let count = rng.between(1, 3);
         for _ in 0..count {
-            let Some(at) = rng.choose(&data).copied() else { return };
-            o.disk.rot(at + rng.below(BLOCK as u64), 5);
+            let Some((medium, at)) = rng.choose(&data).copied() else { return };
+            o.disk.device_mut(medium).rot(at + rng.below(BLOCK as u64), 5);
             self.damaged.insert(osd);
         }
         self.trace(|| format!("{osd}: {count} blocks rot"));
     }
+}
+
+/// On flash, the labels come before the superblocks.
+pub(super) fn log_at(medium: Medium) -> u64 {
+    if medium == Medium::Flash { 2 * superblock::LOG_AT } else { superblock::LOG_AT }
 }
 
 fn batch_at(disk: &SimDisk, at: u64, identity: Identity) -> Option<BatchHeader> {
@@ -541,9 +557,12 @@ pub(super) fn is_data(block: &[u8]) -> bool {
 }
 
 impl World {
-    pub(super) fn format_disk(&mut self, config: &StoreConfig) -> Result<SimDisk, StoreError> {
-        let mut disk = SimDisk::new(config.capacity, config.volatile_cache);
-        disk.perform(Store::<Honest>::format(config)?);
+    pub(super) fn format_disk(&mut self, osd: OsdId) -> Result<SimDisk, StoreError> {
+        let mut disk = SimDisk::new(self.shape.disk_bytes, true);
+        disk.perform(Store::<Honest>::format(&self.store_config(osd, &disk))?);
+        if self.shape.caches != Caches::None {
+            self.attach_cache(osd, &mut disk)?;
+        }
         Ok(disk)
     }
 }

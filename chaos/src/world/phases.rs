@@ -119,6 +119,7 @@ impl World {
     }
 
     pub(super) fn on_phase_end(&mut self) -> Result<(), Reason> {
+        let slowed_ends_at = self.osds.values().map(|osd| osd.slowed_ends_at).max().unwrap_or(0);
         match self.phase {
             Phase::Setup => Err(Reason::Setup(format!("no cluster after {} s", SETUP_TIME / SECOND))),
             Phase::Load => {
@@ -126,6 +127,12 @@ impl World {
                 self.check_state_encoding()?;
                 self.rehearse_restores()?;
                 self.begin_heal();
+                Ok(())
+            }
+            // A slow disk's fault lasts until its last slowed operation ends, which can take minutes.
+            Phase::Heal if self.now < slowed_ends_at + HEAL_TIME => {
+                self.trace(|| format!("a slowed disk operation ends only at {} s", slowed_ends_at / SECOND));
+                self.phase_until = slowed_ends_at + HEAL_TIME;
                 Ok(())
             }
             Phase::Heal | Phase::LastReads => {
@@ -143,7 +150,6 @@ impl World {
                 // A checkpoint may be running, or an OSD may have yet to free the chunks of a PG that it has just left.
                 // A leak outlasts both.
                 let is_freeing = || self.check_left().is_err() || self.check_space().is_err();
-                let slowed_ends_at = self.osds.values().map(|osd| osd.slowed_ends_at).max().unwrap_or(0);
                 if self.now < slowed_ends_at && is_freeing() {
                     self.stores_until = slowed_ends_at + STORES_TIME;
                     self.phase_until = slowed_ends_at;
@@ -162,6 +168,7 @@ impl World {
                 self.check_layers()?;
                 self.check_placed()?;
                 self.check_apart()?;
+                self.check_caches_apart()?;
                 if self.shape.deletes {
                     self.trace(|| "volumes are deleted".to_owned());
                     self.phase = Phase::Delete;

@@ -1,6 +1,7 @@
 //! The cluster of the aim `cluster`: three racks, each with a metadata node, a host of two OSDs and a host of one.
 
 use super::World;
+use super::hybrid::Caches;
 use crate::net::ProcId;
 use crate::rng::Rng;
 use crate::run::Reason;
@@ -39,6 +40,9 @@ fn is_alone(osd: OsdId) -> bool {
 
 impl World {
     pub(super) fn host_of(&self, osd: OsdId) -> u32 {
+        if self.shape.caches == Caches::Shared {
+            return 1;
+        }
         if self.shape.racks.is_none() || is_alone(osd) { osd.0 } else { rack_of(osd) }
     }
 

@@ -25,7 +25,7 @@ impl World {
     }
 
     pub(super) fn survey_disks(&self) -> Vec<Survey> {
-        self.osds.values().filter_map(|osd| survey(&mut |at, len| osd.disk.read_now(at, len))).collect()
+        self.osds.values().filter_map(|osd| survey(&mut osd.disk.reader())).collect()
     }
 
     /// Each volume that a backup knows must come back with its current layers, unless its barrier is still pending.

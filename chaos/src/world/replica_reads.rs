@@ -46,7 +46,7 @@ impl World {
             && self.shape.code.is_none()
             && self.phase == Phase::Load
             && self.osds[&osd].is_mounted
-            && !matches!(self.aim(), Some(Aim::Gentle | Aim::Rollbacks));
+            && !matches!(self.aim(), Some(Aim::Gentle | Aim::Rollbacks | Aim::Flash));
         if is_busy { 8 * MS } else { 0 }
     }
 

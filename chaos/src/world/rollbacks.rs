@@ -56,7 +56,7 @@ impl World {
     pub fn replace_disk(&mut self, osd: OsdId, copy: Option<SimDisk>, down: Instant) {
         self.crash_osd_silently(osd, true, down);
         self.trace(|| format!("{osd} gets {} disk", if copy.is_some() { "an older" } else { "a blank" }));
-        let disk = copy.unwrap_or_else(|| self.format_disk(&self.store_config(osd)).expect("it was formatted before"));
+        let disk = copy.unwrap_or_else(|| self.format_disk(osd).expect("it was formatted before"));
         let current = std::mem::replace(&mut self.osds.get_mut(&osd).expect("it has just crashed").disk, disk);
         self.moved_aside.disks.insert(osd, current);
         self.stats.rollbacks += 1;

@@ -4,6 +4,7 @@ use super::{Happening, Input, World};
 use crate::clock::Instant;
 use crate::net::ProcId;
 use crate::run::Options;
+use ashlar_osd_core::store::pair::Medium;
 use ashlar_osd_core::{DiskOp, IoId};
 use ashlar_sim_disk::hdd::{Access, Drive, Hdd};
 use ashlar_types::{OsdId, Tick};
@@ -22,8 +23,8 @@ pub(super) fn drive_of(seed: u64, options: Options) -> Option<Drive> {
 
 impl World {
     /// Completes an operation `delay` after the drive has served it.
-    pub(super) fn schedule_disk(&mut self, osd: OsdId, io: IoId, op: &DiskOp, delay: Instant) {
-        let Some(drive) = self.shape.drive else {
+    pub(super) fn schedule_disk(&mut self, osd: OsdId, medium: Medium, io: IoId, op: &DiskOp, delay: Instant) {
+        let Some(drive) = self.shape.drive.filter(|_| medium == Medium::Disk) else {
             return self.put(self.now + delay, ProcId::Osd(osd), Input::Disk(io));
         };
         let mut access = Access::from(op);

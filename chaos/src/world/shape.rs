@@ -1,5 +1,6 @@
 //! What a seed draws before anything runs: the cluster, its disks, and what its operator will do.
 
+use super::hybrid::Caches;
 use super::{migrations, racks, splits, wipe_freed};
 use crate::aim::Aim;
 use crate::clock::{Instant, SECOND};
@@ -35,6 +36,7 @@ pub struct Shape {
     pub drive: Option<ashlar_sim_disk::hdd::Drive>,
     /// Whether OSDs are told so. Otherwise they have to find out.
     pub is_rotational: bool,
+    pub caches: Caches,
     /// Whether OSDs write few blocks through the disk's cache.
     pub write_through: bool,
     /// Chances in a thousand that a timer comes some milliseconds late; all come some microseconds late.
@@ -94,6 +96,7 @@ impl Shape {
             disk_bytes_per_micro: None,
             drive: None,
             is_rotational: false,
+            caches: Caches::None,
             write_through: rng.below(2) == 0,
             late_timer_permille: *rng.choose(&[0, 5, 50]).expect("not empty"),
             deletes: rng.permille(250),

@@ -6,7 +6,8 @@ use crate::run::Reason;
 use ashlar_osd_core::store::Store;
 use ashlar_osd_core::store::api::{ReadKind, ReadOutcome, StoreEvent, Token};
 use ashlar_osd_core::store::fsck::{FsckReport, fsck};
-use ashlar_osd_core::{Action, Honest, IoId};
+use ashlar_osd_core::store::pair::Medium;
+use ashlar_osd_core::{Action, Honest};
 use ashlar_sim_disk::SimDisk;
 use ashlar_types::control::ControlReply;
 use ashlar_types::history::DiskEvidence;
@@ -257,7 +258,7 @@ impl World {
         // A block that a damaged index page named is free only after a start, and one that cannot be read is told as such.
         let honest = self.osds.keys().filter(|osd| !self.damaged.contains(osd));
         let left =
-            honest.map(|osd| (osd, self.blocks_that(*osd, super::osd::is_data).len())).find(|(_, left)| *left > 0);
+            honest.map(|osd| (osd, self.places_that(*osd, super::osd::is_data).len())).find(|(_, left)| *left > 0);
         left.map(|(osd, left)| format!("{osd}: {left} blocks of deleted volumes are not wiped"))
     }
 
@@ -265,7 +266,7 @@ impl World {
     fn space_of(&self, osd: OsdId) -> (u64, FsckReport) {
         let o = &self.osds[&osd];
         let used = o.machine.as_ref().map_or(0, |m| m.usage().used / u64::from(BLOCK_BYTES));
-        (used, fsck(&mut |at, len| o.disk.read_now(at, len), false))
+        (used, fsck(&mut o.disk.reader(), false))
     }
 
     /// Mounts a disk as the next process of its OSD would find it.
@@ -274,7 +275,7 @@ impl World {
     }
 
     pub(super) fn mount_copy(&self, osd: OsdId, disk: SimDisk) -> Result<Aside, Reason> {
-        let mut aside = Aside { store: Store::<Honest>::new(self.store_config(osd)), disk };
+        let mut aside = Aside { store: Store::<Honest>::new(self.store_config(osd, &disk)), disk };
         match aside.run_until(|event| matches!(event, StoreEvent::Mounted(_))) {
             Ok(_) => Ok(aside),
             Err(text) => Err(Reason::Stores(format!("{osd} cannot be mounted again: {text}"))),
@@ -322,12 +323,11 @@ impl Aside {
                 }
             }
             for action in actions.drain(..) {
-                let Action::Disk(io, op) = action else { continue };
-                // The copy still has the running OSD's operations in flight, whose numbers this store may reuse.
-                let unused = IoId(u64::MAX);
-                self.disk.submit(unused, op);
-                let result = self.disk.complete(unused);
-                self.store.on_disk(io, result);
+                match action {
+                    Action::Disk(io, op) => self.store.on_disk(io, self.disk.perform_on(Medium::Disk, op)),
+                    Action::Flash(io, op) => self.store.on_disk(io, self.disk.perform_on(Medium::Flash, op)),
+                    _ => {}
+                }
             }
         }
         Err("it never ends".to_owned())

@@ -40,6 +40,7 @@ impl World {
         let honest: Vec<_> = self.osds.keys().copied().filter(|osd| !self.damaged.contains(osd)).collect();
         for osd in honest {
             let aside = self.mount_aside(osd)?;
+            self.check_freed_on_flash(osd, &aside)?;
             let left: Vec<u64> = self.blocks_that(osd, super::osd::is_data);
             let free: Vec<u64> = left.into_iter().filter(|at| aside.is_free(*at)).collect();
             if let Some(first) = free.first() {
