@@ -19,7 +19,7 @@ groups:
           runbook_url: &runbook file:///usr/share/doc/ashlar/docs/reference/health.md#{{ $labels.code | toLower }}
 
       - alert: AshlarDiskFailing
-        expr: ashlar:problems{code=~"DISK_MEDIA_ERRORS|DISK_SMART_FAILED"}
+        expr: ashlar:problems{code=~"DISK_MEDIA_ERRORS|DISK_SMART_FAILED|CACHE_FAILING|CACHE_WORN"}
         annotations:
           summary: "A disk is failing{{ with $labels.subject }}: {{ . }}{{ end }}"
           runbook_url: *runbook
@@ -32,7 +32,7 @@ groups:
           runbook_url: *runbook
 
       - alert: AshlarOsdDown
-        expr: ashlar:problems{code=~"OSD_DOWN|OSD_STOPPED|OSD_HUNG|OSD_CUT_OFF"}
+        expr: ashlar:problems{code=~"OSD_DOWN|OSD_STOPPED|OSD_HUNG|OSD_CUT_OFF|DRIVE_DOWN"}
         for: 1m
         annotations:
           summary: "An OSD is unavailable{{ with $labels.subject }}: {{ . }}{{ end }}"
@@ -148,7 +148,7 @@ groups:
           runbook_url: *runbook
 
       - alert: AshlarSetupIncomplete
-        expr: ashlar:problems{code=~"POOL_TOO_FEW_DOMAINS|NO_OSDS|NO_POOL|OSD_NEVER_STARTED"}
+        expr: ashlar:problems{code=~"POOL_TOO_FEW_DOMAINS|DRIVE_SHARED|NO_OSDS|NO_POOL|OSD_NEVER_STARTED"}
         for: 60m
         annotations:
           summary: "The setup is incomplete{{ with $labels.subject }}: {{ . }}{{ end }}"

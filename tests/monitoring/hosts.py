@@ -12,7 +12,7 @@ BLOCK = 4096
 
 
 class Hosts:
-    """Host N has mds.N and osd.N. The first one also has the gateway and the API."""
+    """Host N has mds.N and osd.N. The first one also has the gateway, the API and a flash cache."""
 
     def __init__(self, servers: Servers) -> None:
         self.servers = servers
@@ -40,7 +40,8 @@ class Hosts:
             self.ashlar(f"mds add {host} 127.0.0.{host}:7400", host)
             self.start(host, "mds")
         for host in (1, 2, 3):
-            self.ashlar(f"osd create --size 128MiB --disk '{self.directory(host)}/disk'", host)
+            cache = f"--cache '{self.directory(host)}/cache' --cache-size 32MiB" if host == 1 else ""
+            self.ashlar(f"osd create --size 128MiB --disk '{self.directory(host)}/disk' {cache}", host)
             self.start(host, f"osd-{host}")
         until(self.require_started)
         self.ashlar("pool create default --replicas 3")

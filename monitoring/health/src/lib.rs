@@ -6,6 +6,7 @@
 
 mod checks;
 mod code;
+pub mod drives;
 mod forecast;
 mod gather;
 pub mod mirrors;

@@ -100,3 +100,13 @@ pub(crate) fn spare_members(pg: &PgConfig, needed: u8, view: &ClusterView) -> u3
     let serving = pg.in_sync.iter().filter(|osd| is_serving(pg, **osd, view)).count();
     (serving as u32).saturating_sub(needed.into())
 }
+
+/// Like [`spare_members`], but members that share a drive or a cache fail together, the largest group first.
+pub(crate) fn spare_drives(pg: &PgConfig, needed: u8, view: &ClusterView) -> u32 {
+    let serving = pg.in_sync.iter().filter(|osd| is_serving(pg, **osd, view));
+    let mut groups: Vec<OsdId> = serving.map(|osd| view.drives().cache_group(*osd)).collect();
+    groups.sort_unstable();
+    let mut sizes: Vec<usize> = groups.chunk_by(OsdId::eq).map(<[OsdId]>::len).collect();
+    sizes.sort_unstable();
+    (0..sizes.len()).filter(|left| sizes[..*left].iter().sum::<usize>() >= needed.into()).count() as u32
+}

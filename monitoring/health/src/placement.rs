@@ -96,6 +96,11 @@ pub fn plural(domain: FailureDomain) -> &'static str {
     }
 }
 
+/// Names what [`parts`] counts. The smallest failure domain is the drive, which matters once OSDs share one.
+pub fn parts_name(view: &ClusterView, domain: FailureDomain) -> &'static str {
+    if domain == FailureDomain::Osd && view.drives().has_shared_disks() { "drives" } else { plural(domain) }
+}
+
 const DOMAINS: [FailureDomain; 4] = [FailureDomain::Osd, FailureDomain::Host, FailureDomain::Rack, FailureDomain::Zone];
 
 pub fn apart(view: &ClusterView, pool: PoolId) -> Apart {
@@ -138,11 +143,11 @@ pub fn is_shared(view: &ClusterView, osds: &[OsdId], domain: FailureDomain) -> b
     osds.iter().filter_map(|osd| view.osds.get(osd)).any(|osd| !seen.insert(part(view, osd, domain)))
 }
 
-/// Which host, rack or zone it is in, by a name that no other one has.
+/// Which drive, host, rack or zone it is in, by a name that no other one has.
 pub(crate) fn part(view: &ClusterView, osd: &OsdInfo, domain: FailureDomain) -> (String, String) {
     let OsdPlace { rack, zone, .. } = place(view, osd.id);
     match domain {
-        FailureDomain::Osd => (osd.id.to_string(), String::new()),
+        FailureDomain::Osd => (view.drives().disk_group(osd.id).to_string(), String::new()),
         FailureDomain::Host => (osd.host.clone(), String::new()),
         FailureDomain::Rack => (zone, rack),
         FailureDomain::Zone => (zone, String::new()),

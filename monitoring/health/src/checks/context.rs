@@ -1,6 +1,7 @@
 //! What all checks share: the snapshot, and the state of each pool.
 
-use crate::pgs::{pool_state, spare_members};
+use crate::drives::{self, Drive};
+use crate::pgs::{pool_state, spare_drives};
 use crate::{Code, PoolHealth, Problem, Snapshot, forecast};
 use ashlar_types::control::OsdUsage;
 use ashlar_types::view::{ClusterView, PgConfig, PoolInfo};
@@ -11,6 +12,7 @@ pub(super) struct Context<'a> {
     pub snapshot: &'a Snapshot,
     pub view: &'a ClusterView,
     pub pools: Vec<PoolHealth>,
+    pub drives: Vec<Drive<'a>>,
     pub steadily_filling: BTreeSet<PoolId>,
     /// How many copies of each pool's PGs each OSD holds.
     copies: BTreeMap<PoolId, BTreeMap<OsdId, u32>>,
@@ -19,8 +21,14 @@ pub(super) struct Context<'a> {
 impl<'a> Context<'a> {
     pub fn new(snapshot: &'a Snapshot) -> Context<'a> {
         let view = &snapshot.view;
-        let mut cx =
-            Context { snapshot, view, pools: Vec::new(), steadily_filling: BTreeSet::new(), copies: BTreeMap::new() };
+        let mut cx = Context {
+            snapshot,
+            view,
+            drives: drives::all(view, &snapshot.monitor),
+            pools: Vec::new(),
+            steadily_filling: BTreeSet::new(),
+            copies: BTreeMap::new(),
+        };
         view.pools.values().for_each(|pool| cx.add_pool(pool));
         cx
     }
@@ -31,7 +39,7 @@ impl<'a> Context<'a> {
         let pgs: Vec<&PgConfig> = view.pgs.range(range).map(|(_, pg)| pg).collect();
         let copies = self.copies.entry(id).or_default();
         pgs.iter().flat_map(|pg| &pg.members).for_each(|osd| *copies.entry(*osd).or_default() += 1);
-        let spare = |needed| pgs.iter().map(|pg| spare_members(pg, needed, view)).min().unwrap_or(0);
+        let spare = |needed| pgs.iter().map(|pg| spare_drives(pg, needed, view)).min().unwrap_or(0);
         let growth = forecast::growth(&self.snapshot.monitor, id);
         self.steadily_filling.extend(growth.filter(|growth| growth.is_steady).map(|_| id));
         let volumes = self.snapshot.monitor.pools.get(&id);

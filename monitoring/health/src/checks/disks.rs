@@ -7,7 +7,7 @@ use ashlar_types::OsdId;
 use ashlar_types::monitoring::MediaErrors;
 
 /// A few bad sectors can be an accident; this many mean that the disk is failing.
-const FAILING_FROM: u64 = 100;
+pub(super) const FAILING_FROM: u64 = 100;
 
 pub(super) fn check(cx: &Context) -> Vec<Problem> {
     let disks = cx.snapshot.monitor.media.iter().filter(|(osd, _)| cx.view.osds.contains_key(osd));

@@ -1,6 +1,6 @@
-//! Decides whether missing daemons have failed one by one or together with their host.
+//! Decides whether missing daemons have failed one by one or together with their host or a drive.
 
-use super::{Context, daemons, lockouts, rebuild, remedies};
+use super::{Context, daemons, drives, lockouts, rebuild, remedies};
 use crate::roster::{self, Condition, Daemon};
 use crate::text::{name_some, quote, utc};
 use crate::{Code, Problem, placement};
@@ -17,8 +17,15 @@ pub(super) fn outages(cx: &Context) -> Vec<Problem> {
             continue;
         }
         let cause = revoked(cx, host, &out).or_else(|| in_maintenance(cx, host));
-        let Some(cause) = cause.or_else(|| whole_host(cx, host, all, &out)) else {
-            problems.extend(out.iter().map(|daemon| daemons::own_outage(cx, daemon)));
+        let drives = drives::outages(cx, host, &out);
+        let is_on_drive =
+            |it: &Daemon| it.id.osd().is_some_and(|osd| drives.iter().any(|drive| drive.osds.contains(&osd)));
+        // A host that refuses connections is running, so one drive that explains everything is the likelier cause.
+        let is_one_drive =
+            drives.len() == 1 && out.iter().all(|it| it.condition == Condition::NotListening && is_on_drive(it));
+        let Some(cause) = cause.or_else(|| whole_host(cx, host, all, &out).filter(|_| !is_one_drive)) else {
+            problems.extend(out.iter().filter(|it| !is_on_drive(it)).map(|daemon| daemons::own_outage(cx, daemon)));
+            problems.extend(drives);
             continue;
         };
         let singly = out.iter().map(|daemon| daemons::outage(cx, daemon));

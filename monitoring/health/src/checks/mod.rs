@@ -10,6 +10,7 @@ mod crashes;
 mod daemons;
 mod damage;
 mod disks;
+mod drives;
 mod host_space;
 mod hosts;
 mod lockouts;
@@ -59,6 +60,7 @@ pub fn evaluate(snapshot: &Snapshot) -> Report {
     problems.extend(crashes::check(snapshot));
     problems.extend(damage::check(&cx));
     problems.extend(disks::check(&cx));
+    problems.extend(drives::check(&cx));
     problems.extend(host_space::check(&cx));
     problems.extend(capacity::check(&cx));
     problems.extend(redundancy::empty_cluster(snapshot));

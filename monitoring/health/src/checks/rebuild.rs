@@ -73,7 +73,7 @@ pub(super) fn obstacle(cx: &Context, leaving: &[OsdId]) -> Option<Obstacle> {
 fn too_few(cx: &Context, pool: &PoolInfo, domain: FailureDomain) -> String {
     let scope = placement::scope(cx.view, pool.id);
     let within = if scope == Scope::default() { String::new() } else { format!(" among the {scope}") };
-    let (name, replicas, domains) = (&pool.name, pool.replicas, placement::plural(domain));
+    let (name, replicas, domains) = (&pool.name, pool.replicas, placement::parts_name(cx.view, domain));
     format!("pool {name} needs {replicas} different {domains}{within}, and no other is available")
 }
 

@@ -55,11 +55,14 @@ fn of_pgs(cx: &Context, state: PgState, pgs: &[&PgConfig]) -> Problem {
             let takes = |osd: &&OsdId| {
                 placement::admits(view, pool.id, **osd) && !placement::place(view, **osd).takes_nothing()
             };
-            (usize::from(needed(pool)).saturating_sub(view.osds.keys().filter(takes).count()), pool)
+            let drives: BTreeSet<_> =
+                view.osds.keys().filter(takes).map(|osd| view.drives().disk_group(*osd)).collect();
+            (usize::from(needed(pool)).saturating_sub(drives.len()), pool)
         });
         let (more, pool) = lacking.filter(|(more, _)| *more > 0).max_by_key(|(more, _)| *more)?;
         let (add, scope) = (remedies::add_osds(cx.snapshot, more), placement::scope(view, pool.id));
-        Some(format!("{add}; pool {} uses {scope}, and needs {more} more", pool.name))
+        let apart = if view.drives().has_shared_disks() { " on other drives" } else { "" };
+        Some(format!("{add}; pool {} uses {scope}, and needs {more} more{apart}", pool.name))
     };
     let awaited = awaited(cx, state, pgs);
     let advice = match awaited.is_empty() {

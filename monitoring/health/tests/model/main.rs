@@ -2,6 +2,7 @@
 
 mod advice;
 mod data;
+mod drives;
 mod fixture;
 mod outages;
 mod paths;
