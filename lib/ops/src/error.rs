@@ -1,6 +1,6 @@
 //! Why an operation failed. The messages name no command-line options, because not every caller has them.
 
-use ashlar_types::{Name, PgId};
+use ashlar_types::{Name, NameError, PgId};
 use ashlar_wire_control::ControlClientError;
 use ashlar_wire_control::records::RecordsError;
 
@@ -8,7 +8,8 @@ use ashlar_wire_control::records::RecordsError;
 pub enum WaitError {
     #[error(transparent)]
     Control(#[from] ControlClientError),
-    /// The change stays in force. `pgs` have not passed its barrier; `None` if only the confirmation is missing.
+    /// The change stays in force. `pgs` have not passed its barrier; `None` if only the confirmation is missing, or if
+    /// they could not be listed.
     #[error("the volume's barrier has not passed in time")]
     TimedOut { pgs: Option<Vec<PgId>> },
 }
@@ -30,6 +31,22 @@ pub enum AttachmentError {
     UnknownInitiator { volume: Name, initiator: String },
     #[error("cannot detach a single initiator: any host may use {volume}")]
     OpenTarget { volume: Name },
+}
+
+/// Why a mirror's point cannot be used.
+#[derive(Debug, thiserror::Error)]
+pub enum PointError {
+    #[error(transparent)]
+    Control(#[from] ControlClientError),
+    #[error("{0}")]
+    Refused(String),
+    #[error("volume {name} exists already")]
+    CloneExists { name: Name },
+    #[error("{name} is not a valid name: {error}")]
+    CloneName { name: String, error: NameError },
+    /// `left` are the clones that could not be deleted again.
+    #[error("cloning failed and was rolled back")]
+    NotCloned { left: Vec<String>, source: ControlClientError },
 }
 
 impl From<RecordsError> for AttachmentError {

@@ -10,10 +10,14 @@ pub mod fence;
 pub mod gateway;
 pub mod iscsi;
 pub mod iscsi_only;
+pub mod maintenance;
 pub mod nbd_uri;
+pub mod point;
+pub mod provision;
 pub mod snapshot;
+pub mod test_failover;
 
-pub use error::{AttachmentError, WaitError};
+pub use error::{AttachmentError, PointError, WaitError};
 
 use ashlar_types::control::{ControlRequest, VolumeInfo};
 use ashlar_types::view::ClusterView;

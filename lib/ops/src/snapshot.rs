@@ -63,7 +63,8 @@ async fn poll<T: FromReply>(
             return Ok(info);
         }
         if started.elapsed() >= options.timeout {
-            return Err(WaitError::TimedOut { pgs: fence::pending(service, &volumes).await? });
+            // The caller must learn that the snapshot exists, even if the PGs cannot be listed.
+            return Err(WaitError::TimedOut { pgs: fence::pending(service, &volumes).await.unwrap_or_default() });
         }
         tokio::time::sleep(options.poll).await;
     }
@@ -82,4 +83,30 @@ pub async fn revert(
         iscsi::delete_if_unattached(service, &info).await?;
     }
     Ok(info)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use ashlar_types::control::{ControlError, ControlReply};
+    use ashlar_wire_control::ReplyFuture;
+
+    struct WithoutView;
+
+    impl MetadataService for WithoutView {
+        fn request(&self, request: ControlRequest) -> ReplyFuture<'_> {
+            Box::pin(std::future::ready(match request {
+                ControlRequest::ViewSince { .. } => Err(ControlError::Busy.into()),
+                _ => Ok(ControlReply::Volumes(Vec::new())),
+            }))
+        }
+    }
+
+    #[tokio::test]
+    async fn a_failed_view_request_does_not_hide_the_timeout() {
+        let options = WaitOptions::every(Duration::ZERO).within(Duration::ZERO);
+        let creating = |_: &Vec<VolumeInfo>| (SnapshotState::Creating, Vec::new());
+        let result = poll(&WithoutView, ControlRequest::VolumeList, options, creating).await;
+        assert!(matches!(result, Err(WaitError::TimedOut { pgs: None })), "{result:?}");
+    }
 }

@@ -6,7 +6,7 @@ use ashlar_ops::WaitError;
 use ashlar_ops::snapshot::WaitOptions;
 use ashlar_types::Name;
 use ashlar_types::control::{ControlError, ControlRequest, DiskMode, SnapshotInfo, VolumeInfo};
-use ashlar_types::mirror::{Mirror, MirrorAction, MirrorList, MirrorQuery, MirrorRole, PointId};
+use ashlar_types::mirror::{Mirror, MirrorList, MirrorQuery, MirrorRole, PointId};
 use std::convert::Infallible;
 use std::time::{Duration, Instant};
 
@@ -14,7 +14,7 @@ const POLL: Duration = Duration::from_millis(50);
 /// No snapshot can be taken while the cluster replaces a failed OSD.
 const RETRY_FOR: Duration = Duration::from_secs(10);
 const BARRIER_TIMEOUT: Duration = Duration::from_secs(120);
-const HOLD_SECONDS: u64 = 120;
+const HOLD: Duration = Duration::from_secs(120);
 
 pub(super) enum Source {
     /// The backup takes its own snapshot.
@@ -36,7 +36,8 @@ impl Backups {
                 None => mirror.newest(),
             };
             let Some(point) = point else { break };
-            let held = self.hold(&mirror, point.id).await;
+            let held =
+                ashlar_ops::point::hold(&self.control, mirror.id, point.id, HOLD).await.map_err(BackupError::from);
             // A newer point may have just replaced it.
             if !matches!(refusal(&held), Some(ControlError::NotFound { .. })) || started.elapsed() > RETRY_FOR {
                 return held.map(|()| Source::Point(point.id));
@@ -58,19 +59,10 @@ impl Backups {
         Ok(list.mirrors.into_iter().find(|mirror| mirror.members.iter().any(|member| member.volume == Some(volume.id))))
     }
 
-    /// A hold is never shortened or released, because other readers share it.
-    async fn hold(&self, mirror: &Mirror, point: PointId) -> Result<(), BackupError> {
-        let (at, until) = (now() * 1000, (now() + HOLD_SECONDS) * 1000);
-        if !mirror.holds.iter().any(|(held, end)| *held == point && *end >= until) {
-            self.request(mirror.change(at, MirrorAction::Hold { point, until }).into()).await?;
-        }
-        Ok(())
-    }
-
     pub(super) async fn keep_holding(&self, volume: &VolumeInfo, source: &Source) -> Infallible {
         let Source::Point(point) = source else { return std::future::pending().await };
         loop {
-            tokio::time::sleep(Duration::from_secs(HOLD_SECONDS / 4)).await;
+            tokio::time::sleep(HOLD / 4).await;
             if let Err(error) = self.source(volume, Some(&point.snapshot())).await {
                 tracing::warn!(volume = %volume.name, %error, "cannot renew the hold on the point that a backup reads");
             }

@@ -4,7 +4,8 @@ use crate::MirrorError;
 use ashlar_types::control::ControlRequest;
 use ashlar_types::mirror::{Mirror, MirrorChange, MirrorList, MirrorQuery};
 use ashlar_wire_control::ControlClient;
-use std::time::{SystemTime, UNIX_EPOCH};
+
+pub use ashlar_ops::point::now_ms;
 
 pub async fn list(control: &ControlClient, query: MirrorQuery) -> Result<MirrorList, MirrorError> {
     Ok(control.call(ControlRequest::MirrorList(Box::new(query))).await?)
@@ -13,11 +14,6 @@ pub async fn list(control: &ControlClient, query: MirrorQuery) -> Result<MirrorL
 /// Returns the changed mirror, or `None` if the change has removed it.
 pub async fn change(control: &ControlClient, change: MirrorChange) -> Result<Option<Mirror>, MirrorError> {
     Ok(control.call::<MirrorList>(change.into()).await?.mirrors.pop())
-}
-
-/// Milliseconds since 1970.
-pub fn now_ms() -> u64 {
-    SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| since.as_millis() as u64)
 }
 
 /// An id for a mirror or a point. It is never 0.

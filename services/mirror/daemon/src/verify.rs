@@ -4,15 +4,14 @@ use crate::messages::{self, Reply, Request};
 use crate::pages::Pages;
 use crate::site::Site;
 use crate::task::{Stream, unless_stalled};
-use crate::{MirrorError, change, list, now_ms, peer_side};
+use crate::{MirrorError, list, peer_side};
 use ashlar_mirror_core::{DIGEST_RANGE_BYTES, Difference, Digester, RangeDigest};
 use ashlar_types::Name;
-use ashlar_types::control::ControlError;
-use ashlar_types::mirror::{Cursor, Mirror, MirrorAction, MirrorQuery, Point, PointId};
-use ashlar_wire_control::ControlClient;
+use ashlar_types::mirror::{Cursor, Mirror, MirrorQuery, Point, PointId};
+use ashlar_wire_control::{ControlClient, if_found};
 use std::time::Duration;
 
-const HOLD_MS: u64 = 60_000;
+const HOLD: Duration = Duration::from_secs(60);
 const HOLD_RENEWAL: Duration = Duration::from_secs(15);
 const DIGESTS_AHEAD: usize = 4096;
 /// The faster side runs ahead in memory (14 MiB for each TiB), since a connection that is not read would time out.
@@ -131,11 +130,7 @@ pub(crate) fn digests(site: Site, mirror: Mirror, point: PointId) -> Stream<Rang
 }
 
 async fn hold(site: &Site, mirror: &Mirror, point: PointId) -> Result<(), MirrorError> {
-    let now = now_ms();
-    match change(&site.control, mirror.change(now, MirrorAction::Hold { point, until: now + HOLD_MS })).await {
-        Err(error) if matches!(error.refusal(), Some(ControlError::NotFound { .. })) => Err(MirrorError::Gone),
-        result => result.map(drop),
-    }
+    if_found(ashlar_ops::point::hold(&site.control, mirror.id, point, HOLD).await)?.ok_or(MirrorError::Gone)
 }
 
 /// A point that has just arrived cannot be read until its barrier has passed.

@@ -13,8 +13,6 @@ use ashlar_wire_control::if_found;
 use std::time::Duration;
 use uuid::Uuid;
 
-const POLL: Duration = Duration::from_millis(20);
-
 /// What a new volume is to be in the cluster.
 pub(super) struct Goal {
     pub volume: Volume,
@@ -95,11 +93,8 @@ pub(super) async fn grow(held: &Held, goal: &Goal) -> Result<Status, StepError> 
     let name = &goal.volume.cluster_name;
     let mut has_asked = false;
     loop {
-        let Some(info) = show(held, name).await? else { return Ok(Status::Error) };
-        let next = if info.is_reserving {
-            tokio::time::sleep(POLL).await;
-            continue;
-        } else if info.size < goal.bytes {
+        let Some(info) = after_reserving(held, name).await? else { return Ok(Status::Error) };
+        let next = if info.size < goal.bytes {
             ControlRequest::VolumeExtend { name: name.clone(), size: goal.bytes }
         } else if info.provision == goal.provision {
             return Ok(Status::Available);
@@ -137,6 +132,12 @@ async fn is_done(held: &Held, goal: &Goal, command: ControlRequest) -> Result<bo
 
 pub(super) async fn show(held: &Held, name: &Name) -> Result<Option<VolumeInfo>, StepError> {
     Ok(if_found(ashlar_ops::volume(held.service.cluster(), name).await)?)
+}
+
+/// Like [`show`], once the OSDs have reserved the volume's space or refused it.
+pub(super) async fn after_reserving(held: &Held, name: &Name) -> Result<Option<VolumeInfo>, StepError> {
+    let Some(volume) = show(held, name).await? else { return Ok(None) };
+    Ok(ashlar_ops::provision::wait(held.service.cluster(), volume, Duration::MAX).await?)
 }
 
 /// An administrator may have said something else in the meantime. `next`: the id of what follows, a task or a message.

@@ -84,14 +84,11 @@ async fn fail(held: &Held, id: &str, pools: Option<(&String, &Name)>, reason: im
 
 /// Whether the volume has its space reserved in the end, if its type wants that.
 async fn is_reserved(held: &Held, goal: Goal) -> Result<bool, StepError> {
-    loop {
-        match show(held, &goal.volume.cluster_name).await? {
-            Some(info) if info.is_reserving => tokio::time::sleep(POLL).await,
-            Some(info) if info.provision == Provision::Thin => {
-                return Ok(grow(held, &Goal { bytes: 0, ..goal }).await? == Status::Available);
-            }
-            Some(_) | None => return Ok(true),
+    match clone::after_reserving(held, &goal.volume.cluster_name).await? {
+        Some(info) if info.provision == Provision::Thin => {
+            Ok(grow(held, &Goal { bytes: 0, ..goal }).await? == Status::Available)
         }
+        Some(_) | None => Ok(true),
     }
 }
 

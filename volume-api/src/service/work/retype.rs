@@ -1,6 +1,6 @@
 //! Volumes whose new type wants their space reserved.
 
-use super::clone::show;
+use super::clone::after_reserving;
 use crate::core::attachment::{self, Attachment};
 use crate::core::backup::Release;
 use crate::core::message::{self, Action, Detail, Subject, To};
@@ -8,10 +8,7 @@ use crate::core::volume::{self, Status};
 use crate::core::{Draft, Fault, Volume, volume_type};
 use crate::service::tasks::{Held, StepError};
 use ashlar_types::control::{ControlRequest, Provision};
-use std::time::Duration;
 use uuid::Uuid;
-
-const POLL: Duration = Duration::from_millis(20);
 
 /// Where the OSDs can't keep so much free it has its old type again.
 pub(super) async fn retype(held: &Held, id: &str, old_type: Option<&str>) -> Result<(), StepError> {
@@ -26,12 +23,7 @@ pub(super) async fn retype(held: &Held, id: &str, old_type: Option<&str>) -> Res
     let Some((name, wanted)) = found.await.map_err(|fault| StepError::Again(fault.message))? else {
         return held.end(|_| Ok(())).await;
     };
-    let has = loop {
-        match show(held, &name).await? {
-            Some(info) if info.is_reserving => tokio::time::sleep(POLL).await,
-            info => break info.map(|info| info.provision),
-        }
-    };
+    let has = after_reserving(held, &name).await?.map(|info| info.provision);
     let next = Uuid::new_v4();
     if held.service.look(|state| held.is_overdue(state)) {
         // Refused where the cluster has no such volume any more.

@@ -83,8 +83,8 @@ pub(super) async fn settle(held: &Held, id: &str, request: &str) -> Result<(), S
 /// Returns when the cluster has said whether it has room for it. `false`: it has no such volume any more.
 pub(super) async fn is_made(held: &Held, name: &Name) -> Result<bool, StepError> {
     loop {
-        match super::clone::show(held, name).await? {
-            Some(info) if info.state == VolumeState::Creating || info.is_reserving => {}
+        match super::clone::after_reserving(held, name).await? {
+            Some(info) if info.state == VolumeState::Creating => {}
             shown => return Ok(shown.is_some()),
         }
         tokio::time::sleep(POLL).await;
