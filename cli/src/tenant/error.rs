@@ -18,12 +18,6 @@ pub enum TenantError {
     Size { bytes: u64, next_gib: u64 },
     #[error(transparent)]
     Session(#[from] SessionError),
-    #[error("volume {name} is encrypted by the host that uses it; attach it with `openstack server add volume`")]
-    Encrypted { name: String },
-    #[error("volume {name} is attached to server {server}; detach it with `openstack server remove volume`")]
-    OfServer { name: String, server: String },
-    #[error("the gateway of the volume API does not serve iSCSI; omit --iscsi")]
-    NoIscsi,
     #[error("the volume API requires an initiator name for iSCSI; specify it with --initiator IQN")]
     NoInitiator,
 }

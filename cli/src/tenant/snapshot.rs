@@ -1,11 +1,11 @@
 //! `ashlar snapshot` through the API. The options that are not read here are refused by `way::check`.
 
-use super::volume::{self, Volume, belonging_to, volume_json};
+use super::volume::{self, volume_json};
 use crate::args::{SnapshotArg, SnapshotCommand};
 use crate::commands::time::{parse_utc, utc};
 use crate::error::CliError;
 use crate::output::{Output, Table};
-use ashlar_tenant::{Kind, Resource, Session, SessionError, WAIT_TIMEOUT};
+use ashlar_tenant::{Kind, Resource, Session, SessionError, Volume, WAIT_TIMEOUT, belonging_to};
 use ashlar_types::{Name, format_bytes};
 use serde::{Deserialize, Serialize};
 use serde_json::json;

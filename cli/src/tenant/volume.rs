@@ -5,26 +5,12 @@ use crate::args::{CloneArgs, NewSize, VolumeCommand, VolumeSetArgs};
 use crate::commands::clone::stopped;
 use crate::error::CliError;
 use crate::output::{Output, Table, to_value};
-use ashlar_tenant::{GIB, Kind, Resource, Session, SessionError, WAIT_TIMEOUT};
+use ashlar_tenant::{GIB, Session, SessionError, Volume, WAIT_TIMEOUT, belonging_to};
 use ashlar_types::{Name, format_bytes};
-use serde::{Deserialize, Serialize};
+use serde::Serialize;
 use serde_json::{Value, json};
 use std::fmt::Write as _;
 use std::time::Duration;
-
-pub type Volume = Resource<OfVolume>;
-
-#[derive(Debug, Deserialize)]
-pub struct OfVolume {
-    volume_type: Option<String>,
-    snapshot_id: Option<String>,
-    source_volid: Option<String>,
-    pub encrypted: bool,
-}
-
-impl Kind for OfVolume {
-    const WORD: &'static str = "volume";
-}
 
 pub async fn run(session: &Session, command: VolumeCommand) -> Result<Output, CliError> {
     match command {
@@ -56,11 +42,6 @@ pub async fn run(session: &Session, command: VolumeCommand) -> Result<Output, Cl
 
 pub async fn find(session: &Session, name: &Name) -> Result<Volume, SessionError> {
     Volume::find(session, name, "").await
-}
-
-/// The filter for its snapshots or its attachments.
-pub fn belonging_to(volume: &Volume) -> String {
-    format!("&volume_id={}", volume.id)
 }
 
 async fn create(session: &Session, name: &Name, fields: Value, timeout: u64) -> Result<Volume, SessionError> {

@@ -36,6 +36,12 @@ pub enum SessionError {
     Exists { kind: &'static str, name: String },
     #[error("several {kind}s are named {name:?}; specify one by ID: {ids}")]
     Ambiguous { kind: &'static str, name: String, ids: String },
+    #[error("volume {name} is encrypted by the host that uses it; attach it with `openstack server add volume`")]
+    Encrypted { name: String },
+    #[error("volume {name} is attached to server {server}; detach it with `openstack server remove volume`")]
+    OfServer { name: String, server: String },
+    #[error("the gateway of the volume API does not serve iSCSI; omit --iscsi")]
+    NoIscsi,
     #[error("{what} is left in state {status}: {why}")]
     Failed { what: String, status: String, why: String },
     #[error("{what} is still {status} after {} s; the operation continues in the background, and `show` reports its status", waited.as_secs())]

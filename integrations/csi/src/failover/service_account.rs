@@ -3,7 +3,7 @@
 use super::Kubernetes;
 use crate::CsiError;
 use crate::api::ApiError;
-use ashlar_tenant::Endpoint;
+use ashlar_tenant::{Endpoint, SessionError};
 use ashlar_types::error_text::reasons;
 use hyper::Method;
 use serde_json::Value;
@@ -23,7 +23,14 @@ impl ServiceAccount {
         let variable = |variable| env::var(variable).map_err(|_| CsiError::NotInPod { variable });
         let (host, port) = (variable("KUBERNETES_SERVICE_HOST")?, variable("KUBERNETES_SERVICE_PORT")?);
         let host = if host.contains(':') { format!("[{host}]") } else { host };
-        Ok(ServiceAccount { api: Endpoint::new(&format!("https://{host}:{port}"), Some(CA_FILE))?, runtime })
+        // The endpoint's own errors about CAs suggest $OS_CACERT, which does not apply to Kubernetes.
+        let api = Endpoint::new(&format!("https://{host}:{port}"), Some(CA_FILE)).map_err(|error| match error {
+            SessionError::Authorities { source, .. } => {
+                CsiError::File { action: "read CA certificates from", path: CA_FILE.into(), source }
+            }
+            error => error.into(),
+        })?;
+        Ok(ServiceAccount { api, runtime })
     }
 }
 
@@ -35,7 +42,12 @@ impl Kubernetes for ServiceAccount {
             fs::read_to_string(TOKEN_FILE).map_err(|error| failed(format!("cannot read {TOKEN_FILE}: {error}")))?;
         let bearer = format!("Bearer {}", token.trim());
         let reply = self.runtime.block_on(self.api.send(&method, path, &[("authorization", &bearer)], body));
-        let reply = reply.map_err(|error| failed(reasons(&error)))?;
+        let reply = reply.map_err(|error| match error {
+            SessionError::Untrusted { url, cause } => {
+                failed(format!("cannot verify the certificate of {url} with {CA_FILE}: {cause}"))
+            }
+            error => failed(reasons(&error)),
+        })?;
         if reply.status.is_success() {
             return Ok(reply.body);
         }
