@@ -97,7 +97,7 @@ async fn main() -> Result<(), Box<dyn Error>> {
         ports: ports.iter().map(|(group, _)| *group).collect(),
         kept: Mutex::default(),
     };
-    let server = Server::new(Arc::new(targets), settings)?;
+    let server = Server::new(Arc::new(targets), settings);
     for (group, port) in ports {
         let address = server.listen(SocketAddr::from((Ipv4Addr::LOCALHOST, port)), group).await?;
         println!("iscsi://{address}/{TARGET}/0");

@@ -54,7 +54,7 @@ pub async fn serve(portal: Portal, config: &IscsiConfig, grace: Duration) -> Res
     let group = register(&portal, None).await?;
     let settings = Settings { allows_md5: config.chap_md5, shutdown_grace: grace, ..Settings::default() };
     let volumes = Arc::new(Volumes::new(portal, config)?);
-    let server = Server::new(volumes.clone(), settings).map_err(daemon("cannot serve iSCSI"))?;
+    let server = Server::new(volumes.clone(), settings);
     let address =
         server.listen(config.listen, group).await.map_err(daemon("cannot listen for iSCSI on iscsi.listen"))?;
     let address = config.advertise.clone().unwrap_or_else(|| address.to_string());

@@ -11,7 +11,8 @@ use super::{Ended, Shared};
 use crate::protocol::{Access, Challenge, Login, LoginEvent, Manners, Out, Refusal, Session, Settled};
 use crate::scsi::{InitiatorPort, Nexus, TargetPort};
 use bytes::{BufMut, BytesMut};
-use std::io::{self, Read};
+use rustix::rand::{GetRandomFlags, getrandom};
+use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
@@ -125,7 +126,7 @@ async fn log_in<S: AsyncRead + AsyncWrite + Unpin>(
         commands_max: settings.commands_max,
         allows_md5: settings.allows_md5,
     };
-    let mut login = Login::new(manners, challenge(shared)?);
+    let mut login = Login::new(manners, challenge()?);
     let mut out = Vec::new();
     match converse(shared, place, socket, route, &mut login, &mut out).await {
         Ok((input, settled, admission, record, handle)) => {
@@ -239,9 +240,9 @@ async fn admit(shared: &Shared, name: &str, record: &Record) -> Result<Admission
     Ok(Admission { target, disk })
 }
 
-fn challenge(shared: &Shared) -> io::Result<Challenge> {
-    let mut random = [0; 33];
-    (&shared.random).read_exact(&mut random)?;
+fn challenge() -> io::Result<Challenge> {
+    let mut random = [0_u8; 33];
+    getrandom(&mut random, GetRandomFlags::empty())?;
     let [id, bytes @ ..] = random;
     Ok(Challenge { id, bytes })
 }

@@ -28,7 +28,6 @@ use mailbox::{Letter, Order};
 use memory::Memory;
 use registry::{Record, Registry};
 use shelf::Shelf;
-use std::fs::File;
 use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -148,8 +147,6 @@ struct Shared {
     registry: Arc<Registry>,
     shelf: Shelf,
     memory: Arc<Memory>,
-    /// `/dev/urandom`, open so that it is there whatever happens.
-    random: File,
     /// True once the server shuts down.
     shutdown: watch::Sender<bool>,
 }
@@ -164,7 +161,7 @@ impl std::fmt::Debug for Server {
 }
 
 impl Server {
-    pub fn new(targets: Arc<dyn Targets>, settings: Settings) -> io::Result<Server> {
+    pub fn new(targets: Arc<dyn Targets>, settings: Settings) -> Server {
         let memory = Memory::new(settings.data_bytes, settings.unasked_bytes, settings.data_bytes_per_target);
         let memory = Arc::new(memory);
         let shared = Shared {
@@ -173,10 +170,9 @@ impl Server {
             registry: Arc::new(Registry::new(settings.sessions_max, settings.logins_max)),
             memory,
             settings,
-            random: File::open("/dev/urandom")?,
             shutdown: watch::Sender::new(false),
         };
-        Ok(Server { shared: Arc::new(shared) })
+        Server { shared: Arc::new(shared) }
     }
 
     /// Opens a network portal; returns its address, with its port where 0 was asked for. `portal_group`: its tag, from 1, which is also the relative target

@@ -180,7 +180,7 @@ impl Running {
         let (mut servers, mut portals) = (Vec::new(), Vec::new());
         for own in [0, 1] {
             let gateway = Arc::new(Gateway { cluster: cluster.clone(), own });
-            let server = Server::new(gateway, Settings::default()).expect("randomness");
+            let server = Server::new(gateway, Settings::default());
             let any = "127.0.0.1:0".parse().expect("an address");
             portals.push(runtime.block_on(server.listen(any, own as u16 + 1)).expect("a free port"));
             servers.push(server);

@@ -144,7 +144,7 @@ impl Running {
         let mut runtime = tokio::runtime::Builder::new_multi_thread();
         let runtime = runtime.worker_threads(2).thread_name(SERVER_THREAD).enable_all().build().expect("a runtime");
         let disks = Arc::new(disks);
-        let server = Server::new(disks.clone(), settings).expect("randomness");
+        let server = Server::new(disks.clone(), settings);
         let portals = [1, 2].map(|group| {
             let any = "127.0.0.1:0".parse().expect("an address");
             runtime.block_on(server.listen(any, group)).expect("a free port")
