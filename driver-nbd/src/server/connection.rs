@@ -9,7 +9,7 @@ use super::link::{Link, LinkReader, LinkWriter};
 use super::reader::{Reader, StopReason};
 use super::registry::Place;
 use super::tls::TlsServer;
-use super::turnstile::STEP_PATIENCE;
+use super::turnstile::STEP_TIMEOUT;
 use super::window::Window;
 use super::writer::{WriterGuard, write_replies};
 use super::{OpenError, Shared};
@@ -51,7 +51,7 @@ pub(super) async fn serve(
     drop(shaking);
     match outcome {
         Ok(Some((link, established))) => {
-            shared.turnstile.pass(STEP_PATIENCE).await;
+            shared.turnstile.pass(STEP_TIMEOUT).await;
             transmit(shared, place, link, established).await;
         }
         Ok(None) => {}
@@ -125,7 +125,7 @@ impl Haggling<'_> {
         loop {
             self.send(link).await?;
             if !self.input.is_empty() {
-                self.shared.turnstile.pass(STEP_PATIENCE).await;
+                self.shared.turnstile.pass(STEP_TIMEOUT).await;
             }
             if *self.shared.shutdown.borrow() {
                 self.session.on_shutdown();
@@ -182,7 +182,7 @@ impl Haggling<'_> {
             Some((known, export)) if known == name => export,
             _ => {
                 let export = self.shared.exports.open(&name, peer).await?;
-                self.shared.turnstile.pass(STEP_PATIENCE).await;
+                self.shared.turnstile.pass(STEP_TIMEOUT).await;
                 export
             }
         };

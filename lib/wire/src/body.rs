@@ -1,6 +1,8 @@
-//! The body of each kind of message: which fields, in which order. The order here is the format; the order in message/ means nothing.
-//! Tags of choices are numbered by hand and never used twice (W3). Payloads are not part of a body; what a body says about its
-//! payload is checked here, except for a client's request: the core answers that with `Invalid`.
+//! Encodes and decodes message bodies. The order of fields here defines the format; their order in message/ does not.
+//! Enum tags are numbered explicitly and never reused (W3).
+//!
+//! A payload is not part of the body. This module checks that the two agree, except in a client's request, to which the
+//! core replies with `Invalid`.
 
 use crate::coded::{Coded, CodedPush, Content, Entry, PushedStripes, ShardReply, ShardRequest};
 use crate::error::FrameError;
@@ -27,7 +29,7 @@ use ashlar_types::{
 use bytes::{Bytes, BytesMut};
 use std::collections::BTreeMap;
 
-/// Appends the body of a message; gives back its payload.
+/// Appends a message's body, and returns its payload.
 pub(crate) fn put<'m>(message: &'m Message, out: &mut BytesMut) -> &'m Bytes {
     static NO_PAYLOAD: Bytes = Bytes::new();
     match message {
@@ -109,7 +111,7 @@ pub(crate) fn put<'m>(message: &'m Message, out: &mut BytesMut) -> &'m Bytes {
     &NO_PAYLOAD
 }
 
-/// Reads a body, all of it, and gives the message its payload.
+/// Decodes a complete body, and attaches the payload to the message.
 pub(crate) fn get(kind: Kind, body: &[u8], payload: Bytes) -> Result<Message, FrameError> {
     let from = &mut Reader::new(kind, body);
     let message = match kind {
@@ -121,11 +123,14 @@ pub(crate) fn get(kind: Kind, body: &[u8], payload: Bytes) -> Result<Message, Fr
         Kind::Probe => Message::Probe(Field::get(from)?),
         Kind::ProbeReply => Message::ProbeReply(Field::get(from)?),
         Kind::HelloReply => Message::HelloReply(Field::get(from)?),
-        Kind::IoRequest => Message::IoRequest(told_apart(IoRequest { payload, ..IoRequest::get(from)? })),
+        Kind::IoRequest => Message::IoRequest(detect_compare_and_write(IoRequest { payload, ..IoRequest::get(from)? })),
         Kind::IoReply => Message::IoReply(IoReply { payload, ..IoReply::get(from)? }),
         Kind::OverRequest => {
             let OverRequest { request, base } = Field::get(from)?;
-            Message::OverRequest(OverRequest { request: told_apart(IoRequest { payload, ..request }), base })
+            Message::OverRequest(OverRequest {
+                request: detect_compare_and_write(IoRequest { payload, ..request }),
+                base,
+            })
         }
         Kind::OverReply => {
             let OverReply { reply, unwritten } = Field::get(from)?;
@@ -177,9 +182,9 @@ pub(crate) fn get(kind: Kind, body: &[u8], payload: Bytes) -> Result<Message, Fr
     }
 }
 
-/// A compare-and-write is written down as a `Write` within one block that has a CRC too many. So an OSD that knows none answers it with `Invalid`; for a
-/// new number it would close the connection, and with it everything that is under way there.
-fn told_apart(mut request: IoRequest) -> IoRequest {
+/// A compare-and-write is encoded as a `Write` within one block with one extra CRC, so an OSD that lacks the feature
+/// replies with `Invalid`. An unknown tag would make it close the connection, with all requests in flight.
+fn detect_compare_and_write(mut request: IoRequest) -> IoRequest {
     let is_in_one_block = || BlockRange::covering(request.offset, request.len).is_some_and(|range| range.count() == 1);
     if request.kind == IoKind::Write && request.crcs.len() == 2 && is_in_one_block() {
         request.kind = IoKind::CompareAndWrite;
@@ -211,7 +216,7 @@ impl Field for IoKind {
     }
 }
 
-/// The same of the runs of one answer.
+/// Returns the inconsistency in the runs of a reply, if there is one.
 fn runs_contradiction(runs: &[LayerRun]) -> Option<&'static str> {
     let blocks: u64 = runs.iter().map(|run| u64::from(run.count)).sum();
     if blocks > u64::from(BLOCKS_PER_CHUNK) || runs.iter().any(|run| run.count == 0) {
@@ -233,7 +238,7 @@ fn push_contradiction(push: &Push, stripes: &PushedStripes) -> Option<&'static s
     (!is_in_order).then_some("the blocks are not in ascending order")
 }
 
-/// What a message says about its payload and lists that isn't so.
+/// Returns the inconsistency between a message's fields, lists and payload, if there is one.
 fn contradiction(message: &Message) -> Option<&'static str> {
     let block = BLOCK_BYTES as usize;
     match message {
@@ -289,8 +294,8 @@ fn contradiction(message: &Message) -> Option<&'static str> {
     }
 }
 
-/// Writes down the fields of a struct in the order of the format, once for both directions, so that they cannot differ.
-/// `+ payload`: the struct has one, which is not in the body.
+/// Lists a struct's fields in wire order, once for encoding and decoding, so that the two cannot differ. `+ payload`
+/// marks a struct with a payload, which is not part of the body.
 macro_rules! layout {
     ($($name:ident { $($field:ident: $type:ty),* $(,)? } $(+ $payload:ident)?)*) => {$(
         impl Field for $name {
@@ -315,7 +320,7 @@ macro_rules! layout {
     )*};
 }
 
-/// The same for newtypes.
+/// Like `layout!`, for newtypes.
 macro_rules! newtype {
     ($($name:ident($inner:ty))*) => {$(
         impl Field for $name {
@@ -338,7 +343,7 @@ macro_rules! newtype {
     )*};
 }
 
-/// The same for choices without fields: one byte.
+/// Like `layout!`, for enums without fields, which take one byte.
 macro_rules! tags {
     ($($name:ident { $($variant:ident = $number:literal),* $(,)? })*) => {$(
         impl Field for $name {

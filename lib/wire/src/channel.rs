@@ -8,10 +8,10 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 /// The most sessions that one connection carries.
 pub const CHANNELS_MAX: usize = 16_384;
 
-/// A shared connection encodes this many bytes ahead of its socket. Encoded frames can no longer be overtaken or dropped.
+/// A shared connection encodes this many bytes ahead of its socket. Encoded frames cannot be reordered or dropped.
 const ENCODED_BYTES_MAX: usize = 512 << 10;
 
-/// The client chooses the numbers, and never uses one twice on a connection.
+/// A session's number on a connection. The client chooses it, and never reuses it on that connection.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Channel(pub u64);
 
@@ -40,7 +40,8 @@ struct Queue {
 }
 
 impl Backlog {
-    /// Encodes the message at once if the socket keeps up. `unsent` is what has left the encoder and is not written yet.
+    /// Encodes the message at once if the socket keeps up. `unsent` counts the bytes that have left the encoder and are
+    /// not written yet.
     #[inline]
     pub fn send(&mut self, channel: Channel, message: Message, encoder: &mut Encoder, unsent: usize) {
         if channel == Channel::NONE || (self.bytes == 0 && encoder.len() + unsent < ENCODED_BYTES_MAX) {
@@ -52,7 +53,7 @@ impl Backlog {
 
     fn push(&mut self, channel: Channel, message: Message) {
         let queue = self.queues.entry(channel).or_insert_with(|| {
-            // Behind the queues that are due now, which a stream of new queues could otherwise starve.
+            // It starts after the queues that are due now, which a stream of new queues could otherwise starve.
             let start = self.now + FRAME_ALIGN as u64;
             self.order.insert((start, channel));
             Queue { messages: VecDeque::new(), bytes: 0, start }

@@ -1,7 +1,9 @@
-//! How a field is written: little-endian, no padding, lists behind their count, choices behind a numbered tag.
-//! F1: `get` reads exactly what `put` wrote. F2: nothing is allocated from a count that the remaining bytes cannot hold.
-//! F3: one value has one encoding (booleans are 0 or 1, maps rise), so a frame can be compared by its bytes.
-//! Called by `body`; knows no message.
+//! The encoding of fields: little-endian and without padding. A list follows its count, and an enum variant its tag.
+//! `body` calls this module, which knows no message types.
+//!
+//! F1: `get` reads exactly what `put` wrote.
+//! F2: nothing is allocated for a count that the remaining bytes cannot hold.
+//! F3: each value has one encoding (booleans are 0 or 1, and map keys ascend), so frames can be compared as bytes.
 
 use crate::error::FrameError;
 use crate::frame::Kind;
@@ -9,11 +11,11 @@ use ashlar_types::{IdSet, Numbered};
 use bytes::BytesMut;
 use std::collections::BTreeMap;
 
-/// The most items of any list, whatever their size.
+/// The maximum length of a list, whatever the size of its items.
 pub const MAX_LIST_ITEMS: u64 = 1 << 18;
 
 pub(crate) trait Field: Sized {
-    /// The fewest bytes that a value takes; a list's count is checked against it.
+    /// The minimum encoded size, against which a list's count is checked.
     const MIN_BYTES: usize;
     fn put(&self, out: &mut BytesMut);
     fn get(from: &mut Reader<'_>) -> Result<Self, FrameError>;
@@ -54,7 +56,7 @@ impl<'a> Reader<'a> {
         FrameError::Contradiction { kind: self.kind, what }
     }
 
-    /// A list's count, which the remaining bytes can hold (F2).
+    /// Reads a list's count, and checks that the remaining bytes can hold that many items (F2).
     #[inline]
     fn count(&mut self, item_bytes_min: usize) -> Result<usize, FrameError> {
         let items = u64::from(u32::get(self)?);
