@@ -6,28 +6,39 @@ use std::process::Command;
 
 const ALTERNATING_PATHS: &str = "ALL.MultipathIO.CompareAndWrite";
 const RACING_PATHS: &str = "ALL.MultipathIO.CompareAndWriteAsync";
+const REPEATS_MAX: usize = 3;
 
-/// That test knows no sense but MISCOMPARE. Where the volume rests at one gateway for a second or two, as on a busy machine, hosts get the
-/// unit attention ASYMMETRIC ACCESS STATE CHANGED, as implicit ALUA requires, and each fails its two assertions about the sense.
-fn minds_only_path_changes(stdout: &str, stderr: &str) -> bool {
-    let attentions = stderr.lines().filter(|line| is_path_change(line)).count();
+/// The racing test accepts no sense but MISCOMPARE. If the volume rests at one gateway for a second or two, as on a busy
+/// machine, hosts get the unit attention ASYMMETRIC ACCESS STATE CHANGED, which implicit ALUA requires. Each one fails
+/// the test's two assertions about the sense.
+fn races_correctly(report: &str) -> bool {
+    // The suite's set-up and clean-up can get the unit attention too, which fails no assertion. The test logs a
+    // "mismatch" right after the sense of each of its own commands.
+    let pairs = report.lines().zip(report.lines().skip(1));
+    let senses = pairs.filter(|(_, next)| next.contains("COMPARE_AND_WRITE mismatch")).map(|(sense, _)| sense);
+    let attentions = senses.filter(|sense| is_path_change(sense)).count();
     attentions > 0
-        && failed_assertions(stdout) == Some(2 * attentions)
-        && stdout.matches("atask->sense.").count() == 2 * attentions
+        && failed_assertions(report) == Some(2 * attentions)
+        && report.matches("atask->sense.").count() == 2 * attentions
 }
 
 fn is_path_change(line: &str) -> bool {
     line.contains("UNIT_ATTENTION") && line.contains("(0x2a06)")
 }
 
-fn failed_assertions(stdout: &str) -> Option<usize> {
-    stdout.lines().find_map(|line| line.trim_start().strip_prefix("asserts ")?.split_whitespace().nth(3)?.parse().ok())
+/// The failed commands of the test itself. After its list of failed assertions, the suite cleans up reservations.
+fn failed_commands(report: &str) -> impl Iterator<Item = &str> {
+    report.lines().take_while(|line| !line.trim_start().starts_with("1. ")).filter(|line| line.contains("[FAILED]"))
+}
+
+fn failed_assertions(report: &str) -> Option<usize> {
+    report.lines().find_map(|line| line.trim_start().strip_prefix("asserts ")?.split_whitespace().nth(3)?.parse().ok())
 }
 
 /// This test sends each command twice and expects the second to miscompare. If the first gets the unit attention, it was not
 /// executed, so the second must succeed. Any other failure is the target's.
 fn alternates_correctly(report: &str) -> bool {
-    let failures: Vec<&str> = report.lines().filter(|line| line.contains("[FAILED]")).collect();
+    let failures: Vec<&str> = failed_commands(report).collect();
     let mut rest = &failures[..];
     loop {
         rest = match rest {
@@ -39,18 +50,29 @@ fn alternates_correctly(report: &str) -> bool {
     }
 }
 
+/// Whether a path change stopped a test before it could show anything. The two multipath tests are judged instead, once
+/// they are past the WRITE SAME that prepares their block.
+fn is_interrupted(name: &str, report: &str) -> bool {
+    let is_judged = [RACING_PATHS, ALTERNATING_PATHS].contains(&name);
+    failed_commands(report)
+        .next()
+        .is_some_and(|line| is_path_change(line) && (!is_judged || line.contains("WRITESAME")))
+}
+
 /// Returns whether the test applies to this target, or its output if it fails.
 fn run_suite_test(name: &str, uris: &[String; 2]) -> Result<bool, String> {
-    let mut command = Command::new("timeout");
-    command.args(["300", "iscsi-test-cu", "--verbose", "--dataloss", &format!("--test={name}")]).args(uris);
-    let ran = run(command.envs((name == RACING_PATHS).then_some(("LIBISCSI_DEBUG", "1"))));
+    // libiscsi logs each sense to stderr, so the racing test needs both streams in the order in which they were written.
+    let racing = r#"LIBISCSI_DEBUG=1 exec stdbuf -oL "$@" --Verbose-scsi 2>&1"#;
+    let mut command = Command::new("sh");
+    command.args(["-c", if name == RACING_PATHS { racing } else { r#"exec "$@""# }, "sh", "timeout", "300"]);
+    let ran = run(command.args(["iscsi-test-cu", "--verbose", "--dataloss", &format!("--test={name}")]).args(uris));
     let said = ran.stdout.split_once("Test:").map_or("", |(_, said)| said);
     // "tests", then how many there are, ran, passed and failed. What was refused as it should be is told as a failure, too.
     let summary = ran.stdout.lines().find(|line| line.trim_start().starts_with("tests "));
     let numbers: Vec<&str> = summary.unwrap_or_default().split_whitespace().skip(1).take(4).collect();
     match ran.ok && numbers == ["1", "1", "1", "0"] {
         true => Ok(!said.contains("[SKIPPED]")),
-        false if name == RACING_PATHS && minds_only_path_changes(&ran.stdout, &ran.stderr) => Ok(false),
+        false if name == RACING_PATHS && races_correctly(said) => Ok(false),
         false if name == ALTERNATING_PATHS && alternates_correctly(said) => Ok(true),
         false => Err(said.to_owned()),
     }
@@ -63,11 +85,11 @@ fn run_suite(uris: &[String; 2]) -> (usize, Vec<String>) {
     let (mut passed, mut complaints) = (0, Vec::new());
     for name in names {
         let mut result = run_suite_test(name, uris);
-        // A test that moves the volume can get the unit attention, and none of them repeats the command as an initiator does.
-        let is_interrupted =
-            |report: &String| report.lines().find(|l| l.contains("[FAILED]")).is_some_and(is_path_change);
-        if ![RACING_PATHS, ALTERNATING_PATHS].contains(&name) && result.as_ref().is_err_and(is_interrupted) {
-            result = run_suite_test(name, uris);
+        // Any command can get the unit attention, and no test repeats the command as an initiator does.
+        for _ in 0..REPEATS_MAX {
+            if result.as_ref().is_err_and(|report| is_interrupted(name, report)) {
+                result = run_suite_test(name, uris);
+            }
         }
         match result {
             Ok(applies) => passed += usize::from(applies),
@@ -113,4 +135,28 @@ fn only_a_path_change_excuses_a_second_compare_and_write_that_succeeds() {
     assert!(!judge(&[attention, success, success], 3));
     assert!(!judge(&[attention], 1), "the refused command was executed");
     assert!(!judge(&[], 0));
+}
+
+#[test]
+fn a_path_change_during_the_clean_up_is_not_counted_against_a_test() {
+    let sense =
+        |code: &str| format!("libiscsi:1 SENSE KEY:{code}\n    COMPARE_AND_WRITE mismatch: 1 of 2000 (CmdSN=1)\n");
+    let (attention, other) =
+        (sense("UNIT_ATTENTION(6) ASCQ:(null)(0x2a06)"), sense("NOT READY(2) ASCQ:(null)(0x040a)"));
+    let end = |failed: usize| {
+        let assertions = "    1. caw.c:45  - CU_ASSERT_EQUAL(atask->sense.key,SCSI_SENSE_MISCOMPARE)\n".repeat(failed);
+        let clean_up = "[FAILED] PRIN command: failed with sense. SENSE KEY:UNIT_ATTENTION(6) ASCQ:(null)(0x2a06)";
+        format!(
+            "{assertions}libiscsi:1 SENSE KEY:UNIT_ATTENTION(6) ASCQ:(null)(0x2a06)\n{clean_up}\nasserts 9 9 7 {failed} n/a"
+        )
+    };
+    assert!(races_correctly(&format!("{attention}{}", end(2))));
+    assert!(!races_correctly(&format!("{other}{}", end(2))));
+    assert!(!races_correctly(&format!("{attention}{other}{}", end(4))));
+
+    let refused = "[FAILED] COMPAREANDWRITE sense key UNIT_ATTENTION(0x06) / ASCQ (null)(0x2a06), not MISCOMPARE";
+    assert!(alternates_correctly(&format!("{refused}\n{}", end(1))));
+    assert!(!is_interrupted("ALL.Read10.Simple", &end(1)));
+    assert!(is_interrupted("ALL.Read10.Simple", &format!("{refused}\n{}", end(1))));
+    assert!(!is_interrupted(ALTERNATING_PATHS, &format!("{refused}\n{}", end(1))));
 }
