@@ -69,7 +69,10 @@ pub use mirror::{MirrorBatch, MirrorCommand, MirrorEnableArgs, MirrorSelection, 
 pub use mirror_peer::PeerCommand;
 pub use mode::DiskModeArg;
 pub use new_size::NewSize;
-pub use osd::{FsckArgs, InspectArgs, InspectKind, OsdAction, OsdAdoptArgs, OsdCommand, OsdCreateArgs, OsdPlaceArgs};
+pub use osd::{
+    FsckArgs, InspectArgs, InspectKind, OsdAction, OsdAdoptArgs, OsdCacheCommand, OsdCommand, OsdCreateArgs,
+    OsdPlaceArgs,
+};
 pub use perf::PerfArgs;
 pub use placement::{BalanceArgs, BalanceCommand, ExplainCommand, FailureDomainArg, WhatIfArgs};
 pub use pool::{PoolCommand, PoolCreateArgs, PoolSetArgs};

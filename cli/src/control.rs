@@ -3,12 +3,11 @@
 use crate::error::CliError;
 use crate::placement;
 use ashlar_deploy::cluster;
-use ashlar_trust::Credentials;
 use ashlar_types::control::{ControlReply, ControlRequest, OsdUsage, VolumeInfo};
 use ashlar_types::monitoring::MonitorStatus;
 use ashlar_types::perf::OsdPerf;
 use ashlar_types::view::{ClusterView, PoolInfo};
-use ashlar_types::{ClusterId, Name, OsdId, PgId, Revision};
+use ashlar_types::{Name, OsdId, PgId, Revision};
 use ashlar_wire_control::{ControlClient, FromReply, MetadataService, ReplyFuture};
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -51,11 +50,6 @@ impl MetadataService for Control {
 impl Control {
     pub fn new(addresses: Vec<String>, credentials: Option<&Path>) -> Result<Control, CliError> {
         Ok(Control { client: cluster::connect(addresses, credentials)?, patience: PATIENCE })
-    }
-
-    /// Connects to these nodes afresh, with the credentials that the same file holds now.
-    pub fn reconnect(&self, addresses: Vec<String>) -> Result<Control, CliError> {
-        Control::new(addresses, self.client.credentials().map(Credentials::path))
     }
 
     /// For those who ask by themselves.
@@ -129,10 +123,5 @@ impl Control {
 
     pub async fn volume(&self, name: Name) -> Result<VolumeInfo, CliError> {
         self.call(ControlRequest::VolumeShow { name }).await
-    }
-
-    /// Takes the next OSD id.
-    pub async fn osd_create(&self, host: String) -> Result<(OsdId, ClusterId), CliError> {
-        self.call(ControlRequest::OsdCreate { host }).await
     }
 }

@@ -146,9 +146,12 @@ fn osd_action(place: Option<Place>, action: OsdAction) -> Result<Output, CliErro
         OsdAction::Adopt(args) => {
             ask_as(Role::Osd, place, async |control, place| commands::adopt::run(control, place, args).await)
         }
+        OsdAction::Cache(command) => {
+            ask_as(Role::Osd, place, async |control, place| commands::osd_cache::run(control, place, command).await)
+        }
         OsdAction::GrantDisk { config, check } => Ok(disk::grant::run(config, check).map(|()| Output::silent())?),
         OsdAction::Inspect(args) => commands::inspect::inspect(&args),
-        OsdAction::Survey { disk, file } => mds_backup::survey(&disk, &file),
+        OsdAction::Survey { disk, file, store } => mds_backup::survey(&store.on(&disk), &file),
         OsdAction::Fsck(args) => commands::inspect::fsck(&args),
     }
 }

@@ -8,7 +8,7 @@ use ashlar_deploy::DeployError;
 use ashlar_deploy::process::EXIT_ADDRESS_IN_USE;
 use ashlar_gateway::GatewayError;
 use ashlar_mirror_link::LinkError;
-use ashlar_ops::AttachmentError;
+use ashlar_ops::{AttachmentError, PointError};
 use ashlar_types::control::ControlError;
 use ashlar_types::{BlockError, JobId, Name, NameError, WipeId};
 use ashlar_wire_control::ControlClientError;
@@ -57,11 +57,6 @@ pub enum CliError {
     Chain { of: String, source: ashlar_types::audit::ChainError },
     #[error("the gateway at {address} does not serve {volume:?} yet: {reason}")]
     Gateway { address: String, volume: String, reason: String },
-    #[error(
-        "the keys were rotated, but {osds} may still accept the old keys; stop or restart these OSDs, and repeat \
-         the command"
-    )]
-    KeysUnconfirmed { osds: String },
     /// Whoever had it may still write to these PGs.
     #[error(
         "volume {name:?} was {done}, but the previous holder is still not fenced after {} s: waiting for {pgs}; see \
@@ -198,6 +193,21 @@ impl From<RecordsError> for CliError {
             RecordsError::Control(error) => CliError::Control(error),
             error => CliError::Records(error),
         }
+    }
+}
+
+impl From<PointError> for CliError {
+    fn from(error: PointError) -> CliError {
+        let what = match error {
+            PointError::Control(error) => return error.into(),
+            PointError::Refused(what) => what,
+            PointError::CloneExists { .. } => format!("{error}; use --clean-up first, or another --suffix"),
+            PointError::CloneName { .. } => format!("{error}; use a shorter --suffix"),
+            PointError::NotCloned { left, source } => {
+                return CliError::NotCloned { left, source: Box::new(source.into()) };
+            }
+        };
+        CliError::Precondition { what }
     }
 }
 

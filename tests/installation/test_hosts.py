@@ -8,7 +8,7 @@ import unittest
 from pathlib import Path
 
 from checks import eventually, require_same_bytes
-from container import Container
+from container import DISK_LINK, Container
 from nbd_client import MIB, NbdClient
 from shell import artifact, run
 from testbed import NBD_PORT, three_hosts, wait_until_healthy
@@ -152,6 +152,37 @@ class Hosts(unittest.TestCase):
         self.assertEqual(daemons(host), {})
         self.assertEqual(host.run("find /etc /usr /var/lib -name '*ashlar*'"), "")
         self.assertEqual(host.run(f"head -c 8 {host.disk}"), "ASHLsupr")
+
+    def test_shared_drives_after_reboots(self) -> None:
+        """Each host is a cluster whose two OSDs share its block device: as their cache, or as their disk."""
+        files = "--disk /var/lib/ashlar/a --disk /var/lib/ashlar/b --size 1GiB"
+        with three_hosts() as (hybrid, split, _):
+            self.reboot_two_osds(hybrid, "10.0.0.1", f"{files} --cache {DISK_LINK} --cache-size 128MiB")
+            self.reboot_two_osds(split, "10.0.0.2", f"--disk {split.disk} --osds-per-disk 2")
+
+    def reboot_two_osds(self, host: Container, address: str, drives: str) -> None:
+        uri = f"nbd://127.0.0.1:{NBD_PORT}/disk1"
+
+        def require_serving() -> None:
+            self.assertEqual([osd["up"] for osd in json.loads(host.run("ashlar osd list --json"))], [True, True])
+            host.run(f"qemu-io -r -f raw -c 'read -P 7 0 64k' {uri}")
+
+        host.type("apt install ./ashlar_*.deb")
+        host.type(f"ashlar init --address {address} --start")
+        host.type(f"ashlar osd create {drives} --start")
+        host.type("ashlar pool create default --replicas 1")
+        host.type("ashlar volume create disk1 --size 1GiB && ashlar volume attach disk1")
+        eventually(lambda: host.run(f"qemu-io -f raw -c 'write -P 7 0 64k' {uri}"))
+        # The unit grants a device that is there at boot, and the udev rule one that is late.
+        for is_late in (False, True):
+            host.power_off()
+            host.boot(has_disk=not is_late)
+            if is_late:
+                eventually(lambda: host.run("journalctl --boot --unit=ashlar-osd@1 --grep='waiting for the disk'"))
+                eventually(lambda: host.run("journalctl --boot --unit=ashlar-osd@2 --grep='waiting for the disk'"))
+                host.plug_in_disk()
+            eventually(require_serving)
+        self.assertNotIn("Failed with result", host.run("journalctl --unit='ashlar-*' _PID=1"))
 
     def test_diagnostics(self) -> None:
         with three_hosts() as (host, *_):

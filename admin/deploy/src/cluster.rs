@@ -15,6 +15,11 @@ pub fn connect(addresses: Vec<String>, credentials: Option<&Path>) -> Result<Con
     Ok(ControlClient::with_credentials(addresses, credentials)?)
 }
 
+/// Connects to these nodes afresh, with the credentials that the same file holds now.
+pub(crate) fn reconnect(control: &ControlClient, addresses: Vec<String>) -> Result<ControlClient, DeployError> {
+    connect(addresses, control.credentials().map(Credentials::path))
+}
+
 pub async fn mds_nodes(control: &dyn MetadataService) -> Result<Vec<MdsNode>, DeployError> {
     Ok(control.call(ControlRequest::MdsList).await?)
 }

@@ -78,6 +78,8 @@ pub struct OsdEntry {
     pub address: String,
     /// A block device or a file.
     pub disk: PathBuf,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub cache: Option<PathBuf>,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -94,6 +96,15 @@ pub struct PendingOsd {
     pub bytes: Option<u64>,
     #[serde(default)]
     pub preallocate: bool,
+    /// The size of its part, if it shares the disk.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub part_bytes: Option<u64>,
+    /// The size of its cache, if it gets one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub cache_bytes: Option<u64>,
+    /// As given with `--cache`; otherwise the cache is a file in the OSD's directory.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub cache: Option<PathBuf>,
     /// Not kept for the next `up`: by then the path may name another device.
     #[serde(skip)]
     pub wipe: bool,
@@ -261,7 +272,12 @@ mod tests {
         let layout = Layout::new(folder.path()).expect("absolute");
         assert!(ClusterFile::load(&layout).expect("readable").is_none());
         let mut cluster = example();
-        cluster.osd.push(OsdEntry { id: OsdId(1), address: "127.0.0.1:7410".into(), disk: "/c/osd.1/disk".into() });
+        cluster.osd.push(OsdEntry {
+            id: OsdId(1),
+            address: "127.0.0.1:7410".into(),
+            disk: "/c/osd.1/disk".into(),
+            cache: None,
+        });
         cluster.osd_ids_unused.push(OsdId(2));
         cluster.more_gateways.push(GatewayEntry { name: "gateway.2".into(), ..cluster.gateway.clone() });
         cluster.save(&layout).expect("writable");

@@ -159,6 +159,7 @@ mod tests {
         };
         let osd = OsdDaemonConfig {
             advertise: Some("h:1".into()),
+            cache: Some("/c".into()),
             capacity: Some(1),
             credentials: Some("/c".into()),
             log_bytes: Some(1),

@@ -1,5 +1,6 @@
 //! Disks of OSDs: block devices, or files that stand in for them.
 
+pub(crate) mod division;
 pub mod grant;
 pub mod guard;
 pub mod inventory;
@@ -9,26 +10,45 @@ mod users;
 
 use crate::config::OsdDaemonConfig;
 use crate::error::DeployError;
+use ashlar_osd::{OsdError, Window, parts};
+use ashlar_osd_core::store::pair::Medium;
+use ashlar_types::view::ClusterView;
+use ashlar_types::{ClusterId, OsdId};
+use division::Drive;
 use rustix::fs::FallocateFlags;
 use std::fs::{File, OpenOptions};
 use std::io::{self, Seek, SeekFrom};
 use std::path::Path;
 
-pub use ashlar_osd::owner;
+pub use ashlar_osd::{holds, owner};
 
 /// How a disk is made ready.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, Default)]
 pub struct NewDisk {
     /// Make it a file of this size, if it isn't there.
     pub bytes: Option<u64>,
     pub preallocate: bool,
     /// Also if it holds something.
     pub force: bool,
+    /// The size of the OSD's part, if it shares the disk.
+    pub part_bytes: Option<u64>,
+    /// The size of its part of the configured cache.
+    pub cache_bytes: Option<u64>,
 }
 
 /// The size of a file or block device.
 pub fn bytes(path: &Path) -> io::Result<u64> {
-    File::open(path)?.seek(SeekFrom::End(0))
+    Window::open(path, None)?.file.seek(SeekFrom::End(0))
+}
+
+/// The size of an OSD's disk, which may be a part of this drive.
+pub fn bytes_of(path: &Path, osd: (ClusterId, OsdId)) -> io::Result<u64> {
+    parts::find(path, osd, Medium::Disk).map_or_else(|| bytes(path), |part| Ok(part.len))
+}
+
+/// The OSDs whose disk is this drive or a part of it.
+pub(crate) fn osds_with_disk_on(path: &Path) -> impl Iterator<Item = (ClusterId, OsdId)> {
+    ashlar_osd::owners(path).into_iter().filter(|(_, medium)| *medium == Medium::Disk).map(|(osd, _)| osd)
 }
 
 /// Refuses what [`prepare`] would refuse, and writes nothing: an id that was taken for a disk can't be given back. The OSD id in
@@ -38,12 +58,14 @@ pub async fn check(config: OsdDaemonConfig, new: NewDisk) -> Result<(), DeployEr
 }
 
 /// Writes an empty store for an OSD that has never run.
-pub async fn prepare(config: OsdDaemonConfig, new: NewDisk) -> Result<(), DeployError> {
-    aside(move || prepare_now(&config, &new)).await
+pub async fn prepare(config: OsdDaemonConfig, new: NewDisk, view: ClusterView) -> Result<(), DeployError> {
+    aside(move || prepare_now(&config, &new, &view)).await
 }
 
 /// On another thread: it may take seconds, and connections want to be kept alive meanwhile.
-async fn aside(work: impl FnOnce() -> Result<(), DeployError> + Send + 'static) -> Result<(), DeployError> {
+pub(crate) async fn aside<T: Send + 'static>(
+    work: impl FnOnce() -> Result<T, DeployError> + Send + 'static,
+) -> Result<T, DeployError> {
     match tokio::task::spawn_blocking(work).await {
         Ok(result) => result,
         Err(panic) => std::panic::resume_unwind(panic.into_panic()),
@@ -58,6 +80,12 @@ fn check_now(config: &OsdDaemonConfig, new: &NewDisk) -> Result<(), DeployError>
         Err(source) => return Err(DeployError::File { action: "find", path: path.clone(), source }),
     };
     guard::check_free(path, config.cluster, new.force)?;
+    match new.part_bytes.map_or(Ok(()), |bytes| ashlar_osd::check_size(config, bytes)) {
+        Err(OsdError::Failed { reason, .. }) => {
+            return Err(division::refusal(path, format!("--osds-per-disk makes its parts too small: {reason}")));
+        }
+        checked => checked?,
+    }
     match (new.bytes, found) {
         (Some(_), Some(found)) if !found.is_file() => {
             Err(DeployError::Usage { what: format!("cannot use --size: {} is not a regular file", path.display()) })
@@ -69,37 +97,49 @@ fn check_now(config: &OsdDaemonConfig, new: &NewDisk) -> Result<(), DeployError>
     }
 }
 
-fn prepare_now(config: &OsdDaemonConfig, new: &NewDisk) -> Result<(), DeployError> {
-    let path = &config.disk;
-    make_file(path, new).map_err(|source| DeployError::File {
-        action: "create disk file",
-        path: path.clone(),
-        source,
-    })?;
+fn prepare_now(config: &OsdDaemonConfig, new: &NewDisk, view: &ClusterView) -> Result<(), DeployError> {
+    let (path, osd) = (&config.disk, config.osd);
+    let is_gone = |id| id == osd || guard::is_removed(view, id);
+    let disk = Drive { path, cluster: config.cluster, is_gone: &is_gone, wipe: new.force };
+    let cache = config.cache.as_deref().map(|path| Drive { path, ..disk }).zip(new.cache_bytes);
+    if cache.is_some() || new.part_bytes.is_some() {
+        division::check_level(view, path)?;
+    }
+    if let Some((cache, bytes)) = &cache {
+        division::provide_file(cache.path, &[*bytes])?;
+        cache.check()?;
+    }
+    if let Some(bytes) = new.bytes {
+        make_file(path, bytes, new.preallocate)?;
+    }
     // Its own superblock, though it never ran: the last attempt was interrupted, maybe before it was whole.
-    let is_remade = owner(path) == Some((config.cluster, config.osd));
-    if is_remade && has_placement_groups(path)? {
-        let what = format!("disk {} holds data of {}, so it is not formatted again", path.display(), config.osd);
+    let is_remade = holds(path, config.owner());
+    if is_remade && offline::Source::of(config)?.open_stopped()?.survey().is_some_and(|found| !found.pgs.is_empty()) {
+        let what = format!("disk {} holds data of {osd}, so it is not formatted again", path.display());
         return Err(DeployError::Precondition { what });
     }
-    Ok(ashlar_osd::mkfs(config, new.force || is_remade)?)
+    if let Some(bytes) = new.part_bytes {
+        disk.allocate(osd, Medium::Disk, bytes)?;
+    }
+    ashlar_osd::mkfs(config, new.force || is_remade)?;
+    let Some((cache, bytes)) = cache else { return Ok(()) };
+    cache.allocate(osd, Medium::Flash, bytes)?;
+    Ok(ashlar_osd::attach_cache(config)?)
 }
 
-fn has_placement_groups(path: &Path) -> Result<bool, DeployError> {
-    let disk = offline::open_stopped(path)?;
-    let survey = ashlar_osd_core::store::survey::survey(&mut |at, len| offline::read(&disk, at, len));
-    Ok(survey.is_some_and(|survey| !survey.pgs.is_empty()))
+fn make_file(path: &Path, bytes: u64, preallocate: bool) -> Result<(), DeployError> {
+    let made = try_make_file(path, bytes, preallocate);
+    made.map_err(|source| DeployError::File { action: "create disk file", path: path.into(), source })
 }
 
-fn make_file(path: &Path, new: &NewDisk) -> io::Result<()> {
-    let Some(bytes) = new.bytes else { return Ok(()) };
+fn try_make_file(path: &Path, bytes: u64, preallocate: bool) -> io::Result<()> {
     if let Some(folder) = path.parent() {
         std::fs::create_dir_all(folder)?;
     }
     let file = OpenOptions::new().write(true).create(true).truncate(false).open(path)?;
     // One that has a size is somebody's, or was made by an attempt before this; whether it may be used, mkfs decides.
     let is_fresh = file.metadata()?.len() == 0;
-    let made = fill(&file, bytes, new.preallocate, is_fresh);
+    let made = fill(&file, bytes, preallocate, is_fresh);
     if made.is_err() && is_fresh {
         // Another attempt may want another size, and the host its space back.
         let _ = std::fs::remove_file(path);

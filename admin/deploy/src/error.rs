@@ -19,9 +19,15 @@ pub enum DeployError {
     /// The arguments are invalid or contradict each other. The caller has to change the command.
     #[error("{what}")]
     Usage { what: String },
+    /// A name identifies nothing. The caller has to look up what exists.
+    #[error("{what}")]
+    NotFound { what: String },
     /// The state of the cluster or the host forbids the command. The caller has to change that state first.
     #[error("{what}")]
     Precondition { what: String },
+    /// A drive cannot be divided as requested, and nothing was written to it.
+    #[error("cannot use {}: {reason}", path.display())]
+    Division { path: PathBuf, reason: String },
     /// Something is busy, late or was interrupted. The same command may succeed later.
     #[error("{what}")]
     Unavailable { what: String },
@@ -66,6 +72,11 @@ pub enum DeployError {
     DiskInUse { path: PathBuf },
     #[error("{osd} does not exist; see `ashlar osd list`")]
     UnknownOsd { osd: OsdId },
+    #[error(
+        "the keys were rotated, but {osds} may still accept the old keys; stop or restart these OSDs, and repeat \
+         the command"
+    )]
+    KeysUnconfirmed { osds: String },
     #[error("cannot create the NBD certificates")]
     NbdCertificates { source: rcgen::Error },
     #[error("{what}")]

@@ -103,6 +103,10 @@ impl Layout {
         self.folder(Service::Osd(id)).join("disk")
     }
 
+    pub fn osd_cache(&self, id: OsdId) -> PathBuf {
+        self.folder(Service::Osd(id)).join("cache")
+    }
+
     /// How clients sign in to the volume API.
     pub fn openrc(&self) -> PathBuf {
         self.root.join("openrc")

@@ -2,10 +2,11 @@
 
 use super::placement::weight_range;
 use super::{DaemonArgs, name, size};
+use ashlar_deploy::disk::offline::Source;
 use ashlar_types::layout::OsdPlace;
 use ashlar_types::{ChunkId, ChunkIndex, LayerId, Name, OsdId};
 use clap::{ArgGroup, Args, Subcommand, ValueEnum};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 #[derive(Debug, Args)]
 #[command(args_conflicts_with_subcommands = true, subcommand_negates_reqs = true, arg_required_else_help = true)]
@@ -112,6 +113,11 @@ pub enum OsdAction {
     ///
     /// Each disk is identified by its superblock, and nothing is written to it. A disk from another host needs the admin role, or `ashlar host assign` first.
     Adopt(OsdAdoptArgs),
+    /// Add, drain or replace the flash cache of an OSD on this host
+    ///
+    /// The OSD is stopped meanwhile, and keeps its data. If a command is interrupted, run it again.
+    #[command(subcommand)]
+    Cache(OsdCacheCommand),
     /// Show the on-disk structures of an OSD (read-only)
     Inspect(InspectArgs),
     /// Check the disk of a stopped OSD for errors (read-only)
@@ -122,6 +128,8 @@ pub enum OsdAction {
         disk: PathBuf,
         /// Survey file to write
         file: PathBuf,
+        #[command(flatten)]
+        store: StoreArgs,
     },
     /// Give the user ashlar the block device of an OSD; systemd and udev run this
     #[command(hide = true)]
@@ -154,6 +162,7 @@ pub struct OsdPlaceArgs {
 
 #[derive(Debug, Args)]
 #[command(group = ArgGroup::new("disks").required(true).args(["disk", "all_available"]))]
+#[command(group = ArgGroup::new("caches").args(["cache", "auto_cache"]))]
 pub struct OsdCreateArgs {
     /// Block device or file to format; repeat for several disks
     #[arg(long, value_name = "PATH")]
@@ -161,6 +170,21 @@ pub struct OsdCreateArgs {
     /// Use every whole disk that is blank, unused and writable, as `ashlar disk list` shows
     #[arg(long, conflicts_with_all = ["wipe", "size", "preallocate"])]
     pub all_available: bool,
+    /// SSD to divide among the disks as their cache; a missing file is created if --cache-size is given
+    #[arg(long, value_name = "PATH", conflicts_with_all = ["all_available", "osds_per_disk"])]
+    pub cache: Option<PathBuf>,
+    /// With --all-available, use the SSDs as caches of the rotating disks
+    #[arg(long, conflicts_with = "disk")]
+    pub auto_cache: bool,
+    /// Size of each OSD's cache [default: an equal share of the free space, up to a tenth of the disk]
+    #[arg(long, value_name = "SIZE", value_parser = size, allow_hyphen_values = true, requires = "caches")]
+    pub cache_size: Option<u64>,
+    /// Number of OSDs on each disk, or on each SSD of --all-available [default: 1; with --all-available, up to 4 on a large NVMe drive]
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u8).range(1..=16), allow_hyphen_values = true)]
+    pub osds_per_disk: Option<u8>,
+    /// Check the drives and show the OSDs that would be created, without changing anything
+    #[arg(long, conflicts_with = "start")]
+    pub dry_run: bool,
     /// Enable and start the OSDs with systemd, and wait until they are up
     #[arg(long)]
     pub start: bool,
@@ -179,7 +203,7 @@ pub struct OsdCreateArgs {
     /// Zone [default: this host's; OSDs without a zone count as one zone]
     #[arg(long, value_parser = name)]
     pub zone: Option<Name>,
-    /// Device class, such as ssd or hdd, for pools that are restricted to one [default: none]
+    /// Device class, such as ssd or hdd, for pools that are restricted to one [default: detected]
     #[arg(long, value_parser = name)]
     pub class: Option<Name>,
     /// Placement weight, in percent of the OSD's capacity-based share
@@ -195,9 +219,63 @@ pub struct OsdAdoptArgs {
     /// Block device or file of an OSD; repeat for several disks [default: all whole disks with an OSD of this cluster]
     #[arg(long, value_name = "PATH")]
     pub disk: Vec<PathBuf>,
+    /// Drive with the caches of these OSDs; may be repeated [default: searched for among the block devices]
+    #[arg(long, value_name = "PATH")]
+    pub cache: Vec<PathBuf>,
     /// Enable and start the OSDs with systemd, and wait until they are up
     #[arg(long)]
     pub start: bool,
+}
+
+#[derive(Debug, Subcommand)]
+pub enum OsdCacheCommand {
+    /// Give an OSD a cache on an SSD
+    Add(NewCacheArgs),
+    /// Write an OSD's cache back to its disk, and free its part of the SSD
+    Drain(RestartArgs),
+    /// Drain an OSD's cache, and give it one on another SSD or of another size
+    Replace(NewCacheArgs),
+}
+
+#[derive(Debug, Args)]
+pub struct RestartArgs {
+    /// OSD id, such as 3 or osd.3
+    #[arg(value_parser = osd)]
+    pub id: OsdId,
+    /// Stop the OSD even if I/O to some placement groups pauses until it is back
+    #[arg(long)]
+    pub force: bool,
+}
+
+#[derive(Debug, Args)]
+pub struct NewCacheArgs {
+    /// SSD, which may hold other caches; a missing file is created if --cache-size is given
+    #[arg(long, value_name = "PATH")]
+    pub cache: PathBuf,
+    /// Size of the cache [default: the free space, up to a tenth of the disk]
+    #[arg(long, value_name = "SIZE", value_parser = size, allow_hyphen_values = true)]
+    pub cache_size: Option<u64>,
+    /// Use the SSD even if it holds other data, which is destroyed; this cluster's OSDs and caches are not touched
+    #[arg(long)]
+    pub wipe: bool,
+    #[command(flatten)]
+    pub restart: RestartArgs,
+}
+
+#[derive(Debug, Args)]
+pub struct StoreArgs {
+    /// OSD to read, if the disk holds several
+    #[arg(long, value_name = "ID", value_parser = osd)]
+    osd: Option<OsdId>,
+    /// Drive with the OSD's cache, if it has one [default: searched for among the block devices]
+    #[arg(long, value_name = "PATH")]
+    cache: Option<PathBuf>,
+}
+
+impl StoreArgs {
+    pub fn on(&self, disk: &Path) -> Source {
+        Source { disk: disk.into(), osd: self.osd, cache: self.cache.clone() }
+    }
 }
 
 #[derive(Debug, Args)]
@@ -210,6 +288,8 @@ pub struct InspectArgs {
     /// Chunk to show, as LAYER/INDEX
     #[arg(required_if_eq("what", "chunk"), value_parser = chunk)]
     pub chunk: Option<ChunkId>,
+    #[command(flatten)]
+    pub store: StoreArgs,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
@@ -235,6 +315,8 @@ pub struct FsckArgs {
     /// Skip the data checksums, which require reading the whole disk
     #[arg(long)]
     pub no_data: bool,
+    #[command(flatten)]
+    pub store: StoreArgs,
 }
 
 pub fn osd(text: &str) -> Result<OsdId, &'static str> {

@@ -72,7 +72,8 @@ pub enum ExplainCommand {
 
 /// What is supposed; each may be given several times.
 #[derive(Debug, Args)]
-#[group(id = "supposed", required = true, multiple = true, args = ["add_osd", "lose", "lose_host", "out", "in_again", "weight"])]
+#[group(id = "supposed", required = true, multiple = true)]
+#[group(args = ["add_osd", "lose", "lose_host", "lose_disk", "lose_cache", "out", "in_again", "weight"])]
 pub struct WhatIfArgs {
     /// Assume a new OSD; rack=R, zone=Z and class=C are optional; may be repeated
     #[arg(long, value_name = "host=H,size=SIZE", value_parser = new_osd)]
@@ -83,6 +84,12 @@ pub struct WhatIfArgs {
     /// Alternative spelling of --lose host=HOST
     #[arg(long, value_name = "HOST")]
     pub lose_host: Vec<String>,
+    /// Assume that the drive of an OSD's disk is lost, with all its OSDs; may be repeated
+    #[arg(long, value_name = "ID", value_parser = osd)]
+    pub lose_disk: Vec<OsdId>,
+    /// Assume that the drive of an OSD's cache is lost, with all its OSDs; may be repeated
+    #[arg(long, value_name = "ID", value_parser = osd)]
+    pub lose_cache: Vec<OsdId>,
     /// Assume that an OSD is marked out; may be repeated
     #[arg(long, value_name = "ID", value_parser = osd)]
     pub out: Vec<OsdId>,
@@ -95,6 +102,7 @@ pub struct WhatIfArgs {
 }
 
 impl WhatIfArgs {
+    /// Leaves out lost drives, whose OSDs only the cluster knows.
     pub fn suppositions(self) -> Vec<Supposition> {
         let set = |out| move |osd| Supposition::Change(osd, OsdChange::Out(out));
         let mut all = self.add_osd;

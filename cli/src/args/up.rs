@@ -28,6 +28,16 @@ pub struct UpArgs {
     /// Block device or file for an OSD; may be repeated
     #[arg(long, value_name = "PATH", conflicts_with_all = ["osd_size", "preallocate"])]
     pub disk: Vec<PathBuf>,
+    /// Number of OSDs on each disk [default: 1, or the current number]
+    #[arg(long, value_name = "N", requires = "disk", conflicts_with_all = ["cache", "cache_size", "osd_size", "preallocate"])]
+    #[arg(value_parser = clap::value_parser!(u8).range(1..=16), allow_hyphen_values = true)]
+    pub osds_per_disk: Option<u8>,
+    /// SSD or file to divide among the new OSDs as their cache; losing it loses them all
+    #[arg(long, value_name = "PATH")]
+    pub cache: Option<PathBuf>,
+    /// Size of each new OSD's cache; without --cache, each gets a file of its own
+    #[arg(long, value_name = "SIZE", value_parser = size, allow_hyphen_values = true)]
+    pub cache_size: Option<u64>,
     /// Destroy existing data on new disks; OSDs of this cluster are not touched
     #[arg(long, requires = "disk")]
     pub wipe: bool,

@@ -7,7 +7,7 @@ use crate::control::Control;
 use crate::error::CliError;
 use crate::output::Output;
 use ashlar_trust::unix_now;
-use ashlar_types::control::{ControlError, ControlRequest, Provision, VolumeInfo};
+use ashlar_types::control::{ControlRequest, Provision, VolumeInfo};
 use ashlar_types::{Name, format_bytes};
 use ashlar_wire_control::ControlClientError;
 use std::time::Duration;
@@ -75,23 +75,12 @@ async fn reserve_all(
 async fn undone(control: &Control, clones: &[VolumeInfo], source: CliError) -> CliError {
     let mut left = Vec::new();
     for volume in clones {
-        match discard(control, volume).await {
-            Ok(()) | Err(CliError::Control(ControlClientError::Refused(ControlError::NotFound { .. }))) => {}
-            // Why there are none is more to the point than what this met.
-            Err(_) => left.push(volume.name.to_string()),
+        // The cause of the rollback matters more than this error.
+        if ashlar_ops::provision::roll_back(control, volume, unix_now()).await.is_err() {
+            left.push(volume.name.to_string());
         }
     }
     CliError::NotCloned { left, source: Box::new(source) }
-}
-
-/// Reserving can take minutes, so a clone may have been used meanwhile. It then goes to the bin, as all do below level 6.
-async fn discard(control: &Control, clone: &VolumeInfo) -> Result<(), CliError> {
-    if control.ask(ControlRequest::VolumeDeleteUnused { volume: clone.id }).await.is_err()
-        && show(control, clone).await?.is_same_volume(clone)
-    {
-        control.ask(ControlRequest::clean_up_to_bin(clone.name.clone(), unix_now())).await?;
-    }
-    Ok(())
 }
 
 /// Zeroes would hide what a clone reads from its origin, so it is flattened before it is zeroed. All jobs are begun before the first is waited for.

@@ -3,13 +3,12 @@
 use crate::args::{FsckArgs, InspectArgs, InspectKind};
 use crate::error::CliError;
 use crate::output::Output;
-use ashlar_deploy::disk::offline::{open, open_stopped, read};
 use ashlar_osd_core::store::fsck::{FsckReport, fsck as check};
 use ashlar_osd_core::store::inspect::{InspectWhat, inspect as look};
 use std::path::Path;
 
 pub fn inspect(args: &InspectArgs) -> Result<Output, CliError> {
-    let file = open(&args.path)?;
+    let store = args.store.on(&args.path).open()?;
     let what = match (args.what, args.chunk) {
         (InspectKind::Superblock, _) => InspectWhat::Superblock,
         (InspectKind::Log, _) => InspectWhat::Log,
@@ -21,7 +20,7 @@ pub fn inspect(args: &InspectArgs) -> Result<Output, CliError> {
             return Err(CliError::Usage { what: "specify the chunk as LAYER/INDEX".into() });
         }
     };
-    let inspection = look(&mut |at, len| read(&file, at, len), what);
+    let inspection = look(&mut |at, len| store.read(at, len), what);
     let failure = match (inspection.items.is_empty(), inspection.problems.first()) {
         (true, Some(first)) => Some(format!("{}: {first}", args.path.display())),
         _ => None,
@@ -30,8 +29,8 @@ pub fn inspect(args: &InspectArgs) -> Result<Output, CliError> {
 }
 
 pub fn fsck(args: &FsckArgs) -> Result<Output, CliError> {
-    let file = open_stopped(&args.path)?;
-    let report = check(&mut |at, len| read(&file, at, len), !args.no_data);
+    let store = args.store.on(&args.path).open_stopped()?;
+    let report = check(&mut |at, len| store.read(at, len), !args.no_data);
     Ok(Output::new(report.to_string(), &report).failed(verdict(&args.path, &report)))
 }
 

@@ -1,4 +1,4 @@
-//! `ashlar host maintenance`. The metadata service checks the data; this file checks the service's own majority.
+//! `ashlar host maintenance`.
 
 use super::time::utc;
 use crate::args::MaintenanceCommand;
@@ -6,6 +6,7 @@ use crate::control::Control;
 use crate::error::CliError;
 use crate::output::{Output, Table};
 use ashlar_deploy::cluster;
+use ashlar_ops::maintenance;
 use ashlar_trust::hosts::{HOSTS, Host};
 use ashlar_trust::{Role, unix_now};
 use ashlar_types::OsdId;
@@ -36,8 +37,7 @@ impl Maintenance {
 
     /// The hosts that are in maintenance.
     pub fn all(view: &ClusterView) -> Vec<Maintenance> {
-        let hosts = view.layout.iter().flat_map(|layout| layout.operations.maintenance.keys());
-        hosts.map(|host| Maintenance::of(view, host)).collect()
+        maintenance::hosts(view).map(|host| Maintenance::of(view, host)).collect()
     }
 
     pub fn sentence(&self) -> String {
@@ -57,7 +57,7 @@ pub async fn run(control: &Control, command: MaintenanceCommand) -> Result<Outpu
     match command {
         MaintenanceCommand::Enter { host, seconds, force } => {
             let records = records_if_known(control, &view, &host).await?;
-            if !force && !Maintenance::of(&view, &host).maintenance {
+            if !force {
                 check_majority(control, &view, &records, &host).await?;
             }
             enter(control, host, seconds).await
@@ -91,18 +91,13 @@ async fn check_majority(
         let record = records.iter().find(|record| record.value.name.as_str() == host);
         record.is_none_or(|record| record.value.roles.contains(&Role::Mds))
     };
-    if !may_run_node(host) {
-        return Ok(());
-    }
     let mut voters = cluster::mds_nodes(control).await?;
     voters.retain(|node| node.votes);
-    let up = voters.iter().filter(|node| node.heard || node.leads).count();
-    let others: Vec<String> =
-        Maintenance::all(view).into_iter().map(|it| it.host).filter(|it| may_run_node(it)).collect();
-    if up.saturating_sub(1 + others.len()) > voters.len() / 2 {
+    if maintenance::is_safe(view, &voters, host, |host| usize::from(may_run_node(host))) {
         return Ok(());
     }
-    let advice = match others.first() {
+    let up = maintenance::live_voters(&voters).count();
+    let advice = match maintenance::hosts(view).find(|other| may_run_node(other)) {
         Some(other) => format!("end the maintenance of {other} first"),
         None => "start or add metadata nodes first".to_owned(),
     };

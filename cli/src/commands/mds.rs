@@ -3,23 +3,15 @@
 use crate::args::MdsAddArgs;
 use crate::control::Control;
 use crate::error::CliError;
-use crate::output::{Output, Table, note};
+use crate::output::{Output, Table};
 use ashlar_deploy::cluster;
-use ashlar_deploy::config::{self, ConfigFile as _, MdsConfig};
-use ashlar_deploy::host_folder::HostFolder;
-use ashlar_deploy::keyring::Keyring;
+use ashlar_deploy::config::ConfigFile as _;
 use ashlar_deploy::place::Place;
-use ashlar_deploy::setup::enrol::joining_config;
-use ashlar_deploy::setup::{services, systemd};
-use ashlar_deploy::up::site::Site;
-use ashlar_system::FOLDER_DEFAULT;
-use ashlar_trust::Role;
+use ashlar_deploy::setup::mds::{self, AddOptions, Setup};
 use ashlar_types::MdsId;
 use ashlar_types::control::{ControlRequest, MdsNode};
 use serde::Serialize;
 use serde_json::Value;
-use std::net::UdpSocket;
-use std::path::{Path, PathBuf};
 
 pub async fn list(control: &Control) -> Result<Output, CliError> {
     let nodes = cluster::mds_nodes(control).await?;
@@ -39,62 +31,19 @@ pub async fn transfer_leader(control: &Control, id: MdsId) -> Result<Output, Cli
 
 pub async fn add(control: &Control, place: &Place, args: MdsAddArgs) -> Result<Output, CliError> {
     let MdsAddArgs { id, address, data_dir, start } = args;
-    // The node is to run on this machine if it has that address, and the CA's key.
-    let is_here = UdpSocket::bind(address.as_str()).is_ok();
-    let own_keys = Keyring::of(control.client()).filter(|keyring| is_here && keyring.authority().exists());
-    let is_free =
-        |path: PathBuf| !path.exists() || config::read::<MdsConfig>(&path).is_ok_and(|old| old.join && old.id == id.0);
-    let own_folder = match place {
-        Place::Host(folder) if own_keys.is_some() && is_free(folder.config("mds")) => Some(folder),
-        _ => None,
-    };
-    if start {
-        systemd::check(place.host_for("--start")?, &["mds"])?;
-        if own_folder.is_none() {
-            let what = format!(
-                "cannot use --start: run this on the host at {address}, which needs the mds role and must not have another node's mds.toml"
-            );
-            return Err(CliError::Usage { what });
-        }
-    }
-    let _lock = own_folder.map(HostFolder::lock).transpose()?;
-    let usual = HostFolder::new(Path::new(FOLDER_DEFAULT))?;
-    let data_dir = data_dir.unwrap_or_else(|| own_folder.unwrap_or(&usual).data().join("mds"));
-    let credentials = control.client().credentials().map(|_| own_keys.unwrap_or(usual.keyring()).path(Role::Mds));
-    let saved = own_folder.and_then(|folder| config::read::<MdsConfig>(&folder.config("mds")).ok());
-    if saved.is_none()
-        || !cluster::mds_nodes(control).await?.iter().any(|node| node.id == id && node.address == address)
-    {
-        control.ask(ControlRequest::MdsAdd { node: id, address: address.clone() }).await?;
-    }
-    // The node is added, so its configuration must be printed in any case.
-    if let Err(error) = record_nodes(place, &cluster::mds_nodes(control).await?) {
-        note(&format!("ashlar: {}; the next `ashlar up` records the node's address", error.one_line()));
-    }
-    let config = saved.unwrap_or(joining_config(control, id, &address, data_dir, credentials).await?);
+    let (config, setup) = mds::add(control.client(), place, AddOptions { id, address, data_dir, start }).await?;
     let toml = config.to_toml();
-    if let Some(folder) = own_folder {
-        folder.write_config("mds", &toml)?;
-        folder.set_mds(&cluster::mds_addresses(control).await?)?;
-    }
-    let text = match own_folder {
-        Some(folder) if start => {
-            format!("{id} has joined.\nEnabled and running: {}.", services::start_mds(control.client(), folder).await?)
-        }
-        Some(folder) => {
+    let text = match setup {
+        Setup::Started { unit } => format!("{id} has joined.\nEnabled and running: {unit}."),
+        Setup::Saved(folder) => {
             let (file, command) = (folder.config("mds"), folder.start_command("mds"));
             format!("# {id} may join: this is saved as {}; run `{command}`.\n{toml}", file.display())
         }
-        None => format!("# {id} may join: save this on its host, and run `ashlar mds --config FILE` there.\n{toml}"),
+        Setup::Manual => {
+            format!("# {id} may join: save this on its host, and run `ashlar mds --config FILE` there.\n{toml}")
+        }
     };
     Ok(Output::new(text, AddedNodeJson { mds: id.0, config: config.to_json(), config_toml: toml }))
-}
-
-/// Lets a directory of `up` reach the cluster without its own node.
-fn record_nodes(place: &Place, nodes: &[MdsNode]) -> Result<(), CliError> {
-    let Place::Folder(_) = place else { return Ok(()) };
-    let (layout, mut cluster) = Place::local(Some(place.clone()), "mds add")?;
-    Ok(Site::record_nodes(&layout, &mut cluster, nodes)?)
 }
 
 fn node_json(node: &MdsNode) -> NodeJson {

@@ -9,7 +9,7 @@ use crate::error::CliError;
 use crate::output::{Output, note};
 use ashlar_deploy::cluster_file::ClusterFile;
 use ashlar_deploy::config::{self, MdsConfig};
-use ashlar_deploy::disk::offline;
+use ashlar_deploy::disk::offline::Source;
 use ashlar_deploy::layout::{Layout, Service};
 use ashlar_deploy::place::Place;
 use ashlar_deploy::up::site::Site;
@@ -72,7 +72,7 @@ fn save(bytes: &[u8], file: &Path) -> Result<Output, CliError> {
     Ok(Output::new(text, BackupJson { file: file.to_owned(), cluster, revision, bytes: bytes.len() }))
 }
 
-pub fn survey(disk: &Path, file: &Path) -> Result<Output, CliError> {
+pub fn survey(disk: &Source, file: &Path) -> Result<Output, CliError> {
     let survey = survey_disk(disk)?;
     write(file, &backup::encode_survey(&survey))?;
     let Survey { osd, is_damaged, pgs, .. } = survey;
@@ -143,14 +143,15 @@ fn survey_folder(place: Option<Place>) -> Result<(PathBuf, Vec<Survey>), CliErro
         configs::write(&layout, &cluster, Service::Mds(node.id))?;
     }
     // One that is gone is reported as not surveyed.
-    let surveys = cluster.osd.iter().filter(|osd| osd.disk.exists()).map(|osd| survey_disk(&osd.disk));
+    let present = cluster.osd.iter().filter(|osd| osd.cache.iter().chain([&osd.disk]).all(|drive| drive.exists()));
+    let surveys =
+        present.map(|osd| survey_disk(&Source { disk: osd.disk.clone(), osd: Some(osd.id), cache: osd.cache.clone() }));
     Ok((layout.config(Service::Mds(node.id)), surveys.collect::<Result<_, _>>()?))
 }
 
-fn survey_disk(path: &Path) -> Result<Survey, CliError> {
-    let disk = offline::open_stopped(path)?;
-    let survey = ashlar_osd_core::store::survey::survey(&mut |at, len| offline::read(&disk, at, len));
-    survey.ok_or_else(|| CliError::Config { path: path.to_owned(), reason: "is not an OSD disk".into() })
+fn survey_disk(source: &Source) -> Result<Survey, CliError> {
+    let survey = source.open_stopped()?.survey();
+    survey.ok_or_else(|| CliError::Config { path: source.disk.clone(), reason: "is not an OSD disk".into() })
 }
 
 /// Arguments in the wrong order must not cost a disk.

@@ -2,16 +2,10 @@
 
 use crate::control::Control;
 use crate::error::CliError;
-use ashlar_types::control::{ControlError, ControlRequest, DiskMode};
-use ashlar_types::mirror::{Mirror, MirrorAction, MirrorList, MirrorQuery, MirrorRole, Point, PointId};
+use ashlar_types::control::{ControlRequest, DiskMode};
+use ashlar_types::mirror::{Mirror, MirrorList, MirrorQuery, MirrorRole};
 use ashlar_types::{DiskName, Name};
 use ashlar_wire_control::ControlClientError;
-use std::time::Duration;
-use tokio::time::{Instant, sleep};
-
-/// Long enough to attach or clone a point, after which its data stays without a hold.
-const HOLD_MS: u64 = 30_000;
-const POINT_TIMEOUT: Duration = Duration::from_secs(60);
 
 pub async fn list(control: &Control, query: MirrorQuery) -> Result<MirrorList, CliError> {
     match control.call(ControlRequest::MirrorList(Box::new(query))).await {
@@ -60,39 +54,7 @@ pub async fn readable(control: &Control, disk: DiskName) -> Result<DiskName, Cli
         return Ok(disk);
     }
     match of_volume(control, &disk.volume).await?.filter(|mirror| mirror.role != MirrorRole::Primary) {
-        Some(mirror) => Ok(hold(control, &mirror, None).await?.id.disk(&disk.volume)),
+        Some(mirror) => Ok(ashlar_ops::point::prepare(control, &mirror, None).await?.id.disk(&disk.volume)),
         None => Ok(disk),
     }
-}
-
-/// Finds the given point, or else the newest.
-pub fn point_of(mirror: &Mirror, wanted: Option<PointId>) -> Result<&Point, String> {
-    let name = &mirror.name;
-    match wanted {
-        Some(id) => mirror.point(id).ok_or_else(|| format!("it has no point {id}; see `ashlar mirror status {name}`")),
-        None => mirror.newest().ok_or_else(|| mirror.why_no_point()),
-    }
-}
-
-/// Waits until a point is available, and briefly keeps the mirror from deleting it.
-pub async fn hold(control: &Control, mirror: &Mirror, wanted: Option<PointId>) -> Result<Point, CliError> {
-    let refuse = |why: &str| CliError::Precondition { what: format!("cannot read mirror {}: {why}", mirror.name) };
-    let deadline = Instant::now() + POINT_TIMEOUT;
-    while Instant::now() < deadline {
-        let found = list(control, MirrorQuery { id: Some(mirror.id), ..MirrorQuery::default() }).await?;
-        let mirror = found.mirrors.first().ok_or_else(|| refuse("it has been disabled"))?;
-        let point = point_of(mirror, wanted).map_err(|why| refuse(&why))?;
-        if found.creating.is_empty() || mirror.newest() != Some(point) {
-            let now = ashlar_mirror::now_ms();
-            let others = mirror.holds.iter().filter(|(held, _)| *held == point.id).map(|(_, until)| *until);
-            let hold = MirrorAction::Hold { point: point.id, until: others.fold(now + HOLD_MS, u64::max) };
-            match control.ask(mirror.change(now, hold).into()).await {
-                // A newer point has just replaced it.
-                Err(CliError::Control(ControlClientError::Refused(ControlError::NotFound { .. }))) => {}
-                held => return held.map(|_| point.clone()),
-            }
-        }
-        sleep(Duration::from_millis(20)).await;
-    }
-    Err(refuse("its newest point is still being created; see `ashlar status`"))
 }

@@ -49,6 +49,7 @@ pub mod mirrored;
 mod mode;
 mod move_job;
 pub mod osd;
+pub mod osd_cache;
 pub mod osd_set;
 pub mod perf;
 mod plan;

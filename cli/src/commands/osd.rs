@@ -10,13 +10,14 @@ use ashlar_deploy::layout::Layout;
 use ashlar_deploy::place::Place;
 use ashlar_deploy::up::Services;
 use ashlar_deploy::{DeployError, process};
-use ashlar_types::control::Fragmentation;
+use ashlar_types::control::{CacheReport, CacheStats, Fragmentation};
 use ashlar_types::layout::{OsdPlace, Out};
 use ashlar_types::monitoring::{MonitorStatus, Startup};
 use ashlar_types::view::{ClusterView, OsdInfo};
 use ashlar_types::{OsdId, format_bytes};
 use rustix::process::Signal;
 use serde::Serialize;
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 const FOLDER_PATIENCE: Duration = Duration::from_secs(90);
@@ -30,7 +31,7 @@ pub async fn list(control: &Control) -> Result<Output, CliError> {
 }
 
 pub fn osd_table(view: &ClusterView, service: &ServiceStatus, monitor: &MonitorStatus) -> Table {
-    let mut table = Table::new(&[
+    let mut head = vec![
         "OSD",
         "STATE",
         "IN",
@@ -44,7 +45,11 @@ pub fn osd_table(view: &ClusterView, service: &ServiceStatus, monitor: &MonitorS
         "ADDRESS",
         "EXTENTS/MIB",
         "FREE FRAG",
-    ]);
+    ];
+    if view.osds.keys().any(|osd| view.drives().has_cache(*osd)) {
+        head.extend(["CACHE", "HITS", "DIRTY", "WEAR"]);
+    }
+    let mut table = Table::new(&head);
     for osd in view.osds.values() {
         let usage = service.usage.get(&osd.id);
         // The leader keeps the last report of an OSD that is down.
@@ -67,9 +72,30 @@ pub fn osd_table(view: &ClusterView, service: &ServiceStatus, monitor: &MonitorS
             fragmentation.extents_per_mib().map(|extents| format!("{extents:.1}")),
             fragmentation.free_fragmented_percent().map(|percent| format!("{percent:.0} %")),
         ];
-        table.row(cells.into_iter().chain(stands).chain(scattering.map(|cell| or_dash(&cell.unwrap_or_default()))));
+        let cache = monitor.caches.get(&osd.id).map(cache_cells).unwrap_or_default();
+        let figures = scattering.into_iter().chain(cache).map(|cell| or_dash(&cell.unwrap_or_default()));
+        table.row(cells.into_iter().chain(stands).chain(figures).take(head.len()));
     }
     table
+}
+
+fn cache_cells(CacheReport { stats, wear_percent, .. }: &CacheReport) -> [Option<String>; 4] {
+    [
+        Some(format_bytes(stats.size_bytes)),
+        stats.hit_percent().map(|percent| format!("{percent:.0} %")),
+        Some(format_bytes(stats.dirty_bytes)),
+        wear_percent.map(|percent| format!("{percent} %")),
+    ]
+}
+
+fn cache_json(drives: BTreeSet<String>, report: Option<&CacheReport>) -> Option<CacheJson> {
+    (!drives.is_empty()).then(|| CacheJson {
+        drives,
+        hit_percent: report.and_then(|report| report.stats.hit_percent()),
+        wear_percent: report.and_then(|report| report.wear_percent),
+        smart_passed: report.and_then(|report| report.smart_passed),
+        stats: report.map(|report| report.stats),
+    })
 }
 
 fn state(osd: &OsdInfo, monitor: &MonitorStatus) -> &'static str {
@@ -122,6 +148,7 @@ pub fn osds_json(view: &ClusterView, service: &ServiceStatus, monitor: &MonitorS
         let usage = service.usage.get(&osd.id);
         let place = placement::place(view, osd.id);
         let fragmentation = monitor.fragmentation.get(&osd.id).copied().unwrap_or_default();
+        let hardware = monitor.hardware.get(&osd.id).cloned().unwrap_or_default();
         OsdJson {
             id: osd.id.0,
             up: osd.up,
@@ -141,6 +168,8 @@ pub fn osds_json(view: &ClusterView, service: &ServiceStatus, monitor: &MonitorS
             lost_blocks: usage.map(|usage| usage.lost_blocks),
             pgs: placement::copies_on(view, osd.id),
             fragmentation: usage.map(|_| fragmentation_json(fragmentation)),
+            drives: hardware.disk,
+            cache: cache_json(hardware.cache, monitor.caches.get(&osd.id)),
         }
     };
     view.osds.values().map(describe).collect()
@@ -184,7 +213,7 @@ pub async fn start(place: Option<Place>, id: OsdId) -> Result<Output, CliError> 
 }
 
 /// Under the folder's lock, so that nobody changes it any more.
-pub fn load(layout: &Layout) -> Result<ClusterFile, CliError> {
+fn load(layout: &Layout) -> Result<ClusterFile, CliError> {
     ClusterFile::load(layout)?.ok_or_else(|| DeployError::NoCluster { folder: layout.root().to_owned() }.into())
 }
 
@@ -208,6 +237,18 @@ pub struct OsdJson {
     lost_blocks: Option<u64>,
     pgs: usize,
     fragmentation: Option<FragmentationJson>,
+    drives: BTreeSet<String>,
+    cache: Option<CacheJson>,
+}
+
+#[derive(Serialize)]
+struct CacheJson {
+    drives: BTreeSet<String>,
+    hit_percent: Option<f64>,
+    wear_percent: Option<u8>,
+    smart_passed: Option<bool>,
+    #[serde(flatten)]
+    stats: Option<CacheStats>,
 }
 
 #[derive(Serialize)]

@@ -1,30 +1,20 @@
 //! What an operator says of an OSD: that it is to hold nothing, how much it takes, where it stands, and that it is gone.
 
 use super::move_job::announce;
-use super::osd::load;
 use super::plan::{CopyBytes, count};
 use crate::args::OsdPlaceArgs;
 use crate::control::Control;
 use crate::error::CliError;
-use crate::output::{Output, note};
+use crate::output::Output;
 use crate::placement;
-use ashlar_deploy::disk::{guard, owner};
-use ashlar_deploy::down::{self, STOP_SECONDS};
-use ashlar_deploy::layout::{Layout, Service};
+use ashlar_deploy::osd::remove::{self, Disk};
 use ashlar_deploy::place::Place;
-use ashlar_deploy::process;
 use ashlar_ops::drain;
 use ashlar_types::control::ControlRequest;
 use ashlar_types::layout::OsdChange;
 use ashlar_types::{Name, OsdId, PgId, format_bytes};
 use serde::Serialize;
 use std::path::PathBuf;
-use std::time::{Duration, Instant};
-
-const FOLDER_PATIENCE: Duration = Duration::from_secs(90);
-/// One that was killed is taken for dead after 1.5 s.
-const DOWN_PATIENCE: Duration = Duration::from_secs(10);
-const LOOK: Duration = Duration::from_millis(50);
 
 pub async fn out(control: &Control, id: OsdId) -> Result<Output, CliError> {
     set(control, id, OsdChange::Out(true)).await?;
@@ -95,23 +85,6 @@ async fn set_class(control: &Control, osd: OsdId, class: Name) -> Result<(), Cli
     control.ask(ControlRequest::OsdSetClass { osd, class }).await.map(drop)
 }
 
-/// What is known of a new OSD before it starts. If it can't be said, the OSD is none.
-pub async fn describe_new(
-    control: &Control,
-    id: OsdId,
-    rack: Option<Name>,
-    zone: Option<Name>,
-    class: Option<Name>,
-    weight: u32,
-) -> Result<(), CliError> {
-    if let Some(class) = class {
-        set_class(control, id, class).await?;
-    }
-    let (rack, zone) = (rack.map_or_else(String::new, String::from), zone.map_or_else(String::new, String::from));
-    set(control, id, OsdChange::Place { rack, zone }).await?;
-    set(control, id, OsdChange::Weight(weight)).await
-}
-
 pub async fn remove(
     control: &Control,
     place: &Place,
@@ -119,94 +92,15 @@ pub async fn remove(
     force: bool,
     accept_data_loss: bool,
 ) -> Result<Output, CliError> {
-    let view = control.view().await?;
-    let copies = placement::copies_on(&view, id);
-    if copies > 0 && view.osds.get(&id).is_some_and(|osd| osd.up) {
-        let copies = count(copies, "replica", "replicas");
-        let what = format!("{id} has {copies}; move them first with `ashlar osd drain {} --wait`", id.0);
-        return Err(CliError::Precondition { what });
-    }
-    let request = match force {
-        true => ControlRequest::OsdAbandon { osd: id, accept_data_loss },
-        false => ControlRequest::OsdRemove { osd: id },
-    };
-    let give_up = async || {
-        control.ask(request.clone()).await?;
-        // Where it has to wait for another OSD that is down, only its outdated copies were given up. Asked again, the service says so.
-        if accept_data_loss && placement::copies_on(&control.view().await?, id) > 0 {
-            control.ask(request.clone()).await?;
-        }
-        Ok::<(), CliError>(())
-    };
-    let Some(layout) = folder_of(place, id)? else {
-        give_up().await?;
-        let text = format!("{id} was removed from the cluster; its disk can be reused");
-        return Ok(Output::new(text, RemovedJson { osd: id.0, removed: true, disk: None }));
-    };
-    let lock = process::lock_folder(&layout.lock_file(), layout.root(), FOLDER_PATIENCE)?;
-    // The file is deleted with the OSD's directory, and may have been swapped with another OSD's.
-    let file = layout.osd_disk(id);
-    if let Some((cluster, other)) = owner(&file).filter(|found| *found != (view.cluster, id)) {
-        let what = format!("{other} of cluster {cluster}, and would be deleted with {id}; move it away first");
-        return Err(guard::refusal(&file, &what).into());
-    }
-    if copies > 0 {
-        // It is down already, and a refusal must leave it able to start.
-        give_up().await?;
-        stop(control, &layout, id).await?;
-    } else {
-        stop(control, &layout, id).await?;
-        give_up().await?;
-    }
-    let disk = forget(&layout, id)?;
-    drop(lock);
-    let kept = match &disk {
-        Some(disk) => format!("; {} can be reused", disk.display()),
-        None => ", and its disk file was deleted".to_owned(),
+    let (ending, disk) = match remove::remove(control, place, id, force, accept_data_loss).await? {
+        Disk::Unknown => ("; its disk can be reused".to_owned(), None),
+        Disk::Deleted => (", and its disk file was deleted".to_owned(), Some(None)),
+        Disk::Kept(path) => (format!("; {} can be reused", path.display()), Some(Some(path))),
     };
     Ok(Output::new(
-        format!("{id} was removed from the cluster{kept}"),
-        RemovedJson { osd: id.0, removed: true, disk: Some(disk) },
+        format!("{id} was removed from the cluster{ending}"),
+        RemovedJson { osd: id.0, removed: true, disk },
     ))
-}
-
-/// The folder of this machine that the OSD is of, if that is how the cluster is named.
-fn folder_of(place: &Place, id: OsdId) -> Result<Option<Layout>, CliError> {
-    let Place::Folder(_) = place else { return Ok(None) };
-    let (layout, cluster) = Place::local(Some(place.clone()), "osd remove")?;
-    Ok(cluster.osd_service(id).is_ok().then_some(layout))
-}
-
-/// Ends its daemon, so that nobody starts it again, and waits until the metadata service knows.
-async fn stop(control: &Control, layout: &Layout, id: OsdId) -> Result<(), CliError> {
-    let path = layout.stopped_file(Service::Osd(id));
-    std::fs::write(&path, "by `ashlar osd remove`\n").map_err(|source| CliError::File {
-        action: "write",
-        path,
-        source,
-    })?;
-    down::stop(layout, &[Service::Osd(id)], Duration::from_secs(STOP_SECONDS))?;
-    let begin = Instant::now();
-    while control.view().await?.osds.get(&id).is_some_and(|osd| osd.up) && begin.elapsed() < DOWN_PATIENCE {
-        tokio::time::sleep(LOOK).await;
-    }
-    Ok(())
-}
-
-/// Takes it out of the folder. The disk, if it is not the folder's own.
-fn forget(layout: &Layout, id: OsdId) -> Result<Option<PathBuf>, CliError> {
-    let mut cluster = load(layout)?;
-    let disk = cluster.osd.iter().find(|osd| osd.id == id).map(|osd| osd.disk.clone());
-    cluster.osd.retain(|osd| osd.id != id);
-    cluster.save(layout)?;
-    // Nobody looks at either any more.
-    for path in [layout.folder(Service::Osd(id)), layout.stopped_file(Service::Osd(id))] {
-        let removed = if path.is_dir() { std::fs::remove_dir_all(&path) } else { std::fs::remove_file(&path) };
-        if let Err(error) = removed {
-            note(&format!("cannot delete {}: {error}", path.display()));
-        }
-    }
-    Ok(disk.filter(|disk| *disk != layout.osd_disk(id)))
 }
 
 #[derive(Serialize)]

@@ -160,6 +160,11 @@ fn supposed(view: &ClusterView, suppose: &[Supposition], plan: &MovePlan) -> BTr
             Supposition::LoseHost(lost) => {
                 osds.values_mut().filter(|osd| osd.host == *lost).for_each(|osd| osd.place.out = Some(Out::Silent));
             }
+            Supposition::LoseOsds(lost) => {
+                osds.iter_mut()
+                    .filter(|(id, _)| lost.contains(id))
+                    .for_each(|(_, osd)| osd.place.out = Some(Out::Silent));
+            }
             Supposition::Add { host, capacity, zone, class, .. } => {
                 let place = OsdPlace { zone: zone.clone(), ..OsdPlace::default() };
                 let osd = Candidate { host: host.clone(), capacity: *capacity, place, class: class.clone() };

@@ -124,7 +124,10 @@ fn check_domains(view: &ClusterView, spec: &PoolSpec, code: Code, is_asked_for: 
     };
     let within = if spec.scope == Default::default() { "" } else { " in the requested class and zone" };
     Err(CliError::Precondition {
-        what: format!("{code} needs {need} {}, and the cluster has {have}{within}; {way}", placement::plural(domain)),
+        what: format!(
+            "{code} needs {need} {}, and the cluster has {have}{within}; {way}",
+            placement::parts_name(view, domain)
+        ),
     })
 }
 

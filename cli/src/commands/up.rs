@@ -20,6 +20,9 @@ pub async fn run(args: UpArgs, place: Option<Place>, as_json: bool) -> Result<Ou
         code: args.ec,
         osd_bytes: args.osd_size,
         disks: args.disk,
+        osds_per_disk: args.osds_per_disk,
+        cache: args.cache,
+        cache_bytes: args.cache_size,
         osds: args.osds,
         gateways: args.gateways,
         preallocate: args.preallocate,
@@ -53,7 +56,8 @@ fn render(report: &Report) -> Output {
             id: osd.id.0,
             address: osd.address.clone(),
             disk: osd.disk.clone(),
-            bytes: disk::bytes(&osd.disk).ok(),
+            bytes: disk::bytes_of(&osd.disk, (view.cluster, osd.id)).ok(),
+            cache: osd.cache.clone(),
         })
         .collect();
     let value = ClusterJson {
@@ -83,8 +87,8 @@ fn render(report: &Report) -> Output {
     };
     let _ = writeln!(text, "The cluster in {} {what}.", layout.root().display());
     let _ = writeln!(text, "  mds   {}", cluster.mds_addresses().join(", "));
-    for osd in &cluster.osd {
-        let _ = writeln!(text, "  {} {}, {}", osd.id, osd.address, describe_disk(&osd.disk));
+    for osd in &value.osds {
+        let _ = writeln!(text, "  osd.{} {}, {}", osd.id, osd.address, describe_drives(osd));
     }
     for pool in &pools {
         let kept = view
@@ -138,11 +142,10 @@ pub fn gateway_json(gateway: &GatewayEntry) -> GatewayJson {
     }
 }
 
-fn describe_disk(path: &Path) -> String {
-    match disk::bytes(path) {
-        Ok(bytes) => format!("{} on {}", format_bytes(bytes), path.display()),
-        Err(_) => path.display().to_string(),
-    }
+fn describe_drives(osd: &OsdJson) -> String {
+    let size = osd.bytes.map(|bytes| format!("{} on ", format_bytes(bytes))).unwrap_or_default();
+    let cache = osd.cache.as_ref().map(|cache| format!(", cache on {}", cache.display())).unwrap_or_default();
+    format!("{size}{}{cache}", osd.disk.display())
 }
 
 fn shell_word(path: &Path) -> String {
@@ -157,6 +160,8 @@ struct OsdJson {
     address: String,
     disk: PathBuf,
     bytes: Option<u64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    cache: Option<PathBuf>,
 }
 
 #[derive(Serialize)]

@@ -5,34 +5,70 @@ use crate::args::WhatIfArgs;
 use crate::control::Control;
 use crate::error::CliError;
 use crate::output::Output;
+use ashlar_health::drives::{self, Drive};
 use ashlar_health::moves::least_rate;
 use ashlar_health::text::name_some;
-use ashlar_types::PgId;
-use ashlar_types::format_bytes;
-use ashlar_types::layout::MovePlan;
+use ashlar_types::control::ControlRequest;
+use ashlar_types::layout::{MovePlan, Supposition};
+use ashlar_types::monitoring::MonitorStatus;
+use ashlar_types::view::ClusterView;
+use ashlar_types::{OsdId, PgId, format_bytes};
 use serde::Serialize;
+use std::collections::BTreeSet;
 use std::fmt::Write as _;
 
 pub async fn run(control: &Control, args: WhatIfArgs) -> Result<Output, CliError> {
-    let suppose = args.suppositions();
+    let (mut text, mut lost) = (String::new(), BTreeSet::new());
+    if !(args.lose_disk.is_empty() && args.lose_cache.is_empty()) {
+        let (view, monitor) = (control.view().await?, control.call(ControlRequest::MonitorStatus).await?);
+        for drive in lost_drives(&view, &monitor, &args.lose_disk, &args.lose_cache)? {
+            let _ = writeln!(text, "fails    {drive}, with {}", name_some(drive.osds.iter()));
+            lost.extend(drive.osds);
+        }
+    }
+    let mut suppose = args.suppositions();
+    suppose.extend((!lost.is_empty()).then(|| Supposition::LoseOsds(lost.iter().copied().collect())));
     let plan = plan::ask(control, suppose.clone()).await?;
     let (view, service) = (control.view().await?, control.status().await?);
     let summary = Summary::new(&view, &plan, &suppose, &CopyBytes::new(&view, &service.usage));
     let rate = if summary.bytes > 0 { plan::rate(control, &view).await? } else { None };
     let least = least_rate(&view);
-    let text = describe(&plan, &summary, rate, least);
+    text += &describe(&plan, &summary, rate, least);
     let json = WhatIfJson {
         planned: summary.json(),
         bytes_per_second: rate,
         seconds: rate.map(|rate| summary.bytes / rate),
         seconds_at_least_pace: summary.osd_bytes_max / least,
         balance: summary.balance_json(),
+        osds_on_lost_drives: lost,
         unavailable: names(&plan.unavailable),
         read_only: names(&plan.read_only),
         failure_domain_unmet: names(&plan.unmet),
         moves: plan.moves.iter().map(plan::move_json).collect(),
     };
     Ok(Output::new(text, json))
+}
+
+/// The drives behind the disks of some OSDs and the caches of others.
+fn lost_drives<'a>(
+    view: &'a ClusterView,
+    monitor: &'a MonitorStatus,
+    disks: &[OsdId],
+    caches: &[OsdId],
+) -> Result<Vec<Drive<'a>>, CliError> {
+    let mut lost = BTreeSet::new();
+    for (osd, is_cache) in disks.iter().map(|osd| (osd, false)).chain(caches.iter().map(|osd| (osd, true))) {
+        let refuse = |why: &str| CliError::Precondition { what: format!("{osd} {why}") };
+        let info = view.osds.get(osd).ok_or_else(|| refuse("does not exist; see `ashlar osd list`"))?;
+        let unknown = || refuse("has not reported its drives; it does so when it runs in a cluster at level 6");
+        let hardware = monitor.hardware.get(osd).ok_or_else(unknown)?;
+        if is_cache && hardware.cache.is_empty() {
+            return Err(refuse("has no cache; use --lose-disk for its disk"));
+        }
+        let ids = if is_cache { &hardware.cache } else { &hardware.disk };
+        lost.extend(ids.iter().map(|id| (info.host.as_str(), id.as_str())));
+    }
+    Ok(drives::all(view, monitor).into_iter().filter(|drive| lost.contains(&(drive.host, drive.id))).collect())
 }
 
 fn names(pgs: &[PgId]) -> Vec<String> {
@@ -84,6 +120,7 @@ struct WhatIfJson {
     seconds: Option<u64>,
     seconds_at_least_pace: u64,
     balance: plan::BalanceJson,
+    osds_on_lost_drives: BTreeSet<OsdId>,
     unavailable: Vec<String>,
     read_only: Vec<String>,
     failure_domain_unmet: Vec<String>,
@@ -94,7 +131,25 @@ struct WhatIfJson {
 mod tests {
     use super::*;
     use crate::placement::tests::{PG, view};
+    use ashlar_types::hardware::Hardware;
     use ashlar_types::layout::FailureDomain;
+
+    #[test]
+    fn a_lost_drive_takes_the_osds_of_its_host_that_use_it() {
+        let view = view(&["a", "a", "b", "a"], 1, FailureDomain::Osd);
+        let hybrid = Hardware::new(None, ["hdd".into()], ["ssd".into()]);
+        let all = [hybrid.clone(), Hardware::new(None, ["ssd".into()], None), hybrid];
+        let monitor = MonitorStatus { hardware: (1..).map(OsdId).zip(all).collect(), ..MonitorStatus::default() };
+        let osds = |disks: &[OsdId], caches: &[OsdId]| {
+            let drives = lost_drives(&view, &monitor, disks, caches).map_err(|error| error.to_string());
+            drives.map(|drives| Vec::from_iter(drives.into_iter().flat_map(|drive| drive.osds).map(|osd| osd.0)))
+        };
+        assert_eq!(osds(&[OsdId(1)], &[]), Ok(vec![1]));
+        assert_eq!(osds(&[], &[OsdId(1)]), Ok(vec![1, 2]));
+        for (osd, why) in [(2, "has no cache"), (4, "has not reported"), (9, "does not exist")] {
+            assert!(osds(&[], &[OsdId(osd)]).expect_err(why).contains(why));
+        }
+    }
 
     #[test]
     fn the_time_is_told_while_nothing_moves() {

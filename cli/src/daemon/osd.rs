@@ -48,7 +48,8 @@ fn check_not_truncated(config: &OsdDaemonConfig) -> Result<(), OsdError> {
 /// Signals are not caught yet, so SIGTERM ends the wait and the process.
 fn wait_for_disk(config: &OsdDaemonConfig) {
     let mut warned: Option<Instant> = None;
-    while let Some(error) = ashlar_osd::why_disk_is_absent(config) {
+    let cache = || ashlar_osd::check_cache(config).err().filter(|error| matches!(error, OsdError::CacheAbsent { .. }));
+    while let Some(error) = ashlar_osd::why_disk_is_absent(config).or_else(|| cache().map(std::io::Error::other)) {
         if warned.is_none_or(|at| at.elapsed() >= DISK_WARNING_PERIOD) {
             warned = Some(Instant::now());
             tracing::warn!(osd = config.osd.0, disk = %config.disk.display(), %error, "waiting for the disk");

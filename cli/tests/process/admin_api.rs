@@ -1,6 +1,6 @@
 //! The administration API of a real cluster.
 
-mod client;
+pub mod client;
 mod cluster;
 mod roles;
 mod schedules;

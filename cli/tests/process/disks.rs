@@ -15,10 +15,10 @@ const MIB: u64 = 1 << 20;
 const PATIENCE: Duration = Duration::from_secs(60);
 
 /// A loop device, detached when dropped.
-struct Loop(String);
+pub struct Loop(pub String);
 
 impl Loop {
-    fn over(test: &str, file: &Path) -> Option<Loop> {
+    pub fn over(test: &str, file: &Path) -> Option<Loop> {
         if missing(test, &["losetup"]) {
             return None;
         }

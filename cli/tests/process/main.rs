@@ -30,6 +30,7 @@ mod disks;
 mod doctor;
 mod erasure;
 mod events;
+mod flash;
 mod full_host;
 mod gateways;
 mod golden;

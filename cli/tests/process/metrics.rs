@@ -38,7 +38,7 @@ pub fn address_of(cluster: &Cluster, prefix: &str) -> String {
 }
 
 /// The values of a scrape, by the name and labels of their series.
-fn scrape(address: &str) -> Result<BTreeMap<String, f64>, String> {
+pub fn scrape(address: &str) -> Result<BTreeMap<String, f64>, String> {
     let mut values = BTreeMap::new();
     for line in get(address, "/metrics")?.lines().filter(|line| !line.starts_with('#')) {
         let (series, value) = line.rsplit_once(' ').expect(line);

@@ -24,18 +24,19 @@ fn disks(cluster: &Cluster) -> Vec<PathBuf> {
 
 /// Blocks on all disks that begin with what was written.
 pub fn secrets_on_disks(cluster: &Cluster) -> u64 {
-    let count = |path: PathBuf| {
-        let file = File::open(&path).unwrap_or_else(|error| panic!("{}: {error}", path.display()));
-        let len = file.metadata().expect("a file").len();
-        let mut found = 0;
-        let mut piece = vec![0; MIB as usize];
-        for at in (0..len / MIB * MIB).step_by(MIB as usize) {
-            file.read_exact_at(&mut piece, at).expect("within the file");
-            found += piece.chunks_exact(4096).filter(|block| block.starts_with(SECRET)).count() as u64;
-        }
-        found
-    };
-    disks(cluster).into_iter().map(count).sum()
+    disks(cluster).into_iter().map(secrets_in).sum()
+}
+
+pub fn secrets_in(path: PathBuf) -> u64 {
+    let file = File::open(&path).unwrap_or_else(|error| panic!("{}: {error}", path.display()));
+    let len = file.metadata().expect("a file").len();
+    let mut found = 0;
+    let mut piece = vec![0; MIB as usize];
+    for at in (0..len / MIB * MIB).step_by(MIB as usize) {
+        file.read_exact_at(&mut piece, at).expect("within the file");
+        found += piece.chunks_exact(4096).filter(|block| block.starts_with(SECRET)).count() as u64;
+    }
+    found
 }
 
 /// Written, overwritten, discarded in part, and with a snapshot: its blocks lie in all kinds of places.

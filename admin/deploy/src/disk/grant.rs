@@ -2,11 +2,11 @@
 //!
 //! Root runs this on a configuration that the daemons' user can edit, so the superblock decides and the path does not.
 
-use super::owner;
 use crate::config::{self, OsdDaemonConfig};
 use crate::error::DeployError;
 use crate::host_folder::HostFolder;
 use crate::setup::osd_journal::Journal;
+use ashlar_osd::owners;
 use ashlar_system::FOLDER_DEFAULT;
 use ashlar_system::account::{Account, USER};
 use rustix::fs::{Mode, OFlags};
@@ -20,7 +20,8 @@ pub fn run(config: Option<PathBuf>, check: Option<PathBuf>) -> Result<(), Deploy
         let folder = HostFolder::new(Path::new(FOLDER_DEFAULT))?;
         let journal = Journal(&folder);
         // Formatting causes a udev event while the OSD is still pending.
-        if owner(&device).and_then(|osd| journal.pending(osd).or_else(|| journal.finished(osd))).is_none() {
+        if owners(&device).into_iter().all(|(osd, _)| journal.pending(osd).or_else(|| journal.finished(osd)).is_none())
+        {
             return Err(DeployError::Precondition { what: format!("{} holds no OSD of this host", device.display()) });
         }
     }
@@ -34,12 +35,18 @@ fn grant_device(config: &OsdDaemonConfig) -> Result<(), DeployError> {
     let missing =
         || DeployError::Precondition { what: format!("the user {USER} does not exist; run `systemd-sysusers`") };
     let account = Account::of_daemons().ok_or_else(missing)?;
-    give(&ashlar_osd::locate(config)?, config, account, |found| found.file_type().is_block_device())
+    let mut drives = [ashlar_osd::locate(config)?].into_iter().chain(ashlar_osd::locate_cache(config)?);
+    drives.try_for_each(|drive| give(&drive, config, account, |found| found.file_type().is_block_device()))
 }
 
-/// Gives `account` a disk that `osd create` has just formatted, which may be a file.
-pub fn grant_new(config: &OsdDaemonConfig, account: Account) -> Result<(), DeployError> {
-    give(&config.disk, config, account, |_| true)
+/// Gives the owner of the host's directory the drives that a command has just set up, which may be files.
+pub(crate) fn grant_new<'a>(
+    folder: &HostFolder,
+    config: &OsdDaemonConfig,
+    drives: impl IntoIterator<Item = &'a PathBuf>,
+) -> Result<(), DeployError> {
+    let Some(account) = Account::inherited_from(folder.keyring().directory()) else { return Ok(()) };
+    drives.into_iter().try_for_each(|drive| give(drive, config, account, |_| true))
 }
 
 /// Does nothing if the disk is absent or holds something else.
@@ -49,7 +56,9 @@ fn give(path: &Path, config: &OsdDaemonConfig, to: Account, accepts: fn(&Metadat
         return Ok(());
     };
     let pinned = PathBuf::from(format!("/proc/self/fd/{}", file.as_raw_fd()));
-    if !file.metadata().is_ok_and(|found| accepts(&found)) || owner(&pinned) != Some((config.cluster, config.osd)) {
+    if !file.metadata().is_ok_and(|found| accepts(&found))
+        || owners(&pinned).iter().all(|(osd, _)| *osd != config.owner())
+    {
         return Ok(());
     }
     // The group stays, because the daemons' group is for NBD clients.

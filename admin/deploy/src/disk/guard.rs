@@ -4,26 +4,34 @@
 use super::inventory;
 use crate::error::DeployError;
 use ashlar_health::placement;
+use ashlar_osd::Window;
+use ashlar_osd::parts::Table;
 use ashlar_osd_core::format::FormatError;
 use ashlar_osd_core::format::superblock::{SLOTS, Superblock};
 use ashlar_types::layout::Out;
 use ashlar_types::view::ClusterView;
 use ashlar_types::{ClusterId, OsdId, Revision};
-use std::fs::File;
-use std::io::ErrorKind;
-use std::os::unix::fs::{FileExt, FileTypeExt};
+use std::io::{self, ErrorKind};
+use std::os::unix::fs::FileTypeExt;
 use std::path::{Path, PathBuf};
 
-/// The newest superblock of a disk. Unlike [`super::owner`], it fails if it cannot tell whether there is one.
-pub fn superblock(path: &Path) -> Result<Option<Superblock>, DeployError> {
-    if !path.metadata().is_ok_and(|found| found.is_file() || found.file_type().is_block_device()) {
-        return Ok(None);
-    }
-    let unreadable = |source| DeployError::File { action: "read", path: path.into(), source };
-    let (file, mut found, mut failure) = (File::open(path).map_err(unreadable)?, Vec::new(), None);
+/// An OSD that has its disk or its cache on a drive.
+#[derive(Debug)]
+pub struct Occupant {
+    pub path: PathBuf,
+    pub owner: (ClusterId, OsdId),
+    /// The newest revision of the cluster view that it has recorded. Only a whole disk without a cache shows it.
+    seen: Option<Revision>,
+}
+
+/// The newest superblock of a store. Unlike [`super::owner`], it fails if it cannot tell whether there is one.
+pub(crate) fn superblock(
+    path: &Path,
+    read: impl Fn(u64, u32) -> io::Result<Vec<u8>>,
+) -> Result<Option<Superblock>, DeployError> {
+    let (mut found, mut failure) = (Vec::new(), None);
     for at in SLOTS {
-        let mut page = vec![0; 4096];
-        match file.read_exact_at(&mut page, at).map(|()| Superblock::decode(&page)) {
+        match read(at, 4096).map(|page| Superblock::decode(&page)) {
             Ok(Ok(superblock)) => found.push(superblock),
             Ok(Err(FormatError::Version { .. })) => {
                 return Err(refusal(path, "an OSD of a newer version; upgrade Ashlar on this host"));
@@ -33,16 +41,30 @@ pub fn superblock(path: &Path) -> Result<Option<Superblock>, DeployError> {
         }
     }
     match (found.into_iter().max_by_key(|superblock| superblock.seq), failure) {
-        (None, Some(error)) => Err(unreadable(error)),
+        (None, Some(error)) => Err(unreadable(path, error)),
         (newest, _) => Ok(newest),
     }
 }
 
+fn unreadable(path: &Path, source: io::Error) -> DeployError {
+    DeployError::File { action: "read", path: path.into(), source }
+}
+
 /// The OSDs on a disk and on its partitions.
-pub fn osds_on(path: &Path) -> Result<Vec<(PathBuf, Superblock)>, DeployError> {
+pub fn osds_on(path: &Path) -> Result<Vec<Occupant>, DeployError> {
     let mut found = Vec::new();
-    for part in with_partitions(path) {
-        found.extend(superblock(&part)?.map(|superblock| (part, superblock)));
+    for path in with_partitions(path) {
+        if !path.metadata().is_ok_and(|found| found.is_file() || found.file_type().is_block_device()) {
+            continue;
+        }
+        let drive = Window::open(&path, None).map_err(|source| unreadable(&path, source))?;
+        if let Some(table) = Table::read(&path) {
+            found.extend(table.parts.iter().map(|part| Occupant { path: path.clone(), owner: part.owner, seen: None }));
+        } else if let Some(owner) = drive.paired() {
+            found.push(Occupant { path, owner, seen: None });
+        } else if let Some(Superblock { identity, seen, .. }) = superblock(&path, |at, len| drive.read(at, len))? {
+            found.push(Occupant { path, owner: (identity.cluster, identity.osd), seen: Some(seen.revision) });
+        }
     }
     Ok(found)
 }
@@ -55,12 +77,11 @@ fn with_partitions(path: &Path) -> Vec<PathBuf> {
 /// empty and down, but still part of the cluster.
 pub fn check_unneeded(view: &ClusterView, path: &Path, except: Option<OsdId>) -> Result<Vec<OsdId>, DeployError> {
     let mut empty = Vec::new();
-    for (part, Superblock { identity, seen, .. }) in osds_on(path)? {
-        let id = identity.osd;
-        if identity.cluster != view.cluster || Some(id) == except || is_removed(view, id) {
+    for Occupant { path: part, owner: (cluster, id), seen } in osds_on(path)? {
+        if cluster != view.cluster || Some(id) == except || is_removed(view, id) {
             continue;
         }
-        match why_needed(view, id, seen.revision, &part) {
+        match why_needed(view, id, seen, &part) {
             Some(why) => return Err(refusal(&part, &format!("{id}, {why}"))),
             None => empty.push(id),
         }
@@ -72,8 +93,7 @@ pub fn is_removed(view: &ClusterView, id: OsdId) -> bool {
     placement::place(view, id).out == Some(Out::Removed)
 }
 
-/// `seen` is the newest revision of the cluster view that the disk has recorded.
-fn why_needed(view: &ClusterView, id: OsdId, seen: Revision, path: &Path) -> Option<String> {
+fn why_needed(view: &ClusterView, id: OsdId, seen: Option<Revision>, path: &Path) -> Option<String> {
     match view.osds.get(&id) {
         // A second path to the OSD's disk cannot be told from a copy of it.
         Some(osd) if osd.up => {
@@ -85,7 +105,10 @@ fn why_needed(view: &ClusterView, id: OsdId, seen: Revision, path: &Path) -> Opt
             path.display(),
             id.0
         )),
-        Some(_) if seen <= view.revision => None,
+        Some(_) if seen.is_none() => {
+            Some(format!("which is still in the cluster; run `ashlar osd remove {}` first", id.0))
+        }
+        Some(_) if seen <= Some(view.revision) => None,
         _ => Some(
             "which is newer than the cluster's metadata; put the current metadata back (docs/guide/recover.md)".into(),
         ),
@@ -99,13 +122,13 @@ pub fn check_free(path: &Path, cluster: ClusterId, wipe: bool) -> Result<(), Dep
         let what = format!("disk {} is in use by the loop device {holder}; nothing was written", path.display());
         return Err(DeployError::Precondition { what });
     }
-    match osds_on(path)?.into_iter().find(|(_, found)| found.identity.cluster != cluster) {
-        Some((part, Superblock { identity, .. })) if !wipe => Err(refusal(
+    match osds_on(path)?.into_iter().find(|found| found.owner.0 != cluster) {
+        Some(Occupant { path: part, owner, .. }) if !wipe => Err(refusal(
             &part,
             &format!(
                 "{} of cluster {}, which is another cluster and may still need it; join that cluster and run `ashlar \
                  osd adopt`, or use --wipe to destroy the data if that cluster is gone",
-                identity.osd, identity.cluster
+                owner.1, owner.0
             ),
         )),
         _ => Ok(()),
@@ -155,6 +178,6 @@ mod tests {
             assert!(refused.contains(why) && !refused.contains("--wipe"), "{refused}");
         }
         assert_eq!([check(7, 2), check(7, 4), check(8, 1)], [Ok(vec![OsdId(2)]), Ok(vec![]), Ok(vec![])]);
-        assert!(why_needed(&view, OsdId(2), Revision(1), directory.path()).is_some(), "the metadata is outdated");
+        assert!(why_needed(&view, OsdId(2), Some(Revision(1)), directory.path()).is_some(), "the metadata is outdated");
     }
 }

@@ -1,7 +1,7 @@
 //! Lists this machine's whole disks, and decides which of them can become OSDs. Needs sysfs but not udev, and writes nothing.
 
-use super::owner;
 use super::users::{self, Storage};
+use super::{osds_with_disk_on, owner};
 use crate::config::OsdDaemonConfig;
 use crate::error::DeployError;
 use ashlar_osd::OsdError;
@@ -34,7 +34,9 @@ pub enum State {
     Holders(Vec<String>),
     ReadOnly,
     NoPermission,
-    Osd(ClusterId, OsdId),
+    Osd(ClusterId, Vec<OsdId>),
+    /// It holds only the caches of these OSDs.
+    Cache(ClusterId, Vec<OsdId>),
     Virtual,
     Removable,
     /// Another device has the same WWID, or the same backing file.
@@ -50,6 +52,11 @@ pub enum State {
 
 pub fn list() -> Result<Vec<Disk>, DeployError> {
     Machine::local().disks()
+}
+
+/// The name of a device in `/dev/disk/by-id`, if it has one.
+pub(crate) fn stable_name(device: PathBuf) -> PathBuf {
+    Machine::local().stable_name(&device).unwrap_or(device)
 }
 
 /// The names of the loop devices that store their data in this file or device.
@@ -194,8 +201,12 @@ fn examine(sys: &Path, others: &Surroundings, device: &Path, size: u64) -> State
         State::Holders(holders)
     } else if text(sys, "ro") == "1" {
         State::ReadOnly
-    } else if let Some((cluster, osd)) = owner(device) {
-        State::Osd(cluster, osd)
+    } else if let Some((cluster, _)) = owner(device) {
+        let osds: Vec<OsdId> = osds_with_disk_on(device).map(|(_, id)| id).collect();
+        match osds.is_empty() {
+            true => State::Cache(cluster, ashlar_osd::owners(device).into_iter().map(|((_, id), _)| id).collect()),
+            false => State::Osd(cluster, osds),
+        }
     } else if zones.starts_with("host-") {
         State::Zoned { is_host_managed: zones == "host-managed" }
     } else if is_kind(&VIRTUAL) {

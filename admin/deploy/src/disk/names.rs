@@ -1,7 +1,7 @@
 //! The names by which `ashlar up` knows disks. A name is kept as it was typed, because a link in `/dev/disk/by-id` outlasts a reboot and
 //! the kernel name behind it does not.
 
-use super::owner;
+use super::{holds, osds_with_disk_on};
 use crate::cluster_file::ClusterFile;
 use crate::error::DeployError;
 use rustix::fs::{major, minor};
@@ -27,14 +27,15 @@ pub fn as_typed(paths: &[PathBuf]) -> Result<Vec<PathBuf>, DeployError> {
 /// its disk has moved there, or if that name is a link. Returns the disks, with the names that the cluster has for its own.
 pub fn recognise(typed: &[PathBuf], cluster: &mut ClusterFile) -> Vec<PathBuf> {
     for disk in typed {
-        let Some(found) = owner(disk).filter(|(of, _)| of.to_string() == cluster.cluster) else { continue };
         if cluster.osd.iter().any(|osd| osd.disk == *disk) {
             continue;
         }
-        let Some(osd) = cluster.osd.iter_mut().find(|osd| osd.id == found.1) else { continue };
-        // If the recorded disk holds this OSD too and is another disk, the typed one is a copy, which `up` refuses.
-        if owner(&osd.disk) != Some(found) || (disk.is_symlink() && is_same(disk, &osd.disk)) {
-            osd.disk.clone_from(disk);
+        for found in osds_with_disk_on(disk).filter(|(of, _)| of.to_string() == cluster.cluster) {
+            let Some(osd) = cluster.osd.iter_mut().find(|osd| osd.id == found.1) else { continue };
+            // If the recorded disk is another one and holds this OSD too, the typed one is a copy, which `up` refuses.
+            if !holds(&osd.disk, found) || (disk.is_symlink() && is_same(disk, &osd.disk)) {
+                osd.disk.clone_from(disk);
+            }
         }
     }
     let pending = cluster.pending.iter().filter_map(|osd| osd.disk.as_ref());
@@ -44,6 +45,38 @@ pub fn recognise(typed: &[PathBuf], cluster: &mut ClusterFile) -> Vec<PathBuf> {
         other.map_or_else(|| disk.clone(), |known| (*known).clone())
     };
     typed.iter().map(name).collect()
+}
+
+/// Makes a path absolute and fit for a configuration file.
+pub(crate) fn absolute(path: &Path) -> Result<PathBuf, DeployError> {
+    let path =
+        std::path::absolute(path).map_err(|source| DeployError::File { action: "find", path: path.into(), source })?;
+    match path.to_str() {
+        Some(_) => Ok(path),
+        None => Err(DeployError::Usage { what: format!("the path {} is not valid UTF-8", path.display()) }),
+    }
+}
+
+/// Makes the paths absolute, and refuses two names for one disk.
+pub(crate) fn distinct(typed: &[PathBuf]) -> Result<Vec<PathBuf>, DeployError> {
+    let mut paths: Vec<PathBuf> = Vec::new();
+    for path in typed {
+        let path = absolute(path)?;
+        if let Some(first) = paths.iter().find(|first| overlap(first, &path)) {
+            let what = format!("--disk {} and --disk {} are the same disk", first.display(), path.display());
+            return Err(DeployError::Usage { what });
+        }
+        paths.push(path);
+    }
+    Ok(paths)
+}
+
+/// Makes the path of `--cache` absolute, and refuses it if it is one of the disks.
+pub(crate) fn cache_apart(typed: &Path, disks: &[PathBuf]) -> Result<PathBuf, DeployError> {
+    let cache = absolute(typed)?;
+    let Some(disk) = disks.iter().find(|disk| overlap(disk, &cache)) else { return Ok(cache) };
+    let what = format!("--cache {} and the disk {} are the same device", cache.display(), disk.display());
+    Err(DeployError::Usage { what })
 }
 
 /// Whether two paths share storage: they name one file or device, or a disk and one of its partitions.

@@ -87,7 +87,8 @@ fn disk(config: &OsdDaemonConfig) -> Result<(), Finding> {
     }
     let path = ashlar_osd::locate(config).map_err(|error| failed(format!("is ambiguous: {error}")))?;
     match ashlar_osd::owner(&path) {
-        Some(owner) if owner == (config.cluster, config.osd) => Ok(()),
+        Some(_) if ashlar_osd::holds(&path, config.owner()) => ashlar_osd::check_cache(config)
+            .map_err(|error| Finding::error("disks", error.to_string(), "look for the cache with `ashlar disk list`")),
         Some((cluster, osd)) => Err(failed(format!("holds {osd} of cluster {cluster}"))),
         None => Err(failed("has no readable superblock".into())),
     }

@@ -9,6 +9,7 @@ use ashlar_types::records::RecordsChange;
 use ashlar_types::{Name, OsdId};
 use ashlar_wire_control::records::{self, Versioned};
 use ashlar_wire_control::{ControlClientError, MetadataService};
+use std::collections::BTreeMap;
 
 pub async fn find(control: &dyn MetadataService, name: &Name) -> Result<Option<Versioned<Host>>, DeployError> {
     Ok(records::one(control, &format!("{HOSTS}{name}")).await?)
@@ -43,4 +44,14 @@ pub async fn assign(control: &dyn MetadataService, host: &str, osd: OsdId) -> Re
     }
     let change = RecordsChange { conditions: Vec::new(), ..records::put(&format!("{MOVED_OSDS}{osd}"), None, &host)? };
     Ok(records::change(control, change).await.map(drop)?)
+}
+
+/// The hosts to which OSDs were assigned. Any other OSD belongs to the host on which it ran last.
+pub async fn assignments(control: &dyn MetadataService) -> Result<BTreeMap<OsdId, String>, DeployError> {
+    let mut found = BTreeMap::new();
+    for record in records::list(control, MOVED_OSDS).await?.1 {
+        let id = record.key.as_str().rsplit('.').next().and_then(|id| id.parse().ok()).map(OsdId);
+        found.extend(id.zip(serde_json::from_slice::<String>(&record.value).ok()));
+    }
+    Ok(found)
 }

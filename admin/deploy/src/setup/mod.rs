@@ -8,6 +8,7 @@ pub mod hosts;
 pub mod invitations;
 pub mod join_attempt;
 mod json_file;
+pub mod mds;
 pub mod osd_journal;
 pub mod plan;
 pub mod services;

@@ -63,6 +63,11 @@ pub fn is_in_use(daemon: &str) -> bool {
     ["is-enabled", "is-active"].into_iter().any(|query| run("systemctl", &[query, unit.as_str(), "--quiet"]).is_ok())
 }
 
+/// Whether systemd confirms that a unit has ended.
+pub fn is_stopped(daemon: &str) -> bool {
+    State::of(&unit(daemon)).is_ok_and(|state| matches!(state.get("ActiveState"), "inactive" | "failed"))
+}
+
 /// Stops a unit, and waits until it has ended.
 pub fn stop(daemon: &str) -> Result<(), DeployError> {
     let unit = unit(daemon);

@@ -52,9 +52,14 @@ fn write_mds(layout: &Layout, cluster: &ClusterFile, id: MdsId) -> Result<(), De
 fn write_osd(layout: &Layout, cluster: &ClusterFile, id: OsdId) -> Result<(), DeployError> {
     let Some(entry) = cluster.osd.iter().find(|osd| osd.id == id) else { return Ok(()) };
     let fresh = osd_config(layout, cluster, id, &entry.disk, &entry.address)?;
-    let fresh = OsdDaemonConfig { credentials: tls::credentials(layout, cluster, Service::Osd(id))?, ..fresh };
+    let fresh = OsdDaemonConfig {
+        cache: entry.cache.clone(),
+        credentials: tls::credentials(layout, cluster, Service::Osd(id))?,
+        ..fresh
+    };
     config::write_decided(&layout.config(Service::Osd(id)), fresh, |config, fresh| {
         config.disk = fresh.disk;
+        config.cache = fresh.cache;
         config.osd = fresh.osd;
         config.cluster = fresh.cluster;
         config.mds = fresh.mds;

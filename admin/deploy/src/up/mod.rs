@@ -3,6 +3,7 @@
 //! U1: whatever is interrupted, running it again finishes it: each step is recorded in `cluster.toml` when it is done.
 //! U2: a disk that can't be an OSD's is said, and keeps nothing else from coming up, now or later.
 
+mod caches;
 pub mod configs;
 pub mod gateways;
 pub mod inventory;
@@ -24,12 +25,16 @@ pub use ports::{API_PORT, MDS_PORT, NBD_PORT};
 pub use services::Services;
 
 use crate::cluster_file::{ApiEntry, ClusterFile, MdsEntry, OsdEntry, PendingOsd};
+use crate::config::OsdDaemonConfig;
+use crate::disk::division::{self, Drive};
+use crate::disk::guard::Occupant;
 use crate::disk::{self, NewDisk};
 use crate::error::DeployError;
 use crate::layout::{Layout, Service};
 use crate::progress::note;
 use crate::{cluster, process};
 use ashlar_osd::OsdError;
+use ashlar_osd::parts::Table;
 use ashlar_trust::hosts::host_name;
 use ashlar_types::control::ControlRequest;
 use ashlar_types::erasure::Code;
@@ -38,6 +43,7 @@ use ashlar_types::view::ClusterView;
 use ashlar_types::{BootId, ClusterId, MdsId, Name, OsdId, format_bytes};
 use ashlar_wire_control::ControlClient;
 use site::Site;
+use std::collections::BTreeSet;
 use std::path::Path;
 use std::time::{Duration, Instant};
 use supervise::EndSignals;
@@ -139,6 +145,9 @@ async fn begin_cluster(layout: &Layout, options: &Options) -> Result<(ClusterFil
         // Nothing that could come up meanwhile, and the first pool would get the wrong number of replicas.
         return Err(refusals.remove(0));
     }
+    if refusals.is_empty() || !cluster.pending.is_empty() {
+        caches::assign(layout, &mut cluster, options)?;
+    }
     if found.as_ref() != Some(&cluster) {
         cluster.save(layout)?;
     }
@@ -181,10 +190,15 @@ async fn check_disk(layout: &Layout, cluster: &ClusterFile, pending: &PendingOsd
     // Its folder is named after an id that it doesn't have yet; nothing is there.
     let path = pending.disk.clone().unwrap_or_else(|| layout.osd_disk(NO_OSD));
     let config = configs::osd_config(layout, cluster, NO_OSD, &path, "127.0.0.1:0")?;
+    if let Some(bytes) = pending.part_bytes.filter(|_| Table::read(&path).is_some()) {
+        let is_gone = |id| cluster.osd_service(id).is_err();
+        ashlar_osd::check_size(&config, bytes)?;
+        return Drive { path: &path, cluster: config.cluster, is_gone: &is_gone, wipe: pending.wipe }
+            .check_split(bytes);
+    }
     // Devices change their names at boot, and the same `up --wipe` may be run again.
-    for (part, found) in disk::guard::osds_on(&path)? {
-        let id = found.identity.osd;
-        if found.identity.cluster == config.cluster && pending.id != Some(id) {
+    for Occupant { path: part, owner: (of, id), .. } in disk::guard::osds_on(&path)? {
+        if of == config.cluster && pending.id != Some(id) {
             let way = "to reuse the disk, remove that OSD and run `ashlar osd create --wipe`";
             return Err(disk::guard::refusal(&part, &format!("{id} of this cluster; {way}")));
         }
@@ -202,7 +216,8 @@ async fn check_disk(layout: &Layout, cluster: &ClusterFile, pending: &PendingOsd
 const NO_OSD: OsdId = OsdId(0);
 
 fn new_disk(pending: &PendingOsd) -> NewDisk {
-    NewDisk { bytes: pending.bytes, preallocate: pending.preallocate, force: pending.wipe }
+    let PendingOsd { bytes, preallocate, wipe, part_bytes, cache_bytes, .. } = *pending;
+    NewDisk { bytes, preallocate, force: wipe, part_bytes, cache_bytes }
 }
 
 fn new_cluster(layout: &Layout) -> Result<ClusterFile, DeployError> {
@@ -328,7 +343,7 @@ fn holds_only_zeros(path: &Path) -> std::io::Result<bool> {
 
 /// Whether the disk is the reason, and will be so tomorrow.
 fn is_refusal(failure: &DeployError) -> bool {
-    let DeployError::Osd(failure) = failure else { return false };
+    let DeployError::Osd(failure) = failure else { return matches!(failure, DeployError::Division { .. }) };
     matches!(
         failure,
         OsdError::Occupied { .. }
@@ -340,6 +355,13 @@ fn is_refusal(failure: &DeployError) -> bool {
 }
 
 async fn add_osd(services: &mut Services<'_>, control: &ControlClient, at: usize) -> Result<(), DeployError> {
+    let pending = &services.cluster.pending[at];
+    if pending.cache_bytes.is_some() || pending.part_bytes.is_some() {
+        // This comes first, so that a refusal leaves neither an id nor a file behind.
+        let drive = pending.cache.as_deref().or(pending.disk.as_deref()).unwrap_or(services.layout.root());
+        division::check_level(&cluster::view(control).await?, drive)?;
+        caches::provide_shared(&services.cluster, pending)?;
+    }
     let id = match services.cluster.pending[at].id {
         Some(id) => id,
         None => {
@@ -352,7 +374,8 @@ async fn add_osd(services: &mut Services<'_>, control: &ControlClient, at: usize
             id
         }
     };
-    let has_registered = cluster::view(control).await?.osds.get(&id).is_some_and(|osd| osd.boot != BootId(0));
+    let view = cluster::view(control).await?;
+    let has_registered = view.osds.get(&id).is_some_and(|osd| osd.boot != BootId(0));
     if has_registered || services.cluster.osd_service(id).is_ok() || services.layout.config(Service::Osd(id)).exists() {
         return Err(DeployError::OsdIdUsed { id });
     }
@@ -361,8 +384,9 @@ async fn add_osd(services: &mut Services<'_>, control: &ControlClient, at: usize
     let taken = services::all_addresses(&services.cluster);
     let address = ports::choose(Service::Osd(id), services.cluster.osd_port_first, &taken)?;
     let config = configs::osd_config(services.layout, &services.cluster, id, &path, &address)?;
-    disk::prepare(config, new_disk(&pending)).await?;
-    services.cluster.osd.push(OsdEntry { id, address, disk: path });
+    let cache = pending.cache.clone().or(pending.cache_bytes.map(|_| services.layout.osd_cache(id)));
+    disk::prepare(OsdDaemonConfig { cache: cache.clone(), ..config }, new_disk(&pending), view).await?;
+    services.cluster.osd.push(OsdEntry { id, address, disk: path, cache });
     services.cluster.pending.remove(at);
     services.cluster.save(services.layout)
 }
@@ -390,10 +414,13 @@ async fn make_default_pool(
     if !pools.is_empty() || services.cluster.osd.is_empty() {
         return Ok(());
     }
-    let replicas = services.cluster.osd.len().min(REPLICAS_DEFAULT);
+    // Two replicas never share a disk.
+    let drives: BTreeSet<_> = services.cluster.osd.iter().map(|osd| &osd.disk).collect();
+    let replicas = drives.len().min(REPLICAS_DEFAULT);
+    let what = if drives.len() < services.cluster.osd.len() { "disks" } else { "OSDs" };
     if replicas < REPLICAS_DEFAULT {
         note(&format!(
-            "the pool {POOL_DEFAULT} keeps {replicas} {} because there are too few OSDs for the recommended \
+            "the pool {POOL_DEFAULT} keeps {replicas} {} because there are too few {what} for the recommended \
              {REPLICAS_DEFAULT}",
             if replicas == 1 { "copy" } else { "copies" }
         ));

@@ -15,6 +15,11 @@ pub struct Options {
     pub osd_bytes: Option<u64>,
     pub preallocate: bool,
     pub disks: Vec<PathBuf>,
+    pub osds_per_disk: Option<u8>,
+    /// The drive that the new OSDs share as their cache.
+    pub cache: Option<PathBuf>,
+    /// The size of each new OSD's cache. Without `cache`, each gets a file of its own.
+    pub cache_bytes: Option<u64>,
     /// Allows new disks that hold data to be formatted.
     pub wipe: bool,
     /// Supervises the daemons until SIGINT or SIGTERM, and then stops them.

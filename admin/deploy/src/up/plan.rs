@@ -2,9 +2,10 @@
 
 use super::Options;
 use crate::cluster_file::{ClusterFile, PendingOsd};
+use crate::disk::division;
 use crate::error::DeployError;
 use ashlar_types::format_bytes;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 pub const OSDS_DEFAULT: u32 = 3;
 pub const OSD_BYTES_DEFAULT: u64 = 10 << 30;
@@ -22,7 +23,7 @@ pub fn plan(
     let have_u32 = u32::try_from(have).unwrap_or(u32::MAX);
     let added = match options.disks.is_empty() {
         true => plan_files(options, cluster, have_u32, bytes_of)?,
-        false => plan_disks(options, cluster, have_u32)?,
+        false => plan_disks(options, cluster, have_u32, bytes_of)?,
     };
     match options.code.filter(|code| have + added.len() < code.shards().into()) {
         Some(code) => usage_error(format!("--ec {code} needs {} OSDs, not {}", code.shards(), have + added.len())),
@@ -30,17 +31,24 @@ pub fn plan(
     }
 }
 
-fn plan_disks(options: &Options, cluster: &ClusterFile, have: u32) -> Result<Vec<PendingOsd>, DeployError> {
-    let is_known = |disk: &&PathBuf| {
-        cluster.osd.iter().any(|osd| osd.disk == **disk)
-            || cluster.pending.iter().any(|osd| osd.disk.as_ref() == Some(*disk))
-    };
-    let new: Vec<PendingOsd> = options
-        .disks
-        .iter()
-        .filter(|disk| !is_known(disk))
-        .map(|disk| PendingOsd { disk: Some(disk.clone()), wipe: options.wipe, ..PendingOsd::default() })
-        .collect();
+fn plan_disks(
+    options: &Options,
+    cluster: &ClusterFile,
+    have: u32,
+    bytes_of: impl Fn(&Path) -> Option<u64>,
+) -> Result<Vec<PendingOsd>, DeployError> {
+    let mut new = Vec::new();
+    for disk in &options.disks {
+        let known = cluster.osd.iter().filter(|osd| osd.disk == *disk).count()
+            + cluster.pending.iter().filter(|osd| osd.disk.as_ref() == Some(disk)).count();
+        let count = options.osds_per_disk.map_or(known.max(1), usize::from);
+        if count < known {
+            return usage_error(format!("--osds-per-disk {count}: {} already has {known} OSDs", disk.display()));
+        }
+        let part_bytes = division::part_bytes(bytes_of(disk).unwrap_or(0), count);
+        let one = PendingOsd { disk: Some(disk.clone()), part_bytes, wipe: options.wipe, ..PendingOsd::default() };
+        new.extend(std::iter::repeat_n(one, count - known));
+    }
     let total = have.saturating_add(u32::try_from(new.len()).unwrap_or(u32::MAX));
     match options.osds {
         Some(osds) if osds != total => {
@@ -76,11 +84,9 @@ fn plan_files(
         }
     }
     let one = PendingOsd {
-        id: None,
-        disk: None,
         bytes: Some(options.osd_bytes.unwrap_or(OSD_BYTES_DEFAULT)),
         preallocate: options.preallocate,
-        wipe: false,
+        ..PendingOsd::default()
     };
     Ok((have..wanted).map(|_| one.clone()).collect())
 }
@@ -112,7 +118,12 @@ mod tests {
         let mut cluster = ClusterFile::new(ClusterId(7), MdsEntry { id: MdsId(1), address: "h:2".into() }, gateway);
         cluster.osd = (1..)
             .zip(disks)
-            .map(|(id, disk)| OsdEntry { id: OsdId(id), address: format!("h:{}", 10 + id), disk: disk.into() })
+            .map(|(id, disk)| OsdEntry {
+                id: OsdId(id),
+                address: format!("h:{}", 10 + id),
+                disk: disk.into(),
+                cache: None,
+            })
             .collect();
         cluster
     }

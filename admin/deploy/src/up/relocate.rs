@@ -45,8 +45,9 @@ pub async fn run(layout: &Layout, cluster: &mut ClusterFile) -> Result<(), Deplo
     let mut change = Change { layout, origin: &origin, replaced: BTreeMap::new() };
     // A copy that has run on the original's disks has outdated ones of its own.
     if origin.original.is_none() || !origin.has_run_here {
-        let pending = cluster.pending.iter_mut().filter_map(|osd| osd.disk.as_mut());
-        cluster.osd.iter_mut().map(|osd| &mut osd.disk).chain(pending).for_each(|disk| *disk = change.path(disk));
+        let pending = cluster.pending.iter_mut().flat_map(|osd| osd.disk.iter_mut().chain(&mut osd.cache));
+        let finished = cluster.osd.iter_mut().flat_map(|osd| osd.cache.iter_mut().chain([&mut osd.disk]));
+        finished.chain(pending).for_each(|disk| *disk = change.path(disk));
     }
     if let Some(original) = &origin.original {
         if let Some(shared) = find_shared(&change, cluster, original)? {
@@ -172,7 +173,8 @@ fn find_shared(
 }
 
 fn disks(cluster: &ClusterFile) -> impl Iterator<Item = &PathBuf> {
-    cluster.osd.iter().map(|osd| &osd.disk).chain(cluster.pending.iter().filter_map(|osd| osd.disk.as_ref()))
+    let pending = cluster.pending.iter().flat_map(|osd| osd.disk.iter().chain(&osd.cache));
+    cluster.osd.iter().flat_map(|osd| [&osd.disk].into_iter().chain(&osd.cache)).chain(pending)
 }
 
 /// What changes in the directory's files.

@@ -1,7 +1,7 @@
 //! Explains what holds a mirror up, and what the operator should do next.
 
-use crate::commands::mirrored::point_of;
 use ashlar_mirror_core::procedure::{Refusal, Stage, is_peer_handing_over};
+use ashlar_ops::point::point_of;
 use ashlar_types::Name;
 use ashlar_types::mirror::{Link, Mirror, MirrorRole, MirrorState};
 use std::cmp::Ordering;

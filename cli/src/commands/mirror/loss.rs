@@ -1,13 +1,14 @@
 //! Estimates what a failover would lose, and says so before anything changes.
 
 use super::status::span;
-use crate::commands::mirrored::{self, point_of};
+use crate::commands::mirrored;
 use crate::commands::time::utc;
 use crate::control::Control;
 use crate::error::CliError;
 use crate::output::note;
 use ashlar_mirror::{now_ms, unsent_bytes};
 use ashlar_mirror_core::procedure::is_lossless;
+use ashlar_ops::point::point_of;
 use ashlar_types::format_bytes;
 use ashlar_types::mirror::{Mirror, MirrorId, MirrorQuery, PointId};
 use serde::Serialize;

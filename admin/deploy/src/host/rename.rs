@@ -3,32 +3,44 @@
 
 use super::inventory::Inventory;
 use super::replace::roles_of;
-use super::{check_not_own, credentials, remove, save_revoked, unknown};
-use crate::args::HostRenameArgs;
-use crate::control::Control;
-use crate::error::CliError;
-use crate::output::{Output, note};
-use ashlar_deploy::cluster;
-use ashlar_deploy::host_folder::HostFolder;
-use ashlar_deploy::place::Place;
-use ashlar_deploy::setup::hosts::record_founder;
-use ashlar_deploy::setup::invitations::{self, LIFETIME};
-use ashlar_deploy::setup::{join_attempt, services, systemd};
+use super::revoke::save_revoked;
+use super::{check_not_own, credentials, remove, unknown};
+use crate::cluster;
+use crate::error::DeployError;
+use crate::host_folder::HostFolder;
+use crate::place::Place;
+use crate::setup::hosts::record_founder;
+use crate::setup::invitations::{self, LIFETIME};
+use crate::setup::{join_attempt, services, systemd};
 use ashlar_health::text::name_some;
+use ashlar_trust::JoinToken;
 use ashlar_trust::hosts::{HOSTS, Host, MOVED_OSDS, RENAMED};
 use ashlar_trust::plan::Plan;
-use ashlar_trust::{JoinToken, span};
 use ashlar_types::Name;
 use ashlar_types::control::ControlRequest;
 use ashlar_types::monitoring::{DaemonId, DaemonKind};
+use ashlar_wire_control::ControlClient;
 use ashlar_wire_control::records::{self, Versioned};
-use serde::Serialize;
 
-pub async fn run(control: &Control, place: &Place, args: HostRenameArgs) -> Result<Output, CliError> {
-    let HostRenameArgs { name: old, new_name: new, restart } = args;
+#[derive(Debug)]
+pub struct Renamed {
+    /// The token for `ashlar join --rename`, if the host has yet to run that.
+    pub token: Option<JoinToken>,
+    pub is_this_host: bool,
+    /// Names of systemd units.
+    pub restarted: Vec<String>,
+}
+
+pub async fn rename(
+    control: &ControlClient,
+    place: &Place,
+    old: &Name,
+    new: &Name,
+    restart: bool,
+) -> Result<Renamed, DeployError> {
     record_founder(control, credentials(control).await?).await?;
     let folder = match place {
-        Place::Host(folder) if [&old, &new].contains(&&folder.load()?.name) => Some(folder),
+        Place::Host(folder) if [old, new].contains(&&folder.load()?.name) => Some(folder),
         _ => None,
     };
     let _lock = folder.map(HostFolder::lock).transpose()?;
@@ -38,34 +50,31 @@ pub async fn run(control: &Control, place: &Place, args: HostRenameArgs) -> Resu
             services::in_use(folder.tables()?.into_iter().map(|(daemon, _)| daemon))
         }
         Some(_) => Vec::new(),
-        None if restart => return Err(CliError::Usage { what: format!("--restart works only on {old} itself") }),
-        None => check_not_own(control, &old, "rename").map(|()| Vec::new())?,
+        None if restart => return Err(DeployError::Usage { what: format!("--restart works only on {old} itself") }),
+        None => check_not_own(control, old, "rename").map(|()| Vec::new())?,
     };
-    let (mut host, target) = (Inventory::take(control, &old).await?, Inventory::take(control, &new).await?);
+    let (mut host, target) = (Inventory::take(control, old).await?, Inventory::take(control, new).await?);
     check_names(control, &host, &target).await?;
     host.check_detached(control, "rename").await?;
 
     let has_joined = target.record.as_ref().is_some_and(|kept| !kept.value.roles.is_empty());
-    let has_old_files = folder.map(HostFolder::load).transpose()?.is_some_and(|own| own.name == old);
+    let has_old_files = folder.map(HostFolder::load).transpose()?.is_some_and(|own| own.name == *old);
     let mut token = None;
     if has_old_files || !has_joined {
         check_stopped(&host, folder.is_some(), restart)?;
         services::stop_all_but_mds(&daemons)?;
         token = Some(invite(control, &host, &target).await?);
     }
-    let mut text = format!("{old} is now {new}.");
+    let mut restarted = Vec::new();
     let mut control = control.clone();
     if let Some(folder) = folder {
         if let Some(token) = token.take() {
             join_attempt::redeem(&folder.keyring(), &token).await?;
-            folder.rename(&old, &new)?;
+            folder.rename(old, new)?;
         }
-        control = control.reconnect(cluster::mds_addresses(&control).await?)?;
+        control = cluster::reconnect(&control, cluster::mds_addresses(&control).await?)?;
         if restart {
-            let units = services::restart(control.client(), folder, &daemons).await?;
-            text.push_str(&format!("\nRestarted: {}.", units.join(", ")));
-        } else {
-            text.push_str(" Start its daemons, and restart its metadata node if it has one.");
+            restarted = services::restart(&control, folder, &daemons).await?;
         }
     }
 
@@ -73,27 +82,21 @@ pub async fn run(control: &Control, place: &Place, args: HostRenameArgs) -> Resu
         save_revoked(&control, record.revision, &record.value.clone().revoked()).await?;
     }
     if host.is_in_maintenance() {
-        control.ask(ControlRequest::MaintenanceExit { host: old.to_string() }).await?;
+        control.request(ControlRequest::MaintenanceExit { host: old.to_string() }).await?;
     }
     // The OSDs, and their mutes, go on under the new name.
     host.osds.clear();
     remove::forget(&control, &host).await?;
-    let token = token.map(|token| token.encode());
-    if let Some(token) = &token {
-        let left = span(LIFETIME);
-        note(&format!("Within {left}, run `ashlar join TOKEN --rename --start` on {old}. Keep the token secret."));
-        text.clone_from(token);
-    }
-    Ok(Output::new(text, RenamedJson { name: new, previous: old, token }))
+    Ok(Renamed { token, is_this_host: folder.is_some(), restarted })
 }
 
 /// Accepts a new name that is free, or that an earlier run of this command has taken.
-async fn check_names(control: &Control, host: &Inventory, target: &Inventory) -> Result<(), CliError> {
+async fn check_names(control: &ControlClient, host: &Inventory, target: &Inventory) -> Result<(), DeployError> {
     let Some(record) = &host.record else {
         let is_finished = host.generation > 0 && target.record.is_some();
         return if is_finished { Ok(()) } else { Err(unknown(&host.name)) };
     };
-    let begun: Option<Versioned<Name>> = records::one(control.client(), &format!("{RENAMED}{}", host.name)).await?;
+    let begun: Option<Versioned<Name>> = records::one(control, &format!("{RENAMED}{}", host.name)).await?;
     let why = match begun.map(|kept| kept.value) {
         Some(new) if new == target.name => return Ok(()),
         Some(other) => format!("it is being renamed to {other}; repeat that command first"),
@@ -105,7 +108,7 @@ async fn check_names(control: &Control, host: &Inventory, target: &Inventory) ->
 }
 
 /// A metadata node may keep running only on this host, where it gets its new certificate before the old one is revoked.
-fn check_stopped(host: &Inventory, is_here: bool, restart: bool) -> Result<(), CliError> {
+fn check_stopped(host: &Inventory, is_here: bool, restart: bool) -> Result<(), DeployError> {
     let running: Vec<&DaemonId> = host.running.iter().filter(|id| !(is_here && id.kind == DaemonKind::Mds)).collect();
     if restart || running.is_empty() {
         return Ok(());
@@ -115,7 +118,7 @@ fn check_stopped(host: &Inventory, is_here: bool, restart: bool) -> Result<(), C
 }
 
 /// Invites the new name with the host's roles and assigns the host's OSDs to it, in one change.
-async fn invite(control: &Control, host: &Inventory, target: &Inventory) -> Result<JoinToken, CliError> {
+async fn invite(control: &ControlClient, host: &Inventory, target: &Inventory) -> Result<JoinToken, DeployError> {
     let new = &target.name;
     let token = JoinToken::draw(credentials(control).await?, new.clone(), cluster::mds_addresses(control).await?)?;
     let (roles, mut record) = match (&target.record, &host.record) {
@@ -133,14 +136,6 @@ async fn invite(control: &Control, host: &Inventory, target: &Inventory) -> Resu
     for key in assignments.chain([format!("{RENAMED}{}", host.name)]) {
         change.put.extend(records::put(&key, None, new)?.put);
     }
-    records::change(control.client(), change).await?;
+    records::change(control, change).await?;
     Ok(token)
-}
-
-#[derive(Serialize)]
-struct RenamedJson {
-    name: Name,
-    previous: Name,
-    /// For `ashlar join --rename`, if the host has yet to run that.
-    token: Option<String>,
 }

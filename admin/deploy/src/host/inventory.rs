@@ -1,10 +1,8 @@
 //! Everything that the cluster knows of one host, and the checks that come before the host leaves.
 
-use super::assignments;
-use crate::control::Control;
-use crate::error::CliError;
-use ashlar_deploy::cluster;
-use ashlar_deploy::setup::hosts::generation;
+use crate::cluster;
+use crate::error::DeployError;
+use crate::setup::hosts::{assignments, generation};
 use ashlar_health::text::name_some;
 use ashlar_trust::Role;
 use ashlar_trust::hosts::{HOSTS, Host};
@@ -12,6 +10,7 @@ use ashlar_types::control::{ControlRequest, MdsNode};
 use ashlar_types::monitoring::{DaemonId, DaemonKind, DaemonState, MonitorStatus, Mute};
 use ashlar_types::view::{ClusterView, PgConfig};
 use ashlar_types::{MdsId, Name, OsdId, PgId};
+use ashlar_wire_control::ControlClient;
 use ashlar_wire_control::records::{self, Versioned};
 use std::collections::BTreeSet;
 
@@ -36,12 +35,12 @@ pub struct Inventory {
 }
 
 impl Inventory {
-    pub async fn take(control: &Control, name: &Name) -> Result<Inventory, CliError> {
-        let hosts: Vec<Versioned<Host>> = records::all(control.client(), HOSTS).await?;
+    pub async fn take(control: &ControlClient, name: &Name) -> Result<Inventory, DeployError> {
+        let hosts: Vec<Versioned<Host>> = records::all(control, HOSTS).await?;
         let record = hosts.iter().find(|kept| kept.value.name == *name).cloned();
         let is_host = |other: &str| hosts.iter().any(|kept| kept.value.name.as_str() == other);
         let generation = generation(control, name).await?;
-        let (view, assigned) = (control.view().await?, assignments(control).await?);
+        let (view, assigned) = (cluster::view(control).await?, assignments(control).await?);
         let monitor: MonitorStatus = control.call(ControlRequest::MonitorStatus).await?;
         let all_nodes = cluster::mds_nodes(control).await?;
         let own = name.as_str();
@@ -107,11 +106,11 @@ impl Inventory {
         self.view.layout.as_ref().is_some_and(|layout| layout.operations.maintenance.contains_key(self.name.as_str()))
     }
 
-    pub fn refusal(&self, verb: &str, why: &str) -> CliError {
-        CliError::Precondition { what: format!("cannot {verb} {}: {why}", self.name) }
+    pub fn refusal(&self, verb: &str, why: &str) -> DeployError {
+        DeployError::Precondition { what: format!("cannot {verb} {}: {why}", self.name) }
     }
 
-    pub async fn check_detached(&self, control: &Control, verb: &str) -> Result<(), CliError> {
+    pub async fn check_detached(&self, control: &ControlClient, verb: &str) -> Result<(), DeployError> {
         // A volume can also be attached to a gateway that has never registered.
         for gateway in self.gateways.iter().map(String::as_str).chain([self.name.as_str()]) {
             let attached = ashlar_ops::gateway::attachments(control, gateway).await?;
@@ -128,7 +127,7 @@ impl Inventory {
     }
 
     /// Refuses unless the metadata service keeps its majority without this host.
-    pub fn check_quorum(&self, verb: &str) -> Result<(), CliError> {
+    pub fn check_quorum(&self, verb: &str) -> Result<(), DeployError> {
         let may_run_node = self.record.as_ref().is_some_and(|kept| kept.value.roles.contains(&Role::Mds));
         if let Some(node) = self.unplaced.first().filter(|_| may_run_node && self.nodes.is_empty()) {
             let why = format!(
@@ -151,7 +150,7 @@ impl Inventory {
     }
 
     /// Refuses unless running OSDs have all the data of this host's OSDs that are down.
-    pub fn check_data_survives(&self, verb: &str) -> Result<(), CliError> {
+    pub fn check_data_survives(&self, verb: &str) -> Result<(), DeployError> {
         let down = self.osds_down();
         let endangered = endangered(&self.view, &down);
         if endangered.is_empty() {
@@ -190,8 +189,8 @@ fn endangered(view: &ClusterView, down: &[OsdId]) -> Vec<PgId> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::placement::tests::{PG, view};
-    use ashlar_types::layout::FailureDomain;
+    use ashlar_types::view::OsdInfo;
+    use ashlar_types::{BootId, Epoch, PoolId};
 
     #[test]
     fn a_node_leaves_only_if_a_majority_of_the_others_is_up() {
@@ -215,11 +214,18 @@ mod tests {
 
     #[test]
     fn a_replica_on_an_osd_that_is_down_does_not_count() {
-        let mut view = view(&["a", "b", "c"], 2, FailureDomain::Host);
-        view.osds.values_mut().for_each(|osd| osd.up = osd.host == "b");
+        let (mut view, boot) = (ClusterView::default(), BootId(7));
+        for id in [1, 2, 3].map(OsdId) {
+            let (address, host) = (String::new(), id.to_string());
+            view.osds.insert(id, OsdInfo { id, boot, up: id == OsdId(2), address, host, capacity: 1 << 30 });
+        }
+        let (pg, members) = (PgId { pool: PoolId(1), index: 0 }, vec![OsdId(1), OsdId(2)]);
+        let (in_sync, primary) = (members.clone(), Some(OsdId(1)));
+        let config = PgConfig { pg, epoch: Epoch(1), in_sync, primary, members, primary_boot: boot, min_size: 1 };
+        view.pgs.insert(pg, config);
         assert!(endangered(&view, &[OsdId(1)]).is_empty());
         view.osds.values_mut().for_each(|osd| osd.up = false);
-        assert_eq!(endangered(&view, &[OsdId(1)]), [PG]);
+        assert_eq!(endangered(&view, &[OsdId(1)]), [pg]);
         assert!(endangered(&view, &[OsdId(3)]).is_empty(), "it is not a member");
     }
 }

@@ -1,18 +1,17 @@
 //! `ashlar host readdress`: replaces an IP address in this host's files. Daemons register their addresses when they
 //! start, so the cluster needs no other change, and need not be reachable.
 
-use crate::control::Control;
-use crate::error::CliError;
-use crate::output::{Output, note};
-use ashlar_deploy::cluster;
-use ashlar_deploy::cluster_file::to_toml;
-use ashlar_deploy::config::{self, MdsConfig};
-use ashlar_deploy::host_folder::{HostFolder, NAME_KEYS};
-use ashlar_deploy::place::Place;
-use ashlar_deploy::setup::{address, services, systemd};
+use crate::cluster::{self, Probe};
+use crate::cluster_file::to_toml;
+use crate::config::{self, MdsConfig};
+use crate::error::DeployError;
+use crate::host_folder::{HostFolder, NAME_KEYS};
+use crate::place::Place;
+use crate::progress::note;
+use crate::setup::{address, services, systemd};
 use ashlar_trust::known_nodes;
 use ashlar_types::control::MdsNode;
-use serde::Serialize;
+use ashlar_wire_control::ControlClient;
 use std::net::IpAddr;
 use std::time::{Duration, Instant};
 use toml::Value;
@@ -22,13 +21,21 @@ const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
 const LISTING_TIMEOUT: Duration = Duration::from_secs(10);
 const POLL_PERIOD: Duration = Duration::from_millis(100);
 
-pub async fn run(
-    control: &Control,
+#[derive(Debug)]
+pub struct Readdressed {
+    /// The files that have the new address.
+    pub files: Vec<String>,
+    /// Names of systemd units.
+    pub restarted: Vec<String>,
+}
+
+pub async fn readdress(
+    control: &ControlClient,
     place: &Place,
     old: IpAddr,
     new: IpAddr,
     restart: bool,
-) -> Result<Output, CliError> {
+) -> Result<Readdressed, DeployError> {
     let folder = place.host_for("`host readdress`")?;
     if restart {
         systemd::check(folder, &["gateway"])?;
@@ -36,7 +43,7 @@ pub async fn run(
     let _lock = folder.lock()?;
     let nodes = folder.load()?.mds;
     if let Some(taken) = nodes.iter().filter_map(|node| replaced(node, old, new)).find(|at| nodes.contains(at)) {
-        return Err(CliError::Precondition { what: format!("{taken} is already the address of a metadata node") });
+        return Err(DeployError::Precondition { what: format!("{taken} is already the address of a metadata node") });
     }
     let (mut changed, mut files) = (Vec::new(), Vec::new());
     for (name, table) in folder.tables()? {
@@ -55,7 +62,7 @@ pub async fn run(
     }
     if files.is_empty() {
         let what = format!("the configuration in {} does not have the address {old}", folder.root().display());
-        return Err(CliError::NotFound { what });
+        return Err(DeployError::NotFound { what });
     }
     let daemons = if restart { services::in_use(files.clone()) } else { Vec::new() };
     let has_node = daemons.iter().any(|daemon| daemon == "mds");
@@ -72,25 +79,22 @@ pub async fn run(
     }
 
     let files: Vec<String> = files.iter().map(|name| format!("{name}.toml")).collect();
-    let mut text = format!("{new} replaces {old} in {}.", files.join(", "));
     let mut restarted = Vec::new();
     if restart {
-        let control = control.reconnect(folder.load()?.mds)?;
-        restarted = services::restart(control.client(), folder, &daemons).await?;
+        let control = cluster::reconnect(control, folder.load()?.mds)?;
+        restarted = services::restart(&control, folder, &daemons).await?;
         if has_node {
             wait_until_listed(&control, folder).await?;
         }
-        text.push_str(&format!("\nRestarted: {}.", restarted.join(", ")));
-    } else {
-        text.push_str(" Daemons use the new address after a restart.");
     }
-    Ok(Output::new(text, ReaddressedJson { address: new, previous: old, files, restarted }))
+    Ok(Readdressed { files, restarted })
 }
 
 /// Refuses to restart a node that a group of three or more needs for its majority now.
-async fn check_quorum(control: &Control, folder: &HostFolder) -> Result<(), CliError> {
+async fn check_quorum(control: &ControlClient, folder: &HostFolder) -> Result<(), DeployError> {
     let own = config::read::<MdsConfig>(&folder.config("mds"))?.id;
-    let Ok(mut voters) = cluster::mds_nodes(&control.clone().with_patience(PROBE_TIMEOUT)).await else { return Ok(()) };
+    let probe = Probe { client: control.clone(), timeout: PROBE_TIMEOUT };
+    let Ok(mut voters) = cluster::mds_nodes(&probe).await else { return Ok(()) };
     voters.retain(|node| node.votes);
     let others = voters.iter().filter(|node| node.heard && node.id.0 != own).count();
     if voters.len() < 3 || others * 2 > voters.len() {
@@ -98,11 +102,11 @@ async fn check_quorum(control: &Control, folder: &HostFolder) -> Result<(), CliE
     }
     let what = "cannot restart this host's metadata node: the service would lose its majority; start the nodes that \
                 are down first";
-    Err(CliError::Precondition { what: what.into() })
+    Err(DeployError::Precondition { what: what.into() })
 }
 
 /// Waits until the leader has recorded the address of this host's node, so that `host refresh` finds it on other hosts.
-async fn wait_until_listed(control: &Control, folder: &HostFolder) -> Result<(), CliError> {
+async fn wait_until_listed(control: &ControlClient, folder: &HostFolder) -> Result<(), DeployError> {
     let (config, begin) = (config::read::<MdsConfig>(&folder.config("mds"))?, Instant::now());
     let is_listed =
         |node: &MdsNode| config.peers.iter().any(|peer| peer.id == node.id.0 && peer.address == node.address);
@@ -140,16 +144,6 @@ fn replaced(text: &str, old: IpAddr, new: IpAddr) -> Option<String> {
     let (scheme, rest) = text.split_at(text.find("://").map_or(0, |at| at + 3));
     let rest = rest.strip_prefix(as_host(old).as_str())?;
     (rest.is_empty() || rest.starts_with([':', '/'])).then(|| format!("{scheme}{}{rest}", as_host(new)))
-}
-
-#[derive(Serialize)]
-struct ReaddressedJson {
-    address: IpAddr,
-    previous: IpAddr,
-    /// The files that have the new address.
-    files: Vec<String>,
-    /// Names of systemd units.
-    restarted: Vec<String>,
 }
 
 #[cfg(test)]

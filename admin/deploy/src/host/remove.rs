@@ -2,51 +2,72 @@
 //! the cluster still has of the host, and the host's record goes last, so a repeated command finishes the work.
 
 use super::inventory::Inventory;
-use super::{assignments, check_not_own, needs_new_keys, replace_keys, save_revoked, unknown};
-use crate::commands::{drain, mds, osd_set, plan};
-use crate::control::Control;
-use crate::error::CliError;
-use crate::output::{Output, note};
-use ashlar_deploy::place::Place;
-use ashlar_deploy::up::gateways;
+use super::revoke::{needs_new_keys, replace_keys, save_revoked};
+use super::{check_not_own, unknown};
+use crate::cluster;
+use crate::error::DeployError;
+use crate::place::Place;
+use crate::progress::note;
+use crate::setup::hosts::assignments;
+use crate::up::gateways;
 use ashlar_trust::Role;
 use ashlar_trust::hosts::{HOSTS, MOVED_OSDS, RENAMED};
-use ashlar_types::control::{ControlError, ControlRequest};
+use ashlar_types::control::{ControlError, ControlRequest, ServiceStatus};
 use ashlar_types::layout::OsdChange;
 use ashlar_types::records::RecordsChange;
 use ashlar_types::view::ClusterView;
-use ashlar_types::{Level, Name, OsdId, Revision, format_bytes};
+use ashlar_types::{Level, MdsId, Name, OsdId, Revision, format_bytes};
+use ashlar_wire_control::ControlClient;
 use ashlar_wire_control::ControlClientError::Refused;
 use ashlar_wire_control::records;
-use serde::Serialize;
+use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 /// The daemons of a revoked host count as down after a few seconds.
 const DOWN_TIMEOUT: Duration = Duration::from_secs(15);
 const POLL_PERIOD: Duration = Duration::from_millis(100);
 
-pub async fn run(control: &Control, place: &Place, name: &Name, force: bool) -> Result<Output, CliError> {
+/// What one run of [`remove`] has removed.
+#[derive(Debug, Default)]
+pub struct Removed {
+    pub osds: Vec<OsdId>,
+    pub nodes: Vec<MdsId>,
+    pub gateways: Vec<String>,
+    pub had_ca_key: bool,
+}
+
+/// Returns `None` if the host has already been removed. `drain` waits for an OSD that is marked out, and returns
+/// whether it is empty.
+pub async fn remove<E: From<DeployError>>(
+    control: &ControlClient,
+    place: &Place,
+    name: &Name,
+    force: bool,
+    drain: impl AsyncFn(OsdId) -> Result<bool, E>,
+) -> Result<Option<Removed>, E> {
     check_not_own(control, name, "remove")?;
     let host = Inventory::take(control, name).await?;
     if host.is_empty() {
         if host.generation == 0 && !had_osds(control, name).await? {
-            return Err(unknown(name));
+            return Err(unknown(name).into());
         }
-        return Ok(Output::new(format!("{name} has already been removed."), RemovedJson::of(&host)));
+        return Ok(None);
     }
     check(control, &host).await?;
-    evacuate(control, &host, force).await?;
+    for id in mark_out(control, &host, force).await? {
+        if !drain(id).await? {
+            let why =
+                format!("{id} is not empty yet; run this command again, or keep the host's OSDs with `ashlar osd in`");
+            return Err(host.refusal("remove", &why).into());
+        }
+    }
 
     // Moving the data may have taken days.
     let host = Inventory::take(control, name).await?;
     check(control, &host).await?;
     let control = &remove_nodes(control, place, &host).await?;
-    let mut text = format!("{name} was removed from the cluster. Stop its daemons; its disks keep their old data.");
     if let Some(record) = &host.record {
         save_revoked(control, record.revision, &record.value.clone().revoked()).await?;
-        if record.value.roles.contains(&Role::Mds) {
-            text.push_str(" It has the CA's key, so delete its credentials.");
-        }
         let begin = Instant::now();
         while begin.elapsed() < DOWN_TIMEOUT && is_any_up(control, &host.osds).await? {
             tokio::time::sleep(POLL_PERIOD).await;
@@ -57,51 +78,50 @@ pub async fn run(control: &Control, place: &Place, name: &Name, force: bool) -> 
     }
     remove_osds(control, &host, force).await?;
     forget(control, &host).await?;
-    Ok(Output::new(text, RemovedJson::of(&host)))
+    let had_ca_key = host.record.is_some_and(|record| record.value.roles.contains(&Role::Mds));
+    Ok(Some(Removed { osds: host.osds, nodes: host.nodes, gateways: host.gateways.into_iter().collect(), had_ca_key }))
 }
 
-async fn check(control: &Control, host: &Inventory) -> Result<(), CliError> {
+async fn check(control: &ControlClient, host: &Inventory) -> Result<(), DeployError> {
     host.check_detached(control, "remove").await?;
     host.check_quorum("remove")?;
     host.check_data_survives("remove")
 }
 
 /// Removed OSDs are all that is left of a host that never had certificates.
-async fn had_osds(control: &Control, name: &Name) -> Result<bool, CliError> {
+async fn had_osds(control: &ControlClient, name: &Name) -> Result<bool, DeployError> {
     let view: ClusterView = control.call(ControlRequest::ViewSince { revision: Revision(0) }).await?;
     Ok(view.osds.values().any(|osd| osd.host == name.as_str()))
 }
 
-async fn is_any_up(control: &Control, osds: &[OsdId]) -> Result<bool, CliError> {
-    Ok(control.view().await?.osds.values().any(|osd| osd.up && osds.contains(&osd.id)))
+async fn is_any_up(control: &ControlClient, osds: &[OsdId]) -> Result<bool, DeployError> {
+    Ok(cluster::view(control).await?.osds.values().any(|osd| osd.up && osds.contains(&osd.id)))
 }
 
-/// Marks the host's OSDs out, and waits until they are empty. With `force`, it does not wait for those that are down.
-async fn evacuate(control: &Control, host: &Inventory, force: bool) -> Result<(), CliError> {
+/// Marks the host's OSDs out, and returns those to wait for. With `force`, that leaves out those that are down.
+async fn mark_out(control: &ControlClient, host: &Inventory, force: bool) -> Result<Vec<OsdId>, DeployError> {
     let drained: Vec<OsdId> = host.osds.iter().copied().filter(|id| !force || host.view.osds[id].up).collect();
     if drained.iter().any(|id| host.view.pgs.values().any(|config| config.is_member(*id))) {
         check_room(control, host, &drained, force).await?;
     }
     // All are marked first, so that no data moves from one of them to another.
     for id in &host.osds {
-        osd_set::set(control, *id, OsdChange::Out(true)).await?;
+        control.request(ControlRequest::OsdSet { osd: *id, change: OsdChange::Out(true) }).await?;
     }
-    for id in drained {
-        let output = drain::run(control, id, true).await?;
-        if output.json["empty"] != true {
-            let why =
-                format!("{id} is not empty yet; run this command again, or keep the host's OSDs with `ashlar osd in`");
-            return Err(host.refusal("remove", &why));
-        }
-    }
-    Ok(())
+    Ok(drained)
 }
 
-async fn check_room(control: &Control, host: &Inventory, drained: &[OsdId], force: bool) -> Result<(), CliError> {
-    let before = plan::ask(control, Vec::new()).await?;
+async fn check_room(
+    control: &ControlClient,
+    host: &Inventory,
+    drained: &[OsdId],
+    force: bool,
+) -> Result<(), DeployError> {
+    let before = ashlar_ops::drain::check(control, &[]).await?.plan;
     let after = ashlar_ops::drain::check(control, &host.osds).await?.plan;
     let staying = ashlar_ops::drain::stuck(&after, drained);
-    let usage = control.status().await?.usage;
+    let status: ServiceStatus = control.call(ControlRequest::ServiceStatus).await?;
+    let usage: BTreeMap<_, _> = status.usage.into_iter().filter(|(_, usage)| usage.total > 0).collect();
     let needed: u64 = drained.iter().filter_map(|id| usage.get(id)).map(|usage| usage.data).sum();
     let free: u64 = usage.iter().filter(|(id, _)| !host.osds.contains(id)).map(|(_, usage)| usage.free).sum();
     let why = if staying > 0 {
@@ -119,7 +139,11 @@ async fn check_room(control: &Control, host: &Inventory, drained: &[OsdId], forc
 }
 
 /// Removes the host's metadata nodes, and returns a connection to the remaining ones.
-pub async fn remove_nodes(control: &Control, place: &Place, host: &Inventory) -> Result<Control, CliError> {
+pub async fn remove_nodes(
+    control: &ControlClient,
+    place: &Place,
+    host: &Inventory,
+) -> Result<ControlClient, DeployError> {
     if host.nodes.is_empty() {
         return Ok(control.clone());
     }
@@ -130,45 +154,45 @@ pub async fn remove_nodes(control: &Control, place: &Place, host: &Inventory) ->
         let _lock = folder.lock()?;
         folder.set_mds(&addresses)?;
     }
-    let control = control.reconnect(addresses)?;
+    let control = cluster::reconnect(control, addresses)?;
     for node in &host.nodes {
-        mds::remove(&control, *node).await?;
+        control.request(ControlRequest::MdsRemove { node: *node }).await?;
     }
     Ok(control)
 }
 
 /// Removes the host's OSDs, which are down. With `force`, they may have replicas that other OSDs have too.
-pub async fn remove_osds(control: &Control, host: &Inventory, force: bool) -> Result<(), CliError> {
+pub async fn remove_osds(control: &ControlClient, host: &Inventory, force: bool) -> Result<(), DeployError> {
     for osd in host.osds.iter().copied() {
         let abandon = ControlRequest::OsdAbandon { osd, accept_data_loss: false };
-        control.ask(if force { abandon } else { ControlRequest::OsdRemove { osd } }).await?;
+        control.request(if force { abandon } else { ControlRequest::OsdRemove { osd } }).await?;
     }
     if host.is_in_maintenance() {
-        control.ask(ControlRequest::MaintenanceExit { host: host.name.to_string() }).await?;
+        control.request(ControlRequest::MaintenanceExit { host: host.name.to_string() }).await?;
     }
-    let view = control.view().await?;
+    let view = cluster::view(control).await?;
     let gone = assignments(control).await?.into_keys().filter(|id| !view.osds.contains_key(id));
     delete(control, gone.take(RecordsChange::KEYS_MAX).map(|id| format!("{MOVED_OSDS}{id}")).collect()).await
 }
 
 /// Deletes the host's gateways, its monitoring records and mutes, and finally its record. The revocation stays.
-pub async fn forget(control: &Control, host: &Inventory) -> Result<(), CliError> {
+pub async fn forget(control: &ControlClient, host: &Inventory) -> Result<(), DeployError> {
     let name = &host.name;
     let mut subjects = vec![name.to_string()];
     subjects.extend(host.osds.iter().map(ToString::to_string));
     subjects.extend(host.front_ends.iter().map(ToString::to_string));
     for mute in host.mutes.iter().filter(|mute| mute.subject.as_ref().is_some_and(|it| subjects.contains(it))) {
         let (code, subject) = (mute.code.clone(), mute.subject.clone());
-        ask_until_done(control, ControlRequest::HealthUnmute { code, subject }).await?;
+        request_until_done(control, ControlRequest::HealthUnmute { code, subject }).await?;
     }
     for daemon in &host.front_ends {
-        ask_until_done(control, ControlRequest::DaemonForget { daemon: daemon.clone() }).await?;
+        request_until_done(control, ControlRequest::DaemonForget { daemon: daemon.clone() }).await?;
     }
     let can_remove = host.view.layout.as_ref().and_then(|layout| layout.level).is_some_and(|level| level >= Level::SIX);
     for gateway in &host.gateways {
         gateways::forget_portal(control, gateway).await?;
         if can_remove {
-            control.ask(ControlRequest::GatewayRemove { gateway: gateway.clone() }).await?;
+            control.request(ControlRequest::GatewayRemove { gateway: gateway.clone() }).await?;
         } else {
             note(&format!(
                 "The gateway {gateway} stays listed until you run `ashlar upgrade finish --force` and `ashlar host \
@@ -180,45 +204,23 @@ pub async fn forget(control: &Control, host: &Inventory) -> Result<(), CliError>
 }
 
 /// Sends a request that deletes something. It is repeated while its daemon still counts as running.
-async fn ask_until_done(control: &Control, request: ControlRequest) -> Result<(), CliError> {
+async fn request_until_done(control: &ControlClient, request: ControlRequest) -> Result<(), DeployError> {
     let begin = Instant::now();
     loop {
-        match control.ask(request.clone()).await {
-            Err(CliError::Control(Refused(ControlError::WrongState(_)))) if begin.elapsed() < DOWN_TIMEOUT => {
+        match control.request(request.clone()).await {
+            Err(Refused(ControlError::WrongState(_))) if begin.elapsed() < DOWN_TIMEOUT => {
                 tokio::time::sleep(POLL_PERIOD).await;
             }
-            Ok(_) | Err(CliError::Control(Refused(ControlError::NotFound { .. }))) => return Ok(()),
-            Err(error) => return Err(error),
+            Ok(_) | Err(Refused(ControlError::NotFound { .. })) => return Ok(()),
+            Err(error) => return Err(error.into()),
         }
     }
 }
 
-async fn delete(control: &Control, keys: Vec<String>) -> Result<(), CliError> {
+async fn delete(control: &ControlClient, keys: Vec<String>) -> Result<(), DeployError> {
     if !keys.is_empty() {
         let delete = keys.iter().map(|key| records::key(key)).collect::<Result<_, _>>()?;
-        records::change(control.client(), RecordsChange { delete, ..RecordsChange::default() }).await?;
+        records::change(control, RecordsChange { delete, ..RecordsChange::default() }).await?;
     }
     Ok(())
-}
-
-/// What this run of the command has removed.
-#[derive(Serialize)]
-struct RemovedJson {
-    name: Name,
-    removed: bool,
-    osds: Vec<u32>,
-    mds: Vec<u64>,
-    gateways: Vec<String>,
-}
-
-impl RemovedJson {
-    fn of(host: &Inventory) -> RemovedJson {
-        RemovedJson {
-            name: host.name.clone(),
-            removed: true,
-            osds: host.osds.iter().map(|id| id.0).collect(),
-            mds: host.nodes.iter().map(|id| id.0).collect(),
-            gateways: host.gateways.iter().cloned().collect(),
-        }
-    }
 }

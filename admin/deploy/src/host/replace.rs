@@ -1,27 +1,42 @@
 //! `ashlar host replace`: shuts a dead host out, and invites another machine to take its name and roles.
 
 use super::inventory::Inventory;
-use super::{check_not_own, credentials, needs_new_keys, remove, replace_keys, save_revoked, unknown, words};
-use crate::args::HostReplaceArgs;
-use crate::control::Control;
-use crate::error::CliError;
-use crate::output::{Output, note};
-use ashlar_deploy::cluster;
-use ashlar_deploy::place::Place;
-use ashlar_deploy::setup::{invitations, plan};
+use super::revoke::{needs_new_keys, replace_keys, save_revoked};
+use super::{check_not_own, credentials, recorded, remove, unknown};
+use crate::cluster;
+use crate::error::DeployError;
+use crate::place::Place;
+use crate::setup::invitations::{self, Invited};
+use crate::setup::plan;
 use ashlar_health::text::name_some;
 use ashlar_ops::fence::revoke_grants;
-use ashlar_trust::hosts::{HOSTS, Host};
+use ashlar_trust::hosts::Host;
 use ashlar_trust::plan::Plan;
-use ashlar_trust::{JoinToken, Role, span};
-use ashlar_wire_control::records;
+use ashlar_trust::{JoinToken, Role};
+use ashlar_types::Name;
+use ashlar_wire_control::ControlClient;
 
-pub async fn run(control: &Control, place: &Place, args: HostReplaceArgs) -> Result<Output, CliError> {
-    let HostReplaceArgs { name, disks_lost, expires } = args;
+#[derive(Debug)]
+pub struct Replaced {
+    pub invited: Invited,
+    /// Whether the host still has OSDs, which the new machine has to adopt.
+    pub has_osds: bool,
+    /// Why the old machine may still have access to data. The token is valid in any case.
+    pub failure: Option<DeployError>,
+}
+
+/// The new machine's token is valid for `lifetime` seconds.
+pub async fn replace(
+    control: &ControlClient,
+    place: &Place,
+    name: &Name,
+    disks_lost: bool,
+    lifetime: u64,
+) -> Result<Replaced, DeployError> {
     let own = credentials(control).await?;
-    check_not_own(control, &name, "replace")?;
-    let host = Inventory::take(control, &name).await?;
-    let record = host.record.clone().ok_or_else(|| unknown(&name))?;
+    check_not_own(control, name, "replace")?;
+    let host = Inventory::take(control, name).await?;
+    let record = host.record.clone().ok_or_else(|| unknown(name))?;
     if !host.running.is_empty() {
         let why = format!(
             "it is not dead, since it runs {}; stop the host first, or use `ashlar host remove`",
@@ -46,28 +61,17 @@ pub async fn run(control: &Control, place: &Place, args: HostReplaceArgs) -> Res
     let token = JoinToken::draw(own, name.clone(), cluster::mds_addresses(control).await?)?;
     let mut successor = Host { takes_jobs: record.value.takes_jobs, ..record.value.clone().revoked() };
     // A host that was revoked before has no roles left, and gets those that `host add` would give it.
-    let all: Vec<Host> = records::all(control.client(), HOSTS).await?.into_iter().map(|kept| kept.value).collect();
+    let all = recorded(control).await?;
     let (roles, plan) = (roles_of(&record.value), plan::read(control).await?);
-    let invited = invitations::invite(&mut successor, &token, roles, expires, plan, &all);
+    let invited = invitations::invite(&mut successor, &token, roles, lifetime, plan, &all);
     save_revoked(control, record.revision, &successor).await?;
 
     // The barriers are not waited for: they may need the very disks that the new machine brings back.
-    let mut failure = revoke_grants(control, name.as_str()).await.err().map(CliError::from);
+    let mut failure = revoke_grants(control, name.as_str()).await.err().map(DeployError::from);
     if needs_new_keys(&record.value) {
         failure = failure.or(replace_keys(control, name.as_str()).await.err());
     }
-    let disks = match (invited.roles.contains(&Role::Osd), disks_lost || host.osds.is_empty()) {
-        (false, _) => "",
-        (true, false) => ", and then `ashlar osd adopt --start`",
-        (true, true) => ", and then `ashlar osd create`",
-    };
-    note(&format!(
-        "The old certificates of {name} are revoked. Within {}, run `ashlar join TOKEN --start` on the new \
-         machine{disks}. Keep the token secret: it grants the roles {}.",
-        span(expires),
-        words(&invited.roles)
-    ));
-    Ok(Output::new(invited.token.clone(), invited).failed(failure.map(|error| error.one_line())))
+    Ok(Replaced { invited, has_osds: !disks_lost && !host.osds.is_empty(), failure })
 }
 
 /// The roles that a host has, or else those that its token grants.
