@@ -6,7 +6,7 @@ import { gzipSync } from "node:zlib";
 import { build } from "esbuild";
 
 const MAX_COMPRESSED_BYTES = 300_000;
-const BANNER = "/* @generated from dashboard/src by `npm run build`. Do not edit. Licences: LICENSES.txt */";
+const BANNER = "/* @generated from admin/dashboard/src by `npm run build`. Do not edit. Licences: LICENSES.txt */";
 
 const read = (path) => readFileSync(path, "utf8");
 

@@ -1,3 +1,4 @@
+import type { Topology } from "../src/api/schema";
 import { expect, test } from "./support/fixtures";
 
 test("draining shows the what-if first, and is offered only if it can finish", async ({ ui, cluster }) => {
@@ -60,4 +61,20 @@ test("the audit trail is paged from the newest entry", async ({ ui, cluster }) =
   await expect(ui.row("trail-10")).toBeVisible();
   await ui.click("Newer");
   await expect(ui.row("trail-39")).toBeVisible();
+});
+
+test("an OSD with a cache shows its hit rate, dirty bytes and wear", async ({ page, ui }) => {
+  // A file has no wear, so the figures are put into the reply. The CLI's tests check those of a real cache.
+  const cache = { drives: ["ssd-1"], size: 400 * 2 ** 30, dirty: 12 * 2 ** 20, hit_percent: 93, wear_percent: 7 };
+  await page.route("**/admin/v1/topology", async (route) => {
+    const response = await route.fetch();
+    const topology = (await response.json()) as Topology;
+    for (const osd of topology.hosts.flatMap((host) => host.osds)) if (osd.id === 4) osd.cache = cache;
+    await route.fulfill({ response, json: topology });
+  });
+  await ui.signIn("hosts");
+  await expect(ui.disk(4)).toContainText("Cache 400 GiB · 93% hits · 12 MiB dirty · 7% worn");
+  await expect(ui.disk(1)).not.toContainText("Cache");
+  await ui.inspect("cache");
+  await page.unrouteAll({ behavior: "ignoreErrors" });
 });

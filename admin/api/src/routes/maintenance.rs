@@ -1,9 +1,10 @@
-//! Host maintenance. The metadata service checks that the data stays writable; this file checks the service's own majority.
+//! Host maintenance.
 
 use super::{apply, topology};
 use crate::error::{Error, Result};
 use crate::http::{Body, Call, Path};
 use ashlar_health::Snapshot;
+use ashlar_ops::maintenance;
 use ashlar_types::control::{ControlRequest, MdsNode};
 use axum::response::NoContent;
 use serde::Deserialize;
@@ -29,7 +30,7 @@ pub async fn enter_maintenance(
     Body(how): Body<Maintenance>,
 ) -> Result<NoContent> {
     let snapshot = cluster_with_host(&call, &name).await?;
-    if !how.force && !in_maintenance(&snapshot).any(|host| *host == name) {
+    if !how.force {
         check_majority(&snapshot, &name)?;
     }
     apply(&call, ControlRequest::MaintenanceEnter { host: name, seconds: how.seconds, at: crate::unix_now() }).await
@@ -45,7 +46,8 @@ pub async fn exit_maintenance(call: Call, Path(name): Path<String>) -> Result<No
 async fn cluster_with_host(call: &Call, host: &str) -> Result<Arc<Snapshot>> {
     let snapshot = call.admin.monitor.current_cluster().await?.snapshot.clone();
     let hosts = snapshot.monitor.daemons.iter().map(|daemon| &daemon.info.host);
-    let exists = has_osds(&snapshot, host) || hosts.chain(in_maintenance(&snapshot)).any(|known| known == host);
+    let exists =
+        has_osds(&snapshot, host) || hosts.chain(maintenance::hosts(&snapshot.view)).any(|known| known == host);
     if exists { Ok(snapshot) } else { Err(Error::not_found("host", host)) }
 }
 
@@ -53,19 +55,13 @@ fn has_osds(snapshot: &Snapshot, host: &str) -> bool {
     snapshot.view.osds.values().any(|osd| osd.host == host)
 }
 
-fn in_maintenance(snapshot: &Snapshot) -> impl Iterator<Item = &String> {
-    snapshot.view.layout.iter().flat_map(|layout| layout.operations.maintenance.keys())
-}
-
 fn check_majority(snapshot: &Snapshot, host: &str) -> Result<()> {
-    let voters = snapshot.nodes.iter().filter(|node| node.votes);
     let host_of = |node: &MdsNode| topology::status(snapshot, &node.id.into()).map_or("", |it| it.info.host.as_str());
-    let up: Vec<&str> = voters.clone().filter(|node| node.heard || node.leads).map(host_of).collect();
+    let up: Vec<&str> = maintenance::live_voters(&snapshot.nodes).map(host_of).collect();
     // OSDs may call their host by another name than its metadata node does, so such a node could be on any host.
     let unplaced = usize::from(up.iter().any(|host| !has_osds(snapshot, host)));
     let nodes_on = |host: &str| up.iter().filter(|own| **own == host).count().max(unplaced);
-    let lost = nodes_on(host) + in_maintenance(snapshot).map(|host| nodes_on(host)).sum::<usize>();
-    if nodes_on(host) == 0 || up.len().saturating_sub(lost) > voters.count() / 2 {
+    if maintenance::is_safe(&snapshot.view, &snapshot.nodes, host, nodes_on) {
         return Ok(());
     }
     Err(Error::conflict(format!(

@@ -50,6 +50,23 @@ struct Osd {
     /// The code of the worst health problem that involves the OSD.
     problem: Option<&'static str>,
     load: Load,
+    /// The ids of the drives behind its disk.
+    drives: Vec<String>,
+    cache: Option<OsdCache>,
+}
+
+#[derive(Serialize, ToSchema)]
+struct OsdCache {
+    /// The ids of its drives, which other OSDs of the host may share.
+    drives: Vec<String>,
+    /// Null until the OSD has reported, like the other figures.
+    size: Option<u64>,
+    /// Buffered writes that have not reached the disk.
+    dirty: Option<u64>,
+    /// The percentage of blocks that were read from the cache since the OSD started.
+    hit_percent: Option<f64>,
+    /// The percentage of the drive's rated endurance that is used.
+    wear_percent: Option<u32>,
 }
 
 #[derive(Serialize, ToSchema)]
@@ -96,6 +113,8 @@ fn hosts(state: &ClusterState, loads: &Loads) -> Vec<Host> {
         // An OSD that is down leaves its PGs at once, before its copies have been rebuilt.
         let is_moving = pgs > 0 || recovery.jobs.iter().any(|job| job.goal.osd() == Some(*id) && job.left > 0);
         let fragmentation = state.snapshot.monitor.fragmentation.get(id).copied().unwrap_or_default();
+        let hardware = state.snapshot.monitor.hardware.get(id).cloned().unwrap_or_default();
+        let cache = state.snapshot.monitor.caches.get(id);
         let osd = Osd {
             id: id.0,
             up: info.up,
@@ -114,6 +133,14 @@ fn hosts(state: &ClusterState, loads: &Loads) -> Vec<Host> {
             media_errors: state.snapshot.monitor.media.get(id).map_or(0, |media| media.counts.total()),
             problem: state.health.problems.iter().find(|problem| problem.osds.contains(id)).map(|it| it.code.name()),
             load: loads.osds.get(id).copied().unwrap_or_default().into(),
+            drives: hardware.disk.into_iter().collect(),
+            cache: (!hardware.cache.is_empty()).then(|| OsdCache {
+                drives: hardware.cache.into_iter().collect(),
+                size: cache.map(|cache| cache.stats.size_bytes),
+                dirty: cache.map(|cache| cache.stats.dirty_bytes),
+                hit_percent: cache.and_then(|cache| cache.stats.hit_percent()),
+                wear_percent: cache.and_then(|cache| cache.wear_percent).map(u32::from),
+            }),
         };
         let host = hosts.entry(&info.host).or_insert_with(|| Host {
             name: info.host.clone(),

@@ -1,6 +1,6 @@
 // One host of the map, with its daemons and disks.
 import { send } from "../api/client";
-import type { Daemon, Host, Osd } from "../api/schema";
+import type { Daemon, Host, Osd, OsdCache } from "../api/schema";
 import { DialogButton } from "../components/dialog";
 import { Icon } from "../components/icon";
 import { Badge, type Tone, UsageBar } from "../components/indicators";
@@ -15,6 +15,17 @@ function condition(osd: Osd): { tone: Tone; label: string } {
   const problem = osd.problem && words(osd.problem.replace(/^(OSD|DISK)_/, "").toLowerCase());
   if (!osd.up) return { tone: "error", label: problem ?? "Down" };
   return problem ? { tone: "warning", label: problem } : { tone: "ok", label: "Up" };
+}
+
+function Cache({ cache }: { cache: OsdCache }) {
+  return (
+    <small title={cache.drives.join(", ")}>
+      Cache {bytes(cache.size)}
+      {cache.hit_percent !== null && ` · ${number(cache.hit_percent)}% hits`}
+      {cache.dirty !== null && ` · ${bytes(cache.dirty)} dirty`}
+      {cache.wear_percent !== null && ` · ${cache.wear_percent}% worn`}
+    </small>
+  );
 }
 
 function Disk({ osd, host }: { osd: Osd; host: string }) {
@@ -48,6 +59,7 @@ function Disk({ osd, host }: { osd: Osd; host: string }) {
         {bytes(osd.size)} · {count(osd.pgs, "PG")} · {number(totalIops(osd.load))} IOPS
         {osd.media_errors > 0 && <strong> · {count(osd.media_errors, "media error")}</strong>}
       </small>
+      {osd.cache && <Cache cache={osd.cache} />}
     </li>
   );
 }
