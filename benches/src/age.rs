@@ -122,11 +122,11 @@ pub fn overwrite(library: &mut Library, blocks: u64, percent: u64, seed: u64, ve
 }
 
 /// Waits until the OSDs have read nothing for [`CALM`]. An idle OSD still writes, but a rewrite has to read.
-fn settle(disks: &Disks, limit: Duration) -> Result<(), BenchError> {
+pub fn settle(disks: &Disks, limit: Duration) -> Result<(), BenchError> {
     let (began, mut changed, mut reads) = (Instant::now(), Instant::now(), counts(disks)?.reads);
     while changed.elapsed() < CALM {
         if began.elapsed() >= limit {
-            progress::say("the background work has not ended within --settle; its reads are counted too");
+            progress::say("the background work has not ended in time; its reads are counted too");
             break;
         }
         std::thread::sleep(Duration::from_millis(250));
@@ -139,7 +139,7 @@ fn settle(disks: &Disks, limit: Duration) -> Result<(), BenchError> {
 }
 
 /// The sums over all OSDs.
-fn counts(disks: &Disks) -> Result<DeviceCounts, BenchError> {
+pub fn counts(disks: &Disks) -> Result<DeviceCounts, BenchError> {
     disks.osds.iter().try_fold(DeviceCounts::default(), |sum, disk| {
         let counts = disk.loop_name.as_deref().and_then(DeviceCounts::of).ok_or_else(|| {
             BenchError::Wrong("cannot count device reads without loop devices; run as root with --medium ram".into())

@@ -89,7 +89,7 @@ impl Fio {
         self.run(options.split(' ').map(str::to_owned).collect()).map(drop)
     }
 
-    fn run(&self, job: Vec<String>) -> Result<FioOutcome, BenchError> {
+    pub fn run(&self, job: Vec<String>) -> Result<FioOutcome, BenchError> {
         // Some engines send while they queue, so only the total latency is comparable.
         let common = ["--thread", "--direct=1", "--disk_util=0", "--scramble_buffers=0", "--lat_percentiles=1"];
         fio::run(&self.sandbox, &[&self.engine[..], &common.map(str::to_owned), &job].concat())

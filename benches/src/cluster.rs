@@ -49,6 +49,23 @@ impl Cluster {
         Ok(cluster)
     }
 
+    /// Creates a cluster whose OSDs do not listen on Unix sockets.
+    pub fn up_over_tcp(
+        sandbox: &Sandbox,
+        ashlar: &Path,
+        disks: &Disks,
+        options: &[String],
+    ) -> Result<Cluster, BenchError> {
+        let cluster = Cluster::up_with(sandbox, ashlar, disks, options)?;
+        // `up` creates the pool again. After a restart, the old one would have unbalanced primaries for half a minute.
+        cluster.ashlar(&["pool", "delete", "default"])?;
+        cluster.down()?;
+        for (osd, _) in cluster.disks() {
+            set_config_key(&cluster.folder().join(osd).join("config.toml"), "tcp_only", "true")?;
+        }
+        Cluster::up(sandbox, ashlar, disks)
+    }
+
     pub fn up_with(sandbox: &Sandbox, ashlar: &Path, disks: &Disks, options: &[String]) -> Result<Cluster, BenchError> {
         let folder = disks.folder.join("cluster");
         sandbox.add_cluster(&folder)?;

@@ -27,6 +27,26 @@ pub struct Disk {
     pub loop_name: Option<String>,
 }
 
+/// Whether a device needs flushes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum WriteCache {
+    On,
+    Off,
+}
+
+impl Disk {
+    /// Creates a file, and a loop device over it.
+    fn over(sandbox: &Sandbox, file: &Path, bytes: u64, cache: WriteCache) -> Result<Disk, BenchError> {
+        File::create_new(file).and_then(|file| file.set_len(bytes)).map_err(BenchError::file("create", file))?;
+        let (device, partition) = match cache {
+            WriteCache::On => (sandbox.loop_device(file)?, ""),
+            WriteCache::Off => (sandbox.write_through_device(file, bytes)?, "p1"),
+        };
+        let loop_name = device.file_name().map(|name| name.to_string_lossy().into_owned());
+        Ok(Disk { path: format!("{}{partition}", device.display()).into(), loop_name })
+    }
+}
+
 #[derive(Debug)]
 pub struct Disks {
     /// For the header of a table.
@@ -81,27 +101,28 @@ impl Disks {
     /// Each is a partition, because an OSD flushes a whole loop device whatever cache that reports.
     pub fn write_through(sandbox: &Sandbox, osds: usize, bytes: u64) -> Result<Disks, BenchError> {
         let mut disks = Disks::make(sandbox, Medium::Ram, Path::new(RAM), 0, 0, RAW_UNUSED)?;
-        for path in (1..=osds).map(|osd| disks.folder.join(disk_name(osd))) {
-            File::create_new(&path).and_then(|file| file.set_len(bytes)).map_err(BenchError::file("create", &path))?;
-            let device = sandbox.write_through_device(&path, bytes)?;
-            let loop_name = device.file_name().map(|name| name.to_string_lossy().into_owned());
-            disks.osds.push(Disk { path: format!("{}p1", device.display()).into(), loop_name });
+        for osd in 1..=osds {
+            disks.osds.push(Disk::over(sandbox, &disks.folder.join(disk_name(osd)), bytes, WriteCache::Off)?);
         }
         Ok(Disks { description: "write-through loop devices over RAM".to_owned(), ..disks })
     }
 
     /// Loop devices over files of `fs`, which are as slow as [`PowerLossFs::rotate`] makes them. Needs root.
-    pub fn rotating(sandbox: &Sandbox, fs: &PowerLossFs, osds: usize, bytes: u64) -> Result<Disks, BenchError> {
+    pub fn rotating(
+        sandbox: &Sandbox,
+        fs: &PowerLossFs,
+        osds: usize,
+        bytes: u64,
+        cache: WriteCache,
+    ) -> Result<Disks, BenchError> {
         let mut disks = Disks::make(sandbox, Medium::Ram, Path::new(RAM), 0, 0, RAW_UNUSED)?;
         let mount = sandbox.mount(fs, &disks.folder)?;
-        for file in (1..=osds).map(|osd| mount.join(disk_name(osd))) {
-            File::create_new(&file).and_then(|file| file.set_len(bytes)).map_err(BenchError::file("create", &file))?;
-            let path = sandbox.loop_device(&file)?;
-            let name = path.file_name().unwrap_or_default().to_string_lossy().into_owned();
+        for osd in 1..=osds {
+            let disk = Disk::over(sandbox, &mount.join(disk_name(osd)), bytes, cache)?;
             // The kernel resets this at the device's next attachment.
-            let setting = format!("/sys/block/{name}/queue/rotational");
+            let setting = format!("/sys/block/{}/queue/rotational", disk.loop_name.as_deref().unwrap_or_default());
             std::fs::write(&setting, "1").map_err(BenchError::file("write", setting))?;
-            disks.osds.push(Disk { path, loop_name: Some(name) });
+            disks.osds.push(disk);
         }
         Ok(Disks { description: "loop devices over the HDD model".to_owned(), ..disks })
     }

@@ -5,7 +5,7 @@
 use crate::accept::Verdict;
 use crate::age;
 use crate::cluster::Cluster;
-use crate::disks::Disks;
+use crate::disks::{Disks, WriteCache};
 use crate::error::BenchError;
 use crate::library::{self, Library, Watcher, is_in_sync};
 use crate::load::{Job, Rate, Until};
@@ -59,7 +59,7 @@ pub fn run(sandbox: &Sandbox, settings: &Settings, args: &HddArgs) -> Result<Ver
         return Ok(Verdict { bars: Vec::new(), figures: Vec::new(), details: json!({}) });
     }
     let fs = PowerLossFs::new(Options::default());
-    let disks = Disks::rotating(sandbox, &fs, COPIES, OSD_BYTES_MIN.max(args.bytes * 2))?;
+    let disks = Disks::rotating(sandbox, &fs, COPIES, OSD_BYTES_MIN.max(args.bytes * 2), WriteCache::On)?;
     println!("\n== an aged volume of {} MiB; three OSDs on {}", args.bytes >> 20, disks.description);
     let cluster = Cluster::up(sandbox, &settings.ashlar, &disks)?;
     let mut library = measure::make_volume(&cluster, "bench", args.bytes)?;

@@ -55,6 +55,8 @@ pub struct Job {
 pub enum Until {
     Elapsed(Duration),
     Requests(u64),
+    /// Whichever comes first.
+    RequestsOrElapsed(u64, Duration),
     Told(Arc<AtomicBool>),
 }
 
@@ -73,6 +75,25 @@ pub struct Outcome {
     /// Nanoseconds.
     pub latency: Histogram<u64>,
     pub slow: Vec<Slow>,
+    pub timeline: Timeline,
+}
+
+/// The requests completed in each second of a job.
+#[derive(Debug, Default)]
+pub struct Timeline(Vec<u64>);
+
+impl Timeline {
+    pub fn add(&mut self, second: usize, requests: u64) {
+        if self.0.len() <= second {
+            self.0.resize(second + 1, 0);
+        }
+        self.0[second] += requests;
+    }
+
+    /// Leaves out the last second, which is partial, and those after `limit`, in which the queue only drains.
+    pub fn whole_seconds(&self, limit: Duration) -> &[u64] {
+        &self.0[..self.0.len().saturating_sub(1).min(limit.as_secs() as usize)]
+    }
 }
 
 /// A request that took long.
@@ -95,6 +116,7 @@ impl Outcome {
         self.elapsed = self.elapsed.max(other.elapsed);
         self.latency += other.latency;
         self.slow.extend(other.slow);
+        other.timeline.0.into_iter().enumerate().for_each(|(second, requests)| self.timeline.add(second, requests));
         self
     }
 }
@@ -106,7 +128,7 @@ pub async fn run(
     contents: Contents,
 ) -> (Result<Outcome, BenchError>, Option<Contents>) {
     let limit = match &job.until {
-        Until::Elapsed(time) => *time + DRAIN,
+        Until::Elapsed(time) | Until::RequestsOrElapsed(_, time) => *time + DRAIN,
         Until::Requests(_) | Until::Told(_) => Duration::from_secs(3600),
     };
     let (done, ended) = oneshot::channel();
@@ -152,6 +174,7 @@ struct State {
     writes: u64,
     latency: Histogram<u64>,
     slow: Vec<Slow>,
+    timeline: Timeline,
     failure: Option<BenchError>,
     done: Option<oneshot::Sender<()>>,
 }
@@ -194,6 +217,7 @@ impl Generator {
             writes: 0,
             latency: latencies(),
             slow: Vec::new(),
+            timeline: Timeline::default(),
             failure: None,
             done: Some(done),
             job,
@@ -250,6 +274,7 @@ impl State {
             || match &self.job.until {
                 Until::Elapsed(time) => self.elapsed() >= *time,
                 Until::Requests(requests) => self.sent >= *requests,
+                Until::RequestsOrElapsed(requests, time) => self.sent >= *requests || self.elapsed() >= *time,
                 Until::Told(stop) => stop.load(Ordering::Relaxed),
             }
     }
@@ -336,6 +361,7 @@ impl State {
     fn on_completed(&mut self, place: usize, result: Result<BlockReply, BlockError>) {
         let now = Instant::now();
         self.end = now;
+        self.timeline.add(now.duration_since(self.begin).as_secs() as usize, 1);
         self.under_way -= 1;
         let slot = &self.places[place];
         let took = now.duration_since(slot.sent);
@@ -379,6 +405,7 @@ impl State {
             },
             latency: self.latency.clone(),
             slow: std::mem::take(&mut self.slow),
+            timeline: std::mem::take(&mut self.timeline),
         }
     }
 }

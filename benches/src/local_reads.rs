@@ -49,7 +49,7 @@ pub fn run(sandbox: &Sandbox, settings: &Settings, network: Network, shape: &Sha
     let paths: Vec<_> = disks.osds.iter().map(|disk| disk.path.clone()).collect();
     let cluster = Cluster::new(network, &settings.ashlar, &disks.folder, &paths)?;
     cluster.ask(&format!("volume create {VOLUME} --size {}", settings.volume_bytes))?;
-    let uri = format!("nbd+unix:///{VOLUME}?socket={}", cluster.folder_of(READER).join("nbd.sock").display());
+    let uri = ashlar_ops::nbd_uri::unix(&cluster.folder_of(READER).join("nbd.sock").to_string_lossy(), VOLUME);
     let mut fio = Fio::new(sandbox, &nbd_device(&uri), settings.volume_bytes);
     let mut measured: BTreeMap<(usize, &str), Vec<(Sample, f64)>> = BTreeMap::new();
     let mut policies = ["primary", "local"];

@@ -6,6 +6,7 @@
 //! - [`tls`] measures what TLS on the data path costs, [`coded`] erasure-coded pools, [`attachments`] what guests see of failures and of QoS.
 //! - [`failures`] measures what failures cost on several hosts, [`monitoring`] scrapes and dashboard requests, [`mirror`] two sites.
 //! - [`age`] measures what random overwrites leave behind, [`hdd`] recovery and scrubs on rotating disks.
+//! - [`hybrid`] measures flash in front of a rotating disk.
 //! - [`compare`] measures beside Vitastor and other builds, [`local_reads`] reads from a copy on the same host; both through a [`client`].
 //! - [`figures`] says what is wanted of each figure, and judges.
 //! - [`load`] makes the load over the library, [`contents`] knows what a volume should hold; [`load_command`] does so on others' clusters.
@@ -31,6 +32,7 @@ mod failures;
 mod figures;
 mod fio;
 mod hdd;
+mod hybrid;
 mod initiator;
 mod jobs;
 mod joined;
@@ -55,6 +57,7 @@ mod size;
 mod smoke;
 mod store_core;
 mod tls;
+mod vitastor;
 
 /// The one of the gateway, since the client code that is measured runs here.
 #[global_allocator]
@@ -162,6 +165,7 @@ fn run(sandbox: &Sandbox, CommandLine { common, command }: CommandLine) -> Resul
         }
         Command::Age(args) => take("age", age::run(sandbox, &settings, &args)?),
         Command::Hdd(args) => take("hdd", hdd::run(sandbox, &settings, &args)?),
+        Command::Hybrid(args) => take("hybrid", hybrid::run(sandbox, &settings, &args)?),
         Command::Layers(args) => {
             take("layers", layers::run(sandbox, &settings, &layers::Shape::whole(&settings, &args))?)
         }
@@ -190,7 +194,10 @@ fn run(sandbox: &Sandbox, CommandLine { common, command }: CommandLine) -> Resul
 }
 
 fn settings(sandbox: &Sandbox, common: &Common) -> Result<Settings, BenchError> {
-    let ceph_scripts = common.vs_ceph.then(|| common.peers.clone());
+    let ceph_scripts = common.peers.clone().filter(|_| common.vs_ceph);
+    if common.vs_ceph && ceph_scripts.is_none() {
+        return Err(BenchError::Wrong("--vs-ceph needs --peers DIR, the directory with Ceph's scripts".to_owned()));
+    }
     ceph_scripts.as_deref().map_or(Ok(()), ceph::check)?;
     Ok(Settings {
         ashlar: find_ashlar(sandbox, common)?,

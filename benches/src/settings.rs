@@ -32,12 +32,12 @@ pub struct Common {
     /// Where files on the disk come [default: the folder for temporary files]
     #[arg(long, global = true, value_name = "DIR")]
     pub file_parent: Option<PathBuf>,
-    /// Puts Debian's Ceph beside `jobs` and `coded` on disks in RAM: brings it up, measures it and takes it down, by the scripts in --peers
+    /// Also measure Debian's Ceph in `jobs` and `coded`, on disks in RAM; needs --peers
     #[arg(long, global = true)]
     pub vs_ceph: bool,
-    /// The folder with ceph-up.sh, ceph-bench.sh and ceph-down.sh
-    #[arg(long, global = true, value_name = "DIR", default_value = "../shared/peers")]
-    pub peers: PathBuf,
+    /// Directory with your ceph-up.sh, ceph-bench.sh and ceph-down.sh, for --vs-ceph
+    #[arg(long, global = true, value_name = "DIR")]
+    pub peers: Option<PathBuf>,
     /// Also write all figures into this file, as JSON
     #[arg(long, global = true, value_name = "FILE")]
     pub json: Option<PathBuf>,
@@ -137,6 +137,8 @@ pub enum Command {
     Age(crate::age::AgeArgs),
     /// A catch-up and a deep scrub of an aged volume beside a client, on modelled rotating disks; needs root
     Hdd(crate::hdd::HddArgs),
+    /// A hybrid OSD on a modelled rotating disk, beside each device alone and beside Vitastor; needs root
+    Hybrid(crate::hybrid::HybridArgs),
     /// Snapshots, clones, deep chains, merges and eager volumes, each beside the same without
     Layers(LayersArgs),
     /// Requests to the volume API: lists, single volumes, new ones; and its memory
@@ -303,6 +305,7 @@ mod tests {
             "b local-reads --rounds 1 --seconds 1",
             "b age --overwrite 10 --fill 50 --settle 0",
             "b hdd --bytes 32MiB --rate 5",
+            "b hybrid --vitastor v --flash 128MiB --overwrite 10",
             "b layers",
             "b api --medium file",
             "b layers --only snapshot,first-write --layers 1000 --shared-bytes 64MiB --cache 1.5GiB",
@@ -320,6 +323,7 @@ mod tests {
             "b kill-stall --kills 0",
             "b age --fill 100",
             "b hdd --rate 0",
+            "b hybrid --flash 1MiB",
             "b compare --rounds 0",
             "b compare --jobs read",
             "b layers --only none",

@@ -97,7 +97,7 @@ fn compare_all_rows(sandbox: &Sandbox, settings: &Settings, time: Duration) -> R
 
 fn age_briefly(sandbox: &Sandbox, settings: &Settings) -> Result<(), BenchError> {
     if !rustix::process::geteuid().is_root() {
-        println!("age is skipped, because it needs root for loop devices");
+        println!("SKIPPED: age, since it needs root for loop devices");
         return Ok(());
     }
     let settings = Settings { medium: Medium::Ram, osd_bytes: 256 * MIB, seconds: 1, ..settings.clone() };
@@ -112,7 +112,7 @@ fn read_locally(sandbox: &Sandbox, settings: &Settings, time: Duration) -> Resul
     let network = match ashlar_hosts::Network::new() {
         Ok(network) => network,
         Err(error) => {
-            println!("local-reads is skipped, because it needs network namespaces: {error}");
+            println!("SKIPPED: local-reads, since it needs network namespaces: {error}");
             return Ok(());
         }
     };

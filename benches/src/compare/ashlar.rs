@@ -4,7 +4,7 @@ use super::Bench;
 use super::plan::{Row, Transport, Turn};
 use super::results::Results;
 use crate::client::{Client, Fio};
-use crate::cluster::{Cluster, set_config_key};
+use crate::cluster::Cluster;
 use crate::error::BenchError;
 use crate::initiator::{Driver, Iscsi, Virtio};
 use crate::library::{self, Library};
@@ -21,7 +21,8 @@ pub fn run(
     transport: Transport,
     results: &mut Results,
 ) -> Result<(), BenchError> {
-    let cluster = start(bench, binary, transport)?;
+    let up = if transport == Transport::Unix { Cluster::up_with } else { Cluster::up_over_tcp };
+    let cluster = up(bench.sandbox, binary, bench.disks, &["--wipe".to_owned()])?;
     let bytes = bench.settings.volume_bytes;
     let create =
         |volume, pool| cluster.ashlar(&["volume", "create", volume, "--size", &bytes.to_string(), "--pool", pool]);
@@ -48,21 +49,6 @@ pub fn run(
         cluster.wait_in_sync(Duration::ZERO)?;
     }
     cluster.destroy()
-}
-
-fn start(bench: &Bench, binary: &Path, transport: Transport) -> Result<Cluster, BenchError> {
-    let up = || Cluster::up_with(bench.sandbox, binary, bench.disks, &["--wipe".to_owned()]);
-    let cluster = up()?;
-    if transport == Transport::Unix {
-        return Ok(cluster);
-    }
-    // `up` creates the pool again. After a restart, the old one would have unbalanced primaries for half a minute.
-    cluster.ashlar(&["pool", "delete", "default"])?;
-    cluster.down()?;
-    for (osd, _) in cluster.disks() {
-        set_config_key(&cluster.folder().join(osd).join("config.toml"), "tcp_only", "true")?;
-    }
-    up()
 }
 
 /// Attaches the volume to the gateway and connects the row's client.

@@ -1,13 +1,13 @@
 //! What a comparison measures, and in which order.
 
 use super::results::System;
-use super::vitastor;
 use crate::accounting::available_memory;
 use crate::client::CHECKED_BYTES;
 use crate::disks::Medium;
 use crate::error::BenchError;
 use crate::measure::{self, COPIES, Kind};
 use crate::settings::Settings;
+use crate::vitastor;
 use clap::{Args, ValueEnum};
 use serde::Serialize;
 use std::fmt;

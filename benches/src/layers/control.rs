@@ -3,11 +3,13 @@
 use crate::error::BenchError;
 use crate::library::{all_in_order, control_runtime};
 use ashlar_client::OpenError;
-use ashlar_types::control::{ControlReply, ControlRequest, Provision, SnapshotState, VolumeInfo};
+use ashlar_ops::WaitError;
+use ashlar_ops::snapshot::{self, WaitOptions};
+use ashlar_types::control::{ControlReply, ControlRequest, Provision, VolumeInfo};
 use ashlar_types::job::JobInfo;
 use ashlar_types::view::ClusterView;
 use ashlar_types::{DiskName, JobId, Name, Revision};
-use ashlar_wire_control::ControlClient;
+use ashlar_wire_control::{ControlClient, ControlClientError, FromReply};
 use std::time::{Duration, Instant};
 use tokio::runtime::Runtime;
 
@@ -34,19 +36,17 @@ impl Control {
         Ok(self.runtime.block_on(self.client.request(request))?)
     }
 
+    fn call<T: FromReply>(&self, request: ControlRequest) -> Result<T, BenchError> {
+        Ok(self.runtime.block_on(self.client.call(request))?)
+    }
+
     pub fn create(&self, volume: &str, bytes: u64, provision: Provision) -> Result<VolumeInfo, BenchError> {
         let name = name(volume)?;
-        match self.ask(ControlRequest::VolumeCreate { name, size: bytes, pool: None, provision, wipe_freed: false })? {
-            ControlReply::Volume(volume) => Ok(volume),
-            reply => Err(unexpected("a volume", &reply)),
-        }
+        self.call(ControlRequest::VolumeCreate { name, size: bytes, pool: None, provision, wipe_freed: false })
     }
 
     pub fn volume(&self, volume: &str) -> Result<VolumeInfo, BenchError> {
-        match self.ask(ControlRequest::VolumeShow { name: name(volume)? })? {
-            ControlReply::Volume(volume) => Ok(volume),
-            reply => Err(unexpected("a volume", &reply)),
-        }
+        self.call(ControlRequest::VolumeShow { name: name(volume)? })
     }
 
     /// With its snapshots.
@@ -87,17 +87,12 @@ impl Control {
         let names = names.iter().map(|clone| name(clone)).collect::<Result<Vec<_>, _>>()?;
         let wanted = names.len();
         let begin = Instant::now();
-        match self.ask(ControlRequest::VolumeClone { source, names, pool: None })? {
-            ControlReply::Volumes(made) if made.len() == wanted => Ok(begin.elapsed()),
-            reply => Err(unexpected("clones", &reply)),
-        }
+        let made: Vec<VolumeInfo> = self.call(ControlRequest::VolumeClone { source, names, pool: None })?;
+        if made.len() == wanted { Ok(begin.elapsed()) } else { Err(ControlClientError::missing("a clone").into()) }
     }
 
     pub fn jobs(&self) -> Result<Vec<JobInfo>, BenchError> {
-        match self.ask(ControlRequest::JobList)? {
-            ControlReply::Jobs(jobs) => Ok(jobs),
-            reply => Err(unexpected("jobs", &reply)),
-        }
+        self.call(ControlRequest::JobList)
     }
 
     pub fn cancel(&self, job: JobId) -> Result<(), BenchError> {
@@ -105,10 +100,7 @@ impl Control {
     }
 
     pub fn view(&self) -> Result<ClusterView, BenchError> {
-        match self.ask(ControlRequest::ViewSince { revision: Revision(0) })? {
-            ControlReply::View(view) => Ok(*view),
-            reply => Err(unexpected("a view", &reply)),
-        }
+        self.call(ControlRequest::ViewSince { revision: Revision(0) })
     }
 
     /// Until there is something to be had; how long it took.
@@ -142,25 +134,14 @@ pub fn name(text: &str) -> Result<Name, BenchError> {
 }
 
 async fn take_snapshot(client: ControlClient, volume: Name, name: Name) -> Result<(), BenchError> {
-    let deadline = Instant::now() + PATIENCE;
     let create =
         ControlRequest::SnapshotCreate { volume: volume.clone(), name: name.clone(), taken_at: 0, thin: false };
-    let mut reply = client.request(create).await?;
-    loop {
-        match reply {
-            ControlReply::Snapshot(info) if info.state == SnapshotState::Available => return Ok(()),
-            ControlReply::Snapshot(_) => {}
-            other => return Err(unexpected("a snapshot", &other)),
+    client.request(create).await?;
+    match snapshot::wait(&client, &volume, &name, WaitOptions::every(PAUSE).within(PATIENCE)).await {
+        Ok(_) => Ok(()),
+        Err(WaitError::Control(error)) => Err(error.into()),
+        Err(WaitError::TimedOut { .. }) => {
+            Err(BenchError::Late { what: format!("passing the barrier of snapshot {volume}@{name}"), waited: PATIENCE })
         }
-        if Instant::now() > deadline {
-            let what = format!("passing the barrier of snapshot {volume}@{name}");
-            return Err(BenchError::Late { what, waited: PATIENCE });
-        }
-        tokio::time::sleep(PAUSE).await;
-        reply = client.request(ControlRequest::SnapshotShow { volume: volume.clone(), name: name.clone() }).await?;
     }
-}
-
-fn unexpected(wanted: &str, reply: &ControlReply) -> BenchError {
-    BenchError::Wrong(format!("the metadata service answered {reply:?} instead of {wanted}"))
 }

@@ -77,6 +77,15 @@ async fn an_honest_disk_passes_and_every_request_is_counted() {
 }
 
 #[tokio::test]
+async fn the_first_of_two_limits_ends_a_job() {
+    for (seconds, requests) in [(3600, 7), (0, 0)] {
+        let job = Job { until: Until::RequestsOrElapsed(7, Duration::from_secs(seconds)), ..mixed(0) };
+        let outcome = run(Memory::disk(16, u64::MAX, Duration::ZERO), job, Contents::new(3, 16)).await.0;
+        assert_eq!(outcome.expect("answered").requests(), requests);
+    }
+}
+
+#[tokio::test]
 async fn a_forgotten_write_is_found() {
     assert!(matches!(run_mixed(100).await, Err(BenchError::WrongData { .. })));
 }
