@@ -3,6 +3,21 @@
 ALLOWED = {
     ("release-0.1.0", "the release has no mirrors"): "Mirrors came with 0.2.0, whose step tests them.",
     ("tests", "ext4_grows_in_use: it needs CAP_SYS_RESOURCE"): "Containers withhold this capability even from root.",
+    **{
+        (step, text): "It has no Nova. The step `nova` attaches volumes to servers."
+        for step in ("tempest", "cinder-tempest")
+        for text in ("Nova is not available", "the compute service is not available", "multi-attach is not available.")
+    },
+    **{
+        ("cinder-tempest", text): "Its Cinder runs no backup service. The step `tempest` tests Ashlar's own."
+        for text in ("Cinder backup feature disabled", "Cinder backup is disabled")
+    },
+    **{
+        (step, "Cinder consistency group feature disabled"): "Generic groups have replaced that API."
+        for step in ("tempest", "cinder-tempest")
+    },
+    ("tempest", "Volume replication feature disabled"): "That needs two clusters, which the process tests have.",
+    ("cinder-tempest", "Volume replication feature disabled"): "The driver has no replication.",
 }
 """Why a skip is acceptable, by the step and by the end of the reason that the test prints."""
 
