@@ -355,6 +355,8 @@ fn a_cluster_without_tls_changes_over_one_node_at_a_time() {
         std::fs::write(host.path("mds.toml"), config).expect("ours");
         host.start("mds");
     }
+    // A node with credentials refuses a data directory that its first start has not finished creating.
+    hosts.iter().for_each(|host| host.wait_for_log("mds", "starting the metadata node"));
     let (old, all) = (Cluster::nothing(), addresses.join(","));
     let lead = |by: &Cluster, place: &str, id: &str| {
         wait_until("the lead is handed over", PATIENCE, || {
