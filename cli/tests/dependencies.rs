@@ -42,6 +42,7 @@ const ALLOWED: &[(&str, &[&str], &[&str])] = &[
             "ashlar-mds-core",
             "ashlar-metrics",
             "ashlar-schedule-types",
+            "ashlar-seal",
             "ashlar-trust",
             "ashlar-types",
             "ashlar-wire-control",
@@ -121,10 +122,20 @@ const ALLOWED: &[(&str, &[&str], &[&str])] = &[
         &[],
     ),
     ("ashlar-http-client", &[], &[]),
+    // Metadata nodes encrypt their backups as repositories do, and must not link the backup engine.
+    ("ashlar-seal", &[], &[]),
     // One backup engine serves the volume API, schedules and the command line.
     (
         "ashlar-backup",
-        &["ashlar-client", "ashlar-http-client", "ashlar-ops", "ashlar-trust", "ashlar-types", "ashlar-wire-control"],
+        &[
+            "ashlar-client",
+            "ashlar-http-client",
+            "ashlar-ops",
+            "ashlar-seal",
+            "ashlar-trust",
+            "ashlar-types",
+            "ashlar-wire-control",
+        ],
         &["ashlar-memory-disk"],
     ),
     // Health checks and metadata nodes read schedules, and must not link the client or the backup engine.
