@@ -21,8 +21,8 @@ pub use download::{Target, download};
 pub use error::{BackupError, TransferError};
 pub use record::{BackupId, BackupInfo, Provenance, RecordError, SourceSnapshot, Span, is_api_directory};
 pub use repository::{
-    Catalog, Checked, Freed, Initialized, Removal, Repository, RepositoryError, S3Error, S3Options, Unreadable, Writer,
-    Wrong,
+    Catalog, Checked, Freed, Initialized, KeyError, Removal, Repository, RepositoryError, S3Error, S3Options,
+    Unreadable, Writer, Wrong,
 };
 pub use settings::Settings;
 pub use task::{Phase, Progress, Task};

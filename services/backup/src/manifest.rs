@@ -27,6 +27,10 @@ impl Hash {
         Hash(*blake3::hash(content).as_bytes())
     }
 
+    pub(crate) fn from_bytes(bytes: [u8; HASH_BYTES]) -> Hash {
+        Hash(bytes)
+    }
+
     /// The first 128 bits, for ids that are derived from names.
     pub(crate) fn short(self) -> u128 {
         u128::from_be_bytes(std::array::from_fn(|at| self.0[at]))

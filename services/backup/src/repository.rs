@@ -4,26 +4,33 @@
 //! P1: what is written names only what is there; what is deleted is named by nothing any more. So a backup with a record is whole.
 
 mod catalog;
+mod cipher;
 mod fence;
 mod identity;
+mod key_file;
 mod lease;
 mod listing;
 mod lock;
 mod remove;
+mod root;
 mod s3;
 mod verify;
 mod writer;
 
 pub use catalog::{Catalog, Unreadable};
 pub use identity::Initialized;
+pub use key_file::KeyError;
 pub use remove::{Freed, Removal};
 pub use s3::{S3Error, S3Options};
 pub use verify::{Checked, Wrong};
 pub use writer::Writer;
 
+pub(crate) use cipher::Cipher;
+
 use crate::manifest::{Hash, Manifest, ManifestError, PIECE_BYTES, decode_page, page_len};
 use crate::record::RecordError;
 use bytes::Bytes;
+use key_file::Encryption;
 use object_store::local::LocalFileSystem;
 use object_store::path::Path;
 use object_store::{ObjectStore, ObjectStoreExt, PutPayload};
@@ -79,10 +86,14 @@ pub enum RepositoryError {
     Missing { path: String },
     #[error("{path} is damaged: the hash of its content does not match its name")]
     Damaged { path: String },
+    #[error("{path} is damaged or was tampered with: it fails authentication with the repository's key")]
+    Unauthentic { path: String },
     #[error("{path} is not a valid backup record: {source}")]
     Record { path: String, source: RecordError },
     #[error(transparent)]
     Manifest(#[from] ManifestError),
+    #[error(transparent)]
+    Key(#[from] KeyError),
     #[error("backup repository error: {0}")]
     Store(#[source] object_store::Error),
 }
@@ -91,20 +102,32 @@ impl RepositoryError {
     /// What is kept isn't what it was; it isn't that nobody can tell now.
     pub fn is_damage(&self) -> bool {
         use RepositoryError as E;
-        matches!(self, E::Missing { .. } | E::Damaged { .. } | E::Record { .. } | E::Manifest(_))
+        matches!(
+            self,
+            E::Missing { .. } | E::Damaged { .. } | E::Unauthentic { .. } | E::Record { .. } | E::Manifest(_)
+        )
+    }
+
+    /// The repository is missing, is another one, or cannot be decrypted. Nothing was changed in it.
+    pub fn is_inaccessible(&self) -> bool {
+        matches!(self, RepositoryError::Gone { .. } | RepositoryError::Replaced { .. } | RepositoryError::Key(_))
     }
 
     /// For users, whom paths and addresses don't concern.
     pub fn in_short(&self) -> &'static str {
         match self {
             RepositoryError::Full | RepositoryError::NoRoomForLock => "the backup repository is full",
-            RepositoryError::Gone { .. } | RepositoryError::Replaced { .. } => {
+            RepositoryError::Gone { .. }
+            | RepositoryError::Replaced { .. }
+            | RepositoryError::Key(KeyError::NoRepository { .. }) => {
                 "the backup repository is missing or has been replaced"
             }
+            RepositoryError::Key(_) => "the backup repository's passphrase or key is missing or wrong",
             RepositoryError::Missing { .. } => "some of the backup's data is missing",
-            RepositoryError::Damaged { .. } | RepositoryError::Record { .. } | RepositoryError::Manifest(_) => {
-                "some of the backup's data is damaged"
-            }
+            RepositoryError::Damaged { .. }
+            | RepositoryError::Unauthentic { .. }
+            | RepositoryError::Record { .. }
+            | RepositoryError::Manifest(_) => "some of the backup's data is damaged",
             RepositoryError::DeleteDenied => "the backup repository denies the deletion of objects",
             RepositoryError::LockLost => "the lock in the backup repository has expired",
             RepositoryError::Pinned { .. } => "an unfinished deletion has locked the backup repository",
@@ -141,8 +164,11 @@ fn is_caused_by(error: &(dyn Error + 'static), kinds: &[io::ErrorKind]) -> bool 
 async fn blocking<T: Send + 'static>(
     work: impl FnOnce() -> io::Result<T> + Send + 'static,
 ) -> Result<T, RepositoryError> {
-    let result = tokio::task::spawn_blocking(work).await.map_err(|source| object_store::Error::JoinError { source })?;
-    result.map_err(file_error)
+    on_thread(work).await?.map_err(file_error)
+}
+
+async fn on_thread<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> Result<T, RepositoryError> {
+    Ok(tokio::task::spawn_blocking(work).await.map_err(|source| object_store::Error::JoinError { source })?)
 }
 
 fn file_error(error: io::Error) -> RepositoryError {
@@ -156,15 +182,6 @@ pub enum Shelf {
     Page(usize),
 }
 
-impl Shelf {
-    fn path(self, volume_id: &str) -> Path {
-        match self {
-            Shelf::Manifests => Path::from_iter([volume_id, "manifests"]),
-            Shelf::Page(at) => Path::from_iter([volume_id, &at.to_string()]),
-        }
-    }
-}
-
 #[derive(Clone, Debug)]
 pub struct Repository {
     store: Arc<dyn ObjectStore>,
@@ -173,6 +190,8 @@ pub struct Repository {
     /// The absolute path with its links unresolved, or the bucket's URL and server. It holds no secret.
     place: String,
     room: Arc<Semaphore>,
+    /// Set if there is a passphrase.
+    encryption: Option<Arc<Encryption>>,
     /// Derived from the location, so that each repository keeps its own base snapshots.
     pub(crate) tag: u32,
 }
@@ -189,7 +208,7 @@ impl Repository {
     /// Anything that keeps objects by their paths.
     fn over(location: &str, place: String, store: Arc<dyn ObjectStore>) -> Repository {
         let tag = Hash::of(location.as_bytes()).short() as u32;
-        Repository { store, tag, folder: None, place, room: Arc::new(Semaphore::new(PIECES_MAX)) }
+        Repository { store, tag, folder: None, place, room: Arc::new(Semaphore::new(PIECES_MAX)), encryption: None }
     }
 
     /// The path of a repository that is not in a bucket.
@@ -202,19 +221,33 @@ impl Repository {
         self.room.acquire().await.expect("it is never closed")
     }
 
-    fn path(volume_id: &str, shelf: Shelf, hash: Hash) -> Path {
-        shelf.path(volume_id).join(hash.to_string())
+    fn shelf_path(&self, volume_id: &str, shelf: Shelf) -> Path {
+        match shelf {
+            Shelf::Manifests => self.volume_path(volume_id).join("manifests"),
+            Shelf::Page(at) => self.volume_path(volume_id).join(at.to_string()),
+        }
     }
 
-    /// `hash`: of the content.
+    fn path(&self, volume_id: &str, shelf: Shelf, hash: Hash) -> Path {
+        self.shelf_path(volume_id, shelf).join(hash.to_string())
+    }
+
+    /// The name that the content has on this shelf.
+    pub(crate) fn hash(&self, cipher: &Cipher, volume_id: &str, shelf: Shelf, content: &[u8]) -> Hash {
+        cipher.hash(&self.shelf_path(volume_id, shelf), content)
+    }
+
+    /// `hash` must be the result of [`Repository::hash`].
     pub(crate) async fn put(
         &self,
+        cipher: &Cipher,
         volume_id: &str,
         shelf: Shelf,
         hash: Hash,
         content: Vec<u8>,
     ) -> Result<(), RepositoryError> {
-        self.store.put(&Repository::path(volume_id, shelf, hash), PutPayload::from(content)).await?;
+        let path = self.path(volume_id, shelf, hash);
+        self.store.put(&path, PutPayload::from(cipher.seal(&path, content).await?)).await?;
         Ok(())
     }
 
@@ -225,10 +258,10 @@ impl Repository {
     }
 
     pub async fn get(&self, volume_id: &str, shelf: Shelf, hash: Hash) -> Result<Bytes, RepositoryError> {
-        let path = Repository::path(volume_id, shelf, hash);
+        let (cipher, path) = (self.cipher().await?, self.path(volume_id, shelf, hash));
         let bytes_max = if shelf == Shelf::Manifests { MANIFEST_BYTES_MAX } else { PIECE_BYTES };
-        let content = self.read(&path, bytes_max).await?;
-        match Hash::of(&content) == hash {
+        let content = cipher.open(&path, self.read(&path, cipher.stored_len(bytes_max)).await?).await?;
+        match self.hash(&cipher, volume_id, shelf, &content) == hash {
             true => Ok(content),
             false => Err(RepositoryError::Damaged { path: path.to_string() }),
         }
@@ -246,7 +279,7 @@ impl Repository {
 
     /// What a shelf has, with its length in bytes.
     pub async fn shelf(&self, volume_id: &str, shelf: Shelf) -> Result<BTreeMap<Hash, u64>, RepositoryError> {
-        let files = self.list(&shelf.path(volume_id)).await?.files;
+        let files = self.list(&self.shelf_path(volume_id, shelf)).await?.files;
         Ok(files.iter().filter_map(|file| Some((file.name.parse::<Hash>().ok()?, file.bytes))).collect())
     }
 

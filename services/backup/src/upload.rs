@@ -2,7 +2,7 @@
 
 use crate::changes::{Changes, Stack};
 use crate::manifest::{Hash, Manifest, PAGE_HASHES, PIECE_BYTES, encode_page, page_len, pages, piece_len, pieces};
-use crate::repository::{Shelf, unless_damaged};
+use crate::repository::{Cipher, Shelf, unless_damaged};
 use crate::{Phase, REQUEST_BYTES, Repository, RepositoryError, Task, TransferError, Writer, is_zero};
 use ashlar_client::Disk;
 use ashlar_types::BlockError;
@@ -58,6 +58,7 @@ pub struct Uploaded {
 #[derive(Debug)]
 pub struct Upload<'a> {
     repository: &'a Repository,
+    cipher: &'a Cipher,
     volume_id: &'a str,
     disk: &'a Disk,
     task: &'a Task,
@@ -87,7 +88,8 @@ impl<'a> Upload<'a> {
         let (repository, volume_id) = writer.place();
         let is_incremental = plan.earlier.is_some();
         let sum = Uploaded { root: Hash::ZEROES, pieces: 0, read_bytes: 0, stored_bytes: 0, is_incremental };
-        Ok(Upload { repository, volume_id, disk, task, plan, manifest: Manifest { size, pages: Vec::new() }, sum })
+        let manifest = Manifest { size, pages: Vec::new() };
+        Ok(Upload { repository, cipher: writer.cipher(), volume_id, disk, task, plan, manifest, sum })
     }
 
     /// Stores the next page. Returns how many pieces with data there are so far, or `None` if no page was left.
@@ -105,8 +107,8 @@ impl<'a> Upload<'a> {
     pub async fn finish(mut self) -> Result<Uploaded, TransferError> {
         while self.step().await?.is_some() {}
         let content = self.manifest.encode();
-        let root = Hash::of(&content);
-        self.repository.put(self.volume_id, Shelf::Manifests, root, content).await?;
+        let root = self.repository.hash(self.cipher, self.volume_id, Shelf::Manifests, &content);
+        self.repository.put(self.cipher, self.volume_id, Shelf::Manifests, root, content).await?;
         Ok(Uploaded { root, ..self.sum })
     }
 
@@ -123,10 +125,10 @@ impl<'a> Upload<'a> {
         }
         self.sum.pieces += with_data as u64;
         let content = encode_page(&pieces);
-        let hash = Hash::of(&content);
+        let hash = self.repository.hash(self.cipher, self.volume_id, Shelf::Page(at), &content);
         let before = self.plan.earlier.as_ref().and_then(|earlier| earlier.pages.get(at));
         if !is_same || before != Some(&hash) {
-            self.repository.put(self.volume_id, Shelf::Page(at), hash, content).await?;
+            self.repository.put(self.cipher, self.volume_id, Shelf::Page(at), hash, content).await?;
         }
         Ok(hash)
     }
@@ -157,6 +159,7 @@ impl<'a> Upload<'a> {
             let piece = Piece {
                 disk: self.disk.clone(),
                 repository: self.repository.clone(),
+                cipher: self.cipher.clone(),
                 volume_id: self.volume_id.to_owned(),
                 page: at,
                 offset: (number_on_disk * PIECE_BYTES) as u64,
@@ -183,6 +186,7 @@ impl<'a> Upload<'a> {
 struct Piece {
     disk: Disk,
     repository: Repository,
+    cipher: Cipher,
     volume_id: String,
     page: usize,
     offset: u64,
@@ -192,18 +196,23 @@ struct Piece {
 }
 
 impl Piece {
+    fn stored_len(&self) -> usize {
+        self.cipher.stored_len(self.len)
+    }
+
     fn is_stored(&self, hash: Hash) -> bool {
-        self.stored.lock().unwrap_or_else(PoisonError::into_inner).get(&hash) == Some(&(self.len as u64))
+        self.stored.lock().unwrap_or_else(PoisonError::into_inner).get(&hash) == Some(&(self.stored_len() as u64))
     }
 
     /// Returns the hash, and whether the piece had to be written.
     async fn store(&self) -> Result<(Hash, bool), TransferError> {
         let _room = self.repository.room().await;
         let Some(content) = self.read().await? else { return Ok((Hash::ZEROES, false)) };
-        let (hash, len) = (Hash::of(&content), self.len as u64);
+        let (shelf, len) = (Shelf::Page(self.page), self.stored_len() as u64);
+        let hash = self.repository.hash(&self.cipher, &self.volume_id, shelf, &content);
         let is_new = self.stored.lock().unwrap_or_else(PoisonError::into_inner).insert(hash, len) != Some(len);
         if is_new {
-            self.repository.put(&self.volume_id, Shelf::Page(self.page), hash, content).await?;
+            self.repository.put(&self.cipher, &self.volume_id, shelf, hash, content).await?;
         }
         Ok((hash, is_new))
     }
@@ -220,7 +229,7 @@ impl Piece {
         if !has_data {
             return Ok(None);
         }
-        let mut content = Vec::with_capacity(self.len);
+        let mut content = Vec::with_capacity(self.stored_len());
         while content.len() < self.len {
             let len = u32::try_from(REQUEST_BYTES.min(self.len - content.len())).expect("a MiB at most");
             content.extend_from_slice(&self.disk.read(self.offset + content.len() as u64, len).await?);

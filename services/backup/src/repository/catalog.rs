@@ -1,9 +1,10 @@
-//! Finds the backups in a repository. A record's file has two lines: the hash of the record, and the record.
+//! Finds the backups in a repository. A plain record's file has two lines: the hash of the record, and the record.
+//! An encrypted one holds only the sealed record.
 
-use super::{Repository, RepositoryError, Shelf, unless_damaged};
+use super::{Cipher, Repository, RepositoryError, Shelf, unless_damaged};
 use crate::Settings;
 use crate::manifest::{Hash, PIECE_BYTES};
-use crate::record::{BackupId, BackupInfo, is_api_directory, parse_directory};
+use crate::record::{BackupId, BackupInfo};
 use object_store::ObjectStoreExt;
 use object_store::path::Path;
 use tokio::task::JoinSet;
@@ -27,26 +28,32 @@ pub struct Unreadable {
 }
 
 impl Repository {
-    pub(super) fn records(volume_id: &str) -> Path {
-        Path::from_iter([volume_id, "backups"])
+    pub(super) fn records(&self, volume_id: &str) -> Path {
+        self.volume_path(volume_id).join("backups")
     }
 
-    pub(super) async fn put_record(&self, path: &Path, record: &str) -> Result<(), RepositoryError> {
-        self.store.put(path, format!("{}\n{record}\n", Hash::of(record.as_bytes())).into()).await?;
+    pub(super) async fn put_record(&self, cipher: &Cipher, path: &Path, record: &str) -> Result<(), RepositoryError> {
+        let file = match cipher {
+            Cipher::Plain => format!("{}\n{record}\n", Hash::of(record.as_bytes())).into_bytes(),
+            Cipher::Keyed(_) => cipher.seal(path, record.into()).await?,
+        };
+        self.store.put(path, file.into()).await?;
         Ok(())
     }
 
     pub async fn record(&self, volume_id: &str, backup_id: &str) -> Result<BackupInfo, RepositoryError> {
-        let path = Repository::records(volume_id).join(backup_id);
-        let content = self.read(&path, PIECE_BYTES).await?;
-        let text = std::str::from_utf8(&content).ok().and_then(|text| text.trim_end().split_once('\n'));
-        match text {
-            Some((hash, record)) if hash.parse() == Ok(Hash::of(record.as_bytes())) => {
-                BackupInfo::decode(volume_id, backup_id, record)
-                    .map_err(|source| RepositoryError::Record { path: path.to_string(), source })
+        let (cipher, path) = (self.cipher().await?, self.records(volume_id).join(backup_id));
+        let content = cipher.open(&path, self.read(&path, PIECE_BYTES).await?).await?;
+        let record = std::str::from_utf8(&content).ok().and_then(|text| match cipher {
+            Cipher::Plain => {
+                let (hash, record) = text.trim_end().split_once('\n')?;
+                (hash.parse() == Ok(Hash::of(record.as_bytes()))).then_some(record)
             }
-            _ => Err(RepositoryError::Damaged { path: path.to_string() }),
-        }
+            Cipher::Keyed(_) => Some(text),
+        });
+        let record = record.ok_or_else(|| RepositoryError::Damaged { path: path.to_string() })?;
+        BackupInfo::decode(volume_id, backup_id, record)
+            .map_err(|source| RepositoryError::Record { path: path.to_string(), source })
     }
 
     /// Reads a record that was listed. `None` if it has been deleted since, which a broken link has not.
@@ -63,7 +70,7 @@ impl Repository {
 
     /// The ids of a volume's backups that have a record. Any file that is named like one counts, however damaged it is.
     pub async fn backups(&self, volume_id: &str) -> Result<Vec<String>, RepositoryError> {
-        let listing = self.list(&Repository::records(volume_id)).await?;
+        let listing = self.list(&self.records(volume_id)).await?;
         // In a bucket, a directory cannot have taken the place of a record.
         let directories = listing.directories.into_iter().filter(|_| self.folder.is_some());
         let names = listing.files.into_iter().map(|file| file.name).chain(directories);
@@ -74,14 +81,6 @@ impl Repository {
     pub async fn roots(&self, volume_id: &str) -> Result<Vec<Hash>, RepositoryError> {
         let manifests = self.shelf(volume_id, Shelf::Manifests).await?;
         Ok(manifests.into_iter().filter(|(_, bytes)| *bytes > 0).map(|(root, _)| root).collect())
-    }
-
-    /// The directories of all volumes that have any data here.
-    pub async fn volumes(&self) -> Result<Vec<String>, RepositoryError> {
-        let listing = self.list(&Path::ROOT).await?;
-        let links = listing.files.into_iter().filter(|file| file.is_broken_link).map(|file| file.name);
-        let ids = listing.directories.into_iter().chain(links);
-        Ok(ids.filter(|id| is_api_directory(id) || parse_directory(id).is_some()).collect())
     }
 
     /// Reads the records whose ids start with `prefix`.

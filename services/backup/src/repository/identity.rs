@@ -3,17 +3,19 @@
 //! A repository's identity is the name of an empty file, `repository.UUID`, and a cluster remembers it for each place
 //! that it writes to. Two processes that initialize a repository at once give it two identities, and both are valid.
 //! So this needs no conditional writes, which some S3 servers and file systems lack.
+//!
+//! An encrypted repository has one identity, which belongs to its key.
 
-use super::{Repository, RepositoryError};
+use super::root::IdentityFile;
+use super::{KeyError, Repository, RepositoryError};
 use crate::BackupError;
 use crate::manifest::Hash;
 use ashlar_types::records::{RecordKey, RecordsChange};
+use ashlar_types::tagged::is_default;
 use ashlar_wire_control::{MetadataService, records};
-use object_store::path::Path;
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
-const FILE_PREFIX: &str = "repository.";
 const KEY_PREFIX: &str = "backup-repository/";
 
 /// The cluster's record of one place. The field names are a stored format.
@@ -22,6 +24,9 @@ struct Remembered {
     place: String,
     /// `None` if the place is only known to have held a repository, as after an upgrade from a version without identities.
     identity: Option<Uuid>,
+    /// From then on, the cluster writes no plaintext to this place, whatever it holds.
+    #[serde(default, skip_serializing_if = "is_default")]
+    is_encrypted: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -62,8 +67,11 @@ impl Repository {
         Ok(true)
     }
 
-    /// Makes the cluster accept the repository that is here now, or a new one if there is none.
+    /// Makes the cluster accept the repository that is here now, or a new plain one if there is none. With a
+    /// passphrase, [`Repository::encrypt`] creates the new one.
     pub async fn init(&self, cluster: &dyn MetadataService) -> Result<Initialized, BackupError> {
+        // It refuses a plain repository in the place of an encrypted one.
+        self.remembered(cluster).await?;
         let is_new = !self.exists().await?;
         let identity = self.identify().await?;
         self.remember(cluster, Some(identity)).await?;
@@ -72,10 +80,11 @@ impl Repository {
 
     /// Whether this place holds a repository. Those of 0.1.0 and 0.2.0 have no identity, and count if they hold a backup.
     pub async fn exists(&self) -> Result<bool, RepositoryError> {
-        if self.identity().await?.is_some() {
+        let entries = self.entries().await?;
+        if !entries.identities.is_empty() {
             return Ok(true);
         }
-        for volume in self.volumes().await? {
+        for volume in entries.volumes {
             if !self.backups(&volume).await?.is_empty() {
                 return Ok(true);
             }
@@ -83,24 +92,29 @@ impl Repository {
         Ok(false)
     }
 
-    async fn identity(&self) -> Result<Option<Uuid>, RepositoryError> {
-        let files = self.list(&Path::ROOT).await?.files;
-        Ok(files.iter().find_map(|file| parse_file_name(&file.name)))
-    }
-
-    /// Returns the identity, which it creates if there is none.
+    /// Returns the identity, which it creates if a plain repository has none.
     pub async fn identify(&self) -> Result<Uuid, RepositoryError> {
-        if let Some(identity) = self.identity().await? {
+        if let Some(identity) = self.unlock().await? {
             return Ok(identity);
         }
+        if let Some(identity) = self.entries().await?.identities.first() {
+            return Ok(*identity);
+        }
         let identity = Uuid::new_v4();
-        self.touch(&Path::from(file_name(identity))).await?;
+        self.touch(&IdentityFile::Plain.path(identity)).await?;
         Ok(identity)
     }
 
     /// Reads the file instead of listing it, because the root has an entry for every volume.
     async fn confirm(&self, identity: Uuid) -> Result<(), RepositoryError> {
-        match self.read(&Path::from(file_name(identity)), 0).await {
+        if let Some(found) = self.unlock().await? {
+            return if found == identity {
+                Ok(())
+            } else {
+                Err(RepositoryError::Replaced { place: self.place.clone() })
+            };
+        }
+        match self.read(&IdentityFile::Plain.path(identity), 0).await {
             // Only the name counts.
             Ok(_) | Err(RepositoryError::Damaged { .. }) => Ok(()),
             Err(RepositoryError::Missing { .. }) => match self.exists().await? {
@@ -120,26 +134,24 @@ impl Repository {
         format!("{KEY_PREFIX}{}", Hash::of(self.place.as_bytes()))
     }
 
+    /// Fails if the place is remembered as encrypted, and there is no passphrase.
     async fn remembered(&self, cluster: &dyn MetadataService) -> Result<Option<Remembered>, BackupError> {
         let record = records::get(cluster, &self.key()).await?;
         // Even an unreadable record proves that the place was used.
-        Ok(record.map(|record| serde_json::from_slice(&record.value).unwrap_or_default()))
+        let remembered = record.map(|record| serde_json::from_slice::<Remembered>(&record.value).unwrap_or_default());
+        if remembered.as_ref().is_some_and(|remembered| remembered.is_encrypted) && !self.is_encrypted() {
+            return Err(RepositoryError::from(KeyError::WasEncrypted { place: self.place.clone() }).into());
+        }
+        Ok(remembered)
     }
 
     async fn remember(&self, cluster: &dyn MetadataService, identity: Option<Uuid>) -> Result<(), BackupError> {
-        let value = serde_json::to_vec(&Remembered { place: self.place.clone(), identity }).expect("two strings");
+        let is_encrypted = self.is_encrypted() && identity.is_some();
+        let remembered = Remembered { place: self.place.clone(), identity, is_encrypted };
+        let value = serde_json::to_vec(&remembered).expect("two strings and a flag");
         let put = vec![(RecordKey::new(&self.key()).expect("a word and a hash"), value)];
         let change = RecordsChange { put, ..RecordsChange::default() };
         records::change(cluster, change).await?;
         Ok(())
     }
-}
-
-fn file_name(identity: Uuid) -> String {
-    format!("{FILE_PREFIX}{identity}")
-}
-
-fn parse_file_name(name: &str) -> Option<Uuid> {
-    let identity: Uuid = name.strip_prefix(FILE_PREFIX)?.parse().ok()?;
-    (file_name(identity) == name).then_some(identity)
 }

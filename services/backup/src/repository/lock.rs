@@ -129,7 +129,7 @@ impl Locks {
 
 impl Repository {
     async fn locks(&self, volume_id: &str) -> Result<Locks, RepositoryError> {
-        let listing = self.list(&Path::from_iter([volume_id])).await?;
+        let listing = self.list(&self.volume_path(volume_id)).await?;
         let mut locks = Locks { now: listing.served_at.unwrap_or(0), ..Locks::default() };
         // A fence without its lock counts as stale, so nobody goes on before it has been removed.
         for name in listing.directories.iter().map(String::as_str).filter(|_| self.folder.is_some()) {
@@ -141,7 +141,7 @@ impl Repository {
             let name = file.name.as_str();
             match name.split_once('.') {
                 Some(("garbage", token)) if u64::from_str_radix(token, 16).is_ok() => {
-                    locks.marks.push(Path::from_iter([volume_id, name]));
+                    locks.marks.push(self.volume_path(volume_id).join(name));
                 }
                 Some((prefix @ ("spare" | "idle" | "revoked"), text)) if self.folder.is_none() => {
                     let token = u64::from_str_radix(text, 16).ok().filter(|token| format!("{token:x}") == text);
@@ -196,7 +196,7 @@ impl Repository {
         if self.held_at(volume_id, holder).await?.is_none() {
             return Ok(());
         }
-        let path = |prefix: &str| Path::from_iter([volume_id, &holder.file(prefix)]);
+        let path = |prefix: &str| self.volume_path(volume_id).join(holder.file(prefix));
         match self.touch(&path("beat")).await {
             Err(RepositoryError::Full) => self.refresh(&path("lock")).await?.map(drop).ok_or(RepositoryError::Full),
             written => written.map(drop),
@@ -346,7 +346,7 @@ impl Lock {
     }
 
     fn path(&self, file: &str) -> Path {
-        Path::from_iter([&self.volume_id, file])
+        self.repository.volume_path(&self.volume_id).join(file)
     }
 
     /// Renews the lock unless it is new, and fails with `LockLost` if it has been broken. Returns the time from

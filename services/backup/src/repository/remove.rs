@@ -108,7 +108,7 @@ impl Removal {
         let mut unused = Vec::from_iter(repository.shelf(volume_id, shelf).await?);
         unused.retain(|(hash, _)| !kept.contains(hash));
         for batch in unused.chunks(BATCH) {
-            let paths = batch.iter().map(|(hash, _)| Repository::path(volume_id, shelf, *hash)).collect();
+            let paths = batch.iter().map(|(hash, _)| repository.path(volume_id, shelf, *hash)).collect();
             match self.lock.delete(paths).await {
                 // A spare lock yields to a backup.
                 Err(RepositoryError::LockLost) if self.lock.is_spare() => {
@@ -121,9 +121,9 @@ impl Removal {
             self.freed.bytes += batch.iter().map(|(_, bytes)| bytes).sum::<u64>();
         }
         if shelf == Shelf::Manifests {
-            repository.delete_unfinished(&Repository::records(volume_id)).await?;
+            repository.delete_unfinished(&repository.records(volume_id)).await?;
         }
-        repository.delete_unfinished(&shelf.path(volume_id)).await
+        repository.delete_unfinished(&repository.shelf_path(volume_id, shelf)).await
     }
 
     /// Releases the lock. Call it after an error too: it leaves the remaining steps to the next removal.
@@ -175,7 +175,7 @@ impl Repository {
         root: Option<Hash>,
         known: &BTreeMap<String, Hash>,
     ) -> Result<Removal, RepositoryError> {
-        self.removal(volume_id, backup_id, Some(Repository::records(volume_id).join(backup_id)), root, known).await
+        self.removal(volume_id, backup_id, Some(self.records(volume_id).join(backup_id)), root, known).await
     }
 
     /// Starts to free all of a volume's data that no record needs. Not for the volume API's directories, because an
@@ -208,6 +208,8 @@ impl Repository {
         root: Option<Hash>,
         known: &BTreeMap<String, Hash>,
     ) -> Result<Removal, RepositoryError> {
+        // A process that cannot read the other records must not delete this one.
+        self.cipher().await?;
         let mut removal = Removal {
             repository: self.clone(),
             volume_id: volume_id.to_owned(),
@@ -257,7 +259,7 @@ impl Repository {
                 Err(error) => return Err(error),
             }
         }
-        let directories = self.list(&Path::from_iter([volume_id])).await?.directories;
+        let directories = self.list(&self.volume_path(volume_id)).await?.directories;
         Ok(directories.iter().filter_map(|name| name.parse().ok()).collect())
     }
 

@@ -1,7 +1,7 @@
 //! Protects the data of a new backup from deletions until its record is written, and that of a restore.
 
 use super::lock::{HEARTBEAT, Kind, Lock, Locks};
-use super::{Repository, RepositoryError, Shelf};
+use super::{Cipher, Repository, RepositoryError, Shelf};
 use crate::manifest::Hash;
 use crate::{BackupError, BackupId, Phase, Task};
 use object_store::path::Path;
@@ -14,6 +14,8 @@ type IsBusy = fn(&Lock, &Locks) -> Result<bool, RepositoryError>;
 #[derive(Debug)]
 pub struct Writer {
     lock: Lock,
+    /// Fixed for the whole backup, even if another repository is mounted here meanwhile.
+    cipher: Cipher,
     record: Path,
     is_ready: bool,
 }
@@ -21,8 +23,9 @@ pub struct Writer {
 impl Repository {
     /// Keeps new deletions from freeing any of the volume's data. Any number of writers may run at a time.
     pub async fn writer(&self, volume_id: &str, backup_id: &str) -> Result<Writer, RepositoryError> {
+        let cipher = self.cipher().await?;
         let lock = Lock::announce(self, volume_id, Kind::Write, backup_id).await?;
-        Ok(Writer { lock, record: Repository::records(volume_id).join(backup_id), is_ready: false })
+        Ok(Writer { lock, cipher, record: self.records(volume_id).join(backup_id), is_ready: false })
     }
 
     /// Whether all pieces of a manifest exist. It reads none of them.
@@ -107,6 +110,10 @@ impl Writer {
         (&self.lock.repository, &self.lock.volume_id)
     }
 
+    pub(crate) fn cipher(&self) -> &Cipher {
+        &self.cipher
+    }
+
     /// Identifies this attempt among [`Repository::writers`].
     pub(crate) fn token(&self) -> u64 {
         self.lock.token()
@@ -115,7 +122,7 @@ impl Writer {
     /// Publishes the backup (P1). Fails with `LockLost` if the lock had expired and some of the data may be gone.
     pub async fn commit(&mut self, root: Hash, record: &str) -> Result<(), RepositoryError> {
         self.secure(root).await?;
-        self.lock.repository.put_record(&self.record, record).await?;
+        self.lock.repository.put_record(&self.cipher, &self.record, record).await?;
         // The process may have stalled just before it wrote the record.
         let secured = self.secure(root).await;
         if matches!(secured, Err(RepositoryError::LockLost)) {

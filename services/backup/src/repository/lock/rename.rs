@@ -15,7 +15,7 @@ impl Lock {
     /// Returns whether a file has become this lock. That never happens in a bucket.
     pub(super) async fn take_by_rename(&self, record: Option<&Path>) -> Result<bool, RepositoryError> {
         let repository = &self.repository;
-        let directory = Path::from_iter([self.volume_id.as_str()]);
+        let directory = repository.volume_path(&self.volume_id);
         let Some(now) = repository.refresh(&directory).await? else { return Ok(false) };
         let locks = repository.locks(&self.volume_id).await?;
         let mut sources = Vec::from_iter(record.cloned());

@@ -1,5 +1,7 @@
 //! The engine on disks in memory and a repository in a directory.
 
+mod encryption;
+
 use ashlar_backup::manifest::{Hash, PIECE_BYTES};
 use ashlar_backup::{
     BackupId, Freed, Phase, Plan, Removal, Repository, RepositoryError, Target, Task, TransferError, Upload, Uploaded,
@@ -33,7 +35,7 @@ fn id(name: &str) -> String {
 }
 
 fn record(name: &str, root: Hash) -> String {
-    let mut record: Value = serde_json::from_str(include_str!("record-3.json")).unwrap();
+    let mut record: Value = serde_json::from_str(include_str!("../record-3.json")).unwrap();
     (record["id"], record["root"]) = (json!(id(name)), json!(root));
     record.to_string()
 }
