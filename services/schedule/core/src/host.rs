@@ -96,7 +96,7 @@ pub trait Repository {
     /// The hashes of the manifests of the volume with this id in the volume API. An imported backup may have no record.
     async fn tenant_roots(&self, volume_id: &str) -> Result<Vec<String>, String>;
 
-    /// Whether the repository that the cluster has used is missing or was replaced.
+    /// Whether the repository that the cluster has used is missing, was replaced or cannot be decrypted.
     async fn is_lost(&self) -> Result<bool, String>;
 }
 

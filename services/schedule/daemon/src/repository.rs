@@ -1,8 +1,6 @@
 //! Connects the scheduler to the backup repository of this API instance.
 
-use ashlar_backup::{
-    BackupError, BackupId, BackupInfo, Backups, Checked, CreateRequest, Created, RepositoryError, Task, TransferError,
-};
+use ashlar_backup::{BackupError, BackupId, BackupInfo, Backups, Checked, CreateRequest, Created, Task, TransferError};
 use ashlar_schedule_core::{Backup, Repository, SaveError};
 use ashlar_schedule_types::Schedule;
 use ashlar_types::control::{ScheduledSnapshot, VolumeInfo};
@@ -135,9 +133,7 @@ impl Repository for Store {
     async fn is_lost(&self) -> Result<bool, String> {
         match self.0.check_repository().await {
             Ok(_) => Ok(false),
-            Err(BackupError::Transfer(TransferError::Repository(
-                RepositoryError::Gone { .. } | RepositoryError::Replaced { .. },
-            ))) => Ok(true),
+            Err(BackupError::Transfer(TransferError::Repository(error))) if error.is_inaccessible() => Ok(true),
             Err(error) => Err(error.to_string()),
         }
     }

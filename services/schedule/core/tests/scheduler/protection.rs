@@ -139,7 +139,10 @@ fn backups_that_vanish_are_lost_until_they_return_or_are_replaced() {
     world.run_at(0, &[]);
     assert_eq!(coverage(&world, "a").backup_at, Some(START));
     world.is_unmounted.set(true);
-    assert_eq!(survey(&world).losses[0].reason, "the backup repository is missing or was replaced");
+    assert_eq!(
+        survey(&world).losses[0].reason,
+        "the backup repository is missing or was replaced, or its passphrase or key is missing or wrong"
+    );
     world.is_unmounted.set(false);
     assert_eq!(survey(&world), Summary { covered: 1, with_backup: 1, ..Summary::default() });
 

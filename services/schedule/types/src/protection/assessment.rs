@@ -184,7 +184,9 @@ impl Facts {
     fn compare(&self, volume: &VolumeInfo, present: &Present<'_>, entry: &mut Entry, now: u64) -> Vec<Loss> {
         let mut losses = Vec::new();
         match entry.gone {
-            Some(Gone::Repository) => losses.push(Loss::sudden("the backup repository is missing or was replaced")),
+            Some(Gone::Repository) => losses.push(Loss::sudden(
+                "the backup repository is missing or was replaced, or its passphrase or key is missing or wrong",
+            )),
             Some(Gone::Backups) => losses.push(Loss::sudden("its backups are gone from the repository, or unreadable")),
             None if entry.damaged_at.is_some() => losses.push(Loss::sudden("a backup has failed its verification")),
             None => {}
