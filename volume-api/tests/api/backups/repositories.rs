@@ -1,4 +1,4 @@
-//! Repositories that are missing or full, and the settings that their records keep.
+//! Repositories that are missing, full or encrypted, and the settings that their records keep.
 
 use super::Kept;
 use crate::support::s3::{Bucket, KEY};
@@ -10,6 +10,7 @@ use ashlar_types::qos::{Qos, Share};
 use ashlar_types::{Name, SectorSize};
 use ashlar_volume_api::service::{Repository, S3Options};
 use serde_json::{Value, json};
+use tempfile::TempDir;
 
 fn name(volume: &str) -> Name {
     format!("volume-{volume}").parse().expect("a name")
@@ -109,13 +110,48 @@ async fn an_unmounted_repository_takes_no_backup_and_forgets_none() {
 }
 
 async fn in_bucket() -> (Bucket, Kept) {
+    let (bucket, repository, folder) = bucket_repository().await;
+    (bucket, Kept::at(repository, folder))
+}
+
+async fn bucket_repository() -> (Bucket, Repository, TempDir) {
     let (bucket, endpoint) = Bucket::serve().await;
     let folder = tempfile::tempdir().expect("a directory");
     let credentials = folder.path().join("credentials");
     std::fs::write(&credentials, format!("aws_access_key_id={KEY}\naws_secret_access_key=s\n")).expect("ours");
     let (url, endpoint, credentials_file) = ("s3://bucket".to_owned(), Some(endpoint), Some(credentials));
     let options = S3Options { url, endpoint, region: None, credentials_file };
-    (bucket, Kept::at(Repository::s3_through(&options, Proxies::default()).expect("valid"), folder))
+    (bucket, Repository::s3_through(&options, Proxies::default()).expect("valid"), folder)
+}
+
+#[tokio::test]
+async fn an_encrypted_bucket_works_only_with_its_passphrase_and_forgets_no_backup_without_it() {
+    const REASON: &str = "the backup repository's passphrase or key is missing or wrong";
+    let (bucket, repository, folder) = bucket_repository().await;
+    let file = folder.path().join("passphrase");
+    let set_passphrase = |text: &str| std::fs::write(&file, text).expect("ours");
+    set_passphrase("correct horse battery");
+    let kept = Kept::at(repository.with_passphrase_file(file.clone()), folder);
+    assert!(kept.repository.encrypt().await.expect("the bucket is empty"));
+    let volume = kept.volume(&[(0, 1)]).await;
+    let first = kept.backup(json!({"volume_id": volume}), "available").await;
+    kept.disks.write(&volume, 8, 2);
+    let second = kept.backup(json!({"volume_id": volume}), "available").await;
+    kept.delete(&first).await;
+    let (before, directory) = (bucket.keys(), format!("{volume}.encrypted/"));
+    assert!(before.iter().all(|key| key.starts_with("key.") || key.starts_with(&directory)), "{before:?}");
+
+    set_passphrase("another passphrase");
+    let failed = kept.backup(json!({"volume_id": volume}), "error").await;
+    assert_eq!(kept.fail_reason(&failed).await, REASON);
+    kept.cloud.expect(202, MEMBER, &format!("DELETE /v3/backups/{second}"), Value::Null).await;
+    assert_eq!(kept.fail_reason(&second).await, REASON);
+    assert_eq!(bucket.keys(), before);
+
+    set_passphrase("correct horse battery");
+    let reset = json!({"os-reset_status": {"status": "available"}});
+    kept.cloud.expect(202, ADMIN, &format!("POST /v3/backups/{second}/action"), reset).await;
+    assert_eq!(kept.restored(&second).await, [(0, 1), (8, 2)]);
 }
 
 #[tokio::test]

@@ -21,6 +21,7 @@ pub(in crate::service::work) async fn delete(held: &Held, id: &str) -> Result<()
         Err(CopyError::Repository(
             RepositoryError::Gone { .. }
                 | RepositoryError::Replaced { .. }
+                | RepositoryError::Key(_)
                 | RepositoryError::NoRoomForLock
                 | RepositoryError::DeleteDenied
         ))

@@ -98,10 +98,13 @@ async fn until_deleted(held: &Held, volume_id: &str) {
 async fn copy_in(held: &Held, backup: &Backup, volume_id: &str, name: &Name, gateway: &str) -> Result<(), CopyError> {
     let (disks, repository) = held.service.backups().ok_or(CopyError::NoRepository)?;
     let root = backup.root.as_deref().ok_or(CopyError::Gone)?.parse()?;
+    repository.unlock().await?;
     let manifest = repository.manifest(&backup.volume_id, root).await;
     if manifest.is_err() {
-        // A missing repository is the more useful reason.
-        repository.check(held.service.cluster()).await?;
+        // A missing repository is the more useful reason. So is a missing passphrase, which `exists` reports.
+        if !repository.check(held.service.cluster()).await? {
+            repository.exists().await?;
+        }
     }
     let manifest = manifest?;
     let settings = repository.settings(&backup.volume_id, &backup.id, root).await?;
