@@ -45,6 +45,9 @@ pub struct MdsConfig {
     /// Where to serve Prometheus metrics: `IP:PORT`, `IP:FIRST-LAST` or `off`. Default: loopback, on port 9747 if it is free.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub metrics_listen: Option<String>,
+    /// The file with the passphrase that encrypts this node's metadata backups. Default: they are not encrypted.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub backup_passphrase_file: Option<PathBuf>,
 }
 
 /// A machine has started again by then.
@@ -108,6 +111,9 @@ impl MdsConfig {
         }
         if let Err(error) = ashlar_metrics::check_listen(self.metrics_listen.as_deref()) {
             return wrong(error.key, error.reason);
+        }
+        if self.backup_passphrase_file.as_ref().is_some_and(|path| !path.is_absolute()) {
+            return wrong("backup_passphrase_file", "is not an absolute path".into());
         }
         let Ok(listen) = self.listen.parse::<SocketAddr>() else {
             return wrong("listen", format!("{:?} is not IP:PORT", self.listen));
@@ -188,6 +194,7 @@ mod tests {
             cluster: None,
             bin_window: bin_window_default(),
             osd_out_after: osd_out_after_default(),
+            backup_passphrase_file: None,
             metrics_listen: None,
             join: false,
             credentials: None,
@@ -241,6 +248,7 @@ mod tests {
         assert_eq!(refused(|c| c.listen = "localhost".into()), "listen");
         assert_eq!(refused(|c| c.listen = "127.0.0.1:0".into()), "listen");
         assert_eq!(refused(|c| c.listen = "0.0.0.0:7400".into()), "credentials");
+        assert_eq!(refused(|c| c.backup_passphrase_file = Some("p".into())), "backup_passphrase_file");
         assert_eq!(refused(|c| c.peers.clear()), "peers");
         assert_eq!(refused(|c| c.peers[0].address = "nowhere".into()), "peers");
         assert_eq!(refused(|c| c.peers.push(PeerConfig { id: 2, address: "b:1".into() })), "peers");

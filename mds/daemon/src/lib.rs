@@ -6,6 +6,7 @@
 
 mod access;
 pub mod backup;
+pub mod backup_file;
 mod bootstrap;
 mod caller;
 mod config;
@@ -163,7 +164,7 @@ async fn serve(config: MdsConfig, may_create: bool, shutdown: Boxed<'_, ()>) -> 
     let mut tasks = tokio::task::JoinSet::new();
     tasks.spawn(door.serve(incoming, accepted));
     tasks.spawn(client.clone().keep_renewed());
-    tasks.spawn(scheduled_backup::run(handle.clone()));
+    tasks.spawn(scheduled_backup::run(handle.clone(), config.backup_passphrase_file.clone()));
     let address = settings.peers[&settings.id].clone();
     let listen = config.metrics_listen.clone();
     tasks.spawn(metrics::run(settings.id, address, listen, client, handle.clone(), marker.follows_clean_stop));

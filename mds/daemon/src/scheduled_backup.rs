@@ -1,10 +1,12 @@
 //! Runs the schedules that back up the metadata. The leader does this itself, because the state holds secrets that no
 //! other daemon may read.
 
+use crate::backup_file::{self, BackupFileError};
 use crate::caller::Caller;
 use crate::node_thread::NodeHandle;
 use ashlar_mds_core::state::{ClusterState, FormatError};
 use ashlar_schedule_types::{METADATA_PREFIX, Outcome, Schedule, ScheduleId, Stored, Target, Zone};
+use ashlar_seal::{EnvelopeError, Passphrase, PassphraseFile};
 use ashlar_trust::{TrustError, unix_now};
 use ashlar_types::Level;
 use ashlar_types::control::{ControlError, ControlReply, ControlRequest};
@@ -30,7 +32,8 @@ const SHARED: &str = "the file of this run is unreadable, or a copy of this clus
 type Fallible<T> = Result<T, Box<dyn Error + Send + Sync>>;
 
 /// Runs until it is dropped.
-pub(crate) async fn run(node: NodeHandle) {
+pub(crate) async fn run(node: NodeHandle, passphrase_file: Option<PathBuf>) {
+    let passphrase = passphrase_file.map(|path| Arc::new(PassphraseFile::new(path)));
     let mut tasks = JoinSet::new();
     let mut running: BTreeMap<ScheduleId, AbortHandle> = BTreeMap::new();
     loop {
@@ -44,7 +47,8 @@ pub(crate) async fn run(node: NodeHandle) {
         // The read fails only while this node is overloaded or losing the leadership.
         for stored in schedules(&node).await.unwrap_or_default() {
             if stored.schedule.has_work(unix_now()) {
-                running.entry(stored.schedule.id).or_insert_with(|| tasks.spawn(attempt(node.clone(), stored)));
+                let entry = running.entry(stored.schedule.id);
+                entry.or_insert_with(|| tasks.spawn(attempt(node.clone(), stored, passphrase.clone())));
             }
         }
     }
@@ -56,9 +60,9 @@ async fn schedules(node: &NodeHandle) -> Fallible<Vec<Stored>> {
     Ok(all)
 }
 
-async fn attempt(node: NodeHandle, stored: Stored) {
+async fn attempt(node: NodeHandle, stored: Stored, passphrase: Option<Arc<PassphraseFile>>) {
     let schedule = stored.schedule.name.clone();
-    if let Err(error) = back_up(&node, stored).await
+    if let Err(error) = back_up(&node, stored, passphrase).await
         && !matches!(error.downcast_ref(), Some(ControlError::Conflict(_)))
     {
         tracing::warn!(%schedule, %error, "a scheduled metadata backup was interrupted; the leader will resume it");
@@ -66,7 +70,7 @@ async fn attempt(node: NodeHandle, stored: Stored) {
     }
 }
 
-async fn back_up(node: &NodeHandle, stored: Stored) -> Fallible<()> {
+async fn back_up(node: &NodeHandle, stored: Stored, passphrase: Option<Arc<PassphraseFile>>) -> Fallible<()> {
     let mut schedule = stored.schedule.clone();
     let Target::Metadata { directory } = &stored.schedule.target else { return Ok(()) };
     let Some(started_at) = schedule.begin(unix_now())? else { return Ok(()) };
@@ -76,8 +80,14 @@ async fn back_up(node: &NodeHandle, stored: Stored) -> Fallible<()> {
 
     let host = ashlar_trust::hosts::host_name();
     let is_known = schedule.progress.saved_on.contains(&host);
-    let files =
-        Files { schedule: schedule.clone(), directory: directory.into(), is_known, started_at, state: Arc::new(state) };
+    let files = Files {
+        schedule: schedule.clone(),
+        directory: directory.into(),
+        is_known,
+        started_at,
+        state: Arc::new(state),
+        passphrase,
+    };
     let mut outcome = Outcome::default();
     let mut result = files.on_thread(Files::save).await;
     // Otherwise a lower retention could never make room.
@@ -89,6 +99,7 @@ async fn back_up(node: &NodeHandle, stored: Stored) -> Fallible<()> {
     let mut result = result.map(drop);
     if let Some(at) = saved {
         schedule.progress.saved_on.insert(host.clone());
+        schedule.progress.is_encrypted = files.passphrase.is_some();
         (outcome.created, outcome.file) = (1, Some(format!("{host}:{}", files.path(at).display())));
         ask(node, ControlRequest::MdsBackupDone { at: unix_now() }).await?;
         result = expire(node, &claimed, &files, saved).await.map(|count| outcome.expired += count);
@@ -128,6 +139,7 @@ struct Files {
     started_at: u64,
     /// The encoded state that the run saves.
     state: Arc<Vec<u8>>,
+    passphrase: Option<Arc<PassphraseFile>>,
 }
 
 impl Files {
@@ -159,16 +171,30 @@ impl Files {
         .into())
     }
 
+    /// Any node can become the leader, so one that lacks the setting must not end the encryption unnoticed.
+    fn passphrase(&self) -> Fallible<Option<Arc<Passphrase>>> {
+        if self.passphrase.is_none() && self.schedule.progress.is_encrypted {
+            let (name, directory) = (&self.schedule.name, self.directory.display());
+            return Err(format!(
+                "the earlier backups are encrypted, but this node has no passphrase; set backup_passphrase_file in \
+                 its configuration, or end the encryption with `ashlar schedule set {name} --metadata {directory}`"
+            )
+            .into());
+        }
+        Ok(self.passphrase.as_deref().map(PassphraseFile::read).transpose()?)
+    }
+
     /// Returns the time in the file's name. A resumed run keeps the file that it has written.
     fn save(&self) -> Fallible<u64> {
         self.check_directory()?;
-        let current = ClusterState::decode(&self.state)?;
+        let (current, passphrase) = (ClusterState::decode(&self.state)?, self.passphrase()?);
+        let file = backup_file::encode(&self.state, passphrase.as_deref())?;
         for at in self.started_at..self.started_at + NAMES_MAX {
             let path = self.path(at);
-            match path.symlink_metadata().ok().map(|_| classify(&path, &current)) {
+            match path.symlink_metadata().ok().map(|_| classify(&path, &current, passphrase.as_deref())) {
                 Some(Kind::Foreign) => continue,
                 Some(Kind::Own) => {}
-                Some(Kind::Damaged) | None => ashlar_trust::write_private(&path, &self.state)?,
+                Some(Kind::Damaged) | None => ashlar_trust::write_private(&path, &file)?,
             }
             return Ok(at);
         }
@@ -185,8 +211,9 @@ impl Files {
 
     /// Only the intact files of this cluster's history count towards the retention. `saved` is this run's file.
     fn expired(&self, saved: Option<u64>) -> Fallible<Vec<PathBuf>> {
-        let current = ClusterState::decode(&self.state)?;
-        let mut runs: Vec<_> = self.runs()?.into_iter().map(|at| (at, classify(&self.path(at), &current))).collect();
+        let (current, passphrase) = (ClusterState::decode(&self.state)?, self.passphrase()?);
+        let kind = |at| classify(&self.path(at), &current, passphrase.as_deref());
+        let mut runs: Vec<_> = self.runs()?.into_iter().map(|at| (at, kind(at))).collect();
         if saved.is_some_and(|at| !runs.contains(&(at, Kind::Own))) {
             return Err(SHARED.into());
         }
@@ -214,11 +241,16 @@ enum Kind {
 }
 
 /// A copy of the cluster, or the history that a rollback has lost, has the same schedule and so the same file names.
-fn classify(path: &Path, current: &ClusterState) -> Kind {
-    match fs::read(path).map(|bytes| ClusterState::decode(&bytes)) {
+fn classify(path: &Path, current: &ClusterState, passphrase: Option<&Passphrase>) -> Kind {
+    match fs::read(path).map(|bytes| backup_file::decode(&bytes, passphrase)) {
         Ok(Ok(state)) if current.has_passed(state.position()) => Kind::Own,
-        Ok(Err(FormatError::Short { .. } | FormatError::Magic { .. } | FormatError::Checksum { .. })) => Kind::Damaged,
-        // It has another history, or a newer version has written it.
+        Ok(Err(
+            BackupFileError::Format(
+                FormatError::Short { .. } | FormatError::Magic { .. } | FormatError::Checksum { .. },
+            )
+            | BackupFileError::Envelope(EnvelopeError::Damaged),
+        )) => Kind::Damaged,
+        // It has another history or passphrase, or a newer version has written it.
         Ok(_) => Kind::Foreign,
         Err(error) => {
             tracing::warn!(path = %path.display(), %error, "cannot read a metadata backup; keeping it");
@@ -261,7 +293,7 @@ mod tests {
         let target = Target::Metadata { directory: directory.display().to_string() };
         let schedule = Schedule::new(ScheduleId(1), "meta".parse().expect("a name"), target, policy, 0).expect("valid");
         let state = Arc::new(ClusterState::new(ClusterId(1)).encode());
-        Files { schedule, directory: directory.to_owned(), is_known, started_at, state }
+        Files { schedule, directory: directory.to_owned(), is_known, started_at, state, passphrase: None }
     }
 
     #[test]
@@ -299,6 +331,25 @@ mod tests {
         assert_eq!(files.expired(None).expect("listed"), [files.path(120)], "the run has found no room");
         assert_eq!(files.save().expect("saved"), 600);
         assert_eq!(files.expired(Some(600)).expect("listed"), [files.path(180), files.path(120)]);
+    }
+
+    #[test]
+    fn encrypted_files_expire_unless_they_have_another_passphrase() {
+        let directory = tempfile::tempdir().expect("a temporary directory");
+        let ((plain, own, _), path) = (after_rollback(directory.path()), directory.path().join("passphrase"));
+        let files = Files { passphrase: Some(Arc::new(PassphraseFile::new(path.clone()))), ..plain };
+        assert!(files.save().expect_err("it is missing").to_string().contains("cannot read the passphrase file"));
+        let [former, current] = ["the former passphrase", "the current passphrase"].map(|text| {
+            fs::write(&path, text).expect("written");
+            backup_file::encode(&own, files.passphrase().expect("read").as_deref()).expect("sealed").into_owned()
+        });
+        let torn = current[..current.len() - 1].to_vec();
+        for (at, bytes) in [(60, &former), (120, &torn), (180, &own), (240, &current), (300, &current)] {
+            fs::write(files.path(at), bytes).expect("written");
+        }
+        assert_eq!([files.save().expect("saved"), files.save().expect("resumed")], [600, 600]);
+        assert!(backup_file::is_encrypted(&fs::read(files.path(600)).expect("read")));
+        assert_eq!(files.expired(Some(600)).expect("listed"), [240, 180, 120].map(|at| files.path(at)));
     }
 
     #[test]

@@ -61,6 +61,7 @@ fn group(folder: &Path, size: u64) -> Vec<Daemon> {
         cluster: Some("000000000000000000000000000000c1".into()),
         bin_window: bin_window_default(),
         osd_out_after: osd_out_after_default(),
+        backup_passphrase_file: None,
         metrics_listen: None,
         join: false,
         credentials: None,

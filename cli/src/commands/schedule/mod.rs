@@ -113,6 +113,7 @@ async fn set(control: &Control, service: &Service, name: &Name, given: &Schedule
             }
             (schedule.target, schedule.origin) = (target, None);
             schedule.progress.saved_on.clear();
+            schedule.progress.is_encrypted = false;
         }
         schedule.set_policy(options::policy(schedule.policy.clone(), given), unix_now())?;
         Ok(stored.replace(schedule))

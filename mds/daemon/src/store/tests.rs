@@ -18,6 +18,7 @@ fn settings(folder: &Path, id: u64, cluster: u128) -> Settings {
         cluster: Some(format!("{cluster:032x}")),
         bin_window: crate::bin_window_default(),
         osd_out_after: crate::osd_out_after_default(),
+        backup_passphrase_file: None,
         metrics_listen: None,
         join: false,
         credentials: None,

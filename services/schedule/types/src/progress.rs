@@ -29,6 +29,9 @@ pub struct Progress {
     /// The hosts that have saved a metadata backup in the schedule's directory, which must therefore still hold one there.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub saved_on: BTreeSet<String>,
+    /// A metadata backup was saved encrypted, so a leader without a passphrase must not save one.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub is_encrypted: bool,
     /// An operator has asked for a run outside the schedule's times. From level 6 on.
     #[serde(default, skip_serializing_if = "is_default")]
     pub is_requested: bool,
