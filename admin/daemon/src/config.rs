@@ -46,6 +46,9 @@ pub struct ApiConfig {
     /// A folder that is there, where backups are kept: the same for all instances. Without it and `backup_s3` there are no backups.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub backup_folder: Option<PathBuf>,
+    /// The file with the passphrase of an encrypted repository. With it, a plain repository is refused.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub backup_passphrase_file: Option<PathBuf>,
     /// Of the built-in identity: where the first administrator's password is, or is written to when there is none yet.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub openrc: Option<PathBuf>,
@@ -191,14 +194,17 @@ impl ApiConfig {
     /// Where backups are kept, if they are.
     pub fn repository(&self) -> Result<Option<Repository>, DaemonError> {
         let failed = |place: String, source| DaemonError::Repository { place, source };
-        match (&self.backup_folder, &self.backup_s3) {
+        let repository = match (&self.backup_folder, &self.backup_s3) {
             (Some(folder), _) => {
-                let opened = Repository::folder(folder);
-                opened.map(Some).map_err(|error| failed(folder.display().to_string(), error.into()))
+                Repository::folder(folder).map_err(|error| failed(folder.display().to_string(), error.into()))?
             }
-            (None, Some(s3)) => Repository::s3(s3).map(Some).map_err(|error| failed(s3.url.clone(), error.into())),
-            (None, None) => Ok(None),
-        }
+            (None, Some(s3)) => Repository::s3(s3).map_err(|error| failed(s3.url.clone(), error.into()))?,
+            (None, None) => return Ok(None),
+        };
+        Ok(Some(match &self.backup_passphrase_file {
+            Some(path) => repository.with_passphrase_file(path.clone()),
+            None => repository,
+        }))
     }
 
     /// Returns a client of the metadata service with the daemon's credentials. Without any, a daemon that runs beside a
@@ -232,6 +238,14 @@ impl ApiConfig {
         }
         if self.backup_folder.as_ref().is_some_and(|path| !path.is_absolute()) {
             return Err("backup_folder: is not an absolute path".to_owned());
+        }
+        if let Some(path) = &self.backup_passphrase_file {
+            if !path.is_absolute() {
+                return Err("backup_passphrase_file: is not an absolute path".to_owned());
+            }
+            if self.backup_folder.is_none() && self.backup_s3.is_none() {
+                return Err("backup_passphrase_file: requires backup_folder or backup_s3".to_owned());
+            }
         }
         if let Some(s3) = &self.backup_s3 {
             s3.place().map_err(|error| format!("backup_s3.url: {error}"))?;
@@ -314,6 +328,8 @@ mod tests {
         assert!(refused(|c, _| c.openrc = Some("openrc".into())).starts_with("openrc:"));
         assert!(refused(|c, _| c.history_file = Some("history".into())).starts_with("history_file:"));
         assert!(refused(|c, _| c.metrics_listen = Some("on".into())).starts_with("metrics_listen:"));
+        assert!(refused(|c, _| c.backup_passphrase_file = Some("p".into())).ends_with("not an absolute path"));
+        assert!(refused(|c, _| c.backup_passphrase_file = Some("/p".into())).ends_with("backup_folder or backup_s3"));
         let s3 = |url: &str| Some(S3Options { url: url.to_owned(), ..S3Options::default() });
         assert_eq!(ApiConfig { backup_s3: s3("s3://b/p"), ..config.clone() }.check(), Ok(()));
         let wrong = ApiConfig { backup_s3: s3("b"), ..config.clone() };

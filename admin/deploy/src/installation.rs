@@ -12,8 +12,16 @@ use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
 /// The configuration keys that name a file with a secret.
-const SECRET_KEYS: [&str; 7] =
-    ["credentials", "credentials_file", "key", "master_key_file", "openrc", "password_file", "secret_file"];
+const SECRET_KEYS: [&str; 8] = [
+    "backup_passphrase_file",
+    "credentials",
+    "credentials_file",
+    "key",
+    "master_key_file",
+    "openrc",
+    "password_file",
+    "secret_file",
+];
 
 #[derive(Default)]
 pub struct Installation {

@@ -287,6 +287,7 @@ pub async fn joining_config(
         cluster: Some(cluster::view(control).await?.cluster.to_string()),
         bin_window: ashlar_mds::bin_window_default(),
         osd_out_after: ashlar_mds::osd_out_after_default(),
+        backup_passphrase_file: None,
         metrics_listen: None,
     })
 }

@@ -32,17 +32,19 @@ fn write_mds(layout: &Layout, cluster: &ClusterFile, id: MdsId) -> Result<(), De
         cluster: Some(cluster.cluster.clone()),
         bin_window: ashlar_mds::bin_window_default(),
         osd_out_after: ashlar_mds::osd_out_after_default(),
+        backup_passphrase_file: None,
         metrics_listen: None,
         join: false,
         credentials: tls::credentials(layout, cluster, Service::Mds(id))?,
         allow_plaintext: false,
     };
-    // All but these three is up's own.
+    // All but these four is up's own.
     config::write_decided(&layout.config(Service::Mds(id)), fresh, |config, fresh| {
         let bin_window = std::mem::take(&mut config.bin_window);
         *config = MdsConfig {
             bin_window,
             osd_out_after: config.osd_out_after,
+            backup_passphrase_file: config.backup_passphrase_file.take(),
             metrics_listen: config.metrics_listen.take(),
             ..fresh
         };
@@ -147,6 +149,7 @@ fn write_api(layout: &Layout, cluster: &ClusterFile) -> Result<(), DeployError> 
         iscsi_chap: true,
         connections_max: ApiConfig::CONNECTIONS_DEFAULT,
         backup_folder: Some(layout.backups()?),
+        backup_passphrase_file: None,
         backup_s3: None,
         openrc: Some(layout.openrc()),
         master_key_file: Some(master_key_file(layout, &path)?),

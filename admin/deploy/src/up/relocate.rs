@@ -159,6 +159,7 @@ fn find_shared(
         cluster: Some(cluster.cluster.clone()),
         bin_window: ashlar_mds::bin_window_default(),
         osd_out_after: ashlar_mds::osd_out_after_default(),
+        backup_passphrase_file: None,
         metrics_listen: None,
         credentials: None,
         allow_plaintext: true,
