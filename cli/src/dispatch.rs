@@ -113,10 +113,13 @@ fn mds_action(place: Option<Place>, action: MdsAction) -> Result<Output, CliErro
         MdsAction::Add(args) => ask_as(Role::Mds, place, async |control, place| mds::add(control, place, args).await),
         MdsAction::Remove { id } => ask(place, async |control, _| mds::remove(control, id).await),
         MdsAction::TransferLeader { id } => ask(place, async |control, _| mds::transfer_leader(control, id).await),
-        MdsAction::Backup { file, config: None } => {
-            ask(place, async |control, _| mds_backup::backup(control, &file).await)
+        MdsAction::Backup { file, config: None, passphrase_file } => {
+            ask(place, async |control, _| mds_backup::backup(control, &file, passphrase_file.as_deref()).await)
         }
-        MdsAction::Backup { file, config: Some(config) } => mds_backup::salvage(&config, &file),
+        MdsAction::Backup { file, config: Some(config), passphrase_file } => {
+            mds_backup::salvage(&config, &file, passphrase_file.as_deref())
+        }
+        MdsAction::VerifyBackup { file, passphrase_file } => mds_backup::verify(&file, passphrase_file.as_deref()),
         MdsAction::Restore(args) => mds_backup::restore(place, &args),
     }
 }

@@ -137,6 +137,8 @@ pub enum CliError {
     Backup { action: String, source: Box<ashlar_backup::BackupError> },
     #[error("cannot use {place} as a backup repository")]
     Repository { place: String, source: Box<dyn Error + Send + Sync> },
+    #[error(transparent)]
+    Passphrase(#[from] ashlar_seal::PassphraseError),
     #[error("cannot compare {name} at byte {offset}")]
     Compare { name: String, offset: u64, source: BlockError },
     #[error("cannot open the volume from this host")]

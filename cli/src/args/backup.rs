@@ -17,12 +17,16 @@ pub struct BackupArgs {
 
 #[derive(Debug, Subcommand)]
 pub enum BackupCommand {
-    /// Accept a new or replaced repository
+    /// Create an encrypted repository, or accept a new or replaced one
     ///
     /// The first backup initializes a repository, and the cluster remembers its identity. Later backups fail if the
     /// directory or bucket is empty or holds another repository, as when a share is not mounted. This command accepts
     /// what is there now, and deletes nothing.
-    Init,
+    Init {
+        /// Encrypt the repository, which must hold no plain backups; needs a passphrase of at least 12 characters
+        #[arg(long)]
+        encrypt: bool,
+    },
     /// Back up a volume or a snapshot
     ///
     /// The volume may be in use. A thin volume keeps one snapshot, named backup-base-*, so that the next backup reads
@@ -66,6 +70,25 @@ pub enum BackupCommand {
         /// ID of the backup to verify, or its first 8 or more characters [default: all]
         #[arg(value_name = "ID", value_parser = id)]
         backup: Option<String>,
+    },
+    /// Check or change the passphrase of an encrypted repository
+    #[command(subcommand)]
+    Passphrase(PassphraseCommand),
+}
+
+#[derive(Debug, Subcommand)]
+pub enum PassphraseCommand {
+    /// Check that the passphrase opens the repository
+    ///
+    /// The command changes nothing and does not need a cluster.
+    Check,
+    /// Change the passphrase, without rewriting any backup
+    ///
+    /// The repository's key stays the same. After an interruption, repeat the command. It does not need a cluster.
+    Change {
+        /// File with the new passphrase, of at least 12 characters
+        #[arg(long, value_name = "FILE")]
+        new_passphrase_file: PathBuf,
     },
 }
 
@@ -113,6 +136,9 @@ pub struct RepositoryArgs {
     /// Volume API configuration that names the repository [default: the cluster directory's]
     #[arg(long, global = true, value_name = "FILE")]
     pub config: Option<PathBuf>,
+    /// File with the passphrase of an encrypted repository [default: ASHLAR_BACKUP_PASSPHRASE, or else the configuration's backup_passphrase_file]
+    #[arg(long, global = true, value_name = "FILE")]
+    pub passphrase_file: Option<PathBuf>,
 }
 
 fn id(text: &str) -> Result<String, &'static str> {

@@ -41,6 +41,19 @@ pub enum MdsAction {
         /// Configuration file of a stopped node to read directly, which needs no quorum
         #[arg(long, value_name = "FILE")]
         config: Option<PathBuf>,
+        /// File with a passphrase of at least 12 characters that encrypts the backup [default: ASHLAR_METADATA_PASSPHRASE, or else the backup_passphrase_file of --config]
+        #[arg(long, value_name = "FILE")]
+        passphrase_file: Option<PathBuf>,
+    },
+    /// Check that a metadata backup is intact, and that its passphrase opens it
+    ///
+    /// The command changes nothing and does not need a cluster.
+    VerifyBackup {
+        /// Backup file to read
+        file: PathBuf,
+        /// File with the passphrase of an encrypted backup [default: ASHLAR_METADATA_PASSPHRASE]
+        #[arg(long, value_name = "FILE")]
+        passphrase_file: Option<PathBuf>,
     },
     /// Restore a backup to a single metadata node
     ///
@@ -76,6 +89,9 @@ pub struct MdsRestoreArgs {
     /// Restore even if the disks hold data that is unknown to the backup; that data is lost
     #[arg(long)]
     pub accept_data_loss: bool,
+    /// File with the passphrase of an encrypted backup [default: ASHLAR_METADATA_PASSPHRASE, or else the node's backup_passphrase_file]
+    #[arg(long, value_name = "FILE")]
+    pub passphrase_file: Option<PathBuf>,
 }
 
 fn mds(text: &str) -> Result<MdsId, &'static str> {

@@ -4,11 +4,12 @@ mod copy;
 mod delete;
 mod init;
 mod list;
+mod passphrase;
 mod protection;
 mod repository;
 mod verify;
 
-use crate::args::backup::{BackupArgs, BackupCommand};
+use crate::args::backup::{BackupArgs, BackupCommand, PassphraseCommand};
 use crate::control::Control;
 use crate::daemon::asked_to_end;
 use crate::error::CliError;
@@ -37,12 +38,24 @@ pub fn run(place: Option<Place>, args: BackupArgs) -> Result<Output, CliError> {
     let reporter = || protection::Reporter(connect().ok().filter(|_| opened.is_configured));
     let writes = matches!(
         args.command,
-        BackupCommand::Init | BackupCommand::Create(_) | BackupCommand::Delete { .. } | BackupCommand::Prune
+        BackupCommand::Init { .. }
+            | BackupCommand::Create(_)
+            | BackupCommand::Delete { .. }
+            | BackupCommand::Prune
+            | BackupCommand::Passphrase(PassphraseCommand::Change { .. })
     );
     let runtime = runtime(writes.then_some(&opened.repository))?;
     let output = runtime.block_on(async {
+        if !matches!(args.command, BackupCommand::Init { .. } | BackupCommand::Passphrase(_)) {
+            // Otherwise a wrong passphrase would be reported for each backup.
+            opened.repository.unlock().await.map_err(|error| opened.failed(error))?;
+        }
         match args.command {
-            BackupCommand::Init => init::init(&opened, &cluster()?).await,
+            BackupCommand::Init { encrypt } => init::init(&opened, &cluster()?, encrypt).await,
+            BackupCommand::Passphrase(PassphraseCommand::Check) => passphrase::check(&opened).await,
+            BackupCommand::Passphrase(PassphraseCommand::Change { new_passphrase_file }) => {
+                passphrase::change(&opened, &new_passphrase_file).await
+            }
             BackupCommand::Create(args) => copy::create(&opened, &cluster()?, reporter(), args).await,
             BackupCommand::List { volume } => list::list(&opened, cluster().ok(), volume.as_deref()).await,
             BackupCommand::Show { id } => list::show(&opened, &id).await,

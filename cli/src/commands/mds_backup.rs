@@ -1,5 +1,6 @@
-//! `ashlar mds backup|restore` and `ashlar osd survey`: the way back when the metadata service has lost its majority.
+//! `ashlar mds backup|verify-backup|restore` and `ashlar osd survey`: the way back when the metadata service has lost its majority.
 
+mod files;
 mod tasks;
 mod volume_backups;
 
@@ -15,9 +16,10 @@ use ashlar_deploy::place::Place;
 use ashlar_deploy::up::site::Site;
 use ashlar_deploy::up::{configs, inventory};
 use ashlar_deploy::{DeployError, process};
-use ashlar_mds::backup::{self, ClusterState, Command, Finding, FormatError};
+use ashlar_mds::backup::{self, ClusterState, Command, Finding};
+use ashlar_mds::backup_file;
+use ashlar_seal::Passphrase;
 use ashlar_system::account::as_owner_of;
-use ashlar_system::private_file;
 use ashlar_types::control::{ControlError, ControlRequest};
 use ashlar_types::survey::Survey;
 use ashlar_wire_control::ControlClientError;
@@ -28,9 +30,10 @@ use std::time::Duration;
 /// For the state of the largest cluster to arrive.
 const PATIENCE: Duration = Duration::from_secs(120);
 
-pub async fn backup(control: &Control, file: &Path) -> Result<Output, CliError> {
+pub async fn backup(control: &Control, file: &Path, passphrase_file: Option<&Path>) -> Result<Output, CliError> {
+    let passphrase = files::passphrase(passphrase_file)?;
     let bytes: Vec<u8> = control.clone().with_patience(PATIENCE).call(ControlRequest::MdsBackup).await?;
-    let output = save(&bytes, file)?;
+    let output = save(&bytes, file, passphrase.as_ref())?;
     record_backup(control).await;
     Ok(output)
 }
@@ -45,36 +48,31 @@ async fn record_backup(control: &Control) {
     }
 }
 
-pub fn salvage(config: &Path, file: &Path) -> Result<Output, CliError> {
+pub fn salvage(config: &Path, file: &Path, passphrase_file: Option<&Path>) -> Result<Output, CliError> {
     let config: MdsConfig = config::load(config)?;
-    save(&as_owner_of(&config.data_dir, || backup::salvage(&config))??.encode(), file)
+    let passphrase = files::or_configured(files::passphrase(passphrase_file)?, &config)?;
+    save(&as_owner_of(&config.data_dir, || backup::salvage(&config))??.encode(), file, passphrase.as_ref())
 }
 
-/// Only what can be read back replaces an older backup.
-fn save(bytes: &[u8], file: &Path) -> Result<Output, CliError> {
-    let state = ClusterState::decode(bytes).map_err(|error| unreadable(file, &error))?;
-    let present = file.is_file().then(|| load(file, ClusterState::decode).ok()).flatten();
-    if let Some(newer) = present.filter(|old| old.cluster() == state.cluster() && old.applied() > state.applied()) {
-        let reason = format!(
-            "contains revision {} of this cluster; refusing to overwrite it with the older revision {}; choose \
-             another file",
-            newer.applied(),
-            state.applied()
-        );
-        return Err(CliError::Config { path: file.to_owned(), reason });
-    }
-    write(file, bytes)?;
-    let (cluster, revision) = (state.cluster().to_string(), state.applied());
-    let text = format!(
-        "saved the metadata of cluster {cluster} at revision {revision} to {}; the file contains secrets",
-        file.display()
-    );
-    Ok(Output::new(text, BackupJson { file: file.to_owned(), cluster, revision, bytes: bytes.len() }))
+fn save(state: &[u8], file: &Path, passphrase: Option<&Passphrase>) -> Result<Output, CliError> {
+    let json = BackupJson::of(file, &files::save_backup(file, state, passphrase)?);
+    let advice = match json.encrypted {
+        true => "the file is encrypted, so keep its passphrase outside this cluster: it cannot be restored without it",
+        false => "the file contains secrets",
+    };
+    Ok(Output::new(format!("saved {} to {}; {advice}", json.describe(), file.display()), json))
+}
+
+pub fn verify(file: &Path, passphrase_file: Option<&Path>) -> Result<Output, CliError> {
+    let (bytes, passphrase) = (files::read(file)?, files::passphrase(passphrase_file)?);
+    let json = BackupJson::of(file, &files::open_backup(file, &bytes, passphrase.as_ref())?);
+    let encryption = if json.encrypted { "the passphrase opens it" } else { "it is not encrypted" };
+    Ok(Output::new(format!("{} holds {}; {encryption}", file.display(), json.describe()), json))
 }
 
 pub fn survey(disk: &Source, file: &Path) -> Result<Output, CliError> {
     let survey = survey_disk(disk)?;
-    write(file, &backup::encode_survey(&survey))?;
+    files::write(file, &backup::encode_survey(&survey))?;
     let Survey { osd, is_damaged, pgs, .. } = survey;
     let damage = if is_damaged { "; the disk is damaged, run `ashlar osd fsck` for details" } else { "" };
     let text = format!("saved the survey of {osd} to {}: {} placement groups{damage}", file.display(), pgs.len());
@@ -82,15 +80,25 @@ pub fn survey(disk: &Source, file: &Path) -> Result<Output, CliError> {
 }
 
 pub fn restore(place: Option<Place>, args: &MdsRestoreArgs) -> Result<Output, CliError> {
-    let state = load(&args.file, ClusterState::decode)?;
+    let (bytes, passphrase) = (files::read(&args.file)?, files::passphrase(args.passphrase_file.as_deref())?);
+    // A wrong file or passphrase is refused before the surveys, unless only the node's configuration can open it.
+    let needs_config = passphrase.is_none() && backup_file::is_encrypted(&bytes);
+    let opened = (!needs_config).then(|| files::open_backup(&args.file, &bytes, passphrase.as_ref())).transpose()?;
     let (config, mut surveys) = match &args.config {
         Some(config) => (config.clone(), Vec::new()),
         None => survey_folder(place)?,
     };
     let directory = Layout::around_config(&config);
     let config: MdsConfig = config::load(&config)?;
+    let files::Backup { state, is_encrypted, .. } = match opened {
+        Some(opened) => opened,
+        None => files::open_backup(&args.file, &bytes, files::or_configured(None, &config)?.as_ref())?,
+    };
+    if config.backup_passphrase_file.is_some() && !is_encrypted {
+        note("warning: this node encrypts its backups, but the file is not encrypted, so it cannot be authenticated");
+    }
     for file in &args.survey {
-        surveys.push(load(file, backup::decode_survey)?);
+        surveys.push(backup::decode_survey(&files::read(file)?).map_err(|error| files::refused(file, error))?);
     }
     let now = ashlar_trust::unix_now();
     let (mut state, findings) =
@@ -154,40 +162,24 @@ fn survey_disk(source: &Source) -> Result<Survey, CliError> {
     survey.ok_or_else(|| CliError::Config { path: source.disk.clone(), reason: "is not an OSD disk".into() })
 }
 
-/// Arguments in the wrong order must not cost a disk.
-fn write(path: &Path, bytes: &[u8]) -> Result<(), CliError> {
-    if path.exists() && (!path.is_file() || ashlar_osd::owner(path).is_some()) {
-        return Err(CliError::Config {
-            path: path.to_owned(),
-            reason: "is a disk or a directory; refusing to overwrite it".into(),
-        });
-    }
-    Ok(private_file::write(path, bytes)?)
-}
-
-fn load<T>(path: &Path, decode: fn(&[u8]) -> Result<T, FormatError>) -> Result<T, CliError> {
-    if ashlar_osd::owner(path).is_some() {
-        return Err(CliError::Config {
-            path: path.to_owned(),
-            reason: "is an OSD disk, not a backup or survey file; create a survey of it with `ashlar osd survey`"
-                .into(),
-        });
-    }
-    let bytes =
-        std::fs::read(path).map_err(|source| CliError::File { action: "read", path: path.to_owned(), source })?;
-    decode(&bytes).map_err(|error| unreadable(path, &error))
-}
-
-fn unreadable(path: &Path, error: &FormatError) -> CliError {
-    CliError::Config { path: path.to_owned(), reason: error.to_string() }
-}
-
 #[derive(Serialize)]
 struct BackupJson {
     file: PathBuf,
     cluster: String,
     revision: u64,
     bytes: usize,
+    encrypted: bool,
+}
+
+impl BackupJson {
+    fn of(file: &Path, backup: &files::Backup) -> BackupJson {
+        let (cluster, revision) = (backup.state.cluster().to_string(), backup.state.applied());
+        BackupJson { file: file.to_owned(), cluster, revision, bytes: backup.bytes, encrypted: backup.is_encrypted }
+    }
+
+    fn describe(&self) -> String {
+        format!("the metadata of cluster {} at revision {}", self.cluster, self.revision)
+    }
 }
 
 #[derive(Serialize)]

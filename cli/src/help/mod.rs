@@ -36,11 +36,16 @@ const EXIT_STATUSES: [(&str, &str); 4] = [
     ("4", "A daemon could not start because its address is in use"),
 ];
 
-const ENVIRONMENT: [(&str, &str); 10] = [
+const ENVIRONMENT: [(&str, &str); 12] = [
     ("ASHLAR_CLUSTER", "Default for --cluster"),
     ("ASHLAR_CREDENTIALS", "Credentials file to use instead of the one in the cluster directory"),
     ("ASHLAR_API", "If 1, volume and snapshot commands use the volume API unless --cluster is given"),
     ("ASHLAR_LOG_*", "Defaults for the --log-* options of daemons, including those that `ashlar up` starts"),
+    ("ASHLAR_BACKUP_PASSPHRASE", "Passphrase of an encrypted backup repository, for `ashlar backup`"),
+    (
+        "ASHLAR_METADATA_PASSPHRASE",
+        "Passphrase of a metadata backup, for `ashlar mds backup`, `verify-backup` and `restore`",
+    ),
     ("OS_*", "OpenStack credentials for --api and the CSI controller, as set by an openrc file"),
     ("AWS_*", "Endpoint and credentials of an S3 backup repository"),
     ("http_proxy, https_proxy, no_proxy", "Proxy settings for an S3 backup repository"),

@@ -9,12 +9,14 @@ use ashlar_deploy::DeployError;
 use ashlar_deploy::config::{self, ApiConfig};
 use ashlar_deploy::layout::Service;
 use ashlar_deploy::place::Place;
+use ashlar_seal::Passphrase;
 use std::error::Error;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 /// Backups are often listed because the cluster is lost, so its answer is not awaited for long.
 const CLUSTER_TIMEOUT: Duration = Duration::from_secs(3);
+const PASSPHRASE_VARIABLE: &str = "ASHLAR_BACKUP_PASSPHRASE";
 const NO_REPOSITORY: &str =
     "it holds no backups and no repository identity; check the path, and that its share is mounted";
 
@@ -30,20 +32,35 @@ pub struct Opened {
     pub name: String,
     pub repository: Repository,
     pub is_configured: bool,
+    /// The configuration's `backup_passphrase_file`.
+    pub configured_passphrase: Option<PathBuf>,
 }
 
 impl Opened {
+    /// Reads the passphrase at once, because the threads that use the repository may run as another user.
     pub fn new(place: Option<Place>, args: &RepositoryArgs) -> Result<Opened, CliError> {
+        let opened = Opened::locate(place, args)?;
+        let given = Passphrase::from_file_or_variable(args.passphrase_file.as_deref(), PASSPHRASE_VARIABLE)?;
+        let passphrase = given.map(Ok).or_else(|| opened.configured_passphrase.as_deref().map(Passphrase::read));
+        Ok(match passphrase.transpose()? {
+            Some(passphrase) => Opened { repository: opened.repository.with_passphrase(passphrase), ..opened },
+            None => opened,
+        })
+    }
+
+    fn locate(place: Option<Place>, args: &RepositoryArgs) -> Result<Opened, CliError> {
         if let Some(name) = &args.repository {
             let repository = open(name).map_err(|source| CliError::Repository { place: name.clone(), source })?;
-            return Ok(Opened { name: name.clone(), repository, is_configured: false });
+            return Ok(Opened { name: name.clone(), repository, is_configured: false, configured_passphrase: None });
         }
         let path = args.config.clone().map_or_else(|| default_config(place), Ok)?;
-        match config::load::<ApiConfig>(&path)?.repository()? {
+        let config: ApiConfig = config::load(&path)?;
+        match config.repository()? {
             Some(repository) => Ok(Opened {
                 name: format!("the repository configured in {}", path.display()),
                 repository,
                 is_configured: true,
+                configured_passphrase: config.backup_passphrase_file,
             }),
             None => {
                 let reason = "no backup repository is configured; set backup_folder or backup_s3, or use --repository";
@@ -54,6 +71,15 @@ impl Opened {
 
     pub fn failed(&self, source: RepositoryError) -> CliError {
         CliError::Repository { place: self.name.clone(), source: source.into() }
+    }
+
+    /// Fails if there is no passphrase. `command` is what needs one.
+    pub fn require_passphrase(&self, command: &str) -> Result<(), CliError> {
+        let what = format!(
+            "{command} needs a passphrase; use --passphrase-file, or set {PASSPHRASE_VARIABLE} or the configuration's \
+             backup_passphrase_file"
+        );
+        if self.repository.is_encrypted() { Ok(()) } else { Err(CliError::Usage { what }) }
     }
 
     /// Fails unless this place holds a repository. A configured one must also be the one that the cluster remembers,

@@ -1,5 +1,6 @@
 //! `ashlar backup` on real clusters.
 
+mod encryption;
 mod repositories;
 
 use super::{MIB, make, with_disk};

@@ -10,14 +10,14 @@ use std::fs;
 use std::time::Duration;
 
 /// Waits until the command prints the text, whatever its exit status.
-fn until_printed(cluster: &Cluster, line: &str, text: &str) {
+pub fn until_printed(cluster: &Cluster, line: &str, text: &str) {
     wait_until(&format!("`{line}` does not print {text}"), Duration::from_secs(60), || {
         let ran = cluster.run(&words(line));
         if ran.stdout.contains(text) { Ok(()) } else { Err(format!("{ran:?}")) }
     });
 }
 
-fn until_successful(cluster: &Cluster, schedule: &str) {
+pub fn until_successful(cluster: &Cluster, schedule: &str) {
     wait_until("the schedule has no successful run", Duration::from_secs(60), || {
         let shown = run(cluster, &format!("schedule show {schedule}"));
         if shown["last_run"]["failed"] == 0 { Ok(()) } else { Err(shown.to_string()) }
