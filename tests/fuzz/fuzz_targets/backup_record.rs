@@ -1,8 +1,10 @@
-//! The files that describe a backup in a repository: its record, its manifest and the manifest's pages.
+//! The files that describe a backup in a repository: its record, its manifest and the manifest's pages. Also the
+//! encrypted forms: sealed objects, key files and metadata backups.
 #![no_main]
 
 use ashlar_backup::manifest::{self, Hash, Manifest, PAGE_HASHES, PIECE_BYTES};
 use ashlar_backup::{BackupInfo, RecordError};
+use ashlar_seal::{Contents, Envelope, EnvelopeError, Key};
 use libfuzzer_sys::fuzz_target;
 
 /// The id in the seeds. A record must be in the file that is named after it.
@@ -31,4 +33,17 @@ fuzz_target!(|data: &[u8]| {
         assert_eq!(manifest::encode_page(&pieces), data);
     }
     assert!(manifest::decode_page(hash, data, count + 1).is_err());
+
+    let key = Key::new([7; 32]);
+    assert_eq!(key.open(b"name", data.to_vec()), None, "the input was not sealed with this key");
+    assert_eq!(key.open(b"name", key.seal(b"name", data.to_vec())).as_deref(), Some(data));
+
+    // No mutation hits the checksum. The envelopes stay closed, because a key derivation is slow on purpose.
+    let with_checksum = [data, blake3::hash(data).as_bytes()].concat();
+    for contents in [Contents::RepositoryKey, Contents::Metadata] {
+        for file in [data, &with_checksum] {
+            let is_damaged = Envelope::decode(contents, file).err() == Some(EnvelopeError::Damaged);
+            assert!(is_damaged || contents.are_in(file));
+        }
+    }
 });
