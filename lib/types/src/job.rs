@@ -90,3 +90,13 @@ pub struct JobWork {
     /// Of the layers that it fills; its size is that of what is filled, in whole blocks.
     pub grant: AttachGrant,
 }
+
+/// What a worker needs to copy one layer of a volume that migrates with its snapshots. It also copies the layer's
+/// zeroes, which hide the data of the layers below.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct LayerCopy {
+    /// Its grant names the layer as its base.
+    pub work: JobWork,
+    /// For that layer alone, without a session.
+    pub source: AttachGrant,
+}

@@ -8,7 +8,7 @@ use super::{
 use crate::audit::AuditPage;
 use crate::capability::KeyRing;
 use crate::daemon::{GatewayInfo, LevelReport};
-use crate::job::{JobInfo, JobWork};
+use crate::job::{JobInfo, JobWork, LayerCopy};
 use crate::layout::MovePlan;
 use crate::mirror::MirrorList;
 use crate::monitoring::{DaemonLoad, EventPage, MonitorStatus};
@@ -90,4 +90,6 @@ pub enum ControlReply {
     /// Replaces `Opened` in the reply to `OpenAttachment` for a volume with 4096-byte sectors. The sector size is not a
     /// field of the grant, because callers build [`AttachGrant`].
     Opened4Kn(AttachGrant),
+    /// In place of `JobWork`, so that a worker that would not copy zeroes does nothing.
+    LayerCopy(Box<LayerCopy>),
 }

@@ -729,8 +729,12 @@ fn answers_come_back_the_same() {
         Ok(R::Attachment(attachment())),
         Ok(R::Attachments(vec![attachment(), attachment()])),
         Ok(R::Volumes(vec![of_deleted, no_clone])),
-        Ok(R::Opened(grant)),
+        Ok(R::Opened(grant.clone())),
         Ok(R::Opened4Kn(of_clone.clone())),
+        Ok(R::LayerCopy(Box::new(ashlar_types::job::LayerCopy {
+            work: JobWork { job: job(JobKind::Flatten, JobState::Running), grant: of_clone.clone() },
+            source: grant,
+        }))),
         Ok(R::Opened(of_clone)),
         Ok(R::OsdCreated { osd: OsdId(1), cluster: CLUSTER }),
         Ok(R::View(Box::new(view()))),

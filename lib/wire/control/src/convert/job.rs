@@ -3,7 +3,7 @@
 use super::space::provision;
 use super::{ProtoError, name, required};
 use crate::proto;
-use ashlar_types::job::{JobInfo, JobKind, JobState, JobWork, Migration, Shrink};
+use ashlar_types::job::{JobInfo, JobKind, JobState, JobWork, LayerCopy, Migration, Shrink};
 use ashlar_types::{AttachmentId, JobId, PoolId, SessionId, VolumeId};
 
 impl From<JobInfo> for proto::JobInfo {
@@ -118,6 +118,22 @@ impl TryFrom<proto::JobWork> for JobWork {
         Ok(JobWork {
             job: required("JobWork.job", work.job)?.try_into()?,
             grant: required("JobWork.grant", work.grant)?.try_into()?,
+        })
+    }
+}
+
+impl From<LayerCopy> for proto::LayerCopy {
+    fn from(copy: LayerCopy) -> Self {
+        proto::LayerCopy { work: Some(copy.work.into()), source: Some(copy.source.into()) }
+    }
+}
+
+impl TryFrom<proto::LayerCopy> for LayerCopy {
+    type Error = ProtoError;
+    fn try_from(copy: proto::LayerCopy) -> Result<Self, ProtoError> {
+        Ok(LayerCopy {
+            work: required("LayerCopy.work", copy.work)?.try_into()?,
+            source: required("LayerCopy.source", copy.source)?.try_into()?,
         })
     }
 }

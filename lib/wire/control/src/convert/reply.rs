@@ -58,6 +58,7 @@ impl From<ControlReply> for proto::ControlReply {
             R::Job(job) => Kind::Job((*job).into()),
             R::Jobs(jobs) => Kind::Jobs(proto::Jobs { jobs: jobs.into_iter().map(Into::into).collect() }),
             R::JobTaken(taken) => Kind::JobTaken(taken_to_proto(taken)),
+            R::LayerCopy(copy) => Kind::LayerCopy((*copy).into()),
             R::JobWork(work) => Kind::JobWork((*work).into()),
             R::SnapshotGroups(groups) => {
                 Kind::SnapshotGroups(proto::SnapshotGroups { groups: groups.into_iter().map(Into::into).collect() })
@@ -127,6 +128,7 @@ impl TryFrom<proto::ControlReply> for ControlReply {
             Kind::Job(job) => R::Job(Box::new(job.try_into()?)),
             Kind::Jobs(jobs) => R::Jobs(each(jobs.jobs)?),
             Kind::JobTaken(taken) => R::JobTaken(taken_from_proto(taken)),
+            Kind::LayerCopy(copy) => R::LayerCopy(Box::new(copy.try_into()?)),
             Kind::JobWork(work) => R::JobWork(Box::new(work.try_into()?)),
             Kind::SnapshotGroups(groups) => R::SnapshotGroups(each(groups.groups)?),
             Kind::Wipes(wipes) => R::Wipes(each(wipes.wipes)?),
