@@ -380,7 +380,8 @@ impl World {
             cut.iter().any(|(volume, id, _)| *volume == grant.volume && is_there(id))
         };
         for (volume, _, revision) in self.cuts.iter().filter(is_of_it).flatten().filter(|(_, id, _)| is_there(id)) {
-            for pg in view.pgs.keys().filter(|pg| pg.pool == pools[volume]) {
+            // A volume that has migrated has left its pool behind a later barrier.
+            for pg in view.pgs.keys().filter(|pg| Some(&pg.pool) == pools.get(volume)) {
                 let floor = self.floors.get(&(*pg, *volume));
                 let passed = floor.is_some_and(|floor| floor.stack_revision >= *revision);
                 assert!(passed, "U2: {pg} takes what is written to {volume} by its old stack beside {grant:?}");
@@ -569,6 +570,9 @@ proptest! {
                 && !matches!(work.job.kind, JobKind::Shrink(_))
             {
                 world.on_work(work.grant.clone(), &watcher);
+            }
+            if let Ok(ControlReply::LayerCopy(copy)) = &result {
+                world.on_work(copy.work.grant.clone(), &watcher);
             }
             if let Ok(ControlReply::Opened(grant)) = result {
                 if grant.name.snapshot.is_none() {

@@ -411,7 +411,7 @@ impl ClusterState {
             read_only: attachment.read_only,
             shared: attachment.shared,
             // Of a snapshot of a clone too: it is read through what the clone stands on.
-            base: self.base_of(volume),
+            base: self.base_below(volume, top),
             capability: None,
             terms: self.terms_of(volume, attachment),
         }

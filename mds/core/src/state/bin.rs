@@ -137,6 +137,7 @@ impl ClusterState {
         self.census.binned.insert(id);
         self.volume_mut(id).bin = Some(BinRecord { deleted_at: at, expires_at: at.saturating_add(retention) });
         self.volume_names.remove(name);
+        self.give_up_move(id);
         match self.is_leaving(id) {
             // It is brought back by the id that it has now.
             true => self.drop_job(id),

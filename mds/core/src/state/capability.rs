@@ -65,6 +65,13 @@ impl ClusterState {
                 found.map(|snapshot| (snapshot.layer, snapshot.size)).ok_or_else(|| not_found("snapshot", id))?
             }
         };
+        // A session of the old pool would miss the first writes to the new one.
+        if self.ready_target_of(volume).is_some() || self.lacks_changes(record, top, above) {
+            return Err(unavailable(format!(
+                "the changes of volume {} cannot be listed until its migration ends; see `ashlar job list`",
+                record.name
+            )));
+        }
         let mut grant = AttachGrant { base: None, ..self.unattached_grant(record, top, size) };
         grant.layers.retain(|layer| *layer > above);
         if grant.layers.is_empty() {

@@ -129,7 +129,7 @@ impl ClusterState {
             size,
             read_only: true,
             shared: false,
-            base: self.base_of(record),
+            base: self.base_below(record, layer),
             capability: None,
             terms: Box::default(),
         }
@@ -167,6 +167,7 @@ impl ClusterState {
     pub(super) fn clone_gone(&mut self, clone: VolumeId, origin: BaseLayer) {
         let used_before = self.layers_in_use(&self.volumes[&origin.volume]);
         let record = self.volumes.get_mut(&origin.volume).expect("O1: an origin exists");
+        record.moves_to.take_if(|target| *target == clone);
         let clones = record.clones.get_mut(&origin.layer).expect("O1: who stands on a layer is named there");
         let was_named = clones.remove(&clone);
         assert!(was_named, "O1: {clone} is named by its origin");

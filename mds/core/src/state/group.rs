@@ -139,6 +139,23 @@ impl ClusterState {
         }
     }
 
+    /// These snapshots of a volume now belong to its successor in another pool.
+    pub(super) fn move_group_members<'a>(
+        &mut self,
+        from: VolumeId,
+        to: VolumeId,
+        snapshots: impl IntoIterator<Item = &'a SnapshotRecord>,
+    ) {
+        for snapshot in snapshots {
+            if let Some(group) = self.groups.by_name.get_mut(&snapshot.name)
+                && group.members.get(&from) == Some(&snapshot.id)
+            {
+                group.members.remove(&from);
+                group.members.insert(to, snapshot.id);
+            }
+        }
+    }
+
     /// With which others a snapshot was taken.
     pub(super) fn group_of(&self, volume: &VolumeRecord, snapshot: &SnapshotRecord) -> Option<&Name> {
         let (name, group) = self.groups.by_name.get_key_value(&snapshot.name)?;

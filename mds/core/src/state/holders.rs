@@ -55,8 +55,8 @@ impl ClusterState {
 
     /// By an attachment, or for a job.
     fn uses(&self, gateway: &str, volume: VolumeId) -> bool {
-        let worker = self.jobs.of(volume).and_then(|job| job.worker.as_ref());
-        worker.is_some_and(|worker| worker.gateway == gateway)
+        let jobs = self.jobs.of(volume).into_iter().chain(self.move_job_of(volume));
+        jobs.filter_map(|job| job.worker.as_ref()).any(|worker| worker.gateway == gateway)
             || self.volumes.get(&volume).is_some_and(|v| v.attachments.values().any(|a| a.gateway == gateway))
     }
 }

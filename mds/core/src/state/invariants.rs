@@ -43,6 +43,7 @@ impl ClusterState {
         self.assert_mirrors();
         self.assert_jobs();
         self.assert_migrations();
+        self.assert_arrivals();
         self.assert_bin();
         self.assert_wipes();
         self.assert_modes();
@@ -158,7 +159,8 @@ impl ClusterState {
             assert!(!volume.floor.closed || volume.clones.is_empty(), "O2: {name} is kept for its clones");
             if volume.hidden {
                 assert!(volume.snapshots.is_empty() && volume.attachments.is_empty(), "O3: nothing is left of {name}");
-                assert!(volume.floor.closed || !volume.clones.is_empty(), "O3: {name} is kept for somebody");
+                let is_needed = !volume.clones.is_empty() || volume.replaces().is_some();
+                assert!(volume.floor.closed || is_needed, "O3: {name} is kept for somebody");
                 assert!(self.layers[&volume.top].parent.is_none(), "O3: the top of {name} is empty");
             }
             assert!(self.origins(volume).take(LEVELS_MAX + 1).count() <= LEVELS_MAX, "O4: {name} is not too high");

@@ -1,7 +1,8 @@
 //! Jobs (docs/internals/replication.md#layers-and-jobs): filling clones with what they read from their bases, and
 //! volumes with zeroes. A worker is a gateway's process; each has an attachment of its own, of which nobody else ever
 //! has the id, and a new one is granted nothing before the last one is fenced.
-//! Z1: a volume has at most one job; one that is deleted, or only kept for its clones, has none. Z2: a worker has the layers that it fills once the
+//! Z1: a volume has at most one job; one that is deleted, or only kept for its clones, has none. That of a move is its target's (arrival.rs).
+//! Z2: a worker has the layers that it fills once the
 //! floor holds that fences those before it. Z3: from the lowest layer of a clone that is being flattened nothing is merged away. Z4: a clone that
 //! is flattened stands on its origin until all its PGs hold to the stack of those who don't know of the origin any more; till then an older answer
 //! may lead there.
@@ -11,7 +12,7 @@
 use super::volume::VolumeRecord;
 use super::{ClusterState, Outcome, check_text, invalid, limit, not_found, unavailable, wrong_state};
 use ashlar_types::control::{AttachGrant, BaseLayer, ControlError, ControlReply, Provision};
-use ashlar_types::job::{JobInfo, JobKind, JobState, JobWork, Migration, Shrink};
+use ashlar_types::job::{JobInfo, JobKind, JobState, JobWork, LayerCopy, Migration, Shrink};
 use ashlar_types::{
     AttachmentId, BLOCK_BYTES, BootId, Generation, JobId, LayerId, Name, PoolId, SessionId, StackRevision, VolumeId,
 };
@@ -89,6 +90,15 @@ impl JobRecord {
         self.migration().is_some_and(|migration| migration.pool == pool)
     }
 
+    pub(super) fn is_paused(&self) -> bool {
+        self.paused
+    }
+
+    /// The bytes that all its workers have written.
+    pub(super) fn filled(&self) -> u64 {
+        self.filled_before.saturating_add(self.filled)
+    }
+
     /// A process takes it that has the volume attached, by that attachment.
     fn is_shrink(&self) -> bool {
         matches!(self.kind, JobKind::Shrink(_))
@@ -105,6 +115,20 @@ impl Jobs {
     pub(super) fn hand_over(&mut self, from: VolumeId, to: VolumeId, total: u64) {
         let job = self.all.remove(&from).expect("the caller looked it up");
         self.all.insert(to, JobRecord { volume: to, total, ..job });
+    }
+
+    /// The job of a move goes on with another layer, of at least `total` bytes. Returns what it has written so far.
+    pub(super) fn start_over(&mut self, volume: VolumeId, total: u64) -> u64 {
+        let job = self.all.get_mut(&volume).expect("the caller looked it up");
+        (job.position, job.total) = (0, job.total.max(total));
+        job.filled()
+    }
+
+    /// The job's next worker reports at once that it is done.
+    pub(super) fn leave_nothing_to_do(&mut self, volume: VolumeId) {
+        let job = self.all.get_mut(&volume).expect("the caller looked it up");
+        job.total = job.total.max(BLOCK_BYTES.into());
+        job.position = job.total;
     }
 
     pub(super) fn of(&self, volume: VolumeId) -> Option<&JobRecord> {
@@ -145,7 +169,18 @@ impl ClusterState {
 
     /// Z3
     pub(super) fn is_being_filled(&self, volume: VolumeId, layer: LayerId) -> bool {
-        self.layers[&layer].parent.is_none() && self.jobs.of(volume).is_some_and(|job| job.kind.flattens())
+        let is_flattening = self.jobs.of(volume).is_some_and(|job| job.kind.flattens());
+        is_flattening && self.layers[&layer].parent.is_none() && self.volumes[&volume].arrival.is_none()
+    }
+
+    /// The job that copies a volume's snapshots before its cutover.
+    pub(super) fn move_job_of(&self, source: VolumeId) -> Option<&JobRecord> {
+        self.jobs.of(self.target_of(source)?)
+    }
+
+    /// A volume that is moving may be zeroed too; the move counts then.
+    pub(super) fn job_of(&self, volume: VolumeId) -> Option<&JobRecord> {
+        self.move_job_of(volume).or_else(|| self.jobs.of(volume))
     }
 
     /// That a process works with on the volume beside those that have it attached.
@@ -157,7 +192,7 @@ impl ClusterState {
     pub(super) fn volume_flatten(&mut self, name: &Name, rate: Option<u64>) -> Outcome {
         let volume = self.usable_volume(name)?;
         check_rate(rate)?;
-        if let Some(job) = self.jobs.of(volume.id) {
+        if let Some(job) = self.job_of(volume.id) {
             return match (job.kind, job.ending) {
                 (JobKind::Flatten | JobKind::Migrate(_), None | Some(End::Done)) => self.job_reply(job.id),
                 _ => Err(self.has_a_job(volume, job)),
@@ -186,11 +221,11 @@ impl ClusterState {
     }
 
     pub(super) fn check_no_job(&self, volume: &VolumeRecord) -> Result<(), ControlError> {
-        self.jobs.of(volume.id).map_or(Ok(()), |job| Err(self.has_a_job(volume, job)))
+        self.job_of(volume.id).map_or(Ok(()), |job| Err(self.has_a_job(volume, job)))
     }
 
     pub(super) fn has_job(&self, volume: VolumeId) -> bool {
-        self.jobs.of(volume).is_some()
+        self.job_of(volume).is_some()
     }
 
     fn has_a_job(&self, volume: &VolumeRecord, job: &JobRecord) -> ControlError {
@@ -304,7 +339,7 @@ impl ClusterState {
     /// While its volume is in the bin a job rests.
     fn is_open(&self, job: &JobRecord) -> bool {
         let rests = job.paused || self.is_in_bin(job.volume) || self.is_leaving(job.volume);
-        job.ending.is_none() && !job.is_shrink() && !rests
+        job.ending.is_none() && !job.is_shrink() && !rests && !self.volumes[&job.volume].is_between_layers()
     }
 
     /// `replaces`: the worker that the job had when the leader decided.
@@ -332,7 +367,9 @@ impl ClusterState {
         }
         let volume = record.volume;
         self.end_worker(volume);
-        let (attachment, session) = (AttachmentId(self.next.attachment), SessionId(self.next.session));
+        let shared = self.volumes[&volume].target_worker().map(|(attachment, _)| attachment);
+        let (attachment, session) =
+            (shared.unwrap_or(AttachmentId(self.next.attachment)), SessionId(self.next.session));
         self.next.attachment += 1;
         self.next.session += 1;
         let active = self.volumes[&volume].barrier.is_none();
@@ -349,8 +386,9 @@ impl ClusterState {
         let is_shrink = job.is_shrink();
         // Who shrinks a volume works with the attachment of its clients, which stays theirs.
         let Some(worker) = job.worker.take().filter(|_| !is_shrink) else { return };
+        let generation = self.volume_mut(volume).next_worker_generation();
         self.raise_floor(volume, |floor| {
-            floor.generations.insert(worker.attachment, Generation(2));
+            floor.generations.insert(worker.attachment, generation);
         });
     }
 
@@ -374,17 +412,21 @@ impl ClusterState {
             return Ok(ControlReply::JobWork(Box::new(JobWork { job: self.job_info(job), grant })));
         }
         let lowest = self.lowest_layer(volume);
-        let (layers, base) = match job.kind {
-            JobKind::Flatten | JobKind::Migrate(_) => (vec![lowest], volume.origin),
-            JobKind::Zero => (self.stack(volume.top), None),
-            JobKind::Shrink(_) => unreachable!("answered above"),
+        let copy = self.layer_to_copy(volume, job.total);
+        let (layers, base) = match (job.kind, &copy) {
+            (_, Some((layer, source))) => {
+                (vec![*layer], Some(BaseLayer { volume: source.volume, layer: source.layers[0], size: job.total }))
+            }
+            (JobKind::Flatten | JobKind::Migrate(_), None) => (vec![lowest], volume.origin),
+            (JobKind::Zero, None) => (self.stack(volume.top), None),
+            (JobKind::Shrink(_), None) => unreachable!("answered above"),
         };
         let grant = AttachGrant {
             volume: volume.id,
             first_id: self.first_id(volume.id),
             name: volume.name.clone().into(),
             attachment: worker.attachment,
-            generation: Generation(1),
+            generation: volume.target_worker().map_or(Generation(1), |(_, generation)| generation),
             session: worker.session,
             pool: volume.pool,
             placement_key: volume.placement_key,
@@ -397,7 +439,11 @@ impl ClusterState {
             capability: None,
             terms: Box::default(),
         };
-        Ok(ControlReply::JobWork(Box::new(JobWork { job: self.job_info(job), grant: self.signed(grant) })))
+        let work = JobWork { job: JobInfo { position: job.position, ..self.job_info(job) }, grant: self.signed(grant) };
+        Ok(match copy {
+            Some((_, source)) => ControlReply::LayerCopy(Box::new(LayerCopy { work, source })),
+            None => ControlReply::JobWork(Box::new(work)),
+        })
     }
 
     pub(super) fn lowest_layer(&self, volume: &VolumeRecord) -> LayerId {
@@ -410,6 +456,7 @@ impl ClusterState {
         let is_active = job.worker.as_ref().is_none_or(|worker| worker.active);
         match (job.kind, volume.barrier) {
             (_, Some(barrier)) if !is_active || self.is_leaving(volume.id) => Some(self.waiting_for(barrier)),
+            _ if volume.arrival.is_some() => self.move_waits_for(volume),
             (kind, _) if kind.flattens() && self.is_merging(self.lowest_layer(volume)) => {
                 Some("a merge of its lowest layer".to_owned())
             }
@@ -445,7 +492,11 @@ impl ClusterState {
         }
         let record = self.jobs.get_mut(job).expect("looked up above");
         record.position = record.total;
-        self.end_job(job, End::Done);
+        let volume = record.volume;
+        match self.volumes[&volume].replaces() {
+            Some(_) => self.layer_copied(volume),
+            None => self.end_job(job, End::Done),
+        }
         self.done()
     }
 
@@ -476,6 +527,18 @@ impl ClusterState {
             self.jobs.all.remove(&volume);
             return self.done();
         }
+        let record = &self.volumes[&volume];
+        if record.tail().is_some() {
+            return Err(wrong_state(format!(
+                "cannot cancel {job}: volume {} and its snapshots are already in the new pool, and only its last \
+                 changes are being copied; migrate it back afterwards",
+                record.name
+            )));
+        }
+        if let Some(source) = record.replaces() {
+            self.give_up_move(source);
+            return self.done();
+        }
         if kind == JobKind::Zero {
             // It has its space reserved all the same.
             self.volume_mut(volume).is_eager = false;
@@ -486,11 +549,19 @@ impl ClusterState {
 
     // ---- ends
 
+    /// What is left to do is not needed any more.
+    pub(super) fn skip_rest_of_job(&mut self, volume: VolumeId) {
+        if let Some(job) = self.jobs.of(volume).filter(|job| job.ending.is_none()) {
+            self.end_job(job.id, End::Done);
+        }
+    }
+
     fn end_job(&mut self, job: JobId, how: End) {
         let record = self.jobs.get_mut(job).expect("the caller looked it up");
         record.ending = Some(how);
         let volume = record.volume;
         if self.is_flattened(volume) {
+            self.join_tail(volume);
             // Z4
             let volume = self.volumes.get_mut(&volume).expect("Z1");
             volume.stack_revision = StackRevision(volume.stack_revision.0 + 1);
@@ -509,8 +580,9 @@ impl ClusterState {
         if let Some(worker) = &mut job.worker {
             worker.active = true;
         }
-        if job.ending.is_some() {
-            self.finish_job(volume);
+        match job.ending {
+            Some(_) => self.finish_job(volume),
+            None => self.advance_move(volume),
         }
     }
 
@@ -518,12 +590,17 @@ impl ClusterState {
         let is_flattened = self.is_flattened(volume);
         self.jobs.all.remove(&volume);
         if is_flattened {
-            let record = self.volumes.get_mut(&volume).expect("Z1");
-            let origin = record.origin.take().expect("Z4");
-            self.clone_gone(volume, origin);
-            self.zero_from(volume, 0);
+            self.release_origin(volume);
         }
         self.revise_merges(volume);
+    }
+
+    /// Z4: no PG serves a stack that needs the origin any more.
+    pub(super) fn release_origin(&mut self, volume: VolumeId) {
+        let origin = self.volume_mut(volume).origin.take().expect("Z4");
+        self.end_arrival(volume);
+        self.clone_gone(volume, origin);
+        self.zero_from(volume, 0);
     }
 
     /// The volume is being deleted, or hidden, or needs no job any more.
@@ -553,15 +630,16 @@ impl ClusterState {
             Some(worker) if worker.active => JobState::Running,
             _ => JobState::Waiting,
         };
+        let volume = &self.volumes[&job.volume];
         JobInfo {
             id: job.id,
             kind: job.kind,
-            volume: job.volume,
-            volume_name: self.volumes[&job.volume].name.clone(),
+            volume: volume.replaces().unwrap_or(volume.id),
+            volume_name: volume.name.clone(),
             state,
-            position: job.position,
+            position: self.move_position(volume, job.position, job.total),
             total: job.total,
-            filled: job.filled_before + job.filled,
+            filled: job.filled(),
             rate: job.rate,
             gateway: job.worker.as_ref().map(|worker| worker.gateway.clone()),
             trouble: self.job_trouble(job),
@@ -572,7 +650,7 @@ impl ClusterState {
 
     /// What its worker has told, and what only the state knows of it: deleting snapshots of a clone gives no space back while it is flattened.
     fn job_trouble(&self, job: &JobRecord) -> Option<String> {
-        let trouble = job.trouble.as_ref()?;
+        let Some(trouble) = &job.trouble else { return self.move_trouble(&self.volumes[&job.volume]) };
         let is_in_the_way = job.kind.flattens() && self.has_merge_held_back(job.volume);
         let also = if is_in_the_way { "; the space of deleted snapshots is freed when this job ends" } else { "" };
         Some(format!("{trouble}{also}"))
@@ -603,14 +681,16 @@ impl ClusterState {
             assert!(*id == job.volume, "a job is filed where it belongs");
             let id = job.id;
             assert!(ids.insert(id) && id.0 < self.jobs.next, "{id} was given out once");
-            assert!(!volume.floor.closed && !volume.hidden, "Z1: {} has no job any more", volume.name);
+            let is_target = volume.replaces().is_some();
+            assert!(!volume.floor.closed && volume.hidden == is_target, "Z1: {} has no job any more", volume.name);
             assert!(job.position <= job.total, "{id} is within its volume");
             assert!(job.ending.is_none() || job.worker.is_none(), "what ends has no worker");
             assert!(job.ending.is_none() || volume.barrier.is_some(), "{id} ends with a barrier");
             match &job.kind {
                 JobKind::Flatten => assert!(volume.origin.is_some(), "Z4: {} stands on something", volume.name),
                 JobKind::Migrate(to) => {
-                    assert!(to.pool != volume.pool || volume.origin.is_some(), "Z4: {} has left something", volume.name)
+                    let has_arrived = to.pool == volume.pool && !is_target;
+                    assert!(!has_arrived || volume.origin.is_some(), "Z4: {} has left something", volume.name)
                 }
                 JobKind::Zero => assert!(
                     self.is_eager(volume.id) || job.ending == Some(End::GivenUp),

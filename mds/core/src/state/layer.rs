@@ -67,8 +67,13 @@ impl ClusterState {
 
     /// All layers of a volume that somebody reads.
     pub(super) fn layers_in_use(&self, volume: &VolumeRecord) -> BTreeSet<LayerId> {
+        self.layers_below(self.tips(volume))
+    }
+
+    /// All layers in the stacks of these.
+    pub(super) fn layers_below(&self, tips: impl Iterator<Item = LayerId>) -> BTreeSet<LayerId> {
         let mut used = BTreeSet::new();
-        for tip in self.tips(volume) {
+        for tip in tips {
             // Where a chain joins one that was followed before, the rest is known.
             for layer in self.chain(tip) {
                 if !used.insert(layer) {

@@ -77,6 +77,7 @@ impl ClusterState {
 
     /// After a change of a volume's layers or of their names.
     pub(super) fn revise_merges(&mut self, volume: VolumeId) {
+        self.revise_move(volume);
         // G3
         let retiring = self.volumes.get(&volume).map(|record| record.retiring.clone()).unwrap_or_default();
         let before = self.merges.pending.len();
@@ -144,6 +145,7 @@ impl ClusterState {
             || self.tips(record).any(|tip| tip == from)
             || self.is_merging(from)
             || self.is_being_filled(volume, from)
+            || !self.move_allows_merge(record, from, into)
         {
             return;
         }
@@ -186,7 +188,8 @@ impl ClusterState {
                 break;
             }
             let Some([child]) = children.get(layer).map(Vec::as_slice) else { continue };
-            if !busy.contains(layer) && !busy.contains(child) && is_allowed(*layer, *child) {
+            let is_free = !busy.contains(layer) && !busy.contains(child);
+            if is_free && self.move_allows_merge(record, *layer, *child) && is_allowed(*layer, *child) {
                 busy.extend([*layer, *child]);
                 pairs.push((*layer, *child));
             }

@@ -1,7 +1,8 @@
 //! Migration: a volume goes to another pool while it is used (docs/decisions/073-migration.md). First it is *leaving*: a barrier stops all
 //! writes in the old pool. When that has passed, a clone in the new pool takes its place, with its name and attachments, and the job flattens
 //! it. The clone has another id, since PGs refuse ids by ranges and place chunks by them. What it stands on is hidden, and goes with its last clone.
-//! T1: while a volume is leaving its barrier is pending, nobody is granted it, and it has no snapshots. So nothing is written in the new pool
+//! A volume with snapshots or a mirror has its frozen layers copied before it leaves (arrival.rs).
+//! T1: while a volume is leaving its barrier is pending, nobody is granted it, and it has no snapshots without a copy. So nothing is written in the new pool
 //! while something can still be written in the old one.
 //! T2: sessions and generations go on. Those that were fenced before are never granted the new id, so the new pool needs no barrier.
 
@@ -10,7 +11,7 @@ use super::volume::VolumeRecord;
 use super::{ClusterState, Demand, Outcome, clone, limit, wrong_state};
 use ashlar_types::control::{BaseLayer, ControlError, Provision};
 use ashlar_types::job::{JobKind, Migration};
-use ashlar_types::{Name, PoolId, VolumeId};
+use ashlar_types::{Level, Name, PoolId, VolumeId};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
@@ -18,7 +19,7 @@ use std::collections::BTreeMap;
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Past {
     first_id: VolumeId,
-    /// All that still exist, and of each pool the last: whoever knows that this one is gone knows it of those before.
+    /// Also the target of a move before its cutover, which may be given up. All that still exist, and of each pool the last: whoever knows that this one is gone knows it of those before.
     formers: BTreeMap<VolumeId, PoolId>,
 }
 
@@ -33,7 +34,7 @@ impl ClusterState {
         let volume = self.usable_volume(name)?;
         let migration = Migration { pool: self.pool_for_volume(Some(pool))?, provision };
         check_rate(rate)?;
-        if let Some(job) = self.jobs.of(volume.id).filter(|job| job.goes_to(migration.pool)) {
+        if let Some(job) = self.job_of(volume.id).filter(|job| job.goes_to(migration.pool)) {
             return self.job_reply(job.id);
         }
         self.check_no_job(volume)?;
@@ -48,13 +49,23 @@ impl ClusterState {
             self.left_behind(volume, pool, provision)?.size
         } else {
             self.check_leaving(volume, migration)?;
-            let record = self.volumes.get_mut(&id).expect("looked up above");
-            record.stack_revision.0 += 1;
-            self.raise_floor(id, |_| {});
+            if !volume.snapshots.is_empty() || self.is_mirrored(id) {
+                self.check_room_for_copies(volume, migration)?;
+                let job = self.begin_move(id, migration, rate);
+                return self.job_reply(job);
+            }
+            self.begin_leaving(id);
             self.volumes[&id].size
         };
         let job = self.begin_job(JobKind::Migrate(migration), id, 0, whole_blocks(total), rate);
         self.job_reply(job)
+    }
+
+    /// T1: the new stack revision is never granted.
+    pub(super) fn begin_leaving(&mut self, volume: VolumeId) {
+        let revision = &mut self.volume_mut(volume).stack_revision;
+        revision.0 = revision.0.saturating_add(1);
+        self.raise_floor(volume, |_| {});
     }
 
     /// What a migration that was given up has not copied.
@@ -76,13 +87,9 @@ impl ClusterState {
     fn check_leaving(&self, volume: &VolumeRecord, migration: Migration) -> Result<(), ControlError> {
         let (name, Migration { pool, provision }) = (&volume.name, migration);
         let refusal = format!("cannot migrate volume {name}");
-        if let Some(snapshot) = volume.snapshots.keys().next() {
-            let way = format!(
-                "delete them first. To keep a snapshot's data as a volume, run `volume clone {name}@{snapshot} NAME \
-                 --pool {}`",
-                self.pools[&pool].value.info.name
-            );
-            return Err(wrong_state(format!("{refusal}: its snapshots cannot be migrated; {way}")));
+        if !volume.snapshots.is_empty() && self.level() < Level::SIX {
+            let way = "run `ashlar upgrade finish`, or delete them first";
+            return Err(wrong_state(format!("{refusal}: its snapshots cannot be migrated below level 6; {way}")));
         }
         if self.origins(volume).count() >= clone::LEVELS_MAX {
             let most = format!("it has {} ancestors, which is the maximum clone depth", clone::LEVELS_MAX);
@@ -112,7 +119,7 @@ impl ClusterState {
     }
 
     fn leaves_by(&self, volume: VolumeId) -> Option<Migration> {
-        let migration = self.jobs.of(volume)?.migration()?;
+        let migration = self.jobs.of(self.ready_target_of(volume).unwrap_or(volume))?.migration()?;
         (migration.pool != self.volumes[&volume].pool).then_some(migration)
     }
 
@@ -120,22 +127,29 @@ impl ClusterState {
     pub(super) fn arrive(&mut self, former: VolumeId) {
         let Some(Migration { pool, provision }) = self.leaves_by(former) else { return };
         let (mode, provision) = (self.mode_of(former), provision.unwrap_or_else(|| self.provision_of(former)));
-        let id = VolumeId(self.next.volume);
+        let target = self.ready_target_of(former);
+        let id = target.unwrap_or(VolumeId(self.next.volume));
         let record = self.volumes.get_mut(&former).expect("the caller looked it up");
         let (name, origin) = (record.name.clone(), BaseLayer { volume: former, layer: record.top, size: record.size });
         let (attachments, generations) = (std::mem::take(&mut record.attachments), record.floor.generations.clone());
         let (owner, properties) = (record.owner.take(), std::mem::take(&mut record.properties));
         let identity = record.identity;
         record.clones.entry(origin.layer).or_default().insert(id);
-        self.jobs.hand_over(former, id, whole_blocks(origin.size));
-        self.hide(former);
-
-        let added = self.add_volume(name, origin.size, pool, Some(origin));
-        assert!(added == id, "O1: {former} names who stands on it");
+        if target.is_some() {
+            self.take_snapshots_along(id, origin);
+            self.hide(former);
+            self.volume_names.insert(name, id);
+        } else {
+            self.jobs.hand_over(former, id, whole_blocks(origin.size));
+            self.hide(former);
+            let added = self.add_volume(name, origin.size, pool, Some(origin));
+            assert!(added == id, "O1: {former} names who stands on it");
+        }
         let record = self.volumes.get_mut(&id).expect("just added");
         (record.identity, record.owner, record.properties) = (identity, owner, properties);
         // T2
-        (record.attachments, record.floor.generations) = (attachments, generations);
+        record.attachments = attachments;
+        record.floor.generations.extend(generations);
         if self.census.attached.remove(&former) {
             self.census.attached.insert(id);
         }
@@ -146,16 +160,29 @@ impl ClusterState {
             self.reserve_or_stay_thin(id);
             self.set_eager(id, provision == Provision::Eager);
         }
-        self.remember_former(id, former);
+        let mut past = self.take_past(former, former);
+        past.formers.remove(&id);
+        self.volume_mut(id).past = Some(past);
         self.touch_owned(id);
+        if target.is_some() {
+            self.move_mirror_member(former, id);
+            self.raise_floor(id, |_| {});
+            self.revise_merges(id);
+        }
     }
 
-    fn remember_former(&mut self, volume: VolumeId, former: VolumeId) {
-        let (past, pool) = (self.volume_mut(former).past.take(), self.volumes[&former].pool);
-        let mut past = past.unwrap_or_else(|| Box::new(Past { first_id: former, formers: BTreeMap::new() }));
+    /// A wipe of the source must reach the copies too, also after the move has been given up.
+    pub(super) fn remember_target(&mut self, source: VolumeId, target: VolumeId) {
+        self.volume_mut(source).past = Some(self.take_past(source, target));
+    }
+
+    /// Takes the volume's past, with `former` added to it.
+    fn take_past(&mut self, volume: VolumeId, former: VolumeId) -> Box<Past> {
+        let (past, pool) = (self.volume_mut(volume).past.take(), self.volumes[&former].pool);
+        let mut past = past.unwrap_or_else(|| Box::new(Past { first_id: volume, formers: BTreeMap::new() }));
         past.formers.retain(|earlier, was_in| *was_in != pool || self.volumes.contains_key(earlier));
         past.formers.insert(former, pool);
-        self.volume_mut(volume).past = Some(past);
+        past
     }
 
     pub(super) fn first_id(&self, volume: VolumeId) -> VolumeId {
@@ -173,7 +200,8 @@ impl ClusterState {
             let volume = &self.volumes[&job.volume];
             let name = &volume.name;
             assert!(volume.settled < volume.stack_revision, "T1: {name} leaves behind a barrier");
-            assert!(volume.snapshots.is_empty() && self.mode_base(volume.id).is_none(), "T1: all of {name} goes along");
+            let has_copies = volume.snapshots.is_empty() || volume.moves_to.is_some();
+            assert!(has_copies && self.mode_base(volume.id).is_none(), "T1: all of {name} goes along");
             assert!(job.worker.is_none() && !self.is_in_bin(volume.id), "T1: nobody works on {name} yet");
         }
         for volume in self.volumes.values().filter(|volume| volume.past.is_some()).map(|volume| &volume.id) {

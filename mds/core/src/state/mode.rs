@@ -89,6 +89,9 @@ impl ClusterState {
             return Err(wrong_state(format!("volume {name} is eager, and can't be {} as well; {way}", mode.word())));
         }
         self.check_not_zeroing(volume)?;
+        if self.target_of(volume.id).is_some() {
+            self.check_no_job(volume)?;
+        }
         match self.was_ever_written(volume) {
             true => self.check_freeze(volume, &format!("volume {name} can't become {}", mode.word())),
             false => Ok(()),

@@ -30,7 +30,8 @@ impl ClusterState {
 
     fn check_pool_unused(&self, pool: PoolId, name: &Name) -> Result<(), ControlError> {
         let refusal = format!("cannot delete pool {name}");
-        if let Some(volume) = self.volumes.values().find(|volume| volume.pool == pool && !volume.floor.closed) {
+        let mut volumes = self.volumes.values().filter(|volume| volume.replaces().is_none());
+        if let Some(volume) = volumes.find(|volume| volume.pool == pool && !volume.floor.closed) {
             let next_step = match (volume.hidden, volume.bin) {
                 (true, _) => ", which a clone or a migrated volume still reads; flatten or delete that first",
                 (false, Some(_)) => " in the bin; remove it with `ashlar bin purge` first",

@@ -314,7 +314,8 @@ impl ClusterState {
 
     /// Without what is used.
     fn pool_space(&self, pool: PoolId) -> PoolSpace {
-        let sizes = self.volumes.values().filter(|v| v.pool == pool && !v.hidden && !v.floor.closed).map(|v| v.size);
+        let is_promised = |v: &&VolumeRecord| !v.floor.closed && (!v.hidden || v.replaces().is_some());
+        let sizes = self.volumes.values().filter(|v| v.pool == pool).filter(is_promised).map(|v| v.size);
         let provisioned = self.raw_bytes(pool, sizes.fold(0u64, u64::saturating_add));
         let members = self.pgs.of_pool(pool).flat_map(|config| &config.members);
         let osds: BTreeSet<&OsdId> = members.collect();

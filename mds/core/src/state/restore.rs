@@ -50,6 +50,10 @@ pub enum Finding {
     WentBack(Name),
     #[error("layers of volume {0} were dropped or merged after the backup: it and its snapshots may be incomplete")]
     LayersGone(Name),
+    #[error(
+        "volume {0} moved to another pool after the backup: its data there is deleted; use a newer backup if you have one"
+    )]
+    Moved(Name),
     #[error("volume {0} was deleted after the backup, and stays deleted")]
     Deleted(Name),
     #[error(
@@ -100,11 +104,13 @@ impl ClusterState {
         for (pg, copy) in surveys.iter().flat_map(|survey| &survey.pgs) {
             fences.entry(pg.pool).or_default().raise(&copy.fences);
         }
+        let moved = self.give_up_moves(&fences);
         // Members are compared by the chunks of known layers, which must include the adopted ones.
         let adopted = self.adopt_stacks(&fences);
         outdated.extend(self.behind_other_members(surveys));
         findings.extend(outdated.iter().copied().map(Finding::Outdated));
         findings.extend(self.restore_pgs(surveys, findings.len(), &outdated)?);
+        findings.extend(moved);
         let begun = merged::begun_merges(surveys);
         findings.extend(self.restore_volumes(surveys, &fences, &adopted));
         let emptied = self.volumes_with_emptied_snapshots(&begun, &fences);
@@ -132,6 +138,22 @@ impl ClusterState {
         self.note(now, "restore".into(), super::audit::restore_text(taken_at, losses));
         self.assert_invariants();
         Ok((self, findings))
+    }
+
+    /// The copies of a move before its cutover may have been merged or deleted since, so none is trusted.
+    fn give_up_moves(&mut self, fences: &PoolFences) -> Vec<Finding> {
+        let (mut findings, mut sources) = (Vec::new(), Vec::new());
+        for target in self.volumes.values() {
+            let Some(source) = target.replaces() else { continue };
+            let floor = fences.get(&target.pool).and_then(|fences| fences.floors.get(&target.id));
+            // Only the cutover gives a target a new stack.
+            if floor.is_some_and(|floor| floor.stack_revision > target.stack_revision) {
+                findings.push(Finding::Moved(target.name.clone()));
+            }
+            sources.push(source);
+        }
+        sources.into_iter().for_each(|source| self.give_up_move(source));
+        findings
     }
 
     fn restore_osds(&mut self, surveys: &[Survey]) -> Result<Vec<Finding>, RestoreError> {

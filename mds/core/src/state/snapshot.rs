@@ -104,7 +104,7 @@ impl ClusterState {
 
     /// Whether the top can be frozen, and another one put on it.
     pub(super) fn check_freeze(&self, volume: &VolumeRecord, refusal: &str) -> Result<(), ControlError> {
-        if self.chain(volume.top).count() >= STACK_LAYERS_MAX {
+        if self.joined_chain(volume, volume.top).count() >= STACK_LAYERS_MAX {
             let most = format!("it has {STACK_LAYERS_MAX} layers, which is the maximum for a volume");
             return Err(limit(format!("{refusal}: {most}")));
         }

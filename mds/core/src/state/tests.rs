@@ -13,6 +13,7 @@ use ashlar_types::{
     AttachmentId, BootId, DiskName, Epoch, Generation, JobId, LayerId, PgId, SessionId, StackRevision, WipeId,
 };
 
+mod arrivals;
 mod attachments;
 mod audit;
 mod bin;

@@ -1,5 +1,6 @@
 //! Volumes: names and sizes, and their end. Their layers: layer.rs, snapshot.rs, clone.rs.
 
+use super::arrival::Arrival;
 use super::attachment::AttachmentRecord;
 use super::bin::BinRecord;
 use super::format::compact::{self, CompactQos};
@@ -95,6 +96,12 @@ pub(super) struct VolumeRecord {
     /// Set once the volume has migrated.
     #[serde(rename = "pa", default, skip_serializing_if = "is_default")]
     pub(super) past: Option<Box<Past>>,
+    /// Of the source of a move with snapshots: its target.
+    #[serde(rename = "mt", default, skip_serializing_if = "is_default")]
+    pub(super) moves_to: Option<VolumeId>,
+    /// Of that target.
+    #[serde(rename = "ar", default, skip_serializing_if = "is_default")]
+    pub(super) arrival: Option<Box<Arrival>>,
     #[serde(rename = "ow", default, skip_serializing_if = "is_default")]
     pub(super) owner: Option<Box<Owner>>,
     #[serde(rename = "pr", default, skip_serializing_if = "is_default")]
@@ -128,6 +135,8 @@ impl VolumeRecord {
             wipe_freed: false,
             qos: None,
             past: None,
+            moves_to: None,
+            arrival: None,
             owner: None,
             properties: VolumeProperties::default(),
         }
@@ -162,11 +171,12 @@ impl VolumeRecord {
 
 impl ClusterState {
     /// The layers at which somebody begins to read, each together with the chain below it: the top, those of snapshots, those on which clones
-    /// stand, and the one that a non-persistent volume falls back to. What no tip reaches is given up (L2); a tip that is not the top keeps its
-    /// contents as they are.
+    /// stand, the one that a non-persistent volume falls back to, and those that a move keeps. What no tip reaches is given up (L2); a tip that
+    /// is not the top keeps its contents as they are.
     pub(super) fn tips<'a>(&'a self, volume: &'a VolumeRecord) -> impl Iterator<Item = LayerId> + 'a {
         let snapshots = volume.snapshots.values().map(|snapshot| snapshot.layer);
-        snapshots.chain(volume.clones.keys().copied()).chain(self.mode_base(volume.id)).chain([volume.top])
+        let kept = volume.clones.keys().copied().chain(self.mode_base(volume.id)).chain(volume.arriving_tips());
+        snapshots.chain(kept).chain([volume.top])
     }
 
     pub(super) fn volume_create(
@@ -311,6 +321,7 @@ impl ClusterState {
 
     /// Deletes a volume for good. The caller has checked that it is free.
     pub(super) fn end(&mut self, volume: VolumeId) {
+        self.give_up_move(volume);
         if self.volumes[&volume].clones.is_empty() {
             self.close(volume);
         } else {
@@ -474,7 +485,7 @@ impl ClusterState {
 
     /// Deleted volumes that are kept for their clones.
     pub fn volumes_kept(&self) -> u64 {
-        self.volumes.values().filter(|volume| volume.hidden).count() as u64
+        self.volumes.values().filter(|volume| volume.hidden && volume.replaces().is_none()).count() as u64
     }
 
     pub(super) fn volume_info(&self, volume: &VolumeRecord) -> VolumeInfo {

@@ -4,7 +4,7 @@ use super::Checked;
 use crate::state::{ClusterState, wrong_state};
 use ashlar_types::control::{ControlRequest, DiskMode};
 use ashlar_types::mirror::{Mirror, MirrorRole};
-use ashlar_types::{DiskName, Name, VolumeId};
+use ashlar_types::{DiskName, Level, Name, VolumeId};
 
 impl ClusterState {
     /// The match has no wildcard, so that a new request must state what it may do to a mirrored volume. The log is
@@ -22,6 +22,8 @@ impl ClusterState {
             }
             R::VolumeRevert { volume, .. } => self.check_not_mirrored(volume, "revert"),
             R::VolumeRename { name, .. } => self.check_not_mirrored(name, "rename"),
+            // From level 6 on, the points move with the volume.
+            R::VolumeMigrate { .. } if self.level() >= Level::SIX => Ok(()),
             R::VolumeMigrate { name, .. } => self.check_not_mirrored(name, "migrate"),
             R::VolumeSetMode { names, mode } if *mode != DiskMode::Dependent => {
                 names.iter().try_for_each(|name| self.check_not_mirrored(name, "change the disk mode of"))

@@ -166,6 +166,28 @@ impl ClusterState {
         self.mirror_of(volume).is_some_and(|mirror| mirror.role == MirrorRole::Replica)
     }
 
+    pub(super) fn is_mirrored(&self, volume: VolumeId) -> bool {
+        self.mirror_of(volume).is_some()
+    }
+
+    /// Whether the volume is a mirror's primary, or has no mirror.
+    pub(super) fn takes_writes(&self, volume: VolumeId) -> bool {
+        self.mirror_of(volume).is_none_or(|mirror| mirror.role == MirrorRole::Primary)
+    }
+
+    /// Whether the volume's top layer may hold a partial transfer.
+    pub(super) fn is_receiving(&self, volume: VolumeId) -> bool {
+        self.mirror_of(volume).and_then(|mirror| mirror.incoming.as_ref()).is_some_and(|it| !it.is_discarded)
+    }
+
+    /// The volume has migrated with its points, and has a new id.
+    pub(super) fn move_mirror_member(&mut self, from: VolumeId, to: VolumeId) {
+        let Some(mut mirror) = self.mirror_of(from).cloned() else { return };
+        self.mirrors.of_volume.remove(&from);
+        mirror.members.iter_mut().filter(|it| it.volume == Some(from)).for_each(|it| it.volume = Some(to));
+        self.store_mirror(mirror);
+    }
+
     /// Call this before the stored mirror is removed, or replaced by one that is not a replica.
     fn stop_staging(&mut self, id: MirrorId) {
         let replica = self.mirror(id).filter(|mirror| mirror.role == MirrorRole::Replica);
@@ -187,7 +209,7 @@ impl ClusterState {
                 let has_writer = is_primary && volume.own_attachments().any(|a| !a.read_only);
                 assert!(!has_writer || self.mirrors.writable.contains(&mirror.id), "M5: a writer is noted");
                 let layers: Vec<_> = mirror.points.iter().map(|p| volume.snapshots[&p.id.snapshot()].layer).collect();
-                let descends = layers.windows(2).all(|pair| self.chain(pair[1]).any(|layer| layer == pair[0]));
+                let descends = layers.windows(2).all(|pair| self.joined_chain(volume, pair[1]).any(|it| it == pair[0]));
                 assert!(descends, "M3: each point of {} descends from the one before", mirror.name);
             }
         }

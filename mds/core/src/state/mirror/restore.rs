@@ -132,7 +132,7 @@ impl ClusterState {
 
 fn may_damage(finding: &Finding, mirror: &Mirror) -> bool {
     match finding {
-        Finding::Rebuilt(name) | Finding::WentBack(name) | Finding::LayersGone(name) => {
+        Finding::Rebuilt(name) | Finding::WentBack(name) | Finding::LayersGone(name) | Finding::Moved(name) => {
             mirror.members.iter().any(|member| member.name == *name)
         }
         // These belong to volumes that have findings of their own, or that the backup does not know.

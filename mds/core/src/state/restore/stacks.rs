@@ -67,11 +67,9 @@ impl ClusterState {
         volume.size = volume.size.max(record.size);
         self.revise_reserve(id, true);
         self.discard_temporary_writes(id, record, *has_new_top);
-        if let Some(origin) = self.base_of(&self.volumes[&id]).filter(|_| !record.is_clone) {
+        if self.base_of(&self.volumes[&id]).is_some() && !record.is_clone {
             self.drop_job(id);
-            self.volume_mut(id).origin = None;
-            self.clone_gone(id, origin);
-            self.zero_from(id, 0);
+            self.release_origin(id);
         }
         self.touch_owned(id);
         self.raise_floor(id, |_| {});

@@ -43,7 +43,7 @@ impl Cluster {
         }
     }
 
-    fn jobs(&self) -> Vec<JobInfo> {
+    pub(super) fn jobs(&self) -> Vec<JobInfo> {
         match self.state.query(&ControlRequest::JobList).expect("a read") {
             Ok(ControlReply::Jobs(jobs)) => jobs,
             other => panic!("{other:?}"),

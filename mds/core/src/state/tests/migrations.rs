@@ -7,13 +7,13 @@ use ashlar_types::wipe::WipeState;
 
 impl Cluster {
     /// Volume `v` in pool `p`, beside pool `q`.
-    fn with_two_pools() -> Cluster {
+    pub(super) fn with_two_pools() -> Cluster {
         let mut cluster = Cluster::with_volume(1, 1);
         cluster.pool("q", 1).expect("made");
         cluster
     }
 
-    fn migrate(&mut self, pool: &str, provision: Option<Provision>) -> Result<JobInfo, ControlError> {
+    pub(super) fn migrate(&mut self, pool: &str, provision: Option<Provision>) -> Result<JobInfo, ControlError> {
         match self.ask(ControlRequest::VolumeMigrate { name: name("v"), pool: name(pool), provision, rate: None })? {
             ControlReply::Job(job) => Ok(*job),
             other => panic!("{other:?}"),
@@ -27,7 +27,7 @@ impl Cluster {
         self.pass_all_barriers();
     }
 
-    fn v(&self) -> VolumeInfo {
+    pub(super) fn v(&self) -> VolumeInfo {
         self.show("v").expect("there")
     }
 }
@@ -112,13 +112,14 @@ fn given_up_while_it_leaves_it_stays_and_given_up_later_it_can_go_on() {
 }
 
 #[test]
-fn snapshots_are_in_the_way_and_clones_keep_what_they_stand_on() {
+fn below_level_6_snapshots_are_in_the_way_and_clones_keep_what_they_stand_on() {
     let mut cluster = Cluster::with_two_pools();
+    cluster.state.level = ashlar_types::Level::FIVE;
     cluster.snapshot("v", "s").expect("taken");
     cluster.pass_barriers();
     cluster.ask(ControlRequest::VolumeClone { source: disk("v@s"), names: vec![name("c")], pool: None }).expect("made");
     let text = cluster.migrate("q", None).expect_err("refused").to_string();
-    assert!(text.contains("`volume clone v@s NAME --pool q`"), "{text}");
+    assert!(text.contains("ashlar upgrade finish"), "{text}");
     cluster.ask(ControlRequest::SnapshotDelete { volume: name("v"), name: name("s") }).expect("deleted");
     let origin = cluster.show("c").expect("there").origin.expect("a clone").base;
     let job = cluster.migrate("q", None).expect("begun").id;

@@ -2,6 +2,7 @@
 
 mod full_pools;
 mod guards;
+mod moves;
 mod restores;
 mod roles;
 mod volume_settings;

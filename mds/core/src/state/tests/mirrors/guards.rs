@@ -24,7 +24,6 @@ fn requests_that_would_break_the_history_are_refused_on_both_sides() {
             },
             R::VolumeRevert { volume: v(), snapshot: point(), force: true },
             R::VolumeRename { name: v(), to: name("x") },
-            R::VolumeMigrate { name: v(), pool: name("p"), provision: None, rate: None },
             R::VolumeSetMode { names: vec![v()], mode: DiskMode::IndependentNonpersistent },
         ] {
             side.refuses(request, "ashlar mirror disable g");
