@@ -38,6 +38,27 @@ fn resize(nbd: &mut Nbd, size: u64) -> u32 {
 }
 
 #[test]
+fn open_exports_tell_their_changes_after_a_migration() {
+    if missing("open_exports_tell_their_changes_after_a_migration", &["nbdinfo"]) {
+        return;
+    }
+    let cluster = Cluster::up(&["--osds", "1"]);
+    let volume = cluster.volume("v", "64MiB");
+    let mut nbd = Nbd::connect(&volume.address, "v").expect("served");
+    for (block, snapshot) in [(0, "first"), (2, "second")] {
+        nbd.write(block * 4096, &[1; 4096]).expect("connected").expect("written");
+        cluster.ok(&["snapshot", "create", &format!("v@{snapshot}")]);
+    }
+    nbd.write(8 * MIB, &[2]).expect("connected").expect("written");
+    let second = cluster.attach(&["v@second"]);
+    let _keeps_it_open = Nbd::connect(&second.address, "v@second").expect("served");
+    cluster.ok(&["pool", "create", "other", "--replicas", "1"]);
+    cluster.ok(&["volume", "migrate", "v", "--pool", "other"]);
+    assert_eq!(dirty(&volume.uri, "qemu:dirty-bitmap:first"), [(8192, 4096), (8 * MIB, 4096)]);
+    assert_eq!(dirty(&second.uri, "qemu:dirty-bitmap:first"), [(8192, 4096)]);
+}
+
+#[test]
 fn exports_have_ids_tell_their_changes_and_follow_their_policy() {
     if missing("exports_have_ids", &["nbdinfo"]) {
         return;

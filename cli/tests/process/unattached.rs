@@ -182,3 +182,21 @@ fn changes_are_found_and_read_in_a_replicated_pool() {
 fn changes_are_found_and_read_in_an_erasure_coded_pool() {
     check(&["--ec", "2+1", "--osd-size", "256MiB"]);
 }
+
+#[test]
+fn a_reader_follows_its_snapshot_to_another_pool() {
+    let client = Client::of(Cluster::up(&["--osds", "1"]));
+    client.ashlar("volume create v --size 8MiB");
+    let disk = client.attach("v");
+    client.write(&disk, 1, 1);
+    client.ashlar("snapshot create v@s");
+    client.write(&disk, 1, 2);
+    let reader = client.run(SnapshotReader::open(&client.library, &name("v@s"))).unwrap();
+    client.assert_holds(&reader, &[(1, 1)]);
+    client.ashlar("pool create other --replicas 1");
+    client.ashlar("volume migrate v --pool other");
+    client.assert_holds(&reader, &[(1, 1), (2, 0)]);
+    client.ashlar("snapshot delete v@s");
+    client.ashlar("snapshot create v@s");
+    assert!(client.run(reader.confirm()).is_err(), "the name belongs to another snapshot");
+}

@@ -59,6 +59,7 @@ enum Step {
     Look,
     Read,
     Fill(Bytes),
+    Zero,
 }
 
 /// A chunk that is worked on.
@@ -66,6 +67,8 @@ enum Step {
 struct Chunk {
     /// What is left to be filled of what was found when it was looked at.
     pieces: VecDeque<Range<u64>>,
+    /// What is left to be zeroed after that.
+    zeroes: VecDeque<Range<u64>>,
     step: Step,
     /// Since when the step is being done.
     began: Option<Tick>,
@@ -78,6 +81,7 @@ struct Chunk {
 #[derive(Debug)]
 pub struct Filler {
     kind: FillKind,
+    copies_zeroes: bool,
     /// Bytes of the disk.
     size: u64,
     chunks: BTreeMap<u64, Chunk>,
@@ -107,6 +111,7 @@ impl Filler {
         let next_chunk = position / u64::from(CHUNK_BYTES);
         Filler {
             kind,
+            copies_zeroes: false,
             size,
             chunks: BTreeMap::new(),
             next_chunk,
@@ -126,6 +131,12 @@ impl Filler {
     pub fn scanning_base(self, base_bytes: u64) -> Filler {
         let scans = matches!(self.kind, FillKind::Base { .. });
         Filler { scan: scans.then(|| Scan::new(self.next_chunk, base_bytes.min(self.size))), ..self }
+    }
+
+    /// Makes a filler of [`FillKind::Base`] also zero the blocks that a layer of the base has zeroed. Zeroing is not
+    /// conditional (J1), so no client may write to the disk's layer.
+    pub fn copying_zeroes(self) -> Filler {
+        Filler { copies_zeroes: true, scan: self.scan.map(Scan::finding_zeroes), ..self }
     }
 
     /// J2. Bytes.
@@ -202,6 +213,11 @@ impl Filler {
         match (&chunk.step, result) {
             (Step::Look, Ok(BlockReply::Layers(extents))) if said(&extents) == self.len(index) => {
                 chunk.pieces = self.unfilled(index * u64::from(CHUNK_BYTES), &extents).collect();
+                chunk.zeroes = self.unzeroed(index * u64::from(CHUNK_BYTES), &extents);
+            }
+            (Step::Zero, Ok(BlockReply::Done)) => {
+                self.trouble = None;
+                chunk.zeroes.pop_front();
             }
             (Step::Read, Ok(BlockReply::Data(data)))
                 if chunk.pieces.front().is_some_and(|p| len_of(&data) == len(p)) =>
@@ -236,7 +252,10 @@ impl Filler {
                 return false;
             }
         }
-        let Some(piece) = chunk.pieces.front() else { return true };
+        let Some(piece) = chunk.pieces.front() else {
+            chunk.step = Step::Zero;
+            return chunk.zeroes.is_empty();
+        };
         chunk.step = match self.kind {
             FillKind::Base { .. } => Step::Read,
             FillKind::Zeroes => Step::Fill(zeroes(u32::try_from(len(piece)).expect("a part of a chunk"))),
@@ -276,6 +295,21 @@ impl Filler {
         })
     }
 
+    /// The whole blocks that the base has zeroed and the disk has not.
+    fn unzeroed(&self, start: u64, extents: &[LayerExtent]) -> VecDeque<Range<u64>> {
+        let (FillKind::Base { own_layers }, true) = (self.kind, self.copies_zeroes) else { return VecDeque::new() };
+        let (mut at, mut runs) = (start, VecDeque::new());
+        for extent in extents {
+            let first = at.next_multiple_of(BLOCK);
+            at += extent.len;
+            let run = first..at - at % BLOCK;
+            if !extent.has_data && extent.layer.is_some_and(|layer| layer.depth >= own_layers) && !run.is_empty() {
+                runs.push_back(run);
+            }
+        }
+        runs
+    }
+
     /// `None` at the end, and while the base is being scanned.
     fn take_next_chunk(&mut self, actions: &mut Vec<FillAction>) -> Option<u64> {
         let end = self.size.div_ceil(CHUNK_BYTES.into());
@@ -297,7 +331,8 @@ impl Filler {
         while self.chunks.len() < CHUNKS_AT_A_TIME
             && let Some(index) = self.take_next_chunk(actions)
         {
-            let chunk = Chunk { pieces: VecDeque::new(), step: Step::Look, began: None, sent: 0, not_before: Tick(0) };
+            let (pieces, zeroes) = Default::default();
+            let chunk = Chunk { pieces, zeroes, step: Step::Look, began: None, sent: 0, not_before: Tick(0) };
             self.chunks.insert(index, chunk);
         }
         let mut wake: Option<Tick> = None;
@@ -330,6 +365,10 @@ impl Filler {
                     }
                     let len = u32::try_from(len(piece)).expect("a part of a chunk");
                     BlockOp::Read { offset: piece.start, len }
+                }
+                Step::Zero => {
+                    let run = chunk.zeroes.front().expect("a chunk without zeroes is done");
+                    BlockOp::Discard { offset: run.start, len: len(run) }
                 }
                 Step::Fill(data) => {
                     is_filling = true;

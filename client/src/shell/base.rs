@@ -15,12 +15,12 @@ use self::route::Route;
 use super::cluster::Cluster;
 use super::engine::Command;
 use super::presence::{Map, Maps};
-use super::volume::{OpenError, Volume, random, request_unattached};
-use crate::core::{Ahead, ClientLimits, Level, Place, Presence, StackState, zeroes};
+use super::volume::{GrantedBy, OpenError, Volume, random, request_unattached};
+use crate::core::{Ahead, ClientLimits, Level, Place, Presence, SessionProgress, StackState, zeroes};
 use ashlar_types::control::{AttachGrant, BaseLayer, ControlRequest};
 use ashlar_types::{
     BLOCK_BYTES, BLOCKS_PER_CHUNK, BlockDevice, BlockError, BlockOp, BlockReply, BlockRequest, CHUNK_BYTES,
-    Completions, DiskName, LayerId, SessionId, VolumeId,
+    Completions, DiskName, JobId, LayerId, SessionId, VolumeId,
 };
 use ashlar_wire_control::ControlClientError;
 use bytes::{Bytes, BytesMut};
@@ -77,20 +77,36 @@ impl Bases {
                 Some(below) => Some(self.open(below, clone, open).await?),
                 None => None,
             };
-            let grant = AttachGrant { session: SessionId::drawn(random()), ..grant };
-            let volume = Volume::start_base(&self.cluster, grant, self.limits, below.clone(), base);
-            let disk = Arc::new_cyclic(|me| BaseDisk {
-                me: me.clone(),
-                layer: base.layer,
-                size: base.size,
-                volume,
-                below,
-                cache: self.cache.clone(),
-                maps: self.maps.clone(),
-                state: Mutex::default(),
-            });
+            let disk = self.start(grant, base, below, GrantedBy::Clones(base));
             open.insert(key, Arc::downgrade(&disk));
             Ok(disk)
+        })
+    }
+
+    /// Opens the single layer that a job's worker copies. It lacks the layers below, so nothing else may share its cache.
+    pub(super) async fn for_copy(
+        self,
+        source: AttachGrant,
+        job: JobId,
+        worker: SessionId,
+    ) -> Result<Arc<BaseDisk>, OpenError> {
+        let base = BaseLayer { volume: source.volume, layer: source.layers[0], size: source.size };
+        let below = self.under(&source).await?;
+        Ok(self.start(source, base, below, GrantedBy::Copy(job, worker)))
+    }
+
+    fn start(&self, grant: AttachGrant, base: BaseLayer, below: Option<Arc<BaseDisk>>, by: GrantedBy) -> Arc<BaseDisk> {
+        let grant = AttachGrant { session: SessionId::drawn(random()), ..grant };
+        let volume = Volume::run(&self.cluster, grant, self.limits, SessionProgress::default(), below.clone(), by);
+        Arc::new_cyclic(|me| BaseDisk {
+            me: me.clone(),
+            layer: base.layer,
+            size: base.size,
+            volume,
+            below,
+            cache: self.cache.clone(),
+            maps: self.maps.clone(),
+            state: Mutex::default(),
         })
     }
 }

@@ -35,7 +35,7 @@ impl Changes {
     pub(super) fn new(cluster: &Cluster, grant: &AttachGrant, granted_by: &GrantedBy) -> Changes {
         let id = match granted_by {
             GrantedBy::Observer(id) | GrantedBy::Changes(id, _) | GrantedBy::Snapshot(id) => Some(*id),
-            GrantedBy::Attachment(_) | GrantedBy::Clones(_) | GrantedBy::Job(_) => None,
+            GrantedBy::Attachment(_) | GrantedBy::Clones(_) | GrantedBy::Job(_) | GrantedBy::Copy(..) => None,
         };
         let frozen_top = grant.name.snapshot.as_ref().and(grant.layers.first().copied());
         let (cluster, name, sessions) = (cluster.clone(), grant.name.clone(), Mutex::default());
@@ -44,7 +44,8 @@ impl Changes {
 
     /// `None`: the volume's own session has to answer, and reports the error if there is one.
     pub(super) async fn query(self: &Arc<Self>, above: LayerId, offset: u64, len: u64) -> Option<Vec<LayerExtent>> {
-        if self.frozen_top.is_some_and(|top| top <= above) {
+        // A lower id proves nothing: the snapshot may have migrated since, and then has newer layers.
+        if self.frozen_top == Some(above) {
             return Some(vec![LayerExtent { len, layer: None, has_data: false }]);
         }
         let session = self.session(above).await?;

@@ -18,6 +18,7 @@ const BASE_CACHE_BYTES: u64 = 1 << 20;
 #[derive(Debug)]
 pub struct SnapshotReader {
     cluster: Cluster,
+    name: DiskName,
     state: DiskState,
     disk: Disk,
 }
@@ -32,7 +33,7 @@ impl SnapshotReader {
         let base = Bases::new(cluster.clone(), limits, BASE_CACHE_BYTES).under(&grant).await?;
         let granted_by = GrantedBy::Snapshot(state.id);
         let volume = Volume::run(cluster, grant, limits, SessionProgress::default(), base, granted_by);
-        Ok(SnapshotReader { cluster: cluster.clone(), state, disk: Disk::over(volume) })
+        Ok(SnapshotReader { cluster: cluster.clone(), name: name.clone(), state, disk: Disk::over(volume) })
     }
 
     /// The state when the snapshot was opened.
@@ -47,11 +48,27 @@ impl SnapshotReader {
 
     /// Succeeds if the snapshot still exists, and so every read that completed before this call returned its data.
     pub async fn confirm(&self) -> Result<(), ControlClientError> {
-        request_snapshot(&self.cluster, self.state.id).await.map(drop)
+        follow_snapshot(&self.cluster, &self.name, self.state.id).await.map(drop)
     }
 }
 
-pub(super) async fn request_snapshot(cluster: &Cluster, id: DiskId) -> Result<AttachGrant, ControlClientError> {
+/// A snapshot keeps its id and contents when its volume migrates, and its old pool refuses reads before it changes a layer.
+pub(super) async fn follow_snapshot(
+    cluster: &Cluster,
+    name: &DiskName,
+    id: DiskId,
+) -> Result<AttachGrant, ControlClientError> {
+    let granted = request_snapshot(cluster, id).await;
+    if let Err(ControlClientError::Refused(ControlError::NotFound { .. })) = granted {
+        let now = DiskState::look(cluster, name).await?.id;
+        if now.snapshot == id.snapshot && now.volume != id.volume {
+            return request_snapshot(cluster, now).await;
+        }
+    }
+    granted
+}
+
+async fn request_snapshot(cluster: &Cluster, id: DiskId) -> Result<AttachGrant, ControlClientError> {
     let DiskId { volume, snapshot: Some(snapshot) } = id else {
         return Err(ControlError::Invalid("only a snapshot can be read without an attachment".to_owned()).into());
     };

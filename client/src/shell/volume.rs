@@ -5,7 +5,7 @@ use super::changes::Changes;
 use super::cluster::{Cluster, wrong_answer};
 use super::engine::{Command, Engine};
 use super::observer::{DiskId, DiskState, request_changes};
-use super::snapshot_reader::request_snapshot;
+use super::snapshot_reader::follow_snapshot;
 use super::worker::request_work;
 use crate::core::{ClientLimits, Delays, KnownSize, SessionProgress, SizeMark, StackState, VolumeClient};
 use ashlar_types::control::{AttachGrant, BaseLayer, ControlError, ControlReply, ControlRequest};
@@ -95,6 +95,8 @@ pub(super) enum GrantedBy {
     Snapshot(DiskId),
     /// A job's worker fills the volume.
     Job(JobId),
+    /// The worker with this session reads the layer that its job copies.
+    Copy(JobId, SessionId),
 }
 
 /// A volume's session. Dropping the last handle ends the session and fails the requests in flight, so call
@@ -144,18 +146,6 @@ impl Volume {
     ) -> Result<Arc<Volume>, OpenError> {
         let base = bases.under(&grant).await?;
         Ok(Volume::spawn(cluster, grant, sector_size, limits, progress, base, GrantedBy::Attachment(bases.clone())))
-    }
-
-    /// Starts a session that reads a frozen layer for its clones. If the layer belongs to a clone itself, `base` is
-    /// that clone's parent.
-    pub(super) fn start_base(
-        cluster: &Cluster,
-        grant: AttachGrant,
-        limits: ClientLimits,
-        base: Option<Arc<BaseDisk>>,
-        layer: BaseLayer,
-    ) -> Arc<Volume> {
-        Volume::run(cluster, grant, limits, SessionProgress::default(), base, GrantedBy::Clones(layer))
     }
 
     /// Starts a session that no front end serves, and whose sector size therefore does not matter.
@@ -417,8 +407,13 @@ pub(super) async fn request_stack(
         GrantedBy::Attachment(_) => {}
         GrantedBy::Clones(base) => return request_base(cluster, base).await.map(Some),
         GrantedBy::Changes(id, above) => return request_changes(cluster, id, above).await.map(Some),
-        GrantedBy::Snapshot(id) => return request_snapshot(cluster, id).await.map(Some),
-        GrantedBy::Job(job) => return Ok(Some(request_work(cluster, job, session).await?.grant)),
+        GrantedBy::Snapshot(id) => {
+            // After a cutover, the session goes on with this grant's name and id.
+            let grant = follow_snapshot(cluster, name, id).await?;
+            return Ok(Some(AttachGrant { name: name.clone(), session, ..grant }));
+        }
+        GrantedBy::Job(job) => return Ok(Some(request_work(cluster, job, session).await?.0.grant)),
+        GrantedBy::Copy(job, worker) => return Ok(request_work(cluster, job, worker).await?.1),
         GrantedBy::Observer(id) => {
             let state = DiskState::look(cluster, name).await?;
             let gone = || ControlError::NotFound { what: "disk".to_owned(), name: name.to_string() };

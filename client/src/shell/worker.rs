@@ -8,7 +8,7 @@ use super::gateway::Gateway;
 use super::shrink::Shrinking;
 use super::volume::{GrantedBy, Holder, Volume};
 use crate::core::{ClientLimits, FillAction, FillKind, Filler, SessionProgress, cut};
-use ashlar_types::control::{ControlError, ControlReply, ControlRequest};
+use ashlar_types::control::{AttachGrant, ControlError, ControlReply, ControlRequest};
 use ashlar_types::job::{JobInfo, JobKind, JobWork};
 use ashlar_types::{BlockDevice, BlockError, BlockReply, BlockRequest, Completions, JobId, PoolId, SessionId, Tick};
 use ashlar_wire_control::ControlClientError;
@@ -21,6 +21,8 @@ use tokio::time::Instant;
 
 /// How often a process asks for a job while it has time for one.
 const TAKE_PAUSE: Duration = Duration::from_secs(2);
+/// The first pause after a job has ended.
+const TAKE_PAUSE_MIN: Duration = Duration::from_millis(20);
 /// How often a worker tells how far it is: many times before it is taken for gone.
 pub(super) const TELL_PAUSE: Duration = Duration::from_secs(1);
 /// Between two tries of what is refused for the moment.
@@ -103,11 +105,18 @@ impl Worker {
     pub(super) async fn run(self, jobs_max: usize) {
         let worker = Arc::new(self);
         let (mut jobs, places) = (JoinSet::new(), Places::new(jobs_max));
+        let mut pause = TAKE_PAUSE;
         loop {
-            while jobs.try_join_next().is_some() {}
+            while jobs.try_join_next().is_some() {
+                pause = TAKE_PAUSE_MIN;
+            }
             let taken = worker.take(!places.has_room(jobs.len())).await;
             let Some((job, session)) = taken else {
-                tokio::time::sleep(TAKE_PAUSE).await;
+                // A migration with snapshots is taken again for each layer, once a barrier has fenced its last worker.
+                tokio::select! {
+                    () = tokio::time::sleep(pause) => pause = (pause * 2).min(TAKE_PAUSE),
+                    Some(_) = jobs.join_next() => pause = TAKE_PAUSE_MIN,
+                }
                 continue;
             };
             let (worker, mut place) = (worker.clone(), places.place());
@@ -136,7 +145,7 @@ impl Worker {
     }
 
     async fn work(&self, job: JobId, session: SessionId, place: &mut Place) -> Result<(), Lost> {
-        let JobWork { job: info, grant } = self.granted(job, session, place).await?;
+        let (JobWork { job: info, grant }, source) = self.granted(job, session, place).await?;
         tracing::info!(
             %job,
             kind = ?info.kind,
@@ -159,8 +168,18 @@ impl Worker {
         if let Some(base) = grant.base {
             filler = filler.scanning_base(base.size);
         }
+        if source.is_some() {
+            filler = filler.copying_zeroes();
+        }
         let base = loop {
-            match self.bases.under(&grant).await {
+            let opened = match source.clone() {
+                Some(source) => {
+                    let own = Bases::new(self.cluster.clone(), self.limits, CACHE_BYTES);
+                    own.for_copy(source, job, session).await.map(Some)
+                }
+                None => self.bases.under(&grant).await,
+            };
+            match opened {
                 Ok(base) => break base,
                 Err(error) => {
                     tracing::warn!(%job, %error, "cannot open the clone's parent");
@@ -175,7 +194,11 @@ impl Worker {
         let base_volume = base.as_ref().map(|base| base.volume().clone());
         let volume = Volume::run(&self.cluster, grant, limits, progress, base, GrantedBy::Job(job));
         let mut filling = Filling::new(&self.cluster, (job, session), pool, (volume.clone(), base_volume), filler);
-        let result = filling.run(place).await;
+        let mut result = filling.run(place).await;
+        if source.is_some() && result.is_ok() {
+            // The job adds up the bytes of its layers.
+            result = tell(&self.cluster, job, session, &filling.filler, None).await.map(drop);
+        }
         drop(filling);
         volume.close(CLOSE_PATIENCE).await;
         result?;
@@ -190,13 +213,13 @@ impl Worker {
         }
     }
 
-    async fn granted(&self, job: JobId, session: SessionId, place: &mut Place) -> Result<JobWork, Lost> {
+    async fn granted(&self, job: JobId, session: SessionId, place: &mut Place) -> Result<Granted, Lost> {
         let began = Instant::now();
         loop {
             match request_work(&self.cluster, job, session).await {
-                Ok(work) if !work.grant.layers.is_empty() => {
+                Ok((work, source)) if source.iter().chain([&work.grant]).all(|grant| !grant.layers.is_empty()) => {
                     place.set_stuck(false);
-                    return Ok(work);
+                    return Ok((work, source));
                 }
                 Err(ControlClientError::Refused(ControlError::NotFound { .. })) => return Err(Lost),
                 Ok(_) => {}
@@ -208,13 +231,17 @@ impl Worker {
     }
 }
 
+/// With the grant for the layer to copy, if the job migrates a volume with its snapshots.
+type Granted = (JobWork, Option<AttachGrant>);
+
 pub(super) async fn request_work(
     cluster: &Cluster,
     job: JobId,
     session: SessionId,
-) -> Result<JobWork, ControlClientError> {
+) -> Result<Granted, ControlClientError> {
     match cluster.control().request(ControlRequest::JobGrant { job, session }).await? {
-        ControlReply::JobWork(work) => Ok(*work),
+        ControlReply::JobWork(work) => Ok((*work, None)),
+        ControlReply::LayerCopy(copy) => Ok((copy.work, Some(copy.source))),
         _ => Err(wrong_answer("a job assignment")),
     }
 }

@@ -19,11 +19,18 @@ pub(super) struct Scan {
     found: VecDeque<Range<u64>>,
     span: u64,
     is_in_flight: bool,
+    finds_zeroes: bool,
 }
 
 impl Scan {
     pub(super) fn new(first_chunk: u64, base_bytes: u64) -> Scan {
-        Scan { base_bytes, until: first_chunk, found: VecDeque::new(), span: SPAN_MIN, is_in_flight: false }
+        let found = VecDeque::new();
+        Scan { base_bytes, until: first_chunk, found, span: SPAN_MIN, is_in_flight: false, finds_zeroes: false }
+    }
+
+    /// Also finds the chunks in which the base has only zeroed blocks.
+    pub(super) fn finding_zeroes(self) -> Scan {
+        Scan { finds_zeroes: true, ..self }
     }
 
     /// Takes the next chunk that may have data, if one is known.
@@ -66,7 +73,7 @@ impl Scan {
         }
         let mut at = self.until * CHUNK;
         for extent in extents {
-            if extent.has_data {
+            if extent.has_data || self.finds_zeroes && extent.layer.is_some() {
                 self.add(at / CHUNK..(at + extent.len).div_ceil(CHUNK).min(until));
             }
             at += extent.len;

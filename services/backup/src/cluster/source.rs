@@ -63,7 +63,9 @@ impl Backups {
         let Source::Point(point) = source else { return std::future::pending().await };
         loop {
             tokio::time::sleep(HOLD / 4).await;
-            if let Err(error) = self.source(volume, Some(&point.snapshot())).await {
+            // A migration gives the volume another id.
+            let renewed = async { self.source(&self.volume(&volume.name).await?, Some(&point.snapshot())).await };
+            if let Err(error) = renewed.await {
                 tracing::warn!(volume = %volume.name, %error, "cannot renew the hold on the point that a backup reads");
             }
         }
