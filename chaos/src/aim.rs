@@ -65,6 +65,7 @@ aims! {
     Migrations, "migrations", 0, "volumes migrate between two pools and back, while their gateways are paused, cut off or crash, answers are lost, and OSDs and workers fail";
     Rollbacks, "rollbacks", 0, "disks and metadata directories come back older, empty or twice, and the metadata is restored";
     Flash, "flash", 0, "hybrid OSDs lose power, their cached copies rot, and their caches are added, drained, replaced or lost";
+    MovingSnapshots, "moving-snapshots", 0, "volumes migrate with their snapshots, which are taken, read, cloned and deleted meanwhile, while gateways, OSDs and workers fail";
 }
 
 /// What came after the others: each is drawn from a copy, so that the rest of the seeds stay what they were, by this stream and so many of a thousand seeds.
@@ -134,6 +135,7 @@ pub fn aims_for(plant: Plant) -> &'static [Aim] {
         Plant::MoverKeepsOlderVersion | Plant::BypassIgnoresBuffer => &[Aim::Flash],
         Plant::ScratchKept => &[Aim::DiskModes],
         Plant::UnfencedMove => &[Aim::Moves],
+        Plant::ZeroesNotCopied => &[Aim::MovingSnapshots],
         Plant::OldMetadataTrusted | Plant::MarkNotReported | Plant::CopiesNotCompared | Plant::TwinEvictsOriginal => {
             &[Aim::Rollbacks]
         }

@@ -89,6 +89,7 @@ plants! {
         ScratchKept, "scratch-kept";
         UnfencedMove, "unfenced-move";
         ShrinkWithoutDiscard, "shrink-without-discard";
+        ZeroesNotCopied, "zeroes-not-copied";
         InsyncBelowK, "insync-below-k";
         TwinEvictsOriginal, "twin-evicts-original";
     }

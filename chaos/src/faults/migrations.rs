@@ -17,6 +17,13 @@ impl Faults {
         }
     }
 
+    pub(super) fn moving_snapshots(&mut self, world: &mut World) -> Instant {
+        match world.snapshots_ever() == 0 || self.rng.permille(400) {
+            true => self.snapshots(world) / 4,
+            false => self.migrations(world),
+        }
+    }
+
     pub(super) fn migrations(&mut self, world: &mut World) -> Instant {
         if self.rng.permille(120) {
             return self.clones(world);

@@ -13,7 +13,8 @@ pub struct BaseProcess {
     pub process: Process,
     /// Who reads it: a client, or a base that stands on it.
     reader: ProcId,
-    layer: BaseLayer,
+    /// The request for its grant.
+    granted_by: ControlRequest,
     /// `None` while its grant is asked for.
     session: Option<Box<VolumeClient>>,
     /// Asked before the session was there.
@@ -24,12 +25,16 @@ pub struct BaseProcess {
 
 impl World {
     /// A client, or a base, was granted something that stands on a base.
-    pub(super) fn begin_base(&mut self, reader: ProcId, layer: BaseLayer) -> u32 {
+    pub(super) fn begin_base(&mut self, reader: ProcId, BaseLayer { volume, layer, .. }: BaseLayer) -> u32 {
+        self.begin_reading(reader, ControlRequest::BaseGrant { volume, layer })
+    }
+
+    pub(super) fn begin_reading(&mut self, reader: ProcId, granted_by: ControlRequest) -> u32 {
         let id = u32::try_from(self.bases.len()).expect("few") + 1;
         let mut process = Process::new(self.new_clock());
         process.begin();
         let (session, waiting, below) = (None, Vec::new(), None);
-        self.bases.insert(id, BaseProcess { process, reader, layer, session, waiting, below });
+        self.bases.insert(id, BaseProcess { process, reader, granted_by, session, waiting, below });
         self.open_base(id);
         id
     }
@@ -45,8 +50,7 @@ impl World {
     }
 
     fn open_base(&mut self, id: u32) {
-        let BaseLayer { volume, layer, .. } = self.bases[&id].layer;
-        self.call(ProcId::Base(id), Purpose::Shell, ControlRequest::BaseGrant { volume, layer });
+        self.call(ProcId::Base(id), Purpose::Shell, self.bases[&id].granted_by.clone());
     }
 
     pub(super) fn read_base(&mut self, id: u32, key: u64, op: BlockOp) {
@@ -81,6 +85,10 @@ impl World {
 
     fn on_base_answer(&mut self, id: u32, purpose: Purpose, result: Result<ControlReply, ControlError>) {
         let base = self.bases.get_mut(&id).expect("inputs are for processes that exist");
+        let result = result.map(|reply| match reply {
+            ControlReply::LayerCopy(copy) => ControlReply::Opened(copy.source),
+            reply => reply,
+        });
         match (purpose, result) {
             (Purpose::Watch, Ok(ControlReply::View(view))) if view.revision > base.process.revision => {
                 base.process.revision = view.revision;

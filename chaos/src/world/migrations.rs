@@ -17,7 +17,7 @@ const POOLS_STREAM: u64 = 0x3b;
 
 pub(super) fn draw_has_other_pool(rng: &Rng, aim: Aim, shape: &Shape) -> bool {
     match aim {
-        Aim::Migrations => true,
+        Aim::Migrations | Aim::MovingSnapshots => true,
         // Full disks have no room for a second copy, the racks are laid out for one pool, and gentle seeds are left undisturbed.
         Aim::FullDisk | Aim::Cluster | Aim::Gentle => false,
         // A replicated pool could lose its last copy too.
@@ -48,6 +48,7 @@ impl World {
         self.net.on_process_end(self.now, ProcId::Client(id), false);
         let base = base.map(|layer| self.begin_base(ProcId::Client(id), layer));
         let client = self.clients.get_mut(&id).expect("it has just acted");
+        self.stats.moved_snapshots += u64::from(client.snapshot.is_some());
         let left = std::mem::replace(&mut client.base, base);
         left.into_iter().for_each(|left| self.end_base(left));
     }
@@ -74,5 +75,18 @@ impl World {
             }
         }
         found.into_values().collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use crate::aim::Aim;
+    use crate::run::{Options, run_seed};
+
+    #[test]
+    fn snapshots_move_under_faults() {
+        let options = Options { aim: Some(Aim::MovingSnapshots), ..Options::default() };
+        let passed = (0..6).map(|seed| run_seed(seed, options)).inspect(|it| assert!(it.failure.is_none(), "{it}"));
+        assert!(passed.map(|report| report.stats.moved_snapshots).sum::<u64>() >= 4);
     }
 }

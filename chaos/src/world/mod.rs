@@ -197,6 +197,8 @@ pub struct Stats {
     pub flash_damage_reports: u64,
     /// Volumes whose layers a rehearsed restore has taken from the disks.
     pub rebuilt_stacks: u64,
+    /// Gateways that have followed the snapshot that they read to another pool.
+    pub moved_snapshots: u64,
     /// A bit for each kind of blow at each step that has come (`steps`).
     pub ambushes: u64,
     pub shard_requests: u64,

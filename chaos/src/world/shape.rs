@@ -64,7 +64,7 @@ impl Shape {
         let replicas = if rng.permille(850) { 3 } else { 2 };
         let shared = match aim {
             Aim::IsolatePrimary | Aim::RestartGrantor | Aim::LostBoot | Aim::Splits => 800,
-            Aim::Migrations => 600,
+            Aim::Migrations | Aim::MovingSnapshots => 600,
             _ => 300,
         };
         let has_lazy = aim == Aim::FullDisk && rng.permille(600);

@@ -3,6 +3,7 @@
 use super::{Happening, Input, Process, Purpose, World, keys};
 use crate::clock::{Instant, MS};
 use crate::net::{NetEvent, ProcId};
+use crate::plant::Plant;
 use ashlar_client::core::{ClientAction, ClientEvent, FillAction, FillKind, Filler, VolumeClient};
 use ashlar_types::control::{ControlError, ControlReply, ControlRequest};
 use ashlar_types::job::{JobKind, JobWork};
@@ -178,7 +179,9 @@ impl World {
             (R::JobGrant { session, .. } | R::JobProgress { session, .. }, result) if is_its(*session) => {
                 let is_taken = matches!(worker.state, WorkerState::Taken(..));
                 match result {
-                    Ok(ControlReply::JobWork(work)) if is_taken => return self.begin_work(id, *work),
+                    Ok(ControlReply::JobWork(work)) if is_taken => return self.begin_work(id, *work, false),
+                    Ok(ControlReply::LayerCopy(copy)) if is_taken => return self.begin_work(id, copy.work, true),
+                    Ok(ControlReply::LayerCopy(copy)) => return self.step_worker(id, copy.work.grant.into()),
                     Ok(ControlReply::JobWork(work)) => {
                         return self.step_worker(id, work.grant.into());
                     }
@@ -198,7 +201,7 @@ impl World {
         }
     }
 
-    fn begin_work(&mut self, id: u32, work: JobWork) {
+    fn begin_work(&mut self, id: u32, work: JobWork, copies_layer: bool) {
         let JobWork { job, grant } = work;
         self.trace(|| format!("worker {id} works on {job:?} with {grant:?}"));
         let kind = match job.kind {
@@ -212,8 +215,14 @@ impl World {
         if let Some(base) = grant.base {
             filler = filler.scanning_base(base.size);
         }
-        let session = grant.session;
-        let base = grant.base.map(|layer| self.begin_base(ProcId::Worker(id), layer));
+        if copies_layer && self.plant != Some(Plant::ZeroesNotCopied) {
+            filler = filler.copying_zeroes();
+        }
+        let (me, session) = (ProcId::Worker(id), grant.session);
+        let base = match copies_layer {
+            true => Some(self.begin_reading(me, ControlRequest::JobGrant { job: job.id, session })),
+            false => grant.base.map(|layer| self.begin_base(me, layer)),
+        };
         let mut client = VolumeClient::new(grant, keys::client_limits());
         client.set_read_policy(self.shape.read_policy(id));
         let work = Work { job: job.id, session, client, filler, base, wakes: [None; 2] };
