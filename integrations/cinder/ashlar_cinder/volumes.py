@@ -69,6 +69,9 @@ def _clear_failed_extension(api: Api, volume: Json) -> None:
 
 def retype(api: Api, volume: Json, profile: Profile) -> None:
     """Returns after the cutover if the pool changes. The cluster then moves the data in the background."""
+    if volume["os-vol-host-attr:host"] != host_of(profile.pool) and api.snapshots.search(volume_id=volume["id"]):
+        # Their copy precedes the cutover and could outlast the timeout, after which Cinder would record the wrong pool.
+        raise AshlarError(reason=f"volume {volume['name']} has snapshots, and cannot move to pool {profile.pool}")
     wanted = profile.ensure_type(api)
     if volume["volume_type"] != wanted:
         leave_group(api, volume)

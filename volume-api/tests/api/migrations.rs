@@ -170,7 +170,6 @@ async fn a_volume_can_be_deleted_while_its_data_follow() {
 #[tokio::test]
 async fn what_can_not_move_is_refused() {
     let cloud = two_pools();
-    make_type(&cloud, "there", json!({"volume_backend_name": "other"})).await;
     let id = volume(&cloud).await;
     for wrong in ["elsewhere@x#x", "ashlar@none#none", HOST] {
         cloud.expect(400, ADMIN, &act(&id), migrate(wrong)).await;
@@ -178,11 +177,8 @@ async fn what_can_not_move_is_refused() {
     for wrong in [json!({}), json!({"cluster": "ashlar@other"}), json!({"host": OTHER, "cluster": "c"})] {
         cloud.expect(400, ADMIN, &act(&id), json!({"os-migrate_volume": wrong})).await;
     }
-    let both = [migrate(OTHER), retype("there", "on-demand")];
     let taken = snapshot(&cloud, &id, "s").await;
-    for request in &both {
-        cloud.expect(400, ADMIN, &act(&id), request.clone()).await;
-    }
+    cloud.expect(400, ADMIN, &act(&id), migrate(OTHER)).await;
     cloud.expect(202, MEMBER, &format!("DELETE /v3/snapshots/{taken}"), Value::Null).await;
     let disable = json!({"host": "ashlar@other", "binary": "cinder-volume"});
     cloud.expect(200, ADMIN, "PUT /v3/os-services/disable", disable).await;
@@ -190,8 +186,29 @@ async fn what_can_not_move_is_refused() {
 }
 
 #[tokio::test]
-async fn a_volume_stays_where_the_cluster_needs_it() {
+async fn a_retype_takes_the_snapshots_along() {
     let cloud = two_pools();
+    make_type(&cloud, "there", json!({"volume_backend_name": "other"})).await;
+    let id = volume(&cloud).await;
+    let taken = snapshot(&cloud, &id, "s").await;
+    let before = cloud.cluster.snapshots();
+    cloud.expect(202, MEMBER, &act(&id), retype("there", "on-demand")).await;
+    let volume = until_migration(&cloud, "success", &id).await;
+    let told = ["status", "volume_type", "os-vol-host-attr:host"];
+    assert_eq!(told.map(|field| volume[field].as_str().expect("text")), ["available", "there", OTHER]);
+    assert_eq!(cloud.cluster.snapshots(), before);
+    let project = volume["os-vol-tenant-attr:tenant_id"].as_str().expect("an id");
+    let usage = cloud.expect(200, ADMIN, &format!("GET /v3/os-quota-sets/{project}?usage=true"), Value::Null).await;
+    assert_eq!(usage["quota_set"]["snapshots_there"]["in_use"], 1);
+    let revert = json!({"revert": {"snapshot_id": taken}});
+    cloud.expect(202, MEMBER, &act(&id), revert).await;
+}
+
+#[tokio::test]
+async fn below_level_6_a_volume_with_snapshots_stays() {
+    let cluster = TestCluster::at_level(ashlar_types::Level::FIVE);
+    cluster.add_pool("other");
+    let cloud = Cloud::on(Arc::new(cluster));
     make_type(&cloud, "here", json!({"volume_backend_name": "default"})).await;
     make_type(&cloud, "there", json!({"volume_backend_name": "other"})).await;
     let made = cloud.expect(202, MEMBER, "POST /v3/volumes", json!({"volume": {"size": 1, "volume_type": "here"}}));

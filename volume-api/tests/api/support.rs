@@ -64,6 +64,11 @@ impl Node {
         }
     }
 
+    fn has_job(&self, id: ashlar_types::JobId) -> bool {
+        let listed = self.state.query(&ControlRequest::JobList);
+        matches!(listed, Some(Ok(ControlReply::Jobs(jobs))) if jobs.iter().any(|job| job.id == id))
+    }
+
     fn do_jobs(&mut self) {
         let Some(Ok(ControlReply::Jobs(jobs))) = self.state.query(&ControlRequest::JobList) else {
             panic!("jobs are listed")
@@ -74,6 +79,10 @@ impl Node {
             let Ok(ControlReply::JobTaken(Some((job, session)))) = self.state.apply(self.index, take) else { continue };
             self.apply(ControlRequest::JobDone { job, session }).expect("it is his");
             self.obey();
+            // A migration with snapshots is taken again for each layer.
+            if self.has_job(job) {
+                self.do_jobs();
+            }
         }
     }
 }

@@ -3,7 +3,7 @@
 //! M1: programs before cluster level 3 moved a volume by a clone that took its place. As long as there is a task `VolumeMigrate` or `VolumeStay` of
 //! theirs, nobody gets the volume.
 
-use super::retype::Placing;
+use super::retype::{self, Placing};
 use super::{Status, Volume, bytes, fill, fill_if_eager, visible};
 use crate::core::attachment::{self, Attachment};
 use crate::core::message::{self, Action, Detail, Subject, To};
@@ -91,12 +91,6 @@ pub(super) fn migrate_for(
     let wish = Wish { volume_type: new_type, size: bytes(volume.size)?, hints: &Hints::default(), zone: None };
     let in_its_zone = scheduler::choose(state, pools, &Wish { zone: Some(&volume.availability_zone), ..wish });
     let Some(pool) = in_its_zone.or_else(|| scheduler::choose(state, pools, &wish)) else { return Ok(Placing::NoPool) };
-    if state.of_parent::<Snapshot>(&volume.id).next().is_some() {
-        return Err(Fault::bad_request(format!(
-            "Invalid volume: Volume {} has snapshots, and its new type needs it to move to another pool.",
-            volume.id
-        )));
-    }
     replication::check_not_replicated(state, volume, "moved to the pool of its new type")?;
     let retyped = Volume { volume_type_id: Some(new_type.id.clone()), ..volume.clone() };
     quota::admit_type(draft, &volume.project_id, &retyped.uses())?;
@@ -140,7 +134,7 @@ pub fn leave(draft: &mut Draft<'_>, id: &str, to: &Destination) -> Result<(), Fa
             next.is_multiattach = new_type.is_multiattach();
             quota::admit_type(draft, &volume.project_id, &next.uses())?;
         }
-        draft.put(&next);
+        retype::put(draft, &next);
     }
     let provision = new_type.map(volume_type::provision_at_first);
     let (name, pool) = (volume.cluster_name.clone(), to.pool.clone());

@@ -1,6 +1,7 @@
 //! Volumes that move to another pool. core/volume/migrate.rs has the rules.
 
 use super::clone::{self, Goal, grow, show};
+use crate::core::Snapshot;
 use crate::core::backup::Release;
 use crate::core::volume::{self, Destination, Status, Successor, Volume, is_copied};
 use crate::service::ChangeError;
@@ -18,12 +19,15 @@ const POLL_MAX: Duration = Duration::from_secs(1);
 /// Until the cluster has the volume in the new pool, or refuses to move it.
 pub(super) async fn migrate(held: &Held, id: &str, to: &Destination) -> Result<(), StepError> {
     let again = |fault: crate::core::Fault| StepError::Again(fault.message);
-    // The cluster moves no volume that has snapshots: neither those through which it is copied, nor those for incremental backups.
+    // A clone that is being made would keep its parent's data in the old pool.
     while held.service.read(|state| is_copied(state, id)).await.map_err(again)? {
         tokio::time::sleep(POLL).await;
     }
-    // One that stays is named by the cluster's refusal.
-    if let Err(fault) = held.service.release_snapshots(id, Release::All).await
+    // Without snapshots the cutover comes first, so those of backups stay only if the tenant's have to be copied anyway.
+    let has_snapshots =
+        held.service.read(|state| state.of_parent::<Snapshot>(id).next().is_some()).await.map_err(again)?;
+    if !has_snapshots
+        && let Err(fault) = held.service.release_snapshots(id, Release::All).await
         && fault.code == 503
     {
         return Err(again(fault));
