@@ -62,7 +62,7 @@ pub use host::{HostAddArgs, HostCommand, HostRenameArgs, HostReplaceArgs, InitAr
 pub use identity::{IdentityCommand, RestoreAdminArgs};
 pub use image_cache::ImageCacheCommand;
 pub use iscsi::IscsiCommand;
-pub use job::{FlattenArgs, JobArgs, JobCommand, MigrateArgs};
+pub use job::{FlattenArgs, JobArgs, JobCommand, MigrateArgs, PoolMigrateArgs};
 pub use maintenance::MaintenanceCommand;
 pub use mds::{MdsAction, MdsAddArgs, MdsCommand, MdsRestoreArgs};
 pub use mirror::{MirrorBatch, MirrorCommand, MirrorEnableArgs, MirrorSelection, MirrorSide, TestFailoverArgs};

@@ -36,7 +36,8 @@ pub enum JobCommand {
     },
     /// Cancel a job
     ///
-    /// A volume job keeps the work already done. An OSD or pool job restores the previous setting.
+    /// A volume job keeps the work already done, except that a migration deletes its copies of snapshots. An OSD or
+    /// pool job restores the previous setting.
     Cancel {
         /// Job ID, such as job.7 or 7
         #[arg(value_parser = job)]
@@ -91,6 +92,18 @@ pub struct MigrateArgs {
     /// Provisioning mode in the destination pool [default: unchanged]
     #[arg(long, value_name = "MODE")]
     pub provision: Option<super::ProvisionArg>,
+    #[command(flatten)]
+    pub job: JobArgs,
+}
+
+#[derive(Debug, Args)]
+pub struct PoolMigrateArgs {
+    /// Pool name
+    #[arg(value_parser = super::name)]
+    pub name: Name,
+    /// Destination pool
+    #[arg(long, value_name = "POOL", value_parser = super::name)]
+    pub to: Name,
     #[command(flatten)]
     pub job: JobArgs,
 }

@@ -1,6 +1,6 @@
 //! Pools: how often and how far apart data is kept.
 
-use super::{FailureDomainArg, OverCommitArg, bin, name, provision};
+use super::{FailureDomainArg, OverCommitArg, PoolMigrateArgs, bin, name, provision};
 use ashlar_types::Name;
 use ashlar_types::erasure::Code;
 use ashlar_types::layout::Scope;
@@ -29,6 +29,11 @@ pub enum PoolCommand {
         #[arg(value_name = "NEW_NAME", value_parser = name)]
         to: Name,
     },
+    /// Move all volumes of a pool, with their snapshots, to another pool
+    ///
+    /// The volumes can stay in use. They move one at a time, or all at once with --no-wait. Clones are flattened.
+    /// Repeat the command to resume it.
+    Migrate(PoolMigrateArgs),
     /// Delete a pool; refused while it has volumes, including those in the bin
     Delete {
         /// Pool name

@@ -96,7 +96,7 @@ pub enum VolumeCommand {
     ///
     /// The clone can stay in use.
     Flatten(FlattenArgs),
-    /// Move a volume without snapshots to another pool, even while it is in use
+    /// Move a volume and its snapshots to another pool, even while it is in use
     Migrate(MigrateArgs),
     /// Increase the size of a volume
     Extend {

@@ -47,6 +47,7 @@ pub async fn run(control: &Control, command: PoolCommand) -> Result<Output, CliE
         }
         PoolCommand::Set(args) => set(control, args).await,
         PoolCommand::Rename { name, to } => super::rename::pool(control, name, to).await,
+        PoolCommand::Migrate(args) => super::migrate::pool(control, args).await,
         PoolCommand::Delete { name } => super::pool_delete::run(control, name).await,
     }
 }
@@ -136,7 +137,8 @@ async fn set(control: &Control, args: PoolSetArgs) -> Result<Output, CliError> {
     if let Some(code) = ec {
         let what = format!(
             "the erasure code of pool {name} cannot be changed in place; run `ashlar pool create NEW --ec {code}`, \
-             then `ashlar volume migrate VOLUME --pool NEW` for each volume; the volumes can stay in use"
+             then `ashlar pool migrate {name} --to NEW`, or `ashlar volume migrate` for single volumes; they can stay \
+             in use"
         );
         return Err(CliError::Usage { what });
     }

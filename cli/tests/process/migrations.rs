@@ -62,9 +62,6 @@ fn a_volume_migrates_there_and_back_while_it_is_written_and_daemons_are_killed()
         nbd.write(mib * MIB, &vec![mib as u8; MIB as usize]).expect("connected").expect("written");
     }
     let before = shown(&cluster);
-    cluster.ok(&["snapshot", "create", "disk@s"]);
-    assert!(cluster.fails(&["volume", "migrate", "disk", "--pool", "other"]).contains("its snapshots"));
-    cluster.ok(&["snapshot", "delete", "disk@s"]);
 
     while_written(&mut history, &mut nbd, || {
         cluster.ok(&["volume", "migrate", "disk", "--pool", "other", "--rate", "1MiB", "--no-wait"]);
@@ -96,5 +93,47 @@ fn a_volume_migrates_there_and_back_while_it_is_written_and_daemons_are_killed()
     for mib in KEPT_MIB.start..KEPT_MIB.end + 1 {
         let data = nbd.read(mib * MIB, MIB as u32).expect("connected").expect("read");
         assert!(data == vec![if KEPT_MIB.contains(&mib) { mib as u8 } else { 0 }; MIB as usize], "MiB {mib}");
+    }
+}
+
+#[test]
+fn snapshots_move_along_while_the_volume_is_written_and_daemons_are_killed() {
+    let cluster = Cluster::up(&[]);
+    cluster.ok(&["pool", "create", "other", "--replicas", "3"]);
+    let export = cluster.volume("disk", "64MiB");
+    let (mut nbd, mut history) = (connect(&export), History::default());
+    let contents = |disk: &str| {
+        let output = cluster.command(&["volume", "export", disk, "-"]).output().expect("the binary is built");
+        assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+        output.stdout
+    };
+    let take = |disk: &'static str| {
+        cluster.ok(&["snapshot", "create", disk]);
+        (disk, contents(disk))
+    };
+    for mib in KEPT_MIB {
+        nbd.write(mib * MIB, &vec![mib as u8; MIB as usize]).expect("connected").expect("written");
+    }
+    let mut snapshots = Vec::new();
+
+    while_written(&mut history, &mut nbd, || {
+        snapshots.push(take("disk@before"));
+        cluster.ok(&["volume", "migrate", "disk", "--pool", "other", "--rate", "1MiB", "--no-wait"]);
+        cluster.ok(&["job", "pause", "job.1"]);
+        snapshots.push(take("disk@during"));
+        cluster.ok(&["job", "resume", "job.1"]);
+        kill_and_start(&cluster, &["osd.2", "mds.1"]);
+        cluster.wait_in_sync(PATIENCE);
+        // On a slow machine the job may have ended meanwhile.
+        cluster.run(&["job", "rate", "job.1", "none"]);
+        wait_until("the job goes on", PATIENCE, || match cluster.json(&["job", "list"]) {
+            jobs if jobs == Value::Array(Vec::new()) => Ok(()),
+            jobs => Err(jobs.to_string()),
+        });
+    });
+
+    assert_eq!((&shown(&cluster)["pool"], &shown(&cluster)["origin"]), (&"other".into(), &Value::Null));
+    for (disk, before) in snapshots {
+        assert!(contents(disk) == before, "{disk} has changed");
     }
 }

@@ -5,6 +5,7 @@ mod data;
 mod flapping_link;
 mod full_pools;
 mod interruptions;
+mod migrations;
 mod roles;
 mod runbook;
 mod settings;

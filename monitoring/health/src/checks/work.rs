@@ -101,7 +101,7 @@ fn stalled(job: &JobInfo) -> Option<Problem> {
     let what = format!("{} ({} {}) is stalled: {trouble}", job.id, doing(job.kind), job.volume_name);
     let problem = Problem::new(Code::JobStalled, job.id, what)
         .means("the job retries automatically until it succeeds")
-        .advice(format!("fix the cause, or run `ashlar job cancel {}`, which keeps the work already done", job.id));
+        .advice(format!("fix the cause, or run `ashlar job cancel {}`, which loses no data", job.id));
     Some(problem.command(format!("ashlar job show {}", job.id)))
 }
 
