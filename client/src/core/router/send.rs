@@ -140,12 +140,17 @@ impl Router {
             crcs: part.crcs.clone(),
             payload: part.payload.clone(),
         };
-        let message = match self.grant.base {
+        // A migration with snapshots replaces the base by more layers. An older stack lacks those, so a PG that still
+        // serves it must not take its unwritten blocks for zeroes.
+        let lacks_layers = self
+            .flattened
+            .is_some_and(|flattened| stack_revision < flattened && layers.last() != self.stacks.layers(newest).last());
+        let message = match self.grant.base.is_some() || lacks_layers {
             _ if part.read_kind() == ReadKind::Layers => Message::LayersRequest(LayersRequest { request }),
-            None => Message::IoRequest(request),
+            false => Message::IoRequest(request),
             // A fill depends only on which blocks are unwritten, so it needs nothing from the base.
-            Some(_) if part.kind == IoKind::Fill => Message::IoRequest(request),
-            Some(_) => {
+            true if part.kind == IoKind::Fill => Message::IoRequest(request),
+            true => {
                 let base = part.base.iter().map(|block| Crc::of(block)).collect();
                 if !part.base.is_empty() {
                     request.payload = [&request.payload].into_iter().chain(&part.base).flatten().copied().collect();
