@@ -30,6 +30,7 @@ pub mod capability;
 pub mod control;
 pub mod daemon;
 pub mod dropped;
+pub mod encryption;
 pub mod erasure;
 pub mod error_text;
 pub mod export;
