@@ -124,6 +124,8 @@ const ALLOWED: &[(&str, &[&str], &[&str])] = &[
     ("ashlar-http-client", &[], &[]),
     // Metadata nodes encrypt their backups as repositories do, and must not link the backup engine.
     ("ashlar-seal", &[], &[]),
+    // Metadata nodes and the command line both use the stores of master keys.
+    ("ashlar-kms", &["ashlar-http-client", "ashlar-seal", "ashlar-types"], &[]),
     // One backup engine serves the volume API, schedules and the command line.
     (
         "ashlar-backup",
