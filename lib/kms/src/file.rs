@@ -4,7 +4,7 @@ mod text;
 
 use crate::{KmsError, name};
 use ashlar_types::capability::Secret;
-use rustix::fs::{FlockOperation, flock};
+use rustix::fs::{FlockOperation, OFlags, flock};
 use rustix::io::Errno;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File, OpenOptions, Permissions};
@@ -64,14 +64,40 @@ impl KeyFile {
         add: &BTreeMap<String, Secret>,
         remove: &BTreeSet<String>,
     ) -> Result<BTreeMap<String, Secret>, KmsError> {
+        let (keys, is_changed) = self.apply(add, remove)?;
         if add.is_empty() && remove.is_empty() {
-            return self.read();
+            return Ok(keys);
         }
+        let failed = |source| self.error("write", source);
         // Replacing a link would leave removed keys in its target.
         let target =
             if self.path.is_symlink() { fs::canonicalize(&self.path) } else { std::path::absolute(&self.path) };
-        let target = target.map_err(|source| self.error("read", source))?;
-        let directory = lock_directory(&target).map_err(|source| self.error("lock", source))?;
+        let target = target.map_err(failed)?;
+        // A killed process may have left this file, and a destroyed key must not survive in it.
+        let temporary = sibling(&target, "tmp");
+        // Without a change the directory may be read-only.
+        if !is_changed && !temporary.exists() {
+            return sync(&target).map(|()| keys).map_err(failed);
+        }
+        let _lock = lock(&target).map_err(|source| self.error("lock", source))?;
+        let (keys, is_changed) = self.apply(add, remove)?;
+        if temporary.exists() {
+            fs::remove_file(&temporary).map_err(failed)?;
+        }
+        if is_changed {
+            let written = write_new(&temporary, &text::format(&keys), &target);
+            let replaced = written.and_then(|()| fs::rename(&temporary, &target));
+            replaced.inspect_err(|_| drop(fs::remove_file(&temporary))).map_err(failed)?;
+        }
+        sync(&target).map(|()| keys).map_err(failed)
+    }
+
+    /// Returns the keys after an update, and whether they differ from those in the file.
+    fn apply(
+        &self,
+        add: &BTreeMap<String, Secret>,
+        remove: &BTreeSet<String>,
+    ) -> Result<(BTreeMap<String, Secret>, bool), KmsError> {
         let before = self.read()?;
         let mut keys = before.clone();
         for (name, key) in add {
@@ -81,9 +107,8 @@ impl KeyFile {
             }
         }
         keys.retain(|name, _| !remove.contains(name));
-        let text = (keys != before).then(|| text::format(&keys));
-        persist(&directory, &target, text).map_err(|source| self.error("write", source))?;
-        Ok(keys)
+        let is_changed = keys != before;
+        Ok((keys, is_changed))
     }
 
     fn error(&self, action: &'static str, source: io::Error) -> KmsError {
@@ -91,49 +116,56 @@ impl KeyFile {
     }
 }
 
-/// Locks the directory, since the file itself is replaced. The lock ends when the result is dropped.
-fn lock_directory(file: &Path) -> io::Result<File> {
-    let directory = File::open(file.parent().unwrap_or(file))?;
+fn sibling(target: &Path, extension: &str) -> PathBuf {
+    target.with_file_name(format!(".{}.{extension}", target.file_name().unwrap_or_default().display()))
+}
+
+fn directory(target: &Path) -> &Path {
+    target.parent().unwrap_or(target)
+}
+
+/// The lock ends when the result is dropped. It is on a file of its own, because the key file is replaced, and because
+/// commands hold the lock on a configuration directory for a long time.
+fn lock(target: &Path) -> io::Result<File> {
+    let mut options = OpenOptions::new();
+    options.write(true).create(true).mode(0o600).custom_flags(OFlags::NOFOLLOW.bits() as i32);
+    let file = options.open(sibling(target, "lock"))?;
+    make_private(&file, target)?;
     let deadline = Instant::now() + LOCK_TIMEOUT;
     loop {
-        match flock(&directory, FlockOperation::NonBlockingLockExclusive) {
+        match flock(&file, FlockOperation::NonBlockingLockExclusive) {
             Err(Errno::WOULDBLOCK) if Instant::now() < deadline => std::thread::sleep(Duration::from_millis(5)),
-            Err(Errno::WOULDBLOCK) => return Err(io::Error::other("another process holds the lock on its directory")),
-            locked => return Ok(locked.map(|()| directory)?),
+            Err(Errno::WOULDBLOCK) => return Err(io::Error::other("another process has held its lock for 10 s")),
+            locked => return Ok(locked.map(|()| file)?),
         }
     }
 }
 
-/// Replaces the file with `text`. Without `text` it still syncs the file, which a user or a killed process may have
-/// written a moment ago.
-fn persist(directory: &File, target: &Path, text: Option<String>) -> io::Result<()> {
-    let temporary = target.with_file_name(format!(".{}.tmp", target.file_name().unwrap_or_default().display()));
-    // A killed process may have left one, and a destroyed key must not survive in it.
-    if temporary.symlink_metadata().is_ok() {
-        fs::remove_file(&temporary)?;
-    }
-    let present = match File::open(target) {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => None,
-        opened => Some(opened?),
-    };
-    if let Some(text) = text {
-        let owner = present.as_ref().unwrap_or(directory).metadata()?;
-        let written = write_new(&temporary, &text, &owner).and_then(|()| fs::rename(&temporary, target));
-        written.inspect_err(|_| drop(fs::remove_file(&temporary)))?;
-    } else if let Some(file) = present {
-        file.sync_all()?;
-    }
-    directory.sync_all()
-}
-
-fn write_new(path: &Path, text: &str, owner: &fs::Metadata) -> io::Result<()> {
+fn write_new(path: &Path, text: &str, target: &Path) -> io::Result<()> {
     let mut file = OpenOptions::new().write(true).create_new(true).mode(0o600).open(path)?;
-    // The umask may have cleared the owner's bits.
-    file.set_permissions(Permissions::from_mode(0o600))?;
-    // What root writes must stay readable for the daemons.
-    if file.metadata()?.uid() == 0 {
-        fchown(&file, Some(owner.uid()), Some(owner.gid()))?;
-    }
+    make_private(&file, target)?;
     file.write_all(text.as_bytes())?;
     file.sync_all()
+}
+
+/// Sets mode 600, whatever the umask. What root creates gets the owner of the key file, or else of its directory, so
+/// that the daemons can still open it.
+fn make_private(file: &File, target: &Path) -> io::Result<()> {
+    file.set_permissions(Permissions::from_mode(0o600))?;
+    let (own, model) = (file.metadata()?, fs::metadata(target).or_else(|_| fs::metadata(directory(target)))?);
+    if own.uid() == 0 && (own.uid(), own.gid()) != (model.uid(), model.gid()) {
+        fchown(file, Some(model.uid()), Some(model.gid()))?;
+    }
+    Ok(())
+}
+
+/// Even an unchanged file needs this, since a user or a killed process may have written it a moment ago.
+fn sync(target: &Path) -> io::Result<()> {
+    for path in [target, directory(target)] {
+        match File::open(path).and_then(|file| file.sync_all()) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => {}
+            synced => synced?,
+        }
+    }
+    Ok(())
 }
