@@ -9,7 +9,7 @@ use std::path::PathBuf;
 pub enum KmsError {
     #[error("cannot {action} the key file {}: {source}; check the path, its owner and its file system", path.display())]
     File { action: &'static str, path: PathBuf, source: io::Error },
-    #[error("other users can access the key file {0} (mode {mode:03o}); run `chmod 600 {0}`", path.display())]
+    #[error("other users can access the key file {file} (mode {mode:03o}); run `chmod 600 {file}`", file = path.display())]
     FileExposed { path: PathBuf, mode: u32 },
     #[error("line {line} of the key file {} {cause}; correct it, or restore the file from a backup", path.display())]
     FileDamaged { path: PathBuf, line: usize, cause: &'static str },
@@ -45,6 +45,8 @@ pub enum KmsError {
          backup"
     )]
     WrongKey { store: String, name: String },
+    #[error("the master key {name} in {store} is not active, and may only unwrap; rotate the master key")]
+    Inactive { store: String, name: String },
     #[error("{store} failed to {action}: {cause}; see its log")]
     Failed { store: String, action: &'static str, cause: String },
     #[error("a call to the key store was interrupted; try again")]

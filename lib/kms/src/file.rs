@@ -153,7 +153,7 @@ fn write_new(path: &Path, text: &str, target: &Path) -> io::Result<()> {
 fn make_private(file: &File, target: &Path) -> io::Result<()> {
     file.set_permissions(Permissions::from_mode(0o600))?;
     let (own, model) = (file.metadata()?, fs::metadata(target).or_else(|_| fs::metadata(directory(target)))?);
-    if own.uid() == 0 && (own.uid(), own.gid()) != (model.uid(), model.gid()) {
+    if rustix::process::geteuid().is_root() && (own.uid(), own.gid()) != (model.uid(), model.gid()) {
         fchown(file, Some(model.uid()), Some(model.gid()))?;
     }
     Ok(())

@@ -6,6 +6,7 @@
 
 mod error;
 mod file;
+mod kmip;
 mod name;
 mod stores;
 mod vault;

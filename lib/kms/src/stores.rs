@@ -1,5 +1,6 @@
 //! The operations on a master key, whichever store holds it.
 
+use crate::kmip::{Kmip, Purpose};
 use crate::vault::Vaults;
 use crate::{KeyFile, KmsError, blocking, name, random_secret};
 use ashlar_seal::Key;
@@ -32,7 +33,7 @@ impl KeyStores {
             match store {
                 KeyStore::File => self.update_file([(name.clone(), random_secret())].into(), [].into()).await,
                 KeyStore::Vault(vault) => self.vaults.open(vault).await?.create(&name).await,
-                KeyStore::Kmip(_) => Err(NO_KMIP),
+                KeyStore::Kmip(kmip) => Kmip::connect(kmip).await?.create(&name).await,
             }
         })
         .await?;
@@ -51,10 +52,10 @@ impl KeyStores {
             let master = match store {
                 KeyStore::File => self.key_in_file(name).await?,
                 KeyStore::Vault(vault) => {
-                    let plaintext = [&key.to_bytes(), context].concat();
+                    let plaintext = [&key.to_bytes()[..], context].concat();
                     return self.vaults.open(vault).await?.encrypt(name, &plaintext).await;
                 }
-                KeyStore::Kmip(_) => return Err(NO_KMIP),
+                KeyStore::Kmip(kmip) => Kmip::connect(kmip).await?.key(name, Purpose::Wrap).await?,
             };
             Ok(master.seal(context, key.to_bytes()))
         })
@@ -76,7 +77,9 @@ impl KeyStores {
                     let plaintext = self.vaults.open(vault).await?.decrypt(name, wrapped).await?;
                     plaintext.and_then(|plaintext| Some(plaintext.strip_suffix(context)?.to_vec()))
                 }
-                KeyStore::Kmip(_) => return Err(NO_KMIP),
+                KeyStore::Kmip(kmip) => {
+                    Kmip::connect(kmip).await?.key(name, Purpose::Unwrap).await?.open(context, wrapped.to_vec())
+                }
             };
             let key = bytes.and_then(|bytes| VolumeKey::from_bytes(&bytes));
             key.ok_or_else(|| KmsError::WrongKey { store: self.describe(store), name: name.to_owned() })
@@ -91,7 +94,7 @@ impl KeyStores {
             match store {
                 KeyStore::File => self.update_file([].into(), [name.to_owned()].into()).await,
                 KeyStore::Vault(vault) => self.vaults.open(vault).await?.destroy(name).await,
-                KeyStore::Kmip(_) => Err(NO_KMIP),
+                KeyStore::Kmip(kmip) => Kmip::connect(kmip).await?.destroy(name).await,
             }
         })
         .await
@@ -126,5 +129,3 @@ impl KeyStores {
         }
     }
 }
-
-const NO_KMIP: KmsError = KmsError::InvalidSetting { setting: "the key store", rule: "KMIP is not supported" };

@@ -73,7 +73,7 @@ struct Reply {
 impl Transit<'_> {
     pub async fn create(&self, name: &str) -> Result<(), KmsError> {
         // Creating a key that exists changes nothing.
-        for name in [&name::marker(name), name] {
+        for name in [name::marker(name).as_str(), name] {
             let reply = self.send(Method::POST, &format!("keys/{name}"), json!({"type": "aes256-gcm96"})).await?;
             self.success("create a key", reply)?;
             if !self.has(name).await? {
