@@ -21,6 +21,7 @@ RELEASE = PRODUCT.plus("tests/release/", "tests/polling.py")
 PACKAGING = Files(paths=("packaging/", "integrations/", "tests/installation/", "README.md", "docs/guide/install.md"))
 MONITORING = SUITE_SUPPORT.plus("integrations/prometheus/", "integrations/grafana/", "tests/monitoring/")
 MIRRORS = Files(("ashlar-mirror",), ("cli/src/commands/mirror/", "cli/tests/process/mirrors"))
+KEY_STORES = Files(("ashlar-kms",), ("lib/kms/tests/", "tests/kms/"))
 BENCHMARKS = Files(("ashlar-benches",))
 DASHBOARD = Files(paths=("admin/dashboard/", "admin/api/openapi.json", "tests/dashboard"))
 CHART = PRODUCT.plus("tests/chart", "tests/isolation", "integrations/kubernetes/")
@@ -31,8 +32,9 @@ PARTITIONS = "binary_id(ashlar::partitions)"
 UPGRADE = "(binary_id(ashlar::process) & test(/^upgrade::/))"
 HEALTH_FAULTS = "(binary_id(ashlar::process) & test(/^health_faults::/))"
 TWO_SITES = "(binary_id(ashlar::process) & test(/^mirrors::flapping_link::/))"
-OWN_STEPS = f"{PLANTS} | {TWO_SITES} | {PARTITIONS} | {UPGRADE} | {HEALTH_FAULTS}"
-"""The tests that are too slow for the gate's queue and have a heavy step each."""
+KEY_SERVERS = "(binary_id(ashlar-kms::servers) | binary_id(ashlar::process) & test(/^key_stores::/))"
+OWN_STEPS = f"{PLANTS} | {TWO_SITES} | {PARTITIONS} | {UPGRADE} | {HEALTH_FAULTS} | {KEY_SERVERS}"
+"""The tests that are too slow for the gate's queue, or need other servers, and have a heavy step each."""
 
 # Whole modules, so that a new test runs on erasure-coded pools unless it is named below.
 CODED = (
@@ -344,6 +346,16 @@ def heavy_steps(numbers: Numbers) -> list[Step]:
             inputs=PROCESS_TESTS,
             watches=CLUSTER_TESTS | API_DAEMON | MIRRORS,
             seconds=240,
+        ),
+        Step(
+            "key-stores",
+            heavy,
+            "master keys in a real Vault and a real KMIP server",
+            ("tests/kms/run", *nextest(numbers, f"package(ashlar-kms) | {KEY_SERVERS}")),
+            inputs=PROCESS_TESTS | KEY_STORES,
+            watches=CLUSTER_TESTS | KEY_STORES,
+            seconds=90,
+            first_seconds=60,
         ),
         Step(
             "soak",
