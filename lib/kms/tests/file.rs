@@ -163,7 +163,8 @@ fn concurrent_updates_lose_no_key() {
 fn root_leaves_the_file_to_its_owner() {
     let (directory, file) = new_file();
     if chown(&directory, Some(1234), Some(1235)).is_err() {
-        writeln!(std::io::stderr(), "SKIPPED root_leaves_the_file_to_its_owner: it needs root").unwrap();
+        writeln!(std::io::stderr(), "SKIPPED root_leaves_the_file_to_its_owner: it needs root")
+            .expect("stderr is open");
         return;
     }
     let owners = || {

@@ -288,7 +288,8 @@ fn program(variable: &str) -> Option<PathBuf> {
     if program.is_none() {
         let test = std::thread::current().name().unwrap_or("a test").to_owned();
         // The test harness would hide the output of `eprintln!`.
-        writeln!(std::io::stderr(), "SKIPPED {test}: {variable} is not set; tests/kms/run sets it").unwrap();
+        writeln!(std::io::stderr(), "SKIPPED {test}: {variable} is not set; tests/kms/run sets it")
+            .expect("stderr is open");
     }
     program
 }
