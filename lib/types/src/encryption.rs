@@ -1,7 +1,8 @@
 //! The keys of encrypted volumes, and the master keys that wrap them (docs/internals/encryption.md).
 
 use crate::capability::Secret;
-use crate::{MdsId, Name, VolumeId, VolumeIdentity};
+use crate::control::{ControlReply, ControlRequest};
+use crate::{ClusterId, MdsId, Name, VolumeId, VolumeIdentity};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -33,6 +34,11 @@ pub struct WrappedKey {
     pub version: u32,
     #[serde(rename = "b")]
     pub bytes: Vec<u8>,
+}
+
+/// What a wrapped key is bound to, so that it opens for no other volume. A probe has volume 0.
+pub fn wrapping_context(cluster: ClusterId, volume: VolumeId) -> Vec<u8> {
+    format!("{cluster}/{}", volume.0).into_bytes()
 }
 
 /// Where a version of the master key is kept. The paths are those of the metadata hosts.
@@ -159,6 +165,18 @@ pub enum EncryptionReply {
         keys: BTreeMap<String, Secret>,
         troubles: BTreeMap<u32, String>,
     },
+}
+
+impl From<EncryptionRequest> for ControlRequest {
+    fn from(request: EncryptionRequest) -> ControlRequest {
+        ControlRequest::Encryption(Box::new(request))
+    }
+}
+
+impl From<EncryptionReply> for ControlReply {
+    fn from(reply: EncryptionReply) -> ControlReply {
+        ControlReply::Encryption(Box::new(reply))
+    }
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

@@ -18,6 +18,9 @@ pub struct VolumeProperties {
     /// Set only in replies, and by no operator. Read it with [`VolumeInfo::identity`](super::VolumeInfo::identity).
     #[serde(skip_serializing_if = "is_default")]
     pub identity: Option<VolumeIdentity>,
+    /// Likewise set only in replies.
+    #[serde(skip_serializing_if = "is_default")]
+    pub encrypted: bool,
     /// Free-form annotations, which the cluster does not interpret.
     #[serde(skip_serializing_if = "is_default")]
     pub labels: BTreeMap<String, String>,

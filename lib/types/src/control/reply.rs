@@ -92,4 +92,18 @@ pub enum ControlReply {
     Opened4Kn(AttachGrant),
     /// In place of `JobWork`, so that a worker that would not copy zeroes does nothing.
     LayerCopy(Box<LayerCopy>),
+    /// Wraps a reply that grants data of an encrypted volume, so that a caller without encryption fails instead of
+    /// serving ciphertext. [`EncryptionRequest::VolumeKey`](crate::encryption::EncryptionRequest) fetches the key.
+    Encrypted(Box<ControlReply>),
+    Encryption(Box<crate::encryption::EncryptionReply>),
+}
+
+impl ControlReply {
+    /// Unwraps [`ControlReply::Encrypted`], and returns whether the reply was one.
+    pub fn split_encrypted(self) -> (ControlReply, bool) {
+        match self {
+            ControlReply::Encrypted(reply) => (*reply, true),
+            reply => (reply, false),
+        }
+    }
 }

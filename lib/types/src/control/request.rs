@@ -9,6 +9,7 @@ use super::{
 };
 #[cfg(doc)]
 use super::{ControlError, ControlReply};
+use crate::encryption::EncryptionRequest;
 use crate::erasure::Code;
 use crate::export::ExportPolicy;
 use crate::layout::{FailureDomain, OsdChange, PoolSpec, Scope, Supposition};
@@ -610,6 +611,11 @@ pub enum ControlRequest {
         /// As in `VolumeFlatten`.
         rate: Option<u64>,
     },
+    /// Performs a `VolumeCreate`, `VolumeClone` or `VolumeMigrate`, and encrypts the resulting volumes. A migration may
+    /// then stay in its pool, which encrypts the volume or gives it a new key.
+    Encrypt(Box<ControlRequest>),
+    /// Answered by [`ControlReply::Encryption`] if it reads something.
+    Encryption(Box<EncryptionRequest>),
     /// Registers an OSD process after the leader has compared its disk with the metadata. In no log. Older nodes read
     /// it as `OsdRegister`.
     OsdStart {
@@ -730,11 +736,17 @@ impl ControlRequest {
         ControlRequest::PoolCreate { spec: Box::new(PoolSpec::new(name, replicas, min_size, over_commit)), code: None }
     }
 
+    /// Wraps the request in [`ControlRequest::Encrypt`] if `encrypt` is true.
+    #[must_use]
+    pub fn encrypted_if(self, encrypt: bool) -> Self {
+        if encrypt { ControlRequest::Encrypt(Box::new(self)) } else { self }
+    }
+
     /// One row for each request: how it is handled, the cluster level that it needs, and who may send it.
     pub fn properties(&self) -> RequestProperties {
         use super::handling::Access::{Admin, ByRule, Monitor, Operate, Volumes};
         use super::handling::{leader, logged, read};
-        use ControlRequest as R;
+        use {ControlRequest as R, EncryptionRequest as E};
         match self {
             R::Attach { policy, .. } if **policy != ExportPolicy::default() => logged(3, Volumes).with_records(),
             R::Attach { .. } => logged(1, Volumes).with_records(),
@@ -758,6 +770,21 @@ impl ControlRequest {
             R::DataTlsSet { .. } => logged(2, Admin).repeatable(),
             R::Detach { .. } => logged(1, Volumes).with_records(),
             R::DutyTake { .. } => leader(5, Monitor).repeatable(),
+            R::Encrypt(_) => logged(6, Volumes).with_records(),
+            R::Encryption(request) => match **request {
+                E::Erasures => read(6, Operate),
+                E::KeyFileUpdate { .. } => leader(6, ByRule).repeatable(),
+                E::KeysStore { .. } => logged(6, ByRule).repeatable(),
+                E::MasterKeyAdd(_) => logged(6, Admin),
+                E::MasterKeyBackedUp { .. }
+                | E::MasterKeyDestroy { .. }
+                | E::MasterKeyDestroyed { .. }
+                | E::MasterKeyRelocate { .. }
+                | E::PoolEncrypt { .. } => logged(6, Admin).repeatable(),
+                E::MasterKeyRotate { .. } => leader(6, Admin),
+                E::Status => read(6, Monitor),
+                E::VolumeKey { .. } => read(6, ByRule),
+            },
             R::EventList { .. } => read(5, Monitor),
             R::GatewayHeartbeat { .. } => leader(2, ByRule).repeatable(),
             R::GatewayList => leader(2, Monitor).repeatable(),

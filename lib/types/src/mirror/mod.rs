@@ -133,6 +133,9 @@ pub struct VolumeSettings {
     /// It takes effect only when the volume is created.
     #[serde(skip_serializing_if = "is_default")]
     pub sector_size: SectorSize,
+    /// The replica is then encrypted too, with a key of its own.
+    #[serde(skip_serializing_if = "is_default")]
+    pub encrypted: bool,
 }
 
 /// Set on the primary, and copied to the replica.

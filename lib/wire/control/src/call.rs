@@ -3,6 +3,7 @@
 use crate::records::Changed;
 use crate::{ControlClient, ControlClientError, ProtoError};
 use ashlar_types::control::{self, ControlError, ControlReply, ControlRequest};
+use ashlar_types::encryption::{self, EncryptionReply};
 use ashlar_types::{ClusterId, OsdId, PgId};
 use ashlar_types::{audit, daemon, job, layout, mirror, monitoring, operations, perf, records, recovery, view, wipe};
 use std::pin::Pin;
@@ -116,6 +117,27 @@ replies! {
     Vec<monitoring::DaemonLoad>: Load(it) => it;
     monitoring::EventPage: Events(it) => it;
     mirror::MirrorList: Mirrors(it) => *it;
+    EncryptionReply: Encryption(it) => *it;
+}
+
+/// Does the same for the kinds of [`EncryptionReply`].
+macro_rules! encryption_replies {
+    ($($contents:ty: $kind:ident;)*) => {$(
+        impl FromReply for $contents {
+            fn from_reply(reply: ControlReply) -> Result<Self, ControlClientError> {
+                match EncryptionReply::from_reply(reply)? {
+                    EncryptionReply::$kind(it) => Ok(it),
+                    _ => Err(ControlClientError::missing(stringify!($contents))),
+                }
+            }
+        }
+    )*};
+}
+
+encryption_replies! {
+    Option<encryption::VolumeKey>: Key;
+    encryption::KeyStatus: Status;
+    Vec<encryption::Erasure>: Erasures;
 }
 
 #[cfg(test)]

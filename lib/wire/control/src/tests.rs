@@ -296,6 +296,7 @@ fn volume(state: VolumeState) -> VolumeInfo {
             identity: Some(ashlar_types::VolumeIdentity(u64::MAX - 1)),
             labels: [("k".into(), "v".into())].into(),
             sector_size: SectorSize::Bytes4096,
+            encrypted: true,
         }),
         first_id: VolumeId(7),
         name: name("v"),

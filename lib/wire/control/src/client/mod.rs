@@ -200,6 +200,30 @@ impl ControlClient {
         answered.recv().await.ok_or_else(|| self.unreachable(ANYWHERE_LIMIT))
     }
 
+    /// Makes one attempt at one node, for a request that each node answers for itself.
+    pub async fn request_of(
+        &self,
+        address: &str,
+        request: ControlRequest,
+        limit: Duration,
+    ) -> Result<ControlReply, ControlClientError> {
+        let attempt = async {
+            let (address, connected) = self.nodes.connect_to(address.to_owned()).await;
+            match connected {
+                Ok(mut client) => match client.request(proto::ControlRequest::from(request)).await {
+                    Ok(answer) => self.judge(address, answer.into_inner().try_into(), false),
+                    Err(status) => self.on_status(address, status, false),
+                },
+                Err(error) => self.on_unconnected(address, error),
+            }
+        };
+        match tokio::time::timeout(limit, attempt).await {
+            Ok(Attempt::Decided(result)) => result,
+            Ok(Attempt::Untrusted(error)) => Err(error),
+            _ => Err(ControlClientError::Unreachable { tried: vec![address.to_owned()], waited: limit }),
+        }
+    }
+
     /// Views from `from` on, for as long as the receiver lives: each is a difference for [`ClusterView::apply`]. Follows the
     /// leader and reconnects by itself. Has to be called within a tokio runtime.
     pub fn watch(&self, from: Revision) -> mpsc::Receiver<ClusterView> {

@@ -13,6 +13,7 @@ use ashlar_types::control::{
     AttachGrant, AttachmentInfo, BaseLayer, ControlError, ControlReply, OriginInfo, ServiceStatus, VolumeInfo,
     VolumeState,
 };
+use ashlar_types::tagged;
 use ashlar_types::{
     AttachmentId, Generation, LayerId, MdsId, OsdId, PoolId, Revision, SessionId, StackRevision, VolumeId,
 };
@@ -72,6 +73,8 @@ impl From<ControlReply> for proto::ControlReply {
             R::Opened(grant) if grant.base.is_some() => Kind::OpenedClone(grant.into()),
             R::Opened4Kn(grant) => Kind::OpenedLargeSectors(grant.into()),
             R::Opened(grant) => Kind::Opened(grant.into()),
+            R::Encrypted(reply) => Kind::Encrypted(Box::new((*reply).into())),
+            R::Encryption(reply) => Kind::Encryption(tagged::encode(&reply)),
             R::OsdCreated { osd, cluster } => {
                 Kind::OsdCreated(proto::OsdCreated { osd: osd.0, cluster: cluster_to_bytes(cluster) })
             }
@@ -137,6 +140,11 @@ impl TryFrom<proto::ControlReply> for ControlReply {
             Kind::Attachments(attachments) => R::Attachments(each(attachments.attachments)?),
             Kind::OpenedLargeSectors(grant) => R::Opened4Kn(grant.try_into()?),
             Kind::Opened(grant) => R::Opened(grant.try_into()?),
+            Kind::Encrypted(reply) => R::Encrypted(Box::new((*reply).try_into()?)),
+            Kind::Encryption(bytes) => R::Encryption(
+                tagged::decode_known(&bytes)
+                    .map_err(|source| ProtoError::Tagged { field: "ControlReply.encryption", source })?,
+            ),
             Kind::OpenedClone(grant) if grant.base.is_none() => return Err(ProtoError::Missing("AttachGrant.base")),
             Kind::OpenedClone(grant) => R::Opened(grant.try_into()?),
             Kind::OsdCreated(created) => R::OsdCreated {
