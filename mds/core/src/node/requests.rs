@@ -266,7 +266,8 @@ impl MetadataNode {
             Command::Request(request) => request,
             _ => return None,
         };
-        let may_create = matches!(request, R::VolumeCreate { .. } | R::VolumeClone { .. } | R::MirrorChange(_));
+        let may_create =
+            matches!(request, R::VolumeCreate { .. } | R::VolumeClone { .. } | R::Encrypt(_) | R::MirrorChange(_));
         let entropy = self.rotation.entropy.filter(|_| may_create && self.state.level() >= Level::SIX)?;
         let label = format!("volumes {} {}", self.term(), self.raft.raft.raft_log.last_index());
         ashlar_wire::derive_key(&entropy, label.as_bytes()).0.first_chunk().copied().map(u64::from_le_bytes)

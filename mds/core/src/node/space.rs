@@ -16,6 +16,8 @@ impl MetadataNode {
     pub(super) fn check_space(&self, request: &ControlRequest) -> Result<(), ControlError> {
         use ControlRequest as R;
         let state = &self.state;
+        let (request, wants_new_key) =
+            if let R::Encrypt(inner) = request { (&**inner, true) } else { (request, false) };
         let (what, demand, top) = match request {
             R::RecordsChange(change) => {
                 return change.command.as_ref().map_or(Ok(()), |command| self.check_space(command));
@@ -41,7 +43,9 @@ impl MetadataNode {
                 (format!("volume {volume} at the size of {volume}@{snapshot}"), demand, None)
             }
             R::VolumeMigrate { name, pool, provision, .. } => {
-                let Some(demand) = state.demand_of_migration(name, pool, *provision) else { return Ok(()) };
+                let Some(demand) = state.demand_of_migration(name, pool, *provision, wants_new_key) else {
+                    return Ok(());
+                };
                 (format!("volume {name} in pool {pool} (`--provision thin` needs no reservation)"), demand, None)
             }
             R::SnapshotCreate { volume, thin: false, .. } => {

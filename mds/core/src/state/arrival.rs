@@ -1,4 +1,4 @@
-//! Migrates a volume that has snapshots or a mirror (docs/decisions/073-migration.md#with-snapshots). The *source* stays
+//! Migrates a volume with snapshots, a mirror or a key (docs/decisions/073-migration.md#with-snapshots). The *source* stays
 //! in use while a job copies its frozen layers, oldest first, into a hidden *target* in the new pool. The target takes
 //! its place at the cutover (migrate.rs), and the job then copies the source's top layer into the *tail*.
 //!
@@ -139,7 +139,7 @@ impl ClusterState {
     }
 
     /// The caller has checked everything.
-    pub(super) fn begin_move(&mut self, source: VolumeId, to: Migration, rate: Option<u64>) -> JobId {
+    pub(super) fn begin_move(&mut self, source: VolumeId, to: Migration, rate: Option<u64>, encrypts: bool) -> JobId {
         let VolumeRecord { name, size, top: first_top, .. } = self.volumes[&source].clone();
         let target = self.add_volume(name.clone(), size, to.pool, None);
         self.volume_names.insert(name, source);
@@ -159,6 +159,9 @@ impl ClusterState {
         (record.hidden, record.arrival) = (true, Some(Box::new(arrival)));
         self.volume_mut(source).moves_to = Some(target);
         self.inherit_wipe_freed(target, source);
+        if encrypts {
+            self.give_next_key(source, target);
+        }
         self.remember_target(source, target);
         let job = self.begin_job(JobKind::Migrate(to), target, 0, 0, rate);
         self.advance_move(target);
@@ -309,6 +312,9 @@ impl ClusterState {
         // Clients wait for every PG of the old pool, and then need those of the new one.
         if let Some(pool) = [source.pool, record.pool].into_iter().find(|it| self.check_all_serve(*it, "").is_err()) {
             return Some(format!("all placement groups of pool {} to accept writes", self.last_pool_name(pool)));
+        }
+        if self.lacks_key(target) {
+            return Some("its new key; see `ashlar key status`".to_owned());
         }
         // The tail would keep a part of it (M2).
         if self.is_receiving(source.id) {

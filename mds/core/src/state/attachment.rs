@@ -281,10 +281,11 @@ impl ClusterState {
         if attachment.boot != boot {
             return None;
         }
-        Some(self.grant_if_it_holds(volume, attachment).map(|grant| match volume.properties.sector_size {
-            SectorSize::Bytes512 => ControlReply::Opened(grant),
-            SectorSize::Bytes4096 => ControlReply::Opened4Kn(grant),
-        }))
+        let opened = match volume.properties.sector_size {
+            SectorSize::Bytes512 => ControlReply::Opened,
+            SectorSize::Bytes4096 => ControlReply::Opened4Kn,
+        };
+        Some(self.grant_if_it_holds(volume, attachment).map(|grant| self.granting(volume.id, opened(grant))))
     }
 
     /// A3, U2.
@@ -313,7 +314,7 @@ impl ClusterState {
         let is_it = |a: &&AttachmentRecord| a.session == session && a.boot != BootId(0);
         let found = volume.attachments.values().find(is_it);
         let attachment = found.ok_or_else(|| not_found("session", format!("{session} of {name}")))?;
-        self.grant_if_it_holds(volume, attachment).map(ControlReply::Opened)
+        self.grant_if_it_holds(volume, attachment).map(|grant| self.granting(volume.id, ControlReply::Opened(grant)))
     }
 
     pub(super) fn register_gateway(

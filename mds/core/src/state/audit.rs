@@ -26,6 +26,11 @@ pub(super) struct Trail {
 }
 
 impl Trail {
+    /// The state machine has no clock. This is the leader's time at the last change that somebody asked for.
+    pub(super) fn newest_time(&self) -> u64 {
+        self.entries.back().map_or(0, |entry| entry.at)
+    }
+
     pub(super) fn append(&mut self, at: u64, by: String, what: String, refused: bool) {
         let size = |entry: &AuditEntry| ENTRY_BYTES + (entry.by.len() + entry.what.len()) as u64;
         let entry = AuditEntry::after(self.entries.back(), at, by, what, refused);

@@ -87,7 +87,8 @@ impl ClusterState {
         if record.snapshot_state(snapshot) == SnapshotState::Creating {
             return Err(unavailable(format!("snapshot {}@{} is still being created", record.name, snapshot.name)));
         }
-        Ok(ControlReply::Opened(self.signed(self.unattached_grant(record, snapshot.layer, snapshot.size))))
+        let grant = self.signed(self.unattached_grant(record, snapshot.layer, snapshot.size));
+        Ok(self.granting(volume, ControlReply::Opened(grant)))
     }
 
     pub(super) fn signed(&self, grant: AttachGrant) -> AttachGrant {

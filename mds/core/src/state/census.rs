@@ -2,6 +2,7 @@
 //! read is counted anew, and the invariants hold both against each other.
 
 use super::ClusterState;
+use super::volume_keys::KeysByVersion;
 use ashlar_types::{PoolId, VolumeId};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -16,6 +17,7 @@ pub(super) struct Census {
     pub reserved: BTreeSet<VolumeId>,
     pub wiping: BTreeSet<VolumeId>,
     pub with_share: BTreeSet<VolumeId>,
+    pub keys: KeysByVersion,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -43,6 +45,9 @@ impl ClusterState {
         let mut census = Census::default();
         for volume in self.volumes.values() {
             census.volumes.add(volume.pool);
+            if let Some(key) = &volume.key {
+                census.keys.insert(key.version(), volume.id);
+            }
             for (index, is_member) in [
                 (&mut census.attached, !volume.attachments.is_empty()),
                 (&mut census.binned, volume.bin.is_some()),

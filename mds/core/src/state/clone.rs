@@ -38,6 +38,9 @@ impl ClusterState {
         let sector_size = below.properties.sector_size;
         made.iter().for_each(|clone| self.volume_mut(*clone).properties.sector_size = sector_size);
         made.iter().for_each(|clone| self.inherit_wipe_freed(*clone, base.volume));
+        if self.is_encrypted(base.volume) || self.pool_encrypts(pool) {
+            made.iter().for_each(|clone| self.give_key(*clone));
+        }
         let infos: Vec<VolumeInfo> = made.iter().map(|id| self.volume_info(&self.volumes[id])).collect();
         Ok(ControlReply::Volumes(infos))
     }
@@ -110,7 +113,7 @@ impl ClusterState {
         let record = self.volumes.get(&volume).ok_or_else(unknown)?;
         let clone = record.clones.get(&layer).and_then(BTreeSet::first).ok_or_else(unknown)?;
         let origin = self.volumes.get(clone).and_then(|clone| clone.origin).expect("O1: a clone names its origin");
-        Ok(ControlReply::Opened(self.signed(self.unattached_grant(record, layer, origin.size))))
+        Ok(self.granting(volume, ControlReply::Opened(self.signed(self.unattached_grant(record, layer, origin.size)))))
     }
 
     /// Read-only, and without a session: who asks draws one.

@@ -53,6 +53,12 @@ impl ClusterState {
         false
     }
 
+    /// Whether the gateway reads or writes the volume, also as the ancestor of a clone.
+    pub fn needs_key(&self, gateway: &str, volume: VolumeId) -> bool {
+        let Some(record) = self.volumes.get(&volume) else { return false };
+        self.uses(gateway, volume) || record.clones.keys().any(|layer| self.stands_on(gateway, volume, *layer))
+    }
+
     /// By an attachment, or for a job.
     fn uses(&self, gateway: &str, volume: VolumeId) -> bool {
         let jobs = self.jobs.of(volume).into_iter().chain(self.move_job_of(volume));

@@ -44,6 +44,7 @@ impl ClusterState {
         self.assert_jobs();
         self.assert_migrations();
         self.assert_arrivals();
+        self.assert_keys();
         self.assert_bin();
         self.assert_wipes();
         self.assert_modes();

@@ -440,10 +440,11 @@ impl ClusterState {
             terms: Box::default(),
         };
         let work = JobWork { job: JobInfo { position: job.position, ..self.job_info(job) }, grant: self.signed(grant) };
-        Ok(match copy {
+        let reply = match copy {
             Some((_, source)) => ControlReply::LayerCopy(Box::new(LayerCopy { work, source })),
             None => ControlReply::JobWork(Box::new(work)),
-        })
+        };
+        Ok(self.granting(volume.id, reply))
     }
 
     pub(super) fn lowest_layer(&self, volume: &VolumeRecord) -> LayerId {

@@ -1,7 +1,7 @@
 //! Migration: a volume goes to another pool while it is used (docs/decisions/073-migration.md). First it is *leaving*: a barrier stops all
 //! writes in the old pool. When that has passed, a clone in the new pool takes its place, with its name and attachments, and the job flattens
 //! it. The clone has another id, since PGs refuse ids by ranges and place chunks by them. What it stands on is hidden, and goes with its last clone.
-//! A volume with snapshots or a mirror has its frozen layers copied before it leaves (arrival.rs).
+//! A volume with snapshots, a mirror or encryption has its frozen layers copied before it leaves (arrival.rs).
 //! T1: while a volume is leaving its barrier is pending, nobody is granted it, and it has no snapshots without a copy. So nothing is written in the new pool
 //! while something can still be written in the old one.
 //! T2: sessions and generations go on. Those that were fenced before are never granted the new id, so the new pool needs no barrier.
@@ -30,11 +30,14 @@ impl ClusterState {
         pool: &Name,
         provision: Option<Provision>,
         rate: Option<u64>,
+        wants_new_key: bool,
     ) -> Outcome {
         let volume = self.usable_volume(name)?;
         let migration = Migration { pool: self.pool_for_volume(Some(pool))?, provision };
         check_rate(rate)?;
-        if let Some(job) = self.job_of(volume.id).filter(|job| job.goes_to(migration.pool)) {
+        if let Some(job) = self.job_of(volume.id).filter(|job| job.goes_to(migration.pool))
+            && (!wants_new_key || self.is_encrypted(job.volume))
+        {
             return self.job_reply(job.id);
         }
         self.check_no_job(volume)?;
@@ -45,13 +48,15 @@ impl ClusterState {
             return Err(limit(format!("volume {name} has reached the maximum stack revision")));
         }
         let id = volume.id;
-        let total = if migration.pool == volume.pool {
+        let encrypts = wants_new_key || self.is_encrypted(id) || self.pool_encrypts(migration.pool);
+        let total = if migration.pool == volume.pool && !wants_new_key {
             self.left_behind(volume, pool, provision)?.size
         } else {
             self.check_leaving(volume, migration)?;
-            if !volume.snapshots.is_empty() || self.is_mirrored(id) {
+            // A target lets the new key be stored before any gateway needs it.
+            if !volume.snapshots.is_empty() || self.is_mirrored(id) || encrypts {
                 self.check_room_for_copies(volume, migration)?;
-                let job = self.begin_move(id, migration, rate);
+                let job = self.begin_move(id, migration, rate, encrypts);
                 return self.job_reply(job);
             }
             self.begin_leaving(id);
@@ -106,10 +111,16 @@ impl ClusterState {
     }
 
     /// What has to be kept free in the new pool, if anything.
-    pub(crate) fn demand_of_migration(&self, name: &Name, pool: &Name, provision: Option<Provision>) -> Option<Demand> {
+    pub(crate) fn demand_of_migration(
+        &self,
+        name: &Name,
+        pool: &Name,
+        provision: Option<Provision>,
+        wants_new_key: bool,
+    ) -> Option<Demand> {
         let volume = self.volume(name).ok()?;
         let is_reserved = provision.unwrap_or_else(|| self.provision_of(volume.id)) != Provision::Thin;
-        let moves = self.pool_for_volume(Some(pool)).is_ok_and(|pool| pool != volume.pool);
+        let moves = self.pool_for_volume(Some(pool)).is_ok_and(|pool| pool != volume.pool || wants_new_key);
         (is_reserved && moves).then(|| self.demand_of_new(Some(pool), volume.size))
     }
 
@@ -119,8 +130,9 @@ impl ClusterState {
     }
 
     fn leaves_by(&self, volume: VolumeId) -> Option<Migration> {
-        let migration = self.jobs.of(self.ready_target_of(volume).unwrap_or(volume))?.migration()?;
-        (migration.pool != self.volumes[&volume].pool).then_some(migration)
+        let target = self.ready_target_of(volume);
+        let migration = self.jobs.of(target.unwrap_or(volume))?.migration()?;
+        (target.is_some() || migration.pool != self.volumes[&volume].pool).then_some(migration)
     }
 
     /// The floor of a volume holds: if it is leaving, nothing of it changes in the old pool any more.
@@ -166,8 +178,13 @@ impl ClusterState {
         self.touch_owned(id);
         if target.is_some() {
             self.move_mirror_member(former, id);
+            self.publish_mirror_settings(id);
             self.raise_floor(id, |_| {});
             self.revise_merges(id);
+        }
+        // The move has encrypted the volume, or its only purpose was a new key.
+        if self.is_encrypted(id) && (!self.is_encrypted(former) || self.volumes[&former].pool == pool) {
+            self.wipe_formers(id);
         }
     }
 

@@ -7,6 +7,7 @@
 //! Layers, snapshots and clones: layer.rs, snapshot.rs, group.rs, merge.rs, clone.rs. Scrubs: scrub.rs, scrub_schedule.rs. Space: reserve.rs. Jobs: job.rs, shrink.rs, migrate.rs, arrival.rs.
 //! The bin: bin.rs. Wipes: wipe.rs, wipe_freed.rs. Disk modes: mode.rs. Records of the volume API: records.rs.
 //! Export policies and QoS: terms.rs. The audit trail: audit.rs. Rolling upgrades: level.rs. Rollbacks: history.rs.
+//! Encryption: volume_keys.rs, master_keys.rs, key_erasure.rs.
 
 mod abandon;
 mod arrival;
@@ -27,10 +28,12 @@ mod holders;
 mod identity;
 mod invariants;
 mod job;
+mod key_erasure;
 mod layer;
 mod layout;
 mod level;
 mod lineage;
+mod master_keys;
 mod merge;
 mod migrate;
 mod mirror;
@@ -59,6 +62,7 @@ mod snapshot;
 mod split;
 mod terms;
 mod volume;
+mod volume_keys;
 mod wipe;
 mod wipe_freed;
 
@@ -180,6 +184,10 @@ pub struct ClusterState {
     wiping: Sweeps,
     #[serde(default, skip_serializing_if = "is_default")]
     mirrors: mirror::Mirrors,
+    #[serde(default, skip_serializing_if = "is_default")]
+    master_keys: master_keys::MasterKeys,
+    #[serde(default, skip_serializing_if = "is_default")]
+    erasures: key_erasure::Erasures,
 
     // Clients and their access.
     gateways: BTreeMap<String, GatewayRecord>,
@@ -241,6 +249,8 @@ impl ClusterState {
             records: Records::default(),
             wiping: Sweeps::default(),
             mirrors: Default::default(),
+            master_keys: Default::default(),
+            erasures: Default::default(),
             places: Places::default(),
             deleted_pools: Default::default(),
             codings: Default::default(),
@@ -372,7 +382,11 @@ impl ClusterState {
             R::DataTlsSet { on } => self.data_tls_set(on),
             R::MergeDone { merge, pgs } => self.merge_done(merge, &pgs),
             R::VolumeFlatten { name, rate } => self.volume_flatten(&name, rate),
-            R::VolumeMigrate { name, pool, provision, rate } => self.volume_migrate(&name, &pool, provision, rate),
+            R::VolumeMigrate { name, pool, provision, rate } => {
+                self.volume_migrate(&name, &pool, provision, rate, false)
+            }
+            R::Encrypt(request) => self.encrypt(*request),
+            R::Encryption(request) => self.apply_encryption(*request),
             R::JobSet { job, rate, paused } if self.is_move_job(job) => self.move_job_set(job, rate, paused),
             R::JobCancel { job } if self.is_move_job(job) => self.move_job_cancel(job),
             R::JobSet { job, rate, paused } => self.job_set(job, rate, paused),
@@ -456,6 +470,7 @@ impl ClusterState {
             R::LayerVolumes { layers } => self.layer_volumes(layers),
             R::MovePlan { suppose } => self.move_plan(suppose),
             R::RecordsOf { prefix, after } => self.records_of(prefix, after.as_ref()),
+            R::Encryption(request) => return self.query_encryption(request),
             R::OpenAttachment { name, gateway, boot } => return self.opened_before(name, gateway, *boot),
             _ => return None,
         })

@@ -26,11 +26,22 @@ pub(super) struct PoolRecord {
     pub(super) retention: u64,
     /// The PG count that an operator has set, in place of the automatic target.
     pub(super) fixed_pgs: Option<u32>,
+    /// Whether the volumes that are created here, or migrate here, are encrypted.
+    #[serde(default, skip_serializing_if = "ashlar_types::tagged::is_default")]
+    pub(super) encrypts: bool,
 }
 
 impl PoolRecord {
     pub(super) fn new(info: PoolInfo, failure_domain: FailureDomain) -> PoolRecord {
-        PoolRecord { info, failure_domain, scope: Scope::default(), over_commit: None, retention: 0, fixed_pgs: None }
+        PoolRecord {
+            info,
+            failure_domain,
+            scope: Scope::default(),
+            over_commit: None,
+            retention: 0,
+            fixed_pgs: None,
+            encrypts: false,
+        }
     }
 }
 

@@ -54,6 +54,10 @@ pub enum Finding {
         "volume {0} moved to another pool after the backup: its data there is deleted; use a newer backup if you have one"
     )]
     Moved(Name),
+    #[error(
+        "volume {0} got its key after the backup: its data cannot be decrypted; use a newer backup if you have one"
+    )]
+    KeyLost(Name),
     #[error("volume {0} was deleted after the backup, and stays deleted")]
     Deleted(Name),
     #[error(
@@ -205,6 +209,7 @@ impl ClusterState {
                 self.bypass_retired_layers(id, fences);
             }
         }
+        findings.extend(self.lose_missing_keys(&ends).into_iter().map(Finding::KeyLost));
         findings
     }
 

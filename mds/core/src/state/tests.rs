@@ -50,6 +50,7 @@ mod snapshots;
 mod splits;
 mod tagged;
 mod terms;
+mod volume_keys;
 mod wipe_freed;
 mod wipes;
 

@@ -8,6 +8,7 @@ use super::migrate::Past;
 use super::mode::ModeRecord;
 use super::reserve::Reserve;
 use super::snapshot::SnapshotRecord;
+use super::volume_keys::KeyRecord;
 use super::{ClusterState, Outcome, exists, invalid, limit, not_found, unavailable, wrong_state};
 use ashlar_types::control::{
     BaseLayer, ControlError, ControlReply, ControlRequest, PropertyChange, Provision, VolumeInfo, VolumeProperties,
@@ -102,6 +103,9 @@ pub(super) struct VolumeRecord {
     /// Of that target.
     #[serde(rename = "ar", default, skip_serializing_if = "is_default")]
     pub(super) arrival: Option<Box<Arrival>>,
+    /// `None` unless the volume is encrypted.
+    #[serde(rename = "ke", default, skip_serializing_if = "is_default")]
+    pub(super) key: Option<Box<KeyRecord>>,
     #[serde(rename = "ow", default, skip_serializing_if = "is_default")]
     pub(super) owner: Option<Box<Owner>>,
     #[serde(rename = "pr", default, skip_serializing_if = "is_default")]
@@ -137,6 +141,7 @@ impl VolumeRecord {
             past: None,
             moves_to: None,
             arrival: None,
+            key: None,
             owner: None,
             properties: VolumeProperties::default(),
         }
@@ -199,6 +204,9 @@ impl ClusterState {
             self.check_room_for_jobs()?;
         }
         let id = self.add_volume(name, size, pool, None);
+        if self.pool_encrypts(pool) {
+            self.give_key(id);
+        }
         if wipes_freed {
             self.wipe_from_the_start(id);
         }
@@ -266,6 +274,7 @@ impl ClusterState {
         self.leave_bin(volume);
         self.forget_wipe_freed(volume);
         self.set_qos(volume, &Default::default());
+        self.erase_key(volume);
         let record = self.volumes.remove(&volume).expect("the caller looked it up");
         self.census.volumes.remove(record.pool);
         // The name of one that was hidden or in the bin may be another's by now.
@@ -516,7 +525,11 @@ impl ClusterState {
             wipe_freed: self.wipes_freed(volume.id),
             qos: Box::new(self.qos_of(volume.id)),
             owner: volume.owner.clone(),
-            properties: Box::new(VolumeProperties { identity: self.identity_of(volume), ..volume.properties.clone() }),
+            properties: Box::new(VolumeProperties {
+                identity: self.identity_of(volume),
+                encrypted: volume.key.is_some(),
+                ..volume.properties.clone()
+            }),
         }
     }
 }

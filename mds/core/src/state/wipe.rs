@@ -91,31 +91,45 @@ impl ClusterState {
     /// The caller has checked that it can be deleted, or it is being. A volume that has migrated gets a record for each pool that it was in, too:
     /// an OSD wipes when it knows that a volume has gone from its PGs of one pool.
     fn wipe_after(&mut self, volume: VolumeId, is_closed: bool, at: u64) -> Outcome {
-        let record = &self.volumes[&volume];
-        let (name, size) = (record.name.clone(), record.size);
-        let all: Vec<_> = std::iter::once((volume, record.pool)).chain(self.formers(volume)).collect();
+        let all: Vec<_> = std::iter::once((volume, self.volumes[&volume].pool)).chain(self.formers(volume)).collect();
         if self.wipes.waiting(volume).is_none() {
             self.make_room_for_wipes(all.len())?;
-            for (volume, pool) in all.iter().copied() {
-                let id = WipeId(self.wipes.next);
-                self.wipes.next += 1;
-                // Its later self is no clone that it would be kept for.
-                let clones = self.volumes.get(&volume).into_iter().flat_map(|record| record.clones.values().flatten());
-                let clones = clones.filter(|clone| all.iter().all(|(own, _)| own != *clone)).count() as u64;
-                let name = name.clone();
-                self.wipes
-                    .all
-                    .insert(id, WipeRecord { id, volume, name, pool, size, asked_at: at, clones, parts: None });
-                if !self.volumes.contains_key(&volume) {
-                    self.begin_wipe(volume);
-                }
-            }
+            self.add_wipes(volume, &all, at);
             if !is_closed {
                 self.end(volume);
             }
         }
         let own = self.wipes.all.values().filter(|record| all.contains(&(record.volume, record.pool)));
         Ok(ControlReply::Wipes(own.map(|record| self.wipe_info(record)).collect()))
+    }
+
+    /// Wipes what a volume has left behind in its moves, once nothing needs it.
+    pub(super) fn wipe_formers(&mut self, volume: VolumeId) {
+        let formers: Vec<_> = self.formers(volume).collect();
+        // A cutover cannot be refused, so the limit may be exceeded by the moves that are under way.
+        let _ = self.make_room_for_wipes(formers.len());
+        self.add_wipes(volume, &formers, self.trail.newest_time());
+    }
+
+    /// Adds a record for each of these ids of the volume, unless one is waiting already.
+    fn add_wipes(&mut self, of: VolumeId, ids: &[(VolumeId, PoolId)], asked_at: u64) {
+        let (name, size) = (self.volumes[&of].name.clone(), self.volumes[&of].size);
+        for (volume, pool) in ids.iter().copied() {
+            if self.wipes.waiting(volume).is_some() {
+                continue;
+            }
+            let id = WipeId(self.wipes.next);
+            self.wipes.next += 1;
+            // Its later self is no clone that it would be kept for.
+            let clones = self.volumes.get(&volume).into_iter().flat_map(|record| record.clones.values().flatten());
+            let clones =
+                clones.filter(|clone| **clone != of && ids.iter().all(|(own, _)| own != *clone)).count() as u64;
+            let name = name.clone();
+            self.wipes.all.insert(id, WipeRecord { id, volume, name, pool, size, asked_at, clones, parts: None });
+            if !self.volumes.contains_key(&volume) {
+                self.begin_wipe(volume);
+            }
+        }
     }
 
     /// The oldest that are done make room; those that are not are never forgotten by themselves.

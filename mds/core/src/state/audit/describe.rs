@@ -2,6 +2,7 @@
 
 use crate::state::Command;
 use ashlar_types::control::ControlRequest as R;
+use ashlar_types::encryption::EncryptionRequest as E;
 use ashlar_types::mirror::{MirrorAction, WORKER_PREFIX};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
@@ -79,8 +80,19 @@ pub(in crate::state) fn restore_text(backup_revision: u64, losses: usize) -> Str
 
 /// A mirror's notes contain tenants' data, so their values stay out of the trail like those of records.
 fn describe_request(request: &R) -> AuditChange {
-    let R::MirrorChange(change) = request else { return AuditChange::of(request) };
-    let mut change = change.clone();
+    let mut change = match request {
+        R::MirrorChange(change) => change.clone(),
+        R::Encrypt(request) => return AuditChange::of(request).with("encrypt", true),
+        R::Encryption(request) => {
+            return match &**request {
+                E::MasterKeyAdd(master) => {
+                    AuditChange::named("MasterKeyRotate").with("version", master.version).with("store", &master.store)
+                }
+                other => AuditChange::of(other),
+            };
+        }
+        _ => return AuditChange::of(request),
+    };
     match &mut change.action {
         MirrorAction::Note { value: Some(value), .. } => value.clear(),
         MirrorAction::Enable { settings, .. } | MirrorAction::Adopt { settings, .. } => {
@@ -105,6 +117,7 @@ impl Command {
                 R::BarrierPassed { .. } | R::MergeDone { .. } | R::JobProgress { .. } | R::ScrubDone { .. },
             ) => return None,
             Command::Request(R::MirrorContact { .. } | R::ScrubProgress { .. }) => return None,
+            Command::Request(R::Encryption(request)) if matches!(**request, E::KeysStore { .. }) => return None,
             Command::Request(R::MirrorChange(change)) if change.action.is_routine() => return None,
             Command::Request(R::OpenAttachment { gateway, .. }) if gateway.starts_with(WORKER_PREFIX) => return None,
             // The start and end of the run are recorded. An entry for each volume of a pool would flood the trail.

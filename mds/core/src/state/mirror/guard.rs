@@ -46,6 +46,7 @@ impl ClusterState {
             // The mirror's own handlers check these.
             R::MirrorChange(_) | R::MirrorContact { .. } => Ok(()),
             // These change a volume only through another request, which is checked in its turn.
+            R::Encrypt(request) => self.check_mirror_rules(request),
             R::RecordsChange(_) | R::ScheduledCreate { .. } | R::VolumeDeleteUnused { .. } => Ok(()),
             // This deletes only a schedule's snapshots, which are never points.
             R::ScheduledExpire { .. } => Ok(()),
@@ -82,6 +83,7 @@ impl ClusterState {
             | R::DaemonReport(_)
             | R::DataTlsSet { .. }
             | R::DutyTake { .. }
+            | R::Encryption(_)
             | R::GatewayHeartbeat { .. }
             | R::GatewayRemove { .. }
             | R::HealthMute { .. }

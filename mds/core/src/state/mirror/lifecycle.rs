@@ -167,6 +167,7 @@ impl ClusterState {
         let volumes: Vec<VolumeId> = mirror.members.iter_mut().filter_map(|member| member.volume.take()).collect();
         for volume in &volumes {
             self.mirrors.of_volume.remove(volume);
+            self.note_replica(*volume, &mirror.peer);
         }
         self.mirrors.writable.remove(&mirror.id);
         Ok(volumes)

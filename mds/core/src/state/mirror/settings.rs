@@ -35,7 +35,8 @@ impl ClusterState {
         for member in &mut mirror.members {
             let Some(volume) = member.volume.map(|id| &self.volumes[&id]) else { continue };
             let (wipe_freed, sector_size) = (volume.wipe_freed, volume.properties.sector_size);
-            member.settings = VolumeSettings { wipe_freed, qos: self.qos_of(volume.id), sector_size };
+            let (qos, encrypted) = (self.qos_of(volume.id), volume.key.is_some());
+            member.settings = VolumeSettings { wipe_freed, qos, sector_size, encrypted };
             member.labels.clone_from(&volume.properties.labels);
         }
     }
@@ -45,7 +46,7 @@ impl ClusterState {
         &mut self,
         mirror: &mut Mirror,
         labels: Vec<Labels>,
-        settings: Vec<VolumeSettings>,
+        mut settings: Vec<VolumeSettings>,
     ) -> Checked {
         let (name, members) = (&mirror.name, mirror.members.len());
         if mirror.role != MirrorRole::Replica {
@@ -58,6 +59,7 @@ impl ClusterState {
             VolumeProperties::default().changed(label_changes(&Labels::new(), labels))?;
             settings.qos.check().map_err(|error| invalid(error.to_string()))?;
         }
+        self.encrypt_replicas(mirror, &mut settings)?;
         for (member, (labels, settings)) in mirror.members.iter_mut().zip(labels.into_iter().zip(settings)) {
             let old = std::mem::replace(&mut member.settings, settings);
             // The first transfer creates the volume with these settings, and brings its labels.
@@ -80,9 +82,29 @@ impl ClusterState {
         Ok(())
     }
 
+    /// Starts to encrypt the replicas of volumes that the source has encrypted. A refusal stops the mirror, and must leave
+    /// no trace (S3). So after a first success, a refused volume only keeps its old setting, which the driver asks again for.
+    fn encrypt_replicas(&mut self, mirror: &Mirror, settings: &mut [VolumeSettings]) -> Checked {
+        let first_target = self.next.volume;
+        for (member, settings) in mirror.members.iter().zip(settings) {
+            let is_news = settings.encrypted && !member.settings.encrypted;
+            let Some(volume) = member.volume.filter(|volume| is_news && !self.is_encrypted(*volume)) else { continue };
+            let pool = self.last_pool_name(self.volumes[&volume].pool).clone();
+            match self.volume_migrate(&member.name, &pool, None, None, true) {
+                Ok(_) => {}
+                Err(refusal) if self.next.volume == first_target => return Err(refusal),
+                Err(_) => settings.encrypted = false,
+            }
+        }
+        Ok(())
+    }
+
     /// For a replica's volume that has just been created.
     pub(super) fn apply_first_settings(&mut self, volume: VolumeId, member: &Member) {
-        let VolumeSettings { wipe_freed, qos, sector_size } = member.settings;
+        let VolumeSettings { wipe_freed, qos, sector_size, encrypted } = member.settings;
+        if encrypted || self.pool_encrypts(self.volumes[&volume].pool) {
+            self.give_key(volume);
+        }
         if wipe_freed {
             self.wipe_from_the_start(volume);
         }

@@ -20,7 +20,7 @@ impl Cluster {
     }
 
     fn layer_copy(&self, job: JobId, session: SessionId) -> Result<Option<LayerCopy>, ControlError> {
-        match self.state.query(&ControlRequest::JobGrant { job, session }).expect("a read")? {
+        match self.state.query(&ControlRequest::JobGrant { job, session }).expect("a read")?.split_encrypted().0 {
             ControlReply::LayerCopy(copy) => Ok(Some(*copy)),
             _ => Ok(None),
         }

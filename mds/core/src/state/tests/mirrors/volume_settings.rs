@@ -43,7 +43,8 @@ fn a_source_publishes_each_change_without_a_point_from_level_6() {
 
 #[test]
 fn a_replica_is_created_with_the_settings_and_follows_only_their_changes() {
-    let first = VolumeSettings { wipe_freed: true, qos: weight(7), sector_size: SectorSize::Bytes4096 };
+    let first =
+        VolumeSettings { wipe_freed: true, qos: weight(7), sector_size: SectorSize::Bytes4096, encrypted: false };
     assert_eq!(R::from(change(configure("k", first))).properties().level, Level::SIX);
     let mut side = Side(Cluster::with_pool(1, 1));
     side.run([adopt(), observe(Primary, 1, &[1]), configure("k", first)]);

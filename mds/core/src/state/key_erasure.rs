@@ -1,0 +1,71 @@
+//! Erasure by key (docs/guide/encryption.md#erasure-by-key). A deleted key is still in old log entries and in metadata
+//! backups, so its erasure is complete only when every master key that can have wrapped it is destroyed.
+
+use super::ClusterState;
+use super::volume::VolumeRecord;
+use ashlar_types::encryption::{Erasure, ErasureState};
+use ashlar_types::{Name, VolumeId};
+use std::collections::{BTreeMap, BTreeSet};
+
+const ERASURES_MAX: usize = 10_000;
+
+/// One record for each volume, by its first id. Its state is always `Pending`, and is evaluated when it is read.
+pub(super) type Erasures = BTreeMap<VolumeId, Erasure>;
+
+impl ClusterState {
+    /// Remembers that a peer may still hold the volume's data, under a key of its own.
+    pub(super) fn note_replica(&mut self, volume: VolumeId, peer: &Name) {
+        if let Some(key) = &mut self.volume_mut(volume).key {
+            key.peers.insert(peer.clone());
+        }
+    }
+
+    /// Call this just before the volume's record is removed.
+    pub(super) fn erase_key(&mut self, volume: VolumeId) {
+        // A rewrap that is still in the log may have used a newer version than the stored key has.
+        let newest = self.master_keys.newest().map(|master| master.version);
+        let erasure = newest.and_then(|newest| self.erasure_of(&self.volumes[&volume], ErasureState::Pending(newest)));
+        self.set_key(volume, None);
+        let Some(erasure) = erasure else { return };
+        self.erasures.insert(erasure.first_id, erasure);
+        if self.erasures.len() > ERASURES_MAX {
+            let oldest = self.erasures.values().min_by_key(|erasure| erasure.at).map(|erasure| erasure.first_id);
+            oldest.and_then(|first_id| self.erasures.remove(&first_id));
+        }
+    }
+
+    /// `None` unless the volume has a stored key.
+    fn erasure_of(&self, volume: &VolumeRecord, state: ErasureState) -> Option<Erasure> {
+        let key = volume.key.as_ref().filter(|key| key.wrapped.is_some())?;
+        let (first_id, identity) = key.moved.unwrap_or((volume.id, self.identity_of(volume)));
+        let earlier = self.erasures.get(&first_id).into_iter().flat_map(|erasure| &erasure.peers);
+        let peers = earlier.chain(&key.peers).cloned().collect();
+        let (name, at) = (volume.name.clone(), self.trail.newest_time());
+        Some(Erasure { first_id, identity, name, at, is_deleted: true, state, peers })
+    }
+
+    pub(super) fn erasure_list(&self) -> Vec<Erasure> {
+        let mut all = self.erasures.clone();
+        let mut living = BTreeSet::new();
+        for volume in self.volumes.values().filter(|volume| volume.key.is_some()) {
+            if !volume.hidden {
+                living.insert(self.first_id(volume.id));
+                continue;
+            }
+            let Some(mut kept) = self.erasure_of(volume, ErasureState::Complete) else { continue };
+            // A volume that is moving stands on its former self.
+            let clones = volume.clones.values().flatten().filter(|clone| self.first_id(**clone) != kept.first_id);
+            if let clones @ 1.. = clones.count() as u64 {
+                kept.state = ErasureState::KeptForClones(clones);
+                all.insert(kept.first_id, kept);
+            }
+        }
+        for erasure in all.values_mut() {
+            erasure.is_deleted = !living.contains(&erasure.first_id);
+            if matches!(erasure.state, ErasureState::Pending(version) if self.master_keys.are_destroyed(version)) {
+                erasure.state = ErasureState::Complete;
+            }
+        }
+        all.into_values().collect()
+    }
+}
