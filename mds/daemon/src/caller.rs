@@ -26,6 +26,8 @@ pub(crate) enum Caller {
     Init,
     /// The node itself, which backs up the metadata on a schedule.
     Schedule,
+    /// The node itself, which creates and rewraps the keys of volumes.
+    Keys,
 }
 
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
@@ -105,7 +107,9 @@ impl Caller {
     /// `None`: somebody to whom no rule applies.
     pub(crate) fn admit(&self, revocations: &Revocations) -> Result<Option<&Identity>, Denial> {
         let certificate = match self {
-            Caller::Plaintext(_) | Caller::Enrolment | Caller::Init | Caller::Schedule => return Ok(None),
+            Caller::Plaintext(_) | Caller::Enrolment | Caller::Init | Caller::Schedule | Caller::Keys => {
+                return Ok(None);
+            }
             Caller::Newcomer | Caller::Stranger => return Err(Denial::NoCertificate),
             Caller::Certified(certificate) => certificate,
         };
@@ -127,6 +131,7 @@ impl fmt::Display for Caller {
             Caller::Enrolment => f.write_str("join"),
             Caller::Init => f.write_str("init"),
             Caller::Schedule => f.write_str("schedule"),
+            Caller::Keys => f.write_str("keys"),
         }
     }
 }

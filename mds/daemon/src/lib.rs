@@ -12,6 +12,7 @@ mod caller;
 mod config;
 mod enrolment;
 mod hosts;
+mod keys;
 mod listener;
 mod lockouts;
 mod metrics;
@@ -141,7 +142,9 @@ async fn serve(config: MdsConfig, may_create: bool, shutdown: Boxed<'_, ()>) -> 
         .map_err(|source| MdsError::Thread { source })?;
     let _ = told_of_peers.set(handle.clone());
     let (stop, stopped) = tokio::sync::oneshot::channel::<()>();
-    let control = server::ControlService::new(handle.clone(), keys.is_some() && !config.allow_plaintext, hosts.clone());
+    let volume_keys = Arc::new(keys::KeyService::new(handle.clone(), settings.id, cluster, door.credentials.clone()));
+    let demands_certificates = keys.is_some() && !config.allow_plaintext;
+    let control = server::ControlService::new(handle.clone(), volume_keys.clone(), demands_certificates, hosts.clone());
     let raft = server::RaftService::new(handle.clone(), settings.id, cluster, book, hosts);
     let (imported, is_imported) = tokio::sync::watch::channel(false);
     let enrolment = keys.map(|keys| {
@@ -164,6 +167,7 @@ async fn serve(config: MdsConfig, may_create: bool, shutdown: Boxed<'_, ()>) -> 
     let mut tasks = tokio::task::JoinSet::new();
     tasks.spawn(door.serve(incoming, accepted));
     tasks.spawn(client.clone().keep_renewed());
+    tasks.spawn(volume_keys.run());
     tasks.spawn(scheduled_backup::run(handle.clone(), config.backup_passphrase_file.clone()));
     let address = settings.peers[&settings.id].clone();
     let listen = config.metrics_listen.clone();

@@ -10,6 +10,7 @@ use crate::rotation::Rotation;
 use crate::store::{Guarded, SpaceStatus, Store};
 use crate::transport::Outgoing;
 use ashlar_mds_core::node::{MetadataNode, NodeAction, NodeEvent, Persist};
+use ashlar_mds_core::state::ClusterState;
 use ashlar_trust::Identity;
 use ashlar_types::capability::Secret;
 use ashlar_types::control::{ControlError, ControlReply, ControlRequest};
@@ -34,13 +35,14 @@ const CLOCK_PERIOD: Duration = Duration::from_millis(1000);
 const LAST_MARKS: Duration = Duration::from_millis(600);
 
 /// What the node said, unless the caller was not allowed to ask.
-type Answer = Result<Result<ControlReply, ControlError>, Denial>;
+pub(crate) type Answer = Result<Result<ControlReply, ControlError>, Denial>;
 
 pub(crate) enum Input {
     Event(NodeEvent),
     Request { caller: Caller, user: Option<String>, request: ControlRequest, answer: oneshot::Sender<Answer> },
     View { since: Revision, answer: oneshot::Sender<ClusterView> },
     RaftStatus(oneshot::Sender<RaftStatus>),
+    Inspect(Box<dyn FnOnce(&ClusterState) + Send>),
     Stop,
 }
 
@@ -139,6 +141,16 @@ impl NodeHandle {
     pub(crate) async fn raft_status(&self) -> Option<RaftStatus> {
         let (answer, answered) = oneshot::channel();
         self.inputs.try_send(Input::RaftStatus(answer)).ok()?;
+        answered.await.ok()
+    }
+
+    /// Reads the state as far as this node has applied it. `None` when the node has stopped or is overloaded.
+    pub(crate) async fn inspect<T: Send + 'static>(
+        &self,
+        read: impl FnOnce(&ClusterState) -> T + Send + 'static,
+    ) -> Option<T> {
+        let (answer, answered) = oneshot::channel();
+        self.inputs.try_send(Input::Inspect(Box::new(move |state| drop(answer.send(read(state)))))).ok()?;
         answered.await.ok()
     }
 
@@ -301,6 +313,7 @@ impl Driver {
                     applied: self.node.applied(),
                 });
             }
+            Input::Inspect(read) => read(self.node.state()),
             Input::Stop => {
                 self.stop_at = Some(if self.node.records_marks() { now() + LAST_MARKS } else { now() });
             }

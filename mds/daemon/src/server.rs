@@ -3,6 +3,7 @@
 use crate::access;
 use crate::caller::{Caller, Denial};
 use crate::hosts::Hosts;
+use crate::keys::KeyService;
 use crate::node_thread::{NodeHandle, Published};
 use crate::transport::{ADDRESS_HEADER, AddressBook, PIECES_HEADER};
 use crate::views::Views;
@@ -30,6 +31,7 @@ type BoxStream<T> = Pin<Box<dyn Stream<Item = Result<T, Status>> + Send>>;
 
 pub(crate) struct ControlService {
     node: NodeHandle,
+    keys: Arc<KeyService>,
     views: Arc<Views>,
     /// Of every caller. Only then all daemons are known to have one.
     demands_certificates: bool,
@@ -37,8 +39,8 @@ pub(crate) struct ControlService {
 }
 
 impl ControlService {
-    pub(crate) fn new(node: NodeHandle, demands_certificates: bool, hosts: Arc<Hosts>) -> ControlService {
-        ControlService { node, views: Arc::default(), demands_certificates, hosts }
+    pub(crate) fn new(node: NodeHandle, keys: Arc<KeyService>, demands_certificates: bool, hosts: Arc<Hosts>) -> Self {
+        ControlService { node, keys, views: Arc::default(), demands_certificates, hosts }
     }
 
     /// A program below the cluster's level would misread the view, and what its peers say.
@@ -69,7 +71,7 @@ impl Control for ControlService {
                  certificates first";
             return Ok(Response::new(Err(ControlError::Invalid(format!("{why} (docs/guide/security.md)"))).into()));
         }
-        let mut answer = self.node.request_for(caller.clone(), user, request).await?;
+        let mut answer = self.keys.request(caller.clone(), user, request).await?;
         if let Ok(ControlReply::MdsNodes(nodes)) = &mut answer {
             self.hosts.fill_in(nodes);
         }

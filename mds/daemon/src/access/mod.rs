@@ -14,6 +14,7 @@ use ashlar_trust::Role::{Admin, Api, Gateway, Mds, Osd};
 use ashlar_trust::hosts::{HOSTS, Host, MOVED_OSDS};
 use ashlar_trust::{Identity, Role};
 use ashlar_types::control::{Access, ControlError, ControlRequest};
+use ashlar_types::encryption::EncryptionRequest;
 use ashlar_types::layout::OsdChange;
 use ashlar_types::monitoring::{DaemonId, DaemonKind};
 use ashlar_types::scrub::ScrubTarget;
@@ -49,6 +50,11 @@ impl Asker<'_> {
     fn may(&self, request: &mut ControlRequest) -> Verdict {
         use ControlRequest as R;
         let Asker { role, name: own, state } = *self;
+        if let R::Encryption(request) = request
+            && let EncryptionRequest::VolumeKey { volume } = **request
+        {
+            return self.has("volume", volume, || state.needs_key(own, volume));
+        }
         match request {
             R::ViewSince { .. } | R::MdsList | R::ServiceStatus | R::PoolList => Ok(()),
 
