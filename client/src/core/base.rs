@@ -210,11 +210,7 @@ impl Base {
     pub(super) fn fetch(&mut self, number: OpNumber, part: &Part, actions: &mut Vec<ClientAction>) -> Option<Fetched> {
         let (key, chunk) = (self.key(), u64::from(part.chunk.0));
         let mut outputs = Vec::new();
-        let blocks = match part.kind {
-            IoKind::CompareAndWrite => vec![part.offset - part.offset % BLOCK_BYTES],
-            _ => partly_covered(part.offset, part.len),
-        };
-        for block in blocks {
+        for block in blocks_from_base(part) {
             let index = outputs.len();
             outputs.push(self.request((key, index), ReadKind::Data, (chunk, block, BLOCK_BYTES), actions));
         }
@@ -377,9 +373,12 @@ impl WaitingPart {
     }
 }
 
-/// The offsets of the blocks that a write covers only partly, in order.
-fn partly_covered(offset: u32, len: u32) -> Vec<u32> {
+/// The offsets of the blocks that a write covers only partly, or that it compares, in order.
+pub(super) fn blocks_from_base(&Part { kind, offset, len, .. }: &Part) -> Vec<u32> {
     let block = |at: u32| at - at % BLOCK_BYTES;
+    if kind == IoKind::CompareAndWrite {
+        return vec![block(offset)];
+    }
     let mut blocks = Vec::new();
     if !offset.is_multiple_of(BLOCK_BYTES) {
         blocks.push(block(offset));

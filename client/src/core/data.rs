@@ -1,10 +1,12 @@
 //! The data and checksums of one part: the fragments of a write, the blocks of a read, and the ranges of an extents
-//! reply. Nothing here copies a payload.
+//! reply. Only decryption copies a payload.
 
 use super::base::Segment;
-use super::part::PartOutput;
+use super::cipher::Cipher;
+use super::part::{Part, PartOutput};
 use ashlar_types::{BLOCK_BYTES, BlockIndex, BlockRange, CHUNK_BYTES, Crc, Extent};
 use bytes::Bytes;
+use std::borrow::Cow;
 use std::sync::LazyLock;
 
 /// Zeroes for the largest possible part. They are never written, so the kernel backs them with its shared zero page.
@@ -75,41 +77,57 @@ pub(super) enum DamagedReply {
     Checksum { block: u16, expected: Crc, found: Crc },
 }
 
-/// Verifies every block of a read reply, and returns the chunk's bytes `offset..offset + len`. Each run of present
-/// blocks is one slice of the payload, and each run of absent blocks is one slice of the shared zeroes.
-pub(super) fn verified_read(
+/// The plaintext of a read reply's present blocks, after their checksums have been verified.
+pub(super) struct Verified<'a>(Cow<'a, Bytes>);
+
+/// Verifies every block of a read reply, and decrypts them if the volume is encrypted.
+pub(super) fn verified_payload<'a>(
+    part: &Part,
+    blocks: &[Option<Crc>],
+    payload: &'a Bytes,
+    cipher: Option<&mut Cipher>,
+) -> Result<Verified<'a>, DamagedReply> {
+    verify(part.offset, part.len, blocks, payload)?;
+    let Some(cipher) = cipher else { return Ok(Verified(Cow::Borrowed(payload))) };
+    let numbers = part.position(part.offset) / u64::from(BLOCK_BYTES)..;
+    let present = numbers.zip(blocks).filter_map(|(number, crc)| crc.map(|_| number));
+    Ok(Verified(Cow::Owned(cipher.decrypt_blocks(present, payload))))
+}
+
+/// Returns the chunk's bytes `offset..offset + len`. Each run of present blocks is one slice of the payload, and each run
+/// of absent blocks is one slice of the shared zeroes.
+pub(super) fn read(
     offset: u32,
     len: u32,
     blocks: &[Option<Crc>],
-    payload: &Bytes,
+    Verified(payload): &Verified<'_>,
 ) -> Result<Vec<Bytes>, DamagedReply> {
-    let range = verify(offset, len, blocks, payload)?;
-    Ok(read_pieces(offset, len, range, blocks, payload))
+    Ok(read_pieces(offset, len, checked_range(offset, len, blocks)?, blocks, payload))
 }
 
-/// Verifies the block in a miscompare reply, and returns the index of the first byte of `expected` that differs.
-/// `offset` is the position of `expected` in the chunk.
+/// Verifies the block in a miscompare reply. Returns the index of the first byte of `expected` that differs, and the
+/// stored bytes in its place. `offset` is the position of `expected` in the chunk.
 pub(super) fn verified_difference(
     offset: u32,
     expected: &[u8],
     blocks: &[Option<Crc>],
     payload: &Bytes,
-) -> Result<u32, DamagedReply> {
+) -> Result<(u32, Vec<u8>), DamagedReply> {
     let len = u32::try_from(expected.len()).expect("at most a block");
-    let found = verified_read(offset, len, blocks, payload)?.concat();
+    let found = read_pieces(offset, len, verify(offset, len, blocks, payload)?, blocks, payload).concat();
     let at = found.iter().zip(expected).position(|(found, expected)| found != expected).ok_or(DamagedReply::Same)?;
-    Ok(u32::try_from(at).expect("within a block"))
+    Ok((u32::try_from(at).expect("within a block"), found))
 }
 
-/// [`verified_read`] for a volume with a base. Unwritten ranges are left to be read from the base.
-pub(super) fn verified_read_over(
+/// [`read`] for a volume with a base. Unwritten ranges are left to be read from the base.
+pub(super) fn read_over(
     offset: u32,
     len: u32,
     blocks: &[Option<Crc>],
     unwritten: &[BlockRange],
-    payload: &Bytes,
+    Verified(payload): &Verified<'_>,
 ) -> Result<Vec<Segment>, DamagedReply> {
-    let range = verify(offset, len, blocks, payload)?;
+    let range = checked_range(offset, len, blocks)?;
     let mut taken = 0;
     segments(offset, len, range, blocks, unwritten, |start, end, range, blocks| {
         let own = payload.slice(taken..);
@@ -252,6 +270,11 @@ pub(super) fn join_extents(parts: Vec<Vec<Extent>>) -> Vec<Extent> {
 mod tests {
     use super::*;
 
+    fn verified_read(offset: u32, len: u32, blocks: &[Option<Crc>], data: &Bytes) -> Result<Vec<Bytes>, DamagedReply> {
+        verify(offset, len, blocks, data)?;
+        read(offset, len, blocks, &Verified(Cow::Borrowed(data)))
+    }
+
     fn block(fill: u8) -> Vec<u8> {
         vec![fill; BLOCK_BYTES as usize]
     }
@@ -295,8 +318,9 @@ mod tests {
         let (blocks, mut expected) = ([Some(Crc::of(&payload))], vec![1; 512]);
         assert_eq!(verified_difference(512, &expected, &blocks, &payload), Err(DamagedReply::Same));
         expected[7] = 2;
-        assert_eq!(verified_difference(512, &expected, &blocks, &payload), Ok(7));
-        assert_eq!(verified_difference(512, &expected, &[None], &Bytes::new()), Ok(0), "an absent block has zeroes");
+        assert_eq!(verified_difference(512, &expected, &blocks, &payload).map(|found| found.0), Ok(7));
+        let absent = verified_difference(512, &expected, &[None], &Bytes::new());
+        assert_eq!(absent.map(|found| found.0), Ok(0), "an absent block has zeroes");
     }
 
     #[test]

@@ -12,6 +12,7 @@
 #![deny(clippy::disallowed_methods, clippy::disallowed_types)]
 
 mod base;
+mod cipher;
 mod data;
 mod delays;
 mod fill;
@@ -28,6 +29,7 @@ mod renewal;
 mod request;
 mod router;
 mod routes;
+mod sealed;
 mod shrink;
 mod size;
 mod stacks;
@@ -39,6 +41,7 @@ mod window;
 #[cfg(test)]
 mod tests;
 
+pub use cipher::{Cipher, CipherError};
 pub(crate) use data::{is_zeroes, zeroes};
 pub use delays::{Delay, Delays};
 pub use fill::{FillAction, FillKind, Filler};
@@ -187,6 +190,13 @@ impl VolumeClient {
     /// Chooses the copies that serve later reads. A new client has [`ReadPolicy::Primary`].
     pub fn set_read_policy(&mut self, policy: ReadPolicy) {
         self.router.set_read_policy(policy);
+    }
+
+    /// Gives the session the key of an encrypted volume: of its own before the first request, or of the one that it has
+    /// migrated to before the [`ClientEvent::Stack`] that names it.
+    pub fn set_cipher(&mut self, volume: VolumeId, cipher: Cipher) {
+        self.router.set_cipher(volume, cipher);
+        self.requests.set_encrypted(self.router.is_encrypted());
     }
 
     /// Offers the routes that result from the next [`ClientEvent::View`], so that the session needs no copy of its own.
@@ -374,6 +384,7 @@ impl VolumeClient {
         let base = self.router.grant().base;
         self.router.restart_in_new_pool(self.base.replace(base));
         self.requests.set_base(base);
+        self.requests.set_encrypted(self.router.is_encrypted());
         self.requests.forget_unwritten();
         actions.push(ClientAction::ChangedOver(base));
         for part in failed {

@@ -2,6 +2,7 @@
 //! (request.rs), the router sends it to its PG, and it ends as a [`PartOutput`] or an error.
 
 use super::lane::LaneId;
+use super::sealed::Plain;
 use ashlar_types::{ChunkIndex, Crc, Epoch, Extent, LayerExtent, OsdId, StackRevision, Tick};
 use ashlar_wire::IoKind;
 use bytes::Bytes;
@@ -24,6 +25,8 @@ pub(super) struct Part {
     pub(super) layers_above: u32,
     pub(super) crcs: Vec<Crc>,
     pub(super) payload: Bytes,
+    /// Of a write to an encrypted volume, what the caller asked for (sealed.rs).
+    pub(super) plain: Option<Box<Plain>>,
     /// The lane in which the part waits, or from which it was sent.
     pub(super) lane: LaneId,
     /// The attempt in flight; `None` while the part waits in its lane.
@@ -57,8 +60,9 @@ pub(super) enum ReadKind {
 }
 
 impl Part {
-    /// Clears the state that belongs to the pool that the volume has left.
-    pub(super) fn reset(self) -> Part {
+    /// Clears the state of all attempts so far, for another pool or for the next step of an encrypted write.
+    pub(super) fn reset(mut self) -> Part {
+        self.unseal();
         Part {
             sent: None,
             stack: None,

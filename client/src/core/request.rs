@@ -30,6 +30,7 @@ enum Work {
     },
     Write {
         data: Bytes,
+        /// Empty for an encrypted volume, whose checksums cover the ciphertext.
         crcs: Vec<Crc>,
         fills: bool,
     },
@@ -128,6 +129,7 @@ impl Request {
             layers_above: 0,
             crcs,
             payload,
+            plain: None,
             lane,
             sent,
             stack,
@@ -279,6 +281,9 @@ impl Work {
                 }
                 let from = usize::try_from(issued).expect("data is in memory");
                 let payload = data.slice(from..from + len as usize);
+                if crcs.is_empty() {
+                    return (kind, Vec::new(), payload);
+                }
                 // A chunk holds whole blocks, so fragments of one block are never in two parts.
                 let block = u64::from(BLOCK_BYTES);
                 let first = usize::try_from((start + issued) / block - start / block).expect("data is in memory");

@@ -33,9 +33,9 @@ use super::renewal::Renewal;
 use super::routes::{Configs, Osds, Routes};
 use super::stacks::Stacks;
 use super::window::Window;
-use super::{ClientAction, ClientLimits, Delay, SessionProgress};
+use super::{Cipher, ClientAction, ClientLimits, Delay, SessionProgress};
 use ashlar_types::control::AttachGrant;
-use ashlar_types::{BlockError, ClusterId, FlatMap, OpNumber, OsdId, Revision, StackRevision, Tick};
+use ashlar_types::{BlockError, ClusterId, FlatMap, OpNumber, OsdId, Revision, StackRevision, Tick, VolumeId};
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
@@ -58,6 +58,10 @@ pub(super) struct Router {
     grant: AttachGrant,
     /// The grant in the pool that the volume has migrated to, until the session has cut over.
     next: Option<Box<AttachGrant>>,
+    /// `None` for a plain volume.
+    cipher: Option<Cipher>,
+    /// For the newest volume that the session has been told to migrate to.
+    next_cipher: Option<(VolumeId, Cipher)>,
     limits: ClientLimits,
     cluster: ClusterId,
     revision: Revision,
@@ -108,6 +112,8 @@ impl Router {
             stack_not_before: Tick(0),
             grant,
             next: None,
+            cipher: None,
+            next_cipher: None,
             limits,
             cluster: ClusterId::default(),
             revision: Revision(0),
@@ -149,6 +155,10 @@ impl Router {
 
     pub(super) fn grant(&self) -> &AttachGrant {
         &self.grant
+    }
+
+    pub(super) fn is_encrypted(&self) -> bool {
+        self.cipher.is_some()
     }
 
     pub(super) fn has_base(&self) -> bool {

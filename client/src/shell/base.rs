@@ -14,8 +14,9 @@ use self::cache::BlockCache;
 use self::route::Route;
 use super::cluster::Cluster;
 use super::engine::Command;
+use super::keys::{Granted, Unlocked};
 use super::presence::{Map, Maps};
-use super::volume::{GrantedBy, OpenError, Volume, random, request_unattached};
+use super::volume::{GrantedBy, OpenError, Volume, random};
 use crate::core::{Ahead, ClientLimits, Level, Place, Presence, SessionProgress, StackState, zeroes};
 use ashlar_types::control::{AttachGrant, BaseLayer, ControlRequest};
 use ashlar_types::{
@@ -73,7 +74,8 @@ impl Bases {
             }
             let named = |source| OpenError::Control { name: clone.clone(), source };
             let grant = request_base(&self.cluster, base).await.map_err(named)?;
-            let below = match grant.base {
+            let grant = grant.unlock(&self.cluster).await.map_err(named)?;
+            let below = match grant.grant.base {
                 Some(below) => Some(self.open(below, clone, open).await?),
                 None => None,
             };
@@ -86,17 +88,24 @@ impl Bases {
     /// Opens the single layer that a job's worker copies. It lacks the layers below, so nothing else may share its cache.
     pub(super) async fn for_copy(
         self,
-        source: AttachGrant,
+        source: Unlocked,
         job: JobId,
         worker: SessionId,
     ) -> Result<Arc<BaseDisk>, OpenError> {
-        let base = BaseLayer { volume: source.volume, layer: source.layers[0], size: source.size };
-        let below = self.under(&source).await?;
+        let grant = &source.grant;
+        let base = BaseLayer { volume: grant.volume, layer: grant.layers[0], size: grant.size };
+        let below = self.under(grant).await?;
         Ok(self.start(source, base, below, GrantedBy::Copy(job, worker)))
     }
 
-    fn start(&self, grant: AttachGrant, base: BaseLayer, below: Option<Arc<BaseDisk>>, by: GrantedBy) -> Arc<BaseDisk> {
-        let grant = AttachGrant { session: SessionId::drawn(random()), ..grant };
+    fn start(
+        &self,
+        mut grant: Unlocked,
+        base: BaseLayer,
+        below: Option<Arc<BaseDisk>>,
+        by: GrantedBy,
+    ) -> Arc<BaseDisk> {
+        grant.grant.session = SessionId::drawn(random());
         let volume = Volume::run(&self.cluster, grant, self.limits, SessionProgress::default(), below.clone(), by);
         Arc::new_cyclic(|me| BaseDisk {
             me: me.clone(),
@@ -112,9 +121,9 @@ impl Bases {
 }
 
 /// Asks for the layers of a base as they are now.
-pub(super) async fn request_base(cluster: &Cluster, base: BaseLayer) -> Result<AttachGrant, ControlClientError> {
+pub(super) async fn request_base(cluster: &Cluster, base: BaseLayer) -> Result<Granted, ControlClientError> {
     let BaseLayer { volume, layer, .. } = base;
-    request_unattached(cluster, ControlRequest::BaseGrant { volume, layer }).await
+    Granted::request(cluster, ControlRequest::BaseGrant { volume, layer }).await
 }
 
 /// Where an answer goes.

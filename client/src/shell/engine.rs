@@ -5,13 +5,14 @@
 use super::base::{BaseDisk, ReplyTo};
 use super::cluster::Cluster;
 use super::connection::LinkError;
+use super::keys::{Granted, Unlocked};
 use super::link::{Destination, Link, LinkChange};
 use super::same_host::Target;
 use super::stuck::Listing;
 use super::throttle::Throttle;
 use super::volume::{GrantedBy, Shared, request_stack};
 use crate::core::{ClientAction, ClientEvent, ClientLimits, Delays, Routes, SessionProgress, VolumeClient};
-use ashlar_types::control::{AttachGrant, BaseLayer, ControlError};
+use ashlar_types::control::{BaseLayer, ControlError};
 use ashlar_types::export::Terms;
 use ashlar_types::view::ClusterView;
 use ashlar_types::{BlockError, BlockReply, BlockRequest, Completions, Level, OsdId, Tick, VolumeId, Wait};
@@ -70,8 +71,8 @@ pub(super) enum Command {
 
 /// The metadata service's reply to a request for the session's current stack.
 enum StackReply {
-    /// The current grant and, if the volume has migrated, its base in the new pool.
-    Grant(Box<AttachGrant>, Option<Arc<BaseDisk>>),
+    /// The current grant and, if the volume has migrated, its key and its base in the new pool.
+    Grant(Box<Unlocked>, Option<Arc<BaseDisk>>),
     Gone,
 }
 
@@ -387,12 +388,14 @@ impl Engine {
         self.stack_fetch = None;
         // After a failure, the core repeats its request.
         match reply {
-            Ok(Some(StackReply::Grant(grant, base))) => {
+            Ok(Some(StackReply::Grant(unlocked, base))) => {
+                let Unlocked { grant, cipher } = *unlocked;
                 // The core may have cut over while the request was in flight.
                 if grant.volume > self.core.volume() {
                     self.next_bases.extend(grant.base.zip(base));
+                    cipher.into_iter().for_each(|cipher| self.core.set_cipher(grant.volume, cipher));
                 }
-                self.step(ClientEvent::Stack(grant));
+                self.step(grant.into());
             }
             Ok(Some(StackReply::Gone)) => self.step(ClientEvent::Gone),
             Ok(None) | Err(_) => {}
@@ -551,7 +554,7 @@ impl Engine {
 /// Fetches the session's current grant. `known` is the volume id that the session uses now.
 async fn fetch_stack(cluster: Cluster, shared: Arc<Shared>, known: VolumeId) -> Option<StackReply> {
     let volume = &shared.name;
-    let grant = match request_stack(&cluster, &shared).await {
+    let Granted { grant, needs_key } = match request_stack(&cluster, &shared).await {
         Ok(grant) => grant?,
         Err(ControlClientError::Refused(ControlError::NotFound { .. })) => return Some(StackReply::Gone),
         Err(error) => {
@@ -574,7 +577,10 @@ async fn fetch_stack(cluster: Cluster, shared: Arc<Shared>, known: VolumeId) -> 
             .ok()?,
         _ => None,
     };
-    Some(StackReply::Grant(Box::new(grant), base))
+    let unlocked = Granted { needs_key: needs_key && grant.volume > known, grant }.unlock(&cluster).await;
+    let unlocked =
+        unlocked.inspect_err(|error| tracing::warn!(%volume, %error, "cannot fetch the new key yet")).ok()?;
+    Some(StackReply::Grant(Box::new(unlocked), base))
 }
 
 impl Drop for Engine {

@@ -12,11 +12,12 @@ pub use monitors::VolumeMonitor;
 use super::base::Bases;
 use super::cluster::{Cluster, wrong_answer};
 use super::control::Control;
+use super::keys::Granted;
 use super::threads::{IoThreads, Placement};
 use super::volume::{Holder, OpenError, Volume, request_grant};
 use super::worker::Worker;
 use crate::core::{ClientLimits, SessionProgress};
-use ashlar_types::control::{AttachGrant, AttachmentInfo, ControlReply, ControlRequest};
+use ashlar_types::control::{AttachmentInfo, ControlReply, ControlRequest};
 use ashlar_types::export::{ExportPolicy, Terms};
 use ashlar_types::{
     BlockDevice, BlockRequest, BootId, Completions, DeviceInfo, DiskName, SectorSize, SessionId, VolumeId,
@@ -210,7 +211,7 @@ impl Gateway {
         let mark = volume.size_mark();
         let grant = request_grant(cluster, name, holder, options.renew_patience);
         match tokio::time::timeout(options.renew_patience, grant).await {
-            Ok(Ok((grant, _))) if grant.session == volume.session() => {
+            Ok(Ok((Granted { grant, .. }, _))) if grant.session == volume.session() => {
                 volume.resize(grant.size, mark);
                 volume.update_terms(*grant.terms);
             }
@@ -236,7 +237,7 @@ impl Gateway {
         let Inner { cluster, holder, options, .. } = &*self.inner;
         let mark = open.as_ref().map(|volume| volume.size_mark());
         let (grant, sector_size) = match (request_grant(cluster, &name, holder, options.open_patience).await, open) {
-            (Ok((grant, _)), Some(volume)) if volume.session() == grant.session => {
+            (Ok((Granted { grant, .. }, _)), Some(volume)) if volume.session() == grant.session => {
                 if volume.is_fenced() {
                     return Err(OpenError::Fenced { name });
                 }
@@ -251,7 +252,7 @@ impl Gateway {
             (Err(_), Some(volume)) if volume.is_fenced() => return Err(OpenError::Fenced { name }),
             (Err(error), _) => return Err(error),
         };
-        let last_session = slot.lock().last_session.filter(|(session, _)| *session == grant.session);
+        let last_session = slot.lock().last_session.filter(|(session, _)| *session == grant.grant.session);
         let progress = last_session.map_or_else(SessionProgress::default, |(_, progress)| progress);
         let placement = self.place(&name);
         let volume = self.start(placement.runtime(), grant, sector_size, progress).await?;
@@ -271,7 +272,7 @@ impl Gateway {
     async fn start(
         &self,
         runtime: &Handle,
-        grant: AttachGrant,
+        grant: Granted,
         sector_size: SectorSize,
         progress: SessionProgress,
     ) -> Result<Arc<Volume>, OpenError> {

@@ -9,6 +9,7 @@ mod control;
 mod disk;
 mod engine;
 mod gateway;
+mod keys;
 mod link;
 mod observer;
 mod presence;

@@ -3,7 +3,8 @@
 
 use super::cluster::{Cluster, wrong_answer};
 use super::disk::Disk;
-use super::volume::{GrantedBy, OpenError, Volume, random, request_unattached};
+use super::keys::{Granted, Unlocked};
+use super::volume::{GrantedBy, OpenError, Volume, random};
 use crate::core::{ClientLimits, SessionProgress};
 use ashlar_types::control::{AttachGrant, BaseLayer, ControlReply, ControlRequest, SnapshotState};
 use ashlar_types::{
@@ -82,7 +83,7 @@ impl DiskState {
             return Ok(self.unsigned_grant(name, session));
         }
         let DiskId { volume, snapshot } = self.id;
-        let grant = request_unattached(cluster, ControlRequest::LayersGrant { volume, snapshot }).await?;
+        let grant = Granted::request(cluster, ControlRequest::LayersGrant { volume, snapshot }).await?.grant;
         Ok(AttachGrant { name, session, base: None, ..grant })
     }
 
@@ -115,7 +116,8 @@ pub(super) async fn request_changes(
     id: DiskId,
     above: LayerId,
 ) -> Result<AttachGrant, ControlClientError> {
-    request_unattached(cluster, ControlRequest::ChangesGrant { volume: id.volume, snapshot: id.snapshot, above }).await
+    let request = ControlRequest::ChangesGrant { volume: id.volume, snapshot: id.snapshot, above };
+    Ok(Granted::request(cluster, request).await?.grant)
 }
 
 /// Starts a session that has only the layers above `above`, and only for layer queries.
@@ -128,7 +130,7 @@ pub(super) async fn open_changes(
     let grant = request_changes(cluster, id, above).await?;
     let grant = AttachGrant { name: name.clone(), session: SessionId::drawn(random()), base: None, ..grant };
     let (limits, progress) = (ClientLimits::default(), SessionProgress::default());
-    Ok(Volume::run(cluster, grant, limits, progress, None, GrantedBy::Changes(id, above)))
+    Ok(Volume::run(cluster, Unlocked::of_layers(grant), limits, progress, None, GrantedBy::Changes(id, above)))
 }
 
 /// Ends with the last handle.
@@ -144,7 +146,8 @@ impl Observer {
         let state = DiskState::look(cluster, name).await.map_err(named)?;
         let grant = state.clone().grant(cluster, name.clone(), SessionId::drawn(random())).await.map_err(named)?;
         let (limits, progress) = (ClientLimits::default(), SessionProgress::default());
-        let volume = Volume::run(cluster, grant, limits, progress, None, GrantedBy::Observer(state.id));
+        let volume =
+            Volume::run(cluster, Unlocked::of_layers(grant), limits, progress, None, GrantedBy::Observer(state.id));
         Ok(Observer { volume, state })
     }
 

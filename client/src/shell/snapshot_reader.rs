@@ -3,10 +3,11 @@
 use super::base::Bases;
 use super::cluster::Cluster;
 use super::disk::Disk;
+use super::keys::Granted;
 use super::observer::{DiskId, DiskState};
-use super::volume::{GrantedBy, OpenError, Volume, random, request_unattached};
+use super::volume::{GrantedBy, OpenError, Volume, random};
 use crate::core::{ClientLimits, SessionProgress};
-use ashlar_types::control::{AttachGrant, ControlError, ControlRequest};
+use ashlar_types::control::{ControlError, ControlRequest};
 use ashlar_types::{DiskName, SessionId};
 use ashlar_wire_control::ControlClientError;
 
@@ -28,9 +29,10 @@ impl SnapshotReader {
         let named = |source| OpenError::Control { name: name.clone(), source };
         let state = DiskState::look(cluster, name).await.map_err(named)?;
         let grant = request_snapshot(cluster, state.id).await.map_err(named)?;
-        let grant = AttachGrant { name: name.clone(), session: SessionId::drawn(random()), ..grant };
+        let mut grant = grant.unlock(cluster).await.map_err(named)?;
+        (grant.grant.name, grant.grant.session) = (name.clone(), SessionId::drawn(random()));
         let limits = ClientLimits::default();
-        let base = Bases::new(cluster.clone(), limits, BASE_CACHE_BYTES).under(&grant).await?;
+        let base = Bases::new(cluster.clone(), limits, BASE_CACHE_BYTES).under(&grant.grant).await?;
         let granted_by = GrantedBy::Snapshot(state.id);
         let volume = Volume::run(cluster, grant, limits, SessionProgress::default(), base, granted_by);
         Ok(SnapshotReader { cluster: cluster.clone(), name: name.clone(), state, disk: Disk::over(volume) })
@@ -57,7 +59,7 @@ pub(super) async fn follow_snapshot(
     cluster: &Cluster,
     name: &DiskName,
     id: DiskId,
-) -> Result<AttachGrant, ControlClientError> {
+) -> Result<Granted, ControlClientError> {
     let granted = request_snapshot(cluster, id).await;
     if let Err(ControlClientError::Refused(ControlError::NotFound { .. })) = granted {
         let now = DiskState::look(cluster, name).await?.id;
@@ -68,9 +70,9 @@ pub(super) async fn follow_snapshot(
     granted
 }
 
-async fn request_snapshot(cluster: &Cluster, id: DiskId) -> Result<AttachGrant, ControlClientError> {
+async fn request_snapshot(cluster: &Cluster, id: DiskId) -> Result<Granted, ControlClientError> {
     let DiskId { volume, snapshot: Some(snapshot) } = id else {
         return Err(ControlError::Invalid("only a snapshot can be read without an attachment".to_owned()).into());
     };
-    request_unattached(cluster, ControlRequest::SnapshotGrant { volume, snapshot }).await
+    Granted::request(cluster, ControlRequest::SnapshotGrant { volume, snapshot }).await
 }

@@ -4,6 +4,7 @@ use super::base::{BaseDisk, Bases, request_base};
 use super::changes::Changes;
 use super::cluster::{Cluster, wrong_answer};
 use super::engine::{Command, Engine};
+use super::keys::{Granted, Unlocked};
 use super::observer::{DiskId, DiskState, request_changes};
 use super::snapshot_reader::follow_snapshot;
 use super::worker::request_work;
@@ -138,20 +139,25 @@ impl Volume {
     /// Starts the session for a grant. `progress` is where this process last stopped using the same session id.
     pub(super) async fn start(
         cluster: &Cluster,
-        grant: AttachGrant,
+        granted: Granted,
         sector_size: SectorSize,
         limits: ClientLimits,
         progress: SessionProgress,
         bases: &Arc<Bases>,
     ) -> Result<Arc<Volume>, OpenError> {
-        let base = bases.under(&grant).await?;
+        let name = granted.grant.name.clone();
+        let grant = granted.unlock(cluster).await.map_err(|source| match source {
+            ControlClientError::Refused(reason) => OpenError::Refused { name, reason },
+            source => OpenError::Control { name, source },
+        })?;
+        let base = bases.under(&grant.grant).await?;
         Ok(Volume::spawn(cluster, grant, sector_size, limits, progress, base, GrantedBy::Attachment(bases.clone())))
     }
 
     /// Starts a session that no front end serves, and whose sector size therefore does not matter.
     pub(super) fn run(
         cluster: &Cluster,
-        grant: AttachGrant,
+        grant: Unlocked,
         limits: ClientLimits,
         progress: SessionProgress,
         base: Option<Arc<BaseDisk>>,
@@ -162,7 +168,7 @@ impl Volume {
 
     fn spawn(
         cluster: &Cluster,
-        grant: AttachGrant,
+        Unlocked { grant, cipher }: Unlocked,
         sector_size: SectorSize,
         limits: ClientLimits,
         progress: SessionProgress,
@@ -193,6 +199,9 @@ impl Volume {
         let _ = commands.send(Command::Terms(grant.terms.clone()));
         let (id, generation) = (grant.first_id, grant.generation);
         let mut core = VolumeClient::resume(grant, limits, progress);
+        if let Some(cipher) = cipher {
+            core.set_cipher(core.volume(), cipher);
+        }
         core.set_read_policy(cluster.read_policy());
         let engine = Engine::new(core, limits, shared.clone(), cluster.clone(), base, (commands.downgrade(), receiver));
         let runtime = Handle::current();
@@ -398,45 +407,31 @@ impl BlockDevice for Volume {
 
 /// Fetches the session's current grant. The request changes nothing, so a session that has ended without noticing
 /// cannot take the volume back. Returns `None` for an unexpected reply.
-pub(super) async fn request_stack(
-    cluster: &Cluster,
-    shared: &Shared,
-) -> Result<Option<AttachGrant>, ControlClientError> {
+pub(super) async fn request_stack(cluster: &Cluster, shared: &Shared) -> Result<Option<Granted>, ControlClientError> {
     let (name, session) = (&shared.name, shared.session);
-    match shared.granted_by {
-        GrantedBy::Attachment(_) => {}
-        GrantedBy::Clones(base) => return request_base(cluster, base).await.map(Some),
-        GrantedBy::Changes(id, above) => return request_changes(cluster, id, above).await.map(Some),
+    Ok(match shared.granted_by {
+        GrantedBy::Attachment(_) => {
+            let granted =
+                Granted::request(cluster, ControlRequest::SessionGrant { name: name.clone(), session }).await?;
+            Some(granted).filter(|granted| granted.grant.session == session)
+        }
+        GrantedBy::Clones(base) => Some(request_base(cluster, base).await?),
+        GrantedBy::Changes(id, above) => Some(Granted::of_layers(request_changes(cluster, id, above).await?)),
         GrantedBy::Snapshot(id) => {
             // After a cutover, the session goes on with this grant's name and id.
-            let grant = follow_snapshot(cluster, name, id).await?;
-            return Ok(Some(AttachGrant { name: name.clone(), session, ..grant }));
+            let granted = follow_snapshot(cluster, name, id).await?;
+            Some(Granted { grant: AttachGrant { name: name.clone(), session, ..granted.grant }, ..granted })
         }
-        GrantedBy::Job(job) => return Ok(Some(request_work(cluster, job, session).await?.0.grant)),
-        GrantedBy::Copy(job, worker) => return Ok(request_work(cluster, job, worker).await?.1),
+        GrantedBy::Job(job) => Some(request_work(cluster, job, session).await?.target),
+        GrantedBy::Copy(job, worker) => request_work(cluster, job, worker).await?.source,
         GrantedBy::Observer(id) => {
             let state = DiskState::look(cluster, name).await?;
             let gone = || ControlError::NotFound { what: "disk".to_owned(), name: name.to_string() };
             // The name may belong to another disk by now.
             let state = Some(state).filter(|state| state.id == id).ok_or_else(gone)?;
-            return state.grant(cluster, name.clone(), session).await.map(Some);
+            Some(Granted::of_layers(state.grant(cluster, name.clone(), session).await?))
         }
-    }
-    match cluster.control().request(ControlRequest::SessionGrant { name: name.clone(), session }).await? {
-        ControlReply::Opened(grant) if !grant.layers.is_empty() && grant.session == session => Ok(Some(grant)),
-        _ => Ok(None),
-    }
-}
-
-/// Asks for a grant that needs no attachment, and so names no session.
-pub(super) async fn request_unattached(
-    cluster: &Cluster,
-    request: ControlRequest,
-) -> Result<AttachGrant, ControlClientError> {
-    match cluster.control().request(request).await? {
-        ControlReply::Opened(grant) if !grant.layers.is_empty() => Ok(grant),
-        _ => Err(wrong_answer("a grant")),
-    }
+    })
 }
 
 /// Returns a random number, derived from the keys that the standard library generates for its hash maps.
@@ -450,16 +445,18 @@ pub(super) async fn request_grant(
     name: &DiskName,
     holder: &Holder,
     timeout: Duration,
-) -> Result<(AttachGrant, SectorSize), OpenError> {
+) -> Result<(Granted, SectorSize), OpenError> {
     let deadline = Instant::now() + timeout;
     let mut pause = FENCING_RETRY_MIN;
     loop {
         let Holder { gateway, boot } = holder.clone();
         let request = ControlRequest::OpenAttachment { name: name.clone(), gateway, boot };
-        let refusal = match cluster.control().request(request).await {
-            Ok(ControlReply::Opened(grant)) if !grant.layers.is_empty() => return Ok((grant, SectorSize::Bytes512)),
-            Ok(ControlReply::Opened4Kn(grant)) if !grant.layers.is_empty() => {
-                return Ok((grant, SectorSize::Bytes4096));
+        let refusal = match cluster.control().request(request).await.map(ControlReply::split_encrypted) {
+            Ok((ControlReply::Opened(grant), needs_key)) if !grant.layers.is_empty() => {
+                return Ok((Granted { grant, needs_key }, SectorSize::Bytes512));
+            }
+            Ok((ControlReply::Opened4Kn(grant), needs_key)) if !grant.layers.is_empty() => {
+                return Ok((Granted { grant, needs_key }, SectorSize::Bytes4096));
             }
             Ok(_) => return Err(OpenError::Control { name: name.clone(), source: wrong_answer("a grant") }),
             Err(ControlClientError::Refused(refusal)) => refusal,

@@ -2,13 +2,14 @@
 //! on, fills what the job is about, and tells how far it is. What is to be filled with what, core/fill.rs knows; when
 //! nothing is heard of a worker any more, another one gets its job.
 
-use super::base::Bases;
+use super::base::{BaseDisk, Bases};
 use super::cluster::{Cluster, wrong_answer};
 use super::gateway::Gateway;
+use super::keys::{Granted, Unlocked, request_key};
 use super::shrink::Shrinking;
-use super::volume::{GrantedBy, Holder, Volume};
+use super::volume::{GrantedBy, Holder, OpenError, Volume};
 use crate::core::{ClientLimits, FillAction, FillKind, Filler, SessionProgress, cut};
-use ashlar_types::control::{AttachGrant, ControlError, ControlReply, ControlRequest};
+use ashlar_types::control::{ControlError, ControlReply, ControlRequest};
 use ashlar_types::job::{JobInfo, JobKind, JobWork};
 use ashlar_types::{BlockDevice, BlockError, BlockReply, BlockRequest, Completions, JobId, PoolId, SessionId, Tick};
 use ashlar_wire_control::ControlClientError;
@@ -145,7 +146,8 @@ impl Worker {
     }
 
     async fn work(&self, job: JobId, session: SessionId, place: &mut Place) -> Result<(), Lost> {
-        let (JobWork { job: info, grant }, source) = self.granted(job, session, place).await?;
+        let work = self.granted(job, session, place).await?;
+        let (info, Granted { grant, needs_key }, source) = (&work.info, &work.target, &work.source);
         tracing::info!(
             %job,
             kind = ?info.kind,
@@ -171,18 +173,11 @@ impl Worker {
         if source.is_some() {
             filler = filler.copying_zeroes();
         }
-        let base = loop {
-            let opened = match source.clone() {
-                Some(source) => {
-                    let own = Bases::new(self.cluster.clone(), self.limits, CACHE_BYTES);
-                    own.for_copy(source, job, session).await.map(Some)
-                }
-                None => self.bases.under(&grant).await,
-            };
-            match opened {
-                Ok(base) => break base,
+        let (unlocked, base) = loop {
+            match self.open(&work, session).await {
+                Ok(opened) => break opened,
                 Err(error) => {
-                    tracing::warn!(%job, %error, "cannot open the clone's parent");
+                    tracing::warn!(%job, %error, "cannot open the job's volumes");
                     place.set_stuck(true);
                     tokio::time::sleep(TELL_PAUSE).await;
                     tell(&self.cluster, job, session, &filler, Some(error.to_string())).await?;
@@ -192,16 +187,23 @@ impl Worker {
         place.set_stuck(false);
         let (limits, progress) = (self.limits, SessionProgress::default());
         let base_volume = base.as_ref().map(|base| base.volume().clone());
-        let volume = Volume::run(&self.cluster, grant, limits, progress, base, GrantedBy::Job(job));
+        let volume = Volume::run(&self.cluster, unlocked, limits, progress, base, GrantedBy::Job(job));
         let mut filling = Filling::new(&self.cluster, (job, session), pool, (volume.clone(), base_volume), filler);
         let mut result = filling.run(place).await;
         if source.is_some() && result.is_ok() {
             // The job adds up the bytes of its layers.
             result = tell(&self.cluster, job, session, &filling.filler, None).await.map(drop);
         }
-        drop(filling);
+        let filler = filling.into_filler();
         volume.close(CLOSE_PATIENCE).await;
         result?;
+        // A cutover may follow, and gateways then wait for the key. A leader that has started while the key store is
+        // down lacks it.
+        while *needs_key && let Err(error) = request_key(&self.cluster, grant.volume).await {
+            place.set_stuck(true);
+            tell(&self.cluster, job, session, &filler, Some(error.to_string())).await?;
+            tokio::time::sleep(TELL_PAUSE).await;
+        }
         loop {
             match self.cluster.control().request(ControlRequest::JobDone { job, session }).await {
                 Ok(_) => return Ok(()),
@@ -213,13 +215,28 @@ impl Worker {
         }
     }
 
-    async fn granted(&self, job: JobId, session: SessionId, place: &mut Place) -> Result<Granted, Lost> {
+    /// Fetches the key of the volume that the job fills, and opens what it is filled from.
+    async fn open(&self, work: &Work, session: SessionId) -> Result<(Unlocked, Option<Arc<BaseDisk>>), OpenError> {
+        let named = |source| OpenError::Control { name: work.target.grant.name.clone(), source };
+        let target = work.target.clone().unlock(&self.cluster).await.map_err(named)?;
+        let base = match work.source.clone() {
+            Some(source) => {
+                let source = source.unlock(&self.cluster).await.map_err(named)?;
+                let own = Bases::new(self.cluster.clone(), self.limits, CACHE_BYTES);
+                Some(own.for_copy(source, work.info.id, session).await?)
+            }
+            None => self.bases.under(&target.grant).await?,
+        };
+        Ok((target, base))
+    }
+
+    async fn granted(&self, job: JobId, session: SessionId, place: &mut Place) -> Result<Work, Lost> {
         let began = Instant::now();
         loop {
             match request_work(&self.cluster, job, session).await {
-                Ok((work, source)) if source.iter().chain([&work.grant]).all(|grant| !grant.layers.is_empty()) => {
+                Ok(work) if work.source.iter().chain([&work.target]).all(|it| !it.grant.layers.is_empty()) => {
                     place.set_stuck(false);
-                    return Ok((work, source));
+                    return Ok(work);
                 }
                 Err(ControlClientError::Refused(ControlError::NotFound { .. })) => return Err(Lost),
                 Ok(_) => {}
@@ -231,19 +248,26 @@ impl Worker {
     }
 }
 
-/// With the grant for the layer to copy, if the job migrates a volume with its snapshots.
-type Granted = (JobWork, Option<AttachGrant>);
+pub(super) struct Work {
+    info: JobInfo,
+    pub(super) target: Granted,
+    /// The layer to copy, if the job moves a volume layer by layer.
+    pub(super) source: Option<Granted>,
+}
 
 pub(super) async fn request_work(
     cluster: &Cluster,
     job: JobId,
     session: SessionId,
-) -> Result<Granted, ControlClientError> {
-    match cluster.control().request(ControlRequest::JobGrant { job, session }).await? {
-        ControlReply::JobWork(work) => Ok((*work, None)),
-        ControlReply::LayerCopy(copy) => Ok((copy.work, Some(copy.source))),
-        _ => Err(wrong_answer("a job assignment")),
-    }
+) -> Result<Work, ControlClientError> {
+    let (reply, needs_key) =
+        cluster.control().request(ControlRequest::JobGrant { job, session }).await?.split_encrypted();
+    let (JobWork { job: info, grant }, source) = match reply {
+        ControlReply::JobWork(work) => (*work, None),
+        ControlReply::LayerCopy(copy) => (copy.work, Some(copy.source)),
+        _ => return Err(wrong_answer("a job assignment")),
+    };
+    Ok(Work { info, target: Granted { grant, needs_key }, source: source.map(|grant| Granted { grant, needs_key }) })
 }
 
 /// `None`: it could not be told now.
@@ -306,6 +330,11 @@ impl<'a> Filling<'a> {
         let completions = Arc::new(ToChannel(sender));
         let (started, wake_at) = (Instant::now(), None);
         Filling { cluster, job, session, pool, volume, base, filler, completions, done, started, wake_at }
+    }
+
+    /// Closes the base.
+    fn into_filler(self) -> Filler {
+        self.filler
     }
 
     async fn run(&mut self, place: &mut Place) -> Result<(), Lost> {

@@ -29,6 +29,7 @@ pub(in crate::core) struct Requests {
     /// Requests that extend beyond this byte are refused (V5).
     held_from: Option<u64>,
     read_only: bool,
+    is_encrypted: bool,
     /// The clone's parent, which may have the blocks that none of the volume's layers has.
     base: Option<BaseLayer>,
     extents_bytes_max: u64,
@@ -51,6 +52,7 @@ impl Requests {
             size: 0,
             held_from: None,
             read_only,
+            is_encrypted: false,
             base,
             extents_bytes_max,
             layers_bytes_max,
@@ -65,6 +67,11 @@ impl Requests {
 
     pub(in crate::core) fn set_base(&mut self, base: Option<BaseLayer>) {
         self.base = base;
+    }
+
+    /// An encrypted volume never becomes plain again.
+    pub(in crate::core) fn set_encrypted(&mut self, is_encrypted: bool) {
+        self.is_encrypted = is_encrypted;
     }
 
     /// Forgets which chunks the old PGs reported as unwritten, because chunks now map to other PGs (E1 in layers.rs).
@@ -200,8 +207,8 @@ impl Requests {
 
     fn write(&self, offset: u64, data: Bytes, fills: bool, end: u64) -> (Work, u64, u64) {
         let len = data.len() as u64;
-        let crcs =
-            if self.refusal(offset, len, true, end).is_none() { fragment_crcs(offset, &data) } else { Vec::new() };
+        let needs_crcs = !self.is_encrypted && self.refusal(offset, len, true, end).is_none();
+        let crcs = if needs_crcs { fragment_crcs(offset, &data) } else { Vec::new() };
         (Work::Write { data, crcs, fills }, offset, len)
     }
 

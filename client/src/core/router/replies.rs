@@ -7,7 +7,7 @@
 use super::{Outcome, Router};
 use crate::core::ClientAction;
 use crate::core::data::{
-    DamagedReply, verified_difference, verified_extents, verified_extents_over, verified_read, verified_read_over,
+    DamagedReply, read, read_over, verified_difference, verified_extents, verified_extents_over, verified_payload,
 };
 use crate::core::layers::{open_layers, verified_layers};
 use crate::core::part::{Part, PartOutput, ReadKind};
@@ -67,7 +67,10 @@ impl Router {
             IoStatus::Differs if part.kind == IoKind::CompareAndWrite => {
                 let expected = &part.payload[..part.len as usize];
                 match verified_difference(part.offset, expected, &reply.blocks, &reply.payload) {
-                    Ok(at) => self.settle(now, number, Err(BlockError::Differs { at }), actions),
+                    Ok((_, stored)) if self.cipher.is_some() => {
+                        self.on_sealed_miscompare(now, number, &stored, actions)
+                    }
+                    Ok((at, _)) => self.settle(now, number, Err(BlockError::Differs { at }), actions),
                     Err(damage) => self.on_damaged(now, number, damage.to_string(), actions),
                 }
             }
@@ -143,7 +146,8 @@ impl Router {
             let (offset, len, blocks) = (part.offset, part.len, &reply.blocks);
             let segments = match part.kind {
                 IoKind::Extents => verified_extents_over(offset, len, blocks, unwritten),
-                _ => verified_read_over(offset, len, blocks, unwritten, &reply.payload),
+                _ => verified_payload(part, blocks, &reply.payload, self.cipher.as_mut())
+                    .and_then(|payload| read_over(offset, len, blocks, unwritten, &payload)),
             };
             return match segments {
                 Ok(segments) => Some(Outcome::Partial(self.remove_part(now, number, actions)?, segments)),
@@ -153,13 +157,40 @@ impl Router {
         let output = match part.kind {
             IoKind::Fill => Ok(PartOutput::Filled { is_busy: reply.status == IoStatus::OkBusy }),
             IoKind::Write | IoKind::Zero | IoKind::CompareAndWrite => Ok(PartOutput::Done),
-            IoKind::Read => verified_read(part.offset, part.len, &reply.blocks, &reply.payload).map(PartOutput::Data),
+            IoKind::Read => verified_payload(part, &reply.blocks, &reply.payload, self.cipher.as_mut())
+                .and_then(|payload| read(part.offset, part.len, &reply.blocks, &payload))
+                .map(PartOutput::Data),
             IoKind::Extents => verified_extents(part.offset, part.len, &reply.blocks).map(PartOutput::Extents),
         };
         match output {
-            Ok(output) => self.settle(now, number, Ok(output), actions),
+            Ok(output) => {
+                let mut part = self.remove_part(now, number, actions)?;
+                if !part.advance() {
+                    return Some(Outcome::Settled(part, Ok(output)));
+                }
+                self.restarts.push_back(part.reset());
+                None
+            }
             Err(damage) => self.on_damaged(now, number, damage.to_string(), actions),
         }
+    }
+
+    /// Repeats the part under a new number, unless the plaintext differs too (Y2 in sealed.rs).
+    fn on_sealed_miscompare(
+        &mut self,
+        now: Tick,
+        number: OpNumber,
+        stored: &[u8],
+        actions: &mut Vec<ClientAction>,
+    ) -> Option<Outcome> {
+        let mut part = self.remove_part(now, number, actions)?;
+        if let Err(error) = part.on_miscompare(stored, self.cipher.as_mut()?) {
+            return Some(Outcome::Settled(part, Err(error)));
+        }
+        // The miscompare is final for every attempt under the old number.
+        (part.sent, part.stack, part.has_lost_reply) = (None, None, false);
+        self.restarts.push_back(part);
+        None
     }
 
     /// Retries a part, a limited number of times, after its request or reply was corrupted in transit.
@@ -277,6 +308,9 @@ impl Router {
         match base {
             Ok(base) => {
                 part.base = base;
+                if let Some(cipher) = &mut self.cipher {
+                    part.seal_base(cipher);
+                }
                 let lane = self.enqueue(number);
                 self.pump(now, lane, actions);
                 None

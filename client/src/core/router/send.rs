@@ -23,6 +23,9 @@ fn transfer_time_max(part: &Part) -> Duration {
 
 impl Router {
     pub(in crate::core) fn take(&mut self, now: Tick, mut part: Part, actions: &mut Vec<ClientAction>) {
+        if let Some(cipher) = &mut self.cipher {
+            part.seal(cipher);
+        }
         let id = self.lane_of(&part);
         part.lane = id;
         let number = self.window.admit(part);

@@ -104,8 +104,8 @@ impl ShrinkJob {
     ) {
         self.is_asking = false;
         let is_unknown = matches!(answer, Some(Err(ControlError::NotFound { .. })));
-        let size = match &answer {
-            Some(Ok(ControlReply::Opened(grant))) if grant.session == self.session => Some(grant.size),
+        let size = match answer.clone().map(|result| result.map(ControlReply::split_encrypted)) {
+            Some(Ok((ControlReply::Opened(grant), _))) if grant.session == self.session => Some(grant.size),
             _ => None,
         };
         match (&mut self.step, size) {

@@ -5,7 +5,9 @@ mod shrinks;
 
 use super::fake::{FakeCluster, Random};
 use super::*;
+use ashlar_types::capability::Secret;
 use ashlar_types::control::BaseLayer;
+use ashlar_types::encryption::VolumeKey;
 use ashlar_types::{CHUNK_BYTES, Extent, LayerExtent, LayerPlace, OpNumber};
 use ashlar_wire::LayersRequest;
 use bytes::Bytes;
@@ -54,6 +56,8 @@ struct Run {
     /// What requests may reach.
     end: u64,
     answer_of_shrink: Option<Result<BlockReply, BlockError>>,
+    /// Of an encrypted volume, whose requests are aligned to nothing.
+    cipher: Option<Cipher>,
 }
 
 impl Run {
@@ -89,7 +93,15 @@ impl Run {
             answered: BTreeSet::new(),
             end: SIZE,
             answer_of_shrink: None,
+            cipher: None,
         }
+    }
+
+    fn encrypted(seed: u64) -> Run {
+        let cipher = || Cipher::new(&VolumeKey([Secret([1; 32]), Secret([2; 32])])).unwrap();
+        let mut run = Run { cipher: Some(cipher()), ..Run::new(seed) };
+        run.rig.client.set_cipher(run.rig.client.volume(), cipher());
+        run
     }
 
     fn step(&mut self, event: ClientEvent) {
@@ -167,7 +179,11 @@ impl Run {
     fn submit(&mut self) {
         let tag = self.next_tag;
         self.next_tag += 1;
-        let unit = if self.random.one_in(2) { 4096 } else { 512 };
+        let unit = match self.cipher {
+            Some(_) => [1, 16, 333, 512, 4096][self.random.below(5) as usize],
+            None if self.random.one_in(2) => 4096,
+            None => 512,
+        };
         let start = self.random.below(SPAN / unit) * unit;
         let len = ((1 + self.random.below(24)) * unit).min(SPAN - start);
         let offset = BASE + start;
@@ -290,7 +306,9 @@ impl Run {
     /// From now on the clone stands on nothing; the client hears of it when it asks.
     fn flatten(&mut self) {
         self.flattens = false;
-        self.cluster.fill_from(&self.base);
+        let padded = [&self.base[..], &vec![0; self.base.len().next_multiple_of(BLOCK) - self.base.len()]].concat();
+        let stored = self.cipher.as_mut().map(|cipher| cipher.encrypt(0, &padded));
+        self.cluster.fill_from(stored.as_deref().unwrap_or(&self.base));
         self.cluster.stack.0 += 1;
         self.rig_base = None;
         let end = (self.base.len().saturating_sub(BASE as usize)).div_ceil(BLOCK);
@@ -369,8 +387,16 @@ impl Run {
 
 #[test]
 fn random_requests_through_a_faulty_cluster_behave_like_an_array() {
-    for seed in 0..150 {
-        let mut run = Run::new(seed);
+    behave_like_an_array((0..150).map(Run::new));
+}
+
+#[test]
+fn unaligned_requests_to_an_encrypted_volume_behave_like_an_array() {
+    behave_like_an_array((0..100).map(Run::encrypted));
+}
+
+fn behave_like_an_array(runs: impl Iterator<Item = Run>) {
+    for mut run in runs {
         for turn in 0..1500 {
             if turn % 5 == 0 && run.expected.len() < 40 {
                 run.submit();
