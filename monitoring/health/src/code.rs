@@ -32,6 +32,7 @@ codes! {
     DataLost = "DATA_LOST",
     DataInconsistent = "DATA_INCONSISTENT",
     DataDamaged = "DATA_DAMAGED",
+    KeyLost = "KEY_LOST",
     HostDown = "HOST_DOWN",
     HostCutOff = "HOST_CUT_OFF",
     HostMaintenance = "HOST_MAINTENANCE",
@@ -62,6 +63,7 @@ codes! {
     OsdNearlyFull = "OSD_NEARLY_FULL",
     ClockSkew = "CLOCK_SKEW",
     CertificateExpiring = "CERTIFICATE_EXPIRING",
+    KeyStoreFailing = "KEY_STORE_FAILING",
     NoOsds = "NO_OSDS",
     NoPool = "NO_POOL",
     PoolTooFewDomains = "POOL_TOO_FEW_DOMAINS",
@@ -93,6 +95,7 @@ codes! {
     JobStalled = "JOB_STALLED",
     BarrierPending = "BARRIER_PENDING",
     MergeStalled = "MERGE_STALLED",
+    KeyNotBackedUp = "KEY_NOT_BACKED_UP",
     MetadataBackupStale = "METADATA_BACKUP_STALE",
     ScrubOverdue = "SCRUB_OVERDUE",
 }

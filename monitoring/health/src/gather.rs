@@ -4,6 +4,7 @@ use crate::roster::{self, Condition};
 use crate::{Leaderless, ProtectionCache, Report, Snapshot, checks, placement, probe};
 use ashlar_types::Revision;
 use ashlar_types::control::{ControlReply as Reply, ControlRequest as Request, ServiceStatus, SpaceReport};
+use ashlar_types::encryption::EncryptionRequest;
 use ashlar_types::monitoring::MonitorStatus;
 use ashlar_types::view::ClusterView;
 use ashlar_wire_control::{ControlClient, ControlClientError, FromReply, if_understood};
@@ -50,6 +51,7 @@ where
     let mut space: SpaceReport = call(&ask, Request::SpaceUse { volume: None }).await?;
     let jobs = call(&ask, Request::JobList).await?;
     let wipes = call(&ask, Request::WipeList).await?;
+    let keys = if_understood(call(&ask, EncryptionRequest::Status.into()).await)?.unwrap_or_default();
     let listing = call(&ask, Request::GatewayList);
     let gateways = match monitor.leading_ms < NEW_LEADER_MS {
         true => tokio::time::timeout(NEW_LEADER_TIMEOUT, listing).await.ok().and_then(Result::ok).unwrap_or_default(),
@@ -66,6 +68,7 @@ where
         recovery,
         jobs,
         wipes,
+        keys,
         gateways,
         monitor,
         protection,

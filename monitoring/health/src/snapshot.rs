@@ -3,6 +3,7 @@
 use crate::Protection;
 use ashlar_types::control::{HostSpace, MdsNode, OsdUsage, SpaceReport};
 use ashlar_types::daemon::GatewayInfo;
+use ashlar_types::encryption::KeyStatus;
 use ashlar_types::history::Rollback;
 use ashlar_types::job::JobInfo;
 use ashlar_types::monitoring::{DaemonId, DaemonKind, DaemonState, MonitorStatus};
@@ -32,6 +33,8 @@ pub struct Snapshot {
     pub monitor: MonitorStatus,
     /// May be older than the rest. Empty if the leader runs an older version.
     pub protection: Arc<Protection>,
+    /// Empty if the leader runs an older version.
+    pub keys: KeyStatus,
     /// By address.
     pub probes: BTreeMap<String, Probe>,
     /// The log directory of `ashlar up`, which only a caller on that machine can measure.

@@ -13,6 +13,7 @@ mod disks;
 mod drives;
 mod host_space;
 mod hosts;
+mod keys;
 mod lockouts;
 mod metadata;
 mod mirrors;
@@ -67,6 +68,7 @@ pub fn evaluate(snapshot: &Snapshot) -> Report {
     problems.extend(cx.view.pools.values().filter_map(|pool| redundancy::too_few_domains(&cx, pool)));
     problems.extend(work::check(&cx));
     add_protection(snapshot, &mut problems);
+    problems.extend(keys::check(&snapshot.keys, snapshot.monitor.now));
     problems.extend(clocks::check(&snapshot.monitor));
     problems.extend(metadata::stale_backup(&snapshot.monitor));
     problems.extend(scrubs::overdue(&cx));

@@ -4,6 +4,7 @@ mod advice;
 mod data;
 mod drives;
 mod fixture;
+mod keys;
 mod outages;
 mod paths;
 mod protection;

@@ -1,0 +1,38 @@
+//! The keys of encrypted volumes.
+
+use crate::fixture::{Cluster, NOW, name};
+use ashlar_health::{Code, Severity};
+use ashlar_types::MdsId;
+use ashlar_types::encryption::{KeyStore, KeyTrouble, MasterKey, MasterKeyState};
+
+fn with_master_key(age: u64, is_backed_up: bool) -> Cluster {
+    let (store, name, state) = (KeyStore::File, "key".to_owned(), MasterKeyState::Live);
+    let master = MasterKey { version: 1, store, name, probe: Vec::new(), created_at: NOW - age, is_backed_up, state };
+    let mut cluster = Cluster::of_three();
+    cluster.0.keys.versions.push((master, 3));
+    cluster
+}
+
+#[test]
+fn a_key_file_needs_a_checked_backup_within_an_hour() {
+    assert_eq!(with_master_key(3599, false).codes(), []);
+    assert_eq!(with_master_key(3600, true).codes(), []);
+    assert!(with_master_key(3600, false).only(Code::KeyNotBackedUp).what_to_do.contains("ashlar key check"));
+}
+
+#[test]
+fn a_failing_store_is_an_error_on_the_leader_and_a_warning_elsewhere() {
+    for (is_leader, severity) in [(true, Severity::Error), (false, Severity::Warning)] {
+        let mut cluster = with_master_key(0, true);
+        cluster.0.keys.troubles.push(KeyTrouble { node: MdsId(2), is_leader, version: 1, cause: "sealed".into() });
+        let problem = cluster.only(Code::KeyStoreFailing);
+        assert_eq!((problem.severity, problem.what.as_str()), (severity, "mds.2: sealed"));
+    }
+}
+
+#[test]
+fn a_lost_key_names_its_volume() {
+    let mut cluster = with_master_key(0, true);
+    cluster.0.keys.lost.push(name("db"));
+    assert!(cluster.only(Code::KeyLost).what.ends_with("db"));
+}
