@@ -49,6 +49,9 @@ pub struct ApiConfig {
     /// The file with the passphrase of an encrypted repository. With it, a plain repository is refused.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub backup_passphrase_file: Option<PathBuf>,
+    /// Whether encrypted volumes may be backed up to a plain repository.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub backup_allow_plain: bool,
     /// Of the built-in identity: where the first administrator's password is, or is written to when there is none yet.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub openrc: Option<PathBuf>,
@@ -203,7 +206,7 @@ impl ApiConfig {
         };
         Ok(Some(match &self.backup_passphrase_file {
             Some(path) => repository.with_passphrase_file(path.clone()),
-            None => repository,
+            None => repository.allowing_plain(self.backup_allow_plain),
         }))
     }
 

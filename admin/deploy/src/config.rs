@@ -227,6 +227,7 @@ mod tests {
             connections_max: 1,
             backup_folder: Some("/b".into()),
             backup_passphrase_file: Some("/p".into()),
+            backup_allow_plain: true,
             backup_s3: Some(s3),
             openrc: Some("/o".into()),
             master_key_file: Some("/m".into()),

@@ -3,6 +3,7 @@
 use crate::Settings;
 use crate::manifest::{Hash, PIECE_BYTES};
 use ashlar_types::control::SnapshotInfo;
+use ashlar_types::encryption::Erasure;
 use ashlar_types::history::Position;
 use ashlar_types::qos::Qos;
 use ashlar_types::tagged::is_default;
@@ -64,11 +65,14 @@ pub struct BackupInfo {
     pub pool: Option<Name>,
     pub labels: BTreeMap<String, String>,
     pub wipe_freed: bool,
-    /// Version 0.2.0 neither writes nor reads this field and the next.
+    /// Version 0.2.0 neither writes nor reads this field and the next two.
     #[serde(default, skip_serializing_if = "is_default")]
     pub qos: Box<Qos>,
     #[serde(default, skip_serializing_if = "is_default")]
     pub sector_size: SectorSize,
+    /// Whether the cluster encrypted the volume. The backup has the decrypted data, and needs no key of the cluster.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub volume_encrypted: bool,
     pub schedule: Option<String>,
     pub group: Option<String>,
     pub description: Option<String>,
@@ -163,6 +167,7 @@ impl From<ApiRecord> for BackupInfo {
             wipe_freed: record.settings.wipe_freed,
             qos: record.settings.qos,
             sector_size: record.settings.sector_size,
+            volume_encrypted: record.settings.encrypted,
             schedule: None,
             group: None,
             description: record.name,
@@ -205,6 +210,15 @@ impl BackupInfo {
     /// The identity of the volume, if the backup has recorded it.
     pub fn volume_identity(&self) -> Option<VolumeIdentity> {
         self.provenance?.identity
+    }
+
+    /// Whether this is a backup of the volume whose keys the cluster has given up. The volume API records only a name.
+    pub fn is_of(&self, cluster: ClusterId, erased: &Erasure) -> bool {
+        match self.volume_identity().zip(erased.identity) {
+            Some((own, other)) => own == other,
+            None if is_api_directory(&self.directory) => self.volume == erased.name.as_str(),
+            None => self.directory == directory(cluster, erased.first_id),
+        }
     }
 
     pub(crate) fn was_read_from(&self, snapshot: &SnapshotInfo) -> bool {

@@ -29,6 +29,8 @@ pub(crate) use cipher::Cipher;
 
 use crate::manifest::{Hash, Manifest, ManifestError, PIECE_BYTES, decode_page, page_len};
 use crate::record::RecordError;
+use ashlar_types::Name;
+use ashlar_types::control::VolumeInfo;
 use bytes::Bytes;
 use key_file::Encryption;
 use object_store::local::LocalFileSystem;
@@ -82,6 +84,11 @@ pub enum RepositoryError {
          right one, or run `ashlar backup init` for it to accept this one"
     )]
     Replaced { place: String },
+    #[error(
+        "volume {volume} is encrypted, and {place} is not; use an encrypted repository (`ashlar backup init --encrypt`), \
+         or accept a plain backup with --allow-plain or the API's setting backup_allow_plain"
+    )]
+    Plain { volume: Name, place: String },
     #[error("{path} is missing")]
     Missing { path: String },
     #[error("{path} is damaged: the hash of its content does not match its name")]
@@ -123,6 +130,7 @@ impl RepositoryError {
                 "the backup repository is missing or has been replaced"
             }
             RepositoryError::Key(_) => "the backup repository's passphrase or key is missing or wrong",
+            RepositoryError::Plain { .. } => "the volume is encrypted, and the backup repository is not",
             RepositoryError::Missing { .. } => "some of the backup's data is missing",
             RepositoryError::Damaged { .. }
             | RepositoryError::Unauthentic { .. }
@@ -192,6 +200,8 @@ pub struct Repository {
     room: Arc<Semaphore>,
     /// Set if there is a passphrase.
     encryption: Option<Arc<Encryption>>,
+    /// Whether it takes backups of encrypted volumes even without a passphrase.
+    allows_plain: bool,
     /// Derived from the location, so that each repository keeps its own base snapshots.
     pub(crate) tag: u32,
 }
@@ -208,7 +218,22 @@ impl Repository {
     /// Anything that keeps objects by their paths.
     fn over(location: &str, place: String, store: Arc<dyn ObjectStore>) -> Repository {
         let tag = Hash::of(location.as_bytes()).short() as u32;
-        Repository { store, tag, folder: None, place, room: Arc::new(Semaphore::new(PIECES_MAX)), encryption: None }
+        let room = Arc::new(Semaphore::new(PIECES_MAX));
+        Repository { store, tag, folder: None, place, room, encryption: None, allows_plain: false }
+    }
+
+    /// Makes [`Repository::admit`] accept every volume if `allow` is true.
+    #[must_use]
+    pub fn allowing_plain(self, allow: bool) -> Repository {
+        Repository { allows_plain: self.allows_plain || allow, ..self }
+    }
+
+    /// Fails if a backup would store an encrypted volume's data in plain text, and nobody has asked for that.
+    pub fn admit(&self, volume: &VolumeInfo) -> Result<(), RepositoryError> {
+        if volume.properties.encrypted && !self.is_encrypted() && !self.allows_plain {
+            return Err(RepositoryError::Plain { volume: volume.name.clone(), place: self.place.clone() });
+        }
+        Ok(())
     }
 
     /// The path of a repository that is not in a bucket.

@@ -19,6 +19,9 @@ pub struct Settings {
     #[serde(skip_serializing_if = "is_default")]
     pub qos: Box<Qos>,
     pub sector_size: SectorSize,
+    /// Encrypting a volume is a job, so the restore arranges that itself.
+    #[serde(skip_serializing_if = "is_default")]
+    pub encrypted: bool,
 }
 
 impl Settings {
@@ -28,6 +31,7 @@ impl Settings {
             wipe_freed: volume.wipe_freed,
             qos: volume.qos.clone(),
             sector_size: volume.properties.sector_size,
+            encrypted: volume.properties.encrypted,
         }
     }
 
@@ -37,6 +41,7 @@ impl Settings {
             wipe_freed: backup.wipe_freed,
             qos: backup.qos.clone(),
             sector_size: backup.sector_size,
+            encrypted: backup.volume_encrypted,
         }
     }
 

@@ -97,6 +97,7 @@ impl Creation<'_> {
             return self.claim_repository().await.map(|()| existing);
         }
         let (backups, volume) = (self.backups, self.volume.clone());
+        backups.repository.admit(&volume)?;
         let source = backups.source(&volume, self.request.source.snapshot.as_ref()).await?;
         if let Source::Snapshot(name) = &source {
             // A mistyped name should leave nothing in the repository.
@@ -227,6 +228,7 @@ impl Creation<'_> {
             wipe_freed: volume.wipe_freed,
             qos: volume.qos.clone(),
             sector_size: volume.properties.sector_size,
+            volume_encrypted: volume.properties.encrypted,
             schedule: request.schedule.clone(),
             group: request.group.clone().or(snapshot.group.map(String::from)),
             description: request.description.clone(),

@@ -22,6 +22,8 @@ pub struct RestoreRequest {
     pub pool: Option<Name>,
     /// Replaces the contents of the volume if it exists.
     pub overwrite: bool,
+    /// Whether the volume must be encrypted. Its pool may encrypt it in any case.
+    pub encrypt: bool,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -130,7 +132,7 @@ impl Restore<'_> {
             provision: Provision::Thin,
             wipe_freed: backup.wipe_freed,
         };
-        let volume = backups.call(create).await?;
+        let volume = backups.call(create.encrypted_if(self.request.encrypt)).await?;
         self.attach(&volume).await?;
         let written_bytes = self.fill(&volume, true).await?;
         let rename = ControlRequest::VolumeRename { name: name.clone(), to: self.request.name.clone() };
@@ -167,6 +169,8 @@ impl Restore<'_> {
         } else if volume.properties.sector_size != self.backup.sector_size {
             let (own, wanted) = (volume.properties.sector_size, self.backup.sector_size);
             format!("has {own}-byte sectors, and the backup has {wanted}-byte sectors; restore to another name")
+        } else if self.request.encrypt && !volume.properties.encrypted {
+            format!("is not encrypted; run `ashlar volume encrypt {}` first, or use --no-encrypt", volume.name)
         } else if self.request.pool.as_ref().is_some_and(|pool| *pool != volume.pool_name) {
             format!("is in pool {}, and a restore does not move it", volume.pool_name)
         } else if volume.disk_mode == DiskMode::IndependentNonpersistent {
