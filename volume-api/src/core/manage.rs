@@ -144,6 +144,7 @@ pub fn manage_volume(
     }
     replication::check_type(state, volume_type, Some(&info.name))?;
     let is_suitable = volume_type::provision(volume_type) == info.provision
+        && (info.properties.encrypted || !volume_type::encrypts(volume_type))
         && scheduler::can_stay(state, pools, info.pool_name.as_str(), volume_type);
     if !is_suitable {
         return Err(refuse(&info.name, "it does not meet the requirements of the volume type"));
@@ -171,6 +172,7 @@ pub fn manage_volume(
         snapshot_id: None,
         source_volume_id: None,
         encryption_key_id: None,
+        encrypts: info.properties.encrypted,
         group_id: None,
         replication_id: None,
         peer_keys: None,

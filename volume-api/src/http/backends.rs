@@ -121,6 +121,7 @@ async fn capabilities(call: Call, Path(host): Path<String>) -> Result<Json<Capab
         |title: &str, description: &str| json!({ "type": "string", "title": title, "description": description });
     let mut properties = json!({
         "ashlar:provision": property("Provisioning", "Provisioning mode: thin, lazy (thick, lazy-zeroed) or eager (thick, eager-zeroed)."),
+        "ashlar:encrypt": property("Encryption", "Whether the cluster encrypts the volumes: true or false."),
         "ashlar:sector_size": property("Sector size", "Logical sector size of new volumes in bytes: 512 or 4096."),
     });
     for (key, title, description) in replication::SPECS {

@@ -83,6 +83,7 @@ fn new_volume(mirror: &Mirror, name: &Name, described: &VolumeNote, facts: &Fact
         snapshot_id: None,
         source_volume_id: None,
         encryption_key_id: None,
+        encrypts: info.properties.encrypted,
         group_id: None,
         replication_id: None,
         peer_keys: None,

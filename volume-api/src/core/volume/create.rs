@@ -31,6 +31,8 @@ pub struct CreateVolume {
     pub availability_zone: Option<String>,
     /// By id or name; `None`: the project's default.
     pub volume_type: Option<String>,
+    /// Encrypts it in the cluster even if its type does not.
+    pub encrypt: bool,
     pub group_id: Option<String>,
     pub hints: Hints,
     /// For messages about what comes of it.
@@ -68,8 +70,9 @@ pub fn create(
     }
     let is_restored = request.beginning != Beginning::Nothing;
     let is_4kn = volume_type::is_4kn(volume_type) && !is_restored;
-    // The cached images have 512-byte sectors.
-    let request = &CreateVolume { uses_cache: request.uses_cache && !is_4kn, ..request.clone() };
+    let encrypts = request.encrypt || volume_type::encrypts(volume_type) || origin.is_some_and(|it| it.volume.encrypts);
+    // The cached images have 512-byte sectors, and are plain.
+    let request = &CreateVolume { uses_cache: request.uses_cache && !is_4kn && !encrypts, ..request.clone() };
     replication::check_type(state, volume_type, None)?;
     quota::check_volume_size(state, &caller.project_id, size)?;
     request.group_id.as_deref().map_or(Ok(()), |id| group::admit(state, caller, id, &volume_type.id))?;
@@ -126,6 +129,7 @@ pub fn create(
         snapshot_id: origin.and_then(|origin| Some(origin.snapshot?.id.clone())),
         source_volume_id: origin.filter(|origin| origin.snapshot.is_none()).map(|origin| origin.volume.id.clone()),
         encryption_key_id: None,
+        encrypts,
         group_id: request.group_id.clone(),
         replication_id: None,
         peer_keys: None,
@@ -172,12 +176,13 @@ fn begin(
     let (id, name, pool) = (volume.id.clone(), volume.cluster_name.clone(), Some(pool.name.clone()));
     match origin {
         None => (
-            ControlRequest::VolumeCreate { name, size: bytes, pool, provision, wipe_freed: false },
+            ControlRequest::VolumeCreate { name, size: bytes, pool, provision, wipe_freed: false }
+                .encrypted_if(volume.encrypts),
             Work::VolumeSettle { volume: id, request: request.to_owned() },
         ),
         Some(Origin { volume: source, snapshot: Some(snapshot) }) => {
             let clone = ControlRequest::VolumeClone { source: snapshot.disk_name(source), names: vec![name], pool };
-            (clone, Work::VolumeFit { volume: id })
+            (clone.encrypted_if(volume.encrypts), Work::VolumeFit { volume: id })
         }
         Some(Origin { volume: source, snapshot: None }) => {
             let snapshot = ControlRequest::SnapshotCreate {

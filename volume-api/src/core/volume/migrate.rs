@@ -132,13 +132,15 @@ pub fn leave(draft: &mut Draft<'_>, id: &str, to: &Destination) -> Result<(), Fa
         if let Some(new_type) = new_type.filter(|_| to.volume_type != volume.volume_type_id) {
             next.former_type_id = next.volume_type_id.replace(new_type.id.clone());
             next.is_multiattach = new_type.is_multiattach();
+            next.encrypts |= volume_type::encrypts(new_type);
             quota::admit_type(draft, &volume.project_id, &next.uses())?;
         }
         retype::put(draft, &next);
     }
     let provision = new_type.map(volume_type::provision_at_first);
     let (name, pool) = (volume.cluster_name.clone(), to.pool.clone());
-    draft.command(ControlRequest::VolumeMigrate { name, pool, provision, rate: None });
+    let encrypts = new_type.is_some_and(volume_type::encrypts);
+    draft.command(ControlRequest::VolumeMigrate { name, pool, provision, rate: None }.encrypted_if(encrypts));
     Ok(())
 }
 

@@ -87,6 +87,9 @@ pub struct Volume {
     /// Of its key. `None`: it isn't encrypted.
     #[serde(default)]
     pub encryption_key_id: Option<String>,
+    /// Whether its type or its creator has asked the cluster to encrypt it. The cluster may do so unasked.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub encrypts: bool,
     /// To which it belongs (core/group).
     #[serde(default)]
     pub group_id: Option<String>,

@@ -42,7 +42,11 @@ pub fn retype(
              attaches the volume. Detach the volume first.",
         ));
     }
-    if !scheduler::can_stay(state, pools, &volume.pool, new_type) {
+    let can_stay = scheduler::can_stay(state, pools, &volume.pool, new_type);
+    // Encrypting a volume copies its data, as a migration does, even if it stays in its pool.
+    if !can_stay || (volume_type::encrypts(new_type) && !volume.encrypts) {
+        let own = pools.iter().find(|pool| can_stay && pool.name.as_str() == volume.pool);
+        let pools = own.map_or(pools, std::slice::from_ref);
         return if may_move { migrate_for(draft, volume, new_type, pools, task) } else { Ok(Placing::NoPool) };
     }
     let mut next = (**volume).clone();

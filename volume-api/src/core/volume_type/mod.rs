@@ -13,8 +13,8 @@ pub use encryption::{
     update_encryption,
 };
 pub use specs::{
-    Specs, check_sector_size, check_volume_size, is_4kn, no_such_spec, provision, provision_at_first, set_specs,
-    unset_spec, zones,
+    Specs, check_sector_size, check_volume_size, encrypts, is_4kn, no_such_spec, provision, provision_at_first,
+    set_specs, unset_spec, zones,
 };
 
 use specs::check_specs;

@@ -3,6 +3,7 @@
 //! - `multiattach`: `<is> True`
 //! - `ashlar:provision`: `thin`, `lazy` or `eager`; without it `provisioning:type`: `thick` is as `lazy`
 //! - `ashlar:sector_size`: `512` or `4096`
+//! - `ashlar:encrypt`: `true` or `false`
 //! - `provisioning:min_vol_size`, `provisioning:max_vol_size`: GiB
 //! - `RESKEY:availability_zones`: `az1,az2`
 //! - `ashlar:replication_*`: see core/replication/specs.rs
@@ -21,6 +22,7 @@ pub(super) const CACHEABLE: &str = "cacheable";
 const PROVISION: &str = "ashlar:provision";
 const PROVISIONING_TYPE: &str = "provisioning:type";
 const SECTOR_SIZE: &str = "ashlar:sector_size";
+const ENCRYPT: &str = "ashlar:encrypt";
 const MIN_SIZE: &str = "provisioning:min_vol_size";
 const MAX_SIZE: &str = "provisioning:max_vol_size";
 const ZONES: &str = "RESKEY:availability_zones";
@@ -69,6 +71,7 @@ fn check_value(key: &str, value: &str) -> Result<(), Fault> {
     let (is_right, expected) = match key {
         PROVISION => (provision_of(value).is_some(), "thin, lazy or eager"),
         SECTOR_SIZE => (value.trim().parse::<SectorSize>().is_ok(), "512 or 4096"),
+        ENCRYPT => (flag_of(value).is_some(), "true or false"),
         MIN_SIZE | MAX_SIZE => (value.is_empty() || value.trim().parse::<u64>().is_ok(), "a number of GiB"),
         _ => return replication::check_spec(key, value),
     };
@@ -82,6 +85,11 @@ fn provision_of(word: &str) -> Option<Provision> {
         "eager" => Some(Provision::Eager),
         _ => None,
     }
+}
+
+/// Also accepts the form of Cinder's capabilities, as in `<is> True`.
+fn flag_of(word: &str) -> Option<bool> {
+    word.trim().trim_start_matches("<is>").trim().to_ascii_lowercase().parse().ok()
 }
 
 /// Volumes keep what their type says, so it doesn't change below them.
@@ -132,6 +140,11 @@ pub fn provision_at_first(volume_type: &VolumeType) -> Provision {
         Provision::Thin => Provision::Thin,
         Provision::Lazy | Provision::Eager => Provision::Lazy,
     }
+}
+
+/// Whether the cluster encrypts its volumes. This is independent of the type's `encryption`, which hosts perform.
+pub fn encrypts(volume_type: &VolumeType) -> bool {
+    volume_type.spec(ENCRYPT).and_then(flag_of) == Some(true)
 }
 
 fn sector_size(volume_type: &VolumeType) -> Option<SectorSize> {

@@ -59,6 +59,9 @@ struct CreateBody {
     image_ref: Option<String>,
     /// An alternative to `imageRef`.
     image_id: Option<String>,
+    /// Whether the cluster encrypts the volume even if its type does not ask for that.
+    #[serde(rename = "ashlar:encrypt")]
+    encrypt: Option<Flag>,
     /// Rejected if true. Use a multiattach volume type instead.
     multiattach: Option<Flag>,
     #[serde(rename = "OS-SCH-HNT:scheduler_hints")]
@@ -175,6 +178,7 @@ fn request(call: &Call, body: Create) -> Result<CreateVolume, Fault> {
         metadata: volume.metadata.unwrap_or_default(),
         availability_zone: volume.availability_zone,
         volume_type: volume.volume_type,
+        encrypt: volume.encrypt == Some(Flag(true)),
         group_id: volume.group_id.filter(|_| call.version >= Microversion(13)).or(volume.consistencygroup_id),
         hints: Hints { same_host: volumes(hints.same_host), different_host: volumes(hints.different_host) },
         request_id: call.request_id.clone(),

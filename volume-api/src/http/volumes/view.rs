@@ -83,6 +83,9 @@ pub(in crate::http) struct VolumeView<'a> {
     /// Present if the data is encrypted. Available since microversion 3.64.
     #[serde(skip_serializing_if = "Option::is_none")]
     encryption_key_id: Option<&'a str>,
+    /// Present if the volume's type or creator has asked the cluster to encrypt it.
+    #[serde(rename = "ashlar:encrypt", skip_serializing_if = "Option::is_none")]
+    encrypts: Option<bool>,
     /// Null unless the volume or its type is replicated.
     replication_status: Option<&'a str>,
     consistencygroup_id: Option<&'a str>,
@@ -145,6 +148,7 @@ impl<'a> VolumeView<'a> {
             bootable: if volume.is_bootable { "true" } else { "false" },
             encrypted: volume.encryption_key_id.is_some(),
             encryption_key_id: volume.encryption_key_id.as_deref().filter(|_| call.version >= Microversion(64)),
+            encrypts: volume.encrypts.then_some(true),
             replication_status: replication::status_of_volume(state, volume).map(replication::Status::word),
             consistencygroup_id: None,
             group_id: (call.version >= Microversion(13)).then_some(volume.group_id.as_deref()),

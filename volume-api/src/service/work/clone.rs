@@ -85,7 +85,7 @@ pub(super) async fn is_cloned(held: &Held, source: &DiskName, goal: &Goal) -> Re
     }
     let pool = Name::new(&goal.volume.pool).ok();
     let clone = ControlRequest::VolumeClone { source: source.clone(), names: vec![name.clone()], pool };
-    is_done(held, goal, clone).await
+    is_done(held, goal, clone.encrypted_if(goal.volume.encrypts)).await
 }
 
 /// Gives it the size that was asked for, and its reservation.

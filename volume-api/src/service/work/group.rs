@@ -136,7 +136,8 @@ fn clone_volume(draft: &mut Draft<'_>, group: &Group, id: &str) -> Result<(), Fa
         }
         (None, None) => return Err(Fault::conflict(format!("volume {id} has no source to clone"))),
     };
-    draft.command(ControlRequest::VolumeClone { source, names: vec![new.cluster_name.clone()], pool: None });
+    let clone = ControlRequest::VolumeClone { source, names: vec![new.cluster_name.clone()], pool: None };
+    draft.command(clone.encrypted_if(new.encrypts));
     // The clone is created in its parent's pool, which an operator may have changed since the request.
     let pool = parent.pool.clone();
     draft.put(&Volume { status: volume::Status::Available, pool, updated_at: Some(draft.now()), ..(**new).clone() });

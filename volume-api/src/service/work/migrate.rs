@@ -38,7 +38,8 @@ pub(super) async fn migrate(held: &Held, id: &str, to: &Destination) -> Result<(
         let Some(info) = show(held, &goal.volume.cluster_name).await? else {
             return fail(held, id, None, "the cluster has no such volume").await;
         };
-        if info.pool_name == to.pool && to.is_recorded_in(&goal.volume) {
+        let lacks_key = goal.volume.encrypts && !info.properties.encrypted;
+        if info.pool_name == to.pool && to.is_recorded_in(&goal.volume) && !lacks_key {
             return settle(held, id, to, goal).await;
         }
         // Only now: it may have been refused because it had just arrived.
@@ -54,7 +55,7 @@ pub(super) async fn migrate(held: &Held, id: &str, to: &Destination) -> Result<(
 }
 
 /// A volume has one job at a time. One that an operator has paused is not waited for.
-async fn is_being_filled(held: &Held, volume: VolumeId) -> Result<bool, StepError> {
+pub(super) async fn is_being_filled(held: &Held, volume: VolumeId) -> Result<bool, StepError> {
     let goes_on = |job: &JobInfo| job.volume == volume && !job.paused && job.state != JobState::Failed;
     let jobs: Vec<JobInfo> = held.service.cluster().call(ControlRequest::JobList).await?;
     Ok(jobs.iter().any(goes_on))

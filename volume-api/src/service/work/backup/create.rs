@@ -83,6 +83,7 @@ async fn source(held: &Held, backup: &Backup) -> Result<Option<(Name, Name)>, St
 async fn copy_out(held: &Held, backup: &Backup) -> Result<Whole, CopyError> {
     let (disks, repository) = held.service.backups().ok_or(CopyError::NoRepository)?;
     let (volume, snapshot) = source(held, backup).await?.ok_or(CopyError::Gone)?;
+    repository.admit(&show_volume(held, &volume).await?)?;
     let has_backups = read(held, |state| state.all::<Backup>().any(|other| other.root.is_some())).await?;
     repository.claim(held.service.cluster(), has_backups).await?;
     if backup.snapshot_id.is_none() {

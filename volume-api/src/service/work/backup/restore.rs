@@ -8,8 +8,10 @@ use crate::core::backup::{self, Backup};
 use crate::core::qos::back_end;
 use crate::core::{Draft, State, Volume, volume};
 use crate::service::tasks::{Held, StepError};
+use crate::service::work::migrate::is_being_filled;
 use ashlar_backup::{Target, Task, download};
 use ashlar_types::Name;
+use ashlar_types::control::ControlRequest;
 use ashlar_types::qos::Qos;
 use uuid::Uuid;
 
@@ -95,6 +97,29 @@ async fn until_deleted(held: &Held, volume_id: &str) {
     }
 }
 
+/// Returns once writes to the volume are encrypted.
+async fn encrypt(held: &Held, name: &Name) -> Result<(), CopyError> {
+    let mut refused = None;
+    loop {
+        let volume = show_volume(held, name).await?;
+        if volume.properties.encrypted {
+            return Ok(());
+        }
+        // The volume is read again first, because the refusal may be due to a cutover that has just happened.
+        refused.take().map_or(Ok(()), |refusal| Err(CopyError::Settings(refusal)))?;
+        if !is_being_filled(held, volume.id).await? {
+            let (name, pool) = (volume.name, volume.pool_name);
+            let request = ControlRequest::VolumeMigrate { name, pool, provision: None, rate: None }.encrypted_if(true);
+            let asked = held.change(|draft| {
+                draft.command(request.clone());
+                Ok(())
+            });
+            refused = asked.await?.err();
+        }
+        tokio::time::sleep(TURN_POLL).await;
+    }
+}
+
 async fn copy_in(held: &Held, backup: &Backup, volume_id: &str, name: &Name, gateway: &str) -> Result<(), CopyError> {
     let (disks, repository) = held.service.backups().ok_or(CopyError::NoRepository)?;
     let root = backup.root.as_deref().ok_or(CopyError::Gone)?.parse()?;
@@ -108,6 +133,9 @@ async fn copy_in(held: &Held, backup: &Backup, volume_id: &str, name: &Name, gat
     }
     let manifest = manifest?;
     let settings = repository.settings(&backup.volume_id, &backup.id, root).await?;
+    if settings.as_ref().is_some_and(|settings| settings.encrypted) {
+        encrypt(held, name).await?;
+    }
     let volume = show_volume(held, name).await?;
     if settings.is_none() {
         tracing::warn!(
