@@ -51,6 +51,7 @@ fn bad_requests_get_the_specified_codes_and_create_nothing() {
         (used_as(block(Mode::MultiNodeMultiWriter)), InvalidArgument),
         (used_as(VolumeCapability { block: None, mount: ntfs, ..block(Mode::SingleNodeWriter) }), InvalidArgument),
         (with("tpye", "fast"), InvalidArgument),
+        (with("encrypted", "yes"), InvalidArgument),
         (with("type", "unknown"), InvalidArgument),
         (with("type", "luks"), InvalidArgument),
         (with("type", "nowhere"), ResourceExhausted),
@@ -74,6 +75,7 @@ fn bad_requests_get_the_specified_codes_and_create_nothing() {
     for request in [
         sized(2 * GIB, 0),
         with("type", "nowhere"),
+        with("encrypted", "true"),
         in_zones(&["moon"]),
         from_volume("a", ABSENT),
         used_as(block(Mode::MultiNodeMultiWriter)),
@@ -99,6 +101,20 @@ fn bad_requests_get_the_specified_codes_and_create_nothing() {
 
     kill(cloud.cluster.pid("api").unwrap());
     assert_eq!([code(plugin.delete(id)), code(plugin.unpublish(id, NODE_A))], [Unavailable; 2]);
+}
+
+#[test]
+fn a_storage_class_encrypts_new_volumes_and_clones_of_plain_ones() {
+    let cloud = Cloud::up("1");
+    let plugin = cloud.plugin();
+    let is_encrypted = |id: &str| cloud.cluster.json(&["volume", "show", &format!("volume-{id}")])["encrypted"] == true;
+    let plain = plugin.volume(with("encrypted", "false"));
+    assert!(!is_encrypted(&plain));
+    for request in [claim("b"), from_volume("c", &plain)] {
+        let request = CreateVolumeRequest { parameters: map("encrypted", "true"), ..request };
+        let id = plugin.volume(request.clone());
+        assert!(is_encrypted(&id) && plugin.volume(request) == id);
+    }
 }
 
 #[test]

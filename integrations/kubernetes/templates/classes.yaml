@@ -16,6 +16,9 @@ parameters:
   {{- with .type }}
   type: {{ quote . }}
   {{- end }}
+  {{- if .encrypted }}
+  encrypted: "true"
+  {{- end }}
 {{- end }}
 {{- if .Values.snapshots }}
 ---

@@ -29,7 +29,10 @@ pub struct Volume {
     pub source_volid: Option<String>,
     pub group_id: Option<String>,
     pub multiattach: bool,
+    /// By the host that attaches it.
     pub encrypted: bool,
+    #[serde(rename = "ashlar:encrypt", default)]
+    pub is_encrypted_by_cluster: bool,
     /// Only the completed ones.
     pub attachments: Vec<AttachedHost>,
 }

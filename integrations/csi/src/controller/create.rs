@@ -1,6 +1,7 @@
 //! CreateVolume: empty, from a snapshot, or as a clone.
 
 use super::Controller;
+use super::placement::encrypts;
 use super::volume::{ENCRYPTED, content_source};
 use crate::Result;
 use crate::access::Access;
@@ -38,6 +39,10 @@ impl Controller {
 
     fn new_volume(&self, request: &CreateVolumeRequest, volume_type: &Type) -> Result<Volume> {
         let mut fields = json!({ "volume_type": volume_type.id });
+        if encrypts(&request.parameters)? {
+            // An API that does not know the field refuses the request.
+            fields["ashlar:encrypt"] = true.into();
+        }
         let mut minimum = 1;
         if let Some(source) = &request.volume_content_source {
             minimum = self.source_size(source)?;
@@ -111,6 +116,7 @@ fn check_same(volume: &Volume, request: &CreateVolumeRequest, volume_type: &Type
     let properties = [
         ("size", request.capacity_range.unwrap_or_default().contains(volume.size.saturating_mul(GIB))),
         ("type", volume.volume_type_id.as_ref() == Some(&volume_type.id)),
+        ("encryption", volume.is_encrypted_by_cluster || !encrypts(&request.parameters)?),
         ("source", content_source(volume) == request.volume_content_source),
         ("zone", requisite.is_empty() || requisite.contains(&Topology::of_zone(&volume.availability_zone))),
     ];

@@ -10,6 +10,7 @@ use serde_json::Value;
 use tonic::{Code, Status};
 
 const TYPE_PARAMETER: &str = "type";
+const ENCRYPTED_PARAMETER: &str = "encrypted";
 const VOLUME_SIZE_QUOTA: &str = "per_volume_gigabytes";
 
 struct Quotas(Value);
@@ -57,7 +58,8 @@ impl Controller {
 
     /// The type that a storage class selects.
     pub(super) fn volume_type(&self, parameters: &Map) -> Result<Type> {
-        check_parameters(parameters, &[TYPE_PARAMETER])?;
+        check_parameters(parameters, &[TYPE_PARAMETER, ENCRYPTED_PARAMETER])?;
+        encrypts(parameters)?;
         match parameters.get(TYPE_PARAMETER) {
             Some(name) => find_type(self.api.read("/types", "volume_types")?, name),
             None => self.api.read("/types/default", "volume_type"),
@@ -81,6 +83,14 @@ impl Controller {
         }
         Ok(zones)
     }
+}
+
+/// Whether a storage class asks for volumes that the cluster encrypts.
+pub fn encrypts(parameters: &Map) -> Result<bool> {
+    parameters.get(ENCRYPTED_PARAMETER).map_or(Ok(false), |value| {
+        let invalid = format!("the parameter {ENCRYPTED_PARAMETER} must be \"true\" or \"false\", not {value:?}");
+        value.parse().map_err(|_| Status::invalid_argument(invalid))
+    })
 }
 
 pub fn find_type(mut types: Vec<Type>, name: &str) -> Result<Type> {

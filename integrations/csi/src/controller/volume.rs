@@ -10,7 +10,8 @@ use crate::proto::{self, *};
 use crate::request::{GIB, missing, required};
 use tonic::{Code, Status};
 
-pub const ENCRYPTED: &str = "encrypted volume types are not supported, because the node would store plain text";
+pub const ENCRYPTED: &str = "volume types that hosts encrypt are not supported, because the node would store plain text; use the \
+    parameter encrypted, or a type with the extra spec ashlar:encrypt";
 
 impl Controller {
     pub(crate) fn delete_volume(&self, request: VolumeRequest) -> Result<Empty> {
