@@ -19,6 +19,7 @@ mod identity;
 mod image_cache;
 mod iscsi;
 mod job;
+mod key;
 mod maintenance;
 mod mds;
 mod mirror;
@@ -63,6 +64,7 @@ pub use identity::{IdentityCommand, RestoreAdminArgs};
 pub use image_cache::ImageCacheCommand;
 pub use iscsi::IscsiCommand;
 pub use job::{FlattenArgs, JobArgs, JobCommand, MigrateArgs, PoolMigrateArgs};
+pub use key::{KeyCheckArgs, KeyCommand, NewKeyArgs};
 pub use maintenance::MaintenanceCommand;
 pub use mds::{MdsAction, MdsAddArgs, MdsCommand, MdsRestoreArgs};
 pub use mirror::{MirrorBatch, MirrorCommand, MirrorEnableArgs, MirrorSelection, MirrorSide, TestFailoverArgs};
@@ -165,6 +167,9 @@ pub enum Command {
     /// Manage capabilities and TLS between gateways and OSDs
     #[command(subcommand)]
     DataPath(DataPathCommand),
+    /// Manage the master key of encrypted volumes
+    #[command(subcommand)]
+    Key(KeyCommand),
     /// Explain where data is placed, and why
     #[command(subcommand)]
     Explain(ExplainCommand),

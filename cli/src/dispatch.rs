@@ -2,7 +2,7 @@
 
 use crate::args::{
     self, AuditCommand, ChaosCommand, Command, CommandLine, GatewayAction, GenerateCommand, Global, IdentityCommand,
-    MdsAction, OsdAction,
+    KeyCheckArgs, KeyCommand, MdsAction, OsdAction,
 };
 use crate::commands::{self, mds, mds_backup, osd_set};
 use crate::control::Control;
@@ -70,6 +70,10 @@ pub fn run(command_line: CommandLine, given: &ArgMatches) -> Result<Output, CliE
             ask(place, async |control, _| commands::balance::run(control, args.command.unwrap_or_default()).await)
         }
         Command::DataPath(command) => ask(place, async |control, _| commands::data_path::run(control, command).await),
+        Command::Key(KeyCommand::Check(ref args @ KeyCheckArgs { metadata: Some(ref metadata), .. })) => {
+            block_on(commands::key::check_backup(metadata, args))
+        }
+        Command::Key(command) => ask(place, async |control, place| commands::key::run(control, place, command).await),
         Command::Explain(command) => ask(place, async |control, _| commands::explain::run(control, command).await),
         Command::WhatIf(args) => ask(place, async |control, _| commands::what_if::run(control, args).await),
         Command::Volume(command) => {

@@ -28,6 +28,10 @@ pub async fn prepare(
     const SNAPSHOT_DELETED: &str = "a deleted snapshot also leaves the API and the project's quota";
     let lookup = Lookup { client, timeout };
     let (volumes, effect) = match request {
+        R::Encrypt(inner) => match &**inner {
+            R::VolumeMigrate { name, .. } => (lookup.named(name).await?, "its volume type is unchanged"),
+            _ => return Ok(Notice::default()),
+        },
         R::VolumeExtend { name, .. } | R::VolumeShrink { name, .. } | R::ShrinkStart { name, .. } => {
             (lookup.named(name).await?, RESIZED)
         }

@@ -39,6 +39,7 @@ const ALLOWED: &[(&str, &[&str], &[&str])] = &[
         &[
             "ashlar-health",
             "ashlar-host-space",
+            "ashlar-kms",
             "ashlar-mds-core",
             "ashlar-metrics",
             "ashlar-schedule-types",

@@ -109,6 +109,9 @@ pub struct CreateArgs {
     /// ID of the backup; a repeated command then creates no second one [default: random]
     #[arg(long, value_name = "UUID")]
     pub id: Option<BackupId>,
+    /// Back up an encrypted volume even to a plain repository, where anyone with access can read its data
+    #[arg(long)]
+    pub allow_plain: bool,
 }
 
 #[derive(Debug, Args)]
@@ -124,6 +127,12 @@ pub struct RestoreArgs {
     /// Replace the contents of the named volume if it exists; it must be detached
     #[arg(long, requires = "name")]
     pub overwrite: bool,
+    /// Encrypt a new volume [default: if the original was encrypted, or the pool encrypts]
+    #[arg(long, conflicts_with = "no_encrypt")]
+    pub encrypt: bool,
+    /// Accept a plain volume although the original was encrypted
+    #[arg(long)]
+    pub no_encrypt: bool,
 }
 
 #[derive(Debug, Args)]

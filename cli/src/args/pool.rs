@@ -71,10 +71,13 @@ pub struct PoolCreateArgs {
     /// Time to keep deleted volumes in the bin, such as 12h or 7d [default: 0]
     #[arg(long, value_name = "TIME", value_parser = bin::retention, allow_hyphen_values = true)]
     pub bin_retention: Option<u64>,
+    /// Encrypt every volume that is created in the pool or migrates to it
+    #[arg(long)]
+    pub encrypt: bool,
 }
 
-const CHANGES: [&str; 9] =
-    ["ec", "pgs", "class", "zone", "replicas", "min_size", "failure_domain", "over_commit", "bin_retention"];
+const CHANGES: [&str; 10] =
+    ["ec", "pgs", "class", "zone", "replicas", "min_size", "failure_domain", "over_commit", "bin_retention", "encrypt"];
 
 #[derive(Debug, Args)]
 #[command(group = ArgGroup::new("change").required(true).multiple(true).args(CHANGES))]
@@ -107,6 +110,9 @@ pub struct PoolSetArgs {
     /// Time to keep volumes in the bin after future deletions, such as 7d; 0 disables the bin
     #[arg(long, value_name = "TIME", value_parser = bin::retention, allow_hyphen_values = true)]
     pub bin_retention: Option<u64>,
+    /// Encrypt every volume that is created in the pool or migrates to it; existing volumes stay as they are
+    #[arg(long, value_name = "on|off")]
+    pub encrypt: Option<super::SwitchArg>,
 }
 
 #[derive(Debug, Args)]

@@ -32,6 +32,9 @@ pub struct ImportArgs {
     /// Logical sector size: 512 or 4096 [default: the one that the image's partition table needs, or 512]
     #[arg(long, value_name = "BYTES")]
     pub sector_size: Option<SectorSize>,
+    /// Encrypt the volume with a key of its own [default: as its pool says]
+    #[arg(long)]
+    pub encrypt: bool,
     /// Image format; `raw` copies the bytes without decompressing them [default: detected]
     #[arg(long, ignore_case = true)]
     pub format: Option<ImportFormat>,

@@ -1,8 +1,8 @@
 //! What `ashlar volume` takes.
 
 use super::{
-    DeleteArgs, DiskModeArg, ExportArgs, FlattenArgs, ImportArgs, JobArgs, MigrateArgs, ProvisionArg, ReserveArgs,
-    SwitchArg, VolumeDiffArgs, VolumeSetArgs, attachment_limits, disk, name, size,
+    DeleteArgs, DiskModeArg, ExportArgs, FlattenArgs, ImportArgs, JobArgs, MigrateArgs, NewKeyArgs, ProvisionArg,
+    ReserveArgs, SwitchArg, VolumeDiffArgs, VolumeSetArgs, attachment_limits, disk, name, size,
 };
 use crate::error::CliError;
 use crate::name_template::NameTemplate;
@@ -40,6 +40,9 @@ pub enum VolumeCommand {
         /// Overwrite blocks on every OSD soon after a write, discard or deletion frees them
         #[arg(long)]
         wipe_freed: bool,
+        /// Encrypt the volume with a key of its own [default: as its pool says]
+        #[arg(long)]
+        encrypt: bool,
         #[command(flatten)]
         reserve: ReserveArgs,
         #[command(flatten)]
@@ -98,6 +101,14 @@ pub enum VolumeCommand {
     Flatten(FlattenArgs),
     /// Move a volume and its snapshots to another pool, even while it is in use
     Migrate(MigrateArgs),
+    /// Encrypt a volume and its snapshots, even while it is in use, and wipe the plaintext
+    ///
+    /// The pool needs room for a second copy meanwhile.
+    Encrypt(NewKeyArgs),
+    /// Encrypt a volume and its snapshots with a new key, even while it is in use, and wipe the old data
+    ///
+    /// The pool needs room for a second copy meanwhile.
+    Rekey(NewKeyArgs),
     /// Increase the size of a volume
     Extend {
         /// Volume name
@@ -168,6 +179,9 @@ pub struct CloneArgs {
     /// Disk mode
     #[arg(long, value_name = "MODE", default_value = "dependent")]
     pub disk_mode: DiskModeArg,
+    /// Encrypt what the clones write [default: if the parent is encrypted, or their pool says so]
+    #[arg(long)]
+    pub encrypt: bool,
     #[command(flatten)]
     pub reserve: ReserveArgs,
 }

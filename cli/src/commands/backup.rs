@@ -9,6 +9,8 @@ mod protection;
 mod repository;
 mod verify;
 
+pub use repository::{Opened, Unused};
+
 use crate::args::backup::{BackupArgs, BackupCommand, PassphraseCommand};
 use crate::control::Control;
 use crate::daemon::asked_to_end;
@@ -18,7 +20,6 @@ use crate::transfer::Progress;
 use ashlar_backup::{BackupError, Backups, Phase, Repository, Task};
 use ashlar_deploy::place::Place;
 use ashlar_trust::Role;
-use repository::Opened;
 use rustix::process::{Gid, Uid, geteuid};
 use rustix::thread::{set_thread_gid, set_thread_uid};
 use std::os::unix::fs::MetadataExt;
@@ -27,10 +28,11 @@ use tokio::runtime::{Builder, Runtime};
 
 pub fn run(place: Option<Place>, args: BackupArgs) -> Result<Output, CliError> {
     let opened = Opened::new(place.clone(), &args.location)?;
+    let allow_plain = matches!(&args.command, BackupCommand::Create(args) if args.allow_plain);
     let connect = || {
         let place = Place::or_default(place.clone())?;
         let control = Control::new(place.mds_addresses()?, place.credentials(Role::Admin)?.as_deref())?;
-        let backups = Backups::new(control.client().clone(), opened.repository.clone());
+        let backups = Backups::new(control.client().clone(), opened.repository.clone().allowing_plain(allow_plain));
         Ok::<_, CliError>((control, backups))
     };
     let cluster = || connect().map(|(_, backups)| backups);
@@ -59,7 +61,10 @@ pub fn run(place: Option<Place>, args: BackupArgs) -> Result<Output, CliError> {
             BackupCommand::Create(args) => copy::create(&opened, &cluster()?, reporter(), args).await,
             BackupCommand::List { volume } => list::list(&opened, cluster().ok(), volume.as_deref()).await,
             BackupCommand::Show { id } => list::show(&opened, &id).await,
-            BackupCommand::Restore(args) => copy::restore(&cluster()?, &opened.backup(&args.id).await?, args).await,
+            BackupCommand::Restore(args) => {
+                let (control, backups) = connect()?;
+                copy::restore(&control, &backups, &opened.backup(&args.id).await?, args).await
+            }
             BackupCommand::Delete { id } => delete::delete(&opened, cluster(), reporter(), &id).await,
             BackupCommand::Prune => delete::prune(&opened, cluster()).await,
             BackupCommand::Verify { backup } => {

@@ -115,8 +115,11 @@ async fn show(control: &Control, volume: &VolumeInfo) -> Result<VolumeInfo, CliE
 
 async fn clone(control: &Control, args: &CloneArgs, names: &[Name]) -> Result<Vec<VolumeInfo>, CliError> {
     let (source, pool) = (args.source.clone(), args.pool.clone());
-    let made: Vec<VolumeInfo> =
-        control.call(ControlRequest::VolumeClone { source, names: names.to_vec(), pool }).await?;
+    let request = ControlRequest::VolumeClone { source, names: names.to_vec(), pool };
+    let made: Vec<VolumeInfo> = control.call(request.encrypted_if(args.encrypt)).await?;
+    if let Some(first) = made.first() {
+        super::key::tell_if_encrypted(control, first).await;
+    }
     if made.len() == names.len() { Ok(made) } else { Err(ControlClientError::missing("a clone").into()) }
 }
 

@@ -53,10 +53,14 @@ pub async fn run(control: &Control, args: ImportArgs) -> Result<Output, CliError
     let (size, parts) = (sector_size.round_up(size), source.parts());
     if resume {
         check_volume(control, &name, size, pool.as_ref()).await?;
+        if args.encrypt && !control.volume(name.clone()).await?.properties.encrypted {
+            let what = format!("volume {name} is not encrypted; run `ashlar volume encrypt {name}` first");
+            return Err(CliError::Precondition { what });
+        }
         // Half an import would replace the replica's last good point.
         mirrored::check_not_mirrored(control, &name, "import into").await?;
     } else {
-        create(control, &name, size, sector_size, pool, provision.unwrap_or_default()).await?;
+        create(control, &name, size, sector_size, pool, provision.unwrap_or_default(), args.encrypt).await?;
     }
     if let Some(provision) = provision.filter(|_| resume) {
         set_provision(control, &name, before_copy(provision)).await?;
@@ -182,6 +186,7 @@ async fn create(
     sector_size: SectorSize,
     pool: Option<Name>,
     provision: Provision,
+    encrypt: bool,
 ) -> Result<(), CliError> {
     sectors::check_level(control, sector_size).await?;
     let request = ControlRequest::VolumeCreate {
@@ -191,7 +196,8 @@ async fn create(
         provision: before_copy(provision),
         wipe_freed: false,
     };
-    let volume = control.call(request).await?;
+    let volume = control.call(request.encrypted_if(encrypt)).await?;
+    super::key::tell_if_encrypted(control, &volume).await;
     let volume = sectors::set(control, volume, sector_size).await?;
     match reserve::wait(control, volume, PATIENCE).await {
         Ok(_) => Ok(()),

@@ -5,7 +5,7 @@ use crate::control::Control;
 use crate::error::CliError;
 use ashlar_types::control::{AttachGrant, BaseLayer, ControlError, ControlRequest, OriginInfo, VolumeInfo};
 use ashlar_types::{LayerId, Name, VolumeId};
-use ashlar_wire_control::ControlClientError;
+use ashlar_wire_control::{ControlClientError, FromReply};
 use std::collections::{BTreeMap, BTreeSet};
 
 #[derive(Clone, Debug)]
@@ -35,8 +35,8 @@ pub async fn find(control: &Control, volumes: &[VolumeInfo]) -> Result<KeptForCl
             continue;
         }
         let request = ControlRequest::BaseGrant { volume: base.volume, layer: base.layer };
-        let grant: AttachGrant = match control.call(request).await {
-            Ok(grant) => grant,
+        let grant = match control.ask(request).await {
+            Ok(reply) => AttachGrant::from_reply(reply.split_encrypted().0)?,
             // Its last clone has gone since they were listed.
             Err(CliError::Control(ControlClientError::Refused(ControlError::NotFound { .. }))) => continue,
             Err(error) => return Err(error),

@@ -70,6 +70,11 @@ pub fn verify(file: &Path, passphrase_file: Option<&Path>) -> Result<Output, Cli
     Ok(Output::new(format!("{} holds {}; {encryption}", file.display(), json.describe()), json))
 }
 
+pub fn read_state(file: &Path, passphrase_file: Option<&Path>) -> Result<backup::ClusterState, CliError> {
+    let (bytes, passphrase) = (files::read(file)?, files::passphrase(passphrase_file)?);
+    Ok(files::open_backup(file, &bytes, passphrase.as_ref())?.state)
+}
+
 pub fn survey(disk: &Source, file: &Path) -> Result<Output, CliError> {
     let survey = survey_disk(disk)?;
     files::write(file, &backup::encode_survey(&survey))?;

@@ -1,7 +1,7 @@
 //! `ashlar volume migrate` and `ashlar pool migrate`.
 
-use super::job;
 use super::volume::volume_json;
+use super::{job, key};
 use crate::args::{MigrateArgs, PoolMigrateArgs};
 use crate::control::Control;
 use crate::error::CliError;
@@ -29,6 +29,10 @@ pub async fn run(control: &Control, args: MigrateArgs) -> Result<Output, CliErro
     let before = control.volume(name.clone()).await?;
     let request = ControlRequest::VolumeMigrate { name: name.clone(), pool: pool.clone(), provision, rate: how.rate };
     let begun = job::ask(control, request).await?;
+    if !before.properties.encrypted && key::status(control).await?.pools.contains(&pool) {
+        note(&format!("notice: pool {pool} encrypts volume {name}"));
+        key::tell_what_to_back_up(control).await;
+    }
     job::attend(control, begun.clone(), how).await?;
     if how.no_wait {
         let text = format!("volume {name} is being migrated to pool {pool} by {}", begun.id);

@@ -1,7 +1,7 @@
 //! `ashlar pool`.
 
-use super::{growth, move_job, space};
-use crate::args::{OverCommitArg, PoolCommand, PoolCreateArgs, PoolSetArgs};
+use super::{growth, key, move_job, space};
+use crate::args::{OverCommitArg, PoolCommand, PoolCreateArgs, PoolSetArgs, SwitchArg};
 use crate::control::Control;
 use crate::error::CliError;
 use crate::output::{Output, Table};
@@ -9,6 +9,7 @@ use crate::placement;
 use ashlar_health::PoolState;
 use ashlar_health::pgs::pool_state;
 use ashlar_types::control::ControlRequest;
+use ashlar_types::encryption::EncryptionRequest;
 use ashlar_types::erasure::Code;
 use ashlar_types::layout::{FailureDomain, PoolSpec, Scope};
 use ashlar_types::recovery::MoveGoal;
@@ -42,8 +43,10 @@ pub async fn run(control: &Control, command: PoolCommand) -> Result<Output, CliE
             let pool = view.pools.values().find(|pool| pool.name == name).ok_or(CliError::NoPool { name })?;
             let report = space::of_pools(control).await?;
             let used = report.pools.iter().find(|(id, _)| *id == pool.id).map(|(_, space)| *space).unwrap_or_default();
-            let value = PoolDetailsJson { pool: pool_json(pool, &view), space: space::pool_space_json(&used) };
-            Ok(Output::new(describe(pool, &view) + &space::describe_pool(&used), value))
+            let encrypt = key::status(control).await?.pools.contains(&pool.name);
+            let value = PoolDetailsJson { pool: pool_json(pool, &view), space: space::pool_space_json(&used), encrypt };
+            let encrypts = if encrypt { "encrypts    new volumes\n" } else { "" };
+            Ok(Output::new(describe(pool, &view) + encrypts + &space::describe_pool(&used), value))
         }
         PoolCommand::Set(args) => set(control, args).await,
         PoolCommand::Rename { name, to } => super::rename::pool(control, name, to).await,
@@ -53,8 +56,18 @@ pub async fn run(control: &Control, command: PoolCommand) -> Result<Output, CliE
 }
 
 async fn create(control: &Control, args: PoolCreateArgs) -> Result<Output, CliError> {
-    let PoolCreateArgs { name, replicas, ec, degraded_ok, min_size, failure_domain, scope, over_commit, bin_retention } =
-        args;
+    let PoolCreateArgs {
+        name,
+        replicas,
+        ec,
+        degraded_ok,
+        min_size,
+        failure_domain,
+        scope,
+        over_commit,
+        bin_retention,
+        encrypt,
+    } = args;
     let over_commit = over_commit.and_then(|arg| arg.0);
     let replicas = replicas.or(ec.map(Code::shards)).expect("the command line requires one of them");
     // A cluster of level 1 takes the failure domain in a second step.
@@ -79,6 +92,11 @@ async fn create(control: &Control, args: PoolCreateArgs) -> Result<Output, CliEr
         let failure_domain = failure_domain.map(Into::into);
         let name = pool.name.clone();
         control.ask(ControlRequest::PoolSetCopies { name, replicas: None, min_size: None, failure_domain }).await?;
+    }
+    if encrypt && let Err(error) = encrypt_new_volumes(control, &pool.name, true).await {
+        // The pool must not be mistaken for one that encrypts.
+        let _ = control.ask(ControlRequest::PoolDelete { name: pool.name }).await;
+        return Err(error);
     }
     let kept = match bin_retention {
         None | Some(0) => String::new(),
@@ -133,7 +151,8 @@ fn check_domains(view: &ClusterView, spec: &PoolSpec, code: Code, is_asked_for: 
 }
 
 async fn set(control: &Control, args: PoolSetArgs) -> Result<Output, CliError> {
-    let PoolSetArgs { name, pgs, replicas, ec, min_size, failure_domain, scope, over_commit, bin_retention } = args;
+    let PoolSetArgs { name, pgs, replicas, ec, min_size, failure_domain, scope, over_commit, bin_retention, encrypt } =
+        args;
     if let Some(code) = ec {
         let what = format!(
             "the erasure code of pool {name} cannot be changed in place; run `ashlar pool create NEW --ec {code}`, \
@@ -143,8 +162,12 @@ async fn set(control: &Control, args: PoolSetArgs) -> Result<Output, CliError> {
         return Err(CliError::Usage { what });
     }
     let mut said = Vec::new();
-    let mut json =
-        ChangesJson { pool: ChangedPoolJson::Name { name: name.clone() }, over_commit: None, bin_retention: None };
+    let mut json = ChangesJson {
+        pool: ChangedPoolJson::Name { name: name.clone() },
+        over_commit: None,
+        bin_retention: None,
+        encrypt: None,
+    };
     let mut begun: Option<MoveGoal> = None;
     if scope.is_given() {
         let view = control.view().await?;
@@ -190,6 +213,11 @@ async fn set(control: &Control, args: PoolSetArgs) -> Result<Output, CliError> {
         });
         json.bin_retention = Some(seconds);
     }
+    if let Some(on) = encrypt.map(SwitchArg::is_on) {
+        encrypt_new_volumes(control, &name, on).await?;
+        said.push(format!("pool {name} {} new volumes", if on { "encrypts" } else { "does not encrypt" }));
+        json.encrypt = Some(on);
+    }
     let output = Output::new(said.join("\n"), json);
     match begun {
         Some(begun) => move_job::announce(control, move |goal| goal == begun, output).await,
@@ -210,6 +238,14 @@ fn describe(pool: &PoolInfo, view: &ClusterView) -> String {
     let _ = writeln!(text, "apart       {}", placement::apart(view, pool.id).describe());
     let _ = writeln!(text, "pgs         {}", growth::describe(view, pool));
     text
+}
+
+async fn encrypt_new_volumes(control: &Control, name: &Name, on: bool) -> Result<(), CliError> {
+    control.ask(EncryptionRequest::PoolEncrypt { pool: name.clone(), on }.into()).await?;
+    if on {
+        key::tell_what_to_back_up(control).await;
+    }
+    Ok(())
 }
 
 async fn keep_deleted(control: &Control, name: &Name, retention: u64) -> Result<(), CliError> {
@@ -246,6 +282,7 @@ struct PoolDetailsJson {
     #[serde(flatten)]
     pool: PoolJson,
     space: space::PoolSpaceJson,
+    encrypt: bool,
 }
 
 #[derive(Serialize)]
@@ -274,6 +311,8 @@ struct ChangesJson {
     over_commit: Option<Option<f64>>,
     #[serde(skip_serializing_if = "Option::is_none")]
     bin_retention: Option<u64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    encrypt: Option<bool>,
 }
 
 #[derive(Serialize)]

@@ -9,8 +9,8 @@ pub use json::{attachment_json, origin_json, volume_json};
 use super::merges::{self, Merging};
 use super::mirror::MirrorSummary;
 use super::{
-    access, attach, bin, clone, detach, diff, export, flatten, gateway, import, job, migrate, mirrored, mode, qos,
-    reserve, sectors, set, snapshot, space, tree, wipe_freed,
+    access, attach, bin, clone, detach, diff, export, flatten, gateway, import, job, key, migrate, mirrored, mode,
+    new_key, qos, reserve, sectors, set, snapshot, space, tree, wipe_freed,
 };
 use crate::args::VolumeCommand;
 use crate::control::Control;
@@ -38,6 +38,7 @@ pub async fn run(control: &Control, place: &Place, command: VolumeCommand, json:
             disk_mode,
             sector_size,
             wipe_freed,
+            encrypt,
             reserve,
             job: how,
         } => {
@@ -50,7 +51,8 @@ pub async fn run(control: &Control, place: &Place, command: VolumeCommand, json:
             let provision = if zeroes_later { Provision::Lazy } else { provision.into() };
             let size = sector_size.round_up(size);
             let request = ControlRequest::VolumeCreate { name, size, pool, provision, wipe_freed };
-            let volume: VolumeInfo = control.call(request).await?;
+            let volume: VolumeInfo = control.call(request.encrypted_if(encrypt)).await?;
+            key::tell_if_encrypted(control, &volume).await;
             let volume = sectors::set(control, volume, sector_size).await?;
             let mut volume = reserve::wait(control, volume, patience).await?;
             if zeroes_later {
@@ -61,11 +63,14 @@ pub async fn run(control: &Control, place: &Place, command: VolumeCommand, json:
             let volume = job::zeroed(control, volume, how).await?;
             let (size, how) = (format_bytes(volume.size), if_reserved(&volume));
             let sectors = sectors::clause(sector_size);
-            let text = format!("volume {} created: {size} in pool {}{how}{sectors}", volume.name, volume.pool_name);
+            let text = format!("volume {} created: {size} in pool {}{how}{sectors}", volume.name, volume.pool_name)
+                + if volume.properties.encrypted { ", encrypted" } else { "" };
             Ok(Output::new(text, volume_json(&volume)))
         }
         VolumeCommand::Flatten(args) => flatten::run(control, args).await,
         VolumeCommand::Migrate(args) => migrate::run(control, args).await,
+        VolumeCommand::Encrypt(args) => new_key::encrypt(control, args).await,
+        VolumeCommand::Rekey(args) => new_key::rekey(control, args).await,
         VolumeCommand::Set(args) => set::run(control, args).await,
         VolumeCommand::Diff(args) => diff::run(control, args.compared()?, json).await,
         VolumeCommand::Clone(args) => clone::run(control, args).await,
@@ -178,6 +183,7 @@ fn describe(
     let being = if volume.is_reserving { ", being reserved" } else { "" };
     let _ = writeln!(text, "provision   {}{being}", provision_word(volume.provision));
     let _ = writeln!(text, "disk mode   {}", volume.disk_mode.word());
+    let _ = writeln!(text, "encrypted   {}", if volume.properties.encrypted { "yes" } else { "no" });
     if let Some(owner) = &volume.owner {
         let _ = writeln!(text, "owner       {owner}");
     }

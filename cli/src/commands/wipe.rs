@@ -84,7 +84,7 @@ pub async fn delete(control: &Control, requests: Vec<ControlRequest>, no_wait: b
 }
 
 /// Until each is done, or waits for its clones, which may be for ever.
-async fn attend(control: &Control, begun: Vec<WipeInfo>) -> Result<Vec<WipeInfo>, CliError> {
+pub async fn attend(control: &Control, begun: Vec<WipeInfo>) -> Result<Vec<WipeInfo>, CliError> {
     let ids: BTreeSet<WipeId> = begun.iter().map(|wipe| wipe.id).collect();
     let mut known = begun;
     let mut progress = Progress::new("wiping free space".to_owned(), 0);

@@ -1,5 +1,7 @@
 //! A cluster as `init` and `join` make it, with a folder for each host; and TLS in the folders of `up`.
 
+mod keys;
+
 use crate::support::cluster::{Cluster, Daemons, free_port};
 use crate::support::nbd::Nbd;
 use crate::support::run;

@@ -15,12 +15,12 @@ const PATIENCE: Duration = Duration::from_secs(120);
 const WRITTEN_BLOCKS: u64 = 4 * MIB / BLOCK as u64;
 const KEPT_MIB: std::ops::Range<u64> = 4..28;
 
-fn connect(export: &Export) -> Nbd {
+pub fn connect(export: &Export) -> Nbd {
     Nbd::connect(&export.address, "disk").expect("served")
 }
 
 /// Does something while the volume is written through this connection, which sees no error.
-fn while_written(history: &mut History, nbd: &mut Nbd, work: impl FnOnce()) {
+pub fn while_written(history: &mut History, nbd: &mut Nbd, work: impl FnOnce()) {
     let (stop, written) = (AtomicBool::new(false), AtomicU64::new(0));
     std::thread::scope(|scope| {
         let _stop = Stop(&stop);
@@ -45,7 +45,7 @@ fn shown(cluster: &Cluster) -> Value {
     cluster.json(&["volume", "show", "disk"])
 }
 
-fn kill_and_start(cluster: &Cluster, daemons: &[&str]) {
+pub fn kill_and_start(cluster: &Cluster, daemons: &[&str]) {
     for daemon in daemons {
         kill(cluster.pids().into_iter().find(|(name, _)| name.starts_with(daemon)).expect("it runs").1);
     }

@@ -5,7 +5,9 @@ use super::protection::Reporter;
 use super::repository::Opened;
 use super::{failed, watched};
 use crate::args::backup::{CreateArgs, RestoreArgs};
+use crate::commands::key;
 use crate::commands::time::utc;
+use crate::control::Control;
 use crate::error::CliError;
 use crate::output::{self, Output};
 use ashlar_backup::{BackupId, BackupInfo, Backups, CreateRequest, Created, RestoreRequest, Restored};
@@ -20,7 +22,7 @@ pub async fn create(
     reporter: Reporter,
     args: CreateArgs,
 ) -> Result<Output, CliError> {
-    let CreateArgs { disk, id, description, full, skip_unchanged } = args;
+    let CreateArgs { disk, id, description, full, skip_unchanged, .. } = args;
     if let Some(id) = id
         && let Some(other) = opened.catalog(&id.to_string()).await?.backups.pop()
     {
@@ -50,13 +52,21 @@ pub async fn create(
     ))
 }
 
-pub async fn restore(backups: &Backups, backup: &BackupInfo, args: RestoreArgs) -> Result<Output, CliError> {
+pub async fn restore(
+    control: &Control,
+    backups: &Backups,
+    backup: &BackupInfo,
+    args: RestoreArgs,
+) -> Result<Output, CliError> {
     let name = args.name.or_else(|| backup.volume.parse().ok());
     let name = name.ok_or_else(|| CliError::Usage { what: "give a name for the restored volume".to_owned() })?;
-    let (request, started) = (RestoreRequest { name, pool: args.pool, overwrite: args.overwrite }, Instant::now());
+    let encrypt = args.encrypt || (backup.volume_encrypted && !args.no_encrypt);
+    let request = RestoreRequest { name, pool: args.pool, overwrite: args.overwrite, encrypt };
+    let started = Instant::now();
     let restored =
         watched(format!("restore {}", request.name), async |task| backups.restore(backup, &request, task).await);
     let Restored { volume, written_bytes } = restored.await?;
+    key::tell_if_encrypted(control, &volume).await;
     let (name, seconds) = (volume.name, started.elapsed().as_secs_f64());
     match volume.owner {
         Some(owner) => output::note(&format!("notice: volume {name} belongs to {owner}; it now has the backup's data")),

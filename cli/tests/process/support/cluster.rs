@@ -92,7 +92,12 @@ impl Cluster {
         }
         let code = pool_code().filter(|_| is_new && !options.contains(&"--ec")).map(|code| code.to_string());
         arguments.extend(code.iter().flat_map(|code| ["--ec", code]));
-        self.json(&arguments)
+        let started = self.json(&arguments);
+        // The step `encrypted` of `./check` sets this.
+        if is_new && std::env::var_os("ASHLAR_TEST_ENCRYPT").is_some() {
+            self.ok(&["pool", "set", "default", "--encrypt", "on"]);
+        }
+        started
     }
 
     pub fn dir(&self) -> &Path {

@@ -1,0 +1,153 @@
+//! `ashlar key`: the master key, which wraps the keys of encrypted volumes (docs/guide/encryption.md).
+
+mod check;
+mod erasures;
+mod versions;
+
+pub use check::check_backup;
+
+use super::time::utc;
+use crate::args::KeyCommand;
+use crate::control::Control;
+use crate::error::CliError;
+use crate::output::{Output, Table, note};
+use ashlar_deploy::place::Place;
+use ashlar_types::Name;
+use ashlar_types::control::VolumeInfo;
+use ashlar_types::encryption::{EncryptionRequest, KeyStatus, KeyStore, KeyTrouble, MasterKey, MasterKeyState};
+use ashlar_wire_control::{MetadataService, if_understood};
+use serde::Serialize;
+use std::fmt::Write as _;
+use std::path::Path;
+
+pub async fn run(control: &Control, place: &Place, command: KeyCommand) -> Result<Output, CliError> {
+    match command {
+        KeyCommand::Status => Ok(describe(&status(control).await?)),
+        KeyCommand::Check(args) => check::check_cluster(control, &args).await,
+        KeyCommand::Rotate { file, store, no_wait } => {
+            versions::rotate(control, store.server().or(file.then_some(KeyStore::File)), no_wait).await
+        }
+        KeyCommand::Relocate(store) => versions::relocate(control, store.server().unwrap_or_default()).await,
+        KeyCommand::Destroy { version, without_backup, assume_destroyed } => {
+            versions::destroy(control, version, without_backup, assume_destroyed).await
+        }
+        KeyCommand::Erasures(repository) => erasures::list(control, place, &repository).await,
+    }
+}
+
+/// Empty if the leader runs a version without encryption.
+pub async fn status(control: &Control) -> Result<KeyStatus, CliError> {
+    let service: &dyn MetadataService = control;
+    Ok(if_understood(service.call(EncryptionRequest::Status.into()).await)?.unwrap_or_default())
+}
+
+/// Every command that encrypts a volume says this.
+pub async fn tell_what_to_back_up(control: &Control) {
+    // The volume exists by now, so a failure must not hide that.
+    note(&format!("notice: {}", what_to_back_up(&status(control).await.unwrap_or_default())));
+}
+
+pub async fn tell_if_encrypted(control: &Control, new: &VolumeInfo) {
+    if new.properties.encrypted {
+        tell_what_to_back_up(control).await;
+    }
+}
+
+fn what_to_back_up(status: &KeyStatus) -> String {
+    let master_key = match status.versions.last() {
+        Some((MasterKey { store: store @ (KeyStore::Vault(_) | KeyStore::Kmip(_)), .. }, _)) => {
+            format!("the keys in {store}")
+        }
+        _ => {
+            let file = status.file.as_deref().unwrap_or(Path::new("credentials/master-keys"));
+            format!("{} of a metadata host, again after each `ashlar key rotate`", file.display())
+        }
+    };
+    format!(
+        "encrypted volumes are lost with their keys; back up the metadata (`ashlar mds backup`) and, in another place, \
+         {master_key}; `ashlar key check` tests those backups"
+    )
+}
+
+fn state_word(state: MasterKeyState) -> &'static str {
+    match state {
+        MasterKeyState::Live => "live",
+        MasterKeyState::Destroying => "destroying",
+        MasterKeyState::Destroyed => "destroyed",
+    }
+}
+
+fn describe(status: &KeyStatus) -> Output {
+    let mut table = Table::new(&["VERSION", "STATE", "CREATED", "KEYS", "BACKUP", "STORE"]);
+    for (master, keys) in &status.versions {
+        let backup = match (&master.store, master.is_backed_up) {
+            _ if master.state != MasterKeyState::Live => "-",
+            (KeyStore::File, true) => "checked",
+            (KeyStore::File, false) => "not checked",
+            _ => "the server's",
+        };
+        let (version, state) = (master.version.to_string(), state_word(master.state).to_owned());
+        table.row([version, state, utc(master.created_at), keys.to_string(), backup.into(), master.store.to_string()]);
+    }
+    let mut text = match status.versions.is_empty() {
+        true => "there is no master key yet; the first encrypted volume creates it\n".to_owned(),
+        false => table.render(),
+    };
+    if status.pending > 0 {
+        let _ = writeln!(text, "volumes whose keys are not created yet: {}", status.pending);
+    }
+    for (what, names) in [("pools that encrypt new volumes", &status.pools), ("volumes without a key", &status.lost)] {
+        if !names.is_empty() {
+            let _ = writeln!(text, "{what}: {}", names.iter().map(Name::as_str).collect::<Vec<_>>().join(", "));
+        }
+    }
+    for trouble in &status.troubles {
+        let _ = writeln!(text, "{}: {}", trouble.node, trouble.cause);
+    }
+    if !status.versions.is_empty() {
+        text += &what_to_back_up(status);
+    }
+    let version = |(master, keys): &(MasterKey, u64)| VersionJson {
+        version: master.version,
+        state: state_word(master.state),
+        created_at: master.created_at,
+        keys: *keys,
+        backed_up: master.is_backed_up,
+        name: master.name.clone(),
+        store: match master.store {
+            KeyStore::File => "file",
+            KeyStore::Vault(_) => "vault",
+            KeyStore::Kmip(_) => "kmip",
+        },
+        address: match &master.store {
+            KeyStore::File => None,
+            KeyStore::Vault(vault) => Some(vault.url.clone()),
+            KeyStore::Kmip(kmip) => Some(kmip.address.clone()),
+        },
+    };
+    let KeyStatus { versions, pending, lost, pools, file, troubles, .. } = status;
+    let versions = versions.iter().map(version).collect();
+    Output::new(text, StatusJson { versions, pending: *pending, lost, pools, file: file.as_deref(), troubles })
+}
+
+#[derive(Serialize)]
+struct StatusJson<'a> {
+    versions: Vec<VersionJson>,
+    pending: u64,
+    lost: &'a [Name],
+    pools: &'a [Name],
+    file: Option<&'a Path>,
+    troubles: &'a [KeyTrouble],
+}
+
+#[derive(Serialize)]
+struct VersionJson {
+    version: u32,
+    state: &'static str,
+    created_at: u64,
+    keys: u64,
+    backed_up: bool,
+    name: String,
+    store: &'static str,
+    address: Option<String>,
+}

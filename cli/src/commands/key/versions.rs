@@ -1,0 +1,110 @@
+//! `ashlar key rotate`, `relocate` and `destroy`. The leader does the work, so an interrupted command loses nothing.
+
+use super::{describe, status};
+use crate::commands::time::utc;
+use crate::control::Control;
+use crate::error::CliError;
+use crate::output::{Output, note};
+use ashlar_types::control::ControlRequest;
+use ashlar_types::encryption::{EncryptionRequest, KeyStatus, KeyStore, MasterKeyState};
+use ashlar_types::error_text::reasons;
+use ashlar_types::monitoring::MonitorStatus;
+use std::mem::discriminant;
+use std::time::{Duration, Instant};
+
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
+/// A problem that lasts this long ends the wait. A node that has just started may have one for a few seconds.
+const TROUBLE_TIMEOUT: Duration = Duration::from_secs(8);
+
+pub async fn rotate(control: &Control, store: Option<KeyStore>, no_wait: bool) -> Result<Output, CliError> {
+    control.ask(EncryptionRequest::MasterKeyRotate { store }.into()).await?;
+    let is_rewrapped = |status: &KeyStatus| status.versions.iter().rev().skip(1).all(|(_, keys)| *keys == 0);
+    wait(control, "the keys are rewrapped", |status| no_wait || is_rewrapped(status)).await
+}
+
+/// Changes the versions that the server proves to hold.
+pub async fn relocate(control: &Control, store: KeyStore) -> Result<Output, CliError> {
+    let mut versions = status(control).await?.versions;
+    versions.retain(|(it, _)| it.state != MasterKeyState::Destroyed && discriminant(&it.store) == discriminant(&store));
+    let (count, mut refusals) = (versions.len(), Vec::new());
+    for (master, _) in versions {
+        let request = EncryptionRequest::MasterKeyRelocate { version: master.version, store: store.clone() };
+        refusals.extend(control.ask(request.into()).await.err().map(|error| reasons(&error)));
+    }
+    if refusals.len() == count {
+        let why = refusals.pop().unwrap_or_else(|| "use `ashlar key rotate` to change to another kind of store".into());
+        return Err(CliError::Precondition { what: format!("no version of the master key is in {store}; {why}") });
+    }
+    refusals.iter().for_each(|refusal| note(&format!("warning: {refusal}")));
+    Ok(describe(&status(control).await?))
+}
+
+pub async fn destroy(
+    control: &Control,
+    version: u32,
+    without_backup: bool,
+    assume_destroyed: bool,
+) -> Result<Output, CliError> {
+    let before = status(control).await?;
+    let newest = before.versions.last().map_or(0, |(master, _)| master.version);
+    let affected = || before.versions.iter().map(|(master, _)| master).filter(|master| master.version <= version);
+    // The metadata service refuses the newest version with its own reason.
+    if version < newest && !without_backup && affected().any(|master| master.state == MasterKeyState::Live) {
+        check_backups(&before, &control.call(ControlRequest::MonitorStatus).await?)?;
+    }
+    control.ask(EncryptionRequest::MasterKeyDestroy { version }.into()).await?;
+    if assume_destroyed {
+        for master in affected() {
+            control.ask(EncryptionRequest::MasterKeyDestroyed { version: master.version }.into()).await?;
+        }
+    }
+    if affected().any(|master| master.store == KeyStore::File) {
+        note("notice: older copies of the key file still hold what is destroyed here; delete them");
+    }
+    wait(control, "the versions are destroyed", |status| {
+        status.versions.iter().all(|(master, _)| master.version > version || master.state == MasterKeyState::Destroyed)
+    })
+    .await
+}
+
+/// Without the old versions, only backups from after the rotation can bring the encrypted volumes back.
+fn check_backups(status: &KeyStatus, monitor: &MonitorStatus) -> Result<(), CliError> {
+    let mut steps = Vec::new();
+    let mut in_use = status.versions.iter().filter(|(_, keys)| *keys > 0).map(|(master, _)| master).peekable();
+    if let Some(at) = status.rewrapped_at.filter(|at| in_use.peek().is_some() && monitor.last_backup < Some(*at)) {
+        steps.push(format!(
+            "metadata backups from before {} would open no encrypted volume; run `ashlar mds backup`",
+            utc(at)
+        ));
+    }
+    for master in in_use.filter(|master| master.store == KeyStore::File && !master.is_backed_up) {
+        steps.push(format!(
+            "version {} has no backup; copy the key file, and run `ashlar key check COPY`",
+            master.version
+        ));
+    }
+    if steps.is_empty() {
+        return Ok(());
+    }
+    let what = format!("nothing was destroyed; do this first, or use --without-backup:\n  {}", steps.join("\n  "));
+    Err(CliError::Precondition { what })
+}
+
+async fn wait(control: &Control, goal: &str, is_done: impl Fn(&KeyStatus) -> bool) -> Result<Output, CliError> {
+    let mut last_without_trouble = Instant::now();
+    loop {
+        let status = status(control).await?;
+        if is_done(&status) {
+            return Ok(describe(&status));
+        }
+        match status.troubles.iter().find(|trouble| trouble.is_leader) {
+            None => last_without_trouble = Instant::now(),
+            Some(trouble) if last_without_trouble.elapsed() >= TROUBLE_TIMEOUT => {
+                let failure = format!("{}; {goal} in the background once that is resolved", trouble.cause);
+                return Ok(describe(&status).failed(Some(failure)));
+            }
+            Some(_) => {}
+        }
+        tokio::time::sleep(POLL_INTERVAL).await;
+    }
+}

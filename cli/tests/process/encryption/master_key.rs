@@ -1,0 +1,98 @@
+//! The master key in its file: backups of it, rotation, erasure, and its loss.
+
+use super::*;
+
+fn copy_key_file(cluster: &Cluster, name: &str) -> String {
+    std::fs::copy(path(cluster, "credentials/master-keys"), path(cluster, name)).expect("ours");
+    path(cluster, name)
+}
+
+#[test]
+fn an_erasure_is_complete_when_no_metadata_backup_opens_the_volume() {
+    let cluster = small_cluster();
+    ["gone", "kept"].into_iter().for_each(|name| with_secrets(&cluster, name));
+    let (old_keys, old_metadata) = (copy_key_file(&cluster, "old-keys"), path(&cluster, "old.bak"));
+    cluster.ok(&["mds", "backup", &old_metadata]);
+    assert_eq!(cluster.json(&["key", "check", &old_keys, "--metadata", &old_metadata])["opened"], 2);
+    cluster.ok(&["volume", "delete", "gone"]);
+    wait_until("no erasure", PATIENCE, || match cluster.json(&["key", "erasures"]) {
+        erasures if erasures[0]["state"] == "pending" && erasures[0]["until_version"] == 1 => Ok(()),
+        erasures => Err(erasures.to_string()),
+    });
+    says(&cluster.fails(&["key", "destroy", "1"]), "ashlar key rotate");
+
+    // Backups and rewraps are ordered by whole seconds.
+    let backed_up = std::time::Instant::now();
+    wait_until("time stands still", PATIENCE, || {
+        (backed_up.elapsed().as_secs() >= 1).then_some(()).ok_or_else(String::new)
+    });
+    let rotated = cluster.json(&["key", "rotate"]);
+    assert_eq!((&rotated["versions"][0]["keys"], &rotated["versions"][1]["keys"]), (&0.into(), &1.into()));
+    says(&cluster.run(&["key", "check", &old_keys]).stderr, "cannot open version 2");
+    let refused = cluster.run(&["key", "destroy", "1"]).stderr;
+    ["ashlar mds backup", "version 2 has no backup"].into_iter().for_each(|step| says(&refused, step));
+    says(&cluster.run(&["key", "check", &path(&cluster, "credentials/master-keys")]).stderr, "not a backup");
+    assert_eq!(cluster.json(&["key", "status"])["versions"][1]["backed_up"], false);
+    cluster.ok(&["key", "check", &copy_key_file(&cluster, "new-keys")]);
+    cluster.ok(&["mds", "backup", &path(&cluster, "new.bak")]);
+    assert_eq!(cluster.json(&["key", "destroy", "1"])["versions"][0]["state"], "destroyed");
+
+    assert_eq!(cluster.json(&["key", "erasures"])[0]["state"], "complete");
+    let keys = copy_key_file(&cluster, "last-keys");
+    says(&cluster.run(&["key", "check", &keys, "--metadata", &old_metadata]).stderr, "cannot open version 1");
+    cluster.ok(&["key", "check", &keys, "--metadata", &path(&cluster, "new.bak")]);
+    kill_and_start(&cluster, &["mds.1"]);
+    assert!(contents(&cluster, "kept")[..MIB as usize] == secret(MIB));
+}
+
+#[test]
+fn kills_during_rotations_lose_no_key() {
+    let cluster = small_cluster();
+    with_secrets(&cluster, "v");
+    cluster.ok(&["snapshot", "create", "v@s"]);
+    cluster.ok(&["volume", "clone", "v@s", "--count", "300", "--name-template", "c-%d"]);
+    for millis in [0, 20, 50, 100, 300, 600] {
+        let mut rotation = cluster.command(&["key", "rotate"]);
+        let mut rotation =
+            rotation.stdout(std::process::Stdio::null()).stderr(std::process::Stdio::null()).spawn().unwrap();
+        // Only chooses the moment of the kill.
+        std::thread::sleep(Duration::from_millis(millis));
+        kill_and_start(&cluster, &["mds.1"]);
+        rotation.wait().expect("started");
+    }
+    cluster.ok(&["key", "rotate"]);
+    wait_until("keys are missing", PATIENCE, || {
+        match cluster.json(&["key", "check", &copy_key_file(&cluster, "keys")]) {
+            checked if checked["opened"] == 301 => Ok(()),
+            checked => Err(checked.to_string()),
+        }
+    });
+    assert!(contents(&cluster, "c-300")[..MIB as usize] == secret(MIB));
+}
+
+#[test]
+fn a_missing_or_wrong_key_file_blocks_only_new_attachments_until_it_is_restored() {
+    let cluster = small_cluster();
+    with_secrets(&cluster, "idle");
+    cluster.ok(&["volume", "create", "disk", "--size", "8MiB", "--encrypt"]);
+    let export = cluster.attach(&["disk"]);
+    let (mut nbd, mut history) = (connect(&export), History::default());
+    let (file, copy) = (path(&cluster, "credentials/master-keys"), copy_key_file(&cluster, "copy"));
+    let text = std::fs::read_to_string(&file).expect("ours");
+    let secret_in_hex = text.split_whitespace().last().expect("a key");
+
+    while_written(&mut history, &mut nbd, || {
+        std::fs::write(&file, text.replace(secret_in_hex, &"ab".repeat(32))).expect("ours");
+        kill_and_start(&cluster, &["mds.1"]);
+        says(&cluster.fails(&["volume", "attach", "idle"]), "cannot use version 1 of the master key");
+        std::fs::remove_file(&file).expect("ours");
+        says(&cluster.fails(&["volume", "attach", "idle"]), "master-keys");
+        assert_eq!(wait_for_key_problem(&cluster, Some("KEY_STORE_FAILING"))["severity"], "error");
+        cluster.ok(&["snapshot", "create", "disk@s"]);
+        cluster.volume("plain", "1MiB");
+    });
+    assert!(!Path::new(&file).exists(), "no other key takes its place");
+    std::fs::copy(copy, &file).expect("ours");
+    wait_for_key_problem(&cluster, None);
+    assert!(read(&mut open(&cluster, "idle"), 0, MIB) == secret(MIB));
+}
