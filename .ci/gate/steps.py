@@ -21,7 +21,7 @@ RELEASE = PRODUCT.plus("tests/release/", "tests/polling.py")
 PACKAGING = Files(paths=("packaging/", "integrations/", "tests/installation/", "README.md", "docs/guide/install.md"))
 MONITORING = SUITE_SUPPORT.plus("integrations/prometheus/", "integrations/grafana/", "tests/monitoring/")
 MIRRORS = Files(("ashlar-mirror",), ("cli/src/commands/mirror/", "cli/tests/process/mirrors"))
-KEY_STORES = Files(("ashlar-kms",), ("lib/kms/tests/", "tests/kms/"))
+KEY_STORES = Files(("ashlar-kms",), ("lib/kms/tests/", "tests/kms/", "cli/tests/process/key_stores.rs"))
 BENCHMARKS = Files(("ashlar-benches",))
 DASHBOARD = Files(paths=("admin/dashboard/", "admin/api/openapi.json", "tests/dashboard"))
 CHART = PRODUCT.plus("tests/chart", "tests/isolation", "integrations/kubernetes/")
@@ -57,6 +57,7 @@ NOT_CODED = (
     "scrub::damage_that_no_copy",
 )
 CODED_SAMPLE = f"^(crash|discards|clone_data)::|^{CODED_LIFECYCLE}"
+ENCRYPTED = "clients|clone_data|crash|differences|discards|iscsi|nbd_protocol|sectors|shrinks|snapshots|vhost"
 
 GATE_SEEDS = 200
 SIMULATOR_SLICES = 9
@@ -255,6 +256,19 @@ def coded_slices(numbers: Numbers) -> list[Step]:
     ]
 
 
+def encrypted_step(numbers: Numbers) -> Step:
+    return Step(
+        "encrypted",
+        Tier.HEAVY,
+        "the front ends' process tests on encrypted volumes",
+        nextest(numbers, f"binary_id(ashlar::process) & test(/^({ENCRYPTED})::/)", per_core=1.5),
+        {"ASHLAR_TEST_ENCRYPT": "1"},
+        inputs=PROCESS_TESTS,
+        watches=CLUSTER_TESTS.plus("cli/tests/process/"),
+        seconds=150,
+    )
+
+
 def observability_steps(numbers: Numbers) -> list[Step]:
     return [
         Step(
@@ -329,6 +343,7 @@ def heavy_steps(numbers: Numbers) -> list[Step]:
         *simulator_slices(numbers),
         mirror_simulation("mirror-seeds", heavy, "5,000 seeds or more", numbers, max(5000, numbers.seeds)),
         *coded_slices(numbers),
+        encrypted_step(numbers),
         Step(
             "partitions",
             heavy,
@@ -455,7 +470,7 @@ def requested_steps() -> list[Step]:
         ("cargo-install", "cargo install --git on Debian 13", ("tests/installation/cargo-install",)),
     )
     steps += [Step(name, Tier.ON_REQUEST, about, command, needs_build=False) for name, about, command in own_builds]
-    for aim in ("cluster", "splits", "shares", "lost-blocks", "flash", "moving-snapshots"):
+    for aim in ("cluster", "splits", "shares", "lost-blocks", "flash", "moving-snapshots", "new-keys"):
         steps += simulation(f"aim-{aim}", Tier.ON_REQUEST, "aims", range(2000), "--aim", aim)
     for aim in ("stripes", "isolate-primary", "joiner", "power-loss", "lost-blocks", "lost-shards"):
         steps += simulation(f"aim-ec-{aim}", Tier.ON_REQUEST, "aims", range(2000), "--ec", "--aim", aim)

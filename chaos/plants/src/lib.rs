@@ -90,6 +90,7 @@ plants! {
         UnfencedMove, "unfenced-move";
         ShrinkWithoutDiscard, "shrink-without-discard";
         ZeroesNotCopied, "zeroes-not-copied";
+        KeyNotFetched, "key-not-fetched";
         InsyncBelowK, "insync-below-k";
         TwinEvictsOriginal, "twin-evicts-original";
     }

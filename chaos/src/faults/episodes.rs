@@ -48,7 +48,7 @@ impl Faults {
             Aim::DiskModes => self.disk_modes(world),
             Aim::Moves => self.moves(world),
             Aim::Migrations => self.migrations(world),
-            Aim::MovingSnapshots => self.moving_snapshots(world),
+            Aim::MovingSnapshots | Aim::NewKeys => self.moving_snapshots(world),
             Aim::Placement => self.placement(world),
             Aim::Splits => self.splits(world),
             Aim::Cluster => self.cluster(world),

@@ -214,7 +214,7 @@ impl Faults {
         };
         let mut deletions = rng.clone().fork(DELETION_STREAM);
         let deletion_permille = match aim {
-            Aim::Snapshots | Aim::Clones | Aim::Splits | Aim::Migrations | Aim::MovingSnapshots => {
+            Aim::Snapshots | Aim::Clones | Aim::Splits | Aim::Migrations | Aim::MovingSnapshots | Aim::NewKeys => {
                 deletions.between(2, 12)
             }
             _ if deletions.permille(500) => deletions.between(1, 6),

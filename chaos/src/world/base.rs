@@ -1,7 +1,7 @@
 //! What clones stand on, as their gateways read it: a session of the volume library for each base of each client. In a gateway it is a part of the
 //! client's process; here a process of its own, that ends with it.
 
-use super::{Input, Process, Purpose, World, keys};
+use super::{Input, Process, Purpose, World};
 use crate::net::{NetEvent, ProcId};
 use ashlar_client::core::{ClientAction, ClientEvent, VolumeClient};
 use ashlar_types::control::{AttachGrant, BaseLayer, ControlError, ControlReply, ControlRequest};
@@ -104,7 +104,7 @@ impl World {
                 let session = SessionId::drawn(self.rng.next_u64());
                 self.trace(|| format!("base {id} opened {grant:?} as {session}"));
                 let below = grant.base.map(|layer| self.begin_base(ProcId::Base(id), layer));
-                let client = VolumeClient::new(AttachGrant { session, ..grant }, keys::client_limits());
+                let client = self.new_session(AttachGrant { session, ..grant });
                 let base = self.bases.get_mut(&id).expect("it was just there");
                 base.below = below;
                 base.session = Some(Box::new(client));

@@ -1,7 +1,7 @@
 //! Gateway processes, one attachment each: the volume library's core, a workload on it, and the history of both.
 
 use super::sizes::Sizing;
-use super::{Happening, Input, Phase, Process, Purpose, World, keys, shrink};
+use super::{Happening, Input, Phase, Process, Purpose, World, shrink};
 use crate::aim::Aim;
 use crate::check::{ClientNumber, OpKind, OpRef, SnapshotRef};
 use crate::clock::{Instant, MS};
@@ -240,8 +240,9 @@ impl World {
                 let client = self.clients.get_mut(&id).expect("it was just there");
                 client.base = base;
                 let size = grant.size;
-                let mut session = VolumeClient::new(grant, keys::client_limits());
+                let mut session = self.new_session(grant);
                 session.set_read_policy(self.shape.read_policy(id));
+                let client = self.clients.get_mut(&id).expect("it was just there");
                 client.state = ClientState::Running(Box::new(session));
                 self.size_granted(id, size);
                 self.watch(ProcId::Client(id));
@@ -352,10 +353,16 @@ impl World {
 
     pub(super) fn step_client(&mut self, id: u32, event: ClientEvent) {
         let now = self.tick_of(ProcId::Client(id));
+        let granted = if let ClientEvent::Stack(grant) = &event { Some(grant.volume) } else { None };
+        let key = granted.and_then(|volume| Some((volume, self.cipher_for_cutover(volume)?)));
         let Some(client) = self.clients.get_mut(&id) else { return };
         let ClientState::Running(session) = &mut client.state else { return };
         let mut actions = Vec::new();
         let volume = session.volume();
+        if let Some((next, cipher)) = key.filter(|(next, _)| *next > volume) {
+            self.stats.new_keys += 1;
+            session.set_cipher(next, cipher);
+        }
         session.step(now, event, &mut actions);
         let has_changed_over = session.volume() != volume;
         for action in actions {

@@ -15,7 +15,7 @@ use std::collections::BTreeMap;
 pub struct MdsProcess {
     pub process: Process,
     pub(super) config: NodeConfig,
-    node: Option<MetadataNode>,
+    pub(super) node: Option<MetadataNode>,
     pub(super) durable: DurableState,
     /// Waits for the disk, in order.
     unsynced: Vec<Persist>,
@@ -23,7 +23,7 @@ pub struct MdsProcess {
     syncing: Vec<Persist>,
     /// Who waits for the answer to which request.
     waiting: BTreeMap<u64, (ProcId, u32, u64)>,
-    last_request: u64,
+    pub(super) last_request: u64,
 }
 
 impl World {
@@ -91,7 +91,10 @@ impl World {
 
     pub(super) fn on_mds_input(&mut self, id: MdsId, input: Input) {
         match input {
-            Input::Wake(_) => self.step_mds(id, NodeEvent::Timer),
+            Input::Wake(_) => {
+                self.step_mds(id, NodeEvent::Timer);
+                self.keep_keys(id);
+            }
             Input::Raft { from, bytes } => self.step_mds(id, NodeEvent::RaftMessage { from, bytes }),
             Input::Persisted { token } => {
                 let mds = self.mds.get_mut(&id).expect("inputs are for processes that exist");
@@ -135,6 +138,7 @@ impl World {
                 let Some((to, life, call)) = mds.waiting.remove(&number) else {
                     return self.noted.unclaimed_replies.extend(result.map(|reply| (number, reply)));
                 };
+                result = result.and_then(|reply| self.unlock(id, reply));
                 if self.plant == Some(Plant::UnfencedMove) {
                     let open = self.process(to).and_then(|process| process.calls.get(&call));
                     let is_move = open.is_some_and(|c| matches!(c.request, ControlRequest::MoveAttachment { .. }));

@@ -17,7 +17,7 @@ const POOLS_STREAM: u64 = 0x3b;
 
 pub(super) fn draw_has_other_pool(rng: &Rng, aim: Aim, shape: &Shape) -> bool {
     match aim {
-        Aim::Migrations | Aim::MovingSnapshots => true,
+        Aim::Migrations | Aim::MovingSnapshots | Aim::NewKeys => true,
         // Full disks have no room for a second copy, the racks are laid out for one pool, and gentle seeds are left undisturbed.
         Aim::FullDisk | Aim::Cluster | Aim::Gentle => false,
         // A replicated pool could lose its last copy too.
@@ -40,7 +40,9 @@ impl World {
         self.trace(|| format!("volume {volume} is to migrate to {pool}"));
         self.operator.jobs.begin();
         let rate = rng.permille(300).then_some(1 << 20);
-        self.ask_as_operator(ControlRequest::VolumeMigrate { name, pool, provision: None, rate });
+        let request =
+            self.with_new_key(ControlRequest::VolumeMigrate { name, pool, provision: None, rate }, info.pool_name);
+        self.ask_as_operator(request);
     }
 
     pub(super) fn change_over(&mut self, id: u32, base: Option<BaseLayer>) {
@@ -67,7 +69,8 @@ impl World {
         let mut found = BTreeMap::new();
         while let Some(BaseLayer { volume, layer, .. }) = waiting.pop() {
             let is_listed = volumes.iter().any(|info| info.id == volume);
-            if let Some(Ok(ControlReply::Opened(grant))) = state.query(&ControlRequest::BaseGrant { volume, layer })
+            if let Some(Ok(reply)) = state.query(&ControlRequest::BaseGrant { volume, layer })
+                && let (ControlReply::Opened(grant), _) = reply.split_encrypted()
                 && !is_listed
             {
                 waiting.extend(grant.base);

@@ -43,6 +43,7 @@ pub mod steps;
 mod teardown;
 mod trace;
 mod verify;
+mod volume_keys;
 mod wipe_freed;
 mod worker;
 
@@ -154,6 +155,7 @@ pub struct World {
     pub truth: ClusterView,
     /// Every configuration that there ever was.
     pub configs: BTreeMap<(PgId, Epoch), PgConfig>,
+    given_keys: volume_keys::GivenKeys,
     noted: verify::Noted,
     /// OSDs that may have bad blocks: their disks were damaged.
     damaged: BTreeSet<OsdId>,
@@ -199,6 +201,9 @@ pub struct Stats {
     pub rebuilt_stacks: u64,
     /// Gateways that have followed the snapshot that they read to another pool.
     pub moved_snapshots: u64,
+    /// Cutovers of sessions to a new key, and searches of all disks for plaintext.
+    pub new_keys: u64,
+    pub searches_for_plaintext: u64,
     /// A bit for each kind of blow at each step that has come (`steps`).
     pub ambushes: u64,
     pub shard_requests: u64,
@@ -290,6 +295,7 @@ impl World {
             failure: None,
             truth: ClusterView::default(),
             configs: BTreeMap::new(),
+            given_keys: Default::default(),
             noted: verify::Noted::default(),
             damaged: BTreeSet::new(),
             is_freed: false,

@@ -15,6 +15,7 @@ use crate::run::Reason;
 use ashlar_types::control::{
     AttachMode, ControlError, ControlReply, ControlRequest, PropertyChange, Provision, SnapshotState,
 };
+use ashlar_types::encryption::EncryptionRequest;
 use ashlar_types::{AttachmentId, DiskName, Name, SectorSize, SessionId, VolumeId};
 use std::collections::VecDeque;
 
@@ -131,6 +132,10 @@ impl World {
                 .push_back(coded.unwrap_or(ControlRequest::pool_create(name, replicas, min_size, None)));
         }
         self.push_failure_domain();
+        if self.has_volume_keys() && self.rng.permille(400) {
+            let pool = if self.rng.permille(700) { pool_name() } else { other_pool_name() };
+            self.operator.script.push_back(EncryptionRequest::PoolEncrypt { pool, on: true }.into());
+        }
         for volume in 0..self.shape.volumes {
             let size = self.workload.volume_bytes();
             let name = volume_name(volume);
@@ -506,7 +511,8 @@ impl World {
             (
                 ControlRequest::VolumeFlatten { .. }
                 | ControlRequest::VolumeSet { .. }
-                | ControlRequest::VolumeMigrate { .. },
+                | ControlRequest::VolumeMigrate { .. }
+                | ControlRequest::Encrypt(_),
                 Ok(_) | Err(failed_check!()),
             ) => {}
             (ControlRequest::JobCancel { .. }, Ok(_) | Err(ControlError::NotFound { .. } | failed_check!())) => {}
@@ -514,7 +520,7 @@ impl World {
             (ControlRequest::ScrubStart { .. }, Ok(ControlReply::Scrub { number, .. })) => self.on_scrub_wished(number),
             (ControlRequest::ScrubCancel { .. }, Ok(ControlReply::Scrub { .. })) => {}
             (ControlRequest::PoolCreate { .. } | ControlRequest::VolumeCreate { .. }, Ok(_)) => {}
-            (ControlRequest::VolumeUpdate { .. }, Ok(_)) => {}
+            (ControlRequest::VolumeUpdate { .. } | ControlRequest::Encryption(_), Ok(_)) => {}
             (ControlRequest::VolumeSetWipeFreed { .. }, Ok(ControlReply::Volumes(_))) => {}
             (ControlRequest::VolumeSetQos { .. }, Ok(ControlReply::Done { .. })) => {}
             (

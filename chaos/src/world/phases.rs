@@ -162,6 +162,7 @@ impl World {
                 }
                 self.trace(|| format!("the stores are compared, idle: {is_idle}"));
                 self.check_freed()?;
+                self.check_no_plaintext()?;
                 self.compare_members()?;
                 self.check_left()?;
                 self.check_space()?;
@@ -289,6 +290,9 @@ impl World {
         }
         if let Some(what) = self.unready_client().or_else(|| self.unsalvaged()) {
             return Some(what);
+        }
+        if let Some(wipe) = self.truth.wipes.first() {
+            return Some(format!("not all have wiped: {wipe:?}"));
         }
         if !self.is_operator_idle() {
             return Some("the operator is not answered".to_owned());

@@ -64,7 +64,7 @@ impl Shape {
         let replicas = if rng.permille(850) { 3 } else { 2 };
         let shared = match aim {
             Aim::IsolatePrimary | Aim::RestartGrantor | Aim::LostBoot | Aim::Splits => 800,
-            Aim::Migrations | Aim::MovingSnapshots => 600,
+            Aim::Migrations | Aim::MovingSnapshots | Aim::NewKeys => 600,
             _ => 300,
         };
         let has_lazy = aim == Aim::FullDisk && rng.permille(600);
@@ -121,6 +121,10 @@ impl Shape {
         // A wipe that has begun waits for a lost disk until an operator gives that up.
         shape.wipes &= aim != Aim::LostShards;
         wipe_freed::shape(&mut shape);
+        if aim == Aim::NewKeys {
+            // Each new key is followed by a wipe, which reads all of it.
+            shape.disk_bytes = 64 << 20;
+        }
         if aim == Aim::Shares {
             shape.volumes = 2;
         }

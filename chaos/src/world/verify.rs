@@ -255,11 +255,14 @@ impl World {
         if !self.shape.wipes {
             return None;
         }
+        self.data_on_disks().map(|(osd, left)| format!("{osd}: {left} blocks of deleted volumes are not wiped"))
+    }
+
+    /// An OSD whose disk has blocks as a client wrote them, and how many.
+    pub(super) fn data_on_disks(&self) -> Option<(OsdId, usize)> {
         // A block that a damaged index page named is free only after a start, and one that cannot be read is told as such.
         let honest = self.osds.keys().filter(|osd| !self.damaged.contains(osd));
-        let left =
-            honest.map(|osd| (osd, self.places_that(*osd, super::osd::is_data).len())).find(|(_, left)| *left > 0);
-        left.map(|(osd, left)| format!("{osd}: {left} blocks of deleted volumes are not wiped"))
+        honest.map(|osd| (*osd, self.places_that(*osd, super::osd::is_data).len())).find(|(_, left)| *left > 0)
     }
 
     /// In blocks: what the process has taken, and what its disk says.

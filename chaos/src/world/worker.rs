@@ -1,6 +1,6 @@
 //! Processes of gateways that work on jobs: the library's filler on a session of its own, as client/src/shell/worker.rs has them.
 
-use super::{Happening, Input, Process, Purpose, World, keys};
+use super::{Happening, Input, Process, Purpose, World};
 use crate::clock::{Instant, MS};
 use crate::net::{NetEvent, ProcId};
 use crate::plant::Plant;
@@ -223,7 +223,7 @@ impl World {
             true => Some(self.begin_reading(me, ControlRequest::JobGrant { job: job.id, session })),
             false => grant.base.map(|layer| self.begin_base(me, layer)),
         };
-        let mut client = VolumeClient::new(grant, keys::client_limits());
+        let mut client = self.new_session(grant);
         client.set_read_policy(self.shape.read_policy(id));
         let work = Work { job: job.id, session, client, filler, base, wakes: [None; 2] };
         let worker = self.workers.get_mut(&id).expect("it was just answered");
