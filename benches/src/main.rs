@@ -6,7 +6,7 @@
 //! - [`tls`] measures what TLS on the data path costs, [`coded`] erasure-coded pools, [`attachments`] what guests see of failures and of QoS.
 //! - [`failures`] measures what failures cost on several hosts, [`monitoring`] scrapes and dashboard requests, [`mirror`] two sites.
 //! - [`age`] measures what random overwrites leave behind, [`hdd`] recovery and scrubs on rotating disks.
-//! - [`hybrid`] measures flash in front of a rotating disk.
+//! - [`hybrid`] measures flash in front of a rotating disk, [`encryption`] what encrypted volumes cost.
 //! - [`compare`] measures beside Vitastor and other builds, [`local_reads`] reads from a copy on the same host; both through a [`client`].
 //! - [`figures`] says what is wanted of each figure, and judges.
 //! - [`load`] makes the load over the library, [`contents`] knows what a volume should hold; [`load_command`] does so on others' clusters.
@@ -27,6 +27,7 @@ mod coded;
 mod compare;
 mod contents;
 mod disks;
+mod encryption;
 mod error;
 mod failures;
 mod figures;
@@ -170,6 +171,7 @@ fn run(sandbox: &Sandbox, CommandLine { common, command }: CommandLine) -> Resul
             take("layers", layers::run(sandbox, &settings, &layers::Shape::whole(&settings, &args))?)
         }
         Command::Tls { rounds } => take("tls", tls::run(sandbox, &settings, rounds as usize)?),
+        Command::Encryption { rounds } => take("encryption", encryption::run(sandbox, &settings, rounds as usize)?),
         Command::Coded { ec } => take("coded", coded::run(sandbox, &settings, ec)?),
         Command::Attachments { rounds } => take("attachments", attachments::run(sandbox, &settings, rounds as usize)?),
         Command::Api => take("api", api::run(sandbox, &settings, &api::Shape::whole(&settings))?),

@@ -112,6 +112,12 @@ pub enum Command {
         #[arg(long, value_name = "N", default_value_t = 3, value_parser = clap::value_parser!(u32).range(1..=100))]
         rounds: u32,
     },
+    /// The jobs through the library on a plain and an encrypted volume of one cluster
+    Encryption {
+        /// How often each job is measured, in turns
+        #[arg(long, value_name = "N", default_value_t = 5, value_parser = clap::value_parser!(u32).range(1..=100))]
+        rounds: u32,
+    },
     /// An erasure-coded pool beside one of three copies: the jobs, reads without a shard, destaging and space
     Coded {
         #[arg(long, value_name = "K+M", default_value = "2+1")]
