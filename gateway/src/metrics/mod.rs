@@ -1,6 +1,7 @@
 //! The gateway's metrics and load reports. Each second, the counts of its clients' meters and the delays of its
 //! sessions are added up by volume.
 
+mod activity;
 mod counters;
 mod paths;
 mod volumes;
@@ -8,6 +9,7 @@ mod volumes;
 pub use paths::report_stuck_copies;
 
 use crate::clients::{Activity, Clients};
+use activity::LastUses;
 use ashlar_client::core::Delays;
 use ashlar_client::{Gateway, VolumeMonitor};
 use ashlar_driver_nbd::TlsServer;
@@ -39,6 +41,7 @@ struct State {
     volumes: Volumes,
     clients: BTreeMap<String, usize>,
     stuck_volumes: usize,
+    uses: LastUses,
 }
 
 struct Sample {
@@ -63,6 +66,7 @@ impl GatewayMetrics {
             volumes,
             clients: BTreeMap::new(),
             stuck_volumes: 0,
+            uses: LastUses::new(Instant::now()),
         };
         GatewayMetrics { gateway, control, clients, validity, state: Mutex::new(state) }
     }
@@ -89,7 +93,13 @@ impl GatewayMetrics {
         }
         let mut samples = Vec::new();
         for (delays, volume, increase) in asked {
-            let Some(delays) = delays.await else { continue };
+            let Some(delays) = delays.await else {
+                if increase.activity() > 0 {
+                    let Counters { completed, in_flight, .. } = increase;
+                    exports.insert(volume.name().to_string(), Activity { completed, in_flight });
+                }
+                continue;
+            };
             samples.push(Sample { volume, increase: Counters { throttled: delays.throttled, ..increase }, delays });
         }
         samples
@@ -144,6 +154,7 @@ impl Source for GatewayMetrics {
         self.state().clients = self.clients.count_by_protocol();
         let mut samples = self.sample(&mut exports).await;
         // The exports that are left are of volumes that have been closed.
+        self.report_activity(&report.id.name, &samples, &exports);
         let mut increase = sum(exports.into_values());
         samples.iter().for_each(|sample| increase.merge(&sample.increase));
         self.record(&samples, &increase);

@@ -11,7 +11,7 @@ use crate::daemon::{GatewayInfo, LevelReport};
 use crate::job::{JobInfo, JobWork, LayerCopy};
 use crate::layout::MovePlan;
 use crate::mirror::MirrorList;
-use crate::monitoring::{DaemonLoad, EventPage, MonitorStatus};
+use crate::monitoring::{ActivityStatus, DaemonLoad, EventPage, MonitorStatus};
 use crate::perf::OsdPerf;
 use crate::records::RecordsDelta;
 use crate::recovery::RecoveryStatus;
@@ -80,6 +80,7 @@ pub enum ControlReply {
     Monitor(Box<MonitorStatus>),
     /// The last window of each gateway and OSD that has reported in the last three seconds.
     Load(Vec<DaemonLoad>),
+    Activity(Box<ActivityStatus>),
     Events(EventPage),
     Mirrors(Box<MirrorList>),
     /// Oldest first.

@@ -14,7 +14,7 @@ use crate::erasure::Code;
 use crate::export::ExportPolicy;
 use crate::layout::{FailureDomain, OsdChange, PoolSpec, Scope, Supposition};
 use crate::mirror::{MirrorChange, MirrorContact, MirrorQuery};
-use crate::monitoring::{DaemonId, DaemonReport, EventCursor, PathReport};
+use crate::monitoring::{ActivityReport, DaemonId, DaemonReport, EventCursor, PathReport};
 use crate::operations::SettingChange;
 use crate::qos::Qos;
 use crate::records::{RecordKey, RecordsChange};
@@ -638,6 +638,10 @@ pub enum ControlRequest {
     DaemonReport(Box<DaemonReport>),
     /// Kept in the leader's memory for a few seconds.
     PathReport(Box<PathReport>),
+    /// From a gateway. Kept in the leader's memory for a few seconds.
+    ActivityReport(Box<ActivityReport>),
+    /// Answered by [`ControlReply::Activity`].
+    ActivityStatus,
     /// The leader keeps each OSD's last one in memory.
     OsdReport(Box<OsdReport>),
     /// Stops monitoring a gateway or an API instance until it reports again. Refused while it is up.
@@ -835,7 +839,8 @@ impl ControlRequest {
             R::OsdStopping { .. } => logged(1, ByRule).repeatable(),
             R::OsdsUnreachable { .. } => leader(2, ByRule).repeatable(),
             // Soon out of date; the sender repeats what still holds.
-            R::OsdReport(_) | R::PathReport(_) => leader(6, ByRule),
+            R::ActivityReport(_) | R::OsdReport(_) | R::PathReport(_) => leader(6, ByRule),
+            R::ActivityStatus => leader(6, Monitor).repeatable(),
             R::PeersFailing { .. } => leader(2, ByRule),
             R::PerfStatus => leader(1, Monitor).repeatable(),
             R::PgChange { .. } => logged(1, ByRule).repeatable(),

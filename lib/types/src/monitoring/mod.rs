@@ -3,6 +3,7 @@
 //! Times are seconds since 1970 by the leader's clock unless a field says otherwise. All types travel in the
 //! [`tagged`](crate::tagged) encoding and some are stored in it, so their field names are a format.
 
+mod activity;
 mod daemon_id;
 mod event;
 mod load;
@@ -11,6 +12,7 @@ mod paths;
 mod report;
 mod status;
 
+pub use activity::{ACTIVITY_VOLUMES_MAX, ActivityReport, ActivityStatus};
 pub use daemon_id::{DaemonId, DaemonIdError, DaemonKind};
 pub use event::{EVENT_PAGE_MAX, EVENTS_MAX, Event, EventCursor, EventPage, EventSeverity};
 pub use load::{DaemonLoad, IoLoad, LOAD_OSDS_MAX, LOAD_VOLUMES_MAX, Load, OpLoad, OsdLoad, VolumeLoad};

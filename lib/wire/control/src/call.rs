@@ -116,6 +116,7 @@ replies! {
     monitoring::MonitorStatus: Monitor(it) => *it;
     Vec<monitoring::DaemonLoad>: Load(it) => it;
     monitoring::EventPage: Events(it) => it;
+    monitoring::ActivityStatus: Activity(it) => *it;
     mirror::MirrorList: Mirrors(it) => *it;
     EncryptionReply: Encryption(it) => *it;
 }

@@ -959,6 +959,7 @@ fn monitoring_messages_survive_the_wire() {
         ControlReply::Mirrors(Box::default()),
         ControlReply::Scheduled(Vec::new()),
         ControlReply::IdleProbe(Box::default()),
+        ControlReply::Activity(Box::default()),
         ControlReply::ScrubCursor(OLDER_PG, None),
     ] {
         assert_eq!(proto::ControlReply::from(reply.clone()).try_into(), Ok(reply));

@@ -1,6 +1,7 @@
 //! Receives the daemons' reports and answers monitoring requests. Reports stay in the leader's memory, and ages count
 //! only the time in which it ran (F1). See docs/internals/control-plane.md#monitoring.
 
+mod activity;
 mod crashes;
 mod load;
 mod observe;
@@ -11,8 +12,8 @@ use super::MetadataNode;
 use crate::state::{Command, check_hardware, check_text};
 use ashlar_types::control::{CacheReport, ControlError, ControlReply, Fragmentation, OsdReport};
 use ashlar_types::monitoring::{
-    CERTIFICATES_MAX, DaemonId, DaemonKind, DaemonReport, DaemonStatus, MediaErrors, MonitorStatus, PathReport,
-    PoolVolumes,
+    ActivityReport, CERTIFICATES_MAX, DaemonId, DaemonKind, DaemonReport, DaemonStatus, MediaErrors, MonitorStatus,
+    PathReport, PoolVolumes,
 };
 use ashlar_types::{Duration, Level, MdsId, OsdId, PoolId, Tick};
 use std::collections::{BTreeMap, VecDeque};
@@ -36,6 +37,7 @@ pub(super) struct Monitor {
     heard: BTreeMap<DaemonId, Heard>,
     /// With the time of their arrival.
     paths: BTreeMap<DaemonId, (Tick, PathReport)>,
+    activity: BTreeMap<String, (Tick, ActivityReport)>,
     fragmentation: BTreeMap<OsdId, Fragmentation>,
     caches: BTreeMap<OsdId, CacheReport>,
     summary: Option<VolumeSummary>,

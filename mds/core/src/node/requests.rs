@@ -200,6 +200,8 @@ impl MetadataNode {
             R::OsdStarting { osd, boot, io_bytes } => self.on_osd_starting(*osd, *boot, *io_bytes),
             R::OsdReport(report) => self.on_osd_report(report),
             R::PathReport(report) => self.on_path_report(report),
+            R::ActivityReport(report) => self.on_activity_report(report),
+            R::ActivityStatus => self.activity_status(),
             R::GatewayList => self.gateways(now).map(ControlReply::Gateways),
             R::MonitorStatus => self.monitor_status(now),
             R::LoadStatus { volumes_max, volume } => Ok(ControlReply::Load(self.load_status(*volumes_max, *volume))),

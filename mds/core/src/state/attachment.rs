@@ -438,6 +438,7 @@ impl ClusterState {
             self.touch_terms();
         }
         if gone.iter().any(|attachment| attachment.snapshot.is_none()) {
+            self.note_release(volume);
             self.redivide_limits(volume, self.volumes[&volume].own_attachments().count());
         }
         self.end_shrink_with_attachments(volume);
@@ -471,6 +472,9 @@ impl ClusterState {
         attachment.boot = BootId(0);
         attachment.active = false;
         let generation = attachment.generation;
+        if attachment.snapshot.is_none() {
+            self.note_release(volume);
+        }
         self.raise_floor(volume, |floor| {
             floor.generations.insert(id, generation);
         });

@@ -175,6 +175,7 @@ impl ClusterState {
         let mut past = self.take_past(former, former);
         past.formers.remove(&id);
         self.volume_mut(id).past = Some(past);
+        self.note_release(id);
         self.touch_owned(id);
         if target.is_some() {
             self.move_mirror_member(former, id);

@@ -10,6 +10,7 @@
 //! Encryption: volume_keys.rs, master_keys.rs, key_erasure.rs.
 
 mod abandon;
+mod activity;
 mod arrival;
 mod attachment;
 mod audit;

@@ -97,6 +97,9 @@ pub(super) struct VolumeRecord {
     /// Set once the volume has migrated.
     #[serde(rename = "pa", default, skip_serializing_if = "is_default")]
     pub(super) past: Option<Box<Past>>,
+    /// When it last lost a holder or changed its pool. From level 6 on.
+    #[serde(rename = "rl", default, skip_serializing_if = "is_default")]
+    pub(super) released: ashlar_types::Revision,
     /// Of the source of a move with snapshots: its target.
     #[serde(rename = "mt", default, skip_serializing_if = "is_default")]
     pub(super) moves_to: Option<VolumeId>,
@@ -139,6 +142,7 @@ impl VolumeRecord {
             wipe_freed: false,
             qos: None,
             past: None,
+            released: Default::default(),
             moves_to: None,
             arrival: None,
             key: None,

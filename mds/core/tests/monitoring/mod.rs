@@ -402,3 +402,24 @@ fn a_mirror_has_events_for_roles_conflicts_and_lasting_outages() {
     let kinds = "primary split_brain split_brain_ended demoted replica diverged divergence_ended disabled";
     assert_eq!(cluster.events("db").join(" ").replace("mirror_", ""), kinds);
 }
+
+#[test]
+fn a_gateway_has_no_activity_once_its_report_is_old_or_the_leader_is_new() {
+    let mut cluster = Monitored::new();
+    let report = ActivityReport { gateway: "g".into(), watched_seconds: 9, idle_seconds: [(VolumeId(1), 3)].into() };
+    let send = R::ActivityReport(Box::new(report.clone()));
+    assert!(matches!(cluster.group.request(send.clone()), Err(ControlError::NotFound { .. })));
+    let (nbd_address, nbd_socket) = Default::default();
+    cluster.ask(R::RegisterGateway { gateway: "g".into(), boot: BootId(1), nbd_address, nbd_socket });
+    let known = |cluster: &mut Monitored, seconds| {
+        cluster.pass(seconds, &[]);
+        let ControlReply::Activity(status) = cluster.ask(R::ActivityStatus) else { panic!("wrong reply") };
+        status.gateways["g"].clone()
+    };
+    cluster.ask(send.clone());
+    assert_eq!(known(&mut cluster, 2), Some(report));
+    assert_eq!(known(&mut cluster, 5), None);
+    cluster.ask(send);
+    cluster.restart_all();
+    assert_eq!(known(&mut cluster, 1), None);
+}

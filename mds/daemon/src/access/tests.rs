@@ -265,6 +265,12 @@ fn a_daemon_reports_only_for_itself() {
 }
 
 #[test]
+fn a_gateway_reports_only_its_own_activity() {
+    let report = ashlar_types::monitoring::ActivityReport { gateway: "h2".into(), ..Default::default() };
+    assert_eq!(World::new().allowed(&R::ActivityReport(Box::new(report))), "admin:h1 api:h1 gateway:h2");
+}
+
+#[test]
 fn the_api_monitors_and_drains_but_cannot_remove_an_osd_or_erase_evidence() {
     let (mut world, osd) = (World::new(), OsdId(1));
     let events = R::EventList { cursor: EventCursor::NEWEST, limit: 1 };

@@ -96,6 +96,7 @@ impl From<ControlReply> for proto::ControlReply {
             R::Monitor(status) => Kind::Monitor(super::part_to_proto(&status)),
             R::Load(loads) => Kind::Load(super::part_to_proto(&loads)),
             R::ScrubCursor(pg, cursor) => Kind::ScrubCursor(super::part_to_proto(&(pg, cursor))),
+            R::Activity(status) => Kind::Activity(super::part_to_proto(&status)),
             R::IdleProbe(probe) => Kind::IdleProbe(super::part_to_proto(&probe)),
             R::Mirrors(list) => Kind::Mirrors(super::part_to_proto(&list)),
             R::Scheduled(list) => Kind::Scheduled(super::part_to_proto(&list)),
@@ -172,6 +173,7 @@ impl TryFrom<proto::ControlReply> for ControlReply {
                 let (pg, cursor) = super::part_from_proto("ControlReply.scrub_cursor", &bytes)?;
                 R::ScrubCursor(pg, cursor)
             }
+            Kind::Activity(bytes) => R::Activity(super::part_from_proto("ControlReply.activity", &bytes)?),
             Kind::IdleProbe(bytes) => R::IdleProbe(super::part_from_proto("ControlReply.idle_probe", &bytes)?),
             Kind::Mirrors(bytes) => R::Mirrors(super::part_from_proto("ControlReply.mirrors", &bytes)?),
             Kind::Scheduled(bytes) => R::Scheduled(super::part_from_proto("ControlReply.scheduled", &bytes)?),

@@ -76,7 +76,8 @@ impl ClusterState {
             | R::WipeDone { .. }
             | R::WipeForget { .. } => Ok(()),
             // These concern pools, daemons or the cluster, and treat all volumes alike.
-            R::BalancePause { .. }
+            R::ActivityReport(_)
+            | R::BalancePause { .. }
             | R::BarrierPassed { .. }
             | R::ClientsReport { .. }
             | R::DaemonForget { .. }
@@ -131,7 +132,8 @@ impl ClusterState {
             | R::ScrubStart { .. }
             | R::SettingSet { .. } => Ok(()),
             // These only read.
-            R::AttachmentList { .. }
+            R::ActivityStatus
+            | R::AttachmentList { .. }
             | R::AuditList { .. }
             | R::BaseGrant { .. }
             | R::BinList

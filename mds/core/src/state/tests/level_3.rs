@@ -53,7 +53,11 @@ fn golden_bytes_of_log_entries() {
 #[test]
 fn golden_bytes_of_a_snapshot() {
     let golden: String = include_str!("../../../golden/snapshot-v10.hex").lines().collect();
-    let mut cluster = Cluster::with_volume(3, 1);
+    // At level 6, the migration would leave a field that this format lacks.
+    let mut cluster = Cluster::at_level_5();
+    cluster.add_first_osds(3);
+    cluster.pool("p", 1).expect("made");
+    cluster.volume("v", 1 << 30).expect("made");
     cluster.volume("m", 1 << 20).expect("made");
     cluster.pool("q", 1).expect("made");
     commands().into_iter().for_each(|command| drop(cluster.state.apply(cluster.state.applied() + 1, command)));

@@ -1,0 +1,25 @@
+//! Remembers when a volume's holder last went away, because its requests go with it
+//! (docs/internals/control-plane.md#volume-activity).
+
+use super::ClusterState;
+use ashlar_types::monitoring::ActivityStatus;
+use ashlar_types::{Level, Revision, VolumeId};
+
+impl ClusterState {
+    pub(super) fn note_release(&mut self, volume: VolumeId) {
+        if self.level() >= Level::SIX {
+            self.volume_mut(volume).released = Revision(self.applied);
+        }
+    }
+
+    /// Without the gateways' reports, which only the leader has.
+    pub fn activity(&self) -> ActivityStatus {
+        let released = self.volumes.values().filter(|volume| volume.released != Revision(0));
+        ActivityStatus {
+            revision: Revision(self.applied),
+            next_volume: VolumeId(self.next.volume),
+            released: released.map(|volume| (volume.id, volume.released)).collect(),
+            gateways: self.gateways.keys().map(|name| (name.clone(), None)).collect(),
+        }
+    }
+}
