@@ -1,5 +1,6 @@
 """Idempotent operations on volumes and snapshots."""
 
+import logging
 import time
 from collections.abc import Callable
 
@@ -7,8 +8,10 @@ from cinder import exception
 from oslo_concurrency import lockutils
 
 from . import access
-from .api import Api, AshlarError, Json
+from .api import RETRY_PAUSES, Api, AshlarError, Json, NotFound
 from .profiles import Profile
+
+LOG = logging.getLogger(__name__)
 
 # The description of the volumes and snapshots that belong to Cinder. Unlike metadata, it can change in the same
 # request as a snapshot's name.
@@ -17,6 +20,9 @@ MANAGED = "Managed by Cinder"
 CREATOR = "cinder-creator"
 # Gateways poll for a new size, and Cinder tells Nova to rescan as soon as the driver returns.
 GATEWAY_REFRESH_SECONDS = 3
+# An hour more than the API gives a migration to reach its cutover, so that the API reports the failure.
+CUTOVER_HOURS = 25
+CUTOVER_GIB_PER_HOUR = 16
 
 
 def create(api: Api, name: str, size: int, profile: Profile, **properties: object) -> None:
@@ -67,16 +73,33 @@ def _clear_failed_extension(api: Api, volume: Json) -> None:
         api.volumes.act(volume, "os-reset_status", status="available")
 
 
+def _await_task(api: Api, volume: Json) -> Json:
+    return api.volumes.settled(volume)
+
+
+def _await_snapshot_copies(api: Api, volume: Json) -> Json:
+    """Outlasts the operation timeout and outages, because Cinder would record the old pool if the driver gave up."""
+    deadline = time.monotonic() + 3600 * (CUTOVER_HOURS + volume["size"] / CUTOVER_GIB_PER_HOUR)
+    while True:
+        try:
+            return api.volumes.settled(volume)
+        except AshlarError as error:
+            if isinstance(error, NotFound) or time.monotonic() > deadline:
+                raise
+            LOG.warning("Still waiting for the snapshots of volume %s to move: %s", volume["name"], error)
+            time.sleep(RETRY_PAUSES[-1])
+
+
 def retype(api: Api, volume: Json, profile: Profile) -> None:
     """Returns after the cutover if the pool changes. The cluster then moves the data in the background."""
-    if volume["os-vol-host-attr:host"] != host_of(profile.pool) and api.snapshots.search(volume_id=volume["id"]):
-        # Their copy precedes the cutover and could outlast the timeout, after which Cinder would record the wrong pool.
-        raise AshlarError(reason=f"volume {volume['name']} has snapshots, and cannot move to pool {profile.pool}")
+    wait = _await_snapshot_copies if api.snapshots.search(volume_id=volume["id"]) else _await_task
+    if volume["status"] == "retyping":
+        volume = wait(api, volume)
     wanted = profile.ensure_type(api)
     if volume["volume_type"] != wanted:
         leave_group(api, volume)
         api.volumes.act(volume, "os-retype", new_type=wanted, migration_policy="on-demand")
-        volume = api.volumes.settled(volume)
+        volume = wait(api, volume)
     if volume["volume_type"] != wanted:
         raise api.volumes.failure("retype", volume)
     if volume["os-vol-host-attr:host"] != host_of(profile.pool):

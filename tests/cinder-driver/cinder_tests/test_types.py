@@ -53,6 +53,16 @@ class Types(Case):
         self.assertEqual(in_cluster(volume)["pool"], "second")
         self.io(connection, "read -P 1 0 4k")
 
+    def test_retype_takes_the_snapshots_along(self):
+        volume = self.volume(volume_type=volume_type())
+        self.write(volume, 1)
+        snapshot = self.create("snapshot", volume_id=volume)
+        self.write(volume, 2)
+        self.retype(volume, volume_type({"pool_name": "second"}))
+        self.assertEqual(in_cluster(volume)["pool"], "second")
+        self.assert_holds(volume, 2)
+        self.assert_holds(self.volume(snapshot_id=snapshot), 1)
+
     def test_the_cluster_migrates_between_backends(self):
         volume = self.volume()
         self.write(volume, 1)
