@@ -150,6 +150,7 @@ const ALLOWED: &[(&str, &[&str], &[&str])] = &[
         &[
             "ashlar-backup",
             "ashlar-client",
+            "ashlar-health",
             "ashlar-schedule-core",
             "ashlar-schedule-types",
             "ashlar-trust",

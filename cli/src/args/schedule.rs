@@ -1,18 +1,22 @@
-//! Scheduled snapshots and backups.
+//! Scheduled snapshots, backups and tiering.
 
+use super::job::{Rate, rate};
 use super::{bin, name};
 use ashlar_types::Name;
 use clap::{ArgGroup, Args, Subcommand, ValueHint};
 
 #[derive(Debug, Subcommand)]
 pub enum ScheduleCommand {
-    /// Create a schedule of snapshots, backups or metadata backups
+    /// Create a schedule of snapshots, backups, metadata backups or tiering
     ///
     /// A copy stays while any --keep option covers it. Volumes that have not changed are skipped.
+    ///
+    /// A tiering schedule moves idle volumes from --fast-pool to --cheap-pool, and back when they are in use. It covers
+    /// all volumes of both pools, unless --volumes or --label selects some.
     #[command(
-        group(ArgGroup::new("target").args(["volumes", "group", "pool", "label", "metadata"]).required(true).multiple(true)),
+        group(ArgGroup::new("target").args(["volumes", "group", "pool", "label", "metadata", "fast_pool"]).required(true).multiple(true)),
         group(ArgGroup::new("timing").args(["every", "cron"]).required(true)),
-        group(ArgGroup::new("keep").args(["keep_last", "keep_hourly", "keep_daily", "keep_weekly", "keep_monthly", "keep_yearly"]).required(true).multiple(true)),
+        group(ArgGroup::new("keep").args(["keep_last", "keep_hourly", "keep_daily", "keep_weekly", "keep_monthly", "keep_yearly", "idle"]).required(true).multiple(true)),
     )]
     Create {
         /// Schedule name, with which the names of its snapshots begin
@@ -21,6 +25,12 @@ pub enum ScheduleCommand {
         /// Back the volumes up to the API's repository, instead of keeping snapshots
         #[arg(long)]
         backup: bool,
+        /// Pool for the volumes that are in use; makes this a tiering schedule
+        #[arg(long, value_name = "POOL", value_parser = name, requires_all = ["cheap_pool", "idle"], conflicts_with_all = ["backup", "metadata", "group", "pool"])]
+        fast_pool: Option<Name>,
+        /// Pool for the volumes that are idle
+        #[arg(long, value_name = "POOL", value_parser = name, requires = "fast_pool")]
+        cheap_pool: Option<Name>,
         #[command(flatten)]
         options: Box<ScheduleOptions>,
     },
@@ -32,7 +42,7 @@ pub enum ScheduleCommand {
         #[arg(value_parser = name)]
         name: Name,
     },
-    /// Change a schedule's volumes, times or retention
+    /// Change a schedule's volumes, times, retention or tiering settings
     ///
     /// Omitted options keep their values; 0 turns a --keep option off. The next run applies the new retention.
     Set {
@@ -51,7 +61,7 @@ pub enum ScheduleCommand {
         #[arg(long)]
         wait: bool,
     },
-    /// Stop creating and deleting copies until the schedule is resumed
+    /// Stop creating and deleting copies, or starting moves, until the schedule is resumed
     Pause {
         /// Schedule name
         #[arg(value_parser = name)]
@@ -127,6 +137,15 @@ pub struct ScheduleOptions {
     /// Do not verify backups; the default for a new schedule
     #[arg(long, conflicts_with_all = ["verify", "verify_every"])]
     pub no_verify: bool,
+    /// Time without I/O after which a tiering schedule moves a volume to the cheap pool, such as 30d
+    #[arg(long, value_name = "TIME", value_parser = bin::retention, allow_hyphen_values = true)]
+    pub idle: Option<u64>,
+    /// Number of volumes that a tiering schedule moves at once; 2 for a new schedule
+    #[arg(long, value_name = "N", allow_negative_numbers = true)]
+    pub max_moves: Option<u32>,
+    /// Write limit of each move in bytes per second, such as 50MiB; `none` for a new schedule
+    #[arg(long, value_name = "SIZE", value_parser = rate, allow_hyphen_values = true)]
+    pub rate: Option<Rate>,
 }
 
 /// The limit leaves room for the dot and the site's name that each peer appends.

@@ -86,6 +86,7 @@ mod shrinks;
 mod snapshots;
 mod support_bundle;
 mod tenants;
+mod tiering;
 mod unattached;
 mod unattended;
 mod upgrade;

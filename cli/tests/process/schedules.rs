@@ -19,11 +19,11 @@ fn words(line: &str) -> Vec<&str> {
     line.split(' ').collect()
 }
 
-fn ask(cluster: &Cluster, line: &str) -> Value {
+pub fn ask(cluster: &Cluster, line: &str) -> Value {
     cluster.json(&words(line))
 }
 
-fn wait_for(cluster: &Cluster, schedule: &str, holds: impl Fn(&Value) -> bool) -> Value {
+pub fn wait_for(cluster: &Cluster, schedule: &str, holds: impl Fn(&Value) -> bool) -> Value {
     let mut shown = Value::Null;
     wait_until(&format!("schedule {schedule}"), TIMEOUT, || {
         std::thread::sleep(Duration::from_millis(200));
@@ -35,7 +35,7 @@ fn wait_for(cluster: &Cluster, schedule: &str, holds: impl Fn(&Value) -> bool) -
 }
 
 /// Waits for a run that starts after this call, and has no failure.
-fn next_run(cluster: &Cluster, schedule: &str) -> Value {
+pub fn next_run(cluster: &Cluster, schedule: &str) -> Value {
     let now = UNIX_EPOCH.elapsed().expect("after 1970").as_secs();
     wait_for(cluster, schedule, |s| s["last_run"]["started_at"].as_u64() > Some(now) && s["last_run"]["failed"] == 0)
 }
@@ -48,11 +48,11 @@ fn with_disk<T>(cluster: &Cluster, disk: &str, work: impl FnOnce(&mut Nbd) -> T)
     result
 }
 
-fn write(cluster: &Cluster, volume: &str, byte: u8) {
+pub fn write(cluster: &Cluster, volume: &str, byte: u8) {
     with_disk(cluster, volume, |nbd| nbd.write(0, &[byte; 4096])).expect("a reply").expect("written");
 }
 
-fn read(cluster: &Cluster, disk: &str) -> u8 {
+pub fn read(cluster: &Cluster, disk: &str) -> u8 {
     with_disk(cluster, disk, |nbd| nbd.read(0, 4096)).expect("a reply").expect("read")[0]
 }
 

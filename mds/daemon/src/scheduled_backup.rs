@@ -289,6 +289,7 @@ mod tests {
             keep,
             paused: false,
             verify: None,
+            tiering: None,
         };
         let target = Target::Metadata { directory: directory.display().to_string() };
         let schedule = Schedule::new(ScheduleId(1), "meta".parse().expect("a name"), target, policy, 0).expect("valid");

@@ -110,7 +110,15 @@ mod tests {
 
     fn record(number: u64) -> Record {
         let (timing, keep) = (Timing::Every(60), Retention { last: 1, ..Retention::default() });
-        let policy = Policy { action: Action::Snapshot, timing, zone: "UTC".into(), keep, paused: false, verify: None };
+        let policy = Policy {
+            action: Action::Snapshot,
+            timing,
+            zone: "UTC".into(),
+            keep,
+            paused: false,
+            verify: None,
+            tiering: None,
+        };
         let (name, target) =
             (Name::new(&format!("s{number:03}")).unwrap(), Target::Label { key: "a".into(), value: None });
         let schedule = Schedule::new(ScheduleId(number), name, target, policy, 0).unwrap();

@@ -6,6 +6,9 @@ use ashlar_types::view::{ClusterView, RESERVED_HEADROOM_BLOCKS, reserved_blocks}
 use ashlar_types::{BLOCK_BYTES, CHUNK_BYTES, OsdId, PgId, PoolId};
 use std::collections::BTreeMap;
 
+/// With less than this fraction free, an OSD receives no new replicas.
+pub(crate) const NEARLY_FULL_DIVISOR: u64 = 8;
+
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Available {
     /// The bytes that volumes can write, without replicas or parity.
@@ -58,4 +61,12 @@ pub fn available(view: &ClusterView, usage: &BTreeMap<OsdId, OsdUsage>, pool: Po
         Available { bytes: own.min(shared.unwrap_or(u64::MAX)), limited_by: info.id }
     });
     limits.min()
+}
+
+/// Like [`available`], but the bytes that leave no OSD nearly full.
+pub fn available_until_nearly_full(view: &ClusterView, usage: &BTreeMap<OsdId, OsdUsage>, pool: PoolId) -> Option<u64> {
+    let reduced =
+        |usage: &OsdUsage| OsdUsage { free: usage.free.saturating_sub(usage.total / NEARLY_FULL_DIVISOR), ..*usage };
+    let usage = usage.iter().map(|(osd, usage)| (*osd, reduced(usage))).collect();
+    Some(available(view, &usage, pool)?.bytes)
 }

@@ -19,7 +19,7 @@ const ATTEMPTS_MAX: usize = 8;
 pub struct Schedule {
     /// The schedule's name.
     id: String,
-    /// `snapshot` or `backup`.
+    /// `snapshot`, `backup`, or `migration` for a tiering schedule.
     action: &'static str,
     /// Such as "volume db" or "pool fast".
     target: String,
@@ -53,7 +53,7 @@ pub async fn list_schedules(call: Call, Query(paging): Query<Paging>) -> Result<
 }
 
 fn describe(schedule: &Record, now: u64) -> Schedule {
-    let Policy { action, timing, zone, keep, .. } = &schedule.policy;
+    let Policy { action, timing, zone, .. } = &schedule.policy;
     Schedule {
         id: schedule.name.to_string(),
         action: action.word(),
@@ -62,7 +62,7 @@ fn describe(schedule: &Record, now: u64) -> Schedule {
         peer: schedule.carried_from().map(ToString::to_string),
         timing: timing.to_string(),
         time_zone: zone.clone(),
-        keep: keep.to_string(),
+        keep: schedule.policy.kept(),
         state: schedule.state(now).word(),
         error: schedule.problem(now),
         next_run_at: schedule.next_run_at(),

@@ -16,9 +16,10 @@ pub fn pause_schedules(state: &mut ClusterState) -> Result<Vec<String>, CliError
         let mut schedule = stored.schedule.clone();
         schedule.policy.paused = true;
         apply(state, stored.replace(&schedule))?;
+        let aim = if schedule.is_tiering() { "no damaged volume moves" } else { "no good copy expires" };
         let name = schedule.name;
         lines.push(format!(
-            "the restore pauses schedule {name}, so that no good copy expires; check its volumes, and then run \
+            "the restore pauses schedule {name}, so that {aim}; check its volumes, and then run \
              `ashlar schedule resume {name}`"
         ));
     }

@@ -3,6 +3,7 @@
 mod options;
 mod run;
 mod show;
+mod tiering;
 
 use super::upgrade;
 use crate::args::{ScheduleCommand, ScheduleOptions};
@@ -11,7 +12,7 @@ use crate::error::CliError;
 use crate::output::Output;
 use ashlar_schedule::Service;
 use ashlar_schedule_core::{Metadata, RequestError, local_id, protection, reads};
-use ashlar_schedule_types::{Action, Invalid, Policy, Retention, Schedule, Stored, Target};
+use ashlar_schedule_types::{Action, Invalid, Policy, Retention, Schedule, Stored, Target, Tiering};
 use ashlar_trust::unix_now;
 use ashlar_types::control::{ControlError, ControlRequest};
 use ashlar_types::{Level, Name};
@@ -32,7 +33,10 @@ pub async fn run(control: &Control, command: ScheduleCommand) -> Result<Output, 
         check_level_six(service, option).await?;
     }
     match command {
-        ScheduleCommand::Create { name, backup, options } => create(control, service, name, backup, &options).await,
+        ScheduleCommand::Create { name, backup, fast_pool, cheap_pool, options } => {
+            let tiering = tiering::new(control, fast_pool.zip(cheap_pool), &options).await?;
+            create(control, service, name, backup, tiering, &options).await
+        }
         ScheduleCommand::List => Ok(show::list(&reads::schedules(service).await?)),
         ScheduleCommand::Show { name } => show::one(service, find(service, &name).await?.schedule).await,
         ScheduleCommand::Set { name, options } => set(control, service, &name, &options).await,
@@ -48,28 +52,35 @@ async fn create(
     service: &Service,
     name: Name,
     backup: bool,
+    tiering: Option<Tiering>,
     given: &ScheduleOptions,
 ) -> Result<Output, CliError> {
     check_not_of_peer(control, &name).await?;
-    let target = options::target(control, given).await?.expect("the parser requires a target");
+    let both_pools = tiering.as_ref().map(|tiering| Target::Pools { ids: tiering.pools() });
+    let target = options::target(control, given).await?.or(both_pools).expect("the parser requires a target");
     let defaults = Policy {
-        action: if backup || given.metadata.is_some() { Action::Backup } else { Action::Snapshot },
+        action: match tiering {
+            Some(_) => Action::Migration,
+            None if backup || given.metadata.is_some() => Action::Backup,
+            None => Action::Snapshot,
+        },
         timing: options::timing(given).expect("the parser requires a timing"),
         zone: "UTC".into(),
         keep: Retention::default(),
         paused: false,
         verify: None,
+        tiering,
     };
     let mut random = [0; 8];
     ashlar_system::random::fill(&mut random)?;
     let id = local_id(u64::from_le_bytes(random));
-    let schedule = Schedule::new(id, name.clone(), target, options::policy(defaults, given), unix_now())?;
+    let schedule = Schedule::new(id, name.clone(), target, options::policy(defaults, given)?, unix_now())?;
     let others = reads::schedules(service).await?;
     if others.iter().filter(|other| other.schedule.origin.is_none()).count() >= Schedule::COUNT_MAX {
         let max = Schedule::COUNT_MAX;
         return Err(refuse(format!("a cluster can have at most {max} schedules; use --label or --pool to share one")));
     }
-    let notes = show::coverage_notes(service, schedule.target.clone()).await?;
+    let notes = show::coverage_notes(service, schedule.clone()).await?;
     match service.request(schedule.create()).await {
         Err(RequestError::Outdated) => {
             return Err(refuse(format!("schedule {name} exists already; change it with `ashlar schedule set`")));
@@ -115,7 +126,7 @@ async fn set(control: &Control, service: &Service, name: &Name, given: &Schedule
             schedule.progress.saved_on.clear();
             schedule.progress.is_encrypted = false;
         }
-        schedule.set_policy(options::policy(schedule.policy.clone(), given), unix_now())?;
+        schedule.set_policy(options::policy(schedule.policy.clone(), given)?, unix_now())?;
         Ok(stored.replace(schedule))
     });
     let changed = change.await?;

@@ -1,6 +1,6 @@
 //! Turns the options of `schedule create` and `schedule set` into a definition.
 
-use super::not_found;
+use super::{not_found, tiering};
 use crate::args::ScheduleOptions;
 use crate::commands::volume_group;
 use crate::control::Control;
@@ -46,6 +46,7 @@ pub fn of_level_six(given: &ScheduleOptions) -> Option<&'static str> {
         (labels(given).len() > 1, "selecting by several labels"),
         (given.keep_yearly.is_some_and(|count| count > 0), "--keep-yearly"),
         (given.verify || given.verify_every.is_some(), "verifying backups"),
+        (given.idle.is_some(), "tiering"),
     ];
     options.into_iter().find_map(|(is_given, option)| is_given.then_some(option))
 }
@@ -54,7 +55,7 @@ pub fn timing(given: &ScheduleOptions) -> Option<Timing> {
     given.every.map(Timing::Every).or(given.cron.as_deref().map(Timing::cron))
 }
 
-pub fn policy(old: Policy, given: &ScheduleOptions) -> Policy {
+pub fn policy(old: Policy, given: &ScheduleOptions) -> Result<Policy, CliError> {
     let keep = Retention {
         last: given.keep_last.unwrap_or(old.keep.last),
         hourly: given.keep_hourly.unwrap_or(old.keep.hourly),
@@ -63,11 +64,12 @@ pub fn policy(old: Policy, given: &ScheduleOptions) -> Policy {
         monthly: given.keep_monthly.unwrap_or(old.keep.monthly),
         yearly: given.keep_yearly.unwrap_or(old.keep.yearly),
     };
-    Policy {
+    Ok(Policy {
         timing: timing(given).unwrap_or(old.timing),
         zone: given.timezone.clone().unwrap_or(old.zone),
         keep,
         verify: given.verify.then_some(0).or(given.verify_every).or(old.verify).filter(|_| !given.no_verify),
+        tiering: tiering::changed(old.tiering, given)?,
         ..old
-    }
+    })
 }

@@ -1,12 +1,16 @@
 //! Prints schedules.
 
+use super::tiering::{self, PlacementJson, TieringJson};
 use crate::error::CliError;
 use crate::output::{Output, Table};
 use crate::style;
 use ashlar_health::text::span;
 use ashlar_schedule::Service;
-use ashlar_schedule_core::{reads, select};
-use ashlar_schedule_types::{LabelSelector, Outcome, Policy, Retention, Schedule, State, Stored, Target, Timing, Zone};
+use ashlar_schedule_core::tiering::survey;
+use ashlar_schedule_core::{Selection, reads, select};
+use ashlar_schedule_types::{
+    LabelSelector, Moves, Outcome, Policy, Retention, Schedule, State, Stored, Target, Timing, Zone,
+};
 use ashlar_trust::unix_now;
 use ashlar_types::Name;
 use serde::Serialize;
@@ -17,8 +21,8 @@ const ITEMS_SHOWN: usize = 10;
 pub fn list(all: &[Stored]) -> Output {
     let mut table = Table::new(&["NAME", "ACTION", "TARGET", "WHEN", "KEEP", "STATE", "NEXT RUN"]);
     for Stored { schedule, .. } in all {
-        let Policy { action, timing, keep, .. } = &schedule.policy;
-        let definition = [action.word().into(), schedule.target.to_string(), timing.to_string(), keep.to_string()];
+        let policy @ Policy { action, timing, .. } = &schedule.policy;
+        let definition = [action.word().into(), schedule.target.to_string(), timing.to_string(), policy.kept()];
         let status = [state(schedule), time(schedule, schedule.next_run_at())];
         table.row([schedule.name.to_string()].into_iter().chain(definition).chain(status));
     }
@@ -42,23 +46,45 @@ pub fn finished(schedule: &Schedule, last: &Outcome) -> Output {
     Output::new(lines.join("\n"), json(schedule)).failed(failure)
 }
 
-fn counts(Outcome { created, unchanged, skipped, failed, expired, .. }: &Outcome) -> String {
+fn counts(Outcome { created, unchanged, skipped, failed, expired, moves, .. }: &Outcome) -> String {
+    if let Some(Moves { to_cheap, to_fast, waiting }) = moves {
+        let begun = format!("{to_cheap} moving to the cheap pool, {to_fast} to the fast pool");
+        return format!("{begun}, {waiting} waiting, {unchanged} unchanged, {skipped} skipped, {failed} failed");
+    }
     format!("{created} created, {unchanged} unchanged, {skipped} skipped, {failed} failed, {expired} expired")
 }
 
+/// The placements are those of a tiering schedule.
+async fn selection(
+    service: &Service,
+    schedule: &mut Schedule,
+) -> Result<(Selection, Option<Vec<PlacementJson>>), CliError> {
+    if !schedule.is_tiering() {
+        return Ok((select(service, &mut schedule.target).await?, None));
+    }
+    let found = survey(service, schedule, unix_now).await?;
+    let placements = tiering::placements(&found);
+    let volumes = found.volumes.into_iter().map(|placement| placement.volume).collect();
+    Ok((Selection { volumes, skipped: found.skipped, missing: found.flaws }, Some(placements)))
+}
+
 /// Warns of a target that protects less than the operator may think.
-pub async fn coverage_notes(service: &Service, mut target: Target) -> Result<Vec<String>, CliError> {
-    let selection = select(service, &mut target).await?;
+pub async fn coverage_notes(service: &Service, mut schedule: Schedule) -> Result<Vec<String>, CliError> {
+    let (selection, _) = selection(service, &mut schedule).await?;
+    let (target, severity) = (&schedule.target, if schedule.is_tiering() { "a warning" } else { "an error" });
     let skipped = selection.skipped.iter().take(ITEMS_SHOWN);
     let mut notes: Vec<_> = skipped.map(|(volume, why)| format!("ashlar: volume {volume} is skipped: {why}")).collect();
-    if notes.is_empty() && selection.volumes.is_empty() && !matches!(target, Target::Metadata { .. }) {
-        notes.push(format!("ashlar: {target} has no volumes yet; `ashlar health` reports that as an error"));
+    if notes.is_empty()
+        && selection.volumes.is_empty()
+        && !matches!(target, Target::Metadata { .. } | Target::Pools { .. })
+    {
+        notes.push(format!("ashlar: {target} has no volumes yet; `ashlar health` reports that as {severity}"));
     }
     Ok(notes)
 }
 
 pub async fn one(service: &Service, mut schedule: Schedule) -> Result<Output, CliError> {
-    let selection = select(service, &mut schedule.target).await?;
+    let (selection, placements) = selection(service, &mut schedule).await?;
     let snapshots = reads::snapshots(service, schedule.id, None).await?.into_iter().map(|snapshot| SnapshotJson {
         volume: snapshot.volume_name,
         name: snapshot.name,
@@ -70,6 +96,7 @@ pub async fn one(service: &Service, mut schedule: Schedule) -> Result<Output, Cl
         volumes: selection.volumes.into_iter().map(|volume| volume.name).collect(),
         skipped: selection.skipped.into_iter().map(|(volume, reason)| SkippedJson { volume, reason }).collect(),
         snapshots: snapshots.collect(),
+        placements,
     };
     Ok(Output::new(describe(&schedule, &details), details))
 }
@@ -83,13 +110,20 @@ fn describe(schedule: &Schedule, details: &DetailsJson<'_>) -> String {
         lines.push(("volumes", shorten(details.volumes.iter().map(Name::to_string))));
         let skipped = details.skipped.iter().take(ITEMS_SHOWN);
         lines.extend(skipped.map(|skipped| ("skipped", format!("{}: {}", skipped.volume, skipped.reason))));
-        lines.push(("snapshots", details.snapshots.len().to_string()));
+        match &details.placements {
+            Some(all) => lines.extend(all.iter().take(ITEMS_SHOWN).map(|placement| ("volume", placement.line()))),
+            None => lines.push(("snapshots", details.snapshots.len().to_string())),
+        }
     }
     let in_use: Vec<_> = details.snapshots.iter().filter(|snapshot| snapshot.in_use).collect();
     if !in_use.is_empty() {
         lines.push(("in use", shorten(in_use.iter().map(|snapshot| format!("{}@{}", snapshot.volume, snapshot.name)))));
     }
-    lines.extend([("when", format!("{timing} ({zone})")), ("keep", keep.to_string())]);
+    lines.push(("when", format!("{timing} ({zone})")));
+    match &schedule.policy.tiering {
+        Some(settings) => lines.extend(tiering::settings(settings)),
+        None => lines.push(("keep", keep.to_string())),
+    }
     lines.extend(schedule.policy.verify.map(|seconds| match seconds {
         0 => ("verify", "in every run".to_owned()),
         _ => ("verify", format!("every {}", span(seconds))),
@@ -141,6 +175,7 @@ fn json(schedule: &Schedule) -> ScheduleJson<'_> {
             TargetJson::Volumes { group, volumes: members.iter().map(|member| &member.name).collect() }
         }
         Target::Pool { name, .. } => TargetJson::Pool { pool: name },
+        Target::Pools { .. } => TargetJson::Pools,
         Target::Label { key, value } => TargetJson::Label { key, value },
         Target::Labels { all } => TargetJson::Labels { labels: all },
         Target::Mirrored { group, .. } => TargetJson::Mirrored { group },
@@ -157,6 +192,7 @@ fn json(schedule: &Schedule) -> ScheduleJson<'_> {
         timezone: &policy.zone,
         keep: policy.keep,
         verify_every_seconds: policy.verify,
+        tiering: policy.tiering.as_ref().map(tiering::json),
         paused: policy.paused,
         state: schedule.state(now).word(),
         problem: schedule.problem(now),
@@ -179,6 +215,7 @@ struct ScheduleJson<'a> {
     keep: Retention,
     /// 0 means in every run.
     verify_every_seconds: Option<u64>,
+    tiering: Option<TieringJson<'a>>,
     paused: bool,
     state: &'static str,
     problem: Option<String>,
@@ -192,6 +229,7 @@ struct ScheduleJson<'a> {
 enum TargetJson<'a> {
     Volumes { group: &'a Option<Name>, volumes: Vec<&'a Name> },
     Pool { pool: &'a Name },
+    Pools,
     Label { key: &'a str, value: &'a Option<String> },
     Labels { labels: &'a [LabelSelector] },
     Mirrored { group: &'a Option<Name> },
@@ -205,6 +243,8 @@ struct DetailsJson<'a> {
     volumes: Vec<Name>,
     skipped: Vec<SkippedJson>,
     snapshots: Vec<SnapshotJson>,
+    /// Of a tiering schedule.
+    placements: Option<Vec<PlacementJson>>,
 }
 
 #[derive(Serialize)]

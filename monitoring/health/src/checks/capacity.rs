@@ -1,13 +1,12 @@
 //! Pools and OSDs that are full, will be soon, or have promised more than they hold.
 
 use super::{Context, file_under, remedies};
+use crate::space::NEARLY_FULL_DIVISOR;
 use crate::text::{DAY, span};
 use crate::{Code, PoolHealth, Problem};
 use ashlar_types::control::{OsdUsage, PoolSpace};
 use ashlar_types::{OsdId, PoolId, format_bytes};
 
-/// With less than this fraction free, an OSD receives no new replicas.
-pub(super) const NEARLY_FULL_DIVISOR: u64 = 8;
 /// Writes fail before free space reaches zero, because primaries take space ahead of their writes.
 const FULL_BYTES: u64 = 8 << 20;
 const PROVISIONED_WARN_PERCENT: u64 = 80;

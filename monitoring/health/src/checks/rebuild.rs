@@ -1,10 +1,10 @@
 //! Whether the data of some OSDs has anywhere else to go, and the advice that follows from that.
 
-use super::capacity::NEARLY_FULL_DIVISOR;
 use super::{Context, remedies};
 use crate::moves::CopyBytes;
 use crate::pgs::is_serving;
 use crate::placement;
+use crate::space::NEARLY_FULL_DIVISOR;
 use crate::text::join;
 use ashlar_types::layout::{FailureDomain, Scope};
 use ashlar_types::view::{OsdInfo, PoolInfo};

@@ -58,7 +58,12 @@ fn describe(code: Code, schedule: &Schedule, now: u64) -> Problem {
         Some(at) => format!("the last successful run was {} ago", span(now.saturating_sub(at))),
         None => "no run has succeeded yet".to_owned(),
     };
+    let effect = if schedule.is_tiering() {
+        "volumes stay in their pools, whether or not they are in use".to_owned()
+    } else {
+        format!("{}s of {target} are missing", policy.action.word())
+    };
     Problem::new(code, name, format!("schedule {name} is {state}: {why}"))
-        .means(format!("{}s of {target} are missing; {last}", policy.action.word()))
+        .means(format!("{effect}; {last}"))
         .command(format!("ashlar schedule show {name}"))
 }

@@ -55,7 +55,8 @@ fn mirror(number: u64) -> Mirror {
 
 fn hourly(number: u64, due: u64) -> Schedule {
     let (timing, keep) = (Timing::Every(3600), Retention { last: 1, ..Retention::default() });
-    let policy = Policy { action: Action::Backup, timing, zone: "UTC".into(), keep, paused: false, verify: None };
+    let policy =
+        Policy { action: Action::Backup, timing, zone: "UTC".into(), keep, paused: false, verify: None, tiering: None };
     let target = Target::Label { key: "gold".into(), value: None };
     Schedule::new(ScheduleId(number), name(&format!("s{number}")), target, policy, due).expect("valid")
 }

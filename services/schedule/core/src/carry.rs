@@ -89,7 +89,9 @@ impl Site {
         if mirror.role != MirrorRole::Primary {
             return None;
         }
-        let entries = self.schedules.iter().filter_map(|Stored { schedule, .. }| {
+        // Pools belong to one site, and an older peer could not read a note that has a tiering schedule.
+        let carried = self.schedules.iter().filter(|stored| !stored.schedule.is_tiering());
+        let entries = carried.filter_map(|Stored { schedule, .. }| {
             let is_covered = |at: &usize| self.member(mirror, *at).is_some_and(|volume| schedule.target.covers(volume));
             let members: Vec<usize> = (0..mirror.members.len()).filter(is_covered).collect();
             (!members.is_empty() && !came_with(schedule, mirror)).then(|| Entry {

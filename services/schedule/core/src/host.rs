@@ -2,6 +2,7 @@
 
 #![allow(async_fn_in_trait, reason = "the scheduler runs on one thread, so its futures need not be Send")]
 
+use crate::tiering::Space;
 use ashlar_schedule_types::Schedule;
 use ashlar_types::control::{ControlError, ControlReply, ControlRequest, ScheduledSnapshot, VolumeInfo};
 use ashlar_types::{Level, Name};
@@ -70,6 +71,8 @@ pub trait Host: Metadata {
     async fn unwritten_since(&self, snapshots: &[&ScheduledSnapshot]) -> Option<Vec<bool>>;
 
     fn repository(&self) -> Option<&impl Repository>;
+
+    async fn space(&self) -> Result<Space, RequestError>;
 }
 
 /// Errors are messages for the operator.

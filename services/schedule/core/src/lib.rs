@@ -16,6 +16,7 @@ pub mod reads;
 mod run;
 mod selection;
 mod snapshots;
+pub mod tiering;
 
 pub use carry::{Exchange, exchange, local_id};
 pub use host::{Backup, Host, Metadata, Repository, RequestError, SaveError};

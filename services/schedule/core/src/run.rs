@@ -1,7 +1,7 @@
 //! One attempt at a run, from claiming it to storing its outcome.
 
 use crate::protection::BackupEvent;
-use crate::{Host, RequestError, select};
+use crate::{Host, RequestError, select, tiering};
 use ashlar_schedule_types::{Action, Invalid, Outcome, Schedule, Stored, Zone};
 use ashlar_types::VolumeId;
 use ashlar_types::control::{ControlError, RunId, VolumeInfo};
@@ -53,18 +53,22 @@ pub async fn run(host: &impl Host, mut stored: Stored) -> Result<Option<Outcome>
         let Changed { revision, .. } = host.call(stored.replace(&schedule)).await?;
         stored = Stored { schedule: schedule.clone(), revision };
     }
-    let attempt = Attempt {
-        host,
-        stored: &stored,
-        run: RunId { schedule: schedule.id, started_at },
-        zone: Zone::named(&schedule.policy.zone).map_err(invalid)?,
-        statuses: BTreeMap::new(),
-        expired: 0,
-        detects_changes: true,
-        events: Vec::new(),
-        recorded_at: host.now(),
+    let outcome = if schedule.is_tiering() {
+        tiering::run(host, &mut stored, &mut schedule).await?
+    } else {
+        let attempt = Attempt {
+            host,
+            stored: &stored,
+            run: RunId { schedule: schedule.id, started_at },
+            zone: Zone::named(&schedule.policy.zone).map_err(invalid)?,
+            statuses: BTreeMap::new(),
+            expired: 0,
+            detects_changes: true,
+            events: Vec::new(),
+            recorded_at: host.now(),
+        };
+        attempt.perform(&mut schedule).await?
     };
-    let outcome = attempt.perform(&mut schedule).await?;
     schedule.finish(outcome, host.now());
     host.request(stored.replace(&schedule)).await?;
     Ok(schedule.progress.last)
@@ -116,6 +120,7 @@ impl<H: Host> Attempt<'_, H> {
                 }
                 self.record_events().await?;
             }
+            (Action::Migration, _) => unreachable!("`run` makes no attempt for a tiering schedule"),
             (Action::Backup, None) => {
                 let reason =
                     "the API has no backup repository; set `backup_folder` or `backup_s3` in its configuration";

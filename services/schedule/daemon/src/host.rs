@@ -2,6 +2,7 @@
 
 use crate::repository::Store;
 use ashlar_client::{Cluster, Observer};
+use ashlar_schedule_core::tiering::Space;
 use ashlar_schedule_core::{Host, Metadata, Repository, RequestError};
 use ashlar_types::Level;
 use ashlar_types::control::{ControlReply, ControlRequest, ScheduledSnapshot, VolumeInfo};
@@ -98,6 +99,10 @@ impl Host for Site {
 
     fn repository(&self) -> Option<&impl Repository> {
         self.store.as_ref()
+    }
+
+    async fn space(&self) -> Result<Space, RequestError> {
+        crate::space::measure(self).await
     }
 }
 

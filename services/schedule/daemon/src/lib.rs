@@ -5,6 +5,7 @@
 
 mod host;
 mod repository;
+mod space;
 mod supervisor;
 
 pub use host::Service;

@@ -2,7 +2,7 @@
 
 use crate::host::Site;
 use ashlar_schedule_core::{Host, Metadata, RequestError, exchange, protection, reads};
-use ashlar_schedule_types::{Failure, Outcome, ScheduleId, Stored};
+use ashlar_schedule_types::{Failure, Moves, Outcome, ScheduleId, Stored};
 use ashlar_types::control::{ControlError, ControlRequest};
 use ashlar_types::{ClusterId, Level, Name};
 use std::collections::{BTreeMap, BTreeSet};
@@ -66,6 +66,12 @@ pub(crate) async fn run(site: Rc<Site>, cluster: ClusterId, instance: String) {
 async fn attempt(site: Rc<Site>, stored: Stored) {
     let schedule = stored.schedule.name.clone();
     match ashlar_schedule_core::run(&*site, stored).await {
+        Ok(Some(Outcome { moves: Some(Moves { to_cheap, to_fast, waiting }), failed, failures, .. })) => {
+            for Failure { subject, reason } in failures {
+                tracing::warn!(%schedule, subject, reason, "a tiering schedule cannot move a volume");
+            }
+            tracing::info!(%schedule, to_cheap, to_fast, waiting, failed, "finished a run of a tiering schedule");
+        }
         Ok(Some(Outcome { created, unchanged, skipped, failed, expired, failures, .. })) => {
             for Failure { subject, reason } in failures {
                 tracing::warn!(%schedule, subject, reason, "a scheduled snapshot or backup failed");

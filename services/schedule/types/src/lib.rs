@@ -11,6 +11,7 @@ pub mod protection;
 mod record;
 mod retention;
 mod schedule;
+mod tiering;
 mod timing;
 
 pub use ashlar_types::control::ScheduleId;
@@ -18,6 +19,7 @@ pub use progress::{Failure, Outcome, Progress, Run, State};
 pub use record::{KEY_PREFIX, METADATA_PREFIX, Stored};
 pub use retention::Retention;
 pub use schedule::{Action, LabelSelector, Member, Origin, Policy, Schedule, Target};
+pub use tiering::{Moves, Tier, Tiering, Timeline};
 pub use timing::{Timing, Zone};
 
 /// Why a schedule's definition is invalid.

@@ -1,7 +1,7 @@
 //! When runs begin and end, and the state that follows from them.
 
 use crate::timing::timestamp;
-use crate::{Invalid, Policy, Schedule, Target, Timing, Zone};
+use crate::{Invalid, Moves, Policy, Schedule, Target, Timeline, Timing, Zone};
 use ashlar_types::Name;
 use ashlar_types::tagged::is_default;
 use serde::{Deserialize, Serialize};
@@ -35,6 +35,9 @@ pub struct Progress {
     /// An operator has asked for a run outside the schedule's times. From level 6 on.
     #[serde(default, skip_serializing_if = "is_default")]
     pub is_requested: bool,
+    /// Of a tiering schedule that has run.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub timeline: Option<Timeline>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -61,6 +64,9 @@ pub struct Outcome {
     pub failures: Vec<Failure>,
     /// Where a metadata backup was saved, as `HOST:PATH`.
     pub file: Option<String>,
+    /// What a tiering schedule has begun.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub moves: Option<Moves>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -60,6 +60,12 @@ impl Stored {
         self.conditional(new.put())
     }
 
+    /// Applies the command and replaces the schedule, or does neither.
+    pub fn replace_with(&self, new: &Schedule, command: ControlRequest) -> ControlRequest {
+        assert_eq!(new.key(), self.schedule.key(), "a schedule keeps its name and its kind");
+        self.conditional(RecordsChange { command: Some(command), ..new.put() })
+    }
+
     pub fn delete(&self) -> ControlRequest {
         self.conditional(RecordsChange { delete: vec![self.schedule.key()], ..RecordsChange::default() })
     }

@@ -1,6 +1,6 @@
 //! The definition of a schedule.
 
-use crate::{Failure, Invalid, Progress, Retention, ScheduleId, Timing, Zone};
+use crate::{Failure, Invalid, Progress, Retention, ScheduleId, Tiering, Timing, Zone};
 use ashlar_types::control::{DiskMode, VolumeInfo};
 use ashlar_types::{Name, PoolId, VolumeId};
 use serde::{Deserialize, Serialize};
@@ -40,9 +40,17 @@ pub struct Policy {
     /// A run verifies a volume's newest backup if the last verification is this many seconds old. From level 6 on.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub verify: Option<u64>,
+    /// Set exactly for [`Action::Migration`]. From level 6 on.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub tiering: Option<Tiering>,
 }
 
 impl Policy {
+    /// Such as `last 3, 7 daily`, or `idle volumes in archive`.
+    pub fn kept(&self) -> String {
+        self.tiering.as_ref().map_or_else(|| self.keep.to_string(), |it| format!("idle volumes in {}", it.cheap.name))
+    }
+
     /// Without the settings that need level 6.
     pub fn at_level_five(&self) -> Policy {
         Policy { keep: Retention { yearly: 0, ..self.keep }, verify: None, ..self.clone() }
@@ -54,6 +62,8 @@ impl Policy {
 pub enum Action {
     Snapshot,
     Backup,
+    /// Tiering. Older versions cannot read this variant, so they ignore the whole schedule. From level 6 on.
+    Migration,
 }
 
 /// Volumes are identified by their first ids and pools by their ids, so a target follows renames and migrations.
@@ -68,6 +78,10 @@ pub enum Target {
     Pool {
         id: PoolId,
         name: Name,
+    },
+    /// The two pools of a tiering schedule. From level 6 on.
+    Pools {
+        ids: [PoolId; 2],
     },
     /// Without a value, any value matches.
     Label {
@@ -143,6 +157,13 @@ impl Schedule {
         }
         let Policy { action, timing, zone, keep, .. } = &self.policy;
         timing.next(&Zone::named(zone)?, 0, 0)?;
+        match (action, &self.policy.tiering) {
+            (Action::Migration, Some(tiering)) => {
+                return tiering.check(&self.policy, &self.target).and_then(|()| self.target.check());
+            }
+            (Action::Snapshot | Action::Backup, None) => {}
+            _ => return Err(Invalid("a schedule has tiering settings exactly if it migrates volumes".into())),
+        }
         let max = if *action == Action::Snapshot { SNAPSHOTS_MAX } else { BACKUPS_MAX };
         if !(1..=max).contains(&keep.total()) {
             let (total, action) = (keep.total(), action.word());
@@ -160,6 +181,10 @@ impl Schedule {
         matches!(self.target, Target::Metadata { .. })
     }
 
+    pub fn is_tiering(&self) -> bool {
+        self.policy.action == Action::Migration
+    }
+
     /// The peer whose mirrors still carry this schedule.
     pub fn carried_from(&self) -> Option<&Name> {
         self.origin.as_ref().filter(|origin| origin.received.is_some()).map(|origin| &origin.peer)
@@ -171,6 +196,7 @@ impl Action {
         match self {
             Action::Snapshot => "snapshot",
             Action::Backup => "backup",
+            Action::Migration => "migration",
         }
     }
 }
@@ -180,6 +206,7 @@ impl Target {
         match self {
             Target::Volumes { members, .. } => members.iter().any(|member| member.id == volume.first_id),
             Target::Pool { id, .. } => volume.pool == *id,
+            Target::Pools { ids } => ids.contains(&volume.pool),
             Target::Label { key, value } => has_label(volume, key, value.as_ref()),
             Target::Labels { all } => all.iter().all(|label| has_label(volume, &label.key, label.value.as_ref())),
             Target::Mirrored { volumes, .. } => volumes.contains(&volume.first_id),
@@ -219,12 +246,12 @@ impl Target {
 
     /// Why runs that succeed would still not protect what the operator meant. Takes all volumes of the cluster.
     pub fn flaws(&self, volumes: &[VolumeInfo]) -> Vec<Failure> {
-        if matches!(self, Target::Mirrored { .. } | Target::Metadata { .. }) {
+        if matches!(self, Target::Pools { .. } | Target::Mirrored { .. } | Target::Metadata { .. }) {
             return Vec::new();
         }
         if !self.covered(volumes).iter().any(|volume| self.takes(volume.disk_mode)) {
             let subject = self.to_string().chars().take(200).collect();
-            return vec![Failure { subject, reason: "it selects no volume that can be copied".into() }];
+            return vec![Failure { subject, reason: "it selects no volume that it can work on".into() }];
         }
         let replaced = self.replaced(volumes).into_iter().map(|(followed, successor)| Failure {
             subject: format!("volume {}", successor.name),
@@ -239,7 +266,11 @@ impl Target {
     pub fn group(&self) -> Option<&Name> {
         match self {
             Target::Volumes { group, .. } | Target::Mirrored { group, .. } => group.as_ref(),
-            Target::Pool { .. } | Target::Label { .. } | Target::Labels { .. } | Target::Metadata { .. } => None,
+            Target::Pool { .. }
+            | Target::Pools { .. }
+            | Target::Label { .. }
+            | Target::Labels { .. }
+            | Target::Metadata { .. } => None,
         }
     }
 
@@ -263,7 +294,11 @@ impl Target {
                     name.clone_from(&volume.pool_name);
                 }
             }
-            Target::Label { .. } | Target::Labels { .. } | Target::Mirrored { .. } | Target::Metadata { .. } => {}
+            Target::Pools { .. }
+            | Target::Label { .. }
+            | Target::Labels { .. }
+            | Target::Mirrored { .. }
+            | Target::Metadata { .. } => {}
         }
     }
 
@@ -295,7 +330,7 @@ impl Target {
             {
                 Err(Invalid(format!("invalid directory {directory:?}: use an absolute path on the metadata hosts")))
             }
-            Target::Pool { .. } | Target::Mirrored { .. } | Target::Metadata { .. } => Ok(()),
+            Target::Pool { .. } | Target::Pools { .. } | Target::Mirrored { .. } | Target::Metadata { .. } => Ok(()),
         }
     }
 }
@@ -310,6 +345,7 @@ impl fmt::Display for Target {
                 _ => write!(f, "{} volumes", members.len()),
             },
             Target::Pool { name, .. } => write!(f, "pool {name}"),
+            Target::Pools { .. } => write!(f, "both pools"),
             Target::Label { key, value: Some(value) } => write!(f, "label {key}={value}"),
             Target::Label { key, value: None } => write!(f, "label {key}"),
             Target::Labels { all } => {

@@ -14,10 +14,10 @@ use std::pin::Pin;
 const KEEP: usize = 2;
 const VOLUMES: [&str; 3] = ["a", "b", "c"];
 
-struct Rng(u64);
+pub struct Rng(pub u64);
 
 impl Rng {
-    fn below(&mut self, bound: usize) -> usize {
+    pub fn below(&mut self, bound: usize) -> usize {
         self.0 = self.0.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
         (self.0 >> 33) as usize % bound
     }
@@ -45,6 +45,7 @@ impl Simulation<'_> {
         let all = match self.action {
             Action::Snapshot => self.scheduled(),
             Action::Backup => self.world.backups.borrow().values().cloned().collect(),
+            Action::Migration => unreachable!("tiering_faults.rs tests that"),
         };
         all.into_iter().filter(|copy| copy.volume == volume && copy.is_available).collect()
     }

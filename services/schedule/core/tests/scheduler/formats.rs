@@ -55,3 +55,28 @@ fn the_names_of_level_6_do_not_change() {
         "losses": [{"subject": "v", "reason": "why"}], "ineffective": {"s": {"subject": "label k", "reason": "why"}}}"#,
     );
 }
+
+const TIERING: &str = r#"{"id": 7, "name": "s", "origin": null, "target": {"pools": {"ids": [1, 2]}},
+    "policy": {"action": "migration", "timing": {"every": 60}, "zone": "UTC", "paused": false,
+        "keep": {"last": 0, "hourly": 0, "daily": 0, "weekly": 0, "monthly": 0},
+        "tiering": {"fast": {"id": 1, "name": "p"}, "cheap": {"id": 2, "name": "q"}, "idle_seconds": 600,
+            "moves_max": 2, "rate": null}},
+    "progress": {"next_at": 9, "planned_at": 5, "succeeded_at": 6, "run": null,
+        "timeline": {"read_at": 5, "checkpoints": [{"age": 1, "revision": 2, "next_volume": 3}]},
+        "last": {"started_at": 5, "finished_at": 6, "created": 0, "unchanged": 2, "skipped": 3, "failed": 0,
+            "expired": 0, "failures": [], "file": null, "moves": {"to_cheap": 1, "to_fast": 2, "waiting": 3}}}}"#;
+
+#[test]
+fn the_names_of_tiering_do_not_change_and_release_0_2_0_cannot_read_them() {
+    assert_stable::<Schedule>(TIERING);
+
+    // That release skips unknown fields, and ignores a record that it cannot read.
+    #[derive(Debug, serde::Deserialize)]
+    #[serde(rename_all = "snake_case")]
+    enum ReleasedAction {
+        Snapshot,
+        Backup,
+    }
+    let written = serde_json::to_value(serde_json::from_str::<Schedule>(TIERING).unwrap()).unwrap();
+    serde_json::from_value::<ReleasedAction>(written["policy"]["action"].clone()).unwrap_err();
+}

@@ -3,7 +3,10 @@
 mod calendar;
 mod faults;
 mod formats;
+mod gateways;
 mod mirrors;
 mod protection;
 mod runs;
+mod tiering;
+mod tiering_faults;
 mod world;

@@ -12,21 +12,21 @@ fn mirror(world: &World, action: A) {
     world.ok(MirrorChange { id: MirrorId(1), name: of("m"), expected: None, at: 0, action }.into());
 }
 
-fn enable(world: &World, peer: &str, notes: BTreeMap<String, String>) {
+pub fn enable(world: &World, peer: &str, notes: BTreeMap<String, String>) {
     let settings = MirrorSettings { rpo_seconds: 30, keep: 1, pool: None, notes };
     mirror(world, A::Enable { peer: of(peer), volumes: vec![of("a"), of("b")], settings });
 }
 
-fn demote(world: &World) {
+pub fn demote(world: &World) {
     mirror(world, A::Demote { point: PointId(1), hand_over: false, force: false });
 }
 
-fn notes(world: &World) -> BTreeMap<String, String> {
+pub fn notes(world: &World) -> BTreeMap<String, String> {
     world.state.borrow().mirror(MirrorId(1)).unwrap().settings.notes.clone()
 }
 
 /// Returns the number of problems.
-fn settle(world: &World) -> usize {
+pub fn settle(world: &World) -> usize {
     let cluster = world.state.borrow().cluster();
     complete(exchange(world, cluster)).unwrap();
     let applied = world.state.borrow().applied();

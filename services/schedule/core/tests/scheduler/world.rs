@@ -1,7 +1,9 @@
 //! A cluster with the real metadata, and models of the OSDs, the repository and the clock. Each effect yields before
 //! and after it happens, so that a test can interleave or drop schedulers there.
 
+use crate::gateways::Gateways;
 use ashlar_mds_core::state::{ClusterState, Command};
+use ashlar_schedule_core::tiering::Space;
 use ashlar_schedule_core::{Backup, Host, Metadata, Repository, RequestError, SaveError, reads, run};
 use ashlar_schedule_types::{Action, Member, Outcome, Policy, Retention, Schedule, ScheduleId, Stored, Target, Timing};
 use ashlar_types::control::{
@@ -38,6 +40,9 @@ pub struct World {
     pub is_unmounted: Cell<bool>,
     /// The volume whose barriers do not pass.
     pub stuck: Cell<Option<VolumeId>>,
+    pub gateways: RefCell<Gateways>,
+    /// How many volumes of 1 MiB each pool can hold.
+    pub pool_sizes: RefCell<BTreeMap<PoolId, u64>>,
     pub loses_next_reply: Cell<bool>,
     pub delays_next_request: Cell<bool>,
     pub delayed: RefCell<Vec<R>>,
@@ -51,7 +56,7 @@ pub fn of<T: std::str::FromStr<Err: std::fmt::Debug>>(text: &str) -> T {
 
 pub fn policy(action: Action, last: u32) -> Policy {
     let keep = Retention { last, ..Retention::default() };
-    Policy { action, timing: Timing::Every(HOUR), zone: "UTC".into(), keep, paused: false, verify: None }
+    Policy { action, timing: Timing::Every(HOUR), zone: "UTC".into(), keep, paused: false, verify: None, tiering: None }
 }
 
 pub fn pool() -> Target {
@@ -99,6 +104,8 @@ impl World {
             roots: Default::default(),
             is_unmounted: false.into(),
             stuck: None.into(),
+            gateways: Default::default(),
+            pool_sizes: Default::default(),
             loses_next_reply: false.into(),
             delays_next_request: false.into(),
             delayed: Default::default(),
@@ -129,6 +136,9 @@ impl World {
     /// Commands pass through the log's format.
     pub fn apply(&self, request: R) -> Result<ControlReply, ControlError> {
         let mut state = self.state.borrow_mut();
+        if request == R::ActivityStatus {
+            return Ok(ControlReply::Activity(Box::new(self.gateways.borrow().report(state.activity()))));
+        }
         state.query(&request).unwrap_or_else(|| {
             let (index, entry) = (state.applied() + 1, Command::Request(request).encode_at(state.level()));
             state.apply(index, Command::decode(&entry).unwrap())
@@ -262,7 +272,7 @@ impl Host for World {
     }
 
     async fn sleep(&self, _: u64) {
-        effect(|| self.run_osds()).await;
+        effect(|| (self.run_osds(), self.work())).await;
     }
 
     async fn unwritten_since(&self, snapshots: &[&ScheduledSnapshot]) -> Option<Vec<bool>> {
@@ -277,6 +287,25 @@ impl Host for World {
 
     fn repository(&self) -> Option<&impl Repository> {
         Some(self)
+    }
+
+    /// A move's data takes its room only when the move has ended.
+    async fn space(&self) -> Result<Space, RequestError> {
+        let measure = || {
+            let (volumes, mut space) =
+                (self.volumes(), Space { room: self.pool_sizes.borrow().clone(), ..Space::default() });
+            space.room.values_mut().for_each(|room| *room <<= 20);
+            for volume in volumes {
+                space
+                    .volumes
+                    .insert(volume.origin.as_ref().map_or(volume.id, |origin| origin.base.volume), volume.size);
+                if volume.origin.is_none() {
+                    space.room.entry(volume.pool).and_modify(|room| *room = room.saturating_sub(volume.size));
+                }
+            }
+            space
+        };
+        Ok(effect(measure).await)
     }
 }
 

@@ -113,7 +113,7 @@ impl Facts {
         } else if let Some(summary) = Summary::from_record(record) {
             (self.summary, self.summary_revision) = (summary, record.revision);
         } else if !record.key.as_str().starts_with(TenantBackup::PREFIX) {
-            self.schedules.extend(Schedule::from_record(record));
+            self.schedules.extend(Schedule::from_record(record).filter(|schedule| !schedule.is_tiering()));
         } else if let Some(backup) = TenantBackup::from_record(record) {
             let newest = self.tenant_backups.entry(backup.volume_id).or_default();
             *newest = (*newest).max(backup.data_at);

@@ -1,0 +1,116 @@
+//! The options and the output that only tiering schedules have.
+
+use super::not_found;
+use crate::args::ScheduleOptions;
+use crate::control::Control;
+use crate::error::CliError;
+use ashlar_health::text::span;
+use ashlar_schedule_core::tiering::{Placement, Survey, Verdict};
+use ashlar_schedule_types::{Tier, Tiering};
+use ashlar_types::{Name, format_bytes};
+use serde::Serialize;
+
+/// The settings of a new schedule, to which [`changed`] adds the optional ones. `None` for other kinds of schedule.
+pub async fn new(
+    control: &Control,
+    pools: Option<(Name, Name)>,
+    given: &ScheduleOptions,
+) -> Result<Option<Tiering>, CliError> {
+    let (Some((fast, cheap)), Some(idle_seconds)) = (pools, given.idle) else { return Ok(None) };
+    let pools = control.pools().await?;
+    let tier = |name: Name| match pools.iter().find(|pool| pool.name == name) {
+        Some(pool) => Ok(Tier { id: pool.id, name }),
+        None => Err(not_found("pool", &name)),
+    };
+    let (fast, cheap) = (tier(fast)?, tier(cheap)?);
+    Ok(Some(Tiering { fast, cheap, idle_seconds, moves_max: Tiering::MOVES_DEFAULT, rate: None }))
+}
+
+pub fn changed(old: Option<Tiering>, given: &ScheduleOptions) -> Result<Option<Tiering>, CliError> {
+    match old {
+        Some(old) => Ok(Some(Tiering {
+            idle_seconds: given.idle.unwrap_or(old.idle_seconds),
+            moves_max: given.max_moves.unwrap_or(old.moves_max),
+            rate: given.rate.map_or(old.rate, |rate| rate.0),
+            ..old
+        })),
+        None if given.idle.is_some() || given.max_moves.is_some() || given.rate.is_some() => Err(CliError::Usage {
+            what: "--idle, --max-moves and --rate apply only to a schedule with --fast-pool and --cheap-pool".into(),
+        }),
+        None => Ok(None),
+    }
+}
+
+pub fn settings(tiering: &Tiering) -> [(&'static str, String); 3] {
+    let Tiering { fast, cheap, idle_seconds, moves_max, rate } = tiering;
+    let rate = rate.map(|rate| format!(", each at up to {}/s", format_bytes(rate))).unwrap_or_default();
+    [
+        ("fast pool", fast.name.to_string()),
+        ("cheap pool", format!("{}, after {} without I/O", cheap.name, span(*idle_seconds))),
+        ("moves", format!("{moves_max} at once{rate}")),
+    ]
+}
+
+#[derive(Serialize)]
+pub struct TieringJson<'a> {
+    fast_pool: &'a Name,
+    cheap_pool: &'a Name,
+    idle_seconds: u64,
+    max_moves: u32,
+    rate: Option<u64>,
+}
+
+pub fn json(tiering: &Tiering) -> TieringJson<'_> {
+    let Tiering { fast, cheap, idle_seconds, moves_max, rate } = tiering;
+    TieringJson {
+        fast_pool: &fast.name,
+        cheap_pool: &cheap.name,
+        idle_seconds: *idle_seconds,
+        max_moves: *moves_max,
+        rate: *rate,
+    }
+}
+
+#[derive(Serialize)]
+pub struct PlacementJson {
+    volume: Name,
+    pool: Name,
+    /// A lower bound. Null while a gateway of the volume does not report.
+    idle_seconds: Option<u64>,
+    /// `stays`, `busy`, `to_cheap`, `to_fast`, `unknown` or `blocked`.
+    plan: &'static str,
+    reason: Option<String>,
+}
+
+/// The volumes that stay come last, because the text lists only the first few.
+pub fn placements(survey: &Survey) -> Vec<PlacementJson> {
+    let mut all: Vec<&Placement> = survey.volumes.iter().collect();
+    all.sort_by_key(|placement| placement.verdict == Verdict::Stays);
+    let describe = |Placement { volume, idle_seconds, verdict }: &Placement| {
+        let (plan, reason) = match verdict {
+            Verdict::Stays => ("stays", None),
+            Verdict::Busy => ("busy", Some("it is migrating, or has another job".to_owned())),
+            Verdict::ToCheap => ("to_cheap", Some("it is due to move to the cheap pool".to_owned())),
+            Verdict::ToFast => ("to_fast", Some("it is due to move to the fast pool".to_owned())),
+            Verdict::Silent(gateway) => ("unknown", Some(format!("gateway {gateway} does not report"))),
+            Verdict::Blocked(reason) => ("blocked", Some(reason.clone())),
+        };
+        PlacementJson {
+            volume: volume.name.clone(),
+            pool: volume.pool_name.clone(),
+            idle_seconds: *idle_seconds,
+            plan,
+            reason,
+        }
+    };
+    all.into_iter().map(describe).collect()
+}
+
+impl PlacementJson {
+    pub fn line(&self) -> String {
+        let idle =
+            self.idle_seconds.map(|seconds| format!(", idle for at least {}", span(seconds))).unwrap_or_default();
+        let reason = self.reason.as_ref().map(|reason| format!("; {reason}")).unwrap_or_default();
+        format!("{} in pool {}{idle}{reason}", self.volume, self.pool)
+    }
+}
