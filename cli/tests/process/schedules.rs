@@ -107,6 +107,63 @@ fn snapshots_and_backups_follow_changes_across_a_crash() {
 }
 
 #[test]
+fn snapshots_and_backups_go_on_across_a_migration() {
+    let cluster = &Cluster::up(SMALL);
+    ask(cluster, "pool create other --replicas 1");
+    let before = ask(cluster, "volume create db --size 16MiB --pool default");
+    let mut nbd = Nbd::connect(&cluster.attach(&["db"]).address, "db").expect("the gateway answers");
+    for mib in 1..9 {
+        nbd.write(mib << 20, &vec![mib as u8; 1 << 20]).expect("a reply").expect("written");
+    }
+    ask(cluster, "schedule create often --volumes db --every 1s --keep-last 3");
+    ask(cluster, "schedule create vault --backup --volumes db --every 1s --keep-last 3");
+    let mut change = |byte: u8| {
+        nbd.write(0, &[byte; 4096]).expect("a reply").expect("written");
+        next_run(cluster, "vault");
+        snapshots(&next_run(cluster, "often"), "db")
+    };
+    let backups = || {
+        let mut all = ask(cluster, "backup list db")["backups"].as_array().expect("a list").clone();
+        all.sort_by_key(|backup| backup["taken_at"].as_u64());
+        all
+    };
+    change(1);
+    let (old_snapshots, old_backups) = (change(2), backups());
+
+    // The schedules run every second during the move, and find nothing to copy.
+    let after = ask(cluster, "volume migrate db --pool other --rate 4MiB");
+    assert!(after["id"] != before["id"] && after["identity"] == before["identity"], "{after}");
+    let (new_snapshots, new_backups) = (change(3), backups());
+    assert_eq!(new_snapshots[1], old_snapshots[old_snapshots.len() - 1], "{new_snapshots:?}");
+    assert_eq!(new_snapshots[1..].iter().map(|it| read(cluster, it)).collect::<Vec<_>>(), [2, 3]);
+    assert_eq!(new_backups[1]["id"], old_backups[old_backups.len() - 1]["id"], "{new_backups:?}");
+    let log = std::fs::read_to_string(cluster.dir().join("logs/api.log")).expect("the API's log");
+    let line = log.lines().rfind(|line| line.contains("made a scheduled backup")).expect("a backup is logged");
+    let bytes = line.split("read_bytes=").nth(1).and_then(|rest| rest.split(' ').next()?.parse::<u64>().ok());
+    assert!(bytes.is_some_and(|bytes| (1..=4 << 20).contains(&bytes)), "the backup is incremental: {line}");
+
+    // The way back has changes, and so new snapshots and backups, before and after the cutover.
+    ask(cluster, "volume migrate db --pool default --rate 1MiB --no-wait");
+    change(4);
+    wait_until("the end of the move", TIMEOUT, || {
+        let jobs = ask(cluster, "job list");
+        if jobs == json!([]) { Ok(()) } else { Err(jobs.to_string()) }
+    });
+    assert_eq!(ask(cluster, "volume show db")["pool"], "default");
+    change(5);
+    let last = change(6);
+    assert_eq!(last.iter().map(|it| read(cluster, it)).collect::<Vec<_>>(), [4, 5, 6], "older ones have expired");
+    let restored = backups().into_iter().enumerate().map(|(number, backup)| {
+        ask(cluster, &format!("backup restore {} copy{number}", backup["id"].as_str().expect("an id")));
+        with_disk(cluster, &format!("copy{number}"), |nbd| {
+            [0, 8 << 20].map(|offset| nbd.read(offset, 4096).expect("a reply").expect("read")[0])
+        })
+    });
+    assert_eq!(restored.collect::<Vec<_>>(), [[4, 8], [5, 8], [6, 8]]);
+    wait_for_codes(cluster, &[]);
+}
+
+#[test]
 fn a_site_that_was_rolled_back_keeps_the_backups_of_its_lost_volumes() {
     let (cluster, aside) = (&Cluster::up(SMALL), tempfile::tempdir().expect("a temporary directory"));
     let (image, repository) = (aside.path().join("image"), aside.path().join("backups"));

@@ -1,12 +1,12 @@
 //! One attempt at a run, from claiming it to storing its outcome.
 
 use crate::protection::BackupEvent;
-use crate::{Host, RequestError, select, tiering};
+use crate::{Host, RequestError, Selection, moves, select, tiering};
 use ashlar_schedule_types::{Action, Invalid, Outcome, Schedule, Stored, Zone};
-use ashlar_types::VolumeId;
 use ashlar_types::control::{ControlError, RunId, VolumeInfo};
+use ashlar_types::{Name, VolumeId};
 use ashlar_wire_control::records::Changed;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// Every pending snapshot enlarges each update of the cluster view, so only this many are taken at a time.
 const BATCH_UNITS: usize = 32;
@@ -77,11 +77,26 @@ pub async fn run(host: &impl Host, mut stored: Stored) -> Result<Option<Outcome>
 impl<H: Host> Attempt<'_, H> {
     async fn perform(mut self, schedule: &mut Schedule) -> Result<Outcome, RequestError> {
         let mut selection = select(self.host, &mut schedule.target).await?;
+        let arriving = moves::arriving(&selection.volumes);
+        if !arriving.is_empty() {
+            selection = self.select_after(&arriving, schedule).await?;
+        }
         let unit_size = if schedule.target.group().is_some() { usize::MAX } else { 1 };
         self.protect(&selection.volumes.chunks(unit_size).collect::<Vec<_>>()).await?;
         if self.statuses.values().any(|status| matches!(status, Status::Failed(_))) {
             // A volume that was deleted or demoted during the run has not failed.
-            selection = select(self.host, &mut schedule.target).await?;
+            let before = std::mem::replace(&mut selection, select(self.host, &mut schedule.target).await?);
+            // Neither has one that a cutover has given another id, unless it fails again.
+            let moved = self.failed_in_a_move(&before, &selection).await?;
+            if !moved.is_empty() {
+                selection = self.select_after(&moved, schedule).await?;
+                let mut units: Vec<_> = selection.volumes.chunks(unit_size).collect();
+                units.retain(|unit| unit.iter().any(|volume| moved.contains(&volume.name)));
+                for volume in units.iter().copied().flatten() {
+                    self.statuses.remove(&volume.first_id);
+                }
+                self.protect(&units).await?;
+            }
         }
         let mut outcome =
             Outcome { expired: self.expired, skipped: selection.skipped.len() as u64, ..Outcome::default() };
@@ -95,6 +110,19 @@ impl<H: Host> Attempt<'_, H> {
             }
         }
         Ok(outcome)
+    }
+
+    async fn select_after(&self, moving: &BTreeSet<Name>, schedule: &mut Schedule) -> Result<Selection, RequestError> {
+        moves::wait(self.host, moving, moves::SNAPSHOT_WAIT_MILLIS).await?;
+        select(self.host, &mut schedule.target).await
+    }
+
+    async fn failed_in_a_move(&self, before: &Selection, after: &Selection) -> Result<BTreeSet<Name>, RequestError> {
+        let ids: BTreeSet<VolumeId> = before.volumes.iter().map(|volume| volume.id).collect();
+        let advancing = moves::advancing(self.host).await?;
+        let failed = after.volumes.chunks(1).filter(|unit| self.has_failed(unit)).flatten();
+        let moved = failed.filter(|volume| !ids.contains(&volume.id) || advancing.contains(&volume.name));
+        Ok(moved.map(|volume| volume.name.clone()).collect())
     }
 
     async fn protect(&mut self, units: &[Unit<'_>]) -> Result<(), RequestError> {
@@ -112,6 +140,7 @@ impl<H: Host> Attempt<'_, H> {
                 }
                 for unit in units {
                     if !self.has_failed(unit) {
+                        moves::wait(self.host, &moves::arriving(unit), moves::BACKUP_WAIT_MILLIS).await?;
                         self.back_up(repository, unit).await?;
                     }
                     if self.events.len() >= EVENTS_MAX || self.host.now().abs_diff(self.recorded_at) >= EVENTS_SECONDS {

@@ -64,7 +64,10 @@ impl Repository for Store {
         let stalled = async { while let Ok(Ok(())) = tokio::time::timeout(limit, progress.changed()).await {} };
         tokio::select! {
             created = self.create(schedule, snapshot, &task) => {
-                created.map(|created| matches!(created, Created::New { .. })).map_err(save_error)
+                let Created::New { read_bytes, stored_bytes, .. } = created.map_err(save_error)? else { return Ok(false) };
+                let (schedule, volume) = (&schedule.name, &snapshot.volume_name);
+                tracing::info!(%schedule, %volume, read_bytes, stored_bytes, "made a scheduled backup");
+                Ok(true)
             }
             () = stalled => {
                 let reason = format!("the backup made no progress for {STALL_MINUTES} minutes; see `ashlar status`");

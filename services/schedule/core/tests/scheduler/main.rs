@@ -5,6 +5,7 @@ mod faults;
 mod formats;
 mod gateways;
 mod mirrors;
+mod moves;
 mod protection;
 mod runs;
 mod tiering;
