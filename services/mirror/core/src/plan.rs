@@ -74,15 +74,21 @@ impl Round<'_> {
         }
     }
 
-    /// Why a new mirror must not start. A guest could not read a replica with other sectors.
+    /// Why the mirror must take no point. An older peer would store plaintext, or create a replica with other sectors.
     pub(crate) fn obstacle(&self, own: &Mirror) -> Option<String> {
-        if self.remote.list.has_level_6 || own.role != MirrorRole::Primary || !own.points.is_empty() {
+        if self.remote.list.has_level_6 || own.role != MirrorRole::Primary {
             return None;
         }
-        let member = own.members.iter().find(|member| member.settings.sector_size != SectorSize::Bytes512)?;
+        let needs = own.members.iter().find_map(|Member { name, settings, .. }| {
+            if settings.encrypted {
+                return Some(format!("the encryption of volume {name}"));
+            }
+            let is_other = own.points.is_empty() && settings.sector_size != SectorSize::Bytes512;
+            is_other.then(|| format!("the {}-byte sectors of volume {name}", settings.sector_size))
+        })?;
         Some(one_line(&format!(
-            "{} needs level 6 for the {}-byte sectors of volume {}; upgrade it, and run `ashlar upgrade finish` there",
-            own.peer, member.settings.sector_size, member.name
+            "{} needs level 6 for {needs}; upgrade it, and run `ashlar upgrade finish` there",
+            own.peer
         )))
     }
 
