@@ -4,6 +4,7 @@ mod attach;
 mod audit;
 pub mod backup;
 mod bin;
+mod ca;
 mod chaos;
 mod daemon;
 mod data_path;
@@ -49,6 +50,7 @@ mod wipe_freed;
 pub use attach::AttachCommand;
 pub use audit::AuditCommand;
 pub use bin::{BinCommand, DeleteArgs, PurgeArgs};
+pub use ca::{CaCommand, CaWaitArgs};
 pub use chaos::{ChaosCommand, SimArgs};
 pub use daemon::{DaemonArgs, LogFormat, log_keep, log_max_size};
 pub use data_path::{DataPathCommand, TlsState};
@@ -164,6 +166,9 @@ pub enum Command {
     Osd(Box<OsdCommand>),
     /// Show, pause or resume rebalancing
     Balance(BalanceArgs),
+    /// Show and replace the cluster's certificate authority
+    #[command(subcommand)]
+    Ca(CaCommand),
     /// Manage capabilities and TLS between gateways and OSDs
     #[command(subcommand)]
     DataPath(DataPathCommand),

@@ -13,6 +13,9 @@ use ashlar_deploy::disk;
 use ashlar_deploy::place::Place;
 use ashlar_trust::Role;
 use clap::ArgMatches;
+use std::time::Duration;
+
+const LONG_COMMAND: Duration = Duration::from_secs(2);
 
 pub fn run(command_line: CommandLine, given: &ArgMatches) -> Result<Output, CliError> {
     let switch = std::env::var_os("ASHLAR_API").unwrap_or_default();
@@ -69,6 +72,7 @@ pub fn run(command_line: CommandLine, given: &ArgMatches) -> Result<Output, CliE
         Command::Balance(args) => {
             ask(place, async |control, _| commands::balance::run(control, args.command.unwrap_or_default()).await)
         }
+        Command::Ca(command) => ask(place, async |control, _| commands::ca::run(control, command).await),
         Command::DataPath(command) => ask(place, async |control, _| commands::data_path::run(control, command).await),
         Command::Key(KeyCommand::Check(ref args @ KeyCheckArgs { metadata: Some(ref metadata), .. })) => {
             block_on(commands::key::check_backup(metadata, args))
@@ -180,8 +184,18 @@ fn ask_as(
     let place = Place::or_default(place)?;
     let control = Control::new(place.mds_addresses()?, place.credentials(role)?.as_deref())?;
     block_on(async {
+        let client = control.client().clone();
+        // A long command, such as an export, must keep up with a CA replacement to reach the OSDs.
+        let following = tokio::spawn(async move {
+            tokio::time::sleep(LONG_COMMAND).await;
+            client.keep_following_replacements().await;
+        });
         let output = command(&control, &place).await?;
+        following.abort();
         // No daemon looks after an administrator's certificate.
+        if let Err(error) = control.client().follow_replacement().await {
+            output::note(&format!("ashlar: cannot update the credentials for the CA replacement: {error}"));
+        }
         if let Err(error) = control.client().renew_if_due().await {
             output::note(&format!("ashlar: cannot renew the certificate: {error}"));
         }

@@ -15,7 +15,7 @@ const ALLOWED: &[(&str, &[&str], &[&str])] = &[
     ("ashlar-wire-control", &["ashlar-trust", "ashlar-types"], &[]),
     // Every crate that changes the cluster shares these procedures, so they depend on nothing above the protocol.
     ("ashlar-ops", &["ashlar-types", "ashlar-wire-control"], &[]),
-    ("ashlar-health", &["ashlar-schedule-types", "ashlar-types", "ashlar-wire-control"], &[]),
+    ("ashlar-health", &["ashlar-schedule-types", "ashlar-trust", "ashlar-types", "ashlar-wire-control"], &[]),
     // Every daemon serves metrics and reports to the metadata service.
     ("ashlar-metrics", &["ashlar-types", "ashlar-wire-control"], &[]),
     // A simulated disk for crash tests drives the store through the same interface as the simulator does.

@@ -134,7 +134,7 @@ groups:
           runbook_url: *runbook
 
       - alert: AshlarOperationStalled
-        expr: ashlar:problems{code=~"JOB_STALLED|BARRIER_PENDING|MERGE_STALLED|WIPE_WAITING|WIPE_UNVERIFIED"}
+        expr: ashlar:problems{code=~"JOB_STALLED|BARRIER_PENDING|MERGE_STALLED|WIPE_WAITING|WIPE_UNVERIFIED|CA_REPLACEMENT_WAITING"}
         for: 15m
         annotations:
           summary: "An operation cannot finish{{ with $labels.subject }}: {{ . }}{{ end }}"

@@ -87,11 +87,7 @@ impl Keyring {
     pub fn reissue_missing(&self, cluster: ClusterId, roles: &[Role]) -> Result<(), DeployError> {
         for &role in roles.iter().filter(|role| !self.path(**role).exists()) {
             let Some((authority, other)) = self.certified(cluster) else { break };
-            authority.issue(
-                &Identity { role, ..other.identity() },
-                other.certificate().lifetime(),
-                &self.path(role),
-            )?;
+            authority.issue_like(&other, &Identity { role, ..other.identity() }, &self.path(role))?;
             note(&format!("{} was missing, and has been reissued by the cluster's CA", self.path(role).display()));
         }
         Ok(())
@@ -99,10 +95,9 @@ impl Keyring {
 
     /// The CA, with credentials that prove it to be that of `cluster`.
     fn certified(&self, cluster: ClusterId) -> Option<(Authority, Credentials)> {
-        let authority = Authority::load(&self.authority()).ok()?;
-        let mut all = self.roles().filter_map(|role| Credentials::load(&self.path(role)).ok());
-        let proof = all.find(|own| own.identity().cluster == cluster && own.authority() == authority.fingerprint())?;
-        Some((authority, proof))
+        let all = self.roles().filter_map(|role| Credentials::load(&self.path(role)).ok());
+        all.filter(|own| own.identity().cluster == cluster)
+            .find_map(|own| Some((Authority::find(own.path(), own.authority()).ok()??, own)))
     }
 
     /// Credentials of this role and name; made if they are missing and the CA's key is here.
@@ -124,7 +119,8 @@ impl Keyring {
             let own = node.identity();
             let identity =
                 if own.name == name { Identity { role, ..own } } else { Identity::new(own.cluster, role, name) };
-            Authority::load(&self.authority())?.issue(&identity, node.certificate().lifetime(), &path)?;
+            let authority = Authority::find(node.path(), node.authority())?;
+            authority.map_or_else(|| Authority::load(&self.authority()), Ok)?.issue_like(&node, &identity, &path)?;
         }
         Ok(path)
     }

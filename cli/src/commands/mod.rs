@@ -9,6 +9,7 @@ pub mod backup;
 pub mod balance;
 mod barrier;
 pub mod bin;
+pub mod ca;
 pub mod chaos;
 pub mod clone;
 pub mod data_path;

@@ -17,7 +17,7 @@ const GROUPS: [(&str, &[&str]); 7] = [
     ("Monitoring", &["status", "health", "protection", "events", "df", "top", "perf", "metrics", "attach", "iscsi"]),
     ("Cluster", &["host", "disk", "osd", "mds", "gateway", "api", "csi", "config", "upgrade"]),
     ("Placement and repair", &["balance", "explain", "what-if", "scrub"]),
-    ("Security", &["audit", "data-path", "identity", "key"]),
+    ("Security", &["audit", "ca", "data-path", "identity", "key"]),
     ("Tools", &["doctor", "support-bundle", "completion", "chaos"]),
 ];
 

@@ -2,8 +2,11 @@
 //! so that is asked for each request and each message of a stream.
 
 use ashlar_mds_core::state::ClusterState;
-use ashlar_trust::hosts::{HOSTS, Host, REVOKED};
-use ashlar_trust::{Certificate, Distrust, Identity, Role, unix_now};
+use ashlar_trust::hosts::{HOSTS, Host, PREFIX, REVOKED};
+use ashlar_trust::replacement::{RECORD, Replacement};
+use ashlar_trust::{Certificate, Credentials, Distrust, Fingerprint, Identity, Role, unix_now};
+use ashlar_types::Revision;
+use ashlar_types::control::ControlRequest;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::net::IpAddr;
@@ -13,7 +16,7 @@ use tonic::{Request, Status};
 /// Shown as `admin:NAME`.
 #[derive(Clone, Debug)]
 pub(crate) enum Caller {
-    Certified(Arc<Certificate>),
+    Certified(Arc<Peer>),
     /// Without TLS, at a node that allows that: may do everything.
     Plaintext(IpAddr),
     /// With TLS and without a certificate: may show a token.
@@ -28,6 +31,16 @@ pub(crate) enum Caller {
     Schedule,
     /// The node itself, which creates and rewraps the keys of volumes.
     Keys,
+    /// The node itself, which advances a CA replacement.
+    Replacement,
+}
+
+#[derive(Debug)]
+pub(crate) struct Peer {
+    pub(crate) certificate: Certificate,
+    pub(crate) issuer: Fingerprint,
+    /// This node's credentials, which say whether the issuer is still trusted.
+    pub(crate) own: Credentials,
 }
 
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
@@ -41,6 +54,13 @@ pub(crate) enum Denial {
     OutOfDate(Distrust),
     #[error("the certificate of {0} is revoked; its host needs a new token and `ashlar join`")]
     Revoked(Identity),
+    #[error("the certificate of {0} is from a CA that has been replaced; its host needs a new token and `ashlar join`")]
+    Replaced(Identity),
+    #[error(
+        "the certificate of {0} is from a CA whose key is stolen, and cannot get certificates or change hosts; see \
+         `ashlar ca status`"
+    )]
+    Stolen(Identity),
     #[error("{who} is not allowed to {what}")]
     Forbidden { who: Identity, what: String },
 }
@@ -55,14 +75,28 @@ impl From<Denial> for Status {
     }
 }
 
-/// The lowest generation that is accepted, by name.
+/// What the records say about certificates that are no longer good.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Revocations(Arc<BTreeMap<String, u64>>);
+pub(crate) struct Revocations {
+    /// The lowest generation that is accepted, by name.
+    generations: Arc<BTreeMap<String, u64>>,
+    /// The latest CA replacement, with the revision of its record.
+    replacement: Option<(Revision, Arc<Replacement>)>,
+}
 
 impl Revocations {
-    pub(crate) fn of(state: &ClusterState) -> Revocations {
+    pub(crate) fn of(state: &ClusterState, before: &Revocations) -> Revocations {
         let names = state.records_below(REVOKED).map(|(name, record)| (name.to_owned(), lowest(&record.value)));
-        Revocations(Arc::new(names.collect()))
+        // This runs for every log entry, so an unchanged record is not parsed again.
+        let replacement = state.record(RECORD).and_then(|record| match &before.replacement {
+            Some((revision, _)) if *revision == record.revision => before.replacement.clone(),
+            _ => Some((record.revision, Arc::new(serde_json::from_slice(&record.value).ok()?))),
+        });
+        Revocations { generations: Arc::new(names.collect()), replacement }
+    }
+
+    pub(crate) fn replacement(&self) -> Option<Arc<Replacement>> {
+        self.replacement.as_ref().map(|(_, replacement)| replacement.clone())
     }
 }
 
@@ -94,7 +128,7 @@ impl Caller {
     /// The name for the audit trail. Only callers that authenticate users may name one.
     pub(crate) fn audit_name(&self, user: Option<String>) -> String {
         let has_users = match self {
-            Caller::Certified(certificate) => matches!(certificate.identity.role, Role::Api | Role::Admin),
+            Caller::Certified(peer) => matches!(peer.certificate.identity.role, Role::Api | Role::Admin),
             other => matches!(other, Caller::Plaintext(_)),
         };
         user.filter(|_| has_users).map_or_else(|| self.to_string(), |user| format!("{self} for {user}"))
@@ -106,18 +140,53 @@ impl Caller {
 
     /// `None`: somebody to whom no rule applies.
     pub(crate) fn admit(&self, revocations: &Revocations) -> Result<Option<&Identity>, Denial> {
-        let certificate = match self {
-            Caller::Plaintext(_) | Caller::Enrolment | Caller::Init | Caller::Schedule | Caller::Keys => {
+        let Peer { certificate, issuer, own } = match self {
+            Caller::Plaintext(_)
+            | Caller::Enrolment
+            | Caller::Init
+            | Caller::Schedule
+            | Caller::Keys
+            | Caller::Replacement => {
                 return Ok(None);
             }
             Caller::Newcomer | Caller::Stranger => return Err(Denial::NoCertificate),
-            Caller::Certified(certificate) => certificate,
+            Caller::Certified(peer) => &**peer,
         };
         certificate.check_time(unix_now()).map_err(Denial::OutOfDate)?;
         let identity = &certificate.identity;
-        match revocations.0.get(identity.name.as_str()) {
+        if !own.trusts(*issuer) {
+            return Err(Denial::Replaced(identity.clone()));
+        }
+        match revocations.generations.get(identity.name.as_str()) {
             Some(lowest) if identity.generation < *lowest => Err(Denial::Revoked(identity.clone())),
             _ => Ok(Some(identity)),
+        }
+    }
+
+    /// Refuses a caller whose certificate a thief of the CA's key could have made.
+    pub(crate) fn check_not_suspect(&self, replacement: Option<&Replacement>) -> Result<(), Denial> {
+        match (self, replacement) {
+            (Caller::Certified(peer), Some(replacement)) if replacement.suspects(peer.issuer) => {
+                Err(Denial::Stolen(peer.certificate.identity.clone()))
+            }
+            _ => Ok(()),
+        }
+    }
+
+    /// After a theft, the old CA's certificates may not create tokens or end the restrictions. They may still steer the
+    /// replacement, because the operator has no other certificate in its first phase.
+    pub(crate) fn check_trust_change(&self, request: &ControlRequest, revocations: &Revocations) -> Result<(), Denial> {
+        let ControlRequest::RecordsChange(change) = request else { return Ok(()) };
+        let keeps_restrictions = |value: &[u8]| {
+            serde_json::from_slice(value).is_ok_and(|next: Replacement| match self {
+                Caller::Certified(peer) => next.suspects(peer.issuer),
+                _ => true,
+            })
+        };
+        let put = change.put.iter().filter(|(key, value)| key.as_str() != RECORD || !keeps_restrictions(value));
+        match put.map(|(key, _)| key).chain(&change.delete).any(|key| key.as_str().starts_with(PREFIX)) {
+            true => self.check_not_suspect(revocations.replacement().as_deref()),
+            false => Ok(()),
         }
     }
 }
@@ -125,13 +194,14 @@ impl Caller {
 impl fmt::Display for Caller {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Caller::Certified(certificate) => certificate.identity.fmt(f),
+            Caller::Certified(peer) => peer.certificate.identity.fmt(f),
             Caller::Plaintext(from) => from.fmt(f),
             Caller::Newcomer | Caller::Stranger => f.write_str("anonymous"),
             Caller::Enrolment => f.write_str("join"),
             Caller::Init => f.write_str("init"),
             Caller::Schedule => f.write_str("schedule"),
             Caller::Keys => f.write_str("keys"),
+            Caller::Replacement => f.write_str("ca"),
         }
     }
 }

@@ -17,6 +17,7 @@ mod listener;
 mod lockouts;
 mod metrics;
 mod node_thread;
+mod replacement;
 mod rotation;
 mod run_marker;
 mod scheduled_backup;
@@ -121,7 +122,8 @@ async fn serve(config: MdsConfig, may_create: bool, shutdown: Boxed<'_, ()>) -> 
     settings.may_create = may_create;
     let credentials = keys.as_ref().map(|keys| keys.credentials.clone());
     let client = ControlClient::with_credentials(settings.peers.values().cloned(), credentials.clone())?;
-    let door = listener::Door { credentials, allows_plaintext: config.allow_plaintext, lockouts: Arc::default() };
+    let door =
+        listener::Door { credentials, allows_plaintext: config.allow_plaintext, lockouts: Arc::default(), node: None };
     if door.allows_plaintext {
         tracing::warn!("allow_plaintext is set: any client that can reach this node has full access");
     }
@@ -148,7 +150,7 @@ async fn serve(config: MdsConfig, may_create: bool, shutdown: Boxed<'_, ()>) -> 
     let raft = server::RaftService::new(handle.clone(), settings.id, cluster, book, hosts);
     let (imported, is_imported) = tokio::sync::watch::channel(false);
     let enrolment = keys.map(|keys| {
-        let service = EnrolmentServer::new(EnrolmentService::new(handle.clone(), keys, is_imported));
+        let service = EnrolmentServer::new(EnrolmentService::new(handle.clone(), keys, client.clone(), is_imported));
         let service = service.max_decoding_message_size(enrolment::REQUEST_BYTES_MAX);
         InterceptedService::new(service, enrolment::limit_anonymous_calls())
     });
@@ -165,7 +167,10 @@ async fn serve(config: MdsConfig, may_create: bool, shutdown: Boxed<'_, ()>) -> 
         });
     let mut server = tokio::spawn(server);
     let mut tasks = tokio::task::JoinSet::new();
-    tasks.spawn(door.serve(incoming, accepted));
+    if let Some(credentials) = &door.credentials {
+        tasks.spawn(replacement::run(handle.clone(), credentials.clone()));
+    }
+    tasks.spawn(listener::Door { node: Some(handle.clone()), ..door }.serve(incoming, accepted));
     tasks.spawn(client.clone().keep_renewed());
     tasks.spawn(volume_keys.run());
     tasks.spawn(scheduled_backup::run(handle.clone(), config.backup_passphrase_file.clone()));

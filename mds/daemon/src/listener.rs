@@ -1,9 +1,10 @@
 //! Accepts connections and finds out who they are from. TLS and plain HTTP/2 share the port and differ in their first byte: so a cluster
 //! can change over while it runs, and who comes without TLS is told why that fails.
 
-use crate::caller::Caller;
+use crate::caller::{Caller, Peer};
 use crate::enrolment::REQUEST_BYTES_MAX;
 use crate::lockouts::Lockouts;
+use crate::node_thread::NodeHandle;
 use ashlar_trust::{Certificate, Credentials, unix_now};
 use ashlar_wire_control::LockoutNotice;
 use std::collections::VecDeque;
@@ -36,6 +37,8 @@ pub(crate) struct Door {
     pub(crate) credentials: Option<Credentials>,
     pub(crate) allows_plaintext: bool,
     pub(crate) lockouts: Arc<Lockouts>,
+    /// `None` before the node has started.
+    pub(crate) node: Option<NodeHandle>,
 }
 
 impl Door {
@@ -90,7 +93,9 @@ impl Door {
         stream.peek(&mut first).await?;
         if first == [LockoutNotice::FIRST_BYTE] {
             let notice = LockoutNotice::receive(stream).await?;
-            self.lockouts.on_notice(notice, source, credentials.authority(), unix_now());
+            let authority =
+                if credentials.trusts(notice.authority) { notice.authority } else { credentials.authority() };
+            self.lockouts.on_notice(notice, source, authority, unix_now());
             return Err(io::Error::new(
                 io::ErrorKind::PermissionDenied,
                 "the peer reports that it cannot authenticate",
@@ -105,8 +110,16 @@ impl Door {
         if stream.ready(Interest::READABLE).await?.is_read_closed() {
             return Err(io::Error::new(io::ErrorKind::ConnectionAborted, "the peer disconnected before the handshake"));
         }
-        let stream = TlsAcceptor::from(credentials.open_server_config()).accept(stream).await?;
-        let caller = Certificate::of_peer(stream.get_ref().1).map(Arc::new).map_or(Caller::Newcomer, Caller::Certified);
+        let replacement = self.node.as_ref().and_then(NodeHandle::replacement);
+        let config = credentials.node_server_config(replacement.as_ref().map(|replacement| &replacement.certificates));
+        let stream = TlsAcceptor::from(config).accept(stream).await?;
+        let session = stream.get_ref().1;
+        let caller = match Certificate::of_peer(session).zip(credentials.issuer_of_peer(session)) {
+            Some((certificate, issuer)) => {
+                Caller::Certified(Arc::new(Peer { certificate, issuer, own: credentials.clone() }))
+            }
+            None => Caller::Newcomer,
+        };
         Ok(Connection { stream: Box::pin(stream), caller })
     }
 }
@@ -175,7 +188,8 @@ mod tests {
             tokio::task::yield_now().await;
         }
 
-        let door = Door { credentials: Some(credentials), allows_plaintext: false, lockouts: Arc::default() };
+        let door =
+            Door { credentials: Some(credentials), allows_plaintext: false, lockouts: Arc::default(), node: None };
         assert!(door.greet(stream).await.is_err());
         assert_eq!(caller.read(&mut [0; 1]).unwrap_or(0), 0, "no answer was computed");
     }

@@ -12,6 +12,7 @@ use crate::transport::Outgoing;
 use ashlar_mds_core::node::{MetadataNode, NodeAction, NodeEvent, Persist};
 use ashlar_mds_core::state::ClusterState;
 use ashlar_trust::Identity;
+use ashlar_trust::replacement::Replacement;
 use ashlar_types::capability::Secret;
 use ashlar_types::control::{ControlError, ControlReply, ControlRequest};
 use ashlar_types::history::Rollback;
@@ -130,6 +131,11 @@ impl NodeHandle {
         caller.admit(&self.published.borrow().revocations)
     }
 
+    /// The latest CA replacement, as far as this node has applied the log.
+    pub(crate) fn replacement(&self) -> Option<Arc<Replacement>> {
+        self.published.borrow().revocations.replacement()
+    }
+
     /// `None` when the node has stopped, or has too much to do.
     pub(crate) async fn view_since(&self, since: Revision) -> Option<ClusterView> {
         let (answer, answered) = oneshot::channel();
@@ -181,7 +187,7 @@ pub(crate) fn start(
 ) -> std::io::Result<(NodeHandle, oneshot::Receiver<Result<(), MdsError>>)> {
     let (inputs, receiver) = sync_channel(INPUTS_MAX);
     let entropy = draw_entropy()?;
-    let revocations = (node.state().applied(), Revocations::of(node.state()));
+    let revocations = (node.state().applied(), Revocations::of(node.state(), &Revocations::default()));
     let (publish, published) = watch::channel(Published::of(&node, revocations.1.clone()));
     let (ended, done) = oneshot::channel();
     let driver = Driver {
@@ -322,7 +328,8 @@ impl Driver {
 
     /// The answer to a request that the node is not to see.
     fn refusal(&mut self, caller: &Caller, request: &mut ControlRequest) -> Option<Answer> {
-        let who = match caller.admit(&self.revocations()) {
+        let revocations = self.revocations();
+        let who = match caller.check_trust_change(request, &revocations).and_then(|()| caller.admit(&revocations)) {
             Ok(who) => who?,
             Err(denial) => return Some(Err(denial)),
         };
@@ -345,7 +352,7 @@ impl Driver {
     fn revocations(&mut self) -> Revocations {
         let state = self.node.state();
         if self.revocations.0 != state.applied() {
-            self.revocations = (state.applied(), Revocations::of(state));
+            self.revocations = (state.applied(), Revocations::of(state, &self.revocations.1));
         }
         self.revocations.1.clone()
     }

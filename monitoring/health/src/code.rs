@@ -64,6 +64,7 @@ codes! {
     ClockSkew = "CLOCK_SKEW",
     CertificateExpiring = "CERTIFICATE_EXPIRING",
     KeyStoreFailing = "KEY_STORE_FAILING",
+    CaReplacementWaiting = "CA_REPLACEMENT_WAITING",
     NoOsds = "NO_OSDS",
     NoPool = "NO_POOL",
     PoolTooFewDomains = "POOL_TOO_FEW_DOMAINS",

@@ -2,12 +2,13 @@
 
 use crate::roster::{self, Condition};
 use crate::{Leaderless, ProtectionCache, Report, Snapshot, checks, placement, probe};
+use ashlar_trust::replacement;
 use ashlar_types::Revision;
 use ashlar_types::control::{ControlReply as Reply, ControlRequest as Request, ServiceStatus, SpaceReport};
 use ashlar_types::encryption::EncryptionRequest;
 use ashlar_types::monitoring::MonitorStatus;
 use ashlar_types::view::ClusterView;
-use ashlar_wire_control::{ControlClient, ControlClientError, FromReply, if_understood};
+use ashlar_wire_control::{ControlClient, ControlClientError, FromReply, if_understood, records};
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
@@ -52,6 +53,7 @@ where
     let jobs = call(&ask, Request::JobList).await?;
     let wipes = call(&ask, Request::WipeList).await?;
     let keys = if_understood(call(&ask, EncryptionRequest::Status.into()).await)?.unwrap_or_default();
+    let ca = if_understood(records::get_with(|request| call(&ask, request), replacement::RECORD).await)?.flatten();
     let listing = call(&ask, Request::GatewayList);
     let gateways = match monitor.leading_ms < NEW_LEADER_MS {
         true => tokio::time::timeout(NEW_LEADER_TIMEOUT, listing).await.ok().and_then(Result::ok).unwrap_or_default(),
@@ -72,6 +74,7 @@ where
         gateways,
         monitor,
         protection,
+        ca_replacement: ca.and_then(|record| serde_json::from_slice(&record.value).ok()),
         ..Snapshot::default()
     };
     snapshot.probes = probe::all(unheard(&snapshot)).await;

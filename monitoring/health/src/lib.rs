@@ -4,6 +4,7 @@
 
 #![forbid(unsafe_code)]
 
+pub mod ca;
 mod checks;
 mod code;
 pub mod drives;

@@ -1,6 +1,7 @@
 //! The evidence that the health checks work from.
 
 use crate::Protection;
+use ashlar_trust::replacement::Replacement;
 use ashlar_types::control::{HostSpace, MdsNode, OsdUsage, SpaceReport};
 use ashlar_types::daemon::GatewayInfo;
 use ashlar_types::encryption::KeyStatus;
@@ -35,6 +36,8 @@ pub struct Snapshot {
     pub protection: Arc<Protection>,
     /// Empty if the leader runs an older version.
     pub keys: KeyStatus,
+    /// The latest one, finished or not.
+    pub ca_replacement: Option<Replacement>,
     /// By address.
     pub probes: BTreeMap<String, Probe>,
     /// The log directory of `ashlar up`, which only a caller on that machine can measure.

@@ -27,7 +27,7 @@ pub struct TlsConfig {
 impl ApiConfig {
     /// Returns where the API writes the cluster's CA certificate. Its systemd unit can write to that directory.
     pub fn cluster_ca_file(&self) -> Option<PathBuf> {
-        Some(self.credentials.as_ref()?.with_file_name("ca.crt"))
+        self.credentials.as_deref().map(ashlar_trust::directory::ca_file)
     }
 
     /// Returns the CA file with which clients verify the API, if one is known.

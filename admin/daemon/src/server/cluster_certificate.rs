@@ -5,68 +5,69 @@ use crate::config::ApiConfig;
 use crate::error::DaemonError;
 use ashlar_system::route;
 use ashlar_trust::hosts::host_name;
-use ashlar_trust::{HttpsNames, Key, tls_provider, unix_now, validity, write_private};
+use ashlar_trust::{Credentials, Fingerprint, HttpsNames, Key, directory, tls_provider, unix_now, validity};
 use ashlar_types::error_text::reasons;
 use ashlar_wire_control::ControlClient;
 use rustls::sign::CertifiedKey;
 use std::error::Error;
-use std::fs::{self, Permissions};
-use std::os::unix::fs::PermissionsExt;
-use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::watch;
 
-/// The longest time between two checks of the certificate's age, and so between two attempts to renew it.
-const CHECK_SECONDS_MAX: u64 = 60;
+/// Shorter than a phase of a CA replacement. One long sleep would also miss the time for which the host is suspended.
+const CHECK_PERIOD: Duration = Duration::from_millis(250);
+const RETRY_PERIOD: Duration = Duration::from_secs(2);
 
 pub(super) struct ClusterCertificate {
     client: ControlClient,
+    credentials: Credentials,
     names: HttpsNames,
-    ca_file: PathBuf,
 }
 
 struct Obtained {
     key: Arc<CertifiedKey>,
-    ca_pem: String,
+    issuer: Fingerprint,
     /// Seconds since 1970.
     renew_at: u64,
 }
 
 impl ClusterCertificate {
     pub(super) fn new(config: &ApiConfig, client: ControlClient) -> Result<ClusterCertificate, DaemonError> {
-        let ca_file = config.cluster_ca_file().expect("the configuration check requires credentials");
-        Ok(ClusterCertificate { client, names: HttpsNames::new(names(config))?, ca_file })
+        let credentials = client.credentials().expect("the configuration check requires credentials").clone();
+        Ok(ClusterCertificate { client, credentials, names: HttpsNames::new(names(config))? })
     }
 
     /// Requests a certificate and writes the CA file. The returned channel always holds the latest certificate.
     pub(super) async fn watch(self) -> Result<watch::Receiver<Arc<CertifiedKey>>, DaemonError> {
         let what = "cannot get an HTTPS certificate from the cluster's CA";
         let first = self.request().await.map_err(|source| DaemonError::Start { what, source })?;
-        write_ca_file(&self.ca_file, &first.ca_pem)?;
-        let names = self.names.to_vec().join(",");
-        tracing::info!(names, ca_file = %self.ca_file.display(), "got an HTTPS certificate from the cluster's CA");
-        let (sender, receiver) = watch::channel(first.key);
-        tokio::spawn(self.keep_renewing(sender, first.renew_at));
+        directory::write_ca_file(&self.credentials)?;
+        let (names, ca_file) = (self.names.to_vec().join(","), directory::ca_file(self.credentials.path()));
+        tracing::info!(names, ca_file = %ca_file.display(), "got an HTTPS certificate from the cluster's CA");
+        let (sender, receiver) = watch::channel(first.key.clone());
+        tokio::spawn(self.keep_renewing(sender, first));
         Ok(receiver)
     }
 
-    async fn keep_renewing(self, current: watch::Sender<Arc<CertifiedKey>>, mut renew_at: u64) {
-        // One long sleep would not count the time for which the host is suspended.
-        let period = Duration::from_secs((renew_at.saturating_sub(unix_now()) / 10).clamp(1, CHECK_SECONDS_MAX));
+    async fn keep_renewing(self, current: watch::Sender<Arc<CertifiedKey>>, mut last: Obtained) {
         while !current.is_closed() {
-            tokio::time::sleep(period).await;
-            if unix_now() < renew_at {
+            tokio::time::sleep(CHECK_PERIOD).await;
+            if unix_now() < last.renew_at && last.issuer == self.credentials.authority() {
                 continue;
             }
             match self.request().await {
                 Ok(next) => {
-                    renew_at = next.renew_at;
-                    current.send_replace(next.key);
+                    current.send_replace(next.key.clone());
+                    last = next;
                     tracing::info!("renewed the HTTPS certificate");
+                    // A host that joins again after it missed a replacement gets its new CA in no other way.
+                    if let Err(error) = directory::write_ca_file(&self.credentials) {
+                        tracing::warn!(%error, "cannot update the CA file for the API's clients");
+                    }
                 }
                 Err(error) => tracing::warn!(error = reasons(&*error), "cannot renew the HTTPS certificate; retrying"),
             }
+            tokio::time::sleep(RETRY_PERIOD).await;
         }
     }
 
@@ -74,22 +75,12 @@ impl ClusterCertificate {
         let key = Key::generate()?;
         let issued = self.client.https_certificate(&key, &self.names).await?;
         let (_, expires_at) = validity(&issued.certificate)?;
-        let ca_pem = issued.authority_pem();
+        let issuer = Fingerprint::of(&issued.authority);
         let key = CertifiedKey::from_der(vec![issued.certificate.into()], key.into_der(), &tls_provider())?;
         // After a third of its lifetime, like the daemons' certificates.
         let now = unix_now();
-        Ok(Obtained { key: Arc::new(key), ca_pem, renew_at: now + expires_at.saturating_sub(now) / 3 })
+        Ok(Obtained { key: Arc::new(key), issuer, renew_at: now + expires_at.saturating_sub(now) / 3 })
     }
-}
-
-fn write_ca_file(path: &Path, pem: &str) -> Result<(), DaemonError> {
-    if fs::read_to_string(path).is_ok_and(|present| present == pem) {
-        return Ok(());
-    }
-    write_private(path, pem.as_bytes())?;
-    // The certificate is public, and `cp` keeps the mode in the copies that tenants get.
-    let failed = |source| DaemonError::File { action: "set the permissions of", path: path.to_owned(), source };
-    fs::set_permissions(path, Permissions::from_mode(0o644)).map_err(failed)
 }
 
 /// Returns the configured names, and those by which clients are likely to reach this instance.

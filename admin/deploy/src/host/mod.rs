@@ -62,11 +62,11 @@ pub async fn assign(control: &ControlClient, name: &Name, osd: OsdId) -> Result<
     hosts::assign(control, name.as_str(), osd).await
 }
 
-async fn recorded(control: &ControlClient) -> Result<Vec<Host>, DeployError> {
+pub(crate) async fn recorded(control: &ControlClient) -> Result<Vec<Host>, DeployError> {
     Ok(records::all(control, HOSTS).await?.into_iter().map(|record| record.value).collect())
 }
 
-async fn credentials(control: &ControlClient) -> Result<&Credentials, DeployError> {
+pub(crate) async fn credentials(control: &ControlClient) -> Result<&Credentials, DeployError> {
     if let Some(own) = control.credentials() {
         return Ok(own);
     }

@@ -26,7 +26,7 @@ pub async fn refresh(control: &ControlClient, place: &Place) -> Result<Refreshed
     folder.set_mds(&mds)?;
     let roles: Vec<Role> = folder.keyring().roles().collect();
     // An expired certificate does not keep the others from being renewed.
-    let mut outcome = Ok(());
+    let mut outcome = control.follow_replacement().await.map(drop);
     for role in &roles {
         let credentials = Credentials::load(&folder.keyring().path(*role))?;
         outcome = outcome.and(ControlClient::with_credentials(mds.clone(), Some(credentials))?.renew().await);

@@ -12,8 +12,7 @@ use ashlar_types::{Name, Revision};
 use ashlar_wire_control::ControlClient;
 use ashlar_wire_control::records::{self, Versioned};
 
-pub const CA_KEY_WARNING: &str =
-    "The host had the CA's key. If the key may have been stolen, replace the CA (docs/guide/security.md).";
+pub const CA_KEY_WARNING: &str = "The host had the CA's key. If the key may have been stolen, run `ashlar ca replace --stolen` (docs/guide/security.md).";
 
 /// The previous, current and next key. An OSD's host knows them all, and they are in a backup of the metadata.
 const KEYS_VALID: usize = 3;

@@ -7,6 +7,7 @@ use crate::error::DeployError;
 use crate::host_folder::{HostFile, HostFolder};
 use crate::keyring::holder_name;
 use crate::layout::Layout;
+use crate::progress::note;
 use crate::setup::invitations::{self, Invited};
 use crate::setup::{address, first_start, join_attempt, plan, services, systemd};
 use crate::up::{API_PORT, MDS_PORT, NBD_PORT, random_u128};
@@ -225,6 +226,9 @@ pub async fn join(token: JoinToken, options: JoinOptions) -> Result<Enrolment, D
         folder.rename(old, &host.name)?;
     }
     let control = connect(&folder, &host)?;
+    if let Err(error) = control.follow_replacement().await {
+        note(&format!("cannot take part in the CA replacement yet; run `ashlar host refresh` later: {error}"));
+    }
     let has_role = |role| keyring.path(role).exists();
     let is_node = || folder.config("mds").exists();
     let wanted = if has_role(Role::Mds) && !is_node() { plan::read(&control).await?.mds_nodes } else { 0 };
@@ -327,7 +331,7 @@ fn taken(folder: &HostFolder, by: &HostFile) -> DeployError {
     }
 }
 
-/// NBD and HTTP have no TLS by default, so they begin on loopback.
+/// NBD and the API begin on loopback, until the operator chooses their network. An empty `tls` table uses the cluster's CA.
 fn write_configs(folder: &HostFolder, host: &HostFile) -> Result<(), DeployError> {
     let keyring = folder.keyring();
     for role in keyring.roles() {
@@ -338,7 +342,9 @@ fn write_configs(folder: &HostFolder, host: &HostFile) -> Result<(), DeployError
                 "nbd_listen": format!("127.0.0.1:{NBD_PORT}"),
                 "nbd_socket": folder.data().join("nbd.sock"),
             }),
-            Role::Api => json!({ "listen": format!("127.0.0.1:{API_PORT}"), "openrc": folder.data().join("openrc") }),
+            Role::Api => {
+                json!({ "listen": format!("127.0.0.1:{API_PORT}"), "openrc": folder.data().join("openrc"), "tls": {} })
+            }
             Role::Mds | Role::Osd | Role::Admin => continue,
         };
         config["mds"] = json!(host.mds);

@@ -135,8 +135,9 @@ fn invite_all(
         let mut host = hosts.iter().find(|host| host.name == *name).cloned().unwrap_or_else(|| Host::new(name.clone()));
         let is_current = |old: &&Invited| {
             let both = old.token.parse::<JoinToken>().ok().zip(open_invitation(&host));
-            both.is_some_and(|(token, open)| open.secret == Fingerprint::of(&token.secret))
-                && old.roles == default_roles(&host, plan, hosts)
+            both.is_some_and(|(token, open)| {
+                open.secret == Fingerprint::of(&token.secret) && token.authority == own.authority()
+            }) && old.roles == default_roles(&host, plan, hosts)
         };
         if !host.roles.is_empty() {
             note(&format!("{name} has already joined."));

@@ -28,7 +28,12 @@ pub async fn redeem(keyring: &Keyring, token: &JoinToken) -> Result<(), DeployEr
         return Ok(());
     }
     let keys = attempt.keys.iter().map(|(role, der)| Ok((*role, Key::from_der(der)?)));
-    let joined = match ControlClient::join_with_keys(token, keys.collect::<Result<_, TrustError>>()?, unix_now()).await
+    let (joined, trusted) = match ControlClient::join_with_trust(
+        token,
+        keys.collect::<Result<_, TrustError>>()?,
+        unix_now(),
+    )
+    .await
     {
         Err(ControlClientError::Unreachable { tried, .. }) => {
             let what = format!(
@@ -40,7 +45,7 @@ pub async fn redeem(keyring: &Keyring, token: &JoinToken) -> Result<(), DeployEr
         }
         joined => joined?,
     };
-    save(keyring, &joined)?;
+    save(keyring, &joined, &trusted)?;
     write_json(&path, &Attempt { granted: Some(joined.roles.iter().map(|(role, ..)| *role).collect()), ..attempt })?;
     let files = keyring.directory().read_dir().into_iter().flatten().flatten();
     let attempts = files.filter(|file| file.file_name().to_string_lossy().starts_with(PREFIX));
@@ -60,12 +65,19 @@ fn is_complete(keyring: &Keyring, roles: &[Role]) -> bool {
 }
 
 /// Saves the new credentials, and removes those from before a revocation: commands would pick them and be refused.
-fn save(keyring: &Keyring, joined: &Joined) -> Result<(), DeployError> {
-    joined.authority.iter().try_for_each(|authority| authority.save(&keyring.authority()))?;
+fn save(keyring: &Keyring, joined: &Joined, trusted: &[Vec<u8>]) -> Result<(), DeployError> {
+    // If the CA has changed, the node of this host needs the old key until it has its new certificate.
+    let node = keyring.path(Role::Mds);
+    let has_key = |authority: &&Authority| {
+        Authority::load(&keyring.authority()).is_ok_and(|present| present.fingerprint() == authority.fingerprint())
+    };
+    let new_key = joined.authority.as_ref().filter(|authority| !has_key(authority));
+    new_key.map_or(Ok(()), |authority| authority.save_as_successor(&node))?;
     let mut generation = 0;
     for (role, key, issued) in &joined.roles {
-        generation = Credentials::save(&keyring.path(*role), key, issued)?.identity().generation;
+        generation = Credentials::save_trusting(&keyring.path(*role), key, issued, trusted)?.identity().generation;
     }
+    new_key.map_or(Ok(()), |authority| authority.promote(&node))?;
     let is_revoked = |path: &PathBuf| Credentials::load(path).is_ok_and(|old| old.identity().generation < generation);
     Role::ALL.into_iter().map(|role| keyring.path(role)).filter(is_revoked).try_for_each(remove)
 }

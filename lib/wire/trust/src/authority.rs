@@ -1,5 +1,7 @@
 //! The cluster's certificate authority. Its key lies beside the credentials of each metadata node, and nowhere else.
 
+mod successor;
+
 use crate::certificate::BACKDATED;
 use crate::{Credentials, Fingerprint, HttpsNames, Identity, TrustError, pem_file, unix_now};
 use ashlar_types::ClusterId;
@@ -100,10 +102,10 @@ impl Authority {
 
     /// `path` is only named in errors.
     pub fn from_pem(path: &Path, text: &[u8]) -> Result<Authority, TrustError> {
-        let (key, [certificate]) = pem_file::decode(path, text)?;
+        let (key, certificates) = pem_file::decode(path, text, 1)?;
         let key = KeyPair::from_pkcs8_der_and_sign_algo(&key, &PKCS_ECDSA_P256_SHA256);
         let key = key.map_err(|_| TrustError::Damaged { path: path.to_owned(), lacks: "a P-256 key" })?;
-        Ok(Authority { key: Key(key), certificate: certificate.to_vec() })
+        Ok(Authority { key: Key(key), certificate: certificates[0].to_vec() })
     }
 
     pub fn fingerprint(&self) -> Fingerprint {
@@ -123,6 +125,13 @@ impl Authority {
     pub fn issue(&self, identity: &Identity, lifetime: u64, path: &Path) -> Result<Credentials, TrustError> {
         let key = Key::generate()?;
         Credentials::save(path, &key, &self.sign(identity, key.public(), unix_now(), lifetime)?)
+    }
+
+    /// Like [`Authority::issue`], with the lifetime and the trusted CAs of `model`.
+    pub fn issue_like(&self, model: &Credentials, identity: &Identity, path: &Path) -> Result<Credentials, TrustError> {
+        let key = Key::generate()?;
+        let issued = self.sign(identity, key.public(), unix_now(), model.certificate().lifetime())?;
+        Credentials::save_trusting(path, &key, &issued, &model.trusted())
     }
 
     pub fn sign(&self, identity: &Identity, public_key: &[u8], now: u64, lifetime: u64) -> Result<Issued, TrustError> {

@@ -1,9 +1,12 @@
-//! The credentials of a process: one file with its key, its certificate and the CA's.
+//! The credentials of a process: one file with its key, its certificate and the CA's. While the CA is being
+//! replaced, the certificate of the other trusted CA follows.
 //! F1: each use looks whether the file has changed (one `stat`). A file that is no good is logged once, and the last good one stays in use.
 
+use crate::replacement::{Phase, Replacement, Succession};
 use crate::tls::{self, Verifier};
 use crate::{Authority, Certificate, Distrust, Fingerprint, Identity, Issued, Key, Role, TrustError, pem_file};
 use ashlar_types::ClusterId;
+use rustls::pki_types::PrivatePkcs8KeyDer;
 use rustls::sign::CertifiedKey;
 use rustls::{ClientConfig, ServerConfig};
 use std::fmt;
@@ -23,8 +26,12 @@ type Stamp = Option<(u64, u64, i64, i64)>;
 
 struct Loaded {
     certificate: Certificate,
-    authority: Fingerprint,
+    /// The certificates of the trusted CAs, with the issuer first.
+    trusted: Vec<Vec<u8>>,
+    /// In the same order.
+    authorities: Vec<Fingerprint>,
     key: Arc<CertifiedKey>,
+    private_key: PrivatePkcs8KeyDer<'static>,
 }
 
 impl Credentials {
@@ -61,10 +68,64 @@ impl Credentials {
 
     /// Replaces the file, unless key, certificate and CA don't belong together.
     pub fn save(path: &Path, key: &Key, issued: &Issued) -> Result<Credentials, TrustError> {
-        let text = pem_file::encode(key.0.serialized_der(), &[&issued.certificate, &issued.authority]);
-        Loaded::decode(path, &text)?;
-        pem_file::write(path, &text)?;
+        Credentials::save_trusting(path, key, issued, &[])
+    }
+
+    /// Like [`Credentials::save`], and also trusts the CAs with these certificates.
+    pub fn save_trusting(
+        path: &Path,
+        key: &Key,
+        issued: &Issued,
+        others: &[Vec<u8>],
+    ) -> Result<Credentials, TrustError> {
+        let _lock = pem_file::lock(path)?;
+        write(path, key.0.serialized_der(), &issued.certificate, &issued.authority, others)?;
         Credentials::load(path)
+    }
+
+    /// Replaces the key and certificate, and keeps the trusted CAs. Returns false and changes nothing unless `issuer`
+    /// signed the present certificate, so that a late renewal cannot undo a CA replacement.
+    pub fn replace_certificate(&self, issuer: Fingerprint, key: &Key, issued: &Issued) -> Result<bool, TrustError> {
+        let _lock = pem_file::lock(&self.path)?;
+        let present = self.current();
+        if present.authorities[0] != issuer {
+            return Ok(false);
+        }
+        write(&self.path, key.0.serialized_der(), &issued.certificate, &issued.authority, &present.trusted)
+            .map(|()| true)
+    }
+
+    /// Takes the steps of a replacement that need no other host, up to its current phase. Returns false if the file
+    /// still needs a certificate from the new CA. A CA that has been removed is never trusted again.
+    pub fn follow(&self, replacement: &Replacement) -> Result<bool, TrustError> {
+        let (Succession { old, new, .. }, phase) = (&replacement.certificates, replacement.phase);
+        if phase >= Phase::Reissue && self.authority() == replacement.old_ca() {
+            self.set_trusted(&[old.clone(), new.clone()])?;
+            let Some(authority) = Authority::find(&self.path, replacement.new_ca())? else { return Ok(false) };
+            self.reissue(replacement.old_ca(), &authority)?;
+        }
+        match phase {
+            Phase::Trust => self.set_trusted(&[old.clone(), new.clone()])?,
+            Phase::Reissue => {}
+            Phase::Distrust | Phase::Finished => self.set_trusted(std::slice::from_ref(new))?,
+        }
+        Ok(true)
+    }
+
+    /// Does nothing unless the first of `trusted` is the issuer.
+    fn set_trusted(&self, trusted: &[Vec<u8>]) -> Result<(), TrustError> {
+        let _lock = pem_file::lock(&self.path)?;
+        let present = self.current();
+        if present.trusted == trusted || present.trusted.first() != trusted.first() {
+            return Ok(());
+        }
+        write(&self.path, present.private_key.secret_pkcs8_der(), &present.key.cert[0], &present.trusted[0], trusted)
+    }
+
+    fn reissue(&self, issuer: Fingerprint, authority: &Authority) -> Result<bool, TrustError> {
+        let (key, present) = (Key::generate()?, self.certificate());
+        let issued = authority.sign(&present.identity, key.public(), crate::unix_now(), present.lifetime())?;
+        self.replace_certificate(issuer, &key, &issued)
     }
 
     pub fn path(&self) -> &Path {
@@ -81,7 +142,26 @@ impl Credentials {
 
     /// Of the CA's certificate.
     pub fn authority(&self) -> Fingerprint {
-        self.current().authority
+        self.current().authorities[0]
+    }
+
+    /// Returns the certificates of the trusted CAs in DER, with the issuer first.
+    pub fn trusted(&self) -> Vec<Vec<u8>> {
+        self.current().trusted.clone()
+    }
+
+    /// Whether this CA was trusted at the last use of the file. It makes no system call, so it suits every request.
+    pub fn trusts(&self, authority: Fingerprint) -> bool {
+        self.seen.lock().unwrap_or_else(PoisonError::into_inner).1.authorities.contains(&authority)
+    }
+
+    /// Returns the trusted CA that signed the peer's certificate. The chain alone does not tell, since the peer chose it.
+    pub fn issuer_of_peer(&self, connection: &rustls::CommonState) -> Option<Fingerprint> {
+        let (loaded, (own, rest)) = (self.current(), connection.peer_certificates()?.split_first()?);
+        let issued_at = Certificate::parse(own).ok()?.issued_at;
+        loaded.authorities.iter().copied().find(|authority| {
+            Verifier { authorities: vec![*authority], ..loaded.verifier() }.verify_chain(own, rest, issued_at).is_ok()
+        })
     }
 
     /// Whether they fit a daemon's configuration, as far as that names a cluster and a host.
@@ -116,23 +196,26 @@ impl Credentials {
 
     /// The same, but a client may show no certificate at all, as a host does that joins.
     pub fn open_server_config(&self) -> Arc<ServerConfig> {
+        self.node_server_config(None)
+    }
+
+    /// The same for a metadata node. While it has the new CA's certificate and still trusts the old CA, it also sends
+    /// the cross-certificate.
+    pub fn node_server_config(&self, replacement: Option<&Succession>) -> Arc<ServerConfig> {
         let loaded = self.current();
-        tls::server(Verifier { is_mandatory: false, ..loaded.verifier() }, loaded.key.clone())
+        let mut key = loaded.key.clone();
+        if let (Some(Succession { old, new, cross }), [issuer, other]) = (replacement, &loaded.trusted[..])
+            && (issuer, other) == (new, old)
+        {
+            Arc::make_mut(&mut key).cert.extend([cross.clone().into(), old.clone().into()]);
+        }
+        tls::server(Verifier { is_mandatory: false, ..loaded.verifier() }, key)
     }
 
     /// A new key and certificate without asking anybody, if the key of their CA lies beside the file. Says whether it does.
     pub fn renew_locally(&self) -> Result<bool, TrustError> {
-        let authority = Authority::path_beside(&self.path);
-        if !authority.exists() {
-            return Ok(false);
-        }
-        let certificate = self.certificate();
-        let authority = Authority::load(&authority)?;
-        if authority.fingerprint() != self.authority() {
-            return Ok(false);
-        }
-        authority.issue(&certificate.identity, certificate.lifetime(), &self.path)?;
-        Ok(true)
+        let issuer = self.authority();
+        Authority::find(&self.path, issuer)?.map_or(Ok(false), |authority| self.reissue(issuer, &authority))
     }
 
     /// F1.
@@ -158,12 +241,15 @@ impl fmt::Debug for Credentials {
 
 impl Loaded {
     fn decode(path: &Path, text: &[u8]) -> Result<Loaded, TrustError> {
-        let (key, chain) = pem_file::decode::<2>(path, text)?;
+        let (key, chain) = pem_file::decode(path, text, 2)?;
+        let private_key = key.clone_key();
         let certificate = Certificate::parse(&chain[0]).map_err(|distrust| unfit(path, distrust))?;
-        let key = CertifiedKey::from_der(chain.to_vec(), key.into(), &tls::PROVIDER);
+        let key = CertifiedKey::from_der(chain[..2].to_vec(), key.into(), &tls::PROVIDER);
         let key = key.map_err(|_| TrustError::Damaged { path: path.into(), lacks: "the key of its certificate" })?;
-        let loaded = Loaded { certificate, authority: Fingerprint::of(&chain[1]), key: Arc::new(key) };
-        let verified = loaded.verifier().verify(&chain[0], &chain[1..], loaded.certificate.expires_at);
+        let trusted: Vec<Vec<u8>> = chain[1..].iter().map(|der| der.to_vec()).collect();
+        let authorities = trusted.iter().map(|der| Fingerprint::of(der)).collect();
+        let loaded = Loaded { certificate, trusted, authorities, key: Arc::new(key), private_key };
+        let verified = loaded.verifier().verify(&chain[0], &chain[1..2], loaded.certificate.expires_at);
         verified.map_err(|distrust| unfit(path, distrust))?;
         Ok(loaded)
     }
@@ -171,11 +257,19 @@ impl Loaded {
     fn verifier(&self) -> Verifier {
         Verifier {
             cluster: self.certificate.identity.cluster,
-            authority: self.authority,
+            authorities: self.authorities.clone(),
             role: None,
             is_mandatory: true,
         }
     }
+}
+
+/// Replaces the file, unless the key, the certificate and its issuer do not belong together.
+fn write(path: &Path, key: &[u8], certificate: &[u8], issuer: &[u8], trusted: &[Vec<u8>]) -> Result<(), TrustError> {
+    let others = trusted.iter().map(Vec::as_slice).filter(|other| *other != issuer);
+    let text = pem_file::encode(key, &[certificate, issuer].into_iter().chain(others).collect::<Vec<_>>());
+    Loaded::decode(path, &text)?;
+    pem_file::write(path, &text)
 }
 
 fn stamp(path: &Path) -> Stamp {

@@ -77,7 +77,7 @@ mod tests {
             let path = parsed.verify_for_usage(algorithms, &anchors, &[], UnixTime::now(), usage, None, None);
             assert_eq!(path.is_ok(), is_valid);
         }
-        let verifier = Verifier { cluster, authority: authority.fingerprint(), role: None, is_mandatory: true };
+        let verifier = Verifier { cluster, authorities: vec![authority.fingerprint()], role: None, is_mandatory: true };
         assert_eq!(verifier.verify(&chain[0], &chain[1..], unix_now()), Err(Distrust::Unreadable));
     }
 }

@@ -9,6 +9,7 @@
 mod authority;
 mod certificate;
 mod credentials;
+pub mod directory;
 mod error;
 pub mod hosts;
 mod https_names;
@@ -17,6 +18,7 @@ pub mod known_nodes;
 pub mod local;
 mod pem_file;
 pub mod plan;
+pub mod replacement;
 mod tls;
 mod token;
 

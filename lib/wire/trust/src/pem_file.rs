@@ -2,6 +2,7 @@
 
 use crate::TrustError;
 use base64::Engine;
+use rustix::fs::{FlockOperation, flock};
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivatePkcs8KeyDer};
 use std::fs::{self, DirBuilder, File};
@@ -25,14 +26,27 @@ pub(crate) fn section(label: &str, der: &[u8]) -> String {
     format!("-----BEGIN {label}-----\n{lines}-----END {label}-----\n")
 }
 
-pub(crate) fn decode<const N: usize>(
+/// Returns the key, and at least `count_min` certificates.
+pub(crate) fn decode(
     path: &Path,
     text: &[u8],
-) -> Result<(PrivatePkcs8KeyDer<'static>, [CertificateDer<'static>; N]), TrustError> {
+    count_min: usize,
+) -> Result<(PrivatePkcs8KeyDer<'static>, Vec<CertificateDer<'static>>), TrustError> {
     let damaged = |lacks| TrustError::Damaged { path: path.to_owned(), lacks };
     let key = PrivatePkcs8KeyDer::from_pem_slice(text).map_err(|_| damaged("a private key in PEM"))?;
-    let certificates: Vec<_> = CertificateDer::pem_slice_iter(text).map_while(Result::ok).take(N).collect();
-    Ok((key, certificates.try_into().map_err(|_| damaged("a certificate"))?))
+    let certificates: Vec<_> = CertificateDer::pem_slice_iter(text).map_while(Result::ok).collect();
+    if certificates.len() < count_min { Err(damaged("a certificate")) } else { Ok((key, certificates)) }
+}
+
+/// Locks the directory of `path`, whose files the daemons of a host update concurrently. `None`: it does not exist yet.
+pub(crate) fn lock(path: &Path) -> Result<Option<File>, TrustError> {
+    let failed = |source| TrustError::File { action: "lock", path: folder_of(path).to_owned(), source };
+    let directory = match File::open(folder_of(path)) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
+        opened => opened.map_err(failed)?,
+    };
+    let locked = rustix::io::retry_on_intr(|| flock(&directory, FlockOperation::LockExclusive));
+    locked.map(|()| Some(directory)).map_err(|error| failed(error.into()))
 }
 
 pub(crate) fn read(path: &Path) -> Result<Vec<u8>, TrustError> {
@@ -78,6 +92,6 @@ fn inherit_owner(path: &Path) -> io::Result<()> {
     Ok(())
 }
 
-fn folder_of(path: &Path) -> &Path {
+pub(crate) fn folder_of(path: &Path) -> &Path {
     path.parent().filter(|folder| !folder.as_os_str().is_empty()).unwrap_or(Path::new("."))
 }

@@ -1,4 +1,5 @@
 use crate::hosts::{Host, Invitation, JoinRefusal};
+use crate::replacement::{Phase, Replacement};
 use crate::tls::Verifier;
 use crate::*;
 use ashlar_types::ClusterId;
@@ -83,7 +84,8 @@ fn a_client_with_a_forged_or_a_copied_certificate_is_refused() {
         let key = rustls::pki_types::PrivatePkcs8KeyDer::from(key.0.serialize_der());
         let key = tls::PROVIDER.key_provider.load_private_key(key.into()).expect("a key");
         let key = CertifiedKey::new(chain.iter().map(|der| der.to_vec().into()).collect(), key);
-        let verifier = Verifier { cluster: ours.id, authority: server.authority(), role: None, is_mandatory: true };
+        let verifier =
+            Verifier { cluster: ours.id, authorities: vec![server.authority()], role: None, is_mandatory: true };
         shake(tls::client(verifier, Some(Arc::new(key))), server.open_server_config()).is_ok()
     };
     assert!(is_accepted(&real_key, &[&real.certificate, &real.authority]));
@@ -173,4 +175,49 @@ fn a_token_serves_one_attempt_in_its_time() {
     }
     assert_eq!(host.redeem(b"s", second, 0, 0), Err(JoinRefusal::Used));
     assert_eq!(host.revoked().redeem(b"s", first, 0, 0), Err(JoinRefusal::Unknown));
+}
+
+/// Returns a metadata host's credentials, and a replacement in its first phase whose key is beside them.
+fn begin_replacement(ours: &Cluster) -> (Credentials, Replacement) {
+    let node = ours.of(Role::Mds);
+    ours.authority.save(&Authority::path_beside(node.path())).expect("saved");
+    let certificates = ours.authority.create_successor(ours.id, node.path()).expect("created");
+    (node, Replacement::begin(certificates, None, 0))
+}
+
+#[test]
+fn a_host_has_the_key_for_its_certificate_at_every_step_of_a_replacement() {
+    let ours = Cluster::new(1);
+    let (node, replacement) = begin_replacement(&ours);
+    let (old, new) = (replacement.old_ca(), replacement.new_ca());
+    // The last step is what a host sees after the metadata was restored from the first phase.
+    for (phase, issuer, trusted) in
+        [(Phase::Trust, old, 2), (Phase::Reissue, new, 2), (Phase::Distrust, new, 1), (Phase::Trust, new, 1)]
+    {
+        assert!(node.follow(&Replacement { phase, ..replacement.clone() }).expect("followed"));
+        assert!(node.renew_locally().expect("renewed"), "{phase:?}");
+        assert_eq!((node.authority(), node.trusted().len()), (issuer, trusted), "{phase:?}");
+    }
+    let (key, late) = ours.sign(Role::Mds, unix_now());
+    assert!(!node.replace_certificate(old, &key, &late).expect("compared"), "a renewal by the old CA is dropped");
+    Authority::find(node.path(), new).expect("readable").expect("kept").promote(node.path()).expect("promoted");
+    assert_eq!(Authority::load(&Authority::path_beside(node.path())).expect("a CA").fingerprint(), new);
+    assert!(Authority::find(node.path(), old).expect("readable").is_none());
+}
+
+#[test]
+fn a_client_of_the_old_ca_reaches_a_reissued_node_until_the_last_phase() {
+    let ours = Cluster::new(1);
+    let ((node, replacement), client) = (begin_replacement(&ours), ours.of(Role::Admin));
+    let connect = |certificates| shake(client.client_config(Role::Mds), node.node_server_config(certificates));
+    node.follow(&Replacement { phase: Phase::Reissue, ..replacement.clone() }).expect("followed");
+    connect(None).expect_err("the client does not know the new CA");
+    assert_eq!(connect(Some(&replacement.certificates)), Ok(Some(client.certificate())));
+
+    client.follow(&replacement).expect("followed");
+    node.follow(&Replacement { phase: Phase::Distrust, ..replacement.clone() }).expect("followed");
+    let refusal = connect(Some(&replacement.certificates)).expect_err("the node has dropped the old CA");
+    assert!(
+        matches!(Distrust::of(&refusal), Some(Distrust::WrongAuthority { holder, .. }) if holder.role == Role::Admin)
+    );
 }

@@ -52,7 +52,8 @@ pub(crate) fn server(verifier: Verifier, key: Arc<CertifiedKey>) -> Arc<ServerCo
 #[derive(Debug)]
 pub(crate) struct Verifier {
     pub(crate) cluster: ClusterId,
-    pub(crate) authority: Fingerprint,
+    /// Two while the CA is being replaced.
+    pub(crate) authorities: Vec<Fingerprint>,
     /// `None`: any.
     pub(crate) role: Option<Role>,
     /// Whether a client has to show a certificate.
@@ -80,18 +81,24 @@ impl Verifier {
         }
     }
 
-    fn verify_chain(
+    pub(crate) fn verify_chain(
         &self,
         own: &CertificateDer<'_>,
         rest: &[CertificateDer<'_>],
         now: u64,
     ) -> Result<(), webpki::Error> {
-        let authority = rest.iter().find(|der| Fingerprint::of(der) == self.authority);
-        let anchors = [webpki::anchor_from_trusted_cert(authority.ok_or(webpki::Error::UnknownIssuer)?)?];
+        let trusted = rest.iter().filter(|der| self.authorities.contains(&Fingerprint::of(der)));
+        let anchors: Vec<_> = trusted.map(webpki::anchor_from_trusted_cert).collect::<Result<_, _>>()?;
+        if anchors.is_empty() {
+            return Err(webpki::Error::UnknownIssuer);
+        }
+        // Only metadata nodes send a cross-certificate, for clients that do not know the new CA yet.
+        let intermediates = if self.role == Some(Role::Mds) { rest } else { &[] };
         let (algorithms, now) = (PROVIDER.signature_verification_algorithms.all, Duration::from_secs(now));
         // All of ours are for both uses; the role says who may serve.
         let (own, usage) = (webpki::EndEntityCert::try_from(own)?, webpki::KeyUsage::client_auth());
-        own.verify_for_usage(algorithms, &anchors, &[], UnixTime::since_unix_epoch(now), usage, None, None).map(drop)
+        let now = UnixTime::since_unix_epoch(now);
+        own.verify_for_usage(algorithms, &anchors, intermediates, now, usage, None, None).map(drop)
     }
 }
 

@@ -39,7 +39,7 @@ impl JoinToken {
     /// Accepts only metadata nodes of the token's cluster and CA, so that nobody else hears the secret.
     pub fn client_config(&self) -> Arc<rustls::ClientConfig> {
         let JoinToken { cluster, authority, .. } = *self;
-        tls::client(Verifier { cluster, authority, role: Some(Role::Mds), is_mandatory: true }, None)
+        tls::client(Verifier { cluster, authorities: vec![authority], role: Some(Role::Mds), is_mandatory: true }, None)
     }
 
     /// Tells tokens apart without revealing them.

@@ -3,6 +3,7 @@
 use super::{Asker, Refusal, Verdict, allow};
 use ashlar_schedule_types as schedules;
 use ashlar_trust::Role::{Admin, Api, Gateway, Mds, Osd};
+use ashlar_trust::replacement::{self, Replacement};
 use ashlar_trust::{Identity, hosts, plan};
 use ashlar_types::control::{ControlError, ControlReply, ControlRequest};
 use ashlar_types::iscsi::{GATEWAYS, IscsiGateway, IscsiSessions, IscsiTarget, RESERVATIONS, SESSIONS, TARGETS};
@@ -19,6 +20,9 @@ impl Asker<'_> {
         if prefix == plan::PLAN || (self.role == Mds && prefix.starts_with(schedules::KEY_PREFIX)) {
             return Ok(());
         }
+        if prefix == replacement::RECORD || (prefix.starts_with(hosts::HOSTS) && self.may_redeem_tokens()) {
+            return Ok(());
+        }
         // `osd adopt` checks whether an administrator has assigned the disk to its host.
         if self.role == Osd && prefix.starts_with(hosts::MOVED_OSDS) {
             return Ok(());
@@ -31,8 +35,12 @@ impl Asker<'_> {
         if self.role == Gateway {
             return self.may_change_iscsi(change);
         }
-        self.is(&[Admin, Api], "change records")?;
         let mut keys = change.put.iter().map(|(key, _)| key).chain(&change.delete);
+        let is_of_hosts = change.command.is_none() && keys.clone().all(|key| key.as_str().starts_with(hosts::HOSTS));
+        if is_of_hosts && self.may_redeem_tokens() {
+            return Ok(());
+        }
+        self.is(&[Admin, Api], "change records")?;
         if keys.clone().any(|key| key.as_str().starts_with(schedules::METADATA_PREFIX)) {
             self.is(&[Admin], "change the schedule of a metadata backup")?;
         }
@@ -40,6 +48,12 @@ impl Asker<'_> {
             self.is(&[Admin], "add or revoke hosts")?;
         }
         change.command.as_mut().map_or(Ok(()), |command| self.may(command))
+    }
+
+    /// After a theft the leader may lack the new CA's key, so a node that has it redeems tokens through the leader.
+    fn may_redeem_tokens(&self) -> bool {
+        let is_of_theft = |replacement: Replacement| replacement.stolen.is_some() && !replacement.is_finished();
+        self.role == Mds && self.document(replacement::RECORD).is_some_and(is_of_theft)
     }
 
     fn may_change_iscsi(&self, change: &RecordsChange) -> Verdict {

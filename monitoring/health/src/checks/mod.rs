@@ -70,6 +70,7 @@ pub fn evaluate(snapshot: &Snapshot) -> Report {
     add_protection(snapshot, &mut problems);
     problems.extend(keys::check(&snapshot.keys, snapshot.monitor.now));
     problems.extend(clocks::check(&snapshot.monitor));
+    problems.extend(crate::ca::check(snapshot));
     problems.extend(metadata::stale_backup(&snapshot.monitor));
     problems.extend(scrubs::overdue(&cx));
 

@@ -5,7 +5,8 @@ use super::{Attempt, ControlClient, ControlClientError, DEADLINE};
 use crate::proto::enrolment_client::EnrolmentClient;
 use crate::{LockoutNotice, Security, proto};
 use ashlar_trust::{
-    Authority, Credentials, HTTPS_CERTIFICATE, HttpsNames, Issued, JoinToken, Key, Role, TrustError, unix_now,
+    Authority, Credentials, Fingerprint, HTTPS_CERTIFICATE, HttpsNames, Issued, JoinToken, Key, Role, TrustError,
+    unix_now,
 };
 use ashlar_types::control::ControlError;
 use std::path::Path;
@@ -26,9 +27,12 @@ pub struct Joined {
 }
 
 #[derive(Clone)]
-enum Question {
+pub(super) enum Question {
     Join(proto::JoinRequest),
     Renew(proto::RenewRequest),
+    CreateAuthority,
+    FetchAuthority,
+    Follow(proto::FollowRequest),
 }
 
 impl ControlClient {
@@ -45,6 +49,16 @@ impl ControlClient {
         keys: Vec<(Role, Key)>,
         clock: u64,
     ) -> Result<Joined, ControlClientError> {
+        Ok(ControlClient::join_with_trust(token, keys, clock).await?.0)
+    }
+
+    /// Like [`ControlClient::join_with_keys`], and also returns the certificates of the CAs to trust, for
+    /// [`Credentials::save_trusting`].
+    pub async fn join_with_trust(
+        token: &JoinToken,
+        keys: Vec<(Role, Key)>,
+        clock: u64,
+    ) -> Result<(Joined, Vec<Vec<u8>>), ControlClientError> {
         let client =
             ControlClient { nodes: Arc::new(Nodes::new(token.mds.clone(), Security::Joining(token.clone()))?) };
         let question = Question::Join(proto::JoinRequest {
@@ -56,7 +70,7 @@ impl ControlClient {
         let answer = client.persist(DEADLINE, true, || client.enrol(question.clone())).await?;
         let authority = answer.authority_pem.as_ref().map(|pem| Authority::from_pem(Path::new("the CA"), pem));
         let roles = keys.into_iter().filter_map(|(role, key)| Some((role, key, issued(&answer, role)?)));
-        Ok(Joined { roles: roles.collect(), authority: authority.transpose()? })
+        Ok((Joined { roles: roles.collect(), authority: authority.transpose()? }, answer.trusted))
     }
 
     /// Puts a new key and certificate into the file of this client's credentials, if it has any.
@@ -67,12 +81,24 @@ impl ControlClient {
             return Ok(());
         }
         let key = Key::generate()?;
+        let issued = self.request_certificate(&key, credentials.identity().role).await?;
+        let issuer = Fingerprint::of(&issued.authority);
+        let file = credentials.clone();
+        if aside(move || file.replace_certificate(issuer, &key, &issued)).await? {
+            return Ok(());
+        }
+        // The CA is being replaced, which gives the file a new certificate too.
+        self.follow_replacement().await?;
+        let changing = || ControlError::Unavailable("the cluster's CA is changing; try again".into());
+        if credentials.authority() == issuer { Ok(()) } else { Err(changing().into()) }
+    }
+
+    pub(super) async fn request_certificate(&self, key: &Key, role: Role) -> Result<Issued, ControlClientError> {
         let question =
             Question::Renew(proto::RenewRequest { public_key: key.public().to_vec(), https_names: Vec::new() });
         let answer = self.persist(DEADLINE, true, || self.enrol(question.clone())).await?;
         let missing = || ControlError::Invalid("the metadata service sent no certificate for this role".into());
-        let issued = issued(&answer, credentials.identity().role).ok_or_else(missing)?;
-        Ok(aside(move || Credentials::save(credentials.path(), &key, &issued)).await.map(drop)?)
+        Ok(issued(&answer, role).ok_or_else(missing)?)
     }
 
     /// Requests an HTTPS server certificate for `key` from the cluster's CA. Requires the role api or admin.
@@ -97,10 +123,15 @@ impl ControlClient {
         }
     }
 
-    /// A task for as long as a daemon runs. It renews the certificate, and reports when certificates are refused.
+    /// A task for as long as a daemon runs. It renews the certificate, takes part in CA replacements, and reports
+    /// when certificates are refused.
     pub async fn keep_renewed(self) {
         let Some(credentials) = self.credentials() else { return };
-        tokio::join!(self.renew_when_due(credentials), self.report_lockouts(credentials));
+        tokio::join!(
+            self.renew_when_due(credentials),
+            self.clone().keep_following_replacements(),
+            self.report_lockouts(credentials)
+        );
     }
 
     async fn report_lockouts(&self, credentials: &Credentials) {
@@ -128,7 +159,7 @@ impl ControlClient {
         }
     }
 
-    async fn enrol(&self, question: Question) -> Attempt<proto::Enrolled> {
+    pub(super) async fn enrol(&self, question: Question) -> Attempt<proto::Enrolled> {
         let (address, channel) = self.nodes.channel(self.nodes.supposed_leader()).await;
         let mut client = match channel {
             Ok(channel) => EnrolmentClient::new(channel),
@@ -137,6 +168,15 @@ impl ControlClient {
         let answer = match question {
             Question::Join(request) => client.join(request).await,
             Question::Renew(request) => client.renew(request).await,
+            Question::CreateAuthority => client.create_authority(proto::AuthorityRequest {}).await,
+            Question::FetchAuthority => client.fetch_authority(proto::AuthorityRequest {}).await,
+            Question::Follow(request) => match client.follow_replacement(request).await {
+                // An older node has no replacement, and its connection must stay in use.
+                Err(status) if status.code() == tonic::Code::Unimplemented => {
+                    Ok(tonic::Response::new(Default::default()))
+                }
+                answer => answer,
+            },
         };
         let mut answer = match answer {
             Ok(answer) => answer.into_inner(),
@@ -152,7 +192,7 @@ fn issued(answer: &proto::Enrolled, role: Role) -> Option<Issued> {
 }
 
 /// A flush of the system's disk must not hold up the heartbeats on this thread.
-async fn aside<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> T {
+pub(super) async fn aside<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> T {
     match tokio::task::spawn_blocking(work).await.map_err(tokio::task::JoinError::try_into_panic) {
         Ok(done) => done,
         Err(Ok(panic)) => std::panic::resume_unwind(panic),

@@ -7,6 +7,7 @@ mod delegation;
 mod enrol;
 mod heartbeats;
 mod nodes;
+mod replacement;
 mod watch;
 
 pub use delegation::{claimed_user, on_behalf_of};
