@@ -17,6 +17,7 @@ mod audit;
 mod backups;
 mod bad_input;
 mod bin;
+mod ca;
 mod clients;
 mod clone_data;
 mod clones;
