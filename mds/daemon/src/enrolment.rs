@@ -215,7 +215,8 @@ impl EnrolmentService {
         }
         let report: Report = serde_json::from_slice(&request.report).map_err(invalid)?;
         let host = &peer.certificate.identity.name;
-        if replacement.waiting.get(host).is_some_and(|roles| !roles.is_disjoint(&report.roles)) {
+        let awaited = replacement.waiting.get(host);
+        if awaited.map_or(!replacement.done.contains_key(host), |roles| !roles.is_disjoint(&report.roles)) {
             let _turn = self.reports.lock().await;
             replacement::record_report(&self.node, host, &report).await?;
         }

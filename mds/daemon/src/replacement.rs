@@ -7,7 +7,7 @@ use ashlar_trust::hosts::{HOSTS, Host};
 use ashlar_trust::replacement::{Phase, RECORD, Replacement, Report};
 use ashlar_trust::{Credentials, Role, unix_now};
 use ashlar_types::control::{ControlError, ControlReply, ControlRequest};
-use ashlar_types::records::{RecordsChange, RecordsDelta};
+use ashlar_types::records::{Record, RecordsChange, RecordsDelta};
 use ashlar_types::{Name, Revision};
 use ashlar_wire_control::{FromReply, records};
 use serde::Serialize;
@@ -43,6 +43,10 @@ pub(crate) async fn run(node: NodeHandle, own: Credentials) {
 
 pub(crate) async fn record_report(node: &NodeHandle, host: &Name, report: &Report) -> Result<(), ControlError> {
     let Some((revision, mut replacement)) = read(node).await? else { return Ok(()) };
+    if !replacement.waiting.contains_key(host) {
+        // It may have joined since the last count, and a workstation reports only once.
+        replacement.recount(&hosts(node).await?.1);
+    }
     if !replacement.accept(host, report) {
         return Ok(());
     }
@@ -60,10 +64,7 @@ async fn step(node: &NodeHandle, own: &Credentials) -> Result<(), ControlError> 
         let delete = put.put.iter().map(|(key, _)| key.clone()).collect();
         return change(node, RecordsChange { put: Vec::new(), delete, ..put }).await;
     }
-    let mut found = Vec::new();
-    records::scan(|request| page(node, request), HOSTS, |record| found.push(record)).await?;
-    let hosts = found.iter().map(|record| serde_json::from_slice(&record.value).map_err(unreadable));
-    let hosts: Vec<Host> = hosts.collect::<Result<_, _>>()?;
+    let (found, hosts) = hosts(node).await?;
 
     let mut after = before.clone();
     // Until no node accepts the old CA, a thief can fetch the new keys.
@@ -87,6 +88,15 @@ async fn step(node: &NodeHandle, own: &Credentials) -> Result<(), ControlError> 
         tracing::info!(phase = after.phase.describe(), "the CA replacement has advanced");
     }
     Ok(())
+}
+
+/// Returns the hosts' records, and their contents in the same order.
+async fn hosts(node: &NodeHandle) -> Result<(Vec<Record>, Vec<Host>), ControlError> {
+    let mut found = Vec::new();
+    records::scan(|request| page(node, request), HOSTS, |record| found.push(record)).await?;
+    let hosts = found.iter().map(|record| serde_json::from_slice(&record.value).map_err(unreadable));
+    let hosts = hosts.collect::<Result<_, _>>()?;
+    Ok((found, hosts))
 }
 
 async fn rotate_keys(node: &NodeHandle) -> Result<(), ControlError> {
