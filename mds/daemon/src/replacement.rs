@@ -105,7 +105,8 @@ async fn rotate_keys(node: &NodeHandle) -> Result<(), ControlError> {
         outcome = match ask(node, ControlRequest::KeysRotate).await {
             // One OSD that does not confirm must not keep the old keys valid at the others.
             unconfirmed @ Err(ControlError::Fencing { .. }) => unconfirmed.map(drop),
-            rotated => Ok(drop(rotated?)),
+            Err(error) => return Err(error),
+            Ok(_) => Ok(()),
         };
     }
     outcome
