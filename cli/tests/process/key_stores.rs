@@ -1,6 +1,5 @@
 //! The master key in a real Vault and a real KMIP server. `tests/kms/run` installs them.
 
-#[allow(dead_code, reason = "the tests of ashlar-kms use the rest")]
 #[path = "../../../lib/kms/tests/support/key_servers.rs"]
 mod key_servers;
 
