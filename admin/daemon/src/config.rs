@@ -43,6 +43,9 @@ pub struct ApiConfig {
     /// Connections at a time; more wait until one ends. Default 4096.
     #[serde(default = "default_connections")]
     pub connections_max: usize,
+    /// Has the effect of an empty `[tls]` table, but lets scripts append such a table or further keys to the file.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub https: bool,
     /// A folder that is there, where backups are kept: the same for all instances. Without it and `backup_s3` there are no backups.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub backup_folder: Option<PathBuf>,
@@ -165,7 +168,7 @@ impl ApiConfig {
 
     /// Returns the URL at which clients reach the API.
     pub fn endpoint(&self) -> String {
-        match (&self.public_endpoint, &self.tls) {
+        match (&self.public_endpoint, self.tls()) {
             (Some(url), _) => url.clone(),
             (None, None) => format!("http://{}", self.listen),
             // No certificate is valid for the wildcard address.

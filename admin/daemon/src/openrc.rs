@@ -49,7 +49,7 @@ pub fn follow_tls(config: &ApiConfig) -> Result<(), DaemonError> {
     let Some(path) = &config.openrc else { return Ok(()) };
     let https_url = format!("https://{}/", config.listen);
     let served_https = |text: String| url_of(&text).is_some_and(|url| url.starts_with(&https_url));
-    if config.tls.is_some() || read(path).ok().flatten().is_some_and(served_https) {
+    if config.tls().is_some() || read(path).ok().flatten().is_some_and(served_https) {
         update(path, config)
     } else {
         Ok(())

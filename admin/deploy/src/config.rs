@@ -228,6 +228,7 @@ mod tests {
             backup_folder: Some("/b".into()),
             backup_passphrase_file: Some("/p".into()),
             backup_allow_plain: true,
+            https: true,
             backup_s3: Some(s3),
             openrc: Some("/o".into()),
             master_key_file: Some("/m".into()),

@@ -44,7 +44,7 @@ fn render(report: &Report) -> Output {
     let started: Vec<String> = started.iter().map(Service::to_string).collect();
     let pools: Vec<_> = view.pools.values().collect();
     let api_config = config::read::<ApiConfig>(&layout.config(Service::Api)).ok();
-    let has_tls = api_config.as_ref().is_some_and(|config| config.tls.is_some());
+    let has_tls = api_config.as_ref().is_some_and(|config| config.tls().is_some());
     let scheme = if has_tls { "https" } else { "http" };
     let api = cluster.api.as_ref().map(|api| format!("{scheme}://{}/v3", api.address));
     let dashboard = api_config.as_ref().map(ApiConfig::dashboard_url);

@@ -410,7 +410,7 @@ fn a_new_api_serves_https_and_changes_its_ca_when_its_clients_are_ready() {
     }
     let (h1, _) = Host::first();
     let mut front = h1.invite("front", "api");
-    says(&fs::read_to_string(h1.path("api.toml")).expect("written by init"), "[tls]");
+    says(&fs::read_to_string(h1.path("api.toml")).expect("written by init"), "https = true");
     let url = format!("https://{}/healthcheck", front.start_at("api", "127.0.0.1:8776"));
     let is_trusted_by = |file: &str| {
         let mut curl = Command::new("curl");

@@ -24,7 +24,14 @@ pub struct TlsConfig {
     pub names: Vec<String>,
 }
 
+static CLUSTER_CA: TlsConfig = TlsConfig { certificate: None, key: None, ca_file: None, names: Vec::new() };
+
 impl ApiConfig {
+    /// Returns `None` if the API serves plain HTTP.
+    pub fn tls(&self) -> Option<&TlsConfig> {
+        self.tls.as_ref().or(self.https.then_some(&CLUSTER_CA))
+    }
+
     /// Returns where the API writes the cluster's CA certificate. Its systemd unit can write to that directory.
     pub fn cluster_ca_file(&self) -> Option<PathBuf> {
         self.credentials.as_deref().map(ashlar_trust::directory::ca_file)
@@ -32,7 +39,7 @@ impl ApiConfig {
 
     /// Returns the CA file with which clients verify the API, if one is known.
     pub fn client_ca_file(&self) -> Option<PathBuf> {
-        let tls = self.tls.as_ref()?;
+        let tls = self.tls()?;
         tls.ca_file.clone().or_else(|| self.cluster_ca_file().filter(|_| tls.certificate.is_none()))
     }
 
@@ -42,14 +49,14 @@ impl ApiConfig {
     }
 
     pub(super) fn check_tls(&self) -> Result<(), String> {
-        let Some(tls) = &self.tls else { return Ok(()) };
+        let Some(tls) = self.tls() else { return Ok(()) };
         for (field, path) in [("certificate", &tls.certificate), ("key", &tls.key), ("ca_file", &tls.ca_file)] {
             if path.as_ref().is_some_and(|path| !path.is_absolute()) {
                 return Err(format!("tls.{field}: is not an absolute path"));
             }
         }
         if self.public_endpoint.as_ref().is_some_and(|url| !url.starts_with("https://")) {
-            return Err("public_endpoint: must start with https:// when [tls] is set".to_owned());
+            return Err("public_endpoint: must start with https:// when https or [tls] is set".to_owned());
         }
         match tls.certificate {
             None if tls.key.is_some() => Err("tls.key: requires tls.certificate".to_owned()),
@@ -90,6 +97,8 @@ mod tests {
     fn the_endpoint_has_a_host_that_a_certificate_can_name() {
         for (listen, text, endpoint, host) in [
             ("127.0.0.1:1", "", "http://127.0.0.1:1", "127.0.0.1"),
+            ("[::1]:1", "https = true", "https://[::1]:1", "::1"),
+            ("0.0.0.0:1", "https = true\n[tls]\nnames = ['a.test']", "https://a.test:1", "a.test"),
             ("[::1]:1", "[tls]", "https://[::1]:1", "::1"),
             ("[::]:1", "tls.names = ['::1']", "https://[::1]:1", "::1"),
             ("0.0.0.0:1", "tls.names = ['api.test']", "https://api.test:1", "api.test"),

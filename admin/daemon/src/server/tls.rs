@@ -32,7 +32,7 @@ pub(super) async fn start(
     config: &ApiConfig,
     control: &ControlClient,
 ) -> Result<Option<(Arc<ServerConfig>, Certificate)>, DaemonError> {
-    let Some(tls) = &config.tls else { return Ok(None) };
+    let Some(tls) = config.tls() else { return Ok(None) };
     let current = match &tls.certificate {
         Some(certificate) => {
             let key = tls.key.as_ref().unwrap_or(certificate).clone();

@@ -343,7 +343,7 @@ fn write_configs(folder: &HostFolder, host: &HostFile) -> Result<(), DeployError
                 "nbd_socket": folder.data().join("nbd.sock"),
             }),
             Role::Api => {
-                json!({ "listen": format!("127.0.0.1:{API_PORT}"), "openrc": folder.data().join("openrc"), "tls": {} })
+                json!({ "listen": format!("127.0.0.1:{API_PORT}"), "openrc": folder.data().join("openrc"), "https": true })
             }
             Role::Mds | Role::Osd | Role::Admin => continue,
         };

@@ -149,6 +149,7 @@ fn write_api(layout: &Layout, cluster: &ClusterFile) -> Result<(), DeployError> 
         iscsi_chap: true,
         connections_max: ApiConfig::CONNECTIONS_DEFAULT,
         backup_folder: Some(layout.backups()?),
+        https: false,
         backup_allow_plain: false,
         backup_passphrase_file: None,
         backup_s3: None,
