@@ -1,5 +1,6 @@
 //! A cluster as `init` and `join` make it, with a folder for each host; and TLS in the folders of `up`.
 
+mod ca;
 mod keys;
 
 use crate::support::cluster::{Cluster, Daemons, free_port};

@@ -17,7 +17,6 @@ mod audit;
 mod backups;
 mod bad_input;
 mod bin;
-mod ca;
 mod clients;
 mod clone_data;
 mod clones;

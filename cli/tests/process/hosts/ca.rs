@@ -1,6 +1,7 @@
 //! Replacing the CA of `ashlar up` and of installed hosts, under a verifying writer and with daemons killed.
 
-use crate::support::cluster::{Cluster, Daemons, free_port};
+use super::{Host, new_address, runtime, says};
+use crate::support::Cluster;
 use crate::support::history::History;
 use crate::support::nbd::Nbd;
 use crate::support::tools::{Stop, wait_until};
@@ -17,33 +18,7 @@ use std::time::Duration;
 
 const TIMEOUT: Duration = Duration::from_secs(120);
 
-/// A host of `ashlar init` or `ashlar join`.
-struct Host {
-    daemons: Daemons,
-    cli: Cluster,
-}
-
 impl Host {
-    fn new() -> Host {
-        let host = Host { daemons: Daemons::default(), cli: Cluster::nothing() };
-        fs::create_dir(host.path("logs")).expect("created");
-        host
-    }
-
-    /// Returns h1, and the address of its running metadata node.
-    fn first() -> (Host, String) {
-        let (mut host, address) = (Host::new(), new_address());
-        host.cli.ok(&["init", "--address", &address, "--name", "h1", "--dir", host.dir()]);
-        host.start("mds");
-        (host, address)
-    }
-
-    fn invite(&self, name: &str, roles: &str) -> Host {
-        let host = Host::new();
-        host.join(self.cli.ok(&["host", "add", name, "--roles", roles]).trim());
-        host
-    }
-
     fn join(&self, token: &str) {
         self.cli.ok(&["join", token, "--dir", self.dir()]);
     }
@@ -54,7 +29,7 @@ impl Host {
     }
 
     fn add_osd(&mut self, daemon: &str) {
-        self.cli.ok(&["osd", "create", "--disk", &format!("{}/disk", self.dir()), "--size", "256MiB"]);
+        self.create_osd();
         self.start(daemon);
     }
 
@@ -66,35 +41,9 @@ impl Host {
         address
     }
 
-    fn start(&mut self, daemon: &str) {
-        let log = fs::File::options().create(true).append(true).open(self.path(&format!("logs/{daemon}")));
-        let mut command = self.cli.command(&[daemon.split('-').next().expect("a kind"), "--config"]);
-        self.daemons.start(daemon, command.arg(self.path(&format!("{daemon}.toml"))).stderr(log.expect("created")));
-    }
-
     fn crash(&mut self, daemon: &str) {
         self.daemons.kill(daemon);
         self.start(daemon);
-    }
-
-    fn dir(&self) -> &str {
-        self.cli.dir().to_str().expect("UTF-8")
-    }
-
-    fn path(&self, file: &str) -> PathBuf {
-        self.cli.dir().join(file)
-    }
-
-    fn credentials(&self, role: &str) -> Credentials {
-        Credentials::load(&self.path(&format!("credentials/{role}.pem"))).expect("credentials")
-    }
-
-    fn wait_for(&self, count: usize, kind: &str, field: &str) {
-        wait_until(field, TIMEOUT, || {
-            let all = self.cli.json(&[kind, "list"]);
-            let found = all.as_array().expect("a list").iter().filter(|one| one[field] == true).count();
-            if found == count { Ok(()) } else { Err(all.to_string()) }
-        });
     }
 
     /// Starts the gateway, and returns the address at which it serves a new volume `v`.
@@ -110,15 +59,6 @@ impl Host {
         admin.attach(&["v", "--gateway", name]);
         address
     }
-}
-
-fn new_address() -> String {
-    format!("127.0.0.1:{}", free_port())
-}
-
-#[track_caller]
-fn says(text: &str, part: &str) {
-    assert!(text.contains(part), "{part:?} is not in: {text}");
 }
 
 /// Runs `work` while one connection writes to the volume `v`, and then verifies every block. `work` gets a function
@@ -174,10 +114,6 @@ fn assert_only(cli: &Cluster, ca: &Value) {
 fn problem(cli: &Cluster) -> Option<Value> {
     let report: Value = serde_json::from_str(&cli.run(&["health", "--json"]).stdout).expect("a report");
     report["problems"].as_array().expect("a list").iter().find(|it| it["code"] == "CA_REPLACEMENT_WAITING").cloned()
-}
-
-fn runtime() -> tokio::runtime::Runtime {
-    tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build().expect("threads")
 }
 
 /// Returns a client with a new certificate from the CA in `authority`. It also trusts the CAs of `model`, so that only
