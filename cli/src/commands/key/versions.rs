@@ -86,7 +86,7 @@ fn check_backups(status: &KeyStatus, monitor: &MonitorStatus) -> Result<(), CliE
     if steps.is_empty() {
         return Ok(());
     }
-    let what = format!("nothing was destroyed; do this first, or use --without-backup:\n  {}", steps.join("\n  "));
+    let what = format!("nothing was destroyed. First, {}. Or use --without-backup", steps.join(". Also, "));
     Err(CliError::Precondition { what })
 }
 
