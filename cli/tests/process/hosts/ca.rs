@@ -1,7 +1,7 @@
 //! Replacing the CA of `ashlar up` and of installed hosts, under a verifying writer and with daemons killed.
 
 use super::{Host, new_address, runtime, says};
-use crate::support::Cluster;
+use crate::support::cluster::{Cluster, Daemons};
 use crate::support::history::History;
 use crate::support::nbd::Nbd;
 use crate::support::tools::{Stop, wait_until};
