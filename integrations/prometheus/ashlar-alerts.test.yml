@@ -298,6 +298,34 @@ tests:
 
   - interval: 1m
     input_series:
+      - series: ashlar_health_check{cluster="c",code="KEY_STORE_FAILING",subject="",severity="warning",muted="false"}
+        values: _ 1x2
+    alert_rule_test:
+      - { alertname: AshlarKeyStoreFailing, eval_time: 1m, exp_alerts: [] }
+      - alertname: AshlarKeyStoreFailing
+        eval_time: 2m
+        exp_alerts:
+          - exp_labels: { cluster: c, code: KEY_STORE_FAILING, severity: warning }
+            exp_annotations:
+              summary: "The master key cannot be used"
+              runbook_url: file:///usr/share/doc/ashlar/docs/reference/health.md#key_store_failing
+
+  - interval: 1m
+    input_series:
+      - series: ashlar_health_check{cluster="c",code="KEY_NOT_BACKED_UP",subject="",severity="warning",muted="false"}
+        values: _ 1x61
+    alert_rule_test:
+      - { alertname: AshlarMasterKeyNotBackedUp, eval_time: 60m, exp_alerts: [] }
+      - alertname: AshlarMasterKeyNotBackedUp
+        eval_time: 61m
+        exp_alerts:
+          - exp_labels: { cluster: c, code: KEY_NOT_BACKED_UP, severity: warning }
+            exp_annotations:
+              summary: "The master key has no verified backup"
+              runbook_url: file:///usr/share/doc/ashlar/docs/reference/health.md#key_not_backed_up
+
+  - interval: 1m
+    input_series:
       - series: ashlar_health_check{cluster="c",code="METADATA_BACKUP_STALE",subject="",severity="warning",muted="false"}
         values: _ 1x61
     alert_rule_test:

@@ -13,7 +13,7 @@ groups:
           or (ashlar:problems unless on (cluster) ashlar_health_status) and on (cluster) up{job="ashlar"}
 
       - alert: AshlarDataDamaged
-        expr: ashlar:problems{code=~"DATA_LOST|DATA_INCONSISTENT|DATA_DAMAGED|STATE_OUTDATED"}
+        expr: ashlar:problems{code=~"DATA_LOST|DATA_INCONSISTENT|DATA_DAMAGED|STATE_OUTDATED|KEY_LOST"}
         annotations:
           summary: "Data is damaged, lost or outdated{{ with $labels.subject }}: {{ . }}{{ end }}"
           runbook_url: &runbook file:///usr/share/doc/ashlar/docs/reference/health.md#{{ $labels.code | toLower }}
@@ -159,6 +159,20 @@ groups:
         for: 60m
         annotations:
           summary: "The metadata has no recent backup"
+          runbook_url: *runbook
+
+      - alert: AshlarKeyStoreFailing
+        expr: ashlar:problems{code="KEY_STORE_FAILING"}
+        for: 1m
+        annotations:
+          summary: "The master key cannot be used"
+          runbook_url: *runbook
+
+      - alert: AshlarMasterKeyNotBackedUp
+        expr: ashlar:problems{code="KEY_NOT_BACKED_UP"}
+        for: 60m
+        annotations:
+          summary: "The master key has no verified backup"
           runbook_url: *runbook
 
       - alert: AshlarScrubOverdue
