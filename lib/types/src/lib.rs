@@ -42,6 +42,7 @@ pub mod layout;
 pub mod lineage;
 pub mod mirror;
 pub mod monitoring;
+pub mod nvme;
 pub mod operations;
 pub mod owner;
 pub mod perf;
