@@ -6,7 +6,7 @@
 
 use ashlar_types::BLOCK_BYTES;
 use ashlar_types::encryption::VolumeKey;
-use bytes::Bytes;
+use bytes::{Bytes, BytesMut};
 use openssl::cipher_ctx::CipherCtx;
 use openssl::error::ErrorStack;
 use std::fmt;
@@ -54,15 +54,14 @@ impl Cipher {
         by_blocks(offset, stored, |number, block| self.decrypt_block(number, block))
     }
 
-    /// Decrypts whole blocks that need not be adjacent, such as those of a read reply.
-    pub(super) fn decrypt_blocks(&mut self, numbers: impl Iterator<Item = u64>, stored: &[u8]) -> Bytes {
-        let mut plaintext = Vec::with_capacity(stored.len());
-        for (number, block) in numbers.zip(stored.chunks_exact(BLOCK)) {
-            let start = plaintext.len();
-            plaintext.extend_from_slice(block);
-            self.decrypt_block(number, &mut plaintext[start..]);
+    /// Decrypts whole blocks that need not be adjacent, such as those of a read reply. They are copied only if their
+    /// buffer is shared, which that of a large reply is not.
+    pub(super) fn decrypt_blocks(&mut self, numbers: impl Iterator<Item = u64>, stored: Bytes) -> Bytes {
+        let mut blocks = BytesMut::from(stored);
+        for (number, block) in numbers.zip(blocks.chunks_exact_mut(BLOCK)) {
+            self.decrypt_block(number, block);
         }
-        plaintext.into()
+        blocks.freeze()
     }
 
     fn decrypt_block(&mut self, number: u64, block: &mut [u8]) {
@@ -177,6 +176,19 @@ mod tests {
         assert_ne!(stored[..512], [0; 512]);
         stored[1024..1040].fill(0);
         plaintext[1024..1040].fill(0);
-        assert_eq!(cipher().decrypt_blocks([1].into_iter(), &stored), plaintext);
+        assert_eq!(cipher().decrypt_blocks([1].into_iter(), stored.into()), plaintext);
+    }
+
+    #[test]
+    fn blocks_are_decrypted_in_place_unless_their_buffer_is_shared() {
+        let plaintext = vec![7; 2 * BLOCK];
+        let mut frame = BytesMut::zeroed(512);
+        frame.extend_from_slice(&cipher().encrypt(0, &plaintext));
+        let stored = frame.split().freeze().slice(512..);
+        drop(frame);
+        let address = stored.as_ptr();
+        assert_eq!(cipher().decrypt_blocks(0.., stored.clone()), plaintext);
+        let decrypted = cipher().decrypt_blocks(0.., stored);
+        assert_eq!((decrypted.as_ptr(), &decrypted[..]), (address, &plaintext[..]));
     }
 }

@@ -1,12 +1,11 @@
 //! The data and checksums of one part: the fragments of a write, the blocks of a read, and the ranges of an extents
-//! reply. Only decryption copies a payload.
+//! reply. Only decryption may copy a payload.
 
 use super::base::Segment;
 use super::cipher::Cipher;
 use super::part::{Part, PartOutput};
 use ashlar_types::{BLOCK_BYTES, BlockIndex, BlockRange, CHUNK_BYTES, Crc, Extent};
 use bytes::Bytes;
-use std::borrow::Cow;
 use std::sync::LazyLock;
 
 /// Zeroes for the largest possible part. They are never written, so the kernel backs them with its shared zero page.
@@ -78,20 +77,20 @@ pub(super) enum DamagedReply {
 }
 
 /// The plaintext of a read reply's present blocks, after their checksums have been verified.
-pub(super) struct Verified<'a>(Cow<'a, Bytes>);
+pub(super) struct Verified(Bytes);
 
 /// Verifies every block of a read reply, and decrypts them if the volume is encrypted.
-pub(super) fn verified_payload<'a>(
+pub(super) fn verified_payload(
     part: &Part,
     blocks: &[Option<Crc>],
-    payload: &'a Bytes,
+    payload: Bytes,
     cipher: Option<&mut Cipher>,
-) -> Result<Verified<'a>, DamagedReply> {
-    verify(part.offset, part.len, blocks, payload)?;
-    let Some(cipher) = cipher else { return Ok(Verified(Cow::Borrowed(payload))) };
+) -> Result<Verified, DamagedReply> {
+    verify(part.offset, part.len, blocks, &payload)?;
+    let Some(cipher) = cipher else { return Ok(Verified(payload)) };
     let numbers = part.position(part.offset) / u64::from(BLOCK_BYTES)..;
     let present = numbers.zip(blocks).filter_map(|(number, crc)| crc.map(|_| number));
-    Ok(Verified(Cow::Owned(cipher.decrypt_blocks(present, payload))))
+    Ok(Verified(cipher.decrypt_blocks(present, payload)))
 }
 
 /// Returns the chunk's bytes `offset..offset + len`. Each run of present blocks is one slice of the payload, and each run
@@ -100,7 +99,7 @@ pub(super) fn read(
     offset: u32,
     len: u32,
     blocks: &[Option<Crc>],
-    Verified(payload): &Verified<'_>,
+    Verified(payload): &Verified,
 ) -> Result<Vec<Bytes>, DamagedReply> {
     Ok(read_pieces(offset, len, checked_range(offset, len, blocks)?, blocks, payload))
 }
@@ -125,7 +124,7 @@ pub(super) fn read_over(
     len: u32,
     blocks: &[Option<Crc>],
     unwritten: &[BlockRange],
-    Verified(payload): &Verified<'_>,
+    Verified(payload): &Verified,
 ) -> Result<Vec<Segment>, DamagedReply> {
     let range = checked_range(offset, len, blocks)?;
     let mut taken = 0;
@@ -272,7 +271,7 @@ mod tests {
 
     fn verified_read(offset: u32, len: u32, blocks: &[Option<Crc>], data: &Bytes) -> Result<Vec<Bytes>, DamagedReply> {
         verify(offset, len, blocks, data)?;
-        read(offset, len, blocks, &Verified(Cow::Borrowed(data)))
+        read(offset, len, blocks, &Verified(data.clone()))
     }
 
     fn block(fill: u8) -> Vec<u8> {
