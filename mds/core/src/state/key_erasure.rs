@@ -47,16 +47,23 @@ impl ClusterState {
     pub(super) fn erasure_list(&self) -> Vec<Erasure> {
         let mut all = self.erasures.clone();
         let mut living = BTreeSet::new();
-        for volume in self.volumes.values().filter(|volume| volume.key.is_some()) {
+        let newest = self.master_keys.newest().map_or(0, |master| master.version);
+        // A plain volume has a record too, if its encryption was cancelled.
+        for volume in self.volumes.values().filter(|volume| volume.key.is_some() || volume.past.is_some()) {
             if !volume.hidden {
                 living.insert(self.first_id(volume.id));
                 continue;
             }
-            let Some(mut kept) = self.erasure_of(volume, ErasureState::Complete) else { continue };
+            let Some(mut kept) = self.erasure_of(volume, ErasureState::Pending(newest)) else { continue };
             // A volume that is moving stands on its former self.
             let clones = volume.clones.values().flatten().filter(|clone| self.first_id(**clone) != kept.first_id);
             if let clones @ 1.. = clones.count() as u64 {
                 kept.state = ErasureState::KeptForClones(clones);
+                all.insert(kept.first_id, kept);
+            } else if volume.replaces().is_none()
+                && !all.get(&kept.first_id).is_some_and(|it| matches!(it.state, ErasureState::KeptForClones(_)))
+            {
+                // This key is still stored, so the erasure of an earlier one must not pass for the volume's.
                 all.insert(kept.first_id, kept);
             }
         }

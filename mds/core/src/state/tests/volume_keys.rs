@@ -160,6 +160,40 @@ fn an_erasure_waits_for_clones_and_then_for_every_version_that_can_have_wrapped_
 }
 
 #[test]
+fn an_erasure_is_not_complete_while_the_last_key_is_stored() {
+    let mut cluster = Cluster::with_encrypted_volume();
+    let job = cluster.new_key().expect("begun");
+    cluster.finish_move(job);
+    cluster.rotate(2);
+    cluster.store(cluster.v().id, Some(1), wrapped(2, 1));
+    cluster.ask(E::MasterKeyDestroy { version: 1 }.into()).expect("it wraps nothing");
+    cluster.ask(E::MasterKeyDestroyed { version: 1 }.into()).expect("begun");
+    assert_eq!(cluster.erasures(), [(false, ErasureState::Complete)]);
+    cluster.snapshot("v", "s").expect("taken");
+    cluster.pass_barriers();
+    cluster.clone_one("v@s", "c").expect("cloned");
+    cluster.delete_all_of("v").expect("deleted");
+    cluster.pass_all_barriers();
+    cluster.delete_all_of("c").expect("deleted");
+    // The clone goes, and its parent then waits for a barrier of its own.
+    cluster.pass_barriers();
+    assert_eq!(cluster.state.keys_of_version(2).count(), 1);
+    assert_eq!(cluster.erasures(), [(true, ErasureState::Pending(2))]);
+}
+
+#[test]
+fn a_volume_whose_encryption_was_cancelled_is_not_listed_as_deleted() {
+    let mut cluster = Cluster::with_volume(1, 1);
+    cluster.rotate(1);
+    let job = cluster.new_key().expect("begun");
+    cluster.create_keys();
+    assert_eq!(cluster.erasures(), []);
+    cluster.ask(ControlRequest::JobCancel { job }).expect("cancelled");
+    cluster.pass_all_barriers();
+    assert_eq!(cluster.erasures(), [(false, ErasureState::Pending(1))]);
+}
+
+#[test]
 fn a_restore_from_before_the_key_never_gives_written_data_another_one() {
     for is_written in [false, true] {
         let backup = Cluster::with_encrypted_volume();
