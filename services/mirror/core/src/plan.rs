@@ -16,6 +16,20 @@ pub(crate) fn one_line(text: &str) -> String {
     text.chars().take(TROUBLE_CHARS_MAX).map(|c| if c.is_control() { ' ' } else { c }).collect()
 }
 
+fn needs_level_6(own: &Mirror, what: &str) -> String {
+    one_line(&format!("{} needs level 6 for {what}; upgrade it, and run `ashlar upgrade finish` there", own.peer))
+}
+
+fn encryption_obstacle(own: &Mirror) -> Option<String> {
+    let member = own.members.iter().find(|member| member.settings.encrypted)?;
+    Some(needs_level_6(own, &format!("the encryption of volume {}", member.name)))
+}
+
+/// Whether the driver has found that the peer would store plaintext. The record has no other trace of the peer's level.
+pub(crate) fn is_held_back(own: &Mirror) -> bool {
+    own.role == MirrorRole::Primary && own.trouble.is_some() && own.trouble == encryption_obstacle(own)
+}
+
 /// Both clusters in one round. The peer was asked after this cluster, so its records are at least as recent.
 pub(crate) struct Round<'a> {
     pub(crate) local: &'a Catalog,
@@ -79,17 +93,11 @@ impl Round<'_> {
         if self.remote.list.has_level_6 || own.role != MirrorRole::Primary {
             return None;
         }
-        let needs = own.members.iter().find_map(|Member { name, settings, .. }| {
-            if settings.encrypted {
-                return Some(format!("the encryption of volume {name}"));
-            }
-            let is_other = own.points.is_empty() && settings.sector_size != SectorSize::Bytes512;
-            is_other.then(|| format!("the {}-byte sectors of volume {name}", settings.sector_size))
-        })?;
-        Some(one_line(&format!(
-            "{} needs level 6 for {needs}; upgrade it, and run `ashlar upgrade finish` there",
-            own.peer
-        )))
+        encryption_obstacle(own).or_else(|| {
+            let is_other = |it: &&Member| own.points.is_empty() && it.settings.sector_size != SectorSize::Bytes512;
+            let Member { name, settings, .. } = own.members.iter().find(is_other)?;
+            Some(needs_level_6(own, &format!("the {}-byte sectors of volume {name}", settings.sector_size)))
+        })
     }
 
     /// Comes before a replica's other steps, so that its settings are never older than its data.

@@ -5,7 +5,7 @@ use ashlar_types::mirror::PointId;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Refusal {
     Disabled,
-    /// A side reports an error before the first copy has begun.
+    /// A side reports an error before the first copy has begun, or the peer cannot encrypt its replica.
     NotAccepted,
     /// The mirror's state carries no data until an operator acts.
     Broken,
