@@ -19,7 +19,24 @@ const TROUBLE_TIMEOUT: Duration = Duration::from_secs(8);
 pub async fn rotate(control: &Control, store: Option<KeyStore>, no_wait: bool) -> Result<Output, CliError> {
     control.ask(EncryptionRequest::MasterKeyRotate { store }.into()).await?;
     let is_rewrapped = |status: &KeyStatus| status.versions.iter().rev().skip(1).all(|(_, keys)| *keys == 0);
-    wait(control, "the keys are rewrapped", |status| no_wait || is_rewrapped(status)).await
+    let output = wait(control, "the keys are rewrapped", |status| no_wait || is_rewrapped(status)).await?;
+    if !no_wait {
+        wait_past_rewrap(control).await?;
+    }
+    Ok(output)
+}
+
+/// Backups and rewraps are ordered by whole seconds, and a backup that follows the rotation must count as newer.
+async fn wait_past_rewrap(control: &Control) -> Result<(), CliError> {
+    let (rewrapped_at, deadline) = (status(control).await?.rewrapped_at, Instant::now() + TROUBLE_TIMEOUT);
+    loop {
+        let monitor: MonitorStatus = control.call(ControlRequest::MonitorStatus).await?;
+        // The leader dates a backup by its last reading of the clock, which may be over a second old.
+        if rewrapped_at.is_none_or(|at| monitor.now > at + 2) || Instant::now() >= deadline {
+            return Ok(());
+        }
+        tokio::time::sleep(POLL_INTERVAL).await;
+    }
 }
 
 /// Changes the versions that the server proves to hold.
@@ -71,7 +88,7 @@ pub async fn destroy(
 fn check_backups(status: &KeyStatus, monitor: &MonitorStatus) -> Result<(), CliError> {
     let mut steps = Vec::new();
     let mut in_use = status.versions.iter().filter(|(_, keys)| *keys > 0).map(|(master, _)| master).peekable();
-    if let Some(at) = status.rewrapped_at.filter(|at| in_use.peek().is_some() && monitor.last_backup < Some(*at)) {
+    if let Some(at) = status.rewrapped_at.filter(|at| in_use.peek().is_some() && monitor.last_backup <= Some(*at)) {
         steps.push(format!(
             "metadata backups from before {} would open no encrypted volume; run `ashlar mds backup`",
             utc(at)
@@ -106,5 +123,20 @@ async fn wait(control: &Control, goal: &str, is_done: impl Fn(&KeyStatus) -> boo
             Some(_) => {}
         }
         tokio::time::sleep(POLL_INTERVAL).await;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use ashlar_types::encryption::MasterKey;
+
+    #[test]
+    fn a_backup_from_the_second_of_the_rewrap_may_be_older_and_does_not_count() {
+        let (store, name, state) = (KeyStore::File, "key".to_owned(), MasterKeyState::Live);
+        let master = MasterKey { version: 2, store, name, probe: Vec::new(), created_at: 0, is_backed_up: true, state };
+        let status = KeyStatus { versions: vec![(master, 1)], rewrapped_at: Some(10), ..KeyStatus::default() };
+        let counts = |last_backup| check_backups(&status, &MonitorStatus { last_backup, ..Default::default() }).is_ok();
+        assert_eq!([None, Some(9), Some(10), Some(11)].map(counts), [false, false, false, true]);
     }
 }
