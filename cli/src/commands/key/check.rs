@@ -43,7 +43,14 @@ pub async fn check_cluster(control: &Control, args: &KeyCheckArgs) -> Result<Out
 /// Checks the keys in a metadata backup.
 pub async fn check_backup(metadata: &Path, args: &KeyCheckArgs) -> Result<Output, CliError> {
     let state = mds_backup::read_state(metadata, args.passphrase_file.as_deref())?;
-    Ok(report(check(&state, args.file.as_deref()).await?))
+    let mut checked = check(&state, args.file.as_deref()).await?;
+    let missing = state.keys_to_create().count();
+    if missing > 0 {
+        checked.failures.push(format!(
+            "{missing} of the encrypted volumes: the backup is older than their keys; run `ashlar mds backup` again"
+        ));
+    }
+    Ok(report(checked))
 }
 
 fn is_same_file(one: &Path, other: &Path) -> bool {

@@ -19,6 +19,10 @@ use ashlar_wire_control::{MetadataService, if_understood};
 use serde::Serialize;
 use std::fmt::Write as _;
 use std::path::Path;
+use std::time::{Duration, Instant};
+
+const NEW_KEY_TIMEOUT: Duration = Duration::from_secs(30);
+const NEW_KEY_POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 pub async fn run(control: &Control, place: &Place, command: KeyCommand) -> Result<Output, CliError> {
     match command {
@@ -41,10 +45,22 @@ pub async fn status(control: &Control) -> Result<KeyStatus, CliError> {
     Ok(if_understood(service.call(EncryptionRequest::Status.into()).await)?.unwrap_or_default())
 }
 
-/// Every command that encrypts a volume says this.
+/// Every command that encrypts a volume says this. It first waits for the leader to store the new keys, because a backup
+/// that follows at once would otherwise lack them.
 pub async fn tell_what_to_back_up(control: &Control) {
-    // The volume exists by now, so a failure must not hide that.
-    note(&format!("notice: {}", what_to_back_up(&status(control).await.unwrap_or_default())));
+    let deadline = Instant::now() + NEW_KEY_TIMEOUT;
+    let status = loop {
+        // The volume exists by now, so a failure must not hide that.
+        let status = status(control).await.unwrap_or_default();
+        if status.pending == 0 || status.troubles.iter().any(|it| it.is_leader) || Instant::now() >= deadline {
+            break status;
+        }
+        tokio::time::sleep(NEW_KEY_POLL_INTERVAL).await;
+    };
+    if status.pending > 0 {
+        note("warning: some keys are not created yet, so a metadata backup would lack them; see `ashlar key status`");
+    }
+    note(&format!("notice: {}", what_to_back_up(&status)));
 }
 
 pub async fn tell_if_encrypted(control: &Control, new: &VolumeInfo) {

@@ -21,11 +21,6 @@ fn an_erasure_is_complete_when_no_metadata_backup_opens_the_volume() {
     });
     says(&cluster.fails(&["key", "destroy", "1"]), "ashlar key rotate");
 
-    // Backups and rewraps are ordered by whole seconds.
-    let backed_up = std::time::Instant::now();
-    wait_until("time stands still", PATIENCE, || {
-        (backed_up.elapsed().as_secs() >= 1).then_some(()).ok_or_else(String::new)
-    });
     let rotated = cluster.json(&["key", "rotate"]);
     assert_eq!((&rotated["versions"][0]["keys"], &rotated["versions"][1]["keys"]), (&0.into(), &1.into()));
     says(&cluster.run(&["key", "check", &old_keys]).stderr, "cannot open version 2");
@@ -43,6 +38,23 @@ fn an_erasure_is_complete_when_no_metadata_backup_opens_the_volume() {
     cluster.ok(&["key", "check", &keys, "--metadata", &path(&cluster, "new.bak")]);
     kill_and_start(&cluster, &["mds.1"]);
     assert!(contents(&cluster, "kept")[..MIB as usize] == secret(MIB));
+}
+
+#[test]
+fn a_backup_right_after_a_creation_has_the_key_or_fails_its_check() {
+    let cluster = small_cluster();
+    cluster.ok(&["volume", "create", "first", "--size", "1MiB", "--encrypt"]);
+    let (keys, backup) = (copy_key_file(&cluster, "keys"), path(&cluster, "first.bak"));
+    cluster.ok(&["mds", "backup", &backup]);
+    assert_eq!(cluster.json(&["key", "check", &keys, "--metadata", &backup])["opened"], 1);
+
+    std::fs::remove_file(path(&cluster, "credentials/master-keys")).expect("ours");
+    says(&cluster.run(&["volume", "create", "second", "--size", "1MiB", "--encrypt"]).stderr, "would lack them");
+    let backup = path(&cluster, "second.bak");
+    cluster.ok(&["mds", "backup", &backup]);
+    let checked = cluster.run(&["key", "check", &keys, "--metadata", &backup]);
+    assert!(!checked.ok);
+    says(&checked.stderr, "older than their keys");
 }
 
 #[test]

@@ -121,6 +121,10 @@ impl KeyService {
 
     fn completed(&self, status: KeyStatus) -> KeyStatus {
         let Some(keeper) = &self.keeper else { return status };
+        // The command that has created a volume is waiting for its key.
+        if status.pending > 0 {
+            keeper.wake.notify_one();
+        }
         let memory = keeper.memory();
         let own = memory.troubles.iter().map(|(version, cause)| KeyTrouble {
             node: keeper.id,
