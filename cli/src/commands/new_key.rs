@@ -13,6 +13,13 @@ pub async fn encrypt(control: &Control, args: NewKeyArgs) -> Result<Output, CliE
     let volume = control.volume(args.name.clone()).await?;
     // A repeated command waits for the job that the first one has begun.
     if volume.properties.encrypted && job::of_volume(control, volume.id).await?.is_none() {
+        if volume.origin.is_some() {
+            note(&format!(
+                "warning: volume {0} is a linked clone, and the data of its parent may be plain; `ashlar volume \
+                 flatten {0}` gives it an encrypted copy",
+                volume.name
+            ));
+        }
         let text =
             format!("volume {0} is already encrypted; `ashlar volume rekey {0}` gives it a new key", volume.name);
         return Ok(Output::new(text, volume_json(&volume)));
@@ -57,7 +64,15 @@ async fn run(control: &Control, NewKeyArgs { name, job: how }: NewKeyArgs, resul
     }
     let volume = job::zeroed(control, volume, how).await?;
     let mut wipes = wipe::list(control).await?;
-    wipes.retain(|it| it.volume_name == name && (it.state != WipeState::Done || it.volume == before.id));
+    let former = before.origin.as_ref().filter(|_| volume.id == before.id).map_or(before.id, |it| it.base.volume);
+    if wipes.iter().all(|it| it.volume != former) {
+        let what = format!(
+            "{} was already migrating volume {name}, and has not wiped its old data; run `ashlar volume rekey {name}`",
+            begun.id
+        );
+        return Err(CliError::Precondition { what });
+    }
+    wipes.retain(|it| it.volume == former || it.volume_name == name && it.state != WipeState::Done);
     let wipes = wipe::attend(control, wipes).await?;
     let failure = wipes.iter().find_map(ashlar_health::unverified_wipe).map(|problem| problem.what);
     let old_data = match wipes.iter().all(|it| it.state == WipeState::Done) {

@@ -1,7 +1,9 @@
 //! Encrypted volumes on a real cluster. `master_key` has the commands of `ashlar key`.
 
 mod master_key;
+mod moves;
 mod services;
+mod traffic;
 
 use crate::migrations::{connect, kill_and_start, while_written};
 use crate::support::Cluster;
@@ -91,6 +93,30 @@ fn files_below(directory: &Path) -> Vec<PathBuf> {
         .collect()
 }
 
+/// Matches the marker, the master key and the keys of all encrypted volumes, whose number is `volumes`.
+fn marker_or_keys(cluster: &Cluster, volumes: usize) -> regex::bytes::Regex {
+    let state = metadata(cluster);
+    let file = KeyFile::at(cluster.dir().join("credentials/master-keys"));
+    let (stores, master) = (KeyStores::new(file.clone()), state.master_keys().next().expect("created"));
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime");
+    let mut keys = vec![file.read().expect("readable")[&master.name].0.to_vec()];
+    for (volume, _, wrapped) in state.keys_of_version(1) {
+        let context = wrapping_context(state.cluster(), volume);
+        let key = runtime.block_on(stores.unwrap(&master.store, &master.name, &context, &wrapped.bytes));
+        keys.extend(key.expect("opens").0.map(|half| half.0.to_vec()));
+    }
+    assert_eq!(
+        keys.iter().collect::<std::collections::BTreeSet<_>>().len(),
+        1 + 2 * volumes,
+        "each volume has its own key"
+    );
+    let forms = keys.iter().flat_map(|key| [key.clone(), hex(key).into(), ashlar_types::tagged::encode(key)]);
+    // One pattern for each form, in a syntax in which any byte can be written.
+    let pattern = |form: Vec<u8>| form[3..].iter().map(|byte| format!("\\x{byte:02x}")).collect::<String>();
+    let patterns: Vec<String> = forms.chain([secret(19)]).map(pattern).collect();
+    regex::bytes::Regex::new(&format!("(?-u){}", patterns.join("|"))).expect("valid")
+}
+
 #[test]
 fn snapshots_clones_and_unaligned_writes_work_and_neither_data_nor_keys_are_found_anywhere() {
     let cluster = small_cluster();
@@ -113,25 +139,11 @@ fn snapshots_clones_and_unaligned_writes_work_and_neither_data_nor_keys_are_foun
     cluster.ok(&["volume", "detach", "c"]);
     assert!(contents(&cluster, "v@s") == at_snapshot && contents(&cluster, "c") == in_clone);
 
-    let state = metadata(&cluster);
-    let file = KeyFile::at(cluster.dir().join("credentials/master-keys"));
-    let (stores, master) = (KeyStores::new(file.clone()), state.master_keys().next().expect("created"));
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime");
-    let mut keys = vec![file.read().expect("readable")[&master.name].0.to_vec()];
-    for (volume, _, wrapped) in state.keys_of_version(1) {
-        let context = wrapping_context(state.cluster(), volume);
-        let key = runtime.block_on(stores.unwrap(&master.store, &master.name, &context, &wrapped.bytes));
-        keys.extend(key.expect("opens").0.map(|half| half.0.to_vec()));
-    }
-    assert_eq!(keys.iter().collect::<std::collections::BTreeSet<_>>().len(), 5, "each volume has its own key");
+    let found = marker_or_keys(&cluster, 2);
     cluster.ok(&["support-bundle", &path(&cluster, "bundle.tar.gz")]);
     run_ok(Command::new("tar").args(["-xzf", "bundle.tar.gz"]).current_dir(cluster.dir()));
-    let forms = keys.iter().flat_map(|key| [key.clone(), hex(key).into(), ashlar_types::tagged::encode(key)]);
-    // One pattern for each form, in a syntax in which any byte can be written.
-    let pattern = |form: Vec<u8>| form[3..].iter().map(|byte| format!("\\x{byte:02x}")).collect::<String>();
-    let patterns: Vec<String> = forms.chain([secret(19)]).map(pattern).collect();
-    let found = regex::bytes::Regex::new(&format!("(?-u){}", patterns.join("|"))).expect("valid");
-    for path in files_below(cluster.dir()).iter().filter(|path| *path != file.path()) {
+    let key_file = cluster.dir().join("credentials/master-keys");
+    for path in files_below(cluster.dir()).iter().filter(|path| **path != key_file) {
         assert!(!found.is_match(&std::fs::read(path).unwrap_or_default()), "{}", path.display());
     }
 }
@@ -216,6 +228,7 @@ fn a_pool_encrypts_whatever_is_created_cloned_imported_or_moved_there() {
     cluster.ok(&["volume", "import", &path(&cluster, "image"), "plain"]);
     cluster.ok(&["snapshot", "create", "plain@s"]);
     cluster.ok(&["volume", "clone", "plain@s", "clone", "--pool", "safe"]);
+    says(&cluster.run(&["volume", "encrypt", "clone"]).stderr, "ashlar volume flatten clone");
     assert_eq!(cluster.json(&["volume", "show", "plain"])["encrypted"], Value::Null);
     cluster.ok(&["volume", "migrate", "plain", "--pool", "safe"]);
     cluster.ok(&["volume", "migrate", "imported", "--pool", "default"]);
