@@ -1,4 +1,4 @@
-//! What encryption costs: the jobs on a plain and an encrypted volume of one cluster, in turns.
+//! What encryption costs: the jobs on a plain and an encrypted volume of one cluster, and full backups, in turns.
 
 use crate::accept::Verdict;
 use crate::cluster::Cluster;
@@ -10,7 +10,7 @@ use crate::progress;
 use crate::sandbox::Sandbox;
 use crate::settings::Settings;
 use serde_json::json;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 pub fn run(sandbox: &Sandbox, settings: &Settings, rounds: usize) -> Result<Verdict, BenchError> {
     let disks = Disks::make(sandbox, settings.medium, &settings.file_parent, COPIES, settings.osd_bytes, RAW_UNUSED)?;
@@ -35,7 +35,31 @@ pub fn run(sandbox: &Sandbox, settings: &Settings, rounds: usize) -> Result<Verd
     for volume in volumes {
         volume.detach()?;
     }
+    let backups = [compare_backups(&cluster, settings, rounds)?];
     cluster.down()?;
     print!("{}", turns::table("IOPS", &rates));
-    Ok(Verdict { bars: Vec::new(), figures: Vec::new(), details: json!({ "iops": rates }) })
+    print!("{}", turns::table("MB/s", &backups));
+    Ok(Verdict { bars: Vec::new(), figures: Vec::new(), details: json!({ "iops": rates, "backups": backups }) })
+}
+
+/// Backs up the plain volume to a plain and an encrypted repository. The time includes the derivation of the key.
+fn compare_backups(cluster: &Cluster, settings: &Settings, rounds: usize) -> Result<Compared, BenchError> {
+    const NAME: &str = "full backup";
+    progress::say(NAME);
+    let directory = cluster.sandbox().folder(&settings.file_parent)?;
+    let [plain, encrypted, passphrase] =
+        ["plain", "encrypted", "passphrase"].map(|name| directory.join(name).display().to_string());
+    for repository in [&plain, &encrypted] {
+        std::fs::create_dir(repository).map_err(BenchError::file("create", repository))?;
+    }
+    std::fs::write(&passphrase, "only for this benchmark").map_err(BenchError::file("write", &passphrase))?;
+    let places: [&[&str]; 2] =
+        [&["--repository", &plain], &["--repository", &encrypted, "--passphrase-file", &passphrase]];
+    cluster.ashlar(&[&["backup", "init", "--encrypt"], places[1]].concat())?;
+    let rate = turns::take(rounds, 2, |_, index| {
+        let began = Instant::now();
+        cluster.ashlar(&[&["backup", "create", "plain", "--full"], places[index]].concat())?;
+        Ok(settings.volume_bytes as f64 / 1e6 / began.elapsed().as_secs_f64())
+    })?;
+    Ok(Compared::of(NAME, &rate[0], &rate[1]))
 }
