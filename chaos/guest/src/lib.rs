@@ -24,6 +24,7 @@ use vm_memory::{FileOffset, GuestAddress, GuestMemoryBackend, GuestMemoryMmap};
 const PATIENCE: Duration = Duration::from_secs(60);
 /// Memory that no queue uses, at address 0. Only what is touched takes space.
 pub const SPARE_BYTES: u64 = 64 << 20;
+const LOG_ALL: u64 = 1 << 26;
 const EVENT_IDX: u64 = 1 << 29;
 
 pub struct Guest {
@@ -37,6 +38,7 @@ pub struct Guest {
     pub has_event_index: bool,
     inflight: Option<(VhostUserInflight, File)>,
     link: Option<Link>,
+    is_logging: bool,
 }
 
 struct Link {
@@ -72,7 +74,16 @@ impl Guest {
         let memory = GuestMemoryMmap::from_ranges_with_files(regions).expect("a mapping");
         let queue = |index| Queue::new(memory.clone(), SPARE_BYTES + index * queue::BYTES, size);
         let queues = (0..queues as u64).map(queue).collect();
-        Guest { memory, queues, features: 0, keeps_inflight: true, has_event_index: true, inflight: None, link: None }
+        Guest {
+            memory,
+            queues,
+            features: 0,
+            keeps_inflight: true,
+            has_event_index: true,
+            inflight: None,
+            link: None,
+            is_logging: false,
+        }
     }
 
     /// Also after the back end has died: the queues go on where they are.
@@ -105,9 +116,31 @@ impl Guest {
         channel.set_read_timeout(Some(PATIENCE)).expect("a socket");
         front.set_backend_request_fd(&theirs)?;
         front.set_owner()?;
-        front.set_features(if self.has_event_index { self.features } else { self.features & !EVENT_IDX })?;
+        front.set_features(self.accepted_features())?;
         self.link = Some(Link { front, socket, channel });
         Ok(())
+    }
+
+    fn accepted_features(&self) -> u64 {
+        let features = if self.has_event_index { self.features } else { self.features & !EVENT_IDX };
+        if self.is_logging { features } else { features & !LOG_ALL }
+    }
+
+    /// Turns dirty-page logging on or off, for later connections too. The caller sends the log.
+    pub fn set_logging(&mut self, is_logging: bool) -> vhost::Result<()> {
+        self.is_logging = is_logging;
+        let front = &self.link.as_ref().expect("connected").front;
+        front.set_features(self.accepted_features())?;
+        self.queues
+            .iter()
+            .enumerate()
+            .try_for_each(|(index, queue)| front.set_vring_addr(index, &queue.addresses(is_logging)))
+    }
+
+    /// Connects as the destination of a migration, which does not get the source's in-flight record. The queues must be drained.
+    pub fn arrive_at(&mut self, socket: &Path) -> vhost::Result<()> {
+        (self.inflight, self.is_logging) = (None, false);
+        self.connect(socket)
     }
 
     pub fn regions(&self) -> Vec<VhostUserMemoryRegionInfo> {
@@ -116,7 +149,7 @@ impl Guest {
 
     pub fn start(&mut self, index: usize, base: u16) -> vhost::Result<()> {
         let front = &mut self.link.as_mut().expect("connected").front;
-        self.queues[index].start(front, index, base, self.has_event_index)
+        self.queues[index].start(front, index, base, self.has_event_index, self.is_logging)
     }
 
     /// As a driver does that gives its device up and begins anew, on the same connection.

@@ -84,6 +84,8 @@ pub struct Used {
 
 #[derive(Debug)]
 pub struct Queue {
+    /// The address under which the used ring is to be marked in a dirty log. Default: its guest address.
+    pub used_log_address: u64,
     memory: GuestMemoryMmap,
     at: u64,
     size: u16,
@@ -108,24 +110,49 @@ impl Queue {
         calls.ctl(ControlOperation::Add, call.as_raw_fd(), edges).expect("an eventfd can be waited for");
         let is_out = vec![false; size.into()];
         let (available, kicked, used) = (0, 0, 0);
-        Queue { memory, at, size, has_event_index: true, available, kicked, used, is_out, kick, call, error, calls }
+        Queue {
+            used_log_address: at + USED_AT,
+            memory,
+            at,
+            size,
+            has_event_index: true,
+            available,
+            kicked,
+            used,
+            is_out,
+            kick,
+            call,
+            error,
+            calls,
+        }
     }
 
-    pub(crate) fn start(&mut self, front: &mut Frontend, index: usize, base: u16, events: bool) -> vhost::Result<()> {
-        self.has_event_index = events;
+    pub(crate) fn addresses(&self, is_logged: bool) -> VringConfigData {
         let address = |at| self.memory.get_host_address(GuestAddress(self.at + at)).expect("mapped") as u64;
-        let addresses = VringConfigData {
+        VringConfigData {
             queue_max_size: self.size,
             queue_size: self.size,
             desc_table_addr: address(0),
             avail_ring_addr: address(AVAILABLE_AT),
             used_ring_addr: address(USED_AT),
-            ..VringConfigData::default()
-        };
+            flags: is_logged.into(),
+            log_addr: Some(self.used_log_address),
+        }
+    }
+
+    pub(crate) fn start(
+        &mut self,
+        front: &mut Frontend,
+        index: usize,
+        base: u16,
+        events: bool,
+        is_logged: bool,
+    ) -> vhost::Result<()> {
+        self.has_event_index = events;
         front.set_vring_err(index, &self.error)?;
         front.set_vring_num(index, self.size)?;
         front.set_vring_base(index, base)?;
-        front.set_vring_addr(index, &addresses)?;
+        front.set_vring_addr(index, &self.addresses(is_logged))?;
         front.set_vring_kick(index, &self.kick)?;
         front.set_vring_enable(index, true)?;
         front.set_vring_call(index, &self.call)

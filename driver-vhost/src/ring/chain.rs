@@ -85,7 +85,7 @@ impl Buffers {
     }
 
     /// What they have of `len` bytes that begin `skip` bytes into them.
-    fn span(&self, mut skip: usize, mut len: usize) -> impl Iterator<Item = (GuestAddress, usize)> {
+    pub(super) fn span(&self, mut skip: usize, mut len: usize) -> impl Iterator<Item = (GuestAddress, usize)> {
         self.parts.iter().filter_map(move |&(address, part)| {
             let skipped = skip.min(part as usize);
             let taken = len.min(part as usize - skipped);

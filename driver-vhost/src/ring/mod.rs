@@ -4,17 +4,20 @@
 //! Q2: whatever the guest writes, the work and the memory for one request are bounded.
 
 mod chain;
+mod dirty;
 mod inflight;
 
 pub use chain::Chain;
+pub use dirty::DirtyLog;
 pub use inflight::{Inflight, InflightRegion};
 
 use crate::protocol::Status;
+use bytes::Bytes;
 use std::collections::VecDeque;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use virtio_queue::{Queue, QueueOwnedT, QueueT};
-use vm_memory::{Bytes, GuestAddress, GuestMemoryError, GuestMemoryMmap};
+use vm_memory::{Bytes as _, GuestAddress, GuestMemoryError, GuestMemoryMmap};
 
 /// QEMU's largest.
 pub const RING_SIZE_MAX: u16 = 1024;
@@ -69,6 +72,13 @@ pub struct Ring {
     is_taken: Vec<bool>,
     /// Something was returned since the guest was last interrupted.
     has_news: bool,
+    log: Option<DirtyLog>,
+    used_log_address: Option<GuestAddress>,
+}
+
+/// Returns the length of a used ring with its flags, index and `avail_event` (2.7.8).
+pub fn used_ring_bytes(size: u16) -> u64 {
+    6 + 8 * u64::from(size)
 }
 
 impl Ring {
@@ -93,7 +103,19 @@ impl Ring {
         // F1. A front end whose back end has died can only guess the base.
         queue.set_next_avail(inherited.as_ref().map_or(layout.base, |heads| used.wrapping_add(heads.len() as u16)));
         let (inherited, is_taken) = (inherited.unwrap_or_default().into(), vec![false; layout.size.into()]);
-        Ok(Ring { queue, memory, inflight, inherited, is_taken, has_news: false })
+        Ok(Ring { queue, memory, inflight, inherited, is_taken, has_news: false, log: None, used_log_address: None })
+    }
+
+    /// Marks later writes in `log`. The used ring is marked as if it were at `used_address`, and not at all without one.
+    pub fn set_log(&mut self, log: Option<DirtyLog>, used_address: Option<GuestAddress>) {
+        (self.log, self.used_log_address) = (log, used_address);
+    }
+
+    /// Marks the whole ring, which is only a few pages.
+    fn mark_used_ring(&self) {
+        if let (Some(log), Some(address)) = (&self.log, self.used_log_address) {
+            log.mark(address, used_ring_bytes(self.queue.size()));
+        }
     }
 
     pub fn memory(&self) -> &GuestMemoryMmap {
@@ -142,18 +164,35 @@ impl Ring {
     fn next_head(&mut self) -> Result<Option<u16>, RingError> {
         let memory = &*self.memory;
         let mut chain = self.queue.iter(memory)?.next();
-        // What came before the guest saw that it is to kick.
-        if chain.is_none() && self.queue.enable_notification(memory)? {
-            chain = self.queue.iter(memory)?.next();
+        if chain.is_none() {
+            let has_more = self.queue.enable_notification(memory)?;
+            self.mark_used_ring();
+            // What came before the guest saw that it is to kick.
+            if has_more {
+                chain = self.queue.iter(memory)?.next();
+            }
         }
         Ok(chain.map(|chain| chain.head_index()))
+    }
+
+    /// Copies as much data as fits into a request's buffers, and returns the number of bytes.
+    pub fn fill(&self, chain: &Chain, pieces: &[Bytes]) -> Result<usize, GuestMemoryError> {
+        let filled = chain.writable.fill(&self.memory, pieces);
+        // A copy that failed may have written a part.
+        if let Some(log) = &self.log {
+            let written = chain.writable.span(0, pieces.iter().map(Bytes::len).sum());
+            written.for_each(|(address, len)| log.mark(address, len as u64));
+        }
+        filled
     }
 
     /// `filled`: bytes of data that were written to its buffers.
     pub fn give_back(&mut self, chain: &Chain, status: Status, filled: u32) -> Result<(), RingError> {
         self.memory.write_obj(status as u8, chain.status)?;
+        self.log.iter().for_each(|log| log.mark(chain.status, 1));
         self.inflight.iter().try_for_each(|record| record.before_return(chain.head))?;
         self.queue.add_used(&*self.memory, chain.head, filled + 1)?;
+        self.mark_used_ring();
         self.inflight.iter().try_for_each(|record| record.after_return(chain.head, self.queue.next_used()))?;
         self.is_taken[usize::from(chain.head)] = false;
         self.has_news = true;

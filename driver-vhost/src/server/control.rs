@@ -5,21 +5,23 @@ use super::SetupError;
 use super::connection::Shared;
 use super::memory::{self, Memory, REGIONS_MAX};
 use super::message::{Message, MessageError, Reply};
+use super::migration::{LOG_ALL, LOG_SHMFD};
 use super::session::{Phase, Session};
 use super::vring::{Kick, Running, Vring};
 use crate::protocol::{QUEUES_MAX, RING_EVENT_IDX};
-use crate::ring::{InflightRegion, Layout, Ring};
+use crate::ring::{DirtyLog, InflightRegion, Layout, Ring};
 use std::fs::File;
 use std::sync::Arc;
 use vhost::vhost_user::message::{
     FrontendReq, VhostUserConfig, VhostUserInflight, VhostUserMemory, VhostUserMemoryRegion, VhostUserProtocolFeatures,
-    VhostUserU64, VhostUserVirtioFeatures, VhostUserVringAddr, VhostUserVringState,
+    VhostUserU64, VhostUserVirtioFeatures, VhostUserVringAddr, VhostUserVringAddrFlags, VhostUserVringState,
 };
-use vm_memory::ByteValued;
+use vm_memory::{ByteValued, GuestAddress};
 
 const PROTOCOL_FEATURES: u64 = VhostUserVirtioFeatures::PROTOCOL_FEATURES.bits();
 const REPLY_ACK: u64 = VhostUserProtocolFeatures::REPLY_ACK.bits();
 const PROTOCOL_OFFERED: u64 = REPLY_ACK
+    | LOG_SHMFD
     | VhostUserProtocolFeatures::MQ.bits()
     | VhostUserProtocolFeatures::CONFIG.bits()
     | VhostUserProtocolFeatures::BACKEND_REQ.bits()
@@ -37,11 +39,13 @@ pub struct Control {
     pub protocol_features: u64,
     pub memory: Memory,
     pub inflight: Option<InflightRegion>,
+    /// Kept while logging is off, because the front end can turn it on again without sending a log.
+    pub log: Option<DirtyLog>,
 }
 
 impl Control {
     pub fn new(shared: Arc<Shared>) -> Control {
-        Control { shared, features: 0, protocol_features: 0, memory: Memory::default(), inflight: None }
+        Control { shared, features: 0, protocol_features: 0, memory: Memory::default(), inflight: None, log: None }
     }
 
     /// Waits for the next message and answers it. Within a tokio runtime. After an error the connection is to be closed.
@@ -51,7 +55,7 @@ impl Control {
         if let Some(reply) = self.on_question(&mut message)? {
             return Ok(message.answer(&self.shared.socket, &reply)?);
         }
-        let done = self.on_order(&mut message);
+        let done = self.on_order(&mut message).and_then(|()| self.update_logging());
         if message.needs_reply && self.protocol_features & REPLY_ACK != 0 {
             message.answer(&self.shared.socket, &Reply::number(done.is_err().into()))?;
         }
@@ -78,6 +82,7 @@ impl Control {
             }
             FrontendReq::GET_CONFIG => self.get_config(message.take()?),
             FrontendReq::GET_INFLIGHT_FD => self.get_inflight(&message.take()?)?,
+            FrontendReq::SET_LOG_BASE => self.set_log_base(message)?,
             _ => return Ok(None),
         }))
     }
@@ -112,8 +117,12 @@ impl Control {
                 self.change(index, |vring| vring.is_enabled = is_enabled != 0)?
             }
             FrontendReq::SET_VRING_ADDR => {
-                let VhostUserVringAddr { index, descriptor, available, used, .. } = message.take()?;
-                self.change(index, |vring| vring.addresses = [descriptor, available, used])?
+                let VhostUserVringAddr { index, flags, descriptor, available, used, log } = message.take()?;
+                let is_logged = flags & VhostUserVringAddrFlags::VHOST_VRING_F_LOG.bits() != 0;
+                self.change(index, |vring| {
+                    vring.addresses = [descriptor, available, used];
+                    vring.used_log_address = is_logged.then_some(GuestAddress(log));
+                })?
             }
             FrontendReq::SET_VRING_KICK => take_event(message).and_then(|(index, kick)| self.set_kick(index, kick))?,
             FrontendReq::SET_VRING_CALL => take_event(message).and_then(|(index, call)| self.set_call(index, call))?,
@@ -124,7 +133,7 @@ impl Control {
     }
 
     fn offered(&self) -> u64 {
-        self.shared.session().config.features() | PROTOCOL_FEATURES
+        self.shared.session().config.features() | PROTOCOL_FEATURES | LOG_ALL
     }
 
     pub fn set_features(&mut self, features: u64) -> Result<()> {
@@ -246,7 +255,9 @@ impl Control {
             region.record(index.into(), vring.size).ok_or(SetupError::NoRecord { index, size: vring.size })
         });
         let ring = Ring::start(self.memory.guest.clone(), layout, record.transpose()?);
-        ring.map_err(|source| SetupError::Ring { index, source })
+        let mut ring = ring.map_err(|source| SetupError::Ring { index, source })?;
+        ring.set_log(self.active_log().cloned(), vring.used_log_address);
+        Ok(ring)
     }
 
     /// Returns when nothing of the queue is in flight, with the next entry of its available ring.

@@ -1,13 +1,13 @@
-//! The memory that a front end shares: the guest's, and the record of requests in flight.
+//! The memory that a front end shares: the guest's, the record of requests in flight, and the dirty log.
 
 use super::SetupError;
 use crate::protocol::QUEUES_MAX;
-use crate::ring::{InflightRegion, RING_SIZE_MAX};
+use crate::ring::{DirtyLog, InflightRegion, RING_SIZE_MAX};
 use rustix::fs::{MemfdFlags, SealFlags, fcntl_add_seals, memfd_create};
 use std::fs::File;
 use std::io;
 use std::sync::Arc;
-use vhost::vhost_user::message::{VhostUserInflight, VhostUserMemoryRegion};
+use vhost::vhost_user::message::{VhostUserInflight, VhostUserLog, VhostUserMemoryRegion};
 use vm_memory::{FileOffset, GuestAddress, GuestMemoryBackend, GuestMemoryMmap, GuestRegionMmap, MmapRegion};
 
 /// Each takes a descriptor. QEMU has one or two, and one for each memory module that is plugged in.
@@ -75,6 +75,10 @@ pub fn map_inflight(told: &VhostUserInflight, file: File) -> Result<InflightRegi
     let bytes = if has_spares { with_spares } else { InflightRegion::bytes(told.num_queues, told.queue_size) };
     let mapping = map(file, told.mmap_offset, bytes, 0)?;
     Ok(InflightRegion { mapping, queues: told.num_queues, queue_size: told.queue_size })
+}
+
+pub fn map_log(log: &VhostUserLog, file: File) -> Result<DirtyLog, SetupError> {
+    Ok(DirtyLog { mapping: map(file, log.mmap_offset, log.mmap_size, 0)? })
 }
 
 fn inflight_bytes(shape: &VhostUserInflight) -> Result<u64, SetupError> {

@@ -7,6 +7,7 @@ mod flight;
 mod listener;
 mod memory;
 mod message;
+mod migration;
 mod parked;
 mod session;
 mod vring;
@@ -102,6 +103,8 @@ enum SetupError {
     Short { offset: u64, len: u64, file_len: u64 },
     #[error("more than {} regions of memory", memory::REGIONS_MAX)]
     Regions,
+    #[error("the dirty log covers guest addresses below {covered:#x}, but must cover those below {needed:#x}")]
+    LogTooSmall { covered: u64, needed: u64 },
     #[error("descriptor {place} was not handed over")]
     NotHandedOver { place: usize },
     #[error(transparent)]

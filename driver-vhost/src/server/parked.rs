@@ -5,12 +5,14 @@
 
 use super::SetupError;
 use super::control::Control;
-use super::memory::map_inflight;
+use super::memory::{map_inflight, map_log};
 use super::vring::Vring;
+use crate::ring::DirtyLog;
 use serde::{Deserialize, Serialize};
 use std::fs::File;
 use std::os::fd::{AsFd, OwnedFd};
-use vhost::vhost_user::message::{VhostUserInflight, VhostUserMemoryRegion};
+use vhost::vhost_user::message::{VhostUserInflight, VhostUserLog, VhostUserMemoryRegion};
+use vm_memory::GuestAddress;
 
 /// What [`Export::hand_over`](super::Export::hand_over) gives.
 #[derive(Debug)]
@@ -44,6 +46,16 @@ pub struct FrontEnd {
     regions: Vec<Region>,
     record: Option<Record>,
     queues: Vec<Queue>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    log: Option<Log>,
+}
+
+/// The dirty log. A version that would ignore it refuses the feature `LOG_SHMFD` (P1), so the front end reconnects and negotiates anew.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+struct Log {
+    file: Place,
+    offset: u64,
+    len: u64,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -74,6 +86,8 @@ struct Queue {
     kick: Option<Place>,
     call: Option<Place>,
     error: Option<Place>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    used_log_address: Option<u64>,
 }
 
 /// Copies go in and come out, so whoever fails half way has taken nothing from anybody.
@@ -128,6 +142,12 @@ impl FrontEnd {
             let (file, offset) = (descriptors.put(mapped.file())?, mapped.start());
             record = Some(Record { file, offset, queues: region.queues, queue_size: region.queue_size });
         }
+        let mut log = None;
+        if let Some(DirtyLog { mapping }) = &control.log {
+            let mapped = mapping.file_offset().expect("a front end's log is in a file");
+            log =
+                Some(Log { file: descriptors.put(mapped.file())?, offset: mapped.start(), len: mapping.size() as u64 });
+        }
         let (channel, size_read) = control.shared.announcer.take();
         let session = control.shared.session();
         Ok(FrontEnd {
@@ -139,6 +159,7 @@ impl FrontEnd {
             size_read,
             regions,
             record,
+            log,
             queues: session.vrings.iter().map(|vring| Queue::of(vring, descriptors)).collect::<Result<_, _>>()?,
         })
     }
@@ -163,7 +184,11 @@ impl FrontEnd {
             let told = VhostUserInflight::new(0, offset, queues, queue_size);
             control.inflight = Some(map_inflight(&told, descriptors.get(file)?)?);
         }
-        (0..=u8::MAX).zip(&self.queues).try_for_each(|(index, queue)| queue.restore(index, control, descriptors))
+        if let Some(Log { file, offset, len }) = self.log {
+            control.log = Some(map_log(&VhostUserLog::new(len, offset), descriptors.get(file)?)?);
+        }
+        (0..=u8::MAX).zip(&self.queues).try_for_each(|(index, queue)| queue.restore(index, control, descriptors))?;
+        control.update_logging()
     }
 }
 
@@ -179,12 +204,14 @@ impl Queue {
             kick: descriptors.put_any(served.map(|running| &running.kick))?,
             call: descriptors.put_any(vring.call.as_ref())?,
             error: descriptors.put_any(vring.error.as_ref())?,
+            used_log_address: vring.used_log_address.map(|address| address.0),
         })
     }
 
     fn restore(&self, index: u8, control: &Control, descriptors: &Descriptors) -> Result<(), SetupError> {
         control.change(index.into(), |vring| {
             (vring.size, vring.addresses, vring.base) = (self.size, self.addresses, self.base);
+            vring.used_log_address = self.used_log_address.map(GuestAddress);
         })?;
         control.set_call(index, descriptors.get_any(self.call)?)?;
         control.set_error(index, descriptors.get_any(self.error)?)?;

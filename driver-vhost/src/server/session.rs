@@ -187,7 +187,7 @@ impl Session {
 }
 
 fn answer_with(ring: &mut Ring, chain: &Chain, data: &[Bytes]) -> Result<(), RingError> {
-    match chain.writable.fill(ring.memory(), data) {
+    match ring.fill(chain, data) {
         Ok(filled) => ring.give_back(chain, Status::Ok, u32::try_from(filled).expect("a read is at most 32 MiB")),
         Err(_) => ring.give_back(chain, Status::IoError, 0),
     }

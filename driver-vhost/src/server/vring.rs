@@ -7,12 +7,15 @@ use std::io::{self, Write};
 use std::os::fd::{AsFd, AsRawFd, BorrowedFd};
 use std::task::{Context, Poll};
 use tokio::net::unix::pipe::Receiver;
+use vm_memory::GuestAddress;
 
 #[derive(Debug, Default)]
 pub struct Vring {
     pub size: u16,
     /// Of the descriptor table, the available ring and the used one, in the front end's process.
     pub addresses: [u64; 3],
+    /// The address under which the used ring is marked in the dirty log, if the front end asks for that.
+    pub used_log_address: Option<GuestAddress>,
     pub base: u16,
     pub is_enabled: bool,
     pub call: Option<File>,

@@ -10,12 +10,12 @@ use std::os::unix::net::UnixStream;
 use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-const PATIENT: Patience = Patience { front_end: LONG, device: LONG };
+pub(super) const PATIENT: Patience = Patience { front_end: LONG, device: LONG };
 /// Not a condition to wait for: a server that does something early has this long to show it.
 const MOMENT: Duration = Duration::from_millis(100);
 
 impl Rig {
-    fn hand_over(&self, export: Export, patience: Patience) -> Handover {
+    pub(super) fn hand_over(&self, export: Export, patience: Patience) -> Handover {
         self.runtime.block_on(export.hand_over(patience)).expect("there are descriptors")
     }
 
@@ -28,7 +28,7 @@ impl Rig {
         (export, self.runtime.block_on(is_resumed))
     }
 
-    fn resume(&self, path: &Path, device: Arc<dyn BlockDevice>, handover: Handover) -> Export {
+    pub(super) fn resume(&self, path: &Path, device: Arc<dyn BlockDevice>, handover: Handover) -> Export {
         let (export, is_resumed) = self.adopt(path, Fixed(device), handover);
         assert!(is_resumed, "the front end goes on");
         export

@@ -14,6 +14,7 @@ use std::path::Path;
 
 const GET_FEATURES: u32 = 1;
 const SET_FEATURES: u32 = 2;
+const SET_LOG_BASE: u32 = 6;
 const SET_LOG_FD: u32 = 7;
 const GET_VRING_BASE: u32 = 11;
 const SET_VRING_KICK: u32 = 12;
@@ -57,13 +58,14 @@ fn a_message_that_is_not_understood_ends_its_connection() {
     let rig = Rig::new();
     let (_export, path) = rig.serve("a", disk(Completing::AtOnce));
     let file = tempfile::tempfile().expect("a file");
-    let messages: [(&str, &[u32], usize); 9] = [
+    let messages: [(&str, &[u32], usize); 10] = [
         ("an unknown request", &[999, 1, 0], 0),
         ("another version", &[GET_FEATURES, 2, 0], 0),
         ("a reply", &[GET_FEATURES, 5, 0], 0),
         ("4 GiB", &[SET_FEATURES, 1, u32::MAX], 0),
         ("half a payload", &[SET_FEATURES, 1, 4, 0], 0),
         ("no descriptor", &[SET_VRING_CALL, 1, 8, 0, 0], 0),
+        ("a log without a descriptor", &[SET_LOG_BASE, 1, 16, 1, 0, 0, 0], 0),
         ("too many descriptors", &[SET_VRING_CALL, 1, 8, 0, 0], 64),
         ("a request of a feature that is not offered", &[SET_LOG_FD, 1, 0], 1),
         ("features that are not offered", &[SET_PROTOCOL_FEATURES, 1, 8, !0, !0], 0),

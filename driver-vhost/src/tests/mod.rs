@@ -5,6 +5,7 @@ mod device;
 mod handover;
 mod hostile;
 mod messages;
+mod migration;
 mod reconnect;
 
 use crate::{Disk, Export, OpenFuture, Peer, Serial};
