@@ -2,6 +2,7 @@
 //! discarded has no space, completions may come late, out of order and from another thread, and it can be made to fail.
 
 mod dice;
+pub mod nvme;
 mod programs;
 mod threads;
 
