@@ -53,6 +53,7 @@ const ALLOWED: &[(&str, &[&str], &[&str])] = &[
     ("ashlar-client", &["ashlar-trust", "ashlar-types", "ashlar-wire", "ashlar-wire-control"], &[]),
     ("ashlar-driver-nbd", &["ashlar-types"], &["ashlar-memory-disk"]),
     ("ashlar-driver-iscsi", &["ashlar-types"], &["ashlar-memory-disk"]),
+    ("ashlar-driver-nvme", &["ashlar-types"], &["ashlar-memory-disk"]),
     // Its cost is measured beside that of NBD.
     ("ashlar-driver-vhost", &["ashlar-types"], &["ashlar-driver-nbd", "ashlar-guest", "ashlar-memory-disk"]),
     // Connects the front ends to the cluster. Its tests run a metadata node in their own process.
@@ -62,6 +63,7 @@ const ALLOWED: &[(&str, &[&str], &[&str])] = &[
             "ashlar-client",
             "ashlar-driver-iscsi",
             "ashlar-driver-nbd",
+            "ashlar-driver-nvme",
             "ashlar-driver-vhost",
             "ashlar-metrics",
             "ashlar-ops",
