@@ -42,6 +42,9 @@ pub struct GatewayConfig {
     /// Serve iSCSI too. Default: only NBD.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub iscsi: Option<IscsiConfig>,
+    /// Serve NVMe/TCP too.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub nvme: Option<NvmeConfig>,
     /// Bytes that blocks of what linked clones stand on may take in memory, at most 1 TiB. Default 256 MiB.
     #[serde(default, skip_serializing_if = "Option::is_none", with = "ashlar_types::size_text")]
     pub clone_cache_bytes: Option<u64>,
@@ -117,6 +120,17 @@ pub struct IscsiConfig {
     pub discovery_mutual: Option<ProofConfig>,
 }
 
+/// Subsystems and discovery for NVMe/TCP hosts.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct NvmeConfig {
+    /// `ADDRESS:PORT` to listen on.
+    pub listen: SocketAddr,
+    /// `HOST:PORT` that hosts connect to. Default: `listen`, unless that is all addresses.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub advertise: Option<String>,
+}
+
 /// A CHAP user. Read when the gateway starts.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -140,18 +154,22 @@ impl ProofConfig {
 
 impl IscsiConfig {
     fn check(&self) -> Result<(), String> {
-        self.advertise.iter().try_for_each(|address| check_address("iscsi.advertise", address))?;
         self.discovery.iter().try_for_each(|proof| proof.check("discovery"))?;
         self.discovery_mutual.iter().try_for_each(|proof| proof.check("discovery_mutual"))?;
         if self.discovery.is_none() && self.discovery_mutual.is_some() {
             return Err("iscsi.discovery_mutual: needs iscsi.discovery".to_owned());
         }
-        match self.advertise.is_none() && self.listen.ip().is_unspecified() {
-            true => {
-                Err(format!("iscsi.advertise: is required, because initiators cannot connect to {}", self.listen.ip()))
-            }
-            false => Ok(()),
+        check_advertised("iscsi.advertise", self.advertise.as_deref(), self.listen)
+    }
+}
+
+fn check_advertised(key: &str, address: Option<&str>, listen: SocketAddr) -> Result<(), String> {
+    match address {
+        Some(address) => check_address(key, address),
+        None if listen.ip().is_unspecified() => {
+            Err(format!("{key}: is required, because clients cannot connect to {}", listen.ip()))
         }
+        None => Ok(()),
     }
 }
 
@@ -183,11 +201,7 @@ impl GatewayConfig {
             return Err("mds: name at least one address".to_owned());
         }
         self.mds.iter().try_for_each(|address| check_address("mds", address))?;
-        self.nbd_advertise.iter().try_for_each(|address| check_address("nbd_advertise", address))?;
-        if self.nbd_advertise.is_none() && self.nbd_listen.ip().is_unspecified() {
-            let ip = self.nbd_listen.ip();
-            return Err(format!("nbd_advertise: is required, because clients cannot connect to {ip}"));
-        }
+        check_advertised("nbd_advertise", self.nbd_advertise.as_deref(), self.nbd_listen)?;
         if !self.nbd_socket.is_absolute() {
             return Err(format!("nbd_socket: {} is not an absolute path", self.nbd_socket.display()));
         }
@@ -199,6 +213,7 @@ impl GatewayConfig {
         }
         self.nbd_tls.iter().try_for_each(NbdTlsConfig::check)?;
         self.iscsi.iter().try_for_each(IscsiConfig::check)?;
+        self.nvme.iter().try_for_each(|it| check_advertised("nvme.advertise", it.advertise.as_deref(), it.listen))?;
         if self.clone_cache_bytes.is_some_and(|bytes| bytes > 1 << 40) {
             return Err("clone_cache_bytes: must be at most 1 TiB".to_owned());
         }
@@ -234,6 +249,7 @@ mod tests {
             nbd_tls: None,
             nbd_refuse_at_shutdown: false,
             iscsi: None,
+            nvme: None,
             clone_cache_bytes: None,
             jobs_max: None,
             io_threads: None,
@@ -278,6 +294,9 @@ mod tests {
         for (wrong, advertise) in [("0.0.0.0:3260", None), ("127.0.0.1:3260", Some("here"))] {
             let refusal = GatewayConfig { iscsi: iscsi(wrong, advertise), ..config() }.check().expect_err("refused");
             assert!(refusal.starts_with("iscsi.advertise:"), "{refusal}");
+            let nvme = iscsi(wrong, advertise).map(|it| NvmeConfig { listen: it.listen, advertise: it.advertise });
+            let refusal = GatewayConfig { nvme, ..config() }.check().expect_err("refused");
+            assert!(refusal.starts_with("nvme.advertise:"), "{refusal}");
         }
         let proof = |user: &str, secret_file: &str| {
             Some(ProofConfig { user: user.to_owned(), secret_file: secret_file.into() })

@@ -24,7 +24,7 @@ pub enum GatewayError {
     Control(#[from] ControlClientError),
     #[error(transparent)]
     Records(RecordsError),
-    #[error("the cluster has reached the limit of {} iSCSI gateways", u16::MAX)]
+    #[error("the cluster has reached the limit of {} iSCSI or NVMe/TCP gateways", u16::MAX)]
     TooManyPortals,
     #[error("{gateway} was not restarted: {reason}")]
     Restart { gateway: String, reason: String },

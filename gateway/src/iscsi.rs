@@ -1,118 +1,52 @@
 //! A gateway's iSCSI side: ties the iSCSI server to the volume library and to what the cluster keeps of targets (`ashlar_types::iscsi`).
 //! I1: a target is served here while its record names this gateway, to those whom the record names; a session whose ground is gone ends soon.
 //! I2: reservations are answered for when the metadata service has them, and only by who knew the last ones.
-//! I3: the volume's attachment and the order of the gateways in the record change together: whoever stands first has the volume.
 
-mod device;
 mod discovery;
 mod space;
 mod volumes;
 
-use crate::clients::Clients;
 use crate::config::IscsiConfig;
 use crate::error::GatewayError;
-use ashlar_client::Gateway;
+use crate::targets::{POLL_INTERVAL, Portal, Targets};
 use ashlar_driver_iscsi::{Server, SessionInfo, Settings};
-use ashlar_types::control::ControlError;
-use ashlar_types::iscsi::{GATEWAYS, IscsiGateway, IscsiSession, IscsiSessions, SESSIONS};
-use ashlar_types::records::{Condition, RecordsChange};
-use ashlar_types::{BootId, ClusterId};
-use ashlar_wire_control::records::{self, Versioned};
-use ashlar_wire_control::{ControlClient, ControlClientError};
-use std::collections::{BTreeMap, BTreeSet};
+use ashlar_types::iscsi::{IscsiSession, IscsiSessions, SESSIONS};
+use ashlar_types::records::RecordsChange;
+use ashlar_wire_control::records;
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, UNIX_EPOCH};
 use volumes::Volumes;
 
-/// How often sessions are looked at: whether they may still be, and who has them.
-const LOOK_INTERVAL: Duration = Duration::from_secs(1);
-/// Others may change the same record at the same time; each try is of one of them that was done.
-const TRIES: u32 = 20;
-/// Volumes that the metadata service is asked about at a time.
-const LEARNING_MAX: usize = 32;
-/// Volumes whose sizes are requested in one look. More take turns, so that they do not load the metadata leader.
-const LEARNED_PER_LOOK: usize = 100;
-
-/// What a gateway process is to the cluster.
-pub struct Portal {
-    pub gateway: Gateway,
-    pub control: ControlClient,
-    pub clients: Clients,
-    pub name: String,
-    pub boot: BootId,
-}
-
-impl Portal {
-    fn cluster(&self) -> ClusterId {
-        self.gateway.cluster().id()
-    }
-}
-
 /// Serves until the server is shut down, which is the caller's.
 pub async fn serve(portal: Portal, config: &IscsiConfig, grace: Duration) -> Result<Server, GatewayError> {
     let daemon = |what| move |source: std::io::Error| GatewayError::System { what, source };
-    let group = register(&portal, None).await?;
+    let group = portal.register(None).await?;
     let settings = Settings { allows_md5: config.chap_md5, shutdown_grace: grace, ..Settings::default() };
-    let volumes = Arc::new(Volumes::new(portal, config)?);
-    let server = Server::new(volumes.clone(), settings);
+    let served = Targets::new(portal);
+    let server = Server::new(Arc::new(Volumes::new(served.clone(), config)?), settings);
     let address =
         server.listen(config.listen, group).await.map_err(daemon("cannot listen for iSCSI on iscsi.listen"))?;
     let address = config.advertise.clone().unwrap_or_else(|| address.to_string());
-    register(volumes.portal(), Some(&address)).await?;
+    served.portal.register(Some(&address)).await?;
     tracing::info!(%address, group, "serving iSCSI");
-    tokio::spawn(space::watch(volumes.clone(), server.clone()));
-    tokio::spawn(look_after(volumes, server.clone()));
+    tokio::spawn(space::watch(served.clone(), server.clone()));
+    tokio::spawn(look_after(served, server.clone()));
     Ok(server)
 }
 
-/// Tells where this gateway is reached; it keeps the group that it had, or gets one that no other has. Until the address is known the last
-/// one stands: a restart mustn't look like a gateway without iSCSI.
-async fn register(portal: &Portal, address: Option<&str>) -> Result<u16, GatewayError> {
-    let mut tries = 0;
-    loop {
-        let (since, known) = records::all_at::<IscsiGateway>(&portal.control, GATEWAYS).await?;
-        let own = known.iter().find(|kept| kept.value.name == portal.name);
-        let taken: BTreeSet<u16> = known.iter().map(|kept| kept.value.group).collect();
-        let free = (1..=u16::MAX).find(|group| !taken.contains(group));
-        let group = own.map(|kept| kept.value.group).or(free).ok_or(GatewayError::TooManyPortals)?;
-        let address = address.or(own.map(|kept| kept.value.address.as_str())).unwrap_or_default().to_owned();
-        let entry = IscsiGateway { name: portal.name.clone(), boot: portal.boot, address, group };
-        let mut change = records::put(&format!("{GATEWAYS}{}", portal.name), own.map(|kept| kept.revision), &entry)?;
-        if own.is_none() {
-            // Else two that are new could take the same.
-            change.conditions.push(Condition::Unchanged { prefix: GATEWAYS.into(), since });
-        }
-        match records::change(&portal.control, change).await {
-            Err(ControlClientError::Refused(ControlError::Conflict(_))) if tries < TRIES => tries += 1,
-            changed => return Ok(changed.map(|_| group)?),
-        }
-    }
-}
-
-/// For a gateway that no longer serves iSCSI: nobody is sent to its old portal. It keeps its group for when it does again.
-pub async fn withdraw(control: &ControlClient, name: &str) -> Result<(), GatewayError> {
-    let key = format!("{GATEWAYS}{name}");
-    let known: Option<Versioned<IscsiGateway>> = records::one(control, &key).await?;
-    let Some(Versioned { revision, value }) = known.filter(|known| !known.value.address.is_empty()) else {
-        return Ok(());
-    };
-    let entry = IscsiGateway { address: String::new(), ..value };
-    records::change(control, records::put(&key, Some(revision), &entry)?).await?;
-    Ok(())
-}
-
 /// I1, and tells the cluster who is logged in.
-async fn look_after(volumes: Arc<Volumes>, server: Server) {
+async fn look_after(served: Arc<Targets>, server: Server) {
     let (mut told, mut tenures) = (None, BTreeMap::new());
     for round in 0.. {
-        tokio::time::sleep(LOOK_INTERVAL).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
         // Listed before the targets are read, so that no session is judged by a record older than its login.
         let sessions = server.sessions();
         if sessions.iter().any(|session| session.target.is_some()) {
-            look(&volumes, &server, &sessions, &mut tenures, round).await;
+            look(&served, &server, &sessions, &mut tenures, round).await;
         }
-        let sessions = for_the_cluster(volumes.portal(), logged_in(sessions));
-        if told.as_ref() != Some(&sessions) && tell(volumes.portal(), &sessions).await {
+        let sessions = for_the_cluster(&served.portal, logged_in(sessions));
+        if told.as_ref() != Some(&sessions) && tell(&served.portal, &sessions).await {
             told = Some(sessions);
         }
     }
@@ -138,14 +72,14 @@ fn for_the_cluster(portal: &Portal, mut sessions: Vec<IscsiSession>) -> IscsiSes
 
 /// Ends the sessions at volumes that were detached, and those of hosts that a record no longer lets in. Tells the others which gateway has the volume, once it has stayed there: each change makes a host look at its paths anew. `tenures`: what was seen last.
 async fn look(
-    volumes: &Arc<Volumes>,
+    served: &Arc<Targets>,
     server: &Server,
     sessions: &[SessionInfo],
     tenures: &mut BTreeMap<String, u64>,
     round: usize,
 ) {
     // Nothing is concluded from a silence.
-    let (Ok(targets), Ok(gateways)) = (volumes.targets().await, volumes.gateways().await) else { return };
+    let (Ok(targets), Ok(gateways)) = (served.all().await, served.gateways().await) else { return };
     let mut targets: BTreeMap<String, _> = targets.into_iter().map(|target| (target.name.clone(), target)).collect();
     let mut in_use: BTreeMap<&str, Vec<&SessionInfo>> = BTreeMap::new();
     for session in sessions {
@@ -174,16 +108,7 @@ async fn look(
             unit.set_groups(volumes::groups(target, &gateways));
         }
     }
-    let mut learning = tokio::task::JoinSet::new();
-    let turns = in_use.len().div_ceil(LEARNED_PER_LOOK).max(1);
-    for target in in_use.keys().skip(round % turns).step_by(turns).filter_map(|name| targets.remove(*name)) {
-        if learning.len() >= LEARNING_MAX {
-            learning.join_next().await;
-        }
-        let volumes = volumes.clone();
-        learning.spawn(async move { volumes.learn(&target).await });
-    }
-    learning.join_all().await;
+    served.learn_some(in_use.keys().filter_map(|name| targets.remove(*name)).collect(), round).await;
 }
 
 async fn tell(portal: &Portal, sessions: &IscsiSessions) -> bool {

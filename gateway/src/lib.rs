@@ -1,5 +1,5 @@
-//! The gateway daemon. It serves the volumes that are attached to its name over NBD, iSCSI and vhost-user, by connecting
-//! the front ends (`driver-*`) to `ashlar-client`.
+//! The gateway daemon. It serves the volumes that are attached to its name over NBD, iSCSI, NVMe/TCP and vhost-user, by
+//! connecting the front ends (`driver-*`) to `ashlar-client`.
 //!
 //! [`run`] runs a gateway inside any process. [`run_as_process`] owns the process, and so can also restart in place.
 //! The public modules hold what a gateway and the commands that manage it must agree on.
@@ -13,8 +13,10 @@ mod fd_store;
 mod iscsi;
 mod metrics;
 mod nbd;
+mod nvme;
 mod process;
 mod serve;
+mod targets;
 mod vhost;
 
 pub mod chap_secret;
@@ -22,7 +24,7 @@ pub mod report;
 pub mod restart;
 pub mod vhost_socket;
 
-pub use config::{GatewayConfig, IscsiConfig, NbdTlsConfig, ProofConfig, ReadFrom, SOCKET_PATH_BYTES_MAX};
+pub use config::{GatewayConfig, IscsiConfig, NbdTlsConfig, NvmeConfig, ProofConfig, ReadFrom, SOCKET_PATH_BYTES_MAX};
 pub use error::GatewayError;
 pub use metrics::report_stuck_copies;
 pub use process::{run, run_as_process};

@@ -14,7 +14,7 @@ pub struct Report {
     pub left_out: usize,
 }
 
-/// A connection, or a session of iSCSI.
+/// A connection, an iSCSI session or an NVMe controller.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct Client {
     #[serde(flatten)]
@@ -37,9 +37,9 @@ pub struct Client {
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Who {
-    /// `VOLUME` or `VOLUME@SNAPSHOT`; over iSCSI the target's name.
+    /// `VOLUME` or `VOLUME@SNAPSHOT`; over iSCSI and NVMe/TCP, the target's IQN.
     pub export: String,
-    /// `nbd`, `iscsi` or `vhost-user`.
+    /// `nbd`, `iscsi`, `nvme` or `vhost-user`.
     pub protocol: String,
     pub peer: String,
     pub tls: bool,

@@ -4,11 +4,12 @@
 use crate::config::{GatewayConfig, ReadFrom};
 use crate::error::GatewayError;
 use crate::fd_store;
-use crate::iscsi::{self, Portal};
 use crate::metrics::GatewayMetrics;
 use crate::nbd::{Clearances, InUse, Volumes};
 use crate::restart::parcel::Parcel;
 use crate::restart::{self, Door, Invocation, Wish, pause};
+use crate::targets::Portal;
+use crate::{iscsi, nvme};
 use ashlar_client::{Gateway, GatewayOptions, IoThreads, ReadPolicy};
 use ashlar_driver_nbd::{Limits, Listen, Server, TlsServer};
 use ashlar_metrics::{Daemon, Monitor};
@@ -17,6 +18,7 @@ use ashlar_trust::{Credentials, Role};
 use ashlar_types::control::ControlRequest;
 use ashlar_types::error_text::reasons;
 use ashlar_types::monitoring::{DaemonId, DaemonKind};
+use ashlar_types::nvme::Fabric;
 use ashlar_types::{BootId, Level};
 use ashlar_wire_control::ControlClient;
 use rustix::rand::{GetRandomFlags, getrandom};
@@ -125,17 +127,18 @@ pub async fn serve(
         () = &mut ended => return Ok(None),
     }
     heartbeat(&config, &control).await;
+    let portal = |fabric| Portal {
+        fabric,
+        gateway: gateway.clone(),
+        control: control.clone(),
+        clients: clients.clone(),
+        name: config.name.clone(),
+        boot,
+    };
     let iscsi = match &config.iscsi {
         Some(iscsi) => {
-            let portal = Portal {
-                gateway: gateway.clone(),
-                control: control.clone(),
-                clients: clients.clone(),
-                name: config.name.clone(),
-                boot,
-            };
             tokio::select! {
-                serving = iscsi::serve(portal, iscsi, SHUTDOWN_GRACE) => match serving {
+                serving = iscsi::serve(portal(Fabric::Iscsi), iscsi, SHUTDOWN_GRACE) => match serving {
                     // An older metadata node doesn't know what it takes. NBD goes on without.
                     Err(GatewayError::Control(error)) => {
                         tracing::error!(
@@ -151,17 +154,15 @@ pub async fn serve(
         }
         None => {
             tokio::select! {
-                // An older metadata node keeps no such record.
-                withdrawn = iscsi::withdraw(&control, &config.name) => if let Err(error) = withdrawn {
-                    tracing::warn!(
-                        error = %error.one_line(),
-                        "cannot unregister this gateway's iSCSI portal; the cluster may still list it"
-                    );
-                },
+                () = async { portal(Fabric::Iscsi).withdraw().await } => {}
                 () = &mut ended => return Ok(None),
             }
             None
         }
+    };
+    let nvme = tokio::select! {
+        started = nvme::Service::start(portal(Fabric::Nvme), config.nvme.as_ref()) => started?,
+        () = &mut ended => return Ok(None),
     };
     let monitor = start_monitor(&config, &control, advertised, metrics, adopting.is_some()).await;
     let door = invocation.and_then(|invocation| Door::open(&config, invocation));
@@ -185,7 +186,7 @@ pub async fn serve(
         tokio::join!(
             clients.work(&control, &config.name),
             heartbeats(&config, &control),
-            clearances.follow(config.iscsi.is_some()),
+            clearances.follow(config.iscsi.is_some() || config.nvme.is_some()),
             in_use.follow()
         )
     });
@@ -199,9 +200,12 @@ pub async fn serve(
     drop(door);
     let began = SystemTime::now();
     gateway.lift_limits();
-    let end_iscsi = || async {
+    let end_targets = || async {
         if let Some(iscsi) = &iscsi {
             iscsi.shutdown().await;
+        }
+        if let Some(nvme) = &nvme {
+            nvme.shutdown().await;
         }
     };
     if let Some(Wish { asker, takes_vhost_user }) = wish {
@@ -209,7 +213,7 @@ pub async fn serve(
             if !takes_vhost_user {
                 vhost.shutdown().await;
             }
-            let (nbd, vhost) = pause::all(&clients, &server, &mut vhost, end_iscsi()).await;
+            let (nbd, vhost) = pause::all(&clients, &server, &mut vhost, end_targets()).await;
             // Nobody is left to hear of a request, and the successor's barrier comes after it as after a crash.
             gateway.shutdown_within(Duration::ZERO).await;
             Parcel { asker, began, nbd, vhost }
@@ -223,7 +227,7 @@ pub async fn serve(
         }
     }
     drop(chores);
-    tokio::join!(server.shutdown(), end_iscsi(), vhost.shutdown(), monitor.stop());
+    tokio::join!(server.shutdown(), end_targets(), vhost.shutdown(), monitor.stop());
     gateway.shutdown().await;
     Ok(None)
 }

@@ -204,6 +204,12 @@ impl ashlar_driver_iscsi::Tap for Meter {
     }
 }
 
+impl ashlar_driver_nvme::Tap for Meter {
+    fn submit(&self, device: &Arc<dyn BlockDevice>, request: BlockRequest, completions: &Arc<dyn Completions>) {
+        self.forward(device, request, completions);
+    }
+}
+
 impl BlockDevice for Metered {
     fn info(&self) -> DeviceInfo {
         self.device.info()

@@ -1,7 +1,7 @@
 //! How much space is left where volumes lie: their hosts are warned before writes fail.
 
-use super::volumes::Volumes;
 use crate::error::GatewayError;
+use crate::targets::Targets;
 use ashlar_driver_iscsi::Server;
 use ashlar_types::control::{ControlRequest, OsdUsage, Provision, SpaceReport};
 use ashlar_types::iscsi::IscsiTarget;
@@ -14,24 +14,24 @@ use std::time::Duration;
 const INTERVAL: Duration = Duration::from_secs(15);
 
 /// As long as the gateway runs.
-pub async fn watch(volumes: Arc<Volumes>, server: Server) {
+pub async fn watch(served: Arc<Targets>, server: Server) {
     loop {
         tokio::time::sleep(INTERVAL).await;
         let in_use: BTreeSet<String> = server.sessions().into_iter().filter_map(|session| session.target).collect();
         // Nothing is concluded from a silence.
         if !in_use.is_empty()
-            && let Ok(targets) = volumes.targets().await
+            && let Ok(targets) = served.all().await
         {
             let targets: Vec<IscsiTarget> = targets.into_iter().filter(|t| in_use.contains(&t.name)).collect();
-            if let Err(error) = look(&volumes, &server, &targets).await {
+            if let Err(error) = look(&served, &server, &targets).await {
                 tracing::debug!(error = %error.one_line(), "cannot determine the free space");
             }
         }
     }
 }
 
-async fn look(volumes: &Volumes, server: &Server, targets: &[IscsiTarget]) -> Result<(), GatewayError> {
-    let portal = volumes.portal();
+async fn look(served: &Targets, server: &Server, targets: &[IscsiTarget]) -> Result<(), GatewayError> {
+    let portal = &served.portal;
     let SpaceReport { osds: usage, .. } = portal.control.call(ControlRequest::SpaceUse { volume: None }).await?;
     let view = portal.gateway.cluster().view();
     let mut free_by_pool = BTreeMap::new();

@@ -66,7 +66,9 @@ impl Clearances {
         }
         let cluster = gateway.cluster().id();
         if iscsi_only::ask(&self.control, cluster, volume, &self.gateway_name).await.map_err(unavailable)? {
-            return Err(Refusal::Forbidden(format!("{asked} is attached over iSCSI, for certain initiators only")));
+            return Err(Refusal::Forbidden(format!(
+                "{asked} is attached over iSCSI or NVMe/TCP, for certain initiators only"
+            )));
         }
         // A target goes together with its attachment, whose session works on until the barrier has passed.
         if !gateway.is_granted(name, session).await.map_err(unavailable)? {

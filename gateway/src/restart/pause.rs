@@ -19,16 +19,16 @@ const ROUNDS_MAX: usize = 4;
 /// None begins after this. One does after a round that has waited in vain: others may have met the same hung disk meanwhile.
 const ROUNDS_TIME: Duration = crate::serve::SHUTDOWN_GRACE.saturating_add(Duration::from_secs(1));
 
-/// `iscsi` ends those sessions, which can't be handed over.
+/// `end_targets` closes the connections of iSCSI and NVMe/TCP, which cannot be handed over.
 pub async fn all(
     clients: &Clients,
     nbd: &Server,
     vhost: &mut Sockets,
-    iscsi: impl Future<Output = ()>,
+    end_targets: impl Future<Output = ()>,
 ) -> (Handover, Vec<Left>) {
     nbd.prepare_hand_over().await;
     let (began, mut resting) = (Instant::now(), BTreeSet::new());
-    tokio::join!(round(clients, nbd, vhost, &mut resting), iscsi);
+    tokio::join!(round(clients, nbd, vhost, &mut resting), end_targets);
     for _ in (1..ROUNDS_MAX).take_while(|_| began.elapsed() < ROUNDS_TIME) {
         if !round(clients, nbd, vhost, &mut resting).await {
             break;

@@ -1,4 +1,4 @@
-//! A target's volume as the iSCSI server sees it, whichever gateway owns it. Sessions keep the device of an earlier
+//! A target's volume as a front end sees it, whichever gateway owns it. Sessions keep the device of an earlier
 //! owner until they need the data, so all devices of a target take their size from one [`TargetVolume`].
 
 use ashlar_client::{OpenVolume, Placement};
