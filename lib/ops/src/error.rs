@@ -1,5 +1,6 @@
 //! Why an operation failed. The messages name no command-line options, because not every caller has them.
 
+use ashlar_types::nvme::Fabric;
 use ashlar_types::{Name, NameError, PgId};
 use ashlar_wire_control::ControlClientError;
 use ashlar_wire_control::records::RecordsError;
@@ -21,16 +22,20 @@ pub enum AttachmentError {
     /// A record is unreadable, or its key is invalid.
     #[error(transparent)]
     Records(RecordsError),
-    #[error("{volume} is attached to {gateway} over iSCSI, for certain initiators only; detach it there first")]
+    #[error(
+        "{volume} is attached to {gateway} over iSCSI or NVMe/TCP, for certain initiators only; detach it there first"
+    )]
     IscsiOnly { volume: Name, gateway: String },
     #[error("{volume} is attached to {gateway} over NBD, and a restricted target would lock out the NBD clients")]
     LocksOutNbd { volume: Name, gateway: String },
-    #[error("hosts that share {volume} over iSCSI use a single attachment")]
+    #[error("hosts that share {volume} over iSCSI or NVMe/TCP use a single attachment")]
     SharedLimits { volume: Name },
     #[error("{volume} is not attached for {initiator}")]
     UnknownInitiator { volume: Name, initiator: String },
     #[error("cannot detach a single initiator: any host may use {volume}")]
     OpenTarget { volume: Name },
+    #[error("cannot attach {volume} over {wanted} while it is attached over {present}; detach it first")]
+    OtherFabric { volume: Name, present: Fabric, wanted: Fabric },
 }
 
 /// Why a mirror's point cannot be used.

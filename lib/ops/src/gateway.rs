@@ -5,6 +5,7 @@ use ashlar_types::control::{AttachmentInfo, ControlRequest};
 use ashlar_types::daemon::GatewayInfo;
 use ashlar_types::iscsi::IscsiGateway;
 use ashlar_types::layout::OsdPlace;
+use ashlar_types::nvme::Fabric;
 use ashlar_types::view::ClusterView;
 use ashlar_wire_control::{ControlClientError, MetadataService};
 
@@ -17,7 +18,7 @@ pub struct ChoiceOptions<'a> {
     /// Accepts only gateways on this host.
     pub host: Option<&'a str>,
     pub needs_nbd: bool,
-    pub needs_iscsi: bool,
+    pub needs_fabric: Option<Fabric>,
     /// Prefers this host, then its rack, then its zone. A host's place is that of its OSDs in the view.
     pub near: Option<(&'a str, &'a ClusterView)>,
     /// Prefers these among equally near gateways, so that a repeated command means the same.
@@ -41,7 +42,10 @@ pub async fn choose(
     options: &ChoiceOptions<'_>,
 ) -> Result<Option<GatewayInfo>, AttachmentError> {
     let gateways = list(service).await?;
-    let portals = if options.needs_iscsi { iscsi::portals(service).await? } else { Vec::new() };
+    let portals = match options.needs_fabric {
+        Some(fabric) => iscsi::portals(service, fabric).await?,
+        None => Vec::new(),
+    };
     Ok(options.best(&gateways, &portals).cloned())
 }
 
@@ -59,7 +63,7 @@ impl ChoiceOptions<'_> {
             && self.name.is_none_or(|name| gateway.name == name)
             && self.host.is_none_or(|host| gateway.host == host)
             && (!self.needs_nbd || !gateway.nbd_address.is_empty())
-            && (!self.needs_iscsi || portals.iter().any(is_its))
+            && (self.needs_fabric.is_none() || portals.iter().any(is_its))
     }
 }
 
@@ -117,6 +121,6 @@ mod tests {
         assert_eq!(ChoiceOptions { needs_nbd: true, ..any() }.best(&all, &[]), Some(&all[2]));
         assert_eq!(ChoiceOptions { host: Some("here"), ..any() }.best(&all, &[]), Some(&all[3]));
         assert_eq!(ChoiceOptions { name: Some("far"), ..any() }.best(&all, &[]), None);
-        assert_eq!(ChoiceOptions { needs_iscsi: true, ..any() }.best(&all, &[]), None);
+        assert_eq!(ChoiceOptions { needs_fabric: Some(Fabric::Iscsi), ..any() }.best(&all, &[]), None);
     }
 }

@@ -1,11 +1,13 @@
-//! Changes iSCSI targets. A target's record changes together with its volume's attachment, so neither exists alone.
+//! Changes iSCSI targets and NVMe subsystems, which have the same record. It changes together with its volume's
+//! attachment, so neither exists alone.
 
 use crate::attachment::{AttachOptions, commit};
 use crate::{AttachmentError, cluster_id, iscsi_only};
 use ashlar_types::control::{AttachMode, AttachmentInfo, ControlRequest, VolumeInfo, VolumeState};
 use ashlar_types::iscsi::{
-    GATEWAYS, IscsiGateway, IscsiInitiator, IscsiTarget, RESERVATIONS, TARGETS, gateways_for, target_name,
+    IscsiGateway, IscsiInitiator, IscsiTarget, RESERVATIONS, TARGETS, gateways_for, target_name,
 };
+use ashlar_types::nvme::{Fabric, record_name};
 use ashlar_types::records::{Condition, RecordKey, RecordsChange};
 use ashlar_types::{ClusterId, Name, VolumeId};
 use ashlar_wire_control::MetadataService;
@@ -15,6 +17,7 @@ use ashlar_wire_control::records::{self, RecordsError, Versioned};
 #[non_exhaustive]
 pub struct TargetOptions {
     pub attachment: AttachOptions,
+    pub fabric: Fabric,
     /// The initiator that may log in. It replaces an entry of the same name.
     pub entry: IscsiInitiator,
     /// Keeps the CHAP secrets that the same users have in a shared target. New ones would end the host's sessions.
@@ -26,7 +29,7 @@ pub struct TargetOptions {
 impl TargetOptions {
     pub fn new(attachment: AttachOptions, entry: IscsiInitiator) -> TargetOptions {
         let sets_limits = attachment.policy.limits != Default::default();
-        TargetOptions { attachment, entry, keep_secrets: false, sets_limits }
+        TargetOptions { attachment, fabric: Fabric::Iscsi, entry, keep_secrets: false, sets_limits }
     }
 }
 
@@ -39,9 +42,9 @@ pub struct Attached {
     pub previous: Option<IscsiInitiator>,
 }
 
-/// Lists the gateways that have ever served iSCSI. One that no longer does has an empty address.
-pub async fn portals(service: &dyn MetadataService) -> Result<Vec<IscsiGateway>, RecordsError> {
-    Ok(records::all(service, GATEWAYS).await?.into_iter().map(|portal| portal.value).collect())
+/// Lists the gateways that have ever served this protocol. One that no longer does has an empty address.
+pub async fn portals(service: &dyn MetadataService, fabric: Fabric) -> Result<Vec<IscsiGateway>, RecordsError> {
+    Ok(records::all(service, fabric.gateways_prefix()).await?.into_iter().map(|portal| portal.value).collect())
 }
 
 /// Makes a volume a target, or adds a host to its shared target. Follow it with [`crate::fence::wait`].
@@ -51,12 +54,16 @@ pub async fn attach(
     portals: &[IscsiGateway],
     options: TargetOptions,
 ) -> Result<Attached, AttachmentError> {
-    let TargetOptions { attachment, mut entry, keep_secrets, sets_limits } = options;
+    let TargetOptions { attachment, fabric, mut entry, keep_secrets, sets_limits } = options;
     let (gateway, is_shared) = (&attachment.gateway, attachment.mode == AttachMode::Shared);
     let cluster = cluster_id(service).await?;
     let present = find(service, cluster, volume.first_id).await?;
     let holders: Vec<&AttachmentInfo> = volume.attachments.iter().filter(|it| it.name.snapshot.is_none()).collect();
     let served = present.as_ref().and_then(|target| holders.iter().find(|it| target.value.is_at(&it.gateway)));
+    let other_fabric = present.as_ref().map(|target| Fabric::of(&target.value)).filter(|other| *other != fabric);
+    if let Some(present) = other_fabric.filter(|_| served.is_some() && attachment.mode != AttachMode::Force) {
+        return Err(AttachmentError::OtherFabric { volume: volume.name.clone(), present, wanted: fabric });
+    }
     let joins_nbd = is_shared && served.is_none() && holders.iter().any(|it| it.gateway == *gateway && it.shared);
     if joins_nbd && !iscsi_only::lets_anybody_in(&entry) {
         return Err(AttachmentError::LocksOutNbd { volume: volume.name.clone(), gateway: gateway.clone() });
@@ -72,7 +79,7 @@ pub async fn attach(
         }
         None => {
             let target = IscsiTarget {
-                name: target_name(cluster, volume.first_id),
+                name: fabric.target_name(cluster, volume.first_id),
                 volume: volume.first_id,
                 volume_name: volume.name.clone(),
                 gateways: gateways_for(volume.first_id, gateway, portals),
@@ -82,8 +89,10 @@ pub async fn attach(
             (target, None, Some(attachment.request(volume.name.clone().into())))
         }
     };
-    let [key, _] = keys(cluster, volume.first_id);
-    commit(service, RecordsChange { command, ..records::put(key.as_str(), revision, &target)? }).await?;
+    let [key, reservations] = keys(cluster, volume.first_id);
+    // Each protocol stores reservations in its own format.
+    let delete = Vec::from_iter(other_fabric.map(|_| reservations));
+    commit(service, RecordsChange { command, delete, ..records::put(key.as_str(), revision, &target)? }).await?;
     Ok(Attached { target, entry, previous })
 }
 
@@ -210,7 +219,7 @@ pub(crate) async fn delete_if_unattached(
 /// The keys of a target's record and of its reservations. Both are deleted together, so that the volume's next holder
 /// finds no reservations of earlier ones.
 pub fn record_keys(target: &str) -> [String; 2] {
-    [TARGETS, RESERVATIONS].map(|kind| format!("{kind}{target}"))
+    [TARGETS, RESERVATIONS].map(|kind| format!("{kind}{}", record_name(target)))
 }
 
 pub(crate) fn keys(cluster: ClusterId, first_id: VolumeId) -> [RecordKey; 2] {
