@@ -1,4 +1,4 @@
-//! Who may read and change which records. Gateways keep iSCSI's state in some of them; the others hold the volume API's users and keys.
+//! Who may read and change which records. Gateways keep their targets' state in some of them; the others hold the volume API's users and keys.
 
 use super::{Asker, Refusal, Verdict, allow};
 use ashlar_schedule_types as schedules;
@@ -7,6 +7,7 @@ use ashlar_trust::replacement::{self, Replacement};
 use ashlar_trust::{Identity, hosts, plan};
 use ashlar_types::control::{ControlError, ControlReply, ControlRequest};
 use ashlar_types::iscsi::{GATEWAYS, IscsiGateway, IscsiSessions, IscsiTarget, RESERVATIONS, SESSIONS, TARGETS};
+use ashlar_types::nvme;
 use ashlar_types::records::{Condition, RecordsChange};
 use serde::de::DeserializeOwned;
 
@@ -27,8 +28,9 @@ impl Asker<'_> {
         if self.role == Osd && prefix.starts_with(hosts::MOVED_OSDS) {
             return Ok(());
         }
-        let is_of_iscsi = [TARGETS, GATEWAYS, RESERVATIONS].iter().any(|kind| prefix.starts_with(kind));
-        if self.role == Gateway && is_of_iscsi { Ok(()) } else { self.is(&[Admin, Api], "read these records") }
+        let is_of_targets =
+            [TARGETS, GATEWAYS, nvme::GATEWAYS, RESERVATIONS].iter().any(|kind| prefix.starts_with(kind));
+        if self.role == Gateway && is_of_targets { Ok(()) } else { self.is(&[Admin, Api], "read these records") }
     }
 
     pub(super) fn may_change(&self, change: &mut RecordsChange) -> Verdict {
@@ -81,7 +83,7 @@ impl Asker<'_> {
 
     /// Others read these and go by the name within.
     fn may_put(&self, key: &str, value: &[u8]) -> bool {
-        if key.strip_prefix(GATEWAYS) == Some(self.name) {
+        if [GATEWAYS, nvme::GATEWAYS].iter().any(|kind| key.strip_prefix(kind) == Some(self.name)) {
             return parse(value).is_some_and(|portal: IscsiGateway| portal.name == self.name);
         }
         if key.strip_prefix(SESSIONS) == Some(self.name) {

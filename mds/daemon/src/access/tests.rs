@@ -2,7 +2,7 @@ use super::*;
 use ControlRequest as R;
 use ashlar_mds_core::state::Command;
 use ashlar_types::control::{AttachGrant, AttachMode, ControlReply, PgChange, Provision};
-use ashlar_types::iscsi::{IscsiInitiator, IscsiLogin, IscsiTarget};
+use ashlar_types::iscsi::{IscsiGateway, IscsiInitiator, IscsiLogin, IscsiTarget};
 use ashlar_types::monitoring::{DaemonInfo, DaemonReport, EventCursor};
 use ashlar_types::records::{Condition, RecordsChange};
 use ashlar_types::{ClusterId, Epoch, PgId, Revision, VolumeId};
@@ -183,6 +183,17 @@ fn records_are_no_way_around_the_roles() {
     for request in [pardon, pool, change(put("trust-host/x", &1))] {
         assert_eq!(world.allowed(&request), "admin:h1", "{request:?}");
     }
+}
+
+#[test]
+fn a_gateway_reads_all_nvme_ports_and_registers_only_its_own() {
+    let world = World::new();
+    let port =
+        |name: &str| IscsiGateway { name: name.into(), boot: Default::default(), address: "h:4420".into(), group: 1 };
+    let list = R::RecordsOf { prefix: "nvme-gateway/".into(), after: None };
+    assert_eq!(world.allowed(&list), "admin:h1 api:h1 gateway:h1 gateway:h2");
+    assert_eq!(world.allowed(&change(put("nvme-gateway/h2", &port("h2")))), "admin:h1 api:h1 gateway:h2");
+    assert_eq!(world.allowed(&change(put("nvme-gateway/h2", &port("h1")))), "admin:h1 api:h1");
 }
 
 #[test]
