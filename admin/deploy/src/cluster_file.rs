@@ -6,6 +6,7 @@ use crate::error::DeployError;
 use crate::keyring::Keyring;
 use crate::layout::{Layout, Service};
 use crate::up::site::Site;
+use ashlar_types::nvme::Fabric;
 use ashlar_types::{ClusterId, MdsId, OsdId};
 use serde::{Deserialize, Serialize};
 use std::fs::{self, File};
@@ -120,6 +121,18 @@ pub struct GatewayEntry {
     /// `HOST:PORT` of iSCSI. A cluster that was made before there was one gets it from the next `up`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub iscsi: Option<String>,
+    /// `HOST:PORT` of NVMe/TCP, from level 6 on.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub nvme: Option<String>,
+}
+
+impl GatewayEntry {
+    pub(crate) fn portal_mut(&mut self, fabric: Fabric) -> &mut Option<String> {
+        match fabric {
+            Fabric::Iscsi => &mut self.iscsi,
+            Fabric::Nvme => &mut self.nvme,
+        }
+    }
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -262,6 +275,7 @@ mod tests {
             nbd: "127.0.0.1:10809".into(),
             nbd_socket: "/c/nbd.sock".into(),
             iscsi: None,
+            nvme: None,
         };
         ClusterFile::new(ClusterId(7), MdsEntry { id: MdsId(1), address: "127.0.0.1:7400".into() }, gateway)
     }

@@ -2,7 +2,7 @@
 //! stands in them is defined beside each daemon.
 
 pub use ashlar_api_daemon::config::{ApiConfig, MirrorConfig, NotificationsConfig};
-pub use ashlar_gateway::{GatewayConfig, IscsiConfig, NbdTlsConfig, SOCKET_PATH_BYTES_MAX};
+pub use ashlar_gateway::{GatewayConfig, IscsiConfig, NbdTlsConfig, NvmeConfig, SOCKET_PATH_BYTES_MAX};
 pub use ashlar_mds::{MdsConfig, PeerConfig};
 pub use ashlar_osd::OsdDaemonConfig;
 
@@ -195,6 +195,7 @@ mod tests {
                 discovery: Some(proof.clone()),
                 discovery_mutual: Some(proof),
             }),
+            nvme: Some(NvmeConfig { listen: ([127, 0, 0, 1], 2).into(), advertise: Some("h:2".into()) }),
             clone_cache_bytes: Some(1),
             read_from: Some(ashlar_gateway::ReadFrom::Primary),
             jobs_max: Some(1),

@@ -38,6 +38,8 @@ impl Redactor {
             r"ashlar1-[A-Za-z0-9_-]{40,}",
             // A pairing token.
             r"ashlar-peer1-[A-Za-z0-9+/]{40,}",
+            // A DH-HMAC-CHAP secret or a TLS key of NVMe.
+            r"(?:DHHC|NVMeTLSkey)-1:[0-9]+:[A-Za-z0-9+/=]+:?",
             // The user and password of a URL, and its query, which may be a signature.
             r#"(?<before>://)[^/\s"]+(?<after>@)"#,
             r#"(?<before>https?://[^\s"?]+\?)[^\s"\\]+"#,
@@ -112,6 +114,8 @@ mod tests {
             ("ashlar join {} --start", &format!("ashlar1-{}", "a_".repeat(50))),
             ("peer add east {} --replace", &format!("ashlar-peer1-{}", "a+/".repeat(40))),
             ("Authorization: {}\nnext", "Bearer abc"),
+            ("nvme connect -S {} --tls", "DHHC-1:01:Bw+/Bw==:"),
+            ("--tls-key '{}'", "NVMeTLSkey-1:01:Bw+/BwcH:"),
             ("X-Auth-Token: {}", "abc"),
             ("OS_PASSWORD={} n=1", "abc"),
             ("secret: \"{}\", n: 1", r#"a \" b"#),

@@ -3,7 +3,7 @@
 use super::{nbd_tls, tls};
 use crate::cluster_file::ClusterFile;
 use crate::config::{
-    self, ApiConfig, GatewayConfig, IscsiConfig, MdsConfig, NbdTlsConfig, OsdDaemonConfig, PeerConfig,
+    self, ApiConfig, GatewayConfig, IscsiConfig, MdsConfig, NbdTlsConfig, NvmeConfig, OsdDaemonConfig, PeerConfig,
 };
 use crate::error::DeployError;
 use crate::layout::{Layout, Service};
@@ -84,20 +84,15 @@ pub fn osd_config(
 
 fn write_gateway(layout: &Layout, cluster: &ClusterFile, number: u8) -> Result<(), DeployError> {
     let entry = cluster.gateway(number);
-    let nbd_listen = entry.nbd.parse().map_err(|_| DeployError::Config {
-        path: layout.cluster_file(),
-        reason: format!("nbd of {}: {:?} is not ADDRESS:PORT", entry.name, entry.nbd),
-    })?;
-    let iscsi = entry.iscsi.as_ref().map(|address| match address.parse() {
-        // Nobody but this machine reaches it, and its QEMU has nothing better than MD5.
-        Ok(listen) => {
-            Ok(IscsiConfig { listen, advertise: None, chap_md5: true, discovery: None, discovery_mutual: None })
-        }
-        Err(_) => Err(DeployError::Config {
+    let parse = |key: &str, address: &str| {
+        address.parse().map_err(|_| DeployError::Config {
             path: layout.cluster_file(),
-            reason: format!("iscsi of {}: {address:?} is not ADDRESS:PORT", entry.name),
-        }),
-    });
+            reason: format!("{key} of {}: {address:?} is not ADDRESS:PORT", entry.name),
+        })
+    };
+    let nbd_listen = parse("nbd", &entry.nbd)?;
+    let iscsi = entry.iscsi.as_ref().map(|address| parse("iscsi", address)).transpose()?;
+    let nvme = entry.nvme.as_ref().map(|address| parse("nvme", address)).transpose()?;
     let fresh = GatewayConfig {
         name: entry.name.clone(),
         host: None,
@@ -109,7 +104,15 @@ fn write_gateway(layout: &Layout, cluster: &ClusterFile, number: u8) -> Result<(
         nbd_connections_max: GatewayConfig::CONNECTIONS_DEFAULT,
         nbd_tls: nbd_tls::config(layout),
         nbd_refuse_at_shutdown: false,
-        iscsi: iscsi.transpose()?,
+        // Only this machine reaches it, and its QEMU has nothing better than MD5.
+        iscsi: iscsi.map(|listen| IscsiConfig {
+            listen,
+            advertise: None,
+            chap_md5: true,
+            discovery: None,
+            discovery_mutual: None,
+        }),
+        nvme: nvme.map(|listen| NvmeConfig { listen, advertise: None }),
         read_from: None,
         clone_cache_bytes: None,
         jobs_max: None,
@@ -130,6 +133,9 @@ fn write_gateway(layout: &Layout, cluster: &ClusterFile, number: u8) -> Result<(
             (Some(present), Some(fresh)) => Some(IscsiConfig { listen: fresh.listen, ..present }),
             (_, fresh) => fresh,
         };
+        if let Some(fresh) = fresh.nvme {
+            config.nvme = Some(NvmeConfig { listen: fresh.listen, ..config.nvme.take().unwrap_or(fresh) });
+        }
     })
 }
 

@@ -4,15 +4,17 @@
 use super::{ports, services};
 use crate::cluster_file::{ClusterFile, GatewayEntry};
 use crate::config::SOCKET_PATH_BYTES_MAX;
-use crate::down;
 use crate::error::DeployError;
 use crate::layout::{Layout, Service};
 use crate::progress::note;
+use crate::{down, process};
 use ashlar_ops::AttachmentError;
 use ashlar_ops::gateway::attachments;
 use ashlar_types::control::ControlError;
 use ashlar_types::iscsi::{GATEWAYS, IscsiTarget, SESSIONS, TARGETS};
+use ashlar_types::nvme;
 use ashlar_types::records::RecordsChange;
+use ashlar_types::view::ClusterView;
 use ashlar_wire_control::records::{self, Versioned};
 use ashlar_wire_control::{ControlClientError, MetadataService};
 use std::path::PathBuf;
@@ -22,11 +24,11 @@ use std::time::Duration;
 const TRIES: u32 = 20;
 const STOP_PATIENCE: Duration = Duration::from_secs(down::STOP_SECONDS);
 
-/// With addresses of its own, but for iSCSI.
+/// With addresses of its own, but for iSCSI and NVMe/TCP.
 pub fn new_entry(layout: &Layout, cluster: &str, number: u8, taken: &[String]) -> Result<GatewayEntry, DeployError> {
     let nbd = ports::choose(Service::Gateway(number), ports::NBD_PORT, taken)?;
     let nbd_socket = socket_path(layout, cluster, number);
-    Ok(GatewayEntry { name: format!("gateway.{number}"), nbd, nbd_socket, iscsi: None })
+    Ok(GatewayEntry { name: format!("gateway.{number}"), nbd, nbd_socket, iscsi: None, nvme: None })
 }
 
 /// In the folder, unless its path is too long for a socket's address.
@@ -52,6 +54,23 @@ pub fn add(layout: &Layout, cluster: &mut ClusterFile, wanted: Option<u8>) -> Re
             let address =
                 ports::choose(Service::Gateway(number), ports::ISCSI_PORT, &services::all_addresses(cluster))?;
             cluster.gateway_mut(number).iscsi = Some(address);
+        }
+    }
+    Ok(())
+}
+
+/// Gives an NVMe/TCP port to each gateway that is about to start. Below the protocol's level the directory must stay
+/// usable by older binaries, which refuse unknown keys.
+pub fn add_nvme(layout: &Layout, cluster: &mut ClusterFile, view: &ClusterView) -> Result<(), DeployError> {
+    if !view.has_level(nvme::LEVEL) {
+        return Ok(());
+    }
+    for number in 1..=cluster.gateway_count() {
+        let service = Service::Gateway(number);
+        if cluster.gateway(number).nvme.is_none() && process::running(&layout.pid_file(service))?.is_none() {
+            let address = ports::choose(service, ports::NVME_PORT, &services::all_addresses(cluster))?;
+            cluster.gateway_mut(number).nvme = Some(address);
+            cluster.save(layout).inspect_err(|_| cluster.gateway_mut(number).nvme = None)?;
         }
     }
     Ok(())
@@ -94,10 +113,10 @@ async fn check_free(control: &dyn MetadataService, wanted: u8, name: &str) -> Re
     Err(DeployError::Precondition { what: format!("--gateways {wanted}: {disk} is attached to {name}{others}; {way}") })
 }
 
-/// Deletes a gateway's iSCSI portal and sessions, and takes it out of the paths of all targets.
+/// Deletes a gateway's portals and sessions, and takes it out of the paths of all targets.
 pub async fn forget_portal(control: &dyn MetadataService, name: &str) -> Result<(), DeployError> {
     forget_paths(control, name).await?;
-    let keys = [GATEWAYS, SESSIONS].map(|kind| records::key(&format!("{kind}{name}")));
+    let keys = [GATEWAYS, nvme::GATEWAYS, SESSIONS].map(|kind| records::key(&format!("{kind}{name}")));
     let delete = keys.into_iter().collect::<Result<_, _>>()?;
     records::change(control, RecordsChange { delete, ..RecordsChange::default() }).await?;
     Ok(())
@@ -116,6 +135,25 @@ async fn forget_paths(control: &dyn MetadataService, gateway: &str) -> Result<()
                 tries += 1;
             }
             changed => changed?,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use ashlar_types::Level;
+
+    #[test]
+    fn the_directory_names_nvme_only_when_a_rollback_is_no_longer_possible() {
+        let directory = tempfile::tempdir().unwrap();
+        let layout = Layout::new(directory.path()).unwrap();
+        let (mut cluster, mut view) = (crate::up::new_cluster(&layout).unwrap(), ClusterView::default());
+        cluster.save(&layout).unwrap();
+        for (level, has_port) in [(Level::FIVE, false), (Level::SIX, true)] {
+            view.layout.get_or_insert_default().level = Some(level);
+            add_nvme(&layout, &mut cluster, &view).unwrap();
+            assert_eq!(std::fs::read_to_string(layout.cluster_file()).unwrap().contains("nvme = "), has_port);
         }
     }
 }

@@ -256,6 +256,9 @@ async fn bring_everything_up(
     failures.extend(new_failures);
     let taken_away = gateways::take_away(services.layout, &mut services.cluster, &control, options.gateways).await;
     failures.extend(taken_away.err());
+    if let Ok(view) = cluster::view(&control).await {
+        failures.extend(gateways::add_nvme(services.layout, &mut services.cluster, &view).err());
+    }
     if let Some(change) = endpoint {
         failures.extend(mirror::apply(services, change).await.err());
     }

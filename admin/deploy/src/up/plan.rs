@@ -114,7 +114,8 @@ mod tests {
     use ashlar_types::{ClusterId, MdsId, OsdId};
 
     fn cluster(disks: &[&str]) -> ClusterFile {
-        let gateway = GatewayEntry { name: "gw".into(), nbd: "h:1".into(), nbd_socket: "/s".into(), iscsi: None };
+        let gateway =
+            GatewayEntry { name: "gw".into(), nbd: "h:1".into(), nbd_socket: "/s".into(), iscsi: None, nvme: None };
         let mut cluster = ClusterFile::new(ClusterId(7), MdsEntry { id: MdsId(1), address: "h:2".into() }, gateway);
         cluster.osd = (1..)
             .zip(disks)

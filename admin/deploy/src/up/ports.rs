@@ -9,6 +9,7 @@ pub const MDS_PORT: u16 = 7400;
 pub const NBD_PORT: u16 = 10809;
 /// And for iSCSI.
 pub const ISCSI_PORT: u16 = 3260;
+pub const NVME_PORT: u16 = 4420;
 
 /// Of OpenStack's Block Storage service.
 pub const API_PORT: u16 = 8776;

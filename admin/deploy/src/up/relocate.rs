@@ -208,7 +208,7 @@ impl Change<'_> {
         cluster.osd.iter_mut().try_for_each(|osd| replace(Service::Osd(osd.id), &mut osd.address))?;
         for number in 1..=cluster.gateway_count() {
             let gateway = cluster.gateway_mut(number);
-            let mut addresses = gateway.iscsi.iter_mut().chain([&mut gateway.nbd]);
+            let mut addresses = gateway.iscsi.iter_mut().chain(&mut gateway.nvme).chain([&mut gateway.nbd]);
             addresses.try_for_each(|address| replace(Service::Gateway(number), address))?;
         }
         cluster.api.iter_mut().try_for_each(|api| replace(Service::Api, &mut api.address))

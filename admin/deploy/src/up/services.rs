@@ -16,6 +16,7 @@ use ashlar_trust::Role;
 use ashlar_types::control::{ControlReply, ControlRequest};
 use ashlar_types::history::Rollback;
 use ashlar_types::monitoring::{MonitorStatus, Startup};
+use ashlar_types::nvme::Fabric;
 use ashlar_types::view::ClusterView;
 use ashlar_types::{BootId, OsdId, format_bytes};
 use ashlar_volume_api::http::CLUSTER_HEADER;
@@ -169,8 +170,8 @@ impl<'a> Services<'a> {
             if one.restarts > PORTS_TRIED {
                 return Err(DeployError::NoPort { service: one.service, first: self.first_port(one.service) });
             }
-            // Of a gateway's two it may have been the other one.
-            if !self.free_iscsi_port(one.service)? {
+            // A gateway has several ports, and does not say which one was taken.
+            if !self.replace_taken_portals(one.service)? {
                 self.give_new_port(one.service)?;
             }
             self.spawn(one.service)?;
@@ -250,7 +251,7 @@ impl<'a> Services<'a> {
         if !ports::is_free(self.address(service)) {
             self.give_new_port(service)?;
         }
-        self.free_iscsi_port(service)?;
+        self.replace_taken_portals(service)?;
         self.spawn(service)?;
         Ok(true)
     }
@@ -315,16 +316,21 @@ impl<'a> Services<'a> {
         self.cluster.save(self.layout)
     }
 
-    /// Another port for a gateway's iSCSI if somebody has taken it; says whether that was so.
-    fn free_iscsi_port(&mut self, service: Service) -> Result<bool, DeployError> {
+    /// Replaces a gateway's iSCSI and NVMe/TCP ports if other programs have taken them. Returns whether it did.
+    fn replace_taken_portals(&mut self, service: Service) -> Result<bool, DeployError> {
         let Service::Gateway(number) = service else { return Ok(false) };
-        let present = self.cluster.gateway(number).iscsi.clone();
-        let Some(old) = present.filter(|address| !ports::is_free(address)) else { return Ok(false) };
-        let new = ports::choose(service, ports::ISCSI_PORT, &all_addresses(&self.cluster))?;
-        note(&format!("{service}: {old} is taken by another program, using {new}"));
-        self.cluster.gateway_mut(number).iscsi = Some(new);
-        self.cluster.save(self.layout)?;
-        Ok(true)
+        let mut is_replaced = false;
+        for (fabric, first) in [(Fabric::Iscsi, ports::ISCSI_PORT), (Fabric::Nvme, ports::NVME_PORT)] {
+            let taken = all_addresses(&self.cluster);
+            let portal = self.cluster.gateway_mut(number).portal_mut(fabric).as_mut();
+            let Some(address) = portal.filter(|address| !ports::is_free(address)) else { continue };
+            let new = ports::choose(service, first, &taken)?;
+            note(&format!("{service}: {address} is taken by another program, using {new}"));
+            *address = new;
+            self.cluster.save(self.layout)?;
+            is_replaced = true;
+        }
+        Ok(is_replaced)
     }
 
     /// S2: OSDs, gateway and API read the metadata nodes' addresses at their start, and would look for it at the old one for ever. To start
@@ -378,7 +384,8 @@ pub fn all_addresses(cluster: &ClusterFile) -> Vec<String> {
     let mds = cluster.mds_addresses().into_iter();
     let osds = cluster.osd.iter().map(|o| o.address.clone());
     let api = cluster.api.iter().map(|api| api.address.clone());
-    let gateways = cluster.gateways().flat_map(|(_, entry)| [Some(entry.nbd.clone()), entry.iscsi.clone()]);
+    let gateways =
+        cluster.gateways().flat_map(|(_, entry)| [Some(entry.nbd.clone()), entry.iscsi.clone(), entry.nvme.clone()]);
     mds.chain(osds).chain(gateways.flatten()).chain(api).collect()
 }
 

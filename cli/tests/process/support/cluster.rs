@@ -51,10 +51,12 @@ impl Cluster {
         std::fs::create_dir(self.dir().join("gateway")).expect("ours");
         let text = format!(
             "version = 1\ncluster = \"{identity}\"\nosd_port_first = {}\n\n[gateway]\nname = \"gateway.1\"\nnbd = \"127.0.0.1:{}\"\n\
-             nbd_socket = \"{}\"\niscsi = \"127.0.0.1:{}\"\n\n[api]\naddress = \"127.0.0.1:{}\"\n\n[[mds]]\nid = 1\naddress = \"127.0.0.1:{}\"\n",
+             nbd_socket = \"{}\"\niscsi = \"127.0.0.1:{}\"\nnvme = \"127.0.0.1:{}\"\n\n\
+             [api]\naddress = \"127.0.0.1:{}\"\n\n[[mds]]\nid = 1\naddress = \"127.0.0.1:{}\"\n",
             free_ports(OSD_PORTS),
             free_port(),
             socket.display(),
+            free_port(),
             free_port(),
             free_port(),
             free_port(),
@@ -68,9 +70,10 @@ impl Cluster {
         write!(
             file,
             "\n[[more_gateways]]\nname = \"gateway.{number}\"\nnbd = \"127.0.0.1:{}\"\nnbd_socket = \"{}\"\n\
-             iscsi = \"127.0.0.1:{}\"\n",
+             iscsi = \"127.0.0.1:{}\"\nnvme = \"127.0.0.1:{}\"\n",
             free_port(),
             socket.display(),
+            free_port(),
             free_port(),
         )
         .expect("ours");
