@@ -12,6 +12,7 @@ use ashlar_ops::attachment::{self, AttachOptions};
 use ashlar_ops::gateway::{self, ChoiceOptions};
 use ashlar_types::Name;
 use ashlar_types::control::{AttachmentInfo, VolumeInfo};
+use ashlar_types::nvme::Fabric;
 use ashlar_volume_api::core::Volume;
 use ashlar_volume_api::core::attachment::Attachment as Record;
 use axum::Json;
@@ -24,7 +25,7 @@ use utoipa::ToSchema;
 #[derive(Serialize, ToSchema)]
 pub struct Attachment {
     gateway: String,
-    /// `nbd`, `iscsi` or `vhost-user`.
+    /// `nbd`, `iscsi`, `nvme` or `vhost-user`.
     protocol: &'static str,
     read_only: bool,
     active: bool,
@@ -55,7 +56,10 @@ pub async fn of_volume(call: &Call, entry: &Entry, info: &VolumeInfo) -> Vec<Att
         let is_volume = attachment.name.snapshot.is_none();
         let protocol = match &target {
             _ if attachment.terms.policy.vhost_user => "vhost-user",
-            Some(target) if is_volume && target.is_at(&attachment.gateway) => "iscsi",
+            Some(target) if is_volume && target.is_at(&attachment.gateway) => match Fabric::of(target) {
+                Fabric::Iscsi => "iscsi",
+                Fabric::Nvme => "nvme",
+            },
             _ => "nbd",
         };
         let record = records.iter().find(|it| is_volume && it.address.as_ref() == Some(&attachment.nbd_address));

@@ -4,6 +4,7 @@ use crate::http::Call;
 use ashlar_gateway::report::{self, Report, Traffic};
 use ashlar_types::control::{ControlReply, ControlRequest, VolumeInfo};
 use ashlar_types::iscsi::{IscsiTarget, target_name};
+use ashlar_types::nvme::record_name;
 use serde::Serialize;
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -56,7 +57,8 @@ pub async fn of_volume(call: &Call, volume: &VolumeInfo) -> Vec<(String, report:
     let mut gateways: BTreeSet<&String> = volume.attachments.iter().map(|attachment| &attachment.gateway).collect();
     gateways.extend(target.iter().flat_map(|target| &target.gateways));
     let is_its = |client: &report::Client| {
-        client.who.export == volume.name.as_str() || target.as_ref().is_some_and(|it| it.name == client.who.export)
+        client.who.export == volume.name.as_str()
+            || target.as_ref().is_some_and(|it| record_name(&it.name) == client.who.export)
     };
     let mut clients = Vec::new();
     for gateway in gateways {
