@@ -1,16 +1,18 @@
 //! How a host reaches a volume: the `connection_info` that Nova and os-brick consume.
 
-use super::attachment::{Attachment, initiator};
+use super::attachment::{Attachment, initiator, portal};
 use super::{State, Volume, qos, volume_type};
 use ashlar_ops::nbd_uri;
 use ashlar_types::SectorSize;
-use ashlar_types::iscsi::{IscsiGateway, IscsiTarget};
+use ashlar_types::iscsi::IscsiTarget;
+use ashlar_types::nvme::{Fabric, HostKeys};
 use serde_json::{Map, Value, json};
 
 /// `driver_volume_type`, and the data that belong to it. `None` while nobody serves the volume.
 pub fn info(state: &State, attachment: &Attachment) -> Option<(&'static str, Map<String, Value>)> {
     let volume = state.get::<Volume>(&attachment.volume_id)?;
     let (driver, mut data) = match &attachment.target {
+        Some(target) if attachment.is_nvme => ("nvmeof", nvme(state, attachment, target)?),
         Some(target) => ("iscsi", iscsi(state, attachment, target)?),
         None => ("nbd", nbd(attachment.address.as_deref()?, attachment.is_tls, volume)?),
     };
@@ -42,8 +44,7 @@ pub fn info(state: &State, attachment: &Attachment) -> Option<(&'static str, Map
 
 /// What libvirt's network disks take as they are: name, hosts, ports, tls.
 fn nbd(address: &str, is_tls: bool, volume: &Volume) -> Option<Value> {
-    let (host, port) = address.rsplit_once(':')?;
-    let host = host.trim_start_matches('[').trim_end_matches(']');
+    let (host, port) = host_and_port(address)?;
     Some(json!({
         "name": volume.cluster_name.as_str(),
         "hosts": [host],
@@ -57,8 +58,7 @@ fn nbd(address: &str, is_tls: bool, volume: &Volume) -> Option<Value> {
 /// reaches. Without lists and with multipath it would look for portals itself.
 fn iscsi(state: &State, attachment: &Attachment, target: &str) -> Option<Value> {
     let target = state.get::<IscsiTarget>(target)?;
-    let gateways = target.gateways.iter().filter_map(|name| state.get::<IscsiGateway>(name));
-    let portals: Vec<&str> = gateways.map(|gateway| &*gateway.address).filter(|address| !address.is_empty()).collect();
+    let portals = portals(state, target);
     let mut data = json!({
         "target_discovered": false,
         "target_portal": portals.first()?,
@@ -78,4 +78,29 @@ fn iscsi(state: &State, attachment: &Attachment, target: &str) -> Option<Value> 
         data["auth_password"] = login.secret.as_str().into();
     }
     Some(data)
+}
+
+/// The properties of os-brick's NVMeOF connector, in the form that allows several portals.
+fn nvme(state: &State, attachment: &Attachment, target: &str) -> Option<Value> {
+    let (target, host_nqn) = (state.get::<IscsiTarget>(target)?, initiator(attachment)?);
+    let portals = portals(state, target).into_iter().filter_map(host_and_port);
+    let portals: Vec<_> = portals.map(|(host, port)| [host, port, "tcp"]).collect();
+    let mut data = json!({
+        "target_nqn": target.name,
+        "portals": portals,
+        "vol_uuid": attachment.namespace?,
+        "host_nqn": host_nqn,
+    });
+    if let Some(key) = HostKeys::of(target.entry(&host_nqn)?).ok()?.host {
+        data["dhchap_secret"] = key.text().into();
+    }
+    (!portals.is_empty()).then_some(data)
+}
+
+fn portals<'a>(state: &'a State, target: &IscsiTarget) -> Vec<&'a str> {
+    target.gateways.iter().filter_map(|gateway| portal(state, Fabric::of(target), gateway)).collect()
+}
+
+fn host_and_port(address: &str) -> Option<(&str, &str)> {
+    address.rsplit_once(':').map(|(host, port)| (host.trim_matches(['[', ']']), port))
 }

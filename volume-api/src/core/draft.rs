@@ -60,8 +60,13 @@ impl<'a> Draft<'a> {
     }
 
     pub fn put<T: Document>(&mut self, document: &T) {
+        self.put_as(document.id(), document);
+    }
+
+    /// Puts a document whose key does not end with its own name.
+    pub fn put_as<T: Document>(&mut self, id: &str, document: &T) {
         let value = serde_json::to_vec(document).expect("our own structures have a JSON form");
-        self.records.insert(key::<T>(document.id()), Some(value));
+        self.records.insert(key::<T>(id), Some(value));
     }
 
     pub fn delete<T: Document>(&mut self, id: &str) {

@@ -61,6 +61,7 @@ fn register(state: &mut State) {
     state.knows::<attachment::Attachment>();
     state.knows::<ashlar_types::iscsi::IscsiTarget>();
     state.knows::<ashlar_types::iscsi::IscsiGateway>();
+    state.knows::<attachment::NvmePort>();
     state.knows::<backup::Backup>();
     state.knows::<volume_type::VolumeType>();
     state.knows::<volume_type::DefaultType>();

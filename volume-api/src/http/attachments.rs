@@ -3,9 +3,9 @@
 mod view;
 
 use super::{Body, Call, NoContent};
-use crate::core::attachment::{self, Attachment, Detacher, NewAttachment, Unit};
+use crate::core::attachment::{self, Attachment, Detacher, NewAttachment, Secrets, Unit};
 use crate::core::{Draft, Fault, Microversion, State, Volume, listing, volume};
-use crate::service::random_secret;
+use crate::service::{random_dhchap_key, random_secret};
 use ashlar_types::control::{AttachmentInfo, ControlRequest, VolumeInfo};
 use ashlar_types::{Name, SectorSize};
 use ashlar_wire_control::ControlClientError;
@@ -161,25 +161,29 @@ pub(super) async fn connect(
     connector: Option<&Value>,
     mut make: impl FnMut(&mut Draft<'_>) -> Result<Attachment, Fault>,
 ) -> Result<Attachment, Fault> {
-    let (mut unit, mut secret) = (None, None);
-    if connector.is_some_and(|connector| connector["initiator"].is_string()) {
+    let (mut unit, secrets) = (None, secrets(call)?);
+    if connector.is_some_and(|connector| connector["initiator"].is_string() || connector["nqn"].is_string()) {
         let name = |state: &State| Ok(volume::visible(state, &call.caller, volume_id)?.cluster_name.clone());
         // Where the cluster has no such volume, the change says why better.
         if let Some(shown) = shown(call, call.read(name).await?).await? {
-            unit =
-                Some(Unit { cluster: call.api.service.cluster_id().await?, volume: shown.first_id, name: shown.name });
-            secret = call.api.iscsi_chap.then(random_secret).transpose()?;
+            let (cluster, sector_size) = (call.api.service.cluster_id().await?, shown.properties.sector_size);
+            unit = Some(Unit { cluster, volume: shown.first_id, name: shown.name, sector_size });
         }
     }
     let serving = if connector.is_some() { serving(call, volume_id).await? } else { call.api.gateway.clone() };
     let made = call.change(|draft| {
         let made = make(draft)?;
+        let made = attachment::choose_fabric(draft, made, &serving, call.api.iscsi_chap)?;
         // In this change, because a gateway serves a volume without a target over NBD as soon as it has it.
         attachment::check_protocol(draft.state(), &made, &serving, call.api.iscsi_chap)?;
         let Some(unit) = &unit else { return Ok(made) };
-        Ok(attachment::let_in_at_once(draft, made, unit, &call.api.gateway, secret.as_deref()))
+        attachment::let_in_at_once(draft, made, unit, &call.api.gateway, &secrets)
     });
-    with_way(call, made.await?.value).await
+    with_way(call, made.await?.value, &secrets).await
+}
+
+fn secrets(call: &Call) -> Result<Secrets, Fault> {
+    Ok(Secrets { chap: call.api.iscsi_chap.then(random_secret).transpose()?, dhchap: random_dhchap_key()? })
 }
 
 /// The gateway that has the volume for other hosts, or else the one that will get it.
@@ -193,7 +197,7 @@ async fn serving(call: &Call, volume_id: &str) -> Result<String, Fault> {
 }
 
 /// The host that asks how to connect needs the answer at once.
-async fn with_way(call: &Call, attachment: Attachment) -> Result<Attachment, Fault> {
+async fn with_way(call: &Call, attachment: Attachment, secrets: &Secrets) -> Result<Attachment, Fault> {
     let is_open = |state: &State| Ok(attachment.connector.is_none() || attachment::is_let_in(state, &attachment));
     if call.read(is_open).await? {
         return Ok(attachment);
@@ -201,11 +205,10 @@ async fn with_way(call: &Call, attachment: Attachment) -> Result<Attachment, Fau
     let (served, sector_size) = served(call, &attachment.volume_id).await?;
     let service = &call.api.service;
     let cluster = service.cluster_id().await?;
-    let secret = call.api.iscsi_chap.then(random_secret).transpose()?;
     let is_over_nbd = call.look(|state| attachment::initiator_at(state, &attachment, &served.gateway).is_none());
     let is_tls = is_over_nbd && service.requires_nbd_tls(&served.nbd_address).await;
     let open = |draft: &mut Draft<'_>| {
-        attachment::open_way(draft, &attachment.id, cluster, &served, sector_size, secret.as_deref(), is_tls)
+        attachment::open_way(draft, &attachment.id, cluster, &served, sector_size, secrets, is_tls)
     };
     Ok(call.change(open).await?.value)
 }

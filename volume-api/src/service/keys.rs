@@ -4,6 +4,7 @@ use super::Service;
 use crate::core::Fault;
 use crate::core::secret::seal::{MasterKey, Sealer};
 use crate::core::secret::{self, Content};
+use ashlar_types::nvme;
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use ring::rand::{SecureRandom, SystemRandom};
@@ -41,6 +42,12 @@ pub fn random_secret() -> Result<String, Fault> {
     let mut random = [0; 12];
     fill(&mut random)?;
     Ok(URL_SAFE_NO_PAD.encode(random))
+}
+
+pub fn random_dhchap_key() -> Result<nvme::Key, Fault> {
+    let mut random = [0; 32];
+    fill(&mut random)?;
+    Ok(nvme::Key::new(nvme::KeyKind::DhChap, random))
 }
 
 /// Returns 95 random bits in 16 characters, the longest key that Horizon's form accepts. They are letters and digits,

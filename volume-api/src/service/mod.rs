@@ -28,7 +28,7 @@ pub use change::{ChangeError, Changed};
 pub use disks::{DiskFuture, Disks};
 pub use identity::{Identity, Proof, Wanted, new_id};
 pub use image_cache::delete_cached_image;
-pub use keys::{random_key, random_secret, random_transfer_key};
+pub use keys::{random_dhchap_key, random_key, random_secret, random_transfer_key};
 pub use nbd_probe::{NbdProbe, ProbeFuture};
 pub use notifications::Backlog;
 

@@ -1,4 +1,5 @@
 mod connectors;
+mod nvme;
 
 use crate::support::{ADMIN, AUDITOR, Cloud, GATEWAY, MEMBER, STRANGER};
 use ashlar_types::control::{ControlReply, ControlRequest};

@@ -1,14 +1,17 @@
-//! Hosts that attach over iSCSI: those whose connector names an initiator, where the gateway has a portal for them. The volume is a target for the
-//! initiators of its attachments, and for nobody else; the target goes with the last of them.
+//! Hosts that attach over iSCSI or NVMe/TCP. The volume's target admits only the hosts of its attachments, and is
+//! deleted with the last of them.
 
-use super::{Attachment, is_connected};
-use crate::core::{Document, Draft, State};
+use super::{Attachment, connector, is_connected};
+use crate::core::{Document, Draft, Fault, State};
 use ashlar_ops::iscsi::{record_keys, reopen};
 use ashlar_types::control::AttachmentInfo;
 use ashlar_types::iscsi::{
     IscsiGateway, IscsiInitiator, IscsiLogin, IscsiTarget, NBD_HOSTS, PATHS, gateways_for, is_name, target_name,
 };
-use ashlar_types::{ClusterId, Name, VolumeId};
+use ashlar_types::nvme::{Fabric, HostKeys, Key, namespace_id, record_name};
+use ashlar_types::{ClusterId, Name, SectorSize, VolumeId};
+use serde::{Deserialize, Serialize};
+use uuid::Uuid;
 
 impl Document for IscsiTarget {
     const KIND: &'static str = "iscsi-target";
@@ -26,15 +29,30 @@ impl Document for IscsiGateway {
     }
 }
 
+#[derive(Debug, Serialize, Deserialize)]
+#[serde(transparent)]
+pub struct NvmePort(IscsiGateway);
+
+impl Document for NvmePort {
+    const KIND: &'static str = "nvme-gateway";
+    const NAME: &'static str = "NVMe/TCP gateway";
+    fn id(&self) -> &str {
+        &self.0.name
+    }
+}
+
 /// Who the attachment's host is to a target. `None`: it attaches over NBD.
 pub fn initiator(attachment: &Attachment) -> Option<String> {
-    let name = attachment.connector.as_ref()?.get("initiator")?.as_str()?.to_ascii_lowercase();
-    is_name(&name).then_some(name)
+    let connector = attachment.connector.as_ref()?;
+    match attachment.fabric() {
+        Fabric::Iscsi => connector::initiator(connector).filter(|name| is_name(name)),
+        Fabric::Nvme => connector::nqn(connector),
+    }
 }
 
 /// The same at a gateway, which may have no portal.
 pub fn initiator_at(state: &State, attachment: &Attachment, gateway: &str) -> Option<String> {
-    initiator(attachment).filter(|_| has_portal(state, gateway))
+    initiator(attachment).filter(|_| portal(state, attachment.fabric(), gateway).is_some())
 }
 
 /// Whether the host may log in already.
@@ -43,8 +61,54 @@ pub fn is_let_in(state: &State, attachment: &Attachment) -> bool {
     target.zip(initiator(attachment)).is_some_and(|(target, initiator)| target.entry(&initiator).is_some())
 }
 
-fn has_portal(state: &State, gateway: &str) -> bool {
-    state.get::<IscsiGateway>(gateway).is_some_and(|gateway| !gateway.address.is_empty())
+/// The `HOST:PORT` at which a gateway serves the protocol.
+pub fn portal<'a>(state: &'a State, fabric: Fabric, gateway: &str) -> Option<&'a str> {
+    let found = match fabric {
+        Fabric::Iscsi => state.get::<IscsiGateway>(gateway)?.as_ref(),
+        Fabric::Nvme => &state.get::<NvmePort>(gateway)?.0,
+    };
+    (!found.address.is_empty()).then_some(&found.address)
+}
+
+fn portals(state: &State, fabric: Fabric) -> Vec<IscsiGateway> {
+    match fabric {
+        Fabric::Iscsi => state.all::<IscsiGateway>().map(|portal| (**portal).clone()).collect(),
+        Fabric::Nvme => state.all::<NvmePort>().map(|port| port.0.clone()).collect(),
+    }
+}
+
+fn put_target(draft: &mut Draft<'_>, target: &IscsiTarget) {
+    draft.put_as(&record_name(&target.name), target);
+}
+
+/// Returns the volume's target, and refuses a host of the other protocol.
+fn target_for(draft: &Draft<'_>, name: &str, wanted: Fabric) -> Result<Option<IscsiTarget>, Fault> {
+    let target = draft.after::<IscsiTarget>(name).as_deref().cloned();
+    match target.as_ref().map(Fabric::of) {
+        Some(present) if present != wanted => Err(Fault::bad_request(format!(
+            "Invalid volume: it cannot be attached over {wanted} while it is attached over {present}."
+        ))),
+        _ => Ok(target),
+    }
+}
+
+/// Random secrets for a host that is new to a target.
+#[expect(missing_debug_implementations, reason = "it holds a CHAP secret")]
+pub struct Secrets {
+    /// `None` if iSCSI hosts need not authenticate.
+    pub chap: Option<String>,
+    pub dhchap: Key,
+}
+
+impl Secrets {
+    fn entry(&self, attachment: &Attachment, name: String) -> IscsiInitiator {
+        if attachment.is_nvme {
+            let host = attachment.connector.as_ref().is_some_and(connector::wants_dhchap).then(|| self.dhchap.clone());
+            return HostKeys { host, ..HostKeys::default() }.entry(Some(name));
+        }
+        let login = self.chap.clone().map(|secret| IscsiLogin { user: name.clone(), secret });
+        IscsiInitiator { name: Some(name), login, mutual: None }
+    }
 }
 
 /// A volume as the cluster knows it.
@@ -54,6 +118,7 @@ pub struct Unit {
     /// Its first id.
     pub volume: VolumeId,
     pub name: Name,
+    pub sector_size: SectorSize,
 }
 
 /// For the change by which a host has connected, and `gateway` may have got the volume: one that a gateway has without a target is open to
@@ -63,36 +128,36 @@ pub fn let_in_at_once(
     attachment: Attachment,
     unit: &Unit,
     gateway: &str,
-    secret: Option<&str>,
-) -> Attachment {
+    secrets: &Secrets,
+) -> Result<Attachment, Fault> {
     let (state, name) = (draft.state(), target_name(unit.cluster, unit.volume));
     let gateway = match is_connected(state, &attachment.volume_id, None) {
         // The target may have gone just now, with the host whose place this one takes.
         true => state.get::<IscsiTarget>(&name).and_then(|old| old.gateways.first()).map(String::as_str),
         false => Some(gateway),
     };
-    let gateway = gateway.filter(|gateway| has_portal(state, gateway) && draft.after::<IscsiTarget>(&name).is_none());
-    let Some((gateway, initiator)) = gateway.zip(initiator(&attachment)) else { return attachment };
-    let target = let_in(draft, &attachment, initiator, unit, gateway, secret);
-    let attachment = Attachment { address: None, target: Some(target), ..attachment };
-    draft.put(&attachment);
-    attachment
+    let Some(initiator) = initiator(&attachment) else { return Ok(attachment) };
+    let is_new = target_for(draft, &name, attachment.fabric())?.is_none();
+    match gateway.filter(|gateway| is_new && portal(state, attachment.fabric(), gateway).is_some()) {
+        Some(gateway) => let_in(draft, &attachment, initiator, unit, gateway, secrets),
+        None => Ok(attachment),
+    }
 }
 
-/// Returns the target's name. `gateway` has the volume. `secret`: by which a host that is new to it proves who it is, if it has to.
+/// Admits the host to the volume's target, and stores that in its attachment. `gateway` has the volume.
 pub(super) fn let_in(
     draft: &mut Draft<'_>,
     attachment: &Attachment,
     initiator: String,
     unit: &Unit,
     gateway: &str,
-    secret: Option<&str>,
-) -> String {
-    let state = draft.state();
+    secrets: &Secrets,
+) -> Result<Attachment, Fault> {
+    let (state, fabric) = (draft.state(), attachment.fabric());
     let name = target_name(unit.cluster, unit.volume);
-    let present = draft.after::<IscsiTarget>(&name).as_deref().cloned();
+    let present = target_for(draft, &name, fabric)?;
     let mut target = present.unwrap_or_else(|| IscsiTarget {
-        name: name.clone(),
+        name: fabric.target_name(unit.cluster, unit.volume),
         volume: unit.volume,
         volume_name: unit.name.clone(),
         gateways: vec![gateway.to_owned()],
@@ -103,16 +168,24 @@ pub(super) fn let_in(
     let is_bound = has_others_over_nbd(state, attachment);
     // Those that it has stay: hosts are logged in there.
     if target.gateways.len() < PATHS && !is_bound {
-        let known: Vec<IscsiGateway> = state.all::<IscsiGateway>().map(|gateway| (**gateway).clone()).collect();
+        let known = portals(state, fabric);
         target.gateways = gateways_for(unit.volume, target.gateways.first().map_or(gateway, String::as_str), &known);
     }
     if target.entry(&initiator).is_none() {
-        let login = secret.map(|secret| IscsiLogin { user: initiator.clone(), secret: secret.to_owned() });
-        target.initiators.push(IscsiInitiator { name: Some(initiator), login, mutual: None });
+        target.initiators.push(secrets.entry(attachment, initiator));
     }
     set_nbd_hosts(&mut target, is_bound);
-    draft.put(&target);
-    name
+    put_target(draft, &target);
+    let attachment = Attachment {
+        address: None,
+        is_tls: false,
+        sector_size: unit.sector_size,
+        target: Some(name),
+        namespace: attachment.is_nvme.then(|| Uuid::from_bytes(namespace_id(unit.cluster, unit.volume))),
+        ..attachment.clone()
+    };
+    draft.put(&attachment);
+    Ok(attachment)
 }
 
 fn has_others_over_nbd(state: &State, attachment: &Attachment) -> bool {
@@ -133,7 +206,7 @@ pub(super) fn bind(draft: &mut Draft<'_>, cluster: ClusterId, served: &Attachmen
     if let Some(mut target) = target.as_deref().cloned() {
         target.gateways.truncate(1);
         set_nbd_hosts(&mut target, true);
-        draft.put(&target);
+        put_target(draft, &target);
     }
 }
 
@@ -157,7 +230,7 @@ pub(super) fn leave_target(draft: &mut Draft<'_>, attachment: &Attachment) {
         if target.initiators.len() < before && !has_others_over_nbd(state, attachment) {
             draft.command(reopen(target.volume_name.clone(), &mut target));
         }
-        draft.put(&target);
+        put_target(draft, &target);
     }
 }
 
@@ -170,7 +243,7 @@ fn leave_nbd(draft: &mut Draft<'_>, attachment: &Attachment) {
     let name = state.of_parent::<Attachment>(&attachment.volume_id).find_map(|other| other.target.as_ref());
     if let Some(mut target) = name.and_then(|name| draft.after::<IscsiTarget>(name)).as_deref().cloned() {
         set_nbd_hosts(&mut target, false);
-        draft.put(&target);
+        put_target(draft, &target);
     }
 }
 

@@ -55,7 +55,7 @@ pub fn roll_detaching(draft: &mut Draft<'_>, caller: &Caller, id: &str) -> Resul
 fn is_from(attachment: &Attachment, connector: &Value) -> bool {
     let is_same =
         |own: &Value| own["host"] == connector["host"] && connector::initiator(own) == connector::initiator(connector);
-    attachment.connector.as_ref().is_some_and(is_same)
+    attachment.connector.as_ref().is_some_and(is_same) && !connector::differs_for_nvme(attachment, connector)
 }
 
 /// Gives the volume to a host that asks how to connect. `attachment`: the id of a new one.
@@ -91,6 +91,8 @@ pub fn initialize(
         is_tls: false,
         sector_size: Default::default(),
         target: None,
+        is_nvme: false,
+        namespace: None,
         attached_at: None,
         created_at: draft.now(),
     };
@@ -135,11 +137,11 @@ pub fn terminate(
     Ok(())
 }
 
-/// For a connector that is not exactly the one that connected: its host decides, or else its initiator.
+/// For a connector that is not exactly the one that connected: its host decides, or else its initiator or NQN.
 fn is_named_by(attachment: &Attachment, connector: &Value) -> bool {
     let Some(own) = &attachment.connector else { return false };
     match (&connector["host"], connector::initiator(connector)) {
-        (Value::Null, None) => true,
+        (Value::Null, None) => connector["nqn"].is_null() || own["nqn"] == connector["nqn"],
         (Value::Null, initiator) => connector::initiator(own) == initiator,
         (host, _) => own["host"] == *host,
     }
@@ -198,6 +200,8 @@ pub fn attach(draft: &mut Draft<'_>, caller: &Caller, id: &str, attachment: Uuid
         is_tls: connected.is_some_and(|a| a.is_tls),
         sector_size: connected.map(|a| a.sector_size).unwrap_or_default(),
         target: connected.and_then(|a| a.target.clone()),
+        is_nvme: connected.is_some_and(|a| a.is_nvme),
+        namespace: connected.and_then(|a| a.namespace),
         attached_at: Some(draft.now()),
         created_at: connected.map_or(draft.now(), |a| a.created_at),
         host_name: by.host.clone(),
@@ -265,6 +269,8 @@ pub fn hand_over(draft: &mut Draft<'_>, old: &Volume, new: &Volume, there: InClu
             is_tls: connected.is_some_and(|a| a.is_tls),
             sector_size: connected.map(|a| a.sector_size).unwrap_or_default(),
             target: connected.and_then(|a| a.target.clone()),
+            is_nvme: connected.is_some_and(|a| a.is_nvme),
+            namespace: connected.and_then(|a| a.namespace),
             attached_at: Some(draft.now()),
             ..(**attachment).clone()
         });

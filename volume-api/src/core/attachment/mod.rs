@@ -10,8 +10,8 @@ mod connector;
 mod iscsi;
 mod legacy;
 
-pub use connector::check_protocol;
-pub use iscsi::{Unit, initiator, initiator_at, is_let_in, let_in_at_once};
+pub use connector::{check_protocol, choose_fabric};
+pub use iscsi::{NvmePort, Secrets, Unit, initiator, initiator_at, is_let_in, let_in_at_once, portal};
 pub use legacy::{
     Use, attach, begin_detaching, detach, hand_over, initialize, reserve, roll_detaching, terminate, unreserve,
 };
@@ -20,6 +20,7 @@ use super::listing::{Listed, Value};
 use super::volume::{self, InCluster, Status};
 use super::{Caller, Document, Draft, Fault, State, Time, Volume};
 use ashlar_types::control::{AttachMode, AttachmentInfo, ControlRequest};
+use ashlar_types::nvme::Fabric;
 use ashlar_types::tagged::is_default;
 use ashlar_types::{ClusterId, DiskName, SectorSize};
 use serde::{Deserialize, Serialize};
@@ -73,14 +74,25 @@ pub struct Attachment {
     /// The volume's, known once the host is connected.
     #[serde(default, skip_serializing_if = "is_default")]
     pub sector_size: SectorSize,
-    /// The name of the target, where it connects over iSCSI.
+    /// The name of the target's record, where it connects over iSCSI or NVMe/TCP.
     #[serde(default)]
     pub target: Option<String>,
+    /// Decided when the host connects, so that a later change of the volume's type does not affect it.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub is_nvme: bool,
+    /// The UUID of the NVMe namespace, known once the host is connected.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub namespace: Option<Uuid>,
     pub attached_at: Option<Time>,
     pub created_at: Time,
 }
 
 impl Attachment {
+    /// The protocol of its target, if it has or gets one.
+    pub fn fabric(&self) -> Fabric {
+        if self.is_nvme { Fabric::Nvme } else { Fabric::Iscsi }
+    }
+
     /// The server, if its host is connected to the volume.
     pub fn connected_server(&self) -> Option<&str> {
         self.instance.as_deref().filter(|_| self.connector.is_some())
@@ -165,6 +177,8 @@ pub fn create(
         is_tls: false,
         sector_size: SectorSize::default(),
         target: None,
+        is_nvme: false,
+        namespace: None,
         attached_at: None,
         created_at: draft.now(),
     };
@@ -228,7 +242,8 @@ fn connect(
         _ => AttachStatus::Attaching,
     };
     // Another host, which is not to find the way of the one before open.
-    let is_same = attachment.connector.as_ref().is_none_or(|old| old.get("initiator") == connector.get("initiator"));
+    let is_same = attachment.connector.as_ref().is_none_or(|old| old.get("initiator") == connector.get("initiator"))
+        && !connector::differs_for_nvme(attachment, connector);
     if !is_same {
         iscsi::leave_target(draft, attachment);
     }
@@ -325,33 +340,29 @@ pub fn complete(draft: &mut Draft<'_>, caller: &Caller, id: &str) -> Result<Atta
     Ok(store(draft, volume, Attachment { status: AttachStatus::Attached, attached_at, ..(**attachment).clone() }))
 }
 
-/// The host gets its way to the gateway that has the volume: over iSCSI if it has an initiator and the gateway a portal, else over NBD where C1 allows it.
-/// `secret`: for CHAP, if hosts are to prove who they are. `is_tls`: whether the gateway requires it of NBD clients.
+/// Connects the host to the gateway that has the volume: through a target if possible, or else over NBD where C1 allows
+/// it. `is_tls` says whether the gateway requires TLS of NBD clients.
 pub fn open_way(
     draft: &mut Draft<'_>,
     id: &str,
     cluster: ClusterId,
     served: &AttachmentInfo,
     sector_size: SectorSize,
-    secret: Option<&str>,
+    secrets: &Secrets,
     is_tls: bool,
 ) -> Result<Attachment, Fault> {
     let attachment = draft.find::<Attachment>(id)?;
     // The volume may have gone to another gateway since the host connected.
-    check_protocol(draft.state(), attachment, &served.gateway, secret.is_some())?;
-    let (address, target) = match initiator_at(draft.state(), attachment, &served.gateway) {
-        Some(initiator) => {
-            let unit = Unit { cluster, volume: served.first_id, name: served.name.volume.clone() };
-            (None, Some(iscsi::let_in(draft, attachment, initiator, &unit, &served.gateway, secret)))
-        }
-        None => {
-            // It may have had one over iSCSI, which the gateway serves no longer.
-            iscsi::leave_target(draft, attachment);
-            iscsi::bind(draft, cluster, served);
-            (Some(served.nbd_address.clone()), None)
-        }
-    };
-    let attachment = Attachment { address, is_tls, sector_size, target, ..attachment.clone() };
+    check_protocol(draft.state(), attachment, &served.gateway, secrets.chap.is_some())?;
+    if let Some(initiator) = initiator_at(draft.state(), attachment, &served.gateway) {
+        let unit = Unit { cluster, volume: served.first_id, name: served.name.volume.clone(), sector_size };
+        return iscsi::let_in(draft, attachment, initiator, &unit, &served.gateway, secrets);
+    }
+    // The host may have used iSCSI, which the gateway no longer serves.
+    iscsi::leave_target(draft, attachment);
+    iscsi::bind(draft, cluster, served);
+    let address = Some(served.nbd_address.clone());
+    let attachment = Attachment { address, is_tls, sector_size, target: None, ..attachment.clone() };
     draft.put(&attachment);
     Ok(attachment)
 }

@@ -25,7 +25,9 @@ pub enum Capability {
 /// Specs with a scope other than `capabilities:` are not about pools.
 pub(super) fn satisfies(capabilities: &Capabilities, specs: &Specs) -> bool {
     asked(specs).all(|(key, wanted)| match (capabilities.get(key), wanted) {
-        (Some(_), Some(wanted)) if key == PROTOCOL => Protocol::Nbd.matches(wanted) || Protocol::Iscsi.matches(wanted),
+        (Some(_), Some(wanted)) if key == PROTOCOL => {
+            [Protocol::Nbd, Protocol::Iscsi, Protocol::Nvme].iter().any(|protocol| protocol.matches(wanted))
+        }
         (Some(capability), Some(wanted)) => capability.matches(wanted),
         _ => false,
     })
@@ -51,21 +53,23 @@ const PROTOCOL: &str = "storage_protocol";
 pub enum Protocol {
     Nbd,
     Iscsi,
+    Nvme,
 }
 
 impl Protocol {
-    /// The protocol that extra specs ask for. `None`: they allow both, or neither.
+    /// The protocol that extra specs ask for. It is NVMe/TCP only if they allow no other.
     pub fn required_by(specs: &Specs) -> Option<Protocol> {
-        let allows = |protocol: Protocol| {
-            let mut wanted =
-                asked(specs).filter(|(key, _)| *key == PROTOCOL).filter_map(|(_, wanted)| wanted.as_deref());
-            wanted.all(|wanted| protocol.matches(wanted))
-        };
-        match (allows(Protocol::Nbd), allows(Protocol::Iscsi)) {
+        match (Protocol::Nbd.is_allowed_by(specs), Protocol::Iscsi.is_allowed_by(specs)) {
             (true, false) => Some(Protocol::Nbd),
             (false, true) => Some(Protocol::Iscsi),
+            (false, false) if Protocol::Nvme.is_allowed_by(specs) => Some(Protocol::Nvme),
             _ => None,
         }
+    }
+
+    pub fn is_allowed_by(self, specs: &Specs) -> bool {
+        let mut wanted = asked(specs).filter(|(key, _)| *key == PROTOCOL).filter_map(|(_, wanted)| wanted.as_deref());
+        wanted.all(|wanted| self.matches(wanted))
     }
 
     fn matches(self, wanted: &str) -> bool {
@@ -73,6 +77,7 @@ impl Protocol {
             Protocol::Nbd => matches("nbd", wanted),
             // Cinder's scheduler takes both spellings.
             Protocol::Iscsi => matches("iSCSI", wanted) || matches("iscsi", wanted),
+            Protocol::Nvme => ["NVMe-TCP", "NVMe-oF", "NVMeOF", "nvmeof"].iter().any(|name| matches(name, wanted)),
         }
     }
 }

@@ -85,7 +85,7 @@ impl Pool {
             ("failure_domain", text(self.failure_domain.word())),
             ("vendor_name", text("Ashlar")),
             ("driver_version", text(ashlar_types::VERSION)),
-            ("storage_protocol", Capability::Texts(vec!["nbd".to_owned(), "iSCSI".to_owned()])),
+            ("storage_protocol", Capability::Texts(["nbd", "iSCSI", "NVMe-TCP"].map(str::to_owned).into())),
             ("backend_state", text("up")),
             ("total_capacity_gb", gigabytes(self.total)),
             ("free_capacity_gb", gigabytes(self.free)),

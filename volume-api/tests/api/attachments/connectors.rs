@@ -6,20 +6,20 @@ use ashlar_volume_api::core::State;
 use ashlar_volume_api::core::attachment::{Attachment, check_protocol};
 use serde_json::{Value, json};
 
-fn with_portal() -> Cloud {
+pub fn with_portal() -> Cloud {
     let cloud = Cloud::new();
     open_portal(&cloud, GATEWAY, "10.0.0.1:3260");
     cloud
 }
 
-async fn volume_of_type(cloud: &Cloud, specs: Value) -> String {
+pub async fn volume_of_type(cloud: &Cloud, specs: Value) -> String {
     cloud.expect(200, ADMIN, "POST /v3/types", json!({"volume_type": {"name": "t", "extra_specs": specs}})).await;
     let made = cloud.expect(202, MEMBER, "POST /v3/volumes", json!({"volume": {"size": 1, "volume_type": "t"}})).await;
     made["volume"]["id"].as_str().expect("an id").to_owned()
 }
 
 /// All three requests that take a connector refuse it, and no gateway gets the volume.
-async fn assert_refused(cloud: &Cloud, volume: &str, connector: &Value) {
+pub async fn assert_refused(cloud: &Cloud, volume: &str, connector: &Value) {
     let create = json!({"attachment": {"volume_uuid": volume, "connector": connector}});
     cloud.expect(400, MEMBER, "POST /v3/attachments", create).await;
     let initialize = json!({"os-initialize_connection": {"connector": connector}});
