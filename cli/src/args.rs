@@ -27,6 +27,7 @@ mod mirror;
 mod mirror_peer;
 mod mode;
 mod new_size;
+mod nvme;
 mod osd;
 mod perf;
 mod placement;
@@ -73,6 +74,7 @@ pub use mirror::{MirrorBatch, MirrorCommand, MirrorEnableArgs, MirrorSelection, 
 pub use mirror_peer::PeerCommand;
 pub use mode::DiskModeArg;
 pub use new_size::NewSize;
+pub use nvme::{NvmeArgs, NvmeCommand};
 pub use osd::{
     FsckArgs, InspectArgs, InspectKind, OsdAction, OsdAdoptArgs, OsdCacheCommand, OsdCommand, OsdCreateArgs,
     OsdPlaceArgs,
@@ -198,6 +200,9 @@ pub enum Command {
     /// List iSCSI targets, sessions and reservations
     #[command(subcommand)]
     Iscsi(IscsiCommand),
+    /// List NVMe/TCP subsystems and reservations
+    #[command(subcommand)]
+    Nvme(NvmeCommand),
     /// Show the clients of attached volumes
     ///
     /// To attach a volume, use `ashlar volume attach`.
@@ -246,7 +251,7 @@ pub enum Command {
     Chaos(ChaosCommand),
     /// Manage or run metadata nodes
     Mds(MdsCommand),
-    /// Manage or run gateways, which serve NBD, iSCSI and vhost-user
+    /// Manage or run gateways, which serve NBD, iSCSI, NVMe/TCP and vhost-user
     Gateway(GatewayCommand),
     /// Run the volume API (OpenStack Block Storage v3) in the foreground
     Api(DaemonArgs),
@@ -398,6 +403,8 @@ mod tests {
             "ashlar volume attach v --iscsi --initiator iqn.2026-12.example:host --chap host --shared",
             "ashlar volume attach v --iscsi --chap host --chap-secret-file /s --json",
             "ashlar volume attach v --iscsi --chap host --chap-mutual target",
+            "ashlar volume attach v --nvme --host-nqn nqn.2026-12.example:h --dhchap --dhchap-mutual --tls --shared",
+            "ashlar volume attach v --vhost-user --shared --gateway g",
             "ashlar iscsi targets",
             "ashlar iscsi sessions --json",
             "ashlar iscsi reservations v",
@@ -479,6 +486,11 @@ mod tests {
         assert!(mistake("ashlar volume attach v@s@t").contains("a name takes letters"));
         assert!(mistake("ashlar volume attach v --iscsi --initiator host").contains("iqn."));
         assert!(mistake("ashlar volume attach v --iscsi --chap a%b").contains("1 to 64 letters"));
+        assert!(mistake("ashlar volume attach v --nvme --host-nqn host").contains("nqn."));
+        assert!(mistake("ashlar volume attach v --nvme --tls").contains("--host-nqn"));
+        assert!(mistake("ashlar volume attach v --dhchap").contains("--nvme"));
+        assert!(mistake("ashlar volume attach v --iscsi --dhchap").contains("--dhchap"));
+        assert!(mistake("ashlar volume attach v --nvme --chap a").contains("--chap"));
         assert!(mistake("ashlar volume attach v --chap a").contains("--iscsi"));
         assert!(mistake("ashlar volume extend v@s --size 1G").contains("a name takes letters"));
         assert!(mistake("ashlar volume clone v@s").contains("<NAME>"));

@@ -89,6 +89,7 @@ pub fn run(command_line: CommandLine, given: &ArgMatches) -> Result<Output, CliE
         Command::Mirror(command) => ask(place, async |control, _| commands::mirror::run(control, command).await),
         Command::Qos(command) => ask(place, async |control, _| commands::qos::run(control, command).await),
         Command::Iscsi(command) => ask(place, async |control, _| commands::iscsi::run(control, command).await),
+        Command::Nvme(command) => ask(place, async |control, _| commands::nvme::run(control, command).await),
         Command::Job(command) => ask(place, async |control, _| commands::job::run(control, command).await),
         Command::Bin(command) => ask(place, async |control, _| commands::bin::run(control, command).await),
         Command::Wipe(command) => ask(place, async |control, _| commands::wipe::run(control, command).await),

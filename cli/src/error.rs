@@ -10,6 +10,7 @@ use ashlar_gateway::GatewayError;
 use ashlar_mirror_link::LinkError;
 use ashlar_ops::{AttachmentError, PointError};
 use ashlar_types::control::ControlError;
+use ashlar_types::nvme::Fabric;
 use ashlar_types::{BlockError, JobId, Name, NameError, WipeId};
 use ashlar_wire_control::ControlClientError;
 use ashlar_wire_control::records::RecordsError;
@@ -47,10 +48,10 @@ pub enum CliError {
     #[error(transparent)]
     Records(RecordsError),
     #[error(
-        "gateway {gateway:?} does not serve iSCSI: its configuration has no [iscsi] section, or it has not started \
-         yet"
+        "gateway {gateway:?} does not serve {fabric}: its configuration has no [{}] section, or it has not started yet",
+        if *fabric == Fabric::Nvme { "nvme" } else { "iscsi" }
     )]
-    NoPortal { gateway: String },
+    NoPortal { gateway: String, fabric: Fabric },
     #[error("no {wanted} is up; see `ashlar gateway list`, and start one or choose one with --gateway")]
     NoGateway { wanted: String },
     #[error("the audit trail {of} is broken")]
@@ -220,14 +221,16 @@ impl From<AttachmentError> for CliError {
             AttachmentError::Control(error) => return error.into(),
             AttachmentError::Records(error) => return error.into(),
             AttachmentError::LocksOutNbd { volume, gateway } => format!(
-                "{volume} is attached to {gateway} over NBD, and --initiator or --chap would lock out the NBD \
+                "{volume} is attached to {gateway} over NBD, and a host list or a secret would lock out the NBD \
                  clients; detach it there first"
             ),
             AttachmentError::SharedLimits { .. } => {
                 format!("{error}; set its limits with `ashlar qos set --attachment`")
             }
-            AttachmentError::OpenTarget { .. } => format!("{error}; detach it without --initiator"),
-            AttachmentError::IscsiOnly { .. } | AttachmentError::UnknownInitiator { .. } => error.to_string(),
+            AttachmentError::OpenTarget { .. } => format!("{error}; detach it without --initiator or --host-nqn"),
+            AttachmentError::IscsiOnly { .. }
+            | AttachmentError::OtherFabric { .. }
+            | AttachmentError::UnknownInitiator { .. } => error.to_string(),
         };
         CliError::Precondition { what }
     }

@@ -41,7 +41,7 @@ pub struct UpArgs {
     /// Destroy existing data on new disks; OSDs of this cluster are not touched
     #[arg(long, requires = "disk")]
     pub wipe: bool,
-    /// Number of gateways; iSCSI multipath needs two [default: 1, or the current number]
+    /// Number of gateways; multipath needs two [default: 1, or the current number]
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u8).range(1..=i64::from(GATEWAYS_MAX)), allow_hyphen_values = true)]
     pub gateways: Option<u8>,
     /// Stay in the foreground, restart failed daemons, and stop the cluster on Ctrl-C

@@ -1,5 +1,6 @@
 //! What `ashlar volume` takes.
 
+use super::nvme::{NvmeArgs, host_nqn};
 use super::{
     DeleteArgs, DiskModeArg, ExportArgs, FlattenArgs, ImportArgs, JobArgs, MigrateArgs, NewKeyArgs, ProvisionArg,
     ReserveArgs, SwitchArg, VolumeDiffArgs, VolumeSetArgs, attachment_limits, disk, name, size,
@@ -7,6 +8,7 @@ use super::{
 use crate::error::CliError;
 use crate::name_template::NameTemplate;
 use ashlar_types::export::{ExportPolicy, Principal};
+use ashlar_types::nvme::Fabric;
 use ashlar_types::qos::{Limits, Setting};
 use ashlar_types::{DiskName, Name, SectorSize, parse_labels};
 use clap::{Args, Subcommand};
@@ -143,6 +145,9 @@ pub enum VolumeCommand {
         /// Initiator to detach from a shared iSCSI volume
         #[arg(long, value_name = "IQN", conflicts_with = "gateway", value_parser = initiator)]
         initiator: Option<String>,
+        /// Host to detach from a shared NVMe/TCP volume
+        #[arg(long, value_name = "NQN", conflicts_with_all = ["gateway", "initiator"], value_parser = host_nqn)]
+        host_nqn: Option<String>,
     },
 }
 
@@ -251,6 +256,8 @@ pub struct AttachArgs {
     /// File whose first line is the CHAP secret, 12 to 100 characters [default: generated]
     #[arg(long, value_name = "FILE", requires = "chap")]
     pub chap_secret_file: Option<PathBuf>,
+    #[command(flatten)]
+    pub nvme: NvmeArgs,
     /// Use the least loaded gateway on this host
     #[arg(long, conflicts_with = "gateway")]
     pub host: Option<String>,
@@ -296,6 +303,10 @@ fn virtio_device(text: &str) -> Result<String, String> {
 }
 
 impl AttachArgs {
+    pub fn fabric(&self) -> Option<Fabric> {
+        self.iscsi.then_some(Fabric::Iscsi).or(self.nvme.is_chosen.then_some(Fabric::Nvme))
+    }
+
     pub fn policy(&self) -> Result<ExportPolicy, CliError> {
         if self.resizable && self.name.snapshot.is_some() {
             return Err(CliError::Usage { what: format!("{} is a snapshot and cannot be resized", self.name) });

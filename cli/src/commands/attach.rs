@@ -2,6 +2,9 @@
 
 mod iscsi;
 mod libvirt;
+pub mod nvme;
+mod nvme_keys;
+mod target;
 mod vhost;
 
 use super::barrier;
@@ -34,6 +37,7 @@ pub async fn run(control: &Control, place: &Place, args: AttachArgs) -> Result<O
 
 async fn attach(control: &Control, place: &Place, args: AttachArgs) -> Result<Output, CliError> {
     libvirt::check(&args)?;
+    target::check(control, &args).await?;
     let ours: Vec<String> = place.gateways().into_iter().flatten().map(|(entry, _)| entry.name).collect();
     let gateway = match (&args.gateway, &args.host, &ours[..]) {
         (Some(gateway), ..) | (None, None, [gateway]) => gateway.clone(),
@@ -41,6 +45,9 @@ async fn attach(control: &Control, place: &Place, args: AttachArgs) -> Result<Ou
     };
     if args.iscsi {
         return iscsi::run(control, gateway, args).await;
+    }
+    if args.nvme.is_chosen {
+        return nvme::run(control, gateway, args).await;
     }
     let is_ours = ours.contains(&gateway);
     if args.gateway.is_some() && !is_ours {

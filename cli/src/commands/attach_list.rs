@@ -7,6 +7,7 @@ use crate::output::{Output, Table, note};
 use ashlar_gateway::report::{Client, Report, SLOW_MS, SlowRequest, Traffic};
 use ashlar_types::control::{AttachmentInfo, ControlRequest};
 use ashlar_types::iscsi::{IscsiTarget, TARGETS};
+use ashlar_types::nvme::record_name;
 use ashlar_types::{Name, VolumeId, format_bytes};
 use ashlar_wire_control::records;
 use serde::Serialize;
@@ -87,14 +88,14 @@ pub async fn run(control: &Control, name: Option<Name>) -> Result<Output, CliErr
     Ok(Output::new(text, values))
 }
 
-/// Where an attachment has clients. A host is logged in at all gateways of an iSCSI target, of which one has the attachment.
+/// Where an attachment has clients. A host is logged in at all gateways of a target, of which one has the attachment.
 fn places<'a>(attachment: &'a AttachmentInfo, targets: &'a BTreeMap<VolumeId, IscsiTarget>) -> Vec<Place<'a>> {
     let mut places = vec![(attachment.gateway.as_str(), attachment.name.to_string())];
     if let Some(target) = targets.get(&attachment.first_id)
         && attachment.name.snapshot.is_none()
         && target.is_at(&attachment.gateway)
     {
-        places.extend(target.gateways.iter().map(|gateway| (gateway.as_str(), target.name.clone())));
+        places.extend(target.gateways.iter().map(|gateway| (gateway.as_str(), record_name(&target.name))));
     }
     places
 }
@@ -151,7 +152,7 @@ fn slow_row(disk: &str, client: &Client, request: &SlowRequest) -> [String; 6] {
 }
 
 /// Clients choose their own names, and must not command the operator's terminal.
-fn printable(text: &str) -> String {
+pub(super) fn printable(text: &str) -> String {
     text.replace(char::is_control, "?")
 }
 

@@ -18,7 +18,7 @@ pub async fn run(
     match initiator {
         Some(_) if name.snapshot.is_some() => {
             return Err(CliError::Usage {
-                what: format!("--initiator does not apply to {name}: a snapshot cannot be attached over iSCSI"),
+                what: format!("--initiator and --host-nqn do not apply to {name}, because it is a snapshot"),
             });
         }
         Some(initiator) => iscsi::detach_initiator(control, &volume, &initiator).await?,

@@ -88,12 +88,13 @@ pub async fn choose(control: &Control, args: &AttachArgs) -> Result<String, CliE
     let caller = control.client().credentials().map_or_else(host_name, |own| own.identity().name.into());
     let mut options = ChoiceOptions::default();
     options.host = args.host.as_deref();
-    options.needs_iscsi = args.iscsi;
+    options.needs_fabric = args.fabric();
     options.near = Some((&caller, &view));
     options.holders = volume.attachments.iter().filter(|a| a.name == args.name).map(|a| a.gateway.as_str()).collect();
     gateway::choose(control, &options).await?.map(|chosen| chosen.name).ok_or_else(|| {
         let on_host = args.host.as_ref().map_or_else(String::new, |host| format!(" on host {host:?}"));
-        CliError::NoGateway { wanted: format!("{}gateway{on_host}", if args.iscsi { "iSCSI " } else { "" }) }
+        let fabric = args.fabric().map_or_else(String::new, |fabric| format!("{fabric} "));
+        CliError::NoGateway { wanted: format!("{fabric}gateway{on_host}") }
     })
 }
 

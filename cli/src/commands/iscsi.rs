@@ -1,15 +1,15 @@
 //! `ashlar iscsi`: targets, who is logged in, and what initiators have reserved.
 
-use super::gateway::{self, down_mark};
+use super::gateway;
+use super::targets::{self, Listed};
 use crate::args::IscsiCommand;
 use crate::control::Control;
 use crate::error::CliError;
 use crate::output::{Output, Table, note};
 use ashlar_driver_iscsi::scsi::{Nexus, Reservations};
 use ashlar_types::Name;
-use ashlar_types::iscsi::{
-    GATEWAYS, IscsiGateway, IscsiInitiator, IscsiSessions, IscsiTarget, RESERVATIONS, SESSIONS, TARGETS,
-};
+use ashlar_types::iscsi::{IscsiInitiator, IscsiSessions, SESSIONS};
+use ashlar_types::nvme::Fabric;
 use ashlar_wire_control::records;
 use serde::Serialize;
 use std::collections::BTreeMap;
@@ -22,34 +22,18 @@ pub async fn run(control: &Control, command: IscsiCommand) -> Result<Output, Cli
     }
 }
 
-async fn known(control: &Control) -> Result<Vec<IscsiTarget>, CliError> {
-    let found = records::all(control.client(), TARGETS).await?;
-    Ok(found.into_iter().map(|kept| kept.value).collect())
-}
-
-/// By name: `HOST:PORT`.
-async fn portals(control: &Control) -> Result<BTreeMap<String, String>, CliError> {
-    let found = records::all::<IscsiGateway>(control.client(), GATEWAYS).await?;
-    Ok(found.into_iter().map(|kept| (kept.value.name, kept.value.address)).collect())
-}
-
 async fn targets(control: &Control) -> Result<Output, CliError> {
-    let (portals, down) = (portals(control).await?, gateway::down(control).await);
     let mut table = Table::new(&["VOLUME", "TARGET", "PORTALS", "INITIATORS"]);
     let mut values = Vec::new();
-    for target in known(control).await? {
-        let at = target.gateways.iter().map(|gateway| portals.get(gateway).cloned().unwrap_or_else(|| gateway.clone()));
-        let at: Vec<String> = at.collect();
+    for Listed { target, portals, portals_cell } in targets::with_portals(control, Fabric::Iscsi).await? {
         let who: Vec<String> = target.initiators.iter().map(describe_initiator).collect();
-        let marked = at.iter().zip(&target.gateways).map(|(at, gateway)| format!("{at}{}", down_mark(&down, gateway)));
-        let marked: Vec<String> = marked.collect();
-        table.row([target.volume_name.to_string(), target.name.clone(), marked.join(","), who.join(",")]);
+        table.row([target.volume_name.to_string(), target.name.clone(), portals_cell, who.join(",")]);
         values.push(TargetJson {
             volume: target.volume_name.clone(),
             target: target.name.clone(),
             lun: 0,
             gateways: target.gateways.clone(),
-            portals: at,
+            portals,
             initiators: target.initiators.iter().map(initiator_json).collect(),
         });
     }
@@ -69,7 +53,8 @@ fn initiator_json(entry: &IscsiInitiator) -> InitiatorJson {
 }
 
 async fn sessions(control: &Control) -> Result<Output, CliError> {
-    let names: BTreeMap<String, Name> = known(control).await?.into_iter().map(|t| (t.name, t.volume_name)).collect();
+    let names: BTreeMap<String, Name> =
+        targets::all(control, Fabric::Iscsi).await?.into_iter().map(|t| (t.name, t.volume_name)).collect();
     let mut table = Table::new(&["VOLUME", "INITIATOR", "ADDRESS", "GATEWAY"]);
     let mut values = Vec::new();
     let down = gateway::down(control).await;
@@ -103,20 +88,14 @@ async fn sessions(control: &Control) -> Result<Output, CliError> {
 async fn reservations(control: &Control, name: Option<Name>) -> Result<Output, CliError> {
     let mut table = Table::new(&["VOLUME", "INITIATOR", "PORT", "KEY", "RESERVATION"]);
     let mut values = Vec::new();
-    if let Some(name) = &name {
-        control.volume(name.clone()).await?;
-    }
-    for target in known(control).await?.into_iter().filter(|t| name.as_ref().is_none_or(|name| *name == t.volume_name))
-    {
-        let key = format!("{RESERVATIONS}{}", target.name);
-        let Some(kept) = records::one::<Reservations>(control.client(), &key).await? else { continue };
-        let Reservations { registrations, reservation, generation, .. } = kept.value;
+    for (volume, stored) in targets::reservations(control, Fabric::Iscsi, name).await? {
+        let Reservations { registrations, reservation, generation, .. } = stored;
         for registration in &registrations {
             let nexus = &registration.nexus;
             let held = reservation.as_ref().filter(|held| held.holder == *nexus).map(|held| format!("{:?}", held.kind));
             let (initiator, port) = names(nexus);
             table.row([
-                target.volume_name.to_string(),
+                volume.to_string(),
                 initiator,
                 port,
                 format!("{:#018x}", registration.key),
@@ -124,7 +103,7 @@ async fn reservations(control: &Control, name: Option<Name>) -> Result<Output, C
             ]);
         }
         values.push(ReservationsJson {
-            volume: target.volume_name.clone(),
+            volume,
             generation,
             registrations: registrations
                 .iter()

@@ -11,8 +11,9 @@ use ashlar_deploy::place::Place;
 use ashlar_deploy::up::{self, Options, Outcome, Report, nbd_tls};
 use ashlar_types::{Name, format_bytes};
 use serde::Serialize;
+use std::ffi::OsStr;
 use std::fmt::Write as _;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 pub async fn run(args: UpArgs, place: Option<Place>, as_json: bool) -> Result<Output, CliError> {
     let folder = Place::folder_for(args.dir, place, "up")?;
@@ -69,6 +70,7 @@ fn render(report: &Report) -> Output {
         nbd_socket: cluster.gateway.nbd_socket.clone(),
         nbd_certificates: nbd_tls::folder(layout),
         iscsi_address: cluster.gateway.iscsi.clone(),
+        nvme_address: cluster.gateway.nvme.clone(),
         gateway: cluster.gateway.name.clone(),
         gateways: cluster.gateways().map(|(_, gateway)| gateway_json(gateway)).collect(),
         api: api.clone(),
@@ -103,11 +105,14 @@ fn render(report: &Report) -> Output {
     if let Some(iscsi) = &cluster.gateway.iscsi {
         let _ = writeln!(text, "  iSCSI {iscsi}");
     }
+    if let Some(nvme) = &cluster.gateway.nvme {
+        let _ = writeln!(text, "  NVMe  {nvme}");
+    }
     for gateway in &cluster.more_gateways {
         let _ = writeln!(text, "  {}: {}", gateway.name, describe_gateway(gateway));
     }
     if let Some(api) = &api {
-        let _ = writeln!(text, "  API   {api}, for OpenStack clients: `. {}`", shell_word(&layout.openrc()));
+        let _ = writeln!(text, "  API   {api}, for OpenStack clients: `. {}`", shell_word(layout.openrc()));
     }
     if let Some(address) = &mirror_address {
         let _ = writeln!(text, "  peers {address}, for mirroring: `ashlar mirror peer token NAME`");
@@ -116,7 +121,7 @@ fn render(report: &Report) -> Output {
         // The password itself is not printed, because this output often ends up in logs.
         let account = match api_config.and_then(|config| config.keystone) {
             Some(_) => "with your Keystone account".to_owned(),
-            None => format!("as admin, with the password from `grep OS_PASSWORD {}`", shell_word(&layout.openrc())),
+            None => format!("as admin, with the password from `grep OS_PASSWORD {}`", shell_word(layout.openrc())),
         };
         let _ = writeln!(text, "Dashboard: {dashboard}\n  Sign in {account}.");
     }
@@ -130,7 +135,8 @@ fn render(report: &Report) -> Output {
 
 pub fn describe_gateway(gateway: &GatewayEntry) -> String {
     let iscsi = gateway.iscsi.as_ref().map(|address| format!(", iSCSI {address}")).unwrap_or_default();
-    format!("NBD {} and {}{iscsi}", gateway.nbd, gateway.nbd_socket.display())
+    let nvme = gateway.nvme.as_ref().map(|address| format!(", NVMe {address}")).unwrap_or_default();
+    format!("NBD {} and {}{iscsi}{nvme}", gateway.nbd, gateway.nbd_socket.display())
 }
 
 pub fn gateway_json(gateway: &GatewayEntry) -> GatewayJson {
@@ -139,6 +145,7 @@ pub fn gateway_json(gateway: &GatewayEntry) -> GatewayJson {
         nbd_address: gateway.nbd.clone(),
         nbd_socket: gateway.nbd_socket.clone(),
         iscsi_address: gateway.iscsi.clone(),
+        nvme_address: gateway.nvme.clone(),
     }
 }
 
@@ -148,8 +155,8 @@ fn describe_drives(osd: &OsdJson) -> String {
     format!("{size}{}{cache}", osd.disk.display())
 }
 
-fn shell_word(path: &Path) -> String {
-    let text = path.display().to_string();
+pub(super) fn shell_word(word: impl AsRef<OsStr>) -> String {
+    let text = word.as_ref().to_string_lossy().into_owned();
     let is_plain = |c: char| c.is_ascii_alphanumeric() || "/._-+:@%=,".contains(c);
     if text.chars().all(is_plain) { text } else { format!("'{}'", text.replace('\'', r"'\''")) }
 }
@@ -174,6 +181,7 @@ struct ClusterJson {
     nbd_socket: PathBuf,
     nbd_certificates: Option<PathBuf>,
     iscsi_address: Option<String>,
+    nvme_address: Option<String>,
     gateway: String,
     gateways: Vec<GatewayJson>,
     api: Option<String>,
@@ -198,6 +206,7 @@ pub struct GatewayJson {
     nbd_address: String,
     nbd_socket: PathBuf,
     iscsi_address: Option<String>,
+    nvme_address: Option<String>,
 }
 
 #[derive(Serialize)]

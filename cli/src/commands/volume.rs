@@ -100,7 +100,9 @@ pub async fn run(control: &Control, place: &Place, command: VolumeCommand, json:
         VolumeCommand::Export(args) => export::run(control, args).await,
         VolumeCommand::Attach(args) => attach::run(control, place, args).await,
         VolumeCommand::Access(args) => access::run(control, args).await,
-        VolumeCommand::Detach { name, gateway, initiator } => detach::run(control, name, gateway, initiator).await,
+        VolumeCommand::Detach { name, gateway, initiator, host_nqn } => {
+            detach::run(control, name, gateway, initiator.or(host_nqn)).await
+        }
     }
 }
 

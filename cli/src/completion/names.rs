@@ -55,7 +55,7 @@ impl Kind {
             ("volume", "attach" | "detach" | "access", "name")
             | ("volume" | "backup", _, "disk")
             | ("qos", "set" | "clear", "name") => Some(Kind::VolumeOrSnapshot),
-            ("volume" | "qos" | "attach" | "iscsi" | "explain", _, "name") => Some(Kind::Volume),
+            ("volume" | "qos" | "attach" | "iscsi" | "nvme" | "explain", _, "name") => Some(Kind::Volume),
             _ => None,
         }
     }

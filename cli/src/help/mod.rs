@@ -14,7 +14,10 @@ const GROUPS: [(&str, &[&str]); 7] = [
         "Volumes",
         &["volume", "snapshot", "pool", "qos", "job", "bin", "wipe", "backup", "schedule", "mirror", "image-cache"],
     ),
-    ("Monitoring", &["status", "health", "protection", "events", "df", "top", "perf", "metrics", "attach", "iscsi"]),
+    (
+        "Monitoring",
+        &["status", "health", "protection", "events", "df", "top", "perf", "metrics", "attach", "iscsi", "nvme"],
+    ),
     ("Cluster", &["host", "disk", "osd", "mds", "gateway", "api", "csi", "config", "upgrade"]),
     ("Placement and repair", &["balance", "explain", "what-if", "scrub"]),
     ("Security", &["audit", "ca", "data-path", "identity", "key"]),

@@ -2,8 +2,9 @@
 
 use super::{TenantError, volume};
 use crate::args::AttachArgs;
+use crate::commands::attach::nvme::{NvmeJson, Subsystem};
 use crate::output::{Output, note};
-use ashlar_tenant::attachment::{self, AttachOptions, Attached, IscsiConnection};
+use ashlar_tenant::attachment::{self, AttachOptions, Attached, Connection, IscsiConnection, NvmeConnection};
 use ashlar_tenant::{Session, Volume};
 use ashlar_types::DiskName;
 use serde::Serialize;
@@ -14,18 +15,23 @@ pub async fn attach(session: &Session, args: &AttachArgs) -> Result<Output, Tena
     if args.iscsi && args.initiator.is_none() {
         return Err(TenantError::NoInitiator);
     }
+    if args.nvme.is_chosen && args.nvme.host_nqn.is_none() {
+        return Err(TenantError::NoHostNqn);
+    }
     let volume = find(session, &args.name, "attach").await?;
     let host = rustix::system::uname().nodename().to_string_lossy().into_owned();
     let mut options = AttachOptions::default();
     options.initiator.clone_from(&args.initiator);
+    options.host_nqn.clone_from(&args.nvme.host_nqn);
     (options.requires_iscsi, options.read_only) = (args.iscsi, args.read_only);
     let on_leak = || {
         note(&format!("the attachment was not cleaned up; remove it with `ashlar volume detach {}`", args.name));
     };
-    let Attached { read_only, uri, iscsi } = attachment::attach(session, &volume, &host, &options, on_leak).await?;
-    let (lines, connection) = match iscsi {
-        Some(iscsi) => describe_iscsi(uri, iscsi),
-        None => (uri.clone(), ConnectionJson::Nbd { uri }),
+    let Attached { read_only, connection } = attachment::attach(session, &volume, &host, &options, on_leak).await?;
+    let (lines, connection) = match connection {
+        Connection::Iscsi { uri, iscsi } => describe_iscsi(uri, iscsi),
+        Connection::Nvme(nvme) => describe_nvme(nvme),
+        Connection::Nbd { uri } => (uri.clone(), ConnectionJson::Nbd { uri }),
     };
     Ok(Output::new(lines, AttachmentJson { volume: volume.label(), read_only, connection }))
 }
@@ -51,6 +57,20 @@ fn describe_iscsi(uri: String, iscsi: IscsiConnection) -> (String, ConnectionJso
         let _ = write!(lines, "\nCHAP   user {user}, secret {secret}");
     }
     (lines, ConnectionJson::Iscsi(IscsiJson { uri, portal, portals, target, lun, chap_user, chap_secret }))
+}
+
+fn describe_nvme(nvme: NvmeConnection) -> (String, ConnectionJson) {
+    let subsystem = Subsystem {
+        portals: nvme.portals(),
+        nqn: nvme.target_nqn,
+        uuid: nvme.vol_uuid,
+        host_nqn: Some(nvme.host_nqn),
+        dhchap_secret: Some(nvme.dhchap_secret),
+        dhchap_ctrl_secret: None,
+        tls_key: None,
+    };
+    let (lines, value) = subsystem.describe();
+    (lines, ConnectionJson::Nvme(value))
 }
 
 #[derive(Serialize)]
@@ -83,4 +103,5 @@ struct IscsiJson {
 enum ConnectionJson {
     Nbd { uri: String },
     Iscsi(IscsiJson),
+    Nvme(NvmeJson),
 }

@@ -20,4 +20,6 @@ pub enum TenantError {
     Session(#[from] SessionError),
     #[error("the volume API requires an initiator name for iSCSI; specify it with --initiator IQN")]
     NoInitiator,
+    #[error("the volume API requires a host NQN for NVMe/TCP; specify it with --host-nqn NQN")]
+    NoHostNqn,
 }

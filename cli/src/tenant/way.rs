@@ -14,7 +14,7 @@ pub const OFFERED: [(&str, &[&str]); 14] = [
     ("volume extend", &["size"]),
     ("volume set", &["size", "timeout"]),
     ("volume delete", &["snapshots", "now"]),
-    ("volume attach", &["nbd", "iscsi", "initiator", "read-only"]),
+    ("volume attach", &["nbd", "iscsi", "initiator", "nvme", "host-nqn", "dhchap", "read-only"]),
     ("volume detach", &[]),
     ("snapshot create", &["timeout"]),
     ("snapshot list", &[]),

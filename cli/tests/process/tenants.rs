@@ -112,6 +112,10 @@ fn a_tenant_keeps_data_in_volumes_within_the_projects_quota() {
     assert_eq!((clone["size"].as_u64(), &clone["source_snapshot_id"]), (Some(2 << 30), &snapshot["id"]));
     let target = tenant.json("volume attach c2 --iscsi --initiator iqn.2026-01.org.example:a");
     assert_eq!(target["chap_user"], "iqn.2026-01.org.example:a");
+    tenant.fails("volume attach c1 --nvme", "--host-nqn");
+    let subsystem = tenant.json("volume attach c1 --nvme --host-nqn nqn.2026-01.org.example:a");
+    assert!(text(&subsystem["commands"][0]).contains("--hostnqn nqn.2026-01.org.example:a --dhchap-secret DHHC-1:"));
+    tenant.json("volume detach c1");
     tenant.fails(&format!("snapshot delete c1@{}", text(&snapshot["id"])), "does not exist");
     tenant.json("snapshot create c1@s");
     tenant.json("snapshot delete c1@s");

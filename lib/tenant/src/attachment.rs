@@ -2,6 +2,7 @@
 
 use crate::{Session, SessionError, Volume, belonging_to};
 use ashlar_types::Name;
+use serde::Deserialize;
 use serde_json::{Value, json};
 
 #[derive(Debug, Default)]
@@ -10,15 +11,44 @@ pub struct AttachOptions {
     pub initiator: Option<String>,
     /// Fails instead of accepting NBD from a gateway without a portal.
     pub requires_iscsi: bool,
+    /// Asks for NVMe/TCP with DH-HMAC-CHAP.
+    pub host_nqn: Option<String>,
     pub read_only: bool,
 }
 
 #[expect(missing_debug_implementations, reason = "it may hold a CHAP secret")]
 pub struct Attached {
     pub read_only: bool,
-    pub uri: String,
-    /// `None` for NBD.
-    pub iscsi: Option<IscsiConnection>,
+    pub connection: Connection,
+}
+
+#[expect(missing_debug_implementations, reason = "it may hold a secret")]
+pub enum Connection {
+    Nbd { uri: String },
+    Iscsi { uri: String, iscsi: IscsiConnection },
+    Nvme(NvmeConnection),
+}
+
+/// The `connection_info` of an attachment over NVMe/TCP with DH-HMAC-CHAP.
+#[derive(Deserialize)]
+#[expect(missing_debug_implementations, reason = "it holds a secret")]
+pub struct NvmeConnection {
+    pub target_nqn: String,
+    pub host_nqn: String,
+    pub vol_uuid: String,
+    pub dhchap_secret: String,
+    /// The address, port and transport of each path.
+    portals: Vec<[String; 3]>,
+}
+
+impl NvmeConnection {
+    /// Returns each path as `HOST:PORT`.
+    pub fn portals(&self) -> Vec<String> {
+        let join = |[host, port, _]: &[String; 3]| {
+            if host.contains(':') { format!("[{host}]:{port}") } else { format!("{host}:{port}") }
+        };
+        self.portals.iter().map(join).collect()
+    }
 }
 
 #[expect(missing_debug_implementations, reason = "it may hold a CHAP secret")]
@@ -47,6 +77,10 @@ pub async fn attach(
     let mut connector = json!({ "host": host });
     if let Some(initiator) = &options.initiator {
         connector["initiator"] = initiator.as_str().into();
+    }
+    if let Some(nqn) = &options.host_nqn {
+        connector["nqn"] = nqn.as_str().into();
+        connector["dhchap"] = true.into();
     }
     let mode = if options.read_only { "ro" } else { "rw" };
     let body = json!({ "attachment": { "volume_uuid": volume.id, "connector": connector, "mode": mode } });
@@ -82,17 +116,22 @@ async fn complete(
     info: &Value,
     options: &AttachOptions,
 ) -> Result<Attached, SessionError> {
-    let (uri, iscsi) = match text(info, "driver_volume_type")? {
+    let connection = match text(info, "driver_volume_type")? {
+        "nvmeof" => Connection::Nvme(
+            NvmeConnection::deserialize(info)
+                .map_err(|error| SessionError::InvalidReply { what: "connection_info", source: Some(error) })?,
+        ),
+        _ if options.host_nqn.is_some() => return Err(SessionError::NoNvme),
         "iscsi" => {
             let iscsi = read_iscsi(info)?;
             // The URI has no login: the user is the initiator's name, and libiscsi has no escape for its colon.
-            (format!("iscsi://{}/{}/{}", iscsi.portal, iscsi.target, iscsi.lun), Some(iscsi))
+            Connection::Iscsi { uri: format!("iscsi://{}/{}/{}", iscsi.portal, iscsi.target, iscsi.lun), iscsi }
         }
         _ if options.requires_iscsi => return Err(SessionError::NoIscsi),
-        _ => (text(info, "uri")?.to_owned(), None),
+        _ => Connection::Nbd { uri: text(info, "uri")?.to_owned() },
     };
     session.post(&format!("{path}/action"), &json!({ "os-complete": {} })).await?;
-    Ok(Attached { read_only: info["access_mode"] == "ro", uri, iscsi })
+    Ok(Attached { read_only: info["access_mode"] == "ro", connection })
 }
 
 fn read_iscsi(info: &Value) -> Result<IscsiConnection, SessionError> {

@@ -42,6 +42,8 @@ pub enum SessionError {
     OfServer { name: String, server: String },
     #[error("the gateway of the volume API does not serve iSCSI; omit --iscsi")]
     NoIscsi,
+    #[error("the volume API does not offer NVMe/TCP; upgrade it, or omit --nvme")]
+    NoNvme,
     #[error("{what} is left in state {status}: {why}")]
     Failed { what: String, status: String, why: String },
     #[error("{what} is still {status} after {} s; the operation continues in the background, and `show` reports its status", waited.as_secs())]

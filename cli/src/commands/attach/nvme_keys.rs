@@ -1,0 +1,66 @@
+//! The keys of `volume attach --nvme`: those in the user's file, and new ones for the rest.
+
+use crate::args::NvmeArgs;
+use crate::error::CliError;
+use ashlar_types::nvme::{HostKeys, Key, KeyKind};
+use std::fs::File;
+use std::io::{self, Read};
+use std::path::Path;
+
+const FILE_BYTES_MAX: u64 = 64 << 10;
+const SHA256_BYTES: usize = 32;
+
+pub fn choose(args: &NvmeArgs) -> Result<HostKeys, CliError> {
+    let given = match &args.nvme_key_file {
+        Some(path) => read(path).map_err(|reason| CliError::Config { path: path.clone(), reason })?,
+        None => HostKeys::default(),
+    };
+    Ok(HostKeys {
+        host: complete(given.host, KeyKind::DhChap, "--dhchap", args.dhchap || args.dhchap_mutual)?,
+        controller: complete(given.controller, KeyKind::DhChap, "--dhchap-mutual", args.dhchap_mutual)?,
+        tls: complete(given.tls, KeyKind::Tls, "--tls", args.tls)?,
+    })
+}
+
+fn complete(given: Option<Key>, kind: KeyKind, option: &str, is_wanted: bool) -> Result<Option<Key>, CliError> {
+    match given {
+        Some(_) if !is_wanted => {
+            let what = format!("the key file has a key for {option}; add that option, or remove the key");
+            Err(CliError::Usage { what })
+        }
+        None if is_wanted => {
+            let mut random = [0; SHA256_BYTES];
+            ashlar_system::random::fill(&mut random)?;
+            Ok(Some(Key::new(kind, random)))
+        }
+        given => Ok(given),
+    }
+}
+
+/// Errors never quote the file.
+fn read(path: &Path) -> Result<HostKeys, String> {
+    let text = File::open(path).and_then(|file| io::read_to_string(file.take(FILE_BYTES_MAX)));
+    let text = text.map_err(|error| format!("cannot read the keys: {error}"))?;
+    let mut keys = HostKeys::default();
+    let lines = text.lines().map(|line| line.trim_start_matches('\u{feff}').trim());
+    for (number, line) in (1..).zip(lines).filter(|(_, line)| !line.is_empty()) {
+        let key = line.parse().map_err(|error| format!("line {number}: {error}"))?;
+        add(&mut keys, key).map_err(|reason| format!("line {number}: {reason}"))?;
+    }
+    if keys == HostKeys::default() { Err("the file has no key".to_owned()) } else { Ok(keys) }
+}
+
+fn add(keys: &mut HostKeys, key: Key) -> Result<(), &'static str> {
+    let place = match (key.kind, &keys.host) {
+        (KeyKind::Tls, _) if key.bytes.len() != SHA256_BYTES => {
+            return Err("the TLS key must be for SHA-256; create one with `nvme gen-tls-key --hmac 1`");
+        }
+        (KeyKind::Tls, _) => &mut keys.tls,
+        (KeyKind::DhChap, None) => &mut keys.host,
+        (KeyKind::DhChap, Some(host)) if host.bytes == key.bytes => {
+            return Err("the controller's secret must differ from the host's");
+        }
+        (KeyKind::DhChap, Some(_)) => &mut keys.controller,
+    };
+    place.replace(key).map_or(Ok(()), |_| Err("the file may have at most two DHHC-1 keys and one TLS key"))
+}
