@@ -28,7 +28,7 @@ snapshots: false
 groupType: ""
 log: info
 
-# Each class can have type, encrypted, fsType, mountOptions, reclaimPolicy and default.
+# Each class can have type, encrypted, protocol (iscsi or nvme), fsType, mountOptions, reclaimPolicy and default.
 storageClasses:
   - name: ashlar
 

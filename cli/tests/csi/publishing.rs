@@ -37,6 +37,21 @@ fn a_fenced_node_cannot_write_on_any_path_even_when_the_volume_returns_to_it() {
 }
 
 #[test]
+fn a_class_selects_nvme_and_a_returning_node_gets_a_new_secret() {
+    let cloud = Cloud::up("1");
+    let plugin = cloud.plugin();
+    let class = |protocol| CreateVolumeRequest { parameters: map("protocol", protocol), ..claim("a") };
+    let id = plugin.volume(class("nvme"));
+    assert_eq!(["fc", "iscsi"].map(|other| code(plugin.create(class(other)))), [InvalidArgument, AlreadyExists]);
+    let old = plugin.publish(&id, NODE_A).unwrap();
+    assert!(old.target.is_nvme() && old.chap_user.ends_with(NODE_A) && old.chap_secret.starts_with("DHHC-1:"));
+    assert_eq!(plugin.publish(&id, NODE_A).unwrap().chap_secret, old.chap_secret);
+    assert_eq!(code(plugin.publish(&id, NODE_B)), FailedPrecondition);
+    plugin.unpublish(&id, NODE_A).unwrap();
+    assert_ne!(plugin.publish(&id, NODE_A).unwrap().chap_secret, old.chap_secret);
+}
+
+#[test]
 fn a_404_from_a_proxy_is_neither_a_fence_nor_a_deletion() {
     let cloud = Cloud::up("1");
     let id = cloud.plugin().volume(claim("a"));

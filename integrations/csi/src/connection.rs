@@ -6,15 +6,25 @@ use crate::{Map, Result};
 use serde::{Deserialize, Serialize};
 use std::fmt;
 
+/// A node's host NQN is this prefix and its id, which is all that the controller knows of the node.
+pub const HOST_NQN_PREFIX: &str = "nqn.2026-12.io.ashlar:csi:";
+
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Target {
     pub name: String,
     pub portals: Vec<String>,
 }
 
+impl Target {
+    pub fn is_nvme(&self) -> bool {
+        ashlar_types::nvme::is_nqn(&self.name)
+    }
+}
+
 pub struct Connection {
     pub attachment: String,
     pub target: Target,
+    /// For NVMe/TCP, this is the host NQN, and the secret is that of DH-HMAC-CHAP.
     pub chap_user: String,
     /// Valid for this attachment only.
     pub chap_secret: String,

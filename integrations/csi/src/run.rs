@@ -3,7 +3,7 @@
 use crate::api::BlockingSession;
 use crate::controller::Controller;
 use crate::failover::{Failover, ServiceAccount};
-use crate::node::Iscsi;
+use crate::node::Initiators;
 use crate::server::Server;
 use crate::{CsiConfig, CsiError, Node, NodeConfig, enter_mount_namespace};
 use std::io;
@@ -32,7 +32,7 @@ fn node(config: &NodeConfig) -> Result<Node, CsiError> {
     if let Some(path) = &config.mount_namespace {
         enter_mount_namespace(path).map_err(cannot("enter the mount namespace", path))?;
     }
-    Node::new(config, Box::new(Iscsi::new(config))).map_err(cannot("create", &config.state_directory))
+    Node::new(config, Box::new(Initiators::new(config))).map_err(cannot("create", &config.state_directory))
 }
 
 fn cannot(action: &'static str, path: &Path) -> impl FnOnce(io::Error) -> CsiError {

@@ -16,6 +16,9 @@ parameters:
   {{- with .type }}
   type: {{ quote . }}
   {{- end }}
+  {{- with .protocol }}
+  protocol: {{ quote . }}
+  {{- end }}
   {{- if .encrypted }}
   encrypted: "true"
   {{- end }}

@@ -1,6 +1,7 @@
 //! The fields of the volume API's resources that the controller reads. Sizes are in GiB.
 
 use crate::Map;
+use ashlar_tenant::attachment::NvmeConnection;
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
@@ -78,6 +79,8 @@ pub struct ConnectionInfo {
     pub target_portals: Option<Vec<String>>,
     pub auth_username: Option<String>,
     pub auth_password: Option<String>,
+    #[serde(flatten)]
+    pub nvme: Option<NvmeConnection>,
 }
 
 #[derive(Deserialize)]

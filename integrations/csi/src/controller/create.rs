@@ -1,7 +1,7 @@
 //! CreateVolume: empty, from a snapshot, or as a clone.
 
 use super::Controller;
-use super::placement::encrypts;
+use super::placement::{PROTOCOL_KEY, class_fabric, encrypts, volume_fabric};
 use super::volume::{ENCRYPTED, content_source};
 use crate::Result;
 use crate::access::Access;
@@ -9,6 +9,7 @@ use crate::api::{Snapshot, Type, Volume};
 use crate::proto::{CreateVolumeRequest, CreateVolumeResponse, Topology, VolumeContentSource};
 use crate::request::{GIB, check_name, check_parameters, missing, required};
 use crate::wait::unfinished;
+use ashlar_types::nvme::Fabric;
 use serde_json::json;
 use tonic::{Code, Status};
 
@@ -42,6 +43,9 @@ impl Controller {
         if encrypts(&request.parameters)? {
             // An API that does not know the field refuses the request.
             fields["ashlar:encrypt"] = true.into();
+        }
+        if class_fabric(&request.parameters)? == Fabric::Nvme {
+            fields["metadata"][PROTOCOL_KEY] = "nvme".into();
         }
         let mut minimum = 1;
         if let Some(source) = &request.volume_content_source {
@@ -117,6 +121,7 @@ fn check_same(volume: &Volume, request: &CreateVolumeRequest, volume_type: &Type
         ("size", request.capacity_range.unwrap_or_default().contains(volume.size.saturating_mul(GIB))),
         ("type", volume.volume_type_id.as_ref() == Some(&volume_type.id)),
         ("encryption", volume.is_encrypted_by_cluster || !encrypts(&request.parameters)?),
+        ("protocol", volume_fabric(volume)? == class_fabric(&request.parameters)?),
         ("source", content_source(volume) == request.volume_content_source),
         ("zone", requisite.is_empty() || requisite.contains(&Topology::of_zone(&volume.availability_zone))),
     ];

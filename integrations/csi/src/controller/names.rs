@@ -7,7 +7,7 @@ use super::Controller;
 use crate::Result;
 use crate::api::{Header, Resource, optional};
 use crate::wait::unfinished;
-use serde_json::{Value, json};
+use serde_json::Value;
 use tonic::Status;
 
 const NAME_KEY: &str = "csi.name";
@@ -31,7 +31,8 @@ impl Controller {
 
     pub(super) fn create_pending<R: Resource>(&self, name: &str, mut fields: Value) -> Result<String> {
         fields["name"] = name.trim().into();
-        fields["metadata"] = json!({ NAME_KEY: name, PENDING_KEY: "true" });
+        fields["metadata"][NAME_KEY] = name.into();
+        fields["metadata"][PENDING_KEY] = "true".into();
         self.api.create::<R>(fields)
     }
 

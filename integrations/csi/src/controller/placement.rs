@@ -2,15 +2,19 @@
 
 use super::Controller;
 use crate::access::Access;
-use crate::api::Type;
+use crate::api::{Type, Volume};
 use crate::proto::{GetCapacityRequest, GetCapacityResponse, Int64Value, Mode, Topology, VolumeCapability};
 use crate::request::{GIB, check_parameters};
 use crate::{Map, Result, ZONE_KEY};
+use ashlar_types::nvme::Fabric;
 use serde_json::Value;
 use tonic::{Code, Status};
 
 const TYPE_PARAMETER: &str = "type";
 const ENCRYPTED_PARAMETER: &str = "encrypted";
+const PROTOCOL_PARAMETER: &str = "protocol";
+/// Keeps the parameter in a volume's metadata, because later calls do not get the storage class.
+pub const PROTOCOL_KEY: &str = "csi.protocol";
 const VOLUME_SIZE_QUOTA: &str = "per_volume_gigabytes";
 
 struct Quotas(Value);
@@ -58,7 +62,8 @@ impl Controller {
 
     /// The type that a storage class selects.
     pub(super) fn volume_type(&self, parameters: &Map) -> Result<Type> {
-        check_parameters(parameters, &[TYPE_PARAMETER, ENCRYPTED_PARAMETER])?;
+        check_parameters(parameters, &[TYPE_PARAMETER, ENCRYPTED_PARAMETER, PROTOCOL_PARAMETER])?;
+        class_fabric(parameters)?;
         encrypts(parameters)?;
         match parameters.get(TYPE_PARAMETER) {
             Some(name) => find_type(self.api.read("/types", "volume_types")?, name),
@@ -91,6 +96,22 @@ pub fn encrypts(parameters: &Map) -> Result<bool> {
         let invalid = format!("the parameter {ENCRYPTED_PARAMETER} must be \"true\" or \"false\", not {value:?}");
         value.parse().map_err(|_| Status::invalid_argument(invalid))
     })
+}
+
+pub fn class_fabric(parameters: &Map) -> Result<Fabric> {
+    fabric(parameters, PROTOCOL_PARAMETER)
+}
+
+pub fn volume_fabric(volume: &Volume) -> Result<Fabric> {
+    fabric(&volume.header.metadata, PROTOCOL_KEY)
+}
+
+fn fabric(settings: &Map, key: &str) -> Result<Fabric> {
+    match settings.get(key).map(String::as_str) {
+        None | Some("iscsi") => Ok(Fabric::Iscsi),
+        Some("nvme") => Ok(Fabric::Nvme),
+        Some(other) => Err(Status::invalid_argument(format!("{key} must be \"iscsi\" or \"nvme\", not {other:?}"))),
+    }
 }
 
 pub fn find_type(mut types: Vec<Type>, name: &str) -> Result<Type> {

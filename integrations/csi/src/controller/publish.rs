@@ -1,16 +1,18 @@
 //! Giving a node access to a volume, and fencing it. Neither needs the node's help.
 
 use super::Controller;
+use super::placement::volume_fabric;
 use super::volume::ENCRYPTED;
 use crate::Result;
 use crate::access::Access;
 use crate::api::{Attachment, Volume};
-use crate::connection::{Connection, Target, is_node_id};
+use crate::connection::{Connection, HOST_NQN_PREFIX, Target, is_node_id};
 use crate::proto::{
     ControllerPublishVolumeRequest, ControllerPublishVolumeResponse, ControllerUnpublishVolumeRequest, Empty,
 };
 use crate::request::{missing, required};
 use crate::wait::unfinished;
+use ashlar_types::nvme::Fabric;
 use serde_json::json;
 use tonic::{Code, Status};
 
@@ -43,6 +45,7 @@ impl Controller {
             let message = format!("volume {id} is published to node {host:?} (attachment {})", attachment.id);
             return Err(Status::failed_precondition(message));
         }
+        let fabric = volume_fabric(&volume)?;
         let mode = if request.readonly || access.is_reader_only() { "ro" } else { "rw" };
         // A delayed request can add a second attachment for the node. The completed one is the one in use.
         own.sort_by_key(|one| one.attachment.status == "attached");
@@ -53,23 +56,33 @@ impl Controller {
                     "volume {id} is published to this node, but not as {mode}"
                 )));
             }
-            None => self.attach(id, node, mode)?,
+            None => self.attach(id, node, mode, fabric)?,
         };
-        let connection = connection(&attachment).ok_or_else(|| Status::unavailable("no gateway serves iSCSI now"))?;
+        let connection =
+            connection(&attachment).ok_or_else(|| Status::unavailable(format!("no gateway serves {fabric} now")))?;
         if attachment.status != "attached" {
             self.api.act::<Attachment>(&attachment.id, "os-complete", json!(null)).map_err(unfinished)?;
         }
         Ok(ControllerPublishVolumeResponse { publish_context: connection.into_context() })
     }
 
-    fn attach(&self, volume: &str, node: &str, mode: &str) -> Result<Attachment> {
-        let connector = json!({ "host": node, "initiator": node, "multipath": true });
+    fn attach(&self, volume: &str, node: &str, mode: &str, fabric: Fabric) -> Result<Attachment> {
+        let connector = match fabric {
+            Fabric::Iscsi => json!({ "host": node, "initiator": node, "multipath": true }),
+            Fabric::Nvme => json!({ "host": node, "nqn": format!("{HOST_NQN_PREFIX}{node}"), "dhchap": true }),
+        };
         let id =
             self.api.create::<Attachment>(json!({ "volume_uuid": volume, "connector": connector, "mode": mode }))?;
         let attachment: Attachment = self.api.get(&id).map_err(unfinished)?;
         let refusal = if connection(&attachment).is_none() {
             // Without a new secret, a fenced node's old session would resume its writes when the volume returns to it.
-            "the volume API must offer iSCSI with CHAP; set iscsi_chap = true there and enable iSCSI on its gateway"
+            match fabric {
+                Fabric::Iscsi => {
+                    "the volume API must offer iSCSI with CHAP; set iscsi_chap = true there and enable iSCSI on its \
+                     gateway"
+                }
+                Fabric::Nvme => "the volume API must offer NVMe/TCP with DH-HMAC-CHAP; upgrade it",
+            }
         } else if attachment.attach_mode != mode {
             "the volume is marked as read-only"
         } else {
@@ -101,11 +114,14 @@ impl Controller {
         for listed in self.api.list::<Attachment>(Some(("volume_id", &volume.header.id)))? {
             let Some(attachment) = self.api.find::<Attachment>(&listed.id)? else { continue };
             let host = match volume.attachments.iter().find(|attached| attached.attachment_id == listed.id) {
-                Some(attached) => &attached.host_name,
-                // The API shows no host before completion, but the CHAP user is the initiator's name.
-                None => &attachment.connection_info.auth_username,
+                Some(attached) => attached.host_name.as_deref(),
+                // The API shows no host before completion, but the host NQN or the CHAP user names the node.
+                None => match &attachment.connection_info.nvme {
+                    Some(nvme) => nvme.host_nqn.strip_prefix(HOST_NQN_PREFIX),
+                    None => attachment.connection_info.auth_username.as_deref(),
+                },
             };
-            holders.push(Holder { host: host.clone().unwrap_or_default(), attachment });
+            holders.push(Holder { host: host.unwrap_or_default().to_owned(), attachment });
         }
         Ok(holders)
     }
@@ -113,11 +129,20 @@ impl Controller {
 
 fn connection(attachment: &Attachment) -> Option<Connection> {
     let info = &attachment.connection_info;
+    let (name, portals, chap_user, chap_secret) = match &info.nvme {
+        Some(nvme) => (&nvme.target_nqn, nvme.portals(), &nvme.host_nqn, &nvme.dhchap_secret),
+        None => (
+            info.target_iqn.as_ref()?,
+            info.target_portals.clone()?,
+            info.auth_username.as_ref()?,
+            info.auth_password.as_ref()?,
+        ),
+    };
     Some(Connection {
         attachment: attachment.id.clone(),
-        target: Target { name: info.target_iqn.clone()?, portals: info.target_portals.clone()? },
-        chap_user: info.auth_username.clone()?,
-        chap_secret: info.auth_password.clone()?,
+        target: Target { name: name.clone(), portals },
+        chap_user: chap_user.clone(),
+        chap_secret: chap_secret.clone(),
         is_read_only: attachment.attach_mode == "ro",
     })
 }

@@ -2,6 +2,7 @@
 
 use super::Controller;
 use super::page::page;
+use super::placement::{class_fabric, volume_fabric};
 use crate::Result;
 use crate::access::Access;
 use crate::api::{Attachment, Snapshot, Volume, optional};
@@ -50,6 +51,9 @@ impl Controller {
         }
         if !parameters.is_empty() && volume.volume_type_id != Some(self.volume_type(&parameters)?.id) {
             return deny("the volume has another type");
+        }
+        if !parameters.is_empty() && volume_fabric(&volume)? != class_fabric(&parameters)? {
+            return deny("the volume has another protocol");
         }
         let confirmed = Some(Confirmed { volume_capabilities, parameters });
         Ok(ValidateVolumeCapabilitiesResponse { confirmed, message: String::new() })

@@ -33,6 +33,20 @@ pub fn run(command: &mut Command, tolerated: &[i32]) -> Result<Output> {
     Err(Status::internal(format!("{program} failed ({}): {:.1000}", output.status, text.trim())))
 }
 
+pub trait Programs: std::fmt::Debug + Send + Sync {
+    /// Returns true for the exit code 0, and false for one in `tolerated`.
+    fn run(&self, command: &[&str], tolerated: &[i32]) -> Result<bool>;
+}
+
+#[derive(Debug)]
+pub struct HostPrograms;
+
+impl Programs for HostPrograms {
+    fn run(&self, command: &[&str], tolerated: &[i32]) -> Result<bool> {
+        Ok(run(Command::new(command[0]).args(&command[1..]), tolerated)?.status.success())
+    }
+}
+
 pub fn cannot(action: &str, path: &Path) -> impl FnOnce(io::Error) -> Status {
     move |error| Status::internal(format!("cannot {action} {}: {error}", path.display()))
 }

@@ -2,15 +2,18 @@
 
 mod file_system;
 mod host;
+mod initiators;
 mod iscsi;
 mod mounts;
+mod nvme;
 mod publish;
 mod records;
 mod stage;
+mod sysfs;
 mod usage;
 
 pub use host::enter_mount_namespace;
-pub use iscsi::Iscsi;
+pub use initiators::Initiators;
 
 use crate::locks::Locks;
 use crate::proto::{Empty, NodeInfo, Topology};

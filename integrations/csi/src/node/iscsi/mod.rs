@@ -1,19 +1,18 @@
 //! Attaching with the kernel's iSCSI initiator, through the host's open-iscsi and multipath-tools.
 
-mod sysfs;
 #[cfg(test)]
 mod tests;
 
-use super::{Attacher, host};
+use super::Attacher;
+use super::host::{HostPrograms, Programs};
+use super::sysfs::Sysfs;
 use crate::connection::is_node_id;
 use crate::wait::{TIMEOUT, wait_for};
 use crate::{Connection, NodeConfig, Result, Target};
 use ashlar_types::iscsi::{target_name, unit_id};
 use ashlar_types::{ClusterId, VolumeId};
 use std::path::{Path, PathBuf};
-use std::process::Command;
 use std::time::Duration;
-use sysfs::Sysfs;
 use tonic::Status;
 
 const ISCSI_ERR_SESS_EXISTS: i32 = 15;
@@ -21,20 +20,6 @@ const ISCSI_ERR_NO_OBJS_FOUND: i32 = 21;
 /// The exit code of multipath and multipathd for every failure. It varies between versions whether having nothing to
 /// do is one, so their effect is read from sysfs instead.
 const MULTIPATH_FAILED: i32 = 1;
-
-trait Programs: std::fmt::Debug + Send + Sync {
-    /// Returns true for the exit code 0, and false for one in `tolerated`.
-    fn run(&self, command: &[&str], tolerated: &[i32]) -> Result<bool>;
-}
-
-#[derive(Debug)]
-struct HostPrograms;
-
-impl Programs for HostPrograms {
-    fn run(&self, command: &[&str], tolerated: &[i32]) -> Result<bool> {
-        Ok(host::run(Command::new(command[0]).args(&command[1..]), tolerated)?.status.success())
-    }
-}
 
 #[derive(Debug)]
 pub struct Iscsi {

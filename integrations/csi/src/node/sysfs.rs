@@ -1,4 +1,4 @@
-//! The kernel's view of iSCSI sessions, their disks and multipath maps.
+//! The kernel's view of iSCSI sessions, NVMe controllers, their disks and multipath maps.
 
 use crate::Result;
 use crate::node::host::{cannot, if_present};
@@ -23,7 +23,41 @@ pub struct MultipathMap {
     pub wwid: String,
 }
 
+pub struct NvmeController(PathBuf);
+
+impl NvmeController {
+    pub fn is_live(&self) -> bool {
+        attribute(&self.0.join("state")) == "live"
+    }
+
+    /// The namespace as this path sees it.
+    pub fn disk(&self) -> Result<Option<String>> {
+        Ok(names(&self.0)?.into_iter().find(|name| name.starts_with("nvme")))
+    }
+
+    pub fn rescan(&self) -> Result<()> {
+        let path = self.0.join("rescan_controller");
+        fs::write(&path, "1").map_err(cannot("write", &path))
+    }
+}
+
 impl Sysfs {
+    pub fn controllers(&self, nqn: &str) -> Result<Vec<NvmeController>> {
+        let class = self.0.join("class/nvme");
+        let all = names(&class)?.into_iter().map(|name| class.join(name));
+        Ok(all.filter(|path| attribute(&path.join("subsysnqn")) == nqn).map(NvmeController).collect())
+    }
+
+    /// A subsystem's disk, such as `nvme0n1`. Its paths, such as `nvme0c1n1`, are listed too but have no device files.
+    pub fn namespace(&self, nqn: &str) -> Result<Option<String>> {
+        let mut disks = names(&self.0.join("block"))?.into_iter();
+        Ok(disks.find(|disk| !disk.contains('c') && attribute(&self.of_disk(disk, "device/subsysnqn")) == nqn))
+    }
+
+    pub fn has_nvme_multipath(&self) -> bool {
+        attribute(&self.0.join("module/nvme_core/parameters/multipath")) == "Y"
+    }
+
     pub fn sessions(&self, target: &str) -> Result<Vec<Session>> {
         let class = self.0.join("class/iscsi_session");
         let mut sessions = Vec::new();
