@@ -14,7 +14,7 @@ from cinder import context, exception, objects
 from cinder.objects.volume import Volume
 from oslo_concurrency import lockutils
 
-from . import access
+from . import access, profiles
 from .api import Api, AshlarError, Json, retried
 
 LOG = logging.getLogger(__name__)
@@ -25,11 +25,17 @@ COPYING = ("downloading", "uploading")
 _copies: set[str] = set()
 
 
-def initiator(connector: Json) -> str:
-    name = connector.get("initiator")
+def initiator(connector: Json, is_nvme: bool) -> str:
+    key = "nqn" if is_nvme else "initiator"
+    name = connector.get(key)
     if not name or not isinstance(name, str):
-        raise exception.InvalidConnectorException(missing="initiator")
-    return name.lower()
+        raise exception.InvalidConnectorException(missing=key)
+    return name if is_nvme else name.lower()
+
+
+def host(connector: Json) -> str:
+    """Identifies a host by its iSCSI name, or by its NQN if it has only that."""
+    return initiator(connector, "nqn" in connector and not connector.get("initiator"))
 
 
 def connect(api: Api, volume: Volume, connector: Json) -> Json:
@@ -45,9 +51,10 @@ def connect(api: Api, volume: Volume, connector: Json) -> Json:
         if current.status in COPYING:
             _copies.add(claim)
     # Cinder adds encryption, caching and front-end QoS from its own volume type.
-    kept = ("target_", "auth_", "logical_block_size", "physical_block_size")
+    kept = ("target_", "auth_", "portals", "vol_uuid", "host_nqn", "logical_block_size", "physical_block_size")
     target = {key: value for key, value in data.items() if key.startswith(kept)}
-    return {"driver_volume_type": "iscsi", "data": {**target, "volume_id": volume.id, "discard": True}}
+    kind = "nvmeof" if "target_nqn" in target else "iscsi"
+    return {"driver_volume_type": kind, "data": {**target, "volume_id": volume.id, "discard": True}}
 
 
 def disconnect(api: Api, volume: Volume, connector: Json | None, force: bool = False) -> None:
@@ -80,10 +87,11 @@ def _choose_claim(volume: Volume, connector: Json) -> str:
 @retried
 def _grant(api: Api, volume: Volume, claim: str, connector: Json) -> Json:
     backing = api.volumes.get(volume.name)
+    name = initiator(connector, profiles.uses_nvme(backing))
     # A second reservation may own a claim that Cinder is about to record.
     if _reservations(volume) == 1:
         access.revoke(api, backing, _abandoned(volume, backing) - {claim})
-    return access.grant(api, backing, claim, initiator(connector), bool(connector.get("multipath")))
+    return access.grant(api, backing, claim, name, bool(connector.get("multipath")))
 
 
 def _ending(volume: Volume, backing: Json, connector: Json, force: bool) -> set[str]:
@@ -93,7 +101,7 @@ def _ending(volume: Volume, backing: Json, connector: Json, force: bool) -> set[
     # Only the copy passes `force`. Otherwise, one of the host's attachments is the one that ends.
     if _attachments_on_host(volume, connector) > (0 if force else 1):
         return set()
-    return {claim for claim, name in access.claims(backing).items() if name == initiator(connector)}
+    return {claim for claim, name in access.claims(backing).items() if name in (host(connector), connector.get("nqn"))}
 
 
 def _try_to_revoke(api: Api, volume: Volume, ending: set[str]) -> None:
@@ -132,7 +140,8 @@ def _recorded(volume: Volume) -> set[str]:
 
 
 def _attachments_on_host(volume: Volume, connector: Json) -> int:
-    return sum(str(each.get("initiator")).lower() == initiator(connector) for each in _connectors(volume))
+    connectors = _connectors(volume)
+    return sum(host(connector) in (str(each.get("initiator")).lower(), each.get("nqn")) for each in connectors)
 
 
 def _reservations(volume: Volume) -> int:

@@ -22,11 +22,12 @@ from .api import Api, AshlarError, Json, retried
 LOG = logging.getLogger(__name__)
 
 NoUpdates = tuple[None, None]
+PROTOCOLS: dict[str, str] = {"iscsi": constants.ISCSI, "nvme": constants.NVMEOF_TCP}
 QUOTAS = ("volumes", "snapshots", "groups", "gigabytes", "per_volume_gigabytes")
 
 
 class AshlarDriver(driver.VolumeDriver):  # type: ignore[misc]
-    """Serves the volumes of an Ashlar cluster over iSCSI."""
+    """Serves the volumes of an Ashlar cluster over iSCSI or NVMe/TCP."""
 
     VERSION = __version__
 
@@ -66,6 +67,7 @@ class AshlarDriver(driver.VolumeDriver):  # type: ignore[misc]
             state, found = "down", []
         common = {
             "backend_state": state,
+            "ashlar_protocol": self.configuration.ashlar_protocol,
             "location_info": self._location,
             "filter_function": self.get_filter_function(),
             "goodness_function": self.get_goodness_function(),
@@ -75,7 +77,7 @@ class AshlarDriver(driver.VolumeDriver):  # type: ignore[misc]
             "volume_backend_name": self.configuration.volume_backend_name or self.configuration.config_group,
             "vendor_name": "Ashlar",
             "driver_version": self.VERSION,
-            "storage_protocol": constants.ISCSI,
+            "storage_protocol": self._protocol,
             "shared_targets": False,
             "sparse_copy_volume": True,
             "pools": [pool | common for pool in found],
@@ -86,6 +88,10 @@ class AshlarDriver(driver.VolumeDriver):  # type: ignore[misc]
         about = "Provisioning mode: thin, lazy (thick, lazy-zeroed) or eager (thick, eager-zeroed)."
         self._set_property(properties, profiles.PROVISION, "Provisioning", about, "string", enum=list(profiles.MODES))
         return properties, "ashlar"
+
+    @property
+    def _protocol(self) -> str:
+        return PROTOCOLS[self.configuration.ashlar_protocol]
 
     def _pool_names(self) -> list[str]:
         return [pool["pool_name"] for pool in pools.report(self._api, self.configuration)]
@@ -105,7 +111,7 @@ class AshlarDriver(driver.VolumeDriver):  # type: ignore[misc]
         self._create(volume, source_volid=self._api.volumes.get(src_vref.name)["id"])
 
     def _create(self, volume: Volume, **source: str) -> None:
-        profile = _profile(volume.volume_type_id, volume.host)
+        profile = _profile(volume.volume_type_id, volume.host, self._protocol)
         volumes.create(self._api, volume.name, volume.size, profile, metadata={volumes.CREATOR: volume.host}, **source)
 
     @retried
@@ -123,18 +129,20 @@ class AshlarDriver(driver.VolumeDriver):  # type: ignore[misc]
         volumes.extend(self._api, volume.name, new_size)
 
     def retype(self, context: RequestContext, volume: Volume, new_type: VolumeType, diff: Json, host: Json) -> bool:
-        self._place(volume, new_type.id, host["host"])
+        self._place(volume, new_type.id, host)
         return True
 
     def migrate_volume(self, context: RequestContext, volume: Volume, host: Json) -> tuple[bool, None]:
         if host["capabilities"].get("location_info") != self._location:
             return False, None
-        self._place(volume, volume.volume_type_id, host["host"])
+        self._place(volume, volume.volume_type_id, host)
         return True, None
 
     @retried
-    def _place(self, volume: Volume, type_id: str, host: str) -> None:
-        volumes.retype(self._api, self._api.volumes.get(volume.name), _profile(type_id, host))
+    def _place(self, volume: Volume, type_id: str, host: Json) -> None:
+        # Cinder calls the driver of the source, and the destination may be a backend with another protocol.
+        protocol = PROTOCOLS.get((host.get("capabilities") or {}).get("ashlar_protocol", ""), self._protocol)
+        volumes.retype(self._api, self._api.volumes.get(volume.name), _profile(type_id, host["host"], protocol))
 
     @retried
     def create_snapshot(self, snapshot: Snapshot) -> None:
@@ -156,7 +164,7 @@ class AshlarDriver(driver.VolumeDriver):  # type: ignore[misc]
     # Connections
 
     def validate_connector(self, connector: Json) -> None:
-        connections.initiator(connector)
+        connections.initiator(connector, self._protocol == constants.NVMEOF_TCP)
 
     def initialize_connection(self, volume: Volume, connector: Json, **kwargs: object) -> Json:
         return connections.connect(self._api, volume, connector)
@@ -251,7 +259,8 @@ class AshlarDriver(driver.VolumeDriver):  # type: ignore[misc]
     @retried
     def manage_existing(self, volume: Volume, existing_ref: Json) -> Json:
         with lockutils.lock("ashlar-manage", external=True):
-            manage.adopt_volume(self._api, volume.name, _profile(volume.volume_type_id, volume.host), existing_ref)
+            profile = _profile(volume.volume_type_id, volume.host, self._protocol)
+            manage.adopt_volume(self._api, volume.name, profile, existing_ref)
         return {"provider_id": self._api.volumes.get(volume.name)["id"]}
 
     @retried
@@ -304,9 +313,9 @@ def _scheduled_host(volume: Volume) -> str | None:
     return host
 
 
-def _profile(type_id: str, host: str) -> profiles.Profile:
+def _profile(type_id: str, host: str, protocol: str) -> profiles.Profile:
     qos_specs = volume_types.get_volume_type_qos_specs(type_id)["qos_specs"]
-    return profiles.Profile.parse(_pool(host), volume_types.get_volume_type_extra_specs(type_id), qos_specs)
+    return profiles.Profile.parse(_pool(host), volume_types.get_volume_type_extra_specs(type_id), qos_specs, protocol)
 
 
 def _group_snapshot_name(owner: GroupSnapshot | Group) -> str:
