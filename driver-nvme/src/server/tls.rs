@@ -62,6 +62,8 @@ fn session(identity: String, psk: Vec<u8>) -> Result<Ssl, ErrorStack> {
     // After the handshake, Linux treats any record other than data as an error.
     context.set_num_tickets(0)?;
     context.set_options(SslOptions::NO_TICKET);
+    // Otherwise, each record takes two system calls.
+    context.set_read_ahead(true);
     // A write that was not ready may be repeated from another buffer.
     context.set_mode(SslMode::ACCEPT_MOVING_WRITE_BUFFER | SslMode::ENABLE_PARTIAL_WRITE);
     context.set_psk_server_callback(move |_, offered, buffer| match buffer.get_mut(..psk.len()) {
