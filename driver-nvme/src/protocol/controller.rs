@@ -66,6 +66,8 @@ pub struct Controller {
     pub is_optimized: bool,
     /// The last ANA log that the host has read called this path optimized.
     pub was_reported_optimized: bool,
+    /// For how long that has been wrong.
+    pub transition_seconds: u8,
     /// The number of changes to the ANA log or the discovery log.
     pub log_changes: u64,
 

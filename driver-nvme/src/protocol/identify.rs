@@ -65,7 +65,7 @@ fn controller(page: &mut [u8], nqn: &str, id: u16, state: &SubsystemState) {
     page[258] = 3; // ACL
     page[260] = 0b11; // FRMW: one read-only slot
     page[261] |= 0b11; // LPA: health by namespace, and command effects
-    page[342] = 10; // ANATT
+    page[342] = spec::ANA_TRANSITION_SECONDS; // ANATT
     page[343] = 0b101_0011; // ANACAP: optimized, non-optimized and change; the group is fixed
     page.set(344, ANA_GROUP.to_le_bytes()); // ANAGRPMAX
     page[348] = 1; // NANAGRPID

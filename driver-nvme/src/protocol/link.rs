@@ -10,6 +10,8 @@ use std::collections::VecDeque;
 
 /// The most memory that a link is given for data in flight and unsent replies.
 pub const BUDGET_BYTES_MAX: usize = 8 << 20;
+/// The same for an admin queue, which anyone can open at the discovery subsystem.
+const ADMIN_BUDGET_BYTES: usize = 32 << 10;
 const INPUT_BYTES: usize = 144 << 10;
 /// For admin queues, and for links that have been idle.
 const SMALL_INPUT_BYTES: usize = 8 << 10;
@@ -56,7 +58,7 @@ struct Transfer {
 impl Link {
     /// The buffer to append received bytes to. `None` while the host does not read its replies.
     pub fn input(&mut self) -> Option<&mut BytesMut> {
-        if self.output.remaining() > 2 * BUDGET_BYTES_MAX {
+        if self.output.remaining() > 2 * self.budget_bytes_max() {
             return None;
         }
         let missing = self.pdu_bytes.saturating_sub(self.input.len());
@@ -67,6 +69,10 @@ impl Link {
             self.input.reserve(usual.max(missing + pdu::IC_BYTES));
         }
         Some(&mut self.input)
+    }
+
+    fn budget_bytes_max(&self) -> usize {
+        if self.qid == 0 { ADMIN_BUDGET_BYTES } else { BUDGET_BYTES_MAX }
     }
 
     pub fn output(&mut self) -> &mut (impl Buf + Send + use<>) {
@@ -99,7 +105,7 @@ impl Link {
 
     /// Returns the next request whose data has arrived. Each must be passed to [`Link::complete`].
     pub(super) fn next_request(&mut self, budget_bytes: usize) -> Option<Request> {
-        self.receive(budget_bytes).unwrap_or_else(|error| {
+        self.receive(budget_bytes.min(self.budget_bytes_max())).unwrap_or_else(|error| {
             self.output.terminate(error, &self.input);
             (self.is_closed, self.error) = (true, Some(error));
             None

@@ -8,6 +8,8 @@ pub const QUEUE_ENTRIES_MAX: u16 = 128;
 pub const IO_QUEUES_MAX: u16 = 4;
 /// For one subsystem at one gateway.
 pub const CONTROLLERS_MAX: u16 = 64;
+/// For how long commands may fail with [`Status::ANA_TRANSITION`] (ANATT).
+pub const ANA_TRANSITION_SECONDS: u8 = 10;
 
 pub const VERSION: u32 = 0x0001_0400;
 pub const NSID: u32 = 1;

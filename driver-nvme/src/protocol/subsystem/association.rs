@@ -49,6 +49,12 @@ impl Subsystem {
     pub(super) fn create_controller(&mut self, connect: &Connect) -> Result<u16, Reply> {
         let keys = self.state.hosts.keys(&connect.host).filter(|keys| keys.tls == connect.tls);
         let keys = keys.ok_or(Status::CONNECT_INVALID_HOST)?.clone();
+        // Peers without the secret must not be able to occupy all controllers.
+        if self.controllers.len() == usize::from(CONTROLLERS_MAX)
+            && let Some((&oldest, _)) = self.queues.iter().find(|(_, it)| it.qid == 0 && !it.is_authenticated())
+        {
+            self.remove_queue(oldest, "it had not authenticated when another host needed a controller");
+        }
         // A random start makes it unlikely that a late Connect for an old controller finds a new one.
         let start = u16::from(connect.seed[0]);
         let mut numbers = (start..start + CONTROLLERS_MAX).map(|nth| self.first_controller + nth % CONTROLLERS_MAX);
@@ -116,7 +122,8 @@ impl Subsystem {
             let limit = match controller.keep_alive_ms {
                 0 if controller.is_enabled() && !is_discovery => u32::MAX,
                 0 => DEFAULT_KEEP_ALIVE_SECONDS,
-                milliseconds => milliseconds.div_ceil(1000),
+                // A host counts completions as traffic too, so its next command may come a whole timeout late.
+                milliseconds => 2 * milliseconds.div_ceil(1000),
             };
             controller.silent_seconds += 1;
             if controller.silent_seconds > limit {
@@ -124,6 +131,7 @@ impl Subsystem {
             }
         }
         expired.into_iter().for_each(|(id, reason)| self.close_queue(id, reason));
+        self.age_transitions();
         self.age_challenges();
     }
 

@@ -14,7 +14,7 @@
 use super::Subsystem;
 use crate::protocol::controller::Role;
 use crate::protocol::events::Event;
-use crate::protocol::spec::Status;
+use crate::protocol::spec::{ANA_TRANSITION_SECONDS, Status};
 
 /// After this time, a host that does not answer events is made to connect again, which proves as much.
 const CHALLENGE_SECONDS: u32 = 3;
@@ -50,6 +50,17 @@ impl Subsystem {
             }
         }
         self.update_roles();
+    }
+
+    /// A host without multipath reads the ANA log only when its user asks, and would otherwise be refused for good.
+    pub(super) fn age_transitions(&mut self) {
+        for controller in self.controllers.values_mut() {
+            let is_outdated = controller.was_reported_optimized && !controller.is_optimized;
+            controller.transition_seconds = if is_outdated { controller.transition_seconds + 1 } else { 0 };
+            if controller.transition_seconds == ANA_TRANSITION_SECONDS {
+                (controller.was_reported_optimized, controller.transition_seconds) = (false, 0);
+            }
+        }
     }
 
     pub(super) fn age_challenges(&mut self) {

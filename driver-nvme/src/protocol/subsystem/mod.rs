@@ -5,6 +5,8 @@ mod association;
 mod cluster;
 mod fence;
 mod io;
+#[cfg(test)]
+mod tests;
 
 use super::auth::Authentication;
 use super::command::{Reply, Request};
