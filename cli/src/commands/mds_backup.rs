@@ -16,7 +16,7 @@ use ashlar_deploy::place::Place;
 use ashlar_deploy::up::site::Site;
 use ashlar_deploy::up::{configs, inventory};
 use ashlar_deploy::{DeployError, process};
-use ashlar_mds::backup::{self, ClusterState, Command, Finding};
+use ashlar_mds::backup::{self, ClusterState, Command, Finding, Rewraps};
 use ashlar_mds::backup_file;
 use ashlar_seal::Passphrase;
 use ashlar_system::account::as_owner_of;
@@ -32,9 +32,15 @@ const PATIENCE: Duration = Duration::from_secs(120);
 
 pub async fn backup(control: &Control, file: &Path, passphrase_file: Option<&Path>) -> Result<Output, CliError> {
     let passphrase = files::passphrase(passphrase_file)?;
+    let rewraps = || async { super::key::status(control).await.ok().map(Rewraps::from) };
+    let rewraps_before = rewraps().await;
     let bytes: Vec<u8> = control.clone().with_patience(PATIENCE).call(ControlRequest::MdsBackup).await?;
     let output = save(&bytes, file, passphrase.as_ref())?;
-    record_backup(control).await;
+    if rewraps().await == rewraps_before {
+        record_backup(control).await;
+    } else {
+        note("warning: the master key may have been rotated during this backup; take another one");
+    }
     Ok(output)
 }
 

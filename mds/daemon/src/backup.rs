@@ -5,6 +5,7 @@ use ashlar_mds_core::node::{MetadataNode, NodeError, NodeEvent};
 use ashlar_trust::Credentials;
 use ashlar_types::Tick;
 
+pub use crate::keys::rewraps::Rewraps;
 pub use ashlar_mds_core::state::{ClusterState, Command, Finding, FormatError, decode_survey, encode_survey};
 
 /// All that this node has, which needs no majority.

@@ -3,6 +3,7 @@
 
 use crate::backup_file::{self, BackupFileError};
 use crate::caller::Caller;
+use crate::keys::rewraps::Rewraps;
 use crate::node_thread::NodeHandle;
 use ashlar_mds_core::state::{ClusterState, FormatError};
 use ashlar_schedule_types::{METADATA_PREFIX, Outcome, Schedule, ScheduleId, Stored, Target, Zone};
@@ -10,6 +11,7 @@ use ashlar_seal::{EnvelopeError, Passphrase, PassphraseFile};
 use ashlar_trust::{TrustError, unix_now};
 use ashlar_types::Level;
 use ashlar_types::control::{ControlError, ControlReply, ControlRequest};
+use ashlar_types::encryption::{EncryptionRequest, KeyStatus};
 use ashlar_wire_control::FromReply;
 use ashlar_wire_control::records::{self, Changed};
 use std::cmp::Reverse;
@@ -76,6 +78,7 @@ async fn back_up(node: &NodeHandle, stored: Stored, passphrase: Option<Arc<Passp
     let Some(started_at) = schedule.begin(unix_now())? else { return Ok(()) };
     let Changed { revision, .. } = call(node, stored.replace(&schedule)).await?;
     let claimed = Stored { schedule: schedule.clone(), revision };
+    let rewraps_before = rewraps(node).await;
     let state = call(node, ControlRequest::MdsBackup).await?;
 
     let host = ashlar_trust::hosts::host_name();
@@ -101,7 +104,9 @@ async fn back_up(node: &NodeHandle, stored: Stored, passphrase: Option<Arc<Passp
         schedule.progress.saved_on.insert(host.clone());
         schedule.progress.is_encrypted = files.passphrase.is_some();
         (outcome.created, outcome.file) = (1, Some(format!("{host}:{}", files.path(at).display())));
-        ask(node, ControlRequest::MdsBackupDone { at: unix_now() }).await?;
+        if rewraps(node).await == rewraps_before {
+            ask(node, ControlRequest::MdsBackupDone { at: unix_now() }).await?;
+        }
         result = expire(node, &claimed, &files, saved).await.map(|count| outcome.expired += count);
     }
     if let Err(error) = result {
@@ -110,6 +115,11 @@ async fn back_up(node: &NodeHandle, stored: Stored, passphrase: Option<Arc<Passp
     }
     schedule.finish(outcome, unix_now());
     ask(node, claimed.replace(&schedule)).await.map(drop)
+}
+
+/// `None` below level 6, which has no keys.
+async fn rewraps(node: &NodeHandle) -> Option<Rewraps> {
+    call::<KeyStatus>(node, EncryptionRequest::Status.into()).await.ok().map(Rewraps::from)
 }
 
 async fn expire(node: &NodeHandle, claimed: &Stored, files: &Files, saved: Option<u64>) -> Fallible<u64> {

@@ -4,6 +4,7 @@
 //! This file answers requests. `upkeep` runs in the background, and `key_files` keeps the nodes' key files equal.
 
 mod key_files;
+pub(crate) mod rewraps;
 mod upkeep;
 
 use crate::caller::{Caller, Denial};
