@@ -105,13 +105,17 @@ impl Targets {
         Ok(known.into_iter().map(|kept| kept.value).filter(|target| self.serves(target)).collect())
     }
 
+    /// The record under the target's key, which may be one of the other protocol.
+    async fn record(&self, name: &str) -> Result<Option<Versioned<IscsiTarget>>, TargetError> {
+        records::one(&self.portal.control, &key(TARGETS, name)).await.map_err(TargetError::unavailable)
+    }
+
     pub async fn find(&self, name: &str) -> Result<Versioned<IscsiTarget>, TargetError> {
         // Such a name could not be part of a record's key.
         if !is_name(&record_name(name)) || !name.is_ascii() {
             return Err(TargetError::NotFound);
         }
-        let found = records::one(&self.portal.control, &key(TARGETS, name)).await;
-        let found: Option<Versioned<IscsiTarget>> = found.map_err(TargetError::unavailable)?;
+        let found = self.record(name).await?;
         found.filter(|kept| kept.value.name == name && self.serves(&kept.value)).ok_or(TargetError::NotFound)
     }
 
@@ -232,6 +236,10 @@ impl Targets {
         let (control, key) = (&self.portal.control, key(RESERVATIONS, target));
         for _ in 0..TRIES {
             let still_here = match tenure {
+                // A takeover for the other protocol has deleted them, and now uses their key.
+                None if self.record(target).await?.is_some_and(|it| it.value.name != target) => {
+                    return Ok(Err(T::default()));
+                }
                 None => None,
                 Some(tenure) => Some(self.ownership(target, tenure).await?.ok_or_else(TargetError::contended)?),
             };
