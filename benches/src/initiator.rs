@@ -1,11 +1,13 @@
-//! Load over vhost-user and iSCSI, for which Debian's fio has no engine.
+//! Load over vhost-user, iSCSI and NVMe/TCP, for which Debian's fio has no engine.
 //!
 //! It works as fio does: one thread, one buffer per request in flight, and sleeping instead of polling.
 
 mod iscsi;
+mod nvme;
 mod virtio;
 
 pub use iscsi::Iscsi;
+pub use nvme::Nvme;
 pub use virtio::Virtio;
 
 use crate::client::{CHECKED_BYTES, Client, Run};

@@ -2,11 +2,11 @@
 
 use super::Bench;
 use super::plan::{Row, Transport, Turn};
-use super::results::Results;
+use super::results::{Results, System};
 use crate::client::{Client, Fio};
 use crate::cluster::Cluster;
 use crate::error::BenchError;
-use crate::initiator::{Driver, Iscsi, Virtio};
+use crate::initiator::{Driver, Iscsi, Nvme, Virtio};
 use crate::library::{self, Library};
 use crate::measure;
 use std::path::Path;
@@ -28,6 +28,10 @@ pub fn run(
         |volume, pool| cluster.ashlar(&["volume", "create", volume, "--size", &bytes.to_string(), "--pool", pool]);
     create("replicated", "default")?;
     for row in bench.plan.rows().filter(|row| row.transport() == transport) {
+        // The released versions have no NVMe/TCP.
+        if row == Row::Nvme && turn.system() != System::Ashlar && bench.plan.only.is_empty() {
+            continue;
+        }
         let volume = if row == Row::Ec { "coded" } else { "replicated" };
         if row == Row::Ec {
             cluster.ashlar(&["pool", "create", "ec", "--ec", "2+1", "--failure-domain", "osd"])?;
@@ -68,6 +72,11 @@ fn front_end(cluster: &Cluster, row: Row, volume: &str, bytes: u64) -> Result<Bo
         Row::Iscsi => {
             let reply = attach("--iscsi")?;
             Box::new(Driver::new(Iscsi::login(&text(&reply, "portal")?, &text(&reply, "target")?), bytes)?)
+        }
+        Row::Nvme => {
+            let reply = attach("--nvme")?;
+            let portal = reply["portals"][0].as_str().unwrap_or_default();
+            Box::new(Driver::new(Nvme::connect(portal, &text(&reply, "nqn")?), bytes)?)
         }
         Row::Nbd => {
             let engine = measure::nbd_device(&measure::attach_nbd(cluster, volume)?);

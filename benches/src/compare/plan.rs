@@ -45,6 +45,8 @@ pub enum Row {
     VhostUser,
     /// An iSCSI initiator, with TCP throughout
     Iscsi,
+    /// An NVMe/TCP host, with TCP throughout
+    Nvme,
     /// fio over NBD, with Unix sockets throughout
     Nbd,
     /// The client library on a 2+1 erasure-coded pool, with Unix sockets throughout
@@ -57,6 +59,7 @@ impl Row {
             Row::Library => "library",
             Row::VhostUser => "vhost-user",
             Row::Iscsi => "iSCSI",
+            Row::Nvme => "NVMe/TCP",
             Row::Nbd => "NBD",
             Row::Ec => "EC 2+1",
         }
@@ -64,7 +67,7 @@ impl Row {
 
     pub fn transport(self) -> Transport {
         match self {
-            Row::Library | Row::VhostUser | Row::Iscsi => Transport::Tcp,
+            Row::Library | Row::VhostUser | Row::Iscsi | Row::Nvme => Transport::Tcp,
             Row::Nbd | Row::Ec => Transport::Unix,
         }
     }
@@ -77,7 +80,7 @@ impl Row {
     fn usually_runs(self, workload: Workload) -> bool {
         match self {
             Row::Library => true,
-            Row::VhostUser | Row::Iscsi | Row::Nbd => workload.kind().random,
+            Row::VhostUser | Row::Iscsi | Row::Nvme | Row::Nbd => workload.kind().random,
             Row::Ec => matches!(workload, Workload::Write1m | Workload::WriteQd32),
         }
     }
