@@ -57,7 +57,7 @@ NOT_CODED = (
     "scrub::damage_that_no_copy",
 )
 CODED_SAMPLE = f"^(crash|discards|clone_data)::|^{CODED_LIFECYCLE}"
-ENCRYPTED = "clients|clone_data|crash|differences|discards|iscsi|nbd_protocol|sectors|shrinks|snapshots|vhost"
+ENCRYPTED = "clients|clone_data|crash|differences|discards|iscsi|nbd_protocol|nvme|sectors|shrinks|snapshots|vhost"
 
 GATE_SEEDS = 200
 SIMULATOR_SLICES = 9

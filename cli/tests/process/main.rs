@@ -68,6 +68,8 @@ mod nbd_hostile;
 mod nbd_protocol;
 mod nbd_restart;
 mod nbd_siege;
+mod nvme;
+mod nvme_commands;
 mod owners;
 mod perf;
 mod placement;
