@@ -48,6 +48,16 @@ async fn the_volume_type_selects_nvme_and_each_host_is_fenced_when_it_leaves() {
 }
 
 #[tokio::test]
+async fn the_first_host_of_a_target_learns_the_sector_size() {
+    for protocol in ["iSCSI", "NVMe-TCP"] {
+        let cloud = with_both_protocols();
+        let volume = volume_of_type(&cloud, json!({"storage_protocol": protocol, "ashlar:sector_size": "4096"})).await;
+        let (_, info) = attach(&cloud, &volume, &compute_host("one")).await;
+        assert_eq!(info["logical_block_size"], "4096", "{info}");
+    }
+}
+
+#[tokio::test]
 async fn nvme_is_never_replaced_by_another_protocol() {
     let cloud = with_portal();
     let volume = volume_of_type(&cloud, json!({"storage_protocol": "nvmeof"})).await;
