@@ -6,7 +6,7 @@ import { Card } from "../components/layout";
 import { type Column, Table } from "../components/table";
 import { duration, latency, number } from "../format";
 
-const protocolName = (protocol: string) => ({ nbd: "NBD", iscsi: "iSCSI" })[protocol] ?? protocol;
+const protocolName = (protocol: string) => ({ nbd: "NBD", iscsi: "iSCSI", nvme: "NVMe/TCP" })[protocol] ?? protocol;
 
 const CLIENT_COLUMNS: Column<Client>[] = [
   { title: "Client", kind: "text", cell: (client) => client.peer },

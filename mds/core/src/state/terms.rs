@@ -66,8 +66,8 @@ impl ClusterState {
         let target = format!("{TARGETS}{}", target_name(self.cluster, self.first_id(volume)));
         if !policy.allow.is_empty() && name.snapshot.is_none() && self.record(&target).is_some() {
             return Err(wrong_state(format!(
-                "volume {name} is an iSCSI target, and access lists do not apply to iSCSI; use --initiator and \
-                 --chap of `volume attach` instead"
+                "volume {name} is an iSCSI target or an NVMe subsystem, and access lists apply only to NBD; use \
+                 --initiator and --chap, or --host-nqn and --dhchap, of `volume attach` instead"
             )));
         }
         self.set_policy(volume, id, policy);
