@@ -34,7 +34,9 @@ class Migration:
 
     def _relay(self) -> bytes:
         data = self._input.recv(256 << 10)
-        self._output.sendall(data)
+        # Even an empty write fails once the destination has read everything and closed the stream.
+        if data:
+            self._output.sendall(data)
         return data
 
     def copy_half_of_the_buffers(self) -> None:
