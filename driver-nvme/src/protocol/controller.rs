@@ -43,7 +43,6 @@ pub enum Role {
     /// It becomes active when its host answers an event.
     Challenged {
         is_sent: bool,
-        seconds: u32,
     },
     Active,
 }
@@ -61,6 +60,8 @@ pub struct Controller {
     pub silent_seconds: u32,
 
     pub role: Role,
+    /// The age of an unanswered challenge. It outlasts the role, or an abandoned controller could keep taking the volume.
+    pub challenge_seconds: Option<u32>,
     /// The commands that wait for the role `Active`.
     pub held: Vec<(QueueId, Request)>,
     pub is_optimized: bool,

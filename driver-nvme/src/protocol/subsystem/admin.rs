@@ -56,6 +56,7 @@ impl Subsystem {
             (false, true) => self.on_enabled(number),
             (true, false) => {
                 (controller.role, controller.events) = (Role::Standby, Events::default());
+                controller.challenge_seconds = None;
                 if let (Some(request), Some(link)) = (controller.event_request.take(), self.link(id)) {
                     link.discard(request);
                 }
@@ -70,7 +71,7 @@ impl Subsystem {
     pub(super) fn send_events(&mut self) {
         for controller in self.controllers.values_mut().filter(|it| it.event_request.is_some()) {
             let mut event = controller.events.take();
-            if let Role::Challenged { is_sent, .. } = &mut controller.role {
+            if let Role::Challenged { is_sent } = &mut controller.role {
                 // Any event serves as the challenge. It ignores the mask, which a host without multipath never clears.
                 event = event.or(Some(Event::AnaChanged).filter(|event| controller.events.is_enabled(*event)));
                 *is_sent = event.is_some();

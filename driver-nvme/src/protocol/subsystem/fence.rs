@@ -43,11 +43,13 @@ impl Subsystem {
 
     pub(super) fn on_event_request(&mut self, number: u16) {
         let controller = self.controller(number);
-        if matches!(controller.role, Role::Challenged { is_sent: true, .. }) && !controller.ignores_event_limit {
-            controller.role = Role::Active;
+        if matches!(controller.role, Role::Challenged { is_sent: true }) && !controller.ignores_event_limit {
+            (controller.role, controller.challenge_seconds) = (Role::Active, None);
             for (queue, request) in std::mem::take(&mut controller.held) {
                 self.execute(queue, request, false);
             }
+        } else if controller.role == Role::Standby {
+            controller.challenge_seconds = None;
         }
         self.update_roles();
     }
@@ -65,14 +67,13 @@ impl Subsystem {
 
     pub(super) fn age_challenges(&mut self) {
         for controller in self.controllers.values_mut() {
-            if let Role::Challenged { seconds, .. } = &mut controller.role {
+            if let Some(seconds) = &mut controller.challenge_seconds {
                 *seconds += 1;
             }
         }
-        self.remove_controllers(
-            "the host did not confirm the path",
-            |it| matches!(it.role, Role::Challenged { seconds, .. } if seconds > CHALLENGE_SECONDS),
-        );
+        self.remove_controllers("the host did not confirm the path", |it| {
+            it.challenge_seconds > Some(CHALLENGE_SECONDS)
+        });
         self.update_roles();
     }
 
@@ -92,7 +93,8 @@ impl Subsystem {
             } else if !self.owns_volume() {
                 self.queries.refresh_if_idle();
             } else if !self.other_roles(number).any(|role| matches!(role, Role::Challenged { .. })) {
-                self.promote(number, Role::Challenged { is_sent: false, seconds: 0 });
+                self.promote(number, Role::Challenged { is_sent: false });
+                self.controller(number).challenge_seconds.get_or_insert(0);
             }
         }
         for number in numbers {

@@ -64,6 +64,12 @@ impl Rig {
         }
     }
 
+    fn lose_volume(&mut self) {
+        self.state.ownership = None;
+        self.core.refresh();
+        self.answer_queries();
+    }
+
     fn completion(&mut self, id: QueueId) -> Option<Completion> {
         self.answer_queries();
         let (end, output) = (self.ends.get_mut(&id)?, self.core.link(id)?.output());
@@ -84,14 +90,26 @@ fn an_ana_transition_ends_even_if_the_host_never_reads_the_log_again() {
     let (admin, number) = rig.enabled_controller();
     let (io, _) = rig.connect(TRUSTED, 1, number);
     assert_eq!(rig.status(admin, Command::ana_log()), Some(0));
-    rig.state.ownership = None;
-    rig.core.refresh();
-    rig.answer_queries();
+    rig.lose_volume();
     for _ in 0..ANA_TRANSITION_SECONDS {
         assert_eq!((rig.status(io, Command::read(0, 512)), rig.state.ownership), (Some(0x303), None));
         rig.core.on_second();
     }
     assert_eq!((rig.status(io, Command::read(0, 512)), rig.state.ownership), (None, OWNERSHIP));
+}
+
+#[test]
+fn an_abandoned_controller_stops_taking_the_volume_from_a_busy_gateway() {
+    let mut rig = Rig::new();
+    let (_, number) = rig.enabled_controller();
+    let (io, _) = rig.connect(TRUSTED, 1, number);
+    rig.lose_volume();
+    assert_eq!((rig.status(io, Command::read(0, 512)), rig.state.ownership), (None, OWNERSHIP));
+    for _ in 0..4 {
+        rig.core.on_second();
+        rig.lose_volume();
+    }
+    assert!(rig.core.is_idle() && rig.state.ownership.is_none());
 }
 
 #[test]
