@@ -81,4 +81,20 @@ def stack_steps() -> list[Step]:
             seconds=120,
             first_seconds=120,
         ),
+        stack(
+            "vhost-migration",
+            "live migrations of a guest with a vhost-user disk",
+            "tests/vhost-migration/run",
+            HOSTS.plus("tests/vhost-migration/", "cli/src/commands/attach"),
+            seconds=180,
+            first_seconds=90,
+        ),
+        stack(
+            "nvme",
+            "NVMe/TCP with Linux's initiator in an emulated host",
+            "tests/nvme/run",
+            (HOSTS | Files(("ashlar-ops",))).plus("tests/nvme/", "cli/src/commands/attach", "cli/src/commands/nvme.rs"),
+            seconds=360,
+            first_seconds=120,
+        ),
     ]
