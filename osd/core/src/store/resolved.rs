@@ -146,6 +146,9 @@ impl Stack<'_> {
         wanted: impl Iterator<Item = BlockIndex>,
     ) -> Option<NextBelow> {
         let uses_maps = self.below.len() >= LAYERS_MIN;
+        // A job's fill can add a block to a layer that the read has passed, if a scratch layer lies above it. The read
+        // then misses the block in the next layer and starts again. After the last layer, it goes back instead.
+        let earliest = if from < self.below.len() { from } else { 0 };
         let mut found: Option<(usize, u16, u16, bool)> = None;
         let mut wanted = wanted.peekable();
         while let Some(quarter) = wanted.peek().map(quarter_of) {
@@ -153,7 +156,7 @@ impl Stack<'_> {
             let unresolved = self.first_with_any(from.max(map.map_or(0, |map| map.taken_in)));
             while let Some(BlockIndex(block)) = wanted.next_if(|block| quarter_of(block) == quarter) {
                 let layer = map.map(|map| map.layers[usize::from(block) % SLOTS]).filter(|layer| *layer != UNKNOWN);
-                let Some(nth) = layer.map_or(unresolved, |layer| Some(from.max(layer.into()))) else { continue };
+                let Some(nth) = layer.map_or(unresolved, |layer| Some(earliest.max(layer.into()))) else { continue };
                 found = match found {
                     Some((best, first, _, is_resolved)) if best == nth => Some((best, first, block, is_resolved)),
                     Some(better) if better.0 < nth => Some(better),

@@ -200,6 +200,10 @@ fn walk_down(rig: &mut Rig<Honest>, workload: &mut Workload, model: &Model, told
     let is_settled =
         |nth: usize| chunks.get(&ChunkId { layer: below[nth], index }).is_none_or(|chunk| chunk.prepared.is_empty());
     let mut wanted: Vec<BlockIndex> = workload.range().iter().filter(|_| !workload.rng.one_in(4)).collect();
+    // As for a read that has passed all layers before the blocks were filled in.
+    if let Some(next) = rig.store.next_below(pg, &below, below.len(), index, wanted.iter().copied()) {
+        assert_eq!((0..below.len()).find(|nth| has(*nth, next.range.first())), Some(next.nth));
+    }
     let mut from = 0;
     while let Some(next) = rig.store.next_below(pg, &below, from, index, wanted.iter().copied()) {
         let NextBelow { nth, range, is_resolved } = next;
