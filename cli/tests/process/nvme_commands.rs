@@ -98,6 +98,7 @@ fn a_key_file_is_read_as_editors_save_it_and_mistakes_are_named() {
     let [host, controller] = [1, 2].map(|byte| Key::new(KeyKind::DhChap, [byte; 32]).text());
     let tls = Key::new(KeyKind::Tls, [3; 32]).text();
     assert_refused(&cluster, &command, "cannot read");
+    assert_refused(&cluster, &attach(&["--tls", "--host-nqn", &format!("{ONE:x<135}")]), "at most 134 bytes");
     for (content, reason) in [
         ("\n".to_owned(), "has no key"),
         (format!("{host}\npassword"), "line 2"),

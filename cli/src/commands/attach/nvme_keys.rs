@@ -9,8 +9,14 @@ use std::path::Path;
 
 const FILE_BYTES_MAX: u64 = 64 << 10;
 const SHA256_BYTES: usize = 32;
+/// A TLS identity has room for 200 bytes of NQNs, and a subsystem's takes up to 66.
+const TLS_HOST_NQN_BYTES_MAX: usize = 134;
 
 pub fn choose(args: &NvmeArgs) -> Result<HostKeys, CliError> {
+    if args.tls && args.host_nqn.as_ref().is_some_and(|nqn| nqn.len() > TLS_HOST_NQN_BYTES_MAX) {
+        let what = format!("with --tls, the host's NQN can have at most {TLS_HOST_NQN_BYTES_MAX} bytes");
+        return Err(CliError::Usage { what });
+    }
     let given = match &args.nvme_key_file {
         Some(path) => read(path).map_err(|reason| CliError::Config { path: path.clone(), reason })?,
         None => HostKeys::default(),
