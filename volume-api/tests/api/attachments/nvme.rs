@@ -52,6 +52,7 @@ async fn the_first_host_of_a_target_learns_the_sector_size() {
     for protocol in ["iSCSI", "NVMe-TCP"] {
         let cloud = with_both_protocols();
         let volume = volume_of_type(&cloud, json!({"storage_protocol": protocol, "ashlar:sector_size": "4096"})).await;
+        cloud.until("available", "volumes", &volume).await;
         let (_, info) = attach(&cloud, &volume, &compute_host("one")).await;
         assert_eq!(info["logical_block_size"], "4096", "{info}");
     }
