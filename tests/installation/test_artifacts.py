@@ -11,21 +11,23 @@ from checks import eventually, require_same_bytes
 from nbd_client import MIB, NbdClient
 from shell import artifact, packages, run
 
+DEBS = ("ashlar_*.deb", "ashlar-proxmox_*.deb")
+
 
 class Artifacts(unittest.TestCase):
     def test_checksums(self) -> None:
         report = run("env", f"--chdir={packages()}", "sha256sum", "--check", "--strict", "SHA256SUMS")
-        expected = [f"{artifact(pattern).name}: OK" for pattern in ("*.deb", "*.tar.gz", "*.oci.tar")]
+        expected = [f"{artifact(pattern).name}: OK" for pattern in (*DEBS, "*.tar.gz", "*.oci.tar")]
         self.assertCountEqual(report.splitlines(), expected)
 
     def test_monitoring_files(self) -> None:
-        for listing in (run("dpkg-deb", "--contents", artifact("*.deb")), run("tar", "-tf", artifact("*.tar.gz"))):
+        for listing in (run("dpkg-deb", "--contents", artifact(DEBS[0])), run("tar", "-tf", artifact("*.tar.gz"))):
             for name in ("prometheus/prometheus.yml", "prometheus/ashlar-alerts.yml", "grafana/ashlar-cluster.json"):
                 self.assertIn(f"/share/ashlar/{name}\n", listing)
             self.assertIn("/share/doc/ashlar/docs/reference/health.md\n", listing, "the alerts link to this runbook")
 
     def test_lintian(self) -> None:
-        print(run("lintian", "--allow-root", "--fail-on=error,warning", "--tag-display-limit=0", artifact("*.deb")))
+        print(run("lintian", "--allow-root", "--fail-on=error,warning", "--tag-display-limit=0", *map(artifact, DEBS)))
 
     def test_image_serves_a_volume(self) -> None:
         directory = Path(self.enterContext(tempfile.TemporaryDirectory()))

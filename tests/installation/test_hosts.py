@@ -29,7 +29,7 @@ def provide_newer_package(hosts: list[Container]) -> None:
     """Only its version differs. The release test covers upgrades between different binaries."""
     with tempfile.TemporaryDirectory() as directory:
         tree, package = Path(directory, "tree"), Path(directory, "newer.deb")
-        run("dpkg-deb", "--raw-extract", artifact("*.deb"), tree)
+        run("dpkg-deb", "--raw-extract", artifact("ashlar_*.deb"), tree)
         run("sed", "-i", "/^Version:/s/$/+1/", tree / "DEBIAN/control")
         run("dpkg-deb", "-Znone", "--build", tree, package)
         for host in hosts:
