@@ -34,7 +34,7 @@ def create_network() -> None:
     _ip(f"link set dev {BRIDGE} up")
 
 
-def _qemu() -> list[str]:
+def bare_qemu() -> list[str]:
     """QEMU may be from a newer Debian than the host, so it runs with its own loader and libraries."""
     usr = emulator() / "usr"
     libraries = usr / "lib/x86_64-linux-gnu"
@@ -42,8 +42,11 @@ def _qemu() -> list[str]:
         *(f"{libraries}/ld-linux-x86-64.so.2", "--library-path", str(libraries), f"{usr}/bin/qemu-system-x86_64"),
         *("-L", f"{usr}/share/qemu", "-L", f"{usr}/share/seabios"),
         *("-accel", "tcg", "-cpu", "Westmere,+rdrand", "-nodefaults", "-no-reboot", "-display", "none"),
-        *("-kernel", f"{emulator()}/vmlinuz", "-initrd", f"{emulator()}/initrd"),
     ]
+
+
+def _qemu() -> list[str]:
+    return [*bare_qemu(), "-kernel", f"{emulator()}/vmlinuz", "-initrd", f"{emulator()}/initrd"]
 
 
 class Machine:

@@ -1,0 +1,1 @@
+"""Tests the storage plugin for Proxmox VE."""
