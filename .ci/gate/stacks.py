@@ -1,4 +1,4 @@
-"""The heavy steps that run Ashlar under a real OpenStack, Kubernetes or libvirt."""
+"""The heavy steps that run Ashlar under a real OpenStack, Kubernetes, libvirt or Proxmox VE."""
 
 from .model import Files, Step, Tier
 from .parts import GATEWAY, PRODUCT, SUITE_SUPPORT, VOLUME_API
@@ -7,6 +7,7 @@ CLOUD = VOLUME_API.plus("docs/openstack/")
 CINDER = (CLOUD | GATEWAY).plus("integrations/cinder/", "tests/cinder-driver/")
 CSI = Files(("ashlar-csi",), ("integrations/kubernetes/", "packaging/")) | VOLUME_API
 HOSTS = GATEWAY.plus("tests/machine/", "tests/installation/roots.sh", "docs/guide/iscsi.md")
+PROXMOX = Files(("ashlar-ops",), ("integrations/proxmox/", "packaging/", "tests/proxmox/", "docs/guide/proxmox.md"))
 
 
 def stack(name: str, about: str, command: str, watches: Files, seconds: int, first_seconds: int) -> Step:
@@ -79,6 +80,14 @@ def stack_steps() -> list[Step]:
             "tests/libvirt/run",
             (HOSTS | Files(("ashlar-ops",))).plus("tests/libvirt/", "docs/guide/libvirt.md", "cli/src/commands/attach"),
             seconds=120,
+            first_seconds=120,
+        ),
+        stack(
+            "proxmox",
+            "the storage plugin in the real PVE::Storage, on two nodes",
+            "tests/proxmox/run",
+            (HOSTS | PROXMOX).plus("cli/src/commands/"),
+            seconds=180,
             first_seconds=120,
         ),
         stack(

@@ -151,6 +151,7 @@ def gate_steps(numbers: Numbers) -> list[Step]:
         Step("format", gate, "rustfmt", ("cargo", "fmt", "--all", "--", "--check"), needs_build=False),
         Step("shellcheck", gate, "lints of shell scripts", (".ci/lint", "shell"), needs_build=False),
         Step("python", gate, "ruff and mypy", (".ci/lint", "python"), needs_build=False),
+        Step("perlcritic", gate, "lints of Perl", (".ci/lint", "perl"), needs_build=False),
         Step(
             "typescript",
             gate,
