@@ -100,6 +100,25 @@ class Disks(unittest.TestCase):
         self.start_from_manual("iSCSI", "disk3")
         self.assert_guest_writes()
 
+    def test_blockcopy_moves_a_running_guest_in(self):
+        self.define()
+        self.volume, self.data = "disk4", os.urandom(4 * MIB)
+        Path("image").write_bytes(self.data)
+        shell("qemu-img convert -f raw -O qcow2 image old.qcow2")
+        Path("old.xml").write_text(
+            f"<disk type='file'><driver type='qcow2' discard='unmap'/><source file='{HOME}/old.qcow2'/>"
+            "<target dev='vda'/><serial>old</serial></disk>"
+        )
+        shell("virsh attach-device guest1 old.xml --config; virsh start guest1")
+        self.guest.wait_for_boot()
+        follow("Moving a running guest in")
+        self.assert_guest_reads()
+        self.assert_guest_writes(across_crash=True)
+        disk = ElementTree.fromstring(shell("virsh dumpxml --inactive guest1")).find("devices/disk")
+        self.assertEqual(disk.find("source").get("name"), "disk4")
+        self.assertIsNotNone(disk.find("source/reconnect"))
+        self.assertEqual((disk.find("driver").get("type"), disk.findtext("serial")), ("raw", "old"))
+
     def test_markup_in_a_socket_path_is_escaped_or_refused(self):
         directory = HOME / "R&D's <a>"
         ashlar = f'ashlar --cluster "{directory}"'
