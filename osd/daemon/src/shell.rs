@@ -61,9 +61,9 @@ const STOP_TIMEOUT: Duration = Duration::from_millis(5000);
 const COALESCED_COMPLETIONS_MAX: usize = 4;
 /// The limit on that wait, so that a slow disk or peer does not delay new requests.
 const COALESCE_TIMEOUT: std::time::Duration = std::time::Duration::from_micros(100);
-/// How long other threads may hold the CPU before busy polling stops. This is less than a time slice, but more than the
-/// kernel needs for a device or a socket, or another OSD for a few requests.
-const YIELD_MAX: std::time::Duration = std::time::Duration::from_micros(200);
+/// How long other threads may hold the CPU before busy polling stops. A longer yield shows that another thread is working
+/// there and keeps the CPU awake, so further polling would only add context switches.
+const YIELD_MAX: std::time::Duration = std::time::Duration::from_micros(20);
 /// A connection is not read from while more than this many bytes are queued for it.
 const QUEUED_BYTES_PAUSE: usize = 2 << 20;
 /// The same for a shared connection. It is more than `admission` lets large reads queue, so they hold up no other
