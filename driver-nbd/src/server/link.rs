@@ -17,6 +17,8 @@ const INITIAL_UNSENT_BYTES: u32 = 128 << 10;
 /// The limit is lifted after this many bytes. A longer queue saves wake-ups, and bridges the time in which this thread
 /// serves other connections.
 const SHORT_QUEUE_BYTES: usize = 8 << 20;
+/// A Unix socket then gets this buffer, so that a large reply needs one write. The kernel may grant less.
+const UNIX_BUFFER_BYTES: usize = 1 << 20;
 
 pub(super) type LinkReader = Box<dyn AsyncRead + Send + Unpin>;
 
@@ -37,17 +39,18 @@ impl Link {
     pub fn tcp(stream: TcpStream) -> io::Result<Link> {
         let peer = Peer { origin: Origin::Tcp(stream.peer_addr()?), tls: None };
         SockRef::from(&stream).set_tcp_notsent_lowat(INITIAL_UNSENT_BYTES)?;
-        Ok(Link::new(Stream::Tcp(stream), peer, SHORT_QUEUE_BYTES))
+        Ok(Link::new(Stream::Tcp(stream), peer))
     }
 
     pub fn unix(stream: UnixStream) -> io::Result<Link> {
         let peer = Peer { origin: Origin::Unix { user: stream.peer_cred()?.uid() }, tls: None };
-        Ok(Link::new(Stream::Unix(stream), peer, 0))
+        Ok(Link::new(Stream::Unix(stream), peer))
     }
 
-    fn new(stream: Stream, peer: Peer, short_queue_bytes_left: usize) -> Link {
+    fn new(stream: Stream, peer: Peer) -> Link {
+        let (is_tcp, short_queue_bytes_left) = (matches!(stream, Stream::Tcp(_)), SHORT_QUEUE_BYTES);
         let socket = Socket::new(stream);
-        let write = SocketWriter { socket: socket.clone(), short_queue_bytes_left, is_handed_over: false };
+        let write = SocketWriter { socket: socket.clone(), is_tcp, short_queue_bytes_left, is_handed_over: false };
         Link { read: Box::new(socket.clone()), write: Box::new(write), peer, socket }
     }
 
@@ -63,6 +66,7 @@ impl Link {
 /// The socket's write side. It lifts [`INITIAL_UNSENT_BYTES`] itself, because TLS hides the socket from callers.
 struct SocketWriter {
     socket: Socket,
+    is_tcp: bool,
     short_queue_bytes_left: usize,
     is_handed_over: bool,
 }
@@ -74,8 +78,11 @@ impl SocketWriter {
 
     fn on_written(&mut self, count: usize) -> io::Result<usize> {
         if (1..=count).contains(&self.short_queue_bytes_left) {
-            // Zero selects the system's default.
-            self.socket.with_fd(|fd| SockRef::from(&fd).set_tcp_notsent_lowat(0))?;
+            self.socket.with_fd(|fd| match self.is_tcp {
+                // Zero selects the system's default.
+                true => SockRef::from(&fd).set_tcp_notsent_lowat(0),
+                false => SockRef::from(&fd).set_send_buffer_size(UNIX_BUFFER_BYTES),
+            })?;
         }
         self.short_queue_bytes_left = self.short_queue_bytes_left.saturating_sub(count);
         Ok(count)
@@ -146,5 +153,19 @@ mod tests {
         assert_eq!(unsent_max(), INITIAL_UNSENT_BYTES);
         assert_eq!(link.write.write_vectored(&[IoSlice::new(&[1])]).await.expect("it reads"), 1);
         assert_eq!(unsent_max(), 0);
+    }
+
+    #[tokio::test]
+    async fn a_unix_socket_gets_a_larger_buffer_once_the_client_has_read_enough() {
+        let (stream, mut client) = UnixStream::pair().expect("sockets");
+        SockRef::from(&stream).set_send_buffer_size(64 << 10).expect("a socket option");
+        tokio::spawn(async move { tokio::io::copy(&mut client, &mut tokio::io::sink()).await });
+        let Link { mut write, socket, .. } = Link::unix(stream).expect("connected");
+        let buffer = || socket.with_fd(|fd| SockRef::from(&fd).send_buffer_size()).expect("a socket option");
+        let initial = buffer();
+        write.write_all(&vec![1; SHORT_QUEUE_BYTES - 1]).await.expect("it reads");
+        assert_eq!(buffer(), initial);
+        write.write_u8(1).await.expect("it reads");
+        assert!(buffer() > initial);
     }
 }
