@@ -12,6 +12,6 @@ pub mod shell;
 
 pub use crate::core::ReadPolicy;
 pub use shell::{
-    AttachError, Cluster, Control, Disk, DiskId, DiskState, Gateway, GatewayOptions, IoThreads, Observer, OpenError,
-    OpenVolume, Placement, SizeMark, SnapshotReader, Volume, VolumeMonitor, stuck_volumes,
+    AttachError, Cluster, ConnectionThread, Control, Disk, DiskId, DiskState, Gateway, GatewayOptions, IoThreads,
+    Observer, OpenError, OpenVolume, Placement, SizeMark, SnapshotReader, Volume, VolumeMonitor, stuck_volumes,
 };

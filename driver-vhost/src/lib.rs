@@ -12,4 +12,4 @@ mod server;
 mod tests;
 
 pub use protocol::Serial;
-pub use server::{Disk, Export, Handover, OpenFuture, Parked, Patience, Peer};
+pub use server::{Disk, Export, Handover, OpenFuture, Parked, Patience, Peer, Threads};

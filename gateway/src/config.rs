@@ -51,9 +51,15 @@ pub struct GatewayConfig {
     /// Jobs that it works on at a time, at most 64; with 0 it leaves them to others. Default 2.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub jobs_max: Option<usize>,
-    /// Threads that serve volumes, 1 to 1024. Default: one for each CPU that the process may use.
+    /// Threads that serve volumes, 1 to 1024. Default: one for each usable CPU, and at least `threads_per_volume`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub io_threads: Option<usize>,
+    /// How many of those threads serve one volume's vhost-user queues and NBD connections, 1 to 16. Default 1.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub threads_per_volume: Option<usize>,
+    /// How long an I/O thread polls after a request or reply before it sleeps, at most 100,000. Default 0.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub poll_microseconds: Option<u64>,
     /// Where to serve Prometheus metrics: `IP:PORT`, `IP:FIRST-LAST` or `off`. Default: a free port on loopback.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub metrics_listen: Option<String>,
@@ -220,6 +226,13 @@ impl GatewayConfig {
         if self.io_threads.is_some_and(|threads| !(1..=1024).contains(&threads)) {
             return Err("io_threads: must be from 1 to 1024".to_owned());
         }
+        let most = self.io_threads.unwrap_or(usize::MAX).min(16);
+        if self.threads_per_volume.is_some_and(|threads| !(1..=most).contains(&threads)) {
+            return Err("threads_per_volume: must be from 1 to 16, and at most io_threads".to_owned());
+        }
+        if self.poll_microseconds.is_some_and(|time| time > 100_000) {
+            return Err("poll_microseconds: must be at most 100000".to_owned());
+        }
         ashlar_metrics::check_listen(self.metrics_listen.as_deref())?;
         if self.metrics_volumes_max.is_some_and(|volumes| volumes > 10_000) {
             return Err("metrics_volumes_max: must be at most 10000".to_owned());
@@ -253,6 +266,8 @@ mod tests {
             clone_cache_bytes: None,
             jobs_max: None,
             io_threads: None,
+            threads_per_volume: None,
+            poll_microseconds: None,
             metrics_listen: None,
             metrics_volumes_max: None,
         }
@@ -315,6 +330,12 @@ mod tests {
         assert!(refused(|c| c.clone_cache_bytes = Some(u64::MAX)).starts_with("clone_cache_bytes:"));
         assert!(refused(|c| c.io_threads = Some(0)).starts_with("io_threads:"));
         assert!(refused(|c| c.io_threads = Some(1025)).starts_with("io_threads:"));
+        assert!(refused(|c| c.threads_per_volume = Some(0)).starts_with("threads_per_volume:"));
+        assert!(refused(|c| c.threads_per_volume = Some(17)).starts_with("threads_per_volume:"));
+        assert!(
+            refused(|c| (c.io_threads, c.threads_per_volume) = (Some(2), Some(3))).starts_with("threads_per_volume:")
+        );
+        assert!(refused(|c| c.poll_microseconds = Some(100_001)).starts_with("poll_microseconds:"));
         assert!(refused(|c| c.jobs_max = Some(65)).starts_with("jobs_max:"));
         assert!(refused(|c| c.metrics_volumes_max = Some(10_001)).starts_with("metrics_volumes_max:"));
     }

@@ -4,7 +4,7 @@ use crate::clients::Clients;
 use crate::report::Who;
 use crate::vhost_socket;
 use ashlar_client::{Gateway, OpenVolume};
-use ashlar_driver_vhost::{Disk, Export, Handover, OpenFuture, Patience, Peer, Serial};
+use ashlar_driver_vhost::{Disk, Export, Handover, OpenFuture, Patience, Peer, Serial, Threads};
 use ashlar_types::control::{AttachmentInfo, ControlReply, ControlRequest};
 use ashlar_types::export::{ExportPolicy, Principal};
 use ashlar_types::{BlockDevice, DiskName, SessionId, VolumeId};
@@ -13,7 +13,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError, Weak};
 use std::time::Duration;
-use tokio::runtime::Handle;
 use tokio::task::JoinSet;
 
 /// Between two questions for the attachments: every gateway of the cluster hears of every change.
@@ -306,8 +305,9 @@ impl Disk for Attached {
         Box::pin(async move { Ok(self.admit(peer, self.gateway.open(&self.name.to_string()).await?)?) })
     }
 
-    fn runtime(&self) -> Handle {
-        self.user().map_or_else(Handle::current, |(_, open)| open.runtime().clone())
+    fn threads(&self) -> Threads {
+        let placement = self.gateway.place(&self.name);
+        Threads { runtimes: placement.queue_runtimes(), poll_timeout: placement.poll_timeout() }
     }
 
     /// G2 of `gateway/restart.rs`.

@@ -200,6 +200,8 @@ mod tests {
             read_from: Some(ashlar_gateway::ReadFrom::Primary),
             jobs_max: Some(1),
             io_threads: Some(1),
+            threads_per_volume: Some(1),
+            poll_microseconds: Some(1),
             metrics_listen: Some("off".into()),
             metrics_volumes_max: Some(1),
         };

@@ -229,8 +229,8 @@ impl Queue {
         self.store(AVAILABLE_AT + 2, self.available);
     }
 
-    /// Only if the device has asked for it (2.7.10).
-    pub fn kick(&mut self) {
+    /// Notifies the device if it has asked for that (2.7.10), and returns whether it has.
+    pub fn kick(&mut self) -> bool {
         fence(Ordering::SeqCst);
         let (old, new) = (std::mem::replace(&mut self.kicked, self.available), self.available);
         let event = self.load(USED_AT + 4 + u64::from(self.size) * 8);
@@ -241,6 +241,7 @@ impl Queue {
         if is_wanted {
             self.kick.write(1).expect("an eventfd");
         }
+        is_wanted
     }
 
     /// The next that is returned. Sleeps until the interrupt comes if there is none yet.

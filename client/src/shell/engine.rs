@@ -7,6 +7,7 @@ use super::cluster::Cluster;
 use super::connection::LinkError;
 use super::keys::{Granted, Unlocked};
 use super::link::{Destination, Link, LinkChange};
+use super::polling;
 use super::same_host::Target;
 use super::stuck::Listing;
 use super::throttle::Throttle;
@@ -489,7 +490,10 @@ impl Engine {
                 Some(base) => base.submit(op, ReplyTo::Clone { key, engine: self.weak_sender.clone() }),
                 None => unreachable!("a volume's base is opened before its session starts"),
             },
-            ClientAction::Complete(key, result) => self.callers.complete(key, result),
+            ClientAction::Complete(key, result) => {
+                polling::note_activity();
+                self.callers.complete(key, result);
+            }
             ClientAction::WantView => self.cluster.want_view(),
             ClientAction::Unreachable(osds) => {
                 self.cluster.note_dropped_packets(self.core.osds_dropping_large_packets(self.now()));

@@ -6,6 +6,7 @@ use super::cluster::{Cluster, wrong_answer};
 use super::engine::{Command, Engine};
 use super::keys::{Granted, Unlocked};
 use super::observer::{DiskId, DiskState, request_changes};
+use super::polling;
 use super::snapshot_reader::follow_snapshot;
 use super::worker::request_work;
 use crate::core::{ClientLimits, Delays, KnownSize, SessionProgress, SizeMark, StackState, VolumeClient};
@@ -368,6 +369,7 @@ impl BlockDevice for Volume {
 
     /// Puts the request into the engine's queue, which is bounded only by what the callers keep in flight.
     fn submit(&self, request: BlockRequest, completions: &Arc<dyn Completions>) {
+        polling::note_activity();
         let tag = request.tag;
         if self.commands.send(Command::Submit(request, completions.clone())).is_err() {
             completions.complete(tag, Err(BlockError::ShuttingDown));

@@ -229,7 +229,7 @@ fn export_is_full(shared: &Shared, name: &str) -> OpenError {
     ))
 }
 
-/// The transmission phase, on the runtime of the export's device.
+/// The transmission phase, on the export's runtime.
 pub(super) async fn transmit(shared: Arc<Shared>, place: Place, link: Link, established: Established) {
     let runtime = established.export.runtime();
     if let Err(error) = link.socket.move_to(&runtime) {

@@ -35,7 +35,7 @@ pub trait Export: Send + Sync {
 
     fn device(&self) -> Arc<dyn BlockDevice>;
 
-    /// The runtime that the device runs on. The connection moves there after its handshake.
+    /// The runtime that the connection moves to after its handshake. Requests are cheapest on that of the device.
     fn runtime(&self) -> Handle {
         Handle::current()
     }

@@ -72,6 +72,8 @@ pub struct Ring {
     is_taken: Vec<bool>,
     /// Something was returned since the guest was last interrupted.
     has_news: bool,
+    /// Whether the guest was told not to kick.
+    is_silenced: bool,
     log: Option<DirtyLog>,
     used_log_address: Option<GuestAddress>,
 }
@@ -103,7 +105,17 @@ impl Ring {
         // F1. A front end whose back end has died can only guess the base.
         queue.set_next_avail(inherited.as_ref().map_or(layout.base, |heads| used.wrapping_add(heads.len() as u16)));
         let (inherited, is_taken) = (inherited.unwrap_or_default().into(), vec![false; layout.size.into()]);
-        Ok(Ring { queue, memory, inflight, inherited, is_taken, has_news: false, log: None, used_log_address: None })
+        Ok(Ring {
+            queue,
+            memory,
+            inflight,
+            inherited,
+            is_taken,
+            has_news: false,
+            is_silenced: false,
+            log: None,
+            used_log_address: None,
+        })
     }
 
     /// Marks later writes in `log`. The used ring is marked as if it were at `used_address`, and not at all without one.
@@ -143,12 +155,12 @@ impl Ring {
         self.inflight.is_some()
     }
 
-    /// The next request. After `None` the guest kicks when there is another.
-    pub fn take(&mut self) -> Result<Option<Chain>, RingError> {
+    /// Returns the next request. After `None`, the guest kicks for another one only if `wants_kick` was set.
+    pub fn take(&mut self, wants_kick: bool) -> Result<Option<Chain>, RingError> {
         let head = match self.inherited.pop_front() {
             Some(head) => head,
             None => {
-                let Some(head) = self.next_head()? else { return Ok(None) };
+                let Some(head) = self.next_head(wants_kick)? else { return Ok(None) };
                 match self.is_taken.get(usize::from(head)) {
                     None => return Err(RingError::Index { index: head }),
                     Some(true) => return Err(RingError::Twice { head }),
@@ -161,10 +173,15 @@ impl Ring {
         Chain::walk(&self.memory, self.queue.desc_table(), self.queue.size(), head).map(Some)
     }
 
-    fn next_head(&mut self) -> Result<Option<u16>, RingError> {
+    fn next_head(&mut self, wants_kick: bool) -> Result<Option<u16>, RingError> {
         let memory = &*self.memory;
         let mut chain = self.queue.iter(memory)?.next();
-        if chain.is_none() {
+        if !wants_kick && !std::mem::replace(&mut self.is_silenced, true) {
+            self.queue.disable_notification(memory)?;
+            self.mark_used_ring();
+        }
+        if wants_kick && chain.is_none() {
+            self.is_silenced = false;
             let has_more = self.queue.enable_notification(memory)?;
             self.mark_used_ring();
             // What came before the guest saw that it is to kick.

@@ -1,4 +1,4 @@
-//! One connection: a thread for the front end's messages, and a task for the data path, which runs beside the device's own.
+//! One connection: a thread for the front end's messages, and workers for the data path.
 //!
 //! T1: a connection is parked between two messages, when all requests that were taken are returned. So no message and no request is with
 //!     both servers, and none with neither. Messages end first, since one of them may wait for the data path.
@@ -9,7 +9,9 @@ use super::control::Control;
 use super::message::MessageError;
 use super::parked::{Descriptors, FrontEnd};
 use super::session::{Phase, Session};
-use super::{Disk, Patience, SetupError};
+use super::worker::Worker;
+use super::{Disk, Patience, SetupError, Threads};
+use crate::protocol::Config;
 use ashlar_types::BlockDevice;
 use rustix::event::{EventfdFlags, PollFd, PollFlags, eventfd, poll};
 use rustix::io::retry_on_intr;
@@ -17,8 +19,7 @@ use std::io;
 use std::net::Shutdown;
 use std::os::fd::OwnedFd;
 use std::os::unix::net::UnixStream;
-use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
-use std::task::Poll;
+use std::sync::{Arc, MutexGuard};
 use std::time::Duration;
 use tokio::sync::oneshot;
 use tokio::task::JoinSet;
@@ -42,9 +43,7 @@ pub struct Connection {
 pub struct Shared {
     pub socket: UnixStream,
     pub announcer: Announcer,
-    session: Mutex<Session>,
-    /// Told after a turn in which a queue was being stopped, and at the end.
-    turned: Condvar,
+    workers: Vec<Worker>,
     /// An eventfd: the thread is to stop between two messages.
     hush: OwnedFd,
 }
@@ -60,15 +59,15 @@ impl Connection {
         let failed = |source| SetupError::System { what: "serve a connection", source };
         let socket = socket.into_std().map_err(failed)?;
         socket.set_nonblocking(false).map_err(failed)?;
+        let Threads { runtimes, poll_timeout } = disk.threads();
+        let runtime = runtimes[0].clone();
+        let worker = |runtime| Worker::new(runtime, Session::new(device.clone(), disk.serial(), poll_timeout));
         let shared = Arc::new(Shared {
             socket,
             announcer: Announcer::default(),
-            session: Mutex::new(Session::new(device, disk.serial())),
-            turned: Condvar::new(),
+            workers: runtimes.into_iter().map(worker).collect(),
             hush: eventfd(0, EventfdFlags::CLOEXEC).map_err(io::Error::from).map_err(failed)?,
         });
-        // Tasks and kick descriptors go to the runtime that is entered.
-        let runtime = disk.runtime();
         let _entered = runtime.enter();
         let mut control = Control::new(shared.clone());
         prepare(&mut control)?;
@@ -92,7 +91,7 @@ impl Connection {
 
     /// It takes no more requests, and ends when those in flight are returned.
     pub async fn drain(mut self) {
-        self.shared.session().enter(Phase::Draining);
+        self.shared.enter(Phase::Draining);
         self.ended().await;
     }
 
@@ -123,9 +122,9 @@ impl Connection {
                 None
             }
         };
-        self.shared.session().enter(if control.is_some() { Phase::Parking } else { Phase::Draining });
+        self.shared.enter(if control.is_some() { Phase::Parking } else { Phase::Draining });
         self.ended().await;
-        control.filter(|_| self.shared.session().phase() == Phase::Parking)
+        control.filter(|_| self.shared.phase() == Phase::Parking)
     }
 
     /// Returns when it is closed or at rest, and the device has nothing of it any more.
@@ -143,16 +142,30 @@ impl Drop for Connection {
 }
 
 impl Shared {
-    pub fn session(&self) -> MutexGuard<'_, Session> {
-        self.session.lock().unwrap_or_else(PoisonError::into_inner)
+    pub fn worker_of(&self, queue: usize) -> &Worker {
+        &self.workers[queue % self.workers.len()]
     }
 
-    pub fn wait_while<'a>(
-        &self,
-        session: MutexGuard<'a, Session>,
-        is_to_wait: impl FnMut(&mut Session) -> bool,
-    ) -> MutexGuard<'a, Session> {
-        self.turned.wait_while(session, is_to_wait).unwrap_or_else(PoisonError::into_inner)
+    /// Locks each worker's session in turn.
+    pub fn sessions(&self) -> impl Iterator<Item = MutexGuard<'_, Session>> {
+        self.workers.iter().map(Worker::session)
+    }
+
+    /// Returns the configuration with the device's current size, which all workers know before the guest does.
+    pub fn config(&self) -> Config {
+        let refresh = |mut session: MutexGuard<'_, Session>| {
+            session.config.size = session.device.info().size;
+            session.config
+        };
+        self.sessions().map(refresh).min_by_key(|config| config.size).expect("there is a worker")
+    }
+
+    fn phase(&self) -> Phase {
+        self.sessions().map(|session| session.phase()).max().expect("there is a worker")
+    }
+
+    fn enter(&self, phase: Phase) {
+        self.workers.iter().for_each(|worker| worker.enter(phase));
     }
 
     /// Resolves when the front end has used up its time. That stands still while it waits for a queue to stop.
@@ -160,7 +173,7 @@ impl Shared {
         let mut looks = 0;
         while looks < PATIENCE_LOOKS {
             tokio::time::sleep(patience / PATIENCE_LOOKS).await;
-            looks += u32::from(!self.session().is_stopping());
+            looks += u32::from(!self.sessions().any(|session| session.is_stopping()));
         }
     }
 
@@ -173,8 +186,7 @@ impl Shared {
 
     /// In this order: a front end that sees the end may hand its queues to another back end at once (S1).
     fn close(&self) {
-        self.session().enter(Phase::Closed);
-        self.turned.notify_all();
+        self.enter(Phase::Closed);
         // Fails if it was shut down before.
         let _ = self.socket.shutdown(Shutdown::Both);
     }
@@ -197,23 +209,17 @@ fn talk(mut control: Control, silent: oneshot::Sender<Control>) {
 }
 
 async fn work(shared: Arc<Shared>) {
-    loop {
-        let is_over = std::future::poll_fn(|cx| {
-            let mut session = shared.session();
-            let has_more = session.turn(cx);
-            if session.is_stopping() {
-                shared.turned.notify_all();
-            }
-            let is_over = session.phase() != Phase::Serving && session.flight.is_empty();
-            if is_over || has_more { Poll::Ready(is_over) } else { Poll::Pending }
-        });
-        if is_over.await {
-            if shared.session().phase() != Phase::Parking {
-                shared.close();
-            }
-            return;
-        }
-        tokio::task::yield_now().await;
+    let mut tasks = JoinSet::new();
+    for (index, worker) in shared.workers.iter().enumerate() {
+        let shared = shared.clone();
+        tasks.spawn_on(async move { shared.workers[index].run().await }.in_current_span(), &worker.runtime);
+    }
+    while let Some(ended) = tasks.join_next().await {
+        // Only a worker with requests learns that the device has ended.
+        shared.enter(if ended.is_ok() { shared.phase() } else { Phase::Closed });
+    }
+    if shared.phase() != Phase::Parking {
+        shared.close();
     }
 }
 
@@ -221,11 +227,12 @@ async fn work(shared: Arc<Shared>) {
 async fn watch(shared: Arc<Shared>) {
     loop {
         tokio::time::sleep(LOOK_INTERVAL).await;
-        let mut session = shared.session();
-        session.config.size = session.device.info().size;
-        let mut running = session.vrings.iter().flat_map(|vring| &vring.running).peekable();
+        let size = shared.config().size;
+        // No queue may start to stop before the announcement is sent.
+        let sessions: Vec<_> = shared.sessions().collect();
+        let mut running = sessions.iter().flat_map(|session| session.running()).peekable();
         if running.peek().is_some() && running.all(|running| !running.is_stopping) {
-            shared.announcer.look(session.config.size);
+            shared.announcer.look(size);
         }
     }
 }

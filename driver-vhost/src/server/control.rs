@@ -64,9 +64,8 @@ impl Control {
 
     /// Whether each queue could be started anew as it runs. Not so while the front end replaces a region that one is in.
     pub fn is_settled(&self) -> bool {
-        let session = self.shared.session();
-        let mut running = session.vrings.iter().flat_map(|vring| &vring.running);
-        running.all(|running| std::ptr::eq(running.ring.memory(), &*self.memory.guest))
+        let is_mapped = |running: &Running| std::ptr::eq(running.ring.memory(), &*self.memory.guest);
+        self.shared.sessions().all(|session| session.running().all(is_mapped))
     }
 
     /// `None` if it is not a message that has a reply of its own.
@@ -91,9 +90,7 @@ impl Control {
         match message.request {
             FrontendReq::SET_OWNER => {}
             // Deprecated; "it is recommended that back-ends either ignore this message, or use it to disable all rings".
-            FrontendReq::RESET_OWNER => {
-                self.shared.session().vrings.iter_mut().for_each(|vring| vring.is_enabled = false)
-            }
+            FrontendReq::RESET_OWNER => self.for_each_vring(|vring| vring.is_enabled = false),
             FrontendReq::SET_FEATURES => self.set_features(message.take::<VhostUserU64>()?.value)?,
             FrontendReq::SET_PROTOCOL_FEATURES => self.set_protocol_features(message.take::<VhostUserU64>()?.value)?,
             FrontendReq::SET_BACKEND_REQ_FD => self.shared.announcer.on_channel(message.take_file()?.into()),
@@ -133,7 +130,7 @@ impl Control {
     }
 
     fn offered(&self) -> u64 {
-        self.shared.session().config.features() | PROTOCOL_FEATURES | LOG_ALL
+        self.shared.config().features() | PROTOCOL_FEATURES | LOG_ALL
     }
 
     pub fn set_features(&mut self, features: u64) -> Result<()> {
@@ -147,12 +144,11 @@ impl Control {
     }
 
     fn get_config(&self, asked: VhostUserConfig) -> Reply {
-        let mut session = self.shared.session();
-        session.config.size = session.device.info().size;
+        let config = self.shared.config();
         if asked.offset == 0 {
-            self.shared.announcer.on_size_read(session.config.size);
+            self.shared.announcer.on_size_read(config.size);
         }
-        let bytes = session.config.read(asked.offset as usize, asked.size as usize);
+        let bytes = config.read(asked.offset as usize, asked.size as usize);
         // An empty payload is the error.
         bytes.map_or_else(Reply::default, |bytes| Reply::of(&[asked.as_slice(), &bytes].concat()))
     }
@@ -160,7 +156,7 @@ impl Control {
     fn set_config(&self, message: &mut Message) -> Result<()> {
         let VhostUserConfig { offset, size, .. } = message.take()?;
         let bytes = message.take_bytes(size as usize)?;
-        let is_written = self.shared.session().config.write(offset as usize, &bytes);
+        let is_written = self.shared.sessions().all(|mut session| session.config.write(offset as usize, &bytes));
         is_written.then_some(()).ok_or(MessageError::Payload(message.request).into())
     }
 
@@ -192,14 +188,18 @@ impl Control {
                 _ => self.memory.remove(&region)?,
             }
         }
-        let mut session = self.shared.session();
-        let running = session.vrings.iter_mut().filter_map(|vring| vring.running.as_mut());
-        running.for_each(|running| running.ring.remap(&self.memory.guest));
+        self.for_each_vring(|vring| {
+            vring.running.iter_mut().for_each(|running| running.ring.remap(&self.memory.guest))
+        });
         Ok(())
     }
 
+    pub fn for_each_vring(&self, mut visit: impl FnMut(&mut Vring)) {
+        self.shared.sessions().for_each(|mut session| session.vrings.iter_mut().for_each(&mut visit));
+    }
+
     pub fn change<T>(&self, index: u32, change: impl FnOnce(&mut Vring) -> T) -> Result<T> {
-        let mut session = self.shared.session();
+        let mut session = self.shared.worker_of(index as usize).session();
         let changed = change(vring(&mut session, index)?);
         session.wake();
         Ok(changed)
@@ -207,6 +207,8 @@ impl Control {
 
     /// Starts the queue, without waiting for a kick: after a reconnect the guest has given its last one long ago.
     pub fn set_kick(&self, index: u8, kick: Option<File>) -> Result<()> {
+        // The descriptor is registered with the runtime that is entered.
+        let _entered = self.shared.worker_of(index.into()).runtime.enter();
         let kick = Kick::new(kick.ok_or(SetupError::Polling { index })?);
         let kick = kick.map_err(|source| SetupError::System { what: "wait for kicks", source })?;
         self.change(index.into(), |vring| -> Result<()> {
@@ -215,7 +217,8 @@ impl Control {
                 return Ok(());
             }
             let ring = self.start(index, vring)?;
-            vring.running = Some(Running { ring, kick, has_more: true, is_stopping: false, is_broken: false });
+            vring.running =
+                Some(Running { ring, kick, has_more: true, polled_until: None, is_stopping: false, is_broken: false });
             vring.is_enabled |= self.features & PROTOCOL_FEATURES == 0;
             // A predecessor may have died between returning a request and saying so.
             vring.interrupt();
@@ -262,11 +265,9 @@ impl Control {
 
     /// Returns when nothing of the queue is in flight, with the next entry of its available ring.
     fn stop(&self, index: u32) -> Result<u16> {
-        let mut session = self.shared.session();
-        vring(&mut session, index)?.running.iter_mut().for_each(|running| running.is_stopping = true);
-        session.wake();
+        self.change(index, |vring| vring.running.iter_mut().for_each(|running| running.is_stopping = true))?;
         // In any other phase a request may have been left to the successor: the front end is told nothing, and the connection ends.
-        let mut session = self.shared.wait_while(session, |session| match session.phase() {
+        let mut session = self.shared.worker_of(index as usize).wait_while(|session| match session.phase() {
             Phase::Serving => session.flight.has_any_of(index as usize) || session.vrings[index as usize].has_work(),
             Phase::Parking | Phase::Draining => true,
             Phase::Closed => false,

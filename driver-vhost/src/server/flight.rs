@@ -1,6 +1,6 @@
-//! The requests that are at the device, of all queues of a connection, and the way by which their completions come back.
+//! The requests that are at the device, of all queues of a worker, and the way by which their completions come back.
 //!
-//! B1: a connection has at most [`REQUESTS_MAX`] of them, and less than [`BYTES_ENOUGH`] plus one request's data. What else the guest
+//! B1: a worker has at most [`REQUESTS_MAX`] of them, and less than [`BYTES_ENOUGH`] plus one request's data. What else the guest
 //!     has made available waits in its own memory.
 
 use crate::ring::Chain;

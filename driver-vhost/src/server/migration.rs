@@ -24,7 +24,7 @@ impl Control {
 
     pub fn set_log_base(&mut self, message: &mut Message) -> Result<Reply, SetupError> {
         let log = memory::map_log(&message.take()?, message.take_file()?)?;
-        let ranges = self.logged_ranges(&self.shared.session().vrings);
+        let ranges = self.logged_ranges();
         check_coverage(&log, &ranges)?;
         self.log = Some(log);
         self.update_logging()?;
@@ -37,29 +37,31 @@ impl Control {
 
     /// Applies the front end's settings to the running queues (L1, L3).
     pub fn update_logging(&self) -> Result<(), SetupError> {
-        let mut session = self.shared.session();
+        let is_served = |vring: &Vring| vring.is_enabled && vring.running.is_some();
         // While QEMU starts a device, the log can still be that of an earlier migration. It is replaced before the queues are enabled.
         if let Some(log) = self.active_log()
-            && session.vrings.iter().any(|vring| vring.is_enabled && vring.running.is_some())
+            && self.shared.sessions().any(|session| session.vrings.iter().any(is_served))
         {
-            check_coverage(log, &self.logged_ranges(&session.vrings))?;
+            check_coverage(log, &self.logged_ranges())?;
         }
-        for vring in &mut session.vrings {
+        self.for_each_vring(|vring| {
             if let Some(running) = &mut vring.running {
                 running.ring.set_log(self.active_log().cloned(), vring.used_log_address);
             }
-        }
+        });
         Ok(())
     }
 
     /// Returns the start and length of all that can be marked. A used ring's log address may lie outside of the guest's memory.
-    fn logged_ranges(&self, vrings: &[Vring]) -> Vec<(GuestAddress, u64)> {
+    fn logged_ranges(&self) -> Vec<(GuestAddress, u64)> {
         let regions =
             self.memory.regions().map(|(region, _)| (GuestAddress(region.guest_phys_addr), region.memory_size));
-        let running = vrings.iter().filter(|vring| vring.running.is_some());
-        regions
-            .chain(running.filter_map(|vring| Some((vring.used_log_address?, used_ring_bytes(vring.size)))))
-            .collect()
+        let mut ranges: Vec<_> = regions.collect();
+        self.for_each_vring(|vring| {
+            let address = vring.used_log_address.filter(|_| vring.running.is_some());
+            ranges.extend(address.map(|address| (address, used_ring_bytes(vring.size))));
+        });
+        ranges
     }
 }
 

@@ -11,6 +11,7 @@ mod migration;
 mod parked;
 mod session;
 mod vring;
+mod worker;
 
 pub use parked::{Handover, Parked};
 
@@ -44,10 +45,16 @@ pub trait Disk: Send + Sync + 'static {
     /// The same for the connection that [`Export::adopt`] goes on with. It fails unless that may still use what it had.
     fn reopen(&self, peer: Peer) -> OpenFuture<'_>;
 
-    /// The runtime of the device that was opened last. The queues are served there.
-    fn runtime(&self) -> Handle {
-        Handle::current()
-    }
+    /// Where and how to serve the queues of the device that was opened last.
+    fn threads(&self) -> Threads;
+}
+
+#[derive(Clone, Debug)]
+pub struct Threads {
+    /// The queues are assigned to these in turn. There is at least one, and the first should be the device's.
+    pub runtimes: Vec<Handle>,
+    /// For this long after a request or completion, a queue is polled and the guest does not notify. Zero disables it.
+    pub poll_timeout: Duration,
 }
 
 /// The process of a front end.

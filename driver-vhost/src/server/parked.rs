@@ -149,18 +149,20 @@ impl FrontEnd {
                 Some(Log { file: descriptors.put(mapped.file())?, offset: mapped.start(), len: mapping.size() as u64 });
         }
         let (channel, size_read) = control.shared.announcer.take();
-        let session = control.shared.session();
+        let count = control.shared.sessions().map(|session| session.vrings.len()).max().unwrap_or(0);
+        let queues = (0..).take(count).map(|index| control.change(index, |vring| Queue::of(vring, descriptors))?);
+        let queues = queues.collect::<Result<_, _>>()?;
         Ok(FrontEnd {
             socket: descriptors.put(&control.shared.socket)?,
             features: control.features,
             protocol_features: control.protocol_features,
-            writeback: session.config.writeback,
+            writeback: control.shared.config().writeback,
             channel: descriptors.put_any(channel)?,
             size_read,
             regions,
             record,
             log,
-            queues: session.vrings.iter().map(|vring| Queue::of(vring, descriptors)).collect::<Result<_, _>>()?,
+            queues,
         })
     }
 
@@ -168,7 +170,7 @@ impl FrontEnd {
     pub fn restore(&self, control: &mut Control, descriptors: &Descriptors) -> Result<(), SetupError> {
         control.set_features(self.features)?;
         control.set_protocol_features(self.protocol_features)?;
-        control.shared.session().config.writeback = self.writeback;
+        control.shared.sessions().for_each(|mut session| session.config.writeback = self.writeback);
         if let Some(channel) = self.channel {
             control.shared.announcer.on_channel(descriptors.get(channel)?);
         }

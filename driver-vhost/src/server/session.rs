@@ -1,16 +1,17 @@
-//! One front end's use of a device: the data path, from a kick to the interrupt.
+//! One worker's use of a device: the data path, from a kick to the interrupt.
 //!
 //! S1: once the session is closed, neither the guest's memory nor the record of requests in flight is touched: they are the next one's.
 //! S2: a turn does a bounded amount of work, and the queues come first in turn.
 
 use super::flight::{Completion, Flight, Inbox, Pending};
-use super::vring::Vring;
+use super::vring::{Running, Vring};
 use crate::protocol::{Command, Config, HEADER_BYTES, RANGE_BYTES, Request, Serial, Status};
 use crate::ring::{Chain, Ring, RingError};
 use ashlar_types::{BlockDevice, BlockError, BlockOp, BlockReply, BlockRequest, Completions};
 use bytes::Bytes;
 use std::sync::Arc;
 use std::task::Context;
+use std::time::{Duration, Instant};
 
 /// S2, in bytes to copy; a request counts for [`REQUEST_COST`] more, and a descriptor for [`DESCRIPTOR_COST`].
 const TURN_COST: usize = 2 << 20;
@@ -30,11 +31,14 @@ pub enum Phase {
 pub struct Session {
     pub device: Arc<dyn BlockDevice>,
     pub config: Config,
-    /// As many as the front end has named.
+    /// By queue index. Those of other workers never run here.
     pub vrings: Vec<Vring>,
     pub flight: Flight,
     phase: Phase,
     serial: Serial,
+    poll_timeout: Duration,
+    /// The end of polling for queues that are active in this turn.
+    polled_until: Option<Instant>,
     inbox: Arc<Inbox>,
     /// The inbox, as the device wants it.
     completions: Arc<dyn Completions>,
@@ -45,7 +49,7 @@ pub struct Session {
 }
 
 impl Session {
-    pub fn new(device: Arc<dyn BlockDevice>, serial: Serial) -> Session {
+    pub fn new(device: Arc<dyn BlockDevice>, serial: Serial, poll_timeout: Duration) -> Session {
         let (info, inbox) = (device.info(), Arc::new(Inbox::default()));
         let sector_size = device.sector_size();
         Session {
@@ -55,6 +59,8 @@ impl Session {
             flight: Flight::default(),
             phase: Phase::Serving,
             serial,
+            poll_timeout,
+            polled_until: None,
             completions: inbox.clone(),
             inbox,
             collected: Vec::new(),
@@ -76,9 +82,13 @@ impl Session {
         self.wake();
     }
 
+    pub fn running(&self) -> impl Iterator<Item = &Running> {
+        self.vrings.iter().flat_map(|vring| &vring.running)
+    }
+
     /// Whether the front end waits for a queue to stop.
     pub fn is_stopping(&self) -> bool {
-        self.vrings.iter().flat_map(|vring| &vring.running).any(|running| running.is_stopping)
+        self.running().any(|running| running.is_stopping)
     }
 
     /// Asks for a turn.
@@ -89,12 +99,14 @@ impl Session {
     /// Says whether another turn is due at once; else the task is woken when one is.
     pub fn turn(&mut self, cx: &mut Context<'_>) -> bool {
         self.inbox.attend();
+        self.polled_until = (!self.poll_timeout.is_zero()).then(|| Instant::now() + self.poll_timeout);
         let (count, mut cost) = (self.vrings.len(), 0);
         self.first = (self.first + 1) % count.max(1);
         for queue in (self.first..count).chain(0..self.first) {
             let mut has_work = self.vrings[queue].poll_work(cx);
             while has_work && cost < TURN_COST && self.may_take() {
                 match self.take(queue) {
+                    Ok(0) => break,
                     Ok(more) => cost += more,
                     Err(error) => self.on_fault(queue, &error),
                 }
@@ -122,13 +134,14 @@ impl Session {
         self.phase == Phase::Serving && self.flight.has_room()
     }
 
-    /// Begins the next request of a queue, if there is one; says what that has cost.
+    /// Begins the next request of a queue, and returns its cost. That is zero if the queue is empty.
     fn take(&mut self, queue: usize) -> Result<usize, RingError> {
         let Some(running) = &mut self.vrings[queue].running else { return Ok(0) };
-        let Some(chain) = running.ring.take()? else {
+        let Some(chain) = running.ring.take(running.polled_until.is_none())? else {
             running.has_more = false;
             return Ok(0);
         };
+        running.polled_until = self.polled_until;
         let (ring, cost) = (&mut running.ring, REQUEST_COST + chain.descriptors * DESCRIPTOR_COST);
         let mut head = [0; HEADER_BYTES + RANGE_BYTES];
         let command = match chain.readable.read_into(ring.memory(), &mut head) {
@@ -161,6 +174,7 @@ impl Session {
     fn on_completed(&mut self, pending: &Pending, result: Result<BlockReply, BlockError>) -> Result<(), RingError> {
         // S1. In any other phase a queue runs as long as it has something at the device.
         let Some(Vring { running: Some(running), .. }) = self.vrings.get_mut(pending.queue) else { return Ok(()) };
+        running.polled_until = self.polled_until;
         let (ring, chain) = (&mut running.ring, &pending.chain);
         if matches!(result, Err(BlockError::ShuttingDown | BlockError::Fenced)) {
             // This device does nothing more. The front end connects again, and gets what there is by then.

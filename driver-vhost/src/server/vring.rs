@@ -6,6 +6,7 @@ use std::fs::File;
 use std::io::{self, Write};
 use std::os::fd::{AsFd, AsRawFd, BorrowedFd};
 use std::task::{Context, Poll};
+use std::time::Instant;
 use tokio::net::unix::pipe::Receiver;
 use vm_memory::GuestAddress;
 
@@ -29,6 +30,8 @@ pub struct Running {
     pub kick: Kick,
     /// The ring was not seen empty since the last kick.
     pub has_more: bool,
+    /// While this is set, the guest may have been told not to kick.
+    pub polled_until: Option<Instant>,
     /// The front end waits for what is in flight.
     pub is_stopping: bool,
     /// Nothing more is taken until the guest resets the device (2.1.2).
@@ -75,6 +78,8 @@ impl Vring {
     pub fn poll_work(&mut self, cx: &mut Context<'_>) -> bool {
         let Some(running) = &mut self.running else { return false };
         running.has_more |= running.kick.poll(cx);
+        // The next search that finds the ring empty enables kicks again.
+        running.has_more |= running.polled_until.take_if(|until| *until <= Instant::now()).is_some();
         self.has_work()
     }
 
@@ -83,7 +88,7 @@ impl Vring {
             None | Some(Running { is_broken: true, .. }) => false,
             // They count as taken, so they are finished like those at the device.
             Some(Running { is_stopping: true, ring, .. }) => ring.has_inherited(),
-            Some(running) => self.is_enabled && running.has_more,
+            Some(running) => self.is_enabled && (running.has_more || running.polled_until.is_some()),
         }
     }
 

@@ -71,8 +71,8 @@ fn a_new_size_is_announced_also_if_it_came_between_two_connections() {
 
 #[test]
 fn queues_are_served_side_by_side_with_and_without_event_indexes() {
-    for has_event_index in [true, false] {
-        let (rig, mut dice) = (Rig::new(), Dice(1));
+    for (rig, has_event_index) in [true, false].into_iter().flat_map(|has| Rig::both().map(|rig| (rig, has))) {
+        let mut dice = Dice(1);
         let (_export, socket) = rig.serve("a", disk(Completing::Later { seed: 2 }));
         let mut guest = Guest::new(4, 32);
         guest.has_event_index = has_event_index;

@@ -29,7 +29,7 @@ impl Rig {
     }
 
     pub(super) fn resume(&self, path: &Path, device: Arc<dyn BlockDevice>, handover: Handover) -> Export {
-        let (export, is_resumed) = self.adopt(path, Fixed(device), handover);
+        let (export, is_resumed) = self.adopt(path, self.fixed(device), handover);
         assert!(is_resumed, "the front end goes on");
         export
     }
@@ -45,11 +45,11 @@ impl Rig {
 
 #[test]
 fn every_request_is_done_and_returned_once_however_often_the_server_is_replaced() {
-    for (keeps_inflight, has_event_index) in [(true, true), (false, false)] {
-        let (rig, mut dice, disk) = (Rig::new(), Dice(5), disk(Completing::Later { seed: 6 }));
+    for (rig, is_modern) in [true, false].into_iter().flat_map(|is_modern| Rig::both().map(|rig| (rig, is_modern))) {
+        let (mut dice, disk) = (Dice(5), disk(Completing::Later { seed: 6 }));
         let (mut export, socket) = rig.serve("a", disk.clone());
         let mut guest = Guest::new(2, 64);
-        (guest.keeps_inflight, guest.has_event_index) = (keeps_inflight, has_event_index);
+        (guest.keeps_inflight, guest.has_event_index) = (is_modern, is_modern);
         guest.connect(&socket).expect("served");
         let (mut written, mut out) = (Vec::new(), [BTreeMap::new(), BTreeMap::new()]);
         for round in 0..40 {
@@ -112,7 +112,7 @@ fn a_successor_keeps_the_record_for_its_own_successor() {
     // The device doesn't answer in time, so this one is closed.
     let handover = rig.hand_over(export, Patience { device: Duration::ZERO, ..PATIENT });
     guest.await_end();
-    let (_export, is_resumed) = rig.adopt(&socket, Fixed(disk), handover);
+    let (_export, is_resumed) = rig.adopt(&socket, rig.fixed(disk), handover);
     assert!(!is_resumed);
     guest.connect(&socket).expect("served");
     assert_eq!(guest.queues[0].answer().head, heads[0]);
@@ -180,7 +180,7 @@ fn a_front_end_that_does_not_end_what_it_has_begun_is_closed_and_the_socket_stay
     let handover = rig.hand_over(export, Patience { front_end: MOMENT, device: Duration::MAX });
     guest.await_end();
     let mut next = UnixStream::connect(&socket).expect("it waits in the backlog");
-    let (_export, is_resumed) = rig.adopt(&socket, Fixed(disk), handover);
+    let (_export, is_resumed) = rig.adopt(&socket, rig.fixed(disk), handover);
     assert!(!is_resumed);
     assert_served(&mut next);
 }
@@ -199,6 +199,10 @@ struct Unwilling {
 }
 
 impl Disk for Unwilling {
+    fn threads(&self) -> Threads {
+        unreachable!("it opens no device")
+    }
+
     fn serial(&self) -> Serial {
         SERIAL
     }
@@ -220,7 +224,7 @@ fn a_front_end_whose_disk_is_still_being_opened_is_served_by_the_successor() {
     let export = rig.runtime.block_on(Export::listen(&socket, unwilling.clone())).expect("a socket");
     let mut early = UnixStream::connect(&socket).expect("a socket");
     until("it is accepted", || unwilling.is_asked.load(Ordering::SeqCst));
-    let _export = rig.adopt(&socket, Fixed(disk(Completing::AtOnce)), rig.hand_over(export, PATIENT));
+    let _export = rig.adopt(&socket, rig.fixed(disk(Completing::AtOnce)), rig.hand_over(export, PATIENT));
     assert_served(&mut early);
 }
 
@@ -239,7 +243,7 @@ fn a_front_end_is_closed_if_its_disk_is_refused_or_what_it_negotiated_is_not_off
             let mut parked = serde_json::to_value(&handover.parked).expect("plain data");
             parked["front_end"]["features"] = (guest.features | 1 << 34).into();
             handover.parked = serde_json::from_value::<Parked>(parked).expect("of the same shape");
-            rig.adopt(&socket, Fixed(disk.clone()), handover)
+            rig.adopt(&socket, rig.fixed(disk.clone()), handover)
         };
         guest.await_end();
         assert_eq!((is_resumed, disk.submitted(), guest.queues[0].used_index()), (false, vec![], 0));

@@ -91,6 +91,20 @@ fn exactly_the_written_pages_are_marked_while_logging_is_on() {
 }
 
 #[test]
+fn the_queues_of_all_threads_are_logged() {
+    let rig = Rig::with(2, LONG);
+    let (_export, socket) = rig.serve("a", disk(Completing::AtOnce));
+    let mut guest = Guest::new(2, 16);
+    guest.connect(&socket).expect("served");
+    let log = Log::start(&mut guest);
+    let queue = &mut guest.queues[1];
+    queue.submit(&Request::read(0, 512));
+    assert_eq!(queue.answer().status, OK);
+    let written = [queue.buffer(0), queue.status(0), queue.used_log_address].map(|address| address / PAGE);
+    assert!(log.take(&mut guest).is_superset(&written.into()));
+}
+
+#[test]
 fn scattered_buffers_are_marked_even_if_the_last_one_leaves_the_memory() {
     let rig = Rig::new();
     let (_export, socket) = rig.serve("a", disk(Completing::AtOnce));

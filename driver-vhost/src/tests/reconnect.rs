@@ -40,7 +40,11 @@ fn a_successor_does_what_was_left_in_the_order_in_which_it_came_and_nothing_else
 
 #[test]
 fn every_request_is_returned_once_however_often_the_server_dies() {
-    let (rig, mut dice, disk) = (Rig::new(), Dice(5), disk(Completing::Later { seed: 6 }));
+    Rig::both().iter().for_each(write_through_crashes);
+}
+
+fn write_through_crashes(rig: &Rig) {
+    let (mut dice, disk) = (Dice(5), disk(Completing::Later { seed: 6 }));
     let mut guest = Guest::new(2, 64);
     let (mut written, mut out) = (Vec::new(), [BTreeMap::new(), BTreeMap::new()]);
     for round in 0..60 {

@@ -6,7 +6,7 @@ use super::in_use::InUse;
 use super::pieces::ZeroSplitter;
 use crate::clients::Clients;
 use crate::report::Who;
-use ashlar_client::{Gateway, OpenError, OpenVolume};
+use ashlar_client::{ConnectionThread, Gateway, OpenError, OpenVolume};
 use ashlar_driver_nbd::OpenError as Refusal;
 use ashlar_driver_nbd::protocol::spec::{NBD_EINVAL, NBD_EIO, NBD_EPERM};
 use ashlar_driver_nbd::protocol::{Failure, Snapshot};
@@ -86,7 +86,8 @@ impl Volumes {
         );
         self.in_use.add(&volume);
         let (gateway, in_use) = (self.gateway.clone(), self.in_use.clone());
-        Ok(Arc::new(Served { gateway, in_use, volume, device, peer: peer.clone(), clearance }))
+        let thread = gateway.place(volume.name()).add_connection();
+        Ok(Arc::new(Served { thread, gateway, in_use, volume, device, peer: peer.clone(), clearance }))
     }
 
     /// An opening takes the attachment over and starts a session, or keeps one alive, which is not for anybody to bring about.
@@ -137,6 +138,7 @@ impl Volumes {
 }
 
 struct Served {
+    thread: ConnectionThread,
     gateway: Gateway,
     in_use: InUse,
     volume: Arc<OpenVolume>,
@@ -156,7 +158,7 @@ impl Export for Served {
     }
 
     fn runtime(&self) -> Handle {
-        self.volume.runtime().clone()
+        self.thread.runtime().clone()
     }
 
     fn grant(&self) -> u64 {

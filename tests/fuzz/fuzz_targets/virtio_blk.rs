@@ -66,7 +66,7 @@ fuzz_target!(|data: &[u8]| {
     for is_successor in [false, true] {
         let mut ring = Ring::start(memory.clone(), layout, record.record(0, layout.size)).expect("it is in memory");
         for _ in 0..REQUESTS_MAX {
-            let Ok(Some(chain)) = ring.take() else { break };
+            let Ok(Some(chain)) = ring.take(true) else { break };
             assert!(chain.head < layout.size);
             if !is_successor && chain.head % 2 == 1 {
                 assert!(left.insert(chain.head), "a head is in flight once");

@@ -117,6 +117,8 @@ fn write_gateway(layout: &Layout, cluster: &ClusterFile, number: u8) -> Result<(
         clone_cache_bytes: None,
         jobs_max: None,
         io_threads: None,
+        threads_per_volume: None,
+        poll_microseconds: None,
         metrics_listen: None,
         metrics_volumes_max: None,
     };
