@@ -33,11 +33,12 @@ struct Clocks {
     ticks_ns: u64,
 }
 
-/// In nanoseconds, over all processors.
+/// Totals of all processors. Times are in nanoseconds.
 #[derive(Clone, Copy, Debug, Default)]
 struct Machine {
     busy: u64,
     steal: u64,
+    switches: u64,
 }
 
 /// What happened between two snapshots.
@@ -55,6 +56,8 @@ pub struct Usage {
     pub kernel_threads: f64,
     /// Busy seconds of the whole machine.
     pub machine: f64,
+    /// Context switches of the whole machine.
+    pub switches: u64,
     /// Processors that others kept busy.
     pub others_cores: f64,
     /// Processors that the host took away.
@@ -114,6 +117,7 @@ impl Snapshot {
         usage.kernel_threads = seconds(kernel);
         let busy = seconds(later.machine.busy.saturating_sub(self.machine.busy));
         usage.machine = busy;
+        usage.switches = later.machine.switches.saturating_sub(self.machine.switches);
         usage.others_cores = ((busy - usage.processes() - usage.kernel_threads) / elapsed).max(0.0);
         usage.steal_cores = seconds(later.machine.steal.saturating_sub(self.machine.steal)) / elapsed;
         self.add_disks(later, &mut usage);
@@ -188,15 +192,17 @@ fn kernel_threads() -> BTreeMap<i32, u64> {
 impl Machine {
     fn now() -> Machine {
         let text = std::fs::read_to_string("/proc/stat").unwrap_or_default();
-        Machine::parse(text.lines().next().unwrap_or(""), rustix::param::clock_ticks_per_second())
+        Machine::parse(&text, rustix::param::clock_ticks_per_second())
     }
 
     /// proc(5): user nice system idle iowait irq softirq steal.
-    fn parse(line: &str, ticks_per_second: u64) -> Machine {
+    fn parse(text: &str, ticks_per_second: u64) -> Machine {
+        let line = text.lines().next().unwrap_or("");
+        let switches = text.lines().find_map(|line| line.strip_prefix("ctxt ")?.parse().ok()).unwrap_or(0);
         let tick_ns = 1_000_000_000 / ticks_per_second.max(1);
         let fields: Vec<u64> = line.split_whitespace().skip(1).filter_map(|field| field.parse().ok()).collect();
         let field = |index: usize| fields.get(index).copied().unwrap_or(0) * tick_ns;
-        Machine { busy: field(0) + field(1) + field(2) + field(5) + field(6), steal: field(7) }
+        Machine { busy: field(0) + field(1) + field(2) + field(5) + field(6), steal: field(7), switches }
     }
 }
 
@@ -279,7 +285,7 @@ mod tests {
 
     #[test]
     fn busy_and_steal_are_told_apart() {
-        let machine = Machine::parse("cpu  1 2 3 400 500 6 7 8 9 10", 100);
-        assert_eq!((machine.busy, machine.steal), (190_000_000, 80_000_000));
+        let machine = Machine::parse("cpu  1 2 3 400 500 6 7 8 9 10\nctxt 11\n", 100);
+        assert_eq!((machine.busy, machine.steal, machine.switches), (190_000_000, 80_000_000, 11));
     }
 }

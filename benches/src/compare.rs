@@ -9,7 +9,7 @@ mod plan;
 mod results;
 mod vitastor;
 
-pub use plan::{CompareArgs, Plan, Workload};
+pub use plan::{CompareArgs, Plan, Row, Workload};
 
 use crate::accounting::{self, Snapshot};
 use crate::client::Client;
@@ -20,7 +20,8 @@ use crate::process::Daemon;
 use crate::progress;
 use crate::sandbox::Sandbox;
 use crate::settings::Settings;
-use plan::{Row, Turn};
+use crate::surcharge::Surcharge;
+use plan::Turn;
 use results::Results;
 use serde_json::{Value, json};
 
@@ -32,7 +33,8 @@ pub fn run(sandbox: &Sandbox, settings: &Settings, plan: &Plan) -> Result<Value,
 
 /// Measures on the given disks, prints the tables and returns the figures.
 pub fn run_on(sandbox: &Sandbox, settings: &Settings, plan: &Plan, disks: &Disks) -> Result<Value, BenchError> {
-    let bench = Bench { sandbox, settings, plan, disks };
+    let surcharge = Surcharge::of_fio(sandbox, plan.time)?;
+    let bench = Bench { sandbox, settings, plan, disks, surcharge };
     let mut results = Results::default();
     let mut turns = plan.turns(&settings.ashlar);
     let keep = sandbox.len();
@@ -48,12 +50,13 @@ pub fn run_on(sandbox: &Sandbox, settings: &Settings, plan: &Plan, disks: &Disks
         turns.reverse();
     }
     let setup = format!(
-        "{COPIES} OSDs of {} MiB on {}; volumes of {} MiB; medians of {} × {:?}",
+        "{COPIES} OSDs of {} MiB on {}; volumes of {} MiB; medians of {} × {:?}; all clients pay fio's {:.1?} per request",
         settings.osd_bytes >> 20,
         disks.description,
         settings.volume_bytes >> 20,
         plan.rounds,
-        plan.time
+        plan.time,
+        surcharge.0
     );
     println!("\n{setup}");
     for (index, binary) in plan.baselines.iter().enumerate() {
@@ -73,6 +76,7 @@ struct Bench<'a> {
     settings: &'a Settings,
     plan: &'a Plan,
     disks: &'a Disks,
+    surcharge: Surcharge,
 }
 
 impl Bench<'_> {

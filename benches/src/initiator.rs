@@ -16,6 +16,7 @@ use crate::error::BenchError;
 use crate::load::{latencies, noise, splitmix};
 use crate::measure::Kind;
 use crate::report::Latency;
+use crate::surcharge::Surcharge;
 use ashlar_types::BLOCK_BYTES;
 use std::io;
 use std::time::{Duration, Instant};
@@ -61,6 +62,7 @@ pub struct Driver<I> {
     initiator: I,
     volume_bytes: u64,
     random: u64,
+    surcharge: Surcharge,
 }
 
 impl<I: Initiator> Driver<I> {
@@ -69,7 +71,11 @@ impl<I: Initiator> Driver<I> {
         // A store may take a shortcut for zeroes.
         let noise = noise(1);
         initiator.set_buffer(&noise.repeat(BUFFER_BYTES / noise.len()));
-        Ok(Driver { initiator, volume_bytes, random: 1 })
+        Ok(Driver { initiator, volume_bytes, random: 1, surcharge: Surcharge::default() })
+    }
+
+    pub fn paying(self, surcharge: Surcharge) -> Driver<I> {
+        Driver { surcharge, ..self }
     }
 
     fn error(source: io::Error) -> BenchError {
@@ -86,6 +92,7 @@ impl<I: Initiator> Driver<I> {
         while now - begin < time || free.len() < kind.depth {
             if now - begin < time {
                 for slot in free.drain(..) {
+                    self.surcharge.pay();
                     let position = if kind.random { splitmix(&mut self.random) } else { requests } % positions;
                     self.initiator.queue(Request { slot, is_write, offset: position * u64::from(len), len });
                     sent_at[slot] = now;

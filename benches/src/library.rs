@@ -4,6 +4,7 @@ use crate::contents::Contents;
 use crate::error::BenchError;
 use crate::joined::Joined;
 use crate::load::{self, Job, Outcome};
+use crate::surcharge::{Surcharge, Surcharged};
 use ashlar_client::{Cluster, Volume};
 use ashlar_types::control::{AttachMode, ControlReply, ControlRequest, Provision};
 use ashlar_types::view::ClusterView;
@@ -60,6 +61,11 @@ impl Library {
             return Err(BenchError::Wrong(format!("{names:?} have {blocks} blocks, not {}", contents.blocks())));
         }
         Ok(Library { runtime, control, volumes, gateway, device, contents: Some(contents) })
+    }
+
+    pub fn paying(mut self, surcharge: Surcharge) -> Library {
+        self.device = Arc::new(Surcharged(surcharge, self.device.clone()));
+        self
     }
 
     pub fn blocks(&self) -> u64 {

@@ -57,6 +57,7 @@ mod settings;
 mod size;
 mod smoke;
 mod store_core;
+mod surcharge;
 mod tls;
 mod vitastor;
 

@@ -15,6 +15,11 @@ pub struct Sample {
     pub machine_cpu_us: f64,
     /// CPU time of the daemons and the client per request.
     pub process_cpu_us: f64,
+    /// The shares of the gateway and of the client in that.
+    pub gateway_cpu_us: f64,
+    pub client_cpu_us: f64,
+    /// Context switches of the whole machine per request.
+    pub switches: f64,
     pub others_cores: f64,
     pub steal_cores: f64,
 }
@@ -30,6 +35,9 @@ impl Sample {
             p99_us: run.p99_us,
             machine_cpu_us: per_request(usage.machine - others_outside_job),
             process_cpu_us: per_request(usage.processes()),
+            gateway_cpu_us: usage.gateway * 1e6 / run.requests as f64,
+            client_cpu_us: per_request(usage.client),
+            switches: usage.switches as f64 / run.requests as f64,
             others_cores: usage.others_cores,
             steal_cores: usage.steal_cores,
         }
@@ -43,11 +51,25 @@ pub struct Summary {
     pub p99_us: f64,
     pub machine_cpu_us: f64,
     pub process_cpu_us: f64,
+    pub gateway_cpu_us: f64,
+    pub client_cpu_us: f64,
+    pub switches: f64,
     pub rounds: Vec<Sample>,
 }
 
 impl Summary {
-    pub const HEADER: [&str; 7] = ["rate", "range", "p99, µs", "machine CPU, µs", "process CPU, µs", "others", "steal"];
+    pub const HEADER: [&str; 10] = [
+        "rate",
+        "range",
+        "p99, µs",
+        "machine CPU, µs",
+        "process CPU, µs",
+        "gateway",
+        "client",
+        "switches",
+        "others",
+        "steal",
+    ];
 
     pub fn of(rounds: Vec<Sample>) -> Summary {
         let middle = |figure: fn(&Sample) -> f64| median(&rounds.iter().map(figure).collect::<Vec<_>>());
@@ -56,6 +78,9 @@ impl Summary {
             p99_us: middle(|sample| sample.p99_us),
             machine_cpu_us: middle(|sample| sample.machine_cpu_us),
             process_cpu_us: middle(|sample| sample.process_cpu_us),
+            gateway_cpu_us: middle(|sample| sample.gateway_cpu_us),
+            client_cpu_us: middle(|sample| sample.client_cpu_us),
+            switches: middle(|sample| sample.switches),
             rounds,
         }
     }
@@ -71,6 +96,9 @@ impl Summary {
             grouped(self.p99_us),
             format!("{:.1}", self.machine_cpu_us),
             format!("{:.1}", self.process_cpu_us),
+            format!("{:.1}", self.gateway_cpu_us),
+            format!("{:.1}", self.client_cpu_us),
+            format!("{:.1}", self.switches),
             format!("{:.2}", span(|sample| sample.others_cores).1),
             format!("{:.2}", span(|sample| sample.steal_cores).1),
         ]
@@ -98,13 +126,17 @@ mod tests {
             Usage { seconds: 3.0, machine: 2.5, others_cores: 0.25, osds: 1.0, client: 0.75, ..Usage::default() };
         let sample = Sample::new(&run, &usage, 0.25);
         assert_eq!((sample.iops, sample.machine_cpu_us, sample.process_cpu_us), (500.0, 2000.0, 1500.0));
+        assert_eq!(sample.client_cpu_us, 500.0);
     }
 
     #[test]
     fn a_summary_has_the_median_rate_and_the_worst_steal() {
         let sample = |(iops, steal_cores)| Sample { iops, steal_cores, ..Sample::default() };
         let summary = Summary::of([(1000.0, 0.0), (10.0, 0.8), (1200.0, 0.0)].map(sample).to_vec());
-        assert_eq!(summary.cells(&READ_QD1), ["1,000 IOPS", "10–1,200", "0", "0.0", "0.0", "0.00", "0.80"]);
+        assert_eq!(
+            summary.cells(&READ_QD1),
+            ["1,000 IOPS", "10–1,200", "0", "0.0", "0.0", "0.0", "0.0", "0.0", "0.00", "0.80"]
+        );
         assert_eq!(summary.cells(&READ_1M)[0], "1,049 MB/s");
     }
 

@@ -22,6 +22,7 @@ use crate::settings::{LoadArgs, Settings, StoreArgs};
 use crate::size;
 use crate::store_core;
 use ashlar_types::BLOCK_BYTES;
+use clap::ValueEnum;
 use std::time::Duration;
 
 const MIB: u64 = 1 << 20;
@@ -89,9 +90,9 @@ fn compare_all_rows(sandbox: &Sandbox, settings: &Settings, time: Duration) -> R
     let lines = report["results"]["lines"].as_array().into_iter().flatten();
     let whole =
         lines.filter(|line| ["iops", "p99_us", "process_cpu_us"].iter().all(|key| line[key].as_f64() > Some(0.0)));
-    match whole.count() == 5 * plan.jobs.len() {
+    match whole.count() == compare::Row::value_variants().len() * plan.jobs.len() {
         true => Ok(()),
-        false => Err(BenchError::Wrong(format!("figures of the five rows are missing: {report}"))),
+        false => Err(BenchError::Wrong(format!("figures of some rows are missing: {report}"))),
     }
 }
 

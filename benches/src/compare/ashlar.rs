@@ -4,7 +4,7 @@ use super::Bench;
 use super::plan::{Row, Transport, Turn};
 use super::results::{Results, System};
 use crate::client::{Client, Fio};
-use crate::cluster::Cluster;
+use crate::cluster::{Cluster, set_config_key};
 use crate::error::BenchError;
 use crate::initiator::{Driver, Iscsi, Nvme, Virtio};
 use crate::library::{self, Library};
@@ -28,8 +28,8 @@ pub fn run(
         |volume, pool| cluster.ashlar(&["volume", "create", volume, "--size", &bytes.to_string(), "--pool", pool]);
     create("replicated", "default")?;
     for row in bench.plan.rows().filter(|row| row.transport() == transport) {
-        // The released versions have no NVMe/TCP.
-        if row == Row::Nvme && turn.system() != System::Ashlar && bench.plan.only.is_empty() {
+        // The released versions have neither NVMe/TCP nor polling.
+        if matches!(row, Row::Nvme | Row::Polling) && turn.system() != System::Ashlar && bench.plan.only.is_empty() {
             continue;
         }
         let volume = if row == Row::Ec { "coded" } else { "replicated" };
@@ -37,16 +37,21 @@ pub fn run(
             cluster.ashlar(&["pool", "create", "ec", "--ec", "2+1", "--failure-domain", "osd"])?;
             create(volume, "ec")?;
         }
+        if row == Row::Polling {
+            set_config_key(&cluster.folder().join("gateway/config.toml"), "poll_microseconds", "500")?;
+            cluster.process("gateway")?.kill();
+            Cluster::up(bench.sandbox, binary, bench.disks)?;
+        }
         cluster.wait_in_sync(TIMEOUT)?;
         library::wait_for_usual_primaries(cluster.mds())?;
-        let mut library = Library::attach(cluster.mds(), volume, None)?;
+        let mut library = Library::attach(cluster.mds(), volume, None)?.paying(bench.surcharge);
         measure::fill(&mut library, false)?;
         if matches!(row, Row::Library | Row::Ec) {
             bench.measure(turn, row, &mut library, &cluster.daemons(), results)?;
             library.detach()?;
         } else {
             library.detach()?;
-            bench.measure(turn, row, &mut *front_end(&cluster, row, volume, bytes)?, &cluster.daemons(), results)?;
+            bench.measure(turn, row, &mut *front_end(bench, &cluster, row, volume)?, &cluster.daemons(), results)?;
             cluster.ashlar(&["volume", "detach", volume])?;
         }
         // A degraded cluster writes fewer copies, and would look faster.
@@ -56,7 +61,8 @@ pub fn run(
 }
 
 /// Attaches the volume to the gateway and connects the row's client.
-fn front_end(cluster: &Cluster, row: Row, volume: &str, bytes: u64) -> Result<Box<dyn Client>, BenchError> {
+fn front_end(bench: &Bench, cluster: &Cluster, row: Row, volume: &str) -> Result<Box<dyn Client>, BenchError> {
+    let bytes = bench.settings.volume_bytes;
     let attach = |protocol| cluster.ashlar(&["volume", "attach", volume, protocol]);
     let text = |reply: &serde_json::Value, key: &str| {
         reply[key].as_str().map(str::to_owned).ok_or_else(|| BenchError::Output {
@@ -65,18 +71,21 @@ fn front_end(cluster: &Cluster, row: Row, volume: &str, bytes: u64) -> Result<Bo
         })
     };
     Ok(match row {
-        Row::VhostUser => {
+        Row::VhostUser | Row::Polling => {
             let socket = text(&attach("--vhost-user")?, "vhost_user_socket")?;
-            Box::new(Driver::new(Virtio::connect(Path::new(&socket)), bytes)?)
+            Box::new(Driver::new(Virtio::connect(Path::new(&socket)), bytes)?.paying(bench.surcharge))
         }
         Row::Iscsi => {
             let reply = attach("--iscsi")?;
-            Box::new(Driver::new(Iscsi::login(&text(&reply, "portal")?, &text(&reply, "target")?), bytes)?)
+            Box::new(
+                Driver::new(Iscsi::login(&text(&reply, "portal")?, &text(&reply, "target")?), bytes)?
+                    .paying(bench.surcharge),
+            )
         }
         Row::Nvme => {
             let reply = attach("--nvme")?;
             let portal = reply["portals"][0].as_str().unwrap_or_default();
-            Box::new(Driver::new(Nvme::connect(portal, &text(&reply, "nqn")?), bytes)?)
+            Box::new(Driver::new(Nvme::connect(portal, &text(&reply, "nqn")?), bytes)?.paying(bench.surcharge))
         }
         Row::Nbd => {
             let engine = measure::nbd_device(&measure::attach_nbd(cluster, volume)?);

@@ -47,6 +47,9 @@ pub enum Row {
     Iscsi,
     /// An NVMe/TCP host, with TCP throughout
     Nvme,
+    /// Like vhost-user, with a gateway that polls
+    // The gateway keeps the setting, so this is the last row of its cluster.
+    Polling,
     /// fio over NBD, with Unix sockets throughout
     Nbd,
     /// The client library on a 2+1 erasure-coded pool, with Unix sockets throughout
@@ -60,6 +63,7 @@ impl Row {
             Row::VhostUser => "vhost-user",
             Row::Iscsi => "iSCSI",
             Row::Nvme => "NVMe/TCP",
+            Row::Polling => "polling",
             Row::Nbd => "NBD",
             Row::Ec => "EC 2+1",
         }
@@ -67,7 +71,7 @@ impl Row {
 
     pub fn transport(self) -> Transport {
         match self {
-            Row::Library | Row::VhostUser | Row::Iscsi | Row::Nvme => Transport::Tcp,
+            Row::Library | Row::VhostUser | Row::Iscsi | Row::Nvme | Row::Polling => Transport::Tcp,
             Row::Nbd | Row::Ec => Transport::Unix,
         }
     }
@@ -79,8 +83,8 @@ impl Row {
 
     fn usually_runs(self, workload: Workload) -> bool {
         match self {
-            Row::Library => true,
-            Row::VhostUser | Row::Iscsi | Row::Nvme | Row::Nbd => workload.kind().random,
+            Row::Library | Row::Nbd => true,
+            Row::VhostUser | Row::Iscsi | Row::Nvme | Row::Polling => workload.kind().random,
             Row::Ec => matches!(workload, Workload::Write1m | Workload::WriteQd32),
         }
     }
@@ -231,9 +235,9 @@ mod tests {
 
     #[test]
     fn vitastor_runs_the_jobs_that_the_selected_rows_are_compared_with() {
-        let plan = Plan { only: vec![Row::Nbd], ..Plan::default() };
+        let plan = Plan { only: vec![Row::Iscsi], ..Plan::default() };
         let small = [Workload::ReadQd1, Workload::ReadQd32, Workload::WriteQd1, Workload::WriteQd32];
-        assert_eq!(plan.workloads(System::Ashlar, Row::Nbd), small);
+        assert_eq!(plan.workloads(System::Ashlar, Row::Iscsi), small);
         assert_eq!(plan.workloads(System::Vitastor, Row::Library), small);
         assert_eq!(plan.workloads(System::Vitastor, Row::Ec), []);
     }
