@@ -12,6 +12,10 @@ from .qemu import LOGS
 
 def main(pattern: str) -> bool:
     ashlar("up", "--osd-size=1GiB", "--gateways=2")
+    # The guest so moves between a gateway that needs its notifications and one that suppresses them.
+    config = CLUSTER / "gateway.2/config.toml"
+    config.write_text("poll_microseconds = 20000\nthreads_per_volume = 2\n" + config.read_text())
+    ashlar("gateway", "restart")
     try:
         return run_tests(Path(__file__).parent, pattern)
     finally:

@@ -3,6 +3,7 @@
 import select
 import socket
 import tempfile
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 from cloud.processes import TIMEOUT_SECONDS, wait_until
@@ -29,6 +30,7 @@ class Migration:
             listener.listen()
             source.execute("migrate", {"uri": f"unix:{directory}/stream"})
             self._input, _ = listener.accept()
+        self._is_paused = False
         self._input.settimeout(TIMEOUT_SECONDS)
         self._output.settimeout(TIMEOUT_SECONDS)
 
@@ -57,11 +59,16 @@ class Migration:
 
         self._source.execute("migrate-set-parameters", {"downtime-limit": 1000})
         wait_until("the switchover", is_reached, 0.05)
+        self._is_paused = True
 
     def finish(self) -> None:
         self._source.execute("migrate-set-parameters", {"downtime-limit": 1000})
-        while self._relay():
-            pass
+        # The monitor does not answer while the switchover waits for the relay.
+        with ThreadPoolExecutor() as pool:
+            if self._is_paused:
+                pool.submit(self._source.execute, "migrate-continue", {"state": "pre-switchover"})
+            while self._relay():
+                pass
         self._source.wait_for_migration("completed")
 
     def cancel(self) -> None:

@@ -68,7 +68,7 @@ class LiveMigration(unittest.TestCase):
             self.guest.execute("stop")
             self.guest.execute("cont")
 
-    def test_a_migration_that_lost_its_gateway_is_cancelled_at_the_switchover(self) -> None:
+    def test_a_migration_that_lost_its_gateway_is_cancelled_at_the_switchover_and_repeated(self) -> None:
         self.boot(attach(self.volume, self.source, "--shared"))
         pause = {"capability": "pause-before-switchover", "state": True}
         self.guest.execute("migrate-set-capabilities", {"capabilities": [pause]})
@@ -78,6 +78,9 @@ class LiveMigration(unittest.TestCase):
         migration.cancel()
         ashlar("up")
         self.guest.verify()
+        migration = self.begin()
+        migration.reach_switchover()
+        self.finish(migration)
 
     def test_an_exclusive_attachment_is_shared_while_the_guest_is_paused(self) -> None:
         self.boot(attach(self.volume, self.source))
