@@ -19,6 +19,8 @@ pub enum Permission {
     ChangeVolumes,
     SeeCluster,
     ChangeCluster,
+    /// For work that the metadata service refuses the `api` role. The handler runs with the user's ticket.
+    Administer,
 }
 
 impl Permission {
@@ -28,7 +30,7 @@ impl Permission {
             Permission::SeeVolumes => has_scope && caller.is_reader(),
             Permission::ChangeVolumes => has_scope && caller.is_member(),
             Permission::SeeCluster => caller.sees_all(),
-            Permission::ChangeCluster => caller.is_admin(),
+            Permission::ChangeCluster | Permission::Administer => caller.is_admin(),
         }
     }
 
@@ -38,7 +40,7 @@ impl Permission {
             Permission::SeeVolumes => "a role in a project, or the role of an administrator or auditor",
             Permission::ChangeVolumes => "the role of a project member or an administrator",
             Permission::SeeCluster => "the role of an administrator or auditor",
-            Permission::ChangeCluster => "the role of an administrator",
+            Permission::ChangeCluster | Permission::Administer => "the role of an administrator",
         };
         Err(Error::forbidden(format!("This requires {needed}.")))
     }

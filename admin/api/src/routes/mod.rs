@@ -86,12 +86,14 @@ pub fn all() -> Vec<RouteGroup> {
         .routes(routes!(jobs::pause_job))
         .routes(routes!(jobs::resume_job))
         .routes(routes!(jobs::cancel_job));
+    let administer = OpenApiRouter::new();
     vec![
         (None, public),
         (Some(Permission::SeeVolumes), see_volumes),
         (Some(Permission::ChangeVolumes), change_volumes),
         (Some(Permission::SeeCluster), see_cluster),
         (Some(Permission::ChangeCluster), change_cluster),
+        (Some(Permission::Administer), administer),
     ]
 }
 
