@@ -1,8 +1,9 @@
 // Modal dialogs. They live outside the pages, so that a refresh cannot close one or change what it is about.
-import type { ComponentChildren } from "preact";
+import { type ComponentChildren, Fragment, type VNode } from "preact";
 import { useEffect, useId, useLayoutEffect, useRef } from "preact/hooks";
+import { authentication } from "../state/authentication";
 import { Store, useStore } from "../state/store";
-import { Checkbox, useSubmit, type Values } from "./form";
+import { Checkbox, TypedConfirmation, useSubmit, type Values } from "./form";
 import { Notice } from "./indicators";
 import { reportFailure, reportSuccess } from "./toast";
 
@@ -30,24 +31,57 @@ interface FormDialogProps {
   title: string;
   /** The label of the submit button. */
   verb: string;
-  /** Performs the action, and returns the message that confirms it. */
-  action: (values: Values) => Promise<string>;
+  /** Performs the action, and returns the message that confirms it, or the dialog that follows. */
+  action: (values: Values) => Promise<string | VNode>;
   /** What the action destroys. The user has to acknowledge it. */
   loses?: ComponentChildren;
+  /** For a great loss: the text that the user has to type instead of checking a box. */
+  confirm?: string;
+  wide?: boolean;
   disabled?: boolean;
   children?: ComponentChildren;
 }
 
-export function FormDialog({ title, verb, action, loses, disabled, children }: FormDialogProps) {
+function useModal() {
   const dialog = useRef<HTMLDialogElement>(null);
   const titleId = useId();
   useLayoutEffect(() => dialog.current?.showModal(), []);
   // The native method returns the focus to the button that opened the dialog.
   const close = () => dialog.current?.close();
+  return { dialog, titleId, close };
+}
+
+/** Shows the result of an action until the user closes it. */
+export function ResultDialog({ title, wide, children }: Pick<FormDialogProps, "title" | "wide" | "children">) {
+  const { dialog, titleId, close } = useModal();
+  return (
+    <dialog ref={dialog} data-wide={wide} aria-labelledby={titleId} onClose={dismiss}>
+      <div class="stack">
+        <h2 id={titleId}>{title}</h2>
+        {children}
+        <div class="row end">
+          <button class="primary" onClick={close}>
+            Done
+          </button>
+        </div>
+      </div>
+    </dialog>
+  );
+}
+
+export function FormDialog({ title, verb, action, loses, confirm, wide, disabled, children }: FormDialogProps) {
+  const { dialog, titleId, close } = useModal();
   const { busy, error, onSubmit } = useSubmit(async (values) => {
     try {
-      reportSuccess(await action(values));
-      close();
+      const startedAs = authentication.get();
+      const outcome = await action(values);
+      if (typeof outcome === "string") {
+        reportSuccess(outcome);
+        close();
+      } else if (authentication.get() === startedAs) {
+        // A result can hold a secret, which the next user to sign in must not see.
+        openDialog.set(<Fragment key={outcome}>{outcome}</Fragment>);
+      }
     } catch (failure) {
       if (dialog.current?.open) throw failure;
       // The user closed the dialog while the request was in flight.
@@ -55,14 +89,18 @@ export function FormDialog({ title, verb, action, loses, disabled, children }: F
     }
   });
   return (
-    <dialog ref={dialog} aria-labelledby={titleId} onClose={dismiss}>
+    <dialog ref={dialog} data-wide={wide} aria-labelledby={titleId} onClose={dismiss}>
       <form class="stack" onSubmit={onSubmit}>
         <h2 id={titleId}>{title}</h2>
         {children}
         {loses && (
           <>
             <Notice tone="warning">{loses}</Notice>
-            <Checkbox label="I understand that this cannot be undone" name="understood" required />
+            {confirm ? (
+              <TypedConfirmation text={confirm} />
+            ) : (
+              <Checkbox label="I understand that this cannot be undone" name="understood" required />
+            )}
           </>
         )}
         {error && (

@@ -22,6 +22,15 @@ export class Values {
     return Number(this.text(name));
   }
 
+  optionalNumber(name: string): number | undefined {
+    return this.optional(name) === undefined ? undefined : this.number(name);
+  }
+
+  /** Returns the values of the checked boxes that share a name. */
+  all(name: string): string[] {
+    return this.data.getAll(name).filter((value) => typeof value === "string");
+  }
+
   checked(name: string): boolean {
     return this.data.has(name);
   }
@@ -78,7 +87,7 @@ function Labelled({
   );
 }
 
-export function TextField({ label, hint, ...input }: FieldProps & { autocomplete?: "username" }) {
+export function TextField({ label, hint, ...input }: FieldProps & { autocomplete?: "username"; pattern?: string }) {
   return (
     <Labelled label={label} hint={hint}>
       {(ids) => <input type="text" autocomplete="off" autocapitalize="off" spellcheck={false} {...ids} {...input} />}
@@ -86,15 +95,31 @@ export function TextField({ label, hint, ...input }: FieldProps & { autocomplete
   );
 }
 
-export function PasswordField() {
+export function TextArea({ label, hint, ...input }: FieldProps & { rows?: number }) {
   return (
-    <Labelled label="Password">
-      {(ids) => <input type="password" name="password" autocomplete="current-password" required {...ids} />}
+    <Labelled label={label} hint={hint}>
+      {(ids) => <textarea rows={4} autocomplete="off" autocapitalize="off" spellcheck={false} {...ids} {...input} />}
     </Labelled>
   );
 }
 
-export function NumberField({ label, hint, ...input }: FieldProps & { step?: "any" }) {
+/** Without properties, asks for the user's own password. Browsers must not fill that into any other secret. */
+export function PasswordField({ label, hint, ...input }: Partial<FieldProps>) {
+  const autocomplete = label ? "new-password" : "current-password";
+  return (
+    <Labelled label={label ?? "Password"} hint={hint}>
+      {(ids) => <input type="password" name="password" autocomplete={autocomplete} required {...ids} {...input} />}
+    </Labelled>
+  );
+}
+
+/** Keeps the form from being submitted until the user has typed `text`. */
+export function TypedConfirmation({ text }: { text: string }) {
+  const pattern = text.replace(/[\\^$.*+?()[\]{}|/]/g, "\\$&");
+  return <TextField label="Confirmation" name="confirmation" hint={`Type “${text}”.`} pattern={pattern} required />;
+}
+
+export function NumberField({ label, hint, ...input }: FieldProps & { step?: "any"; min?: number; max?: number }) {
   return (
     <Labelled label={label} hint={hint}>
       {(ids) => <input type="number" min={0} {...ids} {...input} />}
@@ -103,7 +128,7 @@ export function NumberField({ label, hint, ...input }: FieldProps & { step?: "an
 }
 
 /** A value that is its own label, or a value and its label. */
-type Option = string | [string, string];
+export type Option = string | [string, string];
 
 export const durationOption = (seconds: number): Option => [`${seconds}`, duration(seconds)];
 
@@ -152,11 +177,27 @@ export function SizeField({ label, gib, wholeGib }: { label: string; gib: number
   );
 }
 
-export function Checkbox({ label, name, required }: FieldProps) {
+interface CheckboxProps extends Pick<FieldProps, "label" | "name" | "hint" | "required"> {
+  /** Distinguishes checkboxes that share a name. */
+  value?: string;
+  defaultChecked?: boolean;
+  onChange?: (checked: boolean) => void;
+}
+
+export function Checkbox({ label, hint, onChange, ...input }: CheckboxProps) {
+  const hintId = useId();
   return (
-    <label class="checkbox">
-      <input type="checkbox" name={name} required={required} />
-      {label}
-    </label>
+    <div>
+      <label class="checkbox">
+        <input
+          type="checkbox"
+          aria-describedby={hint && hintId}
+          onChange={(event) => onChange?.(event.currentTarget.checked)}
+          {...input}
+        />
+        {label}
+      </label>
+      {hint && <small id={hintId}>{hint}</small>}
+    </div>
   );
 }
