@@ -1,0 +1,63 @@
+// Follows a section of the manual, so that a page which drifts from the product fails its test.
+import { readFileSync } from "node:fs";
+import { expect, type Locator } from "@playwright/test";
+import type { Dashboard } from "./dashboard";
+
+const PAGES = new URL("../../../../docs/guide/dashboard/", import.meta.url);
+
+/**
+ * A name alone clicks that button, link or checkbox, and a locator says where to look for it. Text goes into a field
+ * or chooses an option, and a boolean sets a checkbox. A function does what the manual says without naming a control.
+ */
+export type Step = string | [name: string, input: string | boolean | Locator] | (() => Promise<unknown>);
+
+/** Returns the bold names between a heading and the next one. */
+function controlsIn(area: string, heading: string): string[] {
+  const sections = readFileSync(new URL(`${area}.md`, PAGES), "utf8").split(/^#+ /m);
+  const section = sections.find((text) => text.startsWith(`${heading}\n`));
+  if (!section) throw new Error(`${area}.md has no section "${heading}"`);
+  return [...section.matchAll(/\*\*([^*]+)\*\*/g)].map(([, name = ""]) => name.replace(/\s+/g, " "));
+}
+
+async function click(ui: Dashboard, name: string, within: Locator, heading: string) {
+  const menuItem = within.getByRole("navigation", { name: "Sections" }).getByRole("link", { name, exact: true });
+  if (await menuItem.isVisible()) return menuItem.click();
+  const control = (["button", "link", "checkbox", "radio"] as const)
+    .map((role) => within.getByRole(role, { name, exact: true }))
+    .reduce((all, one) => all.or(one), within.locator("summary").getByText(name, { exact: true }));
+  const submits = await control.evaluate((element) => element.matches("dialog form button:not([type=button])"));
+  if (!submits) return control.click();
+
+  await expect(control).toBeEnabled();
+  await ui.inspect(`dialog ${heading} ${name}`);
+  await control.click();
+  await expect(ui.dialog.getByRole("button", { name: "Working…" })).toBeHidden({ timeout: 130_000 });
+  expect(await ui.dialog.getByRole("alert").allTextContents()).toEqual([]);
+  await expect(ui.dialog.getByRole("button", { name, exact: true })).toBeHidden();
+}
+
+async function enter(field: Locator, input: string | boolean) {
+  if (typeof input === "boolean") await field.setChecked(input);
+  else if (await field.evaluate((element) => element.matches("select"))) await field.selectOption(input);
+  else await field.fill(input);
+}
+
+/**
+ * Takes the steps, which must name exactly the section's bold controls, in its order. A dialog is inspected before it
+ * is submitted, and its action has to succeed.
+ */
+export async function follow(ui: Dashboard, area: string, heading: string, steps: Step[]) {
+  const named = steps.flatMap((step) => (typeof step === "function" ? [] : typeof step === "string" ? step : step[0]));
+  expect(named, `the controls of "${heading}" in ${area}.md`).toEqual(controlsIn(area, heading));
+  // An open dialog is modal, so it has the only controls that a user can reach.
+  const reachable = ui.main.page().locator("dialog[open], body:not(:has(dialog[open]))");
+  for (const step of steps) {
+    if (typeof step === "function") await step();
+    else if (typeof step === "string") await click(ui, step, reachable, heading);
+    else if (typeof step[1] === "object") await click(ui, step[0], step[1], heading);
+    else {
+      const fields = reachable.locator("input, select, textarea");
+      await enter(fields.and(reachable.getByLabel(step[0], { exact: true })), step[1]);
+    }
+  }
+}
