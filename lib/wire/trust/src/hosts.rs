@@ -15,6 +15,10 @@ pub const REVOKED: &str = "trust-revoked/";
 pub const MOVED_OSDS: &str = "trust-osd/";
 /// By old name: the new name of a host, while `ashlar host rename` is unfinished.
 pub const RENAMED: &str = "trust-renamed/";
+/// As `HOST/ACTION/ID`: the tasks that wait for a host's disk agent, which deletes each when it takes it.
+pub const AGENT_TASKS: &str = "trust-task/";
+/// As `HOST/disks`: the agent's report, which the host itself writes.
+pub const AGENT_REPORTS: &str = "trust-agent/";
 
 /// Seconds by which the clock of a host that joins may differ from the leader's.
 pub const CLOCK_SKEW_MAX: u64 = 5 * 60;

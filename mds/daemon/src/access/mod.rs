@@ -3,6 +3,7 @@
 //! P1: a session, job or base that is not the gateway's own is answered as one that doesn't exist. A gateway that has just lost it asks
 //! in good faith, and knows what that answer means.
 
+mod agents;
 mod records;
 #[cfg(test)]
 mod tests;
@@ -133,6 +134,8 @@ impl Asker<'_> {
             R::ScrubStart { .. } => self.is(&[Admin], "administer the cluster"),
 
             R::RecordsSince { .. } => self.is(&[Admin, Api], "read all records"),
+            R::RecordsOf { prefix, .. } if self.is_agent_read(prefix) => Ok(()),
+            R::RecordsChange(change) if self.is_agent_change(change) => Ok(()),
             R::RecordsOf { prefix, .. } => self.may_read(prefix),
             R::RecordsChange(change) => self.may_change(change),
 
