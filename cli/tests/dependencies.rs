@@ -103,6 +103,7 @@ const ALLOWED: &[(&str, &[&str], &[&str])] = &[
             "ashlar-images",
             "ashlar-mirror-core",
             "ashlar-ops",
+            "ashlar-trust",
             "ashlar-types",
             "ashlar-wire-control",
         ],

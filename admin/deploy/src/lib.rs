@@ -15,6 +15,7 @@ pub mod disk;
 pub mod doctor;
 pub mod down;
 mod error;
+pub mod first_administrator;
 pub mod host;
 pub mod host_folder;
 mod installation;

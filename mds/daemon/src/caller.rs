@@ -23,7 +23,7 @@ pub(crate) enum Caller {
     Newcomer,
     /// Without TLS, at a node that requires it: is told so.
     Stranger,
-    /// The node itself, which looks up and uses up a token.
+    /// The node itself, which looks up tickets and tokens, and uses up a token.
     Enrolment,
     /// The node itself, which carries out the plan of `ashlar init`.
     Init,
@@ -41,6 +41,8 @@ pub(crate) struct Peer {
     pub(crate) issuer: Fingerprint,
     /// This node's credentials, which say whether the issuer is still trusted.
     pub(crate) own: Credentials,
+    /// The user whose ticket gives this request the `admin` role.
+    pub(crate) administrator: Option<String>,
 }
 
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
@@ -128,6 +130,7 @@ impl Caller {
     /// The name for the audit trail. Only callers that authenticate users may name one.
     pub(crate) fn audit_name(&self, user: Option<String>) -> String {
         let has_users = match self {
+            Caller::Certified(peer) if peer.administrator.is_some() => false,
             Caller::Certified(peer) => matches!(peer.certificate.identity.role, Role::Api | Role::Admin),
             other => matches!(other, Caller::Plaintext(_)),
         };
@@ -140,7 +143,7 @@ impl Caller {
 
     /// `None`: somebody to whom no rule applies.
     pub(crate) fn admit(&self, revocations: &Revocations) -> Result<Option<&Identity>, Denial> {
-        let Peer { certificate, issuer, own } = match self {
+        let Peer { certificate, issuer, own, .. } = match self {
             Caller::Plaintext(_)
             | Caller::Enrolment
             | Caller::Init
@@ -194,7 +197,10 @@ impl Caller {
 impl fmt::Display for Caller {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Caller::Certified(peer) => peer.certificate.identity.fmt(f),
+            Caller::Certified(peer) => match &peer.administrator {
+                Some(user) => write!(f, "dashboard:{} for {user}", peer.certificate.identity.name),
+                None => peer.certificate.identity.fmt(f),
+            },
             Caller::Plaintext(from) => from.fmt(f),
             Caller::Newcomer | Caller::Stranger => f.write_str("anonymous"),
             Caller::Enrolment => f.write_str("join"),

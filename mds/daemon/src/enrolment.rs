@@ -2,6 +2,7 @@
 //! E1: a certificate leaves only after its token's use is committed, on condition that the host's record is the one that was read. So of
 //! two who race with one token one wins, and nobody slips past a revocation.
 
+use crate::administrators::SignIns;
 use crate::caller::{Caller, Denial, Peer};
 use crate::node_thread::NodeHandle;
 use crate::{ConfigError, MdsError, replacement};
@@ -14,7 +15,7 @@ use ashlar_types::ClusterId;
 use ashlar_types::control::{ControlError, ControlReply, ControlRequest};
 use ashlar_types::records::{Condition, RecordKey, RecordsChange, RecordsDelta};
 use ashlar_wire_control::proto::enrolment_server::Enrolment;
-use ashlar_wire_control::proto::{AuthorityRequest, Enrolled, FollowRequest, JoinRequest, RenewRequest};
+use ashlar_wire_control::proto::{AuthorityRequest, Enrolled, FollowRequest, JoinRequest, RenewRequest, SignInRequest};
 use ashlar_wire_control::{ControlClient, ControlClientError, FromReply, records};
 use std::path::Path;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -112,6 +113,7 @@ pub(crate) struct EnrolmentService {
     /// Reaches the leader with this node's credentials.
     client: ControlClient,
     joins: Semaphore,
+    sign_ins: SignIns,
     /// Held while a report of a CA replacement is recorded, because all of them change one record.
     reports: tokio::sync::Mutex<()>,
     /// Whether the tokens that `ashlar init` printed are in the records.
@@ -126,7 +128,7 @@ impl EnrolmentService {
         is_imported: watch::Receiver<bool>,
     ) -> EnrolmentService {
         let (joins, reports) = (Semaphore::new(JOINS_MAX), tokio::sync::Mutex::default());
-        EnrolmentService { node, keys, client, joins, reports, is_imported }
+        EnrolmentService { sign_ins: SignIns::new(node.clone()), node, keys, client, joins, reports, is_imported }
     }
 
     async fn redeem(&self, request: &JoinRequest) -> Result<Enrolled, ControlError> {
@@ -249,6 +251,14 @@ impl Enrolment for EnrolmentService {
             let mut enrolled = Enrolled::default();
             self.keys.sign(&signer, &identity, &request.public_key, &mut enrolled).map(|()| enrolled).map_err(invalid)
         })))
+    }
+
+    async fn sign_in(&self, request: Request<SignInRequest>) -> Result<Response<Enrolled>, Status> {
+        let caller = Caller::of(&request);
+        self.admit(&caller, &[Role::Api], "sign in an administrator")?;
+        let Caller::Certified(api) = &caller else { return Err(Denial::NoCertificate.into()) };
+        let ticket = self.sign_ins.sign_in(api, request.into_inner()).await;
+        Ok(answer(ticket.map(|ticket| Enrolled { ticket: ticket.map(|ticket| ticket.0), ..Enrolled::default() })))
     }
 
     async fn create_authority(&self, request: Request<AuthorityRequest>) -> Result<Response<Enrolled>, Status> {

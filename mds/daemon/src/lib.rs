@@ -5,6 +5,7 @@
 //! [`run`] is everything; [`MdsConfig`] is what it takes.
 
 mod access;
+mod administrators;
 pub mod backup;
 pub mod backup_file;
 mod bootstrap;

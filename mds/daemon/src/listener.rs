@@ -116,7 +116,7 @@ impl Door {
         let session = stream.get_ref().1;
         let caller = match Certificate::of_peer(session).zip(credentials.issuer_of_peer(session)) {
             Some((certificate, issuer)) => {
-                Caller::Certified(Arc::new(Peer { certificate, issuer, own: credentials.clone() }))
+                Caller::Certified(Arc::new(Peer { certificate, issuer, own: credentials.clone(), administrator: None }))
             }
             None => Caller::Newcomer,
         };

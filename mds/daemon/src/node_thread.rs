@@ -4,6 +4,7 @@
 
 use crate::MdsError;
 use crate::access::{self, Refusal};
+use crate::administrators::follow_identity;
 use crate::caller::{Caller, Denial, Revocations, revoked_hosts};
 use crate::lockouts::Lockouts;
 use crate::rotation::Rotation;
@@ -339,6 +340,9 @@ impl Driver {
             && let Err(error) = self.node.check_up_to_date()
         {
             return Some(Ok(Err(error)));
+        }
+        if let (Ok(()), ControlRequest::RecordsChange(change)) = (&verdict, request) {
+            follow_identity(who.role, change, self.node.state());
         }
         Some(match verdict.err()? {
             Refusal::Outdated(error) => Ok(self.node.check_current().and(Err(error))),

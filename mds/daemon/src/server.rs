@@ -1,12 +1,12 @@
 //! The gRPC services: messages in, events to the node, answers out.
 
-use crate::access;
 use crate::caller::{Caller, Denial};
 use crate::hosts::Hosts;
 use crate::keys::KeyService;
 use crate::node_thread::{NodeHandle, Published};
 use crate::transport::{ADDRESS_HEADER, AddressBook, PIECES_HEADER};
 use crate::views::Views;
+use crate::{access, administrators};
 use ashlar_mds_core::node::NodeEvent;
 use ashlar_trust::Role;
 use ashlar_types::control::{ControlError, ControlReply, ControlRequest, OsdHeartbeat};
@@ -64,6 +64,7 @@ impl Control for ControlService {
             return Ok(Response::new(Err(refusal).into()));
         }
         let user = ashlar_wire_control::claimed_user(&request);
+        let ticket = ashlar_wire_control::presented_ticket(&request);
         let request = ControlRequest::try_from(request.into_inner());
         let request = request.map_err(|e| Status::invalid_argument(e.to_string()))?;
         if matches!(request, ControlRequest::DataTlsSet { on: true }) && !self.demands_certificates {
@@ -71,12 +72,18 @@ impl Control for ControlService {
                  certificates first";
             return Ok(Response::new(Err(ControlError::Invalid(format!("{why} (docs/guide/security.md)"))).into()));
         }
-        let mut answer = self.keys.request(caller.clone(), user, request).await?;
+        let mut answer = match administrators::apply_ticket(&self.node, &caller, ticket, &request).await {
+            Ok(acting) => self.keys.request(acting, user, request).await?,
+            Err(refusal) => Err(refusal),
+        };
         if let Ok(ControlReply::MdsNodes(nodes)) = &mut answer {
             self.hosts.fill_in(nodes);
         }
         if let (Some(who), Ok(reply)) = (who, &mut answer) {
             access::redact(who, reply);
+        }
+        if let Ok(reply) = &mut answer {
+            administrators::redact(reply);
         }
         Ok(Response::new(answer.into()))
     }

@@ -32,7 +32,7 @@ use crate::disk::{self, NewDisk};
 use crate::error::DeployError;
 use crate::layout::{Layout, Service};
 use crate::progress::note;
-use crate::{cluster, process};
+use crate::{cluster, first_administrator, process};
 use ashlar_osd::OsdError;
 use ashlar_osd::parts::Table;
 use ashlar_trust::hosts::host_name;
@@ -103,6 +103,7 @@ pub async fn run(
     if options.nbd_tls {
         failures.extend(nbd_tls::turn_on(&layout, &services.cluster).await.err());
     }
+    failures.extend(first_administrator::authorize(&services.control()?, &layout.openrc()).await.err());
     let report = Report {
         took: begin.elapsed(),
         layout: layout.clone(),

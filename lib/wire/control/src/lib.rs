@@ -6,6 +6,7 @@
 //! - [`MetadataService`] and [`FromReply`]: typed calls.
 //! - [`records`]: the client of the records in which services keep their state.
 
+pub mod administrators;
 mod call;
 mod client;
 pub mod convert;
@@ -15,7 +16,10 @@ pub mod records;
 mod resolver;
 
 pub use call::{FromReply, MetadataService, ReplyFuture, if_found, if_understood};
-pub use client::{ControlClient, ControlClientError, HeartbeatStream, Joined, claimed_user, on_behalf_of};
+pub use client::{
+    ControlClient, ControlClientError, HeartbeatStream, Joined, claimed_user, on_behalf_of, presented_ticket,
+    with_current_user, with_ticket,
+};
 pub use convert::ProtoError;
 pub use dial::{DialError, Security, Untrusted, dial};
 pub use notice::LockoutNotice;

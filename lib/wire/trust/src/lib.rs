@@ -6,6 +6,7 @@
 
 #![forbid(unsafe_code)]
 
+pub mod administrators;
 mod authority;
 mod certificate;
 mod credentials;
@@ -16,6 +17,7 @@ mod https_names;
 mod identity;
 pub mod known_nodes;
 pub mod local;
+pub mod password;
 mod pem_file;
 pub mod plan;
 pub mod replacement;

@@ -8,7 +8,6 @@ pub mod access;
 pub mod begin;
 pub mod change;
 pub mod offices;
-pub mod password;
 pub mod token;
 
 use super::access_rule::AccessRule;
@@ -52,7 +51,7 @@ pub struct User {
     pub domain_id: String,
     pub name: String,
     pub enabled: bool,
-    /// As password.rs writes it. `None`: he can't sign in by one.
+    /// A hash from `ashlar_trust::password`. `None`: he can't sign in by one.
     pub password: Option<String>,
     #[serde(default)]
     pub default_project_id: Option<String>,
@@ -118,7 +117,7 @@ pub struct ApplicationCredential {
     pub project_id: String,
     pub name: String,
     pub description: Option<String>,
-    /// As password.rs writes it.
+    /// A hash from `ashlar_trust::password`.
     pub secret: String,
     pub role_ids: Vec<String>,
     pub expires_at: Option<Time>,

@@ -4,11 +4,13 @@ use super::nodes::Nodes;
 use super::{Attempt, ControlClient, ControlClientError, DEADLINE};
 use crate::proto::enrolment_client::EnrolmentClient;
 use crate::{LockoutNotice, Security, proto};
+use ashlar_trust::administrators::{self, PASSWORD_BYTES_MAX, Ticket};
 use ashlar_trust::{
     Authority, Credentials, Fingerprint, HTTPS_CERTIFICATE, HttpsNames, Issued, JoinToken, Key, Role, TrustError,
     unix_now,
 };
 use ashlar_types::control::ControlError;
+use ashlar_types::records::RecordKey;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
@@ -33,6 +35,7 @@ pub(super) enum Question {
     CreateAuthority,
     FetchAuthority,
     Follow(proto::FollowRequest),
+    SignIn(proto::SignInRequest),
 }
 
 impl ControlClient {
@@ -115,6 +118,23 @@ impl ControlClient {
         Ok(Issued { certificate, authority: answer.authority })
     }
 
+    /// Exchanges an administrator's password for a ticket. Requires the role api.
+    ///
+    /// Returns `None` if the user is no administrator, the password is wrong, or the leader's version has no tickets.
+    pub async fn sign_in(
+        &self,
+        domain: &str,
+        user: &str,
+        password: &str,
+    ) -> Result<Option<Ticket>, ControlClientError> {
+        if password.len() > PASSWORD_BYTES_MAX || administrators::key(domain, user).len() > RecordKey::BYTES_MAX {
+            return Ok(None);
+        }
+        let request = proto::SignInRequest { domain: domain.into(), user: user.into(), password: password.into() };
+        let question = Question::SignIn(request);
+        Ok(self.persist(DEADLINE, true, || self.enrol(question.clone())).await?.ticket.map(Ticket))
+    }
+
     /// Says whether it was due.
     pub async fn renew_if_due(&self) -> Result<bool, ControlClientError> {
         match self.credentials().is_some_and(|credentials| credentials.certificate().is_due(unix_now())) {
@@ -170,13 +190,8 @@ impl ControlClient {
             Question::Renew(request) => client.renew(request).await,
             Question::CreateAuthority => client.create_authority(proto::AuthorityRequest {}).await,
             Question::FetchAuthority => client.fetch_authority(proto::AuthorityRequest {}).await,
-            Question::Follow(request) => match client.follow_replacement(request).await {
-                // An older node has no replacement, and its connection must stay in use.
-                Err(status) if status.code() == tonic::Code::Unimplemented => {
-                    Ok(tonic::Response::new(Default::default()))
-                }
-                answer => answer,
-            },
+            Question::Follow(request) => or_empty(client.follow_replacement(request).await),
+            Question::SignIn(request) => or_empty(client.sign_in(request).await),
         };
         let mut answer = match answer {
             Ok(answer) => answer.into_inner(),
@@ -184,6 +199,16 @@ impl ControlClient {
         };
         let error = answer.error.take().map(ControlError::try_from).transpose();
         self.judge(address, error.map(|error| error.map_or(Ok(answer), Err)), true)
+    }
+}
+
+type Reply = Result<tonic::Response<proto::Enrolled>, tonic::Status>;
+
+/// An older node lacks some calls, and its connection must stay in use.
+fn or_empty(reply: Reply) -> Reply {
+    match reply {
+        Err(status) if status.code() == tonic::Code::Unimplemented => Ok(tonic::Response::new(Default::default())),
+        reply => reply,
     }
 }
 

@@ -10,7 +10,7 @@ mod nodes;
 mod replacement;
 mod watch;
 
-pub use delegation::{claimed_user, on_behalf_of};
+pub use delegation::{claimed_user, on_behalf_of, presented_ticket, with_current_user, with_ticket};
 pub use enrol::Joined;
 pub use heartbeats::HeartbeatStream;
 
