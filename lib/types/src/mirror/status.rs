@@ -47,6 +47,14 @@ impl MirrorState {
 }
 
 impl Mirror {
+    /// The note that holds the term in which the mirror was paused, so that a change of roles ends the pause.
+    pub const PAUSE_NOTE: &str = "paused";
+
+    /// Whether the primary takes points only on request.
+    pub fn is_paused(&self) -> bool {
+        self.settings.notes.get(Mirror::PAUSE_NOTE).is_some_and(|term| term.parse() == Ok(self.term))
+    }
+
     pub fn newest(&self) -> Option<&Point> {
         self.points.last()
     }

@@ -88,12 +88,16 @@ fn rpo_missed(mirrors: &[&Mirror], now_ms: u64) -> Option<Problem> {
     let worst = late.first()?;
     let (lag, rpo) = (span(lag_ms(worst, now_ms)? / 1000), span(worst.settings.rpo_seconds));
     let singular = format!("misses its RPO of {rpo}");
+    let advice = if worst.is_paused() {
+        format!("mirror {0} is paused; run `ashlar mirror resume {0}` on the primary", worst.name)
+    } else {
+        "check the health of both clusters, and compare the write rate with the link's bandwidth and its limit in \
+         `ashlar mirror peer list`; if the link cannot keep up, choose a longer RPO"
+            .to_owned()
+    };
     let problem = about(Code::MirrorRpoMissed, &late, &singular, "miss their RPO")
         .means(format!("a failover now could lose the writes of the last {lag}"))
-        .advice(
-            "check the health of both clusters, and compare the write rate with the link's bandwidth and its limit in \
-             `ashlar mirror peer list`; if the link cannot keep up, choose a longer RPO",
-        );
+        .advice(advice);
     Some(problem)
 }
 

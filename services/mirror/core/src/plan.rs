@@ -127,7 +127,9 @@ impl Round<'_> {
         // Half of the RPO is left for the transfer.
         let interval = (own.settings.rpo_seconds * 500)
             .max(unfit.map_or(0, |attempt| attempt.traffic.millis.saturating_mul(UNFIT_AGE_FACTOR)));
-        let is_due = |newest: &Point| self.local.is_changed(own.id) && self.now.abs_diff(newest.taken_at) >= interval;
+        let is_due = |newest: &Point| {
+            !own.is_paused() && self.local.is_changed(own.id) && self.now.abs_diff(newest.taken_at) >= interval
+        };
         let is_wanted =
             own.wants_point || replica.resync.is_some() && unfit.is_none() || own.newest().is_none_or(is_due);
         let is_claimed = replica.claim_until > self.remote_now
