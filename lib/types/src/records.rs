@@ -9,6 +9,9 @@ use std::collections::BTreeSet;
 use std::fmt;
 use std::sync::Arc;
 
+/// Begins the keys of the dashboard's background tasks.
+pub const TASK_PREFIX: &str = "admin-task/";
+
 /// 1 to 255 bytes of printable ASCII without spaces. Cheap to clone.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Deserialize)]
 #[serde(try_from = "String")]

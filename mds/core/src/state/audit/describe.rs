@@ -4,6 +4,7 @@ use crate::state::Command;
 use ashlar_types::control::ControlRequest as R;
 use ashlar_types::encryption::EncryptionRequest as E;
 use ashlar_types::mirror::{MirrorAction, WORKER_PREFIX};
+use ashlar_types::records::{Condition, RecordsChange, TASK_PREFIX};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
@@ -103,6 +104,15 @@ fn describe_request(request: &R) -> AuditChange {
     AuditChange::of(&R::MirrorChange(change))
 }
 
+/// Whether the change only rewrites the record of a task whose start the trail has.
+fn is_task_progress(change: &RecordsChange) -> bool {
+    let ([Condition::At { key, revision }], [(put, _)]) = (&change.conditions[..], &change.put[..]) else {
+        return false;
+    };
+    let is_rewrite = key == put && revision.0 > 0 && change.command.is_none() && change.delete.is_empty();
+    is_rewrite && key.as_str().starts_with(TASK_PREFIX)
+}
+
 impl Command {
     /// With its entry for the trail, unless it only tells how far work has come that the trail knows of.
     pub fn audited(self, at: u64, by: &str) -> Command {
@@ -120,6 +130,7 @@ impl Command {
             Command::Request(R::Encryption(request)) if matches!(**request, E::KeysStore { .. }) => return None,
             Command::Request(R::MirrorChange(change)) if change.action.is_routine() => return None,
             Command::Request(R::OpenAttachment { gateway, .. }) if gateway.starts_with(WORKER_PREFIX) => return None,
+            Command::Request(R::RecordsChange(change)) if is_task_progress(change) => return None,
             // The start and end of the run are recorded. An entry for each volume of a pool would flood the trail.
             Command::Request(R::RecordsChange(change))
                 if matches!(change.command, Some(R::ScheduledCreate { .. }))
