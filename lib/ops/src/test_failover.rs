@@ -7,7 +7,7 @@ use ashlar_types::mirror::{Member, Mirror, MirrorRole, Point, PointId};
 use ashlar_wire_control::{MetadataService, if_found};
 
 /// Marks the clones that a clean-up may delete. Its value is the mirror's id.
-const LABEL: &str = "ashlar/test-failover";
+pub const LABEL: &str = "ashlar/test-failover";
 
 /// Clones every member at the given point, or else the newest. Returns the point and the clones.
 pub async fn create(

@@ -19,7 +19,9 @@ pub use cluster::{Backups, CreateRequest, Created, RestoreRequest, Restored, is_
 pub use cutoff::BaseCutoff;
 pub use download::{Target, download};
 pub use error::{BackupError, TransferError};
-pub use record::{BackupId, BackupInfo, Provenance, RecordError, SourceSnapshot, Span, is_api_directory};
+pub use record::{
+    BackupId, BackupInfo, Provenance, RecordError, SourceSnapshot, Span, directory, is_api_directory, is_directory,
+};
 pub use repository::{
     Catalog, Checked, Freed, Initialized, KeyError, Removal, Repository, RepositoryError, S3Error, S3Options,
     Unreadable, Writer, Wrong,

@@ -227,13 +227,18 @@ impl BackupInfo {
     }
 }
 
+/// Whether this can be the name of a volume's directory.
+pub fn is_directory(name: &str) -> bool {
+    is_api_directory(name) || parse_directory(name).is_some()
+}
+
 /// Whether the backups in this directory belong to the volume API.
 pub fn is_api_directory(directory: &str) -> bool {
     directory.parse::<Uuid>().is_ok()
 }
 
-/// It is not a UUID, so older versions ignore it.
-pub(crate) fn directory(cluster: ClusterId, first_id: VolumeId) -> String {
+/// The directory of an operator's backups of a volume. It is not a UUID, so older versions ignore it.
+pub fn directory(cluster: ClusterId, first_id: VolumeId) -> String {
     format!("{cluster}-{}", first_id.0)
 }
 

@@ -241,6 +241,11 @@ impl Repository {
         self.folder.as_deref()
     }
 
+    /// The path, or the bucket's URL and server, without any secret.
+    pub fn place(&self) -> &str {
+        &self.place
+    }
+
     /// For one piece, as long as it is held.
     pub async fn room(&self) -> SemaphorePermit<'_> {
         self.room.acquire().await.expect("it is never closed")

@@ -110,7 +110,8 @@ impl Repository {
         failure.map_or(Ok(catalog.backups), |entry| Err(entry.reason))
     }
 
-    async fn catalog_of(&self, directories: Vec<String>, prefix: &str) -> Catalog {
+    /// Like [`Repository::catalog`], for these directories only.
+    pub async fn catalog_of(&self, directories: Vec<String>, prefix: &str) -> Catalog {
         let (mut catalog, mut files) = (Catalog::default(), Vec::new());
         for directory in directories {
             match self.backups(&directory).await {

@@ -4,7 +4,7 @@
 //! take it for unused.
 
 use super::{KeyError, Repository, RepositoryError};
-use crate::record::{is_api_directory, parse_directory};
+use crate::record::is_directory;
 use object_store::path::Path;
 use uuid::Uuid;
 
@@ -73,7 +73,7 @@ impl Repository {
                 Some(id) => (&mut root.encrypted, id),
                 None => (&mut root.plain, name.as_str()),
             };
-            if is_api_directory(id) || parse_directory(id).is_some() {
+            if is_directory(id) {
                 entries.volumes.push(id.to_owned());
             }
         }

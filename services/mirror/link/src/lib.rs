@@ -25,7 +25,7 @@ pub use error::{Failure, LinkError, Refusal};
 pub use links::Links;
 pub use peer::{Peer, PeerChange, check_endpoint};
 pub use registry::Invitation;
-pub use store::{invitations, peers};
+pub use store::{invitations, peers, published_endpoint};
 pub use token::Token;
 
 #[cfg(test)]

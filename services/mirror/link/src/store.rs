@@ -33,6 +33,11 @@ pub async fn invitations(control: &ControlClient) -> Result<Vec<Invitation>, Lin
     Ok(read(control, TOKENS).await?.0.invitations.into_values().filter(|invitation| !invitation.is_used).collect())
 }
 
+/// The address that new peers are given. `None` if no API instance has opened an endpoint.
+pub async fn published_endpoint(control: &ControlClient) -> Result<Option<String>, LinkError> {
+    Ok(read(control, ENDPOINT).await?.0.endpoint)
+}
+
 pub(crate) async fn load(control: &ControlClient) -> Result<Registry, LinkError> {
     Ok(read(control, PREFIX).await?.0)
 }

@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 /// Takes each volume's copies, newest first, and returns those that expire. `stamp` gives a copy's set and its time.
 ///
 /// A set stays whole while any volume keeps its part, so sets that lack a volume never push out the complete ones.
-pub(crate) fn expired<T>(keep: &Retention, zone: &Zone, volumes: Vec<Vec<T>>, stamp: fn(&T) -> (u64, u64)) -> Vec<T> {
+pub fn expired<T>(keep: &Retention, zone: &Zone, volumes: Vec<Vec<T>>, stamp: fn(&T) -> (u64, u64)) -> Vec<T> {
     let mut kept = BTreeSet::new();
     for copies in &volumes {
         let keeps = keep.keeps(zone, copies.iter().map(|copy| stamp(copy).1));

@@ -20,6 +20,7 @@ mod snapshots;
 pub mod tiering;
 
 pub use carry::{Exchange, exchange, local_id};
+pub use expiry::expired;
 pub use host::{Backup, Host, Metadata, Repository, RequestError, SaveError};
 pub use run::run;
 pub use selection::{Selection, select};

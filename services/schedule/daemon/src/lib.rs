@@ -9,6 +9,7 @@ mod space;
 mod supervisor;
 
 pub use host::Service;
+pub use repository::Store;
 
 use ashlar_backup::{Backups, Repository};
 use ashlar_types::ClusterId;

@@ -15,7 +15,9 @@ const STALL_MINUTES: u64 = 15;
 /// Copies of a cluster that share a repository can derive the same id. This many other ids are tried then.
 const ALTERNATE_IDS: u32 = 16;
 
-pub(crate) struct Store(pub(crate) Backups);
+/// A backup repository as the scheduler uses it.
+#[derive(Debug)]
+pub struct Store(pub Backups);
 
 impl Store {
     async fn create(
