@@ -34,6 +34,9 @@ pub fn run(command_line: CommandLine, given: &ArgMatches) -> Result<Output, CliE
         Command::Gateway(gateway) => match (gateway.command, gateway.daemon) {
             (None, Some(args)) => daemon::gateway::run(&args, &gateway.take_over),
             (Some(GatewayAction::Restart(args)), _) => block_on(commands::gateway::restart(place, args)),
+            (Some(GatewayAction::Disconnect { name, config, dry_run }), _) => {
+                block_on(commands::gateway::disconnect(&name, &config, dry_run))
+            }
             (Some(GatewayAction::List) | None, _) => {
                 ask(place, async |control, _| commands::gateway::list(control).await)
             }

@@ -28,6 +28,8 @@ pub enum GatewayError {
     TooManyPortals,
     #[error("{gateway} was not restarted: {reason}")]
     Restart { gateway: String, reason: String },
+    #[error("cannot disconnect the clients of {disk}: {reason}")]
+    Disconnect { disk: String, reason: String },
     #[error("this binary supports handover versions {oldest} to {newest}, not {version}")]
     HandoverVersion { version: u32, oldest: u32, newest: u32 },
     #[error("{what}")]

@@ -20,6 +20,7 @@ mod targets;
 mod vhost;
 
 pub mod chap_secret;
+pub mod disconnect;
 pub mod report;
 pub mod restart;
 pub mod vhost_socket;

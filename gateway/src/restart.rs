@@ -7,8 +7,9 @@ pub(crate) mod parcel;
 pub(crate) mod pause;
 
 use crate::config::GatewayConfig;
+use crate::disconnect;
 use crate::error::GatewayError;
-use crate::nbd::Volumes;
+use crate::nbd::{InUse, Volumes};
 use crate::serve::load_tls;
 use crate::vhost::Left;
 use ashlar_client::Gateway;
@@ -18,6 +19,7 @@ use ashlar_types::error_text::reasons;
 use ashlar_types::{DiskName, SessionId};
 use ashlar_wire_control::ControlClient;
 use parcel::Parcel;
+use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::OsString;
@@ -33,7 +35,7 @@ use tokio::task::JoinSet;
 use tokio::time::timeout;
 
 const REQUEST: &[u8; 8] = b"restart\n";
-const REQUEST_PATIENCE: Duration = Duration::from_secs(5);
+pub(crate) const REQUEST_PATIENCE: Duration = Duration::from_secs(5);
 /// Without the metadata service the successor could open nothing.
 const CONTROL_PATIENCE: Duration = Duration::from_secs(5);
 /// For the whole of it, takeovers that wait for a placement group included.
@@ -74,23 +76,29 @@ fn socket_beside(nbd_socket: &Path) -> PathBuf {
 
 /// Has the gateway with this NBD socket restarted, and waits until it serves again.
 pub async fn ask(name: &str, nbd_socket: &Path) -> Result<Restarted, GatewayError> {
+    let reason = match exchange::<Answer>(nbd_socket, REQUEST).await {
+        Ok(Ok(restarted)) => return Ok(restarted),
+        Ok(Err(reason)) => format!("{reason}; the gateway keeps running as before"),
+        Err(reason) => reason,
+    };
+    Err(GatewayError::Restart { gateway: name.to_owned(), reason })
+}
+
+/// Sends a request to the control socket, and returns the reply or why there is none.
+pub(crate) async fn exchange<T: DeserializeOwned>(nbd_socket: &Path, request: &[u8]) -> Result<T, String> {
     let path = socket_beside(nbd_socket);
     let exchange = async {
         let (mut stream, mut text) = (UnixStream::connect(&path).await?, Vec::new());
-        stream.write_all(REQUEST).await?;
+        stream.write_all(request).await?;
         stream.take(ANSWER_BYTES_MAX).read_to_end(&mut text).await?;
         io::Result::Ok(text)
     };
-    let reason = match timeout(ANSWER_PATIENCE, exchange).await {
-        Ok(Ok(text)) => match serde_json::from_slice::<Answer>(&text) {
-            Ok(Ok(restarted)) => return Ok(restarted),
-            Ok(Err(reason)) => format!("{reason}; the gateway keeps running as before"),
-            Err(_) => "the gateway closed the connection without a reply; see its log".to_owned(),
-        },
-        Ok(Err(error)) => format!("{}: {error}; is the gateway running on this host?", path.display()),
-        Err(_) => format!("no reply within {ANSWER_PATIENCE:?}; the gateway's log shows what it is waiting for"),
-    };
-    Err(GatewayError::Restart { gateway: name.to_owned(), reason })
+    match timeout(ANSWER_PATIENCE, exchange).await {
+        Ok(Ok(text)) => serde_json::from_slice(&text)
+            .map_err(|_| "the gateway closed the connection without a reply; see its log".to_owned()),
+        Ok(Err(error)) => Err(format!("{}: {error}; is the gateway running on this host?", path.display())),
+        Err(_) => Err(format!("no reply within {ANSWER_PATIENCE:?}; the gateway's log shows what it is waiting for")),
+    }
 }
 
 /// A wish for a restart that can be granted.
@@ -100,16 +108,17 @@ pub(crate) struct Wish {
     pub takes_vhost_user: bool,
 }
 
-/// Where a gateway is asked to restart. The file goes with it.
+/// Where a gateway is asked to restart or to disconnect clients. The file goes with it.
 pub(crate) struct Door {
     listener: UnixListener,
     path: PathBuf,
     invocation: Invocation,
+    in_use: InUse,
 }
 
 impl Door {
     /// A gateway without it serves all the same.
-    pub fn open(config: &GatewayConfig, invocation: &Invocation) -> Option<Door> {
+    pub fn open(config: &GatewayConfig, invocation: &Invocation, in_use: InUse) -> Option<Door> {
         let path = socket_beside(&config.nbd_socket);
         // Of a killed process, if there is one; else binding says what is wrong.
         let _ = std::fs::remove_file(&path);
@@ -120,7 +129,12 @@ impl Door {
                 "cannot listen on the control socket; this gateway cannot be restarted in place"
             );
         };
-        Some(Door { listener: UnixListener::bind(&path).inspect_err(warn).ok()?, path, invocation: invocation.clone() })
+        Some(Door {
+            listener: UnixListener::bind(&path).inspect_err(warn).ok()?,
+            path,
+            invocation: invocation.clone(),
+            in_use,
+        })
     }
 
     /// The next asker whose wish can be granted (G1).
@@ -144,14 +158,20 @@ impl Door {
         }
     }
 
+    /// Waits for a request to restart. Other requests are answered meanwhile.
     async fn next(&self) -> io::Result<(std::os::unix::net::UnixStream, bool)> {
-        let ((mut stream, _), mut request) = (self.listener.accept().await?, [0; REQUEST.len()]);
-        timeout(REQUEST_PATIENCE, stream.read_exact(&mut request)).await??;
-        if request != *REQUEST {
-            return Err(io::ErrorKind::InvalidData.into());
+        loop {
+            let ((mut stream, _), mut request) = (self.listener.accept().await?, [0; REQUEST.len()]);
+            timeout(REQUEST_PATIENCE, stream.read_exact(&mut request)).await??;
+            let may = [0, rustix::process::geteuid().as_raw()].contains(&stream.peer_cred()?.uid());
+            let closes = match &request {
+                REQUEST => return Ok((stream.into_std()?, may)),
+                disconnect::CLOSE => true,
+                disconnect::COUNT => false,
+                _ => return Err(io::ErrorKind::InvalidData.into()),
+            };
+            tokio::spawn(disconnect::answer(stream, closes, may, self.in_use.clone()));
         }
-        let may = [0, rustix::process::geteuid().as_raw()].contains(&stream.peer_cred()?.uid());
-        Ok((stream.into_std()?, may))
     }
 }
 

@@ -165,7 +165,7 @@ pub async fn serve(
         () = &mut ended => return Ok(None),
     };
     let monitor = start_monitor(&config, &control, advertised, metrics, adopting.is_some()).await;
-    let door = invocation.and_then(|invocation| Door::open(&config, invocation));
+    let door = invocation.and_then(|invocation| Door::open(&config, invocation, in_use.clone()));
     // Last, since `up` takes it for a sign that the gateway is up: by then the cluster knows its addresses.
     // A socket file that a killed process left is ours: the pid file, or the service manager, allows one process.
     server.listen_unix(&config.nbd_socket, on_unix).await.map_err(daemon("cannot listen for NBD on nbd_socket"))?;

@@ -1,6 +1,7 @@
 //! What `ashlar gateway` takes: as a daemon, and for the cluster's gateways.
 
-use super::DaemonArgs;
+use super::{DaemonArgs, disk};
+use ashlar_types::DiskName;
 use clap::{Args, Subcommand};
 use std::path::PathBuf;
 
@@ -34,6 +35,20 @@ pub enum GatewayAction {
     ///
     /// The gateway loads the current binary and configuration.
     Restart(RestartArgs),
+    /// Close a volume's NBD connections at a local gateway, so that clients reconnect and see its new size
+    ///
+    /// Requests in flight are answered first. A client that does not reconnect gets I/O errors.
+    Disconnect {
+        /// Volume name, or VOLUME@SNAPSHOT
+        #[arg(value_parser = disk)]
+        name: DiskName,
+        /// Configuration file of the gateway
+        #[arg(long, value_name = "FILE", default_value = "/etc/ashlar/gateway.toml")]
+        config: PathBuf,
+        /// Only count the connections
+        #[arg(long)]
+        dry_run: bool,
+    },
 }
 
 #[derive(Debug, Args)]

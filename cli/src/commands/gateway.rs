@@ -1,4 +1,4 @@
-//! `ashlar gateway list` and `restart`, and which gateway gets a volume when none is named.
+//! `ashlar gateway list`, `restart` and `disconnect`, and which gateway gets a volume when none is named.
 
 use super::osd::or_dash;
 use crate::args::{AttachArgs, RestartArgs};
@@ -10,11 +10,13 @@ use ashlar_deploy::place::Place;
 use ashlar_gateway::restart::{self, Restarted};
 use ashlar_ops::gateway::{self, ChoiceOptions};
 use ashlar_trust::hosts::host_name;
+use ashlar_types::DiskName;
 use ashlar_types::control::{ControlReply, ControlRequest};
 use ashlar_types::daemon::GatewayInfo;
 use ashlar_wire_control::if_understood;
 use serde::Serialize;
 use std::collections::BTreeSet;
+use std::path::Path;
 use std::time::Duration;
 
 pub async fn list(control: &Control) -> Result<Output, CliError> {
@@ -50,6 +52,14 @@ pub async fn restart(place: Option<Place>, args: RestartArgs) -> Result<Output, 
         values.push(RestartJson { gateway: name, connections, vhost_user_connections, milliseconds });
     }
     Ok(Output::new(lines.join("\n"), values))
+}
+
+pub async fn disconnect(disk: &DiskName, config: &Path, dry_run: bool) -> Result<Output, CliError> {
+    let GatewayConfig { name: gateway, nbd_socket, .. } = config::load::<GatewayConfig>(config)?;
+    let connections = ashlar_gateway::disconnect::ask(&nbd_socket, disk, dry_run).await?;
+    let text =
+        format!("NBD connections to {disk} at {gateway}: {connections} {}", if dry_run { "open" } else { "closed" });
+    Ok(Output::new(text, DisconnectJson { gateway, connections, closed: !dry_run }))
 }
 
 /// The gateways that the leader does not hear, for lists that mention them. Empty if a new leader cannot say yet, or
@@ -104,4 +114,11 @@ struct RestartJson {
     connections: usize,
     vhost_user_connections: usize,
     milliseconds: u128,
+}
+
+#[derive(Serialize)]
+struct DisconnectJson {
+    gateway: String,
+    connections: usize,
+    closed: bool,
 }

@@ -49,7 +49,7 @@ pub(super) enum StopReason {
     Shutdown,
     #[error("the client was idle for too long")]
     IdleTimeout,
-    #[error("the client's access to the export was revoked")]
+    #[error("the client's access to the export was revoked, or it was asked to reconnect")]
     Revoked,
     #[error("the server was handed over")]
     Parked,

@@ -18,6 +18,7 @@ use ashlar_wire_control::ControlClientError;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::runtime::Handle;
+use tokio::sync::watch;
 
 /// Before a volume's number. No name has a colon, so a name never leads to another volume than the one that has it.
 const BY_ID: &str = "id:";
@@ -84,10 +85,10 @@ impl Volumes {
             Who { export, protocol: "nbd".into(), peer: peer.to_string(), tls },
             Arc::new(ZeroSplitter(volume.clone())),
         );
-        self.in_use.add(&volume);
+        let disconnect = self.in_use.add(&volume);
         let (gateway, in_use) = (self.gateway.clone(), self.in_use.clone());
         let thread = gateway.place(volume.name()).add_connection();
-        Ok(Arc::new(Served { thread, gateway, in_use, volume, device, peer: peer.clone(), clearance }))
+        Ok(Arc::new(Served { thread, gateway, in_use, volume, device, peer: peer.clone(), clearance, disconnect }))
     }
 
     /// An opening takes the attachment over and starts a session, or keeps one alive, which is not for anybody to bring about.
@@ -146,6 +147,7 @@ struct Served {
     device: Arc<dyn BlockDevice>,
     peer: Peer,
     clearance: Option<Clearance>,
+    disconnect: watch::Receiver<()>,
 }
 
 impl Export for Served {
@@ -203,7 +205,7 @@ impl Export for Served {
 
     fn revoked(&self) -> Later<'_, ()> {
         Box::pin(async {
-            let mut terms = self.volume.terms();
+            let (mut terms, mut disconnect) = (self.volume.terms(), self.disconnect.clone());
             let withdrawn = async {
                 match &self.clearance {
                     Some(clearance) => clearance.withdrawn().await,
@@ -214,6 +216,7 @@ impl Export for Served {
                 // It fails only without the volume, which is in `self`.
                 _ = terms.wait_for(|terms| !admits(&terms.policy, &self.peer)) => {}
                 () = withdrawn => {}
+                Ok(()) = disconnect.changed() => {}
             }
         })
     }

@@ -11,6 +11,7 @@ use std::collections::BTreeMap;
 use std::ops::Bound;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::Duration;
+use tokio::sync::watch;
 use tokio::time::{Instant, timeout};
 
 const LOOK_INTERVAL: Duration = Duration::from_secs(1);
@@ -34,6 +35,8 @@ struct Users {
     all: Vec<Weak<OpenVolume>>,
     /// When the last question for the size began that has been answered (U1).
     asked: Arc<tokio::sync::Mutex<Option<Instant>>>,
+    /// Each connection has a receiver, and ends when this changes.
+    connections: watch::Sender<()>,
 }
 
 impl Users {
@@ -51,9 +54,31 @@ impl InUse {
         self.volumes.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Until it is dropped.
-    pub fn add(&self, open: &Arc<OpenVolume>) {
-        self.volumes().entry(open.name().clone()).or_default().all.push(Arc::downgrade(open));
+    /// Counts a connection until the receiver is dropped. The receiver changes when the connection has to end.
+    pub fn add(&self, open: &Arc<OpenVolume>) -> watch::Receiver<()> {
+        let mut volumes = self.volumes();
+        let users = volumes.entry(open.name().clone()).or_default();
+        users.all.push(Arc::downgrade(open));
+        users.connections.subscribe()
+    }
+
+    pub fn connections(&self, disk: &DiskName) -> usize {
+        self.volumes().get(disk).map_or(0, |users| users.connections.receiver_count())
+    }
+
+    /// Ends the disk's present connections, and returns how many there were.
+    pub async fn disconnect(&self, disk: &DiskName) -> usize {
+        let open = self.volumes().get(disk).and_then(Users::any);
+        if let Some(open) = &open {
+            self.learn_size(open).await;
+        }
+        let ending = self.volumes().get_mut(disk).map(|users| std::mem::take(&mut users.connections));
+        let Some(ending) = ending else { return 0 };
+        let connections = ending.receiver_count();
+        tracing::info!(volume = %disk, connections, "closing NBD connections on request");
+        ending.send_replace(());
+        ending.closed().await;
+        connections
     }
 
     /// What the metadata service says of a volume, if there is one.
