@@ -57,12 +57,19 @@ pub enum VolumeCommand {
     /// Raw sizes include all replicas and parity.
     ///
     /// RAW USED is what the OSDs last reported. It includes snapshots, but not a clone's parent.
-    List,
+    List {
+        /// List only the volumes of this pool
+        #[arg(long, value_parser = name)]
+        pool: Option<Name>,
+    },
     /// Show the details of a volume
     Show {
         /// Volume name
         #[arg(value_parser = name)]
         name: Name,
+        /// Succeed if there is no such volume; --json then prints nothing
+        #[arg(long)]
+        if_exists: bool,
     },
     /// Show layers, snapshots and clones as a tree
     Tree {

@@ -19,9 +19,11 @@ use crate::output::{Output, to_value};
 use crate::tenant::TenantError;
 use ashlar_deploy::place::Place;
 use ashlar_types::control::{
-    AttachmentInfo, ControlRequest, OriginInfo, Provision, SnapshotInfo, SpaceUse, VolumeInfo, VolumeState,
+    AttachmentInfo, ControlError, ControlRequest, OriginInfo, Provision, SnapshotInfo, SpaceUse, VolumeInfo,
+    VolumeState,
 };
 use ashlar_types::{Name, SectorSize, format_bytes};
+use ashlar_wire_control::ControlClientError;
 use std::collections::BTreeSet;
 use std::fmt::Write as _;
 use std::time::Duration;
@@ -74,8 +76,15 @@ pub async fn run(control: &Control, place: &Place, command: VolumeCommand, json:
         VolumeCommand::Set(args) => set::run(control, args).await,
         VolumeCommand::Diff(args) => diff::run(control, args.compared()?, json).await,
         VolumeCommand::Clone(args) => clone::run(control, args).await,
-        VolumeCommand::List => list::run(control).await,
-        VolumeCommand::Show { name } => show(control, name).await,
+        VolumeCommand::List { pool } => list::run(control, pool).await,
+        VolumeCommand::Show { name, if_exists } => match show(control, name).await {
+            Err(CliError::Control(ControlClientError::Refused(missing @ ControlError::NotFound { .. })))
+                if if_exists =>
+            {
+                Ok(Output::new(missing.to_string(), serde_json::Value::Null))
+            }
+            shown => shown,
+        },
         VolumeCommand::Rename { name, to } => {
             let text = format!("volume {name} renamed to {to}");
             let volume: VolumeInfo = control.call(ControlRequest::VolumeRename { name, to }).await?;

@@ -22,8 +22,8 @@ pub async fn run(session: &Session, command: VolumeCommand) -> Result<Output, Cl
             Ok(Output::new(text, volume_json(&volume)))
         }
         VolumeCommand::Clone(args) => clone(session, &args).await,
-        VolumeCommand::List => list(session).await,
-        VolumeCommand::Show { name } => show(session, &name).await,
+        VolumeCommand::List { .. } => list(session).await,
+        VolumeCommand::Show { name, .. } => show(session, &name).await,
         VolumeCommand::Extend { name, size } => extend(session, &name, size, WAIT_TIMEOUT).await,
         VolumeCommand::Set(VolumeSetArgs { name, size: Some(size), reserve, .. }) => {
             extend(session, &name, size, Duration::from_secs(reserve.timeout)).await

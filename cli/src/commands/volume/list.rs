@@ -7,8 +7,8 @@ use crate::control::Control;
 use crate::error::CliError;
 use crate::output::{Output, Table};
 use ashlar_types::control::VolumeInfo;
-use ashlar_types::format_bytes;
 use ashlar_types::view::ClusterView;
+use ashlar_types::{Name, format_bytes};
 use serde::Serialize;
 use std::collections::BTreeMap;
 
@@ -22,9 +22,15 @@ struct ListedJson<'a> {
     provisioned: Option<u64>,
 }
 
-pub async fn run(control: &Control) -> Result<Output, CliError> {
-    let volumes = control.volumes().await?;
+pub async fn run(control: &Control, pool: Option<Name>) -> Result<Output, CliError> {
+    let mut volumes = control.volumes().await?;
     let (report, view) = tokio::try_join!(space::of_all_volumes(control), control.view())?;
+    if let Some(pool) = pool {
+        if view.pools.values().all(|info| info.name != pool) {
+            return Err(CliError::NotFound { what: format!("there is no pool {pool}; see `ashlar pool list`") });
+        }
+        volumes.retain(|volume| volume.pool_name == pool);
+    }
     let has_reports = report.osds.iter().any(|(_, usage)| usage.total > 0);
     let usage: BTreeMap<_, _> = report.volumes.into_iter().collect();
     let is_attached = volumes.iter().any(|volume| !volume.attachments.is_empty());
