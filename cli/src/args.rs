@@ -62,7 +62,7 @@ pub use gateway::{GatewayAction, GatewayCommand, RestartArgs, TakeOverArgs};
 pub use generate::{GenerateCommand, Shell};
 pub use group::SnapshotGroupCommand;
 pub use health::{CheckArgs, HealthAction, HealthArgs};
-pub use host::{HostAddArgs, HostCommand, HostRenameArgs, HostReplaceArgs, InitArgs, JoinArgs, SiteArgs};
+pub use host::{HostAddArgs, HostCommand, HostRenameArgs, HostReplaceArgs, InitArgs, JoinArgs, RoleArg, SiteArgs};
 pub use identity::{IdentityCommand, RestoreAdminArgs};
 pub use image_cache::ImageCacheCommand;
 pub use iscsi::IscsiCommand;

@@ -14,7 +14,7 @@ const ALLOWED: &[(&str, &[&str], &[&str])] = &[
     ("ashlar-trust", &["ashlar-types"], &[]),
     ("ashlar-wire-control", &["ashlar-trust", "ashlar-types"], &[]),
     // Every crate that changes the cluster shares these procedures, so they depend on nothing above the protocol.
-    ("ashlar-ops", &["ashlar-types", "ashlar-wire-control"], &[]),
+    ("ashlar-ops", &["ashlar-trust", "ashlar-types", "ashlar-wire-control"], &[]),
     ("ashlar-health", &["ashlar-schedule-types", "ashlar-trust", "ashlar-types", "ashlar-wire-control"], &[]),
     // Every daemon serves metrics and reports to the metadata service.
     ("ashlar-metrics", &["ashlar-types", "ashlar-wire-control"], &[]),

@@ -7,6 +7,7 @@ use ashlar_deploy::config::parse_cluster;
 use ashlar_deploy::up::MDS_PORT;
 use ashlar_system::FOLDER_DEFAULT;
 use ashlar_trust::Role;
+use ashlar_trust::hosts::Hypervisor;
 use ashlar_types::{ClusterId, Name, OsdId};
 use clap::{Args, Subcommand};
 use std::net::{IpAddr, SocketAddr};
@@ -144,13 +145,16 @@ pub struct HostAddArgs {
     /// Name of the host, which is also its failure domain and the name of its gateway
     #[arg(value_parser = name)]
     pub name: Name,
-    /// Roles, separated by commas: mds, osd, gateway, api, admin [default: osd,gateway]
+    /// Roles, separated by commas: mds, osd, gateway, api, admin; or hypervisor alone [default: osd,gateway]
     ///
     /// A host with the mds role receives the CA's key. While `init --mds-nodes` needs more hosts, the default also includes mds, admin and --jobs.
     ///
     /// For a host that has already joined, the default is its current roles.
-    #[arg(long, value_delimiter = ',')]
-    pub roles: Vec<Role>,
+    #[arg(long, value_delimiter = ',', value_parser = role)]
+    pub roles: Vec<RoleArg>,
+    /// Pool to which the role hypervisor is confined
+    #[arg(long, value_parser = name)]
+    pub pool: Option<Name>,
     /// Let the host's gateway run jobs (flatten, zero, migrate) for any volume, which gives it access to their data
     #[arg(long)]
     pub jobs: bool,
@@ -183,6 +187,20 @@ pub struct HostRenameArgs {
     /// Restart this host's daemons with systemd, and wait until they serve
     #[arg(long)]
     pub restart: bool,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum RoleArg {
+    Certificate(Role),
+    Hypervisor,
+}
+
+fn role(text: &str) -> Result<RoleArg, String> {
+    match text.parse::<Role>() {
+        Ok(role) => Ok(RoleArg::Certificate(role)),
+        Err(_) if text == Hypervisor::WORD => Ok(RoleArg::Hypervisor),
+        Err(roles) => Err(format!("{roles}, or {} alone", Hypervisor::WORD)),
+    }
 }
 
 fn node_count(text: &str) -> Result<usize, &'static str> {

@@ -1,13 +1,13 @@
 //! The output of the `ashlar host` commands. Their procedures are in [`ashlar_deploy::host`].
 
 use super::{barrier, drain, maintenance};
-use crate::args::{HostAddArgs, HostCommand, HostRenameArgs, HostReplaceArgs};
+use crate::args::{HostAddArgs, HostCommand, HostRenameArgs, HostReplaceArgs, RoleArg};
 use crate::control::Control;
 use crate::error::CliError;
 use crate::output::{Output, Table, note};
 use ashlar_deploy::host::{self, CA_KEY_WARNING, Readdressed, Refreshed, Removed, Renamed, Replaced, Revoked};
 use ashlar_deploy::place::Place;
-use ashlar_deploy::setup::invitations::LIFETIME;
+use ashlar_deploy::setup::invitations::{Invited, LIFETIME};
 use ashlar_trust::{Role, span, unix_now};
 use ashlar_types::control::AttachmentInfo;
 use ashlar_types::{Name, OsdId};
@@ -51,18 +51,19 @@ async fn list(control: &Control) -> Result<Output, CliError> {
             (true, Some(_)) => "invited",
             (true, None) => "revoked",
         };
-        let open = host.invitation.filter(|token| token.used_by.is_none());
-        let token = open.as_ref().map_or_else(String::new, |token| match token.expires_at.checked_sub(now) {
-            Some(left) => format!("for {}, {} left", words(&token.roles), span(left)),
+        let open = host.invitation.as_ref().filter(|token| token.used_by.is_none());
+        let token = open.map_or_else(String::new, |token| match token.expires_at.checked_sub(now) {
+            Some(left) => format!("for {}, {} left", host.describe_roles(&token.roles), span(left)),
             None => "expired".to_owned(),
         });
         let jobs = if host.takes_jobs { "yes" } else { "no" };
-        table.row([host.name.to_string(), state.into(), words(&host.roles), jobs.into(), heard, token]);
+        table.row([host.name.to_string(), state.into(), host.describe_roles(&host.roles), jobs.into(), heard, token]);
         let token = open.map(|token| TokenJson { roles: token.roles.clone(), expires_at: token.expires_at });
         values.push(HostJson {
             name: host.name.clone(),
             state,
             roles: host.roles.clone(),
+            hypervisor_pool: host.hypervisor.map(|hypervisor| hypervisor.pool_name),
             jobs: host.takes_jobs,
             daemons_up,
             daemons_total,
@@ -73,13 +74,29 @@ async fn list(control: &Control) -> Result<Output, CliError> {
 }
 
 async fn add(control: &Control, args: HostAddArgs) -> Result<Output, CliError> {
-    let HostAddArgs { name, roles, jobs, expires } = args;
-    let invited = host::add(control.client(), &name, roles, jobs, expires).await?;
-    let (left, roles) = (span(expires), words(&invited.roles));
+    let HostAddArgs { name, roles, pool, jobs, expires } = args;
+    if roles.contains(&RoleArg::Hypervisor) != pool.is_some() {
+        return Err(CliError::Usage { what: "--roles hypervisor and --pool must be given together".into() });
+    }
+    let roles = roles.into_iter().filter_map(|role| match role {
+        RoleArg::Certificate(role) => Some(role),
+        RoleArg::Hypervisor => None,
+    });
+    let grant = host::Grant { roles: roles.collect(), takes_jobs: jobs, hypervisor_pool: pool };
+    let invited = host::add(control.client(), &name, grant, expires).await?;
+    let (left, roles) = (span(expires), granted(control, &invited).await);
     note(&format!(
         "Within {left}, run `ashlar join TOKEN --start` on {name}. Keep the token secret: it grants the roles {roles}."
     ));
     Ok(Output::new(invited.token.clone(), invited))
+}
+
+/// The token exists already, so a failed look-up must not fail the command.
+async fn granted(control: &Control, invited: &Invited) -> String {
+    match ashlar_deploy::setup::hosts::find(control, &invited.name).await {
+        Ok(Some(host)) => host.value.describe_roles(&invited.roles),
+        _ => words(&invited.roles),
+    }
 }
 
 async fn revoke(control: &Control, name: &Name, force: bool) -> Result<Output, CliError> {
@@ -124,6 +141,7 @@ async fn replace(control: &Control, place: &Place, args: HostReplaceArgs) -> Res
     let HostReplaceArgs { name, disks_lost, expires } = args;
     let Replaced { invited, has_osds, failure } =
         host::replace(control.client(), place, &name, disks_lost, expires).await?;
+    let roles = granted(control, &invited).await;
     let disks = match (invited.roles.contains(&Role::Osd), has_osds) {
         (false, _) => "",
         (true, true) => ", and then `ashlar osd adopt --start`",
@@ -131,9 +149,8 @@ async fn replace(control: &Control, place: &Place, args: HostReplaceArgs) -> Res
     };
     note(&format!(
         "The old certificates of {name} are revoked. Within {}, run `ashlar join TOKEN --start` on the new \
-         machine{disks}. Keep the token secret: it grants the roles {}.",
-        span(expires),
-        words(&invited.roles)
+         machine{disks}. Keep the token secret: it grants the roles {roles}.",
+        span(expires)
     ));
     Ok(Output::new(invited.token.clone(), invited).failed(failure.map(|error| error.one_line())))
 }
@@ -199,6 +216,8 @@ struct HostJson {
     name: Name,
     state: &'static str,
     roles: BTreeSet<Role>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    hypervisor_pool: Option<Name>,
     jobs: bool,
     daemons_up: usize,
     daemons_total: usize,

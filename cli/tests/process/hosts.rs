@@ -1,6 +1,7 @@
 //! A cluster as `init` and `join` make it, with a folder for each host; and TLS in the folders of `up`.
 
 mod ca;
+mod hypervisor;
 mod keys;
 
 use crate::support::cluster::{Cluster, Daemons, free_port};

@@ -1,12 +1,14 @@
 //! Lists gateways, and chooses the one that gets a volume.
 
 use crate::{AttachmentError, iscsi};
+use ashlar_trust::hosts::{HOSTS, Host};
 use ashlar_types::control::{AttachmentInfo, ControlRequest};
 use ashlar_types::daemon::GatewayInfo;
 use ashlar_types::iscsi::IscsiGateway;
 use ashlar_types::layout::OsdPlace;
 use ashlar_types::nvme::Fabric;
 use ashlar_types::view::ClusterView;
+use ashlar_wire_control::records::{self, RecordsError};
 use ashlar_wire_control::{ControlClientError, MetadataService};
 
 /// A caller's policy. The default chooses the least loaded of the gateways that are up.
@@ -36,12 +38,22 @@ pub async fn attachments(
     service.call(ControlRequest::AttachmentList { gateway: Some(gateway.to_owned()) }).await
 }
 
-/// Returns `None` if no suitable gateway is up.
+/// Returns `None` if no suitable gateway is up. A hypervisor is chosen only by its name.
 pub async fn choose(
     service: &dyn MetadataService,
     options: &ChoiceOptions<'_>,
 ) -> Result<Option<GatewayInfo>, AttachmentError> {
-    let gateways = list(service).await?;
+    let mut gateways = list(service).await?;
+    if options.name.is_none() {
+        let hosts = match records::all::<Host>(service, HOSTS).await {
+            // The caller is a hypervisor itself, and its list has only those of its pool.
+            Err(RecordsError::Control(ControlClientError::Denied { .. })) => Vec::new(),
+            hosts => hosts?,
+        };
+        for host in hosts.iter().filter(|host| host.value.hypervisor.is_some()) {
+            gateways.retain(|gateway| gateway.name != host.value.name.as_str());
+        }
+    }
     let portals = match options.needs_fabric {
         Some(fabric) => iscsi::portals(service, fabric).await?,
         None => Vec::new(),

@@ -3,7 +3,7 @@
 //! One question is asked so often, and is so little work, that its caller steps an idle node himself: see [`NodeHandle::take_at_once`].
 
 use crate::MdsError;
-use crate::access::{self, Refusal};
+use crate::access::{self, Confinement, Refusal};
 use crate::administrators::follow_identity;
 use crate::caller::{Caller, Denial, Revocations, revoked_hosts};
 use crate::lockouts::Lockouts;
@@ -273,7 +273,7 @@ struct Driver {
     revocations: (u64, Revocations),
     lockouts: Arc<Lockouts>,
     /// By the id given to the node; never iterated.
-    answers: HashMap<u64, oneshot::Sender<Answer>>,
+    answers: HashMap<u64, (oneshot::Sender<Answer>, Option<Confinement>)>,
     /// Those of `answers` that are to a `KeysRotate`.
     rotations_asked: BTreeSet<u64>,
     rotations: Vec<(Rotation, oneshot::Sender<Answer>)>,
@@ -302,8 +302,20 @@ impl Driver {
                     let _ = answer.send(refusal);
                     return;
                 }
+                let confinement = match &caller {
+                    Caller::Certified(peer) => Confinement::of(&peer.certificate.identity, self.node.state()),
+                    _ => None,
+                };
+                if confinement.is_some()
+                    && self.node.is_leader()
+                    && access::has_unsettled_name(&request, || self.node.unapplied_requests())
+                {
+                    // The client sends it again, and it is then authorised by the newer state.
+                    let _ = answer.send(Ok(Err(ControlError::Busy)));
+                    return;
+                }
                 self.last_request += 1;
-                self.answers.insert(self.last_request, answer);
+                self.answers.insert(self.last_request, (answer, confinement));
                 self.follow_rotations(self.last_request, &request);
                 self.step(NodeEvent::RequestBy { id: self.last_request, request, by: caller.audit_name(user) });
             }
@@ -380,7 +392,11 @@ impl Driver {
     }
 
     fn reply(&mut self, id: u64, result: Result<ControlReply, ControlError>) {
-        let Some(answer) = self.answers.remove(&id) else { return };
+        let Some((answer, confinement)) = self.answers.remove(&id) else { return };
+        let result = match (result, confinement) {
+            (Ok(reply), Some(confinement)) => confinement.filter(reply, self.node.state()),
+            (result, _) => result,
+        };
         match (self.rotations_asked.remove(&id), result) {
             (true, Ok(ControlReply::Done { revision })) => {
                 let osds = self.node.view_since(Revision(0)).osds.into_keys().collect();

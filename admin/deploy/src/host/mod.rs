@@ -1,5 +1,6 @@
 //! The procedures of the `ashlar host` commands, which decide which hosts belong to the cluster.
 
+mod hypervisor;
 mod inventory;
 mod readdress;
 mod refresh;
@@ -34,14 +35,17 @@ pub async fn list(control: &ControlClient) -> Result<Vec<Host>, DeployError> {
     Ok(if hosts.is_empty() { vec![founder(own)] } else { hosts })
 }
 
-/// Creates a join token that is valid for `lifetime` seconds. Without `roles`, it grants the default ones.
-pub async fn add(
-    control: &ControlClient,
-    name: &Name,
-    roles: Vec<Role>,
-    takes_jobs: bool,
-    lifetime: u64,
-) -> Result<Invited, DeployError> {
+/// What a join token grants. The default grants a host's current roles, or else those of the cluster's plan.
+#[derive(Debug, Default)]
+pub struct Grant {
+    pub roles: Vec<Role>,
+    pub takes_jobs: bool,
+    /// Grants the role `hypervisor` for this pool, which excludes the other fields.
+    pub hypervisor_pool: Option<Name>,
+}
+
+/// Creates a join token that is valid for `lifetime` seconds.
+pub async fn add(control: &ControlClient, name: &Name, grant: Grant, lifetime: u64) -> Result<Invited, DeployError> {
     let own = credentials(control).await?;
     record_founder(control, own).await?;
     let token = JoinToken::draw(own, name.clone(), cluster::mds_addresses(control).await?)?;
@@ -49,8 +53,9 @@ pub async fn add(
     let (revision, host) = find(control, name).await?.map(|kept| (kept.revision, kept.value)).unzip();
     let mut host = host.unwrap_or_else(|| Host::new(name.clone()));
     host.generation = host.generation.max(generation(control, name).await?);
-    host.takes_jobs |= takes_jobs;
-    let invited = invitations::invite(&mut host, &token, roles, lifetime, plan::read(control).await?, &all);
+    host.hypervisor = hypervisor::confinement(control, &host, &grant).await?;
+    host.takes_jobs = (host.takes_jobs || grant.takes_jobs) && host.hypervisor.is_none();
+    let invited = invitations::invite(&mut host, &token, grant.roles, lifetime, plan::read(control).await?, &all);
     records::change(control, records::put(&format!("{HOSTS}{name}"), revision, &host)?).await?;
     Ok(invited)
 }

@@ -125,7 +125,11 @@ async fn invite(control: &ControlClient, host: &Inventory, target: &Inventory) -
         (Some(begun), _) => (roles_of(&begun.value), begun.value.clone()),
         (None, Some(old)) => {
             let (generation, takes_jobs) = (target.generation, old.value.takes_jobs);
-            (roles_of(&old.value), Host { generation, takes_jobs, ..Host::new(new.clone()) })
+            let hypervisor = old.value.hypervisor.clone();
+            if let Some(hypervisor) = &hypervisor {
+                super::hypervisor::check_gateway(control, new, hypervisor).await?;
+            }
+            (roles_of(&old.value), Host { generation, takes_jobs, hypervisor, ..Host::new(new.clone()) })
         }
         (None, None) => return Err(unknown(&host.name)),
     };

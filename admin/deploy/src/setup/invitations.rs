@@ -56,6 +56,9 @@ pub fn invite(
 }
 
 fn default_roles(host: &Host, plan: Plan, all: &[Host]) -> Vec<Role> {
+    if host.hypervisor.is_some() {
+        return vec![Role::Gateway];
+    }
     if !host.roles.is_empty() {
         return host.roles.iter().copied().collect();
     }

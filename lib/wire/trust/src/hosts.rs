@@ -1,7 +1,8 @@
 //! What the cluster keeps of its hosts, as JSON in records (`ashlar_types::records`) that only administrators change. None holds a secret.
 
 use crate::{Fingerprint, Role, span};
-use ashlar_types::Name;
+use ashlar_types::control::VolumeInfo;
+use ashlar_types::{Name, PoolId};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 
@@ -34,6 +35,31 @@ pub struct Host {
     pub takes_jobs: bool,
     /// The newest token.
     pub invitation: Option<Invitation>,
+    /// From level 6 on. The only certificate of such a host is a gateway's.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub hypervisor: Option<Hypervisor>,
+}
+
+/// The role of a host that manages and serves the volumes of one pool. It is not a [`Role`], because that released type
+/// can get no new variant.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Hypervisor {
+    /// A later pool of the same name has another id.
+    pub pool: PoolId,
+    pub pool_name: Name,
+}
+
+impl Hypervisor {
+    pub const WORD: &str = "hypervisor";
+
+    /// Whether the volume's name starts with the pool's name and a dot.
+    pub fn has_prefix(&self, volume: &Name) -> bool {
+        volume.as_str().strip_prefix(self.pool_name.as_str()).is_some_and(|rest| rest.starts_with('.'))
+    }
+
+    pub fn manages(&self, volume: &VolumeInfo) -> bool {
+        volume.pool == self.pool && volume.owner.is_none() && self.has_prefix(&volume.name)
+    }
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -64,7 +90,16 @@ pub enum JoinRefusal {
 
 impl Host {
     pub fn new(name: Name) -> Host {
-        Host { name, generation: 0, roles: BTreeSet::new(), takes_jobs: false, invitation: None }
+        Host { name, generation: 0, roles: BTreeSet::new(), takes_jobs: false, invitation: None, hypervisor: None }
+    }
+
+    /// Names the roles that these certificates give this host.
+    pub fn describe_roles<'a>(&self, roles: impl IntoIterator<Item = &'a Role>) -> String {
+        let describe = |role: &Role| match (&self.hypervisor, role) {
+            (Some(hypervisor), Role::Gateway) => format!("{} of {}", Hypervisor::WORD, hypervisor.pool_name),
+            _ => role.to_string(),
+        };
+        roles.into_iter().map(describe).collect::<Vec<_>>().join(",")
     }
 
     /// Uses the token up, and gives the roles that it is good for. `clock` is that of who joins, `now` the cluster's.
@@ -93,10 +128,10 @@ impl Host {
         Ok(invitation.roles.clone())
     }
 
-    /// Without certificates and without a token.
+    /// Without certificates and without a token. A hypervisor keeps its pool, so that its successor is confined too.
     #[must_use]
     pub fn revoked(self) -> Host {
-        Host { generation: self.generation.saturating_add(1), ..Host::new(self.name) }
+        Host { generation: self.generation.saturating_add(1), hypervisor: self.hypervisor, ..Host::new(self.name) }
     }
 }
 

@@ -9,7 +9,8 @@ use ashlar_types::mirror::MirrorAction;
 use ashlar_types::operations::Settings;
 use ashlar_types::scrub::ScrubReport;
 use ashlar_types::{Level, MdsId, Tick};
-use raft::ReadState;
+use raft::eraftpb::EntryType;
+use raft::{GetEntriesContext, ReadState};
 use std::collections::{BTreeMap, VecDeque};
 
 /// Requests that wait at the same time. More are refused with [`ControlError::Busy`].
@@ -495,6 +496,23 @@ impl MetadataNode {
         }
         let raft = &self.raft.raft;
         if raft.raft_log.match_term(self.disk.applied, raft.term) { Ok(()) } else { Err(ControlError::Busy) }
+    }
+
+    /// The requests that are in the log and not yet in [`MetadataNode::state`]. `None` if they cannot be read.
+    pub fn unapplied_requests(&self) -> Option<Vec<ControlRequest>> {
+        let log = &self.raft.raft.raft_log;
+        let entries = log.entries(self.disk.applied + 1, None::<u64>, GetEntriesContext::empty(false)).ok()?;
+        let mut requests = Vec::new();
+        for entry in entries.iter().filter(|it| it.entry_type() == EntryType::EntryNormal && !it.data.is_empty()) {
+            let mut command = Command::decode(&entry.data).ok()?;
+            while let Command::Audited { command: inner, .. } | Command::Seeded { command: inner, .. } = command {
+                command = *inner;
+            }
+            if let Command::Request(request) = command {
+                requests.push(request);
+            }
+        }
+        Some(requests)
     }
 
     pub(super) fn not_leader(&self) -> ControlError {

@@ -2,7 +2,7 @@
 
 use super::ClusterState;
 use ashlar_types::view::OsdInfo;
-use ashlar_types::{JobId, LayerId, Name, OsdId, PgId, SessionId, VolumeId};
+use ashlar_types::{JobId, LayerId, Name, OsdId, PgId, PoolId, SessionId, VolumeId};
 
 impl ClusterState {
     pub fn osd_info(&self, osd: OsdId) -> Option<&OsdInfo> {
@@ -12,6 +12,23 @@ impl ClusterState {
     pub fn has_member_on(&self, pg: PgId, host: &str) -> bool {
         let is_there = |osd: &OsdId| self.osd_info(*osd).is_some_and(|info| info.host == host);
         self.pgs.get(&pg).is_some_and(|config| config.value.members.iter().any(is_there))
+    }
+
+    pub fn id_of_pool(&self, name: &str) -> Option<PoolId> {
+        self.pools.iter().find(|(_, pool)| pool.value.info.name.as_str() == name).map(|(id, _)| *id)
+    }
+
+    pub fn volume_id(&self, name: &Name) -> Option<VolumeId> {
+        self.volume_names.get(name).copied()
+    }
+
+    pub fn is_being_deleted(&self, name: &Name) -> bool {
+        self.volume(name).is_ok_and(|volume| volume.floor.closed)
+    }
+
+    /// The pool and name of a volume, unless it belongs to a tenant.
+    pub fn unowned_volume(&self, volume: VolumeId) -> Option<(PoolId, &Name)> {
+        self.volumes.get(&volume).filter(|volume| volume.owner.is_none()).map(|volume| (volume.pool, &volume.name))
     }
 
     pub fn has_session(&self, gateway: &str, volume: &Name, session: SessionId) -> bool {

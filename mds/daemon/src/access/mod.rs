@@ -4,10 +4,12 @@
 //! in good faith, and knows what that answer means.
 
 mod agents;
+mod hypervisor;
 mod records;
 #[cfg(test)]
 mod tests;
 
+pub(crate) use hypervisor::{Confinement, has_unsettled_name};
 pub(crate) use records::redact;
 
 use ashlar_mds_core::state::ClusterState;
@@ -44,7 +46,12 @@ struct Asker<'a> {
 pub(crate) fn authorise(who: &Identity, request: &mut ControlRequest, state: &ClusterState) -> Verdict {
     let longest = longest_text(request);
     allow(longest <= TEXT_BYTES_MAX, || format!("send a string of {longest} bytes"))?;
-    Asker { role: who.role, name: who.name.as_str(), state }.may(request)
+    let asker = Asker { role: who.role, name: who.name.as_str(), state };
+    match Confinement::of(who, state) {
+        Some(confinement) => confinement.authorise(&asker, request)?,
+        None => asker.may(request)?,
+    }
+    hypervisor::check_boundaries(request, state)
 }
 
 impl Asker<'_> {

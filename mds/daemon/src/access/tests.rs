@@ -326,3 +326,88 @@ fn a_gateway_lists_the_changes_only_of_its_attached_volumes() {
     let changes = R::ChangesGrant { volume, snapshot: None, above: ashlar_types::LayerId(0) };
     assert_eq!(world.allowed(&changes), "admin:h1 api:h1 gateway:h1");
 }
+
+fn create(volume: &str, pool: &str) -> R {
+    R::VolumeCreate {
+        name: of(volume),
+        size: 1 << 20,
+        pool: Some(of(pool)),
+        provision: Provision::Thin,
+        wipe_freed: false,
+    }
+}
+
+impl World {
+    /// Makes h2 a hypervisor of the new pool `guests`.
+    fn with_hypervisor() -> World {
+        let mut world = World::new();
+        world.apply(R::pool_create(of("guests"), 1, None, None));
+        let pool = world.0.id_of_pool("guests").expect("created");
+        let hypervisor = Some(ashlar_trust::hosts::Hypervisor { pool, pool_name: of("guests") });
+        let host = Host { hypervisor, roles: [Gateway].into(), ..Host::new(of("h2")) };
+        world.apply(change(put("trust-host/h2", &host)));
+        world
+    }
+
+    fn hypervisor_may(&self, request: &R) -> bool {
+        self.allowed(request).contains("gateway:h2")
+    }
+}
+
+fn changes_of(volume: &str) -> Vec<R> {
+    let detach = R::Detach { name: of(volume), gateway: Some("h1".into()) };
+    vec![
+        R::VolumeRename { name: of(volume), to: of("guests.new") },
+        R::VolumeClone { source: of(&format!("{volume}@s")), names: vec![of("guests.new")], pool: Some(of("guests")) },
+        R::VolumeExtend { name: of(volume), size: 2 << 20 },
+        R::VolumeRevert { volume: of(volume), snapshot: of("s"), force: false },
+        R::VolumeToBin { name: of(volume), with_snapshots: true, retention: None, at: 0 },
+        R::SnapshotCreate { volume: of(volume), name: of("s"), taken_at: 0, thin: false },
+        R::SnapshotDelete { volume: of(volume), name: of("s") },
+        attach(volume, "h2"),
+        change(RecordsChange { command: Some(detach.clone()), ..RecordsChange::default() }),
+        detach,
+    ]
+}
+
+#[test]
+fn a_hypervisor_changes_only_its_own_volumes() {
+    let mut world = World::with_hypervisor();
+    for (volume, pool, is_own) in [("guests.a", "guests", true), ("guests.b", "default", false), ("c", "guests", false)]
+    {
+        assert_eq!(world.hypervisor_may(&create(volume, pool)), is_own);
+        world.apply(create(volume, pool));
+        for request in changes_of(volume) {
+            assert_eq!(world.hypervisor_may(&request), is_own, "{request:?}");
+        }
+    }
+    let portal = IscsiGateway { name: "h2".into(), boot: BootId(1), address: "a:1".into(), group: 1 };
+    for request in [
+        attach("guests.a", "h1"),
+        world.clone_of("v", "child"),
+        EncryptionRequest::VolumeKey { volume: VolumeId(1) }.into(),
+        R::LayersGrant { volume: VolumeId(1), snapshot: None },
+        R::JobTake { gateway: "h2".into(), boot: BootId(1), shrinks_only: false },
+        R::CapabilityKeys,
+        R::RecordsOf { prefix: HOSTS.into(), after: None },
+        change(put(&format!("{}h2", ashlar_types::iscsi::GATEWAYS), &portal)),
+    ] {
+        assert!(!world.hypervisor_may(&request), "{request:?}");
+    }
+    assert_eq!(world.allowed(&R::MoveAttachment { name: of("v"), from: "h1".into(), to: "h2".into() }), "");
+}
+
+#[test]
+fn a_name_that_passes_to_another_volume_gives_a_hypervisor_nothing() {
+    let mut world = World::with_hypervisor();
+    let rename = |volume: &str| Some(vec![R::VolumeRename { name: of(volume), to: of("old") }]);
+    for request in changes_of("guests.a") {
+        assert!(has_unsettled_name(&request, || rename("guests.a")), "{request:?}");
+        assert!(!has_unsettled_name(&request, || rename("guests.b")), "{request:?}");
+    }
+    assert!(has_unsettled_name(&create("guests.a", "guests"), || Some(vec![R::PoolDelete { name: of("guests") }])));
+
+    let foreign = world.apply(create("guests.b", "default"));
+    let confinement = Confinement::of(&who("gateway:h2"), &world.0).expect("a hypervisor");
+    assert!(confinement.filter(foreign, &world.0).is_err());
+}

@@ -1,0 +1,129 @@
+//! The role `hypervisor`, through a host's life. The suite in tests/proxmox runs guests under it.
+
+use super::{Host, PATIENCE, new_address, says};
+use crate::support::Cluster;
+use crate::support::nbd::Nbd;
+use crate::support::rest::Project;
+use crate::support::tools::wait_until;
+use serde_json::{Value, json};
+
+fn words(line: &str) -> Vec<&str> {
+    line.split(' ').collect()
+}
+
+fn ok(cli: &Cluster, line: &str) -> String {
+    cli.ok(&words(line)).trim().to_owned()
+}
+
+#[track_caller]
+fn refused(cli: &Cluster, line: &str, reason: &str) {
+    says(&cli.fails(&words(line)), reason);
+}
+
+fn names(cli: &Cluster, line: &str) -> Value {
+    cli.json(&words(line)).as_array().expect("a list").iter().map(|one| one["name"].clone()).collect()
+}
+
+fn join(token: &str) -> Host {
+    let host = Host::new();
+    host.cli.ok(&["join", token, "--dir", host.dir()]);
+    host
+}
+
+#[test]
+fn a_hypervisor_reaches_only_its_pool_for_as_long_as_it_is_a_host() {
+    let admin = &Cluster::nothing();
+    admin.keep_ports();
+    let up = admin.up_again(&["--osds", "1"]);
+    let api = up["api"].as_str().expect("a URL").trim_start_matches("http://").trim_end_matches("/v3");
+    let project = Project::open(admin, vec![api.to_owned()]);
+    let created = project.expect(0, "POST /v3/volumes", &json!({"volume": {"size": 1}}));
+    ok(admin, &format!("volume rename volume-{} default.tenant", created["volume"]["id"].as_str().expect("an id")));
+    ok(admin, "pool create other --replicas 1");
+    ok(admin, "volume create default.foreign --pool other --size 1MiB");
+    ok(admin, "snapshot create default.foreign@secret");
+    ok(admin, "data-path tls on");
+
+    refused(admin, "host add hv --roles hypervisor", "--pool");
+    refused(admin, "host add hv --roles hypervisor --pool missing", "there is no pool");
+    refused(admin, "host add hv --roles hypervisor,api --pool default", "no other role");
+    let mut host = join(&ok(admin, "host add hv --roles hypervisor --pool default"));
+    refused(admin, "host add hv --jobs", "no jobs");
+    refused(admin, "host add hv --roles api", "has joined as hypervisor of default");
+    refused(admin, "host add hv --roles hypervisor --pool other", "host revoke");
+    let address = new_address();
+    host.edit("gateway", "127.0.0.1:10809", &address);
+    host.start("gateway");
+    host.wait_for(1, "gateway", "up");
+    host.wait_for_log("gateway", "serving");
+
+    ok(admin, "volume create default.disk --pool default --size 1MiB --encrypt");
+    ok(&host.cli, "volume attach default.disk --shared");
+    let mut nbd = Nbd::connect(&address, "default.disk").expect("served");
+    assert_eq!(nbd.write(0, &[7; 4096]).expect("a reply"), Ok(()));
+    check_confinement(&host.cli);
+    assert_eq!(names(&host.cli, "gateway list"), json!(["hv"]));
+    assert_eq!(names(admin, "volume list --pool other"), json!(["default.foreign"]));
+    refused(admin, "volume list --pool missing", "there is no pool");
+    refused(admin, "volume attach default.foreign --gateway hv", "that hypervisor serves only");
+    refused(admin, "volume attach default.tenant --gateway hv", "that hypervisor serves only");
+    refused(admin, "volume attach default.foreign --host hv", "gateway on host");
+    refused(admin, "volume migrate default.disk --pool other", "would lose it");
+    refused(admin, "pool rename default new", "hypervisor hv");
+
+    ok(admin, "ca replace");
+    ok(&host.cli, "host refresh");
+    ok(&host.cli, "volume extend default.disk --size 2MiB");
+    let disconnect = format!("gateway disconnect default.disk --config {}/gateway.toml", host.dir());
+    says(&ok(&host.cli, &format!("{disconnect} --dry-run")), "1 open");
+    assert_eq!(nbd.read(0, 4096).expect("a reply"), Ok(vec![7; 4096]));
+    says(&ok(&host.cli, &disconnect), "1 closed");
+    assert!(nbd.read(0, 4096).is_err());
+    assert_eq!(Nbd::connect(&address, "default.disk").expect("served").size, 2 << 20);
+
+    host.daemons.kill("gateway");
+    let mut token = String::new();
+    wait_until("the gateway still counts as running", PATIENCE, || {
+        let ran = admin.run(&words("host replace hv"));
+        token = ran.stdout;
+        if ran.ok { Ok(()) } else { Err(ran.stderr) }
+    });
+    refused(&host.cli, "volume list", "revoked");
+    let successor = join(token.trim());
+    ok(&successor.cli, "volume detach default.disk --gateway hv");
+    successor.cli.ok(&["join", &ok(admin, "host rename hv hv2"), "--rename", "--dir", successor.dir()]);
+    check_confinement(&successor.cli);
+
+    ok(admin, "pool create brief --replicas 1");
+    let orphan = join(&ok(admin, "host add hv3 --roles hypervisor --pool brief"));
+    ok(admin, "pool delete brief");
+    ok(admin, "pool create brief --replicas 1");
+    ok(admin, "volume create brief.a --pool brief --size 1MiB");
+    refused(&orphan.cli, "volume create brief.b --pool brief --size 1MiB", "has been deleted");
+    assert_eq!(names(&orphan.cli, "volume list"), json!([]));
+}
+
+fn check_confinement(cli: &Cluster) {
+    assert_eq!(names(cli, "volume list"), json!(["default.disk"]));
+    assert_eq!(names(cli, "snapshot list"), json!([]));
+    assert_eq!(ok(cli, "--json volume show default.foreign --if-exists"), "");
+    for line in [
+        "volume show default.foreign",
+        "volume delete default.tenant",
+        "volume clone default.foreign@secret default.copy --pool default",
+    ] {
+        refused(cli, line, "does not exist");
+    }
+    for line in [
+        "volume create default.new --pool other --size 1MiB",
+        "volume create other.new --pool default --size 1MiB",
+        "volume rename default.disk other.disk",
+        "volume clone default.disk@s default.copy --pool other",
+        "volume delete default.disk --now",
+        "pool delete other",
+        "bin list",
+        "host list",
+    ] {
+        refused(cli, line, "is not allowed to");
+    }
+}
