@@ -1,7 +1,7 @@
 //! The instance as a worker: goes on with its own tasks, and takes over those whose worker has given no sign (core/task.rs has the rules).
 
 use super::{ChangeError, Instance, Service, work};
-use crate::core::task::Task;
+use crate::core::task::{Task, Work};
 use crate::core::{Draft, Fault, State};
 use ashlar_wire_control::ControlClientError;
 use std::collections::{BTreeMap, BTreeSet};
@@ -12,6 +12,9 @@ use uuid::Uuid;
 /// After a step that failed for a reason that may pass; doubled each time, up to the longest.
 const PAUSE_FIRST: Duration = Duration::from_millis(50);
 const PAUSE_MAX: Duration = Duration::from_secs(10);
+
+/// An instance that could only fail an abandoned task leaves it to the others for this many timeouts.
+const UNCONFIGURED_TIMEOUTS: u32 = 20;
 
 const OUTDATED: &str = "a volume, snapshot or pool of the task was renamed or deleted";
 
@@ -143,12 +146,24 @@ impl Service {
             let Ok(tasks) = self.read(|state| state.all::<Task>().cloned().collect::<Vec<_>>()).await else { continue };
             seen.retain(|id, _| tasks.iter().any(|task| task.id() == id));
             for task in tasks {
-                let is_left = is_silent(&mut seen, &task, self.pace.silence_max)
+                let timeouts = if self.is_configured_for(&task.work) { 1 } else { UNCONFIGURED_TIMEOUTS };
+                let is_left = is_silent(&mut seen, &task, self.pace.silence_max.saturating_mul(timeouts))
                     || self.look(|state| self.succeeds(state, task.worker));
                 if task.worker == self.instance() || (is_left && self.take_task(&task).await) {
                     self.start(&running, &task);
                 }
             }
+        }
+    }
+
+    fn is_configured_for(&self, work: &Work) -> bool {
+        match work {
+            Work::ImageDownload { .. } | Work::ImageClone { .. } | Work::ImageUpload { .. } => self.images.is_some(),
+            Work::BackupCreate { .. } | Work::BackupRestore { .. } | Work::BackupDelete { .. } => {
+                self.repository.is_some()
+            }
+            Work::ComputeTell { .. } => self.nova.is_some(),
+            _ => true,
         }
     }
 
