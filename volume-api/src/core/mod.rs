@@ -18,6 +18,7 @@ pub mod group_type;
 pub mod identity;
 pub mod image;
 pub mod image_cache;
+pub mod image_volume;
 pub mod listing;
 pub mod manage;
 pub mod message;

@@ -112,7 +112,7 @@ pub enum Work {
         asker: Asker,
         is_new: bool,
     },
-    /// A new volume, which the cluster does not have yet, is cloned from the image cache. Only from level 5 on.
+    /// A new volume, which the cluster does not have yet, is cloned from an image volume or the image cache. Only from level 5 on.
     ImageClone {
         volume: String,
         image: String,

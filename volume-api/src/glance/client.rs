@@ -116,6 +116,13 @@ impl Glance {
         }
     }
 
+    /// Returns the URLs of an image's data. Glance shows them to users with the role `service`.
+    pub async fn locations(&self, token: &str, id: &str) -> Result<Vec<String>, GlanceError> {
+        let body = self.ask(token, Method::GET, &path(id, "/locations"), None).await?;
+        let locations: Vec<Value> = serde_json::from_slice(&body)?;
+        Ok(locations.iter().filter_map(|location| location["url"].as_str()).map(str::to_owned).collect())
+    }
+
     /// Two at most: then the name says too little.
     pub async fn named(&self, token: &str, name: &str) -> Result<Vec<Image>, GlanceError> {
         let body = self.ask(token, Method::GET, &format!("?limit=2&name={}", escape(name)), None).await?;

@@ -3,6 +3,7 @@
 use super::Service;
 use crate::core::image::Image;
 use crate::core::image_cache::{Entry, Status, fingerprint, garbage, snapshot_name};
+use crate::core::image_volume;
 use crate::core::state::key;
 use crate::glance::Images;
 use ashlar_types::control::{ControlError, ControlRequest, SnapshotInfo};
@@ -17,10 +18,12 @@ const HEARTBEATS_PER_CHECK: u32 = 60;
 const TRIES_MAX: usize = 20;
 
 impl Service {
-    /// Whether a new volume gets this image through the cache. Below level 5 there may be instances that cannot resume such a task.
+    /// Whether a new volume may be cloned from the cache or from an image volume.
+    /// Below level 5 there may be instances that cannot resume such a task.
     pub(crate) async fn caches(&self, image: &Image) -> bool {
         let has_level = |levels: LevelReport| levels.cluster >= Level::FIVE;
-        self.images().is_some_and(|images| images.cache.allow(image))
+        let is_stored = || !self.look(|state| image_volume::candidates(state, image)).is_empty();
+        self.images().is_some_and(|images| images.cache.allow(image) || is_stored())
             && self.cluster.call(ControlRequest::LevelStatus).await.is_ok_and(has_level)
     }
 

@@ -1,6 +1,7 @@
 //! The image cache. A hit shows as a volume with the right content and no download.
 
 mod faults;
+mod image_volumes;
 mod sectors;
 
 use crate::deaths::{HASTE, PLACE};

@@ -2,19 +2,25 @@
 
 use super::{Status, Volume, bytes};
 use crate::core::image::{Asker, Image};
-use crate::core::image_cache::Entry;
 use crate::core::task::Work;
 use crate::core::{Draft, Fault, volume_type};
-use ashlar_types::Name;
 use ashlar_types::control::{ControlRequest, Provision};
+use ashlar_types::{DiskName, Name};
 use uuid::Uuid;
 
-/// Clones a ready entry. `next` is the id for a task that extends the clone or reserves its space.
-pub fn clone_cached(draft: &mut Draft<'_>, id: &str, entry: &Entry, image: &Image, next: Uuid) -> Result<(), Fault> {
+/// Clones `source`, which has at least `gib` GiB. `next` is the id for a task that extends the clone or reserves its space.
+pub fn clone_image(
+    draft: &mut Draft<'_>,
+    id: &str,
+    source: DiskName,
+    gib: u64,
+    image: &Image,
+    next: Uuid,
+) -> Result<(), Fault> {
     let mut volume = Volume { updated_at: Some(draft.now()), ..draft.find::<Volume>(id)?.clone() };
     let (names, pool) = (vec![volume.cluster_name.clone()], Name::new(&volume.pool).ok());
-    draft.command(ControlRequest::VolumeClone { source: entry.snapshot(), names, pool });
-    if volume.size > entry.size || provision(draft, &volume) != Provision::Thin {
+    draft.command(ControlRequest::VolumeClone { source, names, pool });
+    if volume.size > gib || provision(draft, &volume) != Provision::Thin {
         draft.begin(next, Work::VolumeFit { volume: id.to_owned() });
     } else if volume.status == Status::Creating {
         volume.status = Status::Available;

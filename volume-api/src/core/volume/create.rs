@@ -23,7 +23,7 @@ pub struct CreateVolume {
     pub source: Option<Source>,
     /// What it is to hold. Then there is no source.
     pub image: Option<Image>,
-    /// Whether the image comes through the image cache.
+    /// Whether the image comes from the image cache or from an image volume.
     pub uses_cache: bool,
     /// What it gets by other means, where it has neither: of a backup.
     pub beginning: Beginning,

@@ -6,7 +6,7 @@ use crate::core::attachment::{self, Attachment};
 use crate::core::secret::Secret;
 use crate::core::task::Work;
 use crate::core::transfer::Transfer;
-use crate::core::{Caller, Draft, Fault, Snapshot, State, replication, service, snapshot};
+use crate::core::{Caller, Draft, Fault, Snapshot, State, image_volume, replication, service, snapshot};
 use ashlar_types::control::{ControlError, ControlRequest};
 use std::sync::Arc;
 use uuid::Uuid;
@@ -54,7 +54,10 @@ pub fn delete(
     replication::check_removable(draft.state(), volume, |_| false)?;
     check(draft.state(), caller, volume, how)?;
     let is_connected = attachment::is_used(draft.state(), id);
-    if is_connected || is_copied(draft.state(), id) || replication::is_replicated(draft.state(), volume) {
+    // The task first deletes the snapshot that the clones of an image share.
+    let holds_image = volume.is_placed() && image_volume::snapshot_name(volume).is_some();
+    if is_connected || holds_image || is_copied(draft.state(), id) || replication::is_replicated(draft.state(), volume)
+    {
         end_connections(draft, volume, there);
         draft.put(&Volume { status: Status::Deleting, updated_at: Some(draft.now()), ..(**volume).clone() });
         draft.begin(task, Work::VolumeRemove { volume: id.to_owned(), cascade: how.cascade });

@@ -17,7 +17,7 @@ mod source;
 mod status;
 
 pub use boot::Boot;
-pub use cached::{bypass_cache, clone_cached};
+pub use cached::{bypass_cache, clone_image};
 pub use create::{CreateVolume, create};
 pub use delete::{Delete, InCluster, delete, end_connections, remove};
 pub(super) use delete::{check as check_delete, forget};

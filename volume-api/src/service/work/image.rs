@@ -3,6 +3,7 @@
 
 mod cached;
 mod download;
+mod stored;
 mod upload;
 
 pub(super) use cached::{fail_clone, through_cache};

@@ -1,13 +1,13 @@
-//! Volumes that were deleted while they were being copied, mirrored or connected.
+//! Volumes that were deleted while they were being copied, mirrored or connected, and image volumes.
 
 use crate::core::backup::Release;
 use crate::core::message::{self, Action, Detail, Subject, To};
 use crate::core::task::Task;
 use crate::core::volume::{self, InCluster, Status, is_copied};
-use crate::core::{Draft, Volume, attachment, replication};
+use crate::core::{Draft, Volume, attachment, image_volume, replication};
 use crate::service::ChangeError;
 use crate::service::tasks::{Held, StepError};
-use ashlar_types::control::ControlError;
+use ashlar_types::control::{ControlError, ControlRequest};
 use std::time::Duration;
 use uuid::Uuid;
 
@@ -53,6 +53,20 @@ pub(super) async fn end_mirror(held: &Held, id: &str) -> Result<(), StepError> {
     Ok(())
 }
 
+/// Deletes the snapshot of an image volume, which would send the volume to the bin. Its clones keep their data.
+async fn release_image(held: &Held, id: &str) -> Result<(), StepError> {
+    let Some(name) = held.service.look(|state| image_volume::snapshot_name(state.get::<Volume>(id)?)) else {
+        return Ok(());
+    };
+    let released = held.change(|draft| {
+        let volume = draft.find::<Volume>(id)?.cluster_name.clone();
+        draft.command(ControlRequest::SnapshotDelete { volume, name: name.clone() });
+        Ok(())
+    });
+    // The cluster refuses this for an image that was never cloned.
+    released.await.map(drop)
+}
+
 pub(super) async fn remove(held: &Held, id: &str, cascade: bool) -> Result<(), StepError> {
     let copied = || held.service.read(|state| is_copied(state, id));
     while copied().await.map_err(|fault| StepError::Again(fault.message))? {
@@ -60,6 +74,7 @@ pub(super) async fn remove(held: &Held, id: &str, cascade: bool) -> Result<(), S
     }
     fence(held, id).await?;
     end_mirror(held, id).await?;
+    release_image(held, id).await?;
     // Where that fails, so does the deletion, and tells why.
     let _ = held.service.release_snapshots(id, Release::All).await;
     let mut there = InCluster::Yes;

@@ -2,7 +2,7 @@
 //! Whatever keeps the cache from serving it, the volume gets a download of its own, which retries and reports a bad image to the user.
 
 use super::download::until_deleted;
-use super::{CopyError, check_sectors, parts, token};
+use super::{CopyError, check_sectors, parts, stored, token};
 use crate::core::image::{Asker, Image};
 use crate::core::image_cache::{self, Entry, Limits, Status};
 use crate::core::task::Task;
@@ -82,6 +82,12 @@ async fn clone(held: &Held, id: &str, image: &str, asker: &Asker) -> Result<(), 
     let (images, _) = parts(held)?;
     let image = images.glance.show(&token(held, images, asker).await?, image).await?.ok_or(CopyError::NoImage)?;
     let volume = held.service.look(|state| state.get::<Volume>(id).cloned()).ok_or(CopyError::NoVolume)?;
+    match stored::clone(held, &volume, &image, asker).await {
+        Ok(true) => return Ok(()),
+        Ok(false) => {}
+        Err(error @ CopyError::Step(_)) => return Err(error),
+        Err(reason) => tracing::warn!(volume = id, image = image.id, %reason, "cannot clone the image volume"),
+    }
     let wanted = Entry {
         volume: image_cache::volume_name(Uuid::new_v4()),
         image: image.id.clone(),
@@ -104,7 +110,7 @@ async fn clone(held: &Held, id: &str, image: &str, asker: &Asker) -> Result<(), 
         let entry = draft.find::<Entry>(entry.id())?;
         draft.put(&Entry { used_at: draft.now(), used_by: asker.clone(), ..entry.clone() });
         draft.delete::<Task>(&held.id);
-        volume::clone_cached(draft, id, entry, &image, next)
+        volume::clone_image(draft, id, entry.snapshot(), entry.size, &image, next)
     });
     let cloned = cloned.await?;
     // The pool may have room for the volume, but not for both.
