@@ -107,6 +107,15 @@ def register(kind: str, name: str, url: str) -> None:
     keystone.post("/endpoints", json={"endpoint": endpoint})
 
 
+def create_account(user: str, project: str, role: str) -> None:
+    keystone = client(KEYSTONE)
+    project_id = keystone.post("/projects", json={"project": {"name": project}}).json()["project"]["id"]
+    account = {"name": user, "password": ADMIN["password"]}
+    user_id = keystone.post("/users", json={"user": account}).json()["user"]["id"]
+    role_id = keystone.get(f"/roles?name={role}").json()["roles"][0]["id"]
+    keystone.put(f"/projects/{project_id}/users/{user_id}/roles/{role_id}")
+
+
 def prepare_service(site: Site, name: str) -> Sections:
     """Creates a service's database, and returns the options that connect it to the shared services."""
     return {
@@ -125,7 +134,7 @@ def prepare_service(site: Site, name: str) -> Sections:
     }
 
 
-def start_glance(site: Site) -> None:
+def start_glance(site: Site, *settings: Sections, module: str = "glance.wsgi.api") -> None:
     own: Sections = {
         "DEFAULT": {"enabled_backends": "files:file", "enabled_import_methods": "[]"},
         "glance_store": {"default_backend": "files"},
@@ -133,19 +142,20 @@ def start_glance(site: Site) -> None:
     }
     stores = ("files", "os_glance_staging_store", "os_glance_tasks_store")
     directories = {store: {"filesystem_store_datadir": site.directory / store} for store in stores}
-    config = site.configure("glance-api.conf", prepare_service(site, "glance"), own, directories)
+    config = site.configure("glance-api.conf", prepare_service(site, "glance"), own, directories, *settings)
     shutil.copy(ETC / "glance/glance-api-paste.ini", site.directory)
     site.run("glance-schema", "glance-manage", f"--config-file={config}", "db", "sync")
-    site.serve("glance", 9292, "glance.wsgi.api", OS_GLANCE_CONFIG_DIR=str(site.directory))
+    site.serve("glance", 9292, module, OS_GLANCE_CONFIG_DIR=str(site.directory))
     register("image", "glance", GLANCE)
 
 
-def upload_image(data: bytes, disk_format: str) -> str:
+def upload_image(data: bytes, disk_format: str, store: str = "files") -> str:
     """Returns the id of a new public image."""
     glance = client(GLANCE)
     request = {"name": "test", "disk_format": disk_format, "container_format": "bare", "visibility": "public"}
     image: str = glance.post("/v2/images", json=request).json()["id"]
-    glance.put(f"/v2/images/{image}/file", data=data, headers={"Content-Type": "application/octet-stream"})
+    headers = {"Content-Type": "application/octet-stream", "X-Image-Meta-Store": store}
+    glance.put(f"/v2/images/{image}/file", data=data, headers=headers)
     return image
 
 

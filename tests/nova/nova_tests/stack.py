@@ -53,14 +53,6 @@ def documented(page: str, section: str) -> str:
     return text.replace("PASSWORD", PASSWORD).replace("/etc/ashlar", str(site.directory))
 
 
-def create_account(user: str, project: str, role: str) -> None:
-    keystone = services.client(services.KEYSTONE)
-    project_id = keystone.post("/projects", json={"project": {"name": project}}).json()["project"]["id"]
-    user_id = keystone.post("/users", json={"user": {"name": user, "password": PASSWORD}}).json()["user"]["id"]
-    role_id = keystone.get(f"/roles?name={role}").json()["roles"][0]["id"]
-    keystone.put(f"/projects/{project_id}/users/{user_id}/roles/{role_id}")
-
-
 def start_ashlar() -> None:
     follow(script("With Keystone", KEYSTONE_PAGE), API=ashlar.API, PASSWORD=PASSWORD)
     (site.directory / "keystone-password").write_text(PASSWORD)
@@ -133,8 +125,8 @@ def start() -> None:
     create_network()
     hosts.update((host.name, host) for host in compute.boot(site))
     services.start_all(site)
-    create_account("nova", "service", "admin")
-    create_account("demo", "demo", "member")
+    services.create_account("nova", "service", "admin")
+    services.create_account("demo", "demo", "member")
     start_placement()
     shared = start_controller()
     for host in hosts.values():

@@ -1,10 +1,13 @@
 """Ashlar with Keystone, Glance and RabbitMQ, configured from the manual's examples."""
 
+import configparser
 import json
 import os
 import re
 import select
 import signal
+import subprocess
+import sys
 import tomllib
 from pathlib import Path
 from typing import Any
@@ -18,6 +21,7 @@ BROKER = f"{HOST}:5672"
 TLS_BROKER = f"{HOST}:5671"
 CLOSED_PORT = f"{HOST}:5670"
 METRICS = f"{HOST}:9776"
+GLANCE_USER = services.ADMIN | {"username": "glance", "project_name": "service"}
 
 site = Site(Path.home(), Path(os.environ["CLOUD_LOGS"]))
 api = services.client(ashlar.VOLUMES, additional_headers=ashlar.VERSION, connect_retries=1)
@@ -56,11 +60,38 @@ def start() -> None:
     services.start_broker(site, "".join(f"{key} = {value}\n" for key, value in settings.items()))
     services.start_database(site)
     services.start_keystone(site)
-    services.start_glance(site)
     limits = documented("docs/openstack/setup.md", "glance")
     del limits["url"]
     ashlar.start(site, glance=as_toml(limits))
     CONFIG.write_text(f'metrics_listen = "{METRICS}"\n{CONFIG.read_text()}')
+    start_glance()
+
+
+def follow(heading: str, **variables: str) -> None:
+    command = (sys.executable, "-m", "manual.examples", "docs/openstack/setup.md", heading)
+    site.run("manual", "bash", "-c", subprocess.check_output(command, text=True), **services.OPENRC, **variables)
+
+
+def start_glance() -> None:
+    """Glance has the manual's Cinder store beside its file store."""
+    services.create_account("glance", "service", "member")
+    keystone = services.client(services.KEYSTONE)
+    [role] = keystone.get("/roles?name=service").json()["roles"]
+    keystone.put(f"/projects/{keystone.get_project_id()}/users/{keystone.get_user_id()}/roles/{role['id']}")
+    follow("Storing images in Ashlar")
+    [text] = (body for _, body in FENCE.findall((ROOT / "docs/openstack/setup.md").read_text()) if "[ashlar]" in body)
+    text = text.replace("https://keystone.example.org", f"http://{HOST}")
+    store = configparser.ConfigParser(default_section="none")
+    store.read_string(text.replace("PASSWORD", GLANCE_USER["password"]))
+    store["DEFAULT"]["enabled_backends"] += ",files:file"
+    services.start_glance(site, {name: store[name] for name in store.sections()}, module="telemetry_tests.glance_api")
+
+
+def read(volume: str, length: int) -> bytes:
+    path = site.directory / volume
+    ashlar.command("volume", "export", f"volume-{volume}", str(path))
+    with path.open("rb") as file:
+        return file.read(length)
 
 
 def restart_api(**changes: Any) -> None:

@@ -2,7 +2,6 @@
 
 import os
 import subprocess
-import sys
 import unittest
 
 from cloud import ashlar, services
@@ -24,10 +23,7 @@ class ImageCache(unittest.TestCase):
         self.stored = site.directory / "files" / self.image
 
     def check_and_delete(self, volume):
-        path = site.directory / volume
-        ashlar.command("volume", "export", f"volume-{volume}", str(path))
-        with path.open("rb") as file:
-            self.assertTrue(file.read(len(self.data) + 4096) == self.data + bytes(4096), "the data differs")
+        self.assertTrue(stack.read(volume, len(self.data) + 4096) == self.data + bytes(4096), "the data differs")
         api.delete(f"/volumes/{volume}")
 
     def test_the_second_volume_needs_no_download_and_outlives_the_cache(self):
@@ -35,9 +31,7 @@ class ImageCache(unittest.TestCase):
         self.stored.unlink()
         second = stack.create("volume", size=1, imageRef=self.image)
         self.assertEqual(cached(), [(self.image, "ready", 2)])
-        section = ("docs/openstack/setup.md", "The image cache")
-        script = subprocess.check_output((sys.executable, "-m", "manual.examples", *section), text=True)
-        site.run("manual", "bash", "-c", script, IMAGE=self.image)
+        stack.follow("The image cache", IMAGE=self.image)
         self.assertEqual(cached(), [])
         self.check_and_delete(first)
         self.check_and_delete(second)
