@@ -12,7 +12,7 @@ mod routes;
 mod target;
 mod tenant;
 
-pub use http::DASHBOARD_PATH;
+pub use http::{DASHBOARD_PATH, redirect_browsers};
 pub use metrics::ApiMetrics;
 
 use ashlar_trust::unix_now;

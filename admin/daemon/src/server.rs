@@ -130,7 +130,8 @@ async fn serve_api(config: ApiConfig, shutdown: impl Future<Output = ()>) -> Res
         history_file: config.history_path(),
     });
     let metrics = ApiMetrics::new(service.clone());
-    let routes = metrics.clone().observe(whole(volume_api, Some(others.merge(admin.routes())), &cluster));
+    let routes = whole(volume_api, Some(others.merge(admin.routes())), &cluster);
+    let routes = metrics.clone().observe(ashlar_admin_api::redirect_browsers(routes));
     // Now that what stays is in its place: each password then has the same memory for its hash.
     if let Some(identity) = identity {
         begin(&config, &identity).await?;

@@ -4,10 +4,12 @@ mod assets;
 mod cookie;
 mod extract;
 mod guard;
+mod root;
 
 pub use cookie::{Cookie, csrf_token};
 pub use extract::{Body, Path, Query};
 pub use guard::{Call, Permission};
+pub use root::redirect_browsers;
 
 use crate::Admin;
 use crate::error::{Error, ErrorCode};
