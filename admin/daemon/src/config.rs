@@ -46,6 +46,12 @@ pub struct ApiConfig {
     /// Has the effect of an empty `[tls]` table, but lets scripts append such a table or further keys to the file.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub https: bool,
+    /// Ends the daemon when its file changes, so that systemd starts it with the new settings.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub restart_on_change: bool,
+    /// `IP:PORT` for mirror peers if there is no `[mirror]` table. New peers get the address of one running instance.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub mirror_listen: Option<SocketAddr>,
     /// A folder that is there, where backups are kept: the same for all instances. Without it and `backup_s3` there are no backups.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub backup_folder: Option<PathBuf>,
@@ -229,6 +235,9 @@ impl ApiConfig {
         self.public_endpoint.iter().try_for_each(|url| check_url("public_endpoint", url))?;
         self.check_tls()?;
         self.mirror.iter().try_for_each(|mirror| mirror.check(self.listen))?;
+        if self.mirror_listen.is_some_and(|listen| listen.port() == 0) {
+            return Err("mirror_listen: needs a fixed port, such as 7380".to_owned());
+        }
         ashlar_metrics::check_listen(self.metrics_listen.as_deref())?;
         if self.history_file.as_ref().is_some_and(|path| !path.is_absolute()) {
             return Err("history_file: is not an absolute path".to_owned());

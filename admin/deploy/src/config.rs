@@ -224,6 +224,8 @@ mod tests {
             listen: "127.0.0.1:1".parse().expect("an address"),
             mds: Vec::new(),
             public_endpoint: Some("http://h".into()),
+            restart_on_change: true,
+            mirror_listen: "127.0.0.1:2".parse().ok(),
             gateway: Some("g".into()),
             iscsi_chap: true,
             credentials: Some("/c".into()),

@@ -16,6 +16,8 @@ pub struct MirrorConfig {
 }
 
 impl MirrorConfig {
+    pub const PORT_DEFAULT: u16 = 7380;
+
     /// Returns `advertise` or its default.
     pub fn address(&self) -> String {
         match &self.advertise {

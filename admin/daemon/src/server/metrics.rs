@@ -16,12 +16,18 @@ pub(super) async fn start(
     https: Option<Certificate>,
 ) -> Monitor {
     let control = control.clone();
-    let host = control.credentials().map_or_else(host_name, |own| own.identity().name.into());
-    let name = format!("{host}:{}", config.listen.port());
-    let address = if config.listen.ip().is_unspecified() { name.clone() } else { config.listen.to_string() };
-    let (id, listen) = (DaemonId::new(DaemonKind::Api, name), config.metrics_listen.clone());
+    let (id, host, listen) = (daemon_id(config, &control), own_host(&control), config.metrics_listen.clone());
+    let address = if config.listen.ip().is_unspecified() { id.name.clone() } else { config.listen.to_string() };
     let daemon = Daemon { id, host, address, listen, control: control.clone(), follows_clean_stop: false };
     Monitor::start(daemon, Arc::new(ApiSource { control, metrics, https })).await
+}
+
+pub(super) fn daemon_id(config: &ApiConfig, control: &ControlClient) -> DaemonId {
+    DaemonId::new(DaemonKind::Api, format!("{}:{}", own_host(control), config.listen.port()))
+}
+
+fn own_host(control: &ControlClient) -> String {
+    control.credentials().map_or_else(host_name, |own| own.identity().name.into())
 }
 
 struct ApiSource {

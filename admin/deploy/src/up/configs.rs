@@ -170,6 +170,8 @@ fn write_api(layout: &Layout, cluster: &ClusterFile) -> Result<(), DeployError> 
         notifications: None,
         keystone: None,
         mirror: None,
+        mirror_listen: None,
+        restart_on_change: false,
         tls: None,
     };
     config::write_decided(&path, fresh, |config, fresh| {

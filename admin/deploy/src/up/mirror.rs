@@ -11,7 +11,7 @@ use std::net::{SocketAddr, TcpListener};
 use std::ops::Range;
 use std::time::Duration;
 
-const DEFAULT_PORTS: Range<u16> = 7380..ports::MDS_PORT;
+const DEFAULT_PORTS: Range<u16> = MirrorConfig::PORT_DEFAULT..ports::MDS_PORT;
 
 #[derive(Clone, Copy, Debug)]
 pub struct Change {
