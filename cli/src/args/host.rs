@@ -4,7 +4,7 @@ use super::maintenance::MaintenanceCommand;
 use super::name;
 use super::osd::osd;
 use ashlar_deploy::config::parse_cluster;
-use ashlar_deploy::up::MDS_PORT;
+use ashlar_deploy::up::{API_PORT, MDS_PORT};
 use ashlar_system::FOLDER_DEFAULT;
 use ashlar_trust::Role;
 use ashlar_trust::hosts::Hypervisor;
@@ -35,7 +35,7 @@ pub struct InitArgs {
     pub certificate_lifetime: u64,
     /// Create only the CA and this host's credentials, for a cluster that already has a metadata node here
     #[arg(long, value_name = "ID", value_parser = parse_cluster)]
-    #[arg(conflicts_with_all = ["hosts", "mds_nodes", "default_pool", "start"])]
+    #[arg(conflicts_with_all = ["hosts", "mds_nodes", "default_pool", "start", "dashboard_listen"])]
     pub existing_cluster: Option<ClusterId>,
     #[command(flatten)]
     pub site: SiteArgs,
@@ -57,9 +57,15 @@ pub struct JoinArgs {
 
 #[derive(Debug, Args)]
 pub struct SiteArgs {
-    /// Enable and start this host's metadata node and gateway with systemd, and wait until they serve
+    /// Enable and start this host's metadata node, gateway, agent and dashboard with systemd, and wait until they serve
     #[arg(long)]
     pub start: bool,
+    /// Start neither the API, which serves the dashboard and runs schedules and mirrors, nor the agent
+    #[arg(long, conflicts_with = "dashboard_listen")]
+    pub no_dashboard: bool,
+    /// Address of the dashboard and the API; 0.0.0.0 means all [default: with --start, the management address, port 8776]
+    #[arg(long, value_name = "IP[:PORT]", value_parser = dashboard_address)]
+    pub dashboard_listen: Option<SocketAddr>,
     /// Directory for credentials, configuration and data; with the default, data goes to /var/lib/ashlar
     #[arg(long, value_name = "DIR", default_value = FOLDER_DEFAULT)]
     pub dir: PathBuf,
@@ -147,7 +153,7 @@ pub struct HostAddArgs {
     pub name: Name,
     /// Roles, separated by commas: mds, osd, gateway, api, admin; or hypervisor alone [default: osd,gateway]
     ///
-    /// A host with the mds role receives the CA's key. While `init --mds-nodes` needs more hosts, the default also includes mds, admin and --jobs.
+    /// A host with the mds role receives the CA's key. While `init --mds-nodes` needs more hosts, the default also includes mds, api, admin and --jobs.
     ///
     /// For a host that has already joined, the default is its current roles.
     #[arg(long, value_delimiter = ',', value_parser = role)]
@@ -224,4 +230,9 @@ fn address(text: &str) -> Result<SocketAddr, &'static str> {
         Ok(address) if address.port() > 0 && !address.ip().is_unspecified() => Ok(address),
         _ => ip(text).map(|ip| SocketAddr::new(ip, MDS_PORT)),
     }
+}
+
+fn dashboard_address(text: &str) -> Result<SocketAddr, &'static str> {
+    let address = text.parse::<SocketAddr>().or_else(|_| text.parse().map(|ip| SocketAddr::new(ip, API_PORT)));
+    address.ok().filter(|it| it.port() > 0).ok_or("expected an IP address with an optional port, such as 10.0.0.1:8776")
 }

@@ -5,6 +5,7 @@ use crate::error::CliError;
 use crate::output::Output;
 use ashlar_deploy::host_folder::HostFile;
 use ashlar_deploy::place::Place;
+use ashlar_deploy::setup::dashboard::Dashboard;
 use ashlar_deploy::setup::enrol::{self, Enrolment, InitOptions, JoinOptions, SiteOptions, start_option};
 use ashlar_deploy::setup::invitations::Invited;
 use ashlar_trust::{JoinToken, Role, span, unix_now};
@@ -18,10 +19,11 @@ const TOKEN_BYTES_MAX: u64 = 16 << 10;
 
 pub async fn init(args: InitArgs) -> Result<Output, CliError> {
     let InitArgs { address, name, hosts, mds_nodes, default_pool, certificate_lifetime, existing_cluster, site } = args;
+    let join_options = [start_option(site.start), if site.no_dashboard { " --no-dashboard" } else { "" }].concat();
     let site = site_options(site);
     let options =
         InitOptions { address, name, hosts, mds_nodes, default_pool, certificate_lifetime, existing_cluster, site };
-    let mut output = report(enrol::init(options).await?);
+    let mut output = report(enrol::init(options).await?, &join_options);
     if existing_cluster.is_some() {
         output.human.push_str("\nNext, enable TLS on each daemon as docs/guide/security.md describes.");
     }
@@ -31,11 +33,12 @@ pub async fn init(args: InitArgs) -> Result<Output, CliError> {
 pub async fn join(args: JoinArgs) -> Result<Output, CliError> {
     let JoinArgs { token, address, rename, site } = args;
     let token: JoinToken = token_text(token)?.parse()?;
-    Ok(report(enrol::join(token, JoinOptions { address, rename, site: site_options(site) }).await?))
+    Ok(report(enrol::join(token, JoinOptions { address, rename, site: site_options(site) }).await?, ""))
 }
 
-fn site_options(SiteArgs { start, dir, storage_address, rack, zone }: SiteArgs) -> SiteOptions {
-    SiteOptions { start, dir, storage_address, rack, zone }
+fn site_options(site: SiteArgs) -> SiteOptions {
+    let SiteArgs { start, no_dashboard, dashboard_listen, dir, storage_address, rack, zone } = site;
+    SiteOptions { start, no_dashboard, dashboard_listen, dir, storage_address, rack, zone }
 }
 
 /// Returns a token argument, or standard input if the argument is `-`.
@@ -47,8 +50,31 @@ pub(super) fn token_text(mut text: String) -> Result<String, CliError> {
     Ok(text)
 }
 
-fn report(enrolment: Enrolment) -> Output {
-    let Enrolment { folder, host, started, mut next, invited: hosts } = enrolment;
+/// The password itself is not printed, because this output often ends up in logs.
+fn describe(dashboard: &Dashboard) -> String {
+    let mut lines = vec![format!("\nDashboard: {}", dashboard.url)];
+    if !dashboard.others.is_empty() {
+        lines.push(format!("It is also at {}", dashboard.others.join(" and ")));
+    }
+    lines.push(match &dashboard.openrc {
+        _ if dashboard.uses_keystone => "Sign in with your Keystone account.".to_owned(),
+        Some(path) => {
+            format!("Sign in as admin. `grep OS_PASSWORD {}` prints the password; keep a copy.", path.display())
+        }
+        None => "Sign in as admin, with the same password as on the first host.".to_owned(),
+    });
+    lines.extend(
+        dashboard
+            .ca_file
+            .iter()
+            .map(|path| format!("Browsers warn about its certificate unless they trust the CA in {}.", path.display())),
+    );
+    lines.join("\n  ")
+}
+
+/// `join_options` ends each printed join command.
+fn report(enrolment: Enrolment, join_options: &str) -> Output {
+    let Enrolment { folder, host, started, mut next, invited: hosts, dashboard } = enrolment;
     let HostFile { cluster, name, mds, storage_address, .. } = host;
     let roles: Vec<Role> = folder.keyring().roles().collect();
     let (path, words) = (folder.root().display(), super::host::words(&roles));
@@ -59,17 +85,19 @@ fn report(enrolment: Enrolment) -> Output {
     if !started.is_empty() {
         text.push_str(&format!("\nEnabled and running: {}.", started.join(", ")));
     }
+    text.extend(dashboard.as_ref().map(describe));
     if !next.is_empty() {
         text.push_str(&format!("\nNext steps on this host:\n  {}", next.join("\n  ")));
     }
     for Invited { name, roles, expires_at, token } in &hosts {
         let (left, roles) = (span(expires_at.saturating_sub(unix_now())), super::host::words(roles));
-        let option = start_option(!started.is_empty());
         text.push_str(&format!("\n\nRun this on {name} within {left}. Keep it secret: it grants the roles {roles}."));
-        text.push_str(&format!("\nashlar join {token}{option}"));
+        text.push_str(&format!("\nashlar join {token}{join_options}"));
     }
     let folder = folder.root().to_owned();
-    Output::new(text, EnrolmentJson { cluster, name, roles, folder, mds, storage_address, started, hosts })
+    let (dashboard, openrc) = dashboard.map_or((None, None), |it| (Some(it.url), it.openrc));
+    let json = EnrolmentJson { cluster, name, roles, folder, mds, storage_address, started, dashboard, openrc, hosts };
+    Output::new(text, json)
 }
 
 #[derive(Serialize)]
@@ -82,6 +110,10 @@ struct EnrolmentJson {
     storage_address: IpAddr,
     /// Names of systemd units.
     started: Vec<String>,
+    /// The URL of this host's dashboard, if it was started.
+    dashboard: Option<String>,
+    /// The file with the first administrator's password, if it is on this host.
+    openrc: Option<PathBuf>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     hosts: Vec<Invited>,
 }

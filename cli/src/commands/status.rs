@@ -15,6 +15,7 @@ use crate::placement::{self, Moving};
 use crate::style;
 use ashlar_deploy::cluster_file::GatewayEntry;
 use ashlar_deploy::place::Place;
+use ashlar_deploy::setup::dashboard;
 use ashlar_health::pgs::{PgState, PgSummary, pool_state, summarize};
 use ashlar_health::{PoolHealth, PoolState, Problem, Report, Severity, Snapshot};
 use ashlar_types::control::{AttachmentInfo, VolumeInfo};
@@ -129,6 +130,10 @@ fn for_people(facts: &Facts) -> String {
             (false, _) => "down; start it with `ashlar up`".to_owned(),
         };
         let _ = writeln!(text, "{label} {}: {state}", gateway.name);
+    }
+    for (nth, api) in dashboard::instances(&facts.monitor).iter().enumerate() {
+        let (label, state) = (if nth == 0 { "api" } else { "" }, if api.up { "" } else { " (down)" });
+        let _ = writeln!(text, "{label:8} {}: {}{state}", api.host, api.url);
     }
     let describe_pool = |id| match pool_state(view, id) {
         PoolState::Ok => placement::apart(view, id).describe(),
@@ -267,6 +272,7 @@ fn for_programs(facts: &Facts) -> StatusJson {
             .as_ref()
             .map(|all| all.iter().map(|it| gateway_json(it, &facts.gateways_down)).collect::<Vec<_>>()),
         pools: view.pools.values().map(|pool| pool_json(pool, view)).collect(),
+        dashboards: dashboard::instances(&facts.monitor),
         pgs: facts.pgs,
         overlay: (!view.codings.is_empty()).then(|| overlay(facts)).map(|(bytes, most)| OverlayJson {
             bytes,
@@ -319,6 +325,7 @@ struct StatusJson {
     osds: Vec<super::osd::OsdJson>,
     gateways: Option<Vec<GatewayStatusJson>>,
     pools: Vec<super::pool::PoolJson>,
+    dashboards: Vec<dashboard::Instance>,
     pgs: PgSummary,
     overlay: Option<OverlayJson>,
     moving: balance::MovingJson,

@@ -29,7 +29,7 @@ fn local() -> Host {
 
 fn installed() -> Host {
     let host = Host::new();
-    host.ok(&format!("init --name h1 --dir {} --address {} --start", host.cli.dir().display(), host.mds));
+    host.ok(&format!("init --name h1 {} --start", host.site()));
     host
 }
 

@@ -148,9 +148,7 @@ fn a_wrong_clock_and_a_foreign_ca_on_another_host_are_named() {
         return;
     }
     let [first, second, foreign] = [(); 3].map(|()| setup::Host::new());
-    let init = |host: &setup::Host, options: &str| {
-        host.ok(&format!("init --dir {} --address {} {options}", host.cli.dir().display(), host.mds))
-    };
+    let init = |host: &setup::Host, options: &str| host.ok(&format!("init {} {options}", host.site()));
     second.ok(&second.join(&setup::tokens(&init(&first, "--name h1 --hosts h2 --start"))[0]));
     second.ok("osd create --disk a --size 256MiB --start");
     first.ok("pool create default --replicas 1");

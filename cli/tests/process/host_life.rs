@@ -2,10 +2,10 @@
 //! systemd of setup.rs.
 
 use crate::setup::{Host, tokens};
-use crate::support::cluster::free_port;
 use crate::support::nbd::Nbd;
 use crate::support::tools::wait_until;
 use crate::support::{run, run_ok};
+use ashlar_deploy::setup::dashboard;
 use ashlar_trust::Credentials;
 use ashlar_types::control::{ControlReply, ControlRequest};
 use ashlar_wire_control::ControlClient;
@@ -27,13 +27,12 @@ struct Site {
 }
 
 impl Site {
-    /// Each host has a metadata node, a gateway and an OSD. The volume `v` is written and attached to host-1.
+    /// Each host has a metadata node, a gateway, an API instance and an OSD. The volume `v` is written and attached to host-1.
     fn new(replicas: u8) -> Site {
-        let hosts = [1, 2, 3].map(|number| Host { mds: format!("127.0.0.1{number}:{}", free_port()), ..Host::new() });
+        let hosts = [1, 2, 3].map(|number| Host::at(&format!("127.0.0.1{number}")));
         let site = Site { hosts, disks: tempfile::tempdir().expect("a directory") };
         let [first, others @ ..] = &site.hosts;
-        let (dir, address) = (first.cli.dir().display(), &first.mds);
-        let init = format!("init --name host-1 --dir {dir} --address {address} --hosts host-2,host-3 --mds-nodes 3");
+        let init = format!("init --name host-1 {} --hosts host-2,host-3 --mds-nodes 3", first.site());
         for (host, token) in others.iter().zip(tokens(&first.ok(&format!("{init} --start")))) {
             host.ok(&host.join(&token));
         }
@@ -58,7 +57,7 @@ impl Site {
     /// Cuts the power of host-3, and gives it an empty system at the same address.
     fn reinstall_third(&mut self) {
         self.hosts[2].power_off();
-        self.hosts[2] = Host { mds: self.hosts[2].mds.clone(), ..Host::new() };
+        self.hosts[2] = Host { mds: self.hosts[2].mds.clone(), api: self.hosts[2].api.clone(), ..Host::new() };
     }
 
     /// Runs the `sh` blocks of a section, each line on the host that the last comment names.
@@ -82,7 +81,7 @@ impl Site {
         }
     }
 
-    /// Waits until the monitored daemons are those of exactly these hosts, with a metadata node on each.
+    /// Waits until the monitored daemons are those of exactly these hosts, with a metadata node and a dashboard on each.
     fn wait_for_daemons(&self, hosts: &[&str]) {
         let credentials = Credentials::load(&self.hosts[0].path("credentials/admin.pem")).expect("credentials");
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime");
@@ -93,7 +92,12 @@ impl Site {
             let ControlReply::Monitor(status) = reply else { panic!("{reply:?}") };
             let daemons = &status.daemons;
             let has_node = |host: &&str| daemons.iter().any(|it| it.id.mds().is_some() && it.info.host == *host);
-            if hosts.iter().all(has_node) && daemons.iter().all(|it| hosts.contains(&it.info.host.as_str())) {
+            let dashboards = dashboard::instances(&status);
+            let has_dashboard = |host: &&str| dashboards.iter().any(|it| it.up && it.host == *host);
+            if hosts.iter().all(has_node)
+                && hosts.iter().all(has_dashboard)
+                && daemons.iter().all(|it| hosts.contains(&it.info.host.as_str()))
+            {
                 Ok(())
             } else {
                 Err(format!("{daemons:?}"))
@@ -163,7 +167,8 @@ fn a_host_is_reinstalled_renamed_and_readdressed_with_the_only_copy_on_its_disk(
     h2.ok("host readdress 127.0.0.12 127.0.0.22");
     wait_until("the old address is still listed", TIMEOUT, || {
         let all = format!("{} {}", h1.column("mds list", "address"), h1.column("osd list", "address"));
-        if all.matches("127.0.0.22:").count() == 2 { Ok(()) } else { Err(all) }
+        let all = format!("{all} {}", h1.json("status")["dashboards"]);
+        if all.matches("127.0.0.22:").count() == 3 { Ok(()) } else { Err(all) }
     });
     site.assert_intact();
 }

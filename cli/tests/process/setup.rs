@@ -1,5 +1,7 @@
 //! A cluster in three commands on each host, and those commands after an interruption. Scripts in `setup/` stand in for systemd.
 
+mod dashboard;
+
 use crate::support::cluster::{Cluster, binary, free_port};
 use crate::support::nbd::Nbd;
 use crate::support::tools::{skipped, wait_until};
@@ -17,14 +19,28 @@ pub struct Host {
     pub cli: Cluster,
     pub mds: String,
     pub nbd: String,
+    /// Where the dashboard listens. Without it, `init` and `join` get `--no-dashboard`.
+    pub api: Option<String>,
 }
 
 impl Host {
     pub fn new() -> Host {
         let [mds, nbd] = [(); 2].map(|()| format!("127.0.0.1:{}", free_port()));
-        let host = Host { cli: Cluster::nothing(), mds, nbd };
+        let host = Host { cli: Cluster::nothing(), mds, nbd, api: None };
         ["logs", "run"].iter().for_each(|name| fs::create_dir(host.path(name)).expect("created"));
         host
+    }
+
+    /// A host that has its own loopback address, and serves the dashboard.
+    pub fn at(ip: &str) -> Host {
+        let [mds, api] = [(); 2].map(|()| format!("{ip}:{}", free_port()));
+        Host { mds, api: Some(api), ..Host::new() }
+    }
+
+    /// The options of `init` and `join` that keep this host apart from those of other tests.
+    pub fn site(&self) -> String {
+        let dashboard = self.api.as_ref().map_or("--no-dashboard".to_owned(), |at| format!("--dashboard-listen {at}"));
+        format!("--dir {} --address {} {dashboard}", self.cli.dir().display(), self.mds)
     }
 
     pub fn path(&self, name: &str) -> PathBuf {
@@ -40,11 +56,11 @@ impl Host {
     }
 
     fn init(&self, options: &str) -> String {
-        format!("init --name h1 --dir {} --address {} {options}", self.cli.dir().display(), self.mds)
+        format!("init --name h1 {} {options}", self.site())
     }
 
     pub fn join(&self, token: &str) -> String {
-        format!("join {token} --dir {} --address {}", self.cli.dir().display(), self.mds)
+        format!("join {} {}", token.trim_end_matches(" --no-dashboard"), self.site())
     }
 
     pub fn command(&self, line: &str) -> Command {
@@ -107,6 +123,7 @@ fn three_hosts_become_a_cluster_that_outlives_the_first() {
     let init = h1.init("--hosts h2,h3,hv --mds-nodes 3 --default-pool --start");
     let printed = tokens(&h1.ok(&init));
     assert_eq!(tokens(&h1.ok(&init)), printed);
+    assert!(printed[0].ends_with(" --start --no-dashboard"));
     assert!(h1.read("logs/systemctl").contains("enable ashlar-mds --now"));
     assert_eq!(hypervisor.json(&hypervisor.join(&printed[2]))["roles"], json!(["osd", "gateway"]));
     h1.ok("osd create --disk a --disk b --size 256MiB --start");
@@ -194,7 +211,7 @@ fn an_unfinished_join_is_finished_by_its_own_host_only() {
 
     // The state after a lost reply.
     h2.remove(&["host.toml", "mds.toml", "gateway.toml", "credentials/authority.pem"]);
-    ["mds", "osd", "gateway", "admin"].iter().for_each(|role| h2.remove(&[&format!("credentials/{role}.pem")]));
+    ["mds", "osd", "gateway", "api", "admin"].iter().for_each(|role| h2.remove(&[&format!("credentials/{role}.pem")]));
     fs::write(&attempt, unanswered).expect("written");
     assert_eq!(h2.json(&join), joined);
     for lost in ["credentials/osd.pem", "credentials/authority.pem", "mds.toml", "gateway.toml", "host.toml"] {

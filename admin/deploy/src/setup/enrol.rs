@@ -8,9 +8,10 @@ use crate::host_folder::{HostFile, HostFolder};
 use crate::keyring::holder_name;
 use crate::layout::Layout;
 use crate::progress::note;
+use crate::setup::dashboard::{self, Dashboard};
 use crate::setup::invitations::{self, Invited};
 use crate::setup::{address, first_start, join_attempt, plan, services, systemd};
-use crate::up::{API_PORT, MDS_PORT, NBD_PORT, random_u128};
+use crate::up::{MDS_PORT, NBD_PORT, random_u128};
 use ashlar_trust::hosts::host_name;
 use ashlar_trust::plan::{Bootstrap, DefaultPool, Plan};
 use ashlar_trust::{Credentials, JoinToken, Role, known_nodes, local, unix_now};
@@ -50,10 +51,14 @@ pub struct JoinOptions {
 }
 
 /// The options that `init` and `join` share.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub struct SiteOptions {
     /// Enables and starts the daemons' systemd units.
     pub start: bool,
+    /// Leaves the API and the agent out of `start`.
+    pub no_dashboard: bool,
+    /// The default is the API's port on the management address.
+    pub dashboard_listen: Option<SocketAddr>,
     pub dir: PathBuf,
     pub storage_address: Option<IpAddr>,
     pub rack: Option<Name>,
@@ -70,6 +75,7 @@ pub struct Enrolment {
     /// The commands that remain to be run on this host.
     pub next: Vec<String>,
     pub invited: Vec<Invited>,
+    pub dashboard: Option<Dashboard>,
 }
 
 pub async fn init(options: InitOptions) -> Result<Enrolment, DeployError> {
@@ -85,7 +91,8 @@ pub async fn init(options: InitOptions) -> Result<Enrolment, DeployError> {
         None => found(&folder, name, &options)?,
     };
     if options.existing_cluster.is_some() {
-        return Ok(Enrolment { folder, host, started: Vec::new(), next: Vec::new(), invited: Vec::new() });
+        let (started, next, invited) = Default::default();
+        return Ok(Enrolment { folder, host, started, next, invited, dashboard: None });
     }
 
     let (keyring, control) = (folder.keyring(), connect(&folder, &host)?);
@@ -105,9 +112,10 @@ pub async fn init(options: InitOptions) -> Result<Enrolment, DeployError> {
     if has_records && (!is_unused || options.site.start) {
         invited = invitations::while_running(&control, &keyring, &options.hosts, plan).await?;
     }
-    let mut next = next_steps(&folder, options.site.start);
+    let dashboard = provide_dashboard(&control, &folder, &options.site, host.storage_address, &mut started).await?;
+    let mut next = next_steps(&folder, &options.site);
     next.extend(options.hosts.is_empty().then(|| "ashlar host add NAME".to_owned()));
-    Ok(Enrolment { folder, host, started, next, invited })
+    Ok(Enrolment { folder, host, started, next, invited, dashboard })
 }
 
 /// Creates the CA and this host's files. `host.toml` is written last, and marks this step as complete.
@@ -205,7 +213,7 @@ fn check_repeated(folder: &HostFolder, host: &HostFile, name: &Name, options: &I
 
 pub async fn join(token: JoinToken, options: JoinOptions) -> Result<Enrolment, DeployError> {
     let (folder, present, _lock) = open(&options.site)?;
-    let SiteOptions { storage_address, rack, zone, start, .. } = options.site;
+    let SiteOptions { storage_address, rack, zone, start, .. } = options.site.clone();
     let (keyring, cluster, name) = (folder.keyring(), token.cluster.to_string(), token.host.clone());
     let is_other = |present: &&HostFile| present.cluster != cluster || (present.name != name && !options.rename);
     if let Some(other) = present.as_ref().filter(is_other) {
@@ -256,7 +264,8 @@ pub async fn join(token: JoinToken, options: JoinOptions) -> Result<Enrolment, D
         let daemons: Vec<String> = folder.tables()?.into_iter().map(|(daemon, _)| daemon).collect();
         started.extend(services::start_known_osds(&control, &daemons).await?);
     }
-    let mut next = next_steps(&folder, start);
+    let dashboard = provide_dashboard(&control, &folder, &options.site, listen.ip(), &mut started).await?;
+    let mut next = next_steps(&folder, &options.site);
     let lacks_config =
         |osd: &OsdInfo| osd.host == host.name.as_str() && !folder.config(&format!("osd-{}", osd.id.0)).exists();
     if cluster::view(&control).await.is_ok_and(|view| view.osds.values().any(lacks_config)) {
@@ -265,7 +274,37 @@ pub async fn join(token: JoinToken, options: JoinOptions) -> Result<Enrolment, D
     if has_role(Role::Mds) && !is_node() && wanted == 0 {
         next.insert(0, format!("ashlar mds add ID {listen}{}", start_option(start)));
     }
-    Ok(Enrolment { folder, host, started, next, invited: Vec::new() })
+    Ok(Enrolment { folder, host, started, next, invited: Vec::new(), dashboard })
+}
+
+/// Sets up the API, and the agent through which the dashboard manages this host's disks. `fallback` is the management
+/// address of a host whose metadata node does not name one.
+async fn provide_dashboard(
+    control: &ControlClient,
+    folder: &HostFolder,
+    site: &SiteOptions,
+    fallback: IpAddr,
+    started: &mut Vec<String>,
+) -> Result<Option<Dashboard>, DeployError> {
+    if site.no_dashboard || (!site.start && site.dashboard_listen.is_none()) {
+        return Ok(None);
+    }
+    if site.start && folder.keyring().path(Role::Osd).exists() {
+        // A host whose units were installed by hand may lack this one, and works without it.
+        match systemd::start("agent") {
+            Ok(agent) => started.push(agent.wait(async || Ok(())).await?),
+            Err(error) => note(&format!("The dashboard cannot manage this host's disks: {}.", error.one_line())),
+        }
+    }
+    let node = config::read::<MdsConfig>(&folder.config("mds")).ok();
+    let of_node = node.and_then(|node| node.listen.parse::<SocketAddr>().ok()).map(|listen| listen.ip());
+    let management = of_node.filter(|ip| !ip.is_unspecified()).unwrap_or(fallback);
+    if !dashboard::configure(folder, management, site.dashboard_listen)? || !site.start {
+        return Ok(None);
+    }
+    let (unit, dashboard) = dashboard::start(control, folder).await?;
+    started.push(unit);
+    Ok(Some(dashboard))
 }
 
 /// The configuration of a node that has just been added to the group.
@@ -331,7 +370,7 @@ fn taken(folder: &HostFolder, by: &HostFile) -> DeployError {
     }
 }
 
-/// NBD and the API begin on loopback, until the operator chooses their network. An empty `tls` table uses the cluster's CA.
+/// NBD and the API begin on loopback, until their network is chosen.
 fn write_configs(folder: &HostFolder, host: &HostFile) -> Result<(), DeployError> {
     let keyring = folder.keyring();
     for role in keyring.roles() {
@@ -342,9 +381,7 @@ fn write_configs(folder: &HostFolder, host: &HostFile) -> Result<(), DeployError
                 "nbd_listen": format!("127.0.0.1:{NBD_PORT}"),
                 "nbd_socket": folder.data().join("nbd.sock"),
             }),
-            Role::Api => {
-                json!({ "listen": format!("127.0.0.1:{API_PORT}"), "openrc": folder.data().join("openrc"), "https": true })
-            }
+            Role::Api => dashboard::initial_config(folder, &host.mds),
             Role::Mds | Role::Osd | Role::Admin => continue,
         };
         config["mds"] = json!(host.mds);
@@ -359,13 +396,14 @@ pub fn start_option(start: bool) -> &'static str {
     if start { " --start" } else { "" }
 }
 
-fn next_steps(folder: &HostFolder, is_started: bool) -> Vec<String> {
-    let stopped = ["mds", "gateway", "api"].into_iter().filter(|daemon| !is_started && folder.config(daemon).exists());
+fn next_steps(folder: &HostFolder, site: &SiteOptions) -> Vec<String> {
+    let daemons = ["mds", "gateway"].into_iter().chain((!site.no_dashboard).then_some("api"));
+    let stopped = daemons.filter(|daemon| !site.start && folder.config(daemon).exists());
     let mut next: Vec<String> = stopped.map(|daemon| folder.start_command(daemon)).collect();
     if folder.keyring().path(Role::Osd).exists() {
         next.extend([
             "ashlar disk list".into(),
-            format!("ashlar osd create --all-available{}", start_option(is_started)),
+            format!("ashlar osd create --all-available{}", start_option(site.start)),
         ]);
     }
     next

@@ -66,7 +66,7 @@ fn default_roles(host: &Host, plan: Plan, all: &[Host]) -> Vec<Role> {
         other.roles.contains(&Role::Mds) || open_invitation(other).is_some_and(|open| open.roles.contains(&Role::Mds))
     };
     if all.iter().filter(|other| other.name != host.name && has_mds(other)).count() < plan.mds_nodes {
-        vec![Role::Mds, Role::Osd, Role::Gateway, Role::Admin]
+        vec![Role::Mds, Role::Osd, Role::Gateway, Role::Api, Role::Admin]
     } else {
         vec![Role::Osd, Role::Gateway]
     }

@@ -2,6 +2,7 @@
 //! command again finishes it.
 
 pub mod address;
+pub mod dashboard;
 pub mod enrol;
 pub mod first_start;
 pub mod hosts;

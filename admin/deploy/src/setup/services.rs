@@ -2,11 +2,14 @@
 
 use super::systemd;
 use crate::cluster::{self, Probe};
-use crate::config::{self, GatewayConfig, MdsConfig};
+use crate::config::{self, ApiConfig, GatewayConfig, MdsConfig};
 use crate::error::DeployError;
 use crate::host_folder::HostFolder;
+use ashlar_http_client::Connection;
 use ashlar_types::OsdId;
+use ashlar_volume_api::http::CLUSTER_HEADER;
 use ashlar_wire_control::ControlClient;
+use hyper::Request;
 use std::time::Duration;
 use tokio::io::AsyncReadExt;
 use tokio::net::UnixStream;
@@ -46,6 +49,26 @@ pub async fn start_gateway(control: &ControlClient, folder: &HostFolder) -> Resu
         Ok(())
     };
     systemd::start("gateway")?.wait(probe).await
+}
+
+pub async fn start_api(folder: &HostFolder) -> Result<String, DeployError> {
+    let address = config::read::<ApiConfig>(&folder.config("api"))?.listen.to_string();
+    let cluster = folder.load()?.cluster;
+    let probe = async || {
+        let serves = serves_api(&address, &cluster, PROBE_TIMEOUT).await;
+        if serves { Ok(()) } else { Err(format!("it does not answer on {address}")) }
+    };
+    systemd::start("api")?.wait(probe).await
+}
+
+/// Whether the API of this very cluster answers there. An HTTPS port answers the health check over plain HTTP too.
+pub(crate) async fn serves_api(address: &str, cluster: &str, timeout: Duration) -> bool {
+    let probe = async {
+        let request = Request::get("/healthcheck").body(String::new()).ok()?;
+        let response = Connection::open(address).await.ok()?.send(request).await.ok()?;
+        Some(response.headers().get(CLUSTER_HEADER)? == cluster)
+    };
+    tokio::time::timeout(timeout, probe).await == Ok(Some(true))
 }
 
 pub async fn start_osds(control: &ControlClient, ids: &[OsdId]) -> Result<Vec<String>, DeployError> {
@@ -97,7 +120,7 @@ pub async fn restart(
         units.push(start_gateway(control, folder).await?);
     }
     if has("api") {
-        units.push(systemd::start("api")?.wait(async || Ok(())).await?);
+        units.push(start_api(folder).await?);
     }
     units.extend(osds?);
     Ok(units)

@@ -11,7 +11,7 @@ use crate::error::DeployError;
 use crate::layout::{Layout, Service};
 use crate::process::{self, EXIT_ADDRESS_IN_USE};
 use crate::progress::note;
-use ashlar_http_client::Connection;
+use crate::setup::services::serves_api;
 use ashlar_trust::Role;
 use ashlar_types::control::{ControlReply, ControlRequest};
 use ashlar_types::history::Rollback;
@@ -19,9 +19,7 @@ use ashlar_types::monitoring::{MonitorStatus, Startup};
 use ashlar_types::nvme::Fabric;
 use ashlar_types::view::ClusterView;
 use ashlar_types::{BootId, OsdId, format_bytes};
-use ashlar_volume_api::http::CLUSTER_HEADER;
 use ashlar_wire_control::{ControlClient, FromReply, MetadataService};
-use hyper::Request;
 use std::collections::BTreeMap;
 use std::process::Child;
 use std::time::{Duration, Instant};
@@ -185,7 +183,7 @@ impl<'a> Services<'a> {
             Service::Mds(_) => view.is_some(),
             Service::Osd(id) => view.is_some_and(|view| is_up(view, id, one.boot_before)),
             Service::Gateway(number) => UnixStream::connect(&self.cluster.gateway(number).nbd_socket).await.is_ok(),
-            Service::Api => serves_api(self.address(Service::Api), &self.cluster.cluster).await,
+            Service::Api => serves_api(self.address(Service::Api), &self.cluster.cluster, PROBE_TIMEOUT).await,
         })
     }
 
@@ -387,16 +385,6 @@ pub fn all_addresses(cluster: &ClusterFile) -> Vec<String> {
     let gateways =
         cluster.gateways().flat_map(|(_, entry)| [Some(entry.nbd.clone()), entry.iscsi.clone(), entry.nvme.clone()]);
     mds.chain(osds).chain(gateways.flatten()).chain(api).collect()
-}
-
-/// S1: whether the API of this very cluster answers there.
-async fn serves_api(address: &str, cluster: &str) -> bool {
-    let probe = async {
-        let request = Request::get("/healthcheck").body(String::new()).ok()?;
-        let response = Connection::open(address).await.ok()?.send(request).await.ok()?;
-        Some(response.headers().get(CLUSTER_HEADER)? == cluster)
-    };
-    tokio::time::timeout(PROBE_TIMEOUT, probe).await == Ok(Some(true))
 }
 
 fn boot_of(view: &ClusterView, service: Service) -> Option<BootId> {
