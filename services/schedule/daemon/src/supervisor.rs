@@ -15,6 +15,8 @@ const PERIOD: Duration = Duration::from_secs(1);
 const RETRY_PAUSE: Duration = Duration::from_secs(3);
 /// Another instance takes over after this long.
 const DUTY_SECONDS: u32 = 15;
+/// A new leader knows no duties, so an instance with a repository gets this many rounds to announce itself again.
+const YIELD_ROUNDS: u32 = 5;
 
 /// Ends when it is dropped.
 struct Worker(JoinHandle<()>);
@@ -32,8 +34,19 @@ pub(crate) async fn run(site: Rc<Site>, cluster: ClusterId, instance: String) {
     let duty = Name::new("schedules").expect("only letters");
     let take = ControlRequest::DutyTake { duty, holder: instance, seconds: DUTY_SECONDS };
     let mut runs: BTreeMap<ScheduleId, Worker> = BTreeMap::new();
-    let mut upkeep = None;
+    let (mut upkeep, mut yield_rounds) = (None, 0_u32);
     loop {
+        match announce_repository(&site).await {
+            Ok(()) => yield_rounds = yield_rounds.saturating_sub(1),
+            Err(RequestError::Refused(ControlError::Exists { .. })) => yield_rounds = YIELD_ROUNDS,
+            Err(_) => {}
+        }
+        if yield_rounds > 0 {
+            runs.clear();
+            upkeep = None;
+            sleep(PERIOD).await;
+            continue;
+        }
         let schedules = async {
             site.request(take.clone()).await?;
             reads::schedules(&*site).await
@@ -61,6 +74,14 @@ pub(crate) async fn run(site: Rc<Site>, cluster: ClusterId, instance: String) {
         }
         sleep(PERIOD).await;
     }
+}
+
+/// Fails with `Exists` if this instance has no backup repository and another has one, which should then run the
+/// schedules. The instances with one hold a duty together, and the others test it by taking it for no time.
+async fn announce_repository(site: &Site) -> Result<(), RequestError> {
+    let (holder, seconds) = if site.store.is_some() { ("configured", DUTY_SECONDS) } else { ("unconfigured", 0) };
+    let duty = Name::new("backup-repository").expect("a valid name");
+    site.request(ControlRequest::DutyTake { duty, holder: holder.into(), seconds }).await.map(drop)
 }
 
 async fn attempt(site: Rc<Site>, stored: Stored) {
