@@ -5,6 +5,7 @@ use crate::control::OverCommit;
 use crate::erasure::Code;
 use crate::hardware::Drives;
 use crate::operations::Operations;
+use crate::sites::Sites;
 use crate::split::PgTarget;
 use crate::{Epoch, Name, OsdId, PgId, PoolId};
 use serde::{Deserialize, Serialize};
@@ -97,6 +98,8 @@ pub struct Layout {
     pub level: Option<crate::Level>,
     #[serde(default, skip_serializing_if = "crate::tagged::is_default")]
     pub drives: Drives,
+    #[serde(default, skip_serializing_if = "crate::tagged::is_default")]
+    pub sites: Sites,
 }
 
 impl Layout {
@@ -110,7 +113,9 @@ impl Layout {
 
     /// Whether the pool may keep copies on that OSD.
     pub fn admits(&self, pool: PoolId, osd: OsdId) -> bool {
-        self.scopes.get(&pool).is_none_or(|scope| scope.admits(self.classes.get(&osd), &self.place(osd).zone))
+        let zone = self.osds.get(&osd).map_or("", |place| &place.zone);
+        self.sites.admits(pool, zone)
+            && self.scopes.get(&pool).is_none_or(|scope| scope.admits(self.classes.get(&osd), zone))
     }
 }
 

@@ -50,6 +50,7 @@ pub mod qos;
 pub mod records;
 pub mod recovery;
 pub mod scrub;
+pub mod sites;
 pub mod split;
 pub mod survey;
 pub mod tagged;

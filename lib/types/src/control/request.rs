@@ -676,6 +676,8 @@ pub enum ControlRequest {
         code: String,
         subject: Option<String>,
     },
+    /// Stretches a pool over two sites, or changes the sites.
+    SiteChange(Box<crate::sites::SiteChange>),
     /// Resets the stored error counts of an OSD's disk.
     MediaErrorsClear {
         osd: OsdId,
@@ -882,6 +884,7 @@ impl ControlRequest {
             R::ShrinkEnd { .. } => logged(1, ByRule),
             // A repetition finds the running job.
             R::ShrinkStart { .. } => logged(1, Volumes).repeatable().with_records(),
+            R::SiteChange(_) => logged(6, Admin).repeatable(),
             R::SnapshotCreate { .. } => logged(1, Volumes).with_records(),
             R::SnapshotDelete { .. } => logged(1, Volumes).with_records(),
             R::SnapshotGrant { .. } => read(5, Volumes),

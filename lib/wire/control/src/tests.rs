@@ -111,6 +111,7 @@ fn view() -> ClusterView {
             operations: Default::default(),
             level: Some(ashlar_types::Level::SIX),
             drives: Drives::new(&[(OsdId(1), "h", &hardware()), (OsdId(2), "h", &hardware())]),
+            sites: ashlar_types::sites::Sites { zones: Some(["a".into(), "b".into()]), ..Default::default() },
             classes: [(OsdId(1), Name::new("ssd").expect("a name"))].into(),
             scopes: [(PoolId(1), scope())].into(),
             osds: BTreeMap::from([

@@ -48,6 +48,8 @@ pub struct NodeConfig {
     pub snapshot_resend_ticks: u32,
     /// When what has expired in the bin is purged. The whole day.
     pub bin_window: DailyWindow,
+    /// A witness campaigns after the other nodes, and hands the leadership over as soon as it can.
+    pub is_witness: bool,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -80,6 +82,7 @@ impl NodeConfig {
             log_entries_kept: 1000,
             snapshot_resend_ticks: 40,
             bin_window: DailyWindow::WHOLE_DAY,
+            is_witness: false,
         }
     }
 
@@ -104,7 +107,7 @@ impl NodeConfig {
             id: self.id.0,
             election_tick: self.election_ticks_min,
             min_election_tick: self.election_ticks_min,
-            max_election_tick: self.election_ticks_max,
+            max_election_tick: self.election_ticks_max + self.election_delay_ticks(),
             heartbeat_tick: self.heartbeat_ticks,
             applied,
             max_size_per_msg: 1 << 20,
@@ -119,6 +122,10 @@ impl NodeConfig {
     pub(super) fn election_timeout_ticks(&self, term: u64) -> usize {
         let span = (self.election_ticks_max - self.election_ticks_min) as u64;
         let drawn = crate::state::mix(self.seed ^ crate::state::mix(self.id.0 << 32 ^ term)) % span;
-        self.election_ticks_min + drawn as usize
+        self.election_ticks_min + drawn as usize + self.election_delay_ticks()
+    }
+
+    fn election_delay_ticks(&self) -> usize {
+        if self.is_witness { self.election_ticks_max - self.election_ticks_min } else { 0 }
     }
 }

@@ -125,11 +125,11 @@ impl Detector {
             heard.at = now;
             heard.suspected = None;
         }
-        let mut silent = Vec::new();
+        let (mut silent, slack) = (Vec::new(), state.sites().timeout_slack());
         for (osd, boot) in state.osds_up() {
             let heard = self.entry(osd, boot);
-            let silence = now - heard.at >= config.osd_silence_max;
-            let suspicion = heard.suspected.is_some_and(|at| now - at >= config.osd_suspect_grace);
+            let silence = heard.at + config.osd_silence_max + slack <= now;
+            let suspicion = heard.suspected.is_some_and(|at| at + config.osd_suspect_grace + slack <= now);
             let due = heard.proposed.is_none_or(|at| now - at >= config.osd_silence_max);
             let may_be_searching = heard.usage.is_none() && now - heard.at < SEARCH_MAX;
             if due && ((silence && !may_be_searching) || ((silence || suspicion) && self.is_outlived(state, osd))) {

@@ -249,6 +249,10 @@ impl MetadataNode {
         if node == self.config.id { 0 } else { self.raft.raft.raft_log.last_index() - matched }
     }
 
+    pub(super) fn has_caught_up(&self, node: MdsId) -> bool {
+        self.behind(node) <= BEHIND_MAX
+    }
+
     /// The voter that can take over soonest.
     fn successor(&self) -> Option<MdsId> {
         let others = self.group.members.voters().filter(|node| *node != self.config.id && self.is_heard(*node));

@@ -28,6 +28,7 @@ mod recovery;
 mod requests;
 mod roster;
 mod scrubs;
+mod sites;
 mod space;
 mod starting;
 mod witnesses;
@@ -165,6 +166,7 @@ pub struct MetadataNode {
     group: group::Group,
     roster: roster::Roster,
     scrubs: scrubs::Scrubs,
+    site_watch: sites::SiteWatch,
     starting: starting::Starting,
     monitor: monitor::Monitor,
     witnesses: witnesses::Witnesses,
@@ -219,6 +221,7 @@ impl MetadataNode {
             group: group::Group::new(applied),
             roster: roster::Roster::default(),
             scrubs: scrubs::Scrubs::default(),
+            site_watch: sites::SiteWatch::default(),
             starting: starting::Starting::default(),
             monitor: monitor::Monitor::default(),
             witnesses: witnesses::Witnesses::default(),
@@ -362,6 +365,7 @@ impl MetadataNode {
             for command in commands {
                 self.propose_own(command);
             }
+            self.on_sites_tick();
         }
     }
 
@@ -373,6 +377,7 @@ impl MetadataNode {
         if !is_addressed || !self.admits(from, &message, actions) || !self.check_for_lost_log(&mut message, actions) {
             return;
         }
+        self.take_heartbeat_stamp(&mut message);
         // An error is a message that this role or term has no use for.
         let _ = self.raft.step(message);
         self.keep_next_above_matched();

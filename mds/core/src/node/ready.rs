@@ -142,7 +142,8 @@ impl MetadataNode {
     }
 
     fn send(&mut self, messages: Vec<Message>, actions: &mut Vec<NodeAction>) {
-        for message in messages {
+        for mut message in messages {
+            self.stamp_heartbeat(&mut message);
             let to = MdsId(message.to);
             actions.push(NodeAction::Send { to, bytes: message.encode_to_vec() });
         }

@@ -478,6 +478,7 @@ impl MetadataNode {
             self.recovery = super::recovery::Recovery::default();
             self.balance = super::balance::Balance::default();
             self.starting = super::starting::Starting::default();
+            self.site_watch = super::sites::SiteWatch::default();
             self.witnesses = super::witnesses::Witnesses::default();
             self.monitor.on_leader_change();
         }

@@ -87,6 +87,11 @@ impl MetadataNode {
         Ok(ControlReply::Done { revision: self.state.view_revision() })
     }
 
+    /// A gateway that this leader has not heard is assumed to have its host's name, as installed ones do.
+    pub(super) fn host_of_gateway<'a>(&'a self, gateway: &'a str) -> &'a str {
+        self.roster.gateways.get(gateway).filter(|heard| !heard.host.is_empty()).map_or(gateway, |heard| &heard.host)
+    }
+
     pub(super) fn clients_of(&self, now: Tick, gateway: &str) -> Vec<u8> {
         let told = self.roster.clients.get(gateway).filter(|(at, _)| now < *at + GATEWAY_SILENCE_MAX);
         told.map(|(_, report)| report.clone()).unwrap_or_default()

@@ -78,6 +78,8 @@ pub enum Command {
     ScrubsSchedule { now: u64, pgs: Vec<(PgId, bool)> },
     /// Which merges run in degraded pools, and which have stalled.
     MergesReview(super::MergeReview),
+    /// The measured round trips, and the stretched pools whose writers have moved to the other site.
+    SitesReview(super::SitesReview),
 }
 
 /// Ignored unless the volume is still asked for by the view of this revision.

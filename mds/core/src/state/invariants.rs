@@ -51,6 +51,7 @@ impl ClusterState {
         self.assert_records();
         self.assert_wipe_freed();
         self.assert_layout();
+        self.assert_sites();
         self.assert_history();
         assert!(self.lineages.keys().all(|id| self.volumes[id].barrier.is_some()), "a lineage goes with its barrier");
         for barrier in self.barriers.values() {
@@ -77,6 +78,10 @@ impl ClusterState {
             return;
         }
         let up = config.in_sync.iter().filter(|m| self.is_up(**m)).count();
+        if self.waits_for_site(pg, &config.in_sync) {
+            assert!(config.primary.is_none(), "R21: {pg} serves nothing without its complete site");
+            return assert!(self.survivors(config) == config.in_sync, "S1: {pg} waits only for its complete site");
+        }
         let is_among_last = self.coding(pg).is_some() && config.in_sync.len() <= self.in_sync_min(pg.pool);
         assert!(up == 0 || up == config.in_sync.len() || is_among_last, "S1: {pg} waits for nobody known dead");
         match config.primary {

@@ -36,6 +36,7 @@ impl ClusterState {
             classes: self.classes(),
             scopes: self.scopes(),
             drives: self.drives(),
+            sites: self.sites.clone(),
             deleted_pools: self.deleted_pools.keys().copied().collect(),
             operations: self.operations.value.clone(),
             level: Some(self.level()).filter(|level| *level >= ashlar_types::Level::SIX),
@@ -101,8 +102,13 @@ impl ClusterState {
     /// The OSDs that the leader may declare silent: down, not out yet, and not in maintenance.
     pub(crate) fn missed(&self) -> Vec<(OsdId, BootId)> {
         let infos = self.osds.values().map(|o| &o.value.info).filter(|o| !o.up && o.boot != BootId(0));
+        // The copies of a site that is down have nowhere to go, and must not be replaced while its OSDs start again.
+        let down: Vec<&str> = self.site_names().filter(|zone| self.is_site_down(zone)).collect();
+        let awaits_site = |osd| {
+            down.contains(&self.zone_of(osd)) && self.pgs.of_member(osd).all(|config| self.is_stretched(config.pg.pool))
+        };
         infos
-            .filter(|o| self.place(o.id).out.is_none() && !self.is_in_maintenance(o.id))
+            .filter(|o| self.place(o.id).out.is_none() && !self.is_in_maintenance(o.id) && !awaits_site(o.id))
             .map(|o| (o.id, o.boot))
             .collect()
     }
@@ -146,6 +152,21 @@ impl ClusterState {
     }
 
     pub(super) fn pool_set_copies(
+        &mut self,
+        name: &Name,
+        replicas: Option<u8>,
+        min_size: Option<u8>,
+        domain: Option<FailureDomain>,
+    ) -> Outcome {
+        self.check_stays_stretched(name, |copies| {
+            replicas.is_some_and(|replicas| replicas != 2 * copies)
+                || min_size > Some(copies)
+                || domain == Some(FailureDomain::Zone)
+        })?;
+        self.set_copies(name, replicas, min_size, domain)
+    }
+
+    pub(super) fn set_copies(
         &mut self,
         name: &Name,
         replicas: Option<u8>,

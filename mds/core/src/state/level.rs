@@ -58,7 +58,7 @@ impl Command {
             | C::ClockReached { .. }
             | C::MergesDefer { .. }
             | C::Observed { .. } => Level::FIVE,
-            C::ScrubsSchedule { .. } | C::MergesReview(_) => Level::SIX,
+            C::ScrubsSchedule { .. } | C::MergesReview(_) | C::SitesReview(_) => Level::SIX,
         }
     }
 }

@@ -7,7 +7,7 @@
 //! Layers, snapshots and clones: layer.rs, snapshot.rs, group.rs, merge.rs, clone.rs. Scrubs: scrub.rs, scrub_schedule.rs. Space: reserve.rs. Jobs: job.rs, shrink.rs, migrate.rs, arrival.rs.
 //! The bin: bin.rs. Wipes: wipe.rs, wipe_freed.rs. Disk modes: mode.rs. Records of the volume API: records.rs.
 //! Export policies and QoS: terms.rs. The audit trail: audit.rs. Rolling upgrades: level.rs. Rollbacks: history.rs.
-//! Encryption: volume_keys.rs, master_keys.rs, key_erasure.rs.
+//! Encryption: volume_keys.rs, master_keys.rs, key_erasure.rs. Two sites: stretch.rs, sites.rs.
 
 mod abandon;
 mod activity;
@@ -59,8 +59,10 @@ mod scope;
 mod scrub;
 mod scrub_schedule;
 mod shrink;
+mod sites;
 mod snapshot;
 mod split;
+mod stretch;
 mod terms;
 mod volume;
 mod volume_keys;
@@ -81,12 +83,14 @@ pub use monitoring::{Condition, DaemonRecord, MediaRecord, Monitoring, Notice, O
 pub(crate) use recovery::FAULTS_MAX;
 pub(crate) use reserve::Demand;
 pub use restore::{Finding, RestoreError, decode_survey, encode_survey};
+pub use sites::SitesReview;
 
 use ashlar_types::control::{ControlError, ControlReply, ControlRequest, Handling};
 use ashlar_types::history::OsdProcess;
 use ashlar_types::monitoring::Mute;
 use ashlar_types::operations::Operations;
 use ashlar_types::scrub::ScrubCursor;
+use ashlar_types::sites::Sites;
 use ashlar_types::tagged::is_default;
 use ashlar_types::view::{Barrier, ClusterView};
 use ashlar_types::{ClusterId, LayerId, Level, Name, OsdId, PgId, PoolId, Revision, VolumeId};
@@ -162,6 +166,8 @@ pub struct ClusterState {
     scrubs_since: BTreeMap<PoolId, u64>,
     #[serde(default, skip_serializing_if = "is_default")]
     operations: Revised<Operations>,
+    #[serde(default, skip_serializing_if = "is_default")]
+    sites: Sites,
 
     // Volumes, and the work in progress on them.
     volumes: BTreeMap<VolumeId, VolumeRecord>,
@@ -258,6 +264,7 @@ impl ClusterState {
             splits: Default::default(),
             recovery: Default::default(),
             operations: Default::default(),
+            sites: Sites::default(),
             terms: Default::default(),
             data_access: Default::default(),
             trail: Default::default(),
@@ -278,6 +285,7 @@ impl ClusterState {
         }
         let first_barrier = self.next.barrier;
         let outcome = self.execute(command);
+        self.update_sites();
         self.record_lineages(first_barrier);
         self.report_touched();
         outcome
@@ -312,6 +320,7 @@ impl ClusterState {
             Command::MergesDefer { volumes } => self.merges_defer(volumes),
             Command::ScrubsSchedule { now, pgs } => self.scrubs_schedule(now, &pgs),
             Command::MergesReview(review) => self.merges_review(review),
+            Command::SitesReview(review) => self.sites_review(review),
             Command::EraBegin { id } => self.era_begin(id),
             Command::MarksRecord { marks } => self.marks_record(&marks),
             Command::OsdStarted { process, mark, reached, hardware } => {
@@ -329,6 +338,7 @@ impl ClusterState {
             R::PoolRename { name, to } => self.pool_rename(&name, to),
             R::PoolDelete { name } => self.pool_delete(&name),
             R::SettingSet { change } => self.setting_set(change),
+            R::SiteChange(change) => self.site_change(*change),
             R::MaintenanceEnter { host, seconds, at } => self.maintenance_enter(host, seconds, at),
             R::MaintenanceExit { host } => self.maintenance_exit(&host),
             R::HealthMute { code, subject, reason, error, seconds, at } => {

@@ -110,18 +110,54 @@ impl ClusterState {
     pub(super) fn pgs_on_new_boot(&mut self, osd: OsdId) {
         for pg in self.pgs_in_sync_at(osd) {
             let config = &self.pgs[&pg].value;
-            let wanted = Wanted::of(config, self.those_up(&config.in_sync));
+            let wanted = Wanted::of(config, self.survivors(config));
             self.reconfigure(pg, Wanted { avoid: Some(osd), next_epoch: true, ..wanted });
         }
+        self.lead_beside_joiner(osd);
     }
 
     /// A process is back that was taken for dead, with all it knew: it takes over where nobody else can.
     pub(super) fn pgs_on_up_again(&mut self, osd: OsdId) {
         for pg in self.pgs_in_sync_at(osd) {
             let config = &self.pgs[&pg].value;
-            let wanted = Wanted::of(config, self.those_up(&config.in_sync));
+            let wanted = Wanted::of(config, self.survivors(config));
             self.reconfigure(pg, wanted);
         }
+        self.lead_beside_joiner(osd);
+    }
+
+    /// Moves the primaries of the stretched PGs that `osd` has to join into its site.
+    fn lead_beside_joiner(&mut self, osd: OsdId) {
+        let joins = |c: &&PgConfig| {
+            self.is_stretched(c.pg.pool) && !c.is_in_sync(osd) && c.epoch.0 < Epoch::MAX.0 - EPOCHS_RESERVED
+        };
+        let changes: Vec<_> =
+            self.pgs.of_member(osd).filter(joins).map(|c| (c.pg, Wanted::of(c, c.in_sync.clone()))).collect();
+        for (pg, wanted) in changes {
+            self.reconfigure(pg, Wanted { goes_home: true, ..wanted });
+        }
+    }
+
+    /// R22: these OSDs are cut off from OSDs in another zone.
+    pub(super) fn pgs_on_site_cut(&mut self, osds: &BTreeSet<OsdId>) {
+        let Some(winner) = osds.first().and_then(|_| self.winning_site()) else { return };
+        let configs = osds.iter().flat_map(|osd| self.pgs.of_member(*osd));
+        let changes: BTreeMap<_, _> =
+            configs.filter_map(|c| Some((c.pg, Wanted::of(c, self.winning_half(c, winner)?)))).collect();
+        for (pg, wanted) in changes {
+            self.reconfigure(pg, wanted);
+        }
+    }
+
+    /// Gives a primary to the PGs that R21 no longer keeps waiting. Returns whether any has changed.
+    pub(super) fn resume_waiting_pgs(&mut self, pool: PoolId) -> bool {
+        let waiting = self.pgs.of_pool(pool).filter(|config| config.primary.is_none());
+        let changes: Vec<_> = waiting.map(|config| (config.pg, Wanted::of(config, self.survivors(config)))).collect();
+        let mut has_changed = false;
+        for (pg, wanted) in changes {
+            has_changed |= self.reconfigure(pg, wanted);
+        }
+        has_changed
     }
 
     /// `osd` is down: it leaves `in_sync` where somebody else remains (R2), and leads nothing.
@@ -131,7 +167,8 @@ impl ClusterState {
             if in_sync.iter().any(|m| self.is_up(*m)) {
                 in_sync.retain(|m| *m != osd);
             }
-            let wanted = Wanted::of(&self.pgs[&pg].value, in_sync);
+            let config = &self.pgs[&pg].value;
+            let wanted = Wanted::of(config, self.keeping_complete_site(config, in_sync));
             self.reconfigure(pg, wanted);
         }
     }
@@ -182,9 +219,12 @@ impl ClusterState {
     /// move primaries away and only this moves them back.
     pub(crate) fn out_of_place(&self) -> impl Iterator<Item = (PgId, Epoch)> + '_ {
         let whole = |c: &&PgConfig| c.in_sync.len() == c.members.len() && c.epoch.0 < Epoch::MAX.0 - EPOCHS_RESERVED;
-        let led_elsewhere = |c: &&PgConfig| c.primary.is_some() && c.primary != c.members.first().copied();
-        let is_fit = |c: &&PgConfig| self.fittest(c.members.clone(), &c.members).first() == c.members.first();
-        self.pgs.values().map(|p| &p.value).filter(whole).filter(led_elsewhere).filter(is_fit).map(|c| (c.pg, c.epoch))
+        let can_go_home = |c: &&PgConfig| {
+            c.primary.zip(self.home(c.pg, &c.members, &c.in_sync)).is_some_and(|(primary, home)| {
+                primary != home && self.fittest(c.members.clone(), &c.members).contains(&home)
+            })
+        };
+        self.pgs.values().map(|p| &p.value).filter(whole).filter(can_go_home).map(|c| (c.pg, c.epoch))
     }
 
     pub(super) fn rebalance(&mut self, pgs: &[(PgId, Epoch)]) -> Outcome {
@@ -205,6 +245,7 @@ impl ClusterState {
             return false;
         }
         let mut wanted = Wanted { next_epoch: true, ..Wanted::of(config, config.in_sync.clone()) };
+        wanted.goes_home = self.is_stretched(pg.pool);
         // One that was about to leave stays.
         let new = to.filter(|osd| !config.is_member(*osd));
         wanted.members.extend(new);
@@ -286,25 +327,29 @@ impl ClusterState {
     }
 
     fn choose_primary(&self, now: &PgConfig, wanted: &Wanted) -> Option<OsdId> {
+        if self.waits_for_site(now.pg, &wanted.in_sync) {
+            return None;
+        }
         let mut able: Vec<OsdId> = self.those_up_or_none(&wanted.in_sync);
         if able.len() > 1 {
             able.retain(|osd| wanted.avoid != Some(*osd));
         }
         let able = self.fittest(able, &wanted.members);
-        let home = wanted.members.first().filter(|_| wanted.goes_home);
-        if let Some(home) = home.filter(|osd| able.contains(osd)) {
-            return Some(*home);
+        let home = self.home(now.pg, &wanted.members, &wanted.in_sync).filter(|osd| able.contains(osd));
+        if wanted.goes_home && home.is_some() {
+            return home;
         }
         if let Some(present) = now.primary.filter(|p| able.contains(p)) {
             return Some(present);
         }
-        able.into_iter().min_by_key(|osd| self.pgs.roles(*osd).primary)
+        home.filter(|_| self.is_stretched(now.pg.pool))
+            .or_else(|| able.into_iter().min_by_key(|osd| self.pgs.roles(*osd).primary))
     }
 
-    /// Those of `in_sync` that are up; all of them where none is, since the last are never removed.
-    fn those_up(&self, in_sync: &[OsdId]) -> Vec<OsdId> {
-        let up = self.those_up_or_none(in_sync);
-        if up.is_empty() { in_sync.to_vec() } else { up }
+    /// The in-sync members that are up or that R21 keeps; all of them if none is up, since the last are never removed.
+    pub(super) fn survivors(&self, config: &PgConfig) -> Vec<OsdId> {
+        let up = self.those_up_or_none(&config.in_sync);
+        if up.is_empty() { config.in_sync.clone() } else { self.keeping_complete_site(config, up) }
     }
 
     fn those_up_or_none(&self, osds: &[OsdId]) -> Vec<OsdId> {

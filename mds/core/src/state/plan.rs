@@ -20,7 +20,7 @@ const ARRIVING_MAX: u32 = 4;
 const PGS_PER_TURN: u32 = 4096;
 
 /// An OSD as it is, or is supposed to be.
-struct Site<'a> {
+struct Candidate<'a> {
     osd: OsdId,
     host: &'a str,
     capacity: u64,
@@ -28,7 +28,7 @@ struct Site<'a> {
     place: Cow<'a, OsdPlace>,
 }
 
-impl Site<'_> {
+impl Candidate<'_> {
     /// What it is to hold counts by this. One of unknown capacity counts as the smallest.
     fn size(&self) -> u64 {
         if self.place.takes_nothing() { 0 } else { (self.capacity >> 20).max(1) * u64::from(self.place.weight) }
@@ -55,8 +55,8 @@ impl ClusterState {
 
     /// What is to be moved next in these pools. `full`: OSDs that have no room for more.
     pub(crate) fn next_moves(&self, pools: &[PoolId], full: &BTreeSet<OsdId>, balance: bool) -> Vec<(PgMove, Epoch)> {
-        let sites = self.sites();
-        let mut disks = self.disks(&sites);
+        let candidates = self.candidates();
+        let mut disks = self.disks(&candidates);
         for disk in &mut disks {
             disk.takes = self.is_up(disk.osd) && !full.contains(&disk.osd) && !self.is_in_maintenance(disk.osd);
         }
@@ -69,21 +69,22 @@ impl ClusterState {
             !is_served || self.is_turning_over(config) || steering.held.contains(&config.pg)
         };
         let pgs = pools.iter().map(|pool| (*pool, self.copies(*pool, is_busy))).collect();
-        let (moves, _) = self.plan(&sites, &mut disks, pgs, limits);
+        let (moves, _) = self.plan(&candidates, &mut disks, pgs, limits);
         let moves = steering.moves.into_iter().chain(moves).filter(|next| !self.drops_last_resort(next));
         moves.map(|next| (next, self.pgs[&next.pg].value.epoch)).collect()
     }
 
     /// The members of the PGs of a pool that is about to be made, the primary first.
     pub(super) fn place_new(&self, spec: &PoolSpec, pg_count: u32) -> Vec<Vec<OsdId>> {
-        let mut sites = self.sites();
+        let mut candidates = self.candidates();
         // A host that takes nothing must not make a rule seem possible.
-        sites.retain(|site| !site.place.takes_nothing());
+        candidates.retain(|candidate| !candidate.place.takes_nothing());
         let pool = PoolId(self.next.pool);
         let pgs = (0..pg_count).map(|index| Copies { pg: PgId { pool, index }, ..Copies::default() }).collect();
-        let rule = Rule { replicas: spec.replicas.into(), domain: spec.failure_domain };
+        let rule = Rule { replicas: spec.replicas.into(), domain: spec.failure_domain, is_stretched: false };
         let (_, pgs) =
-            Planner::new(&mut self.disks(&sites), in_scope(&sites, &spec.scope), rule, pgs, Limits::NONE).plan();
+            Planner::new(&mut self.disks(&candidates), in_scope(&candidates, &spec.scope), rule, pgs, Limits::NONE)
+                .plan();
         let mut leads: BTreeMap<OsdId, u32> = BTreeMap::new();
         let with_primary = |Copies { pg, mut members, .. }| {
             lead_evenly(pg, &mut members, |osd| self.pgs.roles(osd).home + leads.get(&osd).unwrap_or(&0));
@@ -94,12 +95,14 @@ impl ClusterState {
     }
 
     pub(super) fn move_plan(&self, suppose: &[Supposition]) -> Outcome {
-        let (sites, lost) = self.supposed(suppose)?;
+        let (candidates, lost) = self.supposed(suppose)?;
         let mut plan = MovePlan::default();
-        let mut copies: BTreeMap<OsdId, (u32, u32)> = sites.iter().map(|site| (site.osd, (0, 0))).collect();
+        let mut copies: BTreeMap<OsdId, (u32, u32)> =
+            candidates.iter().map(|candidate| (candidate.osd, (0, 0))).collect();
         for config in self.pgs.values().map(|pg| &pg.value) {
-            let left = config.in_sync.iter().filter(|osd| !lost.contains(osd)).count();
-            if left < self.in_sync_min(config.pg.pool) {
+            let running: Vec<OsdId> = config.in_sync.iter().copied().filter(|osd| !lost.contains(osd)).collect();
+            let left = running.len();
+            if left < self.in_sync_min(config.pg.pool) || self.keeping_complete_site(config, running).len() > left {
                 plan.unavailable.push(config.pg);
             } else if left < usize::from(config.min_size) {
                 plan.read_only.push(config.pg);
@@ -110,9 +113,9 @@ impl ClusterState {
         for osd in pgs.iter().flat_map(|(_, pgs)| pgs).flat_map(|pg| &pg.members) {
             copies.entry(*osd).or_default().0 += 1;
         }
-        let mut disks = self.disks(&sites);
+        let mut disks = self.disks(&candidates);
         for (pool, pgs) in &mut pgs {
-            let target = self.pg_target(*pool, || self.sizes(*pool, &sites)).count;
+            let target = self.pg_target(*pool, || self.sizes(*pool, &candidates)).count;
             for pg in (self.pg_count(*pool)..target).map(|index| PgId { pool: *pool, index }) {
                 let child = Copies { pg, ..pgs[parent_of(pg).index as usize].clone() };
                 for osd in &child.members {
@@ -123,10 +126,15 @@ impl ClusterState {
                 plan.grown.insert(*pool, target);
             }
         }
-        let (moves, pgs) = self.plan(&sites, &mut disks, pgs, Limits::NONE);
+        let (moves, pgs) = self.plan(&candidates, &mut disks, pgs, Limits::NONE);
         for Copies { pg, members, .. } in pgs {
             members.iter().for_each(|osd| copies.entry(*osd).or_default().1 += 1);
-            if is_shared(&disks, &members, self.pools[&pg.pool].value.failure_domain) {
+            let pool = &self.pools[&pg.pool].value;
+            let is_short = |zone: &str| {
+                let local = members.iter().filter(|osd| candidates[position(&disks, **osd)].place.zone == zone);
+                self.is_stretched(pg.pool) && local.count() < usize::from(pool.info.replicas / 2)
+            };
+            if is_shared(&disks, &members, pool.failure_domain) || self.site_names().any(is_short) {
                 plan.unmet.push(pg);
             }
         }
@@ -134,22 +142,24 @@ impl ClusterState {
     }
 
     pub(super) fn pg_targets(&self) -> BTreeMap<PoolId, PgTarget> {
-        let sites = LazyCell::new(|| self.sites());
-        self.pools.keys().map(|pool| (*pool, self.pg_target(*pool, || self.sizes(*pool, &sites)))).collect()
+        let candidates = LazyCell::new(|| self.candidates());
+        self.pools.keys().map(|pool| (*pool, self.pg_target(*pool, || self.sizes(*pool, &candidates)))).collect()
     }
 
     /// Of the OSDs that are to hold something of a pool. One of unknown size is left out: the view shows the targets, and tells of them
     /// anew only when a size or a place has changed.
-    fn sizes(&self, pool: PoolId, sites: &[Site<'_>]) -> Vec<u64> {
-        let usable =
-            sites.iter().zip(in_scope(sites, &self.scope_of(pool))).filter(|(site, is_in)| *is_in && site.capacity > 0);
-        usable.map(|(site, _)| site.size()).filter(|size| *size > 0).collect()
+    fn sizes(&self, pool: PoolId, candidates: &[Candidate<'_>]) -> Vec<u64> {
+        let usable = candidates
+            .iter()
+            .zip(self.usable_by(pool, candidates))
+            .filter(|(candidate, is_in)| *is_in && candidate.capacity > 0);
+        usable.map(|(candidate, _)| candidate.size()).filter(|size| *size > 0).collect()
     }
 
     /// Repairs of all pools, the most endangered pool first, come before the balance of any.
     fn plan(
         &self,
-        sites: &[Site<'_>],
+        candidates: &[Candidate<'_>],
         disks: &mut [Disk],
         mut pools: Vec<(PoolId, Vec<Copies>)>,
         limits: Limits,
@@ -161,14 +171,23 @@ impl ClusterState {
         for limits in repairs.into_iter().chain([limits]) {
             for (id, pgs) in &mut pools {
                 let pool = &self.pools[id].value;
-                let rule = Rule { replicas: pool.info.replicas.into(), domain: pool.failure_domain };
+                let rule = Rule {
+                    replicas: pool.info.replicas.into(),
+                    domain: pool.failure_domain,
+                    is_stretched: self.is_stretched(*id),
+                };
                 let (more, after) =
-                    Planner::new(disks, in_scope(sites, &self.scope_of(*id)), rule, std::mem::take(pgs), limits).plan();
+                    Planner::new(disks, self.usable_by(*id, candidates), rule, std::mem::take(pgs), limits).plan();
                 moves.extend(more);
                 *pgs = after;
             }
         }
         (moves, pools.into_iter().flat_map(|(_, pgs)| pgs).collect())
+    }
+
+    fn usable_by(&self, pool: PoolId, candidates: &[Candidate<'_>]) -> Vec<bool> {
+        let scoped = candidates.iter().zip(in_scope(candidates, &self.scope_of(pool)));
+        scoped.map(|(candidate, is_in)| is_in && self.sites.admits(pool, &candidate.place.zone)).collect()
     }
 
     fn copies(&self, pool: PoolId, is_busy: impl Fn(&PgConfig) -> bool) -> Vec<Copies> {
@@ -181,13 +200,13 @@ impl ClusterState {
     }
 
     /// The OSDs that have started and were not removed, and any other that a PG names.
-    fn sites(&self) -> Vec<Site<'_>> {
-        let mut sites = Vec::with_capacity(self.osds.len());
+    fn candidates(&self) -> Vec<Candidate<'_>> {
+        let mut candidates = Vec::with_capacity(self.osds.len());
         for info in self.osds.values().map(|osd| &osd.value.info) {
             let place = self.places.osds.get(&info.id).map_or_else(Cow::default, Cow::Borrowed);
             let exists = info.boot != BootId(0) && place.out != Some(Out::Removed);
             if exists || self.pgs.roles(info.id).member > 0 {
-                sites.push(Site {
+                candidates.push(Candidate {
                     osd: info.id,
                     host: &info.host,
                     capacity: info.capacity,
@@ -196,52 +215,66 @@ impl ClusterState {
                 });
             }
         }
-        sites
+        candidates
     }
 
-    /// The sites as they would be, and which of them would be lost.
-    fn supposed<'a>(&'a self, suppose: &'a [Supposition]) -> Result<(Vec<Site<'a>>, BTreeSet<OsdId>), ControlError> {
+    /// The candidates as they would be, and which of them would be lost.
+    fn supposed<'a>(
+        &'a self,
+        suppose: &'a [Supposition],
+    ) -> Result<(Vec<Candidate<'a>>, BTreeSet<OsdId>), ControlError> {
         if suppose.len() > SUPPOSITIONS_MAX {
             return Err(invalid(format!("a plan can simulate at most {SUPPOSITIONS_MAX} changes")));
         }
-        let (mut sites, mut lost, mut next) = (self.sites(), BTreeSet::new(), self.next.osd);
+        let (mut candidates, mut lost, mut next) = (self.candidates(), BTreeSet::new(), self.next.osd);
         for supposition in suppose {
             match supposition {
                 Supposition::Change(osd, change) => {
-                    let site = sites.iter_mut().find(|site| site.osd == *osd).ok_or_else(|| not_found("OSD", osd))?;
-                    site.place = Cow::Owned(changed_place(site.place.as_ref().clone(), change)?);
+                    let candidate = candidates
+                        .iter_mut()
+                        .find(|candidate| candidate.osd == *osd)
+                        .ok_or_else(|| not_found("OSD", osd))?;
+                    candidate.place = Cow::Owned(changed_place(candidate.place.as_ref().clone(), change)?);
                 }
-                Supposition::LoseHost(host) if sites.iter().all(|site| site.host != host) => {
+                Supposition::LoseHost(host) if candidates.iter().all(|candidate| candidate.host != host) => {
                     return Err(not_found("a host with OSDs", host));
                 }
                 Supposition::LoseHost(host) => {
-                    for site in sites.iter_mut().filter(|site| site.host == host) {
-                        site.place.to_mut().out = Some(Out::Silent);
-                        lost.insert(site.osd);
+                    for candidate in candidates.iter_mut().filter(|candidate| candidate.host == host) {
+                        candidate.place.to_mut().out = Some(Out::Silent);
+                        lost.insert(candidate.osd);
                     }
                 }
                 Supposition::LoseOsds(osds) => {
                     for osd in osds {
-                        let at = sites.binary_search_by_key(osd, |site| site.osd).map_err(|_| not_found("OSD", osd))?;
-                        sites[at].place.to_mut().out = Some(Out::Silent);
+                        let at = candidates
+                            .binary_search_by_key(osd, |candidate| candidate.osd)
+                            .map_err(|_| not_found("OSD", osd))?;
+                        candidates[at].place.to_mut().out = Some(Out::Silent);
                         lost.insert(*osd);
                     }
                 }
                 Supposition::Add { host, rack, zone, class, capacity } => {
                     let place = Cow::Owned(OsdPlace { rack: rack.clone(), zone: zone.clone(), ..OsdPlace::default() });
-                    sites.push(Site { osd: OsdId(next), host, capacity: *capacity, class: class.as_ref(), place });
+                    candidates.push(Candidate {
+                        osd: OsdId(next),
+                        host,
+                        capacity: *capacity,
+                        class: class.as_ref(),
+                        place,
+                    });
                     next += 1;
                 }
             }
         }
-        Ok((sites, lost))
+        Ok((candidates, lost))
     }
 
-    fn disks(&self, sites: &[Site<'_>]) -> Vec<Disk> {
+    fn disks(&self, candidates: &[Candidate<'_>]) -> Vec<Disk> {
         let (mut hosts, mut racks, mut zones) = (BTreeMap::new(), BTreeMap::new(), BTreeMap::new());
         let drives = self.drives();
-        let mut disks = Vec::with_capacity(sites.len());
-        for site @ Site { osd, host, place, .. } in sites {
+        let mut disks = Vec::with_capacity(candidates.len());
+        for candidate @ Candidate { osd, host, place, .. } in candidates {
             let roles = self.pgs.roles(*osd);
             // A place has the number of its first OSD. A host has its name in the whole cluster, a rack in its zone.
             disks.push(Disk {
@@ -251,7 +284,7 @@ impl ClusterState {
                 host: *hosts.entry(*host).or_insert(osd.0),
                 rack: *racks.entry((&place.rack, &place.zone)).or_insert(osd.0),
                 zone: *zones.entry(&place.zone).or_insert(osd.0),
-                size: site.size(),
+                size: candidate.size(),
                 takes: true,
                 copies: roles.member,
                 arriving: roles.joining,
@@ -261,6 +294,6 @@ impl ClusterState {
     }
 }
 
-fn in_scope(sites: &[Site<'_>], scope: &Scope) -> Vec<bool> {
-    sites.iter().map(|site| scope.admits(site.class, &site.place.zone)).collect()
+fn in_scope(candidates: &[Candidate<'_>], scope: &Scope) -> Vec<bool> {
+    candidates.iter().map(|candidate| scope.admits(candidate.class, &candidate.place.zone)).collect()
 }

@@ -4,6 +4,7 @@
 //! Y1: a copy goes only where the PG's copies are as far apart as the pool wants, or as there are hosts, racks and zones at all.
 //! Y2: a move for balance leaves the more loaded of its two OSDs with less than it had, and the other one with less than that: so they end.
 //! Y3: a copy never goes to the drive of another one, and as few share a cache as the OSDs allow.
+//! R20: no zone gets more than half of the copies of a stretched pool. Y1 and Y3 then apply within each zone.
 //! OSDs are kept in order of their load, so a move costs the logarithm of their number. Only the leader plans; no log entry depends on this code.
 
 use super::mix;
@@ -47,6 +48,18 @@ impl Disk {
 pub(super) struct Rule {
     pub replicas: usize,
     pub domain: FailureDomain,
+    pub is_stretched: bool,
+}
+
+impl Rule {
+    /// Copies are kept apart within a region: each zone of a stretched pool, or else the whole cluster.
+    fn region(self, disk: &Disk) -> u32 {
+        if self.is_stretched { disk.zone } else { 0 }
+    }
+
+    fn copies_per_region(self) -> usize {
+        if self.is_stretched { self.replicas / 2 } else { self.replicas }
+    }
 }
 
 #[derive(Clone, Debug, Default)]
@@ -92,6 +105,8 @@ pub(super) struct Planner<'a> {
     in_scope: Vec<bool>,
     loads: Vec<u32>,
     rule: Rule,
+    /// Y1: the failure domain that the disks of each region allow.
+    domains: BTreeMap<u32, FailureDomain>,
     /// Y3: how many copies of a PG may share a cache; `None` if the rule keeps them apart anyway.
     per_cache: Option<usize>,
     limits: Limits,
@@ -110,14 +125,19 @@ impl<'a> Planner<'a> {
         pgs: Vec<Copies>,
         limits: Limits,
     ) -> Planner<'a> {
-        let has_enough = |domain: &FailureDomain| {
-            let mut parts = BTreeSet::new();
-            let mut usable = disks.iter().zip(&in_scope).filter(|(_, is_in)| **is_in);
-            *domain <= rule.domain
-                && usable.any(|(disk, _)| parts.insert(disk.part(*domain)) && parts.len() >= rule.replicas)
+        let usable = || disks.iter().zip(&in_scope).filter(|(_, is_in)| **is_in).map(|(disk, _)| disk);
+        let widest = |region: u32| {
+            let has_enough = |domain: &FailureDomain| {
+                let mut parts = BTreeSet::new();
+                let mut own = usable().filter(|disk| rule.region(disk) == region);
+                *domain <= rule.domain
+                    && own.any(|disk| parts.insert(disk.part(*domain)) && parts.len() >= rule.copies_per_region())
+            };
+            let domain = [FailureDomain::Zone, FailureDomain::Rack, FailureDomain::Host].into_iter().find(has_enough);
+            (region, domain.unwrap_or(FailureDomain::Osd))
         };
-        let domain = [FailureDomain::Zone, FailureDomain::Rack, FailureDomain::Host].into_iter().find(has_enough);
-        let rule = Rule { domain: domain.unwrap_or(FailureDomain::Osd), ..rule };
+        let regions: BTreeSet<u32> = usable().map(|disk| rule.region(disk)).collect();
+        let domains = regions.into_iter().map(widest).collect();
         let mut loads = vec![0; disks.len()];
         pgs.iter().flat_map(|copies| &copies.members).for_each(|osd| loads[position(disks, *osd)] += 1);
         let mut planner = Planner {
@@ -125,6 +145,7 @@ impl<'a> Planner<'a> {
             in_scope,
             loads,
             rule,
+            domains,
             per_cache: None,
             limits,
             pgs,
@@ -138,15 +159,20 @@ impl<'a> Planner<'a> {
     }
 
     fn least_per_cache(&self) -> Option<usize> {
-        if self.rule.domain > FailureDomain::Osd || self.disks.iter().all(|disk| disk.cache == disk.drive) {
+        if self.domains.values().all(|domain| *domain > FailureDomain::Osd)
+            || self.disks.iter().all(|disk| disk.cache == disk.drive)
+        {
             return None;
         }
-        let mut caches: BTreeMap<u32, BTreeSet<u32>> = BTreeMap::new();
+        let mut caches: BTreeMap<(u32, u32), BTreeSet<u32>> = BTreeMap::new();
         for disk in self.holders() {
-            caches.entry(disk.cache).or_default().insert(disk.drive);
+            caches.entry((self.rule.region(disk), disk.cache)).or_default().insert(disk.drive);
         }
-        let room = |each: usize| caches.values().map(|drives| drives.len().min(each)).sum::<usize>();
-        (1..self.rule.replicas).find(|each| room(*each) >= self.rule.replicas)
+        let room = |region: u32, each: usize| -> usize {
+            caches.range((region, 0)..=(region, u32::MAX)).map(|(_, drives)| drives.len().min(each)).sum()
+        };
+        let copies = self.rule.copies_per_region();
+        (1..copies).find(|each| self.domains.keys().all(|region| room(*region, *each) >= copies))
     }
 
     /// The next moves, in their order, as far as the limits allow; and the PGs as they are after them.
@@ -174,7 +200,8 @@ impl<'a> Planner<'a> {
                 let worst = |osd: &OsdId| {
                     let disk = position(self.disks, *osd);
                     let is_apart = self.is_apart(&self.disks[disk], self.staying(copies, Some(*osd)));
-                    (!self.is_to_hold(disk), !is_apart, self.meets(copies, *osd), self.rank(disk, 0))
+                    let is_surplus = self.is_site_full(&self.disks[disk], self.staying(copies, Some(*osd)));
+                    (is_surplus, !self.is_to_hold(disk), !is_apart, self.meets(copies, *osd), self.rank(disk, 0))
                 };
                 let from = copies.members.iter().copied().max_by_key(worst);
                 Some(PgMove { pg: copies.pg, from, to: None, reason: MoveReason::Copies })
@@ -248,9 +275,16 @@ impl<'a> Planner<'a> {
         copies.members.iter().filter(move |osd| Some(**osd) != from).map(|osd| self.disks[position(self.disks, *osd)])
     }
 
-    /// Whether `disk` is in another failure domain than all `others`.
-    fn is_apart(&self, disk: &Disk, mut others: impl Iterator<Item = Disk>) -> bool {
-        others.all(|other| other.part(self.rule.domain) != disk.part(self.rule.domain))
+    /// Whether `disk` is in another failure domain than all `others`, and its site has room for a copy.
+    fn is_apart(&self, disk: &Disk, mut others: impl Iterator<Item = Disk> + Clone) -> bool {
+        let domain = self.domains.get(&self.rule.region(disk)).copied().unwrap_or(FailureDomain::Osd);
+        !self.is_site_full(disk, others.clone()) && others.all(|other| other.part(domain) != disk.part(domain))
+    }
+
+    /// R20
+    fn is_site_full(&self, disk: &Disk, others: impl Iterator<Item = Disk>) -> bool {
+        self.rule.is_stretched
+            && others.filter(|other| other.zone == disk.zone).count() >= self.rule.copies_per_region()
     }
 
     /// Y1, Y3

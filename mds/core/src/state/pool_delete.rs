@@ -22,6 +22,7 @@ impl ClusterState {
         self.end_jobs_like(MoveGoal::Replicas(pool));
         self.recovery.jobs.values_mut().for_each(|job| job.moving.retain(|pg| pg.pool != pool));
         self.pools.remove(&pool);
+        self.forget_stretch(pool);
         self.scrubs_since.remove(&pool);
         self.layout_changes();
         self.deleted_pools.insert(pool, name.clone());

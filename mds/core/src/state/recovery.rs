@@ -1,5 +1,6 @@
 //! What recovery keeps in the state, and the faults among it: OSDs that are up but slow, or cut off from some of those who need them.
 //! A fault only decides which in-sync member is the primary, so a wrong report costs an activation and never a copy.
+//! The exception is a cut between two sites, which takes the losing site out of sync (R22).
 //! Jobs: move_job.rs. OSDs that are lost for good: abandon.rs. Why: docs/decisions/058-partial-partitions.md.
 
 use super::move_job::MoveRecord;
@@ -47,6 +48,8 @@ impl ClusterState {
             }
         }
         self.pgs_on_faults(&faulty);
+        let cut = faults.iter().filter(|fault| self.is_between_sites(**fault)).map(|(osd, _)| *osd).collect();
+        self.pgs_on_site_cut(&cut);
         self.unchanged()
     }
 
@@ -72,13 +75,16 @@ impl ClusterState {
         &self.recovery.faults
     }
 
+    /// A connection needs both directions, so it doesn't matter which end has noticed.
+    pub(super) fn are_cut_off(&self, a: OsdId, b: OsdId) -> bool {
+        [(a, Fault::CutFrom(b)), (b, Fault::CutFrom(a))].iter().any(|fault| self.faults().contains_key(fault))
+    }
+
     pub(super) fn handicap(&self, osd: OsdId, members: &[OsdId]) -> Handicap {
         let has = |osd, fault| self.faults().contains_key(&(osd, fault));
-        // A connection needs both directions, so it doesn't matter which end has noticed.
-        let is_cut_off = |peer: &&OsdId| has(osd, Fault::CutFrom(**peer)) || has(**peer, Fault::CutFrom(osd));
         Handicap {
             is_cut_from_gateway: has(osd, Fault::CutFromGateway),
-            members_cut_off: members.iter().filter(is_cut_off).count(),
+            members_cut_off: members.iter().filter(|peer| self.are_cut_off(osd, **peer)).count(),
             is_in_maintenance: self.is_in_maintenance(osd),
             is_slow: has(osd, Fault::Slow),
         }

@@ -140,6 +140,7 @@ impl ClusterState {
         self.record_lineages(first_barrier);
         self.report_touched();
         self.note(now, "restore".into(), super::audit::restore_text(taken_at, losses));
+        self.pools.keys().copied().collect::<Vec<_>>().into_iter().for_each(|pool| self.record_behind(pool));
         self.assert_invariants();
         Ok((self, findings))
     }

@@ -22,6 +22,10 @@ impl ClusterState {
 
     pub(super) fn pool_set_scope(&mut self, name: &Name, scope: Scope) -> Outcome {
         let id = self.pool_for_volume(Some(name))?;
+        self.check_stays_stretched(name, |copies| {
+            let count_in = |zone| self.osds_for(&scope).filter(|osd| self.zone_of(osd.id) == zone).count();
+            self.site_names().any(|zone| count_in(zone) < copies.into())
+        })?;
         let pool = &self.pools[&id].value;
         self.check_scope(&scope, pool.info.replicas, pool.failure_domain)?;
         if scope != Scope::default() {

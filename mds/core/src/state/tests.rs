@@ -46,6 +46,7 @@ mod restores;
 mod scrubs;
 mod sectors;
 mod shrinks;
+mod sites;
 mod snapshots;
 mod splits;
 mod tagged;

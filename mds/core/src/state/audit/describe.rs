@@ -158,6 +158,7 @@ impl Command {
             | Command::MergesDefer { .. }
             | Command::ScrubsSchedule { .. }
             | Command::MergesReview(_)
+            | Command::SitesReview(_)
             | Command::Observed { .. } => return None,
             Command::OsdStarted { process, mark, reached, .. } => {
                 let change = AuditChange::of(&R::from((**process).clone()));

@@ -99,6 +99,7 @@ impl ClusterState {
             | R::MdsLead { .. }
             | R::MdsRemove { .. }
             | R::MediaErrorsClear { .. }
+            | R::SiteChange(_)
             | R::OsdAbandon { .. }
             | R::OsdCreate { .. }
             | R::OsdHeartbeat(_)

@@ -40,6 +40,7 @@ impl ClusterState {
         all.add("leader", term, Notice::new(Info, "leader_elected", leader, message), None);
         self.operator_conditions(now, &mut all);
         self.osd_conditions(&mut all);
+        self.site_conditions(&mut all);
         self.media_conditions(&mut all);
         self.pools.values().for_each(|pool| self.pool_conditions(&pool.value.info, &mut all));
         self.job_conditions(&mut all);
@@ -97,6 +98,18 @@ impl ClusterState {
             let notice = Notice::new(Warning, kind, osd, format!("{osd} is {what}"));
             let ending = ("osd_fault_ended", format!("{osd} is no longer reported as {what}"));
             all.add(format!("{osd}/{key}"), "", notice, Some(ending));
+        }
+    }
+
+    fn site_conditions(&self, all: &mut Conditions) {
+        for zone in self.site_names() {
+            let (kind, state) = match self.is_site_down(zone) {
+                true => ("site_down", "is down or cut off"),
+                false if self.pools_behind(zone) > 0 => ("site_behind", "lacks current data, and cannot take over"),
+                false => continue,
+            };
+            let notice = Notice::new(Warning, kind, zone, format!("site {zone} {state}"));
+            all.add(format!("site/{zone}"), kind, notice, Some(("site_ok", format!("no pool waits for site {zone}"))));
         }
     }
 

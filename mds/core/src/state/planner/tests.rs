@@ -25,7 +25,7 @@ struct Pool {
 impl Pool {
     fn new(disks: Vec<Disk>, replicas: usize, domain: FailureDomain, pgs: u32) -> Pool {
         let pgs = (0..pgs).map(|index| Copies { pg: PgId { pool: PoolId(1), index }, ..Copies::default() }).collect();
-        let mut pool = Pool { disks, rule: Rule { replicas, domain }, pgs };
+        let mut pool = Pool { disks, rule: Rule { replicas, domain, is_stretched: false }, pgs };
         pool.plan(Limits::NONE);
         pool.disks.iter_mut().for_each(|disk| disk.arriving = 0);
         pool

@@ -1,0 +1,155 @@
+//! Stretched pools (R20 to R22). OSDs with odd ids are in zone a, and the others in zone b.
+
+use super::*;
+use ashlar_types::layout::{FailureDomain, OsdChange, Scope};
+use ashlar_types::recovery::Fault;
+use ashlar_types::sites::SiteChange;
+use std::collections::BTreeSet;
+
+const POOL: PoolId = PoolId(1);
+
+fn zoned(osds: u32, replicas: u8) -> Cluster {
+    let mut cluster = Cluster::with_osds(osds);
+    for osd in 1..=osds {
+        let change = OsdChange::Place { rack: String::new(), zone: ["b", "a"][osd as usize % 2].into() };
+        cluster.ask(ControlRequest::OsdSet { osd: OsdId(osd), change }).unwrap();
+    }
+    cluster.pool("p", replicas).unwrap();
+    cluster
+}
+
+fn change(cluster: &mut Cluster, change: SiteChange) -> Outcome {
+    cluster.ask(ControlRequest::SiteChange(Box::new(change)))
+}
+
+fn stretch(cluster: &mut Cluster, copies: Option<u8>) -> Outcome {
+    change(cluster, SiteChange::Stretch { pool: name("p"), zones: None, copies })
+}
+
+fn set_copies(replicas: Option<u8>, min_size: Option<u8>, failure_domain: Option<FailureDomain>) -> ControlRequest {
+    ControlRequest::PoolSetCopies { name: name("p"), replicas, min_size, failure_domain }
+}
+
+/// Lets running members join, and makes all the moves that the planner wants.
+fn settle(cluster: &mut Cluster) {
+    for _ in 0..1000 {
+        for index in 0..cluster.state.pg_count(POOL) {
+            for osd in cluster.pg(index).joining().filter(|osd| cluster.state.is_up(*osd)).collect::<Vec<_>>() {
+                cluster.change(index, cluster.pg(index).primary.unwrap(), PgChange::Add(osd)).unwrap();
+            }
+        }
+        let moves = cluster.state.next_moves(&[POOL], &BTreeSet::new(), true);
+        if moves.is_empty() {
+            return;
+        }
+        cluster.command(Command::PgsMove { moves }).unwrap();
+    }
+    panic!("the moves do not end");
+}
+
+fn stretched(osds: u32, copies: u8) -> Cluster {
+    let mut cluster = zoned(osds, 2);
+    stretch(&mut cluster, Some(copies)).unwrap();
+    settle(&mut cluster);
+    cluster
+}
+
+/// The different numbers of in-sync copies that PGs have in the zones a and b.
+fn spreads(cluster: &Cluster) -> Vec<[usize; 2]> {
+    let spread = |config: &PgConfig| [1, 0].map(|rest| config.in_sync.iter().filter(|osd| osd.0 % 2 == rest).count());
+    cluster.state.pgs.of_pool(POOL).map(spread).collect::<BTreeSet<_>>().into_iter().collect()
+}
+
+fn behind(cluster: &Cluster) -> Vec<&str> {
+    cluster.state.sites.pools[&POOL].behind.iter().map(String::as_str).collect()
+}
+
+#[test]
+fn four_replicas_survive_the_loss_of_one_of_two_zones_only_when_stretched() {
+    let mut cluster = zoned(16, 4);
+    cluster.ask(set_copies(None, None, Some(FailureDomain::Zone))).unwrap();
+    settle(&mut cluster);
+    assert!(spreads(&cluster).iter().any(|spread| spread.contains(&0)), "{:?}", spreads(&cluster));
+    assert_eq!(cluster.pg(0).min_size, 3);
+
+    stretch(&mut cluster, None).unwrap();
+    settle(&mut cluster);
+    assert_eq!((spreads(&cluster), cluster.pg(0).min_size), (vec![[2, 2]], 2));
+    assert_eq!(ClusterState::decode(&cluster.state.encode()).unwrap(), cluster.state);
+}
+
+#[test]
+fn a_pool_changes_its_copies_per_site_and_returns_to_one_zone() {
+    let mut cluster = stretched(6, 2);
+    stretch(&mut cluster, Some(1)).unwrap();
+    settle(&mut cluster);
+    assert_eq!(spreads(&cluster), [[1, 1]]);
+    change(&mut cluster, SiteChange::Unstretch { pool: name("p"), zone: Some(name("b")), replicas: Some(3) }).unwrap();
+    settle(&mut cluster);
+    assert_eq!((spreads(&cluster), &cluster.state.sites.zones), (vec![[0, 3]], &None));
+    stretch(&mut cluster, None).unwrap();
+    assert_eq!(behind(&cluster), ["a"]);
+    settle(&mut cluster);
+    assert_eq!((spreads(&cluster), behind(&cluster)), (vec![[2, 2]], vec![]));
+}
+
+#[test]
+fn two_hosts_become_the_sites_and_a_new_osd_gets_the_zone_of_its_host() {
+    let mut cluster = Cluster::with_osds(2);
+    cluster.pool("p", 2).unwrap();
+    stretch(&mut cluster, None).unwrap();
+    assert_eq!(cluster.state.site_names().collect::<Vec<_>>(), ["host1", "host2"]);
+    cluster.ask(ControlRequest::OsdCreate { host: "host2".into() }).unwrap();
+    let (osd, boot, address, host) = (OsdId(3), BootId(3), "host2:7001".into(), "host2".into());
+    cluster.ask(ControlRequest::OsdRegister { osd, boot, address, host, capacity: 1 << 40 }).unwrap();
+    assert_eq!(cluster.state.zone_of(osd), "host2");
+}
+
+#[test]
+fn a_rule_that_cannot_be_met_or_would_be_broken_is_refused() {
+    let mut cluster = zoned(3, 2);
+    assert!(refusal(stretch(&mut cluster, Some(2))).contains("can use 1 in zone b"));
+    assert!(refusal(stretch(&mut cluster, Some(200))).contains("not 200"));
+    stretch(&mut cluster, None).unwrap();
+    let one_zone =
+        ControlRequest::PoolSetScope { name: name("p"), scope: Scope { class: None, zone: Some(name("a")) } };
+    for request in [set_copies(Some(3), None, None), set_copies(None, Some(2), None), one_zone] {
+        assert!(refusal(cluster.ask(request)).contains("is stretched with 1+1"));
+    }
+    assert!(refusal(change(&mut cluster, SiteChange::Prefer { zone: "c".into() })).contains("the sites are a and b"));
+}
+
+#[test]
+fn the_copies_of_a_lost_site_are_not_rebuilt_in_the_other() {
+    let mut cluster = stretched(4, 1);
+    cluster.down(2);
+    assert_eq!((behind(&cluster), cluster.state.missed().len()), (vec!["b"], 1));
+    cluster.down(4);
+    assert_eq!(cluster.state.missed(), []);
+    cluster.ask(ControlRequest::OsdSet { osd: OsdId(2), change: OsdChange::Out(true) }).unwrap();
+    settle(&mut cluster);
+    assert_eq!(spreads(&cluster), [[1, 0]]);
+}
+
+#[test]
+fn a_site_that_is_behind_takes_over_no_pg_until_the_pool_is_unstretched() {
+    let mut cluster = stretched(4, 1);
+    [2, 1, 3].into_iter().for_each(|osd| cluster.down(osd));
+    assert_eq!((spreads(&cluster), behind(&cluster)), (vec![[1, 0], [1, 1]], vec!["b"]));
+    assert!(cluster.state.pgs.of_pool(POOL).all(|config| config.primary.is_none()));
+    change(&mut cluster, SiteChange::Unstretch { pool: name("p"), zone: None, replicas: None }).unwrap();
+    assert!(cluster.state.pgs.of_member(OsdId(4)).all(|config| config.primary == Some(OsdId(4))));
+}
+
+#[test]
+fn a_cut_is_won_by_the_preferred_site_unless_that_could_not_take_writes() {
+    for (preferred, down, spread) in [("a", None, [2, 0]), ("b", None, [0, 2]), ("b", Some(2), [2, 0])] {
+        let mut cluster = stretched(4, 2);
+        change(&mut cluster, SiteChange::Prefer { zone: preferred.into() }).unwrap();
+        down.into_iter().for_each(|osd| cluster.down(osd));
+        let faults = [(1, 2), (1, 4), (3, 2), (3, 4)].map(|(a, b)| (OsdId(a), Fault::CutFrom(OsdId(b)))).into();
+        cluster.state.apply(cluster.state.applied() + 1, Command::FaultsReported { faults }).unwrap();
+        cluster.state.assert_invariants();
+        assert_eq!(spreads(&cluster), [spread], "{preferred} is preferred, {down:?} is down");
+    }
+}
