@@ -10,7 +10,7 @@ use crate::field::{Field, Reader};
 use crate::frame::Kind;
 use crate::message::{
     BlockState, BriefPromise, BriefPromiseReply, Change, ClientHello, Commit, CreditGrant, CreditRequest, Decide,
-    Decided, Decision, DigestEntry, DigestReply, DigestRequest, FetchReply, FetchRequest, FloorRaised, Hello,
+    Decided, Decision, DigestEntry, DigestReply, DigestRequest, FetchReply, FetchRequest, FloorRaised, Forward, Hello,
     HelloReply, HelloStatus, IoKind, IoReply, IoRequest, IoStatus, JoinChunks, JoinMeta, JoinStart, LayerRun,
     LayersReply, LayersRequest, LeaseGrant, LeaseRequest, Message, Outcome, OverReply, OverRequest, PeerHello, Prepare,
     Prepared, Progress, Promise, PromiseReply, Push, Pushed, PushedBlock, RaiseFloor, Relay, RelayReply, RelayedFloor,
@@ -107,6 +107,7 @@ pub(crate) fn put<'m>(message: &'m Message, out: &mut BytesMut) -> &'m Bytes {
         Message::Progress(m) => m.put(out),
         Message::Relay(m) => m.put(out),
         Message::RelayReply(m) => m.put(out),
+        Message::Forward(m) => m.put(out),
     }
     &NO_PAYLOAD
 }
@@ -175,6 +176,7 @@ pub(crate) fn get(kind: Kind, body: &[u8], payload: Bytes) -> Result<Message, Fr
         Kind::Progress => Message::Progress(Field::get(from)?),
         Kind::Relay => Message::Relay(Field::get(from)?),
         Kind::RelayReply => Message::RelayReply(Field::get(from)?),
+        Kind::Forward => Message::Forward(Field::get(from)?),
     };
     match contradiction(&message) {
         Some(what) => Err(from.contradiction(what)),
@@ -423,6 +425,7 @@ layout! {
         attachment: AttachmentId, generation: Generation, change: Change,
     }
     Prepare { pg: PgId, epoch: Epoch, write: WriteMeta } + payload
+    Forward { pg: PgId, epoch: Epoch, chunk: ChunkId, version: Version, via: OsdId, to: OsdId }
     Prepared { pg: PgId, epoch: Epoch, chunk: ChunkId, version: Version, outcome: Outcome }
     Commit { pg: PgId, epoch: Epoch, committed: Vec<(ChunkId, Version)> }
     LeaseRequest { asked_at: Tick, pgs: Vec<(PgId, Epoch)> }

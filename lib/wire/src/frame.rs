@@ -34,7 +34,7 @@ pub enum DataVersion {
     V6 = 6,
     /// Sent only from level 6. `Progress`: a busy disk is working. `Close`, and any frame on a [`Channel`]: shared
     /// connections. `BriefPromise`, `BriefPromiseReply`: floor digests. `Probe`, `ProbeReply`: tests of a path.
-    /// `Relay`, `RelayReply`: barriers without the metadata service.
+    /// `Relay`, `RelayReply`: barriers without the metadata service. `Forward`: writes between two sites.
     V7 = 7,
 }
 
@@ -115,10 +115,11 @@ pub enum Kind {
     ProbeReply = 46,
     Relay = 47,
     RelayReply = 48,
+    Forward = 49,
 }
 
 impl Kind {
-    pub const ALL: [Kind; 48] = [
+    pub const ALL: [Kind; 49] = [
         Kind::Hello,
         Kind::HelloReply,
         Kind::IoRequest,
@@ -167,6 +168,7 @@ impl Kind {
         Kind::ProbeReply,
         Kind::Relay,
         Kind::RelayReply,
+        Kind::Forward,
     ];
 
     #[inline]
@@ -227,6 +229,7 @@ impl Kind {
             Message::Progress(_) => Kind::Progress,
             Message::Relay(_) => Kind::Relay,
             Message::RelayReply(_) => Kind::RelayReply,
+            Message::Forward(_) => Kind::Forward,
         }
     }
 
@@ -241,7 +244,7 @@ impl Kind {
                 DataVersion::V6
             }
             Kind::Progress | Kind::Close | Kind::BriefPromise | Kind::BriefPromiseReply => DataVersion::V7,
-            Kind::Probe | Kind::ProbeReply | Kind::Relay | Kind::RelayReply => DataVersion::V7,
+            Kind::Probe | Kind::ProbeReply | Kind::Relay | Kind::RelayReply | Kind::Forward => DataVersion::V7,
             _ => DataVersion::V1,
         }
     }

@@ -31,7 +31,7 @@ pub use frame::{
 };
 pub use message::{
     BlockState, BriefPromise, BriefPromiseReply, Change, ClientHello, Commit, CreditGrant, CreditRequest, Decide,
-    Decided, Decision, DigestEntry, DigestReply, DigestRequest, FetchReply, FetchRequest, FloorRaised, Hello,
+    Decided, Decision, DigestEntry, DigestReply, DigestRequest, FetchReply, FetchRequest, FloorRaised, Forward, Hello,
     HelloReply, HelloStatus, IoKind, IoReply, IoRequest, IoStatus, JoinChunks, JoinMeta, JoinStart, LayerRun,
     LayersReply, LayersRequest, LeaseGrant, LeaseRequest, Message, Outcome, OverReply, OverRequest, PeerHello, Prepare,
     Prepared, Progress, Promise, PromiseReply, Push, Pushed, PushedBlock, RaiseFloor, Relay, RelayReply, RelayedFloor,

@@ -86,6 +86,7 @@ pub enum Message {
     Progress(Progress),
     Relay(Relay),
     RelayReply(RelayReply),
+    Forward(Forward),
 }
 
 impl Message {
@@ -99,6 +100,7 @@ impl Message {
             | Message::OverRequest(_)
             | Message::LayersRequest(_)
             | Message::Prepare(_)
+            | Message::Forward(_)
             | Message::LeaseRequest(_)
             | Message::CreditRequest(_)
             | Message::ReservedRequest(_)

@@ -31,6 +31,8 @@ const SLOW_FOR: Duration = Duration::from_millis(30_000);
 const TIMED_AFTER: Duration = Duration::from_millis(1000);
 const TIMED_AFTER_LAGGED: u64 = 5;
 const TIMED_WRITES_MIN: u64 = 3;
+/// A member that has missed a forwarded write gets its writes directly for this long.
+const FORWARDING_PAUSE: Duration = Duration::from_millis(10_000);
 
 #[derive(Debug, Default)]
 struct Trial {
@@ -62,6 +64,7 @@ pub(crate) struct Peers {
     trials: BTreeMap<OsdId, Trial>,
     /// Until when, and why, if that is known. This OSD may be among them.
     slow: BTreeMap<OsdId, (Tick, Option<Bottleneck>)>,
+    missed_forward_at: BTreeMap<OsdId, Tick>,
 }
 
 impl Peers {
@@ -93,6 +96,14 @@ impl Peers {
         }
     }
 
+    pub(crate) fn pause_forwarding(&mut self, to: OsdId, now: Tick) {
+        self.missed_forward_at.insert(to, now);
+    }
+
+    pub(crate) fn is_forwarding_paused(&self, to: OsdId, now: Tick) -> bool {
+        self.missed_forward_at.get(&to).is_some_and(|at| now < *at + FORWARDING_PAUSE)
+    }
+
     pub(crate) fn is_slow(&self, osd: OsdId) -> bool {
         self.slow.contains_key(&osd)
     }
@@ -121,7 +132,7 @@ impl<P: Policy> Env<P> {
         if now < self.peers.look_at {
             return false;
         }
-        self.peers.look_at = now + LOOK_EVERY;
+        self.peers.look_at = now + LOOK_EVERY + Duration(self.view.timeout_slack().0 / u64::from(LOOKS_TO_REPORT));
         self.net.excuse_absent(&self.view);
         let before = std::mem::take(&mut self.peers.silent);
         for (osd, since) in self.net.silent_since() {

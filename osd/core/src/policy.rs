@@ -91,6 +91,10 @@ pub enum Bug {
     MoverKeepsOlderVersion,
     /// HY2: a large write goes only to the disk, although the write buffer has an older version of a block.
     BypassIgnoresBuffer,
+    /// R22: a primary acknowledges writes without a silent site, before the metadata service has chosen a winner.
+    SiteGoesOnAlone,
+    /// R22: a replica serves reads with the leases of its own site alone.
+    LeasesWithinSite,
 }
 
 /// Which bugs a core has. The answers stay the same for as long as the core lives.

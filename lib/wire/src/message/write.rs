@@ -3,7 +3,7 @@
 use super::Outcome;
 use crate::coded::Coded;
 use ashlar_types::{
-    AttachmentId, BlockRange, ChunkId, Crc, Epoch, Generation, LayerId, OpId, OpNumber, PgId, Version, VolumeId,
+    AttachmentId, BlockRange, ChunkId, Crc, Epoch, Generation, LayerId, OpId, OpNumber, OsdId, PgId, Version, VolumeId,
 };
 use bytes::Bytes;
 
@@ -127,4 +127,18 @@ pub struct Commit {
     pub pg: PgId,
     pub epoch: Epoch,
     pub committed: Vec<(ChunkId, Version)>,
+}
+
+/// Announces that the member `via` passes a [`Prepare`] on to the member `to`, which is in the same site.
+///
+/// The primary sends it to `via` directly before the prepare, and to `to` in place of the prepare. `via` sends both
+/// on. If they do not arrive, `to` replies [`Outcome::Missing`], and the primary sends both with itself as `via`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Forward {
+    pub pg: PgId,
+    pub epoch: Epoch,
+    pub chunk: ChunkId,
+    pub version: Version,
+    pub via: OsdId,
+    pub to: OsdId,
 }

@@ -294,6 +294,7 @@ pub(crate) fn message(kind: Kind, rng: &mut Rng) -> Message {
         Kind::Progress => Message::Progress(Sample::sample(rng)),
         Kind::Relay => Message::Relay(Sample::sample(rng)),
         Kind::RelayReply => Message::RelayReply(Sample::sample(rng)),
+        Kind::Forward => Message::Forward(Sample::sample(rng)),
         Kind::Pushed => Message::Pushed(Sample::sample(rng)),
         Kind::FetchRequest => Message::FetchRequest(Sample::sample(rng)),
         Kind::FetchReply => {

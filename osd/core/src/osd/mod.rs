@@ -4,6 +4,7 @@
 //! O1: nothing is served before the store is mounted, and nothing is done after it has failed.
 
 mod clients;
+mod forwarding;
 mod host_space;
 mod idle;
 mod other_osds;
@@ -29,6 +30,7 @@ use crate::{Action, ConnId, Event};
 use ashlar_types::control::{CacheStats, ControlReply, Fragmentation, OsdUsage};
 use ashlar_types::{BLOCK_BYTES, BootId, Duration, Epoch, FlatMap, LayerId, Level, PgId, Revision, Tick};
 use ashlar_wire::{IoRequest, LayersRequest, Message, OverRequest, SignedHello, SignedStack};
+use forwarding::Forwarding;
 use idle::IdleWatch;
 use relay::Relaying;
 use views::Views;
@@ -89,6 +91,7 @@ pub struct Osd<P: Policy = Honest> {
     views: Views,
     idle: IdleWatch,
     relaying: Relaying,
+    forwarding: Forwarding,
     has_failed: bool,
     store_events: Vec<StoreEvent>,
     wiping: Wiping,
@@ -111,6 +114,7 @@ impl<P: Policy> Osd<P> {
             views: Views::default(),
             idle: IdleWatch::default(),
             relaying: Relaying::default(),
+            forwarding: Forwarding::default(),
             has_failed: false,
             store_events: Vec::new(),
             wiping: Wiping::default(),
@@ -196,6 +200,9 @@ impl<P: Policy> Osd<P> {
         if self.relaying.next_at.is_some_and(|at| at <= self.env.now) {
             self.relay_barriers();
         }
+        if self.forwarding.next_at.is_some_and(|at| at <= self.env.now) {
+            self.check_forwarding();
+        }
         if self.shares.has_waiting() {
             self.serve_by_shares();
         }
@@ -234,6 +241,7 @@ impl<P: Policy> Osd<P> {
             self.leaving.next(now),
             self.splitting.next(),
             self.relaying.next_at,
+            self.forwarding.next_at,
             self.shares.next(now),
         ])
     }
@@ -408,7 +416,11 @@ impl<P: Policy> Osd<P> {
             }
             (Some(Peer::Osd { id, boot }), message) => {
                 let from = (*id, *boot);
-                self.on_peer_request(conn, from, message);
+                if self.forwarding.next_at.is_some() || matches!(message, Message::Forward(_)) {
+                    self.on_request_in_order(conn, from, message);
+                } else {
+                    self.on_peer_request(conn, from, message);
+                }
             }
             // N1 in net.rs: no message is accepted before a hello, or on a connection that was replaced.
             (_, _) => self.env.actions.push(Action::Close(conn)),

@@ -105,6 +105,7 @@ impl<P: Policy> Osd<P> {
         };
         if let Some(is_ready) = is_link_ready {
             if is_ready {
+                self.pass_on_unsent();
                 self.pgs.values_mut().for_each(|pg| pg.on_link_ready(from, &mut self.env));
             }
             return;

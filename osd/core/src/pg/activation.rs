@@ -161,7 +161,8 @@ impl Pg {
         }
         let deadline =
             |m: &OsdId| env.progress.deadline(self.id, Work::StoringForClients, *m, since, ACTIVATION_TIMEOUT);
-        let late: Vec<OsdId> = missing.into_iter().filter(|member| deadline(member) <= env.now).collect();
+        let late: Vec<OsdId> =
+            missing.into_iter().filter(|member| deadline(member) + env.view.timeout_slack() <= env.now).collect();
         if let Some(change) = self.change_for_unresponsive(&late, env) {
             env.request_change(self.id, epoch, change);
             return;

@@ -113,6 +113,10 @@ impl Join {
         }
     }
 
+    pub(super) fn is_backing_off(&self) -> bool {
+        matches!(self.stage, Stage::BackOff { .. })
+    }
+
     fn is_pushing(&self) -> bool {
         matches!(self.stage, Stage::Pushing)
     }
@@ -183,7 +187,10 @@ impl Pg {
                 }
                 self.lose_joiner(member, env);
             }
-            if !env.net.is_ready(member) || self.must_wait_to_join(member, env) {
+            if !env.net.is_ready(member)
+                || self.must_wait_to_join(member, env)
+                || self.waits_for_first_copy(member, env)
+            {
                 continue;
             }
             if env.next_join_at > now {

@@ -221,7 +221,8 @@ impl Pg {
         let bug = if self.scheme.is_some() { Bug::NoMemberLease } else { Bug::NoReplicaLease };
         let is_held = move |member: &OsdId| self.member_reads.leases.get(member).is_some_and(|until| now < *until);
         let is_lacking = move |member: &OsdId| *member != me && !is_held(member) && !P::has(bug);
-        self.config.in_sync.iter().copied().filter(is_lacking)
+        let is_needed = move |member: &OsdId| !(P::has(Bug::LeasesWithinSite) && self.is_far(*member, env));
+        self.config.in_sync.iter().copied().filter(is_lacking).filter(is_needed)
     }
 
     pub(super) fn renew_member_leases<P: Policy>(&mut self, is_due: impl Fn(OsdId, Tick) -> bool, env: &mut Env<P>) {

@@ -26,6 +26,7 @@ mod primary;
 mod read;
 mod repair;
 mod scrub;
+mod sites;
 mod stack;
 mod torn;
 mod unfit;

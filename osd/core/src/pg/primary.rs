@@ -64,6 +64,8 @@ pub(super) struct Primary {
     pub leases: BTreeMap<OsdId, Tick>,
     pub lease_requested_at: BTreeMap<OsdId, Tick>,
     pub joins: BTreeMap<OsdId, Join>,
+    /// In a stretched pool, the in-sync members in the other site.
+    pub far: Vec<OsdId>,
     /// Proposed for `in_sync`; awaited like an in-sync member until the epoch ends (R1).
     pub pending_add: BTreeSet<OsdId>,
     pub floors: BTreeMap<u64, FloorOp>,
@@ -261,6 +263,7 @@ impl Primary {
             leases: BTreeMap::new(),
             lease_requested_at: BTreeMap::new(),
             joins: BTreeMap::new(),
+            far: Vec::new(),
             pending_add: BTreeSet::new(),
             floors: BTreeMap::new(),
             floors_view: Default::default(),
@@ -348,6 +351,7 @@ impl Pg {
 
     /// Starts serving after activation: adopts undecided writes, recovers members and applies barriers.
     pub(super) fn begin_primary<P: Policy>(&mut self, env: &mut Env<P>) {
+        self.find_far_members(env);
         self.adopt_undecided(env);
         self.begin_destage(env);
         self.begin_joins(env);
@@ -395,6 +399,7 @@ impl Pg {
     }
 
     pub(super) fn on_primary_view<P: Policy>(&mut self, env: &mut Env<P>) {
+        self.find_far_members(env);
         self.begin_joins(env);
         self.drive_floors(env);
         self.drive_scrub(env);

@@ -3,7 +3,7 @@
 
 use super::{Pg, Role};
 use crate::env::Env;
-use crate::policy::Policy;
+use crate::policy::{Bug, Policy};
 use ashlar_types::control::PgChange;
 use ashlar_types::{Duration, OsdId};
 
@@ -20,11 +20,16 @@ impl Pg {
                 self.lose_joiner(joiner, env);
             }
         }
+        if P::has(Bug::SiteGoesOnAlone) {
+            self.ignore_silent_site(env);
+        }
         let others = self.others_in_sync(env);
         // Only those count that answer: a primary that is cut off from all must not keep the PG to itself.
         let answers = |osd: &&OsdId| env.net.is_ready(**osd) && !env.peers.is_in_doubt(**osd);
         let (answering, min_size) = (1 + others.iter().filter(answers).count(), usize::from(self.config.min_size));
-        let unreachable = others.iter().find(|osd| env.peers.is_given_up(**osd) && answering >= min_size.max(2));
+        let unreachable = others.iter().find(|osd| {
+            env.peers.is_given_up(**osd) && answering >= min_size.max(2) && !self.is_in_silent_site(**osd, env)
+        });
         let slow =
             others.iter().find(|osd| env.peers.is_slow(**osd) && answering > min_size + 1 && !self.is_moving(env));
         if let Some(member) = unreachable.or(slow) {

@@ -15,7 +15,7 @@ use crate::store::api::{ReadKind, ReadOutcome, StoreOp, Token};
 use ashlar_types::control::PgChange;
 use ashlar_types::dropped::DropReason;
 use ashlar_types::{
-    BLOCK_BYTES, BlockIndex, BlockRange, ChunkId, Crc, Duration, Epoch, OpId, OsdId, Version, aligned_payload,
+    BLOCK_BYTES, BlockIndex, BlockRange, ChunkId, Crc, Duration, Epoch, Level, OpId, OsdId, Version, aligned_payload,
 };
 use ashlar_wire::{Change, IoKind, IoRequest, IoStatus, Outcome, Prepared, WriteMeta};
 use bytes::Bytes;
@@ -357,7 +357,8 @@ impl Pg {
             sent: env.perf.when_sent(now),
             spread,
         };
-        for member in participants.iter().copied().filter(|m| *m != me) {
+        let forwarded_to = primary.forward(pg, &in_flight, env);
+        for member in participants.iter().copied().filter(|m| *m != me && Some(*m) != forwarded_to) {
             env.send(pg, member, in_flight.prepare_for(member, pg, epoch));
         }
         let (write, payload) = in_flight.share_of(me);
@@ -383,9 +384,13 @@ impl Pg {
     ) {
         // Slow-member detection needs three members: with two, the remote one always looks slower than the local one.
         let has_peers = self.config.in_sync.len() > 2 && env.view.drives().can_keep_up(from, &self.config.in_sync);
+        let pg = self.id;
         // The local prepare can complete after the role has ended.
         let Some(primary) = self.primary().filter(|p| p.epoch == epoch) else { return };
         if outcome != Outcome::Ok {
+            if outcome == Outcome::Missing && env.view.has_level(Level::SIX) {
+                primary.on_forward_missed(pg, from, chunk, version, env);
+            }
             self.on_prepare_refused(from, chunk, outcome, env);
             return;
         }
@@ -396,7 +401,8 @@ impl Pg {
         };
         if in_flight.waiting.remove(&from) {
             in_flight.on_prepared(from == env.config.store.osd, &mut env.perf, env.now);
-            if has_peers {
+            // The only member in the other site is always the last.
+            if has_peers && primary.far != [from] {
                 in_flight.record_latency(from, &mut env.peers, env.now);
             }
         }

@@ -8,7 +8,7 @@ use crate::pg::merge::MERGE_TIMEOUT;
 use crate::policy::Policy;
 use crate::progress::Work;
 use ashlar_types::control::PgChange;
-use ashlar_types::{Duration, OsdId};
+use ashlar_types::{Duration, OsdId, Tick};
 use std::collections::BTreeSet;
 
 /// How long a write may wait for a member that reports no progress, before the member's removal is asked for.
@@ -18,7 +18,7 @@ impl Pg {
     /// R2: requests the removal of members that have timed out. They are awaited until the metadata service removes
     /// them.
     pub(super) fn check_member_timeouts<P: Policy>(&mut self, env: &mut Env<P>) {
-        let (pg, now, me) = (self.id, env.now, env.me());
+        let (pg, now, me) = (self.id, Tick(env.now.0.saturating_sub(env.view.timeout_slack().0)), env.me());
         let is_late = |member: OsdId, since, timeout| {
             member != me && env.progress.deadline(pg, Work::StoringForClients, member, since, timeout) <= now
         };
@@ -83,6 +83,7 @@ impl Pg {
     /// Normally the first of them is removed. If too few members would remain and the metadata service considers the
     /// others up, the fault may be local, so the primary resigns in favour of one of them.
     pub(in crate::pg) fn change_for_unresponsive<P: Policy>(&self, lost: &[OsdId], env: &Env<P>) -> Option<PgChange> {
+        let lost: Vec<OsdId> = lost.iter().copied().filter(|member| !self.is_in_silent_site(*member, env)).collect();
         let first = lost.first()?;
         let left = self.config.in_sync.len() - lost.len();
         let are_up = lost.iter().all(|m| env.view.osds.get(m).is_some_and(|o| o.up));

@@ -1,0 +1,90 @@
+//! What the primary of a stretched PG does differently (docs/internals/replication.md#two-sites).
+
+use super::Pg;
+use super::primary::{InFlight, Primary};
+use crate::env::Env;
+use crate::policy::Policy;
+use ashlar_types::{ChunkId, OsdId, PgId, Version};
+use ashlar_wire::{Forward, Message};
+
+impl Pg {
+    /// Whether the pool is stretched, and the member is in another zone than this OSD.
+    pub(super) fn is_far<P: Policy>(&self, member: OsdId, env: &Env<P>) -> bool {
+        env.view.stretch(self.id.pool).is_some() && env.view.zone_of(member) != env.view.zone_of(env.me())
+    }
+
+    fn far_in_sync<P: Policy>(&self, env: &Env<P>) -> impl Iterator<Item = OsdId> {
+        self.config.in_sync.iter().copied().filter(move |member| self.is_far(*member, env))
+    }
+
+    pub(super) fn find_far_members<P: Policy>(&mut self, env: &Env<P>) {
+        let far = self.far_in_sync(env).collect();
+        if let Some(primary) = self.primary() {
+            primary.far = far;
+        }
+    }
+
+    /// R22: whether the member's whole site is silent. The primary then only reports that, because primaries in both
+    /// sites would otherwise each keep their own PGs.
+    pub(super) fn is_in_silent_site<P: Policy>(&self, member: OsdId, env: &Env<P>) -> bool {
+        self.is_far(member, env) && self.far_in_sync(env).all(|far| env.peers.is_in_doubt(far))
+    }
+
+    /// A site that is behind gets one copy at a time. That copy then becomes the primary, and catches up the other.
+    pub(super) fn waits_for_first_copy<P: Policy>(&mut self, member: OsdId, env: &Env<P>) -> bool {
+        self.is_far(member, env)
+            && self.primary().is_some_and(|primary| {
+                let mut running = primary.joins.iter().filter(|(_, join)| !join.is_backing_off());
+                primary.far.is_empty() && running.any(|(other, _)| env.view.zone_of(*other) == env.view.zone_of(member))
+            })
+    }
+
+    /// For the planted bug `SiteGoesOnAlone`.
+    pub(super) fn ignore_silent_site<P: Policy>(&mut self, env: &mut Env<P>) {
+        let silent: Vec<OsdId> = self.far_in_sync(env).filter(|far| self.is_in_silent_site(*far, env)).collect();
+        let Some(primary) = self.primary() else { return };
+        let mut chunks = Vec::new();
+        for (chunk, ops) in primary.chunks.iter_mut() {
+            for write in &mut ops.chain {
+                chunks.extend(silent.iter().filter(|member| write.waiting.remove(member)).map(|_| *chunk));
+            }
+        }
+        chunks.into_iter().for_each(|chunk| self.try_commit(chunk, env));
+    }
+}
+
+impl Primary {
+    /// Announces that one far member passes the write on to another, and returns that other one, which needs no
+    /// prepare. The first one's prepare must be its next message.
+    #[inline]
+    pub(super) fn forward<P: Policy>(&self, pg: PgId, write: &InFlight, env: &mut Env<P>) -> Option<OsdId> {
+        let [via, to, ..] = self.far[..] else { return None };
+        let is_linked = env.net.is_ready(via) && env.net.is_ready(to);
+        if write.payload.is_empty() || !is_linked || env.peers.is_forwarding_paused(to, env.now) {
+            return None;
+        }
+        let forward =
+            Forward { pg, epoch: self.epoch, chunk: write.write.chunk, version: write.write.version, via, to };
+        env.send(pg, via, Message::Forward(forward));
+        env.send(pg, to, Message::Forward(forward));
+        Some(to)
+    }
+
+    /// Sends a write that a member has waited for in vain.
+    pub(super) fn on_forward_missed<P: Policy>(
+        &self,
+        pg: PgId,
+        to: OsdId,
+        chunk: ChunkId,
+        version: Version,
+        env: &mut Env<P>,
+    ) {
+        let mut chain = self.chunks.get(&chunk).into_iter().flat_map(|ops| &ops.chain);
+        let Some(write) = chain.find(|write| write.write.version == version && !write.payload.is_empty()) else {
+            return;
+        };
+        env.peers.pause_forwarding(to, env.now);
+        env.send(pg, to, Message::Forward(Forward { pg, epoch: self.epoch, chunk, version, via: env.me(), to }));
+        env.send(pg, to, write.prepare_for(to, pg, self.epoch));
+    }
+}
