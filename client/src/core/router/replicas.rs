@@ -22,6 +22,7 @@ pub enum ReadPolicy {
     /// Only the primary.
     Primary,
     /// The copy on this host, or else the primary. Faster copies take part of the reads while that OSD is busy.
+    /// In a stretched pool, only the copies in this host's site are chosen.
     Local {
         /// The reader's host name, as in the configuration of the OSDs.
         host: String,
@@ -34,6 +35,8 @@ pub(super) struct Replicas {
     host: Option<String>,
     /// The OSDs on that host, in order.
     local: Vec<OsdId>,
+    /// In a stretched pool, the OSDs in that host's site, in order.
+    site: Vec<OsdId>,
     /// Whether the cluster is at level 5.
     is_supported: bool,
     share: Option<Share>,
@@ -43,6 +46,10 @@ pub(super) struct Replicas {
 impl Replicas {
     fn is_local(&self, osd: OsdId) -> bool {
         self.local.binary_search(&osd).is_ok()
+    }
+
+    fn is_in_site(&self, osd: OsdId) -> bool {
+        self.site.is_empty() || self.site.binary_search(&osd).is_ok()
     }
 
     /// OSDs divide a reservation by the PGs that they lead, so it holds only at the primaries.
@@ -69,6 +76,17 @@ impl Router {
         if !view.osds.is_empty() {
             self.find_local_osds();
         }
+        if view.layout.is_some() {
+            self.replicas.site = self.osds_of_site(view).unwrap_or_default();
+        }
+    }
+
+    /// `view` may be a difference, so the local OSDs come from the session.
+    fn osds_of_site(&self, view: &ClusterView) -> Option<Vec<OsdId>> {
+        view.stretch(self.grant.pool)?;
+        let zone = self.replicas.local.iter().map(|osd| view.zone_of(*osd)).rfind(|zone| !zone.is_empty());
+        let zone = zone.or_else(|| view.zone_of_host(self.replicas.host.as_ref()?))?;
+        Some(self.osds.keys().copied().filter(|osd| view.zone_of(*osd) == zone).collect())
     }
 
     fn find_local_osds(&mut self) {
@@ -79,7 +97,8 @@ impl Router {
     /// Returns the replica that should serve a read, unless that is the primary.
     pub(super) fn replica_for(&self, part: &Part, number: OpNumber, primary: OsdId, now: Tick) -> Option<OsdId> {
         let (replicas, pg) = (&self.replicas, part.lane.pg);
-        let is_primary_nearest = replicas.local.is_empty() || replicas.is_local(primary);
+        let is_primary_nearest =
+            (replicas.local.is_empty() && replicas.is_in_site(primary)) || replicas.is_local(primary);
         if !replicas.is_enabled() || (is_primary_nearest && !replicas.loads.is_busy(primary, now)) {
             return None;
         }
@@ -88,10 +107,11 @@ impl Router {
         if self.lanes.get(&part.lane).is_some_and(|lane| lane.gate != Gate::Open) {
             return None;
         }
-        let copies = config.in_sync.iter().copied();
+        let copies = config.in_sync.iter().copied().filter(|osd| replicas.is_in_site(*osd));
         let is_usable = |osd: &OsdId| *osd == primary || self.may_try_member(pg, *osd, now);
         let mut local = copies.clone().filter(|osd| !is_primary_nearest && replicas.is_local(*osd));
-        let nearest = local.find(is_usable).unwrap_or(primary);
+        let in_site = || copies.clone().find(is_usable).filter(|_| !replicas.is_in_site(primary));
+        let nearest = local.find(is_usable).or_else(in_site).unwrap_or(primary);
         let leaves_host = |osd| replicas.is_local(nearest) && !replicas.is_local(osd);
         let chosen = replicas.loads.spread(nearest, copies.filter(is_usable), leaves_host, number, now);
         (chosen != primary).then_some(chosen)
