@@ -67,6 +67,7 @@ aims! {
     Flash, "flash", 0, "hybrid OSDs lose power, their cached copies rot, and their caches are added, drained, replaced or lost";
     MovingSnapshots, "moving-snapshots", 0, "volumes migrate with their snapshots, which are taken, read, cloned and deleted meanwhile, while gateways, OSDs and workers fail";
     NewKeys, "new-keys", 0, "as moving-snapshots, but most moves encrypt the volume or give it a new key, while the master key rotates";
+    Sites, "sites", 0, "a pool is stretched over two sites with a witness: each of them is lost, and each link is cut one way or both";
 }
 
 /// What came after the others: each is drawn from a copy, so that the rest of the seeds stay what they were, by this stream and so many of a thousand seeds.
@@ -138,6 +139,7 @@ pub fn aims_for(plant: Plant) -> &'static [Aim] {
         Plant::UnfencedMove => &[Aim::Moves],
         Plant::ZeroesNotCopied => &[Aim::MovingSnapshots],
         Plant::KeyNotFetched => &[Aim::NewKeys],
+        Plant::SiteGoesOnAlone | Plant::LeasesWithinSite => &[Aim::Sites],
         Plant::OldMetadataTrusted | Plant::MarkNotReported | Plant::CopiesNotCompared | Plant::TwinEvictsOriginal => {
             &[Aim::Rollbacks]
         }

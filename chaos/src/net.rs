@@ -10,6 +10,7 @@
 
 mod frames;
 mod impaired;
+pub mod sites;
 
 pub use impaired::Impairment;
 
@@ -130,6 +131,9 @@ pub struct Net {
     rng: Rng,
     cluster: ClusterId,
     pub profile: NetProfile,
+    pub distances: sites::Distances,
+    /// Of the data protocol, in both directions.
+    pub bytes_between_sites: u64,
     conns: BTreeMap<u64, Conn>,
     links: BTreeMap<(ProcId, OsdId), u64>,
     cuts: BTreeSet<(ProcId, ProcId)>,
@@ -151,6 +155,8 @@ impl Net {
             rng,
             cluster,
             profile,
+            distances: sites::Distances::default(),
+            bytes_between_sites: 0,
             conns: BTreeMap::new(),
             links: BTreeMap::new(),
             cuts: BTreeSet::new(),
@@ -171,8 +177,8 @@ impl Net {
         }
     }
 
-    pub fn delay(&mut self) -> u64 {
-        self.rng.delay(self.profile.delay)
+    pub fn delay(&mut self, from: ProcId, to: ProcId) -> u64 {
+        self.rng.delay(self.profile.delay) + self.distances.between(from, to)
     }
 
     pub fn is_cut(&self, from: ProcId, to: ProcId) -> bool {
@@ -218,7 +224,7 @@ impl Net {
         let timer = if has_left || self.is_cut(client, target) || self.is_cut(target, client) {
             (now + self.profile.patience, NetTimer::Refuse(id))
         } else {
-            (now + self.delay(), NetTimer::Arrive(id))
+            (now + self.delay(client, target), NetTimer::Arrive(id))
         };
         self.timers.push(timer);
     }
@@ -348,7 +354,9 @@ impl Net {
         if stream.is_deaf {
             return;
         }
-        let at = (self.impaired.transmit(now, ends, item.bytes()) + delay).max(stream.last_arrival);
+        let distance = self.distances.between(ends.0, ends.1);
+        self.bytes_between_sites += if distance > 0 { item.bytes() as u64 } else { 0 };
+        let at = (self.impaired.transmit(now, ends, item.bytes()) + delay + distance).max(stream.last_arrival);
         stream.last_arrival = at;
         stream.items.push_back((at, item));
         self.timers.push((at, NetTimer::Pump(id, way)));

@@ -84,6 +84,8 @@ plants! {
         MoverSkipsFlush, "mover-skips-flush";
         MoverKeepsOlderVersion, "mover-keeps-older-version";
         BypassIgnoresBuffer, "bypass-ignores-buffer";
+        SiteGoesOnAlone, "site-goes-on-alone";
+        LeasesWithinSite, "leases-within-site";
     }
     between {
         ScratchKept, "scratch-kept";
@@ -124,7 +126,7 @@ pub fn new_machine(plant: Option<Plant>, config: OsdConfig, now: Tick) -> Box<dy
 impl Plant {
     /// Whether it shows only when gateways read from replicas.
     pub fn needs_replica_reads(self) -> bool {
-        matches!(self, Plant::ReplicaReadsPastPrepared | Plant::NoReplicaLease)
+        matches!(self, Plant::ReplicaReadsPastPrepared | Plant::NoReplicaLease | Plant::LeasesWithinSite)
     }
 
     /// Whether it is a bug of hybrid OSDs only.

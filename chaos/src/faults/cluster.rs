@@ -46,7 +46,14 @@ impl Faults {
     }
 
     /// Both ways, one way, or of some pairs only.
-    fn partition(&mut self, world: &mut World, side: &[ProcId], rest: &[ProcId], is_clean: bool, span: Instant) {
+    pub(super) fn partition(
+        &mut self,
+        world: &mut World,
+        side: &[ProcId],
+        rest: &[ProcId],
+        is_clean: bool,
+        span: Instant,
+    ) {
         let kinds = [(1000, 1000), (1000, 0), (0, 1000), (500, 500)];
         let (outward, inward) = if is_clean { kinds[0] } else { *self.rng.choose(&kinds).expect("not empty") };
         world.trace(|| format!("{side:?} are cut off for {} ms: {outward}, {inward} of 1000 links", span / MS));
@@ -74,8 +81,8 @@ impl Faults {
     }
 }
 
-/// Their power fails.
-fn lose(world: &mut World, processes: &[ProcId], down: Instant) {
+/// The servers among them lose their power.
+pub(crate) fn lose(world: &mut World, processes: &[ProcId], down: Instant) {
     for process in processes {
         match *process {
             ProcId::Osd(osd) => world.crash_osd_for(osd, true, down),
@@ -83,7 +90,7 @@ fn lose(world: &mut World, processes: &[ProcId], down: Instant) {
                 world.crash_mds(node);
                 world.restart_mds_in(node, down);
             }
-            _ => unreachable!("only servers stand in racks"),
+            _ => {}
         }
     }
 }

@@ -52,6 +52,7 @@ impl Faults {
             Aim::Placement => self.placement(world),
             Aim::Splits => self.splits(world),
             Aim::Cluster => self.cluster(world),
+            Aim::Sites => self.sites(world),
             Aim::IsolatePrimary
             | Aim::PausedPrimary
             | Aim::Joiner

@@ -5,7 +5,7 @@
 //! F2: a cut, a pause or a stop ends by itself; the last of them when the load ends.
 
 mod clones;
-mod cluster;
+pub(crate) mod cluster;
 mod episodes;
 mod flash;
 mod links;
@@ -15,6 +15,7 @@ mod modes;
 mod moves;
 mod placement;
 mod rollbacks;
+mod sites;
 mod sizes;
 mod snapshots;
 mod splits;

@@ -326,6 +326,9 @@ impl World {
         if kind == OpKind::CompareAndWrite && !self.history.is_known(client.register, first_sector, sectors) {
             kind = OpKind::Read;
         }
+        if self.shape.sites.is_some_and(|sites| sites.reader == Some(id)) {
+            kind = OpKind::Read;
+        }
         let op = match &client.snapshot {
             None => self.history.invoke(client.number, kind, client.register, first_sector, sectors),
             Some((_, of)) => {

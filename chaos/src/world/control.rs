@@ -47,7 +47,7 @@ impl World {
         if lost || self.net.is_cut(from, ProcId::Mds(target)) {
             return;
         }
-        let at = now + self.net.delay();
+        let at = now + self.net.delay(from, ProcId::Mds(target));
         self.put(at, ProcId::Mds(target), Input::Request { from, life, call, request });
     }
 
@@ -74,7 +74,7 @@ impl World {
         if lost || self.net.is_cut(ProcId::Mds(from), to) {
             return;
         }
-        let at = now + self.net.delay();
+        let at = now + self.net.delay(ProcId::Mds(from), to);
         self.put(at, to, Input::Answer { call, result: Box::new(result) });
     }
 

@@ -13,6 +13,7 @@ mod replica_reads;
 mod scrubs;
 mod sectors;
 mod seeking;
+mod sites;
 mod starting;
 mod torn;
 

@@ -39,6 +39,7 @@ impl World {
             config.log_entries_kept = self.rng.between(5, 100);
             self.hurry_placement(&mut config);
             self.hurry_keys(&mut config);
+            config.is_witness = self.shape.sites.is_some() && *id == crate::net::sites::WITNESS;
             let process = Process::new(self.new_clock());
             let durable = DurableState::bootstrap(&config);
             let node = MdsProcess {
@@ -94,6 +95,7 @@ impl World {
             Input::Wake(_) => {
                 self.step_mds(id, NodeEvent::Timer);
                 self.keep_keys(id);
+                self.report_mds_hosts(id);
             }
             Input::Raft { from, bytes } => self.step_mds(id, NodeEvent::RaftMessage { from, bytes }),
             Input::Persisted { token } => {
@@ -173,15 +175,18 @@ impl World {
             return;
         }
         if self.rng.permille(5) {
-            let at = self.now + self.net.delay() + self.rng.below(300 * MS);
+            let at = self.now + self.net.delay(ProcId::Mds(from), ProcId::Mds(to)) + self.rng.below(300 * MS);
             self.put(at, ProcId::Mds(to), Input::Raft { from, bytes: bytes.clone() });
         }
-        let at = self.now + self.net.delay();
+        let at = self.now + self.net.delay(ProcId::Mds(from), ProcId::Mds(to));
         self.put(at, ProcId::Mds(to), Input::Raft { from, bytes });
     }
 
     fn learn_truth(&mut self, id: MdsId) {
         let Some(node) = self.mds.get(&id).and_then(|m| m.node.as_ref()) else { return };
+        if self.shape.sites.is_some() && node.is_leader() {
+            node.state().assert_invariants();
+        }
         let news = node.view_since(self.truth.revision);
         for config in news.pgs.values() {
             self.stats.epochs += 1;

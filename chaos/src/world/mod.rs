@@ -37,6 +37,7 @@ mod seeking;
 mod shape;
 mod shares;
 mod shrink;
+mod sites;
 mod sizes;
 mod splits;
 pub mod steps;
@@ -244,7 +245,7 @@ impl World {
             workload.spread(&mut rng);
         }
         let is_coded = options.is_coded || matches!(aim, crate::aim::Aim::LostShards | crate::aim::Aim::Stripes);
-        if is_coded || options.plant.or(options.aim_as_if).is_some_and(Plant::needs_code) {
+        if shape.sites.is_none() && (is_coded || options.plant.or(options.aim_as_if).is_some_and(Plant::needs_code)) {
             coded::draw(&mut rng, aim, &mut shape, &mut workload);
         }
         if options.plant.or(options.aim_as_if) == Some(Plant::NoMemberLease) {
@@ -265,7 +266,8 @@ impl World {
             flips_per_million: 0,
         };
         let cluster = ClusterId(u128::from(mix(seed)));
-        let net = Net::new(rng.fork(1), cluster, profile);
+        let mut net = Net::new(rng.fork(1), cluster, profile);
+        net.distances = shape.sites.map(|sites| sites.distances).unwrap_or_default();
         let faults = Faults::new(rng.fork(2), aim);
         let mut world = World {
             now: 0,
@@ -399,6 +401,18 @@ impl World {
         for (to, event) in std::mem::take(&mut self.net.told) {
             self.give(to, Input::Net(event));
         }
+    }
+
+    /// All but the operator.
+    fn processes(&self) -> Vec<ProcId> {
+        self.mds
+            .keys()
+            .map(|n| ProcId::Mds(*n))
+            .chain(self.osds.keys().map(|o| ProcId::Osd(*o)))
+            .chain(self.clients.keys().map(|c| ProcId::Client(*c)))
+            .chain(self.bases.keys().map(|b| ProcId::Base(*b)))
+            .chain(self.workers.keys().map(|w| ProcId::Worker(*w)))
+            .collect()
     }
 
     pub fn process(&mut self, id: ProcId) -> Option<&mut Process> {

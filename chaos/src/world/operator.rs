@@ -132,6 +132,7 @@ impl World {
                 .push_back(coded.unwrap_or(ControlRequest::pool_create(name, replicas, min_size, None)));
         }
         self.push_failure_domain();
+        self.push_sites();
         if self.has_volume_keys() && self.rng.permille(400) {
             let pool = if self.rng.permille(700) { pool_name() } else { other_pool_name() };
             self.operator.script.push_back(EncryptionRequest::PoolEncrypt { pool, on: true }.into());
@@ -433,6 +434,8 @@ impl World {
                 ControlRequest::MoveAttachment { .. },
                 Err(ControlError::NotFound { .. } | ControlError::Attached { .. }),
             ) => {}
+            // A late copy of a request has unstretched the pool.
+            (ControlRequest::SiteChange(_), Err(ControlError::WrongState(_))) if self.phase != Phase::Setup => {}
             (ControlRequest::VolumeSetMode { names, mode }, Ok(_)) => self.on_mode_set(names, *mode),
             // A late copy of a request has attached it; or a PG has no primary.
             (ControlRequest::VolumeSetMode { names, .. }, Err(failed_check!())) => self.on_mode_refused(names),
@@ -520,7 +523,10 @@ impl World {
             (ControlRequest::ScrubStart { .. }, Ok(ControlReply::Scrub { number, .. })) => self.on_scrub_wished(number),
             (ControlRequest::ScrubCancel { .. }, Ok(ControlReply::Scrub { .. })) => {}
             (ControlRequest::PoolCreate { .. } | ControlRequest::VolumeCreate { .. }, Ok(_)) => {}
-            (ControlRequest::VolumeUpdate { .. } | ControlRequest::Encryption(_), Ok(_)) => {}
+            (
+                ControlRequest::VolumeUpdate { .. } | ControlRequest::Encryption(_) | ControlRequest::SiteChange(_),
+                Ok(_),
+            ) => {}
             (ControlRequest::VolumeSetWipeFreed { .. }, Ok(ControlReply::Volumes(_))) => {}
             (ControlRequest::VolumeSetQos { .. }, Ok(ControlReply::Done { .. })) => {}
             (

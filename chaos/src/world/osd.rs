@@ -177,7 +177,7 @@ impl World {
             self.trace(|| format!("{osd}: its supervisor saw it end"));
             let request = Box::new(request);
             let input = Input::Request { from: ProcId::Osd(osd), life: u32::MAX, call: 0, request };
-            let at = self.now + self.net.delay();
+            let at = self.now + self.net.delay(ProcId::Osd(osd), ProcId::Mds(target));
             self.put(at, ProcId::Mds(target), input);
         }
     }

@@ -5,7 +5,6 @@ use super::{Happening, Phase, World};
 use crate::aim::Aim;
 use crate::clock::{Instant, SECOND};
 use crate::faults::TICK;
-use crate::net::ProcId;
 use crate::run::Reason;
 use ashlar_types::view::PgConfig;
 use ashlar_types::{BLOCK_BYTES, BLOCKS_PER_CHUNK, ChunkIndex, MdsId, OsdId};
@@ -169,6 +168,7 @@ impl World {
                 self.check_layers()?;
                 self.check_placed()?;
                 self.check_apart()?;
+                self.check_stretched()?;
                 self.check_caches_apart()?;
                 if self.shape.deletes {
                     self.trace(|| "volumes are deleted".to_owned());
@@ -222,17 +222,8 @@ impl World {
         for (from, to) in self.net.cuts() {
             self.net.heal(self.now, from, to);
         }
-        let everybody: Vec<ProcId> = self
-            .mds
-            .keys()
-            .map(|n| ProcId::Mds(*n))
-            .chain(self.osds.keys().map(|o| ProcId::Osd(*o)))
-            .chain(self.clients.keys().map(|c| ProcId::Client(*c)))
-            .chain(self.bases.keys().map(|b| ProcId::Base(*b)))
-            .chain(self.workers.keys().map(|w| ProcId::Worker(*w)))
-            .collect();
         let now = self.now;
-        for id in everybody {
+        for id in self.processes() {
             let Some(process) = self.process(id) else { continue };
             process.paused_until = now;
             process.mute_until = now;

@@ -21,10 +21,11 @@ impl World {
 
     fn loses_osds(&self) -> bool {
         matches!(self.aim(), Some(Aim::Placement | Aim::Splits | Aim::Cluster | Aim::LostShards))
+            || self.shape.sites.is_some_and(|sites| sites.loses_osds)
     }
 
     fn changes_placement(&self) -> bool {
-        self.loses_osds() || self.shape.growth.is_some()
+        self.loses_osds() || self.shape.growth.is_some() || self.shape.sites.is_some()
     }
 
     /// The OSDs that are to hold nothing.

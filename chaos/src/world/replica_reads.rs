@@ -22,6 +22,10 @@ pub(super) fn draw_host(rng: &Rng, options: Options, shape: &Shape) -> Option<u3
 impl Shape {
     /// Each further gateway or worker is on the next host.
     fn host_of_reader(&self, id: u32) -> Option<u32> {
+        if self.sites.is_some() {
+            // Its number decides its site.
+            return self.reader_host.map(|_| (id + self.osds - 1) % self.osds + 1);
+        }
         self.reader_host.map(|first| (first + id + self.osds) % (self.osds + 1))
     }
 

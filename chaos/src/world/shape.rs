@@ -53,6 +53,7 @@ pub struct Shape {
     pub has_other_pool: bool,
     pub growth: Option<splits::Growth>,
     pub racks: Option<racks::Racks>,
+    pub sites: Option<super::sites::SiteShape>,
     /// The host of the first gateway; host 0 has no OSD. `None`: replicated pools are read at their primaries.
     pub reader_host: Option<u32>,
     /// Whether the metadata service fails during snapshots, for so long that OSDs relay the barriers.
@@ -63,7 +64,7 @@ impl Shape {
     pub(super) fn draw(rng: &mut Rng, aim: Aim) -> Shape {
         let replicas = if rng.permille(850) { 3 } else { 2 };
         let shared = match aim {
-            Aim::IsolatePrimary | Aim::RestartGrantor | Aim::LostBoot | Aim::Splits => 800,
+            Aim::IsolatePrimary | Aim::RestartGrantor | Aim::LostBoot | Aim::Splits | Aim::Sites => 800,
             Aim::Migrations | Aim::MovingSnapshots | Aim::NewKeys => 600,
             _ => 300,
         };
@@ -104,6 +105,7 @@ impl Shape {
             wipes_freed: false,
             growth: None,
             racks: None,
+            sites: None,
             reader_host: None,
             interrupts_barriers: false,
             code: None,
@@ -138,6 +140,9 @@ impl Shape {
         if aim == Aim::Cluster {
             (shape.mds_nodes, shape.osds, shape.replicas) = (racks::RACKS.into(), racks::OSDS, 3);
             shape.racks = Some(racks::Racks::draw(rng));
+        }
+        if aim == Aim::Sites {
+            shape.draw_sites(rng);
         }
         shape.growth = splits::Growth::draw(rng, aim, &shape);
         shape.has_other_pool = migrations::draw_has_other_pool(rng, aim, &shape);

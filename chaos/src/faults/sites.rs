@@ -1,0 +1,42 @@
+//! Two sites and a witness: each of them is lost, and each link between them is cut in one direction or both. Episodes
+//! overlap, so the witness also fails before and after a site.
+
+use super::Faults;
+use super::cluster::lose;
+use crate::clock::{Instant, MS};
+use crate::net::ProcId;
+use crate::net::sites::Site;
+use crate::world::World;
+use ashlar_types::layout::OsdChange;
+use ashlar_types::sites::SiteChange;
+
+impl Faults {
+    pub(super) fn sites(&mut self, world: &mut World) -> Instant {
+        let [site, other] = if self.rng.one_in(2) { Site::DATA } else { [Site::B, Site::A] };
+        let [here, there, witness] = [site, other, Site::Witness].map(|site| world.in_site(site));
+        let osds =
+            |all: &[ProcId]| -> Vec<ProcId> { all.iter().copied().filter(|id| matches!(id, ProcId::Osd(_))).collect() };
+        let span = self.rng.between(300, 5000) * MS;
+        let loses_osds = world.shape.sites.is_some_and(|sites| sites.loses_osds);
+        if let Some(out) = self.rng.choose(&world.osds_out()).copied() {
+            world.set_osd(out, OsdChange::Out(false));
+        }
+        match self.rng.below(16) {
+            0..=2 => lose(world, &here, span),
+            3 | 4 => self.partition(world, &here, &there, true, span),
+            5 => self.partition(world, &here, &there, false, span),
+            6 => self.partition(world, &here, &[there, witness].concat(), false, span),
+            // The leader still hears both sites.
+            7 | 8 => self.partition(world, &osds(&here), &osds(&there), false, span),
+            9 => self.partition(world, &here, &witness, false, span),
+            10 => lose(world, &witness, span),
+            // Forwarded writes do not arrive.
+            11 => self.partition(world, &osds(&here)[..1], &osds(&here)[1..], false, span),
+            12 if loses_osds => world.set_osd(self.any_osd(world), OsdChange::Out(true)),
+            12 => world.stretch_again(),
+            13 => world.change_sites(SiteChange::Prefer { zone: site.zone() }),
+            _ => self.uniform(world),
+        }
+        self.rng.between(100 * MS, span + 1500 * MS)
+    }
+}
