@@ -63,7 +63,7 @@ pub use generate::{GenerateCommand, Shell};
 pub use group::SnapshotGroupCommand;
 pub use health::{CheckArgs, HealthAction, HealthArgs};
 pub use host::{HostAddArgs, HostCommand, HostRenameArgs, HostReplaceArgs, InitArgs, JoinArgs, RoleArg, SiteArgs};
-pub use identity::{IdentityCommand, RestoreAdminArgs};
+pub use identity::{AuthorityCommand, IdentityCommand, RestoreAdminArgs};
 pub use image_cache::ImageCacheCommand;
 pub use iscsi::IscsiCommand;
 pub use job::{FlattenArgs, JobArgs, JobCommand, MigrateArgs, PoolMigrateArgs};
@@ -227,7 +227,7 @@ pub enum Command {
     /// Show or empty the volume API's cache of Glance images
     #[command(subcommand)]
     ImageCache(ImageCacheCommand),
-    /// Recover access to the volume API's built-in identity service
+    /// Authorize the dashboard's administrators, and recover the user admin
     #[command(subcommand)]
     Identity(IdentityCommand),
     /// Compare replicas and repair damaged data

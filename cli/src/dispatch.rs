@@ -100,6 +100,9 @@ pub fn run(command_line: CommandLine, given: &ArgMatches) -> Result<Output, CliE
         Command::ImageCache(command) => {
             ask(place, async |control, _| commands::image_cache::run(control, command).await)
         }
+        Command::Identity(IdentityCommand::Authority(command)) => {
+            ask(place, async |control, _| commands::authority::run(control, command).await)
+        }
         Command::Identity(IdentityCommand::RestoreAdmin(args)) => {
             block_on(commands::identity::restore_admin(place, &args))
         }

@@ -1,5 +1,7 @@
 //! What `ashlar identity` takes.
 
+use ashlar_trust::administrators::DEFAULT_DOMAIN;
+use clap::builder::NonEmptyStringValueParser;
 use clap::{Args, Subcommand};
 use std::path::PathBuf;
 
@@ -7,6 +9,30 @@ use std::path::PathBuf;
 pub enum IdentityCommand {
     /// Restore full access for the user `admin` and write a new password to `openrc`
     RestoreAdmin(RestoreAdminArgs),
+    #[command(flatten)]
+    Authority(AuthorityCommand),
+}
+
+#[derive(Debug, Subcommand)]
+pub enum AuthorityCommand {
+    /// Let an administrator change pools, hosts, disks and keys in the dashboard
+    ///
+    /// Reads the password with which the user signs in from standard input.
+    Authorize(UserArgs),
+    /// Withdraw a user's cluster authority, also from open sessions
+    Deauthorize(UserArgs),
+    /// List the users who have cluster authority
+    Administrators,
+}
+
+#[derive(Debug, Args)]
+pub struct UserArgs {
+    /// User name, as the dashboard shows it
+    #[arg(value_parser = NonEmptyStringValueParser::new())]
+    pub user: String,
+    /// Name of the user's domain
+    #[arg(long, value_name = "NAME", default_value = DEFAULT_DOMAIN, value_parser = NonEmptyStringValueParser::new())]
+    pub domain: String,
 }
 
 #[derive(Debug, Args)]

@@ -2,14 +2,18 @@
 
 use crate::args::RestoreAdminArgs;
 use crate::error::CliError;
-use crate::output::Output;
+use crate::output::{self, Output};
 use ashlar_api_daemon::openrc;
 use ashlar_deploy::config::{self, ApiConfig, NotificationsConfig};
-use ashlar_deploy::layout;
+use ashlar_deploy::keyring::Keyring;
 use ashlar_deploy::place::Place;
+use ashlar_deploy::{cluster, layout};
+use ashlar_trust::Role;
+use ashlar_trust::administrators::{Administrator, DEFAULT_DOMAIN, FIRST_USER};
 use ashlar_trust::hosts::host_name;
 use ashlar_volume_api::core::Fault;
 use ashlar_volume_api::service::{Identity, Parts, Service};
+use ashlar_wire_control::administrators;
 use serde::Serialize;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -17,7 +21,10 @@ use std::sync::Arc;
 pub async fn restore_admin(place: Option<Place>, args: &RestoreAdminArgs) -> Result<Output, CliError> {
     let path = match &args.config {
         Some(path) => path.clone(),
-        None => Place::local(place, "identity restore-admin")?.0.config(layout::Service::Api),
+        None => match Place::or_default(place)? {
+            Place::Host(folder) => folder.config("api"),
+            place => Place::local(Some(place), "identity restore-admin")?.0.config(layout::Service::Api),
+        },
     };
     let config: ApiConfig = config::load(&path)?;
     let refused = |reason: &str| CliError::Config { path: path.clone(), reason: reason.to_owned() };
@@ -31,6 +38,7 @@ pub async fn restore_admin(place: Option<Place>, args: &RestoreAdminArgs) -> Res
     let control = config.connect()?;
     // Who can't reach the cluster keeps his old password.
     ashlar_ops::cluster_id(&control).await?;
+    let keyring = Keyring::of(&control);
     let url = config.identity_url();
     let password = openrc::create(openrc, &config)?;
     // Like any instance, this one applies the pending reports of operators' commands, which cause notifications.
@@ -39,9 +47,23 @@ pub async fn restore_admin(place: Option<Place>, args: &RestoreAdminArgs) -> Res
     let identity = Identity::new(Service::with(Arc::new(control), parts), url);
     let failed = |source: Fault| CliError::Daemon { what: "cannot restore the user admin", source: source.into() };
     identity.restore_admin(&password, &host_name()).await.map_err(failed)?;
+    if let Some(keyring) = keyring
+        && let Err(error) = authorize(&config, &keyring, &password).await
+    {
+        output::note(&format!(
+            "ashlar: cannot give admin cluster authority ({error}); run `ashlar identity authorize admin` on a host \
+             with the admin role"
+        ));
+    }
     let text =
         format!("The user admin has full access again and a new password. Load it with `. {}`", openrc.display());
     Ok(Output::new(text, RestoredAdminJson { openrc: openrc.clone() }))
+}
+
+/// The API's own certificate cannot do this.
+async fn authorize(config: &ApiConfig, keyring: &Keyring, password: &str) -> Result<(), CliError> {
+    let control = cluster::connect(config.mds.clone(), Some(&keyring.path(Role::Admin)))?;
+    Ok(administrators::authorize(&control, &Administrator::new(DEFAULT_DOMAIN, FIRST_USER, password)?).await?)
 }
 
 #[derive(Serialize)]

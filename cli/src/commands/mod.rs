@@ -5,6 +5,7 @@ pub mod adopt;
 pub mod attach;
 pub mod attach_list;
 pub mod audit;
+pub mod authority;
 pub mod backup;
 pub mod balance;
 mod barrier;
