@@ -4,6 +4,7 @@ use ashlar_ops::AttachmentError;
 use ashlar_types::control::ControlError;
 use ashlar_volume_api::core::Fault;
 use ashlar_wire_control::ControlClientError;
+use ashlar_wire_control::records::RecordsError;
 use axum::Json;
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
@@ -91,6 +92,16 @@ impl From<AttachmentError> for Error {
             AttachmentError::Control(error) => error.into(),
             AttachmentError::Records(error) => Error::new(ErrorCode::Unavailable, error),
             refusal => Error::conflict(refusal),
+        }
+    }
+}
+
+impl From<RecordsError> for Error {
+    fn from(error: RecordsError) -> Error {
+        match error {
+            RecordsError::Control(error) => error.into(),
+            RecordsError::Key(error) => Error::invalid(error),
+            other => Error::new(ErrorCode::Unavailable, other),
         }
     }
 }

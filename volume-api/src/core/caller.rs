@@ -47,6 +47,10 @@ impl Caller {
         self.holds(Office::Auditor) && !self.is_admin()
     }
 
+    pub fn manages_users(&self) -> bool {
+        self.has("admin") || self.holds(Office::SecurityAdministrator)
+    }
+
     pub fn sees_all(&self) -> bool {
         self.is_admin() || self.is_auditor()
     }

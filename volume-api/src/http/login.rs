@@ -2,6 +2,7 @@
 
 use super::Authenticate;
 use crate::core::{Caller, Fault};
+use crate::service::Identity;
 use std::future::Future;
 use std::net::IpAddr;
 use std::pin::Pin;
@@ -33,4 +34,8 @@ pub trait Logins: Authenticate {
     fn log_out<'a>(&'a self, token: &'a str) -> LoginFuture<'a, ()>;
     /// Validates a token without the metadata service, so it may miss a recent revocation.
     fn last_known_caller<'a>(&'a self, token: &'a str) -> LoginFuture<'a, Caller>;
+    /// Returns the built-in identity service, unless Keystone has the users.
+    fn built_in(&self) -> Option<&Identity> {
+        None
+    }
 }

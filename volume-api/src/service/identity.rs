@@ -10,8 +10,8 @@ use crate::core::identity::access::{self, Access};
 use crate::core::identity::begin::{self, NewIds};
 use crate::core::identity::change::{self, Fields};
 use crate::core::identity::token::{self, Claims, LIFETIME_SECONDS, Revoked, SigningKey};
-use crate::core::identity::{ApplicationCredential, DEFAULT_DOMAIN, Domain, Scope, User};
-use crate::core::{Caller, Document, Fault, State, Time};
+use crate::core::identity::{ApplicationCredential, DEFAULT_DOMAIN, Domain, Scope, User, offices};
+use crate::core::{Caller, Document, Draft, Fault, State, Time};
 use crate::http::{AuthFuture, Authenticate};
 use ashlar_trust::password;
 use ring::rand::{SecureRandom, SystemRandom};
@@ -116,6 +116,24 @@ impl Identity {
         });
         restored.await?;
         Ok(())
+    }
+
+    /// Changes users, projects or roles, unless that breaks the separation of duties or leaves no administrator.
+    pub async fn change_as<T>(
+        &self,
+        by: &Access,
+        mut make: impl FnMut(&mut Draft<'_>) -> Result<T, Fault>,
+    ) -> Result<T, Fault> {
+        let changed = self.service.change(|draft| {
+            let made = make(draft)?;
+            // The caller may have lost a role since the request was admitted.
+            let current = access::of(draft.state(), by.claims.clone(), draft.now());
+            offices::check(draft, &current.ok_or_else(Fault::unauthorized)?)?;
+            Ok((made, draft.keys().map(str::to_owned).collect::<Vec<String>>()))
+        });
+        let (made, records) = changed.await?.value;
+        tracing::info!(by = by.user.name, ?records, "updated identity records");
+        Ok(made)
     }
 
     async fn with_hasher<T: Send + 'static>(&self, work: impl FnOnce() -> T + Send + 'static) -> Result<T, Fault> {

@@ -19,6 +19,10 @@ impl Logins for Identity {
         })
     }
 
+    fn built_in(&self) -> Option<&Identity> {
+        Some(self)
+    }
+
     fn log_out<'a>(&'a self, token: &'a str) -> LoginFuture<'a, ()> {
         Box::pin(async move { self.revoke(&self.access(token).await?.claims).await })
     }

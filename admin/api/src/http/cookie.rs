@@ -1,9 +1,21 @@
-//! The session cookie. It holds the identity service's token, so every API instance accepts it and none stores sessions.
+//! The session cookie. It holds the identity service's token and an administrator's ticket, so every API instance
+//! accepts it and none stores sessions.
 
 use super::API_PATH;
 use crate::error::{Error, ErrorCode, Result};
+use ashlar_trust::administrators::Ticket;
 use ashlar_types::ClusterId;
 use axum::http::{HeaderMap, HeaderName, Method, header};
+
+/// Occurs in neither tokens nor tickets.
+const SEPARATOR: char = '~';
+
+/// The secrets of a request, not yet validated.
+#[derive(Clone)]
+pub struct Proof {
+    pub token: String,
+    pub ticket: Option<Ticket>,
+}
 
 pub struct Cookie {
     /// Includes the cluster's id, because browsers share cookies between the ports of a host.
@@ -16,28 +28,35 @@ impl Cookie {
         Cookie { name: format!("ashlar-session-{cluster}"), is_https }
     }
 
-    /// Returns the header that stores a token in the browser, or with `None` removes it.
-    pub fn set(&self, request: &HeaderMap, token: Option<&str>) -> [(HeaderName, String); 1] {
+    /// Returns the header that stores a session in the browser, or with `None` removes it.
+    pub fn set(&self, request: &HeaderMap, proof: Option<&Proof>) -> [(HeaderName, String); 1] {
         let is_https = self.is_https || request.get("x-forwarded-proto").is_some_and(|scheme| scheme == "https");
-        let (value, secure) = (token.unwrap_or("; Max-Age=0"), if is_https { "; Secure" } else { "" });
+        let secure = if is_https { "; Secure" } else { "" };
+        let value = match proof {
+            Some(Proof { token, ticket: Some(Ticket(ticket)) }) => format!("{token}{SEPARATOR}{ticket}"),
+            Some(Proof { token, ticket: None }) => token.clone(),
+            None => "; Max-Age=0".to_owned(),
+        };
         [(header::SET_COOKIE, format!("{}={value}; Path={API_PATH}; HttpOnly; SameSite=Strict{secure}", self.name))]
     }
 
-    /// Returns a request's token, not yet validated. A change that relies on the cookie must have the CSRF token too.
-    pub fn token<'a>(&self, method: &Method, headers: &'a HeaderMap) -> Result<&'a str> {
+    /// Returns a request's secrets. A change that relies on the cookie must have the CSRF token too.
+    pub fn proof(&self, method: &Method, headers: &HeaderMap) -> Result<Proof> {
         if let Some(token) = headers.get("x-auth-token") {
-            return Ok(token.to_str().unwrap_or_default());
+            return Ok(Proof { token: token.to_str().unwrap_or_default().to_owned(), ticket: None });
         }
         // Other applications on the host may have set cookies that are not ASCII.
         let cookies =
             headers.get_all(header::COOKIE).into_iter().flat_map(|line| line.as_bytes().split(|b| *b == b';'));
-        let token = cookies
+        let value = cookies
             .filter_map(|cookie| str::from_utf8(cookie).ok())
             .find_map(|cookie| cookie.trim().strip_prefix(&self.name)?.strip_prefix('='))
             .ok_or_else(|| Error::new(ErrorCode::Unauthenticated, "Sign in, or send a token in X-Auth-Token."))?;
+        let (token, ticket) =
+            value.split_once(SEPARATOR).map_or((value, None), |(token, ticket)| (token, Some(ticket)));
         let sent = headers.get("x-csrf-token").and_then(|value| blake3::Hash::from_hex(value).ok());
         if method.is_safe() || sent == Some(csrf_token(token)) {
-            return Ok(token);
+            return Ok(Proof { token: token.to_owned(), ticket: ticket.map(|ticket| Ticket(ticket.to_owned())) });
         }
         Err(Error::new(ErrorCode::Csrf, "The X-CSRF-Token header is missing or wrong. Reload the page."))
     }

@@ -1,10 +1,10 @@
 //! Authenticates a request and checks its permission, before the handler sees it.
 
-use super::API_PATH;
+use super::{API_PATH, Proof};
 use crate::Admin;
 use crate::error::{Error, Result};
 use ashlar_volume_api::core::{Caller, Fault, access_rule};
-use ashlar_wire_control::on_behalf_of;
+use ashlar_wire_control::{on_behalf_of, with_ticket};
 use axum::extract::{FromRequestParts, Request, State};
 use axum::http::request::Parts;
 use axum::middleware::Next;
@@ -15,12 +15,15 @@ use std::sync::Arc;
 #[derive(Clone, Copy, Debug, Serialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Permission {
+    SignIn,
     SeeVolumes,
     ChangeVolumes,
     SeeCluster,
     ChangeCluster,
     /// For work that the metadata service refuses the `api` role. The handler runs with the user's ticket.
     Administer,
+    SeeUsers,
+    ChangeUsers,
 }
 
 impl Permission {
@@ -31,16 +34,28 @@ impl Permission {
             Permission::ChangeVolumes => has_scope && caller.is_member(),
             Permission::SeeCluster => caller.sees_all(),
             Permission::ChangeCluster | Permission::Administer => caller.is_admin(),
+            Permission::SeeUsers => caller.manages_users() || caller.is_auditor(),
+            Permission::ChangeUsers => caller.manages_users(),
+            Permission::SignIn => Permission::SeeVolumes.is_held_by(caller) || caller.manages_users(),
         }
+    }
+
+    /// Other handlers keep to the `api` role. A change of password needs the ticket to keep the user's authority.
+    fn uses_ticket(self) -> bool {
+        matches!(self, Permission::Administer | Permission::ChangeUsers | Permission::SignIn)
     }
 
     pub fn check(self, caller: &Caller) -> Result<()> {
         let needed = match self {
             _ if self.is_held_by(caller) => return Ok(()),
-            Permission::SeeVolumes => "a role in a project, or the role of an administrator or auditor",
+            Permission::SignIn | Permission::SeeVolumes => {
+                "a role in a project, or the role of an administrator or auditor"
+            }
             Permission::ChangeVolumes => "the role of a project member or an administrator",
             Permission::SeeCluster => "the role of an administrator or auditor",
             Permission::ChangeCluster | Permission::Administer => "the role of an administrator",
+            Permission::SeeUsers => "the role admin, security_administrator or auditor",
+            Permission::ChangeUsers => "the role admin or security_administrator",
         };
         Err(Error::forbidden(format!("This requires {needed}.")))
     }
@@ -51,6 +66,7 @@ impl Permission {
 pub struct Call {
     pub admin: Arc<Admin>,
     pub caller: Caller,
+    pub proof: Proof,
 }
 
 impl<S: Sync> FromRequestParts<S> for Call {
@@ -68,7 +84,8 @@ pub async fn admit(
 ) -> Result<Response> {
     let (mut head, body) = request.into_parts();
     let is_read = head.method.is_safe();
-    let caller = authenticate(&admin, admin.cookie.token(&head.method, &head.headers)?, is_read).await?;
+    let proof = admin.cookie.proof(&head.method, &head.headers)?;
+    let caller = authenticate(&admin, &proof.token, is_read).await?;
     let path = format!("{API_PATH}{}", head.uri.path());
     if !caller.may_request(access_rule::BLOCK_STORAGE, head.method.as_str(), &path) {
         return Err(Fault::outside_access_rules().into());
@@ -76,8 +93,15 @@ pub async fn admit(
     permission.check(&caller)?;
     // The name is shortened so that the id always fits into the audit entry.
     let user = format!("{:.40} ({})", caller.user_name, caller.user_id);
-    head.extensions.insert(Call { admin: admin.clone(), caller });
-    let handler = next.run(Request::from_parts(head, body));
+    let ticket = proof.ticket.clone().filter(|_| permission.uses_ticket());
+    let call = Call { admin: admin.clone(), caller, proof };
+    if matches!(permission, Permission::Administer)
+        && let Some(missing) = call.missing_authority().await?
+    {
+        return Err(missing.into());
+    }
+    head.extensions.insert(call);
+    let handler = with_ticket(ticket, next.run(Request::from_parts(head, body)));
     if is_read {
         let mut response = handler.await;
         if let Some(since) = admin.monitor.stale_since() {

@@ -1,12 +1,14 @@
 //! What all routes share: authentication, input parsing, response headers and the dashboard's files.
 
 mod assets;
+mod authority;
 mod cookie;
 mod extract;
 mod guard;
 mod root;
 
-pub use cookie::{Cookie, csrf_token};
+pub use authority::MissingAuthority;
+pub use cookie::{Cookie, Proof, csrf_token};
 pub use extract::{Body, Path, Query};
 pub use guard::{Call, Permission};
 pub use root::redirect_browsers;

@@ -7,6 +7,7 @@ mod charts;
 mod clients;
 mod drain;
 mod health;
+mod identity;
 mod jobs;
 mod latency;
 mod logs;
@@ -38,8 +39,10 @@ use utoipa_axum::routes;
 
 pub fn all() -> Vec<RouteGroup> {
     let public = OpenApiRouter::new().routes(routes!(session::sign_in, session::sign_out));
-    let see_volumes = OpenApiRouter::new()
+    let sign_in = OpenApiRouter::new()
         .routes(routes!(session::show_session))
+        .routes(routes!(identity::passwords::change_own_password));
+    let see_volumes = OpenApiRouter::new()
         .routes(routes!(overview::show_overview))
         .routes(routes!(charts::show_history))
         .routes(routes!(charts::show_volume_history))
@@ -87,13 +90,29 @@ pub fn all() -> Vec<RouteGroup> {
         .routes(routes!(jobs::resume_job))
         .routes(routes!(jobs::cancel_job));
     let administer = OpenApiRouter::new();
+    let see_users = OpenApiRouter::new()
+        .routes(routes!(identity::users::list_users))
+        .routes(routes!(identity::projects::list_projects))
+        .routes(routes!(identity::roles::list_roles));
+    let change_users = OpenApiRouter::new()
+        .routes(routes!(identity::users::create_user))
+        .routes(routes!(identity::users::set_user_enabled))
+        .routes(routes!(identity::users::delete_user))
+        .routes(routes!(identity::passwords::set_password))
+        .routes(routes!(identity::roles::grant_role))
+        .routes(routes!(identity::roles::revoke_role))
+        .routes(routes!(identity::projects::create_project))
+        .routes(routes!(identity::projects::delete_project));
     vec![
         (None, public),
+        (Some(Permission::SignIn), sign_in),
         (Some(Permission::SeeVolumes), see_volumes),
         (Some(Permission::ChangeVolumes), change_volumes),
         (Some(Permission::SeeCluster), see_cluster),
         (Some(Permission::ChangeCluster), change_cluster),
         (Some(Permission::Administer), administer),
+        (Some(Permission::SeeUsers), see_users),
+        (Some(Permission::ChangeUsers), change_users),
     ]
 }
 

@@ -1,11 +1,13 @@
 //! Signing in and out in a browser.
 
-use crate::Admin;
 use crate::error::{Error, ErrorCode, Result};
-use crate::http::{Body, Call, Permission, csrf_token};
+use crate::http::{Body, Call, MissingAuthority, Permission, Proof, csrf_token};
 use crate::tenant::Project;
+use crate::{Admin, OPTIONAL_TIMEOUT};
+use ashlar_trust::administrators::{DEFAULT_DOMAIN, Ticket};
 use ashlar_volume_api::core::Caller;
 use ashlar_volume_api::http::{Login, Peer};
+use ashlar_wire_control::{administrators, with_ticket};
 use axum::extract::State;
 use axum::http::{HeaderMap, Method};
 use axum::response::{IntoResponse, NoContent, Response};
@@ -33,6 +35,13 @@ pub struct Session {
     see_cluster: bool,
     change_cluster: bool,
     change_volumes: bool,
+    see_volumes: bool,
+    see_users: bool,
+    change_users: bool,
+    /// Why an administrator cannot use the operations with the permission `administer`.
+    missing_authority: Option<MissingAuthority>,
+    /// Keystone's URL, if it manages the users.
+    keystone: Option<String>,
     /// The value of `X-CSRF-Token` for changes that use the cookie.
     csrf_token: String,
     version: &'static str,
@@ -45,6 +54,7 @@ enum Role {
     Auditor,
     Member,
     Reader,
+    SecurityAdministrator,
 }
 
 /// Signs in and sets the session cookie.
@@ -55,10 +65,11 @@ pub async fn sign_in(
     headers: HeaderMap,
     Body(form): Body<SignIn>,
 ) -> Result<Response> {
+    let domain = form.domain.filter(|name| !name.is_empty()).unwrap_or_else(|| DEFAULT_DOMAIN.to_owned());
     let login = Login {
         user: form.user,
-        password: form.password,
-        domain: form.domain.filter(|name| !name.is_empty()).unwrap_or_else(|| "Default".to_owned()),
+        password: form.password.clone(),
+        domain: domain.clone(),
         project: form.project.filter(|name| !name.is_empty()),
         peer: peer.map(|Extension(Peer(address))| address),
     };
@@ -68,29 +79,61 @@ pub async fn sign_in(
         _ => fault.into(),
     })?;
     let caller = admin.logins.caller(&token, None).await?;
-    Permission::SeeVolumes.check(&caller)?;
-    Ok((admin.cookie.set(&headers, Some(&token)), describe(&admin, &caller, &token)).into_response())
+    Permission::SignIn.check(&caller)?;
+    let ticket = request_ticket(&admin, &caller, &domain, &form.password).await;
+    let call = Call { admin, caller, proof: Proof { token, ticket } };
+    let session = describe(&call).await;
+    Ok((call.admin.cookie.set(&headers, Some(&call.proof)), session).into_response())
+}
+
+/// A failure does not prevent the sign-in, because the administrator needs the dashboard most when the cluster is unwell.
+async fn request_ticket(admin: &Admin, caller: &Caller, domain: &str, password: &str) -> Option<Ticket> {
+    if !caller.is_admin() || admin.control.credentials().is_none() {
+        return None;
+    }
+    let reply = admin.monitor.unless_lasting_outage(admin.control.sign_in(domain, &caller.user_name, password)).await;
+    reply.and_then(|reply| reply.map_err(Error::from)).unwrap_or_else(|error| {
+        tracing::warn!(user = caller.user_name, error = error.message, "cannot get a ticket for an administrator");
+        // An invalid ticket makes the dashboard ask for another sign-in, instead of for a command.
+        Some(Ticket(String::new()))
+    })
 }
 
 /// Shows the user and the permissions.
 #[utoipa::path(get, path = "/session", responses((status = 200, body = Session)))]
-pub async fn show_session(call: Call, headers: HeaderMap) -> Result<Json<Session>> {
-    Ok(describe(&call.admin, &call.caller, call.admin.cookie.token(&Method::GET, &headers)?))
+pub async fn show_session(call: Call) -> Json<Session> {
+    describe(&call).await
 }
 
-/// Revokes the token. The cookie is removed even if that fails.
+/// Revokes the token and the ticket. The cookie is removed even if that fails.
 #[utoipa::path(delete, path = "/session", responses((status = 204)))]
 pub async fn sign_out(State(admin): State<Arc<Admin>>, headers: HeaderMap) -> Result<Response> {
-    let token = admin.cookie.token(&Method::DELETE, &headers)?;
-    let revoked = admin.monitor.unless_lasting_outage(admin.logins.log_out(token)).await;
-    let outcome = revoked.and_then(|revoked| match revoked {
-        Err(fault) if fault.code != 401 => Err(fault.into()),
-        _ => Ok(NoContent),
-    });
-    Ok((admin.cookie.set(&headers, None), outcome).into_response())
+    let proof = admin.cookie.proof(&Method::DELETE, &headers)?;
+    let revoked = admin.monitor.unless_lasting_outage(revoke(&admin, proof)).await;
+    Ok((admin.cookie.set(&headers, None), revoked.and_then(|revoked| revoked)).into_response())
 }
 
-fn describe(admin: &Admin, caller: &Caller, token: &str) -> Json<Session> {
+async fn revoke(admin: &Admin, Proof { token, ticket }: Proof) -> Result<NoContent> {
+    let logged_out = admin.logins.log_out(&token).await;
+    if let Some(ticket) = ticket
+        && administrators::holder(&admin.control, &ticket).await?.is_some()
+    {
+        let key = ticket.key();
+        with_ticket(Some(ticket), administrators::revoke(&admin.control, &key)).await?;
+    }
+    match logged_out {
+        Err(fault) if fault.code != 401 => Err(fault.into()),
+        _ => Ok(NoContent),
+    }
+}
+
+async fn describe(call: &Call) -> Json<Session> {
+    let Call { admin, caller, proof } = call;
+    let missing_authority = match tokio::time::timeout(OPTIONAL_TIMEOUT, call.missing_authority()).await {
+        Ok(Ok(missing)) if caller.is_admin() => missing,
+        _ => None,
+    };
+    let see_volumes = Permission::SeeVolumes.is_held_by(caller);
     let project = (!caller.project_id.is_empty()).then(|| match caller.project_name.clone() {
         Some(name) => Project { id: caller.project_id.clone(), name },
         None => admin.service.look(|state| Project::new(state, &caller.project_id)),
@@ -101,6 +144,7 @@ fn describe(admin: &Admin, caller: &Caller, token: &str) -> Json<Session> {
         user: caller.user_name.clone(),
         project,
         role: match (see_cluster, change_volumes) {
+            _ if !see_volumes => Role::SecurityAdministrator,
             (true, true) => Role::Admin,
             (true, false) => Role::Auditor,
             (false, true) => Role::Member,
@@ -109,7 +153,12 @@ fn describe(admin: &Admin, caller: &Caller, token: &str) -> Json<Session> {
         see_cluster,
         change_cluster: Permission::ChangeCluster.is_held_by(caller),
         change_volumes,
-        csrf_token: csrf_token(token).to_string(),
+        see_volumes,
+        see_users: Permission::SeeUsers.is_held_by(caller),
+        change_users: Permission::ChangeUsers.is_held_by(caller),
+        missing_authority,
+        keystone: admin.logins.built_in().is_none().then(|| admin.logins.uri()),
+        csrf_token: csrf_token(&proof.token).to_string(),
         version: ashlar_types::VERSION,
     })
 }

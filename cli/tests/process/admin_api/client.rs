@@ -35,7 +35,17 @@ impl Site {
     }
 
     pub fn admin(&self) -> Client {
+        self.authorize("operator");
         self.user("operator", "admin", None)
+    }
+
+    /// Gives a user cluster authority with [`PASSWORD`].
+    pub fn authorize(&self, user: &str) {
+        let file = self.cluster.dir().join("password");
+        std::fs::write(&file, format!("{PASSWORD}\n")).expect("writable");
+        let mut command = self.cluster.command(&["identity", "authorize", user]);
+        let ran = command.stdin(std::fs::File::open(file).expect("readable")).output().expect("the binary is built");
+        assert!(ran.status.success(), "{ran:?}");
     }
 
     /// Creates a project and returns its id.
@@ -91,6 +101,10 @@ impl Client {
         Client { address: address.to_owned(), headers: Vec::new() }.with("Content-Type", "application/json")
     }
 
+    pub fn cookie(&self) -> &str {
+        &self.headers.iter().find(|(name, _)| *name == "Cookie").expect("a session").1
+    }
+
     pub fn without(&self, header: &str) -> Client {
         let mut client = self.clone();
         client.headers.retain(|(name, _)| *name != header);
@@ -104,7 +118,11 @@ impl Client {
     }
 
     pub fn sign_in(&self, user: &str) -> Client {
-        let reply = self.send("POST /session", json!({"user": user, "password": PASSWORD}));
+        self.sign_in_with(user, PASSWORD)
+    }
+
+    pub fn sign_in_with(&self, user: &str, password: &str) -> Client {
+        let reply = self.send("POST /session", json!({"user": user, "password": password}));
         let (cookie, _) =
             reply.header("set-cookie").and_then(|it| it.split_once(';')).unwrap_or_else(|| panic!("{reply:?}"));
         self.with("Cookie", &format!("other=é; {cookie}")).with("X-CSRF-Token", text(&reply.body["csrf_token"]))

@@ -19,7 +19,7 @@ pub const DEFAULT_DOMAIN: &str = "default";
 /// Of this API's own endpoints.
 pub const DEFAULT_REGION: &str = "RegionOne";
 /// The role that may do everything; also who has it first, and his project.
-const ADMIN: &str = "admin";
+pub const ADMIN: &str = "admin";
 
 /// Attributes that clients give and nobody here interprets, as `email`.
 pub type Extra = Map<String, Value>;

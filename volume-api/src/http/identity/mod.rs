@@ -9,9 +9,8 @@ mod resources;
 mod tokens;
 
 use super::enter::host;
-use crate::core::identity::access::{self, Access};
+use crate::core::identity::access::Access;
 use crate::core::identity::change::Fields;
-use crate::core::identity::offices;
 use crate::core::{Draft, Fault, access_rule};
 use crate::service::Identity;
 use axum::extract::{DefaultBodyLimit, FromRequest, FromRequestParts, Request};
@@ -147,18 +146,8 @@ impl FromRequestParts<Site> for Asker {
 }
 
 impl Asker {
-    /// Changes what the identity service has, as far as that keeps the offices apart. The log has who did it.
-    async fn change<T>(&self, mut make: impl FnMut(&mut Draft<'_>) -> Result<T, Fault>) -> Result<T, Refusal> {
-        let changed = self.site.identity.service().change(|draft| {
-            let made = make(draft)?;
-            // As he is now: he may have lost a role since he was let in.
-            let asker = access::of(draft.state(), self.access.claims.clone(), draft.now());
-            offices::check(draft, &asker.ok_or_else(Fault::unauthorized)?)?;
-            Ok((made, draft.keys().map(str::to_owned).collect::<Vec<String>>()))
-        });
-        let (made, records) = changed.await?.value;
-        tracing::info!(by = self.access.user.name, ?records, "updated identity records");
-        Ok(made)
+    async fn change<T>(&self, make: impl FnMut(&mut Draft<'_>) -> Result<T, Fault>) -> Result<T, Refusal> {
+        Ok(self.site.identity.change_as(&self.access, make).await?)
     }
 }
 
