@@ -98,6 +98,7 @@ fn converse(dice: &mut Dice, mut sent: &[u8]) -> u64 {
         name: "disk".to_owned(),
         device: info.clone(),
         sector_size: SectorSize::Bytes512,
+        is_unbounded: false,
         is_resizable: false,
         snapshots: Vec::new(),
     };

@@ -307,7 +307,7 @@ fn a_reinstalled_host_adopts_hybrid_and_split_drives() {
 }
 
 /// Gives the directory of [`local`] the empty metadata with which a binary of that level starts.
-fn create_metadata_at(host: &Host, level: Level) {
+pub fn create_metadata_at(host: &Host, level: Level) {
     let file: toml::Table = host.read("cluster.toml").parse().expect("TOML");
     let (cluster, address) = (file["cluster"].as_str().expect("an id"), &file["mds"][0]["address"]);
     let config = format!(

@@ -79,11 +79,17 @@ pub struct Offer {
     pub device: DeviceInfo,
     pub sector_size: SectorSize,
     pub is_resizable: bool,
+    /// Announces a size that no device exceeds. Requests are still checked against the real one.
+    pub is_unbounded: bool,
     /// Looked at only where [`Event::Open`] asked for them.
     pub snapshots: Vec<Snapshot>,
 }
 
 impl Offer {
+    pub(super) fn announced_size(&self) -> u64 {
+        if self.is_unbounded { self.device.size.max(1 << 54) } else { self.device.size }
+    }
+
     /// The minimum block size. NBD has no other way to announce a sector size.
     pub(super) fn block_size_min(&self) -> u32 {
         match self.sector_size {
@@ -409,7 +415,7 @@ impl Handshake {
         let flags = transmission_flags(offer, &style, purpose.is_final());
         match purpose {
             Purpose::ExportName => {
-                out.put_u64(offer.device.size);
+                out.put_u64(offer.announced_size());
                 out.put_u16(flags);
                 out.put_bytes(0, if self.send_zeroes { 124 } else { 0 });
                 Ok(Some(style))

@@ -31,7 +31,7 @@ pub(super) fn describe(option: u32, wanted: Wanted, offer: &Offer, flags: u16, o
     let mut tell = |kind: u16, parts: [&[u8]; 3]| {
         answer(option, NBD_REP_INFO, &[&kind.to_be_bytes(), parts[0], parts[1], parts[2]], out);
     };
-    tell(NBD_INFO_EXPORT, [&info.size.to_be_bytes(), &flags.to_be_bytes(), &[]]);
+    tell(NBD_INFO_EXPORT, [&offer.announced_size().to_be_bytes(), &flags.to_be_bytes(), &[]]);
     if wanted.name {
         tell(NBD_INFO_NAME, [clip(name, STRING_BYTES_MAX).as_bytes(), &[], &[]]);
     }

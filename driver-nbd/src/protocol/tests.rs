@@ -24,6 +24,7 @@ fn disk(read_only: bool) -> Offer {
         name: "d".to_owned(),
         device,
         sector_size: SectorSize::Bytes512,
+        is_unbounded: false,
         is_resizable: false,
         snapshots: Vec::new(),
     }

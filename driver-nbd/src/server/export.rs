@@ -56,6 +56,11 @@ pub trait Export: Send + Sync {
 
     fn is_resizable(&self) -> bool;
 
+    /// See [`Offer::is_unbounded`].
+    fn is_unbounded(&self) -> bool {
+        false
+    }
+
     /// When it succeeds, the device has the size.
     fn resize(&self, size: u64) -> Later<'_, Result<(), Failure>>;
 
@@ -66,7 +71,8 @@ pub trait Export: Send + Sync {
 pub(super) fn offer(export: &dyn Export, snapshots: Vec<Snapshot>) -> Offer {
     let device = export.device();
     let (device, sector_size) = (device.info(), device.sector_size());
-    Offer { name: export.name(), device, sector_size, is_resizable: export.is_resizable(), snapshots }
+    let (is_resizable, is_unbounded) = (export.is_resizable(), export.is_unbounded());
+    Offer { name: export.name(), device, sector_size, is_resizable, is_unbounded, snapshots }
 }
 
 /// What is known of a client, by the kernel's word or a verified certificate's.

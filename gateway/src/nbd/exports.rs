@@ -22,6 +22,8 @@ use tokio::sync::watch;
 
 /// Before a volume's number. No name has a colon, so a name never leads to another volume than the one that has it.
 const BY_ID: &str = "id:";
+/// Before any other export name. For a client that cannot learn a new size, below a layer that knows the real one.
+const UNBOUNDED: &str = "unbounded:";
 /// Tools list all contexts when they only look at an export, and should get on while the metadata service is down.
 const SNAPSHOTS_PATIENCE: Duration = Duration::from_secs(5);
 /// For a newer access list of an open volume. Without an answer the one that is known counts.
@@ -58,8 +60,9 @@ impl Exports for Volumes {
         })
     }
 
-    fn open<'a>(&'a self, name: &'a str, peer: &'a Peer) -> ExportFuture<'a, Arc<dyn Export>> {
+    fn open<'a>(&'a self, asked: &'a str, peer: &'a Peer) -> ExportFuture<'a, Arc<dyn Export>> {
         Box::pin(async move {
+            let name = asked.strip_prefix(UNBOUNDED).unwrap_or(asked);
             let volume = match name.strip_prefix(BY_ID) {
                 Some(rest) => self.open_by_id(rest, name, peer).await?,
                 None if name.is_empty() => {
@@ -70,7 +73,7 @@ impl Exports for Volumes {
                     self.gateway.open(name).await.map_err(|error| refusal(&error, error.to_string()))?
                 }
             };
-            self.export(volume, name, peer).await
+            self.export(volume, asked, peer).await
         })
     }
 }
@@ -88,7 +91,8 @@ impl Volumes {
         let disconnect = self.in_use.add(&volume);
         let (gateway, in_use) = (self.gateway.clone(), self.in_use.clone());
         let thread = gateway.place(volume.name()).add_connection();
-        Ok(Arc::new(Served { thread, gateway, in_use, volume, device, peer: peer.clone(), clearance, disconnect }))
+        let (peer, is_unbounded) = (peer.clone(), asked.starts_with(UNBOUNDED));
+        Ok(Arc::new(Served { thread, gateway, in_use, volume, device, peer, clearance, disconnect, is_unbounded }))
     }
 
     /// An opening takes the attachment over and starts a session, or keeps one alive, which is not for anybody to bring about.
@@ -148,6 +152,7 @@ struct Served {
     peer: Peer,
     clearance: Option<Clearance>,
     disconnect: watch::Receiver<()>,
+    is_unbounded: bool,
 }
 
 impl Export for Served {
@@ -186,6 +191,10 @@ impl Export for Served {
 
     fn is_resizable(&self) -> bool {
         self.volume.policy().resizable
+    }
+
+    fn is_unbounded(&self) -> bool {
+        self.is_unbounded
     }
 
     fn resize(&self, size: u64) -> Later<'_, Result<(), Failure>> {

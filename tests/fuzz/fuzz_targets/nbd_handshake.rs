@@ -16,6 +16,7 @@ fuzz_target!(|data: &[u8]| {
         name: "disk".to_owned(),
         device: DeviceInfo { size: 1 << 20, read_only: piece.is_multiple_of(5), description: "a disk".to_owned() },
         sector_size: if piece.is_multiple_of(7) { SectorSize::Bytes4096 } else { SectorSize::Bytes512 },
+        is_unbounded: false,
         is_resizable: piece.is_multiple_of(3),
         snapshots: (0..10).map(|number| Snapshot { name: format!("s{number}"), layer: LayerId(number) }).collect(),
     };

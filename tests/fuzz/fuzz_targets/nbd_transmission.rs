@@ -22,6 +22,7 @@ fuzz_target!(|data: &[u8]| {
         name: "disk".to_owned(),
         device,
         sector_size: SectorSize::Bytes512,
+        is_unbounded: false,
         is_resizable: choice & 32 != 0,
         snapshots: Vec::new(),
     };

@@ -73,11 +73,15 @@ fn a_hypervisor_reaches_only_its_pool_for_as_long_as_it_is_a_host() {
 
     ok(admin, "ca replace");
     ok(&host.cli, "host refresh");
+    let mut unbounded = Nbd::connect(&address, "unbounded:default.disk").expect("served");
+    assert_eq!(unbounded.size, 1 << 54);
+    assert!(unbounded.write(1 << 20, &[8; 4096]).expect("a reply").is_err());
     ok(&host.cli, "volume extend default.disk --size 2MiB");
+    assert_eq!(unbounded.write(1 << 20, &[8; 4096]).expect("a reply"), Ok(()));
     let disconnect = format!("gateway disconnect default.disk --config {}/gateway.toml", host.dir());
-    says(&ok(&host.cli, &format!("{disconnect} --dry-run")), "1 open");
+    says(&ok(&host.cli, &format!("{disconnect} --dry-run")), "2 open");
     assert_eq!(nbd.read(0, 4096).expect("a reply"), Ok(vec![7; 4096]));
-    says(&ok(&host.cli, &disconnect), "1 closed");
+    says(&ok(&host.cli, &disconnect), "2 closed");
     assert!(nbd.read(0, 4096).is_err());
     assert_eq!(Nbd::connect(&address, "default.disk").expect("served").size, 2 << 20);
 
@@ -101,6 +105,15 @@ fn a_hypervisor_reaches_only_its_pool_for_as_long_as_it_is_a_host() {
     ok(admin, "volume create brief.a --pool brief --size 1MiB");
     refused(&orphan.cli, "volume create brief.b --pool brief --size 1MiB", "has been deleted");
     assert_eq!(names(&orphan.cli, "volume list"), json!([]));
+}
+
+#[test]
+fn there_are_no_hypervisors_while_an_older_leader_would_not_confine_them() {
+    let host = crate::setup::Host::new();
+    host.cli.keep_ports();
+    crate::flash::create_metadata_at(&host, ashlar_types::Level::FIVE);
+    host.ok("up --osds 1 --osd-size 128MiB --tls");
+    refused(&host.cli, "host add hv --roles hypervisor --pool default", "hypervisors need level 6");
 }
 
 fn check_confinement(cli: &Cluster) {
