@@ -86,7 +86,7 @@ def stack_steps() -> list[Step]:
             "proxmox",
             "the storage plugin in the real PVE::Storage, on two nodes",
             "tests/proxmox/run",
-            (HOSTS | PROXMOX).plus("cli/src/commands/"),
+            (HOSTS | PROXMOX).plus("cli/src/commands/", "mds/daemon/src/access/"),
             seconds=180,
             first_seconds=120,
         ),
