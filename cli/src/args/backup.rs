@@ -1,11 +1,10 @@
 //! What `ashlar backup` takes.
 
 use ashlar_backup::BackupId;
+use ashlar_protect::backup::description;
 use ashlar_types::{DiskName, Name};
 use clap::{Args, Subcommand};
 use std::path::PathBuf;
-
-const DESCRIPTION_BYTES_MAX: usize = 255;
 
 #[derive(Debug, Args)]
 pub struct BackupArgs {
@@ -156,13 +155,6 @@ fn id(text: &str) -> Result<String, &'static str> {
         Ok(text.to_lowercase())
     } else {
         Err("specify a backup by its id from `ashlar backup list`, or by its first 8 or more characters")
-    }
-}
-
-fn description(text: &str) -> Result<String, String> {
-    match text.len() <= DESCRIPTION_BYTES_MAX && !text.contains(char::is_control) {
-        true => Ok(text.to_owned()),
-        false => Err(format!("use at most {DESCRIPTION_BYTES_MAX} bytes, without control characters")),
     }
 }
 

@@ -36,6 +36,12 @@ pub enum MirrorCommand {
         #[arg(long, value_parser = name, group = "settings")]
         pool: Option<Name>,
     },
+    /// Stop sending changes to the peer, until the mirror is resumed or its roles change
+    ///
+    /// Run it on the primary. A transfer that has begun is finished, and `mirror sync` still works.
+    Pause(MirrorSelection),
+    /// Resume a paused mirror, which then sends only the changes
+    Resume(MirrorSelection),
     /// Wait until the replica has every write made before this command
     Sync(MirrorBatch),
     /// Swap the roles of both sides without losing a write

@@ -2,6 +2,7 @@
 
 use super::job::{Rate, rate};
 use super::{bin, name};
+use ashlar_protect::schedule::new_name;
 use ashlar_types::Name;
 use clap::{ArgGroup, Args, Subcommand, ValueHint};
 
@@ -146,12 +147,4 @@ pub struct ScheduleOptions {
     /// Write limit of each move in bytes per second, such as 50MiB; `none` for a new schedule
     #[arg(long, value_name = "SIZE", value_parser = rate, allow_hyphen_values = true)]
     pub rate: Option<Rate>,
-}
-
-/// The limit leaves room for the dot and the site's name that each peer appends.
-fn new_name(text: &str) -> Result<Name, String> {
-    if text.len() > 64 {
-        return Err("a schedule's name has up to 64 letters, digits, '.', '_' and '-'".into());
-    }
-    name(text).map_err(|error| error.to_string())
 }

@@ -5,7 +5,6 @@ mod delete;
 mod init;
 mod list;
 mod passphrase;
-mod protection;
 mod repository;
 mod verify;
 
@@ -19,6 +18,7 @@ use crate::output::Output;
 use crate::transfer::Progress;
 use ashlar_backup::{BackupError, Backups, Phase, Repository, Task};
 use ashlar_deploy::place::Place;
+use ashlar_protect::backup::Reporter;
 use ashlar_trust::Role;
 use rustix::process::{Gid, Uid, geteuid};
 use rustix::thread::{set_thread_gid, set_thread_uid};
@@ -37,7 +37,13 @@ pub fn run(place: Option<Place>, args: BackupArgs) -> Result<Output, CliError> {
     };
     let cluster = || connect().map(|(_, backups)| backups);
     // Only the backups in the API's own repository count as a volume's protection.
-    let reporter = || protection::Reporter(connect().ok().filter(|_| opened.is_configured));
+    let reporter = || {
+        let cluster = connect().ok().filter(|_| opened.is_configured);
+        Reporter {
+            cluster: cluster.map(|(control, backups)| (control.client().clone(), backups)),
+            warn: crate::output::note,
+        }
+    };
     let writes = matches!(
         args.command,
         BackupCommand::Init { .. }

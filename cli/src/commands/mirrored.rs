@@ -2,17 +2,13 @@
 
 use crate::control::Control;
 use crate::error::CliError;
-use ashlar_types::control::{ControlRequest, DiskMode};
+use ashlar_types::control::DiskMode;
 use ashlar_types::mirror::{Mirror, MirrorList, MirrorQuery, MirrorRole};
 use ashlar_types::{DiskName, Name};
 use ashlar_wire_control::ControlClientError;
 
 pub async fn list(control: &Control, query: MirrorQuery) -> Result<MirrorList, CliError> {
-    match control.call(ControlRequest::MirrorList(Box::new(query))).await {
-        // A node that predates mirrors can only lead a cluster that has none.
-        Err(CliError::Control(ControlClientError::NotUnderstood { .. })) => Ok(MirrorList::default()),
-        listed => listed,
-    }
+    Ok(ashlar_protect::mirror::list(control, query).await?)
 }
 
 pub async fn of_volume(control: &Control, volume: &Name) -> Result<Option<Mirror>, CliError> {

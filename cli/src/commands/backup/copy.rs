@@ -1,7 +1,6 @@
 //! `ashlar backup create` and `restore`.
 
 use super::list::{BackupJson, encryption};
-use super::protection::Reporter;
 use super::repository::Opened;
 use super::{failed, watched};
 use crate::args::backup::{CreateArgs, RestoreArgs};
@@ -11,7 +10,7 @@ use crate::control::Control;
 use crate::error::CliError;
 use crate::output::{self, Output};
 use ashlar_backup::{BackupId, BackupInfo, Backups, CreateRequest, Created, RestoreRequest, Restored};
-use ashlar_schedule_core::protection::BackupEvent;
+use ashlar_protect::backup::Reporter;
 use ashlar_types::{Name, format_bytes};
 use serde::Serialize;
 use std::time::Instant;
@@ -45,7 +44,7 @@ pub async fn create(
         Created::Unchanged(_) => ("unchanged", format!("{disk} has not changed since backup {id}"), None, 0),
     };
     warn_if_encrypted(created.backup());
-    reporter.report(vec![(created.backup(), BackupEvent::Saved(created.backup().data_at))]).await;
+    reporter.saved(created.backup()).await;
     Ok(Output::new(
         text,
         CreatedJson { backup: BackupJson::of(created.backup()), result, read_bytes, stored_bytes, seconds },

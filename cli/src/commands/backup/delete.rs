@@ -1,14 +1,12 @@
 //! `ashlar backup delete` and `prune`. They also work without a cluster, and then leave its snapshots alone.
 
-use super::protection::Reporter;
 use super::repository::{Opened, Unused};
 use super::{failed, watched};
 use crate::error::CliError;
 use crate::output::{self, Output};
 use ashlar_backup::{BackupError, Backups, Freed, is_api_directory};
 use ashlar_deploy::DeployError;
-use ashlar_schedule_core::protection::BackupEvent;
-use ashlar_types::format_bytes;
+use ashlar_protect::backup::{Reporter, describe_freed};
 use serde::Serialize;
 
 pub async fn delete(
@@ -21,20 +19,14 @@ pub async fn delete(
         Ok(backup) => (backup.directory.clone(), backup.id.to_string(), Some(backup)),
         Err(entry) => (entry.directory, entry.id.expect("it is a record"), None),
     };
-    if let Some(backup) = &backup {
-        reporter.announce_deletion(backup).await;
-    }
     let freed = watched(format!("delete backup {id}"), async |task| {
-        opened.repository.delete_backup(&directory, &id, task).await
+        ashlar_protect::backup::delete(&opened.repository, &reporter, &directory, &id, backup.as_ref(), task).await
     })
     .await?;
-    // An older version's repository must remain one without its last backup. The deletion has succeeded either way.
-    let _ = opened.repository.identify().await;
-    reporter.report(backup.iter().map(|backup| (backup, BackupEvent::Deleted(backup.data_at))).collect()).await;
     if let Some(backup) = backup.filter(|backup| backup.snapshot.as_ref().is_some_and(|source| source.is_kept)) {
         in_cluster(cluster, async |backups| backups.release_base(&backup).await).await;
     }
-    let text = format!("backup {id} deleted, {}", describe(&freed));
+    let text = format!("backup {id} deleted, {}", describe_freed(&freed));
     Ok(Output::new(text, DeletedJson { id, freed: FreedJson::of(freed) }))
 }
 
@@ -57,7 +49,8 @@ pub async fn prune(opened: &Opened, cluster: Result<Backups, CliError>) -> Resul
     });
     let freed = pruned.await?;
     let snapshots = in_cluster(cluster, async |backups| backups.prune_snapshots().await).await.unwrap_or(0);
-    let text = format!("{snapshots} snapshot{} deleted, {}", if snapshots == 1 { "" } else { "s" }, describe(&freed));
+    let text =
+        format!("{snapshots} snapshot{} deleted, {}", if snapshots == 1 { "" } else { "s" }, describe_freed(&freed));
     Ok(Output::new(text, PrunedJson { deleted_snapshots: snapshots, freed: FreedJson::of(freed) }))
 }
 
@@ -71,26 +64,6 @@ async fn in_cluster<T>(
         Err(error) => Err(error),
     };
     result.inspect_err(|error| output::note(&format!("warning: {}", error.one_line()))).ok()
-}
-
-fn describe(freed: &Freed) -> String {
-    let bytes = format_bytes(freed.bytes);
-    let done = match freed.is_versioned {
-        true => format!("{bytes} of data deleted, which the versioned bucket keeps until a lifecycle rule expires it"),
-        false => format!("{bytes} freed"),
-    };
-    match &freed.damage {
-        Some(damage) => format!(
-            "{done}; the rest is kept for a damaged backup ({damage}), so find it with `ashlar backup verify` and delete it"
-        ),
-        None if freed.is_deferred => {
-            format!(
-                "{done}; to free the rest, run `ashlar backup prune` when no backup is running or being restored, and the \
-                 repository has room for a lock"
-            )
-        }
-        None => done,
-    }
 }
 
 #[derive(Serialize)]

@@ -1,13 +1,11 @@
 //! `ashlar backup verify`: whether what is kept of backups is what was written.
 
-use super::protection::Reporter;
 use super::repository::{Opened, Unused};
 use crate::error::{CliError, reasons};
 use crate::output::Output;
 use crate::transfer::Progress;
 use ashlar_backup::{BackupInfo, Backups, Catalog, Checked, Unreadable, Wrong};
-use ashlar_schedule_core::protection::BackupEvent;
-use ashlar_trust::unix_now;
+use ashlar_protect::backup::Reporter;
 use ashlar_types::format_bytes;
 use serde::Serialize;
 use std::collections::BTreeSet;
@@ -23,7 +21,7 @@ pub async fn verify(
 ) -> Result<Output, CliError> {
     // A backup that is asked for by its id is found or not, so there is no need to wait for a cluster that is down.
     opened.confirm(cluster.as_ref().filter(|_| id.is_none()), Unused::Refuse).await?;
-    let Catalog { mut backups, unreadable } = opened.catalog(id.unwrap_or_default()).await?;
+    let Catalog { backups, unreadable } = opened.catalog(id.unwrap_or_default()).await?;
     let mut report = Report { backups: backups.len() + unreadable.len(), ..Report::default() };
     for Unreadable { id, reason, .. } in unreadable {
         let Some(id) = id else { return Err(opened.failed(reason)) };
@@ -34,29 +32,15 @@ pub async fn verify(
     }
     let total = backups.iter().map(BackupInfo::data_bytes).fold(0, u64::saturating_add);
     let mut progress = Progress::new("verifying backups".to_owned(), total);
-    backups.sort_by(|a, b| a.directory.cmp(&b.directory));
-    for of_volume in backups.chunk_by(|a, b| a.directory == b.directory) {
-        let tell = |checked| match checked {
-            Checked::Right(bytes) => {
-                report.bytes += bytes;
-                progress.add(bytes);
-            }
-            Checked::Wrong(wrong) => report.add(&wrong),
-        };
-        opened.repository.verify(&of_volume[0].directory, of_volume, tell).await;
-    }
-    progress.end();
-    let mut events = Vec::new();
-    for backup in &backups {
-        let id = backup.id.to_string();
-        let is_intact = !report.damaged.contains(&id);
-        // Neither a failed request nor a backup that has expired meanwhile proves damage.
-        if is_intact || (report.proven.contains(&id) && opened.repository.record(&backup.directory, &id).await.is_ok())
-        {
-            events.push((backup, BackupEvent::Verified { data_at: backup.data_at, is_intact, now: unix_now() }));
+    let watch = |checked| match checked {
+        Checked::Right(bytes) => {
+            report.bytes += bytes;
+            progress.add(bytes);
         }
-    }
-    reporter.report(events).await;
+        Checked::Wrong(wrong) => report.add(&wrong),
+    };
+    ashlar_protect::backup::verify(&opened.repository, &reporter, backups, watch).await;
+    progress.end();
     Ok(report.output())
 }
 
@@ -69,17 +53,12 @@ struct Report {
     /// The first of them, for people and for programs.
     told: Vec<(String, FaultJson)>,
     damaged: BTreeSet<String>,
-    /// Those of `damaged` whose data is wrong or missing, and did not just fail to arrive.
-    proven: BTreeSet<String>,
 }
 
 impl Report {
     fn add(&mut self, wrong: &Wrong) {
         self.faults += 1;
         self.damaged.extend(wrong.backups.iter().cloned());
-        if wrong.reason.is_damage() {
-            self.proven.extend(wrong.backups.iter().cloned());
-        }
         if self.told.len() < TOLD_MAX {
             let reason = reasons(&wrong.reason);
             let at = wrong.offset.map(|offset| format!(", at volume offset {offset}")).unwrap_or_default();

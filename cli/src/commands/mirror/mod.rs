@@ -1,6 +1,5 @@
 //! `ashlar mirror`. The commands change this cluster's side, and wait while `ashlar api` does the work.
 
-mod advice;
 mod enable;
 mod loss;
 mod report;
@@ -18,7 +17,7 @@ use crate::args::MirrorCommand;
 use crate::control::Control;
 use crate::error::CliError;
 use crate::output::Output;
-use ashlar_types::mirror::MirrorAction;
+use ashlar_protect::mirror::{Change, advice};
 use ashlar_types::mirror::MirrorRole::{Ended, Primary};
 
 pub async fn run(control: &Control, command: MirrorCommand) -> Result<Output, CliError> {
@@ -28,9 +27,10 @@ pub async fn run(control: &Control, command: MirrorCommand) -> Result<Output, Cl
         C::Enable(args) => enable::run(control, args).await,
         C::Status { name } => status::run(control, name).await,
         C::Set { mirrors, rpo, keep, pool } => {
-            let mirrors = select::mirrors(control, &mirrors, |role| role == Primary).await?;
-            Ok(enable::set(control, mirrors, MirrorAction::Set { rpo_seconds: rpo, keep, pool }).await)
+            enable::set(control, &mirrors, Change::Settings { rpo_seconds: rpo, keep, pool }).await
         }
+        C::Pause(mirrors) => enable::set(control, &mirrors, Change::Pause).await,
+        C::Resume(mirrors) => enable::set(control, &mirrors, Change::Resume).await,
         C::Sync(batch) => roles::sync(control, &batch).await,
         C::Switchover { batch, to, force } => roles::switchover(control, &batch, to, force).await,
         C::Demote { batch, force } => roles::demote(control, &batch, force).await,

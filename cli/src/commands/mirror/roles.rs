@@ -11,7 +11,8 @@ use crate::control::Control;
 use crate::error::CliError;
 use crate::output::Output;
 use ashlar_mirror_core::procedure::{AfterSync, Failback, Stage, select_for_failback};
-use ashlar_types::mirror::MirrorRole::{self, Demoted, Ended, Primary, Replica};
+use ashlar_protect::mirror::outcome;
+use ashlar_types::mirror::MirrorRole::{self, Ended, Primary, Replica};
 use ashlar_types::mirror::{Mirror, MirrorId, MirrorQuery, PointId, Resync};
 use serde::Serialize;
 use std::collections::BTreeMap;
@@ -34,7 +35,7 @@ struct Batch<'a> {
 
 pub async fn sync(control: &Control, args: &MirrorBatch) -> Result<Output, CliError> {
     let batch = Batch::new(control, "sync", args, &MirrorRole::is_source).await?;
-    batch.run(Stage::Sync(AfterSync::Stop), &|mirror| format!("{} has all earlier writes", mirror.peer)).await
+    batch.run(Stage::Sync(AfterSync::Stop)).await
 }
 
 pub async fn switchover(
@@ -54,14 +55,14 @@ pub async fn switchover(
         }
     };
     match side {
-        MirrorSide::Peer => batch.run(Stage::HandOver { force }, &describe_role).await,
+        MirrorSide::Peer => batch.run(Stage::HandOver { force }).await,
         MirrorSide::Here if force => refuse("--force cannot fence the peer's clients; run the command on the primary"),
-        MirrorSide::Here => batch.run(Stage::Claim { is_sent: false, is_failback: false }, &describe_role).await,
+        MirrorSide::Here => batch.run(Stage::Claim { is_sent: false, is_failback: false }).await,
     }
 }
 
 pub async fn demote(control: &Control, args: &MirrorBatch, force: bool) -> Result<Output, CliError> {
-    Batch::new(control, "demote", args, &|role| role != Ended).await?.run(Stage::Demote { force }, &describe_role).await
+    Batch::new(control, "demote", args, &|role| role != Ended).await?.run(Stage::Demote { force }).await
 }
 
 pub async fn failover(
@@ -79,12 +80,12 @@ pub async fn failover(
         return refuse("--point applies to a single mirror");
     }
     batch.losses = loss::announce(control, &promoted, point).await?;
-    batch.run(Stage::Promote { force, point }, &describe_role).await
+    batch.run(Stage::Promote { force, point }).await
 }
 
 pub async fn resync(control: &Control, args: &MirrorBatch, full: bool) -> Result<Output, CliError> {
     let batch = Batch::new(control, "resync", args, &|role| !matches!(role, Primary | Ended)).await?;
-    batch.run(Stage::Resync(if full { Resync::Full } else { Resync::Difference }), &describe_role).await
+    batch.run(Stage::Resync(if full { Resync::Full } else { Resync::Difference })).await
 }
 
 pub async fn failback(
@@ -107,7 +108,7 @@ pub async fn failback(
             }
         };
     }
-    batch.run(Stage::Failback(how), &describe_role).await
+    batch.run(Stage::Failback(how)).await
 }
 
 pub async fn disable(
@@ -117,8 +118,7 @@ pub async fn disable(
     force: bool,
 ) -> Result<Output, CliError> {
     let applies = |role| !delete_replica || matches!(role, Primary | Ended);
-    let describe = |mirror: &Mirror| describe_disabled(mirror, delete_replica);
-    Batch::new(control, "disable", args, &applies).await?.run(Stage::Disable { delete_replica, force }, &describe).await
+    Batch::new(control, "disable", args, &applies).await?.run(Stage::Disable { delete_replica, force }).await
 }
 
 impl<'a> Batch<'a> {
@@ -132,7 +132,7 @@ impl<'a> Batch<'a> {
         Ok(Batch { runner, mirrors: select::mirrors(control, &args.mirrors, applies).await?, losses: BTreeMap::new() })
     }
 
-    async fn run(self, stage: Stage, describe: &dyn Fn(&Mirror) -> String) -> Result<Output, CliError> {
+    async fn run(self, stage: Stage) -> Result<Output, CliError> {
         let tasks = self.runner.run(self.mirrors, stage).await?;
         let list = mirrored::list(self.runner.control, MirrorQuery::default()).await?;
         let mut report = Report::default();
@@ -140,7 +140,7 @@ impl<'a> Batch<'a> {
             let current = list.mirrors.iter().find(|mirror| mirror.id == task.mirror.id);
             let (mirror, name) = (current.unwrap_or(&task.mirror), &task.mirror.name);
             if task.failure.is_none() {
-                report.line(format!("mirror {name}: {}", describe(mirror)));
+                report.line(format!("mirror {name}: {}", outcome::describe(stage, mirror)));
             }
             if matches!(stage, Stage::Failback(_) | Stage::Resync(_) | Stage::Promote { point: Some(_), .. }) {
                 for kept in &mirror.kept {
@@ -160,36 +160,6 @@ impl<'a> Batch<'a> {
             );
         }
         Ok(report.finish())
-    }
-}
-
-fn describe_disabled(mirror: &Mirror, delete_replica: bool) -> String {
-    let Mirror { name, peer, role, points, kept, .. } = mirror;
-    match (role, kept.is_empty()) {
-        _ if delete_replica => format!("disabled, and {peer} no longer holds a replica"),
-        (Primary | Ended, _) => {
-            format!("disabled; a complete replica stays until `ashlar mirror disable {name}` runs on {peer}")
-        }
-        _ if !points.is_empty() => {
-            "disabled; its volumes are now ordinary ones, with the data of the newest point".to_owned()
-        }
-        _ if mirror.has_data_without_point() => {
-            "disabled; its volumes are now ordinary ones, with the data that they had".to_owned()
-        }
-        (_, true) => "disabled before its first copy was complete".to_owned(),
-        (_, false) => format!(
-            "disabled during a full copy, so its volumes are empty; their earlier data is in the snapshots {}",
-            kept.iter().map(|snapshot| snapshot.as_str()).collect::<Vec<_>>().join(", ")
-        ),
-    }
-}
-
-fn describe_role(mirror: &Mirror) -> String {
-    match mirror.role {
-        Primary => "this side is the primary".to_owned(),
-        Demoted { .. } => "this side is demoted, and accepts no writes".to_owned(),
-        Replica => format!("this side is the replica of {}", mirror.peer),
-        Ended => "disabled".to_owned(),
     }
 }
 

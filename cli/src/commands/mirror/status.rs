@@ -7,7 +7,7 @@ use crate::control::Control;
 use crate::error::CliError;
 use crate::output::{Output, Table};
 use crate::style;
-use ashlar_health::mirrors::misses_rpo;
+use ashlar_health::mirrors::{misses_rpo, transferred_bytes};
 use ashlar_mirror::now_ms;
 use ashlar_types::mirror::{Mirror, MirrorList, MirrorQuery, Point, Traffic};
 use ashlar_types::{Name, format_bytes};
@@ -38,6 +38,7 @@ pub struct MirrorJson<'a> {
     id: String,
     volumes: Vec<&'a Name>,
     keep: u32,
+    paused: bool,
     pool: Option<&'a Name>,
     points: Vec<PointJson>,
     /// The data that the unfinished transfer has written.
@@ -88,11 +89,6 @@ pub fn span(seconds: u64) -> String {
     humantime::format_duration(Duration::from_secs(seconds)).to_string()
 }
 
-pub fn transferred_bytes(mirror: &Mirror) -> Option<u64> {
-    let own = mirror.incoming.as_ref().map(|incoming| incoming.staged_bytes());
-    own.or_else(|| mirror.peer_state()?.incoming_bytes)
-}
-
 impl MirrorSummary {
     pub fn new(mirror: &Mirror) -> MirrorSummary {
         let now = now_ms();
@@ -136,6 +132,7 @@ impl<'a> MirrorJson<'a> {
             id: mirror.id.to_string(),
             volumes: mirror.members.iter().map(|member| &member.name).collect(),
             keep: mirror.settings.keep,
+            paused: mirror.is_paused(),
             pool: mirror.settings.pool.as_ref(),
             points: mirror.points.iter().map(point).collect(),
             transfer_bytes: transferred_bytes(mirror),

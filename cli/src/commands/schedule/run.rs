@@ -1,8 +1,9 @@
 //! `ashlar schedule run`: asks for a run outside the schedule's times.
 
-use super::{check_level_six, find, refuse, show, update};
+use super::show;
 use crate::error::CliError;
 use crate::output::Output;
+use ashlar_protect::schedule::{find, request_run};
 use ashlar_schedule::Service;
 use ashlar_types::Name;
 use std::time::{Duration, Instant};
@@ -12,12 +13,7 @@ const POLL_PAUSE: Duration = Duration::from_millis(250);
 const START_TIMEOUT: Duration = Duration::from_secs(60);
 
 pub async fn run(service: &Service, name: &Name, wait: bool) -> Result<Output, CliError> {
-    check_level_six(service, "`schedule run`").await?;
-    let request = update(service, name, |stored, schedule| {
-        schedule.request_run()?;
-        Ok(stored.replace(schedule))
-    });
-    let requested = request.await?;
+    let requested = request_run(service, name).await?;
     if !wait {
         return Ok(show::changed(&requested, "triggered"));
     }
@@ -30,7 +26,8 @@ pub async fn run(service: &Service, name: &Name, wait: bool) -> Result<Output, C
             return Ok(show::finished(&schedule, last));
         }
         if schedule.next_run_at().is_none() {
-            return Err(refuse(format!("schedule {name} was paused or went on standby before the run finished")));
+            let what = format!("schedule {name} was paused or went on standby before the run finished");
+            return Err(CliError::Precondition { what });
         }
         if schedule.is_running() {
             idle_since = Instant::now();

@@ -1,45 +1,10 @@
-//! The options and the output that only tiering schedules have.
+//! The output that only tiering schedules have.
 
-use super::not_found;
-use crate::args::ScheduleOptions;
-use crate::control::Control;
-use crate::error::CliError;
 use ashlar_health::text::span;
 use ashlar_schedule_core::tiering::{Placement, Survey, Verdict};
-use ashlar_schedule_types::{Tier, Tiering};
+use ashlar_schedule_types::Tiering;
 use ashlar_types::{Name, format_bytes};
 use serde::Serialize;
-
-/// The settings of a new schedule, to which [`changed`] adds the optional ones. `None` for other kinds of schedule.
-pub async fn new(
-    control: &Control,
-    pools: Option<(Name, Name)>,
-    given: &ScheduleOptions,
-) -> Result<Option<Tiering>, CliError> {
-    let (Some((fast, cheap)), Some(idle_seconds)) = (pools, given.idle) else { return Ok(None) };
-    let pools = control.pools().await?;
-    let tier = |name: Name| match pools.iter().find(|pool| pool.name == name) {
-        Some(pool) => Ok(Tier { id: pool.id, name }),
-        None => Err(not_found("pool", &name)),
-    };
-    let (fast, cheap) = (tier(fast)?, tier(cheap)?);
-    Ok(Some(Tiering { fast, cheap, idle_seconds, moves_max: Tiering::MOVES_DEFAULT, rate: None }))
-}
-
-pub fn changed(old: Option<Tiering>, given: &ScheduleOptions) -> Result<Option<Tiering>, CliError> {
-    match old {
-        Some(old) => Ok(Some(Tiering {
-            idle_seconds: given.idle.unwrap_or(old.idle_seconds),
-            moves_max: given.max_moves.unwrap_or(old.moves_max),
-            rate: given.rate.map_or(old.rate, |rate| rate.0),
-            ..old
-        })),
-        None if given.idle.is_some() || given.max_moves.is_some() || given.rate.is_some() => Err(CliError::Usage {
-            what: "--idle, --max-moves and --rate apply only to a schedule with --fast-pool and --cheap-pool".into(),
-        }),
-        None => Ok(None),
-    }
-}
 
 pub fn settings(tiering: &Tiering) -> [(&'static str, String); 3] {
     let Tiering { fast, cheap, idle_seconds, moves_max, rate } = tiering;

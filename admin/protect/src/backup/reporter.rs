@@ -1,12 +1,11 @@
-//! Tells the cluster what a command has done to backups, for `ashlar protection`.
+//! Tells the cluster what an operator has done to backups, for `ashlar protection`.
 
-use crate::control::Control;
-use crate::output;
 use ashlar_backup::{BackupInfo, Backups};
 use ashlar_schedule::Service;
 use ashlar_schedule_core::protection::{self, BackupEvent};
 use ashlar_types::Name;
 use ashlar_types::control::VolumeInfo;
+use ashlar_wire_control::ControlClient;
 use std::collections::BTreeMap;
 use std::error::Error;
 use std::time::Duration;
@@ -14,31 +13,39 @@ use std::time::Duration;
 /// Backups are often verified or deleted because the cluster is lost, so its answer is not awaited for long.
 const CLUSTER_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// Without a cluster, it reports nothing.
-pub struct Reporter(pub Option<(Control, Backups)>);
+#[derive(Debug)]
+pub struct Reporter {
+    /// Without a cluster, nothing is reported.
+    pub cluster: Option<(ControlClient, Backups)>,
+    pub warn: fn(&str),
+}
 
 impl Reporter {
+    pub async fn saved(&self, backup: &BackupInfo) {
+        self.report(vec![(backup, BackupEvent::Saved(backup.data_at))]).await;
+    }
+
     /// Keeps the cluster from taking the backup for lost while its data is being freed, or if the command is killed.
-    pub async fn announce_deletion(&self, backup: &BackupInfo) {
-        if let Some((control, backups)) = self.0.as_ref().filter(|_| backup.cluster().is_some()) {
+    pub(super) async fn announce_deletion(&self, backup: &BackupInfo) {
+        if let Some((control, backups)) = self.cluster.as_ref().filter(|_| backup.cluster().is_some()) {
             // The report after the deletion makes up for a failure, or warns.
             let _ = record(control, backups, &[(backup, BackupEvent::Deleting(backup.data_at))]).await;
         }
     }
 
     /// The command has done its work either way, so a failure is only a warning.
-    pub async fn report(self, mut events: Vec<(&BackupInfo, BackupEvent)>) {
+    pub(super) async fn report(&self, mut events: Vec<(&BackupInfo, BackupEvent)>) {
         // The volume API keeps the records of its own backups.
         events.retain(|(backup, _)| backup.cluster().is_some());
-        let Some((control, backups)) = self.0.filter(|_| !events.is_empty()) else { return };
-        if let Err(error) = record(&control, &backups, &events).await {
-            output::note(&format!("warning: `ashlar protection` will not show this result: {error}"));
+        let Some((control, backups)) = self.cluster.as_ref().filter(|_| !events.is_empty()) else { return };
+        if let Err(error) = record(control, backups, &events).await {
+            (self.warn)(&format!("warning: `ashlar protection` will not show this result: {error}"));
         }
     }
 }
 
 async fn record(
-    control: &Control,
+    control: &ControlClient,
     backups: &Backups,
     events: &[(&BackupInfo, BackupEvent)],
 ) -> Result<(), Box<dyn Error>> {
@@ -58,18 +65,18 @@ async fn record(
             own.push((volume.first_id, *event));
         }
     }
-    Ok(protection::record(&Service(control.client().clone()), &own).await?)
+    Ok(protection::record(&Service(control.clone()), &own).await?)
 }
 
 /// The directory and the volume of backups that are all of one volume, if it still has its name. This spares most
 /// commands the list of all volumes.
-async fn only_volume(control: &Control, events: &[(&BackupInfo, BackupEvent)]) -> Option<(String, VolumeInfo)> {
+async fn only_volume(control: &ControlClient, events: &[(&BackupInfo, BackupEvent)]) -> Option<(String, VolumeInfo)> {
     let (first, _) = events.first()?;
     let identity = first.volume_identity()?;
     if events.iter().any(|(backup, _)| backup.directory != first.directory) {
         return None;
     }
-    let volume = control.volume(Name::new(&first.volume).ok()?).await.ok()?;
+    let volume = ashlar_ops::volume(control, &Name::new(&first.volume).ok()?).await.ok()?;
     let is_owner = volume.identity() == Some(identity);
     is_owner.then(|| (first.directory.clone(), volume))
 }

@@ -31,6 +31,7 @@ pub fn next_step(mirror: &Mirror) -> Option<String> {
     };
     let is_replica = *role == MirrorRole::Replica;
     Some(match mirror.state() {
+        S::Mirroring if mirror.is_paused() => format!("it is paused; {}", run("resume", !is_replica)),
         S::WaitingForPeer | S::FirstCopy | S::Mirroring | S::HandingOver | S::Resyncing => return None,
         S::HandedOver => format!("{}, which loses nothing", run("failover", is_replica)),
         S::SplitBrain => match mirror.term.cmp(&mirror.peer_state()?.term) {

@@ -1,0 +1,102 @@
+//! Enables and changes mirrors, and takes them through changes of roles.
+
+pub mod advice;
+mod loss;
+pub mod outcome;
+mod runner;
+
+pub use loss::Loss;
+pub use runner::{Event, Runner, Task};
+
+use crate::{ProtectError, require_level};
+use ashlar_mirror::{now_ms, random_id};
+use ashlar_mirror_core::procedure::Stage;
+use ashlar_mirror_link::{LinkError, peers};
+use ashlar_types::control::ControlRequest;
+use ashlar_types::mirror::{
+    Mirror, MirrorAction, MirrorChange, MirrorId, MirrorList, MirrorQuery, MirrorSettings, MirrorState,
+};
+use ashlar_types::{Level, Name};
+use ashlar_wire_control::{ControlClient, ControlClientError, MetadataService, if_understood};
+
+/// The peer checks a new replica only when its first copy gets its turn, which can take hours.
+const QUEUE_MS: u64 = 5000;
+
+pub async fn list(service: &dyn MetadataService, query: MirrorQuery) -> Result<MirrorList, ControlClientError> {
+    let listed: Option<MirrorList> = if_understood(service.call(ControlRequest::MirrorList(Box::new(query))).await)?;
+    // A node that predates mirrors can only lead a cluster that has none.
+    Ok(listed.unwrap_or_default())
+}
+
+/// Fails unless this cluster can mirror to the peer.
+pub async fn check_peer(control: &ControlClient, peer: &Name) -> Result<(), ProtectError> {
+    require_level(control, Level::FIVE, "mirroring requires").await?;
+    let is_known = peers(control).await?.iter().any(|known| known.name == *peer);
+    if is_known { Ok(()) } else { Err(LinkError::UnknownPeer(peer.clone()).into()) }
+}
+
+/// Creates this side of a mirror, after [`check_peer`]. Run the stage of [`acceptance`] next, which removes the mirror
+/// again if the peer refuses it.
+pub async fn enable(
+    service: &dyn MetadataService,
+    name: Name,
+    volumes: Vec<Name>,
+    peer: Name,
+    settings: MirrorSettings,
+) -> Result<Mirror, ProtectError> {
+    for volume in &volumes {
+        // Nothing would mark the replica as incomplete.
+        if ashlar_backup::is_being_restored(&ashlar_ops::volume(service, volume).await?) {
+            return Err(ProtectError::Refused(format!(
+                "cannot mirror volume {volume}: it holds an unfinished restore"
+            )));
+        }
+    }
+    let action = MirrorAction::Enable { peer, volumes, settings };
+    let change = MirrorChange { id: MirrorId(random_id()), name, expected: None, at: now_ms(), action };
+    let mut created: MirrorList = service.call(change.into()).await?;
+    Ok(created.mirrors.pop().ok_or_else(|| ControlClientError::missing("mirror"))?)
+}
+
+/// The stage that waits for the peer to accept new mirrors, and with `wait` also for their first copies.
+pub async fn acceptance(
+    service: &dyn MetadataService,
+    new: &[Mirror],
+    wait: bool,
+) -> Result<Stage, ControlClientError> {
+    let peer = new.first().map(|mirror| mirror.peer.clone());
+    let all = list(service, MirrorQuery { peer, ..MirrorQuery::default() }).await?.mirrors;
+    let is_ahead = |other: &Mirror| other.state() == MirrorState::FirstCopy && new.iter().all(|it| it.id != other.id);
+    let may_queue = new.len() > 1 || all.iter().any(is_ahead);
+    Ok(Stage::Accept { queued_at: (may_queue && !wait).then(|| now_ms() + QUEUE_MS), wait })
+}
+
+#[derive(Clone, Debug)]
+pub enum Change {
+    Settings { rpo_seconds: Option<u64>, keep: Option<u32>, pool: Option<Name> },
+    Pause,
+    Resume,
+}
+
+/// Changes a mirror on its primary.
+pub async fn change(
+    service: &dyn MetadataService,
+    mirror: &Mirror,
+    change: Change,
+) -> Result<MirrorList, ProtectError> {
+    let has_replica = mirror.peer_state().is_some_and(|peer| !peer.points.is_empty() || peer.incoming_bytes.is_some());
+    let key = Mirror::PAUSE_NOTE.to_owned();
+    let action = match change {
+        Change::Settings { pool: Some(_), .. } if has_replica => {
+            let why = "its replica exists already; disable the mirror and enable it again";
+            return Err(ProtectError::Refused(format!("cannot change the pool of mirror {}: {why}", mirror.name)));
+        }
+        Change::Settings { rpo_seconds, keep, pool } => MirrorAction::Set { rpo_seconds, keep, pool },
+        Change::Pause => {
+            require_level(service, Level::SIX, "pausing a mirror requires").await?;
+            MirrorAction::Note { key, value: Some(mirror.term.to_string()) }
+        }
+        Change::Resume => MirrorAction::Note { key, value: None },
+    };
+    Ok(service.call(mirror.change(now_ms(), action).into()).await?)
+}
