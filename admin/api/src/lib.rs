@@ -10,6 +10,7 @@ mod metrics;
 mod monitor;
 mod routes;
 mod target;
+mod tasks;
 mod tenant;
 
 pub use http::{DASHBOARD_PATH, redirect_browsers};

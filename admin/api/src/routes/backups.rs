@@ -26,7 +26,7 @@ pub struct Backup {
     error: Option<String>,
 }
 
-/// Lists backups, newest first. The Block Storage API creates and restores them.
+/// Lists projects' backups, newest first.
 #[utoipa::path(get, path = "/backups", params(Paging), responses((status = 200, body = Page<Backup>)))]
 pub async fn list_backups(call: Call, Query(paging): Query<Paging>) -> Result<Json<Page<Backup>>> {
     let (catalog, caller) = (call.admin.monitor.catalog().await?, &call.caller);

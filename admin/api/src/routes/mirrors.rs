@@ -25,6 +25,7 @@ pub struct Mirror {
     /// The achieved RPO. Null until the first copy is complete.
     lag_seconds: Option<f64>,
     rpo_missed: bool,
+    paused: bool,
     /// The bytes that an unfinished transfer has written.
     transferred: Option<u64>,
     /// Why the last step failed, in either cluster.
@@ -39,6 +40,8 @@ pub struct MirrorDetail {
     points: Vec<MirrorPoint>,
     /// How many delivered points each side keeps.
     keep: u32,
+    /// Whether the peer was promoted more recently than this side.
+    superseded: bool,
     /// Snapshots with writes that a resync or a failover has set aside.
     kept_snapshots: Vec<String>,
     /// The last complete transfer to this cluster.
@@ -95,6 +98,7 @@ pub async fn show_mirror(call: Call, Path(id): Path<String>) -> Result<Json<Mirr
         volumes: mirror.members.iter().map(volume).collect(),
         points: mirror.points.iter().rev().map(|point| describe_point(mirror, point)).collect(),
         keep: mirror.settings.keep,
+        superseded: mirror.peer_state().is_some_and(|peer| peer.term > mirror.term),
         kept_snapshots: mirror.kept.iter().map(ToString::to_string).collect(),
         last_transfer: mirror.last_transfer.map(|traffic| MirrorTransfer {
             data_bytes: traffic.data_bytes,
@@ -127,6 +131,7 @@ fn summary(mirror: &Record, now_ms: u64) -> Mirror {
         rpo_seconds: mirror.settings.rpo_seconds,
         lag_seconds: mirrors::lag_seconds(mirror, now_ms),
         rpo_missed: mirrors::misses_rpo(mirror, now_ms),
+        paused: mirror.is_paused(),
         transferred: mirrors::transferred_bytes(mirror),
         error: mirrors::error(mirror),
     }

@@ -17,6 +17,7 @@ pub mod openapi;
 mod overview;
 mod paging;
 mod pools;
+mod protect;
 mod protection;
 mod schedules;
 mod session;
@@ -84,8 +85,6 @@ pub fn all() -> Vec<RouteGroup> {
         .routes(routes!(volume_changes::set_qos))
         .routes(routes!(bin::restore_volume))
         .routes(routes!(bin::purge_volume))
-        .routes(routes!(schedules::pause_schedule))
-        .routes(routes!(schedules::resume_schedule))
         .routes(routes!(jobs::pause_job))
         .routes(routes!(jobs::resume_job))
         .routes(routes!(jobs::cancel_job));
@@ -103,7 +102,7 @@ pub fn all() -> Vec<RouteGroup> {
         .routes(routes!(identity::roles::revoke_role))
         .routes(routes!(identity::projects::create_project))
         .routes(routes!(identity::projects::delete_project));
-    vec![
+    let mut groups = vec![
         (None, public),
         (Some(Permission::SignIn), sign_in),
         (Some(Permission::SeeVolumes), see_volumes),
@@ -113,7 +112,9 @@ pub fn all() -> Vec<RouteGroup> {
         (Some(Permission::Administer), administer),
         (Some(Permission::SeeUsers), see_users),
         (Some(Permission::ChangeUsers), change_users),
-    ]
+    ];
+    groups.extend(protect::groups());
+    groups
 }
 
 #[derive(Serialize, ToSchema)]

@@ -1,19 +1,13 @@
-//! Schedules of snapshots and backups.
+//! The list of schedules.
 
 use super::paging::{Page, Paging};
-use crate::error::{Error, Result};
-use crate::http::{Call, Path, Query};
-use crate::unix_now;
-use ashlar_schedule_types::{Policy, Schedule as Record, Stored};
-use ashlar_types::control::ControlError;
-use ashlar_wire_control::{ControlClientError, records};
+use super::protect::schedule_settings::ScheduleSettings;
+use crate::error::Result;
+use crate::http::{Call, Query};
+use ashlar_schedule_types::{Policy, Schedule as Record};
 use axum::Json;
-use axum::response::NoContent;
 use serde::Serialize;
 use utoipa::ToSchema;
-
-/// The scheduler changes the same record at the start and the end of each run.
-const ATTEMPTS_MAX: usize = 8;
 
 #[derive(Serialize, ToSchema)]
 pub struct Schedule {
@@ -23,7 +17,7 @@ pub struct Schedule {
     action: &'static str,
     /// Such as "volume db" or "pool fast".
     target: String,
-    /// Whether it backs up the cluster's metadata. Only the CLI changes such a schedule.
+    /// Whether it backs up the cluster's metadata. Such a schedule is changed under `/metadata-schedules`.
     of_metadata: bool,
     /// The peer whose mirrors have brought the schedule.
     peer: Option<String>,
@@ -39,6 +33,7 @@ pub struct Schedule {
     /// Null while it is paused or on standby.
     next_run_at: Option<u64>,
     last_success_at: Option<u64>,
+    settings: ScheduleSettings,
 }
 
 /// Lists schedules by name, beginning with those that fail or are overdue. A search covers names, targets and states.
@@ -67,40 +62,6 @@ fn describe(schedule: &Record, now: u64) -> Schedule {
         error: schedule.problem(now),
         next_run_at: schedule.next_run_at(),
         last_success_at: schedule.progress.succeeded_at,
+        settings: ScheduleSettings::of(schedule),
     }
-}
-
-/// Pauses a schedule. Its snapshots or backups stay.
-#[utoipa::path(post, path = "/schedules/{id}/pause", responses((status = 204)))]
-pub async fn pause_schedule(call: Call, Path(id): Path<String>) -> Result<NoContent> {
-    set_paused(&call, &id, true).await
-}
-
-/// Resumes a paused schedule. One run replaces all that it has missed.
-#[utoipa::path(post, path = "/schedules/{id}/resume", responses((status = 204)))]
-pub async fn resume_schedule(call: Call, Path(id): Path<String>) -> Result<NoContent> {
-    set_paused(&call, &id, false).await
-}
-
-async fn set_paused(call: &Call, name: &str, paused: bool) -> Result<NoContent> {
-    for _ in 0..ATTEMPTS_MAX {
-        let stored = read(call, name).await?;
-        if stored.schedule.is_of_metadata() {
-            return Err(Error::forbidden("The API may not change backups of the metadata. Use `ashlar schedule`."));
-        }
-        let mut changed = stored.schedule.clone();
-        changed.set_policy(Policy { paused, ..changed.policy.clone() }, unix_now()).map_err(Error::invalid)?;
-        let result = call.admin.control.request(stored.replace(&changed)).await;
-        if !matches!(result, Err(ControlClientError::Refused(ControlError::Conflict(_)))) {
-            call.admin.monitor.invalidate_schedules();
-            return result.map(|_| NoContent).map_err(Error::from);
-        }
-    }
-    Err(Error::conflict("The schedule keeps changing. Try again."))
-}
-
-async fn read(call: &Call, name: &str) -> Result<Stored> {
-    let (_, all) = records::list(&call.admin.control, ashlar_schedule_types::KEY_PREFIX).await?;
-    let found = all.iter().filter_map(Stored::from_record).find(|stored| stored.schedule.name.as_str() == name);
-    found.ok_or_else(|| Error::not_found("schedule", name))
 }
