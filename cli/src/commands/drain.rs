@@ -89,11 +89,7 @@ impl Drain {
             }
             // A member that is down leaves at once: the job knows of the copies that are still being made in its place.
             let now = match placement::copies_on(&view, self.id) {
-                0 => {
-                    let job =
-                        move_job::status(control).await?.jobs.into_iter().find(|job| job.goal.osd() == Some(self.id));
-                    job.map_or(0, |job| usize::try_from(job.left).unwrap_or(usize::MAX))
-                }
+                0 => drain::copies_left(&view, &move_job::status(control).await?, self.id),
                 copies => copies,
             };
             if now != left {

@@ -3,6 +3,8 @@
 use ashlar_types::OsdId;
 use ashlar_types::control::ControlRequest;
 use ashlar_types::layout::{MovePlan, OsdChange, Supposition};
+use ashlar_types::recovery::RecoveryStatus;
+use ashlar_types::view::ClusterView;
 use ashlar_wire_control::{ControlClientError, MetadataService};
 
 #[derive(Debug)]
@@ -22,6 +24,15 @@ pub async fn check(service: &dyn MetadataService, osds: &[OsdId]) -> Result<Drai
 /// Returns the number of copies that the plan leaves on these OSDs.
 pub fn stuck(plan: &MovePlan, osds: &[OsdId]) -> u32 {
     osds.iter().filter_map(|osd| plan.copies.get(osd)).map(|(_, after)| *after).sum()
+}
+
+/// Returns the number of copies that have yet to move before an OSD can be removed.
+pub fn copies_left(view: &ClusterView, recovery: &RecoveryStatus, osd: OsdId) -> usize {
+    match view.pgs.values().filter(|config| config.is_member(osd)).count() {
+        // An OSD that is down leaves its PGs at once, before its copies have been rebuilt.
+        0 => recovery.jobs.iter().find(|job| job.goal.osd() == Some(osd)).map_or(0, |job| job.left as usize),
+        copies => copies,
+    }
 }
 
 #[cfg(test)]
