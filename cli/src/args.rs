@@ -1,5 +1,6 @@
 //! The command line: its spelling, which other people's scripts rely on, and nothing else.
 
+mod agent;
 mod attach;
 mod audit;
 pub mod backup;
@@ -48,6 +49,7 @@ mod volume;
 mod wipe;
 mod wipe_freed;
 
+pub use agent::AgentArgs;
 pub use attach::AttachCommand;
 pub use audit::AuditCommand;
 pub use bin::{BinCommand, DeleteArgs, PurgeArgs};
@@ -255,6 +257,8 @@ pub enum Command {
     Gateway(GatewayCommand),
     /// Run the volume API (OpenStack Block Storage v3) in the foreground
     Api(DaemonArgs),
+    /// Run the agent that manages this host's disks for the dashboard
+    Agent(AgentArgs),
     /// Run the CSI plugin for Kubernetes in the foreground
     Csi(DaemonArgs),
     /// Print a shell completion script

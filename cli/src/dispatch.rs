@@ -51,6 +51,7 @@ pub fn run(command_line: CommandLine, given: &ArgMatches) -> Result<Output, CliE
         Command::Events(args) => ask(place, async |control, _| commands::events::run(control, &args, json).await),
         Command::Upgrade(command) => ask(place, async |control, _| commands::upgrade::run(control, command).await),
         Command::Api(args) => daemon::api::run(&args),
+        Command::Agent(args) => block_on(daemon::agent::run(place, args)),
         Command::Csi(args) => daemon::csi::run(&args),
         Command::Osd(osd) => match (osd.command, osd.daemon) {
             (Some(action), _) => osd_action(place, action),

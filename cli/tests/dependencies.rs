@@ -216,6 +216,7 @@ const ALLOWED: &[(&str, &[&str], &[&str])] = &[
     (
         "ashlar-deploy",
         &[
+            "ashlar-admin-api",
             "ashlar-api-daemon",
             "ashlar-csi",
             "ashlar-gateway",

@@ -3,7 +3,9 @@
 //! Reads are answered from memory (`monitor`), so they stay fast with many volumes and work while the metadata service is down.
 //! Changes never rely on that cache. Those to a project's volume go through the volume API (`tenant`), which enforces quotas.
 
+pub mod agent;
 mod connection;
+pub mod deployment;
 mod error;
 mod http;
 mod metrics;
@@ -23,6 +25,7 @@ use ashlar_volume_api::http::Logins;
 use ashlar_volume_api::service::Service;
 use ashlar_wire_control::ControlClient;
 use axum::Router;
+use deployment::Deployment;
 use monitor::Monitor;
 use quick_cache::sync::Cache;
 use std::path::PathBuf;
@@ -36,6 +39,7 @@ pub struct Options {
     pub cluster: ClusterId,
     pub control: ControlClient,
     pub service: Arc<Service>,
+    pub deployment: Arc<dyn Deployment>,
     pub logins: Arc<dyn Logins>,
     /// The routes of the Block Storage API, which are called in this process.
     pub volume_api: Router,
@@ -55,6 +59,7 @@ pub struct Admin {
     control: ControlClient,
     cluster: ClusterId,
     service: Arc<Service>,
+    deployment: Arc<dyn Deployment>,
     logins: Arc<dyn Logins>,
     volume_api: Router,
     cookie: http::Cookie,
@@ -65,10 +70,20 @@ pub struct Admin {
 
 impl Admin {
     pub fn new(options: Options) -> Arc<Admin> {
-        let Options { cluster, control, service, logins, volume_api, is_https, history_file } = options;
+        let Options { cluster, control, service, deployment, logins, volume_api, is_https, history_file } = options;
         let monitor = Monitor::new(cluster, control.clone(), service.clone(), history_file);
         let cookie = http::Cookie::new(cluster, is_https);
-        Arc::new(Admin { control, cluster, service, logins, volume_api, cookie, monitor, nbd_tls: Cache::new(64) })
+        Arc::new(Admin {
+            control,
+            cluster,
+            service,
+            deployment,
+            logins,
+            volume_api,
+            cookie,
+            monitor,
+            nbd_tls: Cache::new(64),
+        })
     }
 
     /// Returns the routes under `/admin/v1` and `/dashboard`. They need [`Admin::watch_cluster`] to be running.

@@ -9,6 +9,7 @@ mod tls;
 use crate::config::{ApiConfig, KeystoneConfig, NotificationsConfig};
 use crate::error::DaemonError;
 use crate::{master_key, nbd_probe, openrc};
+use ashlar_admin_api::deployment::Deployment;
 use ashlar_admin_api::{Admin, ApiMetrics};
 use ashlar_http_client::https::pem;
 use ashlar_trust::hosts::host_name;
@@ -55,13 +56,19 @@ impl NbdProbe for AsClient {
 }
 
 /// Runs the daemon on a runtime of its own until `shutdown` completes. `config` must have passed [`ApiConfig::check`].
-pub fn run(config: ApiConfig, shutdown: impl Future<Output = ()>) -> Result<(), DaemonError> {
+pub fn run(
+    config: ApiConfig,
+    deployment: Arc<dyn Deployment>,
+    shutdown: impl Future<Output = ()>,
+) -> Result<(), DaemonError> {
     let (built, what) = match threads() {
         // The calling thread does the work itself, which saves a handover for each task.
         1 => (Builder::new_current_thread().enable_all().build(), "cannot start the I/O runtime"),
         threads => (Builder::new_multi_thread().worker_threads(threads).enable_all().build(), "cannot start threads"),
     };
-    built.map_err(|source| DaemonError::Start { what, source: source.into() })?.block_on(serve_api(config, shutdown))
+    built
+        .map_err(|source| DaemonError::Start { what, source: source.into() })?
+        .block_on(serve_api(config, deployment, shutdown))
 }
 
 /// Two are enough for thousands of requests a second, and leave the others to whoever works for those who ask.
@@ -69,7 +76,11 @@ fn threads() -> usize {
     std::thread::available_parallelism().map_or(1, usize::from).div_ceil(2).min(2)
 }
 
-async fn serve_api(config: ApiConfig, shutdown: impl Future<Output = ()>) -> Result<(), DaemonError> {
+async fn serve_api(
+    config: ApiConfig,
+    deployment: Arc<dyn Deployment>,
+    shutdown: impl Future<Output = ()>,
+) -> Result<(), DaemonError> {
     let daemon = |what| move |source: std::io::Error| DaemonError::Start { what, source: source.into() };
     let control = config.connect()?;
     tokio::spawn(control.clone().keep_renewed());
@@ -124,6 +135,7 @@ async fn serve_api(config: ApiConfig, shutdown: impl Future<Output = ()>) -> Res
         cluster,
         control: control.clone(),
         service: service.clone(),
+        deployment,
         logins,
         volume_api: volume_api.clone(),
         is_https: config.endpoint().starts_with("https:"),

@@ -6,6 +6,7 @@
 //! Results are returned for the caller to present; only progress and warnings go to standard error. Daemons are started
 //! as subcommands of the running program, which must therefore be `ashlar`.
 
+pub mod agent;
 pub mod ca;
 pub mod cluster;
 pub mod cluster_file;

@@ -7,8 +7,10 @@ use crate::output::Output;
 use ashlar_api_daemon::SHUTDOWN_GRACE;
 use ashlar_deploy::config::{self, ApiConfig};
 use ashlar_deploy::down;
+use ashlar_deploy::host::ApiDeployment;
 use rustix::thread::disable_transparent_huge_pages;
 use std::path::Path;
+use std::sync::Arc;
 use std::time::Duration;
 
 /// `EX_TEMPFAIL`, on which the systemd unit restarts the daemon.
@@ -30,7 +32,8 @@ pub fn run(args: &DaemonArgs) -> Result<Output, CliError> {
                 () = until_changed(&args.config, &running), if running.restart_on_change => has_changed = true,
             }
         };
-        ashlar_api_daemon::run(config, shutdown)?;
+        let deployment = Arc::new(ApiDeployment::new(&args.config));
+        ashlar_api_daemon::run(config, deployment, shutdown)?;
         if has_changed {
             std::process::exit(EXIT_RESTART);
         }

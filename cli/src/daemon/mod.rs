@@ -1,6 +1,7 @@
 //! What every daemon does around its own work: configuration, pid file, log, an orderly end.
 //! D1: a panic in any thread ends the process, however it was built: a daemon never goes on with a part of itself dead.
 
+pub mod agent;
 pub mod api;
 pub mod csi;
 pub mod gateway;

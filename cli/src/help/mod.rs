@@ -18,7 +18,7 @@ const GROUPS: [(&str, &[&str]); 7] = [
         "Monitoring",
         &["status", "health", "protection", "events", "df", "top", "perf", "metrics", "attach", "iscsi", "nvme"],
     ),
-    ("Cluster", &["host", "disk", "osd", "mds", "gateway", "api", "csi", "config", "upgrade"]),
+    ("Cluster", &["host", "disk", "osd", "mds", "gateway", "api", "agent", "csi", "config", "upgrade"]),
     ("Placement and repair", &["balance", "explain", "what-if", "scrub"]),
     ("Security", &["audit", "ca", "data-path", "identity", "key"]),
     ("Tools", &["doctor", "support-bundle", "completion", "chaos"]),
@@ -30,7 +30,7 @@ const EXAMPLES_SHOWN: usize = 3;
 
 const WITHOUT_CLUSTER: [&str; 10] =
     ["init", "join", "api", "csi", "completion", "chaos", "chaos sim", "osd inspect", "osd fsck", "osd survey"];
-const WITHOUT_JSON: [&str; 3] = ["api", "csi", "completion"];
+const WITHOUT_JSON: [&str; 4] = ["api", "agent", "csi", "completion"];
 
 const EXIT_STATUSES: [(&str, &str); 4] = [
     ("0", "The command succeeded"),

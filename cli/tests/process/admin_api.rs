@@ -2,6 +2,7 @@
 
 pub mod client;
 mod cluster;
+mod disks;
 mod roles;
 mod schedules;
 mod sessions;

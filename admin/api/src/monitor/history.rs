@@ -1,9 +1,11 @@
 //! The charts' history: I/O totals at four resolutions, for the cluster and a bounded number of projects and volumes.
 
+use super::device_history::DeviceHistory;
 use super::load::Traffic;
 use ashlar_types::VolumeId;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, VecDeque};
+use std::ops::RangeInclusive;
 use utoipa::ToSchema;
 
 const SERIES_MAX: usize = 500;
@@ -32,6 +34,12 @@ impl Range {
     pub fn step(self) -> u64 {
         RESOLUTIONS[self as usize].0
     }
+
+    /// The start of each point, oldest first.
+    fn times(self, now: u64) -> impl Iterator<Item = u64> {
+        let (step, count) = RESOLUTIONS[self as usize];
+        (0..count).rev().filter_map(move |back| Some((now / step).checked_sub(back)? * step))
+    }
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -44,15 +52,18 @@ pub enum Subject {
 #[derive(Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct History {
     sampled_at: u64,
-    cluster: Rings<ClusterPoint>,
+    cluster: Rings<Totals>,
     /// Idle subjects have no points: their load is zero wherever the cluster has a point.
     series: BTreeMap<Subject, Series>,
     /// The time of the newest I/O that was dropped for lack of room. Before it, no point does not mean no load.
     dropped_at: u64,
+    /// The history file stores it after the other fields, where version 0.2.0 has nothing.
+    #[serde(skip)]
+    pub devices: DeviceHistory,
 }
 
 #[derive(Debug, Default, PartialEq, Serialize, Deserialize)]
-struct ClusterPoint {
+pub struct Totals {
     seconds: u64,
     total: Traffic,
     used: Option<u64>,
@@ -68,7 +79,7 @@ struct Series {
 
 /// For each resolution, the points by their start time.
 #[derive(Debug, Default, PartialEq, Serialize, Deserialize)]
-struct Rings<T>([VecDeque<(u64, T)>; 4]);
+pub struct Rings<T>([VecDeque<(u64, T)>; 4]);
 
 pub struct Point {
     pub time: u64,
@@ -80,22 +91,15 @@ pub struct Point {
 impl History {
     /// Records rates per second. Further samples within the same second are ignored.
     pub fn record(&mut self, now: u64, rate: Traffic, used: Option<u64>, subjects: BTreeMap<Subject, Traffic>) {
-        let first = match now.checked_sub(self.sampled_at) {
-            Some(0) => return,
-            Some(..=GAP_SECONDS) => self.sampled_at + 1,
-            _ => now,
-        };
-        self.sampled_at = now;
-        self.cluster.update(first..=now, |point| {
-            *point = ClusterPoint { seconds: point.seconds + 1, total: point.total + rate, used: used.or(point.used) };
-        });
+        let Some(seconds) = seconds_since(&mut self.sampled_at, now) else { return };
+        self.cluster.record(seconds.clone(), rate, used);
         let mut has_room = true;
         for (subject, rate) in subjects.into_iter().filter(|(_, rate)| rate.iops() > 0.0) {
             has_room = has_room && self.admit(&subject, |it| it.active_at.max(it.viewed_at) + IDLE_SECONDS < now);
             match self.series.get_mut(&subject) {
                 Some(series) => {
                     series.active_at = now;
-                    series.totals.update(first..=now, |total| *total = *total + rate);
+                    series.totals.update(seconds.clone(), |total| *total = *total + rate);
                 }
                 None => self.dropped_at = now,
             }
@@ -127,24 +131,46 @@ impl History {
 
     /// Returns the whole range, oldest first, of a subject or of the cluster.
     pub fn points(&self, now: u64, range: Range, subject: Option<&Subject>) -> Vec<Point> {
-        let (step, count) = RESOLUTIONS[range as usize];
-        let series = subject.and_then(|subject| self.series.get(subject));
+        let Some(subject) = subject else { return self.cluster.points(now, range) };
+        let series = self.series.get(subject);
         let complete_since = series.map_or(self.dropped_at, |series| series.complete_since);
         let point = |time| {
-            let Some(cluster) = self.cluster.get(range, time) else { return Point { time, rate: None, used: None } };
-            let own = || series.and_then(|series| series.totals.get(range, time)).copied().unwrap_or_default();
-            let (total, used) = match subject {
-                None => (Some(cluster.total), cluster.used),
-                Some(_) => ((time > complete_since).then(own), None),
-            };
-            Point { time, rate: total.map(|total| total.per(cluster.seconds as f64)), used }
+            let own = series.and_then(|series| series.totals.get(range, time)).copied().unwrap_or_default();
+            let cluster = self.cluster.get(range, time).filter(|_| time > complete_since);
+            Point { time, rate: cluster.map(|cluster| own.per(cluster.seconds as f64)), used: None }
         };
-        (0..count).rev().filter_map(|back| (now / step).checked_sub(back)).map(|slot| point(slot * step)).collect()
+        range.times(now).map(point).collect()
+    }
+}
+
+/// Advances `sampled_at`, and returns the seconds that a sample stands for, unless this second already has one.
+pub fn seconds_since(sampled_at: &mut u64, now: u64) -> Option<RangeInclusive<u64>> {
+    let previous = std::mem::replace(sampled_at, now);
+    match now.checked_sub(previous) {
+        Some(0) => None,
+        Some(..=GAP_SECONDS) => Some(previous + 1..=now),
+        _ => Some(now..=now),
+    }
+}
+
+impl Rings<Totals> {
+    pub fn record(&mut self, seconds: RangeInclusive<u64>, rate: Traffic, used: Option<u64>) {
+        self.update(seconds, |point| {
+            *point = Totals { seconds: point.seconds + 1, total: point.total + rate, used: used.or(point.used) };
+        });
+    }
+
+    pub fn points(&self, now: u64, range: Range) -> Vec<Point> {
+        let point = |time| {
+            let totals = self.get(range, time);
+            Point { time, rate: totals.map(|it| it.total.per(it.seconds as f64)), used: totals.and_then(|it| it.used) }
+        };
+        range.times(now).map(point).collect()
     }
 }
 
 impl<T: Default> Rings<T> {
-    fn update(&mut self, seconds: std::ops::RangeInclusive<u64>, change: impl Fn(&mut T)) {
+    fn update(&mut self, seconds: RangeInclusive<u64>, change: impl Fn(&mut T)) {
         for (ring, (step, count)) in self.0.iter_mut().zip(RESOLUTIONS) {
             for time in seconds.clone().map(|second| second / step * step) {
                 if ring.back().is_none_or(|(newest, _)| *newest != time) {

@@ -39,11 +39,16 @@ impl HistoryFile {
 
     fn decode(&self, bytes: &[u8]) -> Option<History> {
         let (hash, body) = bytes.strip_prefix(self.heading.as_bytes())?.split_first_chunk::<32>()?;
-        if blake3::hash(body) == *hash { postcard::from_bytes(body).ok() } else { None }
+        if blake3::hash(body) != *hash {
+            return None;
+        }
+        let (mut history, devices) = postcard::take_from_bytes::<History>(body).ok()?;
+        history.devices = postcard::from_bytes(devices).unwrap_or_default();
+        Some(history)
     }
 
     pub fn encode(history: &History) -> Vec<u8> {
-        postcard::to_stdvec(history).expect("a history has only sized collections")
+        postcard::to_stdvec(&(history, &history.devices)).expect("a history has only sized collections")
     }
 
     pub fn write(&self, body: &[u8]) -> io::Result<()> {
@@ -61,6 +66,18 @@ impl HistoryFile {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::monitor::device_history::Device;
+    use crate::monitor::history::Range;
+
+    #[test]
+    fn a_history_without_devices_is_still_read() -> io::Result<()> {
+        let directory = tempfile::tempdir()?;
+        let open = || HistoryFile::open(directory.path().join("history"), ClusterId(1));
+        // Version 0.2.0: one point at second 100 in the first ring, without load and with 7 used bytes.
+        open()?.0.write(&[&[100_u8, 1, 100, 1][..], &[0; 24], &[1, 7], &[0; 5]].concat())?;
+        assert_eq!(open()?.1.points(100, Range::FiveMinutes, None).pop().and_then(|point| point.used), Some(7));
+        Ok(())
+    }
 
     #[test]
     fn only_an_intact_history_of_the_same_cluster_is_read_and_other_files_are_left_alone() -> io::Result<()> {
@@ -68,6 +85,7 @@ mod tests {
         let open = |cluster| HistoryFile::open(directory.path().join("history"), ClusterId(cluster));
         let (file, mut history) = open(1)?;
         history.record(1000, Default::default(), Some(7), Default::default());
+        history.devices.record(1000, [(Device::Host("a".into()), Some(Default::default()))].into());
         file.write(&HistoryFile::encode(&history))?;
         assert_eq!(open(1)?.1, history);
         assert_eq!(open(2)?.1, History::default());

@@ -2,6 +2,7 @@
 
 pub mod catalog;
 pub mod cluster;
+pub mod device_history;
 mod feed;
 pub mod history;
 mod history_file;
@@ -22,6 +23,7 @@ use ashlar_volume_api::service::Service;
 use ashlar_wire_control::ControlClient;
 use catalog::Catalog;
 use cluster::ClusterState;
+use device_history::Device;
 use feed::Feed;
 use history::{History, Point, Range, Subject};
 use history_file::HistoryFile;
@@ -125,6 +127,10 @@ impl Monitor {
             history.follow(now, subject);
         }
         history.points(now, range, subject)
+    }
+
+    pub fn device_chart(&self, range: Range, device: Device) -> Vec<Point> {
+        self.history().devices.view(unix_now(), range, device)
     }
 
     /// Makes later reads include all changes made so far.

@@ -6,7 +6,7 @@ use super::feed::Feed;
 use super::history::Subject;
 use super::index::Indexed;
 use super::load::{Loads, Traffic};
-use super::{Monitor, protection, stages};
+use super::{Monitor, device_history, protection, stages};
 use crate::error::{Error, ErrorCode, Result};
 use crate::unix_now;
 use ashlar_types::control::{ControlReply, ControlRequest, SpaceReport};
@@ -162,6 +162,9 @@ impl Monitor {
         }
         let capacity = self.cluster.last().ok().map(|state| state.capacity()).filter(|capacity| capacity.total > 0);
         self.history().record(unix_now(), loads.cluster, capacity.map(|capacity| capacity.used), subjects);
+        if let Ok(state) = self.cluster.last() {
+            self.history().devices.record(unix_now(), device_history::sample(&state.snapshot, loads));
+        }
     }
 
     async fn save_regularly(&self) {

@@ -1,8 +1,10 @@
 //! The history of load and capacity, as columns for charts.
 
+use super::{hosts, osds};
 use crate::error::Result;
 use crate::http::{Call, Path, Query};
-use crate::monitor::history::{Range, Subject};
+use crate::monitor::device_history::Device;
+use crate::monitor::history::{Point, Range, Subject};
 use crate::monitor::load::Load;
 use axum::Json;
 use serde::{Deserialize, Serialize};
@@ -30,7 +32,7 @@ pub struct History {
     write_bytes: Vec<Option<f64>>,
     read_latency_ms: Vec<Option<f64>>,
     write_latency_ms: Vec<Option<f64>>,
-    /// Raw bytes. Only the cluster's history has them.
+    /// Raw bytes. Projects and volumes have none.
     used: Vec<Option<u64>>,
 }
 
@@ -38,7 +40,7 @@ pub struct History {
 #[utoipa::path(get, path = "/history", params(Period), responses((status = 200, body = History)))]
 pub async fn show_history(call: Call, Query(period): Query<Period>) -> Json<History> {
     let project = (!call.caller.sees_all()).then(|| Subject::Project(call.caller.project_id.clone()));
-    columns(&call, period.range, project)
+    columns(period.range, &call.admin.monitor.chart(period.range, project.as_ref()))
 }
 
 /// Shows the history of a volume.
@@ -51,11 +53,28 @@ pub async fn show_volume_history(
     let catalog = call.admin.monitor.catalog().await?;
     // No volume has the id 0, so one whose creation failed shows no load.
     let volume = catalog.find(&call.caller, &id)?.info.as_ref().map(|info| info.first_id).unwrap_or_default();
-    Ok(columns(&call, period.range, Some(Subject::Volume(volume))))
+    Ok(columns(period.range, &call.admin.monitor.chart(period.range, Some(&Subject::Volume(volume)))))
 }
 
-fn columns(call: &Call, range: Range, subject: Option<Subject>) -> Json<History> {
-    let points = call.admin.monitor.chart(range, subject.as_ref());
+/// Shows the history of a host's OSDs that were up.
+#[utoipa::path(get, path = "/hosts/{name}/history", params(Period), responses((status = 200, body = History)))]
+pub async fn show_host_history(
+    call: Call,
+    Path(name): Path<String>,
+    Query(period): Query<Period>,
+) -> Result<Json<History>> {
+    hosts::find(&call, &name).await?;
+    Ok(columns(period.range, &call.admin.monitor.device_chart(period.range, Device::Host(name))))
+}
+
+/// Shows the history of an OSD.
+#[utoipa::path(get, path = "/osds/{id}/history", params(Period), responses((status = 200, body = History)))]
+pub async fn show_osd_history(call: Call, Path(id): Path<u32>, Query(period): Query<Period>) -> Result<Json<History>> {
+    let osd = osds::find(&call.admin.monitor.cluster().await?.snapshot.view, id)?.id;
+    Ok(columns(period.range, &call.admin.monitor.device_chart(period.range, Device::Osd(osd))))
+}
+
+fn columns(range: Range, points: &[Point]) -> Json<History> {
     let column = |pick: fn(Load) -> Option<f64>| -> Vec<_> { points.iter().map(|it| pick(it.rate?.into())).collect() };
     Json(History {
         step: range.step(),

@@ -5,15 +5,19 @@ mod backups;
 mod bin;
 mod charts;
 mod clients;
+mod disks;
 mod drain;
 mod health;
+mod hosts;
 mod identity;
 mod jobs;
 mod latency;
 mod logs;
 mod maintenance;
+mod membership;
 mod mirrors;
 pub mod openapi;
+mod osds;
 mod overview;
 mod paging;
 mod pools;
@@ -66,6 +70,13 @@ pub fn all() -> Vec<RouteGroup> {
     let see_cluster = OpenApiRouter::new()
         .routes(routes!(health::show_health))
         .routes(routes!(topology::show_topology))
+        .routes(routes!(hosts::list_hosts))
+        .routes(routes!(hosts::show_host))
+        .routes(routes!(charts::show_host_history))
+        .routes(routes!(membership::plan_host_removal))
+        .routes(routes!(osds::show_osd))
+        .routes(routes!(osds::show_osd_latency))
+        .routes(routes!(charts::show_osd_history))
         .routes(routes!(drain::plan_drain))
         .routes(routes!(pools::list_pools))
         .routes(routes!(latency::show_latency))
@@ -88,7 +99,15 @@ pub fn all() -> Vec<RouteGroup> {
         .routes(routes!(jobs::pause_job))
         .routes(routes!(jobs::resume_job))
         .routes(routes!(jobs::cancel_job));
-    let administer = OpenApiRouter::new();
+    let administer = OpenApiRouter::new()
+        .routes(routes!(membership::invite_host))
+        .routes(routes!(membership::withdraw_invitation))
+        .routes(routes!(membership::remove_host))
+        .routes(routes!(disks::scan_disks))
+        .routes(routes!(disks::add_disk))
+        .routes(routes!(disks::adopt_disk))
+        .routes(routes!(disks::replace_osd))
+        .routes(routes!(disks::remove_osd));
     let see_users = OpenApiRouter::new()
         .routes(routes!(identity::users::list_users))
         .routes(routes!(identity::projects::list_projects))

@@ -20,24 +20,26 @@ pub struct Topology {
     daemons: Vec<Daemon>,
 }
 
-#[derive(Serialize, ToSchema)]
-struct Host {
+#[derive(Default, Serialize, ToSchema)]
+pub struct Host {
     name: String,
     /// Empty if it is not set.
     zone: String,
     /// Empty if it is not set.
     rack: String,
     maintenance_until: Option<u64>,
-    osds: Vec<Osd>,
+    pub osds: Vec<Osd>,
 }
 
 #[derive(Serialize, ToSchema)]
-struct Osd {
-    id: u32,
+pub struct Osd {
+    pub id: u32,
     up: bool,
     /// Whether it is mounting its store.
     starting: bool,
     placement: Placement,
+    /// In percent of the share that its size calls for.
+    weight: u32,
     class: Option<String>,
     size: u64,
     used: Option<u64>,
@@ -102,6 +104,15 @@ pub async fn show_topology(call: Call) -> Result<Json<Topology>> {
     Ok(Json(Topology { hosts: hosts(&state, &call.admin.monitor.loads()), daemons: daemons(&state.snapshot) }))
 }
 
+/// Also describes a host without OSDs.
+pub fn host(state: &ClusterState, loads: &Loads, name: &str) -> Host {
+    hosts(state, loads).into_iter().find(|host| host.name == name).unwrap_or_else(|| {
+        let layout = state.snapshot.view.layout.as_ref();
+        let maintenance_until = layout.and_then(|layout| layout.operations.maintenance.get(name).copied());
+        Host { name: name.to_owned(), maintenance_until, ..Host::default() }
+    })
+}
+
 fn hosts(state: &ClusterState, loads: &Loads) -> Vec<Host> {
     let Snapshot { view, usage, recovery, .. } = &*state.snapshot;
     let layout = view.layout.clone().unwrap_or_default();
@@ -124,6 +135,7 @@ fn hosts(state: &ClusterState, loads: &Loads) -> Vec<Host> {
                 Some(_) if is_moving => Placement::Draining,
                 Some(_) => Placement::Out,
             },
+            weight: place.weight,
             class: layout.classes.get(id).map(ToString::to_string),
             size: info.capacity,
             used: usage.get(id).map(|usage| usage.used),

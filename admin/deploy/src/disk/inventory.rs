@@ -50,8 +50,62 @@ pub enum State {
     Error(String),
 }
 
+impl State {
+    /// Returns the state's name in JSON, and its explanation.
+    pub fn describe(&self, own_cluster: Option<&str>) -> (&'static str, String) {
+        let explicit = |what| format!("{what}; used only if named with --disk");
+        let held = |[own, other]: [&'static str; 2], what: &str, cluster: &ClusterId, ids: &[OsdId]| {
+            let ids = ids.iter().map(OsdId::to_string).collect::<Vec<_>>().join(", ");
+            match own_cluster.map(|own| own == cluster.to_string()) {
+                Some(true) => (own, format!("holds {what}{ids} of this cluster")),
+                Some(false) => (other, format!("holds {what}{ids} of another cluster ({cluster})")),
+                None => (other, format!("holds {what}{ids} of cluster {cluster}")),
+            }
+        };
+        match self {
+            State::Blank => ("blank", "blank and unused".into()),
+            State::Mounted(target) => ("mounted", format!("mounted on {target}")),
+            State::Swap => ("swap", "in use as swap".into()),
+            State::Partitions(names) => ("partitions", format!("has partitions ({})", names.join(", "))),
+            State::Holders(names) => ("holders", format!("in use by {}", names.join(", "))),
+            State::ReadOnly => ("read_only", "read-only".into()),
+            State::NoPermission => ("no_permission", "no permission to open it; run as root".into()),
+            State::Osd(cluster, ids) => held(["osd", "other_osd"], "", cluster, ids),
+            State::Cache(cluster, ids) => held(["cache", "other_cache"], "the cache of ", cluster, ids),
+            State::Virtual => ("virtual", explicit("virtual device")),
+            State::Removable => ("removable", explicit("removable")),
+            State::Multipath => ("multipath", explicit("one of several paths to a disk")),
+            State::Zoned { is_host_managed: true } => {
+                ("zoned", "host-managed zoned device (SMR or ZNS), which accepts only sequential writes".into())
+            }
+            State::Zoned { is_host_managed: false } => {
+                ("zoned", explicit("host-aware zoned device (SMR), which is slow at random writes"))
+            }
+            State::TooSmall => ("too_small", "too small for an OSD".into()),
+            State::InUse => ("in_use", "in use by another process".into()),
+            State::Signature(found) => ("signature", format!("holds {found}")),
+            State::Error(error) => ("error", error.clone()),
+        }
+    }
+}
+
 pub fn list() -> Result<Vec<Disk>, DeployError> {
     Machine::local().disks()
+}
+
+/// Examines only these whole disks or files, and leaves out those that are absent.
+pub(crate) fn named(paths: &[PathBuf]) -> Vec<Disk> {
+    let machine = Machine::local();
+    let others = machine.surroundings();
+    let examine = |path: &PathBuf| {
+        if let Some(size) = path.metadata().ok().filter(|found| found.is_file()).map(|file| file.len()) {
+            let (device, state) = (path.clone(), held_osds(path).unwrap_or_else(|| check_contents(path, size)));
+            return Some(Disk { device, path: path.clone(), model: String::new(), size, is_rotational: false, state });
+        }
+        let is_it = |sys: &&PathBuf| machine.node(sys).is_some_and(|node| super::names::is_same(node, path));
+        machine.disk(others.all.iter().find(is_it)?, &others)
+    };
+    paths.iter().filter_map(examine).collect()
 }
 
 /// The name of a device in `/dev/disk/by-id`, if it has one.
@@ -119,11 +173,14 @@ impl Machine {
     fn disks(&self) -> Result<Vec<Disk>, DeployError> {
         let path = self.root.join("sys/block");
         path.read_dir().map_err(|source| DeployError::File { action: "read", path: path.clone(), source })?;
-        let mut all = entries(&path);
-        all.retain(|sys| self.node(sys).is_some());
-        let others =
-            Surroundings { all, loops: self.loops(), written: users::open_for_writing(&self.root.join("proc")) };
+        let others = self.surroundings();
         Ok(others.all.iter().filter_map(|sys| self.disk(sys, &others)).collect())
+    }
+
+    fn surroundings(&self) -> Surroundings {
+        let mut all = entries(&self.root.join("sys/block"));
+        all.retain(|sys| self.node(sys).is_some());
+        Surroundings { all, loops: self.loops(), written: users::open_for_writing(&self.root.join("proc")) }
     }
 
     fn node(&self, sys: &Path) -> Option<&PathBuf> {
@@ -201,12 +258,8 @@ fn examine(sys: &Path, others: &Surroundings, device: &Path, size: u64) -> State
         State::Holders(holders)
     } else if text(sys, "ro") == "1" {
         State::ReadOnly
-    } else if let Some((cluster, _)) = owner(device) {
-        let osds: Vec<OsdId> = osds_with_disk_on(device).map(|(_, id)| id).collect();
-        match osds.is_empty() {
-            true => State::Cache(cluster, ashlar_osd::owners(device).into_iter().map(|((_, id), _)| id).collect()),
-            false => State::Osd(cluster, osds),
-        }
+    } else if let Some(state) = held_osds(device) {
+        state
     } else if zones.starts_with("host-") {
         State::Zoned { is_host_managed: zones == "host-managed" }
     } else if is_kind(&VIRTUAL) {
@@ -224,6 +277,15 @@ fn examine(sys: &Path, others: &Surroundings, device: &Path, size: u64) -> State
     } else {
         check_contents(device, size)
     }
+}
+
+fn held_osds(device: &Path) -> Option<State> {
+    let (cluster, _) = owner(device)?;
+    let osds: Vec<OsdId> = osds_with_disk_on(device).map(|(_, id)| id).collect();
+    Some(match osds.is_empty() {
+        true => State::Cache(cluster, ashlar_osd::owners(device).into_iter().map(|((_, id), _)| id).collect()),
+        false => State::Osd(cluster, osds),
+    })
 }
 
 /// Applies the checks of `osd create`, which do not depend on the ids and addresses.

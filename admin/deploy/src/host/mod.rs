@@ -1,5 +1,6 @@
 //! The procedures of the `ashlar host` commands, which decide which hosts belong to the cluster.
 
+mod for_api;
 mod hypervisor;
 mod inventory;
 mod readdress;
@@ -9,6 +10,7 @@ mod rename;
 mod replace;
 mod revoke;
 
+pub use for_api::ApiDeployment;
 pub use readdress::{Readdressed, readdress};
 pub use refresh::{Refreshed, refresh};
 pub use remove::{Removed, remove};

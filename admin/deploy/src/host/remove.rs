@@ -10,6 +10,7 @@ use crate::place::Place;
 use crate::progress::note;
 use crate::setup::hosts::assignments;
 use crate::up::gateways;
+use ashlar_admin_api::agent;
 use ashlar_trust::Role;
 use ashlar_trust::hosts::{HOSTS, MOVED_OSDS, RENAMED};
 use ashlar_types::control::{ControlError, ControlRequest, ServiceStatus};
@@ -45,23 +46,39 @@ pub async fn remove<E: From<DeployError>>(
     force: bool,
     drain: impl AsyncFn(OsdId) -> Result<bool, E>,
 ) -> Result<Option<Removed>, E> {
+    let Some(drained) = begin(control, name, force).await? else { return Ok(None) };
+    for id in drained {
+        if !drain(id).await? {
+            let what = format!(
+                "cannot remove {name}: {id} is not empty yet; run this command again, or keep the host's OSDs with \
+                 `ashlar osd in`"
+            );
+            return Err(DeployError::Precondition { what }.into());
+        }
+    }
+    Ok(Some(finish(control, place, name, force).await?))
+}
+
+/// Marks the host's OSDs out, and returns those to wait for, or `None` if the host has already been removed.
+pub async fn begin(control: &ControlClient, name: &Name, force: bool) -> Result<Option<Vec<OsdId>>, DeployError> {
     check_not_own(control, name, "remove")?;
     let host = Inventory::take(control, name).await?;
     if host.is_empty() {
         if host.generation == 0 && !had_osds(control, name).await? {
-            return Err(unknown(name).into());
+            return Err(unknown(name));
         }
         return Ok(None);
     }
-    check(control, &host).await?;
-    for id in mark_out(control, &host, force).await? {
-        if !drain(id).await? {
-            let why =
-                format!("{id} is not empty yet; run this command again, or keep the host's OSDs with `ashlar osd in`");
-            return Err(host.refusal("remove", &why).into());
-        }
+    check_all(control, &host, force).await?;
+    // All are marked first, so that no data moves from one of them to another.
+    for id in &host.osds {
+        control.request(ControlRequest::OsdSet { osd: *id, change: OsdChange::Out(true) }).await?;
     }
+    Ok(Some(drained(&host, force)))
+}
 
+/// Removes a host once the OSDs that [`begin`] has returned are empty.
+pub async fn finish(control: &ControlClient, place: &Place, name: &Name, force: bool) -> Result<Removed, DeployError> {
     // Moving the data may have taken days.
     let host = Inventory::take(control, name).await?;
     check(control, &host).await?;
@@ -79,7 +96,7 @@ pub async fn remove<E: From<DeployError>>(
     remove_osds(control, &host, force).await?;
     forget(control, &host).await?;
     let had_ca_key = host.record.is_some_and(|record| record.value.roles.contains(&Role::Mds));
-    Ok(Some(Removed { osds: host.osds, nodes: host.nodes, gateways: host.gateways.into_iter().collect(), had_ca_key }))
+    Ok(Removed { osds: host.osds, nodes: host.nodes, gateways: host.gateways.into_iter().collect(), had_ca_key })
 }
 
 async fn check(control: &ControlClient, host: &Inventory) -> Result<(), DeployError> {
@@ -98,17 +115,19 @@ async fn is_any_up(control: &ControlClient, osds: &[OsdId]) -> Result<bool, Depl
     Ok(cluster::view(control).await?.osds.values().any(|osd| osd.up && osds.contains(&osd.id)))
 }
 
-/// Marks the host's OSDs out, and returns those to wait for. With `force`, that leaves out those that are down.
-async fn mark_out(control: &ControlClient, host: &Inventory, force: bool) -> Result<Vec<OsdId>, DeployError> {
-    let drained: Vec<OsdId> = host.osds.iter().copied().filter(|id| !force || host.view.osds[id].up).collect();
+/// The OSDs whose data moves before the host leaves. With `force`, that leaves out those that are down.
+pub fn drained(host: &Inventory, force: bool) -> Vec<OsdId> {
+    host.osds.iter().copied().filter(|id| !force || host.view.osds[id].up).collect()
+}
+
+/// Refuses a removal that could not finish. Changes nothing.
+pub async fn check_all(control: &ControlClient, host: &Inventory, force: bool) -> Result<(), DeployError> {
+    check(control, host).await?;
+    let drained = drained(host, force);
     if drained.iter().any(|id| host.view.pgs.values().any(|config| config.is_member(*id))) {
         check_room(control, host, &drained, force).await?;
     }
-    // All are marked first, so that no data moves from one of them to another.
-    for id in &host.osds {
-        control.request(ControlRequest::OsdSet { osd: *id, change: OsdChange::Out(true) }).await?;
-    }
-    Ok(drained)
+    Ok(())
 }
 
 async fn check_room(
@@ -199,6 +218,10 @@ pub async fn forget(control: &ControlClient, host: &Inventory) -> Result<(), Dep
                  remove {name}`."
             ));
         }
+    }
+    for prefix in [agent::tasks_prefix(name.as_str()), agent::report_key(name.as_str())] {
+        let keys = records::list(control, &prefix).await?.1.iter().map(|record| record.key.to_string()).collect();
+        delete(control, keys).await?;
     }
     delete(control, vec![format!("{HOSTS}{name}"), format!("{RENAMED}{name}")]).await
 }

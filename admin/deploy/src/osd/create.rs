@@ -165,7 +165,7 @@ impl<'a> Creation<'a> {
             Some(id) => id,
             None => self.take_id().await?,
         };
-        if let Err(failure) = self.describe(id).await {
+        if let Err(failure) = describe(self.control, id, &self.options).await {
             if pending.is_none() {
                 // It would be in every list as one that never started.
                 self.control.request(ControlRequest::OsdRemove { osd: id }).await?;
@@ -187,20 +187,6 @@ impl<'a> Creation<'a> {
             journal.finish(id)?;
         }
         Ok(config)
-    }
-
-    /// Records the class, location and weight of a new OSD before it starts.
-    async fn describe(&self, osd: OsdId) -> Result<(), DeployError> {
-        let Options { rack, zone, class, weight, .. } = self.options.clone();
-        if class.is_some() {
-            let class = class.filter(|class| class.as_str() != "none");
-            self.control.request(ControlRequest::OsdSetClass { osd, class }).await?;
-        }
-        let [rack, zone] = [rack, zone].map(|name| name.map_or_else(String::new, String::from));
-        for change in [OsdChange::Place { rack, zone }, OsdChange::Weight(weight)] {
-            self.control.request(ControlRequest::OsdSet { osd, change }).await?;
-        }
-        Ok(())
     }
 
     /// Removes an empty OSD whose disk is about to be formatted, so that the cluster does not wait for its return.
@@ -233,6 +219,20 @@ impl<'a> Creation<'a> {
         let Options { bytes, preallocate, wipe, .. } = self.options;
         NewDisk { bytes, preallocate, force: wipe, part_bytes, cache_bytes: None }
     }
+}
+
+/// Records the class, location and weight of a new OSD before it starts.
+pub(crate) async fn describe(control: &ControlClient, osd: OsdId, options: &Options) -> Result<(), DeployError> {
+    let Options { rack, zone, class, weight, .. } = options.clone();
+    if class.is_some() {
+        let class = class.filter(|class| class.as_str() != "none");
+        control.request(ControlRequest::OsdSetClass { osd, class }).await?;
+    }
+    let [rack, zone] = [rack, zone].map(|name| name.map_or_else(String::new, String::from));
+    for change in [OsdChange::Place { rack, zone }, OsdChange::Weight(weight)] {
+        control.request(ControlRequest::OsdSet { osd, change }).await?;
+    }
+    Ok(())
 }
 
 /// Refuses an id that an OSD of this host has already, which only outdated metadata gives out.

@@ -106,11 +106,19 @@ async fn stop(control: &dyn MetadataService, layout: &Layout, id: OsdId) -> Resu
         source,
     })?;
     down::stop(layout, &[Service::Osd(id)], Duration::from_secs(STOP_SECONDS))?;
+    wait_until_down(control, id).await.map(drop)
+}
+
+/// Returns whether an OSD that was stopped is marked down in time.
+pub(crate) async fn wait_until_down(control: &dyn MetadataService, id: OsdId) -> Result<bool, DeployError> {
     let begin = Instant::now();
-    while is_up(&cluster::view(control).await?, id) && begin.elapsed() < DOWN_TIMEOUT {
+    while begin.elapsed() < DOWN_TIMEOUT {
+        if !is_up(&cluster::view(control).await?, id) {
+            return Ok(true);
+        }
         tokio::time::sleep(POLL_PERIOD).await;
     }
-    Ok(())
+    Ok(false)
 }
 
 fn delete_files(layout: &Layout, id: OsdId) -> Result<Disk, DeployError> {

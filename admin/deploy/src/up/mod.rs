@@ -6,6 +6,7 @@
 mod caches;
 pub mod configs;
 pub mod gateways;
+pub(crate) mod grow;
 pub mod inventory;
 mod metadata;
 mod mirror;
