@@ -9,6 +9,7 @@ from pathlib import Path
 
 from checks import eventually, require_same_bytes
 from container import DISK_LINK, Container
+from dashboard_client import DashboardClient, password_of
 from nbd_client import MIB, NbdClient
 from shell import artifact, run
 from testbed import NBD_PORT, three_hosts, wait_until_healthy
@@ -52,8 +53,8 @@ class Hosts(unittest.TestCase):
             self.assertLessEqual(len(typed), 12)
             wait_until_healthy(self.admin)
             require_same_bytes("disk1", self.read(MIB), WRITTEN_BY_README)
-            self.admin.type("systemctl enable --now ashlar-api")
             self.wait_for_api()
+            self.use_dashboard_without_first_host()
             with Writer(NBD_PORT, "disk1", WRITTEN_BY_README + bytes(15 * MIB)) as writer:
                 self.repeat_setup(typed)
                 self.upgrade(writer)
@@ -74,6 +75,46 @@ class Hosts(unittest.TestCase):
 
     def wait_for_api(self) -> None:
         eventually(lambda: self.admin.run(". /var/lib/ashlar/openrc; ashlar volume list --api"))
+
+    def use_dashboard_without_first_host(self) -> None:
+        password, second = password_of(self.admin), self.hosts[1]
+        for host in self.hosts:
+            dashboard = DashboardClient(host, password)
+            self.assertIn("app.js", dashboard.front_page())
+            self.assertIn(dashboard.url, second.run("ashlar status"))
+        self.admin.power_off()
+        eventually(lambda: DashboardClient(second, password).post("/hosts", name="host-4"))
+        self.assertIn("host-4", second.type("ashlar host list"))
+        second.type("ashlar status")
+        self.admin.boot()
+        wait_until_healthy(self.admin)
+
+    def test_dashboard_is_turned_on_later_and_adds_a_disk(self) -> None:
+        with three_hosts() as (first, second, _):
+            for host in (first, second):
+                host.type("apt install ./ashlar_*.deb")
+            first.type("ashlar init --address 10.0.0.1 --start --no-dashboard")
+            first.type("systemctl is-active ashlar-api ashlar-agent", succeeds=False)
+            [command] = re.findall(r"^    (ashlar host add .+)$", Path("docs/guide/upgrade.md").read_text(), re.M)
+            self.assertIn("https://10.0.0.1:8776/dashboard/", first.type(command.replace("HOST", first.name)))
+
+            dashboard = DashboardClient(first, password_of(first))
+            second.type(f"echo ASHLAR_AGENT_OPTIONS=--disk={second.disk} >/etc/default/ashlar")
+            second.type(dashboard.post("/hosts", name=second.name)["command"])
+            report = eventually(lambda: dashboard.post("/hosts/host-2/scan"))
+            [disk] = (disk for disk in report["disks"] if disk["device"] == second.disk)
+            self.assertEqual(dashboard.post("/hosts/host-2/disks", id=disk["id"])["osds"], [1])
+            second.type("systemctl is-enabled ashlar-osd@1")
+            [osd] = json.loads(first.run("ashlar osd list --json"))
+            self.assertEqual((osd["host"], osd["up"]), (second.name, True))
+
+            # A script for 0.2.0 expects the API to be stopped until now.
+            first.type("sed -i s/:8776/:8777/ /etc/ashlar/api.toml && echo '[tls]' >>/etc/ashlar/api.toml")
+            first.type("systemctl enable --now ashlar-api")
+            eventually(lambda: first.run("grep :8777 /var/lib/ashlar/openrc"))
+            self.admin = first
+            self.wait_for_api()
+            self.assertNotIn("Failed with result", first.run("journalctl --unit='ashlar-*' _PID=1"))
 
     def repeat_setup(self, typed: list[tuple[Container, str]]) -> None:
         for host, command in typed:

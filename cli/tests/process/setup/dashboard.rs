@@ -81,6 +81,19 @@ fn the_dashboard_outlives_the_first_host() {
     wait_for_status(true);
     h2.wait_for_mirror_endpoint(|address| address == "127.0.0.31:7380");
 
+    // The first host runs the schedules until another is given a repository.
+    fs::create_dir(h3.path("backups")).expect("created");
+    let config = format!("{}backup_folder = {:?}\n", h3.read("api.toml"), h3.path("backups"));
+    fs::write(h3.path("api.toml"), config).expect("written");
+    h3.ok("osd create --disk a --size 256MiB --start");
+    h3.ok("pool create default --replicas 1");
+    h3.ok("volume create db --size 16MiB");
+    h3.ok("schedule create vault --backup --volumes db --every 1s --keep-last 1");
+    wait_until("no scheduled backup is made", TIMEOUT, || {
+        let listed = h3.json("backup list").to_string();
+        if listed.contains("\"db\"") { Ok(()) } else { Err(h3.ok("schedule show vault")) }
+    });
+
     h1.power_off();
     h2.invite_in_dashboard(&password, "h4");
     wait_for_status(false);
