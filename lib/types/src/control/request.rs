@@ -488,6 +488,11 @@ pub enum ControlRequest {
     MovePlan {
         suppose: Vec<Supposition>,
     },
+    /// Read: what would move after this change, or why it would be refused. Answered by [`ControlReply::MovePlan`].
+    PoolPlan {
+        name: Name,
+        change: Box<super::PlacementChange>,
+    },
     /// Read: the nodes of the metadata service. Answered by [`ControlReply::MdsNodes`].
     MdsList,
     /// Adds a node to the metadata service, which is started with an empty folder afterwards; it votes when it has caught up.
@@ -858,6 +863,7 @@ impl ControlRequest {
             R::PoolDelete { .. } => logged(5, Admin).with_records(),
             R::PoolKeepDeleted { .. } => logged(1, Admin).repeatable().with_records(),
             R::PoolList => read(1, ByRule),
+            R::PoolPlan { .. } => read(6, Operate),
             R::PoolRename { .. } => logged(5, Admin).with_records(),
             R::PoolSet { .. } => logged(1, Admin).repeatable().with_records(),
             R::PoolSetCopies { .. } => logged(1, Admin).repeatable().with_records(),

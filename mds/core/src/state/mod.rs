@@ -50,6 +50,7 @@ mod plan;
 mod planner;
 mod pool;
 mod pool_delete;
+mod pool_plan;
 mod records;
 mod recovery;
 mod reserve;
@@ -479,6 +480,7 @@ impl ClusterState {
             R::JobTake { .. } => Ok(ControlReply::JobTaken(None)),
             R::RecordsSince { revision, whole_at } => self.records_since(*revision, *whole_at),
             R::LayerVolumes { layers } => self.layer_volumes(layers),
+            R::PoolPlan { name, change } => self.pool_plan(name, change),
             R::MovePlan { suppose } => self.move_plan(suppose),
             R::RecordsOf { prefix, after } => self.records_of(prefix, after.as_ref()),
             R::Encryption(request) => return self.query_encryption(request),

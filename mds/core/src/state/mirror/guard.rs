@@ -154,6 +154,7 @@ impl ClusterState {
             | R::MirrorList(_)
             | R::MonitorStatus
             | R::MovePlan { .. }
+            | R::PoolPlan { .. }
             | R::PerfStatus
             | R::PoolList
             | R::RecordsOf { .. }

@@ -1,6 +1,7 @@
 //! T1 and T2: members that come and go, and what operators say of OSDs. What is planned: planner.rs.
 
 use super::*;
+use ashlar_types::control::{PgCount, PlacementChange};
 use ashlar_types::layout::{MovePlan, Out, Scope, Supposition};
 
 impl Cluster {
@@ -186,6 +187,25 @@ fn a_move_is_compare_and_set_on_the_epoch() {
     cluster.change(first.pg.index, primary, PgChange::NextEpoch).expect("asked by the primary");
     cluster.command(Command::PgsMove { moves }).expect("never refused");
     assert_eq!(cluster.pg(first.pg.index).members.len(), 3);
+}
+
+#[test]
+fn the_plan_of_a_change_to_a_pool_is_the_plan_after_that_change() {
+    let mut cluster = Cluster::with_pool(4, 2);
+    let pool = cluster.state.pools[&PoolId(1)].value.info.name.clone();
+    let plan_of = |change: &PlacementChange| {
+        let request = ControlRequest::PoolPlan { name: pool.clone(), change: Box::new(change.clone()) };
+        cluster.state.query(&request).expect("a read")
+    };
+    assert!(plan_of(&PlacementChange { replicas: Some(5), ..Default::default() }).is_err());
+    let change =
+        PlacementChange { replicas: Some(3), min_size: Some(2), pgs: Some(PgCount::Fixed(128)), ..Default::default() };
+    let Ok(ControlReply::MovePlan(plan)) = plan_of(&change) else { panic!("the change is possible") };
+    assert!(plan.moves.len() >= 128);
+    for request in change.requests(&pool) {
+        cluster.ask(request).expect("as planned");
+    }
+    assert_eq!(*plan, cluster.plan(Vec::new()));
 }
 
 #[test]
