@@ -11,8 +11,8 @@ use ashlar_types::{Name, OsdId, format_bytes};
 use serde::Serialize;
 use std::collections::BTreeMap;
 
-#[derive(Serialize)]
-struct Usage {
+#[derive(Clone, Serialize)]
+pub struct Usage {
     capacity: u64,
     used: u64,
     reserved: u64,
@@ -23,7 +23,7 @@ struct Usage {
     pools: Vec<PoolUsage>,
 }
 
-#[derive(Serialize)]
+#[derive(Clone, Serialize)]
 struct PoolUsage {
     name: Name,
     replicas: u8,
@@ -33,6 +33,8 @@ struct PoolUsage {
     reserved: u64,
     provisioned: u64,
     provisioned_max: Option<u64>,
+    /// `used` without replicas or parity.
+    stored: u64,
     /// What volumes can still write, without replicas or parity. Null until the pool's OSDs have reported.
     available: Option<u64>,
     /// The OSD that is full first.
@@ -45,7 +47,7 @@ pub async fn run(control: &Control) -> Result<Output, CliError> {
 }
 
 impl Usage {
-    fn new(view: &ClusterView, report: &SpaceReport) -> Usage {
+    pub fn new(view: &ClusterView, report: &SpaceReport) -> Usage {
         let mut counted: BTreeMap<OsdId, &OsdUsage> = report.osds.iter().map(|(id, usage)| (*id, usage)).collect();
         counted.retain(|id, usage| usage.total > 0 && view.osds.get(id).is_some_and(|osd| osd.up));
         let reported: BTreeMap<OsdId, OsdUsage> = report.osds.iter().copied().collect();
@@ -61,6 +63,7 @@ impl Usage {
                 reserved: pool.used.reserved,
                 provisioned: pool.provisioned,
                 provisioned_max: pool.provisioned_max(),
+                stored: ashlar_health::space::without_redundancy(view, *id, space::total(&pool.used)),
                 available: available.map(|available| available.bytes),
                 limited_by: available.map(|available| available.limited_by),
             })
@@ -75,6 +78,17 @@ impl Usage {
         }
     }
 
+    /// The lines of `status`.
+    pub fn summary(&self) -> String {
+        let mut text = format!("space    raw: {} of {} used\n", format_bytes(self.used), format_bytes(self.capacity));
+        for pool in &self.pools {
+            let Some(available) = pool.available.map(format_bytes) else { continue };
+            text +=
+                &format!("         usable in {}: {} stored, {available} free\n", pool.name, format_bytes(pool.stored));
+        }
+        text
+    }
+
     fn render(&self) -> String {
         let mut cluster = Table::new(&["CAPACITY", "USED", "RESERVED", "AVAILABLE", "USE%"]);
         let sizes = [self.capacity, self.used, self.reserved, self.available].map(format_bytes);
@@ -87,19 +101,24 @@ impl Usage {
             "RESERVED",
             "PROVISIONED",
             "USE%",
+            "STORED",
             "MAX AVAIL",
             "LIMITED BY",
         ]);
         for pool in &self.pools {
             let replicas = pool.ec.as_ref().map_or_else(|| pool.replicas.to_string(), |code| format!("ec {code}"));
             let sizes = [pool.capacity, pool.used, pool.reserved, pool.provisioned].map(format_bytes);
-            let limit = [pool.available.map(format_bytes), pool.limited_by.map(|osd| osd.to_string())];
+            let limit = [
+                Some(format_bytes(pool.stored)),
+                pool.available.map(format_bytes),
+                pool.limited_by.map(|osd| osd.to_string()),
+            ];
             let cells =
                 [pool.name.to_string(), replicas].into_iter().chain(sizes).chain([percent(pool.used, pool.capacity)]);
             pools.row(cells.chain(limit.map(|cell| cell.unwrap_or_else(|| "-".to_owned()))));
         }
         let mut text = format!(
-            "{}\n{}\nMAX AVAIL is the data that volumes can still write to a pool, until the first of its OSDs is full.\n\
+            "{}\n{}\nSTORED is a pool's data. MAX AVAIL is the data that still fits, until the first of its OSDs is full.\n\
              All other sizes are raw: they include all replicas and parity.\n",
             cluster.render(),
             pools.render()

@@ -7,7 +7,7 @@ use super::osd::{osd_table, osds_json};
 use super::pool::pool_json;
 use super::up::{self, describe_gateway};
 use super::volume::{attachment_json, describe_attachment};
-use super::{balance, gateway, health, job, move_job, scrub, upgrade, wipe, wipe_freed};
+use super::{balance, df, gateway, health, job, move_job, scrub, upgrade, wipe, wipe_freed};
 use crate::control::{Control, ServiceStatus};
 use crate::error::CliError;
 use crate::output::Output;
@@ -42,6 +42,7 @@ struct Facts {
     monitor: MonitorStatus,
     view: ClusterView,
     volumes: Vec<VolumeInfo>,
+    space: df::Usage,
     pgs: PgSummary,
     moving: Moving,
     report: Report,
@@ -71,6 +72,7 @@ async fn gather(control: &Control, place: &Place) -> Result<Facts, CliError> {
     let snapshot = health::snapshot(control, place).await?;
     let report = ashlar_health::evaluate(&snapshot);
     let protection = protection::Summary::of(&snapshot);
+    let space = df::Usage::new(&snapshot.view, &snapshot.space);
     let gateways_down = gateway::down_among(&snapshot.gateways);
     let Snapshot { view, usage, mut jobs, recovery, wipes, monitor, .. } = snapshot;
     let volumes = control.volumes().await?;
@@ -83,6 +85,7 @@ async fn gather(control: &Control, place: &Place) -> Result<Facts, CliError> {
     let moves = recovery.jobs;
     Ok(Facts {
         level,
+        space,
         pgs,
         moving,
         report,
@@ -142,6 +145,7 @@ fn for_people(facts: &Facts) -> String {
     let pools: Vec<String> =
         view.pools.values().map(|pool| format!("{} ({})", pool.name, describe_pool(pool.id))).collect();
     let _ = writeln!(text, "pools    {}", if pools.is_empty() { "none".to_owned() } else { pools.join(", ") });
+    text += &facts.space.summary();
     for forecast in facts.report.pools.iter().filter_map(describe_forecast) {
         let _ = writeln!(text, "forecast {forecast}");
     }
@@ -273,6 +277,7 @@ fn for_programs(facts: &Facts) -> StatusJson {
             .map(|all| all.iter().map(|it| gateway_json(it, &facts.gateways_down)).collect::<Vec<_>>()),
         pools: view.pools.values().map(|pool| pool_json(pool, view)).collect(),
         dashboards: dashboard::instances(&facts.monitor),
+        space: facts.space.clone(),
         pgs: facts.pgs,
         overlay: (!view.codings.is_empty()).then(|| overlay(facts)).map(|(bytes, most)| OverlayJson {
             bytes,
@@ -326,6 +331,8 @@ struct StatusJson {
     gateways: Option<Vec<GatewayStatusJson>>,
     pools: Vec<super::pool::PoolJson>,
     dashboards: Vec<dashboard::Instance>,
+    /// As `df` has it.
+    space: df::Usage,
     pgs: PgSummary,
     overlay: Option<OverlayJson>,
     moving: balance::MovingJson,

@@ -63,6 +63,13 @@ pub fn available(view: &ClusterView, usage: &BTreeMap<OsdId, OsdUsage>, pool: Po
     limits.min()
 }
 
+/// Returns the part of a pool's raw bytes that is data. It is too high while small writes to an erasure-coded pool
+/// await destaging, and too low while copies are missing.
+pub fn without_redundancy(view: &ClusterView, pool: PoolId, raw: u64) -> u64 {
+    let members = view.pools.get(&pool).map_or(1, |info| info.replicas.max(1));
+    raw / u64::from(members) * view.code_of(pool).map_or(1, |code| u64::from(code.data()))
+}
+
 /// Like [`available`], but the bytes that leave no OSD nearly full.
 pub fn available_until_nearly_full(view: &ClusterView, usage: &BTreeMap<OsdId, OsdUsage>, pool: PoolId) -> Option<u64> {
     let reduced =
