@@ -6,6 +6,7 @@ use crate::control::Control;
 use crate::error::CliError;
 use crate::output::Output;
 use crate::transfer::{Progress, Unit};
+use ashlar_health::scrubs::{self, ScrubAge, ScrubSummary};
 use ashlar_health::text::name_some;
 use ashlar_types::PgId;
 use ashlar_types::control::ControlRequest;
@@ -53,7 +54,7 @@ async fn wait(control: &Control, number: u64, pgs: &[PgId], before: &ClusterView
         let pgs = super::growth::with_children(before, &view, pgs);
         let (outcome, waiting) = look(&view, number, &pgs);
         progress.set_remaining(waiting.len() as u64);
-        let blocked = blocked(&view, &waiting);
+        let blocked = Vec::from_iter(waiting.iter().copied().filter(|pg| scrubs::is_blocked(&view, *pg)));
         if !blocked.is_empty() && !was_blocked {
             let names = name_some(blocked.iter().copied());
             progress.note(&format!(
@@ -88,15 +89,6 @@ fn look(view: &ClusterView, number: u64, pgs: &[PgId]) -> (Outcome, Vec<PgId>) {
         }
     }
     (outcome, waiting)
-}
-
-fn blocked(view: &ClusterView, waiting: &[PgId]) -> Vec<PgId> {
-    let is_up = |osd: &ashlar_types::OsdId| view.osds.get(osd).is_some_and(|osd| osd.up);
-    let cannot_begin = |pg: &&PgId| {
-        let Some(config) = view.pgs.get(pg) else { return false };
-        config.primary.is_none() || config.joining().any(|member| is_up(&member))
-    };
-    waiting.iter().filter(cannot_begin).copied().collect()
 }
 
 impl Outcome {
@@ -148,29 +140,17 @@ impl Outcome {
 
 /// One line for `status`.
 pub fn summary(view: &ClusterView, now: u64) -> String {
-    let scrubs: Vec<PgScrub> = view.pgs.keys().map(|pg| view.scrubs.get(pg).copied().unwrap_or_default()).collect();
-    if scrubs.is_empty() {
+    let ScrubSummary { pgs, to_go, deep_to_go, light, deep, .. } = scrubs::summarize(view, view.pgs.keys().copied());
+    if pgs == 0 {
         return "nothing to scrub".to_owned();
     }
-    let wishes: Vec<_> = scrubs.iter().filter_map(|scrub| scrub.wish).collect();
-    let oldest = |last: &dyn Fn(&PgScrub) -> Option<ScrubReport>| {
-        let never = scrubs.iter().filter(|scrub| last(scrub).is_none()).count();
-        let ages = scrubs.iter().filter_map(last).map(|report| now.saturating_sub(report.ended_at));
-        match (never, ages.max()) {
-            (0, Some(age)) => format!("all within {}", span(age)),
-            (never, _) if never == scrubs.len() => "none yet".to_owned(),
-            (never, _) => format!("{never} PGs never scrubbed"),
-        }
+    let oldest = |age: ScrubAge| match (age.never, age.oldest_at) {
+        (_, None) => "none yet".to_owned(),
+        (0, Some(at)) => format!("all within {}", span(now.saturating_sub(at))),
+        (never, _) => format!("{never} PGs never scrubbed"),
     };
-    let mut text = match wishes.len() {
-        0 => String::new(),
-        left => {
-            let deep = wishes.iter().filter(|wish| wish.deep).count();
-            format!("{left} of {} PGs to go ({deep} deep); ", scrubs.len())
-        }
-    };
-    text.push_str(&format!("{}; deep: {}", oldest(&|s| s.last), oldest(&|s| s.last_deep)));
-    text
+    let progress = if to_go > 0 { format!("{to_go} of {pgs} PGs to go ({deep_to_go} deep); ") } else { String::new() };
+    format!("{progress}{}; deep: {}", oldest(light), oldest(deep))
 }
 
 fn span(seconds: u64) -> String {

@@ -19,6 +19,7 @@ mod protection;
 mod report;
 mod roster;
 pub mod schedules;
+pub mod scrubs;
 mod snapshot;
 pub mod space;
 pub mod text;
