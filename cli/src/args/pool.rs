@@ -2,6 +2,7 @@
 
 use super::{FailureDomainArg, OverCommitArg, PoolMigrateArgs, bin, name, provision};
 use ashlar_types::Name;
+use ashlar_types::control::PgCount;
 use ashlar_types::erasure::Code;
 use ashlar_types::layout::Scope;
 use clap::{ArgGroup, Args, Subcommand};
@@ -103,7 +104,7 @@ pub struct PoolSetArgs {
     ///
     /// Placement groups split in the background and never merge.
     #[arg(long, value_name = "N|auto", value_parser = pgs, allow_hyphen_values = true)]
-    pub pgs: Option<PgsArg>,
+    pub pgs: Option<PgCount>,
     /// Limit on provisioned size divided by capacity, or `none`; existing volumes are kept
     #[arg(long, value_name = "RATIO", value_parser = provision::over_commit, allow_hyphen_values = true)]
     pub over_commit: Option<OverCommitArg>,
@@ -137,13 +138,9 @@ impl ScopeArgs {
     }
 }
 
-/// `None`: automatic.
-#[derive(Clone, Copy, Debug)]
-pub struct PgsArg(pub Option<u32>);
-
-fn pgs(text: &str) -> Result<PgsArg, String> {
+fn pgs(text: &str) -> Result<PgCount, String> {
     match text {
-        "auto" => Ok(PgsArg(None)),
-        _ => text.parse().map(|count| PgsArg(Some(count))).map_err(|_| "give a power of two, or auto".to_owned()),
+        "auto" => Ok(PgCount::Automatic),
+        _ => text.parse().map(PgCount::Fixed).map_err(|_| "give a power of two, or auto".to_owned()),
     }
 }

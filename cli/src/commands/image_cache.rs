@@ -5,7 +5,7 @@ use crate::args::ImageCacheCommand;
 use crate::control::Control;
 use crate::error::CliError;
 use crate::output::{Output, Table};
-use ashlar_types::control::{ControlError, VolumeInfo, VolumeState};
+use ashlar_types::control::{ControlError, VolumeInfo};
 use ashlar_types::{Name, format_bytes};
 use ashlar_volume_api::core::image_cache::{Entry, Status};
 use ashlar_volume_api::core::state::key;
@@ -53,22 +53,6 @@ pub async fn run(control: &Control, command: ImageCacheCommand) -> Result<Output
     }
     let text = format!("{} cached image{} deleted", deleted.len(), if deleted.len() == 1 { "" } else { "s" });
     Ok(Output::new(text, ClearedJson { deleted }).failed(failure))
-}
-
-/// Deletes the cached images of a pool that has no other volumes, so that they do not keep it from being deleted.
-/// Returns whether it deleted any.
-pub async fn clear_unused_pool(control: &Control, pool: &Name) -> Result<bool, CliError> {
-    let mut volumes = control.volumes().await?;
-    volumes.retain(|info| info.pool_name == *pool && info.state != VolumeState::Deleting);
-    let entries = entries(control).await?;
-    let is_idle = |entry: &&Entry| !matches!(entry.status, Status::Filling { .. });
-    if !volumes.iter().all(|info| entries.iter().filter(is_idle).any(|entry| entry.volume == info.name)) {
-        return Ok(false);
-    }
-    for info in &volumes {
-        delete_cached_image(control.client(), &info.name).await?;
-    }
-    Ok(!volumes.is_empty())
 }
 
 async fn entries(control: &Control) -> Result<Vec<Entry>, CliError> {

@@ -1,20 +1,19 @@
 //! `ashlar pool`.
 
 use super::{growth, key, move_job, space};
-use crate::args::{OverCommitArg, PoolCommand, PoolCreateArgs, PoolSetArgs, SwitchArg};
+use crate::args::{PoolCommand, PoolCreateArgs, PoolSetArgs, SwitchArg};
 use crate::control::Control;
 use crate::error::CliError;
 use crate::output::{Output, Table};
 use crate::placement;
 use ashlar_health::PoolState;
 use ashlar_health::pgs::pool_state;
-use ashlar_types::control::ControlRequest;
-use ashlar_types::encryption::EncryptionRequest;
+use ashlar_types::Name;
+use ashlar_types::control::PlacementChange;
 use ashlar_types::erasure::Code;
 use ashlar_types::layout::{FailureDomain, PoolSpec, Scope};
 use ashlar_types::recovery::MoveGoal;
 use ashlar_types::view::{ClusterView, PoolInfo};
-use ashlar_types::{Level, Name};
 use serde::Serialize;
 use std::fmt::Write as _;
 
@@ -70,40 +69,19 @@ async fn create(control: &Control, args: PoolCreateArgs) -> Result<Output, CliEr
     } = args;
     let over_commit = over_commit.and_then(|arg| arg.0);
     let replicas = replicas.or(ec.map(Code::shards)).expect("the command line requires one of them");
-    // A cluster of level 1 takes the failure domain in a second step.
-    let has_rule = scope.is_given() || super::upgrade::level(control).await? >= Level::TWO;
-    let request = if has_rule || ec.is_some() {
-        let usual = PoolSpec::new(name, replicas, min_size.or(ec.map(Code::data)), over_commit);
-        let domain = failure_domain.map_or(usual.failure_domain, Into::into);
-        let spec = Box::new(PoolSpec { failure_domain: domain, scope: scope.over(Scope::default()), ..usual });
-        match ec {
-            Some(code) if degraded_ok => ControlRequest::PoolCreate { spec, code: Some(code) },
-            Some(code) => {
-                check_domains(&control.view().await?, &spec, code, failure_domain.is_some())?;
-                ControlRequest::PoolCreate { spec, code: Some(code) }
-            }
-            None => ControlRequest::PoolCreate { spec, code: None },
-        }
-    } else {
-        ControlRequest::pool_create(name, replicas, min_size, over_commit)
-    };
-    let pool: PoolInfo = control.call(request).await?;
-    if failure_domain.is_some() && !has_rule {
-        let failure_domain = failure_domain.map(Into::into);
-        let name = pool.name.clone();
-        control.ask(ControlRequest::PoolSetCopies { name, replicas: None, min_size: None, failure_domain }).await?;
+    let usual = PoolSpec::new(name, replicas, min_size.or(ec.map(Code::data)), over_commit);
+    let domain = failure_domain.map_or(usual.failure_domain, Into::into);
+    let spec = PoolSpec { failure_domain: domain, scope: scope.over(Scope::default()), ..usual };
+    if let Some(code) = ec.filter(|_| !degraded_ok) {
+        check_domains(&control.view().await?, &spec, code, failure_domain.is_some())?;
     }
-    if encrypt && let Err(error) = encrypt_new_volumes(control, &pool.name, true).await {
-        // The pool must not be mistaken for one that encrypts.
-        let _ = control.ask(ControlRequest::PoolDelete { name: pool.name }).await;
-        return Err(error);
+    let pool = ashlar_ops::pool::create(control, spec, ec, bin_retention.unwrap_or(0), encrypt).await?;
+    if encrypt {
+        key::tell_what_to_back_up(control).await;
     }
     let kept = match bin_retention {
         None | Some(0) => String::new(),
-        Some(seconds) => {
-            keep_deleted(control, &pool.name, seconds).await?;
-            format!("; deleted volumes are kept in the bin for {}", span_text(seconds))
-        }
+        Some(seconds) => format!("; deleted volumes are kept in the bin for {}", span_text(seconds)),
     };
     let view = control.view().await?;
     let text = format!(
@@ -126,28 +104,15 @@ async fn create(control: &Control, args: PoolCreateArgs) -> Result<Output, CliEr
     Ok(Output::new(text + &warning, pool_json(&pool, &view)))
 }
 
-/// Each shard needs a failure domain of its own. Those of a cluster of one machine are its OSDs, unless `is_asked_for` others.
-fn check_domains(view: &ClusterView, spec: &PoolSpec, code: Code, is_asked_for: bool) -> Result<(), CliError> {
-    let count = |domain| placement::parts(view, &spec.scope, domain);
-    let is_one_machine = !is_asked_for && count(FailureDomain::Host) <= 1;
-    let domain = if is_one_machine { FailureDomain::Osd } else { spec.failure_domain };
-    let (have, need) = (count(domain), usize::from(code.shards()));
-    if have >= need {
-        return Ok(());
-    }
-    let way = match count(FailureDomain::Osd) >= code.data().into() {
+fn check_domains(view: &ClusterView, spec: &PoolSpec, code: Code, is_explicit: bool) -> Result<(), CliError> {
+    let Some(missing) = placement::missing_domains(view, spec, code, is_explicit) else { return Ok(()) };
+    let way = match placement::parts(view, &spec.scope, FailureDomain::Osd) >= code.data().into() {
         true => {
             "add more, use a smaller code or failure domain, or accept less protection until then with --degraded-ok"
         }
         false => "add more, or use a smaller code; even --degraded-ok needs an OSD for each data shard",
     };
-    let within = if spec.scope == Default::default() { "" } else { " in the requested class and zone" };
-    Err(CliError::Precondition {
-        what: format!(
-            "{code} needs {need} {}, and the cluster has {have}{within}; {way}",
-            placement::parts_name(view, domain)
-        ),
-    })
+    Err(CliError::Precondition { what: format!("{missing}; {way}") })
 }
 
 async fn set(control: &Control, args: PoolSetArgs) -> Result<Output, CliError> {
@@ -161,6 +126,21 @@ async fn set(control: &Control, args: PoolSetArgs) -> Result<Output, CliError> {
         );
         return Err(CliError::Usage { what });
     }
+    let mut changes = ashlar_ops::pool::Changes::default();
+    let failure_domain = failure_domain.map(Into::into);
+    changes.placement = PlacementChange { scope: None, replicas, min_size, failure_domain, pgs };
+    if scope.is_given() {
+        let view = control.view().await?;
+        let before = view.pools.values().find(|pool| pool.name == name).map(|pool| placement::scope(&view, pool.id));
+        changes.placement.scope = Some(scope.over(before.unwrap_or_default()));
+    }
+    changes.over_commit = over_commit.map(|arg| arg.0);
+    changes.retention = bin_retention;
+    changes.encrypt = encrypt.map(SwitchArg::is_on);
+    ashlar_ops::pool::change(control, &name, &changes).await?;
+
+    let view = control.view().await?;
+    let pool = view.pools.values().find(|pool| pool.name == name).ok_or(CliError::NoPool { name: name.clone() })?;
     let mut said = Vec::new();
     let mut json = ChangesJson {
         pool: ChangedPoolJson::Name { name: name.clone() },
@@ -168,36 +148,23 @@ async fn set(control: &Control, args: PoolSetArgs) -> Result<Output, CliError> {
         bin_retention: None,
         encrypt: None,
     };
-    let mut begun: Option<MoveGoal> = None;
-    if scope.is_given() {
-        let view = control.view().await?;
-        let before = view.pools.values().find(|pool| pool.name == name).map(|pool| placement::scope(&view, pool.id));
-        let scope = scope.over(before.unwrap_or_default());
+    if let Some(scope) = &changes.placement.scope {
         said.push(format!("pool {name} uses {scope}; copies move in the background"));
         json.pool = ChangedPoolJson::Scope { name: name.clone(), scope: scope.clone() };
-        control.ask(ControlRequest::PoolSetScope { name: name.clone(), scope }).await?;
     }
-    if replicas.is_some() || min_size.is_some() || failure_domain.is_some() {
-        let failure_domain = failure_domain.map(Into::into);
-        let request = ControlRequest::PoolSetCopies { name: name.clone(), replicas, min_size, failure_domain };
-        let pool: PoolInfo = control.call(request).await?;
-        let view = control.view().await?;
-        begun = replicas.and(Some(MoveGoal::Replicas(pool.id)));
+    if changes.placement.changes_copies() {
         let apart = placement::apart(&view, pool.id).describe();
         said.push(format!(
             "pool {name} keeps {apart}, and writes need {}; copies move in the background",
             pool.min_size
         ));
-        json.pool = ChangedPoolJson::Whole(pool_json(&pool, &view));
+        json.pool = ChangedPoolJson::Whole(pool_json(pool, &view));
     }
-    if let Some(pgs) = pgs {
-        let pool: PoolInfo = control.call(ControlRequest::PoolSetPgs { name: name.clone(), pgs: pgs.0 }).await?;
-        let view = control.view().await?;
-        said.push(format!("placement groups of pool {name}: {}", growth::describe(&view, &pool)));
-        json.pool = ChangedPoolJson::Whole(pool_json(&pool, &view));
+    if pgs.is_some() {
+        said.push(format!("placement groups of pool {name}: {}", growth::describe(&view, pool)));
+        json.pool = ChangedPoolJson::Whole(pool_json(pool, &view));
     }
-    if let Some(OverCommitArg(over_commit)) = over_commit {
-        control.ask(ControlRequest::PoolSet { name: name.clone(), over_commit }).await?;
+    if let Some(over_commit) = changes.over_commit {
         let ratio = over_commit.map(|ratio| f64::from(ratio.0) / 100.0);
         said.push(match ratio {
             Some(ratio) => format!("pool {name} may provision up to {ratio} times the capacity of its OSDs"),
@@ -206,20 +173,21 @@ async fn set(control: &Control, args: PoolSetArgs) -> Result<Output, CliError> {
         json.over_commit = Some(ratio);
     }
     if let Some(seconds) = bin_retention {
-        keep_deleted(control, &name, seconds).await?;
         said.push(match seconds {
             0 => format!("deleted volumes of pool {name} are not kept in the bin"),
             _ => format!("deleted volumes of pool {name} are kept in the bin for {}", span_text(seconds)),
         });
         json.bin_retention = Some(seconds);
     }
-    if let Some(on) = encrypt.map(SwitchArg::is_on) {
-        encrypt_new_volumes(control, &name, on).await?;
+    if let Some(on) = changes.encrypt {
+        if on {
+            key::tell_what_to_back_up(control).await;
+        }
         said.push(format!("pool {name} {} new volumes", if on { "encrypts" } else { "does not encrypt" }));
         json.encrypt = Some(on);
     }
     let output = Output::new(said.join("\n"), json);
-    match begun {
+    match replicas.and(Some(MoveGoal::Replicas(pool.id))) {
         Some(begun) => move_job::announce(control, move |goal| goal == begun, output).await,
         None => Ok(output),
     }
@@ -238,18 +206,6 @@ fn describe(pool: &PoolInfo, view: &ClusterView) -> String {
     let _ = writeln!(text, "apart       {}", placement::apart(view, pool.id).describe());
     let _ = writeln!(text, "pgs         {}", growth::describe(view, pool));
     text
-}
-
-async fn encrypt_new_volumes(control: &Control, name: &Name, on: bool) -> Result<(), CliError> {
-    control.ask(EncryptionRequest::PoolEncrypt { pool: name.clone(), on }.into()).await?;
-    if on {
-        key::tell_what_to_back_up(control).await;
-    }
-    Ok(())
-}
-
-async fn keep_deleted(control: &Control, name: &Name, retention: u64) -> Result<(), CliError> {
-    control.ask(ControlRequest::PoolKeepDeleted { name: name.clone(), retention }).await.map(drop)
 }
 
 /// In the largest unit that it is a whole number of.

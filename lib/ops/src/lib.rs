@@ -13,6 +13,7 @@ pub mod iscsi_only;
 pub mod maintenance;
 pub mod nbd_uri;
 pub mod point;
+pub mod pool;
 pub mod provision;
 pub mod snapshot;
 pub mod test_failover;

@@ -1,7 +1,7 @@
 //! Where the copies of each pool are, and which failure domains separate them, from the cluster view.
 
 use ashlar_types::erasure::Code;
-use ashlar_types::layout::{FailureDomain, OsdPlace, Out, Scope};
+use ashlar_types::layout::{FailureDomain, OsdPlace, Out, PoolSpec, Scope};
 use ashlar_types::view::{ClusterView, OsdInfo, PgConfig};
 use ashlar_types::{OsdId, PgId, PoolId};
 use std::collections::BTreeSet;
@@ -121,6 +121,17 @@ pub fn parts(view: &ClusterView, scope: &Scope, domain: FailureDomain) -> usize 
         osd.boot.0 != 0 && !place.takes_nothing() && scope.admits(class, &place.zone)
     };
     view.osds.values().filter(takes).map(|osd| part(view, osd, domain)).collect::<BTreeSet<_>>().len()
+}
+
+/// Says what a new erasure-coded pool lacks to give each shard a failure domain of its own. The domains of a cluster of
+/// one host are its OSDs, unless the spec's domain `is_explicit`.
+pub fn missing_domains(view: &ClusterView, spec: &PoolSpec, code: Code, is_explicit: bool) -> Option<String> {
+    let count = |domain| parts(view, &spec.scope, domain);
+    let domain = if !is_explicit && count(FailureDomain::Host) <= 1 { FailureDomain::Osd } else { spec.failure_domain };
+    let (have, need) = (count(domain), usize::from(code.shards()));
+    let within = if spec.scope == Scope::default() { "" } else { " in the requested class and zone" };
+    (have < need)
+        .then(|| format!("{code} needs {need} {}, and the cluster has {have}{within}", parts_name(view, domain)))
 }
 
 /// The domain by which the planner separates a pool's copies: the wanted one, or the largest smaller one of which there

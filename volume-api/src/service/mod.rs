@@ -13,6 +13,7 @@ mod keys;
 mod login;
 mod nbd_probe;
 mod notifications;
+mod pool_delete;
 mod pools;
 mod readings;
 mod replication;
@@ -31,6 +32,7 @@ pub use image_cache::delete_cached_image;
 pub use keys::{random_dhchap_key, random_key, random_secret, random_transfer_key};
 pub use nbd_probe::{NbdProbe, ProbeFuture};
 pub use notifications::Backlog;
+pub use pool_delete::delete_pool;
 
 use crate::core::secret::seal::MasterKey;
 use crate::core::task::Pace;

@@ -1,0 +1,64 @@
+//! Creating a pool and changing its settings, each of which is a request of its own.
+
+use ashlar_types::control::{ControlRequest, OverCommit, PlacementChange};
+use ashlar_types::daemon::LevelReport;
+use ashlar_types::encryption::EncryptionRequest;
+use ashlar_types::erasure::Code;
+use ashlar_types::layout::{FailureDomain, PoolSpec, Scope};
+use ashlar_types::view::PoolInfo;
+use ashlar_types::{Level, Name};
+use ashlar_wire_control::{ControlClientError, MetadataService, if_understood};
+
+/// `None` keeps a setting.
+#[derive(Clone, Debug, Default)]
+#[non_exhaustive]
+pub struct Changes {
+    pub placement: PlacementChange,
+    /// `Some(None)` removes the limit.
+    pub over_commit: Option<Option<OverCommit>>,
+    /// The seconds for which the bin keeps deleted volumes.
+    pub retention: Option<u64>,
+    pub encrypt: Option<bool>,
+}
+
+/// Creates a pool with all of these settings, or deletes it again: it must not be mistaken for one that encrypts or
+/// that has a bin.
+pub async fn create(
+    service: &dyn MetadataService,
+    mut spec: PoolSpec,
+    code: Option<Code>,
+    retention: u64,
+    encrypt: bool,
+) -> Result<PoolInfo, ControlClientError> {
+    let (retention, encrypt) = ((retention > 0).then_some(retention), encrypt.then_some(true));
+    let mut rest = Changes { retention, encrypt, ..Changes::default() };
+    // A cluster of level 1 takes the failure domain in a second step.
+    if code.is_none() && spec.has_rule() && spec.scope == Scope::default() {
+        let levels: Option<LevelReport> = if_understood(service.call(ControlRequest::LevelStatus).await)?;
+        if levels.is_none_or(|levels| levels.cluster < Level::TWO) {
+            rest.placement.failure_domain = Some(std::mem::replace(&mut spec.failure_domain, FailureDomain::Host));
+        }
+    }
+    let pool: PoolInfo = service.call(ControlRequest::PoolCreate { spec: Box::new(spec), code }).await?;
+    if let Err(error) = change(service, &pool.name, &rest).await {
+        // The first error is the one that explains the failure.
+        let _ = service.request(ControlRequest::PoolDelete { name: pool.name }).await;
+        return Err(error);
+    }
+    Ok(pool)
+}
+
+/// Stops at the first refusal. The changes before it stay in force, and all can be repeated.
+pub async fn change(service: &dyn MetadataService, pool: &Name, changes: &Changes) -> Result<(), ControlClientError> {
+    let mut requests = changes.placement.requests(pool);
+    requests.extend(changes.over_commit.map(|over_commit| ControlRequest::PoolSet { name: pool.clone(), over_commit }));
+    requests
+        .extend(changes.retention.map(|retention| ControlRequest::PoolKeepDeleted { name: pool.clone(), retention }));
+    requests.extend(
+        changes.encrypt.map(|on| ControlRequest::from(EncryptionRequest::PoolEncrypt { pool: pool.clone(), on })),
+    );
+    for request in requests {
+        service.request(request).await?;
+    }
+    Ok(())
+}
