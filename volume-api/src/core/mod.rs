@@ -24,6 +24,7 @@ pub mod manage;
 pub mod message;
 pub mod metadata;
 pub mod microversion;
+pub mod names;
 pub mod notification;
 pub mod qos;
 pub mod quota;
@@ -79,5 +80,7 @@ fn register(state: &mut State) {
     state.knows::<image_cache::Entry>();
     state.knows::<notification::Outbox>();
     state.knows::<notification::Batch>();
+    state.knows::<names::FormerName>();
+    state.knows::<names::ProjectName>();
     identity::register(state);
 }

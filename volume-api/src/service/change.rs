@@ -6,7 +6,7 @@ use crate::core::qos::back_end;
 use crate::core::replication::{self, Replication};
 use crate::core::state::{Document, key};
 use crate::core::task::Task;
-use crate::core::{Draft, Fault, Time, notification, report};
+use crate::core::{Draft, Fault, Time, names, notification, report};
 use ashlar_types::Revision;
 use ashlar_types::control::{ControlError, ControlReply, ControlRequest};
 use ashlar_types::records::{Condition, RecordKey, RecordsChange};
@@ -132,6 +132,7 @@ impl Service {
                         forget_silent(&mut draft);
                     }
                     has_events = notifications.is_some_and(|settings| notification::record(&mut draft, settings) > 0);
+                    names::remember_deleted(&mut draft);
                 }
                 (state.revision(), value.map(|value| (value, draft.finish())))
             };

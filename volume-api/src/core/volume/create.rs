@@ -51,6 +51,7 @@ pub fn create(
 ) -> Result<Volume, Fault> {
     [&request.name, &request.description].into_iter().flatten().try_for_each(|text| check_text(text))?;
     check_metadata(&request.metadata)?;
+    crate::core::names::remember_project(draft, caller);
     let state = draft.state();
     let origin = request.source.as_ref().map(|source| Origin::find(state, caller, source)).transpose()?;
     let size = match origin {
