@@ -1,7 +1,7 @@
 {{- $sidecars := dict "attacher" list "resizer" (list "--handle-volume-inuse-error=false") }}
-{{- $_ := set $sidecars "provisioner" (list "--default-fstype=ext4" "--strict-topology" (printf "--enable-capacity=%t" .Values.storageCapacity) "--capacity-ownerref-level=2") }}
+{{- $_ := set $sidecars "provisioner" (list "--default-fstype=ext4" "--extra-create-metadata" "--strict-topology" (printf "--enable-capacity=%t" .Values.storageCapacity) "--capacity-ownerref-level=2") }}
 {{- if .Values.snapshots }}
-{{- $_ := set $sidecars "snapshotter" (list (printf "--feature-gates=CSIVolumeGroupSnapshot=%t" (not (empty .Values.groupType)))) }}
+{{- $_ := set $sidecars "snapshotter" (list "--extra-create-metadata" (printf "--feature-gates=CSIVolumeGroupSnapshot=%t" (not (empty .Values.groupType)))) }}
 {{- else if .Values.groupType }}
 {{- fail "groupType needs snapshots=true" }}
 {{- end }}

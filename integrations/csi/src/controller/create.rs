@@ -1,6 +1,7 @@
 //! CreateVolume: empty, from a snapshot, or as a clone.
 
 use super::Controller;
+use super::names::set_given_name;
 use super::placement::{PROTOCOL_KEY, class_fabric, encrypts, volume_fabric};
 use super::volume::{ENCRYPTED, content_source};
 use crate::Result;
@@ -40,6 +41,8 @@ impl Controller {
 
     fn new_volume(&self, request: &CreateVolumeRequest, volume_type: &Type) -> Result<Volume> {
         let mut fields = json!({ "volume_type": volume_type.id });
+        let claim = ["csi.storage.k8s.io/pvc/namespace", "csi.storage.k8s.io/pvc/name"];
+        set_given_name(&mut fields, &claim.map(|key| request.parameters.get(key)));
         if encrypts(&request.parameters)? {
             // An API that does not know the field refuses the request.
             fields["ashlar:encrypt"] = true.into();

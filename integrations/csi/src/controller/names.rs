@@ -12,6 +12,15 @@ use tonic::Status;
 
 const NAME_KEY: &str = "csi.name";
 const PENDING_KEY: &str = "csi.pending";
+const GIVEN_NAME_KEY: &str = "ashlar.given_name";
+
+/// Stores the name of the claim or VolumeSnapshot for operators. The sidecars send it with `--extra-create-metadata`.
+pub(super) fn set_given_name(fields: &mut Value, parts: &[Option<&String>]) {
+    let parts: Vec<&str> = parts.iter().flatten().map(|part| part.as_str()).collect();
+    if !parts.is_empty() {
+        fields["metadata"][GIVEN_NAME_KEY] = format!("{:.255}", parts.join("/")).into();
+    }
+}
 
 impl Header {
     pub fn is_pending(&self) -> bool {

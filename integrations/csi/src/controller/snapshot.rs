@@ -1,6 +1,7 @@
 //! Snapshots of single volumes.
 
 use super::Controller;
+use super::names::set_given_name;
 use super::page::page;
 use crate::Result;
 use crate::api::{Snapshot, optional};
@@ -21,7 +22,9 @@ impl Controller {
             Some(_) => return Err(Status::already_exists(format!("snapshot {name:?} exists for another volume"))),
             None => {
                 self.usable_volume(source)?;
-                self.create_pending::<Snapshot>(name, json!({ "volume_id": source })).map_err(make_final)?
+                let mut fields = json!({ "volume_id": source });
+                set_given_name(&mut fields, &[request.parameters.get("csi.storage.k8s.io/volumesnapshot/name")]);
+                self.create_pending::<Snapshot>(name, fields).map_err(make_final)?
             }
         };
         // Its content can change until it is available, and the caller may resume writing after the reply.
