@@ -15,6 +15,8 @@ const ALLOWED: &[(&str, &[&str], &[&str])] = &[
     ("ashlar-wire-control", &["ashlar-trust", "ashlar-types"], &[]),
     // Every crate that changes the cluster shares these procedures, so they depend on nothing above the protocol.
     ("ashlar-ops", &["ashlar-trust", "ashlar-types", "ashlar-wire-control"], &[]),
+    // The command line and the dashboard show the same names and sentences.
+    ("ashlar-display", &["ashlar-types", "ashlar-wire-control"], &[]),
     ("ashlar-health", &["ashlar-schedule-types", "ashlar-trust", "ashlar-types", "ashlar-wire-control"], &[]),
     // Every daemon serves metrics and reports to the metadata service.
     ("ashlar-metrics", &["ashlar-types", "ashlar-wire-control"], &[]),
@@ -114,6 +116,7 @@ const ALLOWED: &[(&str, &[&str], &[&str])] = &[
         "ashlar-admin-api",
         &[
             "ashlar-backup",
+            "ashlar-display",
             "ashlar-gateway",
             "ashlar-health",
             "ashlar-metrics",
