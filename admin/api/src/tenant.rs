@@ -2,6 +2,7 @@
 
 use crate::error::{Error, Result};
 use crate::http::Call;
+use ashlar_volume_api::core::names::ProjectName;
 use ashlar_volume_api::core::quota::{self, Counter, Resource};
 use ashlar_volume_api::core::{Caller, Fault, State, Volume, identity};
 use ashlar_volume_api::http::Delegated;
@@ -20,13 +21,14 @@ const REPLY_BYTES_MAX: usize = 1 << 20;
 #[derive(Clone, Serialize, ToSchema)]
 pub struct Project {
     pub id: String,
-    /// With Keystone, lists repeat the id here.
+    /// With Keystone, this is the id until a member of the project creates a volume.
     pub name: String,
 }
 
 impl Project {
     pub fn new(state: &State, id: &str) -> Project {
-        let name = state.get::<identity::Project>(id).map_or(id, |project| &project.name);
+        let in_keystone = state.get::<ProjectName>(id).map_or(id, |project| &project.name);
+        let name = state.get::<identity::Project>(id).map_or(in_keystone, |project| &project.name);
         Project { id: id.to_owned(), name: name.to_owned() }
     }
 
@@ -86,7 +88,8 @@ impl VolumeApi {
         if !call.caller.sees(project) {
             return Err(Error::forbidden("Only an administrator can act in another project."));
         }
-        let caller = Caller { project_id: project.to_owned(), ..call.caller.clone() };
+        let project_name = call.caller.project_name.clone().filter(|_| call.caller.project_id == project);
+        let caller = Caller { project_id: project.to_owned(), project_name, ..call.caller.clone() };
         Ok(VolumeApi { routes: call.admin.volume_api.clone(), caller })
     }
 

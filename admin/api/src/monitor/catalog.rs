@@ -3,9 +3,12 @@
 use super::index::{Index, Indexed};
 use crate::error::{Error, Result};
 use crate::tenant::{self, Project};
+use ashlar_display::names::Names;
 use ashlar_types::control::{BinInfo, ControlRequest, SnapshotInfo, VolumeInfo};
 use ashlar_types::{Name, Revision, VolumeId};
 use ashlar_volume_api::core::backup::Backup;
+use ashlar_volume_api::core::names::given;
+use ashlar_volume_api::core::report::Binned;
 use ashlar_volume_api::core::{Caller, State, Volume};
 use ashlar_volume_api::service::Service;
 use ashlar_wire_control::ControlClient;
@@ -19,6 +22,7 @@ pub struct Catalog {
     pub volumes: Index<Entry>,
     pub bin: Index<Owned<BinInfo>>,
     pub backups: Index<Owned<Arc<Backup>>>,
+    pub names: Arc<Names>,
     by_id: HashMap<String, usize>,
     by_number: HashMap<VolumeId, usize>,
     clones: HashMap<VolumeId, Vec<usize>>,
@@ -43,6 +47,7 @@ struct Records {
     volumes: Vec<Owned<Arc<Volume>>>,
     backups: Vec<Owned<Arc<Backup>>>,
     bin: Vec<Owned<BinInfo>>,
+    names: Box<dyn FnOnce() -> Names + Send>,
 }
 
 impl Catalog {
@@ -66,7 +71,7 @@ impl Catalog {
     }
 
     fn new(revision: Revision, volumes: Vec<VolumeInfo>, snapshots: Vec<SnapshotInfo>, records: Records) -> Catalog {
-        let Records { volumes: owned, mut backups, mut bin } = records;
+        let Records { volumes: owned, mut backups, mut bin, names } = records;
         let mut entries = join(volumes, owned);
         entries.sort_by_cached_key(|entry| (entry.name().to_lowercase(), entry.id.clone()));
         let (mut by_id, mut by_number) = (HashMap::new(), HashMap::new());
@@ -88,7 +93,7 @@ impl Catalog {
         backups.sort_by_key(|backup| Reverse(backup.value.created_at));
         bin.sort_by_key(|entry| Reverse((entry.value.deleted_at, entry.value.id)));
         let (volumes, bin, backups) = (Index::new(entries), Index::new(bin), Index::new(backups));
-        Catalog { revision, volumes, bin, backups, by_id, by_number, clones }
+        Catalog { revision, volumes, bin, backups, names: Arc::new(names()), by_id, by_number, clones }
     }
 
     /// Another project's volume is reported as missing, so that its name stays private.
@@ -114,8 +119,20 @@ impl Records {
         let volumes = state.all::<Volume>().map(|it| Owned { project: project(&it.project_id), value: it.clone() });
         let backups = state.all::<Backup>().map(|it| Owned { project: project(&it.project_id), value: it.clone() });
         let owner = |entry: &BinInfo| project(&entry.volume.as_ref()?.owner.as_ref()?.project);
-        let bin = bin.into_iter().map(|value| Owned { project: owner(&value), value });
-        Records { volumes: volumes.collect(), backups: backups.collect(), bin: bin.collect() }
+        let bin = bin.into_iter().map(|mut value| {
+            if let Some(owner) = value.volume.as_mut().and_then(|volume| volume.owner.as_mut())
+                && let Some(record) = state.get::<Binned<Volume>>(&owner.id)
+            {
+                owner.name = given(record.0.name.as_deref(), &record.0.metadata).map(str::to_owned);
+            }
+            Owned { project: owner(&value), value }
+        });
+        Records {
+            volumes: volumes.collect(),
+            backups: backups.collect(),
+            bin: bin.collect(),
+            names: super::names::prepare(state),
+        }
     }
 }
 
@@ -144,7 +161,7 @@ fn join(volumes: Vec<VolumeInfo>, records: Vec<Owned<Arc<Volume>>>) -> Vec<Entry
 
 impl Entry {
     pub fn name(&self) -> &str {
-        tenant::display_name(self.record.as_ref().and_then(|record| record.name.as_deref()), &self.id)
+        tenant::display_name(self.record.as_ref().and_then(|it| given(it.name.as_deref(), &it.metadata)), &self.id)
     }
 
     pub fn size(&self) -> u64 {
@@ -172,7 +189,8 @@ impl Indexed for Entry {
     }
 
     fn keywords(&self) -> Vec<&str> {
-        vec![self.name(), &self.id]
+        let in_api = self.record.as_ref().and_then(|it| it.name.as_deref()).filter(|name| *name != self.name());
+        [self.name(), &self.id].into_iter().chain(in_api).collect()
     }
 
     fn private_keywords(&self) -> String {

@@ -8,6 +8,7 @@ pub mod history;
 mod history_file;
 pub mod index;
 pub mod load;
+mod names;
 mod poll;
 mod protection;
 pub mod stages;
@@ -15,6 +16,7 @@ mod trigrams;
 
 use crate::error::{Error, Result};
 use crate::unix_now;
+use ashlar_display::names::Names;
 use ashlar_health::ProtectionCache;
 use ashlar_schedule_types::protection::Coverage;
 use ashlar_types::control::SpaceUse;
@@ -103,6 +105,11 @@ impl Monitor {
     /// Returns an older catalog rather than wait for longer than `timeout`.
     pub async fn catalog_within(&self, timeout: Duration) -> Result<Arc<Catalog>> {
         tokio::time::timeout(timeout, self.catalog()).await.unwrap_or_else(|_| self.catalog.last())
+    }
+
+    /// Returns the display names of all projects, or none while they cannot be read. Tenants must not see them.
+    pub async fn names(&self) -> Arc<Names> {
+        self.catalog_within(crate::OPTIONAL_TIMEOUT).await.map(|catalog| catalog.names.clone()).unwrap_or_default()
     }
 
     pub async fn coverage(&self) -> Result<Arc<Vec<Coverage>>> {

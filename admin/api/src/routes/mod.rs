@@ -16,6 +16,7 @@ mod logs;
 mod maintenance;
 mod membership;
 mod mirrors;
+mod names;
 pub mod openapi;
 mod osds;
 mod overview;
@@ -86,6 +87,7 @@ pub fn all() -> Vec<RouteGroup> {
         .routes(routes!(mirrors::list_mirror_peers))
         .routes(routes!(schedules::list_schedules))
         .routes(routes!(protection::list_protection))
+        .routes(routes!(names::show_names))
         .routes(routes!(logs::list_events))
         .routes(routes!(logs::list_audit));
     let change_cluster = OpenApiRouter::new()

@@ -9,6 +9,7 @@ use crate::tenant;
 use ashlar_types::DiskName;
 use ashlar_types::control::{ControlRequest, SnapshotState};
 use ashlar_volume_api::core::Snapshot as Record;
+use ashlar_volume_api::core::names::given;
 use axum::response::NoContent;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
@@ -73,7 +74,8 @@ pub fn of_volume(call: &Call, entry: &Entry) -> Vec<Snapshot> {
 fn of_record(record: &Record) -> Snapshot {
     Snapshot {
         id: record.cluster_name.to_string(),
-        name: tenant::display_name(record.name.as_deref(), record.cluster_name.as_str()).to_owned(),
+        name: tenant::display_name(given(record.name.as_deref(), &record.metadata), record.cluster_name.as_str())
+            .to_owned(),
         size: tenant::bytes(record.size),
         taken_at: record.created_at.unix(),
         state: record.status.word(),
