@@ -22,6 +22,7 @@ mod image_cache;
 mod iscsi;
 mod job;
 mod key;
+mod log_filter;
 mod maintenance;
 mod mds;
 mod mirror;
@@ -133,6 +134,9 @@ pub struct Global {
     /// Print the result as JSON
     #[arg(long, global = true)]
     pub json: bool,
+    /// Print cluster names instead of display names, and each table row on one line
+    #[arg(long, global = true)]
+    pub raw: bool,
 }
 
 #[derive(Debug, Subcommand)]

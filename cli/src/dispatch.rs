@@ -8,7 +8,7 @@ use crate::commands::{self, mds, mds_backup, osd_set};
 use crate::control::Control;
 use crate::error::CliError;
 use crate::output::{self, Output};
-use crate::{completion, daemon, help, tenant};
+use crate::{completion, daemon, help, names, tenant};
 use ashlar_deploy::disk;
 use ashlar_deploy::place::Place;
 use ashlar_trust::Role;
@@ -97,7 +97,10 @@ pub fn run(command_line: CommandLine, given: &ArgMatches) -> Result<Output, CliE
         Command::Job(command) => ask(place, async |control, _| commands::job::run(control, command).await),
         Command::Bin(command) => ask(place, async |control, _| commands::bin::run(control, command).await),
         Command::Wipe(command) => ask(place, async |control, _| commands::wipe::run(control, command).await),
-        Command::Backup(args) => commands::backup::run(place, args),
+        Command::Backup(args) => {
+            names::use_cluster(place.clone());
+            commands::backup::run(place, args)
+        }
         Command::ImageCache(command) => {
             ask(place, async |control, _| commands::image_cache::run(control, command).await)
         }
@@ -191,6 +194,7 @@ fn ask_as(
 ) -> Result<Output, CliError> {
     let place = Place::or_default(place)?;
     let control = Control::new(place.mds_addresses()?, place.credentials(role)?.as_deref())?;
+    names::use_cluster(Some(place.clone()));
     block_on(async {
         let client = control.client().clone();
         // A long command, such as an export, must keep up with a CA replacement to reach the OSDs.

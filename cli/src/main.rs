@@ -9,6 +9,7 @@ mod dispatch;
 mod error;
 mod help;
 mod name_template;
+mod names;
 mod output;
 mod owner_notice;
 mod placement;
@@ -22,6 +23,7 @@ mod version;
 static GLOBAL: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 use args::CommandLine;
+use ashlar_display::names::has_generated_names;
 use clap::error::{ContextKind, ContextValue, ErrorKind};
 use clap::{ArgMatches, FromArgMatches};
 use error::CliError;
@@ -32,11 +34,21 @@ const EXIT_FAILURE: u8 = 1;
 const EXIT_USAGE: u8 = 2;
 
 fn main() -> ExitCode {
-    let (command_line, given) = match parse() {
+    let parsed = match parse(args::parser()) {
+        Err(error) if error.kind() == ErrorKind::ValueValidation => match names::arguments::parser() {
+            Ok(parser) => parse(parser),
+            Err(error) => return fail(&error.one_line(), error.exit_status()),
+        },
+        parsed => parsed,
+    };
+    let (command_line, given) = match parsed {
         Ok(parsed) => parsed,
         Err(error) => return usage(error),
     };
     let as_json = command_line.global.json;
+    // What `volume attach` prints is pasted into configuration files.
+    let is_attach = given.subcommand().is_some_and(|(_, below)| below.subcommand_name() == Some("attach"));
+    output::set_raw(as_json || command_line.global.raw || is_attach);
     if !as_json {
         style::detect();
     }
@@ -52,8 +64,8 @@ fn main() -> ExitCode {
 }
 
 /// The command, and what of it was typed rather than a default.
-fn parse() -> Result<(CommandLine, ArgMatches), clap::Error> {
-    let given = args::parser().try_get_matches()?;
+fn parse(parser: clap::Command) -> Result<(CommandLine, ArgMatches), clap::Error> {
+    let given = parser.try_get_matches()?;
     let command_line = CommandLine::from_arg_matches(&given).map_err(|error| error.format(&mut args::parser()))?;
     Ok((command_line, given))
 }
@@ -89,6 +101,9 @@ fn advice(error: &clap::Error) -> String {
 
 fn fail(message: &str, status: u8) -> ExitCode {
     if !daemon::log_exit_as_json(message) {
+        // An error repeats a cluster name that was typed.
+        let is_typed = std::env::args_os().any(|word| has_generated_names(&word.to_string_lossy()));
+        let message = if is_typed { message.to_owned() } else { names::show(message) };
         output::note(&format!("{} {message}", style::error("ashlar:")));
     }
     ExitCode::from(status)

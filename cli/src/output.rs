@@ -1,10 +1,25 @@
 //! What a command prints: the same facts for people and as JSON. Never panics: a reader that went away (`| head`) ends the
 //! command quietly.
 
-use crate::style;
+mod table;
+
+pub use table::{COLUMNS, Table, wrap};
+
+use crate::names;
 use serde::Serialize;
-use std::fmt::Write as _;
 use std::io::{self, Write};
+use std::sync::atomic::{AtomicBool, Ordering};
+
+static IS_RAW: AtomicBool = AtomicBool::new(false);
+
+/// Turns off display names and the fitting of tables, for output that a program reads.
+pub fn set_raw(is_raw: bool) {
+    IS_RAW.store(is_raw, Ordering::Relaxed);
+}
+
+pub fn is_raw() -> bool {
+    IS_RAW.load(Ordering::Relaxed)
+}
 
 /// The answer of a command.
 #[derive(Debug)]
@@ -39,7 +54,7 @@ impl Output {
         match (as_json, &self.json) {
             (true, serde_json::Value::Null) => Ok(()),
             (true, json) => print_line(&json.to_string()),
-            (false, _) => print_line(&self.human),
+            (false, _) => print_line(&names::show(&self.human)),
         }
     }
 }
@@ -74,58 +89,4 @@ pub fn print_raw(text: &str) -> io::Result<bool> {
 /// A message about what a command does, on stderr, where it disturbs no JSON. Nothing depends on it being read.
 pub fn note(text: &str) {
     let _ = writeln!(io::stderr().lock(), "{text}");
-}
-
-/// Columns as wide as their widest cell.
-#[derive(Debug)]
-pub struct Table {
-    rows: Vec<Vec<String>>,
-}
-
-impl Table {
-    pub fn new(head: &[&str]) -> Table {
-        Table { rows: vec![head.iter().map(|s| (*s).to_owned()).collect()] }
-    }
-
-    pub fn row(&mut self, cells: impl IntoIterator<Item = String>) {
-        self.rows.push(cells.into_iter().collect());
-    }
-
-    pub fn render(&self) -> String {
-        let columns = self.rows.iter().map(Vec::len).max().unwrap_or(0);
-        let width = |column: usize| {
-            self.rows.iter().filter_map(|row| row.get(column)).map(|cell| style::width(cell)).max().unwrap_or(0)
-        };
-        let widths: Vec<usize> = (0..columns).map(width).collect();
-        let mut text = String::new();
-        for (index, row) in self.rows.iter().enumerate() {
-            let mut line = String::new();
-            for (cell, width) in row.iter().zip(&widths) {
-                let _ = write!(line, "{cell}{:padding$}", "", padding = width - style::width(cell) + 2);
-            }
-            let line = line.trim_end();
-            let _ = if index == 0 { writeln!(text, "{}", style::heading(line)) } else { writeln!(text, "{line}") };
-        }
-        text
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::Table;
-
-    #[test]
-    fn colour_does_not_widen_a_column() {
-        let mut table = Table::new(&["STATE", "ID"]);
-        table.row(["\x1b[32mup\x1b[0m".to_owned(), "1".to_owned()]);
-        assert_eq!(table.render(), "STATE  ID\n\x1b[32mup\x1b[0m     1\n");
-    }
-
-    #[test]
-    fn columns_line_up() {
-        let mut table = Table::new(&["NAME", "SIZE"]);
-        table.row(["a-long-name".to_owned(), "1GiB".to_owned()]);
-        table.row(["b".to_owned(), "2GiB".to_owned()]);
-        assert_eq!(table.render(), "NAME         SIZE\na-long-name  1GiB\nb            2GiB\n");
-    }
 }

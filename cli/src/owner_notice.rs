@@ -1,6 +1,6 @@
 //! Tells an operator when a command has changed a volume that belongs to a tenant of the volume API.
 
-use crate::output;
+use crate::{names, output};
 use ashlar_types::Name;
 use ashlar_types::control::{ControlReply, ControlRequest, VolumeInfo};
 use ashlar_wire_control::{ControlClient, ControlClientError};
@@ -62,8 +62,13 @@ pub async fn prepare(
         }
         _ => return Ok(Notice::default()),
     };
-    let line =
-        |volume: VolumeInfo| Some(format!("notice: volume {} belongs to {}; {effect}", volume.name, volume.owner?));
+    let line = |volume: VolumeInfo| {
+        Some(format!(
+            "notice: volume {} belongs to {}; {effect}",
+            names::show(volume.name.as_str()),
+            names::owner(volume.owner.as_deref()?)
+        ))
+    };
     Ok(Notice(volumes.into_iter().filter_map(line).collect()))
 }
 

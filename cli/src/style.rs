@@ -42,9 +42,21 @@ pub fn error(text: impl Display) -> String {
     paint(stderr_has_colour(), BAD, text)
 }
 
-/// Counts the characters that a terminal shows.
+/// Counts the columns that the text takes in a terminal.
 pub fn width(text: &str) -> usize {
-    anstream::adapter::strip_str(text).map(|part| part.chars().count()).sum()
+    match text.contains('\x1b') {
+        true => anstream::adapter::strip_str(text).map(ashlar_display::text::width).sum(),
+        false => ashlar_display::text::width(text),
+    }
+}
+
+/// Whether the text's only control characters are those of colours.
+pub fn is_painted(text: &str) -> bool {
+    let is_colour = |rest: &str| {
+        rest.strip_prefix('[')
+            .is_some_and(|code| code.trim_start_matches(|c: char| c.is_ascii_digit()).starts_with('m'))
+    };
+    !text.contains(|c: char| c.is_control() && c != '\x1b') && text.split('\x1b').skip(1).all(is_colour)
 }
 
 fn for_stdout(style: Style, text: impl Display) -> String {

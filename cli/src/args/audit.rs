@@ -1,5 +1,6 @@
 //! The audit trail.
 
+use super::log_filter::LogFilterArgs;
 use clap::Subcommand;
 use std::path::PathBuf;
 
@@ -10,9 +11,14 @@ pub enum AuditCommand {
         /// Number of entries to show
         #[arg(long, value_name = "N", default_value_t = 50)]
         last: usize,
-        /// Show only entries whose caller or change contains this text
-        #[arg(long = "match", value_name = "TEXT")]
-        matching: Option<String>,
+        #[command(flatten)]
+        filter: LogFilterArgs,
+        /// Show only entries whose user, role or host contains this text
+        #[arg(long, value_name = "WHO")]
+        by: Option<String>,
+        /// Show only refused changes
+        #[arg(long)]
+        refused: bool,
     },
     /// Verify the hash chain, and that it continues an exported file if one is given
     Verify {

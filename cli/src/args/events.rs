@@ -1,5 +1,6 @@
 //! The history of state changes.
 
+use super::log_filter::LogFilterArgs;
 use clap::{Args, ValueEnum};
 
 #[derive(Debug, Args)]
@@ -13,9 +14,8 @@ pub struct EventsArgs {
     /// Lowest severity to show
     #[arg(long, value_enum, default_value = "info")]
     pub severity: LowestSeverity,
-    /// Show only the events of this daemon, pool, host or job, such as osd.3
-    #[arg(long, value_name = "NAME")]
-    pub subject: Option<String>,
+    #[command(flatten)]
+    pub filter: LogFilterArgs,
 }
 
 #[derive(Clone, Copy, Debug, ValueEnum)]

@@ -1,11 +1,13 @@
 //! `ashlar audit list|verify|export`. An export is a line of JSON for each entry, and grows by being exported to again: kept elsewhere, it
 //! is what shows that the cluster's own trail was not rewritten.
 
-use super::time::utc;
+use super::time::local;
 use crate::args::AuditCommand;
 use crate::control::Control;
 use crate::error::CliError;
+use crate::names::logs;
 use crate::output::{Output, Table, note, to_value};
+use ashlar_display::log::{Filter, audit_mentions, audit_sentence, caller};
 use ashlar_mds::AuditChange;
 use ashlar_types::audit::{AuditEntry, AuditHash, AuditPage, ChainError};
 use ashlar_types::control::ControlRequest;
@@ -25,7 +27,9 @@ const FOLLOW_PERIOD: Duration = Duration::from_millis(200);
 
 pub async fn run(control: &Control, command: AuditCommand) -> Result<Output, CliError> {
     match command {
-        AuditCommand::List { last, matching } => list(control, last, matching).await,
+        AuditCommand::List { last, filter, by, refused } => {
+            list(control, last, &Filter { by, refused: refused.then_some(true), ..filter.filter()? }).await
+        }
         AuditCommand::Verify { file, .. } => {
             let mut chain = file.as_deref().map(read_export).transpose()?.unwrap_or_default();
             chain.follow(entries(control, 0).await?)?;
@@ -39,25 +43,17 @@ pub fn verify_offline(file: &Path) -> Result<Output, CliError> {
     Ok(read_export(file)?.report())
 }
 
-async fn list(control: &Control, last: usize, matching: Option<String>) -> Result<Output, CliError> {
-    let after = match matching {
-        Some(_) => 0,
-        None => page(control, u64::MAX).await?.newest.saturating_sub(last as u64),
-    };
-    let mut entries = entries(control, after).await?;
-    entries.retain(|entry| {
-        matching
-            .as_ref()
-            .is_none_or(|text| entry.by.contains(text) || entry.what.contains(text) || describe(entry).contains(text))
-    });
-    let shown = &entries[entries.len().saturating_sub(last)..];
-    let mut table = Table::new(&["ENTRY", "TIME", "BY", "OUTCOME", "CHANGE"]);
-    for entry in shown {
-        let outcome = if entry.refused { "refused" } else { "done" };
-        table.row([entry.number.to_string(), utc(entry.at), entry.by.clone(), outcome.into(), describe(entry)]);
+async fn list(control: &Control, last: usize, filter: &Filter) -> Result<Output, CliError> {
+    let mut names = logs::for_search(control, filter).await?;
+    let entries = filter.audit_entries(control, &names, u64::MAX, last).await?;
+    logs::fetch(control, &mut names, entries.iter().map(audit_mentions)).await;
+    let (mut table, mut listed) = (Table::new(&["ENTRY", "TIME", "BY", "OUTCOME", "CHANGE"]), Vec::new());
+    for entry in entries.iter().rev() {
+        let (outcome, sentence) = (if entry.refused { "refused" } else { "done" }, audit_sentence(entry, &names));
+        table.row([entry.number.to_string(), local(entry.at), caller(entry), outcome.into(), sentence.clone()]);
+        listed.push(Listed { entry: Exported::of(entry), change: serde_json::from_str(&entry.what).ok(), sentence });
     }
-    let listed = shown.iter().map(|entry| Listed { entry: Exported::of(entry), change: parse_change(entry) });
-    Ok(Output::new(table.render(), to_value(listed.collect::<Vec<_>>())))
+    Ok(Output::new(table.render(), listed))
 }
 
 async fn export(control: &Control, path: &Path, follow: bool) -> Result<Output, CliError> {
@@ -255,6 +251,7 @@ struct Listed<'a> {
     entry: Exported<'a>,
     /// `what`, parsed; `None` for the free text of older entries.
     change: Option<AuditChange>,
+    sentence: String,
 }
 
 #[derive(Default, Serialize)]
@@ -264,19 +261,6 @@ struct Verified {
     hash: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     appended: Option<usize>,
-}
-
-fn parse_change(entry: &AuditEntry) -> Option<AuditChange> {
-    serde_json::from_str(&entry.what).ok()
-}
-
-/// The action and its arguments as `key=value`, leaving out those that are null.
-fn describe(entry: &AuditEntry) -> String {
-    let Some(change) = parse_change(entry) else { return entry.what.clone() };
-    let args = change.args.iter().filter(|(_, value)| !value.is_null()).map(|(key, value)| format!(" {key}={value}"));
-    let text = format!("{}{}{}", change.action, args.collect::<String>(), if change.truncated { " ..." } else { "" });
-    // JSON leaves the C1 control characters unescaped, and callers choose some of this text.
-    text.replace(char::is_control, "?")
 }
 
 fn from_json(line: &[u8]) -> Option<AuditEntry> {

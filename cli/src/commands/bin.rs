@@ -6,7 +6,9 @@ use super::wipe;
 use crate::args::{BinCommand, DeleteArgs, PurgeArgs};
 use crate::control::Control;
 use crate::error::CliError;
+use crate::names::resolve::Resolver;
 use crate::output::{Output, Table};
+use ashlar_display::names::{Kind, Presence};
 use ashlar_trust::unix_now;
 use ashlar_types::control::{BinInfo, ControlError, ControlReply, ControlRequest, VolumeInfo};
 use ashlar_types::{Name, VolumeId, format_bytes};
@@ -50,9 +52,18 @@ pub async fn run(control: &Control, command: BinCommand) -> Result<Output, CliEr
             }
             Ok(Output::new(table.render(), infos.iter().map(bin_json).collect::<Vec<_>>()))
         }
-        BinCommand::Restore { volume, name } => restore(control, &volume, name).await,
-        BinCommand::Purge(args) => purge(control, args).await,
+        BinCommand::Restore { volume, name } => restore(control, &cluster_name(control, &volume).await?, name).await,
+        BinCommand::Purge(mut args) => {
+            if let Some(volume) = &mut args.volume {
+                *volume = cluster_name(control, volume).await?;
+            }
+            purge(control, args).await
+        }
     }
+}
+
+async fn cluster_name(control: &Control, typed: &str) -> Result<String, CliError> {
+    Resolver::new(control).object(&[Kind::Volume], Presence::InBin, typed).await
 }
 
 pub async fn list(control: &Control) -> Result<Vec<BinInfo>, CliError> {

@@ -1,21 +1,41 @@
 //! `ashlar events`: prints and follows the cluster's history of state changes.
 
-use super::time::utc;
+use super::time::local;
 use crate::args::{EventsArgs, LowestSeverity};
 use crate::control::Control;
 use crate::error::CliError;
-use crate::output::{Output, note, print_to_reader, to_value};
+use crate::names::logs;
+use crate::output::{COLUMNS, Output, note, print_to_reader, to_value, wrap};
+use ashlar_display::log::{Filter, event_sentence};
+use ashlar_display::names::Names;
 use ashlar_types::control::ControlRequest;
 use ashlar_types::monitoring::{EVENT_PAGE_MAX, Event, EventCursor, EventPage, EventSeverity};
 use ashlar_wire_control::ControlClientError;
+use serde::Serialize;
 use std::time::Duration;
 
 const FOLLOW_PERIOD: Duration = Duration::from_millis(500);
 
+#[derive(Serialize)]
+struct Listed {
+    #[serde(flatten)]
+    event: Event,
+    sentence: String,
+}
+
 pub async fn run(control: &Control, args: &EventsArgs, as_json: bool) -> Result<Output, CliError> {
-    let newest = page(control, EventCursor::NEWEST).await?;
-    let seen = newest.events.last().cloned();
-    let past = past_events(control, args, newest).await?;
+    let lowest = match args.severity {
+        LowestSeverity::Info => EventSeverity::Info,
+        LowestSeverity::Warning => EventSeverity::Warning,
+        LowestSeverity::Error => EventSeverity::Error,
+    };
+    let filter = Filter { severity: Some(lowest), ..args.filter.filter()? };
+    let seen = page(control, EventCursor::NEWEST).await?.events.pop();
+    let names = logs::for_search(control, &filter).await?;
+    let before = seen.as_ref().map_or(0, |event| event.number) + 1;
+    let mut past = filter.events(control, &names, before, args.last).await?;
+    past.reverse();
+    let past = describe(control, &filter, names, past).await;
     if !args.follow {
         let lines: Vec<String> = past.iter().map(line).collect();
         return Ok(Output::new(if lines.is_empty() { "no events".into() } else { lines.join("\n") }, past));
@@ -23,37 +43,28 @@ pub async fn run(control: &Control, args: &EventsArgs, as_json: bool) -> Result<
     if print(&past, as_json)? {
         tokio::spawn(control.client().clone().keep_renewed());
         tokio::select! {
-            ended = follow(control, args, seen, as_json) => ended?,
+            ended = follow(control, &filter, seen, as_json) => ended?,
             asked = crate::daemon::asked_to_end() => asked?,
         }
     }
     Ok(Output::silent())
 }
 
-/// Pages backwards until enough events match, and returns them oldest first.
-async fn past_events(control: &Control, args: &EventsArgs, mut current: EventPage) -> Result<Vec<Event>, CliError> {
-    let mut found = Vec::new();
-    while let Some(first) = current.events.first().map(|event| event.number) {
-        found.extend(current.events.into_iter().rev().filter(|event| is_selected(args, event)));
-        if found.len() >= args.last || first <= current.oldest {
-            break;
-        }
-        current = page(control, EventCursor::Before(first)).await?;
-    }
-    found.truncate(args.last);
-    found.reverse();
-    Ok(found)
+async fn describe(control: &Control, filter: &Filter, mut names: Names, events: Vec<Event>) -> Vec<Listed> {
+    logs::fetch(control, &mut names, events.iter().map(|event| event.message.clone())).await;
+    let selected = events.into_iter().filter(|event| filter.selects_event(event, &names));
+    selected.map(|event| Listed { sentence: event_sentence(&event, &names), event }).collect()
 }
 
 /// Outlasts outages of the metadata service, and ends when the reader has gone.
-async fn follow(control: &Control, args: &EventsArgs, mut seen: Option<Event>, as_json: bool) -> Result<(), CliError> {
+async fn follow(control: &Control, filter: &Filter, mut seen: Option<Event>, as_json: bool) -> Result<(), CliError> {
     let mut is_in_outage = false;
     loop {
         tokio::time::sleep(FOLLOW_PERIOD).await;
         match next_events(control, &mut seen).await {
-            Ok(mut events) => {
+            Ok(events) => {
                 is_in_outage = false;
-                events.retain(|event| is_selected(args, event));
+                let events = describe(control, filter, Names::default(), events).await;
                 if !print(&events, as_json)? {
                     return Ok(());
                 }
@@ -98,22 +109,13 @@ async fn page(control: &Control, cursor: EventCursor) -> Result<EventPage, CliEr
     control.call(ControlRequest::EventList { cursor, limit: EVENT_PAGE_MAX }).await
 }
 
-fn is_selected(args: &EventsArgs, event: &Event) -> bool {
-    let lowest = match args.severity {
-        LowestSeverity::Info => EventSeverity::Info,
-        LowestSeverity::Warning => EventSeverity::Warning,
-        LowestSeverity::Error => EventSeverity::Error,
-    };
-    event.severity >= lowest && args.subject.as_ref().is_none_or(|subject| *subject == event.subject)
-}
-
 /// The columns have fixed widths, so that later lines align with earlier ones.
-fn line(event: &Event) -> String {
-    format!("{}  {:7}  {:24}  {}", utc(event.at), event.severity.word(), event.kind, event.message)
+fn line(Listed { event, sentence }: &Listed) -> String {
+    wrap(&format!("{:24} {:7}  ", local(event.at), event.severity.word()), sentence, COLUMNS)
 }
 
 /// Returns whether standard output still has a reader.
-fn print(events: &[Event], as_json: bool) -> Result<bool, CliError> {
+fn print(events: &[Listed], as_json: bool) -> Result<bool, CliError> {
     let lines: Vec<String> =
         events.iter().map(|event| if as_json { to_value(event).to_string() } else { line(event) }).collect();
     print_to_reader(&lines.join("\n"))

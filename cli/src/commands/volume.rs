@@ -196,7 +196,8 @@ fn describe(
     let _ = writeln!(text, "disk mode   {}", volume.disk_mode.word());
     let _ = writeln!(text, "encrypted   {}", if volume.properties.encrypted { "yes" } else { "no" });
     if let Some(owner) = &volume.owner {
-        let _ = writeln!(text, "owner       {owner}");
+        let _ = writeln!(text, "owner       {}", crate::names::owner(owner));
+        let _ = writeln!(text, "stored as   `{}`", volume.name);
     }
     for (key, value) in &volume.properties.labels {
         let _ = writeln!(text, "label       {key}={value}");

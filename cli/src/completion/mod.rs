@@ -5,12 +5,13 @@
 
 mod names;
 
+pub use names::Kind;
+
 use crate::args::Shell;
 use crate::help;
 use ashlar_deploy::place::Place;
 use clap::{Arg, ValueHint};
 use clap_complete::engine::{ArgValueCompleter, CompletionCandidate, complete};
-use names::Kind;
 use std::ffi::{OsStr, OsString};
 
 /// Tells the script to let the shell complete a path, with the shell's own quoting and expansion.

@@ -5,6 +5,7 @@ use crate::control::Control;
 use crate::dispatch::block_on;
 use crate::error::CliError;
 use ashlar_deploy::place::Place;
+use ashlar_display::names::Names;
 use ashlar_trust::Role;
 use ashlar_trust::hosts::{HOSTS, Host};
 use ashlar_types::{Name, OsdId};
@@ -98,7 +99,13 @@ async fn fetch(place: &Place, kind: Kind, prefix: &str) -> Result<Vec<String>, C
             ashlar_mirror_link::peers(control.client()).await?.iter().map(|peer| peer.name.to_string()).collect()
         }
         (Kind::Volume, _) | (Kind::VolumeOrSnapshot, None) => {
-            control.volumes().await?.iter().map(|volume| volume.name.to_string()).collect()
+            let volumes: String = control.volumes().await?.iter().map(|volume| format!("{}\n", volume.name)).collect();
+            let mut names = Names::default();
+            // Cluster names remain if the others cannot be read, and for a user who has begun to type one.
+            if !prefix.starts_with("volume-") {
+                let _ = tokio::time::timeout(TIMEOUT / 2, names.fetch(&control, &volumes)).await;
+            }
+            names.replace(&volumes).lines().map(str::to_owned).collect()
         }
         (Kind::Snapshot | Kind::VolumeOrSnapshot, volume) => {
             snapshot::list(&control, volume).await?.iter().map(|found| snapshot::disk_name(found).to_string()).collect()

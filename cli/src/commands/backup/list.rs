@@ -4,8 +4,10 @@ use super::repository::{Opened, Unused};
 use crate::commands::qos;
 use crate::commands::time::utc;
 use crate::error::{CliError, reasons};
-use crate::output::{Output, Table};
+use crate::names;
+use crate::output::{Output, Table, is_raw};
 use ashlar_backup::{BackupId, BackupInfo, Backups, Catalog, is_api_directory, is_base_snapshot};
+use ashlar_display::names::{Object, Presence, parse};
 use ashlar_types::{Name, VolumeIdentity, format_bytes};
 use serde::Serialize;
 use std::collections::{BTreeMap, BTreeSet};
@@ -13,10 +15,16 @@ use std::collections::{BTreeMap, BTreeSet};
 pub async fn list(opened: &Opened, cluster: Option<Backups>, volume: Option<&str>) -> Result<Output, CliError> {
     opened.confirm(cluster.as_ref(), Unused::Accept).await?;
     let Catalog { mut backups, unreadable } = opened.catalog("").await?;
+    let shown = volume_names(&backups);
+    let id_length = id_length(&backups);
     if let Some(name) = volume {
         // By directory and identity, to include the backups from before a rename.
-        let named =
-            backups.iter().filter(|backup| backup.volume == name || backup.display_name.as_deref() == Some(name));
+        let named = backups.iter().filter(|backup| {
+            let shown = shown[&backup.volume].as_str();
+            let without_id = shown.split('~').next();
+            [Some(backup.volume.as_str()), backup.display_name.as_deref(), Some(shown), without_id]
+                .contains(&Some(name))
+        });
         let volumes: BTreeSet<_> = named.map(|backup| (backup.directory.clone(), backup.volume_identity())).collect();
         backups.retain(|backup| {
             volumes.iter().any(|(directory, identity)| {
@@ -27,7 +35,7 @@ pub async fn list(opened: &Opened, cluster: Option<Backups>, volume: Option<&str
     let mut table = Table::new(&["ID", "VOLUME", "TAKEN", "SIZE", "DATA", "ORIGIN", "GROUP", "DESCRIPTION"]);
     for backup in &backups {
         let cells = [
-            backup.id.to_string(),
+            backup.id.to_string().chars().take(id_length).collect(),
             backup.volume.clone(),
             utc(backup.data_at),
             format_bytes(backup.size),
@@ -47,6 +55,27 @@ pub async fn list(opened: &Opened, cluster: Option<Backups>, volume: Option<&str
     let failure = (!unreadable.is_empty()).then(|| "some backup records cannot be read".to_owned());
     let json = ListJson { backups: backups.iter().map(BackupJson::of).collect(), unreadable };
     Ok(Output::new(lines.join("\n"), json).failed(failure))
+}
+
+/// Returns the display name of each volume. Backups supply the names that the cluster no longer has.
+fn volume_names(backups: &[BackupInfo]) -> BTreeMap<String, String> {
+    let volumes: BTreeMap<&str, &BackupInfo> = backups.iter().map(|backup| (backup.volume.as_str(), backup)).collect();
+    let mentions = volumes.values().filter_map(|it| Some(format!("{} project-{}\n", it.volume, it.project.as_ref()?)));
+    names::with_names_for(&mentions.collect::<String>(), |names| {
+        for backup in volumes.values().filter(|backup| backup.project.is_some()) {
+            let Some((kind, id)) = parse(&backup.volume) else { continue };
+            let named = Object::new(kind, id, backup.display_name.as_deref());
+            names.insert(Object { presence: Presence::Deleted, project_id: backup.project.clone(), ..named });
+        }
+        volumes.keys().map(|volume| ((*volume).to_owned(), names.replace(volume))).collect()
+    })
+}
+
+/// Returns a length at which all ids differ. Commands accept the start of an id.
+fn id_length(backups: &[BackupInfo]) -> usize {
+    let ids: Vec<String> = backups.iter().map(|backup| backup.id.to_string()).collect();
+    let is_enough = |length: &usize| BTreeSet::from_iter(ids.iter().map(|id| &id[..*length])).len() == ids.len();
+    [8, 13].into_iter().find(is_enough).filter(|_| !is_raw()).unwrap_or(usize::MAX)
 }
 
 pub async fn show(opened: &Opened, id: &str) -> Result<Output, CliError> {
@@ -73,7 +102,7 @@ pub async fn show(opened: &Opened, id: &str) -> Result<Output, CliError> {
         ("qos", Some(qos::describe(&backup.qos.settings())).filter(|settings| !settings.is_empty())),
         ("sector size", Some(backup.sector_size.to_string())),
         ("restored as", backup.volume_encrypted.then(|| "an encrypted volume".to_owned())),
-        ("project", backup.project.clone()),
+        ("project", backup.project.as_deref().map(names::project)),
         ("display name", backup.display_name.clone()),
         ("encrypted", encryption(&backup)),
         ("directory", Some(backup.directory.clone())),

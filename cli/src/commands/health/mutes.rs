@@ -1,6 +1,5 @@
 //! `ashlar health mute`, `unmute` and `mutes`.
 
-use super::show::printable;
 use crate::args::CheckArgs;
 use crate::commands::plan::count;
 use crate::commands::time::utc;
@@ -8,6 +7,7 @@ use crate::control::Control;
 use crate::error::CliError;
 use crate::output::{Output, Table};
 use ashlar_deploy::place::Place;
+use ashlar_display::text::printable;
 use ashlar_health::{Code, Severity};
 use ashlar_types::control::ControlRequest;
 use ashlar_types::monitoring::{MonitorStatus, Mute};

@@ -2,9 +2,12 @@
 
 use crate::commands::plan::count;
 use crate::commands::time::utc;
-use crate::style;
+use crate::output::{COLUMNS, wrap};
+use crate::{names, style};
+use ashlar_display::text::printable;
 use ashlar_health::{Code, PoolHealth, PoolState, Problem, Report, Severity};
 use std::fmt::Write as _;
+use std::io::IsTerminal;
 
 /// Per problem; `--json` has all of them.
 const SYMPTOMS_SHOWN: usize = 12;
@@ -36,9 +39,14 @@ fn paragraph(problem: &Problem) -> String {
         Some(_) => format!("{:9}", "muted"),
         None => paint(problem.severity, &format!("{:9}", problem.severity.word())),
     };
-    let mut text = format!("\n{level}  {}\n", style::heading(printable(&problem.what)));
+    let mut text = format!("\n{level}  {}\n", style::heading(names::show(&printable(&problem.what))));
     let mut line = |name: &str, value: &str| {
-        let _ = writeln!(text, "  {name:7}  {}", printable(value));
+        let (start, value) = (format!("  {name:7}  "), printable(value));
+        // Only a terminal gets wrapped lines, so that `grep` finds whole sentences.
+        let limit = if std::io::stdout().is_terminal() { COLUMNS } else { usize::MAX };
+        let is_literal = matches!(name, "check" | "next");
+        let _ =
+            writeln!(text, "{}", if is_literal { start + &value } else { wrap(&start, &names::show(&value), limit) });
     };
     line("check", &label(problem.code, &problem.subject));
     if let Some(mute) = &problem.mute {
@@ -91,11 +99,6 @@ fn impact(pool: &PoolHealth) -> String {
 /// The arguments with which `ashlar health mute` selects a problem.
 pub fn label(code: Code, subject: &str) -> String {
     if subject.is_empty() { code.to_string() } else { format!("{code} {}", printable(subject)) }
-}
-
-/// Escapes control characters, since daemons and other operators supply parts of the text.
-pub fn printable(text: &str) -> String {
-    text.chars().map(|c| if c.is_control() { c.escape_default().to_string() } else { c.to_string() }).collect()
 }
 
 fn paint(severity: Severity, text: &str) -> String {

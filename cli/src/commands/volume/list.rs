@@ -5,8 +5,11 @@ use super::{describe_origin, state_word};
 use crate::commands::{gateway, space};
 use crate::control::Control;
 use crate::error::CliError;
-use crate::output::{Output, Table};
+use crate::names;
+use crate::output::{Output, Table, is_raw};
+use ashlar_display::names::has_generated_names;
 use ashlar_types::control::VolumeInfo;
+use ashlar_types::owner::Owner;
 use ashlar_types::view::ClusterView;
 use ashlar_types::{Name, format_bytes};
 use serde::Serialize;
@@ -35,7 +38,7 @@ pub async fn run(control: &Control, pool: Option<Name>) -> Result<Output, CliErr
     let usage: BTreeMap<_, _> = report.volumes.into_iter().collect();
     let is_attached = volumes.iter().any(|volume| !volume.attachments.is_empty());
     let down = if is_attached { gateway::down(control).await } else { Default::default() };
-    let has_owners = volumes.iter().any(|volume| volume.owner.is_some());
+    let has_owners = volumes.iter().any(|volume| owner(volume).is_some());
     let mut head = vec!["NAME", "SIZE", "POOL", "STATE", "GATEWAYS", "CLONE OF", "RAW USED", "RAW PROVISIONED"];
     if has_owners {
         head.extend(["PROJECT", "DISPLAY NAME"]);
@@ -56,13 +59,18 @@ pub async fn run(control: &Control, pool: Option<Name>) -> Result<Output, CliErr
             volume.origin.as_deref().map(describe_origin),
             used.map(format_bytes),
             provisioned.map(format_bytes),
-            volume.owner.as_ref().map(|owner| owner.project.clone()),
-            volume.owner.as_ref().map(|owner| owner.printable_name()),
+            owner(volume).map(|owner| names::project(&owner.project)),
+            owner(volume).map(Owner::printable_name),
         ];
         table.row(cells.into_iter().take(head.len()).map(|cell| cell.unwrap_or_else(|| "-".to_owned())));
         json.push(ListedJson { volume: volume.into(), used, provisioned });
     }
     Ok(Output::new(table.render(), json))
+}
+
+/// Returns the owner, unless the volume's display name already tells it.
+fn owner(volume: &VolumeInfo) -> Option<&Owner> {
+    volume.owner.as_deref().filter(|_| is_raw() || !has_generated_names(volume.name.as_str()))
 }
 
 /// Returns the volume's size including all replicas or parity shards.
