@@ -142,8 +142,8 @@ impl From<ControlClientError> for Error {
             }
             ControlClientError::Denied { .. } => {
                 return Error::forbidden(
-                    "The metadata service does not allow the API to do this. Use the CLI, or upgrade the metadata \
-                     nodes if they are older than the API.",
+                    "The metadata service does not allow the API to do this. Sign in again, use the CLI, or upgrade \
+                     the metadata nodes if they are older than the API.",
                 );
             }
             ControlClientError::NotUnderstood { .. } => {

@@ -2,7 +2,7 @@
 
 use super::apply;
 use super::paging::{Page, Paging};
-use crate::error::Result;
+use crate::error::{ErrorCode, Result};
 use crate::http::{Call, Path, Query};
 use crate::monitor::catalog::Catalog;
 use crate::monitor::index::Indexed;
@@ -12,6 +12,7 @@ use ashlar_types::job::{JobInfo, JobKind, JobState};
 use ashlar_types::recovery::{MoveGoal, MoveJob};
 use ashlar_types::view::ClusterView;
 use ashlar_volume_api::core::Caller;
+use ashlar_wire_control::with_ticket;
 use axum::Json;
 use axum::response::NoContent;
 use serde::Serialize;
@@ -107,7 +108,7 @@ fn of_move(job: &MoveJob, view: &ClusterView) -> Job {
     }
 }
 
-/// Pauses a job. Of the jobs that move copies, the API may pause, resume and cancel only drains.
+/// Pauses a job. Of the jobs that move copies, all but drains need cluster authority, also to resume and cancel.
 #[utoipa::path(post, path = "/jobs/{id}/pause", responses((status = 204)))]
 pub async fn pause_job(call: Call, Path(id): Path<u64>) -> Result<NoContent> {
     set_paused(&call, JobId(id), true).await
@@ -122,11 +123,21 @@ pub async fn resume_job(call: Call, Path(id): Path<u64>) -> Result<NoContent> {
 /// Cancels a job. A volume keeps the work done so far; copies that have moved between OSDs move back.
 #[utoipa::path(post, path = "/jobs/{id}/cancel", responses((status = 204)))]
 pub async fn cancel_job(call: Call, Path(id): Path<u64>) -> Result<NoContent> {
-    apply(&call, ControlRequest::JobCancel { job: JobId(id) }).await
+    steer(&call, ControlRequest::JobCancel { job: JobId(id) }).await
 }
 
 async fn set_paused(call: &Call, job: JobId, paused: bool) -> Result<NoContent> {
     let jobs: Vec<JobInfo> = call.admin.control.call(ControlRequest::JobList).await?;
     let rate = jobs.iter().find(|known| known.id == job).and_then(|known| known.rate);
-    apply(call, ControlRequest::JobSet { job, rate, paused }).await
+    steer(call, ControlRequest::JobSet { job, rate, paused }).await
+}
+
+/// Only the leader knows for certain whether the job needs more than the `api` role.
+async fn steer(call: &Call, request: ControlRequest) -> Result<NoContent> {
+    match with_ticket(call.proof.ticket.clone(), apply(call, request)).await {
+        Err(denied) if denied.code == ErrorCode::Forbidden => {
+            Err(call.missing_authority().await?.map_or(denied, Into::into))
+        }
+        outcome => outcome,
+    }
 }

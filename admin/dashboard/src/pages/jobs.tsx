@@ -29,8 +29,6 @@ function progress({ id, done, total, unit, seconds_left, note }: Job) {
 
 function actions(job: Job) {
   if (job.state === "ending" || job.state === "failed") return null;
-  // The API may not change weights or replica counts, so those jobs are controlled with `ashlar job`.
-  if (job.unit === "copies" && job.kind !== "drain") return null;
   const verb = job.paused ? "resume" : "pause";
   return (
     <>
