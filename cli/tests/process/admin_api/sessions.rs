@@ -75,6 +75,12 @@ fn users_sign_in_through_keystone() {
 
     let anonymous = Client::new(&address);
     assert_eq!(anonymous.sign_in("watcher").get("/session")["role"], "auditor");
+    let elsewhere = anonymous.with("Cookie", site.admin().cookie()).get("/session");
+    assert_eq!(elsewhere["missing_authority"], NONE, "every instance accepts a ticket");
+    let admin = anonymous.sign_in("operator");
+    let session = admin.get("/session");
+    assert!(session["missing_authority"].is_null() && session["keystone"].is_string(), "{session}");
+    admin.refused("GET /users", NONE, "conflict");
     let form = |password, project| json!({"user": "tenant", "password": password, "project": project});
     anonymous.refused("POST /session", form("wrong", "shop"), "unauthenticated");
     anonymous.refused("POST /session", form(PASSWORD, "service"), "unauthenticated");
