@@ -18,6 +18,7 @@ const PATHS = {
   audit: "M6 3h9l4 4v14H6zM10 12h5M10 16h5",
   scrub: "M10 4a6 6 0 1 0 0 12 6 6 0 0 0 0-12M15 15l5 5",
   lock: "M5 11h14v9H5zM8 11V8a4 4 0 0 1 8 0v3",
+  project: "M3 5h6l2 3h10v11H3z",
   user: "M12 4a4 4 0 1 0 0 8 4 4 0 0 0 0-8M4 21c1-7 15-7 16 0",
   ok: `${CIRCLE}M8 12l3 3 5-6`,
   info: `${CIRCLE}M12 11v5M12 8h.1`,

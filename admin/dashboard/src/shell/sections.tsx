@@ -13,8 +13,10 @@ import { MirrorPage } from "../pages/mirror";
 import { MirrorsPage } from "../pages/mirrors";
 import { OverviewPage } from "../pages/overview";
 import { PoolsPage } from "../pages/pools";
+import { ProjectsPage } from "../pages/projects";
 import { ProtectionPage } from "../pages/protection";
 import { SchedulesPage } from "../pages/schedules";
+import { UsersPage } from "../pages/users";
 import { VolumePage } from "../pages/volume";
 import { VolumesPage } from "../pages/volumes";
 import type { Route } from "../state/route";
@@ -24,6 +26,7 @@ interface Section {
   label: string;
   icon: IconName;
   forTenants?: true;
+  ofIdentity?: true;
   page: (route: Route, overview: Resource<Overview>) => ComponentChildren;
 }
 
@@ -57,7 +60,11 @@ const SECTIONS: Section[] = [
   { id: "jobs", label: "Jobs", icon: "job", forTenants: true, page: () => <JobsPage /> },
   { id: "events", label: "Events", icon: "event", page: () => <EventsPage /> },
   { id: "audit", label: "Audit trail", icon: "audit", page: () => <AuditPage /> },
+  { id: "users", label: "Users", icon: "user", ofIdentity: true, page: () => <UsersPage /> },
+  { id: "projects", label: "Projects", icon: "project", ofIdentity: true, page: () => <ProjectsPage /> },
 ];
 
 export const sectionsFor = (session: Session) =>
-  SECTIONS.filter((section) => session.see_cluster || section.forTenants);
+  SECTIONS.filter((section) =>
+    section.ofIdentity ? session.see_users : section.forTenants ? session.see_volumes : session.see_cluster,
+  );

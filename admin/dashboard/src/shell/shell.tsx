@@ -10,6 +10,7 @@ import { ToastHost } from "../components/toast";
 import { useSession } from "../state/authentication";
 import { route } from "../state/route";
 import { useStore } from "../state/store";
+import { AuthorityNotice } from "./authority";
 import { Banner } from "./banner";
 import { sectionsFor } from "./sections";
 import { Sidebar } from "./sidebar";
@@ -37,9 +38,12 @@ function NotFoundPage() {
 
 export function Shell() {
   const current = useStore(route);
-  const section = sectionsFor(useSession()).find(({ id }) => id === current.section);
+  const session = useSession();
+  const sections = sectionsFor(session);
+  // A security administrator has no overview, and starts at the users.
+  const section = current.section === "overview" ? sections[0] : sections.find(({ id }) => id === current.section);
   // This interval adds to the time until a failure shows. The server answers from memory.
-  const overview = usePoll<Overview>("/overview", 0.5);
+  const overview = usePoll<Overview>("/overview", session.see_volumes ? 0.5 : 30);
   const main = useRef<HTMLElement>(null);
   const pageKey = `${current.section}/${current.id}`;
 
@@ -55,9 +59,10 @@ export function Shell() {
 
   return (
     <div class="shell">
-      <Sidebar current={current.section} />
+      <Sidebar current={section?.id ?? ""} />
       <main ref={main} class="stack" tabIndex={-1}>
         <Banner overview={overview} withProblems={current.section !== "overview"} />
+        <AuthorityNotice />
         <ErrorBoundary key={pageKey}>{section ? section.page(current, overview) : <NotFoundPage />}</ErrorBoundary>
       </main>
       <DialogHost />

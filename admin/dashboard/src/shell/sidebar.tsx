@@ -2,8 +2,10 @@
 import { useState } from "preact/hooks";
 import { API_ROOT } from "../api/client";
 import { signOut } from "../api/session";
+import { DialogButton } from "../components/dialog";
 import { Icon } from "../components/icon";
 import { reportFailure } from "../components/toast";
+import { ChangePasswordDialog } from "../dialogs/passwords";
 import { words } from "../format";
 import { useSession } from "../state/authentication";
 import { useStore } from "../state/store";
@@ -50,6 +52,12 @@ export function Sidebar({ current }: { current: string }) {
           <Icon name="theme" />
           {words(otherTheme)} theme
         </button>
+        {session.keystone === null && (
+          <DialogButton class="item" dialog={<ChangePasswordDialog />}>
+            <Icon name="lock" />
+            Change password
+          </DialogButton>
+        )}
         <button class="item" onClick={() => void signOut().catch(reportFailure)}>
           <Icon name="exit" />
           Sign out
