@@ -111,6 +111,8 @@ fn used_and_provisioned_space_is_listed_even_while_osds_are_down() {
             assert_eq!((&row["used"], &row["provisioned"]), (&json!(used), &json!(provisioned)), "{row}");
         }
     }
+    assert_eq!(usage["pools"][1]["stored"], MIB);
+    assert_eq!(cluster.json(&["status"])["space"]["pools"][1]["stored"], MIB);
 
     cluster.ok(&words("osd kill 2"));
     cluster.ok(&words("osd kill 3"));
