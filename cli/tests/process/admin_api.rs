@@ -4,6 +4,7 @@ mod authority;
 pub mod client;
 mod cluster;
 mod disks;
+mod pools;
 mod roles;
 mod schedules;
 mod sessions;

@@ -7,6 +7,7 @@ mod charts;
 mod clients;
 mod disks;
 mod drain;
+mod encryption;
 mod health;
 mod hosts;
 mod identity;
@@ -21,15 +22,19 @@ pub mod openapi;
 mod osds;
 mod overview;
 mod paging;
+mod pool_changes;
+mod pool_placement;
 mod pools;
 mod protect;
 mod protection;
 mod schedules;
+mod scrubs;
 mod session;
 mod snapshots;
 mod topology;
 mod tree;
 mod volume_changes;
+mod volume_moves;
 mod volumes;
 
 use crate::error::Result;
@@ -80,6 +85,12 @@ pub fn all() -> Vec<RouteGroup> {
         .routes(routes!(charts::show_osd_history))
         .routes(routes!(drain::plan_drain))
         .routes(routes!(pools::list_pools))
+        .routes(routes!(pools::show_pool))
+        .routes(routes!(pool_placement::list_pool_scopes))
+        .routes(routes!(pool_placement::plan_pool_placement))
+        .routes(routes!(scrubs::show_scrubs))
+        .routes(routes!(encryption::show_encryption))
+        .routes(routes!(encryption::list_erasures))
         .routes(routes!(latency::show_latency))
         .routes(routes!(bin::list_bin))
         .routes(routes!(mirrors::list_mirrors))
@@ -96,12 +107,23 @@ pub fn all() -> Vec<RouteGroup> {
         .routes(routes!(drain::start_drain, drain::undo_drain))
         .routes(routes!(maintenance::enter_maintenance, maintenance::exit_maintenance))
         .routes(routes!(volume_changes::set_qos))
+        .routes(routes!(volume_changes::change_labels))
+        .routes(routes!(volume_moves::migrate_volume))
+        .routes(routes!(volume_moves::encrypt_volume))
+        .routes(routes!(volume_moves::rekey_volume))
         .routes(routes!(bin::restore_volume))
         .routes(routes!(bin::purge_volume))
         .routes(routes!(jobs::pause_job))
         .routes(routes!(jobs::resume_job))
         .routes(routes!(jobs::cancel_job));
     let administer = OpenApiRouter::new()
+        .routes(routes!(pool_changes::create_pool))
+        .routes(routes!(pool_changes::change_pool_settings))
+        .routes(routes!(pool_changes::rename_pool))
+        .routes(routes!(pool_changes::delete_pool))
+        .routes(routes!(pool_placement::change_pool_placement))
+        .routes(routes!(scrubs::start_scrub, scrubs::cancel_scrubs))
+        .routes(routes!(encryption::rotate_master_key))
         .routes(routes!(membership::invite_host))
         .routes(routes!(membership::withdraw_invitation))
         .routes(routes!(membership::remove_host))

@@ -1,11 +1,11 @@
-//! Creating, extending and deleting volumes, and setting their QoS.
+//! Creating, extending and deleting volumes, and setting their QoS and labels.
 
 use super::{Created, apply};
 use crate::error::{Error, Result};
 use crate::http::{Body, Call, Path, Permission, Query};
 use crate::target::{self, Target};
 use crate::tenant::{VolumeApi, whole_gib};
-use ashlar_types::control::{ControlRequest, Provision};
+use ashlar_types::control::{ControlRequest, PropertyChange, Provision};
 use ashlar_types::qos::{Qos, Setting};
 use axum::response::NoContent;
 use serde::{Deserialize, Serialize};
@@ -45,6 +45,18 @@ pub struct NewVolume {
     pool: Option<String>,
     /// Only without a project. The default is `thin`.
     provision: Option<Provisioning>,
+    /// Only without a project. A pool may encrypt its volumes regardless.
+    #[serde(default)]
+    encrypt: bool,
+}
+
+#[derive(Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub struct LabelChanges {
+    #[serde(default)]
+    set: BTreeMap<String, String>,
+    #[serde(default)]
+    remove: Vec<String>,
 }
 
 #[derive(Deserialize, ToSchema)]
@@ -83,8 +95,8 @@ async fn create_in_project(call: &Call, project: &str, new: &NewVolume) -> Resul
     if !is_id && project != call.caller.project_id {
         return Err(Error::invalid("Give the project's id, not its name."));
     }
-    if new.pool.is_some() || new.provision.is_some() {
-        return Err(Error::invalid("In a project, the volume type sets the pool and the provisioning mode."));
+    if new.pool.is_some() || new.provision.is_some() || new.encrypt {
+        return Err(Error::invalid("In a project, the volume type sets the pool, provisioning mode and encryption."));
     }
     let fields = json!({ "name": new.name, "size": whole_gib(new.size)?, "volume_type": new.volume_type });
     Ok(Created { id: format!("volume-{}", api.create("volume", fields).await?) })
@@ -101,7 +113,7 @@ async fn create_in_cluster(call: &Call, new: NewVolume) -> Result<Created> {
     };
     let (name, pool) = (target::name(&new.name)?, new.pool.as_deref().map(target::name).transpose()?);
     let request = ControlRequest::VolumeCreate { name, size: new.size, pool, provision, wipe_freed: false };
-    apply(call, request).await.map(|_| Created { id: new.name })
+    apply(call, request.encrypted_if(new.encrypt)).await.map(|_| Created { id: new.name })
 }
 
 /// Extends a volume to a new total size.
@@ -155,4 +167,15 @@ pub async fn set_qos(
     let settings = values.iter().map(|(name, value)| Setting::new(name, &value.to_string()).map_err(Error::invalid));
     let qos = Qos::default().with(&settings.collect::<Result<Vec<_>>>()?).map_err(Error::invalid)?;
     apply(&call, ControlRequest::VolumeSetQos { names: vec![target::name(&id)?], qos: Box::new(qos) }).await
+}
+
+/// Sets and removes labels of a volume, and keeps its others.
+#[utoipa::path(post, path = "/volumes/{id}/labels", request_body = LabelChanges, responses((status = 204)))]
+pub async fn change_labels(call: Call, Path(id): Path<String>, Body(labels): Body<LabelChanges>) -> Result<NoContent> {
+    if let Some(key) = labels.remove.iter().find(|key| labels.set.contains_key(*key)) {
+        return Err(Error::invalid(format!("Cannot both set and remove label {key:?}.")));
+    }
+    let set = labels.set.into_iter().map(|(key, value)| PropertyChange::SetLabel { key, value });
+    let changes = set.chain(labels.remove.into_iter().map(|key| PropertyChange::RemoveLabel { key })).collect();
+    apply(&call, ControlRequest::VolumeUpdate { name: target::name(&id)?, changes }).await
 }

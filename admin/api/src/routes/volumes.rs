@@ -31,6 +31,7 @@ pub struct Volume {
     /// Null for tenants.
     pool: Option<String>,
     volume_type: Option<String>,
+    encrypted: bool,
     snapshots: usize,
     load: Load,
 }
@@ -132,6 +133,7 @@ pub fn summary(call: &Call, entry: &Entry, loads: &Loads) -> Volume {
         state: state(entry),
         pool: entry.pool().filter(|_| call.caller.sees_all()).map(str::to_owned),
         volume_type: entry.record.as_deref().and_then(type_name),
+        encrypted: entry.info.as_ref().is_some_and(|info| info.properties.encrypted),
         snapshots: snapshots::of_volume(call, entry).len(),
         load: entry.info.as_ref().map(|info| loads.of_volume(info)).unwrap_or_default().into(),
     }
