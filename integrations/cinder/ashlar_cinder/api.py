@@ -22,6 +22,8 @@ Json = dict[str, Any]
 P = ParamSpec("P")
 T = TypeVar("T")
 
+# The metadata key that lets Ashlar's operators see the user's name in place of Cinder's UUID.
+GIVEN_NAME = "ashlar.given_name"
 # The sum outlasts an election in the metadata service, and is well below Cinder's RPC timeout of 60 seconds.
 RETRY_PAUSES = (1, 2, 4, 8)
 PAGE_SIZE = 1000
@@ -158,7 +160,7 @@ class Collection:
         resource = self.find(name)
         if not resource:
             resource = self.api.call("POST", f"{self.kind}s", {self.kind: {"name": name, **properties}})[self.kind]
-        elif different := [key for key, value in properties.items() if resource[key] != value]:
+        elif different := [key for key, value in properties.items() if _fixed(resource[key]) != _fixed(value)]:
             raise Conflict(reason=f"{self.kind} {name} already exists with another {' and '.join(different)}")
         resource = self.settled(resource)
         if resource["status"] == "error":
@@ -189,3 +191,8 @@ class Collection:
 
     def _path(self, resource: Json) -> str:
         return f"{self.kind}s/{resource['id']}"
+
+
+def _fixed(value: object) -> object:
+    """Leaves out the user's name, which may change between two attempts to create a resource."""
+    return {key: item for key, item in value.items() if key != GIVEN_NAME} if isinstance(value, dict) else value

@@ -112,7 +112,8 @@ class AshlarDriver(driver.VolumeDriver):  # type: ignore[misc]
 
     def _create(self, volume: Volume, **source: str) -> None:
         profile = _profile(volume.volume_type_id, volume.host, self._protocol)
-        volumes.create(self._api, volume.name, volume.size, profile, metadata={volumes.CREATOR: volume.host}, **source)
+        metadata = {volumes.CREATOR: volume.host, **volumes.given_name(volume.display_name)}
+        volumes.create(self._api, volume.name, volume.size, profile, metadata=metadata, **source)
 
     @retried
     def delete_volume(self, volume: Volume) -> None:
@@ -146,7 +147,7 @@ class AshlarDriver(driver.VolumeDriver):  # type: ignore[misc]
 
     @retried
     def create_snapshot(self, snapshot: Snapshot) -> None:
-        volumes.create_snapshot(self._api, snapshot.name, snapshot.volume_name)
+        volumes.create_snapshot(self._api, snapshot.name, snapshot.volume_name, snapshot.display_name)
 
     @retried
     def delete_snapshot(self, snapshot: Snapshot) -> None:

@@ -8,7 +8,7 @@ from cinder import exception
 from oslo_concurrency import lockutils
 
 from . import access
-from .api import RETRY_PAUSES, Api, AshlarError, Json, NotFound
+from .api import GIVEN_NAME, RETRY_PAUSES, Api, AshlarError, Json, NotFound
 from .profiles import Profile
 
 LOG = logging.getLogger(__name__)
@@ -113,8 +113,13 @@ def revert(api: Api, name: str, snapshot: str) -> None:
     api.volumes.act(volume, "revert", snapshot_id=api.snapshots.get(snapshot)["id"])
 
 
-def create_snapshot(api: Api, name: str, volume: str) -> None:
-    api.snapshots.ensure(name, description=MANAGED, volume_id=api.volumes.get(volume)["id"])
+def given_name(display_name: str | None) -> dict[str, str]:
+    return {GIVEN_NAME: display_name} if display_name else {}
+
+
+def create_snapshot(api: Api, name: str, volume: str, display_name: str | None = None) -> None:
+    volume_id = api.volumes.get(volume)["id"]
+    api.snapshots.ensure(name, description=MANAGED, volume_id=volume_id, metadata=given_name(display_name))
 
 
 def delete_snapshot(api: Api, name: str) -> None:

@@ -15,7 +15,9 @@ class Volumes(Case):
         [volume] = cinder.get("/volumes?name=first").json()["volumes"]
         self.addCleanup(self.delete, "volume", volume["id"])
         self.expect("volume", volume["id"])
-        self.assertIn(f"volume-{volume['id']}", subprocess.check_output(("ashlar", "volume", "list"), text=True))
+        command = ("ashlar", "volume", "list")
+        self.assertIn("/first", subprocess.check_output(command, text=True))
+        self.assertIn(f"volume-{volume['id']}", subprocess.check_output((*command, "--raw"), text=True))
 
     def test_clones_can_be_larger_and_outlive_their_sources(self):
         source = self.volume()
