@@ -22,7 +22,7 @@ test("create and extend; a refusal keeps the form's input", async ({ page, ui, c
   await expect(ui.region("Summary")).toContainText("256 MiB");
   expect(await cluster.json("volume show fresh")).toMatchObject({ size: 2 ** 28 });
   await ui.open("audit");
-  await expect(ui.row("VolumeExtend").first()).toContainText(/for admin.*name: fresh/);
+  await expect(ui.row("VolumeExtend").first()).toContainText(/admin via .*Extended volume fresh to/);
 });
 
 test("snapshot, clone and revert give the snapshot's data", async ({ ui, cluster }) => {

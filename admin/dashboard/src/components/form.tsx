@@ -2,6 +2,7 @@
 import type { ComponentChildren } from "preact";
 import { useId, useState } from "preact/hooks";
 import { BYTE_UNITS, duration, errorText } from "../format";
+import { useNamed } from "./named";
 
 const SECTOR_BYTES = 512;
 
@@ -55,7 +56,7 @@ export function useSubmit(action: (values: Values) => Promise<void>) {
       (error: unknown) => setState({ busy: false, error: errorText(error) }),
     );
   }
-  return { ...state, onSubmit };
+  return { busy: state.busy, error: useNamed(state.error ?? "") || undefined, onSubmit };
 }
 
 interface FieldProps {

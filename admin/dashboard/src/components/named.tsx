@@ -49,6 +49,5 @@ export function useNamed(text: string): string {
 }
 
 export function Named({ text }: { text: string }) {
-  const named = useNamed(text);
-  return <bdi title={named === text ? undefined : text}>{named}</bdi>;
+  return <bdi title={text}>{useNamed(text)}</bdi>;
 }

@@ -4,6 +4,7 @@ import { useEffect, useState } from "preact/hooks";
 import { errorText } from "../format";
 import { Store, useStore } from "../state/store";
 import { Notice } from "./indicators";
+import { Named } from "./named";
 
 const SUCCESS_VISIBLE_MS = 5000;
 const toast = new Store<{ tone: "ok" | "error"; text: string } | null>(null);
@@ -24,7 +25,7 @@ export function ToastHost() {
     <div class="toast" role="status">
       {current && (
         <Notice tone={current.tone}>
-          {current.text}{" "}
+          <Named text={current.text} />{" "}
           {current.tone === "error" && (
             <button class="small" onClick={() => toast.set(null)}>
               Dismiss

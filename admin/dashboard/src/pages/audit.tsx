@@ -2,55 +2,48 @@
 import type { AuditEntry } from "../api/schema";
 import { Badge } from "../components/indicators";
 import { Page } from "../components/layout";
-import { LogList } from "../components/log-list";
+import { filterFields, LogFilter, useFilter } from "../components/log-filter";
+import { LogList, TIME_ZONE } from "../components/log-list";
 import { Empty } from "../components/states";
-import { time } from "../format";
 
-const SUMMARY_LENGTH = 80;
+const FIELDS = filterFields(
+  { name: "by", label: "Who", placeholder: "User, role or host" },
+  { name: "refused", label: "Outcome", options: { "": "All", false: "Done", true: "Refused" } },
+);
 
-/** Lists the arguments at any depth as "key: value", without empty ones and ids that JSON.parse has rounded. */
-function argumentsOf(key: string, value: unknown): string[] {
-  if (Array.isArray(value)) return value.flatMap((item) => argumentsOf(key, item));
-  if (typeof value === "object") return Object.entries(value ?? {}).flatMap((entry) => argumentsOf(...entry));
-  if (typeof value === "number" && !Number.isSafeInteger(value)) return [];
-  return [`${key && `${key}: `}${typeof value === "string" ? value : JSON.stringify(value)}`];
-}
-
-function details(entry: AuditEntry) {
-  // Entries of older versions have free text instead of an action and JSON.
-  if (!entry.action || !entry.details) return entry.details;
-  const summary = argumentsOf("", JSON.parse(entry.details)).join(" · ") || "No arguments";
+function change(entry: AuditEntry) {
   return (
-    <details>
-      <summary>{summary.length > SUMMARY_LENGTH ? `${summary.slice(0, SUMMARY_LENGTH)}…` : summary}</summary>
-      <code>{entry.details}</code>
+    <details class="log-entry">
+      <summary>
+        {entry.refused && <Badge tone="error">Refused</Badge>} {entry.sentence}
+      </summary>
+      <p class="muted">
+        Entry {entry.number}, by <bdi>{entry.by}</bdi>
+      </p>
+      <code>
+        {entry.action} {entry.details}
+      </code>
     </details>
   );
 }
 
 export function AuditPage() {
   return (
-    <Page title="Audit trail" subtitle="Who changed what, newest first">
+    <Page title="Audit trail" subtitle={`Who changed what, newest first. Times are in ${TIME_ZONE}.`}>
+      <LogFilter fields={FIELDS} />
       <LogList<AuditEntry>
         path="/audit"
         label="Audit trail"
+        filter={useFilter(FIELDS)}
+        searchIntervalSeconds={60}
         empty={
           <Empty icon="audit" title="No entries">
             Changes by administrators and users appear here.
           </Empty>
         }
         columns={[
-          { title: "Time", cell: (entry) => time(entry.at) },
-          {
-            title: "Action",
-            cell: (entry) => (
-              <>
-                {entry.action} {entry.refused && <Badge tone="error">Refused</Badge>}
-              </>
-            ),
-          },
-          { title: "By", cell: (entry) => <bdi title={entry.by}>{entry.by}</bdi> },
-          { title: "Details", kind: "text", cell: details },
+          { title: "Who", cell: (entry) => <bdi title={entry.who}>{entry.who}</bdi> },
+          { title: "Change", kind: "text", cell: change },
         ]}
       />
     </Page>

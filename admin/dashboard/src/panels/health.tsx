@@ -5,6 +5,7 @@ import { Copyable } from "../components/copyable";
 import { DialogButton } from "../components/dialog";
 import { Icon } from "../components/icon";
 import { Badge, Notice, StateBadge } from "../components/indicators";
+import { Named, useNamed } from "../components/named";
 import { ActionButton } from "../components/toast";
 import { checkOf, MuteDialog } from "../dialogs/mute";
 import { capitalize, count, sentence, time } from "../format";
@@ -14,7 +15,7 @@ import { useSession } from "../state/authentication";
 function Prose({ text }: { text: string }) {
   return (
     <>
-      {sentence(text)
+      {sentence(useNamed(text))
         .split("`")
         .map((part, index) => (index % 2 === 1 ? <code key={index}>{part}</code> : part))}
     </>
@@ -35,7 +36,7 @@ function AffectedPool({ pool }: { pool: PoolHealth }) {
       {pool.volume_names.length > 0 && (
         <span class="muted">
           {" "}
-          Volumes: {pool.volume_names.join(", ")}
+          Volumes: <Named text={pool.volume_names.join(", ")} />
           {unnamed > 0 && ` and ${unnamed} more`}.
         </span>
       )}
@@ -50,7 +51,7 @@ function ProblemCard({ problem, live }: { problem: Problem; live: boolean }) {
       <div class="heading">
         <h2>
           <Icon name={problem.severity} />
-          {capitalize(problem.what)}
+          {capitalize(useNamed(problem.what))}
         </h2>
         <div class="row">
           <Badge tone={problem.severity}>

@@ -3,6 +3,7 @@ import { volumePath } from "../api/client";
 import { usePoll } from "../api/poll";
 import type { Tree, TreeNode } from "../api/schema";
 import { Icon } from "../components/icon";
+import { Named } from "../components/named";
 import { Card } from "../components/layout";
 import { Loaded } from "../components/states";
 import { bytes, number, time } from "../format";
@@ -18,7 +19,7 @@ function NodeBox({ node, current }: { node: TreeNode; current: string }) {
   const content = (
     <>
       <Icon name={node.kind === "deleted" ? "bin" : node.kind} />
-      <bdi title={node.name}>{node.name}</bdi>
+      <Named text={node.name} />
       <small>{caption(node)}</small>
     </>
   );
