@@ -69,7 +69,11 @@ fn bad_requests_get_the_specified_codes_and_create_nothing() {
     }
     cloud.assert_empty();
 
-    let volume = plugin.create(in_zones(&["moon", "nova"])).unwrap();
+    let mut request = in_zones(&["moon", "nova"]);
+    let claim = [("csi.storage.k8s.io/pvc/namespace", "shop"), ("csi.storage.k8s.io/pvc/name", "db")];
+    request.parameters.extend(claim.map(|(key, value)| (key.to_owned(), value.to_owned())));
+    let volume = plugin.create(request).unwrap();
+    assert!(cloud.cluster.ok(&["volume", "list"]).contains("/shop/db "));
     assert_eq!(volume.accessible_topology, [Topology::of_zone("nova")]);
     assert_eq!(plugin.create(with("csi.storage.k8s.io/pvc/name", "db")).unwrap(), volume);
     for request in [

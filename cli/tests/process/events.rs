@@ -54,7 +54,9 @@ fn failures_and_clean_stops_are_followed_without_gaps_across_a_restart() {
     kill(cluster.pid("gateway").unwrap());
     ["osd_down", "gateway_down"].into_iter().for_each(|kind| follower.wait_for(kind));
     let text = cluster.ok(&["events", "--subject", "osd.2", "--severity", "warning", "--last", "1"]);
-    assert!(text.lines().count() == 1 && text.contains("osd_down") && text.contains("osd.2"), "{text}");
+    assert!(text.lines().count() == 1 && text.contains("warning  osd.2 "), "{text}");
+    let found = cluster.json(&["events", "--subject", "osd.2", "--severity", "warning", "--last", "1"]);
+    assert!(found[0]["kind"] == "osd_down" && text.contains(found[0]["sentence"].as_str().unwrap()), "{found}");
     assert_eq!(cluster.ok(&["events", "--subject", "osd.99"]).trim(), "no events");
 
     cluster.ok(&["down"]);

@@ -227,7 +227,7 @@ fn osds_refuse_all_old_keys_once_a_host_that_was_more_than_a_gateway_is_revoked(
         h1.cli.ok(&["host", "revoke", name]);
         if answer_to_key(&address, cluster, newest) != HelloStatus::Expired {
             // Only an OSD that a busy machine has made seem dead is not waited for.
-            says(&h1.cli.ok(&["audit", "list", "--match", "OsdDown"]), "OsdDown");
+            says(&h1.cli.ok(&["audit", "list", "--json", "--match", "OsdDown"]), "OsdDown");
             wait_for_answer(newest, HelloStatus::Expired);
         }
     }

@@ -27,6 +27,7 @@ mod data_path;
 mod differences;
 mod discards;
 mod disks;
+mod display;
 mod doctor;
 mod encryption;
 mod erasure;

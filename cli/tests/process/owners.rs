@@ -17,7 +17,7 @@ fn the_api_follows_an_operators_changes_to_a_tenants_volume() {
     let operate = |line: &str| {
         let ran = cluster.run(&line.split(' ').collect::<Vec<_>>());
         assert!(ran.ok, "{line}: {}", ran.stderr);
-        ran.stderr.matches(&format!("belongs to project {} (API volume {id}, \"orders\")", project.id)).count()
+        ran.stderr.matches(&format!("belongs to project admin (API volume {id}, \"orders\")")).count()
     };
     let expect_size = |size: Option<u64>| {
         let (code, shown) = project.ask(0, &format!("GET /v3/volumes/{id}"), &Value::Null).expect("an answer");
@@ -26,7 +26,8 @@ fn the_api_follows_an_operators_changes_to_a_tenants_volume() {
         assert_eq!(limits["limits"]["absolute"]["totalGigabytesUsed"], size.unwrap_or(0));
     };
 
-    let table = cluster.ok(&["volume", "list"]);
+    assert!(cluster.ok(&["volume", "list"]).contains("admin/orders"));
+    let table = cluster.ok(&["volume", "list", "--raw"]);
     assert!(table.contains(&project.id) && table.contains("orders"), "{table}");
     let owner = json!({"id": id, "project": project.id, "name": "orders"});
     assert_eq!(cluster.json(&["volume", "list"])[0]["owner"], owner);

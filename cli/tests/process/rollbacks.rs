@@ -78,7 +78,7 @@ fn two_old_disks_of_three_are_caught_up() {
     cluster.ok(&["down"]);
     swap(&cluster, &DISKS[..2]);
     assert_recovers(&cluster, &address, 2);
-    assert_eq!(cluster.ok(&["audit", "list", "--match", "outdated disk"]).matches("OsdRegister").count(), 2);
+    assert_eq!(cluster.ok(&["audit", "list", "--match", "outdated disk"]).matches("Started osd.").count(), 2);
 }
 
 #[test]
