@@ -88,6 +88,76 @@ tests:
 
   - interval: 1m
     input_series:
+      - series: ashlar_health_check{cluster="c",code="SITES_UNEQUAL",subject="west",severity="warning",muted="false"}
+        values: _ 1x16
+    alert_rule_test:
+      - { alertname: AshlarSitesUnequal, eval_time: 15m, exp_alerts: [] }
+      - alertname: AshlarSitesUnequal
+        eval_time: 16m
+        exp_alerts:
+          - exp_labels: { cluster: c, code: SITES_UNEQUAL, subject: west, severity: warning }
+            exp_annotations:
+              summary: "A site is much smaller than the other: west"
+              runbook_url: file:///usr/share/doc/ashlar/docs/reference/health.md#sites_unequal
+
+  - interval: 1m
+    input_series:
+      - series: ashlar_health_check{cluster="c",code="SITE_LINK_SLOW",subject="sites",severity="warning",muted="false"}
+        values: _ 1x16
+    alert_rule_test:
+      - { alertname: AshlarSiteLinkSlow, eval_time: 15m, exp_alerts: [] }
+      - alertname: AshlarSiteLinkSlow
+        eval_time: 16m
+        exp_alerts:
+          - exp_labels: { cluster: c, code: SITE_LINK_SLOW, subject: sites, severity: warning }
+            exp_annotations:
+              summary: "A link of a stretched cluster is slow: sites"
+              runbook_url: file:///usr/share/doc/ashlar/docs/reference/health.md#site_link_slow
+
+  - interval: 1m
+    input_series:
+      - series: ashlar_health_check{cluster="c",code="SITE_BEHIND",subject="west",severity="warning",muted="false"}
+        values: _ 1x16
+    alert_rule_test:
+      - { alertname: AshlarSiteFailoverAtRisk, eval_time: 15m, exp_alerts: [] }
+      - alertname: AshlarSiteFailoverAtRisk
+        eval_time: 16m
+        exp_alerts:
+          - exp_labels: { cluster: c, code: SITE_BEHIND, subject: west, severity: warning }
+            exp_annotations:
+              summary: "The loss of a site would stop I/O: west"
+              runbook_url: file:///usr/share/doc/ashlar/docs/reference/health.md#site_behind
+
+  - interval: 1m
+    input_series:
+      - series: ashlar_health_check{cluster="c",code="WITNESS_DOWN",subject="host-3",severity="warning",muted="false"}
+        values: _ 1x2
+    alert_rule_test:
+      - { alertname: AshlarWitnessDown, eval_time: 1m, exp_alerts: [] }
+      - alertname: AshlarWitnessDown
+        eval_time: 2m
+        exp_alerts:
+          - exp_labels: { cluster: c, code: WITNESS_DOWN, subject: host-3, severity: warning }
+            exp_annotations:
+              summary: "The witness is unavailable: host-3"
+              runbook_url: file:///usr/share/doc/ashlar/docs/reference/health.md#witness_down
+
+  - interval: 1m
+    input_series:
+      - series: ashlar_health_check{cluster="c",code="SITE_DOWN",subject="west",severity="warning",muted="false"}
+        values: _ 1x2
+    alert_rule_test:
+      - { alertname: AshlarSiteDown, eval_time: 1m, exp_alerts: [] }
+      - alertname: AshlarSiteDown
+        eval_time: 2m
+        exp_alerts:
+          - exp_labels: { cluster: c, code: SITE_DOWN, subject: west, severity: warning }
+            exp_annotations:
+              summary: "A site is unavailable: west"
+              runbook_url: file:///usr/share/doc/ashlar/docs/reference/health.md#site_down
+
+  - interval: 1m
+    input_series:
       - series: ashlar_health_check{cluster="c",code="GATEWAY_DOWN",subject="host-2",severity="warning",muted="false"}
         values: _ 1x2
     alert_rule_test:

@@ -24,6 +24,41 @@ groups:
           summary: "A disk is failing{{ with $labels.subject }}: {{ . }}{{ end }}"
           runbook_url: *runbook
 
+      - alert: AshlarSiteDown
+        expr: ashlar:problems{code="SITE_DOWN"}
+        for: 1m
+        annotations:
+          summary: "A site is unavailable{{ with $labels.subject }}: {{ . }}{{ end }}"
+          runbook_url: *runbook
+
+      - alert: AshlarWitnessDown
+        expr: ashlar:problems{code="WITNESS_DOWN"}
+        for: 1m
+        annotations:
+          summary: "The witness is unavailable{{ with $labels.subject }}: {{ . }}{{ end }}"
+          runbook_url: *runbook
+
+      - alert: AshlarSiteFailoverAtRisk
+        expr: ashlar:problems{code=~"SITE_BEHIND|SITE_NO_FAILOVER|WITNESS_IN_SITE"}
+        for: 15m
+        annotations:
+          summary: "The loss of a site would stop I/O{{ with $labels.subject }}: {{ . }}{{ end }}"
+          runbook_url: *runbook
+
+      - alert: AshlarSiteLinkSlow
+        expr: ashlar:problems{code="SITE_LINK_SLOW"}
+        for: 15m
+        annotations:
+          summary: "A link of a stretched cluster is slow{{ with $labels.subject }}: {{ . }}{{ end }}"
+          runbook_url: *runbook
+
+      - alert: AshlarSitesUnequal
+        expr: ashlar:problems{code="SITES_UNEQUAL"}
+        for: 15m
+        annotations:
+          summary: "A site is much smaller than the other{{ with $labels.subject }}: {{ . }}{{ end }}"
+          runbook_url: *runbook
+
       - alert: AshlarHostDown
         expr: ashlar:problems{code=~"HOST_DOWN|HOST_CUT_OFF"}
         for: 1m

@@ -20,6 +20,7 @@ mod report;
 mod roster;
 pub mod schedules;
 pub mod scrubs;
+pub mod sites;
 mod snapshot;
 pub mod space;
 pub mod text;

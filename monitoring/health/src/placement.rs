@@ -1,5 +1,6 @@
 //! Where the copies of each pool are, and which failure domains separate them, from the cluster view.
 
+use crate::sites;
 use ashlar_types::erasure::Code;
 use ashlar_types::layout::{FailureDomain, OsdPlace, Out, PoolSpec, Scope};
 use ashlar_types::view::{ClusterView, OsdInfo, PgConfig};
@@ -52,6 +53,8 @@ pub struct Apart {
     pub replicas: usize,
     /// `None`: its members keep copies, not shards.
     pub code: Option<Code>,
+    /// Whether each of two sites keeps half of the copies. `parts` then counts no more of a site than it can use.
+    pub is_stretched: bool,
 }
 
 impl Apart {
@@ -73,6 +76,10 @@ impl Apart {
         let (copies, now, wanted) = (self.members(), plural(self.now), plural(self.wanted));
         match self.replicas {
             0 | 1 => "1 copy".to_owned(),
+            2 if self.is_stretched => "1+1 copies in two sites".to_owned(),
+            all if self.is_stretched => {
+                format!("{0}+{0} copies in two sites, on different {1}", all / 2, plural(self.now.min(self.wanted)))
+            }
             _ if self.is_met() && (self.code.is_none() || !self.is_impossible()) => {
                 format!("{copies} on different {wanted}")
             }
@@ -110,8 +117,20 @@ pub fn apart(view: &ClusterView, pool: PoolId) -> Apart {
         view.pgs.values().filter(|config| config.pg.pool == pool).map(|config| staying(view, config)).collect();
     let is_apart = |domain: &FailureDomain| members.iter().all(|osds| !is_shared(view, osds, *domain));
     let now = DOMAINS.into_iter().take_while(is_apart).last().unwrap_or(FailureDomain::Osd);
-    let replicas = view.pools.get(&pool).map_or(0, |pool| pool.replicas.into());
-    Apart { wanted, now, parts: parts(view, &scope(view, pool), wanted), replicas, code: view.code_of(pool) }
+    let replicas: usize = view.pools.get(&pool).map_or(0, |pool| pool.replicas.into());
+    let is_stretched = view.stretch(pool).is_some();
+    let parts = match is_stretched {
+        true => sites::names(view).map(|zone| parts_in_site(view, pool, zone, wanted).min(replicas / 2)).sum(),
+        false => parts(view, &scope(view, pool), wanted),
+    };
+    Apart { wanted, now, parts, replicas, code: view.code_of(pool), is_stretched }
+}
+
+/// Like [`parts`], for one site of a stretched pool.
+pub(crate) fn parts_in_site(view: &ClusterView, pool: PoolId, zone: &str, domain: FailureDomain) -> usize {
+    let takes = |osd: &&OsdInfo| osd.boot.0 != 0 && !place(view, osd.id).takes_nothing() && admits(view, pool, osd.id);
+    let osds = view.osds.values().filter(|osd| view.zone_of(osd.id) == zone).filter(takes);
+    osds.map(|osd| part(view, osd, domain)).collect::<BTreeSet<_>>().len()
 }
 
 /// How many of these failure domains have OSDs that take copies within the scope.
@@ -136,9 +155,12 @@ pub fn missing_domains(view: &ClusterView, spec: &PoolSpec, code: Code, is_expli
 
 /// The domain by which the planner separates a pool's copies: the wanted one, or the largest smaller one of which there
 /// are enough. Like the planner, it also counts OSDs that are down or out.
-pub(crate) fn enforced_domain(view: &ClusterView, pool: PoolId) -> FailureDomain {
+pub(crate) fn enforced_domain(view: &ClusterView, pool: PoolId, site: Option<&str>) -> FailureDomain {
     let Apart { wanted, replicas, .. } = apart(view, pool);
-    let usable = || view.osds.values().filter(|osd| osd.boot.0 != 0 && admits(view, pool, osd.id));
+    let replicas = if site.is_some() { replicas / 2 } else { replicas };
+    let is_in_site = |osd| site.is_none_or(|zone| view.zone_of(osd) == zone);
+    let usable =
+        || view.osds.values().filter(|osd| osd.boot.0 != 0 && admits(view, pool, osd.id) && is_in_site(osd.id));
     let has_enough = |domain| usable().map(|osd| part(view, osd, domain)).collect::<BTreeSet<_>>().len() >= replicas;
     DOMAINS.into_iter().rfind(|domain| *domain <= wanted && has_enough(*domain)).unwrap_or(FailureDomain::Osd)
 }

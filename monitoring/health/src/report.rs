@@ -1,6 +1,7 @@
 //! The result of the health checks. Its field names are the JSON keys of `ashlar health` and of the API.
 
 use crate::Code;
+use crate::sites::SiteReport;
 use ashlar_types::{OsdId, PoolId};
 use serde::Serialize;
 use utoipa::ToSchema;
@@ -36,13 +37,16 @@ pub struct Report {
     pub problems: Vec<Problem>,
     pub muted: Vec<Problem>,
     pub pools: Vec<PoolHealth>,
+    /// Absent without a stretched pool or a witness.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub sites: Option<SiteReport>,
 }
 
 impl Report {
     pub(crate) fn new(all: Vec<Problem>, pools: Vec<PoolHealth>) -> Report {
         let (muted, problems): (Vec<_>, Vec<_>) = all.into_iter().partition(|problem| problem.mute.is_some());
         let severity = problems.iter().map(|problem| problem.severity).max().unwrap_or(Severity::Ok);
-        Report { healthy: problems.is_empty(), severity, problems, muted, pools }
+        Report { healthy: problems.is_empty(), severity, problems, muted, pools, sites: None }
     }
 }
 

@@ -3,6 +3,7 @@
 
 mod cluster;
 mod protection;
+mod sites;
 
 use crate::node_thread::{NodeHandle, RaftStatus};
 use ashlar_health::{ProtectionCache, Report, Snapshot};
@@ -101,6 +102,7 @@ impl Source for MdsMetrics {
         }
         if let Some(state) = self.recent_state() {
             cluster::collect(page, &state.report, state.snapshot.as_ref());
+            state.report.sites.iter().for_each(|report| sites::collect(page, report));
             state.snapshot.iter().for_each(|snapshot| protection::collect(page, snapshot));
         }
     }

@@ -48,6 +48,7 @@ impl<'a> Context<'a> {
             name: pool.name.to_string(),
             redundancy: match (view.code_of(id), pool.replicas) {
                 (Some(code), _) => format!("{code} shards"),
+                (None, copies) if view.stretch(id).is_some() => format!("{0}+{0} copies", copies / 2),
                 (None, 1) => "1 copy".into(),
                 (None, copies) => format!("{copies} copies"),
             },

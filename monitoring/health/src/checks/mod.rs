@@ -25,6 +25,8 @@ mod remedies;
 mod rollbacks;
 mod schedules;
 mod scrubs;
+mod site_setup;
+mod sites;
 mod stuck;
 mod work;
 
@@ -52,11 +54,17 @@ pub fn evaluate(snapshot: &Snapshot) -> Report {
             None => problems.push(outage),
         }
     }
+    let site_report = crate::sites::report(snapshot);
+    site_report.iter().for_each(|report| sites::group_outages(&cx, report, &mut problems));
     problems.extend(paths::explain(&cx, peers::check(&cx)));
     let unexplained = redundancy::attribute(&cx, &mut problems);
     work::add_waiting(&cx, &mut problems);
     stuck::add(&cx, &mut problems);
     problems.extend(unexplained);
+    if let Some(report) = &site_report {
+        sites::add_behind(&cx, report, &mut problems);
+        problems.extend(site_setup::check(&cx, report));
+    }
 
     problems.extend(crashes::check(snapshot));
     problems.extend(damage::check(&cx));
@@ -80,7 +88,7 @@ pub fn evaluate(snapshot: &Snapshot) -> Report {
         problem.symptoms.sort_by_key(|symptom| (Reverse(symptom.severity), symptom.code));
         problem.mute = mute_of(problem, &snapshot.monitor);
     }
-    Report::new(problems, cx.pools)
+    Report { sites: site_report, ..Report::new(problems, cx.pools) }
 }
 
 pub fn evaluate_leaderless(evidence: &Leaderless) -> Report {

@@ -3,9 +3,9 @@
 use super::{Context, remedies};
 use crate::moves::CopyBytes;
 use crate::pgs::is_serving;
-use crate::placement;
 use crate::space::NEARLY_FULL_DIVISOR;
 use crate::text::join;
+use crate::{placement, sites};
 use ashlar_types::layout::{FailureDomain, Scope};
 use ashlar_types::view::{OsdInfo, PoolInfo};
 use ashlar_types::{OsdId, PgId};
@@ -41,8 +41,11 @@ pub(super) fn obstacle(cx: &Context, leaving: &[OsdId]) -> Option<Obstacle> {
     let mut room: BTreeMap<OsdId, u64> = takers.iter().map(|osd| (osd.id, room_of(osd.id))).collect();
     let sizes = CopyBytes::new(view, &cx.snapshot.usage);
     for pool in cx.pools_on(leaving).iter().filter_map(|pool| view.pools.get(&pool.id)) {
-        let domain = placement::enforced_domain(view, pool.id);
-        let part = |osd: &OsdInfo| placement::part(view, osd, domain);
+        // The copies of a stretched pool stay in their site, and each site has its own failure domain.
+        let site = |osd: OsdId| view.stretch(pool.id).and(sites::names(view).find(|zone| *zone == view.zone_of(osd)));
+        let regions = sites::names(view).map(Some).chain([None]);
+        let domains: BTreeMap<_, _> = regions.map(|it| (it, placement::enforced_domain(view, pool.id, it))).collect();
+        let part = |osd: &OsdInfo| placement::part(view, osd, domains[&site(osd.id)]);
         let admitted = takers.iter().copied().filter(|osd| placement::admits(view, pool.id, osd.id));
         let targets: Vec<_> = admitted.map(|osd| (osd.id, part(osd))).collect();
         let pgs = view.pgs.range(PgId { pool: pool.id, index: 0 }..=PgId { pool: pool.id, index: u32::MAX });
@@ -54,10 +57,12 @@ pub(super) fn obstacle(cx: &Context, leaving: &[OsdId]) -> Option<Obstacle> {
             let (moving, staying): (Vec<OsdId>, Vec<OsdId>) =
                 placement::staying(view, pg).into_iter().partition(|osd| leaving.contains(osd));
             let mut taken: Vec<_> = staying.iter().filter_map(|osd| view.osds.get(osd)).map(part).collect();
-            for _ in moving {
-                let free = targets.iter().filter(|(_, place)| !taken.contains(place));
+            for from in moving.into_iter().map(site) {
+                let free = targets
+                    .iter()
+                    .filter(|(osd, place)| !taken.contains(place) && (from.is_none() || site(*osd) == from));
                 let Some((osd, place)) = free.max_by_key(|(osd, _)| room[osd]) else {
-                    return Some(Obstacle::Target(too_few(cx, pool, domain)));
+                    return Some(Obstacle::Target(too_few(cx, pool, domains[&from], from)));
                 };
                 let Some(left) = room[osd].checked_sub(sizes.of_pg(pg.pg).max(1)) else {
                     return Some(Obstacle::Target(format!("the other OSDs of pool {} lack the space", pool.name)));
@@ -70,11 +75,16 @@ pub(super) fn obstacle(cx: &Context, leaving: &[OsdId]) -> Option<Obstacle> {
     None
 }
 
-fn too_few(cx: &Context, pool: &PoolInfo, domain: FailureDomain) -> String {
+fn too_few(cx: &Context, pool: &PoolInfo, domain: FailureDomain, site: Option<&str>) -> String {
     let scope = placement::scope(cx.view, pool.id);
     let within = if scope == Scope::default() { String::new() } else { format!(" among the {scope}") };
     let (name, replicas, domains) = (&pool.name, pool.replicas, placement::parts_name(cx.view, domain));
-    format!("pool {name} needs {replicas} different {domains}{within}, and no other is available")
+    let needed = match site {
+        Some(site) if replicas == 2 => format!("an OSD in site {site}"),
+        Some(site) => format!("{} different {domains} in site {site}", replicas / 2),
+        None => format!("{replicas} different {domains}"),
+    };
+    format!("pool {name} needs {needed}{within}, and no other is available")
 }
 
 /// What to do if the data of these OSDs, which are down, does not come back.

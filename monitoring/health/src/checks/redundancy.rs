@@ -1,6 +1,6 @@
 //! Placement groups that lack copies, and pools that cannot be placed as they are configured.
 
-use super::{Context, rebuild, remedies};
+use super::{Context, rebuild, remedies, site_setup};
 use crate::pgs::{PgState, is_serving, pg_state, spare_members};
 use crate::text::join;
 use crate::{Code, Problem, Snapshot, placement};
@@ -118,6 +118,7 @@ fn awaited(cx: &Context, state: PgState, pgs: &[&PgConfig]) -> Vec<OsdId> {
         PgState::Degraded => !rebuilt.contains(&osd),
         // Members that left earlier have outdated shards, and cannot join until the others are back or removed.
         PgState::TooFewShards => pg.is_in_sync(osd) || pg.in_sync.len() < pg.min_size.into(),
+        PgState::WithoutPrimary if view.stretch(pg.pg.pool).is_some() => pg.is_in_sync(osd),
         _ => true,
     };
     let mut counts: BTreeMap<OsdId, usize> = BTreeMap::new();
@@ -151,6 +152,9 @@ pub(super) fn empty_cluster(snapshot: &Snapshot) -> Option<Problem> {
 
 /// Reports a pool whose copies must share a failure domain until OSDs are added. A cluster on one machine is exempt.
 pub(super) fn too_few_domains(cx: &Context, pool: &PoolInfo) -> Option<Problem> {
+    if cx.view.stretch(pool.id).is_some() {
+        return site_setup::too_few_domains(cx, pool);
+    }
     let apart = placement::apart(cx.view, pool.id);
     let is_one_machine = apart.wanted == FailureDomain::Host && apart.parts <= 1;
     if apart.is_met() || !apart.is_impossible() || is_one_machine {

@@ -8,6 +8,7 @@ mod keys;
 mod outages;
 mod paths;
 mod protection;
+mod sites;
 mod space;
 mod upkeep;
 

@@ -1,0 +1,92 @@
+//! A pool with 2+2 copies in the sites east (hosts a and b) and west (c and d), and a witness on host w.
+
+use crate::fixture::{Cluster, GIB, POOL, symptoms};
+use ashlar_health::sites::SiteState;
+use ashlar_health::{Code, Probe, evaluate};
+use ashlar_types::layout::Out;
+use ashlar_types::sites::{RoundTrips, Stretch};
+use ashlar_types::{MdsId, OsdId};
+
+fn stretched(spare_hosts: &[&str]) -> Cluster {
+    let mut cluster = Cluster::on(&[&["a", "b", "c", "d"][..], spare_hosts].concat());
+    for osd in Vec::from_iter(cluster.0.view.osds.keys().copied()) {
+        cluster.layout().osds.entry(osd).or_default().zone =
+            if matches!(osd.0, 3 | 4) { "west" } else { "east" }.into();
+    }
+    for (id, host) in [(1, "a"), (2, "c"), (3, "w")] {
+        cluster.add_node(id, host, true);
+        cluster.add_daemon(&format!("mds.{id}"), host);
+    }
+    cluster.0.view.pools.get_mut(&POOL).expect("the pool").replicas = 4;
+    cluster.pg().members.push(OsdId(4));
+    cluster.pg().in_sync.push(OsdId(4));
+    let sites = &mut cluster.layout().sites;
+    sites.zones = Some(["east".into(), "west".into()]);
+    sites.pools.insert(POOL, Stretch::default());
+    sites.witnesses.insert(MdsId(3));
+    cluster
+}
+
+/// The state of each site, and whether the cluster would survive its loss.
+fn outlook(cluster: &Cluster) -> Vec<(SiteState, bool)> {
+    evaluate(&cluster.0)
+        .sites
+        .expect("stretched")
+        .sites
+        .iter()
+        .map(|site| (site.state, site.if_lost.survives))
+        .collect()
+}
+
+#[test]
+fn a_lost_site_is_one_problem_that_names_the_cost_of_a_second_failure() {
+    let mut cluster = stretched(&[]);
+    assert_eq!((cluster.codes(), outlook(&cluster)), (vec![], vec![(SiteState::Ok, true); 2]));
+    cluster.fail(3, Probe::Unreachable);
+    cluster.fail(4, Probe::Unreachable);
+    cluster.0.nodes[1].heard = false;
+    cluster.layout().sites.pools.entry(POOL).or_default().behind.insert("west".into());
+    let problem = cluster.only(Code::SiteDown);
+    assert!(symptoms(&problem).contains(&Code::SiteBehind), "{problem:#?}");
+    assert!(problem.means.starts_with("all pools stay") && problem.means.ends_with("left of pool default"));
+    assert_eq!(outlook(&cluster), [(SiteState::Ok, false), (SiteState::Down, true)]);
+    cluster.daemon("mds.1").info.host = "unplaced".into();
+    assert_eq!(outlook(&cluster)[1], (SiteState::Down, true), "a node that still runs was not in that site");
+}
+
+#[test]
+fn a_spare_host_in_the_other_site_is_no_place_for_a_rebuild() {
+    let mut cluster = stretched(&["e"]);
+    cluster.fail(4, Probe::Unreachable);
+    assert!(cluster.only(Code::HostDown).what_to_do.contains("needs 2 different hosts in site west"));
+    assert_eq!(outlook(&cluster), [(SiteState::Ok, false), (SiteState::Degraded, true)]);
+    let mut cluster = stretched(&["e"]);
+    cluster.fail(2, Probe::Unreachable);
+    assert!(cluster.only(Code::HostDown).what_to_do.contains("ashlar osd out 2"));
+}
+
+#[test]
+fn each_weakness_is_reported_with_its_cause() {
+    let check = |code, text: &str, change: &dyn Fn(&mut Cluster)| {
+        let mut cluster = stretched(&[]);
+        change(&mut cluster);
+        let problems = cluster.problems();
+        assert!(problems.iter().any(|it| it.code == code && it.what.contains(text)), "{text}: {problems:#?}");
+    };
+    check(Code::WitnessDown, "mds.3 on w", &|it| it.0.nodes[2].heard = false);
+    check(Code::SiteNoFailover, "no witness", &|it| it.0.nodes.truncate(2));
+    check(Code::SiteNoFailover, "2 of the 3", &|it| it.daemon("mds.2").info.host = "b".into());
+    check(Code::SiteNoFailover, "zone of mds.2", &|it| it.daemon("mds.2").info.host = "x".into());
+    check(Code::WitnessInSite, "site west", &|it| it.layout().sites.hosts.extend([("w".into(), "west".into())]));
+    check(Code::WitnessInSite, "storage host b", &|it| it.0.nodes[2].address = "b:7400".into());
+    let near = RoundTrips { between_sites: 5000, to_witness: 200 };
+    check(Code::WitnessInSite, "0.2 ms away", &|it| it.layout().sites.round_trips = near);
+    check(Code::SiteLinkSlow, "between the sites", &|it| it.layout().sites.round_trips.between_sites = 21_000);
+    check(Code::SiteLinkSlow, "to the witness", &|it| it.layout().sites.round_trips.to_witness = 101_000);
+    check(Code::SitesUnequal, "site west has 2", &|it| {
+        it.0.view.osds.get_mut(&OsdId(1)).expect("an OSD").capacity = 3 * GIB;
+    });
+    check(Code::PoolTooFewDomains, "site west has 1", &|it| {
+        it.layout().osds.entry(OsdId(4)).or_default().out = Some(Out::Asked);
+    });
+}
