@@ -33,6 +33,10 @@ impl Keyring {
         Authority::path_beside(&self.path(Role::Mds))
     }
 
+    pub fn is_of_witness(&self) -> bool {
+        ashlar_trust::witness::is_marked(&self.path(Role::Mds))
+    }
+
     pub fn roles(&self) -> impl Iterator<Item = Role> {
         Role::ALL.into_iter().filter(|role| self.path(*role).exists())
     }

@@ -24,6 +24,9 @@ pub struct InitArgs {
     /// Other hosts to print join commands for, separated by commas
     #[arg(long, value_name = "NAMES", value_parser = name, value_delimiter = ',')]
     pub hosts: Vec<Name>,
+    /// Witness to print a join command for; --mds-nodes includes it, and then defaults to 3
+    #[arg(long, value_name = "NAME", value_parser = name, conflicts_with_all = ["existing_cluster", "default_pool"])]
+    pub witness: Option<Name>,
     /// Number of metadata nodes to grow to as hosts join: 1, 3 or 5
     #[arg(long, value_name = "N", value_parser = node_count)]
     pub mds_nodes: Option<usize>,
@@ -51,6 +54,9 @@ pub struct JoinArgs {
     /// Give this host the name in the token, which `ashlar host rename` has printed
     #[arg(long)]
     pub rename: bool,
+    /// Join as a witness, which is outside both sites, votes, and has no data or keys; refuses any other token
+    #[arg(long, conflicts_with_all = ["zone", "rack", "storage_address", "dashboard_listen"])]
+    pub witness: bool,
     #[command(flatten)]
     pub site: SiteArgs,
 }
@@ -164,6 +170,9 @@ pub struct HostAddArgs {
     /// Let the host's gateway run jobs (flatten, zero, migrate) for any volume, which gives it access to their data
     #[arg(long)]
     pub jobs: bool,
+    /// Create the token for a witness: a metadata node without the CA's key or the master key
+    #[arg(long, conflicts_with_all = ["roles", "pool", "jobs"])]
+    pub witness: bool,
     /// Lifetime of the token
     #[arg(long, value_name = "TIME", default_value = "1h", value_parser = lifetime)]
     pub expires: u64,

@@ -18,11 +18,30 @@ use std::path::PathBuf;
 const TOKEN_BYTES_MAX: u64 = 16 << 10;
 
 pub async fn init(args: InitArgs) -> Result<Output, CliError> {
-    let InitArgs { address, name, hosts, mds_nodes, default_pool, certificate_lifetime, existing_cluster, site } = args;
+    let InitArgs {
+        address,
+        name,
+        hosts,
+        witness,
+        mds_nodes,
+        default_pool,
+        certificate_lifetime,
+        existing_cluster,
+        site,
+    } = args;
     let join_options = [start_option(site.start), if site.no_dashboard { " --no-dashboard" } else { "" }].concat();
     let site = site_options(site);
-    let options =
-        InitOptions { address, name, hosts, mds_nodes, default_pool, certificate_lifetime, existing_cluster, site };
+    let options = InitOptions {
+        address,
+        name,
+        hosts,
+        witness,
+        mds_nodes,
+        default_pool,
+        certificate_lifetime,
+        existing_cluster,
+        site,
+    };
     let mut output = report(enrol::init(options).await?, &join_options);
     if existing_cluster.is_some() {
         output.human.push_str("\nNext, enable TLS on each daemon as docs/guide/security.md describes.");
@@ -31,9 +50,9 @@ pub async fn init(args: InitArgs) -> Result<Output, CliError> {
 }
 
 pub async fn join(args: JoinArgs) -> Result<Output, CliError> {
-    let JoinArgs { token, address, rename, site } = args;
+    let JoinArgs { token, address, rename, witness, site } = args;
     let token: JoinToken = token_text(token)?.parse()?;
-    Ok(report(enrol::join(token, JoinOptions { address, rename, site: site_options(site) }).await?, ""))
+    Ok(report(enrol::join(token, JoinOptions { address, rename, witness, site: site_options(site) }).await?, ""))
 }
 
 fn site_options(site: SiteArgs) -> SiteOptions {
@@ -72,12 +91,16 @@ fn describe(dashboard: &Dashboard) -> String {
     lines.join("\n  ")
 }
 
+fn role_words(roles: &[Role], is_witness: bool) -> String {
+    if is_witness { "of a witness".to_owned() } else { super::host::words(roles) }
+}
+
 /// `join_options` ends each printed join command.
 fn report(enrolment: Enrolment, join_options: &str) -> Output {
     let Enrolment { folder, host, started, mut next, invited: hosts, dashboard } = enrolment;
     let HostFile { cluster, name, mds, storage_address, .. } = host;
     let roles: Vec<Role> = folder.keyring().roles().collect();
-    let (path, words) = (folder.root().display(), super::host::words(&roles));
+    let (path, words) = (folder.root().display(), role_words(&roles, folder.keyring().is_of_witness()));
     if !Place::or_default(None).is_ok_and(|place| place == Place::Host(folder.clone())) {
         next.insert(0, format!("export ASHLAR_CLUSTER={path}"));
     }
@@ -89,10 +112,11 @@ fn report(enrolment: Enrolment, join_options: &str) -> Output {
     if !next.is_empty() {
         text.push_str(&format!("\nNext steps on this host:\n  {}", next.join("\n  ")));
     }
-    for Invited { name, roles, expires_at, token } in &hosts {
-        let (left, roles) = (span(expires_at.saturating_sub(unix_now())), super::host::words(roles));
+    for Invited { name, roles, expires_at, token, witness } in &hosts {
+        let (left, roles) = (span(expires_at.saturating_sub(unix_now())), role_words(roles, *witness));
+        let option = if *witness { " --witness" } else { "" };
         text.push_str(&format!("\n\nRun this on {name} within {left}. Keep it secret: it grants the roles {roles}."));
-        text.push_str(&format!("\nashlar join {token}{join_options}"));
+        text.push_str(&format!("\nashlar join {token}{option}{join_options}"));
     }
     let folder = folder.root().to_owned();
     let (dashboard, openrc) = dashboard.map_or((None, None), |it| (Some(it.url), it.openrc));

@@ -64,6 +64,7 @@ async fn list(control: &Control) -> Result<Output, CliError> {
             state,
             roles: host.roles.clone(),
             hypervisor_pool: host.hypervisor.map(|hypervisor| hypervisor.pool_name),
+            witness: host.is_witness,
             jobs: host.takes_jobs,
             daemons_up,
             daemons_total,
@@ -74,7 +75,7 @@ async fn list(control: &Control) -> Result<Output, CliError> {
 }
 
 async fn add(control: &Control, args: HostAddArgs) -> Result<Output, CliError> {
-    let HostAddArgs { name, roles, pool, jobs, expires } = args;
+    let HostAddArgs { name, roles, pool, jobs, witness, expires } = args;
     if roles.contains(&RoleArg::Hypervisor) != pool.is_some() {
         return Err(CliError::Usage { what: "--roles hypervisor and --pool must be given together".into() });
     }
@@ -82,11 +83,13 @@ async fn add(control: &Control, args: HostAddArgs) -> Result<Output, CliError> {
         RoleArg::Certificate(role) => Some(role),
         RoleArg::Hypervisor => None,
     });
-    let grant = host::Grant { roles: roles.collect(), takes_jobs: jobs, hypervisor_pool: pool };
+    let grant = host::Grant { roles: roles.collect(), takes_jobs: jobs, hypervisor_pool: pool, witness };
     let invited = host::add(control.client(), &name, grant, expires).await?;
     let (left, roles) = (span(expires), granted(control, &invited).await);
+    let option = if invited.witness { " --witness" } else { "" };
     note(&format!(
-        "Within {left}, run `ashlar join TOKEN --start` on {name}. Keep the token secret: it grants the roles {roles}."
+        "Within {left}, run `ashlar join TOKEN{option} --start` on {name}. Keep the token secret: it grants the \
+         roles {roles}."
     ));
     Ok(Output::new(invited.token.clone(), invited))
 }
@@ -218,6 +221,8 @@ struct HostJson {
     roles: BTreeSet<Role>,
     #[serde(skip_serializing_if = "Option::is_none")]
     hypervisor_pool: Option<Name>,
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    witness: bool,
     jobs: bool,
     daemons_up: usize,
     daemons_total: usize,

@@ -33,6 +33,9 @@ pub fn restore(config: &MdsConfig, state: &ClusterState) -> Result<(), MdsError>
     if let Some(expected) = cluster.filter(|cluster| *cluster != state.cluster()) {
         return Err(NodeError::Cluster { expected, found: state.cluster() }.into());
     }
+    if settings.is_witness {
+        return Err(MdsError::Witness);
+    }
     if settings.peers.len() > 1 {
         return Err(MdsError::NotAlone);
     }

@@ -87,6 +87,7 @@ pub(crate) struct Settings {
     pub(crate) bin_window: DailyWindow,
     pub(crate) osd_out_after: Duration,
     pub(crate) join: bool,
+    pub(crate) is_witness: bool,
     /// Whether a data directory without a node gets a new one.
     pub(crate) may_create: bool,
 }
@@ -147,7 +148,19 @@ impl MdsConfig {
         }
         let osd_out_after = Duration::from_millis(self.osd_out_after * 1000);
         let (id, data_dir, join) = (MdsId(self.id), self.data_dir.clone(), self.join);
-        Ok(Settings { id, data_dir, listen, peers, cluster, bin_window, osd_out_after, join, may_create: true })
+        let is_witness = self.credentials.as_deref().is_some_and(ashlar_trust::witness::is_marked);
+        Ok(Settings {
+            id,
+            data_dir,
+            listen,
+            peers,
+            cluster,
+            bin_window,
+            osd_out_after,
+            join,
+            is_witness,
+            may_create: true,
+        })
     }
 
     fn check_peers(&self) -> Result<BTreeMap<MdsId, String>, ConfigError> {

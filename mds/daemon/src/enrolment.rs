@@ -5,11 +5,12 @@
 use crate::administrators::SignIns;
 use crate::caller::{Caller, Denial, Peer};
 use crate::node_thread::NodeHandle;
+use crate::witnesses::is_witness_host;
 use crate::{ConfigError, MdsError, replacement};
 use ashlar_trust::hosts::{HOSTS, Host, JoinRefusal};
 use ashlar_trust::replacement::{Phase, Replacement, Report};
 use ashlar_trust::{
-    Authority, Credentials, Fingerprint, HTTPS_CERTIFICATE, HttpsNames, Identity, Role, TrustError, unix_now,
+    Authority, Credentials, Fingerprint, HTTPS_CERTIFICATE, HttpsNames, Identity, Role, TrustError, unix_now, witness,
 };
 use ashlar_types::ClusterId;
 use ashlar_types::control::{ControlError, ControlReply, ControlRequest};
@@ -44,14 +45,17 @@ pub(crate) fn limit_anonymous_calls() -> impl Interceptor + Clone {
 /// What a node of a secured cluster has on its disk.
 pub(crate) struct Keys {
     pub(crate) credentials: Credentials,
-    /// The CA that was used last.
-    authority: Mutex<Arc<Authority>>,
+    /// The CA that was used last. A witness has none.
+    authority: Option<Mutex<Arc<Authority>>>,
 }
 
 impl Keys {
     pub(crate) fn load(path: &Path, cluster: Option<ClusterId>) -> Result<Keys, MdsError> {
         let credentials = Credentials::load(path)?;
         credentials.check_holder(Role::Mds, cluster, None)?;
+        if witness::is_marked(path) {
+            return Ok(Keys { credentials, authority: None });
+        }
         // Another process of this host may replace the certificate and the key between the two reads.
         let find = || Authority::find(path, credentials.authority());
         let Some(authority) = find()?.map_or_else(find, |found| Ok(Some(found)))? else {
@@ -64,12 +68,13 @@ impl Keys {
         if credentials.check_time(unix_now()).is_err() {
             credentials.renew_locally()?;
         }
-        Ok(Keys { credentials, authority: Mutex::new(Arc::new(authority)) })
+        Ok(Keys { credentials, authority: Some(Mutex::new(Arc::new(authority))) })
     }
 
     /// Sends the caller to another node if this host lacks the key.
     fn authority(&self, wanted: Fingerprint) -> Result<Arc<Authority>, ControlError> {
-        let mut last = self.authority.lock().unwrap_or_else(PoisonError::into_inner);
+        let last = self.authority.as_ref().ok_or(ControlError::NotLeader { leader: None })?;
+        let mut last = last.lock().unwrap_or_else(PoisonError::into_inner);
         if last.fingerprint() != wanted {
             let found = Authority::find(self.credentials.path(), wanted).map_err(invalid)?;
             *last = Arc::new(found.ok_or(ControlError::NotLeader { leader: None })?);
@@ -149,8 +154,14 @@ impl EnrolmentService {
         let public_key = |role: Role| request.public_keys.get(role.word()).map_or(&[][..], Vec::as_slice);
         let attempt = Fingerprint::of(&Role::ALL.map(public_key).concat());
         let roles = host.redeem(&request.secret, attempt, request.clock, unix_now()).map_err(invalid)?;
+        if request.as_witness && !host.is_witness {
+            return Err(invalid(JoinRefusal::NoWitness));
+        }
+        if std::mem::take(&mut host.has_diverged) && request.was_member {
+            return Err(invalid(JoinRefusal::Diverged));
+        }
         let signer = self.keys.signer(replacement.as_deref())?;
-        let authority_pem = roles.contains(&Role::Mds).then(|| signer.to_pem());
+        let authority_pem = (roles.contains(&Role::Mds) && !host.is_witness).then(|| signer.to_pem());
         let mut enrolled = Enrolled { authority_pem, trusted: self.keys.credentials.trusted(), ..Enrolled::default() };
         let cluster = self.keys.credentials.identity().cluster;
         for role in roles {
@@ -270,6 +281,12 @@ impl Enrolment for EnrolmentService {
         let caller = self.admit(&Caller::of(&request), &[Role::Mds], "fetch the CA's key")?;
         // A node that knows of the replacement also knows of all revocations before it.
         let replacement = self.node.replacement().filter(|it| it.stolen.is_none() && !it.is_finished());
+        let name = caller.name.clone();
+        match self.node.inspect(move |state| is_witness_host(state, name.as_str())).await {
+            Some(false) => {}
+            Some(true) => return Err(Denial::Forbidden { who: caller, what: "fetch the CA's key".into() }.into()),
+            None => return Ok(answer(Err(ControlError::Busy))),
+        }
         let wanted = replacement.map(|it| it.new_ca()).ok_or(ControlError::NotLeader { leader: None });
         Ok(answer(wanted.and_then(|wanted| self.keys.authority(wanted)).map(|authority| {
             tracing::info!(%caller, "sent the new CA's key to a metadata host");

@@ -26,6 +26,7 @@ mod server;
 mod store;
 mod transport;
 mod views;
+mod witnesses;
 
 pub use ashlar_mds_core::state::AuditChange;
 pub use config::{ConfigError, MdsConfig, PeerConfig, bin_window_default, osd_out_after_default};
@@ -62,6 +63,8 @@ pub enum MdsError {
          `ashlar mds add`"
     )]
     NotAlone,
+    #[error("a witness cannot be the only metadata node, because it has no keys; restore on a host in a site")]
+    Witness,
     #[error(transparent)]
     Credentials(#[from] ashlar_trust::TrustError),
     #[error(transparent)]
@@ -145,10 +148,17 @@ async fn serve(config: MdsConfig, may_create: bool, shutdown: Boxed<'_, ()>) -> 
         .map_err(|source| MdsError::Thread { source })?;
     let _ = told_of_peers.set(handle.clone());
     let (stop, stopped) = tokio::sync::oneshot::channel::<()>();
-    let volume_keys = Arc::new(keys::KeyService::new(handle.clone(), settings.id, cluster, door.credentials.clone()));
+    let witnesses = Arc::new(witnesses::Witnesses::new(handle.clone(), settings.id, settings.is_witness));
+    let volume_keys = Arc::new(keys::KeyService::new(
+        handle.clone(),
+        settings.id,
+        cluster,
+        door.credentials.clone(),
+        witnesses.clone(),
+    ));
     let demands_certificates = keys.is_some() && !config.allow_plaintext;
     let control = server::ControlService::new(handle.clone(), volume_keys.clone(), demands_certificates, hosts.clone());
-    let raft = server::RaftService::new(handle.clone(), settings.id, cluster, book, hosts);
+    let raft = server::RaftService::new(handle.clone(), settings.id, cluster, book, hosts, witnesses.clone());
     let (imported, is_imported) = tokio::sync::watch::channel(false);
     let enrolment = keys.map(|keys| {
         let service = EnrolmentServer::new(EnrolmentService::new(handle.clone(), keys, client.clone(), is_imported));
@@ -174,7 +184,10 @@ async fn serve(config: MdsConfig, may_create: bool, shutdown: Boxed<'_, ()>) -> 
     tasks.spawn(listener::Door { node: Some(handle.clone()), ..door }.serve(incoming, accepted));
     tasks.spawn(client.clone().keep_renewed());
     tasks.spawn(volume_keys.run());
-    tasks.spawn(scheduled_backup::run(handle.clone(), config.backup_passphrase_file.clone()));
+    tasks.spawn(witnesses.run());
+    if !settings.is_witness {
+        tasks.spawn(scheduled_backup::run(handle.clone(), config.backup_passphrase_file.clone()));
+    }
     let address = settings.peers[&settings.id].clone();
     let listen = config.metrics_listen.clone();
     tasks.spawn(metrics::run(settings.id, address, listen, client, handle.clone(), marker.follows_clean_stop));

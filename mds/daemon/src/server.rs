@@ -6,6 +6,7 @@ use crate::keys::KeyService;
 use crate::node_thread::{NodeHandle, Published};
 use crate::transport::{ADDRESS_HEADER, AddressBook, PIECES_HEADER};
 use crate::views::Views;
+use crate::witnesses::Witnesses;
 use crate::{access, administrators};
 use ashlar_mds_core::node::NodeEvent;
 use ashlar_trust::Role;
@@ -214,6 +215,7 @@ pub(crate) struct RaftService {
     cluster: ClusterId,
     book: Arc<AddressBook>,
     hosts: Arc<Hosts>,
+    witnesses: Arc<Witnesses>,
 }
 
 impl RaftService {
@@ -223,8 +225,9 @@ impl RaftService {
         cluster: ClusterId,
         book: Arc<AddressBook>,
         hosts: Arc<Hosts>,
+        witnesses: Arc<Witnesses>,
     ) -> RaftService {
-        RaftService { node, id, cluster, book, hosts }
+        RaftService { node, id, cluster, book, hosts, witnesses }
     }
 
     fn admit(&self, caller: &Caller) -> Result<(), Denial> {
@@ -277,6 +280,7 @@ impl RaftTransport for RaftService {
             let from = MdsId(message.from);
             self.hosts.on_report(from, message.host.map(Into::into));
             if sender.is_none() {
+                self.witnesses.on_stream(from, self.node.admit(&caller)?.map(|who| who.name.clone()));
                 self.node.event(NodeEvent::PeerLevel { peer: from, level: level_from_proto(message.level) });
             }
             if let (Some(address), None) = (&address, sender.replace(from)) {

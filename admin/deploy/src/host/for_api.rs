@@ -37,7 +37,7 @@ impl Deployment for ApiDeployment {
     fn invite(&self, control: ControlClient, host: NewHost) -> Procedure<JoinCommand> {
         boxed(async move {
             let NewHost { name, roles, hypervisor_pool, jobs, seconds } = host;
-            let grant = Grant { roles, takes_jobs: jobs, hypervisor_pool };
+            let grant = Grant { roles, takes_jobs: jobs, hypervisor_pool, witness: false };
             let Invited { token, roles, expires_at, .. } =
                 super::add(&control, &name, grant, seconds.unwrap_or(LIFETIME)).await?;
             Ok(JoinCommand { command: format!("ashlar join {token} --start"), roles, expires_at })

@@ -9,6 +9,7 @@ mod remove;
 mod rename;
 mod replace;
 mod revoke;
+mod witness;
 
 pub use for_api::ApiDeployment;
 pub use readdress::{Readdressed, readdress};
@@ -17,6 +18,7 @@ pub use remove::{Removed, remove};
 pub use rename::{Renamed, rename};
 pub use replace::{Replaced, replace};
 pub use revoke::{CA_KEY_WARNING, Revoked, revoke};
+pub(crate) use witness::check_witness_level;
 
 use crate::cluster;
 use crate::error::DeployError;
@@ -44,6 +46,8 @@ pub struct Grant {
     pub takes_jobs: bool,
     /// Grants the role `hypervisor` for this pool, which excludes the other fields.
     pub hypervisor_pool: Option<Name>,
+    /// Makes the host a witness, which excludes the other fields.
+    pub witness: bool,
 }
 
 /// Creates a join token that is valid for `lifetime` seconds.
@@ -56,6 +60,7 @@ pub async fn add(control: &ControlClient, name: &Name, grant: Grant, lifetime: u
     let mut host = host.unwrap_or_else(|| Host::new(name.clone()));
     host.generation = host.generation.max(generation(control, name).await?);
     host.hypervisor = hypervisor::confinement(control, &host, &grant).await?;
+    host.is_witness = witness::is_witness(control, &host, &grant).await?;
     host.takes_jobs = (host.takes_jobs || grant.takes_jobs) && host.hypervisor.is_none();
     let invited = invitations::invite(&mut host, &token, grant.roles, lifetime, plan::read(control).await?, &all);
     records::change(control, records::put(&format!("{HOSTS}{name}"), revision, &host)?).await?;

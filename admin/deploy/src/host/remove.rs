@@ -11,7 +11,6 @@ use crate::progress::note;
 use crate::setup::hosts::assignments;
 use crate::up::gateways;
 use ashlar_admin_api::agent;
-use ashlar_trust::Role;
 use ashlar_trust::hosts::{HOSTS, MOVED_OSDS, RENAMED};
 use ashlar_types::control::{ControlError, ControlRequest, ServiceStatus};
 use ashlar_types::layout::OsdChange;
@@ -95,7 +94,7 @@ pub async fn finish(control: &ControlClient, place: &Place, name: &Name, force: 
     }
     remove_osds(control, &host, force).await?;
     forget(control, &host).await?;
-    let had_ca_key = host.record.is_some_and(|record| record.value.roles.contains(&Role::Mds));
+    let had_ca_key = host.record.is_some_and(|record| record.value.has_ca_key());
     Ok(Removed { osds: host.osds, nodes: host.nodes, gateways: host.gateways.into_iter().collect(), had_ca_key })
 }
 

@@ -19,8 +19,8 @@ use ashlar_trust::plan::Plan;
 use ashlar_types::Name;
 use ashlar_types::control::ControlRequest;
 use ashlar_types::monitoring::{DaemonId, DaemonKind};
-use ashlar_wire_control::ControlClient;
 use ashlar_wire_control::records::{self, Versioned};
+use ashlar_wire_control::{Applicant, ControlClient};
 
 #[derive(Debug)]
 pub struct Renamed {
@@ -69,7 +69,7 @@ pub async fn rename(
     let mut control = control.clone();
     if let Some(folder) = folder {
         if let Some(token) = token.take() {
-            join_attempt::redeem(&folder.keyring(), &token).await?;
+            join_attempt::redeem(&folder.keyring(), &token, Applicant { as_witness: false, was_member: true }).await?;
             folder.rename(old, new)?;
         }
         control = cluster::reconnect(&control, cluster::mds_addresses(&control).await?)?;
@@ -125,11 +125,11 @@ async fn invite(control: &ControlClient, host: &Inventory, target: &Inventory) -
         (Some(begun), _) => (roles_of(&begun.value), begun.value.clone()),
         (None, Some(old)) => {
             let (generation, takes_jobs) = (target.generation, old.value.takes_jobs);
-            let hypervisor = old.value.hypervisor.clone();
+            let (hypervisor, is_witness) = (old.value.hypervisor.clone(), old.value.is_witness);
             if let Some(hypervisor) = &hypervisor {
                 super::hypervisor::check_gateway(control, new, hypervisor).await?;
             }
-            (roles_of(&old.value), Host { generation, takes_jobs, hypervisor, ..Host::new(new.clone()) })
+            (roles_of(&old.value), Host { generation, takes_jobs, hypervisor, is_witness, ..Host::new(new.clone()) })
         }
         (None, None) => return Err(unknown(&host.name)),
     };

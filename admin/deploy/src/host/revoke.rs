@@ -36,8 +36,8 @@ pub async fn revoke<E: From<DeployError>>(
     credentials(control).await?;
     check_not_own(control, name, "revoke")?;
     let Versioned { revision, value: host } = known(control, name).await?;
-    let had_ca_key = host.roles.contains(&Role::Mds);
-    if had_ca_key && !force {
+    let had_ca_key = host.has_ca_key();
+    if host.roles.contains(&Role::Mds) && !force {
         check_spare_node(control, name).await?;
     }
     let knows_keys = needs_new_keys(&host);

@@ -17,7 +17,7 @@ use ashlar_trust::plan::{Bootstrap, DefaultPool, Plan};
 use ashlar_trust::{Credentials, JoinToken, Role, known_nodes, local, unix_now};
 use ashlar_types::view::OsdInfo;
 use ashlar_types::{ClusterId, MdsId, Name};
-use ashlar_wire_control::{ControlClient, MetadataService};
+use ashlar_wire_control::{Applicant, ControlClient, MetadataService};
 use serde_json::json;
 use std::collections::BTreeSet;
 use std::fs::File;
@@ -32,6 +32,8 @@ pub struct InitOptions {
     pub name: Option<Name>,
     /// The other hosts, which get join tokens.
     pub hosts: Vec<Name>,
+    /// One more host, which gets a witness's token.
+    pub witness: Option<Name>,
     pub mds_nodes: Option<usize>,
     pub default_pool: bool,
     /// In seconds.
@@ -47,6 +49,8 @@ pub struct JoinOptions {
     pub address: Option<SocketAddr>,
     /// Lets the token give this host another name.
     pub rename: bool,
+    /// Refuses any token but a witness's.
+    pub witness: bool,
     pub site: SiteOptions,
 }
 
@@ -78,7 +82,14 @@ pub struct Enrolment {
     pub dashboard: Option<Dashboard>,
 }
 
-pub async fn init(options: InitOptions) -> Result<Enrolment, DeployError> {
+pub async fn init(mut options: InitOptions) -> Result<Enrolment, DeployError> {
+    if let Some(witness) = options.witness.clone() {
+        if *options.mds_nodes.get_or_insert(3) < 3 {
+            return Err(DeployError::Usage { what: "--witness needs --mds-nodes 3 or 5, which include it".into() });
+        }
+        // It comes first, so that the other hosts leave one metadata node to it.
+        options.hosts.insert(0, witness);
+    }
     let name = options.name.clone().map_or_else(|| holder_name(&host_name()), Ok)?;
     let mut names = BTreeSet::from([&name]);
     if let Some(twice) = options.hosts.iter().find(|host| !names.insert(*host)) {
@@ -103,14 +114,15 @@ pub async fn init(options: InitOptions) -> Result<Enrolment, DeployError> {
     let is_unused = first_start::is_unused(&keyring) || Bootstrap::path_beside(&keyring.path(Role::Mds)).exists();
     let (mut invited, mut started) = (Vec::new(), Vec::new());
     if has_records && is_unused {
-        invited = invitations::before_first_start(&keyring, &host.mds, &options.hosts, plan)?;
+        invited = invitations::before_first_start(&keyring, &host.mds, &options.hosts, options.witness.as_ref(), plan)?;
     }
     if options.site.start {
         started.push(services::start_mds(&control, &folder).await?);
         started.push(services::start_gateway(&control, &folder).await?);
     }
     if has_records && (!is_unused || options.site.start) {
-        invited = invitations::while_running(&control, &keyring, &options.hosts, plan).await?;
+        invited =
+            invitations::while_running(&control, &keyring, &options.hosts, options.witness.as_ref(), plan).await?;
     }
     let dashboard = provide_dashboard(&control, &folder, &options.site, host.storage_address, &mut started).await?;
     let mut next = next_steps(&folder, &options.site);
@@ -225,11 +237,12 @@ pub async fn join(token: JoinToken, options: JoinOptions) -> Result<Enrolment, D
         options.address.map_or_else(|| address::towards(&token.mds).map(|ip| SocketAddr::new(ip, MDS_PORT)), Ok)?;
     let storage_address = storage_address.or(present.as_ref().map(|old| old.storage_address)).unwrap_or(listen.ip());
     [listen.ip(), storage_address].into_iter().try_for_each(address::check_own)?;
+    let applicant = Applicant { as_witness: options.witness, was_member: present.is_some() };
     let (old_rack, old_zone) = present.map_or((None, None), |present| (present.rack, present.zone));
     let (rack, zone) = (rack.or(old_rack), zone.or(old_zone));
     let mut host = HostFile { cluster, name, mds: token.mds.clone(), storage_address, rack, zone };
 
-    join_attempt::redeem(&keyring, &token).await?;
+    join_attempt::redeem(&keyring, &token, applicant).await?;
     if let Some(old) = &old_name {
         folder.rename(old, &host.name)?;
     }
@@ -239,7 +252,11 @@ pub async fn join(token: JoinToken, options: JoinOptions) -> Result<Enrolment, D
     }
     let has_role = |role| keyring.path(role).exists();
     let is_node = || folder.config("mds").exists();
-    let wanted = if has_role(Role::Mds) && !is_node() { plan::read(&control).await?.mds_nodes } else { 0 };
+    let wanted = match has_role(Role::Mds) && !is_node() {
+        true if keyring.is_of_witness() => usize::MAX,
+        true => plan::read(&control).await?.mds_nodes,
+        false => 0,
+    };
     if wanted > 0
         && let Some(id) = plan::add_node(&control, wanted, listen).await?
     {

@@ -27,6 +27,8 @@ pub struct Invited {
     pub roles: Vec<Role>,
     pub expires_at: u64,
     pub token: String,
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub witness: bool,
 }
 
 /// Leaves out the token, which is a secret.
@@ -50,12 +52,16 @@ pub fn invite(
         // Jobs must outlive the first host, and a host with the CA's key can reach all data anyway.
         host.takes_jobs |= host.roles.is_empty() && roles.contains(&Role::Mds);
     }
+    host.takes_jobs &= !host.is_witness;
     let (secret, expires_at) = (Fingerprint::of(&token.secret), unix_now() + lifetime);
     host.invitation = Some(Invitation { secret, roles: roles.iter().copied().collect(), expires_at, used_by: None });
-    Invited { name: host.name.clone(), roles, expires_at, token: token.encode() }
+    Invited { name: host.name.clone(), roles, expires_at, token: token.encode(), witness: host.is_witness }
 }
 
 fn default_roles(host: &Host, plan: Plan, all: &[Host]) -> Vec<Role> {
+    if host.is_witness {
+        return vec![Role::Mds];
+    }
     if host.hypervisor.is_some() {
         return vec![Role::Gateway];
     }
@@ -81,13 +87,14 @@ pub fn before_first_start(
     keyring: &Keyring,
     mds: &[String],
     names: &[Name],
+    witness: Option<&Name>,
     new: Plan,
 ) -> Result<Vec<Invited>, DeployError> {
     let own = Credentials::load(&keyring.path(Role::Admin))?;
     let path = Bootstrap::path_beside(own.path());
     let mut records = read_json(&path)?.unwrap_or_else(|| Bootstrap { plan: new, hosts: vec![hosts::founder(&own)] });
     records.plan = plan::merge(records.plan, new);
-    let invited = invite_all(&own, mds, names, records.plan, &mut records.hosts)?;
+    let invited = invite_all(&own, mds, names, witness, records.plan, &mut records.hosts)?;
     write_json(&path, &records)?;
     Ok(invited)
 }
@@ -97,9 +104,13 @@ pub async fn while_running(
     control: &ControlClient,
     keyring: &Keyring,
     names: &[Name],
+    witness: Option<&Name>,
     new: Plan,
 ) -> Result<Vec<Invited>, DeployError> {
     let own = Credentials::load(&keyring.path(Role::Admin))?;
+    if witness.is_some() {
+        crate::host::check_witness_level(control).await?;
+    }
     hosts::record_founder(control, &own).await?;
     plan::update(control, new).await?;
     let before: Vec<Versioned<Host>> = records::all(control, HOSTS).await?;
@@ -112,8 +123,14 @@ pub async fn while_running(
             wanted.push(name.clone());
         }
     }
-    let invited =
-        invite_all(&own, &cluster::mds_addresses(control).await?, &wanted, plan::read(control).await?, &mut hosts)?;
+    let invited = invite_all(
+        &own,
+        &cluster::mds_addresses(control).await?,
+        &wanted,
+        witness,
+        plan::read(control).await?,
+        &mut hosts,
+    )?;
     for host in &hosts {
         let old = before.iter().find(|kept| kept.value.name == host.name);
         if old.is_none_or(|kept| kept.value != *host) {
@@ -128,6 +145,7 @@ fn invite_all(
     own: &Credentials,
     mds: &[String],
     names: &[Name],
+    witness: Option<&Name>,
     plan: Plan,
     hosts: &mut Vec<Host>,
 ) -> Result<Vec<Invited>, DeployError> {
@@ -136,11 +154,13 @@ fn invite_all(
     let mut invited = Vec::new();
     for name in names {
         let mut host = hosts.iter().find(|host| host.name == *name).cloned().unwrap_or_else(|| Host::new(name.clone()));
+        host.is_witness = witness == Some(name);
         let is_current = |old: &&Invited| {
             let both = old.token.parse::<JoinToken>().ok().zip(open_invitation(&host));
             both.is_some_and(|(token, open)| {
                 open.secret == Fingerprint::of(&token.secret) && token.authority == own.authority()
-            }) && old.roles == default_roles(&host, plan, hosts)
+            }) && old.witness == host.is_witness
+                && old.roles == default_roles(&host, plan, hosts)
         };
         if !host.roles.is_empty() {
             note(&format!("{name} has already joined."));

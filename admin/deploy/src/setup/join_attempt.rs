@@ -6,8 +6,8 @@
 use super::json_file::{read_json, write_json};
 use crate::error::DeployError;
 use crate::keyring::Keyring;
-use ashlar_trust::{Authority, Credentials, JoinToken, Key, Role, TrustError, unix_now};
-use ashlar_wire_control::{ControlClient, ControlClientError, Joined};
+use ashlar_trust::{Authority, Credentials, JoinToken, Key, Role, TrustError, unix_now, witness};
+use ashlar_wire_control::{Applicant, ControlClient, ControlClientError, Joined};
 use serde::{Deserialize, Serialize};
 use std::path::{Path, PathBuf};
 
@@ -20,7 +20,7 @@ struct Attempt {
     granted: Option<Vec<Role>>,
 }
 
-pub async fn redeem(keyring: &Keyring, token: &JoinToken) -> Result<(), DeployError> {
+pub async fn redeem(keyring: &Keyring, token: &JoinToken, applicant: Applicant) -> Result<(), DeployError> {
     // One file for each token, so that a wrong token cannot displace an unfinished attempt.
     let path = keyring.directory().join(format!("{PREFIX}{:016x}.json", token.id()));
     let attempt = read_json(&path)?.map_or_else(|| begin(&path), Ok)?;
@@ -32,6 +32,7 @@ pub async fn redeem(keyring: &Keyring, token: &JoinToken) -> Result<(), DeployEr
         token,
         keys.collect::<Result<_, TrustError>>()?,
         unix_now(),
+        applicant,
     )
     .await
     {
@@ -61,11 +62,14 @@ fn begin(path: &Path) -> Result<Attempt, DeployError> {
 
 fn is_complete(keyring: &Keyring, roles: &[Role]) -> bool {
     roles.iter().all(|role| Credentials::load(&keyring.path(*role)).is_ok())
-        && (!roles.contains(&Role::Mds) || Authority::load(&keyring.authority()).is_ok())
+        && (!roles.contains(&Role::Mds) || keyring.is_of_witness() || Authority::load(&keyring.authority()).is_ok())
 }
 
 /// Saves the new credentials, and removes those from before a revocation: commands would pick them and be refused.
 fn save(keyring: &Keyring, joined: &Joined, trusted: &[Vec<u8>]) -> Result<(), DeployError> {
+    if joined.roles.iter().any(|(role, ..)| *role == Role::Mds) {
+        mark_witness(keyring, joined.authority.is_none())?;
+    }
     // If the CA has changed, the node of this host needs the old key until it has its new certificate.
     let node = keyring.path(Role::Mds);
     let has_key = |authority: &&Authority| {
@@ -80,6 +84,15 @@ fn save(keyring: &Keyring, joined: &Joined, trusted: &[Vec<u8>]) -> Result<(), D
     new_key.map_or(Ok(()), |authority| authority.promote(&node))?;
     let is_revoked = |path: &PathBuf| Credentials::load(path).is_ok_and(|old| old.identity().generation < generation);
     Role::ALL.into_iter().map(|role| keyring.path(role)).filter(is_revoked).try_for_each(remove)
+}
+
+fn mark_witness(keyring: &Keyring, is_witness: bool) -> Result<(), DeployError> {
+    let secrets = [keyring.authority(), keyring.directory().join("master-keys")];
+    if let Some(path) = secrets.into_iter().find(|path| is_witness && path.exists()) {
+        let reason = "must not be on a witness; move it off this machine, and run this command again".into();
+        return Err(DeployError::Config { path, reason });
+    }
+    Ok(witness::mark(&keyring.path(Role::Mds), is_witness)?)
 }
 
 fn remove(path: PathBuf) -> Result<(), DeployError> {

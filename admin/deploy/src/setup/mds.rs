@@ -45,7 +45,8 @@ pub async fn add(
     let AddOptions { id, address, data_dir, start } = options;
     // The node is to run on this machine if it has that address, and the CA's key.
     let is_here = UdpSocket::bind(address.as_str()).is_ok();
-    let own_keys = Keyring::of(control).filter(|keyring| is_here && keyring.authority().exists());
+    let own_keys =
+        Keyring::of(control).filter(|keyring| is_here && (keyring.authority().exists() || keyring.is_of_witness()));
     let is_free =
         |path: PathBuf| !path.exists() || config::read::<MdsConfig>(&path).is_ok_and(|old| old.join && old.id == id.0);
     let own_folder = match place {

@@ -17,8 +17,8 @@ mod resolver;
 
 pub use call::{FromReply, MetadataService, ReplyFuture, if_found, if_understood};
 pub use client::{
-    ControlClient, ControlClientError, HeartbeatStream, Joined, claimed_user, on_behalf_of, presented_ticket,
-    with_current_user, with_ticket,
+    Applicant, ControlClient, ControlClientError, HeartbeatStream, Joined, claimed_user, on_behalf_of,
+    presented_ticket, with_current_user, with_ticket,
 };
 pub use convert::ProtoError;
 pub use dial::{DialError, Security, Untrusted, dial};

@@ -38,6 +38,12 @@ pub struct Host {
     /// From level 6 on. The only certificate of such a host is a gateway's.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub hypervisor: Option<Hypervisor>,
+    /// From level 6 on. Such a host has only a metadata node's certificate, and receives no keys.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_witness: bool,
+    /// Whether a site takeover has left the host out, so that its daemons belong to another history.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub has_diverged: bool,
 }
 
 /// The role of a host that manages and serves the volumes of one pool. It is not a [`Role`], because that released type
@@ -86,20 +92,41 @@ pub enum JoinRefusal {
     Used,
     #[error("this host's clock is {} {way} the cluster's; set it and join again with the same token", span(*.seconds))]
     Clock { seconds: u64, way: &'static str },
+    #[error("this is not a witness's token; create one with `ashlar host add NAME --witness`")]
+    NoWitness,
+    #[error(
+        "a site takeover has left this host out, and its daemons may have writes that the cluster lacks; save those, \
+         and join with an empty directory (docs/guide/sites.md)"
+    )]
+    Diverged,
 }
 
 impl Host {
     pub fn new(name: Name) -> Host {
-        Host { name, generation: 0, roles: BTreeSet::new(), takes_jobs: false, invitation: None, hypervisor: None }
+        Host {
+            name,
+            generation: 0,
+            roles: BTreeSet::new(),
+            takes_jobs: false,
+            invitation: None,
+            hypervisor: None,
+            is_witness: false,
+            has_diverged: false,
+        }
     }
 
     /// Names the roles that these certificates give this host.
     pub fn describe_roles<'a>(&self, roles: impl IntoIterator<Item = &'a Role>) -> String {
         let describe = |role: &Role| match (&self.hypervisor, role) {
             (Some(hypervisor), Role::Gateway) => format!("{} of {}", Hypervisor::WORD, hypervisor.pool_name),
+            (_, Role::Mds) if self.is_witness => "witness".to_owned(),
             _ => role.to_string(),
         };
         roles.into_iter().map(describe).collect::<Vec<_>>().join(",")
+    }
+
+    pub fn has_ca_key(&self) -> bool {
+        self.roles.contains(&Role::Mds) && !self.is_witness
     }
 
     /// Uses the token up, and gives the roles that it is good for. `clock` is that of who joins, `now` the cluster's.
@@ -131,7 +158,13 @@ impl Host {
     /// Without certificates and without a token. A hypervisor keeps its pool, so that its successor is confined too.
     #[must_use]
     pub fn revoked(self) -> Host {
-        Host { generation: self.generation.saturating_add(1), hypervisor: self.hypervisor, ..Host::new(self.name) }
+        Host {
+            generation: self.generation.saturating_add(1),
+            hypervisor: self.hypervisor,
+            is_witness: self.is_witness,
+            has_diverged: self.has_diverged,
+            ..Host::new(self.name)
+        }
     }
 }
 

@@ -23,6 +23,7 @@ pub mod plan;
 pub mod replacement;
 mod tls;
 mod token;
+pub mod witness;
 
 pub use authority::{Authority, Issued, Key, LIFETIME_DEFAULT};
 pub use certificate::{Certificate, Fingerprint, unix_now, validity};

@@ -1,6 +1,7 @@
 //! Who may read and change which records. Gateways keep their targets' state in some of them; the others hold the volume API's users and keys.
 
 use super::{Asker, Refusal, Verdict, allow};
+use crate::witnesses::is_witness_host;
 use ashlar_schedule_types as schedules;
 use ashlar_trust::Role::{Admin, Api, Gateway, Mds, Osd};
 use ashlar_trust::replacement::{self, Replacement};
@@ -55,7 +56,9 @@ impl Asker<'_> {
     /// After a theft the leader may lack the new CA's key, so a node that has it redeems tokens through the leader.
     fn may_redeem_tokens(&self) -> bool {
         let is_of_theft = |replacement: Replacement| replacement.stolen.is_some() && !replacement.is_finished();
-        self.role == Mds && self.document(replacement::RECORD).is_some_and(is_of_theft)
+        self.role == Mds
+            && !is_witness_host(self.state, self.name)
+            && self.document(replacement::RECORD).is_some_and(is_of_theft)
     }
 
     fn may_change_iscsi(&self, change: &RecordsChange) -> Verdict {

@@ -1,5 +1,5 @@
-//! Keeps the key files of all metadata nodes equal. Master keys must stay out of the Raft log, and so out of metadata
-//! backups, so the leader sends them to each node, and takes from the replies those that it lacks itself.
+//! Keeps the key files of all metadata nodes but witnesses equal. Master keys must stay out of the Raft log, and so out
+//! of metadata backups, so the leader sends them to each node, and takes from the replies those that it lacks itself.
 
 use super::{Keeper, PROBE, Reply};
 use ashlar_types::capability::Secret;
@@ -13,8 +13,8 @@ use tokio::task::JoinSet;
 const NODE_TIMEOUT: Duration = Duration::from_secs(2);
 
 type Keys = BTreeMap<String, Secret>;
-/// A node's keys and troubles.
-type Told = Result<(Keys, BTreeMap<u32, String>), ControlClientError>;
+/// A node's keys and troubles; `None` for a witness, which is sent nothing.
+type Told = Option<Result<(Keys, BTreeMap<u32, String>), ControlClientError>>;
 
 impl Keeper {
     pub(super) async fn on_key_file_update(&self, add: Keys, remove: BTreeSet<String>) -> Reply {
@@ -34,8 +34,11 @@ impl Keeper {
         add.retain(|name, _| *name == master.name);
         let others = self.tell_others(add, BTreeSet::new()).await?;
         let voters = others.iter().filter(|(node, _)| node.votes);
-        let lacking: Vec<String> =
-            voters.clone().filter_map(|(node, told)| Some(format!("{}: {}", node.id, told.as_ref().err()?))).collect();
+        let reason = |(node, told): &(MdsNode, Told)| match told {
+            None => Some(format!("{}: a witness stores no keys", node.id)),
+            Some(told) => Some(format!("{}: {}", node.id, told.as_ref().err()?)),
+        };
+        let lacking: Vec<String> = voters.clone().filter_map(reason).collect();
         if lacking.len() * 2 > voters.count() {
             return Err(ControlError::Unavailable(format!(
                 "cannot store a new master key on a majority of the metadata nodes ({})",
@@ -66,6 +69,7 @@ impl Keeper {
         };
         let (mut troubles, mut lacking) = (Vec::new(), Keys::new());
         for (node, told) in others {
+            let Some(told) = told else { continue };
             let trouble = |(version, cause)| KeyTrouble { node: node.id, is_leader: false, version, cause };
             match told {
                 Ok((keys, its_troubles)) => {
@@ -97,9 +101,11 @@ impl Keeper {
         nodes.retain(|node| node.id != self.id);
         self.memory().peers.retain(|address, _| nodes.iter().any(|node| node.address == *address));
         let request = ControlRequest::from(EncryptionRequest::KeyFileUpdate { add, remove });
+        let witnesses = self.witnesses.by_node().await.ok_or(ControlError::Busy)?;
         let mut calls = JoinSet::new();
         for node in nodes {
             let (peer, request) = (self.peer(&node.address), request.clone());
+            let is_witness = witnesses.get(&node.id).copied();
             calls.spawn(async move {
                 let told = async {
                     match EncryptionReply::from_reply(peer?.request_of(&node.address, request, NODE_TIMEOUT).await?)? {
@@ -107,8 +113,16 @@ impl Keeper {
                         _ => Err(ControlClientError::missing("a key file")),
                     }
                 };
-                let told = told.await;
-                (node, told)
+                let told = match is_witness {
+                    Some(false) => Some(told.await),
+                    Some(true) => None,
+                    // A node that has never connected may be a witness.
+                    None => {
+                        let tried = vec![node.address.clone()];
+                        Some(Err(ControlClientError::Unreachable { tried, waited: Duration::ZERO }))
+                    }
+                };
+                (node.clone(), told)
             });
         }
         Ok(calls.join_all().await)

@@ -9,6 +9,7 @@ mod upkeep;
 
 use crate::caller::{Caller, Denial};
 use crate::node_thread::{Answer, NodeHandle};
+use crate::witnesses::{Witnesses, is_witness_host};
 use ashlar_kms::{KeyFile, KeyStores, KmsError, random_key};
 use ashlar_trust::{Credentials, Role, unix_now};
 use ashlar_types::control::{ControlError, ControlReply, ControlRequest};
@@ -19,7 +20,7 @@ use ashlar_types::encryption::{
 use ashlar_types::{ClusterId, MdsId, Name, VolumeId};
 use ashlar_wire_control::ControlClient;
 use std::collections::BTreeMap;
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Instant;
 
 /// The volume in the context of a master key's probe.
@@ -29,7 +30,8 @@ type Reply = Result<ControlReply, ControlError>;
 
 pub(crate) struct KeyService {
     node: NodeHandle,
-    /// `None` on a node without TLS.
+    witnesses: Arc<Witnesses>,
+    /// `None` on a witness, and on a node without TLS.
     keeper: Option<Keeper>,
 }
 
@@ -38,6 +40,7 @@ struct Keeper {
     id: MdsId,
     cluster: ClusterId,
     credentials: Credentials,
+    witnesses: Arc<Witnesses>,
     file: KeyFile,
     stores: KeyStores,
     /// Held while a version of the master key is created.
@@ -60,13 +63,30 @@ struct Memory {
 }
 
 impl KeyService {
-    pub(crate) fn new(node: NodeHandle, id: MdsId, cluster: ClusterId, credentials: Option<Credentials>) -> KeyService {
-        let keeper = credentials.map(|credentials| {
+    pub(crate) fn new(
+        node: NodeHandle,
+        id: MdsId,
+        cluster: ClusterId,
+        credentials: Option<Credentials>,
+        witnesses: Arc<Witnesses>,
+    ) -> KeyService {
+        let keeper = credentials.filter(|_| !witnesses.includes_this_node).map(|credentials| {
             let file = KeyFile::beside(credentials.path());
             let (stores, (rotating, wake, memory)) = (KeyStores::new(file.clone()), Default::default());
-            Keeper { node: node.clone(), id, cluster, credentials, file, stores, rotating, wake, memory }
+            Keeper {
+                node: node.clone(),
+                id,
+                cluster,
+                credentials,
+                witnesses: witnesses.clone(),
+                file,
+                stores,
+                rotating,
+                wake,
+                memory,
+            }
         });
-        KeyService { node, keeper }
+        KeyService { node, witnesses, keeper }
     }
 
     /// Passes any request to the node, and does what it needs of a key store.
@@ -76,7 +96,7 @@ impl KeyService {
         let keeper = self.keeper.as_ref().filter(|_| role.is_some());
         let command = if let R::RecordsChange(change) = &request { change.command.as_ref() } else { Some(&request) };
         match (command, keeper) {
-            (Some(R::Encrypt(_)), None) => return Ok(Err(needs_tls())),
+            (Some(R::Encrypt(_)), None) => return Ok(Err(self.without_keys().await)),
             (Some(R::Attach { name, .. }), Some(keeper)) if matches!(role, Some(Role::Admin | Role::Api)) => {
                 if let Err(refusal) = keeper.check_attachable(name.volume.clone()).await {
                     return Ok(Err(refusal));
@@ -88,11 +108,19 @@ impl KeyService {
         let inner = (**inner).clone();
         match (&inner, keeper) {
             (E::Status | E::Erasures | E::VolumeKey { .. } | E::PoolEncrypt { on: false, .. }, _) => {}
-            (_, None) => return Ok(Err(needs_tls())),
+            (_, None) => return Ok(Err(self.without_keys().await)),
             (E::MasterKeyAdd(_) | E::KeysStore { .. }, _) => {
                 return Ok(Err(ControlError::Invalid("only the leader itself stores keys".to_owned())));
             }
             (E::KeyFileUpdate { add, remove }, Some(keeper)) if role == Some(Role::Mds) => {
+                // The reply has this node's keys.
+                let who = self.node.admit(&caller)?.ok_or(Denial::NoCertificate)?.clone();
+                let name = who.name.clone();
+                match self.node.inspect(move |state| is_witness_host(state, name.as_str())).await {
+                    Some(false) => {}
+                    Some(true) => return Err(Denial::Forbidden { who, what: "exchange master keys".into() }),
+                    None => return Ok(Err(ControlError::Busy)),
+                }
                 return Ok(keeper.on_key_file_update(add.clone(), remove.clone()).await);
             }
             (E::MasterKeyRelocate { version, store }, Some(keeper)) if role == Some(Role::Admin) => {
@@ -107,7 +135,7 @@ impl KeyService {
             other => return Ok(other),
         };
         Ok(match (inner, reply, keeper) {
-            (E::VolumeKey { .. }, EncryptionReply::Wrapped(_), None) => Err(needs_tls()),
+            (E::VolumeKey { .. }, EncryptionReply::Wrapped(_), None) => Err(self.without_keys().await),
             (E::VolumeKey { volume }, EncryptionReply::Wrapped(wrapped), Some(keeper)) => {
                 keeper.key(volume, wrapped).await.map(|key| EncryptionReply::Key(Some(key)).into())
             }
@@ -118,6 +146,10 @@ impl KeyService {
             (_, EncryptionReply::Status(status), _) => Ok(EncryptionReply::Status(self.completed(status)).into()),
             (_, reply, _) => Ok(reply.into()),
         })
+    }
+
+    async fn without_keys(&self) -> ControlError {
+        if self.witnesses.includes_this_node { self.witnesses.redirect().await } else { needs_tls() }
     }
 
     fn completed(&self, status: KeyStatus) -> KeyStatus {

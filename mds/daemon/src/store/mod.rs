@@ -125,7 +125,12 @@ fn node_config(settings: &Settings, cluster: ClusterId) -> NodeConfig {
     // Nodes differ in their ids; that is all that election timeouts need to differ by.
     let seed = cluster.0 as u64;
     let config = NodeConfig::new(settings.id, settings.peers.clone(), cluster, seed);
-    NodeConfig { bin_window: settings.bin_window, osd_out_after: settings.osd_out_after, ..config }
+    NodeConfig {
+        bin_window: settings.bin_window,
+        osd_out_after: settings.osd_out_after,
+        is_witness: settings.is_witness,
+        ..config
+    }
 }
 
 fn open_db(path: &Path) -> Result<DB, StoreError> {

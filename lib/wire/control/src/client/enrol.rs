@@ -20,11 +20,20 @@ const RENEWAL_PERIOD_MAX: Duration = Duration::from_secs(60);
 const NOTICE_PERIOD: Duration = Duration::from_secs(2);
 const RENEWAL_PERIOD_MIN: Duration = Duration::from_millis(200);
 
+/// What a joining host says about itself, so that the cluster can refuse a mistake before the token is used up.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Applicant {
+    /// Refuses any token but a witness's.
+    pub as_witness: bool,
+    /// Whether the host's directory is from an earlier join.
+    pub was_member: bool,
+}
+
 /// What a token was good for.
 #[derive(Debug)]
 pub struct Joined {
     pub roles: Vec<(Role, Key, Issued)>,
-    /// With the role mds.
+    /// With the role mds, except for a witness.
     pub authority: Option<Authority>,
 }
 
@@ -52,7 +61,7 @@ impl ControlClient {
         keys: Vec<(Role, Key)>,
         clock: u64,
     ) -> Result<Joined, ControlClientError> {
-        Ok(ControlClient::join_with_trust(token, keys, clock).await?.0)
+        Ok(ControlClient::join_with_trust(token, keys, clock, Applicant::default()).await?.0)
     }
 
     /// Like [`ControlClient::join_with_keys`], and also returns the certificates of the CAs to trust, for
@@ -61,6 +70,7 @@ impl ControlClient {
         token: &JoinToken,
         keys: Vec<(Role, Key)>,
         clock: u64,
+        applicant: Applicant,
     ) -> Result<(Joined, Vec<Vec<u8>>), ControlClientError> {
         let client =
             ControlClient { nodes: Arc::new(Nodes::new(token.mds.clone(), Security::Joining(token.clone()))?) };
@@ -68,6 +78,8 @@ impl ControlClient {
             host: token.host.to_string(),
             secret: token.secret.to_vec(),
             clock,
+            as_witness: applicant.as_witness,
+            was_member: applicant.was_member,
             public_keys: keys.iter().map(|(role, key)| (role.to_string(), key.public().to_vec())).collect(),
         });
         let answer = client.persist(DEADLINE, true, || client.enrol(question.clone())).await?;

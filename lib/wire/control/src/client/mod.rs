@@ -11,7 +11,7 @@ mod replacement;
 mod watch;
 
 pub use delegation::{claimed_user, on_behalf_of, presented_ticket, with_current_user, with_ticket};
-pub use enrol::Joined;
+pub use enrol::{Applicant, Joined};
 pub use heartbeats::HeartbeatStream;
 
 use crate::{DialError, ProtoError, Security, Untrusted, proto, resolver};

@@ -5,7 +5,7 @@ use super::enrol::{Question, aside};
 use super::{ControlClient, ControlClientError, DEADLINE};
 use crate::proto;
 use ashlar_trust::replacement::{Phase, Replacement, Report, Succession};
-use ashlar_trust::{Authority, Credentials, Key, Role, directory, unix_now};
+use ashlar_trust::{Authority, Credentials, Key, Role, directory, unix_now, witness};
 use ashlar_types::control::ControlError;
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -151,11 +151,12 @@ impl ControlClient {
         }
         // Without the new key, expired credentials can only be replaced by joining again.
         let role = file.identity().role;
+        let needs_ca_key = role == Role::Mds && !witness::is_marked(file.path());
         if role != Role::Mds && file.check_time(unix_now()).is_err() {
             return Ok(true);
         }
         // A metadata node could not start with a certificate whose CA's key it lacks.
-        if role == Role::Mds || replacement.stolen.is_some() {
+        if needs_ca_key || replacement.stolen.is_some() {
             return Ok(false);
         }
         let key = Key::generate()?;
