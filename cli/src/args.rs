@@ -40,6 +40,7 @@ mod qos;
 mod schedule;
 mod scrub;
 mod settings;
+mod site;
 mod snapshot;
 mod support_bundle;
 mod top;
@@ -91,6 +92,7 @@ pub use qos::{QosCommand, QosTarget, apply_qos, attachment_limits};
 pub use schedule::{ScheduleCommand, ScheduleOptions};
 pub use scrub::ScrubArgs;
 pub use settings::{ConfigCommand, SettingKey};
+pub use site::{SiteCommand, StretchArgs};
 pub use snapshot::{SnapshotArg, SnapshotCommand};
 pub use support_bundle::SupportBundleArgs;
 pub use top::{TopArgs, TopOrder};
@@ -191,6 +193,9 @@ pub enum Command {
     /// Manage pools: replica count, erasure coding and failure domain
     #[command(subcommand)]
     Pool(PoolCommand),
+    /// Show and manage the two sites of stretched pools
+    #[command(subcommand)]
+    Site(SiteCommand),
     /// Create, attach and manage volumes
     #[command(subcommand)]
     Volume(VolumeCommand),

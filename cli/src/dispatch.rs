@@ -2,7 +2,7 @@
 
 use crate::args::{
     self, AuditCommand, ChaosCommand, Command, CommandLine, GatewayAction, GenerateCommand, Global, IdentityCommand,
-    KeyCheckArgs, KeyCommand, MdsAction, OsdAction,
+    KeyCheckArgs, KeyCommand, MdsAction, OsdAction, SiteCommand,
 };
 use crate::commands::{self, mds, mds_backup, osd_set};
 use crate::control::Control;
@@ -73,6 +73,7 @@ pub fn run(command_line: CommandLine, given: &ArgMatches) -> Result<Output, CliE
         Command::SupportBundle(args) => commands::support_bundle::run(place, args),
         Command::Df => ask(place, async |control, _| commands::df::run(control).await),
         Command::Pool(command) => ask(place, async |control, _| commands::pool::run(control, command).await),
+        Command::Site(command) => site_command(place, command),
         Command::Balance(args) => {
             ask(place, async |control, _| commands::balance::run(control, args.command.unwrap_or_default()).await)
         }
@@ -140,6 +141,19 @@ fn mds_action(place: Option<Place>, action: MdsAction) -> Result<Output, CliErro
         }
         MdsAction::VerifyBackup { file, passphrase_file } => mds_backup::verify(&file, passphrase_file.as_deref()),
         MdsAction::Restore(args) => mds_backup::restore(place, &args),
+    }
+}
+
+fn site_command(place: Option<Place>, command: SiteCommand) -> Result<Output, CliError> {
+    use {commands::site, mds_backup::takeover};
+    match command {
+        SiteCommand::Status => ask(place, async |control, place| site::status(control, place).await),
+        SiteCommand::Prefer { zone } => ask(place, async |control, _| site::prefer(control, zone).await),
+        SiteCommand::Place { host, zone, clear } => {
+            ask(place, async |control, _| site::place(control, host, zone.filter(|_| !clear)).await)
+        }
+        SiteCommand::Takeover { with, accept_data_loss } => block_on(takeover::run(place, &with, accept_data_loss)),
+        SiteCommand::PrepareTakeover { file, mds } => block_on(takeover::prepare(place, &file, mds)),
     }
 }
 

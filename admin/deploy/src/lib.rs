@@ -29,6 +29,7 @@ mod progress;
 pub mod setup;
 mod subprocess;
 pub mod support_bundle;
+pub mod takeover;
 pub mod up;
 
 pub use error::DeployError;

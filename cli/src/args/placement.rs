@@ -78,9 +78,9 @@ pub struct WhatIfArgs {
     /// Assume a new OSD; rack=R, zone=Z and class=C are optional; may be repeated
     #[arg(long, value_name = "host=H,size=SIZE", value_parser = new_osd)]
     pub add_osd: Vec<Supposition>,
-    /// Assume that all OSDs of a host are lost; may be repeated
-    #[arg(long, value_name = "host=HOST", value_parser = lost_host)]
-    pub lose: Vec<String>,
+    /// Assume that a zone is lost, or all OSDs of a host; may be repeated
+    #[arg(long, value_name = "ZONE|host=HOST", value_parser = lost)]
+    lose: Vec<Lost>,
     /// Alternative spelling of --lose host=HOST
     #[arg(long, value_name = "HOST")]
     pub lose_host: Vec<String>,
@@ -101,12 +101,27 @@ pub struct WhatIfArgs {
     pub weight: Vec<Supposition>,
 }
 
+#[derive(Clone, Debug)]
+enum Lost {
+    Host(String),
+    Zone(String),
+}
+
 impl WhatIfArgs {
-    /// Leaves out lost drives, whose OSDs only the cluster knows.
+    pub fn lost_zones(&self) -> Vec<&str> {
+        self.lose
+            .iter()
+            .filter_map(|lost| if let Lost::Zone(zone) = lost { Some(zone.as_str()) } else { None })
+            .collect()
+    }
+
+    /// Leaves out lost drives and zones, whose OSDs only the cluster knows.
     pub fn suppositions(self) -> Vec<Supposition> {
         let set = |out| move |osd| Supposition::Change(osd, OsdChange::Out(out));
         let mut all = self.add_osd;
-        all.extend(self.lose.into_iter().chain(self.lose_host).map(Supposition::LoseHost));
+        let hosts =
+            self.lose.into_iter().filter_map(|lost| if let Lost::Host(host) = lost { Some(host) } else { None });
+        all.extend(hosts.chain(self.lose_host).map(Supposition::LoseHost));
         all.extend(self.out.into_iter().map(set(true)));
         all.extend(self.in_again.into_iter().map(set(false)));
         all.extend(self.weight);
@@ -135,8 +150,12 @@ fn new_osd(text: &str) -> Result<Supposition, String> {
     Ok(Supposition::Add { host, rack: rack.unwrap_or_default(), zone: zone.unwrap_or_default(), class, capacity })
 }
 
-fn lost_host(text: &str) -> Result<String, &'static str> {
-    text.strip_prefix("host=").map(str::to_owned).ok_or("expected host=HOST, such as host=h3")
+fn lost(text: &str) -> Result<Lost, &'static str> {
+    match text.split_once('=').unwrap_or(("zone", text)) {
+        ("host", host) => Ok(Lost::Host(host.to_owned())),
+        ("zone", zone) if !zone.is_empty() => Ok(Lost::Zone(zone.to_owned())),
+        _ => Err("expected a zone or host=HOST, such as host=h3"),
+    }
 }
 
 fn weight(text: &str) -> Result<Supposition, String> {

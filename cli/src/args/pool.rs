@@ -1,6 +1,6 @@
 //! Pools: how often and how far apart data is kept.
 
-use super::{FailureDomainArg, OverCommitArg, PoolMigrateArgs, bin, name, provision};
+use super::{FailureDomainArg, OverCommitArg, PoolMigrateArgs, StretchArgs, bin, name, provision};
 use ashlar_types::Name;
 use ashlar_types::control::PgCount;
 use ashlar_types::erasure::Code;
@@ -21,6 +21,26 @@ pub enum PoolCommand {
     },
     /// Change a pool's settings
     Set(PoolSetArgs),
+    /// Keep a pool's copies in two sites, so that it survives the loss of either; its volumes stay in use
+    Stretch {
+        /// Pool name
+        #[arg(value_parser = name)]
+        name: Name,
+        #[command(flatten)]
+        rule: StretchArgs,
+    },
+    /// Turn a stretched pool into an ordinary one; its volumes stay in use
+    Unstretch {
+        /// Pool name
+        #[arg(value_parser = name)]
+        name: Name,
+        /// Zone to move all copies to [default: any]
+        #[arg(long, value_parser = name)]
+        zone: Option<Name>,
+        /// Number of replicas [default: 2 after 1+1, 3 after 2+2]
+        #[arg(long, value_name = "N", value_parser = clap::value_parser!(u8).range(1..=16))]
+        replicas: Option<u8>,
+    },
     /// Rename a pool; its volumes stay in use
     Rename {
         /// Pool name
@@ -50,7 +70,7 @@ pub struct PoolCreateArgs {
     pub name: Name,
     /// Number of replicas, each on a different OSD
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u8).range(1..=16), allow_hyphen_values = true)]
-    #[arg(required_unless_present = "ec")]
+    #[arg(required_unless_present_any = ["ec", "stretch"])]
     pub replicas: Option<u8>,
     /// Erasure code with K data and M parity shards, such as 4+2; survives the loss of M OSDs
     #[arg(long, value_name = "K+M", conflicts_with_all = ["replicas", "min_size"], allow_hyphen_values = true)]
@@ -75,6 +95,11 @@ pub struct PoolCreateArgs {
     /// Encrypt every volume that is created in the pool or migrates to it
     #[arg(long)]
     pub encrypt: bool,
+    /// Keep the copies in two sites, as `ashlar pool stretch` does
+    #[arg(long, conflicts_with_all = ["replicas", "ec", "min_size", "zone", "degraded_ok"])]
+    pub stretch: bool,
+    #[command(flatten)]
+    pub rule: StretchArgs,
 }
 
 const CHANGES: [&str; 10] =

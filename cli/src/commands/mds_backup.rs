@@ -1,6 +1,7 @@
 //! `ashlar mds backup|verify-backup|restore` and `ashlar osd survey`: the way back when the metadata service has lost its majority.
 
 mod files;
+pub mod takeover;
 mod tasks;
 mod volume_backups;
 
@@ -111,14 +112,8 @@ pub fn restore(place: Option<Place>, args: &MdsRestoreArgs) -> Result<Output, Cl
     for file in &args.survey {
         surveys.push(backup::decode_survey(&files::read(file)?).map_err(|error| files::refused(file, error))?);
     }
-    let now = ashlar_trust::unix_now();
-    let (mut state, findings) =
-        state.restored(&surveys, now).map_err(|error| CliError::Precondition { what: error.to_string() })?;
-    let is_restored = args.accept_data_loss || !findings.iter().any(Finding::is_loss);
-    let mut lines: Vec<String> = findings.iter().map(ToString::to_string).collect();
-    lines.extend(tasks::cancel_overwrites(&mut state)?);
-    lines.extend(volume_backups::pause_schedules(&mut state)?);
-    volume_backups::invalidate_bases(&mut state, now)?;
+    let Restored { state, mut lines, has_loss } = restored(state, &surveys)?;
+    let is_restored = args.accept_data_loss || !has_loss;
     let value = RestoreJson { restored: is_restored, findings: lines.clone() };
     if is_restored {
         as_owner_of(&config.data_dir, || backup::restore(&config, &state))??;
@@ -139,6 +134,24 @@ pub fn restore(place: Option<Place>, args: &MdsRestoreArgs) -> Result<Output, Cl
     let refusal = "nothing was restored because data would be lost; use a newer backup and the surveys of all OSDs, or pass \
          --accept-data-loss";
     Ok(Output::new(lines.join("\n"), value).failed((!is_restored).then(|| refusal.to_owned())))
+}
+
+struct Restored {
+    state: ClusterState,
+    /// What the operator has to know.
+    lines: Vec<String>,
+    has_loss: bool,
+}
+
+fn restored(state: ClusterState, surveys: &[Survey]) -> Result<Restored, CliError> {
+    let now = ashlar_trust::unix_now();
+    let (mut state, findings) =
+        state.restored(surveys, now).map_err(|error| CliError::Precondition { what: error.to_string() })?;
+    let mut lines: Vec<String> = findings.iter().map(ToString::to_string).collect();
+    lines.extend(tasks::cancel_overwrites(&mut state)?);
+    lines.extend(volume_backups::pause_schedules(&mut state)?);
+    volume_backups::invalidate_bases(&mut state, now)?;
+    Ok(Restored { state, lines, has_loss: findings.iter().any(Finding::is_loss) })
 }
 
 fn apply(state: &mut ClusterState, request: ControlRequest) -> Result<(), CliError> {

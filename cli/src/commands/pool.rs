@@ -1,13 +1,14 @@
 //! `ashlar pool`.
 
-use super::{growth, key, move_job, space};
-use crate::args::{PoolCommand, PoolCreateArgs, PoolSetArgs, SwitchArg};
+use super::{growth, key, move_job, space, stretch};
+use crate::args::{FailureDomainArg, PoolCommand, PoolCreateArgs, PoolSetArgs, SwitchArg};
 use crate::control::Control;
 use crate::error::CliError;
 use crate::output::{Output, Table};
 use crate::placement;
 use ashlar_health::PoolState;
 use ashlar_health::pgs::pool_state;
+use ashlar_health::sites::StretchedPool;
 use ashlar_types::Name;
 use ashlar_types::control::PlacementChange;
 use ashlar_types::erasure::Code;
@@ -27,6 +28,9 @@ pub async fn run(control: &Control, command: PoolCommand) -> Result<Output, CliE
                 let numbers = [u32::from(pool.replicas), u32::from(pool.min_size), pool.pg_count];
                 let mut numbers = numbers.map(|number| number.to_string());
                 view.code_of(pool.id).into_iter().for_each(|code| numbers[0] = format!("ec {code}"));
+                if view.stretch(pool.id).is_some() {
+                    numbers[0] = format!("{0}+{0} stretched", pool.replicas / 2);
+                }
                 let apart = placement::apart(&view, pool.id);
                 let domain = match apart.is_met() {
                     true => apart.wanted.to_string(),
@@ -48,6 +52,8 @@ pub async fn run(control: &Control, command: PoolCommand) -> Result<Output, CliE
             Ok(Output::new(describe(pool, &view) + encrypts + &space::describe_pool(&used), value))
         }
         PoolCommand::Set(args) => set(control, args).await,
+        PoolCommand::Stretch { name, rule } => stretch::stretch(control, name, rule).await,
+        PoolCommand::Unstretch { name, zone, replicas } => stretch::unstretch(control, name, zone, replicas).await,
         PoolCommand::Rename { name, to } => super::rename::pool(control, name, to).await,
         PoolCommand::Migrate(args) => super::migrate::pool(control, args).await,
         PoolCommand::Delete { name } => super::pool_delete::run(control, name).await,
@@ -66,7 +72,15 @@ async fn create(control: &Control, args: PoolCreateArgs) -> Result<Output, CliEr
         over_commit,
         bin_retention,
         encrypt,
+        stretch,
+        rule,
     } = args;
+    if !stretch && (rule.zones.is_some() || rule.copies.is_some()) {
+        return Err(CliError::Usage { what: "--zones and --copies need --stretch".into() });
+    }
+    // A stretched pool begins with a copy in each zone.
+    let replicas = replicas.or(stretch.then_some(2));
+    let failure_domain = failure_domain.or(stretch.then_some(FailureDomainArg::Zone));
     let over_commit = over_commit.and_then(|arg| arg.0);
     let replicas = replicas.or(ec.map(Code::shards)).expect("the command line requires one of them");
     let usual = PoolSpec::new(name, replicas, min_size.or(ec.map(Code::data)), over_commit);
@@ -76,6 +90,7 @@ async fn create(control: &Control, args: PoolCreateArgs) -> Result<Output, CliEr
         check_domains(&control.view().await?, &spec, code, failure_domain.is_some())?;
     }
     let pool = ashlar_ops::pool::create(control, spec, ec, bin_retention.unwrap_or(0), encrypt).await?;
+    let pool = if stretch { stretch::new_pool(control, pool.name, rule).await? } else { pool };
     if encrypt {
         key::tell_what_to_back_up(control).await;
     }
@@ -204,6 +219,7 @@ fn describe(pool: &PoolInfo, view: &ClusterView) -> String {
     };
     let _ = writeln!(text, "uses        {}", placement::scope(view, pool.id));
     let _ = writeln!(text, "apart       {}", placement::apart(view, pool.id).describe());
+    text.extend(stretch::describe(view, pool.id));
     let _ = writeln!(text, "pgs         {}", growth::describe(view, pool));
     text
 }
@@ -229,6 +245,7 @@ pub fn pool_json(pool: &PoolInfo, view: &ClusterView) -> PoolJson {
         pgs_fixed: growth::target(view, pool).is_fixed,
         failure_domain: apart.wanted.word(),
         failure_domain_met: apart.is_met(),
+        stretch: StretchedPool::of(view, pool.id).map(Box::new),
         state: pool_state(view, pool.id),
     }
 }
@@ -254,6 +271,8 @@ pub struct PoolJson {
     pgs_fixed: bool,
     failure_domain: &'static str,
     failure_domain_met: bool,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    stretch: Option<Box<StretchedPool>>,
     state: PoolState,
 }
 

@@ -112,6 +112,7 @@ fn for_people(facts: &Facts) -> String {
     let view = &facts.view;
     let _ = writeln!(text, "cluster  {} at {}: {health}", view.cluster, view.revision);
     let _ = writeln!(text, "mds      leader {}", facts.service.leader);
+    text.extend(facts.report.sites.as_ref().map(super::site::summary));
     if facts.level < Level::NEWEST {
         let _ = writeln!(text, "upgrade  {}", upgrade::describe(facts.level));
     }
@@ -297,6 +298,7 @@ fn for_programs(facts: &Facts) -> StatusJson {
         wipes: facts.wipes.iter().map(wipe::wipe_json).collect(),
         scrub: scrub::scrubs_json(view),
         maintenance: Maintenance::all(view),
+        sites: facts.report.sites.clone(),
         protection: facts.protection.clone(),
         problems: facts.report.problems.clone(),
         muted: facts.report.muted.clone(),
@@ -348,6 +350,8 @@ struct StatusJson {
     wipes: Vec<wipe::WipeJson>,
     scrub: scrub::ScrubsJson,
     maintenance: Vec<Maintenance>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    sites: Option<ashlar_health::sites::SiteReport>,
     #[serde(flatten)]
     protection: protection::Summary,
     problems: Vec<Problem>,

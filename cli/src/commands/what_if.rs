@@ -7,6 +7,7 @@ use crate::error::CliError;
 use crate::output::Output;
 use ashlar_health::drives::{self, Drive};
 use ashlar_health::moves::least_rate;
+use ashlar_health::sites::{self, ZoneLoss};
 use ashlar_health::text::name_some;
 use ashlar_types::control::ControlRequest;
 use ashlar_types::layout::{MovePlan, Supposition};
@@ -26,14 +27,26 @@ pub async fn run(control: &Control, args: WhatIfArgs) -> Result<Output, CliError
             lost.extend(drive.osds);
         }
     }
+    let (zone_loss, in_zones) = lose_zones(control, &args.lost_zones()).await?.unzip();
     let mut suppose = args.suppositions();
+    suppose.extend(in_zones.map(Supposition::LoseOsds));
     suppose.extend((!lost.is_empty()).then(|| Supposition::LoseOsds(lost.iter().copied().collect())));
     let plan = plan::ask(control, suppose.clone()).await?;
     let (view, service) = (control.view().await?, control.status().await?);
     let summary = Summary::new(&view, &plan, &suppose, &CopyBytes::new(&view, &service.usage));
     let rate = if summary.bytes > 0 { plan::rate(control, &view).await? } else { None };
     let least = least_rate(&view);
-    text += &describe(&plan, &summary, rate, least);
+    let effects = describe(&plan, &summary, rate, least);
+    text += &match &zone_loss {
+        None => effects,
+        Some(loss) if loss.metadata_majority => {
+            format!("zone     {}\nmds      the metadata service keeps its majority\n{effects}", loss.summary)
+        }
+        // Without a majority, nothing of the plan would happen.
+        Some(loss) => {
+            format!("zone     {}\nwaits    for the zone's return, or for `ashlar site takeover`\n", loss.summary)
+        }
+    };
     let json = WhatIfJson {
         planned: summary.json(),
         bytes_per_second: rate,
@@ -41,12 +54,29 @@ pub async fn run(control: &Control, args: WhatIfArgs) -> Result<Output, CliError
         seconds_at_least_pace: summary.osd_bytes_max / least,
         balance: summary.balance_json(),
         osds_on_lost_drives: lost,
+        zone_loss,
         unavailable: names(&plan.unavailable),
         read_only: names(&plan.read_only),
         failure_domain_unmet: names(&plan.unmet),
         moves: plan.moves.iter().map(plan::move_json).collect(),
     };
     Ok(Output::new(text, json))
+}
+
+/// The effect of losing these zones, and their OSDs.
+async fn lose_zones(control: &Control, zones: &[&str]) -> Result<Option<(ZoneLoss, Vec<OsdId>)>, CliError> {
+    if zones.is_empty() {
+        return Ok(None);
+    }
+    let snapshot = ashlar_health::gather(control.client(), control.timeout(), &Default::default()).await?;
+    let view = &snapshot.view;
+    let started = view.osds.values().filter(|osd| osd.boot.0 != 0).map(|osd| osd.id);
+    let osds: Vec<OsdId> = started.filter(|osd| zones.contains(&view.zone_of(*osd))).collect();
+    if let Some(zone) = zones.iter().find(|zone| osds.iter().all(|osd| view.zone_of(*osd) != **zone)) {
+        let what = format!("no OSD is in a zone named {zone}; for a host, use --lose host={zone}");
+        return Err(CliError::Precondition { what });
+    }
+    Ok(Some((sites::loss(&snapshot, zones), osds)))
 }
 
 /// The drives behind the disks of some OSDs and the caches of others.
@@ -121,6 +151,8 @@ struct WhatIfJson {
     seconds_at_least_pace: u64,
     balance: plan::BalanceJson,
     osds_on_lost_drives: BTreeSet<OsdId>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    zone_loss: Option<ZoneLoss>,
     unavailable: Vec<String>,
     read_only: Vec<String>,
     failure_domain_unmet: Vec<String>,

@@ -19,7 +19,7 @@ const GROUPS: [(&str, &[&str]); 7] = [
         &["status", "health", "protection", "events", "df", "top", "perf", "metrics", "attach", "iscsi", "nvme"],
     ),
     ("Cluster", &["host", "disk", "osd", "mds", "gateway", "api", "agent", "csi", "config", "upgrade"]),
-    ("Placement and repair", &["balance", "explain", "what-if", "scrub"]),
+    ("Placement and repair", &["balance", "site", "explain", "what-if", "scrub"]),
     ("Security", &["audit", "ca", "data-path", "identity", "key"]),
     ("Tools", &["doctor", "support-bundle", "completion", "chaos"]),
 ];
