@@ -23,6 +23,8 @@ pub struct Backup {
     state: &'static str,
     incremental: bool,
     created_at: u64,
+    /// When the volume had these contents.
+    taken_at: u64,
     error: Option<String>,
 }
 
@@ -46,6 +48,7 @@ fn describe(state: &State, caller: &Caller, backup: &Record) -> Backup {
         state: backup.status.word(),
         incremental: backup.parent_id.is_some(),
         created_at: backup.created_at.unix(),
+        taken_at: backup.data_at.unix(),
         error: backup.fail_reason.clone(),
     }
 }

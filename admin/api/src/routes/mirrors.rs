@@ -7,6 +7,7 @@ use ashlar_health::mirrors::{self, MirrorPeer};
 use ashlar_types::mirror::{Member, Mirror as Record, Point};
 use axum::Json;
 use serde::Serialize;
+use std::sync::Arc;
 use utoipa::ToSchema;
 
 #[derive(Serialize, ToSchema)]
@@ -80,7 +81,9 @@ struct MirrorTransfer {
 pub async fn list_mirrors(call: Call, Query(paging): Query<Paging>) -> Result<Json<Page<Mirror>>> {
     let (cluster, search) = (call.admin.monitor.cluster().await?, paging.search()?.to_lowercase());
     let (all, now_ms) = (&cluster.snapshot.protection.mirrors, cluster.snapshot.protection.at_ms);
-    let mut found: Vec<&Record> = all.iter().filter(|mirror| matches(mirror, &search)).collect();
+    let names = if search.is_empty() { Arc::default() } else { call.admin.monitor.names().await };
+    let mut found: Vec<&Record> =
+        all.iter().filter(|mirror| names.replace(&keywords(mirror)).to_lowercase().contains(&search)).collect();
     found.sort_by_cached_key(|mirror| mirrors::rank(mirror, now_ms));
     paging.of_slice(&found, |mirror| summary(mirror, now_ms)).map(Json)
 }
@@ -114,10 +117,10 @@ pub async fn list_mirror_peers(call: Call) -> Result<Json<Vec<MirrorPeer>>> {
     Ok(Json(mirrors::peers(&call.admin.monitor.cluster().await?.snapshot)))
 }
 
-fn matches(mirror: &Record, search: &str) -> bool {
+fn keywords(mirror: &Record) -> String {
     let words = [mirror.name.as_str(), mirror.peer.as_str(), mirror.role.word(), mirror.state().word()];
-    let mut texts = words.into_iter().chain(mirror.members.iter().map(|member| member.name.as_str()));
-    texts.any(|text| text.to_lowercase().contains(search))
+    let texts = words.into_iter().chain(mirror.members.iter().map(|member| member.name.as_str()));
+    texts.collect::<Vec<_>>().join("\n")
 }
 
 fn summary(mirror: &Record, now_ms: u64) -> Mirror {

@@ -6,6 +6,7 @@ use crate::http::{Call, Query};
 use ashlar_schedule_types::protection::Coverage;
 use axum::Json;
 use serde::Serialize;
+use std::sync::Arc;
 use utoipa::ToSchema;
 
 #[derive(Serialize, ToSchema)]
@@ -29,7 +30,10 @@ pub struct VolumeProtection {
 #[utoipa::path(get, path = "/protection", params(Paging), responses((status = 200, body = Page<VolumeProtection>)))]
 pub async fn list_protection(call: Call, Query(paging): Query<Paging>) -> Result<Json<Page<VolumeProtection>>> {
     let (all, search) = (call.admin.monitor.coverage().await?, paging.search()?.to_lowercase());
-    let text = |it: &Coverage| format!("{} {} {}", it.name, it.pool, it.state.word()).to_lowercase();
+    let names = if search.is_empty() { Arc::default() } else { call.admin.monitor.names().await };
+    let text = |it: &Coverage| {
+        format!("{} {} {} {}", names.replace(it.name.as_str()), it.name, it.pool, it.state.word()).to_lowercase()
+    };
     let found: Vec<&Coverage> = all.iter().filter(|it| search.is_empty() || text(it).contains(&search)).collect();
     paging.of_slice(&found, |coverage| describe(coverage)).map(Json)
 }

@@ -5,11 +5,14 @@
 
 use crate::error::{Error, ErrorCode, Result};
 use crate::http::{Call, Path, Query};
+use crate::monitor::catalog::Entry;
 use crate::routes::paging::{Page, Paging};
 use crate::tasks::on_own_thread;
 use ashlar_backup::{
     BackupError, BackupInfo, Backups, Catalog, Repository, Unreadable, is_api_directory, is_directory,
 };
+use ashlar_types::ClusterId;
+use ashlar_types::control::VolumeInfo;
 use ashlar_types::error_text::one_line;
 use axum::Json;
 use serde::Serialize;
@@ -56,6 +59,8 @@ pub struct StoredBackup {
     volume: String,
     /// The name that its project gave it.
     display_name: Option<String>,
+    /// The id that the same volume has now. Null if it is gone, even if another volume has its name.
+    original: Option<String>,
     taken_at: u64,
     size: u64,
     /// Includes the data that it shares with other backups.
@@ -140,10 +145,7 @@ pub async fn list_repository_volumes(call: Call, Query(paging): Query<Paging>) -
         for entry in &catalog.volumes.items {
             let name =
                 entry.project.as_ref().map_or_else(|| entry.id.clone(), |it| format!("{}/{}", it.name, entry.name()));
-            live.extend(
-                entry.info.as_ref().map(|info| (ashlar_backup::directory(cluster, info.first_id), name.clone())),
-            );
-            live.extend(entry.record.as_ref().map(|record| (record.id.clone(), name)));
+            live.extend(directories(cluster, entry).into_iter().map(|directory| (directory, name.clone())));
         }
         volumes(backups.repository(), live).await
     })
@@ -184,17 +186,35 @@ pub async fn list_stored_backups(
     Query(paging): Query<Paging>,
 ) -> Result<Json<Page<StoredBackup>>> {
     let search = paging.search()?.to_lowercase();
-    let Catalog { backups, unreadable } = records(&call, id, String::new()).await?;
-    let mut all: Vec<StoredBackup> =
-        unreadable.into_iter().map(damaged).chain(backups.into_iter().rev().map(describe)).collect();
+    let Catalog { backups, unreadable } = records(&call, id.clone(), String::new()).await?;
+    let catalog = call.admin.monitor.catalog().await?;
+    let owner = catalog.volumes.items.iter().find(|entry| directories(call.admin.cluster, entry).contains(&id));
+    let owner = owner.and_then(|entry| entry.info.as_ref());
+    let mut all: Vec<StoredBackup> = unreadable
+        .into_iter()
+        .map(damaged)
+        .chain(backups.into_iter().rev().map(|backup| describe(backup, owner)))
+        .collect();
     all.retain(|it| {
         it.schedule.iter().chain(&it.description).chain([&it.id]).any(|text| text.to_lowercase().contains(&search))
     });
     paging.of_slice(&all, StoredBackup::clone).map(Json)
 }
 
-fn describe(backup: BackupInfo) -> StoredBackup {
+/// Where the operators' and the project's backups of a volume go.
+fn directories(cluster: ClusterId, entry: &Entry) -> Vec<String> {
+    let of_operators = entry.info.iter().map(|info| ashlar_backup::directory(cluster, info.first_id));
+    of_operators.chain(entry.record.iter().map(|record| record.id.clone())).collect()
+}
+
+fn describe(backup: BackupInfo, owner: Option<&VolumeInfo>) -> StoredBackup {
+    // A cluster that was rolled back gives the same directory to another volume.
+    let original = owner.filter(|volume| match backup.volume_identity() {
+        Some(identity) => volume.identity() == Some(identity),
+        None => volume.name.as_str() == backup.volume,
+    });
     StoredBackup {
+        original: original.map(|volume| volume.name.to_string()),
         id: backup.id.to_string(),
         taken_at: backup.data_at,
         size: backup.size,
