@@ -4,13 +4,23 @@ import { usePoll } from "../api/poll";
 import type { MirrorDetail } from "../api/schema";
 import { Notice } from "../components/indicators";
 import { Card, Facts, Page } from "../components/layout";
+import { Named, useNamed } from "../components/named";
 import { Empty, Loaded } from "../components/states";
 import { Table } from "../components/table";
 import { bytes, count, duration, latency, sentence, time, words } from "../format";
+import { nextStep, RoleActions, RoutineActions } from "../panels/mirror-actions";
 import { AchievedRpo, MirrorState } from "../panels/mirror-status";
+import { isOfBackups, ProtectionTasks } from "../panels/protection-tasks";
+import { TestFailoverPanel } from "../panels/test-failover";
 import { VolumeLink } from "../panels/volume-columns";
+import { useSession } from "../state/authentication";
 
-function Summary({ detail: { mirror, volumes, last_transfer: last, kept_snapshots } }: { detail: MirrorDetail }) {
+const Member = ({ id, name }: { id: string | null; name: string }) => <VolumeLink id={id} name={useNamed(name)} />;
+
+function Summary({ detail }: { detail: MirrorDetail }) {
+  const { change_cluster } = useSession();
+  const { mirror, volumes, last_transfer: last, kept_snapshots } = detail;
+  const advice = nextStep(detail);
   return (
     <section class="card" aria-label="Summary">
       <Facts
@@ -27,16 +37,22 @@ function Summary({ detail: { mirror, volumes, last_transfer: last, kept_snapshot
       <p class="row">
         <small>Volumes</small>
         {volumes.map(({ id, name }) => (
-          <VolumeLink key={name} id={id} name={name} />
+          <Member key={name} id={id} name={name} />
         ))}
       </p>
-      {mirror.error && <Notice tone="warning">{sentence(mirror.error)}</Notice>}
+      {mirror.error && (
+        <Notice tone="warning">
+          <Named text={sentence(mirror.error)} />
+        </Notice>
+      )}
+      {advice && <Notice tone="warning">{advice}</Notice>}
       {kept_snapshots.length > 0 && (
         <Notice tone="info">
           A resync or a failover has set writes aside in these snapshots, which stay until you delete them:{" "}
           {kept_snapshots.join(", ")}
         </Notice>
       )}
+      {change_cluster && <RoutineActions detail={detail} />}
     </section>
   );
 }
@@ -66,6 +82,8 @@ function Points({ detail: { points, keep } }: { detail: MirrorDetail }) {
 
 export function MirrorPage({ encodedId }: { encodedId: string }) {
   const resource = usePoll<MirrorDetail>(`/mirrors/${encodedId}`);
+  const { change_cluster } = useSession();
+  const title = useNamed(resource.data?.mirror.name ?? "Mirror");
   if (hasCode(resource.error, "not_found")) {
     return (
       <Page title="Mirror not found">
@@ -76,11 +94,13 @@ export function MirrorPage({ encodedId }: { encodedId: string }) {
     );
   }
   return (
-    <Page title={resource.data?.mirror.name ?? "Mirror"}>
+    <Page title={title} actions={change_cluster && resource.data && <RoleActions detail={resource.data} />}>
       <Loaded from={resource}>
         {(detail) => (
           <>
             <Summary detail={detail} />
+            <ProtectionTasks only={(task) => !isOfBackups(task) && task.subject === detail.mirror.name} />
+            <TestFailoverPanel detail={detail} />
             <Points detail={detail} />
           </>
         )}

@@ -1,73 +1,55 @@
 // The peers of this cluster, and the mirrors that it shares with them.
-import { usePoll } from "../api/poll";
-import type { LinkState, Mirror, MirrorPeer } from "../api/schema";
-import { Badge, type Tone } from "../components/indicators";
-import { Card, Page } from "../components/layout";
+import type { Mirror } from "../api/schema";
+import { DialogButton } from "../components/dialog";
+import { Page } from "../components/layout";
+import { Named } from "../components/named";
 import { PagedList } from "../components/paged-list";
-import { Empty, Loaded } from "../components/states";
-import { Table } from "../components/table";
-import { count, duration, number, sentence, time, words } from "../format";
-import { AchievedRpo, lag, MirrorState } from "../panels/mirror-status";
-
-const LINK_TONES: Record<LinkState, Tone> = {
-  connecting: "info",
-  connected: "ok",
-  unreachable: "warning",
-  not_running: "warning",
-};
-
-function Peers({ peers }: { peers: MirrorPeer[] }) {
-  return (
-    <Card title="Peers">
-      <Table
-        label="Peers"
-        rows={peers}
-        rowKey={(peer) => peer.name}
-        columns={[
-          {
-            title: "Peer",
-            kind: "text",
-            cell: ({ name, error }) => (
-              <>
-                <bdi>{name}</bdi>
-                {error && <p class="muted">{sentence(error)}</p>}
-              </>
-            ),
-          },
-          { title: "Link", cell: ({ state }) => <Badge tone={LINK_TONES[state]}>{words(state)}</Badge> },
-          { title: "Last contact", cell: (peer) => time(peer.reached_at) },
-          { title: "Mirrors", kind: "number", cell: (peer) => number(peer.mirrors) },
-          { title: "RPO missed", kind: "number", cell: (peer) => number(peer.rpo_missed) },
-          { title: "Worst achieved RPO", kind: "number", cell: (peer) => lag(peer.lag_seconds_max) },
-        ]}
-      />
-    </Card>
-  );
-}
+import { Empty } from "../components/states";
+import { EnableMirrorDialog } from "../dialogs/mirror";
+import { count, duration, sentence, words } from "../format";
+import { AchievedRpo, MirrorState } from "../panels/mirror-status";
+import { PeersPanel } from "../panels/peers";
+import { isOfBackups, ProtectionTasks } from "../panels/protection-tasks";
+import { useSession } from "../state/authentication";
 
 function nameCell({ id, name, volumes, error }: Mirror) {
   return (
     <>
       <a href={`#/mirrors/${id}`}>
-        <bdi>{name}</bdi>
+        <Named text={name} />
       </a>{" "}
       {volumes > 1 && <small>{count(volumes, "volume")}</small>}
-      {error && <p class="muted">{sentence(error)}</p>}
+      {error && (
+        <p class="muted">
+          <Named text={sentence(error)} />
+        </p>
+      )}
     </>
   );
 }
 
 export function MirrorsPage() {
-  const peers = usePoll<MirrorPeer[]>("/mirror-peers");
+  const { change_cluster } = useSession();
   return (
-    <Page title="Mirrors" subtitle="The achieved RPO is the period whose writes a failover could lose now.">
-      <Loaded from={peers}>{(all) => all.length > 0 && <Peers peers={all} />}</Loaded>
+    <Page
+      title="Mirrors"
+      subtitle="The achieved RPO is the period whose writes a failover could lose now."
+      actions={
+        change_cluster && (
+          <DialogButton class="primary" dialog={<EnableMirrorDialog />}>
+            Mirror volumes
+          </DialogButton>
+        )
+      }
+    >
+      <PeersPanel />
+      <ProtectionTasks only={(task) => !isOfBackups(task)} />
       <PagedList<Mirror>
         path="/mirrors"
         noun="mirrors"
         empty={
           <Empty icon="mirror" title="No mirrors">
-            Pair two clusters with <code>ashlar mirror peer</code>, then run <code>ashlar mirror enable</code>.
+            A mirror keeps a copy of volumes in a peer cluster, ready for a failover.
           </Empty>
         }
         columns={[

@@ -2,9 +2,11 @@
 import type { VolumeProtection } from "../api/schema";
 import { StateBadge } from "../components/indicators";
 import { Page } from "../components/layout";
+import { Named } from "../components/named";
 import { PagedList } from "../components/paged-list";
 import { Empty } from "../components/states";
 import { sentence, time } from "../format";
+import { volumeHref } from "../state/route";
 
 function nameCell({ id, schedules, mirror_peer, losses }: VolumeProtection) {
   const covers = schedules
@@ -12,10 +14,14 @@ function nameCell({ id, schedules, mirror_peer, losses }: VolumeProtection) {
     .concat(mirror_peer ? [`a mirror with ${mirror_peer}`] : []);
   return (
     <>
-      <bdi>{id}</bdi>
+      <a href={volumeHref(id)}>
+        <Named text={id} />
+      </a>
       {covers.length > 0 && <p class="muted">Covered by {covers.join(", ")}</p>}
       {losses.map((loss) => (
-        <p key={loss}>{sentence(loss)}</p>
+        <p key={loss}>
+          <Named text={sentence(loss)} />
+        </p>
       ))}
     </>
   );

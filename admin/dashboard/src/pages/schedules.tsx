@@ -1,11 +1,14 @@
-// Schedules of snapshots and backups.
+// Schedules of snapshots, backups and tiering.
 import { send } from "../api/client";
 import type { Schedule } from "../api/schema";
+import { DialogButton } from "../components/dialog";
 import { StateBadge } from "../components/indicators";
 import { Page } from "../components/layout";
+import { Named } from "../components/named";
 import { PagedList } from "../components/paged-list";
 import { Empty } from "../components/states";
 import { ActionButton } from "../components/toast";
+import { CreateScheduleDialog, DeleteScheduleDialog, EditScheduleDialog, schedulePath } from "../dialogs/schedule";
 import { capitalize, sentence, time, words } from "../format";
 import { useSession } from "../state/authentication";
 
@@ -14,10 +17,14 @@ function nameCell({ id, action, target, peer, error }: Schedule) {
     <>
       <bdi>{id}</bdi>
       <p class="muted">
-        {words(action)}s of <bdi>{target}</bdi>
+        {words(action)}s of <Named text={target} />
         {peer && `, from peer ${peer}`}
       </p>
-      {error && <p>{sentence(error)}</p>}
+      {error && (
+        <p>
+          <Named text={sentence(error)} />
+        </p>
+      )}
     </>
   );
 }
@@ -31,38 +38,67 @@ function policyCell({ timing, time_zone, keep }: Schedule) {
   );
 }
 
-function actions({ id, state, of_metadata }: Schedule) {
-  // Only an administrator's certificate may change where and when the metadata is saved.
-  if (of_metadata) return null;
-  const verb = state === "paused" ? "resume" : "pause";
+function runsCell({ last_success_at, next_run_at }: Schedule) {
   return (
-    <ActionButton
-      run={() => send("POST", `/schedules/${encodeURIComponent(id)}/${verb}`)}
-      done={`${words(verb)}d schedule ${id}.`}
-    >
-      {words(verb)}
-    </ActionButton>
+    <>
+      {time(next_run_at)}
+      <p class="muted">{last_success_at ? `Succeeded ${time(last_success_at)}` : "No success yet"}</p>
+    </>
+  );
+}
+
+function actions(schedule: Schedule) {
+  const { id, state, peer, next_run_at } = schedule;
+  const path = schedulePath(schedule);
+  const verb = state === "paused" ? "Resume" : "Pause";
+  return (
+    <>
+      {next_run_at !== null && (
+        <ActionButton run={() => send("POST", `${path}/run`)} done={`Requested a run of schedule ${id}.`}>
+          Run now
+        </ActionButton>
+      )}
+      <ActionButton run={() => send("PUT", path, { paused: state !== "paused" })} done={`${verb}d schedule ${id}.`}>
+        {verb}
+      </ActionButton>
+      <DialogButton class="small" dialog={<EditScheduleDialog schedule={schedule} />}>
+        Edit
+      </DialogButton>
+      {!peer && (
+        <DialogButton class="small danger" dialog={<DeleteScheduleDialog schedule={schedule} />}>
+          Delete
+        </DialogButton>
+      )}
+    </>
   );
 }
 
 export function SchedulesPage() {
   const { change_cluster } = useSession();
   return (
-    <Page title="Schedules">
+    <Page
+      title="Schedules"
+      actions={
+        change_cluster && (
+          <DialogButton class="primary" dialog={<CreateScheduleDialog />}>
+            Create schedule
+          </DialogButton>
+        )
+      }
+    >
       <PagedList<Schedule>
         path="/schedules"
         noun="schedules"
         empty={
           <Empty icon="schedule" title="No schedules">
-            Take snapshots or backups regularly with <code>ashlar schedule create</code>.
+            A schedule takes snapshots or backups regularly, and deletes the old ones.
           </Empty>
         }
         columns={[
           { title: "Schedule", kind: "text", cell: nameCell },
           { title: "State", cell: (schedule) => <StateBadge state={schedule.state} /> },
           { title: "Policy", kind: "text", cell: policyCell },
-          { title: "Last success", cell: (schedule) => time(schedule.last_success_at) },
-          { title: "Next run", cell: (schedule) => time(schedule.next_run_at) },
+          { title: "Next run", cell: runsCell },
           { title: "Actions", kind: "actions", cell: actions, hidden: !change_cluster },
         ]}
       />

@@ -11,7 +11,8 @@ const TONES: Record<string, Tone> = {
   "no-primary": "error",
 };
 
-export function MirrorState({ mirror: { state, rpo_missed } }: { mirror: Mirror }) {
+export function MirrorState({ mirror: { state, rpo_missed, paused } }: { mirror: Mirror }) {
+  if (paused && state === "mirroring") return <Badge tone="warning">Paused</Badge>;
   // The state dates from the last contact, so it stays "mirroring" while the peer is unreachable.
   const tone = state === "mirroring" && rpo_missed ? undefined : (TONES[state] ?? "info");
   return <Badge tone={tone}>{words(state)}</Badge>;
