@@ -1,9 +1,11 @@
 //! The administration API of a real cluster.
 
 mod authority;
+mod backups;
 pub mod client;
 mod cluster;
 mod disks;
+mod mirrors;
 mod pools;
 mod roles;
 mod schedules;

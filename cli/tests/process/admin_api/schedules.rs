@@ -2,10 +2,11 @@
 
 use super::client::{NONE, Site, column};
 use crate::metrics::{address_of, wait_for};
+use crate::support::nbd::Nbd;
 use serde_json::json;
 
 #[test]
-fn a_pause_shows_at_once_and_metadata_backups_cannot_be_paused() {
+fn a_pause_shows_at_once_and_metadata_backups_need_their_own_routes() {
     let site = Site::up(&["--osds", "1"]);
     let (admin, directory) = (site.admin(), site.cluster.dir().join("saved"));
     site.cli("volume create db --size 8MiB");
@@ -27,4 +28,41 @@ fn a_pause_shows_at_once_and_metadata_backups_cannot_be_paused() {
 
     admin.ok("POST /schedules/hourly/resume", NONE);
     assert_eq!(column(&admin.get("/schedules")["items"], "state"), ["waiting", "waiting"]);
+}
+
+#[test]
+fn bad_settings_are_refused_and_the_preview_names_what_the_next_run_deletes() {
+    let site = Site::up(&["--osds", "1"]);
+    let admin = site.admin();
+    let export = site.cluster.volume("db", "8MiB");
+    let settings = json!({"volumes": ["db"], "cron": "@yearly", "keep_last": 3});
+    let new = json!({"name": "kept", "action": "backup", "settings": settings});
+    admin.ok("POST /schedules", new.clone());
+    admin.refused("POST /schedules", new, "conflict");
+    for bad in [
+        json!({"keep_last": 0}),
+        json!({"cron": "61 * * * *"}),
+        json!({"cron": "@daily", "every_seconds": 60}),
+        json!({"time_zone": "Moon"}),
+        json!({"volumes": []}),
+        json!({"volumes": ["db"], "pool": "default"}),
+        json!({"directory": site.cluster.dir()}),
+        json!({"idle_seconds": 60}),
+    ] {
+        admin.refused("PUT /schedules/kept", bad, "invalid");
+    }
+    let settings = json!({"directory": site.cluster.dir(), "cron": "@yearly", "keep_last": 1});
+    admin.refused("POST /schedules", json!({"name": "saved", "action": "backup", "settings": settings}), "forbidden");
+
+    let mut disk = Nbd::connect(&export.address, "db").unwrap();
+    for byte in 1..=3 {
+        disk.write(0, &[byte; 512]).unwrap().unwrap();
+        site.cli("schedule run kept --wait");
+    }
+    let times = || column(&site.cli("backup list")["backups"], "taken_at");
+    let (before, preview) = (times(), admin.ok("POST /schedules/kept/preview", json!({"keep_last": 1})));
+    assert_eq!(column(&preview["copies"], "taken_at"), before[..2]);
+    admin.ok("PUT /schedules/kept", json!({"keep_last": 1}));
+    site.cli("schedule run kept --wait");
+    assert_eq!(times(), before[2..]);
 }
