@@ -23,7 +23,7 @@ test("hostile names and labels stay text, and do not break the layout", async ({
   await expectText("label", `note=${MARKUP}`);
   await ui.open("audit");
   await expectText("audit", "<img src=x", page.getByRole("table"));
-  await ui.open("backups");
+  await ui.open("backups?view=projects");
   await expectText("backups", NAME, ui.row("Full"));
   await ui.open("volumes");
   await page.getByLabel("Search volumes").fill(MARKUP);
