@@ -8,6 +8,7 @@ mod disks;
 mod mirrors;
 mod pools;
 mod roles;
+mod routes;
 mod schedules;
 mod sessions;
 mod users;

@@ -1,81 +1,9 @@
 //! Every route with every role, and the isolation of projects.
 
 use super::client::{GIB, NONE, PASSWORD, Site, column, text};
+use super::routes::{ADMINS, AUTHORIZED, ROUTES, SIGNED_IN, admitted_statuses, sample};
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
-
-const READERS: &[&str] = &["admin", "system_administrator", "auditor", "manager", "member", "reader"];
-const WRITERS: &[&str] = &["admin", "system_administrator", "manager", "member"];
-const OBSERVERS: &[&str] = &["admin", "system_administrator", "auditor"];
-const ADMINS: &[&str] = &["admin", "system_administrator"];
-
-/// Written out, so that a route in the wrong group of the server's table fails the test.
-const ROUTES: &[(&str, &[&str])] = &[
-    ("GET /session", READERS),
-    ("GET /overview", READERS),
-    ("GET /history", READERS),
-    ("GET /volume-types", READERS),
-    ("GET /volumes", READERS),
-    ("GET /volumes/{id}", READERS),
-    ("GET /volumes/{id}/history", READERS),
-    ("GET /volumes/{id}/tree", READERS),
-    ("GET /jobs", READERS),
-    ("GET /backups", READERS),
-    ("POST /volumes", WRITERS),
-    ("DELETE /volumes/{id}", WRITERS),
-    ("POST /volumes/{id}/extend", WRITERS),
-    ("POST /volumes/{id}/snapshots", WRITERS),
-    ("DELETE /volumes/{id}/snapshots/{snapshot}", WRITERS),
-    ("POST /volumes/{id}/clone", WRITERS),
-    ("POST /volumes/{id}/revert", WRITERS),
-    ("POST /volumes/{id}/attach", WRITERS),
-    ("POST /volumes/{id}/detach", WRITERS),
-    ("GET /health", OBSERVERS),
-    ("GET /topology", OBSERVERS),
-    ("GET /osds/{id}/drain-plan", OBSERVERS),
-    ("GET /pools", OBSERVERS),
-    ("GET /volumes/{id}/latency", OBSERVERS),
-    ("GET /bin", OBSERVERS),
-    ("GET /mirrors", OBSERVERS),
-    ("GET /mirrors/{id}", OBSERVERS),
-    ("GET /mirror-peers", OBSERVERS),
-    ("GET /schedules", OBSERVERS),
-    ("GET /protection", OBSERVERS),
-    ("GET /events", OBSERVERS),
-    ("GET /audit", OBSERVERS),
-    ("POST /health/mute", ADMINS),
-    ("POST /health/unmute", ADMINS),
-    ("PUT /osds/{id}/drain", ADMINS),
-    ("DELETE /osds/{id}/drain", ADMINS),
-    ("PUT /hosts/{name}/maintenance", ADMINS),
-    ("DELETE /hosts/{name}/maintenance", ADMINS),
-    ("PUT /volumes/{id}/qos", ADMINS),
-    ("POST /bin/{id}/restore", ADMINS),
-    ("DELETE /bin/{id}", ADMINS),
-    ("POST /schedules/{id}/pause", ADMINS),
-    ("POST /schedules/{id}/resume", ADMINS),
-    ("POST /jobs/{id}/pause", ADMINS),
-    ("POST /jobs/{id}/resume", ADMINS),
-    ("POST /jobs/{id}/cancel", ADMINS),
-];
-
-/// Returns a well-formed request for a route.
-fn sample(route: &str, id: &str, snapshot: &str) -> (String, Value) {
-    let body = match route.rsplit('/').next().unwrap_or_default() {
-        _ if route.starts_with("GET") || route.starts_with("DELETE") => NONE,
-        "volumes" => json!({"name": "new", "size": GIB}),
-        "extend" => json!({"size": 2 * GIB}),
-        "snapshots" => json!({"name": "new"}),
-        "clone" => json!({"snapshot": snapshot, "name": "new"}),
-        "revert" => json!({"snapshot": snapshot}),
-        "mute" => json!({"code": "OSD_DOWN", "seconds": 60}),
-        "unmute" => json!({"code": "OSD_DOWN"}),
-        "maintenance" => json!({"seconds": 60}),
-        "attach" | "qos" | "restore" => json!({}),
-        _ => NONE,
-    };
-    (route.replace("{id}", id).replace("{name}", id).replace("{snapshot}", snapshot), body)
-}
 
 #[test]
 fn every_route_admits_exactly_its_roles() {
@@ -86,7 +14,9 @@ fn every_route_admits_exactly_its_roles() {
             .extend(methods.as_object().expect("methods").keys().map(|it| format!("{} {path}", it.to_uppercase())));
     }
     let listed = ROUTES.iter().map(|(route, _)| *route).chain(["POST /session", "DELETE /session"]);
-    assert_eq!(documented, listed.map(str::to_owned).collect());
+    let listed: BTreeSet<String> = listed.map(str::to_owned).collect();
+    let mut faults: Vec<String> =
+        documented.symmetric_difference(&listed).map(|it| format!("{it}: in one list only")).collect();
 
     let project = site.project("shop");
     let in_project = ["admin", "manager", "member", "reader", "service"].map(|role| (role, role, Some(&*project)));
@@ -96,26 +26,28 @@ fn every_route_admits_exactly_its_roles() {
         let user = json!({"id": site.add_user(&name, role, project), "password": PASSWORD});
         let scope = project.map_or(json!({"system": {"all": true}}), |id| json!({"project": {"id": id}}));
         let identity = json!({"methods": ["password"], "password": {"user": user}});
-        let mut clients = vec![site.script(json!({"identity": identity, "scope": scope}))];
-        if READERS.contains(&label) {
-            clients.push(site.anonymous().sign_in(&name));
+        // Cluster authority must add nothing to a token, or to a user who is no administrator.
+        site.authorize(&name);
+        let mut clients = vec![(site.script(json!({"identity": identity, "scope": scope})), false)];
+        if SIGNED_IN.contains(&label) {
+            clients.push((site.anonymous().sign_in(&name), ADMINS.contains(&label)));
         } else {
             site.anonymous().refused("POST /session", json!({"user": name, "password": PASSWORD}), "forbidden");
         }
-        for client in clients {
+        for (client, has_ticket) in clients {
             for (route, allowed) in ROUTES {
                 let (request, body) = sample(route, "999", "999");
                 let reply = client.send(&request, body);
-                let expected: &[u16] = match allowed.contains(&label) {
-                    false => &[403],
-                    true if route.contains('{') => &[404],
-                    true => &[200, 201, 204, 409],
-                };
-                assert!(expected.contains(&reply.status), "{label}: {request}: {} {}", reply.status, reply.body);
+                let is_admitted = allowed.contains(&label) || (has_ticket && *allowed == AUTHORIZED);
+                let expected: &[u16] = if is_admitted { admitted_statuses(route) } else { &[403] };
+                if !expected.contains(&reply.status) {
+                    faults.push(format!("{label}: {request}: {} {}", reply.status, reply.body));
+                }
             }
             client.ok("DELETE /session", NONE);
         }
     }
+    assert!(faults.is_empty(), "{}", faults.join("\n"));
 
     let admin = site.admin();
     for (route, _) in ROUTES {
@@ -147,7 +79,10 @@ fn a_tenant_sees_and_changes_only_its_own_project() {
     auditor.until("/jobs", |page| page["total"] == 1);
     owner.ok(&format!("POST {path}/attach"), json!({}));
 
+    let backup = text(&backups["items"][0]["id"]);
+    owner.refused(&format!("POST /backups/{backup}/restore"), json!({"overwrite": "private"}), "not_found");
     for (route, _) in ROUTES.iter().filter(|(route, allowed)| route.contains("{id}") && allowed.contains(&"member")) {
+        let id = if route.contains(" /backups/") { backup } else { id };
         for (request, body) in [sample(route, id, &snapshot), sample(route, "private", "private")] {
             other.refused(&request, body, "not_found");
         }
