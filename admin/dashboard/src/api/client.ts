@@ -24,6 +24,24 @@ export const hasCode = (error: unknown, code: string) => error instanceof ApiErr
 /** Counts attempted changes, so that pages reload at once after each. */
 export const changeCount = new Store(0);
 
+let reloadsHeld = 0;
+
+function reloadPages() {
+  if (reloadsHeld === 0) changeCount.set(changeCount.get() + 1);
+}
+
+/** Makes many changes without a reload after each. Pages keep polling meanwhile. */
+export async function withOneReload(changes: () => Promise<unknown>) {
+  reloadsHeld += 1;
+  try {
+    await changes();
+  } finally {
+    reloadsHeld -= 1;
+    reloadPages();
+  }
+}
+
+export const poolPath = (name: string) => `/pools/${encodeURIComponent(name)}`;
 export const volumePath = (id: string) => `/volumes/${encodeURIComponent(id)}`;
 
 async function errorOf(response: Response): Promise<ApiError> {
@@ -65,6 +83,6 @@ export async function send<T = undefined>(method: "POST" | "PUT" | "DELETE", pat
       "The API server did not respond. Check whether the request took effect before you repeat it.",
     );
   } finally {
-    changeCount.set(changeCount.get() + 1);
+    reloadPages();
   }
 }

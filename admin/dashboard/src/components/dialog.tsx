@@ -52,7 +52,12 @@ function useModal() {
 }
 
 /** Shows the result of an action until the user closes it. */
-export function ResultDialog({ title, wide, children }: Pick<FormDialogProps, "title" | "wide" | "children">) {
+export function ResultDialog({
+  title,
+  wide,
+  close: label = "Done",
+  children,
+}: Pick<FormDialogProps, "title" | "wide" | "children"> & { close?: string }) {
   const { dialog, titleId, close } = useModal();
   return (
     <dialog ref={dialog} data-wide={wide} aria-labelledby={titleId} onClose={dismiss}>
@@ -61,7 +66,7 @@ export function ResultDialog({ title, wide, children }: Pick<FormDialogProps, "t
         {children}
         <div class="row end">
           <button class="primary" onClick={close}>
-            Done
+            {label}{" "}
           </button>
         </div>
       </div>

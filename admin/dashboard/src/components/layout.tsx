@@ -26,13 +26,13 @@ export function Page({ title, subtitle, actions, children }: FrameProps) {
   );
 }
 
-export function Card({ title, subtitle, actions, children }: FrameProps) {
+export function Card({ title, href, subtitle, actions, children }: FrameProps & { href?: string }) {
   const id = useId();
   return (
     <section class="card" aria-labelledby={id}>
       <div class="heading">
         <div>
-          <h2 id={id}>{title}</h2>
+          <h2 id={id}>{href ? <a href={href}>{title}</a> : title}</h2>
           {subtitle && <p class="muted">{subtitle}</p>}
         </div>
         {actions && <div class="row">{actions}</div>}

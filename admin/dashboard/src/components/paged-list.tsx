@@ -5,6 +5,7 @@ import { usePoll } from "../api/poll";
 import { number } from "../format";
 import { route, setQuery } from "../state/route";
 import { useStore } from "../state/store";
+import { type Selectable, SelectionBar, selectionColumn } from "./selection";
 import { Empty, Loaded } from "./states";
 import { type Column, Table } from "./table";
 
@@ -39,6 +40,8 @@ interface PagedListProps<T> {
   filter?: Record<string, string>;
   columns: Column<T>[];
   empty: ComponentChildren;
+  selectable?: Selectable<T> | false;
+  intervalSeconds?: number;
 }
 
 export function PagedList<T extends { id: string | number }>({
@@ -47,13 +50,15 @@ export function PagedList<T extends { id: string | number }>({
   filter,
   columns,
   empty,
+  selectable,
+  intervalSeconds,
 }: PagedListProps<T>) {
   const { query } = useStore(route);
   const search = query.get("search") ?? "";
   const page = Math.max(1, parseInt(query.get("page") ?? "") || 1);
   const offset = (page - 1) * PAGE_SIZE;
-  const parameters = new URLSearchParams({ ...filter, search, offset: `${offset}`, limit: `${PAGE_SIZE}` });
-  const list = usePoll<{ items: T[]; total: number }>(`${path}?${parameters.toString()}`);
+  const url = `${path}?${new URLSearchParams({ ...filter, search }).toString()}`;
+  const list = usePoll<{ items: T[]; total: number }>(`${url}&offset=${offset}&limit=${PAGE_SIZE}`, intervalSeconds);
 
   // Deleting the last item of the last page leaves the position beyond the end.
   const lastPage = list.data ? Math.max(1, Math.ceil(list.data.total / PAGE_SIZE)) : page;
@@ -76,7 +81,7 @@ export function PagedList<T extends { id: string | number }>({
               label={noun}
               rows={items}
               rowKey={(item) => item.id}
-              columns={columns}
+              columns={selectable ? [selectionColumn(items, selectable), ...columns] : columns}
               empty={search ? noMatch : empty}
             />
             {lastPage > 1 && (
@@ -92,6 +97,7 @@ export function PagedList<T extends { id: string | number }>({
                 </button>
               </nav>
             )}
+            {selectable && <SelectionBar url={url} shown={items} total={total} actions={selectable.actions} />}
           </>
         )}
       </Loaded>

@@ -3,9 +3,11 @@ import type { ComponentChildren } from "preact";
 
 export interface Column<T> {
   title: string;
+  /** Replaces the title in the header row. */
+  header?: ComponentChildren;
   cell: (row: T) => ComponentChildren;
   /** A "text" column wraps, and takes the spare width. */
-  kind?: "text" | "number" | "actions";
+  kind?: "text" | "number" | "actions" | "select";
   hidden?: boolean;
 }
 
@@ -26,9 +28,9 @@ export function Table<T>({ label, rows, rowKey, columns, empty }: TableProps<T>)
       <table aria-label={label}>
         <thead>
           <tr>
-            {shown.map(({ title, kind }) => (
+            {shown.map(({ title, header, kind }) => (
               <th key={title} scope="col" class={kind}>
-                {title}
+                {header ?? title}
               </th>
             ))}
           </tr>

@@ -16,6 +16,8 @@ function parse(): Route {
 export const route = new Store(parse());
 addEventListener("hashchange", () => route.set(parse()));
 
+export const poolHref = (name: string) => `#/pools/${encodeURIComponent(name)}`;
+export const poolVolumesHref = (name: string) => `#/volumes?pool=${encodeURIComponent(name)}`;
 export const volumeHref = (id: string) => `#/volumes/${encodeURIComponent(id)}`;
 
 export function navigate(href: string) {
