@@ -1,6 +1,7 @@
-// Restoring and purging a volume in the bin.
+// Restoring and purging volumes in the bin.
 import { send } from "../api/client";
 import type { BinEntry, Created } from "../api/schema";
+import { runBatch, VolumeNames } from "../components/batch";
 import { FormDialog, Name } from "../components/dialog";
 import { TextField, type Values } from "../components/form";
 import { bytes, count, time } from "../format";
@@ -34,4 +35,26 @@ export function PurgeDialog({ entry }: { entry: BinEntry }) {
     </>
   );
   return <FormDialog title="Purge the volume" verb="Purge" action={purge} loses={loses} />;
+}
+
+export function RestoreManyDialog({ entries }: { entries: BinEntry[] }) {
+  const title = `Restore ${count(entries.length, "volume")}`;
+  const restore = () => runBatch(title, entries, ({ id }) => send("POST", `/bin/${id}/restore`, {}));
+  return (
+    <FormDialog title={title} verb="Restore" action={restore}>
+      <VolumeNames volumes={entries} />
+      <p>A volume whose name is taken stays in the bin. Restore it singly, under a new name.</p>
+    </FormDialog>
+  );
+}
+
+export function PurgeManyDialog({ entries }: { entries: BinEntry[] }) {
+  const title = `Purge ${count(entries.length, "volume")}`;
+  const purge = () => runBatch(title, entries, ({ id }) => send("DELETE", `/bin/${id}`));
+  const loses = (
+    <>
+      All data of these volumes will be lost: <VolumeNames volumes={entries} />
+    </>
+  );
+  return <FormDialog title={title} verb="Purge" action={purge} loses={loses} confirm={title.toLowerCase()} />;
 }

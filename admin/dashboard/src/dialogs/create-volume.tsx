@@ -2,37 +2,30 @@
 import { useState } from "preact/hooks";
 import { send } from "../api/client";
 import { usePoll } from "../api/poll";
-import type { Created, Pool } from "../api/schema";
+import type { Created } from "../api/schema";
 import { FormDialog } from "../components/dialog";
 import { SelectField, SizeField, TextField, type Values } from "../components/form";
 import { Loaded } from "../components/states";
 import { useSession } from "../state/authentication";
 import { navigate, volumeHref } from "../state/route";
+import { EncryptField } from "./encryption";
+import { PoolField } from "./pool-fields";
 
 function PoolFields() {
-  const pools = usePoll<Pool[]>("/pools", 30);
   return (
-    <Loaded from={pools}>
-      {(list) => (
-        <div class="fields">
-          <SelectField
-            label="Pool"
-            name="pool"
-            defaultValue="default"
-            options={list.map(({ name, redundancy }) => [name, `${name} (${redundancy})`])}
-          />
-          <SelectField
-            label="Provisioning"
-            name="provision"
-            options={[
-              ["thin", "Thin"],
-              ["lazy", "Thick, lazy-zeroed"],
-              ["eager", "Thick, eager-zeroed"],
-            ]}
-          />
-        </div>
-      )}
-    </Loaded>
+    <>
+      <PoolField />
+      <SelectField
+        label="Provisioning"
+        name="provision"
+        options={[
+          ["thin", "Thin"],
+          ["lazy", "Thick, lazy-zeroed"],
+          ["eager", "Thick, eager-zeroed"],
+        ]}
+      />
+      <EncryptField label="Encrypt the volume" />
+    </>
   );
 }
 
@@ -52,6 +45,7 @@ async function create(values: Values) {
     size: values.size(),
     pool: values.optional("pool"),
     provision: values.optional("provision"),
+    encrypt: values.checked("encrypt"),
     project: values.optional("project"),
     volume_type: values.optional("type"),
   });

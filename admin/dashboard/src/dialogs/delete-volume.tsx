@@ -1,7 +1,7 @@
 // Deleting a volume, into the bin or permanently.
 import { useState } from "preact/hooks";
 import { send, volumePath } from "../api/client";
-import type { Snapshot, VolumeDetail } from "../api/schema";
+import type { Snapshot, Volume, VolumeDetail } from "../api/schema";
 import { FormDialog, Name } from "../components/dialog";
 import { durationOption, SelectField } from "../components/form";
 import { bytes, count, DAY, duration } from "../format";
@@ -26,18 +26,35 @@ function SnapshotNames({ snapshots }: { snapshots: Snapshot[] }) {
   );
 }
 
+/** Snapshots are deleted only if the user was told that there are some. */
+export function deleteVolume({ id, snapshots }: Volume, retention?: number) {
+  const query = new URLSearchParams({ snapshots: String(snapshots > 0) });
+  if (retention !== undefined) query.set("retention", `${retention}`);
+  return send("DELETE", `${volumePath(id)}?${query.toString()}`);
+}
+
+export function RetentionField({ suggested, onChange }: { suggested: number; onChange: (seconds: number) => void }) {
+  const periods = [...new Set([suggested, DAY, 7 * DAY, 30 * DAY])].sort((a, b) => a - b);
+  return (
+    <SelectField
+      label="Time in the bin"
+      name="retention"
+      defaultValue={`${suggested}`}
+      options={[...periods.map(durationOption), ["0", "None: delete permanently"]]}
+      onChange={(value) => onChange(Number(value))}
+    />
+  );
+}
+
 export function DeleteVolumeDialog({ detail }: { detail: VolumeDetail }) {
   const { volume, snapshots, clones } = detail;
   const { change_cluster } = useSession();
   // Administrators can choose, so their default is recoverable even if the pool's is not.
   const suggested = change_cluster ? detail.retention || DAY : detail.retention;
   const [retention, setRetention] = useState(suggested);
-  const periods = [...new Set([suggested, DAY, 7 * DAY, 30 * DAY])].sort((a, b) => a - b);
 
   async function remove() {
-    const query = new URLSearchParams({ snapshots: String(snapshots.length > 0) });
-    if (change_cluster) query.set("retention", `${retention}`);
-    await send("DELETE", `${volumePath(volume.id)}?${query.toString()}`);
+    await deleteVolume(volume, change_cluster ? retention : undefined);
     navigate("#/volumes");
     return retention > 0 ? `Moved ${volume.name} to the bin.` : `Deleted volume ${volume.name}.`;
   }
@@ -61,15 +78,7 @@ export function DeleteVolumeDialog({ detail }: { detail: VolumeDetail }) {
       action={remove}
       loses={loses}
     >
-      {change_cluster && (
-        <SelectField
-          label="Time in the bin"
-          name="retention"
-          defaultValue={`${suggested}`}
-          options={[...periods.map(durationOption), ["0", "None: delete permanently"]]}
-          onChange={(value) => setRetention(Number(value))}
-        />
-      )}
+      {change_cluster && <RetentionField suggested={suggested} onChange={setRetention} />}
       {retention > 0 && (
         <div>
           An administrator can restore {subject} for {duration(retention)}. After that, the data will be lost.

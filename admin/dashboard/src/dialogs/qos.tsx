@@ -20,12 +20,37 @@ const COMMON_SETTINGS = [
 export const qosSetting = (name: string) =>
   COMMON_SETTINGS.find((setting) => setting.name === name) ?? { name, label: name, scale: 1, unset: "None" };
 
+type Qos = VolumeDetail["qos"];
+
+/** The request replaces all settings, so those that were set elsewhere, such as bursts, also get a field. */
+const settingsFor = (qos: Qos) =>
+  [...new Set([...COMMON_SETTINGS.map(({ name }) => name), ...Object.keys(qos)])].map(qosSetting);
+
+export function QosFields({ qos }: { qos: Qos }) {
+  return (
+    <div class="fields">
+      {settingsFor(qos).map(({ name, label, scale, unset }) => (
+        <NumberField
+          key={name}
+          name={name}
+          label={label}
+          placeholder={unset}
+          step={scale > 1 ? "any" : undefined}
+          defaultValue={qos[name] ? `${qos[name] / scale}` : ""}
+        />
+      ))}
+    </div>
+  );
+}
+
+export function qosValues(values: Values, before: Qos): Qos {
+  const entries = settingsFor(before).map(({ name, scale }) => [name, Math.ceil(values.number(name) * scale)] as const);
+  return Object.fromEntries(entries.filter(([, value]) => value > 0));
+}
+
 export function QosDialog({ detail: { volume, qos } }: { detail: VolumeDetail }) {
-  // The request replaces all settings, so those that were set elsewhere, such as bursts, also get a field.
-  const settings = [...new Set([...COMMON_SETTINGS.map(({ name }) => name), ...Object.keys(qos)])].map(qosSetting);
   async function save(values: Values) {
-    const entries = settings.map(({ name, scale }) => [name, Math.ceil(values.number(name) * scale)] as const);
-    await send("PUT", `${volumePath(volume.id)}/qos`, Object.fromEntries(entries.filter(([, value]) => value > 0)));
+    await send("PUT", `${volumePath(volume.id)}/qos`, qosValues(values, qos));
     return "Saved the QoS settings.";
   }
   return (
@@ -33,18 +58,7 @@ export function QosDialog({ detail: { volume, qos } }: { detail: VolumeDetail })
       <p>
         Requests to <Name>{volume.name}</Name> above a limit wait. Clear a field to remove its setting.
       </p>
-      <div class="fields">
-        {settings.map(({ name, label, scale, unset }) => (
-          <NumberField
-            key={name}
-            name={name}
-            label={label}
-            placeholder={unset}
-            step={scale > 1 ? "any" : undefined}
-            defaultValue={qos[name] ? `${qos[name] / scale}` : ""}
-          />
-        ))}
-      </div>
+      <QosFields qos={qos} />
     </FormDialog>
   );
 }

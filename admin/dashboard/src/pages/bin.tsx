@@ -1,10 +1,11 @@
 // Deleted volumes that can still be restored.
 import type { BinEntry } from "../api/schema";
+import { fullName } from "../components/batch";
 import { DialogButton } from "../components/dialog";
 import { Page } from "../components/layout";
 import { PagedList } from "../components/paged-list";
 import { Empty } from "../components/states";
-import { PurgeDialog, RestoreDialog } from "../dialogs/bin";
+import { PurgeDialog, PurgeManyDialog, RestoreDialog, RestoreManyDialog } from "../dialogs/bin";
 import { bytes, NONE, time } from "../format";
 import { useSession } from "../state/authentication";
 
@@ -19,6 +20,17 @@ const actions = (entry: BinEntry) => (
   </>
 );
 
+const selectionActions = (entries: BinEntry[]) => (
+  <>
+    <DialogButton class="small" dialog={<RestoreManyDialog entries={entries} />}>
+      Restore selected
+    </DialogButton>
+    <DialogButton class="small danger" dialog={<PurgeManyDialog entries={entries} />}>
+      Purge selected
+    </DialogButton>
+  </>
+);
+
 export function BinPage() {
   const { change_cluster } = useSession();
   return (
@@ -26,6 +38,7 @@ export function BinPage() {
       <PagedList<BinEntry>
         path="/bin"
         noun="deleted volumes"
+        selectable={change_cluster && { name: fullName, actions: selectionActions }}
         empty={
           <Empty icon="bin" title="The bin is empty">
             Volumes that are deleted with a retention period appear here.

@@ -5,7 +5,7 @@ import { Card, Page } from "../components/layout";
 import { Empty, Loaded } from "../components/states";
 import { Table } from "../components/table";
 import { count, number, time } from "../format";
-import { CapacityPanel, QuotaTiles } from "../panels/capacity";
+import { CapacityPanel, QuotaTiles, UsableSpacePanel } from "../panels/capacity";
 import { HealthPanel } from "../panels/health";
 import { PerformancePanel } from "../panels/performance";
 import { LOAD_COLUMNS, NAME_COLUMN } from "../panels/volume-columns";
@@ -86,11 +86,14 @@ export function OverviewPage({ overview }: { overview: Resource<Overview> }) {
             {cluster && <HealthPanel health={cluster.health} live={live} />}
             {!live && <h2>Last known state, from {time(stale_since ?? now)}</h2>}
             {cluster ? <ClusterTiles cluster={cluster} volumes={volumes} /> : <QuotaTiles quotas={quotas} />}
+            {cluster && (
+              <div class="columns">
+                <UsableSpacePanel />
+                <CapacityPanel capacity={cluster.capacity} />
+              </div>
+            )}
             <PerformancePanel path="/history" load={load} />
-            <div class="columns">
-              {cluster && <CapacityPanel capacity={cluster.capacity} />}
-              <BusiestVolumes volumes={busiest} />
-            </div>
+            <BusiestVolumes volumes={busiest} />
           </>
         )}
       </Loaded>

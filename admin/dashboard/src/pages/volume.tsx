@@ -17,7 +17,9 @@ import { LatencyPanel } from "../panels/latency";
 import { PerformancePanel } from "../panels/performance";
 import { SnapshotsPanel } from "../panels/snapshots";
 import { TreePanel } from "../panels/tree";
+import { AdministratorActions } from "../panels/volume-selection";
 import { useSession } from "../state/authentication";
+import { poolHref } from "../state/route";
 
 function Actions({ detail }: { detail: VolumeDetail }) {
   const { change_cluster } = useSession();
@@ -54,6 +56,7 @@ function Tags({ label, tags }: { label: string; tags: string[] }) {
 }
 
 function Summary({ detail: { volume, used, provision, qos, labels } }: { detail: VolumeDetail }) {
+  const { change_cluster } = useSession();
   const settings = Object.entries(qos).map(([name, value]) => {
     const { label, scale } = qosSetting(name);
     return `${label}: ${number(value / scale)}`;
@@ -66,13 +69,19 @@ function Summary({ detail: { volume, used, provision, qos, labels } }: { detail:
           Size: bytes(volume.size),
           "Raw space used": used === null ? null : bytes(used),
           Provisioning: provision && words(provision),
-          Pool: volume.pool,
+          Encryption: volume.encrypted ? "Encrypted" : "None",
+          Pool: volume.pool && <a href={poolHref(volume.pool)}>{volume.pool}</a>,
           Project: volume.project?.name,
           Type: volume.volume_type,
         }}
       />
       <Tags label="QoS" tags={settings} />
       <Tags label="Labels" tags={Object.entries(labels).map(([key, value]) => `${key}=${value}`)} />
+      {change_cluster && (
+        <div class="row">
+          <AdministratorActions volumes={[volume]} />
+        </div>
+      )}
     </section>
   );
 }

@@ -1,11 +1,56 @@
 // The space of the cluster, and the quotas of a project.
 import { usePoll } from "../api/poll";
-import type { Capacity, History, Quota } from "../api/schema";
+import type { Capacity, History, Pool, Quota } from "../api/schema";
 import { Chart } from "../components/chart";
 import { Badge, UsageBar } from "../components/indicators";
 import { Card, Facts } from "../components/layout";
 import { Loaded } from "../components/states";
 import { bytes, forecast, GIB, number, percent } from "../format";
+import { poolHref } from "../state/route";
+import { UsableBar } from "./pool-space";
+
+const POOLS_SHOWN = 4;
+
+export function UsableSpacePanel() {
+  const pools = usePoll<Pool[]>("/pools", 5);
+  const freeShare = ({ available, usable }: Pool) => (available ?? 0) / (usable || 1);
+  const fullest = (all: Pool[]) => all.toSorted((a, b) => freeShare(a) - freeShare(b)).slice(0, POOLS_SHOWN);
+  return (
+    <Card
+      title="Usable space"
+      subtitle="Without replicas and parity, fullest pool first"
+      actions={<a href="#/pools">All pools</a>}
+    >
+      <Loaded from={pools}>
+        {(all) =>
+          all.length === 0 ? (
+            <p>There is no pool yet.</p>
+          ) : (
+            fullest(all).map((pool) => (
+              <div class="stack tight" key={pool.name}>
+                <div class="heading">
+                  <div class="row">
+                    <a href={poolHref(pool.name)}>{pool.name}</a>
+                    <small>{pool.redundancy}</small>
+                  </div>
+                  <span>
+                    {bytes(pool.stored)} stored
+                    {pool.available !== null && (
+                      <>
+                        , <strong>{bytes(pool.available)} free</strong>
+                      </>
+                    )}
+                  </span>
+                </div>
+                <UsableBar pool={pool} />
+              </div>
+            ))
+          )
+        }
+      </Loaded>
+    </Card>
+  );
+}
 
 export function CapacityPanel({ capacity }: { capacity: Capacity }) {
   const { total, used, reserved, available, provisioned, growth_per_day, full_in_days } = capacity;

@@ -6,16 +6,19 @@ import type { IconName } from "../components/icon";
 import { AuditPage } from "../pages/audit";
 import { BackupsPage } from "../pages/backups";
 import { BinPage } from "../pages/bin";
+import { EncryptionPage } from "../pages/encryption";
 import { EventsPage } from "../pages/events";
 import { HostsPage } from "../pages/hosts";
 import { JobsPage } from "../pages/jobs";
 import { MirrorPage } from "../pages/mirror";
 import { MirrorsPage } from "../pages/mirrors";
 import { OverviewPage } from "../pages/overview";
+import { PoolPage } from "../pages/pool";
 import { PoolsPage } from "../pages/pools";
 import { ProjectsPage } from "../pages/projects";
 import { ProtectionPage } from "../pages/protection";
 import { SchedulesPage } from "../pages/schedules";
+import { ScrubsPage } from "../pages/scrubs";
 import { UsersPage } from "../pages/users";
 import { VolumePage } from "../pages/volume";
 import { VolumesPage } from "../pages/volumes";
@@ -25,6 +28,7 @@ interface Section {
   id: string;
   label: string;
   icon: IconName;
+  startsGroup?: true;
   forTenants?: true;
   ofIdentity?: true;
   page: (route: Route, overview: Resource<Overview>) => ComponentChildren;
@@ -39,7 +43,7 @@ const SECTIONS: Section[] = [
     page: (_, overview) => <OverviewPage overview={overview} />,
   },
   { id: "hosts", label: "Hosts and disks", icon: "hosts", page: () => <HostsPage /> },
-  { id: "pools", label: "Pools", icon: "pool", page: () => <PoolsPage /> },
+  { id: "pools", label: "Pools", icon: "pool", page: ({ id }) => (id ? <PoolPage encodedName={id} /> : <PoolsPage />) },
   {
     id: "volumes",
     label: "Volumes",
@@ -47,7 +51,8 @@ const SECTIONS: Section[] = [
     forTenants: true,
     page: ({ id, query }) => (id ? <VolumePage encodedId={id} /> : <VolumesPage pool={query.get("pool")} />),
   },
-  { id: "backups", label: "Backups", icon: "backup", forTenants: true, page: () => <BackupsPage /> },
+  { id: "bin", label: "Bin", icon: "bin", page: () => <BinPage /> },
+  { id: "backups", startsGroup: true, label: "Backups", icon: "backup", forTenants: true, page: () => <BackupsPage /> },
   {
     id: "mirrors",
     label: "Mirrors",
@@ -56,11 +61,12 @@ const SECTIONS: Section[] = [
   },
   { id: "schedules", label: "Schedules", icon: "schedule", page: () => <SchedulesPage /> },
   { id: "protection", label: "Protection", icon: "protection", page: () => <ProtectionPage /> },
-  { id: "bin", label: "Bin", icon: "bin", page: () => <BinPage /> },
-  { id: "jobs", label: "Jobs", icon: "job", forTenants: true, page: () => <JobsPage /> },
+  { id: "scrubs", label: "Scrubs", icon: "scrub", page: (_, overview) => <ScrubsPage now={overview.data?.now} /> },
+  { id: "encryption", label: "Encryption", icon: "lock", page: () => <EncryptionPage /> },
+  { id: "jobs", startsGroup: true, label: "Jobs", icon: "job", forTenants: true, page: () => <JobsPage /> },
   { id: "events", label: "Events", icon: "event", page: () => <EventsPage /> },
   { id: "audit", label: "Audit trail", icon: "audit", page: () => <AuditPage /> },
-  { id: "users", label: "Users", icon: "user", ofIdentity: true, page: () => <UsersPage /> },
+  { id: "users", startsGroup: true, label: "Users", icon: "user", ofIdentity: true, page: () => <UsersPage /> },
   { id: "projects", label: "Projects", icon: "project", ofIdentity: true, page: () => <ProjectsPage /> },
 ];
 

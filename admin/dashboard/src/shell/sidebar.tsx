@@ -27,10 +27,11 @@ export function Sidebar({ current }: { current: string }) {
         </button>
       </div>
       <nav aria-label="Sections">
-        {sectionsFor(session).map(({ id, label, icon }) => (
+        {sectionsFor(session).map(({ id, label, icon, startsGroup }) => (
           <a
             key={id}
             class="item"
+            data-starts-group={session.see_cluster && startsGroup}
             href={`#/${id}`}
             aria-current={id === current && "page"}
             onClick={() => setOpen(false)}
