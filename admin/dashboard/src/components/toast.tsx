@@ -41,10 +41,12 @@ export function ToastHost() {
 export function ActionButton({
   run,
   done,
+  class: size = "small",
   children,
 }: {
   run: () => Promise<unknown>;
   done: string;
+  class?: string;
   children: ComponentChildren;
 }) {
   const [busy, setBusy] = useState(false);
@@ -56,7 +58,7 @@ export function ActionButton({
       .finally(() => setBusy(false));
   }
   return (
-    <button class="small" aria-disabled={busy} onClick={click}>
+    <button class={size} aria-disabled={busy} onClick={click}>
       {children}
     </button>
   );

@@ -1,10 +1,11 @@
 // Putting a host into maintenance.
 import { send } from "../api/client";
+import { hostPath } from "../api/hosts";
 import { FormDialog, Name } from "../components/dialog";
 import { Checkbox, durationOption, SelectField, type Values } from "../components/form";
 import { DAY, HOUR } from "../format";
 
-export const maintenancePath = (host: string) => `/hosts/${encodeURIComponent(host)}/maintenance`;
+export const maintenancePath = (host: string) => `${hostPath(host)}/maintenance`;
 
 export function MaintenanceDialog({ host }: { host: string }) {
   async function enter(values: Values) {

@@ -3,12 +3,16 @@ import type { ComponentChildren } from "preact";
 import { useState } from "preact/hooks";
 import { usePoll } from "../api/poll";
 import type { Daemon, Host, Topology } from "../api/schema";
+import { DialogButton } from "../components/dialog";
 import { Badge, StateBadge } from "../components/indicators";
 import { Card, Page } from "../components/layout";
 import { Empty, Loaded } from "../components/states";
 import { type Column, Table } from "../components/table";
-import { capitalize, count, NONE } from "../format";
-import { daemonKind, HostPanel } from "../panels/host";
+import { InviteHostDialog } from "../dialogs/invite-host";
+import { capitalize, count } from "../format";
+import { daemonKind, HostLink, HostPanel } from "../panels/host";
+import { OtherHosts } from "../panels/other-hosts";
+import { useSession } from "../state/authentication";
 
 const DAEMON_COLUMNS: Column<Daemon>[] = [
   {
@@ -21,7 +25,7 @@ const DAEMON_COLUMNS: Column<Daemon>[] = [
     ),
   },
   { title: "Service", cell: ({ kind }) => daemonKind(kind) },
-  { title: "Host", cell: ({ host }) => host || NONE },
+  { title: "Host", cell: ({ host }) => <HostLink name={host} /> },
   { title: "State", cell: ({ up }) => <StateBadge state={up ? "up" : "down"} /> },
 ];
 
@@ -69,7 +73,7 @@ function HostMap({ topology: { hosts, daemons }, onlyProblems }: { topology: Top
   if (hosts.length === 0)
     return (
       <Empty icon="hosts" title="No disks">
-        Add one with <code>ashlar osd create</code> on its host.
+        Open a host's page to add one.
       </Empty>
     );
   if (shown.length === 0)
@@ -99,22 +103,31 @@ function HostMap({ topology: { hosts, daemons }, onlyProblems }: { topology: Top
 export function HostsPage() {
   const resource = usePoll<Topology>("/topology", 1);
   const [onlyProblems, setOnlyProblems] = useState(false);
-  const filter = (
-    <div class="segments" role="group" aria-label="Hosts to show">
-      <button aria-pressed={!onlyProblems} onClick={() => setOnlyProblems(false)}>
-        All
-      </button>
-      <button aria-pressed={onlyProblems} onClick={() => setOnlyProblems(true)}>
-        With problems
-      </button>
-    </div>
+  const { change_cluster } = useSession();
+  const actions = (
+    <>
+      <div class="segments" role="group" aria-label="Hosts to show">
+        <button aria-pressed={!onlyProblems} onClick={() => setOnlyProblems(false)}>
+          All
+        </button>
+        <button aria-pressed={onlyProblems} onClick={() => setOnlyProblems(true)}>
+          With problems
+        </button>
+      </div>
+      {change_cluster && (
+        <DialogButton class="primary" dialog={<InviteHostDialog />}>
+          Invite host
+        </DialogButton>
+      )}
+    </>
   );
   return (
-    <Page title="Hosts and disks" actions={filter}>
+    <Page title="Hosts and disks" actions={actions}>
       <Loaded from={resource}>
         {(topology) => (
           <>
             <HostMap topology={topology} onlyProblems={onlyProblems} />
+            <OtherHosts mapped={topology.hosts} />
             <Card title="Services">
               <Table label="Services" rows={topology.daemons} columns={DAEMON_COLUMNS} />
             </Card>

@@ -12,7 +12,7 @@ import { capitalize, count, sentence, time } from "../format";
 import { useSession } from "../state/authentication";
 
 /** Shows a message of the health report, in which backticks enclose commands. */
-function Prose({ text }: { text: string }) {
+export function Prose({ text }: { text: string }) {
   return (
     <>
       {sentence(useNamed(text))
@@ -44,7 +44,7 @@ function AffectedPool({ pool }: { pool: PoolHealth }) {
   );
 }
 
-function ProblemCard({ problem, live }: { problem: Problem; live: boolean }) {
+export function ProblemCard({ problem, live }: { problem: Problem; live: boolean }) {
   const { change_cluster } = useSession();
   return (
     <article class="card problem" data-tone={problem.severity}>

@@ -1,5 +1,6 @@
 // One host of the map, with its daemons and disks.
 import { send } from "../api/client";
+import { hostPath, osdPath } from "../api/hosts";
 import type { Daemon, Host, Osd, OsdCache } from "../api/schema";
 import { DialogButton } from "../components/dialog";
 import { Icon } from "../components/icon";
@@ -7,7 +8,7 @@ import { Badge, type Tone, UsageBar } from "../components/indicators";
 import { ActionButton } from "../components/toast";
 import { DrainDialog } from "../dialogs/drain";
 import { MaintenanceDialog, maintenancePath } from "../dialogs/maintenance";
-import { bytes, count, number, time, words } from "../format";
+import { bytes, count, NONE, number, time, words } from "../format";
 import { useSession } from "../state/authentication";
 import { totalIops } from "./volume-columns";
 
@@ -15,6 +16,49 @@ function condition(osd: Osd): { tone: Tone; label: string } {
   const problem = osd.problem && words(osd.problem.replace(/^(OSD|DISK)_/, "").toLowerCase());
   if (!osd.up) return { tone: "error", label: problem ?? "Down" };
   return problem ? { tone: "warning", label: problem } : { tone: "ok", label: "Up" };
+}
+
+export const HostLink = ({ name }: { name: string }) =>
+  name ? <a href={`#${hostPath(name)}`}>{name}</a> : <>{NONE}</>;
+export const OsdLink = ({ id }: { id: number }) => <a href={`#${osdPath(id)}`}>osd.{id}</a>;
+export const roleList = (roles: string) => roles.replaceAll(",", ", ") || NONE;
+
+export function OsdState({ osd }: { osd: Osd }) {
+  const { tone, label } = condition(osd);
+  return (
+    <span class="row">
+      <Badge tone={tone}>{label}</Badge>
+      {osd.placement !== "in" && <Badge tone="info">{words(osd.placement)}</Badge>}
+    </span>
+  );
+}
+
+export function DrainButton({ osd, host, class: size = "" }: { osd: Osd; host: string; class?: string }) {
+  return osd.placement === "in" ? (
+    <DialogButton class={size} dialog={<DrainDialog id={osd.id} host={host} />}>
+      Drain
+    </DialogButton>
+  ) : (
+    <ActionButton class={size} run={() => send("DELETE", `/osds/${osd.id}/drain`)} done={`Marked osd.${osd.id} in.`}>
+      Mark in
+    </ActionButton>
+  );
+}
+
+export function MaintenanceButton({ host, class: size = "" }: { host: Host; class?: string }) {
+  return host.maintenance_until === null ? (
+    <DialogButton class={size} dialog={<MaintenanceDialog host={host.name} />}>
+      Maintenance
+    </DialogButton>
+  ) : (
+    <ActionButton
+      class={size}
+      run={() => send("DELETE", maintenancePath(host.name))}
+      done={`Ended the maintenance of ${host.name}.`}
+    >
+      End maintenance
+    </ActionButton>
+  );
 }
 
 function Cache({ cache }: { cache: OsdCache }) {
@@ -31,27 +75,17 @@ function Cache({ cache }: { cache: OsdCache }) {
 function Disk({ osd, host }: { osd: Osd; host: string }) {
   const { change_cluster } = useSession();
   const name = `osd.${osd.id}`;
-  const { tone, label } = condition(osd);
-  const action =
-    osd.placement === "in" ? (
-      <DialogButton class="small" dialog={<DrainDialog id={osd.id} host={host} />}>
-        Drain
-      </DialogButton>
-    ) : (
-      <ActionButton run={() => send("DELETE", `/osds/${osd.id}/drain`)} done={`Marked ${name} in.`}>
-        Mark in
-      </ActionButton>
-    );
   return (
-    <li class="disk" data-tone={tone} aria-label={name}>
+    <li class="disk" data-tone={condition(osd).tone} aria-label={name}>
       <div class="heading">
         <div class="row">
-          <strong>{name}</strong>
-          <Badge tone={tone}>{label}</Badge>
-          {osd.placement !== "in" && <Badge tone="info">{words(osd.placement)}</Badge>}
+          <strong>
+            <OsdLink id={osd.id} />
+          </strong>
+          <OsdState osd={osd} />
           {osd.class && <Badge>{osd.class}</Badge>}
         </div>
-        {change_cluster && action}
+        {change_cluster && <DrainButton class="small" osd={osd} host={host} />}
       </div>
       <UsageBar label={`Used space of ${name}`} value={osd.used ?? 0} total={osd.size} />
       <small>
@@ -66,27 +100,14 @@ function Disk({ osd, host }: { osd: Osd; host: string }) {
 
 export function HostPanel({ host, daemons }: { host: Host; daemons: Daemon[] }) {
   const { change_cluster } = useSession();
-  const action =
-    host.maintenance_until === null ? (
-      <DialogButton class="small" dialog={<MaintenanceDialog host={host.name} />}>
-        Maintenance
-      </DialogButton>
-    ) : (
-      <ActionButton
-        run={() => send("DELETE", maintenancePath(host.name))}
-        done={`Ended the maintenance of ${host.name}.`}
-      >
-        End maintenance
-      </ActionButton>
-    );
   return (
     <section class="card host" aria-label={`Host ${host.name}`}>
       <div class="heading">
         <h2>
           <Icon name="hosts" />
-          {host.name}
+          <HostLink name={host.name} />
         </h2>
-        {change_cluster && action}
+        {change_cluster && <MaintenanceButton class="small" host={host} />}
       </div>
       {host.maintenance_until !== null && (
         <p>

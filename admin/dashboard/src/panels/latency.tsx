@@ -34,7 +34,7 @@ function Timing({ label, ms, longest }: { label: string; ms: number; longest: nu
 
 const longestOf = (items: { mean_ms: number }[]) => Math.max(...items.map((item) => item.mean_ms));
 
-function Stages({ stages }: { stages: Stage[] }) {
+export function Stages({ stages }: { stages: Stage[] }) {
   return (
     <>
       {stages.map(({ name, mean_ms }) => (

@@ -1,4 +1,4 @@
-// IOPS, throughput and latency of the cluster, a project or a volume.
+// IOPS, throughput and latency of the cluster, a project, a volume, a host or an OSD.
 import { useState } from "preact/hooks";
 import { usePoll } from "../api/poll";
 import type { History, Load } from "../api/schema";
@@ -19,7 +19,7 @@ const CHARTS = [
   { title: "Mean latency", unit: "latency", key: "latency_ms" },
 ] as const;
 
-export function PerformancePanel({ path, load }: { path: string; load: Load }) {
+export function PerformancePanel({ path, load, withSpace }: { path: string; load: Load; withSpace?: boolean }) {
   const [range, setRange] = useState<(typeof RANGES)[number]>(RANGES[0]);
   const history = usePoll<History>(`${path}?range=${range.id}`, range.refresh);
   const picker = (
@@ -32,10 +32,14 @@ export function PerformancePanel({ path, load }: { path: string; load: Load }) {
     </div>
   );
   return (
-    <Card title="Performance" actions={picker}>
+    <Card
+      title="Performance"
+      subtitle={withSpace && "Throughput includes replication, recovery and other background I/O"}
+      actions={picker}
+    >
       <Loaded from={history}>
         {(samples) => (
-          <div class="charts">
+          <div class={withSpace ? "columns" : "charts"}>
             {CHARTS.map(({ title, unit, key }) => (
               <Chart
                 key={key}
@@ -48,6 +52,20 @@ export function PerformancePanel({ path, load }: { path: string; load: Load }) {
                 ]}
               />
             ))}
+            {withSpace && (
+              <Chart
+                title="Raw space"
+                unit="bytes"
+                times={samples.time}
+                series={[
+                  {
+                    label: "Used",
+                    values: samples.used,
+                    now: samples.used.findLast((value) => value !== null) ?? null,
+                  },
+                ]}
+              />
+            )}
           </div>
         )}
       </Loaded>

@@ -8,10 +8,12 @@ import { BackupsPage } from "../pages/backups";
 import { BinPage } from "../pages/bin";
 import { EncryptionPage } from "../pages/encryption";
 import { EventsPage } from "../pages/events";
+import { HostPage } from "../pages/host";
 import { HostsPage } from "../pages/hosts";
 import { JobsPage } from "../pages/jobs";
 import { MirrorPage } from "../pages/mirror";
 import { MirrorsPage } from "../pages/mirrors";
+import { OsdPage } from "../pages/osd";
 import { OverviewPage } from "../pages/overview";
 import { PoolPage } from "../pages/pool";
 import { PoolsPage } from "../pages/pools";
@@ -26,6 +28,8 @@ import type { Route } from "../state/route";
 
 interface Section {
   id: string;
+  /** Another route that belongs to this section. */
+  alias?: string;
   label: string;
   icon: IconName;
   startsGroup?: true;
@@ -42,7 +46,16 @@ const SECTIONS: Section[] = [
     forTenants: true,
     page: (_, overview) => <OverviewPage overview={overview} />,
   },
-  { id: "hosts", label: "Hosts and disks", icon: "hosts", page: () => <HostsPage /> },
+  {
+    id: "hosts",
+    alias: "osds",
+    label: "Hosts and disks",
+    icon: "hosts",
+    page: ({ section, id }) => {
+      const Detail = section === "osds" ? OsdPage : HostPage;
+      return id ? <Detail encodedId={id} /> : <HostsPage />;
+    },
+  },
   { id: "pools", label: "Pools", icon: "pool", page: ({ id }) => (id ? <PoolPage encodedName={id} /> : <PoolsPage />) },
   {
     id: "volumes",

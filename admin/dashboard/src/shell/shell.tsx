@@ -41,7 +41,10 @@ export function Shell() {
   const session = useSession();
   const sections = sectionsFor(session);
   // A security administrator has no overview, and starts at the users.
-  const section = current.section === "overview" ? sections[0] : sections.find(({ id }) => id === current.section);
+  const section =
+    current.section === "overview"
+      ? sections[0]
+      : sections.find(({ id, alias }) => [id, alias].includes(current.section));
   // This interval adds to the time until a failure shows. The server answers from memory.
   const overview = usePoll<Overview>("/overview", session.see_volumes ? 0.5 : 30);
   const main = useRef<HTMLElement>(null);

@@ -7,7 +7,7 @@ import { promisify } from "node:util";
 import { expect } from "@playwright/test";
 
 const execute = promisify(execFile);
-const BINARY = process.env.ASHLAR ?? "../../target/release/ashlar";
+export const BINARY = process.env.ASHLAR ?? "../../target/release/ashlar";
 
 // Only node1 has a second disk, so only its disks can be drained.
 const OSDS = [
@@ -29,7 +29,7 @@ interface Status {
 }
 
 export class Cluster {
-  private readonly directory = mkdtempSync(join(tmpdir(), "ashlar-dashboard-"));
+  readonly directory = mkdtempSync(join(tmpdir(), "ashlar-dashboard-"));
   origin = "";
 
   async create() {
