@@ -15,6 +15,7 @@ import { bytes, number, words } from "../format";
 import { AttachmentsPanel } from "../panels/attachments";
 import { LatencyPanel } from "../panels/latency";
 import { PerformancePanel } from "../panels/performance";
+import { ProtectButtons } from "../panels/protect-buttons";
 import { SnapshotsPanel } from "../panels/snapshots";
 import { TreePanel } from "../panels/tree";
 import { AdministratorActions } from "../panels/volume-selection";
@@ -34,6 +35,7 @@ function Actions({ detail }: { detail: VolumeDetail }) {
         </DialogButton>
       )}
       <DialogButton dialog={<SnapshotDialog volume={volume} />}>Take snapshot</DialogButton>
+      <ProtectButtons volumes={[volume]} />
       <DialogButton dialog={<ExtendDialog volume={volume} />}>Extend</DialogButton>
       {change_cluster && <DialogButton dialog={<QosDialog detail={detail} />}>QoS</DialogButton>}
       <DialogButton class="danger" dialog={<DeleteVolumeDialog detail={detail} />}>

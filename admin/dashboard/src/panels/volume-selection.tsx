@@ -4,6 +4,7 @@ import { DialogButton } from "../components/dialog";
 import { DeleteManyDialog, QosManyDialog, SnapshotManyDialog } from "../dialogs/many-volumes";
 import { EncryptDialog, LabelDialog, MoveDialog, RekeyDialog } from "../dialogs/volume-changes";
 import { useSession } from "../state/authentication";
+import { ProtectButtons } from "./protect-buttons";
 
 /** A volume's own page has these too. */
 export function AdministratorActions({ volumes }: { volumes: Volume[] }) {
@@ -35,6 +36,7 @@ export function VolumeSelection({ volumes }: { volumes: Volume[] }) {
       <DialogButton class="small" dialog={<SnapshotManyDialog volumes={volumes} />}>
         Snapshot
       </DialogButton>
+      <ProtectButtons volumes={volumes} class="small" />
       {change_cluster && (
         <>
           <DialogButton class="small" dialog={<QosManyDialog volumes={volumes} />}>
