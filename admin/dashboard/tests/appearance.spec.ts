@@ -8,6 +8,8 @@ const PAGES = {
   Mirrors: "No mirrors",
   Schedules: "No schedules",
   Protection: "desk-2",
+  Scrubs: "No findings",
+  Encryption: "No master key",
   Bin: "The bin is empty",
   Jobs: "No jobs",
   Events: "osd.",

@@ -1,6 +1,7 @@
 // A real cluster of `ashlar up`, whose OSDs claim to be on three hosts.
 import { execFile, spawn } from "node:child_process";
 import { cpSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from "node:fs";
+import { open } from "node:fs/promises";
 import { tmpdir } from "node:os";
 import { basename, join } from "node:path";
 import { promisify } from "node:util";
@@ -90,6 +91,22 @@ export class Cluster {
     await this.run(`volume attach ${volume}`);
     await qemuIo(this.uri(volume), command);
     await this.run(`volume detach ${volume}`);
+  }
+
+  /** Writes to a new volume, and overwrites part of its first block on the disk of one OSD. */
+  async damage(volume: string, osd: number) {
+    // An OSD takes damage to its very last writes for a crash.
+    for (const offset of ["0", "4M", "8M"]) await this.io(volume, `write -P 9 ${offset} 4k`);
+    const { layers } = await this.json<{ layers: [number] }>(`volume show ${volume}`);
+    const path = join(this.directory, `osd.${osd}/disk`);
+    await this.run(`osd kill ${osd}`);
+    const block = Number(/at block (\d+)/.exec(await this.run("osd inspect", path, "chunk", `${layers[0]}/0`))?.[1]);
+    expect(block).toBeGreaterThan(0);
+    const disk = await open(path, "r+");
+    await disk.write("damage", block * 4096 + 100);
+    await disk.datasync();
+    await disk.close();
+    await this.recover();
   }
 
   /** Runs `body` while a client writes to an attached volume at a low rate. */
