@@ -45,7 +45,7 @@ export class Values {
 }
 
 /** Runs `action` on submission, once at a time. After a failure, the form keeps its input. */
-export function useSubmit(action: (values: Values) => Promise<void>) {
+export function useSubmit(action: (values: Values) => Promise<unknown>) {
   const [state, setState] = useState<{ busy: boolean; error?: string }>({ busy: false });
   function onSubmit(event: Event & { currentTarget: HTMLFormElement }) {
     event.preventDefault();

@@ -2,12 +2,17 @@
 import { useState } from "preact/hooks";
 import { usePoll } from "../api/poll";
 import type { Pool, Volume } from "../api/schema";
-import { count, number } from "../format";
+import { bytes, count, number } from "../format";
 import { type Option, SelectField } from "./form";
 import { Named } from "./named";
 import { Loaded } from "./states";
 
 const MATCHES_SHOWN = 6;
+
+const poolOption = ({ name, redundancy, available, encrypt }: Pool): Option => [
+  name,
+  `${name} (${redundancy}${encrypt ? ", encrypted" : ""}${available === null ? "" : `, ${bytes(available)} free`})`,
+];
 
 /** `none` labels the choice of no pool. */
 export function PoolPicker({
@@ -23,10 +28,16 @@ export function PoolPicker({
   const pools = usePoll<Pool[]>("/pools", 30);
   const first: Option[] = none ? [["", none]] : [];
   // A pool that was renamed stays in the list, so that saving a form does not replace it unnoticed.
-  const names = (list: Pool[]) => new Set([...list.map((pool) => pool.name), ...(chosen ? [chosen] : [])]);
+  const gone = (list: Pool[]) => (chosen && !list.some(({ name }) => name === chosen) ? [chosen] : []);
   return (
     <Loaded from={pools}>
-      {(list) => <SelectField {...field} defaultValue={chosen ?? undefined} options={[...first, ...names(list)]} />}
+      {(list) => (
+        <SelectField
+          {...field}
+          defaultValue={chosen ?? (none ? "" : "default")}
+          options={[...first, ...list.map(poolOption), ...gone(list)]}
+        />
+      )}
     </Loaded>
   );
 }

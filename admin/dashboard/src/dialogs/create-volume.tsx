@@ -5,16 +5,16 @@ import { usePoll } from "../api/poll";
 import type { Created } from "../api/schema";
 import { FormDialog } from "../components/dialog";
 import { SelectField, SizeField, TextField, type Values } from "../components/form";
+import { PoolPicker } from "../components/pickers";
 import { Loaded } from "../components/states";
 import { useSession } from "../state/authentication";
 import { navigate, volumeHref } from "../state/route";
 import { EncryptField } from "./encryption";
-import { PoolField } from "./pool-fields";
 
 function PoolFields() {
   return (
     <>
-      <PoolField />
+      <PoolPicker label="Pool" name="pool" />
       <SelectField
         label="Provisioning"
         name="provision"

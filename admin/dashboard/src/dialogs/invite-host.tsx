@@ -6,8 +6,8 @@ import { Copyable } from "../components/copyable";
 import { FormDialog, Name, ResultDialog } from "../components/dialog";
 import { Checkbox, durationOption, type Option, SelectField, TextField, type Values } from "../components/form";
 import { Notice } from "../components/indicators";
+import { PoolPicker } from "../components/pickers";
 import { DAY, HOUR, time } from "../format";
-import { PoolField } from "./pool-fields";
 
 const PURPOSES: Option[] = [
   ["default", "Storage host"],
@@ -55,7 +55,7 @@ export function InviteHostDialog() {
     <FormDialog title="Invite a host" verb="Invite" action={invite}>
       <TextField label="Name" name="name" hint="Letters, digits, dots, hyphens and underscores." required />
       <SelectField label="Purpose" name="purpose" options={PURPOSES} onChange={setPurpose} />
-      {purpose === "hypervisor" && <PoolField />}
+      {purpose === "hypervisor" && <PoolPicker label="Pool" name="pool" />}
       {purpose === "custom" && (
         <div class="stack tight" role="group" aria-label="Roles">
           {Object.entries(ROLES).map(([role, hint]) => (

@@ -2,8 +2,7 @@
 import { usePoll } from "../api/poll";
 import type { Pool, PoolDetail, PoolScopes, PoolSettings } from "../api/schema";
 import { durationOption, NumberField, type Option, SelectField, type Values } from "../components/form";
-import { Loaded } from "../components/states";
-import { bytes, DAY, HOUR } from "../format";
+import { DAY, HOUR } from "../format";
 import { EncryptField } from "./encryption";
 
 export const DOMAINS: Option[] = [
@@ -12,19 +11,6 @@ export const DOMAINS: Option[] = [
   ["rack", "Rack"],
   ["zone", "Zone"],
 ];
-
-export function PoolField() {
-  const pools = usePoll<Pool[]>("/pools", 30);
-  const option = ({ name, redundancy, available, encrypt }: Pool): Option => [
-    name,
-    `${name} (${redundancy}${encrypt ? ", encrypted" : ""}${available === null ? "" : `, ${bytes(available)} free`})`,
-  ];
-  return (
-    <Loaded from={pools}>
-      {(list) => <SelectField label="Pool" name="pool" defaultValue="default" options={list.map(option)} />}
-    </Loaded>
-  );
-}
 
 export function ScopeFields({ before }: { before?: PoolDetail }) {
   const scopes = usePoll<PoolScopes>("/pool-scopes", 30).data;

@@ -80,7 +80,8 @@ export function EditScheduleDialog({ schedule }: { schedule: Schedule }) {
   const kind = schedule.of_metadata ? "metadata" : action;
   const differs = (part: ScheduleSettings) =>
     Object.entries(part).some(
-      ([key, value]) => JSON.stringify(value ?? null) !== JSON.stringify(from[key as keyof ScheduleSettings]),
+      ([key, value]: [string, unknown]) =>
+        JSON.stringify(value ?? null) !== JSON.stringify(from[key as keyof ScheduleSettings]),
     );
 
   async function review(values: Values) {

@@ -5,9 +5,9 @@ import { runBatch, VolumeNames } from "../components/batch";
 import type { Volume } from "../api/schema";
 import { FormDialog } from "../components/dialog";
 import { TextArea, type Values } from "../components/form";
+import { PoolPicker } from "../components/pickers";
 import { count } from "../format";
 import { KeyBackupNotice } from "./encryption";
-import { PoolField } from "./pool-fields";
 
 const JOB_STARTED = "The data is copied in the background. The Jobs page shows the progress.";
 
@@ -73,7 +73,7 @@ export function MoveDialog({ volumes }: { volumes: Volume[] }) {
   const body = (values: Values) => ({ pool: values.text("pool") });
   return (
     <ChangeDialog volumes={volumes} verb="Move" route="migrate" body={body} done={JOB_STARTED}>
-      <PoolField />
+      <PoolPicker label="Pool" name="pool" />
       <p>A volume stays in use and keeps its snapshots. A clone gets its own copy of its parent's data.</p>
     </ChangeDialog>
   );

@@ -29,7 +29,7 @@ export const DISK_COLUMNS: Column<HostDisk>[] = [
 
 export function HostDisksPanel({ host, report }: { host: string; report: DiskReport }) {
   const { change_cluster } = useSession();
-  const scan = useSubmit(async () => void (await scanDisks(host)));
+  const scan = useSubmit(() => scanDisks(host));
   const error = scan.error ?? report.scan_error;
   const actions = change_cluster && (
     <>
