@@ -8,6 +8,7 @@ import { count, number, time } from "../format";
 import { CapacityPanel, QuotaTiles, UsableSpacePanel } from "../panels/capacity";
 import { HealthPanel } from "../panels/health";
 import { PerformancePanel } from "../panels/performance";
+import { SitesPanel } from "../panels/sites";
 import { LOAD_COLUMNS, NAME_COLUMN } from "../panels/volume-columns";
 
 interface TileProps {
@@ -92,6 +93,7 @@ export function OverviewPage({ overview }: { overview: Resource<Overview> }) {
                 <CapacityPanel capacity={cluster.capacity} />
               </div>
             )}
+            {cluster?.health.sites && <SitesPanel report={cluster.health.sites} />}
             <PerformancePanel path="/history" load={load} />
             <BusiestVolumes volumes={busiest} />
           </>
