@@ -32,8 +32,9 @@ PARTITIONS = "binary_id(ashlar::partitions)"
 UPGRADE = "(binary_id(ashlar::process) & test(/^upgrade::/))"
 HEALTH_FAULTS = "(binary_id(ashlar::process) & test(/^health_faults::/))"
 TWO_SITES = "(binary_id(ashlar::process) & test(/^mirrors::flapping_link::/))"
+STRETCHED = "(binary_id(ashlar::process) & test(/^hosts::sites::/))"
 KEY_SERVERS = "(binary_id(ashlar-kms::servers) | binary_id(ashlar::process) & test(/^key_stores::/))"
-OWN_STEPS = f"{PLANTS} | {TWO_SITES} | {PARTITIONS} | {UPGRADE} | {HEALTH_FAULTS} | {KEY_SERVERS}"
+OWN_STEPS = f"{PLANTS} | {TWO_SITES} | {STRETCHED} | {PARTITIONS} | {UPGRADE} | {HEALTH_FAULTS} | {KEY_SERVERS}"
 """The tests that are too slow for the gate's queue, or need other servers, and have a heavy step each."""
 
 # Whole modules, so that a new test runs on erasure-coded pools unless it is named below.
@@ -353,6 +354,15 @@ def heavy_steps(numbers: Numbers) -> list[Step]:
             inputs=PROCESS_TESTS,
             watches=CLUSTER_TESTS.plus("cli/tests/partitions"),
             seconds=125,
+        ),
+        Step(
+            "stretched",
+            heavy,
+            "a stretched pool loses each site, the link and the witness",
+            nextest(numbers, STRETCHED),
+            inputs=PROCESS_TESTS.plus("docs/guide/sites.md"),
+            watches=CLUSTER_TESTS.plus("cli/tests/process/hosts/sites"),
+            seconds=300,
         ),
         Step(
             "two-sites",

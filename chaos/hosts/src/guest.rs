@@ -56,14 +56,21 @@ fn lock(shared: &Mutex<Shared>) -> MutexGuard<'_, Shared> {
 }
 
 impl Guest {
+    pub const VOLUME_BYTES: u64 = CHUNKS * CHUNK_BYTES as u64;
+
     /// On a new volume with this number.
     pub fn start(cluster: &Cluster, volume: u64, gateway: u8, load: Load) -> Result<Guest> {
-        let (export, shared) = (format!("guest-{volume}"), Arc::<Mutex<Shared>>::default());
-        cluster.volume(&export, CHUNKS * u64::from(CHUNK_BYTES), gateway)?;
-        let (socket, oracle) = (cluster.nbd_socket(gateway), Oracle::new(volume));
+        let export = format!("guest-{volume}");
+        cluster.volume(&export, Guest::VOLUME_BYTES, gateway)?;
+        Ok(Guest::connect(cluster.nbd_socket(gateway), export, volume, load))
+    }
+
+    /// Like [`Guest::start`], on an empty volume that is already attached.
+    pub fn connect(socket: PathBuf, export: String, volume: u64, load: Load) -> Guest {
+        let (oracle, shared) = (Oracle::new(volume), Arc::<Mutex<Shared>>::default());
         let work =
             Work { socket, export, load, oracle, dice: Dice(volume), stamp: Stamp::default(), shared: shared.clone() };
-        Ok(Guest { shared, thread: Some(std::thread::spawn(|| work.run())) })
+        Guest { shared, thread: Some(std::thread::spawn(|| work.run())) }
     }
 
     /// Until so many more requests are answered; fails with what the guest has found wrong.

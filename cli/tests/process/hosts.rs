@@ -3,6 +3,8 @@
 mod ca;
 mod hypervisor;
 mod keys;
+mod sites;
+mod witness;
 
 use crate::support::cluster::{Cluster, Daemons, free_port};
 use crate::support::nbd::Nbd;
