@@ -214,6 +214,7 @@ def gate_steps(numbers: Numbers) -> list[Step]:
         ),
         *simulation("simulator-0", gate, "simulator", seeds[:GATE_SEEDS]),
         *simulation("simulator-ec-0", gate, "simulator", coded_seeds[: GATE_SEEDS // 20], "--ec"),
+        *simulation("sites-sample", gate, None, seeds[: GATE_SEEDS // 10], "--aim", "sites"),
         mirror_simulation("mirror-sample", gate, "500 seeds", numbers, 500),
         mirror_simulation("mirror-plants", gate, "with each planted bug", numbers, 5000, "--find-plants"),
         Step(
@@ -481,7 +482,7 @@ def requested_steps() -> list[Step]:
         ("cargo-install", "cargo install --git on Debian 13", ("tests/installation/cargo-install",)),
     )
     steps += [Step(name, Tier.ON_REQUEST, about, command, needs_build=False) for name, about, command in own_builds]
-    for aim in ("cluster", "splits", "shares", "lost-blocks", "flash", "moving-snapshots", "new-keys"):
+    for aim in ("cluster", "splits", "shares", "lost-blocks", "flash", "moving-snapshots", "new-keys", "sites"):
         steps += simulation(f"aim-{aim}", Tier.ON_REQUEST, "aims", range(2000), "--aim", aim)
     for aim in ("stripes", "isolate-primary", "joiner", "power-loss", "lost-blocks", "lost-shards"):
         steps += simulation(f"aim-ec-{aim}", Tier.ON_REQUEST, "aims", range(2000), "--ec", "--aim", aim)
