@@ -20,6 +20,8 @@ use utoipa::ToSchema;
 pub struct DiskAdoption {
     /// The disk's `id` from a scan.
     id: String,
+    /// The OSDs that the administrator expects on it. A host's own report must not decide which OSDs it may take.
+    osds: Vec<u32>,
 }
 
 /// Has either `disk` or `osd`.
@@ -59,6 +61,7 @@ pub async fn adopt_disk(
     // A fresh scan keeps an OSD from being taken from its host for an agent that is down, or a disk that has left.
     let report = agent::scan(admin, &name).await?;
     let disk = report.disks.iter().find(|disk| disk.id == adoption.id && disk.usage == DiskUsage::Adoptable);
+    let disk = disk.filter(|disk| disk.osds == adoption.osds);
     let disk =
         disk.ok_or_else(|| Error::conflict("This disk cannot be adopted, or has changed. Scan the disks again."))?;
     let state = admin.monitor.current_cluster().await?;

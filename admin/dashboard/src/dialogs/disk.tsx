@@ -150,8 +150,10 @@ export function AdoptDiskDialog({ host }: { host: string }) {
     id,
     `osd.${osds.join(", osd.")} on ${device}`,
   ]);
-  const adopt = async (values: Values) =>
-    (await send<DiskChange>("POST", `${hostPath(host)}/adoptions`, { id: values.text("disk") })).message;
+  async function adopt(values: Values) {
+    const { id, osds } = withUsage("adoptable").find((disk) => disk.id === values.text("disk")) ?? {};
+    return (await send<DiskChange>("POST", `${hostPath(host)}/adoptions`, { id, osds })).message;
+  }
   return (
     <FormDialog title="Adopt a disk" verb="Adopt" action={adopt} disabled={options.length === 0}>
       <p>
