@@ -10,7 +10,6 @@ use crate::setup::invitations::{Invited, LIFETIME};
 use crate::{cluster, process};
 use ashlar_admin_api::deployment::{Deployment, Error, ErrorCode, HostRemovalPlan, JoinCommand, NewHost, Procedure};
 use ashlar_health::placement::copies_on;
-use ashlar_trust::Role;
 use ashlar_types::control::ControlRequest;
 use ashlar_types::recovery::RecoveryStatus;
 use ashlar_types::{Name, OsdId};
@@ -102,7 +101,7 @@ async fn plan_removal(control: &ControlClient, name: &Name, force: bool) -> Resu
             .filter(|id| !drained.contains(id))
             .map(|id| copies_on(&host.view, *id))
             .sum(),
-        has_ca_key: host.record.is_some_and(|record| record.value.roles.contains(&Role::Mds)),
+        has_ca_key: host.record.is_some_and(|record| record.value.has_ca_key()),
     })
 }
 

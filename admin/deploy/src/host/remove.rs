@@ -15,6 +15,7 @@ use ashlar_trust::hosts::{HOSTS, MOVED_OSDS, RENAMED};
 use ashlar_types::control::{ControlError, ControlRequest, ServiceStatus};
 use ashlar_types::layout::OsdChange;
 use ashlar_types::records::RecordsChange;
+use ashlar_types::sites::SiteChange;
 use ashlar_types::view::ClusterView;
 use ashlar_types::{Level, MdsId, Name, OsdId, Revision, format_bytes};
 use ashlar_wire_control::ControlClient;
@@ -196,6 +197,10 @@ pub async fn remove_osds(control: &ControlClient, host: &Inventory, force: bool)
 /// Deletes the host's gateways, its monitoring records and mutes, and finally its record. The revocation stays.
 pub async fn forget(control: &ControlClient, host: &Inventory) -> Result<(), DeployError> {
     let name = &host.name;
+    if host.view.layout.as_ref().is_some_and(|layout| layout.sites.hosts.contains_key(name.as_str())) {
+        let unplace = SiteChange::PlaceHost { host: name.to_string(), zone: String::new() };
+        control.request(ControlRequest::SiteChange(Box::new(unplace))).await?;
+    }
     let mut subjects = vec![name.to_string()];
     subjects.extend(host.osds.iter().map(ToString::to_string));
     subjects.extend(host.front_ends.iter().map(ToString::to_string));
