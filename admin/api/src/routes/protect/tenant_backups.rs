@@ -72,6 +72,6 @@ async fn find(call: &Call, id: &str) -> Result<(VolumeApi, Arc<Backup>)> {
 async fn of_project(call: &Call, id: &str) -> Result<(VolumeApi, Arc<Volume>)> {
     match Target::find(call, id).await? {
         Target::Project(api, volume) => Ok((api, volume)),
-        Target::Cluster(name) => Err(Error::invalid(format!("No project has a volume {name}."))),
+        Target::Cluster(name) => Err(Error::not_found("project volume", name.as_str())),
     }
 }
