@@ -70,6 +70,7 @@ const BOOKKEEPING: &[(&str, &str)] = &[
     ("former-name/", "update the names of deleted objects"),
     ("project-name/", "record the name of a project"),
     ("trust-first-admin", "record that the first administrator is set up"),
+    ("default-mirror-endpoint", "choose the API instance for new mirror peers"),
     ("instance/", "record that an API instance is active"),
 ];
 
