@@ -4,6 +4,7 @@ use 5.036;
 
 use JSON qw(decode_json encode_json);
 
+use PVE::QemuServer::BlockJob;
 use PVE::Storage;
 
 local $ENV{PATH} = '/usr/sbin:/usr/bin';
@@ -14,6 +15,7 @@ while (my $line = STDIN->getline()) {
     my ($function, @arguments) = decode_json($line)->@*;
     my $taint = substr $line, 0, 0;
     @arguments = map { defined && !ref ? "$_$taint" : $_ } @arguments;
-    my $result = eval { [PVE::Storage->can($function)->(PVE::Storage::config(), @arguments)] };
+    my $code = PVE::Storage->can($function) // PVE::QemuServer::BlockJob->can($function);
+    my $result = eval { [$code->(PVE::Storage::config(), @arguments)] };
     say encode_json($result ? { result => $result } : { error => "$@" });
 }

@@ -10,7 +10,7 @@ from manual.pages import FENCE, ROOT
 from .node import CLUSTER, LOGS, PVE1, PVE2, shell
 
 MOUNTS = """
-mkdir -p etc/{pve,ashlar} lib/{ashlar,vz}
+mkdir -p etc/{pve,ashlar} lib/{ashlar,ashlar-proxmox,vz}
 mount -t overlay -o "lowerdir=$1:/usr" overlay /usr
 mount -t overlay -o lowerdir=etc:/etc overlay /etc
 mount --bind lib /var/lib

@@ -4,8 +4,6 @@ import itertools
 import unittest
 from pathlib import Path
 
-from cloud.processes import wait_until
-
 from .node import PVE1, FailedError, Node, ashlar
 
 MIB = 1 << 20
@@ -20,12 +18,12 @@ def holders(volid: str) -> list[str]:
     return sorted(it["gateway"] for it in ashlar("volume", "show", volume(volid))["attachments"])
 
 
-def wait_for_client(volid: str) -> None:
-    wait_until("the gateway's report", lambda: any(it["clients"] for it in ashlar("attach", "list", volume(volid))))
-
-
 def listed(vmid: int) -> dict[str, int]:
     return {it["volid"]: it["size"] for it in PVE1.call("vdisk_list", "tank", vmid)["tank"]}
+
+
+def stream(data: bytes) -> bytes:
+    return len(data).to_bytes(8, "little") + data
 
 
 def write(volid: str, data: bytes) -> None:
@@ -46,6 +44,12 @@ class Case(unittest.TestCase):
 
     def allocate(self, kib: int = 1024, suffix: str | None = None, storage: str = "tank") -> str:
         return str(PVE1.call("vdisk_alloc", storage, self.vmid, "raw", suffix and f"vm-{self.vmid}-{suffix}", kib))
+
+    def wrap_command(self, script: str) -> None:
+        """Replaces `ashlar` on pve1 with a script, which finds the binary at ./real."""
+        Path("wrapper").write_text(f"#!/bin/bash\n{script}\n")
+        PVE1.shell("chmod +x wrapper; touch real; mount -B /usr/bin/ashlar real; mount -B wrapper /usr/bin/ashlar")
+        self.addCleanup(PVE1.shell, "umount /usr/bin/ashlar real")
 
     def assert_refused(self, reason: str, function: str, *arguments: object, node: Node = PVE1) -> None:
         self.assertRaisesRegex(FailedError, reason, node.call, function, *arguments)

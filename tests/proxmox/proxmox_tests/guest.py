@@ -19,12 +19,28 @@ def blockdev(node: Node, volid: str, name: str) -> dict[str, object]:
     return {"driver": "raw", "node-name": name, "file": node.call("qemu_blockdev_options", volid, "10.0", {})}
 
 
+def disk_options(node: Node, volid: str, is_legacy: bool) -> list[str]:
+    """Returns the options of qemu-server, which uses -drive for machine versions below 10.0."""
+    if is_legacy:
+        node.call("activate_volumes", [volid])
+        return ["-drive", f"file={node.call('path', volid)},if=none,id=disk,format=raw,aio=threads,detect-zeroes=on"]
+    top = {"driver": "throttle", "node-name": "disk", "throttle-group": "limits", "file": blockdev(node, volid, "raw")}
+    return ["-object", "throttle-group,id=limits", "-blockdev", json.dumps(top)]
+
+
 class Guest:
-    def __init__(self, node: Node, volid: str, *options: str) -> None:
+    def __init__(self, node: Node, vmid: int, volid: str, *options: str, is_legacy: bool = False) -> None:
         self._console = LOGS / f"guest-{next(_numbers)}.log"
         command = [
             *(*node.enter, *bare_qemu(), "-m", "16", "-debugcon", f"file:{self._console}", *options),
-            *("-blockdev", json.dumps(blockdev(node, volid, "disk")), "-device", "virtio-blk-pci,drive=disk,id=vda"),
+            *(
+                "-pidfile",
+                f"/run/qemu-server/{vmid}.pid",
+                "-qmp",
+                f"unix:/run/qemu-server/{vmid}.qmp,server=on,wait=off",
+            ),
+            *disk_options(node, volid, is_legacy),
+            *("-object", "iothread,id=io", "-device", "virtio-blk-pci,drive=disk,id=vda,iothread=io"),
         ]
         ours, theirs = socket.socketpair()
         with ours, theirs:

@@ -3,7 +3,7 @@
 import json
 import os
 import subprocess
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from pathlib import Path
 from typing import Any
 
@@ -13,8 +13,8 @@ CLUSTER = Path.home() / ".ashlar"
 LOGS = Path(os.environ["LOGS"])
 BOOT = """
 hostname "$1"
-for directory in /etc/ashlar /var/lib/ashlar /run; do mount -t tmpfs -o mode=755 tmpfs $directory; done
-mkdir /run/lock
+for directory in /etc/ashlar /var/lib/ashlar{,-proxmox} /run; do mount -t tmpfs -o mode=755 tmpfs $directory; done
+mkdir /run/{lock,qemu-server}
 echo ready
 exec storage-calls.pl
 """
@@ -61,6 +61,17 @@ class Node:
             raise FailedError(problems + reply.get("error", ""))
         return next(iter(reply["result"]), None)
 
+    def start_task(self, function: str, *arguments: object) -> subprocess.Popen[str]:
+        """Begins a call in a process of its own, which ends when its input is closed."""
+        command = [*self.enter, "storage-calls.pl"]
+        task = subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True)
+        print(json.dumps([function, *arguments]), file=task.stdin, flush=True)
+        return task
+
+    def poll_status_until(self, is_done: Callable[[], bool]) -> None:
+        """Does the work of pvestatd."""
+        wait_until("the clean-up", lambda: self.shell("pvesm status --storage tank") and is_done())
+
     def signal(self, unit: str, signal: str) -> None:
         self.shell('kill -s "$2" "$(<"/run/$1.pid")"', unit, signal)
 
@@ -72,8 +83,11 @@ class Node:
         self.kill("ashlar-gateway")
         self.shell("systemctl enable --now ashlar-gateway")
 
+    def restart_gateway(self) -> None:
+        self.shell("systemctl stop ashlar-gateway; systemctl enable --now ashlar-gateway")
+
     def wait_for_gateway(self) -> None:
-        wait_until("the gateway", lambda: any(it["name"] == self.name and it["up"] for it in ashlar("gateway", "list")))
+        wait_until("the gateway", lambda: self.shell("ashlar gateway disconnect none --dry-run || true"))
 
     def own(self, vmid: int, config: str, kind: str = "qemu-server") -> None:
         """Moves a guest's configuration to this node, and replaces its text."""

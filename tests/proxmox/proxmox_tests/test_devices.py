@@ -25,7 +25,13 @@ class Devices(Case):
         self.assertEqual(self.map(PVE1, disk), device)
         PVE1.shell(f"mkfs.ext4 -q {device}; head -c 1M /dev/urandom >file")
         self.mount(PVE1, device, "root")
-        self.assert_refused("is in use", "volume_resize", disk, 32 * MIB, 0)
+        PVE1.call("volume_resize", disk, 24 * MIB, 0)
+        self.assertEqual(PVE1.call("map_volume", disk), device)
+        self.assertEqual(PVE1.shell(f"blockdev --getsize64 {device}"), str(24 * MIB))
+        # Some kernels forbid writes to a mounted device.
+        PVE1.shell('qemu-io -f raw -c "write -s file 23M 1M" "$1"', PVE1.call("path", disk))
+        PVE1.shell(f"dd if={device} bs=1M skip=23 iflag=direct | cmp - file")
+        self.assert_refused("is in use", "deactivate_volumes", [disk])
         PVE1.crash_gateway()
         PVE1.shell("cp file root; fsfreeze --freeze root")
         try:
@@ -63,10 +69,11 @@ class Devices(Case):
         self.assertEqual(read(disk), bytes(8 * MIB))
 
     def test_a_killed_daemon_is_replaced(self):
-        disk = self.allocate()
+        disk = self.allocate(1025)
         PVE1.shell(f"echo kept | dd of={self.map(PVE1, disk)} conv=fsync")
         PVE1.kill(f"ashlar-map-{volume(disk)}.service")
         self.assertEqual(PVE1.shell(f"head -c 4 {self.map(PVE1, disk)}"), "kept")
+        self.assertEqual(PVE1.shell(f"cat {self.map(PVE1, disk)} | wc -c"), str(1025 * 1024))
         self.assert_deactivates(PVE1, disk)
         self.assertNotIn(volume(disk), PVE1.shell("losetup"))
 

@@ -5,7 +5,7 @@ from pathlib import Path
 
 from cloud.processes import wait_until
 
-from .case import MIB, Case, holders, read, volume, wait_for_client, write
+from .case import MIB, Case, holders, read, volume, write
 from .guest import Guest, blockdev
 from .node import PVE1, PVE2, FailedError, ashlar
 
@@ -24,19 +24,83 @@ class Guests(Case):
         PVE1.own(self.vmid, self.config)
         return disk
 
-    def start(self, node, disk, *options):
-        guest = Guest(node, disk, *options)
+    def start(self, node, disk, *options, is_legacy=False):
+        guest = Guest(node, self.vmid, disk, *options, is_legacy=is_legacy)
         self.addCleanup(guest.kill)
         if "-incoming" not in options:
             guest.verify()
         return guest
 
+    def assert_survives_restarts(self, guest: Guest) -> None:
+        for restart in (
+            lambda: PVE1.shell("systemctl reload ashlar-gateway"),
+            PVE1.restart_gateway,
+            PVE1.crash_gateway,
+        ):
+            restart()
+            guest.verify()
+
+    def assert_grows(self, guest: Guest, disk: str) -> None:
+        for size, state in ((2 * MIB, "stop"), (3 * MIB, "cont")):
+            guest.execute(state)
+            PVE1.call("volume_resize", disk, size, 1)
+            node = guest.execute("query-block")[0]["inserted"]["node-name"]
+            guest.execute("block_resize", {"node-name": node, "size": size})
+            self.assertEqual(guest.execute("query-block")[0]["inserted"]["image"]["virtual-size"], size)
+            command = f'qemu-io -d vda/virtio-backend "write -q -P 7 {size - 512} 512"'
+            guest.execute("human-monitor-command", {"command-line": command})
+            self.assertEqual(read(disk)[size - 512 :], b"\7" * 512)
+        guest.verify()
+
+    def test_the_disk_of_an_idle_or_busy_guest_grows(self) -> None:
+        self.assert_refused("does not respond", "volume_resize", disk := self.install(), 4 * MIB, 1)
+        self.assert_grows(self.start(PVE1, disk), disk)
+
+    def test_an_old_machine_version_survives_restarts_and_grows_also_after_a_disk_move(self) -> None:
+        guest = self.start(PVE1, disk := self.install(), is_legacy=True)
+        self.assert_survives_restarts(guest)
+        self.assert_grows(guest, disk)
+        PVE1.call("activate_volumes", [new := self.allocate(3 * 1024)])
+        # blkdebug opens the rest of its path as the filter zeroinit of Proxmox's QEMU does.
+        target = {"target": "blkdebug::" + PVE1.call("mirror_target", new), "mode": "existing", "format": "raw"}
+        self.move(guest, "drive-mirror", target)
+        PVE1.call("vdisk_free", disk)
+        self.assert_survives_restarts(guest)
+
+    def move(self, guest: Guest, command: str, target: dict[str, str]) -> None:
+        guest.execute(command, {"job-id": "move", "device": "disk", "sync": "full", **target})
+        wait_until("the copy", lambda: guest.execute("query-block-jobs")[0]["ready"])
+        guest.execute("job-complete", {"id": "move"})
+        wait_until("the switch", lambda: not guest.execute("query-block-jobs"))
+        guest.verify()
+
+    def test_an_idle_guest_keeps_its_disk_before_it_has_reconnected(self) -> None:
+        guest = self.start(PVE1, disk := self.install())
+        guest.execute("stop")
+        PVE1.crash_gateway()
+        PVE1.wait_for_gateway()
+        self.assert_refused("is in use", "deactivate_volumes", [disk])
+        guest.execute("cont")
+        guest.verify()
+
+    def test_a_guest_resumes_from_a_snapshot_with_ram(self) -> None:
+        guest = self.start(PVE1, disk := self.install())
+        # Only Proxmox's QEMU writes this stream to a volume by itself.
+        guest.execute("migrate", {"uri": "file:ram"})
+        wait_until("the saved state", lambda: guest.execute("query-status")["status"] == "postmigrate")
+        write(state := self.allocate(8 * 1024, "state-live"), Path("ram").read_bytes())
+        PVE1.call("volume_snapshot", disk, "live")
+        PVE1.call("deactivate_volumes", [state])
+        guest.execute("cont")
+        guest.verify()
+        guest.kill()
+        PVE1.call("volume_snapshot_rollback", disk, "live")
+        Path("restored").write_bytes(read(state, node=PVE2))
+        self.start(PVE2, disk, "-incoming", "file:restored").verify()
+
     def test_gateway_restarts_and_snapshots_cause_no_error(self):
         guest = self.start(PVE1, disk := self.install())
-        PVE1.shell("systemctl reload ashlar-gateway")
-        guest.verify()
-        PVE1.crash_gateway()
-        guest.verify()
+        self.assert_survives_restarts(guest)
         before = guest.writes()
         PVE1.call("volume_snapshot", disk, "live")
         self.assertIn(counter(read(disk, "live")), range(before, guest.writes() + 2))
@@ -46,10 +110,8 @@ class Guests(Case):
     def test_a_running_guest_keeps_its_disk(self):
         guest = self.start(PVE1, disk := self.install())
         PVE1.call("volume_snapshot", disk, "live")
-        wait_for_client(disk)
         self.assert_refused("is in use", "deactivate_volumes", [disk])
         self.assert_refused("is in use", "vdisk_free", disk)
-        self.assert_refused("shut the guest down", "volume_resize", disk, 2 * MIB, 1)
         for call in (("activate_volumes", [disk]), ("vdisk_free", disk), ("volume_snapshot_rollback", disk, "live")):
             self.assert_refused("no guest of this node", *call, node=PVE2)
         PVE2.call("deactivate_volumes", [disk])
@@ -125,11 +187,7 @@ class Guests(Case):
         write(local := "local:999/vm-999-disk-0.raw", BOOT_SECTOR)
         guest = self.start(PVE1, local)
         guest.execute("blockdev-add", blockdev(PVE1, disk := self.allocate(), "new"))
-        guest.execute("blockdev-mirror", {"job-id": "move", "device": "disk", "target": "new", "sync": "full"})
-        wait_until("the copy", lambda: guest.execute("query-block-jobs")[0]["ready"])
-        guest.execute("job-complete", {"id": "move"})
-        wait_until("the switch", lambda: not guest.execute("query-block-jobs"))
-        guest.verify()
+        self.move(guest, "blockdev-mirror", {"target": "new"})
         guest.kill()
         self.assertIn(counter(read(disk)) - guest.writes(), range(2))
 

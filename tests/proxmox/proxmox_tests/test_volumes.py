@@ -1,25 +1,22 @@
 """The operations on disks of guests that do not run."""
 
+import json
 import os
 import signal
-import subprocess
+import time
 from pathlib import Path
 
 from cloud.processes import wait_until
 
-from .case import MIB, Case, holders, listed, read, volume, write
+from .case import MIB, Case, holders, listed, read, stream, volume, write
 from .node import CLUSTER, PVE1, PVE2, FailedError, ashlar
 
 OLD, NEW = os.urandom(MIB), os.urandom(MIB)
 
 
-def stream(data):
-    return len(data).to_bytes(8, "little") + data
-
-
 class Volumes(Case):
     def test_sizes_are_exact_and_calls_can_be_repeated(self):
-        sizes = {None: 528, "cloudinit": 4096, "state-before_upgrade": 1025, "fleece-0": 1}
+        sizes = {None: 528, "tpm": 4096, "cloudinit": 4096, "state-before_upgrade": 1025, "fleece-0": 1}
         disks = {self.allocate(kib, suffix): kib * 1024 for suffix, kib in sizes.items()}
         self.assertRaisesRegex(FailedError, "exists", self.allocate, 4096, "cloudinit")
         self.assertEqual(listed(self.vmid), disks)
@@ -91,25 +88,28 @@ class Volumes(Case):
         PVE2.shell('pvesm import "$1" raw+size stream --allow-rename 1', disk)
         self.assertEqual([read(it) for it in listed(self.vmid)], [NEW, data, NEW])
 
-    def test_a_truncated_or_killed_import_leaves_no_usable_disk(self):
-        disk = f"tank:vm-{self.vmid}-disk-0"
-        half = stream(8 * OLD)[: 4 * MIB]
-        Path("stream").write_bytes(half)
-        self.assertRaisesRegex(FailedError, "cannot import", PVE1.shell, 'pvesm import "$1" raw+size stream', disk)
-        self.assertEqual(listed(self.vmid), {})
-        command = [*PVE1.enter, "pvesm", "import", disk, "raw+size", "-"]
-        with subprocess.Popen(command, stdin=subprocess.PIPE, process_group=0) as process:
-            process.stdin.write(half)
-            process.stdin.flush()
-            wait_until("the import", lambda: listed(self.vmid) and holders(disk))
-            os.killpg(process.pid, signal.SIGKILL)
-        self.assert_refused("attached to import", "activate_volumes", [disk])
-        PVE1.call("vdisk_free", disk)
-        self.assertEqual(listed(self.vmid), {})
+    def test_an_import_stays_thin(self) -> None:
+        Path("stream").write_bytes(stream(data := bytes(16 * MIB) + OLD + NEW[:1024]))
+        PVE1.shell('cat stream | pvesm import "$1" raw+size -', disk := f"tank:vm-{self.vmid}-disk-0")
+        self.assertEqual((holders(disk), read(disk)), ([], data))
+        extents = json.loads(PVE1.shell('qemu-img map -f raw --output=json "$1"', PVE1.call("path", disk)))
+        self.assertLess(sum(it["length"] for it in extents if it["data"]), 5 * MIB)
 
     def test_bad_input_changes_nothing(self):
         disk = self.allocate()
-        for text in ("a b", "$(touch x)", "a;b", "a@b", "../a", "a,b=c", "a?socket=x", "a\n", "--force", "é"):
+        for text in (
+            "a b",
+            "$(touch x)",
+            "a;b",
+            "a@b",
+            "../a",
+            "acme/orders",
+            "a,b=c",
+            "a?socket=x",
+            "a\n",
+            "--force",
+            "é",
+        ):
             self.assertRaisesRegex(FailedError, "invalid volume name", self.allocate, 4, text)
             self.assert_refused("invalid volume name", "rename_volume", disk, self.vmid, text)
             self.assert_refused("invalid snapshot name", "volume_snapshot", disk, text)
@@ -122,13 +122,17 @@ class Volumes(Case):
         self.assertRaisesRegex(FailedError, "does not exist", PVE1.shell, "pvesm add ashlar other --pool missing")
         self.assertRaisesRegex(FailedError, "always shared", PVE1.shell, "pvesm set tank --shared 0")
 
-    def test_pools_have_their_own_names_and_report_space_without_parity(self):
+    def test_a_node_reaches_no_other_pool_and_space_is_reported_without_parity(self):
         ashlar("pool", "create", "coded", "--ec", "2+1", "--failure-domain", "osd")
+        Path("image").write_bytes(8 * OLD)
+        ashlar("volume", "import", "--pool=coded", "--format=raw", "image", name := f"coded.vm-{self.vmid}-disk-0")
         PVE1.shell("pvesm add ashlar coded --pool coded")
         self.addCleanup(PVE1.shell, "pvesm set coded --disable 1")
-        disk, coded = self.allocate(), self.allocate(8192, "disk-0", "coded")
-        write(coded, 8 * OLD)
-        self.assertEqual(listed(self.vmid), {disk: MIB})
+        self.assertRaisesRegex(FailedError, "hypervisor of pool guests", self.allocate, 4, "disk-1", "coded")
+        self.assertEqual(PVE1.call("vdisk_list", "coded"), {"coded": []})
+        self.assert_refused("does not exist", "activate_volumes", [name.replace(".", ":")])
+        PVE1.call("vdisk_free", name.replace(".", ":"))
+        self.assertEqual(ashlar("volume", "show", name)["state"], "available")
         wait_until("the OSDs' reports", lambda: PVE1.call("storage_info")["coded"]["used"] >= 8 * MIB)
         status = PVE1.call("storage_info")["coded"]
         self.assertLess(status["used"], 9 * MIB)
@@ -140,6 +144,9 @@ class Volumes(Case):
         os.kill(pid, signal.SIGSTOP)
         try:
             self.assertRegex(PVE1.shell("pvesm status --storage tank 2>&1"), "(?s)got timeout.*inactive")
+            start = time.monotonic()
+            self.assert_refused("got timeout", "storage_info")
+            self.assertLess(time.monotonic() - start, 8)
         finally:
             os.kill(pid, signal.SIGCONT)
         PVE1.shell("mount -t tmpfs tmpfs /etc/ashlar")
@@ -150,8 +157,6 @@ class Volumes(Case):
         PVE1.call("volume_snapshot", disk := self.allocate(), "old")
         names = f"--name-template=guests.vm-{self.vmid}-disk-%d"
         ashlar("volume", "clone", f"{volume(disk)}@old", "--count=999", names)
-        Path("counter").write_text('#!/bin/sh\necho >>calls\nexec ./real "$@"\n')
-        PVE1.shell("chmod +x counter; touch real; mount -B /usr/bin/ashlar real; mount -B counter /usr/bin/ashlar")
-        self.addCleanup(PVE1.shell, "umount /usr/bin/ashlar real")
+        self.wrap_command('echo >>calls; exec ./real "$@"')
         self.assertEqual(PVE1.shell(f"pvesm list tank --vmid {self.vmid}").count("tank:vm-"), 1000)
         self.assertEqual(Path("calls").read_text(), "\n")

@@ -4,42 +4,56 @@ package PVE::Storage::Custom::AshlarPlugin;
 
 use 5.036;
 
+use Fcntl qw(F_SETPIPE_SZ);
 use File::Copy qw(copy);
 use File::Path qw(make_path);
 use IO::File;
-use JSON qw(decode_json);
-use List::Util qw(any first none);
+use JSON qw(decode_json encode_json);
+use List::Util qw(any first none shuffle);
 use Time::HiRes qw(sleep);
 
 use PVE::Cluster;
 use PVE::INotify;
-use PVE::Tools qw(lock_file run_command);
+use PVE::ProcFSTools;
+use PVE::Tools qw(file_read_firstline file_set_contents lock_file run_command);
 
 use parent 'PVE::Storage::Plugin';
 
 my $SOCKET = '/var/lib/ashlar/nbd.sock';
 my $MAP_DIRECTORY = '/run/ashlar-proxmox';
+my $LEASE_DIRECTORY = '/var/lib/ashlar-proxmox';
 my $BASE_SNAPSHOT = '__base__';
 my $NAME = qr/\w[\w.-]*/a;
+my $COPY_BYTES = 1 << 20;
 
-my $COMMAND_SECONDS = 90;    # The command itself waits up to 60 s for a fence.
-my $STATUS_SECONDS = 3;      # pvestatd queries all storages in turn.
-my $CLOSE_SECONDS = 5;       # A gateway reports its clients once a second.
-my $DELETE_SECONDS = 20;     # The caller holds the storage's lock.
+my %seconds = (command => 90);    # The command itself waits up to 60 s for a fence.
+my $STATUS_SECONDS = 3;           # pvestatd queries all storages in turn.
+my $CLOSE_SECONDS = 5;            # Another node's gateway reports its clients once a second.
+my $DELETE_SECONDS = 20;          # The caller holds the storage's lock.
 my $RECONNECT_SECONDS = 300;
 
 # Commands and names
 
 sub _output ($command, %options) {
     my $output = '';
-    run_command($command, timeout => $COMMAND_SECONDS, outfunc => sub ($line) { $output .= $line }, %options);
+    run_command($command, timeout => $seconds{command}, outfunc => sub ($line) { $output .= $line }, %options);
     my ($untainted) = $output =~ /\A(.*)\z/s;
     return $untainted;
 }
 
 sub _ashlar ($arguments, %options) {
-    my @command = (qw(ashlar --cluster /etc/ashlar --json), @$arguments);
-    return decode_json(_output(\@command, errmsg => "ashlar @$arguments", %options));
+    # A command that outlived a killed task would act without that task's lock.
+    my @command = (qw(setpriv --pdeathsig KILL ashlar --cluster /etc/ashlar --json), @$arguments);
+    return decode_json(_output(\@command, errmsg => "ashlar @$arguments", %options) || 'null');
+}
+
+# Serializes this node's changes to a volume and its snapshots. Volumes share 256 files, so none has to be removed.
+sub _with_lock ($disk, $action) {
+    my $number = _checked('lock', unpack '%8C*', $disk =~ s/@.*//r);
+    my $result = lock_file("/run/lock/ashlar-proxmox-$number", $seconds{command}, $action);
+    chomp(my $error = $@ // '');
+    die "$error\n" if $error;
+    return $result;
 }
 
 sub _checked ($what, $text, $pattern = $NAME) {
@@ -61,18 +75,14 @@ sub _disk ($scfg, $volname, $snapshot = undef) {
 
 sub _is_base ($volname) { return (__PACKAGE__->parse_volname($volname))[5] }
 
-sub _volumes () {
-    return grep { $_->{state} ne 'deleting' } _ashlar([qw(volume list)])->@*;
+sub _volumes ($scfg) {
+    return grep { $_->{state} ne 'deleting' } _ashlar([qw(volume list --pool), _pool($scfg)])->@*;
 }
 
-# Returns nothing if the volume does not exist. The exit status does not distinguish that from other errors.
-sub _find ($scfg, $volname) {
-    my $name = _disk($scfg, $volname);
-    my $volume = eval { _ashlar([qw(volume show), $name]) };
-    return $volume if $volume && $volume->{state} ne 'deleting';
-    chomp(my $error = $@);
-    die "$error\n" if any { $_->{name} eq $name } _volumes();
-    return;
+# Returns the volume to which a disk belongs, or undef.
+sub _find ($disk) {
+    my $volume = _ashlar([qw(volume show --if-exists), $disk =~ s/@.*//r]);
+    return $volume && $volume->{state} ne 'deleting' ? $volume : undef;
 }
 
 sub _has_snapshot ($volume, $snapshot) {
@@ -128,6 +138,7 @@ sub status ($class, $storeid, $scfg, @) {
     my $name = _pool($scfg);
     my $pool = first { $_->{name} eq $name } _ashlar(['df'], timeout => $STATUS_SECONDS)->{pools}->@*;
     die "pool '$name' does not exist; see 'ashlar pool list'\n" if !$pool;
+    _sweep();
     my ($data_shards) = split /[+]/, $pool->{ec} // 1;
     my ($used, $free) = ($pool->{used} * $data_shards / $pool->{replicas}, $pool->{available} // 0);
     return ($used + $free, $free, $used, 1);
@@ -150,13 +161,13 @@ sub parse_volname ($class, $volname) {
 
 # The parent class would query the cluster once for each content type.
 sub list_volumes ($class, $storeid, $scfg, @arguments) {
-    return $class->SUPER::list_volumes($storeid, { %$scfg, volumes => [_volumes()] }, @arguments);
+    return $class->SUPER::list_volumes($storeid, { %$scfg, volumes => [_volumes($scfg)] }, @arguments);
 }
 
 sub list_images ($class, $storeid, $scfg, $vmid = undef, $volids = undef, @) {
     my $pool = _pool($scfg);
     my @images;
-    for my $volume (($scfg->{volumes} // [_volumes()])->@*) {
+    for my $volume (($scfg->{volumes} // [_volumes($scfg)])->@*) {
         my ($name, $owner) = $volume->{name} =~ /\A\Q$pool\E[.]((?:vm|base)-(\d+)-$NAME)\z/ or next;
         my $origin = join '@', map { $_ // '' } $volume->{origin}->@{qw(volume snapshot)};
         my ($base) = $origin =~ /\A\Q$pool\E[.](base-\d+-$NAME)\@$BASE_SNAPSHOT\z/;
@@ -169,9 +180,9 @@ sub list_images ($class, $storeid, $scfg, $vmid = undef, $volids = undef, @) {
 
 sub volume_size_info ($class, $scfg, $storeid, $volname, $timeout = undef) {
     my $name = _disk($scfg, $volname);
-    my @options = (timeout => $timeout || $COMMAND_SECONDS);
+    my @options = (timeout => $timeout || $seconds{command});
     return _ashlar([qw(volume show), $name], @options)->{size} if !wantarray;
-    my $volume = first { $_->{name} eq $name } _ashlar([qw(volume list)], @options)->@*;
+    my $volume = first { $_->{name} eq $name } _ashlar([qw(volume list --pool), _pool($scfg)], @options)->@*;
     die "volume $name does not exist\n" if !$volume;
     my $used = int(($volume->{used} // 0) * $volume->{size} / $volume->{provisioned});
     return ($volume->{size}, 'raw', $used, ($class->parse_volname($volname))[3]);
@@ -186,23 +197,31 @@ sub alloc_image ($class, $storeid, $scfg, $vmid, $format, $name, $kib) {
 }
 
 sub free_image ($class, $storeid, $scfg, $volname, @) {
-    my $volume = _find($scfg, $volname) or return;
-    my $name = $volume->{name};
-    # An import that was killed has left its attachment.
-    _detach($name, "import-$name") if any { $_->{gateway} eq "import-$name" } $volume->{attachments}->@*;
+    my $name = _disk($scfg, $volname);
+    return if !_find($name);
     _release($scfg, $volname);
     _ashlar([qw(volume delete --snapshots), $name]);
     # The name is taken until every PG has seen the deletion, and a restore reuses it at once.
-    _wait($DELETE_SECONDS, sub { none { $_->{name} eq $name } _ashlar([qw(volume list)])->@* });
+    _wait($DELETE_SECONDS, sub { !_ashlar([qw(volume show --if-exists), $name]) });
     return;
 }
 
 sub volume_resize ($class, $scfg, $storeid, $volname, $bytes, $running = 0, $snapshot = undef) {
     die "cannot resize a snapshot\n" if length $snapshot;
-    die "cannot resize $volname: QEMU cannot grow an open NBD disk; shut the guest down first\n" if $running;
-    # A kernel device would keep its old size.
-    $class->deactivate_volume($storeid, $scfg, $volname);
-    _ashlar([qw(volume extend), _disk($scfg, $volname), '--size', _size($bytes)]);
+    my $disk = _disk($scfg, $volname);
+    my @nodes = $running ? _qemu_nodes($disk) : ();
+    die "cannot resize $disk: its VM does not respond, or does not have it open\n" if $running && !@nodes;
+    # Proxmox VE does not repeat a resize once the volume has grown, so a gateway that is down must fail it first.
+    _connections($disk) if $running;
+    _ashlar([qw(volume extend), $disk, '--size', _size($bytes)]);
+    # pve-container calls map_volume next, which grows the kernel device.
+    return if !$running;
+    # QEMU learns the size when it reconnects, which an idle guest would not make it do before `block_resize`.
+    _ashlar([qw(gateway disconnect), $disk]);
+    for my $node (@nodes) {
+        my @read = ('command-line' => qq(qemu-io $node->{name} "read -q 0 512"), timeout => $seconds{command});
+        _monitor($node->{vmid}, 'human-monitor-command', @read);
+    }
     return;
 }
 
@@ -274,18 +293,56 @@ sub _detach ($disk, $gateway) {
     return _ashlar([qw(volume detach), $disk, '--gateway', _checked('gateway name', $gateway)]);
 }
 
-# Detaches a disk from the nodes, unless it is open there: Proxmox VE also deactivates disks that other tasks still use.
-sub _close ($disk, @nodes) {
-    _with_map_lock($disk, \&_unmap);
-    for my $node (@nodes) {
-        my $is_open = sub {
-            my $attachments = _ashlar([qw(attach list), $disk =~ s/@.*//r]);
-            return any { $_->{gateway} eq $node && _attached_disk($_) eq $disk && $_->{clients}->@* } @$attachments;
-        };
-        _wait_until_closed($disk, $is_open);
-        _detach($disk, $node);
+sub _monitor (@command) {
+    require PVE::QemuServer::Monitor;
+    return PVE::QemuServer::Monitor::mon_cmd(@command);
+}
+
+sub _names_disk ($config, $name) { return scalar($config =~ m{^[^#\n]*[:/]\Q$name\E(?:,|\s*$)}m) }
+
+# Returns the block nodes through which this node's running VMs use the disk.
+sub _qemu_nodes ($disk) {
+    my ($name, $owner) = $disk =~ /[.]((?:vm|base)-(\d+)-$NAME)/ or return;
+    my ($here, @nodes) = PVE::INotify::nodename();
+    for my $vmid (map { m{/(\d+)[.]pid\z} } glob '/run/qemu-server/*.pid') {
+        my $config = PVE::Cluster::get_config("nodes/$here/qemu-server/$vmid.conf") // '';
+        next if $vmid ne $owner && !_names_disk($config, $name);
+        # A killed QEMU leaves its file behind.
+        my $all = eval { _monitor($vmid, 'query-named-block-nodes', flat => JSON::true) } // next;
+        my @own = grep { $_->{drv} eq 'nbd' && $_->{file} eq _uri($disk) } @$all;
+        push @nodes, map { +{ vmid => $vmid, name => $_->{'node-name'} } } @own;
     }
-    return;
+    return @nodes;
+}
+
+sub _connections ($disk) { return _ashlar([qw(gateway disconnect --dry-run), $disk])->{connections} }
+
+sub _is_open ($disk, $node) {
+    if ($node eq PVE::INotify::nodename()) {
+        # After a restart of the gateway, an idle VM has no connection until its next request.
+        return 1 if _qemu_nodes($disk);
+        my $connections = eval { _connections($disk) };
+        return $connections if defined $connections;
+    }
+    my $attachments = _ashlar([qw(attach list), $disk =~ s/@.*//r]);
+    return any { $_->{gateway} eq $node && _attached_disk($_) eq $disk && $_->{clients}->@* } @$attachments;
+}
+
+# Detaches a disk from the nodes, and fails if it is open there.
+sub _close ($disk, @nodes) {
+    return _with_lock($disk, sub {
+        _unmap($disk);
+        for my $node (@nodes) {
+            _wait_until_closed($disk, sub { _is_open($disk, $node) });
+            # A sweep may have been faster.
+            _detach($disk, $node) if _is_attached($disk, $node);
+        }
+    });
+}
+
+sub _is_attached ($disk, $node = PVE::INotify::nodename()) {
+    my $volume = _find($disk);
+    return $volume && _holders($volume, $disk, $node) ? 1 : 0;
 }
 
 # Returns the guests that own the volume or name it in their configuration.
@@ -301,7 +358,7 @@ sub _users ($volname) {
             my ($node, $type) = $guests->{$vmid}->@{qw(node type)};
             my $directory = $type eq 'qemu' ? 'qemu-server' : $type;
             my $config = PVE::Cluster::get_config("nodes/$node/$directory/$vmid.conf") // next SCAN;
-            next if $vmid ne $owner && $config !~ m{^[^#\n]*[:/]\Q$name\E(?:,|\s*$)}m;
+            next if $vmid ne $owner && !_names_disk($config, $name);
             push @users, { node => $node, is_migrating => scalar($config =~ /^lock:\s*migrate\s*$/m) };
         }
         return @users;
@@ -340,78 +397,202 @@ sub _release ($scfg, $volname) {
     return;
 }
 
+# Leases
+#
+# Proxmox VE deactivates disks that another task is about to open, and never deactivates some others. A disk's lease
+# therefore lists this node's tasks that have activated it, and says whether the attachment is kept beyond them, as it
+# is for a guest. The lease is written before the attachment is made, so the sweep finds whatever a killed task leaves.
+# An attachment without a lease is kept. Changes need the volume's lock.
+
+# Identifies a running process, also across reboots.
+sub _task ($pid) {
+    my $process = PVE::ProcFSTools::check_process_running($pid) or return '';
+    return file_read_firstline('/proc/sys/kernel/random/boot_id') . "/$process->{starttime}";
+}
+
+# Leaves out the tasks that have ended. A power failure can leave an empty file, and has ended all guests too.
+sub _lease ($disk) {
+    return if !-e "$LEASE_DIRECTORY/$disk.json";
+    my $lease = eval { decode_json(file_read_firstline("$LEASE_DIRECTORY/$disk.json")) } // {};
+    my $tasks = $lease->{tasks} //= {};
+    delete $tasks->@{ grep { _task($_) ne $tasks->{$_} } keys %$tasks };
+    return $lease;
+}
+
+sub _save_lease ($disk, $lease) {
+    make_path($LEASE_DIRECTORY, { mode => oct 700 });
+    file_set_contents("$LEASE_DIRECTORY/$disk.json", encode_json($lease));
+    return $lease;
+}
+
+sub _take_lease ($disk) {
+    my $lease = _lease($disk) // { is_kept => _is_attached($disk) };
+    $lease->{tasks}{$$} = _task($$);
+    return _save_lease($disk, $lease);
+}
+
+sub _leave_lease ($disk, %changes) {
+    return _with_lock($disk, sub {
+        my $lease = { (_lease($disk) // { is_kept => 1 })->%*, %changes };
+        delete $lease->{tasks}{$$};
+        _save_lease($disk, $lease);
+        _settle($disk);
+    });
+}
+
+# Ends a lease that has no tasks left, and with it an attachment that is not kept, or an unfinished import.
+sub _settle ($disk) {
+    my $lease = _lease($disk);
+    return if !$lease || $lease->{tasks}->%*;
+    if (my $volume = !$lease->{is_kept} && _find($disk)) {
+        for my $here (_holders($volume, $disk, PVE::INotify::nodename())) {
+            # A VM that has started since the deactivation will deactivate its disk itself.
+            next if $disk =~ /[.]vm-[^@]*\z/ && _qemu_nodes($disk);
+            return if -e "$MAP_DIRECTORY/$disk" || _is_open($disk, $here);
+            _detach($disk, $here);
+        }
+        _ashlar([qw(volume delete --snapshots), $disk]) if $disk =~ /\A\Q$volume->{pool}\E[.]import-[0-9a-f]{16}\z/;
+    }
+    unlink "$LEASE_DIRECTORY/$disk.json" or die "cannot remove the lease of $disk: $!\n";
+    return;
+}
+
+# pvestatd asks for the status every 10 s, and the next call continues with what this one has no time for.
+sub _sweep () {
+    local $seconds{command} = $STATUS_SECONDS;
+    my $deadline = time + $STATUS_SECONDS;
+    for my $disk (shuffle map { m{/($NAME(?:\@$NAME)?)[.]json\z} } glob "$LEASE_DIRECTORY/*.json") {
+        last if time >= $deadline;
+        # A running task may hold the lock for long.
+        next if (_lease($disk) // next)->{tasks}->%*;
+        next if eval { _with_lock($disk, sub { _settle($disk) }); 1 };
+        chomp(my $error = $@);
+        warn "cannot clean up $disk yet: $error\n";
+    }
+    return;
+}
+
+sub _attach ($disk, $is_kept) {
+    die "there is no gateway at $SOCKET; start ashlar-gateway.service\n" if !-S $SOCKET;
+    return _with_lock($disk, sub {
+        my $lease = _take_lease($disk);
+        # Live migration opens the disk on two nodes. The command also waits for a fence that a killed call has begun.
+        _ashlar([qw(volume attach --shared --allow uid:0 --gateway), PVE::INotify::nodename(), $disk]);
+        _save_lease($disk, { %$lease, is_kept => 1 }) if $is_kept;
+    });
+}
+
+# Runs the action, and then leaves the disk's lease, also after a failure.
+sub _for_one_task ($disk, $action) {
+    my $result = eval { $action->() };
+    chomp(my $error = $@);
+    # The sweep repeats this if it fails.
+    eval { _leave_lease($disk); 1 } or warn "cannot clean up $disk yet\n";
+    die "$error\n" if $error;
+    return $result;
+}
+
+# Templates and snapshots are read by tasks, several at a time, and by no guest.
+sub _is_for_guests ($volname, $snapshot) { return !length $snapshot && !_is_base($volname) }
+
 sub activate_volume ($class, $storeid, $scfg, $volname, $snapshot = undef, @) {
     my $disk = _disk($scfg, $volname, $snapshot);
-    die "there is no gateway at $SOCKET; start ashlar-gateway.service\n" if !-S $SOCKET;
     _claim(_ashlar([qw(volume show), $disk]), $volname) if !length $snapshot;
-    # Live migration opens the disk on two nodes. The command also waits for a fence that a killed call has begun.
-    _ashlar([qw(volume attach --shared --allow uid:0 --gateway), PVE::INotify::nodename(), $disk]);
+    _attach($disk, _is_for_guests($volname, $snapshot));
     return 1;
 }
 
 sub deactivate_volume ($class, $storeid, $scfg, $volname, $snapshot = undef, @) {
     my $disk = _disk($scfg, $volname, $snapshot);
-    $class->unmap_volume($storeid, $scfg, $volname, $snapshot);
-    # Clones run in parallel, and another one may be about to open the template.
-    return 1 if _is_base($volname);
-    my $volume = _find($scfg, $volname) or return 1;
-    _close($disk, _holders($volume, $disk, PVE::INotify::nodename()));
+    _with_lock($disk, sub {
+        _unmap($disk);
+        if (_is_for_guests($volname, $snapshot) && _is_attached($disk)) {
+            _wait_until_closed($disk, sub { _is_open($disk, PVE::INotify::nodename()) });
+        }
+        _leave_lease($disk, is_kept => 0);
+    });
     return 1;
 }
 
+# Paths for QEMU
+
+sub _uri ($disk) { return "nbd+unix:///$disk?socket=$SOCKET" }
+
+sub _blockdev ($disk) {
+    my $server = { type => 'unix', path => $SOCKET };
+    return { driver => 'nbd', server => $server, export => $disk, 'reconnect-delay' => $RECONNECT_SECONDS + 0 };
+}
+
+sub _json_path ($disk) { return 'json:' . JSON->new->canonical->encode({ driver => 'raw', file => _blockdev($disk) }) }
+
+# These modules pass a path to QEMU as a whole: for moving or copying a disk, and for saving RAM.
+my %TAKES_JSON =
+    map { ("PVE::$_" => 1) } qw(QemuConfig QemuServer::BlockJob QemuServer::QemuImage QemuServer::RunState);
+
+# A URI cannot carry a reconnection delay, and the commas of a `json:` path would break the `-drive file=PATH` of
+# machine versions below 10.0. So the delay is in the URI's fragment: -drive takes it for an option, others ignore it.
 sub path ($class, $scfg, $volname, $storeid = undef, $snapshot = undef) {
     my ($type, undef, $vmid) = $class->parse_volname($volname);
-    my $uri = 'nbd+unix:///' . _disk($scfg, $volname, $snapshot) . "?socket=$SOCKET";
-    return wantarray ? ($uri, $vmid, $type) : $uri;
+    my $disk = _disk($scfg, $volname, $snapshot);
+    my $path = _uri($disk) . "#,file.reconnect-delay=$RECONNECT_SECONDS";
+    $path = _json_path($disk) if $TAKES_JSON{ caller(1) // '' };
+    return wantarray ? ($path, $vmid, $type) : $path;
 }
 
 sub qemu_blockdev_options ($class, $scfg, $storeid, $volname, $machine = undef, $options = {}) {
-    return {
-        driver => 'nbd',
-        server => { type => 'unix', path => $SOCKET },
-        export => _disk($scfg, $volname, $options->{'snapshot-name'}),
-        'reconnect-delay' => $RECONNECT_SECONDS,
-    };
+    return _blockdev(_disk($scfg, $volname, $options->{'snapshot-name'}));
 }
 
 # Kernel devices, for containers and TPM state
 #
 # The kernel's NBD client does not reconnect by itself, so a device is a loop device on nbdfuse, for which qemu-nbd
 # reconnects. QEMU's own FUSE export would save a process, but in version 10.0.2 it corrupts concurrent writes.
+# Neither process can grow, so they serve the unbounded export, and only the loop device has the volume's size.
 
-sub _with_map_lock ($disk, $action) {
-    make_path($MAP_DIRECTORY, { mode => oct 700 });
-    my $unit = "ashlar-map-$disk.service" =~ tr/@/:/r;
-    my $result = lock_file("$MAP_DIRECTORY/lock", $COMMAND_SECONDS, $action, $disk, "$MAP_DIRECTORY/$disk", $unit);
-    chomp(my $error = $@ // '');
-    die "$error\n" if $error;
-    return $result;
-}
+sub _mount_and_unit ($disk) { return ("$MAP_DIRECTORY/$disk", "ashlar-map-$disk.service" =~ tr/@/:/r) }
 
 # Unlike stat, this is never answered from the cache of a mount whose process has died.
 sub _is_served ($mount) { return defined IO::File->new("$mount/nbd", '<') }
 
 sub _loop_device ($mount) { return _output([qw(losetup --noheadings --output NAME --associated), "$mount/nbd"]) }
 
-sub _map ($disk, $mount, $unit) {
+# losetup cannot change the size limit of an existing device. The numbers are those of <linux/loop.h>.
+sub _set_size_limit ($device, $bytes) {
+    my ($get_status, $set_status, $status) = (0x4C05, 0x4C04, "\0" x 232);
+    my $handle = IO::File->new($device, '<') or die "cannot open $device: $!\n";
+    ioctl $handle, $get_status, $status or die "cannot query $device: $!\n";
+    return if unpack('x32 Q', $status) == $bytes;
+    ($status) = $status =~ /\A(.*)\z/s;
+    substr $status, 32, 8, pack 'Q', $bytes;
+    ioctl $handle, $set_status, $status or die "cannot resize $device: $!\n";
+    return;
+}
+
+sub _map ($disk) {
+    my ($mount, $unit) = _mount_and_unit($disk);
     my @read_only = $disk =~ /@/ ? '-r' : ();
+    my $bytes = _size(_ashlar([@read_only ? 'snapshot' : 'volume', 'show', $disk])->{size});
     if (!_is_served($mount)) {
-        _unmap($disk, $mount, $unit);
-        make_path($mount);
+        _unmap($disk);
+        make_path($mount, { mode => oct 700 });
         # As a service, nbdfuse outlives the caller's cgroup and mount namespace, and stops after the guests.
         _output([
             qw(systemd-run --quiet --collect), "--unit=$unit",
             '--property=After=ashlar-gateway.service', '--property=Before=pve-guests.service pve-ha-lrm.service',
             qw(-- nbdfuse), @read_only, $mount,
-            qw(--socket-activation qemu-nbd --discard=unmap --image-opts), @read_only,
-            "driver=nbd,server.type=unix,server.path=$SOCKET,export=$disk,reconnect-delay=$RECONNECT_SECONDS",
+            qw(--socket-activation qemu-nbd --discard=unmap), @read_only, _json_path("unbounded:$disk"),
         ]);
-        _wait($COMMAND_SECONDS, sub { _is_served($mount) }) or die "cannot map $disk; see 'journalctl -u $unit'\n";
+        _wait($seconds{command}, sub { _is_served($mount) }) or die "cannot map $disk; see 'journalctl -u $unit'\n";
     }
-    return _output([qw(losetup --find --show --nooverlap --direct-io=on), @read_only, "$mount/nbd"]);
+    if (my $device = _loop_device($mount)) {
+        _set_size_limit($device, $bytes);
+    }
+    my @options = ('--direct-io=on', "--sizelimit=$bytes", @read_only);
+    return _output([qw(losetup --find --show --nooverlap), @options, "$mount/nbd"]);
 }
 
-sub _unmap ($disk, $mount, $unit) {
+sub _unmap ($disk) {
+    my ($mount, $unit) = _mount_and_unit($disk);
     return if !-e $mount && $!{ENOENT};
     if (my $device = _loop_device($mount)) {
         # The kernel defers this while the device is open.
@@ -426,11 +607,13 @@ sub _unmap ($disk, $mount, $unit) {
 
 sub map_volume ($class, $storeid, $scfg, $volname, $snapshot = undef, @) {
     $class->activate_volume($storeid, $scfg, $volname, $snapshot);
-    return _with_map_lock(_disk($scfg, $volname, $snapshot), \&_map);
+    my $disk = _disk($scfg, $volname, $snapshot);
+    return _with_lock($disk, sub { _map($disk) });
 }
 
 sub unmap_volume ($class, $storeid, $scfg, $volname, $snapshot = undef) {
-    _with_map_lock(_disk($scfg, $volname, $snapshot), \&_unmap);
+    my $disk = _disk($scfg, $volname, $snapshot);
+    _with_lock($disk, sub { _unmap($disk) });
     return 1;
 }
 
@@ -447,27 +630,68 @@ sub _check_stream ($format, $base_snapshot, $with_snapshots) {
     die "unsupported stream; use the format raw+size, without a base and without snapshots\n";
 }
 
+sub _copy_out ($disk, $stream) {
+    PVE::Storage::Plugin::write_common_header($stream, _output([qw(nbdinfo --size), _uri($disk)]));
+    # Given a file instead of a pipe, nbdcopy would overwrite the header. qemu-nbd reconnects for it.
+    open my $data, '-|', qw(nbdcopy -- [ qemu-nbd -r), _json_path($disk), qw(] -) or die "cannot run nbdcopy: $!\n";
+    copy($data, $stream, $COPY_BYTES) or die "cannot export $disk: $!\n";
+    close $data or die "cannot export $disk: nbdcopy failed\n";
+    return;
+}
+
 sub volume_export ($class, $scfg, $storeid, $stream, $volname, $format, $snapshot, $base, $with_snapshots) {
     _check_stream($format, $base, $with_snapshots);
-    # The volume stays active, because its guest may start meanwhile.
-    $class->activate_volume($storeid, $scfg, $volname, $snapshot);
-    my $uri = $class->path($scfg, $volname, $storeid, $snapshot);
-    PVE::Storage::Plugin::write_common_header($stream, _output([qw(nbdinfo --size), $uri]));
-    # Given a file instead of a pipe, nbdcopy would overwrite the header.
-    open my $data, '-|', 'nbdcopy', $uri, '-' or die "cannot run nbdcopy: $!\n";
-    copy($data, $stream, 1 << 20) or die "cannot export $volname: $!\n";
-    close $data or die "cannot export $volname: nbdcopy failed\n";
+    my $disk = _disk($scfg, $volname, $snapshot);
+    _claim(_ashlar([qw(volume show), $disk]), $volname) if !length $snapshot;
+    return _for_one_task($disk, sub {
+        _attach($disk, 0);
+        _copy_out($disk, $stream);
+    });
+}
+
+# Returns the number of bytes. nbdcopy makes a request of whatever the pipe holds, so it gets large, aligned blocks.
+sub _feed ($stream, $pipe) {
+    local $SIG{PIPE} = 'IGNORE';
+    fcntl $pipe, F_SETPIPE_SZ, $COPY_BYTES + 0;
+    my $total = 0;
+    while (my $bytes = read($stream, my $block, $COPY_BYTES) // die "cannot import: cannot read the stream: $!\n") {
+        while (length $block) {
+            my $written = syswrite($pipe, $block) // die "cannot import: nbdcopy failed\n";
+            substr $block, 0, $written, '';
+        }
+        $total += $bytes;
+    }
+    return $total;
+}
+
+sub _copy_in ($stream, $disk, $bytes) {
+    my @server = (qw([ qemu-nbd --discard=unmap --detect-zeroes=unmap), _json_path($disk), ']');
+    open my $data, '|-', qw(nbdcopy --flush), "--request-size=$COPY_BYTES", qw(-- -), @server
+        or die "cannot run nbdcopy: $!\n";
+    my $copied = _feed($stream, $data);
+    close $data or die "cannot import: nbdcopy failed\n";
+    die "cannot import: the stream has $copied bytes instead of $bytes\n" if $copied != $bytes;
     return;
 }
 
 sub volume_import ($class, $scfg, $storeid, $stream, $volname, $format, $snapshot, $base, $with_snapshots, $rename) {
     _check_stream($format, $base, $with_snapshots);
     my (undef, $name, $vmid) = $class->parse_volname($volname);
-    $name = $class->find_free_diskname($storeid, $scfg, $vmid) if $rename && _find($scfg, $name);
-    my @options = ('--pool', _pool($scfg), '--size', _size(PVE::Storage::Plugin::read_common_header($stream)));
-    my @arguments = (qw(volume import --format raw --sector-size 512), @options, '-', _disk($scfg, $name));
-    _ashlar(\@arguments, input => '<&' . fileno $stream, timeout => 0);
-    return "$storeid:$name";
+    die "volume $name already exists\n" if !$rename && _find(_disk($scfg, $name));
+    my $bytes = _size(PVE::Storage::Plugin::read_common_header($stream));
+    # The disk gets its name only when it is complete.
+    my ($id) = file_read_firstline('/proc/sys/kernel/random/uuid') =~ tr/-//dr =~ /([0-9a-f]{16})\z/;
+    my $disk = _pool($scfg) . ".import-$id";
+    return _for_one_task($disk, sub {
+        _with_lock($disk, sub { _take_lease($disk) });
+        _ashlar([qw(volume create), $disk, '--pool', _pool($scfg), '--size', $bytes]);
+        _attach($disk, 0);
+        _copy_in($stream, $disk, $bytes);
+        _detach($disk, PVE::INotify::nodename());
+        $name = $class->find_free_diskname($storeid, $scfg, $vmid) if $rename && _find(_disk($scfg, $name));
+        _ashlar([qw(volume rename), $disk, _disk($scfg, $name)]);
+        return "$storeid:$name";
+    });
 }
 
 1;
