@@ -92,6 +92,7 @@ pub async fn start(
         started_at: now,
         expires_at: now + GRACE_SECONDS,
         state: TaskState::Running,
+        was_cancelled: false,
         progress: TaskProgress::default(),
         message: None,
     };

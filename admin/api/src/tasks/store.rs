@@ -88,6 +88,8 @@ pub struct Record {
     /// A running task counts as interrupted unless it reports again by then.
     pub expires_at: u64,
     pub state: TaskState,
+    /// Whether a user has asked it to stop. It may have succeeded all the same.
+    pub was_cancelled: bool,
     pub progress: TaskProgress,
     /// The result or the error.
     pub message: Option<String>,
@@ -105,11 +107,12 @@ impl Record {
         matches!(self.current_state(), TaskState::Running | TaskState::Cancelling)
     }
 
-    /// The audit trail shows only keys, so this one says what the task does.
+    /// The audit trail shows only keys, so this one says what the task does, and whether it was cancelled.
     fn key(&self) -> RecordKey {
+        let mark = if self.was_cancelled { "cancel-" } else { "" };
         let action = serde_json::json!(self.action);
         let key = format!(
-            "{TASK_PREFIX}{:.32}/{}/{:.KEY_SUBJECT_CHARS_MAX$}",
+            "{TASK_PREFIX}{:.32}/{mark}{}/{:.KEY_SUBJECT_CHARS_MAX$}",
             self.id,
             action.as_str().unwrap_or_default(),
             self.subject
@@ -171,8 +174,11 @@ fn admit(all: Vec<Record>, new: &Record) -> Result<RecordsChange> {
 
 pub async fn cancel(control: &ControlClient, id: &str) -> Result<()> {
     update(control, |all| match pick(all, id)? {
-        task if task.is_active() => Ok(Record { state: TaskState::Cancelling, ..task }.put()),
-        _ => Err(Error::conflict("The task has already ended.")),
+        task if task.current_state() == TaskState::Running => {
+            let delete = vec![task.key()];
+            Ok(RecordsChange { delete, ..Record { state: TaskState::Cancelling, was_cancelled: true, ..task }.put() })
+        }
+        _ => Err(Error::conflict("The task has already ended, or is being cancelled.")),
     })
     .await
 }
@@ -216,6 +222,7 @@ mod tests {
             started_at: 0,
             expires_at: u64::MAX,
             state,
+            was_cancelled: false,
             progress: TaskProgress::default(),
             message: None,
         }

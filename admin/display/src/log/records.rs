@@ -127,7 +127,10 @@ fn special(key: &str, is_put: bool) -> Option<String> {
         (["trust-task", host, "retire", ..], true) => format!("ask host {host} to stop an empty OSD"),
         (["trust-task", host, ..], false) => format!("cancel a task of host {host}"),
         (["trust-agent", host, ..], true) => format!("report the disks of host {host}"),
-        (["admin-task", _, action, subject], true) => format!("start the task \"{}\" for {subject}", words(action)),
+        (["admin-task", _, action, subject], true) => {
+            let (verb, action) = action.strip_prefix("cancel-").map_or(("start", *action), |action| ("cancel", action));
+            format!("{verb} the task \"{}\" for {subject}", words(action))
+        }
         (["admin-task", ..], false) => "remove the record of a finished task".to_owned(),
         _ => return None,
     })

@@ -80,6 +80,7 @@ fn tasks_are_shared_and_limited_and_a_killed_restore_leaves_no_volume_that_looks
     admin.refused(&format!("DELETE /protection-tasks/{}", text(&stuck[0]["id"])), NONE, "conflict");
     admin.ok(&format!("POST /protection-tasks/{}/cancel", text(&stuck[0]["id"])), NONE);
     ends(&admin, &stuck[0], "cancelled");
+    assert!(site.cluster.ok(&["audit", "list"]).contains("Cancelled the task"));
 
     let killed = other.ok(&restoring, json!({"name": "copy"}));
     admin.until("/protection-tasks", |all| all[0]["id"] == killed["id"] && all[0]["progress"]["total"] != 0);
