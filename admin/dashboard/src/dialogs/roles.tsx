@@ -25,7 +25,11 @@ const CLUSTER_ROLES = new Map([
 export const roleText = ({ role, project, domain }: HeldRole) =>
   words(role) + (project ? ` of ${project.name}` : domain ? ` of the domain ${domain}` : "");
 
-export const chosenGrant = (values: Values) => ({ role: values.text("role"), project: values.optional("project") });
+export function chosenGrant(values: Values) {
+  const grant = { role: values.text("role"), project: values.optional("project") };
+  if (!grant.project && !CLUSTER_ROLES.has(grant.role)) throw new Error("Select a project for this role.");
+  return grant;
+}
 
 export function GrantFields() {
   const choices = usePoll<RoleChoices>("/roles", 30);
@@ -43,7 +47,11 @@ export function GrantFields() {
             onChange={setRole}
           />
           {!CLUSTER_ROLES.has(role) && (
-            <SelectField label="Project" name="project" options={projects.map(({ id, name }): Option => [id, name])} />
+            <SelectField
+              label="Project"
+              name="project"
+              options={[["", "Select a project"], ...projects.map(({ id, name }): Option => [id, name])]}
+            />
           )}
         </>
       )}
