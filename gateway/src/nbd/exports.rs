@@ -18,7 +18,7 @@ use ashlar_wire_control::ControlClientError;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::runtime::Handle;
-use tokio::sync::watch;
+use tokio::sync::{Mutex, watch};
 
 /// Before a volume's number. No name has a colon, so a name never leads to another volume than the one that has it.
 const BY_ID: &str = "id:";
@@ -88,7 +88,7 @@ impl Volumes {
             Who { export, protocol: "nbd".into(), peer: peer.to_string(), tls },
             Arc::new(ZeroSplitter(volume.clone())),
         );
-        let disconnect = self.in_use.add(&volume);
+        let disconnect = Mutex::new(self.in_use.add(&volume));
         let (gateway, in_use) = (self.gateway.clone(), self.in_use.clone());
         let thread = gateway.place(volume.name()).add_connection();
         let (peer, is_unbounded) = (peer.clone(), asked.starts_with(UNBOUNDED));
@@ -151,7 +151,8 @@ struct Served {
     device: Arc<dyn BlockDevice>,
     peer: Peer,
     clearance: Option<Clearance>,
-    disconnect: watch::Receiver<()>,
+    /// A clone would count as another connection.
+    disconnect: Mutex<watch::Receiver<()>>,
     is_unbounded: bool,
 }
 
@@ -214,7 +215,7 @@ impl Export for Served {
 
     fn revoked(&self) -> Later<'_, ()> {
         Box::pin(async {
-            let (mut terms, mut disconnect) = (self.volume.terms(), self.disconnect.clone());
+            let (mut terms, mut disconnect) = (self.volume.terms(), self.disconnect.lock().await);
             let withdrawn = async {
                 match &self.clearance {
                     Some(clearance) => clearance.withdrawn().await,
