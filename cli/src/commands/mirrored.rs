@@ -2,21 +2,21 @@
 
 use crate::control::Control;
 use crate::error::CliError;
+use ashlar_trust::Role;
 use ashlar_types::control::DiskMode;
 use ashlar_types::mirror::{Mirror, MirrorList, MirrorQuery, MirrorRole};
 use ashlar_types::{DiskName, Name};
-use ashlar_wire_control::ControlClientError;
 
 pub async fn list(control: &Control, query: MirrorQuery) -> Result<MirrorList, CliError> {
     Ok(ashlar_protect::mirror::list(control, query).await?)
 }
 
 pub async fn of_volume(control: &Control, volume: &Name) -> Result<Option<Mirror>, CliError> {
-    let found = match list(control, MirrorQuery { name: Some(volume.clone()), ..MirrorQuery::default() }).await {
-        // A gateway's credentials can show a volume, but neither list mirrors nor change volumes.
-        Err(CliError::Control(ControlClientError::Denied { .. })) => return Ok(None),
-        found => found?,
-    };
+    // A gateway or hypervisor can show a volume but not list mirrors, and the leader would log each attempt.
+    if control.client().credentials().is_some_and(|own| own.identity().role == Role::Gateway) {
+        return Ok(None);
+    }
+    let found = list(control, MirrorQuery { name: Some(volume.clone()), ..MirrorQuery::default() }).await?;
     let has_it = |mirror: &Mirror| mirror.has_volumes() && mirror.members.iter().any(|member| member.name == *volume);
     Ok(found.mirrors.into_iter().find(has_it))
 }
