@@ -22,7 +22,7 @@ pub(super) static TEMPLATES: LazyLock<HashMap<&str, Vec<&str>>> = LazyLock::new(
 pub fn audit_sentence(entry: &AuditEntry, names: &Names) -> String {
     let clauses = clauses(&entry.what);
     let text = match entry.refused {
-        true => format!("tried to {}", list(clauses)),
+        true => format!("tried to {}", list(clauses).trim_start_matches("start to ")),
         false => list(clauses.iter().map(|clause| past_tense(clause)).collect()),
     };
     sentence(&names.replace_in_history(&text))

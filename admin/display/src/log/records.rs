@@ -75,7 +75,8 @@ const BOOKKEEPING: &[(&str, &str)] = &[
 ];
 
 /// The sentence of a command already covers these.
-const IMPLIED: &[&str] = &["volume/", "snapshot/", "attachment/", "binned-", "group-snapshot/", "replication/"];
+const IMPLIED: &[&str] =
+    &["volume/", "snapshot/", "attachment/", "binned-", "iscsi-", "group-snapshot/", "replication/"];
 const CLEANED: &[&str] = &["admin-task/", "trust-task/", "trust-ticket/"];
 
 pub(super) fn clauses(args: &Value, has_command: bool) -> Vec<String> {

@@ -87,7 +87,7 @@ impl Filter {
         };
         let is_about = |all: &String| all.split(',').any(|name| name == event.subject || is_of_volume(name));
         let has_text = |text: &String| {
-            event.kind.contains(text) || event.message.contains(text) || has(&event_sentence(event, names), text)
+            has(&event.kind, text) || event.message.contains(text) || has(&event_sentence(event, names), text)
         };
         self.covers(event.at)
             && self.severity.is_none_or(|lowest| event.severity >= lowest)

@@ -1,6 +1,7 @@
 //! Fills the templates of `actions.txt`, whose header describes them, with the arguments of an audit entry.
 
 use ashlar_types::format_bytes;
+use ashlar_types::qos::Qos;
 use serde_json::Value;
 
 const LISTED_MAX: usize = 3;
@@ -46,6 +47,10 @@ pub(super) fn show(value: &Value, format: &str) -> Option<String> {
         (Value::Object(_), "disk") => fill("{volume}[@{snapshot}]", value)?,
         (Value::Object(_), "pg") => fill("pg.{pool}.{index}", value)?,
         (Value::Object(fields), "key") => words(fields.keys().next()?),
+        (Value::Object(_), "qos") => match serde_json::from_value::<Qos>(value.clone()) {
+            Ok(qos) => list(qos.settings().iter().map(|(name, value)| format!("{name}={value}")).collect()),
+            Err(_) => show(value, "")?,
+        },
         (Value::Object(_), "window") => {
             let (from, to) = (value["from"].as_u64()?, value["to"].as_u64()?);
             format!("{:02}:{:02}-{:02}:{:02} UTC", from / 60, from % 60, to / 60, to % 60)
