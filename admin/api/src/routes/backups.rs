@@ -5,6 +5,7 @@ use crate::error::Result;
 use crate::http::{Call, Query};
 use crate::tenant::{self, Project, display_name};
 use ashlar_volume_api::core::backup::Backup as Record;
+use ashlar_volume_api::core::names::given;
 use ashlar_volume_api::core::{Caller, State, volume};
 use axum::Json;
 use serde::Serialize;
@@ -38,12 +39,13 @@ pub async fn list_backups(call: Call, Query(paging): Query<Paging>) -> Result<Js
 }
 
 fn describe(state: &State, caller: &Caller, backup: &Record) -> Backup {
+    let volume_name = given(backup.volume_name.as_deref(), &backup.volume_metadata);
     Backup {
         id: backup.id.clone(),
         name: display_name(backup.name.as_deref(), &backup.id).to_owned(),
         project: Project::new(state, &backup.project_id),
         volume: volume::visible(state, caller, &backup.volume_id).ok().map(|it| tenant::volume_id(it).into_owned()),
-        volume_name: display_name(backup.volume_name.as_deref(), &backup.volume_id).to_owned(),
+        volume_name: display_name(volume_name, &backup.volume_id).to_owned(),
         size: tenant::bytes(backup.size),
         state: backup.status.word(),
         incremental: backup.parent_id.is_some(),

@@ -3,6 +3,7 @@ import { send } from "../api/client";
 import type { Problem } from "../api/schema";
 import { FormDialog } from "../components/dialog";
 import { durationOption, SelectField, TextField, type Values } from "../components/form";
+import { Named } from "../components/named";
 import { DAY, HOUR, sentence } from "../format";
 
 export const checkOf = ({ code, subject }: Problem) => ({ code, subject: subject || undefined });
@@ -18,7 +19,10 @@ export function MuteDialog({ problem }: { problem: Problem }) {
   }
   return (
     <FormDialog title={`Mute ${problem.code}`} verb="Mute" action={mute}>
-      <p>{sentence(problem.what)} While it is muted, this problem does not count towards the cluster's health.</p>
+      <p>
+        <Named text={sentence(problem.what)} /> While it is muted, this problem does not count towards the cluster's
+        health.
+      </p>
       <SelectField label="Duration" name="seconds" options={[HOUR, 4 * HOUR, DAY, 7 * DAY].map(durationOption)} />
       <TextField label="Reason" name="reason" placeholder="Optional" />
     </FormDialog>

@@ -4,6 +4,7 @@ import type { Job } from "../api/schema";
 import { DialogButton } from "../components/dialog";
 import { Bar, StateBadge } from "../components/indicators";
 import { Page } from "../components/layout";
+import { Named } from "../components/named";
 import { PagedList } from "../components/paged-list";
 import { Empty } from "../components/states";
 import { ActionButton } from "../components/toast";
@@ -21,7 +22,7 @@ function progress({ id, done, total, unit, seconds_left, note }: Job) {
           ? `${bytes(done)} of ${bytes(total)}`
           : `${number(done)} of ${count(total, "PG copy", "PG copies")}`}
         {seconds_left !== null && ` · ${duration(seconds_left)} left`}
-        {note && ` · ${sentence(note)}`}
+        {note && <Named text={` · ${sentence(note)}`} />}
       </small>
     </div>
   );
@@ -66,7 +67,11 @@ export function JobsPage() {
               </>
             ),
           },
-          { title: "Subject", cell: (job) => <VolumeLink id={job.volume} name={job.subject} /> },
+          {
+            title: "Subject",
+            cell: (job) =>
+              job.volume ? <VolumeLink id={job.volume} name={job.subject} /> : <Named text={job.subject} />,
+          },
           { title: "State", cell: (job) => <StateBadge state={job.paused ? "paused" : job.state} /> },
           { title: "Progress", kind: "text", cell: progress },
           { title: "Actions", kind: "actions", cell: actions, hidden: !change_cluster },

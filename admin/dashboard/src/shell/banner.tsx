@@ -3,6 +3,7 @@ import { hasCode } from "../api/client";
 import type { Resource } from "../api/poll";
 import type { Overview } from "../api/schema";
 import { Notice } from "../components/indicators";
+import { Named } from "../components/named";
 import { sentence, time } from "../format";
 
 function Outage({ title, since }: { title: string; since?: number }) {
@@ -37,7 +38,9 @@ export function Banner({
   if (!worst || !withProblems) return null;
   return (
     <Notice tone={worst.severity} role="alert">
-      <strong>{sentence(worst.what)}</strong>{" "}
+      <strong>
+        <Named text={sentence(worst.what)} />
+      </strong>{" "}
       <a href="#/overview">{others.length > 0 ? `See all ${others.length + 1} problems` : "See what to do"}</a>
     </Notice>
   );
