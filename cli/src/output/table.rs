@@ -73,20 +73,17 @@ fn has_value(cell: &str) -> bool {
 fn layout(rows: &[&[&str]], limit: usize) -> Vec<Column> {
     let measure = |index: usize| {
         let widest = rows.iter().map(|row| width(row[index])).max().unwrap_or(0);
-        let least = match index {
-            0 => EDGE_COLUMNS_MIN,
-            _ if index + 1 < rows[0].len() || widest <= EDGE_COLUMNS_MIN => widest,
-            _ => rows.iter().flat_map(|row| row[index].split([' ', ','])).map(width).fold(EDGE_COLUMNS_MIN, usize::max),
-        };
         let filled = rows[1..].iter().filter(|row| has_value(row[index])).count();
+        let has_long_word = |cell: &str| cell.split([' ', ',']).any(|word| width(word) > EDGE_COLUMNS_MIN);
+        let wraps_well = || 2 * rows.iter().filter(|row| has_long_word(row[index])).count() <= filled;
+        let can_shrink = index == 0 || (index + 1 == rows[0].len() && wraps_well());
+        let least = if can_shrink { EDGE_COLUMNS_MIN } else { widest };
         Column { index, width: widest, least: least.min(widest), filled }
     };
     let mut columns: Vec<Column> = (0..rows[0].len()).map(measure).collect();
     let total = |all: &[Column], of: fn(&Column) -> usize| all.iter().map(|it| of(it) + GAP).sum::<usize>() - GAP;
-    while total(&columns, |it| it.width) > limit
-        && let Some(empty) = columns.iter().rposition(|it| it.index > 0 && it.filled == 0)
-    {
-        columns.remove(empty);
+    if total(&columns, |it| it.width) > limit {
+        columns.retain(|it| it.index == 0 || it.filled > 0);
     }
     while total(&columns, |it| it.least) > limit
         && let Some(worst) = (1..columns.len()).max_by_key(|&at| columns[at].least * rows.len() / columns[at].filled)

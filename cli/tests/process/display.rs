@@ -80,10 +80,11 @@ fn every_list_fits_120_columns_and_shows_names() {
         if (!ran.ok && ran.stdout.is_empty()) || (needs_name && !ran.stdout.contains("admin/")) {
             faults.push(format!("{command}: {ran:?}"));
         }
-        // A table reaches from its heading to the next empty line.
+        // A table reaches from its heading to the next empty line, or in `status` to the next label.
         let mut in_table = command == "events";
         for line in ran.stdout.lines() {
-            in_table = !line.is_empty() && (in_table || !line.contains(char::is_lowercase));
+            let ends_table = line.is_empty() || (command == "status" && !line.starts_with(' '));
+            in_table = !ends_table && (in_table || !line.contains(char::is_lowercase));
             let is_unsafe = line.contains(|c: char| c.is_control() || c == '\u{202e}');
             if (in_table && width(line) > 120) || is_unsafe || uuid.is_match(&literal.replace_all(line, "")) {
                 faults.push(format!("{command}: {line:?}"));
@@ -120,6 +121,10 @@ fn a_listed_name_selects_its_own_volume_and_never_an_operators() {
     assert!(cluster.fails(&["snapshot", "delete", &format!("{db}@monday")]).contains("does not exist"));
     assert!(first_words(&ok(cluster, "volume list --raw")).contains(&db.as_str()));
     assert!(ok(cluster, "volume show admin/db").contains(&db));
+
+    let without_names = cluster.dir().join("credentials/gateway-gateway.1.pem");
+    let listed = run_ok(cluster.command(&["snapshot", "list", &db]).env("ASHLAR_CREDENTIALS", without_names));
+    assert!(listed.contains(&format!("{db}@snapshot-")), "{listed}");
 
     ok(cluster, &format!("volume delete {second} --defer 1h"));
     // The API applies an operator's change before its next answer.
