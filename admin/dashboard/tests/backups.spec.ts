@@ -90,3 +90,13 @@ test("a tenant backs up, restores and deletes", async ({ ui, cluster }) => {
   await expect(ui.main).toContainText("No backups");
   expect(await cluster.json("backup list books")).toMatchObject({ backups: [] });
 });
+
+test("without a repository, the page says what to configure", async ({ page, ui }) => {
+  // `ashlar up` always configures one. The process tests cover this reply.
+  await page.route("**/v1/repository", (route) =>
+    route.fulfill({ json: { place: null, encrypted: false, error: null } }),
+  );
+  await ui.signIn("backups");
+  await expect(ui.main).toContainText(/api\.toml.*backup_folder.*backup_s3/);
+  await ui.inspect("backups not configured");
+});

@@ -1,5 +1,6 @@
 import { Cluster } from "./support/cluster";
 import { expect, test } from "./support/fixtures";
+import { succeeds } from "./support/protection";
 
 let west: Cluster;
 
@@ -33,6 +34,22 @@ test("mirrors show their peer, volumes and points", async ({ page, ui }) => {
   await expect(ui.title()).toHaveText("crm-log");
   await ui.open("mirrors/unknown");
   await expect(ui.title()).toHaveText("Mirror not found");
+});
+
+test("each selected volume gets its own mirror", async ({ ui, cluster }) => {
+  const names = ["kiosk-1", "kiosk-2"];
+  for (const name of names) await cluster.run(`volume create ${name} --size 8MiB`);
+  await ui.signIn("volumes?search=kiosk");
+  for (const name of names) await ui.row(name).getByRole("checkbox").check();
+  await ui.click("Mirror");
+  await ui.submit("Start mirroring");
+  await succeeds(ui, "Mirror 2 volumes");
+  for (const name of names) {
+    expect(await west.json(`mirror status ${name}`)).toMatchObject({ volumes: [name], role: "replica" });
+    await cluster.run(`mirror sync ${name}`);
+    await cluster.run(`mirror disable ${name} --delete-replica`);
+    await cluster.run(`volume delete ${name}`);
+  }
 });
 
 test("a lost peer, a missed RPO and a split brain appear in the open page", async ({ page, ui, cluster }) => {

@@ -102,7 +102,7 @@ test("an administrator creates, runs, changes and deletes schedules", async ({ u
   await ui.click("Pause", ui.row("catalog"));
   await expect.poll(() => show("catalog")).toMatchObject({ paused: true });
 
-  await cluster.run("pool create attic --pgs 8");
+  await cluster.run("pool create attic --replicas 3");
   await follow(ui, "schedules", "Schedule tiering", [
     "Create schedule",
     ["Name", "cooling"],

@@ -79,7 +79,7 @@ export function FailoverDialog({ detail }: MirrorProps) {
 const replaced = ({ detail }: MirrorProps) => (
   <>
     The data of <Name>{detail.mirror.peer}</Name> replaces the contents of <Members detail={detail} /> here. Writes that
-    never reached the peer remain only in snapshots named diverged-….
+    never reached the peer remain only in snapshots whose names begin with “diverged”.
   </>
 );
 
@@ -125,7 +125,11 @@ export function ResyncDialog({ detail }: MirrorProps) {
     startProcedure(detail.mirror, { procedure: "resync", full: values.checked("full") });
   return (
     <FormDialog title="Resync this side" verb="Start resync" action={start} loses={replaced({ detail })}>
-      <Checkbox label="Copy all data" name="full" hint="Repairs a replica that has failed its verification." />
+      <Checkbox
+        label="Copy all data"
+        name="full"
+        hint="Repairs a replica that has failed its verification. It cannot fail over until the copy is complete."
+      />
     </FormDialog>
   );
 }

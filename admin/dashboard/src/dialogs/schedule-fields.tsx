@@ -37,28 +37,30 @@ export function ScopeFields({ kind, from, unset }: Props & { unset?: string }) {
   if (unset) options.unshift(["", unset]);
   return (
     <>
-      <SelectField label="Covers" name="scope" defaultValue={scope} options={options} onChange={setScope} />
+      <div class="fields">
+        <SelectField label="Covers" name="scope" defaultValue={scope} options={options} onChange={setScope} />
+        {scope === "volumes" && kind !== "migration" && (
+          <TextField
+            label="Group name"
+            name="group"
+            defaultValue={from.group ?? ""}
+            required={Boolean(from.group)}
+            hint="A group is frozen at one instant."
+          />
+        )}
+        {scope === "labels" && (
+          <TextArea
+            label="Labels"
+            name="labels"
+            rows={2}
+            defaultValue={from.labels?.join("\n")}
+            hint="KEY or KEY=VALUE on each line. A volume must have all."
+            required
+          />
+        )}
+        {scope === "pool" && <PoolPicker label="Pool" name="pool" chosen={from.pool} />}
+      </div>{" "}
       {scope === "volumes" && <VolumePicker initial={from.volumes ?? []} />}
-      {scope === "volumes" && kind !== "migration" && (
-        <TextField
-          label="Group name"
-          name="group"
-          defaultValue={from.group ?? ""}
-          required={Boolean(from.group)}
-          hint="With a name, all volumes are frozen at the same instant."
-        />
-      )}
-      {scope === "labels" && (
-        <TextArea
-          label="Labels"
-          name="labels"
-          rows={2}
-          defaultValue={from.labels?.join("\n")}
-          hint="KEY or KEY=VALUE on each line. A volume must have all."
-          required
-        />
-      )}
-      {scope === "pool" && <PoolPicker label="Pool" name="pool" chosen={from.pool} />}
     </>
   );
 }

@@ -52,24 +52,28 @@ function actions(schedule: Schedule) {
   const path = schedulePath(schedule);
   const verb = state === "paused" ? "Resume" : "Pause";
   return (
-    <>
-      {next_run_at !== null && (
-        <ActionButton run={() => send("POST", `${path}/run`)} done={`Requested a run of schedule ${id}.`}>
-          Run now
+    <div class="stack tight">
+      <div>
+        {next_run_at !== null && (
+          <ActionButton run={() => send("POST", `${path}/run`)} done={`Requested a run of schedule ${id}.`}>
+            Run now
+          </ActionButton>
+        )}
+        <ActionButton run={() => send("PUT", path, { paused: state !== "paused" })} done={`${verb}d schedule ${id}.`}>
+          {verb}
         </ActionButton>
-      )}
-      <ActionButton run={() => send("PUT", path, { paused: state !== "paused" })} done={`${verb}d schedule ${id}.`}>
-        {verb}
-      </ActionButton>
-      <DialogButton class="small" dialog={<EditScheduleDialog schedule={schedule} />}>
-        Edit
-      </DialogButton>
-      {!peer && (
-        <DialogButton class="small danger" dialog={<DeleteScheduleDialog schedule={schedule} />}>
-          Delete
+      </div>
+      <div>
+        <DialogButton class="small" dialog={<EditScheduleDialog schedule={schedule} />}>
+          Edit
         </DialogButton>
-      )}
-    </>
+        {!peer && (
+          <DialogButton class="small danger" dialog={<DeleteScheduleDialog schedule={schedule} />}>
+            Delete
+          </DialogButton>
+        )}
+      </div>
+    </div>
   );
 }
 

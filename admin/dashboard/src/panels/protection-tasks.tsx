@@ -59,7 +59,7 @@ function progress(task: ProtectionTask) {
       {total > 0 && <Bar role="progressbar" label="Progress" value={done} total={total} />}
       <small>
         {total > 0 ? `${bytes(done)} of ${bytes(total)}. ` : done > 0 && `${bytes(done)} so far. `}
-        <Named text={sentence(note ?? "")} />
+        <Named text={sentence(note ?? (done + total > 0 ? "" : "working"))} />
       </small>
     </div>
   );
