@@ -5,6 +5,7 @@ import { authentication } from "../state/authentication";
 import { Store, useStore } from "../state/store";
 import { Checkbox, TypedConfirmation, useSubmit, type Values } from "./form";
 import { Notice } from "./indicators";
+import { Named } from "./named";
 import { reportFailure, reportSuccess } from "./toast";
 
 const openDialog = new Store<ComponentChildren>(null);
@@ -110,7 +111,7 @@ export function FormDialog({ title, verb, action, loses, confirm, wide, disabled
         )}
         {error && (
           <Notice tone="error" role="alert">
-            {error}
+            <Named text={error} />
           </Notice>
         )}
         <div class="row end">

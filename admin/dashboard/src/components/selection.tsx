@@ -73,7 +73,7 @@ export function SelectionBar<T extends Identified>({ url, shown, total, actions 
   if (selected.size === 0) return null;
   const hidden = selected.size - shown.filter(({ id }) => selected.has(id)).length;
   return (
-    <section class="selection heading" data-tone="info" aria-label="Selection">
+    <section class="selection stack tight" data-tone="info" aria-label="Selection">
       <div class="row">
         <span role="status">
           <strong>{number(selected.size)} selected</strong>

@@ -37,11 +37,7 @@ export function CreatePoolDialog() {
           options={["Replication", "Erasure coding"]}
           onChange={(value) => setCoded(value !== "Replication")}
         />
-        <SelectField
-          label="Failure domain"
-          name="failure_domain"
-          options={[["", "Host, once there are several"], ...DOMAINS]}
-        />
+        <SelectField label="Failure domain" name="failure_domain" options={[["", "Default (host)"], ...DOMAINS]} />
       </div>
       {coded ? (
         <div class="fields" key="coded">

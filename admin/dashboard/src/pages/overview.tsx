@@ -42,13 +42,7 @@ function ClusterTiles({ cluster, volumes }: { cluster: Cluster; volumes: number 
       <UpTile label="OSDs" of={cluster.osds} />
       <UpTile label="Metadata nodes" of={cluster.metadata_nodes} />
       <UpTile label="Gateways" of={cluster.gateways} />
-      <Tile
-        label="Placement groups"
-        href="#/pools"
-        value={active}
-        note={`of ${number(total)} in sync`}
-        warn={active < total}
-      />
+      <Tile label="PGs in sync" href="#/pools" value={active} note={`of ${number(total)}`} warn={active < total} />
       <Tile
         label="Volumes"
         href="#/volumes"
