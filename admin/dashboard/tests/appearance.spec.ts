@@ -13,7 +13,9 @@ const PAGES = {
   Bin: "The bin is empty",
   Jobs: "No jobs",
   Events: "osd.",
-  "Audit trail": "volume: golden",
+  "Audit trail": "volume golden",
+  Users: "admin",
+  Projects: "admin",
   Volumes: "golden",
 };
 
@@ -48,6 +50,15 @@ for (const [device, colorScheme] of [
     await page.getByRole("link", { name: "golden" }).click();
     await expect(ui.region("Snapshot and clone tree")).toContainText("monday");
     await ui.inspect(`${device} ${colorScheme} volume`);
+    for (const [route, title] of Object.entries({
+      "pools/default": "default",
+      "hosts/node1": "node1",
+      "osds/1": "osd.1",
+    })) {
+      await ui.open(route);
+      await expect(ui.title()).toHaveText(title);
+      await ui.inspect(`${device} ${colorScheme} ${route}`);
+    }
   });
 }
 

@@ -12,7 +12,7 @@ test("a deep scrub reports the block that it has repaired", async ({ ui, cluster
   await follow(ui, "scrubs", "Scrub a pool or an OSD", ["Scrub", ["Depth", "Deep"], "Start scrub"]);
   await ui.open("scrubs");
   await expect(ui.region("Findings")).toContainText(/1 block repaired.*osd\.2/, { timeout: 120_000 });
-  await expect(ui.row("Idle")).toContainText(/All within.*All within/, { timeout: 120_000 });
+  await expect(ui.row(/^default\s*Idle/)).toContainText(/All within.*All within/, { timeout: 120_000 });
   await ui.inspect("scrubs with a finding");
   await cluster.run("health clear 2");
   await cluster.run("volume delete rotten");
