@@ -85,8 +85,10 @@ fn layout(rows: &[&[&str]], limit: usize) -> Vec<Column> {
     if total(&columns, |it| it.width) > limit {
         columns.retain(|it| it.index == 0 || it.filled > 0);
     }
+    // People look for a row by its volume, so that column moves last.
+    let cost = |it: &Column| (rows[0][it.index] != "VOLUME", it.least * rows.len() / it.filled);
     while total(&columns, |it| it.least) > limit
-        && let Some(worst) = (1..columns.len()).max_by_key(|&at| columns[at].least * rows.len() / columns[at].filled)
+        && let Some(worst) = (1..columns.len()).max_by_key(|&at| cost(&columns[at]))
     {
         columns.remove(worst);
     }

@@ -8,6 +8,7 @@ use crate::names;
 use crate::output::{Output, Table, is_raw};
 use ashlar_backup::{BackupId, BackupInfo, Backups, Catalog, is_api_directory, is_base_snapshot};
 use ashlar_display::names::{Object, Presence, parse};
+use ashlar_display::text::printable;
 use ashlar_types::{Name, VolumeIdentity, format_bytes};
 use serde::Serialize;
 use std::collections::{BTreeMap, BTreeSet};
@@ -126,11 +127,6 @@ fn origin(backup: &BackupInfo) -> &'static str {
         Some(_) => "schedule",
         None => "manual",
     }
-}
-
-/// Tenants choose some of these texts, and must not send escape sequences to an operator's terminal.
-fn printable(text: &str) -> String {
-    text.replace(char::is_control, " ")
 }
 
 #[derive(Serialize)]
