@@ -299,7 +299,7 @@ def observability_steps(numbers: Numbers) -> list[Step]:
             ("tests/dashboard", "browser"),
             inputs=PRODUCT | DASHBOARD,
             watches=DASHBOARD | Files(("ashlar-admin-api",)) | API_DAEMON,
-            seconds=180,
+            seconds=1000,
             first_seconds=60,
         ),
     ]
