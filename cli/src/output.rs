@@ -3,7 +3,7 @@
 
 mod table;
 
-pub use table::{COLUMNS, Table, wrap};
+pub use table::{Table, columns, wrap};
 
 use crate::names;
 use serde::Serialize;

@@ -5,7 +5,7 @@ use crate::args::{EventsArgs, LowestSeverity};
 use crate::control::Control;
 use crate::error::CliError;
 use crate::names::logs;
-use crate::output::{COLUMNS, Output, note, print_to_reader, to_value, wrap};
+use crate::output::{Output, columns, note, print_to_reader, to_value, wrap};
 use ashlar_display::log::{Filter, event_sentence};
 use ashlar_display::names::Names;
 use ashlar_types::control::ControlRequest;
@@ -111,7 +111,7 @@ async fn page(control: &Control, cursor: EventCursor) -> Result<EventPage, CliEr
 
 /// The columns have fixed widths, so that later lines align with earlier ones.
 fn line(Listed { event, sentence }: &Listed) -> String {
-    wrap(&format!("{:24} {:7}  ", local(event.at), event.severity.word()), sentence, COLUMNS)
+    wrap(&format!("{:24} {:7}  ", local(event.at), event.severity.word()), sentence, columns())
 }
 
 /// Returns whether standard output still has a reader.

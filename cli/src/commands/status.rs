@@ -122,7 +122,9 @@ fn for_people(facts: &Facts) -> String {
         count => format!(", {count} starting"),
     };
     let _ = writeln!(text, "osds     {up} of {} up{starting}", view.osds.len());
-    text.push_str(&indent(&osd_table(view, &facts.service, &facts.monitor).render_within(crate::output::COLUMNS - 9)));
+    text.push_str(&indent(
+        &osd_table(view, &facts.service, &facts.monitor).render_within(crate::output::columns() - 9),
+    ));
     for host in Maintenance::all(view) {
         let _ = writeln!(text, "host     {}", style::warning(host.sentence()));
     }

@@ -1,4 +1,4 @@
-//! Tables that fit into 120 columns without cutting any value.
+//! Tables that fit into 120 columns at a terminal, without cutting any value.
 //!
 //! A table that is too wide first loses its empty columns. Then its last column wraps, and then the columns that take
 //! the most room for the fewest values move to a line below each row.
@@ -7,12 +7,21 @@ use super::is_raw;
 use crate::names;
 use crate::style::{self, width};
 use ashlar_display::text::printable;
+use std::io::IsTerminal as _;
 
-pub const COLUMNS: usize = 120;
+const COLUMNS: usize = 120;
+const COLUMNS_MIN: usize = 80;
 const GAP: usize = 2;
 const DETAIL_INDENT: usize = 4;
 /// The room that the first and the last column keep before others move below the row.
 const EDGE_COLUMNS_MIN: usize = 44;
+
+/// The width that output has to fit. A pipe has none, because `grep` and `awk` need each row whole and on one line.
+pub fn columns() -> usize {
+    let asked = std::env::var("ASHLAR_COLUMNS").ok().and_then(|text| text.parse().ok());
+    let limit = asked.or_else(|| std::io::stdout().is_terminal().then_some(COLUMNS));
+    limit.filter(|_| !is_raw()).map_or(usize::MAX, |limit| limit.max(COLUMNS_MIN))
+}
 
 #[derive(Debug)]
 pub struct Table {
@@ -42,11 +51,10 @@ impl Table {
     }
 
     pub fn render(&self) -> String {
-        self.render_within(COLUMNS)
+        self.render_within(columns())
     }
 
     pub fn render_within(&self, limit: usize) -> String {
-        let limit = if is_raw() { usize::MAX } else { limit };
         // All cells at once, so that their names take one lookup.
         let named = names::show(&self.rows.iter().flatten().map(String::as_str).collect::<Vec<_>>().join("\n"));
         let cells: Vec<&str> = named.split('\n').collect();
@@ -115,7 +123,7 @@ fn line(row: &[&str], columns: &[Column], limit: usize) -> String {
 /// Appends `text` to `start` with a hanging indent. Lines break after spaces and commas, but not within backticks.
 pub fn wrap(start: &str, text: &str, limit: usize) -> String {
     let indent = width(start);
-    if is_raw() || indent + width(text) <= limit {
+    if indent + width(text) <= limit {
         return format!("{start}{text}").trim_end().to_owned();
     }
     // Indented text, such as a remedy of `doctor`, may be a command as a whole.
@@ -163,7 +171,7 @@ mod tests {
         let (mut table, long) = (Table::new(&["NAME", "OF", "EMPTY", "SIZE"]), "x".repeat(110));
         table.row(["a", &long, "-", "1GiB"].map(str::to_owned));
         table.row(["b", "-", "-", "2GiB"].map(str::to_owned));
-        assert_eq!(table.render(), format!("NAME  SIZE\na     1GiB\n    of: {long}\nb     2GiB\n"));
+        assert_eq!(table.render_within(120), format!("NAME  SIZE\na     1GiB\n    of: {long}\nb     2GiB\n"));
     }
 
     #[test]

@@ -5,7 +5,7 @@ use crate::backups::make;
 use crate::support::Cluster;
 use crate::support::ports::free_port;
 use crate::support::sites::{SMALL, pair, site};
-use crate::support::tools::{run_ok, wait_until};
+use crate::support::tools::{run, run_ok, wait_until};
 use ashlar_display::text::width;
 use regex::Regex;
 use serde_json::json;
@@ -74,7 +74,7 @@ fn every_list_fits_120_columns_and_shows_names() {
     let mut faults = Vec::new();
     for command in lists.into_iter().chain(others.split(',')) {
         let words: Vec<_> = command.split(' ').collect();
-        let ran = cluster.run(&words);
+        let ran = run(cluster.command(&words).env("ASHLAR_COLUMNS", "120"));
         println!("$ ashlar {command}\n{}{}", ran.stdout, ran.stderr);
         let needs_name = with_volumes.split(' ').any(|noun| noun == words[0]);
         if (!ran.ok && ran.stdout.is_empty()) || (needs_name && !ran.stdout.contains("admin/")) {
@@ -92,9 +92,11 @@ fn every_list_fits_120_columns_and_shows_names() {
         }
     }
     assert!(faults.is_empty(), "{}", faults.join("\n"));
+    let rows = east.cli("volume list").as_array().unwrap().len();
+    assert_eq!(ok(cluster, "volume list").lines().count(), 1 + rows, "a pipe gets each row on one line");
     let backups = ok(cluster, "backup list");
     let row: Vec<_> = backups.lines().nth(1).unwrap().split_whitespace().collect();
-    assert_eq!(east.cli(&format!("backup show {}", row[0]))["volume"], long);
+    assert_eq!(east.cli(&format!("backup show {:.8}", row[0]))["volume"], long);
     assert_eq!(ok(cluster, &format!("backup list {}", row[1])), backups);
 }
 

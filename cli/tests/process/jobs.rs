@@ -209,7 +209,7 @@ fn a_job_rests_while_its_volume_is_in_the_bin_and_another_rate_does_not_pause_it
     cluster.ok(&["volume", "delete", "clone", "--defer", "1d"]);
     let rests = jobs(&cluster).remove(0);
     assert_eq!((&rests["state"], &rests["paused"]), (&Value::from("paused"), &Value::from(false)));
-    assert!(cluster.ok(&["job", "list", "--raw"]).contains("its volume to be restored from the bin"));
+    assert!(cluster.ok(&["job", "list"]).contains("its volume to be restored from the bin"));
     cluster.wait_healthy();
     let said = cluster.ok(&["job", "rate", "job.1", "none"]);
     assert!(said.contains("once its volume is restored from the bin"), "{said}");
@@ -285,7 +285,7 @@ fn a_flatten_that_finds_no_room_waits_for_it() {
         text if text.contains("the pool is full") => Ok(()),
         text => Err(text),
     });
-    let told = cluster.ok(&["job", "list", "--raw"]);
+    let told = cluster.ok(&["job", "list"]);
     for part in ["the pool is full (default)", "`ashlar bin purge --all`", "add OSDs", "`ashlar job cancel job.1`"] {
         assert!(told.contains(part), "{told}");
     }

@@ -5,7 +5,7 @@ use crate::commands::qos;
 use crate::commands::time::utc;
 use crate::error::{CliError, reasons};
 use crate::names;
-use crate::output::{Output, Table, is_raw};
+use crate::output::{Output, Table, columns};
 use ashlar_backup::{BackupId, BackupInfo, Backups, Catalog, is_api_directory, is_base_snapshot};
 use ashlar_display::names::{Object, Presence, parse};
 use ashlar_display::text::printable;
@@ -76,7 +76,7 @@ fn volume_names(backups: &[BackupInfo]) -> BTreeMap<String, String> {
 fn id_length(backups: &[BackupInfo]) -> usize {
     let ids: Vec<String> = backups.iter().map(|backup| backup.id.to_string()).collect();
     let is_enough = |length: &usize| BTreeSet::from_iter(ids.iter().map(|id| &id[..*length])).len() == ids.len();
-    [8, 13].into_iter().find(is_enough).filter(|_| !is_raw()).unwrap_or(usize::MAX)
+    [8, 13].into_iter().find(is_enough).filter(|_| columns() < usize::MAX).unwrap_or(usize::MAX)
 }
 
 pub async fn show(opened: &Opened, id: &str) -> Result<Output, CliError> {

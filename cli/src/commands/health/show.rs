@@ -2,12 +2,11 @@
 
 use crate::commands::plan::count;
 use crate::commands::time::utc;
-use crate::output::{COLUMNS, wrap};
+use crate::output::{columns, wrap};
 use crate::{names, style};
 use ashlar_display::text::printable;
 use ashlar_health::{Code, PoolHealth, PoolState, Problem, Report, Severity};
 use std::fmt::Write as _;
-use std::io::IsTerminal;
 
 /// Per problem; `--json` has all of them.
 const SYMPTOMS_SHOWN: usize = 12;
@@ -43,7 +42,7 @@ fn paragraph(problem: &Problem) -> String {
     let mut line = |name: &str, value: &str| {
         let (start, value) = (format!("  {name:7}  "), printable(value));
         // Only a terminal gets wrapped lines, so that `grep` finds whole sentences.
-        let limit = if std::io::stdout().is_terminal() { COLUMNS } else { usize::MAX };
+        let limit = columns();
         let is_literal = matches!(name, "check" | "next");
         let _ =
             writeln!(text, "{}", if is_literal { start + &value } else { wrap(&start, &names::show(&value), limit) });

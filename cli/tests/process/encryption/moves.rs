@@ -21,7 +21,7 @@ fn a_full_pool_stalls_a_rekey_with_its_reason_and_loses_nothing() {
     cluster.ok(&["snapshot", "create", "v@s"]);
     let (expected, id) = (secret(MIB).repeat(mib as usize), cluster.json(&["volume", "show", "v"])["id"].clone());
     cluster.ok(&["volume", "rekey", "v", "--no-wait"]);
-    wait_until("the job reports no full pool", PATIENCE, || match cluster.ok(&["job", "list", "--raw"]) {
+    wait_until("the job reports no full pool", PATIENCE, || match cluster.ok(&["job", "list"]) {
         text if text.contains("the pool is full") => Ok(()),
         text => Err(text),
     });
