@@ -29,6 +29,7 @@ pub fn brief(message: &Message) -> String {
         Message::IoReply(m) => m.payload = Bytes::new(),
         Message::OverRequest(m) => (m.request.payload, m.request.crcs) = (Bytes::new(), Vec::new()),
         Message::OverReply(m) => m.reply.payload = Bytes::new(),
+        Message::StagedWrite(m) => (m.request.payload, m.request.crcs) = (Bytes::new(), Vec::new()),
         Message::Prepare(m) => m.payload = Bytes::new(),
         Message::Push(m) => m.payload = Bytes::new(),
         Message::FetchReply(m) => m.payload = Bytes::new(),

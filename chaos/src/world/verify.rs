@@ -37,14 +37,17 @@ pub struct Noted {
 
 impl World {
     pub(super) fn note_request(&mut self, conn: u64, message: &Message) {
-        if let Message::IoRequest(request) | Message::OverRequest(OverRequest { request, .. }) = message {
-            self.noted.requests.insert((conn, request.op), (request.pg, request.kind, request.chunk.layer));
-        }
+        let request = match message {
+            Message::IoRequest(request) | Message::OverRequest(OverRequest { request, .. }) => request,
+            Message::StagedWrite(staged) => &staged.request,
+            _ => return,
+        };
+        self.noted.requests.insert((conn, request.op), (request.pg, request.kind, request.chunk.layer));
     }
 
     /// R7: members are compared by their versions, so no two writes may share one.
     pub(super) fn note_link_send(&mut self, message: &Message) {
-        if let Message::Prepare(prepare) = message {
+        if let Message::Prepare(prepare) | Message::StagedPrepare(prepare) = message {
             let write = &prepare.write;
             if let Some(config) = self.configs.get(&(prepare.pg, prepare.epoch)).filter(|_| write.change.is_merge()) {
                 let is_up = |osd| self.truth.osds.get(&osd).is_some_and(|osd| osd.up);

@@ -323,6 +323,7 @@ impl VolumeClient {
                 self.router.on_io_reply(now, from, reply, &unwritten, actions)
             }
             Message::LayersReply(reply) => self.router.on_layers_reply(now, from, &reply, actions),
+            Message::WriteReceipt(receipt) => self.router.on_receipt(now, from, receipt, actions),
             Message::HelloReply(reply) => {
                 self.router.on_hello_reply(now, from, &reply, actions);
                 None

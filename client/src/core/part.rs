@@ -45,7 +45,7 @@ pub(super) struct Part {
     pub(super) has_lost_reply: bool,
     /// Whether the PG could no longer determine the outcome of such an attempt.
     pub(super) is_in_doubt: bool,
-    /// Whether all further attempts go to the primary (router/direct_reads.rs).
+    /// Whether all further attempts go only to the primary (router/direct_reads.rs, router/staging.rs).
     pub(super) is_primary_only: bool,
     pub(super) timeouts: u32,
     pub(super) damaged: u32,

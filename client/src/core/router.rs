@@ -3,7 +3,7 @@
 //!
 //! This file has the router's state and timer. `send` sends parts over the `links`, and `replies` completes them.
 //! `view` and `grant` apply updates from the metadata service. Some reads try another member first (`direct_reads`,
-//! `replicas`).
+//! `replicas`), and some writes go to other members too (`staging`).
 //!
 //! T1: a part is in exactly one state: waiting in the lane of its PG, sent, or waiting for its base.
 //! T2: an answered part has left the window, so it cannot be sent again.
@@ -18,6 +18,7 @@ mod reach;
 mod replicas;
 mod replies;
 mod send;
+mod staging;
 mod view;
 mod waits;
 
@@ -75,6 +76,7 @@ pub(super) struct Router {
     has_own_routes: bool,
     direct_reads: direct_reads::DirectReads,
     replicas: replicas::Replicas,
+    receipts: staging::Receipts,
     lanes: FlatMap<LaneId, Lane>,
     links: BTreeMap<OsdId, Link>,
     round_trips: BTreeMap<OsdId, Delay>,
@@ -124,6 +126,7 @@ impl Router {
             has_own_routes: false,
             direct_reads: direct_reads::DirectReads::default(),
             replicas: replicas::Replicas::default(),
+            receipts: staging::Receipts::new(),
             lanes: FlatMap::new(),
             links: BTreeMap::new(),
             round_trips: BTreeMap::new(),

@@ -13,6 +13,7 @@ mod routes;
 mod scripted;
 mod shrinks;
 mod stacks;
+mod staging;
 mod sweep;
 
 use super::*;
@@ -118,6 +119,7 @@ struct Rig {
     signed: Vec<(ashlar_wire::Kind, u64)>,
     requests: Vec<(OsdId, IoRequest)>,
     over: Vec<(OsdId, OverRequest)>,
+    staged: Vec<(OsdId, ashlar_wire::StagedWrite)>,
     layers: Vec<(OsdId, IoRequest)>,
     base_reads: Vec<(u64, BlockOp)>,
     /// Of the questions to the base that were looked at.
@@ -144,6 +146,7 @@ impl Rig {
             signed: Vec::new(),
             requests: Vec::new(),
             over: Vec::new(),
+            staged: Vec::new(),
             layers: Vec::new(),
             base_reads: Vec::new(),
             keys: Vec::new(),
@@ -193,6 +196,7 @@ impl Rig {
                 ClientAction::LinkSend(osd, Message::Stack(stack)) => self.stacks.push((osd, stack)),
                 ClientAction::LinkSend(osd, Message::IoRequest(request)) => self.requests.push((osd, request)),
                 ClientAction::LinkSend(osd, Message::OverRequest(request)) => self.over.push((osd, request)),
+                ClientAction::LinkSend(osd, Message::StagedWrite(write)) => self.staged.push((osd, *write)),
                 ClientAction::LinkSend(osd, Message::LayersRequest(asked)) => self.layers.push((osd, asked.request)),
                 ClientAction::LinkSend(_, Message::Probe(probe)) => self.probes.push(probe),
                 ClientAction::LinkSend(_, message) => panic!("a client doesn't send {message:?}"),

@@ -15,7 +15,7 @@ use crate::message::{
     LayersReply, LayersRequest, LeaseGrant, LeaseRequest, Message, Outcome, OverReply, OverRequest, PeerHello, Prepare,
     Prepared, Progress, Promise, PromiseReply, Push, Pushed, PushedBlock, RaiseFloor, Relay, RelayReply, RelayedFloor,
     Report, ReportedChunk, ReportedWrite, ReservedGrant, ReservedRequest, RetryId, Scope, SignedHello, SignedStack,
-    Stack, WriteMeta,
+    Stack, StagedWrite, WriteMeta, WriteReceipt,
 };
 use crate::probe::Probe;
 use ashlar_types::capability::{Secret, Signature};
@@ -108,6 +108,12 @@ pub(crate) fn put<'m>(message: &'m Message, out: &mut BytesMut) -> &'m Bytes {
         Message::Relay(m) => m.put(out),
         Message::RelayReply(m) => m.put(out),
         Message::Forward(m) => m.put(out),
+        Message::StagedWrite(m) => {
+            m.put(out);
+            return &m.request.payload;
+        }
+        Message::StagedPrepare(m) => m.put(out),
+        Message::WriteReceipt(m) => m.put(out),
     }
     &NO_PAYLOAD
 }
@@ -177,6 +183,13 @@ pub(crate) fn get(kind: Kind, body: &[u8], payload: Bytes) -> Result<Message, Fr
         Kind::Relay => Message::Relay(Field::get(from)?),
         Kind::RelayReply => Message::RelayReply(Field::get(from)?),
         Kind::Forward => Message::Forward(Field::get(from)?),
+        Kind::StagedWrite => {
+            let StagedWrite { request, is_over, copies } = Field::get(from)?;
+            let request = detect_compare_and_write(IoRequest { payload, ..request });
+            Message::StagedWrite(Box::new(StagedWrite { request, is_over, copies }))
+        }
+        Kind::StagedPrepare => Message::StagedPrepare(Field::get(from)?),
+        Kind::WriteReceipt => Message::WriteReceipt(Field::get(from)?),
     };
     match contradiction(&message) {
         Some(what) => Err(from.contradiction(what)),
@@ -250,6 +263,12 @@ fn contradiction(message: &Message) -> Option<&'static str> {
             if m.crcs.len() > BLOCKS_PER_CHUNK as usize =>
         {
             Some("more CRCs than a chunk has blocks")
+        }
+        Message::StagedWrite(m) if m.request.crcs.len() > BLOCKS_PER_CHUNK as usize => {
+            Some("more CRCs than a chunk has blocks")
+        }
+        Message::StagedPrepare(m) if !matches!(m.write.change, Change::Write { .. }) => {
+            Some("a staged change that is not a write")
         }
         Message::OverRequest(m) if m.base.len() > 2 => Some("parent data for more than two blocks"),
         Message::OverReply(m) if !m.unwritten.is_sorted_by(|a, b| a.end() < b.first().0) => {
@@ -426,6 +445,8 @@ layout! {
     }
     Prepare { pg: PgId, epoch: Epoch, write: WriteMeta } + payload
     Forward { pg: PgId, epoch: Epoch, chunk: ChunkId, version: Version, via: OsdId, to: OsdId }
+    StagedWrite { request: IoRequest, is_over: bool, copies: Vec<OsdId> }
+    WriteReceipt { op: OpId, version: Version, awaited: Vec<OsdId> }
     Prepared { pg: PgId, epoch: Epoch, chunk: ChunkId, version: Version, outcome: Outcome }
     Commit { pg: PgId, epoch: Epoch, committed: Vec<(ChunkId, Version)> }
     LeaseRequest { asked_at: Tick, pgs: Vec<(PgId, Epoch)> }

@@ -116,6 +116,7 @@ pub fn queued_bytes(message: &Message) -> usize {
         Message::IoReply(reply) | Message::OverReply(OverReply { reply, .. }) => {
             reply.payload.len() + size_of_val(&reply.blocks[..])
         }
+        Message::StagedWrite(staged) => staged.request.payload.len(),
         Message::LayersReply(reply) => size_of_val(&reply.runs[..]),
         Message::Stack(stack) => size_of_val(&stack.layers[..]),
         Message::SignedStack(signed) => size_of_val(&signed.stack.layers[..]),

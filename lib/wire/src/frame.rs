@@ -34,7 +34,8 @@ pub enum DataVersion {
     V6 = 6,
     /// Sent only from level 6. `Progress`: a busy disk is working. `Close`, and any frame on a [`Channel`]: shared
     /// connections. `BriefPromise`, `BriefPromiseReply`: floor digests. `Probe`, `ProbeReply`: tests of a path.
-    /// `Relay`, `RelayReply`: barriers without the metadata service. `Forward`: writes between two sites.
+    /// `Relay`, `RelayReply`: barriers without the metadata service. `Forward`, `StagedWrite`, `StagedPrepare`,
+    /// `WriteReceipt`: writes between two sites.
     V7 = 7,
 }
 
@@ -116,10 +117,13 @@ pub enum Kind {
     Relay = 47,
     RelayReply = 48,
     Forward = 49,
+    StagedWrite = 50,
+    StagedPrepare = 51,
+    WriteReceipt = 52,
 }
 
 impl Kind {
-    pub const ALL: [Kind; 49] = [
+    pub const ALL: [Kind; 52] = [
         Kind::Hello,
         Kind::HelloReply,
         Kind::IoRequest,
@@ -169,6 +173,9 @@ impl Kind {
         Kind::Relay,
         Kind::RelayReply,
         Kind::Forward,
+        Kind::StagedWrite,
+        Kind::StagedPrepare,
+        Kind::WriteReceipt,
     ];
 
     #[inline]
@@ -230,6 +237,9 @@ impl Kind {
             Message::Relay(_) => Kind::Relay,
             Message::RelayReply(_) => Kind::RelayReply,
             Message::Forward(_) => Kind::Forward,
+            Message::StagedWrite(_) => Kind::StagedWrite,
+            Message::StagedPrepare(_) => Kind::StagedPrepare,
+            Message::WriteReceipt(_) => Kind::WriteReceipt,
         }
     }
 
@@ -245,6 +255,7 @@ impl Kind {
             }
             Kind::Progress | Kind::Close | Kind::BriefPromise | Kind::BriefPromiseReply => DataVersion::V7,
             Kind::Probe | Kind::ProbeReply | Kind::Relay | Kind::RelayReply | Kind::Forward => DataVersion::V7,
+            Kind::StagedWrite | Kind::StagedPrepare | Kind::WriteReceipt => DataVersion::V7,
             _ => DataVersion::V1,
         }
     }
@@ -261,7 +272,7 @@ impl Kind {
     fn payload_bytes_max(self) -> usize {
         match self {
             Kind::IoRequest | Kind::IoReply | Kind::OverReply | Kind::Prepare | Kind::Push => MAX_PAYLOAD_BYTES,
-            Kind::CodedPush | Kind::ShardReply => MAX_PAYLOAD_BYTES,
+            Kind::CodedPush | Kind::ShardReply | Kind::StagedWrite => MAX_PAYLOAD_BYTES,
             Kind::OverRequest => MAX_PAYLOAD_BYTES + MAX_BASE_BYTES,
             Kind::FetchReply => BLOCK_BYTES as usize,
             _ => 0,

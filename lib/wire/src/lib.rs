@@ -36,6 +36,6 @@ pub use message::{
     LayersReply, LayersRequest, LeaseGrant, LeaseRequest, Message, Outcome, OverReply, OverRequest, PeerHello, Prepare,
     Prepared, Progress, Promise, PromiseReply, Push, Pushed, PushedBlock, RaiseFloor, Relay, RelayReply, RelayedFloor,
     Report, ReportedChunk, ReportedWrite, ReservedGrant, ReservedRequest, RetryId, STACKS_KEPT, Scope, SignedHello,
-    SignedStack, Stack, WriteMeta,
+    SignedStack, Stack, StagedWrite, WriteMeta, WriteReceipt,
 };
 pub use probe::{PathTest, Probe};

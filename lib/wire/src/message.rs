@@ -87,6 +87,10 @@ pub enum Message {
     Relay(Relay),
     RelayReply(RelayReply),
     Forward(Forward),
+    StagedWrite(Box<StagedWrite>),
+    /// A prepare without its payload, which the member has from the client's [`StagedWrite`].
+    StagedPrepare(Prepare),
+    WriteReceipt(WriteReceipt),
 }
 
 impl Message {
@@ -101,6 +105,8 @@ impl Message {
             | Message::LayersRequest(_)
             | Message::Prepare(_)
             | Message::Forward(_)
+            | Message::StagedWrite(_)
+            | Message::StagedPrepare(_)
             | Message::LeaseRequest(_)
             | Message::CreditRequest(_)
             | Message::ReservedRequest(_)
@@ -127,6 +133,7 @@ impl Message {
             | Message::OverReply(_)
             | Message::LayersReply(_)
             | Message::Prepared(_)
+            | Message::WriteReceipt(_)
             | Message::LeaseGrant(_)
             | Message::CreditGrant(_)
             | Message::ReservedGrant(_)

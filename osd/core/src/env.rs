@@ -12,6 +12,7 @@ use crate::pg::{MergeWindow, Pending, RelayedWaits, UnsentCommits};
 use crate::policy::{Bug, Policy};
 use crate::progress::Tracker;
 use crate::renewals::Renewals;
+use crate::staged::StagedCopies;
 use crate::store::Store;
 use crate::store::api::{ReadKind, StoreOp, Token};
 use crate::turns::Turns;
@@ -91,6 +92,7 @@ pub(crate) struct Env<P: Policy> {
     pub merge_window: MergeWindow,
     pub pace: Pace,
     pub peers: Peers,
+    pub staged: StagedCopies,
     pub progress: Tracker,
     scrubs: usize,
     scrub_waiters: BTreeSet<PgId>,
@@ -187,6 +189,7 @@ impl<P: Policy> Env<P> {
             merge_window: MergeWindow::default(),
             pace: Pace::default(),
             peers: Peers::default(),
+            staged: StagedCopies::default(),
             progress: Tracker::default(),
             scrubs: 0,
             scrub_waiters: BTreeSet::new(),

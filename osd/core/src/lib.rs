@@ -24,6 +24,7 @@ mod renewals;
 mod rewriting;
 mod shares;
 mod splitting;
+mod staged;
 mod turns;
 mod wiping;
 mod wiping_freed;

@@ -22,7 +22,7 @@ pub enum ReadPolicy {
     /// Only the primary.
     Primary,
     /// The copy on this host, or else the primary. Faster copies take part of the reads while that OSD is busy.
-    /// In a stretched pool, only the copies in this host's site are chosen.
+    /// In a stretched pool, only the copies in this host's site are chosen, and writes go to them directly.
     Local {
         /// The reader's host name, as in the configuration of the OSDs.
         host: String,
@@ -48,7 +48,7 @@ impl Replicas {
         self.local.binary_search(&osd).is_ok()
     }
 
-    fn is_in_site(&self, osd: OsdId) -> bool {
+    pub(super) fn is_in_site(&self, osd: OsdId) -> bool {
         self.site.is_empty() || self.site.binary_search(&osd).is_ok()
     }
 

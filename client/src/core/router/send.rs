@@ -126,11 +126,13 @@ impl Router {
         let timeout = doubled(part.timeouts.min(8)).min(doubled(4).max(transfer_time_max(part)));
         let deadline = now + if is_direct_read { self.limits.keeper_timeout } else { timeout };
         part.sent = Some(Sent { osd, epoch, at: now, deadline, is_direct_read });
+        let is_staged = !part.is_primary_only && part.is_write() && !self.replicas.is_in_site(primary);
+        let pg = part.lane.pg;
         part.is_primary_only = true;
         let mut request = IoRequest {
             op: OpId { session: self.grant.session, number },
             lowest_unanswered,
-            pg: PgId { pool: self.grant.pool, index: part.lane.pg },
+            pg: PgId { pool: self.grant.pool, index: pg },
             epoch,
             volume: self.grant.volume,
             attachment: self.grant.attachment,
@@ -148,7 +150,7 @@ impl Router {
         let lacks_layers = self
             .flattened
             .is_some_and(|flattened| stack_revision < flattened && layers.last() != self.stacks.layers(newest).last());
-        let message = match self.grant.base.is_some() || lacks_layers {
+        let mut message = match self.grant.base.is_some() || lacks_layers {
             _ if part.read_kind() == ReadKind::Layers => Message::LayersRequest(LayersRequest { request }),
             false => Message::IoRequest(request),
             // A fill depends only on which blocks are unwritten, so it needs nothing from the base.
@@ -161,6 +163,9 @@ impl Router {
                 Message::OverRequest(OverRequest { request, base })
             }
         };
+        if is_staged {
+            message = self.stage(now, pg, message, actions);
+        }
         self.wake_by(deadline);
         actions.push(ClientAction::LinkSend(osd, message));
     }

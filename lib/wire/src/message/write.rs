@@ -1,9 +1,10 @@
 //! A replicated write, from the primary to the members: prepared at each, and then committed (R1, R9).
 
-use super::Outcome;
+use super::{IoKind, IoRequest, Outcome};
 use crate::coded::Coded;
 use ashlar_types::{
-    AttachmentId, BlockRange, ChunkId, Crc, Epoch, Generation, LayerId, OpId, OpNumber, OsdId, PgId, Version, VolumeId,
+    AttachmentId, BLOCK_BYTES, BlockRange, ChunkId, Crc, Epoch, Generation, LayerId, OpId, OpNumber, OsdId, PgId,
+    Version, VolumeId,
 };
 use bytes::Bytes;
 
@@ -141,4 +142,34 @@ pub struct Forward {
     pub version: Version,
     pub via: OsdId,
     pub to: OsdId,
+}
+
+/// A write of a client whose primary is in the other site (R23). The client sends it to the primary, and a copy to each
+/// member in its own site. A copy has data only if [`IoRequest::has_whole_blocks`].
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct StagedWrite {
+    pub request: IoRequest,
+    /// Whether it stands for an [`OverRequest`](super::OverRequest) without any of the parent's data.
+    pub is_over: bool,
+    /// The members that get a copy, in the order of `in_sync`.
+    pub copies: Vec<OsdId>,
+}
+
+impl IoRequest {
+    /// Whether the members store exactly this request's payload.
+    pub fn has_whole_blocks(&self) -> bool {
+        matches!(self.kind, IoKind::Write | IoKind::Fill)
+            && self.offset.is_multiple_of(BLOCK_BYTES)
+            && self.len.is_multiple_of(BLOCK_BYTES)
+    }
+}
+
+/// Tells a client that its [`StagedWrite`] is durable at the sender (R23).
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct WriteReceipt {
+    pub op: OpId,
+    pub version: Version,
+    /// From the primary: the write is acknowledged once these members have sent a receipt for the same version. Empty
+    /// from other members.
+    pub awaited: Vec<OsdId>,
 }

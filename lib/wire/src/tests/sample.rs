@@ -1,7 +1,7 @@
 //! Random messages that contradict nothing, from a seed.
 
 use crate::coded::{Coded, CodedPush, Content, Entry, PushedStripes, ShardReply};
-use crate::message::{Change, Message, Outcome, PeerHello, SignedStack};
+use crate::message::{Change, Message, Outcome, PeerHello, SignedStack, StagedWrite};
 use crate::{FetchReply, IoKind, IoReply, IoRequest, Kind, LayersReply, OverReply, OverRequest, Prepare, Push, Stack};
 use ashlar_types::{
     BLOCK_BYTES, BLOCKS_PER_CHUNK, BlockIndex, BlockRange, Crc, IdSet, LayerId, Numbered, STACK_LAYERS_MAX, Version,
@@ -295,6 +295,17 @@ pub(crate) fn message(kind: Kind, rng: &mut Rng) -> Message {
         Kind::Relay => Message::Relay(Sample::sample(rng)),
         Kind::RelayReply => Message::RelayReply(Sample::sample(rng)),
         Kind::Forward => Message::Forward(Sample::sample(rng)),
+        Kind::StagedWrite => {
+            let Message::IoRequest(request) = message(Kind::IoRequest, rng) else { unreachable!("it was asked for") };
+            Message::StagedWrite(Box::new(StagedWrite { request, ..Sample::sample(rng) }))
+        }
+        Kind::StagedPrepare => {
+            let mut prepare = Prepare::sample(rng);
+            let range = BlockRange::sample(rng);
+            prepare.write.change = Change::Write { range, crcs: range.iter().map(|_| Sample::sample(rng)).collect() };
+            Message::StagedPrepare(prepare)
+        }
+        Kind::WriteReceipt => Message::WriteReceipt(Sample::sample(rng)),
         Kind::Pushed => Message::Pushed(Sample::sample(rng)),
         Kind::FetchRequest => Message::FetchRequest(Sample::sample(rng)),
         Kind::FetchReply => {

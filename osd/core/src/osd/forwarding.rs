@@ -1,14 +1,16 @@
-//! Lets a write cross between the sites once, although two members there need it (see [`Forward`]).
+//! Lets a write cross between the sites once: a member gets its data from another member ([`Forward`]), or from the
+//! client ([`StagedWrite`]).
 //!
-//! The second member holds the primary's later requests until the forwarded prepare has arrived. Its PGs therefore see
-//! the same messages in the same order as without forwarding.
+//! The member holds the primary's later requests until that data has arrived. Its PGs therefore see the same messages
+//! in the same order as without forwarding.
 
 use super::Osd;
 use crate::net::Peer;
+use crate::pg::{Form, payload_matches};
 use crate::policy::Policy;
 use crate::{Action, ConnId};
-use ashlar_types::{BootId, ChunkId, Duration, Epoch, OsdId, PgId, Tick, Version};
-use ashlar_wire::{Forward, LeaseGrant, Message, Outcome, Prepare, Prepared};
+use ashlar_types::{BootId, ChunkId, Duration, Epoch, OpId, OsdId, PgId, Tick, Version};
+use ashlar_wire::{Change, Forward, LeaseGrant, Message, Outcome, Prepare, Prepared, StagedWrite};
 use std::collections::{BTreeMap, VecDeque};
 
 const CHECK_EVERY: Duration = Duration::from_millis(50);
@@ -21,8 +23,17 @@ const BUFFERED_BYTES_MAX: usize = 128 << 20;
 
 type WriteId = (PgId, Epoch, ChunkId, Version);
 
-fn id_of(forward: &Forward) -> WriteId {
-    (forward.pg, forward.epoch, forward.chunk, forward.version)
+fn id_of(prepare: &Prepare) -> WriteId {
+    (prepare.pg, prepare.epoch, prepare.write.chunk, prepare.write.version)
+}
+
+/// The write that a held message stands in for.
+fn announced_by(message: &Message) -> Option<WriteId> {
+    match message {
+        Message::Forward(forward) => Some((forward.pg, forward.epoch, forward.chunk, forward.version)),
+        Message::StagedPrepare(prepare) => Some(id_of(prepare)),
+        _ => None,
+    }
 }
 
 #[derive(Debug, Default)]
@@ -47,7 +58,32 @@ struct Held {
     is_overdue: bool,
 }
 
+impl Forwarding {
+    fn held_behind(&self, is_first: impl Fn(&Message) -> bool) -> Vec<ConnId> {
+        let waiting = self.held.iter().filter(|(_, held)| held.messages.front().is_some_and(&is_first));
+        waiting.map(|(conn, _)| *conn).collect()
+    }
+}
+
 impl<P: Policy> Osd<P> {
+    pub(super) fn on_staged_write(&mut self, conn: ConnId, staged: StagedWrite) {
+        let (StagedWrite { request, is_over, copies }, now) = (staged, self.env.now);
+        if !copies.contains(&self.env.me()) {
+            return self.on_io_request(conn, request, Form::Staged { is_over, copies: copies.into() });
+        }
+        // The primary checks the rest, and only its prepare for the same request can claim the copy.
+        let Some(Peer::Client(client)) = self.env.net.peer(conn) else { return };
+        let op = request.op;
+        if client.hello.session != op.session || client.hello.read_only {
+            return self.env.actions.push(Action::Close(conn));
+        }
+        self.forwarding.next_at.get_or_insert(now + CHECK_EVERY);
+        self.env.staged.remove_before(OpId { number: request.lowest_unanswered, ..op });
+        self.env.staged.insert(conn, op, request.payload, now);
+        let is_claim = |first: &Message| matches!(first, Message::StagedPrepare(prepare) if prepare.write.op == op);
+        self.forwarding.held_behind(is_claim).into_iter().for_each(|conn| self.release_held(conn));
+    }
+
     /// Takes the requests of other OSDs while anything is being forwarded.
     pub(super) fn on_request_in_order(&mut self, conn: ConnId, from: (OsdId, BootId), message: Message) {
         let (me, now) = (self.env.me(), self.env.now);
@@ -56,13 +92,12 @@ impl<P: Policy> Osd<P> {
             (_, Message::Forward(forward)) if forward.to != me || forward.via == from.0 => {
                 self.forwarding.announced.insert(conn, forward);
             }
-            (_, Message::Forward(forward)) => {
-                let empty = Held { messages: VecDeque::new(), progress_at: now, is_overdue: false };
-                let held = self.forwarding.held.entry(conn).or_insert(empty);
-                held.messages.push_back(Message::Forward(forward));
-                if held.is_overdue {
-                    self.request_from_primary(conn, forward);
+            (_, message @ (Message::Forward(_) | Message::StagedPrepare(_))) => {
+                if self.forwarding.held.get(&conn).is_some_and(|held| held.is_overdue) {
+                    self.request_from_primary(conn, &message);
                 }
+                let empty = Held { messages: VecDeque::new(), progress_at: now, is_overdue: false };
+                self.forwarding.held.entry(conn).or_insert(empty).messages.push_back(message);
                 self.release_held(conn);
             }
             (Some(forward), Message::Prepare(prepare)) if forward.to == me => self.on_forwarded(conn, prepare),
@@ -105,11 +140,8 @@ impl<P: Policy> Osd<P> {
     fn on_forwarded(&mut self, conn: ConnId, prepare: Prepare) {
         // The prepare is answered to the primary, and its sender needs a sign of life too (N3 in net.rs).
         self.env.reply(conn, Message::LeaseGrant(LeaseGrant { asked_at: Tick(0), pgs: Vec::new() }));
-        let (forwarding, id) =
-            (&mut self.forwarding, (prepare.pg, prepare.epoch, prepare.write.chunk, prepare.write.version));
-        let is_next = |held: &Held| matches!(held.messages.front(), Some(Message::Forward(next)) if id_of(next) == id);
-        let waiting: Vec<ConnId> =
-            forwarding.held.iter().filter(|(_, held)| is_next(held)).map(|(conn, _)| *conn).collect();
+        let (forwarding, id) = (&mut self.forwarding, id_of(&prepare));
+        let waiting = forwarding.held_behind(|first| announced_by(first) == Some(id));
         if !waiting.is_empty() || forwarding.buffered_bytes < BUFFERED_BYTES_MAX {
             forwarding.buffered_bytes += prepare.payload.len();
             let duplicate = forwarding.arrived.insert(id, (self.env.now, prepare));
@@ -124,17 +156,21 @@ impl<P: Policy> Osd<P> {
         // N1 in net.rs: nothing is taken from a connection that was closed or replaced.
         let Some(&Peer::Osd { id, boot }) = self.env.net.peer(conn) else { return };
         while let Some(mut message) = held.messages.pop_front() {
-            if let Message::Forward(forward) = message {
+            if let Some(write @ (pg, epoch, ..)) = announced_by(&message) {
                 // The primary of a past epoch no longer has the write, and awaits no reply.
-                let is_over = self.env.view.pgs.get(&forward.pg).is_none_or(|config| config.epoch > forward.epoch);
-                match self.forwarding.arrived.remove(&id_of(&forward)) {
-                    Some((_, prepare)) => {
-                        self.forwarding.buffered_bytes -= prepare.payload.len();
-                        (message, held.progress_at) = (Message::Prepare(prepare), self.env.now);
-                    }
+                let is_over = self.env.view.pgs.get(&pg).is_none_or(|config| config.epoch > epoch);
+                let arrived = self.forwarding.arrived.remove(&write).map(|(_, prepare)| prepare);
+                self.forwarding.buffered_bytes -= arrived.as_ref().map_or(0, |prepare| prepare.payload.len());
+                match arrived.or_else(|| self.with_staged_data(&message)) {
+                    Some(prepare) => (message, held.progress_at) = (Message::Prepare(prepare), self.env.now),
                     None if held.is_overdue && is_over => continue,
                     None => {
+                        let has_bad_copy = matches!(&message, Message::StagedPrepare(prepare)
+                            if self.env.staged.payload(prepare.write.op).is_some());
                         held.messages.push_front(message);
+                        if has_bad_copy {
+                            self.stop_waiting(conn, &mut held);
+                        }
                         self.forwarding.held.insert(conn, held);
                         return;
                     }
@@ -144,9 +180,24 @@ impl<P: Policy> Osd<P> {
         }
     }
 
-    fn request_from_primary(&mut self, conn: ConnId, forward: Forward) {
-        if !self.forwarding.arrived.contains_key(&id_of(&forward)) {
-            let Forward { pg, epoch, chunk, version, .. } = forward;
+    /// Completes a staged prepare. A damaged copy is ignored here, because the PG would blame the primary's link.
+    fn with_staged_data(&self, message: &Message) -> Option<Prepare> {
+        let Message::StagedPrepare(prepare) = message else { return None };
+        let Change::Write { crcs, .. } = &prepare.write.change else { return None };
+        let payload = self.env.staged.payload(prepare.write.op).filter(|payload| payload_matches(payload, crcs))?;
+        Some(Prepare { payload: payload.clone(), ..prepare.clone() })
+    }
+
+    fn stop_waiting(&mut self, conn: ConnId, held: &mut Held) {
+        if !std::mem::replace(&mut held.is_overdue, true) {
+            held.messages.iter().for_each(|message| self.request_from_primary(conn, message));
+        }
+    }
+
+    /// This also requests writes that have a copy here, because that may expire before its turn.
+    fn request_from_primary(&mut self, conn: ConnId, message: &Message) {
+        let missing = announced_by(message).filter(|write| !self.forwarding.arrived.contains_key(write));
+        if let Some((pg, epoch, chunk, version)) = missing {
             self.env.reply(conn, Message::Prepared(Prepared { pg, epoch, chunk, version, outcome: Outcome::Missing }));
         }
     }
@@ -158,12 +209,8 @@ impl<P: Policy> Osd<P> {
             if held.progress_at + EXPIRY <= now && self.env.net.peer(conn).is_some() {
                 self.env.net.on_closed(conn);
                 self.env.actions.push(Action::Close(conn));
-            } else if held.progress_at + WAIT_MAX <= now && !std::mem::replace(&mut held.is_overdue, true) {
-                for message in &held.messages {
-                    if let Message::Forward(forward) = message {
-                        self.request_from_primary(conn, *forward);
-                    }
-                }
+            } else if held.progress_at + WAIT_MAX <= now {
+                self.stop_waiting(conn, &mut held);
             }
             self.forwarding.held.insert(conn, held);
             self.release_held(conn);
@@ -175,7 +222,8 @@ impl<P: Policy> Osd<P> {
             *buffered_bytes -= if is_expired { prepare.payload.len() } else { 0 };
             !is_expired
         });
+        self.env.staged.expire(now);
         let is_idle = announced.is_empty() && unsent.is_empty() && arrived.is_empty() && held.is_empty();
-        *next_at = (!is_idle).then_some(now + CHECK_EVERY);
+        *next_at = (!is_idle || !self.env.staged.is_empty()).then_some(now + CHECK_EVERY);
     }
 }

@@ -410,13 +410,16 @@ impl<P: Policy> Osd<P> {
             (Some(Peer::Client(_)), Message::LayersRequest(LayersRequest { request })) => {
                 self.on_io_request(conn, request, Form::Layers);
             }
+            (Some(Peer::Client(_)), Message::StagedWrite(staged)) => self.on_staged_write(conn, *staged),
             (Some(Peer::Client(_)), Message::Stack(stack)) => self.env.net.on_stack(conn, &stack, None, now, actions),
             (Some(Peer::Client(_)), Message::SignedStack(SignedStack { stack, signature })) => {
                 self.env.net.on_stack(conn, &stack, Some(signature), now, actions);
             }
             (Some(Peer::Osd { id, boot }), message) => {
                 let from = (*id, *boot);
-                if self.forwarding.next_at.is_some() || matches!(message, Message::Forward(_)) {
+                if self.forwarding.next_at.is_some()
+                    || matches!(message, Message::Forward(_) | Message::StagedPrepare(_))
+                {
                     self.on_request_in_order(conn, from, message);
                 } else {
                     self.on_peer_request(conn, from, message);

@@ -5,7 +5,7 @@ use super::Pg;
 use super::primary::Queued;
 use crate::env::Env;
 use crate::policy::Policy;
-use ashlar_types::{ChunkId, ChunkIndex, Crc, LayerId, Version};
+use ashlar_types::{ChunkId, ChunkIndex, Crc, LayerId, OsdId, Version};
 use ashlar_wire::{BlockState, LayerRun, LayersReply, Message};
 
 /// In which form a request came, and so which answer it wants.
@@ -15,6 +15,11 @@ pub(crate) enum Form {
     /// Of a volume that stands on a base, with the CRCs of the base's blocks that came along.
     Over(Vec<Crc>),
     Layers,
+    /// A write of which these members have a copy (R23).
+    Staged {
+        is_over: bool,
+        copies: Box<[OsdId]>,
+    },
 }
 
 impl Pg {

@@ -141,6 +141,9 @@ impl Pg {
         {
             let reply = Prepared { pg: self.id, epoch, chunk, version, outcome: Outcome::Ok };
             env.reply(conn, Message::Prepared(reply));
+            if !env.staged.is_empty() {
+                self.send_member_receipt(chunk, version, env);
+            }
             if let Some(mut watch) = watch {
                 watch.come(Lap::Answer, &env.perf, env.now);
                 env.perf.finish(Job::Member, watch);

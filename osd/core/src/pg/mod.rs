@@ -28,6 +28,7 @@ mod repair;
 mod scrub;
 mod sites;
 mod stack;
+mod staging;
 mod torn;
 mod unfit;
 mod unreadable;
@@ -569,7 +570,7 @@ pub(crate) fn promised<P: Policy>(env: &Env<P>, pg: PgId) -> Epoch {
 }
 
 /// Whether each block of a payload matches its CRC.
-fn payload_matches(payload: &[u8], crcs: &[Crc]) -> bool {
+pub(crate) fn payload_matches(payload: &[u8], crcs: &[Crc]) -> bool {
     let block = ashlar_types::BLOCK_BYTES as usize;
     payload.len() == crcs.len() * block
         && payload.chunks_exact(block).zip(crcs).all(|(bytes, crc)| Crc::of(bytes) == *crc)

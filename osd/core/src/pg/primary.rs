@@ -25,6 +25,7 @@ use super::merge::Merges;
 use super::over::Over;
 use super::scrub::Scrub;
 use super::stack::StackRead;
+use super::staging::Staging;
 use super::{Pending, Pg, Role};
 use crate::ConnId;
 use crate::env::Env;
@@ -232,11 +233,12 @@ impl Proposal {
 pub(super) struct ReplyTo {
     pub conn: ConnId,
     pub is_fill: bool,
+    pub staging: Staging,
 }
 
 impl ReplyTo {
     fn new(conn: ConnId, request: &IoRequest) -> ReplyTo {
-        ReplyTo { conn, is_fill: request.kind == IoKind::Fill }
+        ReplyTo { conn, is_fill: request.kind == IoKind::Fill, staging: Staging::None }
     }
 }
 

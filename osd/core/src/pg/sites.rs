@@ -54,20 +54,23 @@ impl Pg {
 }
 
 impl Primary {
-    /// Announces that one far member passes the write on to another, and returns that other one, which needs no
-    /// prepare. The first one's prepare must be its next message.
+    /// Arranges that far members get the write's data from its client or from each other, and returns those that need
+    /// no prepare. The prepare of a member that passes the write on must be its next message.
     #[inline]
-    pub(super) fn forward<P: Policy>(&self, pg: PgId, write: &InFlight, env: &mut Env<P>) -> Option<OsdId> {
-        let [via, to, ..] = self.far[..] else { return None };
+    pub(super) fn forward<P: Policy>(&self, pg: PgId, write: &InFlight, env: &mut Env<P>) -> &[OsdId] {
+        if self.far.is_empty() || self.prepare_staged(pg, write, env) {
+            return &self.far;
+        }
+        let [via, to, ..] = self.far[..] else { return &[] };
         let is_linked = env.net.is_ready(via) && env.net.is_ready(to);
         if write.payload.is_empty() || !is_linked || env.peers.is_forwarding_paused(to, env.now) {
-            return None;
+            return &[];
         }
         let forward =
             Forward { pg, epoch: self.epoch, chunk: write.write.chunk, version: write.write.version, via, to };
         env.send(pg, via, Message::Forward(forward));
         env.send(pg, to, Message::Forward(forward));
-        Some(to)
+        &self.far[1..2]
     }
 
     /// Sends a write that a member has waited for in vain.

@@ -358,7 +358,7 @@ impl Pg {
             spread,
         };
         let forwarded_to = primary.forward(pg, &in_flight, env);
-        for member in participants.iter().copied().filter(|m| *m != me && Some(*m) != forwarded_to) {
+        for member in participants.iter().copied().filter(|m| *m != me && !forwarded_to.contains(m)) {
             env.send(pg, member, in_flight.prepare_for(member, pg, epoch));
         }
         let (write, payload) = in_flight.share_of(me);
@@ -409,6 +409,8 @@ impl Pg {
         primary.commits.confirm(from, in_flight.commit_round);
         if ops.chain.front().is_some_and(|first| first.waiting.is_empty()) {
             self.try_commit(chunk, env);
+        } else if !primary.far.is_empty() && !primary.far.contains(&from) {
+            self.send_primary_receipt(chunk, version, env);
         }
     }
 

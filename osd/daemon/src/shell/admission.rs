@@ -99,7 +99,10 @@ impl Admission {
         now: Tick,
     ) -> Option<Message> {
         let held = self.waiting.get(&key).and_then(|waiting| waiting.sessions.get(&session));
-        let is_request = matches!(message, Message::IoRequest(_) | Message::OverRequest(_) | Message::LayersRequest(_));
+        let is_request = matches!(
+            message,
+            Message::IoRequest(_) | Message::OverRequest(_) | Message::LayersRequest(_) | Message::StagedWrite(_)
+        );
         let must_wait = match large_read(&message) {
             Some(read) => held.is_some() || self.in_flight.admit((key, session), read, queued(), now).is_err(),
             None => held.is_some_and(|held| held.others > 0 || !is_request),

@@ -10,6 +10,7 @@ use crate::net::{Below, Peer};
 use crate::perf::Stopwatch;
 use crate::pg::layers::Form;
 use crate::pg::over::{self, SentBase};
+use crate::pg::staging::Staging;
 use crate::pg::{Pg, Role, compare};
 use crate::policy::{Bug, Policy};
 use ashlar_types::{AttachmentId, BLOCK_BYTES, BlockRange, CHUNK_BYTES, StackRevision};
@@ -23,7 +24,11 @@ impl Pg {
     pub(crate) fn on_request<P: Policy>(&mut self, conn: ConnId, mut request: IoRequest, form: Form, env: &mut Env<P>) {
         let epoch = self.config.epoch;
         let is_layers = matches!(form, Form::Layers);
-        let base = if let Form::Over(base) = form { Some(base) } else { None };
+        let (base, staging) = match form {
+            Form::Plain | Form::Layers => (None, Staging::None),
+            Form::Over(base) => (Some(base), Staging::None),
+            Form::Staged { is_over, copies } => (is_over.then(Vec::new), self.staging_of(&request, &copies)),
+        };
         let is_over = base.is_some();
         let base = over::split(&mut request, base.unwrap_or_default());
         let is_right = !is_layers || request.kind == IoKind::Extents;
@@ -80,7 +85,7 @@ impl Pg {
             return;
         }
         if queued.is_write() {
-            primary.ops.insert(queued.request.op, ReplyTo::new(conn, &queued.request));
+            primary.ops.insert(queued.request.op, ReplyTo { staging, ..ReplyTo::new(conn, &queued.request) });
         }
         self.start_or_queue(queued, env);
     }
