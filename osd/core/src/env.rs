@@ -63,6 +63,8 @@ pub(crate) struct Env<P: Policy> {
     /// or run an older version.
     pub unresponsive_grantors: BTreeSet<OsdId>,
     pub credit: CreditLedger,
+    /// Another OSD has granted less than was requested, so stretched PGs hold no spare credit until then.
+    pub peer_full_until: Tick,
     pub actions: Vec<Action>,
     pub repaired_blocks: u64,
     pub lost_blocks: u64,
@@ -162,6 +164,7 @@ impl<P: Policy> Env<P> {
             grants: Grants::new(now),
             unresponsive_grantors: BTreeSet::new(),
             credit: CreditLedger::default(),
+            peer_full_until: Tick(0),
             actions: Vec::new(),
             repaired_blocks: 0,
             lost_blocks: 0,

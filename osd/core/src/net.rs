@@ -443,7 +443,7 @@ impl Net {
             if !self.touched.contains(&osd) {
                 self.touched.push(osd);
             }
-            if link.times_next_write && matches!(message, Message::Prepare(_)) {
+            if link.times_next_write && matches!(message, Message::Prepare(_) | Message::StagedPrepare(_)) {
                 return link.send_timed(osd, message, now, actions);
             }
             actions.push(Action::LinkSend(osd, message));

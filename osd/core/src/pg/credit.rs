@@ -20,6 +20,9 @@ const CREDIT_AHEAD: u64 = 512;
 const CREDIT_AHEAD_PART: u64 = 64;
 /// A PG returns its credit after this long without a write.
 const CREDIT_IDLE: Duration = Duration::from_millis(1000);
+/// New credit from another site costs a write a second round trip, so it is kept longer while this many blocks are free.
+const FAR_CREDIT_IDLE: Duration = Duration::from_millis(60_000);
+const FAR_CREDIT_FREE_MIN: u64 = 1 << 16;
 
 /// A request for this total is only a marker. Replies keep the order of requests, so no reply to an earlier request
 /// follows the reply to the marker.
@@ -174,8 +177,24 @@ impl Pg {
                 primary.credit.entry(*member).or_default().used += blocks;
             }
             assert!(env.credit.spend(pg, epoch, blocks), "own credit was just checked");
+            if !primary.far.is_empty() {
+                self.top_up_far_credit(blocks, env);
+            }
         }
         suffices
+    }
+
+    /// Requests the credit for another write of this size, so that the grant returns with this one's acknowledgement.
+    fn top_up_far_credit<P: Policy>(&mut self, blocks: u64, env: &mut Env<P>) {
+        if credit_ahead(env.open_space()) < CREDIT_AHEAD || env.now < env.peer_full_until {
+            return;
+        }
+        let primary = self.expect_primary();
+        let is_low = |line: &CreditLine| line.wanted == 0 && line.granted - line.used < blocks;
+        let low = primary.far.iter().copied().filter(|member| primary.credit.get(member).is_some_and(is_low));
+        for member in low.collect::<Vec<_>>() {
+            self.request_credit(member, blocks, env);
+        }
     }
 
     pub(crate) fn on_credit_grant<P: Policy>(&mut self, from: OsdId, grant: &CreditGrant, env: &mut Env<P>) {
@@ -184,6 +203,9 @@ impl Pg {
         }
         // A partial grant means that the member is full, as far as it knows. Writes that still lack credit are refused.
         let is_full = grant.granted_total < grant.wanted_total;
+        if is_full {
+            env.peer_full_until = env.now + FAR_CREDIT_IDLE;
+        }
         self.on_granted(from, grant.granted_total, is_full.then_some(Refused::Unreserved), env);
     }
 
@@ -282,7 +304,9 @@ impl Pg {
     pub(super) fn return_credit<P: Policy>(&mut self, env: &mut Env<P>) {
         let (pg, me, now) = (self.id, env.me(), env.now);
         let Some(primary) = self.primary() else { return };
-        if !primary.chunks.is_empty() || !primary.uncredited.is_empty() || now < primary.credit_used_at + CREDIT_IDLE {
+        let is_kept = !primary.far.is_empty() && env.open_space() >= FAR_CREDIT_FREE_MIN && env.peer_full_until <= now;
+        let idle = if is_kept { FAR_CREDIT_IDLE } else { CREDIT_IDLE };
+        if !primary.chunks.is_empty() || !primary.uncredited.is_empty() || now < primary.credit_used_at + idle {
             return;
         }
         let epoch = primary.epoch;

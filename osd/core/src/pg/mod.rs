@@ -276,6 +276,8 @@ pub(crate) struct Pg {
     member_reads: MemberReads,
     /// When the PG last needed its leases.
     read_at: Tick,
+    /// When a stretched PG renews its leases without a read.
+    keep_leases_at: Option<Tick>,
 }
 
 impl Pg {
@@ -296,6 +298,7 @@ impl Pg {
             gathers: Gathers::default(),
             member_reads: MemberReads::default(),
             read_at: Tick(0),
+            keep_leases_at: None,
         }
     }
 
@@ -454,6 +457,7 @@ impl Pg {
 
     pub(crate) fn on_timer<P: Policy>(&mut self, env: &mut Env<P>) {
         self.retry_withheld(env);
+        self.keep_leases(env);
         match &self.role {
             Role::Follower => self.drive_member_reads(env),
             Role::Activating(_) => self.drive_activation(env),

@@ -22,6 +22,7 @@ impl Pg {
         let now = env.now;
         if self.leases_end(env.me()).is_some_and(|end| now + RENEW_BEFORE < end) {
             self.read_at = now;
+            self.plan_lease_renewal(env);
         } else if self.has_leases::<P>(env.me(), now) {
             self.renew_leases(env);
         } else {
@@ -78,6 +79,7 @@ impl Pg {
     /// Asks early for leases that are in use, so that readers don't wait.
     pub(super) fn renew_leases<P: Policy>(&mut self, env: &mut Env<P>) {
         self.read_at = env.now;
+        self.plan_lease_renewal(env);
         let by = env.now + RENEW_BEFORE;
         self.renew_leases_if(|_, until| until <= by, env);
     }
@@ -90,7 +92,7 @@ impl Pg {
     }
 
     /// `is_due`: by the lessor and the end of its lease; tick 0 if there is none.
-    fn renew_leases_if<P: Policy>(&mut self, is_due: impl Fn(OsdId, Tick) -> bool, env: &mut Env<P>) {
+    pub(super) fn renew_leases_if<P: Policy>(&mut self, is_due: impl Fn(OsdId, Tick) -> bool, env: &mut Env<P>) {
         let super::Role::Active(primary) = &self.role else { return self.renew_member_leases(is_due, env) };
         let due = self.lessors(env.me()).filter(|m| is_due(*m, primary.leases.get(m).copied().unwrap_or_default()));
         for member in due.collect::<Vec<_>>() {

@@ -1,13 +1,34 @@
-//! What the primary of a stretched PG does differently (docs/internals/replication.md#two-sites).
+//! What a stretched PG does differently (docs/internals/replication.md#two-sites).
 
 use super::Pg;
 use super::primary::{InFlight, Primary};
 use crate::env::Env;
+use crate::lease::RENEW_BEFORE;
 use crate::policy::Policy;
-use ashlar_types::{ChunkId, OsdId, PgId, Version};
+use ashlar_types::{ChunkId, Duration, OsdId, PgId, Version};
 use ashlar_wire::{Forward, Message};
 
+/// A light load visits each PG only every few seconds, and would otherwise wait for the other site before each read.
+const LEASES_KEPT_FOR: Duration = Duration::from_millis(10_000);
+
 impl Pg {
+    #[inline]
+    pub(super) fn plan_lease_renewal<P: Policy>(&mut self, env: &mut Env<P>) {
+        if self.keep_leases_at.is_none() && env.view.stretch(self.id.pool).is_some() {
+            // All PGs choose the same times, and so share one message.
+            let at = (env.now + Duration::from_micros(1)).up_to_multiple_of(RENEW_BEFORE);
+            self.keep_leases_at = Some(at);
+            env.wake(self.id, at);
+        }
+    }
+
+    pub(super) fn keep_leases<P: Policy>(&mut self, env: &mut Env<P>) {
+        if self.keep_leases_at.take_if(|at| *at <= env.now).is_some() && env.now < self.read_at + LEASES_KEPT_FOR {
+            self.renew_leases_if(|_, _| true, env);
+            self.plan_lease_renewal(env);
+        }
+    }
+
     /// Whether the pool is stretched, and the member is in another zone than this OSD.
     pub(super) fn is_far<P: Policy>(&self, member: OsdId, env: &Env<P>) -> bool {
         env.view.stretch(self.id.pool).is_some() && env.view.zone_of(member) != env.view.zone_of(env.me())
