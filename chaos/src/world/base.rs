@@ -104,7 +104,8 @@ impl World {
                 let session = SessionId::drawn(self.rng.next_u64());
                 self.trace(|| format!("base {id} opened {grant:?} as {session}"));
                 let below = grant.base.map(|layer| self.begin_base(ProcId::Base(id), layer));
-                let client = self.new_session(AttachGrant { session, ..grant });
+                let mut client = self.new_session(AttachGrant { session, ..grant });
+                client.set_read_policy(self.shape.read_policy(id));
                 let base = self.bases.get_mut(&id).expect("it was just there");
                 base.below = below;
                 base.session = Some(Box::new(client));

@@ -40,7 +40,9 @@ impl Router {
         actions: &mut Vec<ClientAction>,
     ) -> Option<OsdId> {
         let part = self.window.get(number)?;
-        if part.kind != IoKind::Read || part.is_primary_only || self.grant.attachment == AttachmentId::FROZEN {
+        // Members serve a clone's parent only in stretched pools.
+        let needs_primary = self.grant.attachment == AttachmentId::FROZEN && self.replicas.is_in_site(primary);
+        if part.kind != IoKind::Read || part.is_primary_only || needs_primary {
             return None;
         }
         let target = match self.direct_reads.codings.get(&part.lane.pg) {

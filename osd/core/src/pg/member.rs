@@ -55,6 +55,9 @@ impl Pg {
         if self.config.epoch == epoch && self.config.in_sync.len() == self.config.members.len() {
             self.forget_rolled_back(env);
         }
+        if let Some(lower) = write.merged_chunk() {
+            self.note_merge_from(lower.layer, env);
+        }
         self.attempts += 1;
         let attempt = self.attempts;
         self.preparing.insert((chunk, version), (conn, attempt));

@@ -7,8 +7,8 @@
 //!      promises no epoch that leaves the holder out until it has run out (L4 in lease.rs). An epoch that has it needs its own promise (R4).
 //! MR3: only in an epoch whose activation this process took part in: before, it may lack what it doesn't know of.
 //! MR4: a barrier passes only when its floor is here (docs/internals/replication.md#fencing), so the floors here judge
-//! a request. That a layer has no reader left only the primary knows      in time (M4): those who name no attachment
-//! are not served.
+//! a request. The readers of a clone's parent have no attachment that a floor could fence (M4). They are served only in
+//! a stretched pool, and only if neither a view of this epoch nor a prepare since has shown a merge out of their layer.
 //! MR5: the primary grants only while it serves. Before that, a commit of the activation may still be undone (torn.rs);
 //!      afterwards, it may have found this member outdated (R16).
 //! MR6: replicas serve only while all members are in sync. A joining member has granted them nothing, and can become the
@@ -18,6 +18,7 @@ use crate::env::Env;
 use crate::lease::{ASK_AGAIN, GRANT, LEASE};
 use crate::perf::{Job, Lap};
 use crate::pg::coded::BlockSearch;
+use crate::pg::outdated::is_comparable;
 use crate::pg::primary::Queued;
 use crate::pg::repair::Waiting;
 use crate::pg::stack::StackRead;
@@ -25,9 +26,9 @@ use crate::pg::{Pending, Pg, Role, promised};
 use crate::policy::{Bug, Policy};
 use crate::store::api::{ReadKind, ReadOutcome, Token};
 use ashlar_types::view::PgConfig;
-use ashlar_types::{AttachmentId, BlockRange, ChunkId, Duration, Epoch, FlatMap, OsdId, Tick};
+use ashlar_types::{AttachmentId, BlockRange, ChunkId, Duration, Epoch, FlatMap, LayerId, OsdId, Tick};
 use ashlar_wire::{IoKind, IoRequest, IoStatus, WriteMeta};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// Reads that one PG holds at a time as a member.
 const READS_MAX: usize = 1024;
@@ -48,6 +49,8 @@ pub(super) struct MemberReads {
     /// With their data in hand.
     unleased: Vec<(Queued, ReadOutcome)>,
     unleased_since: Tick,
+    /// The layers out of which a merge was prepared here, until they are retired.
+    merging: BTreeSet<LayerId>,
 }
 
 #[derive(Debug)]
@@ -112,8 +115,26 @@ impl Pg {
             && [request.epoch, promised(env, self.id)] == [epoch; 2]
             && !self.in_doubt
             && request.kind == IoKind::Read
-            && request.attachment != AttachmentId::FROZEN
+            && (request.attachment != AttachmentId::FROZEN || self.serves_parent(request.chunk.layer, env))
             && if self.scheme.is_some() { is_one_block() } else { self.replicas_serve(env) }
+    }
+
+    /// MR4
+    fn serves_parent<P: Policy>(&self, layer: LayerId, env: &Env<P>) -> bool {
+        env.view.stretch(self.id.pool).is_some()
+            && env.view.pgs.get(&self.id).is_some_and(|config| config.epoch == self.config.epoch)
+            && is_comparable(self.id, layer, env)
+            && !self.member_reads.merging.contains(&layer)
+    }
+
+    /// MR4: the primary's view may be ahead of this member's.
+    pub(super) fn note_merge_from<P: Policy>(&mut self, layer: LayerId, env: &Env<P>) {
+        let merging = &mut self.member_reads.merging;
+        if merging.insert(layer)
+            && let Some(state) = env.store.pg(self.id)
+        {
+            merging.retain(|layer| !state.fences.retired.contains(*layer));
+        }
     }
 
     /// MR6. Eras begin with level 5, below which another member may not know these leases.
