@@ -48,6 +48,7 @@ const ALLOWED: &[(&str, &[&str], &[&str])] = &[
             "ashlar-seal",
             "ashlar-trust",
             "ashlar-types",
+            "ashlar-wire",
             "ashlar-wire-control",
         ],
         &["ashlar-powerloss"],

@@ -22,6 +22,7 @@ mod replacement;
 mod rotation;
 mod run_marker;
 mod scheduled_backup;
+mod sealing;
 mod server;
 mod store;
 mod transport;
@@ -183,6 +184,7 @@ async fn serve(config: MdsConfig, may_create: bool, shutdown: Boxed<'_, ()>) -> 
     }
     tasks.spawn(listener::Door { node: Some(handle.clone()), ..door }.serve(incoming, accepted));
     tasks.spawn(client.clone().keep_renewed());
+    tasks.spawn(volume_keys.clone().keep_sealing_key());
     tasks.spawn(volume_keys.run());
     tasks.spawn(witnesses.run());
     if !settings.is_witness {

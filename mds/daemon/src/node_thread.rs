@@ -8,6 +8,7 @@ use crate::administrators::follow_identity;
 use crate::caller::{Caller, Denial, Revocations, revoked_hosts};
 use crate::lockouts::Lockouts;
 use crate::rotation::Rotation;
+use crate::sealing::Sealer;
 use crate::store::{Guarded, SpaceStatus, Store};
 use crate::transport::Outgoing;
 use ashlar_mds_core::node::{MetadataNode, NodeAction, NodeEvent, Persist};
@@ -18,7 +19,7 @@ use ashlar_types::capability::Secret;
 use ashlar_types::control::{ControlError, ControlReply, ControlRequest};
 use ashlar_types::history::Rollback;
 use ashlar_types::view::ClusterView;
-use ashlar_types::{Duration, Level, Revision, Tick};
+use ashlar_types::{Duration, Level, MdsId, Revision, Tick};
 use rustix::rand::{GetRandomFlags, getrandom};
 use rustix::time::{ClockId, clock_gettime};
 use std::collections::{BTreeSet, HashMap};
@@ -50,7 +51,7 @@ pub(crate) enum Input {
 
 pub(crate) struct RaftStatus {
     pub(crate) is_leader: bool,
-    pub(crate) has_leader: bool,
+    pub(crate) leader: Option<MdsId>,
     pub(crate) term: u64,
     pub(crate) committed: u64,
     pub(crate) applied: u64,
@@ -88,9 +89,14 @@ pub(crate) struct NodeHandle {
     published: watch::Receiver<Published>,
     driver: Weak<Mutex<Driver>>,
     space: Arc<SpaceStatus>,
+    sealer: Sealer,
 }
 
 impl NodeHandle {
+    pub(crate) fn sealer(&self) -> &Sealer {
+        &self.sealer
+    }
+
     pub(crate) async fn request(&self, caller: Caller, request: ControlRequest) -> Answer {
         self.request_for(caller, None, request).await
     }
@@ -191,12 +197,14 @@ pub(crate) fn start(
     let revocations = (node.state().applied(), Revocations::of(node.state(), &Revocations::default()));
     let (publish, published) = watch::channel(Published::of(&node, revocations.1.clone()));
     let (ended, done) = oneshot::channel();
+    let sealer = Sealer::default();
     let driver = Driver {
         node,
         raft_out,
         publish,
         revocations,
         lockouts,
+        sealer: sealer.clone(),
         answers: HashMap::new(),
         rotations_asked: BTreeSet::new(),
         rotations: Vec::new(),
@@ -210,7 +218,7 @@ pub(crate) fn start(
     };
     let driver = Arc::new(Mutex::new(driver));
     let store = Guarded::new(store, space.clone());
-    let handle = NodeHandle { inputs, published, driver: Arc::downgrade(&driver), space };
+    let handle = NodeHandle { inputs, published, driver: Arc::downgrade(&driver), space, sealer };
     std::thread::Builder::new().name("mds-node".into()).spawn(move || {
         let result = run(driver, store, entropy, &receiver);
         // Closed before its end is told, so that whoever hears of it can open the folder.
@@ -272,6 +280,7 @@ struct Driver {
     /// As of this index of the log.
     revocations: (u64, Revocations),
     lockouts: Arc<Lockouts>,
+    sealer: Sealer,
     /// By the id given to the node; never iterated.
     answers: HashMap<u64, (oneshot::Sender<Answer>, Option<Confinement>)>,
     /// Those of `answers` that are to a `KeysRotate`.
@@ -314,6 +323,12 @@ impl Driver {
                     let _ = answer.send(Ok(Err(ControlError::Busy)));
                     return;
                 }
+                if self.node.is_leader()
+                    && let Err(error) = self.sealer.seal(&mut request, self.node.state())
+                {
+                    let _ = answer.send(Ok(Err(error)));
+                    return;
+                }
                 self.last_request += 1;
                 self.answers.insert(self.last_request, (answer, confinement));
                 self.follow_rotations(self.last_request, &request);
@@ -326,7 +341,7 @@ impl Driver {
             Input::RaftStatus(answer) => {
                 let _ = answer.send(RaftStatus {
                     is_leader: self.node.is_leader(),
-                    has_leader: self.node.leader().is_some(),
+                    leader: self.node.leader(),
                     term: self.node.term(),
                     committed: self.node.committed(),
                     applied: self.node.applied(),
@@ -346,7 +361,12 @@ impl Driver {
             Ok(who) => who?,
             Err(denial) => return Some(Err(denial)),
         };
-        let verdict = access::authorise(who, request, self.node.state());
+        if self.node.is_leader()
+            && let Err(error) = self.sealer.check_ready(who, request, self.node.state())
+        {
+            return Some(Ok(Err(error)));
+        }
+        let verdict = access::authorise(who, request, self.node.state(), &self.sealer);
         // A follower grants and changes nothing, so its old state may let a request pass; it must not refuse one.
         if (self.node.is_leader() || verdict.is_err())
             && let Err(error) = self.node.check_up_to_date()
@@ -397,6 +417,7 @@ impl Driver {
             (Ok(reply), Some(confinement)) => confinement.filter(reply, self.node.state()),
             (result, _) => result,
         };
+        let result = result.and_then(|mut reply| self.sealer.reveal(&mut reply, self.node.state()).map(|()| reply));
         match (self.rotations_asked.remove(&id), result) {
             (true, Ok(ControlReply::Done { revision })) => {
                 let osds = self.node.view_since(Revision(0)).osds.into_keys().collect();

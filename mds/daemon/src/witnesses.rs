@@ -22,6 +22,10 @@ pub(crate) fn is_witness_host(state: &ClusterState, name: &str) -> bool {
     record.is_some_and(|record| serde_json::from_slice(&record.value).is_ok_and(|host: Host| host.is_witness))
 }
 
+pub(crate) fn has_witness_host(state: &ClusterState) -> bool {
+    state.records_below(HOSTS).any(|(name, _)| is_witness_host(state, name))
+}
+
 pub(crate) struct Witnesses {
     node: NodeHandle,
     id: MdsId,

@@ -1,6 +1,8 @@
 //! Follows docs/guide/sites.md in network namespaces, with a guest in each site that verifies every sector.
 //! Pauses are printed but not asserted, because they depend on the load of the machine.
 
+mod sealing;
+
 use super::{Host, says};
 use crate::support::tools::{skipped, wait_until};
 use ashlar_hosts::Host::{Gateway, Storage};

@@ -37,7 +37,7 @@ mod tests {
 
     fn may(role: Role, mut request: ControlRequest) -> bool {
         let who = Identity::new(ClusterId(1), role, "h1".parse().unwrap());
-        authorise(&who, &mut request, &ClusterState::new(ClusterId(1))).is_ok()
+        authorise(&who, &mut request, &ClusterState::new(ClusterId(1)), &Default::default()).is_ok()
     }
 
     fn change(put: &str, delete: &str) -> ControlRequest {

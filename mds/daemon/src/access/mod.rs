@@ -12,6 +12,7 @@ mod tests;
 pub(crate) use hypervisor::{Confinement, has_unsettled_name};
 pub(crate) use records::redact;
 
+use crate::sealing::Sealer;
 use ashlar_mds_core::state::ClusterState;
 use ashlar_trust::Role::{Admin, Api, Gateway, Mds, Osd};
 use ashlar_trust::hosts::{HOSTS, Host, MOVED_OSDS};
@@ -40,13 +41,19 @@ struct Asker<'a> {
     role: Role,
     name: &'a str,
     state: &'a ClusterState,
+    sealer: &'a Sealer,
 }
 
 /// May narrow the request to the part that is allowed.
-pub(crate) fn authorise(who: &Identity, request: &mut ControlRequest, state: &ClusterState) -> Verdict {
+pub(crate) fn authorise(
+    who: &Identity,
+    request: &mut ControlRequest,
+    state: &ClusterState,
+    sealer: &Sealer,
+) -> Verdict {
     let longest = longest_text(request);
     allow(longest <= TEXT_BYTES_MAX, || format!("send a string of {longest} bytes"))?;
-    let asker = Asker { role: who.role, name: who.name.as_str(), state };
+    let asker = Asker { role: who.role, name: who.name.as_str(), state, sealer };
     match Confinement::of(who, state) {
         Some(confinement) => confinement.authorise(&asker, request)?,
         None => asker.may(request)?,
@@ -57,7 +64,7 @@ pub(crate) fn authorise(who: &Identity, request: &mut ControlRequest, state: &Cl
 impl Asker<'_> {
     fn may(&self, request: &mut ControlRequest) -> Verdict {
         use ControlRequest as R;
-        let Asker { role, name: own, state } = *self;
+        let Asker { role, name: own, state, .. } = *self;
         if let R::Encryption(request) = request
             && let EncryptionRequest::VolumeKey { volume } = **request
         {

@@ -14,7 +14,7 @@ use serde::de::DeserializeOwned;
 
 impl Asker<'_> {
     pub(super) fn document<T: DeserializeOwned>(&self, key: &str) -> Option<T> {
-        parse(&self.state.record(key)?.value)
+        parse(&self.sealer.open(self.state.record(key)?.clone())?.value)
     }
 
     pub(super) fn may_read(&self, prefix: &str) -> Verdict {

@@ -99,7 +99,7 @@ impl World {
         let all = ["admin:h1", "api:h1", "mds:h1", "osd:h1", "osd:h2", "gateway:h1", "gateway:h2"];
         let may = |caller: &&str| {
             let mut narrowed = request.clone();
-            authorise(&who(caller), &mut narrowed, &self.0).is_ok() && narrowed == *request
+            authorise(&who(caller), &mut narrowed, &self.0, &Default::default()).is_ok() && narrowed == *request
         };
         all.into_iter().filter(may).collect::<Vec<_>>().join(" ")
     }

@@ -10,9 +10,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 use tokio::task::JoinSet;
 
-const NODE_TIMEOUT: Duration = Duration::from_secs(2);
+pub(super) const NODE_TIMEOUT: Duration = Duration::from_secs(2);
 
-type Keys = BTreeMap<String, Secret>;
+pub(super) type Keys = BTreeMap<String, Secret>;
 /// A node's keys and troubles; `None` for a witness, which is sent nothing.
 type Told = Option<Result<(Keys, BTreeMap<u32, String>), ControlClientError>>;
 
@@ -22,7 +22,7 @@ impl Keeper {
         Ok(EncryptionReply::KeyFile { keys, troubles: self.memory().troubles.clone() }.into())
     }
 
-    async fn update_key_file(&self, add: Keys, remove: BTreeSet<String>) -> Result<Keys, ControlError> {
+    pub(super) async fn update_key_file(&self, add: Keys, remove: BTreeSet<String>) -> Result<Keys, ControlError> {
         let file = self.file.clone();
         let updated = tokio::task::spawn_blocking(move || file.update(&add, &remove)).await;
         updated.map_err(|_| ControlError::Busy)?.map_err(|error| ControlError::Unavailable(error.to_string()))
@@ -94,7 +94,11 @@ impl Keeper {
         (troubles, unconfirmed)
     }
 
-    async fn tell_others(&self, add: Keys, remove: BTreeSet<String>) -> Result<Vec<(MdsNode, Told)>, ControlError> {
+    pub(super) async fn tell_others(
+        &self,
+        add: Keys,
+        remove: BTreeSet<String>,
+    ) -> Result<Vec<(MdsNode, Told)>, ControlError> {
         let ControlReply::MdsNodes(mut nodes) = self.ask(ControlRequest::MdsList).await? else {
             return Err(ControlError::Busy);
         };
@@ -128,7 +132,7 @@ impl Keeper {
         Ok(calls.join_all().await)
     }
 
-    fn peer(&self, address: &str) -> Result<ControlClient, ControlClientError> {
+    pub(super) fn peer(&self, address: &str) -> Result<ControlClient, ControlClientError> {
         if let Some(peer) = self.memory().peers.get(address) {
             return Ok(peer.clone());
         }

@@ -5,6 +5,7 @@
 
 mod key_files;
 pub(crate) mod rewraps;
+mod sealing_key;
 mod upkeep;
 
 use crate::caller::{Caller, Denial};
@@ -108,6 +109,9 @@ impl KeyService {
         let inner = (**inner).clone();
         match (&inner, keeper) {
             (E::Status | E::Erasures | E::VolumeKey { .. } | E::PoolEncrypt { on: false, .. }, _) => {}
+            (E::KeyFileUpdate { add, .. }, None) if role == Some(Role::Mds) => {
+                return Ok(self.borrow_sealing_key(add.clone()).await);
+            }
             (_, None) => return Ok(Err(self.without_keys().await)),
             (E::MasterKeyAdd(_) | E::KeysStore { .. }, _) => {
                 return Ok(Err(ControlError::Invalid("only the leader itself stores keys".to_owned())));

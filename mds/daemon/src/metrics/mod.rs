@@ -111,7 +111,7 @@ impl Source for MdsMetrics {
 fn collect_raft(page: &mut Page, raft: &RaftStatus) {
     for (name, help, value) in [
         ("raft_is_leader", "Whether this node is the leader.", u64::from(raft.is_leader)),
-        ("raft_has_leader", "Whether this node knows a leader.", u64::from(raft.has_leader)),
+        ("raft_has_leader", "Whether this node knows a leader.", u64::from(raft.leader.is_some())),
         ("raft_term", "The current term, which rises with each election.", raft.term),
         ("raft_commit_index", "The last log entry that is known to be committed.", raft.committed),
         ("raft_applied_index", "The last log entry that this node has applied.", raft.applied),
