@@ -186,6 +186,20 @@ tests:
 
   - interval: 1m
     input_series:
+      - series: ashlar_health_check{cluster="c",code="AGENT_DOWN",subject="host-1",severity="warning",muted="false"}
+        values: _ 1x16
+    alert_rule_test:
+      - { alertname: AshlarAgentDown, eval_time: 15m, exp_alerts: [] }
+      - alertname: AshlarAgentDown
+        eval_time: 16m
+        exp_alerts:
+          - exp_labels: { cluster: c, code: AGENT_DOWN, subject: host-1, severity: warning }
+            exp_annotations:
+              summary: "A disk agent is unavailable: host-1"
+              runbook_url: file:///usr/share/doc/ashlar/docs/reference/health.md#agent_down
+
+  - interval: 1m
+    input_series:
       - series: ashlar_health_check{cluster="c",code="NETWORK_PARTITION",subject="osd.4",severity="warning",muted="false"}
         values: _ 1x2
     alert_rule_test:

@@ -94,6 +94,13 @@ groups:
           summary: "An API instance is unavailable{{ with $labels.subject }}: {{ . }}{{ end }}"
           runbook_url: *runbook
 
+      - alert: AshlarAgentDown
+        expr: ashlar:problems{code="AGENT_DOWN"}
+        for: 15m
+        annotations:
+          summary: "A disk agent is unavailable{{ with $labels.subject }}: {{ . }}{{ end }}"
+          runbook_url: *runbook
+
       - alert: AshlarDaemonCrashing
         expr: ashlar:problems{code="DAEMON_CRASHING"}
         annotations:

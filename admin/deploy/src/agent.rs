@@ -5,13 +5,16 @@ mod scan;
 
 use crate::cluster;
 use crate::error::DeployError;
+use crate::host_folder::HostFolder;
 use crate::place::Place;
 use crate::progress::note;
 use ashlar_admin_api::agent::{self, Action, DiskChange, DiskChangeState, DiskReport, Task};
+use ashlar_health::findings::AGENTS;
 use ashlar_trust::hosts::host_name;
 use ashlar_trust::{Role, unix_now};
+use ashlar_types::control::{ControlError, ControlRequest};
 use ashlar_types::records::{Record, RecordsChange};
-use ashlar_wire_control::{ControlClient, records};
+use ashlar_wire_control::{ControlClient, ControlClientError, records};
 use scan::Scanner;
 use std::convert::Infallible;
 use std::path::PathBuf;
@@ -47,6 +50,24 @@ pub async fn run(place: Place, disks: &[PathBuf]) -> Result<Infallible, DeployEr
     }
 }
 
+/// Tells the health checks that this host's agent was stopped on purpose.
+pub async fn deregister(folder: &HostFolder) -> Result<(), DeployError> {
+    let host = folder.load()?;
+    let control = cluster::connect(host.mds, Some(&folder.keyring().path(Role::Osd)))?;
+    let delete = vec![records::key(&format!("{AGENTS}{}", host.name))?];
+    let change = Box::new(RecordsChange { delete, ..RecordsChange::default() });
+    Ok(control.request_within(ControlRequest::RecordsChange(change), RETRY_PERIOD).await.map(drop)?)
+}
+
+/// Has the leader watch this agent's polls.
+async fn register(control: &ControlClient, host: &str) -> Result<(), DeployError> {
+    match records::change(control, records::put(&format!("{AGENTS}{host}"), None, &true)?).await {
+        // The record exists, or the leader runs an older version.
+        Err(ControlClientError::Refused(ControlError::Conflict(_)) | ControlClientError::Denied { .. }) => Ok(()),
+        changed => Ok(changed.map(drop)?),
+    }
+}
+
 impl Agent {
     /// Reads the host's files anew, because its name, its certificate and the metadata nodes can change.
     async fn connect_and_serve(&mut self) -> Result<Infallible, DeployError> {
@@ -64,6 +85,10 @@ impl Agent {
 
     async fn serve(&mut self, control: &ControlClient, host: &str) -> Result<Infallible, DeployError> {
         let stored = agent::report(control, host).await?;
+        // The agent of `ashlar up` runs only on demand.
+        if matches!(self.place, Place::Host(_)) {
+            register(control, host).await?;
+        }
         if self.report == DiskReport::default() {
             self.report = stored.clone();
         }

@@ -1,8 +1,9 @@
-//! `ashlar agent`. It needs no orderly shutdown, because each of its procedures can be repeated after an interruption.
+//! `ashlar agent`. It can stop at any time, because each of its procedures can be repeated after an interruption.
 
 use crate::args::AgentArgs;
 use crate::error::CliError;
-use crate::output::Output;
+use crate::output::{Output, note};
+use ashlar_deploy::agent;
 use ashlar_deploy::place::Place;
 use std::io;
 
@@ -14,6 +15,18 @@ pub async fn run(place: Option<Place>, args: AgentArgs) -> Result<Output, CliErr
             std::process::exit(0);
         });
     }
-    let Err(error) = ashlar_deploy::agent::run(Place::or_default(place)?, &args.disk).await;
-    Err(error.into())
+    let place = Place::or_default(place)?;
+    tokio::select! {
+        ended = agent::run(place.clone(), &args.disk) => {
+            let Err(error) = ended;
+            return Err(error.into());
+        }
+        asked = super::asked_to_end() => asked?,
+    }
+    if let Place::Host(folder) = &place
+        && let Err(error) = agent::deregister(folder).await
+    {
+        note(&format!("cannot report the stop, so the agent will count as down: {}", error.one_line()));
+    }
+    Ok(Output::silent())
 }

@@ -12,6 +12,7 @@ mod bootstrap;
 mod caller;
 mod config;
 mod enrolment;
+mod findings;
 mod hosts;
 mod keys;
 mod listener;
@@ -159,6 +160,7 @@ async fn serve(config: MdsConfig, may_create: bool, shutdown: Boxed<'_, ()>) -> 
     ));
     let demands_certificates = keys.is_some() && !config.allow_plaintext;
     let control = server::ControlService::new(handle.clone(), volume_keys.clone(), demands_certificates, hosts.clone());
+    let agent_polls = control.agent_polls.clone();
     let raft = server::RaftService::new(handle.clone(), settings.id, cluster, book, hosts, witnesses.clone());
     let (imported, is_imported) = tokio::sync::watch::channel(false);
     let enrolment = keys.map(|keys| {
@@ -187,6 +189,8 @@ async fn serve(config: MdsConfig, may_create: bool, shutdown: Boxed<'_, ()>) -> 
     tasks.spawn(volume_keys.clone().keep_sealing_key());
     tasks.spawn(volume_keys.run());
     tasks.spawn(witnesses.run());
+    tasks.spawn(findings::agents::run(agent_polls, handle.clone(), client.clone()));
+    tasks.spawn(findings::paths::run(settings.id, handle.clone(), client.clone()));
     if !settings.is_witness {
         tasks.spawn(scheduled_backup::run(handle.clone(), config.backup_passphrase_file.clone()));
     }

@@ -1,6 +1,7 @@
 //! The gRPC services: messages in, events to the node, answers out.
 
 use crate::caller::{Caller, Denial};
+use crate::findings::agents::Polls;
 use crate::hosts::Hosts;
 use crate::keys::KeyService;
 use crate::node_thread::{NodeHandle, Published};
@@ -37,11 +38,12 @@ pub(crate) struct ControlService {
     /// Of every caller. Only then all daemons are known to have one.
     demands_certificates: bool,
     hosts: Arc<Hosts>,
+    pub(crate) agent_polls: Arc<Polls>,
 }
 
 impl ControlService {
     pub(crate) fn new(node: NodeHandle, keys: Arc<KeyService>, demands_certificates: bool, hosts: Arc<Hosts>) -> Self {
-        ControlService { node, keys, views: Arc::default(), demands_certificates, hosts }
+        ControlService { node, keys, views: Arc::default(), demands_certificates, hosts, agent_polls: Arc::default() }
     }
 
     /// A program below the cluster's level would misread the view, and what its peers say.
@@ -68,6 +70,7 @@ impl Control for ControlService {
         let ticket = ashlar_wire_control::presented_ticket(&request);
         let request = ControlRequest::try_from(request.into_inner());
         let request = request.map_err(|e| Status::invalid_argument(e.to_string()))?;
+        self.agent_polls.on_request(who, &request);
         if matches!(request, ControlRequest::DataTlsSet { on: true }) && !self.demands_certificates {
             let why = "daemons without certificates would be locked out; migrate the cluster from plaintext to \
                  certificates first";

@@ -51,6 +51,7 @@ codes! {
     GatewayCutOff = "GATEWAY_CUT_OFF",
     GatewayDown = "GATEWAY_DOWN",
     ApiDown = "API_DOWN",
+    AgentDown = "AGENT_DOWN",
     NetworkMtuMismatch = "NETWORK_MTU_MISMATCH",
     DaemonCrashing = "DAEMON_CRASHING",
     NetworkPartition = "NETWORK_PARTITION",

@@ -1,13 +1,14 @@
 //! Collects a snapshot from the metadata service, and probes the daemons that it does not hear.
 
+use crate::findings::{self, Findings};
 use crate::roster::{self, Condition};
 use crate::{Leaderless, ProtectionCache, Report, Snapshot, checks, placement, probe};
 use ashlar_trust::replacement;
-use ashlar_types::Revision;
 use ashlar_types::control::{ControlReply as Reply, ControlRequest as Request, ServiceStatus, SpaceReport};
 use ashlar_types::encryption::EncryptionRequest;
 use ashlar_types::monitoring::MonitorStatus;
 use ashlar_types::view::ClusterView;
+use ashlar_types::{Level, Revision};
 use ashlar_wire_control::{ControlClient, ControlClientError, FromReply, if_understood, records};
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
@@ -54,6 +55,10 @@ where
     let wipes = call(&ask, Request::WipeList).await?;
     let keys = if_understood(call(&ask, EncryptionRequest::Status.into()).await)?.unwrap_or_default();
     let ca = if_understood(records::get_with(|request| call(&ask, request), replacement::RECORD).await)?.flatten();
+    let mut findings = Findings::default();
+    if view.has_level(Level::SIX) {
+        records::scan(|request| call(&ask, request), findings::PREFIX, |record| findings.add(&record)).await?;
+    }
     let listing = call(&ask, Request::GatewayList);
     let gateways = match monitor.leading_ms < NEW_LEADER_MS {
         true => tokio::time::timeout(NEW_LEADER_TIMEOUT, listing).await.ok().and_then(Result::ok).unwrap_or_default(),
@@ -74,6 +79,7 @@ where
         gateways,
         monitor,
         protection,
+        findings,
         ca_replacement: ca.and_then(|record| serde_json::from_slice(&record.value).ok()),
         ..Snapshot::default()
     };

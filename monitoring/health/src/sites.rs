@@ -183,8 +183,9 @@ pub fn loss(snapshot: &Snapshot, zones: &[&str]) -> ZoneLoss {
     let voters = || snapshot.nodes.iter().filter(|node| node.votes);
     let are_down = !view.osds.values().any(|osd| osd.up && zones.contains(&view.zone_of(osd.id)));
     let stays = |node: MdsId| is_outside(snapshot, node, zones) || (are_down && zone_of(snapshot, node).is_none());
-    let left = voters().filter(|node| node.heard && stays(node.id)).count();
-    let metadata_majority = 2 * left > voters().count();
+    let left = || voters().filter(|node| node.heard && stays(node.id)).map(|node| node.id);
+    let votes_for = |candidate: MdsId| left().filter(|node| !snapshot.findings.is_cut(candidate, *node)).count();
+    let metadata_majority = left().any(|candidate| 2 * votes_for(candidate) > voters().count());
     let (mut survives, mut unavailable_pools, mut read_only_pools) = (metadata_majority, Vec::new(), Vec::new());
     for pool in view.pools.values() {
         let list = match pgs_of(view, pool.id).map(|pg| serving(view, pg, |zone| !zones.contains(&zone))).min() {

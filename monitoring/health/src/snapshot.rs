@@ -1,6 +1,7 @@
 //! The evidence that the health checks work from.
 
 use crate::Protection;
+use crate::findings::Findings;
 use ashlar_trust::replacement::Replacement;
 use ashlar_types::control::{HostSpace, MdsNode, OsdUsage, SpaceReport};
 use ashlar_types::daemon::GatewayInfo;
@@ -38,6 +39,7 @@ pub struct Snapshot {
     pub keys: KeyStatus,
     /// The latest one, finished or not.
     pub ca_replacement: Option<Replacement>,
+    pub findings: Findings,
     /// By address.
     pub probes: BTreeMap<String, Probe>,
     /// The log directory of `ashlar up`, which only a caller on that machine can measure.

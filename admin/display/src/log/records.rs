@@ -50,6 +50,8 @@ const NOUNS: &[(&str, &str)] = &[
     ("snapshot/", "the record of snapshot snapshot-{}"),
     ("transfer/", "volume transfer {}"),
     ("trust-ca", "the state of the CA replacement"),
+    ("trust-health/agent/", "the state of the disk agent on {}"),
+    ("trust-health/paths/", "the state of the witness's paths, as seen from {}"),
     ("trust-host/", "the membership of host {}"),
     ("trust-osd/", "the new host of OSD {}"),
     ("trust-plan", "the cluster's setup plan"),

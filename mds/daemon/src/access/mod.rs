@@ -5,6 +5,7 @@
 
 mod agents;
 mod hypervisor;
+mod own_host;
 mod records;
 #[cfg(test)]
 mod tests;
@@ -54,6 +55,9 @@ pub(crate) fn authorise(
     let longest = longest_text(request);
     allow(longest <= TEXT_BYTES_MAX, || format!("send a string of {longest} bytes"))?;
     let asker = Asker { role: who.role, name: who.name.as_str(), state, sealer };
+    if asker.is_host_report(request) {
+        return Ok(());
+    }
     match Confinement::of(who, state) {
         Some(confinement) => confinement.authorise(&asker, request)?,
         None => asker.may(request)?,

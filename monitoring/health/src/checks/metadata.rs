@@ -14,7 +14,8 @@ pub(super) fn no_leader(nodes: &[(String, Option<Probe>)]) -> Problem {
         .means("attached volumes work until an OSD fails; nothing can be created, attached or recovered")
         .advice(
             "bring back a majority of the metadata nodes, and check the network to them and between them; if they \
-             are permanently lost, follow \"Restoring the metadata\" in docs/guide/recover.md",
+             are permanently lost, follow \"Restoring the metadata\" in docs/guide/recover.md, or with two sites \
+             \"Taking over without a witness\" in docs/guide/sites.md",
         )
         .command("ashlar doctor");
     for (address, probe) in nodes {

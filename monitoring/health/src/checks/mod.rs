@@ -2,6 +2,7 @@
 
 #![deny(clippy::disallowed_methods, clippy::disallowed_types)]
 
+mod agents;
 mod capacity;
 mod certificates;
 mod clocks;
@@ -66,6 +67,7 @@ pub fn evaluate(snapshot: &Snapshot) -> Report {
         problems.extend(site_setup::check(&cx, report));
     }
 
+    agents::add(snapshot, &mut problems);
     problems.extend(crashes::check(snapshot));
     problems.extend(damage::check(&cx));
     problems.extend(disks::check(&cx));

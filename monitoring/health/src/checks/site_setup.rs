@@ -6,6 +6,7 @@ use crate::probe::is_host_local;
 use crate::sites::{self, SiteReport, WitnessHealth, milliseconds};
 use crate::text::quote;
 use crate::{Code, Problem, Snapshot, placement};
+use ashlar_types::control::MdsNode;
 use ashlar_types::format_bytes;
 use ashlar_types::layout::FailureDomain;
 use ashlar_types::view::PoolInfo;
@@ -21,9 +22,11 @@ const CAPACITY_RATIO_MAX: f64 = 1.5;
 
 pub(super) fn check(cx: &Context, report: &SiteReport) -> Vec<Problem> {
     let mut problems: Vec<Problem> = report.witnesses.iter().filter_map(|it| witness_in_site(cx, report, it)).collect();
-    if problems.is_empty() {
+    // A witness that only seems to be in a site may be muted, so it must not hide this check.
+    if !report.witnesses.iter().any(|witness| report.sites.iter().any(|site| site.hosts.contains(&witness.host))) {
         problems.extend(no_failover(cx.snapshot, report));
     }
+    problems.extend(broken_paths(cx.snapshot));
     problems.extend(unequal(report));
     problems.extend(slow_links(report));
     problems
@@ -57,6 +60,25 @@ fn no_failover(snapshot: &Snapshot, report: &SiteReport) -> Option<Problem> {
     let problem = Problem::new(Code::SiteNoFailover, "", what)
         .means("I/O would stop until that site returns, or until you run `ashlar site takeover`");
     Some(problem.advice(advice).command(STATUS))
+}
+
+fn broken_paths(snapshot: &Snapshot) -> Vec<Problem> {
+    let voters = snapshot.nodes.iter().filter(|node| node.votes && node.heard);
+    let (witnesses, others): (Vec<&MdsNode>, Vec<&MdsNode>) =
+        voters.partition(|node| sites::is_witness(&snapshot.view, node.id));
+    let problems = others.iter().filter_map(|node| {
+        let witness = witnesses.iter().find(|witness| snapshot.findings.is_cut(witness.id, node.id))?;
+        let host = sites::host_of(snapshot, node.id);
+        let what = format!("the path between {} on {host} and the witness {} is broken", node.id, witness.id);
+        let problem = Problem::new(Code::SiteNoFailover, host, what)
+            .means("I/O is not affected, but this node could not take over from the other site")
+            .advice(format!(
+                "check the routes and firewalls between {} and {}, both ways",
+                node.address, witness.address
+            ));
+        Some(problem.command(STATUS))
+    });
+    problems.collect()
 }
 
 fn witness_in_site(cx: &Context, report: &SiteReport, witness: &WitnessHealth) -> Option<Problem> {

@@ -59,17 +59,26 @@ fn site_down(site: &SiteHealth, other: &SiteHealth) -> Problem {
 }
 
 pub(super) fn add_behind(cx: &Context, report: &SiteReport, problems: &mut Vec<Problem>) {
-    for (site, other) in pairs(report).filter(|(site, _)| !site.pools_behind.is_empty()) {
-        let (name, pools) = (&site.name, name_some(site.pools_behind.iter()));
+    for (site, other) in pairs(report) {
+        // While copies move, a PG can have all its copies in sync, and still too few in one site for writes.
+        let mut short = other.if_lost.read_only_pools.clone();
+        short.retain(|name| report.pools.iter().any(|pool| pool.name == *name));
+        let (lack, pools) = match (site.pools_behind.is_empty(), short.is_empty()) {
+            (false, _) => ("no complete copy", &site.pools_behind),
+            (true, false) => ("too few copies", &short),
+            (true, true) => continue,
+        };
+        let name = &site.name;
+        let what = format!("site {name} has {lack} of {}", name_some(pools.iter()));
         let advice = match site.osds_up > 0 && site.osds_up == site.osds {
             true => "wait for it to catch up; `ashlar balance` shows the progress".to_owned(),
             false => format!("bring back or replace the OSDs of site {name}"),
         };
-        let problem = Problem::new(Code::SiteBehind, name, format!("site {name} has no complete copy of {pools}"))
+        let problem = Problem::new(Code::SiteBehind, name, what)
             .means(format!("if site {} fails now, {}", other.name, other.if_lost.summary))
             .advice(advice)
             .command(STATUS)
-            .affects(cx.pools.iter().filter(|pool| site.pools_behind.contains(&pool.name)).cloned().collect());
+            .affects(cx.pools.iter().filter(|pool| pools.contains(&pool.name)).cloned().collect());
         file_under(problems, problem, |cause, _| cause.osds.iter().any(|osd| cx.view.zone_of(*osd) == name));
     }
 }

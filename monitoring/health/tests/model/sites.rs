@@ -1,6 +1,7 @@
 //! A pool with 2+2 copies in the sites east (hosts a and b) and west (c and d), and a witness on host w.
 
 use crate::fixture::{Cluster, GIB, POOL, symptoms};
+use ashlar_health::findings::BrokenPaths;
 use ashlar_health::sites::SiteState;
 use ashlar_health::{Code, Probe, evaluate};
 use ashlar_types::layout::Out;
@@ -81,6 +82,10 @@ fn each_weakness_is_reported_with_its_cause() {
     check(Code::WitnessInSite, "storage host b", &|it| it.0.nodes[2].address = "b:7400".into());
     let near = RoundTrips { between_sites: 5000, to_witness: 200 };
     check(Code::WitnessInSite, "0.2 ms away", &|it| it.layout().sites.round_trips = near);
+    check(Code::SiteNoFailover, "2 of the 3", &|it| {
+        it.layout().sites.round_trips = near;
+        it.daemon("mds.2").info.host = "b".into();
+    });
     check(Code::SiteLinkSlow, "between the sites", &|it| it.layout().sites.round_trips.between_sites = 21_000);
     check(Code::SiteLinkSlow, "to the witness", &|it| it.layout().sites.round_trips.to_witness = 101_000);
     check(Code::SitesUnequal, "site west has 2", &|it| {
@@ -89,4 +94,26 @@ fn each_weakness_is_reported_with_its_cause() {
     check(Code::PoolTooFewDomains, "site west has 1", &|it| {
         it.layout().osds.entry(OsdId(4)).or_default().out = Some(Out::Asked);
     });
+}
+
+#[test]
+fn a_site_that_could_not_take_over_is_a_problem_although_all_daemons_are_up() {
+    let mut cluster = stretched(&[]);
+    cluster.0.findings.paths.push(BrokenPaths { from: MdsId(3), to: [MdsId(2)].into() });
+    assert!(cluster.only(Code::SiteNoFailover).what.contains("mds.2 on c"));
+    assert_eq!(outlook(&cluster), [(SiteState::Ok, false), (SiteState::Ok, true)]);
+
+    let mut cluster = stretched(&["e"]);
+    cluster.pg().members[3] = OsdId(5);
+    cluster.pg().in_sync[3] = OsdId(5);
+    assert!(cluster.problems().iter().any(|it| it.what == "site west has too few copies of default"));
+}
+
+#[test]
+fn a_silent_agent_is_a_symptom_if_its_host_is_down() {
+    let mut cluster = stretched(&[]);
+    cluster.0.findings.silent_agents.push("d".into());
+    assert_eq!(cluster.codes(), [Code::AgentDown]);
+    cluster.fail(4, Probe::Unreachable);
+    assert!(symptoms(&cluster.only(Code::HostDown)).contains(&Code::AgentDown));
 }

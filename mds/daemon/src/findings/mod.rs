@@ -1,0 +1,4 @@
+//! Keeps the records of [`ashlar_health::findings`] current.
+
+pub(crate) mod agents;
+pub(crate) mod paths;

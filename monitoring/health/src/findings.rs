@@ -1,0 +1,47 @@
+//! Evidence that daemons keep in records, as JSON. A record is written only when its finding changes.
+
+use ashlar_types::MdsId;
+use ashlar_types::records::Record;
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeSet;
+
+pub const PREFIX: &str = "trust-health/";
+/// By host: whether its disk agent polls for tasks. The agent creates the record, and deletes it at a clean stop.
+pub const AGENTS: &str = "trust-health/agent/";
+/// By host: [`BrokenPaths`].
+pub const PATHS: &str = "trust-health/paths/";
+
+/// The metadata nodes that one node cannot connect to, although the leader hears them.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct BrokenPaths {
+    pub from: MdsId,
+    pub to: BTreeSet<MdsId>,
+}
+
+#[derive(Clone, Debug, Default)]
+pub struct Findings {
+    /// Host names.
+    pub silent_agents: Vec<String>,
+    pub paths: Vec<BrokenPaths>,
+}
+
+impl Findings {
+    pub(crate) fn add(&mut self, record: &Record) {
+        if let Some(host) = record.key.as_str().strip_prefix(AGENTS) {
+            self.silent_agents.extend(is_silent(record).then(|| host.to_owned()));
+        } else if record.key.as_str().starts_with(PATHS) {
+            self.paths.extend(serde_json::from_slice::<BrokenPaths>(&record.value).ok());
+        }
+    }
+
+    /// Raft needs a connection in each direction.
+    pub(crate) fn is_cut(&self, one: MdsId, other: MdsId) -> bool {
+        let fails = |from: MdsId, to: MdsId| self.paths.iter().any(|it| it.from == from && it.to.contains(&to));
+        fails(one, other) || fails(other, one)
+    }
+}
+
+/// Reads a record below [`AGENTS`].
+pub fn is_silent(agent: &Record) -> bool {
+    matches!(serde_json::from_slice::<bool>(&agent.value), Ok(false))
+}
