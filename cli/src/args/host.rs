@@ -81,7 +81,7 @@ pub struct SiteArgs {
     /// Default rack of this host's OSDs
     #[arg(long, value_parser = name)]
     pub rack: Option<Name>,
-    /// Default zone of this host's OSDs
+    /// Zone of this host, and the default for its OSDs
     #[arg(long, value_parser = name)]
     pub zone: Option<Name>,
 }

@@ -9,7 +9,7 @@ use crate::cluster;
 use crate::error::DeployError;
 use crate::host_folder::HostFolder;
 use crate::place::Place;
-use crate::setup::hosts::record_founder;
+use crate::setup::hosts::{self, record_founder};
 use crate::setup::invitations::{self, LIFETIME};
 use crate::setup::{join_attempt, services, systemd};
 use ashlar_health::text::name_some;
@@ -83,6 +83,9 @@ pub async fn rename(
     }
     if host.is_in_maintenance() {
         control.request(ControlRequest::MaintenanceExit { host: old.to_string() }).await?;
+    }
+    if let Some(zone) = host.view.zone_of_host(old.as_str()).filter(|_| host.osds.is_empty()) {
+        hosts::place(&control, new, zone).await?;
     }
     // The OSDs, and their mutes, go on under the new name.
     host.osds.clear();

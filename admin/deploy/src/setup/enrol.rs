@@ -10,7 +10,7 @@ use crate::layout::Layout;
 use crate::progress::note;
 use crate::setup::dashboard::{self, Dashboard};
 use crate::setup::invitations::{self, Invited};
-use crate::setup::{address, first_start, join_attempt, plan, services, systemd};
+use crate::setup::{address, first_start, hosts, join_attempt, plan, services, systemd};
 use crate::up::{MDS_PORT, NBD_PORT, random_u128};
 use ashlar_trust::hosts::host_name;
 use ashlar_trust::plan::{Bootstrap, DefaultPool, Plan};
@@ -118,6 +118,7 @@ pub async fn init(mut options: InitOptions) -> Result<Enrolment, DeployError> {
     }
     if options.site.start {
         started.push(services::start_mds(&control, &folder).await?);
+        place(&control, &host.name, &options.site).await;
         started.push(services::start_gateway(&control, &folder).await?);
     }
     if has_records && (!is_unused || options.site.start) {
@@ -243,6 +244,10 @@ pub async fn join(token: JoinToken, options: JoinOptions) -> Result<Enrolment, D
     let mut host = HostFile { cluster, name, mds: token.mds.clone(), storage_address, rack, zone };
 
     join_attempt::redeem(&keyring, &token, applicant).await?;
+    if keyring.is_of_witness() && options.site.zone.is_some() {
+        let what = "this token is for a witness, which must be outside both sites; join without --zone".into();
+        return Err(DeployError::Usage { what });
+    }
     if let Some(old) = &old_name {
         folder.rename(old, &host.name)?;
     }
@@ -269,6 +274,7 @@ pub async fn join(token: JoinToken, options: JoinOptions) -> Result<Enrolment, D
     known_nodes::save(&keyring.path(Role::Mds), &host.mds)?;
     write_configs(&folder, &host)?;
     folder.save(&host)?;
+    place(&control, &host.name, &options.site).await;
 
     let mut started = Vec::new();
     if start && has_role(Role::Mds) && is_node() {
@@ -292,6 +298,15 @@ pub async fn join(token: JoinToken, options: JoinOptions) -> Result<Enrolment, D
         next.insert(0, format!("ashlar mds add ID {listen}{}", start_option(start)));
     }
     Ok(Enrolment { folder, host, started, next, invited: Vec::new(), dashboard })
+}
+
+/// Only warns, because the zone still serves as the default of new OSDs.
+async fn place(control: &ControlClient, host: &Name, site: &SiteOptions) {
+    if let Some(zone) = &site.zone
+        && let Err(error) = hosts::place(control, host, zone.as_str()).await
+    {
+        note(&format!("warning: cannot place {host} in zone {zone}: {}", error.one_line()));
+    }
 }
 
 /// Sets up the API, and the agent through which the dashboard manages this host's disks. `fallback` is the management

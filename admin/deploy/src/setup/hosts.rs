@@ -4,9 +4,10 @@ use crate::cluster;
 use crate::error::DeployError;
 use ashlar_trust::hosts::{HOSTS, Host, MOVED_OSDS, REVOKED};
 use ashlar_trust::{Credentials, Role};
-use ashlar_types::control::ControlError;
+use ashlar_types::control::{ControlError, ControlRequest};
 use ashlar_types::records::RecordsChange;
-use ashlar_types::{Name, OsdId};
+use ashlar_types::sites::SiteChange;
+use ashlar_types::{Level, Name, OsdId};
 use ashlar_wire_control::records::{self, Versioned};
 use ashlar_wire_control::{ControlClientError, MetadataService};
 use std::collections::BTreeMap;
@@ -54,4 +55,14 @@ pub async fn assignments(control: &dyn MetadataService) -> Result<BTreeMap<OsdId
         found.extend(id.zip(serde_json::from_slice::<String>(&record.value).ok()));
     }
     Ok(found)
+}
+
+/// Records the zone of a host, which matters while it has no OSD.
+pub async fn place(control: &dyn MetadataService, host: &Name, zone: &str) -> Result<(), DeployError> {
+    let view = cluster::view(control).await?;
+    if view.has_level(Level::SIX) && view.zone_of_host(host.as_str()) != Some(zone) {
+        let change = SiteChange::PlaceHost { host: host.to_string(), zone: zone.to_owned() };
+        control.request(ControlRequest::SiteChange(Box::new(change))).await?;
+    }
+    Ok(())
 }
