@@ -28,6 +28,9 @@ pub enum PoolCommand {
         name: Name,
         #[command(flatten)]
         rule: StretchArgs,
+        /// New host to invite as the witness; when it has joined, a site with more metadata nodes loses the extra ones
+        #[arg(long, value_name = "HOST", value_parser = name)]
+        witness: Option<Name>,
     },
     /// Turn a stretched pool into an ordinary one; its volumes stay in use
     Unstretch {

@@ -96,6 +96,17 @@ fn role_words(roles: &[Role], is_witness: bool) -> String {
 }
 
 /// `join_options` ends each printed join command.
+pub(super) fn join_commands(hosts: &[Invited], join_options: &str) -> String {
+    let mut text = String::new();
+    for Invited { name, roles, expires_at, token, witness } in hosts {
+        let (left, roles) = (span(expires_at.saturating_sub(unix_now())), role_words(roles, *witness));
+        let option = if *witness { " --witness" } else { "" };
+        text.push_str(&format!("\n\nRun this on {name} within {left}. Keep it secret: it grants the roles {roles}."));
+        text.push_str(&format!("\nashlar join {token}{option}{join_options}"));
+    }
+    text
+}
+
 fn report(enrolment: Enrolment, join_options: &str) -> Output {
     let Enrolment { folder, host, started, mut next, invited: hosts, dashboard } = enrolment;
     let HostFile { cluster, name, mds, storage_address, .. } = host;
@@ -112,12 +123,7 @@ fn report(enrolment: Enrolment, join_options: &str) -> Output {
     if !next.is_empty() {
         text.push_str(&format!("\nNext steps on this host:\n  {}", next.join("\n  ")));
     }
-    for Invited { name, roles, expires_at, token, witness } in &hosts {
-        let (left, roles) = (span(expires_at.saturating_sub(unix_now())), role_words(roles, *witness));
-        let option = if *witness { " --witness" } else { "" };
-        text.push_str(&format!("\n\nRun this on {name} within {left}. Keep it secret: it grants the roles {roles}."));
-        text.push_str(&format!("\nashlar join {token}{option}{join_options}"));
-    }
+    text.push_str(&join_commands(&hosts, join_options));
     let folder = folder.root().to_owned();
     let (dashboard, openrc) = dashboard.map_or((None, None), |it| (Some(it.url), it.openrc));
     let json = EnrolmentJson { cluster, name, roles, folder, mds, storage_address, started, dashboard, openrc, hosts };

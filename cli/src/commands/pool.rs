@@ -52,7 +52,7 @@ pub async fn run(control: &Control, command: PoolCommand) -> Result<Output, CliE
             Ok(Output::new(describe(pool, &view) + encrypts + &space::describe_pool(&used), value))
         }
         PoolCommand::Set(args) => set(control, args).await,
-        PoolCommand::Stretch { name, rule } => stretch::stretch(control, name, rule).await,
+        PoolCommand::Stretch { name, rule, witness } => stretch::stretch(control, name, rule, witness).await,
         PoolCommand::Unstretch { name, zone, replicas } => stretch::unstretch(control, name, zone, replicas).await,
         PoolCommand::Rename { name, to } => super::rename::pool(control, name, to).await,
         PoolCommand::Migrate(args) => super::migrate::pool(control, args).await,

@@ -1,5 +1,6 @@
 //! `ashlar pool stretch|unstretch`, and `pool create --stretch`.
 
+use super::enrol::join_commands;
 use super::pool::pool_json;
 use super::site::change;
 use crate::args::StretchArgs;
@@ -7,18 +8,61 @@ use crate::control::Control;
 use crate::error::CliError;
 use crate::output::{Output, note};
 use crate::placement;
-use ashlar_health::{Code, sites};
+use ashlar_deploy::host::quorum::{self, Arranged};
+use ashlar_deploy::setup::invitations::Invited;
+use ashlar_health::{Code, ProtectionCache, sites};
 use ashlar_types::control::ControlRequest;
 use ashlar_types::sites::SiteChange;
 use ashlar_types::view::{ClusterView, PoolInfo};
 use ashlar_types::{Name, PoolId};
+use serde::Serialize;
 
 const WEAKNESSES: [Code; 5] =
     [Code::SiteNoFailover, Code::WitnessInSite, Code::SitesUnequal, Code::SiteLinkSlow, Code::PoolTooFewDomains];
 
-pub async fn stretch(control: &Control, name: Name, rule: StretchArgs) -> Result<Output, CliError> {
+pub async fn stretch(
+    control: &Control,
+    name: Name,
+    rule: StretchArgs,
+    witness: Option<Name>,
+) -> Result<Output, CliError> {
+    if let Some(witness) = &witness {
+        quorum::check(control.client(), witness).await?;
+    }
     apply(control, &name, rule).await?;
-    report(control, &name).await
+    let output = report(control, &name).await?;
+    let Some(witness) = witness else {
+        warn(control, None).await;
+        return Ok(output);
+    };
+    let invited = invite(control, &witness, output).await;
+    invited.inspect_err(|_| note(&format!("pool {name} is stretched; repeat the command to invite the witness")))
+}
+
+/// Adds the remaining steps to the output about the pool.
+async fn invite(control: &Control, witness: &Name, pool: Output) -> Result<Output, CliError> {
+    let snapshot = ashlar_health::gather(control.client(), control.timeout(), &ProtectionCache::default()).await?;
+    let Arranged { invited, surplus } = quorum::arrange(control.client(), &snapshot, witness).await?;
+    let are_placed = snapshot.nodes.iter().all(|node| sites::is_outside(&snapshot, node.id, &[]));
+    let is_arranged = are_placed && !(invited.is_empty() && surplus.is_empty());
+    warn(control, is_arranged.then_some(Code::SiteNoFailover)).await;
+    let mut text = pool.human;
+    if !invited.is_empty() {
+        text += "\nFailover is not automatic until you have run each command below.";
+    }
+    for host in invited.iter().filter(|host| !host.witness) {
+        text += &format!("\nThe site of {} has no metadata node, so that host joins again to get one.", host.name);
+    }
+    for node in &surplus {
+        let host = sites::host_of(&snapshot, *node);
+        text += &format!(
+            "\nBoth sites need equally many metadata nodes, so {node} on {host} will be removed once the witness runs. \
+             Then run `systemctl disable --now ashlar-mds` there."
+        );
+    }
+    text += &join_commands(&invited, " --start");
+    let surplus_mds = surplus.iter().map(|node| node.0).collect();
+    Ok(Output::new(text, WitnessedJson { pool: pool.json, hosts: invited, surplus_mds }))
 }
 
 /// Stretches a pool that has just been created. If that fails, it deletes the pool, which would look protected.
@@ -29,17 +73,20 @@ pub async fn new_pool(control: &Control, name: Name, rule: StretchArgs) -> Resul
         }
         return Err(error);
     }
+    warn(control, None).await;
     find(&control.view().await?, &name).cloned()
 }
 
 async fn apply(control: &Control, name: &Name, rule: StretchArgs) -> Result<(), CliError> {
-    change(control, SiteChange::Stretch { pool: name.clone(), zones: rule.zones, copies: rule.copies }).await?;
-    // The pool is stretched, so a failed check must not fail the command.
+    change(control, SiteChange::Stretch { pool: name.clone(), zones: rule.zones, copies: rule.copies }).await
+}
+
+/// The pool is stretched already, so a failed check must not fail the command.
+async fn warn(control: &Control, except: Option<Code>) {
     let problems = ashlar_health::check(control.client(), control.timeout()).await.map(|report| report.problems);
-    for problem in problems.iter().flatten().filter(|problem| WEAKNESSES.contains(&problem.code)) {
+    for problem in problems.iter().flatten().filter(|it| WEAKNESSES.contains(&it.code) && Some(it.code) != except) {
         note(&format!("warning: {}; {}", problem.what, problem.what_to_do));
     }
-    Ok(())
 }
 
 pub async fn unstretch(
@@ -75,4 +122,14 @@ pub fn describe(view: &ClusterView, pool: PoolId) -> Option<String> {
     let site = |zone: &str| format!("{zone}{}", if stretch.behind.contains(zone) { " (behind)" } else { "" });
     let sites: Vec<String> = sites::names(view).map(site).collect();
     Some(format!("sites       {}; primaries prefer {}\n", sites.join(" and "), stretch.primaries))
+}
+
+#[derive(Serialize)]
+struct WitnessedJson {
+    #[serde(flatten)]
+    pool: serde_json::Value,
+    /// The hosts that have to run `ashlar join`.
+    hosts: Vec<Invited>,
+    /// The metadata nodes that are removed afterwards.
+    surplus_mds: Vec<u64>,
 }

@@ -28,6 +28,7 @@ mod server;
 mod store;
 mod transport;
 mod views;
+mod voters;
 mod witnesses;
 
 pub use ashlar_mds_core::state::AuditChange;
@@ -192,6 +193,7 @@ async fn serve(config: MdsConfig, may_create: bool, shutdown: Boxed<'_, ()>) -> 
     tasks.spawn(findings::agents::run(agent_polls, handle.clone(), client.clone()));
     tasks.spawn(findings::paths::run(settings.id, handle.clone(), client.clone()));
     if !settings.is_witness {
+        tasks.spawn(voters::run(handle.clone(), client.clone()));
         tasks.spawn(scheduled_backup::run(handle.clone(), config.backup_passphrase_file.clone()));
     }
     let address = settings.peers[&settings.id].clone();

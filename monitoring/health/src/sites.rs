@@ -10,6 +10,9 @@ use serde::Serialize;
 use std::collections::BTreeSet;
 use utoipa::ToSchema;
 
+/// The record of the metadata nodes that the leader is to remove once the witness has joined, as a JSON list.
+pub const SURPLUS_NODES: &str = "trust-surplus-nodes";
+
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, ToSchema)]
 pub struct SiteReport {
     /// The preferred site comes first. Empty while no pool is stretched.
@@ -221,7 +224,24 @@ pub fn is_witness(view: &ClusterView, node: MdsId) -> bool {
     view.layout.as_ref().is_some_and(|layout| layout.sites.witnesses.contains(&node))
 }
 
-pub(crate) fn host_of(snapshot: &Snapshot, node: MdsId) -> &str {
+/// The zone's metadata nodes, voting or not.
+pub fn nodes_in(snapshot: &Snapshot, zone: &str) -> BTreeSet<MdsId> {
+    let nodes = snapshot.nodes.iter().map(|node| node.id);
+    nodes.filter(|id| zone_of(snapshot, *id) == Some(zone) && !is_witness(&snapshot.view, *id)).collect()
+}
+
+/// The newest nodes of the site that has more. Each site keeps one. Empty if a node other than a witness is elsewhere.
+pub fn surplus_nodes(snapshot: &Snapshot) -> BTreeSet<MdsId> {
+    let sites: Vec<_> = names(&snapshot.view).map(|zone| nodes_in(snapshot, zone)).collect();
+    let is_counted = |id: MdsId| is_witness(&snapshot.view, id) || sites.iter().any(|site| site.contains(&id));
+    if !snapshot.nodes.iter().all(|node| is_counted(node.id)) {
+        return BTreeSet::new();
+    }
+    let kept = sites.iter().map(BTreeSet::len).min().unwrap_or(0).max(1);
+    sites.into_iter().flat_map(|site| site.into_iter().skip(kept)).collect()
+}
+
+pub fn host_of(snapshot: &Snapshot, node: MdsId) -> &str {
     snapshot.monitor.daemons.iter().find(|daemon| daemon.id.mds() == Some(node)).map_or("", |daemon| &daemon.info.host)
 }
 
@@ -230,6 +250,6 @@ pub(crate) fn zone_of(snapshot: &Snapshot, node: MdsId) -> Option<&str> {
 }
 
 /// Whether the node is known to be in none of these zones.
-pub(crate) fn is_outside(snapshot: &Snapshot, node: MdsId, zones: &[&str]) -> bool {
+pub fn is_outside(snapshot: &Snapshot, node: MdsId, zones: &[&str]) -> bool {
     zone_of(snapshot, node).map_or(is_witness(&snapshot.view, node), |zone| !zones.contains(&zone))
 }

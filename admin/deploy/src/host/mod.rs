@@ -3,6 +3,7 @@
 mod for_api;
 mod hypervisor;
 mod inventory;
+pub mod quorum;
 mod readdress;
 mod refresh;
 mod remove;

@@ -13,6 +13,8 @@ use ashlar_wire_control::records::{self, Versioned};
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
+/// The limit of the metadata service.
+pub(crate) const NODES_MAX: usize = 5;
 const NODE_IDS_TRIED: usize = 64;
 const POOL_TIMEOUT: Duration = Duration::from_secs(60);
 const POLL_PERIOD: Duration = Duration::from_millis(100);
@@ -70,6 +72,13 @@ pub async fn add_node(
             }
             // An interrupted join has added it.
             Some(node) => return Ok(Some(node.id)),
+            None if nodes.len() >= NODES_MAX => {
+                let what = format!(
+                    "the cluster has all {NODES_MAX} metadata nodes; run `ashlar mds remove` for one, and then this \
+                     command again"
+                );
+                return Err(DeployError::Precondition { what });
+            }
             None => {}
         }
         id = nodes.iter().map(|node| node.id.0).fold(id, u64::max).saturating_add(1);

@@ -57,6 +57,7 @@ const NOUNS: &[(&str, &str)] = &[
     ("trust-plan", "the cluster's setup plan"),
     ("trust-renamed/", "the renaming of host {}"),
     ("trust-revoked/", "the certificate revocation of host {}"),
+    ("trust-surplus-nodes", "the list of metadata nodes that the witness replaces"),
     ("trust-task/", "agent task {}"),
     ("volume-type/", "volume type type-{}"),
     ("volume/", "the record of volume volume-{}"),

@@ -39,6 +39,7 @@ fn no_failover(snapshot: &Snapshot, report: &SiteReport) -> Option<Problem> {
     let site = report.sites.iter().find(|site| is_needed(&site.name))?;
     let (name, all) = (&site.name, voters().count());
     let unplaced = voters().find(|id| !sites::is_outside(snapshot, *id, &[]));
+    let pool = &report.pools.first()?.name;
     let (why, advice) = match unplaced {
         Some(node) => (
             format!("the zone of {node} is not known"),
@@ -46,8 +47,7 @@ fn no_failover(snapshot: &Snapshot, report: &SiteReport) -> Option<Problem> {
         ),
         None if report.witnesses.is_empty() => (
             "there is no witness".to_owned(),
-            "run `ashlar host add NAME --witness`, and `ashlar join TOKEN --witness` on a machine in a third location"
-                .to_owned(),
+            format!("run `ashlar pool stretch {pool} --witness HOST` for a machine in a third location"),
         ),
         None => (
             format!("it has {} of the {all} voting metadata nodes", site.voters),
