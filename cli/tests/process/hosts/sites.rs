@@ -1,9 +1,11 @@
 //! Follows docs/guide/sites.md in network namespaces, with a guest in each site that verifies every sector.
 //! Pauses are printed but not asserted, because they depend on the load of the machine.
 
+mod existing;
 mod sealing;
 
 use super::{Host, says};
+use crate::metrics;
 use crate::support::tools::{skipped, wait_until};
 use ashlar_hosts::Host::{Gateway, Storage};
 use ashlar_hosts::{Guest, Load, Network};
@@ -108,6 +110,30 @@ impl Sites {
 
     fn wait_for_problem(&self, host: usize, code: &str) {
         self.wait(host, "health", code, |health| health["problems"][0]["code"] == code);
+        self.wait_for_metric(host, "health_check", code, 1.0);
+    }
+
+    /// Also waits for the series that the alert rules use. The site must have the leader.
+    fn wait_for_warning(&self, site: usize, code: &str, cause: &str) {
+        let is_it = |it: &Value| it["code"] == code && it["what"].as_str().is_some_and(|what| what.contains(cause));
+        self.wait(site, "health", cause, |health| {
+            health["problems"].as_array().is_some_and(|all| all.iter().any(is_it))
+        });
+        self.wait_for_metric(site, "health_check", code, 1.0);
+    }
+
+    /// Waits until the leader, which is in this site, has a series with this label value.
+    fn wait_for_metric(&self, site: usize, family: &str, label: &str, value: f64) {
+        let (family, label) = (format!("ashlar_{family}{{"), format!("=\"{label}\""));
+        wait_until(&family, TIMEOUT, || {
+            let pages = self.members(site).filter_map(|host| {
+                self.on(host);
+                metrics::scrape("127.0.0.1:9747").ok()
+            });
+            let found = Vec::from_iter(pages.flatten().filter(|(series, _)| series.starts_with(&family)));
+            let is_met = found.iter().any(|(series, now)| series.contains(&label) && *now == value);
+            if is_met { Ok(()) } else { Err(format!("{label} {value}: {found:?}")) }
+        });
     }
 
     /// Waits until either site may fail, and the preferred one has the metadata leader.
@@ -196,10 +222,17 @@ fn survive_each_failure(sites: &mut Sites, guests: &mut [Guest; 2]) {
     }
 
     sites.wait_protected(EAST);
+    for (family, label) in
+        [("site_preferred", EAST), ("site_loss_survivable", EAST), ("site_up", WEST), ("site_in_sync", WEST)]
+    {
+        sites.wait_for_metric(EAST, family, sites.zones[label], 1.0);
+    }
     sites.set_power([WITNESS], false);
     sites.wait_for_problem(EAST, "WITNESS_DOWN");
     guests.iter_mut().for_each(|guest| served(guest, "witness lost"));
     says(&sites.ok(EAST, &documented("site status", &[])), "loses its majority");
+    let witness = sites.json(EAST, "site status")["witnesses"][0]["node"].clone();
+    sites.wait_for_metric(EAST, "witness_up", witness.as_str().expect("a name"), 0.0);
     sites.set_power([WITNESS], true);
 
     // Both guests are in the east when it fails.
@@ -210,6 +243,9 @@ fn survive_each_failure(sites: &mut Sites, guests: &mut [Guest; 2]) {
         sites.wait_for_problem(survivor, "SITE_DOWN");
         moving.iter().for_each(|guest| sites.attach(*guest, survivor));
         guests.iter_mut().for_each(|guest| served(guest, "site lost"));
+        for (family, site) in [("site_up", lost), ("site_in_sync", lost), ("site_loss_survivable", survivor)] {
+            sites.wait_for_metric(survivor, family, sites.zones[site], 0.0);
+        }
         let second = documented("what-if --lose east", &[]).replace("east", sites.zones[survivor]);
         says(&sites.ok(survivor, &second), "no complete copy is left of pool default");
         sites.set_power(sites.members(lost), true);
