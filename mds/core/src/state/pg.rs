@@ -281,7 +281,7 @@ impl ClusterState {
         let in_sync = wanted.in_sync.clone();
         let is_replaced = |osd: OsdId| match is_coded {
             true => self.successor(pg, osd).is_some_and(|successor| in_sync.contains(&successor)),
-            false => is_enough,
+            false => is_enough && !self.site_depends_on(osd, pg, &in_sync, &leaving),
         };
         let stays = |osd: &OsdId| !leaving.contains(osd) || (in_sync.contains(osd) && !is_replaced(*osd));
         let first = wanted.members.first().copied();

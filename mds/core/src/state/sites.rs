@@ -95,6 +95,14 @@ impl ClusterState {
         self.is_stretched(pg.pool) && in_sync.iter().any(|osd| !self.is_up(*osd))
     }
 
+    /// R20: whether the site of this leaving member has no in-sync copy that stays.
+    pub(super) fn site_depends_on(&self, osd: OsdId, pg: PgId, in_sync: &[OsdId], leaving: &BTreeSet<OsdId>) -> bool {
+        let zone = self.zone_of(osd);
+        self.is_stretched(pg.pool)
+            && self.sites.admits(pg.pool, zone)
+            && in_sync.iter().all(|other| leaving.contains(other) || self.zone_of(*other) != zone)
+    }
+
     /// R22: the members that stay in sync, if the primary reaches none in the other site.
     pub(super) fn winning_half(&self, config: &PgConfig, winner: &str) -> Option<Vec<OsdId>> {
         let primary = config.primary.filter(|_| self.is_stretched(config.pg.pool))?;

@@ -153,3 +153,18 @@ fn a_cut_is_won_by_the_preferred_site_unless_that_could_not_take_writes() {
         assert_eq!(spreads(&cluster), [spread], "{preferred} is preferred, {down:?} is down");
     }
 }
+
+#[test]
+fn a_move_never_drops_the_last_current_copy_of_a_site() {
+    let mut cluster = stretched(4, 2);
+    cluster.down(4);
+    stretch(&mut cluster, Some(1)).unwrap();
+    let PgConfig { pg, epoch, .. } = cluster.pg(0);
+    let surplus = PgMove { pg, from: Some(OsdId(2)), to: None, reason: MoveReason::Copies };
+    cluster.command(Command::PgsMove { moves: vec![(surplus, epoch)] }).unwrap();
+    settle(&mut cluster);
+    assert!(behind(&cluster).is_empty());
+    cluster.register(4, 99).unwrap();
+    settle(&mut cluster);
+    assert_eq!(spreads(&cluster), [[1, 1]]);
+}
