@@ -47,6 +47,7 @@ impl ClusterState {
         // Success tells the operator that the host may stop, so only the extension for a stopped host skips the check.
         if is_new || osds.iter().any(|osd| self.is_up(*osd)) {
             self.check_can_stop(&host, &osds)?;
+            self.check_a_site_stays(&host, &osds)?;
         }
         next.maintenance.insert(host, at.saturating_add(seconds));
         self.set_operations(next)?;
@@ -93,8 +94,26 @@ impl ClusterState {
     }
 
     /// Hosts that are already in maintenance count as stopped, because they may stop at any time.
+    fn keeps_running(&self, osd: OsdId, stopping: &BTreeSet<OsdId>) -> bool {
+        !stopping.contains(&osd) && self.is_up(osd) && !self.is_in_maintenance(osd)
+    }
+
+    fn check_a_site_stays(&self, host: &str, osds: &BTreeSet<OsdId>) -> Result<(), ControlError> {
+        let configs = osds.iter().flat_map(|osd| self.pgs.of_member(*osd));
+        let pools: BTreeSet<_> = configs.map(|config| config.pg.pool).collect();
+        match pools.into_iter().find(|pool| self.loses_complete_site(*pool, |osd| self.keeps_running(osd, osds))) {
+            None => Ok(()),
+            Some(pool) => Err(wrong_state(format!(
+                "cannot put {host} into maintenance: data in pool {} would become unavailable, because neither site \
+                 would have all of it; end any maintenance in the other site, and wait until `ashlar site status` \
+                 shows that site as ok",
+                self.pools[&pool].value.info.name
+            ))),
+        }
+    }
+
     fn check_can_stop(&self, host: &str, osds: &BTreeSet<OsdId>) -> Result<(), ControlError> {
-        let stays = |osd: &&OsdId| !osds.contains(osd) && self.is_up(**osd) && !self.is_in_maintenance(**osd);
+        let stays = |osd: &&OsdId| self.keeps_running(**osd, osds);
         let left = |config: &PgConfig| config.in_sync.iter().filter(stays).count();
         let needed = |config: &PgConfig| self.in_sync_min(config.pg.pool).max(config.min_size.into());
         let mut configs = osds.iter().flat_map(|osd| self.pgs.of_member(*osd));

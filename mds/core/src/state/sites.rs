@@ -90,6 +90,17 @@ impl ClusterState {
         config.in_sync.iter().copied().filter(|osd| running.contains(osd) || self.zone_of(*osd) == site).collect()
     }
 
+    /// R21: whether the pool has a complete site, and would have none with only the OSDs that stay.
+    pub(super) fn loses_complete_site(&self, pool: PoolId, stays: impl Fn(OsdId) -> bool) -> bool {
+        let stays_complete = |zone: &str| {
+            self.pgs
+                .of_pool(pool)
+                .all(|config| config.in_sync.iter().any(|osd| self.zone_of(*osd) == zone && stays(*osd)))
+        };
+        self.sites.pools.get(&pool).is_some_and(|stretch| stretch.behind.len() < 2)
+            && !self.site_names().any(stays_complete)
+    }
+
     /// Whether R21 keeps this PG without a primary.
     pub(super) fn waits_for_site(&self, pg: PgId, in_sync: &[OsdId]) -> bool {
         self.is_stretched(pg.pool) && in_sync.iter().any(|osd| !self.is_up(*osd))

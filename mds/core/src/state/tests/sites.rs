@@ -168,3 +168,15 @@ fn a_move_never_drops_the_last_current_copy_of_a_site() {
     settle(&mut cluster);
     assert_eq!(spreads(&cluster), [[1, 1]]);
 }
+
+#[test]
+fn maintenance_is_refused_in_the_only_complete_site() {
+    let mut cluster = stretched(4, 1);
+    let [a, b] = [1, 0].map(|rest| cluster.pg(0).members.into_iter().find(|osd| osd.0 % 2 == rest).unwrap());
+    cluster.change(0, b, PgChange::Remove(b)).unwrap();
+    // All PGs of the other host in zone a still have both copies.
+    let enter = ControlRequest::MaintenanceEnter { host: format!("host{}", 4 - a.0), seconds: 60, at: 0 };
+    assert!(refusal(cluster.ask(enter.clone())).contains("neither site"));
+    settle(&mut cluster);
+    cluster.ask(enter).unwrap();
+}
