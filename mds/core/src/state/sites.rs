@@ -6,7 +6,7 @@ use ashlar_types::layout::OsdPlace;
 use ashlar_types::recovery::Fault;
 use ashlar_types::sites::{RoundTrips, Sites};
 use ashlar_types::view::PgConfig;
-use ashlar_types::{OsdId, PgId, PoolId};
+use ashlar_types::{OsdId, PgId, PoolId, Revision};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -138,9 +138,31 @@ impl ClusterState {
         candidates.min_by_key(|osd| mix(u64::from(pg.index) << 32 | u64::from(osd.0)))
     }
 
+    fn lacks_copy(&self, zone: &str, config: &PgConfig) -> bool {
+        config.in_sync.iter().all(|osd| self.zone_of(*osd) != zone)
+    }
+
+    fn lacks_any_copy(&self, zone: &str, pool: PoolId) -> bool {
+        self.pgs.of_pool(pool).any(|config| self.lacks_copy(zone, config))
+    }
+
     fn zones_behind(&self, pool: PoolId) -> BTreeSet<String> {
-        let is_behind = |zone: &&str| self.pgs.of_pool(pool).any(|config| self.count_in(zone, &config.in_sync) == 0);
-        self.site_names().filter(is_behind).map(str::to_owned).collect()
+        self.site_names().filter(|zone| self.lacks_any_copy(zone, pool)).map(str::to_owned).collect()
+    }
+
+    /// Whether the changed PGs alter which sites are behind, or have no primary. After a failure each PG sends its
+    /// own commands, so visiting all PGs for each of them would stall the service.
+    fn affects_sites(&self, pool: PoolId, changed: &BTreeMap<PgId, PgConfig>) -> bool {
+        let own: Vec<&PgConfig> = changed.values().filter(|config| config.pg.pool == pool).collect();
+        let differs = |zone: &str| {
+            let lacks = own.iter().any(|config| self.lacks_copy(zone, config));
+            if self.sites.pools[&pool].behind.contains(zone) {
+                !lacks && !self.lacks_any_copy(zone, pool)
+            } else {
+                lacks
+            }
+        };
+        !own.is_empty() && (own.iter().any(|config| config.primary.is_none()) || self.site_names().any(differs))
     }
 
     /// Ends each command, so that the entry that takes a site's last copy out of sync also records the site as behind.
@@ -152,7 +174,11 @@ impl ClusterState {
         if has_new_layout {
             self.inherit_zones();
         }
-        for pool in self.sites.pools.keys().copied().collect::<Vec<_>>() {
+        let changed = self.pgs.since(Revision(self.applied - 1));
+        let pools = self.sites.pools.keys().copied();
+        let affected: Vec<PoolId> =
+            pools.filter(|pool| has_new_layout || self.affects_sites(*pool, &changed)).collect();
+        for pool in affected {
             self.record_behind(pool);
             // This ends, because each round takes a member out of sync.
             while self.resume_waiting_pgs(pool) {

@@ -180,3 +180,15 @@ fn maintenance_is_refused_in_the_only_complete_site() {
     settle(&mut cluster);
     cluster.ask(enter).unwrap();
 }
+
+#[test]
+fn waiting_pgs_resume_with_the_last_copy_that_the_other_site_lacked() {
+    let mut cluster = stretched(4, 1);
+    let [a, b] = [1, 0].map(|rest| cluster.pg(0).members.into_iter().find(|osd| osd.0 % 2 == rest).unwrap());
+    let is_served = |cluster: &Cluster| cluster.state.pgs.of_pool(POOL).all(|config| config.primary.is_some());
+    cluster.change(0, b, PgChange::Remove(b)).unwrap();
+    cluster.down(4 - a.0);
+    assert_eq!((behind(&cluster), is_served(&cluster)), (vec!["b"], false));
+    cluster.change(0, a, PgChange::Add(b)).unwrap();
+    assert_eq!((behind(&cluster), is_served(&cluster)), (vec!["a"], true));
+}
