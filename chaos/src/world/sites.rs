@@ -83,7 +83,7 @@ impl World {
         }
         let unix_ms = self.now / MS;
         for node in (1..=self.shape.mds_nodes).map(MdsId) {
-            let host = if node == WITNESS { "witness".to_owned() } else { format!("host-{}", node.0) };
+            let host = if node == WITNESS { "witness".to_owned() } else { format!("host-{}", 2 - node.0 % 2) };
             let report = DaemonReport::new(node.into(), BootId(1), DaemonInfo { host, ..Default::default() }, unix_ms);
             self.step_mds(
                 to,

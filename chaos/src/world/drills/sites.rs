@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::faults::cluster::lose;
-use crate::net::sites::{Distances, Site};
+use crate::net::sites::{Distances, Site, WITNESS};
 use crate::world::sites::SiteShape;
 use ashlar_types::sites::SiteChange;
 
@@ -27,10 +27,15 @@ fn is_whole(world: &World) -> bool {
 }
 
 fn stretched(seed: u64, copies: u8, preferred: Site) -> Drill {
+    stretched_with(seed, copies, preferred, |_| {})
+}
+
+fn stretched_with(seed: u64, copies: u8, preferred: Site, change: impl FnOnce(&mut Shape)) -> Drill {
     let distances = Distances { between_sites: ROUND_TRIP / 2, to_witness: 20 * MS };
     let mut drill = Drill::shaped(seed, 4, |shape, _| {
         shape.set_sites(SiteShape { copies, distances, loses_osds: false, reader: None }, u32::from(2 - copies));
         shape.reader_host = Some(0);
+        change(shape);
     });
     drill.world.change_sites(SiteChange::Prefer { zone: preferred.zone() });
     drill.until("the preferred site leads", |world| {
@@ -115,6 +120,35 @@ fn a_complete_site_wins_against_a_preferred_one_that_is_behind_and_has_the_leade
     cut(&mut drill.world, &a, &b);
     let stall = quantile(&drill.pass(12 * SECOND), 100);
     assert!(stall <= 2 * FAILOVER_MAX && is_served_only_by(&drill.world, Site::A), "{} ms", stall / MS);
+    drill.end();
+}
+
+#[test]
+fn five_metadata_nodes_fail_over_when_the_site_of_the_leader_is_lost() {
+    for seed in seeds() {
+        let mut drill = stretched_with(seed, 2, Site::B, |shape| shape.mds_nodes = 5);
+        let lost = drill.world.in_site(Site::B);
+        lose(&mut drill.world, &lost, OUTAGE);
+        expect_failover(drill, Site::A, &format!("seed {seed}, five nodes"));
+    }
+}
+
+#[test]
+fn the_witness_keeps_leading_while_the_only_complete_site_has_no_majority() {
+    let mut drill = stretched_with(0, 1, Site::A, |shape| shape.mds_nodes = 5);
+    lose(&mut drill.world, &[osd(2), ProcId::Mds(MdsId(5))], 3 * OUTAGE);
+    drill.until("the OSD is down", |world| !world.truth.osds[&OsdId(2)].up);
+    let [a, b] = processes(&drill.world, |_| true);
+    for (a, b) in a.iter().flat_map(|a| b.iter().map(move |b| (*a, *b))) {
+        drill.world.cut_both(a, b, 2 * OUTAGE);
+    }
+    drill.pass(OUTAGE);
+    let end = drill.world.now + 12 * SECOND;
+    let latencies = drill.until("time passes", |world| {
+        assert_eq!(world.mds_leader(), Some(WITNESS));
+        world.now >= end
+    });
+    assert!(quantile(&latencies, 100) < SECOND && is_served_only_by(&drill.world, Site::A));
     drill.end();
 }
 

@@ -28,8 +28,10 @@ const READ_CONTEXT_BYTES: usize = 24;
 enum Seat {
     Winner,
     Other,
+    /// Its site has lost a node, and needs a vote from the other site.
+    Minority,
     Witness,
-    /// The witness may still reach the winner.
+    /// It needs the other site's OSDs or votes, which only the witness may still reach.
     Stranded,
 }
 
@@ -106,27 +108,53 @@ impl MetadataNode {
         }
     }
 
+    fn is_ready_to_lead(&self, node: MdsId, now: Tick) -> bool {
+        self.site_watch.replied_at.get(&node).is_some_and(|at| now <= *at + REPLY_AGE_MAX) && self.has_caught_up(node)
+    }
+
+    /// Whether a node in the site needs a vote from the other site. During a partition, a handover to it would only
+    /// depose the leader, again and again.
+    fn is_minority(&self, site: &str, now: Tick) -> bool {
+        let is_missing = |node: &MdsId| match self.zone_of_node(*node) {
+            Some(zone) if zone == site => *node != self.config.id && !self.is_ready_to_lead(*node, now),
+            Some(zone) => self.state.site_names().any(|other| other == zone),
+            None => false,
+        };
+        2 * self.members().voters().filter(is_missing).count() >= self.members().voters().count()
+    }
+
+    fn seat(&self, node: MdsId, winner: Option<&str>, now: Tick) -> Seat {
+        if self.is_witness_node(node) {
+            return Seat::Witness;
+        }
+        let Some((zone, winner)) = self.zone_of_node(node).zip(winner) else { return Seat::Other };
+        // The leader has its majority, wherever that is.
+        let is_minority =
+            node != self.config.id && self.state.site_names().any(|site| site == zone) && self.is_minority(zone, now);
+        let needs_other_site = is_minority || (zone != winner && self.state.pools_behind(zone) > 0);
+        if needs_other_site && self.state.may_be_partitioned(winner) {
+            Seat::Stranded
+        } else if is_minority {
+            Seat::Minority
+        } else if zone == winner {
+            Seat::Winner
+        } else {
+            Seat::Other
+        }
+    }
+
     fn choose_leader(&mut self, now: Tick) {
         let winner = self.state.winning_site();
-        let seat = |node| match self.zone_of_node(node).zip(winner) {
-            _ if self.is_witness_node(node) => Seat::Witness,
-            Some((zone, winner)) if zone == winner => Seat::Winner,
-            Some((zone, winner)) if self.state.is_stranded(zone, winner) => Seat::Stranded,
-            _ => Seat::Other,
-        };
-        let own = seat(self.config.id);
-        let is_ready = |node: &MdsId| {
-            self.site_watch.replied_at.get(node).is_some_and(|at| now <= *at + REPLY_AGE_MAX)
-                && self.has_caught_up(*node)
-        };
-        let best = self.members().voters().filter(is_ready).map(|node| (seat(node), node)).min();
+        let own = self.seat(self.config.id, winner, now);
+        let ready = self.members().voters().filter(|node| self.is_ready_to_lead(*node, now));
+        let best = ready.map(|node| (self.seat(node, winner, now), node)).min();
         let Some((better, node)) = best.filter(|(seat, _)| *seat < own) else {
             self.site_watch.successor = None;
             return;
         };
-        // A site that is behind may turn out to be stranded once the OSDs have reported to this leader.
+        // A site that is behind or a minority may turn out to be stranded once the OSDs have reported to this leader.
         let is_behind = self.zone_of_node(node).is_some_and(|zone| self.state.pools_behind(zone) > 0);
-        let is_urgent = own >= Seat::Witness && !(better == Seat::Other && is_behind);
+        let is_urgent = own >= Seat::Witness && better != Seat::Minority && !(better == Seat::Other && is_behind);
         let since = self.site_watch.successor.filter(|(last, _)| *last == node).map_or(now, |(_, since)| since);
         self.site_watch.successor = Some((node, since));
         if is_urgent || since + STABLE_FOR <= now {

@@ -71,10 +71,9 @@ impl ClusterState {
         })
     }
 
-    /// Whether a leader in `zone` might not hear the winner's OSDs, without which its own site cannot serve.
-    pub(crate) fn is_stranded(&self, zone: &str, winner: &str) -> bool {
-        self.pools_behind(zone) > 0
-            && (self.is_site_down(winner) || self.faults().keys().any(|fault| self.is_between_sites(*fault)))
+    /// Whether the other site may be cut off from the winner.
+    pub(crate) fn may_be_partitioned(&self, winner: &str) -> bool {
+        self.is_site_down(winner) || self.faults().keys().any(|fault| self.is_between_sites(*fault))
     }
 
     pub(super) fn is_between_sites(&self, (osd, fault): (OsdId, Fault)) -> bool {
