@@ -153,6 +153,19 @@ fn the_witness_keeps_leading_while_the_only_complete_site_has_no_majority() {
 }
 
 #[test]
+fn a_surviving_osd_that_finds_the_new_leader_late_stays_up() {
+    let mut drill = stretched(0, 2, Site::B);
+    let lost = drill.world.in_site(Site::B);
+    lose(&mut drill.world, &lost, OUTAGE);
+    for node in [MdsId(1), WITNESS] {
+        drill.world.cut_both(osd(3), ProcId::Mds(node), 3500 * MS);
+    }
+    drill.until("A serves alone", |world| is_served_only_by(world, Site::A));
+    assert!(drill.world.truth.pgs.values().all(|pg| pg.in_sync.len() == 2));
+    drill.end();
+}
+
+#[test]
 fn losing_the_witness_changes_nothing_before_or_after_a_failover() {
     let mut drill = stretched(0, 1, Site::A);
     drill.until("the primaries are in A", |world| is_led_from(world, Site::A));

@@ -132,7 +132,8 @@ impl Detector {
             let suspicion = heard.suspected.is_some_and(|at| at + config.osd_suspect_grace + slack <= now);
             let due = heard.proposed.is_none_or(|at| now - at >= config.osd_silence_max);
             let may_be_searching = heard.usage.is_none() && now - heard.at < SEARCH_MAX;
-            if due && ((silence && !may_be_searching) || ((silence || suspicion) && self.is_outlived(state, osd))) {
+            let can_go = || self.is_outlived(state, osd) && !(may_be_searching && self.is_worth_awaiting(state, osd));
+            if due && ((silence && !may_be_searching) || ((silence || suspicion) && can_go())) {
                 self.entry(osd, boot).proposed = Some(now);
                 silent.push((osd, boot));
             }
@@ -150,6 +151,12 @@ impl Detector {
             let others = in_sync.iter().copied().filter(|other| *other != osd && state.is_up(*other));
             others.map(|other| self.last_heard(state, other)).max().is_none_or(|latest| latest > own)
         })
+    }
+
+    /// After the loss of a site, an OSD may try several dead nodes before it finds the leader. A 2+2 pool needs both
+    /// remaining copies, so marking the slower one as down would stop writes until it has joined again.
+    fn is_worth_awaiting(&self, state: &ClusterState, osd: OsdId) -> bool {
+        state.is_needed_for_stretched_writes(osd, |other| state.is_up(other) && self.last_heard(state, other).is_some())
     }
 
     /// `None` if this leader has never heard its present process. The id orders those of one tick.

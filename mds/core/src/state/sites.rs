@@ -105,6 +105,15 @@ impl ClusterState {
         self.is_stretched(pg.pool) && in_sync.iter().any(|osd| !self.is_up(*osd))
     }
 
+    /// Whether a stretched PG would go on without this OSD, with too few members that are known to run to take writes.
+    pub(crate) fn is_needed_for_stretched_writes(&self, osd: OsdId, is_running: impl Fn(OsdId) -> bool) -> bool {
+        let mut configs = self.pgs.of_member(osd).filter(|config| self.is_stretched(config.pg.pool));
+        configs.any(|config| {
+            let running = config.in_sync.iter().filter(|other| **other != osd && is_running(**other)).count();
+            config.is_in_sync(osd) && (1..usize::from(config.min_size)).contains(&running)
+        })
+    }
+
     /// R20: whether the site of this leaving member has no in-sync copy that stays.
     pub(super) fn site_depends_on(&self, osd: OsdId, pg: PgId, in_sync: &[OsdId], leaving: &BTreeSet<OsdId>) -> bool {
         let zone = self.zone_of(osd);
