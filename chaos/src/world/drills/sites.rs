@@ -1,8 +1,10 @@
 //! A stretched pool, 10 ms between the sites and 40 ms to the witness. The gateway is in site A.
 
 use super::*;
+use crate::faults::Faults;
 use crate::faults::cluster::lose;
 use crate::net::sites::{Distances, Site, WITNESS};
+use crate::rng::Rng;
 use crate::world::sites::SiteShape;
 use ashlar_types::sites::SiteChange;
 
@@ -162,6 +164,40 @@ fn a_surviving_osd_that_finds_the_new_leader_late_stays_up() {
     }
     drill.until("A serves alone", |world| is_served_only_by(world, Site::A));
     assert!(drill.world.truth.pgs.values().all(|pg| pg.in_sync.len() == 2));
+    drill.end();
+}
+
+#[test]
+fn a_disk_that_comes_back_older_is_caught_up_or_refused_while_the_other_site_is_down() {
+    let mut drill = stretched(0, 1, Site::A);
+    let old = drill.world.take_copies(&mut Rng::new(0)).disks.remove(&OsdId(1));
+    drill.pass(2 * SECOND);
+    drill.world.replace_disk(OsdId(1), old.clone(), 10 * MS);
+    drill.until("it is out of sync", |world| world.truth.pgs.values().any(|pg| pg.in_sync.len() == 1));
+    drill.until("it has caught up", is_whole);
+
+    let lost = drill.world.in_site(Site::B);
+    lose(&mut drill.world, &lost, OUTAGE);
+    drill.until("A serves alone", |world| is_served_only_by(world, Site::A));
+    drill.pass(2 * SECOND);
+    // Only a refusal brings the current disk back, with the writes that the last reads look for.
+    drill.world.replace_disk(OsdId(1), old, 10 * MS);
+    drill.until("B is back", is_whole);
+    drill.end();
+}
+
+#[test]
+fn a_full_pool_fails_over_and_gets_its_site_back() {
+    let mut drill = stretched_with(0, 2, Site::A, |shape| shape.disk_bytes = 24 << 20);
+    // This aim expects refusals for lack of space.
+    drill.world.faults = Some(Faults::new(Rng::new(0), Aim::FullDisk));
+    drill.load(MS, 900);
+    drill.until("the pool is full", |world| world.stats.refused_for_space > 0);
+    let lost = drill.world.in_site(Site::B);
+    lose(&mut drill.world, &lost, OUTAGE);
+    drill.load(10 * MS, 0);
+    assert!(quantile(&drill.pass(7 * SECOND), 100) <= FAILOVER_MAX);
+    assert!(is_served_only_by(&drill.world, Site::A));
     drill.end();
 }
 
