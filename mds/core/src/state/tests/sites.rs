@@ -1,9 +1,10 @@
 //! Stretched pools (R20 to R22). OSDs with odd ids are in zone a, and the others in zone b.
 
 use super::*;
+use ashlar_types::MdsId;
 use ashlar_types::layout::{FailureDomain, OsdChange, Scope};
 use ashlar_types::recovery::Fault;
-use ashlar_types::sites::SiteChange;
+use ashlar_types::sites::{RoundTrips, SiteChange, Sites, Stretch};
 use std::collections::BTreeSet;
 
 const POOL: PoolId = PoolId(1);
@@ -191,4 +192,34 @@ fn waiting_pgs_resume_with_the_last_copy_that_the_other_site_lacked() {
     assert_eq!((behind(&cluster), is_served(&cluster)), (vec!["b"], false));
     cluster.change(0, a, PgChange::Add(b)).unwrap();
     assert_eq!((behind(&cluster), is_served(&cluster)), (vec!["a"], true));
+}
+
+#[test]
+fn golden_bytes_of_sites() {
+    let round_trips = RoundTrips { between_sites: 2000, to_witness: 40_000 };
+    let changes = [
+        SiteChange::Stretch { pool: name("p"), zones: Some(["a".into(), "b".into()]), copies: Some(1) },
+        SiteChange::Prefer { zone: "b".into() },
+        SiteChange::PlaceHost { host: "h".into(), zone: "a".into() },
+        SiteChange::Witness { node: MdsId(3), is_witness: true },
+        SiteChange::Unstretch { pool: name("p"), zone: Some(name("a")), replicas: Some(2) },
+    ];
+    let requests = changes.map(|change| Command::Request(ControlRequest::SiteChange(Box::new(change))));
+    let review = Command::SitesReview(SitesReview { primaries: vec![(POOL, "b".into())], round_trips });
+    let mut golden = include_str!("../../../golden/sites.hex").lines().map(bytes_of);
+    for command in requests.into_iter().chain([review]) {
+        let bytes = golden.next().unwrap();
+        assert_eq!((command.level(), &command.encode()), (Level::SIX, &bytes), "{command:?}");
+        assert_eq!(Command::decode(&bytes), Ok(command));
+    }
+    let sites = Sites {
+        zones: Some(["b".into(), "a".into()]),
+        pools: [(POOL, Stretch { primaries: "b".into(), behind: ["a".to_owned()].into() })].into(),
+        hosts: [("h".to_owned(), "a".to_owned())].into(),
+        witnesses: [MdsId(3)].into(),
+        round_trips,
+    };
+    let bytes = golden.next().unwrap();
+    assert_eq!(ashlar_types::tagged::encode(&sites), bytes);
+    assert_eq!(ashlar_types::tagged::decode(&bytes), Ok(sites));
 }
