@@ -12,6 +12,9 @@ use ashlar_types::sites::SiteChange;
 
 impl Faults {
     pub(super) fn sites(&mut self, world: &mut World) -> Instant {
+        if world.shape.has_stretched_clones() && !self.rng.one_in(4) {
+            return self.clones(world);
+        }
         let [site, other] = if self.rng.one_in(2) { Site::DATA } else { [Site::B, Site::A] };
         let [here, there, witness] = [site, other, Site::Witness].map(|site| world.in_site(site));
         let osds =
@@ -21,7 +24,7 @@ impl Faults {
         if let Some(out) = self.rng.choose(&world.osds_out()).copied() {
             world.set_osd(out, OsdChange::Out(false));
         }
-        match self.rng.below(16) {
+        match self.rng.below(17) {
             0..=2 => lose(world, &here, span),
             3 | 4 => self.partition(world, &here, &there, true, span),
             5 => self.partition(world, &here, &there, false, span),
@@ -35,6 +38,11 @@ impl Faults {
             12 if loses_osds => world.set_osd(self.any_osd(world), OsdChange::Out(true)),
             12 => world.stretch_again(),
             13 => world.change_sites(SiteChange::Prefer { zone: site.zone() }),
+            // The copies of staged writes, or their receipts, do not arrive.
+            14 => {
+                let gateways: Vec<_> = here.iter().copied().filter(|id| matches!(id, ProcId::Client(_))).collect();
+                self.partition(world, &gateways, &osds(&here)[..1], false, span);
+            }
             _ => self.uniform(world),
         }
         self.rng.between(100 * MS, span + 1500 * MS)

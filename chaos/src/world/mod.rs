@@ -237,6 +237,10 @@ impl World {
         let aim = if is_free && coded::aims_at_steps(&rng) { crate::aim::Aim::Stripes } else { aim };
         let mut shape = Shape::draw(&mut rng, aim);
         let mut workload = WorkloadProfile::draw(&mut rng);
+        if shape.sites.is_some() {
+            // A write takes milliseconds here, so requests overlap at a lower rate.
+            workload.pause *= 6;
+        }
         if aim == crate::aim::Aim::FullDisk {
             workload.filling_permille = 300;
             workload.chunks = 4;

@@ -111,7 +111,7 @@ impl World {
         self.phase = Phase::Load;
         self.phase_until = self.now + self.shape.load_time;
         self.trace(|| "faults begin".to_owned());
-        if self.aim() == Some(Aim::Clones) || self.shape.has_other_pool {
+        if self.aim() == Some(Aim::Clones) || self.shape.has_other_pool || self.shape.has_stretched_clones() {
             self.add_workers();
         }
         self.queue.put(self.now, Happening::Fault);

@@ -1,4 +1,4 @@
-//! R19: in half of the seeds, gateways and workers run on the OSDs' hosts and read from replicas.
+//! R19: in half of the seeds, and in all with two sites, gateways and workers run on the OSDs' hosts and read from replicas.
 
 use super::{Phase, Shape, World};
 use crate::aim::Aim;
@@ -14,7 +14,8 @@ use ashlar_wire::{Message, OverReply, OverRequest};
 /// Draws from a copy of the generator, so that the other seeds and the searches for other plants are unaffected.
 pub(super) fn draw_host(rng: &Rng, options: Options, shape: &Shape) -> Option<u32> {
     let mut rng = rng.clone().fork(0x4c);
-    let is_drawn = options.plant.or(options.aim_as_if).map_or(rng.one_in(2), Plant::needs_replica_reads);
+    let is_drawn =
+        options.plant.or(options.aim_as_if).map_or(rng.one_in(2) || shape.sites.is_some(), Plant::needs_replica_reads);
     let host = u32::try_from(rng.between(0, shape.osds.into())).expect("few hosts");
     (is_drawn && !options.primary_reads).then_some(host)
 }

@@ -14,7 +14,7 @@ use ashlar_types::monitoring::{DaemonInfo, DaemonReport};
 use ashlar_types::sites::SiteChange;
 use ashlar_types::{BootId, MdsId};
 
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, Default)]
 pub struct SiteShape {
     pub copies: u8,
     pub distances: Distances,
@@ -22,6 +22,9 @@ pub struct SiteShape {
     pub loses_osds: bool,
     /// A gateway that only reads. The others soon wait behind their writes in a losing site, and would see no stale read.
     pub reader: Option<u32>,
+    /// Whether site B has the primaries and is preferred at first, so that the first gateway stages its writes.
+    pub begins_in_b: bool,
+    pub has_clones: bool,
 }
 
 impl Shape {
@@ -29,10 +32,16 @@ impl Shape {
         let between_sites = *rng.choose(&[MS, MS, 5 * MS]).expect("not empty");
         let distances = Distances { between_sites, to_witness: rng.between(1, 25) * MS };
         let reader = (self.sharers > 1 && rng.one_in(2)).then_some(2);
-        let sites = SiteShape { reader, copies: 1 + u8::from(rng.one_in(2)), distances, loses_osds: rng.one_in(3) };
+        let (copies, loses_osds) = (1 + u8::from(rng.one_in(2)), rng.one_in(3));
+        let (begins_in_b, has_clones) = (rng.one_in(2), rng.one_in(8));
+        let sites = SiteShape { copies, distances, loses_osds, reader, begins_in_b, has_clones };
         self.set_sites(sites, u32::from(rng.one_in(2)));
         // Losing a site and getting it back takes about that long.
         self.load_time += 6 * SECOND;
+    }
+
+    pub fn has_stretched_clones(&self) -> bool {
+        self.sites.is_some_and(|sites| sites.has_clones)
     }
 
     /// Each site has `spare` more OSDs than copies.
@@ -58,7 +67,8 @@ impl World {
     }
 
     fn stretch(&self) -> SiteChange {
-        SiteChange::Stretch { pool: pool_name(), zones: None, copies: self.shape.sites.map(|sites| sites.copies) }
+        let zones = self.shape.sites.filter(|sites| sites.begins_in_b).map(|_| [Site::B, Site::A].map(Site::zone));
+        SiteChange::Stretch { pool: pool_name(), zones, copies: self.shape.sites.map(|sites| sites.copies) }
     }
 
     /// Follows the creation of the pool.

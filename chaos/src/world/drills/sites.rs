@@ -35,7 +35,7 @@ fn stretched(seed: u64, copies: u8, preferred: Site) -> Drill {
 fn stretched_with(seed: u64, copies: u8, preferred: Site, change: impl FnOnce(&mut Shape)) -> Drill {
     let distances = Distances { between_sites: ROUND_TRIP / 2, to_witness: 20 * MS };
     let mut drill = Drill::shaped(seed, 4, |shape, _| {
-        shape.set_sites(SiteShape { copies, distances, loses_osds: false, reader: None }, u32::from(2 - copies));
+        shape.set_sites(SiteShape { copies, distances, ..SiteShape::default() }, u32::from(2 - copies));
         shape.reader_host = Some(0);
         change(shape);
     });
@@ -45,6 +45,12 @@ fn stretched_with(seed: u64, copies: u8, preferred: Site, change: impl FnOnce(&m
     });
     drill.pass(2 * SECOND);
     drill
+}
+
+/// Only the metadata service takes the gateway to be in that site.
+fn move_primaries(drill: &mut Drill, site: Site) {
+    drill.world.change_sites(SiteChange::PlaceHost { host: "gateway-1".into(), zone: site.zone() });
+    drill.until("the primaries have moved", |world| is_led_from(world, site));
 }
 
 fn cut(world: &mut World, from: &[ProcId], to: &[ProcId]) {
@@ -218,12 +224,11 @@ fn losing_the_witness_changes_nothing_before_or_after_a_failover() {
 }
 
 #[test]
-fn a_write_takes_one_round_trip_and_a_read_none_and_primaries_follow_the_gateways() {
+fn a_write_from_either_site_takes_one_round_trip_and_a_read_none_and_primaries_follow_the_gateways() {
     let mut drill = stretched(0, 2, Site::A);
-    for (site, round_trips) in [(Site::B, 2), (Site::A, 1)] {
-        drill.world.change_sites(SiteChange::PlaceHost { host: "gateway-1".into(), zone: site.zone() });
-        drill.until("the primaries have moved", |world| is_led_from(world, site));
-        for (read_permille, round_trips) in [(0, round_trips), (1000, 0)] {
+    for site in [Site::B, Site::A] {
+        move_primaries(&mut drill, site);
+        for (read_permille, round_trips) in [(0, 1), (1000, 0)] {
             drill.world.workload.read_permille = read_permille;
             drill.load(MS, 0);
             drill.pass(SECOND);
@@ -251,11 +256,15 @@ fn writes_and_the_changes_for_a_returning_site_cross_the_link_once() {
         assert!((95..=110).contains(&percent), "{what}: {percent} % of the written bytes");
     };
     let mut drill = stretched(0, 2, Site::A);
-    drill.until("the primaries are in A", |world| is_led_from(world, Site::A));
+    drill.is_working = false;
     drill.load(100, 1000);
-    drill.world.net.bytes_between_sites = 0;
-    write(&mut drill);
-    expect_once(&mut drill, "writes");
+    for site in [Site::B, Site::A] {
+        move_primaries(&mut drill, site);
+        drill.pass(SECOND);
+        drill.world.net.bytes_between_sites = 0;
+        write(&mut drill);
+        expect_once(&mut drill, &format!("writes to primaries in {site:?}"));
+    }
 
     let lost = drill.world.in_site(Site::B);
     lose(&mut drill.world, &lost, OUTAGE);
@@ -273,5 +282,38 @@ fn writes_go_on_with_all_copies_when_the_far_members_cannot_reach_each_other() {
     cut(&mut drill.world, &[osd(2)], &[osd(4)]);
     assert!(quantile(&drill.pass(12 * SECOND), 100) < SECOND / 2);
     assert!(is_whole(&drill.world));
+    drill.end();
+}
+
+#[test]
+fn writes_go_on_with_all_copies_when_their_staged_data_does_not_arrive() {
+    let mut drill = stretched(0, 2, Site::A);
+    move_primaries(&mut drill, Site::B);
+    drill.pass(SECOND);
+    cut(&mut drill.world, &[GATEWAY], &[osd(3)]);
+    assert!(quantile(&drill.pass(12 * SECOND), 100) < SECOND / 2);
+    assert!(is_whole(&drill.world));
+    drill.end();
+}
+
+#[test]
+fn a_light_load_waits_for_neither_leases_nor_credit() {
+    let mut drill = stretched_with(0, 1, Site::A, |shape| shape.disk_bytes = 512 << 20);
+    for site in [Site::B, Site::A] {
+        move_primaries(&mut drill, site);
+        for (read_permille, round_trips) in [(0, 1), (1000, 0)] {
+            drill.world.workload.read_permille = read_permille;
+            drill.load(MS, 0);
+            drill.pass(3 * SECOND);
+            drill.is_working = false;
+            drill.pass(5 * SECOND);
+            drill.is_working = true;
+            drill.load(100 * MS, 0);
+            assert_eq!(quantile(&drill.pass(2 * SECOND), 90) / ROUND_TRIP, round_trips, "primaries in {site:?}");
+        }
+    }
+    // The last checks find any credit that is never returned.
+    drill.is_working = false;
+    drill.pass(60 * SECOND);
     drill.end();
 }
