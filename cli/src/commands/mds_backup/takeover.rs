@@ -9,6 +9,7 @@ use ashlar_deploy::takeover::{self, Participant, refusal};
 use ashlar_health::text::name_some;
 use ashlar_mds::backup::{self, ClusterState};
 use ashlar_system::account::as_owner_of;
+use ashlar_trust::known_nodes;
 use ashlar_types::control::ControlRequest;
 use ashlar_types::survey::Survey;
 use ashlar_types::{Name, Revision, tagged};
@@ -17,6 +18,8 @@ use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
 const SPLIT_BRAIN: &str = "if the other site still runs, both accept writes from now on, and those cannot be merged";
+const REMOVED_NODE: &str =
+    "this node seems to have been removed, and then lacks all later metadata; take over on another host if you can";
 
 pub async fn prepare(place: Option<Place>, file: &Path, mds: String) -> Result<Output, CliError> {
     let place = Place::or_default(place)?;
@@ -62,6 +65,9 @@ pub async fn run(place: Option<Place>, others: &[PathBuf], is_accepted: bool) ->
 
     let Restored { mut state, lines: mut risks, .. } = restored(state, &surveys)?;
     risks.extend(blocked_pools(&state, &surveys));
+    if known_nodes::load(&folder.keyring().authority()).is_some_and(|nodes| !nodes.contains(&address)) {
+        risks.push(REMOVED_NODE.to_owned());
+    }
     let mut revoked = Vec::new();
     for (host, change) in takeover::revocations(&state, &hosts)? {
         apply(&mut state, ControlRequest::RecordsChange(Box::new(change)))?;

@@ -71,6 +71,13 @@ fn three_voters_are_stretched_in_two_commands_and_each_weakness_is_reported() {
     sites.ok(EAST, &format!("osd create --disk {}2 --size 2GiB", sites.disk(EAST)));
     sites.hosts[EAST].start("osd-5");
     sites.wait_for_warning(EAST, "SITES_UNEQUAL", "site west has");
+
+    sites.hosts.iter_mut().for_each(|host| host.daemons.kill_all());
+    for (host, was_removed) in [(WEST, false), (2, true)] {
+        let risks = sites.on(host).cli.run(&words("site takeover"));
+        says(&risks.stderr, "nothing was changed");
+        assert_eq!(risks.stdout.contains("seems to have been removed"), was_removed, "{}", risks.stdout);
+    }
 }
 
 /// Two hosts, of which the second gets a metadata node that cannot vote until the witness joins.
