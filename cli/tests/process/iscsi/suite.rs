@@ -3,6 +3,7 @@
 use crate::gateways::attach_to_both;
 use crate::support::{Cluster, missing, run, run_ok};
 use std::process::Command;
+use std::time::Instant;
 
 const ALTERNATING_PATHS: &str = "ALL.MultipathIO.CompareAndWrite";
 const RACING_PATHS: &str = "ALL.MultipathIO.CompareAndWriteAsync";
@@ -65,7 +66,11 @@ fn run_suite_test(name: &str, uris: &[String; 2]) -> Result<bool, String> {
     let racing = r#"LIBISCSI_DEBUG=1 exec stdbuf -oL "$@" --Verbose-scsi 2>&1"#;
     let mut command = Command::new("sh");
     command.args(["-c", if name == RACING_PATHS { racing } else { r#"exec "$@""# }, "sh", "timeout", "300"]);
+    // If the test runner ends a run that hangs, the last line names the test.
+    println!("{name} starts");
+    let began = Instant::now();
     let ran = run(command.args(["iscsi-test-cu", "--verbose", "--dataloss", &format!("--test={name}")]).args(uris));
+    println!("{name} ended after {:.1?} with {}", began.elapsed(), ran.status);
     let said = ran.stdout.split_once("Test:").map_or("", |(_, said)| said);
     // "tests", then how many there are, ran, passed and failed. What was refused as it should be is told as a failure, too.
     let summary = ran.stdout.lines().find(|line| line.trim_start().starts_with("tests "));
@@ -78,12 +83,32 @@ fn run_suite_test(name: &str, uris: &[String; 2]) -> Result<bool, String> {
     }
 }
 
+/// The suite is divided so that each part stays well within the test runner's timeout on a busy machine.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Part {
+    Multipath,
+    Writes,
+    Rest,
+}
+
+impl Part {
+    fn of(name: &str) -> Part {
+        if name.starts_with("ALL.MultipathIO.") {
+            Part::Multipath
+        } else if name.starts_with("ALL.Write") || name.starts_with("ALL.OrWrite.") {
+            Part::Writes
+        } else {
+            Part::Rest
+        }
+    }
+}
+
 /// One process for each test, so that none decides another's outcome. Gives how many have passed, and which have failed.
-fn run_suite(uris: &[String; 2]) -> (usize, Vec<String>) {
+fn run_suite(part: Part, uris: &[String; 2]) -> (usize, Vec<String>) {
     let listed = run_ok(Command::new("iscsi-test-cu").arg("--list"));
     let names = listed.lines().filter(|line| line.starts_with("ALL.") && line.split('.').count() == 3);
     let (mut passed, mut complaints) = (0, Vec::new());
-    for name in names {
+    for name in names.filter(|name| Part::of(name) == part) {
         let mut result = run_suite_test(name, uris);
         // Any command can get the unit attention, and no test repeats the command as an initiator does.
         for _ in 0..REPEATS_MAX {
@@ -102,8 +127,7 @@ fn run_suite(uris: &[String; 2]) -> (usize, Vec<String>) {
     (passed, complaints)
 }
 
-#[test]
-fn libiscsis_suite_finds_no_fault() {
+fn check_part(part: Part, passed_min: usize) {
     if missing("libiscsis_suite_finds_no_fault", &["iscsi-test-cu"]) {
         return;
     }
@@ -115,12 +139,28 @@ fn libiscsis_suite_finds_no_fault() {
         let (portal, target) = (&attached["portals"][path], &attached["target"]);
         format!("iscsi://{}/{}/0", portal.as_str().expect("an address"), target.as_str().expect("a name"))
     });
-    let (passed, complaints) = run_suite(&uris);
+    let (passed, complaints) = run_suite(part, &uris);
     // The first looks at its result before it has asked, the second asks for one block and wants to be told of another: docs/guide/iscsi.md.
     let expected = ["ALL.iSCSITMF.LUNResetSimpleAsync", "ALL.GetLBAStatus.UnmapSingle"];
     let unexpected: Vec<&String> = complaints.iter().filter(|name| !expected.contains(&name.as_str())).collect();
     assert!(unexpected.is_empty(), "{unexpected:?}");
-    assert!(passed >= 199, "only {passed} of the suite's tests had anything to say");
+    assert!(passed >= passed_min, "only {passed} of the suite's tests had anything to say");
+}
+
+#[test]
+fn libiscsis_suite_finds_no_fault_in_multipath() {
+    // The fourth is the racing test, which does not count after a path change.
+    check_part(Part::Multipath, 3);
+}
+
+#[test]
+fn libiscsis_suite_finds_no_fault_in_writes() {
+    check_part(Part::Writes, 64);
+}
+
+#[test]
+fn libiscsis_suite_finds_no_fault_in_the_rest() {
+    check_part(Part::Rest, 137);
 }
 
 #[test]
