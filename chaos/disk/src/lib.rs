@@ -16,9 +16,13 @@ pub use rng::Rng;
 use ashlar_osd_core::{DiskError, DiskOp, DiskResult, IoId};
 use bytes::{Bytes, BytesMut};
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::LazyLock;
 
 const BLOCK: u64 = 4096;
 const SECTOR: usize = 512;
+
+/// Shared by reads of unwritten ranges, of which mounts and wipes make many.
+static ZEROES: LazyLock<Vec<u8>> = LazyLock::new(|| vec![0; 1 << 20]);
 
 /// What happens to an operation instead of what should.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -227,19 +231,23 @@ impl SimDisk {
 
     fn read(&self, at: u64, len: u32) -> DiskResult {
         let blocks = at / BLOCK..(at + u64::from(len)) / BLOCK;
-        if blocks.clone().any(|b| self.bad_blocks.contains(&b)) {
+        if self.bad_blocks.range(blocks.clone()).next().is_some() {
             return Err(io_error());
         }
         if u64::from(len) == BLOCK {
             return Ok(self.current.get(&(at / BLOCK)).cloned().unwrap_or_else(zero_block));
         }
-        let mut bytes = BytesMut::with_capacity(len as usize);
-        for block in blocks {
-            match self.current.get(&block) {
-                Some(data) => bytes.extend_from_slice(data),
-                None => bytes.resize(bytes.len() + BLOCK as usize, 0),
-            }
+        let mut written = self.current.range(blocks.clone()).peekable();
+        let size = |end: u64| ((end - blocks.start) * BLOCK) as usize;
+        if written.peek().is_none() && size(blocks.end) <= ZEROES.len() {
+            return Ok(Bytes::from_static(&ZEROES[..size(blocks.end)]));
         }
+        let mut bytes = BytesMut::with_capacity(len as usize);
+        for (block, data) in written {
+            bytes.resize(size(*block), 0);
+            bytes.extend_from_slice(data);
+        }
+        bytes.resize(size(blocks.end), 0);
         Ok(bytes.freeze())
     }
 
@@ -313,7 +321,7 @@ impl SimDisk {
         if !at.is_multiple_of(BLOCK) || at + u64::from(len) > self.capacity {
             return Err(std::io::Error::from(std::io::ErrorKind::InvalidInput));
         }
-        self.read(at, len).map(|b| b.to_vec()).map_err(|e| std::io::Error::from(e.kind))
+        self.read(at, len).map(Vec::from).map_err(|e| std::io::Error::from(e.kind))
     }
 
     /// Blocks that hold something, from a byte of the disk on, as reads see them.
@@ -333,8 +341,7 @@ fn io_error() -> DiskError {
 }
 
 fn zero_block() -> Bytes {
-    static ZERO: [u8; BLOCK as usize] = [0; BLOCK as usize];
-    Bytes::from_static(&ZERO)
+    Bytes::from_static(&ZEROES[..BLOCK as usize])
 }
 
 fn join(pieces: &[Bytes]) -> Bytes {
@@ -352,10 +359,11 @@ fn put(blocks: &mut BTreeMap<u64, Bytes>, at: u64, data: &Bytes, keep: impl Fn(u
     for i in 0..data.len() / BLOCK as usize {
         let block = at / BLOCK + i as u64;
         let new = data.slice(i * BLOCK as usize..(i + 1) * BLOCK as usize);
-        let kept: Vec<usize> = (0..SECTORS).filter(|s| keep(i * SECTORS + s)).collect();
-        if kept.len() == SECTORS {
+        let kept = (0..SECTORS).filter(|s| keep(i * SECTORS + s));
+        let count = kept.clone().count();
+        if count == SECTORS {
             blocks.insert(block, new);
-        } else if !kept.is_empty() {
+        } else if count > 0 {
             let mut mixed = BytesMut::from(&blocks.get(&block).cloned().unwrap_or_else(zero_block)[..]);
             for sector in kept {
                 let range = sector * SECTOR..(sector + 1) * SECTOR;
@@ -392,6 +400,17 @@ mod tests {
             torn += u32::from(second.contains(&2) && second.contains(&0));
         }
         assert!(dropped > 20 && torn > 20, "{dropped} {torn}");
+    }
+
+    #[test]
+    fn unwritten_blocks_read_as_zeroes_around_written_ones() {
+        let mut disk = SimDisk::new(4 << 20, false);
+        disk.perform([write(2 * BLOCK, 2), write(4 * BLOCK, 4)]);
+        let expected = [0u8, 2, 0, 4, 0].map(|fill| vec![fill; BLOCK as usize]).concat();
+        assert_eq!(disk.read_now(BLOCK, 5 * 4096).expect("readable"), expected);
+        for len in [8192u32, 2 << 20] {
+            assert_eq!(disk.read_now(5 * BLOCK, len).expect("readable"), vec![0; len as usize]);
+        }
     }
 
     #[test]
