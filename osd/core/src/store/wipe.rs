@@ -19,6 +19,7 @@ use crate::format::{PAGE_BYTES, Run};
 use crate::{DiskOp, DiskResult};
 use ashlar_types::aligned_payload;
 use bytes::Bytes;
+use std::sync::LazyLock;
 
 /// The most that is written in one piece.
 const PIECE_BLOCKS_MAX: u32 = 256;
@@ -27,6 +28,13 @@ const ROUND_BLOCKS_MAX: u64 = 1024;
 const ROUND_PIECES_MAX: usize = 64;
 /// Units that one round looks at: of a full disk few blocks are free.
 const LOOKED_AT_MAX: usize = 4096;
+
+/// Shared, because a pool that zeroes freed blocks begins a wipe for every few of them.
+static ZEROES: LazyLock<Bytes> = LazyLock::new(|| {
+    let mut zeroes = aligned_payload(PIECE_BLOCKS_MAX as usize * PAGE_BYTES);
+    zeroes.resize(PIECE_BLOCKS_MAX as usize * PAGE_BYTES, 0);
+    zeroes.freeze()
+});
 
 /// What a wipe did, in blocks.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -175,7 +183,6 @@ pub(super) struct Wipe {
     owed: u64,
     round: Option<Round>,
     report: WipeReport,
-    zeroes: Bytes,
 }
 
 /// What a wipe has to know of the rest of the store.
@@ -213,10 +220,8 @@ impl Wipe {
     }
 
     fn new(phase: Phase, left: Unwiped, is_of_owed: bool) -> Wipe {
-        let mut zeroes = aligned_payload(PIECE_BLOCKS_MAX as usize * PAGE_BYTES);
-        zeroes.resize(PIECE_BLOCKS_MAX as usize * PAGE_BYTES, 0);
         let owed = left.owed.blocks();
-        Wipe { phase, is_of_owed, left, owed, round: None, report: WipeReport::default(), zeroes: zeroes.freeze() }
+        Wipe { phase, is_of_owed, left, owed, round: None, report: WipeReport::default() }
     }
 
     /// Whether it has not begun: it cannot before there is no lone change.
@@ -324,7 +329,7 @@ impl Wipe {
         let mut round = Round { pieces, step: Step::Looking, outstanding: 0 };
         match is_unknown {
             true => round.read(device),
-            false => round.write(device, &self.zeroes),
+            false => round.write(device),
         }
         self.round = Some(round);
     }
@@ -347,7 +352,7 @@ impl Wipe {
             return;
         }
         match round.step {
-            Step::Looking => round.write(device, &self.zeroes),
+            Step::Looking => round.write(device),
             Step::Writing if uses_flush => round.flush(device),
             Step::Writing | Step::Flushing => round.read(device),
             Step::Verifying => {}
@@ -380,10 +385,10 @@ impl Round {
         }
     }
 
-    fn write(&mut self, device: &mut Device, zeroes: &Bytes) {
+    fn write(&mut self, device: &mut Device) {
         self.step = Step::Writing;
         for (nth, piece) in self.pieces.iter_mut().enumerate().filter(|(_, piece)| !piece.is_zero) {
-            let data = vec![zeroes.slice(..piece.run.count as usize * PAGE_BYTES)];
+            let data = vec![Bytes::from_static(&ZEROES[..piece.run.count as usize * PAGE_BYTES])];
             let write = DiskOp::Write { at: piece.run.first.byte_offset(), data, through: false };
             device.start(Purpose::WipeWrite(nth), write);
             piece.is_written = true;
