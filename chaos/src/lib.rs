@@ -18,3 +18,8 @@ pub use aim::{Aim, aims_for};
 pub use plant::Plant;
 pub use run::{Options, Reason, SeedReport, Summary, find_plant, run, run_seed};
 pub use world::steps::Ambush;
+
+/// The tests use the binary's allocator, with which seeds run faster.
+#[cfg(test)]
+#[global_allocator]
+static GLOBAL: mimalloc::MiMalloc = mimalloc::MiMalloc;

@@ -7,6 +7,9 @@ use ashlar_chaos::{Plant, find_plant};
 use std::collections::BTreeMap;
 use std::path::Path;
 
+#[global_allocator]
+static GLOBAL: mimalloc::MiMalloc = mimalloc::MiMalloc;
+
 const SEEDS_MAX: u64 = 5000;
 const CODED_SEEDS_MAX: u64 = 1000;
 const RECORDED: &str = include_str!("../seeds/plants.txt");

@@ -4,6 +4,9 @@ use ashlar_chaos::{Aim, Options, run_seed};
 use std::fs;
 use std::path::Path;
 
+#[global_allocator]
+static GLOBAL: mimalloc::MiMalloc = mimalloc::MiMalloc;
+
 /// `seed = 4711` and `found = "what it was"`; optionally `aim = "joiner"`, `ec = true` and `hybrid = true`.
 fn parse(text: &str) -> Result<(u64, Options), String> {
     let mut seed = None;

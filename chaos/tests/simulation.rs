@@ -2,6 +2,9 @@
 
 use ashlar_chaos::{Aim, Ambush, Options, run, run_seed};
 
+#[global_allocator]
+static GLOBAL: mimalloc::MiMalloc = mimalloc::MiMalloc;
+
 /// Enough to notice that something is broken; `ashlar chaos sim --seeds 2000` looks properly.
 const SEEDS: u64 = 40;
 
