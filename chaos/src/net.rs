@@ -241,10 +241,14 @@ impl Net {
     }
 
     fn send(&mut self, now: Instant, id: u64, way: Way, message: &Message) {
-        if self.conns.get_mut(&id).is_none_or(|conn| conn.stream(way).is_deaf) {
+        let Some(conn) = self.conns.get_mut(&id) else { return };
+        if conn.stream(way).is_deaf {
             return;
         }
-        let (parts, is_damaged) = frames::send(message, self.cluster, &mut self.rng, self.profile.flips_per_million);
+        let (from, to) = conn.ends(way);
+        let encode = if self.distances.between(from, to) > 0 { frames::compact } else { frames::padded };
+        let frame = encode(message, self.cluster);
+        let (parts, is_damaged) = frames::send(frame, &mut self.rng, self.profile.flips_per_million);
         if is_damaged {
             self.flipped += 1;
             self.notes.push(format!("a bit of a frame on connection {id} flips"));

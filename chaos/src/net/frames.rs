@@ -5,7 +5,7 @@
 
 use crate::rng::Rng;
 use ashlar_types::ClusterId;
-use ashlar_wire::{Decoder, FrameError, HEADER_BYTES, Message, encode};
+use ashlar_wire::{Decoder, Encoder, FrameError, HEADER_BYTES, Message, encode};
 use bytes::Bytes;
 
 /// How often a frame arrives in two parts, in a thousand.
@@ -14,17 +14,24 @@ const CUT_PERMILLE: u64 = 50;
 /// A part of the stream: what one receive brings.
 pub(super) type Pieces = Vec<Bytes>;
 
-/// The bytes of a message, in the one or two parts in which they will arrive; and whether a bit of them is wrong.
-pub(super) fn send(
-    message: &Message,
-    cluster: ClusterId,
-    rng: &mut Rng,
-    flips_per_million: u64,
-) -> (Vec<Pieces>, bool) {
+pub(super) fn padded(message: &Message, cluster: ClusterId) -> Pieces {
     let frame = encode(message, cluster);
     let tail = Bytes::from_static(frame.tail());
     let mut pieces = vec![frame.head, frame.payload, tail];
     pieces.retain(|p| !p.is_empty());
+    pieces
+}
+
+pub(super) fn compact(message: &Message, cluster: ClusterId) -> Pieces {
+    let (mut encoder, mut pieces) = (Encoder::new(cluster), Pieces::new());
+    encoder.use_compact_frames();
+    encoder.push(message);
+    encoder.take(&mut pieces);
+    pieces
+}
+
+/// Returns the one or two parts in which a frame will arrive, and whether a bit of them is wrong.
+pub(super) fn send(mut pieces: Pieces, rng: &mut Rng, flips_per_million: u64) -> (Vec<Pieces>, bool) {
     let is_damaged = flips_per_million > 0 && rng.below(1_000_000) < flips_per_million;
     if is_damaged {
         flip(&mut pieces, rng);

@@ -97,6 +97,10 @@ impl Connection {
         self.backlog.send(channel, message, &mut self.encoder, self.out_bytes);
     }
 
+    pub(super) fn use_compact_frames(&mut self) {
+        self.encoder.use_compact_frames();
+    }
+
     /// Drops the messages of a channel that are not encoded yet.
     pub(super) fn discard(&mut self, channel: Channel) {
         self.backlog.discard(channel);

@@ -2,13 +2,15 @@
 //! receives into `buffer`, then calls `next` until that returns `None`.
 //!
 //! - D1: the buffer begins with a frame, at an address that is a multiple of 512, so every payload is aligned.
+//!   After a compact frame, it may begin anywhere, and payloads that are not aligned are copied.
 //! - D2: only the part of a frame that straddles the end of a buffer is moved.
 //! - D3: memory grows with the bytes received. The length in a header is trusted only up to that of the longest
 //!   complete frame so far.
 
 use crate::channel::Channel;
+use crate::compact;
 use crate::error::FrameError;
-use crate::frame::{FRAME_ALIGN, HEADER_BYTES, Header};
+use crate::frame::{FRAME_ALIGN, HEADER_BYTES, Header, Kind};
 use crate::message::Message;
 use ashlar_types::{BLOCK_BYTES, ClusterId, aligned_payload};
 use bytes::BytesMut;
@@ -34,6 +36,9 @@ pub struct Decoder {
     buffer: BytesMut,
     /// The first frame's header, once its bytes are there.
     header: Option<Header>,
+    /// The first frame's length if it is compact and its header has arrived, or else 0.
+    compact_bytes: usize,
+    has_compact_frames: bool,
     /// The size with which the current buffer was allocated.
     buffer_bytes: usize,
     /// The next buffer's size.
@@ -56,6 +61,8 @@ impl Decoder {
             channel: Channel::NONE,
             buffer: BytesMut::new(),
             header: None,
+            compact_bytes: 0,
+            has_compact_frames: false,
             buffer_bytes: 0,
             size: BUFFER_BYTES_MIN,
             received_max: 0,
@@ -80,6 +87,12 @@ impl Decoder {
     #[inline]
     pub fn channel(&self) -> Channel {
         self.channel
+    }
+
+    /// Whether a compact frame has arrived.
+    #[inline]
+    pub fn has_compact_frames(&self) -> bool {
+        self.has_compact_frames
     }
 
     /// The buffer to append received bytes to, up to its capacity, for example with tokio's `read_buf`. It always has
@@ -112,13 +125,46 @@ impl Decoder {
     #[allow(clippy::should_implement_trait)] // `None` means "not yet"
     pub fn next(&mut self) -> Result<Option<Message>, FrameError> {
         self.received_max = self.received_max.max(self.buffer.len().saturating_sub(self.len_before));
+        if compact::begins(&self.buffer) {
+            return self.next_compact();
+        }
         let Some(header) = self.read_header()? else { return Ok(None) };
         if self.buffer.len() < header.frame_bytes() {
             return Ok(None);
         }
         self.header = None;
         self.channel = header.channel;
-        let frame_bytes = header.frame_bytes();
+        self.count_frame(header.frame_bytes());
+        if self.has_compact_frames {
+            return self.take_unaligned(header);
+        }
+        debug_assert!((self.buffer.as_ptr() as usize).is_multiple_of(FRAME_ALIGN), "a frame is aligned in memory");
+        let message = header.take_message(&mut self.buffer);
+        self.is_greeted |= message.is_ok();
+        message.map(Some)
+    }
+
+    #[cold]
+    fn take_unaligned(&mut self, header: Header) -> Result<Option<Message>, FrameError> {
+        header.take_message(&mut compact::take_aligned(&mut self.buffer, header.frame_bytes())).map(Some)
+    }
+
+    #[inline(never)]
+    fn next_compact(&mut self) -> Result<Option<Message>, FrameError> {
+        let Some(header) = compact::Header::read(&self.buffer)? else { return Ok(None) };
+        self.check_expected(header.kind, header.channel)?;
+        if self.buffer.len() < header.frame_bytes() {
+            self.compact_bytes = header.frame_bytes();
+            return Ok(None);
+        }
+        (self.channel, self.compact_bytes, self.has_compact_frames) = (header.channel, 0, true);
+        self.count_frame(header.frame_bytes());
+        header.take_message(self.cluster, &mut self.buffer).map(Some)
+    }
+
+    /// Records the length of the frame that is about to be taken, for the sizes of later buffers.
+    #[inline]
+    fn count_frame(&mut self, frame_bytes: usize) {
         self.len_before = self.buffer.len() - frame_bytes;
         self.longest_frame = self.longest_frame.max(frame_bytes);
         if frame_bytes > BUFFER_BYTES_MAX {
@@ -127,10 +173,17 @@ impl Decoder {
             (self.size, self.received_max) = (BUFFER_BYTES_MIN, 0);
             self.spent.clear();
         }
-        debug_assert!((self.buffer.as_ptr() as usize).is_multiple_of(FRAME_ALIGN), "a frame is aligned in memory");
-        let message = header.take_message(&mut self.buffer);
-        self.is_greeted |= message.is_ok();
-        message.map(Some)
+    }
+
+    #[inline]
+    fn check_expected(&self, kind: Kind, channel: Channel) -> Result<(), FrameError> {
+        if channel != Channel::NONE && !self.takes_channels {
+            return Err(FrameError::Reserved { kind });
+        }
+        if !self.is_greeted && !kind.is_greeting() {
+            return Err(FrameError::NotGreeted { kind });
+        }
+        Ok(())
     }
 
     /// Reads and checks the first frame's header as soon as it is there.
@@ -141,16 +194,9 @@ impl Decoder {
         {
             let header = Header::read(bytes)?;
             let kind = header.kind;
-            if header.channel != Channel::NONE && !self.takes_channels {
-                return Err(FrameError::Reserved { kind });
-            }
-            if !kind.is_greeting() {
-                if !self.is_greeted {
-                    return Err(FrameError::NotGreeted { kind });
-                }
-                if header.cluster != self.cluster {
-                    return Err(FrameError::WrongCluster { expected: self.cluster, found: header.cluster });
-                }
+            self.check_expected(kind, header.channel)?;
+            if !kind.is_greeting() && header.cluster != self.cluster {
+                return Err(FrameError::WrongCluster { expected: self.cluster, found: header.cluster });
             }
             if kind.is_greeting() && header.frame_bytes() > FRAME_ALIGN {
                 let (found, most) = (header.frame_bytes() as u64, FRAME_ALIGN as u64);
@@ -163,7 +209,7 @@ impl Decoder {
 
     /// Bytes of the first frame that are still to come, if that is known.
     fn missing_bytes(&self) -> usize {
-        self.header.map_or(0, |h| h.frame_bytes().saturating_sub(self.buffer.len()))
+        self.header.map_or(self.compact_bytes, |h| h.frame_bytes()).saturating_sub(self.buffer.len())
     }
 
     fn make_room(&mut self) {

@@ -1,6 +1,7 @@
 //! The frame of one message: header and body, then the payload, each padded with zeroes to a multiple of 512 bytes.
 //!
 //! - W1: a frame is a multiple of 512 bytes long, so every payload is aligned in an aligned receive buffer.
+//!   Connections between two sites use the unpadded frames of compact.rs instead.
 //! - W2: one CRC covers header and body. The payload has a CRC per block in the body, or else one in the header.
 //! - W3: the numbers of kinds, statuses and outcomes are never reused.
 //!
@@ -9,6 +10,7 @@
 
 use crate::body;
 use crate::channel::Channel;
+use crate::compact;
 use crate::error::FrameError;
 use crate::message::Message;
 use ashlar_types::{BLOCK_BYTES, CHUNK_BYTES, ClusterId, Crc};
@@ -35,7 +37,7 @@ pub enum DataVersion {
     /// Sent only from level 6. `Progress`: a busy disk is working. `Close`, and any frame on a [`Channel`]: shared
     /// connections. `BriefPromise`, `BriefPromiseReply`: floor digests. `Probe`, `ProbeReply`: tests of a path.
     /// `Relay`, `RelayReply`: barriers without the metadata service. `Forward`, `StagedWrite`, `StagedPrepare`,
-    /// `WriteReceipt`: writes between two sites.
+    /// `WriteReceipt`, and compact frames: writes between two sites.
     V7 = 7,
 }
 
@@ -179,7 +181,7 @@ impl Kind {
     ];
 
     #[inline]
-    fn from_number(number: u16) -> Result<Kind, FrameError> {
+    pub(crate) fn from_number(number: u16) -> Result<Kind, FrameError> {
         let index = usize::from(number).checked_sub(1);
         let kind = index.and_then(|i| Kind::ALL.get(i)).copied().ok_or(FrameError::Kind { found: number })?;
         assert!(kind as u16 == number, "Kind::ALL is in the order of the numbers");
@@ -269,7 +271,7 @@ impl Kind {
 
     /// The longest payload of this kind.
     #[inline]
-    fn payload_bytes_max(self) -> usize {
+    pub(crate) fn payload_bytes_max(self) -> usize {
         match self {
             Kind::IoRequest | Kind::IoReply | Kind::OverReply | Kind::Prepare | Kind::Push => MAX_PAYLOAD_BYTES,
             Kind::CodedPush | Kind::ShardReply | Kind::StagedWrite => MAX_PAYLOAD_BYTES,
@@ -279,8 +281,17 @@ impl Kind {
         }
     }
 
+    #[inline]
+    pub(crate) fn assert_fits(self, body_bytes: usize, payload_bytes: usize) {
+        assert!(body_bytes <= MAX_BODY_BYTES, "a core made {self:?} of {body_bytes} bytes");
+        assert!(
+            payload_bytes <= self.payload_bytes_max(),
+            "a core made {self:?} with {payload_bytes} bytes of payload"
+        );
+    }
+
     /// Whether the header holds the payload's CRC, because the body doesn't (W2).
-    fn has_payload_crc(self) -> bool {
+    pub(crate) fn has_payload_crc(self) -> bool {
         self == Kind::FetchReply
     }
 
@@ -395,7 +406,7 @@ impl Header {
     }
 }
 
-fn check_crc(kind: Kind, what: &'static str, expected: Crc, found: Crc) -> Result<(), FrameError> {
+pub(crate) fn check_crc(kind: Kind, what: &'static str, expected: Crc, found: Crc) -> Result<(), FrameError> {
     match expected == found {
         true => Ok(()),
         false => Err(FrameError::Checksum { kind, what, expected, found }),
@@ -443,8 +454,7 @@ fn put_head<'m>(message: &'m Message, cluster: ClusterId, channel: Channel, out:
     out.extend_from_slice(&[0; HEADER_BYTES]);
     let payload = body::put(message, out);
     let body_bytes = out.len() - start - HEADER_BYTES;
-    assert!(body_bytes <= MAX_BODY_BYTES, "a core made {kind:?} of {body_bytes} bytes");
-    assert!(payload.len() <= kind.payload_bytes_max(), "a core made {kind:?} with {} bytes of payload", payload.len());
+    kind.assert_fits(body_bytes, payload.len());
     let payload_crc = if kind.has_payload_crc() { Crc::of(payload) } else { Crc(0) };
 
     let (header, body) = out[start..].split_at_mut(HEADER_BYTES);
@@ -469,6 +479,7 @@ fn put_head<'m>(message: &'m Message, cluster: ClusterId, channel: Channel, out:
 #[derive(Debug)]
 pub struct Encoder {
     cluster: ClusterId,
+    is_compact: bool,
     heads: BytesMut,
     pieces: Vec<Bytes>,
     bytes: usize,
@@ -480,7 +491,12 @@ impl Encoder {
     const BUFFER_BYTES: usize = 16 << 10;
 
     pub fn new(cluster: ClusterId) -> Encoder {
-        Encoder { cluster, heads: BytesMut::new(), pieces: Vec::new(), bytes: 0 }
+        Encoder { cluster, is_compact: false, heads: BytesMut::new(), pieces: Vec::new(), bytes: 0 }
+    }
+
+    /// Encodes all further messages but greetings as compact frames. The receiver must know version 7.
+    pub fn use_compact_frames(&mut self) {
+        self.is_compact = true;
     }
 
     /// Appends a message; see [`encode`].
@@ -496,8 +512,12 @@ impl Encoder {
             self.heads.reserve(Self::BUFFER_BYTES);
         }
         let before = self.heads.len();
-        let payload = put_head(message, self.cluster, channel, &mut self.heads);
-        let tail = tail_of(payload);
+        let (payload, tail) = if self.is_compact && !Kind::of(message).is_greeting() {
+            (compact::put_head(message, self.cluster, channel, &mut self.heads), &ZEROES[..0])
+        } else {
+            let payload = put_head(message, self.cluster, channel, &mut self.heads);
+            (payload, tail_of(payload))
+        };
         self.bytes += self.heads.len() - before + payload.len() + tail.len();
         if payload.len() > Self::COPIED_PAYLOAD_BYTES {
             self.cut();

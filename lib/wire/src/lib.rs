@@ -9,6 +9,7 @@ mod body;
 mod channel;
 mod claim;
 mod coded;
+mod compact;
 mod decoder;
 mod error;
 mod fences;

@@ -1,6 +1,7 @@
 pub(crate) mod sample;
 
 mod channels;
+mod compact;
 mod golden;
 mod malformed;
 mod stream;

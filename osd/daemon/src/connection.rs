@@ -185,6 +185,10 @@ impl Connection {
         self.backlog.send(channel, message, &mut self.encoder, self.waiting_bytes + self.sending_bytes);
     }
 
+    pub(crate) fn use_compact_frames(&mut self) {
+        self.encoder.use_compact_frames();
+    }
+
     /// Drops the messages of a channel that are not encoded yet.
     pub(crate) fn discard(&mut self, channel: Channel) {
         self.backlog.discard(channel);
@@ -210,6 +214,10 @@ impl Connection {
         if message.is_none() {
             if self.is_shared && !self.was_welcomed && self.decoder.pending_bytes() > UNWELCOMED_BYTES_MAX {
                 return Err(StreamError::Unwelcomed);
+            }
+            // The side that opened the connection knows whether it leads to the other site.
+            if self.decoder.has_compact_frames() {
+                self.use_compact_frames();
             }
         } else if !self.is_greeted() {
             (self.state, self.is_shared) = (State::Open, has_channel);

@@ -15,6 +15,7 @@ mod limit;
 mod network;
 mod perf;
 mod secure;
+mod sites;
 mod storage;
 mod workload;
 
@@ -235,6 +236,8 @@ pub(crate) struct Shell<C> {
     resumed: Vec<u64>,
     last_key: u64,
     links: BTreeMap<OsdId, LinkState>,
+    /// The OSDs in the other site of a stretched cluster.
+    other_site: BTreeSet<OsdId>,
     last_serial: u64,
     deadlines: BTreeSet<(Tick, u64)>,
     /// Connections with something new to send.
@@ -296,6 +299,7 @@ impl<C: Core> Shell<C> {
             resumed: Vec::new(),
             last_key: 0,
             links: BTreeMap::new(),
+            other_site: BTreeSet::new(),
             last_serial: 0,
             deadlines: BTreeSet::new(),
             touched: Vec::new(),
@@ -476,6 +480,7 @@ impl<C: Core> Shell<C> {
     fn on_message(&mut self, message: ToData) {
         match message {
             ToData::View(view) => {
+                self.follow_sites(&view);
                 self.follow_tls(&view);
                 let earlier = self.actions.len();
                 self.event(Event::View(*view));

@@ -15,8 +15,8 @@ const CRC_AT: usize = 60;
 
 fuzz_target!(|data: &[u8]| {
     stream(data);
-    // A whole frame as input: its header and body, with what the checksum says made true.
-    if data.len() < HEADER_BYTES {
+    // A whole padded frame as input: its header and body, with what the checksum says made true.
+    if data.len() < HEADER_BYTES || !data.starts_with(b"ASHD") {
         return;
     }
     let (header, rest) = data.split_at(HEADER_BYTES);

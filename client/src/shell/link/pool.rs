@@ -45,7 +45,7 @@ impl SocketPool {
         limits: &ClientLimits,
     ) -> Link {
         let connect = |destination: &Destination| {
-            let socket = Socket::new(destination.dial(credentials), destination.target.cluster, is_shared, limits);
+            let socket = Socket::new(destination.dial(credentials), &destination.target, is_shared, limits);
             Socket::join(&Arc::new(socket)).expect("a new socket has room")
         };
         if !is_shared {

@@ -7,7 +7,8 @@
 use super::{Link, LinkChange};
 use crate::core::ClientLimits;
 use crate::shell::connection::{Connection, Dial, LinkError};
-use ashlar_types::ClusterId;
+use crate::shell::same_host::Target;
+use ashlar_types::{ClusterId, OsdId};
 use ashlar_wire::{CHANNELS_MAX, Channel, Message};
 use std::collections::BTreeMap;
 use std::future::Future;
@@ -20,6 +21,7 @@ use tokio::time::{Instant, Sleep};
 
 pub(super) struct Socket {
     cluster: ClusterId,
+    osd: OsdId,
     is_shared: bool,
     /// The timeout for connecting, and then for the first reply.
     connect_timeout: Duration,
@@ -96,7 +98,7 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 }
 
 impl Socket {
-    pub(super) fn new(dial: Dial, cluster: ClusterId, is_shared: bool, limits: &ClientLimits) -> Socket {
+    pub(super) fn new(dial: Dial, target: &Target, is_shared: bool, limits: &ClientLimits) -> Socket {
         let span = |span: ashlar_types::Duration| Duration::from_micros(span.as_micros());
         let (connect_timeout, probe_timeout) = (span(limits.connect_timeout), span(limits.greeting_grace) / 2);
         let signal = Arc::new(Signal { is_woken: AtomicBool::new(true), driver: Mutex::new(None) });
@@ -111,7 +113,8 @@ impl Socket {
         };
         let (waker, state) = (signal.clone().into(), Mutex::new(state));
         let answer_timeout = span(limits.answer_timeout);
-        Socket { cluster, is_shared, connect_timeout, answer_timeout, probe_timeout, signal, waker, state }
+        let Target { cluster, osd, .. } = *target;
+        Socket { cluster, osd, is_shared, connect_timeout, answer_timeout, probe_timeout, signal, waker, state }
     }
 
     /// Opens a channel, unless the socket has failed or is full.
@@ -230,7 +233,13 @@ impl Socket {
             self.expect_reply(state);
         }
         let Phase::Open(open) = &mut state.phase else { return messages.clear() };
-        messages.drain(..).for_each(|message| open.send(channel, message));
+        for message in messages.drain(..) {
+            // The copies go to this site, so any other receiver is the primary in the other site.
+            if matches!(&message, Message::StagedWrite(staged) if !staged.copies.contains(&self.osd)) {
+                open.use_compact_frames();
+            }
+            open.send(channel, message);
+        }
         if let Err(error) = open.poll_flush(&mut Context::from_waker(&self.waker)) {
             state.fail(error);
         }

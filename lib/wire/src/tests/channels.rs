@@ -3,7 +3,7 @@ use super::{CLUSTER, decode_all};
 use crate::{Backlog, Channel, Decoder, Encoder, FrameError, IoKind, IoRequest, Kind, Message};
 use bytes::Bytes;
 
-fn bytes_of(encoder: &mut Encoder) -> Vec<u8> {
+pub(super) fn bytes_of(encoder: &mut Encoder) -> Vec<u8> {
     let mut pieces: Vec<Bytes> = Vec::new();
     encoder.take(&mut pieces);
     pieces.concat()

@@ -3,7 +3,7 @@ use super::{CLUSTER, decode_all, frame_of};
 use crate::{Decoder, FRAME_ALIGN, Kind, MAX_PAYLOAD_BYTES, Message};
 use ashlar_types::{BLOCK_BYTES, Crc};
 
-fn payload_of(message: &Message) -> Option<&bytes::Bytes> {
+pub(super) fn payload_of(message: &Message) -> Option<&bytes::Bytes> {
     match message {
         Message::IoRequest(m) => Some(&m.payload),
         Message::IoReply(m) => Some(&m.payload),

@@ -64,7 +64,11 @@ impl<C: Core> Shell<C> {
         self.last_key += 1;
         let key = self.last_key;
         let until = self.now + HELLO_TIMEOUT;
-        self.connections.insert(key, Box::new(Connection::new(role, Arc::new(socket), tls, self.cluster, until)));
+        let mut connection = Box::new(Connection::new(role, Arc::new(socket), tls, self.cluster, until));
+        if matches!(role, Role::Link(osd) if self.other_site.contains(&osd)) {
+            connection.use_compact_frames();
+        }
+        self.connections.insert(key, connection);
         self.deadlines.insert((until, key));
         self.shared.counters.connections_open.store(self.connections.len() as u64, Ordering::Relaxed);
         if let Role::Link(osd) = role {
