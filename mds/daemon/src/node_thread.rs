@@ -480,6 +480,18 @@ impl Driver {
             self.step(NodeEvent::WallClock { unix: since.as_secs() });
             self.step(NodeEvent::MonitorTimer { unix_ms: u64::try_from(since.as_millis()).unwrap_or(u64::MAX) });
         }
+        self.keep_voters_connected();
+    }
+
+    /// Followers otherwise connect to each other only for an election, and the handshakes with a distant witness take
+    /// as long as an election timeout. The receiver ignores an empty message.
+    fn keep_voters_connected(&mut self) {
+        if self.node.state().sites().witnesses.is_empty() {
+            return;
+        }
+        for voter in self.node.members().voters().filter(|voter| *voter != self.node.id()) {
+            self.raft_out.send(voter, self.node.address(voter), Vec::new());
+        }
     }
 
     /// Writes until the node asks for nothing more: what it says once a write is durable may need another.
