@@ -471,6 +471,7 @@ def requested_steps() -> list[Step]:
         ("libvirt-xml", "the XML in the docs against libvirt's schema", ("tests/libvirt-xml",)),
         ("fuse-fsx", "fsx on ext4 on nbdfuse, under faults", ("tests/fuse-fsx",)),
         ("slow-shares", "weights and reservations on a slow disk", ("tests/slow-shares",)),
+        ("stretched-figures", "latency, traffic and failover between two distant sites", ("benches/stretched/run",)),
         ("guest-attach", "a Linux guest in each way to attach", ("tests/guest-attach",)),
         ("guest-paths", "a Linux host with two iSCSI paths", ("tests/guest-paths",)),
         ("client-suites", "the OpenStack clients' own tests", ("tests/openstack", "--only", "suites")),

@@ -1,0 +1,1 @@
+"""Measures a stretched pool with real daemons in network namespaces. Start it with `run`."""
