@@ -239,7 +239,7 @@ impl World {
         let mut workload = WorkloadProfile::draw(&mut rng);
         if shape.sites.is_some() {
             // A write takes milliseconds here, so requests overlap at a lower rate.
-            workload.pause *= 6;
+            workload.pause += 4 * MS;
         }
         if aim == crate::aim::Aim::FullDisk {
             workload.filling_permille = 300;

@@ -127,9 +127,15 @@ impl World {
         for name in std::iter::once(pool_name()).chain(self.shape.has_other_pool.then(other_pool_name)) {
             let coded = self.coded_pool().filter(|_| name == pool_name());
             let replicas = if self.shape.code.is_some() { 3 } else { self.shape.replicas };
+            self.operator.script.push_back(coded.unwrap_or(ControlRequest::pool_create(
+                name.clone(),
+                replicas,
+                min_size,
+                None,
+            )));
             self.operator
                 .script
-                .push_back(coded.unwrap_or(ControlRequest::pool_create(name, replicas, min_size, None)));
+                .extend(self.shape.fixed_pgs().map(|pgs| ControlRequest::PoolSetPgs { name, pgs: Some(pgs) }));
         }
         self.push_failure_domain();
         self.push_sites();

@@ -14,6 +14,9 @@ impl World {
         if self.loses_osds() {
             config.osd_out_after = Duration::from_millis(1500);
         }
+        if let Some(pgs) = self.shape.fixed_pgs() {
+            config.first_pgs_max = pgs as usize;
+        }
         if self.changes_placement() {
             config.balance_after = Duration::from_millis(300);
         }

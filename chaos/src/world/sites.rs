@@ -22,9 +22,11 @@ pub struct SiteShape {
     pub loses_osds: bool,
     /// A gateway that only reads. The others soon wait behind their writes in a losing site, and would see no stale read.
     pub reader: Option<u32>,
-    /// Whether site B has the primaries and is preferred at first, so that the first gateway stages its writes.
+    /// Whether site B is preferred at first, which is not the site of the first gateway.
     pub begins_in_b: bool,
     pub has_clones: bool,
+    /// A volume has at most four chunks, so further PGs would only spend time on empty activations and barriers.
+    pub pgs: Option<u32>,
 }
 
 impl Shape {
@@ -34,10 +36,15 @@ impl Shape {
         let reader = (self.sharers > 1 && rng.one_in(2)).then_some(2);
         let (copies, loses_osds) = (1 + u8::from(rng.one_in(2)), rng.one_in(3));
         let (begins_in_b, has_clones) = (rng.one_in(2), rng.one_in(8));
-        let sites = SiteShape { copies, distances, loses_osds, reader, begins_in_b, has_clones };
+        let sites = SiteShape { copies, distances, loses_osds, reader, begins_in_b, has_clones, pgs: Some(4) };
         self.set_sites(sites, u32::from(rng.one_in(2)));
         // Losing a site and getting it back takes about that long.
         self.load_time += 6 * SECOND;
+    }
+
+    /// A pool that is to grow begins with the usual number of PGs.
+    pub(super) fn fixed_pgs(&self) -> Option<u32> {
+        self.sites?.pgs.filter(|_| self.growth.is_none())
     }
 
     pub fn has_stretched_clones(&self) -> bool {

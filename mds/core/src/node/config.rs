@@ -38,6 +38,8 @@ pub struct NodeConfig {
     pub osd_out_after: Duration,
     /// PGs exchange members for balance only after the OSDs have been the same for this long. 10 s: several that are added move once.
     pub balance_after: Duration,
+    /// The most PGs that a replicated pool begins with. Only the simulator lowers it.
+    pub first_pgs_max: usize,
     /// The keys of capabilities are rotated this often, so a capability lasts for one to two of these. 12 hours.
     pub key_period: Duration,
     /// A snapshot of the state is taken after this many log entries at the earliest; one of a large state, when the log is a quarter as large. 1,000.
@@ -77,6 +79,7 @@ impl NodeConfig {
             rebalance_after: Duration::from_millis(20_000),
             osd_out_after: Duration::from_millis(600_000),
             balance_after: Duration::from_millis(10_000),
+            first_pgs_max: usize::MAX,
             key_period: Duration::from_millis(12 * 3_600_000),
             snapshot_entries: 1000,
             log_entries_kept: 1000,

@@ -149,7 +149,11 @@ impl MetadataNode {
                 self.forget_gateway_process(gateway);
             }
             ControlRequest::PoolCreate { spec, code: None } if self.state.level() >= Level::TWO || spec.has_rule() => {
-                return self.propose_pool(id, self.state.plan_pool(*spec), deadline, actions);
+                let mut plan = self.state.plan_pool(*spec);
+                if let Ok(Command::PoolPlaced { members, .. }) = &mut plan {
+                    members.truncate(self.config.first_pgs_max);
+                }
+                return self.propose_pool(id, plan, deadline, actions);
             }
             ControlRequest::PoolCreate { spec, code: Some(code) } => {
                 return self.propose_pool(id, self.state.plan_coded_pool(*spec, code), deadline, actions);
