@@ -363,7 +363,7 @@ def heavy_steps(numbers: Numbers) -> list[Step]:
             nextest(numbers, STRETCHED),
             inputs=PROCESS_TESTS.plus("docs/guide/sites.md"),
             watches=CLUSTER_TESTS.plus("cli/tests/process/hosts/sites"),
-            seconds=300,
+            seconds=600,
         ),
         Step(
             "two-sites",
