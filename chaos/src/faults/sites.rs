@@ -15,6 +15,9 @@ impl Faults {
         if world.shape.has_stretched_clones() && !self.rng.one_in(4) {
             return self.clones(world);
         }
+        if world.is_all_in_sync() && world.shape.sharers > 1 && self.rng.one_in(5) {
+            return self.late_reads(world);
+        }
         let [site, other] = if self.rng.one_in(2) { Site::DATA } else { [Site::B, Site::A] };
         let [here, there, witness] = [site, other, Site::Witness].map(|site| world.in_site(site));
         let osds =
@@ -46,5 +49,18 @@ impl Faults {
             _ => self.uniform(world),
         }
         self.rng.between(100 * MS, span + 1500 * MS)
+    }
+
+    /// The link is cut, and the gateways without the leader sleep through the failover. Otherwise all their requests
+    /// would be stuck before the winner has written anything.
+    fn late_reads(&mut self, world: &mut World) -> Instant {
+        let [a, b] = Site::DATA.map(|site| world.in_site(site));
+        let span = self.rng.between(3000, 5000) * MS;
+        self.partition(world, &a, &b, true, span);
+        let losing = if world.mds_leader().is_some_and(|node| a.contains(&ProcId::Mds(node))) { b } else { a };
+        for gateway in losing.into_iter().filter(|id| matches!(id, ProcId::Client(_))) {
+            world.pause(gateway, span - 300 * MS);
+        }
+        span
     }
 }
