@@ -119,6 +119,7 @@ impl World {
 
     pub(super) fn on_phase_end(&mut self) -> Result<(), Reason> {
         let slowed_ends_at = self.osds.values().map(|osd| osd.slowed_ends_at).max().unwrap_or(0);
+        let timeout = if self.phase == Phase::Scrub { super::scrub::SCRUB_TIME } else { HEAL_TIME };
         match self.phase {
             Phase::Setup => Err(Reason::Setup(format!("no cluster after {} s", SETUP_TIME / SECOND))),
             Phase::Load => {
@@ -129,9 +130,9 @@ impl World {
                 Ok(())
             }
             // A slow disk's fault lasts until its last slowed operation ends, which can take minutes.
-            Phase::Heal if self.now < slowed_ends_at + HEAL_TIME => {
+            Phase::Heal | Phase::Scrub if self.now < slowed_ends_at + timeout => {
                 self.trace(|| format!("a slowed disk operation ends only at {} s", slowed_ends_at / SECOND));
-                self.phase_until = slowed_ends_at + HEAL_TIME;
+                self.phase_until = slowed_ends_at + timeout;
                 Ok(())
             }
             Phase::Heal | Phase::LastReads => {

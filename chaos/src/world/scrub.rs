@@ -12,7 +12,7 @@ use ashlar_types::scrub::ScrubTarget;
 use ashlar_types::view::ClusterView;
 
 /// By when everything is scrubbed, without faults and clients.
-const SCRUB_TIME: Instant = 30 * SECOND;
+pub(super) const SCRUB_TIME: Instant = 30 * SECOND;
 
 #[derive(Debug)]
 pub struct Scrubs {
