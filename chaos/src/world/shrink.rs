@@ -11,7 +11,7 @@ use crate::plant::Plant;
 use ashlar_client::core::{ClientEvent, ShrinkAction, ShrinkJob, ShrinkJobAction};
 use ashlar_types::control::{ControlError, ControlReply, ControlRequest};
 use ashlar_types::job::{JobInfo, JobKind, JobState, Shrink};
-use ashlar_types::{BlockError, BlockOp, BlockReply, BlockRequest, JobId, SECTOR_BYTES};
+use ashlar_types::{BlockError, BlockOp, BlockReply, BlockRequest, JobId, SECTOR_BYTES, SessionId};
 
 /// Of what the job asks of the disk; operations of the history are numbered from 1.
 pub(super) const TAG: u64 = 0;
@@ -21,6 +21,7 @@ const PAUSE: Instant = 200 * MS;
 #[derive(Debug)]
 pub(super) struct Work {
     job: ShrinkJob,
+    session: SessionId,
     /// What it asks again after a while.
     again: Option<ControlRequest>,
     /// Of the history: when it asked the metadata service last.
@@ -80,7 +81,8 @@ impl World {
         }
         let mut actions = Vec::new();
         let shrinking = ShrinkJob::new(job, shrink, client.disk_name(), client.session, &mut actions);
-        client.sizing.work = Some(Work { job: shrinking, again: None, asked: 0, at_disk: AtDisk::Nothing });
+        client.sizing.work =
+            Some(Work { job: shrinking, session: shrink.session, again: None, asked: 0, at_disk: AtDisk::Nothing });
         self.trace(|| format!("client {id} works on {job}: {shrink:?}"));
         self.perform_shrink(id, actions);
         self.put(self.now + PAUSE, ProcId::Client(id), Input::Work);
@@ -155,7 +157,9 @@ impl World {
     fn fence_all_others(&mut self, id: u32) {
         let (own, volume) = (self.clients[&id].number, self.clients[&id].volume);
         let others = self.operator.sessions.iter().filter(|(number, of, ..)| *of == volume && *number != own);
-        let fenced: Vec<_> = others.map(|(number, ..)| *number).collect();
+        // A gateway that was paused may learn this only after a later session has taken the volume over.
+        let job = self.clients[&id].sizing.work.as_ref().expect("it has just acted").session;
+        let fenced: Vec<_> = others.filter(|(.., session)| *session < job).map(|(number, ..)| *number).collect();
         fenced.into_iter().for_each(|number| self.history.fence(number));
     }
 
