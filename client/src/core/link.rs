@@ -2,7 +2,7 @@
 
 use super::limits::Backoff;
 use super::stacks::SentStacks;
-use ashlar_types::{BootId, Tick};
+use ashlar_types::{BootId, OpNumber, Tick};
 
 #[derive(Debug)]
 pub(super) struct Link {
@@ -14,6 +14,22 @@ pub(super) struct Link {
     pub(super) heard_at: Tick,
     pub(super) backoff: Backoff,
     pub(super) sent_stacks: SentStacks,
+    pub(super) copies: Copies,
+}
+
+/// Whether the copies of staged writes arrive. Messages keep their order, so watching one at a time is enough.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) enum Copies {
+    #[default]
+    Arrived,
+    AwaitReceipt {
+        number: OpNumber,
+        since: Tick,
+    },
+    /// The receipt is late, which may also mean a slow disk or a refused write.
+    AwaitProbe {
+        since: Tick,
+    },
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -40,7 +56,7 @@ pub(super) enum LinkState {
 impl Default for Link {
     fn default() -> Link {
         let state = LinkState::Closed { not_before: Tick(0) };
-        let (backoff, sent_stacks) = Default::default();
-        Link { state, boot: BootId(0), address: String::new(), heard_at: Tick(0), backoff, sent_stacks }
+        let (backoff, sent_stacks, copies) = Default::default();
+        Link { state, boot: BootId(0), address: String::new(), heard_at: Tick(0), backoff, sent_stacks, copies }
     }
 }

@@ -291,7 +291,8 @@ fn writes_go_on_with_all_copies_when_their_staged_data_does_not_arrive() {
     move_primaries(&mut drill, Site::B);
     drill.pass(SECOND);
     cut(&mut drill.world, &[GATEWAY], &[osd(3)]);
-    assert!(quantile(&drill.pass(12 * SECOND), 100) < SECOND / 2);
+    assert!(quantile(&drill.pass(SECOND), 100) < SECOND / 2);
+    assert!(quantile(&drill.pass(11 * SECOND), 100) < 10 * ROUND_TRIP, "the gateway has stopped staging");
     assert!(is_whole(&drill.world));
     drill.end();
 }

@@ -5,7 +5,7 @@
 
 use super::Router;
 use crate::core::ClientAction;
-use crate::core::link::LinkState;
+use crate::core::link::{Copies, LinkState};
 use ashlar_types::capability::Capability;
 use ashlar_types::{OsdId, Tick};
 use ashlar_wire::{ClientHello, Hello, HelloReply, HelloStatus, Message, PeerHello, Probe, Scope, SignedHello};
@@ -17,6 +17,7 @@ impl Router {
         let deadline = now + self.limits.connect_timeout;
         link.state = LinkState::Greeting { deadline };
         link.sent_stacks.clear();
+        link.copies = Copies::Arrived;
         let client = ClientHello::from(&self.grant);
         let hello =
             Hello { cluster: self.cluster, to: osd, from: PeerHello::Client(client), connection: self.next_connection };
@@ -98,6 +99,7 @@ impl Router {
         actions: &mut Vec<ClientAction>,
     ) {
         let Some(link) = self.links.get_mut(&from) else { return };
+        link.copies = Copies::Arrived;
         let LinkState::Probing { .. } = link.state else { return };
         if let Some(probe) = probe.following() {
             return self.send_probe(now, from, probe, actions);

@@ -68,3 +68,24 @@ fn receipts_for_different_versions_do_not_add_up() {
 fn only_the_primary_gets_the_data_of_a_partial_block() {
     assert_eq!(write(&mut far_writer(), 512).1, [(1, 0), (2, 0), (0, 512)]);
 }
+
+#[test]
+fn copies_stop_while_a_member_does_not_receive_them() {
+    let mut rig = far_writer();
+    // Only `osd.1` sends receipts.
+    let is_staged = |rig: &mut Rig| {
+        rig.now = rig.now + ashlar_types::Duration::from_millis(50);
+        rig.submit(2, BlockOp::Write { offset: 0, data: vec![2; 4096].into() });
+        let staged = std::mem::take(&mut rig.staged).pop().map(|(_, write)| write.request);
+        let request = staged.clone().unwrap_or_else(|| rig.requests.pop().expect("the primary gets it").1);
+        receive(rig, request.op, 1, Epoch(2));
+        rig.reply(0, ok(&request));
+        staged.is_some()
+    };
+    for _ in 0..2 {
+        assert_eq!((0..100).filter(|_| is_staged(&mut rig)).count(), 4);
+        let [probe] = std::mem::take(&mut rig.probes).try_into().expect("one probe");
+        rig.step(ClientEvent::Received(OsdId(2), Message::ProbeReply(probe)));
+    }
+    assert_eq!(rig.completed.len(), 200);
+}
