@@ -139,7 +139,7 @@ pub fn aims_for(plant: Plant) -> &'static [Aim] {
         Plant::UnfencedMove => &[Aim::Moves],
         Plant::ZeroesNotCopied => &[Aim::MovingSnapshots],
         Plant::KeyNotFetched => &[Aim::NewKeys],
-        Plant::SiteGoesOnAlone | Plant::LeasesWithinSite => &[Aim::Sites],
+        Plant::SiteGoesOnAlone | Plant::LeasesWithinSite | Plant::OneReceiptSuffices => &[Aim::Sites],
         Plant::OldMetadataTrusted | Plant::MarkNotReported | Plant::CopiesNotCompared | Plant::TwinEvictsOriginal => {
             &[Aim::Rollbacks]
         }

@@ -95,6 +95,7 @@ plants! {
         KeyNotFetched, "key-not-fetched";
         InsyncBelowK, "insync-below-k";
         TwinEvictsOriginal, "twin-evicts-original";
+        OneReceiptSuffices, "one-receipt-suffices";
     }
 }
 

@@ -9,12 +9,14 @@ use crate::net::{NetEvent, ProcId};
 use crate::run::Reason;
 use crate::workload::{Request, Workload};
 use ashlar_client::core::{ClientAction, ClientEvent, OUTCOME_UNKNOWN, VolumeClient};
+use ashlar_plants::Plant;
 use ashlar_types::control::{ControlError, ControlReply, ControlRequest};
 use ashlar_types::view::ClusterView;
 use ashlar_types::{
     AttachmentId, BlockError, BlockOp, BlockReply, BlockRequest, BootId, DiskName, Name, PoolId, SECTOR_BYTES,
     SessionId,
 };
+use ashlar_wire::Message;
 use bytes::{Bytes, BytesMut};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -189,7 +191,13 @@ impl World {
         let event = match event {
             NetEvent::LinkUp(osd) => ClientEvent::LinkUp(osd),
             NetEvent::LinkDown(osd) => ClientEvent::LinkDown(osd),
-            NetEvent::LinkReceived(osd, message) => {
+            NetEvent::LinkReceived(osd, mut message) => {
+                if self.plant == Some(Plant::OneReceiptSuffices)
+                    && let Message::WriteReceipt(receipt) = &mut message
+                {
+                    // R23: the gateway does not wait for the members that the primary's receipt names.
+                    receipt.awaited.fill(osd);
+                }
                 self.trace(|| format!("client {id} <- {osd} {}", super::trace::brief(&message)));
                 self.count_read(id, osd, &message);
                 ClientEvent::Received(osd, message)

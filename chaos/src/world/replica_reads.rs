@@ -15,7 +15,7 @@ use ashlar_wire::{Message, OverReply, OverRequest};
 pub(super) fn draw_host(rng: &Rng, options: Options, shape: &Shape) -> Option<u32> {
     let mut rng = rng.clone().fork(0x4c);
     let is_drawn =
-        options.plant.or(options.aim_as_if).map_or(rng.one_in(2) || shape.sites.is_some(), Plant::needs_replica_reads);
+        options.plant.or(options.aim_as_if).map_or(rng.one_in(2), Plant::needs_replica_reads) || shape.sites.is_some();
     let host = u32::try_from(rng.between(0, shape.osds.into())).expect("few hosts");
     (is_drawn && !options.primary_reads).then_some(host)
 }
