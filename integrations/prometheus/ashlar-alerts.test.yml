@@ -396,6 +396,20 @@ tests:
 
   - interval: 1m
     input_series:
+      - series: ashlar_health_check{cluster="c",code="SEALING_KEY_FAILING",subject="mds.2",severity="warning",muted="false"}
+        values: _ 1x2
+    alert_rule_test:
+      - { alertname: AshlarSealingKeyFailing, eval_time: 1m, exp_alerts: [] }
+      - alertname: AshlarSealingKeyFailing
+        eval_time: 2m
+        exp_alerts:
+          - exp_labels: { cluster: c, code: SEALING_KEY_FAILING, subject: mds.2, severity: warning }
+            exp_annotations:
+              summary: "The sealing key cannot be used: mds.2"
+              runbook_url: file:///usr/share/doc/ashlar/docs/reference/health.md#sealing_key_failing
+
+  - interval: 1m
+    input_series:
       - series: ashlar_health_check{cluster="c",code="KEY_NOT_BACKED_UP",subject="",severity="warning",muted="false"}
         values: _ 1x61
     alert_rule_test:

@@ -210,6 +210,13 @@ groups:
           summary: "The master key cannot be used"
           runbook_url: *runbook
 
+      - alert: AshlarSealingKeyFailing
+        expr: ashlar:problems{code="SEALING_KEY_FAILING"}
+        for: 1m
+        annotations:
+          summary: "The sealing key cannot be used{{ with $labels.subject }}: {{ . }}{{ end }}"
+          runbook_url: *runbook
+
       - alert: AshlarMasterKeyNotBackedUp
         expr: ashlar:problems{code="KEY_NOT_BACKED_UP"}
         for: 60m

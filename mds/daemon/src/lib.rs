@@ -187,7 +187,9 @@ async fn serve(config: MdsConfig, may_create: bool, shutdown: Boxed<'_, ()>) -> 
     }
     tasks.spawn(listener::Door { node: Some(handle.clone()), ..door }.serve(incoming, accepted));
     tasks.spawn(client.clone().keep_renewed());
-    tasks.spawn(volume_keys.clone().keep_sealing_key());
+    let (sealing_failed, sealing_failure) = tokio::sync::watch::channel(None);
+    tasks.spawn(volume_keys.clone().keep_sealing_key(sealing_failed));
+    tasks.spawn(findings::sealing::run(settings.id, handle.clone(), client.clone(), sealing_failure));
     tasks.spawn(volume_keys.run());
     tasks.spawn(witnesses.run());
     tasks.spawn(findings::agents::run(agent_polls, handle.clone(), client.clone()));

@@ -67,6 +67,7 @@ codes! {
     ClockSkew = "CLOCK_SKEW",
     CertificateExpiring = "CERTIFICATE_EXPIRING",
     KeyStoreFailing = "KEY_STORE_FAILING",
+    SealingKeyFailing = "SEALING_KEY_FAILING",
     CaReplacementWaiting = "CA_REPLACEMENT_WAITING",
     NoOsds = "NO_OSDS",
     NoPool = "NO_POOL",

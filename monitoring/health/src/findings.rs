@@ -10,6 +10,8 @@ pub const PREFIX: &str = "trust-health/";
 pub const AGENTS: &str = "trust-health/agent/";
 /// By host: [`BrokenPaths`].
 pub const PATHS: &str = "trust-health/paths/";
+/// By host: [`SealingTrouble`].
+pub const SEALING: &str = "trust-health/sealing/";
 
 /// The metadata nodes that one node cannot connect to, although the leader hears them.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -18,11 +20,19 @@ pub struct BrokenPaths {
     pub to: BTreeSet<MdsId>,
 }
 
+/// Why a metadata node cannot use or save a sealing key.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SealingTrouble {
+    pub node: MdsId,
+    pub cause: String,
+}
+
 #[derive(Clone, Debug, Default)]
 pub struct Findings {
     /// Host names.
     pub silent_agents: Vec<String>,
     pub paths: Vec<BrokenPaths>,
+    pub sealing: Vec<SealingTrouble>,
 }
 
 impl Findings {
@@ -31,6 +41,8 @@ impl Findings {
             self.silent_agents.extend(is_silent(record).then(|| host.to_owned()));
         } else if record.key.as_str().starts_with(PATHS) {
             self.paths.extend(serde_json::from_slice::<BrokenPaths>(&record.value).ok());
+        } else if record.key.as_str().starts_with(SEALING) {
+            self.sealing.extend(serde_json::from_slice::<SealingTrouble>(&record.value).ok());
         }
     }
 

@@ -11,6 +11,7 @@ use crate::progress::note;
 use crate::setup::hosts::assignments;
 use crate::up::gateways;
 use ashlar_admin_api::agent;
+use ashlar_health::findings::{PATHS, SEALING};
 use ashlar_trust::hosts::{HOSTS, MOVED_OSDS, RENAMED};
 use ashlar_types::control::{ControlError, ControlRequest, ServiceStatus};
 use ashlar_types::layout::OsdChange;
@@ -226,6 +227,12 @@ pub async fn forget(control: &ControlClient, host: &Inventory) -> Result<(), Dep
     for prefix in [agent::tasks_prefix(name.as_str()), agent::report_key(name.as_str())] {
         let keys = records::list(control, &prefix).await?.1.iter().map(|record| record.key.to_string()).collect();
         delete(control, keys).await?;
+    }
+    // A renamed host's metadata node lives on, but could not withdraw the findings under its old name.
+    for key in [PATHS, SEALING].map(|kind| format!("{kind}{name}")) {
+        if records::get(control, &key).await?.is_some() {
+            delete(control, vec![key]).await?;
+        }
     }
     delete(control, vec![format!("{HOSTS}{name}"), format!("{RENAMED}{name}")]).await
 }

@@ -85,7 +85,7 @@ fn under_load(address: &str, work: impl FnOnce(&dyn Fn())) {
     history.check(&mut nbd).expect("every acknowledged write is there");
 }
 
-fn wait_for_phase(cli: &Cluster, phase: &str, hosts: &[&str]) -> Value {
+pub(super) fn wait_for_phase(cli: &Cluster, phase: &str, hosts: &[&str]) -> Value {
     let mut replacement = Value::Null;
     wait_until(phase, TIMEOUT, || {
         let ran = cli.run(&["ca", "status", "--json"]);

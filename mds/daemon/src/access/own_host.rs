@@ -2,7 +2,7 @@
 
 use super::{Asker, TEXT_BYTES_MAX};
 use crate::witnesses::is_witness_host;
-use ashlar_health::findings::{AGENTS, PATHS, PREFIX};
+use ashlar_health::findings::{AGENTS, PATHS, PREFIX, SEALING};
 use ashlar_trust::Role;
 use ashlar_types::control::ControlRequest;
 use ashlar_types::records::Condition;
@@ -31,7 +31,7 @@ impl Asker<'_> {
         match self.role {
             Role::Osd => key.strip_prefix(AGENTS) == Some(self.name),
             Role::Mds if key.starts_with(AGENTS) => self.state.record(key).is_some(),
-            Role::Mds => key.strip_prefix(PATHS) == Some(self.name),
+            Role::Mds => [PATHS, SEALING].iter().any(|kind| key.strip_prefix(kind) == Some(self.name)),
             _ => false,
         }
     }
@@ -55,7 +55,7 @@ mod tests {
         for (host, is_allowed) in [("h1", true), ("h10", false)] {
             let place = SiteChange::PlaceHost { host: host.into(), zone: "east".into() };
             assert_eq!(may(Role::Gateway, ControlRequest::SiteChange(Box::new(place))), is_allowed);
-            for (role, kind) in [(Role::Osd, AGENTS), (Role::Mds, PATHS)] {
+            for (role, kind) in [(Role::Osd, AGENTS), (Role::Mds, PATHS), (Role::Mds, SEALING)] {
                 let put = records::put(&format!("{kind}{host}"), None, &true).unwrap();
                 let request = ControlRequest::RecordsChange(Box::new(put));
                 assert!(!may(Role::Gateway, request.clone()));

@@ -2,3 +2,4 @@
 
 pub(crate) mod agents;
 pub(crate) mod paths;
+pub(crate) mod sealing;

@@ -19,6 +19,7 @@ use ashlar_wire_control::{FromReply, records};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
+use tokio::sync::watch;
 
 const PERIOD: Duration = Duration::from_millis(500);
 /// A witness that can hand the leadership over has done so by then, and never gets the key.
@@ -39,7 +40,8 @@ struct Timers {
 }
 
 impl KeyService {
-    pub(crate) async fn keep_sealing_key(self: Arc<Self>) {
+    /// Publishes an error that lasts in `failure`.
+    pub(crate) async fn keep_sealing_key(self: Arc<Self>, failure: watch::Sender<Option<String>>) {
         if let Some(keeper) = &self.keeper {
             // No request should wait for the first round. That round reports the errors that matter.
             let _ = keeper.derive_sealing_key().await;
@@ -52,9 +54,13 @@ impl KeyService {
                 None => self.borrower_round().await,
             };
             match outcome {
-                Ok(()) => quiet_since = Instant::now(),
+                Ok(()) => {
+                    failure.send_replace(None);
+                    quiet_since = Instant::now();
+                }
                 Err(error) if quiet_since.elapsed() >= WARN_EVERY => {
                     tracing::warn!(%error, "cannot provide the sealing key, which the leader needs to open volumes");
+                    failure.send_replace(Some(error.to_string()));
                     quiet_since = Instant::now();
                 }
                 Err(_) => {}

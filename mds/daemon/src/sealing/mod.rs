@@ -117,6 +117,12 @@ impl Sealer {
         Some(Record { value: value.into(), ..record })
     }
 
+    /// Returns the public part of a sealed record that no key opens.
+    pub(crate) fn closed_part<'a>(&self, record: &'a Record) -> Option<&'a [u8]> {
+        let (public, sealed) = records::split(&record.key, &record.value)?;
+        self.keys().values().all(|key| records::open(key, &record.key, sealed).is_none()).then_some(public)
+    }
+
     /// Replaces the stored form of each secret in a reply with the usable one.
     pub(crate) fn reveal(&self, reply: &mut ControlReply, state: &ClusterState) -> Result<(), ControlError> {
         let grants = match reply {

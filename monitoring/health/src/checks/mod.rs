@@ -26,6 +26,7 @@ mod remedies;
 mod rollbacks;
 mod schedules;
 mod scrubs;
+mod sealing;
 mod site_setup;
 mod sites;
 mod stuck;
@@ -79,6 +80,7 @@ pub fn evaluate(snapshot: &Snapshot) -> Report {
     problems.extend(work::check(&cx));
     add_protection(snapshot, &mut problems);
     problems.extend(keys::check(&snapshot.keys, snapshot.monitor.now));
+    problems.extend(sealing::check(snapshot));
     problems.extend(clocks::check(&snapshot.monitor));
     problems.extend(crate::ca::check(snapshot));
     problems.extend(metadata::stale_backup(&snapshot.monitor));

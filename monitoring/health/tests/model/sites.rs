@@ -1,9 +1,9 @@
 //! A pool with 2+2 copies in the sites east (hosts a and b) and west (c and d), and a witness on host w.
 
 use crate::fixture::{Cluster, GIB, POOL, symptoms};
-use ashlar_health::findings::BrokenPaths;
+use ashlar_health::findings::{BrokenPaths, SealingTrouble};
 use ashlar_health::sites::SiteState;
-use ashlar_health::{Code, Probe, evaluate};
+use ashlar_health::{Code, Probe, Severity, evaluate};
 use ashlar_types::layout::Out;
 use ashlar_types::sites::{RoundTrips, Stretch};
 use ashlar_types::{MdsId, OsdId};
@@ -116,4 +116,15 @@ fn a_silent_agent_is_a_symptom_if_its_host_is_down() {
     assert_eq!(cluster.codes(), [Code::AgentDown]);
     cluster.fail(4, Probe::Unreachable);
     assert!(symptoms(&cluster.only(Code::HostDown)).contains(&Code::AgentDown));
+}
+
+#[test]
+fn a_failing_sealing_key_is_an_error_on_the_leader_and_a_warning_on_other_members() {
+    for (node, severity) in [(1, Some(Severity::Error)), (2, Some(Severity::Warning)), (9, None)] {
+        let mut cluster = stretched(&[]);
+        cluster.0.nodes[0].leads = true;
+        cluster.0.findings.sealing.push(SealingTrouble { node: MdsId(node), cause: "lacks it".into() });
+        let found = cluster.problems().pop().map(|problem| (problem.code, problem.severity));
+        assert_eq!(found, severity.map(|severity| (Code::SealingKeyFailing, severity)));
+    }
 }

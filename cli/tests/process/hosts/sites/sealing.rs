@@ -1,5 +1,6 @@
 //! A witness's disk has no secret that opens a volume, and volumes stay usable despite that.
 
+use crate::hosts::ca::wait_for_phase;
 use crate::hosts::{Host, PATIENCE, new_address, runtime, says};
 use crate::support::nbd::Nbd;
 use crate::support::tools::wait_until;
@@ -11,7 +12,9 @@ use ashlar_types::encryption::EncryptionRequest;
 use ashlar_types::iscsi::{IscsiTarget, TARGETS};
 use ashlar_types::records::{Record, RecordsChange};
 use ashlar_wire_control::{ControlClient, records};
+use serde_json::Value;
 use std::path::Path;
+use std::time::Instant;
 
 const TOKEN_KEY: &str = "identity-key/1";
 const MIRROR_KEY: &str = "mirror-peering/key";
@@ -28,10 +31,10 @@ fn ask(host: &Host, role: &str, node: &str, request: ControlRequest) -> Result<C
 }
 
 fn read(host: &Host, node: &str, prefix: &str) -> Vec<Record> {
-    match ask(host, "admin", node, ControlRequest::RecordsOf { prefix: prefix.into(), after: None }) {
-        Ok(ControlReply::Records(page)) => page.records,
-        other => panic!("{other:?}"),
-    }
+    runtime().block_on(async {
+        let client = ControlClient::with_credentials([node.to_owned()], Some(host.credentials("admin")));
+        records::list(&client.expect("an address"), prefix).await.expect("listed").1
+    })
 }
 
 fn keys_of(reply: Result<ControlReply, impl std::fmt::Debug>) -> [Secret; 3] {
@@ -85,6 +88,21 @@ fn round(disk: &mut Nbd, number: u8) {
 
 fn connect(address: &str) -> Nbd {
     Nbd::connect(address, "v").expect("served")
+}
+
+/// Waits until health has this cause, or until it has no problem with the sealing key.
+fn wait_for_trouble(host: &Host, cause: Option<&str>) {
+    wait_until("health reports something else", PATIENCE, || {
+        let ran = host.cli.run(&["health", "--json"]);
+        let health: Value = serde_json::from_str(&ran.stdout).map_err(|_| ran.stderr)?;
+        let found =
+            health["problems"].as_array().expect("a list").iter().find(|it| it["code"] == "SEALING_KEY_FAILING");
+        match (found, cause) {
+            (None, None) => Ok(()),
+            (Some(found), Some(cause)) if found["what"].to_string().contains(cause) => Ok(()),
+            _ => Err(ran.stdout),
+        }
+    });
 }
 
 #[test]
@@ -200,8 +218,11 @@ fn volumes_open_after_the_sealing_key_is_lost_and_targets_stay_closed_until_it_i
     let (key_file, copy) = (host.path("credentials/master-keys"), host.path("copy"));
     host.daemons.kill("mds");
     std::fs::rename(&key_file, &copy).expect("saved by the node");
+    std::fs::write(&key_file, "damaged").expect("ours");
     host.start("mds");
-    host.wait_for_log("mds", "no metadata node has the sealing key");
+    wait_for_trouble(&host, Some("master-keys"));
+    std::fs::remove_file(&key_file).expect("ours");
+    wait_for_trouble(&host, Some("no host can log in to these volumes: t"));
     host.daemons.kill("osd-1");
     host.start("osd-1");
     round(&mut disk, 2);
@@ -212,4 +233,69 @@ fn volumes_open_after_the_sealing_key_is_lost_and_targets_stay_closed_until_it_i
     wait_until("the target opens", PATIENCE, || {
         (read(&host, &node, TARGETS) == targets).then_some(()).ok_or_else(String::new)
     });
+    wait_for_trouble(&host, None);
+}
+
+#[test]
+fn secrets_survive_an_interrupted_sealing_a_stolen_ca_and_a_metadata_restore() {
+    let ((mut host, node), mut witness) = (Host::first(), Host::new());
+    let nbd = serve(&mut host, "osd-1");
+    host.wait_for(1, "osd", "up");
+    ok(&host, "pool create default --replicas 1");
+    ok(&host, "volume create v --size 8MiB");
+    ok(&host, "volume attach v");
+    let mut disk = connect(&nbd);
+    round(&mut disk, 1);
+    // Each of them is sealed in a transaction of its own.
+    let secret = Value::from("the-secret ".repeat(12_000));
+    for number in 0..40 {
+        let put = records::put(&format!("{TOKEN_KEY}{number}"), None, &secret).expect("a valid key");
+        ask(&host, "admin", &node, ControlRequest::RecordsChange(Box::new(put))).expect("stored");
+    }
+    let assert_readable = |host: &Host| {
+        let found = read(host, &node, TOKEN_KEY);
+        assert_eq!(found.iter().filter(|record| record.value == secret.to_string()).count(), 40);
+    };
+
+    let first_revision = |host: &Host| read(host, &node, &format!("{TOKEN_KEY}0"))[0].revision;
+    let (unsealed, deadline) = (first_revision(&host), Instant::now() + PATIENCE);
+    let token = ok(&host, "host add w --witness");
+    // A pause between these requests could miss the whole sealing.
+    while first_revision(&host) == unsealed {
+        assert!(Instant::now() < deadline, "the sealing has not started");
+    }
+    host.daemons.kill("mds");
+    let backup = format!("mds backup {0}/state --config {0}/mds.toml", host.dir());
+    let count_exposed = |host: &Host| {
+        ok(host, &backup);
+        let state = ClusterState::decode(&std::fs::read(host.path("state")).expect("written")).expect("a backup");
+        state.records_below(TOKEN_KEY).filter(|(_, record)| contains(&record.value, b"the-secret")).count()
+    };
+    println!("{} of 40 records were unsealed at the crash", count_exposed(&host));
+    host.start("mds");
+    let join = |witness: &Host, token: &str, options: &str| {
+        ok(witness, &format!("join {} --witness --dir {}{options}", token.trim(), witness.dir()));
+    };
+    join(&witness, &token, &format!(" --address {}", new_address()));
+    witness.start("mds");
+    host.wait_for(2, "mds", "heard");
+    assert_readable(&host);
+
+    ok(&host, "ca replace --stolen --no-wait");
+    wait_for_phase(&host.cli, "reissue", &["w"]);
+    join(&witness, &ok(&host, "host add w"), "");
+    wait_for_phase(&host.cli, "finished", &[]);
+    assert!(!witness.path("credentials/authority.pem").exists());
+    round(&mut disk, 2);
+
+    witness.daemons.kill("mds");
+    ["gateway", "osd-1", "mds"].into_iter().for_each(|daemon| host.daemons.kill(daemon));
+    assert_eq!(count_exposed(&host), 0);
+    std::fs::remove_dir_all(host.path("mds")).expect("ours");
+    ok(&host, &format!("osd survey {0}/disk {0}/survey", host.dir()));
+    ok(&host, &format!("mds restore {0}/state --config {0}/mds.toml --survey {0}/survey", host.dir()));
+    ["mds", "osd-1", "gateway"].into_iter().for_each(|daemon| host.start(daemon));
+    host.wait_for_log("gateway", "serving");
+    assert_readable(&host);
+    round(&mut connect(&nbd), 3);
 }
