@@ -318,3 +318,16 @@ fn a_light_load_waits_for_neither_leases_nor_credit() {
     drill.pass(60 * SECOND);
     drill.end();
 }
+
+#[test]
+fn idle_pgs_keep_no_credit_in_the_last_256_mib() {
+    let mut drill = stretched_with(0, 2, Site::A, |shape| shape.disk_bytes = 280 << 20);
+    drill.load(MS, 0);
+    drill.pass(3 * SECOND);
+    drill.is_working = false;
+    drill.pass(5 * SECOND);
+    for machine in drill.world.osds.values().flat_map(|osd| &osd.machine) {
+        let (kept, free) = (machine.promised_blocks(), machine.usage().free >> 20);
+        assert!(kept > 0 && (250..270).contains(&free), "{kept} blocks are kept, and {free} MiB are left");
+    }
+}

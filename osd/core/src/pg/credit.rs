@@ -20,7 +20,8 @@ const CREDIT_AHEAD: u64 = 512;
 const CREDIT_AHEAD_PART: u64 = 64;
 /// A PG returns its credit after this long without a write.
 const CREDIT_IDLE: Duration = Duration::from_millis(1000);
-/// New credit from another site costs a write a second round trip, so it is kept longer while this many blocks are free.
+/// New credit from another site costs a write a second round trip, so it is kept longer while this many blocks are
+/// neither used nor granted.
 const FAR_CREDIT_IDLE: Duration = Duration::from_millis(60_000);
 const FAR_CREDIT_FREE_MIN: u64 = 1 << 16;
 
@@ -186,7 +187,7 @@ impl Pg {
 
     /// Requests the credit for another write of this size, so that the grant returns with this one's acknowledgement.
     fn top_up_far_credit<P: Policy>(&mut self, blocks: u64, env: &mut Env<P>) {
-        if credit_ahead(env.open_space()) < CREDIT_AHEAD || env.now < env.peer_full_until {
+        if credit_ahead(env.credit.available(env.open_space())) < CREDIT_AHEAD || env.now < env.peer_full_until {
             return;
         }
         let primary = self.expect_primary();
@@ -304,7 +305,9 @@ impl Pg {
     pub(super) fn return_credit<P: Policy>(&mut self, env: &mut Env<P>) {
         let (pg, me, now) = (self.id, env.me(), env.now);
         let Some(primary) = self.primary() else { return };
-        let is_kept = !primary.far.is_empty() && env.open_space() >= FAR_CREDIT_FREE_MIN && env.peer_full_until <= now;
+        let is_kept = !primary.far.is_empty()
+            && env.credit.available(env.open_space()) >= FAR_CREDIT_FREE_MIN
+            && env.peer_full_until <= now;
         let idle = if is_kept { FAR_CREDIT_IDLE } else { CREDIT_IDLE };
         if !primary.chunks.is_empty() || !primary.uncredited.is_empty() || now < primary.credit_used_at + idle {
             return;
