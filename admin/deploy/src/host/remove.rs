@@ -147,7 +147,11 @@ async fn check_room(
     let why = if staying > 0 {
         let is_dead = drained.iter().all(|id| !host.view.osds[id].up);
         let or_force = if is_dead { ", or use --force to go on with fewer replicas" } else { "" };
-        format!("no other OSD can take {staying} of its replicas; add a host, or reduce the pools' replicas{or_force}")
+        let remedy = match host.view.sites() {
+            Some(_) => "add a host to its site, or use `ashlar pool unstretch` for stretched pools",
+            None => "add a host, or reduce the pools' replicas",
+        };
+        format!("no other OSD can take {staying} of its replicas; {remedy}{or_force}")
     } else if needed > free {
         format!("it stores {}, and the other OSDs have {} free; add OSDs", format_bytes(needed), format_bytes(free))
     } else if after.unmet.len() > before.unmet.len() && !force {
@@ -198,7 +202,8 @@ pub async fn remove_osds(control: &ControlClient, host: &Inventory, force: bool)
 /// Deletes the host's gateways, its monitoring records and mutes, and finally its record. The revocation stays.
 pub async fn forget(control: &ControlClient, host: &Inventory) -> Result<(), DeployError> {
     let name = &host.name;
-    if host.view.layout.as_ref().is_some_and(|layout| layout.sites.hosts.contains_key(name.as_str())) {
+    // The removal of its last OSD may have recorded the zone since the inventory was taken.
+    if cluster::view(control).await?.layout.is_some_and(|layout| layout.sites.hosts.contains_key(name.as_str())) {
         let unplace = SiteChange::PlaceHost { host: name.to_string(), zone: String::new() };
         control.request(ControlRequest::SiteChange(Box::new(unplace))).await?;
     }

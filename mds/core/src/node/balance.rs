@@ -14,7 +14,7 @@ const EAGER_PGS_MAX: usize = 1024;
 /// A plan that changed nothing may have been lost.
 const PLAN_AGAIN: Duration = Duration::from_millis(5000);
 /// An OSD with less than a part of so many free gets no more copies.
-const FULL_PARTS: u64 = 8;
+pub(super) const FULL_PARTS: u64 = 8;
 
 #[derive(Debug, Default)]
 pub(super) struct Balance {

@@ -139,6 +139,7 @@ impl ClusterState {
         self.end_jobs_like(MoveGoal::Drain(osd));
         let place = OsdPlace { out: Some(Out::Removed), ..self.place(osd) };
         self.set_place(osd, place);
+        self.keep_zone_of_host(osd);
         self.done()
     }
 

@@ -85,6 +85,7 @@ pub(crate) use recovery::FAULTS_MAX;
 pub(crate) use reserve::Demand;
 pub use restore::{Finding, RestoreError, decode_survey, encode_survey};
 pub use sites::SitesReview;
+pub(crate) use stretch::Influx;
 
 use ashlar_types::control::{ControlError, ControlReply, ControlRequest, Handling};
 use ashlar_types::history::OsdProcess;

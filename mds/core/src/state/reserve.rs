@@ -320,6 +320,7 @@ impl ClusterState {
         let members = self.pgs.of_pool(pool).flat_map(|config| &config.members);
         let osds: BTreeSet<&OsdId> = members.collect();
         let capacity = osds.iter().map(|osd| self.osds[osd].value.info.capacity).fold(0u64, u64::saturating_add);
+        let capacity = self.stretched_capacity(pool).unwrap_or(capacity);
         let over_commit = self.pools[&pool].value.over_commit;
         let retention = self.retention_of(pool);
         let in_bin = self.raw_bytes(pool, self.bin_bytes_of(pool));

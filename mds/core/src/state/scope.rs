@@ -22,10 +22,7 @@ impl ClusterState {
 
     pub(super) fn pool_set_scope(&mut self, name: &Name, scope: Scope) -> Outcome {
         let id = self.pool_for_volume(Some(name))?;
-        self.check_stays_stretched(name, |copies| {
-            let count_in = |zone| self.osds_for(&scope).filter(|osd| self.zone_of(osd.id) == zone).count();
-            self.site_names().any(|zone| count_in(zone) < copies.into())
-        })?;
+        self.check_scope_of_sites(name, &scope)?;
         let pool = &self.pools[&id].value;
         self.check_scope(&scope, pool.info.replicas, pool.failure_domain)?;
         if scope != Scope::default() {
@@ -73,7 +70,7 @@ impl ClusterState {
     }
 
     /// The OSDs that take copies of a pool with this scope. One that was only given an id has no disk yet.
-    pub(super) fn osds_for<'a>(&'a self, scope: &'a Scope) -> impl Iterator<Item = &'a OsdInfo> {
+    pub(super) fn osds_for(&self, scope: &Scope) -> impl Iterator<Item = &OsdInfo> {
         let started = self.osds.values().map(|osd| &osd.value.info).filter(|info| info.boot != BootId(0));
         started
             .filter(|info| self.is_to_hold(info.id) && scope.admits(self.class_of(info.id), &self.place(info.id).zone))

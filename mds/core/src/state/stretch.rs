@@ -14,7 +14,65 @@ const HOSTS_MAX: usize = 1024;
 const WITNESSES_MAX: usize = 16;
 const UNSTRETCHED_REPLICAS: u8 = 3;
 
+/// The zones of a stretched pool, each with the OSDs that it may use there.
+type SiteOsds<'a> = ([String; 2], [Vec<&'a OsdInfo>; 2]);
+
+/// The copies of PGs that a change adds to a zone.
+pub(crate) struct Influx<'a> {
+    pub(crate) pool: PoolId,
+    pub(crate) zone: String,
+    pub(crate) osds: Vec<&'a OsdInfo>,
+    pub(crate) added: usize,
+    /// In all zones, before the change.
+    pub(crate) present: usize,
+    /// What `present` will be when earlier moves have finished.
+    pub(crate) planned: usize,
+}
+
 impl ClusterState {
+    /// `None` for a change that moves nothing into a zone, or that the log refuses.
+    pub(crate) fn influx(&self, change: &SiteChange) -> Option<Vec<Influx<'_>>> {
+        let (pool, copies, targets) = match change {
+            SiteChange::Stretch { pool, zones, copies } => {
+                let (id, copies, (zones, osds)) = self.plan_stretch(pool, zones.clone(), *copies).ok()?;
+                if self.copies_per_site(id) == Some(copies) {
+                    return None;
+                }
+                (id, copies, zones.into_iter().zip(osds).collect())
+            }
+            SiteChange::Unstretch { pool, zone: Some(zone), replicas } => {
+                let id = self.pool_for_volume(Some(pool)).ok().filter(|id| self.is_stretched(*id))?;
+                let (scope, replicas) = self.plan_unstretch(id, Some(zone.clone()), *replicas).ok()?;
+                (id, replicas, vec![(zone.to_string(), self.osds_for(&scope).collect())])
+            }
+            _ => return None,
+        };
+        Some(self.influx_into(pool, copies, targets))
+    }
+
+    /// What the stretched pools still have to copy into their sites.
+    pub(crate) fn pending_influx(&self) -> Vec<Influx<'_>> {
+        let names = self.sites.pools.keys().map(|pool| &self.pools[pool].value.info.name);
+        let plans = names.filter_map(|name| self.plan_stretch(name, None, None).ok());
+        plans
+            .flat_map(|(pool, copies, (zones, osds))| {
+                self.influx_into(pool, copies, zones.into_iter().zip(osds).collect())
+            })
+            .collect()
+    }
+
+    fn influx_into<'a>(&self, pool: PoolId, copies: u8, targets: Vec<(String, Vec<&'a OsdInfo>)>) -> Vec<Influx<'a>> {
+        let planned = self.pgs.of_pool(pool).count() * usize::from(self.pools[&pool].value.info.replicas);
+        let present = self.pgs.of_pool(pool).map(|config| config.members.len()).sum();
+        let influx = targets.into_iter().map(|(zone, osds)| {
+            let ids: BTreeSet<OsdId> = osds.iter().map(|osd| osd.id).collect();
+            let held = self.pgs.of_pool(pool).map(|config| config.members.iter().filter(|id| ids.contains(id)).count());
+            let added = held.map(|held| usize::from(copies).saturating_sub(held)).sum();
+            Influx { pool, zone, osds, added, present, planned }
+        });
+        influx.collect()
+    }
+
     pub(super) fn site_change(&mut self, change: SiteChange) -> Outcome {
         match change {
             SiteChange::Stretch { pool, zones, copies } => self.stretch(&pool, zones, copies)?,
@@ -32,23 +90,27 @@ impl ClusterState {
         self.done()
     }
 
-    fn stretch(&mut self, name: &Name, zones: Option<[String; 2]>, copies: Option<u8>) -> Result<(), ControlError> {
+    /// Fills in the defaults, and returns the pool, its copies in each site, and the sites.
+    fn plan_stretch(
+        &self,
+        name: &Name,
+        zones: Option<[String; 2]>,
+        copies: Option<u8>,
+    ) -> Result<(PoolId, u8, SiteOsds<'_>), ControlError> {
         let id = self.pool_for_volume(Some(name))?;
         if self.code_of(id).is_some() {
             return Err(invalid(format!(
                 "pool {name} is erasure coded, and only replicated pools can be stretched; migrate its volumes to one"
             )));
         }
-        let pool = self.pools[&id].value.clone();
-        let scope = Scope { zone: None, ..pool.scope };
+        let scope = Scope { zone: None, ..self.scope_of(id) };
         let candidates = self.candidate_sites();
         let zones = self.choose_zones(zones, &candidates)?;
         let osds = zones.each_ref().map(|zone| -> Vec<&OsdInfo> {
             self.osds_for(&scope).filter(|osd| candidates.get(&osd.id) == Some(zone)).collect()
         });
         let has_two_hosts = osds.iter().all(|osds| osds.iter().any(|osd| osd.host != osds[0].host));
-        let present = self.is_stretched(id).then_some(pool.info.replicas / 2);
-        let copies = copies.or(present).unwrap_or(1 + u8::from(has_two_hosts));
+        let copies = copies.or(self.copies_per_site(id)).unwrap_or(1 + u8::from(has_two_hosts));
         if !(1..=COPIES_MAX).contains(&copies) {
             return Err(invalid(format!("a stretched pool has 1 or {COPIES_MAX} copies in each site, not {copies}")));
         }
@@ -62,15 +124,24 @@ impl ClusterState {
                 )));
             }
         }
+        Ok((id, copies, (zones, osds)))
+    }
 
-        for (osd, zone) in candidates.into_iter().filter(|(_, zone)| zones.contains(zone)) {
+    fn copies_per_site(&self, pool: PoolId) -> Option<u8> {
+        self.is_stretched(pool).then(|| self.pools[&pool].value.info.replicas / 2)
+    }
+
+    fn stretch(&mut self, name: &Name, zones: Option<[String; 2]>, copies: Option<u8>) -> Result<(), ControlError> {
+        let (id, copies, (zones, _)) = self.plan_stretch(name, zones, copies)?;
+        let (pool, present) = (self.pools[&id].value.clone(), self.copies_per_site(id));
+        for (osd, zone) in self.candidate_sites().into_iter().filter(|(_, zone)| zones.contains(zone)) {
             self.set_place(osd, OsdPlace { zone, ..self.place(osd) });
         }
         // One site must be able to take writes alone, and stretching must not stop the writes of a degraded pool.
         let is_writable = self.pgs.of_pool(id).all(|config| config.in_sync.len() >= copies.into());
         let min_size = if is_writable && present != Some(copies) { copies } else { pool.info.min_size.min(copies) };
         let domain = if pool.failure_domain == FailureDomain::Zone { FailureDomain::Host } else { pool.failure_domain };
-        self.set_scope(id, scope);
+        self.set_scope(id, Scope { zone: None, ..pool.scope });
         self.set_copies(name, Some(2 * copies), Some(min_size), Some(domain))?;
         self.sites.pools.entry(id).or_insert_with(|| Stretch { primaries: zones[0].clone(), ..Stretch::default() });
         self.sites.zones = Some(zones);
@@ -110,16 +181,31 @@ impl ClusterState {
         }
     }
 
+    fn plan_unstretch(
+        &self,
+        id: PoolId,
+        zone: Option<Name>,
+        replicas: Option<u8>,
+    ) -> Result<(Scope, u8), ControlError> {
+        if let Some(zone) = zone.as_ref().filter(|zone| self.is_site_down(zone.as_str())) {
+            let sites = Vec::from_iter(self.site_names()).join(" and ");
+            return Err(wrong_state(format!("no OSD is up in zone {zone}; the sites are {sites}")));
+        }
+        let scope = Scope { zone, ..self.scope_of(id) };
+        // The default never leaves a single copy.
+        let replicas = replicas.unwrap_or(self.pools[&id].value.info.replicas.min(UNSTRETCHED_REPLICAS));
+        self.check_scope(&scope, replicas, self.pools[&id].value.failure_domain)?;
+        check_copies(replicas, 1, self.osds_for(&scope).count())?;
+        self.check_drives(&scope, replicas, "copies")?;
+        Ok((scope, replicas))
+    }
+
     fn unstretch(&mut self, name: &Name, zone: Option<Name>, replicas: Option<u8>) -> Result<(), ControlError> {
         let id = self.pool_for_volume(Some(name))?;
         if !self.is_stretched(id) {
             return Ok(());
         }
-        let scope = Scope { zone, ..self.scope_of(id) };
-        // The default never leaves a single copy.
-        let replicas = replicas.unwrap_or(self.pools[&id].value.info.replicas.min(UNSTRETCHED_REPLICAS));
-        check_copies(replicas, 1, self.osds_for(&scope).count())?;
-        self.check_drives(&scope, replicas, "copies")?;
+        let (scope, replicas) = self.plan_unstretch(id, zone, replicas)?;
         self.forget_stretch(id);
         self.resume_waiting_pgs(id);
         self.set_scope(id, scope);
@@ -164,11 +250,44 @@ impl ClusterState {
         Ok(())
     }
 
+    /// A site's host keeps its zone when its last OSD is removed, so that the next disk gets it too.
+    pub(super) fn keep_zone_of_host(&mut self, removed: OsdId) {
+        let (host, zone) = (self.osds[&removed].value.info.host.clone(), self.zone_of(removed).to_owned());
+        if self.site_names().any(|site| site == zone) && self.zone_of_osds_on(&host).is_none() {
+            // A full list must not prevent the removal. Health then reports the OSD without a zone.
+            let _ = self.place_host(host, zone);
+        }
+    }
+
+    pub(super) fn check_scope_of_sites(&self, name: &Name, scope: &Scope) -> Result<(), ControlError> {
+        self.check_stays_stretched(name, |_| scope.zone.is_some())?;
+        let Some(copies) = self.copies_per_site(self.pool_for_volume(Some(name))?) else { return Ok(()) };
+        for zone in self.site_names() {
+            let count = self.osds_for(scope).filter(|osd| self.zone_of(osd.id) == zone).count();
+            if count < copies.into() {
+                return Err(wrong_state(format!(
+                    "pool {name} keeps {copies}+{copies} copies, but of {scope}, site {zone} has {count}"
+                )));
+            }
+        }
+        Ok(())
+    }
+
+    /// A stretched pool is full when its smaller site is. `None` for other pools, and while a site has no OSD.
+    pub(super) fn stretched_capacity(&self, pool: PoolId) -> Option<u64> {
+        self.copies_per_site(pool)?;
+        let scope = self.scope_of(pool);
+        let capacity = |zone: &str| {
+            let osds = self.osds_for(&scope).filter(|osd| self.zone_of(osd.id) == zone);
+            osds.map(|osd| osd.capacity).fold(0, u64::saturating_add)
+        };
+        self.site_names().map(capacity).min().filter(|bytes| *bytes > 0).map(|bytes| bytes.saturating_mul(2))
+    }
+
     /// Refuses a change that `breaks` the rule of a stretched pool, given its copies in each site.
     pub(super) fn check_stays_stretched(&self, name: &Name, breaks: impl Fn(u8) -> bool) -> Result<(), ControlError> {
         let id = self.pool_for_volume(Some(name))?;
-        let copies = self.pools[&id].value.info.replicas / 2;
-        if self.is_stretched(id) && breaks(copies) {
+        if let Some(copies) = self.copies_per_site(id).filter(|copies| breaks(*copies)) {
             return Err(wrong_state(format!(
                 "pool {name} is stretched with {copies}+{copies} copies, and each site must be able to take writes \
                  alone; change that with `ashlar pool stretch` or `ashlar pool unstretch`"

@@ -155,3 +155,39 @@ fn a_killed_takeover_from_a_learner_is_repeated_and_the_other_sites_writes_can_b
     sites.ok(EAST, &format!("volume export late {file}.saved"));
     assert!(std::fs::read(format!("{file}.saved")).expect("exported") == data);
 }
+
+#[test]
+fn a_pool_is_stretched_only_if_it_fits_and_a_replaced_host_stays_its_site() {
+    let Some(mut sites) = Sites::install(2, "init --hosts host-2 --witness tiebreaker") else { return };
+    sites.ok(EAST, "pool create default --replicas 1");
+    sites.ok(EAST, "volume create large --size 1GiB --provision lazy");
+    says(&sites.fails(EAST, "pool stretch default"), "more in zone host-1, which has room for");
+    sites.ok(EAST, "volume set large --provision thin");
+    sites.wait(EAST, "pool stretch default", "the space is free", |pool| pool["replicas"] == 2);
+    let mut guest = sites.guest(EAST);
+    served(&mut guest, "stretched");
+    sites.wait_protected(EAST);
+    says(&sites.fails(EAST, "host remove host-2"), "pool unstretch");
+
+    sites.set_power([WEST], false);
+    sites.wait_for_problem(EAST, "SITE_DOWN");
+    says(&sites.ok(EAST, "what-if --lose host=host-1"), "loses its majority");
+    let replace = "host replace host-2 --disks-lost";
+    sites.wait(EAST, replace, "its gateway counts as down", |replaced| replaced["token"].is_string());
+    let token = sites.ok(EAST, replace);
+    sites.hosts[WEST] = Host::new();
+    sites.set_power([WEST], true);
+    sites.join(WEST, &token);
+    sites.ok(WEST, &format!("osd create --disk {} --size 1GiB", sites.disk(WEST)));
+    sites.start_osd(WEST);
+    sites.wait_protected(EAST);
+
+    sites.ok(EAST, &format!("osd create --disk {}2 --size 256MiB", sites.disk(EAST)));
+    sites.hosts[EAST].start("osd-4");
+    sites.on(EAST).wait_for(3, "osd", "up");
+    let warnings = |line: &str| sites.on(EAST).cli.run(&words(line)).stderr;
+    says(&warnings("osd place 4 --zone typo"), "the sites are host-1 and host-2");
+    sites.wait(EAST, "health", "the zone is reported", |health| health.to_string().contains("HOST_MISPLACED"));
+    says(&warnings("pool unstretch default --replicas 3"), "ashlar pool set default --min-size 2");
+    guest.finish().expect("every acknowledged write is there");
+}

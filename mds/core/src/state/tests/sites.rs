@@ -1,6 +1,7 @@
 //! Stretched pools (R20 to R22). OSDs with odd ids are in zone a, and the others in zone b.
 
 use super::*;
+use crate::state::Influx;
 use ashlar_types::MdsId;
 use ashlar_types::layout::{FailureDomain, OsdChange, Scope};
 use ashlar_types::recovery::Fault;
@@ -118,6 +119,43 @@ fn a_rule_that_cannot_be_met_or_would_be_broken_is_refused() {
         assert!(refusal(cluster.ask(request)).contains("is stretched with 1+1"));
     }
     assert!(refusal(change(&mut cluster, SiteChange::Prefer { zone: "c".into() })).contains("the sites are a and b"));
+    let class = ControlRequest::PoolSetScope { name: name("p"), scope: Scope { class: Some(name("hdd")), zone: None } };
+    assert!(refusal(cluster.ask(class)).contains("of OSDs of class hdd, site a has 0"));
+    cluster.down(2);
+    for (zone, cause) in [("b", "no OSD is up in zone b"), ("c", "are a and b"), ("a", "need 3 OSDs in zone a")] {
+        let unstretch = SiteChange::Unstretch { pool: name("p"), zone: Some(name(zone)), replicas: Some(3) };
+        assert!(refusal(change(&mut cluster, unstretch)).contains(cause), "{zone}");
+    }
+}
+
+#[test]
+fn the_copies_of_a_stretch_count_as_pending_until_they_have_moved() {
+    let mut cluster = stretched(4, 1);
+    let added = |all: Vec<Influx>| Vec::from_iter(all.iter().map(|influx| influx.added));
+    let (more, pgs) =
+        (SiteChange::Stretch { pool: name("p"), zones: None, copies: Some(2) }, cluster.state.pg_count(POOL));
+    assert_eq!(added(cluster.state.influx(&more).unwrap()), [pgs as usize; 2]);
+    change(&mut cluster, more.clone()).unwrap();
+    assert!(cluster.state.influx(&more).is_none(), "a repetition needs no room");
+    assert_eq!(added(cluster.state.pending_influx()), [pgs as usize; 2]);
+    settle(&mut cluster);
+    assert_eq!(added(cluster.state.pending_influx()), [0, 0]);
+}
+
+#[test]
+fn the_capacity_of_a_stretched_pool_is_twice_that_of_the_smaller_site() {
+    let capacity = |osds| stretched(osds, 1).state.space_report(None, &Default::default()).unwrap().pools[0].1.capacity;
+    assert_eq!([capacity(3), capacity(4)], [capacity(2), 2 * capacity(2)]);
+}
+
+#[test]
+fn a_host_stays_in_its_site_when_its_last_osd_is_removed() {
+    let mut cluster = stretched(4, 1);
+    cluster.ask(ControlRequest::OsdSet { osd: OsdId(4), change: OsdChange::Out(true) }).unwrap();
+    settle(&mut cluster);
+    cluster.down(4);
+    cluster.ask(ControlRequest::OsdRemove { osd: OsdId(4) }).unwrap();
+    assert_eq!(cluster.state.zone_of_host("host4"), Some("b"));
 }
 
 #[test]
