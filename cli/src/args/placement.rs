@@ -115,16 +115,19 @@ impl WhatIfArgs {
             .collect()
     }
 
+    pub fn lost_hosts(&self) -> Vec<String> {
+        let hosts = self.lose.iter().filter_map(|lost| if let Lost::Host(host) = lost { Some(host) } else { None });
+        hosts.chain(&self.lose_host).cloned().collect()
+    }
+
     /// Leaves out lost drives and zones, whose OSDs only the cluster knows.
-    pub fn suppositions(self) -> Vec<Supposition> {
+    pub fn suppositions(&self) -> Vec<Supposition> {
         let set = |out| move |osd| Supposition::Change(osd, OsdChange::Out(out));
-        let mut all = self.add_osd;
-        let hosts =
-            self.lose.into_iter().filter_map(|lost| if let Lost::Host(host) = lost { Some(host) } else { None });
-        all.extend(hosts.chain(self.lose_host).map(Supposition::LoseHost));
-        all.extend(self.out.into_iter().map(set(true)));
-        all.extend(self.in_again.into_iter().map(set(false)));
-        all.extend(self.weight);
+        let mut all = self.add_osd.clone();
+        all.extend(self.lost_hosts().into_iter().map(Supposition::LoseHost));
+        all.extend(self.out.iter().copied().map(set(true)));
+        all.extend(self.in_again.iter().copied().map(set(false)));
+        all.extend_from_slice(&self.weight);
         all
     }
 }

@@ -27,9 +27,11 @@ pub async fn run(control: &Control, args: WhatIfArgs) -> Result<Output, CliError
             lost.extend(drive.osds);
         }
     }
-    let (zone_loss, in_zones) = lose_zones(control, &args.lost_zones()).await?.unzip();
+    let (zones, hosts) = (args.lost_zones(), args.lost_hosts());
     let mut suppose = args.suppositions();
-    suppose.extend(in_zones.map(Supposition::LoseOsds));
+    let loss = lose(control, &zones, &hosts, &mut suppose).await?;
+    let (metadata_majority, zone_loss) =
+        (loss.as_ref().map(|it| it.metadata_majority), loss.filter(|_| !zones.is_empty()));
     suppose.extend((!lost.is_empty()).then(|| Supposition::LoseOsds(lost.iter().copied().collect())));
     let plan = plan::ask(control, suppose.clone()).await?;
     let (view, service) = (control.view().await?, control.status().await?);
@@ -38,6 +40,9 @@ pub async fn run(control: &Control, args: WhatIfArgs) -> Result<Output, CliError
     let least = least_rate(&view);
     let effects = describe(&plan, &summary, rate, least);
     text += &match &zone_loss {
+        None if metadata_majority == Some(false) => format!(
+            "mds      the metadata service loses its majority, so nothing fails over; once it is restored:\n{effects}"
+        ),
         None => effects,
         Some(loss) if loss.metadata_majority => {
             format!("zone     {}\nmds      the metadata service keeps its majority\n{effects}", loss.summary)
@@ -55,6 +60,7 @@ pub async fn run(control: &Control, args: WhatIfArgs) -> Result<Output, CliError
         balance: summary.balance_json(),
         osds_on_lost_drives: lost,
         zone_loss,
+        metadata_majority,
         unavailable: names(&plan.unavailable),
         read_only: names(&plan.read_only),
         failure_domain_unmet: names(&plan.unmet),
@@ -63,12 +69,21 @@ pub async fn run(control: &Control, args: WhatIfArgs) -> Result<Output, CliError
     Ok(Output::new(text, json))
 }
 
-/// The effect of losing these zones, and their OSDs.
-async fn lose_zones(control: &Control, zones: &[&str]) -> Result<Option<(ZoneLoss, Vec<OsdId>)>, CliError> {
-    if zones.is_empty() {
+/// Returns the effect of losing these zones and hosts, and puts them into the planner's terms, which are OSDs.
+async fn lose(
+    control: &Control,
+    zones: &[&str],
+    hosts: &[String],
+    suppose: &mut Vec<Supposition>,
+) -> Result<Option<ZoneLoss>, CliError> {
+    if zones.is_empty() && hosts.is_empty() {
         return Ok(None);
     }
-    let snapshot = ashlar_health::gather(control.client(), control.timeout(), &Default::default()).await?;
+    let mut snapshot = ashlar_health::gather(control.client(), control.timeout(), &Default::default()).await?;
+    let on_hosts = snapshot.monitor.daemons.iter().filter(|daemon| hosts.contains(&daemon.info.host));
+    let nodes: Vec<_> = on_hosts.filter_map(|daemon| daemon.id.mds()).collect();
+    snapshot.nodes.iter_mut().for_each(|node| node.heard &= !nodes.contains(&node.id));
+    snapshot.view.osds.values_mut().for_each(|osd| osd.up &= !hosts.contains(&osd.host));
     let view = &snapshot.view;
     let started = view.osds.values().filter(|osd| osd.boot.0 != 0).map(|osd| osd.id);
     let osds: Vec<OsdId> = started.filter(|osd| zones.contains(&view.zone_of(*osd))).collect();
@@ -76,7 +91,12 @@ async fn lose_zones(control: &Control, zones: &[&str]) -> Result<Option<(ZoneLos
         let what = format!("no OSD is in a zone named {zone}; for a host, use --lose host={zone}");
         return Err(CliError::Precondition { what });
     }
-    Ok(Some((sites::loss(&snapshot, zones), osds)))
+    let has_only_metadata = |host: &str| {
+        view.osds.values().all(|osd| osd.host != host) && nodes.iter().any(|id| sites::host_of(&snapshot, *id) == host)
+    };
+    suppose.retain(|it| !matches!(it, Supposition::LoseHost(host) if has_only_metadata(host)));
+    suppose.extend((!osds.is_empty()).then_some(Supposition::LoseOsds(osds)));
+    Ok(Some(sites::loss(&snapshot, zones)))
 }
 
 /// The drives behind the disks of some OSDs and the caches of others.
@@ -153,6 +173,8 @@ struct WhatIfJson {
     osds_on_lost_drives: BTreeSet<OsdId>,
     #[serde(skip_serializing_if = "Option::is_none")]
     zone_loss: Option<ZoneLoss>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    metadata_majority: Option<bool>,
     unavailable: Vec<String>,
     read_only: Vec<String>,
     failure_domain_unmet: Vec<String>,

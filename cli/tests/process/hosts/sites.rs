@@ -266,6 +266,9 @@ fn two_hosts_survive_the_loss_of_either_or_of_the_link_or_the_witness() {
     sites.wait_protected(EAST);
     says(&sites.fails(EAST, "site place tiebreaker host-1"), "is a witness");
     says(&sites.fails(WEST, "site takeover --accept-data-loss"), "has a leader");
+    for (hosts, is_kept) in [("host-2", true), ("tiebreaker", true), ("host-2 --lose host=tiebreaker", false)] {
+        assert_eq!(sites.json(EAST, &format!("what-if --lose host={hosts}"))["metadata_majority"], is_kept);
+    }
     let mut guests = [EAST, WEST].map(|site| sites.guest(site));
     survive_each_failure(&mut sites, &mut guests);
     finish(guests);
