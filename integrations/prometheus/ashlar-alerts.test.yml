@@ -125,7 +125,7 @@ tests:
         exp_alerts:
           - exp_labels: { cluster: c, code: SITE_BEHIND, subject: west, severity: warning }
             exp_annotations:
-              summary: "The loss of a site would stop I/O: west"
+              summary: "The loss of a site could stop I/O: west"
               runbook_url: file:///usr/share/doc/ashlar/docs/reference/health.md#site_behind
 
   - interval: 1m

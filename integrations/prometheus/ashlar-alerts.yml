@@ -39,10 +39,10 @@ groups:
           runbook_url: *runbook
 
       - alert: AshlarSiteFailoverAtRisk
-        expr: ashlar:problems{code=~"SITE_BEHIND|SITE_NO_FAILOVER|WITNESS_IN_SITE"}
+        expr: ashlar:problems{code=~"SITE_BEHIND|SITE_NO_FAILOVER|WITNESS_IN_SITE|HOST_MISPLACED"}
         for: 15m
         annotations:
-          summary: "The loss of a site would stop I/O{{ with $labels.subject }}: {{ . }}{{ end }}"
+          summary: "The loss of a site could stop I/O{{ with $labels.subject }}: {{ . }}{{ end }}"
           runbook_url: *runbook
 
       - alert: AshlarSiteLinkSlow

@@ -70,6 +70,7 @@ pub async fn place(control: &Control, args: OsdPlaceArgs) -> Result<Output, CliE
     let rack = args.rack.map_or(before.rack, String::from);
     let zone = args.zone.map_or(before.zone, String::from);
     set(control, args.id, OsdChange::Place { rack: rack.clone(), zone: zone.clone() }).await?;
+    super::site::warn_unless_site(&view, &zone);
     let part = |what: &str, name: &str| if name.is_empty() { format!("no {what}") } else { format!("{what} {name}") };
     let text =
         format!("{} is in {}, {}, with {}", args.id, part("rack", &rack), part("zone", &zone), part("class", &class));

@@ -3,13 +3,14 @@
 use super::health;
 use crate::control::Control;
 use crate::error::CliError;
-use crate::output::{Output, Table};
+use crate::output::{Output, Table, note};
 use ashlar_deploy::place::Place;
 use ashlar_health::sites::{self, SiteReport, WitnessHealth, milliseconds};
 use ashlar_health::text::name_some;
 use ashlar_types::control::ControlRequest;
 use ashlar_types::monitoring::MonitorStatus;
 use ashlar_types::sites::SiteChange;
+use ashlar_types::view::ClusterView;
 use ashlar_types::{Name, format_bytes};
 use serde::Serialize;
 
@@ -91,12 +92,22 @@ pub async fn place(control: &Control, host: Name, zone: Option<Name>) -> Result<
             let what = format!("{host} is a witness, and would fail with site {zone}; move it to a third location");
             return Err(CliError::Precondition { what });
         }
+        if !is_witness {
+            warn_unless_site(&view, zone.as_str());
+        }
     }
     let name = zone.as_ref().map(Name::to_string).unwrap_or_default();
     let text =
         if zone.is_some() { format!("{host} is in zone {name}") } else { format!("{host} has no zone of its own") };
     change(control, SiteChange::PlaceHost { host: host.to_string(), zone: name }).await?;
     Ok(Output::new(text, PlacedJson { host, zone }))
+}
+
+pub fn warn_unless_site(view: &ClusterView, zone: &str) {
+    let sites = Vec::from_iter(sites::names(view));
+    if !sites.is_empty() && !sites.contains(&zone) {
+        note(&format!("warning: this zone is not a site; the sites are {}", sites.join(" and ")));
+    }
 }
 
 #[derive(Serialize)]

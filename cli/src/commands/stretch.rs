@@ -17,8 +17,14 @@ use ashlar_types::view::{ClusterView, PoolInfo};
 use ashlar_types::{Name, PoolId};
 use serde::Serialize;
 
-const WEAKNESSES: [Code; 5] =
-    [Code::SiteNoFailover, Code::WitnessInSite, Code::SitesUnequal, Code::SiteLinkSlow, Code::PoolTooFewDomains];
+const WEAKNESSES: [Code; 6] = [
+    Code::SiteNoFailover,
+    Code::WitnessInSite,
+    Code::HostMisplaced,
+    Code::SitesUnequal,
+    Code::SiteLinkSlow,
+    Code::PoolTooFewDomains,
+];
 
 pub async fn stretch(
     control: &Control,
@@ -111,6 +117,12 @@ fn find<'a>(view: &'a ClusterView, name: &Name) -> Result<&'a PoolInfo, CliError
 async fn report(control: &Control, name: &Name) -> Result<Output, CliError> {
     let view = control.view().await?;
     let pool = find(&view, name)?;
+    let usual = if view.stretch(pool.id).is_some() { pool.replicas / 2 } else { pool.replicas - 1 };
+    if pool.min_size < usual {
+        note(&format!(
+            "warning: writes need fewer copies than usual; once all are in sync, run `ashlar pool set {name} --min-size {usual}`"
+        ));
+    }
     let apart = placement::apart(&view, pool.id).describe();
     let text = format!("pool {name} keeps {apart}, and writes need {}; copies move in the background", pool.min_size);
     Ok(Output::new(text, pool_json(pool, &view)))

@@ -74,6 +74,7 @@ codes! {
     PoolTooFewDomains = "POOL_TOO_FEW_DOMAINS",
     SiteNoFailover = "SITE_NO_FAILOVER",
     WitnessInSite = "WITNESS_IN_SITE",
+    HostMisplaced = "HOST_MISPLACED",
     SitesUnequal = "SITES_UNEQUAL",
     SiteLinkSlow = "SITE_LINK_SLOW",
     DriveShared = "DRIVE_SHARED",

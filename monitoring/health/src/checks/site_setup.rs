@@ -3,13 +3,14 @@
 use super::Context;
 use super::sites::STATUS;
 use crate::probe::is_host_local;
-use crate::sites::{self, SiteReport, WitnessHealth, milliseconds};
+use crate::sites::{self, SiteHealth, SiteReport, SiteState, WitnessHealth, milliseconds};
 use crate::text::quote;
 use crate::{Code, Problem, Snapshot, placement};
 use ashlar_types::control::MdsNode;
 use ashlar_types::format_bytes;
 use ashlar_types::layout::FailureDomain;
 use ashlar_types::view::PoolInfo;
+use std::collections::BTreeMap;
 
 /// A tenth of the lease that lets a replica serve reads.
 const SITE_MICROS_MAX: u64 = 20_000;
@@ -27,6 +28,7 @@ pub(super) fn check(cx: &Context, report: &SiteReport) -> Vec<Problem> {
         problems.extend(no_failover(cx.snapshot, report));
     }
     problems.extend(broken_paths(cx.snapshot));
+    problems.extend(misplaced_hosts(cx.snapshot));
     problems.extend(unequal(report));
     problems.extend(slow_links(report));
     problems
@@ -104,9 +106,44 @@ fn witness_in_site(cx: &Context, report: &SiteReport, witness: &WitnessHealth) -
     Some(problem.command(STATUS).on_host(&witness.host))
 }
 
+/// A mistyped zone would otherwise pass for a third location, which survives the loss of either site.
+fn misplaced_hosts(snapshot: &Snapshot) -> Vec<Problem> {
+    let view = &snapshot.view;
+    let Some(sites @ [first, second]) = view.sites().and_then(|sites| sites.zones.as_ref()) else { return Vec::new() };
+    let is_site = |zone: &str| sites.iter().any(|site| site == zone);
+    let (mut zones, mut causes) = (BTreeMap::new(), BTreeMap::new());
+    for osd in view.osds.values().filter(|osd| osd.up && !placement::place(view, osd.id).takes_nothing()) {
+        let (host, zone) = (osd.host.as_str(), view.zone_of(osd.id));
+        let other = *zones.entry(host).or_insert(zone);
+        if other != zone {
+            causes.insert(host, format!("has OSDs in both zone {other} and zone {zone}"));
+        } else if !is_site(zone) && !view.pools.keys().any(|pool| placement::admits(view, *pool, osd.id)) {
+            causes.insert(host, format!("has {} outside both sites, where no pool can use it", osd.id));
+        }
+    }
+    for node in snapshot.nodes.iter().filter(|node| node.votes && !sites::is_witness(view, node.id)) {
+        if let Some(zone) = sites::zone_of(snapshot, node.id).filter(|zone| !is_site(zone)) {
+            causes
+                .insert(sites::host_of(snapshot, node.id), format!("has {} in zone {zone}, which is no site", node.id));
+        }
+    }
+    let problem = |(host, cause): (&str, String)| {
+        Problem::new(Code::HostMisplaced, host, format!("host {host} {cause}"))
+            .means("if its zone is wrong, the loss of a site can cost more than `ashlar site status` says")
+            .advice(format!(
+                "put it in {first} or {second} with `ashlar osd place` or `ashlar site place`; if it really is in a \
+                 third location, mute this"
+            ))
+            .command("ashlar osd list")
+            .on_host(host)
+    };
+    causes.into_iter().map(problem).collect()
+}
+
 fn unequal(report: &SiteReport) -> Option<Problem> {
-    let small =
-        report.sites.iter().min_by_key(|site| site.capacity).filter(|site| site.state == sites::SiteState::Ok)?;
+    // An outage shrinks a site only for a while.
+    let is_settled = |site: &&SiteHealth| site.state == SiteState::Ok || site.osds_up >= site.osds.max(1);
+    let small = report.sites.iter().min_by_key(|site| site.capacity).filter(is_settled)?;
     let large = report.sites.iter().find(|site| site.capacity as f64 > small.capacity as f64 * CAPACITY_RATIO_MAX)?;
     let [less, more] = [small, large].map(|site| format!("site {} has {}", site.name, format_bytes(site.capacity)));
     let surplus = format_bytes(large.capacity - small.capacity);

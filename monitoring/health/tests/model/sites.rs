@@ -91,6 +91,16 @@ fn each_weakness_is_reported_with_its_cause() {
     check(Code::SitesUnequal, "site west has 2", &|it| {
         it.0.view.osds.get_mut(&OsdId(1)).expect("an OSD").capacity = 3 * GIB;
     });
+    check(Code::SitesUnequal, "site west has 2", &|it| {
+        it.0.view.osds.get_mut(&OsdId(1)).expect("an OSD").capacity = 3 * GIB;
+        it.layout().sites.pools.entry(POOL).or_default().behind.insert("west".into());
+    });
+    for (osd, text) in [(3, "mds.2 in zone wets"), (4, "osd.4 outside both sites")] {
+        check(Code::HostMisplaced, text, &|it| it.layout().osds.entry(OsdId(osd)).or_default().zone = "wets".into());
+    }
+    check(Code::HostMisplaced, "b has OSDs in both", &|it| {
+        it.0.view.osds.get_mut(&OsdId(4)).expect("an OSD").host = "b".into();
+    });
     check(Code::PoolTooFewDomains, "site west has 1", &|it| {
         it.layout().osds.entry(OsdId(4)).or_default().out = Some(Out::Asked);
     });
