@@ -14,7 +14,7 @@ pub(super) fn group_outages(cx: &Context, report: &SiteReport, outages: &mut Vec
         let is_here = |host: &str| site.hosts.iter().any(|own| own == host);
         let runs = |condition| matches!(condition, Condition::Up | Condition::Starting);
         if !roster::of(cx.snapshot).iter().any(|daemon| is_here(daemon.host) && runs(daemon.condition)) {
-            group(outages, site_down(site, other), |outage| outage.hosts.iter().any(|host| is_here(host)));
+            group(outages, site_down(cx, site, other), |outage| outage.hosts.iter().any(|host| is_here(host)));
         }
     }
     for witness in report.witnesses.iter().filter(|witness| !witness.up && !witness.host.is_empty()) {
@@ -46,15 +46,21 @@ fn group(outages: &mut Vec<Problem>, mut cause: Problem, is_part: impl Fn(&Probl
     outages.extend((!cause.symptoms.is_empty()).then_some(cause));
 }
 
-fn site_down(site: &SiteHealth, other: &SiteHealth) -> Problem {
+fn site_down(cx: &Context, site: &SiteHealth, other: &SiteHealth) -> Problem {
     let (name, survivor) = (&site.name, &other.name);
-    Problem::new(Code::SiteDown, name, format!("site {name} is down or cut off"))
-        .means(format!("{}; if site {survivor} fails too, {}", site.if_lost.summary, other.if_lost.summary))
-        .advice(format!(
+    let advice = match site.hosts.iter().all(|host| cx.snapshot.monitor.revoked_hosts.contains(host)) {
+        true => "its hosts are revoked, so it does not catch up by itself; after a takeover, follow \
+                 docs/guide/sites.md#bringing-the-other-site-back"
+            .to_owned(),
+        false => format!(
             "check the power of site {name} and the link to it; it catches up by itself when it returns. Restart its \
              guests in site {survivor} after `ashlar volume attach NAME --force` there. If it is lost for good, see \
              docs/guide/sites.md"
-        ))
+        ),
+    };
+    Problem::new(Code::SiteDown, name, format!("site {name} is down or cut off"))
+        .means(format!("{}; if site {survivor} fails too, {}", site.if_lost.summary, other.if_lost.summary))
+        .advice(advice)
         .command(STATUS)
 }
 

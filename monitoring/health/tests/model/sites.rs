@@ -53,6 +53,8 @@ fn a_lost_site_is_one_problem_that_names_the_cost_of_a_second_failure() {
     assert_eq!(outlook(&cluster), [(SiteState::Ok, false), (SiteState::Down, true)]);
     cluster.daemon("mds.1").info.host = "unplaced".into();
     assert_eq!(outlook(&cluster)[1], (SiteState::Down, true), "a node that still runs was not in that site");
+    cluster.0.monitor.revoked_hosts.extend(["c".into(), "d".into()]);
+    assert!(cluster.problems().iter().any(|it| it.code == Code::SiteDown && it.what_to_do.contains("are revoked")));
 }
 
 #[test]
