@@ -66,7 +66,9 @@ fn describe(nodes: &[MdsNode]) -> String {
             (false, false) => "learner",
         };
         let heard = if node.heard { "yes" } else { "no" };
-        table.row([node.id.to_string(), role.into(), heard.into(), node.behind.to_string(), node.address.clone()]);
+        // A new leader does not know how far a silent node has got.
+        let behind = if node.heard { node.behind.to_string() } else { "-".to_owned() };
+        table.row([node.id.to_string(), role.into(), heard.into(), behind, node.address.clone()]);
     }
     let voters = nodes.iter().filter(|node| node.votes).count();
     let down = nodes.iter().filter(|node| node.votes && !node.heard && !node.leads).count();
