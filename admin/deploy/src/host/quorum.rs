@@ -43,7 +43,9 @@ pub async fn check(control: &ControlClient, witness: &Name) -> Result<(), Deploy
 /// The snapshot must show the two sites. Repeating this replaces the tokens that are still unused.
 pub async fn arrange(control: &ControlClient, snapshot: &Snapshot, witness: &Name) -> Result<Arranged, DeployError> {
     let (hosts, view, mut grants) = (members(control).await?, &snapshot.view, Vec::new());
-    if hosts.iter().all(|host| host.name != *witness) {
+    // After a metadata restore, the witness is a member without a node.
+    let has_node = snapshot.nodes.iter().any(|node| sites::is_witness(view, node.id));
+    if !has_node || hosts.iter().all(|host| host.name != *witness) {
         grants.push((witness, Grant { witness: true, ..Grant::default() }));
     }
     // A node with an unknown zone may be the one that a site seems to lack. The health checks ask for its zone.

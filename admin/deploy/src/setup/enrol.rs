@@ -257,6 +257,9 @@ pub async fn join(token: JoinToken, options: JoinOptions) -> Result<Enrolment, D
     }
     let has_role = |role| keyring.path(role).exists();
     let is_node = || folder.config("mds").exists();
+    if has_role(Role::Mds) {
+        warn_of_former_node(&control, &folder).await;
+    }
     let wanted = match has_role(Role::Mds) && !is_node() {
         true if keyring.is_of_witness() => usize::MAX,
         true => plan::read(&control).await?.mds_nodes,
@@ -298,6 +301,24 @@ pub async fn join(token: JoinToken, options: JoinOptions) -> Result<Enrolment, D
         next.insert(0, format!("ashlar mds add ID {listen}{}", start_option(start)));
     }
     Ok(Enrolment { folder, host, started, next, invited: Vec::new(), dashboard })
+}
+
+/// The file of a node that was removed, or dropped by a restore, keeps `join` from adding a new one.
+async fn warn_of_former_node(control: &ControlClient, folder: &HostFolder) {
+    let path = folder.config("mds");
+    if let Ok(own) = config::read::<MdsConfig>(&path)
+        && let Some(own) = own.peers.iter().find(|peer| peer.id == own.id)
+        && let Ok(nodes) = cluster::mds_nodes(control).await
+        && !nodes.iter().any(|node| node.id.0 == own.id && node.address == own.address)
+    {
+        note(&format!(
+            "warning: {} is for mds.{} at {}, which is not in `ashlar mds list`. Unless you are changing its address, \
+             move that file and its data directory away, and join again to get a new node",
+            path.display(),
+            own.id,
+            own.address
+        ));
+    }
 }
 
 /// Only warns, because the zone still serves as the default of new OSDs.

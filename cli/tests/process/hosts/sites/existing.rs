@@ -191,3 +191,32 @@ fn a_pool_is_stretched_only_if_it_fits_and_a_replaced_host_stays_its_site() {
     says(&warnings("pool unstretch default --replicas 3"), "ashlar pool set default --min-size 2");
     guest.finish().expect("every acknowledged write is there");
 }
+
+#[test]
+fn the_other_site_and_the_witness_get_new_nodes_after_a_metadata_restore() {
+    let Some(mut sites) = Sites::install(2, "init --hosts host-2 --witness tiebreaker") else { return };
+    sites.ok(EAST, "pool create default --stretch");
+    sites.wait_protected(EAST);
+    let dir = sites.hosts[EAST].dir().to_owned();
+    sites.ok(EAST, &format!("mds backup {dir}/state"));
+    sites.hosts.iter_mut().for_each(|host| host.daemons.kill_all());
+    for host in [EAST, WEST, WITNESS] {
+        std::fs::remove_dir_all(sites.hosts[host].path("mds")).expect("ours");
+    }
+    for host in [EAST, WEST] {
+        sites.ok(host, &format!("osd survey {} {dir}/{host}", sites.disk(host)));
+    }
+    sites.ok(EAST, &format!("mds restore {dir}/state --config {dir}/mds.toml --survey {dir}/{EAST} {dir}/{WEST}"));
+    sites.start(EAST);
+    sites.start_osd(WEST);
+    sites.on(EAST).wait_for(2, "osd", "up");
+    let stretched = sites.json(EAST, "pool stretch default --witness tiebreaker");
+    sites.hosts[WEST].daemons.kill_all();
+    for host in [WEST, WITNESS] {
+        let join = format!("join {} --dir {}", token(&stretched, host), sites.hosts[host].dir());
+        says(&sites.on(host).cli.run(&words(&join)).stderr, "join again to get a new node");
+        std::fs::remove_file(sites.hosts[host].path("mds.toml")).expect("ours");
+        sites.join(host, token(&stretched, host));
+    }
+    sites.wait_protected(EAST);
+}
