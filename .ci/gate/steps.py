@@ -49,6 +49,8 @@ NOT_CODED = (
     "::mistakes_with_",
     # They kill the only OSD of their cluster.
     "_that_cannot_be_finished_",
+    # Each of its two clusters has one OSD.
+    "mirrors::migrations::both_sides",
     # It fills a pool with one file, which would have to be `k` times as long.
     "images::what_cannot_be_imported",
     # It creates a pool of three replicas and counts on three OSDs.
