@@ -218,6 +218,7 @@ impl Rig {
                         self.answers += 1;
                     }
                     StoreEvent::MergeRefused(..) | StoreEvent::Wiped(_) => panic!("nothing is merged or wiped here"),
+                    StoreEvent::DamagedPage(text) => panic!("{text}"),
                     StoreEvent::Failed(error) => panic!("nothing fails here, but the store says {error}"),
                 }
             }

@@ -225,6 +225,7 @@ impl Driver {
                     StoreEvent::Mounted(report) => assert!(!report.damaged, "memory keeps what it was given"),
                     StoreEvent::Stored(_) => self.answered += 1,
                     StoreEvent::Read(..) | StoreEvent::MergeRefused(..) | StoreEvent::Wiped(_) => {}
+                    StoreEvent::DamagedPage(text) => return Err(BenchError::Wrong(text)),
                     StoreEvent::Failed(error) => return Err(failed(&error)),
                 }
             }

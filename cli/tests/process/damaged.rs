@@ -163,7 +163,7 @@ fn a_damaged_index_page_is_told_and_repaired_from_peers() {
     assert!(!verdict.ok && verdict.stdout.contains(&format!("block {page}")), "{verdict:?}");
     damaged.write(500);
     damaged.cluster.ok(&["osd", "start", "1"]);
-    // A start does not read the index, so the catch-up or this scrub finds the page.
+    // A start does not read the index, so the catch-up, a checkpoint or this scrub finds the page.
     damaged.cluster.wait_in_sync(PATIENCE);
     damaged.cluster.run(&["scrub", "--wait"]);
     damaged.check(&format!("at block {page} is damaged"));

@@ -309,9 +309,6 @@ impl<P: Policy> Osd<P> {
                 }
             }
             StoreEvent::Read(token, outcome) => {
-                if !outcome.bad.is_empty() {
-                    self.env.store.take_findings().into_iter().for_each(|finding| self.env.warn(finding));
-                }
                 let Some((pg, pending)) = self.env.take_pending(token) else { return };
                 if let Some(pg) = self.pgs.get_mut(&pg) {
                     pg.on_read(token, pending, outcome, &mut self.env);
@@ -326,6 +323,7 @@ impl<P: Policy> Osd<P> {
                     pg.on_merge_refused(&pending, why, &mut self.env);
                 }
             }
+            StoreEvent::DamagedPage(text) => self.env.warn(text),
             StoreEvent::Wiped(report) => {
                 self.wiping_freed.on_wiped(report.unverified);
                 self.wiping.on_wiped(report, &mut self.env);

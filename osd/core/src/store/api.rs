@@ -131,6 +131,8 @@ pub enum StoreEvent {
     Read(Token, ReadOutcome),
     /// A merge was not prepared, and will not be.
     MergeRefused(Token, MergeRefusal),
+    /// An index page has failed its check, whichever operation read it. The text is for the log.
+    DamagedPage(String),
     /// See [`Store::begin_wipe`](super::Store::begin_wipe).
     Wiped(super::WipeReport),
     /// The store has latched and does nothing more: the process must stop.

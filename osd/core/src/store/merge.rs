@@ -8,7 +8,7 @@
 //! dropped. Why so: docs/decisions/027-merging-layers.md.
 
 use super::allocator::Runs;
-use super::api::{MergeRefusal, Token};
+use super::api::{MergeRefusal, StoreEvent, Token};
 use super::cache::{CachedPage, PageCache};
 use super::delta::{BlockSet, Delta};
 use super::device::{Device, Purpose};
@@ -57,8 +57,15 @@ impl WaitingMerge {
         self.pg == pg && self.write.chunk == chunk && self.write.version == version
     }
 
-    pub(super) fn on_page(&mut self, identity: Identity, page: PageRef, place: PagePlace, result: DiskResult) {
-        self.pages.push((page, check_page(result, identity, place)));
+    pub(super) fn on_page(
+        &mut self,
+        identity: Identity,
+        page: PageRef,
+        place: PagePlace,
+        result: DiskResult,
+        events: &mut Vec<StoreEvent>,
+    ) {
+        self.pages.push((page, check_page(result, identity, Some(self.pg), place, events)));
         self.outstanding -= 1;
     }
 

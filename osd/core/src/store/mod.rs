@@ -414,18 +414,21 @@ impl<P: Policy> Store<P> {
                     Purpose::Page { pg, addr, place } => running.reads.on_page(&mut cx, pg, addr, place, result),
                     Purpose::RepairPage(token) => {
                         let waiting = running.repairs.iter_mut().find(|r| r.token() == token);
-                        waiting.expect("it waits for this").on_page(identity, result);
+                        waiting.expect("it waits for this").on_page(identity, result, &mut self.events);
                     }
                     Purpose::MergePage { token, page, place } => {
                         // It may have been cancelled meanwhile.
-                        let waiting = running.merges.iter_mut().find(|m| m.token() == token);
-                        waiting.into_iter().for_each(|m| m.on_page(identity, page, place, result.clone()));
+                        if let Some(merge) = running.merges.iter_mut().find(|m| m.token() == token) {
+                            merge.on_page(identity, page, place, result, &mut self.events);
+                        }
                     }
                     Purpose::Data { read, run } => running.reads.on_data(&mut cx, read, run, result),
                     Purpose::Discard(run) => running.space.trimmed(run, result.is_ok()),
                     Purpose::Batch(seq) => self.on_batch_written(seq),
                     Purpose::Flush => running.on_flushed(&mut self.events),
-                    Purpose::CheckpointRead(nth) => running.checkpoint_mut().on_read(identity, nth, result),
+                    Purpose::CheckpointRead(nth) => {
+                        running.checkpoint_mut().on_read(identity, nth, result, &mut self.events)
+                    }
                     Purpose::RewriteRead(nth) => running.checkpoint_mut().on_rewrite_read(nth, result),
                     Purpose::CheckpointWrite | Purpose::SubsumedWrite | Purpose::RewriteWrite => {
                         running.checkpoint_mut().on_written()
@@ -563,11 +566,6 @@ impl<P: Policy> Store<P> {
         running.settle_space();
         self.state.merged.pop();
         running.advance_wipe(&mut self.state, &mut self.device, &mut self.events);
-    }
-
-    /// Describes the damaged index pages that reads have found since the last call.
-    pub fn take_findings(&mut self) -> Vec<String> {
-        std::mem::take(&mut self.state.findings)
     }
 
     /// Moves what has been reported to `events`.

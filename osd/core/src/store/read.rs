@@ -221,7 +221,7 @@ impl Reads {
         place: PagePlace,
         result: DiskResult,
     ) {
-        let page = check_page(result, cx.identity, place);
+        let page = check_page(result, cx.identity, Some(pg), place, cx.events);
         match (&mut cx.device.hybrid, &page) {
             (Some(hybrid), CachedPage::Good(bytes)) => {
                 hybrid.offer(addr, bytes, Admission::Page, Some(&cx.space.allocator))
@@ -232,7 +232,6 @@ impl Reads {
         let mut is_cached = true;
         if page == CachedPage::Damaged {
             cx.device.stats.bad_pages += 1;
-            cx.state.findings.push(damaged_page(pg, place));
             // A split or a merge may have moved the page since it was asked for. The next read then finds the damage again.
             let waiting = self.loading.get(&addr).and_then(|reads| self.active.get(reads.first()?));
             let mem = cx.state.pg_mut(waiting.map_or(pg, |op| op.pg));
@@ -386,15 +385,25 @@ fn prepared_states(state: &State, pg: PgId, version: Version, outcome: &mut Read
     }
 }
 
-/// The line for the log about an index page that cannot be read.
-pub(super) fn damaged_page(pg: PgId, PagePlace { chunk, quarter, addr, .. }: PagePlace) -> String {
+/// The line for the log about an index page that cannot be read. A deleted chunk has no PG.
+pub(super) fn damaged_page(pg: Option<PgId>, PagePlace { chunk, quarter, addr, .. }: PagePlace) -> String {
+    let pg = pg.map_or_else(|| "deleted".to_owned(), |pg| pg.to_string());
     format!("the index page of quarter {quarter} of {chunk} ({pg}) at {addr} is damaged")
 }
 
-/// What was read from a page's place, checked.
-pub(super) fn check_page(result: DiskResult, identity: Identity, place: PagePlace) -> CachedPage {
+/// Checks an index page, and reports damage at once: after a checkpoint has replaced the page, its address is unknown.
+pub(super) fn check_page(
+    result: DiskResult,
+    identity: Identity,
+    pg: Option<PgId>,
+    place: PagePlace,
+    events: &mut Vec<StoreEvent>,
+) -> CachedPage {
     match result {
         Ok(bytes) if IndexPage::decode(&bytes, identity, place).is_ok() => CachedPage::Good(bytes.slice(..PAGE_BYTES)),
-        _ => CachedPage::Damaged,
+        _ => {
+            events.push(StoreEvent::DamagedPage(damaged_page(pg, place)));
+            CachedPage::Damaged
+        }
     }
 }

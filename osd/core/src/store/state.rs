@@ -97,8 +97,6 @@ pub(super) struct State {
     pub dropped: Dropped,
     pub summaries: Summaries,
     pub is_format_2: bool,
-    /// Damaged index pages that reads have found, for the log.
-    pub findings: Vec<String>,
     /// Advances with each checkpoint that this process begins.
     pub generation: u32,
     /// The deltas that the last checkpoint merged into pages. They are dropped one PG at a time, because that is slow.

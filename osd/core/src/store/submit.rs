@@ -1,7 +1,7 @@
 //! Submission of store operations. Each allocates its blocks, encodes its log record and applies it in memory.
 
 use super::allocator::Near;
-use super::api::{StoreOp, Token};
+use super::api::{StoreEvent, StoreOp, Token};
 use super::cache::{CachedPage, PageCache};
 use super::device::{Device, Purpose};
 use super::merge::{self, WaitingMerge};
@@ -47,8 +47,8 @@ impl WaitingRepair {
         follow(&mut self.pg, self.chunk);
     }
 
-    pub(super) fn on_page(&mut self, identity: Identity, result: DiskResult) {
-        self.page = Some(check_page(result, identity, self.place));
+    pub(super) fn on_page(&mut self, identity: Identity, result: DiskResult, events: &mut Vec<StoreEvent>) {
+        self.page = Some(check_page(result, identity, Some(self.pg), self.place, events));
     }
 }
 

@@ -88,6 +88,15 @@ impl Bench {
         self.rig.disk.rot(addr * 4096 + 77, 1);
     }
 
+    /// Damages the chunk's first index page, and returns its block.
+    fn rot_index_page(&mut self) -> u64 {
+        let detail = inspect(&mut |at, len| self.rig.disk.read_now(at, len), InspectWhat::Chunk(CHUNK)).to_string();
+        let line = detail.lines().find(|l| l.contains("quarter 0")).expect("it has a page");
+        let addr: u64 = line.split("at block ").nth(1).expect("a place").trim().parse().expect("a number");
+        self.rig.disk.rot(addr * 4096 + 700, 1);
+        addr
+    }
+
     /// Many records, until a checkpoint has been made.
     fn write_until_checkpoint(&mut self) {
         let before = self.rig.store.stats().checkpoints;
@@ -245,10 +254,7 @@ fn damage_an_index_page(is_format_1: bool) {
         bench.rig = Rig::mount(small(), formatted_as_released(&small()), 1);
     }
     bench.write_until_checkpoint();
-    let detail = inspect(&mut |at, len| bench.rig.disk.read_now(at, len), InspectWhat::Chunk(CHUNK)).to_string();
-    let line = detail.lines().find(|l| l.contains("quarter 0")).expect("it has a page").to_owned();
-    let addr: u64 = line.split("at block ").nth(1).expect("a place").trim().parse().expect("a number");
-    bench.rig.disk.rot(addr * 4096 + 700, 1);
+    bench.rot_index_page();
     let mut rig = bench.rig.restarted(2);
     let report = rig.mounted.clone().expect("it mounts");
     assert_eq!(report.damaged, is_format_1, "{report:?}");
@@ -262,6 +268,42 @@ fn damage_an_index_page(is_format_1: bool) {
     assert_eq!(rig.store.versions(PG, CHUNK), Default::default());
     rig = rig.restarted(3);
     assert_eq!(rig.store.versions(PG, CHUNK), Default::default());
+}
+
+/// Checks that `operation` reports a damaged index page that nothing has read before.
+fn find_damaged_page(owner: &str, operation: impl FnOnce(&mut Bench)) -> Rig {
+    let mut bench = Bench::new(small());
+    bench.write_until_checkpoint();
+    let addr = bench.rot_index_page();
+    bench.rig = bench.rig.restarted(2);
+    assert_eq!(bench.rig.damaged_pages, [""; 0]);
+    operation(&mut bench);
+    bench.rig.run();
+    let expected = format!("the index page of quarter 0 of {CHUNK} ({owner}) at block {addr} is damaged");
+    assert_eq!(bench.rig.damaged_pages, [expected]);
+    bench.rig
+}
+
+#[test]
+fn a_read_a_checkpoint_a_repair_and_a_deletion_each_report_a_damaged_index_page() {
+    find_damaged_page("pg.1.0", |bench| drop(bench.rig.read(PG, CHUNK, BlockRange::WHOLE, ReadKind::States)));
+    find_damaged_page("pg.1.0", Bench::write_until_checkpoint);
+    find_damaged_page("pg.1.0", |bench| {
+        let (block, stamp) = (BlockIndex(0), bench.model.pgs[&PG].chunks[&CHUNK].committed);
+        bench.rig.submit(StoreOp::Repair {
+            pg: PG,
+            chunk: CHUNK,
+            block,
+            stamp,
+            crc: crc_of(2),
+            payload: contents(&[2]),
+        });
+    });
+    find_damaged_page("deleted", |bench| {
+        bench.rig.submit(StoreOp::DropChunk { pg: PG, chunk: CHUNK });
+        bench.rig.run();
+        assert!(bench.rig.store.reclaim());
+    });
 }
 
 #[test]

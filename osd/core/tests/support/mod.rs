@@ -8,7 +8,7 @@ pub mod volume;
 pub mod workload;
 
 use ashlar_osd_core::store::api::{
-    FlashConfig, MountReport, ReadKind, ReadOutcome, StoreConfig, StoreError, StoreEvent, StoreOp, Token,
+    FlashConfig, MergeRefusal, MountReport, ReadKind, ReadOutcome, StoreConfig, StoreError, StoreEvent, StoreOp, Token,
 };
 use ashlar_osd_core::store::pair::{self, Medium};
 use ashlar_osd_core::store::{RewriteLimits, Store, WipeReport};
@@ -74,6 +74,9 @@ pub struct Rig<P: Policy = Honest> {
     pub mounted: Option<MountReport>,
     pub failed: Option<StoreError>,
     pub wiped: Option<WipeReport>,
+    pub damaged_pages: Vec<String>,
+    /// Records refused merges while it is set. Otherwise a refusal fails the test.
+    pub refusals: Option<Vec<MergeRefusal>>,
     pub next_token: u64,
     /// Disk operations so far.
     pub actions: u64,
@@ -96,6 +99,8 @@ impl<P: Policy> Rig<P> {
             mounted: None,
             failed: None,
             wiped: None,
+            damaged_pages: Vec::new(),
+            refusals: None,
             next_token: 1,
             actions: 0,
             trace: None,
@@ -138,7 +143,11 @@ impl<P: Policy> Rig<P> {
                 StoreEvent::Read(token, outcome) => {
                     self.reads.insert(token, outcome);
                 }
-                StoreEvent::MergeRefused(token, why) => panic!("merge {token:?} is refused: {why:?}"),
+                StoreEvent::MergeRefused(token, why) => match &mut self.refusals {
+                    Some(refusals) => refusals.push(why),
+                    None => panic!("merge {token:?} is refused: {why:?}"),
+                },
+                StoreEvent::DamagedPage(text) => self.damaged_pages.push(text),
                 StoreEvent::Wiped(report) => self.wiped = Some(report),
                 StoreEvent::Failed(error) => self.failed = Some(error),
             }

@@ -1,12 +1,12 @@
 //! The index pages of a checkpoint, one window at a time: those that it writes anew with their deltas, and those of dropped
 //! chunks, which it reads for the blocks that they free. Both keep the space map and the summaries in step.
 
-use super::{Checkpoint, CheckpointContext, WINDOW_PAGES};
+use super::{Checkpoint, CheckpointContext, Step, WINDOW_PAGES};
 use crate::format::directory_page::PageRef;
 use crate::format::index_page::{IndexPage, PagePlace, SLOTS, Slot, slot_of};
 use crate::format::space_map::PageSummary;
 use crate::format::{BlockAddr, Identity, PAGE_BYTES, Run, runs_of};
-use crate::store::api::StoreError;
+use crate::store::api::{StoreError, StoreEvent};
 use crate::store::cache::CachedPage;
 use crate::store::delta::{BlockSet, Delta, FreedRun};
 use crate::store::device::Purpose;
@@ -52,9 +52,17 @@ impl Wanted {
 }
 
 impl Checkpoint {
-    pub(in crate::store) fn on_read(&mut self, identity: Identity, nth: usize, result: DiskResult) {
+    pub(in crate::store) fn on_read(
+        &mut self,
+        identity: Identity,
+        nth: usize,
+        result: DiskResult,
+        events: &mut Vec<StoreEvent>,
+    ) {
         let wanted = &mut self.window[nth];
-        wanted.page = Some(check_page(result, identity, PagePlace::of(wanted.chunk, wanted.quarter, wanted.old)));
+        let pg = (self.step != Step::Purging).then_some(wanted.pg);
+        let place = PagePlace::of(wanted.chunk, wanted.quarter, wanted.old);
+        wanted.page = Some(check_page(result, identity, pg, place, events));
         self.loading -= 1;
     }
 

@@ -99,7 +99,7 @@ impl Scan {
         take_indexed(allocator, Run::one(addr))?;
         let Ok(IndexPage { slots, .. }) = IndexPage::decode(bytes, cx.identity(), PagePlace::of(chunk, quarter, page))
         else {
-            self.findings.push(damaged_page(pg, PagePlace::of(chunk, quarter, page)));
+            self.findings.push(damaged_page(Some(pg), PagePlace::of(chunk, quarter, page)));
             cx.device.stats.bad_pages += 1;
             cx.state.pg_mut(pg).directory.get_mut(chunk).expect("it named the page").set_lost();
             (cx.state.damaged, cx.state.has_lost_chunks) = (true, true);
