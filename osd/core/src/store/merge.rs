@@ -97,7 +97,7 @@ impl WaitingMerge {
         let pg = self.pg;
         let parts = parts_of(&self.write).into_iter().flat_map(|part| (0..QUARTERS as u8).map(move |q| (part, q)));
         let mut moved = Vec::new();
-        let mut lost = Vec::new();
+        let (mut lost, mut is_refused) = (Vec::new(), false);
         for ((below, upper), quarter) in parts {
             let Some(lower_view) = state.view(pg, below, quarter).filter(|view| !view.is_empty()) else { continue };
             let upper_view = state.view(pg, upper, quarter);
@@ -124,7 +124,11 @@ impl WaitingMerge {
                 if lower == Slot::Never || above.written().is_some() || (above == Slot::Never && is_hidden()) {
                     continue;
                 }
-                let Some((_, content)) = lower.written().filter(|_| above != Slot::Lost) else { return Gathered::Lost };
+                let Some((_, content)) = lower.written().filter(|_| above != Slot::Lost) else {
+                    // The chunk must still be marked below, so that the next join replaces it.
+                    is_refused = true;
+                    break;
+                };
                 let addr = lower.addr().unwrap_or(BlockAddr::NONE);
                 moved.push(MovedBlock { place: MovedBlock::place(below, block), content, addr });
             }
@@ -133,6 +137,9 @@ impl WaitingMerge {
             device.stats.bad_pages += 1;
             state.pg_mut(pg).directory.get_mut(chunk).into_iter().for_each(super::directory::Entry::set_lost);
             state.has_lost_chunks = true;
+        }
+        if is_refused {
+            return Gathered::Lost;
         }
         if self.outstanding > 0 { Gathered::Missing } else { Gathered::Moved(moved) }
     }

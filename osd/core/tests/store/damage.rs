@@ -4,7 +4,7 @@ use crate::support::model::{Model, Op, check, contents, crc_of};
 use crate::support::workload::Workload;
 use crate::support::{MIB, Rig, config, formatted, formatted_as_released};
 use ashlar_osd_core::store::Store;
-use ashlar_osd_core::store::api::{ReadKind, StoreConfig, StoreError, StoreOp};
+use ashlar_osd_core::store::api::{MergeRefusal, ReadKind, StoreConfig, StoreError, StoreOp};
 use ashlar_osd_core::store::fsck::fsck;
 use ashlar_osd_core::store::inspect::{InspectWhat, inspect};
 use ashlar_osd_core::{Bug, DiskOp, Honest, Policy};
@@ -304,6 +304,20 @@ fn a_read_a_checkpoint_a_repair_and_a_deletion_each_report_a_damaged_index_page(
         bench.rig.run();
         assert!(bench.rig.store.reclaim());
     });
+}
+
+#[test]
+fn a_merge_reports_a_damaged_index_page_and_a_join_drops_the_chunk() {
+    let mut rig = find_damaged_page("pg.1.0", |bench| {
+        // A merge into an empty chunk would read no page.
+        bench.push(UPPER);
+        bench.rig.refusals = Some(Vec::new());
+        bench.prepare_merge();
+    });
+    assert_eq!(rig.refusals, Some(vec![MergeRefusal::Lost]));
+    rig.submit(StoreOp::Join { pg: PG, meta: JoinMeta::default() });
+    rig.run();
+    assert_eq!(rig.store.versions(PG, CHUNK), Default::default());
 }
 
 #[test]
