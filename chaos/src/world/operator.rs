@@ -440,7 +440,7 @@ impl World {
                 ControlRequest::MoveAttachment { .. },
                 Err(ControlError::NotFound { .. } | ControlError::Attached { .. }),
             ) => {}
-            // A late copy of a request has unstretched the pool.
+            // A late copy of a request has unstretched the pool, or the OSDs that would take its copies are down.
             (ControlRequest::SiteChange(_), Err(ControlError::WrongState(_))) if self.phase != Phase::Setup => {}
             (ControlRequest::VolumeSetMode { names, mode }, Ok(_)) => self.on_mode_set(names, *mode),
             // A late copy of a request has attached it; or a PG has no primary.

@@ -5,11 +5,11 @@
 use super::MetadataNode;
 use super::balance::FULL_PARTS;
 use super::detector::Heard;
-use crate::state::{Command, Demand, Influx, Verdict};
+use crate::state::{Command, Demand, ReportedSpace, Verdict};
 use ashlar_types::control::{ControlError, ControlRequest, Provision, SpaceReport};
 use ashlar_types::mirror::{Mirror, MirrorAction};
 use ashlar_types::view::RESERVED_HEADROOM_BLOCKS;
-use ashlar_types::{BLOCK_BYTES, LayerId, Name, OsdId, format_bytes};
+use ashlar_types::{BLOCK_BYTES, LayerId, Name, OsdId};
 use std::collections::BTreeMap;
 
 impl MetadataNode {
@@ -74,37 +74,19 @@ impl MetadataNode {
                 let frozen = names.iter().filter(|name| state.is_frozen_by_mode(name, *mode));
                 return self.check_frozen_space("it becomes non-persistent", "", frozen);
             }
-            R::SiteChange(change) => {
-                return state.influx(change).iter().flatten().try_for_each(|influx| self.check_influx(influx));
-            }
+            R::SiteChange(change) => return state.check_influx(change, &self.reported_space()),
             _ => return Ok(()),
         };
         self.check_demand(&what, &demand, top)
     }
 
-    /// A move that cannot finish would fill the zone's OSDs, and so stop the writes of all their pools.
-    fn check_influx(&self, influx: &Influx) -> Result<(), ControlError> {
-        let pools = BTreeMap::from_iter(self.space_use(None)?.pools);
-        let bytes = |influx: &Influx| {
-            let used = pools[&influx.pool].used;
-            let written = (used.live + used.snapshots + used.shared) / influx.present.max(1) as u64;
-            (written + used.reserved / influx.planned.max(1) as u64) * influx.added as u64
-        };
-        let (needed, Influx { pool, zone, osds, .. }) = (bytes(influx), influx);
-        let competes = |other: &&Influx| other.pool != *pool && other.osds.iter().any(|osd| osds.contains(osd));
-        let claimed: u64 = self.state.pending_influx().iter().filter(competes).map(bytes).sum();
-        let room = osds.iter().map(|osd| {
-            let usage = self.detector.heard_of(osd.id).and_then(|heard| heard.usage).filter(|usage| usage.total > 0);
-            usage.map_or(osd.capacity, |usage| usage.free.saturating_sub(usage.unfilled + usage.total / FULL_PARTS))
+    fn reported_space(&self) -> BTreeMap<OsdId, ReportedSpace<'_>> {
+        let reports = self.detector.heard().filter_map(|(osd, heard)| {
+            let usage = heard.usage.filter(|usage| usage.total > 0 && !heard.has_more_layers)?;
+            let room = usage.free.saturating_sub(usage.unfilled + usage.total / FULL_PARTS);
+            Some((osd, ReportedSpace { room, layer_blocks: &heard.layers }))
         });
-        let room = room.fold(0, u64::saturating_add).saturating_sub(claimed);
-        if needed > room {
-            let [needed, room] = [needed, room].map(format_bytes);
-            return Err(ControlError::Limit(format!(
-                "the pool needs {needed} more in zone {zone}, which has room for {room}; add OSDs there, or delete data"
-            )));
-        }
-        Ok(())
+        reports.collect()
     }
 
     /// What reserved volumes have in their top layers they may overwrite, all of it.

@@ -17,62 +17,7 @@ const UNSTRETCHED_REPLICAS: u8 = 3;
 /// The zones of a stretched pool, each with the OSDs that it may use there.
 type SiteOsds<'a> = ([String; 2], [Vec<&'a OsdInfo>; 2]);
 
-/// The copies of PGs that a change adds to a zone.
-pub(crate) struct Influx<'a> {
-    pub(crate) pool: PoolId,
-    pub(crate) zone: String,
-    pub(crate) osds: Vec<&'a OsdInfo>,
-    pub(crate) added: usize,
-    /// In all zones, before the change.
-    pub(crate) present: usize,
-    /// What `present` will be when earlier moves have finished.
-    pub(crate) planned: usize,
-}
-
 impl ClusterState {
-    /// `None` for a change that moves nothing into a zone, or that the log refuses.
-    pub(crate) fn influx(&self, change: &SiteChange) -> Option<Vec<Influx<'_>>> {
-        let (pool, copies, targets) = match change {
-            SiteChange::Stretch { pool, zones, copies } => {
-                let (id, copies, (zones, osds)) = self.plan_stretch(pool, zones.clone(), *copies).ok()?;
-                if self.copies_per_site(id) == Some(copies) {
-                    return None;
-                }
-                (id, copies, zones.into_iter().zip(osds).collect())
-            }
-            SiteChange::Unstretch { pool, zone: Some(zone), replicas } => {
-                let id = self.pool_for_volume(Some(pool)).ok().filter(|id| self.is_stretched(*id))?;
-                let (scope, replicas) = self.plan_unstretch(id, Some(zone.clone()), *replicas).ok()?;
-                (id, replicas, vec![(zone.to_string(), self.osds_for(&scope).collect())])
-            }
-            _ => return None,
-        };
-        Some(self.influx_into(pool, copies, targets))
-    }
-
-    /// What the stretched pools still have to copy into their sites.
-    pub(crate) fn pending_influx(&self) -> Vec<Influx<'_>> {
-        let names = self.sites.pools.keys().map(|pool| &self.pools[pool].value.info.name);
-        let plans = names.filter_map(|name| self.plan_stretch(name, None, None).ok());
-        plans
-            .flat_map(|(pool, copies, (zones, osds))| {
-                self.influx_into(pool, copies, zones.into_iter().zip(osds).collect())
-            })
-            .collect()
-    }
-
-    fn influx_into<'a>(&self, pool: PoolId, copies: u8, targets: Vec<(String, Vec<&'a OsdInfo>)>) -> Vec<Influx<'a>> {
-        let planned = self.pgs.of_pool(pool).count() * usize::from(self.pools[&pool].value.info.replicas);
-        let present = self.pgs.of_pool(pool).map(|config| config.members.len()).sum();
-        let influx = targets.into_iter().map(|(zone, osds)| {
-            let ids: BTreeSet<OsdId> = osds.iter().map(|osd| osd.id).collect();
-            let held = self.pgs.of_pool(pool).map(|config| config.members.iter().filter(|id| ids.contains(id)).count());
-            let added = held.map(|held| usize::from(copies).saturating_sub(held)).sum();
-            Influx { pool, zone, osds, added, present, planned }
-        });
-        influx.collect()
-    }
-
     pub(super) fn site_change(&mut self, change: SiteChange) -> Outcome {
         match change {
             SiteChange::Stretch { pool, zones, copies } => self.stretch(&pool, zones, copies)?,
@@ -91,7 +36,7 @@ impl ClusterState {
     }
 
     /// Fills in the defaults, and returns the pool, its copies in each site, and the sites.
-    fn plan_stretch(
+    pub(super) fn plan_stretch(
         &self,
         name: &Name,
         zones: Option<[String; 2]>,
@@ -127,7 +72,7 @@ impl ClusterState {
         Ok((id, copies, (zones, osds)))
     }
 
-    fn copies_per_site(&self, pool: PoolId) -> Option<u8> {
+    pub(super) fn copies_per_site(&self, pool: PoolId) -> Option<u8> {
         self.is_stretched(pool).then(|| self.pools[&pool].value.info.replicas / 2)
     }
 
@@ -181,7 +126,7 @@ impl ClusterState {
         }
     }
 
-    fn plan_unstretch(
+    pub(super) fn plan_unstretch(
         &self,
         id: PoolId,
         zone: Option<Name>,

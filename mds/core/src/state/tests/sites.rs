@@ -1,7 +1,7 @@
 //! Stretched pools (R20 to R22). OSDs with odd ids are in zone a, and the others in zone b.
 
 use super::*;
-use crate::state::Influx;
+use crate::state::ReportedSpace;
 use ashlar_types::MdsId;
 use ashlar_types::layout::{FailureDomain, OsdChange, Scope};
 use ashlar_types::recovery::Fault;
@@ -128,18 +128,66 @@ fn a_rule_that_cannot_be_met_or_would_be_broken_is_refused() {
     }
 }
 
+/// Checks a change while each volume has 96 MiB of data, and the `reporting` OSDs have `mib` of room each.
+fn check_room(cluster: &Cluster, change: &SiteChange, reporting: &[u32], mib: u64) -> Result<(), ControlError> {
+    let state = &cluster.state;
+    let blocks_on = |osd: OsdId| {
+        let layers = state.volumes.values().map(|volume| {
+            let held = state.pgs.of_pool(volume.pool).filter(|config| config.is_member(osd)).count() as u64;
+            (volume.top, 96 * 256 * held / u64::from(state.pg_count(volume.pool)))
+        });
+        (osd, layers.collect())
+    };
+    let blocks: Vec<_> = reporting.iter().map(|osd| blocks_on(OsdId(*osd))).collect();
+    let reports = blocks.iter().map(|(osd, layer_blocks)| (*osd, ReportedSpace { room: mib << 20, layer_blocks }));
+    state.check_influx(change, &reports.collect())
+}
+
+fn assert_lacks(checked: Result<(), ControlError>, expected: &str) {
+    let refusal = checked.unwrap_err().to_string();
+    assert!(refusal.contains(expected), "{refusal}");
+}
+
+fn unstretch_into_a() -> SiteChange {
+    SiteChange::Unstretch { pool: name("p"), zone: Some(name("a")), replicas: Some(2) }
+}
+
 #[test]
-fn the_copies_of_a_stretch_count_as_pending_until_they_have_moved() {
-    let mut cluster = stretched(4, 1);
-    let added = |all: Vec<Influx>| Vec::from_iter(all.iter().map(|influx| influx.added));
-    let (more, pgs) =
-        (SiteChange::Stretch { pool: name("p"), zones: None, copies: Some(2) }, cluster.state.pg_count(POOL));
-    assert_eq!(added(cluster.state.influx(&more).unwrap()), [pgs as usize; 2]);
-    change(&mut cluster, more.clone()).unwrap();
-    assert!(cluster.state.influx(&more).is_none(), "a repetition needs no room");
-    assert_eq!(added(cluster.state.pending_influx()), [pgs as usize; 2]);
-    settle(&mut cluster);
-    assert_eq!(added(cluster.state.pending_influx()), [0, 0]);
+fn the_room_check_allows_for_osds_that_have_not_reported() {
+    for provision in [Provision::Thin, Provision::Lazy] {
+        let mut cluster = stretched(4, 1);
+        cluster.volume("v", 96 << 20).unwrap();
+        cluster.ask(ControlRequest::VolumeSet { name: name("v"), provision }).unwrap();
+        let unstretch = unstretch_into_a();
+        let with_all = check_room(&cluster, &unstretch, &[1, 2, 3, 4], 40);
+        assert_eq!(check_room(&cluster, &unstretch, &[1, 3], 50), Err(ControlError::Busy));
+        cluster.down(2);
+        cluster.down(4);
+        assert_eq!(check_room(&cluster, &unstretch, &[1, 3], 40), with_all);
+        assert_lacks(with_all, "more in zone a, which has room for 80MiB;");
+        assert_eq!(check_room(&cluster, &unstretch, &[1, 3], 50), Ok(()));
+        cluster.down(3);
+        assert_lacks(check_room(&cluster, &unstretch, &[1], 50), "room for 50MiB while osd.3 is down");
+    }
+}
+
+#[test]
+fn a_stretch_or_unstretch_claims_its_room_until_the_copies_have_moved() {
+    let two_each = |pool| SiteChange::Stretch { pool: name(pool), zones: None, copies: Some(2) };
+    for first in [two_each("p"), unstretch_into_a()] {
+        let mut cluster = stretched(4, 1);
+        cluster.volume("v", 96 << 20).unwrap();
+        cluster.pool("q", 2).unwrap();
+        let (pool, provision) = (Some(name("q")), Provision::Thin);
+        let create =
+            ControlRequest::VolumeCreate { name: name("w"), size: 96 << 20, pool, provision, wipe_freed: false };
+        cluster.ask(create).unwrap();
+        change(&mut cluster, first.clone()).unwrap();
+        assert_eq!(check_room(&cluster, &first, &[1, 2, 3, 4], 0), Ok(()), "a repetition needs no room");
+        assert_lacks(check_room(&cluster, &two_each("q"), &[1, 2, 3, 4], 70), "zone a, which has room for 44MiB");
+        settle(&mut cluster);
+        assert_eq!(check_room(&cluster, &two_each("q"), &[1, 2, 3, 4], 70), Ok(()));
+    }
 }
 
 #[test]
