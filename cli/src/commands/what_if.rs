@@ -83,7 +83,7 @@ async fn lose(
     let on_hosts = snapshot.monitor.daemons.iter().filter(|daemon| hosts.contains(&daemon.info.host));
     let nodes: Vec<_> = on_hosts.filter_map(|daemon| daemon.id.mds()).collect();
     snapshot.nodes.iter_mut().for_each(|node| node.heard &= !nodes.contains(&node.id));
-    snapshot.view.osds.values_mut().for_each(|osd| osd.up &= !hosts.contains(&osd.host));
+    stop_osds_outside(&mut snapshot.view, hosts, zones);
     let view = &snapshot.view;
     let started = view.osds.values().filter(|osd| osd.boot.0 != 0).map(|osd| osd.id);
     let osds: Vec<OsdId> = started.filter(|osd| zones.contains(&view.zone_of(*osd))).collect();
@@ -97,6 +97,14 @@ async fn lose(
     suppose.retain(|it| !matches!(it, Supposition::LoseHost(host) if has_only_metadata(host)));
     suppose.extend((!osds.is_empty()).then_some(Supposition::LoseOsds(osds)));
     Ok(Some(sites::loss(&snapshot, zones)))
+}
+
+/// Marks the hosts' OSDs down, except in `zones`: there, [`sites::loss`] would take that as proof that an unplaced
+/// metadata node has outlived the zone.
+fn stop_osds_outside(view: &mut ClusterView, hosts: &[String], zones: &[&str]) {
+    let outside: BTreeSet<OsdId> =
+        view.osds.keys().copied().filter(|osd| !zones.contains(&view.zone_of(*osd))).collect();
+    view.osds.values_mut().filter(|osd| outside.contains(&osd.id)).for_each(|osd| osd.up &= !hosts.contains(&osd.host));
 }
 
 /// The drives behind the disks of some OSDs and the caches of others.
@@ -187,6 +195,16 @@ mod tests {
     use crate::placement::tests::{PG, view};
     use ashlar_types::hardware::Hardware;
     use ashlar_types::layout::FailureDomain;
+
+    #[test]
+    fn a_lost_host_does_not_make_its_lost_zone_look_down_already() {
+        let mut view = view(&["a", "b"], 1, FailureDomain::Osd);
+        let zone = view.zone_of(OsdId(1)).to_owned();
+        for (lost, up) in [(zone.as_str(), [true, true]), ("other", [false, true])] {
+            stop_osds_outside(&mut view, &["a".into()], &[lost]);
+            assert_eq!(Vec::from_iter(view.osds.values().map(|osd| osd.up)), up);
+        }
+    }
 
     #[test]
     fn a_lost_drive_takes_the_osds_of_its_host_that_use_it() {
