@@ -49,7 +49,8 @@ pub async fn run(control: &Control, command: PoolCommand) -> Result<Output, CliE
             let encrypt = key::status(control).await?.pools.contains(&pool.name);
             let value = PoolDetailsJson { pool: pool_json(pool, &view), space: space::pool_space_json(&used), encrypt };
             let encrypts = if encrypt { "encrypts    new volumes\n" } else { "" };
-            Ok(Output::new(describe(pool, &view) + encrypts + &space::describe_pool(&used), value))
+            let space = space::describe_pool(&used, view.stretch(pool.id).is_some());
+            Ok(Output::new(describe(pool, &view) + encrypts + &space, value))
         }
         PoolCommand::Set(args) => set(control, args).await,
         PoolCommand::Stretch { name, rule, witness } => stretch::stretch(control, name, rule, witness).await,
@@ -182,7 +183,7 @@ async fn set(control: &Control, args: PoolSetArgs) -> Result<Output, CliError> {
     if let Some(over_commit) = changes.over_commit {
         let ratio = over_commit.map(|ratio| f64::from(ratio.0) / 100.0);
         said.push(match ratio {
-            Some(ratio) => format!("pool {name} may provision up to {ratio} times the capacity of its OSDs"),
+            Some(ratio) => format!("pool {name} may provision up to {ratio} times its capacity"),
             None => format!("pool {name} has no over-commit limit"),
         });
         json.over_commit = Some(ratio);

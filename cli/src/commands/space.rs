@@ -89,9 +89,10 @@ pub fn osd_json(usage: &OsdUsage) -> OsdSpaceJson {
     }
 }
 
-pub fn describe_pool(space: &PoolSpace) -> String {
+pub fn describe_pool(space: &PoolSpace, is_stretched: bool) -> String {
     let mut text = describe(&space.used);
-    let _ = writeln!(text, "capacity    {} on its OSDs, which other pools may share", format_bytes(space.capacity));
+    let basis = if is_stretched { "(twice its smaller site)" } else { "on its OSDs" };
+    let _ = writeln!(text, "capacity    {} {basis}, which other pools may share", format_bytes(space.capacity));
     let of =
         space.provisioned_max().map_or("no limit is set".to_owned(), |most| format!("{} at most", format_bytes(most)));
     let _ = writeln!(

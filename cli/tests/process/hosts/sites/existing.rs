@@ -167,6 +167,7 @@ fn a_pool_is_stretched_only_if_it_fits_and_a_replaced_host_stays_its_site() {
     let mut guest = sites.guest(EAST);
     served(&mut guest, "stretched");
     sites.wait_protected(EAST);
+    says(&sites.ok(EAST, "pool show default"), "(twice its smaller site)");
     says(&sites.fails(EAST, "host remove host-2"), "pool unstretch");
 
     sites.set_power([WEST], false);
