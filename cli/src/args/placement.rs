@@ -78,7 +78,7 @@ pub struct WhatIfArgs {
     /// Assume a new OSD; rack=R, zone=Z and class=C are optional; may be repeated
     #[arg(long, value_name = "host=H,size=SIZE", value_parser = new_osd)]
     pub add_osd: Vec<Supposition>,
-    /// Assume that a zone is lost, or all OSDs of a host; may be repeated
+    /// Assume that a zone or a host is lost, with its OSDs and metadata nodes; may be repeated
     #[arg(long, value_name = "ZONE|host=HOST", value_parser = lost)]
     lose: Vec<Lost>,
     /// Alternative spelling of --lose host=HOST
