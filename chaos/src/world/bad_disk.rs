@@ -61,6 +61,10 @@ pub(super) struct Trouble {
 }
 
 impl Trouble {
+    pub(super) fn is_about_to_fail(&self) -> bool {
+        !self.failing.is_empty()
+    }
+
     /// Another process begins; the disk is the same.
     pub(super) fn on_start(&mut self) {
         self.failing.clear();

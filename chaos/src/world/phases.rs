@@ -269,6 +269,10 @@ impl World {
             if !osd.is_mounted {
                 return Some(format!("{id} is still starting"));
             }
+            // It would stop during the last scrub, which then leaves its damage unread.
+            if osd.trouble.is_about_to_fail() {
+                return Some(format!("{id} awaits a disk operation that will fail"));
+            }
         }
         for config in self.truth.pgs.values() {
             if config.in_sync.len() != config.members.len() {
