@@ -10,7 +10,7 @@ fn stored_bytes(site: &Cluster, volume: &str) -> usize {
 
 #[test]
 fn a_pool_moves_to_an_erasure_code_with_all_its_history() {
-    let site = &Cluster::up(&["--osds", "3"]);
+    let site = &Cluster::up(&[]);
     let (mut db, mut snapshots) = (Model::create(site, "db", 13 * MIB + 512), Vec::new());
     for (round, name) in ["a", "b", "c"].into_iter().enumerate() {
         db.write(site, 3 * round * MIB + 512, 5 * MIB);
