@@ -182,8 +182,9 @@ async fn set(control: &Control, args: PoolSetArgs) -> Result<Output, CliError> {
     }
     if let Some(over_commit) = changes.over_commit {
         let ratio = over_commit.map(|ratio| f64::from(ratio.0) / 100.0);
+        let capacity = if view.stretch(pool.id).is_some() { "its capacity" } else { "the capacity of its OSDs" };
         said.push(match ratio {
-            Some(ratio) => format!("pool {name} may provision up to {ratio} times its capacity"),
+            Some(ratio) => format!("pool {name} may provision up to {ratio} times {capacity}"),
             None => format!("pool {name} has no over-commit limit"),
         });
         json.over_commit = Some(ratio);
