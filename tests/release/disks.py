@@ -5,7 +5,7 @@ import os
 import random
 
 from checks import eventually, require, require_same_bytes
-from cluster import Cluster
+from host import Host
 from nbd_client import MIB, NbdClient
 
 KIB = 1 << 10
@@ -15,19 +15,19 @@ SIZE = 9 * MIB
 SIZE_OPTION = ("--size", str(SIZE))
 
 
-def connect(cluster: Cluster, name: str) -> NbdClient:
+def connect(host: Host, name: str) -> NbdClient:
     """Retries, because a gateway that has just started may not know its attachments yet."""
 
     def attempt() -> NbdClient:
         try:
-            return NbdClient(cluster.nbd_port, name)
+            return NbdClient(host.nbd_port, name)
         except ConnectionError as error:
             raise AssertionError(f"the gateway does not serve {name}") from error
 
     return eventually(attempt)
 
 
-def scribble(cluster: Cluster, volume: str, before: bytes, seed: str) -> bytes:
+def scribble(host: Host, volume: str, before: bytes, seed: str) -> bytes:
     """Changes an attached volume that contains `before`, and returns its new contents."""
     generator, contents = random.Random(seed), bytearray(before)
     extents = [
@@ -38,7 +38,7 @@ def scribble(cluster: Cluster, volume: str, before: bytes, seed: str) -> bytes:
         *((generator.randrange(SIZE // (64 * KIB)) * 64 * KIB, 64 * KIB) for _ in range(6)),
         (SIZE - 4 * KIB, 4 * KIB),
     ]
-    with connect(cluster, volume) as disk:
+    with connect(host, volume) as disk:
         for offset, length in extents:
             data = generator.randbytes(length)
             disk.write(offset, data)
@@ -50,23 +50,23 @@ def scribble(cluster: Cluster, volume: str, before: bytes, seed: str) -> bytes:
     return bytes(contents)
 
 
-def scribble_detached(cluster: Cluster, volume: str, before: bytes, seed: str) -> bytes:
-    cluster.json("volume", "attach", volume)
-    contents = scribble(cluster, volume, before, seed)
-    cluster.json("volume", "detach", volume)
+def scribble_detached(host: Host, volume: str, before: bytes, seed: str) -> bytes:
+    host.json("volume", "attach", volume)
+    contents = scribble(host, volume, before, seed)
+    host.json("volume", "detach", volume)
     return contents
 
 
-def require_served(cluster: Cluster, name: str, expected: bytes) -> None:
+def require_served(host: Host, name: str, expected: bytes) -> None:
     """Compares an attached volume or snapshot over NBD."""
-    with connect(cluster, name) as disk:
+    with connect(host, name) as disk:
         require_same_bytes(name, disk.read_all(), expected)
 
 
-def require_exported(cluster: Cluster, name: str, expected: bytes, size: int = SIZE) -> None:
+def require_exported(host: Host, name: str, expected: bytes, size: int = SIZE) -> None:
     """Compares a detached volume or a snapshot of `size` bytes. An export skips holes, so 1 GiB is cheap."""
-    image = cluster.home / "export.raw"
-    cluster.json("volume", "export", name, str(image))
+    image = host.home / "export.raw"
+    host.json("volume", "export", name, str(image))
     require(image.stat().st_size == size, f"{name} has {image.stat().st_size} bytes instead of {size}")
     with image.open("rb", buffering=0) as file:
         require_same_bytes(name, file.read(len(expected)), expected)

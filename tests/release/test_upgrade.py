@@ -52,7 +52,7 @@ class UpgradeTest(unittest.TestCase):
             self.assertTrue(cluster.json("mds", "restore", "metadata.bak")["restored"])
             cluster.up()
             stored.verify()
-            finish_upgrade(cluster)
+            cluster.finish_upgrade()
             stored.continue_working()
             if not stored.mirrors:
                 # The release has no mirrors, so its volumes get one now, with a new cluster.
@@ -87,7 +87,7 @@ class UpgradeTest(unittest.TestCase):
                     if daemon in ("mds.1", "api"):
                         self.use_mirrors(stored)
                 self.assert_released_command_line_works(cluster)
-                finish_upgrade(cluster)
+                cluster.finish_upgrade()
                 # The disks are converted now, under writes, and each OSD has to open its own again.
                 for osd, how in zip(OSDS, cycle((signal.SIGKILL, signal.SIGTERM))):
                     wait_for_writes(writers)
@@ -167,13 +167,6 @@ def upgrade(cluster, daemon, writers, blocks):
     cluster.up()
     if daemon in METADATA_NODES:
         eventually(lambda: cluster.json("mds", "transfer-leader", daemon))
-
-
-def finish_upgrade(cluster):
-    # The request is refused until the leader has a heartbeat from every daemon.
-    eventually(lambda: cluster.json("upgrade", "finish"))
-    status = cluster.json("upgrade", "status")
-    require(status["level"] == status["newest"], f"the level was not raised: {status}")
 
 
 def reopen_converted_disks(stored):
