@@ -27,6 +27,8 @@ PRIVATE_MODULES |= {"socket_addr", "ip_addr", "unwind_safe", "iterator", "collec
 NAMED_CRATES = {"core", "alloc", "std", "bytes", "serde_core", "tokio"}
 """The types of other third-party crates are left to inference."""
 INSTANCES = {"IdSet": "IdSet<LayerId>", "T": "LayerId"}
+BOUNDED_INSTANCES = {"FromReply": "VolumeInfo"}
+"""The type for a function's own type parameter, by the parameter's bound."""
 
 
 class Program:
@@ -36,6 +38,7 @@ class Program:
         self.imports: dict[str, str] = {}
         self.implementors: dict[str, list[str]] = {}
         self.own = ""
+        self.parameters: dict[str, str] = {}
         for self.crate in crates:
             root = self.item(self.crate["root"])
             self.visit(root, root["name"])
@@ -93,7 +96,7 @@ class Program:
             case {"primitive": str(name)}:
                 return name
             case {"generic": name}:
-                return self.own if name == "Self" else INSTANCES[name]
+                return self.own if name == "Self" else (INSTANCES | self.parameters)[name]
             case {"resolved_path": path}:
                 return self.path(path)
             case {"borrowed_ref": reference}:
@@ -136,11 +139,13 @@ class Program:
         calls: dict[str, list[str]] = {}
         for item in map(self.item, numbers):
             if function := item["inner"].get("function"):
+                self.parameters = dict(own_parameters(function))
                 arguments = ", ".join(self.type(type_, is_argument=True) for _, type_ in function["sig"]["inputs"])
                 call = f"{item['name']}({arguments}) -> {self.type(function['sig']['output'])}"
                 calls.setdefault("awaits" if function["header"]["is_async"] else "calls", []).append(call)
             else:
                 yield f"let _: {self.type(item['inner']['assoc_const']['type'])} = {self.own}::{item['name']};"
+        self.parameters = {}
         yield from (f"{macro}!({self.own}: {', '.join(listed)});" for macro, listed in calls.items())
 
     def implementations(self, numbers: list[int]) -> Iterator[str]:
@@ -183,12 +188,22 @@ class Program:
                 yield f"impl {name} for Double {{ {' '.join(self.required_methods(methods))} }}"
                 self.own = f"dyn {name}"
                 yield from self.members(methods)
+            case {"function": {"sig": call, "header": {"is_async": False}}}:
+                arguments = (f"any::<{self.type(type_, is_argument=True)}>()" for _, type_ in call["inputs"])
+                yield f"let _: {self.type(call['output'])} = {name}({', '.join(arguments)});"
             case {"type_alias": {"type": type_}}:
                 yield f"let _: {self.type(type_)} = any::<{name}>();"
             case {"constant": {"type": type_}}:
                 yield f"let _: {self.type(type_)} = {name};"
             case _:
                 raise ValueError(f"unknown kind of item: {key}")
+
+
+def own_parameters(function: Json) -> Iterator[tuple[str, str]]:
+    for parameter in function["generics"]["params"]:
+        match parameter["kind"]:
+            case {"type": {"is_synthetic": False, "bounds": [{"trait_bound": {"trait": trait}}]}}:
+                yield parameter["name"], BOUNDED_INSTANCES[trait["path"]]
 
 
 def wrapped(line: str, indent: str = "") -> str:

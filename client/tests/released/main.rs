@@ -52,3 +52,5 @@ macro_rules! awaits {
 
 #[rustfmt::skip]
 mod v0_2;
+#[rustfmt::skip]
+mod v0_3;
