@@ -3,13 +3,16 @@
 import http.client
 import json
 import re
+import ssl
 from contextlib import closing
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
+from pathlib import Path
 from typing import Any
 
 from binaries import TIMEOUT_SECONDS
 from checks import eventually, require
 from cluster import Cluster
+from host import Host
 
 # This is the release's highest microversion.
 MICROVERSION = "volume 3.71"
@@ -26,12 +29,23 @@ class Response:
 class Api:
     port: int
     token: str = ""
+    # With a CA, the client uses HTTPS.
+    ca_file: Path | None = None
+    # The headers with which a browser continues its session.
+    session: tuple[tuple[str, str], ...] = ()
+
+    def _connect(self) -> http.client.HTTPConnection:
+        if not self.ca_file:
+            return http.client.HTTPConnection("127.0.0.1", self.port, timeout=TIMEOUT_SECONDS)
+        context = ssl.create_default_context(cafile=self.ca_file)
+        return http.client.HTTPSConnection("127.0.0.1", self.port, timeout=TIMEOUT_SECONDS, context=context)
 
     def send(self, method: str, path: str, body: Any = None, accept: str = "application/json") -> Response:
         headers = {"Accept": accept, "Content-Type": "application/json", "OpenStack-API-Version": MICROVERSION}
+        headers.update(self.session)
         if self.token:
             headers["X-Auth-Token"] = self.token
-        with closing(http.client.HTTPConnection("127.0.0.1", self.port, timeout=TIMEOUT_SECONDS)) as connection:
+        with closing(self._connect()) as connection:
             connection.request(method, path, None if body is None else json.dumps(body), headers)
             response = connection.getresponse()
             return Response(response.status, response.headers, response.read())
@@ -67,7 +81,14 @@ class Api:
     def sign_in(self, auth: Any) -> "Api":
         response = self.request_token(auth)
         require(response.status == 201, f"sign-in returned {response.status}: {response.body!r}")
-        return Api(self.port, response.headers["X-Subject-Token"])
+        return replace(self, token=response.headers["X-Subject-Token"])
+
+    def open_session(self, user: str, password: str) -> "Api":
+        """Signs in as the dashboard does. Unlike a token, a session can have cluster authority."""
+        response = self.send("POST", "/admin/v1/session", {"user": user, "password": password})
+        require(200 <= response.status < 300, f"sign-in returned {response.status}: {response.body!r}")
+        cookie = "; ".join(value.partition(";")[0] for value in response.headers.get_all("Set-Cookie", ()))
+        return replace(self, session=(("Cookie", cookie), ("X-CSRF-Token", json.loads(response.body)["csrf_token"])))
 
 
 def password_auth(user: str, password: str, project: str) -> Any:
@@ -84,8 +105,8 @@ def credential_auth(credential: str, secret: str) -> Any:
     return {"identity": {"methods": [method], method: {"id": credential, "secret": secret}}}
 
 
-def openrc(cluster: Cluster) -> dict[str, str]:
-    return dict(re.findall(r"^export (\w+)=(.*)$", (cluster.directory / "openrc").read_text(), re.MULTILINE))
+def openrc(host: Host) -> dict[str, str]:
+    return dict(re.findall(r"^export (\w+)=(.*)$", (host.directory / "openrc").read_text(), re.MULTILINE))
 
 
 def administrator(cluster: Cluster) -> Api:

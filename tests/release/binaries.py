@@ -47,13 +47,13 @@ def environment(home: Path, variables: Mapping[str, str] | None = None) -> dict[
 
 
 def run(
-    binary: Path, arguments: Sequence[str], home: Path, variables: Mapping[str, str] | None = None
+    binary: Path, arguments: Sequence[str], home: Path, variables: Mapping[str, str] | None = None, stdin: str = ""
 ) -> subprocess.CompletedProcess[str]:
     return subprocess.run(
         [str(binary), *arguments],
         env=environment(home, variables),
         cwd=home,
-        stdin=subprocess.DEVNULL,
+        input=stdin,
         capture_output=True,
         text=True,
         timeout=TIMEOUT_SECONDS,

@@ -20,8 +20,8 @@ def connect(host: Host, name: str) -> NbdClient:
 
     def attempt() -> NbdClient:
         try:
-            return NbdClient(host.nbd_port, name)
-        except ConnectionError as error:
+            return NbdClient(host.nbd_endpoint, name)
+        except (ConnectionError, FileNotFoundError) as error:
             raise AssertionError(f"the gateway does not serve {name}") from error
 
     return eventually(attempt)

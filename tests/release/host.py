@@ -27,6 +27,8 @@ class Host:
         self.directory = home / "cluster"
         self.binary = home / "ashlar"
         self.nbd_port = nbd_port
+        # Test data goes through this port, or through the gateway's Unix socket if its path is put here.
+        self.nbd_endpoint: int | Path = nbd_port
         # Every command gets these variables, and so do the daemons that it starts.
         self.variables = {"ASHLAR_CLUSTER": str(self.directory)}
         self._installed: dict[Path, os.stat_result] = {}
@@ -42,14 +44,21 @@ class Host:
         staged.replace(self.binary)
         self._installed[binary] = self.binary.stat()
 
-    def run(self, *arguments: str, **variables: str) -> subprocess.CompletedProcess[str]:
-        return binaries.run(self.binary, arguments, self.home, {**self.variables, **variables})
+    def run(self, *arguments: str, stdin: str = "", **variables: str) -> subprocess.CompletedProcess[str]:
+        return binaries.run(self.binary, arguments, self.home, {**self.variables, **variables}, stdin)
 
-    def json(self, *arguments: str, **variables: str) -> Any:
+    def json(self, *arguments: str, stdin: str = "", **variables: str) -> Any:
         """Runs a command that must succeed, and returns its `--json` output."""
-        result = self.run(*arguments, "--json", **variables)
+        result = self.run(*arguments, "--json", stdin=stdin, **variables)
         require(result.returncode == 0, f"`ashlar {' '.join(arguments)}` failed: {result.stderr}{result.stdout}")
         return json.loads(result.stdout)
+
+    def secret_file(self, name: str, secret: str) -> str:
+        """Writes a file that only its owner can read, and returns its path."""
+        path = self.home / name
+        path.touch(0o600)
+        path.write_text(f"{secret}\n")
+        return str(path)
 
     def finish_upgrade(self) -> None:
         # The request is refused until the leader has a heartbeat from every daemon.

@@ -2,6 +2,7 @@
 
 import socket
 import struct
+from pathlib import Path
 from typing import Self
 
 from binaries import TIMEOUT_SECONDS
@@ -23,10 +24,13 @@ class RequestError(AssertionError):
 class NbdClient:
     """Raises ConnectionError if the gateway closes the connection, and RequestError if a request fails."""
 
-    def __init__(self, port: int, export: str) -> None:
+    def __init__(self, endpoint: int | Path, export: str) -> None:
+        """`endpoint` is a port on loopback, or a Unix socket."""
         self._export = export
-        self._socket = socket.create_connection(("127.0.0.1", port), timeout=TIMEOUT_SECONDS)
+        self._socket = socket.socket(socket.AF_UNIX if isinstance(endpoint, Path) else socket.AF_INET)
         try:
+            self._socket.settimeout(TIMEOUT_SECONDS)
+            self._socket.connect(str(endpoint) if isinstance(endpoint, Path) else ("127.0.0.1", endpoint))
             require(self._receive(18).startswith(b"NBDMAGICIHAVEOPT"), "the gateway sent no NBD greeting")
             name = export.encode()
             header = struct.pack(">I8sII", FIXED_NEWSTYLE_AND_NO_ZEROES, b"IHAVEOPT", OPT_EXPORT_NAME, len(name))
