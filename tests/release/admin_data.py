@@ -2,7 +2,9 @@
 
 from typing import Any
 
-from api_client import administrator
+import binaries
+from api_client import Api, administrator, openrc
+from block_data import EC_POOL
 from checks import eventually, require_preserved
 from cluster import Cluster
 from disks import SIZE, require_exported, scribble_detached
@@ -46,3 +48,11 @@ class AdminData:
             require_exported(self._cluster, volume, self._snapshotted)
         self._call("POST", "/health/unmute", {"code": "OSD_DOWN", "subject": "osd.4"})
         require_preserved("`health mutes`", self._cluster.json("health", "mutes"), [])
+        if binaries.release_has("0.3.0"):
+            self._use_cluster_authority()
+
+    def _use_cluster_authority(self) -> None:
+        """Changing a pool needs the authority that the release gave to `admin`, which is checked at sign-in."""
+        session = Api(self._cluster.api_port).open_session("admin", openrc(self._cluster)["OS_PASSWORD"])
+        session.call("POST", f"{ROOT}/pools/{EC_POOL}/settings", {"retention": 600})
+        require_preserved("the pool", self._cluster.json("pool", "show", EC_POOL), {"space": {"bin_retention": 600}})

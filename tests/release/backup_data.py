@@ -7,34 +7,42 @@ from cluster import Cluster
 from disks import SIZE, SIZE_OPTION, connect, require_exported, scribble_detached
 
 SCHEDULES = ("snapshots", "backups", "metadata")
+BACKUP_PASSPHRASE = "the repository's passphrase"
 STORED_KEYS = ("id", "name", "action", "target", "every_seconds", "cron", "timezone", "keep", "volumes", "snapshots")
 
 
 class BackupData:
     """The constructor stores a full and an incremental backup with the installed binary."""
 
+    volume, repository = "saved", "repository"
+
     def __init__(self, cluster: Cluster) -> None:
         self._cluster = cluster
-        (cluster.home / "repository").mkdir()
-        cluster.json("volume", "create", "saved", *SIZE_OPTION)
-        self._contents = scribble_detached(cluster, "saved", bytes(SIZE), "saved")
+        (cluster.home / self.repository).mkdir()
+        self.options: tuple[str, ...] = ("--repository", str(cluster.home / self.repository))
+        self._create_volume_and_repository()
+        self._contents = scribble_detached(cluster, self.volume, bytes(SIZE), self.volume)
         self._backups: dict[str, bytes] = {}
         self._change_and_back_up()
         self._change_and_back_up()
         self._list = self._backup("list")
 
+    def _create_volume_and_repository(self) -> None:
+        """The first backup initialises a plain repository."""
+        self._cluster.json("volume", "create", self.volume, *SIZE_OPTION)
+
     def _backup(self, *arguments: str) -> Any:
-        return self._cluster.json("backup", *arguments, "--repository", str(self._cluster.home / "repository"))
+        return self._cluster.json("backup", *arguments, *self.options)
 
     def _change_and_back_up(self) -> Any:
         """Changes only the first block, so that an incremental backup stores less than the volume."""
         block = bytes([len(self._backups)]) * BLOCK
-        self._cluster.json("volume", "attach", "saved")
-        with connect(self._cluster, "saved") as disk:
+        self._cluster.json("volume", "attach", self.volume)
+        with connect(self._cluster, self.volume) as disk:
             disk.write(0, block)
-        self._cluster.json("volume", "detach", "saved")
+        self._cluster.json("volume", "detach", self.volume)
         self._contents = block + self._contents[BLOCK:]
-        report = self._backup("create", "saved", "--description", "of the release test")
+        report = self._backup("create", self.volume, "--description", "of the release test")
         self._backups[report["id"]] = self._contents
         return report
 
@@ -49,8 +57,35 @@ class BackupData:
         first, *others = self._backups
         self._backup("delete", first)
         for index, backup in enumerate(others):
-            self._backup("restore", backup, f"restored-{index}")
-            require_exported(self._cluster, f"restored-{index}", self._backups[backup])
+            self._backup("restore", backup, f"{self.volume}-{index}")
+            require_exported(self._cluster, f"{self.volume}-{index}", self._backups[backup])
+
+
+class EncryptedBackupData(BackupData):
+    """The same backups, of an encrypted volume in an encrypted repository."""
+
+    volume, repository = "secret", "encrypted-repository"
+
+    def _create_volume_and_repository(self) -> None:
+        self._cluster.json("volume", "create", self.volume, *SIZE_OPTION, "--encrypt")
+        self.passphrase_file = self._cluster.secret_file("backup-passphrase", BACKUP_PASSPHRASE)
+        self.options += ("--passphrase-file", self.passphrase_file)
+        self._backup("init", "--encrypt")
+
+    def verify(self) -> None:
+        super().verify()
+        repository = self.options[:2]
+        refused = self._cluster.run("backup", "list", *repository, ASHLAR_BACKUP_PASSPHRASE="a wrong passphrase")
+        require(refused.returncode == 1 and "passphrase" in refused.stderr, f"a wrong passphrase gives {refused}")
+
+    def continue_working(self) -> None:
+        """Changes the passphrase first, which rewrites the release's key file."""
+        changed = "the repository's next passphrase"
+        self._backup("passphrase", "change", "--new-passphrase-file", self._cluster.secret_file("changed", changed))
+        self._cluster.secret_file("backup-passphrase", changed)
+        super().continue_working()
+        restored = self._cluster.json("volume", "show", f"{self.volume}-0")
+        require_preserved("the restored volume", restored, {"encrypted": True})
 
 
 class ScheduleData:
@@ -75,7 +110,7 @@ class ScheduleData:
     def _only_copies(self) -> list[str]:
         """Returns the one copy that each schedule keeps. Fails while one is running."""
         cluster = self._cluster
-        states = [schedule["state"] for schedule in cluster.json("schedule", "list")]
+        states = [schedule["state"] for schedule in cluster.json("schedule", "list") if schedule["name"] in SCHEDULES]
         require(set(states) <= {"waiting", "paused"}, f"the schedules are {states}")
         copies = [
             [snapshot["name"] for snapshot in cluster.json("schedule", "show", "snapshots")["snapshots"]],

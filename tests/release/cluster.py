@@ -2,6 +2,7 @@
 
 import secrets
 import shutil
+import tomllib
 from collections.abc import Iterator
 from contextlib import AbstractContextManager, contextmanager
 from pathlib import Path
@@ -43,6 +44,11 @@ class Cluster(Host):
 
     def down(self) -> Any:
         return self.json("down", "--timeout", "60")
+
+    def disk_options(self, osd: str) -> list[str]:
+        """Returns the arguments with which `osd fsck` and `osd inspect` find an OSD's disk and its cache."""
+        config = tomllib.loads((self.directory / osd / "config.toml").read_text())
+        return [config["disk"], *(("--cache", config["cache"]) if "cache" in config else ())]
 
     def discard_metadata(self) -> None:
         """Leaves a single, empty metadata node, which is what `mds restore` starts from (docs/guide/recover.md)."""

@@ -41,15 +41,23 @@ class Mirror:
 
 
 class MirrorData:
-    """The constructor pairs the clusters with their installed binaries. `here` mirrors its `existing` volumes."""
+    """The constructor pairs the clusters with their installed binaries. `here` mirrors its `existing` volumes.
 
-    def __init__(self, here: Cluster, peer: Cluster, existing: dict[str, bytes] | None = None) -> None:
+    With `encrypts`, one new volume of `here` is encrypted, and so is its replica.
+    """
+
+    def __init__(
+        self, here: Cluster, peer: Cluster, existing: dict[str, bytes] | None = None, encrypts: bool = False
+    ) -> None:
         self._sites = here, peer
         for site in self._sites:
             site.up("--mirror-listen", f"127.0.0.1:{site.mirror_port}")
         self.pair(here, peer)
-        self.outgoing = Mirror("outgoing", here, peer, existing or _create_volumes(here, "sent-a", "sent-b"))
-        self.incoming = Mirror("incoming", peer, here, _create_volumes(peer, "received"))
+        self._encrypts = encrypts
+        options = ("--encrypt",) if encrypts else ()
+        sent = existing or _create_volume(here, "sent-a") | _create_volume(here, "sent-b", *options)
+        self.outgoing = Mirror("outgoing", here, peer, sent)
+        self.incoming = Mirror("incoming", peer, here, _create_volume(peer, "received"))
         self._reports = self._statuses()
 
     @staticmethod
@@ -81,9 +89,10 @@ class MirrorData:
         self.change()
         for site in self._sites:
             require(len(site.json("mirror", "verify", "--all")) == 2, "`mirror verify` has left out a mirror")
+            if self._encrypts:
+                require_preserved("sent-b", site.json("volume", "show", "sent-b"), {"encrypted": True})
 
 
-def _create_volumes(cluster: Cluster, *names: str) -> dict[str, bytes]:
-    for name in names:
-        cluster.json("volume", "create", name, *SIZE_OPTION)
-    return {name: scribble_detached(cluster, name, bytes(SIZE), name) for name in names}
+def _create_volume(cluster: Cluster, name: str, *options: str) -> dict[str, bytes]:
+    cluster.json("volume", "create", name, *SIZE_OPTION, *options)
+    return {name: scribble_detached(cluster, name, bytes(SIZE), name)}

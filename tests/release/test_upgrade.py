@@ -51,6 +51,8 @@ class UpgradeTest(unittest.TestCase):
             cluster.discard_metadata()
             self.assertTrue(cluster.json("mds", "restore", "metadata.bak")["restored"])
             cluster.up()
+            if stored.moves:
+                stored.moves.repeat_after_metadata_restore()
             stored.verify()
             cluster.finish_upgrade()
             stored.continue_working()
@@ -75,7 +77,7 @@ class UpgradeTest(unittest.TestCase):
                 self.use_mirrors(stored)
                 for step, daemon in enumerate(UPGRADE_ORDER):
                     wait_for_writes(writers)
-                    upgrade(cluster, daemon, writers, stored.blocks)
+                    upgrade(stored, daemon, writers)
                     for index, other in enumerate(UPGRADE_ORDER):
                         cluster.require_running(other, self.current if index <= step else self.released)
                     # A snapshot is a metadata change and an OSD barrier, both between mixed versions.
@@ -111,7 +113,7 @@ class UpgradeTest(unittest.TestCase):
         if not binaries.release_has("0.2.0"):
             self.skipTest("the release has no mirrors")
         with small_cluster(self.released) as old, small_cluster(self.current) as new:
-            mirrors = MirrorData(old, new)
+            mirrors = MirrorData(old, new, encrypts=binaries.release_has("0.3.0"))
             # The other version redeems the token this time.
             mirrors.pair(new, old, "--replace")
             mirrors.continue_working()
@@ -152,14 +154,20 @@ def wait_for_writes(writers):
         writer.wait_for_writes()
 
 
-def upgrade(cluster, daemon, writers, blocks):
+def upgrade(stored, daemon, writers):
     """Replaces one daemon as docs/guide/upgrade.md describes."""
+    cluster = stored.cluster
     if daemon == "gateway":
+        # The new gateway takes over one running migration. The other one stays paused until the level is raised.
+        if stored.moves:
+            stored.moves.past_cutover.resume()
         # This connection is idle during the restart, so the old gateway must hand it over to the new one.
         with NbdClient(cluster.nbd_port, "replicated") as disk:
             disk.read(0, 4096)
             cluster.json("gateway", "restart")
-            require_same_bytes("replicated", disk.read_all(), blocks.attached["replicated"])
+            require_same_bytes("replicated", disk.read_all(), stored.blocks.attached["replicated"])
+        if stored.moves:
+            stored.moves.past_cutover.finish()
         return
     cluster.stop(daemon)
     # An OSD misses these writes, and has to recover them from OSDs of both versions.
@@ -174,7 +182,7 @@ def reopen_converted_disks(stored):
     cluster.down()
     check_disks(cluster)
     for osd in OSDS:
-        slots = cluster.json("osd", "inspect", str(cluster.directory / osd / "disk"))["items"]
+        slots = cluster.json("osd", "inspect", *cluster.disk_options(osd))["items"]
         (current,) = (dict(slot["fields"]) for slot in slots if "(current)" in slot["title"])
         require(int(current["version"]) >= CONVERTED_SUPERBLOCK, f"the disk of {osd} was not converted: {current}")
     cluster.up()
@@ -185,4 +193,4 @@ def reopen_converted_disks(stored):
 
 def check_disks(cluster):
     for osd in OSDS:
-        cluster.json("osd", "fsck", str(cluster.directory / osd / "disk"))
+        cluster.json("osd", "fsck", *cluster.disk_options(osd))
