@@ -54,6 +54,15 @@ UNLISTED_SINCE_0_2 = [
     *(f"option ashlar schedule create --{alias}" for alias in ("volume", "time-zone", "keep")),
     *(f"accepts ashlar volume import --format={alias}" for alias in ("vpc", "tar")),
 ]
+UNLISTED_SINCE_0_3 = [
+    "command ashlar host rm",
+    "option ashlar protection --volume",
+    "accepts ashlar host add --roles=hypervisor",
+    "accepts ashlar what-if --lose=east",
+    "accepts ashlar schedule create --rate=none",
+    *(f"accepts ashlar volume {verb} --sector-size=4096" for verb in ("create", "set", "import")),
+]
+UNLISTED_BY_RELEASE = {"0.1.0": UNLISTED, "0.2.0": UNLISTED_SINCE_0_2, "0.3.0": UNLISTED_SINCE_0_3}
 
 
 class CommandLine:
@@ -67,7 +76,8 @@ class CommandLine:
             return set(compress(candidates, pool.map(self._has, candidates)))
 
     def discover(self) -> set[str]:
-        items = {*self._discover([]), *UNLISTED, *(UNLISTED_SINCE_0_2 if binaries.release_has("0.2.0") else ())}
+        unlisted = (listed for release, listed in UNLISTED_BY_RELEASE.items() if binaries.release_has(release))
+        items = set(self._discover([])).union(*unlisted)
         if rejected := items - self.supported(items):
             raise RuntimeError(f"the binary rejects these items: {sorted(rejected)}")
         return items

@@ -3,7 +3,10 @@
 import binaries
 from api_client import openrc
 from api_data import CREDENTIAL_NAME, PASSWORD, PROJECT, USER, ApiData
+from backup_data import BACKUP_PASSPHRASE
 from cluster import Cluster
+from encryption_data import METADATA_PASSPHRASE
+from released_cluster import ReleasedCluster
 
 # A command works without these variables, and fails if one of them has a wrong value.
 OPTIONAL = (
@@ -44,3 +47,21 @@ def collect(cluster: Cluster, data: ApiData) -> set[str]:
         wrong = f"http://127.0.0.1:{cluster.api_port}/wrong"
         names |= {name for name in OPTIONAL if not works({**by_name, name: wrong})}
     return {f"variable {name}" for name in names}
+
+
+def collect_passphrases(stored: ReleasedCluster) -> set[str]:
+    """Each of these commands fails without its passphrase."""
+    repository = str(stored.cluster.home / stored.encrypted_backups.repository)
+    probes = (
+        ("ASHLAR_BACKUP_PASSPHRASE", BACKUP_PASSPHRASE, ("backup", "passphrase", "check", "--repository", repository)),
+        (
+            "ASHLAR_METADATA_PASSPHRASE",
+            METADATA_PASSPHRASE,
+            ("mds", "verify-backup", stored.encryption.metadata_backup),
+        ),
+    )
+    return {
+        f"variable {name}"
+        for name, passphrase, command in probes
+        if stored.cluster.run(*command, **{name: passphrase}).returncode == 0
+    }

@@ -14,12 +14,16 @@ import config_keys
 import environment
 import json_tour
 import json_tour_0_2
+import json_tour_0_3
+import json_tour_sites
 import metric_names
 import routes
 from checks import eventually, require
-from cluster import Cluster, temporary_cluster
+from cluster import temporary_cluster
 from command_line import CommandLine
 from disks import connect
+from host import Host
+from joined_cluster import JoinedCluster
 from json_keys import Recorder
 from released_cluster import ReleasedCluster
 
@@ -48,27 +52,48 @@ def require_subset(released: Iterable[str], current: Iterable[str]) -> None:
 
 
 def collect_from_cluster(binary: Path, is_recording: bool = False) -> set[str]:
-    """Returns the routes, variables, JSON keys and metrics of the release's features, from a running cluster."""
+    """Returns the routes, variables, JSON keys and metrics of the release's features, from running clusters."""
+    items = _collect_from_sites(binary, is_recording) if binaries.release_has("0.3.0") else set()
     with temporary_cluster(binary) as cluster, ExitStack() as peers:
         record = Recorder(cluster)
         record.add("up", cluster.create())
         stored = ReleasedCluster(cluster, peers)
-        items = routes.collect(stored.api.admin) | environment.collect(cluster, stored.api)
+        items |= routes.collect(stored.api.admin) | environment.collect(cluster, stored.api)
         if binaries.release_has("0.2.0"):
-            items |= routes.collect_administration(stored.api.admin) | _collect_metrics(cluster, is_recording)
+            items |= routes.collect_administration(stored.api.admin)
+            expected = None if is_recording else recorded("metric") - _of_sites(recorded("metric"))
+            items |= _collect_metrics(cluster, "replicated", expected)
+        if binaries.release_has("0.3.0"):
+            items |= environment.collect_passphrases(stored)
+            json_tour_0_3.run(record, stored)
+        if binaries.release_has("0.2.0"):
             json_tour_0_2.run(record, stored.peer)
         json_tour.run(record, stored.blocks.iscsi)
         return items | record.items
 
 
-def _collect_metrics(cluster: Cluster, is_recording: bool) -> set[str]:
-    """Scrapes until all recorded metrics have appeared. An open connection adds those of its volume."""
-    deadline = time.monotonic() + (RECORDING_SECONDS if is_recording else binaries.TIMEOUT_SECONDS)
+def _collect_from_sites(binary: Path, is_recording: bool) -> set[str]:
+    """Returns the metrics of sites and the JSON keys that only a cluster of `init` and `join` has."""
+    with ExitStack() as stack:
+        cluster = JoinedCluster(binary, stack)
+        cluster.first.json("volume", "create", "open", "--size", "1MiB")
+        cluster.first.json("volume", "attach", "open", "--gateway", cluster.first.name)
+        expected = None if is_recording else _of_sites(recorded("metric"))
+        return _of_sites(_collect_metrics(cluster.first, "open", expected)) | json_tour_sites.run(cluster)
+
+
+def _of_sites(metrics: set[str]) -> set[str]:
+    return {item for item in metrics if " ashlar_site_" in item or " ashlar_witness_" in item}
+
+
+def _collect_metrics(host: Host, volume: str, expected: set[str] | None) -> set[str]:
+    """Scrapes until the expected metrics have appeared, or records. An open connection adds those of its volume."""
+    deadline = time.monotonic() + (RECORDING_SECONDS if expected is None else binaries.TIMEOUT_SECONDS)
     items: set[str] = set()
-    with connect(cluster, "replicated") as disk:
-        while time.monotonic() < deadline and (is_recording or not items >= recorded("metric")):
+    with connect(host, volume) as disk:
+        while time.monotonic() < deadline and (expected is None or not items >= expected):
             disk.write(0, disk.read(0, 4096))
-            items |= eventually(lambda: metric_names.collect(cluster))
+            items |= eventually(lambda: metric_names.collect(host))
             time.sleep(0.5)
     return items
 

@@ -8,12 +8,12 @@ from urllib.parse import urlsplit
 
 from binaries import TIMEOUT_SECONDS
 from checks import require
-from cluster import Cluster
+from host import Host
 
 
-def collect(cluster: Cluster) -> set[str]:
+def collect(host: Host) -> set[str]:
     """Finds the daemons as Prometheus does."""
-    discovery = re.search(r"http://[^\"]+/targets", json.dumps(cluster.json("metrics")))
+    discovery = re.search(r"http://[^\"]+/targets", json.dumps(host.json("metrics")))
     assert discovery, "`ashlar metrics` names no URL for service discovery"
     items = set()
     for group in json.loads(_get(discovery[0])):
