@@ -160,6 +160,14 @@ impl World {
             WorkerState::Free | WorkerState::Done => false,
         };
         match (request, result) {
+            // A gateway gives each new session the whole view. This worker asks for it again instead, and a reply to
+            // a request of its previous session has only the differences.
+            (R::ViewSince { revision } | R::OsdsUnreachable { revision, .. }, _)
+                if *revision > worker.process.revision =>
+            {
+                return self
+                    .trace(|| format!("worker {id} drops the changes since {revision}, which it does not have"));
+            }
             (_, Ok(ControlReply::View(view))) if purpose == Purpose::Watch => return self.on_worker_view(id, *view),
             _ if purpose == Purpose::Watch => return,
             (R::JobTake { .. }, Ok(ControlReply::JobTaken(Some((job, session))))) => {
@@ -323,5 +331,26 @@ impl World {
             worker.process.revision = view.revision;
             self.step_worker(id, ClientEvent::View(Arc::new(view)));
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::run::Options;
+    use ashlar_types::Revision;
+    use ashlar_types::view::ClusterView;
+
+    #[test]
+    fn a_new_session_does_not_take_a_late_difference_for_the_whole_view() {
+        let mut world = World::new(0, Options::default());
+        world.add_workers();
+        let mut revision_after_reply = |since| {
+            let view = Box::new(ClusterView { revision: Revision(9), ..ClusterView::default() });
+            let request = ControlRequest::ViewSince { revision: Revision(since) };
+            world.on_worker_answer(1, Purpose::Watch, &request, Ok(ControlReply::View(view)));
+            world.workers[&1].process.revision
+        };
+        assert_eq!([revision_after_reply(5), revision_after_reply(0)], [Revision(0), Revision(9)]);
     }
 }
