@@ -1,12 +1,12 @@
 //! The planted bugs: each is a [`Bug`] of the OSD core, or lies between the cores: between the
 //! metadata service and who asks it (chaos/src/world/planted.rs), or a gateway and its disk (chaos/src/world/shrink.rs). The simulator is tested by them.
-//! A package of its own, since the whole core is compiled here twice, honest and planted: the simulator and its unit tests share that.
+//! It is a package of its own because the core is compiled here, once for the simulator and its unit tests.
 
 mod machine;
 
 pub use machine::OsdMachine;
 
-use ashlar_osd_core::{Bug, Honest, Osd, OsdConfig, Policy};
+use ashlar_osd_core::{Bug, Osd, OsdConfig, Policy};
 use ashlar_types::Tick;
 use std::cell::Cell;
 use std::fmt;
@@ -113,15 +113,10 @@ impl Policy for Planted {
     }
 }
 
-/// An OSD core with the bug, or the honest one. All planted cores of a thread have the bug of the last.
+/// Returns an OSD core with the bug, if there is one. All cores of a thread have the bug of the last.
 pub fn new_machine(plant: Option<Plant>, config: OsdConfig, now: Tick) -> Box<dyn OsdMachine> {
-    match plant.and_then(bug_in_core) {
-        None => Box::new(Osd::<Honest>::new(config, now)),
-        bug => {
-            BUG.set(bug);
-            Box::new(Osd::<Planted>::new(config, now))
-        }
-    }
+    BUG.set(plant.and_then(bug_in_core));
+    Box::new(Osd::<Planted>::new(config, now))
 }
 
 impl Plant {
