@@ -1,7 +1,8 @@
 //! The tagged encoding of the control plane: MessagePack, with fields and variants identified by name.
 
-mod strict;
+mod reader;
 
+use reader::UnknownFields;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
@@ -25,12 +26,12 @@ pub fn append(mut bytes: Vec<u8>, value: &impl Serialize) -> Vec<u8> {
 
 /// Decodes a value, and refuses an unknown field at any depth: a node that skipped one would diverge from the others.
 pub fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, TaggedError> {
-    strict::decode(bytes)
+    reader::decode(bytes, UnknownFields::Refuse)
 }
 
 /// Decodes part of a reply and skips unknown fields, so that a client keeps working with a newer service.
 pub fn decode_known<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, TaggedError> {
-    rmp_serde::from_slice(bytes).map_err(|error| TaggedError::Malformed(error.to_string()))
+    reader::decode(bytes, UnknownFields::Skip)
 }
 
 /// For `#[serde(default, skip_serializing_if = "is_default")]`, the attribute of every added field.
@@ -99,6 +100,40 @@ mod tests {
         assert!(decode::<Vec<u64>>(&[0xdd, 0xff, 0xff, 0xff, 0xff]).is_err());
         let nested = |depth| encode(&(0..depth).fold(Tree::Leaf, |tree, _| Tree::Inner(Box::new(tree))));
         assert!(decode::<Tree>(&nested(32)).is_ok() && decode::<Tree>(&nested(33)).is_err());
+    }
+
+    #[derive(Debug, PartialEq, Serialize, Deserialize)]
+    struct Known {
+        last: u8,
+    }
+
+    #[derive(Serialize)]
+    struct Extended<T> {
+        added: T,
+        last: u8,
+    }
+
+    #[test]
+    fn an_unknown_field_of_any_kind_width_and_depth_is_skipped() {
+        fn check(added: impl Serialize) {
+            assert_eq!(decode_known(&encode(&Extended { added, last: 7 })), Ok(Known { last: 7 }));
+        }
+        for length in [0, 7, 8, 15, 16, 127, 128, u16::MAX] {
+            check(sample(length));
+            check(std::ffi::CString::new(vec![1; 2 * usize::from(length)]).expect("no zero"));
+        }
+        check((0..64).map(|shift| (1u64 << shift, i64::MIN >> shift, 0.5f32, false)).collect::<Vec<_>>());
+        check((0..100).fold(Tree::Leaf, |tree, _| Tree::Inner(Box::new(tree))));
+    }
+
+    #[test]
+    fn a_truncated_or_endless_unknown_field_is_refused() {
+        let bytes = encode(&Extended { added: sample(20), last: 7 });
+        assert!((0..bytes.len()).all(|length| decode_known::<Known>(&bytes[..length]).is_err()));
+        let start = [0x81, 0xa1, b'x'];
+        for value in [&[0xdf, 0xff, 0xff, 0xff, 0xff][..], &[0xdb, 0xff, 0xff, 0xff, 0xff], &[0x91; 100_000], &[0xc1]] {
+            assert!(decode_known::<Known>(&[&start, value].concat()).is_err());
+        }
     }
 
     #[test]

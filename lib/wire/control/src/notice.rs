@@ -36,7 +36,6 @@ impl LockoutNotice {
     pub async fn receive(stream: impl AsyncRead + Unpin) -> io::Result<LockoutNotice> {
         let mut bytes = Vec::new();
         stream.take(BYTES_MAX).read_to_end(&mut bytes).await?;
-        // The strict decoder does not descend into unknown fields, which a sender could nest deeply.
         tagged::decode(bytes.strip_prefix(&[Self::FIRST_BYTE]).unwrap_or_default()).map_err(io::Error::other)
     }
 }

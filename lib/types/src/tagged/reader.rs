@@ -1,6 +1,6 @@
-//! Reads what `rmp_serde` writes, and refuses unknown fields in every type.
+//! Reads what `rmp_serde` writes, and refuses or skips unknown fields in every type.
 //!
-//! `rmp_serde` skips unknown fields, and `serde_ignored`, which reports them, fails on maps whose keys are structures.
+//! `rmp_serde` always skips unknown fields, and `serde_ignored`, which reports them, fails on maps whose keys are structures.
 //! This reader also expects one kind of value for each type, so it compiles to much less code. Untagged enums and
 //! flattened fields are therefore not supported.
 
@@ -21,8 +21,15 @@ impl de::Error for TaggedError {
     }
 }
 
-pub(super) fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T> {
-    let mut reader = Reader { rest: bytes, depth: 0, last_name: &[] };
+/// A value rather than a type parameter, so that each message's decoder is compiled once.
+#[derive(Clone, Copy)]
+pub(super) enum UnknownFields {
+    Refuse,
+    Skip,
+}
+
+pub(super) fn decode<T: DeserializeOwned>(bytes: &[u8], unknown_fields: UnknownFields) -> Result<T> {
+    let mut reader = Reader { rest: bytes, depth: 0, last_name: &[], unknown_fields };
     let value = T::deserialize(&mut reader)?;
     if reader.rest.is_empty() { Ok(value) } else { Err(reader.expected("the end")) }
 }
@@ -40,6 +47,7 @@ struct Reader<'de> {
     rest: &'de [u8],
     depth: usize,
     last_name: &'de [u8],
+    unknown_fields: UnknownFields,
 }
 
 impl<'de> Reader<'de> {
@@ -75,7 +83,39 @@ impl<'de> Reader<'de> {
             (Kind::Map, 0xde..=0xdf) => 2 << (marker - 0xde),
             _ => return Err(self.expected("another kind of value")),
         };
+        self.number(width)
+    }
+
+    fn number(&mut self, width: u64) -> Result<u64> {
         Ok(self.take(width)?.iter().fold(0, |number, byte| number << 8 | u64::from(*byte)))
+    }
+
+    /// Skips the value of an unknown field, or refuses it. It counts nested values instead of recursing into them.
+    fn on_unknown_field(&mut self) -> Result<()> {
+        if matches!(self.unknown_fields, UnknownFields::Refuse) {
+            return Err(TaggedError::UnknownField(self.shown_name()));
+        }
+        let mut left = 1u64;
+        while left > 0 {
+            let marker = self.take(1)?[0];
+            let (bytes, values) = match marker {
+                0x00..=0x7f | NIL | 0xc2..=0xc3 | 0xe0..=0xff => (0, 0),
+                0x80..=0x8f => (0, 2 * u64::from(marker & 0x0f)),
+                0x90..=0x9f => (0, u64::from(marker & 0x0f)),
+                0xa0..=0xbf => (u64::from(marker & 0x1f), 0),
+                0xc4..=0xc6 => (self.number(1 << (marker - 0xc4))?, 0),
+                0xca..=0xcb => (4 << (marker - 0xca), 0),
+                0xcc..=0xd3 => (1 << (marker & 0x03), 0),
+                0xd9..=0xdb => (self.number(1 << (marker - 0xd9))?, 0),
+                0xdc..=0xdd => (0, self.number(2 << (marker - 0xdc))?),
+                0xde..=0xdf => (0, 2 * self.number(2 << (marker - 0xde))?),
+                // Ashlar writes no extension types.
+                0xc1 | 0xc7..=0xc9 | 0xd4..=0xd8 => return Err(self.expected("another kind of value")),
+            };
+            self.take(bytes)?;
+            left = (left - 1).saturating_add(values);
+        }
+        Ok(())
     }
 
     fn bytes(&mut self, kind: Kind) -> Result<&'de [u8]> {
@@ -142,8 +182,9 @@ impl<'de> de::Deserializer<'de> for &mut Reader<'de> {
     }
 
     /// Derived code calls this for the value of a field that it does not know.
-    fn deserialize_ignored_any<V: Visitor<'de>>(self, _: V) -> Result<V::Value> {
-        Err(TaggedError::UnknownField(self.shown_name()))
+    fn deserialize_ignored_any<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value> {
+        self.on_unknown_field()?;
+        visitor.visit_unit()
     }
 
     fn deserialize_any<V: Visitor<'de>>(self, _: V) -> Result<V::Value> {
