@@ -91,3 +91,9 @@ pub use window::{DailyWindow, WindowError};
 
 /// The version of the product, as `ashlar --version` prints it.
 pub const VERSION: &str = "0.3.0";
+
+/// The result of a large asynchronous function that other crates call.
+///
+/// An `async fn` is compiled again, with all that it awaits, in each crate that awaits it. A function that returns this
+/// is compiled once, in its own crate and with that crate's optimisation.
+pub type BoxFuture<'a, T> = std::pin::Pin<Box<dyn Future<Output = T> + Send + 'a>>;

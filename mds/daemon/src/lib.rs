@@ -37,6 +37,7 @@ pub use store::StoreError;
 
 use ashlar_mds_core::node::{MetadataNode, NodeError};
 use ashlar_trust::plan::Bootstrap;
+use ashlar_types::BoxFuture;
 use ashlar_wire_control::proto::control_server::ControlServer;
 use ashlar_wire_control::proto::enrolment_server::EnrolmentServer;
 use ashlar_wire_control::proto::raft_transport_server::RaftTransportServer;
@@ -45,7 +46,6 @@ use enrolment::{EnrolmentService, Keys};
 use std::io;
 use std::net::SocketAddr;
 use std::path::Path;
-use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio_stream::wrappers::ReceiverStream;
@@ -116,15 +116,16 @@ fn settings_and_keys(config: &MdsConfig) -> Result<(config::Settings, Option<Key
     Ok((settings, keys))
 }
 
-type Boxed<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;
-
-/// So the gRPC server is compiled here, once, and not by each caller with that one's optimisation.
 #[inline(never)]
-fn serve_boxed(config: MdsConfig, may_create: bool, shutdown: Boxed<'_, ()>) -> Boxed<'_, Result<(), MdsError>> {
+fn serve_boxed(
+    config: MdsConfig,
+    may_create: bool,
+    shutdown: BoxFuture<'_, ()>,
+) -> BoxFuture<'_, Result<(), MdsError>> {
     Box::pin(serve(config, may_create, shutdown))
 }
 
-async fn serve(config: MdsConfig, may_create: bool, shutdown: Boxed<'_, ()>) -> Result<(), MdsError> {
+async fn serve(config: MdsConfig, may_create: bool, shutdown: BoxFuture<'_, ()>) -> Result<(), MdsError> {
     let (mut settings, keys) = settings_and_keys(&config)?;
     settings.may_create = may_create;
     let credentials = keys.as_ref().map(|keys| keys.credentials.clone());

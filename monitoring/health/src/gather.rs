@@ -8,7 +8,7 @@ use ashlar_types::control::{ControlReply as Reply, ControlRequest as Request, Se
 use ashlar_types::encryption::EncryptionRequest;
 use ashlar_types::monitoring::MonitorStatus;
 use ashlar_types::view::ClusterView;
-use ashlar_types::{Level, Revision};
+use ashlar_types::{BoxFuture, Level, Revision};
 use ashlar_wire_control::{ControlClient, ControlClientError, FromReply, if_understood, records};
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
@@ -26,12 +26,12 @@ pub async fn check(client: &ControlClient, timeout: Duration) -> Result<Report, 
 }
 
 /// `timeout` applies to each request.
-pub async fn gather(
-    client: &ControlClient,
+pub fn gather<'a>(
+    client: &'a ControlClient,
     timeout: Duration,
-    cache: &ProtectionCache,
-) -> Result<Snapshot, ControlClientError> {
-    gather_with(|request| client.request_within(request, timeout), cache).await
+    cache: &'a ProtectionCache,
+) -> BoxFuture<'a, Result<Snapshot, ControlClientError>> {
+    Box::pin(async move { gather_with(|request| client.request_within(request, timeout), cache).await })
 }
 
 /// Like [`gather`], for a caller that has its own way to the leader.

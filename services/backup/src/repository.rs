@@ -29,8 +29,8 @@ pub(crate) use cipher::Cipher;
 
 use crate::manifest::{Hash, Manifest, ManifestError, PIECE_BYTES, decode_page, page_len};
 use crate::record::RecordError;
-use ashlar_types::Name;
 use ashlar_types::control::VolumeInfo;
+use ashlar_types::{BoxFuture, Name};
 use bytes::Bytes;
 use key_file::Encryption;
 use object_store::local::LocalFileSystem;
@@ -287,14 +287,21 @@ impl Repository {
         Ok(written.version.is_some_and(|version| version != "null"))
     }
 
-    pub async fn get(&self, volume_id: &str, shelf: Shelf, hash: Hash) -> Result<Bytes, RepositoryError> {
-        let (cipher, path) = (self.cipher().await?, self.path(volume_id, shelf, hash));
-        let bytes_max = if shelf == Shelf::Manifests { MANIFEST_BYTES_MAX } else { PIECE_BYTES };
-        let content = cipher.open(&path, self.read(&path, cipher.stored_len(bytes_max)).await?).await?;
-        match self.hash(&cipher, volume_id, shelf, &content) == hash {
-            true => Ok(content),
-            false => Err(RepositoryError::Damaged { path: path.to_string() }),
-        }
+    pub fn get<'a>(
+        &'a self,
+        volume_id: &'a str,
+        shelf: Shelf,
+        hash: Hash,
+    ) -> BoxFuture<'a, Result<Bytes, RepositoryError>> {
+        Box::pin(async move {
+            let (cipher, path) = (self.cipher().await?, self.path(volume_id, shelf, hash));
+            let bytes_max = if shelf == Shelf::Manifests { MANIFEST_BYTES_MAX } else { PIECE_BYTES };
+            let content = cipher.open(&path, self.read(&path, cipher.stored_len(bytes_max)).await?).await?;
+            match self.hash(&cipher, volume_id, shelf, &content) == hash {
+                true => Ok(content),
+                false => Err(RepositoryError::Damaged { path: path.to_string() }),
+            }
+        })
     }
 
     async fn read(&self, path: &Path, bytes_max: usize) -> Result<Bytes, RepositoryError> {

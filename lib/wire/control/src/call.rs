@@ -4,11 +4,10 @@ use crate::records::Changed;
 use crate::{ControlClient, ControlClientError, ProtoError};
 use ashlar_types::control::{self, ControlError, ControlReply, ControlRequest};
 use ashlar_types::encryption::{self, EncryptionReply};
-use ashlar_types::{ClusterId, OsdId, PgId};
+use ashlar_types::{BoxFuture, ClusterId, OsdId, PgId};
 use ashlar_types::{audit, daemon, job, layout, mirror, monitoring, operations, perf, records, recovery, view, wipe};
-use std::pin::Pin;
 
-pub type ReplyFuture<'a> = Pin<Box<dyn Future<Output = Result<ControlReply, ControlClientError>> + Send + 'a>>;
+pub type ReplyFuture<'a> = BoxFuture<'a, Result<ControlReply, ControlClientError>>;
 
 /// A way to the metadata service: a [`ControlClient`], a wrapper with its own timeout, or a test's state machine.
 pub trait MetadataService: Send + Sync + 'static {
@@ -17,7 +16,7 @@ pub trait MetadataService: Send + Sync + 'static {
 
 impl MetadataService for ControlClient {
     fn request(&self, request: ControlRequest) -> ReplyFuture<'_> {
-        Box::pin(ControlClient::request(self, request))
+        ControlClient::request(self, request)
     }
 }
 
@@ -31,8 +30,7 @@ impl dyn MetadataService {
 impl ControlClient {
     /// Sends a request and unpacks its reply.
     pub async fn call<T: FromReply>(&self, request: ControlRequest) -> Result<T, ControlClientError> {
-        // The boxed future keeps the large retry loop out of every caller's own future.
-        T::from_reply(MetadataService::request(self, request).await?)
+        T::from_reply(self.request(request).await?)
     }
 }
 

@@ -2,6 +2,7 @@
 
 use crate::resolver;
 use ashlar_trust::{Credentials, Distrust, JoinToken, Role, TrustError, server_name, unix_now};
+use ashlar_types::BoxFuture;
 use hyper_util::rt::TokioIo;
 use socket2::SockRef;
 use std::io;
@@ -53,42 +54,44 @@ pub enum Untrusted {
     Rejected(String),
 }
 
-pub async fn dial(address: &str, security: &Security) -> Result<Channel, DialError> {
-    let endpoint = endpoint(address).ok_or(DialError::Address)?;
-    let config = match security {
-        Security::Plaintext => {
-            let address = address.to_owned();
-            let connector = tower::service_fn(move |_| {
-                let address = address.clone();
-                async move { connect(&address).await.map(TokioIo::new) }
-            });
-            return endpoint.connect_with_connector(connector).await.map_err(network);
-        }
-        Security::Joining(token) => token.client_config(),
-        Security::Member(credentials) => {
-            // The node would refuse it too, but TLS has no words for why.
-            credentials.check_time(unix_now()).map_err(Untrusted::Own)?;
-            credentials.client_config(Role::Mds)
-        }
-    };
-    // The first handshake is made here, where its error keeps its type; tonic makes the later ones when the connection has broken.
-    let first = tokio::time::timeout(CONNECT_LIMIT, handshake(address, config.clone())).await.map_err(network)?;
-    let mut first = Some(first.map_err(classify)?);
-    let (address, security) = (address.to_owned(), security.clone());
-    let connector = tower::service_fn(move |_| {
-        let (first, address) = (first.take(), address.clone());
-        let config = match &security {
-            Security::Member(credentials) => credentials.client_config(Role::Mds),
-            _ => config.clone(),
-        };
-        async move {
-            match first {
-                Some(stream) => Ok(TokioIo::new(stream)),
-                None => handshake(&address, config).await.map(TokioIo::new),
+pub fn dial<'a>(address: &'a str, security: &'a Security) -> BoxFuture<'a, Result<Channel, DialError>> {
+    Box::pin(async move {
+        let endpoint = endpoint(address).ok_or(DialError::Address)?;
+        let config = match security {
+            Security::Plaintext => {
+                let address = address.to_owned();
+                let connector = tower::service_fn(move |_| {
+                    let address = address.clone();
+                    async move { connect(&address).await.map(TokioIo::new) }
+                });
+                return endpoint.connect_with_connector(connector).await.map_err(network);
             }
-        }
-    });
-    endpoint.connect_with_connector(connector).await.map_err(network)
+            Security::Joining(token) => token.client_config(),
+            Security::Member(credentials) => {
+                // The node would refuse it too, but TLS has no words for why.
+                credentials.check_time(unix_now()).map_err(Untrusted::Own)?;
+                credentials.client_config(Role::Mds)
+            }
+        };
+        // The first handshake is made here, where its error keeps its type; tonic makes the later ones when the connection has broken.
+        let first = tokio::time::timeout(CONNECT_LIMIT, handshake(address, config.clone())).await.map_err(network)?;
+        let mut first = Some(first.map_err(classify)?);
+        let (address, security) = (address.to_owned(), security.clone());
+        let connector = tower::service_fn(move |_| {
+            let (first, address) = (first.take(), address.clone());
+            let config = match &security {
+                Security::Member(credentials) => credentials.client_config(Role::Mds),
+                _ => config.clone(),
+            };
+            async move {
+                match first {
+                    Some(stream) => Ok(TokioIo::new(stream)),
+                    None => handshake(&address, config).await.map(TokioIo::new),
+                }
+            }
+        });
+        endpoint.connect_with_connector(connector).await.map_err(network)
+    })
 }
 
 async fn handshake(address: &str, config: Arc<rustls::ClientConfig>) -> io::Result<TlsStream<TcpStream>> {

@@ -1,9 +1,9 @@
 //! Reads and changes the records of the metadata service (`ashlar_types::records`), as bytes or as JSON documents.
 
 use crate::{ControlClientError, MetadataService};
-use ashlar_types::Revision;
 use ashlar_types::control::{ControlReply, ControlRequest};
 use ashlar_types::records::{Condition, Record, RecordKey, RecordKeyError, RecordsChange, RecordsDelta};
+use ashlar_types::{BoxFuture, Revision};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
@@ -56,15 +56,23 @@ pub async fn scan<E, F: Future<Output = Result<RecordsDelta, E>>>(
 }
 
 /// Collects what [`scan`] visits.
-pub async fn list(service: &dyn MetadataService, prefix: &str) -> Result<(Revision, Vec<Record>), ControlClientError> {
-    let mut found = Vec::new();
-    let since = scan(|request| service.call(request), prefix, |record| found.push(record)).await?;
-    Ok((since, found))
+pub fn list<'a>(
+    service: &'a dyn MetadataService,
+    prefix: &'a str,
+) -> BoxFuture<'a, Result<(Revision, Vec<Record>), ControlClientError>> {
+    Box::pin(async move {
+        let mut found = Vec::new();
+        let since = scan(|request| service.call(request), prefix, |record| found.push(record)).await?;
+        Ok((since, found))
+    })
 }
 
 /// Returns the record with exactly this key.
-pub async fn get(service: &dyn MetadataService, key: &str) -> Result<Option<Record>, ControlClientError> {
-    get_with(|request| service.call(request), key).await
+pub fn get<'a>(
+    service: &'a dyn MetadataService,
+    key: &'a str,
+) -> BoxFuture<'a, Result<Option<Record>, ControlClientError>> {
+    Box::pin(async move { get_with(|request| service.call(request), key).await })
 }
 
 /// Like [`get`], for a caller that has its own way to the leader.
@@ -121,8 +129,11 @@ pub fn put<T: Serialize>(at: &str, present: Option<Revision>, value: &T) -> Resu
 }
 
 /// Commits a transaction.
-pub async fn change(service: &dyn MetadataService, change: RecordsChange) -> Result<Changed, ControlClientError> {
-    service.call(ControlRequest::RecordsChange(Box::new(change))).await
+pub fn change(
+    service: &dyn MetadataService,
+    change: RecordsChange,
+) -> BoxFuture<'_, Result<Changed, ControlClientError>> {
+    Box::pin(async move { service.call(ControlRequest::RecordsChange(Box::new(change))).await })
 }
 
 #[cfg(test)]

@@ -4,6 +4,7 @@
 //! A lookup goes on when its caller gives up, and its result serves the next attempt. The last good result is used at once while a new
 //! lookup runs, and is kept if that fails. Each name has at most one lookup in flight.
 
+use ashlar_types::BoxFuture;
 use std::collections::BTreeMap;
 use std::io;
 use std::net::{SocketAddr, ToSocketAddrs};
@@ -15,8 +16,8 @@ pub(crate) static SYSTEM: LazyLock<Resolver> =
     LazyLock::new(|| Resolver::new(|address| Ok(address.to_socket_addrs()?.collect())));
 
 /// Resolves `HOST:PORT` with the process's resolver. It waits only for a name that has never been resolved.
-pub async fn resolve(address: &str) -> io::Result<Vec<SocketAddr>> {
-    SYSTEM.resolve(address).await
+pub fn resolve(address: &str) -> BoxFuture<'_, io::Result<Vec<SocketAddr>>> {
+    Box::pin(SYSTEM.resolve(address))
 }
 
 /// Far more names than a cluster has nodes. Beyond it, names that are not being looked up are forgotten.

@@ -5,8 +5,8 @@
 use super::{Backups, if_found};
 use crate::manifest::Hash;
 use crate::{BackupError, BackupInfo, BaseCutoff};
-use ashlar_types::Name;
 use ashlar_types::control::{ControlRequest, Provision, SnapshotInfo, VolumeInfo};
+use ashlar_types::{BoxFuture, Name};
 use std::cmp::Reverse;
 
 const PREFIX: &str = "backup-base-";
@@ -72,19 +72,21 @@ impl Backups {
     }
 
     /// Deletes the snapshots that killed and deleted backups have left on any volume, and returns their number.
-    pub async fn prune_snapshots(&self) -> Result<usize, BackupError> {
-        // In the wrong repository, no base has a record.
-        self.check_repository().await?;
-        let mut snapshots: Vec<SnapshotInfo> = self.call(ControlRequest::SnapshotList { volume: None }).await?;
-        snapshots.retain(|snapshot| is_base_snapshot(&snapshot.name));
-        snapshots.dedup_by_key(|snapshot| snapshot.volume);
-        let mut count = 0;
-        for snapshot in snapshots {
-            if let Some(volume) = if_found(self.volume(&snapshot.volume_name).await)? {
-                count += if_found(self.prune_snapshots_of(&volume).await)?.unwrap_or(0);
+    pub fn prune_snapshots(&self) -> BoxFuture<'_, Result<usize, BackupError>> {
+        Box::pin(async move {
+            // In the wrong repository, no base has a record.
+            self.check_repository().await?;
+            let mut snapshots: Vec<SnapshotInfo> = self.call(ControlRequest::SnapshotList { volume: None }).await?;
+            snapshots.retain(|snapshot| is_base_snapshot(&snapshot.name));
+            snapshots.dedup_by_key(|snapshot| snapshot.volume);
+            let mut count = 0;
+            for snapshot in snapshots {
+                if let Some(volume) = if_found(self.volume(&snapshot.volume_name).await)? {
+                    count += if_found(self.prune_snapshots_of(&volume).await)?.unwrap_or(0);
+                }
             }
-        }
-        Ok(count)
+            Ok(count)
+        })
     }
 
     pub(super) async fn prune_snapshots_of(&self, volume: &VolumeInfo) -> Result<usize, BackupError> {

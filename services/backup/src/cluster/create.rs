@@ -11,7 +11,7 @@ use crate::{
 };
 use ashlar_client::{Cluster, SnapshotReader};
 use ashlar_types::control::{SnapshotInfo, VolumeInfo};
-use ashlar_types::{DiskName, Name};
+use ashlar_types::{BoxFuture, DiskName, Name};
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CreateRequest {
@@ -78,16 +78,23 @@ struct Creation<'a> {
 }
 
 impl Backups {
-    pub async fn create(&self, request: &CreateRequest, task: &Task) -> Result<Created, BackupError> {
-        let cluster = self.connect().await?;
-        let volume = self.volume(&request.source.volume).await?;
-        let directory = self.directory(&volume).await?;
-        let mut creation = Creation { backups: self, request, task, cluster, volume, directory, own_snapshot: None };
-        let result = Box::pin(creation.run()).await;
-        if let Err(error) = creation.clean_up(result.as_ref()).await {
-            tracing::warn!(volume = %request.source.volume, %error, "cannot clean up after a backup; the next one will retry");
-        }
-        result
+    pub fn create<'a>(
+        &'a self,
+        request: &'a CreateRequest,
+        task: &'a Task,
+    ) -> BoxFuture<'a, Result<Created, BackupError>> {
+        Box::pin(async move {
+            let cluster = self.connect().await?;
+            let volume = self.volume(&request.source.volume).await?;
+            let directory = self.directory(&volume).await?;
+            let mut creation =
+                Creation { backups: self, request, task, cluster, volume, directory, own_snapshot: None };
+            let result = Box::pin(creation.run()).await;
+            if let Err(error) = creation.clean_up(result.as_ref()).await {
+                tracing::warn!(volume = %request.source.volume, %error, "cannot clean up after a backup; the next one will retry");
+            }
+            result
+        })
     }
 }
 

@@ -14,7 +14,7 @@ use crate::{BackupError, BackupInfo, Freed, Initialized, Repository, Task, is_ap
 use ashlar_client::Cluster;
 use ashlar_types::control::{ControlError, ControlReply, ControlRequest, SnapshotInfo, VolumeInfo};
 use ashlar_types::daemon::LevelReport;
-use ashlar_types::{ClusterId, Level, Name, owner};
+use ashlar_types::{BoxFuture, ClusterId, Level, Name, owner};
 use ashlar_wire_control::{ControlClient, ControlClientError, FromReply, records};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -39,9 +39,11 @@ impl Backups {
     }
 
     /// Like [`Backups::list`], for a caller that has the volume's description.
-    pub async fn list_of(&self, volume: &VolumeInfo) -> Result<Vec<BackupInfo>, BackupError> {
-        let all = self.repository.intact(&self.directory(volume).await?).await?;
-        if all.is_empty() { Ok(all) } else { Ok(self.owned(volume, all).await?.backups) }
+    pub fn list_of<'a>(&'a self, volume: &'a VolumeInfo) -> BoxFuture<'a, Result<Vec<BackupInfo>, BackupError>> {
+        Box::pin(async move {
+            let all = self.repository.intact(&self.directory(volume).await?).await?;
+            if all.is_empty() { Ok(all) } else { Ok(self.owned(volume, all).await?.backups) }
+        })
     }
 
     /// All volumes, by the directory that an operator's backups of each go to.
@@ -58,15 +60,20 @@ impl Backups {
     }
 
     /// Deletes a backup, the data that only it needs, and its base snapshot. It may be repeated.
-    pub async fn delete(&self, backup: &BackupInfo) -> Result<Freed, BackupError> {
-        let freed = self.repository.delete_backup(&backup.directory, &backup.id.to_string(), &Task::default()).await?;
-        self.release_base(backup).await.map(|()| freed)
+    pub fn delete<'a>(&'a self, backup: &'a BackupInfo) -> BoxFuture<'a, Result<Freed, BackupError>> {
+        Box::pin(async move {
+            let freed =
+                self.repository.delete_backup(&backup.directory, &backup.id.to_string(), &Task::default()).await?;
+            self.release_base(backup).await.map(|()| freed)
+        })
     }
 
     /// Frees the data that earlier deletions of the volume's backups had to keep.
-    pub async fn reclaim(&self, volume: &Name) -> Result<Freed, BackupError> {
-        let directory = self.directory(&self.volume(volume).await?).await?;
-        Ok(self.repository.reclaim(&directory, &Task::default()).await?)
+    pub fn reclaim<'a>(&'a self, volume: &'a Name) -> BoxFuture<'a, Result<Freed, BackupError>> {
+        Box::pin(async move {
+            let directory = self.directory(&self.volume(volume).await?).await?;
+            Ok(self.repository.reclaim(&directory, &Task::default()).await?)
+        })
     }
 
     /// See [`Repository::check`].
@@ -75,8 +82,8 @@ impl Backups {
     }
 
     /// See [`Repository::init`].
-    pub async fn init_repository(&self) -> Result<Initialized, BackupError> {
-        self.repository.init(&self.control).await
+    pub fn init_repository(&self) -> BoxFuture<'_, Result<Initialized, BackupError>> {
+        Box::pin(async move { self.repository.init(&self.control).await })
     }
 
     async fn request(&self, request: ControlRequest) -> Result<ControlReply, BackupError> {
@@ -124,15 +131,22 @@ impl Backups {
 
 impl Repository {
     /// Deletes an operator's backup, even one with a damaged record. Refuses the volume API's backups.
-    pub async fn delete_backup(&self, directory: &str, id: &str, task: &Task) -> Result<Freed, BackupError> {
-        if is_api_directory(directory) {
-            return Err(BackupError::Refused(format!(
-                "it belongs to the volume API; run `openstack volume backup delete {id}`, after `cinder backup-import` \
+    pub fn delete_backup<'a>(
+        &'a self,
+        directory: &'a str,
+        id: &'a str,
+        task: &'a Task,
+    ) -> BoxFuture<'a, Result<Freed, BackupError>> {
+        Box::pin(async move {
+            if is_api_directory(directory) {
+                return Err(BackupError::Refused(format!(
+                    "it belongs to the volume API; run `openstack volume backup delete {id}`, after `cinder backup-import` \
                  if its cluster is lost"
-            )));
-        }
-        let root = self.record(directory, id).await.ok().map(|backup| backup.root);
-        Ok(self.remove(directory, id, root, &BTreeMap::new()).await?.run(task).await?)
+                )));
+            }
+            let root = self.record(directory, id).await.ok().map(|backup| backup.root);
+            Ok(self.remove(directory, id, root, &BTreeMap::new()).await?.run(task).await?)
+        })
     }
 }
 

@@ -10,7 +10,7 @@ use ashlar_client::{Cluster, Disk};
 use ashlar_types::control::{AttachMode, ControlRequest, DiskMode, Provision, VolumeInfo, VolumeState};
 use ashlar_types::mirror::Mirror;
 use ashlar_types::view::PoolInfo;
-use ashlar_types::{BootId, DiskName, Name};
+use ashlar_types::{BootId, BoxFuture, DiskName, Name};
 
 /// Starts the names of temporary volumes and of the gateways that write them.
 const UNFINISHED: &str = "unfinished-restore-";
@@ -53,14 +53,16 @@ struct Restore<'a> {
 }
 
 impl Backups {
-    pub async fn restore(
-        &self,
-        backup: &BackupInfo,
-        request: &RestoreRequest,
-        task: &Task,
-    ) -> Result<Restored, BackupError> {
-        // The oldest backup is often both the one that is needed and the next to expire.
-        self.repository.protecting(&backup.directory, task, Box::pin(self.run_restore(backup, request, task))).await
+    pub fn restore<'a>(
+        &'a self,
+        backup: &'a BackupInfo,
+        request: &'a RestoreRequest,
+        task: &'a Task,
+    ) -> BoxFuture<'a, Result<Restored, BackupError>> {
+        Box::pin(async move {
+            // The oldest backup is often both the one that is needed and the next to expire.
+            self.repository.protecting(&backup.directory, task, Box::pin(self.run_restore(backup, request, task))).await
+        })
     }
 
     async fn run_restore(

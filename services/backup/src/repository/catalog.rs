@@ -5,6 +5,7 @@ use super::{Cipher, Repository, RepositoryError, Shelf, unless_damaged};
 use crate::Settings;
 use crate::manifest::{Hash, PIECE_BYTES};
 use crate::record::{BackupId, BackupInfo};
+use ashlar_types::BoxFuture;
 use object_store::ObjectStoreExt;
 use object_store::path::Path;
 use tokio::task::JoinSet;
@@ -41,19 +42,25 @@ impl Repository {
         Ok(())
     }
 
-    pub async fn record(&self, volume_id: &str, backup_id: &str) -> Result<BackupInfo, RepositoryError> {
-        let (cipher, path) = (self.cipher().await?, self.records(volume_id).join(backup_id));
-        let content = cipher.open(&path, self.read(&path, PIECE_BYTES).await?).await?;
-        let record = std::str::from_utf8(&content).ok().and_then(|text| match cipher {
-            Cipher::Plain => {
-                let (hash, record) = text.trim_end().split_once('\n')?;
-                (hash.parse() == Ok(Hash::of(record.as_bytes()))).then_some(record)
-            }
-            Cipher::Keyed(_) => Some(text),
-        });
-        let record = record.ok_or_else(|| RepositoryError::Damaged { path: path.to_string() })?;
-        BackupInfo::decode(volume_id, backup_id, record)
-            .map_err(|source| RepositoryError::Record { path: path.to_string(), source })
+    pub fn record<'a>(
+        &'a self,
+        volume_id: &'a str,
+        backup_id: &'a str,
+    ) -> BoxFuture<'a, Result<BackupInfo, RepositoryError>> {
+        Box::pin(async move {
+            let (cipher, path) = (self.cipher().await?, self.records(volume_id).join(backup_id));
+            let content = cipher.open(&path, self.read(&path, PIECE_BYTES).await?).await?;
+            let record = std::str::from_utf8(&content).ok().and_then(|text| match cipher {
+                Cipher::Plain => {
+                    let (hash, record) = text.trim_end().split_once('\n')?;
+                    (hash.parse() == Ok(Hash::of(record.as_bytes()))).then_some(record)
+                }
+                Cipher::Keyed(_) => Some(text),
+            });
+            let record = record.ok_or_else(|| RepositoryError::Damaged { path: path.to_string() })?;
+            BackupInfo::decode(volume_id, backup_id, record)
+                .map_err(|source| RepositoryError::Record { path: path.to_string(), source })
+        })
     }
 
     /// Reads a record that was listed. `None` if it has been deleted since, which a broken link has not.
@@ -69,12 +76,14 @@ impl Repository {
     }
 
     /// The ids of a volume's backups that have a record. Any file that is named like one counts, however damaged it is.
-    pub async fn backups(&self, volume_id: &str) -> Result<Vec<String>, RepositoryError> {
-        let listing = self.list(&self.records(volume_id)).await?;
-        // In a bucket, a directory cannot have taken the place of a record.
-        let directories = listing.directories.into_iter().filter(|_| self.folder.is_some());
-        let names = listing.files.into_iter().map(|file| file.name).chain(directories);
-        Ok(names.filter(|name| name.contains('-') && name.parse::<BackupId>().is_ok()).collect())
+    pub fn backups<'a>(&'a self, volume_id: &'a str) -> BoxFuture<'a, Result<Vec<String>, RepositoryError>> {
+        Box::pin(async move {
+            let listing = self.list(&self.records(volume_id)).await?;
+            // In a bucket, a directory cannot have taken the place of a record.
+            let directories = listing.directories.into_iter().filter(|_| self.folder.is_some());
+            let names = listing.files.into_iter().map(|file| file.name).chain(directories);
+            Ok(names.filter(|name| name.contains('-') && name.parse::<BackupId>().is_ok()).collect())
+        })
     }
 
     /// The hashes of a volume's manifests, without the empty files and broken links.
@@ -84,8 +93,8 @@ impl Repository {
     }
 
     /// Reads the records whose ids start with `prefix`.
-    pub async fn catalog(&self, prefix: &str) -> Result<Catalog, RepositoryError> {
-        Ok(self.catalog_of(self.volumes().await?, prefix).await)
+    pub fn catalog<'a>(&'a self, prefix: &'a str) -> BoxFuture<'a, Result<Catalog, RepositoryError>> {
+        Box::pin(async move { Ok(self.catalog_of(self.volumes().await?, prefix).await) })
     }
 
     /// The settings of the volume in the backup with this id, or else in the newest with the same contents, as for a
@@ -111,38 +120,39 @@ impl Repository {
     }
 
     /// Like [`Repository::catalog`], for these directories only.
-    pub async fn catalog_of(&self, directories: Vec<String>, prefix: &str) -> Catalog {
-        let (mut catalog, mut files) = (Catalog::default(), Vec::new());
-        for directory in directories {
-            match self.backups(&directory).await {
-                Ok(ids) => {
-                    files.extend(ids.into_iter().filter(|id| id.starts_with(prefix)).map(|id| (directory.clone(), id)))
-                }
-                Err(reason) => catalog.unreadable.push(Unreadable { directory, id: None, reason }),
-            }
-        }
-        for batch in files.chunks(READS_MAX) {
-            let mut reads = JoinSet::new();
-            for (directory, id) in batch.iter().cloned() {
-                let repository = self.clone();
-                reads.spawn(async move {
-                    repository.listed_record(&directory, &id).await.map_err(|reason| Unreadable {
-                        directory,
-                        id: Some(id),
-                        reason,
-                    })
-                });
-            }
-            for read in reads.join_all().await {
-                match read {
-                    Ok(backup) => catalog.backups.extend(backup),
-                    Err(entry) => catalog.unreadable.push(entry),
+    pub fn catalog_of<'a>(&'a self, directories: Vec<String>, prefix: &'a str) -> BoxFuture<'a, Catalog> {
+        Box::pin(async move {
+            let (mut catalog, mut files) = (Catalog::default(), Vec::new());
+            for directory in directories {
+                match self.backups(&directory).await {
+                    Ok(ids) => files
+                        .extend(ids.into_iter().filter(|id| id.starts_with(prefix)).map(|id| (directory.clone(), id))),
+                    Err(reason) => catalog.unreadable.push(Unreadable { directory, id: None, reason }),
                 }
             }
-        }
-        let snapshot = |backup: &BackupInfo| backup.snapshot.as_ref().map(|snapshot| snapshot.id);
-        catalog.backups.sort_by_key(|backup| (backup.data_at, snapshot(backup), backup.created_at, backup.id));
-        catalog.unreadable.sort_by_key(|entry| (entry.directory.clone(), entry.id.clone()));
-        catalog
+            for batch in files.chunks(READS_MAX) {
+                let mut reads = JoinSet::new();
+                for (directory, id) in batch.iter().cloned() {
+                    let repository = self.clone();
+                    reads.spawn(async move {
+                        repository.listed_record(&directory, &id).await.map_err(|reason| Unreadable {
+                            directory,
+                            id: Some(id),
+                            reason,
+                        })
+                    });
+                }
+                for read in reads.join_all().await {
+                    match read {
+                        Ok(backup) => catalog.backups.extend(backup),
+                        Err(entry) => catalog.unreadable.push(entry),
+                    }
+                }
+            }
+            let snapshot = |backup: &BackupInfo| backup.snapshot.as_ref().map(|snapshot| snapshot.id);
+            catalog.backups.sort_by_key(|backup| (backup.data_at, snapshot(backup), backup.created_at, backup.id));
+            catalog.unreadable.sort_by_key(|entry| (entry.directory.clone(), entry.id.clone()));
+            catalog
+        })
     }
 }

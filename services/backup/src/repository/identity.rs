@@ -10,6 +10,7 @@ use super::root::IdentityFile;
 use super::{KeyError, Repository, RepositoryError};
 use crate::BackupError;
 use crate::manifest::Hash;
+use ashlar_types::BoxFuture;
 use ashlar_types::records::{RecordKey, RecordsChange};
 use ashlar_types::tagged::is_default;
 use ashlar_wire_control::{MetadataService, records};
@@ -40,31 +41,39 @@ impl Repository {
     /// Must succeed before a backup is written. It initializes the repository only if the cluster has never used this
     /// place, and fails if the repository that it used is gone. `has_backups` says that the caller knows of earlier
     /// backups, which matters only while the cluster remembers no repository at all.
-    pub async fn claim(&self, cluster: &dyn MetadataService, has_backups: bool) -> Result<(), BackupError> {
-        let is_expected = match self.remembered(cluster).await? {
-            Some(Remembered { identity: Some(identity), .. }) => return Ok(self.confirm(identity).await?),
-            Some(_) => true,
-            None => has_backups && records::list(cluster, KEY_PREFIX).await?.1.is_empty(),
-        };
-        if is_expected && !self.exists().await? {
-            // The next caller may no longer know of the earlier backups.
-            self.remember(cluster, None).await?;
-            return Err(self.gone().into());
-        }
-        let identity = self.identify().await?;
-        self.remember(cluster, Some(identity)).await
+    pub fn claim<'a>(
+        &'a self,
+        cluster: &'a dyn MetadataService,
+        has_backups: bool,
+    ) -> BoxFuture<'a, Result<(), BackupError>> {
+        Box::pin(async move {
+            let is_expected = match self.remembered(cluster).await? {
+                Some(Remembered { identity: Some(identity), .. }) => return Ok(self.confirm(identity).await?),
+                Some(_) => true,
+                None => has_backups && records::list(cluster, KEY_PREFIX).await?.1.is_empty(),
+            };
+            if is_expected && !self.exists().await? {
+                // The next caller may no longer know of the earlier backups.
+                self.remember(cluster, None).await?;
+                return Err(self.gone().into());
+            }
+            let identity = self.identify().await?;
+            self.remember(cluster, Some(identity)).await
+        })
     }
 
     /// Fails if the repository that the cluster has used here is gone, and writes nothing. Returns whether the cluster
     /// remembers this place.
-    pub async fn check(&self, cluster: &dyn MetadataService) -> Result<bool, BackupError> {
-        let Some(remembered) = self.remembered(cluster).await? else { return Ok(false) };
-        match remembered.identity {
-            Some(identity) => self.confirm(identity).await?,
-            None if self.exists().await? => {}
-            None => return Err(self.gone().into()),
-        }
-        Ok(true)
+    pub fn check<'a>(&'a self, cluster: &'a dyn MetadataService) -> BoxFuture<'a, Result<bool, BackupError>> {
+        Box::pin(async move {
+            let Some(remembered) = self.remembered(cluster).await? else { return Ok(false) };
+            match remembered.identity {
+                Some(identity) => self.confirm(identity).await?,
+                None if self.exists().await? => {}
+                None => return Err(self.gone().into()),
+            }
+            Ok(true)
+        })
     }
 
     /// Makes the cluster accept the repository that is here now, or a new plain one if there is none. With a

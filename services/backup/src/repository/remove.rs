@@ -5,6 +5,7 @@ use super::lock::{Kind, Lock, Origin};
 use super::{Repository, RepositoryError, Shelf, is_caused_by};
 use crate::manifest::{Hash, Manifest};
 use crate::{BackupId, Task};
+use ashlar_types::BoxFuture;
 use object_store::path::Path;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::ErrorKind;
@@ -86,21 +87,23 @@ impl Removal {
     }
 
     /// Sweeps one directory. Returns whether there are more.
-    pub async fn step(&mut self) -> Result<bool, RepositoryError> {
-        let Some(&shelf) = self.shelves.last() else { return Ok(false) };
-        let kept = match shelf {
-            Shelf::Manifests => Some(self.others.roots.clone()),
-            Shelf::Page(at) => {
-                let needed = self.repository.on_page(&self.volume_id, at, &self.others.manifests).await;
-                self.freed.unless_damaged(needed)?
+    pub fn step(&mut self) -> BoxFuture<'_, Result<bool, RepositoryError>> {
+        Box::pin(async move {
+            let Some(&shelf) = self.shelves.last() else { return Ok(false) };
+            let kept = match shelf {
+                Shelf::Manifests => Some(self.others.roots.clone()),
+                Shelf::Page(at) => {
+                    let needed = self.repository.on_page(&self.volume_id, at, &self.others.manifests).await;
+                    self.freed.unless_damaged(needed)?
+                }
+            };
+            match kept {
+                Some(kept) => self.sweep(shelf, &kept).await?,
+                None => self.freed.is_deferred = true,
             }
-        };
-        match kept {
-            Some(kept) => self.sweep(shelf, &kept).await?,
-            None => self.freed.is_deferred = true,
-        }
-        self.shelves.pop();
-        Ok(!self.shelves.is_empty())
+            self.shelves.pop();
+            Ok(!self.shelves.is_empty())
+        })
     }
 
     async fn sweep(&mut self, shelf: Shelf, kept: &BTreeSet<Hash>) -> Result<(), RepositoryError> {
@@ -127,26 +130,28 @@ impl Removal {
     }
 
     /// Releases the lock. Call it after an error too: it leaves the remaining steps to the next removal.
-    pub async fn end(mut self) -> Result<Freed, RepositoryError> {
-        self.freed.is_deferred |= !self.shelves.is_empty();
-        if self.shelves.is_empty() {
-            // A replaced worker may have taken its lock only after this removal began.
-            self.lock.break_predecessors(false).await?;
-        }
-        if !self.freed.is_deferred
-            && self.others.roots.is_empty()
-            && let Err(error) = self.lock.remove_idle_spares().await
-        {
-            tracing::warn!(%error, "cannot delete the spare lock of a volume that has no backups left");
-        }
-        self.freed.is_versioned = self.lock.is_versioned;
-        // A deferred removal replaces the marks with a newer one.
-        let settles_marks = !self.freed.is_deferred || self.lock.mark_garbage().await;
-        self.lock.release(!settles_marks).await?;
-        if settles_marks {
-            self.repository.delete(self.marks).await?;
-        }
-        Ok(self.freed)
+    pub fn end(mut self) -> BoxFuture<'static, Result<Freed, RepositoryError>> {
+        Box::pin(async move {
+            self.freed.is_deferred |= !self.shelves.is_empty();
+            if self.shelves.is_empty() {
+                // A replaced worker may have taken its lock only after this removal began.
+                self.lock.break_predecessors(false).await?;
+            }
+            if !self.freed.is_deferred
+                && self.others.roots.is_empty()
+                && let Err(error) = self.lock.remove_idle_spares().await
+            {
+                tracing::warn!(%error, "cannot delete the spare lock of a volume that has no backups left");
+            }
+            self.freed.is_versioned = self.lock.is_versioned;
+            // A deferred removal replaces the marks with a newer one.
+            let settles_marks = !self.freed.is_deferred || self.lock.mark_garbage().await;
+            self.lock.release(!settles_marks).await?;
+            if settles_marks {
+                self.repository.delete(self.marks).await?;
+            }
+            Ok(self.freed)
+        })
     }
 
     /// Runs the steps until they are done or the task is cancelled, and ends the removal.
@@ -168,20 +173,24 @@ struct Others {
 
 impl Repository {
     /// Deletes the record. `root`: of a whole backup. `known`: the volume's other backups, with their roots; what has a record here is kept too.
-    pub async fn remove(
-        &self,
-        volume_id: &str,
-        backup_id: &str,
+    pub fn remove<'a>(
+        &'a self,
+        volume_id: &'a str,
+        backup_id: &'a str,
         root: Option<Hash>,
-        known: &BTreeMap<String, Hash>,
-    ) -> Result<Removal, RepositoryError> {
-        self.removal(volume_id, backup_id, Some(self.records(volume_id).join(backup_id)), root, known).await
+        known: &'a BTreeMap<String, Hash>,
+    ) -> BoxFuture<'a, Result<Removal, RepositoryError>> {
+        Box::pin(async move {
+            self.removal(volume_id, backup_id, Some(self.records(volume_id).join(backup_id)), root, known).await
+        })
     }
 
     /// Starts to free all of a volume's data that no record needs. Not for the volume API's directories, because an
     /// imported backup may have no record there.
-    pub async fn prune(&self, volume_id: &str) -> Result<Removal, RepositoryError> {
-        self.removal(volume_id, &BackupId::random().to_string(), None, None, &BTreeMap::new()).await
+    pub fn prune<'a>(&'a self, volume_id: &'a str) -> BoxFuture<'a, Result<Removal, RepositoryError>> {
+        Box::pin(
+            async move { self.removal(volume_id, &BackupId::random().to_string(), None, None, &BTreeMap::new()).await },
+        )
     }
 
     /// Prunes a volume's directory, or defers that if a full repository has no lock for it.

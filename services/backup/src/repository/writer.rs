@@ -4,6 +4,7 @@ use super::lock::{HEARTBEAT, Kind, Lock, Locks};
 use super::{Cipher, Repository, RepositoryError, Shelf};
 use crate::manifest::Hash;
 use crate::{BackupError, BackupId, Phase, Task};
+use ashlar_types::BoxFuture;
 use object_store::path::Path;
 use std::time::{Duration, Instant};
 
@@ -22,10 +23,16 @@ pub struct Writer {
 
 impl Repository {
     /// Keeps new deletions from freeing any of the volume's data. Any number of writers may run at a time.
-    pub async fn writer(&self, volume_id: &str, backup_id: &str) -> Result<Writer, RepositoryError> {
-        let cipher = self.cipher().await?;
-        let lock = Lock::announce(self, volume_id, Kind::Write, backup_id).await?;
-        Ok(Writer { lock, cipher, record: self.records(volume_id).join(backup_id), is_ready: false })
+    pub fn writer<'a>(
+        &'a self,
+        volume_id: &'a str,
+        backup_id: &'a str,
+    ) -> BoxFuture<'a, Result<Writer, RepositoryError>> {
+        Box::pin(async move {
+            let cipher = self.cipher().await?;
+            let lock = Lock::announce(self, volume_id, Kind::Write, backup_id).await?;
+            Ok(Writer { lock, cipher, record: self.records(volume_id).join(backup_id), is_ready: false })
+        })
     }
 
     /// Whether all pieces of a manifest exist. It reads none of them.
@@ -71,18 +78,20 @@ impl Repository {
 
 impl Writer {
     /// Waits for the deletions that are already running. It must succeed before the writer is used.
-    pub async fn ready(&mut self, task: &Task) -> Result<(), RepositoryError> {
-        let is_busy: IsBusy = |lock, locks| {
-            lock.refuse_stalled_pin(locks)?;
-            Ok(locks.has(Kind::Sweep) || locks.has_pending_revocation())
-        };
-        loop {
-            let locks = self.wait_while(task, is_busy).await?;
-            if self.lock.replace_spares(&locks).await? {
-                self.is_ready = true;
-                return Ok(());
+    pub fn ready<'a>(&'a mut self, task: &'a Task) -> BoxFuture<'a, Result<(), RepositoryError>> {
+        Box::pin(async move {
+            let is_busy: IsBusy = |lock, locks| {
+                lock.refuse_stalled_pin(locks)?;
+                Ok(locks.has(Kind::Sweep) || locks.has_pending_revocation())
+            };
+            loop {
+                let locks = self.wait_while(task, is_busy).await?;
+                if self.lock.replace_spares(&locks).await? {
+                    self.is_ready = true;
+                    return Ok(());
+                }
             }
-        }
+        })
     }
 
     async fn wait_while(&mut self, task: &Task, is_busy: IsBusy) -> Result<Locks, RepositoryError> {
@@ -120,16 +129,18 @@ impl Writer {
     }
 
     /// Publishes the backup (P1). Fails with `LockLost` if the lock had expired and some of the data may be gone.
-    pub async fn commit(&mut self, root: Hash, record: &str) -> Result<(), RepositoryError> {
-        self.secure(root).await?;
-        self.lock.repository.put_record(&self.cipher, &self.record, record).await?;
-        // The process may have stalled just before it wrote the record.
-        let secured = self.secure(root).await;
-        if matches!(secured, Err(RepositoryError::LockLost)) {
-            self.lock.repository.delete(vec![self.record.clone()]).await?;
-        }
-        secured?;
-        self.lock.break_predecessors(true).await
+    pub fn commit<'a>(&'a mut self, root: Hash, record: &'a str) -> BoxFuture<'a, Result<(), RepositoryError>> {
+        Box::pin(async move {
+            self.secure(root).await?;
+            self.lock.repository.put_record(&self.cipher, &self.record, record).await?;
+            // The process may have stalled just before it wrote the record.
+            let secured = self.secure(root).await;
+            if matches!(secured, Err(RepositoryError::LockLost)) {
+                self.lock.repository.delete(vec![self.record.clone()]).await?;
+            }
+            secured?;
+            self.lock.break_predecessors(true).await
+        })
     }
 
     async fn secure(&mut self, root: Hash) -> Result<(), RepositoryError> {

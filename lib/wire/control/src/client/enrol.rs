@@ -9,6 +9,7 @@ use ashlar_trust::{
     Authority, Credentials, Fingerprint, HTTPS_CERTIFICATE, HttpsNames, Issued, JoinToken, Key, Role, TrustError,
     unix_now,
 };
+use ashlar_types::BoxFuture;
 use ashlar_types::control::ControlError;
 use ashlar_types::records::RecordKey;
 use std::path::Path;
@@ -82,36 +83,38 @@ impl ControlClient {
             was_member: applicant.was_member,
             public_keys: keys.iter().map(|(role, key)| (role.to_string(), key.public().to_vec())).collect(),
         });
-        let answer = client.persist(DEADLINE, true, || client.enrol(question.clone())).await?;
+        let answer = client.enrol(question, DEADLINE).await?;
         let authority = answer.authority_pem.as_ref().map(|pem| Authority::from_pem(Path::new("the CA"), pem));
         let roles = keys.into_iter().filter_map(|(role, key)| Some((role, key, issued(&answer, role)?)));
         Ok((Joined { roles: roles.collect(), authority: authority.transpose()? }, answer.trusted))
     }
 
     /// Puts a new key and certificate into the file of this client's credentials, if it has any.
-    pub async fn renew(&self) -> Result<(), ControlClientError> {
-        let Some(credentials) = self.credentials().cloned() else { return Ok(()) };
-        let local = credentials.clone();
-        if aside(move || local.renew_locally()).await? {
-            return Ok(());
-        }
-        let key = Key::generate()?;
-        let issued = self.request_certificate(&key, credentials.identity().role).await?;
-        let issuer = Fingerprint::of(&issued.authority);
-        let file = credentials.clone();
-        if aside(move || file.replace_certificate(issuer, &key, &issued)).await? {
-            return Ok(());
-        }
-        // The CA is being replaced, which gives the file a new certificate too.
-        self.follow_replacement().await?;
-        let changing = || ControlError::Unavailable("the cluster's CA is changing; try again".into());
-        if credentials.authority() == issuer { Ok(()) } else { Err(changing().into()) }
+    pub fn renew(&self) -> BoxFuture<'_, Result<(), ControlClientError>> {
+        Box::pin(async move {
+            let Some(credentials) = self.credentials().cloned() else { return Ok(()) };
+            let local = credentials.clone();
+            if aside(move || local.renew_locally()).await? {
+                return Ok(());
+            }
+            let key = Key::generate()?;
+            let issued = self.request_certificate(&key, credentials.identity().role).await?;
+            let issuer = Fingerprint::of(&issued.authority);
+            let file = credentials.clone();
+            if aside(move || file.replace_certificate(issuer, &key, &issued)).await? {
+                return Ok(());
+            }
+            // The CA is being replaced, which gives the file a new certificate too.
+            self.follow_replacement().await?;
+            let changing = || ControlError::Unavailable("the cluster's CA is changing; try again".into());
+            if credentials.authority() == issuer { Ok(()) } else { Err(changing().into()) }
+        })
     }
 
     pub(super) async fn request_certificate(&self, key: &Key, role: Role) -> Result<Issued, ControlClientError> {
         let question =
             Question::Renew(proto::RenewRequest { public_key: key.public().to_vec(), https_names: Vec::new() });
-        let answer = self.persist(DEADLINE, true, || self.enrol(question.clone())).await?;
+        let answer = self.enrol(question, DEADLINE).await?;
         let missing = || ControlError::Invalid("the metadata service sent no certificate for this role".into());
         Ok(issued(&answer, role).ok_or_else(missing)?)
     }
@@ -120,7 +123,7 @@ impl ControlClient {
     pub async fn https_certificate(&self, key: &Key, names: &HttpsNames) -> Result<Issued, ControlClientError> {
         let request = proto::RenewRequest { public_key: key.public().to_vec(), https_names: names.to_vec() };
         let question = Question::Renew(request);
-        let mut answer = self.persist(DEADLINE, true, || self.enrol(question.clone())).await?;
+        let mut answer = self.enrol(question, DEADLINE).await?;
         // An older node ignores the names and returns a certificate with a role, which must not be served.
         let Some(certificate) = answer.certificates.remove(HTTPS_CERTIFICATE) else {
             let reason =
@@ -144,7 +147,7 @@ impl ControlClient {
         }
         let request = proto::SignInRequest { domain: domain.into(), user: user.into(), password: password.into() };
         let question = Question::SignIn(request);
-        Ok(self.persist(DEADLINE, true, || self.enrol(question.clone())).await?.ticket.map(Ticket))
+        Ok(self.enrol(question, DEADLINE).await?.ticket.map(Ticket))
     }
 
     /// Says whether it was due.
@@ -157,13 +160,15 @@ impl ControlClient {
 
     /// A task for as long as a daemon runs. It renews the certificate, takes part in CA replacements, and reports
     /// when certificates are refused.
-    pub async fn keep_renewed(self) {
-        let Some(credentials) = self.credentials() else { return };
-        tokio::join!(
-            self.renew_when_due(credentials),
-            self.clone().keep_following_replacements(),
-            self.report_lockouts(credentials)
-        );
+    pub fn keep_renewed(self) -> BoxFuture<'static, ()> {
+        Box::pin(async move {
+            let Some(credentials) = self.credentials() else { return };
+            tokio::join!(
+                self.renew_when_due(credentials),
+                self.clone().keep_following_replacements(),
+                self.report_lockouts(credentials)
+            );
+        })
     }
 
     async fn report_lockouts(&self, credentials: &Credentials) {
@@ -191,7 +196,15 @@ impl ControlClient {
         }
     }
 
-    pub(super) async fn enrol(&self, question: Question) -> Attempt<proto::Enrolled> {
+    pub(super) fn enrol(
+        &self,
+        question: Question,
+        limit: Duration,
+    ) -> BoxFuture<'_, Result<proto::Enrolled, ControlClientError>> {
+        Box::pin(async move { self.persist(limit, true, || self.attempt_enrolment(question.clone())).await })
+    }
+
+    async fn attempt_enrolment(&self, question: Question) -> Attempt<proto::Enrolled> {
         let (address, channel) = self.nodes.channel(self.nodes.supposed_leader()).await;
         let mut client = match channel {
             Ok(channel) => EnrolmentClient::new(channel),

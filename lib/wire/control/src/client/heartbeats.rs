@@ -3,8 +3,8 @@
 use super::ControlClientError;
 use super::nodes::Nodes;
 use crate::proto;
-use ashlar_types::Revision;
 use ashlar_types::control::{ControlError, OsdHeartbeat};
+use ashlar_types::{BoxFuture, Revision};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::mpsc;
@@ -36,32 +36,34 @@ impl HeartbeatStream {
 
     /// Sends one heartbeat and waits for its answer: the revision of the view at the leader, or its refusal. On failure the
     /// next call tries the next node; call again at once until it succeeds. Giving up the call keeps the stream.
-    pub async fn send(&mut self, heartbeat: OsdHeartbeat) -> Result<Revision, ControlClientError> {
-        // Another task may find the leader meanwhile, which must not be given up for this node's failure.
-        let address = self.nodes.supposed_leader();
-        let result = match tokio::time::timeout(ANSWER_LIMIT, self.exchange(&address, heartbeat)).await {
-            Ok(result) => result,
-            Err(_) => Err(self.unreachable()),
-        };
-        match &result {
-            Ok(_) => {}
-            Err(ControlClientError::Refused(ControlError::NotLeader { leader })) => {
-                if let Some(open) = self.open.take() {
-                    self.nodes.follow(&open.address, leader.clone());
+    pub fn send(&mut self, heartbeat: OsdHeartbeat) -> BoxFuture<'_, Result<Revision, ControlClientError>> {
+        Box::pin(async move {
+            // Another task may find the leader meanwhile, which must not be given up for this node's failure.
+            let address = self.nodes.supposed_leader();
+            let result = match tokio::time::timeout(ANSWER_LIMIT, self.exchange(&address, heartbeat)).await {
+                Ok(result) => result,
+                Err(_) => Err(self.unreachable()),
+            };
+            match &result {
+                Ok(_) => {}
+                Err(ControlClientError::Refused(ControlError::NotLeader { leader })) => {
+                    if let Some(open) = self.open.take() {
+                        self.nodes.follow(&open.address, leader.clone());
+                    }
                 }
-            }
-            Err(ControlClientError::Rollback(_)) => {
-                if let Some(open) = self.open.take() {
-                    self.nodes.try_next(&open.address);
+                Err(ControlClientError::Rollback(_)) => {
+                    if let Some(open) = self.open.take() {
+                        self.nodes.try_next(&open.address);
+                    }
                 }
+                Err(ControlClientError::Refused(_)) => {}
+                Err(_) => match self.open.take() {
+                    Some(open) => self.nodes.forget(&open.address),
+                    None => self.nodes.forget(&address),
+                },
             }
-            Err(ControlClientError::Refused(_)) => {}
-            Err(_) => match self.open.take() {
-                Some(open) => self.nodes.forget(&open.address),
-                None => self.nodes.forget(&address),
-            },
-        }
-        result
+            result
+        })
     }
 
     async fn exchange(&mut self, address: &str, heartbeat: OsdHeartbeat) -> Result<Revision, ControlClientError> {

@@ -14,7 +14,7 @@ pub use delegation::{claimed_user, on_behalf_of, presented_ticket, with_current_
 pub use enrol::{Applicant, Joined};
 pub use heartbeats::HeartbeatStream;
 
-use crate::{DialError, ProtoError, Security, Untrusted, proto, resolver};
+use crate::{DialError, ProtoError, ReplyFuture, Security, Untrusted, proto, resolver};
 use ashlar_trust::{Credentials, TrustError};
 use ashlar_types::Revision;
 use ashlar_types::control::{ControlError, ControlReply, ControlRequest};
@@ -133,16 +133,14 @@ impl ControlClient {
         }
     }
 
-    pub async fn request(&self, request: ControlRequest) -> Result<ControlReply, ControlClientError> {
-        self.request_within(request, DEADLINE).await
+    pub fn request(&self, request: ControlRequest) -> ReplyFuture<'_> {
+        self.request_within(request, DEADLINE)
     }
 
-    pub async fn request_within(
-        &self,
-        request: ControlRequest,
-        limit: Duration,
-    ) -> Result<ControlReply, ControlClientError> {
-        self.persist(limit, request.properties().is_repeatable, || self.attempt(&request)).await
+    pub fn request_within(&self, request: ControlRequest, limit: Duration) -> ReplyFuture<'_> {
+        Box::pin(
+            async move { self.persist(limit, request.properties().is_repeatable, || self.attempt(&request)).await },
+        )
     }
 
     /// Makes attempts until one decides (C1, C2).
@@ -178,51 +176,50 @@ impl ControlClient {
     }
 
     /// Asks all nodes at once, for what any of them answers, and gives the first answer that is no refusal.
-    pub async fn request_anywhere(&self, request: ControlRequest) -> Result<ControlReply, ControlClientError> {
-        let (answers, mut answered) = mpsc::channel(1);
-        for address in self.nodes.addresses() {
-            let (nodes, answers) = (self.nodes.clone(), answers.clone());
-            let message = proto::ControlRequest::from(request.clone());
-            // Goes on after the first answer: that node may have lost its leader without knowing.
-            tokio::spawn(tokio::time::timeout(ANYWHERE_LIMIT, async move {
-                let mut client = nodes.connect_to(address.clone()).await.1.ok()?;
-                // Nothing else may use this connection, and the certificate that it was made with expires.
-                let answer = client.request(message).await.inspect_err(|status| {
-                    if status.code() == tonic::Code::Unauthenticated {
-                        nodes.forget(&address);
-                    }
-                });
-                let answer = answer.ok()?.into_inner();
-                let result: Result<ControlReply, ControlError> = answer.try_into().ok()?;
-                answers.try_send(result.ok()?).ok()
-            }));
-        }
-        drop(answers);
-        answered.recv().await.ok_or_else(|| self.unreachable(ANYWHERE_LIMIT))
+    pub fn request_anywhere(&self, request: ControlRequest) -> ReplyFuture<'_> {
+        Box::pin(async move {
+            let (answers, mut answered) = mpsc::channel(1);
+            for address in self.nodes.addresses() {
+                let (nodes, answers) = (self.nodes.clone(), answers.clone());
+                let message = proto::ControlRequest::from(request.clone());
+                // Goes on after the first answer: that node may have lost its leader without knowing.
+                tokio::spawn(tokio::time::timeout(ANYWHERE_LIMIT, async move {
+                    let mut client = nodes.connect_to(address.clone()).await.1.ok()?;
+                    // Nothing else may use this connection, and the certificate that it was made with expires.
+                    let answer = client.request(message).await.inspect_err(|status| {
+                        if status.code() == tonic::Code::Unauthenticated {
+                            nodes.forget(&address);
+                        }
+                    });
+                    let answer = answer.ok()?.into_inner();
+                    let result: Result<ControlReply, ControlError> = answer.try_into().ok()?;
+                    answers.try_send(result.ok()?).ok()
+                }));
+            }
+            drop(answers);
+            answered.recv().await.ok_or_else(|| self.unreachable(ANYWHERE_LIMIT))
+        })
     }
 
     /// Makes one attempt at one node, for a request that each node answers for itself.
-    pub async fn request_of(
-        &self,
-        address: &str,
-        request: ControlRequest,
-        limit: Duration,
-    ) -> Result<ControlReply, ControlClientError> {
-        let attempt = async {
-            let (address, connected) = self.nodes.connect_to(address.to_owned()).await;
-            match connected {
-                Ok(mut client) => match client.request(proto::ControlRequest::from(request)).await {
-                    Ok(answer) => self.judge(address, answer.into_inner().try_into(), false),
-                    Err(status) => self.on_status(address, status, false),
-                },
-                Err(error) => self.on_unconnected(address, error),
+    pub fn request_of<'a>(&'a self, address: &'a str, request: ControlRequest, limit: Duration) -> ReplyFuture<'a> {
+        Box::pin(async move {
+            let attempt = async {
+                let (address, connected) = self.nodes.connect_to(address.to_owned()).await;
+                match connected {
+                    Ok(mut client) => match client.request(proto::ControlRequest::from(request)).await {
+                        Ok(answer) => self.judge(address, answer.into_inner().try_into(), false),
+                        Err(status) => self.on_status(address, status, false),
+                    },
+                    Err(error) => self.on_unconnected(address, error),
+                }
+            };
+            match tokio::time::timeout(limit, attempt).await {
+                Ok(Attempt::Decided(result)) => result,
+                Ok(Attempt::Untrusted(error)) => Err(error),
+                _ => Err(ControlClientError::Unreachable { tried: vec![address.to_owned()], waited: limit }),
             }
-        };
-        match tokio::time::timeout(limit, attempt).await {
-            Ok(Attempt::Decided(result)) => result,
-            Ok(Attempt::Untrusted(error)) => Err(error),
-            _ => Err(ControlClientError::Unreachable { tried: vec![address.to_owned()], waited: limit }),
-        }
+        })
     }
 
     /// Views from `from` on, for as long as the receiver lives: each is a difference for [`ClusterView::apply`]. Follows the

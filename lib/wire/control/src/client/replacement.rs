@@ -6,6 +6,7 @@ use super::{ControlClient, ControlClientError, DEADLINE};
 use crate::proto;
 use ashlar_trust::replacement::{Phase, Replacement, Report, Succession};
 use ashlar_trust::{Authority, Credentials, Key, Role, directory, unix_now, witness};
+use ashlar_types::BoxFuture;
 use ashlar_types::control::ControlError;
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -21,37 +22,39 @@ type Outcome<T> = Result<T, ControlClientError>;
 impl ControlClient {
     /// Has a metadata node create a new CA. The key stays on that node's host. Requires the role admin.
     pub async fn create_authority(&self) -> Outcome<Succession> {
-        decode(&self.persist(DEADLINE, true, || self.enrol(Question::CreateAuthority)).await?.replacement)
+        decode(&self.enrol(Question::CreateAuthority, DEADLINE).await?.replacement)
     }
 
     /// Brings the credentials in this client's directory to the current phase of a CA replacement, and reports that.
     /// Returns the replacement if it is unfinished, without its lists of hosts.
-    pub async fn follow_replacement(&self) -> Outcome<Option<Replacement>> {
-        let Some(own) = self.credentials() else { return Ok(None) };
-        let settled_on = if own.trusted().len() == 1 { own.authority().0.to_vec() } else { Vec::new() };
-        let query = Question::Follow(proto::FollowRequest { settled_on, report: Vec::new() });
-        // The caller's other requests report an outage or a refused certificate.
-        let answer = self.persist(QUERY_TIMEOUT, true, || self.enrol(query.clone())).await.unwrap_or_default();
-        if answer.replacement.is_empty() {
-            return Ok(None);
-        }
-        let replacement: Replacement = decode(&answer.replacement)?;
-        // With a restored backup of the metadata or of the credentials, the record can be about other CAs.
-        let is_current = own.authority() == replacement.new_ca() || !replacement.is_finished();
-        if !replacement.involves(own.authority()) || !is_current {
-            return Ok(None);
-        }
-        let (report, outcome) = self.update_directory(own, &replacement).await?;
-        if replacement.is_finished() {
-            return outcome.map(|()| None);
-        }
-        // From the second phase on, the leader accepts a report only with a new certificate.
-        if replacement.phase == Phase::Trust || own.authority() == replacement.new_ca() {
-            let report = serde_json::to_vec(&report).expect("our own structures have a JSON form");
-            let question = Question::Follow(proto::FollowRequest { settled_on: Vec::new(), report });
-            self.persist(DEADLINE, true, || self.enrol(question.clone())).await?;
-        }
-        outcome.map(|()| Some(replacement))
+    pub fn follow_replacement(&self) -> BoxFuture<'_, Outcome<Option<Replacement>>> {
+        Box::pin(async move {
+            let Some(own) = self.credentials() else { return Ok(None) };
+            let settled_on = if own.trusted().len() == 1 { own.authority().0.to_vec() } else { Vec::new() };
+            let query = Question::Follow(proto::FollowRequest { settled_on, report: Vec::new() });
+            // The caller's other requests report an outage or a refused certificate.
+            let answer = self.enrol(query, QUERY_TIMEOUT).await.unwrap_or_default();
+            if answer.replacement.is_empty() {
+                return Ok(None);
+            }
+            let replacement: Replacement = decode(&answer.replacement)?;
+            // With a restored backup of the metadata or of the credentials, the record can be about other CAs.
+            let is_current = own.authority() == replacement.new_ca() || !replacement.is_finished();
+            if !replacement.involves(own.authority()) || !is_current {
+                return Ok(None);
+            }
+            let (report, outcome) = self.update_directory(own, &replacement).await?;
+            if replacement.is_finished() {
+                return outcome.map(|()| None);
+            }
+            // From the second phase on, the leader accepts a report only with a new certificate.
+            if replacement.phase == Phase::Trust || own.authority() == replacement.new_ca() {
+                let report = serde_json::to_vec(&report).expect("our own structures have a JSON form");
+                let question = Question::Follow(proto::FollowRequest { settled_on: Vec::new(), report });
+                self.enrol(question, DEADLINE).await?;
+            }
+            outcome.map(|()| Some(replacement))
+        })
     }
 
     /// Repeats [`ControlClient::follow_replacement`] for as long as it is polled.
@@ -127,7 +130,7 @@ impl ControlClient {
             return Ok(());
         }
         let client = self.connect_as(Credentials::load_renewed(&path)?)?;
-        let answer = match client.persist(DEADLINE, true, || client.enrol(Question::FetchAuthority)).await {
+        let answer = match client.enrol(Question::FetchAuthority, DEADLINE).await {
             Err(ControlClientError::Unreachable { .. }) => {
                 Err(invalid("no running metadata node has the new CA's key"))
             }
