@@ -901,6 +901,12 @@ fn the_descriptor_is_the_golden_one() {
 }
 
 #[test]
+fn no_protobuf_message_is_added_to_those_of_the_releases() {
+    let messages = include_str!("../proto/control.proto").lines().filter(|line| line.starts_with("message ")).count();
+    assert_eq!(messages, 218, "use the tagged encoding for anything new: docs/internals/control-plane.md");
+}
+
+#[test]
 fn requests_of_released_versions_keep_their_messages() {
     use proto::control_request::Request as Kind;
     let sent = |request| proto::ControlRequest::from(request).request.expect("a message");
