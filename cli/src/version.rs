@@ -11,11 +11,3 @@ pub static TEXT: LazyLock<String> = LazyLock::new(|| {
         env!("ASHLAR_PROFILE")
     )
 });
-
-#[cfg(test)]
-mod tests {
-    #[test]
-    fn the_libraries_report_the_version_of_this_crate() {
-        assert_eq!(ashlar_types::VERSION, env!("CARGO_PKG_VERSION"));
-    }
-}

@@ -90,7 +90,7 @@ pub use wake_gate::WakeGate;
 pub use window::{DailyWindow, WindowError};
 
 /// The version of the product, as `ashlar --version` prints it.
-pub const VERSION: &str = "0.3.0";
+pub const VERSION: &str = env!("CARGO_PKG_VERSION");
 
 /// The result of a large asynchronous function that other crates call.
 ///

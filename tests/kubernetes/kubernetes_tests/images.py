@@ -16,6 +16,7 @@ REGISTRY = "registry.test"
 TOOLS = f"{REGISTRY}/tools:1"
 RELAY_PORT = 10000
 CHART = ROOT / "integrations/kubernetes"
+VERSION: str = yaml.safe_load((CHART / "Chart.yaml").read_text())["appVersion"]
 
 
 def which(program: str) -> Path:
@@ -33,9 +34,8 @@ def _build_ashlar(site: Site, archive: Path) -> str:
     shutil.copy(ROOT / "LICENSE", documents)
     (documents / "third-party-notices.gz").touch()
     site.run("strip", "strip", "-o", prefix / "bin/ashlar", which("ashlar"))
-    version = yaml.safe_load((CHART / "Chart.yaml").read_text())["appVersion"]
-    site.run("image", ROOT / "packaging/image", prefix, version, archive, SOURCE_DATE_EPOCH="0")
-    return f"ashlar:{version}"
+    site.run("image", ROOT / "packaging/image", prefix, VERSION, archive, SOURCE_DATE_EPOCH="0")
+    return f"ashlar:{VERSION}"
 
 
 def _build_tools(site: Site, root: Path, archive: Path) -> None:

@@ -41,7 +41,8 @@ def start() -> None:
     create_network()
     ashlar.start_cluster(site, "")
     control_plane.start(site)
-    follow("Installing", HOST=HOST_ADDRESS, PASSWORD=ACCOUNT["password"], REGISTRY=images.REGISTRY)
+    image = {"REGISTRY": images.REGISTRY, "VERSION": images.VERSION}
+    follow("Installing", HOST=HOST_ADDRESS, PASSWORD=ACCOUNT["password"], **image)
     follow("Storage classes")
     site.start("sidecars", sys.executable, "-m", "kubernetes_tests.sidecars")
     nodes.prepare(site, Path(os.environ["MACHINE_ROOT"]))
