@@ -451,6 +451,14 @@ def heavy_steps(numbers: Numbers) -> list[Step]:
             seconds=180,
         ),
         Step(
+            "code-size",
+            heavy,
+            "the machine code of each crate against its record",
+            ("python3", "-B", ".ci/code_size.py"),
+            inputs=(PRODUCT | BENCHMARKS).plus("chaos/", ".ci/code_size.py", ".ci/code-size.json"),
+            seconds=10,
+        ),
+        Step(
             "documentation",
             heavy,
             "rustdoc and the examples in it",
