@@ -322,7 +322,7 @@ def heavy_steps(numbers: Numbers) -> list[Step]:
                 first_seconds=130,
                 is_urgent=True,
             )
-            for version, seconds in (("0.3.0", 450), ("0.2.0", 350), ("0.1.0", 200))
+            for version, seconds in (("0.3.0", 750), ("0.2.0", 350), ("0.1.0", 200))
         ),
         Step(
             "upgrade",
