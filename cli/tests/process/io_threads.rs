@@ -93,8 +93,7 @@ fn an_iscsi_session_shares_its_volumes_thread_also_after_a_failover() {
     let (target, portals) = both_ways(&attach_to_both(&cluster));
     let mut host = Host::new("a", &target, &portals);
     for (path, gateway) in [(0, "gateway"), (1, "gateway.2"), (0, "gateway")] {
-        host.prefer(path);
-        assert_eq!(only_thread(&cluster, gateway, || drop(host.read(0))), "ashlar-io-0");
+        assert_eq!(only_thread(&cluster, gateway, || host.read_at(path, 0)), "ashlar-io-0");
     }
 }
 

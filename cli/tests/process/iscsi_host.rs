@@ -102,6 +102,12 @@ impl Host {
         self.ask_at(path, transfer(WRITE_10, block), &[byte; BLOCK])
     }
 
+    /// Like [`Host::read`], but never tries the other path.
+    pub fn read_at(&mut self, path: usize, block: u32) {
+        let (status, _) = self.until_answered(|host| host.try_at(path, transfer(READ_10, block), &[], BLOCK as u32));
+        assert_eq!(status, GOOD);
+    }
+
     /// Uses this path from now on, as long as it answers.
     pub fn prefer(&mut self, path: usize) {
         self.path = path;
