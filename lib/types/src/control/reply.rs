@@ -11,7 +11,7 @@ use crate::daemon::{GatewayInfo, LevelReport};
 use crate::job::{JobInfo, JobWork, LayerCopy};
 use crate::layout::MovePlan;
 use crate::mirror::MirrorList;
-use crate::monitoring::{ActivityStatus, DaemonLoad, EventPage, MonitorStatus};
+use crate::monitoring::{ActivityStatus, DaemonLoad, EventPage, MonitorStatus, Summary};
 use crate::perf::OsdPerf;
 use crate::records::RecordsDelta;
 use crate::recovery::RecoveryStatus;
@@ -78,6 +78,7 @@ pub enum ControlReply {
     /// The gateway's last report; empty if it has made none lately.
     Clients(Vec<u8>),
     Monitor(Box<MonitorStatus>),
+    Summary(Summary),
     /// The last window of each gateway and OSD that has reported in the last three seconds.
     Load(Vec<DaemonLoad>),
     Activity(Box<ActivityStatus>),

@@ -655,6 +655,13 @@ pub enum ControlRequest {
     },
     /// Answered by [`ControlReply::Monitor`].
     MonitorStatus,
+    /// Answered by [`ControlReply::Summary`].
+    Summary,
+    /// Sent once a second by a daemon whose timers usually fire this late. Kept in the leader's memory for a few seconds.
+    StarvationReport {
+        from: DaemonId,
+        delay_ms: u64,
+    },
     /// Answered by [`ControlReply::Load`].
     LoadStatus {
         /// How many volumes to list, the busiest over all gateways. The leader lists at most 1,000.
@@ -902,6 +909,8 @@ impl ControlRequest {
             R::SnapshotRename { .. } => logged(5, Volumes).with_records(),
             R::SnapshotShow { .. } => read(1, ByRule),
             R::SpaceUse { .. } => leader(1, ByRule).repeatable(),
+            R::StarvationReport { .. } => leader(6, ByRule).repeatable(),
+            R::Summary => leader(6, Monitor).repeatable(),
             R::ViewSince { .. } => read(1, ByRule),
             R::VolumeClone { .. } => logged(1, Volumes).with_records(),
             R::VolumeCreate { .. } => logged(1, Volumes).with_records(),

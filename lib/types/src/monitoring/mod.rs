@@ -11,6 +11,7 @@ mod lockout;
 mod paths;
 mod report;
 mod status;
+mod summary;
 
 pub use activity::{ACTIVITY_VOLUMES_MAX, ActivityReport, ActivityStatus};
 pub use daemon_id::{DaemonId, DaemonIdError, DaemonKind};
@@ -23,3 +24,4 @@ pub use status::{
     CRASHES_KEPT_SECONDS, Capacity, CapacitySample, DaemonState, DaemonStatus, MUTE_SECONDS_MAX, MUTES_MAX,
     MediaErrors, MonitorStatus, Mute, PoolVolumes, Startup,
 };
+pub use summary::Summary;

@@ -113,6 +113,7 @@ replies! {
     recovery::RecoveryStatus: Recovery(it) => it;
     monitoring::MonitorStatus: Monitor(it) => *it;
     Vec<monitoring::DaemonLoad>: Load(it) => it;
+    monitoring::Summary: Summary(it) => it;
     monitoring::EventPage: Events(it) => it;
     monitoring::ActivityStatus: Activity(it) => *it;
     mirror::MirrorList: Mirrors(it) => *it;

@@ -967,6 +967,7 @@ fn monitoring_messages_survive_the_wire() {
         ControlReply::Scheduled(Vec::new()),
         ControlReply::IdleProbe(Box::default()),
         ControlReply::Activity(Box::default()),
+        ControlReply::Summary(Default::default()),
         ControlReply::ScrubCursor(OLDER_PG, None),
     ] {
         assert_eq!(proto::ControlReply::from(reply.clone()).try_into(), Ok(reply));

@@ -94,6 +94,7 @@ impl From<ControlReply> for proto::ControlReply {
             R::MdsBackup(bytes) => Kind::MdsBackup(bytes),
             R::Settings(settings) => Kind::Settings(super::part_to_proto(&settings)),
             R::Monitor(status) => Kind::Monitor(super::part_to_proto(&status)),
+            R::Summary(summary) => Kind::Summary(super::part_to_proto(&summary)),
             R::Load(loads) => Kind::Load(super::part_to_proto(&loads)),
             R::ScrubCursor(pg, cursor) => Kind::ScrubCursor(super::part_to_proto(&(pg, cursor))),
             R::Activity(status) => Kind::Activity(super::part_to_proto(&status)),
@@ -168,6 +169,7 @@ impl TryFrom<proto::ControlReply> for ControlReply {
             Kind::MdsBackup(bytes) => R::MdsBackup(bytes),
             Kind::Settings(bytes) => R::Settings(super::part_from_proto("ControlReply.settings", &bytes)?),
             Kind::Monitor(bytes) => R::Monitor(super::part_from_proto("ControlReply.monitor", &bytes)?),
+            Kind::Summary(bytes) => R::Summary(super::part_from_proto("ControlReply.summary", &bytes)?),
             Kind::Load(bytes) => R::Load(super::part_from_proto("ControlReply.load", &bytes)?),
             Kind::ScrubCursor(bytes) => {
                 let (pg, cursor) = super::part_from_proto("ControlReply.scrub_cursor", &bytes)?;
