@@ -18,21 +18,18 @@ use ashlar_types::hardware::Hardware;
 use ashlar_types::history::{DiskEvidence, OsdProcess};
 use ashlar_types::view::ClusterView;
 use ashlar_types::{BootId, ClusterId, OsdId, Revision};
-use ashlar_wire_control::{ControlClient, ControlClientError};
+use ashlar_wire_control::{Backoff, ControlClient, ControlClientError, HEARTBEAT_PERIOD};
 use std::collections::BTreeMap;
 use std::io;
 use std::os::fd::OwnedFd;
-use std::sync::atomic::Ordering;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 use tokio::sync::{Notify, Semaphore, mpsc, watch};
 
-/// Within the grace of a suspected OSD (`osd_suspect_grace`) one comes, even if it is 100 ms late. Shorter costs: each wakes half a dozen
-/// threads of a cluster that is idle otherwise.
-const HEARTBEAT_PERIOD: Duration = Duration::from_millis(150);
 const REPORT_PERIOD: Duration = Duration::from_secs(1);
-/// Between two attempts of a heartbeat that failed.
-const HEARTBEAT_RETRY: Duration = Duration::from_millis(20);
+/// Unchanged statistics are sent again after this many periods, in case the leader has lost them unnoticed.
+const UNCHANGED_REPORT_PERIODS: u32 = 30;
 /// Between two attempts that are refused because of a rollback.
 const ROLLBACK_RETRY: Duration = Duration::from_millis(500);
 /// Signs of life of the data thread that may be late before an operator hears of it.
@@ -96,6 +93,8 @@ pub(crate) struct Control {
     registered: Notify,
     perf: Mutex<PerfOutbox>,
     space: Mutex<SpaceOutbox>,
+    /// Set when the heartbeats reach a leader that may lack the last statistics.
+    has_new_leader: AtomicBool,
     /// The refusal that was logged last.
     rollback: Mutex<String>,
     tasks: Arc<Semaphore>,
@@ -128,6 +127,7 @@ impl Control {
             registered: Notify::new(),
             perf: Mutex::default(),
             space: Mutex::default(),
+            has_new_leader: AtomicBool::new(false),
             rollback: Mutex::default(),
             tasks,
         })
@@ -210,9 +210,9 @@ impl Control {
         Monitor::start(daemon, self.metrics.clone()).await
     }
 
-    /// Runs until the runtime ends. Unchanged figures are sent again, because a new leader has none.
+    /// Runs until the runtime ends.
     async fn report_statistics(self: Arc<Self>) {
-        let osd = self.identity.osd;
+        let (osd, mut accepted, mut periods) = (self.identity.osd, None, 0);
         loop {
             let newest = self.space().fragmentation();
             let Some(fragmentation) = newest else {
@@ -222,9 +222,14 @@ impl Control {
             let mut report = Box::new(OsdReport::new(osd, fragmentation));
             report.cache = self.space().cache().map(|stats| self.metrics.cache_report(stats));
             report.hardware.clone_from(&self.identity.hardware);
-            let request = ControlRequest::OsdReport(report);
-            if let Err(error) = self.client.request_within(request, REPORT_PERIOD).await {
-                tracing::debug!(osd = osd.0, %error, "cannot report statistics to the metadata service");
+            periods = (periods + 1) % UNCHANGED_REPORT_PERIODS;
+            if self.has_new_leader.swap(false, Ordering::Relaxed) || periods == 0 || accepted.as_ref() != Some(&report)
+            {
+                let sent = self.client.request_within(ControlRequest::OsdReport(report.clone()), REPORT_PERIOD).await;
+                if let Err(error) = &sent {
+                    tracing::debug!(osd = osd.0, %error, "cannot report statistics to the metadata service");
+                }
+                accepted = sent.is_ok().then_some(report);
             }
             tokio::time::sleep(REPORT_PERIOD).await;
         }
@@ -320,7 +325,7 @@ impl Control {
         let Identity { osd, boot, address, host, capacity, hardware, .. } = self.identity.clone();
         let process = Box::new(OsdProcess { osd, boot, address, host, capacity });
         let request = ControlRequest::OsdStartOn { process, disk, hardware: Box::new(hardware) };
-        let mut has_warned = false;
+        let (mut has_warned, mut backoff) = (false, Backoff::default());
         loop {
             match self.client.request(request.clone()).await {
                 Ok(_) => {
@@ -340,24 +345,21 @@ impl Control {
                 }
                 Err(_) => {}
             }
-            tokio::time::sleep(HEARTBEAT_PERIOD).await;
+            tokio::time::sleep(HEARTBEAT_PERIOD.max(backoff.pause())).await;
         }
     }
 
     /// Until the metadata service says that it doesn't know this process.
     async fn send_heartbeats(&self) {
         let mut stream = self.client.heartbeats();
-        self.perf().send_all();
-        self.space().send_all();
-        let mut ticker = tokio::time::interval(HEARTBEAT_PERIOD);
-        ticker.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
         let mut beat = self.shared.alive.load(Ordering::Acquire) + 1;
         self.port.send(ToData::Beat(beat));
         let mut missed = 0;
         loop {
             tokio::select! {
-                _ = ticker.tick() => {}
-                _ = self.suspected.notified() => {}
+                () = stream.due(), if missed == 0 => {}
+                () = tokio::time::sleep(HEARTBEAT_PERIOD), if missed > 0 => {}
+                () = self.suspected.notified() => {}
             }
             if self.shared.alive.load(Ordering::Acquire) < beat {
                 missed += 1;
@@ -377,17 +379,18 @@ impl Control {
 
     /// False if this process isn't the registered one.
     async fn send_heartbeat(&self, stream: &mut ashlar_wire_control::HeartbeatStream) -> bool {
-        let suspects = self.suspects().iter().map(|(osd, boot)| (*osd, *boot)).collect();
         let Identity { osd, boot, .. } = self.identity;
-        let (SpaceUpdate { view, usage, layers, .. }, perf) = (self.space().take(), self.perf().take());
-        let usage = Box::new(usage);
-        let heartbeat = OsdHeartbeat { osd, boot, suspects, usage, view, layers, perf };
-        let sent = stream.send(heartbeat).await;
-        if sent.is_err() {
-            self.perf().send_all();
-            self.space().send_all();
-        }
-        match sent {
+        let mut heartbeat = |lacks_earlier: bool| {
+            if lacks_earlier {
+                self.perf().send_all();
+                self.space().send_all();
+                self.has_new_leader.store(true, Ordering::Relaxed);
+            }
+            let suspects = self.suspects().iter().map(|(osd, boot)| (*osd, *boot)).collect();
+            let (SpaceUpdate { view, usage, layers, .. }, perf) = (self.space().take(), self.perf().take());
+            OsdHeartbeat { osd, boot, suspects, usage: Box::new(usage), view, layers, perf }
+        };
+        match stream.send_with(&mut heartbeat).await {
             Err(ControlClientError::Refused(ControlError::Invalid(_) | ControlError::NotFound { .. })) => false,
             // Registering connects anew, and says why if that fails too.
             Err(ControlClientError::Denied { .. } | ControlClientError::Untrusted { .. }) => false,
@@ -397,7 +400,6 @@ impl Control {
             }
             Err(error) => {
                 tracing::debug!(osd = osd.0, %error, "cannot send a heartbeat");
-                tokio::time::sleep(HEARTBEAT_RETRY).await;
                 true
             }
             Ok(_) => true,

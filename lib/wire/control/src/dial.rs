@@ -1,24 +1,25 @@
 //! Connections to a metadata node, for clients and for other nodes: plain, or with TLS.
 
+use crate::liveness::{Liveness, Observed, PING_AFTER};
 use crate::resolver;
 use ashlar_trust::{Credentials, Distrust, JoinToken, Role, TrustError, server_name, unix_now};
 use ashlar_types::BoxFuture;
 use hyper_util::rt::TokioIo;
-use socket2::SockRef;
+use socket2::{SockRef, TcpKeepalive};
 use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::net::{TcpSocket, TcpStream};
-use tokio_rustls::client::TlsStream;
 use tokio_rustls::{TlsConnector, rustls};
 use tonic::transport::{Channel, Endpoint};
 
 /// A refused connection says so at once; this is for hosts that don't answer at all.
 const CONNECT_LIMIT: Duration = Duration::from_secs(1);
-/// A node that is stopped but not closed is given up after both of these, which leaves half a second of two to find its successor.
-const PING_AFTER: Duration = Duration::from_millis(500);
-const PING_LIMIT: Duration = Duration::from_secs(1);
+/// The kernel of a stalled node still acknowledges packets. Only a lost host or path does not, and ends the connection.
+const UNACKNOWLEDGED_MAX: Duration = Duration::from_secs(2);
+/// How long a stalled node may take for a handshake or a ping. Callers turn to other nodes much earlier.
+const STALL_MAX: Duration = Duration::from_secs(40);
 /// Fits IPv6's smallest MTU of 1,280 bytes.
 const SEGMENT_BYTES_MAX: u32 = 1220;
 
@@ -55,47 +56,50 @@ pub enum Untrusted {
 }
 
 pub fn dial<'a>(address: &'a str, security: &'a Security) -> BoxFuture<'a, Result<Channel, DialError>> {
+    Box::pin(async move { Ok(dial_observed(address, security).await?.0) })
+}
+
+/// Also returns the state of the channel's first connection.
+pub(crate) fn dial_observed<'a>(
+    address: &'a str,
+    security: &'a Security,
+) -> BoxFuture<'a, Result<(Channel, Arc<Liveness>), DialError>> {
     Box::pin(async move {
         let endpoint = endpoint(address).ok_or(DialError::Address)?;
-        let config = match security {
-            Security::Plaintext => {
-                let address = address.to_owned();
-                let connector = tower::service_fn(move |_| {
-                    let address = address.clone();
-                    async move { connect(&address).await.map(TokioIo::new) }
-                });
-                return endpoint.connect_with_connector(connector).await.map_err(network);
-            }
-            Security::Joining(token) => token.client_config(),
-            Security::Member(credentials) => {
-                // The node would refuse it too, but TLS has no words for why.
-                credentials.check_time(unix_now()).map_err(Untrusted::Own)?;
-                credentials.client_config(Role::Mds)
-            }
-        };
+        if let Security::Member(credentials) = security {
+            // The node would refuse it too, but TLS has no words for why.
+            credentials.check_time(unix_now()).map_err(Untrusted::Own)?;
+        }
         // The first handshake is made here, where its error keeps its type; tonic makes the later ones when the connection has broken.
-        let first = tokio::time::timeout(CONNECT_LIMIT, handshake(address, config.clone())).await.map_err(network)?;
-        let mut first = Some(first.map_err(classify)?);
+        let first = tokio::time::timeout(STALL_MAX, open(address, security)).await.map_err(network)?;
+        let first = first.map_err(classify)?;
+        let (liveness, mut first) = (first.liveness.clone(), Some(first));
         let (address, security) = (address.to_owned(), security.clone());
         let connector = tower::service_fn(move |_| {
-            let (first, address) = (first.take(), address.clone());
-            let config = match &security {
-                Security::Member(credentials) => credentials.client_config(Role::Mds),
-                _ => config.clone(),
-            };
+            let (first, address, security) = (first.take(), address.clone(), security.clone());
             async move {
                 match first {
                     Some(stream) => Ok(TokioIo::new(stream)),
-                    None => handshake(&address, config).await.map(TokioIo::new),
+                    None => open(&address, &security).await.map(TokioIo::new),
                 }
             }
         });
-        endpoint.connect_with_connector(connector).await.map_err(network)
+        Ok((endpoint.connect_with_connector(connector).await.map_err(network)?, liveness))
     })
 }
 
-async fn handshake(address: &str, config: Arc<rustls::ClientConfig>) -> io::Result<TlsStream<TcpStream>> {
-    TlsConnector::from(config).connect(server_name(), connect(address).await?).await
+async fn open(address: &str, security: &Security) -> io::Result<Observed> {
+    let stream = connect(address).await?;
+    let socket = SockRef::from(&stream);
+    // Keepalive covers the handshake, during which nothing else may be in flight.
+    socket.set_tcp_keepalive(&TcpKeepalive::new().with_time(CONNECT_LIMIT).with_interval(CONNECT_LIMIT))?;
+    socket.set_tcp_user_timeout(Some(UNACKNOWLEDGED_MAX))?;
+    let config = match security {
+        Security::Plaintext => return Ok(Observed::new(stream)),
+        Security::Joining(token) => token.client_config(),
+        Security::Member(credentials) => credentials.client_config(Role::Mds),
+    };
+    Ok(Observed::new(TlsConnector::from(config).connect(server_name(), stream).await?))
 }
 
 /// Tries the addresses of a name in turn. They share the timeout, so that one that never answers does not hide the others.
@@ -150,7 +154,7 @@ pub(crate) fn endpoint(address: &str) -> Option<Endpoint> {
         endpoint
             .connect_timeout(CONNECT_LIMIT)
             .http2_keep_alive_interval(PING_AFTER)
-            .keep_alive_timeout(PING_LIMIT)
+            .keep_alive_timeout(STALL_MAX)
             .keep_alive_while_idle(true),
     )
 }

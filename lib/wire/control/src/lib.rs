@@ -11,14 +11,15 @@ mod call;
 mod client;
 pub mod convert;
 mod dial;
+mod liveness;
 mod notice;
 pub mod records;
 mod resolver;
 
 pub use call::{FromReply, MetadataService, ReplyFuture, if_found, if_understood};
 pub use client::{
-    Applicant, ControlClient, ControlClientError, HeartbeatStream, Joined, claimed_user, on_behalf_of,
-    presented_ticket, with_current_user, with_ticket,
+    Applicant, Backoff, ControlClient, ControlClientError, HEARTBEAT_PERIOD, HeartbeatStream, Joined, claimed_user,
+    on_behalf_of, presented_ticket, with_current_user, with_ticket,
 };
 pub use convert::ProtoError;
 pub use dial::{DialError, Security, Untrusted, dial};

@@ -92,7 +92,7 @@ impl Control for Service {
                     true => proto::heartbeat_answer::Answer::Error(ControlError::Invalid("who is that".into()).into()),
                     false => proto::heartbeat_answer::Answer::Revision(7),
                 };
-                let _ = sender.send(Ok(proto::HeartbeatAnswer { answer: Some(answer) })).await;
+                let _ = sender.send(Ok(proto::HeartbeatAnswer { answer: Some(answer), ..Default::default() })).await;
             }
         });
         Ok(Response::new(ReceiverStream::new(receiver)))

@@ -205,18 +205,25 @@ impl ControlClient {
     }
 
     async fn attempt_enrolment(&self, question: Question) -> Attempt<proto::Enrolled> {
-        let (address, channel) = self.nodes.channel(self.nodes.supposed_leader()).await;
-        let mut client = match channel {
-            Ok(channel) => EnrolmentClient::new(channel),
-            Err(error) => return self.on_unconnected(address, error),
+        let (address, link) = match self.nodes.connect().await {
+            (address, Ok(link)) => (address, link),
+            (address, Err(error)) => return self.on_unconnected(address, error),
         };
-        let answer = match question {
-            Question::Join(request) => client.join(request).await,
-            Question::Renew(request) => client.renew(request).await,
-            Question::CreateAuthority => client.create_authority(proto::AuthorityRequest {}).await,
-            Question::FetchAuthority => client.fetch_authority(proto::AuthorityRequest {}).await,
-            Question::Follow(request) => or_empty(client.follow_replacement(request).await),
-            Question::SignIn(request) => or_empty(client.sign_in(request).await),
+        let mut client = EnrolmentClient::new(link.channel.clone());
+        let answer = async {
+            match question {
+                Question::Join(request) => client.join(request).await,
+                Question::Renew(request) => client.renew(request).await,
+                Question::CreateAuthority => client.create_authority(proto::AuthorityRequest {}).await,
+                Question::FetchAuthority => client.fetch_authority(proto::AuthorityRequest {}).await,
+                Question::Follow(request) => or_empty(client.follow_replacement(request).await),
+                Question::SignIn(request) => or_empty(client.sign_in(request).await),
+            }
+        };
+        let answer = tokio::select! {
+            biased;
+            answer = answer => answer,
+            () = self.abandoned(&address, &link, true) => return Attempt::Again,
         };
         let mut answer = match answer {
             Ok(answer) => answer.into_inner(),

@@ -1,107 +1,216 @@
 //! The heartbeats of an OSD process: one stream to the leader, opened again where it breaks.
+//!
+//! A stream whose answer is late stays open, and gets no further heartbeat until that answer arrives. A stalled leader
+//! therefore finds one heartbeat of each OSD when it wakes up, and no other work.
 
-use super::ControlClientError;
-use super::nodes::Nodes;
+use super::nodes::{Link, Nodes};
+use super::{Backoff, ControlClientError};
 use crate::proto;
+use crate::proto::heartbeat_answer::Answer;
 use ashlar_types::control::{ControlError, OsdHeartbeat};
 use ashlar_types::{BoxFuture, Revision};
-use std::sync::Arc;
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 use tokio::sync::mpsc;
+use tokio::time::{Instant, sleep_until, timeout};
 use tokio_stream::wrappers::ReceiverStream;
-use tonic::Code;
+use tonic::{Code, Status, Streaming};
 
-/// An answer that takes longer means that this node is of no use; three of them fit into the service's patience.
+/// Unless the leader asks for a longer one. Within the grace of a suspected OSD (`osd_suspect_grace`) one heartbeat
+/// comes, even if it is 100 ms late.
+pub const HEARTBEAT_PERIOD: Duration = Duration::from_millis(150);
+/// After this time without an answer, the next heartbeat goes to the next node; three fit into the service's patience.
 const ANSWER_LIMIT: Duration = Duration::from_millis(500);
 
 /// Sends one heartbeat at a time. Dropping it ends the stream, which the metadata service takes for a hint that the
 /// process died.
-#[derive(Debug)]
 pub struct HeartbeatStream {
     nodes: Arc<Nodes>,
-    open: Option<Open>,
+    /// By address.
+    streams: BTreeMap<String, Stream>,
+    /// The node that has accepted the last heartbeat.
+    leader: Option<String>,
+    period: Duration,
+    backoff: Backoff,
+    last_due: Option<Instant>,
 }
 
-#[derive(Debug)]
-struct Open {
-    address: String,
+struct Stream {
     sender: mpsc::Sender<proto::OsdHeartbeat>,
-    answers: tonic::Streaming<proto::HeartbeatAnswer>,
+    answers: Answers,
+    is_answer_owed: bool,
+    is_probed: bool,
+    /// Whether the node has missed none of the heartbeats since this stream's first, and has forgotten none.
+    is_complete: bool,
+    term: Option<u64>,
+    period: Duration,
+}
+
+enum Answers {
+    /// The mutex is never locked. It keeps [`HeartbeatStream`] `Sync`, as released.
+    Opening(Mutex<BoxFuture<'static, Result<Streaming<proto::HeartbeatAnswer>, Status>>>),
+    Open(Box<Streaming<proto::HeartbeatAnswer>>),
+}
+
+impl std::fmt::Debug for HeartbeatStream {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("HeartbeatStream").field("leader", &self.leader).finish_non_exhaustive()
+    }
 }
 
 impl HeartbeatStream {
     pub(super) fn new(nodes: Arc<Nodes>) -> HeartbeatStream {
-        HeartbeatStream { nodes, open: None }
+        let (streams, leader, backoff, last_due) = Default::default();
+        HeartbeatStream { nodes, streams, leader, period: HEARTBEAT_PERIOD, backoff, last_due }
     }
 
-    /// Sends one heartbeat and waits for its answer: the revision of the view at the leader, or its refusal. On failure the
-    /// next call tries the next node; call again at once until it succeeds. Giving up the call keeps the stream.
+    /// Waits until the next heartbeat is due, or the leader asks for it.
+    pub fn due(&mut self) -> BoxFuture<'_, ()> {
+        Box::pin(async move {
+            let at = self.last_due.map_or_else(Instant::now, |last| last + self.period);
+            match self.leader.as_ref().and_then(|leader| self.streams.get_mut(leader)) {
+                Some(stream) if stream.is_probed => stream.is_probed = false,
+                // The next exchange notices if the stream has ended.
+                Some(stream) if !stream.is_answer_owed => drop(tokio::time::timeout_at(at, stream.next()).await),
+                _ => sleep_until(at).await,
+            }
+            self.last_due = Some(Instant::now());
+        })
+    }
+
+    /// Sends one heartbeat and waits for its answer: the revision of the view at the leader, or its refusal. After a
+    /// failure, the next call tries the next node. Giving up the call keeps the stream.
     pub fn send(&mut self, heartbeat: OsdHeartbeat) -> BoxFuture<'_, Result<Revision, ControlClientError>> {
+        Box::pin(async move { self.send_with(&mut move |_| heartbeat.clone()).await })
+    }
+
+    /// Like [`Self::send`]. `heartbeat` is called only if one can be sent, with whether the node may lack earlier ones.
+    pub fn send_with<'a>(
+        &'a mut self,
+        heartbeat: &'a mut (dyn FnMut(bool) -> OsdHeartbeat + Send),
+    ) -> BoxFuture<'a, Result<Revision, ControlClientError>> {
         Box::pin(async move {
             // Another task may find the leader meanwhile, which must not be given up for this node's failure.
-            let address = self.nodes.supposed_leader();
-            let result = match tokio::time::timeout(ANSWER_LIMIT, self.exchange(&address, heartbeat)).await {
-                Ok(result) => result,
-                Err(_) => Err(self.unreachable()),
-            };
+            let address = self.leader.take().unwrap_or_else(|| self.nodes.supposed_leader());
+            let result = timeout(ANSWER_LIMIT, self.exchange(&address, heartbeat)).await.unwrap_or_else(|_| {
+                self.nodes.try_next(&address);
+                Err(self.unreachable())
+            });
             match &result {
-                Ok(_) => {}
+                Ok(_) => {
+                    self.streams.retain(|other, _| *other == address);
+                    (self.period, self.backoff) = (self.streams[&address].period, Backoff::default());
+                    self.leader = Some(address);
+                    return result;
+                }
                 Err(ControlClientError::Refused(ControlError::NotLeader { leader })) => {
-                    if let Some(open) = self.open.take() {
-                        self.nodes.follow(&open.address, leader.clone());
-                    }
+                    self.streams.remove(&address);
+                    self.nodes.follow(&address, leader.clone());
                 }
                 Err(ControlClientError::Rollback(_)) => {
-                    if let Some(open) = self.open.take() {
-                        self.nodes.try_next(&open.address);
-                    }
+                    self.streams.remove(&address);
+                    self.nodes.try_next(&address);
                 }
-                Err(ControlClientError::Refused(_)) => {}
-                Err(_) => match self.open.take() {
-                    Some(open) => self.nodes.forget(&open.address),
-                    None => self.nodes.forget(&address),
-                },
+                Err(_) => {}
             }
+            self.period = HEARTBEAT_PERIOD.max(self.backoff.pause());
             result
         })
     }
 
-    async fn exchange(&mut self, address: &str, heartbeat: OsdHeartbeat) -> Result<Revision, ControlClientError> {
-        if self.open.is_none() {
-            self.open = Some(self.connect(address).await?);
+    async fn exchange(
+        &mut self,
+        address: &str,
+        heartbeat: &mut (dyn FnMut(bool) -> OsdHeartbeat + Send),
+    ) -> Result<Revision, ControlClientError> {
+        if !self.streams.contains_key(address) {
+            let Ok(link) = self.nodes.connect_to(address).await else {
+                self.nodes.try_next(address);
+                return Err(self.unreachable());
+            };
+            self.streams.insert(address.to_owned(), Stream::open(&link));
         }
-        let tried = self.unreachable();
-        let open = self.open.as_mut().expect("opened above");
-        // The receiving half lives in the call; if that ended, the answer below says so.
-        let _ = open.sender.send(heartbeat.into()).await;
-        let answer = match open.answers.message().await {
-            Ok(Some(proto::HeartbeatAnswer { answer: Some(answer) })) => answer,
-            Err(status) if matches!(status.code(), Code::Unauthenticated | Code::PermissionDenied) => {
-                return Err(ControlClientError::of_status(open.address.clone(), status));
-            }
-            _ => return Err(tried),
-        };
-        match answer {
-            proto::heartbeat_answer::Answer::Revision(revision) => Ok(Revision(revision)),
-            proto::heartbeat_answer::Answer::Error(error) => {
-                let address = || open.address.clone();
-                let error = ControlError::try_from(error);
-                Err(error.map_err(|source| ControlClientError::Protocol { address: address(), source })?.into())
-            }
+        if self.streams[address].is_answer_owed {
+            self.answer(address).await?;
         }
+        // The other nodes miss what this heartbeat reports.
+        self.streams.iter_mut().for_each(|(other, stream)| stream.is_complete &= other == address);
+        let stream = self.streams.get_mut(address).expect("opened above");
+        let heartbeat = heartbeat(!std::mem::replace(&mut stream.is_complete, true));
+        // There is room, since no heartbeat is under way. If the call has ended, the answer says so.
+        let _ = stream.sender.try_send(proto::OsdHeartbeat { takes_probes: true, ..heartbeat.into() });
+        stream.is_answer_owed = true;
+        self.answer(address).await
     }
 
-    async fn connect(&self, address: &str) -> Result<Open, ControlClientError> {
-        let (address, connected) = self.nodes.connect_to(address.to_owned()).await;
-        let mut client = connected.map_err(|_| self.unreachable())?;
-        let (sender, receiver) = mpsc::channel(1);
-        match client.heartbeats(ReceiverStream::new(receiver)).await {
-            Ok(answers) => Ok(Open { address, sender, answers: answers.into_inner() }),
-            Err(_) => Err(self.unreachable()),
-        }
+    async fn answer(&mut self, address: &str) -> Result<Revision, ControlClientError> {
+        let stream = self.streams.get_mut(address).expect("the caller has opened it");
+        let failure = match stream.answer().await {
+            Ok(Answer::Revision(revision)) => return Ok(Revision(revision)),
+            Ok(Answer::Error(error)) => match ControlError::try_from(error) {
+                Ok(refusal) => {
+                    stream.is_complete = false;
+                    return Err(refusal.into());
+                }
+                Err(source) => ControlClientError::Protocol { address: address.to_owned(), source },
+            },
+            Err(status) if matches!(status.code(), Code::Unauthenticated | Code::PermissionDenied) => {
+                ControlClientError::of_status(address.to_owned(), status)
+            }
+            Err(_) => self.unreachable(),
+        };
+        self.streams.remove(address);
+        self.nodes.forget(address);
+        Err(failure)
     }
 
     fn unreachable(&self) -> ControlClientError {
         ControlClientError::Unreachable { tried: self.nodes.addresses(), waited: ANSWER_LIMIT }
+    }
+}
+
+impl Stream {
+    fn open(link: &Link) -> Stream {
+        let (mut client, (sender, receiver)) = (link.stub(), mpsc::channel(1));
+        let opening = async move { Ok(client.heartbeats(ReceiverStream::new(receiver)).await?.into_inner()) };
+        Stream {
+            sender,
+            answers: Answers::Opening(Mutex::new(Box::pin(opening))),
+            is_answer_owed: false,
+            is_probed: false,
+            is_complete: false,
+            term: None,
+            period: HEARTBEAT_PERIOD,
+        }
+    }
+
+    /// An answer or a probe. Nothing is lost if this is cancelled.
+    async fn next(&mut self) -> Result<proto::HeartbeatAnswer, Status> {
+        loop {
+            match &mut self.answers {
+                Answers::Opening(opening) => {
+                    let answers = opening.get_mut().unwrap_or_else(PoisonError::into_inner).await?;
+                    self.answers = Answers::Open(Box::new(answers));
+                }
+                Answers::Open(answers) => {
+                    return answers.message().await?.ok_or_else(|| Status::unavailable("the stream has ended"));
+                }
+            }
+        }
+    }
+
+    async fn answer(&mut self) -> Result<Answer, Status> {
+        loop {
+            let proto::HeartbeatAnswer { answer, period_ms, term } = self.next().await?;
+            let Some(answer) = answer else {
+                self.is_probed = true;
+                continue;
+            };
+            self.is_answer_owed = false;
+            self.is_complete &= self.term.replace(term).is_none_or(|before| before == term);
+            self.period = HEARTBEAT_PERIOD.max(Duration::from_millis(period_ms.into()));
+            return Ok(answer);
+        }
     }
 }

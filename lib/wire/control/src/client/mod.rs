@@ -2,7 +2,9 @@
 //! C1: a request that changes state is sent again only if it had no effect (nobody was reached, or a node said so) or if
 //! doing it twice is the same as once. C2: it ends by its deadline, which for
 //! patient callers begins when a name is resolved. C3: cheap to clone; all clones share connections.
+//! C4: a late reply closes no connection.
 
+mod backoff;
 mod delegation;
 mod enrol;
 mod heartbeats;
@@ -10,16 +12,17 @@ mod nodes;
 mod replacement;
 mod watch;
 
+pub use backoff::Backoff;
 pub use delegation::{claimed_user, on_behalf_of, presented_ticket, with_current_user, with_ticket};
 pub use enrol::{Applicant, Joined};
-pub use heartbeats::HeartbeatStream;
+pub use heartbeats::{HEARTBEAT_PERIOD, HeartbeatStream};
 
 use crate::{DialError, ProtoError, ReplyFuture, Security, Untrusted, proto, resolver};
 use ashlar_trust::{Credentials, TrustError};
-use ashlar_types::Revision;
 use ashlar_types::control::{ControlError, ControlReply, ControlRequest};
 use ashlar_types::view::ClusterView;
-use nodes::Nodes;
+use ashlar_types::{BoxFuture, Revision};
+use nodes::{Link, Nodes};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::mpsc;
@@ -31,8 +34,6 @@ const DEADLINE: Duration = Duration::from_secs(10);
 const RESOLVE_LIMIT: Duration = Duration::from_secs(30);
 /// Short, since one node that is cut off delays the next attempt while the others elect a leader.
 const ANYWHERE_LIMIT: Duration = Duration::from_millis(400);
-/// Between two rounds over all nodes.
-const PAUSE: Duration = Duration::from_millis(50);
 
 #[derive(Debug, thiserror::Error)]
 pub enum ControlClientError {
@@ -72,6 +73,12 @@ impl From<ControlError> for ControlClientError {
 }
 
 impl ControlClientError {
+    /// Whether the service was unreachable or overloaded, so that the same request may succeed later.
+    pub fn is_outage(&self) -> bool {
+        use ControlClientError::{Broken, Refused, Unreachable};
+        matches!(self, Unreachable { .. } | Broken { .. } | Refused(ControlError::Undecided | ControlError::Busy))
+    }
+
     fn of_status(address: String, status: tonic::Status) -> ControlClientError {
         let reason = status.message().to_owned();
         match status.code() {
@@ -155,7 +162,7 @@ impl ControlClient {
             let _ = tokio::time::timeout(RESOLVE_LIMIT, resolver::SYSTEM.resolve_any(self.nodes.addresses())).await;
         }
         let deadline = Instant::now() + limit;
-        let (mut untrusted, mut in_a_row, mut was_outdated) = (None, 0, false);
+        let (mut untrusted, mut in_a_row, mut was_outdated, mut backoff) = (None, 0, false, Backoff::default());
         loop {
             match tokio::time::timeout_at(deadline, attempt()).await {
                 Ok(Attempt::Decided(result)) => return result,
@@ -166,11 +173,12 @@ impl ControlClient {
                 Err(_) if is_repeatable => break,
                 Err(_) => return Err(ControlError::Undecided.into()),
             }
+            let pause = backoff.pause();
             // One more than there are nodes: the first round may have used connections that were made with an older certificate.
-            if in_a_row > self.nodes.addresses().len() || Instant::now() + PAUSE >= deadline {
+            if in_a_row > self.nodes.addresses().len() || Instant::now() + pause >= deadline {
                 break;
             }
-            tokio::time::sleep(PAUSE).await;
+            tokio::time::sleep(pause).await;
         }
         Err(untrusted.unwrap_or_else(|| self.unreachable(limit)))
     }
@@ -184,7 +192,7 @@ impl ControlClient {
                 let message = proto::ControlRequest::from(request.clone());
                 // Goes on after the first answer: that node may have lost its leader without knowing.
                 tokio::spawn(tokio::time::timeout(ANYWHERE_LIMIT, async move {
-                    let mut client = nodes.connect_to(address.clone()).await.1.ok()?;
+                    let mut client = nodes.connect_to(&address).await.ok()?.stub();
                     // Nothing else may use this connection, and the certificate that it was made with expires.
                     let answer = client.request(message).await.inspect_err(|status| {
                         if status.code() == tonic::Code::Unauthenticated {
@@ -205,9 +213,9 @@ impl ControlClient {
     pub fn request_of<'a>(&'a self, address: &'a str, request: ControlRequest, limit: Duration) -> ReplyFuture<'a> {
         Box::pin(async move {
             let attempt = async {
-                let (address, connected) = self.nodes.connect_to(address.to_owned()).await;
-                match connected {
-                    Ok(mut client) => match client.request(proto::ControlRequest::from(request)).await {
+                let address = address.to_owned();
+                match self.nodes.connect_to(&address).await {
+                    Ok(link) => match link.stub().request(proto::ControlRequest::from(request)).await {
                         Ok(answer) => self.judge(address, answer.into_inner().try_into(), false),
                         Err(status) => self.on_status(address, status, false),
                     },
@@ -239,19 +247,51 @@ impl ControlClient {
 
     /// Tries the supposed leader and goes on to another node where that is the way.
     async fn attempt(&self, request: &ControlRequest) -> Attempt<ControlReply> {
-        let (address, connected) = self.nodes.connect().await;
-        let mut client = match connected {
-            Ok(client) => client,
-            Err(error) => return self.on_unconnected(address, error),
+        let (address, link) = match self.nodes.connect().await {
+            (address, Ok(link)) => (address, link),
+            (address, Err(error)) => return self.on_unconnected(address, error),
         };
+        let (mut client, is_repeatable) = (link.stub(), request.properties().is_repeatable);
         let message = proto::ControlRequest::from(request.clone());
-        match client.request(delegation::with_user(message)).await {
+        let answer = tokio::select! {
+            biased;
+            answer = client.request(delegation::with_user(message)) => answer,
+            () = self.abandoned(&address, &link, is_repeatable) => {
+                let source = Box::new(tonic::Status::unavailable("the node has stopped responding"));
+                let broken = ControlClientError::Broken { address, source };
+                return if is_repeatable { Attempt::Again } else { Attempt::Decided(Err(broken)) };
+            }
+        };
+        match answer {
             Ok(answer) => {
                 self.nodes.list_again(&client);
-                self.judge(address, answer.into_inner().try_into(), request.properties().is_repeatable)
+                self.judge(address, answer.into_inner().try_into(), is_repeatable)
             }
-            Err(status) => self.on_status(address, status, request.properties().is_repeatable),
+            Err(status) => self.on_status(address, status, is_repeatable),
         }
+    }
+
+    /// Completes when a request should stop waiting for a silent node (C4). One that must not be repeated has nothing
+    /// to gain elsewhere, so it waits until another node leads.
+    fn abandoned<'a>(&'a self, address: &str, link: &'a Link, is_repeatable: bool) -> BoxFuture<'a, ()> {
+        let address = address.to_owned();
+        Box::pin(async move {
+            let mut backoff = Backoff::default();
+            loop {
+                link.liveness.silence().await;
+                if self.nodes.has_several() {
+                    self.nodes.try_next(&address);
+                    if is_repeatable {
+                        return;
+                    }
+                    let has_leader = matches!(self.attempt(&ControlRequest::MdsList).await, Attempt::Decided(Ok(_)));
+                    if has_leader && link.liveness.is_silent() {
+                        return;
+                    }
+                }
+                tokio::time::sleep(backoff.pause()).await;
+            }
+        })
     }
 
     fn on_unconnected<T>(&self, address: String, error: DialError) -> Attempt<T> {

@@ -2,7 +2,8 @@
 //! Nodes come and go: the leader is asked for the list when a watch begins (it ends watches when the list changes), and now and then.
 
 use super::ControlClientError;
-use crate::dial::{DialError, Security, dial, endpoint};
+use crate::dial::{DialError, Security, dial_observed, endpoint};
+use crate::liveness::Liveness;
 use crate::proto::control_client::ControlClient as Stub;
 use crate::{MESSAGE_BYTES_MAX, proto};
 use ashlar_trust::known_nodes;
@@ -10,24 +11,38 @@ use ashlar_types::control::{ControlError, ControlReply, ControlRequest};
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
-use tokio::sync::{Notify, Semaphore};
+use tokio::sync::Notify;
 use tonic::transport::Channel;
 
 /// Nodes learned from answers are kept up to this many.
 const NODES_MAX: usize = 16;
-/// Concurrent connection attempts to one node. An OSD has hundreds of requests in flight, and a TLS handshake for each
-/// can keep a slow node so busy that all of them time out, again and again.
-const DIALS_MAX: usize = 2;
+/// How long a caller waits for a connection. The attempt goes on without it, so that no handshake is wasted.
+const DIAL_WAIT: Duration = Duration::from_secs(1);
 /// For clients that watch nothing.
 const LIST_PERIOD: Duration = Duration::from_secs(30);
 const LIST_LIMIT: Duration = Duration::from_secs(5);
+
+/// A connection to one node.
+#[derive(Clone, Debug)]
+pub(super) struct Link {
+    pub(super) channel: Channel,
+    pub(super) liveness: Arc<Liveness>,
+}
+
+impl Link {
+    pub(super) fn stub(&self) -> Stub<Channel> {
+        let stub = Stub::new(self.channel.clone());
+        stub.max_decoding_message_size(MESSAGE_BYTES_MAX).max_encoding_message_size(MESSAGE_BYTES_MAX)
+    }
+}
 
 #[derive(Debug)]
 struct Known {
     addresses: Vec<String>,
     supposed_leader: usize,
-    channels: BTreeMap<String, Channel>,
-    dials: BTreeMap<String, Arc<Semaphore>>,
+    links: BTreeMap<String, Link>,
+    /// Each is locked during the one connection attempt to its node.
+    dials: BTreeMap<String, Arc<tokio::sync::Mutex<()>>>,
     /// When the list was asked for, or the client was made.
     listed: Instant,
 }
@@ -62,7 +77,7 @@ impl Nodes {
         let known = Known {
             addresses,
             supposed_leader: 0,
-            channels: BTreeMap::new(),
+            links: BTreeMap::new(),
             dials: BTreeMap::new(),
             listed: Instant::now(),
         };
@@ -73,9 +88,15 @@ impl Nodes {
         self.lock().addresses.clone()
     }
 
+    pub(super) fn has_several(&self) -> bool {
+        self.lock().addresses.len() > 1
+    }
+
     /// The supposed leader, connected. An error had no effect anywhere.
-    pub(super) async fn connect(&self) -> (String, Result<Stub<Channel>, DialError>) {
-        self.connect_to(self.supposed_leader()).await
+    pub(super) async fn connect(self: &Arc<Self>) -> (String, Result<Link, DialError>) {
+        let address = self.supposed_leader();
+        let link = self.connect_to(&address).await;
+        (address, link)
     }
 
     pub(super) fn supposed_leader(&self) -> String {
@@ -83,45 +104,51 @@ impl Nodes {
         known.addresses[known.supposed_leader].clone()
     }
 
-    /// One of [`Nodes::addresses`], connected.
-    pub(super) async fn connect_to(&self, address: String) -> (String, Result<Stub<Channel>, DialError>) {
-        let (address, channel) = self.channel(address).await;
-        let stub = |channel| {
-            Stub::new(channel).max_decoding_message_size(MESSAGE_BYTES_MAX).max_encoding_message_size(MESSAGE_BYTES_MAX)
-        };
-        (address, channel.map(stub))
-    }
-
-    pub(super) async fn channel(&self, address: String) -> (String, Result<Channel, DialError>) {
-        let channel = self.lock().channels.get(&address).cloned();
-        let channel = match channel {
-            Some(channel) => Ok(channel),
-            None => Box::pin(self.dial_or_wait(&address)).await,
-        };
-        (address, channel)
-    }
-
-    /// Callers beyond [`DIALS_MAX`] share the outcome of the first attempt that ends.
-    async fn dial_or_wait(&self, address: &str) -> Result<Channel, DialError> {
-        let permits = || Arc::new(Semaphore::new(DIALS_MAX));
-        let dials = self.lock().dials.entry(address.to_owned()).or_insert_with(permits).clone();
-        let Ok(_permit) = dials.try_acquire() else {
-            drop(dials.acquire().await);
-            let channel = self.lock().channels.get(address).cloned();
-            return channel.ok_or_else(|| DialError::Network("a concurrent connection attempt failed".into()));
-        };
-        let channel = dial(address, &self.security).await.inspect_err(|error| {
-            if matches!(error, DialError::Untrusted(_)) {
-                self.distrusted.notify_one();
+    /// One of [`Nodes::addresses`], connected. A silent node is refused, so that no work piles up for it.
+    pub(super) async fn connect_to(self: &Arc<Self>, address: &str) -> Result<Link, DialError> {
+        let link = match self.link(address) {
+            Some(link) => link,
+            None => {
+                let dialled = tokio::time::timeout(DIAL_WAIT, Box::pin(self.dial_or_wait(address))).await;
+                dialled.map_err(|elapsed| DialError::Network(elapsed.into()))??
             }
-        })?;
-        self.lock().channels.insert(address.to_owned(), channel.clone());
-        Ok(channel)
+        };
+        if link.liveness.is_silent() { Err(DialError::Network("the node is not responding".into())) } else { Ok(link) }
+    }
+
+    fn link(&self, address: &str) -> Option<Link> {
+        self.lock().links.get(address).filter(|link| !link.liveness.is_closed()).cloned()
+    }
+
+    /// Concurrent callers share one attempt. An OSD has hundreds of requests in flight, and a TLS handshake for each
+    /// could keep a slow node so busy that all of them time out, again and again.
+    async fn dial_or_wait(self: &Arc<Self>, address: &str) -> Result<Link, DialError> {
+        let turn = self.lock().dials.entry(address.to_owned()).or_default().clone();
+        let Ok(guard) = turn.clone().try_lock_owned() else {
+            drop(turn.lock().await);
+            return self
+                .link(address)
+                .ok_or_else(|| DialError::Network("a concurrent connection attempt failed".into()));
+        };
+        let (nodes, address) = (self.clone(), address.to_owned());
+        let attempt = tokio::spawn(async move {
+            let _guard = guard;
+            let (channel, liveness) = dial_observed(&address, &nodes.security).await.inspect_err(|error| {
+                if matches!(error, DialError::Untrusted(_)) {
+                    nodes.distrusted.notify_one();
+                }
+            })?;
+            tokio::spawn(liveness.clone().observe());
+            let link = Link { channel, liveness };
+            nodes.lock().links.insert(address, link.clone());
+            Ok(link)
+        });
+        attempt.await.map_err(|cancelled| DialError::Network(cancelled.into()))?
     }
 
     /// The connection broke: the next use connects again, to another node.
     pub(super) fn forget(&self, address: &str) {
-        self.lock().channels.remove(address);
+        self.lock().links.remove(address);
         self.try_next(address);
     }
 
@@ -188,7 +215,7 @@ impl Nodes {
             }
         }
         known.supposed_leader = addresses.iter().position(|address| *address == leader).expect("added above");
-        known.channels.retain(|address, _| addresses.contains(address));
+        known.links.retain(|address, _| addresses.contains(address));
         known.dials.retain(|address, _| addresses.contains(address));
         known.addresses = addresses;
     }
@@ -211,6 +238,6 @@ mod tests {
             std::iter::repeat_n(nodes, 50).map(|nodes| async move { nodes.connect().await.1 }).collect();
         assert!(callers.join_all().await.iter().all(Result::is_ok));
         listener.set_nonblocking(true).unwrap();
-        assert!((1..=DIALS_MAX).contains(&listener.incoming().map_while(Result::ok).count()));
+        assert_eq!(listener.incoming().map_while(Result::ok).count(), 1);
     }
 }
