@@ -1,6 +1,7 @@
 //! Every constant of a metadata node, with its reason.
 
 use super::DailyWindow;
+use super::slack::RAFT_SLACK_MAX;
 use ashlar_types::{ClusterId, Duration, MdsId};
 use std::collections::BTreeMap;
 
@@ -20,6 +21,7 @@ pub struct NodeConfig {
     pub heartbeat_ticks: usize,
     /// A follower that heard nothing campaigns after this many ticks at the earliest (10: five missed heartbeats), and
     /// before `election_ticks_max` (20). At least `heartbeat_ticks + 1`.
+    /// Delays lengthen this timeout and those of OSDs (slack.rs).
     pub election_ticks_min: usize,
     pub election_ticks_max: usize,
     /// A request not decided within this time is answered `Undecided`. 5 s: several elections.
@@ -110,7 +112,7 @@ impl NodeConfig {
             id: self.id.0,
             election_tick: self.election_ticks_min,
             min_election_tick: self.election_ticks_min,
-            max_election_tick: self.election_ticks_max + self.election_delay_ticks(),
+            max_election_tick: self.election_ticks_max + self.election_delay_ticks() + self.ticks_in(RAFT_SLACK_MAX),
             heartbeat_tick: self.heartbeat_ticks,
             applied,
             max_size_per_msg: 1 << 20,
@@ -126,6 +128,10 @@ impl NodeConfig {
         let span = (self.election_ticks_max - self.election_ticks_min) as u64;
         let drawn = crate::state::mix(self.seed ^ crate::state::mix(self.id.0 << 32 ^ term)) % span;
         self.election_ticks_min + drawn as usize + self.election_delay_ticks()
+    }
+
+    pub(super) fn ticks_in(&self, span: Duration) -> usize {
+        (span.0 / self.tick.0) as usize
     }
 
     fn election_delay_ticks(&self) -> usize {

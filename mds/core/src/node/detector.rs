@@ -2,8 +2,10 @@
 //! F1: only time in which this node ran counts. After a pause of its own, every OSD has as much time left as before it.
 //! F2: a suspicion is followed up only if nothing is heard after it; a refused connection proves nothing (R5).
 //! F3: of a PG's in-sync members, the one that was heard last goes down last. The PG waits for that one (R2), so it has to be the likeliest to live.
+//! F4: the timeouts grow with this node's recent delays and with those of the OSD (slack.rs).
 
 use super::NodeConfig;
+use super::slack::Slack;
 use crate::state::{ClusterState, Command, Verdict};
 use ashlar_types::control::{OsdHeartbeat, OsdUsage};
 use ashlar_types::perf::{OsdPerf, PerfReport};
@@ -18,6 +20,18 @@ const LAYERS_PER_HEARTBEAT: usize = 2048;
 const LAYERS_WAIT_MAX: Duration = Duration::from_millis(120_000);
 /// F3: so long a new leader waits to hear any member of a PG. They have to find it first, and until then it can't tell the living from the dead.
 const SEARCH_MAX: Duration = Duration::from_millis(5000);
+/// While OSDs find a new leader at shorter intervals than this, the others may be waiting in its queue.
+const ARRIVAL_GAP: Duration = Duration::from_millis(500);
+/// Bounds that wait.
+const ARRIVALS_MAX: Duration = Duration::from_millis(60_000);
+/// The default period of an OSD's heartbeats.
+pub(super) const PERIOD_MIN: Duration = Duration::from_millis(150);
+/// Three heartbeats still fit into `osd_silence_max`.
+const PERIOD_MAX: Duration = Duration::from_millis(500);
+/// Between those limits, the leader gets 2,400 heartbeats a second.
+const PERIOD_PER_OSD: Duration = Duration::from_micros(417);
+/// The period shrinks only by this much in a tick, because each OSD learns of that with its next heartbeat.
+const PERIOD_STEP: Duration = Duration::from_millis(1);
 /// A proposal may be lost with the lead.
 const VERDICT_AGAIN: Duration = Duration::from_millis(1000);
 
@@ -38,6 +52,8 @@ pub(super) struct Heard {
     pub(super) has_more_layers: bool,
     /// All that it has told, each stage as it was told last.
     perf: PerfReport,
+    /// From the delays of its heartbeats.
+    slack: Slack,
 }
 
 #[derive(Default)]
@@ -53,12 +69,32 @@ pub(super) struct Detector {
     verdicts: BTreeMap<(VolumeId, Revision), Tick>,
     /// When workers of jobs were heard last, or first missed.
     workers: BTreeMap<SessionId, Tick>,
+    /// The node's own, as of the last tick.
+    own_slack: Slack,
+    /// How much longer than [`PERIOD_MIN`] the OSDs are asked to wait between heartbeats.
+    period_extension: Duration,
+    /// When the last OSD was heard for the first time.
+    last_arrival: Tick,
+    /// The node takes these three: whether a heartbeat has come, the OSDs to ask for one, and the blocks that layers have
+    /// gained. A loss of blocks wraps around.
+    pub(super) has_news: bool,
+    pub(super) probes: Vec<OsdId>,
+    pub(super) block_changes: Vec<(LayerId, u64)>,
 }
 
 impl Detector {
     /// The time for which this node has led and run.
     pub(super) fn ran(&self) -> Tick {
         self.ran
+    }
+
+    pub(super) fn period_extension(&self) -> Duration {
+        self.period_extension
+    }
+
+    /// F4
+    pub(super) fn slack_for(&self, heard: &Heard) -> Duration {
+        self.own_slack.max(heard.slack).get()
     }
 
     pub(super) fn worker_heard(&mut self, worker: SessionId) {
@@ -83,17 +119,25 @@ impl Detector {
         config: &NodeConfig,
     ) -> Option<Command> {
         let (osd, boot, now) = (heartbeat.osd, heartbeat.boot, self.ran);
-        let heard = self.entry(osd, boot);
+        let period = Duration(PERIOD_MIN.0 + self.period_extension.0);
+        if self.entry(osd, boot).usage.is_none() {
+            self.last_arrival = now;
+        }
+        self.has_news = true;
+        let heard = self.osds.get_mut(&osd).expect("it was just entered");
+        if heard.usage.is_some() {
+            heard.slack.observe(now - (heard.at + period));
+        }
         heard.at = now;
         heard.suspected = None;
         heard.usage = Some(*heartbeat.usage);
         heard.view = heartbeat.view;
         heard.has_more_layers &= heartbeat.layers.len() >= LAYERS_PER_HEARTBEAT && now - heard.since < LAYERS_WAIT_MAX;
         for (layer, blocks) in heartbeat.layers {
-            match blocks {
-                0 => heard.layers.remove(&layer),
-                _ => heard.layers.insert(layer, blocks),
-            };
+            let before = if blocks == 0 { heard.layers.remove(&layer) } else { heard.layers.insert(layer, blocks) };
+            if before.unwrap_or(0) != blocks {
+                self.block_changes.push((layer, blocks.wrapping_sub(before.unwrap_or(0))));
+            }
         }
         heard.perf.extend(heartbeat.perf);
         if !state.is_up(osd) {
@@ -112,32 +156,58 @@ impl Detector {
     pub(super) fn on_suspicion(&mut self, state: &ClusterState, osd: OsdId, boot: BootId) {
         if state.is_present(osd, boot) && state.is_up(osd) {
             let now = self.ran;
-            self.entry(osd, boot).suspected.get_or_insert(now);
+            let suspected = &mut self.entry(osd, boot).suspected;
+            let is_new = suspected.is_none();
+            suspected.get_or_insert(now);
+            if is_new && self.period_extension > Duration::ZERO {
+                self.probes.push(osd);
+            }
         }
     }
 
     /// Called once per tick of `span`. Gives the commands for those who are no longer heard.
-    pub(super) fn check(&mut self, state: &ClusterState, span: Duration, config: &NodeConfig) -> Vec<Command> {
-        self.ran = self.ran + span;
-        let now = self.ran;
-        for (_, heard) in self.osds.iter_mut().filter(|(osd, _)| !state.is_up(**osd)) {
-            // Silence counts from when it comes up.
-            heard.at = now;
-            heard.suspected = None;
+    pub(super) fn check(
+        &mut self,
+        state: &ClusterState,
+        span: Duration,
+        own_slack: Slack,
+        config: &NodeConfig,
+    ) -> Vec<Command> {
+        (self.ran, self.own_slack) = (self.ran + span, own_slack);
+        let (now, mut slack_max) = (self.ran, own_slack);
+        for (osd, heard) in &mut self.osds {
+            heard.slack.decay();
+            if state.is_up(*osd) {
+                slack_max = slack_max.max(heard.slack);
+            } else {
+                // Silence counts from when it comes up.
+                heard.at = now;
+                heard.suspected = None;
+            }
         }
-        let (mut silent, slack) = (Vec::new(), state.sites().timeout_slack());
+        let (mut silent, distance, mut count) = (Vec::new(), state.sites().timeout_slack(), 0);
+        let has_arrivals = now - self.last_arrival < ARRIVAL_GAP;
         for (osd, boot) in state.osds_up() {
+            count += 1;
             let heard = self.entry(osd, boot);
-            let silence = heard.at + config.osd_silence_max + slack <= now;
-            let suspicion = heard.suspected.is_some_and(|at| at + config.osd_suspect_grace + slack <= now);
+            let slack = own_slack.max(heard.slack).get();
+            let is_queued = heard.usage.is_none() && has_arrivals && now - heard.at < ARRIVALS_MAX;
+            let is_silent = |slack: Duration| heard.at + config.osd_silence_max + distance + slack <= now && !is_queued;
+            // F3: with the largest slack, every member that was heard earlier is silent too.
+            let (silence, long_silence) = (is_silent(slack), is_silent(slack_max.get()));
+            let suspicion = heard.suspected.is_some_and(|at| at + config.osd_suspect_grace + distance + slack <= now);
             let due = heard.proposed.is_none_or(|at| now - at >= config.osd_silence_max);
             let may_be_searching = heard.usage.is_none() && now - heard.at < SEARCH_MAX;
             let can_go = || self.is_outlived(state, osd) && !(may_be_searching && self.is_worth_awaiting(state, osd));
-            if due && ((silence && !may_be_searching) || ((silence || suspicion) && can_go())) {
+            if due && ((long_silence && !may_be_searching) || ((silence || suspicion) && can_go())) {
                 self.entry(osd, boot).proposed = Some(now);
                 silent.push((osd, boot));
             }
         }
+        // A leader that is late sheds load by asking for fewer heartbeats, as that of a large cluster does.
+        let period = (PERIOD_PER_OSD.0 * count).max(own_slack.get().0 / 2).clamp(PERIOD_MIN.0, PERIOD_MAX.0);
+        let shrunk = self.period_extension.0.saturating_sub(PERIOD_STEP.0);
+        self.period_extension = Duration(shrunk.max(period - PERIOD_MIN.0));
         // F3
         silent.sort_by_key(|(osd, _)| self.last_heard(state, *osd));
         silent.into_iter().map(|(osd, boot)| Command::OsdDown { osd, boot }).collect()
@@ -191,8 +261,11 @@ impl Detector {
         (!pgs.is_empty()).then_some(Command::Rebalance { pgs })
     }
 
+    /// `span` is meant for the default period.
     pub(super) fn was_heard_within(&self, osd: OsdId, span: Duration) -> bool {
-        self.osds.get(&osd).is_some_and(|heard| heard.usage.is_some() && self.ran - heard.at <= span)
+        self.osds
+            .get(&osd)
+            .is_some_and(|heard| heard.usage.is_some() && self.ran - (heard.at + self.period_extension) <= span)
     }
 
     pub(super) fn heard(&self) -> impl Iterator<Item = (OsdId, &Heard)> {
@@ -230,10 +303,12 @@ impl Detector {
             layers: BTreeMap::new(),
             has_more_layers: true,
             perf: PerfReport::new(),
+            slack: Slack::default(),
         };
         let heard = self.osds.entry(osd).or_insert_with(fresh);
         if heard.boot != boot {
-            *heard = fresh();
+            let layers = std::mem::replace(heard, fresh()).layers;
+            self.block_changes.extend(layers.into_iter().map(|(layer, blocks)| (layer, blocks.wrapping_neg())));
         }
         heard
     }

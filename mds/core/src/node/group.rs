@@ -41,6 +41,8 @@ pub(super) struct Group {
     ticks: u64,
     /// When something came from them last.
     heard: BTreeMap<MdsId, u64>,
+    /// The tick at which this node last saw the leader change.
+    leader_changed_at: u64,
     /// Requests for removals that this leader has proposed.
     removals: Vec<Removal>,
     /// This node was removed.
@@ -73,6 +75,14 @@ impl Group {
     /// With what the disk holds of the log up to `saved_at`.
     pub(super) fn new(saved_at: u64) -> Group {
         Group { saved_at, ..Group::default() }
+    }
+
+    pub(super) fn has_changed_after(&self, index: u64) -> bool {
+        self.changed_at > index
+    }
+
+    pub(super) fn on_leader_change(&mut self) {
+        self.leader_changed_at = self.ticks;
     }
 
     /// A snapshot of the present members is on its way to the disk.
@@ -125,7 +135,12 @@ impl MetadataNode {
             return false;
         }
         if self.group.members.contains(from) {
-            self.group.heard.insert(from, self.group.ticks);
+            let before = self.group.heard.insert(from, self.group.ticks);
+            // Only these are sent regularly.
+            let is_regular = matches!(kind, MessageType::MsgHeartbeat | MessageType::MsgHeartbeatResponse);
+            if let Some(before) = before.filter(|at| is_regular && *at > self.group.leader_changed_at) {
+                self.observe_peer_gap(self.group.ticks - before);
+            }
         }
         kind != MessageType::MsgSnapshot || self.admits_snapshot(from, message.get_snapshot(), actions)
     }

@@ -79,8 +79,8 @@ impl LogMirror {
             size -= dropped.data.len();
             self.before_first = (dropped.index, dropped.term);
         }
+        self.grown = bytes(self.entries.iter().filter(|entry| entry.index > snapshot.index));
         self.snapshot = snapshot;
-        self.grown = 0;
         self.on_disk_from()..self.last() + 1
     }
 
@@ -91,6 +91,10 @@ impl LogMirror {
         let has_entries = index >= self.snapshot.index + entries;
         let is_long = index > self.snapshot.index && self.grown >= quarter + LOG_BYTES_MAX;
         has_entries && self.grown >= quarter || is_long
+    }
+
+    pub(super) fn snapshot_index(&self) -> u64 {
+        self.snapshot.index
     }
 
     pub(super) fn members(&self) -> &Members {

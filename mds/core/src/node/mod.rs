@@ -5,7 +5,7 @@
 //! N3: the failure detector lives in the leader's memory; a new leader gives every OSD a full grace period.
 //! N4: same configuration, durable state and events, same actions. Raft draws election timeouts at random; they are set
 //! after each step to a function of {seed, id, term}.
-//! Disk: durable.rs. Requests: requests.rs. Raft's Ready cycle: ready.rs. Detector: detector.rs. What moves: balance.rs. Jobs: work.rs. What expires: bin.rs. Barriers: passes.rs. The group's own nodes: members.rs, group.rs. Gateways and levels: roster.rs. Rollbacks: witnesses.rs, lost_log.rs.
+//! Disk: durable.rs. Requests: requests.rs. Raft's Ready cycle: ready.rs. Detector: detector.rs. What moves: balance.rs. Jobs: work.rs. What expires: bin.rs. Barriers and merges: passes.rs. Delays: slack.rs. Sums: ledger.rs. Bulk reads: reader.rs. The group's own nodes: members.rs, group.rs. Gateways and levels: roster.rs. Rollbacks: witnesses.rs, lost_log.rs.
 
 mod balance;
 mod bin;
@@ -17,18 +17,21 @@ mod duties;
 mod group;
 mod idle;
 mod keys;
+mod ledger;
 mod lost_log;
 mod members;
 mod merge_review;
 mod mirror;
 mod monitor;
 mod passes;
+mod reader;
 mod ready;
 mod recovery;
 mod requests;
 mod roster;
 mod scrubs;
 mod sites;
+mod slack;
 mod space;
 mod starting;
 mod witnesses;
@@ -41,12 +44,13 @@ pub use ashlar_types::{DailyWindow, WindowError};
 pub use config::{ConfigError, NodeConfig};
 pub use durable::{DurableState, EntryKind, HardState, LogEntry, Persist, SnapshotRecord};
 pub use members::Members;
+pub use reader::{Reader, ReaderTask, is_bulk_read};
 
 use crate::state::{ClusterState, FormatError};
 use ashlar_types::capability::Secret;
 use ashlar_types::control::{ControlError, ControlReply, ControlRequest, OsdUsage};
 use ashlar_types::view::ClusterView;
-use ashlar_types::{BootId, Level, MdsId, OsdId, Revision, Tick};
+use ashlar_types::{BootId, Duration, Level, MdsId, OsdId, Revision, Tick};
 use detector::Detector;
 use mirror::LogMirror;
 use raft::eraftpb::Message;
@@ -54,6 +58,9 @@ use raft::{RawNode, StateRole};
 use raft_prost::Message as _;
 use ready::DiskQueue;
 use requests::Requests;
+
+/// Changed volumes that enter the ledger in one tick. A request for the sums takes the rest.
+const LEDGER_UPDATES_PER_TICK: usize = 256;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum NodeEvent {
@@ -82,6 +89,12 @@ pub enum NodeEvent {
     Entropy(Secret),
     /// The heartbeat stream of an OSD process broke: starts detection, proves nothing.
     OsdConnectionLost { osd: OsdId, boot: BootId },
+    /// The shell is this far behind with receiving messages. Repeated at least once a tick while that lasts.
+    ReceivingLate { by: Duration },
+    /// The reader's answer to [`ReaderTask::Query`].
+    Queried { id: u64, result: Box<Result<ControlReply, ControlError>> },
+    /// The reader's answer to [`ReaderTask::Snapshot`].
+    SnapshotEncoded { index: u64, data: Vec<u8> },
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -105,6 +118,10 @@ pub enum NodeAction {
     LeaderChanged {
         leader: Option<MdsId>,
     },
+    /// Ask this OSD for a heartbeat now: it is suspected, and its next one would be too late.
+    Probe(OsdId),
+    /// Give this to the [`Reader`], in order and without loss.
+    Reader(ReaderTask),
     /// Say [`NodeEvent::Timer`] at this time. Replaces the one asked for before.
     NextTimer(Tick),
     /// The node cannot go on and ignores every later event; the process has to stop and say why.
@@ -152,6 +169,9 @@ pub struct MetadataNode {
     disk: DiskQueue,
     requests: Requests,
     detector: Detector,
+    lateness: slack::Lateness,
+    ledger: ledger::Ledger,
+    has_reader: bool,
     wall: bin::Wall,
     rotation: keys::Rotation,
     passes: passes::Passes,
@@ -208,6 +228,9 @@ impl MetadataNode {
             disk: DiskQueue::new(applied, hard),
             requests: Requests::default(),
             detector: Detector::default(),
+            lateness: slack::Lateness::default(),
+            ledger: ledger::Ledger::default(),
+            has_reader: false,
             wall: bin::Wall::default(),
             rotation: keys::Rotation::default(),
             passes: passes::Passes::default(),
@@ -245,6 +268,7 @@ impl MetadataNode {
         if self.next_tick.is_none() {
             self.start(now, actions);
         }
+        self.lateness.own.observe(now - self.next_tick.unwrap_or(now));
         match event {
             NodeEvent::Timer => {}
             NodeEvent::RaftMessage { from, bytes } => self.on_raft_message(from, &bytes, actions),
@@ -264,9 +288,16 @@ impl MetadataNode {
             }
             NodeEvent::MonitorTimer { unix_ms } => self.on_monitor_timer(now, unix_ms),
             NodeEvent::OsdConnectionLost { osd, boot } => self.detector.on_suspicion(&self.state, osd, boot),
+            NodeEvent::ReceivingLate { by } => self.on_receiving_late(by),
+            NodeEvent::Queried { id, result } => self.reply(id, *result, actions),
+            NodeEvent::SnapshotEncoded { index, data } => self.on_snapshot_encoded(index, data, actions),
         }
         if self.next_tick.is_none_or(|at| now >= at) {
             self.on_tick(now, actions);
+        }
+        actions.extend(self.detector.probes.drain(..).map(NodeAction::Probe));
+        for (layer, blocks) in self.detector.block_changes.drain(..) {
+            self.ledger.add_blocks(&self.state, layer, blocks);
         }
         self.set_election_timeout();
         self.process_ready(actions);
@@ -290,6 +321,12 @@ impl MetadataNode {
     /// Raft's term: in each of them one node leads at most.
     pub fn term(&self) -> u64 {
         self.raft.raft.term
+    }
+
+    /// The time between heartbeats that this leader asks of OSDs. `None` stands for their default.
+    pub fn heartbeat_period(&self) -> Option<Duration> {
+        let extension = self.detector.period_extension();
+        (extension > Duration::ZERO).then_some(Duration(detector::PERIOD_MIN.0 + extension.0))
     }
 
     /// The highest log index that this node knows to be committed.
@@ -346,7 +383,8 @@ impl MetadataNode {
 
     fn on_tick(&mut self, now: Tick, actions: &mut Vec<NodeAction>) {
         self.schedule_tick(now, actions);
-        self.raft.tick();
+        self.tick_raft();
+        let span = if std::mem::take(&mut self.lateness.is_deaf) { Duration::ZERO } else { self.config.tick };
         self.requests.expire(now, actions);
         self.retry_snapshots();
         self.on_key_tick(now);
@@ -354,9 +392,13 @@ impl MetadataNode {
         self.on_recovery_tick(now);
         if self.is_leader() && self.halted_by().is_none() {
             self.record_marks();
-            self.propose_early_passes();
+            self.propose_partial_passes();
+            self.ledger.update(&mut self.state, LEDGER_UPDATES_PER_TICK);
+            if std::mem::take(&mut self.detector.has_news) {
+                self.judge_reserves();
+            }
             self.watch_workers();
-            let mut commands = self.detector.check(&self.state, self.config.tick, &self.config);
+            let mut commands = self.detector.check(&self.state, span, self.lateness.own, &self.config);
             commands.extend(self.detector.rebalance(&self.state, &self.config));
             commands.extend(self.silent_shrinks());
             commands.extend(self.balance());
@@ -416,7 +458,7 @@ impl MetadataNode {
 
     /// N4: replaces what Raft drew.
     fn set_election_timeout(&mut self) {
-        let timeout = self.config.election_timeout_ticks(self.raft.raft.term);
+        let timeout = self.config.election_timeout_ticks(self.raft.raft.term) + self.raft_slack_ticks();
         self.raft.raft.set_randomized_election_timeout(timeout);
     }
 }

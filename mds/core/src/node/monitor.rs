@@ -7,15 +7,16 @@ mod load;
 mod observe;
 mod paths;
 mod registry;
+mod summary;
 
 use super::MetadataNode;
 use crate::state::{Command, check_hardware, check_text};
 use ashlar_types::control::{CacheReport, ControlError, ControlReply, Fragmentation, OsdReport};
 use ashlar_types::monitoring::{
     ActivityReport, CERTIFICATES_MAX, DaemonId, DaemonKind, DaemonReport, DaemonStatus, MediaErrors, MonitorStatus,
-    PathReport, PoolVolumes,
+    PathReport,
 };
-use ashlar_types::{Duration, Level, MdsId, OsdId, PoolId, Tick};
+use ashlar_types::{Duration, Level, MdsId, OsdId, Tick};
 use std::collections::{BTreeMap, VecDeque};
 
 const API_INSTANCES_MAX: usize = 1024;
@@ -27,8 +28,6 @@ const REPORT_OVERDUE: Duration = Duration::from_millis(1500);
 const CLOCK_SAMPLE_GAP_MIN: Duration = Duration::from_millis(200);
 const CLOCK_SAMPLES_MIN: usize = 3;
 const CLOCK_SAMPLES_MAX: usize = 5;
-/// How long a rename or a migration may be missing from the pools' volume summaries.
-const SUMMARY_AGE_MAX: Duration = Duration::from_millis(10_000);
 
 #[derive(Default)]
 pub(super) struct Monitor {
@@ -40,7 +39,8 @@ pub(super) struct Monitor {
     activity: BTreeMap<String, (Tick, ActivityReport)>,
     fragmentation: BTreeMap<OsdId, Fragmentation>,
     caches: BTreeMap<OsdId, CacheReport>,
-    summary: Option<VolumeSummary>,
+    /// The delay that each starved daemon has reported, with the time of that report.
+    starved: BTreeMap<DaemonId, (Tick, u64)>,
 }
 
 struct Heard {
@@ -55,12 +55,6 @@ struct Heard {
     media_changed: u64,
     /// Those of the daemon's record, and those that this leader has counted since.
     crashes: Vec<u64>,
-}
-
-struct VolumeSummary {
-    at: Tick,
-    count: usize,
-    pools: BTreeMap<PoolId, PoolVolumes>,
 }
 
 impl Monitor {
@@ -187,7 +181,8 @@ impl MetadataNode {
     pub(super) fn monitor_status(&mut self, now: Tick) -> Result<ControlReply, ControlError> {
         self.check_up_to_date()?;
         let (now, ran) = (self.monitor.unix_ms(now)? / 1000, self.detector.ran());
-        let pools = self.pool_volumes();
+        self.update_ledger();
+        let pools = self.state.pool_ids().map(|pool| (pool, self.ledger.pool_volumes(pool))).collect();
         let paths = self.recent_path_reports();
         let stored = self.state.monitoring();
         let records = self.daemon_records(now);
@@ -226,15 +221,6 @@ impl MetadataNode {
             caches: self.monitor.caches.clone(),
             hardware: self.state.hardware().map(|(osd, _, hardware)| (osd, hardware.clone())).collect(),
         })))
-    }
-
-    /// Cached, because every health check asks for it.
-    fn pool_volumes(&mut self) -> BTreeMap<PoolId, PoolVolumes> {
-        let (at, count, state) = (self.detector.ran(), self.state.volume_count(), &self.state);
-        self.monitor.summary.take_if(|old| old.count != count || at - old.at > SUMMARY_AGE_MAX);
-        let summary =
-            self.monitor.summary.get_or_insert_with(|| VolumeSummary { at, count, pools: state.volumes_by_pool() });
-        state.pool_ids().map(|pool| (pool, summary.pools.get(&pool).cloned().unwrap_or_default())).collect()
     }
 }
 

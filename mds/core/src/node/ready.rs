@@ -3,7 +3,7 @@
 //! at once: its own disk counts as one vote like any other (Raft thesis, 10.2.1).
 
 use super::durable::{HardState, LogEntry, Persist, SnapshotRecord};
-use super::{MetadataNode, NodeAction, NodeError, mirror};
+use super::{MetadataNode, NodeAction, NodeError, ReaderTask, mirror};
 use crate::state::{ClusterState, Command};
 use ashlar_types::MdsId;
 use ashlar_types::control::{ControlError, ControlReply};
@@ -30,11 +30,14 @@ pub(super) struct DiskQueue {
     pub(super) applied: u64,
     /// For how many ticks a follower has not answered a snapshot.
     pub(super) snapshot_waits: BTreeMap<MdsId, u32>,
+    /// Whether the reader is encoding a snapshot.
+    is_encoding: bool,
 }
 
 impl DiskQueue {
     pub(super) fn new(applied: u64, hard_state: HardState) -> DiskQueue {
-        DiskQueue { queue: VecDeque::new(), last_token: 0, hard_state, applied, snapshot_waits: BTreeMap::new() }
+        let (queue, snapshot_waits) = Default::default();
+        DiskQueue { queue, last_token: 0, hard_state, applied, snapshot_waits, is_encoding: false }
     }
 
     fn next_token(&mut self) -> u64 {
@@ -152,7 +155,7 @@ impl MetadataNode {
     fn apply(&mut self, entries: Vec<Entry>, actions: &mut Vec<NodeAction>) {
         for entry in entries {
             assert!(entry.index > self.disk.applied, "entries are applied once, in order");
-            match self.apply_one(&entry) {
+            match self.apply_one(&entry, actions) {
                 Ok(result) => self.on_applied(entry.index, entry.term, result, actions),
                 Err(error) => return self.fail(error, actions),
             }
@@ -162,7 +165,11 @@ impl MetadataNode {
     }
 
     /// `None`: it carries nothing.
-    fn apply_one(&mut self, entry: &Entry) -> Result<Option<Result<ControlReply, ControlError>>, NodeError> {
+    fn apply_one(
+        &mut self,
+        entry: &Entry,
+        actions: &mut Vec<NodeAction>,
+    ) -> Result<Option<Result<ControlReply, ControlError>>, NodeError> {
         if entry.entry_type() != EntryType::EntryNormal {
             return self.apply_change(entry).map(|reply| Some(Ok(reply)));
         }
@@ -171,6 +178,10 @@ impl MetadataNode {
         }
         let unreadable = |source| NodeError::LogEntry { index: entry.index, source };
         let command = Command::decode(&entry.data).map_err(unreadable)?;
+        if self.has_reader {
+            actions
+                .push(NodeAction::Reader(ReaderTask::Apply { index: entry.index, command: Box::new(command.clone()) }));
+        }
         Ok(Some(self.state.apply(entry.index, command)))
     }
 
@@ -187,7 +198,10 @@ impl MetadataNode {
         self.raft.mut_store().install(snapshot.clone());
         match ClusterState::decode(&snapshot.data) {
             Ok(state) => {
-                self.state = state;
+                if self.has_reader {
+                    actions.push(NodeAction::Reader(ReaderTask::Replace(Box::new(state.clone()))));
+                }
+                (self.state, self.ledger) = (state, Default::default());
                 self.disk.applied = snapshot.index;
                 self.set_members(snapshot.members.clone(), snapshot.index);
             }
@@ -198,15 +212,32 @@ impl MetadataNode {
     fn take_snapshot_if_due(&mut self, actions: &mut Vec<NodeAction>) {
         let index = self.raft.raft.raft_log.applied;
         let log = self.raft.store();
-        // G5
-        let is_due = log.members() != self.members() || log.is_snapshot_due(index, self.config.snapshot_entries);
-        if index != self.disk.applied || !is_due {
+        // G5. The node encodes this snapshot itself, since the next step of the change waits for it.
+        let has_new_members = log.members() != self.members();
+        if index != self.disk.applied || !(has_new_members || log.is_snapshot_due(index, self.config.snapshot_entries))
+        {
             return;
         }
-        // A state that contradicts itself must not replace the log that could explain it.
-        self.state.assert_invariants();
+        if has_new_members || !self.has_reader {
+            self.save_snapshot(index, self.state.encode_checked(), actions);
+        } else if !std::mem::replace(&mut self.disk.is_encoding, true) {
+            actions.push(NodeAction::Reader(ReaderTask::Snapshot { index }));
+        }
+    }
+
+    pub(super) fn on_snapshot_encoded(&mut self, index: u64, data: Vec<u8>, actions: &mut Vec<NodeAction>) {
+        self.disk.is_encoding = false;
+        // A newer snapshot may have been taken or installed meanwhile, or be due for a change of members.
+        let log = self.raft.store();
+        let is_installing = self.raft.raft.raft_log.unstable.snapshot.is_some();
+        if index > log.snapshot_index() && !is_installing && !self.group.has_changed_after(index) {
+            self.save_snapshot(index, data, actions);
+        }
+    }
+
+    fn save_snapshot(&mut self, index: u64, data: Vec<u8>, actions: &mut Vec<NodeAction>) {
         let term = raft::Storage::term(self.raft.store(), index).expect("an applied entry is in the log");
-        let snapshot = SnapshotRecord { index, term, members: self.members().clone(), data: self.state.encode() };
+        let snapshot = SnapshotRecord { index, term, members: self.members().clone(), data };
         let keep = self.raft.mut_store().compact(snapshot.clone(), self.config.log_entries_kept);
         let token = self.persist(Some(snapshot), keep, Vec::new(), actions);
         self.disk.queue.push_back(InFlight { token: Some(token), number: None, messages: Vec::new() });

@@ -1,10 +1,10 @@
 //! Requests on their way to an answer. See N2 in mod.rs.
 
-use super::{MetadataNode, NodeAction};
+use super::ledger::Listed;
+use super::passes::Subject;
+use super::{MetadataNode, NodeAction, ReaderTask, is_bulk_read};
 use crate::state::{Command, check_monitoring_texts};
-use ashlar_types::control::{
-    ControlError, ControlReply, ControlRequest, Handling, OsdHeartbeat, ServiceStatus, SpaceReport,
-};
+use ashlar_types::control::{ControlError, ControlReply, ControlRequest, Handling, OsdHeartbeat, ServiceStatus};
 use ashlar_types::mirror::MirrorAction;
 use ashlar_types::operations::Settings;
 use ashlar_types::scrub::ScrubReport;
@@ -118,9 +118,6 @@ impl MetadataNode {
         if let Some(result) = self.answer_from_memory(now, &request) {
             return self.reply(id, result, actions);
         }
-        if let ControlRequest::BarrierPassed { barrier, pgs } = &request {
-            return self.on_barrier_passed(id, *barrier, pgs, actions);
-        }
         if is_of_group(&request) {
             return self.on_group_request(id, &request, now + self.config.request_timeout, actions);
         }
@@ -194,11 +191,13 @@ impl MetadataNode {
             R::PerfStatus => Ok(ControlReply::Perf(self.detector.perf().collect())),
             R::SettingList => self.check_up_to_date().map(|()| ControlReply::Settings(self.settings_in_force())),
             // Gateways poll this for the pools alone.
-            R::SpaceUse { volume: None } => {
-                self.space_use(None).map(|report| ControlReply::Space(SpaceReport { volumes: Vec::new(), ..report }))
-            }
-            R::SpaceUse { volume } => self.space_use(volume.as_ref()).map(ControlReply::Space),
-            R::SpaceUseOfAll => self.space_use(None).map(ControlReply::Space),
+            R::SpaceUse { volume: None } => self.space_use(Listed::None).map(ControlReply::Space),
+            R::SpaceUse { volume: Some(name) } => self.space_use(Listed::One(name)).map(ControlReply::Space),
+            R::SpaceUseOfAll => self.space_use(Listed::All).map(ControlReply::Space),
+            R::BarrierPassed { barrier, pgs } => self.on_passed(Subject::Barrier(*barrier), pgs),
+            R::MergeDone { merge, pgs } => self.on_passed(Subject::Merge(*merge), pgs),
+            R::Summary => self.summary(),
+            R::StarvationReport { from, delay_ms } => self.on_starvation_report(from, *delay_ms),
             R::GatewayHeartbeat { gateway, host, level } => self.on_gateway_heartbeat(now, gateway, host, *level),
             R::ClientsReport { gateway, report } => self.on_clients_report(now, gateway, report),
             R::ClientsOf { gateway } => Ok(ControlReply::Clients(self.clients_of(now, gateway))),
@@ -343,14 +342,15 @@ impl MetadataNode {
     }
 
     /// What only a leader knows. It may have lost the lead without having heard of it; the answer is for people.
-    fn status(&self) -> ServiceStatus {
+    fn status(&mut self) -> ServiceStatus {
+        self.update_ledger();
         let (volumes_in_bin, bin_bytes) = self.state.bin_usage();
         let address = self.config.peers.get(&self.config.id).cloned().unwrap_or_default();
         ServiceStatus {
             leader: self.config.id,
             address,
             usage: self.osd_usage().collect(),
-            volumes_kept: self.state.volumes_kept(),
+            volumes_kept: self.ledger.kept(),
             volumes_in_bin,
             bin_bytes,
             rollbacks: self.rollbacks(),
@@ -377,7 +377,6 @@ impl MetadataNode {
         if let Some(command) = self.detector.on_heartbeat(&self.state, heartbeat, &self.config) {
             self.propose_own(command);
         }
-        self.judge_reserves();
         Ok(ControlReply::Done { revision: self.state.view_revision() })
     }
 
@@ -430,6 +429,11 @@ impl MetadataNode {
         while self.requests.confirmed_reads.front().is_some_and(|(index, _)| *index <= self.disk.applied) {
             let (_, reads) = self.requests.confirmed_reads.pop_front().expect("it was just seen");
             for read in reads {
+                if self.has_reader && is_bulk_read(&read.request) {
+                    actions
+                        .push(NodeAction::Reader(ReaderTask::Query { id: read.id, request: Box::new(read.request) }));
+                    continue;
+                }
                 match self.state.query(&read.request) {
                     Some(Ok(ControlReply::Jobs(jobs))) => {
                         let jobs = self.with_silent_workers(jobs);
@@ -476,6 +480,9 @@ impl MetadataNode {
             actions.push(NodeAction::LeaderChanged { leader });
             // N3: nothing that was heard or not heard before counts.
             self.detector = super::Detector::default();
+            self.ledger = super::ledger::Ledger::default();
+            self.state.stop_listing_changed_volumes();
+            self.group.on_leader_change();
             self.deferred_merges = super::deferred_merges::DeferredMerges::default();
             self.merge_reviews = super::merge_review::MergeReviews::default();
             self.passes = super::passes::Passes::default();

@@ -5,8 +5,9 @@
 use super::MetadataNode;
 use super::balance::FULL_PARTS;
 use super::detector::Heard;
+use super::ledger::Listed;
 use crate::state::{Command, Demand, ReportedSpace, Verdict};
-use ashlar_types::control::{ControlError, ControlRequest, Provision, SpaceReport};
+use ashlar_types::control::{ControlError, ControlReply, ControlRequest, Provision, SpaceReport};
 use ashlar_types::mirror::{Mirror, MirrorAction};
 use ashlar_types::view::RESERVED_HEADROOM_BLOCKS;
 use ashlar_types::{BLOCK_BYTES, LayerId, Name, OsdId};
@@ -159,13 +160,27 @@ impl MetadataNode {
         due.into_iter().for_each(|verdict| self.propose_own(Command::ReserveJudged(verdict)));
     }
 
-    pub(super) fn space_use(&self, volume: Option<&Name>) -> Result<SpaceReport, ControlError> {
+    pub(super) fn update_ledger(&mut self) {
+        self.ledger.update(&mut self.state, usize::MAX);
+    }
+
+    pub(super) fn space_use(&mut self, listed: Listed) -> Result<SpaceReport, ControlError> {
+        self.update_ledger();
+        Ok(SpaceReport { osds: self.osd_usage().collect(), ..self.ledger.report(&self.state, listed)? })
+    }
+
+    /// For tests: compares a leader's ledger with sums that are computed anew.
+    pub fn assert_ledger(&mut self) {
         let mut blocks: BTreeMap<LayerId, u64> = BTreeMap::new();
         for (layer, count) in self.detector.heard().flat_map(|(_, heard)| &heard.layers) {
             *blocks.entry(*layer).or_default() += count;
         }
-        let mut report = self.state.space_report(volume, &blocks)?;
-        report.osds = self.osd_usage().collect();
-        Ok(report)
+        self.update_ledger();
+        assert_eq!(self.ledger.report(&self.state, Listed::All), self.state.space_report(None, &blocks));
+        assert_eq!(self.ledger.kept(), self.state.volumes_kept());
+        let Some(Ok(ControlReply::Volumes(listed))) = self.state.query(&ControlRequest::VolumeList) else {
+            unreachable!("a list cannot fail")
+        };
+        assert_eq!(self.ledger.listed_totals(), (listed.len() as u64, listed.iter().map(|volume| volume.size).sum()));
     }
 }

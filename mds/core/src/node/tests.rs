@@ -9,6 +9,7 @@ use raft::eraftpb::MessageType;
 use std::collections::BTreeMap;
 
 mod levels;
+mod overload;
 mod primaries;
 
 fn config() -> NodeConfig {
@@ -367,8 +368,8 @@ fn what_all_have_passed_is_one_entry_and_one_change_of_the_view() {
     give(&mut node, NodeEvent::Request { id: 303, request: snapshot("s2") });
     let second = barrier(&node);
     give(&mut node, tell(second.id, &second.pgs[1..]));
-    node.next_tick = Some(Tick(0));
-    give(&mut node, NodeEvent::Timer);
+    // Each event takes a millisecond.
+    (0..250).for_each(|_| give(&mut node, NodeEvent::Timer));
     assert_eq!(node.state().barrier_waits_for(second.id), Some(&second.pgs[..1]), "it is told of who is late");
     give(&mut node, tell(second.id, &second.pgs[..1]));
     assert_eq!(node.state().barrier_waits_for(second.id), None);

@@ -2,6 +2,7 @@
 //! disks have got (R15), keeps a second process of an OSD out (R17), and changes nothing before a disk has agreed
 //! (R18). What it has heard is in its memory only, so each leader asks anew.
 
+use super::detector::Heard;
 use super::{MetadataNode, NodeAction};
 use crate::state::{Command, check_hardware};
 use ashlar_types::control::{ControlError, ControlRequest, OsdHeartbeat};
@@ -268,11 +269,14 @@ impl MetadataNode {
         let (osd, now) = (process.osd, self.detector.ran());
         let Some(running) = self.state.osd_info(osd).filter(|info| info.up) else { return Ok(()) };
         let heard = self.detector.heard_of(osd).filter(|heard| heard.boot == running.boot);
+        // The time for which the process has been silent beyond its period and its usual delays.
+        let overdue =
+            |heard: &Heard| now - (heard.at + self.detector.period_extension() + self.detector.slack_for(heard));
         let has_ended = heard.is_some_and(|heard| match is_outdated {
-            true => now - heard.at >= self.config.osd_silence_max,
+            true => overdue(heard) >= self.config.osd_silence_max,
             // An ordinary restart must be quick, and a current disk loses nothing by taking over.
             false => {
-                heard.usage.is_none() || heard.suspected.is_some() || now - heard.at > self.config.osd_suspect_grace
+                heard.usage.is_none() || heard.suspected.is_some() || overdue(heard) > self.config.osd_suspect_grace
             }
         });
         if has_ended {

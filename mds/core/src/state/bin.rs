@@ -42,7 +42,7 @@ impl ClusterState {
     pub(super) fn renew_bin(&mut self, now: u64) {
         const GRACE_SECONDS: u64 = 24 * 60 * 60;
         self.follow_bin_clock(now);
-        for record in self.volumes.values_mut().filter_map(|volume| volume.bin.as_mut()) {
+        for record in self.volumes.all_mut().values_mut().filter_map(|volume| volume.bin.as_mut()) {
             let grace = record.expires_at.saturating_sub(record.deleted_at).min(GRACE_SECONDS);
             record.expires_at = record.expires_at.max(now.saturating_add(grace));
         }

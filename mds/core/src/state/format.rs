@@ -76,6 +76,12 @@ impl ClusterState {
         envelope(SNAPSHOT_MAGIC, version, &payload)
     }
 
+    /// Like [`ClusterState::encode`]. A state that contradicts itself must not replace the log that could explain it.
+    pub(crate) fn encode_checked(&self) -> Vec<u8> {
+        self.assert_invariants();
+        self.encode()
+    }
+
     pub fn decode(bytes: &[u8]) -> Result<ClusterState, FormatError> {
         let mut state = match open("snapshot", SNAPSHOT_MAGIC, SNAPSHOT_VERSION, bytes)? {
             (SNAPSHOT_VERSION, payload) => ClusterState::decode_tagged(payload)?,

@@ -212,6 +212,11 @@ impl ClusterState {
         !is_tip && children == 1 && !self.is_merging(lowest) && !self.deferred_layers(volume).contains(&lowest)
     }
 
+    /// The PGs that have not finished a pending merge.
+    pub(crate) fn merge_waits_for(&self, id: u64) -> Option<&[PgId]> {
+        self.merges.pending.get(&id).map(|merge| &merge.pgs[..])
+    }
+
     /// A merge that isn't known was done or given up before: the answer to a late or repeated message is the same.
     pub(super) fn merge_done(&mut self, id: u64, pgs: &[PgId]) -> Outcome {
         let done: BTreeSet<&PgId> = pgs.iter().collect();

@@ -4,7 +4,7 @@
 //! S3: a handler checks everything before it changes anything, so a refusal leaves no trace.
 //! Every node applies the same commands in the same order and must reach the same state: no clock, no randomness, no
 //! unordered maps. PG rules: pg.rs. Placement: planner.rs, plan.rs, layout.rs, scope.rs, split.rs. Volumes and fencing: volume.rs, attachment.rs, barrier.rs.
-//! Layers, snapshots and clones: layer.rs, snapshot.rs, group.rs, merge.rs, clone.rs. Scrubs: scrub.rs, scrub_schedule.rs. Space: reserve.rs. Jobs: job.rs, shrink.rs, migrate.rs, arrival.rs.
+//! Layers, snapshots and clones: layer.rs, snapshot.rs, group.rs, merge.rs, clone.rs. Scrubs: scrub.rs, scrub_schedule.rs. Space: reserve.rs, usage.rs. Jobs: job.rs, shrink.rs, migrate.rs, arrival.rs.
 //! The bin: bin.rs. Wipes: wipe.rs, wipe_freed.rs. Disk modes: mode.rs. Records of the volume API: records.rs.
 //! Export policies and QoS: terms.rs. The audit trail: audit.rs. Rolling upgrades: level.rs. Rollbacks: history.rs.
 //! Encryption: volume_keys.rs, master_keys.rs, key_erasure.rs. Two sites: stretch.rs, sites.rs.
@@ -66,8 +66,10 @@ mod snapshot;
 mod split;
 mod stretch;
 mod terms;
+pub(crate) mod usage;
 mod volume;
 mod volume_keys;
+mod volume_table;
 mod wipe;
 mod wipe_freed;
 
@@ -115,7 +117,7 @@ use pool::PoolRecord;
 use records::Records;
 use reserve::Reserves;
 use scrub::Scrubs;
-use volume::VolumeRecord;
+use volume_table::VolumeTable;
 use wipe::Wipes;
 use wipe_freed::Sweeps;
 
@@ -173,7 +175,7 @@ pub struct ClusterState {
     sites: Sites,
 
     // Volumes, and the work in progress on them.
-    volumes: BTreeMap<VolumeId, VolumeRecord>,
+    volumes: VolumeTable,
     #[serde(default, skip_serializing_if = "is_default")]
     seeds: Option<identity::Seeds>,
     /// The leader's time when it last recorded it for the bin, in seconds since 1970 (B3).
@@ -238,7 +240,7 @@ impl ClusterState {
             osds: BTreeMap::new(),
             pools: BTreeMap::new(),
             pgs: PgTable::default(),
-            volumes: BTreeMap::new(),
+            volumes: VolumeTable::default(),
             seeds: None,
             bin_clock: None,
             volume_names: BTreeMap::new(),

@@ -225,7 +225,7 @@ impl ClusterState {
     }
 
     pub(super) fn assert_modes(&self) {
-        for (id, volume) in &self.volumes {
+        for (id, volume) in self.volumes.iter() {
             let Some(record) = volume.mode else { continue };
             let name = &volume.name;
             assert!(!volume.floor.closed && !volume.hidden, "M1: {name} is there");

@@ -12,13 +12,11 @@ use super::{ClusterState, Outcome, check_text, invalid, limit, not_found, wrong_
 use ashlar_types::control::{ControlError, ControlReply, ControlRequest};
 use ashlar_types::monitoring::{
     CapacitySample, DaemonId, DaemonKind, EVENT_PAGE_MAX, EVENTS_MAX, Event, EventCursor, EventPage, MUTE_SECONDS_MAX,
-    MUTES_MAX, MediaErrors, Mute, PoolVolumes,
+    MUTES_MAX, MediaErrors, Mute,
 };
 use ashlar_types::{Level, OsdId, PoolId};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, VecDeque};
-
-const VOLUME_NAMES_MAX: usize = 5;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Monitoring {
@@ -141,23 +139,6 @@ impl ClusterState {
             oldest: all.front().map_or(0, |event| event.number),
             newest: self.monitoring.newest_event(),
         }))
-    }
-
-    pub(crate) fn volume_count(&self) -> usize {
-        self.volume_names.len()
-    }
-
-    /// Visits every volume.
-    pub(crate) fn volumes_by_pool(&self) -> BTreeMap<PoolId, PoolVolumes> {
-        let mut pools: BTreeMap<PoolId, PoolVolumes> = BTreeMap::new();
-        for (name, volume) in &self.volume_names {
-            let pool = pools.entry(self.volumes[volume].pool).or_default();
-            pool.count += 1;
-            if pool.names.len() < VOLUME_NAMES_MAX {
-                pool.names.push(name.clone());
-            }
-        }
-        pools
     }
 
     pub(crate) fn pool_ids(&self) -> impl Iterator<Item = PoolId> {

@@ -7,9 +7,9 @@
 use super::command::Verdict;
 use super::volume::VolumeRecord;
 use super::{ClusterState, Outcome, invalid, limit, unavailable};
-use ashlar_types::control::{ControlError, ControlReply, OverCommit, PoolSpace, Provision, SpaceReport, SpaceUse};
+use ashlar_types::control::{ControlError, ControlReply, OverCommit, Provision, SpaceUse};
 use ashlar_types::view::{Reservations, place_chunk, reserved_blocks};
-use ashlar_types::{BLOCK_BYTES, CHUNK_BYTES, ChunkIndex, LayerId, Name, OsdId, PgId, PoolId, Revision, VolumeId};
+use ashlar_types::{CHUNK_BYTES, ChunkIndex, LayerId, Name, OsdId, PgId, PoolId, Revision, VolumeId};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -294,7 +294,7 @@ impl ClusterState {
     /// Whether volumes of so many bytes more may be promised.
     pub(super) fn check_promise(&self, pool: PoolId, more: u64) -> Result<(), ControlError> {
         let Some(over_commit) = self.pools[&pool].value.over_commit else { return Ok(()) };
-        let space = self.pool_space(pool);
+        let space = self.pool_space(pool, SpaceUse::default(), self.promised_bytes(pool));
         let most = self.usable_bytes(pool, over_commit.of(space.capacity));
         let promised = self.usable_bytes(pool, space.provisioned);
         if promised.saturating_add(more) <= most {
@@ -312,69 +312,10 @@ impl ClusterState {
         )))
     }
 
-    /// Without what is used.
-    fn pool_space(&self, pool: PoolId) -> PoolSpace {
-        let is_promised = |v: &&VolumeRecord| !v.floor.closed && (!v.hidden || v.replaces().is_some());
-        let sizes = self.volumes.values().filter(|v| v.pool == pool).filter(is_promised).map(|v| v.size);
-        let provisioned = self.raw_bytes(pool, sizes.fold(0u64, u64::saturating_add));
-        let members = self.pgs.of_pool(pool).flat_map(|config| &config.members);
-        let osds: BTreeSet<&OsdId> = members.collect();
-        let capacity = osds.iter().map(|osd| self.osds[osd].value.info.capacity).fold(0u64, u64::saturating_add);
-        let capacity = self.stretched_capacity(pool).unwrap_or(capacity);
-        let over_commit = self.pools[&pool].value.over_commit;
-        let retention = self.retention_of(pool);
-        let in_bin = self.raw_bytes(pool, self.bin_bytes_of(pool));
-        PoolSpace { used: SpaceUse::default(), provisioned, capacity, over_commit, retention, in_bin }
-    }
-
-    /// `blocks`: what all OSDs together have of each layer.
-    pub(crate) fn space_report(
-        &self,
-        name: Option<&Name>,
-        blocks: &BTreeMap<LayerId, u64>,
-    ) -> Result<SpaceReport, ControlError> {
-        let wanted = name.map(|name| self.volume(name)).transpose()?.map(|volume| volume.id);
-        let mut report = SpaceReport::default();
-        let mut pools: BTreeMap<PoolId, PoolSpace> =
-            self.pools.keys().map(|pool| (*pool, self.pool_space(*pool))).collect();
-        for volume in self.volumes.values() {
-            let used = self.space_use(volume, blocks);
-            let of_pool = &mut pools.get_mut(&volume.pool).expect("a pool with volumes is not deleted").used;
-            add(of_pool, &used);
-            if wanted.is_none_or(|id| id == volume.id) {
-                report.volumes.push((volume.id, used));
-            }
-        }
-        report.pools = pools.into_iter().collect();
-        let orphans = blocks.iter().filter(|(layer, _)| !self.layers.contains_key(layer));
-        report.orphaned = bytes(orphans.map(|(_, blocks)| blocks).sum());
-        Ok(report)
-    }
-
-    fn space_use(&self, volume: &VolumeRecord, blocks: &BTreeMap<LayerId, u64>) -> SpaceUse {
-        let of = |layer: &LayerId| bytes(blocks.get(layer).copied().unwrap_or(0));
-        if volume.floor.closed {
-            let garbage = volume.retiring.iter().map(of).sum();
-            return SpaceUse { garbage, ..SpaceUse::default() };
-        }
-        let shared: BTreeSet<LayerId> = volume.clones.keys().flat_map(|layer| self.chain(*layer)).collect();
-        let top = of(&volume.top);
-        // A snapshot that is taken later freezes neither: it isn't taken of a volume that has a base.
-        let base = self.mode_base(volume.id);
-        let is_live = |layer: &LayerId| *layer == volume.top || Some(*layer) == base;
-        let live = top + base.as_ref().map_or(0, of);
-        let frozen = self.layers_in_use(volume).into_iter().filter(|layer| !is_live(layer) && !shared.contains(layer));
+    /// Over all members.
+    pub(super) fn reserved_blocks_of(&self, volume: &VolumeRecord) -> u64 {
         let replicas = u64::from(self.pools[&volume.pool].value.info.replicas);
-        let reserved = volume.reserve.map_or(0, |reserve| {
-            bytes(self.blocks_for(volume.pool, reserve.chunks.into()) * replicas).saturating_sub(top)
-        });
-        SpaceUse {
-            live,
-            snapshots: frozen.map(|layer| of(&layer)).sum(),
-            shared: shared.iter().map(of).sum(),
-            garbage: volume.retiring.iter().map(of).sum(),
-            reserved,
-        }
+        volume.reserve.map_or(0, |reserve| self.blocks_for(volume.pool, reserve.chunks.into()) * replicas)
     }
 
     pub(super) fn assert_reserves(&self) {
@@ -409,17 +350,4 @@ pub(super) fn check_over_commit(over_commit: Option<OverCommit>) -> Result<(), C
 
 fn chunks_of(size: u64) -> u32 {
     u32::try_from(size.div_ceil(u64::from(CHUNK_BYTES))).expect("a volume's chunks have indexes of 32 bits")
-}
-
-fn bytes(blocks: u64) -> u64 {
-    blocks.saturating_mul(u64::from(BLOCK_BYTES))
-}
-
-fn add(sum: &mut SpaceUse, more: &SpaceUse) {
-    let SpaceUse { live, snapshots, shared, garbage, reserved } = more;
-    sum.live += live;
-    sum.snapshots += snapshots;
-    sum.shared += shared;
-    sum.garbage += garbage;
-    sum.reserved += reserved;
 }

@@ -498,7 +498,7 @@ impl ClusterState {
 
     /// Deleted volumes that are kept for their clones.
     pub fn volumes_kept(&self) -> u64 {
-        self.volumes.values().filter(|volume| volume.hidden && volume.replaces().is_none()).count() as u64
+        self.volumes.values().filter(|volume| volume.is_kept()).count() as u64
     }
 
     pub(super) fn volume_info(&self, volume: &VolumeRecord) -> VolumeInfo {

@@ -1,6 +1,8 @@
 //! A group of metadata nodes in memory: a network that loses messages, disks that forget what was not yet durable.
 
-use ashlar_mds_core::node::{DurableState, MetadataNode, NodeAction, NodeConfig, NodeError, NodeEvent, Persist};
+use ashlar_mds_core::node::{
+    DurableState, MetadataNode, NodeAction, NodeConfig, NodeError, NodeEvent, Persist, Reader, ReaderTask,
+};
 use ashlar_types::control::{ControlError, ControlReply, ControlRequest};
 use ashlar_types::{ClusterId, Duration, MdsId, Tick};
 use std::collections::{BTreeMap, VecDeque};
@@ -27,6 +29,8 @@ pub struct Machine {
     /// Written but not yet durable, in order.
     unsynced: VecDeque<Persist>,
     pub node: Option<MetadataNode>,
+    /// With the tasks that it has yet to do.
+    reader: Option<(Reader, VecDeque<ReaderTask>)>,
     /// It has said that it was removed.
     pub is_removed: bool,
     timer: Tick,
@@ -34,7 +38,7 @@ pub struct Machine {
 
 impl Machine {
     pub fn new(config: NodeConfig, disk: DurableState) -> Machine {
-        Machine { config, disk, unsynced: VecDeque::new(), node: None, is_removed: false, timer: Tick(0) }
+        Machine { config, disk, unsynced: VecDeque::new(), node: None, reader: None, is_removed: false, timer: Tick(0) }
     }
 }
 
@@ -91,7 +95,8 @@ impl Group {
         if machine.is_removed {
             return;
         }
-        let node = MetadataNode::restore(machine.config.clone(), machine.disk.clone()).expect("its own state");
+        let mut node = MetadataNode::restore(machine.config.clone(), machine.disk.clone()).expect("its own state");
+        machine.reader = Some((node.start_reader(), VecDeque::new()));
         machine.node = Some(node);
         self.step(id, NodeEvent::Timer);
     }
@@ -139,7 +144,8 @@ impl Group {
             }
             NodeAction::Failed(NodeError::Removed { .. }) => (machine.node, machine.is_removed) = (None, true),
             NodeAction::Failed(error) => panic!("{id} failed: {error}"),
-            NodeAction::ViewChanged { .. } | NodeAction::LeaderChanged { .. } => {}
+            NodeAction::Reader(task) => machine.reader.as_mut().expect("it was started").1.push_back(task),
+            NodeAction::Probe(_) | NodeAction::ViewChanged { .. } | NodeAction::LeaderChanged { .. } => {}
         }
     }
 
@@ -151,6 +157,7 @@ impl Group {
             let ids: Vec<_> = self.machines.keys().copied().collect();
             for id in ids {
                 self.sync_disk(id);
+                self.run_reader(id);
                 if self.machines[&id].node.is_some() && self.now >= self.machines[&id].timer {
                     self.step(id, NodeEvent::Timer);
                 }
@@ -165,6 +172,12 @@ impl Group {
                 }
             }
         }
+    }
+
+    fn run_reader(&mut self, id: MdsId) {
+        let Some((reader, tasks)) = &mut self.machines.get_mut(&id).expect("known").reader else { return };
+        let events: Vec<NodeEvent> = tasks.drain(..).filter_map(|task| reader.step(task)).collect();
+        events.into_iter().for_each(|event| self.step(id, event));
     }
 
     fn sync_disk(&mut self, id: MdsId) {

@@ -41,7 +41,7 @@ fn for_a_minute(state: &mut ClusterState, mut each: impl FnMut(&mut ClusterState
     let mut detector = Detector::default();
     for second in 0..60 {
         // That the OSDs are silent is beside the point.
-        detector.check(state, SECOND, &config());
+        detector.check(state, SECOND, slack::Slack::default(), &config());
         let proposed = detector.rebalance(state, &config());
         each(state, second, proposed);
     }

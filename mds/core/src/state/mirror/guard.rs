@@ -172,6 +172,8 @@ impl ClusterState {
             | R::SnapshotShow { .. }
             | R::SpaceUse { .. }
             | R::SpaceUseOfAll
+            | R::StarvationReport { .. }
+            | R::Summary
             | R::ViewSince { .. }
             | R::VolumeList
             | R::VolumeShow { .. }

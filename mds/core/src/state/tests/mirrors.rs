@@ -8,6 +8,7 @@ mod roles;
 mod volume_settings;
 
 use super::*;
+use crate::state::volume::VolumeRecord;
 use ashlar_types::mirror::MirrorRole::{Demoted, Ended, Primary, Replica};
 use ashlar_types::mirror::{
     Cursor, Mirror, MirrorAction as A, MirrorChange, MirrorContact, MirrorId, MirrorRole, MirrorSettings, MirrorState,

@@ -81,7 +81,7 @@ impl Reader<'_> {
             Ok(Revised { modified, value: PoolRecord::new(info, domain) })
         })?;
         state.pgs = self.take()?;
-        state.volumes = self.map(Self::volume)?;
+        *state.volumes.all_mut() = self.map(Self::volume)?;
         state.volume_names = self.take()?;
         state.layers = match self.version {
             1 => state.volumes.values().map(|v| (v.top, LayerRecord { volume: v.id, parent: None })).collect(),
@@ -144,7 +144,7 @@ impl Reader<'_> {
     }
 
     fn appended_sections(&mut self, added_in: u16, state: &mut ClusterState) -> Result<()> {
-        let (volumes, pools) = (&mut state.volumes, &mut state.pools);
+        let (volumes, pools) = (state.volumes.all_mut(), &mut state.pools);
         match added_in {
             3 => state.merges = self.take()?,
             4 => {

@@ -1,0 +1,33 @@
+//! The leader's [`Summary`]: the totals of its ledger, and the daemons that report a lack of CPU time.
+
+use crate::node::MetadataNode;
+use ashlar_types::Duration;
+use ashlar_types::control::{ControlError, ControlReply};
+use ashlar_types::monitoring::{DaemonId, Summary};
+
+/// Reports come once a second, but a starved daemon may miss several.
+const KEPT: Duration = Duration::from_millis(10_000);
+
+impl MetadataNode {
+    pub(in crate::node) fn on_starvation_report(
+        &mut self,
+        from: &DaemonId,
+        delay_ms: u64,
+    ) -> Result<ControlReply, ControlError> {
+        if !self.monitor.heard.contains_key(from) {
+            return Err(ControlError::NotFound { what: "daemon".into(), name: from.to_string() });
+        }
+        self.monitor.starved.insert(from.clone(), (self.now, delay_ms));
+        Ok(ControlReply::Done { revision: self.state.view_revision() })
+    }
+
+    pub(in crate::node) fn summary(&mut self) -> Result<ControlReply, ControlError> {
+        self.check_up_to_date()?;
+        self.update_ledger();
+        self.monitor.starved.retain(|_, (at, _)| self.now - *at < KEPT);
+        let mut summary = Summary::default();
+        (summary.volumes, summary.volume_bytes) = self.ledger.listed_totals();
+        summary.starved = self.monitor.starved.iter().map(|(id, (_, delay_ms))| (id.clone(), *delay_ms)).collect();
+        Ok(ControlReply::Summary(summary))
+    }
+}
