@@ -87,6 +87,7 @@ mod sectors;
 mod setup;
 mod shrinks;
 mod snapshots;
+mod stalled_leader;
 mod support_bundle;
 mod tenants;
 mod tiering;

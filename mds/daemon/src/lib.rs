@@ -6,6 +6,7 @@
 
 mod access;
 mod administrators;
+mod admission;
 pub mod backup;
 pub mod backup_file;
 mod bootstrap;
@@ -13,12 +14,14 @@ mod caller;
 mod config;
 mod enrolment;
 mod findings;
+mod heartbeats;
 mod hosts;
 mod keys;
 mod listener;
 mod lockouts;
 mod metrics;
 mod node_thread;
+mod pulse;
 mod replacement;
 mod rotation;
 mod run_marker;
@@ -84,6 +87,11 @@ pub enum MdsError {
 
 /// How long calls get to end once the node has stopped.
 const GOODBYE: Duration = Duration::from_millis(500);
+/// Requests of one connection that their callers may give up before the node has read them, as during a stall. Beyond
+/// these, the connection is closed.
+const CANCELLED_REQUESTS_MAX: usize = 4096;
+/// All daemons of a large cluster connect at once to a new leader. The kernel lowers this to `net.core.somaxconn`.
+const BACKLOG: i32 = 16_384;
 
 /// Runs a metadata node until `shutdown` is ready, or until it cannot go on. Begins a new data folder if there is none.
 /// Returns `Ok` once everything is stopped and the folder is closed.
@@ -173,6 +181,7 @@ async fn serve(config: MdsConfig, may_create: bool, shutdown: BoxFuture<'_, ()>)
     let (accepted, connections) = tokio::sync::mpsc::channel(1);
     let server = Server::builder()
         .http2_keepalive_interval(Some(Duration::from_secs(5)))
+        .http2_max_pending_accept_reset_streams(Some(CANCELLED_REQUESTS_MAX))
         // Requests are small, so tonic's own limit (4 MiB) holds for them; the snapshots of older nodes are not.
         .add_service(ControlServer::with_interceptor(control, caller::turn_strangers_away))
         .add_service(RaftTransportServer::new(raft).max_decoding_message_size(MESSAGE_BYTES_MAX))
@@ -233,7 +242,13 @@ async fn serve(config: MdsConfig, may_create: bool, shutdown: BoxFuture<'_, ()>)
 }
 
 fn bind(address: SocketAddr) -> Result<TcpIncoming, MdsError> {
+    let listen = || {
+        let listener = std::net::TcpListener::bind(address)?;
+        rustix::net::listen(&listener, BACKLOG)?;
+        listener.set_nonblocking(true)?;
+        tokio::net::TcpListener::from_std(listener)
+    };
+    let listener = listen().map_err(|source| MdsError::Listen { address, source })?;
     // Without TCP_NODELAY a call takes 40 ms and more.
-    let incoming = TcpIncoming::bind(address).map_err(|source| MdsError::Listen { address, source })?;
-    Ok(incoming.with_nodelay(Some(true)))
+    Ok(TcpIncoming::from(listener).with_nodelay(Some(true)))
 }

@@ -29,6 +29,8 @@ const HANDSHAKE_LIMIT: Duration = Duration::from_secs(5);
 const UNPROVEN_MAX: usize = 512;
 /// Enough to show a token.
 const ANONYMOUS_LIFETIME: Duration = Duration::from_secs(30);
+/// Handshakes that begin before the established connections get another turn. The others wait in the kernel's queue.
+const ACCEPTS_PER_TURN: u64 = 4;
 /// After a failed `accept`, which is mostly for want of descriptors.
 const PAUSE: Duration = Duration::from_millis(100);
 
@@ -45,7 +47,12 @@ impl Door {
     /// Listens for as long as it is polled.
     pub(crate) async fn serve(self, mut incoming: TcpIncoming, server: mpsc::Sender<io::Result<Connection>>) {
         let mut unproven: VecDeque<JoinHandle<()>> = VecDeque::new();
+        let mut count = 0u64;
         while let Some(accepted) = incoming.next().await {
+            count += 1;
+            if count.is_multiple_of(ACCEPTS_PER_TURN) {
+                tokio::task::yield_now().await;
+            }
             let stream = match accepted {
                 Ok(stream) => stream,
                 Err(error) => {

@@ -1,17 +1,20 @@
 //! The thread that owns the node and its disk. Everybody else talks to it by messages.
-//! All events that wait are stepped through before the disk is written, so one flush serves them all.
-//! One question is asked so often, and is so little work, that its caller steps an idle node himself: see [`NodeHandle::take_at_once`].
+//! Raft's messages and heartbeats go first. Other requests follow for a bounded time, and one flush then serves them all.
+//! A second thread runs the node's [`Reader`]. A few frequent requests need no thread: see [`NodeHandle::take_at_once`].
 
 use crate::MdsError;
 use crate::access::{self, Confinement, Refusal};
 use crate::administrators::follow_identity;
+use crate::admission::{Admission, is_sign_of_life};
 use crate::caller::{Caller, Denial, Revocations, revoked_hosts};
+use crate::heartbeats::Pace;
 use crate::lockouts::Lockouts;
+use crate::pulse::Pulse;
 use crate::rotation::Rotation;
 use crate::sealing::Sealer;
 use crate::store::{Guarded, SpaceStatus, Store};
 use crate::transport::Outgoing;
-use ashlar_mds_core::node::{MetadataNode, NodeAction, NodeEvent, Persist};
+use ashlar_mds_core::node::{MetadataNode, NodeAction, NodeEvent, Persist, Reader, ReaderTask};
 use ashlar_mds_core::state::ClusterState;
 use ashlar_trust::Identity;
 use ashlar_trust::replacement::Replacement;
@@ -22,16 +25,19 @@ use ashlar_types::view::ClusterView;
 use ashlar_types::{Duration, Level, MdsId, Revision, Tick};
 use rustix::rand::{GetRandomFlags, getrandom};
 use rustix::time::{ClockId, clock_gettime};
-use std::collections::{BTreeSet, HashMap};
-use std::sync::mpsc::{Receiver, RecvTimeoutError, SyncSender, TrySendError, sync_channel};
+use std::collections::{BTreeSet, HashMap, VecDeque};
+use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender, SyncSender, TrySendError, channel, sync_channel};
 use std::sync::{Arc, Mutex, Weak};
 use std::time::{SystemTime, UNIX_EPOCH};
-use tokio::sync::{oneshot, watch};
+use tokio::sync::{OwnedSemaphorePermit, oneshot, watch};
 
 /// Messages that wait for the thread: a heartbeat of each OSD of the largest cluster, and requests beside them.
 const INPUTS_MAX: usize = 16_384;
-/// Events stepped through before the disk is written.
+/// Ordinary requests get this much of each turn, in number and in time.
 const BATCH_MAX: usize = 256;
+const BATCH_TIME: Duration = Duration::from_millis(10);
+/// A heartbeat with more layers is left to the node's thread.
+const LAYERS_AT_ONCE_MAX: usize = 64;
 const CLOCK_PERIOD: Duration = Duration::from_millis(1000);
 /// How long a leader goes on after it is told to stop: two heartbeats and one recording of marks. Without it, a
 /// rollback of the last changes before an orderly stop could go unnoticed.
@@ -42,11 +48,17 @@ pub(crate) type Answer = Result<Result<ControlReply, ControlError>, Denial>;
 
 pub(crate) enum Input {
     Event(NodeEvent),
-    Request { caller: Caller, user: Option<String>, request: ControlRequest, answer: oneshot::Sender<Answer> },
+    Request { caller: Caller, user: Option<String>, request: ControlRequest, waiter: Waiter },
     View { since: Revision, answer: oneshot::Sender<ClusterView> },
     RaftStatus(oneshot::Sender<RaftStatus>),
     Inspect(Box<dyn FnOnce(&ClusterState) + Send>),
     Stop,
+}
+
+pub(crate) struct Waiter {
+    answer: oneshot::Sender<Answer>,
+    /// Held until the reply, even if the caller gives up: the work goes on.
+    _permit: Option<OwnedSemaphorePermit>,
 }
 
 pub(crate) struct RaftStatus {
@@ -87,6 +99,10 @@ impl Published {
 pub(crate) struct NodeHandle {
     inputs: SyncSender<Input>,
     published: watch::Receiver<Published>,
+    /// Never changes, and closes when the node stops.
+    running: watch::Receiver<()>,
+    admission: Arc<Admission>,
+    pace: Arc<Pace>,
     driver: Weak<Mutex<Driver>>,
     space: Arc<SpaceStatus>,
     sealer: Sealer,
@@ -95,6 +111,14 @@ pub(crate) struct NodeHandle {
 impl NodeHandle {
     pub(crate) fn sealer(&self) -> &Sealer {
         &self.sealer
+    }
+
+    pub(crate) fn pace(&self) -> &Pace {
+        &self.pace
+    }
+
+    pub(crate) async fn stopped(&self) {
+        let _ = self.running.clone().changed().await;
     }
 
     pub(crate) async fn request(&self, caller: Caller, request: ControlRequest) -> Answer {
@@ -107,8 +131,13 @@ impl NodeHandle {
             // The caller goes on to another node.
             return Ok(Err(ControlError::NotLeader { leader: None }));
         }
+        let permit = match self.admission.admit(&caller, &request).await {
+            Ok(permit) => permit,
+            Err(refusal) => return Ok(Err(refusal)),
+        };
         let (answer, answered) = oneshot::channel();
-        let taken = match self.take_at_once(Input::Request { caller, user, request, answer }) {
+        let waiter = Waiter { answer, _permit: permit };
+        let taken = match self.take_at_once(Input::Request { caller, user, request, waiter }) {
             Some(input) => self.inputs.try_send(input),
             None => Ok(()),
         };
@@ -119,16 +148,25 @@ impl NodeHandle {
         }
     }
 
-    /// Gives back what has to go to the thread. The volume API asks what is new before each of its answers, and waking the thread and being woken by it takes
-    /// longer than that read, which is of one page at most and writes nothing. Nothing else is done here, not a tick either: a step that takes seconds, as
-    /// one with a snapshot may, would keep the network's thread from answering pings (docs/decisions/041-records.md).
+    /// Steps an idle node on the caller's thread, and returns the input otherwise. Waking the node's thread and being woken
+    /// by it takes longer than a heartbeat, a report, or the volume API's read of one page (docs/decisions/041-records.md).
+    /// Nothing else is done here, since a long step would keep the network's thread from answering pings.
     fn take_at_once(&self, input: Input) -> Option<Input> {
-        if matches!(input, Input::Request { request: ControlRequest::RecordsSince { .. }, .. })
+        use ControlRequest as R;
+        let is_brief = match &input {
+            Input::Request { request: R::OsdHeartbeat(heartbeat), .. } => heartbeat.layers.len() <= LAYERS_AT_ONCE_MAX,
+            Input::Request { request, .. } => matches!(request, R::RecordsSince { .. } | R::DaemonReport(_)),
+            _ => false,
+        };
+        if is_brief
             && let Some(driver) = self.driver.upgrade()
             && let Ok(mut driver) = driver.try_lock()
             && driver.is_idle()
         {
             driver.take(input);
+            if !driver.unsynced.is_empty() {
+                self.event(NodeEvent::Timer);
+            }
             return None;
         }
         Some(input)
@@ -186,7 +224,7 @@ impl NodeHandle {
 
 /// Starts the thread. The receiver hears its end.
 pub(crate) fn start(
-    node: MetadataNode,
+    mut node: MetadataNode,
     store: Store,
     raft_out: Outgoing,
     space: Arc<SpaceStatus>,
@@ -198,8 +236,14 @@ pub(crate) fn start(
     let (publish, published) = watch::channel(Published::of(&node, revocations.1.clone()));
     let (ended, done) = oneshot::channel();
     let sealer = Sealer::default();
+    let reader = start_reader(node.start_reader(), inputs.clone())?;
+    let ((is_running, running), pace) = (watch::channel(()), Arc::new(Pace::default()));
     let driver = Driver {
         node,
+        reader,
+        _is_running: is_running,
+        pace: pace.clone(),
+        backlog: VecDeque::new(),
         raft_out,
         publish,
         revocations,
@@ -218,14 +262,29 @@ pub(crate) fn start(
     };
     let driver = Arc::new(Mutex::new(driver));
     let store = Guarded::new(store, space.clone());
-    let handle = NodeHandle { inputs, published, driver: Arc::downgrade(&driver), space, sealer };
+    let (admission, pulse) = (Arc::default(), Pulse::start());
+    let handle =
+        NodeHandle { inputs, published, running, admission, pace, driver: Arc::downgrade(&driver), space, sealer };
     std::thread::Builder::new().name("mds-node".into()).spawn(move || {
-        let result = run(driver, store, entropy, &receiver);
+        let result = run(driver, store, entropy, &receiver, &pulse);
         // Closed before its end is told, so that whoever hears of it can open the folder.
         drop(receiver);
         let _ = ended.send(result);
     })?;
     Ok((handle, done))
+}
+
+/// The thread ends with the node's. Admission bounds the reads in its queue.
+fn start_reader(mut reader: Reader, inputs: SyncSender<Input>) -> std::io::Result<Sender<ReaderTask>> {
+    let (sender, tasks) = channel();
+    std::thread::Builder::new().name("mds-reader".into()).spawn(move || {
+        for event in tasks.into_iter().filter_map(|task| reader.step(task)) {
+            if inputs.send(Input::Event(event)).is_err() {
+                return;
+            }
+        }
+    })?;
+    Ok(sender)
 }
 
 fn draw_entropy() -> std::io::Result<Secret> {
@@ -240,6 +299,7 @@ fn run(
     mut store: Guarded,
     entropy: Secret,
     inputs: &Receiver<Input>,
+    pulse: &Pulse,
 ) -> Result<(), MdsError> {
     let lock = || shared.lock().map_err(|_| MdsError::Panicked);
     let mut driver = lock()?;
@@ -257,24 +317,31 @@ fn run(
         }
         driver.tell();
         driver.answer_rotations();
-        let wait = std::time::Duration::from_micros((driver.timer - now()).as_micros());
+        let wait = if driver.backlog.is_empty() { driver.timer - now() } else { Duration::ZERO };
         drop(driver);
-        let first = inputs.recv_timeout(wait);
+        let first = inputs.recv_timeout(std::time::Duration::from_micros(wait.as_micros()));
         driver = lock()?;
+        if let Some(by) = pulse.delay() {
+            driver.step(NodeEvent::ReceivingLate { by });
+        }
         match first {
             Err(RecvTimeoutError::Disconnected) => return Ok(()),
-            Ok(input) => driver.take(input),
+            Ok(input) => driver.take_or_queue(input),
             Err(RecvTimeoutError::Timeout) => driver.step(NodeEvent::Timer),
         }
-        for input in inputs.try_iter().take(BATCH_MAX) {
-            driver.take(input);
-        }
+        inputs.try_iter().take(INPUTS_MAX).for_each(|input| driver.take_or_queue(input));
+        driver.take_backlog();
     }
 }
 
 /// Turns inputs into the node's events, and carries out its actions.
 struct Driver {
     node: MetadataNode,
+    reader: Sender<ReaderTask>,
+    _is_running: watch::Sender<()>,
+    pace: Arc<Pace>,
+    /// The ordinary requests that wait for their turn. Admission bounds them.
+    backlog: VecDeque<Input>,
     raft_out: Outgoing,
     publish: watch::Sender<Published>,
     /// As of this index of the log.
@@ -282,7 +349,7 @@ struct Driver {
     lockouts: Arc<Lockouts>,
     sealer: Sealer,
     /// By the id given to the node; never iterated.
-    answers: HashMap<u64, (oneshot::Sender<Answer>, Option<Confinement>)>,
+    answers: HashMap<u64, (Waiter, Option<Confinement>)>,
     /// Those of `answers` that are to a `KeysRotate`.
     rotations_asked: BTreeSet<u64>,
     rotations: Vec<(Rotation, oneshot::Sender<Answer>)>,
@@ -303,12 +370,32 @@ impl Driver {
         self.unsynced.is_empty() && now() < self.timer
     }
 
+    fn take_or_queue(&mut self, input: Input) {
+        match &input {
+            Input::Request { request, .. } if !is_sign_of_life(request) => self.backlog.push_back(input),
+            Input::Inspect(_) => self.backlog.push_back(input),
+            _ => self.take(input),
+        }
+    }
+
+    fn take_backlog(&mut self) {
+        let until = now() + BATCH_TIME;
+        for _ in (0..BATCH_MAX).take_while(|_| now() < until) {
+            match self.backlog.pop_front() {
+                None => return,
+                // Its caller has given up, and cannot know whether it took effect.
+                Some(Input::Request { waiter, .. }) if waiter.answer.is_closed() => {}
+                Some(input) => self.take(input),
+            }
+        }
+    }
+
     fn take(&mut self, input: Input) {
         match input {
             Input::Event(event) => self.step(event),
-            Input::Request { caller, user, mut request, answer } => {
+            Input::Request { caller, user, mut request, waiter } => {
                 if let Some(refusal) = self.refusal(&caller, &mut request) {
-                    let _ = answer.send(refusal);
+                    let _ = waiter.answer.send(refusal);
                     return;
                 }
                 let confinement = match &caller {
@@ -320,17 +407,17 @@ impl Driver {
                     && access::has_unsettled_name(&request, || self.node.unapplied_requests())
                 {
                     // The client sends it again, and it is then authorised by the newer state.
-                    let _ = answer.send(Ok(Err(ControlError::Busy)));
+                    let _ = waiter.answer.send(Ok(Err(ControlError::Busy)));
                     return;
                 }
                 if self.node.is_leader()
                     && let Err(error) = self.sealer.seal(&mut request, self.node.state())
                 {
-                    let _ = answer.send(Ok(Err(error)));
+                    let _ = waiter.answer.send(Ok(Err(error)));
                     return;
                 }
                 self.last_request += 1;
-                self.answers.insert(self.last_request, (answer, confinement));
+                self.answers.insert(self.last_request, (waiter, confinement));
                 self.follow_rotations(self.last_request, &request);
                 self.step(NodeEvent::RequestBy { id: self.last_request, request, by: caller.audit_name(user) });
             }
@@ -396,11 +483,18 @@ impl Driver {
     fn step(&mut self, event: NodeEvent) {
         let mut actions = Vec::new();
         self.node.step(now(), event, &mut actions);
+        self.pace.follow(&self.node);
         for action in actions {
             match action {
                 NodeAction::Persist(persist) => self.unsynced.push(persist),
                 NodeAction::Send { to, bytes } => self.raft_out.send(to, self.node.address(to), bytes),
                 NodeAction::Reply { id, result } => self.reply(id, result),
+                NodeAction::Probe(osd) => self.pace.probe(osd),
+                NodeAction::Reader(task) => {
+                    if self.reader.send(task).is_err() {
+                        self.failed = Some(MdsError::Panicked);
+                    }
+                }
                 NodeAction::NextTimer(at) => self.timer = at,
                 NodeAction::LeaderChanged { leader } => {
                     tracing::info!(mds = self.node.id().0, leader = leader.map(|l| l.0), "leader changed");
@@ -412,7 +506,7 @@ impl Driver {
     }
 
     fn reply(&mut self, id: u64, result: Result<ControlReply, ControlError>) {
-        let Some((answer, confinement)) = self.answers.remove(&id) else { return };
+        let Some((Waiter { answer, .. }, confinement)) = self.answers.remove(&id) else { return };
         let result = match (result, confinement) {
             (Ok(reply), Some(confinement)) => confinement.filter(reply, self.node.state()),
             (result, _) => result,

@@ -8,11 +8,11 @@ use crate::node_thread::{NodeHandle, Published};
 use crate::transport::{ADDRESS_HEADER, AddressBook, PIECES_HEADER};
 use crate::views::Views;
 use crate::witnesses::Witnesses;
-use crate::{access, administrators};
-use ashlar_mds_core::node::NodeEvent;
+use crate::{access, administrators, heartbeats};
+use ashlar_mds_core::node::{NodeEvent, is_bulk_read};
 use ashlar_trust::Role;
-use ashlar_types::control::{ControlError, ControlReply, ControlRequest, OsdHeartbeat};
-use ashlar_types::{BootId, ClusterId, MdsId, OsdId, Revision};
+use ashlar_types::control::{ControlError, ControlReply, ControlRequest};
+use ashlar_types::{ClusterId, MdsId, Revision};
 use ashlar_wire_control::convert::{cluster_from_bytes, level_from_proto};
 use ashlar_wire_control::proto;
 use ashlar_wire_control::proto::control_server::Control;
@@ -43,7 +43,8 @@ pub(crate) struct ControlService {
 
 impl ControlService {
     pub(crate) fn new(node: NodeHandle, keys: Arc<KeyService>, demands_certificates: bool, hosts: Arc<Hosts>) -> Self {
-        ControlService { node, keys, views: Arc::default(), demands_certificates, hosts, agent_polls: Arc::default() }
+        let views = Arc::new(Views::start(node.published()));
+        ControlService { node, keys, views, demands_certificates, hosts, agent_polls: Arc::default() }
     }
 
     /// A program below the cluster's level would misread the view, and what its peers say.
@@ -76,6 +77,7 @@ impl Control for ControlService {
                  certificates first";
             return Ok(Response::new(Err(ControlError::Invalid(format!("{why} (docs/guide/security.md)"))).into()));
         }
+        let is_bulk = is_bulk_read(&request);
         let mut answer = match administrators::apply_ticket(&self.node, &caller, ticket, &request).await {
             Ok(acting) => self.keys.request(acting, user, request).await?,
             Err(refusal) => Err(refusal),
@@ -89,7 +91,12 @@ impl Control for ControlService {
         if let Ok(reply) = &mut answer {
             administrators::redact(reply);
         }
-        Ok(Response::new(answer.into()))
+        if !is_bulk {
+            return Ok(Response::new(answer.into()));
+        }
+        // This thread also carries Raft's messages and the heartbeats.
+        let converted = tokio::task::spawn_blocking(move || answer.into()).await;
+        converted.map(Response::new).map_err(|_| Status::unavailable("the node has stopped"))
     }
 
     type WatchStream = BoxStream<proto::WatchItem>;
@@ -111,7 +118,7 @@ impl Control for ControlService {
     ) -> Result<Response<Self::HeartbeatsStream>, Status> {
         let caller = Caller::of(&request);
         let (answers, stream) = mpsc::channel(ITEMS_WAITING_MAX);
-        tokio::spawn(listen(self.node.clone(), caller, request.into_inner(), answers));
+        tokio::spawn(heartbeats::listen(self.node.clone(), caller, request.into_inner(), answers));
         Ok(Response::new(Box::pin(ReceiverStream::new(stream))))
     }
 }
@@ -127,7 +134,7 @@ struct Watcher {
 
 impl Watcher {
     async fn run(self, mut from: Revision) {
-        let mut published = self.node.published();
+        let mut published = self.views.announced();
         let begin = published.borrow().nodes_changed;
         loop {
             let Published { view_revision, is_leader, leader, nodes_changed, revocations, .. } =
@@ -160,55 +167,6 @@ impl Watcher {
 
     async fn send(&self, item: proto::watch_item::Item) -> Result<(), ()> {
         self.items.send(Ok(proto::WatchItem { item: Some(item) })).await.map_err(|_| ())
-    }
-}
-
-/// The heartbeats of one OSD process. Their end is told to the detector, unless this side ends them: an OSD whose connection has outlived its
-/// certificate is back at once with the new one.
-async fn listen(
-    node: NodeHandle,
-    caller: Caller,
-    mut heartbeats: Streaming<proto::OsdHeartbeat>,
-    answers: mpsc::Sender<Result<proto::HeartbeatAnswer, Status>>,
-) {
-    let mut heard: Option<(OsdId, BootId)> = None;
-    let mut published = node.published();
-    loop {
-        let heartbeat = tokio::select! {
-            heartbeat = heartbeats.message() => heartbeat,
-            // The node has stopped: the OSD has to find another.
-            changed = published.changed() => match changed {
-                Ok(()) => continue,
-                Err(_) => return,
-            },
-        };
-        let Ok(Some(heartbeat)) = heartbeat else { break };
-        let level = level_from_proto(heartbeat.level);
-        let heartbeat = OsdHeartbeat::from(heartbeat);
-        let from = (heartbeat.osd, heartbeat.boot);
-        let result = match node.request(caller.clone(), ControlRequest::OsdHeartbeat(heartbeat)).await {
-            Ok(result) => result,
-            Err(denial) => {
-                let _ = answers.send(Err(denial.into())).await;
-                return;
-            }
-        };
-        let answer = match result {
-            Ok(ControlReply::Done { revision }) => {
-                if heard.replace(from).is_none() {
-                    node.event(NodeEvent::OsdLevel { osd: from.0, boot: from.1, level });
-                }
-                proto::heartbeat_answer::Answer::Revision(revision.0)
-            }
-            Ok(_) => proto::heartbeat_answer::Answer::Revision(0),
-            Err(error) => proto::heartbeat_answer::Answer::Error(error.into()),
-        };
-        if answers.send(Ok(proto::HeartbeatAnswer { answer: Some(answer) })).await.is_err() {
-            break;
-        }
-    }
-    if let Some((osd, boot)) = heard {
-        node.event(NodeEvent::OsdConnectionLost { osd, boot });
     }
 }
 

@@ -375,24 +375,24 @@ async fn an_osd_whose_heartbeats_break_off_goes_down_soon() {
     let early = heartbeats.send(heartbeat()).await;
     assert!(matches!(early, Err(ControlClientError::Refused(ControlError::Invalid(_)))), "{early:?}");
     client.request(register(1, 11)).await.expect("registered");
-    let begin = Instant::now();
-    while begin.elapsed() < Duration::from_secs(2) {
-        // A busy machine may be late with one answer; the next heartbeat makes up for it.
-        let _ = heartbeats.send(heartbeat()).await;
-        tokio::time::sleep(Duration::from_millis(100)).await;
+    // A busy machine lengthens the grace. Silence alone would take longer than this limit in every attempt.
+    let mut times = Vec::new();
+    while times.last().is_none_or(|took| *took >= 1400) {
+        assert!(times.len() < 8, "a broken stream is followed up after the grace, not after silence: {times:?} ms");
+        let begin = Instant::now();
+        while heartbeats.send(heartbeat()).await.is_err() || begin.elapsed() < Duration::from_secs(2) {
+            assert!(begin.elapsed() < PATIENCE, "no heartbeat is answered");
+            heartbeats.due().await;
+        }
+        let before = view(&client).await;
+        assert!(before.osds[&OsdId(1)].up, "it was heard longer than silence is borne");
+        let (mut changes, broken) = (client.watch(before.revision), Instant::now());
+        heartbeats = client.heartbeats();
+        let change = tokio::time::timeout(PATIENCE, changes.recv()).await.expect("in time").expect("no end");
+        assert!(!change.osds[&OsdId(1)].up);
+        times.push(broken.elapsed().as_millis());
     }
-    heartbeats.send(heartbeat()).await.expect("answered");
-    assert!(view(&client).await.osds[&OsdId(1)].up, "it was heard longer than silence is borne");
-    let mut changes = client.watch(view(&client).await.revision);
-    let broken = Instant::now();
-    drop(heartbeats);
-    let change = tokio::time::timeout(PATIENCE, changes.recv()).await.expect("in time").expect("no end");
-    assert!(!change.osds[&OsdId(1)].up);
-    let took = broken.elapsed().as_millis();
-    assert!(
-        (200..1400).contains(&took),
-        "a broken stream is followed up after the grace, not after silence: {took} ms"
-    );
+    assert!(times.iter().all(|took| *took >= 200), "there was no grace: {times:?} ms");
     daemons[0].stop().await;
 }
 

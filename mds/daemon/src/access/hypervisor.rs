@@ -149,6 +149,7 @@ fn needs_no_confinement(request: &R) -> bool {
         | R::GatewayHeartbeat { .. }
         | R::DaemonReport(_)
         | R::PathReport(_)
+        | R::StarvationReport { .. }
         | R::ActivityReport(_)
         | R::ClientsReport { .. }
         | R::OsdsUnreachable { .. }

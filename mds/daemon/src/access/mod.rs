@@ -81,6 +81,7 @@ impl Asker<'_> {
             R::DaemonReport(report) => self.is_daemon(&report.id),
             R::OsdReport(report) => self.is_daemon(&report.osd.into()),
             R::PathReport(report) => self.is_daemon(&report.from),
+            R::StarvationReport { from, .. } => self.is_daemon(from),
             R::ActivityReport(report) => self.is_gateway(&report.gateway),
             R::SpaceUse { volume: None } if role == Mds => Ok(()),
             // The dashboard drains disks.

@@ -270,7 +270,10 @@ fn only_an_administrator_stops_the_replacement_of_an_osd() {
 fn a_daemon_reports_only_for_itself() {
     let world = World::new();
     let allowed = ["mds.1", "osd.2", "osd.02", "gateway.h2", "api.x"].map(|id| {
-        world.allowed(&R::DaemonReport(Box::new(DaemonReport::new(of(id), BootId(1), DaemonInfo::default(), 0))))
+        let report = DaemonReport::new(of(id), BootId(1), DaemonInfo::default(), 0);
+        let allowed = world.allowed(&R::DaemonReport(Box::new(report)));
+        assert_eq!(world.allowed(&R::StarvationReport { from: of(id), delay_ms: 50 }), allowed);
+        allowed
     });
     assert_eq!(allowed, ["mds:h1", "osd:h2", "", "admin:h1 api:h1 gateway:h2", "admin:h1 api:h1"]);
 }
