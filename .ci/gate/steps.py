@@ -493,7 +493,8 @@ def requested_steps() -> list[Step]:
         ("cargo-install", "cargo install --git on Debian 13", ("tests/installation/cargo-install",)),
     )
     steps += [Step(name, Tier.ON_REQUEST, about, command, needs_build=False) for name, about, command in own_builds]
-    for aim in ("cluster", "splits", "shares", "lost-blocks", "flash", "moving-snapshots", "new-keys", "sites"):
+    aims = ("cluster", "splits", "shares", "lost-blocks", "flash", "moving-snapshots", "new-keys", "sites")
+    for aim in (*aims, "slow-nodes"):
         steps += simulation(f"aim-{aim}", Tier.ON_REQUEST, "aims", range(2000), "--aim", aim)
     for aim in ("stripes", "isolate-primary", "joiner", "power-loss", "lost-blocks", "lost-shards"):
         steps += simulation(f"aim-ec-{aim}", Tier.ON_REQUEST, "aims", range(2000), "--ec", "--aim", aim)

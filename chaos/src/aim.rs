@@ -68,6 +68,7 @@ aims! {
     MovingSnapshots, "moving-snapshots", 0, "volumes migrate with their snapshots, which are taken, read, cloned and deleted meanwhile, while gateways, OSDs and workers fail";
     NewKeys, "new-keys", 0, "as moving-snapshots, but most moves encrypt the volume or give it a new key, while the master key rotates";
     Sites, "sites", 0, "a pool is stretched over two sites with a witness: each of them is lost, and each link is cut one way or both";
+    SlowNodes, "slow-nodes", 0, "as uniform, while metadata nodes, OSDs and gateways get a small share of a core";
 }
 
 /// What came after the others: each is drawn from a copy, so that the rest of the seeds stay what they were, by this stream and so many of a thousand seeds.
@@ -90,6 +91,12 @@ impl Aim {
         let later = LATER.iter().find(is_drawn).map(|(aim, ..)| *aim);
         let drawn = Aim::draw_by_weight(rng);
         later.unwrap_or(drawn)
+    }
+
+    /// Whether the aim allows no unrelated fault (F1 in faults/mod.rs).
+    pub(crate) fn is_alone(self) -> bool {
+        use Aim as A;
+        matches!(self, A::Gentle | A::DamagedTail | A::BitRot | A::BadDisk | A::Cluster | A::Rollbacks | A::Flash)
     }
 
     fn draw_by_weight(rng: &mut Rng) -> Aim {

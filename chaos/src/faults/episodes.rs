@@ -13,7 +13,7 @@ impl Faults {
     pub(super) fn episode(&mut self, world: &mut World) -> Instant {
         match self.aim() {
             Aim::Gentle | Aim::FullDisk => 60 * SECOND,
-            Aim::Uniform => {
+            Aim::Uniform | Aim::SlowNodes => {
                 self.uniform(world);
                 self.rng.between(20, 800) * MS
             }

@@ -13,13 +13,8 @@ const SEEDS_PERMILLE: u64 = 80;
 
 /// Draws from a copy, so that the other seeds keep their course.
 pub(super) fn draw(rng: &Rng, aim: Aim) -> Option<Rng> {
-    // These aims allow no unrelated fault (F1).
-    let is_alone = matches!(
-        aim,
-        Aim::Gentle | Aim::DamagedTail | Aim::BitRot | Aim::BadDisk | Aim::Cluster | Aim::Rollbacks | Aim::Flash
-    );
     let mut links = rng.clone().fork(STREAM);
-    (!is_alone && links.permille(SEEDS_PERMILLE)).then_some(links)
+    (!aim.is_alone() && links.permille(SEEDS_PERMILLE)).then_some(links)
 }
 
 impl Faults {

@@ -17,6 +17,7 @@ mod placement;
 mod rollbacks;
 mod sites;
 mod sizes;
+mod slow;
 mod snapshots;
 mod splits;
 mod stripes;
@@ -171,6 +172,8 @@ pub struct Faults {
     migrations: Rng,
     /// Draws which links are slow or drop large packets; `None` in seeds without such links.
     links: Option<Rng>,
+    /// Draws which processes are slow; `None` in seeds without any.
+    slow: Option<Rng>,
     rollbacks: rollbacks::Rollbacks,
     /// Weights of uniform faults: each seed its own mix.
     mix: [u64; UNIFORM_KINDS],
@@ -193,17 +196,7 @@ impl Faults {
         for weight in &mut mix {
             *weight = if rng.permille(500) { rng.between(1, 10) } else { 0 };
         }
-        let background_permille = match aim {
-            Aim::Gentle
-            | Aim::DamagedTail
-            | Aim::BitRot
-            | Aim::BadDisk
-            | Aim::Cluster
-            | Aim::Rollbacks
-            | Aim::Flash => 0,
-            _ if rng.permille(300) => rng.between(1, 5),
-            _ => 0,
-        };
+        let background_permille = if !aim.is_alone() && rng.permille(300) { rng.between(1, 5) } else { 0 };
         let churn_permille = if rng.permille(300) { rng.between(1, 8) } else { 0 };
         let (planned, waiting) = (Vec::new(), Vec::new());
         // Of a copy: what else a seed draws is as it was before there were snapshots.
@@ -235,6 +228,7 @@ impl Faults {
         Faults {
             migrations: rng.clone().fork(MIGRATION_STREAM),
             links: links::draw(&rng, aim),
+            slow: slow::draw(&rng, aim),
             rollbacks: Default::default(),
             moves,
             move_permille,
@@ -276,6 +270,7 @@ impl Faults {
             self.uniform(world);
         }
         self.impair_links(world);
+        self.slow_down(world);
         if self.rng.permille(self.churn_permille) && world.is_operator_idle() {
             world.churn();
         }

@@ -14,6 +14,7 @@ mod scrubs;
 mod sectors;
 mod seeking;
 mod sites;
+mod slow_nodes;
 mod starting;
 mod torn;
 

@@ -4,18 +4,27 @@ use super::{Happening, Input, Process, World, keys};
 use crate::clock::{Instant, MS};
 use crate::net::ProcId;
 use crate::plant::Plant;
+use crate::rng::mix;
 use crate::run::Reason;
-use ashlar_mds_core::node::{DurableState, MetadataNode, NodeAction, NodeConfig, NodeEvent, Persist};
+use ashlar_mds_core::node::{
+    DurableState, MetadataNode, NodeAction, NodeConfig, NodeEvent, Persist, Reader, ReaderTask,
+};
 use ashlar_mds_core::state::ClusterState;
 use ashlar_types::MdsId;
 use ashlar_types::control::{ControlReply, ControlRequest, VolumeInfo};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
+
+/// Long enough for the node to apply further entries meanwhile.
+const READER_DELAY_MAX: Instant = 20 * MS;
 
 #[derive(Debug)]
 pub struct MdsProcess {
     pub process: Process,
     pub(super) config: NodeConfig,
     pub(super) node: Option<MetadataNode>,
+    reader: Option<Reader>,
+    /// What the reader has yet to do, in order.
+    reader_tasks: VecDeque<ReaderTask>,
     pub(super) durable: DurableState,
     /// Waits for the disk, in order.
     unsynced: Vec<Persist>,
@@ -46,6 +55,8 @@ impl World {
                 process,
                 config,
                 node: None,
+                reader: None,
+                reader_tasks: VecDeque::new(),
                 durable,
                 unsynced: Vec::new(),
                 syncing: Vec::new(),
@@ -62,7 +73,10 @@ impl World {
         mds.process.begin();
         let entropy = keys::entropy(&mds.config, mds.process.life);
         match MetadataNode::restore(mds.config.clone(), mds.durable.clone()) {
-            Ok(node) => mds.node = Some(node),
+            Ok(mut node) => {
+                mds.reader = self.shape.has_reader.then(|| node.start_reader());
+                mds.node = Some(node);
+            }
             Err(error) => return self.fail(Reason::Stopped(format!("{id} cannot start: {error}"))),
         }
         self.trace(|| format!("{id} starts"));
@@ -74,7 +88,8 @@ impl World {
     pub fn crash_mds(&mut self, id: MdsId) {
         let Some(mds) = self.mds.get_mut(&id).filter(|m| m.process.is_up) else { return };
         mds.process.end();
-        mds.node = None;
+        (mds.node, mds.reader) = (None, None);
+        mds.reader_tasks.clear();
         mds.waiting.clear();
         mds.unsynced.clear();
         let batch = std::mem::take(&mut mds.syncing);
@@ -103,6 +118,13 @@ impl World {
                 std::mem::take(&mut mds.syncing).into_iter().for_each(|persist| mds.durable.apply(persist));
                 self.step_mds(id, NodeEvent::Persisted { token });
                 self.sync_mds(id);
+            }
+            Input::ReaderDone => {
+                let mds = self.mds.get_mut(&id).expect("inputs are for processes that exist");
+                let task = mds.reader_tasks.pop_front().expect("each task has one such input");
+                if let Some(event) = mds.reader.as_mut().and_then(|reader| reader.step(task)) {
+                    self.step_mds(id, event);
+                }
             }
             Input::Request { from, life, call, mut request } => {
                 if self.plant == Some(Plant::ScratchKept) {
@@ -154,6 +176,17 @@ impl World {
             NodeAction::ViewChanged { .. } if self.is_metadata_old() => {}
             NodeAction::ViewChanged { .. } => self.learn_truth(id),
             NodeAction::LeaderChanged { leader } => self.trace(|| format!("{id} sees {leader:?} lead")),
+            NodeAction::Probe(osd) => {
+                let (from, to) = (ProcId::Mds(id), ProcId::Osd(osd));
+                if !self.net.is_cut(from, to) {
+                    let at = self.now + self.net.delay(from, to);
+                    self.put(at, to, Input::Probe);
+                }
+            }
+            NodeAction::Reader(task) => {
+                self.mds.get_mut(&id).expect("it has just acted").reader_tasks.push_back(task);
+                self.put(self.now + mix(self.now) % READER_DELAY_MAX, ProcId::Mds(id), Input::ReaderDone);
+            }
             NodeAction::NextTimer(tick) => self.wake_at(ProcId::Mds(id), tick),
             NodeAction::Failed(error) => self.fail(Reason::Stopped(format!("{id}: {error}"))),
         }
@@ -219,6 +252,12 @@ impl World {
             Ok(decoded) if decoded == *state => Ok(()),
             other => Err(Reason::Stores(format!("a metadata snapshot does not hold the state: {:?}", other.err()))),
         }
+    }
+
+    /// The sums that a leader keeps must equal those that are computed anew.
+    pub(super) fn check_ledgers(&mut self) {
+        let nodes = self.mds.values_mut().filter_map(|mds| mds.node.as_mut());
+        nodes.filter(|node| node.is_leader()).for_each(MetadataNode::assert_ledger);
     }
 
     pub(super) fn volumes_alive(&self) -> Vec<VolumeInfo> {

@@ -50,7 +50,7 @@ mod worker;
 
 pub use bad_disk::DiskFault;
 pub use client::ClientProcess;
-pub use process::{Input, Process, Purpose, Try, Withheld};
+pub use process::{Input, Process, Purpose, Throttle, Try, Withheld};
 pub use rollbacks::Copies;
 pub use shape::Shape;
 
@@ -218,6 +218,8 @@ pub struct Stats {
     /// The data that gateways have received, and the part of it that came from other hosts.
     pub read_bytes: u64,
     pub remote_read_bytes: u64,
+    /// How often a slow process has stopped.
+    pub throttled_pauses: u64,
     pub registers: u64,
     pub unknown: u64,
     /// Two runs of one seed give the same number.
@@ -259,6 +261,7 @@ impl World {
         shape.drive = seeking::drive_of(seed, options);
         shape.is_rotational = shape.drive.is_some() && seed % 40 != 9;
         shape.interrupts_barriers = seed % 4 == 3 && options.plant.or(options.aim_as_if).is_none();
+        shape.has_reader = aim != crate::aim::Aim::Gentle && options.plant.or(options.aim_as_if).is_none();
         if options.is_hybrid == Some(true) || aim == crate::aim::Aim::Flash {
             hybrid::draw(&mut rng, aim, &mut shape, &mut workload);
         }
@@ -467,6 +470,10 @@ impl World {
             ProcId::Worker(worker) => self.on_worker_input(worker, input),
             ProcId::Operator => self.on_operator_input(input),
         }
+        if let Some(span) = self.process(to).and_then(|process| process.charge(now)) {
+            self.stats.throttled_pauses += 1;
+            self.pause(to, span);
+        }
         self.schedule_net();
     }
 
@@ -485,6 +492,8 @@ impl World {
             Input::Submit => 11,
             Input::Heartbeat => 12,
             Input::Work => 13,
+            Input::Probe => 14,
+            Input::ReaderDone => 15,
         };
         let place = match to {
             ProcId::Mds(node) => node.0,
@@ -517,6 +526,15 @@ impl World {
         if let Some(process) = self.process(id) {
             process.paused_until = process.paused_until.max(until);
             self.queue.put(until, Happening::Resume(id));
+        }
+    }
+
+    /// Ends with the load at the latest.
+    pub fn throttle(&mut self, id: ProcId, throttle: Throttle) {
+        self.trace(|| format!("{id:?} is slow: {throttle:?}"));
+        let until = throttle.until.min(self.phase_until);
+        if let Some(process) = self.process(id) {
+            process.throttle = Throttle { until, ..throttle };
         }
     }
 

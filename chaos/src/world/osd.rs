@@ -209,6 +209,7 @@ impl World {
             Input::CallAgain(of) => self.on_call_again(me, of),
             Input::WatchAgain => self.watch(me),
             Input::Heartbeat => self.heartbeat(osd),
+            Input::Probe => self.send_heartbeat(osd),
             _ => {}
         }
     }
@@ -413,7 +414,15 @@ impl World {
         self.heartbeat(osd);
     }
 
+    /// Sends one heartbeat, and plans the next for the time that the node asks.
     fn heartbeat(&mut self, osd: OsdId) {
+        self.send_heartbeat(osd);
+        let node = self.mds.get(&self.osds[&osd].process.target).and_then(|mds| mds.node.as_ref());
+        let period = node.and_then(|node| node.heartbeat_period()).map_or(HEARTBEAT, |period| period.0);
+        self.put(self.now + period, ProcId::Osd(osd), Input::Heartbeat);
+    }
+
+    fn send_heartbeat(&mut self, osd: OsdId) {
         let o = self.osds.get_mut(&osd).expect("it was made");
         let suspects = o.suspects.iter().map(|(osd, boot)| (*osd, *boot)).collect();
         let SpaceUpdate { view, usage, layers, cache, .. } =
@@ -424,7 +433,6 @@ impl World {
         let heartbeat = OsdHeartbeat { osd, boot: o.boot, suspects, usage, view, layers, perf };
         let request = ControlRequest::OsdHeartbeat(heartbeat);
         self.call(ProcId::Osd(osd), Purpose::Heartbeat, request);
-        self.put(self.now + HEARTBEAT, ProcId::Osd(osd), Input::Heartbeat);
     }
 
     fn submit_disk(&mut self, osd: OsdId, medium: Medium, io: IoId, op: DiskOp) {

@@ -118,6 +118,7 @@ impl World {
     }
 
     pub(super) fn on_phase_end(&mut self) -> Result<(), Reason> {
+        self.check_ledgers();
         let slowed_ends_at = self.osds.values().map(|osd| osd.slowed_ends_at).max().unwrap_or(0);
         let timeout = if self.phase == Phase::Scrub { super::scrub::SCRUB_TIME } else { HEAL_TIME };
         match self.phase {
@@ -208,6 +209,9 @@ impl World {
         self.drive_snapshots();
         self.drive_jobs();
         self.drive_loss();
+        if self.now % (250 * TICK) < TICK {
+            self.check_ledgers();
+        }
         self.schedule_net();
         self.queue.put(self.now + TICK, Happening::Fault);
     }

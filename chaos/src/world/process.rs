@@ -43,6 +43,10 @@ pub enum Input {
     WatchAgain,
     /// An OSD says that it lives.
     Heartbeat,
+    /// The leader asks an OSD for a heartbeat out of turn.
+    Probe,
+    /// The reader of a metadata node has finished its oldest task.
+    ReaderDone,
     /// A client submits its next request.
     Submit,
     /// A gateway that shrinks its volume asks again, or tells that it is still at work.
@@ -94,6 +98,14 @@ pub struct Withheld {
     pub but_first: bool,
 }
 
+/// A process with a share of a core: each event takes `cost`, and the process stops whenever it owes `slice`.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Throttle {
+    pub cost: Instant,
+    pub slice: Instant,
+    pub until: Instant,
+}
+
 #[derive(Debug)]
 pub struct Process {
     pub is_up: bool,
@@ -103,6 +115,9 @@ pub struct Process {
     pub paused_until: Instant,
     /// What came while it was paused.
     pub held: VecDeque<Input>,
+    pub throttle: Throttle,
+    /// The time that its events have taken since it last stopped.
+    pub owed: Instant,
     pub wake_number: u64,
     pub wake_at: Option<Tick>,
     pub is_poll_coming: bool,
@@ -131,6 +146,8 @@ impl Process {
             clock,
             paused_until: 0,
             held: VecDeque::new(),
+            throttle: Throttle::default(),
+            owed: 0,
             wake_number: 0,
             wake_at: None,
             is_poll_coming: false,
@@ -164,6 +181,13 @@ impl Process {
         self.held.clear();
         self.calls.clear();
         self.paused_until = 0;
+    }
+
+    /// Accounts for one event, and returns for how long the process has to stop now.
+    pub fn charge(&mut self, now: Instant) -> Option<Instant> {
+        let left = self.throttle.until.checked_sub(now).filter(|left| *left > 0 && self.is_up)?;
+        self.owed += self.throttle.cost;
+        (self.owed >= self.throttle.slice).then(|| std::mem::take(&mut self.owed).min(left))
     }
 
     pub fn open_call(&mut self, purpose: Purpose, request: ControlRequest) -> u64 {

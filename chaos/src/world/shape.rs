@@ -58,6 +58,8 @@ pub struct Shape {
     pub reader_host: Option<u32>,
     /// Whether the metadata service fails during snapshots, for so long that OSDs relay the barriers.
     pub interrupts_barriers: bool,
+    /// Whether metadata nodes leave lists and snapshots to a reader, as the daemon does.
+    pub has_reader: bool,
 }
 
 impl Shape {
@@ -108,6 +110,7 @@ impl Shape {
             sites: None,
             reader_host: None,
             interrupts_barriers: false,
+            has_reader: false,
             code: None,
             destage_after: 0,
         };
@@ -140,6 +143,9 @@ impl Shape {
         if aim == Aim::Cluster {
             (shape.mds_nodes, shape.osds, shape.replicas) = (racks::RACKS.into(), racks::OSDS, 3);
             shape.racks = Some(racks::Racks::draw(rng));
+        }
+        if aim == Aim::SlowNodes {
+            shape.mds_nodes = 3;
         }
         if aim == Aim::Sites {
             shape.draw_sites(rng);
