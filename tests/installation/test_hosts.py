@@ -53,6 +53,7 @@ class Hosts(unittest.TestCase):
             self.assertLessEqual(len(typed), 12)
             wait_until_healthy(self.admin)
             require_same_bytes("disk1", self.read(MIB), WRITTEN_BY_README)
+            self.check_protection_from_guests()
             self.wait_for_api()
             self.use_dashboard_without_first_host()
             with Writer(NBD_PORT, "disk1", WRITTEN_BY_README + bytes(15 * MIB)) as writer:
@@ -72,6 +73,13 @@ class Hosts(unittest.TestCase):
 
     def verify(self, writer: Writer) -> None:
         require_same_bytes("disk1", self.read(len(writer.contents)), bytes(writer.contents))
+
+    def check_protection_from_guests(self) -> None:
+        self.assertEqual(self.admin.run("systemctl show --value -p CPUWeight ashlar.slice").strip(), "1000")
+        for unit in ("ashlar-mds", "ashlar-osd@1", "ashlar-gateway"):
+            shown = self.admin.run(f"systemctl show -p ControlGroup -p OOMScoreAdjust {unit}")
+            self.assertIn("/ashlar.slice/", shown)
+            self.assertIn("OOMScoreAdjust=-900", shown)
 
     def wait_for_api(self) -> None:
         eventually(lambda: self.admin.run(". /var/lib/ashlar/openrc; ashlar volume list --api"))
