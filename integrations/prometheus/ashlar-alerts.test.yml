@@ -46,6 +46,20 @@ tests:
 
   - interval: 1m
     input_series:
+      - series: ashlar_health_check{cluster="c",code="DAEMON_STARVED",subject="host-3",severity="warning",muted="false"}
+        values: _ 1x6
+    alert_rule_test:
+      - { alertname: AshlarDaemonStarved, eval_time: 5m, exp_alerts: [] }
+      - alertname: AshlarDaemonStarved
+        eval_time: 6m
+        exp_alerts:
+          - exp_labels: { cluster: c, code: DAEMON_STARVED, subject: host-3, severity: warning }
+            exp_annotations:
+              summary: "Daemons lack CPU time: host-3"
+              runbook_url: file:///usr/share/doc/ashlar/docs/reference/health.md#daemon_starved
+
+  - interval: 1m
+    input_series:
       - series: ashlar_health_check{cluster="c",code="HOST_DOWN",subject="host-3",severity="warning",muted="false"}
         values: _ 1x2
     alert_rule_test:

@@ -107,6 +107,13 @@ groups:
           summary: "A daemon keeps crashing{{ with $labels.subject }}: {{ . }}{{ end }}"
           runbook_url: *runbook
 
+      - alert: AshlarDaemonStarved
+        expr: ashlar:problems{code="DAEMON_STARVED"}
+        for: 5m
+        annotations:
+          summary: "Daemons lack CPU time{{ with $labels.subject }}: {{ . }}{{ end }}"
+          runbook_url: *runbook
+
       - alert: AshlarNetworkPartition
         expr: ashlar:problems{code="NETWORK_PARTITION"}
         for: 1m

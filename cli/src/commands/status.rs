@@ -18,7 +18,7 @@ use ashlar_deploy::place::Place;
 use ashlar_deploy::setup::dashboard;
 use ashlar_health::pgs::{PgState, PgSummary, pool_state, summarize};
 use ashlar_health::{PoolHealth, PoolState, Problem, Report, Severity, Snapshot};
-use ashlar_types::control::{AttachmentInfo, VolumeInfo};
+use ashlar_types::control::{AttachmentInfo, ControlRequest};
 use ashlar_types::dropped::DropReason;
 use ashlar_types::job::{JobInfo, JobState};
 use ashlar_types::monitoring::MonitorStatus;
@@ -33,6 +33,8 @@ use std::fmt::Write as _;
 
 /// `ashlar job list` shows all.
 const JOBS_SHOWN: usize = 10;
+/// `ashlar volume list` shows all.
+const ATTACHMENTS_SHOWN: usize = 20;
 /// A week of history says nothing about later times.
 const FORECAST_DAYS_MAX: f64 = 365.0;
 
@@ -41,7 +43,9 @@ struct Facts {
     service: ServiceStatus,
     monitor: MonitorStatus,
     view: ClusterView,
-    volumes: Vec<VolumeInfo>,
+    volumes: u64,
+    volume_bytes: u64,
+    attachments: Vec<AttachmentInfo>,
     space: df::Usage,
     pgs: PgSummary,
     moving: Moving,
@@ -74,8 +78,12 @@ async fn gather(control: &Control, place: &Place) -> Result<Facts, CliError> {
     let protection = protection::Summary::of(&snapshot);
     let space = df::Usage::new(&snapshot.view, &snapshot.space);
     let gateways_down = gateway::down_among(&snapshot.gateways);
-    let Snapshot { view, usage, mut jobs, recovery, wipes, monitor, .. } = snapshot;
-    let volumes = control.volumes().await?;
+    let Snapshot { view, usage, mut jobs, recovery, wipes, monitor, summary, .. } = snapshot;
+    let (volumes, volume_bytes) = match summary {
+        Some(summary) => (summary.volumes, summary.volume_bytes),
+        None => control.volumes().await?.iter().fold((0, 0), |(count, bytes), volume| (count + 1, bytes + volume.size)),
+    };
+    let attachments = control.call(ControlRequest::AttachmentList { gateway: None }).await?;
     let service = ServiceStatus { usage, ..control.status().await? };
     // Who asked for it was told, and nothing is to be done.
     jobs.retain(|job| job.state != JobState::Failed);
@@ -93,6 +101,8 @@ async fn gather(control: &Control, place: &Place) -> Result<Facts, CliError> {
         monitor,
         view,
         volumes,
+        volume_bytes,
+        attachments,
         jobs,
         moves,
         wipes,
@@ -100,10 +110,6 @@ async fn gather(control: &Control, place: &Place) -> Result<Facts, CliError> {
         gateways,
         gateways_down,
     })
-}
-
-fn attachments(volumes: &[VolumeInfo]) -> impl Iterator<Item = &AttachmentInfo> {
-    volumes.iter().flat_map(|volume| &volume.attachments)
 }
 
 fn for_people(facts: &Facts) -> String {
@@ -171,7 +177,6 @@ fn for_people(facts: &Facts) -> String {
         let _ = write!(text, "\noverlay  {}", describe_overlay(facts));
     }
     let _ = write!(text, "\nscrub    {}", scrub::summary(view, ashlar_trust::unix_now()));
-    let bytes: u64 = facts.volumes.iter().map(|volume| volume.size).sum();
     let kept = match facts.service.volumes_kept {
         0 => String::new(),
         1 => "; 1 deleted volume is kept for its clones".to_owned(),
@@ -181,10 +186,13 @@ fn for_people(facts: &Facts) -> String {
         0 => String::new(),
         n => format!("; {n} in the bin, {}", format_bytes(facts.service.bin_bytes)),
     };
-    let _ = writeln!(text, "\nvolumes  {}, {} in total{kept}{in_bin}", facts.volumes.len(), format_bytes(bytes));
-    for attachment in attachments(&facts.volumes) {
+    let _ = writeln!(text, "\nvolumes  {}, {} in total{kept}{in_bin}", facts.volumes, format_bytes(facts.volume_bytes));
+    for attachment in facts.attachments.iter().take(ATTACHMENTS_SHOWN) {
         let _ =
             writeln!(text, "         {}: {}", attachment.name, describe_attachment(attachment, &facts.gateways_down));
+    }
+    if let more @ 1.. = facts.attachments.len().saturating_sub(ATTACHMENTS_SHOWN) {
+        let _ = writeln!(text, "         and {more} more; see `ashlar volume list`");
     }
     let _ = write!(text, "{}", facts.protection);
     if !facts.jobs.is_empty() || !facts.moves.is_empty() {
@@ -288,11 +296,11 @@ fn for_programs(facts: &Facts) -> StatusJson {
             full_pgs,
         }),
         moving: balance::moving_json(&facts.moving),
-        volumes: facts.volumes.len(),
+        volumes: facts.volumes,
         volumes_kept: facts.service.volumes_kept,
         volumes_in_bin: facts.service.volumes_in_bin,
         bin_bytes: facts.service.bin_bytes,
-        attachments: attachments(&facts.volumes).map(attachment_json).collect(),
+        attachments: facts.attachments.iter().map(attachment_json).collect(),
         dropped_messages: dropped_json(&facts.service),
         barriers,
         jobs: facts.jobs.iter().map(job::job_json).chain(moves).collect(),
@@ -340,7 +348,7 @@ struct StatusJson {
     pgs: PgSummary,
     overlay: Option<OverlayJson>,
     moving: balance::MovingJson,
-    volumes: usize,
+    volumes: u64,
     volumes_kept: u64,
     volumes_in_bin: u64,
     bin_bytes: u64,

@@ -54,6 +54,7 @@ codes! {
     AgentDown = "AGENT_DOWN",
     NetworkMtuMismatch = "NETWORK_MTU_MISMATCH",
     DaemonCrashing = "DAEMON_CRASHING",
+    DaemonStarved = "DAEMON_STARVED",
     NetworkPartition = "NETWORK_PARTITION",
     DiskSmartFailed = "DISK_SMART_FAILED",
     DiskMediaErrors = "DISK_MEDIA_ERRORS",

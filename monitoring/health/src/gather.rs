@@ -48,6 +48,7 @@ where
         None => Default::default(),
     };
     let recovery = if_understood(call(&ask, Request::RecoveryStatus).await)?.unwrap_or_default();
+    let summary = if_understood(call(&ask, Request::Summary).await)?;
     let status: ServiceStatus = call(&ask, Request::ServiceStatus).await?;
     let nodes = call(&ask, Request::MdsList).await?;
     let mut space: SpaceReport = call(&ask, Request::SpaceUse { volume: None }).await?;
@@ -78,6 +79,7 @@ where
         keys,
         gateways,
         monitor,
+        summary,
         protection,
         findings,
         ca_replacement: ca.and_then(|record| serde_json::from_slice(&record.value).ok()),

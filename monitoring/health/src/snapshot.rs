@@ -33,6 +33,8 @@ pub struct Snapshot {
     pub gateways: Vec<GatewayInfo>,
     /// Empty if the leader runs an older version.
     pub monitor: MonitorStatus,
+    /// `None` with a leader of 0.3.0 or older.
+    pub summary: Option<ashlar_types::monitoring::Summary>,
     /// May be older than the rest. Empty if the leader runs an older version.
     pub protection: Arc<Protection>,
     /// Empty if the leader runs an older version.

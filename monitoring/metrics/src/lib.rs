@@ -12,6 +12,7 @@ mod monitor;
 mod page;
 mod process;
 mod source;
+mod starvation;
 
 pub use latencies::{Latencies, seconds};
 pub use listen::{ListenError, check_listen};

@@ -2,6 +2,7 @@
 
 use crate::endpoint::Endpoint;
 use crate::listen::Listen;
+use crate::starvation::Delays;
 use crate::{Daemon, Source};
 use ashlar_types::control::ControlRequest;
 use ashlar_types::monitoring::{DaemonInfo, DaemonReport};
@@ -9,7 +10,7 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use tokio::sync::oneshot;
 use tokio::task::JoinSet;
-use tokio::time::MissedTickBehavior;
+use tokio::time::{Instant, MissedTickBehavior};
 
 const PERIOD: Duration = Duration::from_secs(1);
 
@@ -64,11 +65,19 @@ async fn send_reports(endpoint: Arc<Endpoint<impl Source>>, mut stopped: oneshot
     let mut ticker = tokio::time::interval(PERIOD);
     ticker.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let mut ends_cleanly: Option<bool> = None;
+    let mut delays = Delays::default();
     while ends_cleanly.is_none() {
+        let idle_since = Instant::now();
         ends_cleanly = tokio::select! {
             biased;
             is_clean = &mut stopped => Some(is_clean.unwrap_or(false)),
-            _ = ticker.tick() => None,
+            due = ticker.tick() => {
+                // A tick that fell due during the last report is late because of the metadata service.
+                if due >= idle_since {
+                    delays.add(due.elapsed());
+                }
+                None
+            }
         };
         let info = DaemonInfo {
             // The leader would refuse the whole report for a control character.
@@ -87,6 +96,12 @@ async fn send_reports(endpoint: Arc<Endpoint<impl Source>>, mut stopped: oneshot
         if let Err(error) = daemon.control.request_within(ControlRequest::DaemonReport(Box::new(report)), PERIOD).await
         {
             tracing::debug!(%error, "cannot send the daemon's report to the metadata service");
+        } else if let Some(delay) = delays.starvation() {
+            let request =
+                ControlRequest::StarvationReport { from: daemon.id.clone(), delay_ms: delay.as_millis() as u64 };
+            if let Err(error) = daemon.control.request_within(request, PERIOD).await {
+                tracing::debug!(%error, "cannot report the daemon's lack of CPU time");
+            }
         }
     }
 }

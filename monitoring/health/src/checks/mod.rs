@@ -29,6 +29,7 @@ mod scrubs;
 mod sealing;
 mod site_setup;
 mod sites;
+mod starvation;
 mod stuck;
 mod work;
 
@@ -70,6 +71,7 @@ pub fn evaluate(snapshot: &Snapshot) -> Report {
 
     agents::add(snapshot, &mut problems);
     problems.extend(crashes::check(snapshot));
+    problems.extend(starvation::check(snapshot));
     problems.extend(damage::check(&cx));
     problems.extend(disks::check(&cx));
     problems.extend(drives::check(&cx));

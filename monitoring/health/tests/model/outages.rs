@@ -180,3 +180,13 @@ fn four_crashes_are_a_problem_until_the_daemon_has_run_for_a_while() {
         assert_eq!(cluster.codes(), []);
     }
 }
+
+#[test]
+fn a_starved_daemon_is_named_with_its_host() {
+    let mut cluster = Cluster::of_three();
+    let (id, host) = (cluster.daemon("osd.2").id.clone(), cluster.daemon("osd.2").info.host.clone());
+    cluster.0.summary.get_or_insert_default().starved.insert(id, 140);
+    let problem = cluster.only(Code::DaemonStarved);
+    assert_eq!(problem.subject, host);
+    assert!(problem.what.contains("osd.2") && problem.what.contains("140 ms"), "{}", problem.what);
+}
