@@ -20,7 +20,7 @@ const LINE_BYTES_MAX: u64 = 1024;
 pub async fn ask(nbd_socket: &Path, disk: &DiskName, dry_run: bool) -> Result<usize, GatewayError> {
     let mut request = Vec::from(if dry_run { *COUNT } else { *CLOSE });
     request.extend_from_slice(format!("{disk}\n").as_bytes());
-    let answer = exchange::<Result<usize, String>>(nbd_socket, &request).await.and_then(|answer| answer);
+    let answer = exchange(nbd_socket, &request).await.unwrap_or_else(|error| Err(error.to_string()));
     answer.map_err(|reason| GatewayError::Disconnect { disk: disk.to_string(), reason })
 }
 

@@ -28,6 +28,12 @@ pub enum GatewayError {
     TooManyPortals,
     #[error("{gateway} was not restarted: {reason}")]
     Restart { gateway: String, reason: String },
+    #[error(
+        "{gateway} has not finished its restart after {} s, and may still do so; its log shows what it is waiting for. \
+         Stopping it would disconnect its guests",
+        waited.as_secs()
+    )]
+    RestartLate { gateway: String, waited: std::time::Duration },
     #[error("cannot disconnect the clients of {disk}: {reason}")]
     Disconnect { disk: String, reason: String },
     #[error("this binary supports handover versions {oldest} to {newest}, not {version}")]

@@ -14,6 +14,7 @@ mod iscsi;
 mod metrics;
 mod nbd;
 mod nvme;
+mod outage;
 mod process;
 mod serve;
 mod targets;

@@ -5,33 +5,27 @@
 
 pub(crate) mod parcel;
 pub(crate) mod pause;
+pub(crate) mod resume;
 
 use crate::config::GatewayConfig;
 use crate::disconnect;
 use crate::error::GatewayError;
-use crate::nbd::{InUse, Volumes};
+use crate::nbd::InUse;
 use crate::serve::load_tls;
-use crate::vhost::Left;
-use ashlar_client::Gateway;
-use ashlar_driver_nbd::{Origin, Parked, Server};
-use ashlar_types::control::{AttachmentInfo, ControlRequest};
+use ashlar_types::control::ControlRequest;
 use ashlar_types::error_text::reasons;
-use ashlar_types::{DiskName, SessionId};
 use ashlar_wire_control::ControlClient;
 use parcel::Parcel;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
-use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::OsString;
 use std::io::{self, Write};
-use std::os::fd::OwnedFd;
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
-use std::time::{Duration, SystemTime};
+use std::time::Duration;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{UnixListener, UnixStream};
-use tokio::task::JoinSet;
 use tokio::time::timeout;
 
 const REQUEST: &[u8; 8] = b"restart\n";
@@ -62,6 +56,9 @@ pub struct Restarted {
     /// The same of vhost-user.
     #[serde(default)]
     pub vhost_user_connections: usize,
+    /// Connections that the new process had to close, although their volumes were not taken away.
+    #[serde(default)]
+    pub lost: usize,
     /// From the request being granted until the last of them was served again.
     pub milliseconds: u128,
 }
@@ -79,13 +76,26 @@ pub async fn ask(name: &str, nbd_socket: &Path) -> Result<Restarted, GatewayErro
     let reason = match exchange::<Answer>(nbd_socket, REQUEST).await {
         Ok(Ok(restarted)) => return Ok(restarted),
         Ok(Err(reason)) => format!("{reason}; the gateway keeps running as before"),
-        Err(reason) => reason,
+        Err(NoReply::Late) => {
+            return Err(GatewayError::RestartLate { gateway: name.to_owned(), waited: ANSWER_PATIENCE });
+        }
+        Err(failed) => failed.to_string(),
     };
     Err(GatewayError::Restart { gateway: name.to_owned(), reason })
 }
 
-/// Sends a request to the control socket, and returns the reply or why there is none.
-pub(crate) async fn exchange<T: DeserializeOwned>(nbd_socket: &Path, request: &[u8]) -> Result<T, String> {
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum NoReply {
+    #[error("the gateway closed the connection without a reply; see its log")]
+    Closed,
+    #[error("{}: {error}; is the gateway running on this host?", path.display())]
+    Unreachable { path: PathBuf, error: io::Error },
+    #[error("no reply within {ANSWER_PATIENCE:?}; the gateway's log shows what it is waiting for")]
+    Late,
+}
+
+/// Sends a request to the control socket.
+pub(crate) async fn exchange<T: DeserializeOwned>(nbd_socket: &Path, request: &[u8]) -> Result<T, NoReply> {
     let path = socket_beside(nbd_socket);
     let exchange = async {
         let (mut stream, mut text) = (UnixStream::connect(&path).await?, Vec::new());
@@ -93,12 +103,9 @@ pub(crate) async fn exchange<T: DeserializeOwned>(nbd_socket: &Path, request: &[
         stream.take(ANSWER_BYTES_MAX).read_to_end(&mut text).await?;
         io::Result::Ok(text)
     };
-    match timeout(ANSWER_PATIENCE, exchange).await {
-        Ok(Ok(text)) => serde_json::from_slice(&text)
-            .map_err(|_| "the gateway closed the connection without a reply; see its log".to_owned()),
-        Ok(Err(error)) => Err(format!("{}: {error}; is the gateway running on this host?", path.display())),
-        Err(_) => Err(format!("no reply within {ANSWER_PATIENCE:?}; the gateway's log shows what it is waiting for")),
-    }
+    let replied = timeout(ANSWER_PATIENCE, exchange).await.map_err(|_| NoReply::Late)?;
+    let text = replied.map_err(|error| NoReply::Unreachable { path, error })?;
+    serde_json::from_slice(&text).map_err(|_| NoReply::Closed)
 }
 
 /// A wish for a restart that can be granted.
@@ -266,118 +273,8 @@ pub(crate) fn execute(invocation: &Invocation, parcel: &Parcel) -> GatewayError 
     GatewayError::System { what: "cannot restart in place", source: attempt(Path::new("/proc/self/exe")) }
 }
 
-/// Connections whose sessions still hold, and the attachments that those are of.
-pub(crate) struct Granted {
-    connections: Vec<(OwnedFd, Parked)>,
-    attachments: Vec<AttachmentInfo>,
-}
-
-/// The connections that may go on. Asked before this process opens anything, which ends the old sessions (G2).
-/// Each vhost-user socket comes back, with an attachment if its front end may go on.
-pub(crate) async fn still_granted(
-    gateway: &Gateway,
-    config: &GatewayConfig,
-    mut all: Vec<(OwnedFd, Parked)>,
-    vhost: Vec<Left>,
-) -> (Granted, Vec<(Left, Option<AttachmentInfo>)>) {
-    // First: a session that holds afterwards is of the generation that is listed.
-    let warn = |error| {
-        tracing::warn!(error = reasons(&error), "cannot list attachments after the restart; closing all connections")
-    };
-    let attachments = gateway.list().await.map_err(warn).unwrap_or_default();
-    let of_nbd = all.iter().map(|(_, parked)| (parked.export.clone(), parked.grant));
-    let of_vhost = vhost.iter().filter_map(|left| Some((left.name.to_string(), left.session?.0)));
-    let sessions: BTreeSet<(String, u64)> = of_nbd.chain(of_vhost).collect();
-    let mut asking = JoinSet::new();
-    for (export, session) in sessions {
-        let (Ok(name), gateway) = (export.parse::<DiskName>(), gateway.clone()) else { continue };
-        asking.spawn(async move {
-            let granted = gateway.is_granted(&name, SessionId(session)).await;
-            let warn = |error| {
-                tracing::warn!(
-                    volume = %name,
-                    error = reasons(&error),
-                    "cannot reopen the volume after the restart; closing its connections"
-                );
-            };
-            (session, granted.map_err(warn).unwrap_or(false))
-        });
-    }
-    let granted: BTreeMap<u64, bool> = asking.join_all().await.into_iter().collect();
-    // None of them has TLS, which may be required from now on.
-    let may_be_plain = |origin| match origin {
-        Origin::Tcp(_) => config.nbd_tls.is_none(),
-        Origin::Unix { .. } => !config.is_tls_on_socket(),
-    };
-    all.retain(|(_, parked)| granted.get(&parked.grant) == Some(&true) && may_be_plain(parked.peer.origin));
-    let with_attachment = |left: Left| {
-        let holds = left.session.is_some_and(|session| granted.get(&session.0) == Some(&true));
-        let attachment = attachments.iter().find(|attachment| holds && attachment.name == left.name).cloned();
-        (left, attachment)
-    };
-    let vhost = vhost.into_iter().map(with_attachment).collect();
-    (Granted { connections: all, attachments }, vhost)
-}
-
-/// Opens their volumes, each under a new generation, and serves them again. `resuming` does so for vhost-user meanwhile.
-pub(crate) async fn adopt(
-    server: Server,
-    volumes: Volumes,
-    granted: Granted,
-    resuming: JoinSet<bool>,
-    began: SystemTime,
-) -> Restarted {
-    let mut by_export: BTreeMap<String, Vec<(OwnedFd, Parked)>> = BTreeMap::new();
-    for (socket, parked) in granted.connections {
-        by_export.entry(parked.export.clone()).or_default().push((socket, parked));
-    }
-    let mut adopting = JoinSet::new();
-    for before in granted.attachments {
-        let Some(connections) = by_export.remove(&before.name.to_string()) else { continue };
-        adopting.spawn(adopt_of_volume(server.clone(), volumes.clone(), before, connections));
-    }
-    let connections = adopting.join_all().await.into_iter().sum();
-    let vhost_user_connections = resuming.join_all().await.into_iter().map(usize::from).sum();
-    Restarted { connections, vhost_user_connections, milliseconds: began.elapsed().unwrap_or_default().as_millis() }
-}
-
-/// With one question to the metadata service for all of them. Gives how many go on.
-async fn adopt_of_volume(
-    server: Server,
-    volumes: Volumes,
-    before: AttachmentInfo,
-    all: Vec<(OwnedFd, Parked)>,
-) -> usize {
-    let name = before.name.to_string();
-    let warn = |error| {
-        tracing::warn!(
-            volume = %name,
-            %error,
-            "cannot reopen the volume after the restart; closing its connections"
-        );
-    };
-    let Ok(volume) = volumes.gateway.open(&name).await.map_err(warn) else { return 0 };
-    // G2: opening waits for a barrier, and claims whatever is attached under that name when it has passed.
-    if !volume.succeeds(&before) {
-        tracing::warn!(volume = %name, "the volume was reattached during the restart; closing its connections");
-        return 0;
-    }
-    let mut count = 0;
-    for (socket, parked) in all {
-        let peer = parked.peer.clone();
-        let export = volumes.export(volume.clone(), &name, &peer).await.map_err(Into::into);
-        match export.and_then(|export| server.adopt(socket, parked, export)) {
-            Ok(()) => count += 1,
-            Err(error) => {
-                tracing::warn!(volume = %name, %peer, %error, "cannot resume an NBD connection after the restart")
-            }
-        }
-    }
-    count
-}
-
 pub(crate) fn report(asker: std::os::unix::net::UnixStream, restarted: Restarted) {
-    let Restarted { connections, vhost_user_connections, milliseconds } = restarted;
-    tracing::info!(connections, vhost_user_connections, milliseconds, "restarted in place");
+    let Restarted { connections, vhost_user_connections, lost, milliseconds } = restarted;
+    tracing::info!(connections, vhost_user_connections, lost, milliseconds, "restarted in place");
     tell(asker, &Ok(restarted));
 }

@@ -6,7 +6,9 @@ use crate::error::GatewayError;
 use crate::fd_store;
 use crate::metrics::GatewayMetrics;
 use crate::nbd::{Clearances, InUse, Volumes};
+use crate::outage::outlast;
 use crate::restart::parcel::Parcel;
+use crate::restart::resume::Resumption;
 use crate::restart::{self, Door, Invocation, Wish, pause};
 use crate::targets::Portal;
 use crate::{iscsi, nvme};
@@ -16,15 +18,14 @@ use ashlar_metrics::{Daemon, Monitor};
 use ashlar_trust::hosts::host_name;
 use ashlar_trust::{Credentials, Role};
 use ashlar_types::control::ControlRequest;
-use ashlar_types::error_text::reasons;
 use ashlar_types::monitoring::{DaemonId, DaemonKind};
 use ashlar_types::nvme::Fabric;
 use ashlar_types::{BootId, Level};
-use ashlar_wire_control::ControlClient;
+use ashlar_wire_control::{ControlClient, ControlClientError};
 use rustix::rand::{GetRandomFlags, getrandom};
 use std::num::NonZeroUsize;
 use std::sync::Arc;
-use std::time::{Duration, Instant, SystemTime};
+use std::time::{Duration, SystemTime};
 
 /// How long requests under way may take when the process is asked to end, and then the volumes to close. `down` waits for both:
 /// who is killed instead leaves its socket behind, and sessions that were not closed.
@@ -36,10 +37,6 @@ const SHUTDOWN_REST: Duration = Duration::from_secs(1);
 pub const SHUTDOWN_TIME_MAX: Duration = SHUTDOWN_GRACE.saturating_add(CLOSE_PATIENCE).saturating_add(SHUTDOWN_REST);
 
 const HEARTBEAT_PERIOD: Duration = Duration::from_secs(2);
-/// Between two tries to reach the metadata service at the start.
-const PAUSE: Duration = Duration::from_millis(200);
-/// A certificate is refused at once, so without a limit the warning would be logged several times a second.
-const WARNING_PERIOD: Duration = Duration::from_secs(10);
 
 pub fn load_tls(config: &GatewayConfig) -> Result<Option<TlsServer>, GatewayError> {
     let loaded = config.nbd_tls.as_ref().map(|tls| {
@@ -53,7 +50,7 @@ pub fn load_tls(config: &GatewayConfig) -> Result<Option<TlsServer>, GatewayErro
 pub async fn serve(
     config: GatewayConfig,
     invocation: Option<&Invocation>,
-    inherited: Option<Parcel>,
+    mut inherited: Option<Parcel>,
     kept: fd_store::Kept,
     shutdown: impl Future<Output = ()>,
 ) -> Result<Option<Parcel>, GatewayError> {
@@ -64,11 +61,16 @@ pub async fn serve(
     let control = ControlClient::with_credentials(config.mds.clone(), credentials)?;
     tokio::spawn(control.clone().keep_renewed());
     let boot = new_boot_id()?;
+    let sessions = inherited.as_mut().and_then(|parcel| parcel.sessions.take());
+    // Attachments and jobs know the process by this id, which outlives a restart if the sessions do.
+    let holder = sessions.as_ref().map_or(boot, |(boot, _)| *boot);
     let mut ended = std::pin::pin!(shutdown);
     let gateway = tokio::select! {
-        gateway = connect(&config, &control, boot) => gateway,
+        gateway = connect(&config, &control, holder) => gateway?,
         () = &mut ended => return Ok(None),
     };
+    let has_sessions = sessions.is_some();
+    gateway.take_over(sessions.map(|(_, sessions)| sessions).unwrap_or_default());
     let defaults = Limits::default();
     let limits = Limits {
         connections_max: config.nbd_connections_max,
@@ -103,11 +105,15 @@ pub async fn serve(
         SHUTDOWN_GRACE,
     );
     let (mut listeners, mut adopting) = (Vec::new().into_iter(), None);
-    if let Some(Parcel { asker, began, nbd, vhost: left }) = inherited {
+    if let Some(Parcel { asker, began, nbd, vhost: left, .. }) = inherited {
         // First, since their guests wait.
-        let (granted, left) = restart::still_granted(&gateway, &config, nbd.connections, left).await;
+        let resumption = Resumption::new(gateway.clone(), has_sessions);
+        let (claimed, left) = tokio::select! {
+            claims = resumption.claim(&config, nbd.connections, left) => claims,
+            () = &mut ended => return Ok(None),
+        };
         let resuming = vhost.adopt(left).await;
-        adopting = Some((asker, tokio::spawn(restart::adopt(server.clone(), volumes, granted, resuming, began))));
+        adopting = Some((asker, tokio::spawn(resumption.adopt(server.clone(), volumes, claimed, resuming, began))));
         listeners = nbd.listeners.into_iter();
     }
     let on_tcp = Listen { tls: tls.clone(), inherited: listeners.next().or(kept.tcp) };
@@ -122,8 +128,9 @@ pub async fn serve(
         nbd_address: advertised.clone(),
         nbd_socket: config.nbd_socket.display().to_string(),
     };
+    let register = || control.request(request.clone());
     tokio::select! {
-        registered = control.request(request) => drop(registered?),
+        registered = outlast("registering", ControlClientError::is_outage, register) => drop(registered?),
         () = &mut ended => return Ok(None),
     }
     heartbeat(&config, &control).await;
@@ -139,12 +146,9 @@ pub async fn serve(
         Some(iscsi) => {
             tokio::select! {
                 serving = iscsi::serve(portal(Fabric::Iscsi), iscsi, SHUTDOWN_GRACE) => match serving {
-                    // An older metadata node doesn't know what it takes. NBD goes on without.
+                    // The metadata service refuses the portal, for example because it is older. NBD goes on without.
                     Err(GatewayError::Control(error)) => {
-                        tracing::error!(
-                            %error,
-                            "iSCSI is not served: upgrade the metadata nodes first, then restart this gateway"
-                        );
+                        tracing::error!(%error, "iSCSI is not served; remove the cause, then restart this gateway");
                         None
                     }
                     serving => Some(serving?),
@@ -214,9 +218,9 @@ pub async fn serve(
                 vhost.shutdown().await;
             }
             let (nbd, vhost) = pause::all(&clients, &server, &mut vhost, end_targets()).await;
-            // Nobody is left to hear of a request, and the successor's barrier comes after it as after a crash.
-            gateway.shutdown_within(Duration::ZERO).await;
-            Parcel { asker, began, nbd, vhost }
+            // Nobody is left to hear of a request. If there is one, the successor fences it as after a crash.
+            let sessions = gateway.hand_over().await.map(|sessions| (holder, sessions));
+            Parcel { asker, began, nbd, vhost, sessions }
         };
         tokio::select! {
             // A signal must not be lost with this program.
@@ -279,28 +283,17 @@ fn io_threads(config: &GatewayConfig) -> IoThreads {
 }
 
 /// Daemons may start in any order: waits for the metadata service as long as it takes.
-async fn connect(config: &GatewayConfig, control: &ControlClient, boot: BootId) -> Gateway {
+async fn connect(config: &GatewayConfig, control: &ControlClient, boot: BootId) -> Result<Gateway, ControlClientError> {
     let defaults = GatewayOptions::default();
     let base_cache_bytes = config.clone_cache_bytes.unwrap_or(defaults.base_cache_bytes);
     let jobs_max = config.jobs_max.unwrap_or(defaults.jobs_max);
     let options = GatewayOptions { close_patience: CLOSE_PATIENCE, base_cache_bytes, jobs_max, ..defaults };
-    let mut warned: Option<Instant> = None;
-    loop {
-        let control = Arc::new(control.clone());
-        match Gateway::connect_on(Some(io_threads(config)), control, config.name.clone(), boot, options).await {
-            Ok(gateway) => {
-                gateway.cluster().set_read_policy(match config.read_from.unwrap_or(ReadFrom::Local) {
-                    ReadFrom::Local => ReadPolicy::Local { host: config.host.clone().unwrap_or_else(host_name) },
-                    ReadFrom::Primary => ReadPolicy::Primary,
-                });
-                return gateway;
-            }
-            Err(error) if warned.is_none_or(|at| at.elapsed() >= WARNING_PERIOD) => {
-                warned = Some(Instant::now());
-                tracing::warn!(error = reasons(&error), "waiting for the metadata service");
-            }
-            Err(_) => {}
-        }
-        tokio::time::sleep(PAUSE).await;
-    }
+    let connect =
+        || Gateway::connect_on(Some(io_threads(config)), Arc::new(control.clone()), config.name.clone(), boot, options);
+    let gateway = outlast("starting", |_| true, connect).await?;
+    gateway.cluster().set_read_policy(match config.read_from.unwrap_or(ReadFrom::Local) {
+        ReadFrom::Local => ReadPolicy::Local { host: config.host.clone().unwrap_or_else(host_name) },
+        ReadFrom::Primary => ReadPolicy::Primary,
+    });
+    Ok(gateway)
 }

@@ -2,6 +2,7 @@
 
 use crate::clients::Clients;
 use crate::report::Who;
+use crate::restart::resume::Claim;
 use crate::vhost_socket;
 use ashlar_client::{Gateway, OpenVolume};
 use ashlar_driver_vhost::{Disk, Export, Handover, OpenFuture, Patience, Peer, Serial, Threads};
@@ -69,8 +70,8 @@ struct Attached {
     /// Its first id, which stays when it migrates.
     volume: VolumeId,
     name: DiskName,
-    /// The attachment under which a predecessor's front end may go on.
-    inherited: Option<AttachmentInfo>,
+    /// Lets a predecessor's front end go on.
+    inherited: Option<Claim>,
     user: Mutex<Option<User>>,
 }
 
@@ -167,7 +168,7 @@ impl Sockets {
         Ok(self.served(&path, export, disk))
     }
 
-    fn disk(&self, volume: VolumeId, name: &DiskName, inherited: Option<AttachmentInfo>) -> Arc<Attached> {
+    fn disk(&self, volume: VolumeId, name: &DiskName, inherited: Option<Claim>) -> Arc<Attached> {
         let (gateway, clients, name) = (self.gateway.clone(), self.clients.clone(), name.clone());
         Arc::new(Attached { gateway, clients, volume, name, inherited, user: Mutex::default() })
     }
@@ -182,11 +183,11 @@ impl Sockets {
     }
 
     /// Serves a predecessor's sockets; those that are no longer wanted go when the attachments are followed. The front end of each goes on
-    /// if it comes with an attachment. The tasks say whether it has.
-    pub async fn adopt(&mut self, all: Vec<(Left, Option<AttachmentInfo>)>) -> JoinSet<bool> {
+    /// if it comes with a claim. The tasks say whether it has.
+    pub async fn adopt(&mut self, all: Vec<(Left, Option<Claim>)>) -> JoinSet<bool> {
         let mut resuming = JoinSet::new();
-        for (Left { volume, name, handover, .. }, attachment) in all {
-            let disk = self.disk(volume, &name, attachment);
+        for (Left { volume, name, handover, .. }, claim) in all {
+            let disk = self.disk(volume, &name, claim.clone());
             let adopting = async {
                 let path = vhost_socket::path(&self.nbd_socket, volume, &name)?;
                 let (export, is_resumed) = Export::adopt(&path, disk.clone(), handover).await?;
@@ -196,7 +197,8 @@ impl Sockets {
             match adopting.await {
                 Ok(served) => drop(self.served.insert((volume, name), served)),
                 Err(error) => {
-                    tracing::warn!(volume = %name, %error, "cannot resume the volume's vhost-user socket; closing it")
+                    tracing::warn!(volume = %name, %error, "cannot resume the volume's vhost-user socket; closing it");
+                    claim.inspect(|claim| claim.lose(1, &error.to_string()));
                 }
             }
         }
@@ -314,11 +316,7 @@ impl Disk for Attached {
     fn reopen(&self, peer: Peer) -> OpenFuture<'_> {
         Box::pin(async move {
             let fenced = || Refusal::Fenced(self.name.clone());
-            let before = self.inherited.as_ref().ok_or_else(fenced)?;
-            let open = self.gateway.open(&self.name.to_string()).await?;
-            if !open.succeeds(before) {
-                return Err(fenced().into());
-            }
+            let open = self.inherited.as_ref().ok_or_else(fenced)?.reopen(1).await.ok_or_else(fenced)?;
             Ok(self.admit(peer, open)?)
         })
     }

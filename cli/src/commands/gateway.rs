@@ -44,14 +44,20 @@ pub async fn restart(place: Option<Place>, args: RestartArgs) -> Result<Output, 
                 .to_owned();
         return Err(CliError::Usage { what });
     }
-    let (mut lines, mut values) = (Vec::new(), Vec::new());
+    let (mut lines, mut values, mut losses) = (Vec::new(), Vec::new(), Vec::new());
     for (name, socket) in gateways {
-        let Restarted { connections, vhost_user_connections, milliseconds } = restart::ask(&name, &socket).await?;
+        let Restarted { connections, vhost_user_connections, lost, milliseconds } =
+            restart::ask(&name, &socket).await?;
         let kept = format!("{connections} NBD, {vhost_user_connections} vhost-user");
         lines.push(format!("{name} restarted in {milliseconds} ms; connections kept: {kept}"));
-        values.push(RestartJson { gateway: name, connections, vhost_user_connections, milliseconds });
+        if lost > 0 {
+            losses.push(format!(
+                "{name} is running, but has lost {lost} of its connections; its log names their volumes"
+            ));
+        }
+        values.push(RestartJson { gateway: name, connections, vhost_user_connections, lost, milliseconds });
     }
-    Ok(Output::new(lines.join("\n"), values))
+    Ok(Output::new(lines.join("\n"), values).failed((!losses.is_empty()).then(|| losses.join("\n"))))
 }
 
 pub async fn disconnect(disk: &DiskName, config: &Path, dry_run: bool) -> Result<Output, CliError> {
@@ -113,6 +119,7 @@ struct RestartJson {
     gateway: String,
     connections: usize,
     vhost_user_connections: usize,
+    lost: usize,
     milliseconds: u128,
 }
 

@@ -94,6 +94,24 @@ fn clients_stay_connected_while_their_gateway_is_restarted_and_upgraded() {
 }
 
 #[test]
+fn a_restart_continues_its_sessions_and_so_needs_no_osd() {
+    let cluster = Cluster::up(&["--osds", "1"]);
+    let mut nbd = Nbd::connect(&cluster.volume("v", "8MiB").address, "v").expect("served");
+    let generation = || cluster.json(&["volume", "show", "v"])["attachments"][0]["generation"].as_u64().expect("one");
+    let (before, osd) = (generation(), cluster.pid("osd.1").expect("it runs"));
+    for round in 1..=3 {
+        // The OSD would take a write for a repetition if a successor used its number again.
+        nbd.write(0, &[round; 4096]).expect("connected").expect("written");
+        freeze(osd);
+        let restarted = cluster.json(&["gateway", "restart"]);
+        signal(osd, Signal::CONT);
+        assert_eq!([&restarted[0]["connections"], &restarted[0]["lost"]], [1, 0]);
+        assert!(nbd.read(0, 4096).expect("connected") == Ok(vec![round; 4096]));
+    }
+    assert_eq!(generation(), before);
+}
+
+#[test]
 fn a_gateway_that_is_killed_in_the_midst_of_a_hand_over_has_only_crashed() {
     let cluster = Cluster::up(&["--osds", "1"]);
     let address = cluster.volume("v", "8MiB").address;

@@ -145,8 +145,8 @@ pub enum ClientAction {
 /// must pass this on, because no number may be used twice (R10).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct SessionProgress {
-    next_number: u64,
-    next_connection: u64,
+    pub(crate) next_number: u64,
+    pub(crate) next_connection: u64,
 }
 
 impl Default for SessionProgress {

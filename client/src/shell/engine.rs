@@ -172,6 +172,7 @@ impl Engine {
 
     pub(super) async fn run(mut self) {
         std::future::poll_fn(|cx| self.poll(cx)).await;
+        self.shared.is_cut_off.store(!self.core.is_idle(), Ordering::Release);
         self.connections.clear();
         self.fail_remaining();
         if let Some((_, closed)) = self.closing.take() {

@@ -6,8 +6,10 @@
 
 mod monitors;
 mod questions;
+mod succession;
 
 pub use monitors::VolumeMonitor;
+pub use succession::ClosedSession;
 
 use super::base::Bases;
 use super::cluster::{Cluster, wrong_answer};
@@ -24,12 +26,18 @@ use ashlar_types::{
 };
 use ashlar_wire_control::ControlClientError;
 use std::collections::BTreeMap;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::Duration;
 use tokio::runtime::Handle;
-use tokio::sync::{Notify, watch};
+use tokio::sync::{Notify, Semaphore, watch};
 use tokio::task::JoinSet;
+
+/// Volumes that are opened for the first time at once. Each may start a barrier over all PGs of its pool, and after a
+/// crash or an upgrade all volumes come together.
+const FIRST_OPENS_MAX: usize = 16;
+/// After this time an open no longer counts, so that an unavailable pool does not hold up the volumes of others.
+const FIRST_OPEN_TURN: Duration = Duration::from_secs(2);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct GatewayOptions {
@@ -76,6 +84,8 @@ struct Inner {
     slots: Mutex<BTreeMap<DiskName, Arc<Slot>>>,
     threads: Option<IoThreads>,
     shutting_down: AtomicBool,
+    first_opens: Semaphore,
+    unfinished_shrinks: AtomicUsize,
     /// Wakes the task in terms.rs when a volume was opened with an outdated policy revision.
     opened: Arc<Notify>,
 }
@@ -108,11 +118,13 @@ struct SlotState {
     idle_count: u64,
     /// The last session that was closed, and the numbers that it had reached (G2).
     last_session: Option<(SessionId, SessionProgress)>,
+    /// Whether that session was closed with requests in flight.
+    is_cut_off: bool,
 }
 
 impl SlotState {
     fn is_empty(&self) -> bool {
-        self.volume.is_none() && self.last_session.is_none()
+        self.volume.is_none() && self.last_session.is_none() && !self.is_cut_off
     }
 }
 
@@ -147,8 +159,18 @@ impl Gateway {
         let holder = Holder { gateway: id, boot };
         let bases = Arc::new(Bases::new(cluster.clone(), options.limits, options.base_cache_bytes));
         let (revisions, opened) = (cluster.terms_revision(), Arc::new(Notify::new()));
-        let inner =
-            Arc::new(Inner { cluster, bases, holder, options, slots, threads, shutting_down, opened: opened.clone() });
+        let inner = Arc::new(Inner {
+            cluster,
+            bases,
+            holder,
+            options,
+            slots,
+            threads,
+            shutting_down,
+            first_opens: Semaphore::new(FIRST_OPENS_MAX),
+            unfinished_shrinks: AtomicUsize::new(0),
+            opened: opened.clone(),
+        });
         tokio::spawn(super::terms::follow(WeakGateway(Arc::downgrade(&inner)), revisions, opened));
         Ok(Gateway { inner })
     }
@@ -236,7 +258,10 @@ impl Gateway {
         let open = slot.lock().volume.clone();
         let Inner { cluster, holder, options, .. } = &*self.inner;
         let mark = open.as_ref().map(|volume| volume.size_mark());
-        let (grant, sector_size) = match (request_grant(cluster, &name, holder, options.open_patience).await, open) {
+        let granted = request_grant(cluster, &name, holder, options.open_patience);
+        let is_first = slot.lock().is_empty();
+        let granted = if is_first { self.in_turn(granted).await? } else { granted.await };
+        let (grant, sector_size) = match (granted, open) {
             (Ok((Granted { grant, .. }, _)), Some(volume)) if volume.session() == grant.session => {
                 if volume.is_fenced() {
                     return Err(OpenError::Fenced { name });
@@ -266,6 +291,18 @@ impl Gateway {
             self.inner.opened.notify_one();
         }
         Ok(self.share(slot, volume))
+    }
+
+    /// Runs a first open once few enough others are running.
+    async fn in_turn<T>(&self, open: impl Future<Output = T>) -> Result<T, OpenError> {
+        let permit = self.inner.first_opens.acquire().await.map_err(|_| OpenError::ShuttingDown)?;
+        let mut open = std::pin::pin!(open);
+        let quick = tokio::time::timeout(FIRST_OPEN_TURN, &mut open).await;
+        drop(permit);
+        Ok(match quick {
+            Ok(result) => result,
+            Err(_) => open.await,
+        })
     }
 
     /// Starts the session on `runtime`, along with those of a clone's ancestors that are not open yet.
@@ -300,6 +337,7 @@ impl Gateway {
     /// take effect until its session is fenced.
     pub async fn shutdown_within(&self, timeout: Duration) {
         self.inner.shutting_down.store(true, Ordering::Release);
+        self.inner.first_opens.close();
         let slots: Vec<Arc<Slot>> = self.inner.slots().values().cloned().collect();
         let closing: Vec<_> = slots.into_iter().map(|slot| tokio::spawn(close(slot, timeout, |_| true))).collect();
         for task in closing {
@@ -364,9 +402,11 @@ async fn close(slot: Arc<Slot>, timeout: Duration, should_close: impl Fn(&SlotSt
         state.volume.take()
     };
     let Some(volume) = volume else { return };
-    if let Some(progress) = volume.close(timeout).await {
+    let progress = volume.close(timeout).await;
+    if let Some(progress) = progress {
         slot.lock().last_session = Some((volume.session(), progress));
     }
+    slot.lock().is_cut_off = progress.is_none() || volume.is_cut_off();
     drop(slot.lock().placement.take());
     tracing::info!(volume = %volume.name(), "volume closed");
 }

@@ -28,7 +28,7 @@ pub use crate::core::SizeMark;
 pub use cluster::Cluster;
 pub use control::{Control, ControlFuture};
 pub use disk::{AttachError, Disk};
-pub use gateway::{Gateway, GatewayOptions, OpenVolume, VolumeMonitor};
+pub use gateway::{ClosedSession, Gateway, GatewayOptions, OpenVolume, VolumeMonitor};
 pub use observer::{DiskId, DiskState, Observer};
 pub use snapshot_reader::SnapshotReader;
 pub use stuck::stuck_volumes;

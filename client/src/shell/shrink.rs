@@ -10,6 +10,7 @@ use ashlar_types::job::Shrink;
 use ashlar_types::{BlockRequest, Completions, JobId, Name, SessionId};
 use ashlar_wire_control::ControlClientError;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::Instant;
 
@@ -30,10 +31,14 @@ impl<'a> Shrinking<'a> {
     }
 
     pub(super) async fn run(&self, name: &Name) -> Result<(), Lost> {
-        match self.gateway.open(name.as_str()).await {
+        // Not counted down if this future is dropped, because the shrink's last request may then be under way.
+        self.gateway.unfinished_shrinks().fetch_add(1, Ordering::AcqRel);
+        let result = match self.gateway.open(name.as_str()).await {
             Ok(open) => self.shrink(open.volume()).await,
             Err(error) => self.refuse(cut(&error.to_string())).await,
-        }
+        };
+        self.gateway.unfinished_shrinks().fetch_sub(1, Ordering::AcqRel);
+        result
     }
 
     async fn shrink(&self, volume: &Volume) -> Result<(), Lost> {

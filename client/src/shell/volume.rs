@@ -75,6 +75,8 @@ pub(super) struct Shared {
     /// The volume's size in bytes.
     pub(super) size: AtomicU64,
     pub(super) fenced: AtomicBool,
+    /// Whether the session has ended with requests in flight, which may still take effect.
+    pub(super) is_cut_off: AtomicBool,
     /// The newest [`StackState`] that the core knows, packed into bits.
     pub(super) stack: AtomicU64,
     read_only: bool,
@@ -188,6 +190,7 @@ impl Volume {
             name: grant.name.clone(),
             size: AtomicU64::new(size),
             fenced: AtomicBool::new(false),
+            is_cut_off: AtomicBool::new(false),
             stack: AtomicU64::new(stack.to_bits()),
             read_only: grant.read_only,
             session: grant.session,
@@ -285,6 +288,10 @@ impl Volume {
     /// Whether the attachment was lost; all requests fail then.
     pub fn is_fenced(&self) -> bool {
         self.shared.fenced.load(Ordering::Acquire)
+    }
+
+    pub(super) fn is_cut_off(&self) -> bool {
+        self.shared.is_cut_off.load(Ordering::Acquire)
     }
 
     /// The newest stack that the session knows. Every completed request used this stack or an older one.

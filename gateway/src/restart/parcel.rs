@@ -2,9 +2,10 @@
 //! successor's standard input; the first is a file in memory that says, in JSON, what the others are.
 
 use crate::vhost::Left;
+use ashlar_client::ClosedSession;
 use ashlar_driver_nbd::{Handover, Parked};
 use ashlar_driver_vhost as vhost;
-use ashlar_types::{SessionId, VolumeId};
+use ashlar_types::{BootId, DiskName, SessionId, VolumeId};
 use rustix::fs::{MemfdFlags, memfd_create};
 use rustix::net::{
     RecvAncillaryBuffer, RecvAncillaryMessage, RecvFlags, SendAncillaryBuffer, SendAncillaryMessage, SendFlags,
@@ -32,6 +33,8 @@ pub struct Parcel {
     pub began: SystemTime,
     pub nbd: Handover,
     pub vhost: Vec<Left>,
+    /// `None` if the successor has to fence its predecessor. One that does not know this field always does.
+    pub sessions: Option<(BootId, Vec<ClosedSession>)>,
 }
 
 /// Behind the file come the asker, NBD's listeners and connections, and the descriptors of each vhost-user socket.
@@ -42,6 +45,32 @@ struct Contents {
     connections: Vec<Parked>,
     #[serde(default)]
     vhost: Vec<Socket>,
+    #[serde(default)]
+    sessions: Option<(BootId, Vec<Session>)>,
+}
+
+#[derive(Serialize, Deserialize)]
+struct Session {
+    name: String,
+    session: SessionId,
+    next_number: u64,
+    next_connection: u64,
+}
+
+impl Session {
+    fn of(ClosedSession { name, session, next_number, next_connection }: &ClosedSession) -> Session {
+        Session {
+            name: name.to_string(),
+            session: *session,
+            next_number: *next_number,
+            next_connection: *next_connection,
+        }
+    }
+
+    fn closed(self) -> Option<ClosedSession> {
+        let Session { name, session, next_number, next_connection } = self;
+        Some(ClosedSession { name: name.parse::<DiskName>().ok()?, session, next_number, next_connection })
+    }
 }
 
 /// [`Left`], with the number of its descriptors.
@@ -89,6 +118,7 @@ impl Parcel {
             listeners: listeners.len(),
             connections: parked,
             vhost: self.vhost.iter().map(Socket::of).collect(),
+            sessions: self.sessions.as_ref().map(|(boot, all)| (*boot, all.iter().map(Session::of).collect())),
         })?)?;
         file.rewind()?;
         let sockets = listeners.iter().chain(connections.iter().map(|(socket, _)| socket));
@@ -132,7 +162,11 @@ impl Parcel {
         let listeners = all.by_ref().take(contents.listeners).collect();
         let connections = all.by_ref().take(contents.connections.len()).zip(contents.connections).collect();
         let vhost = contents.vhost.into_iter().map(|socket| socket.with(&mut all)).collect::<io::Result<_>>()?;
-        Ok(Parcel { asker, began: contents.began, nbd: Handover { listeners, connections }, vhost })
+        // Without the numbers of every session, the boot id must not be used again.
+        let sessions = contents
+            .sessions
+            .and_then(|(boot, all)| Some((boot, all.into_iter().map(Session::closed).collect::<Option<_>>()?)));
+        Ok(Parcel { asker, began: contents.began, nbd: Handover { listeners, connections }, vhost, sessions })
     }
 }
 
@@ -178,8 +212,16 @@ mod tests {
             known.with((first..).map(socket)).expect("a name")
         };
         let vhost = vec![left(3000), left(4000)];
-        let packed = Parcel { asker: socket(2000).into(), began: SystemTime::now(), nbd, vhost }.pack();
-        let Parcel { asker, nbd, vhost, .. } = Parcel::unpack(packed.expect("packed")).expect("unpacked");
+        let name = "v@s".parse().expect("a name");
+        let closed = Some((
+            BootId(u64::MAX),
+            vec![ClosedSession { name, session: SessionId(9), next_number: 8, next_connection: 7 }],
+        ));
+        let packed =
+            Parcel { asker: socket(2000).into(), began: SystemTime::now(), nbd, vhost, sessions: closed.clone() }
+                .pack();
+        let Parcel { asker, nbd, vhost, sessions, .. } = Parcel::unpack(packed.expect("packed")).expect("unpacked");
+        assert_eq!(sessions, closed);
         assert_eq!(vhost.len(), 2);
         for (left, first) in vhost.into_iter().zip([3000, 4000]) {
             assert_eq!(serde_json::to_string(&Socket::of(&left)).expect("plain data"), SOCKET);

@@ -3,6 +3,7 @@
 use super::TRIES;
 use crate::clients::Clients;
 use crate::error::GatewayError;
+use crate::outage::outlast;
 use ashlar_client::Gateway;
 use ashlar_types::control::ControlError;
 use ashlar_types::iscsi::IscsiGateway;
@@ -36,6 +37,11 @@ impl Portal {
     /// Returns the gateway's group number, which it keeps and no other gateway has. Without an address the last one
     /// stays, so that a restart does not look like a gateway without this protocol.
     pub async fn register(&self, address: Option<&str>) -> Result<u16, GatewayError> {
+        let is_outage = |error: &GatewayError| matches!(error, GatewayError::Control(error) if error.is_outage());
+        outlast("registering a portal", is_outage, || self.try_register(address)).await
+    }
+
+    async fn try_register(&self, address: Option<&str>) -> Result<u16, GatewayError> {
         let (prefix, mut tries) = (self.fabric.gateways_prefix(), 0);
         loop {
             let (since, known) = records::all_at::<IscsiGateway>(&self.control, prefix).await?;
