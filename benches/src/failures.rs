@@ -36,8 +36,12 @@ struct Bench {
 }
 
 pub fn run(sandbox: &Sandbox, settings: &Settings, rounds: u8) -> Result<Verdict, BenchError> {
-    // In a thread of its own, since that leaves the machine's network.
-    let ended = std::thread::scope(|scope| scope.spawn(|| measure(sandbox, settings, rounds)).join());
+    in_thread(|| measure(sandbox, settings, rounds))
+}
+
+/// For work that enters a network namespace, since its thread stays there.
+pub fn in_thread<T: Send>(work: impl FnOnce() -> Result<T, BenchError> + Send) -> Result<T, BenchError> {
+    let ended = std::thread::scope(|scope| scope.spawn(work).join());
     ended.unwrap_or_else(|_| Err(BenchError::Wrong("the measuring thread panicked".to_owned())))
 }
 

@@ -3,6 +3,7 @@
 //! - [`jobs`] and [`measure`] have the jobs, [`ceph`] puts another system beside them, [`accept`] has the acceptance measurements.
 //! - [`scaling`], [`size`] and [`store_core`] say how cost grows with a cluster; [`layers`] measures snapshots and clones; [`smoke`] is the short run for CI.
 //! - [`api`] measures requests to the volume API, [`scale`] the metadata service of a simulated cluster of 10,000 OSDs.
+//! - [`overload`] measures real metadata nodes with hollow OSDs, and a cluster that lacks CPU time.
 //! - [`tls`] measures what TLS on the data path costs, [`coded`] erasure-coded pools, [`attachments`] what guests see of failures and of QoS.
 //! - [`failures`] measures what failures cost on several hosts, [`monitoring`] scrapes and dashboard requests, [`mirror`] two sites.
 //! - [`age`] measures what random overwrites leave behind, [`hdd`] recovery and scrubs on rotating disks.
@@ -46,6 +47,7 @@ mod measure;
 mod mirror;
 mod monitoring;
 mod noise;
+mod overload;
 mod process;
 mod progress;
 mod report;
@@ -178,6 +180,10 @@ fn run(sandbox: &Sandbox, CommandLine { common, command }: CommandLine) -> Resul
         Command::Api => take("api", api::run(sandbox, &settings, &api::Shape::whole(&settings))?),
         Command::Monitoring { volumes } => take("monitoring", monitoring::run(sandbox, &settings, volumes as usize)?),
         Command::Mirror(args) => take("mirror", mirror::run(sandbox, &settings, &args)?),
+        Command::Hollow(args) => take("hollow", overload::large::run(sandbox, &settings, &args)?),
+        Command::Starved { percent, minutes } => {
+            take("starved", overload::starved::run(sandbox, &settings, percent, Duration::from_secs(60 * minutes))?);
+        }
         Command::Scale { hosts, volumes } => report["scale"] = scale::run(hosts, volumes)?,
         Command::Store(args) => take("store", store_core::run(&args.into())?),
         Command::Load(_) => unreachable!("done above"),

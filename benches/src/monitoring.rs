@@ -16,7 +16,6 @@ use crate::sandbox::Sandbox;
 use crate::settings::Settings;
 use ashlar_types::control::{AttachMode, ControlRequest};
 use ashlar_wire_control::ControlClient;
-use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use serde_json::{Value, json};
 use std::io::{self, Read};
 use std::net::TcpStream;
@@ -59,9 +58,7 @@ struct Request {
 }
 
 pub fn run(sandbox: &Sandbox, settings: &Settings, volumes: usize) -> Result<Verdict, BenchError> {
-    let Rlimit { maximum, .. } = getrlimit(Resource::Nofile);
-    setrlimit(Resource::Nofile, Rlimit { current: maximum, maximum })
-        .map_err(|error| BenchError::Wrong(format!("cannot raise the open file limit: {error}")))?;
+    crate::process::raise_open_file_limit()?;
     let fewer = volumes / 10;
     println!("\n== scrapes and dashboard requests with {fewer} and {volumes} volumes; medians of {ROUNDS}");
     let runtime = control_runtime()?;

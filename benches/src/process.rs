@@ -2,7 +2,7 @@
 
 use crate::error::BenchError;
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
-use rustix::process::{Pid, PidfdFlags, Signal, pidfd_open, pidfd_send_signal};
+use rustix::process::{Pid, PidfdFlags, Resource, Rlimit, Signal, getrlimit, pidfd_open, pidfd_send_signal, setrlimit};
 use std::os::fd::OwnedFd;
 use std::path::Path;
 use std::time::Duration;
@@ -111,6 +111,13 @@ pub fn require_programs(option: &str, programs: &[&str], packages: &str) -> Resu
             missing.join(", ")
         ))),
     }
+}
+
+/// For this process and those that it starts.
+pub fn raise_open_file_limit() -> Result<(), BenchError> {
+    let Rlimit { maximum, .. } = getrlimit(Resource::Nofile);
+    setrlimit(Resource::Nofile, Rlimit { current: maximum, maximum })
+        .map_err(|error| BenchError::Wrong(format!("cannot raise the open file limit: {error}")))
 }
 
 /// Field 22 of proc(5)'s `stat`.

@@ -158,6 +158,16 @@ pub enum Command {
     Mirror(crate::mirror::MirrorArgs),
     /// Device bytes for each byte written at random, of the store core on a simulated disk far larger than its index cache
     Store(StoreArgs),
+    /// Real metadata nodes with hollow OSDs and gateways: idle cost, stalls, commands and snapshots
+    Hollow(crate::overload::large::LargeArgs),
+    /// Three hosts under verified writes while each daemon has a small share of a core: elections and false alarms; needs root
+    Starved {
+        /// Each daemon's share of a core
+        #[arg(long, default_value_t = 5, value_parser = clap::value_parser!(u8).range(1..=100))]
+        percent: u8,
+        #[arg(long, default_value_t = 10, value_parser = clap::value_parser!(u64).range(1..=1440))]
+        minutes: u64,
+    },
     /// The metadata service's core with a simulated cluster: state, placement, heartbeats, a host's death
     Scale {
         /// With 20 OSDs each

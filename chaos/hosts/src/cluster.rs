@@ -4,7 +4,7 @@ use crate::network::{Host, Network};
 use crate::process::{Process, run};
 use crate::setup::FIRST;
 use crate::{HostsError, Result, system, wait_until};
-use rustix::process::Signal;
+use rustix::process::{Pid, Signal};
 use serde_json::Value;
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -135,6 +135,12 @@ impl Cluster {
     /// SIGSTOP: its connections stay open.
     pub fn hang(&self, daemon: Daemon) -> Result<()> {
         self.running[&daemon].signal(Signal::STOP)
+    }
+
+    /// Gives each daemon this share of a core while `work` runs.
+    pub fn throttled<T>(&self, share: f64, work: impl FnOnce() -> T) -> T {
+        let pids: Vec<Pid> = self.running.values().map(|process| Pid::from_child(&process.0)).collect();
+        crate::throttle::throttled(&pids, share, work)
     }
 
     /// Its cable first, so that nobody sees a connection close.

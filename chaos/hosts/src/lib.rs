@@ -10,6 +10,7 @@ mod network;
 mod oracle;
 mod process;
 mod setup;
+mod throttle;
 
 pub use cluster::{Cluster, Daemon};
 pub use guest::{Dice, Guest, Load};

@@ -1,0 +1,45 @@
+//! The metadata service under load, with real nodes: [`large`] gives them thousands of [`hollow`] daemons, and
+//! [`starved`] takes the CPU from every daemon of a small cluster. Method and figures: docs/reference/performance.md.
+
+mod hollow;
+pub mod large;
+mod nodes;
+pub mod starved;
+
+use crate::api::client::{Access, Client};
+use crate::error::BenchError;
+use ashlar_types::Revision;
+use ashlar_wire_control::ControlClient;
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+
+/// Counts how often an OSD goes down from now on, while the runtime runs.
+fn count_downs(control: &ControlClient) -> Arc<AtomicU64> {
+    let (mut views, downs) = (control.watch(Revision(0)), Arc::new(AtomicU64::new(0)));
+    let counter = downs.clone();
+    tokio::spawn(async move {
+        let mut is_first = true;
+        let mut down = BTreeSet::new();
+        while let Some(view) = views.recv().await {
+            for (osd, info) in view.osds {
+                if info.up {
+                    down.remove(&osd);
+                } else if down.insert(osd) && !is_first {
+                    counter.fetch_add(1, Ordering::Relaxed);
+                }
+            }
+            is_first = false;
+        }
+    });
+    downs
+}
+
+/// The value of a metadata node's metric.
+async fn metric(address: &str, name: &str) -> Result<f64, BenchError> {
+    let page = Client::connect(&Access::anonymous(address)).await?.get("/metrics").await?;
+    let page = String::from_utf8_lossy(&page);
+    let line = page.lines().find(|line| line.split([' ', '{']).next().is_some_and(|metric| metric.ends_with(name)));
+    let value = line.and_then(|line| line.rsplit(' ').next()?.parse().ok());
+    value.ok_or_else(|| BenchError::Wrong(format!("{address} has no metric {name}")))
+}
