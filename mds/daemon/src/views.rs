@@ -15,11 +15,15 @@ const PAUSE_PER_WATCHER: Duration = Duration::from_micros(500);
 const PAUSE_MAX: Duration = Duration::from_millis(1000);
 /// So few watchers cause no pause.
 const WATCHERS_UNPACED: usize = 32;
+/// Larger differences, such as the first views of daemons that start together, take turns at 50 MB/s.
+const BYTES_UNPACED: usize = 64 << 10;
+const TIME_PER_BYTE: Duration = Duration::from_nanos(20);
 
 #[derive(Debug)]
 pub(crate) struct Views {
     kept: Mutex<VecDeque<Difference>>,
     announced: watch::Receiver<Published>,
+    large_turn: Mutex<()>,
 }
 
 #[derive(Clone, Debug)]
@@ -33,7 +37,7 @@ impl Views {
     pub(crate) fn start(published: watch::Receiver<Published>) -> Views {
         let (announce, announced) = watch::channel(published.borrow().clone());
         tokio::spawn(pace(published, announce));
-        Views { kept: Mutex::default(), announced }
+        Views { kept: Mutex::default(), announced, large_turn: Mutex::default() }
     }
 
     /// What the node has published, at the pace that the number of watchers allows.
@@ -43,6 +47,17 @@ impl Views {
 
     /// What changed after `since`, up to `newest` at least. `None` when the node has stopped, or has too much to do.
     pub(crate) async fn since(&self, node: &NodeHandle, since: Revision, newest: Revision) -> Option<Difference> {
+        let difference = self.difference(node, since, newest).await?;
+        if let Item::View(bytes) = &difference.item
+            && bytes.len() > BYTES_UNPACED
+        {
+            let _turn = self.large_turn.lock().await;
+            tokio::time::sleep(TIME_PER_BYTE * bytes.len() as u32).await;
+        }
+        Some(difference)
+    }
+
+    async fn difference(&self, node: &NodeHandle, since: Revision, newest: Revision) -> Option<Difference> {
         let mut kept = self.kept.lock().await;
         kept.retain(|difference| difference.revision >= newest);
         if let Some(difference) = kept.iter().find(|difference| difference.since == since) {
