@@ -3,11 +3,12 @@
 
 use crate::error::BenchError;
 use ashlar_metrics::{Daemon, Monitor, Page, Source};
-use ashlar_types::control::{ControlRequest, OsdHeartbeat, OsdUsage};
+use ashlar_types::control::{ControlRequest, OsdHeartbeat, OsdUsage, PgChange};
 use ashlar_types::monitoring::{DaemonId, DaemonKind};
+use ashlar_types::view::{Barrier, ClusterView, Merge, PgConfig};
 use ashlar_types::{BootId, ClusterId, LayerId, Level, OsdId, PgId, Revision};
 use ashlar_wire_control::ControlClient;
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 use tokio::runtime::Handle;
@@ -84,36 +85,47 @@ impl Osd {
         }
     }
 
-    /// Passes barriers and finishes merges at once.
+    /// Passes barriers, finishes merges and lets members join, all at once.
     pub(super) async fn follow_view(self) {
-        let (mut views, mut led) = (self.control.watch(Revision(0)), BTreeSet::new());
-        let (mut owed, mut reported, mut repeated_at) = (Vec::new(), BTreeSet::new(), Instant::now());
+        let (mut views, mut led) = (self.control.watch(Revision(0)), BTreeMap::new());
+        let (mut owed, mut sent, mut repeated_at) = (Vec::new(), Vec::new(), Instant::now());
         loop {
             let view = if owed.is_empty() { Ok(views.recv().await) } else { timeout(REPEAT_AFTER, views.recv()).await };
             if let Ok(view) = view {
-                let Some(view) = view else { return };
+                let Some(mut view) = view else { return };
                 self.state().view = view.revision;
-                for config in view.pgs.values() {
-                    _ = if config.primary == Some(self.id) { led.insert(config.pg) } else { led.remove(&config.pg) };
+                for (pg, config) in std::mem::take(&mut view.pgs) {
+                    _ = if config.primary == Some(self.id) { led.insert(pg, config) } else { led.remove(&pg) };
                 }
-                let barriers = view.barriers.iter().map(|barrier| (false, barrier.id, &barrier.pgs));
-                let all = barriers.chain(view.merges.iter().map(|merge| (true, merge.id, &merge.pgs)));
-                let own = |pgs: &[PgId]| Vec::from_iter(led.iter().copied().filter(|pg| pgs.binary_search(pg).is_ok()));
-                owed = all.map(|(is_merge, id, pgs)| (is_merge, id, own(pgs))).collect();
-                owed.retain(|(.., pgs)| !pgs.is_empty());
+                owed = self.owed(&view, &led);
             }
             if repeated_at.elapsed() >= REPEAT_AFTER {
-                (reported, repeated_at) = (BTreeSet::new(), Instant::now());
+                (sent, repeated_at) = (Vec::new(), Instant::now());
             }
-            for (is_merge, id, pgs) in owed.iter().filter(|(is_merge, id, _)| reported.insert((*is_merge, *id))) {
-                let request = match is_merge {
-                    true => ControlRequest::MergeDone { merge: *id, pgs: pgs.clone() },
-                    false => ControlRequest::BarrierPassed { barrier: *id, pgs: pgs.clone() },
-                };
-                // It is repeated while the view waits for it.
-                let _ = self.control.request(request).await;
+            for request in &owed {
+                if !sent.contains(request) {
+                    sent.push(request.clone());
+                    // It is repeated while the view waits for it.
+                    let _ = self.control.request(request.clone()).await;
+                }
             }
         }
+    }
+
+    fn owed(&self, view: &ClusterView, led: &BTreeMap<PgId, PgConfig>) -> Vec<ControlRequest> {
+        let own = |awaited: &[PgId]| {
+            let pgs: Vec<PgId> = led.keys().copied().filter(|pg| awaited.binary_search(pg).is_ok()).collect();
+            (!pgs.is_empty()).then_some(pgs)
+        };
+        let pass =
+            |barrier: &Barrier| Some(ControlRequest::BarrierPassed { barrier: barrier.id, pgs: own(&barrier.pgs)? });
+        let finish = |merge: &Merge| Some(ControlRequest::MergeDone { merge: merge.id, pgs: own(&merge.pgs)? });
+        let join = |config: &PgConfig| {
+            let change = PgChange::Add(config.joining().next()?);
+            Some(ControlRequest::PgChange { pg: config.pg, epoch: config.epoch, from: self.id, change })
+        };
+        let reports = view.barriers.iter().filter_map(pass).chain(view.merges.iter().filter_map(finish));
+        reports.chain(led.values().filter_map(join)).collect()
     }
 }
 

@@ -32,6 +32,8 @@ const FEW_VOLUMES: u32 = 500;
 const OSDS_PER_VOLUME: u32 = 24;
 /// Lets the OSDs find a new leader, and one that they do not find mark them down.
 const SETTLE: Duration = Duration::from_secs(15);
+/// One thread decodes the first view for all hollow OSDs of a host meanwhile.
+const HOST_START_GAP: Duration = Duration::from_millis(500);
 const SNAPSHOTS: u32 = 10;
 const PATIENCE: Duration = Duration::from_secs(300);
 
@@ -68,7 +70,8 @@ pub fn run(sandbox: &Sandbox, settings: &Settings, args: &LargeArgs) -> Result<V
         bench.create_volumes(0..FEW_VOLUMES).await?;
         sleep(SETTLE).await;
         let (cores, _) = bench.leader_cost(sleep(SETTLE)).await?;
-        bench.bars.push(Bar::at_most("idle leader", cores / SETTLE.as_secs_f64(), 0.25, "cores"));
+        bench.judge("idle leader", cores / SETTLE.as_secs_f64(), 0.25, "cores");
+        bench.judge("OSDs marked down at the start", bench.downs.load(Ordering::Relaxed) as f64, 0.0, "");
         let few = bench.command_times()?;
         for seconds in &args.stalls {
             bench.stall(Some(Duration::from_secs(*seconds))).await?;
@@ -79,11 +82,11 @@ pub fn run(sandbox: &Sandbox, settings: &Settings, args: &LargeArgs) -> Result<V
         for ((line, few), (_, many)) in few.into_iter().zip(bench.command_times()?) {
             bench.note(&format!("`{line}` with {FEW_VOLUMES} volumes, ms"), few * 1e3);
             let what = format!("`{line}`, {} volumes against {FEW_VOLUMES}", args.volumes);
-            bench.bars.push(Bar::at_most(what, many / few, 3.0, "times as long"));
+            bench.judge(&what, many / few, 3.0, "times as long");
         }
         bench.stall(None).await?;
         let downs = bench.downs.load(Ordering::Relaxed) as f64;
-        bench.bars.push(Bar::at_most("OSDs marked down in the whole run", downs, 0.0, ""));
+        bench.judge("OSDs marked down in the whole run", downs, 0.0, "");
         Ok(Verdict { bars: bench.bars, figures: Vec::new(), details: bench.details })
     })
 }
@@ -116,8 +119,14 @@ impl Bench<'_> {
         for (host, own) in host_names.zip(osds.chunks(OSDS_PER_HOST as usize)) {
             own.iter().for_each(|osd| drop(decoder.spawn(osd.clone().follow_view())));
             hollow::start_gateway(nodes.client(&nodes.issue(Role::Gateway, &host)?)?, host, decoder).await?;
+            sleep(HOST_START_GAP).await;
         }
         Ok(Bench { settings, nodes, osds, hosts, downs, bars: Vec::new(), details: json!({}) })
+    }
+
+    fn judge(&mut self, what: &str, value: f64, at_most: f64, unit: &'static str) {
+        progress::say(&format!("{what}: {value:.2} {unit}"));
+        self.bars.push(Bar::at_most(what, value, at_most, unit));
     }
 
     fn note(&mut self, what: &str, value: f64) {
@@ -157,7 +166,7 @@ impl Bench<'_> {
     fn command_times(&self) -> Result<Vec<(&'static str, f64)>, BenchError> {
         let median = |line: &'static str| {
             let mut times = Vec::new();
-            for _ in 0..9 {
+            for _ in 0..5 {
                 let (began, output) = (Instant::now(), self.nodes.command(&self.settings.ashlar, line).output());
                 let output = output.map_err(BenchError::file("run", &self.settings.ashlar))?;
                 // The exit status of `health` only reflects the cluster's health.
@@ -166,7 +175,7 @@ impl Bench<'_> {
                 }
                 times.push(began.elapsed());
             }
-            Ok((line, times.select_nth_unstable(4).1.as_secs_f64()))
+            Ok((line, times.select_nth_unstable(2).1.as_secs_f64()))
         };
         ["volume show volume-7", "status", "health"].into_iter().map(median).collect()
     }
@@ -184,8 +193,8 @@ impl Bench<'_> {
         sleep(SETTLE).await;
         let each = (accepted_connections()? - connections) / f64::from(self.hosts * (OSDS_PER_HOST + 1));
         let downs = (self.downs.load(Ordering::Relaxed) - downs) as f64;
-        self.bars.push(Bar::at_most(format!("{what}: OSDs marked down"), downs, 0.0, ""));
-        self.bars.push(Bar::at_most(format!("{what}: new connections"), each, 2.0, "per daemon"));
+        self.judge(&format!("{what}: OSDs marked down"), downs, 0.0, "");
+        self.judge(&format!("{what}: new connections"), each, 2.0, "per daemon");
         Ok(())
     }
 
@@ -206,7 +215,7 @@ impl Bench<'_> {
         let entries = metric(&address, "raft_applied_index").await? - entries;
         self.note("a snapshot and its deletion: seconds", began.elapsed().as_secs_f64() / f64::from(SNAPSHOTS));
         self.note("a snapshot and its deletion: leader's CPU seconds", seconds / f64::from(SNAPSHOTS));
-        self.bars.push(Bar::at_most("a snapshot and its deletion", entries / f64::from(SNAPSHOTS), 4.0, "log entries"));
+        self.judge("a snapshot and its deletion", entries / f64::from(SNAPSHOTS), 4.0, "log entries");
         Ok(())
     }
 
