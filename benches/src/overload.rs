@@ -19,17 +19,15 @@ fn count_downs(control: &ControlClient) -> Arc<AtomicU64> {
     let (mut views, downs) = (control.watch(Revision(0)), Arc::new(AtomicU64::new(0)));
     let counter = downs.clone();
     tokio::spawn(async move {
-        let mut is_first = true;
-        let mut down = BTreeSet::new();
+        let mut up = BTreeSet::new();
         while let Some(view) = views.recv().await {
             for (osd, info) in view.osds {
                 if info.up {
-                    down.remove(&osd);
-                } else if down.insert(osd) && !is_first {
+                    up.insert(osd);
+                } else if up.remove(&osd) {
                     counter.fetch_add(1, Ordering::Relaxed);
                 }
             }
-            is_first = false;
         }
     });
     downs
