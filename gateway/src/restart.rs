@@ -56,7 +56,7 @@ pub struct Restarted {
     /// The same of vhost-user.
     #[serde(default)]
     pub vhost_user_connections: usize,
-    /// Connections that the new process had to close, although their volumes were not taken away.
+    /// Connections that had to be closed, although their volumes were not taken away.
     #[serde(default)]
     pub lost: usize,
     /// From the request being granted until the last of them was served again.

@@ -107,7 +107,7 @@ pub async fn serve(
     let (mut listeners, mut adopting) = (Vec::new().into_iter(), None);
     if let Some(Parcel { asker, began, nbd, vhost: left, .. }) = inherited {
         // First, since their guests wait.
-        let resumption = Resumption::new(gateway.clone(), has_sessions);
+        let resumption = Resumption::new(gateway.clone(), has_sessions, nbd.lost);
         let (claimed, left) = tokio::select! {
             claims = resumption.claim(&config, nbd.connections, left) => claims,
             () = &mut ended => return Ok(None),

@@ -51,9 +51,7 @@ pub async fn restart(place: Option<Place>, args: RestartArgs) -> Result<Output, 
         let kept = format!("{connections} NBD, {vhost_user_connections} vhost-user");
         lines.push(format!("{name} restarted in {milliseconds} ms; connections kept: {kept}"));
         if lost > 0 {
-            losses.push(format!(
-                "{name} is running, but has lost {lost} of its connections; its log names their volumes"
-            ));
+            losses.push(format!("{name} is running, but has lost {lost} of its connections; its log has the cause"));
         }
         values.push(RestartJson { gateway: name, connections, vhost_user_connections, lost, milliseconds });
     }

@@ -222,7 +222,7 @@ fn a_volume_that_turns_slow_during_a_restart_gets_a_round_of_its_own() {
     };
     freeze(osd);
     hang(&mut first);
-    let mut asker = cluster.command(&["gateway", "restart"]).stdout(Stdio::null()).spawn().expect("it runs");
+    let asker = cluster.command(&["gateway", "restart"]).stderr(Stdio::piped()).spawn().expect("it runs");
     until("the restart waits for the first", || cluster.logs().contains(r#"{"first"}"#));
     let cookie = hang(&mut later);
     assert!(first.receive().is_err(), "it is given up");
@@ -230,7 +230,9 @@ fn a_volume_that_turns_slow_during_a_restart_gets_a_round_of_its_own() {
     assert_eq!(other.flush().expect("connected"), Ok(()));
     signal(osd, Signal::CONT);
     assert_eq!(later.receive().expect("connected"), (cookie, 0));
-    assert!(asker.wait().expect("our own child").success());
+    let restart = asker.wait_with_output().expect("our own child");
+    let error = String::from_utf8_lossy(&restart.stderr);
+    assert!(!restart.status.success() && error.contains("has lost 1 of its connections"), "{error}");
     assert!(later.read(0, 4096).expect("connected") == Ok(vec![2; 4096]));
 }
 

@@ -18,6 +18,7 @@ use std::collections::BTreeSet;
 use std::io;
 use std::os::fd::OwnedFd;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 use tokio::time::timeout;
 
@@ -32,6 +33,8 @@ pub struct Handover {
     /// In the order in which they were made, for [`Listen::inherited`](super::Listen::inherited).
     pub listeners: Vec<OwnedFd>,
     pub connections: Vec<(OwnedFd, Parked)>,
+    /// How many connections were closed because their volumes did not respond.
+    pub lost: usize,
 }
 
 /// All that a server knows of a connection at rest. Another version of the program reads it: fields may only be added, with defaults.
@@ -97,8 +100,7 @@ impl Server {
         self.prepare_hand_over().await;
         park.send_modify(|parking| parking.exports.extend(exports.iter().cloned()));
         if timeout(limits.shutdown_grace, registry.wait_until_none_of(exports)).await.is_err() {
-            let connections = registry.abort_those_of(exports);
-            tracing::warn!(connections, "closing NBD connections whose volumes do not respond");
+            self.count_lost(registry.abort_those_of(exports));
         }
     }
 
@@ -110,15 +112,17 @@ impl Server {
         let listeners = std::mem::take(&mut *self.shared.resting.lock().expect("nobody panics with it"));
         self.shared.park.send_modify(|parking| parking.is_all = true);
         if timeout(limits.shutdown_grace, registry.wait_until_empty()).await.is_err() {
-            tracing::warn!(
-                connections = registry.connections(),
-                "closing NBD connections whose volumes do not respond"
-            );
+            self.count_lost(registry.connections());
             registry.abort_all();
             registry.wait_until_empty().await;
         }
         let connections = std::mem::take(&mut *self.shared.parked.lock().expect("nobody panics with it"));
-        Handover { listeners, connections }
+        Handover { listeners, connections, lost: self.shared.lost.load(Ordering::Relaxed) }
+    }
+
+    fn count_lost(&self, connections: usize) {
+        tracing::warn!(connections, "closing NBD connections whose volumes do not respond");
+        self.shared.lost.fetch_add(connections, Ordering::Relaxed);
     }
 
     /// Goes on with a connection of [`Server::hand_over`]. The caller has opened its export again.

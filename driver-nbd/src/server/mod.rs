@@ -36,6 +36,7 @@ use handover::Parking;
 use listen::Listener;
 use registry::Registry;
 use std::os::fd::OwnedFd;
+use std::sync::atomic::AtomicUsize;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use tokio::sync::watch;
@@ -137,6 +138,8 @@ struct Shared {
     /// Never marks a change as seen, so that it tells without a lock that there has been none.
     parking: watch::Receiver<Parking>,
     parked: Mutex<Vec<(OwnedFd, Parked)>>,
+    /// See [`Handover::lost`].
+    lost: AtomicUsize,
 }
 
 impl std::fmt::Debug for Server {
@@ -169,6 +172,7 @@ impl Server {
             park,
             parking,
             parked: Mutex::default(),
+            lost: AtomicUsize::new(0),
         };
         Server { shared: Arc::new(shared) }
     }

@@ -18,7 +18,7 @@ fn begin(running: &Running) -> JoinHandle<Handover> {
 fn finish(running: &mut Running, handing: JoinHandle<Handover>) -> usize {
     let server = Server::new(running.shelf.clone(), Limits::default());
     let count = running.runtime.block_on(async {
-        let Handover { mut listeners, connections } = handing.await.expect("no panic");
+        let Handover { mut listeners, connections, .. } = handing.await.expect("no panic");
         server.listen_tcp(running.tcp, Listen { tls: None, inherited: listeners.pop() }).await.expect("inherited");
         server.listen_unix(&running.unix, Listen { tls: None, inherited: listeners.pop() }).await.expect("inherited");
         let count = connections.len();

@@ -44,6 +44,8 @@ struct Contents {
     listeners: usize,
     connections: Vec<Parked>,
     #[serde(default)]
+    lost: usize,
+    #[serde(default)]
     vhost: Vec<Socket>,
     #[serde(default)]
     sessions: Option<(BootId, Vec<Session>)>,
@@ -110,13 +112,14 @@ impl Socket {
 impl Parcel {
     /// The end of a socket from which it can be unpacked.
     pub fn pack(&self) -> io::Result<OwnedFd> {
-        let Handover { listeners, connections } = &self.nbd;
+        let Handover { listeners, connections, lost } = &self.nbd;
         let parked = connections.iter().map(|(_, parked)| parked.clone()).collect();
         let mut file = File::from(memfd_create("ashlar-handover", MemfdFlags::CLOEXEC)?);
         file.write_all(&serde_json::to_vec(&Contents {
             began: self.began,
             listeners: listeners.len(),
             connections: parked,
+            lost: *lost,
             vhost: self.vhost.iter().map(Socket::of).collect(),
             sessions: self.sessions.as_ref().map(|(boot, all)| (*boot, all.iter().map(Session::of).collect())),
         })?)?;
@@ -166,7 +169,8 @@ impl Parcel {
         let sessions = contents
             .sessions
             .and_then(|(boot, all)| Some((boot, all.into_iter().map(Session::closed).collect::<Option<_>>()?)));
-        Ok(Parcel { asker, began: contents.began, nbd: Handover { listeners, connections }, vhost, sessions })
+        let nbd = Handover { listeners, connections, lost: contents.lost };
+        Ok(Parcel { asker, began: contents.began, nbd, vhost, sessions })
     }
 }
 
@@ -206,7 +210,7 @@ mod tests {
             parked.grant = grant;
             (socket(grant), parked)
         });
-        let nbd = Handover { listeners: vec![socket(1000)], connections: connections.collect() };
+        let nbd = Handover { listeners: vec![socket(1000)], connections: connections.collect(), lost: 0 };
         let left = |first: u64| {
             let known: Socket = serde_json::from_str(SOCKET).expect("version 2");
             known.with((first..).map(socket)).expect("a name")

@@ -46,12 +46,13 @@ pub(crate) struct Claim {
 pub(crate) type Claimed = Vec<(Claim, Vec<(OwnedFd, Parked)>)>;
 
 impl Resumption {
-    pub(crate) fn new(gateway: Gateway, has_sessions: bool) -> Arc<Resumption> {
+    /// The predecessor has already `lost` some connections.
+    pub(crate) fn new(gateway: Gateway, has_sessions: bool, lost: usize) -> Arc<Resumption> {
         Arc::new(Resumption {
             gateway,
             has_sessions,
             deadline: Instant::now() + RESUME_LIMIT,
-            lost: AtomicUsize::new(0),
+            lost: AtomicUsize::new(lost),
         })
     }
 
