@@ -98,6 +98,14 @@ impl<T: Numbered> IdSet<T> {
         self.ranges.iter().map(|(first, last)| (T::of(*first), T::of(*last)))
     }
 
+    /// The ranges that overlap or adjoin the given one, in order.
+    pub fn touching(&self, first: T, last: T) -> impl Iterator<Item = (T, T)> + '_ {
+        let (first, end) = (first.number(), last.number().saturating_add(1));
+        let before = self.ranges.range(..first).next_back().filter(|(_, to)| to.saturating_add(1) >= first);
+        let within = self.ranges.range(first..).take_while(move |(from, _)| **from <= end);
+        before.into_iter().chain(within).map(|(first, last)| (T::of(*first), T::of(*last)))
+    }
+
     /// The set with exactly these ranges; `None` if they contradict I1.
     pub fn from_ranges(ranges: impl IntoIterator<Item = (T, T)>) -> Option<IdSet<T>> {
         let mut set = IdSet::default();

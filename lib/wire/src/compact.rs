@@ -41,18 +41,22 @@ fn checksum(cluster: ClusterId, fields: &[u8], body: &[u8]) -> Crc {
     Crc::of(&cluster.0.to_le_bytes()).append(fields).append(body)
 }
 
-/// Appends header and body, and returns the payload that follows them.
+/// Appends header and body, and returns the payload that follows them. Appends nothing if the body needs a padded frame.
 #[inline(never)]
 pub(crate) fn put_head<'m>(
     message: &'m Message,
     cluster: ClusterId,
     channel: Channel,
     out: &mut BytesMut,
-) -> &'m Bytes {
+) -> Option<&'m Bytes> {
     let (kind, has_channel, start) = (Kind::of(message), channel != Channel::NONE, out.len());
     let fields_bytes = fields_bytes(kind, has_channel);
     out.put_bytes(0, fields_bytes + 1 + CRC_BYTES);
     let payload = body::put(message, out);
+    if out.len() - start > fields_bytes + 1 + CRC_BYTES + MAX_BODY_BYTES {
+        out.truncate(start);
+        return None;
+    }
     let (fields, rest) = out[start..].split_at_mut(fields_bytes);
     let (mut checks, body) = rest.split_at_mut(1 + CRC_BYTES);
     kind.assert_fits(body.len(), payload.len());
@@ -72,7 +76,7 @@ pub(crate) fn put_head<'m>(
     }
     checks.put_u8(parity(fields));
     checks.put_u32_le(checksum(cluster, fields, body).0);
-    payload
+    Some(payload)
 }
 
 /// A header whose fields are within their limits.

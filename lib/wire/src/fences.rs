@@ -36,13 +36,18 @@ impl Field for Floor {
     }
 }
 
+/// The gaps between 40,000 volumes and between 100,000 layers.
+const LEVEL_6_RANGES_MAX: usize = 140_002;
+
 impl Field for Fences {
     const MIN_BYTES: usize = 12;
 
     fn put(&self, out: &mut BytesMut) {
         let start = out.len();
         put_whole(self, out);
-        if out.len() - start > WITH_LINEAGES_BYTES_MAX {
+        // More ranges than a pool of level 6 can have prove that the receiver takes a large frame.
+        let ranges = (self.gone.ranges().len() + self.retired.ranges().len()).saturating_sub(LEVEL_6_RANGES_MAX);
+        if out.len() - start - ranges * 2 * size_of::<u64>() > WITH_LINEAGES_BYTES_MAX {
             out.truncate(start);
             put_whole(&self.clone().without_lineages(), out);
         }

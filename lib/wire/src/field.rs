@@ -13,6 +13,8 @@ use std::collections::BTreeMap;
 
 /// The maximum length of a list, whatever the size of its items.
 pub const MAX_LIST_ITEMS: u64 = 1 << 18;
+/// A set of ids may have a range for each layer of a pool. The length of the frame bounds it first.
+const MAX_SET_RANGES: u64 = 1 << 22;
 
 pub(crate) trait Field: Sized {
     /// The minimum encoded size, against which a list's count is checked.
@@ -59,9 +61,14 @@ impl<'a> Reader<'a> {
     /// Reads a list's count, and checks that the remaining bytes can hold that many items (F2).
     #[inline]
     fn count(&mut self, item_bytes_min: usize) -> Result<usize, FrameError> {
+        self.count_up_to(MAX_LIST_ITEMS, item_bytes_min)
+    }
+
+    #[inline]
+    fn count_up_to(&mut self, items_max: u64, item_bytes_min: usize) -> Result<usize, FrameError> {
         let items = u64::from(u32::get(self)?);
         let fits = (self.rest.len() / item_bytes_min.max(1)) as u64;
-        let most = fits.min(MAX_LIST_ITEMS);
+        let most = fits.min(items_max);
         if items > most {
             return Err(FrameError::List { kind: self.kind, items, most });
         }
@@ -239,12 +246,13 @@ impl<T: Field + Numbered> Field for IdSet<T> {
     const MIN_BYTES: usize = 4;
     #[inline]
     fn put(&self, out: &mut BytesMut) {
-        put_count(self.ranges().len(), out);
+        u32::try_from(self.ranges().len()).expect("a pool has at most 2,000,000 layers").put(out);
         self.ranges().for_each(|range| range.put(out));
     }
     #[inline]
     fn get(from: &mut Reader<'_>) -> Result<IdSet<T>, FrameError> {
-        let ranges: Vec<(T, T)> = Field::get(from)?;
+        let count = from.count_up_to(MAX_SET_RANGES, <(T, T)>::MIN_BYTES)?;
+        let ranges = (0..count).map(|_| Field::get(from)).collect::<Result<Vec<(T, T)>, _>>()?;
         IdSet::from_ranges(ranges).ok_or_else(|| from.contradiction("the ranges of a set overlap or touch"))
     }
 }

@@ -48,11 +48,13 @@ impl DataVersion {
 /// Every part of a frame is padded to a multiple of this many bytes.
 pub const FRAME_ALIGN: usize = 512;
 pub const HEADER_BYTES: usize = 64;
-/// The longest body; header and body together take at most 4 MiB.
+/// The longest body of most kinds; header and body together take at most 4 MiB.
 pub const MAX_BODY_BYTES: usize = (4 << 20) - HEADER_BYTES;
+/// The longest body of the kinds that carry all fences of a PG. Only pools of level 7 grow beyond [`MAX_BODY_BYTES`].
+const MAX_FENCES_BODY_BYTES: usize = (64 << 20) - HEADER_BYTES;
 /// The longest payload: a whole chunk.
 pub const MAX_PAYLOAD_BYTES: usize = CHUNK_BYTES as usize;
-/// The longest frame.
+/// The longest frame with a payload.
 pub const MAX_FRAME_BYTES: usize = HEADER_BYTES + MAX_BODY_BYTES + MAX_PAYLOAD_BYTES + MAX_BASE_BYTES;
 /// A write of nearly a whole chunk to a clone may also carry the parent's data for its first and last block.
 const MAX_BASE_BYTES: usize = 2 * BLOCK_BYTES as usize;
@@ -269,6 +271,14 @@ impl Kind {
         if channel == Channel::NONE { version } else { version.max(DataVersion::V7 as u16) }
     }
 
+    #[inline]
+    fn body_bytes_max(self) -> usize {
+        match self {
+            Kind::PromiseReply | Kind::BriefPromiseReply | Kind::Decide | Kind::JoinStart => MAX_FENCES_BODY_BYTES,
+            _ => MAX_BODY_BYTES,
+        }
+    }
+
     /// The longest payload of this kind.
     #[inline]
     pub(crate) fn payload_bytes_max(self) -> usize {
@@ -283,7 +293,7 @@ impl Kind {
 
     #[inline]
     pub(crate) fn assert_fits(self, body_bytes: usize, payload_bytes: usize) {
-        assert!(body_bytes <= MAX_BODY_BYTES, "a core made {self:?} of {body_bytes} bytes");
+        assert!(body_bytes <= self.body_bytes_max(), "a core made {self:?} of {body_bytes} bytes");
         assert!(
             payload_bytes <= self.payload_bytes_max(),
             "a core made {self:?} with {payload_bytes} bytes of payload"
@@ -351,7 +361,7 @@ impl Header {
             kind,
             cluster: ClusterId(u128::from_le_bytes(field(bytes, 8))),
             channel,
-            body_bytes: length(24, "body", MAX_BODY_BYTES)?,
+            body_bytes: length(24, "body", kind.body_bytes_max())?,
             payload_bytes: length(28, "payload", kind.payload_bytes_max())?,
             payload_crc: Crc(u32::from_le_bytes(field(bytes, 32))),
             crc: Crc(u32::from_le_bytes(field(bytes, CRC_AT))),
@@ -512,8 +522,11 @@ impl Encoder {
             self.heads.reserve(Self::BUFFER_BYTES);
         }
         let before = self.heads.len();
-        let (payload, tail) = if self.is_compact && !Kind::of(message).is_greeting() {
-            (compact::put_head(message, self.cluster, channel, &mut self.heads), &ZEROES[..0])
+        let (payload, tail) = if self.is_compact
+            && !Kind::of(message).is_greeting()
+            && let Some(payload) = compact::put_head(message, self.cluster, channel, &mut self.heads)
+        {
+            (payload, &ZEROES[..0])
         } else {
             let payload = put_head(message, self.cluster, channel, &mut self.heads);
             (payload, tail_of(payload))

@@ -134,3 +134,12 @@ fn a_flipped_bit_in_the_header_body_or_fetched_block_is_caught() {
         assert!(decode(&frame).is_err(), "bit {bit}");
     }
 }
+
+#[test]
+fn fences_beyond_4_mib_take_a_padded_frame_on_any_link() {
+    let Message::Decide(mut decide) = message(Kind::Decide, &mut Rng::new(1)) else { panic!("not a Decide") };
+    let ranges = (0..500_000).map(|n| (ashlar_types::LayerId(2 * n), ashlar_types::LayerId(2 * n)));
+    decide.fences.retired = ashlar_types::IdSet::from_ranges(ranges).expect("they are apart");
+    let sent = [read_reply(1), Message::Decide(decide), read_reply(1)];
+    assert!(decode(&sent.iter().flat_map(compact).collect::<Vec<_>>()) == Ok(sent.to_vec()));
+}

@@ -278,10 +278,18 @@ impl Pg {
         let is_enough = self.config.in_sync.len() >= usize::from(self.config.min_size)
             || is_stranded
             || P::has(Bug::MinSizeAtAdmissionOnly);
-        if !is_enough && let Some(mine) = reports.get_mut(&me) {
-            // A6. The view that has this epoch has every barrier that an earlier primary knew, unless it is passed.
-            let pending = env.view.barriers.iter().filter(|barrier| barrier.pgs.contains(&self.id));
-            pending.for_each(|barrier| mine.fences.retired.extend(&barrier.retire));
+        let merged = env.store.prepared(self.id).filter_map(|prepared| prepared.write.merged_chunk());
+        let listed = reports.values().flat_map(|report| &report.chunks).map(|copy| copy.chunk);
+        let is_retired = |layer: &_| env.store.pg(self.id).is_some_and(|state| state.fences.retired.contains(*layer));
+        let retired: Vec<_> = listed.chain(merged).map(|chunk| chunk.layer).filter(is_retired).collect();
+        if let Some(mine) = reports.get_mut(&me) {
+            // Reports leave out the ranges on which the members agree, but the decisions depend on these layers.
+            retired.into_iter().for_each(|layer| mine.fences.retired.insert(layer, layer));
+            if !is_enough {
+                // A6. This epoch's view has every barrier that an earlier primary knew, unless it is passed.
+                let pending = env.view.barriers.iter().filter(|barrier| barrier.pgs.contains(&self.id));
+                pending.for_each(|barrier| mine.fences.retired.extend(&barrier.retire));
+            }
         }
         let own_committed = |chunk| env.store.versions(self.id, chunk).committed;
         let verdict = reconcile(me, &reports, is_enough, in_sync_min.min(reports.len()), own_committed);

@@ -472,7 +472,8 @@ fn send_floors<P: Policy>(
         }
         JoinMeta { fences, rolled_back: state.rolled_back.iter().copied().collect() }
     });
-    env.next_join_at = env.now + Duration::from_millis((meta.fences.floors.len() / FLOORS_PER_MILLISECOND) as u64);
+    let entries = meta.fences.floors.len() + meta.fences.gone.ranges().len() + meta.fences.retired.ranges().len();
+    env.next_join_at = env.now + Duration::from_millis((entries / FLOORS_PER_MILLISECOND) as u64);
     env.send(pg, member, Message::JoinStart(JoinStart { pg, epoch, join, after: None, meta: Some(meta) }));
     next.map_or(Stage::Listing { theirs: BTreeMap::new() }, |next| Stage::Fencing { next })
 }

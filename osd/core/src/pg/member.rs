@@ -272,7 +272,7 @@ impl Pg {
     }
 
     /// Reports this member's undecided and recent writes, and the chunks in `also`, which the primary has requested.
-    /// Only the floors of `buckets` are included.
+    /// Only the floors and ranges of `buckets` are included.
     pub(super) fn report<P: Policy>(&self, also: &[ChunkId], buckets: &[u8], env: &Env<P>) -> Report {
         let mut chunks: BTreeMap<ChunkId, ReportedChunk> = BTreeMap::new();
         let committed = |chunk| env.store.versions(self.id, chunk).committed;

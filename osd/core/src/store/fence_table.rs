@@ -1,5 +1,5 @@
 //! The fence table: each PG's fences and sessions, which grow with the number of volumes. A checkpoint writes only those
-//! that have changed, and a refresh (table.rs). Its keys are the PG, the kind of record, and a volume or session id.
+//! that have changed, and a refresh (table.rs). Its keys are the PG, the kind of record, and a layer, volume or session id.
 
 use super::api::PgState;
 use super::state::{PgMem, State};
@@ -8,7 +8,7 @@ use crate::format::FormatError;
 use crate::format::checkpoint::PgChanges;
 use crate::format::table::{Cursor, Table};
 use ashlar_types::view::Fences;
-use ashlar_types::{FlatMap, PgId, PoolId, SessionId, VolumeId};
+use ashlar_types::{FlatMap, LayerId, PgId, PoolId, SessionId, VolumeId};
 use std::collections::BTreeMap;
 use std::ops::Bound::Included;
 
@@ -19,6 +19,8 @@ const SESSIONS: u64 = 2;
 const ITEMS_PER_RECORD: usize = 64;
 /// About the size of a floor or a session.
 const ITEM_BYTES: usize = 48;
+const RANGES_PER_ITEM: usize = 3;
+const RANGES_PER_RECORD: usize = RANGES_PER_ITEM * ITEMS_PER_RECORD;
 
 /// What has changed in a PG since the last checkpoint began.
 #[derive(Debug, Default)]
@@ -51,6 +53,7 @@ pub(super) fn next_segment(state: &mut State, table: &Table, reserve: u64) -> Op
     for (pg, mem) in state.pgs.iter_mut() {
         let Unsaved { fences, sessions, .. } = std::mem::take(&mut mem.unsaved);
         items += 1 + mem.state.fences.floors.len() + mem.state.sessions.len();
+        items += mem.state.fences.retired.ranges().len() / RANGES_PER_ITEM;
         if !state.is_format_2 || (fences.is_empty() && sessions.is_empty()) {
             continue;
         }
@@ -86,8 +89,13 @@ fn refresh_next(state: &State, at: Cursor, out: &mut Vec<u8>) -> Cursor {
     let mut part = PgState::default();
     let key = match kind {
         RANGES => {
-            (part.fences.gone, part.fences.retired) = (state.fences.gone.clone(), state.fences.retired.clone());
-            [pg_key, FLOORS, 0]
+            if id == 0 {
+                part.fences.gone = state.fences.gone.clone();
+            }
+            // The range that began at the cursor may have been joined to an earlier one since.
+            let mut ranges = state.fences.retired.touching(LayerId(id), LayerId(u64::MAX));
+            ranges.by_ref().take(RANGES_PER_RECORD).for_each(|(first, last)| part.fences.retired.insert(first, last));
+            ranges.next().map_or([pg_key, FLOORS, 0], |(next, _)| [pg_key, RANGES, next.0])
         }
         FLOORS => copy_from(&state.fences.floors, VolumeId(id), &mut part.fences.floors)
             .map_or([pg_key, SESSIONS, 0], |next| [pg_key, FLOORS, next.0]),

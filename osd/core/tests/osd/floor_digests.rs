@@ -4,7 +4,7 @@ use crate::support::MIB;
 use crate::support::node::{Node, PG};
 use ashlar_osd_core::Event;
 use ashlar_types::view::{Fences, Floor};
-use ashlar_types::{Epoch, Level, OsdId, StackRevision, VolumeId};
+use ashlar_types::{Epoch, IdSet, LayerId, Level, OsdId, StackRevision, VolumeId};
 use ashlar_wire::{
     BriefPromise, BriefPromiseReply, JoinStart, Message, Outcome, Promise, PromiseReply, RaiseFloor, Report,
 };
@@ -52,6 +52,29 @@ fn a_member_reports_the_floors_of_the_buckets_that_differ() {
     let BriefPromiseReply { reply, differing } = node.brief_replies.pop().expect("it has answered");
     assert_eq!(differing, [5, 6]);
     assert_eq!(reply.report.expect("it has promised").fences, floors([5, 6, 261, 262, 517, 518, 773, 774], 2));
+}
+
+#[test]
+fn a_member_reports_only_the_ranges_that_differ() {
+    let (mut node, conn) = member(Level::SIX);
+    let mut retire = |ranges: &[(u64, u64)]| {
+        let retired = IdSet::from_ranges(ranges.iter().map(|(first, last)| (LayerId(*first), LayerId(*last))));
+        let fences = Fences { retired: retired.expect("they are apart"), ..Fences::default() };
+        let raise = RaiseFloor { pg: PG, epoch: Epoch(1), barrier: 2, fences };
+        node.step(Event::Received(conn, Message::RaiseFloor(raise)));
+        node.settle();
+        node.osd.store().floor_digests(PG)
+    };
+    let digests = retire(&[(10, 11), (20, 21), (30, 31)]);
+    retire(&[(22, 29)]);
+    let mut config = None;
+    node.change_view(|view| config = view.pgs.get(&PG).cloned());
+    let promise = Promise { config: config.expect("it is a member"), undecided: vec![] };
+    node.step(Event::Received(conn, Message::BriefPromise(BriefPromise { promise, digests })));
+    node.pass(10);
+    let BriefPromiseReply { reply, differing } = node.brief_replies.pop().expect("it has answered");
+    assert_eq!(differing, [20, 30]);
+    assert_eq!(reply.report.expect("it has promised").fences.retired, IdSet::range(LayerId(20), LayerId(31)));
 }
 
 #[test]

@@ -147,3 +147,25 @@ fn a_checkpoint_writes_the_fences_that_changed_and_the_table_stays_near_their_si
     let volume = volume.crashed();
     assert!(pgs.iter().map(|pg| volume.rig.store.pg(*pg).cloned()).eq(expected));
 }
+
+#[test]
+fn retired_ranges_are_refreshed_in_parts_and_survive_being_joined() {
+    let config = config(1 << 30, 16 * MIB, true);
+    let mut volume: Volume = Volume::on(formatted(&config), config);
+    let retire = |ids: &mut dyn Iterator<Item = u64>| {
+        let ranges = ids.map(|id| (ashlar_types::LayerId(1000 + id), ashlar_types::LayerId(1000 + id)));
+        let retired = ashlar_types::IdSet::from_ranges(ranges).expect("they are apart");
+        StoreOp::RaiseFloor { pg: PG, fences: Fences { retired, ..Fences::default() } }
+    };
+    volume.rig.submit(retire(&mut (0..200_000).step_by(2)));
+    volume.write_sparsely(1, 1);
+    for round in 0..120 {
+        let before = volume.stats().device_bytes_written;
+        volume.rig.submit(retire(&mut (2 * round + 1..200_000).step_by(384)));
+        volume.write_sparsely(1, 1);
+        let written = volume.stats().device_bytes_written - before;
+        assert!(written < 400 << 10, "round {round} wrote {written} bytes");
+    }
+    let expected = volume.rig.store.pg(PG).cloned();
+    assert!(volume.crashed().rig.store.pg(PG).cloned() == expected);
+}
