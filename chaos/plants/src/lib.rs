@@ -57,6 +57,7 @@ plants! {
         MinSizeAtAdmissionOnly, "min-size-at-admission-only";
         BootIdIgnored, "boot-id-ignored";
         FloorSkipped, "floor-skipped";
+        BarriersPassTogether, "barriers-pass-together";
         StaleStackRead, "stale-stack-read";
         StackOfferedEarly, "stack-offered-early";
         ForgottenBase, "forgotten-base";

@@ -159,7 +159,7 @@ pub enum VolumeCommand {
 }
 
 /// More than a pool has volumes.
-const CLONES_MAX: u64 = 40_000;
+const CLONES_MAX: u64 = 100_000;
 /// Of the numbers in names.
 const NUMBER_MAX: u64 = 1_000_000_000;
 

@@ -21,8 +21,10 @@ impl Level {
     pub const FIVE: Level = Level(5);
     /// Disk format 2 on the disks of OSDs. The metadata has the versions of level 5, with more fields.
     pub const SIX: Level = Level(6);
+    /// Barriers share reports and log entries, a small volume involves only its own PGs, and pools are larger.
+    pub const SEVEN: Level = Level(7);
     /// The highest that this program supports; new clusters begin there.
-    pub const NEWEST: Level = Level::SIX;
+    pub const NEWEST: Level = Level::SEVEN;
 }
 
 impl fmt::Display for Level {

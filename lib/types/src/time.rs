@@ -41,6 +41,13 @@ impl Tick {
     }
 }
 
+impl Add for Duration {
+    type Output = Duration;
+    fn add(self, other: Duration) -> Duration {
+        Duration(self.0.saturating_add(other.0))
+    }
+}
+
 impl Add<Duration> for Tick {
     type Output = Tick;
     #[inline]

@@ -348,6 +348,8 @@ struct World {
     work: Vec<AttachGrant>,
     /// Of each group that was ever taken: the snapshots, and the first stacks in which they are frozen.
     cuts: Vec<Vec<(VolumeId, SnapshotId, StackRevision)>>,
+    /// The stack of each volume's last barrier that has passed.
+    settled: BTreeMap<VolumeId, StackRevision>,
     /// The layers into which attachments of non-persistent volumes could write.
     fresh: BTreeMap<LayerId, AttachmentId>,
 }
@@ -356,6 +358,9 @@ impl World {
     fn before(&mut self, command: &Command, view: &ClusterView) {
         let Command::Request(ControlRequest::BarrierPassed { barrier, pgs }) = command else { return };
         for barrier in view.barriers.iter().filter(|b| b.id == *barrier) {
+            if *pgs == barrier.pgs {
+                self.settled.insert(barrier.volume, barrier.floor.stack_revision);
+            }
             for pg in pgs {
                 self.floors.entry((*pg, barrier.volume)).or_default().raise(&barrier.floor);
                 self.retired.entry(pg.pool).or_default().extend(&barrier.retire);
@@ -374,15 +379,17 @@ impl World {
         let ControlReply::Snapshots(snapshots) = ask(state, ControlRequest::SnapshotList { volume: None }) else {
             panic!("a list");
         };
-        let pools: BTreeMap<VolumeId, PoolId> = volumes(state).into_iter().map(|v| (v.id, v.pool)).collect();
+        let volumes: BTreeMap<VolumeId, VolumeInfo> = volumes(state).into_iter().map(|v| (v.id, v)).collect();
         let is_there = |id: &SnapshotId| snapshots.iter().any(|s| s.id == *id);
         let is_of_it = |cut: &&Vec<(VolumeId, SnapshotId, StackRevision)>| {
             cut.iter().any(|(volume, id, _)| *volume == grant.volume && is_there(id))
         };
-        for (volume, _, revision) in self.cuts.iter().filter(is_of_it).flatten().filter(|(_, id, _)| is_there(id)) {
+        for (volume, id, revision) in self.cuts.iter().filter(is_of_it).flatten().filter(|(_, id, _)| is_there(id)) {
             // A volume that has migrated has left its pool behind a later barrier.
-            for pg in view.pgs.keys().filter(|pg| Some(&pg.pool) == pools.get(volume)) {
-                let floor = self.floors.get(&(*pg, *volume));
+            let Some(info) = volumes.get(volume) else { continue };
+            let size = snapshots.iter().find(|s| s.id == *id).expect("it is there").size;
+            for pg in pgs_of(view, info.pool, info.placement_key, size) {
+                let floor = self.floors.get(&(pg, *volume));
                 let passed = floor.is_some_and(|floor| floor.stack_revision >= *revision);
                 assert!(passed, "U2: {pg} takes what is written to {volume} by its old stack beside {grant:?}");
             }
@@ -413,12 +420,17 @@ impl World {
             assert!(floor.stack_revision <= grant.stack_revision, "{pg} serves the stack that was given");
             assert!(!floor.fences(grant.attachment, grant.generation), "{pg} serves who was given the volume");
         }
+        let settled = self.settled.get(&grant.volume).copied().filter(|stack| *stack > StackRevision::FIRST);
+        for pg in pgs_of(view, grant.pool, grant.placement_key, grant.size) {
+            let stack = self.floors[&(pg, grant.volume)].stack_revision;
+            assert!(settled.is_none_or(|settled| stack >= settled), "N2: {pg} serves an old stack beside {grant:?}");
+        }
         let is_older = |g: &&AttachGrant| {
             g.volume == grant.volume && g.name.snapshot == grant.name.snapshot && g.session != grant.session
         };
         for older in self.grants.iter().filter(is_older) {
-            for pg in &pgs {
-                let floor = self.floors.entry((**pg, grant.volume)).or_default();
+            for pg in pgs_of(view, older.pool, older.placement_key, older.size) {
+                let floor = self.floors.entry((pg, grant.volume)).or_default();
                 let fenced = floor.fences(older.attachment, older.generation);
                 assert!(fenced || shared, "{pg} still serves {older:?} beside {grant:?}");
             }
@@ -441,7 +453,8 @@ impl World {
             let floor = self.floors.entry((*pg, grant.volume)).or_default();
             assert!(!floor.fences(grant.attachment, grant.generation), "{pg} serves who works");
             assert!(floor.stack_revision <= grant.stack_revision, "{pg} serves the stack that was given");
-            for older in self.work.iter().filter(is_older) {
+            let reaches = |older: &&AttachGrant| pgs_of(view, older.pool, older.placement_key, older.size).contains(pg);
+            for older in self.work.iter().filter(is_older).filter(reaches) {
                 assert!(floor.fences(older.attachment, older.generation), "Z2: {pg} serves {older:?} beside {grant:?}");
             }
         }
@@ -450,6 +463,12 @@ impl World {
             self.work.push(grant);
         }
     }
+}
+
+/// The PGs to which the holder of a volume of this size can send requests.
+fn pgs_of(view: &ClusterView, pool: PoolId, placement_key: u64, size: u64) -> Vec<PgId> {
+    let chunks = 0..size.div_ceil(ashlar_types::CHUNK_BYTES.into()) as u32;
+    chunks.filter_map(|chunk| view.pg_of(pool, placement_key, ashlar_types::ChunkIndex(chunk))).collect()
 }
 
 fn ask(state: &ClusterState, request: ControlRequest) -> ControlReply {

@@ -6,6 +6,7 @@ use crate::lease::Grants;
 use crate::net::Net;
 use crate::osd::OsdConfig;
 use crate::pace::{Need, Pace};
+use crate::passes::Passes;
 use crate::peers::Peers;
 use crate::perf::Perf;
 use crate::pg::{MergeWindow, Pending, RelayedWaits, UnsentCommits};
@@ -82,13 +83,10 @@ pub(crate) struct Env<P: Policy> {
     last_control: u64,
     requested: BTreeMap<PgId, RequestedChanges>,
     timers: BTreeSet<(Tick, PgId)>,
-    /// The PGs that have passed each barrier, to be reported in the next poll.
-    passed: BTreeMap<u64, BTreeSet<PgId>>,
+    pub passes: Passes,
     pub relayed_waits: RelayedWaits,
     pub renewals: Renewals,
     pub unsent_commits: UnsentCommits,
-    /// The PGs that have finished each merge, to be reported in the next poll.
-    merged: BTreeMap<u64, BTreeSet<PgId>>,
     merges: usize,
     merge_waiters: BTreeSet<PgId>,
     pub merge_window: MergeWindow,
@@ -182,11 +180,10 @@ impl<P: Policy> Env<P> {
             next_join_at: Tick(0),
             requested: BTreeMap::new(),
             timers: BTreeSet::new(),
-            passed: BTreeMap::new(),
+            passes: Passes::default(),
             relayed_waits: RelayedWaits::default(),
             renewals: Renewals::default(),
             unsent_commits: UnsentCommits::default(),
-            merged: BTreeMap::new(),
             merges: 0,
             merge_waiters: BTreeSet::new(),
             merge_window: MergeWindow::default(),
@@ -429,26 +426,6 @@ impl<P: Policy> Env<P> {
             let request = LeaseRequest { asked_at, pgs };
             self.net.send(member, Message::LeaseRequest(request), self.now, &mut self.actions);
         }
-    }
-
-    pub(crate) fn barrier_passed(&mut self, barrier: u64, pg: PgId) {
-        self.passed.entry(barrier).or_default().insert(pg);
-    }
-
-    pub(crate) fn report_barriers_and_merges(&mut self) {
-        if self.passed.is_empty() && self.merged.is_empty() {
-            return;
-        }
-        for (barrier, pgs) in std::mem::take(&mut self.passed) {
-            self.control(ControlRequest::BarrierPassed { barrier, pgs: pgs.into_iter().collect() });
-        }
-        for (merge, pgs) in std::mem::take(&mut self.merged) {
-            self.control(ControlRequest::MergeDone { merge, pgs: pgs.into_iter().collect() });
-        }
-    }
-
-    pub(crate) fn merged(&mut self, merge: u64, pg: PgId) {
-        self.merged.entry(merge).or_default().insert(pg);
     }
 
     /// Takes a slot for one batch of merges. If none is free, the PG is woken when a batch ends.

@@ -15,6 +15,7 @@ mod leaving;
 mod net;
 mod osd;
 mod pace;
+mod passes;
 mod peers;
 mod perf;
 mod pg;

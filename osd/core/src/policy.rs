@@ -29,6 +29,8 @@ pub enum Bug {
     BootIdIgnored,
     /// Fencing: barriers are reported as passed without a floor.
     FloorSkipped,
+    /// R24: a PG that has passed one barrier of a view is reported for all of them.
+    BarriersPassTogether,
     /// A wipe is told as done at once, of which nothing was done.
     WipeToldEarly,
     /// F1: what a checkpoint finds to be replaced is not wiped.

@@ -2,10 +2,14 @@
 
 use super::{Gateway, OpenVolume};
 use crate::shell::cluster::wrong_answer;
+use crate::shell::keys::Granted;
 use crate::shell::observer::DiskState;
 use ashlar_types::control::{AttachmentInfo, ControlError, ControlReply, ControlRequest, SnapshotState};
 use ashlar_types::{DiskName, LayerId, Name, SessionId, VolumeId};
 use ashlar_wire_control::ControlClientError;
+use std::time::{Duration, Instant};
+
+const FENCING_PAUSE: Duration = Duration::from_millis(20);
 
 impl Gateway {
     /// Of a volume that is attached here, or has a snapshot that is. What is open is known without the metadata service.
@@ -53,11 +57,18 @@ impl Gateway {
     pub async fn extend(&self, open: &OpenVolume, size: u64) -> Result<(), ControlClientError> {
         let asked = open.volume.size_mark();
         let request = ControlRequest::VolumeExtend { name: open.name().volume.clone(), size };
-        let ControlReply::Volume(volume) = self.cluster().control().request(request).await? else {
-            return Err(wrong_answer("a volume"));
-        };
-        open.volume.resize(volume.size, asked);
-        Ok(())
+        self.cluster().control().request(request).await?;
+        // R25: only a grant proves that the PGs of the new part refuse this volume's older stacks.
+        let (deadline, name) = (Instant::now() + self.inner.options.open_patience, open.name());
+        loop {
+            let request = ControlRequest::SessionGrant { name: name.clone(), session: open.session() };
+            match Granted::request(self.cluster(), request).await {
+                Err(ControlClientError::Refused(ControlError::Fencing { .. })) if Instant::now() < deadline => {
+                    tokio::time::sleep(FENCING_PAUSE).await;
+                }
+                granted => return granted.map(|granted| open.volume.resize(granted.grant.size, asked)),
+            }
+        }
     }
 }
 

@@ -729,6 +729,16 @@ pub enum ControlRequest {
         volumes: Vec<VolumeId>,
         taken_at: u64,
     },
+    /// Takes a separate snapshot of each of up to 256 volumes, like a `ScheduledCreate` for each. It leaves out the
+    /// volumes for which that would be refused, so the caller asks for those alone to learn the cause.
+    ScheduledCreateEach {
+        run: super::RunId,
+        name: Name,
+        volumes: Vec<VolumeId>,
+        taken_at: u64,
+    },
+    /// From level 7, replaces `BarrierPassed` and `MergeDone`.
+    Passed(Box<super::PassReport>),
     /// Deletes those of the snapshots that still belong to the schedule and are not in use.
     ScheduledExpire {
         schedule: super::ScheduleId,
@@ -855,6 +865,7 @@ impl ControlRequest {
             // Soon out of date; the sender repeats what still holds.
             R::ActivityReport(_) | R::OsdReport(_) | R::PathReport(_) => leader(6, ByRule),
             R::ActivityStatus => leader(6, Monitor).repeatable(),
+            R::Passed(_) => logged(7, ByRule).repeatable(),
             R::PeersFailing { .. } => leader(2, ByRule),
             R::PerfStatus => leader(1, Monitor).repeatable(),
             R::PgChange { .. } => logged(1, ByRule).repeatable(),
@@ -884,6 +895,7 @@ impl ControlRequest {
             R::RecoveryStatus => read(2, Monitor),
             R::RegisterGateway { .. } => logged(1, ByRule).repeatable(),
             R::ScheduledCreate { .. } => logged(5, Volumes).with_records(),
+            R::ScheduledCreateEach { .. } => logged(7, Volumes).repeatable().with_records(),
             R::ScheduledExpire { .. } => logged(5, Volumes).repeatable().with_records(),
             R::ScheduledList { .. } => read(5, Volumes),
             R::ScrubCancel { .. } => logged(1, Admin).repeatable().with_records(),

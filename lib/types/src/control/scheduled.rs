@@ -5,6 +5,9 @@ use crate::{LayerId, Name, SnapshotId, VolumeId};
 use serde::{Deserialize, Serialize};
 use std::fmt;
 
+/// The most volumes in one `ScheduledCreateEach`, which bounds the work of a log entry.
+pub const SCHEDULED_VOLUMES_MAX: usize = 256;
+
 /// Random, so that a new schedule never owns the snapshots of a deleted one with the same name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(transparent)]

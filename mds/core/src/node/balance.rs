@@ -64,7 +64,10 @@ impl MetadataNode {
         let mut commands = self.give_up_silent(now);
         let state = &self.state;
         let is_settled = self.balance.is_settled(state.layout_modified(), now, self.config.balance_after);
-        if self.balance.is_due(state.view_revision(), now) {
+        // Barriers change the view all the time, which must not keep the planner of a large cluster busy.
+        let revision =
+            if state.pg_total() <= EAGER_PGS_MAX { state.view_revision() } else { state.placement_modified() };
+        if self.balance.is_due(revision, now) {
             let is_full = |usage: &ashlar_types::control::OsdUsage| {
                 usage.free.saturating_sub(usage.unfilled) < usage.total / FULL_PARTS
             };

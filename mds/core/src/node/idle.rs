@@ -3,7 +3,7 @@
 
 use super::MetadataNode;
 use crate::state::{ClusterState, UnsentLayers};
-use ashlar_types::control::{IdleProbe, IdleReport, ProbeStamp};
+use ashlar_types::control::{IdleProbe, IdleReport, ProbeStamp, control_delay};
 use ashlar_types::mirror::{MirrorId, MirrorList};
 use ashlar_types::{Duration, LayerId, OsdId, PoolId, Tick};
 use std::collections::{BTreeMap, BTreeSet};
@@ -128,6 +128,7 @@ impl IdleMirrors {
         }
         let oldest = reports.values().map(|report| report.stamp).min_by_key(|stamp| (stamp.sent_at, stamp.version))?;
         let unchecked = reports.values().flat_map(|report| &report.unchecked).copied().collect();
-        (now - oldest.sent_at <= EVIDENCE_AGE_MAX).then_some(Evidence { oldest, unchecked })
+        let delay = control_delay(state.osd_count());
+        (now - oldest.sent_at <= EVIDENCE_AGE_MAX + delay + delay).then_some(Evidence { oldest, unchecked })
     }
 }

@@ -11,7 +11,7 @@ mod summary;
 
 use super::MetadataNode;
 use crate::state::{Command, check_hardware, check_text};
-use ashlar_types::control::{CacheReport, ControlError, ControlReply, Fragmentation, OsdReport};
+use ashlar_types::control::{CacheReport, ControlError, ControlReply, Fragmentation, OsdReport, control_delay};
 use ashlar_types::monitoring::{
     ActivityReport, CERTIFICATES_MAX, DaemonId, DaemonKind, DaemonReport, DaemonStatus, MediaErrors, MonitorStatus,
     PathReport,
@@ -20,6 +20,7 @@ use ashlar_types::{Duration, Level, MdsId, OsdId, Tick};
 use std::collections::{BTreeMap, VecDeque};
 
 const API_INSTANCES_MAX: usize = 1024;
+const REPORT_PERIOD: Duration = Duration::from_millis(1000);
 /// Load and clock offsets of older reports are not shown.
 const REPORT_AGE_MAX: Duration = Duration::from_millis(3000);
 /// A daemon has missed a report after this time.
@@ -49,6 +50,8 @@ struct Heard {
     at: Tick,
     /// By the clock that also runs during a pause.
     received: Tick,
+    /// How much longer than usual the daemon was asked to wait before its next report.
+    extension: Duration,
     /// Newest first.
     clock_offsets: VecDeque<i64>,
     /// When the reported media errors last rose, in seconds since 1970.
@@ -69,14 +72,28 @@ impl Monitor {
 }
 
 impl Heard {
+    /// The age of the report, as if the daemon reported at the usual period.
+    fn age(&self, ran: Tick) -> Duration {
+        ran - (self.at + self.extension)
+    }
+
     /// A delay only makes the sender's clock look late, so the largest offset is the most accurate.
     fn clock_offset(&self, ran: Tick) -> Option<i64> {
-        let is_known = self.clock_offsets.len() >= CLOCK_SAMPLES_MIN && ran - self.at <= REPORT_AGE_MAX;
+        let is_known = self.clock_offsets.len() >= CLOCK_SAMPLES_MIN && self.age(ran) <= REPORT_AGE_MAX;
         self.clock_offsets.iter().copied().max().filter(|_| is_known)
     }
 }
 
 impl MetadataNode {
+    /// The time between an OSD's reports. It grows with the cluster, so that the leader gets about 300 a second.
+    pub fn osd_report_period(&self) -> Duration {
+        REPORT_PERIOD + self.osd_report_extension()
+    }
+
+    fn osd_report_extension(&self) -> Duration {
+        Duration(3 * control_delay(self.state.osd_count()).0)
+    }
+
     pub(super) fn on_daemon_report(
         &mut self,
         now: Tick,
@@ -102,7 +119,7 @@ impl MetadataNode {
                 media_changed = last.media_changed;
             }
             // A leader that was paused receives a burst of old reports.
-            if now - last.received <= REPORT_AGE_MAX {
+            if now - last.received <= REPORT_AGE_MAX + last.extension {
                 clock_offsets = last.clock_offsets;
             }
             if now - last.received < CLOCK_SAMPLE_GAP_MIN {
@@ -113,7 +130,9 @@ impl MetadataNode {
         let signed = |ms: u64| i64::try_from(ms).unwrap_or(i64::MAX);
         clock_offsets.push_front(signed(report.unix_ms) - signed(unix_ms));
         let begins_to_stop = report.is_stopping && !was_stopping;
-        let heard = Heard { report, at: self.detector.ran(), received: now, clock_offsets, media_changed, crashes };
+        let extension = if report.id.kind == DaemonKind::Osd { self.osd_report_extension() } else { Duration::ZERO };
+        let at = self.detector.ran();
+        let heard = Heard { report, at, received: now, extension, clock_offsets, media_changed, crashes };
         self.monitor.heard.insert(heard.report.id.clone(), heard);
         // A last report is not repeated, and the leader's own host may be shutting down, or about to crash again.
         if begins_to_stop || has_crashed {
@@ -192,7 +211,7 @@ impl MetadataNode {
             let heard = self.monitor.heard.get(&id);
             DaemonStatus {
                 since: stored.daemons.get(&id).filter(|old| old.state == record.state).map(|_| record.since),
-                silent_ms: heard.map(|heard| millis(ran - heard.at)),
+                silent_ms: heard.map(|heard| millis(heard.age(ran))),
                 clock_offset_ms: heard.and_then(|heard| heard.clock_offset(ran)),
                 id,
                 info: record.info,

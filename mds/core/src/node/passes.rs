@@ -5,10 +5,10 @@
 //! them while the view still waits for its PGs.
 
 use super::MetadataNode;
-use crate::state::Command;
-use ashlar_types::control::{ControlError, ControlReply, ControlRequest};
-use ashlar_types::{Duration, PgId, Tick};
-use std::collections::{BTreeMap, BTreeSet};
+use crate::state::{ClusterState, Command};
+use ashlar_types::control::{ControlError, ControlReply, ControlRequest, Pass, PassReport, control_delay};
+use ashlar_types::{Duration, Level, PgId, Tick};
+use std::collections::{BTreeMap, VecDeque};
 
 /// Without a new PG for this long, some OSD is late. The others' reports are then committed, so that they outlive this
 /// leader and `status` names only the late one.
@@ -17,6 +17,14 @@ const BARRIER_QUIET: Duration = Duration::from_millis(200);
 const MERGE_QUIET: Duration = Duration::from_millis(1000);
 /// Steady progress is committed this often.
 const HELD_MAX: Duration = Duration::from_millis(5000);
+/// A large cluster adds this many control delays. Scattered PGs make every view large, which slows the remaining OSDs.
+const HELD_DELAYS: u64 = 50;
+/// Bounds the PGs that one log entry names, and with them the time that it takes to apply.
+const PGS_PER_ENTRY_MAX: usize = 1 << 16;
+/// While this many recent barriers are pending, requests that would start more are asked to wait.
+const YOUNG_BARRIERS_MAX: usize = 512;
+/// An older barrier waits for a PG that is down, and must not hold up the volumes of other PGs.
+const YOUNG_FOR: Duration = Duration::from_millis(10_000);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Subject {
@@ -24,65 +32,166 @@ pub(super) enum Subject {
     Merge(u64),
 }
 
-/// It holds only PGs that the state waits for, so it is no larger than the state.
 #[derive(Default)]
-pub(super) struct Passes(BTreeMap<Subject, Reports>);
+pub(super) struct Passes {
+    /// It holds only PGs that the state waits for, so it is no larger than the state.
+    reports: BTreeMap<Subject, Reports>,
+    /// The id of the next barrier at each recent tick at which it had changed.
+    started: VecDeque<(Tick, u64)>,
+    /// The barriers below this id are old.
+    first_young: u64,
+}
 
 struct Reports {
-    pgs: BTreeSet<PgId>,
+    /// A bit for each PG index.
+    passed: Vec<u64>,
+    count: usize,
     first_at: Tick,
     last_at: Tick,
     /// Whether they are on their way into the log. Repetitions must not be proposed again meanwhile.
     is_proposed: bool,
 }
 
+impl Reports {
+    fn has(&self, pg: &PgId) -> bool {
+        self.passed.get(pg.index as usize / 64).is_some_and(|word| word >> (pg.index % 64) & 1 == 1)
+    }
+
+    /// Returns whether the PG is new.
+    fn add(&mut self, pg: &PgId) -> bool {
+        if self.has(pg) {
+            return false;
+        }
+        let word = pg.index as usize / 64;
+        self.passed.resize(self.passed.len().max(word + 1), 0);
+        self.passed[word] |= 1 << (pg.index % 64);
+        self.count += 1;
+        true
+    }
+}
+
 impl MetadataNode {
     pub(super) fn on_passed(&mut self, subject: Subject, pgs: &[PgId]) -> Result<ControlReply, ControlError> {
-        let awaited = match subject {
-            Subject::Barrier(id) => self.state.barrier_waits_for(id),
+        if let Subject::Merge(_) = subject {
             // R18
-            Subject::Merge(id) => self.check_current().map(|()| self.state.merge_waits_for(id))?,
-        };
-        let (awaited, now) = (awaited.unwrap_or_default(), self.detector.ran());
-        let mut has_news = false;
-        // The awaited PGs are sorted.
-        for pg in pgs.iter().filter(|pg| awaited.binary_search(pg).is_ok()) {
-            let empty = || Reports { pgs: BTreeSet::new(), first_at: now, last_at: now, is_proposed: false };
-            let reports = self.passes.0.entry(subject).or_insert_with(empty);
-            if reports.pgs.insert(*pg) {
-                (reports.last_at, reports.is_proposed, has_news) = (now, false, true);
-            }
+            self.check_current()?;
         }
-        let has_all =
-            |reports: &Reports| reports.pgs.len() >= awaited.len() && awaited.iter().all(|pg| reports.pgs.contains(pg));
-        if has_news && has_all(&self.passes.0[&subject]) {
-            self.propose_passed(subject);
+        if self.collect(subject, pgs) {
+            self.propose_passed(&[subject]);
         }
         Ok(ControlReply::Done { revision: self.state.view_revision() })
+    }
+
+    /// R24: all that a report completes goes into one log entry.
+    pub(super) fn on_pass_report(&mut self, report: &PassReport) -> Result<ControlReply, ControlError> {
+        // R18
+        let current = if report.merges.is_empty() { Ok(()) } else { self.check_current() };
+        let merges = report.merges.iter().filter(|_| current.is_ok()).map(|pass| (pass, true));
+        let mut complete = Vec::new();
+        for (pass, is_merge) in report.barriers.iter().map(|pass| (pass, false)).chain(merges) {
+            let pgs = pass.pgs();
+            let subjects = pass.ids.iter().map(|id| if is_merge { Subject::Merge(*id) } else { Subject::Barrier(*id) });
+            complete.extend(subjects.filter(|subject| self.collect(*subject, &pgs)));
+        }
+        self.propose_passed(&complete);
+        current.map(|()| ControlReply::Done { revision: self.state.view_revision() })
+    }
+
+    /// Returns whether these PGs were the last that were missing.
+    fn collect(&mut self, subject: Subject, pgs: &[PgId]) -> bool {
+        let (awaited, now) = (awaited(&self.state, subject), self.detector.ran());
+        // The awaited PGs are sorted, and usually all of a pool.
+        let is_awaited = |pg: &&PgId| awaited.get(pg.index as usize) == Some(*pg) || awaited.binary_search(pg).is_ok();
+        let mut pgs = pgs.iter().filter(is_awaited).peekable();
+        if pgs.peek().is_none() {
+            return false;
+        }
+        let empty = || Reports { passed: Vec::new(), count: 0, first_at: now, last_at: now, is_proposed: false };
+        let reports = self.passes.reports.entry(subject).or_insert_with(empty);
+        if pgs.filter(|pg| reports.add(pg)).count() == 0 {
+            return false;
+        }
+        (reports.last_at, reports.is_proposed) = (now, false);
+        reports.count >= awaited.len() && awaited.iter().all(|pg| reports.has(pg))
     }
 
     /// Called once a tick.
     pub(super) fn propose_partial_passes(&mut self) {
         let (now, mut due) = (self.detector.ran(), Vec::new());
-        self.passes.0.retain(|subject, reports| {
+        self.age_barriers(now);
+        let delay = control_delay(self.state.osd_count());
+        self.passes.reports.retain(|subject, reports| {
             let quiet = if matches!(subject, Subject::Barrier(_)) { BARRIER_QUIET } else { MERGE_QUIET };
-            let is_quiet = now - reports.last_at >= quiet;
-            if !reports.is_proposed && (is_quiet || now - reports.first_at >= HELD_MAX) {
+            let is_quiet = now - reports.last_at >= quiet + delay;
+            if !reports.is_proposed
+                && (is_quiet || now - reports.first_at >= HELD_MAX + Duration(HELD_DELAYS * delay.0))
+            {
                 due.push(*subject);
             }
             // A proposal may be lost, so it is forgotten in the end, and the OSDs' repetitions count again.
             !(reports.is_proposed && is_quiet)
         });
-        due.into_iter().for_each(|subject| self.propose_passed(subject));
+        self.propose_passed(&due);
     }
 
-    fn propose_passed(&mut self, subject: Subject) {
-        let (now, reports) = (self.detector.ran(), self.passes.0.get_mut(&subject).expect("the caller has found it"));
-        (reports.first_at, reports.last_at, reports.is_proposed) = (now, now, true);
-        let pgs = reports.pgs.iter().copied().collect();
-        self.propose_own(Command::Request(match subject {
-            Subject::Barrier(barrier) => ControlRequest::BarrierPassed { barrier, pgs },
-            Subject::Merge(merge) => ControlRequest::MergeDone { merge, pgs },
-        }));
+    fn propose_passed(&mut self, subjects: &[Subject]) {
+        let (now, is_shared) = (self.detector.ran(), self.state.level() >= Level::SEVEN);
+        let (mut barriers, mut merges, mut named) = (Vec::new(), Vec::new(), 0);
+        for (at, subject) in subjects.iter().enumerate() {
+            let reports = self.passes.reports.get_mut(subject).expect("the caller has found it");
+            (reports.first_at, reports.last_at, reports.is_proposed) = (now, now, true);
+            let pgs: Vec<PgId> = awaited(&self.state, *subject).iter().copied().filter(|pg| reports.has(pg)).collect();
+            named += pgs.len();
+            match *subject {
+                _ if pgs.is_empty() => {}
+                Subject::Barrier(id) if is_shared => barriers.push((id, pgs)),
+                Subject::Merge(id) if is_shared => merges.push((id, pgs)),
+                Subject::Barrier(barrier) => {
+                    self.propose_own(Command::Request(ControlRequest::BarrierPassed { barrier, pgs }))
+                }
+                Subject::Merge(merge) => self.propose_own(Command::Request(ControlRequest::MergeDone { merge, pgs })),
+            }
+            if is_shared && named > 0 && (named >= PGS_PER_ENTRY_MAX || at + 1 == subjects.len()) {
+                let [barriers, merges] = [&mut barriers, &mut merges].map(|passed| Pass::group(passed.drain(..)));
+                self.propose_own(Command::Request(ControlRequest::Passed(Box::new(PassReport { barriers, merges }))));
+                named = 0;
+            }
+        }
     }
+
+    fn age_barriers(&mut self, now: Tick) {
+        let (passes, (_, next)) = (&mut self.passes, self.state.barriers_from(u64::MAX));
+        if passes.started.back().map_or(passes.first_young, |(_, known)| *known) < next {
+            passes.started.push_back((now, next));
+        }
+        while let Some((_, first_young)) = passes.started.front().filter(|(at, _)| now - *at >= YOUNG_FOR).copied() {
+            passes.first_young = first_young;
+            passes.started.pop_front();
+        }
+    }
+
+    /// Paces a herd of snapshots and deletions by the speed at which the OSDs pass their barriers. Attachments are not
+    /// paced, because a guest waits for them.
+    pub(super) fn has_room_for_barriers(&self, request: &ControlRequest) -> bool {
+        use ControlRequest as R;
+        match request {
+            R::RecordsChange(change) => change.command.iter().all(|inner| self.has_room_for_barriers(inner)),
+            R::SnapshotCreate { .. }
+            | R::SnapshotDelete { .. }
+            | R::SnapshotGroupCreate { .. }
+            | R::ScheduledCreate { .. }
+            | R::ScheduledCreateEach { .. }
+            | R::ScheduledExpire { .. }
+            | R::VolumeDelete { .. } => self.state.barriers_from(self.passes.first_young).0 < YOUNG_BARRIERS_MAX,
+            _ => true,
+        }
+    }
+}
+
+fn awaited(state: &ClusterState, subject: Subject) -> &[PgId] {
+    match subject {
+        Subject::Barrier(id) => state.barrier_waits_for(id),
+        Subject::Merge(id) => state.merge_waits_for(id),
+    }
+    .unwrap_or_default()
 }

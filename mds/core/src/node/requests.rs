@@ -132,7 +132,7 @@ impl MetadataNode {
         if let Err(error) = self.state.check_restored_replica(&request) {
             return self.reply(id, Err(error), actions);
         }
-        if self.requests.len() >= REQUESTS_MAX {
+        if self.requests.len() >= REQUESTS_MAX || !self.has_room_for_barriers(&request) {
             return self.reply(id, Err(ControlError::Busy), actions);
         }
         let request = self.stamped(request);
@@ -196,6 +196,7 @@ impl MetadataNode {
             R::SpaceUseOfAll => self.space_use(Listed::All).map(ControlReply::Space),
             R::BarrierPassed { barrier, pgs } => self.on_passed(Subject::Barrier(*barrier), pgs),
             R::MergeDone { merge, pgs } => self.on_passed(Subject::Merge(*merge), pgs),
+            R::Passed(report) => self.on_pass_report(report),
             R::Summary => self.summary(),
             R::StarvationReport { from, delay_ms } => self.on_starvation_report(from, *delay_ms),
             R::GatewayHeartbeat { gateway, host, level } => self.on_gateway_heartbeat(now, gateway, host, *level),

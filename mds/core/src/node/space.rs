@@ -68,8 +68,10 @@ impl MetadataNode {
                 let members = state.mirror(change.id).filter(must_fit).into_iter().flat_map(|m| &m.members);
                 return self.check_frozen_space("a mirror's point", "", members.map(|member| &member.name));
             }
-            R::ScheduledCreate { volumes, .. } => {
-                return self.check_frozen_space("a snapshot", "", &state.names_of(volumes).unwrap_or_default());
+            R::ScheduledCreate { volumes, .. } | R::ScheduledCreateEach { volumes, .. } => {
+                // A volume that is gone must not hide the others from this check.
+                let names: Vec<Name> = volumes.iter().flat_map(|id| state.names_of(&[*id])).flatten().collect();
+                return self.check_frozen_space("a snapshot", "", &names);
             }
             R::VolumeSetMode { names, mode } => {
                 let frozen = names.iter().filter(|name| state.is_frozen_by_mode(name, *mode));

@@ -114,7 +114,10 @@ fn a_state_that_does_not_fit_is_refused() {
     assert!(matches!(restore(&|c, _| c.cluster = ClusterId(9)), NodeError::Cluster { .. }));
     let strangers = restore(&|_, d| d.snapshot.members = alone.clone());
     assert!(matches!(strangers, NodeError::Strangers { strangers, .. } if strangers == [MdsId(2), MdsId(3)]));
-    assert!(matches!(restore(&|_, d| d.snapshot.data[9] ^= 1), NodeError::Snapshot { .. }));
+    assert!(matches!(
+        restore(&|_, d| d.snapshot.data[9] ^= 1),
+        NodeError::Snapshot { .. }
+    ));
     assert!(matches!(restore(&|_, d| d.entries = vec![entry(3)]), NodeError::Gap { expected: 2, found: 3 }));
     assert!(matches!(restore(&|_, d| d.entries = vec![entry(2), entry(4)]), NodeError::Gap { expected: 3, .. }));
     assert!(matches!(restore(&|c, _| c.id = MdsId(4)), NodeError::Config(_)));
@@ -339,7 +342,7 @@ fn what_all_have_passed_is_one_entry_and_one_change_of_the_view() {
     let name = |name: &str| ashlar_types::Name::new(name).expect("a good name");
     let create = ControlRequest::VolumeCreate {
         name: name("e"),
-        size: 512,
+        size: 1 << 30,
         pool: None,
         provision: Provision::Thin,
         wipe_freed: false,

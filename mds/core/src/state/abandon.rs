@@ -60,6 +60,8 @@ impl ClusterState {
         let volumes: Vec<VolumeId> =
             self.volumes.values().filter(|v| damaged.contains(&v.pool)).map(|v| v.id).collect();
         for volume in volumes {
+            // The retired ids below must reach every PG.
+            self.volume_mut(volume).span = None;
             self.raise_floor(volume, |_| {});
         }
         // And it would push layers that are gone to members that have retired them, which take nothing of them.

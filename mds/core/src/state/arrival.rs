@@ -157,6 +157,8 @@ impl ClusterState {
         self.next.attachment += 1;
         let record = self.volume_mut(target);
         (record.hidden, record.arrival) = (true, Some(Box::new(arrival)));
+        // The source's snapshots may be larger than the volume, and the volume may grow during the move.
+        record.span = None;
         self.volume_mut(source).moves_to = Some(target);
         self.inherit_wipe_freed(target, source);
         if encrypts {

@@ -5,7 +5,7 @@
 //! volume's floor is still on its way to the PGs. Who holds one already asks again for the present stack and is answered at once: what is
 //! on its way then doesn't fence it, for whoever is fenced has lost its process here (`active`) before the barrier began. Not so where a volume is
 //! shared: its holders get a new stack when nobody can use the old one any more (docs/decisions/026-stacks-are-named-by-clients.md).
-//! Nor while it is frozen together with others (U2, group.rs), or leaves its pool (T1, migrate.rs).
+//! Nor while it is frozen together with others (U2, group.rs), leaves its pool (T1, migrate.rs), or gains PGs (N2, span.rs).
 //! A4: snapshots are attached read-only, by as many as like, beside the attachments of the volume.
 //! What is written to a non-persistent volume ends with the attachment (mode.rs).
 
@@ -17,7 +17,7 @@ use ashlar_types::export::ExportPolicy;
 use ashlar_types::tagged::is_default;
 use ashlar_types::{AttachmentId, BootId, DiskName, Generation, SectorSize, SessionId, SnapshotId, VolumeId};
 use serde::{Deserialize, Serialize};
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 const GATEWAYS_MAX: usize = 10_000;
 /// And as many of all its snapshots.
@@ -178,6 +178,7 @@ impl ClusterState {
             replaced: BTreeSet::new(),
             policy: None,
         };
+        self.census.attachments.add(volume, &attachment);
         record.attachments.insert(id, attachment);
         self.census.attached.insert(volume);
         if !read_only {
@@ -232,7 +233,9 @@ impl ClusterState {
         if to != from {
             // Whom another gateway has replaced may have it again.
             attachment.replaced.clear();
+            self.census.attachments.remove(volume, attachment);
             attachment.gateway = to;
+            self.census.attachments.add(volume, attachment);
             self.policy_moved(volume, id);
         }
         self.attachment_reply(volume, id)
@@ -300,8 +303,9 @@ impl ClusterState {
             return Err(ControlError::Fencing { waiting_for });
         }
         let is_shared = attachment.shared && attachment.snapshot.is_none();
+        let is_widening = volume.is_widening() && attachment.snapshot.is_none();
         match volume.barrier {
-            Some(barrier) if !attachment.active || is_shared || self.is_leaving(volume.id) => {
+            Some(barrier) if !attachment.active || is_shared || is_widening || self.is_leaving(volume.id) => {
                 Err(ControlError::Fencing { waiting_for: self.waiting_for(barrier) })
             }
             _ => Ok(self.signed(self.grant(volume, attachment))),
@@ -342,13 +346,15 @@ impl ClusterState {
     }
 
     pub(super) fn attachment_list(&self, gateway: Option<&str>) -> Vec<AttachmentInfo> {
-        let wanted = |a: &AttachmentRecord| gateway.is_none_or(|g| a.gateway == g);
-        let all = self.attached_volumes().flat_map(|v| v.attachments.values().map(move |a| (v, a)));
-        all.filter(|(_, a)| wanted(a)).map(|(v, a)| self.attachment_info(v, a)).collect()
+        let Some(gateway) = gateway else {
+            return self.census.attached.iter().flat_map(|id| self.attachment_infos(&self.volumes[id])).collect();
+        };
+        let own = self.census.attachments.of(gateway).iter().map(|(volume, id)| (&self.volumes[volume], id));
+        own.map(|(volume, id)| self.attachment_info(volume, &volume.attachments[id])).collect()
     }
 
-    fn attached_volumes(&self) -> impl Iterator<Item = &VolumeRecord> {
-        self.census.attached.iter().map(|volume| &self.volumes[volume])
+    pub(super) fn attachment_infos(&self, volume: &VolumeRecord) -> Vec<AttachmentInfo> {
+        volume.attachments.values().map(|attachment| self.attachment_info(volume, attachment)).collect()
     }
 
     pub(crate) fn has_gateway(&self, name: &str) -> bool {
@@ -357,16 +363,12 @@ impl ClusterState {
 
     /// Those that have registered. Whether they are up, and where, only the leader knows.
     pub(crate) fn gateway_list(&self) -> Vec<GatewayInfo> {
-        let mut counts: BTreeMap<&str, u64> = BTreeMap::new();
-        for attachment in self.attached_volumes().flat_map(|volume| volume.attachments.values()) {
-            *counts.entry(&attachment.gateway).or_default() += 1;
-        }
         let info = |(name, record): (&String, &GatewayRecord)| GatewayInfo {
             name: name.clone(),
             host: String::new(),
             up: false,
             nbd_address: record.nbd_address.clone(),
-            attachments: counts.get(name.as_str()).copied().unwrap_or(0),
+            attachments: self.census.attachments.of(name).len() as u64,
         };
         self.gateways.iter().map(info).collect()
     }
@@ -431,6 +433,7 @@ impl ClusterState {
     pub(super) fn end_attachments(&mut self, volume: VolumeId, ended: &[AttachmentId]) {
         let record = self.volumes.get_mut(&volume).expect("the caller looked it up");
         let gone: Vec<AttachmentRecord> = ended.iter().filter_map(|id| record.attachments.remove(id)).collect();
+        gone.iter().for_each(|attachment| self.census.attachments.remove(volume, attachment));
         if record.attachments.is_empty() {
             self.census.attached.remove(&volume);
         }

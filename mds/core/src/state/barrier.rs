@@ -1,13 +1,13 @@
-//! Floors and barriers (docs/internals/replication.md#fencing): a volume's floor rises, and a barrier carries it to all
-//! PGs of its pool.
-//! A volume has at most one pending barrier. Where the floor rises meanwhile, a new barrier over all PGs takes its place:
+//! Floors and barriers (docs/internals/replication.md#fencing): a volume's floor rises, and a barrier carries it to the
+//! PGs of the volume (span.rs).
+//! A volume has at most one pending barrier. Where the floor rises meanwhile, a new barrier over all of them takes its place:
 //! its floor includes the old one, and so do the layers to drop, so nothing is forgotten.
 
 use super::volume::VolumeRecord;
 use super::{ClusterState, Outcome};
+use ashlar_types::control::PassReport;
 use ashlar_types::view::{Barrier, Floor};
 use ashlar_types::{BootId, IdSet, LayerId, PgId, PoolId, VolumeId};
-use std::collections::BTreeSet;
 use std::ops::Bound;
 
 impl ClusterState {
@@ -17,16 +17,19 @@ impl ClusterState {
         let record = self.volumes.get_mut(&volume).expect("the caller looked it up");
         raise(&mut record.floor);
         record.floor.stack_revision = record.floor.stack_revision.max(record.stack_revision);
-        let pool = self.pools.get(&record.pool).expect("a pool with volumes is not deleted");
-        let (pool, pg_count) = (record.pool, pool.value.info.pg_count);
+        record.extend_span();
         let id = self.next.barrier;
         self.next.barrier += 1;
         let replaced = record.barrier.replace(id).and_then(|replaced| self.barriers.remove(&replaced));
         let floor = record.floor.clone();
         let gone = if floor.closed { self.ids_gone_with(volume) } else { IdSet::default() };
         let mut retire = self.retired_ids(&self.volumes[&volume]);
-        replaced.into_iter().for_each(|replaced| retire.extend(&replaced.retire));
-        let pgs = (0..pg_count).map(|index| PgId { pool, index }).collect();
+        match replaced {
+            Some(replaced) => retire.extend(&replaced.retire),
+            None if !retire.is_empty() => self.sweep(volume, &mut retire),
+            None => {}
+        }
+        let pgs = self.pgs_of_volume(&self.volumes[&volume]);
         self.barriers.insert(id, Barrier { id, volume, floor, gone, retire, pgs });
     }
 
@@ -60,13 +63,10 @@ impl ClusterState {
 
     /// A barrier that isn't known was passed or replaced before: the answer to a late or repeated message is the same.
     pub(super) fn barrier_passed(&mut self, id: u64, pgs: &[PgId]) -> Outcome {
-        let passed: BTreeSet<&PgId> = pgs.iter().collect();
         let Some(barrier) = self.barriers.get_mut(&id) else {
             return self.unchanged();
         };
-        let before = barrier.pgs.len();
-        barrier.pgs.retain(|pg| !passed.contains(pg));
-        if barrier.pgs.len() == before {
+        if !remove_passed(&mut barrier.pgs, pgs) {
             return self.unchanged();
         }
         if barrier.pgs.is_empty() {
@@ -76,6 +76,25 @@ impl ClusterState {
         }
         self.touch_view();
         self.done()
+    }
+
+    /// R24: the same as a report of each barrier and each merge alone.
+    pub(super) fn passed(&mut self, report: &PassReport) -> Outcome {
+        // A finished merge replaces its volume's barrier, so the barriers come first.
+        for pass in &report.barriers {
+            let pgs = pass.pgs();
+            pass.ids.iter().try_for_each(|id| self.barrier_passed(*id, &pgs).map(drop))?;
+        }
+        for pass in &report.merges {
+            let pgs = pass.pgs();
+            pass.ids.iter().try_for_each(|id| self.merge_done(*id, &pgs).map(drop))?;
+        }
+        self.unchanged()
+    }
+
+    /// The number of pending barriers whose id is at least `first`, and the id of the next barrier.
+    pub(crate) fn barriers_from(&self, first: u64) -> (usize, u64) {
+        (self.barriers.range(first..).count(), self.next.barrier)
     }
 
     /// The PGs that have not passed it. `None` for one that is not known: it was passed, or another has taken its place.
@@ -90,6 +109,7 @@ impl ClusterState {
         let record = self.volumes.get_mut(&volume).expect("S2: a barrier's volume exists");
         record.barrier = None;
         record.settled = record.floor.stack_revision;
+        record.cover_span();
         let (is_closed, retired) = (record.floor.closed, std::mem::take(&mut record.retiring));
         for layer in &retired {
             self.layers.remove(layer);
@@ -127,4 +147,16 @@ impl ClusterState {
         }
         names.join(", ")
     }
+}
+
+/// Removes the `passed` PGs from the sorted `awaited` ones. Returns whether any was awaited.
+pub(super) fn remove_passed(awaited: &mut Vec<PgId>, passed: &[PgId]) -> bool {
+    let (before, mut passed) = (awaited.len(), passed.to_vec());
+    passed.sort_unstable();
+    let mut passed = passed.iter().peekable();
+    awaited.retain(|pg| {
+        while passed.next_if(|other| *other < pg).is_some() {}
+        passed.peek() != Some(&pg)
+    });
+    awaited.len() < before
 }

@@ -2,8 +2,9 @@
 //! read is counted anew, and the invariants hold both against each other.
 
 use super::ClusterState;
+use super::attachment::AttachmentRecord;
 use super::volume_keys::KeysByVersion;
-use ashlar_types::{PoolId, VolumeId};
+use ashlar_types::{AttachmentId, PoolId, VolumeId};
 use std::collections::{BTreeMap, BTreeSet};
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -12,6 +13,7 @@ pub(super) struct Census {
     pub layers: PerPool,
     /// Volumes with an attachment, of their own or of a snapshot.
     pub attached: BTreeSet<VolumeId>,
+    pub attachments: ByGateway,
     /// Indexes of the volumes that have the matching field set, so that views and timers do not scan all volumes.
     pub binned: BTreeSet<VolumeId>,
     pub reserved: BTreeSet<VolumeId>,
@@ -40,11 +42,34 @@ impl PerPool {
     }
 }
 
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(super) struct ByGateway(BTreeMap<String, BTreeSet<(VolumeId, AttachmentId)>>);
+
+impl ByGateway {
+    pub(super) fn of(&self, gateway: &str) -> &BTreeSet<(VolumeId, AttachmentId)> {
+        static NONE: BTreeSet<(VolumeId, AttachmentId)> = BTreeSet::new();
+        self.0.get(gateway).unwrap_or(&NONE)
+    }
+
+    pub(super) fn add(&mut self, volume: VolumeId, attachment: &AttachmentRecord) {
+        self.0.entry(attachment.gateway.clone()).or_default().insert((volume, attachment.id));
+    }
+
+    pub(super) fn remove(&mut self, volume: VolumeId, attachment: &AttachmentRecord) {
+        let own = self.0.get_mut(&attachment.gateway).expect("every attachment is in the index");
+        own.remove(&(volume, attachment.id));
+        if own.is_empty() {
+            self.0.remove(&attachment.gateway);
+        }
+    }
+}
+
 impl ClusterState {
     pub(super) fn recount(&self) -> Census {
         let mut census = Census::default();
         for volume in self.volumes.values() {
             census.volumes.add(volume.pool);
+            volume.attachments.values().for_each(|attachment| census.attachments.add(volume.id, attachment));
             if let Some(key) = &volume.key {
                 census.keys.insert(key.version(), volume.id);
             }

@@ -27,6 +27,7 @@ impl ClusterState {
         let mut sessions = BTreeSet::new();
         for volume in self.volumes.values() {
             self.assert_volume(volume);
+            self.assert_span(volume);
             for attachment in volume.attachments.values().filter(|a| a.boot != BootId(0)) {
                 assert!(sessions.insert(attachment.session), "A1: no two processes share a session");
                 assert!(attachment.session.0 < self.next.session, "A1: session ids are given out in order");
@@ -140,11 +141,11 @@ impl ClusterState {
         }
         assert!(known == self.layers.len(), "L2: there is no other layer");
         for barrier in self.barriers.values() {
-            for (id, layer) in &self.layers {
+            for (id, layer) in barrier.retire.ranges().flat_map(|(first, last)| self.layers.range(first..=last)) {
                 let volume = &self.volumes[&layer.volume];
                 let stays = volume.pool == self.volumes[&barrier.volume].pool
                     && !(layer.volume == barrier.volume && volume.retiring.contains(id));
-                assert!(!stays || !barrier.retire.contains(*id), "{id} is not dropped before its time");
+                assert!(!stays, "{id} is not dropped before its time");
             }
         }
     }

@@ -7,14 +7,14 @@
 use super::volume::VolumeRecord;
 use super::{ClusterState, limit};
 use ashlar_types::control::ControlError;
-use ashlar_types::{IdSet, LayerId, PoolId, VolumeId};
+use ashlar_types::{IdSet, LayerId, Level, PoolId, VolumeId};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use std::ops::Bound;
 
-/// A PG keeps the gaps between the ids of its pool's layers, 16 bytes each, and tells them in one frame
-/// (docs/decisions/023-volumes-that-are-gone.md).
-const LAYERS_PER_POOL_MAX: usize = 100_000;
+/// A PG keeps the gaps between the ids of its pool's layers, 16 bytes each, and sends them in one frame. OSDs of level 6
+/// take smaller frames (docs/decisions/023-volumes-that-are-gone.md).
+const LAYERS_PER_POOL_BELOW_LEVEL_7_MAX: usize = 100_000;
 const LAYERS_MAX: usize = 2_000_000;
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -34,8 +34,9 @@ impl ClusterState {
             return Err(limit(format!("cannot add {more} layers to the existing {all} layers: {most}")));
         }
         let in_pool = self.census.layers.of(pool);
-        if in_pool + more > LAYERS_PER_POOL_MAX {
-            let most = format!("a pool can have at most {LAYERS_PER_POOL_MAX}; delete volumes with snapshots");
+        if self.level() < Level::SEVEN && in_pool + more > LAYERS_PER_POOL_BELOW_LEVEL_7_MAX {
+            let way = "delete snapshots, or finish the upgrade to level 7";
+            let most = format!("a pool can have at most {LAYERS_PER_POOL_BELOW_LEVEL_7_MAX}; {way}");
             return Err(limit(format!("cannot add {more} layers to the {in_pool} layers in the pool: {most}")));
         }
         Ok(())

@@ -10,6 +10,7 @@ mod review;
 pub use review::MergeReview;
 pub(super) use review::Reviewed;
 
+use super::barrier::remove_passed;
 use super::snapshot::SnapshotRecord;
 use super::volume::VolumeRecord;
 use super::{ClusterState, Outcome, wrong_state};
@@ -19,10 +20,13 @@ use ashlar_types::{LayerId, Level, Name, PgId, VolumeId};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Every OSD and gateway is told all pending merges with each change of the view.
+/// The merges that run at once. Each primary looks at all of them whenever one of its PGs has work.
 const MERGES_MAX: usize = 64;
-/// The same including those that wait for a degraded PG, which must not keep all others from starting.
-const MERGES_WITH_PAUSED_MAX: usize = 256;
+/// From level 7, a cluster with many PGs runs more, because each round of views and reports takes longer there.
+const MERGES_OF_LARGE_CLUSTER_MAX: usize = 128;
+const PGS_PER_MERGE: usize = 8;
+/// Merges that wait for a degraded PG come on top, so that they do not keep all others from starting.
+const PAUSED_MERGES_MAX: usize = 192;
 const MERGES_PER_VOLUME_MAX: usize = 4;
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -120,15 +124,19 @@ impl ClusterState {
     pub(crate) fn room_for_merges(&self) -> usize {
         let pending = self.merges.pending.len();
         let running = pending - self.paused_merges().count();
-        MERGES_MAX.saturating_sub(running).min(MERGES_WITH_PAUSED_MAX.saturating_sub(pending))
+        let most = self.running_merges_max();
+        most.saturating_sub(running).min((most + PAUSED_MERGES_MAX).saturating_sub(pending))
+    }
+
+    fn running_merges_max(&self) -> usize {
+        let wanted = if self.level() >= Level::SEVEN { self.pgs.len() / PGS_PER_MERGE } else { 0 };
+        wanted.clamp(MERGES_MAX, MERGES_OF_LARGE_CLUSTER_MAX)
     }
 
     /// Returns its id.
     fn begin_merge(&mut self, volume: VolumeId, from: LayerId, into: LayerId) -> u64 {
         self.touch_view();
-        let pool = self.volumes[&volume].pool;
-        let pg_count = self.pools.get(&pool).expect("a pool with volumes is not deleted").value.info.pg_count;
-        let pgs = (0..pg_count).map(|index| PgId { pool, index }).collect();
+        let pgs = self.pgs_of_volume(&self.volumes[&volume]);
         let id = self.merges.next;
         self.merges.next += 1;
         self.merges.pending.insert(id, Merge::new(id, volume, from, into, pgs));
@@ -158,7 +166,11 @@ impl ClusterState {
     }
 
     fn merges_max(&self) -> usize {
-        if self.level() >= Level::SIX { MERGES_WITH_PAUSED_MAX } else { MERGES_MAX }
+        match self.level() {
+            level if level >= Level::SEVEN => MERGES_OF_LARGE_CLUSTER_MAX + PAUSED_MERGES_MAX,
+            Level::SIX => MERGES_MAX + PAUSED_MERGES_MAX,
+            _ => MERGES_MAX,
+        }
     }
 
     /// Pairs of parent and child to be merged now, the newest first: of neighbouring layers that go, each block is moved once then.
@@ -219,13 +231,10 @@ impl ClusterState {
 
     /// A merge that isn't known was done or given up before: the answer to a late or repeated message is the same.
     pub(super) fn merge_done(&mut self, id: u64, pgs: &[PgId]) -> Outcome {
-        let done: BTreeSet<&PgId> = pgs.iter().collect();
         let Some(merge) = self.merges.pending.get_mut(&id) else {
             return self.unchanged();
         };
-        let before = merge.pgs.len();
-        merge.pgs.retain(|pg| !done.contains(pg));
-        if merge.pgs.len() == before {
+        if !remove_passed(&mut merge.pgs, pgs) {
             return self.unchanged();
         }
         if merge.pgs.is_empty() {

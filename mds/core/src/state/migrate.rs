@@ -161,6 +161,10 @@ impl ClusterState {
         (record.identity, record.owner, record.properties) = (identity, owner, properties);
         // T2
         record.attachments = attachments;
+        for attachment in record.attachments.values() {
+            self.census.attachments.remove(former, attachment);
+            self.census.attachments.add(id, attachment);
+        }
         record.floor.generations.extend(generations);
         if self.census.attached.remove(&former) {
             self.census.attached.insert(id);

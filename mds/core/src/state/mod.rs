@@ -1,6 +1,6 @@
 //! The replicated state machine: what must not be lost or disagree. One [`Command`] of the Raft log in, one answer out.
 //! S1: the in-sync members of a PG are all up, or none of them is; so a PG with a primary waits for nobody known dead.
-//! S2: a volume's floor is passed by all its PGs, or the volume has a pending barrier that carries it.
+//! S2: a volume's floor is passed by all its PGs (span.rs), or the volume has a pending barrier that carries it.
 //! S3: a handler checks everything before it changes anything, so a refusal leaves no trace.
 //! Every node applies the same commands in the same order and must reach the same state: no clock, no randomness, no
 //! unordered maps. PG rules: pg.rs. Placement: planner.rs, plan.rs, layout.rs, scope.rs, split.rs. Volumes and fencing: volume.rs, attachment.rs, barrier.rs.
@@ -63,6 +63,7 @@ mod scrub_schedule;
 mod shrink;
 mod sites;
 mod snapshot;
+mod span;
 mod split;
 mod stretch;
 mod terms;
@@ -185,6 +186,9 @@ pub struct ClusterState {
     groups: Groups,
     reserves: Reserves,
     barriers: BTreeMap<u64, Barrier>,
+    /// The last layer id that a sweep has covered (span.rs).
+    #[serde(default, skip_serializing_if = "is_default")]
+    swept: u64,
     /// For the volumes with a pending barrier. They are kept apart because a stored floor has no room for one.
     #[serde(default, skip_serializing_if = "is_default")]
     lineages: BTreeMap<VolumeId, Vec<u8>>,
@@ -247,6 +251,7 @@ impl ClusterState {
             layers: BTreeMap::new(),
             gateways: BTreeMap::new(),
             barriers: BTreeMap::new(),
+            swept: 0,
             lineages: BTreeMap::new(),
             next: NextIds { osd: 1, pool: 1, volume: 1, layer: 1, snapshot: 1, attachment: 1, session: 1, barrier: 1 },
             scrubs: Scrubs::default(),
@@ -382,6 +387,9 @@ impl ClusterState {
             R::SnapshotGroupCreate { name, volumes, taken_at } => self.snapshot_group_create(name, volumes, taken_at),
             R::SnapshotGroupDelete { name } => self.snapshot_group_delete(&name),
             R::ScheduledCreate { run, name, volumes, taken_at } => self.scheduled_create(run, name, &volumes, taken_at),
+            R::ScheduledCreateEach { run, name, volumes, taken_at } => {
+                self.scheduled_create_each(run, &name, &volumes, taken_at)
+            }
             R::ScheduledExpire { schedule, snapshots } => self.scheduled_expire(schedule, &snapshots),
             R::PoolKeepDeleted { name, retention } => self.pool_keep_deleted(&name, retention),
             R::VolumeToBin { name, with_snapshots, retention, at } => {
@@ -437,6 +445,7 @@ impl ClusterState {
             R::OsdStopping { osd, boot } => self.osd_stopping(osd, boot),
             R::PgChange { pg, epoch, from, change } => self.pg_change(pg, epoch, from, change),
             R::BarrierPassed { barrier, pgs } => self.barrier_passed(barrier, &pgs),
+            R::Passed(report) => self.passed(&report),
             R::ScrubStart { target, deep } => self.scrub_start(&target, deep),
             R::ScrubCancel { target } => self.scrub_cancel(&target),
             R::ScrubDone { pg, epoch, from, report } => self.scrub_done(pg, epoch, from, report),

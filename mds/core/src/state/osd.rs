@@ -157,6 +157,10 @@ impl ClusterState {
         self.osds.values().map(|o| &o.value.info).filter(|o| o.up).map(|o| (o.id, o.boot))
     }
 
+    pub(crate) fn osd_count(&self) -> usize {
+        self.osds.len()
+    }
+
     /// The OSDs that have started and were not removed.
     pub(crate) fn osds_known(&self) -> impl Iterator<Item = &OsdInfo> {
         self.osds.values().map(|o| &o.value.info).filter(|o| o.boot != BootId(0) && !self.is_removed(o.id))

@@ -3,7 +3,7 @@
 
 use super::Revised;
 use ashlar_types::view::PgConfig;
-use ashlar_types::{OsdId, PgId, PoolId, Revision};
+use ashlar_types::{Epoch, OsdId, PgId, PoolId, Revision};
 use serde::{Deserialize, Serialize, Serializer};
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Deref;
@@ -16,6 +16,8 @@ pub(super) struct PgTable {
     configs: Configs,
     by_revision: BTreeSet<(Revision, PgId)>,
     by_member: BTreeSet<(OsdId, PgId)>,
+    /// All other PGs have a primary, and every member up and in sync (S1).
+    impaired: BTreeSet<PgId>,
     /// Of the OSDs that are members of any.
     roles: BTreeMap<OsdId, Roles>,
 }
@@ -36,6 +38,10 @@ impl PgTable {
         self.by_revision.insert((config.modified, pg));
         self.by_member.extend(config.value.members.iter().map(|osd| (*osd, pg)));
         self.count(&config.value, 1);
+        let PgConfig { members, in_sync, primary, min_size, epoch, .. } = &config.value;
+        if in_sync.len() < members.len().max((*min_size).into()) || primary.is_none() || *epoch == Epoch::MAX {
+            self.impaired.insert(pg);
+        }
         self.configs.insert(pg, config);
     }
 
@@ -46,6 +52,7 @@ impl PgTable {
                 self.by_member.remove(&(*osd, pg));
             }
             self.count(&old.value, -1);
+            self.impaired.remove(&pg);
         }
     }
 
@@ -65,6 +72,11 @@ impl PgTable {
 
     pub(super) fn of_pool(&self, pool: PoolId) -> impl Iterator<Item = &PgConfig> {
         self.configs.range(PgId { pool, index: 0 }..=PgId { pool, index: u32::MAX }).map(|(_, config)| &config.value)
+    }
+
+    pub(super) fn impaired_of_pool(&self, pool: PoolId) -> impl Iterator<Item = &PgConfig> {
+        let impaired = self.impaired.range(PgId { pool, index: 0 }..=PgId { pool, index: u32::MAX });
+        impaired.map(|pg| &self.configs[pg].value)
     }
 
     pub(super) fn since(&self, revision: Revision) -> BTreeMap<PgId, PgConfig> {

@@ -8,7 +8,7 @@ use ashlar_types::control::{ControlError, ControlReply};
 use ashlar_types::layout::{MovePlan, OsdPlace, Out, PgMove, PoolSpec, Scope, Supposition};
 use ashlar_types::split::{PgTarget, parent_of};
 use ashlar_types::view::PgConfig;
-use ashlar_types::{BootId, Epoch, Name, OsdId, PgId, PoolId};
+use ashlar_types::{BootId, Epoch, Name, OsdId, PgId, PoolId, Revision};
 use std::borrow::Cow;
 use std::cell::LazyCell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -38,6 +38,11 @@ impl Candidate<'_> {
 impl ClusterState {
     pub(crate) fn pg_total(&self) -> usize {
         self.pgs.len()
+    }
+
+    /// The revision of the last change to a PG or to the layout.
+    pub(crate) fn placement_modified(&self) -> Revision {
+        self.pgs.modified().max(self.layout_modified())
     }
 
     /// The pools that are planned together, from `first` on, and with which one the next turn begins, if any is left.

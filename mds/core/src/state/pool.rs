@@ -12,6 +12,8 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
 const POOLS_MAX: usize = 256;
+/// A new pool has at most this many PGs, because one log entry places them all.
+pub(super) const FIRST_PGS_MAX: u32 = 4096;
 const REPLICAS_MAX: u8 = 5;
 /// The pool that is meant where a request names none and there are several.
 const DEFAULT_POOL: &str = "default";
@@ -162,12 +164,14 @@ fn min_size(spec: &PoolSpec) -> u8 {
 /// How many PGs a pool gets: about 32 copies for each OSD, a power of two, at least 8. What `PoolCreate` entries mean depends on it, so it is
 /// frozen as placement_v9.rs is; [`ClusterState::plan_pool`] is free to choose otherwise.
 pub(super) fn pg_count(osds: usize, replicas: u8) -> u32 {
+    pg_count_up_to(FIRST_PGS_MAX, osds, replicas)
+}
+
+pub(super) fn pg_count_up_to(most: u32, osds: usize, replicas: u8) -> u32 {
     const COPIES_PER_OSD: usize = 32;
     const PGS_MIN: usize = 8;
-    const PGS_MAX: usize = 4096;
     let wanted = osds.saturating_mul(COPIES_PER_OSD) / usize::from(replicas.max(1));
-    let count = wanted.clamp(PGS_MIN, PGS_MAX).next_power_of_two();
-    u32::try_from(count).expect("PGS_MAX fits u32")
+    wanted.clamp(PGS_MIN, most as usize).next_power_of_two() as u32
 }
 
 pub(super) fn check_copies(replicas: u8, min_size: u8, osds: usize) -> Result<(), ControlError> {

@@ -101,6 +101,7 @@ impl ClusterState {
             *counter = fresh.max(*counter + COUNTS_PER_SECOND);
         }
         self.layout_changes();
+        self.widen_all_spans();
         let first_barrier = self.next.barrier;
         let mut findings = self.restore_osds(surveys)?;
         let mut outdated = self.restore_marks(surveys);
@@ -279,6 +280,7 @@ impl ClusterState {
         let end = ends.get(&volume.top).copied().unwrap_or(0);
         if !is_top_gone && end > volume.size.next_multiple_of(CHUNK_BYTES.into()) {
             self.volumes.get_mut(&id).expect("looked up above").size = end;
+            self.follow_size(id);
             self.touch_owned(id);
             self.revise_reserve(id, true);
             findings.push(Finding::Extended(name));

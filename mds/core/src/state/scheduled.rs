@@ -3,9 +3,10 @@
 
 use super::snapshot::SnapshotRecord;
 use super::volume::VolumeRecord;
-use super::{ClusterState, Outcome, not_found};
+use super::{ClusterState, Outcome, invalid, not_found};
 use ashlar_types::control::{
-    ControlError, ControlReply, ControlRequest, RunId, ScheduleId, ScheduledSnapshot, SnapshotState,
+    ControlError, ControlReply, ControlRequest, RunId, SCHEDULED_VOLUMES_MAX, ScheduleId, ScheduledSnapshot,
+    SnapshotState,
 };
 use ashlar_types::{Name, SnapshotId, VolumeId};
 
@@ -27,6 +28,18 @@ impl ClusterState {
             }
         }
         self.done()
+    }
+
+    pub(super) fn scheduled_create_each(&mut self, run: RunId, name: &Name, volumes: &[VolumeId], at: u64) -> Outcome {
+        if volumes.len() > SCHEDULED_VOLUMES_MAX {
+            let most = format!("a request can name at most {SCHEDULED_VOLUMES_MAX} volumes");
+            return Err(invalid(format!("{most}, not {}", volumes.len())));
+        }
+        for volume in volumes {
+            // S3: a refusal changes nothing. The scheduler finds the volume without a snapshot, and asks for the cause.
+            let _ = self.scheduled_create(run, name.clone(), &[*volume], at);
+        }
+        self.unchanged()
     }
 
     pub(super) fn scheduled_expire(&mut self, schedule: ScheduleId, snapshots: &[(VolumeId, SnapshotId)]) -> Outcome {

@@ -192,7 +192,7 @@ impl ClusterState {
             (_, have, need) if have < need => Some(format!("has {have} members in sync, and writes need {need}")),
             _ => None,
         };
-        let of_pool = self.pgs.of_pool(pool);
+        let of_pool = self.pgs.impaired_of_pool(pool);
         let in_trouble = of_pool.filter_map(|config| trouble(config).map(|trouble| (config.pg, trouble))).next();
         in_trouble.map_or(Ok(()), |(pg, trouble)| {
             Err(unavailable(format!("{refusal} now: {pg} {trouble}; see `ashlar status`")))

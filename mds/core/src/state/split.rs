@@ -18,8 +18,9 @@ const SPLITS_PER_OSD_MAX: u32 = 4;
 const SPLITS_PER_STEP_MAX: u32 = 1024;
 /// What the fullest OSD may hold, in percent of its share.
 const BALANCE_PERCENT: u128 = 103;
-/// No pool grows beyond this by itself: every barrier and merge lists all PGs of its pool in the view.
-const AUTOMATIC_MAX: u32 = 4096;
+/// No pool grows beyond this by itself, because the barriers and merges of a large volume involve all PGs of its pool.
+/// Below level 7 they cost more, and the limit is that of a new pool.
+const AUTOMATIC_MAX: u32 = 16_384;
 /// An operator may ask for so many times the usual number of PGs. They never merge, so a slip could not be undone.
 const FIXED_FACTOR_MAX: u32 = 8;
 
@@ -35,21 +36,22 @@ pub(super) struct Splits {
 
 /// How many PGs a pool needs on OSDs of these sizes: the usual number, or twice that where whole PGs could not be shared out within
 /// [`BALANCE_PERCENT`]. From 34 copies for each OSD on they always can.
-pub(super) fn pgs_needed(sizes: &[u64], replicas: u8) -> u32 {
-    let count = super::pool::pg_count(sizes.len(), replicas);
+pub(super) fn pgs_needed(most: u32, sizes: &[u64], replicas: u8) -> u32 {
+    let count = super::pool::pg_count_up_to(most, sizes.len(), replicas);
     let copies = u128::from(count) * u128::from(replicas);
     let total: u128 = sizes.iter().copied().map(u128::from).sum();
     let room: u128 = sizes.iter().map(|size| copies * u128::from(*size) * BALANCE_PERCENT / (100 * total.max(1))).sum();
     let is_all_everywhere = sizes.len() <= usize::from(replicas);
-    if is_all_everywhere || room >= copies { count } else { AUTOMATIC_MAX.min(count * 2) }
+    if is_all_everywhere || room >= copies { count } else { most.min(count * 2) }
 }
 
 impl ClusterState {
     /// A doubling that has begun is finished: until then some PGs are twice as large as others, and placement counts all alike.
     pub(super) fn pg_target(&self, pool: PoolId, sizes: impl FnOnce() -> Vec<u64>) -> PgTarget {
         let (info, fixed) = (&self.pools[&pool].value.info, self.pools[&pool].value.fixed_pgs);
-        let may_grow = self.level() >= Level::TWO && info.pg_count < AUTOMATIC_MAX;
-        let wanted = fixed.or_else(|| may_grow.then(|| pgs_needed(&sizes(), info.replicas))).unwrap_or(0);
+        let most = if self.level() >= Level::SEVEN { AUTOMATIC_MAX } else { super::pool::FIRST_PGS_MAX };
+        let may_grow = self.level() >= Level::TWO && info.pg_count < most;
+        let wanted = fixed.or_else(|| may_grow.then(|| pgs_needed(most, &sizes(), info.replicas))).unwrap_or(0);
         PgTarget { count: wanted.max(info.pg_count.next_power_of_two()), is_fixed: fixed.is_some() }
     }
 

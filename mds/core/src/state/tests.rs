@@ -48,6 +48,7 @@ mod sectors;
 mod shrinks;
 mod sites;
 mod snapshots;
+mod spans;
 mod splits;
 mod tagged;
 mod terms;
@@ -68,6 +69,12 @@ impl Cluster {
     /// As 0.2.0 creates it, for comparisons with that release's golden bytes.
     fn at_level_5() -> Cluster {
         Cluster { state: ClusterState::at_level(ClusterId(7), ashlar_types::Level::FIVE) }
+    }
+
+    /// Makes the state one that a cluster of an earlier level could have.
+    fn lower_level(&mut self, level: Level) {
+        self.state.level = level;
+        self.state.volumes.all_mut().values_mut().for_each(|volume| volume.span = None);
     }
 
     /// OSDs 1..=count, all on their own host, started with boot 10 + id.
@@ -452,7 +459,7 @@ fn golden_cluster_of_version_2() -> Cluster {
 
 fn golden_cluster_of_version_1() -> Cluster {
     let mut cluster = Cluster::with_volume(1, 1);
-    cluster.state.level = Level::ONE;
+    cluster.lower_level(Level::ONE);
     cluster.ask(ControlRequest::VolumeDelete { name: name("v"), with_snapshots: false }).expect("free");
     cluster.ask(ControlRequest::ScrubStart { target: ScrubTarget::All, deep: true }).expect("in sync");
     cluster

@@ -8,6 +8,7 @@ use super::migrate::Past;
 use super::mode::ModeRecord;
 use super::reserve::Reserve;
 use super::snapshot::SnapshotRecord;
+use super::span::Span;
 use super::volume_keys::KeyRecord;
 use super::{ClusterState, Outcome, exists, invalid, limit, not_found, unavailable, wrong_state};
 use ashlar_types::control::{
@@ -17,15 +18,19 @@ use ashlar_types::control::{
 use ashlar_types::owner::Owner;
 use ashlar_types::tagged::is_default;
 use ashlar_types::view::Floor;
-use ashlar_types::{AttachmentId, DiskName, LayerId, Name, PoolId, SECTOR_BYTES, SectorSize, StackRevision, VolumeId};
+use ashlar_types::{
+    AttachmentId, DiskName, LayerId, Level, Name, PoolId, SECTOR_BYTES, SectorSize, StackRevision, VolumeId,
+};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::num::NonZeroU64;
 
 const VOLUMES_MAX: usize = 1_000_000;
-/// A PG keeps a floor for each volume of its pool that was ever fenced, and the gaps between their ids; all of it travels in one frame
-/// of the data protocol (docs/decisions/023-volumes-that-are-gone.md).
-const VOLUMES_PER_POOL_MAX: usize = 40_000;
+/// A PG keeps a floor for each volume of its pool that was ever fenced, and the gaps between their ids. All of it must
+/// fit into one frame of the data protocol (docs/decisions/023-volumes-that-are-gone.md).
+const VOLUMES_PER_POOL_MAX: usize = 100_000;
+/// OSDs of level 6 take smaller frames.
+const VOLUMES_PER_POOL_BELOW_LEVEL_7_MAX: usize = 40_000;
 /// 16 PiB: chunk indexes have 32 bits.
 const VOLUME_BYTES_MAX: u64 = 1 << 54;
 
@@ -68,6 +73,9 @@ pub(super) struct VolumeRecord {
     /// The barrier that carries `floor` to the PGs, until all have passed it (S2).
     #[serde(rename = "ba", default, skip_serializing_if = "is_default")]
     pub(super) barrier: Option<u64>,
+    /// `None` if its barriers and merges involve all PGs of the pool.
+    #[serde(rename = "sp", default, skip_serializing_if = "is_default")]
+    pub(super) span: Option<Span>,
     /// Of a clone: what it stands on.
     #[serde(rename = "or", default, skip_serializing_if = "is_default")]
     pub(super) origin: Option<BaseLayer>,
@@ -132,6 +140,7 @@ impl VolumeRecord {
             attachments: BTreeMap::new(),
             floor: Floor::default(),
             barrier: None,
+            span: None,
             origin: None,
             clones: BTreeMap::new(),
             hidden: false,
@@ -241,9 +250,13 @@ impl ClusterState {
             )));
         }
         let in_pool = self.census.volumes.of(pool);
-        if in_pool + more > VOLUMES_PER_POOL_MAX {
+        let (limit_of_pool, way) = match self.level() >= Level::SEVEN {
+            true => (VOLUMES_PER_POOL_MAX, "create another pool"),
+            false => (VOLUMES_PER_POOL_BELOW_LEVEL_7_MAX, "create another pool, or finish the upgrade to level 7"),
+        };
+        if in_pool + more > limit_of_pool {
             let kept = self.kept_text(|v| v.pool == pool);
-            let most = format!("a pool can have at most {VOLUMES_PER_POOL_MAX}; create another pool");
+            let most = format!("a pool can have at most {limit_of_pool}; {way}");
             let have = format!("there are already {in_pool} volumes in the pool{kept}");
             return Err(limit(format!("{have} and there is no room for {more} more: {most}")));
         }
@@ -264,8 +277,9 @@ impl ClusterState {
         self.next.volume += 1;
         let top = self.add_layer_in(pool, id, None);
         let key = ashlar_types::split::placement_key(self.cluster, id);
-        let identity = self.new_identity(id);
-        let record = VolumeRecord { identity, origin, ..VolumeRecord::new(id, name.clone(), size, pool, key, top) };
+        let (identity, span) = (self.new_identity(id), Span::new(size, self.pg_count(pool), self.level()));
+        let record =
+            VolumeRecord { identity, origin, span, ..VolumeRecord::new(id, name.clone(), size, pool, key, top) };
         self.volumes.insert(id, record);
         self.census.volumes.add(pool);
         self.volume_names.insert(name, id);
@@ -383,6 +397,7 @@ impl ClusterState {
         record.size = size;
         self.touch_owned(id);
         if more > 0 {
+            self.follow_size(id);
             self.revise_reserve(id, true);
             self.zero_from(id, before);
             self.mark_mirror_writable(id);
@@ -520,7 +535,7 @@ impl ClusterState {
             placement_key: volume.placement_key,
             stack_revision: volume.stack_revision,
             layers: self.stack(volume.top),
-            attachments: volume.attachments.values().map(|a| self.attachment_info(volume, a)).collect(),
+            attachments: self.attachment_infos(volume),
             origin: self.base_of(volume).map(|origin| Box::new(self.origin_info(origin))),
             clones: volume.clone_count(),
             provision: self.provision_of(volume.id),

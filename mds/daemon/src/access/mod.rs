@@ -18,12 +18,12 @@ use ashlar_mds_core::state::ClusterState;
 use ashlar_trust::Role::{Admin, Api, Gateway, Mds, Osd};
 use ashlar_trust::hosts::{HOSTS, Host, MOVED_OSDS};
 use ashlar_trust::{Identity, Role};
-use ashlar_types::control::{Access, ControlError, ControlRequest};
+use ashlar_types::control::{Access, ControlError, ControlRequest, Pass};
 use ashlar_types::encryption::EncryptionRequest;
 use ashlar_types::layout::OsdChange;
 use ashlar_types::monitoring::{DaemonId, DaemonKind};
 use ashlar_types::scrub::ScrubTarget;
-use ashlar_types::{BootId, OsdId};
+use ashlar_types::{BootId, OsdId, PgId};
 
 /// The state machine refuses far shorter ones, but only once they are in the log of every node.
 const TEXT_BYTES_MAX: usize = 4096;
@@ -149,6 +149,13 @@ impl Asker<'_> {
                 // One of them may have moved away since; its new primary reports by itself.
                 pgs.retain(|pg| state.has_member_on(*pg, own));
                 self.is(&[Osd], "act as an OSD")
+            }
+            R::Passed(report) => {
+                self.is(&[Osd], "act as an OSD")?;
+                for Pass { pool, indexes, .. } in report.barriers.iter_mut().chain(&mut report.merges) {
+                    indexes.retain(|index| state.has_member_on(PgId { pool: *pool, index: *index }, own));
+                }
+                Ok(())
             }
             R::ScrubStart { .. } => self.is(&[Admin], "administer the cluster"),
 

@@ -111,6 +111,11 @@ fn an_osd_speaks_for_the_osds_and_pgs_of_its_own_host_only() {
     let (pg, config) = world.0.view_since(Revision(0)).pgs.pop_first().expect("a PG");
     let passed = R::BarrierPassed { barrier: 1, pgs: vec![pg] };
     assert_eq!(world.allowed(&passed), format!("osd:h{}", config.members[0].0));
+    let pass = || ashlar_types::control::Pass::group([(1, vec![pg])]);
+    for (barriers, merges) in [(pass(), Vec::new()), (Vec::new(), pass())] {
+        let passed = R::Passed(Box::new(ashlar_types::control::PassReport { barriers, merges }));
+        assert_eq!(world.allowed(&passed), format!("osd:h{}", config.members[0].0));
+    }
     assert_eq!(world.allowed(&R::PgChange { pg, epoch: Epoch(1), from: OsdId(2), change: PgChange::Resign }), "osd:h2");
     assert_eq!(world.allowed(&R::OsdCreate { host: "h2".into() }), "admin:h1 osd:h2");
     assert_eq!(world.allowed(&R::OsdRemove { osd: OsdId(1) }), "admin:h1");

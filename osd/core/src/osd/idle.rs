@@ -2,7 +2,7 @@
 
 use super::Osd;
 use crate::policy::Policy;
-use ashlar_types::control::{ControlRequest, IdleProbe, IdleReport, ProbeStamp};
+use ashlar_types::control::{ControlRequest, IdleProbe, IdleReport, ProbeStamp, control_delay};
 use ashlar_types::{Duration, LayerId, Tick};
 use std::collections::BTreeSet;
 
@@ -10,6 +10,8 @@ use std::collections::BTreeSet;
 const REPORT_INTERVAL: Duration = Duration::from_millis(400);
 /// The interval while no layer is watched, or the leader does not answer.
 const POLL_INTERVAL: Duration = Duration::from_millis(2000);
+/// A large cluster lengthens that by this many of its control delays, so that the leader gets about 100 polls a second.
+const POLL_DELAYS: u64 = 8;
 /// The new layers that one report searches for. This bounds the pause of the data path.
 const SEARCHES_MAX: usize = 256;
 
@@ -37,7 +39,8 @@ impl<P: Policy> Osd<P> {
         if env.now < watch.next_at || env.view.data_path.eras.is_empty() {
             return;
         }
-        (watch.reported_at, watch.next_at) = (env.now, env.now + POLL_INTERVAL);
+        let extension = Duration(POLL_DELAYS * control_delay(env.view.osds.len()).0);
+        (watch.reported_at, watch.next_at) = (env.now, env.now + POLL_INTERVAL + extension);
         let new: BTreeSet<LayerId> = std::iter::from_fn(|| watch.unchecked.pop_first()).take(SEARCHES_MAX).collect();
         watch.checked.extend(&new);
         env.store.watch_layers(new);
@@ -71,7 +74,7 @@ impl<P: Policy> Osd<P> {
         }
         watch.stamp = probe.stamp;
         if watch.has_layers() {
-            watch.next_at = watch.reported_at + REPORT_INTERVAL;
+            watch.next_at = watch.reported_at + REPORT_INTERVAL + control_delay(self.env.view.osds.len());
         }
     }
 }

@@ -213,7 +213,9 @@ impl<P: Policy> Osd<P> {
             self.forget_damage();
             self.renew_leases();
             self.send_commits();
-            self.env.report_barriers_and_merges();
+            if !self.env.passes.is_empty() {
+                self.report_passes();
+            }
             self.env.store.poll(&mut self.env.actions);
             if !self.handle_store_events() {
                 break;
@@ -227,10 +229,19 @@ impl<P: Policy> Osd<P> {
         }
     }
 
+    #[cold]
+    fn report_passes(&mut self) {
+        let is_raising = || self.pgs.values().any(Pg::is_raising_a_floor);
+        for request in self.env.passes.take(self.env.now, &self.env.view, is_raising) {
+            self.env.control(request);
+        }
+    }
+
     fn next_wake(&mut self) -> Option<Tick> {
         let (env, now) = (&self.env, self.env.now);
         earliest([
             env.next_timer(),
+            env.passes.due_at(),
             env.pace.next(&env.perf.slack, now).map(|at| at.max(now)),
             env.next_look_at_peers(),
             env.store.wake_at(),

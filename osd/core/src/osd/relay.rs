@@ -7,9 +7,10 @@
 use super::Osd;
 use crate::ConnId;
 use crate::policy::Policy;
+use ashlar_types::control::control_delay;
 use ashlar_types::lineage::StackRecord;
 use ashlar_types::view::{Barrier, ClusterView};
-use ashlar_types::{Duration, Epoch, Level, OsdId, PgId, Tick, VolumeId};
+use ashlar_types::{Duration, Epoch, Level, OsdId, PgId, PoolId, Tick, VolumeId};
 use ashlar_wire::{Message, Relay, RelayReply, RelayedFloor};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -23,7 +24,7 @@ const PAUSE_MAX: Duration = Duration::from_millis(1000);
 /// A coordinator that is silent for this long is replaced.
 const COORDINATOR_TIMEOUT: Duration = Duration::from_millis(3000);
 /// Only the newest barriers are relayed, which bounds a message and a round.
-const BARRIERS_MAX: usize = 256;
+const BARRIERS_MAX: usize = 512;
 
 /// Begins anew with each view.
 #[derive(Debug, Default)]
@@ -55,7 +56,8 @@ struct Coordinator {
 
 impl Relaying {
     pub(super) fn new(view: &ClusterView, now: Tick) -> Relaying {
-        Relaying { next_at: relayable(view).next().map(|_| now + STALLED_AFTER), stage: Stage::Watching }
+        let stalled_at = now + STALLED_AFTER + control_delay(view.osds.len());
+        Relaying { next_at: relayable(view).next().map(|_| stalled_at), stage: Stage::Watching }
     }
 }
 
@@ -77,16 +79,20 @@ fn running(view: &ClusterView) -> impl Iterator<Item = OsdId> {
 
 impl Coordinator {
     fn new(view: &ClusterView) -> Coordinator {
-        let open = relayable(view).filter_map(|Barrier { id, volume, floor, pgs, .. }| {
-            let floor = RelayedFloor { barrier: *id, volume: *volume, pool: pgs.first()?.pool, floor: floor.clone() };
-            Some((*volume, (floor, pgs.iter().map(|pg| view.pgs.get(pg)?.primary).collect())))
-        });
         let mut led: BTreeMap<OsdId, Vec<_>> = BTreeMap::new();
+        let mut primaries: BTreeMap<PoolId, BTreeSet<Option<OsdId>>> = BTreeMap::new();
         for config in view.pgs.values() {
+            primaries.entry(config.pg.pool).or_default().insert(config.primary);
             if let Some(primary) = config.primary {
                 led.entry(primary).or_default().push((config.pg, config.epoch));
             }
         }
+        // An OSD's view does not show which PGs of others have passed, so all primaries of the pool are asked.
+        let open = relayable(view).filter_map(|Barrier { id, volume, floor, pgs, .. }| {
+            let floor = RelayedFloor { barrier: *id, volume: *volume, pool: pgs.first()?.pool, floor: floor.clone() };
+            let asked = primaries.get(&floor.pool)?.clone();
+            Some((*volume, (floor, asked)))
+        });
         let waiting = view.barriers.iter().map(|barrier| barrier.volume).collect();
         Coordinator { open: open.collect(), waiting, led, pause: PAUSE_MIN }
     }

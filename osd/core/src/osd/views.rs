@@ -87,8 +87,20 @@ impl<P: Policy> Osd<P> {
         }
     }
 
+    /// The watch of an OSD leaves most PGs out of barriers and merges (`Interest::Osd`). Doing the same here makes the
+    /// core behave alike for every source of views, including the simulator.
+    fn forget_foreign_pgs(&mut self) {
+        let me = self.env.me();
+        let ClusterView { barriers, merges, pgs, .. } = &mut self.env.view;
+        for awaited in barriers.iter_mut().map(|it| &mut it.pgs).chain(merges.iter_mut().map(|it| &mut it.pgs)) {
+            let first = awaited.first().copied();
+            awaited.retain(|pg| Some(*pg) == first || pgs.get(pg).is_some_and(|config| config.is_member(me)));
+        }
+    }
+
     fn follow_view(&mut self, changes_shares: bool) {
         self.record_position(self.env.view.position());
+        self.forget_foreign_pgs();
         self.relaying = Relaying::new(&self.env.view, self.env.now);
         if self.env.view.has_level(Level::SIX) && !self.env.store.is_format_2() {
             let token = self.env.new_token();

@@ -14,16 +14,15 @@
 use super::primary::{Queued, check_floor, refusal};
 use super::{Pending, Pg, Role};
 use crate::env::Env;
+use crate::passes::repeat_after;
 use crate::policy::{Bug, Policy};
 use crate::store::api::StoreOp;
 use ashlar_types::dropped::DropReason;
 use ashlar_types::view::{Barrier, ClusterView, Floor};
-use ashlar_types::{Duration, Epoch, LayerId, OsdId, Revision, StackRevision, Tick, VolumeId};
+use ashlar_types::{Epoch, LayerId, Level, OsdId, Revision, StackRevision, Tick, VolumeId};
 use ashlar_wire::{IoStatus, Message, Outcome, RaiseFloor, RelayedFloor, WriteMeta};
 use std::collections::BTreeSet;
 
-/// A passed barrier is reported again after this time, while the view still waits for it.
-const REPORT_INTERVAL: Duration = Duration::from_millis(300);
 /// Marks the id of a relayed barrier. It drops no layers, so a member's reply to it must not count for the whole barrier.
 const RELAYED: u64 = 1 << 63;
 
@@ -143,11 +142,22 @@ impl Pg {
         {
             self.take_up_barriers(env);
         }
-        let ids: Vec<u64> = self.primary().map(|p| p.floors.keys().copied().collect()).unwrap_or_default();
+        let (now, repeat_after) = (env.now, repeat_after(&env.view));
+        let is_due = |(_, op): &(&u64, &FloorOp)| match op.stage {
+            Stage::Draining => true,
+            Stage::Raising { .. } => false,
+            Stage::Passed { reported_at } => reported_at + repeat_after <= now,
+        };
+        let Some(primary) = self.primary() else { return };
+        let ids: Vec<u64> = primary.floors.iter().filter(is_due).map(|(id, _)| *id).collect();
         for id in ids {
             self.drive_floor(id, env);
         }
         self.arm_timer(env);
+    }
+
+    pub(crate) fn is_raising_a_floor(&self) -> bool {
+        matches!(&self.role, Role::Active(primary) if primary.floors.values().any(|op| !op.is_passed()))
     }
 
     /// Takes up new barriers, and forgets those that the view has forgotten.
@@ -156,19 +166,23 @@ impl Pg {
         let Some(primary) = self.primary() else { return };
         let waiting = env.view.barriers.iter().filter(|barrier| barrier.pgs.binary_search(&pg).is_ok());
         let wanted: BTreeSet<u64> = waiting.clone().map(|barrier| barrier.id).collect();
-        let new: Vec<Barrier> = waiting.filter(|barrier| !primary.floors.contains_key(&barrier.id)).cloned().collect();
+        let own = |Barrier { id, volume, floor, gone, retire, .. }: &Barrier| {
+            let (floor, gone, retire) = (floor.clone(), gone.clone(), retire.clone());
+            Barrier { id: *id, volume: *volume, floor, gone, retire, pgs: vec![pg] }
+        };
+        let new: Vec<Barrier> = waiting.filter(|barrier| !primary.floors.contains_key(&barrier.id)).map(own).collect();
         // Another barrier may take the place of one that was under way here.
         let is_raising = |f: &FloorOp| f.is_raising(StackRevision::FIRST);
         let raising: BTreeSet<VolumeId> =
             primary.floors.values().filter(|f| is_raising(f)).map(FloorOp::volume).collect();
         primary.floors.retain(|id, op| wanted.contains(id) || op.relayed.is_some_and(|view| view > env.view.revision));
         let mut fresh = Vec::new();
-        for barrier in new {
+        for barrier in new.into_iter().take(if P::has(Bug::BarriersPassTogether) { 1 } else { usize::MAX }) {
             let known = env.store.pg(pg).and_then(|s| s.fences.floors.get(&barrier.volume)).map(|f| f.stack_revision);
             let is_new = barrier.floor.stack_revision > known.unwrap_or_default().max(StackRevision::FIRST);
             let raises_stack = is_new || raising.contains(&barrier.volume);
             if P::has(Bug::FloorSkipped) {
-                env.barrier_passed(barrier.id, pg);
+                env.passes.add_barrier(barrier.id, pg);
                 continue;
             }
             fresh.push((barrier.volume, barrier.floor.clone()));
@@ -196,6 +210,11 @@ impl Pg {
         }
         let stored = env.store.pg(pg).and_then(|s| s.fences.floors.get(&volume));
         if stored.is_some_and(|stored| stored.stack_revision >= floor.stack_revision) {
+            return true;
+        }
+        // R25: the barrier of a small volume involves only some PGs, and this view shows which still owe one.
+        let is_owed = |barrier: &Barrier| barrier.volume == volume && barrier.pgs.binary_search(&pg).is_ok();
+        if view <= env.view.revision && env.view.has_level(Level::SEVEN) && !env.view.barriers.iter().any(is_owed) {
             return true;
         }
         if view > env.view.revision {
@@ -266,13 +285,12 @@ impl Pg {
                 env.store(pg, StoreOp::RaiseFloor { pg, fences }, Pending::OwnFloor { epoch, barrier: id });
             }
             Stage::Raising { .. } => {}
-            Stage::Passed { reported_at } if *reported_at + REPORT_INTERVAL <= now => {
+            Stage::Passed { .. } => {
                 if let Some(op) = primary.floors.get_mut(&id) {
                     op.stage = Stage::Passed { reported_at: now };
                 }
-                env.barrier_passed(id, pg);
+                env.passes.add_barrier(id, pg);
             }
-            Stage::Passed { .. } => {}
         }
     }
 
@@ -297,7 +315,11 @@ impl Pg {
             primary.floors.remove(&barrier);
         } else if missing.is_empty() {
             op.stage = Stage::Passed { reported_at: now };
-            env.barrier_passed(barrier, pg);
+            env.passes.add_barrier(barrier, pg);
+            if P::has(Bug::BarriersPassTogether) {
+                let others = env.view.barriers.iter().filter(|other| other.pgs.contains(&pg));
+                others.for_each(|other| env.passes.add_barrier(other.id, pg));
+            }
         }
     }
 

@@ -20,6 +20,7 @@ use super::primary::ReadOp;
 use super::repair::Waiting;
 use super::{Pending, Pg, Role};
 use crate::env::Env;
+use crate::passes::repeat_after;
 use crate::policy::{Bug, Policy};
 use crate::store::api::{MergeRefusal, Token};
 use ashlar_types::control::PgChange;
@@ -43,8 +44,6 @@ const REST_FACTOR: u64 = 4;
 const REST_MAX: Duration = Duration::from_millis(1000);
 /// Clients work if one has asked for something within this time.
 const CLIENTS_LATELY: Duration = Duration::from_millis(1000);
-/// That a PG is done is told again after this time, while the view still waits for it.
-const TELL_AGAIN: Duration = Duration::from_millis(300);
 /// How long a member may leave a merge unanswered: it may have to read eight index pages, or wait for a checkpoint.
 pub(super) const MERGE_TIMEOUT: Duration = Duration::from_millis(6000);
 /// Merges and destages are nobody's requests.
@@ -343,9 +342,9 @@ impl Pg {
     fn tell_merged<P: Policy>(&mut self, merge: u64, env: &mut Env<P>) {
         let (pg, now) = (self.id, env.now);
         let Some(primary) = self.primary() else { return };
-        if primary.merges.told.get(&merge).is_none_or(|at| *at + TELL_AGAIN <= now) {
+        if primary.merges.told.get(&merge).is_none_or(|at| *at + repeat_after(&env.view) <= now) {
             primary.merges.told.insert(merge, now);
-            env.merged(merge, pg);
+            env.passes.add_merge(merge, pg);
         }
     }
 

@@ -21,7 +21,7 @@ pub(super) fn check(load: &Load) -> Result<(), ControlError> {
 impl MetadataNode {
     pub(in crate::node) fn load_status(&self, volumes_max: u32, only: Option<VolumeId>) -> Vec<DaemonLoad> {
         let (mut daemons, mut volumes) = (Vec::new(), Vec::new());
-        let recent = self.monitor.heard.values().filter(|heard| self.detector.ran() - heard.at <= REPORT_AGE_MAX);
+        let recent = self.monitor.heard.values().filter(|heard| heard.age(self.detector.ran()) <= REPORT_AGE_MAX);
         for report in recent.map(|heard| &heard.report).filter(|report| !report.is_stopping) {
             let Some(load) = &report.load else { continue };
             for volume in load.volumes.iter().filter(|volume| only.is_none_or(|id| id == volume.volume)) {

@@ -1,7 +1,7 @@
 //! A leader that is late, or that has many OSDs.
 
 use super::*;
-use ashlar_types::control::OsdHeartbeat;
+use ashlar_types::control::{OsdHeartbeat, Pass, PassReport};
 
 const MS: u64 = 1000;
 
@@ -10,13 +10,15 @@ struct Leader {
     node: MetadataNode,
     now: u64,
     probed: Vec<OsdId>,
+    /// How many requests it was too busy for.
+    busy: usize,
 }
 
 impl Leader {
     fn with_osds(count: u32) -> Leader {
         let config = NodeConfig::new(MdsId(1), BTreeMap::from([(MdsId(1), "host1:7400".to_owned())]), ClusterId(1), 7);
         let node = MetadataNode::restore(config.clone(), DurableState::bootstrap(&config)).expect("its own state");
-        let mut leader = Leader { node, now: MS, probed: Vec::new() };
+        let mut leader = Leader { node, now: MS, probed: Vec::new(), busy: 0 };
         leader.give(NodeEvent::Timer);
         for osd in (1..=count).map(OsdId) {
             let (host, address) = (format!("h{}", osd.0 / 20), format!("a:{}", osd.0));
@@ -35,6 +37,7 @@ impl Leader {
             for action in actions {
                 match action {
                     NodeAction::Persist(persist) => events.push(NodeEvent::Persisted { token: persist.token }),
+                    NodeAction::Reply { result: Err(ControlError::Busy), .. } => self.busy += 1,
                     NodeAction::Reply { result, .. } => assert!(result.is_ok(), "{result:?}"),
                     NodeAction::Probe(osd) => self.probed.push(osd),
                     _ => {}
@@ -103,12 +106,35 @@ fn a_large_cluster_sends_fewer_heartbeats_and_a_suspected_osd_is_asked_for_one()
     let mut leader = Leader::with_osds(1200);
     leader.pass(50, &[]);
     assert_eq!(leader.node.heartbeat_period(), Some(Duration::from_millis(500)));
+    assert_eq!(leader.node.osd_report_period(), Duration::from_millis(4504));
     (7..=8).for_each(|osd| leader.give(NodeEvent::OsdConnectionLost { osd: OsdId(osd), boot: BootId(1) }));
     assert_eq!(leader.probed, [OsdId(7), OsdId(8)]);
     leader.beat(7);
     leader.pass(350, &[]);
     let is_up = |osd| leader.node.state().is_up(OsdId(osd));
     assert_eq!((is_up(7), is_up(8), is_up(9)), (true, false, true));
+}
+
+#[test]
+fn a_herd_of_snapshots_waits_for_the_osds_and_its_barriers_share_one_entry() {
+    let mut leader = Leader::with_osds(3);
+    let name = |number: u32| ashlar_types::Name::new(&format!("n{number}")).expect("a good name");
+    let snapshot = |of| ControlRequest::SnapshotCreate { volume: name(of), name: name(0), taken_at: 0, thin: false };
+    leader.ask(ControlRequest::pool_create(name(0), 1, None, None));
+    for number in 0..600 {
+        let (name, provision) = (name(number), Provision::Thin);
+        leader.ask(ControlRequest::VolumeCreate { name, size: 512, pool: None, provision, wipe_freed: false });
+        leader.ask(snapshot(number));
+    }
+    assert_eq!((leader.node.view_since(Revision(0)).barriers.len(), leader.busy), (512, 88));
+    // Barriers that are stuck do not hold up other volumes for long.
+    leader.pass(10_100, &[1, 2, 3]);
+    leader.ask(snapshot(599));
+    let (barriers, before) = (leader.node.view_since(Revision(0)).barriers, leader.node.applied());
+    assert_eq!((barriers.len(), leader.busy), (513, 88));
+    let barriers = Pass::group(barriers.into_iter().map(|barrier| (barrier.id, barrier.pgs)));
+    leader.ask(ControlRequest::Passed(Box::new(PassReport { barriers, merges: Vec::new() })));
+    assert_eq!((leader.node.view_since(Revision(0)).barriers.len(), leader.node.applied() - before), (0, 1));
 }
 
 #[test]

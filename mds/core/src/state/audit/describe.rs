@@ -126,14 +126,14 @@ impl Command {
             Command::Request(
                 R::BarrierPassed { .. } | R::MergeDone { .. } | R::JobProgress { .. } | R::ScrubDone { .. },
             ) => return None,
-            Command::Request(R::MirrorContact { .. } | R::ScrubProgress { .. }) => return None,
+            Command::Request(R::MirrorContact { .. } | R::Passed(_) | R::ScrubProgress { .. }) => return None,
             Command::Request(R::Encryption(request)) if matches!(**request, E::KeysStore { .. }) => return None,
             Command::Request(R::MirrorChange(change)) if change.action.is_routine() => return None,
             Command::Request(R::OpenAttachment { gateway, .. }) if gateway.starts_with(WORKER_PREFIX) => return None,
             Command::Request(R::RecordsChange(change)) if is_task_progress(change) => return None,
             // The start and end of the run are recorded. An entry for each volume of a pool would flood the trail.
             Command::Request(R::RecordsChange(change))
-                if matches!(change.command, Some(R::ScheduledCreate { .. }))
+                if matches!(change.command, Some(R::ScheduledCreate { .. } | R::ScheduledCreateEach { .. }))
                     && change.put.is_empty()
                     && change.delete.is_empty() =>
             {

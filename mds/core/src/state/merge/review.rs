@@ -58,7 +58,7 @@ impl ClusterState {
 
     /// Whether the leader chooses the pool's merges, because a member is down, catching up or moving.
     pub(crate) fn needs_review(&self, pool: PoolId) -> bool {
-        self.level() >= Level::SIX && self.pgs.of_pool(pool).any(|pg| pg.in_sync.len() < pg.members.len())
+        self.level() >= Level::SIX && self.pgs.impaired_of_pool(pool).any(|pg| pg.in_sync.len() < pg.members.len())
     }
 
     /// The pending merges that do not run in the degraded PGs which their pool has.

@@ -47,13 +47,15 @@ impl ClusterState {
             R::MirrorChange(_) | R::MirrorContact { .. } => Ok(()),
             // These change a volume only through another request, which is checked in its turn.
             R::Encrypt(request) => self.check_mirror_rules(request),
-            R::RecordsChange(_) | R::ScheduledCreate { .. } | R::VolumeDeleteUnused { .. } => Ok(()),
+            R::RecordsChange(_) | R::VolumeDeleteUnused { .. } => Ok(()),
+            R::ScheduledCreate { .. } | R::ScheduledCreateEach { .. } => Ok(()),
             // This deletes only a schedule's snapshots, which are never points.
             R::ScheduledExpire { .. } => Ok(()),
             // These leave the contents of a volume and of its snapshots as they are.
             R::AttachmentSetPolicy { .. }
             | R::Detach { .. }
             | R::MergeDone { .. }
+            | R::Passed(_)
             | R::OpenAttachment { .. }
             | R::VolumeFlatten { .. }
             | R::VolumeSet { .. }

@@ -383,14 +383,19 @@ fn a_full_pool_makes_no_clones_and_deletes_all_the_same() {
         names: (from..from + count).map(|n| name(&format!("c{n}"))).collect(),
         pool: None,
     };
-    for batch in 0..39 {
+    for batch in 0..99 {
+        if batch == 39 {
+            let mut older = ClusterState { level: Level::SIX, ..cluster.state.clone() };
+            let refused = refusal(apply(&mut older, clones(39_000, 1000)));
+            assert!(refused.ends_with("at most 40000; create another pool, or finish the upgrade to level 7"));
+        }
         apply(&mut cluster.state, clones(batch * 1000, 1000)).expect("there is room");
     }
-    let refused = refusal(apply(&mut cluster.state, clones(39_000, 1000)));
-    let text = "there are already 39001 volumes in the pool and there is no room for 1000 more: \
-                a pool can have at most 40000; create another pool";
+    let refused = refusal(apply(&mut cluster.state, clones(99_000, 1000)));
+    let text = "there are already 99001 volumes in the pool and there is no room for 1000 more: \
+                a pool can have at most 100000; create another pool";
     assert_eq!(refused, text);
-    apply(&mut cluster.state, clones(39_000, 999)).expect("there is room for them");
+    apply(&mut cluster.state, clones(99_000, 999)).expect("there is room for them");
     let delete = |text: &str| ControlRequest::VolumeDelete { name: name(text), with_snapshots: true };
     apply(&mut cluster.state, delete("v")).expect("hidden");
     let create = ControlRequest::VolumeCreate {
@@ -402,7 +407,7 @@ fn a_full_pool_makes_no_clones_and_deletes_all_the_same() {
     };
     let refused = refusal(apply(&mut cluster.state, create));
     assert!(
-        refused.contains("already 40000 volumes in the pool, 1 of them deleted and kept for their clones"),
+        refused.contains("already 100000 volumes in the pool, 1 of them deleted and kept for their clones"),
         "{refused}"
     );
     apply(&mut cluster.state, delete("c5")).expect("nobody has it");

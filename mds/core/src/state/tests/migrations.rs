@@ -114,7 +114,7 @@ fn given_up_while_it_leaves_it_stays_and_given_up_later_it_can_go_on() {
 #[test]
 fn below_level_6_snapshots_are_in_the_way_and_clones_keep_what_they_stand_on() {
     let mut cluster = Cluster::with_two_pools();
-    cluster.state.level = ashlar_types::Level::FIVE;
+    cluster.lower_level(ashlar_types::Level::FIVE);
     cluster.snapshot("v", "s").expect("taken");
     cluster.pass_barriers();
     cluster.ask(ControlRequest::VolumeClone { source: disk("v@s"), names: vec![name("c")], pool: None }).expect("made");

@@ -14,7 +14,7 @@ struct Site {
 impl Site {
     fn new(osds: u8, level: Level) -> Site {
         let mut cluster = Cluster::with_volume(osds.into(), osds);
-        cluster.state.level = level;
+        cluster.lower_level(level);
         cluster.volume("w", 1 << 30).expect("created");
         Site { cluster, copy: PgSurvey::default() }
     }

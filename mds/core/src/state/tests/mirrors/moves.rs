@@ -40,6 +40,6 @@ fn a_replica_moves_between_two_transfers() {
 fn below_level_6_a_mirrored_volume_stays() {
     let mut side = Side::primary(0);
     side.0.pool("q", 1).expect("made");
-    side.0.state.level = ashlar_types::Level::FIVE;
+    side.0.lower_level(ashlar_types::Level::FIVE);
     side.refuses(migrate(), "ashlar mirror disable g");
 }

@@ -28,7 +28,7 @@ fn a_source_publishes_each_change_without_a_point_from_level_6() {
         label("gold"),
     ];
     let (mut side, mut older) = (Side::primary(1), Side::primary(1));
-    older.0.state.level = Level::FIVE;
+    older.0.lower_level(Level::FIVE);
     let unchanged = older.mirror().clone();
     for request in changes {
         side.0.ask(request.clone()).expect("changed");

@@ -1,0 +1,103 @@
+//! Collects the barriers that this OSD's PGs have passed and the merges that they have finished. From level 7, one
+//! report names all of them (R24).
+
+use ashlar_types::control::{ControlRequest, Pass, PassReport, control_delay};
+use ashlar_types::view::ClusterView;
+use ashlar_types::{Duration, Level, PgId, Tick};
+use std::collections::{BTreeMap, BTreeSet};
+
+/// How long a report waits for the PGs that are still raising a floor.
+const LINGER: Duration = Duration::from_millis(20);
+/// A report is repeated after this time while the view still waits for it.
+const REPEAT_AFTER: Duration = Duration::from_millis(300);
+
+#[derive(Debug, Default)]
+pub(crate) struct Passes {
+    barriers: BTreeMap<u64, BTreeSet<PgId>>,
+    merges: BTreeMap<u64, BTreeSet<PgId>>,
+    /// No report leaves before this time, so that the leader of a large cluster gets few from each OSD.
+    quiet_until: Tick,
+    /// When the waiting report leaves at the latest.
+    due_at: Option<Tick>,
+}
+
+pub(crate) fn repeat_after(view: &ClusterView) -> Duration {
+    REPEAT_AFTER + Duration(2 * control_delay(view.osds.len()).0)
+}
+
+impl Passes {
+    pub(crate) fn add_barrier(&mut self, barrier: u64, pg: PgId) {
+        self.barriers.entry(barrier).or_default().insert(pg);
+    }
+
+    pub(crate) fn add_merge(&mut self, merge: u64, pg: PgId) {
+        self.merges.entry(merge).or_default().insert(pg);
+    }
+
+    #[inline]
+    pub(crate) fn is_empty(&self) -> bool {
+        self.barriers.is_empty() && self.merges.is_empty()
+    }
+
+    #[inline]
+    pub(crate) fn due_at(&self) -> Option<Tick> {
+        self.due_at
+    }
+
+    /// Returns the requests that are due. `is_raising` tells whether another PG is about to pass a barrier.
+    pub(crate) fn take(&mut self, now: Tick, view: &ClusterView, is_raising: impl Fn() -> bool) -> Vec<ControlRequest> {
+        let is_shared = view.has_level(Level::SEVEN);
+        let due_at = *self.due_at.get_or_insert(self.quiet_until.max(now + LINGER));
+        if is_shared && now < due_at && (now < self.quiet_until || is_raising()) {
+            return Vec::new();
+        }
+        (self.due_at, self.quiet_until) = (None, now + Duration(control_delay(view.osds.len()).0 / 4));
+        let [barriers, merges] = [&mut self.barriers, &mut self.merges]
+            .map(|passed| std::mem::take(passed).into_iter().map(|(id, pgs)| (id, Vec::from_iter(pgs))));
+        if is_shared {
+            let report = PassReport { barriers: Pass::group(barriers), merges: Pass::group(merges) };
+            return vec![ControlRequest::Passed(Box::new(report))];
+        }
+        let barriers = barriers.map(|(barrier, pgs)| ControlRequest::BarrierPassed { barrier, pgs });
+        barriers.chain(merges.map(|(merge, pgs)| ControlRequest::MergeDone { merge, pgs })).collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use ashlar_types::PoolId;
+
+    fn view_at(level: Level) -> ClusterView {
+        let mut view = ClusterView::default();
+        view.layout.get_or_insert_default().level = Some(level);
+        view
+    }
+
+    fn three_passes() -> Passes {
+        let (mut passes, pg) = (Passes::default(), PgId { pool: PoolId(1), index: 4 });
+        passes.add_barrier(1, pg);
+        passes.add_barrier(2, pg);
+        passes.add_merge(1, pg);
+        passes
+    }
+
+    #[test]
+    fn one_report_names_all_and_waits_only_while_a_floor_is_being_raised() {
+        let (view, mut passes) = (view_at(Level::SEVEN), three_passes());
+        assert!(passes.take(Tick(0), &view, || true).is_empty());
+        assert_eq!(passes.due_at(), Some(Tick(0) + LINGER));
+        let pass = |ids: &[u64]| vec![Pass { ids: ids.to_vec(), pool: PoolId(1), indexes: vec![4] }];
+        let expected = [ControlRequest::Passed(Box::new(PassReport { barriers: pass(&[1, 2]), merges: pass(&[1]) }))];
+        assert_eq!(passes.take(Tick(0) + LINGER, &view, || true), expected);
+        assert!(passes.is_empty() && passes.due_at().is_none());
+        assert_eq!(three_passes().take(Tick(0), &view, || false), expected);
+    }
+
+    #[test]
+    fn below_level_7_each_has_its_own_request_at_once() {
+        let requests = three_passes().take(Tick(0), &view_at(Level::SIX), || true);
+        use ControlRequest::{BarrierPassed, MergeDone};
+        assert!(matches!(requests[..], [BarrierPassed { .. }, BarrierPassed { .. }, MergeDone { .. }]));
+    }
+}
