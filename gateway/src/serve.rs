@@ -288,8 +288,8 @@ async fn connect(config: &GatewayConfig, control: &ControlClient, boot: BootId) 
     let base_cache_bytes = config.clone_cache_bytes.unwrap_or(defaults.base_cache_bytes);
     let jobs_max = config.jobs_max.unwrap_or(defaults.jobs_max);
     let options = GatewayOptions { close_patience: CLOSE_PATIENCE, base_cache_bytes, jobs_max, ..defaults };
-    let connect =
-        || Gateway::connect_on(Some(io_threads(config)), Arc::new(control.clone()), config.name.clone(), boot, options);
+    let control = Arc::new(control.watching(ashlar_wire_control::Interest::Gateway));
+    let connect = || Gateway::connect_on(Some(io_threads(config)), control.clone(), config.name.clone(), boot, options);
     let gateway = outlast("starting", |_| true, connect).await?;
     gateway.cluster().set_read_policy(match config.read_from.unwrap_or(ReadFrom::Local) {
         ReadFrom::Local => ReadPolicy::Local { host: config.host.clone().unwrap_or_else(host_name) },

@@ -31,7 +31,9 @@ impl Admission {
         }
         let permits = self.permits_of(caller);
         if Arc::strong_count(&permits) > WAITING_PER_CALLER_MAX {
-            return Err(ControlError::Busy);
+            return Err(ControlError::Unavailable(format!(
+                "{caller} has {WAITING_PER_CALLER_MAX} requests waiting at the metadata service; send fewer at once"
+            )));
         }
         let weight = if is_bulk_read(request) { BULK_READ_WEIGHT } else { 1 };
         Ok(permits.acquire_many_owned(weight).await.ok())

@@ -19,6 +19,7 @@ type Item = Result<HeartbeatAnswer, Status>;
 #[derive(Debug, Default)]
 pub(crate) struct Pace {
     period_ms: AtomicU32,
+    report_period_ms: AtomicU32,
     term: AtomicU64,
     /// The streams of the OSDs that take probes.
     streams: Mutex<HashMap<OsdId, mpsc::WeakSender<Item>>>,
@@ -28,6 +29,7 @@ impl Pace {
     pub(crate) fn follow(&self, node: &MetadataNode) {
         let period_ms = node.heartbeat_period().map_or(0, |period| period.as_micros() / 1000);
         self.period_ms.store(u32::try_from(period_ms).unwrap_or(0), Relaxed);
+        self.report_period_ms.store(u32::try_from(node.osd_report_period().as_micros() / 1000).unwrap_or(0), Relaxed);
         self.term.store(node.term(), Relaxed);
     }
 
@@ -82,7 +84,9 @@ pub(crate) async fn listen(
             Err(error) => Answer::Error(error.into()),
         };
         let (period_ms, term) = (pace.period_ms.load(Relaxed), pace.term.load(Relaxed));
-        if answers.send(Ok(HeartbeatAnswer { answer: Some(answer), period_ms, term })).await.is_err() {
+        let report_period_ms = pace.report_period_ms.load(Relaxed);
+        if answers.send(Ok(HeartbeatAnswer { answer: Some(answer), period_ms, term, report_period_ms })).await.is_err()
+        {
             break;
         }
     }

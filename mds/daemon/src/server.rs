@@ -6,14 +6,14 @@ use crate::hosts::Hosts;
 use crate::keys::KeyService;
 use crate::node_thread::{NodeHandle, Published};
 use crate::transport::{ADDRESS_HEADER, AddressBook, PIECES_HEADER};
-use crate::views::Views;
+use crate::views::{Cursor, Views};
 use crate::witnesses::Witnesses;
 use crate::{access, administrators, heartbeats};
 use ashlar_mds_core::node::{NodeEvent, is_bulk_read};
 use ashlar_trust::Role;
 use ashlar_types::control::{ControlError, ControlReply, ControlRequest};
-use ashlar_types::{ClusterId, MdsId, Revision};
-use ashlar_wire_control::convert::{cluster_from_bytes, level_from_proto};
+use ashlar_types::{ClusterId, Level, MdsId};
+use ashlar_wire_control::convert::{cluster_from_bytes, compact_view, level_from_proto};
 use ashlar_wire_control::proto;
 use ashlar_wire_control::proto::control_server::Control;
 use ashlar_wire_control::proto::raft_transport_server::RaftTransport;
@@ -43,7 +43,7 @@ pub(crate) struct ControlService {
 
 impl ControlService {
     pub(crate) fn new(node: NodeHandle, keys: Arc<KeyService>, demands_certificates: bool, hosts: Arc<Hosts>) -> Self {
-        let views = Arc::new(Views::start(node.published()));
+        let views = Arc::new(Views::start(node.clone()));
         ControlService { node, keys, views, demands_certificates, hosts, agent_polls: Arc::default() }
     }
 
@@ -67,6 +67,7 @@ impl Control for ControlService {
         if let Err(refusal) = self.check_level(request.get_ref().level) {
             return Ok(Response::new(Err(refusal).into()));
         }
+        let reads_runs = level_from_proto(request.get_ref().level) >= Level::SEVEN;
         let user = ashlar_wire_control::claimed_user(&request);
         let ticket = ashlar_wire_control::presented_ticket(&request);
         let request = ControlRequest::try_from(request.into_inner());
@@ -91,9 +92,15 @@ impl Control for ControlService {
         if let Ok(reply) = &mut answer {
             administrators::redact(reply);
         }
-        if !is_bulk {
-            return Ok(Response::new(answer.into()));
-        }
+        let answer = match answer {
+            Ok(ControlReply::View(view)) if reads_runs => {
+                let reply = proto::ControlReply { reply: Some(proto::control_reply::Reply::View(compact_view(*view))) };
+                let answer = Some(proto::control_answer::Answer::Reply(reply));
+                return Ok(Response::new(proto::ControlAnswer { answer }));
+            }
+            answer if !is_bulk => return Ok(Response::new(answer.into())),
+            answer => answer,
+        };
         // This thread also carries Raft's messages and the heartbeats.
         let converted = tokio::task::spawn_blocking(move || answer.into()).await;
         converted.map(Response::new).map_err(|_| Status::unavailable("the node has stopped"))
@@ -104,9 +111,9 @@ impl Control for ControlService {
     async fn watch(&self, request: Request<proto::WatchRequest>) -> Result<Response<Self::WatchStream>, Status> {
         let caller = Caller::of(&request);
         let (items, stream) = mpsc::channel(ITEMS_WAITING_MAX);
-        let from = Revision(request.into_inner().revision);
+        let cursor = Cursor::new(request.into_inner());
         let watcher = Watcher { node: self.node.clone(), views: self.views.clone(), caller, items };
-        tokio::spawn(watcher.run(from));
+        tokio::spawn(watcher.run(cursor));
         Ok(Response::new(Box::pin(ReceiverStream::new(stream))))
     }
 
@@ -133,12 +140,12 @@ struct Watcher {
 }
 
 impl Watcher {
-    async fn run(self, mut from: Revision) {
-        let mut published = self.views.announced();
-        let begin = published.borrow().nodes_changed;
+    async fn run(self, mut cursor: Cursor) {
+        let mut announced = self.views.announced();
+        let begin = announced.borrow().published.nodes_changed;
         loop {
-            let Published { view_revision, is_leader, leader, nodes_changed, revocations, .. } =
-                published.borrow_and_update().clone();
+            let announcement = announced.borrow_and_update().clone();
+            let Published { is_leader, leader, nodes_changed, revocations, .. } = announcement.published.clone();
             if let Err(denial) = self.caller.admit(&revocations) {
                 let _ = self.items.send(Err(denial.into())).await;
                 return;
@@ -151,15 +158,21 @@ impl Watcher {
                 let _ = self.send(proto::watch_item::Item::Error(error)).await;
                 return;
             }
-            if view_revision > from {
-                let Some(view) = self.views.since(&self.node, from, view_revision).await else { return };
-                from = view.revision;
-                if self.send(view.item).await.is_err() {
-                    return;
-                }
+            let Ok(item) = self.views.next(&self.node, &announcement, &mut cursor).await else { return };
+            if let Some(item) = item
+                && self.send(item).await.is_err()
+            {
+                return;
             }
+            let due = async {
+                match cursor.due_at() {
+                    Some(at) => tokio::time::sleep_until(at).await,
+                    None => std::future::pending().await,
+                }
+            };
             tokio::select! {
-                changed = published.changed() => if changed.is_err() { return },
+                changed = announced.changed() => if changed.is_err() { return },
+                () = due => {}
                 () = self.items.closed() => return,
             }
         }

@@ -18,7 +18,7 @@ use ashlar_types::hardware::Hardware;
 use ashlar_types::history::{DiskEvidence, OsdProcess};
 use ashlar_types::view::ClusterView;
 use ashlar_types::{BootId, ClusterId, OsdId, Revision};
-use ashlar_wire_control::{Backoff, ControlClient, ControlClientError, HEARTBEAT_PERIOD};
+use ashlar_wire_control::{Backoff, ControlClient, ControlClientError, HEARTBEAT_PERIOD, Interest};
 use std::collections::BTreeMap;
 use std::io;
 use std::os::fd::OwnedFd;
@@ -27,7 +27,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 use tokio::sync::{Notify, Semaphore, mpsc, watch};
 
-const REPORT_PERIOD: Duration = Duration::from_secs(1);
+const REPORT_TIMEOUT: Duration = Duration::from_secs(1);
 /// Unchanged statistics are sent again after this many periods, in case the leader has lost them unnoticed.
 const UNCHANGED_REPORT_PERIODS: u32 = 30;
 /// Between two attempts that are refused because of a rollback.
@@ -169,7 +169,7 @@ impl Control {
                     None => break Ending::DataThreadEnded,
                 },
                 () = self.registered.notified(), if !is_watching => {
-                    (views, is_watching) = (self.client.watch(Revision(0)), true);
+                    (views, is_watching) = (self.client.watching(Interest::Osd(self.identity.osd)).watch(Revision(0)), true);
                     tokio::spawn(self.clone().report_statistics());
                     monitor = Some(self.start_monitor().await);
                 }
@@ -225,13 +225,13 @@ impl Control {
             periods = (periods + 1) % UNCHANGED_REPORT_PERIODS;
             if self.has_new_leader.swap(false, Ordering::Relaxed) || periods == 0 || accepted.as_ref() != Some(&report)
             {
-                let sent = self.client.request_within(ControlRequest::OsdReport(report.clone()), REPORT_PERIOD).await;
+                let sent = self.client.request_within(ControlRequest::OsdReport(report.clone()), REPORT_TIMEOUT).await;
                 if let Err(error) = &sent {
                     tracing::debug!(osd = osd.0, %error, "cannot report statistics to the metadata service");
                 }
                 accepted = sent.is_ok().then_some(report);
             }
-            tokio::time::sleep(REPORT_PERIOD).await;
+            tokio::time::sleep(self.client.report_period()).await;
         }
     }
 

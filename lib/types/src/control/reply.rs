@@ -79,6 +79,11 @@ pub enum ControlReply {
     Clients(Vec<u8>),
     Monitor(Box<MonitorStatus>),
     Summary(Summary),
+    /// `items` is the reply of the unpaged list. `next` is `None` on the last page.
+    Page {
+        items: Box<ControlReply>,
+        next: Option<VolumeId>,
+    },
     /// The last window of each gateway and OSD that has reported in the last three seconds.
     Load(Vec<DaemonLoad>),
     Activity(Box<ActivityStatus>),

@@ -739,6 +739,8 @@ pub enum ControlRequest {
     },
     /// From level 7, replaces `BarrierPassed` and `MergeDone`.
     Passed(Box<super::PassReport>),
+    /// Read: a part of a list. Answered by [`ControlReply::Page`].
+    ListPage(Box<super::ListQuery>),
     /// Deletes those of the snapshots that still belong to the schedule and are not in use.
     ScheduledExpire {
         schedule: super::ScheduleId,
@@ -832,6 +834,7 @@ impl ControlRequest {
             R::LayersGrant { .. } => read(2, Volumes),
             R::LevelRaise { .. } => logged(2, Admin).repeatable(),
             R::LevelStatus => leader(2, Monitor).repeatable(),
+            R::ListPage(_) => read(1, Volumes),
             R::LoadStatus { .. } => leader(5, Monitor).repeatable(),
             R::MdsAdd { .. } => leader(1, ByRule).repeatable(),
             R::MdsBackup => read(2, Admin),

@@ -13,6 +13,7 @@ pub struct Summary {
     pub volumes: u64,
     /// The sum of their sizes.
     pub volume_bytes: u64,
+    pub attachments: u64,
     /// The daemons that wait for a CPU, each with the usual delay of its timers in milliseconds.
     pub starved: BTreeMap<DaemonId, u64>,
 }

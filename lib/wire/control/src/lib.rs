@@ -21,7 +21,7 @@ pub use client::{
     Applicant, Backoff, ControlClient, ControlClientError, HEARTBEAT_PERIOD, HeartbeatStream, Joined, claimed_user,
     on_behalf_of, presented_ticket, with_current_user, with_ticket,
 };
-pub use convert::ProtoError;
+pub use convert::{Interest, ProtoError};
 pub use dial::{DialError, Security, Untrusted, dial};
 pub use notice::LockoutNotice;
 pub use resolver::resolve;

@@ -2,7 +2,7 @@
 
 use ashlar_types::control::{ControlError, ControlReply, ControlRequest, MdsNode};
 use ashlar_types::view::ClusterView;
-use ashlar_types::{ClusterId, MdsId, Name, OsdId, Revision};
+use ashlar_types::{ClusterId, MdsId, Name, OsdId, Revision, VolumeId};
 use ashlar_wire_control::proto::control_server::{Control, ControlServer};
 use ashlar_wire_control::{ControlClient, ControlClientError, proto};
 use std::sync::{Arc, Mutex};
@@ -160,6 +160,28 @@ async fn every_request_ends_by_its_deadline() {
     assert!(matches!(write, Err(ControlClientError::Refused(ControlError::Undecided))), "{write:?}");
     let read = ask(ControlRequest::PoolList).await;
     assert!(matches!(read, Err(ControlClientError::Unreachable { .. })), "{read:?}");
+}
+
+#[tokio::test]
+async fn a_leader_that_stays_busy_is_not_called_unreachable() {
+    let (address, _node) = Node::start(|_, _| Act::Answer(Err(ControlError::Busy))).await;
+    let refused = ControlClient::new([address]).expect("a good address").request(create()).await;
+    assert!(matches!(refused, Err(ControlClientError::Refused(ControlError::Busy))), "{refused:?}");
+}
+
+#[tokio::test]
+async fn a_long_list_is_read_in_pages_and_a_list_without_end_is_an_error() {
+    for (last, is_read) in [(None, true), (Some(VolumeId(2)), false)] {
+        let (address, node) = Node::start(move |number, request| {
+            let ControlRequest::ListPage(query) = request else { return Act::Break };
+            assert_eq!(query.after.map_or(0, |id| id.0), number as u64 - 1);
+            let next = if number < 3 { Some(VolumeId(number as u64)) } else { last };
+            Act::Answer(Ok(ControlReply::Page { items: Box::new(ControlReply::Volumes(Vec::new())), next }))
+        })
+        .await;
+        let list = ControlClient::new([address]).expect("a good address").request(ControlRequest::VolumeList).await;
+        assert_eq!((list.ok(), node.asked()), (is_read.then(|| ControlReply::Volumes(Vec::new())), 3));
+    }
 }
 
 #[tokio::test]

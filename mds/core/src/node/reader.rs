@@ -4,7 +4,10 @@
 
 use super::{MetadataNode, NodeEvent};
 use crate::state::{ClusterState, Command};
-use ashlar_types::control::ControlRequest;
+use ashlar_types::Level;
+use ashlar_types::control::{ControlRequest, ListKind};
+
+const SHORT_PAGE_MAX: u32 = 64;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ReaderTask {
@@ -29,6 +32,10 @@ pub struct Reader {
 }
 
 impl Reader {
+    pub fn level(&self) -> Level {
+        self.state.level()
+    }
+
     /// Returns the event that the node has to get, if any.
     pub fn step(&mut self, task: ReaderTask) -> Option<NodeEvent> {
         match task {
@@ -50,6 +57,10 @@ impl Reader {
 /// Whether the request is a read whose cost follows the size of the cluster.
 pub fn is_bulk_read(request: &ControlRequest) -> bool {
     use ControlRequest as R;
+    if let R::ListPage(query) = request {
+        // Only this list has an index, which spares a short page the search through all volumes.
+        return query.kind != ListKind::Attachments || query.pool.is_some() || query.limit > SHORT_PAGE_MAX;
+    }
     matches!(
         request,
         R::AttachmentList { gateway: None }

@@ -357,6 +357,10 @@ impl ClusterState {
         volume.attachments.values().map(|attachment| self.attachment_info(volume, attachment)).collect()
     }
 
+    pub(crate) fn attachment_count(&self) -> u64 {
+        self.census.attachments.total() as u64
+    }
+
     pub(crate) fn has_gateway(&self, name: &str) -> bool {
         self.gateways.contains_key(name)
     }

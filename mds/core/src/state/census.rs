@@ -51,6 +51,10 @@ impl ByGateway {
         self.0.get(gateway).unwrap_or(&NONE)
     }
 
+    pub(super) fn total(&self) -> usize {
+        self.0.values().map(BTreeSet::len).sum()
+    }
+
     pub(super) fn add(&mut self, volume: VolumeId, attachment: &AttachmentRecord) {
         self.0.entry(attachment.gateway.clone()).or_default().insert((volume, attachment.id));
     }

@@ -45,6 +45,7 @@ mod move_job;
 mod operations;
 mod osd;
 mod owner;
+mod page;
 mod pg;
 mod pg_table;
 mod plan;
@@ -465,6 +466,7 @@ impl ClusterState {
         Some(match request {
             R::PoolList => Ok(ControlReply::Pools(self.pools.values().map(|p| p.value.info.clone()).collect())),
             R::VolumeList => Ok(ControlReply::Volumes(self.listed_volumes().map(|v| self.volume_info(v)).collect())),
+            R::ListPage(query) => self.list_page(query),
             R::VolumeShow { name } => self.volume(name).map(|v| ControlReply::Volume(self.volume_info(v))),
             R::SnapshotList { volume } => self.snapshot_list(volume.as_ref()),
             R::SnapshotShow { volume, name } => self.snapshot_show(volume, name),

@@ -35,6 +35,7 @@ mod mirrors;
 mod modes;
 mod monitoring;
 mod operations;
+mod pages;
 mod pgs;
 mod pool_delete;
 mod records;

@@ -7,7 +7,7 @@ use super::{Asker, Refusal, Verdict, allow};
 use ashlar_mds_core::state::ClusterState;
 use ashlar_trust::hosts::{HOSTS, Host, Hypervisor};
 use ashlar_trust::{Identity, Role};
-use ashlar_types::control::{ControlError, ControlReply, ControlRequest as R};
+use ashlar_types::control::{ControlError, ControlReply, ControlRequest as R, ListKind};
 use ashlar_types::encryption::EncryptionRequest;
 use ashlar_types::iscsi::{GATEWAYS, TARGETS};
 use ashlar_types::mirror::MirrorAction;
@@ -56,6 +56,7 @@ impl Confinement {
         match request {
             R::VolumeList | R::SpaceUseOfAll | R::JobList | R::GatewayList => Ok(()),
             R::SnapshotList { volume: None } | R::SpaceUse { volume: None } => Ok(()),
+            R::ListPage(query) if matches!(query.kind, ListKind::Volumes | ListKind::Snapshots) => Ok(()),
             R::VolumeShow { name }
             | R::SnapshotList { volume: Some(name) }
             | R::SnapshotShow { volume: name, .. }
@@ -116,6 +117,9 @@ impl Confinement {
 
     /// Removes other volumes from a reply. A read is answered later than it is authorised, so this goes by ids.
     pub(crate) fn filter(&self, mut reply: ControlReply, state: &ClusterState) -> Result<ControlReply, ControlError> {
+        if let ControlReply::Page { items, next } = reply {
+            return Ok(ControlReply::Page { items: Box::new(self.filter(*items, state)?), next });
+        }
         let has = |volume| self.has(volume, state);
         match &mut reply {
             ControlReply::Volume(volume) if !self.0.manages(volume) => return Err(no_volume(&volume.name)),
@@ -154,6 +158,7 @@ fn needs_no_confinement(request: &R) -> bool {
         | R::ClientsReport { .. }
         | R::OsdsUnreachable { .. }
         | R::AttachmentList { .. }
+        | R::ListPage(_)
         | R::SessionGrant { .. }
         | R::ChangesGrant { .. }
         | R::BaseGrant { .. }

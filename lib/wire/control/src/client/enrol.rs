@@ -73,8 +73,8 @@ impl ControlClient {
         clock: u64,
         applicant: Applicant,
     ) -> Result<(Joined, Vec<Vec<u8>>), ControlClientError> {
-        let client =
-            ControlClient { nodes: Arc::new(Nodes::new(token.mds.clone(), Security::Joining(token.clone()))?) };
+        let nodes = Arc::new(Nodes::new(token.mds.clone(), Security::Joining(token.clone()))?);
+        let client = ControlClient { nodes, interest: crate::Interest::All };
         let question = Question::Join(proto::JoinRequest {
             host: token.host.to_string(),
             secret: token.secret.to_vec(),

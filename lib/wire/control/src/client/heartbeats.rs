@@ -10,6 +10,7 @@ use crate::proto::heartbeat_answer::Answer;
 use ashlar_types::control::{ControlError, OsdHeartbeat};
 use ashlar_types::{BoxFuture, Revision};
 use std::collections::BTreeMap;
+use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 use tokio::sync::mpsc;
@@ -45,6 +46,7 @@ struct Stream {
     is_complete: bool,
     term: Option<u64>,
     period: Duration,
+    report_period_ms: u32,
 }
 
 enum Answers {
@@ -101,6 +103,7 @@ impl HeartbeatStream {
                 Ok(_) => {
                     self.streams.retain(|other, _| *other == address);
                     (self.period, self.backoff) = (self.streams[&address].period, Backoff::default());
+                    self.nodes.report_period_ms.store(self.streams[&address].report_period_ms, Ordering::Relaxed);
                     self.leader = Some(address);
                     return result;
                 }
@@ -181,6 +184,7 @@ impl Stream {
             is_probed: false,
             is_complete: false,
             term: None,
+            report_period_ms: 0,
             period: HEARTBEAT_PERIOD,
         }
     }
@@ -202,7 +206,7 @@ impl Stream {
 
     async fn answer(&mut self) -> Result<Answer, Status> {
         loop {
-            let proto::HeartbeatAnswer { answer, period_ms, term } = self.next().await?;
+            let proto::HeartbeatAnswer { answer, period_ms, term, report_period_ms } = self.next().await?;
             let Some(answer) = answer else {
                 self.is_probed = true;
                 continue;
@@ -210,6 +214,7 @@ impl Stream {
             self.is_answer_owed = false;
             self.is_complete &= self.term.replace(term).is_none_or(|before| before == term);
             self.period = HEARTBEAT_PERIOD.max(Duration::from_millis(period_ms.into()));
+            self.report_period_ms = report_period_ms;
             return Ok(answer);
         }
     }

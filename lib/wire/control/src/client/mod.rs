@@ -17,13 +17,14 @@ pub use delegation::{claimed_user, on_behalf_of, presented_ticket, with_current_
 pub use enrol::{Applicant, Joined};
 pub use heartbeats::{HEARTBEAT_PERIOD, HeartbeatStream};
 
-use crate::{DialError, ProtoError, ReplyFuture, Security, Untrusted, proto, resolver};
+use crate::{DialError, Interest, ProtoError, ReplyFuture, Security, Untrusted, if_understood, proto, resolver};
 use ashlar_trust::{Credentials, TrustError};
-use ashlar_types::control::{ControlError, ControlReply, ControlRequest};
+use ashlar_types::control::{ControlError, ControlReply, ControlRequest, ListQuery};
 use ashlar_types::view::ClusterView;
 use ashlar_types::{BoxFuture, Revision};
 use nodes::{Link, Nodes};
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 use tokio::sync::mpsc;
 use tokio::time::Instant;
@@ -34,6 +35,9 @@ const DEADLINE: Duration = Duration::from_secs(10);
 const RESOLVE_LIMIT: Duration = Duration::from_secs(30);
 /// Short, since one node that is cut off delays the next attempt while the others elect a leader.
 const ANYWHERE_LIMIT: Duration = Duration::from_millis(400);
+/// A new leader is briefly busy too, and the outage before it is then the cause of a timeout.
+const BUSY_REPORTED_AFTER: u32 = 8;
+const REPORT_PERIOD: Duration = Duration::from_secs(1);
 
 #[derive(Debug, thiserror::Error)]
 pub enum ControlClientError {
@@ -97,6 +101,7 @@ impl ControlClientError {
 #[derive(Clone, Debug)]
 pub struct ControlClient {
     nodes: Arc<Nodes>,
+    interest: Interest,
 }
 
 /// What one attempt at one node came to.
@@ -104,6 +109,8 @@ enum Attempt<T> {
     Decided(Result<T, ControlClientError>),
     /// It had no effect, or may be repeated.
     Again,
+    /// It had no effect, because the leader has too much to do.
+    Busy,
     /// It had no effect, and at this node it would have none again.
     Untrusted(ControlClientError),
     /// It had no effect, because some state was rolled back.
@@ -123,7 +130,7 @@ impl ControlClient {
         credentials: Option<Credentials>,
     ) -> Result<ControlClient, ControlClientError> {
         let security = credentials.map_or(Security::Plaintext, Security::Member);
-        Ok(ControlClient { nodes: Arc::new(Nodes::new(addresses, security)?) })
+        Ok(ControlClient { nodes: Arc::new(Nodes::new(addresses, security)?), interest: Interest::All })
     }
 
     /// With the credentials that this user has for these addresses, if any: see [`ashlar_trust::local`].
@@ -144,7 +151,40 @@ impl ControlClient {
         self.request_within(request, DEADLINE)
     }
 
+    /// A long list is read in pages, each within the limit.
     pub fn request_within(&self, request: ControlRequest, limit: Duration) -> ReplyFuture<'_> {
+        Box::pin(async move {
+            if let Some(query) = ListQuery::of(&request)
+                && let Some(all) = if_understood(self.list_within(query, limit).await)?
+            {
+                return Ok(all);
+            }
+            self.request_once(request, limit).await
+        })
+    }
+
+    /// All items from the query's page on, as the reply of the unpaged list.
+    pub fn list(&self, query: ListQuery) -> ReplyFuture<'_> {
+        Box::pin(self.list_within(query, DEADLINE))
+    }
+
+    async fn list_within(&self, mut query: ListQuery, limit: Duration) -> Result<ControlReply, ControlClientError> {
+        let mut pages = Vec::new();
+        loop {
+            let request = ControlRequest::ListPage(Box::new(query.clone()));
+            let ControlReply::Page { items, next } = self.request_once(request, limit).await? else { break };
+            pages.push(*items);
+            match next {
+                None => return ControlReply::join_pages(pages).ok_or_else(|| ControlClientError::missing("a list")),
+                // A service that does not advance must not keep the caller for ever.
+                Some(_) if next <= query.after => break,
+                Some(_) => query.after = next,
+            }
+        }
+        Err(ControlClientError::missing("the next page"))
+    }
+
+    fn request_once(&self, request: ControlRequest, limit: Duration) -> ReplyFuture<'_> {
         Box::pin(
             async move { self.persist(limit, request.properties().is_repeatable, || self.attempt(&request)).await },
         )
@@ -163,10 +203,12 @@ impl ControlClient {
         }
         let deadline = Instant::now() + limit;
         let (mut untrusted, mut in_a_row, mut was_outdated, mut backoff) = (None, 0, false, Backoff::default());
+        let mut busy_in_a_row = 0;
         loop {
             match tokio::time::timeout_at(deadline, attempt()).await {
                 Ok(Attempt::Decided(result)) => return result,
-                Ok(Attempt::Again) => in_a_row = 0,
+                Ok(Attempt::Again) => (in_a_row, busy_in_a_row) = (0, 0),
+                Ok(Attempt::Busy) => (in_a_row, busy_in_a_row) = (0, busy_in_a_row + 1),
                 Ok(Attempt::Untrusted(error)) => (untrusted, in_a_row) = (Some(error), in_a_row + 1),
                 Ok(Attempt::Outdated(refusal)) if was_outdated => return Err(refusal.into()),
                 Ok(Attempt::Outdated(refusal)) => (untrusted, was_outdated) = (Some(refusal.into()), true),
@@ -180,7 +222,8 @@ impl ControlClient {
             }
             tokio::time::sleep(pause).await;
         }
-        Err(untrusted.unwrap_or_else(|| self.unreachable(limit)))
+        let busy = (busy_in_a_row >= BUSY_REPORTED_AFTER).then(|| ControlError::Busy.into());
+        Err(untrusted.or(busy).unwrap_or_else(|| self.unreachable(limit)))
     }
 
     /// Asks all nodes at once, for what any of them answers, and gives the first answer that is no refusal.
@@ -233,7 +276,18 @@ impl ControlClient {
     /// Views from `from` on, for as long as the receiver lives: each is a difference for [`ClusterView::apply`]. Follows the
     /// leader and reconnects by itself. Has to be called within a tokio runtime.
     pub fn watch(&self, from: Revision) -> mpsc::Receiver<ClusterView> {
-        watch::start(self.nodes.clone(), from)
+        watch::start(self.nodes.clone(), from, self.interest)
+    }
+
+    /// A clone whose watches keep only some of the PGs that barriers and merges wait for.
+    #[must_use]
+    pub fn watching(&self, interest: Interest) -> ControlClient {
+        ControlClient { nodes: self.nodes.clone(), interest }
+    }
+
+    /// The time between a daemon's reports. The leader of a large cluster lengthens it for OSDs.
+    pub fn report_period(&self) -> Duration {
+        REPORT_PERIOD.max(Duration::from_millis(self.nodes.report_period_ms.load(Ordering::Relaxed).into()))
     }
 
     /// The heartbeats of one OSD process.
@@ -332,7 +386,7 @@ impl ControlClient {
                 self.nodes.follow(&address, leader);
                 Attempt::Again
             }
-            Err(ControlError::Busy) => Attempt::Again,
+            Err(ControlError::Busy) => Attempt::Busy,
             Err(refusal @ ControlError::Rollback(_)) => {
                 // This node alone may be outdated, beside a group that is current.
                 self.nodes.try_next(&address);

@@ -9,6 +9,7 @@ use crate::{MESSAGE_BYTES_MAX, proto};
 use ashlar_trust::known_nodes;
 use ashlar_types::control::{ControlError, ControlReply, ControlRequest};
 use std::collections::BTreeMap;
+use std::sync::atomic::AtomicU32;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 use tokio::sync::Notify;
@@ -55,6 +56,8 @@ pub(super) struct Nodes {
     pub(super) security: Security,
     /// Notified when a connection fails because of a certificate.
     pub(super) distrusted: Notify,
+    /// From the last answer to a heartbeat.
+    pub(super) report_period_ms: AtomicU32,
 }
 
 impl Nodes {
@@ -81,7 +84,8 @@ impl Nodes {
             dials: BTreeMap::new(),
             listed: Instant::now(),
         };
-        Ok(Nodes { configured, known: Mutex::new(known), security, distrusted: Notify::new() })
+        let (distrusted, report_period_ms) = Default::default();
+        Ok(Nodes { configured, known: Mutex::new(known), security, distrusted, report_period_ms })
     }
 
     pub(super) fn addresses(&self) -> Vec<String> {

@@ -2,7 +2,8 @@
 
 use super::Backoff;
 use super::nodes::{Link, Nodes};
-use crate::proto;
+use crate::convert::{Received, Update};
+use crate::{Interest, proto};
 use ashlar_types::Revision;
 use ashlar_types::control::ControlError;
 use ashlar_types::history::Position;
@@ -17,14 +18,24 @@ const VIEWS_WAITING_MAX: usize = 16;
 /// A stream that has lasted this long was served, so its end begins a new outage.
 const STABLE_AFTER: Duration = Duration::from_millis(1200);
 
-pub(super) fn start(nodes: Arc<Nodes>, from: Revision) -> mpsc::Receiver<ClusterView> {
+/// What the listener has been given so far.
+struct Progress {
+    from: Revision,
+    seen: Position,
+    received: Received,
+}
+
+pub(super) fn start(nodes: Arc<Nodes>, from: Revision, interest: Interest) -> mpsc::Receiver<ClusterView> {
     let (sender, receiver) = mpsc::channel(VIEWS_WAITING_MAX);
+    // A watch learns an OSD's PGs only if it sees all of them.
+    let interest = if from > Revision(0) && matches!(interest, Interest::Osd(_)) { Interest::All } else { interest };
     tokio::spawn(async move {
-        let (mut from, mut seen, mut backoff) = (from, Position::default(), Backoff::default());
+        let mut progress = Progress { from, seen: Position::default(), received: Received::new(interest) };
+        let mut backoff = Backoff::default();
         while !sender.is_closed() {
             let began = Instant::now();
             tokio::select! {
-                _ = follow(&nodes, &mut from, &mut seen, &sender) => {}
+                _ = follow(&nodes, &mut progress, &sender) => {}
                 _ = sender.closed() => return,
             }
             if began.elapsed() >= STABLE_AFTER {
@@ -37,7 +48,7 @@ pub(super) fn start(nodes: Arc<Nodes>, from: Revision) -> mpsc::Receiver<Cluster
 }
 
 /// One stream of one node, until it ends, or until that node is silent and another may have replaced it.
-async fn follow(nodes: &Arc<Nodes>, from: &mut Revision, seen: &mut Position, sender: &mpsc::Sender<ClusterView>) {
+async fn follow(nodes: &Arc<Nodes>, progress: &mut Progress, sender: &mpsc::Sender<ClusterView>) {
     let (address, connected) = nodes.connect().await;
     let Ok(link) = connected else {
         return nodes.try_next(&address);
@@ -52,7 +63,7 @@ async fn follow(nodes: &Arc<Nodes>, from: &mut Revision, seen: &mut Position, se
         }
     };
     tokio::select! {
-        () = receive(nodes, &address, &link, from, seen, sender) => {}
+        () = receive(nodes, &address, &link, progress, sender) => {}
         () = abandoned => {}
     }
 }
@@ -61,12 +72,12 @@ async fn receive(
     nodes: &Arc<Nodes>,
     address: &str,
     link: &Link,
-    from: &mut Revision,
-    seen: &mut Position,
+    Progress { from, seen, received }: &mut Progress,
     sender: &mpsc::Sender<ClusterView>,
 ) {
     let mut client = link.stub();
-    let mut stream = match client.watch(proto::WatchRequest { revision: from.0 }).await {
+    let osd = if let Interest::Osd(osd) = received.interest { Some(osd.0) } else { None };
+    let mut stream = match client.watch(proto::WatchRequest { revision: from.0, takes_changes: true, osd }).await {
         Ok(stream) => stream.into_inner(),
         Err(_) => return nodes.forget(address),
     };
@@ -77,8 +88,8 @@ async fn receive(
             Ok(_) => return nodes.try_next(address),
             Err(_) => return nodes.forget(address),
         };
-        let view = match item {
-            proto::watch_item::Item::View(view) => crate::convert::view_from_bytes(&view),
+        let update = match item {
+            proto::watch_item::Item::View(view) => Update::decode(&view),
             proto::watch_item::Item::Error(error) => {
                 let leader = match ControlError::try_from(error) {
                     Ok(ControlError::NotLeader { leader }) => leader,
@@ -88,15 +99,16 @@ async fn receive(
             }
         };
         // A view that is not readable comes from a newer program; another node may be of our age.
-        let Ok(view) = view else {
+        let Ok(update) = update else {
             return nodes.try_next(address);
         };
         // R14. Asking from the revision of such a view would skip changes once the current metadata is back.
-        if !view.continues(*seen) {
+        if !update.view.continues(*seen) {
             return nodes.try_next(address);
         }
         // This future may be dropped while it waits for room, so the view counts only once it has some.
         let Ok(room) = sender.reserve().await else { return };
+        let view = received.apply(update);
         *seen = view.position();
         *from = view.revision.max(*from);
         room.send(view);

@@ -10,6 +10,7 @@ mod history;
 mod job;
 mod layout;
 mod mode;
+mod pending;
 mod perf;
 mod qos;
 mod records;
@@ -24,6 +25,8 @@ mod view;
 mod wipe;
 
 pub use daemon::level_from_proto;
+pub use pending::{Announced, Encoded, Interest, compact_view};
+pub(crate) use pending::{Received, Update};
 pub use view::view_from_bytes;
 
 use ashlar_types::{ClusterId, DiskName, Name, PgId, PoolId, tagged};

@@ -17,6 +17,7 @@ use ashlar_types::tagged;
 use ashlar_types::{
     AttachmentId, Generation, LayerId, MdsId, OsdId, PoolId, Revision, SessionId, StackRevision, VolumeId,
 };
+use prost::Message as _;
 
 impl From<Result<ControlReply, ControlError>> for proto::ControlAnswer {
     fn from(result: Result<ControlReply, ControlError>) -> Self {
@@ -95,6 +96,10 @@ impl From<ControlReply> for proto::ControlReply {
             R::Settings(settings) => Kind::Settings(super::part_to_proto(&settings)),
             R::Monitor(status) => Kind::Monitor(super::part_to_proto(&status)),
             R::Summary(summary) => Kind::Summary(super::part_to_proto(&summary)),
+            R::Page { items, next } => {
+                let items = proto::ControlReply::from(*items).encode_to_vec();
+                Kind::Page([&next.map_or(0, |id| id.0).to_le_bytes()[..], &items].concat())
+            }
             R::Load(loads) => Kind::Load(super::part_to_proto(&loads)),
             R::ScrubCursor(pg, cursor) => Kind::ScrubCursor(super::part_to_proto(&(pg, cursor))),
             R::Activity(status) => Kind::Activity(super::part_to_proto(&status)),
@@ -170,6 +175,7 @@ impl TryFrom<proto::ControlReply> for ControlReply {
             Kind::Settings(bytes) => R::Settings(super::part_from_proto("ControlReply.settings", &bytes)?),
             Kind::Monitor(bytes) => R::Monitor(super::part_from_proto("ControlReply.monitor", &bytes)?),
             Kind::Summary(bytes) => R::Summary(super::part_from_proto("ControlReply.summary", &bytes)?),
+            Kind::Page(bytes) => page_from_bytes(&bytes)?,
             Kind::Load(bytes) => R::Load(super::part_from_proto("ControlReply.load", &bytes)?),
             Kind::ScrubCursor(bytes) => {
                 let (pg, cursor) = super::part_from_proto("ControlReply.scrub_cursor", &bytes)?;
@@ -190,6 +196,16 @@ impl TryFrom<proto::ControlReply> for ControlReply {
             Kind::MdsNodes(nodes) => R::MdsNodes(nodes.nodes.into_iter().map(Into::into).collect()),
         })
     }
+}
+
+fn page_from_bytes(bytes: &[u8]) -> Result<ControlReply, ProtoError> {
+    let (next, items) = required("ControlReply.page", bytes.split_first_chunk())?;
+    let items = proto::ControlReply::decode(items).map_err(ProtoError::Decode)?;
+    if !matches!(items.reply, Some(Kind::Volumes(_) | Kind::Snapshots(_) | Kind::Attachments(_))) {
+        return Err(ProtoError::Missing("the list of ControlReply.page"));
+    }
+    let next = Some(VolumeId(u64::from_le_bytes(*next))).filter(|id| id.0 > 0);
+    Ok(ControlReply::Page { items: Box::new(items.try_into()?), next })
 }
 
 impl From<ServiceStatus> for proto::ServiceStatus {

@@ -2,10 +2,11 @@
 
 use super::erasure::{coding_from_proto, coding_to_proto};
 use super::layout::{turnover_from_proto, turnover_to_proto};
+use super::pending::Runs;
 use super::qos::{shares_from_proto, shares_to_proto};
 use super::scrub::{scrub_from_proto, scrub_to_proto};
 use super::split::{split_from_proto, split_to_proto};
-use super::{ProtoError, byte, cluster_from_bytes, cluster_to_bytes, each, name, pg_from_proto, pg_required};
+use super::{ProtoError, byte, cluster_from_bytes, cluster_to_bytes, each, name, pg_required};
 use super::{pg_to_proto, required};
 use crate::proto;
 use ashlar_types::capability::DataPath;
@@ -52,6 +53,9 @@ impl From<ClusterView> for proto::ClusterView {
             layout: v.layout.map(Into::into),
             turnovers: v.turnovers.into_iter().map(turnover_to_proto).collect(),
             eras: v.data_path.eras.into_iter().map(|era| proto::Era { since: era.since.0, id: era.id }).collect(),
+            has_changes_only: false,
+            ended_barriers: Vec::new(),
+            ended_merges: Vec::new(),
         }
     }
 }
@@ -71,7 +75,7 @@ impl TryFrom<proto::ClusterView> for ClusterView {
             pools: each::<_, PoolInfo>(v.pools)?.into_iter().map(|p| (p.id, p)).collect(),
             pgs: each::<_, PgConfig>(v.pgs)?.into_iter().map(|p| (p.pg, p)).collect(),
             barriers: each(v.barriers)?,
-            merges: v.merges.into_iter().map(Into::into).collect(),
+            merges: each(v.merges)?,
             scrubs: v.scrubs.into_iter().map(scrub_from_proto).collect::<Result<_, _>>()?,
             reservations: v.reservations.map(TryInto::try_into).transpose()?,
             wipes: v.wipes.into_iter().map(Into::into).collect(),
@@ -203,6 +207,7 @@ impl From<Barrier> for proto::Barrier {
             pgs: b.pgs.into_iter().map(pg_to_proto).collect(),
             gone: ranges_to_proto(&b.gone),
             retire: ranges_to_proto(&b.retire),
+            pg_runs: Vec::new(),
         }
     }
 }
@@ -214,7 +219,7 @@ impl TryFrom<proto::Barrier> for Barrier {
             id: b.id,
             volume: VolumeId(b.volume),
             floor: required("Barrier.floor", b.floor)?.into(),
-            pgs: b.pgs.into_iter().map(pg_from_proto).collect(),
+            pgs: Runs::decode(b.pgs, b.pg_runs)?.all(),
             gone: ranges_from_proto(b.gone),
             retire: ranges_from_proto(b.retire),
         })
@@ -223,17 +228,25 @@ impl TryFrom<proto::Barrier> for Barrier {
 
 impl From<Merge> for proto::Merge {
     fn from(m: Merge) -> Self {
-        let pgs = m.pgs.into_iter().map(pg_to_proto).collect();
-        let (runs_degraded, is_stalled) = (m.runs_degraded, m.is_stalled);
-        proto::Merge { id: m.id, volume: m.volume.0, from: m.from.0, into: m.into.0, pgs, runs_degraded, is_stalled }
+        proto::Merge {
+            id: m.id,
+            volume: m.volume.0,
+            from: m.from.0,
+            into: m.into.0,
+            pgs: m.pgs.into_iter().map(pg_to_proto).collect(),
+            pg_runs: Vec::new(),
+            runs_degraded: m.runs_degraded,
+            is_stalled: m.is_stalled,
+        }
     }
 }
 
-impl From<proto::Merge> for Merge {
-    fn from(m: proto::Merge) -> Self {
-        let pgs = m.pgs.into_iter().map(pg_from_proto).collect();
+impl TryFrom<proto::Merge> for Merge {
+    type Error = ProtoError;
+    fn try_from(m: proto::Merge) -> Result<Self, ProtoError> {
+        let pgs = Runs::decode(m.pgs, m.pg_runs)?.all();
         let merge = Merge::new(m.id, VolumeId(m.volume), LayerId(m.from), LayerId(m.into), pgs);
-        Merge { runs_degraded: m.runs_degraded, is_stalled: m.is_stalled, ..merge }
+        Ok(Merge { runs_degraded: m.runs_degraded, is_stalled: m.is_stalled, ..merge })
     }
 }
 

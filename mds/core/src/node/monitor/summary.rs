@@ -5,7 +5,7 @@ use ashlar_types::Duration;
 use ashlar_types::control::{ControlError, ControlReply};
 use ashlar_types::monitoring::{DaemonId, Summary};
 
-/// Reports come once a second, but a starved daemon may miss several.
+/// Longer than the period of reports in any cluster. A starved daemon of a small one may miss several.
 const KEPT: Duration = Duration::from_millis(10_000);
 
 impl MetadataNode {
@@ -27,6 +27,7 @@ impl MetadataNode {
         self.monitor.starved.retain(|_, (at, _)| self.now - *at < KEPT);
         let mut summary = Summary::default();
         (summary.volumes, summary.volume_bytes) = self.ledger.listed_totals();
+        summary.attachments = self.state.attachment_count();
         summary.starved = self.monitor.starved.iter().map(|(id, (_, delay_ms))| (id.clone(), *delay_ms)).collect();
         Ok(ControlReply::Summary(summary))
     }

@@ -175,6 +175,7 @@ impl ClusterState {
             | R::SpaceUse { .. }
             | R::SpaceUseOfAll
             | R::StarvationReport { .. }
+            | R::ListPage(_)
             | R::Summary
             | R::ViewSince { .. }
             | R::VolumeList
