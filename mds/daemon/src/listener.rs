@@ -7,6 +7,7 @@ use crate::lockouts::Lockouts;
 use crate::node_thread::NodeHandle;
 use ashlar_trust::{Certificate, Credentials, unix_now};
 use ashlar_wire_control::LockoutNotice;
+use rustix::process::{Resource, getrlimit};
 use std::collections::VecDeque;
 use std::io;
 use std::pin::Pin;
@@ -26,7 +27,8 @@ use tonic::transport::server::{Connected, TcpIncoming};
 const TLS_HANDSHAKE: u8 = 22;
 const HANDSHAKE_LIMIT: Duration = Duration::from_secs(5);
 /// Connections in their handshake or without a certificate. Beyond these the oldest is dropped, so they keep nobody else out.
-const UNPROVEN_MAX: usize = 512;
+/// All daemons of a large cluster connect at once after a failover, and a dropped handshake would only be repeated.
+const UNPROVEN_MAX: u64 = 4096;
 /// Enough to show a token.
 const ANONYMOUS_LIFETIME: Duration = Duration::from_secs(30);
 /// Handshakes that begin before the established connections get another turn. The others wait in the kernel's queue.
@@ -48,6 +50,8 @@ impl Door {
     pub(crate) async fn serve(self, mut incoming: TcpIncoming, server: mpsc::Sender<io::Result<Connection>>) {
         let mut unproven: VecDeque<JoinHandle<()>> = VecDeque::new();
         let mut count = 0u64;
+        // Half of the descriptors stay for the store and for those who have a certificate.
+        let unproven_max = getrlimit(Resource::Nofile).current.map_or(UNPROVEN_MAX, |most| UNPROVEN_MAX.min(most / 2));
         while let Some(accepted) = incoming.next().await {
             count += 1;
             if count.is_multiple_of(ACCEPTS_PER_TURN) {
@@ -61,8 +65,13 @@ impl Door {
                     continue;
                 }
             };
-            unproven.retain(|task| !task.is_finished());
-            if unproven.len() >= UNPROVEN_MAX
+            while unproven.front().is_some_and(JoinHandle::is_finished) {
+                unproven.pop_front();
+            }
+            if unproven.len() as u64 >= unproven_max {
+                unproven.retain(|task| !task.is_finished());
+            }
+            if unproven.len() as u64 >= unproven_max
                 && let Some(oldest) = unproven.pop_front()
             {
                 oldest.abort();

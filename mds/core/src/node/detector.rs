@@ -3,6 +3,8 @@
 //! F2: a suspicion is followed up only if nothing is heard after it; a refused connection proves nothing (R5).
 //! F3: of a PG's in-sync members, the one that was heard last goes down last. The PG waits for that one (R2), so it has to be the likeliest to live.
 //! F4: the timeouts grow with this node's recent delays and with those of the OSD (slack.rs).
+//! F5: in a large cluster, a delay that many OSDs share counts as this node's own. Marking them down would change thousands
+//! of PGs, and that work would make the others late too.
 
 use super::NodeConfig;
 use super::slack::Slack;
@@ -32,6 +34,8 @@ const PERIOD_MAX: Duration = Duration::from_millis(500);
 const PERIOD_PER_OSD: Duration = Duration::from_micros(417);
 /// The period shrinks only by this much in a tick, because each OSD learns of that with its next heartbeat.
 const PERIOD_STEP: Duration = Duration::from_millis(1);
+/// F5 applies to clusters with more OSDs than this.
+const CROWD_MIN: usize = 32;
 /// A proposal may be lost with the lead.
 const VERDICT_AGAIN: Duration = Duration::from_millis(1000);
 
@@ -173,7 +177,9 @@ impl Detector {
         own_slack: Slack,
         config: &NodeConfig,
     ) -> Vec<Command> {
-        (self.ran, self.own_slack) = (self.ran + span, own_slack);
+        self.ran = self.ran + span;
+        let own_slack = own_slack.max(self.shared_slack(state));
+        self.own_slack = own_slack;
         let (now, mut slack_max) = (self.ran, own_slack);
         for (osd, heard) in &mut self.osds {
             heard.slack.decay();
@@ -211,6 +217,24 @@ impl Detector {
         // F3
         silent.sort_by_key(|(osd, _)| self.last_heard(state, *osd));
         silent.into_iter().map(|(osd, boot)| Command::OsdDown { osd, boot }).collect()
+    }
+
+    /// F5: the slack that a quarter of the OSDs have earned by late heartbeats, or that the present silence of three
+    /// fifths would earn. A lost site has only half of them, and is noticed as early as ever.
+    fn shared_slack(&self, state: &ClusterState) -> Slack {
+        if self.osds.len() <= CROWD_MIN {
+            return Slack::default();
+        }
+        let up = self.osds.iter().filter(|(osd, _)| state.is_up(**osd)).map(|(_, heard)| heard);
+        let (mut slacks, mut heard_at): (Vec<_>, Vec<_>) = up.map(|heard| (heard.slack, heard.at)).unzip();
+        let count = slacks.len();
+        if count <= CROWD_MIN {
+            return Slack::default();
+        }
+        let mut slack = *slacks.select_nth_unstable(count * 3 / 4).1;
+        let silent_since = *heard_at.select_nth_unstable(count * 3 / 5).1;
+        slack.observe(self.ran - (silent_since + PERIOD_MIN + self.period_extension));
+        slack
     }
 
     /// F3: whether each PG that would go on without this OSD keeps a member that was heard later. Members on a lost host break no connection, so they

@@ -116,6 +116,16 @@ fn a_large_cluster_sends_fewer_heartbeats_and_a_suspected_osd_is_asked_for_one()
 }
 
 #[test]
+fn a_large_cluster_waits_longer_when_most_osds_are_silent_but_not_when_half_are() {
+    let up_after = |ms, heard: u32| {
+        let mut leader = Leader::with_osds(100);
+        leader.pass(ms, &Vec::from_iter(1..=heard));
+        leader.node.state().osds_up().count()
+    };
+    assert_eq!([up_after(1600, 50), up_after(6000, 30), up_after(7000, 30)], [50, 100, 30]);
+}
+
+#[test]
 fn a_herd_of_snapshots_waits_for_the_osds_and_its_barriers_share_one_entry() {
     let mut leader = Leader::with_osds(3);
     let name = |number: u32| ashlar_types::Name::new(&format!("n{number}")).expect("a good name");
