@@ -83,7 +83,7 @@ impl Group {
             let peers = (1..=3).map(|id| (MdsId(id), format!("mds-{id}.example:7400"))).collect();
             let config = NodeConfig::new(MdsId(id), peers, cluster, 1);
             let mut durable = DurableState::bootstrap(&config);
-            (durable.snapshot.index, durable.snapshot.data) = (index, data.clone());
+            (durable.snapshot.index, durable.snapshot.data) = (index, data.clone().into());
             MetadataNode::restore(config, durable).map_err(wrong)
         };
         let heartbeat = |osd: OsdId| {

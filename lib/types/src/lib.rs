@@ -16,6 +16,7 @@ mod identity;
 mod ids;
 mod label;
 mod level;
+mod longest_turn;
 mod name;
 mod payload;
 mod sector;
@@ -80,6 +81,7 @@ pub use ids::{
 };
 pub use label::{Label, parse_labels};
 pub use level::Level;
+pub use longest_turn::LongestTurn;
 pub use name::{Name, NameError};
 pub use payload::aligned_payload;
 pub use sector::{SectorSize, SectorSizeError};

@@ -6,6 +6,7 @@ use super::{Members, NodeConfig, NodeError};
 use crate::state::{ClusterState, Command};
 use ashlar_types::{ClusterId, MdsId};
 use std::ops::Range;
+use std::sync::Arc;
 
 /// Raft's promise: the term it has seen, the vote it gave in it, and how far it knows the log to be committed (a hint).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -37,8 +38,8 @@ pub struct SnapshotRecord {
     pub index: u64,
     pub term: u64,
     pub members: Members,
-    /// [`ClusterState::encode`].
-    pub data: Vec<u8>,
+    /// [`ClusterState::encode`]. It is shared, because the Raft thread has no time to copy a large state.
+    pub data: Arc<Vec<u8>>,
 }
 
 /// One change of the disk: atomic, and durable (synced) before [`NodeEvent::Persisted`](super::NodeEvent::Persisted).
@@ -73,7 +74,7 @@ impl DurableState {
                 index: 1,
                 term: 1,
                 members: Members::voting(&config.peers),
-                data: ClusterState::new(config.cluster).encode(),
+                data: ClusterState::new(config.cluster).encode().into(),
             },
             entries: Vec::new(),
         }
@@ -81,7 +82,7 @@ impl DurableState {
 
     /// What a node begins with that joins a group: not even the first index. The leader sends it the state.
     pub fn joining(cluster: ClusterId) -> DurableState {
-        let data = ClusterState::new(cluster).encode();
+        let data = ClusterState::new(cluster).encode().into();
         let snapshot = SnapshotRecord { index: 0, term: 0, members: Members::default(), data };
         DurableState { hard_state: HardState::default(), snapshot, entries: Vec::new() }
     }
@@ -96,7 +97,8 @@ impl DurableState {
             .collect();
         let index = state.applied();
         // The index is above any term of the group before, so no node of that can take the lead from this one.
-        let snapshot = SnapshotRecord { index, term: index, members: Members::voting(&alone), data: state.encode() };
+        let snapshot =
+            SnapshotRecord { index, term: index, members: Members::voting(&alone), data: state.encode().into() };
         DurableState { hard_state: HardState { term: index, vote: 0, commit: index }, snapshot, entries: Vec::new() }
     }
 

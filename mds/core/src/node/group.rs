@@ -163,7 +163,7 @@ impl MetadataNode {
         let (members, state) = members::unpack(&snapshot.data)?;
         let of_old = || Members::without_addresses(metadata.get_conf_state().voters.iter().map(|id| MdsId(*id)));
         let members = members.unwrap_or_else(of_old).with_addresses(&self.config.peers);
-        Ok(SnapshotRecord { index: metadata.index, term: metadata.term, members, data: state.to_vec() })
+        Ok(SnapshotRecord { index: metadata.index, term: metadata.term, members, data: state.to_vec().into() })
     }
 
     /// Takes a change of members that is committed.

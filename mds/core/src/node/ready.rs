@@ -237,7 +237,7 @@ impl MetadataNode {
 
     fn save_snapshot(&mut self, index: u64, data: Vec<u8>, actions: &mut Vec<NodeAction>) {
         let term = raft::Storage::term(self.raft.store(), index).expect("an applied entry is in the log");
-        let snapshot = SnapshotRecord { index, term, members: self.members().clone(), data };
+        let snapshot = SnapshotRecord { index, term, members: self.members().clone(), data: data.into() };
         let keep = self.raft.mut_store().compact(snapshot.clone(), self.config.log_entries_kept);
         let token = self.persist(Some(snapshot), keep, Vec::new(), actions);
         self.disk.queue.push_back(InFlight { token: Some(token), number: None, messages: Vec::new() });

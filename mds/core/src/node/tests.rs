@@ -115,7 +115,7 @@ fn a_state_that_does_not_fit_is_refused() {
     let strangers = restore(&|_, d| d.snapshot.members = alone.clone());
     assert!(matches!(strangers, NodeError::Strangers { strangers, .. } if strangers == [MdsId(2), MdsId(3)]));
     assert!(matches!(
-        restore(&|_, d| d.snapshot.data[9] ^= 1),
+        restore(&|_, d| std::sync::Arc::make_mut(&mut d.snapshot.data)[9] ^= 1),
         NodeError::Snapshot { .. }
     ));
     assert!(matches!(restore(&|_, d| d.entries = vec![entry(3)]), NodeError::Gap { expected: 2, found: 3 }));

@@ -118,4 +118,6 @@ fn collect_raft(page: &mut Page, raft: &RaftStatus) {
     ] {
         page.gauge(name, help).add(&[], value as f64);
     }
+    page.gauge("raft_longest_turn_seconds", "The longest turn of the Raft thread in the last one to two minutes.")
+        .add(&[], raft.longest_turn.as_micros() as f64 / 1e6);
 }

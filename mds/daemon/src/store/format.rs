@@ -41,6 +41,8 @@ pub enum Damage {
     Version { key: Key, found: u16 },
     #[error("{key} is not readable although its checksum is correct")]
     Contents { key: Key },
+    #[error("the snapshot's file does not have the length and checksum that the database records")]
+    SnapshotFile,
     #[error("there is an unknown key {0:02x?}")]
     UnknownKey(Vec<u8>),
     #[error("the write at byte {at} is not readable, and later ones follow")]
@@ -143,7 +145,7 @@ pub(super) fn encode_snapshot(snapshot: &SnapshotRecord) -> Vec<u8> {
     let members = snapshot.members.encode();
     let numbers = [snapshot.index, snapshot.term, members.len() as u64];
     let numbers: Vec<u8> = numbers.into_iter().flat_map(u64::to_le_bytes).collect();
-    [&numbers, &members, &snapshot.data].map(Vec::as_slice).concat()
+    [&numbers, &members, &*snapshot.data].map(Vec::as_slice).concat()
 }
 
 pub(super) fn decode_snapshot(value: Value<'_>) -> Result<SnapshotRecord, Damage> {
@@ -160,7 +162,7 @@ pub(super) fn decode_snapshot(value: Value<'_>) -> Result<SnapshotRecord, Damage
         reader.rest = state;
         Members::decode(members).map_err(|_| Damage::Contents { key })?
     };
-    Ok(SnapshotRecord { index, term, members, data: reader.rest.to_vec() })
+    Ok(SnapshotRecord { index, term, members, data: reader.rest.to_vec().into() })
 }
 
 /// Term, kind, contents. The index is the key.

@@ -2,6 +2,7 @@
 //! A reserve file in the data directory gives way when space runs out, so that volumes can still be deleted. If a write fails all the same,
 //! the database is reopened and the same batch is written again, for as long as it takes. Nothing is acknowledged before that.
 
+use super::snapshot_files::index_of;
 use super::{Opened, Store, StoreError, open_db};
 use crate::config::Settings;
 use ashlar_host_space::{RESERVE_NAME, Reserve, measure_at};
@@ -148,9 +149,12 @@ fn reserve_in(directory: &Path) -> Reserve {
     Reserve::at(directory.join(RESERVE_NAME))
 }
 
+/// A snapshot's file counts too, because the next snapshot needs as much room.
 fn table_bytes(directory: &Path) -> u64 {
     let entries = std::fs::read_dir(directory).into_iter().flatten().flatten();
-    let tables = entries.filter(|entry| entry.path().extension().is_some_and(|extension| extension == "sst"));
+    let is_table =
+        |path: &Path| path.extension().is_some_and(|extension| extension == "sst") || index_of(path).is_some();
+    let tables = entries.filter(|entry| is_table(&entry.path()));
     tables.filter_map(|table| table.metadata().ok()).map(|table| table.len()).sum()
 }
 

@@ -5,6 +5,7 @@
 
 mod format;
 mod full;
+mod snapshot_files;
 mod torn;
 
 use crate::config::Settings;
@@ -24,6 +25,7 @@ use std::path::{Path, PathBuf};
 use torn::Tail;
 
 pub(crate) use full::{Guarded, SpaceStatus};
+pub(crate) use snapshot_files::SnapshotFiles;
 
 const IF_LOST: &str = "replace this node with `ashlar mds add` and `ashlar mds remove` if a majority of the nodes runs, and \
                        otherwise use `ashlar mds restore` (docs/guide/recover.md)";
@@ -70,8 +72,7 @@ pub(crate) struct Opened {
 /// Opens the node's folder, or begins it.
 pub(crate) fn open(settings: &Settings) -> Result<Opened, StoreError> {
     let path = settings.data_dir.clone();
-    let db = open_db(&path)?;
-    let mut store = Store { db, path, stored: 0..0 };
+    let mut store = Store::at(path)?;
     let identity = store.read(Key::Identity, Identity::decode)?;
     match identity {
         Some(identity) => store.check_identity(&identity, settings)?,
@@ -112,7 +113,7 @@ pub(crate) fn check_present(path: &Path) -> Result<(), StoreError> {
 
 /// Begins a folder that has no node with this state.
 pub(crate) fn restore(settings: &Settings, state: &ClusterState) -> Result<(), StoreError> {
-    let store = Store { db: open_db(&settings.data_dir)?, path: settings.data_dir.clone(), stored: 0..0 };
+    let store = Store::at(settings.data_dir.clone())?;
     if !store.is_empty()? {
         return Err(StoreError::Occupied { path: store.path });
     }
@@ -205,22 +206,37 @@ pub(crate) struct Store {
     path: PathBuf,
     /// The indexes of the log entries in the database.
     stored: std::ops::Range<u64>,
+    files: SnapshotFiles,
 }
 
 impl Store {
+    fn at(path: PathBuf) -> Result<Store, StoreError> {
+        Ok(Store { db: open_db(&path)?, files: SnapshotFiles::new(&path), path, stored: 0..0 })
+    }
+
+    pub(crate) fn snapshot_files(&self) -> SnapshotFiles {
+        self.files.clone()
+    }
+
     /// Makes all of them durable with one flush.
     pub(crate) fn persist(&mut self, persists: Vec<Persist>) -> Result<(), StoreError> {
         let mut batch = WriteBatch::default();
+        let snapshot = persists.iter().flat_map(|persist| &persist.snapshot).map(|snapshot| snapshot.index).next_back();
         for persist in persists {
             self.add(&mut batch, persist);
         }
-        self.write(batch)
+        self.write(batch)?;
+        if let Some(newest) = snapshot {
+            self.files.remove(|index| index < newest);
+        }
+        Ok(())
     }
 
     fn add(&mut self, batch: &mut WriteBatch, persist: Persist) {
         put(batch, Key::HardState, format::encode_hard_state(&persist.hard_state));
-        if let Some(snapshot) = &persist.snapshot {
-            put(batch, Key::Snapshot, format::encode_snapshot(snapshot));
+        if let Some(mut snapshot) = persist.snapshot {
+            snapshot.data = self.files.reference(snapshot.index).map_or(snapshot.data, Into::into);
+            put(batch, Key::Snapshot, format::encode_snapshot(&snapshot));
         }
         let kept = persist.keep.start.max(self.stored.start)..persist.keep.end.min(self.stored.end);
         for index in self.stored.clone().filter(|i| !kept.contains(i)) {
@@ -258,7 +274,11 @@ impl Store {
 
     fn load(&mut self) -> Result<DurableState, StoreError> {
         let hard_state = self.required(Key::HardState, format::decode_hard_state)?;
-        let snapshot = self.required(Key::Snapshot, format::decode_snapshot)?;
+        let mut snapshot = self.required(Key::Snapshot, format::decode_snapshot)?;
+        let in_file = self.files.read(snapshot.index, &snapshot.data)?;
+        // A crash may have left files that the database never referred to.
+        self.files.remove(|index| index != snapshot.index || in_file.is_none());
+        snapshot.data = in_file.map_or(snapshot.data, Into::into);
         let mut entries: Vec<LogEntry> = Vec::new();
         let start = Key::Entry(0).bytes();
         for item in self.db.iterator(IteratorMode::From(&start, Direction::Forward)) {

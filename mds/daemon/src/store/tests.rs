@@ -39,7 +39,7 @@ fn persist(keep: std::ops::Range<u64>, entries: Vec<LogEntry>) -> Persist {
 
 fn snapshot(index: u64) -> SnapshotRecord {
     let members = Members::voting(&BTreeMap::from([(MdsId(1), "a:1".to_owned())]));
-    SnapshotRecord { index, term: 4, members, data: vec![7; 100] }
+    SnapshotRecord { index, term: 4, members, data: vec![7; 100].into() }
 }
 
 fn changes() -> Vec<Persist> {
@@ -69,6 +69,40 @@ fn what_was_persisted_is_there_after_each_reopening() {
     let settings = self::settings(other.path(), 1, 0xabc);
     open(&settings).expect("begun").store.persist(changes()).expect("all with one flush");
     assert_eq!(open(&settings).expect("opened again").durable, model);
+}
+
+#[test]
+fn a_large_snapshot_is_a_file_that_is_checked_and_goes_only_with_the_next_snapshot() {
+    let directory = tempfile::tempdir().expect("a directory");
+    let settings = settings(directory.path(), 1, 0xabc);
+    let large = |index| SnapshotRecord { data: vec![index as u8; 5 << 20].into(), ..snapshot(index) };
+    let files = || {
+        let paths = std::fs::read_dir(directory.path()).expect("listed").flatten().map(|entry| entry.path());
+        paths.filter_map(|path| snapshot_files::index_of(&path)).collect::<Vec<_>>()
+    };
+    let save = |snapshot: SnapshotRecord, is_persisted| {
+        let mut store = open(&settings).expect("opened").store;
+        store.snapshot_files().stage(snapshot.index, &snapshot.data);
+        if is_persisted {
+            store.persist(vec![Persist { snapshot: Some(snapshot), ..persist(0..0, vec![]) }]).expect("written");
+            assert!(store.db.get(Key::Snapshot.bytes()).expect("readable").expect("stored").len() < 1000);
+        }
+    };
+    save(large(4), true);
+    // The process ends between the file and the reference.
+    save(large(6), false);
+    assert!(open(&settings).expect("opened again").durable.snapshot == large(4));
+    assert_eq!(files(), [4]);
+    save(large(8), true);
+    assert_eq!(files(), [8]);
+    let path = directory.path().join("snapshot-8");
+    std::fs::write(&path, &*large(9).data).expect("damaged");
+    assert!(matches!(open(&settings), Err(StoreError::Damaged { source: Damage::SnapshotFile, .. })));
+    std::fs::remove_file(&path).expect("removed");
+    assert!(matches!(open(&settings), Err(StoreError::Damaged { source: Damage::Missing { .. }, .. })));
+    std::fs::write(&path, &*large(8).data).expect("put back");
+    save(snapshot(10), true);
+    assert_eq!((open(&settings).expect("opened again").durable.snapshot, files()), (snapshot(10), vec![]));
 }
 
 #[test]
@@ -159,7 +193,7 @@ fn golden_bytes_of_all_values() {
     let values = [
         (Key::Identity, identity.encode()),
         (Key::HardState, format::encode_hard_state(&hard)),
-        (Key::Snapshot, format::encode_snapshot(&SnapshotRecord { data: vec![1, 2, 3], ..snapshot(77) })),
+        (Key::Snapshot, format::encode_snapshot(&SnapshotRecord { data: vec![1, 2, 3].into(), ..snapshot(77) })),
         (Key::Entry(300), format::encode_entry(&entry(300, 6))),
     ];
     let hex = |bytes: &[u8]| bytes.iter().map(|b| format!("{b:02x}")).collect::<String>();
@@ -179,7 +213,7 @@ fn values_of_version_1_are_read() {
     let values: Vec<Vec<u8>> = golden.map(|line| bytes(line.split(' ').nth(1).expect("key and value"))).collect();
     let snapshot = format::open(Key::Snapshot, &values[2]).and_then(format::decode_snapshot);
     let members = Members::without_addresses([MdsId(1)]);
-    assert_eq!(snapshot, Ok(SnapshotRecord { members, data: vec![1, 2, 3], ..self::snapshot(77) }));
+    assert_eq!(snapshot, Ok(SnapshotRecord { members, data: vec![1, 2, 3].into(), ..self::snapshot(77) }));
     let entry = format::open(Key::Entry(300), &values[3]).and_then(|value| format::decode_entry(300, value));
     assert_eq!(entry, Ok(LogEntry { index: 300, term: 6, kind: EntryKind::Command, data: vec![300u64 as u8; 3] }));
     assert_eq!(format::open(Key::Identity, &values[0]).and_then(Identity::decode).map(|found| found.id), Ok(MdsId(3)));

@@ -16,7 +16,7 @@ impl Old {
         let config = NodeConfig::new(MdsId(1), [(MdsId(1), "h:1".to_owned())].into(), ClusterId(7), 7);
         let config = NodeConfig { snapshot_entries: 1, ..config };
         let mut disk = DurableState::bootstrap(&config);
-        (disk.snapshot.index, disk.snapshot.data) = (1000, data);
+        (disk.snapshot.index, disk.snapshot.data) = (1000, data.into());
         let mut old = Old { node: MetadataNode::restore(config, disk.clone()).expect("readable"), disk };
         old.give(NodeEvent::Timer);
         old
