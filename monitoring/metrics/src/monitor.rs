@@ -2,17 +2,16 @@
 
 use crate::endpoint::Endpoint;
 use crate::listen::Listen;
-use crate::starvation::Delays;
-use crate::{Daemon, Source};
+use crate::{Daemon, Source, starvation};
 use ashlar_types::control::ControlRequest;
 use ashlar_types::monitoring::{DaemonInfo, DaemonReport};
 use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
-use tokio::sync::oneshot;
+use tokio::sync::{oneshot, watch};
 use tokio::task::JoinSet;
-use tokio::time::{Instant, MissedTickBehavior};
+use tokio::time::Instant;
 
-const PERIOD: Duration = Duration::from_secs(1);
+const TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Dropping it ends the endpoint and the reports without notice, as a crash would.
 #[derive(Debug)]
@@ -37,7 +36,9 @@ impl Monitor {
             Ok(None) => {}
             Err(error) => tracing::error!(%error, "cannot serve metrics"),
         }
-        tasks.spawn(send_reports(endpoint, stopped));
+        let (sampled, starvation) = watch::channel(None);
+        tasks.spawn(starvation::sample(sampled));
+        tasks.spawn(send_reports(endpoint, starvation, stopped));
         Monitor { tasks, stop }
     }
 
@@ -55,30 +56,25 @@ impl Monitor {
         let Monitor { mut tasks, stop } = self;
         let _ = stop.send(is_clean);
         // Only the reporting task ever finishes.
-        let _ = tokio::time::timeout(PERIOD, tasks.join_next()).await;
+        let _ = tokio::time::timeout(TIMEOUT, tasks.join_next()).await;
     }
 }
 
-async fn send_reports(endpoint: Arc<Endpoint<impl Source>>, mut stopped: oneshot::Receiver<bool>) {
+async fn send_reports(
+    endpoint: Arc<Endpoint<impl Source>>,
+    starvation: watch::Receiver<Option<Duration>>,
+    mut stopped: oneshot::Receiver<bool>,
+) {
     let Endpoint { daemon, source, address, .. } = &*endpoint;
     let boot = DaemonReport::boot_id(unix_time().as_nanos() as u64, daemon.follows_clean_stop);
-    let mut ticker = tokio::time::interval(PERIOD);
-    ticker.set_missed_tick_behavior(MissedTickBehavior::Delay);
-    let mut ends_cleanly: Option<bool> = None;
-    let mut delays = Delays::default();
+    let (mut due, mut ends_cleanly) = (Instant::now(), None);
     while ends_cleanly.is_none() {
-        let idle_since = Instant::now();
         ends_cleanly = tokio::select! {
             biased;
             is_clean = &mut stopped => Some(is_clean.unwrap_or(false)),
-            due = ticker.tick() => {
-                // A tick that fell due during the last report is late because of the metadata service.
-                if due >= idle_since {
-                    delays.add(due.elapsed());
-                }
-                None
-            }
+            () = tokio::time::sleep_until(due) => None,
         };
+        due = Instant::now() + daemon.control.report_period();
         let info = DaemonInfo {
             // The leader would refuse the whole report for a control character.
             host: daemon.host.replace(char::is_control, "?"),
@@ -92,14 +88,15 @@ async fn send_reports(endpoint: Arc<Endpoint<impl Source>>, mut stopped: oneshot
         report.is_stopping = ends_cleanly == Some(true);
         // Read last, because the leader takes any delay for clock skew.
         report.unix_ms = unix_time().as_millis() as u64;
+        let delay = *starvation.borrow();
         // Failures are normal during an election, and with a leader of an older version.
-        if let Err(error) = daemon.control.request_within(ControlRequest::DaemonReport(Box::new(report)), PERIOD).await
+        if let Err(error) = daemon.control.request_within(ControlRequest::DaemonReport(Box::new(report)), TIMEOUT).await
         {
             tracing::debug!(%error, "cannot send the daemon's report to the metadata service");
-        } else if let Some(delay) = delays.starvation() {
+        } else if let Some(delay) = delay {
             let request =
                 ControlRequest::StarvationReport { from: daemon.id.clone(), delay_ms: delay.as_millis() as u64 };
-            if let Err(error) = daemon.control.request_within(request, PERIOD).await {
+            if let Err(error) = daemon.control.request_within(request, TIMEOUT).await {
                 tracing::debug!(%error, "cannot report the daemon's lack of CPU time");
             }
         }

@@ -1,24 +1,39 @@
 //! Notices that a daemon lacks CPU time, from how late its timers fire. That covers busy hosts, CPU quotas and swapping alike.
 
 use std::collections::VecDeque;
+use std::hash::{BuildHasher, RandomState};
 use std::time::Duration;
+use tokio::sync::watch;
+use tokio::time::Instant;
 
-/// One sample a second.
+/// About one sample a second.
 const SAMPLES: usize = 20;
 /// Several time slices of the kernel's scheduler, which a merely busy host does not reach for a waking thread.
 const DELAY_MAX: Duration = Duration::from_millis(30);
 
+/// Publishes the usual delay while it shows starvation. The timers have random lengths, because a periodic one falls into
+/// step with a CPU quota, and then always fires while the daemon may run.
+pub(crate) async fn sample(starvation: watch::Sender<Option<Duration>>) {
+    let (mut delays, random) = (Delays::default(), RandomState::new());
+    for sample in 0..u64::MAX {
+        let due = Instant::now() + Duration::from_millis(500 + random.hash_one(sample) % 1000);
+        tokio::time::sleep_until(due).await;
+        delays.add(due.elapsed());
+        starvation.send_replace(delays.starvation());
+    }
+}
+
 #[derive(Default)]
-pub(crate) struct Delays(VecDeque<Duration>);
+struct Delays(VecDeque<Duration>);
 
 impl Delays {
-    pub(crate) fn add(&mut self, delay: Duration) {
+    fn add(&mut self, delay: Duration) {
         self.0.truncate(SAMPLES - 1);
         self.0.push_front(delay);
     }
 
     /// The median delay, if it shows starvation. A single stall, however long, does not.
-    pub(crate) fn starvation(&self) -> Option<Duration> {
+    fn starvation(&self) -> Option<Duration> {
         let mut sorted = Vec::from(self.0.clone());
         sorted.sort_unstable();
         sorted.get(SAMPLES / 2).copied().filter(|median| sorted.len() == SAMPLES && *median >= DELAY_MAX)
