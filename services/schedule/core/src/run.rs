@@ -3,13 +3,16 @@
 use crate::protection::BackupEvent;
 use crate::{Host, RequestError, Selection, moves, select, tiering};
 use ashlar_schedule_types::{Action, Invalid, Outcome, Schedule, Stored, Zone};
-use ashlar_types::control::{ControlError, RunId, VolumeInfo};
-use ashlar_types::{Name, VolumeId};
+use ashlar_types::control::{ControlError, ControlRequest, RunId, SCHEDULED_VOLUMES_MAX, VolumeInfo};
+use ashlar_types::view::PoolInfo;
+use ashlar_types::{Level, Name, VolumeId};
 use ashlar_wire_control::records::Changed;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Every pending snapshot enlarges each update of the cluster view, so only this many are taken at a time.
+/// The snapshots that are taken at a time, since each of them briefly delays its volume's writes.
 const BATCH_UNITS: usize = 32;
+/// From level 7, a large cluster takes one for each so many PGs, because each round of views and reports takes longer.
+const PGS_PER_UNIT: usize = 4;
 /// Each change of records is audited and makes the volume API's transactions retry, so events are stored in batches.
 const EVENTS_MAX: usize = 200;
 const EVENTS_SECONDS: u64 = 10;
@@ -39,6 +42,8 @@ pub(crate) struct Attempt<'a, H> {
     pub(crate) expired: u64,
     /// Cleared after a timeout, so that unreachable OSDs delay the other volumes only once.
     pub(crate) detects_changes: bool,
+    /// Whether one request can take the snapshots of several units.
+    pub(crate) shares_entries: bool,
     /// What has happened to backups since `recorded_at`.
     pub(crate) events: Vec<(VolumeId, BackupEvent)>,
     pub(crate) recorded_at: u64,
@@ -64,6 +69,7 @@ pub async fn run(host: &impl Host, mut stored: Stored) -> Result<Option<Outcome>
             statuses: BTreeMap::new(),
             expired: 0,
             detects_changes: true,
+            shares_entries: false,
             events: Vec::new(),
             recorded_at: host.now(),
         };
@@ -126,16 +132,23 @@ impl<H: Host> Attempt<'_, H> {
     }
 
     async fn protect(&mut self, units: &[Unit<'_>]) -> Result<(), RequestError> {
+        let mut batch_units = BATCH_UNITS;
+        self.shares_entries = units.len() > 1 && self.host.level().await? >= Level::SEVEN;
+        if self.shares_entries && units.len() > BATCH_UNITS {
+            let pools: Vec<PoolInfo> = self.host.call(ControlRequest::PoolList).await?;
+            let pgs: usize = pools.iter().map(|pool| pool.pg_count as usize).sum();
+            batch_units = (pgs / PGS_PER_UNIT).clamp(BATCH_UNITS, SCHEDULED_VOLUMES_MAX);
+        }
         match (self.stored.schedule.policy.action, self.host.repository()) {
             (Action::Snapshot, _) => {
-                for batch in units.chunks(BATCH_UNITS) {
+                for batch in units.chunks(batch_units) {
                     let snapshots = self.take_snapshots(batch).await?;
                     self.apply_retention(batch, &snapshots).await?;
                 }
             }
             (Action::Backup, Some(repository)) => {
                 // All snapshots come first, so that each backup has the data of the scheduled time.
-                for batch in units.chunks(BATCH_UNITS) {
+                for batch in units.chunks(batch_units) {
                     self.take_snapshots(batch).await?;
                 }
                 for unit in units {

@@ -33,31 +33,32 @@ impl Snapshots {
 impl<H: Host> Attempt<'_, H> {
     /// Gives each unit a current snapshot, and each volume its status.
     pub(crate) async fn take_snapshots(&mut self, batch: &[Unit<'_>]) -> Result<Snapshots, RequestError> {
-        let before = self.settle(batch).await?;
-        let unchanged = self.find_unchanged(batch, &before).await;
-        let mut has_asked = false;
-        for unit in batch {
-            if self.has_failed(unit) || self.is_taken(unit, &before) {
-                continue;
-            }
-            if unit.iter().all(|volume| unchanged.contains(&volume.id)) {
-                self.set(unit, Status::Unchanged);
-                continue;
-            }
-            has_asked = true;
-            let create = ControlRequest::ScheduledCreate {
-                run: self.run,
-                name: self.stored.schedule.run_name(self.run.started_at),
-                volumes: unit.iter().map(|volume| volume.id).collect(),
-                taken_at: self.host.now(),
-            };
-            match self.host.request(self.stored.guard(create)).await {
-                Ok(_) => {}
-                Err(RequestError::Refused(why)) => self.set(unit, Status::Failed(why.to_string())),
-                Err(error) => return Err(error),
+        let mut after = self.settle(batch).await?;
+        let unchanged = self.find_unchanged(batch, &after).await;
+        let mut wanted = batch.to_vec();
+        wanted.retain(|unit| !self.has_failed(unit) && !self.is_taken(unit, &after));
+        for unit in wanted.extract_if(.., |unit| unit.iter().all(|volume| unchanged.contains(&volume.id))) {
+            self.set(unit, Status::Unchanged);
+        }
+        let (run, name) = (self.run, self.stored.schedule.run_name(self.run.started_at));
+        let ids = |units: &[Unit<'_>]| units.iter().copied().flatten().map(|volume| volume.id).collect();
+        if self.shares_entries && wanted.len() > 1 {
+            let (name, volumes, taken_at) = (name.clone(), ids(&wanted), self.host.now());
+            // A refusal, like a volume that is left out, is explained by the requests below.
+            self.refusal_of(ControlRequest::ScheduledCreateEach { run, name, volumes, taken_at }).await?;
+            after = self.settle(batch).await?;
+            wanted.retain(|unit| !self.has_failed(unit) && !self.is_taken(unit, &after));
+        }
+        for unit in &wanted {
+            let (name, volumes, taken_at) = (name.clone(), ids(&[*unit]), self.host.now());
+            if let Some(why) = self.refusal_of(ControlRequest::ScheduledCreate { run, name, volumes, taken_at }).await?
+            {
+                self.set(unit, Status::Failed(why));
             }
         }
-        let after = if has_asked { self.settle(batch).await? } else { before };
+        if !wanted.is_empty() {
+            after = self.settle(batch).await?;
+        }
         for unit in batch {
             if self.is_taken(unit, &after) {
                 self.set(unit, Status::Created);
@@ -66,6 +67,14 @@ impl<H: Host> Attempt<'_, H> {
             }
         }
         Ok(after)
+    }
+
+    async fn refusal_of(&self, create: ControlRequest) -> Result<Option<String>, RequestError> {
+        match self.host.request(self.stored.guard(create)).await {
+            Ok(_) => Ok(None),
+            Err(RequestError::Refused(why)) => Ok(Some(why.to_string())),
+            Err(error) => Err(error),
+        }
     }
 
     /// Counts only available snapshots, so a failed run pushes none out.

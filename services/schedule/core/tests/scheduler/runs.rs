@@ -207,7 +207,7 @@ fn volumes_that_cannot_take_part_are_no_failures() {
     while world.hours("a").is_empty() {
         assert!(step(first.as_mut()).is_pending());
     }
-    world.ok(R::VolumeDelete { name: of("b"), with_snapshots: false });
+    world.ok(R::VolumeDelete { name: of("b"), with_snapshots: true });
     assert_eq!(counts(complete(first).unwrap()), [1, 0, 2, 0]);
 }
 
@@ -233,9 +233,13 @@ fn a_large_pool_costs_few_pending_barriers_and_two_record_changes() {
     let world = World::new(1, &names.iter().map(String::as_str).collect::<Vec<_>>());
     world.create("s", pool(), policy(Action::Snapshot, 1));
     let mut first = Box::pin(run(&world, world.stored()));
+    let mut pending_max = 0;
     while step(first.as_mut()).is_pending() {
-        assert!(world.state.borrow().view_since(Revision(u64::MAX)).barriers.len() <= 32);
+        let pending = world.state.borrow().view_since(Revision(u64::MAX)).barriers.len();
+        assert!([0, 16, 32].contains(&pending), "one entry takes the snapshots of a batch");
+        pending_max = pending_max.max(pending);
     }
+    assert_eq!(pending_max, 32);
     let before = world.state.borrow().applied();
     assert_eq!(counts(world.run_at(1, &[])), [0, 2000, 0, 0]);
     assert_eq!(world.state.borrow().applied() - before, 2);
