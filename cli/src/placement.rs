@@ -16,6 +16,13 @@ pub struct Moving {
     pub leaving: BTreeMap<OsdId, usize>,
 }
 
+/// [`copies_on`] of every OSD that has any, in one pass over the PGs.
+pub fn copies_by_osd(view: &ClusterView) -> BTreeMap<OsdId, usize> {
+    let mut copies = BTreeMap::new();
+    view.pgs.values().flat_map(|config| &config.members).for_each(|osd| *copies.entry(*osd).or_default() += 1);
+    copies
+}
+
 pub fn moving(view: &ClusterView) -> Moving {
     let mut moving = Moving::default();
     for config in view.pgs.values() {

@@ -49,14 +49,14 @@ pub fn osd_table(view: &ClusterView, service: &ServiceStatus, monitor: &MonitorS
     if view.osds.keys().any(|osd| view.drives().has_cache(*osd)) {
         head.extend(["CACHE", "HITS", "DIRTY", "WEAR"]);
     }
-    let mut table = Table::new(&head);
+    let (mut table, copies) = (Table::new(&head), placement::copies_by_osd(view));
     for osd in view.osds.values() {
         let usage = service.usage.get(&osd.id);
         // The leader keeps the last report of an OSD that is down.
         let age = if osd.up { "" } else { " (last seen)" };
         let used = usage.map_or("-".to_owned(), |usage| format_bytes(usage.used) + age);
         let place = placement::place(view, osd.id);
-        let copies = placement::copies_on(view, osd.id).to_string();
+        let copies = copies.get(&osd.id).unwrap_or(&0).to_string();
         let cells = [
             osd.id.to_string(),
             state(osd, monitor).to_owned(),
@@ -144,6 +144,7 @@ pub fn out_reason(out: Out) -> &'static str {
 }
 
 pub fn osds_json(view: &ClusterView, service: &ServiceStatus, monitor: &MonitorStatus) -> Vec<OsdJson> {
+    let copies = placement::copies_by_osd(view);
     let describe = |osd: &OsdInfo| {
         let usage = service.usage.get(&osd.id);
         let place = placement::place(view, osd.id);
@@ -166,7 +167,7 @@ pub fn osds_json(view: &ClusterView, service: &ServiceStatus, monitor: &MonitorS
             repaired_blocks: usage.map(|usage| usage.repaired_blocks),
             space: usage.map(space::osd_json),
             lost_blocks: usage.map(|usage| usage.lost_blocks),
-            pgs: placement::copies_on(view, osd.id),
+            pgs: copies.get(&osd.id).copied().unwrap_or(0),
             fragmentation: usage.map(|_| fragmentation_json(fragmentation)),
             drives: hardware.disk,
             cache: cache_json(hardware.cache, monitor.caches.get(&osd.id)),

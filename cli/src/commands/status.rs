@@ -18,10 +18,10 @@ use ashlar_deploy::place::Place;
 use ashlar_deploy::setup::dashboard;
 use ashlar_health::pgs::{PgState, PgSummary, pool_state, summarize};
 use ashlar_health::{PoolHealth, PoolState, Problem, Report, Severity, Snapshot};
-use ashlar_types::control::{AttachmentInfo, ControlRequest};
+use ashlar_types::control::{AttachmentInfo, ControlReply, ControlRequest, ListKind, ListQuery};
 use ashlar_types::dropped::DropReason;
 use ashlar_types::job::{JobInfo, JobState};
-use ashlar_types::monitoring::MonitorStatus;
+use ashlar_types::monitoring::{MonitorStatus, Summary};
 use ashlar_types::recovery::MoveJob;
 use ashlar_types::view::ClusterView;
 use ashlar_types::wipe::{WipeInfo, WipeState};
@@ -45,7 +45,9 @@ struct Facts {
     view: ClusterView,
     volumes: u64,
     volume_bytes: u64,
+    /// Only the first few, unless a program reads the output.
     attachments: Vec<AttachmentInfo>,
+    attachment_count: usize,
     space: df::Usage,
     pgs: PgSummary,
     moving: Moving,
@@ -69,7 +71,7 @@ impl Facts {
 
 pub async fn run(control: &Control, place: &Place) -> Result<Output, CliError> {
     let facts = gather(control, place).await?;
-    Ok(Output::new(for_people(&facts), for_programs(&facts)))
+    Ok(Output::new(for_people(&facts), crate::output::is_raw().then(|| for_programs(&facts))))
 }
 
 async fn gather(control: &Control, place: &Place) -> Result<Facts, CliError> {
@@ -79,11 +81,11 @@ async fn gather(control: &Control, place: &Place) -> Result<Facts, CliError> {
     let space = df::Usage::new(&snapshot.view, &snapshot.space);
     let gateways_down = gateway::down_among(&snapshot.gateways);
     let Snapshot { view, usage, mut jobs, recovery, wipes, monitor, summary, .. } = snapshot;
+    let (attachments, attachment_count) = attachments(control, summary.as_ref()).await?;
     let (volumes, volume_bytes) = match summary {
         Some(summary) => (summary.volumes, summary.volume_bytes),
         None => control.volumes().await?.iter().fold((0, 0), |(count, bytes), volume| (count + 1, bytes + volume.size)),
     };
-    let attachments = control.call(ControlRequest::AttachmentList { gateway: None }).await?;
     let service = ServiceStatus { usage, ..control.status().await? };
     // Who asked for it was told, and nothing is to be done.
     jobs.retain(|job| job.state != JobState::Failed);
@@ -103,6 +105,7 @@ async fn gather(control: &Control, place: &Place) -> Result<Facts, CliError> {
         volumes,
         volume_bytes,
         attachments,
+        attachment_count,
         jobs,
         moves,
         wipes,
@@ -110,6 +113,23 @@ async fn gather(control: &Control, place: &Place) -> Result<Facts, CliError> {
         gateways,
         gateways_down,
     })
+}
+
+async fn attachments(control: &Control, summary: Option<&Summary>) -> Result<(Vec<AttachmentInfo>, usize), CliError> {
+    // An older leader counts no attachments, and has no pages.
+    let count = summary.map_or(0, |summary| summary.attachments as usize);
+    if count > ATTACHMENTS_SHOWN && !crate::output::is_raw() {
+        let mut query = ListQuery::new(ListKind::Attachments);
+        query.limit = ATTACHMENTS_SHOWN as u32;
+        if let ControlReply::Page { items, .. } = control.ask(ControlRequest::ListPage(Box::new(query))).await?
+            && let ControlReply::Attachments(first) = *items
+        {
+            return Ok((first, count));
+        }
+    }
+    let all: Vec<AttachmentInfo> = control.call(ControlRequest::AttachmentList { gateway: None }).await?;
+    let count = all.len();
+    Ok((all, count))
 }
 
 fn for_people(facts: &Facts) -> String {
@@ -191,7 +211,7 @@ fn for_people(facts: &Facts) -> String {
         let _ =
             writeln!(text, "         {}: {}", attachment.name, describe_attachment(attachment, &facts.gateways_down));
     }
-    if let more @ 1.. = facts.attachments.len().saturating_sub(ATTACHMENTS_SHOWN) {
+    if let more @ 1.. = facts.attachment_count.saturating_sub(ATTACHMENTS_SHOWN) {
         let _ = writeln!(text, "         and {more} more; see `ashlar volume list`");
     }
     let _ = write!(text, "{}", facts.protection);

@@ -8,7 +8,7 @@ use crate::error::CliError;
 use crate::names;
 use crate::output::{Output, Table, is_raw};
 use ashlar_display::names::has_generated_names;
-use ashlar_types::control::VolumeInfo;
+use ashlar_types::control::{ControlReply, ListKind, ListQuery, VolumeInfo};
 use ashlar_types::owner::Owner;
 use ashlar_types::view::ClusterView;
 use ashlar_types::{Name, format_bytes};
@@ -26,14 +26,14 @@ struct ListedJson<'a> {
 }
 
 pub async fn run(control: &Control, pool: Option<Name>) -> Result<Output, CliError> {
-    let mut volumes = control.volumes().await?;
     let (report, view) = tokio::try_join!(space::of_all_volumes(control), control.view())?;
-    if let Some(pool) = pool {
-        if view.pools.values().all(|info| info.name != pool) {
+    let volumes = match pool {
+        None => control.volumes().await?,
+        Some(pool) if view.pools.values().any(|info| info.name == pool) => of_pool(control, pool).await?,
+        Some(pool) => {
             return Err(CliError::NotFound { what: format!("there is no pool {pool}; see `ashlar pool list`") });
         }
-        volumes.retain(|volume| volume.pool_name == pool);
-    }
+    };
     let has_reports = report.osds.iter().any(|(_, usage)| usage.total > 0);
     let usage: BTreeMap<_, _> = report.volumes.into_iter().collect();
     let is_attached = volumes.iter().any(|volume| !volume.attachments.is_empty());
@@ -66,6 +66,16 @@ pub async fn run(control: &Control, pool: Option<Name>) -> Result<Output, CliErr
         json.push(ListedJson { volume: volume.into(), used, provisioned });
     }
     Ok(Output::new(table.render(), json))
+}
+
+async fn of_pool(control: &Control, pool: Name) -> Result<Vec<VolumeInfo>, CliError> {
+    let mut query = ListQuery::new(ListKind::Volumes);
+    query.pool = Some(pool.clone());
+    if let Ok(ControlReply::Volumes(volumes)) = control.client().list(query).await {
+        return Ok(volumes);
+    }
+    // An older leader has no filter. After any other failure, this request reports the cause.
+    Ok(control.volumes().await?.into_iter().filter(|volume| volume.pool_name == pool).collect())
 }
 
 /// Returns the owner, unless the volume's display name already tells it.

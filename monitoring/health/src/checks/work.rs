@@ -67,9 +67,11 @@ fn notable_barriers<'a>(cx: &'a Context) -> impl Iterator<Item = &'a Barrier> {
     // The volumes of a pool or a label are not known here.
     let mut of_volumes = protection.schedules.iter().filter(|schedule| !schedule.is_of_metadata());
     let is_scheduled = of_volumes.any(|schedule| schedule.has_work(now) || has_just_run(schedule));
+    let blocked = view.pgs.values().filter(|pg| !view.barriers.is_empty() && pg_state(pg, view) > PgState::Degraded);
+    let blocked: BTreeSet<_> = blocked.map(|config| config.pg).collect();
     view.barriers.iter().filter(move |barrier| {
-        let mut pgs = barrier.pgs.iter().filter_map(|pg| view.pgs.get(pg));
-        !(is_scheduled || mirrored.contains(&barrier.volume)) || pgs.any(|pg| pg_state(pg, view) > PgState::Degraded)
+        let is_blocked = !blocked.is_empty() && barrier.pgs.iter().any(|pg| blocked.contains(pg));
+        !(is_scheduled || mirrored.contains(&barrier.volume)) || is_blocked
     })
 }
 
