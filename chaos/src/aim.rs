@@ -126,6 +126,7 @@ pub fn aims_for(plant: Plant) -> &'static [Aim] {
         Plant::BootIdIgnored => &[Aim::LostBoot],
         Plant::FloorSkipped | Plant::ShrinkWithoutDiscard => &[Aim::TakeOver],
         Plant::StaleStackRead | Plant::ReadAcrossMerge | Plant::LayerPurgedEarly => &[Aim::Snapshots],
+        Plant::HandoverForgetsNumbers => &[Aim::BreakConnections],
         Plant::JoinerMissesMerge | Plant::StackOfferedEarly | Plant::BarriersPassTogether => &[Aim::Snapshots],
         Plant::ForgottenBase | Plant::StaleJobWorker => &[Aim::Clones],
         Plant::ReservationGivenAway => &[Aim::FullDisk],

@@ -97,6 +97,7 @@ plants! {
         InsyncBelowK, "insync-below-k";
         TwinEvictsOriginal, "twin-evicts-original";
         OneReceiptSuffices, "one-receipt-suffices";
+        HandoverForgetsNumbers, "handover-forgets-numbers";
     }
 }
 

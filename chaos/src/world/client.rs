@@ -8,7 +8,7 @@ use crate::clock::{Instant, MS};
 use crate::net::{NetEvent, ProcId};
 use crate::run::Reason;
 use crate::workload::{Request, Workload};
-use ashlar_client::core::{ClientAction, ClientEvent, OUTCOME_UNKNOWN, VolumeClient};
+use ashlar_client::core::{ClientAction, ClientEvent, OUTCOME_UNKNOWN, SessionProgress, VolumeClient};
 use ashlar_plants::Plant;
 use ashlar_types::control::{ControlError, ControlReply, ControlRequest};
 use ashlar_types::view::ClusterView;
@@ -48,6 +48,8 @@ pub struct ClientProcess {
     /// Before it has started: of the process that has the volume anew, or 0.
     pub(super) boot: BootId,
     pub(super) session: SessionId,
+    /// What the process before has left to this one.
+    pub(super) handed_over: Option<(SessionId, SessionProgress)>,
     /// Of its present session.
     pub number: ClientNumber,
     pub in_flight: BTreeMap<u64, OpRef>,
@@ -104,6 +106,7 @@ impl World {
             state: ClientState::Down,
             boot: BootId(0),
             session: SessionId(0),
+            handed_over: None,
             number: ClientNumber(0),
             in_flight: BTreeMap::new(),
             workload,
@@ -124,7 +127,7 @@ impl World {
         let boot = BootId(self.rng.next_u64() | 1);
         let number = self.next_client_number();
         let Some(client) = self.clients.get_mut(&id).filter(|c| !c.process.is_up) else { return };
-        if client.process.life > 0 || client.boot == BootId(0) {
+        if client.handed_over.is_none() && (client.process.life > 0 || client.boot == BootId(0)) {
             client.boot = boot;
         }
         client.process.begin();
@@ -152,6 +155,7 @@ impl World {
         let Some(client) = self.clients.get_mut(&id).filter(|c| c.process.is_up) else { return };
         client.process.end();
         client.state = ClientState::Down;
+        client.handed_over = None;
         client.in_flight.clear();
         let base = client.base.take();
         base.into_iter().for_each(|base| self.end_base(base));
@@ -248,7 +252,8 @@ impl World {
                 let client = self.clients.get_mut(&id).expect("it was just there");
                 client.base = base;
                 let size = grant.size;
-                let mut session = self.new_session(grant);
+                let handed = client.handed_over.take().filter(|(session, _)| *session == grant.session);
+                let mut session = self.resume_session(grant, handed.map(|(_, progress)| progress).unwrap_or_default());
                 session.set_read_policy(self.shape.read_policy(id));
                 let client = self.clients.get_mut(&id).expect("it was just there");
                 client.state = ClientState::Running(Box::new(session));
@@ -308,9 +313,10 @@ impl World {
         let phase = self.phase;
         let client = self.clients.get_mut(&id).expect("inputs are for processes that exist");
         client.is_submit_coming = false;
-        if !client.is_running() {
+        if !client.is_running() || self.maybe_hand_over(id) {
             return;
         }
+        let client = self.clients.get_mut(&id).expect("it was just there");
         let request = match phase {
             Phase::Load if client.in_flight.len() < client.workload.in_flight_max() => client.workload.next_request(),
             Phase::Heal if client.last_reads.is_empty() => {

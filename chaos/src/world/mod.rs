@@ -13,6 +13,7 @@ mod coded;
 mod control;
 #[cfg(test)]
 mod drills;
+mod handover;
 mod hybrid;
 mod jobs;
 mod keys;
@@ -179,6 +180,7 @@ pub struct Stats {
     pub answered: u64,
     pub refused_for_space: u64,
     pub crashes: u64,
+    pub handovers: u64,
     pub epochs: u64,
     /// What recovery has sent, and how many of its chunks were acknowledged.
     pub pushed_bytes: u64,

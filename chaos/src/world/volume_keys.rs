@@ -5,7 +5,7 @@ use super::World;
 use crate::aim::Aim;
 use crate::rng::Rng;
 use crate::run::Reason;
-use ashlar_client::core::{Cipher, VolumeClient};
+use ashlar_client::core::{Cipher, SessionProgress, VolumeClient};
 use ashlar_mds_core::node::NodeEvent;
 use ashlar_mds_core::state::ClusterState;
 use ashlar_plants::Plant;
@@ -100,8 +100,12 @@ impl World {
     }
 
     pub(super) fn new_session(&self, grant: AttachGrant) -> VolumeClient {
+        self.resume_session(grant, SessionProgress::default())
+    }
+
+    pub(super) fn resume_session(&self, grant: AttachGrant, progress: SessionProgress) -> VolumeClient {
         let volume = grant.volume;
-        let mut session = VolumeClient::new(grant, super::keys::client_limits());
+        let mut session = VolumeClient::resume(grant, super::keys::client_limits(), progress);
         self.cipher_of(volume).into_iter().for_each(|cipher| session.set_cipher(volume, cipher));
         session
     }
