@@ -4,6 +4,7 @@
 mod hollow;
 pub mod large;
 mod nodes;
+mod schedule;
 pub mod starved;
 
 use crate::api::client::{Access, Client};

@@ -3,23 +3,27 @@
 
 use crate::error::BenchError;
 use ashlar_metrics::{Daemon, Monitor, Page, Source};
-use ashlar_types::control::{ControlRequest, OsdHeartbeat, OsdUsage, PgChange};
+use ashlar_types::control::{
+    ControlRequest, IdleReport, OsdHeartbeat, OsdUsage, Pass, PassReport, PgChange, control_delay,
+};
 use ashlar_types::monitoring::{DaemonId, DaemonKind};
-use ashlar_types::view::{Barrier, ClusterView, Merge, PgConfig};
-use ashlar_types::{BootId, ClusterId, LayerId, Level, OsdId, PgId, Revision};
-use ashlar_wire_control::ControlClient;
-use std::collections::BTreeMap;
+use ashlar_types::view::{ClusterView, PgConfig};
+use ashlar_types::{BootId, ClusterId, Epoch, LayerId, Level, OsdId, PgId, Revision};
+use ashlar_wire_control::{ControlClient, Interest};
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 use tokio::runtime::Handle;
-use tokio::time::{Instant, timeout};
+use tokio::time::{Instant, timeout_at};
 
 const OSD_BYTES: u64 = 8 << 40;
 const BOOT: BootId = BootId(u64::MAX);
 /// As in a real OSD.
 const LAYERS_PER_HEARTBEAT: usize = 2048;
-/// An OSD repeats what the view still waits for after this time.
-const REPEAT_AFTER: Duration = Duration::from_secs(1);
+/// An OSD repeats what the view still waits for after this time and two control delays.
+const REPEAT_AFTER: Duration = Duration::from_millis(300);
+/// An OSD asks for layers to watch after this time and eight control delays.
+const POLL_AFTER: Duration = Duration::from_secs(2);
 
 #[derive(Clone)]
 pub(super) struct Osd {
@@ -85,48 +89,69 @@ impl Osd {
         }
     }
 
-    /// Passes barriers, finishes merges and lets members join, all at once.
-    pub(super) async fn follow_view(self) {
-        let (mut views, mut led) = (self.control.watch(Revision(0)), BTreeMap::new());
-        let (mut owed, mut sent, mut repeated_at) = (Vec::new(), Vec::new(), Instant::now());
+    /// Passes barriers, finishes merges and lets members join, all at once. The cluster has `osds` OSDs.
+    pub(super) async fn follow_view(self, osds: usize) {
+        let delay = Duration::from_micros(control_delay(osds).as_micros());
+        tokio::spawn(self.clone().poll_for_layers(POLL_AFTER + 8 * delay));
+        let (mut views, mut led) = (self.control.watching(Interest::Osd(self.id)).watch(Revision(0)), BTreeMap::new());
+        let (mut view, mut told, mut repeat_at) = (ClusterView::default(), BTreeSet::new(), Instant::now());
         loop {
-            let view = if owed.is_empty() { Ok(views.recv().await) } else { timeout(REPEAT_AFTER, views.recv()).await };
-            if let Ok(view) = view {
-                let Some(mut view) = view else { return };
-                self.state().view = view.revision;
-                for (pg, config) in std::mem::take(&mut view.pgs) {
-                    _ = if config.primary == Some(self.id) { led.insert(pg, config) } else { led.remove(&pg) };
-                }
-                owed = self.owed(&view, &led);
+            let next = if told.is_empty() { Ok(views.recv().await) } else { timeout_at(repeat_at, views.recv()).await };
+            match next {
+                Ok(Some(next)) => view = next,
+                Ok(None) => return,
+                Err(_) => told.clear(),
             }
-            if repeated_at.elapsed() >= REPEAT_AFTER {
-                (sent, repeated_at) = (Vec::new(), Instant::now());
+            self.state().view = view.revision;
+            for (pg, config) in std::mem::take(&mut view.pgs) {
+                _ = if config.primary == Some(self.id) { led.insert(pg, config) } else { led.remove(&pg) };
             }
-            for request in &owed {
-                if !sent.contains(request) {
-                    sent.push(request.clone());
-                    // It is repeated while the view waits for it.
-                    let _ = self.control.request(request.clone()).await;
-                }
+            for request in self.owed(&view, &led, &mut told) {
+                repeat_at = Instant::now() + REPEAT_AFTER + 2 * delay;
+                // It is repeated while the view waits for it.
+                let _ = self.control.request(request).await;
             }
         }
     }
 
-    fn owed(&self, view: &ClusterView, led: &BTreeMap<PgId, PgConfig>) -> Vec<ControlRequest> {
-        let own = |awaited: &[PgId]| {
-            let pgs: Vec<PgId> = led.keys().copied().filter(|pg| awaited.binary_search(pg).is_ok()).collect();
-            (!pgs.is_empty()).then_some(pgs)
+    /// The requests for the work that is not in `told`. Afterwards, `told` has all work that the view waits for.
+    fn owed(
+        &self,
+        view: &ClusterView,
+        led: &BTreeMap<PgId, PgConfig>,
+        told: &mut BTreeSet<Work>,
+    ) -> Vec<ControlRequest> {
+        let before = std::mem::take(told);
+        let mut is_new = |work: Work| told.insert(work) && !before.contains(&work);
+        let mut own = |work: Work, id: u64, awaited: &[PgId]| {
+            let pgs: Vec<PgId> = awaited.iter().copied().filter(|pg| led.contains_key(pg)).collect();
+            (!pgs.is_empty() && is_new(work)).then_some((id, pgs))
         };
-        let pass =
-            |barrier: &Barrier| Some(ControlRequest::BarrierPassed { barrier: barrier.id, pgs: own(&barrier.pgs)? });
-        let finish = |merge: &Merge| Some(ControlRequest::MergeDone { merge: merge.id, pgs: own(&merge.pgs)? });
+        let barriers = Pass::group(view.barriers.iter().filter_map(|it| own(Work::Barrier(it.id), it.id, &it.pgs)));
+        let merges = Pass::group(view.merges.iter().filter_map(|it| own(Work::Merge(it.id), it.id, &it.pgs)));
+        let report = Some(PassReport { barriers, merges }).filter(|report| *report != PassReport::default());
         let join = |config: &PgConfig| {
-            let change = PgChange::Add(config.joining().next()?);
-            Some(ControlRequest::PgChange { pg: config.pg, epoch: config.epoch, from: self.id, change })
+            let (pg, epoch, change) = (config.pg, config.epoch, PgChange::Add(config.joining().next()?));
+            is_new(Work::Join(pg, epoch)).then_some(ControlRequest::PgChange { pg, epoch, from: self.id, change })
         };
-        let reports = view.barriers.iter().filter_map(pass).chain(view.merges.iter().filter_map(finish));
-        reports.chain(led.values().filter_map(join)).collect()
+        report.map(|it| ControlRequest::Passed(Box::new(it))).into_iter().chain(led.values().filter_map(join)).collect()
     }
+
+    async fn poll_for_layers(self, period: Duration) {
+        loop {
+            let (stamp, pgs, written, unchecked) = Default::default();
+            let report = IdleReport { osd: self.id, boot: BOOT, stamp, pgs, written, unchecked };
+            let _ = self.control.request(ControlRequest::IdleReport(Box::new(report))).await;
+            tokio::time::sleep(period).await;
+        }
+    }
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Work {
+    Barrier(u64),
+    Merge(u64),
+    Join(PgId, Epoch),
 }
 
 /// Registers a gateway with the name of its host, which runs until the runtime ends.
@@ -135,7 +160,7 @@ pub(super) async fn start_gateway(control: ControlClient, host: String, decoder:
     let id = DaemonId::new(DaemonKind::Gateway, &host);
     tokio::spawn(report(control.clone(), id, host.clone(), nbd_address.clone()));
     control.request(ControlRequest::RegisterGateway { gateway, boot: BOOT, nbd_address, nbd_socket }).await?;
-    let watcher = control.clone();
+    let watcher = control.watching(Interest::Gateway);
     decoder.spawn(async move {
         let mut views = watcher.watch(Revision(0));
         while views.recv().await.is_some() {}

@@ -2,6 +2,7 @@
 
 use super::hollow::{self, Osd};
 use super::nodes::Nodes;
+use super::schedule::Scheduler;
 use super::{count_downs, metric};
 use crate::accept::Verdict;
 use crate::accounting::Snapshot;
@@ -13,7 +14,7 @@ use crate::sandbox::Sandbox;
 use crate::settings::Settings;
 use ashlar_trust::Role;
 use ashlar_types::control::{AttachMode, ControlRequest, Provision, VolumeInfo};
-use ashlar_types::view::ClusterView;
+use ashlar_types::view::{ClusterView, PoolInfo};
 use ashlar_types::{Name, Revision};
 use clap::Args;
 use rustix::process::Signal;
@@ -26,7 +27,6 @@ use tokio::runtime::Handle;
 use tokio::time::sleep;
 
 const OSDS_PER_HOST: u32 = 20;
-const POOLS: u32 = 2;
 const FEW_VOLUMES: u32 = 500;
 /// So many OSDs report blocks of each volume.
 const OSDS_PER_VOLUME: u32 = 24;
@@ -34,7 +34,11 @@ const OSDS_PER_VOLUME: u32 = 24;
 const SETTLE: Duration = Duration::from_secs(15);
 /// One thread decodes the first view for all hollow OSDs of a host meanwhile.
 const HOST_START_GAP: Duration = Duration::from_millis(500);
-const SNAPSHOTS: u32 = 10;
+/// The schedule's cost is stated for an hourly run over this many volumes.
+const SCHEDULED_VOLUMES: f64 = 50_000.0;
+/// The metric shows only the turns since the first scrape after this time.
+const TURN_REMEMBERED: Duration = Duration::from_secs(65);
+const READ_GAP: Duration = Duration::from_secs(3);
 const PATIENCE: Duration = Duration::from_secs(300);
 
 #[derive(Clone, Debug, Args)]
@@ -43,8 +47,11 @@ pub struct LargeArgs {
     #[arg(long, default_value_t = 60, value_parser = clap::value_parser!(u32).range(3..=500))]
     hosts: u32,
     /// All are attached, and have data
-    #[arg(long, default_value_t = 50_000, value_parser = clap::value_parser!(u32).range(500..=80_000))]
+    #[arg(long, default_value_t = 50_000, value_parser = clap::value_parser!(u32).range(500..=100_000))]
     volumes: u32,
+    /// Snapshots that each volume has when commands and turns are timed
+    #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..=24))]
+    snapshots: u32,
     /// Seconds for which the leader is stopped, in turn
     #[arg(long, value_delimiter = ',', default_value = "1,5,30")]
     stalls: Vec<u64>,
@@ -53,9 +60,11 @@ pub struct LargeArgs {
 struct Bench<'a> {
     settings: &'a Settings,
     nodes: Nodes,
+    scheduler: Scheduler,
     osds: Vec<Osd>,
     hosts: u32,
     downs: Arc<AtomicU64>,
+    idle_cores: f64,
     bars: Vec<Bar>,
     details: Value,
 }
@@ -66,22 +75,26 @@ pub fn run(sandbox: &Sandbox, settings: &Settings, args: &LargeArgs) -> Result<V
     // Real daemons decode their views on their own cores, so that work must not delay the heartbeats here.
     let decoder = load_runtime()?;
     load_runtime()?.block_on(async {
-        let mut bench = Bench::start(sandbox, settings, args.hosts, decoder.handle()).await?;
+        let mut bench = Bench::start(sandbox, settings, args, decoder.handle()).await?;
         bench.create_volumes(0..FEW_VOLUMES).await?;
         sleep(SETTLE).await;
         let (cores, _) = bench.leader_cost(sleep(SETTLE)).await?;
-        bench.judge("idle leader", cores / SETTLE.as_secs_f64(), 0.25, "cores");
+        bench.idle_cores = cores / SETTLE.as_secs_f64();
+        bench.judge("idle leader", bench.idle_cores, 0.25, "cores");
         bench.judge("OSDs marked down at the start", bench.downs.load(Ordering::Relaxed) as f64, 0.0, "");
-        let few = bench.command_times()?;
         for seconds in &args.stalls {
             bench.stall(Some(Duration::from_secs(*seconds))).await?;
         }
-        bench.snapshots().await?;
+        bench.run_schedule(args.snapshots).await?;
+        bench.time_a_run_with_expiry().await?;
+        let few = bench.times_under_reads().await?;
         bench.create_volumes(FEW_VOLUMES..args.volumes).await?;
-        sleep(SETTLE).await;
-        for ((line, few), (_, many)) in few.into_iter().zip(bench.command_times()?) {
-            bench.note(&format!("`{line}` with {FEW_VOLUMES} volumes, ms"), few * 1e3);
-            let what = format!("`{line}`, {} volumes against {FEW_VOLUMES}", args.volumes);
+        if args.snapshots > 1 {
+            bench.run_schedule(args.snapshots).await?;
+        }
+        for ((what, few), (_, many)) in few.into_iter().zip(bench.times_under_reads().await?) {
+            bench.note(&format!("{what} with {FEW_VOLUMES} volumes, ms"), few * 1e3);
+            let what = format!("{what}, {} volumes against {FEW_VOLUMES}", args.volumes);
             bench.judge(&what, many / few, 3.0, "times as long");
         }
         bench.stall(None).await?;
@@ -99,7 +112,7 @@ impl Bench<'_> {
     async fn start<'a>(
         sandbox: &Sandbox,
         settings: &'a Settings,
-        hosts: u32,
+        &LargeArgs { hosts, snapshots, .. }: &LargeArgs,
         decoder: &Handle,
     ) -> Result<Bench<'a>, BenchError> {
         let nodes = Nodes::start(sandbox, &settings.ashlar, &settings.file_parent)?;
@@ -112,16 +125,29 @@ impl Bench<'_> {
             let clients = (0..OSDS_PER_HOST).map(|_| nodes.client(&credentials)).collect::<Result<Vec<_>, _>>()?;
             osds.extend(all_in_order(clients.into_iter().map(|client| Osd::start(client, host.clone()))).await?);
         }
-        for pool in 0..POOLS {
-            nodes.admin.request(ControlRequest::pool_create(name("pool", pool), 3, None, None)).await?;
-        }
+        // The pool would otherwise split its PGs during the measurements.
+        nodes.admin.request(ControlRequest::BalancePause { paused: true }).await?;
+        let pool: PoolInfo = nodes.admin.call(ControlRequest::pool_create(name("pool", 0), 3, None, None)).await?;
+        nodes.admin.request(ControlRequest::PoolSetPgs { name: pool.name.clone(), pgs: Some(pool.pg_count) }).await?;
+        nodes.admin.request(ControlRequest::BalancePause { paused: false }).await?;
+        let scheduler = Scheduler::new(&nodes.admin, &pool, snapshots).await?;
         // Each new OSD resends all locations, so the watches begin only now.
         for (host, own) in host_names.zip(osds.chunks(OSDS_PER_HOST as usize)) {
-            own.iter().for_each(|osd| drop(decoder.spawn(osd.clone().follow_view())));
+            own.iter().for_each(|osd| drop(decoder.spawn(osd.clone().follow_view(osds.len()))));
             hollow::start_gateway(nodes.client(&nodes.issue(Role::Gateway, &host)?)?, host, decoder).await?;
             sleep(HOST_START_GAP).await;
         }
-        Ok(Bench { settings, nodes, osds, hosts, downs, bars: Vec::new(), details: json!({}) })
+        Ok(Bench {
+            settings,
+            nodes,
+            scheduler,
+            osds,
+            hosts,
+            downs,
+            idle_cores: 0.0,
+            bars: Vec::new(),
+            details: json!({}),
+        })
     }
 
     fn judge(&mut self, what: &str, value: f64, at_most: f64, unit: &'static str) {
@@ -138,7 +164,7 @@ impl Bench<'_> {
         progress::say(&format!("creating and attaching {} volumes", numbers.len()));
         let create = |number: u32| {
             let (admin, gateway) = (self.nodes.admin.clone(), name("host", number % self.hosts).to_string());
-            let (name, pool) = (name("volume", number), Some(name("pool", number % POOLS)));
+            let (name, pool) = (name("volume", number), Some(name("pool", 0)));
             let (size, provision, mode) = (20 << 30, Provision::Thin, AttachMode::Exclusive);
             async move {
                 let create = ControlRequest::VolumeCreate { name, size, pool, provision, wipe_freed: false };
@@ -162,22 +188,34 @@ impl Bench<'_> {
         Ok((before.until(&Snapshot::of_daemons(&leader), 0.0).mds, result))
     }
 
-    /// The median seconds of each command.
-    fn command_times(&self) -> Result<Vec<(&'static str, f64)>, BenchError> {
-        let median = |line: &'static str| {
-            let mut times = Vec::new();
+    /// The median seconds of each command, and the longest turn of the Raft thread under lists and scrapes.
+    async fn times_under_reads(&self) -> Result<Vec<(String, f64)>, BenchError> {
+        progress::say("timing commands and turns");
+        let mut times = Vec::new();
+        for line in ["volume show volume-7", "status", "health"] {
+            let mut runs = Vec::new();
             for _ in 0..5 {
-                let (began, output) = (Instant::now(), self.nodes.command(&self.settings.ashlar, line).output());
+                // The heartbeats of the hollow OSDs need this thread meanwhile.
+                let (began, mut command) = (Instant::now(), self.nodes.command(&self.settings.ashlar, line));
+                let output = tokio::task::spawn_blocking(move || command.output()).await.expect("it does not panic");
                 let output = output.map_err(BenchError::file("run", &self.settings.ashlar))?;
                 // The exit status of `health` only reflects the cluster's health.
                 if output.stdout.is_empty() {
                     return Err(BenchError::Wrong(format!("{line}: {}", String::from_utf8_lossy(&output.stderr))));
                 }
-                times.push(began.elapsed());
+                runs.push(began.elapsed());
             }
-            Ok((line, times.select_nth_unstable(2).1.as_secs_f64()))
-        };
-        ["volume show volume-7", "status", "health"].into_iter().map(median).collect()
+            times.push((format!("`{line}`"), runs.select_nth_unstable(2).1.as_secs_f64()));
+        }
+        let (address, began) = (&self.nodes.leader().await?.metrics_address, Instant::now());
+        let mut turn = metric(address, "raft_longest_turn_seconds").await?;
+        while began.elapsed() < TURN_REMEMBERED {
+            self.nodes.admin.request(ControlRequest::VolumeList).await?;
+            sleep(READ_GAP).await;
+            turn = metric(address, "raft_longest_turn_seconds").await?;
+        }
+        times.push(("the longest turn".to_owned(), turn));
+        Ok(times)
     }
 
     /// Stops the leader for `span`, or kills it.
@@ -198,39 +236,34 @@ impl Bench<'_> {
         Ok(())
     }
 
-    /// Takes a snapshot of some volumes at once, and deletes these snapshots.
-    async fn snapshots(&mut self) -> Result<(), BenchError> {
-        progress::say("taking and deleting snapshots");
-        let address = self.nodes.leader().await?.metrics_address.clone();
+    async fn time_a_run_with_expiry(&mut self) -> Result<(), BenchError> {
+        let leader = self.nodes.leader().await?;
+        let (address, leader) = (leader.metrics_address.clone(), [leader.daemon.clone()]);
         let (entries, began) = (metric(&address, "raft_applied_index").await?, Instant::now());
-        let work = async {
-            let name = name("snapshot", 1);
-            let create =
-                |volume| ControlRequest::SnapshotCreate { volume, name: name.clone(), taken_at: 0, thin: false };
-            self.ask_for_each_volume(create).await?;
-            self.ask_for_each_volume(|volume| ControlRequest::SnapshotDelete { volume, name: name.clone() }).await
-        };
-        let (seconds, result) = self.leader_cost(work).await?;
-        result?;
+        let before = Snapshot::of_daemons(&leader);
+        let volumes = self.run_schedule(1).await? as f64;
+        let (seconds, cpu) = (began.elapsed().as_secs_f64(), before.until(&Snapshot::of_daemons(&leader), 0.0).mds);
         let entries = metric(&address, "raft_applied_index").await? - entries;
-        self.note("a snapshot and its deletion: seconds", began.elapsed().as_secs_f64() / f64::from(SNAPSHOTS));
-        self.note("a snapshot and its deletion: leader's CPU seconds", seconds / f64::from(SNAPSHOTS));
-        self.judge("a snapshot and its deletion", entries / f64::from(SNAPSHOTS), 4.0, "log entries");
+        let scale = SCHEDULED_VOLUMES / volumes;
+        self.note("a run with expiry, scaled to 50,000 volumes: minutes", seconds * scale / 60.0);
+        let cores = (cpu * scale + self.idle_cores * (3600.0 - seconds * scale).max(0.0)) / 3600.0;
+        self.judge("an hourly schedule, scaled to 50,000 volumes", cores, 0.5, "cores");
+        self.judge("a snapshot and its expiry", entries / volumes, 4.0, "log entries");
         Ok(())
     }
 
-    /// Returns when all barriers and merges have ended.
-    async fn ask_for_each_volume(&self, request: impl Fn(Name) -> ControlRequest) -> Result<(), BenchError> {
-        let ask = |number| {
-            let (admin, request) = (self.nodes.admin.clone(), request(name("volume", number)));
-            async move { Ok(admin.request_within(request, PATIENCE).await?) }
-        };
-        all_in_order((0..SNAPSHOTS).map(ask)).await?;
+    /// Returns the snapshots of the last run, once all barriers and merges have ended.
+    async fn run_schedule(&mut self, runs: u32) -> Result<u64, BenchError> {
+        let mut taken = 0;
+        for _ in 0..runs {
+            taken = self.scheduler.run().await?;
+            progress::say(&format!("the schedule has taken {taken} snapshots"));
+        }
         let (began, mut revision) = (Instant::now(), Revision(0));
         while began.elapsed() < PATIENCE {
             let view: ClusterView = self.nodes.admin.call(ControlRequest::ViewSince { revision }).await?;
             if view.barriers.is_empty() && view.merges.is_empty() {
-                return Ok(());
+                return Ok(taken);
             }
             revision = view.revision;
             sleep(Duration::from_millis(200)).await;
