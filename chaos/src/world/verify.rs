@@ -12,7 +12,7 @@ use ashlar_sim_disk::SimDisk;
 use ashlar_types::control::ControlReply;
 use ashlar_types::history::DiskEvidence;
 use ashlar_types::view::PgConfig;
-use ashlar_types::{BLOCK_BYTES, BlockIndex, BlockRange, ChunkId, LayerId, OpId, OsdId, PgId, Version};
+use ashlar_types::{BLOCK_BYTES, BlockIndex, BlockRange, ChunkId, LayerId, OpId, OsdId, PgId, Version, VolumeId};
 use ashlar_wire::{BriefPromiseReply, IoKind, IoStatus, Message, Outcome, OverRequest};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -20,7 +20,7 @@ use std::collections::{BTreeMap, BTreeSet};
 #[derive(Debug, Default)]
 pub struct Noted {
     /// Requests on their way through OSDs: on which connection, for what.
-    requests: BTreeMap<(u64, OpId), (PgId, IoKind, LayerId)>,
+    requests: BTreeMap<(u64, OpId), (PgId, IoKind, (VolumeId, LayerId))>,
     /// Which version an operation was given last.
     versions: BTreeMap<OpId, (ChunkId, Version)>,
     /// The other way round.
@@ -30,7 +30,7 @@ pub struct Noted {
     /// Up to which version of a chunk a member said to have everything.
     reached: BTreeMap<(ChunkId, OsdId), Version>,
     /// When an OSD first acknowledged a write or discard in each layer.
-    pub(super) first_changes: BTreeMap<LayerId, Instant>,
+    pub(super) first_changes: BTreeMap<(VolumeId, LayerId), Instant>,
     /// The metadata service's replies to the requests that a drill has injected.
     pub(super) unclaimed_replies: Vec<(u64, ControlReply)>,
 }
@@ -42,7 +42,9 @@ impl World {
             Message::StagedWrite(staged) => &staged.request,
             _ => return,
         };
-        self.noted.requests.insert((conn, request.op), (request.pg, request.kind, request.chunk.layer));
+        self.noted
+            .requests
+            .insert((conn, request.op), (request.pg, request.kind, (request.volume, request.chunk.layer)));
     }
 
     /// R7: members are compared by their versions, so no two writes may share one.

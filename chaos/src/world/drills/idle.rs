@@ -5,7 +5,7 @@ use crate::rng::Rng;
 use ashlar_mds_core::node::NodeEvent;
 use ashlar_osd_core::Event;
 use ashlar_types::mirror::{MirrorAction, MirrorChange, MirrorId, MirrorList, MirrorSettings, PointId};
-use ashlar_types::{LayerId, Name};
+use ashlar_types::{LayerId, Name, VolumeId};
 
 const MIRROR: MirrorId = MirrorId(1);
 /// The id of a list request is this plus the time at which it was sent. The id of any other request is one less.
@@ -60,11 +60,11 @@ fn beat(world: &mut World, rng: &mut Rng, volume: &Name, is_written: bool) {
     ask(world, LIST_IDS - 1, request);
 }
 
-fn newest_layer(world: &World, list: &MirrorList) -> Option<LayerId> {
+fn newest_layer(world: &World, list: &MirrorList) -> Option<(VolumeId, LayerId)> {
     let mirror = list.mirrors.first()?;
     let show = ControlRequest::SnapshotShow { volume: mirror.name.clone(), name: mirror.newest()?.id.snapshot() };
     match world.newest_state()?.query(&show) {
-        Some(Ok(ControlReply::Snapshot(snapshot))) => Some(snapshot.layers[0]),
+        Some(Ok(ControlReply::Snapshot(snapshot))) => Some((snapshot.volume, snapshot.layers[0])),
         other => panic!("{other:?}"),
     }
 }
@@ -87,8 +87,10 @@ fn run(seed: u64, aim: Aim, verdicts: &mut Verdicts) {
         }
         for (id, reply) in std::mem::take(&mut world.noted.unclaimed_replies) {
             let (Some(asked_at), ControlReply::Mirrors(list)) = (id.checked_sub(LIST_IDS), reply) else { continue };
-            let Some(point) = newest_layer(&world, &list) else { continue };
-            let written_at = world.noted.first_changes.range(LayerId(point.0 + 1)..).map(|(_, at)| *at).min();
+            let Some((volume, point)) = newest_layer(&world, &list) else { continue };
+            // A migration writes to newer layers too, but those belong to its target.
+            let above = (volume, LayerId(point.0 + 1))..=(volume, LayerId(u64::MAX));
+            let written_at = world.noted.first_changes.range(above).map(|(_, at)| *at).min();
             is_written = written_at.is_some();
             if list.changed.is_empty() {
                 let idle_until = asked_at - list.changed_delay_ms * MS - SLACK;
