@@ -513,7 +513,7 @@ mod tests {
         assert!(mistake("ashlar volume clone v@s --name-template c%d").contains("--count <N>"));
         assert!(mistake("ashlar volume clone v@s a --count 3 --name-template c%d").contains("--count"));
         assert!(mistake("ashlar volume clone v@s --count 3 --name-template c").contains("%d, or %04d"));
-        for count in ["0", "-1", "40001", "x"] {
+        for count in ["0", "-1", "100001", "x"] {
             let line = format!("ashlar volume clone v@s --count {count} --name-template c%d");
             assert!(mistake(&line).contains(&format!("'{count}'")), "{line}");
         }

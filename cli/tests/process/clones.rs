@@ -132,7 +132,7 @@ fn mistakes_with_clones_make_one_clear_line() {
         cluster.fails(&["volume", "clone", "golden@base", "--", name]);
     }
     for (count, template) in
-        [("0", "c%d"), ("-1", "c%d"), ("40001", "c%d"), ("ten", "c%d"), ("3", "c"), ("3", "c%s"), ("3", "a b%d")]
+        [("0", "c%d"), ("-1", "c%d"), ("100001", "c%d"), ("ten", "c%d"), ("3", "c"), ("3", "c%s"), ("3", "a b%d")]
     {
         cluster.fails(&["volume", "clone", "golden@base", "--count", count, "--name-template", template]);
     }

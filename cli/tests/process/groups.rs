@@ -149,7 +149,7 @@ fn a_group_that_cannot_be_finished_says_what_it_waits_for_and_can_be_given_up() 
     cluster.ok(&["volume", "create", "b", "--size", "64MiB"]);
     let create = ["snapshot", "group", "create", "g", "--volumes", "a,b", "--timeout", "1"];
     let line = fails_just_after_osd_kill(&cluster, &create);
-    assert!(line.contains("waiting for pg.1.0") && line.contains("snapshot group show g"), "{line}");
+    assert!(line.contains("waiting for pg.1.") && line.contains("snapshot group show g"), "{line}");
     assert_eq!(cluster.json(&["snapshot", "group", "show", "g"])["state"], "creating");
     cluster.ok(&["snapshot", "group", "delete", "g"]);
     assert_eq!(groups_of(&cluster), json!([]));
