@@ -189,13 +189,30 @@ impl World {
         }
         // A late copy of a request may have left a scratch volume. What a migration has left behind has an empty top too.
         let living = self.volumes_alive().len() + 2 * self.left_behind().len();
-        let ranges = first.gone.ranges().len().max(first.retired.ranges().len());
+        let ranges = first.gone.ranges().len().max(self.retired_ranges(config, &first));
         // Each snapshot has a layer between those of other volumes, and so has what a non-persistent volume falls back to. A late copy of a request may
         // have made a snapshot again that was deleted.
         if ranges > living + self.snapshots_ever() + self.operator.modes.bases() + 1 || first.floors.len() > living {
             return Err(Reason::Stores(format!("{}: more than {living} volumes can need: {first:?}", config.pg)));
         }
         Ok(())
+    }
+
+    /// R25: a PG hears of the dead layers of other PGs' small volumes only with a later sweep, so those count as known.
+    fn retired_ranges(&self, config: &PgConfig, fences: &ashlar_types::view::Fences) -> usize {
+        let has_chunk = |volume: &ashlar_types::control::VolumeInfo| {
+            let mut chunks =
+                (0..volume.size.div_ceil(ashlar_types::CHUNK_BYTES.into()) as u32).map(ashlar_types::ChunkIndex);
+            chunks.any(|chunk| self.truth.pg_of(volume.pool, volume.placement_key, chunk) == Some(config.pg))
+        };
+        let mut retired = fences.retired.clone();
+        if !self.left_behind().is_empty() || !self.volumes_alive().iter().all(has_chunk) {
+            for other in self.truth.pgs.values().filter(|other| other.pg.pool == config.pg.pool) {
+                let machine = self.osds[&other.in_sync[0]].machine.as_ref();
+                machine.into_iter().for_each(|machine| retired.extend(&machine.fences(other.pg).retired));
+            }
+        }
+        retired.ranges().len()
     }
 
     pub(super) fn check_data(&self, osd: OsdId, read: &ReadOutcome) -> Result<(), Reason> {
