@@ -2,6 +2,7 @@
 //! F1: a block that such a layer gives up is marked where that becomes known, by whoever knows the layer; the mark goes with it until it is free.
 //! F2: in doubt a layer is one of them: if it is newer than what the metadata service has told; if it is dropped by a join or with its PG, or since others have heard before
 //! that it is retired, for then its volume may be gone and not told of any more; if a block of it is damaged, since what lies there may be anybody's.
+//! Every layer is one of them until the first sweep of a process has ended (`wiping_freed`).
 //! F3: one that is not told any more stays one until what was dropped before has been found by checkpoints.
 //! F4: what is marked, or may be by the next checkpoint, counts as owed until it was read back as zeroes or somebody else has taken it: while its record
 //! waits, while a checkpoint or a read holds it, while it is free, and while it is wiped. So who hears that nothing is owed can rely on it.
