@@ -244,6 +244,9 @@ impl<P: Policy> Env<P> {
     pub(crate) fn refresh_wiped_layers(&mut self) {
         if let Some(layers) = &self.view.wipe_freed {
             self.store.set_wiped_layers(layers);
+            let (me, is_on) = (self.config.store.osd, layers.sweep > 0);
+            let is_in_sync = |pg: &PgId| self.view.pgs.get(pg).is_some_and(|config| config.in_sync.contains(&me));
+            self.store.set_stale_pgs(|pg| is_on && !is_in_sync(pg));
         }
     }
 

@@ -6,7 +6,7 @@
 
 use crate::env::Env;
 use crate::policy::Policy;
-use ashlar_types::{Duration, IdSet, LayerId, Tick};
+use ashlar_types::{Duration, Tick};
 
 /// Between two looks whether something is to be wiped.
 const LOOK_EVERY: Duration = Duration::from_millis(200);
@@ -45,7 +45,6 @@ impl WipingFreed {
         if !is_wanted(env) {
             return;
         }
-        self.doubt_older_layers(env);
         if self.under_way == Some(UnderWay::Owed) && env.store.wipe_left().is_none() {
             self.under_way = None;
         }
@@ -81,15 +80,6 @@ impl WipingFreed {
         } else if env.store.begin_owed_wipe() {
             self.under_way = Some(UnderWay::Owed);
             self.step_at = env.now;
-        }
-    }
-
-    /// A layer that was deleted while this OSD was down is in no view, so a new process cannot know whether it wiped
-    /// freed blocks. Checkpoints may free some of them after the first sweep has made its list, so every layer counts
-    /// as one that does until that sweep has ended.
-    fn doubt_older_layers<P: Policy>(&self, env: &mut Env<P>) {
-        if let (0, Some(told)) = (self.sweep, &env.view.wipe_freed) {
-            env.store.doubt_layers(&IdSet::range(LayerId(0), told.known_below));
         }
     }
 

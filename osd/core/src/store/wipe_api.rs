@@ -5,7 +5,7 @@ use super::{Phase, Store, WipeReport};
 use crate::format::BlockAddr;
 use crate::policy::Policy;
 use ashlar_types::wipe::FreedWipes;
-use ashlar_types::{BLOCK_BYTES, IdSet, LayerId};
+use ashlar_types::{BLOCK_BYTES, IdSet, LayerId, PgId};
 
 impl<P: Policy> Store<P> {
     /// Begins to wipe whatever was freed, or dropped by a record, before now; ended by [`StoreEvent::Wiped`](super::api::StoreEvent::Wiped). One at a
@@ -40,6 +40,11 @@ impl<P: Policy> Store<P> {
     /// Of which layers what they give up from now on is to be wiped.
     pub fn set_wiped_layers(&mut self, told: &FreedWipes) {
         self.state.wiped_layers.tell(&told.layers, told.known_below, told.sweep > 0);
+    }
+
+    /// Notes the PGs that may still hold layers which the view no longer names.
+    pub fn set_stale_pgs(&mut self, is_stale: impl Fn(&PgId) -> bool) {
+        self.state.wiped_layers.stale_pgs = self.pgs().filter(is_stale).collect();
     }
 
     /// These layers are dropped next, perhaps long after everybody else has done so: whether they are such is not told any more, so they count as such.

@@ -2,13 +2,14 @@
 //! F1: a block that such a layer gives up is marked where that becomes known, by whoever knows the layer; the mark goes with it until it is free.
 //! F2: in doubt a layer is one of them: if it is newer than what the metadata service has told; if it is dropped by a join or with its PG, or since others have heard before
 //! that it is retired, for then its volume may be gone and not told of any more; if a block of it is damaged, since what lies there may be anybody's.
-//! Every layer is one of them until the first sweep of a process has ended (`wiping_freed`).
+//! The same holds for the blocks that the background rewrite frees in a stale PG, whose layers may have been deleted without this OSD.
 //! F3: one that is not told any more stays one until what was dropped before has been found by checkpoints.
 //! F4: what is marked, or may be by the next checkpoint, counts as owed until it was read back as zeroes or somebody else has taken it: while its record
 //! waits, while a checkpoint or a read holds it, while it is free, and while it is wiped. So who hears that nothing is owed can rely on it.
 //! Nothing of it is on disk: after a start all that is free is looked at (`store::wipe`). Called by `State` and `Checkpoint`.
 
-use ashlar_types::{IdSet, LayerId};
+use ashlar_types::{IdSet, LayerId, PgId};
+use std::collections::BTreeSet;
 
 /// The one that may be running, the next, which finds what that one leaves, and one that purges what was dropped meanwhile.
 const CHECKPOINTS_REMEMBERED: u32 = 3;
@@ -26,6 +27,8 @@ pub(super) struct WipedLayers {
     /// Of which something is held though they are newer than what was told: one that is gone when the next is told was never told at all.
     held_in_doubt: IdSet<LayerId>,
     is_joining: bool,
+    /// The stored PGs in which this OSD is not in sync.
+    pub(super) stale_pgs: BTreeSet<PgId>,
     /// Blocks that the next checkpoint may find to be replaced or dropped, at most.
     held: u64,
     /// Likewise, of the one that runs.
@@ -62,6 +65,11 @@ impl WipedLayers {
     /// Whether a block of it is wiped that a checkpoint finds to be replaced.
     pub(super) fn wipe_replaced(&self, layer: LayerId) -> bool {
         !self.forgets_replaced && self.has(layer)
+    }
+
+    /// Whether the original of a block that the background rewrite has copied is wiped.
+    pub(super) fn wipe_rewritten(&self, pg: PgId, layer: LayerId) -> bool {
+        self.has(layer) || self.stale_pgs.contains(&pg)
     }
 
     /// So many blocks of it, at most, are free with the next checkpoint only. Says whether they are wiped then.

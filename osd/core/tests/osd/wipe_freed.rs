@@ -1,8 +1,9 @@
 //! What an OSD does for volumes that wipe as they free.
 
 use crate::support::MIB;
-use crate::support::node::{Node, chunk};
-use ashlar_types::{IdSet, LayerId};
+use crate::support::node::{ME, Node, PG, chunk};
+use ashlar_types::view::PgConfig;
+use ashlar_types::{BootId, Epoch, IdSet, LayerId, OsdId};
 use ashlar_wire::{IoKind, IoStatus};
 
 const OLD: u8 = 0x5a;
@@ -43,6 +44,25 @@ fn a_deleted_volume_is_gone_from_the_disk_without_being_asked_for() {
     node.wipe_freed(IdSet::default(), 1);
     node.pass(15_000);
     assert_eq!(node.find_on_disk(OLD), Vec::<u64>::new());
+}
+
+#[test]
+fn a_rewrite_leaves_no_copy_of_a_layer_that_was_deleted_while_this_osd_was_out_of_sync() {
+    let mut node = Node::new(16 * MIB);
+    node.lead(1, &[7], &[7], 1);
+    // Writes in descending order leave one extent for each block.
+    for block in (0..100).rev() {
+        assert_eq!(node.request(chunk(0), IoKind::Write, block..block + 1, OLD), Some(IoStatus::Ok));
+    }
+    let (other, primary_boot) = (OsdId(8), BootId(80));
+    let (members, in_sync) = (vec![other, ME], vec![other]);
+    let config =
+        PgConfig { pg: PG, epoch: Epoch(2), members, in_sync, primary: Some(other), primary_boot, min_size: 1 };
+    node.show_pg(config, None);
+    node.wipe_freed(IdSet::default(), 1);
+    node.pass(15_000);
+    assert!(node.osd.store().fragmentation().rewritten_bytes > 0);
+    assert_eq!(node.find_on_disk(OLD).len(), 100, "only the blocks that the join will drop are left");
 }
 
 #[test]

@@ -190,7 +190,7 @@ impl Checkpoint {
             originals.push(std::mem::replace(addr, *copy));
         }
         cx.space.map.add(&mut cx.space.allocator, moved.iter().map(|(_, copy)| *copy));
-        let wipe = cx.state.wiped_layers.has(wanted.chunk.data_layer());
+        let wipe = cx.state.wiped_layers.wipe_rewritten(wanted.pg, wanted.chunk.data_layer());
         self.free(cx, originals, wipe);
     }
 
