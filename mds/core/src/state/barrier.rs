@@ -26,7 +26,7 @@ impl ClusterState {
         let mut retire = self.retired_ids(&self.volumes[&volume]);
         match replaced {
             Some(replaced) => retire.extend(&replaced.retire),
-            None if !retire.is_empty() => self.sweep(volume, &mut retire),
+            None if !retire.is_empty() => self.add_dead_layers(volume, &mut retire),
             None => {}
         }
         let pgs = self.pgs_of_volume(&self.volumes[&volume]);

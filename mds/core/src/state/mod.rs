@@ -187,9 +187,9 @@ pub struct ClusterState {
     groups: Groups,
     reserves: Reserves,
     barriers: BTreeMap<u64, Barrier>,
-    /// The last layer id that a sweep has covered (span.rs).
+    /// The last id that the scan for dead layers has covered (span.rs).
     #[serde(default, skip_serializing_if = "is_default")]
-    swept: u64,
+    scanned_layer: u64,
     /// For the volumes with a pending barrier. They are kept apart because a stored floor has no room for one.
     #[serde(default, skip_serializing_if = "is_default")]
     lineages: BTreeMap<VolumeId, Vec<u8>>,
@@ -252,7 +252,7 @@ impl ClusterState {
             layers: BTreeMap::new(),
             gateways: BTreeMap::new(),
             barriers: BTreeMap::new(),
-            swept: 0,
+            scanned_layer: 0,
             lineages: BTreeMap::new(),
             next: NextIds { osd: 1, pool: 1, volume: 1, layer: 1, snapshot: 1, attachment: 1, session: 1, barrier: 1 },
             scrubs: Scrubs::default(),

@@ -15,8 +15,8 @@ use std::iter::successors;
 const SMALL_CHUNKS_MAX: u32 = 512;
 /// The reach of a volume that involves all PGs of its pool.
 const WHOLE_POOL: u32 = u32::MAX;
-/// The number of living layers whose gaps one sweep covers.
-const LAYERS_PER_SWEEP: usize = 32;
+/// The number of living layers whose gaps one deletion scans.
+const LAYERS_PER_SCAN: usize = 32;
 
 /// Chunks are counted from the start of the volume.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -119,15 +119,15 @@ impl ClusterState {
 
     /// Adds the dead ids among the next few layers to those that a barrier retires. A PG hears only of the small volumes
     /// that it serves, so without this its ranges would stay apart after the layers between them are gone.
-    pub(super) fn sweep(&mut self, volume: VolumeId, retire: &mut IdSet<LayerId>) {
+    pub(super) fn add_dead_layers(&mut self, volume: VolumeId, retire: &mut IdSet<LayerId>) {
         if self.level() < Level::SEVEN {
             return;
         }
         let pool = self.volumes[&volume].pool;
-        let window: Vec<_> = self.layers.range(LayerId(self.swept + 1)..).take(LAYERS_PER_SWEEP).collect();
-        let last = window.get(LAYERS_PER_SWEEP - 1).map(|(id, _)| id.0);
+        let window: Vec<_> = self.layers.range(LayerId(self.scanned_layer + 1)..).take(LAYERS_PER_SCAN).collect();
+        let last = window.get(LAYERS_PER_SCAN - 1).map(|(id, _)| id.0);
         let layers = window.iter().map(|(id, layer)| (id.0, self.volumes[&layer.volume].pool == pool));
-        let (mut first, mut foreign) = (self.swept + 1, 0);
+        let (mut first, mut foreign) = (self.scanned_layer + 1, 0);
         for (id, ends_gap) in layers.chain([(last.map_or(self.next.layer, |last| last + 1), true)]) {
             if !ends_gap {
                 foreign += 1;
@@ -139,7 +139,7 @@ impl ClusterState {
             }
             (first, foreign) = (id + 1, 0);
         }
-        self.swept = last.unwrap_or(0);
+        self.scanned_layer = last.unwrap_or(0);
     }
 
     pub(super) fn assert_span(&self, volume: &VolumeRecord) {
