@@ -16,11 +16,13 @@ use ashlar_types::{BLOCK_BYTES, BlockIndex, BlockRange, ChunkId, LayerId, OpId, 
 use ashlar_wire::{BriefPromiseReply, IoKind, IoStatus, Message, Outcome, OverRequest};
 use std::collections::{BTreeMap, BTreeSet};
 
+type VolumeLayer = (VolumeId, LayerId);
+
 /// What the observer remembers of what it saw on the wires.
 #[derive(Debug, Default)]
 pub struct Noted {
     /// Requests on their way through OSDs: on which connection, for what.
-    requests: BTreeMap<(u64, OpId), (PgId, IoKind, (VolumeId, LayerId))>,
+    requests: BTreeMap<(u64, OpId), (PgId, IoKind, VolumeLayer)>,
     /// Which version an operation was given last.
     versions: BTreeMap<OpId, (ChunkId, Version)>,
     /// The other way round.
@@ -30,7 +32,7 @@ pub struct Noted {
     /// Up to which version of a chunk a member said to have everything.
     reached: BTreeMap<(ChunkId, OsdId), Version>,
     /// When an OSD first acknowledged a write or discard in each layer.
-    pub(super) first_changes: BTreeMap<(VolumeId, LayerId), Instant>,
+    pub(super) first_changes: BTreeMap<VolumeLayer, Instant>,
     /// The metadata service's replies to the requests that a drill has injected.
     pub(super) unclaimed_replies: Vec<(u64, ControlReply)>,
 }
@@ -198,7 +200,7 @@ impl World {
         Ok(())
     }
 
-    /// R25: a PG hears of the dead layers of other PGs' small volumes only with a later sweep, so those count as known.
+    /// R25: a PG hears of the dead layers of other PGs' small volumes only with a later deletion, so those count as known.
     fn retired_ranges(&self, config: &PgConfig, fences: &ashlar_types::view::Fences) -> usize {
         let has_chunk = |volume: &ashlar_types::control::VolumeInfo| {
             let mut chunks =
