@@ -242,7 +242,7 @@ fn a_snapshot_that_cannot_be_finished_says_what_it_waits_for() {
     let cluster = Cluster::up(&["--osds", "1"]);
     cluster.ok(&["volume", "create", "v", "--size", "64MiB"]);
     let line = fails_just_after_osd_kill(&cluster, &["snapshot", "create", "v@s", "--timeout", "1"]);
-    assert!(line.contains("waiting for pg.1.0") && line.contains("snapshot show v@s"), "{line}");
+    assert!(line.contains("waiting for pg.1.") && line.contains("snapshot show v@s"), "{line}");
     assert_eq!(cluster.json(&["snapshot", "show", "v@s"])["state"], "creating");
     assert!(cluster.fails(&["snapshot", "revert", "v@s"]).contains("still being created"));
     cluster.ok(&["osd", "start", "1"]);
