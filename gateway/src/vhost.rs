@@ -42,8 +42,10 @@ pub struct Sockets {
     failed: BTreeSet<Key>,
     ending: JoinSet<()>,
     /// A hand-over keeps its work in these two, so that a shutdown can take its place at any time.
-    parking: JoinSet<Option<Left>>,
+    parking: JoinSet<(Option<Left>, bool)>,
     parked: Vec<Left>,
+    /// The front ends that a hand-over has disconnected.
+    pub lost: usize,
     /// Held for [`SIZE_PACE`] before each request for a size. Its waiters are served in order.
     size_turn: Arc<tokio::sync::Mutex<()>>,
 }
@@ -101,8 +103,21 @@ impl Sockets {
         nbd_socket: PathBuf,
         grace: Duration,
     ) -> Sockets {
-        let (served, failed, ending, parking, parked, size_turn) = Default::default();
-        Sockets { gateway, control, clients, nbd_socket, grace, served, failed, ending, parking, parked, size_turn }
+        let (served, failed, ending, parking, parked, lost, size_turn) = Default::default();
+        Sockets {
+            gateway,
+            control,
+            clients,
+            nbd_socket,
+            grace,
+            served,
+            failed,
+            ending,
+            parking,
+            parked,
+            lost,
+            size_turn,
+        }
     }
 
     /// Follows the attachments until it is dropped; the sockets stay. Nothing is concluded from a silence of the metadata service.
@@ -221,17 +236,21 @@ impl Sockets {
         let patience = Patience { front_end: FRONT_END_PATIENCE, device: self.grace };
         for ((volume, name), Served { export, disk, .. }) in chosen {
             self.parking.spawn(async move {
-                let handover = export.hand_over(patience).await?;
-                let session = disk.last_user().filter(|_| handover.parked.has_front_end()).map(|user| user.session);
-                Some(Left { volume, name, session, handover })
+                let was_in_use = disk.user().is_some_and(|(_, open)| !open.is_fenced());
+                let handover = export.hand_over(patience).await;
+                let is_kept = handover.as_ref().is_some_and(|handover| handover.parked.has_front_end());
+                let session = disk.last_user().filter(|_| is_kept).map(|user| user.session);
+                (handover.map(|handover| Left { volume, name, session, handover }), was_in_use && !is_kept)
             });
         }
         self.finish_parking().await;
     }
 
     async fn finish_parking(&mut self) {
-        while let Some(left) = self.parking.join_next().await {
-            self.parked.extend(left.ok().flatten());
+        while let Some(parked) = self.parking.join_next().await {
+            let (left, is_lost) = parked.unwrap_or((None, true));
+            self.parked.extend(left);
+            self.lost += usize::from(is_lost);
         }
     }
 

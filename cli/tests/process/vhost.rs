@@ -154,6 +154,22 @@ fn a_guest_stays_connected_while_its_gateway_is_restarted_unless_its_volume_was_
 }
 
 #[test]
+fn a_restart_that_disconnects_a_guest_fails() {
+    let cluster = Cluster::up(&["--osds", "1"]);
+    cluster.ok(&["volume", "create", "v", "--size", "8MiB"]);
+    let (mut guest, osd) = (Guest::on(&attach(&cluster, &["v"])), cluster.pid("osd.1").expect("it runs"));
+    freeze(osd);
+    guest.queues[0].submit(&Request::write(0, &[1; 4096]));
+    // The reply to the flush shows that the gateway has taken the write.
+    let flush = guest.queues[0].submit(&Request::flush());
+    assert_eq!(guest.queues[0].answer().head, flush);
+    let error = cluster.fails(&["gateway", "restart"]);
+    signal(osd, Signal::CONT);
+    assert!(error.contains("has lost 1 of its connections"), "{error}");
+    guest.await_end();
+}
+
+#[test]
 fn a_successor_that_takes_over_nbd_only_gets_that_and_guests_reconnect() {
     let cluster = Cluster::up(&["--osds", "1"]);
     // The gateway runs from a file that can be replaced.

@@ -34,7 +34,10 @@ pub async fn all(
             break;
         }
     }
-    tokio::join!(nbd.hand_over(), vhost.hand_over())
+    let (mut handover, sockets) = tokio::join!(nbd.hand_over(), vhost.hand_over());
+    // The parcel has one count for both protocols.
+    handover.lost += vhost.lost;
+    (handover, sockets)
 }
 
 /// Says whether any further volume was slow.
