@@ -46,8 +46,8 @@ fn a_deleted_volume_is_gone_from_the_disk_without_being_asked_for() {
     assert_eq!(node.find_on_disk(OLD), Vec::<u64>::new());
 }
 
-#[test]
-fn a_rewrite_leaves_no_copy_of_a_layer_that_was_deleted_while_this_osd_was_out_of_sync() {
+/// The copies on the disk of 100 rewritten blocks, whose layer the view does not name.
+fn copies_after_a_rewrite(is_in_sync: bool) -> usize {
     let mut node = Node::new(16 * MIB);
     node.lead(1, &[7], &[7], 1);
     // Writes in descending order leave one extent for each block.
@@ -55,14 +55,20 @@ fn a_rewrite_leaves_no_copy_of_a_layer_that_was_deleted_while_this_osd_was_out_o
         assert_eq!(node.request(chunk(0), IoKind::Write, block..block + 1, OLD), Some(IoStatus::Ok));
     }
     let (other, primary_boot) = (OsdId(8), BootId(80));
-    let (members, in_sync) = (vec![other, ME], vec![other]);
+    let members = vec![other, ME];
+    let in_sync = if is_in_sync { members.clone() } else { vec![other] };
     let config =
         PgConfig { pg: PG, epoch: Epoch(2), members, in_sync, primary: Some(other), primary_boot, min_size: 1 };
     node.show_pg(config, None);
     node.wipe_freed(IdSet::default(), 1);
     node.pass(15_000);
-    assert!(node.osd.store().fragmentation().rewritten_bytes > 0);
-    assert_eq!(node.find_on_disk(OLD).len(), 100, "only the blocks that the join will drop are left");
+    node.find_on_disk(OLD).len()
+}
+
+#[test]
+fn a_rewrite_wipes_the_originals_only_where_the_layer_may_have_been_deleted_without_this_osd() {
+    assert_eq!(copies_after_a_rewrite(false), 100);
+    assert!(copies_after_a_rewrite(true) > 100);
 }
 
 #[test]
