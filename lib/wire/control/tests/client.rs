@@ -1,8 +1,8 @@
 //! The client against services that do as they are told: C1 (what is sent twice) and C2 (deadlines).
 
-use ashlar_types::control::{ControlError, ControlReply, ControlRequest, MdsNode};
+use ashlar_types::control::{ControlError, ControlReply, ControlRequest, MdsNode, OsdHeartbeat};
 use ashlar_types::view::ClusterView;
-use ashlar_types::{ClusterId, MdsId, Name, OsdId, Revision, VolumeId};
+use ashlar_types::{BootId, ClusterId, MdsId, Name, OsdId, Revision, VolumeId};
 use ashlar_wire_control::proto::control_server::{Control, ControlServer};
 use ashlar_wire_control::{ControlClient, ControlClientError, proto};
 use std::sync::{Arc, Mutex};
@@ -72,11 +72,12 @@ impl Control for Node {
 
     type HeartbeatsStream = ReceiverStream<Result<proto::HeartbeatAnswer, Status>>;
 
+    /// Never answers, like a stalled leader.
     async fn heartbeats(
         &self,
         _: Request<Streaming<proto::OsdHeartbeat>>,
     ) -> Result<Response<Self::HeartbeatsStream>, Status> {
-        Err(Status::unimplemented("not in these tests"))
+        std::future::pending().await
     }
 }
 
@@ -99,6 +100,30 @@ async fn the_leader_named_by_another_node_is_followed_and_remembered() {
         client.request(create()).await.expect("done");
     }
     assert_eq!((asked.asked(), leading.asked()), (1, 3));
+}
+
+#[tokio::test]
+async fn a_late_leader_costs_no_second_heartbeat_unless_another_node_may_lead() {
+    for is_follower in [true, false] {
+        let (leader, _) = Node::start(|_, _| Act::Silence).await;
+        let refusal = ControlError::NotLeader { leader: Some(leader.clone()) };
+        let (other, asked) =
+            Node::start(move |_, _| if is_follower { Act::Answer(Err(refusal.clone())) } else { Act::Silence }).await;
+        let mut stream = ControlClient::new([leader, other]).expect("good addresses").heartbeats();
+        let (mut built, mut refused) = (0, 0);
+        for _ in 0..6 {
+            let mut heartbeat = |_| {
+                built += 1;
+                let (suspects, usage, view, layers, perf) = Default::default();
+                OsdHeartbeat { osd: OsdId(1), boot: BootId(1), suspects, usage, view, layers, perf }
+            };
+            let error = stream.send_with(&mut heartbeat).await.expect_err("nobody answers");
+            refused += usize::from(matches!(error, ControlClientError::Refused(_)));
+        }
+        // On a busy machine, a follower's refusal may come too late to count.
+        assert_eq!(built == 1, refused == 3, "{built} heartbeats after {refused} refusals");
+        assert!(asked.asked() > 0 && (is_follower || built == 2), "{built} heartbeats");
+    }
 }
 
 #[tokio::test]

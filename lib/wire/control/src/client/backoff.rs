@@ -21,9 +21,13 @@ impl Backoff {
     /// Returns the pause after another failure.
     pub fn pause(&mut self) -> Duration {
         let outage = self.first_failure.get_or_insert_with(Instant::now).elapsed();
-        let percent = 50 + RandomState::new().hash_one(()) % 100;
-        (outage / OUTAGE_PARTS).clamp(PAUSE_MIN, PAUSE_MAX) * percent as u32 / 100
+        with_jitter((outage / OUTAGE_PARTS).clamp(PAUSE_MIN, PAUSE_MAX))
     }
+}
+
+/// A random time between a half and one and a half of `mean`.
+pub(super) fn with_jitter(mean: Duration) -> Duration {
+    mean * (500 + RandomState::new().hash_one(()) % 1000) as u32 / 1000
 }
 
 #[cfg(test)]

@@ -4,10 +4,10 @@
 //! therefore finds one heartbeat of each OSD when it wakes up, and no other work.
 
 use super::nodes::{Link, Nodes};
-use super::{Backoff, ControlClientError};
+use super::{Backoff, ControlClientError, REPORT_PERIOD};
 use crate::proto;
 use crate::proto::heartbeat_answer::Answer;
-use ashlar_types::control::{ControlError, OsdHeartbeat};
+use ashlar_types::control::{ControlError, ControlReply, ControlRequest, OsdHeartbeat};
 use ashlar_types::{BoxFuture, Revision};
 use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
@@ -23,6 +23,8 @@ use tonic::{Code, Status, Streaming};
 pub const HEARTBEAT_PERIOD: Duration = Duration::from_millis(150);
 /// After this time without an answer, the next heartbeat goes to the next node; three fit into the service's patience.
 const ANSWER_LIMIT: Duration = Duration::from_millis(500);
+/// A follower refuses at once, whereas a new leader may be too busy to answer anything but heartbeats.
+const FOLLOWER_LIMIT: Duration = Duration::from_millis(200);
 
 /// Sends one heartbeat at a time. Dropping it ends the stream, which the metadata service takes for a hint that the
 /// process died.
@@ -103,7 +105,12 @@ impl HeartbeatStream {
                 Ok(_) => {
                     self.streams.retain(|other, _| *other == address);
                     (self.period, self.backoff) = (self.streams[&address].period, Backoff::default());
-                    self.nodes.report_period_ms.store(self.streams[&address].report_period_ms, Ordering::Relaxed);
+                    let report_period_ms = self.streams[&address].report_period_ms;
+                    self.nodes.report_period_ms.store(report_period_ms, Ordering::Relaxed);
+                    // Only the leader of a large cluster asks for fewer reports.
+                    if Duration::from_millis(report_period_ms.into()) > REPORT_PERIOD {
+                        self.nodes.connect_standby(Instant::now().into_std());
+                    }
                     self.leader = Some(address);
                     return result;
                 }
@@ -132,6 +139,9 @@ impl HeartbeatStream {
                 self.nodes.try_next(address);
                 return Err(self.unreachable());
             };
+            if self.streams.values().any(|stream| stream.is_answer_owed) {
+                refuse_follower(&link).await?;
+            }
             self.streams.insert(address.to_owned(), Stream::open(&link));
         }
         if self.streams[address].is_answer_owed {
@@ -170,6 +180,17 @@ impl HeartbeatStream {
 
     fn unreachable(&self) -> ControlClientError {
         ControlClientError::Unreachable { tried: self.nodes.addresses(), waited: ANSWER_LIMIT }
+    }
+}
+
+/// Fails if the node says that it does not lead. A late leader would miss what a heartbeat to a follower reports, and
+/// the OSD would then send it all its layers again.
+async fn refuse_follower(link: &Link) -> Result<(), ControlError> {
+    let (mut client, question) = (link.stub(), proto::ControlRequest::from(ControlRequest::MdsList));
+    let Ok(Ok(reply)) = timeout(FOLLOWER_LIMIT, client.request(question)).await else { return Ok(()) };
+    match Result::<ControlReply, ControlError>::try_from(reply.into_inner()) {
+        Ok(Err(refusal @ ControlError::NotLeader { .. })) => Err(refusal),
+        _ => Ok(()),
     }
 }
 

@@ -2,6 +2,7 @@
 //! Nodes come and go: the leader is asked for the list when a watch begins (it ends watches when the list changes), and now and then.
 
 use super::ControlClientError;
+use super::backoff::with_jitter;
 use crate::dial::{DialError, Security, dial_observed, endpoint};
 use crate::liveness::Liveness;
 use crate::proto::control_client::ControlClient as Stub;
@@ -22,6 +23,8 @@ const DIAL_WAIT: Duration = Duration::from_secs(1);
 /// For clients that watch nothing.
 const LIST_PERIOD: Duration = Duration::from_secs(30);
 const LIST_LIMIT: Duration = Duration::from_secs(5);
+/// The mean time between two rounds of [`Nodes::connect_standby`], and before the first.
+const STANDBY_PERIOD: Duration = Duration::from_secs(15);
 
 /// A connection to one node.
 #[derive(Clone, Debug)]
@@ -46,6 +49,7 @@ struct Known {
     dials: BTreeMap<String, Arc<tokio::sync::Mutex<()>>>,
     /// When the list was asked for, or the client was made.
     listed: Instant,
+    standby_at: Option<Instant>,
 }
 
 #[derive(Debug)]
@@ -83,6 +87,7 @@ impl Nodes {
             links: BTreeMap::new(),
             dials: BTreeMap::new(),
             listed: Instant::now(),
+            standby_at: None,
         };
         let (distrusted, report_period_ms) = Default::default();
         Ok(Nodes { configured, known: Mutex::new(known), security, distrusted, report_period_ms })
@@ -118,6 +123,18 @@ impl Nodes {
             }
         };
         if link.liveness.is_silent() { Err(DialError::Network("the node is not responding".into())) } else { Ok(link) }
+    }
+
+    /// Now and then connects to the nodes that have no connection, in the background. In a large cluster, a new leader
+    /// would otherwise begin with thousands of TLS handshakes, while it has to hear every OSD.
+    pub(super) fn connect_standby(self: &Arc<Self>, now: Instant) {
+        let mut known = self.lock();
+        let is_due = known.standby_at.take_if(|at| *at <= now).is_some();
+        known.standby_at.get_or_insert_with(|| now + with_jitter(STANDBY_PERIOD));
+        for address in known.addresses.iter().filter(|_| is_due) {
+            let (nodes, address) = (self.clone(), address.clone());
+            tokio::spawn(async move { drop(nodes.connect_to(&address).await) });
+        }
     }
 
     fn link(&self, address: &str) -> Option<Link> {
@@ -233,6 +250,29 @@ impl Nodes {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[tokio::test]
+    async fn each_node_gets_one_standby_connection_after_a_delay() {
+        let listeners = [(); 3].map(|()| std::net::TcpListener::bind("127.0.0.1:0").unwrap());
+        let addresses = listeners.iter().map(|listener| listener.local_addr().unwrap().to_string());
+        let (nodes, began) = (Arc::new(Nodes::new(addresses, Security::Plaintext).unwrap()), Instant::now());
+        let round = async |periods: u32| {
+            let tasks = tokio::runtime::Handle::current().metrics().num_alive_tasks();
+            nodes.connect_standby(began + STANDBY_PERIOD * periods);
+            let has_begun = tokio::runtime::Handle::current().metrics().num_alive_tasks() > tasks;
+            for _ in (0..3000).take_while(|_| has_begun && nodes.lock().links.len() < 3) {
+                tokio::time::sleep(Duration::from_millis(10)).await;
+            }
+            (has_begun, nodes.lock().links.len())
+        };
+        assert_eq!([round(0).await, round(2).await, round(2).await], [(false, 0), (true, 3), (false, 3)]);
+        assert_eq!(round(4).await, (true, 3));
+        tokio::task::yield_now().await;
+        for listener in listeners {
+            listener.set_nonblocking(true).unwrap();
+            assert_eq!(listener.incoming().map_while(Result::ok).count(), 1);
+        }
+    }
 
     #[tokio::test]
     async fn concurrent_requests_share_their_connection_attempts() {
