@@ -15,6 +15,7 @@ const BULK_READ_WEIGHT: u32 = 48;
 const WAITING_PER_CALLER_MAX: usize = 8192;
 /// Beyond this many, the callers without requests are forgotten.
 const CALLERS_KEPT: usize = 4096;
+const HEARTBEAT_LAYERS_MAX: usize = 64;
 
 #[derive(Debug, Default)]
 pub(crate) struct Admission(Mutex<HashMap<String, Arc<Semaphore>>>);
@@ -53,6 +54,12 @@ impl Admission {
 pub(crate) fn is_sign_of_life(request: &ControlRequest) -> bool {
     use ControlRequest as R;
     matches!(request, R::OsdHeartbeat(_) | R::GatewayHeartbeat { .. } | R::DaemonReport(_) | R::OsdStarting { .. })
+}
+
+/// A heartbeat with many layers. A new leader gets one from every OSD, and to add them all up at once would keep it from
+/// Raft for seconds.
+pub(crate) fn is_bulk_report(request: &ControlRequest) -> bool {
+    matches!(request, ControlRequest::OsdHeartbeat(heartbeat) if heartbeat.layers.len() > HEARTBEAT_LAYERS_MAX)
 }
 
 #[cfg(test)]

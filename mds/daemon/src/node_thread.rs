@@ -5,7 +5,7 @@ mod driver;
 
 pub(crate) use driver::start;
 
-use crate::admission::Admission;
+use crate::admission::{Admission, is_bulk_report};
 use crate::caller::{Caller, Denial, Revocations};
 use crate::heartbeats::Pace;
 use crate::sealing::Sealer;
@@ -21,9 +21,6 @@ use driver::Driver;
 use std::sync::mpsc::{SyncSender, TrySendError};
 use std::sync::{Arc, Mutex, Weak};
 use tokio::sync::{OwnedSemaphorePermit, oneshot, watch};
-
-/// A heartbeat with more layers is left to the node's thread.
-const LAYERS_AT_ONCE_MAX: usize = 64;
 
 /// What the node said, unless the caller was not allowed to ask.
 pub(crate) type Answer = Result<Result<ControlReply, ControlError>, Denial>;
@@ -137,7 +134,7 @@ impl NodeHandle {
     fn take_at_once(&self, input: Input) -> Option<Input> {
         use ControlRequest as R;
         let is_brief = match &input {
-            Input::Request { request: R::OsdHeartbeat(heartbeat), .. } => heartbeat.layers.len() <= LAYERS_AT_ONCE_MAX,
+            Input::Request { request: request @ R::OsdHeartbeat(_), .. } => !is_bulk_report(request),
             Input::Request { request, .. } => matches!(request, R::RecordsSince { .. } | R::DaemonReport(_)),
             _ => false,
         };

@@ -1,11 +1,13 @@
 //! Real daemons in one process, over loopback and temporary folders.
 
 use ashlar_mds::{MdsConfig, MdsError, PeerConfig, bin_window_default, osd_out_after_default, run};
-use ashlar_types::control::{ControlError, ControlReply, ControlRequest, OsdHeartbeat, OsdUsage, Provision};
+use ashlar_types::control::{
+    ControlError, ControlReply, ControlRequest, OsdHeartbeat, OsdUsage, Provision, SpaceReport,
+};
 use ashlar_types::perf::PerfReport;
 use ashlar_types::records::{RecordKey, RecordsChange};
 use ashlar_types::view::ClusterView;
-use ashlar_types::{BootId, MdsId, Name, OsdId, Revision};
+use ashlar_types::{BootId, LayerId, MdsId, Name, OsdId, Revision};
 use ashlar_wire_control::{ControlClient, ControlClientError};
 use std::net::{Ipv4Addr, TcpListener};
 use std::path::Path;
@@ -393,6 +395,30 @@ async fn an_osd_whose_heartbeats_break_off_goes_down_soon() {
         times.push(broken.elapsed().as_millis());
     }
     assert!(times.iter().all(|took| *took >= 200), "there was no grace: {times:?} ms");
+    daemons[0].stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn bulk_reports_of_many_osds_at_once_are_all_counted() {
+    const OSDS: u32 = 20;
+    const LAYERS: u64 = 2000;
+    let folder = tempfile::tempdir().expect("a folder");
+    let mut daemons = group(folder.path(), 1);
+    daemons[0].start();
+    let (client, mut reports) = (client(&daemons), tokio::task::JoinSet::new());
+    for osd in 1..=OSDS {
+        client.request(create_osd()).await.expect("made");
+        client.request(register(osd, 11)).await.expect("registered");
+    }
+    for osd in (1..=OSDS).map(OsdId) {
+        let (layers, (suspects, usage, view, perf)) = ((1..=LAYERS).map(|id| (LayerId(id), 1)), Default::default());
+        let heartbeat = OsdHeartbeat { osd, boot: BootId(11), suspects, usage, view, layers: layers.collect(), perf };
+        let client = client.clone();
+        reports.spawn(async move { client.request_within(ControlRequest::OsdHeartbeat(heartbeat), PATIENCE).await });
+    }
+    reports.join_all().await.into_iter().for_each(|reply| drop(reply.expect("taken")));
+    let space: SpaceReport = client.call(ControlRequest::SpaceUseOfAll).await.expect("known");
+    assert_eq!(space.orphaned, u64::from(OSDS) * LAYERS * 4096);
     daemons[0].stop().await;
 }
 

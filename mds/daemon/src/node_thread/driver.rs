@@ -5,7 +5,7 @@ use super::{Answer, Input, NodeHandle, Published, RaftStatus, Waiter};
 use crate::MdsError;
 use crate::access::{self, Confinement, Refusal};
 use crate::administrators::follow_identity;
-use crate::admission::is_sign_of_life;
+use crate::admission::{is_bulk_report, is_sign_of_life};
 use crate::caller::{Caller, Denial, Revocations, revoked_hosts};
 use crate::heartbeats::Pace;
 use crate::lockouts::Lockouts;
@@ -59,6 +59,7 @@ pub(crate) fn start(
         _is_running: is_running,
         pace: pace.clone(),
         backlog: VecDeque::new(),
+        bulk_reports: VecDeque::new(),
         raft_out,
         publish,
         revocations,
@@ -146,11 +147,14 @@ fn run(
         driver.tell();
         driver.answer_rotations();
         driver.longest_turn.add(now() - began);
-        let wait = if driver.backlog.is_empty() { driver.timer - now() } else { Duration::ZERO };
+        let has_work = !(driver.backlog.is_empty() && driver.bulk_reports.is_empty());
+        let wait = if has_work { Duration::ZERO } else { driver.timer - now() };
         drop(driver);
         let first = inputs.recv_timeout(std::time::Duration::from_micros(wait.as_micros()));
         (driver, began) = (lock()?, now());
-        if let Some(by) = pulse.delay() {
+        // An OSD sends nothing while its report waits, so that wait is this node's own delay.
+        let queued_for = driver.bulk_reports.front().map(|(since, _)| began - *since);
+        if let Some(by) = pulse.delay().max(queued_for) {
             driver.step(NodeEvent::ReceivingLate { by });
         }
         match first {
@@ -159,6 +163,7 @@ fn run(
             Err(RecvTimeoutError::Timeout) => driver.step(NodeEvent::Timer),
         }
         inputs.try_iter().take(INPUTS_MAX).for_each(|input| driver.take_or_queue(input));
+        driver.take_bulk_reports();
         driver.take_backlog();
     }
 }
@@ -171,6 +176,8 @@ pub(super) struct Driver {
     pace: Arc<Pace>,
     /// The ordinary requests that wait for their turn. Admission bounds them.
     backlog: VecDeque<Input>,
+    /// With the time of their arrival. Each OSD has at most one heartbeat under way.
+    bulk_reports: VecDeque<(Tick, Input)>,
     raft_out: Outgoing,
     publish: watch::Sender<Published>,
     /// As of this index of the log.
@@ -202,9 +209,19 @@ impl Driver {
 
     fn take_or_queue(&mut self, input: Input) {
         match &input {
+            Input::Request { request, .. } if is_bulk_report(request) => self.bulk_reports.push_back((now(), input)),
             Input::Request { request, .. } if !is_sign_of_life(request) => self.backlog.push_back(input),
             Input::Inspect(_) => self.backlog.push_back(input),
             _ => self.take(input),
+        }
+    }
+
+    fn take_bulk_reports(&mut self) {
+        let until = now() + BATCH_TIME;
+        while now() < until
+            && let Some((_, report)) = self.bulk_reports.pop_front()
+        {
+            self.take(report);
         }
     }
 
