@@ -457,6 +457,9 @@ pub(super) async fn request_grant(
 ) -> Result<(Granted, SectorSize), OpenError> {
     let deadline = Instant::now() + timeout;
     let mut pause = FENCING_RETRY_MIN;
+    // A barrier takes longer in a large cluster, where all gateways may be asking at once.
+    let delay = ashlar_types::control::control_delay(cluster.view().osds.len());
+    let pause_max = FENCING_RETRY_MAX + Duration::from_micros(delay.as_micros() / 2);
     loop {
         let Holder { gateway, boot } = holder.clone();
         let request = ControlRequest::OpenAttachment { name: name.clone(), gateway, boot };
@@ -474,7 +477,7 @@ pub(super) async fn request_grant(
         let is_transient = matches!(refusal, ControlError::Fencing { .. } | ControlError::Busy);
         if is_transient && Instant::now() + pause < deadline {
             tokio::time::sleep(pause).await;
-            pause = (pause * 2).min(FENCING_RETRY_MAX);
+            pause = (pause * 2).min(pause_max);
             continue;
         }
         let name = name.clone();
