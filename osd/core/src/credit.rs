@@ -86,6 +86,11 @@ impl CreditLedger {
         blocks - left <= self.available(free) && self.spend(pg, epoch, left)
     }
 
+    /// The number of PGs that have had an epoch here.
+    pub(crate) fn pgs(&self) -> u64 {
+        self.accounts.len() as u64
+    }
+
     /// The blocks that are granted and not used.
     pub(crate) fn outstanding(&self) -> u64 {
         self.outstanding

@@ -8,6 +8,7 @@
 use super::Pg;
 use super::join::Join;
 use super::primary::Proposal;
+use crate::credit::CreditLedger;
 use crate::env::Env;
 use crate::policy::Policy;
 use crate::store::Store;
@@ -106,7 +107,7 @@ impl Pg {
             return if has_room { DestageCredit::Taken } else { DestageCredit::Refused };
         }
         let participants = self.participants::<P>(chunk);
-        let ahead = if is_again { credit_ahead(env.open_space()) } else { 0 };
+        let ahead = if is_again { credit_ahead(env.open_space(), &env.credit) } else { 0 };
         let Some(primary) = self.primary() else { return DestageCredit::Refused };
         primary.credit_used_at = env.now;
         let mut suffices = true;
@@ -154,7 +155,8 @@ impl Pg {
             let line = primary.credit.entry(*member).or_default();
             if line.granted - line.used < blocks && *member == me {
                 let free = env.open_space();
-                line.granted = env.credit.request(pg, epoch, line.used + blocks + credit_ahead(free), free);
+                let ahead = credit_ahead(free, &env.credit);
+                line.granted = env.credit.request(pg, epoch, line.used + blocks + ahead, free);
                 if line.granted - line.used < blocks && env.is_reserved(&proposal.request) {
                     // Take nothing in advance, so that reserved space is spent only on this write.
                     line.granted = env.credit.request(pg, epoch, line.used + blocks, env.store.space().free);
@@ -187,7 +189,9 @@ impl Pg {
 
     /// Requests the credit for another write of this size, so that the grant returns with this one's acknowledgement.
     fn top_up_far_credit<P: Policy>(&mut self, blocks: u64, env: &mut Env<P>) {
-        if credit_ahead(env.credit.available(env.open_space())) < CREDIT_AHEAD || env.now < env.peer_full_until {
+        if credit_ahead(env.credit.available(env.open_space()), &env.credit) < CREDIT_AHEAD
+            || env.now < env.peer_full_until
+        {
             return;
         }
         let primary = self.expect_primary();
@@ -252,7 +256,7 @@ impl Pg {
         let free = env.credit.within_host_limit(env.store.space().free);
         let (pg, epoch) = (self.id, self.config.epoch);
         let Some(primary) = self.primary() else { return };
-        let ahead = credit_ahead(free);
+        let ahead = credit_ahead(free, &env.credit);
         // In the worst case, each block dirties an index page of its own.
         let queued: u64 = primary.uncredited.iter().map(|p| 2 * u64::from(p.change.range().count())).sum();
         let line = primary.credit.entry(member).or_default();
@@ -409,8 +413,9 @@ impl Pg {
     }
 }
 
-fn credit_ahead(free: u64) -> u64 {
-    CREDIT_AHEAD.min(free / CREDIT_AHEAD_PART)
+/// All PGs of this OSD together hold at most half of `free` in advance, or a write to each would fill an empty disk.
+fn credit_ahead(free: u64, ledger: &CreditLedger) -> u64 {
+    CREDIT_AHEAD.min(free / CREDIT_AHEAD_PART.max(2 * ledger.pgs()))
 }
 
 #[cfg(test)]

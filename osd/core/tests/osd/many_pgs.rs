@@ -69,3 +69,13 @@ fn many_placement_groups_fill_a_small_disk_to_the_last_block_and_not_beyond() {
         assert_eq!(node.osd.promised_blocks(), 0);
     }
 }
+
+#[test]
+fn one_write_to_each_of_256_placement_groups_fits_on_an_empty_disk() {
+    let mut node = Node::new(64 * MIB);
+    (0..256).for_each(|index| node.lead_pg(pg(index), 1, &[7], &[7], 1));
+    node.pass(100);
+    let asked: Vec<_> = (0..256).map(|index| node.ask(pg(index), chunk(index), IoKind::Write, 0..1, 1)).collect();
+    node.pass(100);
+    assert_eq!(asked.iter().filter(|number| node.answers.get(number) == Some(&IoStatus::Ok)).count(), 256);
+}
