@@ -179,6 +179,21 @@ fn a_handshake_has_its_time() {
 }
 
 #[test]
+fn a_handshake_outlasts_its_time_while_the_export_is_being_opened() {
+    let running = Running::new(Limits { handshake_time: Duration::from_secs(2), ..Limits::default() });
+    running.add("slow", MIB, false, Completing::AtOnce);
+    let mut waiting = Raw::connect(&running);
+    waiting.send(&[&3u32.to_be_bytes()[..], &option(NBD_OPT_EXPORT_NAME, b"slow")].concat());
+    waiting.receive(18);
+    // The end of a later connection shows that the time of the first is over too.
+    let mut silent = Raw::connect(&running);
+    silent.receive(18);
+    assert!(silent.is_closed());
+    running.shelf.slow.add_permits(1);
+    assert_eq!(waiting.receive(10)[..8], MIB.to_be_bytes());
+}
+
+#[test]
 fn a_client_that_says_nothing_has_less_time() {
     let limits = Limits {
         handshake_silence: Duration::from_millis(50),

@@ -17,16 +17,22 @@ use crate::protocol::{Event, Offer, ReplyStyle, Session, Tls, Violation};
 use ashlar_types::WakeGate;
 use bytes::BytesMut;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::Duration;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
-use tokio::time::timeout;
+use tokio::time::{Instant, sleep, timeout};
 
 /// Room for options; grows for long ones, never beyond one option's largest.
 const HANDSHAKE_BYTES: usize = 1024;
 /// How long a client that was told of the end may go on talking.
 const CLOSING_TIME: Duration = Duration::from_secs(1);
+/// A handshake that the server itself has held up gets this much more time. In a boot storm, exports wait for their turn
+/// to be opened, and a guest that is disconnected meanwhile does not start.
+const HELD_UP_TIME: Duration = Duration::from_secs(300);
+/// An open holds a handshake up if it takes this part of the handshake's time.
+const HELD_UP_PARTS: u32 = 10;
 
 /// `shaking`: of [`Shared::handshakes`].
 pub(super) async fn serve(
@@ -36,26 +42,31 @@ pub(super) async fn serve(
     tls: Option<TlsServer>,
     shaking: watch::Receiver<()>,
 ) {
+    let is_held_up = AtomicBool::new(false);
+    let expiry = async {
+        sleep(shared.limits.handshake_time).await;
+        if is_held_up.load(Relaxed) {
+            sleep(HELD_UP_TIME).await;
+        }
+    };
     let handshake = async {
         let mut out = BytesMut::with_capacity(HANDSHAKE_BYTES);
         let session = Session::new(if tls.is_some() { Tls::Required } else { Tls::Absent }, &mut out);
         let input = BytesMut::with_capacity(HANDSHAKE_BYTES);
-        let haggling = Haggling { shared: &shared, place: &place, session, input, out, opened: None };
+        let haggling =
+            Haggling { shared: &shared, place: &place, session, input, out, opened: None, is_held_up: &is_held_up };
         // In a box, so that an established connection does not keep the room of a TLS handshake.
         Box::pin(haggling.run(link, tls)).await
     };
     let outcome = tokio::select! {
-        outcome = timeout(shared.limits.handshake_time, handshake) => outcome,
+        outcome = handshake => outcome,
+        () = expiry => return tracing::debug!("an NBD handshake timed out"),
         () = shared.parking(None) => return,
     };
     drop(shaking);
-    match outcome {
-        Ok(Some((link, established))) => {
-            shared.turnstile.pass(STEP_TIMEOUT).await;
-            transmit(shared, place, link, established).await;
-        }
-        Ok(None) => {}
-        Err(_) => tracing::debug!("an NBD handshake timed out"),
+    if let Some((link, established)) = outcome {
+        shared.turnstile.pass(STEP_TIMEOUT).await;
+        transmit(shared, place, link, established).await;
     }
 }
 
@@ -85,6 +96,8 @@ struct Haggling<'a> {
     out: BytesMut,
     /// The options of one client name one export, again and again: it is opened once.
     opened: Option<(String, Arc<dyn Export>)>,
+    /// Whether an open is running, or one was slow.
+    is_held_up: &'a AtomicBool,
 }
 
 enum Haggled {
@@ -181,7 +194,11 @@ impl Haggling<'_> {
         let export = match self.opened.take() {
             Some((known, export)) if known == name => export,
             _ => {
-                let export = self.shared.exports.open(&name, peer).await?;
+                let (began, was_held_up) = (Instant::now(), self.is_held_up.swap(true, Relaxed));
+                let export = self.shared.exports.open(&name, peer).await;
+                let is_slow = began.elapsed() >= self.shared.limits.handshake_time / HELD_UP_PARTS;
+                self.is_held_up.store(was_held_up || is_slow, Relaxed);
+                let export = export?;
                 self.shared.turnstile.pass(STEP_TIMEOUT).await;
                 export
             }

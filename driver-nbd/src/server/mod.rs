@@ -53,7 +53,7 @@ pub struct Limits {
     /// Of them, connections to one export, including those that have ended and of which the device still has requests: an
     /// export whose device does not answer must not take all. Here too a host that has many gives way. Default 1,024.
     pub connections_per_export_max: usize,
-    /// From the connection to the transmission phase, opening the export included. Default 30 s.
+    /// From the connection to the transmission phase. Default 30 s. A slow open of the export adds five minutes.
     pub handshake_time: Duration,
     /// In the handshake: how long a client may say nothing, and how long it may take to set TLS up. Default 10 s.
     pub handshake_silence: Duration,
