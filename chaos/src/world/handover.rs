@@ -21,6 +21,8 @@ impl World {
         let ClientState::Running(session) = &client.state else { return false };
         // A write to a shared volume can fail with an unknown outcome, and the real gateway then hands nothing over.
         let is_idle = session.is_idle() && client.sizing.work.is_none() && self.shape.sharers <= 1;
+        // A later client with this boot id is the same process, which has opened the volume anew and hands over only once.
+        let is_idle = is_idle && self.clients.range(id + 1..).all(|(_, later)| later.boot != client.boot);
         let mut rng = self.rng.clone().fork(0x5c ^ self.stats.requests << 8);
         if !(is_drawn && is_wanted && is_idle && self.phase == Phase::Load && rng.permille(HANDOVERS_PERMILLE)) {
             return false;
