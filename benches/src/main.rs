@@ -181,6 +181,7 @@ fn run(sandbox: &Sandbox, CommandLine { common, command }: CommandLine) -> Resul
         Command::Monitoring { volumes } => take("monitoring", monitoring::run(sandbox, &settings, volumes as usize)?),
         Command::Mirror(args) => take("mirror", mirror::run(sandbox, &settings, &args)?),
         Command::Hollow(args) => take("hollow", overload::large::run(sandbox, &settings, &args)?),
+        Command::Herds { volumes } => take("herds", overload::herds::run(sandbox, &settings, volumes)?),
         Command::Starved { percent, minutes } => {
             take("starved", overload::starved::run(sandbox, &settings, percent, Duration::from_secs(60 * minutes))?);
         }

@@ -1,19 +1,46 @@
-//! The metadata service under load, with real nodes: [`large`] gives them thousands of [`hollow`] daemons, and
-//! [`starved`] takes the CPU from every daemon of a small cluster. Method and figures: docs/reference/performance.md.
+//! The metadata service under load, with real nodes: [`large`] gives them thousands of [`hollow`] daemons,
+//! [`starved`] takes the CPU from every daemon of a small cluster, and [`herds`] lets 1,000 volumes do the same at once.
+//! The methods are in docs/internals/benchmarks.md.
 
+pub mod herds;
 mod hollow;
 pub mod large;
 mod nodes;
+mod power_cut;
 mod schedule;
 pub mod starved;
 
 use crate::api::client::{Access, Client};
 use crate::error::BenchError;
-use ashlar_types::Revision;
+use ashlar_types::control::ControlRequest;
+use ashlar_types::view::ClusterView;
+use ashlar_types::{Name, Revision};
 use ashlar_wire_control::ControlClient;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::{Duration, Instant};
+
+const OSDS_PER_HOST: u32 = 20;
+const PATIENCE: Duration = Duration::from_secs(300);
+
+fn name(kind: &str, number: u32) -> Name {
+    Name::new(&format!("{kind}-{number}")).expect("letters, digits and a dash")
+}
+
+/// Waits until no barrier and no merge is pending.
+async fn wait_for_pending_work(control: &ControlClient) -> Result<(), BenchError> {
+    let (began, mut revision) = (Instant::now(), Revision(0));
+    while began.elapsed() < PATIENCE {
+        let view: ClusterView = control.call(ControlRequest::ViewSince { revision }).await?;
+        if view.barriers.is_empty() && view.merges.is_empty() {
+            return Ok(());
+        }
+        revision = view.revision;
+        tokio::time::sleep(Duration::from_millis(200)).await;
+    }
+    Err(BenchError::Late { what: "the barriers and merges".to_owned(), waited: PATIENCE })
+}
 
 /// Counts how often an OSD goes down from now on, while the runtime runs.
 fn count_downs(control: &ControlClient) -> Arc<AtomicU64> {

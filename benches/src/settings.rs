@@ -160,6 +160,11 @@ pub enum Command {
     Store(StoreArgs),
     /// Real metadata nodes with hollow OSDs and gateways: idle cost, stalls, commands and snapshots
     Hollow(crate::overload::large::LargeArgs),
+    /// Many volumes do the same at once: a restart in place, an evacuation, a boot storm and a schedule
+    Herds {
+        #[arg(long, default_value_t = 1000, value_parser = clap::value_parser!(u32).range(11..=2000))]
+        volumes: u32,
+    },
     /// Three hosts under verified writes while each daemon has a small share of a core: elections and false alarms; needs root
     Starved {
         /// Each daemon's share of a core

@@ -1,23 +1,30 @@
 //! OSDs and gateways without a data path. Each has its own connections, and uses the daemons' own code for heartbeats,
 //! reports and the view.
 
+use super::PATIENCE;
 use crate::error::BenchError;
 use ashlar_metrics::{Daemon, Monitor, Page, Source};
 use ashlar_types::control::{
-    ControlRequest, IdleReport, OsdHeartbeat, OsdUsage, Pass, PassReport, PgChange, control_delay,
+    AttachmentInfo, ControlError, ControlReply, ControlRequest, IdleReport, OsdHeartbeat, OsdUsage, Pass, PassReport,
+    PgChange, control_delay,
 };
 use ashlar_types::monitoring::{DaemonId, DaemonKind};
 use ashlar_types::view::{ClusterView, PgConfig};
 use ashlar_types::{BootId, ClusterId, Epoch, LayerId, Level, OsdId, PgId, Revision};
-use ashlar_wire_control::{ControlClient, Interest};
+use ashlar_wire_control::{ControlClient, ControlClientError, FromReply, Interest};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 use tokio::runtime::Handle;
+use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout_at};
 
 const OSD_BYTES: u64 = 8 << 40;
-const BOOT: BootId = BootId(u64::MAX);
+pub(super) const FIRST_BOOT: BootId = BootId(u64::MAX);
+/// A gateway opens this many volumes at a time.
+const OPENS_MAX: usize = 16;
+/// The pauses between its attempts to open one double within this range, with 1,200 OSDs.
+const RETRY_PAUSES: [Duration; 2] = [Duration::from_millis(3), Duration::from_millis(634)];
 /// As in a real OSD.
 const LAYERS_PER_HEARTBEAT: usize = 2048;
 /// An OSD repeats what the view still waits for after this time and two control delays.
@@ -28,6 +35,7 @@ const POLL_AFTER: Duration = Duration::from_secs(2);
 #[derive(Clone)]
 pub(super) struct Osd {
     id: OsdId,
+    boot: BootId,
     control: ControlClient,
     state: Arc<Mutex<OsdState>>,
 }
@@ -49,20 +57,25 @@ impl Osd {
     /// Creates an OSD, which runs until the runtime ends. It needs [`Osd::follow_view`] too.
     pub(super) async fn start(control: ControlClient, host: String) -> Result<Osd, BenchError> {
         let (id, _): (OsdId, ClusterId) = control.call(ControlRequest::OsdCreate { host: host.clone() }).await?;
+        Osd { id, boot: FIRST_BOOT, control, state: Arc::default() }.register(host).await
+    }
+
+    /// Starts the next process of an OSD whose runtime has ended.
+    pub(super) async fn restart(self, control: ControlClient, host: String, boot: BootId) -> Result<Osd, BenchError> {
+        self.state().view = Revision(0);
+        Osd { control, boot, ..self }.register(host).await
+    }
+
+    async fn register(self, host: String) -> Result<Osd, BenchError> {
+        let (osd, boot, capacity) = (self.id, self.boot, OSD_BYTES);
         // Nothing connects to this name, which cannot be resolved.
-        let address = format!("{host}.invalid:{}", 10_000 + id.0);
-        let register = ControlRequest::OsdRegister {
-            osd: id,
-            boot: BOOT,
-            address: address.clone(),
-            host: host.clone(),
-            capacity: OSD_BYTES,
-        };
-        control.request(register).await?;
-        tokio::spawn(report(control.clone(), id.into(), host, address));
-        let osd = Osd { id, control, state: Arc::default() };
-        tokio::spawn(osd.clone().send_heartbeats());
-        Ok(osd)
+        let address = format!("{host}.invalid:{}", 10_000 + osd.0);
+        let register =
+            ControlRequest::OsdRegister { osd, boot, address: address.clone(), host: host.clone(), capacity };
+        persist(&self.control, register).await?;
+        tokio::spawn(report(self.control.clone(), osd.into(), host, address));
+        tokio::spawn(self.clone().send_heartbeats());
+        Ok(self)
     }
 
     pub(super) fn store(&self, layer: LayerId, blocks: u64) {
@@ -80,7 +93,15 @@ impl Osd {
             let (state, first) = (self.state(), if lacks_earlier { 0 } else { told });
             told = state.layers.len().min(first + LAYERS_PER_HEARTBEAT);
             let (layers, (suspects, perf)) = (state.layers[first..told].to_vec(), Default::default());
-            OsdHeartbeat { osd: self.id, boot: BOOT, suspects, usage: Box::new(usage), view: state.view, layers, perf }
+            OsdHeartbeat {
+                osd: self.id,
+                boot: self.boot,
+                suspects,
+                usage: Box::new(usage),
+                view: state.view,
+                layers,
+                perf,
+            }
         };
         loop {
             stream.due().await;
@@ -140,7 +161,7 @@ impl Osd {
     async fn poll_for_layers(self, period: Duration) {
         loop {
             let (stamp, pgs, written, unchecked) = Default::default();
-            let report = IdleReport { osd: self.id, boot: BOOT, stamp, pgs, written, unchecked };
+            let report = IdleReport { osd: self.id, boot: self.boot, stamp, pgs, written, unchecked };
             let _ = self.control.request(ControlRequest::IdleReport(Box::new(report))).await;
             tokio::time::sleep(period).await;
         }
@@ -155,11 +176,16 @@ enum Work {
 }
 
 /// Registers a gateway with the name of its host, which runs until the runtime ends.
-pub(super) async fn start_gateway(control: ControlClient, host: String, decoder: &Handle) -> Result<(), BenchError> {
+pub(super) async fn start_gateway(
+    control: ControlClient,
+    host: String,
+    boot: BootId,
+    decoder: &Handle,
+) -> Result<(), BenchError> {
     let (gateway, nbd_address, nbd_socket) = (host.clone(), format!("{host}.invalid:10809"), String::new());
     let id = DaemonId::new(DaemonKind::Gateway, &host);
     tokio::spawn(report(control.clone(), id, host.clone(), nbd_address.clone()));
-    control.request(ControlRequest::RegisterGateway { gateway, boot: BOOT, nbd_address, nbd_socket }).await?;
+    persist(&control, ControlRequest::RegisterGateway { gateway, boot, nbd_address, nbd_socket }).await?;
     let watcher = control.watching(Interest::Gateway);
     decoder.spawn(async move {
         let mut views = watcher.watch(Revision(0));
@@ -173,6 +199,35 @@ pub(super) async fn start_gateway(control: ControlClient, host: String, decoder:
         }
     });
     Ok(())
+}
+
+/// Opens all volumes of a gateway, as it does when their guests start. Each needs a barrier.
+pub(super) async fn open_volumes(control: ControlClient, gateway: String, boot: BootId) -> Result<(), BenchError> {
+    let list = ControlRequest::AttachmentList { gateway: Some(gateway.clone()) };
+    let mut opening = JoinSet::new();
+    for AttachmentInfo { name, .. } in Vec::from_reply(persist(&control, list).await?)? {
+        if opening.len() == OPENS_MAX {
+            opening.join_next().await.expect("it is not empty").expect("it does not panic")?;
+        }
+        let (control, open) =
+            (control.clone(), ControlRequest::OpenAttachment { name, gateway: gateway.clone(), boot });
+        opening.spawn(async move { persist(&control, open).await.map(drop) });
+    }
+    opening.join_all().await.into_iter().collect()
+}
+
+/// Repeats a request through outages and until its barrier is passed, as the daemons do.
+async fn persist(control: &ControlClient, request: ControlRequest) -> Result<ControlReply, BenchError> {
+    let (began, [mut pause, pause_max]) = (Instant::now(), RETRY_PAUSES);
+    loop {
+        match control.request(request.clone()).await {
+            Err(ControlClientError::Refused(ControlError::Fencing { .. })) if began.elapsed() < PATIENCE => {}
+            Err(error) if error.is_outage() && began.elapsed() < PATIENCE => {}
+            result => return Ok(result?),
+        }
+        tokio::time::sleep(pause).await;
+        pause = (pause * 2).min(pause_max);
+    }
 }
 
 async fn report(control: ControlClient, id: DaemonId, host: String, address: String) {

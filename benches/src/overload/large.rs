@@ -3,7 +3,7 @@
 use super::hollow::{self, Osd};
 use super::nodes::Nodes;
 use super::schedule::Scheduler;
-use super::{count_downs, metric};
+use super::{OSDS_PER_HOST, count_downs, metric, name, power_cut, wait_for_pending_work};
 use crate::accept::Verdict;
 use crate::accounting::Snapshot;
 use crate::error::BenchError;
@@ -14,8 +14,7 @@ use crate::sandbox::Sandbox;
 use crate::settings::Settings;
 use ashlar_trust::Role;
 use ashlar_types::control::{AttachMode, ControlRequest, Provision, VolumeInfo};
-use ashlar_types::view::{ClusterView, PoolInfo};
-use ashlar_types::{Name, Revision};
+use ashlar_types::view::PoolInfo;
 use clap::Args;
 use rustix::process::Signal;
 use serde_json::{Value, json};
@@ -26,7 +25,6 @@ use std::time::{Duration, Instant};
 use tokio::runtime::Handle;
 use tokio::time::sleep;
 
-const OSDS_PER_HOST: u32 = 20;
 const FEW_VOLUMES: u32 = 500;
 /// So many OSDs report blocks of each volume.
 const OSDS_PER_VOLUME: u32 = 24;
@@ -39,7 +37,6 @@ const SCHEDULED_VOLUMES: f64 = 50_000.0;
 /// The metric shows only the turns since the first scrape after this time.
 const TURN_REMEMBERED: Duration = Duration::from_secs(65);
 const READ_GAP: Duration = Duration::from_secs(3);
-const PATIENCE: Duration = Duration::from_secs(300);
 
 #[derive(Clone, Debug, Args)]
 pub struct LargeArgs {
@@ -55,6 +52,9 @@ pub struct LargeArgs {
     /// Seconds for which the leader is stopped, in turn
     #[arg(long, value_delimiter = ',', default_value = "1,5,30")]
     stalls: Vec<u64>,
+    /// Measure only how the whole cluster returns after a power cut
+    #[arg(long, conflicts_with_all = ["snapshots", "stalls"])]
+    power_cut: bool,
 }
 
 struct Bench<'a> {
@@ -73,9 +73,15 @@ pub fn run(sandbox: &Sandbox, settings: &Settings, args: &LargeArgs) -> Result<V
     crate::process::raise_open_file_limit()?;
     println!("== three metadata nodes with {} hollow OSDs", args.hosts * OSDS_PER_HOST);
     // Real daemons decode their views on their own cores, so that work must not delay the heartbeats here.
-    let decoder = load_runtime()?;
-    load_runtime()?.block_on(async {
-        let mut bench = Bench::start(sandbox, settings, args, decoder.handle()).await?;
+    let (decoder, runtime) = (load_runtime()?, load_runtime()?);
+    let mut bench = runtime.block_on(Bench::start(sandbox, settings, args, decoder.handle()))?;
+    if args.power_cut {
+        runtime.block_on(bench.create_volumes(0..args.volumes))?;
+        bench.nodes.kill();
+        drop((runtime, decoder));
+        return power_cut::run(sandbox, settings, bench.nodes, bench.osds);
+    }
+    runtime.block_on(async {
         bench.create_volumes(0..FEW_VOLUMES).await?;
         sleep(SETTLE).await;
         let (cores, _) = bench.leader_cost(sleep(SETTLE)).await?;
@@ -89,6 +95,7 @@ pub fn run(sandbox: &Sandbox, settings: &Settings, args: &LargeArgs) -> Result<V
         bench.time_a_run_with_expiry().await?;
         let few = bench.times_under_reads().await?;
         bench.create_volumes(FEW_VOLUMES..args.volumes).await?;
+        sleep(SETTLE).await;
         if args.snapshots > 1 {
             bench.run_schedule(args.snapshots).await?;
         }
@@ -102,10 +109,6 @@ pub fn run(sandbox: &Sandbox, settings: &Settings, args: &LargeArgs) -> Result<V
         bench.judge("OSDs marked down in the whole run", downs, 0.0, "");
         Ok(Verdict { bars: bench.bars, figures: Vec::new(), details: bench.details })
     })
-}
-
-fn name(kind: &str, number: u32) -> Name {
-    Name::new(&format!("{kind}-{number}")).expect("letters, digits and a dash")
 }
 
 impl Bench<'_> {
@@ -134,7 +137,13 @@ impl Bench<'_> {
         // Each new OSD resends all locations, so the watches begin only now.
         for (host, own) in host_names.zip(osds.chunks(OSDS_PER_HOST as usize)) {
             own.iter().for_each(|osd| drop(decoder.spawn(osd.clone().follow_view(osds.len()))));
-            hollow::start_gateway(nodes.client(&nodes.issue(Role::Gateway, &host)?)?, host, decoder).await?;
+            hollow::start_gateway(
+                nodes.client(&nodes.issue(Role::Gateway, &host)?)?,
+                host,
+                hollow::FIRST_BOOT,
+                decoder,
+            )
+            .await?;
             sleep(HOST_START_GAP).await;
         }
         Ok(Bench {
@@ -259,16 +268,8 @@ impl Bench<'_> {
             taken = self.scheduler.run().await?;
             progress::say(&format!("the schedule has taken {taken} snapshots"));
         }
-        let (began, mut revision) = (Instant::now(), Revision(0));
-        while began.elapsed() < PATIENCE {
-            let view: ClusterView = self.nodes.admin.call(ControlRequest::ViewSince { revision }).await?;
-            if view.barriers.is_empty() && view.merges.is_empty() {
-                return Ok(taken);
-            }
-            revision = view.revision;
-            sleep(Duration::from_millis(200)).await;
-        }
-        Err(BenchError::Late { what: "the barriers and merges".to_owned(), waited: PATIENCE })
+        wait_for_pending_work(&self.nodes.admin).await?;
+        Ok(taken)
     }
 }
 

@@ -50,12 +50,23 @@ impl Nodes {
                 credentials.path(),
             );
             std::fs::write(&path, config).map_err(BenchError::file("write", &path))?;
-            let log = directory.join(format!("{name}.log"));
-            let daemon = sandbox.start(&name, Command::new(ashlar).args(["mds", "--config"]).arg(&path), &log)?;
-            nodes.push(Node { daemon, metrics_address });
+            nodes.push(Node { daemon: start_node(sandbox, ashlar, &directory, &name)?, metrics_address });
         }
         let admin = ControlClient::with_credentials(addresses.clone(), Some(admin))?;
         Ok(Nodes { nodes, addresses, authority, directory, admin })
+    }
+
+    pub(super) fn kill(&self) {
+        self.nodes.iter().filter_map(|node| node.daemon.open()).for_each(|process| process.kill());
+    }
+
+    /// Starts the nodes after [`Nodes::kill`].
+    pub(super) fn restart(&mut self, sandbox: &Sandbox, ashlar: &Path) -> Result<(), BenchError> {
+        for Node { daemon, .. } in &mut self.nodes {
+            daemon.open().inspect(|process| _ = process.wait(super::PATIENCE));
+            *daemon = start_node(sandbox, ashlar, &self.directory, &daemon.name)?;
+        }
+        Ok(())
     }
 
     /// Waits for a leader, and fails with the log of a node that has exited.
@@ -89,6 +100,11 @@ impl Nodes {
         command.env("ASHLAR_CREDENTIALS", self.directory.join("admin-bench.pem"));
         command
     }
+}
+
+fn start_node(sandbox: &Sandbox, ashlar: &Path, directory: &Path, name: &str) -> Result<Daemon, BenchError> {
+    let [config, log] = ["toml", "log"].map(|extension| directory.join(format!("{name}.{extension}")));
+    sandbox.start(name, Command::new(ashlar).args(["mds", "--config"]).arg(config), &log)
 }
 
 fn issue(authority: &Authority, directory: &Path, role: Role, name: &str) -> Result<Credentials, BenchError> {

@@ -42,7 +42,8 @@ impl Scheduler {
         for _ in 0..ATTEMPTS_MAX {
             let attempt = async { ashlar_schedule_core::run(self, reads::schedules(self).await?.remove(0)).await };
             match attempt.await {
-                Ok(outcome) => return Ok(outcome.map_or(0, |outcome| outcome.created)),
+                Ok(Some(outcome)) if outcome.created > 0 => return Ok(outcome.created),
+                Ok(outcome) => return Err(BenchError::Wrong(format!("the schedule took no snapshot: {outcome:?}"))),
                 Err(error) => failure = error.to_string(),
             }
         }
