@@ -163,9 +163,10 @@ fn a_restart_that_disconnects_a_guest_fails() {
     // The reply to the flush shows that the gateway has taken the write.
     let flush = guest.queues[0].submit(&Request::flush());
     assert_eq!(guest.queues[0].answer().head, flush);
-    let error = cluster.fails(&["gateway", "restart"]);
+    let restart = cluster.command(&["gateway", "restart"]).output().expect("it runs");
     signal(osd, Signal::CONT);
-    assert!(error.contains("has lost 1 of its connections"), "{error}");
+    let error = String::from_utf8_lossy(&restart.stderr);
+    assert!(!restart.status.success() && error.contains("has lost 1 of its connections"), "{error}");
     guest.await_end();
 }
 
