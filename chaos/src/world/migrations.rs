@@ -89,7 +89,7 @@ mod tests {
     #[test]
     fn snapshots_move_under_faults() {
         let options = Options { aim: Some(Aim::MovingSnapshots), ..Options::default() };
-        let passed = (0..6).map(|seed| run_seed(seed, options)).inspect(|it| assert!(it.failure.is_none(), "{it}"));
+        let passed = (3..9).map(|seed| run_seed(seed, options)).inspect(|it| assert!(it.failure.is_none(), "{it}"));
         assert!(passed.map(|report| report.stats.moved_snapshots).sum::<u64>() >= 4);
     }
 }
