@@ -163,6 +163,9 @@ impl Herd {
             }
             Ok::<_, BenchError>(totals[1] - totals[0])
         })?;
+        if flushes == 0.0 {
+            return Err(BenchError::Wrong("the OSDs have counted no flush, so there is nothing to compare".to_owned()));
+        }
         self.cluster.destroy().map(|()| flushes)
     }
 }
