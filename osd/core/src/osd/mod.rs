@@ -72,7 +72,7 @@ pub struct OsdConfig {
     pub lost_after: Duration,
     /// Requests of clients that are served at a time while volumes with shares compete; at least 1.
     pub share_depth: usize,
-    /// How many chunks or floors of a PG a join or a census visits in one turn; at least 1.
+    /// How many chunks or floors of a PG a join, a census or its barriers visit in one turn; at least 1.
     pub scan_page: usize,
 }
 

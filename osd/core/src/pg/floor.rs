@@ -25,6 +25,9 @@ use std::collections::BTreeSet;
 
 /// Marks the id of a relayed barrier. It drops no layers, so a member's reply to it must not count for the whole barrier.
 const RELAYED: u64 = 1 << 63;
+/// The most floors that a PG has on their way to its members. With the barriers of a thousand volumes at once, members
+/// would reply so late that they were dropped.
+const RAISING_MAX: usize = 16;
 
 /// The volumes that wait for a barrier, according to the newest view that was relayed (osd/relay.rs).
 #[derive(Debug, Default)]
@@ -95,6 +98,10 @@ impl FloorOp {
         matches!(self.stage, Stage::Passed { .. })
     }
 
+    fn awaits_members(&self) -> bool {
+        matches!(self.stage, Stage::Raising { .. })
+    }
+
     pub(super) fn retires_layer(&self, layer: LayerId) -> bool {
         self.barrier.retire.contains(layer)
     }
@@ -149,10 +156,18 @@ impl Pg {
             Stage::Passed { reported_at } => reported_at + repeat_after <= now,
         };
         let Some(primary) = self.primary() else { return };
-        let ids: Vec<u64> = primary.floors.iter().filter(is_due).map(|(id, _)| *id).collect();
-        for id in ids {
+        let due: Vec<_> = primary.floors.iter().filter(is_due).map(|(id, op)| (*id, op.is_passed())).collect();
+        let raising = primary.floors.values().filter(|op| op.awaits_members()).count();
+        let (mut room, mut has_queued) = (RAISING_MAX.min(env.config.scan_page).saturating_sub(raising), false);
+        for (id, is_passed) in due {
+            if !is_passed && room == 0 {
+                has_queued = true;
+                continue;
+            }
             self.drive_floor(id, env);
+            room -= usize::from(self.primary().and_then(|p| p.floors.get(&id)).is_some_and(FloorOp::awaits_members));
         }
+        self.primary().into_iter().for_each(|primary| primary.has_queued_floors = has_queued);
         self.arm_timer(env);
     }
 
@@ -164,18 +179,24 @@ impl Pg {
     fn take_up_barriers<P: Policy>(&mut self, env: &mut Env<P>) {
         let pg = self.id;
         let Some(primary) = self.primary() else { return };
-        let waiting = env.view.barriers.iter().filter(|barrier| barrier.pgs.binary_search(&pg).is_ok());
-        let wanted: BTreeSet<u64> = waiting.clone().map(|barrier| barrier.id).collect();
+        let waiting = Vec::from_iter(env.view.barriers.iter().filter(|barrier| barrier.pgs.binary_search(&pg).is_ok()));
+        let mut wanted = Vec::from_iter(waiting.iter().map(|barrier| barrier.id));
+        wanted.sort_unstable();
+        // A view seldom brings or ends a barrier of each PG, and the rest costs much more than this comparison.
+        if primary.floors.keys().eq(&wanted) {
+            return;
+        }
         let own = |Barrier { id, volume, floor, gone, retire, .. }: &Barrier| {
             let (floor, gone, retire) = (floor.clone(), gone.clone(), retire.clone());
             Barrier { id: *id, volume: *volume, floor, gone, retire, pgs: vec![pg] }
         };
-        let new: Vec<Barrier> = waiting.filter(|barrier| !primary.floors.contains_key(&barrier.id)).map(own).collect();
+        let new = Vec::from_iter(waiting.into_iter().filter(|it| !primary.floors.contains_key(&it.id)).map(own));
         // Another barrier may take the place of one that was under way here.
-        let is_raising = |f: &FloorOp| f.is_raising(StackRevision::FIRST);
+        let is_raising = |f: &FloorOp| !new.is_empty() && f.is_raising(StackRevision::FIRST);
         let raising: BTreeSet<VolumeId> =
             primary.floors.values().filter(|f| is_raising(f)).map(FloorOp::volume).collect();
-        primary.floors.retain(|id, op| wanted.contains(id) || op.relayed.is_some_and(|view| view > env.view.revision));
+        let is_ahead = |op: &FloorOp| op.relayed.is_some_and(|view| view > env.view.revision);
+        primary.floors.retain(|id, op| wanted.binary_search(id).is_ok() || is_ahead(op));
         let mut fresh = Vec::new();
         for barrier in new.into_iter().take(if P::has(Bug::BarriersPassTogether) { 1 } else { usize::MAX }) {
             let known = env.store.pg(pg).and_then(|s| s.fences.floors.get(&barrier.volume)).map(|f| f.stack_revision);
@@ -320,6 +341,10 @@ impl Pg {
                 let others = env.view.barriers.iter().filter(|other| other.pgs.contains(&pg));
                 others.for_each(|other| env.passes.add_barrier(other.id, pg));
             }
+        }
+        // The next ones go together, so that they share a write to each disk.
+        if primary.has_queued_floors && !primary.floors.values().any(FloorOp::awaits_members) {
+            self.drive_floors(env);
         }
     }
 

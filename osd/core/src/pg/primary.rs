@@ -72,6 +72,8 @@ pub(super) struct Primary {
     pub floors: BTreeMap<u64, FloorOp>,
     /// The view whose barriers `floors` has.
     pub floors_view: ashlar_types::Revision,
+    /// Whether some of `floors` wait only for their turn.
+    pub has_queued_floors: bool,
     pub credit: BTreeMap<OsdId, CreditLine>,
     pub credit_used_at: Tick,
     /// Writes that wait for space credit, in order.
@@ -269,6 +271,7 @@ impl Primary {
             pending_add: BTreeSet::new(),
             floors: BTreeMap::new(),
             floors_view: Default::default(),
+            has_queued_floors: false,
             credit: BTreeMap::new(),
             credit_used_at: Tick(0),
             uncredited: VecDeque::new(),

@@ -2,9 +2,9 @@
 //! (docs/internals/replication.md#layers-and-jobs and #fencing).
 
 use crate::support::MIB;
-use crate::support::node::{Node, PG, chunk, in_layer};
+use crate::support::node::{Node, PG, chunk, good_answers, in_layer};
 use ashlar_osd_core::{DiskOp, Event};
-use ashlar_types::view::{Fences, Floor};
+use ashlar_types::view::{Barrier, Fences, Floor};
 use ashlar_types::{
     AttachmentId, BLOCK_BYTES, BlockIndex, BlockRange, Crc, Epoch, Generation, IdSet, LayerId, OpId, OpNumber,
     SessionId, StackRevision, Version, VolumeId,
@@ -247,4 +247,30 @@ fn a_damaged_block_below_is_said_to_be_lost_only_if_nobody_has_it() {
     assert_eq!(node.request(in_layer(2), IoKind::Read, 0..4, 0), Some(IoStatus::Medium));
     assert_eq!(node.request(in_layer(2), IoKind::Write, 0..4, 3), Some(IoStatus::Ok));
     assert_eq!(node.read(in_layer(2), 0..4), [3, 3, 3, 3], "what hides it is good");
+}
+
+#[test]
+fn the_floors_of_many_volumes_go_to_the_members_sixteen_at_a_time() {
+    let mut node = Node::new(16 * MIB);
+    node.lead(1, &[7, 8], &[7, 8], 2);
+    node.script = Box::new(|_, message| matches!(message, Message::RaiseFloor(_)).then(Vec::new));
+    let barrier = |id| Barrier {
+        id,
+        volume: VolumeId(id),
+        floor: Floor { stack_revision: StackRevision(2), ..Floor::default() },
+        gone: Default::default(),
+        retire: Default::default(),
+        pgs: vec![PG],
+    };
+    node.change_view(|view| view.barriers = (1..=40).map(barrier).collect());
+    for expected in [16, 16, 8, 0] {
+        node.settle();
+        let mut raised = std::mem::take(&mut node.sent);
+        raised.retain(|(_, message)| matches!(message, Message::RaiseFloor(_)));
+        assert_eq!(raised.len(), expected);
+        for (osd, message) in raised {
+            node.step(Event::LinkReceived(osd, good_answers(&message).remove(0)));
+        }
+    }
+    assert!((1..=40).all(|id| node.has_passed(id)));
 }
