@@ -17,6 +17,7 @@ mod perf;
 mod secure;
 mod sites;
 mod storage;
+mod views;
 mod workload;
 
 use crate::clock;
@@ -219,6 +220,7 @@ pub(crate) struct Shell<C> {
     has_tls: bool,
     view_revision: Revision,
     keyed_view: KeyedView,
+    views: views::Views,
     handshaker: Handshaker,
     handshake_warning_at: Tick,
     event: Descriptor,
@@ -285,6 +287,7 @@ impl<C: Core> Shell<C> {
             has_tls: false,
             view_revision: Revision(0),
             keyed_view: KeyedView::default(),
+            views: views::Views::default(),
             handshaker: Handshaker::new(parts.credentials, parts.port.clone()),
             handshake_warning_at: Tick(0),
             event: parts.port.event,
@@ -455,8 +458,11 @@ impl<C: Core> Shell<C> {
             (Tag::Accept, Op::Accept { listener }) => self.on_accepted(listener, completion.result),
             (Tag::Wake, Op::WaitEvent { event }) => {
                 self.ring.submit(Tag::Wake, Op::WaitEvent { event });
-                while let Ok(message) = self.inbox.try_recv() {
+                for message in Vec::from_iter(self.inbox.try_iter().take(DataPort::WAITING_MAX)) {
                     self.on_message(message);
+                }
+                if let Some(view) = self.views.take_due(self.now) {
+                    self.follow_view(*view);
                 }
             }
             (Tag::Receive(key), Op::Receive { buffer, .. }) => {
@@ -480,11 +486,9 @@ impl<C: Core> Shell<C> {
     fn on_message(&mut self, message: ToData) {
         match message {
             ToData::View(view) => {
-                self.follow_sites(&view);
-                self.follow_tls(&view);
-                let earlier = self.actions.len();
-                self.event(Event::View(*view));
-                self.keyed_view.on_view(&self.actions[earlier..]);
+                if let Some(earlier) = self.views.add(view) {
+                    self.follow_view(*earlier);
+                }
             }
             ToData::Secured(side, result) => self.on_secured(side, result),
             ToData::Discarded(id, result) => self.on_discarded(id, result),
