@@ -9,7 +9,7 @@
 use super::NodeConfig;
 use super::slack::Slack;
 use crate::state::{ClusterState, Command, Verdict};
-use ashlar_types::control::{OsdHeartbeat, OsdUsage};
+use ashlar_types::control::{OsdHeartbeat, OsdUsage, control_delay};
 use ashlar_types::perf::{OsdPerf, PerfReport};
 use ashlar_types::{BootId, Duration, LayerId, OsdId, Revision, SessionId, Tick, VolumeId};
 use std::collections::BTreeMap;
@@ -22,7 +22,7 @@ const LAYERS_PER_HEARTBEAT: usize = 2048;
 const LAYERS_WAIT_MAX: Duration = Duration::from_millis(120_000);
 /// F3: so long a new leader waits to hear any member of a PG. They have to find it first, and until then it can't tell the living from the dead.
 const SEARCH_MAX: Duration = Duration::from_millis(5000);
-/// While OSDs find a new leader at shorter intervals than this, the others may be waiting in its queue.
+/// While OSDs find a new leader at shorter intervals than this and two control delays, the others may be on their way.
 const ARRIVAL_GAP: Duration = Duration::from_millis(500);
 /// Bounds that wait.
 const ARRIVALS_MAX: Duration = Duration::from_millis(60_000);
@@ -131,6 +131,9 @@ impl Detector {
         let heard = self.osds.get_mut(&osd).expect("it was just entered");
         if heard.usage.is_some() {
             heard.slack.observe(now - (heard.at + period));
+        } else if state.osd_count() > CROWD_MIN {
+            // F5: OSDs that were slow to find this leader are still busy with its view and their reports.
+            heard.slack.observe(now - heard.since);
         }
         heard.at = now;
         heard.suspected = None;
@@ -155,6 +158,15 @@ impl Detector {
             self.on_suspicion(state, suspect, boot);
         }
         None
+    }
+
+    /// F1: the wait of a heartbeat at this node is no silence of its OSD.
+    pub(super) fn on_queued(&mut self, osds: &[OsdId]) {
+        for osd in osds {
+            if let Some(heard) = self.osds.get_mut(osd) {
+                heard.at = self.ran;
+            }
+        }
     }
 
     pub(super) fn on_suspicion(&mut self, state: &ClusterState, osd: OsdId, boot: BootId) {
@@ -192,7 +204,7 @@ impl Detector {
             }
         }
         let (mut silent, distance, mut count) = (Vec::new(), state.sites().timeout_slack(), 0);
-        let has_arrivals = now - self.last_arrival < ARRIVAL_GAP;
+        let has_arrivals = now - self.last_arrival < ARRIVAL_GAP + Duration(2 * control_delay(state.osd_count()).0);
         for (osd, boot) in state.osds_up() {
             count += 1;
             let heard = self.entry(osd, boot);

@@ -91,6 +91,8 @@ pub enum NodeEvent {
     OsdConnectionLost { osd: OsdId, boot: BootId },
     /// The shell is this far behind with receiving messages. Repeated at least once a tick while that lasts.
     ReceivingLate { by: Duration },
+    /// Heartbeats of these OSDs are in the shell's queue, the oldest for this long. An OSD sends nothing meanwhile.
+    HeartbeatsQueued { osds: Vec<OsdId>, longest: Duration },
     /// The reader's answer to [`ReaderTask::Query`].
     Queried { id: u64, result: Box<Result<ControlReply, ControlError>> },
     /// The reader's answer to [`ReaderTask::Snapshot`].
@@ -289,6 +291,10 @@ impl MetadataNode {
             NodeEvent::MonitorTimer { unix_ms } => self.on_monitor_timer(now, unix_ms),
             NodeEvent::OsdConnectionLost { osd, boot } => self.detector.on_suspicion(&self.state, osd, boot),
             NodeEvent::ReceivingLate { by } => self.on_receiving_late(by),
+            NodeEvent::HeartbeatsQueued { osds, longest } => {
+                self.lateness.own.observe(longest);
+                self.detector.on_queued(&osds);
+            }
             NodeEvent::Queried { id, result } => self.reply(id, *result, actions),
             NodeEvent::SnapshotEncoded { index, data } => self.on_snapshot_encoded(index, data, actions),
         }

@@ -152,11 +152,10 @@ fn run(
         drop(driver);
         let first = inputs.recv_timeout(std::time::Duration::from_micros(wait.as_micros()));
         (driver, began) = (lock()?, now());
-        // An OSD sends nothing while its report waits, so that wait is this node's own delay.
-        let queued_for = driver.bulk_reports.front().map(|(since, _)| began - *since);
-        if let Some(by) = pulse.delay().max(queued_for) {
+        if let Some(by) = pulse.delay() {
             driver.step(NodeEvent::ReceivingLate { by });
         }
+        driver.announce_bulk_reports(began);
         match first {
             Err(RecvTimeoutError::Disconnected) => return Ok(()),
             Ok(input) => driver.take_or_queue(input),
@@ -214,6 +213,15 @@ impl Driver {
             Input::Inspect(_) => self.backlog.push_back(input),
             _ => self.take(input),
         }
+    }
+
+    fn announce_bulk_reports(&mut self, now: Tick) {
+        let Some((oldest, _)) = self.bulk_reports.front() else { return };
+        let senders = self.bulk_reports.iter().filter_map(|(_, input)| match input {
+            Input::Request { request: ControlRequest::OsdHeartbeat(heartbeat), .. } => Some(heartbeat.osd),
+            _ => None,
+        });
+        self.step(NodeEvent::HeartbeatsQueued { osds: senders.collect(), longest: now - *oldest });
     }
 
     fn take_bulk_reports(&mut self) {

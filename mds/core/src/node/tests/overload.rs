@@ -102,6 +102,16 @@ fn time_in_which_the_leader_receives_nothing_is_no_silence() {
 }
 
 #[test]
+fn an_osd_whose_heartbeat_is_queued_stays_up_and_hides_no_dead_one() {
+    let mut leader = Leader::with_osds(3);
+    for waited in (50..10_000).step_by(50) {
+        leader.give(NodeEvent::HeartbeatsQueued { osds: vec![OsdId(2)], longest: Duration::from_millis(waited) });
+        leader.pass(50, &[1]);
+    }
+    assert_eq!([1, 2, 3].map(|osd| leader.node.state().is_up(OsdId(osd))), [true, true, false]);
+}
+
+#[test]
 fn a_large_cluster_sends_fewer_heartbeats_and_a_suspected_osd_is_asked_for_one() {
     let mut leader = Leader::with_osds(1200);
     leader.pass(50, &[]);
