@@ -408,7 +408,10 @@ async fn close(slot: Arc<Slot>, timeout: Duration, should_close: impl Fn(&SlotSt
     }
     slot.lock().is_cut_off = progress.is_none() || volume.is_cut_off();
     drop(slot.lock().placement.take());
-    tracing::info!(volume = %volume.name(), "volume closed");
+    // A handover closes all volumes while their guests wait.
+    if !timeout.is_zero() {
+        tracing::info!(volume = %volume.name(), "volume closed");
+    }
 }
 
 /// A volume in use by one connection.

@@ -180,10 +180,13 @@ impl Volume {
     ) -> Arc<Volume> {
         assert!(grant.base.is_some() == base.is_some(), "a volume's base is opened before its session starts");
         let size = grant.size;
-        tracing::info!(
-            volume = %grant.name, id = %grant.volume, session = %grant.session, generation = %grant.generation,
-            size, read_only = grant.read_only, "opened"
-        );
+        // A restart in place continues all sessions while their guests wait.
+        if progress == SessionProgress::default() {
+            tracing::info!(
+                volume = %grant.name, id = %grant.volume, session = %grant.session, generation = %grant.generation,
+                size, read_only = grant.read_only, "opened"
+            );
+        }
         let stack = StackState { revision: grant.stack_revision, has_base: grant.base.is_some() };
         let changes = Arc::new(Changes::new(cluster, &grant, &granted_by));
         let shared = Arc::new(Shared {

@@ -74,8 +74,13 @@ impl Clearances {
         if !gateway.is_granted(name, session).await.map_err(unavailable)? {
             return Err(Refusal::Busy(format!("{asked} was detached or taken over just now")));
         }
-        let new = || Cleared { volume, holders: watch::Sender::new(()), idle_looks: 0 };
-        Ok(Some(Clearance(self.cleared().entry(session).or_insert_with(new).holders.subscribe())))
+        Ok(Some(self.clear(open)))
+    }
+
+    /// C1: the caller has learnt that the volume is not barred, and afterwards that the session is granted.
+    pub fn clear(&self, open: &OpenVolume) -> Clearance {
+        let new = || Cleared { volume: open.id(), holders: watch::Sender::new(()), idle_looks: 0 };
+        Clearance(self.cleared().entry(open.session()).or_insert_with(new).holders.subscribe())
     }
 
     /// C2, until it is dropped. A gateway without a portal is given no targets, and needn't read all those of the others.

@@ -9,7 +9,7 @@ use ashlar_client::{Gateway, OpenError, OpenVolume};
 use ashlar_driver_nbd::{OpenError as Refusal, Origin, Parked, Server};
 use ashlar_types::control::AttachmentInfo;
 use ashlar_types::error_text::reasons;
-use ashlar_types::{DiskName, SessionId};
+use ashlar_types::{DiskName, SessionId, VolumeId};
 use ashlar_wire_control::ControlClientError;
 use std::collections::{BTreeMap, BTreeSet};
 use std::os::fd::OwnedFd;
@@ -142,8 +142,10 @@ impl Resumption {
         resuming: JoinSet<bool>,
         began: SystemTime,
     ) -> Restarted {
-        let adopting: JoinSet<usize> =
-            claimed.into_iter().map(|(claim, all)| claim.adopt(server.clone(), volumes.clone(), all)).collect();
+        // One request replaces two for each volume. If it fails, each volume asks for itself.
+        let barred = volumes.clearances.barred().await.ok().map(|barred| Arc::new(BTreeSet::from_iter(barred)));
+        let adopt = |(claim, all): (Claim, _)| claim.adopt(server.clone(), volumes.clone(), barred.clone(), all);
+        let adopting: JoinSet<usize> = claimed.into_iter().map(adopt).collect();
         let connections = adopting.join_all().await.into_iter().sum();
         let vhost_user_connections = resuming.join_all().await.into_iter().map(usize::from).sum();
         let (lost, milliseconds) = (self.lost.load(Ordering::Relaxed), began.elapsed().unwrap_or_default().as_millis());
@@ -180,8 +182,17 @@ impl Claim {
     }
 
     /// Returns how many connections go on.
-    async fn adopt(self, server: Server, volumes: Volumes, all: Vec<(OwnedFd, Parked)>) -> usize {
+    async fn adopt(
+        self,
+        server: Server,
+        volumes: Volumes,
+        barred: Option<Arc<BTreeSet<VolumeId>>>,
+        all: Vec<(OwnedFd, Parked)>,
+    ) -> usize {
         let Some(volume) = self.reopen(all.len()).await else { return 0 };
+        if self.name.snapshot.is_none() && barred.is_some_and(|barred| !barred.contains(&volume.id())) {
+            volumes.clearances.clear(&volume);
+        }
         let (name, mut count) = (self.name.to_string(), 0);
         for (socket, parked) in all {
             let may_wait =
