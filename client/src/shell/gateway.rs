@@ -45,7 +45,8 @@ pub struct GatewayOptions {
     pub close_after: Duration,
     /// How long closing a volume waits for requests in flight. Default 5 s.
     pub close_patience: Duration,
-    /// How long an open waits for a takeover. Default 20 s, which fits into the handshake of a front end.
+    /// How long an open waits for a takeover. Default 20 s, which fits into the handshake of a front end. The time
+    /// begins again while a long queue of barriers shrinks.
     pub open_patience: Duration,
     /// The timeout for the metadata service when opening a volume that is already open. Default 1 s.
     pub renew_patience: Duration,

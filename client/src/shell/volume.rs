@@ -29,6 +29,10 @@ use tokio::time::Instant;
 /// healthy cluster, a barrier takes a few milliseconds.
 const FENCING_RETRY_MIN: Duration = Duration::from_millis(3);
 const FENCING_RETRY_MAX: Duration = Duration::from_millis(50);
+/// The timeout begins again whenever the cluster has this many fewer pending barriers.
+const BARRIERS_OF_PROGRESS: usize = 16;
+/// A caller with a shorter timeout does not want to wait in that queue.
+const QUEUE_TIMEOUT_MIN: Duration = Duration::from_secs(10);
 
 /// The size of the cache for a clone's parent, if the clone is opened without a gateway.
 const BASE_CACHE_BYTES: u64 = 64 << 20;
@@ -458,8 +462,8 @@ pub(super) async fn request_grant(
     holder: &Holder,
     timeout: Duration,
 ) -> Result<(Granted, SectorSize), OpenError> {
-    let deadline = Instant::now() + timeout;
-    let mut pause = FENCING_RETRY_MIN;
+    let (mut deadline, mut pause) = (Instant::now() + timeout, FENCING_RETRY_MIN);
+    let mut barriers = cluster.view().barriers.len();
     // A barrier takes longer in a large cluster, where all gateways may be asking at once.
     let delay = ashlar_types::control::control_delay(cluster.view().osds.len());
     let pause_max = FENCING_RETRY_MAX + Duration::from_micros(delay.as_micros() / 2);
@@ -478,6 +482,11 @@ pub(super) async fn request_grant(
             Err(source) => return Err(OpenError::Control { name: name.clone(), source }),
         };
         let is_transient = matches!(refusal, ControlError::Fencing { .. } | ControlError::Busy);
+        // After a host's evacuation, this barrier may be the last in a long queue, which is worth waiting for while it moves.
+        let pending = cluster.view().barriers.len();
+        if pending + BARRIERS_OF_PROGRESS <= barriers && timeout >= QUEUE_TIMEOUT_MIN {
+            (deadline, barriers) = (Instant::now() + timeout, pending);
+        }
         if is_transient && Instant::now() + pause < deadline {
             tokio::time::sleep(pause).await;
             pause = (pause * 2).min(pause_max);
