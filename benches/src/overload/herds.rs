@@ -140,7 +140,8 @@ impl Herd {
         restarted[0]["milliseconds"].as_f64().ok_or_else(|| BenchError::Wrong(format!("no time in {restarted}")))
     }
 
-    /// The flushes of all OSDs in one run that takes a snapshot of each volume and deletes the previous one.
+    /// The flushes of all OSDs in one run that takes a snapshot of each volume and deletes the previous one. Writes count
+    /// as flushes, because an OSD writes its log through to the medium, and no guest writes meanwhile.
     fn flushes_of_a_schedule(self) -> Result<f64, BenchError> {
         self.cluster.wait_in_sync(PATIENCE)?;
         // The API daemon would take part in the runs of the schedule.
@@ -159,6 +160,7 @@ impl Herd {
                 progress::say(&format!("{taken} snapshots in {:.0} s", began.elapsed().as_secs_f64()));
                 for address in &addresses {
                     *total += metric(address, "osd_disk_flushes_total").await?;
+                    *total += metric(address, "osd_disk_writes_total").await?;
                 }
             }
             Ok::<_, BenchError>(totals[1] - totals[0])
