@@ -214,6 +214,9 @@ impl World {
     fn on_client_answer(&mut self, id: u32, purpose: Purpose, result: Result<ControlReply, ControlError>) {
         let aim = self.aim();
         let is_4kn = matches!(result, Ok(ControlReply::Opened4Kn(_)));
+        // Two clients with one boot id are one process (moves.rs), and a gateway opens each session only once (G1).
+        let has_session = matches!(&result, Ok(ControlReply::Opened(grant) | ControlReply::Opened4Kn(grant))
+            if self.clients.range(..id).any(|(_, other)| (other.boot, other.session) == (self.clients[&id].boot, grant.session)));
         let client = self.clients.get_mut(&id).expect("inputs are for processes that exist");
         match (purpose, result) {
             (Purpose::Watch, Ok(ControlReply::View(view))) => {
@@ -234,6 +237,10 @@ impl World {
                     return;
                 }
                 let (volume, gateway) = (client.volume, client.gateway.clone());
+                if has_session {
+                    client.state = ClientState::Over;
+                    return self.trace(|| format!("client {id} is a process that already has {}", grant.session));
+                }
                 if client.attachment.is_some_and(|known| known != grant.attachment) && aim == Some(Aim::DiskModes) {
                     client.state = ClientState::Over;
                     return self.trace(|| format!("client {id} was attached again by a late copy of a request"));

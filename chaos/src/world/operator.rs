@@ -314,7 +314,8 @@ impl World {
     }
 
     pub fn snapshots_ever(&self) -> usize {
-        self.operator.last_snapshot as usize
+        // A group has one number, and a layer in each of its volumes.
+        (self.operator.last_snapshot as usize).max(self.operator.snapshots.len())
     }
 
     pub(super) fn are_snapshots_read(&self) -> bool {
