@@ -169,6 +169,15 @@ fn a_client_that_stays_connected_gets_the_space_and_the_limits_of_a_volume_that_
     cluster.ok(&["volume", "extend", "v", "--size", "16MiB"]);
     assert_eq!(nbd.write(8 * MIB, &[1; 512]).expect("connected"), Ok(()));
     assert_eq!(nbd.read(16 * MIB, 512).expect("connected"), Err(EINVAL));
+    cluster.ok(&["volume", "set", "v", "--size", "4MiB", "--shrink", "--force"]);
+    cluster.ok(&["volume", "extend", "v", "--size", "12MiB"]);
+    assert_eq!(nbd.write(8 * MIB, &[1; 512]).expect("connected"), Ok(()));
+    cluster.ok(&["volume", "encrypt", "v"]);
+    let (shown, address) = (cluster.json(&["volume", "show", "v"]), cluster.volume("other", "1MiB").address);
+    for id in [&shown["id"], &shown["first_id"]] {
+        let mut by_id = Nbd::connect(&address, &format!("id:{id}")).expect("served by both ids");
+        assert_eq!(by_id.read(8 * MIB, 512).expect("connected"), Ok(vec![1; 512]));
+    }
 
     cluster.ok(&["volume", "create", "scaled", "--size", "1GiB"]);
     cluster.ok(&["qos", "set", "scaled", "write_bytes_sec_per_gb=1"]);

@@ -436,6 +436,11 @@ impl OpenVolume {
         self.volume.name()
     }
 
+    /// The size in bytes. This is cheap enough to ask for each request.
+    pub fn size(&self) -> u64 {
+        self.volume.size()
+    }
+
     /// The runtime that serves the volume. Requests are cheapest when they are submitted there.
     pub fn runtime(&self) -> &Handle {
         self.volume.runtime()

@@ -292,6 +292,10 @@ impl Volume {
         receiver
     }
 
+    pub(super) fn size(&self) -> u64 {
+        self.shared.size.load(Ordering::Acquire)
+    }
+
     /// Whether the attachment was lost; all requests fail then.
     pub fn is_fenced(&self) -> bool {
         self.shared.fenced.load(Ordering::Acquire)
@@ -369,7 +373,7 @@ impl Volume {
 
 impl BlockDevice for Volume {
     fn info(&self) -> DeviceInfo {
-        let size = self.shared.size.load(Ordering::Acquire);
+        let size = self.size();
         DeviceInfo {
             size,
             read_only: self.shared.read_only,
@@ -392,8 +396,7 @@ impl BlockDevice for Volume {
 
     fn submit_changes(&self, above: LayerId, request: BlockRequest, completions: &Arc<dyn Completions>) {
         let is_valid = |offset: u64, len: u64| {
-            let size = self.shared.size.load(Ordering::Acquire);
-            len > 0 && offset.checked_add(len).is_some_and(|end| end <= size) && !self.is_fenced()
+            len > 0 && offset.checked_add(len).is_some_and(|end| end <= self.size()) && !self.is_fenced()
         };
         let (offset, len) = match request.op {
             BlockOp::Layers { offset, len, .. } if is_valid(offset, len) => (offset, len),

@@ -141,6 +141,13 @@ impl Session {
         Ok(style)
     }
 
+    /// Follows a device that has shrunk. A request beyond its end then asks whether it has grown again.
+    pub fn limit_size(&mut self, size: u64) {
+        if let State::Transmission(transmission) = &mut self.state {
+            transmission.size = transmission.size.min(size);
+        }
+    }
+
     /// The answer to [`Event::Size`].
     pub fn on_size(&mut self, size: u64) {
         let State::Transmission(transmission) = &mut self.state else {

@@ -267,15 +267,13 @@ async fn serve_requests(shared: Arc<Shared>, place: Place, link: Link, establish
         // It has taken all that it was owed (T1), and a restart must not put a guest behind newcomers.
         flight.on_replies_consumed();
     }
-    let device = export.device();
-    let window = Arc::new(Window::new(device.clone(), flight.clone(), style.clone(), limits.read_bytes_first));
+    let window = Arc::new(Window::new(export.device(), flight.clone(), style.clone(), limits.read_bytes_first));
     let reader = Reader {
         socket: link.read,
         session,
         input,
         name: &name,
         export,
-        device,
         window: &window,
         flight: &flight,
         place: &place,

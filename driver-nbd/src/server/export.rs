@@ -48,6 +48,9 @@ pub trait Export: Send + Sync {
 
     fn snapshots(&self) -> ExportFuture<'_, Vec<Snapshot>>;
 
+    /// The device's present size. It is asked for whenever requests arrive.
+    fn size(&self) -> u64;
+
     /// A request lies behind the end that is known. Afterwards the device has the size that it had been given before this, as far as that
     /// can be found out soon. Nothing to do for a device that always knows.
     fn learn_size(&self) -> Later<'_, ()> {

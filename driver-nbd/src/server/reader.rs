@@ -10,7 +10,7 @@ use super::registry::Place;
 use super::window::Window;
 use crate::protocol::spec::{EXTENDED_REQUEST_BYTES, PAYLOAD_BYTES_MAX};
 use crate::protocol::{Command, Event, Request, Session, Violation};
-use ashlar_types::{BlockDevice, BlockOp, BlockReply, WakeGate};
+use ashlar_types::{BlockOp, BlockReply, WakeGate};
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use std::future::{Future, poll_fn};
 use std::io;
@@ -71,7 +71,6 @@ pub(super) struct Reader<'a> {
     /// The export's name, from [`Export::name`].
     pub name: &'a str,
     pub export: Arc<dyn Export>,
-    pub device: Arc<dyn BlockDevice>,
     pub flight: &'a Arc<InFlight>,
     pub window: &'a Arc<Window>,
     pub place: &'a Place,
@@ -151,6 +150,7 @@ impl<'a> Reader<'a> {
     /// Submits all complete requests in the input buffer to the device.
     async fn on_input(&mut self, read_ahead: &mut usize) -> Result<(), StopReason> {
         let mut no_output = BytesMut::new();
+        self.session.limit_size(self.export.size());
         loop {
             if self.turn_used >= TURN_REQUESTS {
                 self.turn_used = 0;
@@ -164,7 +164,7 @@ impl<'a> Reader<'a> {
                 Event::Incomplete => return Ok(()),
                 Event::Size => {
                     self.export.learn_size().await;
-                    self.session.on_size(self.device.info().size);
+                    self.session.on_size(self.export.size());
                 }
                 Event::Request(request) => {
                     *read_ahead = READ_AHEAD_BYTES;

@@ -68,6 +68,10 @@ impl Export for Plain {
         self.device.clone()
     }
 
+    fn size(&self) -> u64 {
+        self.device.info().size
+    }
+
     fn grant(&self) -> u64 {
         1
     }

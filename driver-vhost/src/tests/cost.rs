@@ -56,6 +56,10 @@ impl ashlar_driver_nbd::Export for Null {
         Arc::new(Null)
     }
 
+    fn size(&self) -> u64 {
+        self.device().info().size
+    }
+
     fn grant(&self) -> u64 {
         1
     }

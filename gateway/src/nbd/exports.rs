@@ -130,7 +130,14 @@ impl Volumes {
         let (number, snapshot) = text.split_at(text.find('@').unwrap_or(text.len()));
         let unknown = || Refusal::Unknown(format!("no volume with the id {number:?} is attached to this gateway"));
         let id = VolumeId(number.parse().map_err(|_| unknown())?);
-        let name = self.gateway.name_of(id).await.map_err(unavailable)?.ok_or_else(unknown)?;
+        let (id, name) = match self.gateway.name_of(id).await.map_err(unavailable)? {
+            Some(name) => (id, name),
+            // A volume that has moved also has its present id.
+            None => {
+                let mut attachments = self.gateway.list().await.map_err(unavailable)?.into_iter();
+                attachments.find(|it| it.volume == id).map(|it| (it.first_id, it.name.volume)).ok_or_else(unknown)?
+            }
+        };
         let name = format!("{name}{snapshot}");
         self.check_unopened(&name, asked, peer).await?;
         let volume = self.gateway.open(&name).await.map_err(|error| {
@@ -184,6 +191,10 @@ impl Export for Served {
             let found = found.map_err(late)?.map_err(unavailable)?;
             Ok(found.into_iter().map(|(name, layer)| Snapshot { name: name.into(), layer }).collect())
         })
+    }
+
+    fn size(&self) -> u64 {
+        self.volume.size()
     }
 
     fn learn_size(&self) -> Later<'_, ()> {
