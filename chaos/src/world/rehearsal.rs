@@ -28,7 +28,8 @@ impl World {
         self.osds.values().filter_map(|osd| survey(&mut osd.disk.reader())).collect()
     }
 
-    /// Each volume that a backup knows must come back with its current layers, unless its barrier is still pending.
+    /// Each volume that a backup knows must come back with its current id and layers, unless its barrier is
+    /// still pending, or the restore names it as lost.
     pub(super) fn rehearse_restores(&mut self) -> Result<(), Reason> {
         // A rolled-back disk may have forgotten a stack.
         let Some(newest) = self.newest_state().filter(|_| self.stats.rollbacks == 0) else { return Ok(()) };
@@ -46,8 +47,17 @@ impl World {
             let Ok((restored, findings)) = backup.clone().restored(&surveys, self.now / SECOND) else { continue };
             rebuilt += findings.iter().filter(|finding| matches!(finding, Finding::Rebuilt(_))).count() as u64;
             check_members(&restored, newest, &surveys)?;
-            for found in volumes(&restored) {
-                let Some(real) = current.iter().find(|real| real.id == found.id) else { continue };
+            let all = volumes(&restored);
+            for known in volumes(backup).iter().filter(|known| !findings.contains(&Finding::Moved(known.name.clone())))
+            {
+                let Some(real) = current.iter().find(|real| real.first_id == known.first_id) else { continue };
+                let Some(found) = all.iter().find(|found| found.id == real.id) else {
+                    // The disks name a move only from level 7.
+                    if backup.level() < Level::SEVEN || real.disk_mode == DiskMode::IndependentNonpersistent {
+                        continue;
+                    }
+                    return Err(Reason::Stores(format!("a restore loses {real:?}: {findings:?}")));
+                };
                 let discarded = usize::from(real.disk_mode == DiskMode::IndependentNonpersistent);
                 let would_discard = found.disk_mode == DiskMode::IndependentNonpersistent && discarded == 0;
                 let lacks_parent = found.origin.is_none() && real.origin.is_some();

@@ -275,20 +275,26 @@ fn a_flatten_that_finds_no_room_waits_for_it() {
     cluster.ok(&["volume", "detach", "golden"]);
     cluster.ok(&["snapshot", "create", "golden@base"]);
     cluster.ok(&["volume", "clone", "golden@base", "clone"]);
+    cluster.ok(&["volume", "flatten", "clone", "--rate", "1MiB", "--no-wait"]);
     let filler = cluster.volume("filler", &format!("{filler_mib}MiB"));
     let mut nbd = connect(&filler);
     (0..filler_mib).for_each(|mib| write(&mut nbd, mib * MIB, 6, MIB));
     nbd.disconnect();
     cluster.ok(&["volume", "detach", "filler"]);
-    cluster.ok(&["volume", "flatten", "clone", "--no-wait"]);
+    cluster.ok(&["job", "rate", "job.1", "1GiB"]);
     wait_until("nothing is said", PATIENCE, || match cluster.ok(&["status"]) {
         text if text.contains("the pool is full") => Ok(()),
         text => Err(text),
     });
     let told = cluster.ok(&["job", "list"]);
-    for part in ["the pool is full (default)", "`ashlar bin purge --all`", "add OSDs", "`ashlar job cancel job.1`"] {
+    for part in ["in pool default", "`ashlar bin purge --all`", "add OSDs", "`ashlar job cancel job.1`"] {
         assert!(told.contains(part), "{told}");
     }
+    cluster.ok(&["volume", "clone", "golden@base", "second"]);
+    let refused = cluster.fails(&["volume", "flatten", "second"]);
+    assert!(refused.contains("the copy of volume second needs"), "{refused}");
+    write(&mut connect(&cluster.attach(&["filler"])), 0, 7, MIB);
+    cluster.ok(&["volume", "detach", "filler"]);
     cluster.ok(&["volume", "delete", "filler"]);
     wait_for_jobs(&cluster);
     assert!(origin(&cluster, "clone").is_null());

@@ -3,11 +3,11 @@
 //! to a client (docs/decisions/026-stacks-are-named-by-clients.md#without-the-metadata-service).
 
 use crate::view::Lineage;
-use crate::{AttachmentId, LayerId, STACK_LAYERS_MAX, VolumeId};
+use crate::{AttachmentId, LayerId, PoolId, STACK_LAYERS_MAX, SnapshotId, VolumeId};
 use serde::{Deserialize, Serialize};
 
 /// Stored with postcard, so its fields cannot change.
-#[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StackRecord {
     /// The barrier's id. It is big-endian, so that a newer record sorts last.
     pub barrier: [u8; 8],
@@ -23,7 +23,7 @@ pub struct StackRecord {
 
 /// Lets OSDs offer the stack to clients. It follows the record from level 6, unless only the metadata service can tell
 /// clients how to go on.
-#[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct OfferRule {
     /// The attachments of the volume itself, as opposed to those of its snapshots and jobs.
     pub attachments: Vec<AttachmentId>,
@@ -31,7 +31,40 @@ pub struct OfferRule {
     pub waits_for: Vec<VolumeId>,
 }
 
+/// Lets a restore find a volume that has moved to this id. It follows the rule, from level 7.
+#[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct MoveRecord {
+    /// If this is false, the rule before this record only holds its place.
+    pub has_rule: bool,
+    pub first_id: VolumeId,
+    pub is_encrypted: bool,
+    /// The layer that a non-persistent volume falls back to.
+    pub base: Option<LayerId>,
+    /// The snapshots in the stack that came along, each with the number of layers above its own.
+    pub snapshots: Vec<(SnapshotId, u32)>,
+    /// The earlier ids that an unfinished move still reads, the nearest first.
+    pub formers: Vec<FormerStack>,
+}
+
+#[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct FormerStack {
+    pub volume: VolumeId,
+    pub pool: PoolId,
+    pub stack: StackRecord,
+}
+
+impl MoveRecord {
+    /// Returns `None` if the lineage has no such record.
+    pub fn decode(lineage: &Lineage) -> Option<MoveRecord> {
+        postcard::from_bytes::<(StackRecord, OfferRule, MoveRecord)>(&lineage.0).ok().map(|(.., moved)| moved)
+    }
+}
+
 impl StackRecord {
+    pub fn encode_with_move(&self, rule: &OfferRule, moved: &MoveRecord) -> Vec<u8> {
+        postcard::to_stdvec(&(self, rule, moved)).expect("numbers always encode")
+    }
+
     pub fn encode(&self, rule: Option<&OfferRule>) -> Vec<u8> {
         let bytes = match rule {
             Some(rule) => postcard::to_stdvec(&(self, rule)),
@@ -46,7 +79,13 @@ impl StackRecord {
 
     /// Returns `None` if the lineage has no rule.
     pub fn decode_with_rule(lineage: &Lineage) -> Option<(StackRecord, OfferRule)> {
-        postcard::from_bytes(&lineage.0).ok()
+        let (both, rest) = postcard::take_from_bytes(&lineage.0).ok()?;
+        (rest.is_empty() || postcard::from_bytes::<MoveRecord>(rest).ok()?.has_rule).then_some(both)
+    }
+
+    /// Whether these layers of the stack hold nothing but a replica's first transfer.
+    pub fn is_unfinished_copy(&self, live: &[LayerId]) -> bool {
+        self.is_replica && live.len() == 1
     }
 
     /// The layers, top first, or `None` if they do not form a stack.
@@ -88,5 +127,21 @@ mod tests {
         assert_eq!(extended.0[plain.0.len()..], [1, 7, 2, 3, 4]);
         assert_eq!(StackRecord::decode(&extended), StackRecord::decode(&plain));
         assert_eq!(StackRecord::decode_with_rule(&extended), Some((record, rule)));
+    }
+
+    #[test]
+    fn a_move_follows_the_rule_and_can_withdraw_it() {
+        let stack = [0, 0, 0, 0, 0, 0, 0, 5, 0, 0, 1, 1, 9, 0];
+        for has_rule in [0, 1] {
+            let bytes = [&stack[..], &[0, 0], &[has_rule, 3, 1, 1, 8, 1, 4, 2, 1, 6, 2], &stack].concat();
+            let lineage = Lineage(bytes.clone().into());
+            let (record, moved) =
+                (StackRecord::decode(&lineage).expect("valid"), MoveRecord::decode(&lineage).expect("valid"));
+            assert_eq!((moved.first_id, moved.is_encrypted, moved.base), (VolumeId(3), true, Some(LayerId(8))));
+            assert_eq!(moved.snapshots, [(SnapshotId(4), 2)]);
+            assert_eq!((moved.formers[0].volume, moved.formers[0].pool), (VolumeId(6), PoolId(2)));
+            assert_eq!(record.encode_with_move(&OfferRule::default(), &moved), bytes);
+            assert_eq!(StackRecord::decode_with_rule(&lineage).is_some(), has_rule == 1);
+        }
     }
 }

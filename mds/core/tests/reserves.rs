@@ -212,3 +212,29 @@ fn space_is_told_by_what_it_is_for() {
         other => panic!("{other:?}"),
     }
 }
+
+#[test]
+fn a_copy_that_does_not_fit_is_refused_and_one_that_no_longer_fits_waits() {
+    let mut group = group(7);
+    let (v, pool, provision) = (name("v"), name("p"), Provision::Thin);
+    let create =
+        ControlRequest::VolumeCreate { name: v.clone(), size: 1 << 30, pool: None, provision, wipe_freed: false };
+    group.request(create).expect("made");
+    let layers = vec![(show(&mut group, "v").expect("made").layers[0], 100 * MIB / u64::from(BLOCK_BYTES))];
+    let encrypt = ControlRequest::VolumeMigrate { name: v, pool, provision: None, rate: None }.encrypted_if(true);
+    // The margin is 51.2 MiB.
+    tell(&mut group, Revision(1), 150 * MIB, 0, layers);
+    let refusal = group.request(encrypt.clone()).expect_err("no room").to_string();
+    assert!(refusal.contains("volume v needs 100MiB more in pool p, which has room for 98.8MiB"), "{refusal}");
+    tell(&mut group, Revision(1), 152 * MIB, 0, vec![]);
+    group.request(encrypt).expect("it fits");
+    for (free, fits) in [(150, false), (152, true)] {
+        tell(&mut group, Revision(1), free * MIB, 0, vec![]);
+        group.run(Duration::from_millis(300));
+        let Ok(ControlReply::Jobs(jobs)) = group.request(ControlRequest::JobList) else { panic!("a list") };
+        assert_eq!(jobs[0].trouble.as_ref().is_some_and(|text| text.contains("`ashlar job cancel job.1`")), !fits);
+        let taken =
+            group.request(ControlRequest::JobTake { gateway: "g".into(), boot: BootId(1), shrinks_only: false });
+        assert_eq!(matches!(taken, Ok(ControlReply::JobTaken(Some(_)))), fits);
+    }
+}

@@ -17,10 +17,11 @@ fn a_full_pool_stalls_a_rekey_with_its_reason_and_loses_nothing() {
     let cluster = small_cluster();
     let [mib, filler_mib] = [96, 64].map(|mib| mib * pool_code().map_or(1, |code| u64::from(code.data())));
     create_full(&cluster, "v", mib, "thin");
-    create_full(&cluster, "filler", filler_mib, "thin");
     cluster.ok(&["snapshot", "create", "v@s"]);
     let (expected, id) = (secret(MIB).repeat(mib as usize), cluster.json(&["volume", "show", "v"])["id"].clone());
-    cluster.ok(&["volume", "rekey", "v", "--no-wait"]);
+    cluster.ok(&["volume", "rekey", "v", "--rate", "1MiB", "--no-wait"]);
+    create_full(&cluster, "filler", filler_mib, "thin");
+    cluster.ok(&["job", "rate", "job.1", "1GiB"]);
     wait_until("the job reports no full pool", PATIENCE, || match cluster.ok(&["job", "list"]) {
         text if text.contains("the pool is full") => Ok(()),
         text => Err(text),

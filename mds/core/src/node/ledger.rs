@@ -113,6 +113,10 @@ impl Ledger {
         Ok(SpaceReport { volumes, pools, orphaned: bytes(self.orphaned), osds: Vec::new() })
     }
 
+    pub(super) fn layer_blocks(&self) -> &BTreeMap<LayerId, u64> {
+        &self.layers
+    }
+
     pub(super) fn pool_volumes(&self, pool: PoolId) -> PoolVolumes {
         let Some(PoolSums { listed, .. }) = self.pools.get(&pool) else { return PoolVolumes::default() };
         let names = listed.iter().take(VOLUME_NAMES_MAX).map(|(name, _)| name.clone()).collect();

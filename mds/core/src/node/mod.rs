@@ -5,7 +5,7 @@
 //! N3: the failure detector lives in the leader's memory; a new leader gives every OSD a full grace period.
 //! N4: same configuration, durable state and events, same actions. Raft draws election timeouts at random; they are set
 //! after each step to a function of {seed, id, term}.
-//! Disk: durable.rs. Requests: requests.rs. Raft's Ready cycle: ready.rs. Detector: detector.rs. What moves: balance.rs. Jobs: work.rs. What expires: bin.rs. Barriers and merges: passes.rs. Delays: slack.rs. Sums: ledger.rs. Bulk reads: reader.rs. The group's own nodes: members.rs, group.rs. Gateways and levels: roster.rs. Rollbacks: witnesses.rs, lost_log.rs.
+//! Disk: durable.rs. Requests: requests.rs. Raft's Ready cycle: ready.rs. Detector: detector.rs. What moves: balance.rs. Jobs: work.rs, room.rs. What expires: bin.rs. Barriers and merges: passes.rs. Delays: slack.rs. Sums: ledger.rs. Bulk reads: reader.rs. The group's own nodes: members.rs, group.rs. Gateways and levels: roster.rs. Rollbacks: witnesses.rs, lost_log.rs.
 
 mod balance;
 mod bin;
@@ -28,6 +28,7 @@ mod reader;
 mod ready;
 mod recovery;
 mod requests;
+mod room;
 mod roster;
 mod scrubs;
 mod sites;
@@ -173,6 +174,9 @@ pub struct MetadataNode {
     detector: Detector,
     lateness: slack::Lateness,
     ledger: ledger::Ledger,
+    room: room::Room,
+    /// What the last backup that was read from this node covers.
+    backup_read: Option<crate::state::Coverage>,
     has_reader: bool,
     wall: bin::Wall,
     rotation: keys::Rotation,
@@ -232,6 +236,8 @@ impl MetadataNode {
             detector: Detector::default(),
             lateness: slack::Lateness::default(),
             ledger: ledger::Ledger::default(),
+            room: room::Room::default(),
+            backup_read: None,
             has_reader: false,
             wall: bin::Wall::default(),
             rotation: keys::Rotation::default(),

@@ -129,6 +129,9 @@ impl MetadataNode {
         if let Err(error) = check_monitoring_texts(&request).and_then(|()| self.check_space(&request)) {
             return self.reply(id, Err(error), actions);
         }
+        if let Err(error) = self.check_room_for_copies(&request).and_then(|()| self.check_worker_has_room(&request)) {
+            return self.reply(id, Err(error), actions);
+        }
         if let Err(error) = self.state.check_restored_replica(&request) {
             return self.reply(id, Err(error), actions);
         }
@@ -154,6 +157,12 @@ impl MetadataNode {
             }
             ControlRequest::PoolCreate { spec, code: Some(code) } => {
                 return self.propose_pool(id, self.state.plan_coded_pool(*spec, code), deadline, actions);
+            }
+            ControlRequest::MdsBackup => self.backup_read = Some(self.state.present_coverage()),
+            ControlRequest::MdsBackupDone { .. } => {
+                if let Some(coverage) = self.backup_read.take() {
+                    self.propose_own(Command::BackupCovers(coverage));
+                }
             }
             ControlRequest::MediaErrorsClear { .. } => self.store_reports(now),
             ControlRequest::ScrubCancel { ref target } => self.postpone_scrubs(target),
@@ -437,7 +446,7 @@ impl MetadataNode {
                 }
                 match self.state.query(&read.request) {
                     Some(Ok(ControlReply::Jobs(jobs))) => {
-                        let jobs = self.with_silent_workers(jobs);
+                        let jobs = self.with_held_jobs(self.with_silent_workers(jobs));
                         self.reply(read.id, Ok(ControlReply::Jobs(jobs)), actions);
                     }
                     Some(Ok(ControlReply::Recovery(status))) => {
@@ -482,6 +491,7 @@ impl MetadataNode {
             // N3: nothing that was heard or not heard before counts.
             self.detector = super::Detector::default();
             self.ledger = super::ledger::Ledger::default();
+            (self.room, self.backup_read) = Default::default();
             self.state.stop_listing_changed_volumes();
             self.group.on_leader_change();
             self.deferred_merges = super::deferred_merges::DeferredMerges::default();

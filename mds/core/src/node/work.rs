@@ -64,7 +64,8 @@ impl MetadataNode {
         if shrinks_only {
             return self.reply(id, Ok(ControlReply::JobTaken(None)), actions);
         }
-        let jobs: Vec<_> = self.state.jobs_to_take().collect();
+        let mut jobs: Vec<_> = self.state.jobs_to_take().collect();
+        jobs.retain(|(job, _)| !self.lacks_room(*job));
         let patience = self.config.worker_silence_max;
         let is_free =
             |worker: Option<SessionId>| worker.is_none_or(|worker| self.detector.is_worker_silent(worker, patience));

@@ -1,10 +1,12 @@
-//! Migrates a volume with snapshots, a mirror or a key (docs/decisions/073-migration.md#with-snapshots). The *source* stays
+//! Migrates a volume with snapshots, a base, a mirror or a key (docs/decisions/073-migration.md#with-snapshots). The *source* stays
 //! in use while a job copies its frozen layers, oldest first, into a hidden *target* in the new pool. The target takes
 //! its place at the cutover (migrate.rs), and the job then copies the source's top layer into the *tail*.
 //!
 //! Q1: each copy has the blocks of its layer, and stands on the copy of that layer's parent.
 //! Q2: the source merges a copied layer only into another complete one, and merges nothing after the cutover.
 //! Q3: the tail has no parent until it is complete. Stacks on it read from the source meanwhile, and others never do.
+//! Q4: a volume that moves again before its tail is complete stops that job. The new move copies the layer that the tail
+//! was being filled from in the tail's place. A tail is frozen, so it has no other blocks.
 
 use super::job::whole_blocks;
 use super::volume::VolumeRecord;
@@ -123,12 +125,29 @@ impl ClusterState {
     }
 
     /// The layers that go along. Those that only clones read stay with the source.
-    fn moving_layers(&self, source: &VolumeRecord) -> BTreeSet<LayerId> {
-        self.layers_below(source.snapshots.values().map(|snapshot| snapshot.layer).chain([source.top]))
+    pub(super) fn moving_layers(&self, source: &VolumeRecord) -> BTreeSet<LayerId> {
+        let mut layers =
+            self.layers_below(source.snapshots.values().map(|snapshot| snapshot.layer).chain([source.top]));
+        if let Some((tail, _)) = source.tail().filter(|(tail, _)| layers.contains(tail)) {
+            layers.extend(self.joined_chain(source, tail));
+        }
+        layers
+    }
+
+    /// The volume and the layer that have all blocks of this one (Q3, Q4).
+    pub(super) fn source_of<'a>(&'a self, volume: &'a VolumeRecord, layer: LayerId) -> (&'a VolumeRecord, LayerId) {
+        match self.base_of(volume).filter(|_| volume.tail().is_some_and(|(tail, _)| tail == layer)) {
+            Some(origin) => (&self.volumes[&origin.volume], origin.layer),
+            None => (volume, layer),
+        }
+    }
+
+    fn joined_parent(&self, volume: VolumeId, layer: LayerId) -> Option<LayerId> {
+        self.joined_chain(&self.volumes[&volume], layer).nth(1)
     }
 
     pub(super) fn check_room_for_copies(&self, source: &VolumeRecord, to: Migration) -> Result<(), ControlError> {
-        if self.chain(source.top).count() + NEW_LAYERS > STACK_LAYERS_MAX {
+        if self.joined_chain(source, source.top).count() + NEW_LAYERS > STACK_LAYERS_MAX {
             return Err(limit(format!(
                 "cannot migrate volume {}: that takes {NEW_LAYERS} more layers, and a volume can have at most \
                  {STACK_LAYERS_MAX}; delete some of its snapshots",
@@ -141,6 +160,10 @@ impl ClusterState {
     /// The caller has checked everything.
     pub(super) fn begin_move(&mut self, source: VolumeId, to: Migration, rate: Option<u64>, encrypts: bool) -> JobId {
         let VolumeRecord { name, size, top: first_top, .. } = self.volumes[&source].clone();
+        if self.volumes[&source].tail().is_some() {
+            // Q4
+            self.end_worker(source);
+        }
         let target = self.add_volume(name.clone(), size, to.pool, None);
         self.volume_names.insert(name, source);
         let arrival = Arrival {
@@ -177,6 +200,7 @@ impl ClusterState {
         self.close(target);
         self.volume_mut(target).arrival = None;
         self.revise_merges(source);
+        self.publish_mirror_settings(source);
     }
 
     // ---- before the cutover
@@ -219,18 +243,20 @@ impl ClusterState {
         }
     }
 
-    /// Freezing would double a thick volume's reservation, and would keep a replica's partial transfer (M2).
+    /// Freezing would double a thick volume's reservation, and would keep a replica's partial transfer (M2) or the
+    /// temporary writes of a non-persistent volume.
     fn wants_freeze(&self, source: &VolumeRecord, arrival: &Arrival, filled: u64) -> bool {
         let was_large = filled.saturating_sub(arrival.filled_before) > TAIL_BYTES_GOAL;
         (arrival.catch_ups == 0 || was_large && arrival.catch_ups < FREEZES_MAX)
             && self.provision_of(source.id) == Provision::Thin
             && self.takes_writes(source.id)
+            && !self.is_nonpersistent(source.id)
             && self.check_freeze(source, "").is_ok()
     }
 
     fn begin_copy(&mut self, target: VolumeId, layer: LayerId) {
         let arrival = self.arrival(target);
-        let parent = self.layers[&layer].parent.map(|parent| arrival.copies[&parent]);
+        let parent = self.joined_parent(arrival.source, layer).map(|parent| arrival.copies[&parent]);
         let (source, revision) = (arrival.source, self.volumes[&arrival.source].stack_revision);
         let (copy, filled) = (self.add_layer(target, parent), self.restart_copy(target, source));
         let arrival = self.arrival_mut(target);
@@ -248,6 +274,12 @@ impl ClusterState {
 
     /// Follows a change of the layers of a source or a target.
     pub(super) fn revise_move(&mut self, volume: VolumeId) {
+        if let Some(record) = self.volumes.get(&volume)
+            && record.tail().is_some_and(|(tail, _)| record.retiring.contains(&tail))
+        {
+            // A revert, or the detach of a non-persistent volume, has left nothing that needs the source.
+            self.skip_rest_of_job(volume);
+        }
         if let Some(target) = self.target_of(volume) {
             let needed = self.moving_layers(&self.volumes[&volume]);
             if self.arrival(target).copies.keys().all(|layer| needed.contains(layer)) {
@@ -264,11 +296,6 @@ impl ClusterState {
                 self.raise_floor(target, |_| {});
             }
             self.revise_merges(target);
-        } else if let Some(record) = self.volumes.get(&volume)
-            && record.tail().is_some_and(|(tail, _)| record.retiring.contains(&tail))
-        {
-            // A revert has left nothing that needs the source.
-            self.skip_rest_of_job(volume);
         }
     }
 
@@ -290,7 +317,8 @@ impl ClusterState {
             Stage::Tail { layer, .. } => (target.origin?.layer, layer),
             Stage::Fencing | Stage::Ready | Stage::Leaving => return None,
         };
-        let whole = self.unattached_grant(&self.volumes[&arrival.source], layer, size);
+        let (source, layer) = self.source_of(&self.volumes[&arrival.source], layer);
+        let whole = self.unattached_grant(source, layer, size);
         let base = whole.base.filter(|_| whole.layers.len() == 1);
         Some((copy, self.signed(AttachGrant { layers: vec![layer], base, ..whole })))
     }
@@ -305,7 +333,9 @@ impl ClusterState {
             Stage::Fencing => barrier_of(target),
             Stage::Ready => self.cutover_waits_for(target.id),
             Stage::Leaving => barrier_of(source),
-            Stage::Tail { .. } => None,
+            Stage::Tail { .. } => {
+                self.move_job_of(target.id).map(|job| format!("{}, which moves the volume on", job.id))
+            }
         }
     }
 
@@ -356,8 +386,9 @@ impl ClusterState {
 
     // ---- the cutover, and after it
 
-    /// Gives the target the source's snapshots, and a top layer on a tail that reads from `origin`.
-    pub(super) fn take_snapshots_along(&mut self, target: VolumeId, origin: BaseLayer) {
+    /// Gives the target the source's snapshots, and a top layer on a tail that reads from `origin`. Returns the copy of a
+    /// non-persistent volume's base.
+    pub(super) fn take_snapshots_along(&mut self, target: VolumeId, origin: BaseLayer) -> Option<LayerId> {
         let used_before = self.layers_in_use(&self.volumes[&target]);
         let copies = std::mem::take(&mut self.arrival_mut(target).copies);
         let mut snapshots = self.volumes[&origin.volume].snapshots.clone();
@@ -373,6 +404,7 @@ impl ClusterState {
         let record = self.volume_mut(target);
         (record.snapshots, record.size, record.origin, record.hidden) = (snapshots, origin.size, Some(origin), false);
         self.retire_unreached(target, &used_before);
+        self.mode_base(origin.volume).map(|base| copies[&base])
     }
 
     /// Q3: what the stack of `top` reads where none of its layers has a block.
@@ -430,7 +462,7 @@ impl ClusterState {
             assert!(volume.hidden && self.is_listed(source) && self.has_job(id), "{name} has not moved yet");
             assert!(arrival.stage != Stage::Fencing || volume.barrier.is_some(), "{name} waits for a barrier");
             for (layer, copy) in &arrival.copies {
-                let parent = self.layers[layer].parent.map(|parent| arrival.copies[&parent]);
+                let parent = self.joined_parent(source.id, *layer).map(|parent| arrival.copies[&parent]);
                 let below = self.chain(*copy).skip(1).find(|below| arrival.copies.values().any(|it| it == below));
                 assert!(below == parent, "Q1: the copy of {layer} stands on that of its parent");
             }

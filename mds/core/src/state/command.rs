@@ -80,6 +80,8 @@ pub enum Command {
     MergesReview(super::MergeReview),
     /// The measured round trips, and the stretched pools whose writers have moved to the other site.
     SitesReview(super::SitesReview),
+    /// What the backup of the metadata that has just been saved knows.
+    BackupCovers(super::Coverage),
 }
 
 /// Ignored unless the volume is still asked for by the view of this revision.

@@ -14,7 +14,8 @@ use super::{ClusterState, Outcome, check_text, invalid, limit, not_found, unavai
 use ashlar_types::control::{AttachGrant, BaseLayer, ControlError, ControlReply, Provision};
 use ashlar_types::job::{JobInfo, JobKind, JobState, JobWork, LayerCopy, Migration, Shrink};
 use ashlar_types::{
-    AttachmentId, BLOCK_BYTES, BootId, Generation, JobId, LayerId, Name, PoolId, SessionId, StackRevision, VolumeId,
+    AttachmentId, BLOCK_BYTES, BootId, Generation, JobId, LayerId, Level, Name, PoolId, SessionId, StackRevision,
+    VolumeId,
 };
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
@@ -92,6 +93,11 @@ impl JobRecord {
 
     pub(super) fn is_paused(&self) -> bool {
         self.paused
+    }
+
+    /// The bytes of the range that it has not reached. Zero once it is ending.
+    pub(super) fn range_left(&self) -> u64 {
+        if self.ending.is_some() { 0 } else { self.total - self.position }
     }
 
     /// The bytes that all its workers have written.
@@ -205,7 +211,7 @@ impl ClusterState {
             return Err(limit(format!("volume {name} has reached the maximum stack revision")));
         }
         self.check_room_for_jobs()?;
-        self.check_base(volume)?;
+        self.check_base(volume, "flatten")?;
         let (volume, total) = (volume.id, whole_blocks(origin.size));
         self.give_base(volume);
         let id = self.begin_job(JobKind::Flatten, volume, 0, total, rate);
@@ -235,10 +241,8 @@ impl ClusterState {
             JobKind::Shrink(_) => "being shrunk",
             JobKind::Migrate(_) => "migrating",
         };
-        wrong_state(format!(
-            "volume {} is {what} ({}); wait for the job to finish, or cancel it with `job cancel`",
-            volume.name, job.id
-        ))
+        let cancel = if self.volumes[&job.volume].tail().is_some() { "" } else { ", or cancel it with `job cancel`" };
+        wrong_state(format!("volume {} is {what} ({}); wait for the job to finish{cancel}", volume.name, job.id))
     }
 
     pub(super) fn check_room_for_jobs(&self) -> Result<(), ControlError> {
@@ -337,9 +341,12 @@ impl ClusterState {
     }
 
     /// While its volume is in the bin a job rests.
-    fn is_open(&self, job: &JobRecord) -> bool {
+    pub(super) fn is_open(&self, job: &JobRecord) -> bool {
         let rests = job.paused || self.is_in_bin(job.volume) || self.is_leaving(job.volume);
-        job.ending.is_none() && !job.is_shrink() && !rests && !self.volumes[&job.volume].is_between_layers()
+        let volume = &self.volumes[&job.volume];
+        // Q4
+        let is_superseded = volume.tail().is_some() && volume.moves_to.is_some();
+        job.ending.is_none() && !job.is_shrink() && !rests && !volume.is_between_layers() && !is_superseded
     }
 
     /// `replaces`: the worker that the job had when the leader decided.
@@ -532,8 +539,9 @@ impl ClusterState {
         if record.tail().is_some() {
             return Err(wrong_state(format!(
                 "cannot cancel {job}: volume {} and its snapshots are already in the new pool, and only its last \
-                 changes are being copied; migrate it back afterwards",
-                record.name
+                 changes are being copied; {}",
+                record.name,
+                self.way_out(job, record)
             )));
         }
         if let Some(source) = record.replaces() {
@@ -546,6 +554,22 @@ impl ClusterState {
         }
         self.end_job(job, End::GivenUp);
         self.done()
+    }
+
+    /// The command with which an operator gets rid of this job of the volume.
+    pub(super) fn way_out(&self, job: JobId, volume: &VolumeRecord) -> String {
+        let Some(origin) = volume.origin.filter(|_| volume.tail().is_some()) else {
+            return format!("run `ashlar job cancel {job}`");
+        };
+        let (name, from) = (&volume.name, self.volumes[&origin.volume].pool);
+        match self.move_job_of(volume.id) {
+            Some(next) => format!("wait for {}, which moves the volume on", next.id),
+            None if self.level() < Level::SEVEN => "wait for the job to finish, or run `ashlar upgrade finish` and \
+                                                    then `ashlar volume migrate`"
+                .to_owned(),
+            None if from == volume.pool => format!("move it elsewhere with `ashlar volume migrate {name} --pool POOL`"),
+            None => format!("move it back with `ashlar volume migrate {name} --pool {}`", self.last_pool_name(from)),
+        }
     }
 
     // ---- ends
@@ -591,6 +615,7 @@ impl ClusterState {
         let is_flattened = self.is_flattened(volume);
         self.jobs.all.remove(&volume);
         if is_flattened {
+            self.wipe_plain_ancestors(volume);
             self.release_origin(volume);
         }
         self.revise_merges(volume);

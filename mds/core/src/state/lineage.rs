@@ -2,10 +2,13 @@
 
 use super::ClusterState;
 use super::volume::VolumeRecord;
-use ashlar_types::lineage::{OfferRule, StackRecord};
+use ashlar_types::lineage::{FormerStack, MoveRecord, OfferRule, StackRecord};
 use ashlar_types::view::{Barrier, Lineage};
-use ashlar_types::{Level, StackRevision, VolumeId};
+use ashlar_types::{LayerId, Level, StackRevision, VolumeId};
 use std::collections::BTreeSet;
+
+/// Each further one takes a move that was cancelled after its cutover. A restore reports a longer chain as a loss.
+const FORMERS_MAX: usize = 4;
 
 impl ClusterState {
     /// For a top layer that stops being temporary. A restore would discard it, so no PG may accept a write before it has
@@ -41,16 +44,51 @@ impl ClusterState {
         if self.level() < Level::FIVE || is_gone || volume.stack_revision == StackRevision::FIRST {
             return None;
         }
-        let record = StackRecord {
+        let (record, rule) = (self.stack_record(barrier, volume, volume.top, volume.size), self.offer_rule(volume));
+        Some(match self.move_record(barrier, volume, rule.is_some()) {
+            Some(moved) => record.encode_with_move(&rule.unwrap_or_default(), &moved),
+            None => record.encode(rule.as_ref()),
+        })
+    }
+
+    fn stack_record(&self, barrier: &Barrier, volume: &VolumeRecord, top: LayerId, size: u64) -> StackRecord {
+        StackRecord {
             barrier: barrier.id.to_be_bytes(),
             is_replica: self.is_mirror_replica(volume.id),
             is_nonpersistent: self.is_nonpersistent(volume.id),
             is_clone: self.base_of(volume).is_some(),
-            size: volume.size,
-            top: volume.top,
-            steps: self.stack(volume.top).windows(2).map(|pair| pair[0].0 - pair[1].0).collect(),
-        };
-        Some(record.encode(self.offer_rule(volume).as_ref()))
+            size,
+            top,
+            steps: self.stack(top).windows(2).map(|pair| pair[0].0 - pair[1].0).collect(),
+        }
+    }
+
+    fn move_record(&self, barrier: &Barrier, volume: &VolumeRecord, has_rule: bool) -> Option<MoveRecord> {
+        let first_id = self.first_id(volume.id);
+        if self.level() < Level::SEVEN || first_id == volume.id {
+            return None;
+        }
+        // Only a backup from before a move needs its snapshots, and those have the first stack revision.
+        let (stack, moved) = (self.stack(volume.top), volume.snapshots.values());
+        let snapshots = moved.filter(|snapshot| snapshot.revision == StackRevision::FIRST).filter_map(|snapshot| {
+            let depth = stack.binary_search_by(|layer| snapshot.layer.cmp(layer)).ok()?;
+            Some((snapshot.id, u32::try_from(depth).ok()?))
+        });
+        let is_former = |id| self.base_of(volume).is_some() && self.formers(volume.id).any(|(former, _)| former == id);
+        let formers =
+            self.origins(volume).take_while(|origin| is_former(origin.volume)).take(FORMERS_MAX).map(|origin| {
+                let former = &self.volumes[&origin.volume];
+                let stack = self.stack_record(barrier, former, origin.layer, origin.size);
+                FormerStack { volume: former.id, pool: former.pool, stack }
+            });
+        Some(MoveRecord {
+            has_rule,
+            first_id,
+            is_encrypted: volume.key.is_some(),
+            base: self.mode_base(volume.id),
+            snapshots: snapshots.collect(),
+            formers: formers.collect(),
+        })
     }
 
     /// The conditions under which this service would grant the stack (A3, U2). A migration needs a whole new grant (T1).

@@ -4,7 +4,8 @@
 //! A volume with snapshots, a mirror or encryption has its frozen layers copied before it leaves (arrival.rs).
 //! T1: while a volume is leaving its barrier is pending, nobody is granted it, and it has no snapshots without a copy. So nothing is written in the new pool
 //! while something can still be written in the old one.
-//! T2: sessions and generations go on. Those that were fenced before are never granted the new id, so the new pool needs no barrier.
+//! T2: sessions and generations go on. Those that were fenced before are never granted the new id, so the new pool needs no barrier
+//! to fence them. From level 7 it gets one all the same, whose lineage tells a restore of the metadata where the volume is.
 
 use super::job::{check_rate, whole_blocks};
 use super::volume::VolumeRecord;
@@ -40,22 +41,34 @@ impl ClusterState {
         {
             return self.job_reply(job.id);
         }
-        self.check_no_job(volume)?;
+        if !self.can_move_on(volume, migration.pool) {
+            self.check_no_job(volume)?;
+        }
         self.check_room_for_jobs()?;
-        self.check_persistent(volume, "migrated: its base would not be migrated with it")?;
+        if self.level() < Level::SEVEN {
+            self.check_persistent(volume, "migrated: its base would not be migrated with it")?;
+        } else if provision == Some(Provision::Eager) {
+            self.check_persistent(
+                volume,
+                "made eager: the zeroes would be discarded on detach, like all other writes",
+            )?;
+        }
+        self.check_base(volume, "move")?;
         // One for leaving and one for being hidden, or one for being flattened.
         if volume.stack_revision.0 > u32::MAX - 2 {
             return Err(limit(format!("volume {name} has reached the maximum stack revision")));
         }
         let id = volume.id;
-        let encrypts = wants_new_key || self.is_encrypted(id) || self.pool_encrypts(migration.pool);
         let total = if migration.pool == volume.pool && !wants_new_key {
-            self.left_behind(volume, pool, provision)?.size
+            let size = self.left_behind(volume, pool, provision)?.size;
+            self.give_base(id);
+            size
         } else {
             self.check_leaving(volume, migration)?;
-            // A target lets the new key be stored before any gateway needs it.
-            if !volume.snapshots.is_empty() || self.is_mirrored(id) || encrypts {
+            if self.needs_target(volume, migration.pool, wants_new_key) {
                 self.check_room_for_copies(volume, migration)?;
+                self.give_base(id);
+                let encrypts = wants_new_key || self.is_encrypted(id) || self.pool_encrypts(migration.pool);
                 let job = self.begin_move(id, migration, rate, encrypts);
                 return self.job_reply(job);
             }
@@ -64,6 +77,20 @@ impl ClusterState {
         };
         let job = self.begin_job(JobKind::Migrate(migration), id, 0, whole_blocks(total), rate);
         self.job_reply(job)
+    }
+
+    /// Whether the volume's layers are copied before its cutover. For an encrypted volume, that lets the new key be stored
+    /// before any gateway needs it.
+    pub(super) fn needs_target(&self, volume: &VolumeRecord, pool: PoolId, wants_new_key: bool) -> bool {
+        let encrypts = wants_new_key || volume.key.is_some() || self.pool_encrypts(pool);
+        let has_layers = !volume.snapshots.is_empty() || volume.tail().is_some() || self.is_nonpersistent(volume.id);
+        encrypts || has_layers || self.is_mirrored(volume.id)
+    }
+
+    /// A job that copies a tail cannot be cancelled. Its way out is another move, which takes the tail along (Q4).
+    pub(super) fn can_move_on(&self, volume: &VolumeRecord, to: PoolId) -> bool {
+        let is_in_tail = volume.tail().is_some() && self.base_of(volume).is_some() && volume.moves_to.is_none();
+        self.level() >= Level::SEVEN && is_in_tail && to != volume.pool
     }
 
     /// T1: the new stack revision is never granted.
@@ -138,59 +165,42 @@ impl ClusterState {
     /// The floor of a volume holds: if it is leaving, nothing of it changes in the old pool any more.
     pub(super) fn arrive(&mut self, former: VolumeId) {
         let Some(Migration { pool, provision }) = self.leaves_by(former) else { return };
-        let (mode, provision) = (self.mode_of(former), provision.unwrap_or_else(|| self.provision_of(former)));
         let target = self.ready_target_of(former);
         let id = target.unwrap_or(VolumeId(self.next.volume));
-        let record = self.volumes.get_mut(&former).expect("the caller looked it up");
-        let (name, origin) = (record.name.clone(), BaseLayer { volume: former, layer: record.top, size: record.size });
-        let (attachments, generations) = (std::mem::take(&mut record.attachments), record.floor.generations.clone());
-        let (owner, properties) = (record.owner.take(), std::mem::take(&mut record.properties));
-        let identity = record.identity;
+        let (volume, record) = (self.take_volume(former), self.volume_mut(former));
+        let origin = BaseLayer { volume: former, layer: record.top, size: record.size };
         record.clones.entry(origin.layer).or_default().insert(id);
         if target.is_some() {
-            self.take_snapshots_along(id, origin);
+            let base = self.take_snapshots_along(id, origin);
             self.hide(former);
-            self.volume_names.insert(name, id);
+            self.put_volume(volume, id, provision, base);
+            self.raise_floor(id, |_| {});
+            self.revise_merges(id);
         } else {
             self.jobs.hand_over(former, id, whole_blocks(origin.size));
             self.hide(former);
-            let added = self.add_volume(name, origin.size, pool, Some(origin));
+            let added = self.add_volume(volume.name.clone(), origin.size, pool, Some(origin));
             assert!(added == id, "O1: {former} names who stands on it");
+            self.put_volume(volume, id, provision, None);
+            if self.level() >= Level::SEVEN {
+                self.renew_lineage(id);
+            }
         }
-        let record = self.volumes.get_mut(&id).expect("just added");
-        (record.identity, record.owner, record.properties) = (identity, owner, properties);
-        // T2
-        record.attachments = attachments;
-        for attachment in record.attachments.values() {
-            self.census.attachments.remove(former, attachment);
-            self.census.attachments.add(id, attachment);
-        }
-        record.floor.generations.extend(generations);
-        if self.census.attached.remove(&former) {
-            self.census.attached.insert(id);
-        }
-        self.set_mode(id, mode);
-        self.inherit_wipe_freed(id, former);
-        self.set_qos(id, &self.qos_of(former));
-        if provision != Provision::Thin {
-            self.reserve_or_stay_thin(id);
-            self.set_eager(id, provision == Provision::Eager);
-        }
-        let mut past = self.take_past(former, former);
-        past.formers.remove(&id);
-        self.volume_mut(id).past = Some(past);
-        self.note_release(id);
-        self.touch_owned(id);
-        if target.is_some() {
-            self.move_mirror_member(former, id);
-            self.publish_mirror_settings(id);
-            self.raise_floor(id, |_| {});
-            self.revise_merges(id);
-        }
+        self.wipe_after_new_key(id, former);
+    }
+
+    pub(super) fn wipe_after_new_key(&mut self, id: VolumeId, former: VolumeId) {
+        let pool = self.volumes[&id].pool;
         // The move has encrypted the volume, or its only purpose was a new key.
         if self.is_encrypted(id) && (!self.is_encrypted(former) || self.volumes[&former].pool == pool) {
             self.wipe_formers(id);
         }
+    }
+
+    pub(super) fn inherit_past(&mut self, id: VolumeId, former: VolumeId) {
+        let mut past = self.take_past(former, former);
+        past.formers.remove(&id);
+        self.volume_mut(id).past = Some(past);
     }
 
     /// A wipe of the source must reach the copies too, also after the move has been given up.
@@ -222,8 +232,8 @@ impl ClusterState {
             let volume = &self.volumes[&job.volume];
             let name = &volume.name;
             assert!(volume.settled < volume.stack_revision, "T1: {name} leaves behind a barrier");
-            let has_copies = volume.snapshots.is_empty() || volume.moves_to.is_some();
-            assert!(has_copies && self.mode_base(volume.id).is_none(), "T1: all of {name} goes along");
+            let needs_no_copies = volume.snapshots.is_empty() && self.mode_base(volume.id).is_none();
+            assert!(needs_no_copies || volume.moves_to.is_some(), "T1: all of {name} goes along");
             assert!(job.worker.is_none() && !self.is_in_bin(volume.id), "T1: nobody works on {name} yet");
         }
         for volume in self.volumes.values().filter(|volume| volume.past.is_some()).map(|volume| &volume.id) {

@@ -4,7 +4,7 @@
 //! S3: a handler checks everything before it changes anything, so a refusal leaves no trace.
 //! Every node applies the same commands in the same order and must reach the same state: no clock, no randomness, no
 //! unordered maps. PG rules: pg.rs. Placement: planner.rs, plan.rs, layout.rs, scope.rs, split.rs. Volumes and fencing: volume.rs, attachment.rs, barrier.rs.
-//! Layers, snapshots and clones: layer.rs, snapshot.rs, group.rs, merge.rs, clone.rs. Scrubs: scrub.rs, scrub_schedule.rs. Space: reserve.rs, usage.rs. Jobs: job.rs, shrink.rs, migrate.rs, arrival.rs.
+//! Layers, snapshots and clones: layer.rs, snapshot.rs, group.rs, merge.rs, clone.rs. Scrubs: scrub.rs, scrub_schedule.rs. Space: reserve.rs, usage.rs. Jobs: job.rs, shrink.rs, migrate.rs, arrival.rs, cutover.rs, copy_size.rs.
 //! The bin: bin.rs. Wipes: wipe.rs, wipe_freed.rs. Disk modes: mode.rs. Records of the volume API: records.rs.
 //! Export policies and QoS: terms.rs. The audit trail: audit.rs. Rolling upgrades: level.rs. Rollbacks: history.rs.
 //! Encryption: volume_keys.rs, master_keys.rs, key_erasure.rs. Two sites: stretch.rs, sites.rs.
@@ -21,6 +21,9 @@ mod census;
 mod clone;
 mod coded;
 mod command;
+mod copy_size;
+mod coverage;
+mod cutover;
 pub(crate) mod format;
 mod group;
 mod hardware;
@@ -80,6 +83,8 @@ mod tests;
 
 pub use audit::AuditChange;
 pub use command::{Command, Verdict};
+pub(crate) use copy_size::CopySize;
+pub use coverage::Coverage;
 pub use format::FormatError;
 pub(crate) use hardware::check_hardware;
 pub(crate) use influx::ReportedSpace;
@@ -215,6 +220,9 @@ pub struct ClusterState {
 
     #[serde(default, skip_serializing_if = "is_default")]
     monitoring: Monitoring,
+    /// Of the newest backup of the metadata. From level 7.
+    #[serde(default, skip_serializing_if = "is_default")]
+    coverage: Option<Coverage>,
 
     // Derived from the rest.
     #[serde(skip)]
@@ -280,6 +288,7 @@ impl ClusterState {
             data_access: Default::default(),
             trail: Default::default(),
             monitoring: Monitoring::default(),
+            coverage: None,
             history: Default::default(),
             touched: Default::default(),
             census: Census::default(),
@@ -332,6 +341,10 @@ impl ClusterState {
             Command::ScrubsSchedule { now, pgs } => self.scrubs_schedule(now, &pgs),
             Command::MergesReview(review) => self.merges_review(review),
             Command::SitesReview(review) => self.sites_review(review),
+            Command::BackupCovers(coverage) => {
+                self.coverage = Some(coverage);
+                self.done()
+            }
             Command::EraBegin { id } => self.era_begin(id),
             Command::MarksRecord { marks } => self.marks_record(&marks),
             Command::OsdStarted { process, mark, reached, hardware } => {

@@ -2,7 +2,7 @@
 //! the attachment by which it was. Such a volume has a *base*, the layer that was its top when it was made non-persistent, and above that the layer that
 //! its attachment writes. When the attachment ends that layer is given up for a new one, as a revert does it.
 //! M1: only volumes that are there are independent, neither closed nor hidden ones. M2: the top of a non-persistent volume stands on its base, which is a
-//! tip (L2). One that nobody had ever written has none, no snapshots and no clones: its top stands on nothing. M3: it has one attachment of its own at
+//! tip (L2); after a move, a layer with earlier writes of the same attachment lies between them until it is merged. One that nobody had ever written has none, no snapshots and no clones: its top stands on nothing. M3: it has one attachment of its own at
 //! most, of which a process may have written into the top: without one the top is empty. M4: nobody writes zeroes to it, and who flattens it fills
 //! what lies below its top.
 
@@ -172,20 +172,20 @@ impl ClusterState {
         true
     }
 
-    /// Whether a volume that is to be flattened has, or can get, something below its top in which what is filled stays.
-    pub(super) fn check_base(&self, volume: &VolumeRecord) -> Result<(), ControlError> {
+    /// Whether a volume that is to be flattened or moved has, or can get, a layer below its top that keeps what is copied.
+    pub(super) fn check_base(&self, volume: &VolumeRecord, verb: &str) -> Result<(), ControlError> {
         if !self.wants_base(volume.id) {
             return Ok(());
         }
         let name = &volume.name;
         if let Some(holder) = volume.own_attachments().next() {
-            let way = format!("run `volume detach {name}` before flattening it");
+            let way = format!("run `volume detach {name}` before you {verb} it");
             return Err(wrong_state(format!(
                 "volume {name} is attached to {}, and its writes are discarded on detach; {way}",
                 holder.gateway
             )));
         }
-        self.check_freeze(volume, &format!("cannot flatten volume {name}"))
+        self.check_freeze(volume, &format!("cannot {verb} volume {name}"))
     }
 
     /// The caller has checked that it can.
@@ -234,7 +234,12 @@ impl ClusterState {
                 assert!(record.base.is_none(), "M2: {name} falls back to nothing");
                 continue;
             }
-            assert!(self.layers[&volume.top].parent == record.base, "M2: the top of {name} stands on its base");
+            let mut below = self.joined_chain(volume, volume.top).skip(1);
+            let is_temporary = |layer: &LayerId| volume.past.is_some() && record.base.is_some_and(|base| base < *layer);
+            assert!(
+                below.find(|layer| !is_temporary(layer)) == record.base,
+                "M2: the top of {name} stands on its base"
+            );
             match record.base {
                 Some(base) => assert!(self.layers[&base].volume == *id, "M2: the base of {name} is its own"),
                 None => {

@@ -109,6 +109,11 @@ impl ClusterState {
         self.set_reserve(volume, Some(OtherwiseIs::Thin));
     }
 
+    /// A thick volume has moved. If its reservation is short in the new pool, health says so.
+    pub(super) fn reserve_in_any_case(&mut self, volume: VolumeId) {
+        self.set_reserve(volume, Some(OtherwiseIs::Kept));
+    }
+
     pub(super) fn volume_set(&mut self, name: &Name, provision: Provision) -> Outcome {
         let volume = self.open_volume(name)?;
         let id = volume.id;

@@ -6,6 +6,7 @@
 mod copies;
 mod marks;
 mod merged;
+mod moves;
 mod positions;
 mod stacks;
 mod survey_file;
@@ -13,9 +14,11 @@ mod survey_file;
 pub use survey_file::{decode_survey, encode_survey};
 
 use super::ClusterState;
+use super::volume::VolumeRecord;
 use ashlar_types::survey::Survey;
 use ashlar_types::view::Fences;
-use ashlar_types::{CHUNK_BYTES, ClusterId, LayerId, Name, OsdId, PgId, PoolId, VolumeId};
+use ashlar_types::{CHUNK_BYTES, ClusterId, LayerId, Level, Name, OsdId, PgId, PoolId, VolumeId};
+use moves::Moves;
 use stacks::Adopted;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -42,18 +45,26 @@ pub enum Finding {
     #[error("{0} layers on the disks were created after the backup: the volumes and the writes in them are lost")]
     UnknownLayers(usize),
     #[error(
-        "volume {0} was snapshotted, reverted or flattened after the backup: its current data is kept, but any newer \
-         snapshots are lost"
+        "volume {0} was snapshotted, reverted, flattened or moved after the backup: its current data is kept, but any \
+         newer snapshots are lost"
     )]
     Rebuilt(Name),
     #[error("volume {0} was snapshotted or reverted after the backup: it goes back to that moment")]
     WentBack(Name),
     #[error("layers of volume {0} were dropped or merged after the backup: it and its snapshots may be incomplete")]
     LayersGone(Name),
+    #[error("volume {0} moved after the backup, and some of its older snapshots have been deleted or cannot be found")]
+    SnapshotsLost(Name),
     #[error(
-        "volume {0} moved to another pool after the backup: its data there is deleted; use a newer backup if you have one"
+        "volume {0} moved after the backup, to a place that the backup cannot describe: its data there is lost; use a \
+         newer backup if you have one"
     )]
     Moved(Name),
+    #[error(
+        "volume {0} is no longer where the backup has it: unless you have deleted it, it has moved or got a new key, \
+         and its data is lost; use a newer backup if you have one"
+    )]
+    Gone(Name),
     #[error(
         "volume {0} got its key after the backup: its data cannot be decrypted; use a newer backup if you have one"
     )]
@@ -109,15 +120,17 @@ impl ClusterState {
         for (pg, copy) in surveys.iter().flat_map(|survey| &survey.pgs) {
             fences.entry(pg.pool).or_default().raise(&copy.fences);
         }
-        let moved = self.give_up_moves(&fences);
+        let mut moves = self.find_moves(&fences);
+        self.give_up_moves(&fences, &mut moves);
         // Members are compared by the chunks of known layers, which must include the adopted ones.
-        let adopted = self.adopt_stacks(&fences);
+        let mut adopted = self.adopt_stacks(&fences);
+        self.link_moves(&moves, &mut adopted);
         outdated.extend(self.behind_other_members(surveys));
         findings.extend(outdated.iter().copied().map(Finding::Outdated));
         findings.extend(self.restore_pgs(surveys, findings.len(), &outdated)?);
-        findings.extend(moved);
+        findings.extend(moves.lost.iter().map(|id| Finding::Moved(self.volumes[id].name.clone())));
         let begun = merged::begun_merges(surveys);
-        findings.extend(self.restore_volumes(surveys, &fences, &adopted));
+        findings.extend(self.restore_volumes(surveys, &fences, &adopted, &mut moves));
         let emptied = self.volumes_with_emptied_snapshots(&begun, &fences);
         for name in emptied.iter().filter(|id| !adopted.contains_key(id)).map(|id| &self.volumes[id].name) {
             let finding = Finding::LayersGone(name.clone());
@@ -130,7 +143,10 @@ impl ClusterState {
         self.restore_mirrors(surveys, &findings, &adopted.keys().copied().collect(), &writable, now);
         for id in adopted.into_keys().chain(emptied).collect::<BTreeSet<_>>() {
             let retired = &fences[&self.volumes[&id].pool].retired;
-            self.drop_deleted_snapshots(id, |layer| retired.contains(layer) || begun.contains_key(&layer));
+            let is_lost = |layer| moves.placeholders.contains(&layer);
+            self.drop_deleted_snapshots(id, |layer| {
+                retired.contains(layer) || begun.contains_key(&layer) || is_lost(layer)
+            });
         }
         // Otherwise a join would take a chunk that only its primary has merged for a write that the primary has lost (R16).
         begun.into_iter().for_each(|(from, into)| self.resume_merge(from, into));
@@ -147,19 +163,18 @@ impl ClusterState {
     }
 
     /// The copies of a move before its cutover may have been merged or deleted since, so none is trusted.
-    fn give_up_moves(&mut self, fences: &PoolFences) -> Vec<Finding> {
-        let (mut findings, mut sources) = (Vec::new(), Vec::new());
-        for target in self.volumes.values() {
+    fn give_up_moves(&mut self, fences: &PoolFences, moves: &mut Moves) {
+        let (mut sources, found) = (Vec::new(), moves.ids());
+        for target in self.volumes.values().filter(|target| !found.contains(&target.id)) {
             let Some(source) = target.replaces() else { continue };
             let floor = fences.get(&target.pool).and_then(|fences| fences.floors.get(&target.id));
-            // Only the cutover gives a target a new stack.
-            if floor.is_some_and(|floor| floor.stack_revision > target.stack_revision) {
-                findings.push(Finding::Moved(target.name.clone()));
+            // Only the cutover gives a target a new stack. Below level 7, its lineage does not say whose it is.
+            if floor.is_some_and(|floor| floor.stack_revision > target.stack_revision) && !found.contains(&source) {
+                moves.lost.insert(source);
             }
             sources.push(source);
         }
         sources.into_iter().for_each(|source| self.give_up_move(source));
-        findings
     }
 
     fn restore_osds(&mut self, surveys: &[Survey]) -> Result<Vec<Finding>, RestoreError> {
@@ -182,6 +197,7 @@ impl ClusterState {
         surveys: &[Survey],
         fences: &PoolFences,
         adopted: &BTreeMap<VolumeId, Adopted>,
+        moves: &mut Moves,
     ) -> Vec<Finding> {
         let mut ends: BTreeMap<LayerId, u64> = BTreeMap::new();
         for (pg, copy) in surveys.iter().flat_map(|survey| &survey.pgs) {
@@ -204,14 +220,28 @@ impl ClusterState {
         self.next.layer += skipped;
         self.next.snapshot += skipped;
         self.next.volume = (self.next.volume + skipped).max(last_volume + IDS_SKIPPED);
+        findings.extend(self.repeat_cutovers(moves));
         adopted.iter().for_each(|(id, stack)| self.settle_adopted(*id, stack));
+        let moved = moves.ids();
         for id in self.volumes.keys().copied().collect::<Vec<_>>() {
-            if let Some(fences) = fences.get(&self.volumes[&id].pool) {
-                findings.extend(self.restore_volume(id, fences, &ends, adopted.contains_key(&id)));
-                self.bypass_retired_layers(id, fences);
+            let Some(fences) = fences.get(&self.volumes[&id].pool) else { continue };
+            let is_hidden = self.volumes[&id].hidden;
+            for finding in self.restore_volume(id, fences, &ends, adopted.contains_key(&id)) {
+                findings.extend(match finding {
+                    // The volume of a former backing has findings of its own.
+                    _ if is_hidden && moved.contains(&id) => None,
+                    Finding::Deleted(_) if is_hidden || moves.lost.contains(&id) => None,
+                    // Below level 7, the disks do not tell a move from a deletion.
+                    Finding::Deleted(name) if self.level() < Level::SEVEN && unknown > 0 => Some(Finding::Gone(name)),
+                    other => Some(other),
+                });
             }
+            self.bypass_retired_layers(id, fences);
         }
-        findings.extend(self.lose_missing_keys(&ends).into_iter().map(Finding::KeyLost));
+        for name in self.lose_missing_keys(&ends) {
+            findings.retain(|it| !matches!(it, Finding::Rebuilt(of) | Finding::SnapshotsLost(of) if *of == name));
+            findings.push(Finding::KeyLost(name));
+        }
         findings
     }
 
@@ -230,6 +260,12 @@ impl ClusterState {
         self.merges.pending.retain(|_, merge| merge.volume != id || is_live(&merge.from) && is_live(&merge.into));
         if self.retire_unreached(id, &used) {
             self.raise_floor(id, |_| {});
+        }
+        let VolumeRecord { top, size, hidden, .. } = self.volumes[&id];
+        if !is_live(&top) && !hidden {
+            // No OSD would serve the volume any more. That happens to a parent that was deleted, and kept for its clones.
+            let below = self.chain(top).skip(1).find(|below| is_live(below) || self.mode_base(id) == Some(*below));
+            self.replace_top(id, below, size);
         }
         self.revise_merges(id);
     }

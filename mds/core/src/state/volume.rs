@@ -3,6 +3,7 @@
 use super::arrival::Arrival;
 use super::attachment::AttachmentRecord;
 use super::bin::BinRecord;
+use super::cutover::Successor;
 use super::format::compact::{self, CompactQos};
 use super::migrate::Past;
 use super::mode::ModeRecord;
@@ -108,10 +109,13 @@ pub(super) struct VolumeRecord {
     /// When it last lost a holder or changed its pool. From level 6 on.
     #[serde(rename = "rl", default, skip_serializing_if = "is_default")]
     pub(super) released: ashlar_types::Revision,
-    /// Of the source of a move with snapshots: its target.
+    /// Set on a former backing of a volume that has moved.
+    #[serde(rename = "su", default, skip_serializing_if = "is_default")]
+    pub(super) successor: Option<Box<Successor>>,
+    /// The target into which a move copies this volume's layers.
     #[serde(rename = "mt", default, skip_serializing_if = "is_default")]
     pub(super) moves_to: Option<VolumeId>,
-    /// Of that target.
+    /// The state of the move whose target this is.
     #[serde(rename = "ar", default, skip_serializing_if = "is_default")]
     pub(super) arrival: Option<Box<Arrival>>,
     /// `None` unless the volume is encrypted.
@@ -152,6 +156,7 @@ impl VolumeRecord {
             qos: None,
             past: None,
             released: Default::default(),
+            successor: None,
             moves_to: None,
             arrival: None,
             key: None,
@@ -524,6 +529,7 @@ impl ClusterState {
             (false, false) => VolumeState::Attached,
         };
         let pool = self.pools.get(&volume.pool).expect("a pool with volumes is not deleted");
+        let origin = self.base_of(volume).map(|origin| self.origin_info(origin));
         VolumeInfo {
             id: volume.id,
             first_id: self.first_id(volume.id),
@@ -536,8 +542,8 @@ impl ClusterState {
             stack_revision: volume.stack_revision,
             layers: self.stack(volume.top),
             attachments: self.attachment_infos(volume),
-            origin: self.base_of(volume).map(|origin| Box::new(self.origin_info(origin))),
-            clones: volume.clone_count(),
+            origin: origin.map(|origin| Box::new(self.moved_origin(volume.id, &origin).unwrap_or(origin))),
+            clones: volume.clone_count() + self.clones_left_behind(volume.id),
             provision: self.provision_of(volume.id),
             is_reserving: self.is_reserving(volume.id),
             disk_mode: self.mode_of(volume.id),

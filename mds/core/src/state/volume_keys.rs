@@ -10,7 +10,7 @@ use super::{ClusterState, Outcome, invalid, not_found, wrong_state};
 use ashlar_types::control::{ControlReply, ControlRequest};
 use ashlar_types::encryption::{EncryptionReply, EncryptionRequest, WrappedKey};
 use ashlar_types::tagged::is_default;
-use ashlar_types::{LayerId, Name, PoolId, VolumeId, VolumeIdentity};
+use ashlar_types::{LayerId, Level, Name, PoolId, VolumeId, VolumeIdentity};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -31,6 +31,9 @@ pub(super) struct KeyRecord {
     /// The peers with which the volume has been mirrored.
     #[serde(rename = "p", default, skip_serializing_if = "is_default")]
     pub(super) peers: BTreeSet<Name>,
+    /// This site has encrypted the volume as a replica of a plain one. After a failover, the peer need not encrypt it.
+    #[serde(rename = "lo", default, skip_serializing_if = "is_default")]
+    is_local: bool,
 }
 
 impl KeyRecord {
@@ -94,6 +97,21 @@ impl ClusterState {
     pub(super) fn give_next_key(&mut self, source: VolumeId, target: VolumeId) {
         let moved = Some((self.first_id(source), self.identity_of(&self.volumes[&source])));
         self.set_key(target, Some(Box::new(KeyRecord { moved, ..KeyRecord::default() })));
+        let is_local = self.volumes[&source].key.as_ref().map_or(!self.takes_writes(source), |key| key.is_local);
+        self.set_key_local(target, is_local);
+    }
+
+    /// Also sets the key that the volume is about to get.
+    pub(super) fn set_key_local(&mut self, volume: VolumeId, is_local: bool) {
+        let is_local = is_local && self.level() >= Level::SEVEN;
+        for id in [volume].into_iter().chain(self.target_of(volume)) {
+            self.volume_mut(id).key.iter_mut().for_each(|key| key.is_local = is_local);
+        }
+    }
+
+    /// Whether the volume's replica has to be encrypted.
+    pub(super) fn demands_encryption(&self, volume: VolumeId) -> bool {
+        self.volumes[&volume].key.as_ref().is_some_and(|key| !key.is_local)
     }
 
     pub(super) fn lacks_key(&self, volume: VolumeId) -> bool {

@@ -6,7 +6,7 @@
 use super::{ClusterState, Outcome, not_found, unavailable, wrong_state};
 use ashlar_types::control::{ControlError, ControlReply};
 use ashlar_types::wipe::{Wipe, WipeInfo, WipePart, WipeReport, WipeState};
-use ashlar_types::{Name, OsdId, PoolId, VolumeId, WipeId};
+use ashlar_types::{Level, Name, OsdId, PoolId, VolumeId, WipeId};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
@@ -91,7 +91,14 @@ impl ClusterState {
     /// The caller has checked that it can be deleted, or it is being. A volume that has migrated gets a record for each pool that it was in, too:
     /// an OSD wipes when it knows that a volume has gone from its PGs of one pool.
     fn wipe_after(&mut self, volume: VolumeId, is_closed: bool, at: u64) -> Outcome {
-        let all: Vec<_> = std::iter::once((volume, self.volumes[&volume].pool)).chain(self.formers(volume)).collect();
+        let mut all: Vec<_> =
+            std::iter::once((volume, self.volumes[&volume].pool)).chain(self.formers(volume)).collect();
+        // The data of deleted ancestors that only this volume reads is its data too.
+        for ancestor in self.deleted_ancestors(volume) {
+            if !all.contains(&ancestor) && self.other_clones(ancestor.0, volume, &all) == 0 {
+                all.push(ancestor);
+            }
+        }
         if self.wipes.waiting(volume).is_none() {
             self.make_room_for_wipes(all.len())?;
             self.add_wipes(volume, &all, at);
@@ -111,6 +118,36 @@ impl ClusterState {
         self.add_wipes(volume, &formers, self.trail.newest_time());
     }
 
+    /// Call this when a volume has stopped reading its ancestors. If it is encrypted, they would leave its contents on the
+    /// disks as plaintext.
+    pub(super) fn wipe_plain_ancestors(&mut self, volume: VolumeId) {
+        let mut ancestors = self.deleted_ancestors(volume);
+        ancestors.retain(|(ancestor, _)| self.is_encrypted(volume) && !self.is_encrypted(*ancestor));
+        if !ancestors.is_empty() {
+            // The end of a job cannot be refused either.
+            let _ = self.make_room_for_wipes(ancestors.len());
+            self.add_wipes(volume, &ancestors, self.trail.newest_time());
+        }
+    }
+
+    /// Up to the first that still exists for its user, the nearest first. None below level 7.
+    fn deleted_ancestors(&self, volume: VolumeId) -> Vec<(VolumeId, PoolId)> {
+        let ancestors = self.origins(&self.volumes[&volume]).map(|origin| &self.volumes[&origin.volume]);
+        ancestors.take_while(|it| it.hidden && self.level() >= Level::SEVEN).map(|it| (it.id, it.pool)).collect()
+    }
+
+    /// The clones for which `volume` is kept, other than `of` and its `own` ids. From level 7, those that keep one of
+    /// these ids count too.
+    fn other_clones(&self, volume: VolumeId, of: VolumeId, own: &[(VolumeId, PoolId)]) -> u64 {
+        let clones = self.volumes.get(&volume).into_iter().flat_map(|record| record.clones.values().flatten());
+        let count = |clone: &VolumeId| match *clone == of || own.iter().any(|(id, _)| id == clone) {
+            true if self.level() >= Level::SEVEN && self.volumes[clone].hidden => self.other_clones(*clone, of, own),
+            true => 0,
+            false => 1,
+        };
+        clones.map(count).sum()
+    }
+
     /// Adds a record for each of these ids of the volume, unless one is waiting already.
     fn add_wipes(&mut self, of: VolumeId, ids: &[(VolumeId, PoolId)], asked_at: u64) {
         let (name, size) = (self.volumes[&of].name.clone(), self.volumes[&of].size);
@@ -120,11 +157,7 @@ impl ClusterState {
             }
             let id = WipeId(self.wipes.next);
             self.wipes.next += 1;
-            // Its later self is no clone that it would be kept for.
-            let clones = self.volumes.get(&volume).into_iter().flat_map(|record| record.clones.values().flatten());
-            let clones =
-                clones.filter(|clone| **clone != of && ids.iter().all(|(own, _)| own != *clone)).count() as u64;
-            let name = name.clone();
+            let (name, clones) = (name.clone(), self.other_clones(volume, of, ids));
             self.wipes.all.insert(id, WipeRecord { id, volume, name, pool, size, asked_at, clones, parts: None });
             if !self.volumes.contains_key(&volume) {
                 self.begin_wipe(volume);

@@ -2,10 +2,11 @@
 
 use crate::text::{DAY, join, span};
 use crate::{Code, Probe, Problem};
-use ashlar_types::monitoring::MonitorStatus;
+use ashlar_types::monitoring::{MonitorStatus, Summary};
 
 /// A week and a day, so that a weekly backup never raises the warning.
 const BACKUP_AGE_MAX: u64 = 8 * DAY;
+const BACK_UP: &str = "ashlar mds backup metadata.bak";
 
 pub(super) fn no_leader(nodes: &[(String, Option<Probe>)]) -> Problem {
     let what = format!("no metadata leader answers; tried {}", join(nodes.iter().map(|(address, _)| address)));
@@ -37,8 +38,19 @@ pub(super) fn no_leader(nodes: &[(String, Option<Probe>)]) -> Problem {
     problem
 }
 
+pub(super) fn outdated_backup(summary: &Summary) -> Option<Problem> {
+    let more = summary.uncovered_count.saturating_sub(summary.uncovered.len() as u64);
+    let names = join(&summary.uncovered) + &if more > 0 { format!(" and {more} more") } else { String::new() };
+    (summary.uncovered_count > 0).then(|| {
+        let what = format!("the last backup of the metadata is older than the key or the pool of {names}");
+        Problem::new(Code::MetadataBackupStale, "", what)
+            .means("if all metadata nodes are lost, so are these volumes; they depend on a new metadata backup")
+            .advice(format!("run `{BACK_UP}`, and keep the file outside the cluster"))
+            .command(BACK_UP)
+    })
+}
+
 pub(super) fn stale_backup(monitor: &MonitorStatus) -> Option<Problem> {
-    const BACK_UP: &str = "ashlar mds backup metadata.bak";
     const SCHEDULE: &str =
         "ashlar schedule create metadata --metadata /var/lib/ashlar/metadata-backups --every 1h --keep-last 24";
     let age = monitor.now.saturating_sub(monitor.last_backup.or(monitor.recording_since)?);

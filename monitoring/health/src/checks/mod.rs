@@ -85,7 +85,8 @@ pub fn evaluate(snapshot: &Snapshot) -> Report {
     problems.extend(sealing::check(snapshot));
     problems.extend(clocks::check(&snapshot.monitor));
     problems.extend(crate::ca::check(snapshot));
-    problems.extend(metadata::stale_backup(&snapshot.monitor));
+    let outdated = || metadata::outdated_backup(snapshot.summary.as_ref()?);
+    problems.extend(metadata::stale_backup(&snapshot.monitor).or_else(outdated));
     problems.extend(scrubs::overdue(&cx));
 
     rollbacks::withhold_advice(&snapshot.rollbacks, &mut problems);

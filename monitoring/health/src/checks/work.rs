@@ -5,7 +5,7 @@ use crate::pgs::{PgState, is_serving, pg_state};
 use crate::text::{doing, join, name_some};
 use crate::{Code, Problem, Severity};
 use ashlar_schedule_types::Schedule;
-use ashlar_types::job::{JobInfo, JobState};
+use ashlar_types::job::{JobInfo, JobKind, JobState};
 use ashlar_types::view::{Barrier, Merge};
 use ashlar_types::wipe::WipeInfo;
 use ashlar_types::{OsdId, format_bytes};
@@ -101,9 +101,13 @@ fn stalled(job: &JobInfo) -> Option<Problem> {
     // The caller of a failed job got its error, and nothing is left to do.
     let trouble = job.trouble.as_ref().filter(|_| job.state != JobState::Failed)?;
     let what = format!("{} ({} {}) is stalled: {trouble}", job.id, doing(job.kind), job.volume_name);
+    let mut advice = format!("fix the cause, or run `ashlar job cancel {}`, which loses no data", job.id);
+    if matches!(job.kind, JobKind::Migrate(_)) {
+        advice += "; a move that is too far along refuses that, and names the command that turns it back";
+    }
     let problem = Problem::new(Code::JobStalled, job.id, what)
         .means("the job retries automatically until it succeeds")
-        .advice(format!("fix the cause, or run `ashlar job cancel {}`, which loses no data", job.id));
+        .advice(advice);
     Some(problem.command(format!("ashlar job show {}", job.id)))
 }
 

@@ -7,6 +7,7 @@ use ashlar_types::monitoring::{DaemonId, Summary};
 
 /// Longer than the period of reports in any cluster. A starved daemon of a small one may miss several.
 const KEPT: Duration = Duration::from_millis(10_000);
+const NAMES_MAX: usize = 3;
 
 impl MetadataNode {
     pub(in crate::node) fn on_starvation_report(
@@ -29,6 +30,10 @@ impl MetadataNode {
         (summary.volumes, summary.volume_bytes) = self.ledger.listed_totals();
         summary.attachments = self.state.attachment_count();
         summary.starved = self.monitor.starved.iter().map(|(id, (_, delay_ms))| (id.clone(), *delay_ms)).collect();
+        summary.copy_room =
+            self.state.pool_ids().filter_map(|pool| Some((pool, self.room_for_copies(pool)?))).collect();
+        summary.uncovered_count = self.state.uncovered_volumes().count() as u64;
+        summary.uncovered = self.state.uncovered_volumes().take(NAMES_MAX).cloned().collect();
         Ok(ControlReply::Summary(summary))
     }
 }

@@ -159,6 +159,7 @@ impl Command {
             | Command::ScrubsSchedule { .. }
             | Command::MergesReview(_)
             | Command::SitesReview(_)
+            | Command::BackupCovers(_)
             | Command::Observed { .. } => return None,
             Command::OsdStarted { process, mark, reached, .. } => {
                 let change = AuditChange::of(&R::from((**process).clone()));

@@ -82,6 +82,7 @@ impl ClusterState {
             member.volume = Some(volume.id);
         }
         self.check_mirror_name(&mirror)?;
+        volumes_of(&mirror).for_each(|volume| self.set_key_local(volume, false));
         self.mirrors.writable.insert(mirror.id);
         Ok(Mirror { role: MirrorRole::Primary, term: 1, ..mirror })
     }

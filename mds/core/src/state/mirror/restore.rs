@@ -132,9 +132,13 @@ impl ClusterState {
 
 fn may_damage(finding: &Finding, mirror: &Mirror) -> bool {
     match finding {
-        Finding::Rebuilt(name) | Finding::WentBack(name) | Finding::LayersGone(name) | Finding::Moved(name) => {
-            mirror.members.iter().any(|member| member.name == *name)
-        }
+        Finding::Rebuilt(name)
+        | Finding::WentBack(name)
+        | Finding::LayersGone(name)
+        | Finding::Moved(name)
+        | Finding::Gone(name)
+        | Finding::SnapshotsLost(name)
+        | Finding::KeyLost(name) => mirror.members.iter().any(|member| member.name == *name),
         // These belong to volumes that have findings of their own, or that the backup does not know.
         Finding::UnknownLayers(_) => false,
         other => other.is_loss(),

@@ -21,7 +21,7 @@ impl ClusterState {
         }
     }
 
-    /// For a cluster that has just reached level 6.
+    /// For a cluster that has just reached a new level.
     pub(in crate::state) fn publish_all_mirror_settings(&mut self) {
         for volume in self.mirrors().filter_map(|mirror| volumes_of(mirror).next()).collect::<Vec<_>>() {
             self.publish_mirror_settings(volume);
@@ -29,15 +29,28 @@ impl ClusterState {
     }
 
     pub(super) fn read_member_settings(&self, mirror: &mut Mirror) {
-        if self.level() < Level::SIX || !mirror.role.is_source() {
+        if self.level() < Level::SIX {
             return;
+        }
+        if !mirror.role.is_source() {
+            return self.forget_lost_protection(mirror);
         }
         for member in &mut mirror.members {
             let Some(volume) = member.volume.map(|id| &self.volumes[&id]) else { continue };
             let (wipe_freed, sector_size) = (volume.wipe_freed, volume.properties.sector_size);
-            let (qos, encrypted) = (self.qos_of(volume.id), volume.key.is_some());
+            let (qos, encrypted) = (self.qos_of(volume.id), self.demands_encryption(volume.id));
             member.settings = VolumeSettings { wipe_freed, qos, sector_size, encrypted };
             member.labels.clone_from(&volume.properties.labels);
+        }
+    }
+
+    /// A replica's record names a protection only while its volume has it, or is getting it. The driver then sees the
+    /// difference from the source, and applies the setting again before the next transfer.
+    fn forget_lost_protection(&self, mirror: &mut Mirror) {
+        for member in mirror.members.iter_mut().filter(|_| self.level() >= Level::SEVEN) {
+            let Some(volume) = member.volume else { continue };
+            member.settings.encrypted &= self.is_encrypted(self.target_of(volume).unwrap_or(volume));
+            member.settings.wipe_freed &= self.wipes_freed(volume);
         }
     }
 
@@ -67,6 +80,9 @@ impl ClusterState {
             if settings.wipe_freed != old.wipe_freed {
                 self.volume_set_wipe_freed(from_ref(&member.name), settings.wipe_freed)
                     .expect("a member is not deleted");
+            }
+            if settings.encrypted {
+                self.set_key_local(volume, false);
             }
             if settings.qos != old.qos {
                 self.set_qos(volume, &settings.qos);
@@ -104,6 +120,7 @@ impl ClusterState {
         let VolumeSettings { wipe_freed, qos, sector_size, encrypted } = member.settings;
         if encrypted || self.pool_encrypts(self.volumes[&volume].pool) {
             self.give_key(volume);
+            self.set_key_local(volume, !encrypted);
         }
         if wipe_freed {
             self.wipe_from_the_start(volume);

@@ -5,14 +5,16 @@ use crate::state::ClusterState;
 use crate::state::layer::LayerRecord;
 use crate::state::volume::VolumeRecord;
 use ashlar_types::control::DiskMode;
-use ashlar_types::lineage::StackRecord;
+use ashlar_types::lineage::{MoveRecord, StackRecord};
 use ashlar_types::view::Fences;
 use ashlar_types::{LayerId, VolumeId};
 use std::collections::BTreeMap;
 
 pub(super) struct Adopted {
     pub(super) record: StackRecord,
-    has_new_top: bool,
+    /// The base of a non-persistent volume, if it need not be the layer below the top.
+    pub(super) base: Option<LayerId>,
+    pub(super) has_new_top: bool,
 }
 
 impl ClusterState {
@@ -23,21 +25,27 @@ impl ClusterState {
             let volume = &self.volumes[&id];
             let Some(fences) = fences.get(&volume.pool) else { continue };
             let Some((record, layers)) = self.newer_stack(volume, fences) else { continue };
-            let (pool, used_before) = (volume.pool, self.layers_in_use(volume));
-            adopted.insert(id, Adopted { record, has_new_top: layers[0] != volume.top });
-            for (depth, layer) in layers.iter().enumerate() {
-                let parent = layers.get(depth + 1).copied();
-                if self.layers.insert(*layer, LayerRecord { volume: id, parent }).is_none() {
-                    self.census.layers.add(pool);
-                }
-            }
+            let (floor, used_before) = (&fences.floors[&id], self.layers_in_use(volume));
+            let base = floor.lineage.as_ref().and_then(MoveRecord::decode).and_then(|moved| moved.base);
+            adopted.insert(id, Adopted { record, base, has_new_top: layers[0] != volume.top });
+            self.link_layers(id, &layers);
             let volume = self.volume_mut(id);
-            (volume.top, volume.stack_revision) = (layers[0], fences.floors[&id].stack_revision);
+            (volume.top, volume.stack_revision) = (layers[0], floor.stack_revision);
             self.retire_unreached(id, &used_before);
-            self.merges.pending.retain(|_, merge| merge.volume != id);
-            self.layer_made();
         }
         adopted
+    }
+
+    /// Makes these layers a stack of the volume, top first.
+    pub(super) fn link_layers(&mut self, id: VolumeId, layers: &[LayerId]) {
+        for (depth, layer) in layers.iter().enumerate() {
+            let parent = layers.get(depth + 1).copied();
+            if self.layers.insert(*layer, LayerRecord { volume: id, parent }).is_none() {
+                self.census.layers.add(self.volumes[&id].pool);
+            }
+        }
+        self.merges.pending.retain(|_, merge| merge.volume != id);
+        self.layer_made();
     }
 
     /// The recorded stack without the layers that have been merged since, if it can replace the volume's.
@@ -47,26 +55,30 @@ impl ClusterState {
             return None;
         }
         let record = StackRecord::decode(floor.lineage.as_ref()?)?;
+        let layers = self.live_layers(volume.id, &record, fences)?;
+        (record.top >= volume.top && !record.is_unfinished_copy(&layers)).then_some((record, layers))
+    }
+
+    /// The recorded layers that are not retired. `None` if the top is, or if the backup contradicts one.
+    pub(super) fn live_layers(&self, id: VolumeId, record: &StackRecord, fences: &Fences) -> Option<Vec<LayerId>> {
         let mut layers = record.layers()?;
-        let top = layers[0];
         layers.retain(|layer| !fences.retired.contains(*layer));
         let is_own = |layer: &LayerId| match self.layers.get(layer) {
-            Some(known) => known.volume == volume.id && !volume.retiring.contains(layer),
+            Some(known) => known.volume == id && !self.volumes[&id].retiring.contains(layer),
             None => layer.0 >= self.next.layer,
         };
-        let is_consistent = layers.first() == Some(&top) && top >= volume.top && layers.iter().all(is_own);
-        let is_unfinished_copy = record.is_replica && layers.len() == 1;
-        (is_consistent && !is_unfinished_copy).then_some((record, layers))
+        (layers.first() == Some(&record.top) && layers.iter().all(is_own)).then_some(layers)
     }
 
     /// Brings the rest of the volume's record in line with its adopted stack, and tells the PGs.
-    pub(super) fn settle_adopted(&mut self, id: VolumeId, Adopted { record, has_new_top }: &Adopted) {
+    pub(super) fn settle_adopted(&mut self, id: VolumeId, adopted: &Adopted) {
+        let record = &adopted.record;
         let volume = self.volume_mut(id);
         volume.stack_revision.0 = volume.stack_revision.0.saturating_add(1);
         // Resizing starts no barrier, so either size may be outdated. The larger one hides no data.
         volume.size = volume.size.max(record.size);
         self.revise_reserve(id, true);
-        self.discard_temporary_writes(id, record, *has_new_top);
+        self.discard_temporary_writes(id, adopted);
         if self.base_of(&self.volumes[&id]).is_some() && !record.is_clone {
             self.drop_job(id);
             self.release_origin(id);
@@ -77,8 +89,11 @@ impl ClusterState {
     }
 
     /// The top layer of a replica or a non-persistent volume must not be merged with the data below it.
-    fn discard_temporary_writes(&mut self, id: VolumeId, record: &StackRecord, has_new_top: bool) {
-        let (below, size) = (self.layers[&self.volumes[&id].top].parent, self.volumes[&id].size);
+    fn discard_temporary_writes(&mut self, id: VolumeId, Adopted { record, base, has_new_top }: &Adopted) {
+        let volume = &self.volumes[&id];
+        let mut stack = self.joined_chain(volume, volume.top).skip(1);
+        let (below, size) = (stack.find(|layer| base.is_none_or(|base| *layer <= base)), volume.size);
+        drop(stack);
         if self.is_nonpersistent(id) {
             let used_before = self.layers_in_use(&self.volumes[&id]);
             if record.is_nonpersistent {
@@ -89,7 +104,7 @@ impl ClusterState {
             }
             self.retire_unreached(id, &used_before);
         }
-        if record.is_replica || record.is_nonpersistent && has_new_top {
+        if record.is_replica || record.is_nonpersistent && *has_new_top {
             self.replace_top(id, below, size);
         }
     }

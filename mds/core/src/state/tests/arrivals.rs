@@ -48,7 +48,7 @@ impl Cluster {
     }
 
     /// Passes all barriers, and adds them to what the first PG of each pool has stored.
-    fn store_barriers(&mut self, survey: &mut Survey) {
+    pub(super) fn store_barriers(&mut self, survey: &mut Survey) {
         while let Some(barrier) = self.state.view_since(Revision(0)).barriers.pop() {
             let pg = PgId { pool: barrier.pgs[0].pool, index: 0 };
             survey.pgs.entry(pg).or_default().fences.raise(&barrier.fences());
@@ -56,7 +56,7 @@ impl Cluster {
         }
     }
 
-    fn copy_layers_into(&mut self, job: JobId, count: usize, survey: &mut Survey) {
+    pub(super) fn copy_layers_into(&mut self, job: JobId, count: usize, survey: &mut Survey) {
         for _ in 0..count {
             let session = self.take(job, None).expect("nobody has it");
             self.ask(ControlRequest::JobDone { job, session }).expect("its worker");
@@ -145,9 +145,10 @@ fn snapshots_that_outpace_the_copy_are_reported_and_do_not_pile_up() {
 }
 
 #[test]
-fn a_restore_gives_up_the_copies_and_reports_a_cutover_that_it_lacks() {
+fn below_level_7_a_restore_gives_up_the_copies_and_reports_a_cutover_that_it_lacks() {
     for (layers, has_moved) in [(1, false), (3, true)] {
         let (mut cluster, job) = Cluster::moving();
+        cluster.lower_level(Level::SIX);
         let (backup, mut survey) = (cluster.state.clone(), Survey { cluster: ClusterId(7), ..Survey::default() });
         survey.osd = OsdId(1);
         cluster.copy_layers_into(job, layers, &mut survey);
@@ -167,4 +168,42 @@ fn a_restore_ends_a_move_that_the_disks_show_as_complete() {
     let restored = Cluster { state: backup.restored(&[survey], 1_800_000_000).expect("restored").0 };
     assert_eq!((restored.v().layers, restored.v().origin, restored.jobs()), (cluster.v().layers, None, vec![]));
     assert_eq!(restored.state.volume(&name("v")).expect("there").snapshots.len(), 2);
+}
+
+#[test]
+fn a_template_moves_without_its_clone_and_a_restore_finds_both() {
+    let (mut cluster, mut survey) =
+        (Cluster::with_two_pools(), Survey { cluster: ClusterId(7), osd: OsdId(1), ..Survey::default() });
+    cluster.snapshot("v", "s").expect("taken");
+    cluster.store_barriers(&mut survey);
+    cluster.clone_one("v@s", "c").expect("cloned");
+    let backup = cluster.state.clone();
+    let job = cluster.migrate("q", None).expect("begun").id;
+    cluster.copy_layers_into(job, 3, &mut survey);
+    cluster.ask(ControlRequest::VolumeRename { name: name("v"), to: name("w") }).expect("the job has ended");
+    let (state, findings) = backup.restored(&[survey], 1_800_000_000).expect("restored");
+    assert_eq!(findings, [Finding::Rebuilt(name("v"))]);
+    let (moved, restored) = (cluster.show("w").expect("there"), Cluster { state });
+    assert_eq!((restored.v().id, restored.v().layers), (moved.id, moved.layers));
+    for (cluster, parent) in [(&cluster, "w"), (&restored, "v")] {
+        let origin = cluster.show("c").expect("there").origin.expect("a clone");
+        assert_eq!((origin.volume_name, origin.snapshot, origin.deleted), (name(parent), Some(name("s")), false));
+        assert_eq!((origin.base.volume, cluster.show(parent).expect("there").clones), (VolumeId(1), 1));
+    }
+}
+
+#[test]
+fn a_move_to_a_pool_that_the_backup_lacks_is_announced_and_named_as_a_loss() {
+    let (mut cluster, mut survey) =
+        (Cluster::with_volume(1, 1), Survey { cluster: ClusterId(7), osd: OsdId(1), ..Survey::default() });
+    let backup = cluster.state.clone();
+    cluster.command(Command::BackupCovers(backup.present_coverage())).expect("noted");
+    cluster.pool("q", 1).expect("made");
+    let job = cluster.migrate("q", None).expect("begun").id;
+    cluster.store_barriers(&mut survey);
+    cluster.copy_layers_into(job, 1, &mut survey);
+    assert!(cluster.state.uncovered_volumes().eq([&name("v")]));
+    assert_eq!(backup.restored(&[survey], 1_800_000_000).expect("restored").1, [Finding::Moved(name("v"))]);
+    cluster.command(Command::BackupCovers(cluster.state.present_coverage())).expect("noted");
+    assert_eq!(cluster.state.uncovered_volumes().count(), 0);
 }

@@ -354,7 +354,7 @@ fn what_fills_a_nonpersistent_clone_lies_below_what_goes() {
     cluster.set_mode("c", Nonpersistent).expect("nobody has it");
     cluster.attach_disk("c", "g").expect("free");
     let text = cluster.flatten("c").expect_err("refused").to_string();
-    assert!(text.contains("its writes are discarded on detach; run `volume detach c` before flattening it"), "{text}");
+    assert!(text.contains("its writes are discarded on detach; run `volume detach c` before you flatten it"), "{text}");
     cluster.ask(ControlRequest::Detach { name: disk("c"), gateway: None }).expect("attached");
     let job = cluster.flatten("c").expect("nobody has it");
     let layers = cluster.show("c").expect("is there").layers;

@@ -222,3 +222,48 @@ fn stored_names_are_golden() {
     let masters = serde_json::to_value(&cluster.state.master_keys).expect("encodes");
     assert_eq!(masters, serde_json::json!({"versions": [master], "rewrapped_at": null}));
 }
+
+#[test]
+fn encrypting_a_clone_wipes_its_deleted_ancestors_once_no_other_clone_needs_them() {
+    for has_sibling in [false, true] {
+        let mut cluster = Cluster::with_pool(1, 1);
+        cluster.rotate(1);
+        cluster.volume("first", 1 << 20).expect("made");
+        for (parent, clone) in [("first", "second"), ("second", "v")] {
+            cluster.snapshot(parent, "s").expect("taken");
+            cluster.pass_barriers();
+            cluster.clone_one(&format!("{parent}@s"), clone).expect("cloned");
+            if has_sibling && clone == "v" {
+                cluster.clone_one("second@s", "sibling").expect("cloned");
+            }
+            cluster.delete_all_of(parent).expect("deleted");
+        }
+        let job = cluster.new_key().expect("begun");
+        cluster.finish_move(job);
+        let ancestors = if has_sibling { WipeState::Kept } else { WipeState::Wiping };
+        assert_eq!(cluster.wipe_states(), [WipeState::Wiping, ancestors, ancestors]);
+    }
+}
+
+#[test]
+fn a_restore_from_before_a_rekey_has_the_data_only_if_it_has_the_new_key() {
+    let mut cluster = Cluster::with_encrypted_volume();
+    cluster.create_keys();
+    let (before, mut survey) =
+        (cluster.state.clone(), Survey { cluster: ClusterId(7), osd: OsdId(1), ..Survey::default() });
+    let job = cluster.new_key().expect("begun");
+    cluster.create_keys();
+    let during = cluster.state.clone();
+    cluster.store_barriers(&mut survey);
+    cluster.copy_layers_into(job, 2, &mut survey);
+    let chunk = ChunkId { layer: cluster.v().layers[0], index: ChunkIndex(0) };
+    survey.pgs.values_mut().for_each(|copy| _ = copy.committed.insert(chunk, Version::NONE));
+    for (backup, has_key) in [(before, false), (during, true)] {
+        cluster.command(Command::BackupCovers(backup.present_coverage())).expect("noted");
+        assert_eq!(cluster.state.uncovered_volumes().count(), usize::from(!has_key));
+        let (state, findings) = backup.restored(std::slice::from_ref(&survey), 1_800_000_000).expect("restored");
+        assert_eq!(findings, [if has_key { Finding::Rebuilt(name("v")) } else { Finding::KeyLost(name("v")) }]);
+        let restored = Cluster { state };
+        assert_eq!((restored.v().layers, restored.key(restored.v().id).is_ok()), (cluster.v().layers, has_key));
+    }
+}

@@ -1,8 +1,9 @@
 //! Layers hold numbered blocks here, so that every stack can be compared after every command. Unlike the simulator,
-//! this also reverts volumes, and stops at every stage of a move.
+//! this also reverts volumes, makes them non-persistent, and stops and restores the metadata at every stage of a move.
 
 use super::*;
 use crate::state::mix;
+use crate::state::snapshot::SnapshotRecord;
 use ashlar_types::LayerId;
 use std::collections::BTreeMap;
 
@@ -19,6 +20,11 @@ struct Model {
     /// What each volume and snapshot must read, by its name.
     disks: BTreeMap<String, Blocks>,
     worker: Option<SessionId>,
+    /// What `v` falls back to while it is non-persistent.
+    base: Option<Blocks>,
+    /// What the OSDs have stored of the barriers, and the states that a restore may begin with.
+    survey: Survey,
+    backups: Vec<ClusterState>,
 }
 
 impl Model {
@@ -27,34 +33,97 @@ impl Model {
         self.seed % end
     }
 
-    fn read(&self, grant: &AttachGrant, block: u64) -> Option<u64> {
+    fn read(&self, state: &ClusterState, grant: &AttachGrant, block: u64) -> Option<u64> {
         let own = grant.layers.iter().find_map(|layer| self.layers.get(layer)?.get(&block).copied());
         own.or_else(|| {
             let base = grant.base?;
-            match self.cluster.state.base_grant(base.volume, base.layer) {
-                Ok(ControlReply::Opened(below)) => self.read(&below, block),
+            match state.base_grant(base.volume, base.layer) {
+                Ok(ControlReply::Opened(below)) => self.read(state, &below, block),
                 other => panic!("{other:?}"),
             }
         })
     }
 
     fn check(&self) {
-        let state = &self.cluster.state;
-        for (text, expected) in &self.disks {
-            let DiskName { volume, snapshot } = disk(text);
-            let volume = state.volume(&volume).expect("there");
-            let top = snapshot.map_or(volume.top, |snapshot| volume.snapshots[&snapshot].layer);
-            let grant = state.unattached_grant(volume, top, volume.size);
-            for block in 0..BLOCKS {
-                let (found, wanted) = (self.read(&grant, block), expected.get(&block).copied());
-                assert_eq!(found.unwrap_or(0), wanted.unwrap_or(0), "block {block} of {text}: {grant:?}");
+        self.disks.iter().for_each(|(text, expected)| self.check_disk(&self.cluster.state, text, expected));
+    }
+
+    fn check_disk(&self, state: &ClusterState, text: &str, expected: &Blocks) {
+        let DiskName { volume, snapshot } = disk(text);
+        let volume = state.volume(&volume).expect("there");
+        let top = snapshot.map_or(volume.top, |snapshot| volume.snapshots[&snapshot].layer);
+        let grant = state.unattached_grant(volume, top, volume.size);
+        for block in 0..BLOCKS {
+            let (found, wanted) = (self.read(state, &grant, block), expected.get(&block).copied());
+            assert_eq!(
+                found.unwrap_or(0),
+                wanted.unwrap_or(0),
+                "block {block} of {text}: {:?}",
+                (grant.volume, &grant.layers, grant.base)
+            );
+        }
+    }
+
+    /// Each backup must bring `v` back with its contents, and likewise the snapshots that it keeps. Returns how many had to
+    /// find the volume under another id.
+    fn check_restores(&mut self) -> usize {
+        self.cluster.store_barriers(&mut self.survey);
+        self.merge(true);
+        self.cluster.store_barriers(&mut self.survey);
+        let real = self.cluster.state.volume(&name("v")).expect("there");
+        let mut found = 0;
+        for backup in &self.backups {
+            let (state, findings) =
+                backup.clone().restored(std::slice::from_ref(&self.survey), 1_800_000_000).expect("restored");
+            assert!(!findings.contains(&Finding::Deleted(name("v"))), "{findings:?}");
+            if findings.contains(&Finding::Moved(name("v"))) {
+                let state = &self.cluster.state;
+                assert!(state.origins(real).count() > 4 || self.base.is_some(), "{findings:?}");
+                continue;
+            }
+            let restored = state.volume(&name("v")).expect("there");
+            if self.base.is_none() {
+                self.check_disk(&state, "v", &self.disks["v"]);
+            }
+            if restored.id == backup.volume(&name("v")).expect("there").id {
+                continue;
+            }
+            found += 1;
+            self.base.iter().for_each(|base| self.check_disk(&state, "v", base));
+            let is_same = |it: &&SnapshotRecord| real.snapshots.get(&it.name).is_some_and(|real| real.id == it.id);
+            for snapshot in restored.snapshots.values().filter(is_same) {
+                let text = format!("v@{}", snapshot.name);
+                self.check_disk(&state, &text, &self.disks[&text]);
             }
         }
+        found
+    }
+
+    /// Makes `v` non-persistent and attaches it, or ends its attachment, or makes it persistent again.
+    fn change_mode(&mut self) {
+        let attach =
+            |cluster: &mut Cluster| cluster.attach("g", AttachMode::Exclusive).map(|_| drop(cluster.open("g", 1)));
+        let Some(base) = self.base.clone() else {
+            // The model writes without an attachment, which the state cannot know of.
+            let is_used = self.cluster.state.was_ever_written(self.cluster.state.volume(&name("v")).expect("there"));
+            if is_used && self.cluster.set_mode("v", DiskMode::IndependentNonpersistent).is_ok() {
+                self.base = Some(self.disks["v"].clone());
+                attach(&mut self.cluster).expect("free");
+            }
+            return;
+        };
+        self.cluster.ask(ControlRequest::Detach { name: disk("v"), gateway: None }).expect("attached");
+        self.disks.insert("v".into(), base);
+        if self.below(2) == 0 {
+            return attach(&mut self.cluster).expect("free");
+        }
+        self.cluster.set_mode("v", DiskMode::Dependent).expect("detached");
+        self.base = None;
     }
 
     /// Copies some blocks, or the rest.
     fn work(&mut self, job: JobId, finishes: bool) {
-        let replaced = self.cluster.state.jobs_to_take().next().and_then(|(_, worker)| worker);
+        let replaced = self.cluster.state.jobs_to_take().find(|(it, _)| *it == job).and_then(|(_, worker)| worker);
         if replaced.is_none() || replaced != self.worker || self.below(8) == 0 {
             self.worker = self.cluster.take(job, replaced);
         }
@@ -68,7 +137,8 @@ impl Model {
             }
         };
         for block in 0..BLOCKS {
-            if let Some(value) = self.read(&from, block).filter(|_| finishes || self.below(2) == 0) {
+            if let Some(value) = self.read(&self.cluster.state, &from, block).filter(|_| finishes || self.below(2) == 0)
+            {
                 self.layers.entry(to).or_default().entry(block).or_insert(value);
             }
         }
@@ -95,6 +165,12 @@ impl Model {
             return;
         }
         let barrier = barriers.swap_remove(self.below(barriers.len() as u64) as usize);
+        self.survey
+            .pgs
+            .entry(PgId { pool: barrier.pgs[0].pool, index: 0 })
+            .or_default()
+            .fences
+            .raise(&barrier.fences());
         self.cluster.ask(ControlRequest::BarrierPassed { barrier: barrier.id, pgs: barrier.pgs }).expect("noted");
         self.layers.retain(|layer, _| self.cluster.state.layers.contains_key(layer));
     }
@@ -102,7 +178,7 @@ impl Model {
     fn step(&mut self, value: u64) {
         let snapshot = NAMES[self.below(4) as usize];
         let (of_snapshot, volume) = (format!("v@{snapshot}"), self.cluster.v());
-        let job = self.cluster.jobs().first().map(|job| job.id);
+        let job = self.cluster.jobs().last().map(|job| job.id);
         match (self.below(40), job) {
             (0..8, _) if !self.cluster.state.is_leaving(volume.id) => {
                 let (block, value) = (self.below(BLOCKS), if self.below(4) == 0 { 0 } else { value });
@@ -136,6 +212,10 @@ impl Model {
             }
             (16..19, None) => drop(self.cluster.migrate(if volume.pool == PoolId(1) { "q" } else { "p" }, None)),
             (16, Some(job)) if self.below(6) == 0 => drop(self.cluster.ask(ControlRequest::JobCancel { job })),
+            (17, Some(_)) if self.below(3) == 0 => {
+                drop(self.cluster.migrate(if volume.pool == PoolId(1) { "q" } else { "p" }, None));
+            }
+            (31, _) if self.below(3) == 0 || self.base.is_some() => self.change_mode(),
             (19..21, Some(job)) => self.work(job, false),
             (21..28, Some(job)) => self.work(job, true),
             (28, _) => self.merge(false),
@@ -147,18 +227,30 @@ impl Model {
 
 #[test]
 fn every_volume_and_snapshot_keeps_its_contents_through_any_moves() {
-    let mut moves = 0;
-    for seed in 0..60 {
-        let disks = [("v".to_owned(), Blocks::new())].into();
-        let mut model =
-            Model { cluster: Cluster::with_two_pools(), seed, layers: BTreeMap::new(), disks, worker: None };
+    let (mut moves, mut moves_on, mut nonpersistent, mut found) = (0, 0, 0, 0);
+    let rounds: u64 = std::env::var("ASHLAR_TEST_ROUNDS").map_or(1, |text| text.parse().expect("a number"));
+    for seed in 0..60 * rounds {
+        let (cluster, disks) = (Cluster::with_two_pools(), [("v".to_owned(), Blocks::new())].into());
+        let survey = Survey { cluster: ClusterId(7), osd: OsdId(1), ..Survey::default() };
+        let (layers, worker, base, backups) = Default::default();
+        let mut model = Model { cluster, seed, layers, disks, worker, base, survey, backups };
         for value in 1..400 {
-            let had_tail = model.cluster.state.volume(&name("v")).expect("there").tail().is_some();
+            let before = model.cluster.state.volume(&name("v")).expect("there").clone();
+            let had_tail = before.tail().is_some();
             model.step(value);
             model.check();
+            let has_moved = model.cluster.v().id != before.id;
+            moves_on += u32::from(has_moved && had_tail);
+            nonpersistent += u32::from(has_moved && model.base.is_some());
+            if value % 60 == 1 {
+                model.backups.push(model.cluster.state.clone());
+            } else if value % 50 == 0 {
+                found += model.check_restores();
+            }
             moves += u32::from(!had_tail && model.cluster.state.volume(&name("v")).expect("there").tail().is_some());
         }
         let Model { mut cluster, disks, .. } = model;
+        drop(cluster.ask(ControlRequest::Detach { name: disk("v"), gateway: None }));
         assert_eq!(ClusterState::decode(&cluster.state.encode()).as_ref(), Ok(&cluster.state));
         for volume in disks.keys().rev().filter(|text| !text.contains('@')) {
             cluster.ask(ControlRequest::VolumeDelete { name: name(volume), with_snapshots: true }).expect("free");
@@ -167,4 +259,8 @@ fn every_volume_and_snapshot_keeps_its_contents_through_any_moves() {
         assert_eq!((cluster.state.volumes.len(), cluster.state.layers.len()), (0, 0), "seed {seed}");
     }
     assert!(moves > 60, "only {moves} cutovers with snapshots");
+    assert!(
+        moves_on > 5 && nonpersistent > 5 && found > 100,
+        "{moves_on} from a tail, {nonpersistent} non-persistent, {found} found"
+    );
 }

@@ -64,3 +64,28 @@ fn a_replica_is_created_with_the_settings_and_follows_only_their_changes() {
     assert_eq!(side.mirror().members[0].settings.qos, weight(9));
     side.refuses(change(configure("k", first)), "only the replica");
 }
+
+#[test]
+fn a_replica_that_loses_a_protection_no_longer_claims_it() {
+    let plain = VolumeSettings { wipe_freed: true, ..VolumeSettings::default() };
+    let mut side = Side(Cluster::with_pool(1, 1));
+    side.run([adopt(), observe(Primary, 1, &[1]), configure("k", plain), begin(None, 1), commit()]);
+    side.run([configure("k", VolumeSettings { encrypted: true, ..plain })]);
+    assert!(side.mirror().members[0].settings.encrypted);
+    side.0.ask(R::JobCancel { job: side.0.jobs()[0].id }).expect("cancelled");
+    side.0.ask(R::VolumeSetWipeFreed { names: vec![name("v")], on: false }).expect("set");
+    assert_eq!(side.mirror().members[0].settings, VolumeSettings::default());
+}
+
+#[test]
+fn a_site_that_encrypts_its_replicas_does_not_make_the_home_site_encrypt() {
+    for encrypted in [false, true] {
+        let mut side = Side(Cluster::with_pool(1, 1));
+        let encrypt = ashlar_types::encryption::EncryptionRequest::PoolEncrypt { pool: name("p"), on: true };
+        side.0.ask(encrypt.into()).expect("set");
+        side.run([adopt(), observe(Primary, 1, &[1]), begin(None, 1), commit()]);
+        side.run([configure("k", VolumeSettings { encrypted, ..VolumeSettings::default() }), promote(true)]);
+        assert!(side.0.v().properties.encrypted);
+        assert_eq!(side.mirror().members[0].settings.encrypted, encrypted);
+    }
+}

@@ -1,0 +1,197 @@
+//! Finds the volumes that have moved since the backup, by the lineages of their new ids, and repeats their cutovers.
+
+use super::stacks::Adopted;
+use super::{Finding, PoolFences};
+use crate::state::ClusterState;
+use crate::state::job::whole_blocks;
+use crate::state::volume::VolumeRecord;
+use ashlar_types::control::BaseLayer;
+use ashlar_types::job::{JobKind, Migration};
+use ashlar_types::lineage::{FormerStack, MoveRecord, StackRecord};
+use ashlar_types::split::placement_key;
+use ashlar_types::{LayerId, PoolId, SnapshotId, StackRevision, VolumeId};
+use std::collections::{BTreeMap, BTreeSet};
+
+#[derive(Default)]
+pub(super) struct Moves {
+    /// By the id that the backup knows.
+    found: BTreeMap<VolumeId, Move>,
+    /// The volumes that have moved to a place that the backup cannot describe.
+    pub(super) lost: BTreeSet<VolumeId>,
+    /// Empty layers that stand in for those of lost snapshots, until the mirrors have let go of these.
+    pub(super) placeholders: BTreeSet<LayerId>,
+}
+
+struct Move {
+    /// The present backing, and then those that it still reads.
+    backings: Vec<Backing>,
+    revision: StackRevision,
+    is_encrypted: bool,
+    base: Option<LayerId>,
+    snapshots: BTreeMap<SnapshotId, LayerId>,
+}
+
+struct Backing {
+    id: VolumeId,
+    pool: PoolId,
+    stack: StackRecord,
+    /// Without the retired ones.
+    layers: Vec<LayerId>,
+}
+
+impl Moves {
+    /// The ids that these volumes have had.
+    pub(super) fn ids(&self) -> BTreeSet<VolumeId> {
+        let backings = self.found.values().flat_map(|found| &found.backings).map(|backing| backing.id);
+        backings.chain(self.found.keys().copied()).collect()
+    }
+}
+
+impl ClusterState {
+    pub(super) fn find_moves(&self, fences: &PoolFences) -> Moves {
+        let mut newest = BTreeMap::new();
+        for (pool, fences) in fences {
+            for (id, floor) in fences.floors.iter().filter(|(_, floor)| !floor.closed) {
+                let Some(lineage) = &floor.lineage else { continue };
+                let Some((stack, moved)) = StackRecord::decode(lineage).zip(MoveRecord::decode(lineage)) else {
+                    continue;
+                };
+                if newest.get(&moved.first_id).is_none_or(|(other, ..): &(FormerStack, _, _)| other.volume < *id) {
+                    let present = FormerStack { volume: *id, pool: *pool, stack };
+                    newest.insert(moved.first_id, (present, moved, floor.stack_revision));
+                }
+            }
+        }
+        let mut moves = Moves::default();
+        for volume in self.volumes.values().filter(|volume| !volume.hidden && !volume.floor.closed) {
+            let Some((present, moved, revision)) = newest.remove(&self.first_id(volume.id)) else { continue };
+            // An unfinished move has brought a non-persistent volume nothing that lasts.
+            let is_temporary = present.stack.is_nonpersistent && moved.formers.iter().any(|it| it.volume == volume.id);
+            if present.volume <= volume.id || is_temporary {
+                continue;
+            }
+            match self.check_move(volume, present, moved, revision, fences) {
+                Some(found) => drop(moves.found.insert(volume.id, found)),
+                None => drop(moves.lost.insert(volume.id)),
+            }
+        }
+        moves
+    }
+
+    fn check_move(
+        &self,
+        volume: &VolumeRecord,
+        present: FormerStack,
+        MoveRecord { is_encrypted, base, snapshots, formers, .. }: MoveRecord,
+        revision: StackRevision,
+        fences: &PoolFences,
+    ) -> Option<Move> {
+        let all = present.stack.layers()?;
+        let snapshots = snapshots.into_iter().filter_map(|(id, depth)| Some((id, *all.get(depth as usize)?)));
+        let mut backings = Vec::new();
+        for FormerStack { volume: id, pool, stack } in [present].into_iter().chain(formers) {
+            let is_older = backings.last().is_none_or(|above: &Backing| id < above.id);
+            // The backup knows what lies below its own id.
+            if id < volume.id || !is_older {
+                break;
+            }
+            let is_possible = match self.volumes.get(&id) {
+                Some(known) => known.pool == pool && (id == volume.id || known.replaces() == Some(volume.id)),
+                None => id.0 >= self.next.volume && self.pools.contains_key(&pool),
+            };
+            let layers = self.live_layers(id, &stack, fences.get(&pool)?).filter(|_| is_possible)?;
+            backings.push(Backing { id, pool, stack, layers });
+        }
+        let (first, last) = (backings.first()?, backings.last()?);
+        let is_whole =
+            (last.id == volume.id || !last.stack.is_clone) && !(first.stack.is_nonpersistent && first.stack.is_clone);
+        let snapshots = snapshots.filter(|(_, layer)| first.layers.contains(layer)).collect();
+        let is_usable = is_whole && self.is_listed(volume) && !first.stack.is_unfinished_copy(&first.layers);
+        is_usable.then_some(Move { backings, revision, is_encrypted, base, snapshots })
+    }
+
+    /// Creates the backings and links their layers. Like `adopt_stacks`, it starts no barrier.
+    pub(super) fn link_moves(&mut self, moves: &Moves, adopted: &mut BTreeMap<VolumeId, Adopted>) {
+        for (known, Move { backings, revision, base, .. }) in &moves.found {
+            adopted.remove(known);
+            let VolumeRecord { name, size, moves_to, .. } = self.volumes[known].clone();
+            if moves_to.is_some() {
+                self.volume_mut(*known).moves_to = None;
+            }
+            for (depth, Backing { id, pool, stack, layers }) in backings.iter().enumerate() {
+                let used_before = self.volumes.get(id).map(|record| self.layers_in_use(record)).unwrap_or_default();
+                if !self.volumes.contains_key(id) {
+                    let record =
+                        VolumeRecord::new(*id, name.clone(), size, *pool, placement_key(self.cluster, *id), layers[0]);
+                    self.volumes.insert(*id, VolumeRecord { hidden: true, ..record });
+                    self.census.volumes.add(*pool);
+                }
+                self.link_layers(*id, layers);
+                let record = self.volume_mut(*id);
+                record.arrival.take_if(|_| id != known);
+                match depth.checked_sub(1).map(|above| backings[above].id) {
+                    None => (record.top, record.stack_revision, record.size) = (layers[0], *revision, size),
+                    Some(above) => {
+                        record.clones.entry(layers[0]).or_default().insert(above);
+                        self.volume_mut(above).origin =
+                            Some(BaseLayer { volume: *id, layer: layers[0], size: stack.size });
+                    }
+                }
+                self.retire_unreached(*id, &used_before);
+            }
+            adopted
+                .insert(backings[0].id, Adopted { record: backings[0].stack.clone(), base: *base, has_new_top: true });
+        }
+    }
+
+    /// Call this once new ids are above all that the disks show.
+    pub(super) fn repeat_cutovers(&mut self, moves: &mut Moves) -> Vec<Finding> {
+        let mut findings = Vec::new();
+        for (known, Move { backings, is_encrypted, snapshots: layers, .. }) in &moves.found {
+            let (known, id, pool) = (*known, backings[0].id, backings[0].pool);
+            let mut snapshots = self.volumes[&known].snapshots.clone();
+            if snapshots.values().any(|snapshot| !layers.contains_key(&snapshot.id)) {
+                findings.push(Finding::SnapshotsLost(self.volumes[&known].name.clone()));
+            }
+            for snapshot in snapshots.values_mut() {
+                let layer = layers.get(&snapshot.id).copied().unwrap_or_else(|| self.add_layer(id, None));
+                moves.placeholders.extend((!layers.contains_key(&snapshot.id)).then_some(layer));
+                (snapshot.layer, snapshot.revision) = (layer, StackRevision::FIRST);
+            }
+            self.move_group_members(known, id, snapshots.values());
+            self.volume_mut(id).snapshots = snapshots;
+            for backing in backings.iter().filter(|backing| backing.id != known) {
+                self.drop_job(backing.id);
+                if *is_encrypted && !self.is_encrypted(backing.id) {
+                    self.give_next_key(known, backing.id);
+                }
+                if backing.id != id {
+                    self.hide(backing.id);
+                    self.remember_target(known, backing.id);
+                }
+            }
+            let was_flattened = backings.last().is_some_and(|last| last.id == known && !last.stack.is_clone);
+            if was_flattened && self.volumes[&known].origin.is_some() {
+                self.drop_job(known);
+                self.release_origin(known);
+            }
+            let volume = self.take_volume(known);
+            self.hide(known);
+            if let Some(origin) = self.volumes[&id].origin {
+                self.begin_job(
+                    JobKind::Migrate(Migration { pool, provision: None }),
+                    id,
+                    0,
+                    whole_blocks(origin.size),
+                    None,
+                );
+            }
+            self.put_volume(volume, id, None, None);
+            self.wipe_after_new_key(id, known);
+            if self.volumes[&known].clones.is_empty() {
+                self.close(known);
+            }
+        }
+        findings
+    }
+}
