@@ -12,7 +12,7 @@ pub mod shell;
 
 pub use crate::core::ReadPolicy;
 pub use shell::{
-    AttachError, ClosedSession, Cluster, ConnectionThread, Control, Disk, DiskId, DiskState, Gateway, GatewayOptions,
-    IoThreads, Observer, OpenError, OpenVolume, Placement, SizeMark, SnapshotReader, Volume, VolumeMonitor,
-    stuck_volumes,
+    Allowance, AttachError, ClosedSession, Cluster, ConnectionThread, Control, Disk, DiskId, DiskState, Gateway,
+    GatewayOptions, IoThreads, Observer, OpenError, OpenVolume, Placement, SizeMark, SnapshotReader, Volume,
+    VolumeMonitor, stuck_volumes,
 };

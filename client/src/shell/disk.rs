@@ -1,13 +1,14 @@
 //! A disk as a program uses it that copies: one call for each request. Over any [`BlockDevice`], or over a disk of the cluster, whose gateway this
 //! process is while it works.
 
+use super::allowance::{Allowance, room};
 use super::cluster::Cluster;
 use super::gateway::{Gateway, GatewayOptions, OpenVolume};
 use super::volume::{OpenError, Volume};
 use ashlar_types::control::{AttachMode, ControlError, ControlRequest};
 use ashlar_types::{
     BlockDevice, BlockError, BlockOp, BlockReply, BlockRequest, BootId, Completions, DiskName, Extent, LayerExtent,
-    LayerId, SectorSize,
+    LayerId, Name, SectorSize,
 };
 use ashlar_wire_control::{ControlClient, ControlClientError};
 use bytes::{Bytes, BytesMut};
@@ -35,6 +36,8 @@ pub enum AttachError {
 #[derive(Clone)]
 pub struct Disk {
     inner: Arc<Inner>,
+    /// See [`Disk::sparing_guests`].
+    allowance: Option<Arc<tokio::sync::Mutex<Allowance>>>,
 }
 
 struct Inner {
@@ -43,6 +46,8 @@ struct Inner {
     last_tag: AtomicU64,
     /// Of the cluster, to be given back.
     attached: Option<Attached>,
+    /// `None` unless the device is a volume of a cluster.
+    volume: Option<(Cluster, Name)>,
 }
 
 struct Attached {
@@ -69,11 +74,19 @@ impl Completions for Replies {
 
 impl Disk {
     pub fn over(device: Arc<dyn BlockDevice>) -> Disk {
-        Disk::new(device, None)
+        Disk::new(device, None, None)
     }
 
-    fn new(device: Arc<dyn BlockDevice>, attached: Option<Attached>) -> Disk {
-        Disk { inner: Arc::new(Inner { device, replies: Arc::default(), last_tag: AtomicU64::new(0), attached }) }
+    fn new(device: Arc<dyn BlockDevice>, attached: Option<Attached>, volume: Option<(Cluster, Name)>) -> Disk {
+        let inner = Inner { device, replies: Arc::default(), last_tag: AtomicU64::new(0), attached, volume };
+        Disk { inner: Arc::new(inner), allowance: None }
+    }
+
+    /// The same disk, for filling an empty volume. Its writes fail with [`BlockError::NoSpace`] once the pool has only the
+    /// margin left that copies leave to guests.
+    #[must_use]
+    pub fn sparing_guests(&self) -> Disk {
+        Disk { inner: self.inner.clone(), allowance: Some(Arc::default()) }
     }
 
     /// Attaches the disk to a gateway `id`, which this process is, and opens it. A process that had it by that name loses it. `boot` is drawn
@@ -108,8 +121,9 @@ impl Disk {
         let open = gateway.open(&name.to_string()).await.map_err(Box::new)?;
         // Limits are for guests; imports, exports and backups are the cluster's own work.
         open.volume().lift_limits();
+        let volume = Some((gateway.cluster().clone(), name.volume.clone()));
         let attached = Attached { control: control.clone(), gateway, id, name: name.clone(), open: open.clone() };
-        Ok(Disk::new(open, Some(attached)))
+        Ok(Disk::new(open, Some(attached), volume))
     }
 
     /// Opens a disk that is already attached to `gateway`, without QoS limits, and leaves it attached. The session ends
@@ -122,7 +136,7 @@ impl Disk {
     ) -> Result<Disk, OpenError> {
         let volume = Volume::open(cluster, name, gateway, boot, FENCING_PATIENCE).await?;
         volume.lift_limits();
-        Ok(Disk::over(volume))
+        Ok(Disk::new(volume, None, Some((cluster.clone(), name.volume.clone()))))
     }
 
     /// What a gateway is called that works on this disk: names of gateways are no longer than those of disks may be.
@@ -141,6 +155,11 @@ impl Disk {
     }
 
     async fn run(&self, op: BlockOp) -> Answer {
+        if let (BlockOp::Write { data, .. }, Some(allowance), Some((cluster, name))) =
+            (&op, &self.allowance, &self.inner.volume)
+        {
+            Box::pin(allowance.lock().await.take(data.len() as u64, || room(cluster, name))).await?;
+        }
         self.run_by(op, |request, completions| self.inner.device.submit(request, completions)).await
     }
 

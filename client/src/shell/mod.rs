@@ -1,6 +1,7 @@
 //! The session on tokio. One task for each volume runs its core, its connections and its clock; whoever submits only puts
 //! the request into a queue. Views come once for all volumes of a process.
 
+mod allowance;
 mod base;
 mod changes;
 mod cluster;
@@ -25,6 +26,7 @@ mod volume;
 mod worker;
 
 pub use crate::core::SizeMark;
+pub use allowance::Allowance;
 pub use cluster::Cluster;
 pub use control::{Control, ControlFuture};
 pub use disk::{AttachError, Disk};

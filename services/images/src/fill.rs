@@ -39,6 +39,8 @@ pub async fn fill(
     before: Before,
     mut on_done: impl FnMut(u64),
 ) -> Result<u64, TransferError> {
+    // Overwriting may need no room at all.
+    let disk = &if before == Before::Zeroes { disk.sparing_guests() } else { disk.clone() };
     let behind = Piece { offset: source.size(), content: Content::Zero(disk.size().saturating_sub(source.size())) };
     let (sender, mut pieces) = mpsc::channel::<Piece>(WINDOW);
     let reader = spawn_blocking(move || {

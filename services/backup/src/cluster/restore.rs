@@ -224,6 +224,7 @@ impl Restore<'_> {
             let (name, boot) = (volume.name.clone().into(), BootId(random().max(1)));
             let disk =
                 Disk::open_attached(&self.cluster, &name, self.attempt.as_str(), boot).await.map_err(Box::new)?;
+            let disk = if is_empty { disk.sparing_guests() } else { disk };
             self.task.begin(Phase::Copying, self.backup.data_bytes());
             let (repository, target) = (&self.backups.repository, Target { disk, is_empty });
             download(repository, &self.backup.directory, &self.manifest, &target, self.task)

@@ -2,9 +2,10 @@
 
 use crate::messages::{self, Reply, Request};
 use crate::site::Site;
-use crate::space::{Allowance, check_retry};
+use crate::space::{self, check_retry};
 use crate::task::{Stream, unless_stalled};
 use crate::{MirrorError, change, now_ms, random_id};
+use ashlar_client::Allowance;
 use ashlar_client::Disk;
 use ashlar_mirror_core::{Page, Transfer, Write};
 use ashlar_types::mirror::{Mirror, MirrorAction, MirrorChange};
@@ -38,7 +39,7 @@ async fn run(site: &Site, mirror: &Mirror, transfer: &mut Transfer) -> Result<()
     let mut pages = fetch(site, &mirror.peer, transfer);
     let mut open: Option<(usize, Disk)> = None;
     let mut writes: JoinSet<Result<u64, MirrorError>> = JoinSet::new();
-    let (mut failure, mut allowance) = (None, Allowance::new());
+    let (mut failure, mut allowance) = (None, Allowance::default());
     loop {
         if let Some(report) = transfer.next_report(now_ms()) {
             let is_last = matches!(report, MirrorAction::Commit { .. });
@@ -70,7 +71,7 @@ async fn run(site: &Site, mirror: &Mirror, transfer: &mut Transfer) -> Result<()
         };
         // `on_page` refuses a page of a member that does not exist.
         if let Some(member) = mirror.members.get(page.start.member as usize)
-            && let Err(error) = allowance.take(site, &member.name, page.data.len() as u64).await
+            && let Err(error) = space::take(&mut allowance, site, &member.name, page.data.len() as u64).await
         {
             failure = Some(error);
             continue;

@@ -2,49 +2,19 @@
 
 use crate::MirrorError;
 use crate::site::Site;
+use ashlar_client::Allowance;
 use ashlar_health::space::available;
 use ashlar_types::Name;
 use ashlar_types::control::{ControlRequest, Provision, ServiceStatus};
 use std::collections::BTreeMap;
-use std::time::Duration;
 
 /// A transfer leaves this part of each OSD to the other volumes.
 const HEADROOM_PERCENT: u64 = 5;
-/// Most transfers are smaller than this, and send no requests about space.
-const UNCHECKED_BYTES: u64 = 4 << 20;
-/// Other writers use space too, so it is checked again after this much.
-const STEP_BYTES: u64 = 256 << 20;
-/// After this time, the OSDs have reported the last writes, and idle PGs have returned their space credit.
-const REPORT_DELAY: Duration = Duration::from_millis(1500);
+const UNCHECKED_BYTES: u64 = Allowance::UNCHECKED_BYTES;
 
-/// The bytes that a transfer may write before it checks the space again.
-pub(crate) struct Allowance {
-    left: u64,
-    /// The last check found less than a step.
-    is_tight: bool,
-}
-
-impl Allowance {
-    pub(crate) fn new() -> Allowance {
-        Allowance { left: UNCHECKED_BYTES, is_tight: false }
-    }
-
-    /// Fails if the volume's pool has no room for these bytes.
-    pub(crate) async fn take(&mut self, site: &Site, volume: &Name, bytes: u64) -> Result<(), MirrorError> {
-        while bytes > self.left {
-            let was_tight = self.is_tight;
-            if was_tight {
-                tokio::time::sleep(REPORT_DELAY).await;
-            }
-            self.left = room(site, volume).await.unwrap_or(STEP_BYTES).min(STEP_BYTES);
-            self.is_tight = self.left < STEP_BYTES;
-            if was_tight && bytes > self.left {
-                return Err(MirrorError::Full);
-            }
-        }
-        self.left -= bytes;
-        Ok(())
-    }
+/// Fails if the volume's pool has no room for these bytes.
+pub(crate) async fn take(allowance: &mut Allowance, site: &Site, volume: &Name, bytes: u64) -> Result<(), MirrorError> {
+    allowance.take(bytes, || room(site, volume)).await.map_err(|_| MirrorError::Full)
 }
 
 /// Refuses to repeat a transfer that failed after `written` bytes, until the pool has more room than that. One that
