@@ -3,6 +3,7 @@
 use crate::{Metadata, RequestError, reads, select};
 use ashlar_schedule_types::{Failure, Schedule, Stored, Target, Tier, Tiering, Timeline};
 use ashlar_types::control::{ControlRequest, VolumeInfo};
+use ashlar_types::encryption::{EncryptionRequest, KeyStatus};
 use ashlar_types::job::{JobInfo, JobState};
 use ashlar_types::monitoring::ActivityStatus;
 use ashlar_types::view::PoolInfo;
@@ -48,6 +49,7 @@ struct Facts<'a> {
     /// The time since each volume's last known request at any gateway, by first id.
     last_use: BTreeMap<VolumeId, u64>,
     others: Vec<&'a Schedule>,
+    encrypting_pools: Vec<Name>,
 }
 
 /// Changes nothing in the cluster. It brings the timeline and the names in `schedule` up to date.
@@ -60,6 +62,7 @@ pub async fn survey(
     let mut jobs: Vec<JobInfo> = service.call(ControlRequest::JobList).await?;
     jobs.retain(|job| job.state != JobState::Failed);
     let pools: Vec<PoolInfo> = service.call(ControlRequest::PoolList).await?;
+    let KeyStatus { pools: encrypting_pools, .. } = service.call(EncryptionRequest::Status.into()).await?;
     let schedules = reads::schedules(service).await?;
     let selection = select(service, &mut schedule.target).await?;
     // Read last, so that it shows a detach that the list of volumes has missed.
@@ -84,7 +87,15 @@ pub async fn survey(
     }
     let others = schedules.iter().map(|Stored { schedule, .. }| schedule);
     let others = others.filter(|other| other.id != schedule.id && !other.policy.paused).collect();
-    let facts = Facts { name: &schedule.name, tiering: &tiering, timeline, activity: &activity, last_use, others };
+    let facts = Facts {
+        name: &schedule.name,
+        tiering: &tiering,
+        timeline,
+        activity: &activity,
+        last_use,
+        others,
+        encrypting_pools,
+    };
     let busy: BTreeSet<&Name> = jobs.iter().map(|job| &job.volume_name).collect();
     for volume in selection.volumes {
         let has_job = busy.contains(&volume.name);
@@ -146,8 +157,15 @@ impl Facts<'_> {
         Placement { idle_seconds: silent.is_none().then_some(idle), verdict, volume }
     }
 
-    /// Why the move would get in the way of another schedule.
+    /// Why the move would do something that cannot be undone, or get in the way of another schedule.
     fn obstacle(&self, volume: &VolumeInfo, to: &Tier) -> Option<String> {
+        if !volume.properties.encrypted && self.encrypting_pools.contains(&to.name) {
+            return Some(format!(
+                "pool {} would encrypt it for good, and its backups would then need an encrypted repository; run `ashlar \
+                 volume encrypt {}` if you want that, or take it out of the selection",
+                to.name, volume.name
+            ));
+        }
         let moved = VolumeInfo { pool: to.id, ..volume.clone() };
         self.others.iter().filter(|other| other.target.covers(volume)).find_map(|other| {
             let (name, action) = (&other.name, other.policy.action);
