@@ -49,6 +49,13 @@ async fn run(control: &Control, NewKeyArgs { name, job: how }: NewKeyArgs, resul
             before.clones
         ));
     }
+    let parent = before.origin.as_deref().filter(|origin| !origin.deleted && !before.properties.encrypted);
+    if let Some(parent) = parent {
+        note(&format!(
+            "warning: volume {name} is a clone, and its parent {} keeps the data that they share",
+            parent.volume_name
+        ));
+    }
     job::attend(control, begun.clone(), how).await?;
     if how.no_wait {
         return Ok(Output::new(format!("volume {name} is getting a new key by {}", begun.id), job::job_json(&begun)));
@@ -76,6 +83,7 @@ async fn run(control: &Control, NewKeyArgs { name, job: how }: NewKeyArgs, resul
     let wipes = wipe::attend(control, wipes).await?;
     let failure = wipes.iter().find_map(ashlar_health::unverified_wipe).map(|problem| problem.what);
     let old_data = match wipes.iter().all(|it| it.state == WipeState::Done) {
+        true if parent.is_some() => "its old data is wiped, except what its parent has",
         true => "its old data is wiped",
         false => "its old data will be wiped when no clone needs it; see `ashlar wipe list`",
     };

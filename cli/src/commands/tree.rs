@@ -31,7 +31,7 @@ pub async fn run(control: &Control, name: Option<Name>) -> Result<Output, CliErr
     volumes.extend(binned.iter().filter_map(|info| info.volume.as_deref().cloned()));
     let kept = kept::find(control, &volumes).await?;
     let bin: Bin = binned.iter().map(|info| (info.id, info.expires_at)).collect();
-    let clones = Clones::new(&volumes, &kept.volumes, &bin);
+    let clones = Clones::new(&at_their_snapshots(&volumes, &snapshots), &kept.volumes, &bin);
     let facts = Facts { snapshots, kept, clones, bin, view: control.view().await? };
     let tree = |volume| Tree::new(volume, &facts);
     let trees: Vec<Tree> = match &wanted {
@@ -43,6 +43,20 @@ pub async fn run(control: &Control, name: Option<Name>) -> Result<Output, CliErr
     };
     let text: Vec<String> = trees.iter().map(Tree::draw).collect();
     Ok(Output::new(text.join("\n"), trees.iter().map(Tree::json).collect::<Vec<_>>()))
+}
+
+/// The clones of a parent that has moved still read its old layers. They are drawn at the snapshots that they came from.
+fn at_their_snapshots(volumes: &[VolumeInfo], snapshots: &[SnapshotInfo]) -> Vec<VolumeInfo> {
+    let listed: BTreeSet<VolumeId> = volumes.iter().map(|volume| volume.id).collect();
+    let by_name: BTreeMap<_, _> = snapshots.iter().rev().map(|it| ((&it.volume_name, &it.name), it)).collect();
+    let mut clones: Vec<VolumeInfo> = volumes.iter().filter(|volume| volume.origin.is_some()).cloned().collect();
+    for origin in clones.iter_mut().flat_map(|clone| &mut clone.origin).filter(|it| !listed.contains(&it.base.volume)) {
+        let source = origin.snapshot.as_ref().and_then(|name| by_name.get(&(&origin.volume_name, name)));
+        if let Some((volume, layer)) = source.and_then(|source| Some((source.volume, *source.layers.first()?))) {
+            (origin.base.volume, origin.base.layer) = (volume, layer);
+        }
+    }
+    clones
 }
 
 /// When they expire.

@@ -72,7 +72,7 @@ impl Catalog {
 
     fn new(revision: Revision, volumes: Vec<VolumeInfo>, snapshots: Vec<SnapshotInfo>, records: Records) -> Catalog {
         let Records { volumes: owned, mut backups, mut bin, names } = records;
-        let mut entries = join(volumes, owned);
+        let mut entries = join(with_present_parents(volumes), owned);
         entries.sort_by_cached_key(|entry| (entry.name().to_lowercase(), entry.id.clone()));
         let (mut by_id, mut by_number) = (HashMap::new(), HashMap::new());
         let mut clones = HashMap::<VolumeId, Vec<usize>>::new();
@@ -157,6 +157,16 @@ fn join(volumes: Vec<VolumeInfo>, records: Vec<Owned<Arc<Volume>>>) -> Vec<Entry
         entries.push(Entry { id, project: None, info: Some(info), record: None, snapshots: Vec::new() });
     }
     entries
+}
+
+/// The clones of a parent that has moved name its former id, under which no list has it.
+fn with_present_parents(mut volumes: Vec<VolumeInfo>) -> Vec<VolumeInfo> {
+    let moved = volumes.iter().filter(|volume| volume.id != volume.first_id);
+    let moved: HashMap<_, _> = moved.map(|volume| (volume.name.clone(), volume.id)).collect();
+    for origin in volumes.iter_mut().flat_map(|volume| &mut volume.origin).filter(|origin| !origin.deleted) {
+        origin.base.volume = moved.get(&origin.volume_name).copied().unwrap_or(origin.base.volume);
+    }
+    volumes
 }
 
 impl Entry {
