@@ -120,8 +120,9 @@ fn move_into<'a>(tiering: &Tiering, job: &'a JobInfo) -> Option<(&'a JobInfo, Po
 
 /// The space that is left when the running moves have ended.
 async fn space_after(host: &impl Host, running: &[(&JobInfo, PoolId)]) -> Result<Space, RequestError> {
-    let mut space = host.space().await?;
     let volumes = if running.is_empty() { Vec::new() } else { crate::reads::volumes(host).await? };
+    // The space is read last, so that it includes a move that has ended before the volumes were listed.
+    let mut space = host.space().await?;
     for (job, pool) in running {
         let volume: Option<&VolumeInfo> = volumes.iter().find(|volume| volume.name == job.volume_name);
         // After the cutover, the data is in the volume's parent. A clone brings its parent's data along too.
