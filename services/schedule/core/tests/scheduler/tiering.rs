@@ -9,6 +9,7 @@ use ashlar_schedule_types::{
     Action, Moves, Outcome, Policy, Schedule, ScheduleId, State, Target, Tier, Tiering, Timing,
 };
 use ashlar_types::control::{AttachMode, ControlReply, ControlRequest as R};
+use ashlar_types::encryption::EncryptionRequest;
 use ashlar_types::job::JobInfo;
 use ashlar_types::{BootId, DiskName, PoolId};
 use std::collections::BTreeMap;
@@ -234,6 +235,17 @@ fn a_move_never_ends_a_volumes_backups_or_fights_another_schedule() {
     world.hours_pass(1);
     assert!(world.problem().contains("schedules s and v both move it"));
     world.ok(world.schedules().remove(3).delete());
+    assert_eq!((world.hours_pass(1).failed, world.cheap()), (0, "a".into()));
+}
+
+#[test]
+fn a_plain_volume_stays_out_of_a_pool_that_encrypts() {
+    let world = World::tiered(&["a"], 1);
+    world.ok(EncryptionRequest::PoolEncrypt { pool: of("q"), on: true }.into());
+    world.hours_pass(8);
+    assert!(world.problem().contains("pool q would encrypt it for good"), "{}", world.problem());
+    assert_eq!((world.cheap(), world.jobs().len()), (String::new(), 0));
+    world.ok(EncryptionRequest::PoolEncrypt { pool: of("q"), on: false }.into());
     assert_eq!((world.hours_pass(1).failed, world.cheap()), (0, "a".into()));
 }
 
