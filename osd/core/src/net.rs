@@ -6,7 +6,9 @@
 //! - N3: a link that stays completely silent after a request is closed. A frame with a corrupted length makes its
 //!   receiver wait for megabytes that never come, and would swallow all later frames.
 //! - N6: from level 6, the link that replaces a silent one is ready only when its probes have come back.
+//! - N7: the timeouts of links grow while this OSD is late, or while replies arrive late.
 
+mod patience;
 mod probing;
 mod signed;
 
@@ -23,15 +25,12 @@ use ashlar_wire::{
     ClientHello, Hello, HelloReply, HelloStatus, IoReply, Message, PathTest, PeerHello, Probe, STACKS_KEPT, Scope,
     Stack,
 };
+use patience::Patience;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 /// How long after a failed attempt a link is tried again.
 const LINK_RETRY: Duration = Duration::from_millis(30);
-/// How long a link may take to become ready before it is reopened.
-const LINK_SETUP_TIMEOUT: Duration = Duration::from_millis(1000);
-/// How long a ready link may be silent after a request. Members reply to pings even if their disks hang (`peers.rs`).
-const LINK_SILENCE_TIMEOUT: Duration = Duration::from_millis(5000);
 /// How many of the most recently disconnected sessions are remembered. Late requests on an older connection of a
 /// forgotten session are caught by the retry ids and by `lowest_unanswered`, which are durable.
 const ENDED_SESSIONS_MAX: usize = 4096;
@@ -166,6 +165,7 @@ pub(crate) struct Net {
     osds: BTreeMap<OsdId, (BootId, u64, ConnId)>,
     links: BTreeMap<OsdId, Link>,
     last_connection: u64,
+    pub(crate) patience: Patience,
     /// No link can have been silent for too long before this time, so most polls need not look.
     silent_not_before: Tick,
     /// The links used since the last poll, on which commits can be piggybacked.
@@ -190,6 +190,7 @@ impl Net {
             osds: BTreeMap::new(),
             links: BTreeMap::new(),
             last_connection: 0,
+            patience: Patience::default(),
             silent_not_before: Tick(0),
             touched: Vec::new(),
         }
@@ -359,8 +360,10 @@ impl Net {
         match self.links.get(&osd) {
             Some(link) if link.boot == info.boot => match link.state {
                 LinkState::Ready => return None,
-                LinkState::Connecting { since } | LinkState::Greeting { since } if now < since + LINK_SETUP_TIMEOUT => {
-                    return Some(since + LINK_SETUP_TIMEOUT);
+                LinkState::Connecting { since } | LinkState::Greeting { since }
+                    if now < since + self.patience.setup_timeout(now) =>
+                {
+                    return Some(since + self.patience.setup_timeout(now));
                 }
                 LinkState::Probing { until } if now < until => return Some(until),
                 LinkState::Idle { retry_at } if now < retry_at => return Some(retry_at),
@@ -369,7 +372,7 @@ impl Net {
             _ => {}
         }
         self.open(info, now, actions);
-        Some(now + LINK_SETUP_TIMEOUT)
+        Some(now + self.patience.setup_timeout(now))
     }
 
     fn open(&mut self, info: &OsdInfo, now: Tick, actions: &mut Vec<Action>) {
@@ -484,9 +487,10 @@ impl Net {
         }
         let requested_at =
             self.links.values().filter(|link| link.state == LinkState::Ready).filter_map(|link| link.requested_at);
-        self.silent_not_before = requested_at.fold(now, Tick::min) + LINK_SILENCE_TIMEOUT;
+        let timeout = self.patience.silence_timeout(now);
+        self.silent_not_before = requested_at.fold(now, Tick::min) + timeout;
         let is_silent = |link: &Link| {
-            link.state == LinkState::Ready && link.requested_at.is_some_and(|since| since + LINK_SILENCE_TIMEOUT <= now)
+            link.state == LinkState::Ready && link.requested_at.is_some_and(|since| since + timeout <= now)
         };
         self.links.iter().filter(|(_, link)| is_silent(link)).map(|(osd, _)| *osd).collect()
     }
@@ -516,6 +520,7 @@ impl Net {
 
 #[cfg(test)]
 mod tests {
+    use super::patience::{LINK_SETUP_TIMEOUT, LINK_SILENCE_TIMEOUT};
     use super::*;
     use ashlar_types::{AttachmentId, Epoch, Generation, IdSet, PgId, VolumeId};
     use ashlar_wire::{Commit, CreditRequest};
@@ -547,6 +552,23 @@ mod tests {
         assert_eq!(net.silent(requested_at + LINK_SILENCE_TIMEOUT), [PEER]);
         net.on_link_down(PEER, requested_at + LINK_SILENCE_TIMEOUT);
         assert_eq!(net.silent(requested_at + LINK_SILENCE_TIMEOUT), []);
+    }
+
+    #[test]
+    fn links_are_kept_longer_after_a_delay() {
+        let at = |seconds: u64| Tick(seconds * 1_000_000);
+        let mut net = ready_link();
+        net.patience.observe(Duration::from_millis(400), at(1));
+        assert_eq!(net.patience.setup_timeout(at(1)), LINK_SETUP_TIMEOUT);
+        net.send(PEER, request(), at(1), &mut Vec::new());
+        net.patience.observe(Duration::from_millis(6000), at(7));
+        net.patience.observe(Duration::from_millis(1000), at(8));
+        assert_eq!(net.patience.setup_timeout(at(8)), Duration::from_millis(13_000));
+        assert_eq!(net.silent(at(17)), []);
+        assert_eq!(net.silent(at(18)), [PEER]);
+        assert_eq!(net.patience.silence_timeout(at(37)), LINK_SILENCE_TIMEOUT);
+        net.patience.observe(Duration::from_millis(600_000), at(640));
+        assert_eq!(net.patience.silence_timeout(at(640)), Duration::from_millis(25_000));
     }
 
     #[test]

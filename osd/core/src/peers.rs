@@ -132,6 +132,7 @@ impl<P: Policy> Env<P> {
         if now < self.peers.look_at {
             return false;
         }
+        let due = self.peers.look_at;
         self.peers.look_at = now + LOOK_EVERY + Duration(self.view.timeout_slack().0 / u64::from(LOOKS_TO_REPORT));
         self.net.excuse_absent(&self.view);
         let before = std::mem::take(&mut self.peers.silent);
@@ -139,6 +140,7 @@ impl<P: Policy> Env<P> {
             let looks = before.get(&osd).filter(|(known, _)| *known == since).map_or(0, |(_, looks)| *looks);
             self.peers.silent.insert(osd, (since, looks.saturating_add(1)));
         }
+        self.observe_delays(&before, due);
         self.peers.slow.retain(|_, (until, _)| now < *until);
         for (osd, trial) in &self.peers.trials {
             if trial.lagged >= TIMED_AFTER_LAGGED && trial.since + TIMED_AFTER <= now {
@@ -148,6 +150,22 @@ impl<P: Policy> Env<P> {
         self.ping();
         self.report_peers();
         !self.peers.slow.is_empty() || !self.peers.silent_for(LOOKS_TO_GIVE_UP).is_empty()
+    }
+
+    /// N7 in net.rs. `before` holds those that owed an answer at the previous look, and this one was `due` then.
+    fn observe_delays(&mut self, before: &BTreeMap<OsdId, (Tick, u32)>, due: Tick) {
+        let (now, silent) = (self.now, &self.peers.silent);
+        // A timer is set for the look only while an answer is owed.
+        if let Some(since) = silent.values().map(|(since, _)| *since).min() {
+            self.net.patience.observe(now - due.max(since), now);
+        }
+        for (osd, (since, _)) in before {
+            let has_answered = self.net.is_ready(*osd) && silent.get(osd).is_none_or(|(owed, _)| owed != since);
+            // After a longer silence the link was replaced, and the cause may have been the network.
+            if has_answered && now - *since < self.net.patience.silence_timeout(now) {
+                self.net.patience.observe(now - *since, now);
+            }
+        }
     }
 
     pub(crate) fn next_look_at_peers(&self) -> Option<Tick> {

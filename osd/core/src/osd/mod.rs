@@ -169,6 +169,8 @@ impl<P: Policy> Osd<P> {
         }
         self.env.now = self.env.now.max(now);
         self.env.store.set_time(self.env.now);
+        // The look comes first, because it tells how late this OSD is (N7 in net.rs).
+        let has_unfit_peers = self.env.look_at_peers();
         for osd in self.env.net.silent(now) {
             self.env.warn(format!("{osd} is not responding; reconnecting"));
             if self.env.view.has_level(Level::SIX) {
@@ -176,7 +178,7 @@ impl<P: Policy> Osd<P> {
             }
             self.on_link_down(osd);
         }
-        if self.env.look_at_peers() {
+        if has_unfit_peers {
             self.pgs.values_mut().for_each(|pg| pg.leave_unfit_members(&mut self.env));
         }
         self.env.watch_progress();
