@@ -8,9 +8,9 @@
 //! - N6: from level 6, the link that replaces a silent one is ready only when its probes have come back.
 //! - N7: the timeouts of links grow while this OSD is late, or while replies arrive late.
 
-mod patience;
 mod probing;
 mod signed;
+mod timeouts;
 
 use crate::keys::Admission;
 use crate::store::sessions::sessions_in;
@@ -25,9 +25,9 @@ use ashlar_wire::{
     ClientHello, Hello, HelloReply, HelloStatus, IoReply, Message, PathTest, PeerHello, Probe, STACKS_KEPT, Scope,
     Stack,
 };
-use patience::Patience;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use timeouts::LinkTimeouts;
 
 /// How long after a failed attempt a link is tried again.
 const LINK_RETRY: Duration = Duration::from_millis(30);
@@ -165,7 +165,7 @@ pub(crate) struct Net {
     osds: BTreeMap<OsdId, (BootId, u64, ConnId)>,
     links: BTreeMap<OsdId, Link>,
     last_connection: u64,
-    pub(crate) patience: Patience,
+    pub(crate) timeouts: LinkTimeouts,
     /// No link can have been silent for too long before this time, so most polls need not look.
     silent_not_before: Tick,
     /// The links used since the last poll, on which commits can be piggybacked.
@@ -190,7 +190,7 @@ impl Net {
             osds: BTreeMap::new(),
             links: BTreeMap::new(),
             last_connection: 0,
-            patience: Patience::default(),
+            timeouts: LinkTimeouts::default(),
             silent_not_before: Tick(0),
             touched: Vec::new(),
         }
@@ -361,9 +361,9 @@ impl Net {
             Some(link) if link.boot == info.boot => match link.state {
                 LinkState::Ready => return None,
                 LinkState::Connecting { since } | LinkState::Greeting { since }
-                    if now < since + self.patience.setup_timeout(now) =>
+                    if now < since + self.timeouts.setup_timeout(now) =>
                 {
-                    return Some(since + self.patience.setup_timeout(now));
+                    return Some(since + self.timeouts.setup_timeout(now));
                 }
                 LinkState::Probing { until } if now < until => return Some(until),
                 LinkState::Idle { retry_at } if now < retry_at => return Some(retry_at),
@@ -372,7 +372,7 @@ impl Net {
             _ => {}
         }
         self.open(info, now, actions);
-        Some(now + self.patience.setup_timeout(now))
+        Some(now + self.timeouts.setup_timeout(now))
     }
 
     fn open(&mut self, info: &OsdInfo, now: Tick, actions: &mut Vec<Action>) {
@@ -487,7 +487,7 @@ impl Net {
         }
         let requested_at =
             self.links.values().filter(|link| link.state == LinkState::Ready).filter_map(|link| link.requested_at);
-        let timeout = self.patience.silence_timeout(now);
+        let timeout = self.timeouts.silence_timeout(now);
         self.silent_not_before = requested_at.fold(now, Tick::min) + timeout;
         let is_silent = |link: &Link| {
             link.state == LinkState::Ready && link.requested_at.is_some_and(|since| since + timeout <= now)
@@ -520,7 +520,7 @@ impl Net {
 
 #[cfg(test)]
 mod tests {
-    use super::patience::{LINK_SETUP_TIMEOUT, LINK_SILENCE_TIMEOUT};
+    use super::timeouts::{LINK_SETUP_TIMEOUT, LINK_SILENCE_TIMEOUT};
     use super::*;
     use ashlar_types::{AttachmentId, Epoch, Generation, IdSet, PgId, VolumeId};
     use ashlar_wire::{Commit, CreditRequest};
@@ -558,17 +558,17 @@ mod tests {
     fn links_are_kept_longer_after_a_delay() {
         let at = |seconds: u64| Tick(seconds * 1_000_000);
         let mut net = ready_link();
-        net.patience.observe(Duration::from_millis(400), at(1));
-        assert_eq!(net.patience.setup_timeout(at(1)), LINK_SETUP_TIMEOUT);
+        net.timeouts.observe(Duration::from_millis(400), at(1));
+        assert_eq!(net.timeouts.setup_timeout(at(1)), LINK_SETUP_TIMEOUT);
         net.send(PEER, request(), at(1), &mut Vec::new());
-        net.patience.observe(Duration::from_millis(6000), at(7));
-        net.patience.observe(Duration::from_millis(1000), at(8));
-        assert_eq!(net.patience.setup_timeout(at(8)), Duration::from_millis(13_000));
+        net.timeouts.observe(Duration::from_millis(6000), at(7));
+        net.timeouts.observe(Duration::from_millis(1000), at(8));
+        assert_eq!(net.timeouts.setup_timeout(at(8)), Duration::from_millis(13_000));
         assert_eq!(net.silent(at(17)), []);
         assert_eq!(net.silent(at(18)), [PEER]);
-        assert_eq!(net.patience.silence_timeout(at(37)), LINK_SILENCE_TIMEOUT);
-        net.patience.observe(Duration::from_millis(600_000), at(640));
-        assert_eq!(net.patience.silence_timeout(at(640)), Duration::from_millis(25_000));
+        assert_eq!(net.timeouts.silence_timeout(at(37)), LINK_SILENCE_TIMEOUT);
+        net.timeouts.observe(Duration::from_millis(600_000), at(640));
+        assert_eq!(net.timeouts.silence_timeout(at(640)), Duration::from_millis(25_000));
     }
 
     #[test]

@@ -157,13 +157,13 @@ impl<P: Policy> Env<P> {
         let (now, silent) = (self.now, &self.peers.silent);
         // A timer is set for the look only while an answer is owed.
         if let Some(since) = silent.values().map(|(since, _)| *since).min() {
-            self.net.patience.observe(now - due.max(since), now);
+            self.net.timeouts.observe(now - due.max(since), now);
         }
         for (osd, (since, _)) in before {
             let has_answered = self.net.is_ready(*osd) && silent.get(osd).is_none_or(|(owed, _)| owed != since);
             // After a longer silence the link was replaced, and the cause may have been the network.
-            if has_answered && now - *since < self.net.patience.silence_timeout(now) {
-                self.net.patience.observe(now - *since, now);
+            if has_answered && now - *since < self.net.timeouts.silence_timeout(now) {
+                self.net.timeouts.observe(now - *since, now);
             }
         }
     }

@@ -15,16 +15,16 @@ const REMEMBERED_FOR: Duration = Duration::from_millis(30_000);
 
 /// The longest recent delay of this OSD or of a reply to it. Both timeouts grow by twice as much.
 #[derive(Debug, Default)]
-pub(crate) struct Patience {
+pub(crate) struct LinkTimeouts {
     delay: Duration,
     until: Tick,
 }
 
-impl Patience {
+impl LinkTimeouts {
     pub(crate) fn observe(&mut self, delay: Duration, now: Tick) {
         let delay = delay.min(DELAY_MAX);
         if delay >= DELAY_MIN && (delay >= self.delay || self.until <= now) {
-            *self = Patience { delay, until: now + REMEMBERED_FOR };
+            *self = LinkTimeouts { delay, until: now + REMEMBERED_FOR };
         }
     }
 
