@@ -10,6 +10,10 @@ use std::collections::{BTreeMap, BTreeSet};
 const LINGER: Duration = Duration::from_millis(20);
 /// A report is repeated after this time while the view still waits for it.
 const REPEAT_AFTER: Duration = Duration::from_millis(300);
+/// This many pending barriers and merges delay nothing.
+const BACKLOG_FREE: usize = 32;
+const BACKLOG_DELAY_EACH: Duration = Duration::from_millis(10);
+const BACKLOG_DELAY_MAX: Duration = Duration::from_millis(5000);
 
 #[derive(Debug, Default)]
 pub(crate) struct Passes {
@@ -22,7 +26,14 @@ pub(crate) struct Passes {
 }
 
 pub(crate) fn repeat_after(view: &ClusterView) -> Duration {
-    REPEAT_AFTER + Duration(2 * control_delay(view.osds.len()).0)
+    REPEAT_AFTER + Duration(2 * control_delay(view.osds.len()).0) + backlog_delay(view)
+}
+
+/// How much longer an OSD waits before it repeats or relays pending work. A long backlog takes time even if nothing has
+/// failed, and repeating it at a fixed interval would take the time that is needed to finish it.
+pub(crate) fn backlog_delay(view: &ClusterView) -> Duration {
+    let backlog = (view.barriers.len() + view.merges.len()).saturating_sub(BACKLOG_FREE);
+    Duration(BACKLOG_DELAY_EACH.0 * backlog as u64).min(BACKLOG_DELAY_MAX)
 }
 
 impl Passes {
@@ -66,7 +77,8 @@ impl Passes {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use ashlar_types::PoolId;
+    use ashlar_types::view::Barrier;
+    use ashlar_types::{PoolId, VolumeId};
 
     fn view_at(level: Level) -> ClusterView {
         let mut view = ClusterView::default();
@@ -92,6 +104,16 @@ mod tests {
         assert_eq!(passes.take(Tick(0) + LINGER, &view, || true), expected);
         assert!(passes.is_empty() && passes.due_at().is_none());
         assert_eq!(three_passes().take(Tick(0), &view, || false), expected);
+    }
+
+    #[test]
+    fn a_long_backlog_is_repeated_less_often() {
+        let (floor, gone, retire) = Default::default();
+        let barrier = Barrier { id: 1, volume: VolumeId(1), floor, gone, retire, pgs: Vec::new() };
+        let repeat_ms = |pending| {
+            repeat_after(&ClusterView { barriers: vec![barrier.clone(); pending], ..view_at(Level::SEVEN) }).0 / 1000
+        };
+        assert_eq!([1, 32, 132, 50_000].map(repeat_ms), [300, 300, 1300, 5300]);
     }
 
     #[test]

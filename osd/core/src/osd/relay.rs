@@ -6,6 +6,7 @@
 
 use super::Osd;
 use crate::ConnId;
+use crate::passes::backlog_delay;
 use crate::policy::Policy;
 use ashlar_types::control::control_delay;
 use ashlar_types::lineage::StackRecord;
@@ -56,7 +57,7 @@ struct Coordinator {
 
 impl Relaying {
     pub(super) fn new(view: &ClusterView, now: Tick) -> Relaying {
-        let stalled_at = now + STALLED_AFTER + control_delay(view.osds.len());
+        let stalled_at = now + STALLED_AFTER + control_delay(view.osds.len()) + backlog_delay(view);
         Relaying { next_at: relayable(view).next().map(|_| stalled_at), stage: Stage::Watching }
     }
 }
@@ -152,10 +153,13 @@ impl<P: Policy> Osd<P> {
         self.record_position(relay.view);
         self.env.relayed_waits.learn(revision, &relay.waiting);
         for floor in &relay.floors {
+            let own = self.env.view.barriers.iter().filter(|barrier| barrier.volume == floor.volume);
+            let owing: Vec<PgId> = own.flat_map(|barrier| &barrier.pgs).copied().collect();
             let mut has_passed = true;
             for (pg, epoch) in relay.pgs.iter().filter(|(pg, _)| pg.pool == floor.pool) {
                 let pg = self.pgs.get_mut(pg);
-                has_passed &= pg.is_some_and(|pg| pg.follow_relayed_floor(revision, *epoch, floor, &mut self.env));
+                has_passed &=
+                    pg.is_some_and(|pg| pg.follow_relayed_floor(revision, *epoch, floor, &owing, &mut self.env));
             }
             reply.passed.extend(has_passed.then_some(floor.volume));
         }

@@ -11,6 +11,8 @@
 //! stack only when its barrier is passed here, and from the moment that the barrier is known nothing by an older one: so all clients of a
 //! volume see the same stack, whoever has heard of it first.
 
+mod table;
+
 use super::primary::{Queued, check_floor, refusal};
 use super::{Pending, Pg, Role};
 use crate::env::Env;
@@ -19,9 +21,11 @@ use crate::policy::{Bug, Policy};
 use crate::store::api::StoreOp;
 use ashlar_types::dropped::DropReason;
 use ashlar_types::view::{Barrier, ClusterView, Floor};
-use ashlar_types::{Epoch, LayerId, Level, OsdId, Revision, StackRevision, Tick, VolumeId};
+use ashlar_types::{Epoch, Level, OsdId, PgId, Revision, StackRevision, Tick, VolumeId};
 use ashlar_wire::{IoStatus, Message, Outcome, RaiseFloor, RelayedFloor, WriteMeta};
 use std::collections::BTreeSet;
+pub(super) use table::Floors;
+use table::{FloorOp, Raising};
 
 /// Marks the id of a relayed barrier. It drops no layers, so a member's reply to it must not count for the whole barrier.
 const RELAYED: u64 = 1 << 63;
@@ -55,62 +59,7 @@ impl RelayedWaits {
     }
 }
 
-#[derive(Debug)]
-pub(super) struct FloorOp {
-    barrier: Barrier,
-    /// It brings a stack that this PG has not served.
-    raises_stack: bool,
-    /// The view that another OSD has relayed it from, until this OSD's own is as new.
-    relayed: Option<Revision>,
-    stage: Stage,
-}
-
-#[derive(Debug)]
-enum Stage {
-    /// Older writes are still undecided.
-    Draining,
-    Raising {
-        missing: BTreeSet<OsdId>,
-        since: Tick,
-    },
-    Passed {
-        reported_at: Tick,
-    },
-}
-
 impl FloorOp {
-    pub(super) fn volume(&self) -> VolumeId {
-        self.barrier.volume
-    }
-
-    pub(super) fn floor(&self) -> &Floor {
-        &self.barrier.floor
-    }
-
-    /// L2: whether requests of this revision of the stack have to wait for it.
-    pub(super) fn is_raising(&self, revision: StackRevision) -> bool {
-        self.raises_stack
-            && self.barrier.floor.stack_revision >= revision
-            && !matches!(self.stage, Stage::Passed { .. })
-    }
-
-    pub(super) fn is_passed(&self) -> bool {
-        matches!(self.stage, Stage::Passed { .. })
-    }
-
-    fn awaits_members(&self) -> bool {
-        matches!(self.stage, Stage::Raising { .. })
-    }
-
-    pub(super) fn retires_layer(&self, layer: LayerId) -> bool {
-        self.barrier.retire.contains(layer)
-    }
-
-    /// Whether layers are dropped with it.
-    pub(super) fn retires(&self) -> bool {
-        !self.barrier.retire.is_empty()
-    }
-
     /// Whether a write is older than the floor: of a fenced attachment, or of an older stack; what was admitted before the barrier was
     /// known is all of that. A merge must be decided in any case: the layer below may be dropped with the floor. A destage names no
     /// volume, and matters only where its layer goes.
@@ -119,20 +68,12 @@ impl FloorOp {
         let is_outdated =
             || self.raises_stack || write.change.is_merge() || floor.fences(write.attachment, write.generation);
         if write.change.is_destage() {
-            return self.retires_layer(write.chunk.layer);
+            return self.barrier.retire.contains(write.chunk.layer);
         }
         write.volume == self.barrier.volume && is_outdated()
     }
 
-    /// Members that have not stored the floor yet, each with the time of the request.
-    pub(super) fn awaited(&self) -> Vec<(OsdId, Tick)> {
-        match &self.stage {
-            Stage::Raising { missing, since } => missing.iter().map(|member| (*member, *since)).collect(),
-            _ => vec![],
-        }
-    }
-
-    fn message(&self, pg: ashlar_types::PgId, epoch: Epoch) -> Message {
+    fn message(&self, pg: PgId, epoch: Epoch) -> Message {
         Message::RaiseFloor(RaiseFloor { pg, epoch, barrier: self.barrier.id, fences: self.barrier.fences() })
     }
 }
@@ -144,35 +85,30 @@ impl Pg {
         if env.view.barriers.is_empty() && primary.floors.is_empty() {
             return;
         }
-        if std::mem::replace(&mut primary.floors_view, env.view.revision) != env.view.revision
+        if std::mem::replace(&mut primary.floors.view, env.view.revision) != env.view.revision
             || P::has(Bug::FloorSkipped)
         {
             self.take_up_barriers(env);
         }
-        let (now, repeat_after) = (env.now, repeat_after(&env.view));
-        let is_due = |(_, op): &(&u64, &FloorOp)| match op.stage {
-            Stage::Draining => true,
-            Stage::Raising { .. } => false,
-            Stage::Passed { reported_at } => reported_at + repeat_after <= now,
-        };
-        let Some(primary) = self.primary() else { return };
-        let due: Vec<_> = primary.floors.iter().filter(is_due).map(|(id, op)| (*id, op.is_passed())).collect();
-        let raising = primary.floors.values().filter(|op| op.awaits_members()).count();
-        let (mut room, mut has_queued) = (RAISING_MAX.min(env.config.scan_page).saturating_sub(raising), false);
-        for (id, is_passed) in due {
-            if !is_passed && room == 0 {
-                has_queued = true;
-                continue;
-            }
-            self.drive_floor(id, env);
-            room -= usize::from(self.primary().and_then(|p| p.floors.get(&id)).is_some_and(FloorOp::awaits_members));
+        let Some(floors) = self.primary().map(|primary| &mut primary.floors) else { return };
+        let due = env.now.0.checked_sub(repeat_after(&env.view).0).map(|until| floors.reported_until(Tick(until)));
+        let repeated = due.unwrap_or_default();
+        repeated.iter().for_each(|id| floors.report(*id, env.now));
+        repeated.into_iter().for_each(|id| env.passes.add_barrier(id, self.id));
+        let mut from = 0;
+        while let Some(floors) = self.primary().map(|primary| &mut primary.floors) {
+            let has_room = floors.raising().len() < RAISING_MAX.min(env.config.scan_page);
+            let next = floors.next_draining(from);
+            floors.has_queued = next.is_some() && !has_room;
+            let Some(id) = next.filter(|_| has_room) else { break };
+            self.raise_if_drained(id, env);
+            from = id + 1;
         }
-        self.primary().into_iter().for_each(|primary| primary.has_queued_floors = has_queued);
         self.arm_timer(env);
     }
 
     pub(crate) fn is_raising_a_floor(&self) -> bool {
-        matches!(&self.role, Role::Active(primary) if primary.floors.values().any(|op| !op.is_passed()))
+        matches!(&self.role, Role::Active(primary) if primary.floors.is_any_pending())
     }
 
     /// Takes up new barriers, and forgets those that the view has forgotten.
@@ -183,20 +119,22 @@ impl Pg {
         let mut wanted = Vec::from_iter(waiting.iter().map(|barrier| barrier.id));
         wanted.sort_unstable();
         // A view seldom brings or ends a barrier of each PG, and the rest costs much more than this comparison.
-        if primary.floors.keys().eq(&wanted) {
+        if primary.floors.iter().map(|op| &op.barrier.id).eq(&wanted) {
             return;
         }
         let own = |Barrier { id, volume, floor, gone, retire, .. }: &Barrier| {
             let (floor, gone, retire) = (floor.clone(), gone.clone(), retire.clone());
             Barrier { id: *id, volume: *volume, floor, gone, retire, pgs: vec![pg] }
         };
-        let new = Vec::from_iter(waiting.into_iter().filter(|it| !primary.floors.contains_key(&it.id)).map(own));
+        let new = Vec::from_iter(waiting.into_iter().filter(|it| primary.floors.get(it.id).is_none()).map(own));
         // Another barrier may take the place of one that was under way here.
-        let is_raising = |f: &FloorOp| !new.is_empty() && f.is_raising(StackRevision::FIRST);
-        let raising: BTreeSet<VolumeId> =
-            primary.floors.values().filter(|f| is_raising(f)).map(FloorOp::volume).collect();
+        let is_raising =
+            |volume: &VolumeId| primary.floors.of_volume(*volume).any(|op| op.is_raising(StackRevision::FIRST));
+        let raising: BTreeSet<VolumeId> = new.iter().map(|barrier| barrier.volume).filter(is_raising).collect();
         let is_ahead = |op: &FloorOp| op.relayed.is_some_and(|view| view > env.view.revision);
-        primary.floors.retain(|id, op| wanted.binary_search(id).is_ok() || is_ahead(op));
+        let has_ended = |op: &&FloorOp| wanted.binary_search(&op.barrier.id).is_err() && !is_ahead(op);
+        let ended = Vec::from_iter(primary.floors.iter().filter(has_ended).map(|op| op.barrier.id));
+        ended.into_iter().for_each(|id| primary.floors.remove(id));
         let mut fresh = Vec::new();
         for barrier in new.into_iter().take(if P::has(Bug::BarriersPassTogether) { 1 } else { usize::MAX }) {
             let known = env.store.pg(pg).and_then(|s| s.fences.floors.get(&barrier.volume)).map(|f| f.stack_revision);
@@ -207,7 +145,7 @@ impl Pg {
                 continue;
             }
             fresh.push((barrier.volume, barrier.floor.clone()));
-            primary.floors.insert(barrier.id, FloorOp { barrier, raises_stack, relayed: None, stage: Stage::Draining });
+            primary.floors.insert(FloorOp::new(barrier, raises_stack, None));
         }
         for (volume, floor) in fresh {
             self.refuse_below(volume, &floor, env);
@@ -215,18 +153,19 @@ impl Pg {
     }
 
     /// Takes up a floor from another OSD's view, in which this PG has `epoch`. Returns whether all awaited members
-    /// durably refuse the older stacks.
+    /// durably refuse the older stacks. `owing` are the PGs that owe a barrier of the volume in this OSD's own view.
     pub(crate) fn follow_relayed_floor<P: Policy>(
         &mut self,
         view: Revision,
         epoch: Epoch,
         relayed: &RelayedFloor,
+        owing: &[PgId],
         env: &mut Env<P>,
     ) -> bool {
         let (pg, volume, floor) = (self.id, relayed.volume, &relayed.floor);
         // Every later epoch then comes with a view that has the barrier, so no successor admits what is refused here.
         let Some(primary) = self.primary().filter(|p| p.epoch == epoch) else { return false };
-        if primary.floors.values().any(|op| op.volume() == volume && !op.is_passed()) {
+        if primary.floors.is_pending(volume) {
             return false;
         }
         let stored = env.store.pg(pg).and_then(|s| s.fences.floors.get(&volume));
@@ -234,18 +173,15 @@ impl Pg {
             return true;
         }
         // R25: the barrier of a small volume involves only some PGs, and this view shows which still owe one.
-        let is_owed = |barrier: &Barrier| barrier.volume == volume && barrier.pgs.binary_search(&pg).is_ok();
-        if view <= env.view.revision && env.view.has_level(Level::SEVEN) && !env.view.barriers.iter().any(is_owed) {
+        if view <= env.view.revision && env.view.has_level(Level::SEVEN) && !owing.contains(&pg) {
             return true;
         }
         if view > env.view.revision {
             let (id, (gone, retire)) = (relayed.barrier | RELAYED, Default::default());
             let barrier = Barrier { id, volume, floor: floor.clone(), gone, retire, pgs: vec![pg] };
-            primary
-                .floors
-                .insert(id, FloorOp { barrier, raises_stack: true, relayed: Some(view), stage: Stage::Draining });
+            primary.floors.insert(FloorOp::new(barrier, true, Some(view)));
             self.refuse_below(volume, floor, env);
-            self.drive_floor(id, env);
+            self.raise_if_drained(id, env);
             self.arm_timer(env);
         }
         false
@@ -274,45 +210,28 @@ impl Pg {
         }
     }
 
-    fn drive_floor<P: Policy>(&mut self, id: u64, env: &mut Env<P>) {
+    /// Sends a draining barrier's floor to the members, unless an older write is undecided (L1).
+    fn raise_if_drained<P: Policy>(&mut self, id: u64, env: &mut Env<P>) {
         let (pg, now, me, epoch) = (self.id, env.now, env.me(), self.config.epoch);
         let has_min_size = self.has_min_size::<P>(false);
         let Role::Active(primary) = &mut self.role else { return };
-        let Some(op) = primary.floors.get(&id) else { return };
-        match &op.stage {
-            Stage::Draining => {
-                // What has begun and is not in a chain yet meets the floor in `propose`.
-                let must_drain = has_min_size || op.raises_stack || !op.barrier.retire.is_empty();
-                let is_undecided = primary.chunks.values().flat_map(|c| &c.chain).any(|w| op.outdates(&w.write));
-                if must_drain && is_undecided {
-                    return;
-                }
-                let (message, in_sync) = (op.message(pg, epoch), self.config.in_sync.clone());
-                let joining: Vec<OsdId> = primary.joins.keys().copied().collect();
-                let missing: BTreeSet<OsdId> = in_sync.iter().chain(&primary.pending_add).copied().collect();
-                let barrier = op.barrier.clone();
-                if let Some(op) = primary.floors.get_mut(&id) {
-                    op.stage = Stage::Raising { missing, since: now };
-                }
-                // Who knows the floor knows what was decided before it.
-                self.send_commits_now(env);
-                let mut recipients: BTreeSet<OsdId> = in_sync.into_iter().chain(joining).collect();
-                recipients.remove(&me);
-                for member in recipients {
-                    env.send(pg, member, message.clone());
-                }
-                let fences = barrier.fences();
-                env.drop_fenced_sessions(pg, &fences);
-                env.store(pg, StoreOp::RaiseFloor { pg, fences }, Pending::OwnFloor { epoch, barrier: id });
-            }
-            Stage::Raising { .. } => {}
-            Stage::Passed { .. } => {
-                if let Some(op) = primary.floors.get_mut(&id) {
-                    op.stage = Stage::Passed { reported_at: now };
-                }
-                env.passes.add_barrier(id, pg);
-            }
+        let Some(op) = primary.floors.get(id) else { return };
+        // What has begun and is not in a chain yet meets the floor in `propose`.
+        let must_drain = has_min_size || op.raises_stack || !op.barrier.retire.is_empty();
+        if must_drain && primary.chunks.values().flat_map(|c| &c.chain).any(|w| op.outdates(&w.write)) {
+            return;
         }
+        let (message, fences, in_sync) = (op.message(pg, epoch), op.barrier.fences(), &self.config.in_sync);
+        let recipients: BTreeSet<OsdId> = in_sync.iter().chain(primary.joins.keys()).copied().collect();
+        let missing = in_sync.iter().chain(&primary.pending_add).copied().collect();
+        primary.floors.raise(id, Raising { missing, since: now });
+        // A member that knows the floor must know what was decided before it.
+        self.send_commits_now(env);
+        for member in recipients.into_iter().filter(|member| *member != me) {
+            env.send(pg, member, message.clone());
+        }
+        env.drop_fenced_sessions(pg, &fences);
+        env.store(pg, StoreOp::RaiseFloor { pg, fences }, Pending::OwnFloor { epoch, barrier: id });
     }
 
     pub(crate) fn on_floor_raised<P: Policy>(
@@ -325,17 +244,19 @@ impl Pg {
     ) {
         let (pg, now) = (self.id, env.now);
         let Some(primary) = self.primary().filter(|p| p.epoch == epoch) else { return };
-        let Some(op) = primary.floors.get_mut(&barrier) else { return env.dropped.count(DropReason::NotAwaited) };
-        let Stage::Raising { missing, .. } = &mut op.stage else { return env.dropped.count(DropReason::NotAwaited) };
+        let is_relayed = primary.floors.get(barrier).is_some_and(|op| op.relayed.is_some());
+        let Some(missing) = primary.floors.missing_mut(barrier) else {
+            return env.dropped.count(DropReason::NotAwaited);
+        };
         if outcome != Outcome::Ok {
             return;
         }
         missing.remove(&from);
-        if missing.is_empty() && op.relayed.is_some() {
+        if missing.is_empty() && is_relayed {
             // The metadata service hears of it when the view has brought the whole barrier.
-            primary.floors.remove(&barrier);
+            primary.floors.remove(barrier);
         } else if missing.is_empty() {
-            op.stage = Stage::Passed { reported_at: now };
+            primary.floors.report(barrier, now);
             env.passes.add_barrier(barrier, pg);
             if P::has(Bug::BarriersPassTogether) {
                 let others = env.view.barriers.iter().filter(|other| other.pgs.contains(&pg));
@@ -343,7 +264,7 @@ impl Pg {
             }
         }
         // The next ones go together, so that they share a write to each disk.
-        if primary.has_queued_floors && !primary.floors.values().any(FloorOp::awaits_members) {
+        if primary.floors.has_queued && primary.floors.raising().is_empty() {
             self.drive_floors(env);
         }
     }
@@ -351,21 +272,16 @@ impl Pg {
     /// A member that was proposed for `in_sync` must have every floor before its barrier is passed.
     pub(super) fn await_floors_of<P: Policy>(&mut self, member: OsdId, env: &mut Env<P>) {
         let Some(primary) = self.primary() else { return };
-        for op in primary.floors.values_mut() {
-            if let Stage::Raising { missing, .. } = &mut op.stage {
-                missing.insert(member);
-            }
-        }
+        primary.floors.await_member(member);
         self.resend_floors(member, env);
     }
 
     pub(super) fn resend_floors<P: Policy>(&mut self, member: OsdId, env: &mut Env<P>) {
         let (pg, epoch) = (self.id, self.config.epoch);
         let Some(primary) = self.primary() else { return };
-        for op in primary.floors.values() {
-            if matches!(&op.stage, Stage::Raising { missing, .. } if missing.contains(&member)) {
-                env.net.send(member, op.message(pg, epoch), env.now, &mut env.actions);
-            }
+        let owed = primary.floors.raising().iter().filter(|(_, raising)| raising.missing.contains(&member));
+        for op in owed.filter_map(|(id, _)| primary.floors.get(*id)) {
+            env.net.send(member, op.message(pg, epoch), env.now, &mut env.actions);
         }
     }
 }

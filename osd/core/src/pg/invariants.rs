@@ -45,6 +45,7 @@ impl Pg {
         for (member, line) in &primary.credit {
             assert!(line.used <= line.granted, "{pg} stays within the credit of {member}");
         }
+        primary.floors.assert_invariants();
         for (chunk, ops) in &primary.chunks {
             self.assert_chain(primary, *chunk, ops);
         }

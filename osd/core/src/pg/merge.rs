@@ -15,19 +15,18 @@ mod batch;
 mod verify;
 
 use super::coded::Shards;
-use super::floor::FloorOp;
 use super::primary::ReadOp;
 use super::repair::Waiting;
 use super::{Pending, Pg, Role};
 use crate::env::Env;
-use crate::passes::repeat_after;
+use crate::passes::{backlog_delay, repeat_after};
 use crate::policy::{Bug, Policy};
 use crate::store::api::{MergeRefusal, Token};
 use ashlar_types::control::PgChange;
 use ashlar_types::view::Merge;
 use ashlar_types::{
-    AttachmentId, ChunkId, ChunkIndex, Duration, Generation, LayerId, Level, OpId, OpNumber, PgId, SessionId, Tick,
-    Version, VolumeId,
+    AttachmentId, ChunkId, ChunkIndex, Duration, Generation, LayerId, Level, OpId, OpNumber, PgId, Revision, SessionId,
+    Tick, Version, VolumeId,
 };
 use ashlar_wire::{Change, IoStatus, Message, Outcome, Prepared, WriteMeta};
 pub(crate) use batch::MergeWindow;
@@ -58,6 +57,8 @@ pub(super) struct Merges {
     rest_until: Tick,
     /// When the metadata service was last told that this PG is done with a merge.
     told: BTreeMap<u64, Tick>,
+    /// After a search of many merges has found nothing to begin, the same view is not searched again before this time.
+    searched: (Revision, Tick),
     verified: verify::Verified,
 }
 
@@ -95,31 +96,39 @@ impl Pg {
     /// Begins what can begin, and tells what is done.
     pub(super) fn drive_merges<P: Policy>(&mut self, env: &mut Env<P>) {
         let (pg, now) = (self.id, env.now);
-        if self.primary().is_none_or(|p| p.merges.batch.is_none()) && env.view.merges.is_empty() {
+        let Some(merges) = self.primary().map(|primary| &primary.merges) else { return };
+        let is_searched = merges.searched.0 == env.view.revision && now < merges.searched.1;
+        if merges.batch.is_none() && (env.view.merges.is_empty() || is_searched) {
             return;
         }
         // Without the PGs, of which there may be many.
         let brief = |m: &Merge| Merge { pgs: Vec::new(), ..*m };
         let mut wanted: Vec<Merge> = env.view.merges.iter().filter(|m| m.waits_for(pg)).map(brief).collect();
         let Some(primary) = self.primary() else { return };
-        primary.merges.told.retain(|id, _| wanted.iter().any(|m| m.id == *id));
+        wanted.sort_unstable_by_key(|merge| merge.id);
+        primary.merges.told.retain(|id, _| wanted.binary_search_by_key(id, |merge| merge.id).is_ok());
         if let Some(batch) = &primary.merges.batch {
             let is_wanted = wanted.iter().any(|m| m.id == batch.merge.id);
             let is_overdue = batch.since + HOLD_MAX <= now && !primary.destage.is_running();
             return if !is_wanted || is_overdue { self.put_off_merge(env) } else { self.begin_held_merge(env) };
         }
-        let last = primary.merges.last;
+        let (last, repeat_after) = (primary.merges.last, repeat_after(&env.view));
+        wanted.retain(|merge| primary.merges.told.get(&merge.id).is_none_or(|at| *at + repeat_after <= now));
         wanted.sort_by_key(|merge| (merge.id <= last, merge.id));
-        let mut is_busy = false;
+        let (mut is_busy, mut has_chunks) = (false, false);
         for merge in wanted {
             if self.is_barred(merge.volume) {
                 continue;
             }
             if first_chunks(pg, merge.from, 1, env).is_empty() || P::has(Bug::LayerPurgedEarly) {
-                self.tell_merged(merge.id, env);
+                self.expect_primary().merges.told.insert(merge.id, now);
+                env.passes.add_merge(merge.id, pg);
             } else if !is_busy && self.may_merge::<P>(&merge) {
-                is_busy = self.start_batch(merge, env);
+                (is_busy, has_chunks) = (self.start_batch(merge, env), true);
             }
+        }
+        if let Some(primary) = self.primary().filter(|_| !has_chunks) {
+            primary.merges.searched = (env.view.revision, now + Duration(backlog_delay(&env.view).0 / 4));
         }
         self.arm_timer(env);
     }
@@ -130,8 +139,7 @@ impl Pg {
 
     /// M3
     fn is_barred(&mut self, volume: VolumeId) -> bool {
-        let is_pending = |op: &FloorOp| op.volume() == volume && !op.is_passed();
-        self.primary().is_none_or(|p| p.floors.values().any(is_pending))
+        self.primary().is_none_or(|p| p.floors.is_pending(volume))
     }
 
     /// M1
@@ -339,15 +347,6 @@ impl Pg {
         }
     }
 
-    fn tell_merged<P: Policy>(&mut self, merge: u64, env: &mut Env<P>) {
-        let (pg, now) = (self.id, env.now);
-        let Some(primary) = self.primary() else { return };
-        if primary.merges.told.get(&merge).is_none_or(|at| *at + repeat_after(&env.view) <= now) {
-            primary.merges.told.insert(merge, now);
-            env.passes.add_merge(merge, pg);
-        }
-    }
-
     /// The store could not prepare a merge, and will not.
     pub(crate) fn on_merge_refused<P: Policy>(&mut self, pending: &Pending, why: MergeRefusal, env: &mut Env<P>) {
         let (pg, own_epoch) = (self.id, self.config.epoch);
@@ -392,14 +391,14 @@ impl Pg {
     pub(super) fn is_retiring<P: Policy>(&self, layer: LayerId, env: &Env<P>) -> bool {
         let Role::Active(primary) = &self.role else { return true };
         env.store.pg(self.id).is_some_and(|s| s.fences.retired.contains(layer))
-            || primary.floors.values().any(|floor| floor.retires_layer(layer))
+            || primary.floors.iter().any(|op| op.barrier.retire.contains(layer))
     }
 
     /// Whether a member must hear of commits before anything else: of a merge's predecessors, or before what it has merged is dropped.
     pub(super) fn needs_commits_first(&mut self) -> bool {
         self.primary().is_some_and(|p| {
             p.chunks.values().flat_map(|c| &c.chain).any(|w| w.write.change.is_merge())
-                || p.floors.values().any(FloorOp::retires)
+                || p.floors.iter().any(|op| !op.barrier.retire.is_empty())
         })
     }
 }

@@ -18,7 +18,7 @@ pub(crate) use commits::UnsentCommits;
 
 use super::coded::{Destage, Shards, Spread};
 use super::credit::CreditLine;
-use super::floor::FloorOp;
+use super::floor::Floors;
 use super::join::Join;
 use super::member_set::MemberSet;
 use super::merge::Merges;
@@ -69,11 +69,7 @@ pub(super) struct Primary {
     pub far: Vec<OsdId>,
     /// Proposed for `in_sync`; awaited like an in-sync member until the epoch ends (R1).
     pub pending_add: BTreeSet<OsdId>,
-    pub floors: BTreeMap<u64, FloorOp>,
-    /// The view whose barriers `floors` has.
-    pub floors_view: ashlar_types::Revision,
-    /// Whether some of `floors` wait only for their turn.
-    pub has_queued_floors: bool,
+    pub floors: Floors,
     pub credit: BTreeMap<OsdId, CreditLine>,
     pub credit_used_at: Tick,
     /// Writes that wait for space credit, in order.
@@ -269,9 +265,7 @@ impl Primary {
             joins: BTreeMap::new(),
             far: Vec::new(),
             pending_add: BTreeSet::new(),
-            floors: BTreeMap::new(),
-            floors_view: Default::default(),
-            has_queued_floors: false,
+            floors: Floors::default(),
             credit: BTreeMap::new(),
             credit_used_at: Tick(0),
             uncredited: VecDeque::new(),

@@ -171,8 +171,8 @@ impl Pg {
         }
         let mut is_coming = false;
         if let Some(floors) = coming {
-            for op in floors.values().filter(|op| op.volume() == request.volume) {
-                check_floor::<P>(op.floor(), request)?;
+            for op in floors.of_volume(request.volume) {
+                check_floor::<P>(&op.barrier.floor, request)?;
                 is_coming |= op.is_raising(request.stack_revision);
             }
         }

@@ -49,10 +49,9 @@ impl Pg {
             let is_short = |m: &OsdId| primary.credit.get(m).is_none_or(|l| l.granted - l.used < blocks);
             late.extend(in_sync.iter().chain(joining).copied().filter(|m| *m != me && is_short(m)));
         }
-        let raising = primary.floors.values().flat_map(|floor| floor.awaited());
-        late.extend(
-            raising.filter(|(member, since)| is_late(*member, *since, MEMBER_TIMEOUT)).map(|(member, _)| member),
-        );
+        for raising in primary.floors.raising().values() {
+            late.extend(raising.missing.iter().filter(|member| is_late(**member, raising.since, MEMBER_TIMEOUT)));
+        }
         if !late.is_empty() {
             self.on_members_timed_out(late, env);
         }
