@@ -20,7 +20,8 @@ pub struct ClientLimits {
     pub keeper_pause: Duration,
     /// An OSD that lets `answer_timeout` pass, and answers no hello for this much longer, is reported as unreachable.
     pub greeting_grace: Duration,
-    /// A connection that isn't open and greeted by then is given up.
+    /// A connection that isn't open and greeted by then is given up. After two such attempts in a row the timeout doubles,
+    /// up to four times this value.
     pub connect_timeout: Duration,
     /// Between attempts to connect to one OSD; doubled from the first to the second.
     pub reconnect_min: Duration,
@@ -38,6 +39,14 @@ pub struct ClientLimits {
     pub extents_chunks_max: u32,
     /// The same for `Layers`, where those in which nothing was ever written cost next to nothing.
     pub layers_chunks_max: u32,
+}
+
+impl ClientLimits {
+    /// The timeout of a connection after this many attempts have timed out. A fixed one would never let a client connect
+    /// to an OSD that is slower, and each attempt would cost that OSD another handshake.
+    pub(crate) fn connect_timeout_after(&self, timeouts: u32) -> Duration {
+        Duration(self.connect_timeout.0.saturating_mul(1 << timeouts.saturating_sub(1).min(2)))
+    }
 }
 
 impl Default for ClientLimits {

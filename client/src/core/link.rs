@@ -13,6 +13,8 @@ pub(super) struct Link {
     /// When the last message from the OSD arrived.
     pub(super) heard_at: Tick,
     pub(super) backoff: Backoff,
+    /// How many attempts have timed out since the OSD last answered a hello.
+    pub(super) timeouts: u32,
     pub(super) sent_stacks: SentStacks,
     pub(super) copies: Copies,
 }
@@ -56,7 +58,16 @@ pub(super) enum LinkState {
 impl Default for Link {
     fn default() -> Link {
         let state = LinkState::Closed { not_before: Tick(0) };
-        let (backoff, sent_stacks, copies) = Default::default();
-        Link { state, boot: BootId(0), address: String::new(), heard_at: Tick(0), backoff, sent_stacks, copies }
+        let (backoff, timeouts, sent_stacks, copies) = Default::default();
+        Link {
+            state,
+            boot: BootId(0),
+            address: String::new(),
+            heard_at: Tick(0),
+            backoff,
+            timeouts,
+            sent_stacks,
+            copies,
+        }
     }
 }

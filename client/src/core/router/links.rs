@@ -14,7 +14,7 @@ impl Router {
     pub(in crate::core) fn on_link_up(&mut self, now: Tick, osd: OsdId, actions: &mut Vec<ClientAction>) {
         let Some(link) = self.links.get_mut(&osd) else { return };
         let LinkState::Dialing { .. } = link.state else { return };
-        let deadline = now + self.limits.connect_timeout;
+        let deadline = now + self.limits.connect_timeout_after(link.timeouts);
         link.state = LinkState::Greeting { deadline };
         link.sent_stacks.clear();
         link.copies = Copies::Arrived;
@@ -56,7 +56,7 @@ impl Router {
         let LinkState::Greeting { deadline } = link.state else { return };
         // Only the process that the view names may serve (R7). Dialling again gives the view time to catch up.
         let expected = reply.osd == from && reply.boot == link.boot;
-        let round_trip = (now + self.limits.connect_timeout) - deadline;
+        let round_trip = (now + self.limits.connect_timeout_after(std::mem::take(&mut link.timeouts))) - deadline;
         if expected && reply.status == HelloStatus::Welcome && self.reach.begin_test(from, now, round_trip) {
             return self.send_probe(now, from, Probe::first(), actions);
         }
@@ -130,7 +130,7 @@ impl Router {
             LinkState::Dialing { .. } | LinkState::Greeting { .. } | LinkState::Probing { .. } => {}
             LinkState::Closed { not_before } if now < not_before => self.wake_by(not_before),
             LinkState::Closed { .. } => {
-                let deadline = now + self.limits.connect_timeout;
+                let deadline = now + self.limits.connect_timeout_after(link.timeouts);
                 link.state = LinkState::Dialing { deadline };
                 link.boot = info.boot;
                 link.address.clone_from(&info.address);
@@ -176,6 +176,7 @@ impl Router {
             self.wake_by(at);
         }
         for osd in slow {
+            self.links.entry(osd).and_modify(|link| link.timeouts += 1);
             self.back_off_link(now, osd);
             self.want_view(now, actions);
         }

@@ -165,6 +165,20 @@ fn a_dial_that_times_out_is_retried() {
 }
 
 #[test]
+fn dials_that_keep_timing_out_get_more_time() {
+    let mut rig = Rig::new(grant(MIB), ClientLimits::default());
+    rig.step(ClientEvent::View(Arc::new(view(1, 1, 1, Some(0)))));
+    rig.submit(1, write(0, 512, 1));
+    let mut dialled_at = Vec::new();
+    while dialled_at.len() < 6 {
+        dialled_at.extend(rig.links.pop().map(|_| rig.now));
+        rig.sleep();
+    }
+    let seconds: Vec<u64> = dialled_at.windows(2).map(|pair| (pair[1] - pair[0]).0 / 1_000_000).collect();
+    assert_eq!(seconds, [1, 1, 2, 4, 4]);
+}
+
+#[test]
 fn reads_go_on_while_a_pg_takes_no_writes() {
     let mut rig = Rig::connected(MIB);
     rig.submit(1, write(0, 4096, 1));

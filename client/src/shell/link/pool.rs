@@ -7,6 +7,7 @@ use crate::shell::connection::{Dial, dial, dial_tls};
 use crate::shell::same_host::Target;
 use ashlar_trust::Credentials;
 use std::collections::HashMap;
+use std::sync::atomic::AtomicU32;
 use std::sync::{Arc, Mutex, PoisonError, Weak};
 use tokio::runtime::{self, Handle};
 
@@ -30,9 +31,16 @@ pub(in crate::shell) struct SocketPool(Mutex<Sockets>);
 
 #[derive(Default)]
 struct Sockets {
-    newest: HashMap<(runtime::Id, Destination), Weak<Socket>>,
+    newest: HashMap<(runtime::Id, Destination), Newest>,
     /// Entries of closed sockets are removed whenever the table has doubled.
     prune_at: usize,
+}
+
+#[derive(Default)]
+struct Newest {
+    socket: Weak<Socket>,
+    /// The number of sockets since the last one that received anything.
+    unheard: Arc<AtomicU32>,
 }
 
 impl SocketPool {
@@ -44,24 +52,25 @@ impl SocketPool {
         credentials: Option<&Credentials>,
         limits: &ClientLimits,
     ) -> Link {
-        let connect = |destination: &Destination| {
-            let socket = Socket::new(destination.dial(credentials), &destination.target, is_shared, limits);
+        let connect = |destination: &Destination, unheard| {
+            let socket = Socket::new(destination.dial(credentials), &destination.target, is_shared, limits, unheard);
             Socket::join(&Arc::new(socket)).expect("a new socket has room")
         };
         if !is_shared {
-            return connect(&destination);
+            return connect(&destination, Arc::default());
         }
         let key = (Handle::current().id(), destination);
         let mut sockets = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        if let Some(link) = sockets.newest.get(&key).and_then(Weak::upgrade).and_then(|socket| Socket::join(&socket)) {
+        if let Some(link) = sockets.newest.get(&key).and_then(|newest| Socket::join(&newest.socket.upgrade()?)) {
             return link;
         }
+        let unheard = sockets.newest.remove(&key).unwrap_or_default().unheard;
         if sockets.newest.len() >= sockets.prune_at {
-            sockets.newest.retain(|_, socket| socket.strong_count() > 0);
+            sockets.newest.retain(|_, newest| newest.socket.strong_count() > 0);
             sockets.prune_at = 2 * sockets.newest.len();
         }
-        let link = connect(&key.1);
-        sockets.newest.insert(key, Arc::downgrade(&link.socket));
+        let link = connect(&key.1, unheard.clone());
+        sockets.newest.insert(key, Newest { socket: Arc::downgrade(&link.socket), unheard });
         link
     }
 }

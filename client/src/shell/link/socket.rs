@@ -13,7 +13,7 @@ use ashlar_wire::{CHANNELS_MAX, Channel, Message};
 use std::collections::BTreeMap;
 use std::future::Future;
 use std::pin::Pin;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll, Wake, Waker};
 use std::time::Duration;
@@ -62,6 +62,7 @@ struct State {
     deadline: Option<Pin<Box<Sleep>>>,
     /// When the OSD last showed a sign of life.
     heard_at: Option<Instant>,
+    unheard: Arc<AtomicU32>,
 }
 
 enum Phase {
@@ -98,9 +99,17 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 }
 
 impl Socket {
-    pub(super) fn new(dial: Dial, target: &Target, is_shared: bool, limits: &ClientLimits) -> Socket {
+    /// `unheard` counts the earlier sockets to this OSD process that received nothing. They lengthen the timeout.
+    pub(super) fn new(
+        dial: Dial,
+        target: &Target,
+        is_shared: bool,
+        limits: &ClientLimits,
+        unheard: Arc<AtomicU32>,
+    ) -> Socket {
         let span = |span: ashlar_types::Duration| Duration::from_micros(span.as_micros());
-        let (connect_timeout, probe_timeout) = (span(limits.connect_timeout), span(limits.greeting_grace) / 2);
+        let connect_timeout = span(limits.connect_timeout_after(unheard.fetch_add(1, Ordering::Relaxed)));
+        let probe_timeout = span(limits.greeting_grace) / 2;
         let signal = Arc::new(Signal { is_woken: AtomicBool::new(true), driver: Mutex::new(None) });
         let state = State {
             phase: Phase::Dialing(dial),
@@ -110,6 +119,7 @@ impl Socket {
             // The core handles the timeouts of a socket that is not shared.
             deadline: is_shared.then(|| Box::pin(tokio::time::sleep(connect_timeout))),
             heard_at: None,
+            unheard,
         };
         let (waker, state) = (signal.clone().into(), Mutex::new(state));
         let answer_timeout = span(limits.answer_timeout);
@@ -274,6 +284,9 @@ impl State {
         if let Phase::Open(open) = &mut self.phase
             && open.take_progress()
         {
+            if self.heard_at.is_none() {
+                self.unheard.store(0, Ordering::Relaxed);
+            }
             (self.deadline, self.heard_at) = (None, Some(Instant::now()));
         }
     }
