@@ -364,6 +364,8 @@ impl Pg {
         let (write, payload) = in_flight.share_of(me);
         env.store(pg, StoreOp::Prepare { pg, write, payload }, Pending::OwnPrepare { epoch, chunk, version });
         let ops = primary.chunks.entry(chunk).or_default();
+        let is_next = ops.chain.back().is_none_or(|last| last.write.version == in_flight.write.prev);
+        assert!(is_next, "W1: {version} of {chunk} follows the last undecided write");
         ops.begun.retain(|(op, _)| *op != in_flight.write.op);
         ops.chain.push_back(in_flight);
         self.arm_timer(env);
@@ -461,6 +463,10 @@ impl Pg {
         let (mut newest, mut is_destaged) = (None, false);
         while ops.chain.front().is_some_and(|w| w.waiting.is_empty()) {
             let done = ops.chain.pop_front().expect("the chain is not empty");
+            assert!(
+                newest.is_none_or(|version| version == done.write.prev),
+                "W1: the writes of {chunk} commit in order"
+            );
             newest = Some(done.write.version);
             is_destaged |= done.write.change.is_destage();
             merged.extend(done.write.merged_chunk());
@@ -526,6 +532,8 @@ impl Pg {
 pub(super) fn apply_to_old_blocks(rmw: ReadModifyWrite) -> Proposal {
     let request = &rmw.queued.request;
     let range = rmw.queued.range;
+    let is_read = |edge| rmw.old.iter().any(|(index, _)| *index == edge);
+    assert!(edges(request, range).all(is_read), "a partial block is written only over its old contents");
     let block = BLOCK_BYTES as usize;
     let mut payload = aligned_payload(range.bytes() as usize);
     payload.resize(range.bytes() as usize, 0);

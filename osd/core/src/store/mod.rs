@@ -624,6 +624,7 @@ impl<P: Policy> Store<P> {
         if let Phase::Running(running) = &self.phase {
             self.state.assert_invariants();
             running.log.assert_invariants();
+            self.device.hybrid.iter().for_each(|hybrid| hybrid.assert_invariants());
             for addr in self.state.blocks_in_memory() {
                 assert!(!running.space.allocator.is_free(addr), "{addr} is in use and free");
             }

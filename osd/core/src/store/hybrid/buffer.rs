@@ -111,6 +111,7 @@ impl Buffer {
 
             let delay = delay * (header.end() - self.head);
             (self.paid_at, delayed) = (self.paid_at.max(now) + Duration(delay), delayed + delay);
+            assert!(header.end() <= floor + size, "HY4: an entry overwrites no position that the tail has not passed");
             self.head = header.end();
             self.sent.push_back(Sent { header, requests, is_written: false });
         }
@@ -128,6 +129,11 @@ impl Buffer {
     }
 
     pub(super) fn append(&mut self, header: EntryHeader) {
+        let end = self.entries.back().map_or(0, EntryHeader::end);
+        assert!(
+            header.position >= end,
+            "HY1: entries are appended in order, so the last version of a block is its newest"
+        );
         self.newest.extend(header.placed().map(|(position, block)| (block.addr, position)));
         self.head = self.head.max(header.end());
         self.entries.push_back(header);
@@ -135,12 +141,32 @@ impl Buffer {
 
     /// Forgets the entries before the new tail.
     pub(super) fn retire(&mut self, tail: u64) {
+        assert!(tail <= self.written(), "HY4: the tail passes only entries that are written");
         for header in self.entries.drain(..self.entries.partition_point(|header| header.position < tail)) {
             for (position, block) in header.placed() {
                 if self.newest.get(&block.addr) == Some(&position) {
                     self.newest.remove(&block.addr);
                 }
             }
+        }
+    }
+
+    /// Checks HY1 for the blocks of the oldest and the newest entry. All of them would take too long after each event.
+    pub(super) fn assert_invariants(&self, label: &Label) {
+        assert!(self.head - label.tail <= label.geometry.buffer_blocks, "HY4: the head does not overtake the tail");
+        assert!(
+            self.entries.front().is_none_or(|entry| entry.position >= label.tail),
+            "HY4: passed entries are retired"
+        );
+        assert!(!self.entries.is_empty() || self.newest.is_empty(), "HY1: an empty buffer hides no block of the disk");
+        for (position, block) in
+            self.entries.front().into_iter().chain(self.entries.back()).flat_map(EntryHeader::placed)
+        {
+            assert!(
+                self.position_of(block.addr) >= Some(position),
+                "HY1: {} is read from its newest version",
+                block.addr
+            );
         }
     }
 }

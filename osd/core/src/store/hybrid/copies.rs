@@ -162,6 +162,7 @@ impl Copies {
     }
 
     fn occupy(&mut self, slot: usize, key: u16, crc: Crc, uses: u8) {
+        assert!(self.keys[slot] == 0 && !self.writing.contains(&slot), "HY5: a copy takes only an empty, idle slot");
         (self.keys[slot], self.crcs[slot], self.uses[slot]) = (key, crc.0, uses);
         self.count += 1;
     }

@@ -195,6 +195,11 @@ impl Hybrid {
         stats
     }
 
+    pub(super) fn assert_invariants(&self) {
+        self.buffer.assert_invariants(&self.label);
+        self.writes.assert_invariants();
+    }
+
     /// Takes the operations for the devices' queues.
     pub(super) fn take_started(&mut self) -> Vec<(Medium, IoClass, Purpose, DiskOp)> {
         for (medium, _, _, op) in &self.io.started {

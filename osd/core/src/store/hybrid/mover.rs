@@ -132,6 +132,10 @@ impl Hybrid {
         Some(match round.step {
             Step::Reading { attempt } => self.on_round_read(round, attempt, allocator),
             Step::Writing => {
+                assert!(
+                    round.writes.is_empty() && round.unread.is_empty(),
+                    "HY4: the flush follows all writes of its round"
+                );
                 if !(self.has_bug)(Bug::MoverSkipsFlush) {
                     self.io.flush(Task::Mover, Medium::Disk);
                 }
@@ -155,6 +159,7 @@ impl Hybrid {
                 Step::FlushingTags
             }
             Step::FlushingTags | Step::FirstLabel => {
+                assert!(round.unsaved.is_empty(), "HY4: the tags are stored before the tail advances");
                 let write = self.label_write(round.label);
                 self.io.write(Task::Mover, Medium::Flash, write);
                 if round.step == Step::FlushingTags { Step::FirstLabel } else { Step::SecondLabel }

@@ -34,6 +34,15 @@ impl Writes {
     pub(super) fn is_empty(&self) -> bool {
         self.active.is_empty()
     }
+
+    pub(super) fn assert_invariants(&self) {
+        for request in self.unflushed.iter().chain(&self.flushing) {
+            assert!(
+                self.active.get(request).is_some(),
+                "HY3: a write that bypasses the buffer completes after its flush"
+            );
+        }
+    }
 }
 
 impl Hybrid {
