@@ -61,3 +61,9 @@ pub(super) async fn room(cluster: &Cluster, name: &Name) -> Option<u64> {
         _ => None,
     }
 }
+
+/// Whether a snapshot or a parent may keep the blocks that a write replaces. In doubt, it may.
+pub(super) async fn has_frozen_layers(cluster: &Cluster, name: &Name) -> bool {
+    let shown = cluster.control().request(ControlRequest::VolumeShow { name: name.clone() }).await;
+    !matches!(shown, Ok(ControlReply::Volume(volume)) if volume.layers.len() == 1 && volume.origin.is_none())
+}

@@ -1,26 +1,29 @@
 //! A disk as a program uses it that copies: one call for each request. Over any [`BlockDevice`], or over a disk of the cluster, whose gateway this
 //! process is while it works.
 
-use super::allowance::{Allowance, room};
+use super::allowance::{Allowance, has_frozen_layers, room};
 use super::cluster::Cluster;
 use super::gateway::{Gateway, GatewayOptions, OpenVolume};
 use super::volume::{OpenError, Volume};
 use ashlar_types::control::{AttachMode, ControlError, ControlRequest};
+use ashlar_types::daemon::LevelReport;
 use ashlar_types::{
-    BlockDevice, BlockError, BlockOp, BlockReply, BlockRequest, BootId, Completions, DiskName, Extent, LayerExtent,
-    LayerId, Name, SectorSize,
+    BLOCK_BYTES, BlockDevice, BlockError, BlockOp, BlockReply, BlockRequest, BootId, Completions, DiskName, Extent,
+    LayerExtent, LayerId, Level, Name, SectorSize,
 };
-use ashlar_wire_control::{ControlClient, ControlClientError};
+use ashlar_wire_control::{ControlClient, ControlClientError, if_understood};
 use bytes::{Bytes, BytesMut};
 use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
-use tokio::sync::oneshot;
+use tokio::sync::{OnceCell, oneshot};
 
 /// How long to wait until the previous holder of an attachment is fenced.
 const FENCING_PATIENCE: Duration = Duration::from_secs(30);
+
+const CLEAR_QUERY_BYTES: u64 = 1 << 30;
 
 type Answer = Result<BlockReply, BlockError>;
 
@@ -48,6 +51,7 @@ struct Inner {
     attached: Option<Attached>,
     /// `None` unless the device is a volume of a cluster.
     volume: Option<(Cluster, Name)>,
+    has_frozen_layers: OnceCell<bool>,
 }
 
 struct Attached {
@@ -78,11 +82,18 @@ impl Disk {
     }
 
     fn new(device: Arc<dyn BlockDevice>, attached: Option<Attached>, volume: Option<(Cluster, Name)>) -> Disk {
-        let inner = Inner { device, replies: Arc::default(), last_tag: AtomicU64::new(0), attached, volume };
+        let inner = Inner {
+            device,
+            replies: Arc::default(),
+            last_tag: AtomicU64::new(0),
+            attached,
+            volume,
+            has_frozen_layers: OnceCell::new(),
+        };
         Disk { inner: Arc::new(inner), allowance: None }
     }
 
-    /// The same disk, for filling an empty volume. Its writes fail with [`BlockError::NoSpace`] once the pool has only the
+    /// The same disk, for a copy into it. Its writes fail with [`BlockError::NoSpace`] once the pool has only the
     /// margin left that copies leave to guests.
     #[must_use]
     pub fn sparing_guests(&self) -> Disk {
@@ -143,6 +154,69 @@ impl Disk {
     pub fn gateway_name(work: &str, name: &DiskName) -> String {
         let name: String = name.to_string().chars().take(200).collect();
         format!("{work}-{name}")
+    }
+
+    /// Tells the metadata service that `gateway` is about to replace the volume's contents, so that no mirror copies
+    /// half of that. Does nothing below level 7.
+    pub async fn begin_overwrite(
+        control: &ControlClient,
+        name: &Name,
+        gateway: &str,
+    ) -> Result<(), ControlClientError> {
+        let levels: Option<LevelReport> = if_understood(control.call(ControlRequest::LevelStatus).await)?;
+        if levels.is_none_or(|levels| levels.cluster < Level::SEVEN) {
+            return Ok(());
+        }
+        control
+            .request(ControlRequest::OverwriteBegin { name: name.clone(), gateway: gateway.to_owned() })
+            .await
+            .map(drop)
+    }
+
+    /// Writes the blocks of `data` that differ from the disk's, and returns their length. Snapshots keep sharing the
+    /// others, and a mirror does not send them again.
+    pub async fn replace(&self, offset: u64, data: Bytes) -> Result<u64, BlockError> {
+        const BLOCK: usize = BLOCK_BYTES as usize;
+        // Blocks that are lost have to be replaced too.
+        let Ok(old) = self.read(offset, data.len() as u32).await else {
+            return self.write(offset, data.clone()).await.map(|()| data.len() as u64);
+        };
+        let differs: Vec<bool> = data.chunks(BLOCK).zip(old.chunks(BLOCK)).map(|(new, old)| new != old).collect();
+        let (mut at, mut written) = (0, 0);
+        for run in differs.chunk_by(|a, b| a == b) {
+            let range = at..data.len().min(at + run.len() * BLOCK);
+            at = range.end;
+            if !run[0] {
+                continue;
+            }
+            let has_data = old[range.clone()].chunks(BLOCK).all(|block| block.iter().any(|byte| *byte != 0));
+            // A write that frees as much as it takes may go on in a full pool.
+            let needs_room = !has_data || self.has_frozen_layers().await;
+            let disk = Disk { inner: self.inner.clone(), allowance: self.allowance.clone().filter(|_| needs_room) };
+            written += range.len() as u64;
+            disk.write(offset + range.start as u64, data.slice(range)).await?;
+        }
+        Ok(written)
+    }
+
+    async fn has_frozen_layers(&self) -> bool {
+        let Some((cluster, name)) = &self.inner.volume else { return false };
+        *self.inner.has_frozen_layers.get_or_init(|| Box::pin(has_frozen_layers(cluster, name))).await
+    }
+
+    /// Zeroes the parts of a range that do not read as zeroes yet, and returns their length.
+    pub async fn clear(&self, offset: u64, len: u64) -> Result<u64, BlockError> {
+        let (mut at, end, mut cleared) = (offset, offset + len, 0);
+        while at < end {
+            for extent in self.extents(at, (end - at).min(CLEAR_QUERY_BYTES)).await? {
+                if !extent.zero {
+                    self.zero(at, extent.len).await?;
+                    cleared += extent.len;
+                }
+                at += extent.len;
+            }
+        }
+        Ok(cleared)
     }
 
     /// Bytes.

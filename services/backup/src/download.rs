@@ -14,11 +14,11 @@ const REQUESTS_MAX: usize = 8;
 pub struct Target {
     /// At least as large as the backup. The rest is zeroed.
     pub disk: Disk,
-    /// The disk is new, so holes need no discards.
+    /// The disk is new, so holes need no discards, and no block needs to be compared.
     pub is_empty: bool,
 }
 
-/// Returns the bytes of data that were written, once they are durable.
+/// Returns the bytes of the backup's data, once the disk has them durably.
 pub async fn download(
     repository: &Repository,
     volume_id: &str,
@@ -26,7 +26,7 @@ pub async fn download(
     target: &Target,
     task: &Task,
 ) -> Result<u64, TransferError> {
-    let mut written = 0;
+    let (target, mut written) = (Target { disk: target.disk.sparing_guests(), ..*target }, 0);
     for at in 0..manifest.pages.len() {
         let mut number = at * PAGE_HASHES;
         let mut writes = JoinSet::<Result<_, TransferError>>::new();
@@ -59,7 +59,22 @@ pub async fn download(
 
 impl Target {
     async fn zero(&self, offset: u64, len: u64) -> Result<(), BlockError> {
-        if self.is_empty || len == 0 { Ok(()) } else { self.disk.zero(offset, len).await }
+        if self.is_empty || len == 0 {
+            return Ok(());
+        }
+        match self.disk.clear(offset, len).await {
+            // A restore must also replace blocks that are lost.
+            Err(BlockError::Medium { .. }) => self.disk.zero(offset, len).await,
+            cleared => cleared.map(drop),
+        }
+    }
+
+    async fn put(&self, offset: u64, data: Bytes) -> Result<(), BlockError> {
+        if self.is_empty {
+            self.disk.write(offset, data).await
+        } else {
+            self.disk.replace(offset, data).await.map(drop)
+        }
     }
 
     async fn write(&self, mut offset: u64, mut content: Bytes) -> Result<u64, BlockError> {
@@ -69,7 +84,7 @@ impl Target {
                 let (run, is_hole) = split_run(&mut content);
                 let (target, len) = (self.clone(), run.len() as u64);
                 requests.spawn(async move {
-                    if is_hole { target.zero(offset, len).await } else { target.disk.write(offset, run).await }
+                    if is_hole { target.zero(offset, len).await } else { target.put(offset, run).await }
                 });
                 offset += len;
                 written += if is_hole { 0 } else { len };

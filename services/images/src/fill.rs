@@ -1,6 +1,6 @@
 //! An image becomes what a disk holds.
 
-use super::{Content, EXTENTS_BYTES, PIECE_BYTES, Piece, Source, SourceError, TransferError, WINDOW};
+use super::{Content, EXTENTS_BYTES, Piece, Source, SourceError, TransferError, WINDOW};
 use ashlar_client::Disk;
 use ashlar_types::BlockError;
 use tokio::sync::mpsc;
@@ -39,8 +39,7 @@ pub async fn fill(
     before: Before,
     mut on_done: impl FnMut(u64),
 ) -> Result<u64, TransferError> {
-    // Overwriting may need no room at all.
-    let disk = &if before == Before::Zeroes { disk.sparing_guests() } else { disk.clone() };
+    let disk = &disk.sparing_guests();
     let behind = Piece { offset: source.size(), content: Content::Zero(disk.size().saturating_sub(source.size())) };
     let (sender, mut pieces) = mpsc::channel::<Piece>(WINDOW);
     let reader = spawn_blocking(move || {
@@ -76,31 +75,11 @@ async fn put(disk: Disk, piece: Piece, before: Before) -> Result<(u64, u64), Tra
     let failed = |source| TransferError::Volume { offset, source };
     let written = match piece.content {
         Content::Zero(_) if before == Before::Zeroes => 0,
-        Content::Zero(len) => clear(&disk, offset, len).await.map_err(failed)?,
-        Content::Data(data) => {
-            let count = u32::try_from(data.len()).expect("a piece");
-            if before == Before::Anything && disk.read(offset, count).await.map_err(failed)? == data {
-                0
-            } else {
-                disk.write(offset, data).await.map_err(failed)?;
-                len
-            }
+        Content::Zero(len) => disk.clear(offset, len).await.map_err(failed)?,
+        Content::Data(data) if before == Before::Zeroes => {
+            disk.write(offset, data).await.map(|()| len).map_err(failed)?
         }
+        Content::Data(data) => disk.replace(offset, data).await.map_err(failed)?,
     };
     Ok((len, written))
-}
-
-/// What an earlier copy, of something else, may have left.
-async fn clear(disk: &Disk, offset: u64, len: u64) -> Result<u64, BlockError> {
-    let (mut at, end, mut cleared) = (offset, offset + len, 0);
-    while at < end {
-        for extent in disk.extents(at, (end - at).min(u64::from(PIECE_BYTES) << 10)).await? {
-            if !extent.zero {
-                disk.zero(at, extent.len).await?;
-                cleared += extent.len;
-            }
-            at += extent.len;
-        }
-    }
-    Ok(cleared)
 }

@@ -276,9 +276,7 @@ fn a_replica_is_backed_up_and_no_partial_restore_is_mirrored() {
     assert_holds(west, "copy", &[(8 * MIB, 1)]);
 
     let restore = format!("backup restore {} --repository {}", id(&backup), west.dir().join("backups").display());
-    for site in [east, west] {
-        refused(site, &format!("{restore} db --overwrite"), "`ashlar mirror disable db`");
-    }
+    refused(west, &format!("{restore} db --overwrite"), "not the primary");
     stalling(&largest_file(west, &backup, "0"), || {
         let _running = Running::start(west, &format!("{restore} partial"));
         until_lines(west, "volume list", "unfinished-restore-", 1);

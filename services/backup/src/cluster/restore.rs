@@ -8,9 +8,10 @@ use crate::manifest::{Hash, Manifest};
 use crate::{BackupError, BackupInfo, Checked, Phase, Settings, Target, Task, download, random};
 use ashlar_client::{Cluster, Disk};
 use ashlar_types::control::{AttachMode, ControlRequest, DiskMode, Provision, VolumeInfo, VolumeState};
-use ashlar_types::mirror::Mirror;
+use ashlar_types::daemon::LevelReport;
+use ashlar_types::mirror::{Mirror, MirrorRole};
 use ashlar_types::view::PoolInfo;
-use ashlar_types::{BootId, BoxFuture, DiskName, Name};
+use ashlar_types::{BootId, BoxFuture, DiskName, Level, Name};
 
 /// Starts the names of temporary volumes and of the gateways that write them.
 const UNFINISHED: &str = "unfinished-restore-";
@@ -34,7 +35,7 @@ pub struct Restored {
 
 /// Whether the volume holds a running or interrupted restore.
 pub fn is_being_restored(volume: &VolumeInfo) -> bool {
-    volume.name.as_str().starts_with(UNFINISHED) || restoring_gateway(volume).is_some()
+    restoring_gateway(volume).is_some()
 }
 
 fn restoring_gateway(volume: &VolumeInfo) -> Option<String> {
@@ -161,9 +162,14 @@ impl Restore<'_> {
     async fn check(&self, volume: &VolumeInfo) -> Result<(), BackupError> {
         let user =
             volume.attachments.iter().find(|it| it.name.snapshot.is_none() && !it.gateway.starts_with(UNFINISHED));
-        let why = if let Some(Mirror { name, peer, .. }) = self.backups.mirror(volume).await? {
+        let mirror = self.backups.mirror(volume).await?;
+        let why = if let Some(Mirror { peer, .. }) = mirror.as_ref().filter(|it| it.role != MirrorRole::Primary) {
+            format!("is mirrored with {peer}, and this side is not the primary; restore there, or to another name")
+        } else if let Some(Mirror { peer, .. }) = &mirror
+            && self.backups.call::<LevelReport>(ControlRequest::LevelStatus).await?.cluster < Level::SEVEN
+        {
             // Half a restore would replace the replica's last good point.
-            format!("is mirrored with {peer}; restore to another name, or run `ashlar mirror disable {name}` first")
+            format!("is mirrored with {peer}; restore to another name, or run `ashlar upgrade finish` first")
         } else if let Some(user) = user {
             format!("is attached to {}; detach it first", user.gateway)
         } else if volume.size < self.manifest.size {
@@ -215,7 +221,9 @@ impl Restore<'_> {
                 policy: Box::default(),
             },
         };
-        self.backups.request(request).await.map(drop)
+        self.backups.request(request).await?;
+        Disk::begin_overwrite(&self.backups.control, &volume.name, self.attempt.as_str()).await?;
+        Ok(())
     }
 
     /// Detaches the volume only if all data is written.
@@ -224,7 +232,6 @@ impl Restore<'_> {
             let (name, boot) = (volume.name.clone().into(), BootId(random().max(1)));
             let disk =
                 Disk::open_attached(&self.cluster, &name, self.attempt.as_str(), boot).await.map_err(Box::new)?;
-            let disk = if is_empty { disk.sparing_guests() } else { disk };
             self.task.begin(Phase::Copying, self.backup.data_bytes());
             let (repository, target) = (&self.backups.repository, Target { disk, is_empty });
             download(repository, &self.backup.directory, &self.manifest, &target, self.task)
