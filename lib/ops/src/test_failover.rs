@@ -9,7 +9,7 @@ use ashlar_wire_control::{MetadataService, if_found};
 /// Marks the clones that a clean-up may delete. Its value is the mirror's id.
 pub const LABEL: &str = "ashlar/test-failover";
 
-/// Clones every member at the given point, or else the newest. Returns the point and the clones.
+/// Clones every member of the given point, or else of the newest. Returns the point and the clones.
 pub async fn create(
     service: &dyn MetadataService,
     mirror: &Mirror,
@@ -29,7 +29,7 @@ pub async fn create(
     let point = point::prepare(service, mirror, point).await?;
     let mut clones = Vec::new();
     let cloning = async {
-        for (member, name) in mirror.members.iter().zip(names) {
+        for (member, name) in mirror.members.iter().zip(names).take(point.sizes.len()) {
             let source = point.id.disk(&member.name);
             service.request(ControlRequest::VolumeClone { source, names: vec![name.clone()], pool: None }).await?;
             clones.push(name.clone());

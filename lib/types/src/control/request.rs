@@ -737,6 +737,12 @@ pub enum ControlRequest {
         volumes: Vec<VolumeId>,
         taken_at: u64,
     },
+    /// Declares that the gateway, which has the volume attached exclusively, is about to replace its contents. The
+    /// volume's mirror takes no point until that attachment ends.
+    OverwriteBegin {
+        name: Name,
+        gateway: String,
+    },
     /// From level 7, replaces `BarrierPassed` and `MergeDone`.
     Passed(Box<super::PassReport>),
     /// Read: a part of a list. Answered by [`ControlReply::Page`].
@@ -844,8 +850,7 @@ impl ControlRequest {
             R::MdsRemove { .. } => leader(1, Admin),
             R::MediaErrorsClear { .. } => logged(5, Admin),
             R::MergeDone { .. } => logged(1, ByRule).repeatable(),
-            R::MirrorChange(change) if change.action.level() == crate::Level::SIX => logged(6, Volumes).with_records(),
-            R::MirrorChange(_) => logged(5, Volumes).with_records(),
+            R::MirrorChange(change) => logged(change.action.level().0, Volumes).with_records(),
             R::MirrorContact { .. } => logged(5, Volumes).repeatable(),
             R::MirrorList(_) => read(5, Monitor),
             R::MonitorStatus => leader(5, Monitor).repeatable(),
@@ -868,6 +873,7 @@ impl ControlRequest {
             // Soon out of date; the sender repeats what still holds.
             R::ActivityReport(_) | R::OsdReport(_) | R::PathReport(_) => leader(6, ByRule),
             R::ActivityStatus => leader(6, Monitor).repeatable(),
+            R::OverwriteBegin { .. } => logged(7, Volumes).repeatable(),
             R::Passed(_) => logged(7, ByRule).repeatable(),
             R::PeersFailing { .. } => leader(2, ByRule),
             R::PerfStatus => leader(1, Monitor).repeatable(),

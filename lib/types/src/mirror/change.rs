@@ -1,6 +1,8 @@
 //! The commands that change a mirror.
 
-use super::{Cursor, Mirror, MirrorId, MirrorSettings, PeerView, Point, PointId, Resync, Traffic, VolumeSettings};
+use super::{
+    Cursor, Member, Mirror, MirrorId, MirrorSettings, PeerView, Point, PointId, Resync, Traffic, VolumeSettings,
+};
 use crate::control::ControlRequest;
 use crate::{Level, Name, Revision};
 use serde::{Deserialize, Serialize};
@@ -62,6 +64,11 @@ pub enum MirrorAction {
     Disable {
         delete_replica: bool,
     },
+    /// Adds a volume to the primary, and takes the first point that has it.
+    Add {
+        volume: Name,
+        point: PointId,
+    },
     /// Keeps a point until the given time.
     Hold {
         point: PointId,
@@ -83,6 +90,13 @@ pub enum MirrorAction {
     Configure {
         labels: Vec<BTreeMap<String, String>>,
         settings: Vec<VolumeSettings>,
+    },
+    /// Gives a replica the source's members, each with its size. It lets go of other members first, and then has to be
+    /// asked again.
+    Follow {
+        members: Vec<(Member, u64)>,
+        /// The pool for new volumes. The default is that of the others.
+        pool: Option<Name>,
     },
     Take {
         point: PointId,
@@ -133,8 +147,18 @@ pub struct NewPoint {
 impl MirrorAction {
     /// The lowest cluster level that has this action.
     pub fn level(&self) -> Level {
-        use MirrorAction::{Configure, Discard, Skip};
-        if matches!(self, Configure { .. } | Discard { .. } | Skip { .. }) { Level::SIX } else { Level::FIVE }
+        use MirrorAction as A;
+        match self {
+            A::Add { .. } | A::Follow { .. } => Level::SEVEN,
+            A::Configure { .. } | A::Discard { .. } | A::Skip { .. } => Level::SIX,
+            _ => Level::FIVE,
+        }
+    }
+
+    /// Whether the action can put volumes of a replica into the bin.
+    pub fn may_delete_volumes(&self) -> bool {
+        use MirrorAction as A;
+        matches!(self, A::Disable { .. } | A::DeleteReplica | A::Follow { .. } | A::Promote { .. })
     }
 
     /// Whether the action recurs in normal operation, and would flood the audit trail.

@@ -70,7 +70,7 @@ pub struct Mirror {
     pub role: MirrorRole,
     /// Rises with every promotion, so that a handover is used only once.
     pub term: u64,
-    /// Oldest first. Each point descends from the one before it.
+    /// Oldest first.
     pub points: Vec<Point>,
     pub peer_view: PeerView,
     pub created_at: u64,
@@ -193,7 +193,7 @@ impl MirrorRole {
 pub struct Point {
     pub id: PointId,
     pub taken_at: u64,
-    /// The size of each member, in bytes.
+    /// The size of each member, in bytes. A point lacks the members that were added after it.
     pub sizes: Vec<u64>,
 }
 

@@ -5,7 +5,6 @@ use super::passes::Subject;
 use super::{MetadataNode, NodeAction, ReaderTask, is_bulk_read};
 use crate::state::{Command, check_monitoring_texts};
 use ashlar_types::control::{ControlError, ControlReply, ControlRequest, Handling, OsdHeartbeat, ServiceStatus};
-use ashlar_types::mirror::MirrorAction;
 use ashlar_types::operations::Settings;
 use ashlar_types::scrub::ScrubReport;
 use ashlar_types::{Level, MdsId, Tick};
@@ -309,9 +308,9 @@ impl MetadataNode {
         {
             *at = unix;
         }
-        // These put replicas into the bin.
+        // The bin counts from this time.
         if let (R::MirrorChange(change), Some(unix)) = (&mut request, self.wall.unix)
-            && matches!(change.action, MirrorAction::Disable { .. } | MirrorAction::DeleteReplica)
+            && change.action.may_delete_volumes()
         {
             change.at = unix.saturating_mul(1000);
         }

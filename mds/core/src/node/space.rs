@@ -58,15 +58,20 @@ impl MetadataNode {
                 return self.check_frozen_space("a snapshot", "", taken);
             }
             R::MirrorChange(change) => {
-                use MirrorAction::{Commit, Demote, Take};
+                use MirrorAction::{Add, Commit, Demote, Take};
                 // The steps that end a split brain must work in a full pool. A volume then loses its reservation.
                 let must_fit = |mirror: &&Mirror| match change.action {
-                    Take { .. } | Demote { hand_over: true, .. } => true,
+                    Add { .. } | Take { .. } | Demote { hand_over: true, .. } => true,
                     Commit { .. } => mirror.resync.is_none(),
                     _ => false,
                 };
                 let members = state.mirror(change.id).filter(must_fit).into_iter().flat_map(|m| &m.members);
-                return self.check_frozen_space("a mirror's point", "", members.map(|member| &member.name));
+                let added = if let Add { volume, .. } = &change.action { Some(volume) } else { None };
+                return self.check_frozen_space(
+                    "a mirror's point",
+                    "",
+                    members.map(|member| &member.name).chain(added),
+                );
             }
             R::ScheduledCreate { volumes, .. } | R::ScheduledCreateEach { volumes, .. } => {
                 // A volume that is gone must not hide the others from this check.

@@ -334,7 +334,7 @@ impl ClusterState {
             Stage::Ready => self.cutover_waits_for(target.id),
             Stage::Leaving => barrier_of(source),
             Stage::Tail { .. } => {
-                self.move_job_of(target.id).map(|job| format!("{}, which moves the volume on", job.id))
+                self.copy_job_of(target.id).map(|job| format!("{}, which moves the volume on", job.id))
             }
         }
     }

@@ -9,13 +9,14 @@
 //! A4: snapshots are attached read-only, by as many as like, beside the attachments of the volume.
 //! What is written to a non-persistent volume ends with the attachment (mode.rs).
 
+use super::admit::{Condition, Operation};
 use super::volume::VolumeRecord;
 use super::{ClusterState, Outcome, check_text, invalid, limit, not_found, wrong_state};
 use ashlar_types::control::{AttachGrant, AttachMode, AttachmentInfo, ControlError, ControlReply};
 use ashlar_types::daemon::GatewayInfo;
 use ashlar_types::export::ExportPolicy;
 use ashlar_types::tagged::is_default;
-use ashlar_types::{AttachmentId, BootId, DiskName, Generation, SectorSize, SessionId, SnapshotId, VolumeId};
+use ashlar_types::{AttachmentId, BootId, DiskName, Generation, Name, SectorSize, SessionId, SnapshotId, VolumeId};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 
@@ -55,6 +56,9 @@ pub(super) struct AttachmentRecord {
     /// `None` for the default.
     #[serde(rename = "po", default, skip_serializing_if = "is_default")]
     pub(super) policy: Option<Box<ExportPolicy>>,
+    /// Its holder replaces the volume's contents, which are incomplete until the attachment ends. From level 7.
+    #[serde(rename = "ov", default, skip_serializing_if = "is_default")]
+    pub(super) overwrites: bool,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -88,7 +92,7 @@ impl ClusterState {
                 None => self.add_attachment(id, snapshot, gateway, true, true, policy),
             };
         }
-        self.check_attach_mode(volume, mode)?;
+        self.check_stacks_for_attachment(volume)?;
         match mode {
             AttachMode::Exclusive => {
                 if let Some(holder) = volume.own_attachments().next() {
@@ -96,6 +100,7 @@ impl ClusterState {
                 }
             }
             AttachMode::Shared => {
+                self.admit_by(volume, Operation::Share, |condition| condition == Condition::Nonpersistent)?;
                 if let Some(holder) = volume.own_attachments().find(|a| !a.shared) {
                     return Err(attached(name, &holder.gateway));
                 }
@@ -103,7 +108,7 @@ impl ClusterState {
                     self.check_same_policy(name, &volume.attachments[&present], &policy)?;
                     return self.attach_again(id, present, read_only);
                 }
-                self.check_not_shrinking(volume)?;
+                self.admit(volume, Operation::Share)?;
             }
             AttachMode::Force => self.take_over(id, present, read_only),
         }
@@ -177,6 +182,7 @@ impl ClusterState {
             active: false,
             replaced: BTreeSet::new(),
             policy: None,
+            overwrites: false,
         };
         self.census.attachments.add(volume, &attachment);
         record.attachments.insert(id, attachment);
@@ -189,6 +195,17 @@ impl ClusterState {
             self.redivide_limits(volume, alike);
         }
         self.attachment_reply(volume, id)
+    }
+
+    pub(super) fn overwrite_begin(&mut self, name: &Name, gateway: &str) -> Outcome {
+        let volume = self.open_volume(name)?;
+        let attachment = find_attachment(volume, &name.clone().into(), gateway)?;
+        if attachment.shared || attachment.read_only {
+            return Err(wrong_state(format!("volume {name} is not attached to {gateway} exclusively for writing")));
+        }
+        let (volume, id) = (volume.id, attachment.id);
+        self.volume_mut(volume).attachments.get_mut(&id).expect("looked up above").overwrites = true;
+        self.done()
     }
 
     pub(super) fn detach(&mut self, name: &DiskName, gateway: Option<&str>) -> Outcome {

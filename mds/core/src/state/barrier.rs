@@ -129,7 +129,7 @@ impl ClusterState {
             self.layers_gone(volume);
         }
         self.end_cuts();
-        self.jobs_go_on(volume);
+        self.continue_job(volume);
         self.arrive(volume);
     }
 

@@ -78,7 +78,7 @@ impl ClusterState {
 
     /// By an attachment, or for a job.
     fn uses(&self, gateway: &str, volume: VolumeId) -> bool {
-        let jobs = self.jobs.of(volume).into_iter().chain(self.move_job_of(volume));
+        let jobs = self.jobs.of(volume).into_iter().chain(self.copy_job_of(volume));
         jobs.filter_map(|job| job.worker.as_ref()).any(|worker| worker.gateway == gateway)
             || self.volumes.get(&volume).is_some_and(|v| v.attachments.values().any(|a| a.gateway == gateway))
     }

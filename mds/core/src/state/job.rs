@@ -1,29 +1,32 @@
-//! Jobs (docs/internals/replication.md#layers-and-jobs): filling clones with what they read from their bases, and
-//! volumes with zeroes. A worker is a gateway's process; each has an attachment of its own, of which nobody else ever
-//! has the id, and a new one is granted nothing before the last one is fenced.
-//! Z1: a volume has at most one job; one that is deleted, or only kept for its clones, has none. That of a move is its target's (arrival.rs).
-//! Z2: a worker has the layers that it fills once the
-//! floor holds that fences those before it. Z3: from the lowest layer of a clone that is being flattened nothing is merged away. Z4: a clone that
-//! is flattened stands on its origin until all its PGs hold to the stack of those who don't know of the origin any more; till then an older answer
-//! may lead there.
-//! A volume that is non-persistent has no zeroes written; a clone that is has a base before it is flattened, in which what is filled stays (mode.rs).
-//! Whether a worker still works is what the leader has heard (node/work.rs); here one simply replaces another.
+//! Jobs fill clones with the data of their bases, and eager volumes with zeroes
+//! (docs/internals/replication.md#layers-and-jobs). A worker is a gateway process with an attachment of its own.
+//!
+//! Z1: a volume has at most one job, and a deleted or hidden one has none. A move's job is its target's (arrival.rs).
+//! Z2: a worker is granted its layers only after the barrier that fences the previous workers has passed.
+//! Z3: the lowest layer of a clone is not merged away while the clone is flattened.
+//! Z4: a flattened clone keeps its origin until all its PGs have passed the first stack without it, because older
+//!     grants still lead there.
+//!
+//! Only the leader knows whether a worker is alive (node/work.rs). Here, one worker simply replaces another.
 
+mod status;
+mod worker;
+
+use super::admit::Operation;
 use super::volume::VolumeRecord;
-use super::{ClusterState, Outcome, check_text, invalid, limit, not_found, unavailable, wrong_state};
-use ashlar_types::control::{AttachGrant, BaseLayer, ControlError, ControlReply, Provision};
-use ashlar_types::job::{JobInfo, JobKind, JobState, JobWork, LayerCopy, Migration, Shrink};
+use super::{ClusterState, Outcome, invalid, limit, not_found, unavailable, wrong_state};
+use ashlar_types::control::{BaseLayer, ControlError, Provision};
+use ashlar_types::job::{JobKind, Migration, Shrink};
 use ashlar_types::{
-    AttachmentId, BLOCK_BYTES, BootId, Generation, JobId, LayerId, Level, Name, PoolId, SessionId, StackRevision,
-    VolumeId,
+    AttachmentId, BLOCK_BYTES, BootId, JobId, LayerId, Level, Name, PoolId, SessionId, StackRevision, VolumeId,
 };
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
 const JOBS_MAX: usize = 10_000;
-/// What a job waits for on which nobody works.
+/// What a job without a worker waits for.
 pub(crate) const NO_GATEWAY: &str = "a gateway";
-/// Below that a worker would wait for seconds for each of its writes.
+/// At a lower rate, a worker would wait seconds for each write.
 const RATE_MIN: u64 = 1 << 20;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -49,14 +52,14 @@ pub(super) struct JobRecord {
     pub(super) volume: VolumeId,
     position: u64,
     total: u64,
-    /// Bytes: by those who worked on it before, and by the present worker.
+    /// The bytes that earlier workers have written. `filled` has those of the present one.
     filled_before: u64,
     filled: u64,
     rate: Option<u64>,
     paused: bool,
     pub(super) trouble: Option<String>,
     pub(super) worker: Option<Worker>,
-    /// Ends when the floor holds that fences its last worker.
+    /// Set while the job waits for the barrier that fences its last worker.
     ending: Option<End>,
 }
 
@@ -74,12 +77,12 @@ impl Default for Jobs {
 }
 
 impl JobRecord {
-    /// Kept only so that people can read of it; another one may take its place.
+    /// A failed job is kept only to show its error, and a new job may replace it.
     fn has_failed(&self) -> bool {
         matches!(self.kind, JobKind::Shrink(Shrink { failed: true, .. }))
     }
 
-    /// Unless it was given up.
+    /// The move that this job performs, unless it was cancelled.
     pub(super) fn migration(&self) -> Option<Migration> {
         match self.kind {
             JobKind::Migrate(migration) if self.ending != Some(End::GivenUp) => Some(migration),
@@ -105,7 +108,7 @@ impl JobRecord {
         self.filled_before.saturating_add(self.filled)
     }
 
-    /// A process takes it that has the volume attached, by that attachment.
+    /// A shrink's worker is the process that has the volume attached.
     fn is_shrink(&self) -> bool {
         matches!(self.kind, JobKind::Shrink(_))
     }
@@ -159,7 +162,7 @@ impl Jobs {
 }
 
 impl ClusterState {
-    /// What a volume still stands on for those who read it from now on.
+    /// The parent layer that new grants of the volume read from.
     pub(super) fn base_of(&self, volume: &VolumeRecord) -> Option<BaseLayer> {
         volume.origin.filter(|_| !self.is_flattened(volume.id))
     }
@@ -180,16 +183,16 @@ impl ClusterState {
     }
 
     /// The job that copies a volume's snapshots before its cutover.
-    pub(super) fn move_job_of(&self, source: VolumeId) -> Option<&JobRecord> {
+    pub(super) fn copy_job_of(&self, source: VolumeId) -> Option<&JobRecord> {
         self.jobs.of(self.target_of(source)?)
     }
 
     /// A volume that is moving may be zeroed too; the move counts then.
     pub(super) fn job_of(&self, volume: VolumeId) -> Option<&JobRecord> {
-        self.move_job_of(volume).or_else(|| self.jobs.of(volume))
+        self.copy_job_of(volume).or_else(|| self.jobs.of(volume))
     }
 
-    /// That a process works with on the volume beside those that have it attached.
+    /// The attachment of the volume's worker, if it has one of its own.
     pub(super) fn worker_attachment(&self, volume: VolumeId) -> Option<AttachmentId> {
         let job = self.jobs.of(volume).filter(|job| !job.is_shrink())?;
         Some(job.worker.as_ref()?.attachment)
@@ -198,12 +201,11 @@ impl ClusterState {
     pub(super) fn volume_flatten(&mut self, name: &Name, rate: Option<u64>) -> Outcome {
         let volume = self.usable_volume(name)?;
         check_rate(rate)?;
-        if let Some(job) = self.job_of(volume.id) {
-            return match (job.kind, job.ending) {
-                (JobKind::Flatten | JobKind::Migrate(_), None | Some(End::Done)) => self.job_reply(job.id),
-                _ => Err(self.has_a_job(volume, job)),
-            };
+        if let Some(job) = self.job_of(volume.id).filter(|job| job.kind.flattens() && job.ending != Some(End::GivenUp))
+        {
+            return self.job_reply(job.id);
         }
+        self.admit(volume, Operation::Flatten)?;
         let Some(origin) = volume.origin else {
             return Err(wrong_state(format!("cannot flatten volume {name}: it is not a clone")));
         };
@@ -218,31 +220,8 @@ impl ClusterState {
         self.job_reply(id)
     }
 
-    /// Why nothing can be made of a volume whose zeroes are being written.
-    pub(super) fn check_not_zeroing(&self, volume: &VolumeRecord) -> Result<(), ControlError> {
-        match self.jobs.of(volume.id).filter(|job| job.kind == JobKind::Zero) {
-            Some(job) => Err(self.has_a_job(volume, job)),
-            None => Ok(()),
-        }
-    }
-
-    pub(super) fn check_no_job(&self, volume: &VolumeRecord) -> Result<(), ControlError> {
-        self.job_of(volume.id).map_or(Ok(()), |job| Err(self.has_a_job(volume, job)))
-    }
-
     pub(super) fn has_job(&self, volume: VolumeId) -> bool {
         self.job_of(volume).is_some()
-    }
-
-    fn has_a_job(&self, volume: &VolumeRecord, job: &JobRecord) -> ControlError {
-        let what = match job.kind {
-            JobKind::Flatten => "being flattened",
-            JobKind::Zero => "being zeroed",
-            JobKind::Shrink(_) => "being shrunk",
-            JobKind::Migrate(_) => "migrating",
-        };
-        let cancel = if self.volumes[&job.volume].tail().is_some() { "" } else { ", or cancel it with `job cancel`" };
-        wrong_state(format!("volume {} is {what} ({}); wait for the job to finish{cancel}", volume.name, job.id))
     }
 
     pub(super) fn check_room_for_jobs(&self) -> Result<(), ControlError> {
@@ -252,7 +231,7 @@ impl ClusterState {
         }
     }
 
-    /// In the place of one that has failed.
+    /// Replaces a failed job, if the volume has one.
     pub(super) fn begin_job(
         &mut self,
         kind: JobKind,
@@ -291,12 +270,8 @@ impl ClusterState {
                 volume.name
             )));
         }
-        self.check_persistent(volume, "made eager: the zeroes would be discarded on detach, like all other writes")?;
-        match self.jobs.of(volume.id) {
-            Some(job) if job.kind != JobKind::Zero => Err(self.has_a_job(volume, job)),
-            Some(_) => Ok(()),
-            None => self.check_room_for_jobs(),
-        }
+        self.admit(volume, Operation::MakeEager)?;
+        if self.jobs.of(volume.id).is_some() { Ok(()) } else { self.check_room_for_jobs() }
     }
 
     /// The caller has checked it, and reserves its space.
@@ -330,182 +305,6 @@ impl ClusterState {
             }
             None => {}
         }
-    }
-
-    // ---- workers
-
-    /// Jobs that somebody may take, with the worker that he would replace.
-    pub(crate) fn jobs_to_take(&self) -> impl Iterator<Item = (JobId, Option<SessionId>)> + '_ {
-        let open = self.jobs.all.values().filter(|job| self.is_open(job));
-        open.map(|job| (job.id, job.worker.as_ref().map(|worker| worker.session)))
-    }
-
-    /// While its volume is in the bin a job rests.
-    pub(super) fn is_open(&self, job: &JobRecord) -> bool {
-        let rests = job.paused || self.is_in_bin(job.volume) || self.is_leaving(job.volume);
-        let volume = &self.volumes[&job.volume];
-        // Q4
-        let is_superseded = volume.tail().is_some() && volume.moves_to.is_some();
-        job.ending.is_none() && !job.is_shrink() && !rests && !volume.is_between_layers() && !is_superseded
-    }
-
-    /// `replaces`: the worker that the job had when the leader decided.
-    pub(super) fn job_take(
-        &mut self,
-        job: JobId,
-        replaces: Option<SessionId>,
-        gateway: String,
-        boot: BootId,
-    ) -> Outcome {
-        check_text("the gateway's name", &gateway, false)?;
-        if let Some((attachment, session)) = self.shrink_for(job, &gateway, boot) {
-            let record = self.jobs.get_mut(job).expect("it was just found");
-            if record.worker.is_some() {
-                return Ok(ControlReply::JobTaken(None));
-            }
-            record.worker = Some(Worker { attachment, session, gateway, boot, active: true });
-            return Ok(ControlReply::JobTaken(Some((job, session))));
-        }
-        let Some(record) = self.jobs.get(job).filter(|job| self.is_open(job)) else {
-            return Ok(ControlReply::JobTaken(None));
-        };
-        if record.worker.as_ref().map(|worker| worker.session) != replaces {
-            return Ok(ControlReply::JobTaken(None));
-        }
-        let volume = record.volume;
-        self.end_worker(volume);
-        let shared = self.volumes[&volume].target_worker().map(|(attachment, _)| attachment);
-        let (attachment, session) =
-            (shared.unwrap_or(AttachmentId(self.next.attachment)), SessionId(self.next.session));
-        self.next.attachment += 1;
-        self.next.session += 1;
-        let active = self.volumes[&volume].barrier.is_none();
-        let record = self.jobs.get_mut(job).expect("looked up above");
-        record.worker = Some(Worker { attachment, session, gateway, boot, active });
-        Ok(ControlReply::JobTaken(Some((job, session))))
-    }
-
-    /// The job stays; its worker is fenced.
-    pub(super) fn end_worker(&mut self, volume: VolumeId) {
-        let Some(job) = self.jobs.of_mut(volume) else { return };
-        job.filled_before += std::mem::take(&mut job.filled);
-        job.trouble = None;
-        let is_shrink = job.is_shrink();
-        // Who shrinks a volume works with the attachment of its clients, which stays theirs.
-        let Some(worker) = job.worker.take().filter(|_| !is_shrink) else { return };
-        let generation = self.volume_mut(volume).next_worker_generation();
-        self.raise_floor(volume, |floor| {
-            floor.generations.insert(worker.attachment, generation);
-        });
-    }
-
-    fn working(&self, job: JobId, session: SessionId) -> Result<(&JobRecord, &Worker), ControlError> {
-        let found = self.jobs.get(job).and_then(|job| Some((job, job.worker.as_ref()?)));
-        found
-            .filter(|(_, worker)| worker.session == session)
-            .ok_or_else(|| not_found("worker", format!("{session} of {job}")))
-    }
-
-    pub(super) fn job_grant(&self, job: JobId, session: SessionId) -> Outcome {
-        let (job, worker) = self.working(job, session)?;
-        if let Some(waiting_for) = self.job_waits_for(job) {
-            return Err(ControlError::Fencing { waiting_for });
-        }
-        let volume = &self.volumes[&job.volume];
-        if job.is_shrink() {
-            // Told, and not granted anew: it works by what its gateway has attached, and opens that as for any client.
-            let attachment = volume.attachments.get(&worker.attachment).expect("H1");
-            let grant = self.grant(volume, attachment);
-            return Ok(ControlReply::JobWork(Box::new(JobWork { job: self.job_info(job), grant })));
-        }
-        let lowest = self.lowest_layer(volume);
-        let copy = self.layer_to_copy(volume, job.total);
-        let (layers, base) = match (job.kind, &copy) {
-            (_, Some((layer, source))) => {
-                (vec![*layer], Some(BaseLayer { volume: source.volume, layer: source.layers[0], size: job.total }))
-            }
-            (JobKind::Flatten | JobKind::Migrate(_), None) => (vec![lowest], volume.origin),
-            (JobKind::Zero, None) => (self.stack(volume.top), None),
-            (JobKind::Shrink(_), None) => unreachable!("answered above"),
-        };
-        let grant = AttachGrant {
-            volume: volume.id,
-            first_id: self.first_id(volume.id),
-            name: volume.name.clone().into(),
-            attachment: worker.attachment,
-            generation: volume.target_worker().map_or(Generation(1), |(_, generation)| generation),
-            session: worker.session,
-            pool: volume.pool,
-            placement_key: volume.placement_key,
-            stack_revision: volume.stack_revision,
-            layers,
-            size: job.total,
-            read_only: false,
-            shared: false,
-            base,
-            capability: None,
-            terms: Box::default(),
-        };
-        let work = JobWork { job: JobInfo { position: job.position, ..self.job_info(job) }, grant: self.signed(grant) };
-        let reply = match copy {
-            Some((_, source)) => ControlReply::LayerCopy(Box::new(LayerCopy { work, source })),
-            None => ControlReply::JobWork(Box::new(work)),
-        };
-        Ok(self.granting(volume.id, reply))
-    }
-
-    pub(super) fn lowest_layer(&self, volume: &VolumeRecord) -> LayerId {
-        self.chain(volume.top).last().expect("L2: a volume has a layer")
-    }
-
-    /// Why its worker is granted nothing yet, or would not be.
-    fn job_waits_for(&self, job: &JobRecord) -> Option<String> {
-        let volume = &self.volumes[&job.volume];
-        let is_active = job.worker.as_ref().is_none_or(|worker| worker.active);
-        match (job.kind, volume.barrier) {
-            (_, Some(barrier)) if !is_active || self.is_leaving(volume.id) => Some(self.waiting_for(barrier)),
-            _ if volume.arrival.is_some() => self.move_waits_for(volume),
-            (kind, _) if kind.flattens() && self.is_merging(self.lowest_layer(volume)) => {
-                Some("a merge of its lowest layer".to_owned())
-            }
-            (JobKind::Zero, _) if self.is_reserving(volume.id) => Some("its reservation".to_owned()),
-            _ => None,
-        }
-    }
-
-    pub(super) fn job_progress(
-        &mut self,
-        job: JobId,
-        session: SessionId,
-        position: u64,
-        filled: u64,
-        trouble: Option<String>,
-    ) -> Outcome {
-        self.working(job, session)?;
-        if let Some(trouble) = &trouble {
-            check_text("the job's error message", trouble, false)?;
-        }
-        let record = self.jobs.get_mut(job).expect("looked up above");
-        record.position = record.position.max(position.min(record.total));
-        record.filled = filled;
-        record.trouble = trouble;
-        self.job_reply(job)
-    }
-
-    pub(super) fn job_done(&mut self, job: JobId, session: SessionId) -> Outcome {
-        if self.working(job, session)?.0.is_shrink() {
-            return Err(invalid(format!(
-                "{job} shrinks a volume, and must finish by reporting the result of the shrink"
-            )));
-        }
-        let record = self.jobs.get_mut(job).expect("looked up above");
-        record.position = record.total;
-        let volume = record.volume;
-        match self.volumes[&volume].replaces() {
-            Some(_) => self.layer_copied(volume),
-            None => self.end_job(job, End::Done),
-        }
-        self.done()
     }
 
     // ---- operators
@@ -562,7 +361,7 @@ impl ClusterState {
             return format!("run `ashlar job cancel {job}`");
         };
         let (name, from) = (&volume.name, self.volumes[&origin.volume].pool);
-        match self.move_job_of(volume.id) {
+        match self.copy_job_of(volume.id) {
             Some(next) => format!("wait for {}, which moves the volume on", next.id),
             None if self.level() < Level::SEVEN => "wait for the job to finish, or run `ashlar upgrade finish` and \
                                                     then `ashlar volume migrate`"
@@ -599,8 +398,8 @@ impl ClusterState {
         }
     }
 
-    /// The floor of the volume holds.
-    pub(super) fn jobs_go_on(&mut self, volume: VolumeId) {
+    /// Continues the volume's job after its barrier has passed.
+    pub(super) fn continue_job(&mut self, volume: VolumeId) {
         let Some(job) = self.jobs.of_mut(volume) else { return };
         if let Some(worker) = &mut job.worker {
             worker.active = true;
@@ -633,71 +432,6 @@ impl ClusterState {
     pub(super) fn drop_job(&mut self, volume: VolumeId) {
         self.end_worker(volume);
         self.jobs.all.remove(&volume);
-    }
-
-    // ---- telling
-
-    pub(super) fn job_reply(&self, job: JobId) -> Outcome {
-        let job = self.jobs.get(job).ok_or_else(|| not_found("job", job))?;
-        Ok(ControlReply::Job(Box::new(self.job_info(job))))
-    }
-
-    pub(super) fn job_list(&self) -> Outcome {
-        let mut jobs: Vec<JobInfo> = self.jobs.all.values().map(|job| self.job_info(job)).collect();
-        jobs.sort_by_key(|job| job.id);
-        Ok(ControlReply::Jobs(jobs))
-    }
-
-    fn job_info(&self, job: &JobRecord) -> JobInfo {
-        let state = match &job.worker {
-            _ if job.has_failed() => JobState::Failed,
-            _ if job.ending.is_some() => JobState::Ending,
-            _ if job.paused || self.is_in_bin(job.volume) => JobState::Paused,
-            Some(worker) if worker.active => JobState::Running,
-            _ => JobState::Waiting,
-        };
-        let volume = &self.volumes[&job.volume];
-        JobInfo {
-            id: job.id,
-            kind: job.kind,
-            volume: volume.replaces().unwrap_or(volume.id),
-            volume_name: volume.name.clone(),
-            state,
-            position: self.move_position(volume, job.position, job.total),
-            total: job.total,
-            filled: job.filled(),
-            rate: job.rate,
-            gateway: job.worker.as_ref().map(|worker| worker.gateway.clone()),
-            trouble: self.job_trouble(job),
-            paused: job.paused,
-            waits_for: self.job_rests_for(job),
-        }
-    }
-
-    /// What its worker has told, and what only the state knows of it: deleting snapshots of a clone gives no space back while it is flattened.
-    fn job_trouble(&self, job: &JobRecord) -> Option<String> {
-        let Some(trouble) = &job.trouble else { return self.move_trouble(&self.volumes[&job.volume]) };
-        let is_in_the_way = job.kind.flattens() && self.has_merge_held_back(job.volume);
-        let also = if is_in_the_way { "; the space of deleted snapshots is freed when this job ends" } else { "" };
-        Some(format!("{trouble}{also}"))
-    }
-
-    /// Nobody need do anything for it, but for a volume in the bin and where no gateway runs.
-    fn job_rests_for(&self, job: &JobRecord) -> Option<String> {
-        if job.has_failed() {
-            return None;
-        }
-        if job.ending.is_some() {
-            return self.volumes[&job.volume].barrier.map(|barrier| self.waiting_for(barrier));
-        }
-        if self.is_in_bin(job.volume) {
-            return Some("its volume to be restored from the bin".to_owned());
-        }
-        if job.paused {
-            return None;
-        }
-        let gateway = || job.worker.is_none().then(|| NO_GATEWAY.to_owned());
-        self.job_waits_for(job).or_else(gateway)
     }
 
     pub(super) fn assert_jobs(&self) {

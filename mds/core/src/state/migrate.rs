@@ -7,6 +7,7 @@
 //! T2: sessions and generations go on. Those that were fenced before are never granted the new id, so the new pool needs no barrier
 //! to fence them. From level 7 it gets one all the same, whose lineage tells a restore of the metadata where the volume is.
 
+use super::admit::{Condition, Operation};
 use super::job::{check_rate, whole_blocks};
 use super::volume::VolumeRecord;
 use super::{ClusterState, Demand, Outcome, clone, limit, wrong_state};
@@ -41,17 +42,11 @@ impl ClusterState {
         {
             return self.job_reply(job.id);
         }
-        if !self.can_move_on(volume, migration.pool) {
-            self.check_no_job(volume)?;
-        }
+        let moves_on = self.can_move_on(volume, migration.pool);
+        self.admit_by(volume, Operation::Move, |condition| !(moves_on && matches!(condition, Condition::Activity(_))))?;
         self.check_room_for_jobs()?;
-        if self.level() < Level::SEVEN {
-            self.check_persistent(volume, "migrated: its base would not be migrated with it")?;
-        } else if provision == Some(Provision::Eager) {
-            self.check_persistent(
-                volume,
-                "made eager: the zeroes would be discarded on detach, like all other writes",
-            )?;
+        if provision == Some(Provision::Eager) {
+            self.admit_by(volume, Operation::MakeEager, |condition| condition == Condition::Nonpersistent)?;
         }
         self.check_base(volume, "move")?;
         // One for leaving and one for being hidden, or one for being flattened.

@@ -5,12 +5,13 @@
 //! Every node applies the same commands in the same order and must reach the same state: no clock, no randomness, no
 //! unordered maps. PG rules: pg.rs. Placement: planner.rs, plan.rs, layout.rs, scope.rs, split.rs. Volumes and fencing: volume.rs, attachment.rs, barrier.rs.
 //! Layers, snapshots and clones: layer.rs, snapshot.rs, group.rs, merge.rs, clone.rs. Scrubs: scrub.rs, scrub_schedule.rs. Space: reserve.rs, usage.rs. Jobs: job.rs, shrink.rs, migrate.rs, arrival.rs, cutover.rs, copy_size.rs.
-//! The bin: bin.rs. Wipes: wipe.rs, wipe_freed.rs. Disk modes: mode.rs. Records of the volume API: records.rs.
+//! What may run together: admit.rs. The bin: bin.rs. Wipes: wipe.rs, wipe_freed.rs. Disk modes: mode.rs. Records of the volume API: records.rs.
 //! Export policies and QoS: terms.rs. The audit trail: audit.rs. Rolling upgrades: level.rs. Rollbacks: history.rs.
 //! Encryption: volume_keys.rs, master_keys.rs, key_erasure.rs. Two sites: stretch.rs, sites.rs.
 
 mod abandon;
 mod activity;
+mod admit;
 mod arrival;
 mod attachment;
 mod audit;
@@ -356,7 +357,7 @@ impl ClusterState {
 
     fn apply_request(&mut self, request: ControlRequest) -> Outcome {
         use ControlRequest as R;
-        self.check_mirror_rules(&request)?;
+        self.admit_request(&request)?;
         match request {
             R::PoolCreate { spec, code: None } if !spec.has_rule() => self.pool_create(*spec),
             R::PoolRename { name, to } => self.pool_rename(&name, to),
@@ -446,6 +447,7 @@ impl ClusterState {
             R::VolumeSetQos { names, qos } => self.volume_set_qos(&names, &qos),
             R::Detach { name, gateway } => self.detach(&name, gateway.as_deref()),
             R::MoveAttachment { name, from, to } => self.move_attachment(&name, &from, to),
+            R::OverwriteBegin { name, gateway } => self.overwrite_begin(&name, &gateway),
             R::OpenAttachment { name, gateway, boot } => self.open_attachment(&name, &gateway, boot),
             R::RegisterGateway { gateway, boot, nbd_address, nbd_socket } => {
                 self.register_gateway(gateway, boot, nbd_address, nbd_socket)

@@ -6,9 +6,11 @@
 //! most, of which a process may have written into the top: without one the top is empty. M4: nobody writes zeroes to it, and who flattens it fills
 //! what lies below its top.
 
+use super::admit::Operation;
 use super::volume::VolumeRecord;
 use super::{ClusterState, Outcome, invalid, limit, wrong_state};
-use ashlar_types::control::{AttachMode, ControlError, ControlReply, DiskMode, Provision};
+use ashlar_types::control::{ControlError, ControlReply, DiskMode, Provision};
+use ashlar_types::job::JobKind;
 use ashlar_types::view::Floor;
 use ashlar_types::{LayerId, Name, StackRevision, VolumeId};
 use serde::{Deserialize, Serialize};
@@ -88,10 +90,7 @@ impl ClusterState {
             let way = format!("run `volume set {name} --provision lazy` first, which keeps its space reserved");
             return Err(wrong_state(format!("volume {name} is eager, and can't be {} as well; {way}", mode.word())));
         }
-        self.check_not_zeroing(volume)?;
-        if self.target_of(volume.id).is_some() {
-            self.check_no_job(volume)?;
-        }
+        self.admit(volume, Operation::MakeNonpersistent)?;
         match self.was_ever_written(volume) {
             true => self.check_freeze(volume, &format!("volume {name} can't become {}", mode.word())),
             false => Ok(()),
@@ -126,34 +125,10 @@ impl ClusterState {
         !is_new || volume.barrier.is_some() || !volume.attachments.is_empty() || self.has_job(volume.id)
     }
 
-    /// For people: why something that would last can't be done with a volume whose writes don't.
-    pub(super) fn check_persistent(&self, volume: &VolumeRecord, what: &str) -> Result<(), ControlError> {
-        if !self.is_nonpersistent(volume.id) {
-            return Ok(());
-        }
-        let name = &volume.name;
-        let way = format!("run `volume set {name} --disk-mode dependent` first");
-        Err(wrong_state(format!("volume {name} is independent-nonpersistent and can't be {what}; {way}")))
-    }
-
     /// M3
-    pub(super) fn check_attach_mode(&self, volume: &VolumeRecord, mode: AttachMode) -> Result<(), ControlError> {
-        if !self.is_nonpersistent(volume.id) {
-            return Ok(());
-        }
-        let name = &volume.name;
-        if mode == AttachMode::Shared {
-            let why = "its writes belong to a single attachment";
-            let way = format!(
-                "attach it without --shared, give each gateway a clone of one of its snapshots, or run `volume set \
-                 {name} --disk-mode dependent` first"
-            );
-            return Err(wrong_state(format!(
-                "volume {name} is independent-nonpersistent and can't be shared: {why}; {way}"
-            )));
-        }
-        if volume.stack_revision.0 > u32::MAX - STACKS_PER_ATTACHMENT {
-            return Err(limit(format!("volume {name} has reached the maximum stack revision")));
+    pub(super) fn check_stacks_for_attachment(&self, volume: &VolumeRecord) -> Result<(), ControlError> {
+        if self.is_nonpersistent(volume.id) && volume.stack_revision.0 > u32::MAX - STACKS_PER_ATTACHMENT {
+            return Err(limit(format!("volume {} has reached the maximum stack revision", volume.name)));
         }
         Ok(())
     }
@@ -250,7 +225,7 @@ impl ClusterState {
             let mut own = volume.own_attachments();
             assert!(own.next().is_none_or(|a| !a.shared) && own.next().is_none(), "M3: one has {name}");
             assert!(
-                !self.is_eager(*id) && self.check_not_zeroing(volume).is_ok(),
+                !self.is_eager(*id) && self.jobs.of(*id).is_none_or(|job| job.kind != JobKind::Zero),
                 "M4: nobody writes zeroes to {name}"
             );
         }

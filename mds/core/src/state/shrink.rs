@@ -6,6 +6,7 @@
 //! until the next job of the volume, or until somebody gives it up.
 //! Whether the process is still heard the leader knows (node/work.rs).
 
+use super::admit::Operation;
 use super::attachment::AttachmentRecord;
 use super::volume::VolumeRecord;
 use super::{ClusterState, Outcome, check_text, invalid, not_found, unavailable, wrong_state};
@@ -28,8 +29,7 @@ impl ClusterState {
                 volume.size
             )));
         }
-        self.check_persistent(volume, "shrunk: its base still covers the full size")?;
-        self.check_no_job(volume)?;
+        self.admit(volume, Operation::Shrink)?;
         self.check_room_for_jobs()?;
         let attachment = sole_writer(volume)?.id;
         let (volume, total) = (volume.id, volume.size - size);
@@ -48,14 +48,6 @@ impl ClusterState {
                 JobKind::Flatten | JobKind::Zero | JobKind::Migrate(_) => None,
             },
             None => None,
-        }
-    }
-
-    /// While a volume is being shrunk it is given to nobody else, and has no other size (H1).
-    pub(super) fn check_not_shrinking(&self, volume: &VolumeRecord) -> Result<(), ControlError> {
-        match self.shrink_of(volume.id) {
-            Some(_) => self.check_no_job(volume),
-            None => Ok(()),
         }
     }
 

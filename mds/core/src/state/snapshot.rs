@@ -3,6 +3,7 @@
 //! it, nothing of an older stack is written any more, and the snapshot is available.
 //! P1: a snapshot's layer is nobody's top. P2: a snapshot is available once the floor with its revision holds, and stays so.
 
+use super::admit::{Condition, Operation};
 use super::volume::VolumeRecord;
 use super::{ClusterState, Outcome, exists, limit, not_found, unavailable, wrong_state};
 use ashlar_types::control::{ControlError, ControlReply, RunId, SnapshotInfo, SnapshotState};
@@ -73,6 +74,7 @@ impl ClusterState {
         if record.snapshots.contains_key(&to) {
             return Err(exists("snapshot", format!("{volume}@{to}")));
         }
+        self.check_not_named_like_point(record.id, &to)?;
         let refusal = format!("cannot rename snapshot {volume}@{name}");
         if self.group_of(record, snapshot).is_some() {
             return Err(wrong_state(format!("{refusal}: the members of a snapshot group share the group's name")));
@@ -97,7 +99,9 @@ impl ClusterState {
         if record.snapshots.contains_key(name) {
             return Err(exists("snapshot", DiskName { volume: volume.clone(), snapshot: Some(name.clone()) }));
         }
-        self.check_persistent(record, "snapshotted: its writes are discarded on detach")?;
+        self.check_not_named_like_point(record.id, name)?;
+        // A standby takes the snapshots of its points through here.
+        self.admit_by(record, Operation::Snapshot, |condition| condition != Condition::Standby)?;
         self.check_freeze(record, &format!("cannot snapshot volume {volume}"))?;
         Ok(record)
     }
@@ -143,7 +147,7 @@ impl ClusterState {
     pub(super) fn volume_revert(&mut self, volume: &Name, snapshot: &Name, force: bool) -> Outcome {
         let record = self.open_volume(volume)?;
         let snapshot = record.snapshot(snapshot)?;
-        self.check_persistent(record, "reverted: it returns to its base automatically on detach")?;
+        self.admit(record, Operation::Revert)?;
         if record.snapshot_state(snapshot) == SnapshotState::Creating {
             let state = "is still being created; revert to it when it is available";
             return Err(unavailable(format!("snapshot {volume}@{} {state}", snapshot.name)));
@@ -153,9 +157,12 @@ impl ClusterState {
             return Err(ControlError::Attached { name: volume.to_string(), holder: holder.gateway.clone() });
         }
         self.check_new_top(record)?;
-        self.check_reserved_size(record.id, snapshot.size)?;
-        let id = record.id;
-        self.replace_top(id, Some(snapshot.layer), snapshot.size);
+        // M3: a replica never shrinks.
+        let (id, size) =
+            (record.id, if self.is_mirrored(record.id) { snapshot.size.max(record.size) } else { snapshot.size });
+        self.check_reserved_size(id, size)?;
+        self.replace_top(id, Some(snapshot.layer), size);
+        self.mark_mirror_writable(id);
         Ok(ControlReply::Volume(self.volume_info(&self.volumes[&id])))
     }
 

@@ -1,5 +1,6 @@
 //! Volumes: names and sizes, and their end. Their layers: layer.rs, snapshot.rs, clone.rs.
 
+use super::admit::Operation;
 use super::arrival::Arrival;
 use super::attachment::AttachmentRecord;
 use super::bin::BinRecord;
@@ -380,7 +381,7 @@ impl ClusterState {
     pub(super) fn volume_extend(&mut self, name: &Name, size: u64) -> Outcome {
         let volume = self.open_volume(name)?;
         volume.check_new_size(size)?;
-        self.check_not_shrinking(volume)?;
+        self.admit(volume, Operation::Extend)?;
         if size < volume.size {
             let way = "use `volume set --size … --shrink` to shrink it";
             return Err(invalid(format!(
@@ -422,8 +423,7 @@ impl ClusterState {
         }
         let (id, is_smaller) = (volume.id, size < volume.size);
         if is_smaller {
-            self.check_persistent(volume, "shrunk: its base still covers the full size")?;
-            self.check_not_shrinking(volume)?;
+            self.admit(volume, Operation::ShrinkWithoutJob)?;
             let holders: Vec<&AttachmentRecord> = volume.own_attachments().collect();
             let is_theirs = matches!(holders[..], [a] if a.gateway == gateway && !a.read_only && a.active);
             if !is_theirs {
@@ -443,7 +443,7 @@ impl ClusterState {
         self.check_new_name(&to)?;
         // Gateways export a volume, and renew their grants, by its name.
         self.check_free(volume)?;
-        self.check_no_job(volume)?;
+        self.admit(volume, Operation::Rename)?;
         let id = volume.id;
         self.volume_names.remove(name);
         self.volume_names.insert(to.clone(), id);

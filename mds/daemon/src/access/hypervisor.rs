@@ -10,7 +10,6 @@ use ashlar_trust::{Identity, Role};
 use ashlar_types::control::{ControlError, ControlReply, ControlRequest as R, ListKind};
 use ashlar_types::encryption::EncryptionRequest;
 use ashlar_types::iscsi::{GATEWAYS, TARGETS};
-use ashlar_types::mirror::MirrorAction;
 use ashlar_types::records::RecordsChange;
 use ashlar_types::{Name, VolumeId, nvme};
 
@@ -211,7 +210,7 @@ pub(crate) fn has_unsettled_name(request: &R, unapplied: impl FnOnce() -> Option
         | R::VolumeDelete { name, .. }
         | R::VolumeToBin { name, .. }
         | R::VolumeWipe { name, .. } => volume == Some(name),
-        R::MirrorChange(change) => matches!(change.action, MirrorAction::Disable { .. } | MirrorAction::DeleteReplica),
+        R::MirrorChange(change) => change.action.may_delete_volumes(),
         R::VolumeDeleteUnused { .. } | R::PoolRename { .. } | R::PoolDelete { .. } => true,
         _ => false,
     };

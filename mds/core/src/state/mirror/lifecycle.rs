@@ -1,7 +1,9 @@
 //! Creating, configuring and ending a mirror.
 
 use super::{Checked, check_primary, volumes_of};
+use crate::state::admit::Operation;
 use crate::state::group::VOLUMES_PER_GROUP_MAX;
+use crate::state::volume::VolumeRecord;
 use crate::state::{ClusterState, exists, invalid, limit, unavailable, wrong_state};
 use ashlar_types::control::{ControlError, ControlRequest};
 use ashlar_types::mirror::{Member, Mirror, MirrorId, MirrorRole, MirrorSettings, PeerView, Traffic};
@@ -25,15 +27,10 @@ impl ClusterState {
             return Err(exists("mirror", name));
         }
         let count = volumes.len();
-        if !(1..=VOLUMES_PER_GROUP_MAX).contains(&count) {
-            return Err(invalid(format!("a mirror must have 1 to {VOLUMES_PER_GROUP_MAX} volumes, not {count}")));
-        }
+        check_member_count(count, self.mirrors.member_count() + count)?;
         let mut named = BTreeSet::new();
         if let Some(volume) = volumes.iter().find(|volume| !named.insert(*volume)) {
             return Err(invalid(format!("volume {volume} is named twice")));
-        }
-        if self.mirrors().map(|mirror| mirror.members.len()).sum::<usize>() + count > MIRRORED_VOLUMES_MAX {
-            return Err(limit(format!("a cluster can have at most {MIRRORED_VOLUMES_MAX} mirrored volumes")));
         }
         check_settings(&settings, count)?;
         let member = |name| Member { name, volume: None, labels: BTreeMap::new(), settings: Default::default() };
@@ -66,20 +63,7 @@ impl ClusterState {
     pub(super) fn enable_mirror(&mut self, mut mirror: Mirror) -> Result<Mirror, ControlError> {
         let is_group = mirror.members.len() > 1;
         for member in &mut mirror.members {
-            let volume = self.usable_volume(&member.name)?;
-            let refusal = format!("cannot mirror volume {}", volume.name);
-            if let Some(other) = self.mirror_of(volume.id) {
-                return Err(wrong_state(format!("{refusal}: it already belongs to mirror {}", other.name)));
-            }
-            self.check_persistent(volume, "mirrored: its writes are discarded on detach")?;
-            self.check_not_shrinking(volume)?;
-            if is_group && self.is_independent(volume.id) {
-                return Err(wrong_state(format!("{refusal} in a group: it is an independent disk")));
-            }
-            if self.is_leaving(volume.id) {
-                return Err(unavailable(format!("{refusal} now: it is moving to another pool; try again in a moment")));
-            }
-            member.volume = Some(volume.id);
+            member.volume = Some(self.check_new_member(&member.name, is_group)?.id);
         }
         self.check_mirror_name(&mirror)?;
         volumes_of(&mirror).for_each(|volume| self.set_key_local(volume, false));
@@ -87,9 +71,21 @@ impl ClusterState {
         Ok(Mirror { role: MirrorRole::Primary, term: 1, ..mirror })
     }
 
+    pub(super) fn check_new_member(&self, name: &Name, is_group: bool) -> Result<&VolumeRecord, ControlError> {
+        let (volume, refusal) = (self.usable_volume(name)?, format!("cannot mirror volume {name}"));
+        self.admit(volume, Operation::Mirror)?;
+        if is_group && self.is_independent(volume.id) {
+            return Err(wrong_state(format!("{refusal} in a group: it is an independent disk")));
+        }
+        if self.is_leaving(volume.id) {
+            return Err(unavailable(format!("{refusal} now: it is moving to another pool; try again in a moment")));
+        }
+        Ok(volume)
+    }
+
     /// Commands accept the name of a mirror or of any of its volumes, so none of them may lead to two mirrors.
     pub(super) fn check_mirror_name(&self, new: &Mirror) -> Checked {
-        let mut others = self.mirrors().filter(|other| other.has_volumes());
+        let mut others = self.mirrors().filter(|other| other.has_volumes() && other.id != new.id);
         match others.find(|other| other.answers_to(&new.name) || new.answers_to(&other.name)) {
             Some(other) => Err(wrong_state(format!(
                 "mirror {} would share a name with the existing mirror {} or one of its volumes",
@@ -112,7 +108,7 @@ impl ClusterState {
             && mirror.points.is_empty()
             && !self.protects_data_without_point(&mirror);
         let points = mirror.points.clone();
-        for volume in self.release_volumes(&mut mirror)? {
+        for volume in self.release_volumes(&mut mirror, at)? {
             match is_unfinished_copy && self.volumes[&volume].snapshots.is_empty() {
                 true if self.level() < Level::SIX => self.end(volume),
                 true => self.put_replica_in_bin(volume, at),
@@ -139,17 +135,18 @@ impl ClusterState {
         if self.protects_data_without_point(&mirror) {
             return refuse("it may have data that the primary lacks");
         }
-        if volumes_of(&mirror).any(|volume| self.volumes[&volume].snapshots.len() > mirror.points.len()) {
+        let is_point = |snapshot: &Name| mirror.points.iter().any(|point| point.id.snapshot() == *snapshot);
+        if !volumes_of(&mirror).all(|volume| self.volumes[&volume].snapshots.keys().all(is_point)) {
             return refuse("it has other snapshots");
         }
-        for volume in self.release_volumes(&mut mirror)? {
+        for volume in self.release_volumes(&mut mirror, at)? {
             self.put_replica_in_bin(volume, at);
         }
         Ok(())
     }
 
     /// Below level 6, a pool that keeps nothing in the bin deletes the volume at once.
-    fn put_replica_in_bin(&mut self, volume: VolumeId, at: u64) {
+    pub(super) fn put_replica_in_bin(&mut self, volume: VolumeId, at: u64) {
         let record = &self.volumes[&volume];
         let needs_retention = self.level() >= Level::SIX && self.retention_of(record.pool) == 0;
         let (name, retention) = (record.name.clone(), needs_retention.then_some(ControlRequest::CLEAN_UP_RETENTION));
@@ -159,9 +156,12 @@ impl ClusterState {
     }
 
     /// Turns the members into ordinary volumes without the mirror's snapshots.
-    fn release_volumes(&mut self, mirror: &mut Mirror) -> Result<Vec<VolumeId>, ControlError> {
+    fn release_volumes(&mut self, mirror: &mut Mirror, at: u64) -> Result<Vec<VolumeId>, ControlError> {
         mirror.points.iter().try_for_each(|point| self.check_point_detached(mirror, point.id))?;
         self.abort_transfer(mirror);
+        if let Some(count) = mirror.newest().map(|newest| newest.sizes.len()) {
+            self.release_members_from(mirror, count, at);
+        }
         for point in std::mem::take(&mut mirror.points) {
             self.delete_point(mirror, point.id);
         }
@@ -173,6 +173,17 @@ impl ClusterState {
         self.mirrors.writable.remove(&mirror.id);
         Ok(volumes)
     }
+}
+
+/// `in_cluster` counts the members of all mirrors, including these.
+pub(super) fn check_member_count(count: usize, in_cluster: usize) -> Checked {
+    if !(1..=VOLUMES_PER_GROUP_MAX).contains(&count) {
+        return Err(invalid(format!("a mirror must have 1 to {VOLUMES_PER_GROUP_MAX} volumes, not {count}")));
+    }
+    if in_cluster > MIRRORED_VOLUMES_MAX {
+        return Err(limit(format!("a cluster can have at most {MIRRORED_VOLUMES_MAX} mirrored volumes")));
+    }
+    Ok(())
 }
 
 pub(super) fn edit_settings(mirror: &mut Mirror, edit: impl FnOnce(&mut MirrorSettings)) -> Checked {

@@ -1,14 +1,14 @@
-//! Mirrors to other clusters. The rules M1 to M8 are in docs/internals/mirroring.md.
+//! Mirrors to other clusters. The rules M1 to M9 are in docs/internals/mirroring.md.
 //!
 //! A handler edits a copy of the mirror, which is stored only if it succeeds. It checks everything before it changes a
 //! volume (S3).
 
 mod backlog;
 mod deferred;
-mod guard;
 mod idle;
 mod lifecycle;
 mod list;
+mod members;
 mod points;
 mod receive;
 mod restore;
@@ -21,7 +21,7 @@ use super::{ClusterState, Outcome, invalid, not_found, wrong_state};
 use ashlar_types::control::ControlError;
 use ashlar_types::mirror::{Link, Mirror, MirrorAction, MirrorChange, MirrorId, MirrorQuery, MirrorRole, PointId};
 use ashlar_types::records::{Condition, RecordKey};
-use ashlar_types::{LayerId, Name, Revision, VolumeId};
+use ashlar_types::{LayerId, Level, Name, Revision, VolumeId};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -31,7 +31,7 @@ const TROUBLE_BYTES_MAX: usize = 2048;
 pub(super) struct Mirrors {
     by_id: BTreeMap<MirrorId, Mirror>,
     of_volume: BTreeMap<VolumeId, MirrorId>,
-    /// The primaries that have had a writer or a new size since their newest point, or that have no point.
+    /// The primaries that have had a writer, a new size or a revert since their newest point, or that have no point.
     writable: BTreeSet<MirrorId>,
     /// The points that this side took and that late writes may still enter. Complete ones are removed lazily.
     unsettled: BTreeMap<MirrorId, Vec<PointId>>,
@@ -39,6 +39,12 @@ pub(super) struct Mirrors {
     /// The layers that are not merged yet when their points are deleted, in ascending order.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     deferred: BTreeMap<VolumeId, Vec<LayerId>>,
+}
+
+impl Mirrors {
+    fn member_count(&self) -> usize {
+        self.by_id.values().map(|mirror| mirror.members.len()).sum()
+    }
 }
 
 type Checked = Result<(), ControlError>;
@@ -99,12 +105,14 @@ impl ClusterState {
                 mirror.wants_point = true;
             }
             A::Demote { point, hand_over, force } => self.demote(&mut mirror, point, at, hand_over, force)?,
-            A::Promote { force, point } => self.promote(&mut mirror, force, point)?,
+            A::Promote { force, point } => self.promote(&mut mirror, force, point, at)?,
             A::Claim { until } => roles::claim(&mut mirror, until)?,
             A::Resync(how) => roles::resync(&mut mirror, how)?,
             A::Hold { point, until } => points::hold(&mut mirror, point, at, until)?,
             A::Observe { view, settings } => self.observe_peer(&mut mirror, view, settings, at)?,
             A::Configure { labels, settings } => self.configure_replica(&mut mirror, labels, settings)?,
+            A::Add { volume, point } => self.add_member(&mut mirror, volume, point, at)?,
+            A::Follow { members, pool } => self.follow_members(&mut mirror, members, pool.as_ref(), at)?,
             A::Take { point } => {
                 if !mirror.wants_point {
                     self.check_merge_backlog(&mirror, at)?;
@@ -158,7 +166,7 @@ impl ClusterState {
         self.mirrors.by_id.values()
     }
 
-    fn mirror_of(&self, volume: VolumeId) -> Option<&Mirror> {
+    pub(super) fn mirror_of(&self, volume: VolumeId) -> Option<&Mirror> {
         self.mirror(*self.mirrors.of_volume.get(&volume)?)
     }
 
@@ -173,6 +181,14 @@ impl ClusterState {
     /// Whether the volume is a mirror's primary, or has no mirror.
     pub(super) fn takes_writes(&self, volume: VolumeId) -> bool {
         self.mirror_of(volume).is_none_or(|mirror| mirror.role == MirrorRole::Primary)
+    }
+
+    /// Notes that a primary may no longer equal its newest point (M5).
+    pub(super) fn mark_mirror_writable(&mut self, volume: VolumeId) {
+        let primary = self.mirror_of(volume).filter(|mirror| mirror.role == MirrorRole::Primary);
+        if let Some(id) = primary.map(|mirror| mirror.id) {
+            self.mirrors.writable.insert(id);
+        }
     }
 
     /// Whether the volume's top layer may hold a partial transfer.
@@ -203,14 +219,25 @@ impl ClusterState {
             let is_primary = mirror.role == MirrorRole::Primary;
             let worker = mirror.incoming.as_ref().map(|incoming| &incoming.worker);
             assert!(worker.is_none() || mirror.role == MirrorRole::Replica, "only a replica receives");
-            for volume in volumes_of(mirror).map(|id| &self.volumes[&id]) {
+            let counts: Vec<usize> = mirror.points.iter().map(|point| point.sizes.len()).collect();
+            let lacks_member =
+                mirror.role.is_source() && counts.last().is_some_and(|last| *last < mirror.members.len());
+            assert!(counts.is_sorted() && !lacks_member, "M9: the points of {} only gain members", mirror.name);
+            for (index, volume) in volumes_of(mirror).map(|id| &self.volumes[&id]).enumerate() {
                 assert!(self.is_listed(volume) && !volume.floor.closed, "a mirrored volume is not deleted");
                 assert!(is_primary || volume.own_attachments().all(|a| Some(&a.gateway) == worker), "M1");
                 let has_writer = is_primary && volume.own_attachments().any(|a| !a.read_only);
                 assert!(!has_writer || self.mirrors.writable.contains(&mirror.id), "M5: a writer is noted");
-                let layers: Vec<_> = mirror.points.iter().map(|p| volume.snapshots[&p.id.snapshot()].layer).collect();
+                let snapshots: Vec<_> = mirror.points.iter().map(|p| volume.snapshots.get(&p.id.snapshot())).collect();
+                let is_covered = counts.iter().map(|count| index < *count);
+                assert!(is_covered.eq(snapshots.iter().map(Option::is_some)), "M9: the points of {}", volume.name);
+                let layers: Vec<_> = snapshots.into_iter().flatten().map(|snapshot| snapshot.layer).collect();
                 let descends = layers.windows(2).all(|pair| self.joined_chain(volume, pair[1]).any(|it| it == pair[0]));
-                assert!(descends, "M3: each point of {} descends from the one before", mirror.name);
+                assert!(
+                    descends || self.level() >= Level::SEVEN,
+                    "M3: only a revert branches the points of {}",
+                    mirror.name
+                );
             }
         }
     }

@@ -1,16 +1,18 @@
 //! The snapshots that make up a mirror's points: taking, keeping and deleting them.
 
 use super::{Checked, volumes_of};
+use crate::state::admit::Operation;
 use crate::state::{ClusterState, mix, not_found, unavailable, wrong_state};
-use ashlar_types::Name;
 use ashlar_types::control::SnapshotState;
 use ashlar_types::mirror::{Mirror, Point, PointId};
+use ashlar_types::{Name, VolumeId};
 
 impl ClusterState {
     pub(super) fn take_point(&mut self, mirror: &mut Mirror, id: PointId, at: u64) -> Checked {
         if !mirror.role.is_source() {
             return Err(wrong_state(format!("this side of mirror {} takes no points", mirror.name)));
         }
+        volumes_of(mirror).try_for_each(|volume| self.admit(&self.volumes[&volume], Operation::TakePoint))?;
         self.freeze_members(mirror, id, at)?;
         let mut unsettled = self.mirrors.unsettled.remove(&mirror.id).unwrap_or_default();
         unsettled.retain(|earlier| self.is_unsettled(mirror, *earlier));
@@ -23,6 +25,9 @@ impl ClusterState {
         }
         if volumes.iter().flat_map(|volume| volume.own_attachments()).all(|attachment| attachment.read_only) {
             self.mirrors.writable.remove(&mirror.id);
+        } else {
+            // The writer may be that of a new member.
+            self.mirrors.writable.insert(mirror.id);
         }
         (mirror.wants_point, mirror.trouble) = (false, None);
         Ok(())
@@ -103,14 +108,19 @@ impl ClusterState {
         Ok(())
     }
 
+    /// The members that have this snapshot of a point. Those that joined later lack it (M9).
+    fn members_with(&self, mirror: &Mirror, snapshot: &Name) -> Vec<VolumeId> {
+        volumes_of(mirror).filter(|volume| self.volumes[volume].snapshots.contains_key(snapshot)).collect()
+    }
+
     pub(super) fn check_point_detached(&self, mirror: &Mirror, point: PointId) -> Checked {
-        let mut volumes = volumes_of(mirror).map(|volume| &self.volumes[&volume]);
+        let mut volumes = self.members_with(mirror, &point.snapshot()).into_iter().map(|volume| &self.volumes[&volume]);
         volumes.try_for_each(|volume| self.check_detached(volume, volume.snapshot(&point.snapshot())?))
     }
 
     pub(super) fn delete_point(&mut self, mirror: &Mirror, point: PointId) {
         let name = point.snapshot();
-        for volume in volumes_of(mirror) {
+        for volume in self.members_with(mirror, &name) {
             // A report in every cycle would keep the volume API busy with snapshots that it does not know.
             if self.volumes[&volume].snapshots[&name].owner.is_some() {
                 self.touch_owned(volume);
@@ -143,23 +153,24 @@ impl ClusterState {
     }
 
     fn rename_snapshots(&mut self, mirror: &Mirror, from: &Name, to: &Name) {
-        if mirror.members.len() > 1 {
+        let members = self.members_with(mirror, from);
+        if members.len() > 1 {
             self.rename_group(from, to);
         }
-        for volume in volumes_of(mirror) {
+        for volume in members {
             let snapshots = &mut self.volume_mut(volume).snapshots;
-            let mut snapshot = snapshots.remove(from).expect("a point has a snapshot of each member");
+            let mut snapshot = snapshots.remove(from).expect("the member was chosen for it");
             snapshot.name = to.clone();
             snapshots.insert(to.clone(), snapshot);
             self.touch_owned(volume);
         }
     }
 
-    /// Gives each member an empty top layer on the point, or on nothing, and fences whoever has it attached.
+    /// Gives each member an empty top layer on the point, or on nothing if the point lacks it, and fences whoever has it attached.
     pub(super) fn reset_members(&mut self, mirror: &Mirror, point: Option<PointId>, sizes: Option<&[u64]>) {
         for (index, id) in volumes_of(mirror).enumerate() {
             let volume = &self.volumes[&id];
-            let snapshot = point.map(|point| &volume.snapshots[&point.snapshot()]);
+            let snapshot = point.and_then(|point| volume.snapshots.get(&point.snapshot()));
             let size = sizes.map_or(snapshot.map_or(volume.size, |snapshot| snapshot.size), |sizes| sizes[index]);
             self.replace_top(id, snapshot.map(|snapshot| snapshot.layer), size);
         }

@@ -3,6 +3,7 @@
 use super::{Checked, volumes_of};
 use crate::state::volume::check_size;
 use crate::state::{ClusterState, check_text, invalid, not_found, wrong_state};
+use ashlar_types::Name;
 use ashlar_types::control::ControlError;
 use ashlar_types::export::ExportPolicy;
 use ashlar_types::mirror::{Cursor, Incoming, Mirror, MirrorRole, NewPoint, Resync, Traffic};
@@ -22,7 +23,7 @@ impl ClusterState {
         let is_same = |old: &Incoming| (old.base, old.point.id) == (new.base, new.point.id);
         let resumed = mirror.incoming.clone().filter(|old| is_same(old) && !old.is_discarded);
         if !mirror.has_volumes() {
-            self.create_replica_volumes(mirror, &new)?;
+            self.create_replica_volumes(mirror, &new.point.sizes, new.pool.as_ref())?;
         } else if resumed.is_none() {
             if mirror.peer_state().is_some_and(|source| source.role == MirrorRole::Primary) {
                 self.check_merge_backlog(mirror, at)?;
@@ -50,8 +51,15 @@ impl ClusterState {
         Ok(())
     }
 
-    fn create_replica_volumes(&mut self, mirror: &mut Mirror, new: &NewPoint) -> Checked {
-        if let Some(taken) = mirror.members.iter().find(|member| self.check_new_name(&member.name).is_err()) {
+    /// Creates the volumes of the members that have none. Those are the last ones, and `sizes` has one for each.
+    pub(super) fn create_replica_volumes(
+        &mut self,
+        mirror: &mut Mirror,
+        sizes: &[u64],
+        pool: Option<&Name>,
+    ) -> Checked {
+        let first = mirror.members.len() - sizes.len();
+        if let Some(taken) = mirror.members[first..].iter().find(|member| self.check_new_name(&member.name).is_err()) {
             return Err(wrong_state(format!(
                 "cannot create the replica of volume {}: the name is taken in the destination cluster; rename or \
                  delete that volume",
@@ -59,10 +67,10 @@ impl ClusterState {
             )));
         }
         self.check_mirror_name(mirror)?;
-        let pool = self.pool_for_volume(new.pool.as_ref())?;
-        self.check_room_for_volumes(pool, mirror.members.len())?;
-        self.check_promise(pool, new.point.sizes.iter().sum())?;
-        for (member, size) in mirror.members.iter_mut().zip(&new.point.sizes) {
+        let pool = self.pool_for_volume(pool)?;
+        self.check_room_for_volumes(pool, sizes.len())?;
+        self.check_promise(pool, sizes.iter().sum())?;
+        for (member, size) in mirror.members[first..].iter_mut().zip(sizes) {
             let volume = self.add_volume(member.name.clone(), *size, pool, None);
             self.apply_first_settings(volume, member);
             member.volume = Some(volume);
@@ -81,7 +89,7 @@ impl ClusterState {
         let mut growth = BTreeMap::new();
         for (volume, size) in volumes_of(mirror).map(|id| &self.volumes[&id]).zip(&new.point.sizes) {
             // An empty stack of a clone shows its parent instead of zeroes.
-            if new.base.is_none() && volume.origin.is_some() {
+            if volume.origin.is_some() && new.base.is_none_or(|base| !volume.snapshots.contains_key(&base.snapshot())) {
                 let name = &volume.name;
                 return Err(wrong_state(format!(
                     "cannot copy all data to volume {name}, which is a clone; run `ashlar volume flatten {name}`"
@@ -122,12 +130,8 @@ impl ClusterState {
         let incoming = transfer_of(mirror, worker)?.clone();
         // The diverged points may be what fills the pool, and an operator can delete only ordinary snapshots.
         let common = mirror.common_point().filter(|common| mirror.resync.is_some() && mirror.newest() != Some(*common));
-        match common.map(|common| (common.id, common.taken_at)) {
-            Some((common, taken_at)) => {
-                self.reset_members(mirror, Some(common), None);
-                self.set_points_aside(mirror, Some(common));
-                mirror.current_at = mirror.current_at.min(Some(taken_at));
-            }
+        match common.map(|common| common.id) {
+            Some(common) => self.go_back_to(mirror, Some(common), mirror.members.len()),
             None => self.abort_transfer(mirror),
         }
         mirror.incoming = Some(Incoming { cursor: Cursor::default(), traffic, is_discarded: true, ..incoming });

@@ -37,7 +37,7 @@ impl ClusterState {
         Ok(())
     }
 
-    pub(super) fn promote(&mut self, mirror: &mut Mirror, force: bool, point: Option<PointId>) -> Checked {
+    pub(super) fn promote(&mut self, mirror: &mut Mirror, force: bool, point: Option<PointId>, at: u64) -> Checked {
         let refuse = |why: &str| Err(wrong_state(format!("cannot promote mirror {}: {why}", mirror.name)));
         let newest = match (mirror.role, mirror.newest()) {
             (MirrorRole::Primary, _) => return refuse("this side is already the primary"),
@@ -46,18 +46,22 @@ impl ClusterState {
             (_, Some(newest)) => newest.id,
         };
         let point = point.unwrap_or(newest);
-        let taken_at = mirror.point(point).ok_or_else(|| not_found("point", point))?.taken_at;
+        let (taken_at, count) =
+            mirror.point(point).map(|it| (it.taken_at, it.sizes.len())).ok_or_else(|| not_found("point", point))?;
         let is_handed_over = mirror.role == MirrorRole::Replica && mirror.state() == MirrorState::HandedOver;
         if !(force || is_handed_over && point == newest) {
             return refuse("writes could be lost; use `ashlar mirror switchover`, or `ashlar mirror failover --force`");
         }
-        if mirror.incoming.take().is_some() || point != newest {
-            self.reset_members(mirror, Some(point), None);
+        // The members that the point lacks leave the mirror, without a partial transfer (M9).
+        if point == newest || count < mirror.members.len() {
+            self.abort_transfer(mirror);
         }
         if point != newest {
-            self.set_points_aside(mirror, Some(point));
+            mirror.incoming = None;
+            self.go_back_to(mirror, Some(point), count);
             mirror.current_at = Some(taken_at);
         }
+        self.release_members_from(mirror, count, at);
         mirror.term = mirror.term.saturating_add(1);
         set_role(mirror, MirrorRole::Primary);
         Ok(())

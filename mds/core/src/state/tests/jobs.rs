@@ -60,7 +60,7 @@ impl Cluster {
     }
 
     pub(super) fn work(&self, job: JobId, session: SessionId) -> Result<JobWork, ControlError> {
-        match self.state.query(&ControlRequest::JobGrant { job, session }).expect("a read")? {
+        match self.state.query(&ControlRequest::JobGrant { job, session }).expect("a read")?.split_encrypted().0 {
             ControlReply::JobWork(work) => Ok(*work),
             other => panic!("{other:?}"),
         }

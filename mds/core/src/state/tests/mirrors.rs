@@ -1,5 +1,6 @@
 //! The commands of one side of a mirror. `chaos/mirror` runs both sides with data.
 
+mod contents;
 mod full_pools;
 mod guards;
 mod moves;

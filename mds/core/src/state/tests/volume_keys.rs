@@ -24,7 +24,7 @@ impl Cluster {
         cluster
     }
 
-    fn rotate(&mut self, version: u32) {
+    pub(super) fn rotate(&mut self, version: u32) {
         let (store, name, state) = (KeyStore::File, format!("key-{version}"), MasterKeyState::Live);
         let master = MasterKey { version, store, name, probe: Vec::new(), created_at: 0, is_backed_up: false, state };
         self.ask(E::MasterKeyAdd(master).into()).expect("the next version");
@@ -34,7 +34,7 @@ impl Cluster {
         self.ask(E::KeysStore { keys: vec![(volume, replaces, key)], at: 0 }.into()).expect("never refused");
     }
 
-    fn create_keys(&mut self) {
+    pub(super) fn create_keys(&mut self) {
         let version = self.state.master_keys().last().expect("rotated").version;
         for volume in self.state.keys_to_create().collect::<Vec<_>>() {
             self.store(volume, None, wrapped(version, 1));

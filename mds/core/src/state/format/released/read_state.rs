@@ -128,6 +128,7 @@ impl Reader<'_> {
         let snapshot = if self.version == 1 { None } else { self.take()? };
         let (generation, shared, read_only, boot, session, opened, active, replaced) = self.take()?;
         Ok(AttachmentRecord {
+            overwrites: false,
             id,
             gateway,
             snapshot,

@@ -1,10 +1,14 @@
 //! Layers hold numbered blocks here, so that every stack can be compared after every command. Unlike the simulator,
 //! this also reverts volumes, makes them non-persistent, and stops and restores the metadata at every stage of a move.
+//! Each seed draws whether it also has keys, a mirror and the bin.
 
 use super::*;
 use crate::state::mix;
 use crate::state::snapshot::SnapshotRecord;
 use ashlar_types::LayerId;
+use ashlar_types::mirror::{
+    MirrorAction, MirrorChange, MirrorId, MirrorRole, MirrorSettings, PeerState, PeerView, PointId,
+};
 use std::collections::BTreeMap;
 
 const BLOCKS: u64 = 6;
@@ -25,6 +29,13 @@ struct Model {
     /// What the OSDs have stored of the barriers, and the states that a restore may begin with.
     survey: Survey,
     backups: Vec<ClusterState>,
+    has_keys: bool,
+    has_mirror: bool,
+    has_bin: bool,
+    /// The mirror's point that the replica has, and the replica's blocks.
+    replica: Option<(PointId, Blocks)>,
+    /// How many transfers have followed a revert.
+    branched: u32,
 }
 
 impl Model {
@@ -37,7 +48,7 @@ impl Model {
         let own = grant.layers.iter().find_map(|layer| self.layers.get(layer)?.get(&block).copied());
         own.or_else(|| {
             let base = grant.base?;
-            match state.base_grant(base.volume, base.layer) {
+            match state.base_grant(base.volume, base.layer).map(|reply| reply.split_encrypted().0) {
                 Ok(ControlReply::Opened(below)) => self.read(state, &below, block),
                 other => panic!("{other:?}"),
             }
@@ -76,6 +87,10 @@ impl Model {
             let (state, findings) =
                 backup.clone().restored(std::slice::from_ref(&self.survey), 1_800_000_000).expect("restored");
             assert!(!findings.contains(&Finding::Deleted(name("v"))), "{findings:?}");
+            // The backup lacks a new key.
+            if self.has_keys && findings.contains(&Finding::KeyLost(name("v"))) {
+                continue;
+            }
             if findings.contains(&Finding::Moved(name("v"))) {
                 let state = &self.cluster.state;
                 assert!(state.origins(real).count() > 4 || self.base.is_some(), "{findings:?}");
@@ -175,6 +190,68 @@ impl Model {
         self.layers.retain(|layer, _| self.cluster.state.layers.contains_key(layer));
     }
 
+    fn migrate(&mut self, from: PoolId) {
+        let (is_new_key, stays) = (self.has_keys && self.below(2) == 0, self.below(2) == 0);
+        let pool = name(if (from == PoolId(1)) == (is_new_key && stays) { "p" } else { "q" });
+        let request = ControlRequest::VolumeMigrate { name: name("v"), pool, provision: None, rate: None };
+        if self.cluster.ask(request.encrypted_if(is_new_key)).is_ok() && self.has_keys {
+            self.cluster.create_keys();
+        }
+    }
+
+    fn visit_the_bin(&mut self) {
+        let delete = ControlRequest::VolumeToBin { name: name("v"), with_snapshots: true, retention: Some(60), at: 1 };
+        if let Ok(ControlReply::Bin(bin)) = self.cluster.ask(delete) {
+            self.pass_a_barrier();
+            self.cluster.ask(ControlRequest::BinRestore { volume: bin[0].id, name: None }).expect("its name is free");
+        }
+    }
+
+    fn change_mirror(&mut self, action: MirrorAction) -> Outcome {
+        self.cluster.ask(MirrorChange { id: MirrorId(1), name: name("v"), expected: None, at: 1, action }.into())
+    }
+
+    /// Takes the mirror's next step: it is enabled, takes a point, or sends the newest one as its daemon would.
+    fn step_mirror(&mut self, value: u64) {
+        let Some(mirror) = self.cluster.state.mirror(MirrorId(1)) else {
+            let settings = MirrorSettings { rpo_seconds: 5, keep: 1, pool: None, notes: [].into() };
+            return drop(self.change_mirror(MirrorAction::Enable {
+                peer: name("west"),
+                volumes: vec![name("v")],
+                settings,
+            }));
+        };
+        let (base, mut blocks) = self.replica.clone().unzip();
+        let Some(point) = mirror.newest().map(|point| point.id).filter(|newest| Some(*newest) != base) else {
+            if self.change_mirror(MirrorAction::Take { point: PointId(value) }).is_ok() {
+                self.disks.insert(format!("v@{}", PointId(value).snapshot()), self.disks["v"].clone());
+            }
+            return;
+        };
+        let (state, expected) = (&self.cluster.state, &self.disks[&format!("v@{}", point.snapshot())]);
+        let volume = state.volume(&name("v")).expect("there");
+        let snapshot = |point: PointId| &volume.snapshots[&point.snapshot()];
+        if let Some((base, blocks)) = base.zip(blocks.as_mut()) {
+            let (older, newer) = (state.stack(snapshot(base).layer), state.stack(snapshot(point).layer));
+            let fork = older.iter().copied().find(|layer| newer.contains(layer)).unwrap_or(LayerId(0));
+            let is_branched = fork != older[0];
+            for side in [point].into_iter().chain(is_branched.then_some(base)) {
+                let grant = state.layers_grant(volume.id, Some(snapshot(side).id), fork);
+                let Ok(ControlReply::Opened(grant)) = grant else { return };
+                let changed = grant.layers.iter().filter_map(|layer| self.layers.get(layer)).flat_map(Blocks::keys);
+                blocks.extend(changed.map(|block| (*block, expected.get(block).copied().unwrap_or(0))));
+            }
+            let is_equal = (0..BLOCKS).all(|it| blocks.get(&it).unwrap_or(&0) == expected.get(&it).unwrap_or(&0));
+            assert!(is_equal, "the difference from {older:?} to {newer:?} gives {blocks:?}, not {expected:?}");
+            self.branched += u32::from(is_branched);
+        }
+        self.replica = Some((point, expected.clone()));
+        let (role, points) = (MirrorRole::Replica, vec![point]);
+        let peer = PeerState { role, term: 1, points, is_resyncing: false, incoming_bytes: None, trouble: None };
+        self.change_mirror(MirrorAction::Observe { view: PeerView::Known(peer), settings: None }).expect("noted");
+        base.into_iter().for_each(|base| drop(self.disks.remove(&format!("v@{}", base.snapshot()))));
+    }
+
     fn step(&mut self, value: u64) {
         let snapshot = NAMES[self.below(4) as usize];
         let (of_snapshot, volume) = (format!("v@{snapshot}"), self.cluster.v());
@@ -210,11 +287,11 @@ impl Model {
                         .expect("free");
                 }
             }
-            (16..19, None) => drop(self.cluster.migrate(if volume.pool == PoolId(1) { "q" } else { "p" }, None)),
+            (16..19, None) => self.migrate(volume.pool),
             (16, Some(job)) if self.below(6) == 0 => drop(self.cluster.ask(ControlRequest::JobCancel { job })),
-            (17, Some(_)) if self.below(3) == 0 => {
-                drop(self.cluster.migrate(if volume.pool == PoolId(1) { "q" } else { "p" }, None));
-            }
+            (17, Some(_)) if self.below(3) == 0 => self.migrate(volume.pool),
+            (32..34, _) if self.has_mirror && value > 100 => self.step_mirror(value),
+            (34, _) if self.has_bin && self.below(4) == 0 => self.visit_the_bin(),
             (31, _) if self.below(3) == 0 || self.base.is_some() => self.change_mode(),
             (19..21, Some(job)) => self.work(job, false),
             (21..28, Some(job)) => self.work(job, true),
@@ -227,13 +304,31 @@ impl Model {
 
 #[test]
 fn every_volume_and_snapshot_keeps_its_contents_through_any_moves() {
-    let (mut moves, mut moves_on, mut nonpersistent, mut found) = (0, 0, 0, 0);
+    let (mut moves, mut moves_on, mut nonpersistent, mut found, mut branched) = (0, 0, 0, 0, 0);
     let rounds: u64 = std::env::var("ASHLAR_TEST_ROUNDS").map_or(1, |text| text.parse().expect("a number"));
-    for seed in 0..60 * rounds {
+    for seed in 0..96 * rounds {
         let (cluster, disks) = (Cluster::with_two_pools(), [("v".to_owned(), Blocks::new())].into());
         let survey = Survey { cluster: ClusterId(7), osd: OsdId(1), ..Survey::default() };
-        let (layers, worker, base, backups) = Default::default();
-        let mut model = Model { cluster, seed, layers, disks, worker, base, survey, backups };
+        let (layers, worker, base, backups, replica) = Default::default();
+        let [has_keys, has_mirror, has_bin] = [1, 2, 4].map(|bit| seed & bit != 0);
+        let mut model = Model {
+            cluster,
+            seed,
+            layers,
+            disks,
+            worker,
+            base,
+            survey,
+            backups,
+            has_keys,
+            has_mirror,
+            has_bin,
+            replica,
+            branched: 0,
+        };
+        if has_keys {
+            model.cluster.rotate(1);
+        }
         for value in 1..400 {
             let before = model.cluster.state.volume(&name("v")).expect("there").clone();
             let had_tail = before.tail().is_some();
@@ -249,6 +344,8 @@ fn every_volume_and_snapshot_keeps_its_contents_through_any_moves() {
             }
             moves += u32::from(!had_tail && model.cluster.state.volume(&name("v")).expect("there").tail().is_some());
         }
+        branched += model.branched;
+        drop(model.change_mirror(MirrorAction::Disable { delete_replica: false }));
         let Model { mut cluster, disks, .. } = model;
         drop(cluster.ask(ControlRequest::Detach { name: disk("v"), gateway: None }));
         assert_eq!(ClusterState::decode(&cluster.state.encode()).as_ref(), Ok(&cluster.state));
@@ -258,6 +355,7 @@ fn every_volume_and_snapshot_keeps_its_contents_through_any_moves() {
         cluster.pass_all_barriers();
         assert_eq!((cluster.state.volumes.len(), cluster.state.layers.len()), (0, 0), "seed {seed}");
     }
+    assert!(branched > 10, "only {branched} transfers after a revert");
     assert!(moves > 60, "only {moves} cutovers with snapshots");
     assert!(
         moves_on > 5 && nonpersistent > 5 && found > 100,

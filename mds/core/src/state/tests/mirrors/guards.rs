@@ -22,7 +22,6 @@ fn requests_that_would_break_the_history_are_refused_on_both_sides() {
                 read_only: false,
                 policy: Box::default(),
             },
-            R::VolumeRevert { volume: v(), snapshot: point(), force: true },
             R::VolumeRename { name: v(), to: name("x") },
             R::VolumeSetMode { names: vec![v()], mode: DiskMode::IndependentNonpersistent },
         ] {
@@ -52,6 +51,8 @@ fn a_replica_is_reachable_only_through_its_points() {
         },
         R::MoveAttachment { name: disk("v"), from: WORKER.into(), to: "g".into() },
         R::VolumeExtend { name: name("v"), size: 2 * SIZE },
+        R::VolumeRevert { volume: name("v"), snapshot: PointId(1).snapshot(), force: true },
+        R::OverwriteBegin { name: name("v"), gateway: WORKER.into() },
         R::SnapshotCreate { volume: name("v"), name: name("s"), taken_at: 1, thin: false },
         R::SnapshotGroupCreate { name: name("s"), volumes: vec![name("v")], taken_at: 1 },
     ] {

@@ -1,39 +1,40 @@
-//! Refuses the ordinary requests that would break a mirror's history or expose a partial transfer (M1, M3).
+//! Names the operation of each request, and protects a mirror's history and partial transfers from it (M1, M3).
 
-use super::Checked;
+use super::{Condition, Operation as O};
 use crate::state::{ClusterState, wrong_state};
-use ashlar_types::control::{ControlRequest, DiskMode};
-use ashlar_types::mirror::{Mirror, MirrorRole};
-use ashlar_types::{DiskName, Level, Name, VolumeId};
+use ashlar_types::control::{ControlError, ControlRequest, DiskMode};
+use ashlar_types::mirror::Mirror;
+use ashlar_types::{DiskName, Name, VolumeId};
+
+type Checked = Result<(), ControlError>;
 
 impl ClusterState {
-    /// The match has no wildcard, so that a new request must state what it may do to a mirrored volume. The log is
-    /// replayed through it, so the decision for a released request must never change.
-    pub(in crate::state) fn check_mirror_rules(&self, request: &ControlRequest) -> Checked {
+    /// The match has no wildcard, so that a new request must state what it may do to a mirrored volume. Its handler
+    /// asks about the volume's other conditions, because a request that only repeats a running job is accepted.
+    pub(in crate::state) fn admit_request(&self, request: &ControlRequest) -> Checked {
         use ControlRequest as R;
         match request {
             R::VolumeDelete { name, .. } | R::VolumeToBin { name, .. } | R::VolumeWipe { name, .. } => {
-                self.check_not_mirrored(name, "delete")
+                self.admit_by_mirror(name, O::Delete)
             }
-            R::VolumeShrink { name, .. } | R::ShrinkStart { name, .. } => self.check_not_mirrored(name, "shrink"),
+            R::VolumeShrink { name, .. } | R::ShrinkStart { name, .. } => self.admit_by_mirror(name, O::Shrink),
             // The CLI of 0.1.0 attaches a detached volume under this name, and discards its end before it asks to shrink it.
             R::Attach { name, gateway, .. } if *gateway == format!("shrink-{:.200}", name.volume.as_str()) => {
-                self.check_not_mirrored(&name.volume, "shrink")
+                self.admit_by_mirror(&name.volume, O::Shrink)
             }
-            R::VolumeRevert { volume, .. } => self.check_not_mirrored(volume, "revert"),
-            R::VolumeRename { name, .. } => self.check_not_mirrored(name, "rename"),
-            // From level 6 on, the points move with the volume.
-            R::VolumeMigrate { .. } if self.level() >= Level::SIX => Ok(()),
-            R::VolumeMigrate { name, .. } => self.check_not_mirrored(name, "migrate"),
+            R::VolumeRevert { volume, .. } => self.admit_by_mirror(volume, O::Revert),
+            R::VolumeRename { name, .. } => self.admit_by_mirror(name, O::Rename),
+            R::VolumeMigrate { name, .. } => self.admit_by_mirror(name, O::Move),
             R::VolumeSetMode { names, mode } if *mode != DiskMode::Dependent => {
-                names.iter().try_for_each(|name| self.check_not_mirrored(name, "change the disk mode of"))
+                names.iter().try_for_each(|name| self.admit_by_mirror(name, O::MakeIndependent))
             }
             R::Attach { name: DiskName { volume, snapshot: None }, .. }
-            | R::MoveAttachment { name: DiskName { volume, .. }, .. } => self.check_not_replica(volume, "attach"),
-            R::VolumeExtend { name, .. } => self.check_not_replica(name, "extend"),
-            R::SnapshotCreate { volume, .. } => self.check_not_replica(volume, "snapshot"),
+            | R::MoveAttachment { name: DiskName { volume, .. }, .. }
+            | R::OverwriteBegin { name: volume, .. } => self.admit_by_mirror(volume, O::Attach),
+            R::VolumeExtend { name, .. } => self.admit_by_mirror(name, O::Extend),
+            R::SnapshotCreate { volume, .. } => self.admit_by_mirror(volume, O::Snapshot),
             R::SnapshotGroupCreate { volumes, .. } => {
-                volumes.iter().try_for_each(|volume| self.check_not_replica(volume, "snapshot"))
+                volumes.iter().try_for_each(|volume| self.admit_by_mirror(volume, O::Snapshot))
             }
             R::SnapshotDelete { volume, name } | R::SnapshotRename { volume, name, .. } => {
                 check_not_point(self.mirror_named(volume), name)
@@ -46,7 +47,7 @@ impl ClusterState {
             // The mirror's own handlers check these.
             R::MirrorChange(_) | R::MirrorContact { .. } => Ok(()),
             // These change a volume only through another request, which is checked in its turn.
-            R::Encrypt(request) => self.check_mirror_rules(request),
+            R::Encrypt(request) => self.admit_request(request),
             R::RecordsChange(_) | R::VolumeDeleteUnused { .. } => Ok(()),
             R::ScheduledCreate { .. } | R::ScheduledCreateEach { .. } => Ok(()),
             // This deletes only a schedule's snapshots, which are never points.
@@ -184,38 +185,18 @@ impl ClusterState {
         }
     }
 
-    /// Notes that a primary may no longer equal its newest point (M5).
-    pub(in crate::state) fn mark_mirror_writable(&mut self, volume: VolumeId) {
-        let primary = self.mirror_of(volume).filter(|mirror| mirror.role == MirrorRole::Primary);
-        if let Some(id) = primary.map(|mirror| mirror.id) {
-            self.mirrors.writable.insert(id);
-        }
-    }
-
     fn mirror_named(&self, volume: &Name) -> Option<&Mirror> {
         self.mirror_of(*self.volume_names.get(volume)?)
     }
 
-    fn check_not_mirrored(&self, volume: &Name, verb: &str) -> Checked {
-        let Some(Mirror { name, peer, .. }) = self.mirror_named(volume) else { return Ok(()) };
-        Err(wrong_state(format!(
-            "cannot {verb} volume {volume}: it is mirrored with {peer}; run `ashlar mirror disable {name}` first"
-        )))
+    fn admit_by_mirror(&self, volume: &Name, operation: O) -> Checked {
+        let is_of_mirror = |condition| matches!(condition, Condition::Primary | Condition::Standby);
+        self.volume(volume).map_or(Ok(()), |volume| self.admit_by(volume, operation, is_of_mirror))
     }
 
-    fn check_not_replica(&self, volume: &Name, verb: &str) -> Checked {
-        let Some(mirror) = self.mirror_named(volume).filter(|mirror| mirror.role != MirrorRole::Primary) else {
-            return Ok(());
-        };
-        let name = &mirror.name;
-        let way = match mirror.newest() {
-            Some(point) => format!(
-                "read {}, or run `ashlar mirror test-failover {name}` or `ashlar mirror failover {name}`",
-                point.id.disk(volume)
-            ),
-            None => mirror.why_no_point(),
-        };
-        Err(wrong_state(format!("cannot {verb} volume {volume}: this side of its mirror is not the primary; {way}")))
+    /// A mirror finds its points by their names, and a new member lacks the older ones.
+    pub(in crate::state) fn check_not_named_like_point(&self, volume: VolumeId, snapshot: &Name) -> Checked {
+        check_not_point(self.mirror_of(volume), snapshot)
     }
 }
 
