@@ -14,6 +14,18 @@ pub enum MirrorCommand {
     ///
     /// The volumes can stay in use. If the peer cannot create the replica, no mirror is left behind.
     Enable(MirrorEnableArgs),
+    /// Add a volume to a mirror, on the primary
+    ///
+    /// Only the new volume is copied in full. The replica stays at its last point until that copy is complete. This host
+    /// must reach the peer's endpoint.
+    Add {
+        /// Name of the mirror or of one of its volumes
+        #[arg(value_parser = name)]
+        name: Name,
+        /// Volume to add
+        #[arg(value_parser = name)]
+        volume: Name,
+    },
     /// List the mirrors, or show the details of one
     #[command(visible_aliases = ["list", "show"], alias = "ls")]
     Status {

@@ -1,6 +1,7 @@
 //! Mirrors between real clusters.
 
 mod bad_input;
+mod contents;
 mod data;
 mod flapping_link;
 mod full_pools;

@@ -9,12 +9,13 @@ pub use loss::Loss;
 pub use runner::{Event, Runner, Task};
 
 use crate::{ProtectError, require_level};
-use ashlar_mirror::{now_ms, random_id};
+use ashlar_mirror::{now_ms, peer_level, random_id};
 use ashlar_mirror_core::procedure::Stage;
 use ashlar_mirror_link::{LinkError, peers};
 use ashlar_types::control::ControlRequest;
+use ashlar_types::error_text::one_line;
 use ashlar_types::mirror::{
-    Mirror, MirrorAction, MirrorChange, MirrorId, MirrorList, MirrorQuery, MirrorSettings, MirrorState,
+    Mirror, MirrorAction, MirrorChange, MirrorId, MirrorList, MirrorQuery, MirrorSettings, MirrorState, PointId,
 };
 use ashlar_types::{Level, Name};
 use ashlar_wire_control::{ControlClient, ControlClientError, MetadataService, if_understood};
@@ -45,17 +46,38 @@ pub async fn enable(
     settings: MirrorSettings,
 ) -> Result<Mirror, ProtectError> {
     for volume in &volumes {
-        // Nothing would mark the replica as incomplete.
-        if ashlar_backup::is_being_restored(&ashlar_ops::volume(service, volume).await?) {
-            return Err(ProtectError::Refused(format!(
-                "cannot mirror volume {volume}: it holds an unfinished restore"
-            )));
-        }
+        check_not_being_restored(service, volume).await?;
     }
     let action = MirrorAction::Enable { peer, volumes, settings };
     let change = MirrorChange { id: MirrorId(random_id()), name, expected: None, at: now_ms(), action };
     let mut created: MirrorList = service.call(change.into()).await?;
     Ok(created.mirrors.pop().ok_or_else(|| ControlClientError::missing("mirror"))?)
+}
+
+/// Adds a volume to a mirror, on its primary. The next transfer copies that volume in full, and only changes of the others.
+pub async fn add(control: &ControlClient, mirror: &Mirror, volume: Name) -> Result<MirrorList, ProtectError> {
+    let (name, peer) = (&mirror.name, &mirror.peer);
+    require_level(control, Level::SEVEN, "adding a volume to a mirror requires").await?;
+    check_not_being_restored(control, &volume).await?;
+    // An older peer would refuse every point from now on.
+    let why = match peer_level(control, peer).await {
+        Ok(level) if level >= Some(Level::SEVEN) => {
+            let action = MirrorAction::Add { volume, point: PointId(random_id()) };
+            return Ok(control.call(mirror.change(now_ms(), action).into()).await?);
+        }
+        Ok(_) => format!("{peer} does not report level 7; upgrade it, and run `ashlar upgrade finish` there"),
+        Err(error) => format!("cannot ask {peer} for its level: {}", one_line(&error)),
+    };
+    Err(ProtectError::Refused(format!("cannot add volume {volume} to mirror {name}: {why}")))
+}
+
+/// The metadata service does not know of a restore that began below level 7, and nothing would mark the replica as
+/// incomplete.
+async fn check_not_being_restored(service: &dyn MetadataService, volume: &Name) -> Result<(), ProtectError> {
+    if ashlar_backup::is_being_restored(&ashlar_ops::volume(service, volume).await?) {
+        return Err(ProtectError::Refused(format!("cannot mirror volume {volume}: it holds an unfinished restore")));
+    }
+    Ok(())
 }
 
 /// The stage that waits for the peer to accept new mirrors, and with `wait` also for their first copies.

@@ -1,4 +1,4 @@
-//! `ashlar mirror enable`, `set`, `pause` and `resume`.
+//! `ashlar mirror enable`, `add`, `set`, `pause` and `resume`.
 
 use super::report::Report;
 use super::runner::Runner;
@@ -10,6 +10,7 @@ use crate::control::Control;
 use crate::error::CliError;
 use crate::output::Output;
 use ashlar_protect::mirror::{self as procedures, Change};
+use ashlar_types::Name;
 use ashlar_types::error_text::one_line;
 use ashlar_types::mirror::{MirrorQuery, MirrorRole, MirrorSettings};
 use std::collections::BTreeMap;
@@ -41,6 +42,17 @@ pub async fn run(control: &Control, args: MirrorEnableArgs) -> Result<Output, Cl
         }
     };
     let text = format!("{name} is mirrored to {peer} with an RPO of {}; the first copy {copy}", span(rpo));
+    Ok(Output::new(text, MirrorJson::new(mirror, &list)))
+}
+
+pub async fn add(control: &Control, name: Name, volume: Name) -> Result<Output, CliError> {
+    let list = mirrored::list(control, MirrorQuery { name: Some(name.clone()), ..MirrorQuery::default() }).await?;
+    let list = procedures::add(control.client(), select::named(&list, &name)?, volume.clone()).await?;
+    let mirror = select::named(&list, &name)?;
+    let name = &mirror.name;
+    let text = format!(
+        "volume {volume} added to mirror {name}; it is protected once `ashlar mirror sync {name}` has succeeded"
+    );
     Ok(Output::new(text, MirrorJson::new(mirror, &list)))
 }
 

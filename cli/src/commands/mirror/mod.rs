@@ -25,6 +25,7 @@ pub async fn run(control: &Control, command: MirrorCommand) -> Result<Output, Cl
     match command {
         C::Peer(command) => mirror_peer::run(control, command).await,
         C::Enable(args) => enable::run(control, args).await,
+        C::Add { name, volume } => enable::add(control, name, volume).await,
         C::Status { name } => status::run(control, name).await,
         C::Set { mirrors, rpo, keep, pool } => {
             enable::set(control, &mirrors, Change::Settings { rpo_seconds: rpo, keep, pool }).await

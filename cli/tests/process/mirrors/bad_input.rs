@@ -53,7 +53,6 @@ fn refused_volume_commands_change_nothing_on_either_side() {
             "volume delete db --snapshots --secure",
             "volume rename db other",
             &format!("{import} --provision lazy"),
-            "snapshot revert db@empty --force",
         ] {
             refused(site, command, "run `ashlar mirror disable db` first");
         }
@@ -70,6 +69,7 @@ fn refused_volume_commands_change_nothing_on_either_side() {
         "volume attach db --iscsi",
         "volume set db --size 4MiB --wipe-freed on",
         "snapshot create db@now",
+        &format!("snapshot revert db@{}", text(&enabled["points"][0]["snapshot"])),
         "mirror disable db --timeout 1",
     ] {
         refused(west, command, "not the primary");

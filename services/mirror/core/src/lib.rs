@@ -22,5 +22,5 @@ mod tests;
 pub use digest::{DIGEST_RANGE_BYTES, Digester, RangeDigest};
 pub use driver::{Action, Driver, Listing, Outcome};
 pub use page::{Difference, PAGE_BYTES_MAX, Page, PageError, Run};
-pub use pager::{Outline, Pager};
+pub use pager::{Outline, Pager, fork, with_undone};
 pub use transfer::{Transfer, Write};

@@ -32,8 +32,8 @@ pub struct Outline {
 }
 
 impl Pager {
-    /// `base` is the top layer of the base's snapshot. Layer ids rise and merges only move blocks up, so every changed
-    /// block is in a layer with a higher id.
+    /// `base` is the [`fork`] of the two points, or `None` for a full copy. Layer ids rise and merges only move blocks
+    /// up, so every changed block is in a layer with a higher id.
     pub fn new(start: Cursor, size: u64, base: Option<LayerId>) -> Pager {
         Pager { next: start, member: start.member, size, base, known: start.offset, changes: VecDeque::new() }
     }
@@ -83,6 +83,28 @@ impl Pager {
         };
         Some(Outline { start: std::mem::replace(&mut self.next, end), end, runs, is_full_copy: self.base.is_none() })
     }
+}
+
+/// The highest layer that two stacks share, or 0 if there is none. Unless the volume was reverted between them, that is
+/// the top layer of the older one. It is not merged away while both exist.
+pub fn fork(older: &[LayerId], newer: &[LayerId]) -> LayerId {
+    older.iter().copied().find(|layer| newer.contains(layer)).unwrap_or(LayerId(0))
+}
+
+/// Adds the blocks that a revert has undone to the `changes` of a point. `undone` has the layers of the base above the
+/// fork, from the same offset on. Those blocks have to be read, because any older layer may have them now. The result
+/// is as long as the shorter list.
+pub fn with_undone(changes: &[LayerExtent], undone: &[LayerExtent]) -> Vec<LayerExtent> {
+    let (mut changes, mut undone) = (changes.iter().copied(), undone.iter().copied());
+    let (mut own, mut other, mut all) = (changes.next(), undone.next(), Vec::new());
+    while let Some((change, old)) = own.zip(other) {
+        let len = change.len.min(old.len);
+        let is_undone = change.layer.is_none() && old.layer.is_some();
+        all.push(if is_undone { LayerExtent { len, has_data: true, ..old } } else { LayerExtent { len, ..change } });
+        let rest = |extent: LayerExtent| (extent.len > len).then(|| LayerExtent { len: extent.len - len, ..extent });
+        (own, other) = (rest(change).or_else(|| changes.next()), rest(old).or_else(|| undone.next()));
+    }
+    all
 }
 
 impl Outline {

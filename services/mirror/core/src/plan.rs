@@ -30,6 +30,10 @@ pub(crate) fn is_held_back(own: &Mirror) -> bool {
     own.role == MirrorRole::Primary && own.trouble.is_some() && own.trouble == encryption_obstacle(own)
 }
 
+fn has_same_members(own: &Mirror, other: &Mirror) -> bool {
+    own.members.iter().map(|member| &member.name).eq(other.members.iter().map(|member| &member.name))
+}
+
 /// Both clusters in one round. The peer was asked after this cluster, so its records are at least as recent.
 pub(crate) struct Round<'a> {
     pub(crate) local: &'a Catalog,
@@ -57,6 +61,8 @@ impl Round<'_> {
             })
         });
         let source = other.filter(|other| own.role == MirrorRole::Replica && other.role.is_source());
+        // The limit of the notes depends on the number of members, so the settings wait for new ones.
+        let source = source.filter(|source| source.members.len() <= own.members.len());
         let settings = source.map(|source| &source.settings).filter(|settings| **settings != own.settings).cloned();
         (view != own.peer_view || settings.is_some()).then_some(MirrorAction::Observe { view, settings })
     }
@@ -70,8 +76,8 @@ impl Round<'_> {
                 && !own.has_data_without_point();
             return (is_unfinished_copy || own.role == MirrorRole::Ended).then_some(forget);
         };
-        if let Some(configure) = self.configuration(own, other) {
-            return Some(configure);
+        if let Some(action) = self.membership(own, other).or_else(|| self.configuration(own, other)) {
+            return Some(action);
         }
         match (own.role, other.role) {
             // That side has handed over, and becomes a replica when it sees this one.
@@ -100,6 +106,14 @@ impl Round<'_> {
         })
     }
 
+    /// M9: a replica needs its source's members before it can receive the newest point.
+    fn membership(&self, own: &Mirror, source: &Mirror) -> Option<MirrorAction> {
+        let is_due = own.role == MirrorRole::Replica && own.is_flowing() && !has_same_members(own, source);
+        let sizes = source.newest().filter(|_| is_due)?.sizes.iter().copied();
+        let members = source.members.iter().cloned().zip(sizes).collect();
+        Some(MirrorAction::Follow { members, pool: self.pool.cloned() })
+    }
+
     /// Comes before a replica's other steps, so that its settings are never older than its data.
     fn configuration(&self, own: &Mirror, source: &Mirror) -> Option<MirrorAction> {
         // A source below level 6 lists the default settings, whatever its volumes have.
@@ -109,6 +123,7 @@ impl Round<'_> {
         };
         let is_due = is_supported
             && own.role == MirrorRole::Replica
+            && has_same_members(own, source)
             && own.members.iter().zip(&source.members).any(differs)
             && (own.is_flowing() || own.state() == MirrorState::HandedOver);
         is_due.then(|| MirrorAction::Configure {

@@ -7,6 +7,8 @@ use crate::{MirrorError, list, now_ms, verify};
 use ashlar_mirror_core::Listing;
 use ashlar_mirror_link::Connection;
 use ashlar_types::Name;
+use ashlar_types::control::ControlRequest;
+use ashlar_types::daemon::LevelReport;
 use ashlar_types::error_text::one_line;
 use ashlar_types::mirror::{Mirror, MirrorId, MirrorQuery};
 use std::time::Duration;
@@ -50,6 +52,9 @@ async fn answer(site: &Site, peer: &Name, connection: &mut Connection, message: 
                 messages::send(connection, &Reply::Digest(digest)).await?;
             }
             Ok(Reply::End)
+        }
+        Request::Level => {
+            Ok(Reply::Level(site.control.call::<LevelReport>(ControlRequest::LevelStatus).await?.cluster))
         }
         Request::Unsent { mirror, since } => {
             let mirror = shared(site, peer, mirror).await?;

@@ -4,7 +4,7 @@ use crate::MirrorError;
 use ashlar_mirror_core::{Difference, Listing, Page, RangeDigest};
 use ashlar_mirror_link::Connection;
 use ashlar_types::mirror::{Cursor, MirrorId, PointId};
-use ashlar_types::{Revision, tagged};
+use ashlar_types::{Level, Revision, tagged};
 use bytes::Bytes;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
@@ -32,6 +32,8 @@ pub(crate) enum Request {
         mirror: MirrorId,
         since: PointId,
     },
+    /// A peer of 0.3.0 or older answers `Failed`.
+    Level,
 }
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -43,6 +45,7 @@ pub(crate) enum Reply {
     Unsent {
         bytes: u64,
     },
+    Level(Level),
     End,
     /// Keeps the connection from timing out.
     Working,

@@ -4,9 +4,9 @@ use crate::MirrorError;
 use crate::site::Site;
 use crate::task::{Stream, Task, unless_stalled};
 use ashlar_client::{Cluster, DiskState, Observer, SnapshotReader};
-use ashlar_mirror_core::{Difference, Outline, Page, Pager};
+use ashlar_mirror_core::{Difference, Outline, Page, Pager, fork, with_undone};
 use ashlar_types::mirror::{Cursor, Member, Mirror, PointId};
-use ashlar_types::{BLOCK_BYTES, BlockError, LayerId, Name};
+use ashlar_types::{BLOCK_BYTES, BlockError, DiskName, LayerExtent, LayerId, Name};
 use std::sync::Arc;
 
 const PAGES_AHEAD: usize = 2;
@@ -30,11 +30,15 @@ impl<T: Send + 'static> Pages<T> {
         if base >= Some(point) || !is_inside || !from.offset.is_multiple_of(BLOCK_BYTES.into()) {
             return Err(MirrorError::UnexpectedMessage);
         }
-        let (site, members) = (site.clone(), mirror.members.clone());
+        let members: Vec<Member> = mirror.members.iter().take(mirror.points[point].sizes.len()).cloned().collect();
+        let (site, in_base) = (site.clone(), base.map_or(0, |base| mirror.points[base].sizes.len()));
         Ok(Pages(Stream::spawn(PAGES_AHEAD, |pages| async move {
             for (index, member) in (0..).zip(&members).skip(from.member as usize) {
                 let start = from.max(Cursor { member: index, offset: 0 });
-                let mut scan = Scan::open(site.cluster().await?, member, difference, start).await?;
+                // A member that was added after the base is copied in full.
+                let base = difference.base.filter(|_| (index as usize) < in_base);
+                let mut scan =
+                    Scan::open(site.cluster().await?, member, Difference { base, ..difference }, start).await?;
                 while let Some(outline) = scan.next_outline().await? {
                     let page = read_page(scan.reader.clone(), member.name.clone(), outline);
                     let _ = pages.send(Task::spawn(async move { Ok(convert(page.await?, difference)) })).await;
@@ -56,8 +60,8 @@ impl<T: Send + 'static> Pages<T> {
 struct Scan {
     volume: Name,
     reader: Arc<SnapshotReader>,
-    /// Sees only the layers above the base, so the cost follows the change and not the volume's contents.
-    changes: Option<Observer>,
+    /// `None` for a full copy.
+    changes: Option<Changes>,
     pager: Pager,
 }
 
@@ -66,14 +70,11 @@ impl Scan {
         let disk = of.point.disk(&member.name);
         let reader = SnapshotReader::open(cluster, &disk).await?;
         check_member(reader.state(), member)?;
-        let (mut base, mut changes) = (None, None);
-        if let Some(point) = of.base {
-            let layer = layer_of(cluster, member, point).await?;
-            let observer = Observer::open_above(cluster, &disk, layer).await?;
-            check_member(observer.state(), member)?;
-            (base, changes) = (Some(layer), Some(observer));
+        let mut changes = None;
+        if let Some(base) = of.base {
+            changes = Some(Changes::open(cluster, member, Some(base), &disk).await?);
         }
-        let pager = Pager::new(start, reader.state().size, base);
+        let pager = Pager::new(start, reader.state().size, changes.as_ref().map(|changes| changes.fork));
         Ok(Scan { volume: member.name.clone(), reader: Arc::new(reader), changes, pager })
     }
 
@@ -84,11 +85,63 @@ impl Scan {
             }
             let Some((offset, len)) = self.pager.unknown() else { return Ok(None) };
             let extents = match &self.changes {
-                Some(changes) => changes.layers(offset, len.min(QUERY_BYTES)).await,
-                None => self.reader.disk().layers(offset, len.min(QUERY_BYTES), true).await,
+                Some(changes) => changes.layers(offset, len).await?,
+                None => self
+                    .reader
+                    .disk()
+                    .layers(offset, len.min(QUERY_BYTES), true)
+                    .await
+                    .map_err(unreadable(&self.volume))?,
             };
-            self.pager.on_layers(&extents.map_err(unreadable(&self.volume))?);
+            self.pager.on_layers(&extents);
         }
+    }
+}
+
+/// Queries only the layers in which a disk differs from a point, so the cost follows the change and not the contents.
+struct Changes {
+    volume: Name,
+    fork: LayerId,
+    newer: Observer,
+    /// The point's own layers, if a revert has left them on another branch.
+    undone: Option<(Observer, SnapshotReader)>,
+}
+
+impl Changes {
+    /// Without `since`, all layers of the disk count as changes.
+    async fn open(
+        cluster: &Cluster,
+        member: &Member,
+        since: Option<PointId>,
+        disk: &DiskName,
+    ) -> Result<Changes, MirrorError> {
+        let (mut shared, mut undone) = (LayerId(0), None);
+        if let Some(base) = since.map(|point| point.disk(&member.name)) {
+            let older = look(cluster, member, &base).await?.layers;
+            shared = fork(&older, &look(cluster, member, disk).await?.layers);
+            if shared != older[0] {
+                let reader = SnapshotReader::open(cluster, &base).await?;
+                undone = Some((observe(cluster, member, &base, shared).await?, reader));
+            }
+        }
+        let newer = observe(cluster, member, disk, shared).await?;
+        Ok(Changes { volume: member.name.clone(), fork: shared, newer, undone })
+    }
+
+    /// Returns the changes at the start of the range.
+    async fn layers(&self, offset: u64, len: u64) -> Result<Vec<LayerExtent>, MirrorError> {
+        let changes = self.newer.layers(offset, len.min(QUERY_BYTES)).await.map_err(unreadable(&self.volume))?;
+        let Some((base, reader)) = self.undone.as_ref().filter(|(base, _)| offset < base.state().size) else {
+            return Ok(changes);
+        };
+        let (covered, left) = (changes.iter().map(|extent| extent.len).sum::<u64>(), base.state().size - offset);
+        let mut undone = base.layers(offset, covered.min(left)).await.map_err(unreadable(&self.volume))?;
+        // The layers of a deleted point are dropped, and would then look empty.
+        reader.confirm().await?;
+        if undone.iter().map(|extent| extent.len).sum::<u64>() >= left {
+            undone.push(LayerExtent { len: covered, layer: None, has_data: false });
+        }
+        Ok(with_undone(&changes, &undone))
     }
 }
 
@@ -107,18 +160,16 @@ async fn read_page(reader: Arc<SnapshotReader>, volume: Name, outline: Outline) 
     Ok(outline.fill(&pieces))
 }
 
-/// Counts the bytes that have been written or discarded since a point.
+/// Counts the bytes that have been written, discarded or reverted since a point.
 pub(crate) async fn changed_bytes(site: &Site, mirror: &Mirror, since: PointId) -> Result<u64, MirrorError> {
-    mirror.point(since).ok_or(MirrorError::Gone)?;
+    let in_point = mirror.point(since).ok_or(MirrorError::Gone)?.sizes.len();
     let (cluster, mut bytes) = (site.cluster().await?, 0);
-    for member in &mirror.members {
-        let base = layer_of(cluster, member, since).await?;
-        let changes = Observer::open_above(cluster, &member.name.clone().into(), base).await?;
-        let (mut offset, size) = (0, changes.state().size);
+    for (index, member) in mirror.members.iter().enumerate() {
+        let since = Some(since).filter(|_| index < in_point);
+        let changes = Changes::open(cluster, member, since, &member.name.clone().into()).await?;
+        let (mut offset, size) = (0, changes.newer.state().size);
         while offset < size {
-            for extent in
-                changes.layers(offset, (size - offset).min(QUERY_BYTES)).await.map_err(unreadable(&member.name))?
-            {
+            for extent in changes.layers(offset, size - offset).await? {
                 offset += extent.len;
                 bytes += extent.layer.map_or(0, |_| extent.len);
             }
@@ -127,10 +178,14 @@ pub(crate) async fn changed_bytes(site: &Site, mirror: &Mirror, since: PointId) 
     Ok(bytes)
 }
 
-async fn layer_of(cluster: &Cluster, member: &Member, point: PointId) -> Result<LayerId, MirrorError> {
-    let state = DiskState::look(cluster, &point.disk(&member.name)).await?;
-    check_member(&state, member)?;
-    Ok(state.layers[0])
+async fn look(cluster: &Cluster, member: &Member, disk: &DiskName) -> Result<DiskState, MirrorError> {
+    let state = DiskState::look(cluster, disk).await?;
+    check_member(&state, member).map(|()| state)
+}
+
+async fn observe(cluster: &Cluster, member: &Member, disk: &DiskName, above: LayerId) -> Result<Observer, MirrorError> {
+    let observer = Observer::open_above(cluster, disk, above).await?;
+    check_member(observer.state(), member).map(|()| observer)
 }
 
 /// Once a mirror is disabled, its names can lead to other volumes.

@@ -1,7 +1,7 @@
 //! Making, encoding and hashing pages.
 
 use super::*;
-use crate::{Difference, Digester, PAGE_BYTES_MAX, PageError, Pager, RangeDigest};
+use crate::{Difference, Digester, PAGE_BYTES_MAX, PageError, Pager, RangeDigest, fork, with_undone};
 use ashlar_types::{LayerExtent, LayerId, LayerPlace};
 use bytes::Bytes;
 
@@ -11,6 +11,19 @@ const OF: Difference = Difference { mirror: MirrorId(1), base: Some(PointId(2)),
 fn samples() -> [Page; 2] {
     let runs = [run(1, 2, true), Run { len: 4, ..run(5, 0, false) }];
     [page(at(1, 1), at(2, 0), &runs), page(at(0, 0), at(0, 9), &[run(3, 2, false)])]
+}
+
+#[test]
+fn the_blocks_that_a_revert_has_undone_are_read_again() {
+    let layers = |ids: &[u64]| ids.iter().copied().map(LayerId).collect::<Vec<_>>();
+    assert_eq!([&[9, 7, 3][..], &[9, 3], &[9]].map(|newer| fork(&layers(&[7, 3]), &layers(newer)).0), [7, 3, 0]);
+    let extent = |len, id: u64, has_data| LayerExtent {
+        len,
+        layer: (id > 0).then_some(LayerPlace { id: LayerId(id), depth: 0 }),
+        has_data,
+    };
+    let (changes, undone) = ([extent(2, 9, false), extent(6, 0, false)], [extent(3, 7, false), extent(2, 0, false)]);
+    assert_eq!(with_undone(&changes, &undone), [extent(2, 9, false), extent(1, 7, true), extent(2, 0, false)]);
 }
 
 #[test]
