@@ -22,6 +22,13 @@ impl Disks for ControlClient {
             None => (AttachMode::Exclusive, false),
         };
         let boot = BootId((Uuid::new_v4().as_u64_pair().1).max(1));
-        Box::pin(Disk::attach(self, name, worker.to_owned(), boot, mode, read_only))
+        Box::pin(async move {
+            let disk = Disk::attach(self, name, worker.to_owned(), boot, mode, read_only).await?;
+            // A task opens a volume for writing only to fill it with a backup or an image.
+            if !read_only {
+                Disk::begin_overwrite(self, &name.volume, worker).await?;
+            }
+            Ok(disk)
+        })
     }
 }

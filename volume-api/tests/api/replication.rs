@@ -103,7 +103,7 @@ async fn an_operators_mirror_refuses_requests_at_once_and_leaves_no_status() {
     east.add_type("fast", json!({"pool_name": "flash"})).await;
     east.cluster.mirror_to_west(vec![cluster_name(&id), cluster_name(&other)], None);
     let action = |id: &str| format!("POST /v3/volumes/{id}/action");
-    east.refuses(MEMBER, &action(&id), json!({"revert": {"snapshot_id": snapshot}}), "cannot be reverted").await;
+    east.expect(202, MEMBER, &action(&id), json!({"revert": {"snapshot_id": snapshot}})).await;
     for body in [retype("fast"), json!({"os-migrate_volume": {"host": "ashlar@flash"}}), json!({"os-unmanage": {}})] {
         east.refuses(ADMIN, &action(&other), body, "A replicated volume cannot").await;
     }

@@ -6,18 +6,17 @@ use crate::core::{Draft, Fault, State, Volume};
 use ashlar_types::Name;
 use ashlar_types::control::ControlRequest;
 
-/// Checks the finished draft of any request, so that no path changes a standby or reverts a mirrored volume.
+/// Checks the finished draft of any request, so that no path changes a standby.
 pub fn guard(draft: &Draft<'_>) -> Result<(), Fault> {
     let (state, mirrors) = (draft.state(), draft.state().mirrors());
     if mirrors.all().next().is_none() {
         return Ok(());
     }
     let used = match draft.pending_command() {
-        Some(ControlRequest::VolumeRevert { volume, .. }) if mirrors.of_volume(volume).is_some() => {
-            return Err(replicated("reverted"));
-        }
         Some(ControlRequest::Attach { name, .. }) => std::slice::from_ref(&name.volume),
-        Some(ControlRequest::SnapshotCreate { volume, .. }) => std::slice::from_ref(volume),
+        Some(ControlRequest::SnapshotCreate { volume, .. } | ControlRequest::VolumeRevert { volume, .. }) => {
+            std::slice::from_ref(volume)
+        }
         Some(ControlRequest::SnapshotGroupCreate { volumes, .. }) => volumes.as_slice(),
         _ => &[],
     };
