@@ -232,7 +232,7 @@ fn a_write_that_a_stopped_gateway_holds_never_lands_after_a_forced_attach_over_n
 }
 
 #[test]
-fn a_host_that_stays_logged_in_sees_its_volume_grow() {
+fn a_host_that_stays_logged_in_sees_its_volume_grow_and_shrink() {
     let cluster = Cluster::up(&["--osds", "1", "--gateways", "2"]);
     cluster.ok(&["volume", "create", "v", "--size", "64MiB"]);
     let (target, portals) = both_ways(&attach_to_both(&cluster));
@@ -247,6 +247,10 @@ fn a_host_that_stays_logged_in_sees_its_volume_grow() {
         told => Err(format!("{told:?}")),
     });
     assert_eq!(host.write(last_sector / 8, 2), 0);
+    cluster.ok(&["volume", "set", "v", "--size", "32MiB", "--shrink", "--force"]);
+    assert_eq!(host.capacity_at(0), 32 << 20);
+    cluster.ok(&["volume", "extend", "v", "--size", "128MiB"]);
+    assert_eq!(host.write(last_sector / 8, 3), 0);
 }
 
 #[test]

@@ -106,6 +106,10 @@ fn both_paths_follow_a_resize_and_a_restart_keeps_the_data() {
         assert_eq!(host.answer_event().unwrap(), 0x04);
         assert_eq!(host.admin.succeed(Command::identify_namespace()).unwrap().data[..8], 32_768u64.to_le_bytes());
     }
+    paths[0].io.succeed(Command::write(30_720, &[4; 1 << 20])).unwrap();
+    shared.cluster.ok(&["volume", "set", "v", "--size", "4MiB", "--shrink", "--force"]);
+    shared.cluster.ok(&["volume", "extend", "v", "--size", "16MiB"]);
+    assert_eq!(confirm_and_run(&mut paths[0], Command::compare(30_720, &[0; 4096])), 0);
     paths[0].io.succeed(Command::write(30_720, &[5; 1 << 20])).unwrap();
     shared.cluster.ok(&["gateway", "restart"]);
     shared.connect(0, 0).io.succeed(Command::compare(30_720, &[5; 1 << 20])).unwrap();

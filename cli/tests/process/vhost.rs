@@ -50,6 +50,10 @@ fn a_guest_outlives_its_gateway_sees_the_volume_grow_and_goes_with_the_attachmen
 
     cluster.ok(&["volume", "extend", "v", "--size", "12MiB"]);
     guest.await_capacity(12 << 20);
+    cluster.ok(&["volume", "set", "v", "--size", "4MiB", "--shrink", "--force"]);
+    guest.await_capacity(4 << 20);
+    cluster.ok(&["volume", "extend", "v", "--size", "12MiB"]);
+    guest.await_capacity(12 << 20);
     assert_eq!(guest.run(&Request::write(11 << 20, &[9; 512])).status, 0);
 
     cluster.ok(&["snapshot", "create", "v@s"]);
