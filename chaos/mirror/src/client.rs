@@ -24,15 +24,15 @@ pub fn attach(name: DiskName, gateway: &str) -> ControlRequest {
     }
 }
 
-fn create(name: Name, size: u64) -> ControlRequest {
+pub fn create(name: Name, size: u64) -> ControlRequest {
     ControlRequest::VolumeCreate { name, size, pool: None, provision: Provision::Thin, wipe_freed: false }
 }
 
-fn template() -> DiskName {
+pub fn template() -> DiskName {
     DiskName { volume: name("template"), snapshot: Some(name("base")) }
 }
 
-const TEMPLATE_BLOCKS: [(u64, u64); 3] = [(0, 1), (7, 2), (CHUNK_BLOCKS - 1, 3)];
+pub const TEMPLATE_BLOCKS: [(u64, u64); 3] = [(0, 1), (7, 2), (CHUNK_BLOCKS - 1, 3)];
 
 impl Site {
     pub fn create_template(&self) {

@@ -4,6 +4,7 @@
 
 mod client;
 mod cluster;
+mod contents;
 mod daemon;
 mod disaster;
 mod disks;

@@ -35,13 +35,16 @@ impl Site {
             return;
         }
         let point = self.choose(&mirror.points).filter(|point| self.point_truth(&group, point.id).is_ok());
-        match (self.between(0, 23), point) {
+        match (self.between(0, 29), point) {
             (0, Some(point)) => self.test_failover(&group, point).await,
             (1, Some(point)) => self.verify(&mirror, point).await,
             (2, Some(point)) => self.attach_point(&group, point).await,
             (3, Some(point)) => self.try_forbidden(&group, &mirror, point),
             (4..=8, _) => self.change_volume(&group, &mirror),
             (9..=13, _) => self.clone().run_procedure(group, self.draw_procedure(point)).await,
+            (24..=26, _) => self.revert(&group, &mirror),
+            (27, _) => self.overwrite(&group).await,
+            (28..=29, _) => self.add_member(&group, &mirror),
             // The metadata service must also be safe from single steps that no procedure would take.
             _ => drop(self.call(Sender::Operator, mirror.change(self.clock(), self.draw_action(point))).await),
         }
@@ -131,7 +134,7 @@ impl Site {
         let request = match self.between(0, 5) {
             0 => R::VolumeDelete { name: volume, with_snapshots: true },
             1 => R::ShrinkStart { name: volume, size: CHUNK / 2, force: true },
-            2 => R::VolumeRevert { volume, snapshot, force: true },
+            2 if mirror.role != MirrorRole::Primary => R::VolumeRevert { volume, snapshot, force: true },
             3 => R::SnapshotGroupDelete { name: snapshot },
             4 if mirror.role != MirrorRole::Primary => {
                 R::SnapshotCreate { volume, name: name("staged"), taken_at: 0, thin: false }

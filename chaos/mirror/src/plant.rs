@@ -23,6 +23,8 @@ pub enum Plant {
     AssumedIdle,
     /// A site that was rolled back keeps the ids of its unsettled points.
     ReusedPointId,
+    /// A source does not send the blocks that a revert has undone.
+    RevertIgnored,
     /// A failback demotes the side that took over.
     FailbackOnSurvivor,
     /// A repeated failback forces the promotion of a returned site that has not diverged, but has not caught up either.

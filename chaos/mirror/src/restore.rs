@@ -102,7 +102,7 @@ impl Site {
         self.restored_at.set(Some(self.now()));
         for group in &self.world.groups {
             let mut truth = self.truth(group);
-            (truth.was_forced, truth.was_rewound) = (true, true);
+            (truth.was_forced, truth.was_rewound, truth.was_restored) = (true, true, true);
             truth.extra_points += 1;
         }
     }

@@ -121,11 +121,13 @@ impl Site {
             let volumes = group.volumes.iter().filter_map(|name| site.cluster().volume(name));
             volumes.map(|volume| (volume.wipe_freed, volume.qos, volume.properties.labels)).collect()
         };
+        let members = |site: &Site| site.mirror(group).map(|mirror| mirror.members.len());
         let peer = self.peer();
         let (own, other) = (self.expect(group), peer.expect(group));
         is_settled(self, MirrorRole::Primary)
             && is_settled(&peer, MirrorRole::Replica)
             && (own.tip(), &own.sizes) == (other.tip(), &other.sizes)
+            && members(self) == members(&peer)
             && settings(self) == settings(&peer)
     }
 

@@ -31,11 +31,13 @@ impl Site {
     /// A clone cannot receive a full copy, and a kept snapshot can have the name that the next point needs.
     fn unblock_transfer(&self, group: &Group, mirror: &Mirror) {
         let is_clone = |name| self.cluster().volume(name).is_some_and(|volume| volume.origin.is_some());
+        let in_base = mirror.next_base().and_then(|base| mirror.point(base)).map_or(0, |base| base.sizes.len());
         let next = mirror.peer_state().and_then(|peer| peer.points.last()).map(|point| point.snapshot());
+        self.delete_former_members(group);
         if let Some(kept) = next.filter(|name| mirror.kept.contains(name)) {
             self.delete_kept(group, &kept);
-        } else if mirror.next_base().is_none() && group.volumes.iter().any(is_clone) {
-            group.volumes.iter().for_each(|volume| self.flatten(volume));
+        } else if let Some(clone) = mirror.members.iter().skip(in_base).find(|member| is_clone(&member.name)) {
+            self.flatten(&clone.name);
         }
     }
 
@@ -72,6 +74,7 @@ impl Site {
         let other = peer.mirror(group);
         if !has_data || other.as_ref().is_some_and(|other| other.role.is_source()) {
             self.expect(group).forget_volumes();
+            self.delete_former_members(group);
             self.detach_all(group);
             for name in group.volumes.iter().filter(|name| self.cluster().volume(name).is_some()) {
                 self.order(R::VolumeDelete { name: name.clone(), with_snapshots: true }).expect("it is detached");

@@ -5,7 +5,7 @@ use crate::disks::{BLOCK, Blocks, CHUNK_BLOCKS, bytes_of};
 use crate::plant::Plant;
 use crate::tasks::Scope;
 use crate::world::Site;
-use ashlar_mirror_core::{Difference, Digester, Page, Pager, RangeDigest};
+use ashlar_mirror_core::{Difference, Digester, Page, Pager, RangeDigest, fork, with_undone};
 use ashlar_types::control::{AttachGrant, ControlReply, ControlRequest};
 use ashlar_types::mirror::{Cursor, MirrorId, MirrorList, MirrorQuery, Point};
 use ashlar_types::{LayerExtent, LayerId, LayerPlace};
@@ -73,7 +73,9 @@ struct Scan {
     pager: Pager,
     data: Vec<LayerId>,
     changes: Vec<LayerId>,
-    confirmation: ControlRequest,
+    /// The base's layers that a revert has left on another branch.
+    undone: Vec<LayerId>,
+    confirmations: Vec<ControlRequest>,
 }
 
 impl Pages {
@@ -91,11 +93,21 @@ impl Pages {
         let confirmation = ControlRequest::SnapshotGrant { volume: point.volume, snapshot: point.id };
         let grant = site.grant(&confirmation)?;
         let data = cluster.with_parents(grant.layers, grant.base).ok_or(GONE)?;
-        let base = match self.difference.base.map(find) {
+        let has_member = |base: &_| mirror.point(*base).is_none_or(|base| base.sizes.len() > self.next.member as usize);
+        let base = match self.difference.base.filter(has_member).map(find) {
             Some(Err(_)) if site.has_plant(Plant::FailbackOverDiverged) => Some(find(mirror.points[0].id)?),
             base => base.transpose()?,
         };
-        let base = base.map(|base| base.layers[0]);
+        let (mut undone, mut confirmations) = (Vec::new(), vec![confirmation]);
+        let base = base.map(|base| {
+            let shared = fork(&base.layers, &point.layers);
+            if shared != base.layers[0] && !site.has_plant(Plant::RevertIgnored) {
+                site.count("transfer: after a revert");
+                undone.extend(base.layers.iter().filter(|layer| **layer > shared));
+                confirmations.push(ControlRequest::SnapshotGrant { volume: base.volume, snapshot: base.id });
+            }
+            shared
+        });
         let changes = match base {
             Some(above) => {
                 site.grant(&ControlRequest::ChangesGrant { volume: point.volume, snapshot: Some(point.id), above })?
@@ -103,7 +115,7 @@ impl Pages {
             }
             None => data.clone(),
         };
-        Ok(Scan { pager: Pager::new(self.next, grant.size, base), data, changes, confirmation })
+        Ok(Scan { pager: Pager::new(self.next, grant.size, base), data, changes, undone, confirmations })
     }
 
     pub async fn next(&mut self, server: &Scope) -> Fallible<Page> {
@@ -117,7 +129,13 @@ impl Pages {
             let (offset, len) = scan.pager.unknown().expect("the member has not ended");
             // Answers end early, which gives even a small change several pages.
             let blocks = (len / BLOCK).min(site.pick(&[1, CHUNK_BLOCKS, 2 * CHUNK_BLOCKS, u64::MAX]));
-            scan.pager.on_layers(&extents(&read(&scan.changes)?, offset / BLOCK, offset / BLOCK + blocks));
+            let query = |stack| Fallible::Ok(extents(&read(stack)?, offset / BLOCK, offset / BLOCK + blocks));
+            let changes = query(&scan.changes)?;
+            scan.pager.on_layers(&if scan.undone.is_empty() {
+                changes
+            } else {
+                with_undone(&changes, &query(&scan.undone)?)
+            });
         };
         site.sleep(1, 30).await;
         let blocks = read(&scan.data)?;
@@ -127,7 +145,7 @@ impl Pages {
             Bytes::from(values.map(bytes_of).collect::<Vec<_>>().concat())
         };
         let pieces: Vec<Bytes> = outline.reads().map(piece).collect();
-        site.grant(&scan.confirmation)?;
+        scan.confirmations.iter().try_for_each(|request| site.grant(request).map(drop))?;
         let page = outline.fill(&pieces);
         self.scan = (page.end.member == page.start.member).then_some(scan);
         self.next = page.end;

@@ -2,6 +2,7 @@
 
 use super::Unsettled;
 use crate::cluster::Group;
+use crate::contents::NEW_MEMBER_BLOCKS;
 use crate::disks::BLOCK;
 use crate::report::{Check, Checked};
 use crate::world::{Sender, Site};
@@ -13,8 +14,21 @@ impl Site {
         let Some(before) = before.filter(Mirror::has_volumes) else { return Ok(()) };
         let group = self.group_of(&change.name);
         self.check_consent(sender, group, &change.action, &before)?;
+        self.check_new_members(group, &before)?;
+        if matches!(change.action, A::Take { .. } | A::Add { .. }) {
+            self.check_no_partial_point(group, &before)?;
+        }
         match &change.action {
             A::Take { point } => self.on_take(group, *point),
+            A::Add { point, .. } => {
+                self.truth(group).extra_points += 1;
+                self.on_take(group, *point);
+            }
+            A::Follow { .. } => {
+                self.count("members: followed");
+                self.check_points_set_aside(group, &before, "members: diverged points set aside")?;
+                self.check_data(group)?;
+            }
             A::Demote { point, .. } => {
                 self.count_if(sender == Sender::System, "role: claim");
                 self.truth(group).extra_points += 1;
@@ -84,6 +98,8 @@ impl Site {
             self.count(if leaves_writes { "transfer: failback as a difference" } else { "transfer: difference" });
             let since = self.point_truth(group, *base)?.earliest;
             let changed = self.truth(group).history.changed_blocks(new.version, since);
+            let added = point.sizes.len() - before.point(*base).map_or(0, |base| base.sizes.len());
+            let changed = changed + added as u64 * NEW_MEMBER_BLOCKS;
             let sent = (traffic.data_bytes + traffic.zero_bytes) / BLOCK;
             Check::OnlyDifferences.require(sent <= changed || was_rewound, || {
                 format!("{sent} blocks were sent for {changed} changed ones")
@@ -99,16 +115,7 @@ impl Site {
     fn on_discard(&self, group: &Group, before: &Mirror) -> Checked {
         self.count("full: transfer discarded");
         self.truth(group).had_unfit_point = true;
-        let newest = self.mirror(group).and_then(|mut mirror| mirror.points.pop());
-        if let Some(older) = newest.filter(|newest| before.newest() != Some(newest)) {
-            self.count("full: diverged points set aside");
-            let may_resync = self.expect(group).may_resync;
-            Check::LostWrite
-                .require(may_resync, || format!("{} went back without an operator's resync", group.name))?;
-            self.expect_kept(group, before)?;
-            let older = self.point_truth(group, older.id)?;
-            self.expect(group).branch(older.version, older.sizes);
-        }
+        self.check_points_set_aside(group, before, "full: diverged points set aside")?;
         for name in &group.volumes {
             let cluster = self.cluster();
             let top = cluster.volume(name).expect("it is mirrored").layers[0];
@@ -116,6 +123,23 @@ impl Site {
             Check::Bounded.require(is_empty, || format!("{name} keeps the blocks of a discarded transfer"))?;
         }
         self.check_data(group)
+    }
+
+    /// A replica may go back to an earlier point, or to none, only during an operator's resync.
+    fn check_points_set_aside(&self, group: &Group, before: &Mirror, scenario: &str) -> Checked {
+        let newest = self.mirror(group).and_then(|mut mirror| mirror.points.pop());
+        if newest.as_ref() == before.newest() {
+            return Ok(());
+        }
+        self.count(scenario);
+        let may_resync = self.expect(group).may_resync;
+        Check::LostWrite.require(may_resync, || format!("{} went back without an operator's resync", group.name))?;
+        self.expect_kept(group, before)?;
+        match newest.map(|older| self.point_truth(group, older.id)).transpose()? {
+            Some(older) => self.expect(group).branch(older.version, older.sizes),
+            None => self.expect(group).line = None,
+        }
+        Ok(())
     }
 
     fn on_promote(&self, group: &Group, before: &Mirror, is_forced: bool, point: Option<PointId>) -> Checked {

@@ -37,7 +37,7 @@ impl Site {
         let Some(id) = mirror.points.iter().map(|point| point.id).find(|id| id.snapshot() == name) else {
             return Ok(());
         };
-        let mut snapshots = group.volumes.iter().filter_map(|volume| cluster.snapshot(volume, &name));
+        let mut snapshots = mirror.members.iter().filter_map(|member| cluster.snapshot(&member.name, &name));
         if snapshots.any(|snapshot| snapshot.state == SnapshotState::Creating) {
             self.expect(group).unsettled.push(point);
             return Ok(());

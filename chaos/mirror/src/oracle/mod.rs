@@ -8,7 +8,7 @@ mod invariants;
 pub use consent::{Consent, Loss};
 
 use crate::cluster::Group;
-use crate::history::{History, Version};
+use crate::history::{History, Image, Version};
 use crate::report::{Check, Checked, Failure};
 use crate::world::Site;
 use ashlar_types::mirror::PointId;
@@ -24,6 +24,9 @@ pub struct Truth {
     pub was_forced: bool,
     /// A restore or a promotion to an older point can leave the sides without a common point.
     pub was_rewound: bool,
+    pub was_restored: bool,
+    /// The contents of the volumes that were added to the mirror.
+    pub new_members: BTreeMap<Name, Image>,
     /// A point that did not fit stays until its replacement has been tried.
     pub had_unfit_point: bool,
     /// Each demotion, restore, hold, attached point and lowered `keep` may leave points beyond the usual number.
