@@ -317,7 +317,8 @@ impl Detector {
         let now = self.ran;
         self.verdicts.retain(|_, at| now - *at < VERDICT_AGAIN);
         let key = (verdict.volume, verdict.since);
-        self.verdicts.insert(key, now).is_none()
+        // Asking must not renew the time, or a lost proposal would never be repeated.
+        !self.verdicts.contains_key(&key) && self.verdicts.insert(key, now).is_none()
     }
 
     pub(super) fn perf(&self) -> impl Iterator<Item = OsdPerf> + '_ {
@@ -347,5 +348,21 @@ impl Detector {
             self.block_changes.extend(layers.into_iter().map(|(layer, blocks)| (layer, blocks.wrapping_neg())));
         }
         heard
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_verdict_is_repeated_however_often_it_is_due() {
+        let (mut detector, verdict) =
+            (Detector::default(), Verdict { volume: VolumeId(1), since: Revision(1), is_kept: true });
+        let is_proposed = |_: &u32| {
+            detector.ran = detector.ran + Duration::from_millis(250);
+            detector.proposes(&verdict)
+        };
+        assert_eq!((0..9).filter(is_proposed).collect::<Vec<_>>(), [0, 4, 8]);
     }
 }
