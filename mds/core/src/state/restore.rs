@@ -253,8 +253,15 @@ impl ClusterState {
         if self.volumes[&id].floor.closed || used.iter().all(is_live) {
             return;
         }
+        // A tail that has been merged since had been joined first. One that is still there may be incomplete (Q3).
+        let live_below = |state: &ClusterState, layer: LayerId| {
+            let volume = &state.volumes[&id];
+            let is_tail = volume.tail().is_some_and(|(tail, _)| tail == layer) && state.layers[&layer].parent.is_none();
+            let mut stack = state.joined_chain(volume, layer).skip(1).filter(|_| !is_tail);
+            stack.find(|below| is_live(below) || state.mode_base(id) == Some(*below))
+        };
         for layer in used.iter().copied().filter(is_live) {
-            let parent = self.chain(layer).skip(1).find(|below| is_live(below) || self.mode_base(id) == Some(*below));
+            let parent = live_below(self, layer);
             self.layers.get_mut(&layer).expect("it is in use").parent = parent;
         }
         self.merges.pending.retain(|_, merge| merge.volume != id || is_live(&merge.from) && is_live(&merge.into));
@@ -264,7 +271,7 @@ impl ClusterState {
         let VolumeRecord { top, size, hidden, .. } = self.volumes[&id];
         if !is_live(&top) && !hidden {
             // No OSD would serve the volume any more. That happens to a parent that was deleted, and kept for its clones.
-            let below = self.chain(top).skip(1).find(|below| is_live(below) || self.mode_base(id) == Some(*below));
+            let below = live_below(self, top);
             self.replace_top(id, below, size);
         }
         self.revise_merges(id);
