@@ -434,6 +434,17 @@ impl ClusterState {
         }
     }
 
+    /// Nobody completes the tail of a volume that is only kept for its clones, so it needs no future parent. Until its own
+    /// move has ended, a restore of the metadata may still bring the volume back. The caller retires what is unreached.
+    pub(super) fn abandon_tail(&mut self, volume: VolumeId) {
+        let record = self.volume_mut(volume);
+        if let Some(arrival) = record.arrival.as_mut().filter(|_| record.hidden && record.moves_to.is_none())
+            && let Stage::Tail { parent, .. } = &mut arrival.stage
+        {
+            *parent = None;
+        }
+    }
+
     /// Ends the move, if the volume has one: no stack needs the source any more.
     pub(super) fn end_arrival(&mut self, volume: VolumeId) {
         if self.volumes[&volume].arrival.is_none() {

@@ -161,6 +161,7 @@ impl ClusterState {
         record.top = top;
         record.stack_revision = StackRevision(record.stack_revision.0.saturating_add(1));
         self.leave_groups(volume, snapshots.values());
+        self.abandon_tail(volume);
         self.retire_unreached(volume, &used_before);
         self.raise_floor(volume, |_| {});
         self.revise_merges(volume);
@@ -179,6 +180,7 @@ impl ClusterState {
         }
         record.clones.remove(&origin.layer);
         let is_last = record.hidden && record.clones.is_empty();
+        self.abandon_tail(origin.volume);
         let gives_up = self.retire_unreached(origin.volume, &used_before);
         if is_last {
             return self.close(origin.volume);
