@@ -64,6 +64,8 @@ ENCRYPTED = "clients|clone_data|crash|differences|discards|iscsi|nbd_protocol|nv
 
 GATE_SEEDS = 200
 SIMULATOR_SLICES = 9
+# Enough for the rarest pair of features to meet several times.
+TOGETHER_SEEDS = 400
 SOAK_MINUTES = 30
 
 
@@ -236,6 +238,8 @@ def simulator_slices(numbers: Numbers) -> list[Step]:
     seeds, coded_seeds = seed_ranges(numbers)
     rest = seeds[GATE_SEEDS:]
     steps = simulation("simulator-ec-1", Tier.HEAVY, "simulator", coded_seeds[GATE_SEEDS // 20 :], "--ec")
+    together = range(seeds.start, seeds.start + TOGETHER_SEEDS)
+    steps += simulation("together", Tier.HEAVY, "simulator", together, "--aim", "together", "--pairs")
     for index in range(SIMULATOR_SLICES):
         start, stop = (len(rest) * edge // SIMULATOR_SLICES for edge in (index, index + 1))
         steps += simulation(f"simulator-{index + 1}", Tier.HEAVY, "simulator", rest[start:stop])
@@ -494,7 +498,7 @@ def requested_steps() -> list[Step]:
     )
     steps += [Step(name, Tier.ON_REQUEST, about, command, needs_build=False) for name, about, command in own_builds]
     aims = ("cluster", "splits", "shares", "lost-blocks", "flash", "moving-snapshots", "new-keys", "sites")
-    for aim in (*aims, "slow-nodes"):
+    for aim in (*aims, "slow-nodes", "together"):
         steps += simulation(f"aim-{aim}", Tier.ON_REQUEST, "aims", range(2000), "--aim", aim)
     for aim in ("stripes", "isolate-primary", "joiner", "power-loss", "lost-blocks", "lost-shards"):
         steps += simulation(f"aim-ec-{aim}", Tier.ON_REQUEST, "aims", range(2000), "--ec", "--aim", aim)

@@ -69,6 +69,7 @@ aims! {
     NewKeys, "new-keys", 0, "as moving-snapshots, but most moves encrypt the volume or give it a new key, while the master key rotates";
     Sites, "sites", 0, "a pool is stretched over two sites with a witness: each of them is lost, and each link is cut one way or both";
     SlowNodes, "slow-nodes", 0, "as uniform, while metadata nodes, OSDs and gateways get a small share of a core";
+    Together, "together", 0, "each feature is drawn independently, and the faults of all their aims overlap";
 }
 
 /// What came after the others: each is drawn from a copy, so that the rest of the seeds stay what they were, by this stream and so many of a thousand seeds.

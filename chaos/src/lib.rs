@@ -6,6 +6,7 @@ pub mod aim;
 pub mod check;
 pub mod clock;
 mod faults;
+pub mod features;
 pub mod net;
 pub use ashlar_plants as plant;
 pub mod queue;

@@ -8,7 +8,7 @@ use std::process::ExitCode;
 static GLOBAL: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 const USAGE: &str =
-    "usage: ashlar-chaos sim [--seeds N] [--first-seed N] [--seed N] [--plant NAME] [--aim NAME] [--ec] [--primary-reads] [--hybrid true|false] [--jobs N] [--trace]
+    "usage: ashlar-chaos sim [--seeds N] [--first-seed N] [--seed N] [--plant NAME] [--aim NAME] [--ec] [--primary-reads] [--hybrid true|false] [--apart] [--pairs] [--jobs N] [--trace]
        ashlar-chaos plants [--seeds N]     finds each planted bug";
 
 struct Arguments {
@@ -16,6 +16,8 @@ struct Arguments {
     first_seed: u64,
     seeds: u64,
     jobs: usize,
+    /// Prints how often each pair of features has met, and fails if one never has.
+    needs_pairs: bool,
     options: Options,
 }
 
@@ -33,9 +35,12 @@ fn main() -> ExitCode {
 fn parse(mut words: impl Iterator<Item = String>) -> Result<Arguments, String> {
     let command = words.next().filter(|c| c == "sim" || c == "plants").ok_or("sim or plants?")?;
     let seeds = if command == "plants" { 5000 } else { 100 };
-    let mut arguments = Arguments { command, first_seed: 0, seeds, jobs: 2, options: Options::default() };
+    let mut arguments =
+        Arguments { command, first_seed: 0, seeds, jobs: 2, needs_pairs: false, options: Options::default() };
     while let Some(word) = words.next() {
-        if word == "--trace" || word == "--ec" || word == "--primary-reads" {
+        if matches!(word.as_str(), "--trace" | "--ec" | "--primary-reads" | "--apart" | "--pairs") {
+            arguments.options.keeps_features_apart |= word == "--apart";
+            arguments.needs_pairs |= word == "--pairs";
             arguments.options.trace |= word == "--trace";
             arguments.options.is_coded |= word == "--ec";
             arguments.options.primary_reads |= word == "--primary-reads";
@@ -75,7 +80,7 @@ fn simulate(arguments: &Arguments) -> ExitCode {
             }
         });
     eprintln!(
-        "{} events, {} requests ({} local and {} spread reads), {} crashes, {} blocks checked ({} undecided) in {:.1} s",
+        "{} events, {} requests ({} local and {} spread reads), {} crashes, {} blocks checked ({} undecided), {} restores skipped in {:.1} s",
         summary.events,
         summary.requests,
         summary.local_reads,
@@ -83,10 +88,17 @@ fn simulate(arguments: &Arguments) -> ExitCode {
         summary.crashes,
         summary.registers,
         summary.unknown,
+        summary.skipped_restores,
         began.elapsed().as_secs_f64()
     );
+    let mut missing = Vec::new();
+    if arguments.needs_pairs {
+        print!("{}", summary.pairs);
+        missing = summary.pairs.missing();
+        missing.iter().for_each(|(one, other)| println!("{one:?} and {other:?} have never met"));
+    }
     println!("{summary}");
-    ExitCode::from(u8::from(!summary.failures.is_empty()))
+    ExitCode::from(u8::from(!summary.failures.is_empty() || !missing.is_empty()))
 }
 
 fn find_plants(arguments: &Arguments) -> ExitCode {

@@ -2,6 +2,7 @@
 
 use crate::aim::Aim;
 use crate::check::Violation;
+use crate::features::Pairs;
 use crate::plant::Plant;
 use crate::world::{Stats, World};
 use std::cell::RefCell;
@@ -23,6 +24,8 @@ pub struct Options {
     pub primary_reads: bool,
     /// Whether the OSDs have cache devices. `None`: the seed draws it. With the aim `flash` they always have.
     pub is_hybrid: Option<bool>,
+    /// The seed does not draw the aim `together`.
+    pub keeps_features_apart: bool,
     /// Prints the event log.
     pub trace: bool,
 }
@@ -78,7 +81,8 @@ impl SeedReport {
         let hybrid =
             self.options.is_hybrid.map(|is_hybrid| if is_hybrid { " --hybrid true" } else { " --hybrid false" });
         // Only the separate binary has these options.
-        let flags: String = reads.into_iter().chain(hybrid).collect();
+        let apart = self.options.keeps_features_apart.then_some(" --apart");
+        let flags: String = reads.into_iter().chain(hybrid).chain(apart).collect();
         let command = if flags.is_empty() { "ashlar chaos sim" } else { "ashlar-chaos sim" };
         let mut line = format!("{command}{flags} --seed {}", self.seed);
         if let Some(plant) = self.options.plant {
@@ -116,6 +120,8 @@ pub struct Summary {
     pub crashes: u64,
     pub local_reads: u64,
     pub spread_reads: u64,
+    pub skipped_restores: u64,
+    pub pairs: Pairs,
 }
 
 impl fmt::Display for Summary {
@@ -193,6 +199,8 @@ pub fn run(first: u64, count: u64, options: Options, jobs: usize, mut progress: 
         summary.crashes += report.stats.crashes;
         summary.local_reads += report.stats.local_reads;
         summary.spread_reads += report.stats.spread_reads;
+        summary.skipped_restores += report.stats.skipped_restores;
+        summary.pairs.add(report.stats.used);
         progress(&report);
         if report.failure.is_some() {
             summary.failures.push(report);

@@ -10,7 +10,7 @@ static GLOBAL: mimalloc::MiMalloc = mimalloc::MiMalloc;
 /// `seed = 4711` and `found = "what it was"`; optionally `aim = "joiner"`, `ec = true` and `hybrid = true`.
 fn parse(text: &str) -> Result<(u64, Options), String> {
     let mut seed = None;
-    let mut options = Options { is_hybrid: Some(false), ..Options::default() };
+    let mut options = Options { is_hybrid: Some(false), keeps_features_apart: true, ..Options::default() };
     for line in text.lines().map(str::trim).filter(|l| !l.is_empty() && !l.starts_with('#')) {
         let (key, value) = line.split_once('=').ok_or_else(|| format!("{line:?} is not key = value"))?;
         let value = value.trim().trim_matches('"');

@@ -21,9 +21,11 @@ mod slow;
 mod snapshots;
 mod splits;
 mod stripes;
+mod together;
 
 use crate::aim::Aim;
 use crate::clock::{Instant, MS};
+use crate::features::Features;
 use crate::net::ProcId;
 use crate::rng::Rng;
 use crate::world::World;
@@ -67,6 +69,7 @@ pub(crate) enum Act {
     Clone {
         draw: u64,
     },
+    DeepenClones,
     Flatten {
         draw: u64,
     },
@@ -191,7 +194,7 @@ const MIGRATION_STREAM: u64 = 0x3c;
 pub const TICK: Instant = 2 * MS;
 
 impl Faults {
-    pub fn new(mut rng: Rng, aim: Aim) -> Faults {
+    pub fn new(mut rng: Rng, aim: Aim, features: Features) -> Faults {
         let mut mix = [0; UNIFORM_KINDS];
         for weight in &mut mix {
             *weight = if rng.permille(500) { rng.between(1, 10) } else { 0 };
@@ -208,9 +211,13 @@ impl Faults {
         };
         let mut deletions = rng.clone().fork(DELETION_STREAM);
         let deletion_permille = match aim {
-            Aim::Snapshots | Aim::Clones | Aim::Splits | Aim::Migrations | Aim::MovingSnapshots | Aim::NewKeys => {
-                deletions.between(2, 12)
-            }
+            Aim::Snapshots
+            | Aim::Clones
+            | Aim::Splits
+            | Aim::Migrations
+            | Aim::MovingSnapshots
+            | Aim::NewKeys
+            | Aim::Together => deletions.between(2, 12),
             _ if deletions.permille(500) => deletions.between(1, 6),
             _ => 0,
         };
@@ -228,7 +235,7 @@ impl Faults {
         Faults {
             migrations: rng.clone().fork(MIGRATION_STREAM),
             links: links::draw(&rng, aim),
-            slow: slow::draw(&rng, aim),
+            slow: slow::draw(&rng, aim, features),
             rollbacks: Default::default(),
             moves,
             move_permille,
@@ -346,6 +353,7 @@ impl Faults {
             }
             Act::LoseDisk { osd, span } => world.lose_disk(osd, span),
             Act::TakeOver { volume } => world.take_over(volume),
+            Act::DeepenClones => world.deepen_clones(),
             Act::Clone { draw } => world.clone_a_snapshot(&mut Rng::new(draw)),
             Act::EndAttachment { volume, draw } => world.end_attachment(volume, &mut Rng::new(draw)),
             Act::Move { volume, draw } => world.move_volume(volume, &mut Rng::new(draw)),

@@ -12,6 +12,8 @@ pub(super) fn draw_permille(rng: &mut Rng, aim: Aim) -> u64 {
     match aim {
         // Full disks have no room for what was not promised, and what non-persistent volumes fall back to keeps its size.
         Aim::FullDisk | Aim::DiskModes => 0,
+        // Its episodes resize volumes, if it has drawn that feature.
+        Aim::Together => 0,
         Aim::TakeOver if rng.permille(500) => rng.between(3, 12),
         _ if rng.permille(200) => rng.between(1, 5),
         _ => 0,

@@ -3,6 +3,7 @@
 use super::Faults;
 use crate::aim::Aim;
 use crate::clock::MS;
+use crate::features::{Feature, Features};
 use crate::net::ProcId;
 use crate::rng::Rng;
 use crate::world::{Throttle, World};
@@ -12,9 +13,9 @@ const STREAM: u64 = 0x73;
 const SEEDS_PERMILLE: u64 = 150;
 
 /// Draws from a copy, so that the other seeds keep their course.
-pub(super) fn draw(rng: &Rng, aim: Aim) -> Option<Rng> {
+pub(super) fn draw(rng: &Rng, aim: Aim, features: Features) -> Option<Rng> {
     let mut slow = rng.clone().fork(STREAM);
-    (aim == Aim::SlowNodes || (!aim.is_alone() && slow.permille(SEEDS_PERMILLE))).then_some(slow)
+    (features.has(Feature::SlowNodes) || (!aim.is_alone() && slow.permille(SEEDS_PERMILLE))).then_some(slow)
 }
 
 impl Faults {

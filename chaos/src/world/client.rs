@@ -5,6 +5,7 @@ use super::{Happening, Input, Phase, Process, Purpose, World, shrink};
 use crate::aim::Aim;
 use crate::check::{ClientNumber, OpKind, OpRef, SnapshotRef};
 use crate::clock::{Instant, MS};
+use crate::features::Feature;
 use crate::net::{NetEvent, ProcId};
 use crate::run::Reason;
 use crate::workload::{Request, Workload};
@@ -212,7 +213,7 @@ impl World {
     }
 
     fn on_client_answer(&mut self, id: u32, purpose: Purpose, result: Result<ControlReply, ControlError>) {
-        let aim = self.aim();
+        let reattaches = self.reattaches();
         let is_4kn = matches!(result, Ok(ControlReply::Opened4Kn(_)));
         // Two clients with one boot id are one process (moves.rs), and a gateway opens each session only once (G1).
         let has_session = matches!(&result, Ok(ControlReply::Opened(grant) | ControlReply::Opened4Kn(grant))
@@ -241,7 +242,7 @@ impl World {
                     client.state = ClientState::Over;
                     return self.trace(|| format!("client {id} is a process that already has {}", grant.session));
                 }
-                if client.attachment.is_some_and(|known| known != grant.attachment) && aim == Some(Aim::DiskModes) {
+                if client.attachment.is_some_and(|known| known != grant.attachment) && reattaches {
                     client.state = ClientState::Over;
                     return self.trace(|| format!("client {id} was attached again by a late copy of a request"));
                 }
@@ -474,7 +475,7 @@ impl World {
             BlockError::NoSpace => {
                 self.stats.refused_for_space += 1;
                 let is_lazy = self.clients.get(&id).is_some_and(|client| self.is_lazy(client.volume));
-                self.aim() == Some(Aim::FullDisk) && !is_lazy
+                (self.aim() == Some(Aim::FullDisk) || self.shape.features.has(Feature::NearlyFull)) && !is_lazy
             }
             // What may be done twice never fails for a migration.
             BlockError::Medium { detail } if detail == OUTCOME_UNKNOWN => match self.history.kind(op) {

@@ -34,11 +34,28 @@ impl World {
 
     /// A snapshot that is there is cloned.
     pub fn clone_a_snapshot(&mut self, rng: &mut Rng) {
+        if let Some((source, of)) = rng.choose(&self.snapshots_that_are_there()).cloned() {
+            self.clone_snapshot(source, of);
+        }
+    }
+
+    /// Takes the next step to a clone of a clone, which random steps rarely reach among other features.
+    pub fn deepen_clones(&mut self) {
+        let count = self.volume_count();
+        if self.operator.clones.len() > 1 {
+            return;
+        }
+        let source = if count > self.shape.volumes { count - 1 } else { 0 };
+        match self.snapshots_that_are_there().into_iter().find(|(name, _)| name.volume == volume_name(source)) {
+            Some((name, of)) => self.clone_snapshot(name, of),
+            None => self.snapshot(source),
+        }
+    }
+
+    fn clone_snapshot(&mut self, source: DiskName, of: SnapshotRef) {
         if self.operator.clones.len() == CLONES_MAX || !self.is_operator_idle() {
             return;
         }
-        let there: Vec<(DiskName, SnapshotRef)> = self.snapshots_that_are_there();
-        let Some((source, of)) = rng.choose(&there).cloned() else { return };
         let volume = self.shape.volumes + u32::try_from(self.operator.clones.len()).expect("few");
         self.trace(|| format!("{source} is cloned: volume {volume}"));
         self.history.clone_volume(volume, of);

@@ -4,7 +4,6 @@ use super::World;
 use super::client::volume_name;
 use super::clones::CloneProgress;
 use crate::rng::Rng;
-use ashlar_types::JobId;
 use ashlar_types::control::{ControlRequest, Provision};
 use ashlar_types::job::{JobInfo, JobState};
 
@@ -13,7 +12,7 @@ use ashlar_types::job::{JobInfo, JobState};
 pub struct Jobs {
     /// Some may be there.
     are_open: bool,
-    known: Vec<JobId>,
+    known: Vec<JobInfo>,
     looked_at: crate::clock::Instant,
 }
 
@@ -60,7 +59,7 @@ impl World {
         if !self.is_operator_idle() {
             return;
         }
-        let Some(job) = rng.choose(&self.operator.jobs.known).copied() else { return };
+        let Some(job) = rng.choose(&self.operator.jobs.known).map(|job| job.id) else { return };
         self.trace(|| format!("{job} is given up"));
         self.ask_as_operator(ControlRequest::JobCancel { job });
     }
@@ -78,7 +77,7 @@ impl World {
         // Those are kept so that people can read why.
         self.operator.jobs.are_open = jobs.iter().any(|job| job.state != JobState::Failed);
         self.offer_shrinks(jobs);
-        self.operator.jobs.known = jobs.iter().map(|job| job.id).collect();
+        self.operator.jobs.known = jobs.to_vec();
     }
 
     pub(super) fn open_jobs(&self) -> Option<String> {

@@ -6,7 +6,9 @@
 
 mod addresses;
 mod bad_disk;
+mod ballast;
 mod base;
+mod bin;
 mod client;
 mod clones;
 mod coded;
@@ -43,6 +45,7 @@ mod sizes;
 mod splits;
 pub mod steps;
 mod teardown;
+mod together;
 mod trace;
 mod verify;
 mod volume_keys;
@@ -58,6 +61,7 @@ pub use shape::Shape;
 use crate::check::{ClientNumber, History};
 use crate::clock::{Clock, Instant, MS, SECOND};
 use crate::faults::Faults;
+use crate::features::{Feature, Features};
 use crate::net::{Impairment, Net, NetProfile, NetTimer, ProcId};
 use crate::plant::Plant;
 use crate::queue::Queue;
@@ -202,6 +206,10 @@ pub struct Stats {
     pub flash_damage_reports: u64,
     /// Volumes whose layers a rehearsed restore has taken from the disks.
     pub rebuilt_stacks: u64,
+    /// Rehearsals that were left out because a disk or the metadata was outdated, and restores that were rightly refused.
+    pub skipped_restores: u64,
+    /// The features that have taken effect.
+    pub used: Features,
     /// Gateways that have followed the snapshot that they read to another pool.
     pub moved_snapshots: u64,
     /// Cutovers of sessions to a new key, and searches of all disks for plaintext.
@@ -230,7 +238,9 @@ pub struct Stats {
 
 impl World {
     pub fn new(seed: u64, options: Options) -> World {
-        World::shaped(seed, hybrid::complete(seed, options), |_, _| {})
+        let options = together::complete(seed, options);
+        let is_together = options.aim == Some(crate::aim::Aim::Together);
+        World::shaped(seed, if is_together { options } else { hybrid::complete(seed, options) }, |_, _| {})
     }
 
     /// With changes to what the seed has drawn.
@@ -240,6 +250,10 @@ impl World {
         let is_free = options.is_coded && options.aim.is_none();
         let aim = if is_free && coded::aims_at_steps(&rng) { crate::aim::Aim::Stripes } else { aim };
         let mut shape = Shape::draw(&mut rng, aim);
+        let is_together = aim == crate::aim::Aim::Together;
+        if is_together {
+            shape.combine(together::draw_features(seed, options), &mut rng);
+        }
         let mut workload = WorkloadProfile::draw(&mut rng);
         if shape.sites.is_some() {
             // A write takes milliseconds here, so requests overlap at a lower rate.
@@ -253,6 +267,7 @@ impl World {
             workload.spread(&mut rng);
         }
         let is_coded = options.is_coded || matches!(aim, crate::aim::Aim::LostShards | crate::aim::Aim::Stripes);
+        let is_coded = is_coded || shape.features.has(Feature::Coding);
         if shape.sites.is_none() && (is_coded || options.plant.or(options.aim_as_if).is_some_and(Plant::needs_code)) {
             coded::draw(&mut rng, aim, &mut shape, &mut workload);
         }
@@ -264,8 +279,11 @@ impl World {
         shape.is_rotational = shape.drive.is_some() && seed % 40 != 9;
         shape.interrupts_barriers = seed % 4 == 3 && options.plant.or(options.aim_as_if).is_none();
         shape.has_reader = aim != crate::aim::Aim::Gentle && options.plant.or(options.aim_as_if).is_none();
-        if options.is_hybrid == Some(true) || aim == crate::aim::Aim::Flash {
+        if options.is_hybrid == Some(true) || aim == crate::aim::Aim::Flash || shape.features.has(Feature::Caches) {
             hybrid::draw(&mut rng, aim, &mut shape, &mut workload);
+        }
+        if is_together {
+            shape.size_disks();
         }
         change(&mut shape, &mut workload);
         let profile = NetProfile {
@@ -277,7 +295,7 @@ impl World {
         let cluster = ClusterId(u128::from(mix(seed)));
         let mut net = Net::new(rng.fork(1), cluster, profile);
         net.distances = shape.sites.map(|sites| sites.distances).unwrap_or_default();
-        let faults = Faults::new(rng.fork(2), aim);
+        let faults = Faults::new(rng.fork(2), aim, shape.features);
         let mut world = World {
             now: 0,
             queue: Queue::default(),

@@ -7,9 +7,9 @@
 
 use super::client::volume_name;
 use super::{Phase, World};
-use crate::aim::Aim;
 use crate::check::SnapshotRef;
 use crate::clock::MS;
+use crate::features::Feature;
 use crate::rng::Rng;
 use crate::run::Reason;
 use ashlar_types::control::{AttachMode, ControlRequest, DiskMode};
@@ -47,9 +47,14 @@ impl Modes {
 }
 
 impl World {
+    /// Whether the operator detaches volumes and attaches them again, so that a late copy of a request can do the same.
+    pub(super) fn reattaches(&self) -> bool {
+        self.shape.features.has(Feature::DiskModes) || self.shape.features.has(Feature::Bin)
+    }
+
     /// Before anybody has had the volume: it falls back to nothing then.
     pub(super) fn push_first_mode(&mut self, volume: u32) {
-        if self.aim() != Some(Aim::DiskModes) {
+        if !self.shape.features.has(Feature::DiskModes) {
             return;
         }
         let mode = match self.rng.below(4) {
@@ -181,7 +186,11 @@ impl World {
     /// Where the last reads are to find what the volumes fall back to, the attachments end that the faults have left. Says whether they do.
     pub(super) fn end_last_attachments(&mut self) -> bool {
         let is_done = std::mem::replace(&mut self.operator.modes.are_last_ended, true);
-        if is_done || self.phase != Phase::Heal || self.aim() != Some(Aim::DiskModes) || self.rng.permille(400) {
+        if is_done
+            || self.phase != Phase::Heal
+            || !self.shape.features.has(Feature::DiskModes)
+            || self.rng.permille(400)
+        {
             return false;
         }
         for volume in 0..self.volume_count() {

@@ -1,14 +1,15 @@
 //! Who makes the cluster and attaches its volumes: what `ashlar up` and an administrator do.
 
+use super::ballast::ballast_name;
 use super::client::volume_name;
 use super::clones::Clone;
 use super::jobs::Jobs;
 use super::migrations::other_pool_name;
 use super::modes::Modes;
 use super::{Happening, Input, Phase, Process, Purpose, World};
-use crate::aim::Aim;
 use crate::check::{ClientNumber, SnapshotRef};
 use crate::clock::{Instant, MS};
+use crate::features::Feature;
 use crate::net::ProcId;
 use crate::rng::Rng;
 use crate::run::Reason;
@@ -285,6 +286,18 @@ impl World {
         }
     }
 
+    /// Returns the attached snapshots of a volume, which the caller detaches. They get new gateways afterwards.
+    pub(super) fn release_snapshots(&mut self, volume: u32) -> Vec<DiskName> {
+        let mut released = Vec::new();
+        for snapshot in self.operator.snapshots.iter_mut().filter(|it| it.volume == volume) {
+            if snapshot.state == SnapshotProgress::Attached {
+                snapshot.state = SnapshotProgress::Made;
+                released.push(snapshot.disk_name());
+            }
+        }
+        released
+    }
+
     pub(super) fn snapshots_that_are_there(&self) -> Vec<(DiskName, SnapshotRef)> {
         let is_there = |s: &&Snapshot| matches!(s.state, SnapshotProgress::Made | SnapshotProgress::Attached);
         self.operator.snapshots.iter().filter(is_there).map(|s| (s.disk_name(), s.of)).collect()
@@ -405,9 +418,23 @@ impl World {
     }
 
     fn on_operator_answer(&mut self, request: &ControlRequest, result: Result<ControlReply, ControlError>) {
+        if result.is_ok() {
+            self.note_use(request);
+        }
+        let is_missing = matches!(result, Err(ControlError::NotFound { .. }));
+        let is_of_bin = matches!(request, ControlRequest::VolumeToBin { .. } | ControlRequest::BinRestore { .. });
+        if is_missing && !is_of_bin && self.shape.features.has(Feature::Bin) && self.restore_from_bin() {
+            return;
+        }
         match (request, result) {
             (_, Err(ControlError::Busy)) => {
                 return self.put(self.now + 20 * MS, ProcId::Operator, Input::WatchAgain);
+            }
+            // Asked twice, or a late copy of a request has attached it again.
+            (_, Ok(_) | Err(ControlError::NotFound { .. } | ControlError::Attached { .. } | failed_check!()))
+                if is_of_bin => {}
+            (ControlRequest::VolumeCreate { name, size, .. }, result) if *name == ballast_name() => {
+                self.on_ballast_answered(*size, !result.is_err_and(|error| error.is_failed_check()));
             }
             (ControlRequest::OsdCreate { .. }, Ok(ControlReply::OsdCreated { osd, .. })) => {
                 self.make_osd(osd);
@@ -426,9 +453,7 @@ impl World {
                 self.on_attached(name, gateway, None);
             }
             // A late copy of a request has attached it again.
-            (ControlRequest::Attach { name, gateway, .. }, Err(ControlError::Attached { .. }))
-                if self.aim() == Some(Aim::DiskModes) =>
-            {
+            (ControlRequest::Attach { name, gateway, .. }, Err(ControlError::Attached { .. })) if self.reattaches() => {
                 let (name, gateway, mode) = (name.clone(), gateway.clone(), AttachMode::Force);
                 let by_force = ControlRequest::Attach { name, gateway, mode, read_only: false, policy: Box::default() };
                 self.operator.script.insert(1, by_force);

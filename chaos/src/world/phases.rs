@@ -43,6 +43,8 @@ impl World {
             }
             Phase::Load => false,
             Phase::Heal => {
+                // First, because the operator would be busy asking about the jobs that wait for this room.
+                self.drop_ballast();
                 self.drive_snapshots();
                 self.drive_jobs();
                 self.drive_loss();
@@ -70,6 +72,7 @@ impl World {
             Phase::Scrub => {
                 if self.unscrubbed().is_none() {
                     self.judge_last_scrub();
+                    self.note_lasting_uses();
                     if let Err(reason) = self.rehearse_restores() {
                         self.fail(reason);
                     }
@@ -111,7 +114,10 @@ impl World {
         self.phase = Phase::Load;
         self.phase_until = self.now + self.shape.load_time;
         self.trace(|| "faults begin".to_owned());
-        if self.aim() == Some(Aim::Clones) || self.shape.has_other_pool || self.shape.has_stretched_clones() {
+        if matches!(self.aim(), Some(Aim::Clones | Aim::Together))
+            || self.shape.has_other_pool
+            || self.shape.has_stretched_clones()
+        {
             self.add_workers();
         }
         self.queue.put(self.now, Happening::Fault);
@@ -130,8 +136,20 @@ impl World {
                 self.begin_heal();
                 Ok(())
             }
-            // A slow disk's fault lasts until its last slowed operation ends, which can take minutes.
+            // A slow disk's fault lasts until its last slowed operation ends, which can take minutes. That excuses only
+            // the PGs on that disk.
             Phase::Heal | Phase::Scrub if self.now < slowed_ends_at + timeout => {
+                let is_excused = |config: &PgConfig| {
+                    config
+                        .members
+                        .iter()
+                        .any(|osd| self.osds.get(osd).is_some_and(|it| self.now < it.slowed_ends_at + timeout))
+                };
+                let mut others =
+                    self.truth.pgs.values().filter(|config| self.phase == Phase::Heal && !is_excused(config));
+                if let Some(what) = others.find_map(|config| self.unhealed_pg(config)) {
+                    return Err(Reason::Stuck(format!("not healed, although none of its disks is slow: {what}")));
+                }
                 self.trace(|| format!("a slowed disk operation ends only at {} s", slowed_ends_at / SECOND));
                 self.phase_until = slowed_ends_at + timeout;
                 Ok(())
@@ -278,15 +296,8 @@ impl World {
                 return Some(format!("{id} awaits a disk operation that will fail"));
             }
         }
-        for config in self.truth.pgs.values() {
-            if config.in_sync.len() != config.members.len() {
-                return Some(format!("{config:?} is not in sync"));
-            }
-            let Some(primary) = config.primary else { return Some(format!("{} has no primary", config.pg)) };
-            let active = self.osds.get(&primary).and_then(|o| o.machine.as_ref()).map(|m| m.active_pgs());
-            if !active.is_some_and(|pgs| pgs.contains(&(config.pg, config.epoch))) {
-                return Some(format!("{config:?} is not active at {primary}"));
-            }
+        if let Some(what) = self.truth.pgs.values().find_map(|config| self.unhealed_pg(config)) {
+            return Some(what);
         }
         if let Some(what) = self.unready_client().or_else(|| self.unsalvaged()) {
             return Some(what);
@@ -310,6 +321,16 @@ impl World {
             return Some(format!("barriers are not passed: {:?}", self.truth.barriers));
         }
         self.undestaged().or_else(|| self.unplaced())
+    }
+
+    fn unhealed_pg(&self, config: &PgConfig) -> Option<String> {
+        if config.in_sync.len() != config.members.len() {
+            return Some(format!("{config:?} is not in sync"));
+        }
+        let Some(primary) = config.primary else { return Some(format!("{} has no primary", config.pg)) };
+        let active = self.osds.get(&primary).and_then(|o| o.machine.as_ref()).map(|m| m.active_pgs());
+        let is_active = active.is_some_and(|pgs| pgs.contains(&(config.pg, config.epoch)));
+        (!is_active).then(|| format!("{config:?} is not active at {primary}"))
     }
 
     pub(super) fn unready_client(&self) -> Option<String> {

@@ -2,8 +2,9 @@
 
 use super::World;
 use crate::clock::SECOND;
+use crate::features::Feature;
 use crate::run::Reason;
-use ashlar_mds_core::state::{ClusterState, Finding};
+use ashlar_mds_core::state::{ClusterState, Finding, RestoreError};
 use ashlar_osd_core::store::survey::survey;
 use ashlar_types::control::{ControlReply, ControlRequest, DiskMode, VolumeInfo};
 use ashlar_types::split::parent_of;
@@ -31,20 +32,29 @@ impl World {
     /// Each volume that a backup knows must come back with its current id and layers, unless its barrier is
     /// still pending, or the restore names it as lost.
     pub(super) fn rehearse_restores(&mut self) -> Result<(), Reason> {
-        // A rolled-back disk may have forgotten a stack.
-        let Some(newest) = self.newest_state().filter(|_| self.stats.rollbacks == 0) else { return Ok(()) };
-        let ClusterView { revision, barriers, .. } = newest.view_since(Revision(0));
-        // After all nodes have restarted, their state can be older than the disks until they elect a leader.
-        if revision < self.truth.revision {
+        // A rolled-back disk may have forgotten a stack. After all nodes have restarted, their state can be older than
+        // the disks until they elect a leader.
+        let is_current =
+            |state: &&ClusterState| self.stats.rollbacks == 0 && state.view_revision() >= self.truth.revision;
+        let Some(newest) = self.newest_state().filter(is_current) else {
+            self.stats.skipped_restores += 1;
             return Ok(());
-        }
+        };
+        let barriers = newest.view_since(Revision(0)).barriers;
         let surveys = self.survey_disks();
         let mut current = volumes(newest);
         current.retain(|volume| barriers.iter().all(|barrier| barrier.volume != volume.id));
-        let mut rebuilt = 0;
+        let (mut rebuilt, mut refused) = (0, 0);
         for backup in &self.metadata_backups {
-            // A restore is refused if too many shards have moved.
-            let Ok((restored, findings)) = backup.clone().restored(&surveys, self.now / SECOND) else { continue };
+            let (restored, findings) = match backup.clone().restored(&surveys, self.now / SECOND) {
+                Ok(restored) => restored,
+                // Too many shards have moved, or are damaged.
+                Err(RestoreError::Undecodable(_)) if self.shape.code.is_some() => {
+                    refused += 1;
+                    continue;
+                }
+                Err(error) => return Err(Reason::Stores(format!("a restore is refused: {error}"))),
+            };
             rebuilt += findings.iter().filter(|finding| matches!(finding, Finding::Rebuilt(_))).count() as u64;
             check_members(&restored, newest, &surveys)?;
             let all = volumes(&restored);
@@ -70,6 +80,10 @@ impl World {
             }
         }
         self.stats.rebuilt_stacks += rebuilt;
+        self.stats.skipped_restores += refused;
+        if refused < self.metadata_backups.len() as u64 {
+            self.stats.used.set(Feature::Restores, true);
+        }
         Ok(())
     }
 }

@@ -4,6 +4,7 @@ use super::hybrid::Caches;
 use super::{migrations, racks, splits, wipe_freed};
 use crate::aim::Aim;
 use crate::clock::{Instant, SECOND};
+use crate::features::{Feature, Features};
 use crate::rng::Rng;
 use ashlar_types::SectorSize;
 
@@ -60,6 +61,8 @@ pub struct Shape {
     pub interrupts_barriers: bool,
     /// Whether metadata nodes leave lists and snapshots to a reader, as the daemon does.
     pub has_reader: bool,
+    /// All that the aim `together` has drawn. Other aims name only the features that change what is checked.
+    pub features: Features,
 }
 
 impl Shape {
@@ -111,6 +114,7 @@ impl Shape {
             reader_host: None,
             interrupts_barriers: false,
             has_reader: false,
+            features: Features::default(),
             code: None,
             destage_after: 0,
         };
@@ -150,6 +154,9 @@ impl Shape {
         if aim == Aim::Sites {
             shape.draw_sites(rng);
         }
+        shape.features.set(Feature::Keys, aim == Aim::NewKeys);
+        shape.features.set(Feature::DiskModes, aim == Aim::DiskModes);
+        shape.features.set(Feature::SlowNodes, aim == Aim::SlowNodes);
         shape.growth = splits::Growth::draw(rng, aim, &shape);
         shape.has_other_pool = migrations::draw_has_other_pool(rng, aim, &shape);
         shape

@@ -25,14 +25,18 @@ pub struct Growth {
 impl Growth {
     pub(super) fn draw(rng: &Rng, aim: Aim, shape: &Shape) -> Option<Growth> {
         let mut rng = rng.clone().fork(GROWTH_STREAM);
-        let before_end = rng.between(shape.load_time / 2, shape.load_time);
-        let doubled = if shape.osds == u32::from(shape.replicas) { 64 } else { 128 };
+        let doubling = Growth::doubling(&mut rng, shape);
         match aim {
             Aim::Splits => Some(Growth { before_end: shape.load_time, pgs: 128 }),
             // Nothing splits on full disks, the cluster grows by itself, and gentle seeds are left undisturbed.
             Aim::FullDisk | Aim::Cluster | Aim::Gentle => None,
-            _ => rng.permille(80).then_some(Growth { before_end, pgs: doubled }),
+            _ => rng.permille(80).then_some(doubling),
         }
+    }
+
+    pub(super) fn doubling(rng: &mut Rng, shape: &Shape) -> Growth {
+        let before_end = rng.between(shape.load_time / 2, shape.load_time);
+        Growth { before_end, pgs: if shape.osds == u32::from(shape.replicas) { 64 } else { 128 } }
     }
 }
 

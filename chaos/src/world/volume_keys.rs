@@ -2,7 +2,7 @@
 //! Sessions encrypt for real, and only the wrapping is a stand-in.
 
 use super::World;
-use crate::aim::Aim;
+use crate::features::Feature;
 use crate::rng::Rng;
 use crate::run::Reason;
 use ashlar_client::core::{Cipher, SessionProgress, VolumeClient};
@@ -63,7 +63,7 @@ fn next_step(state: &ClusterState, rng: &mut Rng) -> Option<EncryptionRequest> {
 
 impl World {
     pub(super) fn has_volume_keys(&self) -> bool {
-        self.aim() == Some(Aim::NewKeys)
+        self.shape.features.has(Feature::Keys)
     }
 
     /// Runs at each timer of a metadata node.

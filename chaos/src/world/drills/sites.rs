@@ -196,7 +196,7 @@ fn a_disk_that_comes_back_older_is_caught_up_or_refused_while_the_other_site_is_
 fn a_full_pool_fails_over_and_gets_its_site_back() {
     let mut drill = stretched_with(0, 2, Site::A, |shape| shape.disk_bytes = 24 << 20);
     // This aim expects refusals for lack of space.
-    drill.world.faults = Some(Faults::new(Rng::new(0), Aim::FullDisk));
+    drill.world.faults = Some(Faults::new(Rng::new(0), Aim::FullDisk, Default::default()));
     drill.load(MS, 900);
     drill.until("the pool is full", |world| world.stats.refused_for_space > 0);
     let lost = drill.world.in_site(Site::B);

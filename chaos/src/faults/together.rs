@@ -1,0 +1,47 @@
+//! The aim `together`: each episode belongs to one of the seed's features, and the episodes overlap.
+
+use super::{Act, Faults};
+use crate::clock::{Instant, MS};
+use crate::features::Feature;
+use crate::world::World;
+
+impl Faults {
+    pub(super) fn together(&mut self, world: &mut World) -> Instant {
+        let features = world.shape.features;
+        let drawn: Vec<Feature> = Feature::ALL.into_iter().filter(|feature| features.has(*feature)).collect();
+        let span = match self.rng.choose(&drawn).copied() {
+            Some(Feature::Sites) => self.sites(world) / 2,
+            Some(Feature::Keys | Feature::Migrations) => self.moving_snapshots(world),
+            Some(Feature::Takeovers) => self.moves(world),
+            Some(Feature::ClonesOfClones) => {
+                (0..6).for_each(|step| self.plan(world.now + step * 300 * MS, Act::DeepenClones));
+                self.clones(world)
+            }
+            Some(Feature::DiskModes) => self.disk_modes(world),
+            Some(Feature::Thick) => {
+                let draw = self.rng.next_u64();
+                self.plan(world.now, Act::MakeEager { draw });
+                self.snapshots(world)
+            }
+            Some(Feature::Resizing) => {
+                self.resize(world);
+                300 * MS
+            }
+            Some(Feature::Bin) => {
+                world.put_in_bin(&mut self.rng);
+                self.maybe_crash(world, 250);
+                600 * MS
+            }
+            Some(Feature::NearlyFull) => {
+                world.fill_pool();
+                300 * MS
+            }
+            Some(Feature::Coding | Feature::Caches | Feature::Splits | Feature::SlowNodes | Feature::Restores)
+            | None => {
+                self.uniform(world);
+                self.rng.between(20, 800) * MS
+            }
+        };
+        span / 2
+    }
+}
