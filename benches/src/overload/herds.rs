@@ -48,7 +48,8 @@ pub fn run(sandbox: &Sandbox, settings: &Settings, volumes: u32) -> Result<Verdi
     Herd::start(sandbox, settings, 3, volumes)?.measure_guests(volumes, &mut bars, &mut details)?;
     let mut flushes = Vec::new();
     for osds in SCHEDULE_OSDS {
-        let each = Herd::start(sandbox, settings, osds, volumes)?.flushes_of_a_schedule()? / f64::from(volumes);
+        let herd = Herd::start(sandbox, settings, osds, volumes)?;
+        let each = herd.flushes_of_a_schedule(osds, &mut bars)? / f64::from(volumes);
         note(&mut details, &format!("flushes per volume in a schedule, {osds} OSDs"), each);
         flushes.push(each);
     }
@@ -142,7 +143,7 @@ impl Herd {
 
     /// The flushes of all OSDs in one run that takes a snapshot of each volume and deletes the previous one. Writes count
     /// as flushes, because an OSD writes its log through to the medium, and no guest writes meanwhile.
-    fn flushes_of_a_schedule(self) -> Result<f64, BenchError> {
+    fn flushes_of_a_schedule(self, osd_count: usize, bars: &mut Vec<Bar>) -> Result<f64, BenchError> {
         self.cluster.wait_in_sync(PATIENCE)?;
         // The API daemon would take part in the runs of the schedule.
         self.cluster.process("api")?.kill();
@@ -151,6 +152,7 @@ impl Herd {
         let urls = osds.map(|osd| osd["url"].as_str().unwrap_or_default());
         let addresses: Vec<_> =
             urls.map(|url| url.trim_start_matches("http://").trim_end_matches("/metrics")).collect();
+        let downs = self.runtime.block_on(async { count_downs(&self.control) });
         let flushes = self.runtime.block_on(async {
             let pools: Vec<PoolInfo> = self.control.call(ControlRequest::PoolList).await?;
             let (mut scheduler, mut totals) = (Scheduler::new(&self.control, &pools[0], 1).await?, [0.0; 2]);
@@ -168,6 +170,8 @@ impl Herd {
         if flushes == 0.0 {
             return Err(BenchError::Wrong("the OSDs have counted no flush, so there is nothing to compare".to_owned()));
         }
+        let what = format!("OSDs marked down in a schedule, of {osd_count}");
+        bars.push(Bar::at_most(what, downs.load(Ordering::Relaxed) as f64, 0.0, ""));
         self.cluster.destroy().map(|()| flushes)
     }
 }
