@@ -239,7 +239,7 @@ def simulator_slices(numbers: Numbers) -> list[Step]:
     rest = seeds[GATE_SEEDS:]
     steps = simulation("simulator-ec-1", Tier.HEAVY, "simulator", coded_seeds[GATE_SEEDS // 20 :], "--ec")
     together = range(seeds.start, seeds.start + TOGETHER_SEEDS)
-    steps += simulation("together", Tier.HEAVY, "simulator", together, "--aim", "together", "--pairs")
+    steps += simulation("together", Tier.HEAVY, "pairs", together, "--aim", "together", "--pairs")
     for index in range(SIMULATOR_SLICES):
         start, stop = (len(rest) * edge // SIMULATOR_SLICES for edge in (index, index + 1))
         steps += simulation(f"simulator-{index + 1}", Tier.HEAVY, "simulator", rest[start:stop])
