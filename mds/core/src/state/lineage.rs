@@ -2,13 +2,14 @@
 
 use super::ClusterState;
 use super::volume::VolumeRecord;
+use ashlar_types::control::BaseLayer;
 use ashlar_types::lineage::{FormerStack, MoveRecord, OfferRule, StackRecord};
 use ashlar_types::view::{Barrier, Lineage};
 use ashlar_types::{LayerId, Level, StackRevision, VolumeId};
 use std::collections::BTreeSet;
 
 /// Each further one takes a move that was cancelled after its cutover. A restore reports a longer chain as a loss.
-const FORMERS_MAX: usize = 4;
+pub(super) const FORMERS_MAX: usize = 4;
 
 impl ClusterState {
     /// For a top layer that stops being temporary. A restore would discard it, so no PG may accept a write before it has
@@ -74,13 +75,15 @@ impl ClusterState {
             let depth = stack.binary_search_by(|layer| snapshot.layer.cmp(layer)).ok()?;
             Some((snapshot.id, u32::try_from(depth).ok()?))
         });
-        let is_former = |id| self.base_of(volume).is_some() && self.formers(volume.id).any(|(former, _)| former == id);
-        let formers =
-            self.origins(volume).take_while(|origin| is_former(origin.volume)).take(FORMERS_MAX).map(|origin| {
-                let former = &self.volumes[&origin.volume];
-                let stack = self.stack_record(barrier, former, origin.layer, origin.size);
-                FormerStack { volume: former.id, pool: former.pool, stack }
-            });
+        // After a revert in the middle of a move, the stack may not stand on the tail, and then reads no former (Q3).
+        let is_former = |base: &BaseLayer| self.formers(volume.id).any(|(former, _)| former == base.volume);
+        let below = |base: &BaseLayer| self.base_below(&self.volumes[&base.volume], base.layer);
+        let bases = std::iter::successors(self.base_below(volume, volume.top), below);
+        let formers = bases.take_while(is_former).take(FORMERS_MAX).map(|base| {
+            let former = &self.volumes[&base.volume];
+            let stack = self.stack_record(barrier, former, base.layer, base.size);
+            FormerStack { volume: former.id, pool: former.pool, stack }
+        });
         Some(MoveRecord {
             has_rule,
             first_id,

@@ -4,6 +4,7 @@ use super::stacks::Adopted;
 use super::{Finding, PoolFences};
 use crate::state::ClusterState;
 use crate::state::job::whole_blocks;
+use crate::state::lineage::FORMERS_MAX;
 use crate::state::volume::VolumeRecord;
 use ashlar_types::control::BaseLayer;
 use ashlar_types::job::{JobKind, Migration};
@@ -88,8 +89,10 @@ impl ClusterState {
     ) -> Option<Move> {
         let all = present.stack.layers()?;
         let snapshots = snapshots.into_iter().filter_map(|(id, depth)| Some((id, *all.get(depth as usize)?)));
-        let mut backings = Vec::new();
-        for FormerStack { volume: id, pool, stack } in [present].into_iter().chain(formers) {
+        let (mut backings, listed) = (Vec::new(), formers.len());
+        for (depth, FormerStack { volume: id, pool, mut stack }) in [present].into_iter().chain(formers).enumerate() {
+            // A list that was not cut short ends with a stack that reads no former, even if its snapshots still do.
+            stack.is_clone &= id == volume.id || depth < listed || listed == FORMERS_MAX;
             let is_older = backings.last().is_none_or(|above: &Backing| id < above.id);
             // The backup knows what lies below its own id.
             if id < volume.id || !is_older {
