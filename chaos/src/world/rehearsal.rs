@@ -10,7 +10,7 @@ use ashlar_types::control::{ControlReply, ControlRequest, DiskMode, VolumeInfo};
 use ashlar_types::split::parent_of;
 use ashlar_types::survey::{PgSurvey, Survey};
 use ashlar_types::view::{ClusterView, place_chunk};
-use ashlar_types::{ChunkId, Level, OsdId, PgId, Revision, Version};
+use ashlar_types::{ChunkId, LayerId, Level, OsdId, PgId, Revision, Version};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Spread evenly over the time of the faults.
@@ -40,7 +40,8 @@ impl World {
             self.stats.skipped_restores += 1;
             return Ok(());
         };
-        let barriers = newest.view_since(Revision(0)).barriers;
+        let view = newest.view_since(Revision(0));
+        let (barriers, merges) = (view.barriers, view.merges);
         let surveys = self.survey_disks();
         let mut current = volumes(newest);
         current.retain(|volume| barriers.iter().all(|barrier| barrier.volume != volume.id));
@@ -71,7 +72,14 @@ impl World {
                 let discarded = usize::from(real.disk_mode == DiskMode::IndependentNonpersistent);
                 let would_discard = found.disk_mode == DiskMode::IndependentNonpersistent && discarded == 0;
                 let lacks_parent = found.origin.is_none() && real.origin.is_some();
-                if found.layers[discarded..] != real.layers[discarded..] || would_discard || lacks_parent {
+                // After a move, earlier temporary writes lie in a layer of their own until that is merged into the top.
+                let is_temporary = |layer: &&LayerId| {
+                    discarded == 1
+                        && !found.layers.contains(layer)
+                        && merges.iter().any(|merge| (merge.from, merge.into) == (**layer, real.layers[0]))
+                };
+                let lasting = real.layers[discarded..].iter().skip_while(is_temporary);
+                if !lasting.eq(&found.layers[discarded..]) || would_discard || lacks_parent {
                     let taken_at = backup.applied();
                     let text =
                         format!("the backup of revision {taken_at} restores {real:?} as {found:?}: {findings:?}");
