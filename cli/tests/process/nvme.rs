@@ -1,5 +1,6 @@
 //! NVMe/TCP through two real gateways. `tests/nvme` does the same and more with Linux as the host.
 
+use crate::metrics::eventually;
 use crate::support::Cluster;
 use crate::support::cluster::{freeze, kill, signal};
 use ashlar_memory_disk::nvme::{Command, Controller};
@@ -46,6 +47,14 @@ fn confirm_and_run(host: &mut Controller, command: Command) -> u16 {
     host.io.flush().unwrap();
     host.answer_event().unwrap();
     host.io.wait().unwrap().status
+}
+
+/// A host that has not read the list of changed namespaces gets no further event.
+fn wait_for_sectors(host: &mut Controller, sectors: u64) {
+    eventually("the namespace has its new size", || {
+        let found = host.admin.succeed(Command::identify_namespace()).unwrap().data;
+        (found[..8] == sectors.to_le_bytes()).then_some(()).ok_or_else(|| format!("{:?}", &found[..8]))
+    });
 }
 
 fn write(byte: u8) -> Command {
@@ -108,8 +117,10 @@ fn both_paths_follow_a_resize_and_a_restart_keeps_the_data() {
     }
     paths[0].io.succeed(Command::write(30_720, &[4; 1 << 20])).unwrap();
     shared.cluster.ok(&["volume", "set", "v", "--size", "4MiB", "--shrink", "--force"]);
+    wait_for_sectors(&mut paths[0], 8192);
     shared.cluster.ok(&["volume", "extend", "v", "--size", "16MiB"]);
-    assert_eq!(confirm_and_run(&mut paths[0], Command::compare(30_720, &[0; 4096])), 0);
+    wait_for_sectors(&mut paths[0], 32_768);
+    paths[0].io.succeed(Command::compare(30_720, &[0; 4096])).unwrap();
     paths[0].io.succeed(Command::write(30_720, &[5; 1 << 20])).unwrap();
     shared.cluster.ok(&["gateway", "restart"]);
     shared.connect(0, 0).io.succeed(Command::compare(30_720, &[5; 1 << 20])).unwrap();
