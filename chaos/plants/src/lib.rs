@@ -87,6 +87,7 @@ plants! {
         BypassIgnoresBuffer, "bypass-ignores-buffer";
         SiteGoesOnAlone, "site-goes-on-alone";
         LeasesWithinSite, "leases-within-site";
+        LastCopyUnconfirmed, "last-copy-unconfirmed";
     }
     between {
         ScratchKept, "scratch-kept";
@@ -97,6 +98,7 @@ plants! {
         InsyncBelowK, "insync-below-k";
         TwinEvictsOriginal, "twin-evicts-original";
         OneReceiptSuffices, "one-receipt-suffices";
+        StaleCopyElected, "stale-copy-elected";
         HandoverForgetsNumbers, "handover-forgets-numbers";
     }
 }

@@ -31,7 +31,7 @@ use std::sync::Arc;
 const BUSY_PERIOD: Duration = Duration::from_millis(200);
 
 /// How long an unanswered request to the metadata service waits before it is sent again.
-const CONTROL_RETRY: Duration = Duration::from_millis(300);
+pub(crate) const CONTROL_RETRY: Duration = Duration::from_millis(300);
 
 /// Batches of chunks that one OSD merges as the primary of their PGs at a time.
 const MERGES_MAX: usize = 4;
@@ -106,6 +106,8 @@ pub(crate) struct Env<P: Policy> {
     pub primary_digests: BTreeMap<PgId, (Epoch, BTreeMap<u8, u64>)>,
     /// When the next join may send its floors.
     pub next_join_at: Tick,
+    /// R27: the lease that each unanswered request for a confirmation would give.
+    pub confirmations: BTreeMap<u64, (PgId, Epoch, Tick)>,
 }
 
 /// A read of a chunk's digest for a scrub, either for this OSD as primary or for the OSD on `conn`.
@@ -178,6 +180,7 @@ impl<P: Policy> Env<P> {
             last_control: 0,
             primary_digests: BTreeMap::new(),
             next_join_at: Tick(0),
+            confirmations: BTreeMap::new(),
             requested: BTreeMap::new(),
             timers: BTreeSet::new(),
             passes: Passes::default(),

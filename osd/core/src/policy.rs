@@ -97,6 +97,8 @@ pub enum Bug {
     SiteGoesOnAlone,
     /// R22: a replica serves reads with the leases of its own site alone.
     LeasesWithinSite,
+    /// R27: a primary below `min_size` serves reads without a lease from the metadata service.
+    LastCopyUnconfirmed,
 }
 
 /// Which bugs a core has. The answers stay the same for as long as the core lives.

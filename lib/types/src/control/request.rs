@@ -745,6 +745,13 @@ pub enum ControlRequest {
     },
     /// From level 7, replaces `BarrierPassed` and `MergeDone`.
     Passed(Box<super::PassReport>),
+    /// From an OSD whose PGs have no primary.
+    CopyOffer(Box<super::CopyOffer>),
+    /// Read, from a primary below `min_size`. Refused unless this is still the PG's epoch.
+    EpochConfirm {
+        pg: PgId,
+        epoch: Epoch,
+    },
     /// Read: a part of a list. Answered by [`ControlReply::Page`].
     ListPage(Box<super::ListQuery>),
     /// Deletes those of the snapshots that still belong to the schedule and are not in use.
@@ -801,6 +808,7 @@ impl ControlRequest {
             R::ChangesGrant { .. } => read(5, Volumes),
             R::ClientsOf { .. } => leader(3, Operate).repeatable(),
             R::ClientsReport { .. } => leader(3, ByRule).repeatable(),
+            R::CopyOffer(_) => logged(7, ByRule).repeatable(),
             R::DaemonForget { .. } => logged(5, Admin),
             R::DaemonReport(_) => leader(5, ByRule).repeatable(),
             R::DataTlsSet { .. } => logged(2, Admin).repeatable(),
@@ -821,6 +829,7 @@ impl ControlRequest {
                 E::Status => read(6, Monitor),
                 E::VolumeKey { .. } => read(6, ByRule),
             },
+            R::EpochConfirm { .. } => read(7, ByRule),
             R::EventList { .. } => read(5, Monitor),
             R::GatewayHeartbeat { .. } => leader(2, ByRule).repeatable(),
             R::GatewayList => leader(2, Monitor).repeatable(),

@@ -28,6 +28,7 @@ impl ClusterState {
         if !accept_data_loss {
             self.check_not_last(osd)?;
             self.check_not_last_resort(osd)?;
+            self.check_not_last_complete(osd)?;
         }
         let without = |osds: &[OsdId]| osds.iter().copied().filter(|other| *other != osd).collect::<Vec<_>>();
         let (mut changes, mut damaged) = (Vec::new(), BTreeSet::<PoolId>::new());
@@ -54,7 +55,7 @@ impl ClusterState {
         self.osd_remove(osd)
     }
 
-    /// For pools in which an outdated copy was declared current.
+    /// For pools in which a copy that has missed barriers was declared current.
     pub(super) fn repeat_barriers(&mut self, damaged: &BTreeSet<PoolId>) {
         // An heir has missed barriers too: it would refuse the present stacks, and serve gateways that are fenced.
         let volumes: Vec<VolumeId> =
@@ -125,6 +126,41 @@ impl ClusterState {
         )))
     }
 
+    /// R26: a complete member is as valuable as the last in-sync one while that is down.
+    fn check_not_last_complete(&self, osd: OsdId) -> Result<(), ControlError> {
+        let depends = |config: &&PgConfig| {
+            !config.in_sync.iter().any(|member| self.is_up(*member)) && self.complete_members(config.pg).eq([osd])
+        };
+        let waiting: Vec<PgId> = self.pgs.of_member(osd).filter(depends).map(|config| config.pg).collect();
+        let Some(other) = waiting.first().map(|pg| self.pgs[pg].value.in_sync[0]) else { return Ok(()) };
+        Err(wrong_state(format!(
+            "{osd} has every acknowledged write of {} placement groups whose other complete copies are down; start it \
+             or {other}. If its disk is permanently lost, `ashlar osd remove {} --force --accept-data-loss` discards \
+             its copies: {} then depends on the other members alone",
+            waiting.len(),
+            osd.0,
+            self.part_of_pools(&waiting)
+        )))
+    }
+
+    /// What to do instead of removing `osd`, if each of the PGs that it alone is in sync for has a complete member.
+    fn advice_for_complete(&self, osd: OsdId, pgs: &[PgId]) -> Option<String> {
+        let copies: Vec<_> = pgs.iter().map(|pg| Some((*pg, self.best_complete_copy(*pg)?))).collect::<Option<_>>()?;
+        if let Some((_, (down, _))) = copies.iter().find(|(_, (other, _))| !self.is_up(*other)) {
+            return Some(format!("start {down}, which has their acknowledged writes too and takes over by itself"));
+        }
+        let waiting = copies.iter().find(|(pg, (other, _))| !self.is_electable(*pg, *other));
+        Some(match waiting {
+            None => format!("{} has their acknowledged writes too, and takes over within seconds", copies[0].1.0),
+            Some((_, (other, _))) => format!(
+                "start it. If its disk is permanently lost, `ashlar osd remove {} --force --accept-data-loss` continues \
+                 with {other}, which has every acknowledged write. Writes that were in flight when {other} stopped may \
+                 then appear in snapshots taken since, so the next backups should be full ones",
+                osd.0
+            ),
+        })
+    }
+
     fn part_of_pools(&self, pgs: &[PgId]) -> String {
         let parts = self.pools.values().map(|pool| &pool.value.info).filter_map(|pool| {
             let percent = (pgs.iter().filter(|pg| pg.pool == pool.id).count() * 100).div_ceil(pool.pg_count as usize);
@@ -138,6 +174,9 @@ impl ClusterState {
         let last: Vec<PgId> = self.pgs.of_member(osd).filter(|c| c.in_sync == [osd]).map(|c| c.pg).collect();
         if last.is_empty() {
             return Ok(());
+        }
+        if let Some(advice) = self.advice_for_complete(osd, &last) {
+            return Err(wrong_state(format!("{osd} is the last in-sync member of {} placement groups; {advice}", last.len())));
         }
         Err(wrong_state(format!(
             "{osd} has the only good copy of {} placement groups; start it to avoid data loss. If its disk is \
@@ -153,7 +192,8 @@ impl ClusterState {
     fn heir(&self, config: &PgConfig) -> Result<OsdId, ControlError> {
         let pg = config.pg;
         let runner_up = self.recovery.runners_up.get(&pg).copied().filter(|osd| config.is_member(*osd));
-        match runner_up.or_else(|| config.joining().min_by_key(|osd| !self.is_up(*osd))) {
+        let complete = self.best_complete_copy(pg).map(|(osd, _)| osd);
+        match complete.or(runner_up).or_else(|| config.joining().min_by_key(|osd| !self.is_up(*osd))) {
             Some(heir) if self.is_up(heir) => Ok(heir),
             Some(heir) => Err(wrong_state(format!(
                 "{heir} has the newest other copy of {pg}, and is down; start it first, or run `ashlar osd remove {} \

@@ -70,8 +70,9 @@ impl ClusterState {
         if !remove_passed(&mut barrier.pgs, pgs) {
             return self.unchanged();
         }
-        if barrier.pgs.is_empty() {
-            let volume = barrier.volume;
+        let (volume, is_passed) = (barrier.volume, barrier.pgs.is_empty());
+        self.note_barrier_passed(pgs);
+        if is_passed {
             self.barriers.remove(&id);
             self.floor_holds(volume);
         }
@@ -107,6 +108,7 @@ impl ClusterState {
     /// deleted volume is gone.
     fn floor_holds(&mut self, volume: VolumeId) {
         self.lineages.remove(&volume);
+        let may_be_repeated = self.has_complete_members(self.volumes[&volume].backing.pool);
         let record = self.volumes.get_mut(&volume).expect("S2: a barrier's volume exists");
         record.backing.barrier = None;
         record.backing.settled = record.backing.floor.stack_revision;
@@ -123,9 +125,10 @@ impl ClusterState {
         for attachment in record.attachments.values_mut() {
             attachment.active = attachment.boot != BootId(0);
         }
-        // The PGs keep what they were told of ended attachments; here only the living need to be known.
+        // The PGs keep what they were told of ended attachments; here only the living need to be known. A complete
+        // member has not been told, and learns of the others when it is elected.
         let living = &record.attachments;
-        record.backing.floor.generations.retain(|id, _| living.contains_key(id));
+        record.backing.floor.generations.retain(|id, _| may_be_repeated || living.contains_key(id));
         if !retired.is_empty() {
             self.announce_wiping(volume);
         }

@@ -53,6 +53,7 @@ impl ClusterState {
         self.assert_wipe_freed();
         self.assert_layout();
         self.assert_sites();
+        self.assert_complete();
         self.assert_history();
         assert!(
             self.lineages.keys().all(|id| self.volumes[id].backing.barrier.is_some()),

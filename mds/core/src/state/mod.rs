@@ -3,7 +3,7 @@
 //! S2: a volume's floor is passed by all its PGs (span.rs), or the volume has a pending barrier that carries it.
 //! S3: a handler checks everything before it changes anything, so a refusal leaves no trace.
 //! Every node applies the same commands in the same order and must reach the same state: no clock, no randomness, no
-//! unordered maps. PG rules: pg.rs. Placement: planner.rs, plan.rs, layout.rs, scope.rs, split.rs. Volumes and fencing: volume.rs, backing.rs, attachment.rs, barrier.rs.
+//! unordered maps. PG rules: pg.rs, complete.rs. Placement: planner.rs, plan.rs, layout.rs, scope.rs, split.rs. Volumes and fencing: volume.rs, backing.rs, attachment.rs, barrier.rs.
 //! Layers, snapshots and clones: layer.rs, snapshot.rs, group.rs, merge.rs, clone.rs. Scrubs: scrub.rs, scrub_schedule.rs. Space: reserve.rs, usage.rs. Jobs: job.rs, shrink.rs, migrate.rs, arrival.rs, cutover.rs, copy_size.rs.
 //! What may run together: admit.rs. The bin: bin.rs. Wipes: wipe.rs, wipe_freed.rs. Disk modes: mode.rs. Records of the volume API: records.rs.
 //! Export policies and QoS: terms.rs. The audit trail: audit.rs. Rolling upgrades: level.rs. Rollbacks: history.rs.
@@ -23,6 +23,7 @@ mod census;
 mod clone;
 mod coded;
 mod command;
+mod complete;
 mod copy_size;
 mod coverage;
 mod cutover;
@@ -172,6 +173,9 @@ pub struct ClusterState {
     codings: coded::Codings,
     splits: split::Splits,
     recovery: recovery::Recovery,
+    /// From level 7.
+    #[serde(default, skip_serializing_if = "is_default")]
+    complete: complete::CompleteCopies,
     scrubs: Scrubs,
     #[serde(default, skip_serializing_if = "is_default")]
     scrub_cursors: BTreeMap<PgId, ScrubCursor>,
@@ -284,6 +288,7 @@ impl ClusterState {
             codings: Default::default(),
             splits: Default::default(),
             recovery: Default::default(),
+            complete: Default::default(),
             operations: Default::default(),
             sites: Sites::default(),
             terms: Default::default(),
@@ -463,6 +468,7 @@ impl ClusterState {
             R::PgChange { pg, epoch, from, change } => self.pg_change(pg, epoch, from, change),
             R::BarrierPassed { barrier, pgs } => self.barrier_passed(barrier, &pgs),
             R::Passed(report) => self.passed(&report),
+            R::CopyOffer(offer) => self.copy_offer(&offer),
             R::ScrubStart { target, deep } => self.scrub_start(&target, deep),
             R::ScrubCancel { target } => self.scrub_cancel(&target),
             R::ScrubDone { pg, epoch, from, report } => self.scrub_done(pg, epoch, from, report),
@@ -503,6 +509,7 @@ impl ClusterState {
             R::SnapshotGrant { volume, snapshot } => self.snapshot_grant(*volume, *snapshot),
             R::MirrorList(query) => self.mirror_list(query),
             R::ScrubCursor { pg } => Ok(ControlReply::ScrubCursor(*pg, self.scrub_cursor(*pg).cloned().map(Box::new))),
+            R::EpochConfirm { pg, epoch } => self.config_at(*pg, *epoch).and_then(|_| self.unchanged()),
             R::CapabilityKeys => self.capability_keys(),
             R::JobList => self.job_list(),
             R::RecoveryStatus => self.recovery_status(),

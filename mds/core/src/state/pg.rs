@@ -1,6 +1,7 @@
 //! Configurations of PGs: the only code that changes `in_sync` or a primary (R2).
 //! Every change raises the epoch by one (a split, in split.rs, by two) and names the boot of the primary's present process (R7). The last in-sync
-//! member is never removed, nor the last `k` of an erasure-coded PG (C1 in coded.rs); nobody else is ever made primary (R2). `min_size` is the primary's business (R12).
+//! member is never removed, nor the last `k` of an erasure-coded PG (C1 in coded.rs), unless a complete member replaces it (R26).
+//! `min_size` is the primary's business (R12).
 
 use super::layout::lead_evenly;
 use super::{ClusterState, Outcome, Revised, invalid, not_found};
@@ -42,11 +43,17 @@ impl Wanted {
 }
 
 impl ClusterState {
-    pub(super) fn pg_change(&mut self, pg: PgId, epoch: Epoch, from: OsdId, change: PgChange) -> Outcome {
+    /// The PG's configuration, if it still has this epoch.
+    pub(super) fn config_at(&self, pg: PgId, epoch: Epoch) -> Result<&PgConfig, ControlError> {
         let config = &self.pgs.get(&pg).ok_or_else(|| not_found("placement group", pg))?.value;
         if config.epoch != epoch {
             return Err(ControlError::WrongEpoch { pg, request: epoch, current: config.epoch });
         }
+        Ok(config)
+    }
+
+    pub(super) fn pg_change(&mut self, pg: PgId, epoch: Epoch, from: OsdId, change: PgChange) -> Outcome {
+        let config = self.config_at(pg, epoch)?;
         if epoch.0 >= Epoch::MAX.0 - EPOCHS_RESERVED {
             return Err(invalid(format!("{pg} has used up its epochs at {epoch}; it needs to be rebuilt")));
         }
@@ -160,6 +167,21 @@ impl ClusterState {
         has_changed
     }
 
+    /// R21: the PG goes on without the complete site's copies, if they have failed and their site has not.
+    pub(super) fn give_up_complete_site(&mut self, pg: PgId, survivor: OsdId) {
+        let config = &self.pgs[&pg].value;
+        if self.is_stretched(pg.pool) && !self.awaits_complete_site(pg.pool, survivor, |_| false) {
+            let wanted = Wanted::of(config, self.those_up_or_none(&config.in_sync));
+            self.reconfigure(pg, wanted);
+        }
+    }
+
+    /// R26: a complete member takes the place of the in-sync members, which are all down.
+    pub(super) fn elect(&mut self, pg: PgId, osd: OsdId) {
+        let wanted = Wanted::of(&self.pgs[&pg].value, vec![osd]);
+        self.reconfigure(pg, wanted);
+    }
+
     /// `osd` is down: it leaves `in_sync` where somebody else remains (R2), and leads nothing.
     pub(super) fn pgs_on_down(&mut self, osd: OsdId) {
         for pg in self.pgs_in_sync_at(osd) {
@@ -269,8 +291,9 @@ impl ClusterState {
         }
     }
 
-    /// Members that are leaving go once as many others are in sync as the pool keeps copies; one that is not in sync itself as soon as anybody else is.
-    fn let_go(&self, pg: PgId, wanted: &mut Wanted) {
+    /// Members that are leaving go once as many others are in sync as the pool keeps copies; one that is not in sync itself as soon as anybody else is,
+    /// unless it is `complete`.
+    fn let_go(&self, pg: PgId, wanted: &mut Wanted, complete: &BTreeSet<OsdId>) {
         let leaving = self.leaving(pg);
         let staying = wanted.in_sync.iter().filter(|osd| !leaving.contains(osd)).count();
         let is_coded = self.coding(pg).is_some();
@@ -283,7 +306,7 @@ impl ClusterState {
             true => self.successor(pg, osd).is_some_and(|successor| in_sync.contains(&successor)),
             false => is_enough && !self.site_depends_on(osd, pg, &in_sync, &leaving),
         };
-        let stays = |osd: &OsdId| !leaving.contains(osd) || (in_sync.contains(osd) && !is_replaced(*osd));
+        let stays = |osd: &OsdId| !leaving.contains(osd) || complete.contains(osd) || (in_sync.contains(osd) && !is_replaced(*osd));
         let first = wanted.members.first().copied();
         wanted.members.retain(stays);
         wanted.in_sync.retain(stays);
@@ -304,7 +327,9 @@ impl ClusterState {
     /// Makes the next configuration if it differs from the present one. Says whether it does.
     fn reconfigure(&mut self, pg: PgId, mut wanted: Wanted) -> bool {
         self.keep_decodable(pg, &mut wanted);
-        self.let_go(pg, &mut wanted);
+        let mut complete = self.complete_beside(pg, &wanted.in_sync, wanted.min_size);
+        complete.retain(|osd| wanted.members.contains(osd) && wanted.excluded != Some(*osd));
+        self.let_go(pg, &mut wanted, &complete);
         let now = &self.pgs[&pg].value;
         let primary = self.choose_primary(now, &wanted);
         let primary_boot = primary.map_or(BootId(0), |p| self.boot_of(p));
@@ -319,6 +344,7 @@ impl ClusterState {
         let Wanted { members, in_sync, min_size, .. } = wanted;
         let value = PgConfig { pg, epoch: now.epoch.next(), members, in_sync, primary, primary_boot, min_size };
         self.note_runner_up(pg, &value.in_sync);
+        self.note_complete(&value, &complete);
         self.trim_coding(pg, &value.members);
         let modified = self.touch_view();
         self.pgs.insert(pg, Revised { modified, value });

@@ -105,9 +105,14 @@ impl ClusterState {
         let mut copies: BTreeMap<OsdId, (u32, u32)> =
             candidates.iter().map(|candidate| (candidate.osd, (0, 0))).collect();
         for config in self.pgs.values().map(|pg| &pg.value) {
-            let running: Vec<OsdId> = config.in_sync.iter().copied().filter(|osd| !lost.contains(osd)).collect();
+            let (pg, is_lost) = (config.pg, |osd| lost.contains(&osd));
+            let mut running: Vec<OsdId> = config.in_sync.iter().copied().filter(|osd| !is_lost(*osd)).collect();
+            if running.is_empty() {
+                running.extend(self.complete_members(pg).find(|osd| !is_lost(*osd) && self.is_electable(pg, *osd)));
+            }
             let left = running.len();
-            if left < self.in_sync_min(config.pg.pool) || self.keeping_complete_site(config, running).len() > left {
+            let is_waiting = || running.iter().all(|osd| self.awaits_complete_site(pg.pool, *osd, is_lost));
+            if left < self.in_sync_min(pg.pool) || is_waiting() {
                 plan.unavailable.push(config.pg);
             } else if left < usize::from(config.min_size) {
                 plan.read_only.push(config.pg);

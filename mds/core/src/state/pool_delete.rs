@@ -19,6 +19,7 @@ impl ClusterState {
             self.scrub_cursors.remove(&pg);
             self.places.turnovers.remove(&pg);
             self.recovery.runners_up.remove(&pg);
+            self.complete.remove(&pg);
         }
         self.end_jobs_like(MoveGoal::Replicas(pool));
         self.recovery.jobs.values_mut().for_each(|job| job.moving.retain(|pg| pg.pool != pool));

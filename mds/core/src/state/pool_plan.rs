@@ -20,6 +20,7 @@ impl ClusterState {
             codings: self.codings.clone(),
             splits: self.splits.clone(),
             recovery: self.recovery.clone(),
+            complete: self.complete.clone(),
             operations: self.operations.clone(),
             sites: self.sites.clone(),
             ..ClusterState::at_level(self.cluster, self.level)

@@ -89,6 +89,13 @@ impl ClusterState {
         config.in_sync.iter().copied().filter(|osd| running.contains(osd) || self.zone_of(*osd) == site).collect()
     }
 
+    /// R21: whether a copy on `osd` has to wait for the other site, because only that is complete, and all its OSDs are
+    /// down or `lost`.
+    pub(super) fn awaits_complete_site(&self, pool: PoolId, osd: OsdId, is_lost: impl Fn(OsdId) -> bool) -> bool {
+        let is_down = |site| self.osds_up().all(|(other, _)| self.zone_of(other) != site || is_lost(other));
+        self.only_complete_site(pool).is_some_and(|site| self.zone_of(osd) != site && is_down(site))
+    }
+
     /// R21: whether the pool has a complete site, and would have none with only the OSDs that stay.
     pub(super) fn loses_complete_site(&self, pool: PoolId, stays: impl Fn(OsdId) -> bool) -> bool {
         let stays_complete = |zone: &str| {

@@ -132,7 +132,8 @@ impl Asker<'_> {
                 self.is_osd_host(&process.host).and_then(|()| self.runs(process.osd))
             }
             R::CapabilityKeys => self.is(&[Osd], "read the capability keys"),
-            R::LayerVolumes { .. } | R::ScrubCursor { .. } => self.is(&[Osd], "act as an OSD"),
+            R::EpochConfirm { .. } | R::LayerVolumes { .. } | R::ScrubCursor { .. } => self.is(&[Osd], "act as an OSD"),
+            R::CopyOffer(offer) => self.runs(offer.osd),
             R::IdleReport(report) => self.runs(report.osd),
             R::OsdHeartbeat(heartbeat) => self.runs(heartbeat.osd),
             R::OsdStopping { osd, .. }

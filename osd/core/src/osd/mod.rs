@@ -27,7 +27,7 @@ use crate::store::api::{StoreConfig, StoreEvent};
 use crate::wiping::Wiping;
 use crate::wiping_freed::WipingFreed;
 use crate::{Action, ConnId, Event};
-use ashlar_types::control::{CacheStats, ControlReply, Fragmentation, OsdUsage};
+use ashlar_types::control::{CacheStats, ControlReply, ControlRequest, CopyOffer, Fragmentation, OsdUsage};
 use ashlar_types::{BLOCK_BYTES, BootId, Duration, Epoch, FlatMap, LayerId, Level, PgId, Revision, Tick};
 use ashlar_wire::{IoRequest, LayersRequest, Message, OverRequest, SignedHello, SignedStack};
 use forwarding::Forwarding;
@@ -99,6 +99,8 @@ pub struct Osd<P: Policy = Honest> {
     leaving: Leaving,
     splitting: Splitting,
     shares: Shares<(ConnId, IoRequest, Form)>,
+    /// When the next copy of a PG without a primary is offered.
+    offer_at: Option<Tick>,
 }
 
 impl<P: Policy> Osd<P> {
@@ -121,6 +123,7 @@ impl<P: Policy> Osd<P> {
             wiping_freed: WipingFreed::default(),
             leaving: Leaving::default(),
             splitting: Splitting::default(),
+            offer_at: None,
         }
     }
 
@@ -150,6 +153,13 @@ impl<P: Policy> Osd<P> {
             Event::ControlResult(number, Ok(ControlReply::ScrubCursor(pg, cursor))) => {
                 if let Some(pg) = self.pgs.get_mut(&pg) {
                     pg.on_scrub_cursor(number, cursor.as_deref(), &mut self.env);
+                }
+            }
+            Event::ControlResult(number, Ok(ControlReply::Done { .. })) => {
+                if let Some((pg, epoch, until)) = self.env.confirmations.remove(&number)
+                    && let Some(pg) = self.pgs.get_mut(&pg)
+                {
+                    pg.on_confirmed(epoch, until, &mut self.env);
                 }
             }
             // A refused request had an older epoch, as the next view shows. A PG repeats a lost request.
@@ -205,6 +215,9 @@ impl<P: Policy> Osd<P> {
         if self.forwarding.next_at.is_some_and(|at| at <= self.env.now) {
             self.check_forwarding();
         }
+        if self.offer_at.is_some_and(|at| at <= self.env.now) {
+            self.offer_copies();
+        }
         if self.shares.has_waiting() {
             self.serve_by_shares();
         }
@@ -239,6 +252,21 @@ impl<P: Policy> Osd<P> {
         }
     }
 
+    /// R26. One request names all PGs, because an election may repeat the barriers of their whole pool.
+    #[cold]
+    fn offer_copies(&mut self) {
+        let copies: Vec<_> = self.pgs.values_mut().filter_map(|pg| pg.take_offer(&self.env)).collect();
+        if !copies.is_empty() {
+            let offer = CopyOffer::new(self.env.me(), self.env.config.boot, copies);
+            self.env.control(ControlRequest::CopyOffer(Box::new(offer)));
+        }
+        self.plan_offers();
+    }
+
+    fn plan_offers(&mut self) {
+        self.offer_at = self.pgs.values_mut().filter_map(|pg| pg.plan_offer(&self.env)).min();
+    }
+
     fn next_wake(&mut self) -> Option<Tick> {
         let (env, now) = (&self.env, self.env.now);
         earliest([
@@ -255,6 +283,7 @@ impl<P: Policy> Osd<P> {
             self.splitting.next(),
             self.relaying.next_at,
             self.forwarding.next_at,
+            self.offer_at,
             self.shares.next(now),
         ])
     }
@@ -370,6 +399,7 @@ impl<P: Policy> Osd<P> {
         for pg in self.pgs.values_mut() {
             pg.on_view(&mut self.env);
         }
+        self.plan_offers();
         self.leaving.look(&self.env);
         self.splitting.look(self.pgs.values().filter(|pg| pg.is_member(me)).map(|pg| pg.id), &self.env);
         for (conn, promise) in self.splitting.take_deferred() {

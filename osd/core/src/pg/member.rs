@@ -76,7 +76,7 @@ impl Pg {
         env: &mut Env<P>,
     ) -> Result<(), Outcome> {
         let promised = promised(env, self.id);
-        if epoch != promised && !(P::has(Bug::StaleEpochAccepted) && epoch < promised) {
+        if (epoch != promised && !(P::has(Bug::StaleEpochAccepted) && epoch < promised)) || epoch < self.offered_in {
             return Err(Outcome::WrongEpoch { promised });
         }
         let newest = env.store.versions(self.id, write.chunk).newest;
@@ -393,7 +393,7 @@ impl Pg {
         let promised = promised(env, pg);
         let refuse =
             |outcome| Message::JoinChunks(JoinChunks { pg, epoch, join, outcome, after, chunks: vec![], last: false });
-        if epoch < promised {
+        if epoch < promised.max(self.offered_in) {
             env.reply(conn, refuse(Outcome::WrongEpoch { promised }));
             return;
         }

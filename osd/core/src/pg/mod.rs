@@ -10,6 +10,7 @@
 mod activation;
 mod coded;
 mod compare;
+mod complete;
 mod credit;
 mod floor;
 mod invariants;
@@ -278,6 +279,10 @@ pub(crate) struct Pg {
     read_at: Tick,
     /// When a stretched PG renews its leases without a read.
     keep_leases_at: Option<Tick>,
+    /// The epoch without a primary, and when this member next offers its copy in it.
+    offer_at: Option<(Epoch, Tick)>,
+    /// R26: the epoch of the last offer. Writes and joins of older epochs are refused.
+    offered_in: Epoch,
 }
 
 impl Pg {
@@ -299,6 +304,8 @@ impl Pg {
             member_reads: MemberReads::default(),
             read_at: Tick(0),
             keep_leases_at: None,
+            offer_at: None,
+            offered_in: Epoch(0),
         }
     }
 

@@ -64,6 +64,9 @@ pub(super) struct Primary {
     /// When each member's lease expires, by this OSD's clock.
     pub leases: BTreeMap<OsdId, Tick>,
     pub lease_requested_at: BTreeMap<OsdId, Tick>,
+    /// R27: the end of the lease from the metadata service. It never ends if the PG needs none.
+    pub confirmed_until: Tick,
+    pub confirm_again_at: Tick,
     pub joins: BTreeMap<OsdId, Join>,
     /// In a stretched pool, the in-sync members in the other site.
     pub far: Vec<OsdId>,
@@ -264,6 +267,8 @@ impl Primary {
             unleased_data: Vec::new(),
             leases: BTreeMap::new(),
             lease_requested_at: BTreeMap::new(),
+            confirmed_until: Tick(u64::MAX),
+            confirm_again_at: Tick(0),
             joins: BTreeMap::new(),
             far: Vec::new(),
             pending_add: BTreeSet::new(),
@@ -353,6 +358,9 @@ impl Pg {
 
     /// Starts serving after activation: adopts undecided writes, recovers members and applies barriers.
     pub(super) fn begin_primary<P: Policy>(&mut self, env: &mut Env<P>) {
+        if self.needs_confirmation(env) {
+            self.expect_primary().confirmed_until = Tick(0);
+        }
         self.find_far_members(env);
         self.adopt_undecided(env);
         self.begin_destage(env);

@@ -58,7 +58,7 @@ impl Pg {
     fn leases_end(&self, me: OsdId) -> Option<Tick> {
         let super::Role::Active(primary) = &self.role else { return None };
         let ends = self.lessors(me).map(|member| primary.leases.get(&member).copied().unwrap_or_default());
-        Some(ends.fold(Tick(u64::MAX), Tick::min))
+        Some(ends.fold(primary.confirmed_until, Tick::min))
     }
 
     pub(super) fn has_leases<P: Policy>(&self, me: OsdId, now: Tick) -> bool {
@@ -70,6 +70,7 @@ impl Pg {
         if self.primary().is_none_or(|p| !p.awaits_leases()) {
             return;
         }
+        self.renew_confirmation(env);
         let lessors: Vec<OsdId> = self.lessors(env.me()).collect();
         for member in lessors {
             self.request_lease(member, env);
@@ -80,6 +81,7 @@ impl Pg {
     pub(super) fn renew_leases<P: Policy>(&mut self, env: &mut Env<P>) {
         self.read_at = env.now;
         self.plan_lease_renewal(env);
+        self.renew_confirmation(env);
         let by = env.now + RENEW_BEFORE;
         self.renew_leases_if(|_, until| until <= by, env);
     }

@@ -57,6 +57,7 @@ impl ClusterState {
             | R::Detach { .. }
             | R::MergeDone { .. }
             | R::Passed(_)
+            | R::CopyOffer(_)
             | R::OpenAttachment { .. }
             | R::VolumeFlatten { .. }
             | R::VolumeSet { .. }
@@ -165,6 +166,7 @@ impl ClusterState {
             | R::RecoveryStatus
             | R::ScheduledList { .. }
             | R::ScrubCursor { .. }
+            | R::EpochConfirm { .. }
             | R::ServiceStatus
             | R::SessionGrant { .. }
             | R::SettingList

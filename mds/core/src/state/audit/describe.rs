@@ -127,6 +127,8 @@ impl Command {
                 R::BarrierPassed { .. } | R::MergeDone { .. } | R::JobProgress { .. } | R::ScrubDone { .. },
             ) => return None,
             Command::Request(R::MirrorContact { .. } | R::Passed(_) | R::ScrubProgress { .. }) => return None,
+            // Repeated for as long as a PG has no primary.
+            Command::Request(R::CopyOffer(_)) => return None,
             Command::Request(R::Encryption(request)) if matches!(**request, E::KeysStore { .. }) => return None,
             Command::Request(R::MirrorChange(change)) if change.action.is_routine() => return None,
             Command::Request(R::OpenAttachment { gateway, .. }) if gateway.starts_with(WORKER_PREFIX) => return None,

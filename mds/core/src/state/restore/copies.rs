@@ -24,6 +24,8 @@ impl ClusterState {
         unread: usize,
         outdated: &BTreeSet<OsdId>,
     ) -> Result<Vec<Finding>, RestoreError> {
+        // These members may have missed writes since the backup.
+        self.complete.clear();
         let split = self.restore_splits(surveys)?;
         let mut all = self.copies_by_pg(surveys);
         let (modified, mut findings) = (self.touch_view(), Vec::new());
