@@ -325,9 +325,6 @@ mod tests {
         );
         let listen = GatewayError::System { what: "cannot listen", source: io::ErrorKind::AddrInUse.into() };
         assert_eq!(CliError::from(listen).exit_status(), EXIT_ADDRESS_IN_USE);
-        let mirror =
-            DaemonError::MirrorListen { address: ([127, 0, 0, 1], 1).into(), error: io::ErrorKind::AddrInUse.into() };
-        assert_eq!(CliError::from(mirror).exit_status(), 1, "`up` must not move the API to another port");
         let other: Box<dyn Error + Send + Sync> = Box::new(io::Error::from(io::ErrorKind::NotFound));
         assert_eq!(CliError::Daemon { what: "mds", source: other }.exit_status(), 1);
     }

@@ -7,6 +7,7 @@ pub mod agent;
 mod connection;
 pub mod deployment;
 mod error;
+pub mod findings;
 mod http;
 mod metrics;
 mod monitor;

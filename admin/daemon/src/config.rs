@@ -205,9 +205,6 @@ impl ApiConfig {
 
     /// Where backups are kept, if they are. A missing directory fails only the operations on the repository.
     pub fn repository(&self) -> Result<Option<Repository>, DaemonError> {
-        if let Some(folder) = self.backup_folder.as_ref().filter(|folder| !folder.is_dir()) {
-            tracing::error!(backup_folder = %folder.display(), "backups will fail until this directory is available");
-        }
         self.open_repository(true)
     }
 

@@ -17,7 +17,6 @@ pub enum DaemonError {
         "openrc: is required at the first start, because the first administrator's password is written to that file"
     )]
     NoOpenrc,
-    /// With the I/O error as its source, the exit status would make `up` try other ports for the volume API.
     #[error(
         "cannot listen for mirror peers on {address}: {error}; free the port, or change `mirror.listen` (`ashlar up \
          --mirror-listen`)"

@@ -10,4 +10,4 @@ mod server;
 
 pub use ashlar_admin_api::DASHBOARD_PATH;
 pub use error::DaemonError;
-pub use server::{SHUTDOWN_GRACE, run};
+pub use server::{SHUTDOWN_GRACE, daemon_id, run};

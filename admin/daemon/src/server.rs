@@ -4,7 +4,10 @@ mod certificate_files;
 mod cluster_certificate;
 mod metrics;
 mod mirror;
+mod resources;
 mod tls;
+
+pub use metrics::daemon_id;
 
 use crate::config::{ApiConfig, KeystoneConfig, NotificationsConfig};
 use crate::error::DaemonError;
@@ -24,6 +27,7 @@ use ashlar_volume_api::keystone::{Keystone, KeystoneOptions};
 use ashlar_volume_api::nova::{Nova, NovaOptions};
 use ashlar_volume_api::service::{Identity, NbdProbe, Parts, ProbeFuture, Service};
 use ashlar_wire_control::ControlClient;
+use resources::Resources;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -39,6 +43,7 @@ const PAUSE: Duration = Duration::from_millis(200);
 const WARNING_PERIOD: Duration = Duration::from_secs(10);
 /// A host waits for its answer meanwhile.
 const PROBE_PATIENCE: Duration = Duration::from_secs(5);
+const MASTER_KEY_CHECK_PERIOD: Duration = Duration::from_secs(10);
 
 /// Asks a gateway what an NBD client would.
 struct AsClient;
@@ -94,7 +99,6 @@ async fn serve_api(
         () = &mut ended => return Ok(()),
     };
     let client = Arc::new(control.clone());
-    let broker = config.notifications.as_ref().map(broker).transpose()?;
     let parts = Parts {
         disks: Some(client.clone()),
         repository: config.repository()?,
@@ -103,7 +107,6 @@ async fn serve_api(
         notifications: config.notifications.as_ref().map(NotificationsConfig::settings),
         nbd_probe: Some(Arc::new(AsClient)),
         peer_probe: Some(Arc::new(mirror::Levels(control.clone()))),
-        master_key: master_key(config.master_key_file.as_deref())?,
         place: Some(format!("{}/{}", host_name(), config.listen)),
         ..Parts::default()
     };
@@ -111,7 +114,9 @@ async fn serve_api(
     let service = Service::with(client, parts);
     // Before the identity begins: who finds the port taken leaves nothing behind.
     let listener = TcpListener::bind(config.listen).await.map_err(daemon("cannot listen on the `listen` address"))?;
-    mirror::start(&config, &control, cluster).await?;
+    let resources = Resources::default();
+    acquire_files(&config, &resources, &service).await;
+    mirror::start(&config, &control, cluster, &resources).await?;
     ashlar_schedule::start(control.clone(), cluster, format!("{}/{}", host_name(), config.listen), repository)
         .map_err(daemon("cannot start the scheduler"))?;
     check_master_key(&service).await?;
@@ -157,9 +162,14 @@ async fn serve_api(
     tracing::info!(address = %config.listen, url = config.endpoint(), "serving the volume API");
     let worker = service.clone();
     let work = tokio::spawn(async move { worker.work().await });
-    if let Some(broker) = broker {
-        tokio::spawn(async move { service.notify(&broker).await });
+    if let Some(notifications) = config.notifications.clone() {
+        let effect = "notifications are not sent, and are dropped when their backlog is full";
+        let send = move |broker: Rabbit| async move {
+            tokio::spawn(async move { service.notify(&broker).await });
+        };
+        resources.acquire(effect, move || broker(&notifications), send).await;
     }
+    tokio::spawn(resources.keep_reported(control.clone(), daemon_id(config.listen, &control)));
     tokio::spawn(admin.clone().watch_cluster());
     let monitor = metrics::start(&config, &control, metrics, https).await;
     let stopping = tokio::sync::Notify::new();
@@ -191,14 +201,43 @@ async fn find_cluster(control: &ControlClient) -> ClusterId {
     }
 }
 
-/// One that is not there is only said: everything but encrypted volumes can be used without it.
-fn master_key(path: Option<&Path>) -> Result<Option<MasterKey>, DaemonError> {
-    match path {
-        Some(path) if !path.exists() => {
-            tracing::error!(master_key_file = %path.display(), "the master key file is missing; restore it from your backup");
-            Ok(None)
+async fn acquire_files(config: &ApiConfig, resources: &Resources, service: &Arc<Service>) {
+    if let Some(path) = config.master_key_file.clone() {
+        let (watched, service) = (resources.clone(), service.clone());
+        let provide = move |key: MasterKey| async move {
+            service.provide_master_key(key);
+            tokio::spawn(watch_master_key(watched, service));
+        };
+        let effect = "secrets, and volumes that OpenStack's hosts encrypt, cannot be created or opened";
+        resources.acquire(effect, move || master_key::read(&path), provide).await;
+    }
+    // The repository opens these by itself for each operation, so they are only watched.
+    let credentials = config.backup_s3.as_ref().and_then(|s3| s3.credentials_file.as_ref());
+    let paths =
+        Vec::from_iter(config.backup_folder.iter().chain(credentials).chain(&config.backup_passphrase_file).cloned());
+    let open = move || paths.iter().try_for_each(|path| check_readable(path));
+    resources.acquire("backups and restores fail", open, |()| async {}).await;
+    if let Some(path) = config.tls.as_ref().and_then(|tls| tls.ca_file.clone()) {
+        let effect = "clients that use the openrc cannot verify the API's certificate";
+        resources.acquire(effect, move || tls::check_ca_file(&path), |()| async {}).await;
+    }
+}
+
+fn check_readable(path: &Path) -> Result<(), DaemonError> {
+    let opened = std::fs::File::open(path);
+    opened.map(drop).map_err(|source| DaemonError::File { action: "open", path: path.to_owned(), source })
+}
+
+/// A key can be wrong from the start, or become so when an instance with another key stores the first secret.
+async fn watch_master_key(resources: Resources, service: Arc<Service>) {
+    loop {
+        if let Ok(needed) = service.missing_master_key().await {
+            let cause = needed.map(|name| {
+                format!("master_key_file does not hold the master key {name}; restore that key, and restart the API")
+            });
+            resources.set("the cluster's secrets cannot be opened, and no new ones are stored", cause);
         }
-        path => path.map(master_key::read).transpose(),
+        tokio::time::sleep(MASTER_KEY_CHECK_PERIOD).await;
     }
 }
 
@@ -270,7 +309,12 @@ fn nova(config: &ApiConfig) -> Result<Option<Nova>, DaemonError> {
 }
 
 fn broker(config: &NotificationsConfig) -> Result<Rabbit, DaemonError> {
-    let broker = Rabbit::new(config.broker_options(), read_password(&config.password_file)?);
+    let password = read_password(&config.password_file)?;
+    // The file may just have been created, and is read only once.
+    if password.is_empty() {
+        return Err(DaemonError::Config { path: config.password_file.clone(), reason: "is empty".to_owned() });
+    }
+    let broker = Rabbit::new(config.broker_options(), password);
     if !config.tls {
         return Ok(broker);
     }
@@ -305,10 +349,25 @@ fn keystone_options(config: &KeystoneConfig) -> Result<KeystoneOptions, DaemonEr
 
 #[cfg(test)]
 mod tests {
+    use super::*;
+
+    #[test]
+    fn no_broker_is_used_without_its_password_and_its_ca_file() {
+        let directory = tempfile::tempdir().expect("a directory");
+        let [password_file, ca_file] = ["password", "ca"].map(|name| directory.path().join(name));
+        let config = NotificationsConfig { password_file, tls: true, ca_file: Some(ca_file), ..Default::default() };
+        let refusal = || broker(&config).expect_err("incomplete").one_line();
+        assert!(refusal().contains("password: No such file"), "{}", refusal());
+        std::fs::write(&config.password_file, "").expect("written");
+        assert!(refusal().ends_with("password: is empty"), "{}", refusal());
+        std::fs::write(&config.password_file, "secret").expect("written");
+        assert!(refusal().contains("/ca: "), "{}", refusal());
+    }
+
     #[test]
     fn a_byte_order_mark_is_not_part_of_a_password() {
         let file = tempfile::NamedTempFile::new().expect("a file");
         std::fs::write(&file, "\u{feff} pass word \r\n").expect("written");
-        assert_eq!(super::read_password(file.path()).expect("readable"), " pass word ");
+        assert_eq!(read_password(file.path()).expect("readable"), " pass word ");
     }
 }

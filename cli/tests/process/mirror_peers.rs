@@ -1,5 +1,6 @@
 //! Pairing clusters with `ashlar up --mirror-listen` and `ashlar mirror peer`.
 
+use crate::health::first_problem;
 use crate::support::Cluster;
 use crate::support::ports::free_port;
 use crate::support::sites::{SMALL, Sites, endpoint, site};
@@ -77,8 +78,14 @@ fn an_endpoint_stays_with_its_directory_and_its_port() {
     crate::support::run_ok(std::process::Command::new("cp").arg("-aT").args([original.dir(), copy.dir()]));
     assert_eq!(copy.up_again(&[])["mirror_address"], Value::Null);
 
-    let _taken = TcpListener::bind(endpoint(&original)).expect("the port is free");
-    refused(&original, "up", "cannot listen for mirror peers");
+    let address = endpoint(&original);
+    let taken = TcpListener::bind(&address).expect("the port is free");
+    original.up_again(&[]);
+    let problem = first_problem(&original, "API_DEGRADED", "api.");
+    assert!(problem.to_string().contains(&format!("cannot listen for mirror peers on {address}")), "{problem}");
+    drop(taken);
+    original.wait_healthy();
+    TcpStream::connect(&address).expect("the API has taken the port without a restart");
     listen(&original);
 }
 

@@ -12,7 +12,12 @@ use ring::rand::{SecureRandom, SystemRandom};
 impl Service {
     /// `None`: this instance is no key manager.
     pub fn master_key(&self) -> Option<&MasterKey> {
-        self.master_key.as_ref()
+        self.master_key.get()
+    }
+
+    /// For an instance that was built without its key. One that has a key keeps it.
+    pub fn provide_master_key(&self, key: MasterKey) {
+        let _ = self.master_key.set(key);
     }
 
     /// The name of the master key that has sealed the cluster's secrets, where this instance hasn't got it.

@@ -43,7 +43,7 @@ use crate::nova::Nova;
 use ashlar_types::ClusterId;
 use ashlar_types::control::ControlRequest;
 use ashlar_wire_control::{ControlClientError, FromReply, MetadataService};
-use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard};
+use std::sync::{Arc, OnceLock, PoisonError, RwLock, RwLockReadGuard};
 use std::time::{SystemTime, UNIX_EPOCH};
 use tokio::sync::{Mutex, Notify};
 use uuid::Uuid;
@@ -84,7 +84,7 @@ pub struct Service {
     notifications: Option<notification::Settings>,
     nbd_probe: Option<Arc<dyn NbdProbe>>,
     peer_probe: Option<Arc<dyn PeerProbe>>,
-    master_key: Option<MasterKey>,
+    master_key: OnceLock<MasterKey>,
     /// Of this process.
     instance: Uuid,
     place: Option<String>,
@@ -133,7 +133,7 @@ impl Service {
             notifications,
             nbd_probe,
             peer_probe,
-            master_key,
+            master_key: master_key.map_or_else(OnceLock::new, OnceLock::from),
             instance: Uuid::new_v4(),
             place,
             began_at: Service::now(),

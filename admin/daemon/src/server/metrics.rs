@@ -7,6 +7,7 @@ use ashlar_metrics::{Daemon, Monitor, Page, Source};
 use ashlar_trust::hosts::host_name;
 use ashlar_types::monitoring::{DaemonId, DaemonKind, DaemonReport};
 use ashlar_wire_control::ControlClient;
+use std::net::SocketAddr;
 use std::sync::Arc;
 
 pub(super) async fn start(
@@ -16,14 +17,15 @@ pub(super) async fn start(
     https: Option<Certificate>,
 ) -> Monitor {
     let control = control.clone();
-    let (id, host, listen) = (daemon_id(config, &control), own_host(&control), config.metrics_listen.clone());
+    let (id, host, listen) = (daemon_id(config.listen, &control), own_host(&control), config.metrics_listen.clone());
     let address = if config.listen.ip().is_unspecified() { id.name.clone() } else { config.listen.to_string() };
     let daemon = Daemon { id, host, address, listen, control: control.clone(), follows_clean_stop: false };
     Monitor::start(daemon, Arc::new(ApiSource { control, metrics, https })).await
 }
 
-pub(super) fn daemon_id(config: &ApiConfig, control: &ControlClient) -> DaemonId {
-    DaemonId::new(DaemonKind::Api, format!("{}:{}", own_host(control), config.listen.port()))
+/// The id of the instance that serves at `listen`: `HOST:PORT`.
+pub fn daemon_id(listen: SocketAddr, control: &ControlClient) -> DaemonId {
+    DaemonId::new(DaemonKind::Api, format!("{}:{}", own_host(control), listen.port()))
 }
 
 fn own_host(control: &ControlClient) -> String {

@@ -1,5 +1,6 @@
 //! Starts mirroring in an API instance, with the endpoint that `[mirror]` or `mirror_listen` configures.
 
+use super::resources::Resources;
 use crate::config::{ApiConfig, MirrorConfig};
 use crate::error::DaemonError;
 use ashlar_mirror_link::{pairing, published_endpoint};
@@ -12,8 +13,9 @@ use ashlar_volume_api::service::{PeerProbe, ProbeFuture};
 use ashlar_wire_control::{ControlClient, records};
 use serde::{Deserialize, Serialize};
 use std::error::Error;
-use std::net::TcpListener;
+use std::net::{SocketAddr, TcpListener};
 use std::time::Duration;
+use tokio::sync::oneshot;
 
 const CLAIM: &str = "default-mirror-endpoint";
 const CHECK_PERIOD: Duration = Duration::from_secs(10);
@@ -27,17 +29,29 @@ struct Claim {
     replaces: Option<String>,
 }
 
-pub async fn start(config: &ApiConfig, control: &ControlClient, cluster: ClusterId) -> Result<(), DaemonError> {
-    let mut listener = config.mirror.as_ref().map(listen).transpose()?;
+pub(super) async fn start(
+    config: &ApiConfig,
+    control: &ControlClient,
+    cluster: ClusterId,
+    resources: &Resources,
+) -> Result<(), DaemonError> {
+    let (serve, listener) = oneshot::channel();
     if let Some(mirror) = &config.mirror {
-        pairing::publish_endpoint(control, cluster, &mirror.address()).await?;
-        tracing::info!(address = %mirror.listen, advertise = mirror.address(), "serving the mirror endpoint");
+        let (control, address, advertise) = (control.clone(), mirror.listen, mirror.address());
+        let ready = move |bound: TcpListener| async move {
+            let _ = serve.send(bound);
+            tracing::info!(%address, advertise, "serving the mirror endpoint");
+            // A peering token needs the address, and is often requested right after the start.
+            let _ = tokio::time::timeout(CHECK_PERIOD, tokio::spawn(publish(control, cluster, advertise))).await;
+        };
+        let effect = "mirror peers cannot connect to this instance, so the replicas that depend on it fall behind";
+        resources.acquire(effect, move || listen(address), ready).await;
     } else if let Some(mirror) = config.mirror_listen.map(|listen| MirrorConfig { listen, advertise: None }) {
         match TcpListener::bind(mirror.listen) {
             Ok(bound) => {
-                listener = Some(bound);
+                let _ = serve.send(bound);
                 tracing::info!(address = %mirror.listen, "serving the mirror endpoint");
-                let own = super::metrics::daemon_id(config, control);
+                let own = super::metrics::daemon_id(config.listen, control);
                 tokio::spawn(keep_published(control.clone(), cluster, own, mirror.address()));
             }
             // Most clusters never mirror, so a port that is taken must not cost them the dashboard.
@@ -50,8 +64,15 @@ pub async fn start(config: &ApiConfig, control: &ControlClient, cluster: Cluster
         .map_err(|source| DaemonError::Start { what: "cannot start mirroring", source: source.into() })
 }
 
-fn listen(config: &MirrorConfig) -> Result<TcpListener, DaemonError> {
-    TcpListener::bind(config.listen).map_err(|error| DaemonError::MirrorListen { address: config.listen, error })
+fn listen(address: SocketAddr) -> Result<TcpListener, DaemonError> {
+    TcpListener::bind(address).map_err(|error| DaemonError::MirrorListen { address, error })
+}
+
+async fn publish(control: ControlClient, cluster: ClusterId, address: String) {
+    while let Err(error) = pairing::publish_endpoint(&control, cluster, &address).await {
+        tracing::warn!(error = reasons(&error), "cannot publish the address for new mirror peers; retrying");
+        tokio::time::sleep(CHECK_PERIOD).await;
+    }
 }
 
 async fn keep_published(control: ControlClient, cluster: ClusterId, own: DaemonId, address: String) {

@@ -13,6 +13,7 @@ use rustls::client::verify_server_name;
 use rustls::pki_types::ServerName;
 use rustls::server::{ClientHello, ParsedCertificate, ResolvesServerCert};
 use rustls::sign::CertifiedKey;
+use std::path::Path;
 use std::sync::Arc;
 use tokio::sync::watch;
 
@@ -44,11 +45,6 @@ pub(super) async fn start(
             ClusterCertificate::new(config, control.clone())?.watch().await?
         }
     };
-    if let Some(path) = &tls.ca_file {
-        let unusable =
-            |error| DaemonError::Config { path: path.clone(), reason: format!("cannot read tls.ca_file: {error}") };
-        pem::certificates(path).map_err(unusable)?;
-    }
     // Not an error, because clients may connect by another name.
     if let Some(host) = config.endpoint_host().filter(|host| !is_valid_for(&current.borrow(), host)) {
         tracing::warn!(
@@ -59,6 +55,13 @@ pub(super) async fn start(
     let builder = ServerConfig::builder_with_provider(tls_provider()).with_safe_default_protocol_versions();
     let builder = builder.expect("ring supports TLS 1.2 and 1.3").with_no_client_auth();
     Ok(Some((Arc::new(builder.with_cert_resolver(Arc::new(CurrentCertificate(current.clone())))), current)))
+}
+
+/// Only clients read this file.
+pub(super) fn check_ca_file(path: &Path) -> Result<(), DaemonError> {
+    let unusable =
+        |error| DaemonError::Config { path: path.to_owned(), reason: format!("cannot read tls.ca_file: {error}") };
+    pem::certificates(path).map(drop).map_err(unusable)
 }
 
 fn is_valid_for(key: &CertifiedKey, host: &str) -> bool {

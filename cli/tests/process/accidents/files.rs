@@ -2,9 +2,11 @@
 
 use super::Accident::{Foreign, Missing, ReplacedBy, Truncated, Zeroed};
 use super::{SMALL, assert_refused, assert_volume, copy, edit, path, remove, small_cluster};
+use crate::health::{TIMEOUT, first_problem};
 use crate::support::Cluster;
 use crate::support::cluster::{free_port, kill};
 use crate::support::rest::{Project, sign_in};
+use crate::support::tools::wait_until;
 use serde_json::{Value, json};
 use std::fs;
 
@@ -145,11 +147,17 @@ fn master_key_and_openrc() {
     let secret = json!({ "payload": "7", "payload_content_type": "text/plain" });
     let stored = project.expect(0, "POST /key-manager/v1/secrets", &secret);
     let id = stored["secret_ref"].as_str().and_then(|url| url.rsplit('/').next()).expect("a reference");
+    let request = format!("GET /key-manager/v1/secrets/{id}/payload");
+    let assert_health_says = |cause: &str| {
+        wait_until("health does not name the cause", TIMEOUT, || {
+            let problem = first_problem(&cluster, "API_DEGRADED", "api.").to_string();
+            problem.contains(cause).then_some(()).ok_or(problem)
+        });
+    };
     let restart_and_read = |project: &Project| {
         stop(&cluster, "api");
         let up = cluster.run(&["up"]);
         assert!(up.ok, "{up:?}");
-        let request = format!("GET /key-manager/v1/secrets/{id}/payload");
         (up.stderr, project.ask(0, &request, &Value::Null).expect("an answer").0)
     };
     Missing.during(&cluster, "master-key", || {
@@ -162,9 +170,17 @@ fn master_key_and_openrc() {
         fs::write(path(&cluster, "master-key"), "ab".repeat(32)).expect("writable");
         assert!(restart_and_read(&project).1 >= 400);
         assert!(project.ask(0, "POST /key-manager/v1/secrets", &secret).expect("an answer").0 >= 400);
+        assert_health_says("does not hold the master key");
     });
-    stop(&cluster, "api");
-    Truncated(40).assert_up_refuses(&cluster, "master-key", "is not a valid master key");
+    Truncated(40).during(&cluster, "master-key", || {
+        assert!(restart_and_read(&project).1 >= 400);
+        assert!(project.ask(0, "POST /key-manager/v1/secrets", &secret).expect("an answer").0 >= 400);
+        assert_health_says("is not a valid master key");
+    });
+    wait_until("the key is not used without a restart", TIMEOUT, || {
+        let code = project.ask(0, &request, &Value::Null).expect("an answer").0;
+        (code == 200).then_some(()).ok_or(code.to_string())
+    });
 
     let is_signed_in = || sign_in(&cluster).expect("an answer").0.starts_with("HTTP/1.1 201");
     for accident in [Missing, Truncated(10)] {

@@ -26,21 +26,34 @@ use ashlar_wire_control::ControlClient;
 use messages::{Reply, Request};
 use site::Site;
 use std::net::TcpListener;
+use tokio::sync::oneshot;
 
 /// Runs mirrors until the process ends, which is safe at any moment. `instance` must be unique in the cluster, and the
-/// same after a restart.
-pub fn start(control: ControlClient, instance: String, listener: Option<TcpListener>) -> std::io::Result<()> {
-    listener.iter().try_for_each(|listener| listener.set_nonblocking(true))?;
+/// same after a restart. Peers are served once `listener` has arrived, if it ever does.
+pub fn start(
+    control: ControlClient,
+    instance: String,
+    listener: oneshot::Receiver<TcpListener>,
+) -> std::io::Result<()> {
     let runtime = ashlar_runner::runtime()?;
     let _context = runtime.enter();
     let site = Site::new(control);
-    if let Some(listener) = listener {
-        let (site, listener) = (site.clone(), tokio::net::TcpListener::from_std(listener)?);
-        let links = site.links.clone();
-        runtime.spawn(links.serve(listener, move |peer, connection| endpoint::serve(site.clone(), peer, connection)));
-    }
+    runtime.spawn(serve_peers(site.clone(), listener));
     runtime.spawn(ashlar_runner::run(runner::Peers::new(site, instance)));
     Ok(())
+}
+
+async fn serve_peers(site: Site, listener: oneshot::Receiver<TcpListener>) {
+    let Ok(listener) = listener.await else { return };
+    let listener = match listener.set_nonblocking(true).and_then(|()| tokio::net::TcpListener::from_std(listener)) {
+        Ok(listener) => listener,
+        Err(error) => {
+            tracing::error!(%error, "cannot serve the mirror endpoint; restart the API");
+            return;
+        }
+    };
+    let links = site.links.clone();
+    links.serve(listener, move |peer, connection| endpoint::serve(site.clone(), peer, connection)).await;
 }
 
 /// Asks the peer how many bytes of its volumes have changed since the newest point that both sides have.

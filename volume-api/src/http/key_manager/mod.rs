@@ -137,9 +137,7 @@ impl Asker {
     }
 
     fn master_key(&self) -> Result<&MasterKey, Fault> {
-        let none = || {
-            Fault::unavailable("The key manager is disabled because the API's configuration has no master_key_file.")
-        };
+        let none = || Fault::unavailable("The key manager is disabled because the API has no usable master_key_file.");
         self.service.master_key().ok_or_else(none)
     }
 }
