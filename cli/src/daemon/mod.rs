@@ -4,6 +4,7 @@
 pub mod agent;
 pub mod api;
 pub mod csi;
+mod failed_start;
 pub mod gateway;
 mod log;
 pub mod mds;
@@ -21,6 +22,14 @@ use tokio::signal::unix::{SignalKind, signal};
 
 /// Runs `body` as a daemon with the configuration that the command line names.
 fn run<C: ConfigFile>(
+    name: &'static str,
+    args: &DaemonArgs,
+    body: impl FnOnce(C) -> Result<(), CliError>,
+) -> Result<Output, CliError> {
+    load_and_run(name, args, body).inspect_err(|error| failed_start::report(name, args, error))
+}
+
+fn load_and_run<C: ConfigFile>(
     name: &'static str,
     args: &DaemonArgs,
     body: impl FnOnce(C) -> Result<(), CliError>,

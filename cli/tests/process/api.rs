@@ -1,10 +1,14 @@
 //! The volume API that `up` starts: how clients find it and sign in. What it answers is tested in its own package.
 
+use crate::health::{TIMEOUT, first_problem};
 use crate::support::Cluster;
+use crate::support::cluster::signal;
 use crate::support::nbd::Nbd;
 use crate::support::rest::{Project, ask, sign_in};
 use crate::support::tools::{run_ok, wait_until};
+use rustix::process::Signal;
 use serde_json::{Value, json};
+use std::net::TcpListener;
 use std::os::unix::fs::PermissionsExt;
 use std::process::Command;
 use std::time::Duration;
@@ -128,4 +132,48 @@ fn up_prints_the_dashboards_address_and_a_command_that_shows_the_password() {
     let shown = run_ok(Command::new("sh").args(["-c", command.expect("a command")]));
     let password = shown.trim().strip_prefix("export OS_PASSWORD=").expect("a password");
     assert!(!text.contains(password), "{text}");
+}
+
+fn stop_cleanly(cluster: &Cluster, daemon: &str) {
+    signal(cluster.pid(daemon).expect("it runs"), Signal::TERM);
+    wait_until("it still runs", TIMEOUT, || cluster.pid(daemon).map_or(Ok(()), |pid| Err(pid.to_string())));
+}
+
+#[test]
+fn a_missing_password_file_stops_only_the_notifications() {
+    let cluster = Cluster::up(&["--osds", "1"]);
+    stop_cleanly(&cluster, "api");
+    let (config, password) = (cluster.dir().join("api/config.toml"), cluster.dir().join("rabbit-password"));
+    let broker = TcpListener::bind("127.0.0.1:0").expect("a free port");
+    let address = broker.local_addr().expect("it is bound");
+    let table = format!("[notifications]\nhosts = ['{address}']\nusername = 'u'\npassword_file = {password:?}\n");
+    std::fs::write(&config, std::fs::read_to_string(&config).expect("readable") + &table).expect("written");
+    cluster.up_again(&[]);
+    assert!(is_signed_in(&cluster));
+    let problem = first_problem(&cluster, "API_DEGRADED", "api.").to_string();
+    assert!(problem.contains("rabbit-password") && problem.contains("notifications are not sent"), "{problem}");
+    std::fs::write(&password, "secret").expect("written");
+    cluster.wait_healthy();
+}
+
+#[test]
+fn a_failed_start_after_a_clean_stop_is_an_error_until_the_daemon_runs() {
+    let cluster = Cluster::up(&["--osds", "1"]);
+    for (daemon, code) in [("api", "API_DOWN"), ("gateway", "GATEWAY_DOWN")] {
+        stop_cleanly(&cluster, daemon);
+        let config = cluster.dir().join(daemon).join("config.toml");
+        let sound = std::fs::read_to_string(&config).expect("readable");
+        std::fs::write(&config, format!("a mistake\n{sound}")).expect("written");
+        // A busy machine can miss the report's timeout.
+        wait_until("the failed start is not reported", TIMEOUT, || {
+            cluster.fails(&[daemon, "--config", &config.display().to_string()]);
+            let health = cluster.run(&["health"]).stdout;
+            health.contains("failed to start").then_some(()).ok_or(health)
+        });
+        let problem = first_problem(&cluster, code, daemon);
+        assert_eq!((&problem["severity"], &problem["command"]), (&json!("error"), &json!("ashlar up")));
+        std::fs::write(&config, sound).expect("written");
+        cluster.up_again(&[]);
+        cluster.wait_healthy();
+    }
 }
