@@ -3,7 +3,8 @@
 use crate::error::CliError;
 use crate::placement;
 use ashlar_deploy::cluster;
-use ashlar_types::control::{ControlReply, ControlRequest, OsdUsage, VolumeInfo};
+use ashlar_deploy::progress::explain_wait;
+use ashlar_types::control::{ControlReply, ControlRequest, Handling, OsdUsage, VolumeInfo};
 use ashlar_types::monitoring::MonitorStatus;
 use ashlar_types::perf::OsdPerf;
 use ashlar_types::view::{ClusterView, PoolInfo};
@@ -15,6 +16,8 @@ use std::time::Duration;
 
 /// How long an election, or a restart of all nodes, may take.
 const PATIENCE: Duration = Duration::from_secs(10);
+const WAITING_FOR_CHANGE: &str = "waiting for the metadata service to confirm a change (see `ashlar health`). It may \
+                                  still take effect if you interrupt this command.";
 
 #[derive(Clone, Debug)]
 pub struct Control {
@@ -40,7 +43,9 @@ impl MetadataService for Control {
     fn request(&self, request: ControlRequest) -> ReplyFuture<'_> {
         Box::pin(async move {
             let notice = crate::owner_notice::prepare(&self.client, &request, self.patience).await?;
-            let reply = self.client.request_within(request, self.patience).await?;
+            let is_change = request.properties().handling == Handling::Logged;
+            let reply = self.client.request_within(request, self.patience);
+            let reply = if is_change { explain_wait(WAITING_FOR_CHANGE, reply).await? } else { reply.await? };
             notice.print();
             Ok(reply)
         })

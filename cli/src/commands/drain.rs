@@ -104,6 +104,7 @@ impl Drain {
                 }
             }
             progress.set_remaining(left as u64);
+            progress.explain_wait("waiting for the data to move. The drain continues if you interrupt this command.");
         }
         Ok(self.output(left))
     }

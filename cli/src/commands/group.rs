@@ -7,6 +7,7 @@ use crate::args::SnapshotGroupCommand;
 use crate::control::Control;
 use crate::error::CliError;
 use crate::output::{self, Output, Table};
+use ashlar_deploy::progress::explain_wait;
 use ashlar_trust::unix_now;
 use ashlar_types::control::{ControlRequest, SnapshotGroupInfo, SnapshotState};
 use ashlar_types::{Name, format_bytes};
@@ -54,7 +55,12 @@ async fn create(control: &Control, name: Name, volumes: Vec<Name>, patience: Dur
     }
     let timed_out = |pgs| CliError::GroupNotAvailable { name: name.to_string(), waited: patience, pgs };
     let options = WAIT.within(deadline.saturating_duration_since(Instant::now()));
-    let available = ashlar_ops::snapshot::wait_for_group(control, &name, options).await;
+    let text = format!(
+        "snapshot group {name} was created; waiting for the placement groups to freeze it (see `ashlar health`). \
+         Writes to its volumes are blocked until then, even if you interrupt this command; `ashlar snapshot group \
+         delete {name}` cancels it."
+    );
+    let available = explain_wait(&text, ashlar_ops::snapshot::wait_for_group(control, &name, options)).await;
     let group = available.map_err(|error| barrier::explain(error, timed_out))?;
     let names: Vec<String> = group.snapshots.iter().map(|snapshot| disk_name(snapshot).to_string()).collect();
     let value = CreatedGroupJson { group: group_json(&group), left_out };

@@ -114,6 +114,10 @@ pub async fn attend(control: &Control, mut job: JobInfo, args: JobArgs) -> Resul
         return Ok(None);
     }
     let (id, label) = (job.id, format!("{} {}", doing(job.kind), job.volume_name));
+    let waiting = format!(
+        "waiting for {id} ({label}). If you interrupt this command, the job continues (see `ashlar job list`), but the \
+         command takes no further step."
+    );
     let mut progress = Progress::starting_at(label, Unit::Bytes, job.position, job.total);
     let (mut unnoticed_since, mut waits_since, mut said) = (Instant::now(), Instant::now(), None);
     loop {
@@ -123,6 +127,7 @@ pub async fn attend(control: &Control, mut job: JobInfo, args: JobArgs) -> Resul
             return Ok(Some(now));
         }
         progress.set(now.position, now.total);
+        progress.explain_wait(&waiting);
         // Nobody has taken it, or who has it is silent.
         let is_noticed = now.state != JobState::Waiting || now.gateway.is_some();
         if is_noticed {

@@ -2,6 +2,7 @@
 
 use crate::control::Control;
 use crate::error::CliError;
+use ashlar_deploy::progress::explain_wait;
 use ashlar_types::control::DiskMode;
 use ashlar_types::mirror::{Mirror, MirrorList, MirrorQuery, MirrorRole};
 use ashlar_types::{DiskName, Name};
@@ -49,7 +50,15 @@ pub async fn readable(control: &Control, disk: DiskName) -> Result<DiskName, Cli
         return Ok(disk);
     }
     match of_volume(control, &disk.volume).await?.filter(|mirror| mirror.role != MirrorRole::Primary) {
-        Some(mirror) => Ok(ashlar_ops::point::prepare(control, &mirror, None).await?.id.disk(&disk.volume)),
+        Some(mirror) => {
+            let text = format!(
+                "waiting for the newest point of mirror {} to become readable (see `ashlar health`). Interrupting this \
+                 command does not affect the mirror.",
+                mirror.name
+            );
+            let point = explain_wait(&text, ashlar_ops::point::prepare(control, &mirror, None)).await?;
+            Ok(point.id.disk(&disk.volume))
+        }
         None => Ok(disk),
     }
 }

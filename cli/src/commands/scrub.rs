@@ -58,7 +58,8 @@ async fn wait(control: &Control, number: u64, pgs: &[PgId], before: &ClusterView
         if !blocked.is_empty() && !was_blocked {
             let names = name_some(blocked.iter().copied());
             progress.note(&format!(
-                "waiting for {names}: a PG is scrubbed once it has a primary and has finished recovery"
+                "waiting for {names}: a PG is scrubbed once it has a primary and has finished recovery, even if you \
+                 interrupt this command"
             ));
         }
         was_blocked = !blocked.is_empty();

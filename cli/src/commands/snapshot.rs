@@ -7,6 +7,7 @@ use crate::args::{SnapshotArg, SnapshotCommand};
 use crate::control::Control;
 use crate::error::CliError;
 use crate::output::{Output, Table, to_value};
+use ashlar_deploy::progress::explain_wait;
 use ashlar_ops::snapshot::WaitOptions;
 use ashlar_trust::unix_now;
 use ashlar_types::control::{ControlRequest, Provision, SnapshotInfo, SnapshotState};
@@ -56,7 +57,12 @@ async fn create(control: &Control, snapshot: &SnapshotArg, thin: bool, patience:
     let created = control.call(request).await?;
     let timed_out = |pgs| CliError::NotAvailable { name: disk_name(&created).to_string(), waited: patience, pgs };
     let options = WAIT.within(deadline.saturating_duration_since(Instant::now()));
-    let available = ashlar_ops::snapshot::wait(control, &volume, &name, options).await;
+    let text = format!(
+        "snapshot {} was created; waiting for its placement groups to freeze it (see `ashlar health`). Interrupting \
+         this command undoes nothing: the snapshot may change until they respond, and becomes available then.",
+        disk_name(&created)
+    );
+    let available = explain_wait(&text, ashlar_ops::snapshot::wait(control, &volume, &name, options)).await;
     let info = available.map_err(|error| barrier::explain(error, timed_out))?;
     check_reserved(control, &info, deadline.saturating_duration_since(Instant::now())).await?;
     let text = format!("snapshot {} created: {}", disk_name(&info), format_bytes(info.size));

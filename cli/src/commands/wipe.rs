@@ -98,6 +98,9 @@ pub async fn attend(control: &Control, begun: Vec<WipeInfo>) -> Result<Vec<WipeI
         known = now;
         let left: u64 = control.status().await?.usage.values().map(|usage| usage.wipe_left).sum();
         progress.set_remaining(left);
+        progress.explain_wait(
+            "waiting for the OSDs to wipe data. They continue if you interrupt this command; see `ashlar wipe list`.",
+        );
         let waits: BTreeSet<OsdId> =
             known.iter().flat_map(awaited).filter(|part| !part.up).map(|part| part.osd).collect();
         if !waits.is_empty() && said.as_ref() != Some(&waits) {

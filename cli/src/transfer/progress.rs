@@ -1,6 +1,7 @@
 //! Progress bars on standard error. Nothing is drawn unless standard error is a terminal.
 
 use crate::{output, style};
+use ashlar_deploy::progress::EXPLAIN_AFTER;
 use ashlar_types::format_bytes;
 use indicatif::{HumanDuration, ProgressBar, ProgressState, ProgressStyle};
 use std::fmt::Write;
@@ -24,6 +25,7 @@ pub enum Unit {
 pub struct Progress {
     bar: ProgressBar,
     unit: Unit,
+    is_explained: bool,
 }
 
 impl Progress {
@@ -40,7 +42,7 @@ impl Progress {
         if !bar.is_hidden() {
             bar.enable_steady_tick(REDRAW);
         }
-        Progress { bar, unit }
+        Progress { bar, unit, is_explained: false }
     }
 
     pub fn add(&self, amount: u64) {
@@ -64,6 +66,14 @@ impl Progress {
     /// Prints a warning above the bar. Unlike the bar, it also goes into a pipe.
     pub fn note(&self, text: &str) {
         self.bar.suspend(|| output::note(text));
+    }
+
+    /// Like [`ashlar_deploy::progress::explain_wait`], for each round of a loop that draws this bar.
+    pub fn explain_wait(&mut self, text: &str) {
+        if !self.is_explained && self.elapsed() >= EXPLAIN_AFTER {
+            self.is_explained = true;
+            self.note(text);
+        }
     }
 
     pub fn elapsed(&self) -> Duration {

@@ -1,8 +1,9 @@
 //! The command line as people use it: colour, progress bars, completion, space reports and generated documentation.
 
-use crate::support::cluster::binary;
+use crate::support::cluster::{binary, freeze, signal};
 use crate::support::tools::wait_until;
 use crate::support::{Cluster, missing, run, run_ok};
+use rustix::process::Signal;
 use serde_json::json;
 use std::net::TcpListener;
 use std::path::Path;
@@ -171,4 +172,27 @@ fn names_are_completed_from_the_selected_cluster() {
     assert!(complete(&cluster, &format!("volume show --cluster={address} ")).is_empty());
     cluster.ok(&["down"]);
     assert!(complete(&cluster, "volume show ").is_empty());
+}
+
+#[test]
+fn a_slow_command_says_what_it_waits_for_and_what_an_interruption_leaves() {
+    let cluster = Cluster::up(&["--osds", "1"]);
+    let ran = cluster.run(&words("volume create v --size 32MiB --provision eager --rate 4MiB --json"));
+    assert!(ran.ok && ran.stdout.starts_with('{'), "{ran:?}");
+    assert_eq!(ran.stderr.matches("If you interrupt this command, the job continues").count(), 1, "{ran:?}");
+
+    let (osd, mut attempt) = (cluster.pid("osd.1").expect("it runs"), 0);
+    // The snapshot is refused at once if the OSD is already known to be down.
+    wait_until("the snapshot did not wait", Duration::from_secs(180), || {
+        attempt += 1;
+        cluster.wait_healthy();
+        freeze(osd);
+        let ran = cluster.run(&words(&format!("snapshot create v@s{attempt} --thin-snapshots --timeout 5")));
+        signal(osd, Signal::CONT);
+        ran.stderr.contains("Interrupting this command undoes nothing").then_some(()).ok_or(ran.stderr)
+    });
+    wait_until("the snapshot is not completed without its command", Duration::from_secs(90), || {
+        let state = cluster.json(&words(&format!("snapshot show v@s{attempt}")))["state"].clone();
+        (state == "available").then_some(()).ok_or(state.to_string())
+    });
 }

@@ -5,6 +5,7 @@ use crate::args::AttachArgs;
 use crate::commands::volume::attachment_json;
 use crate::error::CliError;
 use crate::output::{Output, note};
+use ashlar_deploy::progress::explain_wait;
 use ashlar_gateway::vhost_socket;
 use ashlar_types::control::AttachmentInfo;
 use serde::Serialize;
@@ -24,7 +25,14 @@ pub(super) async fn describe(attachment: &AttachmentInfo, args: &AttachArgs) -> 
     let socket =
         vhost_socket::path(nbd_socket, attachment.stable_id(), name).map_err(|error| failed(error.to_string()))?;
     if nbd_socket.exists() {
-        wait_for(&socket).await.map_err(|error| failed(format!("{}: {error}", socket.display())))?;
+        let text = format!(
+            "waiting up to {} s for gateway {} to open the socket of {name}; it stays attached if you interrupt this \
+             command",
+            PATIENCE.as_secs(),
+            attachment.gateway
+        );
+        let opened = explain_wait(&text, wait_for(&socket)).await;
+        opened.map_err(|error| failed(format!("{}: {error}", socket.display())))?;
     } else {
         note(&format!(
             "the socket is on the host of gateway {:?}; the guest must run on that host",

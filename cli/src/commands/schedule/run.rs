@@ -3,6 +3,7 @@
 use super::show;
 use crate::error::CliError;
 use crate::output::Output;
+use ashlar_deploy::progress::explain_wait;
 use ashlar_protect::schedule::{find, request_run};
 use ashlar_schedule::Service;
 use ashlar_types::Name;
@@ -18,6 +19,12 @@ pub async fn run(service: &Service, name: &Name, wait: bool) -> Result<Output, C
         return Ok(show::changed(&requested, "triggered"));
     }
     let previous = requested.progress.run.map(|run| run.started_at);
+    let text = format!("waiting for the run of schedule {name}. Interrupting this command does not cancel it.");
+    explain_wait(&text, wait_for_run(service, name, previous)).await
+}
+
+/// `previous` is the start of the run before the requested one.
+async fn wait_for_run(service: &Service, name: &Name, previous: Option<u64>) -> Result<Output, CliError> {
     let mut idle_since = Instant::now();
     loop {
         tokio::time::sleep(POLL_PAUSE).await;
