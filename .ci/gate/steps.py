@@ -498,7 +498,7 @@ def requested_steps() -> list[Step]:
     )
     steps += [Step(name, Tier.ON_REQUEST, about, command, needs_build=False) for name, about, command in own_builds]
     aims = ("cluster", "splits", "shares", "lost-blocks", "flash", "moving-snapshots", "new-keys", "sites")
-    for aim in (*aims, "slow-nodes", "together"):
+    for aim in (*aims, "slow-nodes", "last-standing", "together"):
         steps += simulation(f"aim-{aim}", Tier.ON_REQUEST, "aims", range(2000), "--aim", aim)
     for aim in ("stripes", "isolate-primary", "joiner", "power-loss", "lost-blocks", "lost-shards"):
         steps += simulation(f"aim-ec-{aim}", Tier.ON_REQUEST, "aims", range(2000), "--ec", "--aim", aim)

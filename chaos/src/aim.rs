@@ -69,6 +69,7 @@ aims! {
     NewKeys, "new-keys", 0, "as moving-snapshots, but most moves encrypt the volume or give it a new key, while the master key rotates";
     Sites, "sites", 0, "a pool is stretched over two sites with a witness: each of them is lost, and each link is cut one way or both";
     SlowNodes, "slow-nodes", 0, "as uniform, while metadata nodes, OSDs and gateways get a small share of a core";
+    LastStanding, "last-standing", 0, "the members of a PG fail in turn, and some return while the last is down or cut off";
     Together, "together", 0, "each feature is drawn independently, and the faults of all their aims overlap";
 }
 
@@ -124,6 +125,7 @@ pub fn aims_for(plant: Plant) -> &'static [Aim] {
         Plant::ForgottenRetryId => &[Aim::BreakConnections],
         Plant::SplitForgetsRetryIds => &[Aim::Splits],
         Plant::MinSizeAtAdmissionOnly => &[Aim::BelowMinSize],
+        Plant::StaleCopyElected | Plant::LastCopyUnconfirmed => &[Aim::LastStanding],
         Plant::BootIdIgnored => &[Aim::LostBoot],
         Plant::FloorSkipped | Plant::ShrinkWithoutDiscard => &[Aim::TakeOver],
         Plant::StaleStackRead | Plant::ReadAcrossMerge | Plant::LayerPurgedEarly => &[Aim::Snapshots],

@@ -30,10 +30,12 @@ pub enum Feature {
     Mirrors,
     /// A volume goes to the other pool and back, as a tiering schedule moves it.
     Tiering,
+    /// The members of a PG fail in turn as the load ends, and some stay down.
+    Outages,
 }
 
 impl Feature {
-    pub const ALL: [Feature; 17] = {
+    pub const ALL: [Feature; 18] = {
         use Feature as F;
         [
             F::Coding,
@@ -53,6 +55,7 @@ impl Feature {
             F::Restores,
             F::Mirrors,
             F::Tiering,
+            F::Outages,
         ]
     };
 
@@ -141,7 +144,7 @@ mod tests {
     #[test]
     fn the_draws_cover_every_allowed_pair_and_no_other() {
         let (mut pairs, mut rng) = (Pairs::default(), Rng::new(1));
-        assert_eq!(pairs.missing().len(), 17 * 16 / 2 - 1);
+        assert_eq!(pairs.missing().len(), 18 * 17 / 2 - 1);
         for drawn in (0..200).map(|_| Features::draw(&mut rng)) {
             assert!(!(drawn.has(Feature::Coding) && drawn.has(Feature::Sites)), "{drawn:?}");
             pairs.add(drawn);

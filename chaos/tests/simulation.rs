@@ -88,6 +88,14 @@ fn hybrid_osds_survive_full_buffers_rot_and_changed_or_lost_caches() {
 }
 
 #[test]
+fn complete_members_take_over_when_the_last_in_sync_one_stays_away() {
+    let (options, mut elections) = (Options { aim: Some(Aim::LastStanding), ..Options::default() }, 0);
+    let summary = run(0, 16, options, 2, |report| elections += report.stats.elections);
+    assert!(summary.failures.is_empty(), "{}", summary.failures[0]);
+    assert!(elections > 0, "no member was elected");
+}
+
+#[test]
 fn the_same_seed_gives_the_same_run() {
     for seed in 100..106 {
         let first = run_seed(seed, Options::default());

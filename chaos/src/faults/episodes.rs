@@ -53,6 +53,7 @@ impl Faults {
             Aim::Splits => self.splits(world),
             Aim::Cluster => self.cluster(world),
             Aim::Sites => self.sites(world),
+            Aim::LastStanding => self.outage(world, true) + self.rng.between(500, 2000) * MS,
             Aim::Together => self.together(world),
             Aim::IsolatePrimary
             | Aim::PausedPrimary

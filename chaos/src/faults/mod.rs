@@ -13,6 +13,7 @@ mod lost_shards;
 mod migrations;
 mod modes;
 mod moves;
+mod outages;
 mod placement;
 mod rollbacks;
 mod sites;
@@ -25,7 +26,7 @@ mod together;
 
 use crate::aim::Aim;
 use crate::clock::{Instant, MS};
-use crate::features::Features;
+use crate::features::{Feature, Features};
 use crate::net::ProcId;
 use crate::rng::Rng;
 use crate::world::World;
@@ -50,6 +51,14 @@ pub(crate) enum Act {
         boot: LostBoot,
     },
     PauseOsd {
+        osd: OsdId,
+        span: Instant,
+    },
+    PauseClient {
+        client: u32,
+        span: Instant,
+    },
+    IsolateWithReader {
         osd: OsdId,
         span: Instant,
     },
@@ -181,6 +190,8 @@ pub struct Faults {
     /// Draws which processes are slow; `None` in seeds without any.
     slow: Option<Rng>,
     rollbacks: rollbacks::Rollbacks,
+    /// Whether the load is yet to end with an outage.
+    ends_with_outage: bool,
     /// Weights of uniform faults: each seed its own mix.
     mix: [u64; UNIFORM_KINDS],
 }
@@ -208,7 +219,7 @@ impl Faults {
         // Of a copy: what else a seed draws is as it was before there were snapshots.
         let mut snapshots = rng.clone().fork(SNAPSHOT_STREAM);
         let snapshot_permille = match aim {
-            Aim::Splits if snapshots.permille(500) => snapshots.between(2, 12),
+            Aim::Splits | Aim::LastStanding if snapshots.permille(500) => snapshots.between(2, 12),
             _ if snapshots.permille(300) => snapshots.between(1, 4),
             _ => 0,
         };
@@ -240,6 +251,7 @@ impl Faults {
             links: links::draw(&rng, aim),
             slow: slow::draw(&rng, aim, features),
             rollbacks: Default::default(),
+            ends_with_outage: features.has(Feature::Outages),
             moves,
             move_permille,
             sizes,
@@ -287,6 +299,10 @@ impl Faults {
         // What a snapshot has lost can't be discarded in the end.
         if self.aim != Aim::LostShards {
             self.change_volumes(world);
+        }
+        if self.ends_with_outage && world.load_time_left() <= outages::LAST_OUTAGE {
+            self.ends_with_outage = false;
+            self.outage(world, false);
         }
         if now >= self.next_episode {
             let span = self.episode(world);
@@ -349,6 +365,8 @@ impl Faults {
                 }
             }
             Act::PauseOsd { osd, span } => world.pause(ProcId::Osd(osd), span),
+            Act::PauseClient { client, span } => world.pause(ProcId::Client(client), span),
+            Act::IsolateWithReader { osd, span } => self.isolate_with_reader(world, osd, span),
             Act::CutFromPrimary { osd, pg, span } => {
                 if let Some(primary) = world.truth.pgs.get(&pg).and_then(|c| c.primary).filter(|p| *p != osd) {
                     world.cut_both(ProcId::Osd(osd), ProcId::Osd(primary), span);

@@ -8,7 +8,8 @@ use crate::world::World;
 impl Faults {
     pub(super) fn together(&mut self, world: &mut World) -> Instant {
         let features = world.shape.features;
-        let drawn: Vec<Feature> = Feature::ALL.into_iter().filter(|feature| features.has(*feature)).collect();
+        let drawn: Vec<Feature> =
+            Feature::ALL.into_iter().filter(|it| features.has(*it) && *it != Feature::Outages).collect();
         let span = match self.rng.choose(&drawn).copied() {
             Some(Feature::Sites) => self.sites(world) / 2,
             Some(Feature::Keys | Feature::Migrations) => self.moving_snapshots(world),
@@ -49,7 +50,14 @@ impl Faults {
                 world.fill_pool();
                 300 * MS
             }
-            Some(Feature::Coding | Feature::Caches | Feature::Splits | Feature::SlowNodes | Feature::Restores)
+            Some(
+                Feature::Coding
+                | Feature::Caches
+                | Feature::Splits
+                | Feature::SlowNodes
+                | Feature::Restores
+                | Feature::Outages,
+            )
             | None => {
                 self.uniform(world);
                 self.rng.between(20, 800) * MS

@@ -348,7 +348,7 @@ impl World {
         if kind == OpKind::CompareAndWrite && !self.history.is_known(client.register, first_sector, sectors) {
             kind = OpKind::Read;
         }
-        if self.shape.sites.is_some_and(|sites| sites.reader == Some(id)) {
+        if self.shape.reader == Some(id) {
             kind = OpKind::Read;
         }
         let op = match &client.snapshot {

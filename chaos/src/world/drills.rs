@@ -182,6 +182,26 @@ fn seeds_for<const N: usize>(aims: [Aim; N]) -> impl Iterator<Item = (u64, Aim)>
 }
 
 #[test]
+fn the_second_osd_to_lose_power_under_load_serves_when_the_third_stays_away() {
+    for (seed, order) in seeds().flat_map(|seed| [(seed, [1, 2, 3]), (seed, [3, 1, 2])]) {
+        let (mut drill, [first, second, last]) = (Drill::new(seed, 3), order.map(OsdId));
+        for osd in [first, second, last] {
+            drill.world.crash_osd_silently(osd, true, 1000 * SECOND);
+            drill.pass(4 * SECOND);
+        }
+        drill.world.start_osd(first);
+        drill.pass(8 * SECOND);
+        assert!(drill.world.truth.pgs.values().all(|pg| pg.primary.is_none()), "{first} has missed writes");
+        drill.world.start_osd(second);
+        let answered = drill.world.stats.answered;
+        drill.pass(8 * SECOND);
+        assert!(drill.world.truth.pgs.values().all(|pg| pg.is_in_sync(first) && pg.is_in_sync(second)));
+        assert!(drill.world.stats.answered > answered + 50, "writes go on");
+        drill.end();
+    }
+}
+
+#[test]
 fn two_osds_that_are_cut_from_each_other_stay_in_sync_under_a_third() {
     seeds().for_each(|seed| assert!(partition(seed, &[osd(1)], &[osd(2)])));
 }

@@ -1,6 +1,6 @@
 //! Metadata nodes: the core, and a disk that keeps what was persisted and forgets what was not, a write batch at a time.
 
-use super::{Happening, Input, Process, World, keys};
+use super::{Happening, Input, Process, World, keys, planted};
 use crate::clock::{Instant, MS};
 use crate::net::ProcId;
 use crate::plant::Plant;
@@ -130,6 +130,7 @@ impl World {
                 if self.plant == Some(Plant::ScratchKept) {
                     self.mistaken.mistake(&mut request);
                 }
+                self.liveness.on_request(&request);
                 let mds = self.mds.get_mut(&id).expect("inputs are for processes that exist");
                 mds.last_request += 1;
                 let number = mds.last_request;
@@ -169,6 +170,9 @@ impl World {
                     self.untold.withhold(is_move, &mut result);
                 }
                 self.feign_coding(&mut result);
+                if let (Some(Plant::StaleCopyElected), Ok(ControlReply::View(view))) = (self.plant, &mut result) {
+                    planted::lower_min_size(view);
+                }
                 if self.process(to).is_some_and(|p| p.life == life) {
                     self.send_answer(id, to, call, result);
                 }
@@ -220,7 +224,13 @@ impl World {
         if self.shape.sites.is_some() && node.is_leader() {
             node.state().assert_invariants();
         }
-        let news = node.view_since(self.truth.revision);
+        let mut news = node.view_since(self.truth.revision);
+        if self.plant == Some(Plant::StaleCopyElected) {
+            planted::lower_min_size(&mut news);
+        }
+        if news.revision > self.truth.revision {
+            self.stats.elections += self.liveness.on_view(&self.truth, &news);
+        }
         for config in news.pgs.values() {
             self.stats.epochs += 1;
             self.configs.insert((config.pg, config.epoch), config.clone());

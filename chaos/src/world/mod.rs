@@ -19,6 +19,7 @@ mod handover;
 mod hybrid;
 mod jobs;
 mod keys;
+mod liveness;
 mod lost_blocks;
 mod lost_shards;
 mod mds;
@@ -170,6 +171,7 @@ pub struct World {
     /// Space was made on full disks.
     is_freed: bool,
     loss: lost_shards::Loss,
+    liveness: liveness::Liveness,
     moved_aside: rollbacks::MovedAside,
     host_changes: addresses::HostChanges,
     metadata_backups: Vec<ashlar_mds_core::state::ClusterState>,
@@ -187,6 +189,8 @@ pub struct Stats {
     pub crashes: u64,
     pub handovers: u64,
     pub epochs: u64,
+    /// Complete members that have taken over a PG (R26).
+    pub elections: u64,
     /// What recovery has sent, and how many of its chunks were acknowledged.
     pub pushed_bytes: u64,
     pub pushes_answered: u64,
@@ -330,6 +334,7 @@ impl World {
             damaged: BTreeSet::new(),
             is_freed: false,
             loss: lost_shards::Loss::default(),
+            liveness: Default::default(),
             moved_aside: Default::default(),
             host_changes: Default::default(),
             metadata_backups: Vec::new(),

@@ -132,7 +132,7 @@ impl World {
             self.operator.script.push_back(coded.unwrap_or(ControlRequest::pool_create(
                 name.clone(),
                 replicas,
-                min_size,
+                if self.plant == Some(crate::plant::Plant::StaleCopyElected) { Some(replicas) } else { min_size },
                 None,
             )));
             self.operator

@@ -104,7 +104,7 @@ impl World {
     }
 
     pub(super) fn start_osd(&mut self, osd: OsdId) {
-        if self.is_lost(osd) {
+        if self.is_lost(osd) || self.liveness.is_held(osd) {
             return;
         }
         let boot = BootId(self.rng.next_u64() | 1);
@@ -236,7 +236,8 @@ impl World {
             NetEvent::Received(conn, message) => {
                 self.trace(|| format!("{osd} <- conn {conn} {}", brief(&message)));
                 self.note_request(conn, &message);
-                if matches!(message, Message::JoinStart(_)) {
+                if let Message::JoinStart(start) = &message {
+                    self.liveness.on_join_start(start.pg, osd);
                     self.end_withheld_news(ProcId::Osd(osd));
                 }
                 Event::Received(ConnId(conn), message)

@@ -42,6 +42,10 @@ impl World {
                 self.phase != Phase::Load
             }
             Phase::Load => false,
+            Phase::Heal if self.check_liveness() => {
+                self.phase_until = self.now + HEAL_TIME;
+                true
+            }
             Phase::Heal => {
                 // First, because the operator would be busy asking about the jobs that wait for this room.
                 self.drop_ballast();
@@ -238,6 +242,7 @@ impl World {
         self.phase = Phase::Heal;
         self.phase_until = self.now + HEAL_TIME;
         self.trace(|| "faults end".to_owned());
+        self.hold_osds_down();
         self.mend_disks();
         self.bring_metadata_back();
         self.net.profile.flips_per_million = 0;
@@ -347,6 +352,11 @@ impl World {
 
     fn delete_time(&self) -> Instant {
         if self.shape.wipes { WIPE_TIME } else { DELETE_TIME }
+    }
+
+    /// How much longer the faults go on.
+    pub fn load_time_left(&self) -> Instant {
+        self.phase_until.saturating_sub(self.now)
     }
 
     pub fn is_all_in_sync(&self) -> bool {

@@ -1,6 +1,7 @@
 //! Planted bugs of the metadata service. Its core has no policy that could be another one: they lie between it and who asks it.
 
 use ashlar_types::control::{AttachMode, ControlError, ControlReply, ControlRequest};
+use ashlar_types::view::ClusterView;
 use ashlar_types::{AttachmentId, Generation, Name};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -61,5 +62,13 @@ impl UntoldMoves {
             }
             _ => {}
         }
+    }
+}
+
+/// `Plant::StaleCopyElected`: the pool is created with all its copies as `min_size`, and only the views say one fewer.
+/// The metadata service thus takes a member for complete although writes have gone on without it.
+pub fn lower_min_size(view: &mut ClusterView) {
+    for config in view.pgs.values_mut() {
+        config.min_size = (config.min_size - 1).max(1);
     }
 }

@@ -62,6 +62,8 @@ pub struct Shape {
     /// Whether metadata nodes leave lists and snapshots to a reader, as the daemon does.
     pub has_reader: bool,
     /// All that the aim `together` has drawn. Other aims name only the features that change what is checked.
+    /// A gateway that only reads. The others soon wait behind their writes when they are cut off, and would see no stale read.
+    pub reader: Option<u32>,
     pub features: Features,
 }
 
@@ -70,6 +72,7 @@ impl Shape {
         let replicas = if rng.permille(850) { 3 } else { 2 };
         let shared = match aim {
             Aim::IsolatePrimary | Aim::RestartGrantor | Aim::LostBoot | Aim::Splits | Aim::Sites => 800,
+            Aim::LastStanding => 500,
             Aim::Migrations | Aim::MovingSnapshots | Aim::NewKeys => 600,
             _ => 300,
         };
@@ -111,6 +114,7 @@ impl Shape {
             growth: None,
             racks: None,
             sites: None,
+            reader: None,
             reader_host: None,
             interrupts_barriers: false,
             has_reader: false,
@@ -150,6 +154,11 @@ impl Shape {
         }
         if aim == Aim::SlowNodes {
             shape.mds_nodes = 3;
+        }
+        if aim == Aim::LastStanding {
+            (shape.replicas, shape.osds, shape.volumes) = (3, shape.osds.max(3), 1);
+            shape.reader = (shape.sharers > 1).then_some(2);
+            shape.load_time += 10 * SECOND;
         }
         if aim == Aim::Sites {
             shape.draw_sites(rng);

@@ -20,8 +20,6 @@ pub struct SiteShape {
     pub distances: Distances,
     /// Whether OSDs are drained and marked out. Otherwise the pool is unstretched and stretched again.
     pub loses_osds: bool,
-    /// A gateway that only reads. The others soon wait behind their writes in a losing site, and would see no stale read.
-    pub reader: Option<u32>,
     /// Whether site B is preferred at first, which is not the site of the first gateway.
     pub begins_in_b: bool,
     pub has_clones: bool,
@@ -33,10 +31,10 @@ impl Shape {
     pub(super) fn draw_sites(&mut self, rng: &mut Rng) {
         let between_sites = *rng.choose(&[MS, MS, 5 * MS]).expect("not empty");
         let distances = Distances { between_sites, to_witness: rng.between(1, 25) * MS };
-        let reader = (self.sharers > 1 && rng.one_in(2)).then_some(2);
+        self.reader = (self.sharers > 1 && rng.one_in(2)).then_some(2);
         let (copies, loses_osds) = (1 + u8::from(rng.one_in(2)), rng.one_in(3));
         let (begins_in_b, has_clones) = (rng.one_in(2), rng.one_in(8));
-        let sites = SiteShape { copies, distances, loses_osds, reader, begins_in_b, has_clones, pgs: Some(4) };
+        let sites = SiteShape { copies, distances, loses_osds, begins_in_b, has_clones, pgs: Some(4) };
         self.set_sites(sites, u32::from(rng.one_in(2)));
         // Losing a site and getting it back takes about that long.
         self.load_time += 6 * SECOND;

@@ -47,6 +47,9 @@ impl Shape {
             self.draw_sites(rng);
         }
         self.load_time = self.load_time.max(8 * SECOND);
+        if features.has(Feature::Outages) {
+            self.load_time += 2 * SECOND;
+        }
         self.has_other_pool =
             [Feature::Keys, Feature::Migrations, Feature::Tiering].into_iter().any(|it| features.has(it));
         self.growth = features.has(Feature::Splits).then(|| splits::Growth::doubling(rng, self));

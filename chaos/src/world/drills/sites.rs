@@ -193,6 +193,22 @@ fn a_disk_that_comes_back_older_is_caught_up_or_refused_while_the_other_site_is_
 }
 
 #[test]
+fn a_failed_disk_in_each_site_blocks_only_the_pgs_that_had_both() {
+    let mut drill = stretched(0, 1, Site::A);
+    let failed = drill.world.truth.pgs.values().next().unwrap().members.clone();
+    for osd in &failed {
+        drill.world.crash_osd_silently(*osd, true, 1000 * SECOND);
+        drill.pass(3 * SECOND);
+    }
+    let has_copy = |pg: &&ashlar_types::view::PgConfig| pg.members.iter().any(|osd| !failed.contains(osd));
+    let waiting = |world: &World| world.truth.pgs.values().filter(has_copy).filter(|pg| pg.primary.is_none()).count();
+    assert!(waiting(&drill.world) > 0, "R21 waits at first, because the whole site may be failing");
+    drill.pass(12 * SECOND);
+    assert_eq!(waiting(&drill.world), 0);
+    drill.end();
+}
+
+#[test]
 fn a_full_pool_fails_over_and_gets_its_site_back() {
     let mut drill = stretched_with(0, 2, Site::A, |shape| shape.disk_bytes = 24 << 20);
     // This aim expects refusals for lack of space.
