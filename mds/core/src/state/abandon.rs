@@ -176,7 +176,10 @@ impl ClusterState {
             return Ok(());
         }
         if let Some(advice) = self.advice_for_complete(osd, &last) {
-            return Err(wrong_state(format!("{osd} is the last in-sync member of {} placement groups; {advice}", last.len())));
+            return Err(wrong_state(format!(
+                "{osd} is the last in-sync member of {} placement groups; {advice}",
+                last.len()
+            )));
         }
         Err(wrong_state(format!(
             "{osd} has the only good copy of {} placement groups; start it to avoid data loss. If its disk is \

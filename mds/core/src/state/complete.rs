@@ -123,7 +123,10 @@ impl ClusterState {
         for (pg, copies) in &self.complete {
             let config = &self.pgs.get(pg).expect("R26: a PG with complete members exists").value;
             let is_writable = config.primary.is_some() && config.in_sync.len() >= usize::from(config.min_size);
-            assert!(!copies.is_empty() && !is_writable, "R26: {pg} has acknowledged no write without its complete members");
+            assert!(
+                !copies.is_empty() && !is_writable,
+                "R26: {pg} has acknowledged no write without its complete members"
+            );
             assert!(copies.keys().all(|osd| config.joining().any(|other| other == *osd)), "R26: {pg} keeps them");
         }
     }

@@ -306,7 +306,9 @@ impl ClusterState {
             true => self.successor(pg, osd).is_some_and(|successor| in_sync.contains(&successor)),
             false => is_enough && !self.site_depends_on(osd, pg, &in_sync, &leaving),
         };
-        let stays = |osd: &OsdId| !leaving.contains(osd) || complete.contains(osd) || (in_sync.contains(osd) && !is_replaced(*osd));
+        let stays = |osd: &OsdId| {
+            !leaving.contains(osd) || complete.contains(osd) || (in_sync.contains(osd) && !is_replaced(*osd))
+        };
         let first = wanted.members.first().copied();
         wanted.members.retain(stays);
         wanted.in_sync.retain(stays);

@@ -20,6 +20,7 @@ mod bin;
 mod capabilities;
 mod clones;
 mod coded;
+mod complete;
 mod groups;
 mod hardware;
 mod identities;

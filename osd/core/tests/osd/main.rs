@@ -7,6 +7,7 @@ mod capabilities;
 mod clones;
 mod commits;
 mod compares;
+mod complete;
 mod discards;
 mod fills;
 mod floor_digests;

@@ -69,6 +69,7 @@ pub struct Node {
     pub keys: Option<KeyRing>,
     pub warnings: Vec<String>,
     pub controls: Vec<ControlRequest>,
+    pub confirms_epochs: bool,
     pub closed: BTreeSet<ConnId>,
     pub failed: Option<String>,
     /// When the OSD last asked to be woken.
@@ -176,6 +177,7 @@ impl Node {
             keys: None,
             warnings: vec![],
             controls: vec![],
+            confirms_epochs: true,
             closed: BTreeSet::new(),
             failed: None,
             wake: None,
@@ -604,6 +606,9 @@ impl Node {
                 Action::Control(number, ControlRequest::CapabilityKeys) => {
                     let reply = self.keys.clone().map(ControlReply::CapabilityKeys);
                     follow.extend(reply.map(|reply| Event::ControlResult(number, Ok(reply))));
+                }
+                Action::Control(number, ControlRequest::EpochConfirm { .. }) if self.confirms_epochs => {
+                    follow.push(Event::ControlResult(number, Ok(ControlReply::Done { revision: self.view.revision })));
                 }
                 Action::Control(_, request) => self.controls.push(request),
                 Action::WakeAt(at) => self.wake = Some(at),

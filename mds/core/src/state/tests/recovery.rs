@@ -120,6 +120,7 @@ fn a_replacement_moves_the_copies_of_one_osd_and_nothing_else() {
 #[test]
 fn the_last_copy_is_given_up_only_knowingly_and_for_the_next_newest() {
     let mut cluster = Cluster::with_volume(3, 3);
+    cluster.set_min_size(1);
     assert!(refusal(cluster.abandon(3, true)).contains("is up"));
     (1..=3).for_each(|osd| cluster.down(osd));
     cluster.register(1, 21).expect("back");

@@ -1,0 +1,51 @@
+//! R26 and R27 at an OSD.
+
+use crate::support::MIB;
+use crate::support::node::{ME, Node, PG, in_layer};
+use ashlar_types::control::{ControlRequest, OfferedCopy};
+use ashlar_types::view::PgConfig;
+use ashlar_types::{BootId, Epoch, Level, OsdId};
+use ashlar_wire::{IoKind, IoStatus};
+
+fn at_level_7() -> Node {
+    let mut node = Node::new(64 * MIB);
+    node.change_view(|view| view.layout.get_or_insert_default().level = Some(Level::SEVEN));
+    node
+}
+
+#[test]
+fn a_primary_below_min_size_serves_reads_only_while_its_epoch_is_confirmed() {
+    for (min_size, unconfirmed) in [(2, None), (1, Some(IoStatus::Ok))] {
+        let mut node = at_level_7();
+        node.lead(1, &[7, 8, 9], &[7], min_size);
+        assert_eq!(node.request(in_layer(1), IoKind::Read, 0..1, 0), Some(IoStatus::Ok));
+        node.confirms_epochs = false;
+        assert_eq!(node.request(in_layer(1), IoKind::Read, 0..1, 0), Some(IoStatus::Ok));
+        node.pass(2000);
+        assert_eq!(node.request(in_layer(1), IoKind::Read, 0..1, 0), unconfirmed);
+        node.confirms_epochs = true;
+        node.pass(500);
+        assert!(node.answers.len() == 3 && node.answers.values().all(|status| *status == IoStatus::Ok));
+    }
+}
+
+#[test]
+fn a_member_offers_its_copy_once_the_lease_of_the_last_primary_has_run_out() {
+    let mut node = at_level_7();
+    node.follow(8, 1, &[7, 8], 2);
+    let (members, in_sync) = (vec![ME, OsdId(8)], vec![OsdId(8)]);
+    let config =
+        PgConfig { pg: PG, epoch: Epoch(3), members, in_sync, primary: None, primary_boot: BootId(0), min_size: 2 };
+    node.show_pg(config, None);
+    let offered = |node: &Node| -> Vec<OfferedCopy> {
+        let copies = |request: &ControlRequest| match request {
+            ControlRequest::CopyOffer(offer) => offer.copies.clone(),
+            _ => Vec::new(),
+        };
+        node.controls.iter().flat_map(copies).collect()
+    };
+    node.pass(2300);
+    assert_eq!(offered(&node), []);
+    node.pass(200);
+    assert_eq!(offered(&node), [OfferedCopy::new(PG, Epoch(3), Epoch(1), false)]);
+}
