@@ -7,7 +7,7 @@ use ashlar_types::BoxFuture;
 use hyper_util::rt::TokioIo;
 use socket2::{SockRef, TcpKeepalive};
 use std::io;
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::net::{TcpSocket, TcpStream};
@@ -59,11 +59,10 @@ pub fn dial<'a>(address: &'a str, security: &'a Security) -> BoxFuture<'a, Resul
     Box::pin(async move { Ok(dial_observed(address, security).await?.0) })
 }
 
-/// Also returns the state of the channel's first connection.
-pub(crate) fn dial_observed<'a>(
-    address: &'a str,
-    security: &'a Security,
-) -> BoxFuture<'a, Result<(Channel, Arc<Liveness>), DialError>> {
+/// A channel, with the state and the local address of its first connection.
+pub(crate) type Dialled = (Channel, Arc<Liveness>, IpAddr);
+
+pub(crate) fn dial_observed<'a>(address: &'a str, security: &'a Security) -> BoxFuture<'a, Result<Dialled, DialError>> {
     Box::pin(async move {
         let endpoint = endpoint(address).ok_or(DialError::Address)?;
         if let Security::Member(credentials) = security {
@@ -73,7 +72,7 @@ pub(crate) fn dial_observed<'a>(
         // The first handshake is made here, where its error keeps its type; tonic makes the later ones when the connection has broken.
         let first = tokio::time::timeout(STALL_MAX, open(address, security)).await.map_err(network)?;
         let first = first.map_err(classify)?;
-        let (liveness, mut first) = (first.liveness.clone(), Some(first));
+        let (liveness, local_address, mut first) = (first.liveness.clone(), first.local_address, Some(first));
         let (address, security) = (address.to_owned(), security.clone());
         let connector = tower::service_fn(move |_| {
             let (first, address, security) = (first.take(), address.clone(), security.clone());
@@ -84,22 +83,23 @@ pub(crate) fn dial_observed<'a>(
                 }
             }
         });
-        Ok((endpoint.connect_with_connector(connector).await.map_err(network)?, liveness))
+        Ok((endpoint.connect_with_connector(connector).await.map_err(network)?, liveness, local_address))
     })
 }
 
 async fn open(address: &str, security: &Security) -> io::Result<Observed> {
     let stream = connect(address).await?;
+    let local_address = stream.local_addr()?.ip();
     let socket = SockRef::from(&stream);
     // Keepalive covers the handshake, during which nothing else may be in flight.
     socket.set_tcp_keepalive(&TcpKeepalive::new().with_time(CONNECT_LIMIT).with_interval(CONNECT_LIMIT))?;
     socket.set_tcp_user_timeout(Some(UNACKNOWLEDGED_MAX))?;
     let config = match security {
-        Security::Plaintext => return Ok(Observed::new(stream)),
+        Security::Plaintext => return Ok(Observed::new(stream, local_address)),
         Security::Joining(token) => token.client_config(),
         Security::Member(credentials) => credentials.client_config(Role::Mds),
     };
-    Ok(Observed::new(TlsConnector::from(config).connect(server_name(), stream).await?))
+    Ok(Observed::new(TlsConnector::from(config).connect(server_name(), stream).await?, local_address))
 }
 
 /// Tries the addresses of a name in turn. They share the timeout, so that one that never answers does not hide the others.

@@ -12,6 +12,7 @@ mod client;
 pub mod convert;
 mod dial;
 mod liveness;
+mod machine;
 mod notice;
 mod overwrites;
 pub mod records;
@@ -24,6 +25,7 @@ pub use client::{
 };
 pub use convert::{Interest, ProtoError};
 pub use dial::{DialError, Security, Untrusted, dial};
+pub use machine::Machine;
 pub use notice::LockoutNotice;
 pub use overwrites::{Overwrites, RESTORE_PREFIX};
 pub use resolver::resolve;

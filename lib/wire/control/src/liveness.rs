@@ -2,6 +2,7 @@
 //! would otherwise wake up to a TLS handshake with each of its clients.
 
 use std::io;
+use std::net::IpAddr;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::SeqCst};
@@ -71,10 +72,11 @@ impl Liveness {
 pub(crate) struct Observed {
     stream: Pin<Box<dyn Duplex>>,
     pub(crate) liveness: Arc<Liveness>,
+    pub(crate) local_address: IpAddr,
 }
 
 impl Observed {
-    pub(crate) fn new(stream: impl Duplex + 'static) -> Observed {
+    pub(crate) fn new(stream: impl Duplex + 'static, local_address: IpAddr) -> Observed {
         let liveness = Liveness {
             opened: Instant::now(),
             last_read: AtomicU64::new(0),
@@ -82,7 +84,7 @@ impl Observed {
             has_fallen_silent: Notify::new(),
             is_closed: AtomicBool::new(false),
         };
-        Observed { stream: Box::pin(stream), liveness: Arc::new(liveness) }
+        Observed { stream: Box::pin(stream), liveness: Arc::new(liveness), local_address }
     }
 }
 

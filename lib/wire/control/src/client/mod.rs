@@ -17,7 +17,9 @@ pub use delegation::{claimed_user, on_behalf_of, presented_ticket, with_current_
 pub use enrol::{Applicant, Joined};
 pub use heartbeats::{HEARTBEAT_PERIOD, HeartbeatStream};
 
-use crate::{DialError, Interest, ProtoError, ReplyFuture, Security, Untrusted, if_understood, proto, resolver};
+use crate::{
+    DialError, Interest, Machine, ProtoError, ReplyFuture, Security, Untrusted, if_understood, proto, resolver,
+};
 use ashlar_trust::{Credentials, TrustError};
 use ashlar_types::control::{ControlError, ControlReply, ControlRequest, ListQuery};
 use ashlar_types::view::ClusterView;
@@ -309,7 +311,7 @@ impl ControlClient {
         let message = proto::ControlRequest::from(request.clone());
         let answer = tokio::select! {
             biased;
-            answer = client.request(delegation::with_user(message)) => answer,
+            answer = client.request(Machine::own(link.local_address).label(delegation::with_user(message))) => answer,
             () = self.abandoned(&address, &link, is_repeatable) => {
                 let source = Box::new(tonic::Status::unavailable("the node has stopped responding"));
                 let broken = ControlClientError::Broken { address, source };

@@ -10,6 +10,7 @@ use crate::{MESSAGE_BYTES_MAX, proto};
 use ashlar_trust::known_nodes;
 use ashlar_types::control::{ControlError, ControlReply, ControlRequest};
 use std::collections::BTreeMap;
+use std::net::IpAddr;
 use std::sync::atomic::AtomicU32;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
@@ -31,6 +32,7 @@ const STANDBY_PERIOD: Duration = Duration::from_secs(15);
 pub(super) struct Link {
     pub(super) channel: Channel,
     pub(super) liveness: Arc<Liveness>,
+    pub(super) local_address: IpAddr,
 }
 
 impl Link {
@@ -154,13 +156,14 @@ impl Nodes {
         let (nodes, address) = (self.clone(), address.to_owned());
         let attempt = tokio::spawn(async move {
             let _guard = guard;
-            let (channel, liveness) = dial_observed(&address, &nodes.security).await.inspect_err(|error| {
+            let dialled = dial_observed(&address, &nodes.security).await;
+            let (channel, liveness, local_address) = dialled.inspect_err(|error| {
                 if matches!(error, DialError::Untrusted(_)) {
                     nodes.distrusted.notify_one();
                 }
             })?;
             tokio::spawn(liveness.clone().observe());
-            let link = Link { channel, liveness };
+            let link = Link { channel, liveness, local_address };
             nodes.lock().links.insert(address, link.clone());
             Ok(link)
         });
