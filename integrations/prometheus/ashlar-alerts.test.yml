@@ -32,6 +32,20 @@ tests:
 
   - interval: 1m
     input_series:
+      - series: ashlar_health_check{cluster="c",code="DAEMON_DUPLICATED",subject="10.0.0.4",severity="warning",muted="false"}
+        values: _ 1x1
+    alert_rule_test:
+      - { alertname: AshlarDaemonDuplicated, eval_time: 0m, exp_alerts: [] }
+      - alertname: AshlarDaemonDuplicated
+        eval_time: 1m
+        exp_alerts:
+          - exp_labels: { cluster: c, code: DAEMON_DUPLICATED, subject: 10.0.0.4, severity: warning }
+            exp_annotations:
+              summary: "A daemon runs on a second machine: 10.0.0.4"
+              runbook_url: file:///usr/share/doc/ashlar/docs/reference/health.md#daemon_duplicated
+
+  - interval: 1m
+    input_series:
       - series: ashlar_health_check{cluster="c",code="DAEMON_CRASHING",subject="osd.2",severity="warning",muted="false"}
         values: _ 1x1
     alert_rule_test:

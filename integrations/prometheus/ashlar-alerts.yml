@@ -101,6 +101,12 @@ groups:
           summary: "A disk agent is unavailable{{ with $labels.subject }}: {{ . }}{{ end }}"
           runbook_url: *runbook
 
+      - alert: AshlarDaemonDuplicated
+        expr: ashlar:problems{code="DAEMON_DUPLICATED"}
+        annotations:
+          summary: "A daemon runs on a second machine{{ with $labels.subject }}: {{ . }}{{ end }}"
+          runbook_url: *runbook
+
       - alert: AshlarDaemonCrashing
         expr: ashlar:problems{code="DAEMON_CRASHING"}
         annotations:

@@ -53,6 +53,7 @@ codes! {
     ApiDown = "API_DOWN",
     AgentDown = "AGENT_DOWN",
     NetworkMtuMismatch = "NETWORK_MTU_MISMATCH",
+    DaemonDuplicated = "DAEMON_DUPLICATED",
     DaemonCrashing = "DAEMON_CRASHING",
     DaemonStarved = "DAEMON_STARVED",
     NetworkPartition = "NETWORK_PARTITION",

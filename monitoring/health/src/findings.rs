@@ -4,6 +4,7 @@ use ashlar_types::MdsId;
 use ashlar_types::records::Record;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
+use std::net::IpAddr;
 
 pub const PREFIX: &str = "trust-health/";
 /// By host: whether its disk agent polls for tasks. The agent creates the record, and deletes it at a clean stop.
@@ -12,6 +13,8 @@ pub const AGENTS: &str = "trust-health/agent/";
 pub const PATHS: &str = "trust-health/paths/";
 /// By host: [`SealingTrouble`].
 pub const SEALING: &str = "trust-health/sealing/";
+/// By daemon, such as `gateway.NAME` or `agent.HOST`: [`Whereabouts`]. The leader writes these.
+pub const WHEREABOUTS: &str = "trust-health/machine/";
 
 /// The metadata nodes that one node cannot connect to, although the leader hears them.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -27,12 +30,32 @@ pub struct SealingTrouble {
     pub cause: String,
 }
 
+/// The machine on which a daemon runs.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Whereabouts {
+    /// Changes when the machine reboots.
+    pub machine: String,
+    pub address: IpAddr,
+    /// Other machines that try to run the same daemon.
+    pub twins: Vec<IpAddr>,
+}
+
+impl Whereabouts {
+    /// Reads a record below [`WHEREABOUTS`], and the daemon's name from its key.
+    pub fn of(record: &Record) -> Option<(String, Whereabouts)> {
+        let daemon = record.key.as_str().strip_prefix(WHEREABOUTS)?;
+        Some((daemon.to_owned(), serde_json::from_slice(&record.value).ok()?))
+    }
+}
+
 #[derive(Clone, Debug, Default)]
 pub struct Findings {
     /// Host names.
     pub silent_agents: Vec<String>,
     pub paths: Vec<BrokenPaths>,
     pub sealing: Vec<SealingTrouble>,
+    /// The daemons that have twins, by name.
+    pub duplicates: Vec<(String, Whereabouts)>,
 }
 
 impl Findings {
@@ -43,6 +66,8 @@ impl Findings {
             self.paths.extend(serde_json::from_slice::<BrokenPaths>(&record.value).ok());
         } else if record.key.as_str().starts_with(SEALING) {
             self.sealing.extend(serde_json::from_slice::<SealingTrouble>(&record.value).ok());
+        } else {
+            self.duplicates.extend(Whereabouts::of(record).filter(|(_, found)| !found.twins.is_empty()));
         }
     }
 

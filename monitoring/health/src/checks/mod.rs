@@ -31,6 +31,7 @@ mod site_setup;
 mod sites;
 mod starvation;
 mod stuck;
+mod twins;
 mod work;
 
 pub use scrubs::is_scrub_overdue;
@@ -70,6 +71,7 @@ pub fn evaluate(snapshot: &Snapshot) -> Report {
     }
 
     agents::add(snapshot, &mut problems);
+    problems.extend(twins::check(snapshot));
     problems.extend(crashes::check(snapshot));
     problems.extend(starvation::check(snapshot));
     problems.extend(damage::check(&cx));

@@ -1,6 +1,7 @@
 //! Missing daemons and hosts, and the grouping of their symptoms.
 
 use crate::fixture::{Cluster, symptoms};
+use ashlar_health::findings::Whereabouts;
 use ashlar_health::{Code, Probe, Severity};
 use ashlar_types::daemon::GatewayInfo;
 use ashlar_types::history::Rollback;
@@ -179,6 +180,16 @@ fn four_crashes_are_a_problem_until_the_daemon_has_run_for_a_while() {
         cluster.0.monitor.now += 1;
         assert_eq!(cluster.codes(), []);
     }
+}
+
+#[test]
+fn a_cloned_host_is_one_problem_that_names_both_addresses() {
+    let mut cluster = Cluster::of_three();
+    let found = Whereabouts { machine: "m".into(), address: [10, 0, 0, 3].into(), twins: vec![[10, 0, 0, 4].into()] };
+    cluster.0.findings.duplicates = ["gateway.c", "osd.3"].map(|daemon| (daemon.to_owned(), found.clone())).into();
+    let problem = cluster.only(Code::DaemonDuplicated);
+    assert_eq!(problem.what, "the machines at 10.0.0.3 and 10.0.0.4 both run gateway.c, osd.3");
+    assert_eq!(problem.subject, "10.0.0.4");
 }
 
 #[test]
