@@ -17,7 +17,7 @@ use ashlar_driver_nbd::{Limits, Listen, Server, TlsServer};
 use ashlar_metrics::{Daemon, Monitor};
 use ashlar_trust::hosts::host_name;
 use ashlar_trust::{Credentials, Role};
-use ashlar_types::control::ControlRequest;
+use ashlar_types::control::{ControlError, ControlRequest};
 use ashlar_types::monitoring::{DaemonId, DaemonKind};
 use ashlar_types::nvme::Fabric;
 use ashlar_types::{BootId, Level};
@@ -129,11 +129,13 @@ pub async fn serve(
         nbd_socket: config.nbd_socket.display().to_string(),
     };
     let register = || control.request(request.clone());
+    // R17. A twin waits here rather than exit: it may be the original, and a service manager would give it up.
+    let may_wait = |error: &ControlClientError| error.is_outage() || is_refusal_of_twin(error);
     tokio::select! {
-        registered = outlast("registering", ControlClientError::is_outage, register) => drop(registered?),
+        registered = outlast("registering", may_wait, register) => drop(registered?),
         () = &mut ended => return Ok(None),
     }
-    heartbeat(&config, &control).await;
+    let _ = heartbeat(&config, &control).await;
     let portal = |fabric| Portal {
         fabric,
         gateway: gateway.clone(),
@@ -189,7 +191,7 @@ pub async fn serve(
     let mut chores = Box::pin(async {
         tokio::join!(
             clients.work(&control, &config.name),
-            heartbeats(&config, &control),
+            heartbeats(&config, &control, &request),
             clearances.follow(config.iscsi.is_some() || config.nvme.is_some()),
             in_use.follow()
         )
@@ -258,20 +260,31 @@ fn new_boot_id() -> Result<BootId, GatewayError> {
     Ok(BootId(u64::from_le_bytes(bytes).max(1)))
 }
 
-async fn heartbeats(config: &GatewayConfig, control: &ControlClient) {
+/// Whether another machine runs this gateway (R17). Repeating the request is right for any other cause of this error.
+fn is_refusal_of_twin(error: &ControlClientError) -> bool {
+    matches!(error, ControlClientError::Refused(ControlError::Unavailable(_)))
+}
+
+async fn heartbeats(config: &GatewayConfig, control: &ControlClient, registration: &ControlRequest) {
     loop {
         tokio::time::sleep(HEARTBEAT_PERIOD).await;
-        heartbeat(config, control).await;
+        if let Err(error) = heartbeat(config, control).await
+            && is_refusal_of_twin(&error)
+        {
+            tracing::error!(%error, "another machine has taken this gateway's place; no further volume can be opened");
+            // The twin has registered its own addresses.
+            let _ = outlast("registering again", |_| true, || control.request(registration.clone())).await;
+            tracing::info!("the other machine is silent, and this gateway has its place back");
+        }
     }
 }
 
 /// Without them the gateway serves all the same, and only isn't chosen for new attachments.
-async fn heartbeat(config: &GatewayConfig, control: &ControlClient) {
+async fn heartbeat(config: &GatewayConfig, control: &ControlClient) -> Result<(), ControlClientError> {
     let host = config.host.clone().unwrap_or_else(host_name);
     let request = ControlRequest::GatewayHeartbeat { gateway: config.name.clone(), host, level: Level::NEWEST };
-    if let Err(error) = control.request_within(request, HEARTBEAT_PERIOD).await {
-        tracing::debug!(%error, "cannot send a heartbeat");
-    }
+    let sent = control.request_within(request, HEARTBEAT_PERIOD).await;
+    sent.map(drop).inspect_err(|error| tracing::debug!(%error, "cannot send a heartbeat"))
 }
 
 fn io_threads(config: &GatewayConfig) -> IoThreads {

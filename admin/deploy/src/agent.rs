@@ -19,6 +19,7 @@ use scan::Scanner;
 use std::convert::Infallible;
 use std::path::PathBuf;
 use std::time::Duration;
+use tokio::sync::oneshot;
 
 const POLL_PERIOD: Duration = Duration::from_secs(1);
 const RETRY_PERIOD: Duration = Duration::from_secs(3);
@@ -68,6 +69,22 @@ async fn register(control: &ControlClient, host: &str) -> Result<(), DeployError
     }
 }
 
+/// Keeps the agent of a cloned host out (R17) while this one does not poll, until the result is dropped. It has its own
+/// thread and connections, because work on a disk blocks the agent's.
+fn stay_heard(control: ControlClient, host: &str) -> oneshot::Sender<()> {
+    let ((stop, mut stopped), key) = (oneshot::channel::<()>(), agent::report_key(host));
+    std::thread::spawn(move || {
+        let Ok(runtime) = tokio::runtime::Builder::new_current_thread().enable_all().build() else { return };
+        runtime.block_on(async {
+            while tokio::time::timeout(POLL_PERIOD, &mut stopped).await.is_err() {
+                // This is not the queue of tasks, so the health checks still notice an agent that hangs.
+                let _ = records::get(&control, &key).await;
+            }
+        });
+    });
+    stop
+}
+
 impl Agent {
     /// Reads the host's files anew, because its name, its certificate and the metadata nodes can change.
     async fn connect_and_serve(&mut self) -> Result<Infallible, DeployError> {
@@ -109,6 +126,7 @@ impl Agent {
 
     async fn take(&mut self, control: &ControlClient, host: &str, record: Record) -> Result<(), DeployError> {
         let (id, claim) = (record.key.to_string(), agent::dequeue(record.key, record.revision));
+        let _heard = stay_heard(cluster::reconnect(control, self.place.mds_addresses()?)?, host);
         let action = accept(&record.value, unix_now());
         if matches!(action, Ok(Action::Scan)) || self.report.changes.iter().any(|change| change.task == id) {
             self.scan(control).await;

@@ -33,6 +33,8 @@ pub(crate) enum Caller {
     Keys,
     /// The node itself, which advances a CA replacement.
     Replacement,
+    /// The node itself, which records where daemons run.
+    Health,
 }
 
 #[derive(Debug)]
@@ -149,7 +151,8 @@ impl Caller {
             | Caller::Init
             | Caller::Schedule
             | Caller::Keys
-            | Caller::Replacement => {
+            | Caller::Replacement
+            | Caller::Health => {
                 return Ok(None);
             }
             Caller::Newcomer | Caller::Stranger => return Err(Denial::NoCertificate),
@@ -208,6 +211,7 @@ impl fmt::Display for Caller {
             Caller::Schedule => f.write_str("schedule"),
             Caller::Keys => f.write_str("keys"),
             Caller::Replacement => f.write_str("ca"),
+            Caller::Health => f.write_str("health"),
         }
     }
 }

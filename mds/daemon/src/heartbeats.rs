@@ -33,6 +33,10 @@ impl Pace {
         self.term.store(node.term(), Relaxed);
     }
 
+    pub(crate) fn term(&self) -> u64 {
+        self.term.load(Relaxed)
+    }
+
     pub(crate) fn probe(&self, osd: OsdId) {
         let streams = self.streams.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some(stream) = streams.get(&osd).and_then(mpsc::WeakSender::upgrade) {

@@ -2,6 +2,7 @@
 
 use crate::caller::{Caller, Denial};
 use crate::findings::agents::Polls;
+use crate::findings::twins::{self, Twins};
 use crate::hosts::Hosts;
 use crate::keys::KeyService;
 use crate::node_thread::{NodeHandle, Published};
@@ -14,9 +15,9 @@ use ashlar_trust::Role;
 use ashlar_types::control::{ControlError, ControlReply, ControlRequest};
 use ashlar_types::{ClusterId, Level, MdsId};
 use ashlar_wire_control::convert::{cluster_from_bytes, compact_view, level_from_proto};
-use ashlar_wire_control::proto;
 use ashlar_wire_control::proto::control_server::Control;
 use ashlar_wire_control::proto::raft_transport_server::RaftTransport;
+use ashlar_wire_control::{Machine, proto};
 use std::pin::Pin;
 use std::sync::Arc;
 use tokio::sync::mpsc;
@@ -38,13 +39,15 @@ pub(crate) struct ControlService {
     /// Of every caller. Only then all daemons are known to have one.
     demands_certificates: bool,
     hosts: Arc<Hosts>,
+    twins: Arc<Twins>,
     pub(crate) agent_polls: Arc<Polls>,
 }
 
 impl ControlService {
     pub(crate) fn new(node: NodeHandle, keys: Arc<KeyService>, demands_certificates: bool, hosts: Arc<Hosts>) -> Self {
         let views = Arc::new(Views::start(node.clone()));
-        ControlService { node, keys, views, demands_certificates, hosts, agent_polls: Arc::default() }
+        let twins = Twins::start(node.clone());
+        ControlService { node, keys, views, demands_certificates, hosts, twins, agent_polls: Arc::default() }
     }
 
     /// A program below the cluster's level would misread the view, and what its peers say.
@@ -70,19 +73,26 @@ impl Control for ControlService {
         let reads_runs = level_from_proto(request.get_ref().level) >= Level::SEVEN;
         let user = ashlar_wire_control::claimed_user(&request);
         let ticket = ashlar_wire_control::presented_ticket(&request);
+        let machine = Machine::of(&request);
         let request = ControlRequest::try_from(request.into_inner());
         let request = request.map_err(|e| Status::invalid_argument(e.to_string()))?;
+        if let Err(refusal) = self.twins.admit(who, machine.as_ref(), &request).await {
+            return Ok(Response::new(Err(refusal).into()));
+        }
         self.agent_polls.on_request(who, &request);
         if matches!(request, ControlRequest::DataTlsSet { on: true }) && !self.demands_certificates {
             let why = "daemons without certificates would be locked out; migrate the cluster from plaintext to \
                  certificates first";
             return Ok(Response::new(Err(ControlError::Invalid(format!("{why} (docs/guide/security.md)"))).into()));
         }
-        let is_bulk = is_bulk_read(&request);
+        let (is_bulk, osd) = (is_bulk_read(&request), twins::osd_of(&request));
         let mut answer = match administrators::apply_ticket(&self.node, &caller, ticket, &request).await {
             Ok(acting) => self.keys.request(acting, user, request).await?,
             Err(refusal) => Err(refusal),
         };
+        if let (Some(osd), Some(machine)) = (&osd, &machine) {
+            self.twins.on_osd(osd, machine);
+        }
         if let Ok(ControlReply::MdsNodes(nodes)) = &mut answer {
             self.hosts.fill_in(nodes);
         }

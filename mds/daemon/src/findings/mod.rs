@@ -3,3 +3,4 @@
 pub(crate) mod agents;
 pub(crate) mod paths;
 pub(crate) mod sealing;
+pub(crate) mod twins;
