@@ -16,7 +16,7 @@ use ashlar_types::monitoring::{
     ActivityReport, CERTIFICATES_MAX, DaemonId, DaemonKind, DaemonReport, DaemonStatus, MediaErrors, MonitorStatus,
     PathReport,
 };
-use ashlar_types::{Duration, Level, MdsId, OsdId, Tick};
+use ashlar_types::{BootId, Duration, Level, MdsId, OsdId, Tick};
 use std::collections::{BTreeMap, VecDeque};
 
 const API_INSTANCES_MAX: usize = 1024;
@@ -58,6 +58,8 @@ struct Heard {
     media_changed: u64,
     /// Those of the daemon's record, and those that this leader has counted since.
     crashes: Vec<u64>,
+    /// The process that reported before this one.
+    previous: Option<BootId>,
 }
 
 impl Monitor {
@@ -110,6 +112,10 @@ impl MetadataNode {
         let known = last.as_ref().map(|last| &last.crashes).or(stored);
         let mut crashes = known.map(|known| crashes::recent(known, unix_ms / 1000)).unwrap_or_default();
         crashes.extend(has_crashed.then_some(unix_ms / 1000));
+        let previous = match &last {
+            Some(last) if last.report.boot == report.boot => last.previous,
+            other => other.as_ref().map(|last| last.report.boot),
+        };
         if let Some(last) = last.filter(|last| last.report.boot == report.boot) {
             // The reports of one process can arrive out of order.
             was_stopping = last.report.is_stopping;
@@ -132,7 +138,7 @@ impl MetadataNode {
         let begins_to_stop = report.is_stopping && !was_stopping;
         let extension = if report.id.kind == DaemonKind::Osd { self.osd_report_extension() } else { Duration::ZERO };
         let at = self.detector.ran();
-        let heard = Heard { report, at, received: now, extension, clock_offsets, media_changed, crashes };
+        let heard = Heard { report, at, received: now, extension, clock_offsets, media_changed, crashes, previous };
         self.monitor.heard.insert(heard.report.id.clone(), heard);
         // A last report is not repeated, and the leader's own host may be shutting down, or about to crash again.
         if begins_to_stop || has_crashed {

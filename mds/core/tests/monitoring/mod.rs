@@ -219,6 +219,14 @@ fn a_clean_stop_outlasts_a_late_report_and_the_leader_and_expires_after_a_day() 
 }
 
 #[test]
+fn twins_that_report_in_turn_do_not_keep_crashing() {
+    let mut cluster = Monitored::new();
+    cluster.pass(10, &[report("api.a", 1), report("api.a", 2)]);
+    let crashes: usize = cluster.status().crashes.values().map(Vec::len).sum();
+    assert_eq!(crashes, 1, "only the twin's first report looks like a restart");
+}
+
+#[test]
 fn crashes_are_counted_once_outlast_the_leader_and_expire() {
     let mut cluster = Monitored::new();
     let after = |cluster: &mut Monitored, report: DaemonReport| {

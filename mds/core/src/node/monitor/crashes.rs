@@ -21,6 +21,8 @@ impl MetadataNode {
     /// Whether `report` is the first of a process whose predecessor has crashed. `last` is the daemon's previous report.
     pub(super) fn follows_crash(&self, last: Option<&Heard>, report: &DaemonReport) -> bool {
         let running = match last {
+            // A process that returns has a twin, and the two report in turn.
+            Some(last) if last.previous == Some(report.boot) => None,
             Some(last) => Some(last.report.boot).filter(|_| !last.report.is_stopping),
             None if report.id.kind == DaemonKind::Mds => {
                 self.state.monitoring().daemons.get(&report.id).map(|record| record.boot)
