@@ -131,8 +131,12 @@ pub enum EncryptionRequest {
     MasterKeyBackedUp {
         names: Vec<String>,
     },
-    /// Starts to destroy this version and all older ones.
+    /// Starts to destroy this version and all older ones. From level 7, [`KeyStatus::check_backups`] can refuse that.
     MasterKeyDestroy {
+        version: u32,
+    },
+    /// The same without that check. From level 7.
+    MasterKeyDestroyWithoutBackup {
         version: u32,
     },
     MasterKeyDestroyed {
@@ -195,6 +199,27 @@ pub struct KeyStatus {
     /// The path of the key file on the leader's host.
     pub file: Option<PathBuf>,
     pub troubles: Vec<KeyTrouble>,
+}
+
+impl KeyStatus {
+    /// Refuses to destroy old versions while only they could bring the encrypted volumes back. `has_metadata_backup`
+    /// says whether the newest backup of the metadata needs none of them.
+    pub fn check_backups(&self, has_metadata_backup: bool) -> Result<(), String> {
+        let mut steps = Vec::new();
+        let mut in_use = self.versions.iter().filter(|(_, keys)| *keys > 0).map(|(master, _)| master).peekable();
+        if in_use.peek().is_some() && self.rewrapped_at.is_some() && !has_metadata_backup {
+            let step = "metadata backups from before the end of the last rotation would open no encrypted volume";
+            steps.push(format!("{step}; run `ashlar mds backup`"));
+        }
+        for master in in_use.filter(|master| master.store == KeyStore::File && !master.is_backed_up) {
+            let version = master.version;
+            steps.push(format!("version {version} has no backup; copy the key file, and run `ashlar key check COPY`"));
+        }
+        if steps.is_empty() {
+            return Ok(());
+        }
+        Err(format!("nothing was destroyed. First, {}. Or use --without-backup", steps.join(". Also, ")))
+    }
 }
 
 /// Why a metadata node cannot use or destroy a version of the master key.

@@ -5,7 +5,9 @@ use crate::control::Control;
 use crate::error::CliError;
 use crate::output::{Output, note};
 use ashlar_mds::backup::Rewraps;
+use ashlar_types::Level;
 use ashlar_types::control::ControlRequest;
+use ashlar_types::daemon::LevelReport;
 use ashlar_types::encryption::{EncryptionRequest, KeyStatus, KeyStore, MasterKeyState};
 use ashlar_types::error_text::reasons;
 use ashlar_types::monitoring::MonitorStatus;
@@ -20,13 +22,19 @@ pub async fn rotate(control: &Control, store: Option<KeyStore>, no_wait: bool) -
     control.ask(EncryptionRequest::MasterKeyRotate { store }.into()).await?;
     let is_rewrapped = |status: &KeyStatus| status.versions.iter().rev().skip(1).all(|(_, keys)| *keys == 0);
     let output = wait(control, "the keys are rewrapped", |status| no_wait || is_rewrapped(status)).await?;
-    if !no_wait {
+    if !no_wait && !service_checks_backups(control).await? {
         wait_past_rewrap(control).await?;
     }
     Ok(output)
 }
 
-/// Backups and rewraps are ordered by whole seconds, and a backup that follows the rotation must count as newer.
+/// Whether the metadata service refuses to destroy a version that the backups need. Otherwise this command has to.
+async fn service_checks_backups(control: &Control) -> Result<bool, CliError> {
+    let levels: LevelReport = control.call(ControlRequest::LevelStatus).await?;
+    Ok(levels.cluster >= Level::SEVEN)
+}
+
+/// [`check_backups`] compares whole seconds, and a backup that follows the rotation must count as newer.
 async fn wait_past_rewrap(control: &Control) -> Result<(), CliError> {
     let (rewrapped_at, deadline) = (status(control).await?.rewrapped_at, Instant::now() + TROUBLE_TIMEOUT);
     loop {
@@ -65,13 +73,18 @@ pub async fn destroy(
     let before = status(control).await?;
     let newest = before.versions.last().map_or(0, |(master, _)| master.version);
     let affected = || before.versions.iter().map(|(master, _)| master).filter(|master| master.version <= version);
-    // The metadata service refuses the newest version with its own reason.
-    if version < newest && !without_backup && affected().any(|master| master.state == MasterKeyState::Live) {
+    let mut request = EncryptionRequest::MasterKeyDestroy { version };
+    if service_checks_backups(control).await? {
+        if without_backup {
+            request = EncryptionRequest::MasterKeyDestroyWithoutBackup { version };
+        }
+    } else if version < newest && !without_backup && affected().any(|master| master.state == MasterKeyState::Live) {
+        // The metadata service refuses the newest version with its own reason.
         let order = Rewraps::is_backup_after_rotation(|request| control.ask(request)).await?;
         let monitor: MonitorStatus = control.call(ControlRequest::MonitorStatus).await?;
         check_backups(&before, monitor.last_backup, order)?;
     }
-    control.ask(EncryptionRequest::MasterKeyDestroy { version }.into()).await?;
+    control.ask(request.into()).await?;
     if assume_destroyed {
         for master in affected() {
             control.ask(EncryptionRequest::MasterKeyDestroyed { version: master.version }.into()).await?;
@@ -95,29 +108,14 @@ fn has_current_backup(status: &KeyStatus, last_backup: Option<u64>, is_after_rot
     })
 }
 
-/// Without the old versions, only backups from after the rotation can bring the encrypted volumes back.
+/// The check for level 6.
 fn check_backups(
     status: &KeyStatus,
     last_backup: Option<u64>,
     is_after_rotation: Option<bool>,
 ) -> Result<(), CliError> {
-    let mut steps = Vec::new();
-    let mut in_use = status.versions.iter().filter(|(_, keys)| *keys > 0).map(|(master, _)| master).peekable();
-    if in_use.peek().is_some() && !has_current_backup(status, last_backup, is_after_rotation) {
-        let step = "metadata backups from before the end of the last rotation would open no encrypted volume";
-        steps.push(format!("{step}; run `ashlar mds backup`"));
-    }
-    for master in in_use.filter(|master| master.store == KeyStore::File && !master.is_backed_up) {
-        steps.push(format!(
-            "version {} has no backup; copy the key file, and run `ashlar key check COPY`",
-            master.version
-        ));
-    }
-    if steps.is_empty() {
-        return Ok(());
-    }
-    let what = format!("nothing was destroyed. First, {}. Or use --without-backup", steps.join(". Also, "));
-    Err(CliError::Precondition { what })
+    let is_current = has_current_backup(status, last_backup, is_after_rotation);
+    status.check_backups(is_current).map_err(|what| CliError::Precondition { what })
 }
 
 async fn wait(control: &Control, goal: &str, is_done: impl Fn(&KeyStatus) -> bool) -> Result<Output, CliError> {

@@ -94,7 +94,7 @@ impl ClusterState {
         self.done()
     }
 
-    pub(super) fn master_key_destroy(&mut self, version: u32) -> Outcome {
+    pub(super) fn master_key_destroy(&mut self, version: u32, needs_backups: bool) -> Outcome {
         self.master_keys.get_mut(version)?;
         let refusal = format!("cannot destroy version {version} of the master key");
         if self.master_keys.newest().is_some_and(|newest| newest.version == version) {
@@ -105,6 +105,11 @@ impl ClusterState {
             return Err(wrong_state(format!(
                 "{refusal}: the key of volume {name} has not been rewrapped yet; see `ashlar key status`"
             )));
+        }
+        let is_begun = self.master_keys().all(|it| it.version > version || it.state != MasterKeyState::Live);
+        // Below level 7 the state does not know what a backup holds, so the command checks.
+        if needs_backups && !is_begun && self.level() >= Level::SEVEN {
+            self.key_status().check_backups(self.has_backup_beyond(version)).map_err(wrong_state)?;
         }
         for master in self.master_keys.versions.iter_mut().filter(|master| master.version <= version) {
             if master.state == MasterKeyState::Live {

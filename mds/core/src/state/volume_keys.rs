@@ -214,7 +214,8 @@ impl ClusterState {
             E::MasterKeyAdd(master) => self.master_key_add(master),
             E::MasterKeyRelocate { version, store } => self.master_key_relocate(version, store),
             E::MasterKeyBackedUp { names } => self.master_key_backed_up(&names),
-            E::MasterKeyDestroy { version } => self.master_key_destroy(version),
+            E::MasterKeyDestroy { version } => self.master_key_destroy(version, true),
+            E::MasterKeyDestroyWithoutBackup { version } => self.master_key_destroy(version, false),
             E::MasterKeyDestroyed { version } => self.master_key_destroyed(version),
             other => self.query_encryption(&other).unwrap_or_else(|| Err(invalid("the request has no handler"))),
         }

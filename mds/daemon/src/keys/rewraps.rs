@@ -1,8 +1,9 @@
-//! Orders metadata backups and rotations for `key destroy`, which needs a backup from after the last rewrap. The clock
-//! may have been set in between, so the numbers of the audit trail say which came last.
+//! Orders metadata backups and rotations for `key destroy`, which needs a backup from after the last rewrap. A backup is
+//! not recorded if keys were rewrapped while it was taken, because the leader would take a later reading for it.
 //!
-//! Rewraps are not in the trail. So a backup is not recorded if keys were rewrapped while it was taken, and a rewrap that
-//! follows a backup within one rotation is dated so that [`Rewraps::may_follow`] holds, whatever the clock says.
+//! The rest is for level 6, whose state does not record what a backup needs. The numbers of the audit trail then say
+//! which came last. Rewraps are not in the trail, so one that follows a backup within one rotation is dated so that
+//! [`Rewraps::may_follow`] holds, whatever the clock says.
 
 use ashlar_mds_core::state::AuditChange;
 use ashlar_types::audit::AuditEntry;

@@ -5,9 +5,9 @@ use super::rewraps::{self, Rewraps};
 use super::{Keeper, KeyService, PROBE};
 use ashlar_mds_core::state::ClusterState;
 use ashlar_trust::unix_now;
-use ashlar_types::VolumeId;
 use ashlar_types::control::{ControlError, ControlReply, ControlRequest};
 use ashlar_types::encryption::{EncryptionReply, EncryptionRequest, KeyStore, MasterKey, MasterKeyState, WrappedKey};
+use ashlar_types::{Level, VolumeId};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -210,6 +210,9 @@ impl Keeper {
     }
 
     async fn rewrap_date(&self, newest: &MasterKey) -> Result<u64, ControlError> {
+        if self.node.published().borrow().level >= Level::SEVEN {
+            return Ok(unix_now());
+        }
         let order = Rewraps::is_backup_after_rotation(|request: ControlRequest| self.ask(request)).await?;
         let backup_at = self.node.inspect(|state| state.monitoring().last_backup).await.ok_or(ControlError::Busy)?;
         Ok(rewraps::date(unix_now(), newest.created_at, backup_at.filter(|_| order == Some(true))))
