@@ -194,7 +194,8 @@ impl Files {
         Ok(self.passphrase.as_deref().map(PassphraseFile::read).transpose()?)
     }
 
-    /// Returns the time in the file's name. A resumed run keeps the file that it has written.
+    /// Returns the time in the file's name. It replaces an older state there, which a resumed run or a clock that was set
+    /// back finds, because the backup is recorded as one of this state.
     fn save(&self) -> Fallible<u64> {
         self.check_directory()?;
         let (current, passphrase) = (ClusterState::decode(&self.state)?, self.passphrase()?);
@@ -202,9 +203,9 @@ impl Files {
         for at in self.started_at..self.started_at + NAMES_MAX {
             let path = self.path(at);
             match path.symlink_metadata().ok().map(|_| classify(&path, &current, passphrase.as_deref())) {
-                Some(Kind::Foreign) => continue,
-                Some(Kind::Own) => {}
-                Some(Kind::Damaged) | None => ashlar_trust::write_private(&path, &file)?,
+                Some((Kind::Foreign, _)) => continue,
+                Some((Kind::Own, revision)) if revision >= current.applied() => {}
+                _ => ashlar_trust::write_private(&path, &file)?,
             }
             return Ok(at);
         }
@@ -222,21 +223,26 @@ impl Files {
     /// Only the intact files of this cluster's history count towards the retention. `saved` is this run's file.
     fn expired(&self, saved: Option<u64>) -> Fallible<Vec<PathBuf>> {
         let (current, passphrase) = (ClusterState::decode(&self.state)?, self.passphrase()?);
-        let kind = |at| classify(&self.path(at), &current, passphrase.as_deref());
-        let mut runs: Vec<_> = self.runs()?.into_iter().map(|at| (at, kind(at))).collect();
-        if saved.is_some_and(|at| !runs.contains(&(at, Kind::Own))) {
+        let read = |at| {
+            let (kind, revision) = classify(&self.path(at), &current, passphrase.as_deref());
+            (at, kind, revision)
+        };
+        let mut runs: Vec<_> = self.runs()?.into_iter().map(read).collect();
+        if saved.is_some_and(|saved| !runs.iter().any(|(at, kind, _)| (*at, *kind) == (saved, Kind::Own))) {
             return Err(SHARED.into());
         }
-        // This run comes first even if a wrong clock has dated others later.
-        runs.sort_by_key(|(at, _)| Reverse((Some(*at) == saved, *at)));
         let policy = &self.schedule.policy;
         let (zone, mut expired) = (Zone::named(&policy.zone)?, Vec::new());
         // A damaged file expires when it would if it were intact, but pushes no intact one out.
         for expiring in [Kind::Own, Kind::Damaged] {
-            let counted = runs.iter().filter(|(_, kind)| [Kind::Own, expiring].contains(kind));
-            let keeps = policy.keep.keeps(&zone, counted.clone().map(|(at, _)| *at));
-            let surplus = counted.zip(keeps).filter(|((_, kind), is_kept)| *kind == expiring && !is_kept);
-            expired.extend(surplus.map(|((at, _), _)| self.path(*at)));
+            // A wrong clock may have dated old files later, so only damaged ones are ordered by their names.
+            runs.sort_by_key(|(at, _, revision)| {
+                Reverse((Some(*at) == saved, (expiring == Kind::Own).then_some(*revision), *at))
+            });
+            let counted = runs.iter().filter(|(_, kind, _)| [Kind::Own, expiring].contains(kind));
+            let keeps = policy.keep.keeps(&zone, counted.clone().map(|(at, _, _)| *at));
+            let surplus = counted.zip(keeps).filter(|((_, kind, _), is_kept)| *kind == expiring && !is_kept);
+            expired.extend(surplus.map(|((at, _, _), _)| self.path(*at)));
         }
         Ok(expired)
     }
@@ -251,20 +257,21 @@ enum Kind {
 }
 
 /// A copy of the cluster, or the history that a rollback has lost, has the same schedule and so the same file names.
-fn classify(path: &Path, current: &ClusterState, passphrase: Option<&Passphrase>) -> Kind {
+/// Also returns the revision of an own file, and otherwise 0.
+fn classify(path: &Path, current: &ClusterState, passphrase: Option<&Passphrase>) -> (Kind, u64) {
     match fs::read(path).map(|bytes| backup_file::decode(&bytes, passphrase)) {
-        Ok(Ok(state)) if current.has_passed(state.position()) => Kind::Own,
+        Ok(Ok(state)) if current.has_passed(state.position()) => (Kind::Own, state.applied()),
         Ok(Err(
             BackupFileError::Format(
                 FormatError::Short { .. } | FormatError::Magic { .. } | FormatError::Checksum { .. },
             )
             | BackupFileError::Envelope(EnvelopeError::Damaged),
-        )) => Kind::Damaged,
+        )) => (Kind::Damaged, 0),
         // It has another history or passphrase, or a newer version has written it.
-        Ok(_) => Kind::Foreign,
+        Ok(_) => (Kind::Foreign, 0),
         Err(error) => {
             tracing::warn!(path = %path.display(), %error, "cannot read a metadata backup; keeping it");
-            Kind::Foreign
+            (Kind::Foreign, 0)
         }
     }
 }
@@ -342,6 +349,25 @@ mod tests {
         assert_eq!(files.expired(None).expect("listed"), [files.path(120)], "the run has found no room");
         assert_eq!(files.save().expect("saved"), 600);
         assert_eq!(files.expired(Some(600)).expect("listed"), [files.path(180), files.path(120)]);
+    }
+
+    #[test]
+    fn an_old_file_that_a_wrong_clock_has_dated_later_expires_first() {
+        let directory = tempfile::tempdir().expect("a temporary directory");
+        let (files, older, _) = after_rollback(directory.path());
+        fs::write(files.path(7200), older).expect("written");
+        fs::write(files.path(540), files.state.as_slice()).expect("written");
+        assert_eq!(files.save().expect("saved"), 600);
+        assert_eq!(files.expired(Some(600)).expect("listed"), [files.path(7200)]);
+    }
+
+    #[test]
+    fn an_older_state_of_the_same_second_is_not_taken_for_the_backup() {
+        let directory = tempfile::tempdir().expect("a temporary directory");
+        let (files, older, _) = after_rollback(directory.path());
+        fs::write(files.path(600), older).expect("written");
+        assert_eq!(files.save().expect("saved"), 600);
+        assert_eq!(fs::read(files.path(600)).expect("read"), *files.state);
     }
 
     #[test]
