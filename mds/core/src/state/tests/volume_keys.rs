@@ -2,7 +2,7 @@
 
 use super::*;
 use ashlar_types::encryption::{
-    EncryptionReply, EncryptionRequest as E, ErasureState, KeyStore, MasterKey, MasterKeyState, WrappedKey,
+    EncryptionReply, EncryptionRequest as E, Erasure, ErasureState, KeyStore, MasterKey, MasterKeyState, WrappedKey,
 };
 use ashlar_types::survey::{PgSurvey, Survey};
 use ashlar_types::wipe::WipeState;
@@ -207,6 +207,22 @@ fn an_erasure_is_not_complete_while_the_last_key_is_stored() {
     cluster.pass_barriers();
     assert_eq!(cluster.state.keys_of_version(2).count(), 1);
     assert_eq!(cluster.erasures(), [(true, ErasureState::Pending(2))]);
+}
+
+#[test]
+fn a_full_list_drops_an_erasure_of_the_oldest_version_whatever_the_clock_said() {
+    let mut cluster = Cluster::with_encrypted_volume();
+    cluster.create_keys();
+    cluster.rotate(2);
+    for first_id in (100..10_100).map(VolumeId) {
+        let (name, state, peers) = (name("old"), ErasureState::Pending(1), Default::default());
+        let erasure = Erasure { first_id, identity: None, name, at: u64::MAX, is_deleted: true, state, peers };
+        cluster.state.erasures.insert(erasure.stable_id(), erasure);
+    }
+    cluster.delete_all_of("v").expect("deleted");
+    cluster.pass_all_barriers();
+    let erasures = cluster.erasures();
+    assert_eq!((erasures.len(), erasures[0]), (10_000, (true, ErasureState::Pending(2))));
 }
 
 #[test]
