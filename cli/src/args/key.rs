@@ -43,6 +43,9 @@ pub enum KeyCommand {
         /// Record it as destroyed, because its server or a metadata node is gone for good
         #[arg(long)]
         assume_destroyed: bool,
+        /// Also destroy this master key, which a metadata restore has forgotten and `key status` lists; may be repeated
+        #[arg(long, value_name = "NAME")]
+        forgotten: Vec<String>,
     },
     /// List the deleted and replaced keys of volumes, and what still holds those volumes' data
     ///

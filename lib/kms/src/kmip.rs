@@ -94,10 +94,29 @@ impl Kmip {
         }
     }
 
-    /// Returns the keys with exactly this name, except destroyed ones, which some servers still list.
+    /// The names of the symmetric keys that this client can see.
+    pub async fn list(&mut self) -> Result<Vec<String>, KmsError> {
+        let found = self.locate(Attribute::ObjectType(ObjectType::SymmetricKey)).await?;
+        Ok(found.into_iter().flat_map(|(_, _, names)| names).collect())
+    }
+
+    /// Returns the keys with exactly this name.
     async fn find(&mut self, name: &str) -> Result<Vec<(UniqueIdentifier, State)>, KmsError> {
+        let mut found = Vec::new();
+        for (id, state, names) in self.locate(Attribute::Name(name.to_owned())).await? {
+            // Acting on a loose match could destroy the key of another cluster.
+            if !names.iter().any(|it| it == name) {
+                return Err(self.0.unexpected("find a key"));
+            }
+            found.push((id, state));
+        }
+        Ok(found)
+    }
+
+    /// Returns the matching objects with their names, except destroyed ones, which some servers still list.
+    async fn locate(&mut self, filter: Attribute) -> Result<Vec<(UniqueIdentifier, State, Vec<String>)>, KmsError> {
         const ACTION: &str = "find a key";
-        let ids = match self.0.call(ACTION, RequestPayload::Locate(vec![Attribute::Name(name.to_owned())])).await? {
+        let ids = match self.0.call(ACTION, RequestPayload::Locate(vec![filter])).await? {
             Some(ResponsePayload::Locate(reply)) => reply.unique_identifiers,
             Some(_) => return Err(self.0.unexpected(ACTION)),
             None => Vec::new(),
@@ -111,19 +130,18 @@ impl Kmip {
                     Some(_) => return Err(self.0.unexpected(ACTION)),
                     None => continue,
                 };
-            let (mut is_named, mut state) = (false, None);
+            let (mut names, mut state) = (Vec::new(), None);
             for attribute in attributes {
                 match attribute.value {
-                    AttributeValue::Name(value, _) => is_named |= value.0 == name,
+                    AttributeValue::Name(value, _) => names.push(value.0),
                     AttributeValue::State(value) => state = Some(value),
                     _ => {}
                 }
             }
             match state {
                 Some(State::Destroyed | State::DestroyedCompromised) => {}
-                Some(state) if is_named => found.push((id, state)),
-                // Acting on a loose match could destroy the key of another cluster.
-                _ => return Err(self.0.unexpected(ACTION)),
+                Some(state) => found.push((id, state, names)),
+                None => return Err(self.0.unexpected(ACTION)),
             }
         }
         Ok(found)

@@ -13,6 +13,7 @@ mod vault;
 
 pub use error::KmsError;
 pub use file::KeyFile;
+pub use name::is_master_key_of;
 pub use stores::KeyStores;
 
 use ashlar_seal::Key;

@@ -4,7 +4,17 @@ use crate::{KmsError, random_secret};
 use ashlar_types::ClusterId;
 
 pub(crate) fn fresh(cluster: ClusterId) -> String {
-    format!("ashlar-{:08x}-{}", cluster.0 >> 96, hex(&random_secret().0[..8]))
+    prefix(cluster) + &hex(&random_secret().0[..8])
+}
+
+/// False for markers, sealing keys, and the keys of other clusters.
+pub fn is_master_key_of(cluster: ClusterId, name: &str) -> bool {
+    let random = name.strip_prefix(prefix(cluster).as_str());
+    random.is_some_and(|digits| digits.len() == 16 && digits.bytes().all(|digit| digit.is_ascii_hexdigit()))
+}
+
+fn prefix(cluster: ClusterId) -> String {
+    format!("ashlar-{:08x}-", cluster.0 >> 96)
 }
 
 /// Returns the name of the cluster's marker: an unused key that stays in each server in which the cluster has created

@@ -112,6 +112,23 @@ impl KeyStores {
         .await
     }
 
+    /// The names of the cluster's master keys in this store.
+    pub async fn list(&self, store: &KeyStore, cluster: ClusterId) -> Result<Vec<String>, KmsError> {
+        let all = async {
+            match store {
+                KeyStore::File => {
+                    let file = self.file.clone();
+                    blocking(move || file.read().map(|keys| keys.into_keys().collect())).await
+                }
+                KeyStore::Vault(vault) => self.vaults.open(vault).await?.list().await,
+                KeyStore::Kmip(kmip) => Kmip::connect(kmip).await?.list().await,
+            }
+        };
+        let mut names: Vec<String> = self.in_time(store, all).await?;
+        names.retain(|it| name::is_master_key_of(cluster, it));
+        Ok(names)
+    }
+
     async fn call<T>(
         &self,
         store: &KeyStore,
@@ -119,6 +136,14 @@ impl KeyStores {
         work: impl Future<Output = Result<T, KmsError>>,
     ) -> Result<T, KmsError> {
         name::check(name)?;
+        self.in_time(store, work).await
+    }
+
+    async fn in_time<T>(
+        &self,
+        store: &KeyStore,
+        work: impl Future<Output = Result<T, KmsError>>,
+    ) -> Result<T, KmsError> {
         let timed_out = |_| KmsError::Timeout { store: self.describe(store), seconds: TIMEOUT.as_secs() };
         tokio::time::timeout(TIMEOUT, work).await.map_err(timed_out)?
     }

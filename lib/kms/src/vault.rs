@@ -145,6 +145,16 @@ impl Transit<'_> {
         if self.has(name).await? { Err(self.failure("delete a key", &reply)) } else { Ok(()) }
     }
 
+    pub async fn list(&self) -> Result<Vec<String>, KmsError> {
+        let reply = self.send(Method::GET, "keys?list=true", Value::Null).await?;
+        if reply.status == StatusCode::NOT_FOUND && reply.errors.is_empty() {
+            return Ok(Vec::new());
+        }
+        let data = self.success("list the keys", reply)?;
+        let names = data["keys"].as_array().ok_or_else(|| self.no_transit())?;
+        Ok(names.iter().filter_map(Value::as_str).map(str::to_owned).collect())
+    }
+
     async fn require(&self, name: &str) -> Result<(), KmsError> {
         let missing = || KmsError::KeyMissing { store: self.place(), name: name.to_owned() };
         self.has(name).await?.then_some(()).ok_or_else(missing)

@@ -142,6 +142,12 @@ pub enum EncryptionRequest {
     MasterKeyDestroyed {
         version: u32,
     },
+    /// Answered with [`EncryptionReply::Forgotten`].
+    ForgottenKeys,
+    /// Destroys one of the [`ForgottenKeys`]. From level 7.
+    ForgottenKeyDestroy {
+        name: String,
+    },
     /// Only the leader sends this, to itself.
     MasterKeyAdd(MasterKey),
     /// Likewise. Each key replaces the one of the given version, or with `None` is the volume's first.
@@ -164,6 +170,7 @@ pub enum EncryptionReply {
     Wrapped(Option<(WrappedKey, MasterKey)>),
     Status(KeyStatus),
     Erasures(Vec<Erasure>),
+    Forgotten(ForgottenKeys),
     /// The keys in the node's file, and the versions that the node cannot use, each with the cause.
     KeyFile {
         keys: BTreeMap<String, Secret>,
@@ -220,6 +227,16 @@ impl KeyStatus {
         }
         Err(format!("nothing was destroyed. First, {}. Or use --without-backup", steps.join(". Also, ")))
     }
+}
+
+/// The cluster's master keys that the stores hold and a restored state does not know. Newer metadata backups need them.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct ForgottenKeys {
+    /// By name.
+    pub keys: BTreeMap<String, KeyStore>,
+    /// Why a store, or a node's key file, could not be searched.
+    pub failures: Vec<String>,
 }
 
 /// Why a metadata node cannot use or destroy a version of the master key.

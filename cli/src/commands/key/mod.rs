@@ -14,9 +14,13 @@ use crate::output::{Output, Table, note};
 use ashlar_deploy::place::Place;
 use ashlar_types::Name;
 use ashlar_types::control::VolumeInfo;
-use ashlar_types::encryption::{EncryptionRequest, KeyStatus, KeyStore, KeyTrouble, MasterKey, MasterKeyState};
+use ashlar_types::encryption::{
+    EncryptionReply, EncryptionRequest, ForgottenKeys, KeyStatus, KeyStore, KeyTrouble, MasterKey, MasterKeyState,
+};
+use ashlar_types::error_text::reasons;
 use ashlar_wire_control::{MetadataService, if_understood};
 use serde::Serialize;
+use std::collections::BTreeMap;
 use std::fmt::Write as _;
 use std::path::Path;
 use std::time::{Duration, Instant};
@@ -26,14 +30,14 @@ const NEW_KEY_POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 pub async fn run(control: &Control, place: &Place, command: KeyCommand) -> Result<Output, CliError> {
     match command {
-        KeyCommand::Status => Ok(describe(&status(control).await?)),
+        KeyCommand::Status => Ok(describe_with(&status(control).await?, &forgotten_keys(control).await)),
         KeyCommand::Check(args) => check::check_cluster(control, &args).await,
         KeyCommand::Rotate { file, store, no_wait } => {
             versions::rotate(control, store.server().or(file.then_some(KeyStore::File)), no_wait).await
         }
         KeyCommand::Relocate(store) => versions::relocate(control, store.server().unwrap_or_default()).await,
-        KeyCommand::Destroy { version, without_backup, assume_destroyed } => {
-            versions::destroy(control, version, without_backup, assume_destroyed).await
+        KeyCommand::Destroy { version, without_backup, assume_destroyed, forgotten } => {
+            versions::destroy(control, version, without_backup, assume_destroyed, forgotten).await
         }
         KeyCommand::Erasures(repository) => erasures::list(control, place, &repository).await,
     }
@@ -43,6 +47,20 @@ pub async fn run(control: &Control, place: &Place, command: KeyCommand) -> Resul
 pub async fn status(control: &Control) -> Result<KeyStatus, CliError> {
     let service: &dyn MetadataService = control;
     Ok(if_understood(service.call(EncryptionRequest::Status.into()).await)?.unwrap_or_default())
+}
+
+/// Warns of what cannot be searched, because the status matters most while a store is down.
+async fn forgotten_keys(control: &Control) -> BTreeMap<String, KeyStore> {
+    let service: &dyn MetadataService = control;
+    let found = match if_understood(service.call::<EncryptionReply>(EncryptionRequest::ForgottenKeys.into()).await) {
+        Ok(Some(EncryptionReply::Forgotten(found))) => found,
+        Ok(_) => ForgottenKeys::default(),
+        Err(error) => ForgottenKeys { failures: vec![reasons(&error)], ..ForgottenKeys::default() },
+    };
+    for failure in &found.failures {
+        note(&format!("warning: cannot search for master keys that a metadata restore has forgotten: {failure}"));
+    }
+    found.keys
 }
 
 /// Every command that encrypts a volume says this. It first waits for the leader to store the new keys, because a backup
@@ -94,6 +112,10 @@ fn state_word(state: MasterKeyState) -> &'static str {
 }
 
 fn describe(status: &KeyStatus) -> Output {
+    describe_with(status, &BTreeMap::new())
+}
+
+fn describe_with(status: &KeyStatus, forgotten: &BTreeMap<String, KeyStore>) -> Output {
     let mut table = Table::new(&["VERSION", "STATE", "CREATED", "KEYS", "BACKUP", "STORE"]);
     for (master, keys) in &status.versions {
         let backup = match (&master.store, master.is_backed_up) {
@@ -117,6 +139,9 @@ fn describe(status: &KeyStatus) -> Output {
             let _ = writeln!(text, "{what}: {}", names.iter().map(Name::as_str).collect::<Vec<_>>().join(", "));
         }
     }
+    for (name, store) in forgotten {
+        let _ = writeln!(text, "forgotten by a metadata restore, and needed by newer backups: {name} in {store}");
+    }
     for trouble in &status.troubles {
         let _ = writeln!(text, "{}: {}", trouble.node, trouble.cause);
     }
@@ -130,20 +155,12 @@ fn describe(status: &KeyStatus) -> Output {
         keys: *keys,
         backed_up: master.is_backed_up,
         name: master.name.clone(),
-        store: match master.store {
-            KeyStore::File => "file",
-            KeyStore::Vault(_) => "vault",
-            KeyStore::Kmip(_) => "kmip",
-        },
-        address: match &master.store {
-            KeyStore::File => None,
-            KeyStore::Vault(vault) => Some(vault.url.clone()),
-            KeyStore::Kmip(kmip) => Some(kmip.address.clone()),
-        },
+        store: StoreJson::of(&master.store),
     };
     let KeyStatus { versions, pending, lost, pools, file, troubles, .. } = status;
-    let versions = versions.iter().map(version).collect();
-    Output::new(text, StatusJson { versions, pending: *pending, lost, pools, file: file.as_deref(), troubles })
+    let (versions, file) = (versions.iter().map(version).collect(), file.as_deref());
+    let forgotten = forgotten.iter().map(|(name, store)| ForgottenJson { name, store: StoreJson::of(store) }).collect();
+    Output::new(text, StatusJson { versions, pending: *pending, lost, pools, file, troubles, forgotten })
 }
 
 #[derive(Serialize)]
@@ -154,6 +171,15 @@ struct StatusJson<'a> {
     pools: &'a [Name],
     file: Option<&'a Path>,
     troubles: &'a [KeyTrouble],
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    forgotten: Vec<ForgottenJson<'a>>,
+}
+
+#[derive(Serialize)]
+struct ForgottenJson<'a> {
+    name: &'a str,
+    #[serde(flatten)]
+    store: StoreJson,
 }
 
 #[derive(Serialize)]
@@ -164,6 +190,22 @@ struct VersionJson {
     keys: u64,
     backed_up: bool,
     name: String,
+    #[serde(flatten)]
+    store: StoreJson,
+}
+
+#[derive(Serialize)]
+struct StoreJson {
     store: &'static str,
     address: Option<String>,
+}
+
+impl StoreJson {
+    fn of(store: &KeyStore) -> StoreJson {
+        match store {
+            KeyStore::File => StoreJson { store: "file", address: None },
+            KeyStore::Vault(vault) => StoreJson { store: "vault", address: Some(vault.url.clone()) },
+            KeyStore::Kmip(kmip) => StoreJson { store: "kmip", address: Some(kmip.address.clone()) },
+        }
+    }
 }

@@ -1,6 +1,6 @@
 //! `ashlar key rotate`, `relocate` and `destroy`. The leader does the work, so an interrupted command loses nothing.
 
-use super::{describe, status};
+use super::{describe, forgotten_keys, status};
 use crate::control::Control;
 use crate::error::CliError;
 use crate::output::{Output, note};
@@ -69,7 +69,15 @@ pub async fn destroy(
     version: u32,
     without_backup: bool,
     assume_destroyed: bool,
+    forgotten: Vec<String>,
 ) -> Result<Output, CliError> {
+    if !forgotten.is_empty() {
+        let known = forgotten_keys(control).await;
+        if let Some(name) = forgotten.iter().find(|name| !known.contains_key(*name)) {
+            let what = format!("nothing was destroyed: `ashlar key status` does not list {name} as forgotten");
+            return Err(CliError::Precondition { what });
+        }
+    }
     let before = status(control).await?;
     let newest = before.versions.last().map_or(0, |(master, _)| master.version);
     let affected = || before.versions.iter().map(|(master, _)| master).filter(|master| master.version <= version);
@@ -85,6 +93,9 @@ pub async fn destroy(
         check_backups(&before, monitor.last_backup, order)?;
     }
     control.ask(request.into()).await?;
+    for name in forgotten {
+        control.ask(EncryptionRequest::ForgottenKeyDestroy { name }.into()).await?;
+    }
     if assume_destroyed {
         for master in affected() {
             control.ask(EncryptionRequest::MasterKeyDestroyed { version: master.version }.into()).await?;

@@ -41,6 +41,44 @@ fn an_erasure_is_complete_when_no_metadata_backup_opens_the_volume() {
 }
 
 #[test]
+fn an_erasure_waits_for_a_version_that_a_restore_has_forgotten() {
+    let cluster = small_cluster();
+    cluster.ok(&["volume", "create", "gone", "--size", "1MiB", "--encrypt"]);
+    let (older, newer) = (path(&cluster, "older.bak"), path(&cluster, "newer.bak"));
+    cluster.ok(&["mds", "backup", &older]);
+    let forgotten = cluster.json(&["key", "rotate"])["versions"][1]["name"].clone();
+    let forgotten = forgotten.as_str().expect("a name");
+    cluster.ok(&["mds", "backup", &newer]);
+    cluster.kill_everything();
+    std::fs::remove_dir_all(path(&cluster, "mds.1/data")).expect("ours");
+    cluster.ok(&["mds", "restore", &older, "--accept-data-loss"]);
+    cluster.up_again(&[]);
+    assert_eq!(cluster.json(&["key", "status"])["forgotten"][0]["name"], forgotten);
+
+    cluster.ok(&["volume", "delete", "gone"]);
+    wait_until("the key is still stored", PATIENCE, || match cluster.json(&["key", "status"]) {
+        status if status["versions"][0]["keys"] == 0 => Ok(()),
+        status => Err(status.to_string()),
+    });
+    let current = cluster.json(&["key", "rotate"])["versions"][1]["name"].clone();
+    let destroy = |options: &[&str]| cluster.run(&[&["key", "destroy", "1"][..], options].concat());
+    says(&destroy(&["--forgotten", current.as_str().expect("a name")]).stderr, "nothing was destroyed");
+    says(&destroy(&["--assume-destroyed"]).stderr, forgotten);
+    says(&wait_for_key_problem(&cluster, Some("KEY_STORE_FAILING")).to_string(), forgotten);
+    assert_eq!(cluster.json(&["key", "erasures"])[0]["state"], "pending");
+    assert_eq!(cluster.json(&["key", "check", &copy_key_file(&cluster, "keys"), "--metadata", &newer])["opened"], 1);
+
+    destroy(&["--forgotten", forgotten]);
+    wait_until("the erasure is pending", PATIENCE, || match cluster.json(&["key", "erasures"]) {
+        erasures if erasures[0]["state"] == "complete" => Ok(()),
+        erasures => Err(erasures.to_string()),
+    });
+    let keys = copy_key_file(&cluster, "keys");
+    says(&cluster.run(&["key", "check", &keys, "--metadata", &newer]).stderr, "cannot open version 2");
+    cluster.ok(&["key", "check", &keys]);
+}
+
+#[test]
 fn a_backup_right_after_a_creation_has_the_key_or_fails_its_check() {
     let cluster = small_cluster();
     cluster.ok(&["volume", "create", "first", "--size", "1MiB", "--encrypt"]);

@@ -23,6 +23,7 @@ pub const MINIMAL_POLICY: &str = r#"
 path "transit/keys/ashlar-*"    { capabilities = ["read", "update", "delete"] }
 path "transit/encrypt/ashlar-*" { capabilities = ["update"] }
 path "transit/decrypt/ashlar-*" { capabilities = ["update"] }
+path "transit/keys"             { capabilities = ["list"] }
 "#;
 pub const ROOT_TOKEN: &str = "test-root-token";
 

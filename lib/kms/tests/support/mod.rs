@@ -53,6 +53,9 @@ pub async fn check_life_cycle(stores: &KeyStores, store: &KeyStore) -> String {
         assert_fails!(stores.unwrap(store, &old, CONTEXT, &wrapped).await, KmsError::KeyMissing { .. });
     }
     assert_eq!(stores.unwrap(store, &new, CONTEXT, &rewrapped).await.unwrap(), key);
+    let listed = sendable(stores.list(store, CLUSTER)).await.unwrap();
+    assert!(listed.contains(&new) && !listed.iter().any(|it| *it == old || it.ends_with("marker")), "{listed:?}");
+    assert!(stores.list(store, ClusterId(1)).await.unwrap().is_empty());
     assert_fails!(stores.destroy(store, "../keys").await, KmsError::InvalidName);
     new
 }

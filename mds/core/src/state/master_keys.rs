@@ -131,6 +131,18 @@ impl ClusterState {
         self.done()
     }
 
+    /// The daemon destroys the key. The log orders that after every rotation, and puts it into the audit trail.
+    pub(super) fn forgotten_key_destroy(&self, name: &str) -> Outcome {
+        check_text("the master key's name", name, false)?;
+        match self.master_keys().find(|master| master.name == name) {
+            Some(master) => Err(wrong_state(format!(
+                "{name} is not a forgotten key, but version {} of the master key",
+                master.version
+            ))),
+            None => self.done(),
+        }
+    }
+
     pub(super) fn key_status(&self) -> KeyStatus {
         let keys = &self.census.keys;
         let pools = self.pools.values().map(|pool| &pool.value).filter(|pool| pool.encrypts);

@@ -14,6 +14,7 @@ mod survey_file;
 pub use survey_file::{decode_survey, encode_survey};
 
 use super::ClusterState;
+use ashlar_types::history::Era;
 use ashlar_types::survey::Survey;
 use ashlar_types::view::Fences;
 use ashlar_types::{CHUNK_BYTES, ClusterId, LayerId, Level, Name, OsdId, PgId, PoolId, VolumeId};
@@ -159,6 +160,11 @@ impl ClusterState {
         self.pools.keys().copied().collect::<Vec<_>>().into_iter().for_each(|pool| self.record_behind(pool));
         self.assert_invariants();
         Ok((self, findings))
+    }
+
+    /// Whether this state descends from a restore, and so may have forgotten what the cluster once did.
+    pub fn is_restored(&self) -> bool {
+        self.history.eras.first() == Some(&Era::BEFORE_RESTORE)
     }
 
     /// The copies of a move before its cutover may have been merged or deleted since, so none is trusted.

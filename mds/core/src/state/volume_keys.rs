@@ -217,6 +217,7 @@ impl ClusterState {
             E::MasterKeyDestroy { version } => self.master_key_destroy(version, true),
             E::MasterKeyDestroyWithoutBackup { version } => self.master_key_destroy(version, false),
             E::MasterKeyDestroyed { version } => self.master_key_destroyed(version),
+            E::ForgottenKeyDestroy { name } => self.forgotten_key_destroy(&name),
             other => self.query_encryption(&other).unwrap_or_else(|| Err(invalid("the request has no handler"))),
         }
     }
@@ -227,7 +228,8 @@ impl ClusterState {
             E::VolumeKey { volume } => self.volume_key(*volume),
             E::Status => Ok(EncryptionReply::Status(self.key_status()).into()),
             E::Erasures => Ok(EncryptionReply::Erasures(self.erasure_list()).into()),
-            // The daemon rotates once this has shown that it leads, and that its caller may ask.
+            // The daemon searches or rotates once this has shown that it leads, and that its caller may ask.
+            E::ForgottenKeys => Ok(EncryptionReply::Forgotten(Default::default()).into()),
             E::MasterKeyRotate { .. } => {
                 self.check_rotation().map(|()| EncryptionReply::Status(self.key_status()).into())
             }

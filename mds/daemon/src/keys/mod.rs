@@ -3,6 +3,7 @@
 //!
 //! This file answers requests. `upkeep` runs in the background, and `key_files` keeps the nodes' key files equal.
 
+mod forgotten;
 mod key_files;
 mod pace;
 pub(crate) mod rewraps;
@@ -113,7 +114,8 @@ impl KeyService {
         let R::Encryption(inner) = &request else { return self.node.request_for(caller, user, request).await };
         let inner = (**inner).clone();
         match (&inner, keeper) {
-            (E::Status | E::Erasures | E::VolumeKey { .. } | E::PoolEncrypt { on: false, .. }, _) => {}
+            (E::Status | E::Erasures | E::ForgottenKeys, _) => {}
+            (E::VolumeKey { .. } | E::PoolEncrypt { on: false, .. }, _) => {}
             (E::KeyFileUpdate { add, .. }, None) if role == Some(Role::Mds) => {
                 return Ok(self.borrow_sealing_key(add.clone()).await);
             }
@@ -137,6 +139,18 @@ impl KeyService {
                     return Ok(Err(refusal));
                 }
             }
+            (E::MasterKeyDestroyed { version }, Some(keeper)) if role == Some(Role::Admin) => {
+                let is_leader = self.node.published().borrow().is_leader;
+                if is_leader && let Err(refusal) = keeper.check_none_forgotten(*version, true).await {
+                    return Ok(Err(refusal));
+                }
+            }
+            (E::ForgottenKeyDestroy { name }, Some(keeper)) => {
+                return Ok(match self.node.request_for(caller, user, request).await? {
+                    Ok(done) => keeper.destroy_forgotten(name.clone()).await.map(|()| done),
+                    refusal => refusal,
+                });
+            }
             _ => {}
         }
         let reply = match self.node.request_for(caller.clone(), user.clone(), request).await? {
@@ -151,6 +165,9 @@ impl KeyService {
             (E::MasterKeyRotate { store }, _, Some(keeper)) => {
                 let _rotating = keeper.rotating.lock().await;
                 return keeper.rotate(caller, user, store).await;
+            }
+            (E::ForgottenKeys, _, Some(keeper)) => {
+                keeper.forgotten_keys().await.map(|found| EncryptionReply::Forgotten(found).into())
             }
             (_, EncryptionReply::Status(status), _) => Ok(EncryptionReply::Status(self.completed(status)).into()),
             (_, reply, _) => Ok(reply.into()),
@@ -326,6 +343,17 @@ impl Keeper {
         let Some(master) = found.filter(|_| self.node.published().borrow().is_leader) else { return Ok(()) };
         self.unwrap(&MasterKey { store: store.clone(), ..master.clone() }, PROBE, &master.probe).await.map(drop)
     }
+}
+
+/// The servers that hold these versions, each once.
+fn servers(masters: Vec<MasterKey>) -> Vec<KeyStore> {
+    let mut servers = Vec::new();
+    for MasterKey { store, state, .. } in masters {
+        if state != MasterKeyState::Destroyed && store != KeyStore::File && !servers.contains(&store) {
+            servers.push(store);
+        }
+    }
+    servers
 }
 
 fn unusable(master: &MasterKey, error: &KmsError) -> ControlError {

@@ -230,6 +230,7 @@ impl Keeper {
                 "cannot destroy version {version} of the master key: {cause}"
             )));
         }
+        self.check_none_forgotten(version, false).await?;
         self.ask(EncryptionRequest::MasterKeyDestroyed { version }).await.map(drop)
     }
 }

@@ -248,10 +248,19 @@ fn a_restore_from_before_the_key_never_gives_written_data_another_one() {
         let survey = Survey { cluster: ClusterId(7), osd: OsdId(1), pgs, ..Survey::default() };
         let (state, findings) = backup.state.restored(&[survey], 1_800_000_000).expect("restored");
         assert_eq!(findings.contains(&Finding::KeyLost(name("v"))), is_written);
+        assert!(state.is_restored());
         let mut restored = Cluster { state };
         restored.store(VolumeId(1), None, wrapped(1, 1));
         assert_eq!(restored.key(VolumeId(1)).is_err(), is_written);
     }
+}
+
+#[test]
+fn a_version_that_the_state_knows_is_not_destroyed_as_forgotten() {
+    let mut cluster = Cluster::with_encrypted_volume();
+    assert!(!cluster.state.is_restored());
+    assert!(refusal(cluster.ask(E::ForgottenKeyDestroy { name: "key-1".into() }.into())).contains("but version 1"));
+    cluster.ask(E::ForgottenKeyDestroy { name: "key-2".into() }.into()).expect("unknown");
 }
 
 #[test]
