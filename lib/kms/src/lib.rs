@@ -15,6 +15,7 @@ pub use error::KmsError;
 pub use file::KeyFile;
 pub use name::is_master_key_of;
 pub use stores::KeyStores;
+pub use vault::TokenLifetime;
 
 use ashlar_seal::Key;
 use ashlar_types::capability::Secret;

@@ -1,12 +1,13 @@
 //! The operations on a master key, whichever store holds it.
 
 use crate::kmip::{Kmip, Purpose};
-use crate::vault::Vaults;
+use crate::vault::{TokenLifetime, Vaults};
 use crate::{KeyFile, KmsError, blocking, name, random_secret};
+use ashlar_http_client::https::pem;
 use ashlar_seal::Key;
 use ashlar_types::ClusterId;
 use ashlar_types::capability::Secret;
-use ashlar_types::encryption::{KeyStore, VolumeKey};
+use ashlar_types::encryption::{KeyStore, KmipStore, VaultStore, VolumeKey};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
@@ -127,6 +128,19 @@ impl KeyStores {
         let mut names: Vec<String> = self.in_time(store, all).await?;
         names.retain(|it| name::is_master_key_of(cluster, it));
         Ok(names)
+    }
+
+    /// `None` if the token never expires. Vault's `default` policy allows the request.
+    pub async fn token_lifetime(&self, vault: &VaultStore) -> Result<Option<TokenLifetime>, KmsError> {
+        let store = KeyStore::Vault(vault.clone());
+        self.in_time(&store, async { self.vaults.open(vault).await?.token_lifetime().await }).await
+    }
+
+    /// In DER. `None` if it cannot be read, which every other call reports.
+    pub async fn client_certificate(&self, kmip: &KmipStore) -> Option<Vec<u8>> {
+        let (store, path) = (KeyStore::Kmip(kmip.clone()), kmip.certificate_file.clone());
+        let chain = self.in_time(&store, blocking(move || Ok(pem::certificates(&path).ok()))).await.ok()??;
+        chain.first().map(|own| own.to_vec())
     }
 
     async fn call<T>(

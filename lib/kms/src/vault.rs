@@ -80,6 +80,14 @@ pub(crate) struct Transit<'a> {
     deadline: Instant,
 }
 
+/// In seconds.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct TokenLifetime {
+    /// What the token was issued for. A renewal can give it as much again.
+    pub total: u64,
+    pub left: u64,
+}
+
 struct Reply {
     status: StatusCode,
     data: Value,
@@ -155,6 +163,13 @@ impl Transit<'_> {
         Ok(names.iter().filter_map(Value::as_str).map(str::to_owned).collect())
     }
 
+    pub async fn token_lifetime(&self) -> Result<Option<TokenLifetime>, KmsError> {
+        let reply = self.send(Method::GET, "/auth/token/lookup-self", Value::Null).await?;
+        let data = self.success("describe the token", reply)?;
+        let seconds = |field: &str| data[field].as_u64().filter(|seconds| *seconds > 0);
+        Ok(seconds("creation_ttl").zip(seconds("ttl")).map(|(total, left)| TokenLifetime { total, left }))
+    }
+
     async fn require(&self, name: &str) -> Result<(), KmsError> {
         let missing = || KmsError::KeyMissing { store: self.place(), name: name.to_owned() };
         self.has(name).await?.then_some(()).ok_or_else(missing)
@@ -194,9 +209,14 @@ impl Transit<'_> {
         self.limits.lock().unwrap_or_else(PoisonError::into_inner).insert(self.url.clone(), until);
     }
 
-    /// Returns the reply unless the failure means the same for every request.
+    /// Returns the reply unless the failure means the same for every request. `path` is in the engine, unless it begins
+    /// with a slash.
     async fn send_once(&self, method: &Method, path: &str, body: &Value) -> Result<Reply, KmsError> {
-        let mut request = Request::builder().method(method).uri(format!("{}/{path}", self.url));
+        let uri = match path.strip_prefix('/') {
+            Some(path) => format!("{}/v1/{path}", settings::server_url(self.store)?),
+            None => format!("{}/{path}", self.url),
+        };
+        let mut request = Request::builder().method(method).uri(uri);
         // Vault Agent and Vault Proxy can be set to require `X-Vault-Request`.
         request = request.header("X-Vault-Token", &self.token).header("X-Vault-Request", "true");
         if let Some(namespace) = self.namespace {

@@ -76,6 +76,16 @@ async fn vault_needs_only_the_minimal_policy_and_never_recreates_a_key() {
 }
 
 #[tokio::test]
+async fn vault_tells_how_long_a_token_lasts() {
+    let Some(vault) = Vault::start() else { return };
+    let lifetime = stores().token_lifetime(&vault.store()).await.unwrap().expect("it has the default TTL");
+    assert_eq!(lifetime.total, 768 * 3600);
+    assert!(lifetime.left <= lifetime.total && lifetime.left > lifetime.total - 3600, "{lifetime:?}");
+    let KeyStore::Vault(root) = as_root(&vault, "transit") else { panic!("a Vault") };
+    assert_eq!(stores().token_lifetime(&root).await.unwrap(), None);
+}
+
+#[tokio::test]
 async fn vault_outages_are_told_apart_and_lose_nothing() {
     let Some(mut vault) = Vault::start() else { return };
     let store = &KeyStore::Vault(vault.store());

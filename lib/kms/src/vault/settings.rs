@@ -9,8 +9,13 @@ use url::{Host, Url};
 
 const TOKEN_BYTES_MAX: u64 = 16 << 10;
 
-/// Returns the URL of the transit engine, without a final slash. Errors do not quote the URL, which may hold a password.
+/// Returns the URL of the transit engine, without a final slash.
 pub(super) fn engine_url(store: &VaultStore) -> Result<String, KmsError> {
+    Ok(format!("{}/v1/{}", server_url(store)?, path("the transit mount", &store.mount)?))
+}
+
+/// Has no final slash. Errors do not quote the URL, which may hold a password.
+pub(super) fn server_url(store: &VaultStore) -> Result<String, KmsError> {
     let invalid = |rule| KmsError::InvalidSetting { setting: "the URL of Vault", rule };
     let url = Url::parse(&store.url).ok().filter(|url| matches!(url.scheme(), "http" | "https"));
     let url = url.ok_or(invalid("use the form https://HOST:PORT"))?;
@@ -25,7 +30,7 @@ pub(super) fn engine_url(store: &VaultStore) -> Result<String, KmsError> {
     if url.scheme() == "http" && !is_loopback {
         return Err(invalid("http:// would send keys unencrypted, and is allowed only to loopback; use https://"));
     }
-    Ok(format!("{}/v1/{}", url.as_str().trim_end_matches('/'), path("the transit mount", &store.mount)?))
+    Ok(url.as_str().trim_end_matches('/').to_owned())
 }
 
 pub(super) fn namespace(store: &VaultStore) -> Result<Option<&str>, KmsError> {

@@ -24,6 +24,7 @@ path "transit/keys/ashlar-*"    { capabilities = ["read", "update", "delete"] }
 path "transit/encrypt/ashlar-*" { capabilities = ["update"] }
 path "transit/decrypt/ashlar-*" { capabilities = ["update"] }
 path "transit/keys"             { capabilities = ["list"] }
+path "auth/token/lookup-self"   { capabilities = ["read"] }
 "#;
 pub const ROOT_TOKEN: &str = "test-root-token";
 

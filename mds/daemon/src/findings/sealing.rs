@@ -10,6 +10,8 @@ use ashlar_types::MdsId;
 use ashlar_types::iscsi::{IscsiTarget, TARGETS};
 use ashlar_types::records::{Record, RecordsChange};
 use ashlar_wire_control::{ControlClient, records};
+use serde::Serialize;
+use serde::de::DeserializeOwned;
 use std::time::Duration;
 use tokio::sync::watch;
 
@@ -50,11 +52,16 @@ async fn closed_targets(node: &NodeHandle, verified_key: &mut Option<String>) ->
     Some(format!("lacks an earlier sealing key, so no host can log in to these volumes: {volumes}"))
 }
 
-/// The next period repeats a report that fails.
-async fn report(node: &NodeHandle, client: &ControlClient, key: &str, trouble: Option<SealingTrouble>) -> Option<()> {
+/// Changes the record `key` only if it differs. The next period repeats a report that fails.
+pub(crate) async fn report<T: Serialize + DeserializeOwned + PartialEq>(
+    node: &NodeHandle,
+    client: &ControlClient,
+    key: &str,
+    trouble: Option<T>,
+) -> Option<()> {
     let wanted = key.to_owned();
     let record = node.inspect(move |state| state.record(&wanted).cloned()).await?;
-    if trouble == record.as_ref().and_then(|record| serde_json::from_slice(&record.value).ok()) {
+    if trouble == record.as_ref().and_then(|record| serde_json::from_slice::<T>(&record.value).ok()) {
         return Some(());
     }
     let change = match trouble {

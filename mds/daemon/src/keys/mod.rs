@@ -3,6 +3,7 @@
 //!
 //! This file answers requests. `upkeep` runs in the background, and `key_files` keeps the nodes' key files equal.
 
+mod expiry;
 mod forgotten;
 mod key_files;
 mod pace;
