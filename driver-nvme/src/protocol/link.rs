@@ -12,6 +12,8 @@ use std::collections::VecDeque;
 pub const BUDGET_BYTES_MAX: usize = 8 << 20;
 /// The same for a restricted link.
 const RESTRICTED_BUDGET_BYTES: usize = 32 << 10;
+/// The same while the gateway is short of memory. One command may exceed it, so a queue never waits for another volume.
+pub const RESERVE_BYTES: usize = 256 << 10;
 const INPUT_BYTES: usize = 144 << 10;
 /// For restricted links, and for links that have been idle.
 const SMALL_INPUT_BYTES: usize = 8 << 10;
@@ -33,6 +35,8 @@ pub struct Link {
 
     /// The host has connected, and has authenticated if it must.
     is_trusted: bool,
+    /// The gateway is short of memory.
+    is_short: bool,
     qid: u16,
     entries: u16,
     head: u16,
@@ -59,9 +63,12 @@ struct Transfer {
 }
 
 impl Link {
-    /// The buffer to append received bytes to. `None` while the host does not read its replies.
+    /// The buffer to append received bytes to. `None` while the host does not read its replies, and while further
+    /// commands have to wait in the socket.
     pub fn input(&mut self) -> Option<&mut BytesMut> {
-        if self.output.remaining() > 2 * self.budget_bytes_max() {
+        // The data that an R2T has requested can be behind further commands.
+        let is_full = self.is_short && !self.is_restricted() && !self.waiting.is_empty() && self.transfers.is_empty();
+        if is_full || self.output.remaining() > 2 * self.budget_bytes_max() {
             return None;
         }
         let missing = self.pdu_bytes.saturating_sub(self.input.len());
@@ -81,6 +88,19 @@ impl Link {
     /// Such a link gets little memory, because it needs no credentials. Anyone can open a discovery admin queue.
     fn is_restricted(&self) -> bool {
         self.qid == 0 || !self.is_trusted
+    }
+
+    pub(super) fn set_short(&mut self, is_short: bool) {
+        self.is_short = is_short;
+    }
+
+    /// What counts against the gateway's budget. Peers without credentials have their own limits, and cannot use it up.
+    pub(super) fn buffered_bytes(&self) -> usize {
+        if self.is_restricted() {
+            return 0;
+        }
+        let waiting = self.waiting.iter().flat_map(|request| request.commands()).map(|command| command.data.len());
+        self.charged_bytes + self.output.remaining() + waiting.sum::<usize>()
     }
 
     pub(super) fn trust(&mut self) {

@@ -3,6 +3,7 @@
 
 mod handshake;
 mod lobby;
+mod memory;
 mod socket;
 mod subsystems;
 mod tls;
@@ -12,6 +13,7 @@ pub use subsystems::{Loaded, Peer, Subsystems, SubsystemsFuture, Tap};
 
 use crate::protocol::QueueId;
 use lobby::Lobby;
+use memory::Memory;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::fmt;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -29,6 +31,8 @@ const DISCOVERY_CONNECTIONS_MAX: usize = 512;
 const HANDSHAKES_MAX: usize = 512;
 /// Connections that are with their subsystem, but have not completed Connect and authentication.
 const UNTRUSTED_MAX: usize = 1024;
+/// The memory for data that all subsystems share. Beyond it, each queue has only its reserve.
+const SHARED_BYTES: usize = 1 << 30;
 /// Without a pause after a failure, such as a lack of descriptors, the loop would spin.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(5);
 
@@ -44,6 +48,7 @@ struct Shared {
     connections: Arc<Semaphore>,
     discovery_connections: Arc<Semaphore>,
     untrusted: Lobby<(UnboundedSender<Message>, QueueId)>,
+    memory: Arc<Memory>,
     /// The listener and the workers hold its receivers.
     is_shut_down: watch::Sender<bool>,
 }
@@ -64,6 +69,7 @@ impl Server {
             connections: Arc::new(Semaphore::new(CONNECTIONS_MAX)),
             discovery_connections: Arc::new(Semaphore::new(DISCOVERY_CONNECTIONS_MAX)),
             untrusted: Lobby::new(UNTRUSTED_MAX),
+            memory: Memory::new(SHARED_BYTES),
             is_shut_down: watch::Sender::new(false),
         });
         let (server, mut shutdown) = (Server(shared.clone()), shared.is_shut_down.subscribe());

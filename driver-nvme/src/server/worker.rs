@@ -1,6 +1,7 @@
 //! The task that serves one subsystem: it feeds the core with socket input, completions and time, and runs its actions.
 
 use super::lobby::Place;
+use super::memory::Share;
 use super::socket::Socket;
 use super::{Loaded, Peer, Shared, Tap};
 use crate::protocol::{Action, Connect, HostList, Link, Query, QueueId, Refusal, Subsystem, SubsystemState};
@@ -70,6 +71,7 @@ struct Worker {
     /// The first connection's. A discovery subsystem has no other.
     peer: Peer,
     core: Subsystem,
+    share: Share,
     /// `None` for a discovery subsystem.
     device: Option<Arc<dyn BlockDevice>>,
     connections: BTreeMap<QueueId, Connection>,
@@ -91,6 +93,7 @@ pub(super) fn spawn(shared: &Arc<Shared>, peer: &Peer, loaded: Option<Loaded>) -
         shared: shared.clone(),
         peer: peer.clone(),
         core: Subsystem::new(peer.subsystem.clone(), shared.port_id),
+        share: shared.memory.share(),
         device,
         connections: BTreeMap::new(),
         inbox,
@@ -153,7 +156,9 @@ impl Worker {
         while let Poll::Ready(Some(message)) = self.inbox.poll_recv(cx) {
             self.on_message(message);
         }
-        let mut has_progressed = false;
+        self.share.set(self.core.buffered_bytes());
+        // A change may start commands, which the next turn counts.
+        let mut has_progressed = self.core.set_short(self.share.is_short());
         for (&id, connection) in &mut self.connections {
             let Some(link) = self.core.link(id) else { continue };
             match connection.transfer(cx, link) {

@@ -4,6 +4,7 @@ use super::cluster::Check;
 use super::{Action, QueueId, Subsystem};
 use crate::protocol::command::{Reply, Request};
 use crate::protocol::controller::Role;
+use crate::protocol::link::RESERVE_BYTES;
 use crate::protocol::nvm;
 use crate::protocol::spec::Status;
 use crate::protocol::spec::nvm::*;
@@ -38,8 +39,12 @@ impl Flights {
         self.first_current_tag = self.next_tag;
     }
 
-    pub fn has_too_many_orphans(&self) -> bool {
-        self.orphan_bytes >= ORPHAN_BYTES_MAX
+    pub fn orphan_bytes(&self) -> usize {
+        self.orphan_bytes
+    }
+
+    pub fn has_too_many_orphans(&self, is_short: bool) -> bool {
+        self.orphan_bytes >= if is_short { RESERVE_BYTES } else { ORPHAN_BYTES_MAX }
     }
 
     pub fn on_queue_closed(&mut self, id: QueueId) {
@@ -95,7 +100,7 @@ impl Subsystem {
 
     pub fn on_completed(&mut self, tag: u64, result: Result<BlockReply, BlockError>) {
         let (id, mut request) = self.flights.by_tag.remove(&tag).expect("the device completes each request once");
-        let was_paused = self.flights.has_too_many_orphans();
+        let was_paused = self.flights.has_too_many_orphans(self.is_short);
         if self.flights.orphan_bytes > 0 && !self.queues.contains_key(&id) {
             self.flights.orphan_bytes -= orphan_cost(&request);
         }
@@ -125,9 +130,8 @@ impl Subsystem {
             }
         }
         self.complete_drained();
-        if was_paused && !self.flights.has_too_many_orphans() {
-            let queues: Vec<QueueId> = self.queues.keys().copied().collect();
-            queues.into_iter().for_each(|queue| self.on_progress(queue));
+        if was_paused && !self.flights.has_too_many_orphans(self.is_short) {
+            self.progress_all();
         }
     }
 

@@ -11,7 +11,7 @@ mod tests;
 use super::auth::Authentication;
 use super::command::{Reply, Request};
 use super::controller::Controller;
-use super::link::{BUDGET_BYTES_MAX, Link};
+use super::link::{BUDGET_BYTES_MAX, Link, RESERVE_BYTES};
 use super::logs::Usage;
 use super::reservations::Reservations;
 use super::spec::{CONTROLLERS_MAX, Status, TRANSFER_BYTES_MAX, fabrics};
@@ -80,6 +80,8 @@ pub struct Subsystem {
     state: SubsystemState,
     /// The device has reported that `state.ownership` has ended.
     is_fenced: bool,
+    /// The subsystems of the gateway have used up the memory that they share.
+    is_short: bool,
     queues: BTreeMap<QueueId, Queue>,
     queue_count: u64,
     controllers: BTreeMap<u16, Controller>,
@@ -113,11 +115,34 @@ impl Subsystem {
         self.queues.is_empty() && self.flights.is_empty() && self.queries.is_idle()
     }
 
+    /// The memory for the data of I/O commands, including those of closed queues.
+    pub fn buffered_bytes(&self) -> usize {
+        self.flights.orphan_bytes() + self.queues.values().map(|queue| queue.link.buffered_bytes()).sum::<usize>()
+    }
+
+    /// While the gateway is short of memory, each queue has only a small reserve. Returns whether this is a change.
+    pub fn set_short(&mut self, is_short: bool) -> bool {
+        let has_changed = std::mem::replace(&mut self.is_short, is_short) != is_short;
+        if has_changed {
+            self.progress_all();
+        }
+        has_changed
+    }
+
+    fn progress_all(&mut self) {
+        let queues: Vec<QueueId> = self.queues.keys().copied().collect();
+        queues.into_iter().for_each(|queue| self.on_progress(queue));
+    }
+
     /// Processes a queue's commands. Call it when its link has new input, and when some of its output was sent.
     pub fn on_progress(&mut self, id: QueueId) {
-        let budget = (BUDGET_BYTES / self.queues.len().max(1)).clamp(TRANSFER_BYTES_MAX, BUDGET_BYTES_MAX);
+        let budget = match self.is_short {
+            true => RESERVE_BYTES,
+            false => (BUDGET_BYTES / self.queues.len().max(1)).clamp(TRANSFER_BYTES_MAX, BUDGET_BYTES_MAX),
+        };
         while let Some(queue) = self.queues.get_mut(&id) {
-            match queue.link.next_request(budget, self.flights.has_too_many_orphans()) {
+            queue.link.set_short(self.is_short);
+            match queue.link.next_request(budget, self.flights.has_too_many_orphans(self.is_short)) {
                 Some(request) => self.execute(id, request, false),
                 None if queue.link.is_closed() => self.close_queue(id, "the connection was terminated"),
                 None => break,

@@ -2,6 +2,7 @@
 
 use super::io::{ORPHAN_BYTES_MAX, ORPHAN_COST_MIN};
 use super::{Action, Query, QueueId, Subsystem};
+use crate::protocol::link::RESERVE_BYTES;
 use crate::protocol::spec::{ANA_TRANSITION_SECONDS, CONTROLLERS_MAX, TRANSFER_BYTES_MAX};
 use crate::protocol::{Connect, HostList, Link, Ownership, SubsystemState};
 use ashlar_memory_disk::nvme::{Command, Completion, Queue};
@@ -212,6 +213,48 @@ fn repeated_commands_without_data_are_bounded_too() {
 }
 
 #[test]
+fn a_queue_keeps_working_within_its_reserve_while_the_gateway_is_short_of_memory() {
+    let (mut rig, bytes) = (Rig::new(), 16 << 10);
+    rig.state.size = bytes as u64;
+    let (admin, number) = rig.enabled_controller();
+    let (io, _) = rig.connect(TRUSTED, 1, number);
+    rig.core.set_short(true);
+    rig.send(io, Command::write(0, &vec![1; bytes]), 100);
+    assert_eq!(rig.status(admin, Command::new(0x18)), Some(0), "Keep Alive is answered");
+    assert_eq!((rig.submitted.len(), rig.core.buffered_bytes()), (RESERVE_BYTES / bytes, 100 * bytes));
+    assert!(rig.core.link(io).unwrap().input().is_none(), "further commands wait in the socket");
+
+    rig.core.on_completed(rig.submitted[0].tag, Ok(BlockReply::Done));
+    assert_eq!(rig.completion(io).unwrap().status, 0);
+    rig.answer_queries();
+    assert_eq!(rig.submitted.len(), RESERVE_BYTES / bytes + 1);
+
+    assert!(rig.core.set_short(false));
+    rig.answer_queries();
+    assert_eq!(rig.submitted.len(), 100);
+    assert!(rig.core.link(io).unwrap().input().is_some());
+}
+
+#[test]
+fn a_host_that_reconnects_gets_no_new_reserve() {
+    let mut rig = Rig::new();
+    rig.state.size = TRANSFER_BYTES_MAX as u64;
+    rig.core.set_short(true);
+    let write = Command::write(0, &vec![1; TRANSFER_BYTES_MAX]);
+    // The data of the first write is read although the others wait.
+    rig.abandon(&write, 4);
+    let (_, number) = rig.enabled_controller();
+    let (io, _) = rig.connect(TRUSTED, 1, number);
+    rig.send(io, Command::write(0, &[2; 512]), 1);
+    rig.answer_queries();
+    assert_eq!((rig.submitted.len(), rig.core.buffered_bytes()), (1, TRANSFER_BYTES_MAX + 512));
+
+    rig.core.on_completed(rig.submitted[0].tag, Ok(BlockReply::Done));
+    rig.answer_queries();
+    assert_eq!((rig.submitted.len(), rig.core.buffered_bytes()), (2, 512));
+}
+
+#[test]
 fn completions_count_as_traffic_for_the_keep_alive_timer() {
     let mut rig = Rig::new();
     let (admin, number) = rig.enabled_controller();
@@ -254,6 +297,7 @@ fn a_queue_that_has_not_authenticated_keeps_one_capsule_of_data_waiting() {
     rig.send(admin, command, 100);
     let refused = std::iter::from_fn(|| rig.completion(admin)).filter(|it| it.status == 0x02);
     assert_eq!(refused.count(), 99);
+    assert_eq!(rig.core.buffered_bytes(), 0, "it takes nothing from the budget of other hosts");
 }
 
 #[test]
