@@ -164,9 +164,9 @@ pub struct HostAddArgs {
     /// For a host that has already joined, the default is its current roles.
     #[arg(long, value_delimiter = ',', value_parser = role)]
     pub roles: Vec<RoleArg>,
-    /// Pool to which the role hypervisor is confined
-    #[arg(long, value_parser = name)]
-    pub pool: Option<Name>,
+    /// Pools to which the role hypervisor is confined, separated by commas
+    #[arg(long, value_delimiter = ',', value_parser = name)]
+    pub pool: Vec<Name>,
     /// Let the host's gateway run jobs (flatten, zero, migrate) for any volume, which gives it access to their data
     #[arg(long)]
     pub jobs: bool,

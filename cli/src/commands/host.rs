@@ -44,6 +44,7 @@ async fn list(control: &Control) -> Result<Output, CliError> {
     let (mut table, mut values) = (Table::new(&["HOST", "STATE", "ROLES", "JOBS", "DAEMONS", "TOKEN"]), Vec::new());
     let (now, daemons) = (unix_now(), super::metrics::daemons_in_service(control).await);
     for host in hosts {
+        let pools = host::hypervisor_pools(control.client(), &host).await?;
         let on_host = daemons.iter().filter(|(on, _)| on == host.name.as_str());
         let (daemons_up, daemons_total) = (on_host.clone().filter(|(_, is_up)| *is_up).count(), on_host.count());
         let heard = if daemons_total == 0 { "-".to_owned() } else { format!("{daemons_up} of {daemons_total} up") };
@@ -54,17 +55,19 @@ async fn list(control: &Control) -> Result<Output, CliError> {
         };
         let open = host.invitation.as_ref().filter(|token| token.used_by.is_none());
         let token = open.map_or_else(String::new, |token| match token.expires_at.checked_sub(now) {
-            Some(left) => format!("for {}, {} left", host.describe_roles(&token.roles), span(left)),
+            Some(left) => format!("for {}, {} left", host.describe_roles_in(&token.roles, &pools), span(left)),
             None => "expired".to_owned(),
         });
         let jobs = if host.takes_jobs { "yes" } else { "no" };
-        table.row([host.name.to_string(), state.into(), host.describe_roles(&host.roles), jobs.into(), heard, token]);
+        let roles = host.describe_roles_in(&host.roles, &pools);
+        table.row([host.name.to_string(), state.into(), roles, jobs.into(), heard, token]);
         let token = open.map(|token| TokenJson { roles: token.roles.clone(), expires_at: token.expires_at });
         values.push(HostJson {
             name: host.name.clone(),
             state,
             roles: host.roles.clone(),
             hypervisor_pool: host.hypervisor.map(|hypervisor| hypervisor.pool_name),
+            hypervisor_pools: pools.into_iter().map(|hypervisor| hypervisor.pool_name).collect(),
             witness: host.is_witness,
             jobs: host.takes_jobs,
             daemons_up,
@@ -77,14 +80,15 @@ async fn list(control: &Control) -> Result<Output, CliError> {
 
 async fn add(control: &Control, args: HostAddArgs) -> Result<Output, CliError> {
     let HostAddArgs { name, roles, pool, jobs, witness, expires } = args;
-    if roles.contains(&RoleArg::Hypervisor) != pool.is_some() {
+    if roles.contains(&RoleArg::Hypervisor) == pool.is_empty() {
         return Err(CliError::Usage { what: "--roles hypervisor and --pool must be given together".into() });
     }
     let roles = roles.into_iter().filter_map(|role| match role {
         RoleArg::Certificate(role) => Some(role),
         RoleArg::Hypervisor => None,
     });
-    let grant = host::Grant { roles: roles.collect(), takes_jobs: jobs, hypervisor_pool: pool, witness };
+    let hypervisor_pools = pool.into_iter().collect();
+    let grant = host::Grant { roles: roles.collect(), takes_jobs: jobs, hypervisor_pools, witness };
     let invited = host::add(control.client(), &name, grant, expires).await?;
     let (left, roles) = (span(expires), granted(control, &invited).await);
     let option = if invited.witness { " --witness" } else { "" };
@@ -97,10 +101,12 @@ async fn add(control: &Control, args: HostAddArgs) -> Result<Output, CliError> {
 
 /// The token exists already, so a failed look-up must not fail the command.
 async fn granted(control: &Control, invited: &Invited) -> String {
-    match ashlar_deploy::setup::hosts::find(control, &invited.name).await {
-        Ok(Some(host)) => host.value.describe_roles(&invited.roles),
-        _ => words(&invited.roles),
+    if let Ok(Some(found)) = ashlar_deploy::setup::hosts::find(control, &invited.name).await
+        && let Ok(pools) = host::hypervisor_pools(control.client(), &found.value).await
+    {
+        return found.value.describe_roles_in(&invited.roles, &pools);
     }
+    words(&invited.roles)
 }
 
 async fn revoke(control: &Control, name: &Name, force: bool) -> Result<Output, CliError> {
@@ -224,8 +230,11 @@ struct HostJson {
     name: Name,
     state: &'static str,
     roles: BTreeSet<Role>,
+    /// The first of `hypervisor_pools`.
     #[serde(skip_serializing_if = "Option::is_none")]
     hypervisor_pool: Option<Name>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    hypervisor_pools: Vec<Name>,
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     witness: bool,
     jobs: bool,

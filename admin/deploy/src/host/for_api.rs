@@ -36,7 +36,8 @@ impl Deployment for ApiDeployment {
     fn invite(&self, control: ControlClient, host: NewHost) -> Procedure<JoinCommand> {
         boxed(async move {
             let NewHost { name, roles, hypervisor_pool, jobs, seconds } = host;
-            let grant = Grant { roles, takes_jobs: jobs, hypervisor_pool, witness: false };
+            let hypervisor_pools = hypervisor_pool.into_iter().collect();
+            let grant = Grant { roles, takes_jobs: jobs, hypervisor_pools, witness: false };
             let Invited { token, roles, expires_at, .. } =
                 super::add(&control, &name, grant, seconds.unwrap_or(LIFETIME)).await?;
             Ok(JoinCommand { command: format!("ashlar join {token} --start"), roles, expires_at })

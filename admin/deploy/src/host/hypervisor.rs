@@ -1,61 +1,106 @@
-//! The preconditions of the role `hypervisor`. Nothing that a host holds may reach beyond its pool.
+//! The pools of the role `hypervisor`, and its preconditions. Nothing that a host holds may reach beyond its pools.
 
 use super::Grant;
 use crate::cluster;
 use crate::error::DeployError;
-use ashlar_trust::hosts::{Host, Hypervisor};
+use ashlar_trust::hosts::{Host, Hypervisor, HypervisorPools, POOLS};
 use ashlar_types::control::ControlRequest;
 use ashlar_types::job::JobInfo;
 use ashlar_types::nvme::Fabric;
+use ashlar_types::records::RecordsChange;
 use ashlar_types::view::PoolInfo;
 use ashlar_types::{Level, Name};
-use ashlar_wire_control::ControlClient;
+use ashlar_wire_control::{ControlClient, records};
+use std::collections::BTreeSet;
 
-/// Returns the host's confinement after this grant. A grant without any role keeps the present one.
+/// The pools to which a host is confined. Empty unless it is a hypervisor.
+pub async fn hypervisor_pools(control: &ControlClient, host: &Host) -> Result<Vec<Hypervisor>, DeployError> {
+    if host.hypervisor.is_none() {
+        return Ok(Vec::new());
+    }
+    let record = records::one::<HypervisorPools>(control, &format!("{POOLS}{}", host.name)).await?;
+    Ok(host.pools(record.map(|kept| kept.value)))
+}
+
+/// Adds the host's pools to the change that stores its record.
+pub(super) async fn save_pools(
+    control: &ControlClient,
+    change: &mut RecordsChange,
+    host: &Host,
+    pools: Vec<Hypervisor>,
+) -> Result<(), DeployError> {
+    let key = format!("{POOLS}{}", host.name);
+    if pools.len() > 1 {
+        change.put.extend(records::put(&key, None, &HypervisorPools { generation: host.generation, pools })?.put);
+    } else if records::get(control, &key).await?.is_some() {
+        change.delete.push(records::key(&key)?);
+    }
+    Ok(())
+}
+
+/// Returns the host's pools after this grant. A grant without any role keeps the present ones.
 pub(super) async fn confinement(
     control: &ControlClient,
     host: &Host,
     grant: &Grant,
-) -> Result<Option<Hypervisor>, DeployError> {
-    let name = &host.name;
-    let wanted = match &grant.hypervisor_pool {
-        Some(pool) => Some(of_pool(control, name, pool).await?),
-        None => host.hypervisor.clone().filter(|_| grant.roles.is_empty()),
+) -> Result<Vec<Hypervisor>, DeployError> {
+    let (name, present) = (&host.name, hypervisor_pools(control, host).await?);
+    let wanted = if !grant.hypervisor_pools.is_empty() {
+        find_pools(control, name, &grant.hypervisor_pools).await?
+    } else if grant.roles.is_empty() {
+        present.clone()
+    } else {
+        Vec::new()
     };
-    if wanted.is_some() && (grant.takes_jobs || !grant.roles.is_empty()) {
+    if !wanted.is_empty() && (grant.takes_jobs || !grant.roles.is_empty()) {
         let what = "a hypervisor can have no other role and run no jobs, because those reach all pools".into();
         return Err(DeployError::Usage { what });
     }
-    if wanted != host.hypervisor && !host.roles.is_empty() {
+    // A host may hold grants and keys of what it would lose, so it can only gain pools.
+    let loses_nothing = present.is_empty() == wanted.is_empty() && present.iter().all(|pool| wanted.contains(pool));
+    if !loses_nothing && !host.roles.is_empty() {
+        let roles = host.describe_roles_in(&host.roles, &present);
+        let or_add = if present.is_empty() || wanted.is_empty() { "" } else { ", or list its present pools too" };
         let why =
-            format!("it has joined as {}; run `ashlar host revoke {name}` first", host.describe_roles(&host.roles));
+            format!("it has joined as {roles}; stop its guests and run `ashlar host revoke {name}` first{or_add}");
         return Err(refusal(name, &why));
     }
-    if let Some(wanted) = &wanted {
-        check_gateway(control, name, wanted).await?;
+    if !wanted.is_empty() {
+        check_gateway(control, name, &wanted).await?;
     }
     Ok(wanted)
 }
 
-async fn of_pool(control: &ControlClient, host: &Name, pool: &Name) -> Result<Hypervisor, DeployError> {
-    if !cluster::view(control).await?.has_level(Level::SIX) {
-        let why = format!("hypervisors need {}; upgrade all daemons, then run `ashlar upgrade finish`", Level::SIX);
+async fn find_pools(
+    control: &ControlClient,
+    host: &Name,
+    names: &BTreeSet<Name>,
+) -> Result<Vec<Hypervisor>, DeployError> {
+    let (what, level) = match names.len() {
+        1 => ("hypervisors", Level::SIX),
+        _ => ("hypervisors of several pools", Level::SEVEN),
+    };
+    if !cluster::view(control).await?.has_level(level) {
+        let why = format!("{what} need {level}; upgrade all daemons, then run `ashlar upgrade finish`");
         return Err(refusal(host, &why));
     }
     let pools: Vec<PoolInfo> = control.call(ControlRequest::PoolList).await?;
-    let found = pools.into_iter().find(|info| info.name == *pool);
-    let missing = || DeployError::NotFound { what: format!("there is no pool {pool}; see `ashlar pool list`") };
-    found.map(|info| Hypervisor { pool: info.id, pool_name: info.name }).ok_or_else(missing)
+    let find = |name: &Name| match pools.iter().find(|info| info.name == *name) {
+        Some(info) => Ok(Hypervisor { pool: info.id, pool_name: name.clone() }),
+        None => Err(DeployError::NotFound { what: format!("there is no pool {name}; see `ashlar pool list`") }),
+    };
+    names.iter().map(find).collect()
 }
 
 /// The hypervisor would inherit what an earlier gateway of its name has left.
 pub(super) async fn check_gateway(
     control: &ControlClient,
     name: &Name,
-    wanted: &Hypervisor,
+    wanted: &[Hypervisor],
 ) -> Result<(), DeployError> {
     for attachment in ashlar_ops::gateway::attachments(control, name.as_str()).await? {
-        if !wanted.manages(&ashlar_ops::volume(control, &attachment.name.volume).await?) {
+        let volume = ashlar_ops::volume(control, &attachment.name.volume).await?;
+        if !wanted.iter().any(|pool| pool.manages(&volume)) {
             return Err(refusal(name, &format!("{} is attached to its gateway; detach it first", attachment.name)));
         }
     }

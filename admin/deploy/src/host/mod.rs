@@ -13,6 +13,7 @@ mod revoke;
 mod witness;
 
 pub use for_api::ApiDeployment;
+pub use hypervisor::hypervisor_pools;
 pub use readdress::{Readdressed, readdress};
 pub use refresh::{Refreshed, refresh};
 pub use remove::{Removed, remove};
@@ -32,6 +33,7 @@ use ashlar_types::control::ControlRequest;
 use ashlar_types::{Name, OsdId};
 use ashlar_wire_control::ControlClient;
 use ashlar_wire_control::records::{self, Versioned};
+use std::collections::BTreeSet;
 
 /// Lists the hosts. The founder has no record until a second host is invited.
 pub async fn list(control: &ControlClient) -> Result<Vec<Host>, DeployError> {
@@ -45,8 +47,8 @@ pub async fn list(control: &ControlClient) -> Result<Vec<Host>, DeployError> {
 pub struct Grant {
     pub roles: Vec<Role>,
     pub takes_jobs: bool,
-    /// Grants the role `hypervisor` for this pool, which excludes the other fields.
-    pub hypervisor_pool: Option<Name>,
+    /// Grants the role `hypervisor` for these pools, which excludes the other fields.
+    pub hypervisor_pools: BTreeSet<Name>,
     /// Makes the host a witness, which excludes the other fields.
     pub witness: bool,
 }
@@ -59,12 +61,15 @@ pub async fn add(control: &ControlClient, name: &Name, grant: Grant, lifetime: u
     let all = recorded(control).await?;
     let (revision, host) = find(control, name).await?.map(|kept| (kept.revision, kept.value)).unzip();
     let mut host = host.unwrap_or_else(|| Host::new(name.clone()));
+    let pools = hypervisor::confinement(control, &host, &grant).await?;
     host.generation = host.generation.max(generation(control, name).await?);
-    host.hypervisor = hypervisor::confinement(control, &host, &grant).await?;
+    host.hypervisor = pools.first().cloned();
     host.is_witness = witness::is_witness(control, &host, &grant).await?;
     host.takes_jobs = (host.takes_jobs || grant.takes_jobs) && host.hypervisor.is_none();
     let invited = invitations::invite(&mut host, &token, grant.roles, lifetime, plan::read(control).await?, &all);
-    records::change(control, records::put(&format!("{HOSTS}{name}"), revision, &host)?).await?;
+    let mut change = records::put(&format!("{HOSTS}{name}"), revision, &host)?;
+    hypervisor::save_pools(control, &mut change, &host, pools).await?;
+    records::change(control, change).await?;
     Ok(invited)
 }
 

@@ -12,7 +12,7 @@ use crate::setup::hosts::assignments;
 use crate::up::gateways;
 use ashlar_admin_api::agent;
 use ashlar_health::findings::{PATHS, SEALING};
-use ashlar_trust::hosts::{HOSTS, MOVED_OSDS, RENAMED};
+use ashlar_trust::hosts::{HOSTS, MOVED_OSDS, POOLS, RENAMED};
 use ashlar_types::control::{ControlError, ControlRequest, ServiceStatus};
 use ashlar_types::layout::OsdChange;
 use ashlar_types::records::RecordsChange;
@@ -234,7 +234,7 @@ pub async fn forget(control: &ControlClient, host: &Inventory) -> Result<(), Dep
         delete(control, keys).await?;
     }
     // A renamed host's metadata node lives on, but could not withdraw the findings under its old name.
-    for key in [PATHS, SEALING].map(|kind| format!("{kind}{name}")) {
+    for key in [PATHS, SEALING, POOLS].map(|kind| format!("{kind}{name}")) {
         if records::get(control, &key).await?.is_some() {
             delete(control, vec![key]).await?;
         }

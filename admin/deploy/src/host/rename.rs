@@ -1,6 +1,7 @@
 //! `ashlar host rename`. A host's name is in its certificates, so the host joins again under the new name, with its
 //! OSDs and its metadata node, and the old name is removed.
 
+use super::hypervisor::{check_gateway, hypervisor_pools, save_pools};
 use super::inventory::Inventory;
 use super::replace::roles_of;
 use super::revoke::save_revoked;
@@ -124,21 +125,26 @@ fn check_stopped(host: &Inventory, is_here: bool, restart: bool) -> Result<(), D
 async fn invite(control: &ControlClient, host: &Inventory, target: &Inventory) -> Result<JoinToken, DeployError> {
     let new = &target.name;
     let token = JoinToken::draw(credentials(control).await?, new.clone(), cluster::mds_addresses(control).await?)?;
-    let (roles, mut record) = match (&target.record, &host.record) {
-        (Some(begun), _) => (roles_of(&begun.value), begun.value.clone()),
+    let (roles, pools, mut record) = match (&target.record, &host.record) {
+        (Some(begun), _) => {
+            (roles_of(&begun.value), hypervisor_pools(control, &begun.value).await?, begun.value.clone())
+        }
         (None, Some(old)) => {
             let (generation, takes_jobs) = (target.generation, old.value.takes_jobs);
             let (hypervisor, is_witness) = (old.value.hypervisor.clone(), old.value.is_witness);
-            if let Some(hypervisor) = &hypervisor {
-                super::hypervisor::check_gateway(control, new, hypervisor).await?;
+            let pools = hypervisor_pools(control, &old.value).await?;
+            if !pools.is_empty() {
+                check_gateway(control, new, &pools).await?;
             }
-            (roles_of(&old.value), Host { generation, takes_jobs, hypervisor, is_witness, ..Host::new(new.clone()) })
+            let renamed = Host { generation, takes_jobs, hypervisor, is_witness, ..Host::new(new.clone()) };
+            (roles_of(&old.value), pools, renamed)
         }
         (None, None) => return Err(unknown(&host.name)),
     };
     invitations::invite(&mut record, &token, roles, LIFETIME, Plan::default(), &[]);
     let revision = target.record.as_ref().map(|kept| kept.revision);
     let mut change = records::put(&format!("{HOSTS}{new}"), revision, &record)?;
+    save_pools(control, &mut change, &record, pools).await?;
     let assignments = host.osds.iter().map(|osd| format!("{MOVED_OSDS}{osd}"));
     for key in assignments.chain([format!("{RENAMED}{}", host.name)]) {
         change.put.extend(records::put(&key, None, new)?.put);

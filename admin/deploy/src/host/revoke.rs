@@ -1,5 +1,6 @@
 //! `ashlar host revoke`, and the revocation that is part of removing, replacing and renaming a host.
 
+use super::hypervisor::{hypervisor_pools, save_pools};
 use super::{check_not_own, credentials, known};
 use crate::error::DeployError;
 use crate::progress::{explain_wait, note};
@@ -74,6 +75,12 @@ pub fn needs_new_keys(host: &Host) -> bool {
 pub async fn save_revoked(control: &ControlClient, revision: Revision, host: &Host) -> Result<(), DeployError> {
     let mut change = records::put(&format!("{HOSTS}{}", host.name), Some(revision), host)?;
     change.put.extend(records::put(&format!("{REVOKED}{}", host.name), None, &host.generation)?.put);
+    if host.hypervisor.is_some() {
+        // Its pools pass to the new generation, for its successor.
+        let before = known(control, &host.name).await?.value;
+        let pools = hypervisor_pools(control, &before).await?;
+        save_pools(control, &mut change, host, pools).await?;
+    }
     Ok(records::change(control, change).await.map(drop)?)
 }
 

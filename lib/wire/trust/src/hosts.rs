@@ -12,6 +12,8 @@ pub const PREFIX: &str = "trust-";
 pub const HOSTS: &str = "trust-host/";
 /// By name: the lowest generation that is accepted. Apart from the host's record, since each request is held against it.
 pub const REVOKED: &str = "trust-revoked/";
+/// By name: the [`HypervisorPools`] of a hypervisor that has several, from level 7 on.
+pub const POOLS: &str = "trust-pools/";
 /// By OSD, as `osd.7`: the name of the host that may run it, in the place of the one that did last.
 pub const MOVED_OSDS: &str = "trust-osd/";
 /// By old name: the new name of a host, while `ashlar host rename` is unfinished.
@@ -35,7 +37,7 @@ pub struct Host {
     pub takes_jobs: bool,
     /// The newest token.
     pub invitation: Option<Invitation>,
-    /// From level 6 on. The only certificate of such a host is a gateway's.
+    /// From level 6 on. The only certificate of such a host is a gateway's. [`Host::pools`] gives all its pools.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub hypervisor: Option<Hypervisor>,
     /// From level 6 on. Such a host has only a metadata node's certificate, and receives no keys.
@@ -66,6 +68,15 @@ impl Hypervisor {
     pub fn manages(&self, volume: &VolumeInfo) -> bool {
         volume.pool == self.pool && volume.owner.is_none() && self.has_prefix(&volume.name)
     }
+}
+
+/// A record of its own, because the released [`Host`] can get no new field. It changes only together with the host's.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct HypervisorPools {
+    /// The host's. An older program that revokes the host leaves this record behind, and it must not count afterwards.
+    pub generation: u64,
+    /// Sorted by name. The first is [`Host::hypervisor`].
+    pub pools: Vec<Hypervisor>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -115,11 +126,23 @@ impl Host {
         }
     }
 
-    /// Names the roles that these certificates give this host.
+    /// The pools to which the host is confined, given its record under [`POOLS`]. Empty unless it is a hypervisor.
+    pub fn pools(&self, record: Option<HypervisorPools>) -> Vec<Hypervisor> {
+        let record =
+            record.filter(|it| it.generation == self.generation && it.pools.first() == self.hypervisor.as_ref());
+        record.map_or_else(|| self.hypervisor.iter().cloned().collect(), |it| it.pools)
+    }
+
+    /// Like [`Host::describe_roles_in`], with only the first pool of a hypervisor.
     pub fn describe_roles<'a>(&self, roles: impl IntoIterator<Item = &'a Role>) -> String {
-        let describe = |role: &Role| match (&self.hypervisor, role) {
-            (Some(hypervisor), Role::Gateway) => format!("{} of {}", Hypervisor::WORD, hypervisor.pool_name),
-            (_, Role::Mds) if self.is_witness => "witness".to_owned(),
+        self.describe_roles_in(roles, self.hypervisor.as_slice())
+    }
+
+    /// Names the roles that these certificates give this host. `pools` is the result of [`Host::pools`].
+    pub fn describe_roles_in<'a>(&self, roles: impl IntoIterator<Item = &'a Role>, pools: &[Hypervisor]) -> String {
+        let describe = |role: &Role| match role {
+            Role::Gateway if !pools.is_empty() => format!("{} of {}", Hypervisor::WORD, pool_names(pools)),
+            Role::Mds if self.is_witness => "witness".to_owned(),
             _ => role.to_string(),
         };
         roles.into_iter().map(describe).collect::<Vec<_>>().join(",")
@@ -166,6 +189,11 @@ impl Host {
             ..Host::new(self.name)
         }
     }
+}
+
+/// Lists the pools as `--pool` takes them.
+pub fn pool_names(pools: &[Hypervisor]) -> String {
+    pools.iter().map(|it| it.pool_name.as_str()).collect::<Vec<_>>().join(",")
 }
 
 /// This machine's name.
