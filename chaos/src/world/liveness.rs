@@ -28,6 +28,10 @@ pub(super) struct Liveness {
 }
 
 impl Liveness {
+    pub(super) fn is_holding(&self) -> bool {
+        !self.held.is_empty()
+    }
+
     pub(super) fn is_held(&self, osd: OsdId) -> bool {
         self.held.contains(&osd)
     }
@@ -78,14 +82,11 @@ impl World {
         }
     }
 
-    /// Starts the held OSDs once the PGs are served without them. Returns whether any is still held.
-    pub(super) fn check_liveness(&mut self) -> bool {
-        if self.liveness.held.is_empty() {
-            return false;
-        }
+    /// Starts the held OSDs once the PGs are served without them.
+    pub(super) fn check_liveness(&mut self) {
         let slowed_ends_at = self.osds.values().map(|osd| osd.slowed_ends_at).max().unwrap_or(0);
         match self.unserved() {
-            Some(_) if self.now < self.liveness.held_since.max(slowed_ends_at) + SERVED_WITHIN => return true,
+            Some(_) if self.now < self.liveness.held_since.max(slowed_ends_at) + SERVED_WITHIN => return,
             Some(what) => self.fail(Reason::Stuck(format!("while {:?} stay down: {what}", self.liveness.held))),
             None => self.stats.used.set(Feature::Outages, self.shape.features.has(Feature::Outages)),
         }
@@ -93,7 +94,6 @@ impl World {
         for osd in std::mem::take(&mut self.liveness.held) {
             self.queue.put(self.now, Happening::StartOsd(osd));
         }
-        false
     }
 
     fn unserved(&self) -> Option<String> {

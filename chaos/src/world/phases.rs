@@ -42,7 +42,8 @@ impl World {
                 self.phase != Phase::Load
             }
             Phase::Load => false,
-            Phase::Heal if self.check_liveness() => {
+            Phase::Heal if self.liveness.is_holding() => {
+                self.check_liveness();
                 self.phase_until = self.now + HEAL_TIME;
                 true
             }
