@@ -214,6 +214,20 @@ tests:
 
   - interval: 1m
     input_series:
+      - series: ashlar_health_check{cluster="c",code="API_DEGRADED",subject="host-1",severity="warning",muted="false"}
+        values: _ 1x6
+    alert_rule_test:
+      - { alertname: AshlarApiDegraded, eval_time: 5m, exp_alerts: [] }
+      - alertname: AshlarApiDegraded
+        eval_time: 6m
+        exp_alerts:
+          - exp_labels: { cluster: c, code: API_DEGRADED, subject: host-1, severity: warning }
+            exp_annotations:
+              summary: "An API instance lacks a file or a port: host-1"
+              runbook_url: file:///usr/share/doc/ashlar/docs/reference/health.md#api_degraded
+
+  - interval: 1m
+    input_series:
       - series: ashlar_health_check{cluster="c",code="AGENT_DOWN",subject="host-1",severity="warning",muted="false"}
         values: _ 1x16
     alert_rule_test:

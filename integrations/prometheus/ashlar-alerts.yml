@@ -94,6 +94,13 @@ groups:
           summary: "An API instance is unavailable{{ with $labels.subject }}: {{ . }}{{ end }}"
           runbook_url: *runbook
 
+      - alert: AshlarApiDegraded
+        expr: ashlar:problems{code="API_DEGRADED"}
+        for: 5m
+        annotations:
+          summary: "An API instance lacks a file or a port{{ with $labels.subject }}: {{ . }}{{ end }}"
+          runbook_url: *runbook
+
       - alert: AshlarAgentDown
         expr: ashlar:problems{code="AGENT_DOWN"}
         for: 15m

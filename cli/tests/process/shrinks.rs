@@ -175,7 +175,7 @@ fn a_shrink_is_shown_given_up_and_refused_as_other_jobs_are_and_fails_without_it
 
     signal(pid, Signal::STOP);
     let ran = cluster.run(&["volume", "set", "v", "--size", "32MiB", "--shrink", "--force"]);
-    let lines: Vec<&str> = ran.stderr.lines().collect();
+    let lines: Vec<&str> = ran.stderr.lines().filter(|line| !line.starts_with("waiting for job.")).collect();
     assert_eq!(lines, ["ashlar: the volume keeps its size: its gateway has not responded for 10 s"]);
     assert!(!ran.ok && ran.stdout.is_empty(), "{}", ran.stdout);
     signal(pid, Signal::CONT);

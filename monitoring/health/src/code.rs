@@ -51,6 +51,7 @@ codes! {
     GatewayCutOff = "GATEWAY_CUT_OFF",
     GatewayDown = "GATEWAY_DOWN",
     ApiDown = "API_DOWN",
+    ApiDegraded = "API_DEGRADED",
     AgentDown = "AGENT_DOWN",
     NetworkMtuMismatch = "NETWORK_MTU_MISMATCH",
     DaemonDuplicated = "DAEMON_DUPLICATED",

@@ -3,12 +3,14 @@
 use ashlar_types::MdsId;
 use ashlar_types::records::Record;
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
 pub const PREFIX: &str = "trust-health/";
 /// By host: whether its disk agent polls for tasks. The agent creates the record, and deletes it at a clean stop.
 pub const AGENTS: &str = "trust-health/agent/";
+/// By API instance, `HOST:PORT`: what does not work there for lack of a file or a port, each with its cause.
+pub const APIS: &str = "trust-health/api/";
 /// By host: [`BrokenPaths`].
 pub const PATHS: &str = "trust-health/paths/";
 /// By host: [`SealingTrouble`].
@@ -52,6 +54,8 @@ impl Whereabouts {
 pub struct Findings {
     /// Host names.
     pub silent_agents: Vec<String>,
+    /// The records below [`APIS`].
+    pub missing_resources: BTreeMap<String, BTreeMap<String, String>>,
     pub paths: Vec<BrokenPaths>,
     pub sealing: Vec<SealingTrouble>,
     /// The daemons that have twins, by name.
@@ -62,6 +66,9 @@ impl Findings {
     pub(crate) fn add(&mut self, record: &Record) {
         if let Some(host) = record.key.as_str().strip_prefix(AGENTS) {
             self.silent_agents.extend(is_silent(record).then(|| host.to_owned()));
+        } else if let Some(instance) = record.key.as_str().strip_prefix(APIS) {
+            let missing = serde_json::from_slice::<BTreeMap<String, String>>(&record.value).ok();
+            self.missing_resources.extend(missing.map(|missing| (instance.to_owned(), missing)));
         } else if record.key.as_str().starts_with(PATHS) {
             self.paths.extend(serde_json::from_slice::<BrokenPaths>(&record.value).ok());
         } else if record.key.as_str().starts_with(SEALING) {

@@ -154,6 +154,11 @@ fn as_reported<'a>(snapshot: &'a Snapshot) -> Vec<Daemon<'a>> {
         snapshot.gateways.iter().map(|gateway| (DaemonId::new(DaemonKind::Gateway, &gateway.name), gateway)).collect();
     for status in reports.values().filter(|status| matches!(status.id.kind, DaemonKind::Gateway | DaemonKind::Api)) {
         let listed = gateways.remove(&status.id);
+        if status.info.has_failed_start() {
+            let known = daemon(status.id.clone(), &status.info.host, "", Condition::NotListening);
+            daemons.push(Daemon { attachments: listed.map_or(0, |gateway| gateway.attachments), ..known });
+            continue;
+        }
         let condition = match status.state {
             DaemonState::Up if status.silent_ms.is_some_and(|age| age <= LATE_AFTER_MS) => Condition::Up,
             DaemonState::Up => Condition::Late,

@@ -22,6 +22,7 @@ mod supervise;
 pub(crate) mod tls;
 
 pub use options::{MirrorListen, Options};
+pub use origin::check_config;
 pub use ports::{API_PORT, MDS_PORT, NBD_PORT};
 pub use services::Services;
 

@@ -51,6 +51,7 @@ const NOUNS: &[(&str, &str)] = &[
     ("transfer/", "volume transfer {}"),
     ("trust-ca", "the state of the CA replacement"),
     ("trust-health/agent/", "the state of the disk agent on {}"),
+    ("trust-health/api/", "the list of resources that API instance {} lacks"),
     ("trust-health/paths/", "the state of the witness's paths, as seen from {}"),
     ("trust-health/sealing/", "the failure of the sealing key on {}"),
     ("trust-host/", "the membership of host {}"),

@@ -12,6 +12,7 @@ use crate::control::Control;
 use crate::error::CliError;
 use crate::output::{Output, Table, note};
 use ashlar_deploy::place::Place;
+use ashlar_deploy::progress::explain_wait;
 use ashlar_types::Name;
 use ashlar_types::control::VolumeInfo;
 use ashlar_types::encryption::{
@@ -66,19 +67,25 @@ async fn forgotten_keys(control: &Control) -> BTreeMap<String, KeyStore> {
 /// Every command that encrypts a volume says this. It first waits for the leader to store the new keys, because a backup
 /// that follows at once would otherwise lack them.
 pub async fn tell_what_to_back_up(control: &Control) {
+    let text = "waiting for the metadata leader to create the keys. It continues if you interrupt this command, but the \
+                command takes no further step.";
+    let status = explain_wait(text, wait_for_new_keys(control)).await;
+    if status.pending > 0 {
+        note("warning: some keys are not created yet, so a metadata backup would lack them; see `ashlar key status`");
+    }
+    note(&format!("notice: {}", what_to_back_up(&status)));
+}
+
+async fn wait_for_new_keys(control: &Control) -> KeyStatus {
     let deadline = Instant::now() + NEW_KEY_TIMEOUT;
-    let status = loop {
+    loop {
         // The volume exists by now, so a failure must not hide that.
         let status = status(control).await.unwrap_or_default();
         if status.pending == 0 || status.troubles.iter().any(|it| it.is_leader) || Instant::now() >= deadline {
             break status;
         }
         tokio::time::sleep(NEW_KEY_POLL_INTERVAL).await;
-    };
-    if status.pending > 0 {
-        note("warning: some keys are not created yet, so a metadata backup would lack them; see `ashlar key status`");
     }
-    note(&format!("notice: {}", what_to_back_up(&status)));
 }
 
 pub async fn tell_if_encrypted(control: &Control, new: &VolumeInfo) {

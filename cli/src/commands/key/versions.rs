@@ -4,6 +4,7 @@ use super::{describe, forgotten_keys, status};
 use crate::control::Control;
 use crate::error::CliError;
 use crate::output::{Output, note};
+use ashlar_deploy::progress::explain_wait;
 use ashlar_mds::backup::Rewraps;
 use ashlar_types::Level;
 use ashlar_types::control::ControlRequest;
@@ -130,6 +131,11 @@ fn check_backups(
 }
 
 async fn wait(control: &Control, goal: &str, is_done: impl Fn(&KeyStatus) -> bool) -> Result<Output, CliError> {
+    let text = format!("waiting until {goal}. The metadata leader continues if you interrupt this command.");
+    explain_wait(&text, poll(control, goal, is_done)).await
+}
+
+async fn poll(control: &Control, goal: &str, is_done: impl Fn(&KeyStatus) -> bool) -> Result<Output, CliError> {
     let (mut last_without_trouble, mut rewrapped) = (Instant::now(), None);
     loop {
         let status = status(control).await?;

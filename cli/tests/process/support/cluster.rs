@@ -131,7 +131,8 @@ impl Cluster {
         assert_eq!(ran.stdout, "", "ashlar {arguments:?}");
         // Another test's cluster may have taken a port in between, which `up` tells.
         let is_of_a_port = |line: &str| line.contains("is taken by another program");
-        let lines: Vec<&str> = ran.stderr.lines().filter(|line| !is_of_a_port(line)).collect();
+        let is_of_a_wait = |line: &str| !line.starts_with("ashlar: ") && line.to_lowercase().contains("interrupt");
+        let lines: Vec<&str> = ran.stderr.lines().filter(|line| !is_of_a_port(line) && !is_of_a_wait(line)).collect();
         assert_eq!(lines.len(), 1, "ashlar {arguments:?}: {}", ran.stderr);
         assert!(lines[0].starts_with("ashlar: "), "{}", ran.stderr);
         assert!(!lines[0].contains("panicked"), "{}", ran.stderr);

@@ -58,6 +58,15 @@ pub struct DaemonInfo {
     pub certificates: Vec<CertificateInfo>,
 }
 
+impl DaemonInfo {
+    /// From level 7, the address in the last report of a gateway or an API instance that could not start.
+    pub const NOT_STARTED: &str = "not started";
+
+    pub fn has_failed_start(&self) -> bool {
+        self.address == DaemonInfo::NOT_STARTED
+    }
+}
+
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CertificateInfo {
     /// Its purpose, such as `cluster`, `ca`, `https` or `nbd`.

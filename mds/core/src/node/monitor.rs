@@ -104,6 +104,11 @@ impl MetadataNode {
         self.check_up_to_date()?;
         check_report(&report)?;
         self.check_reporter(&report)?;
+        // A second process that cannot start says nothing about the one that runs.
+        let runs = |heard: &Heard| !heard.report.is_stopping && self.detector.ran() - heard.at <= REPORT_AGE_MAX;
+        if report.info.has_failed_start() && self.monitor.heard.get(&report.id).is_some_and(runs) {
+            return Ok(ControlReply::Done { revision: self.state.view_revision() });
+        }
         let unix_ms = self.monitor.unix_ms(now)?;
         let (mut clock_offsets, mut media_changed, mut was_stopping) = (VecDeque::new(), unix_ms / 1000, false);
         let last = self.monitor.heard.remove(&report.id);

@@ -2,7 +2,7 @@
 
 use super::{Asker, TEXT_BYTES_MAX};
 use crate::witnesses::is_witness_host;
-use ashlar_health::findings::{AGENTS, PATHS, PREFIX, SEALING};
+use ashlar_health::findings::{AGENTS, APIS, PATHS, PREFIX, SEALING};
 use ashlar_trust::Role;
 use ashlar_types::control::ControlRequest;
 use ashlar_types::records::Condition;
@@ -30,6 +30,10 @@ impl Asker<'_> {
     fn keeps_finding(&self, key: &str) -> bool {
         match self.role {
             Role::Osd => key.strip_prefix(AGENTS) == Some(self.name),
+            Role::Api => {
+                let instance = key.strip_prefix(APIS).and_then(|instance| instance.rsplit_once(':'));
+                instance.is_some_and(|(host, port)| host == self.name && port.parse::<u16>().is_ok())
+            }
             Role::Mds if key.starts_with(AGENTS) => self.state.record(key).is_some(),
             Role::Mds => [PATHS, SEALING].iter().any(|kind| key.strip_prefix(kind) == Some(self.name)),
             _ => false,
@@ -55,6 +59,8 @@ mod tests {
         for (host, is_allowed) in [("h1", true), ("h10", false)] {
             let place = SiteChange::PlaceHost { host: host.into(), zone: "east".into() };
             assert_eq!(may(Role::Gateway, ControlRequest::SiteChange(Box::new(place))), is_allowed);
+            let put = records::put(&format!("{APIS}{host}:8776"), None, &true).unwrap();
+            assert_eq!(may(Role::Api, ControlRequest::RecordsChange(Box::new(put))), is_allowed);
             for (role, kind) in [(Role::Osd, AGENTS), (Role::Mds, PATHS), (Role::Mds, SEALING)] {
                 let put = records::put(&format!("{kind}{host}"), None, &true).unwrap();
                 let request = ControlRequest::RecordsChange(Box::new(put));

@@ -116,6 +116,12 @@ fn diagnosis(cx: &Context, daemon: &Daemon) -> Problem {
         return starting(id, &host, startup).command("ashlar osd list").on_host(daemon.host);
     }
     let (start, read_log) = (start_command(cx.snapshot, id), remedies::read_log(cx.snapshot, id));
+    if cx.snapshot.monitor.daemons.iter().any(|status| status.id == *id && status.info.has_failed_start()) {
+        let what = format!("{} is down: it failed to start on {host}", title(id));
+        let advice = format!("{read_log}, correct what it names, and run `{start}` on {host}");
+        let problem = Problem::new(code(id.kind, daemon.condition), id, what).error();
+        return problem.advice(advice).command(start).on_host(daemon.host);
+    }
     let if_running = "if it runs, it waits for something that `ashlar doctor` checks there: its disk, the clock, its \
                       certificate or the network";
     let (state, advice) = match daemon.condition {

@@ -23,6 +23,7 @@ mod peers;
 mod rebuild;
 mod redundancy;
 mod remedies;
+mod resources;
 mod rollbacks;
 mod schedules;
 mod scrubs;
@@ -74,6 +75,7 @@ pub fn evaluate(snapshot: &Snapshot) -> Report {
     problems.extend(twins::check(snapshot));
     problems.extend(crashes::check(snapshot));
     problems.extend(starvation::check(snapshot));
+    problems.extend(resources::check(snapshot));
     problems.extend(damage::check(&cx));
     problems.extend(disks::check(&cx));
     problems.extend(drives::check(&cx));

@@ -201,3 +201,26 @@ fn a_starved_daemon_is_named_with_its_host() {
     assert_eq!(problem.subject, host);
     assert!(problem.what.contains("osd.2") && problem.what.contains("140 ms"), "{}", problem.what);
 }
+
+#[test]
+fn a_failed_start_is_an_error_although_the_daemon_was_stopped_cleanly() {
+    for (id, code) in [("api.a", Code::ApiDown), ("gateway.g", Code::GatewayDown)] {
+        let mut cluster = Cluster::of_three();
+        cluster.add_daemon(id, "a").state = DaemonState::Stopped;
+        assert_eq!(cluster.codes(), []);
+        cluster.daemon(id).info.address = ashlar_types::monitoring::DaemonInfo::NOT_STARTED.into();
+        let problem = cluster.only(code);
+        assert!(problem.severity == Severity::Error && problem.what.contains("failed to start"), "{problem:?}");
+    }
+}
+
+#[test]
+fn a_missing_resource_is_a_problem_while_its_api_instance_runs() {
+    let mut cluster = Cluster::of_three();
+    cluster.add_daemon("api.a:8776", "a");
+    let missing = [("backups fail".to_owned(), "cannot open /share".to_owned())];
+    cluster.0.findings.missing_resources.insert("a:8776".into(), missing.into());
+    assert!(cluster.only(Code::ApiDegraded).what.ends_with("cannot open /share"));
+    cluster.daemon("api.a:8776").state = DaemonState::Stopped;
+    assert_eq!(cluster.codes(), []);
+}

@@ -64,6 +64,9 @@ fn daemon_event(id: &DaemonId, old: Option<&DaemonRecord>, new: Option<&DaemonRe
     let (severity, change, what) = match (old, new) {
         (_, None) if super::registry::is_front_end(id) => return None,
         (_, None) => (Info, "removed", "was removed"),
+        (_, Some(new)) if new.info.has_failed_start() && old.is_none_or(|old| !old.info.has_failed_start()) => {
+            (Warning, "down", "failed to start")
+        }
         (Some(old), Some(new)) if old.state == new.state => {
             // Raft hears a metadata node before its first report arrives, so each return would count twice.
             if new.state != DaemonState::Up || id.kind == DaemonKind::Mds || old.boot == new.boot {

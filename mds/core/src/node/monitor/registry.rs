@@ -57,7 +57,8 @@ impl MetadataNode {
                 None => self.state_of_unheard(id, SEARCH_MAX),
             };
             let record = self.daemon_record(id, state, now);
-            if state != Stopped || heard.is_some() || now.saturating_sub(record.since) < STOPPED_KEPT_SECONDS {
+            let is_retired = state == Stopped && !record.info.has_failed_start();
+            if !is_retired || heard.is_some() || now.saturating_sub(record.since) < STOPPED_KEPT_SECONDS {
                 records.insert(id.clone(), record);
             }
         }
