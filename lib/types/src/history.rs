@@ -100,6 +100,8 @@ pub enum Rollback {
     CopyOlder { osd: OsdId, pg: PgId },
 }
 
+const SPLIT: &str = "follow \"The cluster has split\" in docs/guide/recover.md";
+
 impl Rollback {
     pub fn cause(&self) -> String {
         match self {
@@ -136,7 +138,8 @@ impl Rollback {
         match self {
             Rollback::MetadataOlder { osd } => format!(
                 "stop the metadata nodes and put their current data directories back; if those are lost, {RESTORE}. \
-                 If the disk comes from a copy of this cluster, stop {osd} and restart the metadata leader"
+                 If the disk comes from a copy of this cluster, stop {osd} and restart the metadata leader. If a \
+                 witness was restored from a snapshot, do none of this, and {SPLIT}"
             ),
             Rollback::NodeOlder { node } => format!(
                 "stop {node} and put its current directory back, or add another node and run `ashlar mds remove {}`",
@@ -159,6 +162,33 @@ impl Rollback {
 impl fmt::Display for Rollback {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}: {}", self.cause(), self.advice())
+    }
+}
+
+/// Why a metadata node serves nothing.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Halt {
+    Rollback(Rollback),
+    /// Each of these nodes has committed changes that the other lacks.
+    SplitNodes(MdsId, MdsId),
+    /// The same of this OSD and the leader.
+    SplitOsd(OsdId),
+}
+
+impl fmt::Display for Halt {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let parties = match self {
+            Halt::Rollback(rollback) => return write!(f, "{rollback}"),
+            Halt::SplitNodes(one, other) => format!("{one} and {other}"),
+            Halt::SplitOsd(osd) => format!("{osd} and the metadata leader"),
+        };
+        write!(
+            f,
+            "the cluster has split: {parties} have different histories, as after a witness or a metadata node was \
+             restored from a snapshot. Each half may have writes that the other lacks, so keep all disks and \
+             directories, move no volume, and {SPLIT}"
+        )
     }
 }
 

@@ -7,6 +7,11 @@
 //! G5: every change is followed by a snapshot at once. A new node can take none that doesn't know it; and how far the log is committed is not always on
 //! the disk, so after a restart nodes would count on one that is gone. Nobody tells a removed node to stop before that.
 
+mod origin;
+mod split;
+
+pub(super) use origin::Origin;
+
 use super::members::{self, Members};
 use super::{MetadataNode, NodeAction, NodeError, SnapshotRecord};
 use crate::state::{ClusterState, Command, FormatError};
@@ -41,6 +46,9 @@ pub(super) struct Group {
     ticks: u64,
     /// When something came from them last.
     heard: BTreeMap<MdsId, u64>,
+    /// The addresses that their last messages named. Older programs name none.
+    senders: BTreeMap<MdsId, String>,
+    split: split::Split,
     /// The tick at which this node last saw the leader change.
     leader_changed_at: u64,
     /// Requests for removals that this leader has proposed.
@@ -134,7 +142,13 @@ impl MetadataNode {
             self.witnesses.has_other_leader |= matches!(kind, MessageType::MsgAppend | MessageType::MsgHeartbeat);
             return false;
         }
+        if !self.compare_histories(from, message, actions) {
+            return false;
+        }
         if self.group.members.contains(from) {
+            if let Some(origin) = Origin::of(message) {
+                origin.address.clone_into(self.group.senders.entry(from).or_default());
+            }
             let before = self.group.heard.insert(from, self.group.ticks);
             // Only these are sent regularly.
             let is_regular = matches!(kind, MessageType::MsgHeartbeat | MessageType::MsgHeartbeatResponse);
@@ -155,7 +169,8 @@ impl MetadataNode {
         let told = snapshot.get_metadata().get_conf_state();
         record.members.contains(self.config.id)
             && record.members.conf_state() == *told
-            && ClusterState::decode(&record.data).is_ok_and(|state| state.cluster() == self.config.cluster)
+            && ClusterState::decode(&record.data)
+                .is_ok_and(|state| state.cluster() == self.config.cluster && self.compare_states(from, &state))
     }
 
     pub(super) fn read_snapshot(&self, snapshot: &Snapshot) -> Result<SnapshotRecord, FormatError> {
@@ -195,6 +210,7 @@ impl MetadataNode {
         self.group.ticks += 1;
         self.answer_removals(now, actions);
         self.ask_for_farewell(actions);
+        self.announce_split(actions);
         if self.is_leader() {
             if self.group.members.is_going(self.config.id) {
                 // Who is there to stay ends the change.
@@ -225,7 +241,9 @@ impl MetadataNode {
         }
         // Only voters: for a learner, the same entry would be a promotion.
         for node in members.voters().filter(|node| *node != self.config.id && self.is_heard(*node)) {
-            if let Some(address) = self.reported_address(node).filter(|new| members.address(node) != Some(*new)) {
+            // R17: a twin that is kept out of Raft still sends reports.
+            let current = self.group.senders.get(&node).map(String::as_str).or_else(|| self.reported_address(node));
+            if let Some(address) = current.filter(|new| !new.is_empty() && members.address(node) != Some(*new)) {
                 return Some(members::moving(node, address));
             }
         }
@@ -246,7 +264,8 @@ impl MetadataNode {
         self.group.members.learners().filter(move |node| self.is_heard(*node) && self.behind(*node) <= behind_max)
     }
 
-    /// A node that has just started does not win an election before every voter had time to say what is committed.
+    /// A node that has just started does not win an election before every voter had time to say what is committed, and a
+    /// witness does not vote before that.
     pub(super) fn awaits_other_voters(&self) -> bool {
         let is_unheard = |node| node != self.config.id && !self.group.heard.contains_key(&node);
         self.group.ticks <= 2 * self.config.election_ticks_max as u64 && self.group.members.voters().any(is_unheard)

@@ -2,6 +2,7 @@
 //! that this never happens: the leader would not send them again, and the follower would commit what it does not have.
 //! Its vote could also elect a node that lacks committed entries.
 
+use super::group::Origin;
 use super::{MetadataNode, NodeAction, NodeError};
 use ashlar_types::MdsId;
 use raft::eraftpb::{Message, MessageType};
@@ -43,11 +44,22 @@ impl MetadataNode {
                 // Raft gives term 0 for an entry that was compacted.
                 let lost = committed.find(|(index, term)| log.term(*index).is_ok_and(|own| own != 0 && own != *term));
                 let Some((index, _)) = lost else { return true };
-                self.fail(NodeError::LeaderOlder { leader: MdsId(message.from), index }, actions);
+                // A leader that compares histories halts when this node tells it. Another cannot be told.
+                if Origin::of(message).is_some_and(|origin| !origin.position.is_none()) {
+                    self.on_other_history(MdsId(message.from));
+                } else {
+                    self.fail(NodeError::LeaderOlder { leader: MdsId(message.from), index }, actions);
+                }
                 false
             }
             // An older program answers so where this one stops with `LeaderOlder`.
             MessageType::MsgAppendResponse if message.term == self.term() => message.index <= log.last_index(),
+            // A witness that was rolled back would elect the site that asks first, although the other has gone on.
+            MessageType::MsgRequestVote | MessageType::MsgRequestPreVote
+                if self.config.is_witness && self.awaits_other_voters() =>
+            {
+                false
+            }
             MessageType::MsgRequestVote | MessageType::MsgRequestPreVote => {
                 // An empty node would vote for anybody, and a node gets its vote only after it has a log.
                 // Raft rejects a candidate that is behind this node, which tells it what is committed.

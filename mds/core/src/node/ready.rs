@@ -3,6 +3,7 @@
 //! at once: its own disk counts as one vote like any other (Raft thesis, 10.2.1).
 
 use super::durable::{HardState, LogEntry, Persist, SnapshotRecord};
+use super::group::Origin;
 use super::{MetadataNode, NodeAction, NodeError, ReaderTask, mirror};
 use crate::state::{ClusterState, Command};
 use ashlar_types::MdsId;
@@ -144,9 +145,11 @@ impl MetadataNode {
         token
     }
 
-    fn send(&mut self, messages: Vec<Message>, actions: &mut Vec<NodeAction>) {
+    pub(super) fn send(&self, messages: Vec<Message>, actions: &mut Vec<NodeAction>) {
+        let origin = Origin { position: self.state.position(), address: &self.config.peers[&self.config.id] };
         for mut message in messages {
             self.stamp_heartbeat(&mut message);
+            origin.attach_to(&mut message);
             let to = MdsId(message.to);
             actions.push(NodeAction::Send { to, bytes: message.encode_to_vec() });
         }

@@ -7,7 +7,7 @@ use super::{MetadataNode, NodeAction};
 use crate::state::{Command, check_hardware};
 use ashlar_types::control::{ControlError, ControlRequest, OsdHeartbeat};
 use ashlar_types::hardware::Hardware;
-use ashlar_types::history::{DiskEvidence, DiskMark, OsdProcess, Rollback};
+use ashlar_types::history::{DiskEvidence, DiskMark, Halt, OsdProcess, Position, Rollback};
 use ashlar_types::{BootId, Duration, Level, OsdId, Tick};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -37,6 +37,8 @@ pub(super) struct Witnesses {
     is_confirmed: bool,
     /// OSDs whose disks are newer than the metadata.
     newer: BTreeSet<OsdId>,
+    /// An OSD that went on in another history while this one went on without it.
+    split_osd: Option<OsdId>,
     /// This node is a group of one, and a leader has addressed it as a follower.
     pub(super) has_other_leader: bool,
     /// Processes that wait for the end of their predecessor, and since when.
@@ -45,13 +47,31 @@ pub(super) struct Witnesses {
     marked_at: Tick,
 }
 
-fn refusal(rollback: Rollback) -> ControlError {
-    ControlError::Rollback(rollback.to_string())
+fn refusal(why: impl ToString) -> ControlError {
+    ControlError::Rollback(why.to_string())
 }
 
 impl MetadataNode {
-    /// Why this leader serves and decides nothing.
-    pub fn halted_by(&self) -> Option<Rollback> {
+    /// Why this node serves and decides nothing.
+    pub fn halted_by(&self) -> Option<Halt> {
+        self.split().or(self.own_rollback().map(Halt::Rollback))
+    }
+
+    fn split(&self) -> Option<Halt> {
+        let of_nodes = self.split_nodes().map(|(one, other)| Halt::SplitNodes(one, other));
+        of_nodes.or(self.witnesses.split_osd.map(Halt::SplitOsd))
+    }
+
+    /// Whether an OSD that has got to `seen` must end, since it may serve data that the other half of a split has replaced.
+    /// It cannot while all OSDs are up here, and the OSDs of a half without a leader go on.
+    fn must_end(&self, seen: Position) -> bool {
+        self.split().is_some()
+            && self.is_leader()
+            && self.state.has_passed(seen)
+            && self.state.osds_known().any(|osd| !osd.up)
+    }
+
+    fn own_rollback(&self) -> Option<Rollback> {
         if self.witnesses.has_other_leader && !self.witnesses.is_confirmed {
             return Some(Rollback::NodeOlder { node: self.config.id });
         }
@@ -77,7 +97,7 @@ impl MetadataNode {
         let unconfirmed = (!self.is_confirmed() && self.is_confirmation_overdue()).then_some(Rollback::Unconfirmed);
         let refused = self.witnesses.refused.values().filter(|(_, at)| self.detector.ran() < *at + REFUSAL_SHOWN);
         let blocked = self.osd_usage().filter(|(osd, _)| self.state.is_up(*osd)).filter_map(|(_, usage)| usage.blocked);
-        (self.halted_by().or(unconfirmed).into_iter())
+        (self.own_rollback().or(unconfirmed).into_iter())
             .chain(refused.map(|(rollback, _)| *rollback))
             .chain(blocked.map(|(pg, osd)| Rollback::CopyOlder { osd, pg }))
             .collect()
@@ -96,10 +116,16 @@ impl MetadataNode {
             // R18: a gateway that is told "not found" by outdated metadata would fail its guests' requests.
             return self.check_current();
         }
-        let Some(rollback) = self.halted_by() else { return Ok(()) };
+        let Some(halt) = self.halted_by() else { return Ok(()) };
         let is_allowed = match request {
-            R::ServiceStatus | R::OsdStart { .. } | R::OsdStartOn { .. } | R::OsdHeartbeat(_) => true,
-            _ if matches!(rollback, Rollback::NodeOlder { .. }) => false,
+            // The OSD then registers again, which `judge_start` refuses once a majority has confirmed this leader.
+            R::OsdHeartbeat(heartbeat) if self.must_end(heartbeat.usage.mark.seen) => {
+                return Err(ControlError::Invalid(halt.to_string()));
+            }
+            R::OsdStart { .. } | R::OsdStartOn { .. } | R::OsdHeartbeat(_) => true,
+            // The status can list only rollbacks, whose advice is wrong for a split.
+            R::ServiceStatus => matches!(halt, Halt::Rollback(_)),
+            _ if matches!(halt, Halt::Rollback(Rollback::NodeOlder { .. })) => false,
             R::MdsList | R::MdsLead { .. } => true,
             R::RecordsOf { prefix, .. } => prefix.starts_with(TRUST_RECORDS),
             R::RecordsChange(change) => {
@@ -108,7 +134,7 @@ impl MetadataNode {
             }
             _ => false,
         };
-        if is_allowed { Ok(()) } else { Err(refusal(rollback)) }
+        if is_allowed { Ok(()) } else { Err(refusal(halt)) }
     }
 
     /// R18. Daemons can still start, and an operator can take OSDs out that will never answer.
@@ -127,8 +153,8 @@ impl MetadataNode {
 
     /// Whether a disk has agreed with this leader's state, and none has contradicted it.
     pub fn check_current(&self) -> Result<(), ControlError> {
-        if let Some(rollback) = self.halted_by() {
-            return Err(refusal(rollback));
+        if let Some(halt) = self.halted_by() {
+            return Err(refusal(halt));
         }
         if self.witnesses.is_confirmed {
             return Ok(());
@@ -190,12 +216,20 @@ impl MetadataNode {
 
     /// Called after a majority has confirmed this leader: one that was deposed is behind the disks too.
     pub(super) fn judge_heartbeat(&mut self, heartbeat: &OsdHeartbeat) -> Result<(), ControlError> {
-        if self.state.has_passed(heartbeat.usage.mark.seen) { Ok(()) } else { Err(self.halt(heartbeat.osd)) }
+        if self.state.has_passed(heartbeat.usage.mark.seen) {
+            return Ok(());
+        }
+        // If only the metadata had been rolled back, no running OSD would agree with it.
+        let has_gone_on = !self.state.is_up(heartbeat.osd) && !self.witnesses.agreeing.is_empty();
+        if has_gone_on && !self.state.sites().witnesses.is_empty() {
+            self.witnesses.split_osd.get_or_insert(heartbeat.osd);
+        }
+        Err(self.halt(heartbeat.osd))
     }
 
     fn halt(&mut self, osd: OsdId) -> ControlError {
         self.witnesses.newer.insert(osd);
-        refusal(Rollback::MetadataOlder { osd })
+        refusal(self.split().unwrap_or(Halt::Rollback(Rollback::MetadataOlder { osd })))
     }
 
     /// Called after a majority has confirmed this leader.
@@ -219,6 +253,11 @@ impl MetadataNode {
     /// Returns the mark of the disk, and the one that it must have reached to stay in sync.
     fn judge_start(&mut self, process: &OsdProcess, disk: &DiskEvidence) -> Result<(DiskMark, DiskMark), ControlError> {
         let osd = process.osd;
+        if let Some(split) = self.split() {
+            // `Invalid` ends the process. The next one serves nothing while it waits for its registration.
+            let ends = self.state.is_present(osd, process.boot) && self.must_end(disk.mark.seen);
+            return Err(if ends { ControlError::Invalid(split.to_string()) } else { refusal(split) });
+        }
         if self.state.is_older_than(osd, disk) && !self.state.is_removed(osd) {
             let is_outvoted = self.witnesses.is_confirmed
                 && self.state.osd_info(osd).is_none()
@@ -258,7 +297,7 @@ impl MetadataNode {
             witnesses.is_confirmed = is_over || self.state.witnesses().all(|osd| witnesses.agreeing.contains(&osd));
         }
         match self.halted_by() {
-            Some(rollback) => Err(refusal(rollback)),
+            Some(halt) => Err(refusal(halt)),
             None if self.witnesses.is_confirmed => Ok(()),
             None => Err(ControlError::Busy),
         }

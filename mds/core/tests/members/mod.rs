@@ -1,9 +1,10 @@
 //! Groups that change their members: while nodes crash, messages are lost, and clients go on.
 
 use super::support::{CLUSTER, Group, Machine, address};
-use ashlar_mds_core::node::{DurableState, NodeConfig};
+use ashlar_mds_core::node::{DurableState, NodeConfig, NodeEvent};
 use ashlar_types::control::{ControlError, ControlReply, ControlRequest, MdsNode};
-use ashlar_types::{Duration, MdsId, OsdId, Revision};
+use ashlar_types::monitoring::{DaemonInfo, DaemonReport};
+use ashlar_types::{BootId, Duration, MdsId, OsdId, Revision};
 use std::collections::{BTreeMap, BTreeSet};
 
 const SEEDS: u64 = 300;
@@ -91,6 +92,21 @@ fn grown(size: u64, seed: u64) -> Group {
     }
     wait_for_voters(&mut group, &(1..=size).collect::<Vec<_>>());
     group
+}
+
+#[test]
+fn the_report_of_a_twin_does_not_move_a_node_that_is_heard() {
+    let mut group = Group::new(3, 1, |_| {});
+    group.request(create_osd()).expect("decided");
+    group.run(Duration::from_millis(500));
+    let leader = group.wait_for_leader();
+    let follower = MdsId(leader.0 % 3 + 1);
+    group.step(leader, NodeEvent::MonitorTimer { unix_ms: 1_800_000_000_000 });
+    let info = DaemonInfo { host: "host".into(), address: "twin:7400".into(), ..DaemonInfo::default() };
+    let report = DaemonReport::new(follower.into(), BootId(2), info, 0);
+    group.request(ControlRequest::DaemonReport(Box::new(report))).expect("taken");
+    group.run(Duration::from_millis(1000));
+    assert!(nodes(&mut group).iter().all(|node| node.address == address(node.id)));
 }
 
 #[test]

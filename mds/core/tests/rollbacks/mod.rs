@@ -1,5 +1,7 @@
 //! Metadata directories and disks that come back older, and OSDs that run twice (R14 to R18).
 
+mod split;
+
 use crate::support::{CLUSTER, Group};
 use crate::{create_osd, heartbeat, name};
 use ashlar_mds_core::node::{DurableState, NodeEvent};

@@ -52,6 +52,8 @@ pub struct Group {
     /// Percent of messages lost.
     pub loss: u64,
     pub cut: Vec<MdsId>,
+    /// Links that carry nothing in either direction.
+    pub severed: Vec<(MdsId, MdsId)>,
     network: Vec<(Tick, MdsId, MdsId, Vec<u8>)>,
     replies: BTreeMap<u64, Result<ControlReply, ControlError>>,
     next_request: u64,
@@ -60,7 +62,7 @@ pub struct Group {
     pub trace: Vec<String>,
     pub snapshots_sent: u64,
     /// Who led in each term.
-    leaders: BTreeMap<u64, MdsId>,
+    pub leaders: BTreeMap<u64, MdsId>,
 }
 
 impl Group {
@@ -77,6 +79,7 @@ impl Group {
             machines: peers.keys().map(machine).collect(),
             loss: 0,
             cut: Vec::new(),
+            severed: Vec::new(),
             network: Vec::new(),
             replies: BTreeMap::new(),
             next_request: 1,
@@ -167,7 +170,8 @@ impl Group {
             self.network = later;
             let due: Vec<_> = due;
             for (_, from, to, bytes) in due {
-                if !self.cut.contains(&from) && !self.cut.contains(&to) {
+                let is_severed = self.severed.contains(&(from, to)) || self.severed.contains(&(to, from));
+                if !is_severed && !self.cut.contains(&from) && !self.cut.contains(&to) {
                     self.step(to, NodeEvent::RaftMessage { from, bytes });
                 }
             }

@@ -17,7 +17,7 @@ use crate::transport::Outgoing;
 use ashlar_mds_core::node::{MetadataNode, NodeAction, NodeEvent, Persist, Reader, ReaderTask};
 use ashlar_types::capability::Secret;
 use ashlar_types::control::{ControlError, ControlReply, ControlRequest};
-use ashlar_types::history::Rollback;
+use ashlar_types::history::Halt;
 use ashlar_types::{Duration, Level, LongestTurn, Revision, Tick};
 use rustix::rand::{GetRandomFlags, getrandom};
 use rustix::time::{ClockId, clock_gettime};
@@ -197,7 +197,7 @@ pub(super) struct Driver {
     failed: Option<MdsError>,
     stop_at: Option<Tick>,
     /// As last logged.
-    halted_by: Option<Rollback>,
+    halted_by: Option<Halt>,
 }
 
 impl Driver {
@@ -459,8 +459,8 @@ impl Driver {
 
     fn tell(&mut self) {
         let logged = std::mem::replace(&mut self.halted_by, self.node.halted_by());
-        if let Some(rollback) = self.halted_by.filter(|_| logged.is_none()) {
-            tracing::error!(mds = self.node.id().0, "{rollback}");
+        if let Some(halt) = self.halted_by.filter(|halt| logged != Some(*halt)) {
+            tracing::error!(mds = self.node.id().0, "{halt}");
         }
         let revocations = self.revocations();
         let news = Published::of(&self.node, revocations);
