@@ -28,6 +28,7 @@ mod run_marker;
 mod scheduled_backup;
 mod sealing;
 mod server;
+mod sole_process;
 mod store;
 mod transport;
 mod views;
@@ -133,7 +134,7 @@ fn serve_boxed(
     Box::pin(serve(config, may_create, shutdown))
 }
 
-async fn serve(config: MdsConfig, may_create: bool, shutdown: BoxFuture<'_, ()>) -> Result<(), MdsError> {
+async fn serve(config: MdsConfig, may_create: bool, mut shutdown: BoxFuture<'_, ()>) -> Result<(), MdsError> {
     let (mut settings, keys) = settings_and_keys(&config)?;
     settings.may_create = may_create;
     let credentials = keys.as_ref().map(|keys| keys.credentials.clone());
@@ -146,15 +147,28 @@ async fn serve(config: MdsConfig, may_create: bool, shutdown: BoxFuture<'_, ()>)
     let opened = store::Guarded::open(&settings)?;
     let cluster = opened.node_config.cluster;
     let node = MetadataNode::restore(opened.node_config.clone(), opened.durable)?;
+    let (address, book) = (settings.peers[&settings.id].clone(), Arc::new(transport::AddressBook::default()));
+    let process = Arc::new(sole_process::Process::new(&opened.node_config, door.clone(), book.clone()));
+    let moved_from = node.members().address(settings.id).filter(|listed| *listed != address).map(str::to_owned);
+    if let Some(twin) = process.find_twin(moved_from.clone(), settings.listen).await {
+        drop((node, opened.store));
+        return process.stand_by(twin, shutdown).await;
+    }
     // Bound before the node starts: a node that cannot be reached must not take part in elections.
     let incoming = bind(settings.listen)?;
     let marker = run_marker::RunMarker::create(&settings.data_dir);
     tracing::info!(mds = settings.id.0, %cluster, listen = %settings.listen, "starting the metadata node");
 
-    let book = Arc::new(transport::AddressBook::default());
     let space = Arc::new(store::SpaceStatus::default());
     let hosts = Arc::new(hosts::Hosts::new(settings.id, space.clone()));
-    let raft_out = transport::Outgoing::new(&opened.node_config, book.clone(), door.clone(), space.clone());
+    let mut raft_out = transport::Outgoing::new(&opened.node_config, process.clone(), space.clone());
+    raft_out.list_members(&node);
+    if moved_from.is_some() {
+        // The others would otherwise learn the new address only after an election timeout.
+        for peer in node.members().ids().filter(|peer| *peer != settings.id) {
+            raft_out.send(peer, None, Vec::new());
+        }
+    }
     let told_of_peers = raft_out.node();
     let (handle, mut done) = node_thread::start(node, opened.store, raft_out, space, door.lockouts.clone())
         .map_err(|source| MdsError::Thread { source })?;
@@ -172,6 +186,7 @@ async fn serve(config: MdsConfig, may_create: bool, shutdown: BoxFuture<'_, ()>)
     let control = server::ControlService::new(handle.clone(), volume_keys.clone(), demands_certificates, hosts.clone());
     let agent_polls = control.agent_polls.clone();
     let raft = server::RaftService::new(handle.clone(), settings.id, cluster, book, hosts, witnesses.clone());
+    let raft = sole_process::Gate::new(raft, process.clone(), handle.clone());
     let (imported, is_imported) = tokio::sync::watch::channel(false);
     let enrolment = keys.map(|keys| {
         let service = EnrolmentServer::new(EnrolmentService::new(handle.clone(), keys, client.clone(), is_imported));
@@ -208,15 +223,22 @@ async fn serve(config: MdsConfig, may_create: bool, shutdown: BoxFuture<'_, ()>)
         tasks.spawn(voters::run(handle.clone(), client.clone()));
         tasks.spawn(scheduled_backup::run(handle.clone(), config.backup_passphrase_file.clone()));
     }
-    let address = settings.peers[&settings.id].clone();
+    if settings.listen.to_string() != address {
+        tasks.spawn(process.clone().check_own_address());
+    }
     let listen = config.metrics_listen.clone();
     tasks.spawn(metrics::run(settings.id, address, listen, client, handle.clone(), marker.follows_clean_stop));
     if let Some(credentials) = &config.credentials {
         tasks.spawn(bootstrap::run(handle.clone(), Bootstrap::path_beside(credentials), imported));
     }
 
+    let mut twin = None;
     let ended = tokio::select! {
-        () = shutdown => None,
+        () = &mut shutdown => None,
+        found = process.displaced() => {
+            twin = Some(found);
+            None
+        }
         result = &mut done => Some(result.unwrap_or(Err(MdsError::Panicked))),
         result = &mut server => Some(match result {
             Ok(Err(source)) => Err(MdsError::Server { source }),
@@ -238,7 +260,10 @@ async fn serve(config: MdsConfig, may_create: bool, shutdown: BoxFuture<'_, ()>)
     let _ = tokio::time::timeout(GOODBYE, &mut server).await;
     server.abort();
     tracing::info!(mds = settings.id.0, "metadata node stopped");
-    result
+    match (result, twin) {
+        (Ok(()), Some(twin)) => process.stand_by(twin, shutdown).await,
+        (result, _) => result,
+    }
 }
 
 fn bind(address: SocketAddr) -> Result<TcpIncoming, MdsError> {

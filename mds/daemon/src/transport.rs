@@ -1,11 +1,13 @@
 //! Raft's messages to the other nodes: a task and a stream per peer. What cannot be sent soon is dropped; Raft repeats.
 //! T1: a large message, which only a snapshot is, goes in pieces by a call of its own: heartbeats don't wait behind it. One at a time to each peer.
 //! T2: each call says where its sender is reached. A node that was away may not know who leads by now, and has to answer him.
+//! Each call also names the process, so that the receiver can refuse a twin (sole_process.rs).
 
 use crate::listener::Door;
 use crate::node_thread::NodeHandle;
+use crate::sole_process::{PROCESS_HEADER, Process};
 use crate::store::SpaceStatus;
-use ashlar_mds_core::node::{NodeConfig, NodeEvent};
+use ashlar_mds_core::node::{MetadataNode, NodeConfig, NodeEvent};
 use ashlar_types::{ClusterId, Level, MdsId};
 use ashlar_wire_control::convert::cluster_to_bytes;
 use ashlar_wire_control::proto::RaftMessage;
@@ -13,15 +15,15 @@ use ashlar_wire_control::proto::raft_transport_client::RaftTransportClient;
 use ashlar_wire_control::{DialError, Security, dial};
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 use tokio::runtime::Handle;
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 use tokio_stream::Stream;
 use tokio_stream::wrappers::ReceiverStream;
-use tonic::Request;
 use tonic::metadata::MetadataValue;
 use tonic::transport::Channel;
+use tonic::{Request, Status};
 
 /// `HOST:PORT` of the sender (T2).
 pub(crate) const ADDRESS_HEADER: &str = "ashlar-address";
@@ -36,6 +38,8 @@ const MESSAGES_MAX: usize = 1024;
 const PEERS_MAX: usize = 64;
 /// Between two attempts to connect.
 const PAUSE: Duration = Duration::from_millis(100);
+/// For this long, a failed attempt shows that nothing runs at an address. The next one fails within this time.
+const FAILURE_KEPT: Duration = Duration::from_millis(1500);
 
 type Failure = Box<dyn std::error::Error + Send + Sync>;
 
@@ -47,6 +51,15 @@ struct Addresses {
     told: String,
     /// From this node's configuration. It is the only current one after all nodes have moved at once.
     configured: String,
+    /// Where the twin runs that was refused last.
+    refused: String,
+    failed_at: BTreeMap<String, Instant>,
+}
+
+impl Addresses {
+    fn is_refused(&self, address: &str) -> bool {
+        self.refused == address && self.listed != address
+    }
 }
 
 /// Where peers are reached.
@@ -55,30 +68,60 @@ pub(crate) struct AddressBook(Mutex<BTreeMap<MdsId, Addresses>>);
 
 impl AddressBook {
     pub(crate) fn tell(&self, peer: MdsId, address: &str) {
-        self.set(peer, address, |addresses| &mut addresses.told);
+        self.change(peer, |addresses| {
+            address.clone_into(&mut addresses.told);
+            if addresses.refused == address {
+                addresses.refused.clear();
+            }
+        });
     }
 
     fn list(&self, peer: MdsId, address: &str) {
-        self.set(peer, address, |addresses| &mut addresses.listed);
+        self.change(peer, |addresses| address.clone_into(&mut addresses.listed));
     }
 
-    fn set(&self, peer: MdsId, address: &str, place: impl Fn(&mut Addresses) -> &mut String) {
+    /// The address of a member, which may be this node, in the group's list.
+    pub(crate) fn listed(&self, node: MdsId) -> Option<String> {
+        self.lock().get(&node).map(|addresses| addresses.listed.clone()).filter(|listed| !listed.is_empty())
+    }
+
+    /// Nothing is sent there until a call from there is accepted. Returns whether that is new.
+    pub(crate) fn refuse(&self, peer: MdsId, address: &str) -> bool {
+        let is_new = !self.is_refused(peer, address);
+        self.change(peer, |addresses| address.clone_into(&mut addresses.refused));
+        is_new
+    }
+
+    fn is_refused(&self, peer: MdsId, address: &str) -> bool {
+        self.lock().get(&peer).is_some_and(|addresses| addresses.is_refused(address))
+    }
+
+    fn on_dial(&self, peer: MdsId, address: &str, has_failed: bool) {
+        self.change(peer, |addresses| {
+            addresses.failed_at.retain(|other, at| other != address && at.elapsed() < FAILURE_KEPT);
+            addresses.failed_at.extend(has_failed.then(|| (address.to_owned(), Instant::now())));
+        });
+    }
+
+    pub(crate) fn has_just_failed(&self, peer: MdsId, address: &str) -> bool {
+        let at = self.lock().get(&peer).and_then(|addresses| addresses.failed_at.get(address).copied());
+        at.is_some_and(|at| at.elapsed() < FAILURE_KEPT)
+    }
+
+    fn change(&self, peer: MdsId, change: impl FnOnce(&mut Addresses)) {
         let mut book = self.lock();
         if book.len() < PEERS_MAX || book.contains_key(&peer) {
-            let place = place(book.entry(peer).or_default());
-            if place != address {
-                address.clone_into(place);
-            }
+            change(book.entry(peer).or_default());
         }
     }
 
     /// The best first.
     fn of(&self, peer: MdsId) -> Vec<String> {
         let book = self.lock();
-        let Some(Addresses { listed, told, configured }) = book.get(&peer) else { return Vec::new() };
+        let Some(known) = book.get(&peer) else { return Vec::new() };
         let mut addresses = Vec::new();
-        for address in [told, listed, configured] {
-            if !address.is_empty() && !addresses.contains(address) {
+        for address in [&known.told, &known.listed, &known.configured] {
+            if !address.is_empty() && !known.is_refused(address) && !addresses.contains(address) {
                 addresses.push(address.clone());
             }
         }
@@ -103,7 +146,7 @@ pub(crate) struct Outgoing {
 
 #[derive(Clone)]
 struct Sender {
-    door: Door,
+    process: Arc<Process>,
     id: MdsId,
     cluster: ClusterId,
     /// None where no header can hold it.
@@ -114,18 +157,26 @@ struct Sender {
 
 impl Outgoing {
     /// Has to be called within a tokio runtime.
-    pub(crate) fn new(config: &NodeConfig, book: Arc<AddressBook>, door: Door, space: Arc<SpaceStatus>) -> Outgoing {
+    pub(crate) fn new(config: &NodeConfig, process: Arc<Process>, space: Arc<SpaceStatus>) -> Outgoing {
+        let book = process.book.clone();
         let address = config.peers.get(&config.id).and_then(|address| address.parse().ok());
         for (peer, at) in &config.peers {
-            book.set(*peer, at, |addresses| &mut addresses.configured);
+            book.change(*peer, |addresses| addresses.configured.clone_from(at));
         }
-        let us = Sender { door, id: config.id, cluster: config.cluster, address, book, space };
+        let us = Sender { process, id: config.id, cluster: config.cluster, address, book, space };
         let (runtime, peers) = (Handle::current(), BTreeMap::new());
         Outgoing { us, node: Arc::default(), runtime, peers, tasks: JoinSet::new() }
     }
 
     pub(crate) fn node(&self) -> Arc<OnceLock<NodeHandle>> {
         self.node.clone()
+    }
+
+    /// Also those to which this node sends nothing, since it has to recognise their twins.
+    pub(crate) fn list_members(&self, node: &MetadataNode) {
+        for member in node.members().ids() {
+            self.us.book.list(member, node.address(member).unwrap_or_default());
+        }
     }
 
     pub(crate) fn send(&mut self, to: MdsId, address: Option<&str>, bytes: Vec<u8>) {
@@ -155,7 +206,8 @@ impl Peer {
             match self.deliver(first, &mut messages).await {
                 Ok(()) => reachable = true,
                 Err(error) => {
-                    if reachable {
+                    let is_twin = error.downcast_ref::<Status>().is_some_and(|it| self.us.process.on_status(it));
+                    if reachable && !is_twin {
                         let addresses = self.us.book.of(self.them).join(", ");
                         tracing::warn!(
                             mds = self.us.id.0,
@@ -179,7 +231,7 @@ impl Peer {
 
     /// One stream, for as long as it lasts.
     async fn deliver(&self, first: Vec<u8>, messages: &mut mpsc::Receiver<Vec<u8>>) -> Result<(), Failure> {
-        let mut client = self.connect().await?;
+        let (address, mut client) = self.connect().await?;
         let for_large = client.clone();
         let mut large = JoinSet::new();
         let (sender, receiver) = mpsc::channel(16);
@@ -197,6 +249,9 @@ impl Peer {
                     },
                 },
             };
+            if self.us.book.is_refused(self.them, &address) {
+                return Ok(());
+            }
             if message.len() > LARGE_BYTES {
                 while large.try_join_next().is_some() {}
                 // T1: Raft sends a snapshot again where the answer takes long; the first one may still arrive.
@@ -212,25 +267,17 @@ impl Peer {
         }
     }
 
-    async fn connect(&self) -> Result<RaftTransportClient<Channel>, Failure> {
+    async fn connect(&self) -> Result<(String, RaftTransportClient<Channel>), Failure> {
         let mut failure = Failure::from("the peer's address is not known");
         for address in self.us.book.of(self.them) {
-            match self.dial(&address).await {
-                Ok(channel) => return Ok(RaftTransportClient::new(channel)),
+            let dialled = dial_node(&self.us.process.door, &address).await;
+            self.us.book.on_dial(self.them, &address, dialled.is_err());
+            match dialled {
+                Ok(channel) => return Ok((address, RaftTransportClient::new(channel))),
                 Err(error) => failure = error.into(),
             }
         }
         Err(failure)
-    }
-
-    async fn dial(&self, address: &str) -> Result<Channel, DialError> {
-        let Door { credentials, allows_plaintext, .. } = &self.us.door;
-        let Some(credentials) = credentials else { return dial(address, &Security::Plaintext).await };
-        match dial(address, &Security::Member(credentials.clone())).await {
-            // The peer may not have changed over yet.
-            Err(_) if *allows_plaintext => dial(address, &Security::Plaintext).await,
-            dialled => dialled,
-        }
     }
 
     fn request<T>(&self, messages: T) -> Request<T> {
@@ -238,6 +285,7 @@ impl Peer {
         if let Some(address) = &self.us.address {
             request.metadata_mut().insert(ADDRESS_HEADER, address.clone());
         }
+        request.metadata_mut().insert(PROCESS_HEADER, self.us.process.name.clone());
         request
     }
 
@@ -259,6 +307,15 @@ impl Peer {
             let end = message.len().min(start + PIECE_BYTES);
             RaftMessage { message: message[start..end].to_vec(), ..empty.clone() }
         }))
+    }
+}
+
+pub(crate) async fn dial_node(door: &Door, address: &str) -> Result<Channel, DialError> {
+    let Some(credentials) = &door.credentials else { return dial(address, &Security::Plaintext).await };
+    match dial(address, &Security::Member(credentials.clone())).await {
+        // The peer may not have changed over yet.
+        Err(_) if door.allows_plaintext => dial(address, &Security::Plaintext).await,
+        dialled => dialled,
     }
 }
 

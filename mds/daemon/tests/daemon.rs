@@ -9,7 +9,7 @@ use ashlar_types::records::{RecordKey, RecordsChange};
 use ashlar_types::view::ClusterView;
 use ashlar_types::{BootId, LayerId, MdsId, Name, OsdId, Revision};
 use ashlar_wire_control::{ControlClient, ControlClientError};
-use std::net::{Ipv4Addr, TcpListener};
+use std::net::{Ipv4Addr, TcpListener, TcpStream};
 use std::path::Path;
 use std::sync::atomic::{AtomicU8, Ordering};
 use std::time::{Duration, Instant};
@@ -322,6 +322,102 @@ async fn a_group_of_one_with_a_large_state_grows_and_then_loses_its_first_node()
     wait_for_voters(&client, &[2, 3]).await;
     daemons[1].stop().await;
     daemons[2].stop().await;
+}
+
+/// A copy of a stopped node, with another address.
+fn clone_of(original: &Daemon) -> Daemon {
+    let (data_dir, listen) = (original.config.data_dir.with_extension("clone"), free_address());
+    let copied = std::process::Command::new("cp").arg("-a").args([&original.config.data_dir, &data_dir]).status();
+    assert!(copied.expect("cp runs").success());
+    let mut config = MdsConfig { data_dir, listen: listen.clone(), ..original.config.clone() };
+    config.peers.iter_mut().find(|peer| peer.id == original.config.id).expect("it is listed").address = listen;
+    Daemon { config, running: None }
+}
+
+async fn listed_address(client: &ControlClient, daemon: &Daemon) -> Option<String> {
+    match client.request_within(ControlRequest::MdsList, PATIENCE).await {
+        Ok(ControlReply::MdsNodes(nodes)) => {
+            nodes.into_iter().find(|node| node.id.0 == daemon.config.id).map(|node| node.address)
+        }
+        other => panic!("{other:?}"),
+    }
+}
+
+async fn wait_until_listed(client: &ControlClient, daemon: &Daemon) {
+    let begin = Instant::now();
+    while listed_address(client, daemon).await.as_ref() != Some(&daemon.config.listen) {
+        assert!(begin.elapsed() < PATIENCE, "{} is not listed", daemon.config.listen);
+        tokio::time::sleep(Duration::from_millis(50)).await;
+    }
+}
+
+/// For several election timeouts and reports.
+async fn assert_stays_listed(client: &ControlClient, daemon: &Daemon) {
+    let begin = Instant::now();
+    while begin.elapsed() < Duration::from_secs(3) {
+        assert_eq!(listed_address(client, daemon).await.as_ref(), Some(&daemon.config.listen));
+        tokio::time::sleep(Duration::from_millis(20)).await;
+    }
+}
+
+/// Returns when the node listens.
+async fn start_and_wait(daemon: &mut Daemon) {
+    daemon.start();
+    let begin = Instant::now();
+    while TcpStream::connect(&daemon.config.listen).is_err() {
+        assert!(begin.elapsed() < PATIENCE, "{} does not listen", daemon.config.listen);
+        tokio::time::sleep(Duration::from_millis(20)).await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_clone_does_not_serve_beside_the_only_node_and_can_replace_a_stopped_one() {
+    let folder = tempfile::tempdir().expect("a folder");
+    let mut original = group(folder.path(), 1).remove(0);
+    let client = client(std::slice::from_ref(&original));
+    original.start();
+    create_osd_somehow(&client).await;
+    original.stop().await;
+    let mut clone = clone_of(&original);
+    original.start();
+    wait_until_listed(&client, &original).await;
+    clone.start();
+    assert_stays_listed(&client, &original).await;
+    assert!(TcpStream::connect(&clone.config.listen).is_err(), "the clone serves");
+    // This waits until the clone has asked, however slowly it has started.
+    clone.stop().await;
+
+    original.stop().await;
+    clone.start();
+    let client = ControlClient::new([clone.config.listen.clone()]).expect("a good address");
+    wait_until_listed(&client, &clone).await;
+    clone.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn peers_keep_out_a_second_process_of_a_node_for_as_long_as_the_first_runs() {
+    let folder = tempfile::tempdir().expect("a folder");
+    let mut daemons = group(folder.path(), 3);
+    daemons.iter_mut().for_each(Daemon::start);
+    create_osd_somehow(&client(&daemons)).await;
+    let mut original = daemons.remove(2);
+    let client = client(&daemons);
+    original.stop().await;
+    let mut clone = clone_of(&original);
+    clone.start();
+    wait_until_listed(&client, &clone).await;
+    // The follower learns of the move meanwhile.
+    assert_stays_listed(&client, &clone).await;
+
+    // Its own directory still lists its address, so it asks nobody.
+    start_and_wait(&mut original).await;
+    assert_stays_listed(&client, &clone).await;
+    clone.stop().await;
+    wait_until_listed(&client, &original).await;
+    original.stop().await;
+    for daemon in &mut daemons {
+        daemon.stop().await;
+    }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

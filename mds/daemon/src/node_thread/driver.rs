@@ -464,6 +464,9 @@ impl Driver {
         }
         let revocations = self.revocations();
         let news = Published::of(&self.node, revocations);
+        if self.publish.borrow().nodes_changed != news.nodes_changed {
+            self.raft_out.list_members(&self.node);
+        }
         self.publish.send_if_modified(|old| {
             let changed = *old != news;
             *old = news;
