@@ -13,7 +13,7 @@ use crate::progress::note;
 use crate::setup::services::osd_of;
 use ashlar_health::leaders::{self, Answer};
 use ashlar_mds::backup::{ClusterState, encode_survey};
-use ashlar_trust::hosts::{HOSTS, Host, REVOKED};
+use ashlar_trust::hosts::{HOSTS, Host, HypervisorPools, POOLS, REVOKED};
 use ashlar_trust::{Role, known_nodes, unix_now};
 use ashlar_types::Name;
 use ashlar_types::control::ControlRequest;
@@ -159,10 +159,15 @@ pub fn revocations(state: &ClusterState, staying: &[Participant]) -> Result<Vec<
         }
         let host: Host = serde_json::from_slice(&record.value)
             .map_err(|error| refusal(format!("the record of host {name} is unreadable: {error}")))?;
+        let key = format!("{POOLS}{name}");
+        let pools = host.pools(state.record(&key).and_then(|it| serde_json::from_slice(&it.value).ok()));
         let mut host = Host { has_diverged: true, ..host.revoked() };
         host.generation = host.generation.saturating_add(GENERATIONS_SKIPPED);
         let mut change = records::put(record.key.as_str(), Some(record.revision), &host)?;
         change.put.extend(records::put(&format!("{REVOKED}{name}"), None, &host.generation)?.put);
+        if pools.len() > 1 {
+            change.put.extend(records::put(&key, None, &HypervisorPools { generation: host.generation, pools })?.put);
+        }
         changes.push((host.name, change));
     }
     Ok(changes)

@@ -35,6 +35,7 @@ mod erasure;
 mod events;
 mod flash;
 mod full_host;
+mod gateway_memory;
 mod gateways;
 mod golden;
 mod groups;

@@ -7,7 +7,7 @@ use crate::error::{Error, Result};
 use crate::http::{Call, Path};
 use crate::monitor::load::{Load, Traffic};
 use ashlar_health::{Problem, Snapshot};
-use ashlar_trust::hosts::{self, HOSTS};
+use ashlar_trust::hosts::{self, HOSTS, Hypervisor, HypervisorPools, POOLS};
 use ashlar_types::monitoring::{DaemonKind, DaemonState, DaemonStatus};
 use ashlar_wire_control::records;
 use axum::Json;
@@ -124,7 +124,12 @@ async fn members(call: &Call) -> Result<BTreeMap<String, HostMember>> {
     let recorded = call.admin.monitor.unless_outage(records::all::<hosts::Host>(&call.admin.control, HOSTS)).await;
     let mut members = BTreeMap::new();
     for record in recorded.unwrap_or(Ok(Vec::new()))? {
-        members.insert(record.value.name.to_string(), describe(record.value));
+        let host = record.value;
+        let stored = match host.hypervisor {
+            Some(_) => records::one::<HypervisorPools>(&call.admin.control, &format!("{POOLS}{}", host.name)).await?,
+            None => None,
+        };
+        members.insert(host.name.to_string(), describe(&host, &host.pools(stored.map(|kept| kept.value))));
     }
     let Snapshot { view, monitor, .. } = &*state.snapshot;
     let running = view.osds.values().map(|osd| &osd.host).chain(monitor.daemons.iter().map(|it| &it.info.host));
@@ -136,7 +141,7 @@ async fn members(call: &Call) -> Result<BTreeMap<String, HostMember>> {
     Ok(members)
 }
 
-fn describe(host: hosts::Host) -> HostMember {
+fn describe(host: &hosts::Host, pools: &[Hypervisor]) -> HostMember {
     HostMember {
         name: host.name.to_string(),
         state: match (host.roles.is_empty(), &host.invitation) {
@@ -144,9 +149,9 @@ fn describe(host: hosts::Host) -> HostMember {
             (true, Some(_)) => HostState::Invited,
             (true, None) => HostState::Revoked,
         },
-        roles: host.describe_roles(&host.roles),
+        roles: host.describe_roles_in(&host.roles, pools),
         invitation: host.invitation.as_ref().filter(|token| token.used_by.is_none()).map(|token| HostInvitation {
-            roles: host.describe_roles(&token.roles),
+            roles: host.describe_roles_in(&token.roles, pools),
             expires_at: token.expires_at,
             expired: token.expires_at < crate::unix_now(),
         }),

@@ -108,12 +108,39 @@ fn a_hypervisor_reaches_only_its_pool_for_as_long_as_it_is_a_host() {
 }
 
 #[test]
+fn a_hypervisor_gains_pools_at_once_and_loses_them_only_with_its_certificate() {
+    let admin = &Cluster::nothing();
+    admin.keep_ports();
+    admin.up_again(&["--osds", "1"]);
+    for pool in ["a", "b", "c"] {
+        ok(admin, &format!("pool create {pool} --replicas 1"));
+        ok(admin, &format!("volume create {pool}.v --pool {pool} --size 1MiB"));
+    }
+    let host = join(&ok(admin, "host add hv --roles hypervisor --pool b"));
+    assert_eq!(names(&host.cli, "volume list"), json!(["b.v"]));
+    ok(admin, "host add hv --roles hypervisor --pool b,a");
+    assert_eq!(names(&host.cli, "volume list"), json!(["a.v", "b.v"]));
+    says(&ok(admin, "host list"), "hypervisor of a,b");
+    refused(admin, "host add hv --roles hypervisor --pool a,c", "host revoke");
+    refused(&host.cli, "volume create c.new --pool c --size 1MiB", "hypervisor of pools a,b");
+
+    let successor = join(&ok(admin, "host replace hv"));
+    successor.cli.ok(&["join", &ok(admin, "host rename hv hv2"), "--rename", "--dir", successor.dir()]);
+    assert_eq!(names(&successor.cli, "volume list"), json!(["a.v", "b.v"]));
+
+    ok(admin, "host revoke hv2");
+    let narrowed = join(&ok(admin, "host add hv2 --roles hypervisor --pool a"));
+    assert_eq!(names(&narrowed.cli, "volume list"), json!(["a.v"]));
+}
+
+#[test]
 fn there_are_no_hypervisors_while_an_older_leader_would_not_confine_them() {
     let host = crate::setup::Host::new();
     host.cli.keep_ports();
     crate::flash::create_metadata_at(&host, ashlar_types::Level::FIVE);
     host.ok("up --osds 1 --osd-size 128MiB --tls");
     refused(&host.cli, "host add hv --roles hypervisor --pool default", "hypervisors need level 6");
+    refused(&host.cli, "host add hv --roles hypervisor --pool default,other", "several pools need level 7");
 }
 
 fn check_confinement(cli: &Cluster) {
