@@ -363,7 +363,7 @@ tests:
         exp_alerts:
           - exp_labels: { cluster: c, code: CERTIFICATE_EXPIRING, subject: host-1, severity: warning }
             exp_annotations:
-              summary: "A certificate is about to expire: host-1"
+              summary: "A certificate or token is about to expire: host-1"
               runbook_url: file:///usr/share/doc/ashlar/docs/reference/health.md#certificate_expiring
 
   - interval: 1m

@@ -182,10 +182,10 @@ groups:
           runbook_url: *runbook
 
       - alert: AshlarCertificateExpiring
-        expr: ashlar:problems{code="CERTIFICATE_EXPIRING"}
+        expr: ashlar:problems{code=~"CERTIFICATE_EXPIRING|KEY_CREDENTIAL_EXPIRING"}
         for: 5m
         annotations:
-          summary: "A certificate is about to expire{{ with $labels.subject }}: {{ . }}{{ end }}"
+          summary: "A certificate or token is about to expire{{ with $labels.subject }}: {{ . }}{{ end }}"
           runbook_url: *runbook
 
       - alert: AshlarPoolDegraded

@@ -56,7 +56,11 @@ fn next_step(state: &ClusterState, rng: &mut Rng) -> Option<EncryptionRequest> {
     }
     // Also while keys are left to rewrap, when it must be refused.
     if newest > 1 && rng.permille(15) {
-        return Some(EncryptionRequest::MasterKeyDestroy { version: newest - 1 });
+        let version = newest - 1;
+        return Some(match state.level() >= ashlar_types::Level::SEVEN {
+            true => EncryptionRequest::MasterKeyDestroyWithoutBackup { version },
+            false => EncryptionRequest::MasterKeyDestroy { version },
+        });
     }
     (!keys.is_empty()).then_some(EncryptionRequest::KeysStore { keys, at: 0 })
 }

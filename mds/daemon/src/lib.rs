@@ -215,6 +215,7 @@ async fn serve(config: MdsConfig, may_create: bool, mut shutdown: BoxFuture<'_, 
     let (sealing_failed, sealing_failure) = tokio::sync::watch::channel(None);
     tasks.spawn(volume_keys.clone().keep_sealing_key(sealing_failed));
     tasks.spawn(findings::sealing::run(settings.id, handle.clone(), client.clone(), sealing_failure));
+    tasks.spawn(volume_keys.clone().report_expiry(client.clone()));
     tasks.spawn(volume_keys.run());
     tasks.spawn(witnesses.run());
     tasks.spawn(findings::agents::run(agent_polls, handle.clone(), client.clone()));

@@ -70,6 +70,7 @@ codes! {
     ClockSkew = "CLOCK_SKEW",
     CertificateExpiring = "CERTIFICATE_EXPIRING",
     KeyStoreFailing = "KEY_STORE_FAILING",
+    KeyCredentialExpiring = "KEY_CREDENTIAL_EXPIRING",
     SealingKeyFailing = "SEALING_KEY_FAILING",
     CaReplacementWaiting = "CA_REPLACEMENT_WAITING",
     NoOsds = "NO_OSDS",

@@ -11,6 +11,8 @@ pub const PREFIX: &str = "trust-health/";
 pub const AGENTS: &str = "trust-health/agent/";
 /// By API instance, `HOST:PORT`: what does not work there for lack of a file or a port, each with its cause.
 pub const APIS: &str = "trust-health/api/";
+/// By host: [`ExpiringCredential`].
+pub const KEY_CREDENTIALS: &str = "trust-health/key-credentials/";
 /// By host: [`BrokenPaths`].
 pub const PATHS: &str = "trust-health/paths/";
 /// By host: [`SealingTrouble`].
@@ -23,6 +25,16 @@ pub const WHEREABOUTS: &str = "trust-health/machine/";
 pub struct BrokenPaths {
     pub from: MdsId,
     pub to: BTreeSet<MdsId>,
+}
+
+/// The first to expire of a metadata node's tokens and client certificates for key servers, once that is near.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ExpiringCredential {
+    pub node: MdsId,
+    /// Names its kind, its server and its file.
+    pub what: String,
+    /// Seconds since 1970.
+    pub expires_at: u64,
 }
 
 /// Why a metadata node cannot use or save a sealing key.
@@ -58,6 +70,7 @@ pub struct Findings {
     pub missing_resources: BTreeMap<String, BTreeMap<String, String>>,
     pub paths: Vec<BrokenPaths>,
     pub sealing: Vec<SealingTrouble>,
+    pub key_credentials: Vec<ExpiringCredential>,
     /// The daemons that have twins, by name.
     pub duplicates: Vec<(String, Whereabouts)>,
 }
@@ -71,6 +84,8 @@ impl Findings {
             self.missing_resources.extend(missing.map(|missing| (instance.to_owned(), missing)));
         } else if record.key.as_str().starts_with(PATHS) {
             self.paths.extend(serde_json::from_slice::<BrokenPaths>(&record.value).ok());
+        } else if record.key.as_str().starts_with(KEY_CREDENTIALS) {
+            self.key_credentials.extend(serde_json::from_slice::<ExpiringCredential>(&record.value).ok());
         } else if record.key.as_str().starts_with(SEALING) {
             self.sealing.extend(serde_json::from_slice::<SealingTrouble>(&record.value).ok());
         } else {

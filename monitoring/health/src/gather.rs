@@ -145,9 +145,13 @@ pub async fn explain_failure(
             Ok(checks::evaluate_leaderless(&gather_leaderless(client, tried).await))
         }
         // A leader that refuses everything else still reports its status.
-        ControlClientError::Rollback(_) => match client.request_within(Request::ServiceStatus, timeout).await? {
-            Reply::Status(status) if !status.rollbacks.is_empty() => Ok(checks::evaluate_refusal(&status.rollbacks)),
-            _ => Err(error),
+        ControlClientError::Rollback(_) => match client.request_within(Request::ServiceStatus, timeout).await {
+            Ok(Reply::Status(status)) if !status.rollbacks.is_empty() => {
+                Ok(checks::evaluate_refusal(&status.rollbacks))
+            }
+            // Only the nodes of a split cluster refuse their status too.
+            Err(ControlClientError::Rollback(why)) => Ok(checks::evaluate_split(why)),
+            other => other.and(Err(error)),
         },
         error => Err(error),
     }

@@ -11,7 +11,7 @@ use crate::progress::note;
 use crate::setup::hosts::assignments;
 use crate::up::gateways;
 use ashlar_admin_api::agent;
-use ashlar_health::findings::{PATHS, SEALING};
+use ashlar_health::findings::{KEY_CREDENTIALS, PATHS, SEALING};
 use ashlar_trust::hosts::{HOSTS, MOVED_OSDS, POOLS, RENAMED};
 use ashlar_types::control::{ControlError, ControlRequest, ServiceStatus};
 use ashlar_types::layout::OsdChange;
@@ -234,7 +234,7 @@ pub async fn forget(control: &ControlClient, host: &Inventory) -> Result<(), Dep
         delete(control, keys).await?;
     }
     // A renamed host's metadata node lives on, but could not withdraw the findings under its old name.
-    for key in [PATHS, SEALING, POOLS].map(|kind| format!("{kind}{name}")) {
+    for key in [KEY_CREDENTIALS, PATHS, SEALING, POOLS].map(|kind| format!("{kind}{name}")) {
         if records::get(control, &key).await?.is_some() {
             delete(control, vec![key]).await?;
         }

@@ -817,6 +817,8 @@ impl ControlRequest {
             R::Encrypt(_) => logged(6, Volumes).with_records(),
             R::Encryption(request) => match **request {
                 E::Erasures => read(6, Operate),
+                E::ForgottenKeyDestroy { .. } => logged(7, Admin).repeatable(),
+                E::ForgottenKeys => read(6, Monitor),
                 E::KeyFileUpdate { .. } => leader(6, ByRule).repeatable(),
                 E::KeysStore { .. } => logged(6, ByRule).repeatable(),
                 E::MasterKeyAdd(_) => logged(6, Admin),
@@ -825,6 +827,7 @@ impl ControlRequest {
                 | E::MasterKeyDestroyed { .. }
                 | E::MasterKeyRelocate { .. }
                 | E::PoolEncrypt { .. } => logged(6, Admin).repeatable(),
+                E::MasterKeyDestroyWithoutBackup { .. } => logged(7, Admin).repeatable(),
                 E::MasterKeyRotate { .. } => leader(6, Admin),
                 E::Status => read(6, Monitor),
                 E::VolumeKey { .. } => read(6, ByRule),

@@ -158,6 +158,9 @@ fn the_leader_records_the_new_address_of_a_follower() {
     let follower = MdsId(leader.0 % 3 + 1);
     let mut moved = report(&follower.to_string(), 1);
     moved.info.address = "moved:7400".into();
+    cluster.group.crash(follower);
+    cluster.group.machines.get_mut(&follower).unwrap().config.peers.insert(follower, moved.info.address.clone());
+    cluster.group.start(follower);
     cluster.pass(2, &[moved]);
     let ControlReply::MdsNodes(nodes) = cluster.ask(R::MdsList) else { panic!("wrong reply") };
     assert_eq!(nodes.iter().filter(|node| node.votes).count(), 3);
@@ -430,4 +433,23 @@ fn a_gateway_has_no_activity_once_its_report_is_old_or_the_leader_is_new() {
     cluster.ask(send);
     cluster.restart_all();
     assert_eq!(known(&mut cluster, 1), None);
+}
+
+#[test]
+fn a_failed_start_does_not_expire_and_does_not_displace_a_running_daemon() {
+    let mut cluster = Monitored::new();
+    let failed = |boot| {
+        let mut failed = report("api.a", boot);
+        (failed.is_stopping, failed.info.address) = (true, DaemonInfo::NOT_STARTED.into());
+        failed
+    };
+    cluster.pass(2, &[report("api.a", 1), failed(2)]);
+    assert_eq!(cluster.state("api.a"), Some(Up));
+    cluster.pass(1, &[DaemonReport { is_stopping: true, ..report("api.a", 1) }]);
+    cluster.pass(2, &[failed(3)]);
+    assert!(cluster.status().crashes.is_empty());
+    cluster.restart_all();
+    cluster.epoch_ms += 86_400_000;
+    cluster.pass(12, &[]);
+    assert!(cluster.status().daemons.iter().any(|daemon| daemon.info.has_failed_start()));
 }

@@ -2,7 +2,7 @@
 
 use super::{Asker, TEXT_BYTES_MAX};
 use crate::witnesses::is_witness_host;
-use ashlar_health::findings::{AGENTS, APIS, PATHS, PREFIX, SEALING};
+use ashlar_health::findings::{AGENTS, APIS, KEY_CREDENTIALS, PATHS, PREFIX, SEALING};
 use ashlar_trust::Role;
 use ashlar_types::control::ControlRequest;
 use ashlar_types::records::Condition;
@@ -35,7 +35,7 @@ impl Asker<'_> {
                 instance.is_some_and(|(host, port)| host == self.name && port.parse::<u16>().is_ok())
             }
             Role::Mds if key.starts_with(AGENTS) => self.state.record(key).is_some(),
-            Role::Mds => [PATHS, SEALING].iter().any(|kind| key.strip_prefix(kind) == Some(self.name)),
+            Role::Mds => [KEY_CREDENTIALS, PATHS, SEALING].iter().any(|kind| key.strip_prefix(kind) == Some(self.name)),
             _ => false,
         }
     }
@@ -61,7 +61,9 @@ mod tests {
             assert_eq!(may(Role::Gateway, ControlRequest::SiteChange(Box::new(place))), is_allowed);
             let put = records::put(&format!("{APIS}{host}:8776"), None, &true).unwrap();
             assert_eq!(may(Role::Api, ControlRequest::RecordsChange(Box::new(put))), is_allowed);
-            for (role, kind) in [(Role::Osd, AGENTS), (Role::Mds, PATHS), (Role::Mds, SEALING)] {
+            for (role, kind) in
+                [(Role::Osd, AGENTS), (Role::Mds, PATHS), (Role::Mds, SEALING), (Role::Mds, KEY_CREDENTIALS)]
+            {
                 let put = records::put(&format!("{kind}{host}"), None, &true).unwrap();
                 let request = ControlRequest::RecordsChange(Box::new(put));
                 assert!(!may(Role::Gateway, request.clone()));

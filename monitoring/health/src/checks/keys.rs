@@ -35,7 +35,10 @@ fn failing(status: &KeyStatus, version: u32, troubles: &[&KeyTrouble]) -> Proble
     };
     // Overwriting the file would destroy the versions that are newer than its backup.
     let repair = "bring the key store back, or add the missing lines to the key file from its backup";
-    if is_destroyed || !troubles[0].is_leader {
+    if is_destroyed {
+        return problem.advice("resolve what the message names; the leader then finishes by itself").command(STATUS);
+    }
+    if !troubles[0].is_leader {
         return problem.advice(repair).command(STATUS);
     }
     let is_newest = status.versions.last().is_none_or(|(master, _)| master.version == version);
@@ -65,7 +68,7 @@ fn lost(status: &KeyStatus) -> Option<Problem> {
 fn not_backed_up(status: &KeyStatus, now: u64) -> Option<Problem> {
     let in_use = status.versions.iter().filter(|(master, keys)| *keys > 0 && master.store == KeyStore::File);
     let (master, _) =
-        in_use.rev().find(|(master, _)| !master.is_backed_up && now >= master.created_at + BACKUP_GRACE)?;
+        in_use.rev().find(|(master, _)| !master.is_backed_up && now.abs_diff(master.created_at) >= BACKUP_GRACE)?;
     let file = status.file.as_ref().map_or_else(|| "credentials/master-keys".to_owned(), |it| it.display().to_string());
     let what = format!("version {} of the master key has no verified backup", master.version);
     let problem = Problem::new(Code::KeyNotBackedUp, "", what)

@@ -14,6 +14,7 @@ mod disks;
 mod drives;
 mod host_space;
 mod hosts;
+mod key_credentials;
 mod keys;
 mod lockouts;
 mod metadata;
@@ -86,6 +87,7 @@ pub fn evaluate(snapshot: &Snapshot) -> Report {
     problems.extend(work::check(&cx));
     add_protection(snapshot, &mut problems);
     problems.extend(keys::check(&snapshot.keys, snapshot.monitor.now));
+    problems.extend(key_credentials::check(snapshot));
     problems.extend(sealing::check(snapshot));
     problems.extend(clocks::check(&snapshot.monitor));
     problems.extend(crate::ca::check(snapshot));
@@ -114,6 +116,12 @@ pub fn evaluate_leaderless(evidence: &Leaderless) -> Report {
 /// The report for a leader that refuses requests because its state is outdated.
 pub(crate) fn evaluate_refusal(found: &[Rollback]) -> Report {
     Report::new(found.iter().map(rollbacks::problem).collect(), Vec::new())
+}
+
+pub(crate) fn evaluate_split(why: String) -> Report {
+    let problem = Problem::new(Code::StateOutdated, "", "the cluster has split")
+        .means("the metadata service refuses requests, and the OSDs that follow its leader may have stopped");
+    Report::new(vec![problem.advice(why).error()], Vec::new())
 }
 
 /// Adds the problems of mirrors and schedules. Those that do not run are symptoms if the last API instance has failed.
