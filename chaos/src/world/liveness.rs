@@ -104,7 +104,10 @@ impl World {
         }
         let machines = self.osds.values().filter_map(|osd| osd.machine.as_ref());
         let active: BTreeSet<(PgId, Epoch)> = machines.flat_map(|machine| machine.active_pgs()).collect();
-        let is_served = |config: &PgConfig| active.contains(&(config.pg, config.epoch));
+        // The last `k` members of an erasure-coded PG stay in sync, and in their epoch, when one of them goes down.
+        let is_served = |config: &PgConfig| {
+            active.contains(&(config.pg, config.epoch)) && !config.in_sync.iter().any(|osd| held.contains(osd))
+        };
         if let Some(config) = self.truth.pgs.values().find(|config| !is_served(config) && self.is_owed(config)) {
             return Some(format!("{config:?} is not served, although its complete copies run"));
         }
