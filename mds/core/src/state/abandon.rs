@@ -69,6 +69,9 @@ impl ClusterState {
         if self.level() >= Level::FOUR {
             damaged.iter().for_each(|pool| self.retire_the_dead(*pool));
         }
+        if self.level() >= Level::SEVEN {
+            damaged.iter().for_each(|pool| self.fence_the_deleted(*pool));
+        }
     }
 
     /// An OSD that is lost has to wait for an heir that is down, and may in turn be the heir that that one waits for. So it ceases to be anybody's,
@@ -175,7 +178,9 @@ impl ClusterState {
         if last.is_empty() {
             return Ok(());
         }
-        if let Some(advice) = self.advice_for_complete(osd, &last) {
+        // That advice may name the option that overrides these refusals too.
+        let is_only_loss = self.check_not_last_complete(osd).and_then(|()| self.check_not_last_resort(osd)).is_ok();
+        if let Some(advice) = self.advice_for_complete(osd, &last).filter(|_| is_only_loss) {
             return Err(wrong_state(format!(
                 "{osd} is the last in-sync member of {} placement groups; {advice}",
                 last.len()

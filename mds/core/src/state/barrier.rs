@@ -7,7 +7,7 @@ use super::volume::Volume;
 use super::{ClusterState, Outcome};
 use ashlar_types::control::PassReport;
 use ashlar_types::view::{Barrier, Floor};
-use ashlar_types::{BootId, IdSet, LayerId, PgId, PoolId, VolumeId};
+use ashlar_types::{BootId, IdSet, LayerId, Level, PgId, PoolId, VolumeId};
 use std::ops::Bound;
 
 impl ClusterState {
@@ -22,10 +22,15 @@ impl ClusterState {
         self.next.barrier += 1;
         let replaced = record.backing.barrier.replace(id).and_then(|replaced| self.barriers.remove(&replaced));
         let floor = record.backing.floor.clone();
-        let gone = if floor.closed { self.ids_gone_with(volume) } else { IdSet::default() };
+        let mut gone = if floor.closed { self.ids_gone_with(volume) } else { IdSet::default() };
         let mut retire = self.retired_ids(&self.volumes[&volume]);
         match replaced {
-            Some(replaced) => retire.extend(&replaced.retire),
+            Some(replaced) => {
+                retire.extend(&replaced.retire);
+                if self.level() >= Level::SEVEN {
+                    gone.extend(&replaced.gone);
+                }
+            }
             None if !retire.is_empty() => self.add_dead_layers(volume, &mut retire),
             None => {}
         }
@@ -45,6 +50,21 @@ impl ClusterState {
             let barrier = barrier.and_then(|id| self.barriers.get_mut(&id)).expect("the caller has raised it");
             if first < id {
                 barrier.retire.insert(LayerId(first), LayerId(id - 1));
+            }
+            first = id + 1;
+        }
+    }
+
+    /// The same for volumes: together, the pending barriers name as gone all ids that no volume of the pool has.
+    pub(super) fn fence_the_deleted(&mut self, pool: PoolId) {
+        let of_pool = self.volumes.values().filter(|volume| volume.backing.pool == pool);
+        let mut living: Vec<_> = of_pool.map(|volume| (volume.id().0, volume.backing.barrier)).collect();
+        living.extend(living.last().map(|(_, barrier)| (self.next.volume, *barrier)));
+        let mut first = 1;
+        for (id, barrier) in living {
+            let barrier = barrier.and_then(|id| self.barriers.get_mut(&id)).expect("the caller has raised it");
+            if first < id {
+                barrier.gone.insert(VolumeId(first), VolumeId(id - 1));
             }
             first = id + 1;
         }

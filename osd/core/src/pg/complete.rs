@@ -4,6 +4,7 @@
 use super::{Pg, promised};
 use crate::env::{CONTROL_RETRY, Env};
 use crate::policy::{Bug, Policy};
+use crate::splitting::is_split_alike;
 use ashlar_types::control::{CONFIRMATION_LEASE, ControlRequest, OfferedCopy};
 use ashlar_types::{Duration, Epoch, Level, Tick};
 
@@ -37,7 +38,10 @@ impl Pg {
         // A former primary may still run, and must not make the offer untrue.
         self.offered_in = epoch;
         let has_undecided = env.store.prepared(self.id).next().is_some();
-        (!self.in_doubt).then(|| OfferedCopy::new(self.id, epoch, promised(env, self.id), has_undecided))
+        // No election accepts this promise, so the metadata service stops counting on a damaged copy.
+        let promised = if self.in_doubt { Epoch::MAX } else { promised(env, self.id) };
+        let is_ready = is_split_alike(env, self.id) && !(self.in_doubt && self.config.is_in_sync(env.me()));
+        is_ready.then(|| OfferedCopy::new(self.id, epoch, promised, has_undecided))
     }
 
     /// R27: a member that grants this primary no lease may be elected in its place.

@@ -144,6 +144,7 @@ impl Pg {
                 env.passes.add_barrier(barrier.id, pg);
                 continue;
             }
+            primary.floors.gone.extend(&barrier.gone);
             fresh.push((barrier.volume, barrier.floor.clone()));
             primary.floors.insert(FloorOp::new(barrier, raises_stack, None));
         }

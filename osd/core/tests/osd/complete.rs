@@ -3,8 +3,8 @@
 use crate::support::MIB;
 use crate::support::node::{ME, Node, PG, in_layer};
 use ashlar_types::control::{ControlRequest, OfferedCopy};
-use ashlar_types::view::PgConfig;
-use ashlar_types::{BootId, Epoch, Level, OsdId};
+use ashlar_types::view::{Barrier, PgConfig};
+use ashlar_types::{BootId, Epoch, IdSet, Level, OsdId, VolumeId};
 use ashlar_wire::{IoKind, IoStatus};
 
 fn at_level_7() -> Node {
@@ -27,6 +27,16 @@ fn a_primary_below_min_size_serves_reads_only_while_its_epoch_is_confirmed() {
         node.pass(500);
         assert!(node.answers.len() == 3 && node.answers.values().all(|status| *status == IoStatus::Ok));
     }
+}
+
+#[test]
+fn a_volume_that_another_volumes_barrier_names_as_gone_is_refused_before_that_has_passed() {
+    let mut node = at_level_7();
+    node.lead(1, &[7, 8, 9], &[7], 2);
+    let (floor, retire, gone) = (Default::default(), IdSet::default(), IdSet::range(VolumeId(1), VolumeId(1)));
+    let barrier = Barrier { id: 1, volume: VolumeId(2), floor, gone, retire, pgs: vec![PG] };
+    node.change_view(|view| view.barriers.push(barrier));
+    assert_eq!(node.request(in_layer(1), IoKind::Read, 0..1, 0), Some(IoStatus::LayerGone));
 }
 
 #[test]

@@ -43,8 +43,9 @@ impl Cluster {
         }
     }
 
-    fn raise_a_floor(&mut self) {
-        let request = ControlRequest::SnapshotCreate { volume: name("v"), name: name("s"), taken_at: 0, thin: false };
+    fn raise_floor_of(&mut self, volume: &str) {
+        let request =
+            ControlRequest::SnapshotCreate { volume: name(volume), name: name("s"), taken_at: 0, thin: false };
         self.ask(request).expect("taken");
     }
 }
@@ -83,7 +84,7 @@ fn a_member_that_may_lack_a_write_is_not_elected() {
 #[test]
 fn a_member_that_has_missed_a_barrier_gets_it_again_unless_it_has_undecided_writes() {
     let mut cluster = Cluster::after_outage(|cluster| {
-        cluster.raise_a_floor();
+        cluster.raise_floor_of("v");
         cluster.pass_barriers();
     });
     let mut busy = Cluster { state: cluster.state.clone() };
@@ -94,8 +95,21 @@ fn a_member_that_has_missed_a_barrier_gets_it_again_unless_it_has_undecided_writ
 }
 
 #[test]
+fn an_elected_member_learns_of_the_volumes_that_were_deleted_meanwhile() {
+    let mut cluster = Cluster::after_outage(|cluster| {
+        cluster.volume("other", 1 << 20).expect("created");
+        cluster.ask(ControlRequest::VolumeDelete { name: name("v"), with_snapshots: false }).expect("deleted");
+        cluster.pass_barriers();
+    });
+    assert_eq!(cluster.offer(2, PROMISED, false), Some(2));
+    cluster.raise_floor_of("other");
+    let gone: Vec<_> = cluster.state.barriers.values().flat_map(|barrier| barrier.gone.ranges()).collect();
+    assert_eq!(gone, [(VolumeId(1), VolumeId(1))], "also in the barrier that replaces the first");
+}
+
+#[test]
 fn a_late_report_of_the_former_primary_passes_no_barrier_for_the_new_one() {
-    let mut cluster = Cluster::after_outage(Cluster::raise_a_floor);
+    let mut cluster = Cluster::after_outage(|cluster| cluster.raise_floor_of("v"));
     let old = cluster.state.barriers.values().next().expect("it is pending").clone();
     assert_eq!(cluster.offer(2, PROMISED, true), Some(2));
     cluster.ask(ControlRequest::BarrierPassed { barrier: old.id, pgs: old.pgs }).expect("never refused");

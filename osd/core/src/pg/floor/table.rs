@@ -2,7 +2,7 @@
 //! neither a request nor a timer may search them all.
 
 use ashlar_types::view::Barrier;
-use ashlar_types::{OsdId, Revision, StackRevision, Tick, VolumeId};
+use ashlar_types::{IdSet, OsdId, Revision, StackRevision, Tick, VolumeId};
 use std::collections::{BTreeMap, BTreeSet};
 
 #[derive(Debug)]
@@ -53,6 +53,8 @@ pub(in crate::pg) struct Floors {
     pub view: Revision,
     /// Whether some barriers wait only for their turn.
     pub has_queued: bool,
+    /// The volumes that any of these barriers has named as gone. An elected member may not have stored that yet (R26).
+    pub gone: IdSet<VolumeId>,
 }
 
 impl Floors {

@@ -160,13 +160,10 @@ impl Pg {
             _ => return Err(IoStatus::WrongEpoch),
         };
         let fences = env.store.pg(self.id).map(|s| &s.fences);
+        // The attachment may continue in another pool, which only the metadata service knows.
+        let gone = || if request.attachment == AttachmentId::FROZEN { IoStatus::Fenced } else { IoStatus::LayerGone };
         if fences.is_some_and(|f| f.gone.contains(request.volume)) {
-            // The attachment may continue in another pool, which only the metadata service knows.
-            return Err(if request.attachment == AttachmentId::FROZEN {
-                IoStatus::Fenced
-            } else {
-                IoStatus::LayerGone
-            });
+            return Err(gone());
         }
         let durable = fences.and_then(|f| f.floors.get(&request.volume));
         if let Some(floor) = durable {
@@ -177,6 +174,9 @@ impl Pg {
             for op in floors.of_volume(request.volume) {
                 check_floor::<P>(&op.barrier.floor, request)?;
                 is_coming |= op.is_raising(request.stack_revision);
+            }
+            if floors.gone.contains(request.volume) {
+                return Err(gone());
             }
         }
         // L2 in pg/floor.rs: a new stack is served only when no client can read or write through the old one.
