@@ -56,11 +56,7 @@ fn next_step(state: &ClusterState, rng: &mut Rng) -> Option<EncryptionRequest> {
     }
     // Also while keys are left to rewrap, when it must be refused.
     if newest > 1 && rng.permille(15) {
-        let version = newest - 1;
-        return Some(match state.level() >= ashlar_types::Level::SEVEN {
-            true => EncryptionRequest::MasterKeyDestroyWithoutBackup { version },
-            false => EncryptionRequest::MasterKeyDestroy { version },
-        });
+        return Some(EncryptionRequest::MasterKeyDestroy { version: newest - 1 });
     }
     (!keys.is_empty()).then_some(EncryptionRequest::KeysStore { keys, at: 0 })
 }

@@ -131,12 +131,12 @@ pub enum EncryptionRequest {
     MasterKeyBackedUp {
         names: Vec<String>,
     },
-    /// Starts to destroy this version and all older ones. From level 7, [`KeyStatus::check_backups`] can refuse that.
+    /// Starts to destroy this version and all older ones. The caller checks the backups.
     MasterKeyDestroy {
         version: u32,
     },
-    /// The same without that check. From level 7.
-    MasterKeyDestroyWithoutBackup {
+    /// The same, unless [`KeyStatus::check_backups`] refuses it. From level 7.
+    MasterKeyDestroyIfBackedUp {
         version: u32,
     },
     MasterKeyDestroyed {
@@ -209,6 +209,15 @@ pub struct KeyStatus {
 }
 
 impl KeyStatus {
+    /// Refuses to destroy a forgotten key while a newer metadata backup, which that opens, could rescue a volume.
+    pub fn check_none_lost(&self) -> Result<(), String> {
+        let Some(volume) = self.lost.first() else { return Ok(()) };
+        Err(format!(
+            "nothing was destroyed: the key of volume {volume} is lost, and only a newer metadata backup has it, which \
+             may need the forgotten keys. Restore that backup, or delete the volume first"
+        ))
+    }
+
     /// Refuses to destroy old versions while only they could bring the encrypted volumes back. `has_metadata_backup`
     /// says whether the newest backup of the metadata needs none of them.
     pub fn check_backups(&self, has_metadata_backup: bool) -> Result<(), String> {

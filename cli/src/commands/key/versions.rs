@@ -80,12 +80,15 @@ pub async fn destroy(
         }
     }
     let before = status(control).await?;
+    if !forgotten.is_empty() {
+        before.check_none_lost().map_err(|what| CliError::Precondition { what })?;
+    }
     let newest = before.versions.last().map_or(0, |(master, _)| master.version);
     let affected = || before.versions.iter().map(|(master, _)| master).filter(|master| master.version <= version);
     let mut request = EncryptionRequest::MasterKeyDestroy { version };
     if service_checks_backups(control).await? {
-        if without_backup {
-            request = EncryptionRequest::MasterKeyDestroyWithoutBackup { version };
+        if !without_backup {
+            request = EncryptionRequest::MasterKeyDestroyIfBackedUp { version };
         }
     } else if version < newest && !without_backup && affected().any(|master| master.state == MasterKeyState::Live) {
         // The metadata service refuses the newest version with its own reason.

@@ -827,7 +827,7 @@ impl ControlRequest {
                 | E::MasterKeyDestroyed { .. }
                 | E::MasterKeyRelocate { .. }
                 | E::PoolEncrypt { .. } => logged(6, Admin).repeatable(),
-                E::MasterKeyDestroyWithoutBackup { .. } => logged(7, Admin).repeatable(),
+                E::MasterKeyDestroyIfBackedUp { .. } => logged(7, Admin).repeatable(),
                 E::MasterKeyRotate { .. } => leader(6, Admin),
                 E::Status => read(6, Monitor),
                 E::VolumeKey { .. } => read(6, ByRule),

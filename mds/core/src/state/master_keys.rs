@@ -107,8 +107,7 @@ impl ClusterState {
             )));
         }
         let is_begun = self.master_keys().all(|it| it.version > version || it.state != MasterKeyState::Live);
-        // Below level 7 the state does not know what a backup holds, so the command checks.
-        if needs_backups && !is_begun && self.level() >= Level::SEVEN {
+        if needs_backups && !is_begun {
             self.key_status().check_backups(self.has_backup_beyond(version)).map_err(wrong_state)?;
         }
         for master in self.master_keys.versions.iter_mut().filter(|master| master.version <= version) {
@@ -134,6 +133,7 @@ impl ClusterState {
     /// The daemon destroys the key. The log orders that after every rotation, and puts it into the audit trail.
     pub(super) fn forgotten_key_destroy(&self, name: &str) -> Outcome {
         check_text("the master key's name", name, false)?;
+        self.key_status().check_none_lost().map_err(wrong_state)?;
         match self.master_keys().find(|master| master.name == name) {
             Some(master) => Err(wrong_state(format!(
                 "{name} is not a forgotten key, but version {} of the master key",

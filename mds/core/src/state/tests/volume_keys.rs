@@ -86,7 +86,7 @@ fn a_stored_key_is_replaced_only_by_a_rewrap_under_the_newest_version() {
     cluster.store(v, Some(1), wrapped(3, 5));
     assert!(refusal(cluster.ask(E::MasterKeyDestroy { version: 3 }.into())).contains("it is the newest"));
     assert!(refusal(cluster.ask(E::MasterKeyDestroyed { version: 1 }.into())).contains("is not being destroyed"));
-    cluster.ask(E::MasterKeyDestroyWithoutBackup { version: 2 }.into()).expect("they wrap nothing");
+    cluster.ask(E::MasterKeyDestroy { version: 2 }.into()).expect("they wrap nothing");
     assert_eq!(cluster.key(v), Ok(Some(wrapped(3, 5))));
     assert_eq!(ClusterState::decode(&cluster.state.encode()), Ok(cluster.state));
 }
@@ -99,7 +99,7 @@ fn a_version_is_destroyed_only_when_the_newest_backups_do_without_it() {
     cluster.rotate(2);
     let during = cluster.state.present_coverage();
     cluster.store(v, Some(1), wrapped(2, 1));
-    let (after, destroy) = (cluster.state.present_coverage(), || E::MasterKeyDestroy { version: 1 }.into());
+    let (after, destroy) = (cluster.state.present_coverage(), || E::MasterKeyDestroyIfBackedUp { version: 1 }.into());
     assert!(refusal(cluster.ask(destroy())).contains("version 2 has no backup"));
     cluster.ask(E::MasterKeyBackedUp { names: vec!["key-2".into()] }.into()).expect("noted");
     for coverage in [before, during] {
@@ -107,16 +107,15 @@ fn a_version_is_destroyed_only_when_the_newest_backups_do_without_it() {
         cluster.ask(ControlRequest::MdsBackupDone { at: 7200 }).expect("dated after the rewrap");
         assert!(refusal(cluster.ask(destroy())).contains("ashlar mds backup"));
     }
-    let mut old = Cluster { state: cluster.state.clone() };
-    old.lower_level(Level::SIX);
-    old.state.master_key_destroy(1, true).expect("as the nodes of that level decide");
+    let mut unchecked = Cluster { state: cluster.state.clone() };
+    unchecked.ask(E::MasterKeyDestroy { version: 1 }.into()).expect("the released request leaves that to its caller");
 
     cluster.command(Command::BackupCovers(after)).expect("noted");
     cluster.ask(destroy()).expect("the backups need only version 2");
     cluster.rotate(3);
     cluster.store(v, Some(2), wrapped(3, 1));
     cluster.ask(destroy()).expect("a repeated request destroys nothing more");
-    assert!(refusal(cluster.ask(E::MasterKeyDestroy { version: 2 }.into())).contains("ashlar mds backup"));
+    assert!(refusal(cluster.ask(E::MasterKeyDestroyIfBackedUp { version: 2 }.into())).contains("ashlar mds backup"));
 }
 
 #[test]
@@ -194,7 +193,7 @@ fn an_erasure_is_not_complete_while_the_last_key_is_stored() {
     cluster.finish_move(job);
     cluster.rotate(2);
     cluster.store(cluster.v().id, Some(1), wrapped(2, 1));
-    cluster.ask(E::MasterKeyDestroyWithoutBackup { version: 1 }.into()).expect("it wraps nothing");
+    cluster.ask(E::MasterKeyDestroy { version: 1 }.into()).expect("it wraps nothing");
     cluster.ask(E::MasterKeyDestroyed { version: 1 }.into()).expect("begun");
     assert_eq!(cluster.erasures(), [(false, ErasureState::Complete)]);
     cluster.snapshot("v", "s").expect("taken");
