@@ -29,6 +29,8 @@ use tokio::sync::watch;
 use tonic::metadata::{AsciiMetadataValue, MetadataMap};
 use tonic::{Code, Request, Response, Status, Streaming};
 
+/// The address in the reports of a process that is kept out.
+pub(crate) const STANDING_BY: &str = "standing by";
 /// `CLUSTER/NODE/RANDOM`, on each Raft call and on its response. Older programs send none.
 pub(crate) const PROCESS_HEADER: &str = "ashlar-process";
 /// For a node that is slow. An address without a host fails within a second.
@@ -123,7 +125,7 @@ impl Process {
         let others = self.peers.iter().filter(|(id, _)| **id != self.id).map(|(_, address)| address.clone());
         let nodes: Vec<String> = others.chain([twin]).collect();
         let control = ControlClient::with_credentials(nodes, credentials)?;
-        let listen = Some("off".to_owned());
+        let (address, listen) = (STANDING_BY.to_owned(), Some("off".to_owned()));
         let daemon = Daemon { id: self.id.into(), host, address, listen, control, follows_clean_stop: true };
         let _monitor = Monitor::start(daemon, Arc::new(NoMetrics)).await;
         shutdown.await;

@@ -220,7 +220,7 @@ impl MetadataNode {
             return Ok(());
         }
         // If only the metadata had been rolled back, no running OSD would agree with it.
-        let has_gone_on = !self.state.is_up(heartbeat.osd) && !self.witnesses.agreeing.is_empty();
+        let has_gone_on = self.state.osds_known().any(|osd| osd.id == heartbeat.osd && !osd.up) && self.records_marks();
         if has_gone_on && !self.state.sites().witnesses.is_empty() {
             self.witnesses.split_osd.get_or_insert(heartbeat.osd);
         }

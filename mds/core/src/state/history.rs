@@ -78,6 +78,10 @@ impl ClusterState {
         position.is_in(&self.history.eras, self.view_revision)
     }
 
+    pub(crate) fn is_before_restore(&self, position: Position) -> bool {
+        self.history.is_before_restore(position)
+    }
+
     /// R14: whether the disk has seen something that this state lacks.
     pub(crate) fn is_older_than(&self, osd: OsdId, disk: &DiskEvidence) -> bool {
         let seen = disk.mark.seen;

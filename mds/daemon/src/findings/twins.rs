@@ -8,6 +8,7 @@ mod tests;
 
 use crate::caller::Caller;
 use crate::node_thread::NodeHandle;
+use crate::sole_process::STANDING_BY;
 use ashlar_health::findings::{WHEREABOUTS, Whereabouts};
 use ashlar_mds_core::state::ClusterState;
 use ashlar_trust::hosts::{AGENT_REPORTS, AGENT_TASKS};
@@ -170,6 +171,8 @@ fn subject(who: Option<&Identity>, request: &ControlRequest) -> Option<(String, 
     let of_gateway = |name: &str| DaemonId::new(DaemonKind::Gateway, name);
     let (id, purpose) = match request {
         R::RegisterGateway { gateway, .. } | R::GatewayHeartbeat { gateway, .. } => (of_gateway(gateway), Purpose::Run),
+        R::DaemonReport(report) if report.info.address == STANDING_BY => (report.id.clone(), Purpose::StandBy),
+        R::DaemonReport(report) if report.is_stopping => (report.id.clone(), Purpose::Stop),
         R::DaemonReport(report) => (report.id.clone(), Purpose::Run),
         R::OpenAttachment { gateway, .. } | R::JobTake { gateway, .. } | R::ClientsReport { gateway, .. } => {
             (of_gateway(gateway), Purpose::Act)

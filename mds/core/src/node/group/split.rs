@@ -44,7 +44,10 @@ impl MetadataNode {
 
     /// Returns whether the message may be of this node's history.
     pub(super) fn compare_histories(&mut self, from: MdsId, message: &Message, actions: &mut Vec<NodeAction>) -> bool {
-        if let Some(Origin { position, .. }) = Origin::of(message).filter(|_| self.group.members.contains(from)) {
+        // A restore has ended any split that nodes from before it still announce.
+        let counts =
+            |origin: &Origin| self.group.members.contains(from) && !self.state.is_before_restore(origin.position);
+        if let Some(Origin { position, .. }) = Origin::of(message).filter(counts) {
             let (kind, named) = (message.msg_type(), (MdsId(message.index), MdsId(message.log_term)));
             // Raft ignores a candidate while there is a leader. One that is ahead needs this node's position to compare.
             // One in a site that is cut off must learn what is committed, or it would accept the vote of a witness that

@@ -27,6 +27,10 @@ pub(super) enum Purpose {
     Run,
     /// Commands send such requests too, as do gateways within other programs.
     Act,
+    /// The daemon's last report. Its successor need not wait, unless a twin does.
+    Stop,
+    /// From a process that has found its twin, and only wants to be named.
+    StandBy,
 }
 
 #[derive(Default)]
@@ -75,7 +79,7 @@ impl Claims {
                 let claim = Claim { holder: from.clone(), heard: now, waiting: Vec::new() };
                 self.by_daemon.insert(daemon.to_owned(), claim);
             }
-            return Ok(());
+            return if purpose == Purpose::StandBy { Err(ControlError::Busy) } else { Ok(()) };
         };
         if !claim.holder.is_same_as(from) {
             let silence = now - claim.heard;
@@ -91,7 +95,12 @@ impl Claims {
                 return Err(ControlError::Busy);
             }
         }
-        if purpose == Purpose::Run {
+        if purpose == Purpose::StandBy {
+            return Err(ControlError::Busy);
+        }
+        if purpose == Purpose::Stop && claim.waiting.is_empty() {
+            self.by_daemon.remove(daemon);
+        } else if purpose == Purpose::Run {
             claim.holder.clone_from(from);
             claim.heard = now;
             claim.waiting.retain(|waiting| !waiting.machine.is_same_as(from));
@@ -169,6 +178,20 @@ mod tests {
             assert_eq!(pass(&mut claims, 5, [&original, &clone]), [5, 0]);
             assert_eq!(pass(&mut claims, SILENCE_SECONDS - 1, [&clone]), [0]);
         }
+    }
+
+    #[test]
+    fn a_clean_stop_frees_the_name_unless_a_twin_waits_and_a_process_that_stands_by_never_gets_it() {
+        let (mut claims, original, other) = (Claims::default(), machine("a", 3), machine("b", 4));
+        pass(&mut claims, 1, [&original]);
+        claims.admit(DAEMON, &original, Purpose::Stop).unwrap();
+        assert_eq!(pass(&mut claims, 3, [&other, &original]), [3, 0]);
+        claims.admit(DAEMON, &other, Purpose::Stop).unwrap();
+        for _ in 0..2 * SILENCE_SECONDS {
+            claims.on_second();
+            assert!(claims.admit(DAEMON, &original, Purpose::StandBy).is_err());
+        }
+        assert_eq!(pass(&mut claims, 1, [&other]), [1]);
     }
 
     #[test]
