@@ -57,7 +57,9 @@ pub(super) async fn confinement(
         return Err(DeployError::Usage { what });
     }
     // A host may hold grants and keys of what it would lose, so it can only gain pools.
-    let loses_nothing = present.is_empty() == wanted.is_empty() && present.iter().all(|pool| wanted.contains(pool));
+    let existing: Vec<PoolInfo> = control.call(ControlRequest::PoolList).await?;
+    let is_kept = |pool: &Hypervisor| wanted.contains(pool) || existing.iter().all(|info| info.id != pool.pool);
+    let loses_nothing = present.is_empty() == wanted.is_empty() && present.iter().all(is_kept);
     if !loses_nothing && !host.roles.is_empty() {
         let roles = host.describe_roles_in(&host.roles, &present);
         let or_add = if present.is_empty() || wanted.is_empty() { "" } else { ", or list its present pools too" };
