@@ -78,8 +78,8 @@ pub fn evaluate(snapshot: &Snapshot) -> Report {
     problems.extend(starvation::check(snapshot));
     problems.extend(resources::check(snapshot));
     problems.extend(damage::check(&cx));
-    problems.extend(disks::check(&cx));
     problems.extend(drives::check(&cx));
+    disks::add(&cx, &mut problems);
     problems.extend(host_space::check(&cx));
     problems.extend(capacity::check(&cx));
     problems.extend(redundancy::empty_cluster(snapshot));

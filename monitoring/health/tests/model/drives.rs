@@ -66,3 +66,23 @@ fn a_worn_or_failing_cache_is_one_problem_for_all_its_osds() {
         assert_eq!(found, expected.as_slice());
     }
 }
+
+#[test]
+fn the_errors_of_a_failing_cache_are_not_blamed_on_the_disk() {
+    let mut cluster = hybrid(&["a", "b", "c", "c"], &[3, 4]);
+    cluster.0.monitor.media.entry(OsdId(3)).or_default().counts.io_errors = 1;
+    cluster.only(Code::DiskMediaErrors);
+    cluster.0.monitor.caches.insert(OsdId(4), CacheReport::new(CacheStats::default(), Some(false), None));
+    let problem = cluster.only(Code::CacheFailing);
+    assert_eq!(symptoms(&problem), [Code::DiskMediaErrors]);
+    assert!(problem.what_to_do.contains("`ashlar health clear osd.3`"), "{problem:?}");
+    assert!(!format!("{problem:?}").contains("osd drain"), "{problem:?}");
+
+    cluster.0.monitor.media.entry(OsdId(3)).or_default().smart_passed = Some(false);
+    assert_eq!(cluster.codes(), [Code::DiskSmartFailed, Code::CacheFailing]);
+    cluster.0.monitor.media.entry(OsdId(3)).or_default().smart_passed = None;
+
+    cluster.0.monitor.caches.clear();
+    (3..=4).for_each(|osd| cluster.fail(osd, Probe::Refused));
+    assert!(symptoms(&cluster.only(Code::DriveDown)).contains(&Code::DiskMediaErrors));
+}
