@@ -79,6 +79,7 @@ fn of_pgs(cx: &Context, state: PgState, pgs: &[&PgConfig]) -> Problem {
     };
     match state {
         PgState::WithoutPrimary => {
+            let advice = advice + &if_last_is_lost(cx, pgs).unwrap_or_default();
             problem(Code::PgUnavailable, "have no primary").error().means(BLOCKED).advice(advice)
         }
         PgState::TooFewShards => {
@@ -95,7 +96,7 @@ fn of_pgs(cx: &Context, state: PgState, pgs: &[&PgConfig]) -> Problem {
         }
         PgState::BelowMinSize => problem(Code::PgReadOnly, &format!("have fewer than {min_size} copies in sync"))
             .error()
-            .means("writes to these placement groups are blocked; reads still work")
+            .means("writes to these placement groups are blocked; reads work while the metadata service runs")
             .advice(advice),
         PgState::Degraded | PgState::Active => {
             let degraded = match add_osds(|pool| pool.replicas) {
@@ -110,6 +111,23 @@ fn of_pgs(cx: &Context, state: PgState, pgs: &[&PgConfig]) -> Problem {
             }
         }
     }
+}
+
+/// The end of the advice for replicated PGs whose last in-sync member is down. Only the metadata service knows their
+/// complete members (R26), and its refusal names one. With `--force`, the command would remove the OSD if it had
+/// ceased to be the last by then.
+fn if_last_is_lost(cx: &Context, pgs: &[&PgConfig]) -> Option<String> {
+    let mut replicated =
+        pgs.iter().filter(|pg| !cx.view.codings.contains_key(&pg.pg) && cx.view.stretch(pg.pg.pool).is_none());
+    let osd = replicated.find_map(|pg| match pg.in_sync[..] {
+        [last] if !cx.is_up(last) => Some(last),
+        _ => None,
+    })?;
+    Some(format!(
+        "; if {osd} is lost, `ashlar osd remove {}` changes nothing while it holds data, and names another OSD that \
+         has all its writes, or else what would be lost",
+        osd.0
+    ))
 }
 
 /// The end of the advice for PGs that refuse writes, if no rebuild can give them enough copies.

@@ -51,6 +51,18 @@ fn blocked_placement_groups_make_their_causes_errors() {
 }
 
 #[test]
+fn the_last_member_in_sync_is_asked_about_with_a_command_that_removes_nothing() {
+    let mut cluster = Cluster::of_three();
+    (1..=3).for_each(|osd| cluster.fail(osd, Probe::Refused));
+    let advice = |cluster: &Cluster| cluster.problems()[0].symptoms[0].what_to_do.clone();
+    cluster.pg().in_sync = vec![OsdId(3)];
+    let text = advice(&cluster);
+    assert!(text.contains("if osd.3 is lost, `ashlar osd remove 3` changes") && !text.contains("--force"), "{text}");
+    cluster.pg().in_sync = vec![OsdId(2), OsdId(3)];
+    assert_eq!(advice(&cluster), "bring back osd.1, osd.2, osd.3");
+}
+
+#[test]
 fn a_domain_that_cannot_be_met_is_a_problem_but_not_on_one_machine() {
     assert_eq!(Cluster::on(&["a"; 3]).codes(), []);
     let mut cluster = Cluster::of_three();
