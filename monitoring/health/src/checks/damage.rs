@@ -70,6 +70,8 @@ fn unrepaired(cx: &Context) -> Option<Problem> {
     let what = format!("{blocks} damaged blocks are left in {}", name_some(pgs.iter()));
     let problem = Problem::new(Code::DataDamaged, "", what)
         .means("the scrub could not reach a good copy of these blocks; if none exists, reading them fails")
-        .advice(format!("start all OSDs, then run `{scrub}`; restore any data that is still damaged from a backup"));
+        .advice(format!(
+            "start all OSDs, then run `{scrub}`; restore any data that is still damaged from a backup, and scrub again"
+        ));
     Some(problem.command(scrub).affects(cx.pools_of(pgs)))
 }

@@ -26,9 +26,11 @@ pub(super) fn lost_protection(protection: &Protection) -> Option<Problem> {
     };
     let problem = Problem::new(Code::ProtectionLost, "", what)
         .means("a restore may be impossible, or return old data")
-        .advice(
-            "restore the schedule, the mirror or the backups; if the loss is intended, run `ashlar protection accept`",
-        )
+        .advice(format!(
+            "restore the schedule, the mirror or the backups; if the loss is intended, run `ashlar protection accept \
+             {}`",
+            first.subject
+        ))
         .command("ashlar protection --state lost");
     Some(problem)
 }

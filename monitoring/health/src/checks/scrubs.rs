@@ -23,7 +23,11 @@ fn of_pool(cx: &Context, pool: &PoolInfo, deep: bool) -> Option<Problem> {
     let all = (0..pool.pg_count).map(|index| PgId { pool: pool.id, index });
     let pgs: Vec<PgId> = all.filter(|pg| is_scrub_overdue(*pg, deep, cx.view, &cx.snapshot.monitor)).collect();
     let (kind, flag) = if deep { ("deep scrub", " --deep") } else { ("scrub", "") };
-    let scrub = format!("ashlar scrub{flag} --pg {}", pgs.first()?);
+    let scrub = match pgs[..] {
+        [] => return None,
+        [pg] => format!("ashlar scrub{flag} --pg {pg}"),
+        _ => format!("ashlar scrub{flag} --pool {}", pool.name),
+    };
     let age = span(scrub_overdue_after(deep));
     let what = format!("pool {} has had no {kind} of {} for more than {age}", pool.name, name_some(pgs.iter()));
     let problem = Problem::new(Code::ScrubOverdue, &pool.name, what)

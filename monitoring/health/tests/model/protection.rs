@@ -261,4 +261,5 @@ fn an_ineffective_schedule_explains_its_failures_and_losses_are_one_problem() {
     let summary = &mut cluster.protection().summary;
     (summary.reported, summary.losses) = (40_000, vec![failure("db", "why")]);
     assert_eq!(cluster.only(Code::ProtectionLost).what, "40000 volumes have lost protection, such as db: why");
+    assert!(cluster.only(Code::ProtectionLost).what_to_do.ends_with("`ashlar protection accept db`"));
 }

@@ -91,6 +91,9 @@ fn a_scrub_is_overdue_only_for_time_since_its_schedule_began() {
     let mut never = with(Some(8), 0, 0);
     never.0.view.scrubs.clear();
     assert_eq!(never.only(Code::ScrubOverdue).subject, "default");
+    assert_eq!(never.only(Code::ScrubOverdue).command.unwrap(), "ashlar scrub --pg pg.1.0");
+    never.0.view.pools.values_mut().for_each(|pool| pool.pg_count = 2);
+    assert_eq!(never.only(Code::ScrubOverdue).command.unwrap(), "ashlar scrub --pool default");
 }
 
 #[test]
