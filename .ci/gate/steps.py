@@ -283,11 +283,11 @@ def observability_steps(numbers: Numbers) -> list[Step]:
         Step(
             "health-faults",
             Tier.HEAVY,
-            "health names the cause of each injected fault",
+            "health names the cause of each injected fault, and its advice helps",
             nextest(numbers, HEALTH_FAULTS),
             inputs=PROCESS_TESTS,
             watches=CLUSTER_TESTS.plus("cli/tests/process/health_faults", "cli/src/commands/health"),
-            seconds=150,
+            seconds=240,
         ),
         Step(
             "prometheus",

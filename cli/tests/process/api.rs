@@ -2,6 +2,7 @@
 
 use crate::health::{TIMEOUT, first_problem};
 use crate::support::Cluster;
+use crate::support::advice;
 use crate::support::cluster::signal;
 use crate::support::nbd::Nbd;
 use crate::support::rest::{Project, ask, sign_in};
@@ -173,7 +174,7 @@ fn a_failed_start_after_a_clean_stop_is_an_error_until_the_daemon_runs() {
         let problem = first_problem(&cluster, code, daemon);
         assert_eq!((&problem["severity"], &problem["command"]), (&json!("error"), &json!("ashlar up")));
         std::fs::write(&config, sound).expect("written");
-        cluster.up_again(&[]);
+        advice::follow(&cluster, &problem, "ashlar up");
         cluster.wait_healthy();
     }
 }

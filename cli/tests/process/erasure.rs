@@ -1,6 +1,7 @@
 //! What only erasure-coded pools do. What they do like any pool, the other tests show with `$ASHLAR_TEST_EC`.
 
 use crate::support::Cluster;
+use crate::support::advice;
 use crate::support::history::{BLOCK, content};
 use crate::support::nbd::{CMD_WRITE_ZEROES, Nbd};
 use crate::support::tools::wait_until;
@@ -248,7 +249,7 @@ fn an_outdated_member_saves_all_but_what_it_missed_when_a_second_disk_is_lost() 
     cluster.ok(&["osd", "remove", "2", "--force", "--accept-data-loss"]);
     cluster.ok(&["up", "--osds", "3"]);
     cluster.wait_in_sync(2 * PATIENCE);
-    assert!(cluster.status()["problems"].to_string().contains("more shards were lost"));
+    let problem = advice::problem(&cluster, "DATA_LOST", "");
     let mut lost = Vec::new();
     for block in (0..16 * BLOCKS_PER_MIB).step_by(5) {
         let is_missed = missed.iter().any(|range| range.contains(&block));
@@ -260,7 +261,7 @@ fn an_outdated_member_saves_all_but_what_it_missed_when_a_second_disk_is_lost() 
     assert!(!lost.is_empty());
     missed.iter().for_each(|range| assert_eq!(write(&mut nbd, range.clone(), 3), Ok(())));
     wait_until("the loss is still told", PATIENCE, || {
-        crate::support::run(&mut cluster.command(&["scrub", "--deep", "--wait"]));
+        cluster.run(&advice::printed(&problem, "ashlar scrub"));
         let problems = cluster.status()["problems"].to_string();
         if problems.contains("shards were lost") || problems.contains("blocks are left") {
             Err(problems)

@@ -5,6 +5,7 @@ mod figures;
 use crate::placement::of_hosts;
 use crate::setup::Host;
 use crate::support::Cluster;
+use crate::support::advice;
 use crate::support::history::History;
 use crate::support::nbd::Nbd;
 use crate::support::tools::{Stop, wait_until};
@@ -83,6 +84,7 @@ fn the_osds_of_a_lost_ssd_are_rebuilt_under_a_writer() {
         ["osd-1", "osd-2"].into_iter().for_each(|osd| crate::support::cluster::kill(host.cli.pid(osd).expect(osd)));
         fs::remove_file(host.path("ssd")).expect("removed");
         wait_for(&host, "/up", json!([false, false, true, true]));
+        advice::problem(&host.cli, "DRIVE_DOWN", "osd.1,osd.2");
     };
     let rebuild = || {
         host.refuses("osd cache replace 1 --cache new --cache-size 32MiB", "ashlar osd remove 1 --force");

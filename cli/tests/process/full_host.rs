@@ -1,5 +1,6 @@
 //! The host's own file system runs full under OSD files, metadata and logs.
 
+use crate::support::advice;
 use crate::support::nbd::{CMD_TRIM, ENOSPC, Nbd};
 use crate::support::tools::{missing, skipped, wait_until};
 use crate::support::{Cluster, run, run_ok};
@@ -133,6 +134,7 @@ fn volumes_that_fill_the_host_get_enospc_and_deleting_one_makes_room() {
         if small.available() < 32 * MIB { Ok(()) } else { Err(format!("{end} MiB are written")) }
     });
     wait_for_problem(cluster, &["osd.1, osd.2, osd.3", "full"]);
+    advice::problem(cluster, "HOST_SPACE_LOW", "");
     verify(&mut nbd, 0..end);
     nbd.disconnect();
     cluster.ok(&["volume", "detach", "large"]);

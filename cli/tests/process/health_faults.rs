@@ -1,9 +1,12 @@
-//! Injects real faults, and checks that `ashlar health` names the true cause first and clears after the repair.
+//! Injects real faults, and checks that `ashlar health` names the true cause first, and that its advice helps.
+
+mod repairs;
 
 use crate::health::{TIMEOUT, first_problem};
 use crate::metrics::{address_of, eventually};
 use crate::scrub::{disk_of, flip, place_of, written};
 use crate::setup;
+use crate::support::advice::{self, Canary};
 use crate::support::cluster::{Daemons, binary, free_port, freeze, kill, signal};
 use crate::support::nbd::Nbd;
 use crate::support::tools::{skipped, wait_until};
@@ -30,11 +33,6 @@ fn pid(cluster: &Cluster, daemon: &str) -> i32 {
     cluster.pid(daemon).expect("the daemon runs")
 }
 
-fn restart(cluster: &Cluster) {
-    cluster.up_again(&[]);
-    cluster.wait_healthy();
-}
-
 #[track_caller]
 fn assert_says(value: &Value, words: &str) {
     assert!(value.to_string().contains(words), "{words:?} is not in {value}");
@@ -51,23 +49,29 @@ fn with_clock(cluster: &Cluster, offset: &str, arguments: &[&str]) {
 #[test]
 fn a_killed_a_stopped_and_a_suspended_osd_are_told_apart() {
     let cluster = healthy(&[]);
-    cluster.ok(&["volume", "create", "db", "--size", "1GiB"]);
+    let canary = Canary::create(&cluster);
     kill(pid(&cluster, "osd.1"));
     let problem = first_problem(&cluster, "OSD_DOWN", "osd.1");
     assert_eq!((&problem["severity"], &problem["command"]), (&json!("warning"), &json!("ashlar osd start 1")));
     assert_eq!(problem["symptoms"][0]["code"], "PG_DEGRADED");
     assert_eq!(problem["pools"][0]["failures_to_spare"], 1);
-    assert_eq!(problem["pools"][0]["volume_names"], json!(["db"]));
-    restart(&cluster);
+    assert_eq!(problem["pools"][0]["volume_names"], json!(["canary"]));
+    canary.repair(&problem, "osd start");
+    cluster.wait_healthy();
 
     freeze(pid(&cluster, "osd.2"));
     let problem = first_problem(&cluster, "OSD_HUNG", "osd.2");
     assert!(!problem.to_string().contains("osd start"), "{problem}");
     signal(pid(&cluster, "osd.2"), Signal::CONT);
+    canary.assert_repaired(&problem);
     cluster.wait_healthy();
 
-    signal(pid(&cluster, "osd.3"), Signal::TERM);
-    first_problem(&cluster, "OSD_STOPPED", "osd.3");
+    let osd = pid(&cluster, "osd.3");
+    signal(osd, Signal::TERM);
+    let problem = first_problem(&cluster, "OSD_STOPPED", "osd.3");
+    // It reports its stop before it has ended.
+    kill(osd);
+    canary.repair(&problem, "osd start");
 }
 
 #[test]
@@ -139,7 +143,12 @@ fn a_gateway_that_runs_with_a_wrong_clock_is_not_called_dead() {
     command.envs([("LD_PRELOAD", library.trim()), ("FAKETIME", "-30d"), ("FAKETIME_DONT_FAKE_MONOTONIC", "1")]);
     let mut daemons = Daemons::default();
     daemons.start("gateway", &mut command);
-    assert_says(&first_problem(&cluster, "GATEWAY_CUT_OFF", "gateway.")["what_to_do"], "its clock");
+    let problem = first_problem(&cluster, "GATEWAY_CUT_OFF", "gateway.");
+    assert_says(&problem["what_to_do"], "its clock");
+    daemons.kill("gateway");
+    cluster.up_again(&[]);
+    advice::wait_until_gone(&cluster, &problem);
+    cluster.wait_healthy();
 }
 
 #[test]
@@ -179,16 +188,19 @@ fn a_wrong_clock_and_a_foreign_ca_on_another_host_are_named() {
 #[test]
 fn an_erasure_coded_pool_without_redundancy_is_an_error() {
     let cluster = healthy(&["--ec", "2+1"]);
+    let canary = Canary::create(&cluster);
     kill(pid(&cluster, "osd.2"));
     let problem = first_problem(&cluster, "OSD_DOWN", "osd.2");
     assert_eq!((&problem["severity"], &problem["pools"][0]["failures_to_spare"]), (&json!("error"), &json!(0)));
     assert!(cluster.run(&["health"]).stdout.contains("no redundancy is left"));
-    restart(&cluster);
+    canary.repair(&problem, "osd start");
+    cluster.wait_healthy();
 }
 
 #[test]
 fn a_suspended_gateway_a_killed_gateway_and_a_killed_api_instance_are_named() {
     let cluster = healthy(&["--osds", "1"]);
+    let canary = Canary::create(&cluster);
     cluster.volume("db", "1GiB");
     freeze(pid(&cluster, "gateway"));
     first_problem(&cluster, "GATEWAY_HUNG", "gateway.gateway.1");
@@ -198,12 +210,13 @@ fn a_suspended_gateway_a_killed_gateway_and_a_killed_api_instance_are_named() {
         let problem = first_problem(&cluster, "GATEWAY_DOWN", "gateway.gateway.1").to_string();
         problem.contains("1 attached volume").then_some(()).ok_or(problem)
     });
-    restart(&cluster);
+    canary.repair(&first_problem(&cluster, "GATEWAY_DOWN", "gateway.gateway.1"), "ashlar up");
+    cluster.wait_healthy();
 
     kill(pid(&cluster, "api"));
     let problem = first_problem(&cluster, "API_DOWN", "api.");
     wait_until("the instance cannot be forgotten", TIMEOUT, || {
-        let ran = cluster.run(&["health", "forget", problem["subject"].as_str().expect("a name")]);
+        let ran = cluster.run(&advice::printed(&problem, "health forget"));
         ran.ok.then_some(()).ok_or(ran.stderr)
     });
     cluster.wait_healthy();
@@ -217,8 +230,10 @@ fn a_stuck_request_is_named_with_its_volume_and_gateway() {
     freeze(pid(&cluster, "osd.1"));
     let writer = std::thread::spawn(move || nbd.write(0, &[2; 4096]).expect("connected").is_ok());
     wait_for_line(&cluster, &["volume db on gateway gateway.1 are stuck", "osd.1"]);
+    let problem = advice::problem(&cluster, "REQUESTS_STUCK", "db");
     signal(pid(&cluster, "osd.1"), Signal::CONT);
     assert!(writer.join().expect("no panic"));
+    advice::wait_until_gone(&cluster, &problem);
     cluster.wait_healthy();
 }
 
@@ -232,9 +247,12 @@ fn wait_for_line(cluster: &Cluster, words: &[&str]) {
 #[test]
 fn a_hung_metadata_service_is_named() {
     let cluster = healthy(&["--osds", "1"]);
+    let canary = Canary::create(&cluster);
     freeze(pid(&cluster, "mds.1"));
-    assert_says(&first_problem(&cluster, "MDS_NO_LEADER", "")["symptoms"][0], "is hung");
+    let problem = first_problem(&cluster, "MDS_NO_LEADER", "");
+    assert_says(&problem["symptoms"][0], "is hung");
     signal(pid(&cluster, "mds.1"), Signal::CONT);
+    canary.assert_repaired(&problem);
     cluster.wait_healthy();
 }
 
@@ -242,6 +260,7 @@ fn a_hung_metadata_service_is_named() {
 fn a_rotten_disk_is_named_although_it_was_repaired_and_everything_restarted() {
     let cluster = healthy(&[]);
     written(&cluster);
+    let canary = Canary::create(&cluster);
     // Each in turn, since a primary and a replica are repaired in different ways.
     for osd in 1..=3 {
         let (name, disk) = (format!("osd.{osd}"), disk_of(&cluster, osd));
@@ -253,8 +272,9 @@ fn a_rotten_disk_is_named_although_it_was_repaired_and_everything_restarted() {
         first_problem(&cluster, "DISK_MEDIA_ERRORS", &name);
         cluster.ok(&["down"]);
         cluster.up_again(&[]);
-        assert_says(&first_problem(&cluster, "DISK_MEDIA_ERRORS", &name), "media errors: 1 repaired block");
-        cluster.ok(&["health", "clear", &name]);
+        let problem = first_problem(&cluster, "DISK_MEDIA_ERRORS", &name);
+        assert_says(&problem, "media errors: 1 repaired block");
+        canary.repair(&problem, "health clear");
         cluster.wait_healthy();
     }
 }
@@ -312,6 +332,12 @@ fn a_pool_that_grows_every_day_is_named_before_it_is_full() {
     let growth = problem["pools"][0]["growth_per_day"].as_u64().expect("bytes");
     assert!((24 * MIB..26 * MIB).contains(&growth), "{problem}");
     assert!(cluster.ok(&["status"]).contains("forecast pool default is full in"));
+    with_clock(&cluster, "+3d", &advice::printed(&problem, "--osds"));
+    advice::wait_until_gone(&cluster, &problem);
+    let mut nbd = Nbd::connect(&address, "db").expect("served");
+    for mib in 25..100 {
+        assert!(nbd.read(mib * MIB, MIB as u32).expect("connected") == Ok(vec![1; MIB as usize]), "MiB {mib}");
+    }
 }
 
 #[test]
@@ -320,16 +346,21 @@ fn a_wrong_clock_and_an_old_metadata_backup_are_named() {
         return;
     }
     let cluster = healthy(&[]);
-    let back_up = || cluster.ok(&["mds", "backup", &cluster.dir().join("backup").to_string_lossy()]);
-    back_up();
+    let canary = Canary::create(&cluster);
+    cluster.ok(&["mds", "backup", &cluster.dir().join("backup").to_string_lossy()]);
     cluster.ok(&["osd", "kill", "2"]);
     with_clock(&cluster, "+630", &["osd", "start", "2"]);
-    assert_says(&first_problem(&cluster, "CLOCK_SKEW", ""), "10 minutes ahead");
+    let problem = first_problem(&cluster, "CLOCK_SKEW", "");
+    assert_says(&problem, "10 minutes ahead");
+    cluster.ok(&["osd", "kill", "2"]);
+    cluster.ok(&["osd", "start", "2"]);
+    canary.assert_repaired(&problem);
 
     cluster.ok(&["down"]);
     with_clock(&cluster, "+9d", &["up"]);
-    assert_says(&first_problem(&cluster, "METADATA_BACKUP_STALE", ""), "9 days old");
-    back_up();
+    let problem = first_problem(&cluster, "METADATA_BACKUP_STALE", "");
+    assert_says(&problem, "9 days old");
+    canary.repair(&problem, "mds backup");
     cluster.wait_healthy();
 }
 
@@ -339,9 +370,13 @@ fn overdue_scrubs_are_named_and_catch_up_when_their_window_opens() {
         return;
     }
     let cluster = healthy(&[]);
+    let canary = Canary::create(&cluster);
     let hour = std::time::UNIX_EPOCH.elapsed().expect("after 1970").as_secs() / 3600;
     cluster.ok(&["config", "set", "scrub_window", &format!("{0:02}:00-{0:02}:30", (hour + 12) % 24)]);
     wait_for_monitor(&cluster, "the scrub schedule has not begun", |status| !status.scrubs_since.is_empty());
+    cluster.ok(&["down"]);
+    with_clock(&cluster, "+8d", &["up"]);
+    canary.repair(&advice::problem(&cluster, "SCRUB_OVERDUE", "default"), "ashlar scrub");
     cluster.ok(&["down"]);
     with_clock(&cluster, "+22d", &["up"]);
     cluster.ok(&["mds", "backup", &cluster.dir().join("backup").to_string_lossy()]);
@@ -356,9 +391,12 @@ fn a_certificate_near_its_end_is_named() {
         return;
     }
     let cluster = healthy(&["--osds", "1"]);
-    let issue = "-f -85d openssl req -x509 -days 90 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -subj /CN=api \
-                 -keyout api.key -out api.crt";
-    run_ok(Command::new("faketime").args(issue.split(' ')).current_dir(cluster.dir()));
+    let request = "openssl req -x509 -days 90 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -subj /CN=api \
+                   -keyout api.key -out api.crt";
+    let issue = |offset: &str| {
+        run_ok(Command::new("faketime").args(["-f", offset]).args(request.split(' ')).current_dir(cluster.dir()))
+    };
+    issue("-85d");
     let (dir, mds, port) = (cluster.dir().display(), &cluster.status()["mds_leader"], free_port());
     let config = cluster.dir().join("https.toml");
     let text = format!(
@@ -368,7 +406,10 @@ fn a_certificate_near_its_end_is_named() {
     std::fs::write(&config, text).expect("written");
     let mut daemons = Daemons::default();
     daemons.start("api", cluster.command(&["api", "--config"]).arg(config));
-    assert_says(&first_problem(&cluster, "CERTIFICATE_EXPIRING", ""), "the https certificate");
+    let problem = first_problem(&cluster, "CERTIFICATE_EXPIRING", "");
+    assert_says(&problem, "the https certificate");
+    issue("+0d");
+    advice::wait_until_gone(&cluster, &problem);
 }
 
 /// Waits until this is the only problem, then ends the fault.
@@ -400,6 +441,10 @@ fn each_fault_of_a_host_or_the_network_is_one_problem() -> ashlar_hosts::Result<
     only_problem(cluster, "HOST_DOWN", &host.to_string())?;
 
     cluster.network.cut(&[host], &host.others())?;
+    ashlar_hosts::wait_until("its daemons are cut off", || {
+        let report = cluster.health()?.to_string();
+        Ok((!["OSD_CUT_OFF", "MDS_CUT_OFF"].into_iter().all(|code| report.contains(code))).then_some(report))
+    })?;
     only_problem(cluster, "HOST_CUT_OFF", &host.to_string())?;
 
     cluster.kill(Daemon::Mds(2));

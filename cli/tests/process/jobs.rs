@@ -1,6 +1,7 @@
 //! Jobs on a real cluster: clones that are flattened and volumes that are zeroed, while they are used and while daemons die.
 
 use crate::support::Cluster;
+use crate::support::advice;
 use crate::support::cluster::{Export, kill, pool_code, raw_bytes, usual_osds};
 use crate::support::nbd::Nbd;
 use crate::support::tools::wait_until;
@@ -286,6 +287,7 @@ fn a_flatten_that_finds_no_room_waits_for_it() {
         text if text.contains("the pool is full") => Ok(()),
         text => Err(text),
     });
+    let stalled = advice::problem(&cluster, "JOB_STALLED", "job.1");
     let told = cluster.ok(&["job", "list"]);
     for part in ["in pool default", "`ashlar bin purge --all`", "add OSDs", "`ashlar job cancel job.1`"] {
         assert!(told.contains(part), "{told}");
@@ -297,6 +299,7 @@ fn a_flatten_that_finds_no_room_waits_for_it() {
     cluster.ok(&["volume", "detach", "filler"]);
     cluster.ok(&["volume", "delete", "filler"]);
     wait_for_jobs(&cluster);
+    advice::wait_until_gone(&cluster, &stalled);
     assert!(origin(&cluster, "clone").is_null());
     let mut nbd = connect(&cluster.attach(&["clone"]));
     (0..golden_mib).for_each(|mib| assert_eq!(numbers(&mut nbd, mib * MIB, MIB), [5]));

@@ -40,6 +40,7 @@ mod gateways;
 mod golden;
 mod groups;
 mod health;
+mod health_advice;
 mod health_faults;
 mod host_life;
 mod hosts;

@@ -2,6 +2,7 @@
 
 use crate::metrics::{address_of, eventually, wait_for};
 use crate::support::Cluster;
+use crate::support::advice;
 use crate::support::cluster::kill;
 use crate::support::sites::Sites;
 use serde_json::{Value, json};
@@ -61,7 +62,7 @@ fn an_rpo_is_missed_while_the_peer_is_down_and_met_again_afterwards() {
     wait_for(&mds, r#"health_check{code="MIRROR_PEER_UNREACHABLE""#, |problems| problems == 1.0);
     wait_for_event(&east, "west", "mirror_peer_unreachable");
 
-    west.ok(&["up"]);
+    advice::follow(&west, &advice::problem(&west, "API_DOWN", "api."), "ashlar up");
     status_when(&east, "east does not recover", meets_rpo);
     status_when(&west, "west does not recover", meets_rpo);
     wait_for(&mds, LAG, |lag| lag <= 10.0);

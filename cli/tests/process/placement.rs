@@ -1,6 +1,7 @@
 //! Disks that come and go: data moves by itself, under writes, and what moves is told before, meanwhile and afterwards.
 
 use crate::support::Cluster;
+use crate::support::advice;
 use crate::support::history::History;
 use crate::support::nbd::Nbd;
 use crate::support::tools::{Stop, wait_until};
@@ -202,7 +203,8 @@ fn what_would_move_and_why_is_told_by_the_code_that_decides() {
     assert_eq!((&set["failure_domain"], &set["failure_domain_met"]), (&json!("rack"), &json!(false)), "{set}");
     let status = cluster.status();
     assert!(status["problems"][0]["what"].as_str().is_some_and(|what| what.contains("different racks")), "{status}");
-    for id in ["1", "2", "3"] {
+    cluster.ok(&advice::printed(&advice::problem(&cluster, "POOL_TOO_FEW_DOMAINS", "default"), "osd place 1"));
+    for id in ["2", "3"] {
         cluster.ok(&["osd", "place", id, "--rack", &format!("r{id}")]);
     }
     assert_eq!(cluster.json(&["pool", "list"])[0]["failure_domain_met"], true);

@@ -1,6 +1,7 @@
 //! When volumes get their space, what pools may promise, and where space is said to be.
 
 use crate::support::Cluster;
+use crate::support::advice;
 use crate::support::cluster::{freeze, pool_code, raw_bytes, signal, usual_osds};
 use crate::support::nbd::{CMD_TRIM, ENOSPC, Nbd};
 use crate::support::tools::wait_until;
@@ -131,6 +132,7 @@ fn a_pool_promises_no_more_than_it_is_allowed_to() {
     assert!(shown.contains("the bin holds 1.5GiB of the provisioned space"), "{shown}");
     assert!(cluster.status()["problems"].to_string().contains("empty the bin, which holds 1.5GiB"));
     cluster.ok(&["bin", "restore", "b"]);
+    advice::follow(&cluster, &advice::problem(&cluster, "POOL_OVER_COMMITTED", "small"), "--over-commit");
     cluster.ok(&["pool", "set", "small", "--over-commit", "none"]);
     cluster.ok(&["volume", "create", "c", "--size", "1GiB", "--pool", "small"]);
     let shown = cluster.json(&["pool", "show", "small"]);

@@ -58,6 +58,7 @@ fn assert_refused(cluster: &Cluster, cause: &str) {
     assert!(!up.ok && up.stderr.contains(cause), "{up:?}");
     let health = cluster.run(&["health"]);
     assert!(!health.ok && health.stdout.contains(cause), "{health:?}");
+    assert!(health.stdout.contains("STATE_OUTDATED"), "{health:?}");
     assert!(!health.stdout.contains("osd remove") && !health.stdout.contains("--osds"), "{health:?}");
 }
 

@@ -2,6 +2,7 @@
 
 use crate::full_host::Small;
 use crate::support::Cluster;
+use crate::support::advice;
 use crate::support::nbd::{CMD_TRIM, Nbd};
 use crate::support::rest::Project;
 use crate::support::sites::{SMALL, Sites};
@@ -233,7 +234,8 @@ fn protection_follows_a_restore_and_reports_backups_that_vanish() {
     let directory = &backup["directory"];
     std::fs::remove_dir_all(cluster.dir().join("backups").join(directory.as_str().expect("a name"))).expect("removed");
     wait_for_codes(cluster, &["PROTECTION_LOST"]);
-    assert_eq!(ask(cluster, "protection accept db-old")["accepted"], json!(["db-old"]));
+    let problem = advice::problem(cluster, "PROTECTION_LOST", "");
+    assert_eq!(cluster.json(&advice::printed(&problem, "protection accept"))["accepted"], json!(["db-old"]));
     wait_for_codes(cluster, &[]);
 }
 
@@ -253,9 +255,11 @@ fn a_lower_retention_makes_room_in_a_full_directory_of_metadata_backups() {
     });
     assert!(count() >= 5, "no backup that the retention keeps is given up");
 
+    let problem = advice::problem(cluster, "SCHEDULE_FAILING", "meta");
     ask(cluster, "schedule set meta --keep-last 1");
     next_run(cluster, "meta");
     wait_for(cluster, "meta", |_| count() == 2);
+    advice::wait_until_gone(cluster, &problem);
     assert!(directory.join("filler").exists());
 }
 

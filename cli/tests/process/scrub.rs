@@ -1,6 +1,7 @@
 //! `ashlar scrub` on real disks: it reads everything, finds what is damaged, has it repaired, and outlives every process.
 
 use crate::support::Cluster;
+use crate::support::advice;
 use crate::support::cluster::usual_osds;
 use crate::support::nbd::Nbd;
 use crate::support::tools::wait_until;
@@ -91,8 +92,7 @@ fn a_damaged_block_is_found_and_repaired_from_another_copy() {
     assert_eq!((&scrub["bad_blocks"], &scrub["repaired_blocks"]), (&Value::from(1), &Value::from(1)), "{scrub}");
     let again = cluster.json(&["scrub", "--deep", "--osd", "2", "--wait"]);
     assert_eq!((&again["bad_blocks"], &again["mismatches"]), (&Value::from(0), &Value::from(0)), "{again}");
-    crate::health::first_problem(&cluster, "DISK_MEDIA_ERRORS", "osd.2");
-    cluster.ok(&["health", "clear", "2"]);
+    advice::follow(&cluster, &crate::health::first_problem(&cluster, "DISK_MEDIA_ERRORS", "osd.2"), "health clear");
     cluster.wait_healthy();
     cluster.ok(&["down"]);
     cluster.fsck_all();
@@ -116,6 +116,17 @@ fn damage_that_no_copy_can_mend_fails_the_scrub_and_shows_in_status() {
         status["problems"][0]["what"].as_str().is_some_and(|what| what.contains("damaged blocks are left")),
         "{status}"
     );
+
+    // As a restore from a backup would.
+    let problem = advice::problem(&cluster, "DATA_DAMAGED", "");
+    cluster.ok(&["volume", "detach", "v"]);
+    let mut nbd = Nbd::connect(&cluster.attach(&["v"]).address, "v").expect("the export is served");
+    nbd.write(8 * BLOCK as u64, &[1; BLOCK]).expect("connected").expect("written");
+    advice::follow(&cluster, &problem, "ashlar scrub");
+    for chunk in 0..CHUNKS {
+        let block = nbd.read(chunk * CHUNK + 8 * BLOCK as u64, BLOCK as u32).expect("connected");
+        assert!(block == Ok(vec![chunk as u8 + 1; BLOCK]), "chunk {chunk}");
+    }
 }
 
 #[test]

@@ -1,6 +1,7 @@
 //! Snapshots through the programs that people use: what they hold, reverting, deleting, and what goes wrong.
 
 use crate::support::Cluster;
+use crate::support::advice;
 use crate::support::cluster::{Export, freeze, kill, raw_bytes, signal, usual_osds};
 use crate::support::nbd::{CMD_WRITE_ZEROES, EPERM, Nbd};
 use crate::support::tools::wait_until;
@@ -245,7 +246,9 @@ fn a_snapshot_that_cannot_be_finished_says_what_it_waits_for() {
     assert!(line.contains("waiting for pg.1.") && line.contains("snapshot show v@s"), "{line}");
     assert_eq!(cluster.json(&["snapshot", "show", "v@s"])["state"], "creating");
     assert!(cluster.fails(&["snapshot", "revert", "v@s"]).contains("still being created"));
-    cluster.ok(&["osd", "start", "1"]);
+    let pending = advice::problem(&cluster, "BARRIER_PENDING", "");
+    advice::follow(&cluster, &advice::problem(&cluster, "OSD_DOWN", "osd.1"), "osd start");
+    advice::wait_until_gone(&cluster, &pending);
     wait_until("it is available", Duration::from_secs(30), || {
         let state = cluster.json(&["snapshot", "show", "v@s"])["state"].clone();
         if state == "available" { Ok(()) } else { Err(state.to_string()) }

@@ -1,6 +1,7 @@
 //! Deleting securely through the programs that people use, and then looking for what was written on the disks themselves.
 
 use crate::support::Cluster;
+use crate::support::advice;
 use crate::support::cluster::{pool_code, raw_bytes, usual_osds};
 use crate::support::nbd::Nbd;
 use crate::support::tools::wait_until;
@@ -114,7 +115,9 @@ fn an_osd_that_was_away_wipes_when_it_is_back_and_one_that_dies_in_the_middle_be
     assert!(status.contains("wipe.1 (volume v) is waiting for osd.3 (down)"), "{status}");
     assert!(cluster.fails(&["wipe", "forget", "1"]).contains("waits for osd.3"));
     assert!(secrets_on_disks(&cluster) > 0, "what is on the disk of the one that is away");
-    cluster.ok(&["osd", "start", "3"]);
+    let waiting = advice::problem(&cluster, "WIPE_WAITING", "wipe.1");
+    advice::follow(&cluster, &advice::problem(&cluster, "OSD_DOWN", "osd.3"), "osd start");
+    advice::wait_until_gone(&cluster, &waiting);
     wait_until("it has wiped too", Duration::from_secs(60), || {
         let wipe = wipe_of(&cluster, "wipe.1");
         if wipe["state"] == "done" { Ok(()) } else { Err(wipe.to_string()) }

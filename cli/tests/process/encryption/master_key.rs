@@ -1,6 +1,7 @@
 //! The master key in its file: backups of it, rotation, erasure, and its loss.
 
 use super::*;
+use crate::support::advice;
 
 fn copy_key_file(cluster: &Cluster, name: &str) -> String {
     std::fs::copy(path(cluster, "credentials/master-keys"), path(cluster, name)).expect("ours");
@@ -93,6 +94,27 @@ fn a_backup_right_after_a_creation_has_the_key_or_fails_its_check() {
     let checked = cluster.run(&["key", "check", &keys, "--metadata", &backup]);
     assert!(!checked.ok);
     says(&checked.stderr, "older than their keys");
+
+    std::fs::copy(&keys, path(&cluster, "credentials/master-keys")).expect("ours");
+    wait_until("the volume has no key", PATIENCE, || match cluster.json(&["key", "status"]) {
+        status if status["versions"][0]["keys"] == 2 => Ok(()),
+        status => Err(status.to_string()),
+    });
+    write(&mut open(&cluster, "second"), 0, &secret(MIB));
+    cluster.ok(&["volume", "detach", "second"]);
+    let newer = path(&cluster, "third.bak");
+    cluster.ok(&["mds", "backup", &newer]);
+    let restore = |file: &str| {
+        cluster.kill_everything();
+        std::fs::remove_dir_all(path(&cluster, "mds.1/data")).expect("ours");
+        cluster.ok(&["mds", "restore", file, "--accept-data-loss"]);
+        cluster.up_again(&[]);
+    };
+    restore(&backup);
+    let problem = advice::problem(&cluster, "KEY_LOST", "");
+    restore(&newer);
+    advice::wait_until_gone(&cluster, &problem);
+    assert!(contents(&cluster, "second") == secret(MIB));
 }
 
 #[test]
@@ -159,7 +181,7 @@ fn a_rotation_saves_the_keys_in_memory_when_the_master_key_is_lost() {
     drop(nbd);
     cluster.ok(&["volume", "detach", "disk"]);
 
-    assert_eq!(cluster.json(&["key", "rotate"])["versions"][1]["keys"], 1);
+    assert_eq!(cluster.json(&advice::printed(&problem, "key rotate"))["versions"][1]["keys"], 1);
     wait_for_key_problem(&cluster, None);
     kill_and_start(&cluster, &["mds.1"]);
     assert!(contents(&cluster, "disk")[..MIB as usize] == secret(MIB));

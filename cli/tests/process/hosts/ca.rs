@@ -203,7 +203,8 @@ fn hosts_are_waited_for_and_kills_in_every_phase_lose_nothing() {
             command.start("replace", &mut desk.cli.command(&["ca", "replace"]));
             let before = wait_for_phase(&desk.cli, phase, awaited);
             command.kill("replace");
-            says(problem(&desk.cli).expect("reported")["what"].as_str().expect("a text"), "waits for idle");
+            let waiting = problem(&desk.cli).expect("reported");
+            says(waiting["what"].as_str().expect("a text"), "waits for idle");
             nodes.iter_mut().for_each(|host| host.daemons.kill("mds"));
             nodes.iter_mut().for_each(|host| host.start("mds"));
             for (id, host) in (1..).zip(&mut nodes) {
@@ -220,7 +221,7 @@ fn hosts_are_waited_for_and_kills_in_every_phase_lose_nothing() {
                 late = Some(desk.invite("late", "admin"));
             }
             if phase == "distrust" {
-                idle.cli.ok(&["host", "refresh"]);
+                idle.cli.ok(&crate::support::advice::printed(&waiting, "host refresh"));
             } else {
                 // A command could complete two phases, and so release the next one too early.
                 let client = ControlClient::with_credentials([mds.clone()], Some(idle.credentials("api")));

@@ -246,6 +246,7 @@ fn survive_each_failure(sites: &mut Sites, guests: &mut [Guest; 2]) {
         for (family, site) in [("site_up", lost), ("site_in_sync", lost), ("site_loss_survivable", survivor)] {
             sites.wait_for_metric(survivor, family, sites.zones[site], 0.0);
         }
+        sites.wait(survivor, "health", "the site is behind", |health| health.to_string().contains("SITE_BEHIND"));
         let second = documented("what-if --lose east", &[]).replace("east", sites.zones[survivor]);
         says(&sites.ok(survivor, &second), "no complete copy is left of pool default");
         sites.set_power(sites.members(lost), true);

@@ -1,6 +1,7 @@
 //! Mirrors whose pools run out of space.
 
 use super::*;
+use crate::support::advice;
 use crate::support::sites::Sites;
 
 const SMALL: &[&str] = &["--osds", "1", "--osd-size", "128MiB"];
@@ -24,7 +25,8 @@ fn a_point_that_does_not_fit_frees_its_space_and_is_replaced() {
     fill(&mut db, east, 64 * MIB, 2);
     refused(east, "mirror sync db --timeout 1", "no progress");
     wait_for(west, "mirror status db", |db| db["transfer_bytes"] == 0 && db["local_error"].is_string());
-    assert!(west.run(&["health", "--json"]).stdout.contains("pool is full"));
+    let problem = advice::problem(west, "MIRROR_FAILING", "east");
+    assert!(problem.to_string().contains("pool is full"), "{problem}");
     wait_until("the space is not freed", TIMEOUT, || match west.used_bytes() {
         used if used < 90 * MIB as u64 => Ok(()),
         used => Err(used.to_string()),
@@ -34,6 +36,7 @@ fn a_point_that_does_not_fit_frees_its_space_and_is_replaced() {
     db.trim(east, 0, 64 * MIB);
     db.write(east, 0, 64 * KIB);
     ok(east, "mirror sync db");
+    advice::wait_until_gone(west, &problem);
     db.check(west);
 }
 

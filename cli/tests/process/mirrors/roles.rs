@@ -1,6 +1,7 @@
 //! Switchover, failover and failback.
 
 use super::*;
+use crate::support::advice;
 use crate::support::cluster::kill;
 use crate::support::sites::Sites;
 
@@ -118,7 +119,7 @@ fn a_primary_keeps_its_unsent_writes_when_old_metadata_is_restored() {
     db.check(east);
 
     wait_for_state(west, "db", "diverged");
-    ok(west, "mirror resync db");
+    advice::follow(west, &advice::problem(west, "MIRROR_DIVERGED", "east"), "mirror resync");
     ok(east, "mirror sync db");
     db.check(west);
 }

@@ -1,5 +1,6 @@
 //! What the tests share: clusters that clean up, programs that must work, a small NBD client.
 
+pub mod advice;
 pub mod cluster;
 pub mod history;
 pub mod nbd;

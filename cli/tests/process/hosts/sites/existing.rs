@@ -71,6 +71,9 @@ fn three_voters_are_stretched_in_two_commands_and_each_weakness_is_reported() {
     sites.ok(EAST, &format!("osd create --disk {}2 --size 2GiB", sites.disk(EAST)));
     sites.hosts[EAST].start("osd-5");
     sites.wait_for_warning(EAST, "SITES_UNEQUAL", "site west has");
+    sites.ok(WEST, &format!("osd create --disk {}2 --size 2GiB", sites.disk(WEST)));
+    sites.hosts[WEST].start("osd-6");
+    sites.wait(EAST, "health", "the sites are equal", |health| !health.to_string().contains("SITES_UNEQUAL"));
 
     sites.hosts.iter_mut().for_each(|host| host.daemons.kill_all());
     for (host, was_removed) in [(WEST, false), (2, true)] {
@@ -189,6 +192,8 @@ fn a_pool_is_stretched_only_if_it_fits_and_a_replaced_host_stays_its_site() {
     let warnings = |line: &str| sites.on(EAST).cli.run(&words(line)).stderr;
     says(&warnings("osd place 4 --zone typo"), "the sites are host-1 and host-2");
     sites.wait(EAST, "health", "the zone is reported", |health| health.to_string().contains("HOST_MISPLACED"));
+    sites.ok(EAST, "osd place 4 --zone host-1");
+    sites.wait(EAST, "health", "the zone is right", |health| !health.to_string().contains("HOST_MISPLACED"));
     says(&warnings("pool unstretch default --replicas 3"), "ashlar pool set default --min-size 2");
     guest.finish().expect("every acknowledged write is there");
 }
