@@ -119,6 +119,7 @@ fn diagnosis(cx: &Context, daemon: &Daemon) -> Problem {
     if cx.snapshot.monitor.daemons.iter().any(|status| status.id == *id && status.info.has_failed_start()) {
         let what = format!("{} is down: it failed to start on {host}", title(id));
         let advice = format!("{read_log}, correct what it names, and run `{start}` on {host}");
+        let advice = format!("{advice}; if you change its port or name, run `ashlar health forget {id}` too");
         let problem = Problem::new(code(id.kind, daemon.condition), id, what).error();
         return problem.advice(advice).command(start).on_host(daemon.host);
     }
