@@ -23,7 +23,7 @@ use ashlar_volume_api::core::Fault;
 use ashlar_volume_api::core::secret::seal::MasterKey;
 use ashlar_volume_api::glance::{GlanceOptions, Images};
 use ashlar_volume_api::http::{Api, Logins, ServeLimits, app, identity_routes, key_manager_routes, serve, whole};
-use ashlar_volume_api::keystone::{Keystone, KeystoneOptions};
+use ashlar_volume_api::keystone::{Keystone, KeystoneOptions, Password};
 use ashlar_volume_api::nova::{Nova, NovaOptions};
 use ashlar_volume_api::service::{Identity, NbdProbe, Parts, ProbeFuture, Service};
 use ashlar_wire_control::ControlClient;
@@ -71,9 +71,11 @@ pub fn run(
         1 => (Builder::new_current_thread().enable_all().build(), "cannot start the I/O runtime"),
         threads => (Builder::new_multi_thread().worker_threads(threads).enable_all().build(), "cannot start threads"),
     };
-    built
-        .map_err(|source| DaemonError::Start { what, source: source.into() })?
-        .block_on(serve_api(config, deployment, shutdown))
+    let runtime = built.map_err(|source| DaemonError::Start { what, source: source.into() })?;
+    let served = runtime.block_on(serve_api(config, deployment, shutdown));
+    // Dropping it would wait for ever for a thread that a hanging share has blocked.
+    runtime.shutdown_timeout(SHUTDOWN_GRACE);
+    served
 }
 
 /// Two are enough for thousands of requests a second, and leave the others to whoever works for those who ask.
@@ -99,11 +101,13 @@ async fn serve_api(
         () = &mut ended => return Ok(()),
     };
     let client = Arc::new(control.clone());
+    let password = Password::default();
+    let user = config.keystone.as_ref().map(|keystone| keystone_options(keystone, password.clone()));
     let parts = Parts {
         disks: Some(client.clone()),
         repository: config.repository()?,
-        images: images(&config)?,
-        nova: nova(&config)?,
+        images: images(&config, user.clone())?,
+        nova: nova(&config, user.clone())?,
         notifications: config.notifications.as_ref().map(NotificationsConfig::settings),
         nbd_probe: Some(Arc::new(AsClient)),
         peer_probe: Some(Arc::new(mirror::Levels(control.clone()))),
@@ -115,13 +119,13 @@ async fn serve_api(
     // Before the identity begins: who finds the port taken leaves nothing behind.
     let listener = TcpListener::bind(config.listen).await.map_err(daemon("cannot listen on the `listen` address"))?;
     let resources = Resources::default();
-    acquire_files(&config, &resources, &service).await;
+    acquire_files(&config, &resources, &service, password).await;
     mirror::start(&config, &control, cluster, &resources).await?;
     ashlar_schedule::start(control.clone(), cluster, format!("{}/{}", host_name(), config.listen), repository)
         .map_err(daemon("cannot start the scheduler"))?;
     check_master_key(&service).await?;
-    let (logins, identity): (Arc<dyn Logins>, _) = match &config.keystone {
-        Some(keystone) => (Arc::new(ask_keystone(keystone)?), None),
+    let (logins, identity): (Arc<dyn Logins>, _) = match user {
+        Some(user) => (Arc::new(ask_keystone(user)?), None),
         None => {
             let identity = Arc::new(Identity::new(service.clone(), config.identity_url()));
             (identity.clone(), Some(identity))
@@ -201,7 +205,11 @@ async fn find_cluster(control: &ControlClient) -> ClusterId {
     }
 }
 
-async fn acquire_files(config: &ApiConfig, resources: &Resources, service: &Arc<Service>) {
+async fn acquire_files(config: &ApiConfig, resources: &Resources, service: &Arc<Service>, password: Password) {
+    if let Some(path) = config.keystone.as_ref().map(|keystone| keystone.password_file.clone()) {
+        let provide = move |read| async move { password.provide(read) };
+        resources.acquire("nobody can sign in through Keystone", move || read_password(&path), provide).await;
+    }
     if let Some(path) = config.master_key_file.clone() {
         let (watched, service) = (resources.clone(), service.clone());
         let provide = move |key: MasterKey| async move {
@@ -216,10 +224,10 @@ async fn acquire_files(config: &ApiConfig, resources: &Resources, service: &Arc<
     let paths =
         Vec::from_iter(config.backup_folder.iter().chain(credentials).chain(&config.backup_passphrase_file).cloned());
     let open = move || paths.iter().try_for_each(|path| check_readable(path));
-    resources.acquire("backups and restores fail", open, |()| async {}).await;
+    resources.watch("backups and restores fail", open);
     if let Some(path) = config.tls.as_ref().and_then(|tls| tls.ca_file.clone()) {
         let effect = "clients that use the openrc cannot verify the API's certificate";
-        resources.acquire(effect, move || tls::check_ca_file(&path), |()| async {}).await;
+        resources.watch(effect, move || tls::check_ca_file(&path));
     }
 }
 
@@ -279,14 +287,12 @@ async fn begin(config: &ApiConfig, identity: &Identity) -> Result<(), DaemonErro
     Ok(())
 }
 
-fn ask_keystone(config: &KeystoneConfig) -> Result<Keystone, DaemonError> {
-    let keystone = Keystone::new(keystone_options(config)?);
-    keystone.map_err(|source| DaemonError::Start { what: "cannot use Keystone", source: source.into() })
+fn ask_keystone(user: KeystoneOptions) -> Result<Keystone, DaemonError> {
+    Keystone::new(user).map_err(|source| DaemonError::Start { what: "cannot use Keystone", source: source.into() })
 }
 
-fn images(config: &ApiConfig) -> Result<Option<Images>, DaemonError> {
+fn images(config: &ApiConfig, user: Option<KeystoneOptions>) -> Result<Option<Images>, DaemonError> {
     let Some(glance) = &config.glance else { return Ok(None) };
-    let user = config.keystone.as_ref().map(keystone_options).transpose()?;
     let images = Images::new(GlanceOptions {
         url: glance.url.clone(),
         user,
@@ -296,9 +302,8 @@ fn images(config: &ApiConfig) -> Result<Option<Images>, DaemonError> {
     images.map(Some).map_err(|source| DaemonError::Start { what: "cannot use Glance", source: source.into() })
 }
 
-fn nova(config: &ApiConfig) -> Result<Option<Nova>, DaemonError> {
-    let (Some(nova), Some(keystone)) = (&config.nova, &config.keystone) else { return Ok(None) };
-    let user = keystone_options(keystone)?;
+fn nova(config: &ApiConfig, user: Option<KeystoneOptions>) -> Result<Option<Nova>, DaemonError> {
+    let (Some(nova), Some(user)) = (&config.nova, user) else { return Ok(None) };
     let nova = Nova::new(NovaOptions {
         url: nova.url.clone(),
         user,
@@ -309,12 +314,7 @@ fn nova(config: &ApiConfig) -> Result<Option<Nova>, DaemonError> {
 }
 
 fn broker(config: &NotificationsConfig) -> Result<Rabbit, DaemonError> {
-    let password = read_password(&config.password_file)?;
-    // The file may just have been created, and is read only once.
-    if password.is_empty() {
-        return Err(DaemonError::Config { path: config.password_file.clone(), reason: "is empty".to_owned() });
-    }
-    let broker = Rabbit::new(config.broker_options(), password);
+    let broker = Rabbit::new(config.broker_options(), read_password(&config.password_file)?);
     if !config.tls {
         return Ok(broker);
     }
@@ -331,20 +331,24 @@ fn read_password(path: &Path) -> Result<String, DaemonError> {
         path: path.to_owned(),
         source,
     })?;
-    Ok(password.trim_start_matches('\u{feff}').trim_end_matches(['\r', '\n']).to_owned())
+    match password.trim_start_matches('\u{feff}').trim_end_matches(['\r', '\n']) {
+        // The file may just have been created, and is read only once.
+        "" => Err(DaemonError::Config { path: path.to_owned(), reason: "is empty".to_owned() }),
+        password => Ok(password.to_owned()),
+    }
 }
 
 /// How the API's own user signs in.
-fn keystone_options(config: &KeystoneConfig) -> Result<KeystoneOptions, DaemonError> {
-    Ok(KeystoneOptions {
+fn keystone_options(config: &KeystoneConfig, password: Password) -> KeystoneOptions {
+    KeystoneOptions {
         url: config.url.clone(),
         username: config.username.clone(),
-        password: read_password(&config.password_file)?,
+        password,
         user_domain: config.user_domain.clone(),
         project: config.project.clone(),
         project_domain: config.project_domain.clone(),
         remember: Duration::from_secs(config.remember_seconds),
-    })
+    }
 }
 
 #[cfg(test)]

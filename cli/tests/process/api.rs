@@ -158,6 +158,32 @@ fn a_missing_password_file_stops_only_the_notifications() {
 }
 
 #[test]
+fn a_missing_keystone_password_and_a_share_that_vanishes_do_not_stop_the_api() {
+    let cluster = Cluster::up(&["--osds", "1"]);
+    stop_cleanly(&cluster, "api");
+    let [config, password, share] = ["api/config.toml", "keystone-password", "share"].map(|it| cluster.dir().join(it));
+    std::fs::create_dir(&share).expect("created");
+    let keystone = TcpListener::bind("127.0.0.1:0").expect("a free port");
+    let url = format!("http://{}/v3", keystone.local_addr().expect("it is bound"));
+    let sound = std::fs::read_to_string(&config).expect("readable");
+    let kept = sound.lines().filter(|line| !["backup_folder", "openrc"].iter().any(|key| line.starts_with(key)));
+    let table = format!("[keystone]\nurl = '{url}'\nusername = 'u'\npassword_file = {password:?}\n");
+    let text = format!("backup_folder = {share:?}\n{}\n{table}", Vec::from_iter(kept).join("\n"));
+    std::fs::write(&config, text).expect("written");
+    cluster.up_again(&[]);
+    let problem = first_problem(&cluster, "API_DEGRADED", "api.").to_string();
+    assert!(problem.contains("keystone-password") && problem.contains("nobody can sign in"), "{problem}");
+    std::fs::write(&password, "secret").expect("written");
+    cluster.wait_healthy();
+
+    std::fs::remove_dir_all(&share).expect("removed");
+    let problem = first_problem(&cluster, "API_DEGRADED", "api.").to_string();
+    assert!(problem.contains("share") && problem.contains("backups and restores fail"), "{problem}");
+    std::fs::create_dir(&share).expect("created");
+    cluster.wait_healthy();
+}
+
+#[test]
 fn a_failed_start_after_a_clean_stop_is_an_error_until_the_daemon_runs() {
     let cluster = Cluster::up(&["--osds", "1"]);
     for (daemon, code) in [("api", "API_DOWN"), ("gateway", "GATEWAY_DOWN")] {

@@ -41,6 +41,8 @@ pub(crate) enum AskError {
     Refused { status: StatusCode, to: &'static str, hint: &'static str },
     #[error("the token is not a valid HTTP header value")]
     Header(#[from] hyper::http::Error),
+    #[error("the service user's password file has not been read; see `ashlar health`")]
+    NoPassword,
 }
 
 pub(crate) struct Answer {
@@ -153,9 +155,10 @@ impl Client {
 
     async fn sign_in(&self) -> Result<Own, AskError> {
         let options = &self.options;
+        let password = options.password.0.get().ok_or(AskError::NoPassword)?;
         let body = json!({ "auth": {
             "identity": { "methods": ["password"], "password": { "user": {
-                "name": options.username, "domain": { "name": options.user_domain }, "password": options.password } } },
+                "name": options.username, "domain": { "name": options.user_domain }, "password": password } } },
             "scope": { "project": { "name": options.project, "domain": { "name": options.project_domain } } },
         } });
         let request = Request::builder()

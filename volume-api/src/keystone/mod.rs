@@ -12,8 +12,31 @@ pub(crate) use client::{AskError, Client, send};
 use crate::core::{Caller, Fault};
 use crate::http::{AuthFuture, Authenticate};
 use quick_cache::sync::Cache;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
+
+/// The service user's password. It can be provided later, so that the service starts while its file is missing.
+#[derive(Clone, Default)]
+pub struct Password(Arc<OnceLock<String>>);
+
+impl Password {
+    /// Only the first call has an effect, which all clones see.
+    pub fn provide(&self, password: String) {
+        self.0.get_or_init(|| password);
+    }
+}
+
+impl std::fmt::Debug for Password {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Password").finish_non_exhaustive()
+    }
+}
+
+impl From<&str> for Password {
+    fn from(password: &str) -> Password {
+        Password(Arc::new(password.to_owned().into()))
+    }
+}
 
 /// How the service signs in to Keystone itself.
 #[derive(Clone)]
@@ -21,7 +44,7 @@ pub struct KeystoneOptions {
     /// With its version: `https://HOST:5000/v3`.
     pub url: String,
     pub username: String,
-    pub password: String,
+    pub password: Password,
     pub user_domain: String,
     pub project: String,
     pub project_domain: String,

@@ -39,7 +39,7 @@ pub async fn parts_with_cache(glance: &StandIn, disks: Arc<MemoryDisks>, has_key
     let user = KeystoneOptions {
         url: keystone,
         username: text("cinder"),
-        password: text("secret"),
+        password: "secret".into(),
         user_domain: text("Default"),
         project: text("service"),
         project_domain: text("Default"),

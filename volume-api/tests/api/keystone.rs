@@ -73,7 +73,7 @@ async fn start() -> (Arc<Counts>, Keystone, JoinHandle<()>) {
     let options = KeystoneOptions {
         url,
         username: text("cinder"),
-        password: text("secret"),
+        password: "secret".into(),
         user_domain: text("Default"),
         project: text("service"),
         project_domain: text("Default"),

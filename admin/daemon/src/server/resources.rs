@@ -10,6 +10,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 const RETRY_PERIOD: Duration = Duration::from_secs(2);
+const CHECK_TIMEOUT: Duration = Duration::from_secs(30);
 
 #[derive(Clone, Default)]
 pub(super) struct Resources {
@@ -45,6 +46,33 @@ impl Resources {
             };
             ready(resource).await;
             resources.set(effect, None);
+        });
+    }
+
+    /// For something that is opened anew at each use, and so can also vanish later.
+    pub(super) fn watch(
+        &self,
+        effect: &'static str,
+        check: impl Fn() -> Result<(), DaemonError> + Clone + Send + 'static,
+    ) {
+        let resources = self.clone();
+        tokio::spawn(async move {
+            loop {
+                let check = check.clone();
+                let mut checked = tokio::task::spawn_blocking(move || check().err().map(|error| error.one_line()));
+                let cause = match tokio::time::timeout(CHECK_TIMEOUT, &mut checked).await {
+                    Ok(cause) => cause,
+                    Err(_) => {
+                        resources.set(effect, Some("a share does not respond".to_owned()));
+                        // A second check would only block a second thread.
+                        checked.await
+                    }
+                };
+                // The runtime is shutting down.
+                let Ok(cause) = cause else { return };
+                resources.set(effect, cause);
+                tokio::time::sleep(RETRY_PERIOD).await;
+            }
         });
     }
 
