@@ -100,7 +100,14 @@ pub async fn run(control: &Control, args: ImportArgs) -> Result<Output, CliError
     detached?;
     if provision == Some(Provision::Eager) {
         let volume = set_provision(control, &name, Provision::Eager).await?;
-        job::zeroed(control, volume, JobArgs { rate: None, no_wait: false }).await?;
+        tokio::select! {
+            zeroed = job::zeroed(control, volume, JobArgs { rate: None, no_wait: false }) => zeroed?,
+            _ = interrupt.recv() => {
+                let mode = if disk_mode.is_some() { ", but --disk-mode has not been applied" } else { "" };
+                let what_now = format!("; the image is complete and the zeroing continues (see `ashlar job list`){mode}");
+                return Err(failed(&CopyError::Interrupted, what_now));
+            }
+        };
     }
     if let Some(mode) = disk_mode {
         // Not before: what is written to a non-persistent one is dropped.

@@ -7,7 +7,7 @@ use crate::support::nbd::{CMD_TRIM, ENOSPC, Nbd};
 use crate::support::tools::wait_until;
 use rustix::process::Signal;
 use serde_json::Value;
-use std::process::Child;
+use std::process::{Child, Stdio};
 use std::time::Duration;
 
 const MIB: u64 = 1 << 20;
@@ -253,6 +253,29 @@ fn clones_and_imports_have_their_space_at_once_or_are_not_made() {
         "independent-nonpersistent",
     ]);
     assert!(line.contains("cannot be eager"), "{line}");
+}
+
+#[test]
+fn an_import_can_be_interrupted_while_it_waits_for_the_zeroing() {
+    let cluster = Cluster::up(&[]);
+    let image = cluster.dir().join("image");
+    std::fs::write(&image, vec![7; MIB as usize]).expect("made");
+    // The gateway would run the job.
+    let gateway = cluster.pid("gateway").expect("it runs");
+    freeze(gateway);
+    let image = image.to_str().expect("a plain path");
+    let mut import = cluster.command(&["volume", "import", image, "v", "--size", "8MiB", "--provision", "eager"]);
+    let import = import.stderr(Stdio::piped()).spawn().expect("started");
+    wait_until("the zeroing has not begun", Duration::from_secs(60), || {
+        let jobs = cluster.ok(&["job", "list"]);
+        jobs.contains("zero").then_some(()).ok_or(jobs)
+    });
+    signal(import.id().try_into().expect("a process id"), Signal::INT);
+    let ended = import.wait_with_output().expect("it ends");
+    let said = String::from_utf8_lossy(&ended.stderr);
+    assert!(!ended.status.success() && said.contains("the image is complete and the zeroing continues"), "{said}");
+    signal(gateway, Signal::CONT);
+    wait_for(&cluster, "not all is written", "v", |space| space["live"].as_u64() == Some(raw_bytes(8 * MIB)));
 }
 
 /// Each block is in one part, and the parts are all that the OSDs have in use.
