@@ -8,8 +8,8 @@ fn entry(action: &str, args: Value) -> AuditEntry {
 
 #[test]
 fn every_logged_request_has_a_sentence() {
-    let without_template = "BarrierPassed Encrypt JobProgress KeysStore MasterKeyAdd MergeDone MirrorContact Passed \
-                            ScrubDone ScrubProgress";
+    let without_template = "BarrierPassed CopyOffer Encrypt JobProgress KeysStore MasterKeyAdd MergeDone \
+                            MirrorContact Passed ScrubDone ScrubProgress";
     let rows = include_str!("../../../../lib/types/src/control/request.rs").lines();
     let logged = rows.filter(|row| row.contains("=> logged(")).filter_map(|row| row.split_once("::"));
     let actions: Vec<_> = logged.filter_map(|(_, rest)| rest.split([' ', '(']).next()).collect();
