@@ -44,9 +44,8 @@ impl Cluster {
     }
 
     fn raise_floor_of(&mut self, volume: &str) {
-        let request =
-            ControlRequest::SnapshotCreate { volume: name(volume), name: name("s"), taken_at: 0, thin: false };
-        self.ask(request).expect("taken");
+        let volume = self.show(volume).expect("it exists").id;
+        self.state.raise_floor(volume, |_| {});
     }
 }
 
