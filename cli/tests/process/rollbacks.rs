@@ -103,18 +103,33 @@ fn old_disks_are_refused_until_the_current_ones_are_back() {
     assert_recovers(&cluster, &address, 2);
 }
 
-#[test]
-fn a_restore_goes_on_from_the_newest_copies_when_the_last_disk_in_sync_is_old() {
+/// A stopped cluster in which only osd.1 is in sync, and has got its old disk back.
+fn with_an_old_last_disk(min_size: &str) -> (Cluster, String) {
     let (cluster, address) = with_old_copies(&[]);
+    cluster.ok(&["pool", "set", "default", "--min-size", min_size]);
     for osd in ["2", "3"] {
         cluster.ok(&["osd", "kill", osd]);
     }
     wait_until("osd.1 is not alone", TIMEOUT, || {
-        let pgs = &cluster.status()["pgs"];
-        (pgs["below_min_size"] == pgs["total"]).then_some(()).ok_or_else(|| pgs.to_string())
+        let osds = cluster.json(&["osd", "list"]);
+        let down = osds.as_array().expect("a list").iter().filter(|osd| osd["up"] == false);
+        (down.count() == 2).then_some(()).ok_or_else(|| osds.to_string())
     });
     cluster.ok(&["down"]);
     swap(&cluster, &DISKS[..1]);
+    (cluster, address)
+}
+
+#[test]
+fn a_complete_copy_takes_over_when_the_last_disk_in_sync_is_old() {
+    let (cluster, address) = with_an_old_last_disk("2");
+    assert_recovers(&cluster, &address, 2);
+}
+
+#[test]
+fn a_restore_goes_on_from_the_newest_copies_when_the_last_disk_in_sync_is_old() {
+    // osd.1 could have acknowledged writes alone, so no other copy is known to be complete.
+    let (cluster, address) = with_an_old_last_disk("1");
     assert_refused(&cluster, "the disk of osd.1 is older");
     restore(&cluster, "of osd.1 is older than the backup");
     assert_recovers(&cluster, &address, 2);
