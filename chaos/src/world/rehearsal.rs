@@ -40,8 +40,7 @@ impl World {
             self.stats.skipped_restores += 1;
             return Ok(());
         };
-        let view = newest.view_since(Revision(0));
-        let (barriers, merges) = (view.barriers, view.merges);
+        let barriers = newest.view_since(Revision(0)).barriers;
         let surveys = self.survey_disks();
         let mut current = volumes(newest);
         current.retain(|volume| barriers.iter().all(|barrier| barrier.volume != volume.id));
@@ -76,11 +75,9 @@ impl World {
                 }
                 let would_discard = found.disk_mode == DiskMode::IndependentNonpersistent && discarded == 0;
                 let lacks_parent = found.origin.is_none() && real.origin.is_some();
-                // After a move, earlier temporary writes lie in a layer of their own until that is merged into the top.
+                // After a move, earlier temporary writes lie in a layer above the base until that is merged into the top.
                 let is_temporary = |layer: &&LayerId| {
-                    discarded == 1
-                        && !found.layers.contains(layer)
-                        && merges.iter().any(|merge| (merge.from, merge.into) == (**layer, real.layers[0]))
+                    !found.layers.contains(layer) && newest.mode_base(real.id).is_some_and(|base| base < **layer)
                 };
                 let lasting = real.layers[discarded..].iter().skip_while(is_temporary);
                 if !lasting.eq(&found.layers[discarded..]) || would_discard || lacks_parent {

@@ -42,8 +42,8 @@ impl ClusterState {
         self.mode_of(volume) == DiskMode::IndependentNonpersistent
     }
 
-    /// M2
-    pub(super) fn mode_base(&self, volume: VolumeId) -> Option<LayerId> {
+    /// M2: the layer to which a non-persistent volume returns.
+    pub fn mode_base(&self, volume: VolumeId) -> Option<LayerId> {
         self.volumes.get(&volume)?.mode?.base
     }
 
