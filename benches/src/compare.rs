@@ -6,6 +6,7 @@
 mod ashlar;
 mod chart;
 mod plan;
+mod qemu;
 mod results;
 mod vitastor;
 

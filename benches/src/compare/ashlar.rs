@@ -2,6 +2,7 @@
 
 use super::Bench;
 use super::plan::{Row, Transport, Turn};
+use super::qemu;
 use super::results::{Results, System};
 use crate::client::{Client, Fio};
 use crate::cluster::{Cluster, set_config_key};
@@ -9,6 +10,7 @@ use crate::error::BenchError;
 use crate::initiator::{Driver, Iscsi, Nvme, Virtio};
 use crate::library::{self, Library};
 use crate::measure;
+use crate::process::Daemon;
 use std::path::Path;
 use std::time::Duration;
 
@@ -51,7 +53,12 @@ pub fn run(
             library.detach()?;
         } else {
             library.detach()?;
-            bench.measure(turn, row, &mut *front_end(bench, &cluster, row, volume)?, &cluster.daemons(), results)?;
+            let mut daemons = cluster.daemons();
+            let own = daemons.len();
+            let mut client = front_end(bench, &cluster, row, volume, &mut daemons)?;
+            bench.measure(turn, row, &mut *client, &daemons, results)?;
+            drop(client);
+            daemons[own..].iter().filter_map(Daemon::open).for_each(|helper| helper.kill());
             cluster.ashlar(&["volume", "detach", volume])?;
         }
         // A degraded cluster writes fewer copies, and would look faster.
@@ -60,8 +67,14 @@ pub fn run(
     cluster.destroy()
 }
 
-/// Attaches the volume to the gateway and connects the row's client.
-fn front_end(bench: &Bench, cluster: &Cluster, row: Row, volume: &str) -> Result<Box<dyn Client>, BenchError> {
+/// Attaches the volume to the gateway and connects the row's client. Adds the processes between them to `daemons`.
+fn front_end(
+    bench: &Bench,
+    cluster: &Cluster,
+    row: Row,
+    volume: &str,
+    daemons: &mut Vec<Daemon>,
+) -> Result<Box<dyn Client>, BenchError> {
     let bytes = bench.settings.volume_bytes;
     let attach = |protocol| cluster.ashlar(&["volume", "attach", volume, protocol]);
     let text = |reply: &serde_json::Value, key: &str| {
@@ -74,6 +87,11 @@ fn front_end(bench: &Bench, cluster: &Cluster, row: Row, volume: &str) -> Result
         Row::VhostUser | Row::Polling => {
             let socket = text(&attach("--vhost-user")?, "vhost_user_socket")?;
             Box::new(Driver::new(Virtio::connect(Path::new(&socket)), bytes)?.paying(bench.surcharge))
+        }
+        Row::QemuNbd => {
+            let (daemon, socket) = qemu::start(cluster, volume)?;
+            daemons.push(daemon);
+            Box::new(Driver::new(Virtio::connect(&socket), bytes)?.paying(bench.surcharge))
         }
         Row::Iscsi => {
             let reply = attach("--iscsi")?;

@@ -43,6 +43,8 @@ pub enum Row {
     Library,
     /// A virtio driver on the gateway's vhost-user socket, with TCP to and between the OSDs
     VhostUser,
+    /// The same driver on QEMU's NBD client, as in a Proxmox guest
+    QemuNbd,
     /// An iSCSI initiator, with TCP throughout
     Iscsi,
     /// An NVMe/TCP host, with TCP throughout
@@ -61,6 +63,7 @@ impl Row {
         match self {
             Row::Library => "library",
             Row::VhostUser => "vhost-user",
+            Row::QemuNbd => "QEMU, NBD",
             Row::Iscsi => "iSCSI",
             Row::Nvme => "NVMe/TCP",
             Row::Polling => "polling",
@@ -71,7 +74,7 @@ impl Row {
 
     pub fn transport(self) -> Transport {
         match self {
-            Row::Library | Row::VhostUser | Row::Iscsi | Row::Nvme | Row::Polling => Transport::Tcp,
+            Row::Library | Row::VhostUser | Row::QemuNbd | Row::Iscsi | Row::Nvme | Row::Polling => Transport::Tcp,
             Row::Nbd | Row::Ec => Transport::Unix,
         }
     }
@@ -84,7 +87,7 @@ impl Row {
     fn usually_runs(self, workload: Workload) -> bool {
         match self {
             Row::Library | Row::Nbd => true,
-            Row::VhostUser | Row::Iscsi | Row::Nvme | Row::Polling => workload.kind().random,
+            Row::VhostUser | Row::QemuNbd | Row::Iscsi | Row::Nvme | Row::Polling => workload.kind().random,
             Row::Ec => matches!(workload, Workload::Write1m | Workload::WriteQd32),
         }
     }
