@@ -54,6 +54,7 @@ class UpgradeTest(unittest.TestCase):
             if stored.moves:
                 stored.moves.repeat_after_metadata_restore()
             stored.verify()
+            force_checkpoints(cluster)
             cluster.finish_upgrade()
             stored.continue_working()
             if not stored.mirrors:
