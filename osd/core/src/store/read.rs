@@ -4,7 +4,7 @@
 use super::api::{ReadKind, ReadOutcome, StoreEvent, Token};
 use super::cache::{CachedPage, PageCache};
 use super::device::{Device, IoClass, Purpose};
-use super::hybrid::Admission;
+use super::hybrid::{Admission, Place};
 use super::log::Log;
 use super::space::SpaceKeeper;
 use super::state::{State, quarters};
@@ -276,7 +276,11 @@ impl Reads {
             if let Some(hybrid) = &mut cx.device.hybrid {
                 let addr = BlockAddr(run.at.0 + u64::from(i));
                 match (&block, op.admission) {
-                    (Some(good), Some(why)) => hybrid.offer(addr, good, why, Some(&cx.space.allocator)),
+                    (Some(good), Some(why)) => {
+                        hybrid.offer(addr, good, why, Some(&cx.space.allocator));
+                        let block = BlockIndex(op.outcome.range.first().0 + first + i);
+                        hybrid.on_used(Place::of(op.pg, op.outcome.chunk, block), addr);
+                    }
                     (Some(_), None) => {}
                     (None, _) => hybrid.on_damaged(addr),
                 }

@@ -1,9 +1,10 @@
 //! Submission of store operations. Each allocates its blocks, encodes its log record and applies it in memory.
 
-use super::allocator::Near;
+use super::allocator::{Near, Runs};
 use super::api::{StoreEvent, StoreOp, Token};
 use super::cache::{CachedPage, PageCache};
 use super::device::{Device, Purpose};
+use super::hybrid::Place;
 use super::merge::{self, WaitingMerge};
 use super::read::check_page;
 use super::running::Running;
@@ -13,7 +14,7 @@ use crate::format::placeholder::CRC_UNKNOWN;
 use crate::format::{BlockAddr, Identity, PAGE_BYTES, log_record};
 use crate::{DiskOp, DiskResult};
 use ashlar_types::{BlockIndex, ChunkId, Crc, PgId, Version};
-use ashlar_wire::{JoinMeta, WriteMeta};
+use ashlar_wire::{Change, JoinMeta, WriteMeta};
 use bytes::Bytes;
 
 pub(super) struct SubmitContext<'a> {
@@ -129,12 +130,26 @@ fn prepare(cx: &mut SubmitContext<'_>, token: Token, pg: PgId, write: WriteMeta,
     // The mover of a hybrid store writes even lone blocks together.
     let near = if cx.device.hybrid.is_some() { Near::Last } else { cx.running.log.near() };
     let runs = cx.running.space.allocate_data(blocks as u32, near);
+    if cx.device.hybrid.is_some() {
+        pass_copies_on(cx, pg, &write, &runs);
+    }
     let batch = cx.running.log.open_batch();
     log_record::encode_prepare(&mut batch.bytes, pg, &write, &runs);
     cx.device.stats.client_bytes += payload.len() as u64;
     cx.running.log.add_data(&runs, payload);
     cx.state.prepare(pg, write, runs, Some(Vec::new()));
     added(cx, Some(token));
+}
+
+/// Keeps the blocks of the working set on flash when they are overwritten.
+fn pass_copies_on(cx: &mut SubmitContext<'_>, pg: PgId, write: &WriteMeta, runs: &Runs) {
+    let (Some(hybrid), Change::Write { range, .. }) = (&mut cx.device.hybrid, &write.change) else { return };
+    for (block, addr) in range.iter().zip(runs.iter().flat_map(|run| run.blocks())) {
+        hybrid.on_overwritten(Place::of(pg, write.chunk, block), addr, || {
+            let view = cx.state.view(pg, write.chunk, (usize::from(block.0) / SLOTS) as u8)?;
+            view.slot(cx.cache.get_ref(view.page.addr()), (usize::from(block.0) % SLOTS) as u8).addr()
+        });
+    }
 }
 
 fn push(cx: &mut SubmitContext<'_>, token: Token, op: StoreOp) {

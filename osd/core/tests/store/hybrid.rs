@@ -207,6 +207,29 @@ fn a_hot_set_of_half_the_flash_survives_scans_and_a_scrub() {
     assert!(missed * 100 <= hot.len(), "{missed} of {} reads missed after the scans", hot.len());
 }
 
+#[test]
+fn a_hot_set_stays_on_flash_when_it_is_overwritten() {
+    let (mut volume, hot, mut rng) = (filled(), random_blocks(FLASH_BYTES / 3 / 4096), Rng::new(1));
+    (0..2).for_each(|_| assert_eq!(disk_reads_for(&mut volume, &hot), hot.len()));
+    for round in 0..8 {
+        (0..hot.len() / 2).for_each(|_| volume.write(1, hot[rng.index(hot.len())], 1));
+        volume.rig.rest();
+        assert_eq!(stats(&volume).dirty_bytes, 0);
+        let missed = disk_reads_for(&mut volume, &hot);
+        assert!(missed * 100 <= hot.len(), "round {round}: {missed} of {} reads missed", hot.len());
+    }
+}
+
+#[test]
+fn blocks_that_are_only_written_get_no_copies() {
+    let (mut volume, blocks) = (filled(), random_blocks(500));
+    for _ in 0..3 {
+        blocks.iter().for_each(|block| volume.write(1, *block, 1));
+        volume.rig.rest();
+    }
+    assert_eq!(disk_reads_for(&mut volume, &blocks), blocks.len());
+}
+
 /// Damages the blocks in the flash's area of copies that `is_chosen` accepts, alternately by rot and by read errors.
 fn damage_copies(volume: &mut Volume, is_chosen: impl Fn(&[u8]) -> bool) {
     let copies = volume.rig.disk.view().expect("the store is hybrid").copies();

@@ -1,10 +1,11 @@
-//! The copies on flash: a set-associative cache of pages, and of data that is read repeatedly. It takes 9 bytes of
+//! The copies on flash: a set-associative cache of pages, and of data that is read repeatedly. It takes 11 bytes of
 //! memory for each copy, and no operation looks at more than one set.
 //!
 //! Only the tags of pages are stored. A page's tag may outlast a bypassing write of data to its address, which is
 //! harmless: reads of data ignore it, and the next page at that address passes through the buffer (HY4).
 
 use super::io::{Io, Part};
+use super::working_set::WorkingSet;
 use crate::format::hybrid::{Geometry, Medium, Tags, WAYS};
 use crate::format::{BlockAddr, Run};
 use crate::store::allocator::Allocator;
@@ -57,6 +58,7 @@ pub(super) struct Copies {
     pub unerased: BTreeSet<usize>,
     /// The set that the eraser is working on. It takes no new copy.
     pub held: Option<usize>,
+    pub working_set: WorkingSet,
 }
 
 pub(super) fn slots_of(set: usize) -> Range<usize> {
@@ -80,6 +82,7 @@ impl Copies {
             next_missed: vec![0; sets],
             hands: vec![0; sets],
             unerased: (0..sets).collect(),
+            working_set: WorkingSet::new(slots),
             ..Copies::default()
         }
     }

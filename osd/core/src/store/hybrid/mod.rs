@@ -16,11 +16,13 @@ mod mover;
 mod opening;
 mod reads;
 mod scans;
+mod working_set;
 mod writes;
 
 pub(super) use copies::Admission;
 pub(super) use io::{Io, Part};
 pub(super) use opening::newest_label;
+pub(super) use working_set::Place;
 
 use super::allocator::Allocator;
 use super::api::{FlashConfig, StoreConfig, StoreError};
@@ -38,6 +40,7 @@ use eraser::Eraser;
 use mover::Mover;
 use opening::Opening;
 use scans::ScanDetector;
+use std::collections::BTreeSet;
 
 const BLOCK: u64 = PAGE_BYTES as u64;
 
@@ -51,6 +54,8 @@ pub(super) struct Hybrid {
     opening: Option<Opening>,
     buffer: Buffer,
     copies: Copies,
+    /// The addresses of written blocks that the mover will offer for a copy.
+    heirs: BTreeSet<BlockAddr>,
     mover: Mover,
     eraser: Eraser,
     next_request: u64,
@@ -72,6 +77,7 @@ impl Hybrid {
             opening: Some(Opening::New { disk_bytes: config.capacity }),
             buffer: Buffer::default(),
             copies: Copies::default(),
+            heirs: BTreeSet::new(),
             mover: Mover::default(),
             eraser: Eraser::default(),
             next_request: 0,
@@ -171,6 +177,29 @@ impl Hybrid {
         if !self.copies.is_congested() {
             self.copies.offer(addr, block, why, allocator);
         }
+    }
+
+    /// A client has read this block.
+    pub(super) fn on_used(&mut self, place: Place, addr: BlockAddr) {
+        if self.copies.uses(addr).is_some() || self.heirs.contains(&addr) {
+            self.copies.working_set.insert(place);
+        }
+    }
+
+    /// Lets the new version of a block, which will be written to `addr`, take the place of the old one's copy.
+    pub(super) fn on_overwritten(&mut self, place: Place, addr: BlockAddr, old: impl FnOnce() -> Option<BlockAddr>) {
+        if self.copies.working_set.contains(place) {
+            self.heirs.insert(addr);
+            // Otherwise the old copy would take up its slot until a checkpoint frees its block.
+            old().into_iter().for_each(|old| self.forget(old));
+        } else {
+            self.heirs.remove(&addr);
+        }
+    }
+
+    fn forget(&mut self, addr: BlockAddr) {
+        self.copies.remove(addr);
+        self.heirs.remove(&addr);
     }
 
     /// Lets a block's copy follow it to the address that the rewrite has started writing it to.

@@ -180,10 +180,13 @@ impl Hybrid {
         let blocks = self.io.take_blocks(Task::Mover);
         for (nth, (position, block)) in std::mem::take(&mut round.unread).into_iter().enumerate() {
             let bytes = &blocks[if attempt == 1 { (position - self.label.tail) as usize } else { nth }];
+            let is_current = self.buffer.position_of(block.addr) == Some(position);
+            let is_heir = is_current && self.heirs.remove(&block.addr);
             if !bytes.is_empty() && Crc::of(bytes) == block.crc {
-                let is_current = self.buffer.position_of(block.addr) == Some(position);
-                if block.is_page && is_current && allocator.is_some_and(|allocator| !allocator.is_free(block.addr)) {
-                    self.copies.offer(block.addr, bytes, Admission::Page, allocator);
+                let is_wanted = is_heir || (block.is_page && is_current);
+                if is_wanted && allocator.is_some_and(|allocator| !allocator.is_free(block.addr)) {
+                    let why = if block.is_page { Admission::Page } else { Admission::Moved { uses: 1 } };
+                    self.copies.offer(block.addr, bytes, why, allocator);
                 }
                 round.read.insert(block.addr, bytes.clone());
             } else if attempt < READ_ATTEMPTS {

@@ -55,6 +55,9 @@ impl Hybrid {
         self.next_request += 1;
         for (addr, bytes) in (at / BLOCK..).map(BlockAddr).zip(data.iter().flat_map(blocks_of)) {
             self.copies.remove(addr);
+            if bypasses || is_page {
+                self.heirs.remove(&addr);
+            }
             // HY2
             if !bypasses || (self.buffer.position_of(addr).is_some() && !(self.has_bug)(Bug::BypassIgnoresBuffer)) {
                 let block = Buffered { addr, crc: Crc::of(&bytes), is_page };
