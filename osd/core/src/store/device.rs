@@ -235,6 +235,12 @@ impl Device {
             && self.hybrid.as_ref().is_none_or(|hybrid| hybrid.is_idle())
     }
 
+    /// Whether the disk has a cache, or the kernel says that it rotates.
+    #[inline]
+    pub(super) fn is_rotational(&self) -> bool {
+        self.seeks.is_rotational
+    }
+
     /// Whether writers wait for the mover, which other background work must then leave the disk to.
     pub(super) fn is_mover_behind(&self) -> bool {
         self.hybrid.as_ref().is_some_and(|hybrid| hybrid.is_behind())

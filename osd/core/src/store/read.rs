@@ -15,11 +15,14 @@ use crate::{DiskOp, DiskResult};
 use ashlar_types::{BLOCK_BYTES, BlockIndex, BlockRange, ChunkId, Crc, FlatMap, PgId, Version};
 use ashlar_wire::{BlockState, Change, Content, Entry};
 use bytes::Bytes;
+use std::collections::BTreeSet;
 
 /// Neighbouring blocks are read together up to this many.
 const BLOCKS_PER_READ_MAX: u16 = 256;
 /// A client's read goes on as a large one after this many device reads.
 const SMALL_READ_RUNS: u32 = 8;
+/// The scattered chunks that are remembered for the rewrite, which are 256 GiB of data.
+const SCATTERED_MAX: usize = 65_536;
 
 #[derive(Debug)]
 struct ReadOp {
@@ -102,6 +105,8 @@ pub(super) struct Reads {
     oldest: u64,
     /// Where the blocks of the read that is being resolved are. Kept between reads only for its memory.
     addrs: Vec<Option<BlockAddr>>,
+    /// The chunks in which a client's read has needed many device reads. The rewrite takes them first.
+    pub scattered: BTreeSet<(PgId, ChunkId)>,
 }
 
 /// The parts of the store that reads use.
@@ -171,6 +176,9 @@ impl Reads {
         }
         if op.kind != ReadKind::States {
             op.read_blocks(cx, number, &self.addrs);
+        }
+        if op.outstanding > SMALL_READ_RUNS && op.class <= IoClass::LargeRead && self.scattered.len() < SCATTERED_MAX {
+            self.scattered.insert((op.pg, op.outcome.chunk));
         }
         if op.outstanding == 0 {
             self.finish(cx, number, *op);

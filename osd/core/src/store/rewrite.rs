@@ -1,17 +1,20 @@
 //! The background rewrite, which keeps data and free space contiguous (docs/internals/osd.md#the-background-rewrite).
-//! A *pass* goes once through the directories, and hands a batch of quarters to each of its checkpoints. A scattered quarter
-//! is copied whole into free extents. Where those are scarce, the pass also empties a *zone* of the disk into the holes outside
-//! it, which gives the next pass its extents. Nothing maps addresses back to chunks, so that takes the same walk.
+//! A *pass* goes once through the directories, and hands a batch of quarters to each of its checkpoints. The overwritten
+//! blocks of a scattered quarter return to their homes, or else the quarter is copied whole into free extents. Where those
+//! are scarce, the pass also empties a *zone* of the disk into the holes outside it, which gives the next pass its extents.
+//! Nothing maps addresses back to chunks, so that takes the same walk.
 //! RW2: a merge records addresses. So a chunk is not rewritten while a merge of it is prepared, nor merged while it is rewritten.
 //! `crate::rewriting` sets the pace.
 
 mod copy;
+mod home;
 
 pub(super) use copy::Rewrite;
 
 use super::allocator::{Allocator, EXTENT_BLOCKS};
+use super::directory::Entry;
 use super::running::Running;
-use super::state::State;
+use super::state::{PgMem, State};
 use super::{Phase, Store};
 use crate::format::index_page::SLOTS;
 use crate::policy::{Bug, Policy};
@@ -58,6 +61,10 @@ pub(super) struct Rewriter {
     chunks: BTreeSet<ChunkId>,
     /// The store's activity when a batch that yields began.
     activity: Option<u64>,
+    /// Whether the last batch had chunks that reads had found scattered, and not the next ones of the pass.
+    is_out_of_turn: bool,
+    /// A zone fills the holes that are other blocks' homes, so scattered data gets one only after a pass has lacked extents.
+    needs_zone: bool,
 }
 
 #[derive(Debug)]
@@ -66,7 +73,8 @@ struct Pass {
     next: Option<Quarter>,
     has_zone: bool,
     has_rewritten: bool,
-    /// When it began.
+    lacks_extents: bool,
+    /// This count and the next two are those of the store when the pass began.
     scattered_blocks: u64,
     contiguous_free: u64,
     records: u64,
@@ -86,9 +94,11 @@ impl Rewriter {
     /// The checkpoint that had a batch has ended.
     pub(super) fn on_done(&mut self, rewrite: &Rewrite) {
         self.chunks.clear();
-        if let Some((pass, quarter)) = self.pass.as_mut().zip(rewrite.resume_at) {
-            pass.next = Some(quarter);
+        let Some(pass) = self.pass.as_mut() else { return };
+        if rewrite.resume_at.is_some() && !self.is_out_of_turn {
+            pass.next = rewrite.resume_at;
         }
+        pass.lacks_extents |= rewrite.lacks_extents;
     }
 
     pub(super) fn is_overtaken(&self, activity: u64) -> bool {
@@ -97,7 +107,7 @@ impl Rewriter {
 
     fn begin_pass(&mut self, allocator: &mut Allocator, scattered_blocks: u64, records: u64) -> Pass {
         let (free, contiguous_free) = (allocator.free_blocks(), allocator.contiguous_free_blocks());
-        let has_zone = contiguous_free < scattered_blocks.max(free / 4);
+        let has_zone = (self.needs_zone || scattered_blocks == 0) && contiguous_free < scattered_blocks.max(free / 4);
         if has_zone {
             // The zone's data has to fit into the holes outside it.
             self.next_zone = allocator.avoid_holes_from(self.next_zone, free / 4 * 3);
@@ -106,6 +116,7 @@ impl Rewriter {
             next: Some(Quarter::default()),
             has_zone,
             has_rewritten: false,
+            lacks_extents: false,
             scattered_blocks,
             contiguous_free,
             records,
@@ -124,32 +135,60 @@ impl Pass {
         let (mut jobs, mut blocks) = (Vec::new(), 0);
         for (nth, (pg, mem, entry)) in entries.enumerate() {
             let chunk = entry.chunk();
-            // RW2
-            let is_movable = !entry.is_lost() && !mem.merges.contains_key(&chunk.owner());
             if nth == ENTRIES_PER_STEP {
                 self.next = Some((pg, chunk, 0));
                 return jobs;
             }
-            for (quarter, page) in entry.page_refs().filter(|(quarter, _)| is_movable && (pg, chunk, *quarter) >= from)
-            {
+            for job in jobs_of(state, (pg, mem, entry), extents_max, self.has_zone).filter(|job| job.quarter >= from) {
                 if blocks >= blocks_max || jobs.len() == jobs_max {
-                    self.next = Some((pg, chunk, quarter));
+                    self.next = Some(job.quarter);
                     return jobs;
                 }
-                let summary = state.summaries.get(page.addr());
-                let is_scattered = summary.extents > extents_max;
-                let has_small_extents = u64::from(summary.extents) * EXTENT_BLOCKS > u64::from(summary.blocks);
-                if is_scattered || (self.has_zone && has_small_extents) {
-                    blocks += u64::from(summary.blocks);
-                    jobs.push(Job { quarter: (pg, chunk, quarter), blocks: summary.blocks, is_scattered });
-                }
+                blocks += u64::from(job.blocks);
+                jobs.push(job);
             }
         }
         jobs
     }
 }
 
+/// The quarters of a chunk that may have something to move.
+fn jobs_of(
+    state: &State,
+    (pg, mem, entry): (PgId, &PgMem, &Entry),
+    extents_max: u16,
+    has_zone: bool,
+) -> impl Iterator<Item = Job> {
+    let chunk = entry.chunk();
+    // RW2
+    let is_movable = !entry.is_lost() && !mem.merges.contains_key(&chunk.owner());
+    entry.page_refs().filter(move |_| is_movable).filter_map(move |(quarter, page)| {
+        let summary = state.summaries.get(page.addr());
+        let is_scattered = summary.extents > extents_max;
+        let has_small_extents = u64::from(summary.extents) * EXTENT_BLOCKS > u64::from(summary.blocks);
+        let job = Job { quarter: (pg, chunk, quarter), blocks: summary.blocks, is_scattered };
+        (is_scattered || (has_zone && has_small_extents)).then_some(job)
+    })
+}
+
 impl Running {
+    /// The quarters that clients' reads have found scattered, until they have so many blocks.
+    fn jobs_for_reads(&mut self, state: &State, extents_max: u16, blocks_max: u64, jobs_max: usize) -> Vec<Job> {
+        let (mut jobs, mut blocks) = (Vec::new(), 0);
+        for (pg, chunk) in std::iter::from_fn(|| self.reads.scattered.pop_first()).take(ENTRIES_PER_STEP) {
+            let found = state.pgs.get(&pg).and_then(|mem| Some((pg, mem, mem.directory.get(chunk)?)));
+            for job in found.into_iter().flat_map(|found| jobs_of(state, found, extents_max, false)) {
+                blocks += u64::from(job.blocks);
+                jobs.push(job);
+            }
+            if blocks >= blocks_max || jobs.len() >= jobs_max {
+                break;
+            }
+        }
+        jobs.truncate(jobs_max);
+        jobs
+    }
+
     fn wants_rewrite(&self, state: &State, extents_max: u16) -> bool {
         self.rewriter.pass.is_some()
             || state.summaries.scattered_blocks(extents_max) > 0
@@ -158,6 +197,9 @@ impl Running {
 
     fn end_pass(&mut self, pass: &Pass, state: &State, extents_max: u16) -> RewriteStep {
         self.space.allocator.avoid_nothing();
+        if !std::mem::replace(&mut self.rewriter.needs_zone, pass.lacks_extents) && pass.lacks_extents {
+            return RewriteStep::Looked;
+        }
         let has_improved = state.summaries.scattered_blocks(extents_max) < pass.scattered_blocks
             || self.space.allocator.contiguous_free_blocks() >= pass.contiguous_free + SLOTS as u64;
         if has_improved && pass.has_rewritten { RewriteStep::Looked } else { RewriteStep::Fruitless }
@@ -204,7 +246,15 @@ impl<P: Policy> Store<P> {
         // Only a part of each quarter lies in the zone.
         let is_evacuating = running.space.allocator.contiguous_free_blocks() < allowance && pass.has_zone;
         let blocks_max = if is_evacuating { 4 * allowance } else { allowance - (SLOTS as u64 - 1) };
-        let jobs = pass.next_jobs(state, limits.extents_max, blocks_max, jobs_max);
+        // Every other batch belongs to the pass, in case the chunks that are read cannot be improved.
+        let mut jobs = Vec::new();
+        if !running.rewriter.is_out_of_turn {
+            jobs = running.jobs_for_reads(state, limits.extents_max, blocks_max, jobs_max);
+        }
+        running.rewriter.is_out_of_turn = !jobs.is_empty();
+        if jobs.is_empty() {
+            jobs = pass.next_jobs(state, limits.extents_max, blocks_max, jobs_max);
+        }
         pass.has_rewritten |= !jobs.is_empty();
         running.rewriter.pass = Some(pass);
         if jobs.is_empty() {
@@ -216,7 +266,8 @@ impl<P: Policy> Store<P> {
         }
         running.rewriter.activity = limits.yields.then(|| running.activity(&self.device));
         running.begin_checkpoint(state, &mut self.device);
-        running.checkpoint_mut().rewrite = Some(Rewrite::new(jobs, allowance, limits.yields && !is_seeking));
+        let rewrite = Rewrite::new(jobs, allowance, limits.extents_max, limits.yields && !is_seeking);
+        running.checkpoint_mut().rewrite = Some(rewrite);
         if P::has(Bug::MergeDuringRewrite) {
             running.rewriter.chunks = BTreeSet::from([ChunkId::default()]);
         }

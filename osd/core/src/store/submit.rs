@@ -127,8 +127,8 @@ pub(super) fn added(cx: &mut SubmitContext<'_>, token: Option<Token>) {
 fn prepare(cx: &mut SubmitContext<'_>, token: Token, pg: PgId, write: WriteMeta, payload: Bytes) {
     let blocks = write.change.local_blocks();
     assert_eq!(payload.len(), blocks * PAGE_BYTES, "a payload fills its blocks");
-    // The mover of a hybrid store writes even lone blocks together.
-    let near = if cx.device.hybrid.is_some() { Near::Last } else { cx.running.log.near() };
+    // A rotating disk keeps its holes for the rewrite, which returns overwritten blocks to them.
+    let near = if cx.device.is_rotational() { Near::Last } else { cx.running.log.near() };
     let runs = cx.running.space.allocate_data(blocks as u32, near);
     if cx.device.hybrid.is_some() {
         pass_copies_on(cx, pg, &write, &runs);

@@ -1,9 +1,10 @@
 //! The background rewrite makes aged data, and the free space between it, contiguous again.
 
-use crate::support::MIB;
 use crate::support::volume::{PG, Volume, chunk};
-use ashlar_osd_core::store::api::ReadKind;
+use crate::support::{MIB, config, formatted};
+use ashlar_osd_core::store::api::{ReadKind, StoreConfig};
 use ashlar_osd_core::store::{RewriteLimits, RewriteStep};
+use ashlar_sim_disk::Rng;
 use ashlar_types::BlockRange;
 
 /// A disk that is 80 % full of a volume whose blocks were all overwritten in random order.
@@ -69,4 +70,40 @@ fn a_pass_that_writes_have_overtaken_is_followed_by_another() {
     volume.age(1, 32);
     volume.rewrite();
     assert!(volume.stats().data_extents <= 8 * 32, "{:?}", volume.stats());
+}
+
+#[test]
+fn on_a_rotating_disk_only_the_overwritten_blocks_are_moved() {
+    // The last case uses up the free extents, so a few quarters lose their homes.
+    for (percent, depth, moved_percent_max) in [(5, 1, 100), (5, 128, 100), (20, 128, 125)] {
+        let config = StoreConfig { is_rotational: true, ..config(84 * MIB, MIB, true) };
+        let (mut volume, mut rng): (Volume, _) = (Volume::on(formatted(&config), config), Rng::new(percent));
+        (0..64).for_each(|at| volume.write(1, at * 256, 256));
+        volume.settle();
+        volume.depth = depth;
+        let written = 64 * 256 * percent / 100;
+        (0..written).for_each(|_| volume.write(1, rng.below(64 * 256), 1));
+        volume.settle();
+        assert!(volume.read_all(1, 64) > 20 * 64);
+        volume.rewrite();
+        let moved = volume.stats().rewritten_bytes / 4096;
+        assert!(moved * 100 <= written * moved_percent_max, "{percent} %: {moved} blocks were moved for {written}");
+        // Each MiB also reads its index page.
+        let reads = volume.crashed().read_all(1, 64);
+        assert!(reads <= 3 * 64, "{percent} %: {reads} reads");
+    }
+}
+
+#[test]
+fn the_chunks_that_a_client_has_found_scattered_come_first() {
+    let mut volume = Volume::new(256 * MIB);
+    volume.age(1, 16);
+    volume.age(2, 4);
+    assert!(volume.read_all(2, 4) > 200 * 4);
+    let limits = RewriteLimits { blocks: 1600, extents_max: 8, yields: false };
+    assert_eq!(volume.rig.store.rewrite(limits), RewriteStep::Begun);
+    volume.run();
+    assert!(volume.read_all(2, 4) <= 4 * 4);
+    volume.rewrite();
+    assert_eq!(volume.stats().rewritten_bytes, 20 * MIB, "the pass leaves out nothing");
 }

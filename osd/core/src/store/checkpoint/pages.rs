@@ -130,9 +130,10 @@ impl Checkpoint {
         for wanted in &self.window {
             let quarter = (wanted.pg, wanted.chunk, wanted.quarter);
             if rewrite.is_next(quarter) {
-                let mut slots = wanted.slots();
+                let old = wanted.slots();
+                let mut slots = old.clone();
                 wanted.delta(cx.state).iter().for_each(|(block, slot)| slots[usize::from(block)] = slot);
-                self.loading += rewrite.read_next(&slots, &mut cx.space.allocator, cx.device);
+                self.loading += rewrite.read_next(&old, &slots, &mut cx.space.allocator, cx.device);
             }
         }
     }

@@ -15,7 +15,7 @@ const SCORE_MAX: u32 = 256;
 #[derive(Debug, Default)]
 pub(super) struct SeekDetector {
     /// What the kernel says.
-    is_rotational: bool,
+    pub is_rotational: bool,
     pub now: Tick,
     /// When the disk began the operation that completes next.
     since: Tick,

@@ -3,8 +3,9 @@
 //! RW1: only a block that matches its checksum is copied. Any other stays where it is, for a read or a scrub to repair.
 
 use super::Quarter;
+use super::home::homes;
 use crate::format::index_page::{SLOTS, Slot};
-use crate::format::{BlockAddr, PAGE_BYTES, runs_of};
+use crate::format::{BlockAddr, PAGE_BYTES, Run, runs_of};
 use crate::store::allocator::{Allocator, EXTENT_BLOCKS, Near, Runs};
 use crate::store::batch::BatchData;
 use crate::store::device::{Device, IoClass, Purpose};
@@ -37,12 +38,21 @@ struct Block {
     data: Option<Bytes>,
 }
 
+#[derive(Debug)]
+enum Target {
+    /// The home of each block that moves, by its slot.
+    Homes(Vec<(u8, BlockAddr)>),
+    /// Extents, for all blocks of the quarter.
+    Extents,
+    /// Holes, for the blocks in the zone.
+    Holes,
+}
+
 /// The blocks of one quarter that are being moved.
 #[derive(Debug)]
 struct Move {
     quarter: Quarter,
-    /// All its blocks go to extents. Otherwise these go to holes.
-    is_whole: bool,
+    target: Target,
     /// Their positions in [`Rewrite::blocks`].
     blocks: Range<usize>,
 }
@@ -53,6 +63,9 @@ pub(in crate::store) struct Rewrite {
     jobs: VecDeque<Job>,
     /// The blocks that it may still allocate. The store does not count them as free.
     pub allowance: u64,
+    extents_max: u16,
+    /// Whether a scattered quarter had neither homes nor extents to go to.
+    pub(super) lacks_extents: bool,
     window_blocks: u64,
     class: IoClass,
     /// Nothing further is moved, because clients or merges wait.
@@ -66,13 +79,15 @@ pub(in crate::store) struct Rewrite {
 }
 
 impl Rewrite {
-    pub(super) fn new(jobs: Vec<Job>, allowance: u64, is_idle_flash: bool) -> Rewrite {
+    pub(super) fn new(jobs: Vec<Job>, allowance: u64, extents_max: u16, is_idle_flash: bool) -> Rewrite {
         let (window_blocks, class) =
             if is_idle_flash { (WINDOW_BLOCKS_FAST, IoClass::Checkpoint) } else { (WINDOW_BLOCKS, IoClass::Scrub) };
         let (moves, blocks, reads) = Default::default();
         Rewrite {
             jobs: jobs.into(),
             allowance,
+            extents_max,
+            lacks_extents: false,
             window_blocks,
             class,
             is_interrupted: false,
@@ -103,9 +118,11 @@ impl Rewrite {
         self.jobs.front().is_some_and(|job| job.quarter == quarter)
     }
 
-    /// Begins the next job, whose quarter has these entries. Returns the number of reads that it has started.
+    /// Begins the next job, whose quarter has the page `old`, and with its changes the entries `slots`. Returns the
+    /// number of reads that it has started.
     pub(in crate::store) fn read_next(
         &mut self,
+        old: &[Slot; SLOTS],
         slots: &[Slot; SLOTS],
         allocator: &mut Allocator,
         device: &mut Device,
@@ -118,8 +135,17 @@ impl Rewrite {
             }
         }
         let in_window = self.blocks.len() as u64;
-        let is_whole = job.is_scattered && allocator.seek_extents(in_window + present.len() as u64);
-        present.retain(|(_, addr, _)| is_whole || allocator.is_avoided(*addr));
+        let target = match job.is_scattered.then(|| homes(old, slots, allocator, self.extents_max)) {
+            Some(Some(homes)) => Target::Homes(homes),
+            Some(None) if allocator.seek_extents(in_window + present.len() as u64) => Target::Extents,
+            _ => Target::Holes,
+        };
+        self.lacks_extents |= job.is_scattered && matches!(target, Target::Holes);
+        present.retain(|(slot, addr, _)| match &target {
+            Target::Homes(homes) => home_of(homes, *slot).is_some(),
+            Target::Extents => true,
+            Target::Holes => allocator.is_avoided(*addr),
+        });
         if self.is_interrupted || in_window + present.len() as u64 > self.allowance {
             self.resume_at.get_or_insert(job.quarter);
         }
@@ -127,7 +153,7 @@ impl Rewrite {
             return 0;
         }
         let (first_read, mut at) = (self.reads.len(), self.blocks.len());
-        self.moves.push(Move { quarter: job.quarter, is_whole, blocks: at..at + present.len() });
+        self.moves.push(Move { quarter: job.quarter, target, blocks: at..at + present.len() });
         self.blocks.extend(present.iter().map(|&(slot, addr, crc)| Block { slot, addr, crc, data: None }));
         for run in runs_of(present.iter().map(|(_, addr, _)| *addr)) {
             let read = DiskOp::Read { at: run.first.byte_offset(), len: run.bytes() as u32 };
@@ -155,13 +181,13 @@ impl Rewrite {
         writes: &mut usize,
     ) -> BTreeMap<Quarter, Vec<(u8, BlockAddr)>> {
         let (mut moved, mut data, mut pairs) = (BTreeMap::new(), BatchData::default(), Vec::new());
-        for Move { quarter, is_whole, blocks } in self.moves.drain(..) {
+        for Move { quarter, target, blocks } in self.moves.drain(..) {
             let blocks = self.blocks[blocks].iter_mut();
-            let good: Vec<_> = blocks.filter_map(|block| Some((block.slot, block.addr, block.data.take()?))).collect();
-            let runs = allocate(space, good.len() as u32, is_whole);
+            let mut good = blocks.filter_map(|block| Some((block.slot, block.addr, block.data.take()?))).collect();
+            let runs = allocate(space, &mut good, &target);
             let mut places = Vec::with_capacity(good.len());
             for ((slot, from, bytes), addr) in good.into_iter().zip(runs.iter().flat_map(|run| run.blocks())) {
-                data.add(&[crate::format::Run::one(addr)], bytes);
+                data.add(&[Run::one(addr)], bytes);
                 places.push((slot, addr));
                 pairs.push((from, addr));
             }
@@ -184,19 +210,27 @@ impl Rewrite {
     }
 }
 
-/// May return fewer blocks than `count`. The others then stay where they are.
-fn allocate(space: &mut SpaceKeeper, count: u32, is_whole: bool) -> Runs {
-    let mut runs = Runs::new();
+fn home_of(homes: &[(u8, BlockAddr)], slot: u8) -> Option<BlockAddr> {
+    homes.binary_search_by_key(&slot, |(slot, _)| *slot).ok().map(|nth| homes[nth].1)
+}
+
+/// Returns places for the first of `blocks`, without those whose homes have been taken. The others stay where they are.
+fn allocate(space: &mut SpaceKeeper, blocks: &mut Vec<(u8, BlockAddr, Bytes)>, target: &Target) -> Runs {
+    let (mut runs, count) = (Runs::new(), blocks.len() as u32);
     if space.allocator.free_blocks() < u64::from(count) + space.reserve() / 2 {
         return runs;
     }
-    if is_whole {
+    match target {
+        Target::Homes(homes) => blocks.retain(|(slot, ..)| {
+            let taken = home_of(homes, *slot).map(Run::one).filter(|home| space.allocator.take_run(*home));
+            runs.extend(taken);
+            taken.is_some()
+        }),
         // Each piece continues the one before if it can, and otherwise takes the next extent.
-        for done in (0..count).step_by(EXTENT_BLOCKS as usize) {
+        Target::Extents => (0..count).step_by(EXTENT_BLOCKS as usize).for_each(|done| {
             space.allocator.allocate((count - done).min(EXTENT_BLOCKS as u32), Near::Last, &mut runs);
-        }
-    } else {
-        space.allocator.allocate_holes(count, &mut runs);
+        }),
+        Target::Holes => space.allocator.allocate_holes(count, &mut runs),
     }
     runs
 }
