@@ -7,8 +7,8 @@
 //!      promises no epoch that leaves the holder out until it has run out (L4 in lease.rs). An epoch that has it needs its own promise (R4).
 //! MR3: only in an epoch whose activation this process took part in: before, it may lack what it doesn't know of.
 //! MR4: a barrier passes only when its floor is here (docs/internals/replication.md#fencing), so the floors here judge
-//! a request. The readers of a clone's parent have no attachment that a floor could fence (M4). They are served only in
-//! a stretched pool, and only if neither a view of this epoch nor a prepare since has shown a merge out of their layer.
+//! a request. The readers of a clone's parent have no attachment that a floor could fence (M4). They are served only
+//! if neither a view of this epoch nor a prepare since has shown a merge out of their layer.
 //! MR5: the primary grants only while it serves. Before that, a commit of the activation may still be undone (torn.rs);
 //!      afterwards, it may have found this member outdated (R16).
 //! MR6: replicas serve only while all members are in sync. A joining member has granted them nothing, and can become the
@@ -121,8 +121,7 @@ impl Pg {
 
     /// MR4
     fn serves_parent<P: Policy>(&self, layer: LayerId, env: &Env<P>) -> bool {
-        env.view.stretch(self.id.pool).is_some()
-            && env.view.pgs.get(&self.id).is_some_and(|config| config.epoch == self.config.epoch)
+        env.view.pgs.get(&self.id).is_some_and(|config| config.epoch == self.config.epoch)
             && is_comparable(self.id, layer, env)
             && !self.member_reads.merging.contains(&layer)
     }
