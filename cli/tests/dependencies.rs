@@ -10,6 +10,7 @@ const ALLOWED: &[(&str, &[&str], &[&str])] = &[
     ("ashlar-types", &[], &[]),
     // Both daemons that store data keep a reserve file on their host.
     ("ashlar-host-space", &["ashlar-types"], &[]),
+    ("ashlar-spare-cores", &["ashlar-types"], &[]),
     ("ashlar-wire", &["ashlar-types"], &[]),
     ("ashlar-trust", &["ashlar-types"], &[]),
     ("ashlar-wire-control", &["ashlar-trust", "ashlar-types"], &[]),
@@ -30,6 +31,7 @@ const ALLOWED: &[(&str, &[&str], &[&str])] = &[
             "ashlar-host-space",
             "ashlar-metrics",
             "ashlar-osd-core",
+            "ashlar-spare-cores",
             "ashlar-trust",
             "ashlar-types",
             "ashlar-wire",
@@ -55,7 +57,11 @@ const ALLOWED: &[(&str, &[&str], &[&str])] = &[
         ],
         &["ashlar-powerloss"],
     ),
-    ("ashlar-client", &["ashlar-trust", "ashlar-types", "ashlar-wire", "ashlar-wire-control"], &[]),
+    (
+        "ashlar-client",
+        &["ashlar-spare-cores", "ashlar-trust", "ashlar-types", "ashlar-wire", "ashlar-wire-control"],
+        &[],
+    ),
     ("ashlar-driver-nbd", &["ashlar-types"], &["ashlar-memory-disk"]),
     ("ashlar-driver-iscsi", &["ashlar-types"], &["ashlar-memory-disk"]),
     ("ashlar-driver-nvme", &["ashlar-types"], &["ashlar-memory-disk"]),

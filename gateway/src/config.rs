@@ -57,7 +57,7 @@ pub struct GatewayConfig {
     /// How many of those threads serve one volume's vhost-user queues and NBD connections, 1 to 16. Default 1.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub threads_per_volume: Option<usize>,
-    /// How long an I/O thread polls after a request or reply before it sleeps, at most 100,000. Default 0.
+    /// How long an I/O thread polls after a request or reply before it sleeps, at most 100,000. Default: adaptive.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub poll_microseconds: Option<u64>,
     /// Where to serve Prometheus metrics: `IP:PORT`, `IP:FIRST-LAST` or `off`. Default: a free port on loopback.

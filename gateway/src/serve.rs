@@ -290,9 +290,12 @@ async fn heartbeat(config: &GatewayConfig, control: &ControlClient) -> Result<()
 fn io_threads(config: &GatewayConfig) -> IoThreads {
     let cpus = std::thread::available_parallelism().unwrap_or(NonZeroUsize::MIN);
     let per_volume = config.threads_per_volume.and_then(NonZeroUsize::new).unwrap_or(NonZeroUsize::MIN);
-    IoThreads::new(config.io_threads.and_then(NonZeroUsize::new).unwrap_or(cpus.max(per_volume)))
-        .with_threads_per_volume(per_volume)
-        .with_polling(Duration::from_micros(config.poll_microseconds.unwrap_or(0)))
+    let threads = IoThreads::new(config.io_threads.and_then(NonZeroUsize::new).unwrap_or(cpus.max(per_volume)))
+        .with_threads_per_volume(per_volume);
+    match config.poll_microseconds {
+        Some(micros) => threads.with_polling(Duration::from_micros(micros)),
+        None => threads,
+    }
 }
 
 /// Daemons may start in any order: waits for the metadata service as long as it takes.

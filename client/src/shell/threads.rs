@@ -2,6 +2,7 @@
 //! queues, so that a request never waits for another thread to wake up. Optionally, further queues use other threads.
 
 use super::polling;
+use ashlar_spare_cores::SpareCores;
 use ashlar_types::DiskName;
 use std::collections::BTreeMap;
 use std::io;
@@ -16,7 +17,8 @@ use tokio::sync::oneshot;
 pub struct IoThreads {
     count: NonZeroUsize,
     per_volume: NonZeroUsize,
-    poll_timeout: Duration,
+    /// `None` for adaptive polling.
+    poll_timeout: Option<Duration>,
     state: Mutex<State>,
 }
 
@@ -84,7 +86,7 @@ impl Placement {
 
 impl IoThreads {
     pub fn new(count: NonZeroUsize) -> IoThreads {
-        IoThreads { count, per_volume: NonZeroUsize::MIN, poll_timeout: Duration::ZERO, state: Mutex::default() }
+        IoThreads { count, per_volume: NonZeroUsize::MIN, poll_timeout: None, state: Mutex::default() }
     }
 
     /// Lets the queues of each volume use up to this many threads.
@@ -92,9 +94,10 @@ impl IoThreads {
         IoThreads { per_volume: count.min(self.count), ..self }
     }
 
-    /// Makes a thread poll instead of sleeping, until it has had no request or reply for `timeout`.
+    /// Makes a thread poll instead of sleeping, until it has had no request or reply for `timeout`. Zero turns
+    /// polling off. Without this call, a thread polls briefly under load, if the host has spare cores.
     pub fn with_polling(self, timeout: Duration) -> IoThreads {
-        IoThreads { poll_timeout: timeout, ..self }
+        IoThreads { poll_timeout: Some(timeout), ..self }
     }
 
     /// Returns the volume's placement. A new volume gets the thread with the fewest volumes, and the following threads
@@ -121,7 +124,7 @@ impl IoThreads {
         let placement = Arc::new(Placement {
             thread: threads[own].clone(),
             queue_threads: chosen.map(|thread| Arc::new(Thread::clone(thread))).collect(),
-            poll_timeout: self.poll_timeout,
+            poll_timeout: self.poll_timeout.unwrap_or_default(),
         });
         placements.retain(|_, placement| placement.strong_count() > 0);
         placements.insert(name.clone(), Arc::downgrade(&placement));
@@ -130,7 +133,7 @@ impl IoThreads {
 }
 
 impl Thread {
-    fn start(number: usize, poll_timeout: Duration) -> io::Result<Thread> {
+    fn start(number: usize, poll_timeout: Option<Duration>) -> io::Result<Thread> {
         let (stop, stopped) = oneshot::channel();
         // The thread comes first: if it failed to start, dropping its runtime inside the caller's would panic.
         let (send, receive) = mpsc::channel::<Runtime>();
@@ -141,8 +144,10 @@ impl Thread {
             }
         })?;
         let runtime = Builder::new_current_thread().enable_all().build()?;
-        if !poll_timeout.is_zero() {
-            runtime.spawn(polling::run(poll_timeout));
+        match (poll_timeout, SpareCores::of_host()) {
+            (None, Some(spare)) => drop(runtime.spawn(polling::run_adaptively(spare))),
+            (Some(timeout), _) if !timeout.is_zero() => drop(runtime.spawn(polling::run(timeout))),
+            _ => {}
         }
         let thread = Thread { runtime: runtime.handle().clone(), _stop: Some(Arc::new(stop)) };
         send.send(runtime).expect("the thread waits for its runtime");

@@ -32,6 +32,7 @@ use crate::ring::{Completion, Descriptor, Op, PollOutcome, Ring};
 use admission::Admission;
 use ashlar_osd_core::store::pair::Medium;
 use ashlar_osd_core::{Action, ConnId, Event, IoId, Moment, Perf, SpaceUpdate};
+use ashlar_spare_cores::SpareCores;
 use ashlar_trust::Credentials;
 use ashlar_types::LongestTurn;
 use ashlar_types::control::{ControlError, ControlReply, ControlRequest, OsdUsage};
@@ -315,7 +316,7 @@ impl<C: Core> Shell<C> {
             started: 0,
             longest_turn: LongestTurn::default(),
             busy_poll: BusyPoll::default(),
-            workload: Workload::default(),
+            workload: Workload::new(SpareCores::of_host()),
             actions: Vec::new(),
             deferred: vec![Event::Start],
             stop_at: None,
