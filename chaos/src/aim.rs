@@ -131,7 +131,7 @@ pub fn aims_for(plant: Plant) -> &'static [Aim] {
         Plant::StaleStackRead | Plant::ReadAcrossMerge | Plant::LayerPurgedEarly => &[Aim::Snapshots],
         Plant::HandoverForgetsNumbers => &[Aim::BreakConnections],
         Plant::JoinerMissesMerge | Plant::StackOfferedEarly | Plant::BarriersPassTogether => &[Aim::Snapshots],
-        Plant::ForgottenBase | Plant::StaleJobWorker => &[Aim::Clones],
+        Plant::ForgottenBase | Plant::StaleJobWorker | Plant::MapLeaseIgnored => &[Aim::Clones],
         Plant::ReservationGivenAway => &[Aim::FullDisk],
         Plant::WipeToldEarly => &[Aim::PowerLoss, Aim::Joiner],
         // An OSD that starts wipes all that is free.

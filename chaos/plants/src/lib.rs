@@ -58,6 +58,7 @@ plants! {
         BootIdIgnored, "boot-id-ignored";
         FloorSkipped, "floor-skipped";
         BarriersPassTogether, "barriers-pass-together";
+        MapLeaseIgnored, "map-lease-ignored";
         StaleStackRead, "stale-stack-read";
         StackOfferedEarly, "stack-offered-early";
         ForgottenBase, "forgotten-base";

@@ -13,12 +13,13 @@
 //! B5: a prefetch ends with its part, so there is at most one, of up to [`PREFETCH_BYTES_MAX`], per part in flight.
 
 use super::ClientAction;
+use super::clone_map::CloneMap;
 use super::data::{join_extents, zeroes};
 use super::hint::Hints;
 use super::layers::{below, in_no_layer, join_layers};
 use super::part::{Part, PartOutput, ReadKind};
 use ashlar_types::control::BaseLayer;
-use ashlar_types::{BLOCK_BYTES, BlockError, BlockOp, BlockReply, CHUNK_BYTES, Extent, OpNumber};
+use ashlar_types::{BLOCK_BYTES, BlockError, BlockOp, BlockReply, CHUNK_BYTES, Extent, OpNumber, Tick};
 use ashlar_wire::IoKind;
 use bytes::{Bytes, BytesMut};
 use std::collections::BTreeMap;
@@ -107,12 +108,13 @@ pub(super) struct Base {
     requests: BTreeMap<u64, BaseRequest>,
     prefetches: BTreeMap<u64, Prefetch>,
     hints: Hints,
+    pub(super) map: CloneMap,
 }
 
 impl Base {
     pub(super) fn new(layer: Option<BaseLayer>) -> Base {
         let (waiting, requests, prefetches) = Default::default();
-        Base { layer, next_key: 0, waiting, requests, prefetches, hints: Hints::default() }
+        Base { layer, next_key: 0, waiting, requests, prefetches, hints: Hints::default(), map: CloneMap::default() }
     }
 
     /// Forgets all waiting parts. Replies that arrive later are ignored.
@@ -121,11 +123,14 @@ impl Base {
         self.requests.clear();
         self.prefetches.clear();
         self.hints.clear();
+        self.map.clear();
     }
 
     /// Switches to another base, and returns the parts that were reading the old one.
     pub(super) fn replace(&mut self, layer: Option<BaseLayer>) -> Vec<Part> {
-        let old = std::mem::replace(self, Base { next_key: self.next_key, ..Base::new(layer) });
+        self.map.clear();
+        let map = std::mem::take(&mut self.map);
+        let old = std::mem::replace(self, Base { next_key: self.next_key, map, ..Base::new(layer) });
         let read = |waiting: WaitingPart| if let Requester::Read(part) = waiting.requester { Some(part) } else { None };
         old.waiting.into_values().filter_map(read).collect()
     }
@@ -133,6 +138,14 @@ impl Base {
     fn key(&mut self) -> u64 {
         self.next_key += 1;
         self.next_key
+    }
+
+    /// See [`CloneMap::on_read`].
+    pub(super) fn consult_map(&mut self, now: Tick, part: &Part) -> (bool, Option<Part>) {
+        if part.kind != IoKind::Read || part.lost_base || part.prefetch.is_some() {
+            return (false, None);
+        }
+        self.map.on_read(now, part, self.hints.expects_nothing(part.chunk))
     }
 
     /// Starts a prefetch for a part that is about to be sent, if the clone is probably unwritten there (B4).

@@ -13,6 +13,7 @@
 
 mod base;
 mod cipher;
+mod clone_map;
 mod data;
 mod delays;
 mod fill;
@@ -59,7 +60,8 @@ use ashlar_types::control::{AttachGrant, BaseLayer};
 use ashlar_types::view::ClusterView;
 use ashlar_types::{BlockError, BlockOp, BlockReply, BlockRequest, BootId, OpNumber, OsdId, Tick, VolumeId, Wait};
 use ashlar_wire::{Message, OverReply};
-use base::{Base, Fetched};
+use base::{Base, Fetched, Segment};
+use clone_map::QUERY;
 use part::{Part, PartOutput};
 use request::{Finished, Requests};
 use router::{Outcome, Router};
@@ -161,6 +163,7 @@ pub struct VolumeClient {
     requests: Requests,
     router: Router,
     base: Base,
+    keeps_map: bool,
     fenced: bool,
     /// Whether a hold was requested and [`ClientAction::Held`] has not been emitted yet.
     awaits_hold: bool,
@@ -184,7 +187,14 @@ impl VolumeClient {
         let requests = Requests::new(grant.size, grant.read_only, grant.base, &limits);
         let base = Base::new(grant.base);
         let router = Router::new(grant, limits, progress);
-        VolumeClient { requests, base, router, fenced: false, awaits_hold: false, samples: stall::Samples::default() }
+        let samples = stall::Samples::default();
+        VolumeClient { requests, base, router, keeps_map: false, fenced: false, awaits_hold: false, samples }
+    }
+
+    /// Lets an exclusive attachment of a clone read its base without asking the OSDs first. A job's worker must not call
+    /// this, because a guest writes beside it. The time of each `Submit` must then be taken after the request arrived.
+    pub fn keep_clone_map(&mut self) {
+        self.keeps_map = true;
     }
 
     /// Chooses the copies that serve later reads. A new client has [`ReadPolicy::Primary`].
@@ -263,6 +273,10 @@ impl VolumeClient {
 
     /// Handles one event, and appends the resulting actions. All events enter here.
     pub fn step(&mut self, now: Tick, event: ClientEvent, actions: &mut Vec<ClientAction>) {
+        // A shrink may discard blocks through another session.
+        if matches!(event, ClientEvent::Resized(_) | ClientEvent::Release(_)) {
+            self.base.map.clear();
+        }
         match event {
             ClientEvent::Submit(request) => self.on_submit(request, false, actions),
             ClientEvent::SubmitBehind(request) => self.on_submit(request, true, actions),
@@ -346,6 +360,12 @@ impl VolumeClient {
         match outcome {
             None => {}
             Some(Outcome::Fenced) => self.on_fenced(actions),
+            Some(Outcome::Settled(part, result)) if part.request == QUERY => {
+                self.base.map.on_reply(&part, result.is_ok().then_some(&[]));
+            }
+            Some(Outcome::Partial(part, segments)) if part.request == QUERY => {
+                self.base.map.on_reply(&part, Some(&segments));
+            }
             Some(Outcome::Settled(mut part, result)) => {
                 self.base.on_clone_reply(&mut part, result.is_ok());
                 self.settle(&part, result, actions);
@@ -375,6 +395,9 @@ impl VolumeClient {
     }
 
     fn settle(&mut self, part: &Part, result: Result<PartOutput, BlockError>, actions: &mut Vec<ClientAction>) {
+        if let Some(range) = part.changes.filter(|_| self.router.has_base()) {
+            self.base.map.on_write_ended(part.chunk, range);
+        }
         if let Some(finished) = self.requests.settle(part, result, self.router.placement()) {
             complete(finished, actions);
         }
@@ -410,11 +433,29 @@ impl VolumeClient {
         }
         while self.router.has_room() {
             let part = self.router.next_restart(now).or_else(|| self.requests.next_part(self.router.placement()));
-            let Some(mut part) = part else { return };
-            if self.router.has_base() {
-                self.base.prefetch(&mut part, actions);
+            match part {
+                None => return,
+                Some(part) if self.router.has_base() => self.send_over_base(now, part, actions),
+                Some(part) => self.router.take(now, part, actions),
             }
+        }
+    }
+
+    fn send_over_base(&mut self, now: Tick, mut part: Part, actions: &mut Vec<ClientAction>) {
+        let has_map = self.keeps_map && self.router.may_lease_map();
+        let (is_unwritten, query) = if has_map { self.base.consult_map(now, &part) } else { (false, None) };
+        if is_unwritten {
+            let segments = vec![Segment::Base { offset: part.offset, len: part.len }];
+            let fetched = self.base.complete(part, segments, actions);
+            self.on_fetched(now, fetched, actions);
+        } else {
+            self.base.prefetch(&mut part, actions);
             self.router.take(now, part, actions);
+        }
+        match query {
+            Some(query) if self.router.has_room() => self.router.take(now, query, actions),
+            Some(query) => self.base.map.on_reply(&query, None),
+            None => {}
         }
     }
 }

@@ -3,7 +3,7 @@
 
 use super::lane::LaneId;
 use super::sealed::Plain;
-use ashlar_types::{ChunkIndex, Crc, Epoch, Extent, LayerExtent, OsdId, StackRevision, Tick};
+use ashlar_types::{BlockRange, ChunkIndex, Crc, Epoch, Extent, LayerExtent, OsdId, StackRevision, Tick};
 use ashlar_wire::IoKind;
 use bytes::Bytes;
 
@@ -17,6 +17,8 @@ pub(super) struct Part {
     pub(super) offset: u32,
     pub(super) len: u32,
     pub(super) kind: IoKind,
+    /// The blocks that it changes. An encrypted write takes several steps, each with a range of its own.
+    pub(super) changes: Option<BlockRange>,
     /// For kind `Extents`, whether the part queries which layer has each block.
     pub(super) is_layers: bool,
     /// Whether that layer query includes the volume's base.
@@ -60,6 +62,36 @@ pub(super) enum ReadKind {
 }
 
 impl Part {
+    pub(super) fn new((request, slot): (u64, usize), kind: IoKind, chunk: ChunkIndex, offset: u32, len: u32) -> Part {
+        Part {
+            request,
+            slot,
+            chunk,
+            offset,
+            len,
+            kind,
+            changes: BlockRange::covering(offset, len).filter(|_| kind.is_write()),
+            is_layers: false,
+            with_base: false,
+            layers_above: 0,
+            crcs: Vec::new(),
+            payload: Bytes::new(),
+            plain: None,
+            lane: LaneId::default(),
+            sent: None,
+            stack: None,
+            base: Vec::new(),
+            needs_base: false,
+            lost_base: false,
+            prefetch: None,
+            has_lost_reply: false,
+            is_in_doubt: false,
+            is_primary_only: false,
+            timeouts: 0,
+            damaged: 0,
+        }
+    }
+
     /// Clears the state of all attempts so far, for another pool or for the next step of an encrypted write.
     pub(super) fn reset(mut self) -> Part {
         self.unseal();

@@ -9,7 +9,6 @@ mod queue;
 pub(super) use queue::{Finished, Requests};
 
 use super::data::{join_extents, zero_crcs, zeroes};
-use super::lane::LaneId;
 use super::layers::{EXTENTS_MAX, PARTS_MAX, Placement, Unwritten, in_no_layer, join_layers};
 use super::part::{Part, PartOutput};
 use super::sweep::Sweep;
@@ -115,34 +114,7 @@ impl Request {
         self.slots += 1;
         self.outstanding += 1;
         self.skip_unneeded(placement);
-        let (lane, sent, stack, timeouts, damaged) = (LaneId::default(), None, None, 0, 0);
-        let (base, needs_base, lost_base) = (Vec::new(), false, false);
-        Part {
-            request: key,
-            slot,
-            chunk,
-            offset: within,
-            len,
-            kind,
-            is_layers,
-            with_base,
-            layers_above: 0,
-            crcs,
-            payload,
-            plain: None,
-            lane,
-            sent,
-            stack,
-            base,
-            needs_base,
-            lost_base,
-            prefetch: None,
-            has_lost_reply: false,
-            is_in_doubt: false,
-            is_primary_only: false,
-            timeouts,
-            damaged,
-        }
+        Part { is_layers, with_base, crcs, payload, ..Part::new((key, slot), kind, chunk, within, len) }
     }
 
     /// Advances to the next chunk that needs a part (E1 in layers.rs, Z1 in sweep.rs).

@@ -81,6 +81,8 @@ pub(super) struct Router {
     links: BTreeMap<OsdId, Link>,
     round_trips: BTreeMap<OsdId, Delay>,
     reach: reach::Reach,
+    /// Whether the cluster is at level 7, so that all OSDs honour the lease of a clone's map.
+    has_map_leases: bool,
     window: Window,
     stacks: Stacks,
     renewal: Renewal,
@@ -131,6 +133,7 @@ impl Router {
             links: BTreeMap::new(),
             round_trips: BTreeMap::new(),
             reach: reach::Reach::default(),
+            has_map_leases: false,
             window: Window::new(progress.next_number, &limits),
             next_connection: progress.next_connection,
             view_not_before: Tick(0),
@@ -166,6 +169,11 @@ impl Router {
 
     pub(super) fn has_base(&self) -> bool {
         self.grant.base.is_some()
+    }
+
+    /// R28
+    pub(super) fn may_lease_map(&self) -> bool {
+        self.has_map_leases && !self.grant.shared && !self.grant.read_only
     }
 
     pub(super) fn stack(&self) -> StackState {

@@ -1,6 +1,7 @@
 //! The session against scripted answers (`scripted`), and against a small cluster that loses and refuses (`model`).
 
 mod base;
+mod clone_map;
 mod direct_reads;
 mod fake;
 mod layers;

@@ -214,6 +214,9 @@ impl Volume {
             core.set_cipher(core.volume(), cipher);
         }
         core.set_read_policy(cluster.read_policy());
+        if matches!(shared.granted_by, GrantedBy::Attachment(_)) {
+            core.keep_clone_map();
+        }
         let engine = Engine::new(core, limits, shared.clone(), cluster.clone(), base, (commands.downgrade(), receiver));
         let runtime = Handle::current();
         runtime.spawn(engine.run());

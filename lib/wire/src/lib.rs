@@ -40,3 +40,6 @@ pub use message::{
     SignedStack, Stack, StagedWrite, WriteMeta, WriteReceipt,
 };
 pub use probe::{PathTest, Probe};
+
+/// R28: for how long after it has asked for a clone's extents a client may trust the answer, and earlier ones.
+pub const MAP_LEASE: ashlar_types::Duration = ashlar_types::Duration::from_millis(200);

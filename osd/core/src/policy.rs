@@ -31,6 +31,8 @@ pub enum Bug {
     FloorSkipped,
     /// R24: a PG that has passed one barrier of a view is reported for all of them.
     BarriersPassTogether,
+    /// R28: a barrier passes while a fenced client still trusts its map of a clone.
+    MapLeaseIgnored,
     /// A wipe is told as done at once, of which nothing was done.
     WipeToldEarly,
     /// F1: what a checkpoint finds to be replaced is not wiped.

@@ -25,6 +25,7 @@ impl Router {
         self.cluster = view.cluster;
         // A difference has no level unless the layout has changed.
         self.reach.may_probe |= view.has_level(Level::SIX);
+        self.has_map_leases |= view.has_level(Level::SEVEN);
         self.renewal.on_view(now, view.data_path.key);
         for (osd, info) in &view.osds {
             let leads_there = |link: &Link| link.boot == info.boot && link.address == info.address;

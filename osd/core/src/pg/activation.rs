@@ -355,7 +355,9 @@ impl Pg {
             // The last one's word stands (R4).
             self.in_doubt = false;
         }
-        self.role = Role::Active(Box::new(Primary::new(epoch)));
+        let mut primary = Box::new(Primary::new(epoch));
+        primary.floors.map_leases.on_activated(env.now);
+        self.role = Role::Active(primary);
         self.begin_primary(env);
     }
 }

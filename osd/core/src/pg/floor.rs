@@ -11,6 +11,7 @@
 //! stack only when its barrier is passed here, and from the moment that the barrier is known nothing by an older one: so all clients of a
 //! volume see the same stack, whoever has heard of it first.
 
+mod map_leases;
 mod table;
 
 use super::primary::{Queued, check_floor, refusal};
@@ -211,12 +212,16 @@ impl Pg {
         }
     }
 
-    /// Sends a draining barrier's floor to the members, unless an older write is undecided (L1).
+    /// Sends a draining barrier's floor to the members, unless an older write is undecided (L1) or a map is leased (R28).
     fn raise_if_drained<P: Policy>(&mut self, id: u64, env: &mut Env<P>) {
         let (pg, now, me, epoch) = (self.id, env.now, env.me(), self.config.epoch);
         let has_min_size = self.has_min_size::<P>(false);
         let Role::Active(primary) = &mut self.role else { return };
         let Some(op) = primary.floors.get(id) else { return };
+        let leased_until = primary.floors.map_leases.end_for(&op.barrier, env.view.has_level(Level::SEVEN));
+        if now < leased_until && !P::has(Bug::MapLeaseIgnored) {
+            return env.wake(pg, leased_until);
+        }
         // What has begun and is not in a chain yet meets the floor in `propose`.
         let must_drain = has_min_size || op.raises_stack || !op.barrier.retire.is_empty();
         if must_drain && primary.chunks.values().flat_map(|c| &c.chain).any(|w| op.outdates(&w.write)) {

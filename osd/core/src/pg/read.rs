@@ -42,6 +42,9 @@ impl Pg {
         let kind = if queued.request.kind == IoKind::Read { ReadKind::Data } else { ReadKind::States };
         let token = env.read(self.id, queued.request.chunk, queued.range, kind, Pending::ClientRead { epoch });
         if let Some(primary) = self.primary() {
+            if kind == ReadKind::States && queued.over.is_some() && !queued.is_layers {
+                primary.floors.map_leases.grant(&queued.request, now);
+            }
             if let Some(below) = &queued.below {
                 primary.stack_reads.insert(token, StackRead::new(kind, queued.request.chunk, below.clone()));
             }

@@ -3,7 +3,9 @@
 
 use crate::support::MIB;
 use crate::support::node::{Node, PG, chunk};
-use ashlar_types::{BLOCK_BYTES, OpNumber, Version};
+use ashlar_types::lineage::StackRecord;
+use ashlar_types::view::{Floor, Lineage};
+use ashlar_types::{AttachmentId, BLOCK_BYTES, IdSet, LayerId, Level, OpNumber, StackRevision, Version};
 use ashlar_wire::{IoKind, IoStatus};
 
 const BLOCK: usize = BLOCK_BYTES as usize;
@@ -107,4 +109,57 @@ fn a_base_that_fits_nowhere_is_refused() {
     );
     assert_eq!(over(&mut node, IoKind::Read, part, &[1]).1, Some(IoStatus::Invalid), "a read needs none");
     assert_eq!(node.versions(chunk(1)), Version::NONE);
+}
+
+fn floor_of_stack(revision: u32, top: u64, is_clone: bool) -> Floor {
+    let (barrier, top) = (u64::from(revision).to_be_bytes(), LayerId(top));
+    let record =
+        StackRecord { barrier, is_replica: false, is_nonpersistent: false, is_clone, size: MIB, top, steps: vec![] };
+    Floor {
+        stack_revision: StackRevision(revision),
+        lineage: Some(Lineage(record.encode(None).into())),
+        ..Floor::default()
+    }
+}
+
+/// R28
+#[test]
+fn a_barrier_waits_for_the_lease_of_a_map_if_it_can_admit_another_writer() {
+    let takeover = Floor { oldest_attachment: AttachmentId(99), ..floor_of_stack(1, 1, true) };
+    let barriers = [
+        ("takeover", takeover, true),
+        ("cutover", floor_of_stack(2, 1, true), true),
+        ("snapshot and cutover", floor_of_stack(3, 2, true), true),
+        ("snapshot", floor_of_stack(2, 2, true), false),
+        ("flatten", floor_of_stack(2, 1, false), false),
+    ];
+    for (name, floor, waits) in barriers {
+        for kind in [IoKind::Read, IoKind::Extents] {
+            let mut node = clone();
+            node.pass(300);
+            let number = node.ask_over(chunk(0), kind, 0..BLOCK_BYTES, 0, &[]);
+            node.pass(1);
+            assert_eq!(node.answers.get(&number), Some(&IoStatus::Ok));
+            node.raise_floor(floor.clone(), IdSet::default());
+            node.pass(200);
+            assert_eq!(node.has_passed(floor.stack_revision.0), !waits || kind == IoKind::Read, "{name}, {kind:?}");
+            node.pass(200);
+            assert!(node.has_passed(floor.stack_revision.0), "{name}");
+        }
+    }
+}
+
+/// R28
+#[test]
+fn a_new_primary_waits_for_the_leases_of_the_old_one() {
+    let mut node = clone();
+    node.pass(300);
+    node.change_view(|view| view.layout.get_or_insert_default().level = Some(Level::SEVEN));
+    node.lead_pg(PG, 2, &[7], &[7], 1);
+    node.pass(10);
+    node.raise_stack(2, IdSet::default());
+    let is_raised = |node: &Node| node.osd.store().pg(PG).is_some_and(|pg| !pg.fences.floors.is_empty());
+    assert!(!is_raised(&node));
+    node.pass(300);
+    assert!(is_raised(&node));
 }

@@ -1,6 +1,7 @@
 //! The barriers that a primary has taken up, indexed by volume and by stage. A schedule can bring thousands at once, so
 //! neither a request nor a timer may search them all.
 
+use super::map_leases::MapLeases;
 use ashlar_types::view::Barrier;
 use ashlar_types::{IdSet, OsdId, Revision, StackRevision, Tick, VolumeId};
 use std::collections::{BTreeMap, BTreeSet};
@@ -44,7 +45,7 @@ pub(in crate::pg) struct Raising {
 pub(in crate::pg) struct Floors {
     ops: BTreeMap<u64, FloorOp>,
     by_volume: BTreeSet<(VolumeId, u64)>,
-    /// These wait for older writes to be decided, or for their turn.
+    /// These wait for older writes to be decided, for the lease of a map, or for their turn.
     draining: BTreeSet<u64>,
     raising: BTreeMap<u64, Raising>,
     /// In the order of their last reports.
@@ -55,6 +56,7 @@ pub(in crate::pg) struct Floors {
     pub has_queued: bool,
     /// The volumes that any of these barriers has named as gone. An elected member may not have stored that yet (R26).
     pub gone: IdSet<VolumeId>,
+    pub map_leases: MapLeases,
 }
 
 impl Floors {
