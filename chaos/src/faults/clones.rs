@@ -3,6 +3,7 @@
 use super::{Act, Faults};
 use crate::clock::{Instant, MS};
 use crate::net::ProcId;
+use crate::rng::Rng;
 use crate::world::World;
 
 impl Faults {
@@ -28,6 +29,8 @@ impl Faults {
                 _ => {}
             }
         }
+        let mut boots = self.rng.clone().fork(0xb0);
+        (1..=4).for_each(|step| self.plan(world.now + step * 300 * MS, Act::Boot { draw: boots.next_u64() }));
         let mut rng = self.rng.fork(0xf1);
         if self.rng.permille(700) {
             let at = world.now + self.rng.below(200 * MS);
@@ -43,6 +46,18 @@ impl Faults {
         }
         self.hinder_a_worker(world);
         span
+    }
+
+    /// R28: the guest of a clone reads its parent. Then it writes there, or another gateway takes over and does.
+    pub(super) fn boot(&mut self, world: &mut World, mut rng: Rng) {
+        let running = world.clients.iter().filter(|(_, c)| c.is_running() && c.snapshot.is_none());
+        let guests = running.map(|(id, c)| (*id, c.volume)).filter(|(_, volume)| *volume >= world.shape.volumes);
+        let Some((client, volume)) = rng.choose(&Vec::from_iter(guests)).copied() else { return };
+        let is_taken_over = world.clients.len() < 14 && rng.one_in(2);
+        let reading = if is_taken_over { 500 * MS } else { rng.between(5, 100) * MS };
+        if world.boot_guest(client, reading, &mut rng) && is_taken_over {
+            self.plan(world.now + rng.between(20, 150) * MS, Act::TakeOver { volume });
+        }
     }
 
     pub(super) fn hinder_a_worker(&mut self, world: &mut World) {

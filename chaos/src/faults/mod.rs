@@ -79,6 +79,9 @@ pub(crate) enum Act {
         draw: u64,
     },
     DeepenClones,
+    Boot {
+        draw: u64,
+    },
     Flatten {
         draw: u64,
     },
@@ -374,6 +377,7 @@ impl Faults {
             }
             Act::LoseDisk { osd, span } => world.lose_disk(osd, span),
             Act::TakeOver { volume } => world.take_over(volume),
+            Act::Boot { draw } => self.boot(world, Rng::new(draw)),
             Act::DeepenClones => world.deepen_clones(),
             Act::Clone { draw } => world.clone_a_snapshot(&mut Rng::new(draw)),
             Act::EndAttachment { volume, draw } => world.end_attachment(volume, &mut Rng::new(draw)),

@@ -263,6 +263,7 @@ impl World {
                 let handed = client.handed_over.take().filter(|(session, _)| *session == grant.session);
                 let mut session = self.resume_session(grant, handed.map(|(_, progress)| progress).unwrap_or_default());
                 session.set_read_policy(self.shape.read_policy(id));
+                session.keep_clone_map();
                 let client = self.clients.get_mut(&id).expect("it was just there");
                 client.state = ClientState::Running(Box::new(session));
                 self.size_granted(id, size);
@@ -338,7 +339,7 @@ impl World {
             _ => return,
         };
         let pause = if phase == Phase::Load { client.workload.next_pause() } else { 100 };
-        self.submit(id, request);
+        self.submit(id, if phase == Phase::Load { self.redirect_for_boot(id, request) } else { request });
         self.submit_in(id, pause);
     }
 

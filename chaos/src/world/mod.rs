@@ -9,6 +9,7 @@ mod bad_disk;
 mod ballast;
 mod base;
 mod bin;
+mod boots;
 mod client;
 mod clones;
 mod coded;
@@ -175,6 +176,7 @@ pub struct World {
     moved_aside: rollbacks::MovedAside,
     host_changes: addresses::HostChanges,
     metadata_backups: Vec<ashlar_mds_core::state::ClusterState>,
+    boot: Option<boots::Boot>,
     steps: steps::Steps,
     /// The next parity that is sent is wrong, with a checksum that fits it.
     spoils_parity: bool,
@@ -338,6 +340,7 @@ impl World {
             moved_aside: Default::default(),
             host_changes: Default::default(),
             metadata_backups: Vec::new(),
+            boot: None,
             steps: steps::Steps::default(),
             spoils_parity: false,
             scrubs: scrub::Scrubs::new(rng.fork(3), aim),
