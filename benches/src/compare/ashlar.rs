@@ -91,7 +91,7 @@ fn front_end(
         Row::QemuNbd => {
             let (daemon, socket) = qemu::start(cluster, volume)?;
             daemons.push(daemon);
-            Box::new(Driver::new(Virtio::connect(&socket), bytes)?.paying(bench.surcharge))
+            Box::new(Driver::new(Virtio::connect_to_qemu(&socket), bytes)?.paying(bench.surcharge))
         }
         Row::Iscsi => {
             let reply = attach("--iscsi")?;

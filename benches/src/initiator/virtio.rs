@@ -15,7 +15,17 @@ pub struct Virtio(Guest);
 
 impl Virtio {
     pub fn connect(socket: &Path) -> io::Result<Virtio> {
+        Virtio::connect_guest(Guest::new(1, QUEUE_SIZE), socket)
+    }
+
+    /// `qemu-storage-daemon` keeps no record of the requests in flight.
+    pub fn connect_to_qemu(socket: &Path) -> io::Result<Virtio> {
         let mut guest = Guest::new(1, QUEUE_SIZE);
+        guest.keeps_inflight = false;
+        Virtio::connect_guest(guest, socket)
+    }
+
+    fn connect_guest(mut guest: Guest, socket: &Path) -> io::Result<Virtio> {
         guest.connect(socket).map_err(io::Error::other)?;
         Ok(Virtio(guest))
     }
