@@ -65,6 +65,7 @@ const ALLOWED: &[(&str, &[&str], &[&str])] = &[
     ("ashlar-driver-nbd", &["ashlar-types"], &["ashlar-memory-disk"]),
     ("ashlar-driver-iscsi", &["ashlar-types"], &["ashlar-memory-disk"]),
     ("ashlar-driver-nvme", &["ashlar-types"], &["ashlar-memory-disk"]),
+    ("ashlar-driver-ublk", &["ashlar-types"], &[]),
     // Its cost is measured beside that of NBD.
     ("ashlar-driver-vhost", &["ashlar-types"], &["ashlar-driver-nbd", "ashlar-guest", "ashlar-memory-disk"]),
     // Connects the front ends to the cluster. Its tests run a metadata node in their own process.
@@ -75,6 +76,7 @@ const ALLOWED: &[(&str, &[&str], &[&str])] = &[
             "ashlar-driver-iscsi",
             "ashlar-driver-nbd",
             "ashlar-driver-nvme",
+            "ashlar-driver-ublk",
             "ashlar-driver-vhost",
             "ashlar-metrics",
             "ashlar-ops",
@@ -229,13 +231,14 @@ const ALLOWED: &[(&str, &[&str], &[&str])] = &[
         ],
         &[],
     ),
-    // Reads every daemon's configuration, and prepares disks and data directories.
+    // Reads every daemon's configuration, and prepares disks and data directories. As root, it creates ublk devices.
     (
         "ashlar-deploy",
         &[
             "ashlar-admin-api",
             "ashlar-api-daemon",
             "ashlar-csi",
+            "ashlar-driver-ublk",
             "ashlar-gateway",
             "ashlar-health",
             "ashlar-host-space",

@@ -1,5 +1,5 @@
-//! The gateway daemon. It serves the volumes that are attached to its name over NBD, iSCSI, NVMe/TCP and vhost-user, by
-//! connecting the front ends (`driver-*`) to `ashlar-client`.
+//! The gateway daemon. It serves the volumes that are attached to its name over NBD, iSCSI, NVMe/TCP, vhost-user and ublk,
+//! by connecting the front ends (`driver-*`) to `ashlar-client`.
 //!
 //! [`run`] runs a gateway inside any process. [`run_as_process`] owns the process, and so can also restart in place.
 //! The public modules hold what a gateway and the commands that manage it must agree on.
@@ -17,10 +17,13 @@ mod nvme;
 mod outage;
 mod process;
 mod serve;
+mod size_pace;
 mod targets;
+mod ublk;
 mod vhost;
 
 pub mod chap_secret;
+pub mod device_protocol;
 pub mod disconnect;
 pub mod report;
 pub mod restart;

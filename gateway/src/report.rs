@@ -39,7 +39,7 @@ pub struct Client {
 pub struct Who {
     /// `VOLUME` or `VOLUME@SNAPSHOT`; over iSCSI and NVMe/TCP, the target's IQN.
     pub export: String,
-    /// `nbd`, `iscsi`, `nvme` or `vhost-user`.
+    /// `nbd`, `iscsi`, `nvme`, `vhost-user` or `ublk`.
     pub protocol: String,
     pub peer: String,
     pub tls: bool,

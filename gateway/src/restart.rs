@@ -8,10 +8,11 @@ pub(crate) mod pause;
 pub(crate) mod resume;
 
 use crate::config::GatewayConfig;
-use crate::disconnect;
 use crate::error::GatewayError;
 use crate::nbd::InUse;
 use crate::serve::load_tls;
+use crate::ublk::Devices;
+use crate::{device_protocol, disconnect};
 use ashlar_types::control::ControlRequest;
 use ashlar_types::error_text::reasons;
 use ashlar_wire_control::ControlClient;
@@ -65,7 +66,7 @@ pub struct Restarted {
 
 type Answer = Result<Restarted, String>;
 
-fn socket_beside(nbd_socket: &Path) -> PathBuf {
+pub(crate) fn socket_beside(nbd_socket: &Path) -> PathBuf {
     let mut path = nbd_socket.as_os_str().to_owned();
     path.push(".ctl");
     path.into()
@@ -115,17 +116,18 @@ pub(crate) struct Wish {
     pub takes_vhost_user: bool,
 }
 
-/// Where a gateway is asked to restart or to disconnect clients. The file goes with it.
+/// Where a gateway is asked to restart, to disconnect clients or to serve devices. The file goes with it.
 pub(crate) struct Door {
     listener: UnixListener,
     path: PathBuf,
     invocation: Invocation,
     in_use: InUse,
+    devices: Devices,
 }
 
 impl Door {
     /// A gateway without it serves all the same.
-    pub fn open(config: &GatewayConfig, invocation: &Invocation, in_use: InUse) -> Option<Door> {
+    pub fn open(config: &GatewayConfig, invocation: &Invocation, in_use: InUse, devices: Devices) -> Option<Door> {
         let path = socket_beside(&config.nbd_socket);
         // Of a killed process, if there is one; else binding says what is wrong.
         let _ = std::fs::remove_file(&path);
@@ -141,6 +143,7 @@ impl Door {
             path,
             invocation: invocation.clone(),
             in_use,
+            devices,
         })
     }
 
@@ -175,6 +178,10 @@ impl Door {
                 REQUEST => return Ok((stream.into_std()?, may)),
                 disconnect::CLOSE => true,
                 disconnect::COUNT => false,
+                device_protocol::GREETING => {
+                    tokio::spawn(self.devices.clone().answer(stream, may));
+                    continue;
+                }
                 _ => return Err(io::ErrorKind::InvalidData.into()),
             };
             tokio::spawn(disconnect::answer(stream, closes, may, self.in_use.clone()));

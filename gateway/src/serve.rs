@@ -10,7 +10,9 @@ use crate::outage::outlast;
 use crate::restart::parcel::Parcel;
 use crate::restart::resume::Resumption;
 use crate::restart::{self, Door, Invocation, Wish, pause};
+use crate::size_pace::SizePace;
 use crate::targets::Portal;
+use crate::ublk::Devices;
 use crate::{iscsi, nvme};
 use ashlar_client::{Gateway, GatewayOptions, IoThreads, ReadPolicy};
 use ashlar_driver_nbd::{Limits, Listen, Server, TlsServer};
@@ -97,12 +99,16 @@ pub async fn serve(
         in_use: in_use.clone(),
     };
     let server = Server::new(Arc::new(volumes.clone()), limits);
+    let size_pace = SizePace::default();
+    let devices =
+        Devices::new(gateway.clone(), config.name.clone(), control.clone(), clients.clone(), size_pace.clone());
     let mut vhost = crate::vhost::Sockets::new(
         gateway.clone(),
         control.clone(),
         clients.clone(),
         config.nbd_socket.clone(),
         SHUTDOWN_GRACE,
+        size_pace,
     );
     let (mut listeners, mut adopting) = (Vec::new().into_iter(), None);
     if let Some(Parcel { asker, began, nbd, vhost: left, .. }) = inherited {
@@ -171,7 +177,7 @@ pub async fn serve(
         () = &mut ended => return Ok(None),
     };
     let monitor = start_monitor(&config, &control, advertised, metrics, adopting.is_some()).await;
-    let door = invocation.and_then(|invocation| Door::open(&config, invocation, in_use.clone()));
+    let door = invocation.and_then(|invocation| Door::open(&config, invocation, in_use.clone(), devices.clone()));
     // Last, since `up` takes it for a sign that the gateway is up: by then the cluster knows its addresses.
     // A socket file that a killed process left is ours: the pid file, or the service manager, allows one process.
     server.listen_unix(&config.nbd_socket, on_unix).await.map_err(daemon("cannot listen for NBD on nbd_socket"))?;
@@ -219,7 +225,7 @@ pub async fn serve(
             if !takes_vhost_user {
                 vhost.shutdown().await;
             }
-            let (nbd, vhost) = pause::all(&clients, &server, &mut vhost, end_targets()).await;
+            let (nbd, vhost) = pause::all(&clients, &server, &mut vhost, &devices, end_targets()).await;
             // Nobody is left to hear of a request. If there is one, the successor fences it as after a crash.
             let sessions = gateway.hand_over().await.map(|sessions| (holder, sessions));
             Parcel { asker, began, nbd, vhost, sessions }
@@ -233,7 +239,7 @@ pub async fn serve(
         }
     }
     drop(chores);
-    tokio::join!(server.shutdown(), end_targets(), vhost.shutdown(), monitor.stop());
+    tokio::join!(server.shutdown(), end_targets(), vhost.shutdown(), devices.pause(|_| true), monitor.stop());
     gateway.shutdown().await;
     Ok(None)
 }

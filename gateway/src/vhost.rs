@@ -3,6 +3,7 @@
 use crate::clients::Clients;
 use crate::report::Who;
 use crate::restart::resume::Claim;
+use crate::size_pace::SizePace;
 use crate::vhost_socket;
 use ashlar_client::{Gateway, OpenVolume};
 use ashlar_driver_vhost::{Disk, Export, Handover, OpenFuture, Patience, Peer, Serial, Threads};
@@ -22,8 +23,6 @@ const PAUSE: Duration = Duration::from_millis(100);
 const RETRY_PAUSE: Duration = Duration::from_millis(500);
 /// How often the size of a volume that a guest has is asked for.
 const SIZE_INTERVAL: Duration = Duration::from_secs(1);
-/// Between two such requests of all volumes together, so that many volumes do not load the metadata leader.
-const SIZE_PACE: Duration = Duration::from_millis(10);
 /// At a restart in place, for a front end that is in the midst of a message; as long as for an NBD client.
 const FRONT_END_PATIENCE: Duration = Duration::from_secs(1);
 
@@ -46,8 +45,7 @@ pub struct Sockets {
     parked: Vec<Left>,
     /// The front ends that a hand-over has disconnected.
     pub lost: usize,
-    /// Held for [`SIZE_PACE`] before each request for a size. Its waiters are served in order.
-    size_turn: Arc<tokio::sync::Mutex<()>>,
+    size_pace: SizePace,
 }
 
 /// A socket on its way to the gateway's successor.
@@ -101,8 +99,9 @@ impl Sockets {
         clients: Clients,
         nbd_socket: PathBuf,
         grace: Duration,
+        size_pace: SizePace,
     ) -> Sockets {
-        let (served, failed, ending, parking, parked, lost, size_turn) = Default::default();
+        let (served, failed, ending, parking, parked, lost) = Default::default();
         Sockets {
             gateway,
             control,
@@ -115,7 +114,7 @@ impl Sockets {
             parking,
             parked,
             lost,
-            size_turn,
+            size_pace,
         }
     }
 
@@ -191,7 +190,7 @@ impl Sockets {
         tracing::info!(volume = %disk.name, socket = %path.display(), "serving vhost-user");
         let mut follows_size = JoinSet::new();
         if disk.name.snapshot.is_none() {
-            follows_size.spawn(disk.clone().follow_size(self.control.clone(), self.size_turn.clone()));
+            follows_size.spawn(disk.clone().follow_size(self.control.clone(), self.size_pace.clone()));
         }
         Served { export, disk, _follows_size: follows_size }
     }
@@ -298,15 +297,13 @@ impl Attached {
         Ok(self.clients.metered(who, open))
     }
 
-    async fn follow_size(self: Arc<Self>, control: ControlClient, turn: Arc<tokio::sync::Mutex<()>>) {
+    async fn follow_size(self: Arc<Self>, control: ControlClient, pace: SizePace) {
         loop {
             tokio::time::sleep(SIZE_INTERVAL).await;
             let Some(size) = self.user().filter(|(_, open)| !open.is_fenced()).map(|(_, open)| open.info().size) else {
                 continue;
             };
-            let turn = turn.lock().await;
-            tokio::time::sleep(SIZE_PACE).await;
-            drop(turn);
+            pace.wait().await;
             let shown = control.request(ControlRequest::VolumeShow { name: self.name.volume.clone() }).await;
             if matches!(shown, Ok(ControlReply::Volume(volume)) if volume.size > size) {
                 // An open volume learns its size when it is opened once more. If that fails, the next look tries again.

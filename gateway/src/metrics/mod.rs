@@ -148,7 +148,7 @@ impl Source for GatewayMetrics {
         page.gauge("gateway_stuck_volumes", "Volumes whose oldest request has had no reply for 15 seconds.")
             .add(&[], state.stuck_volumes as f64);
         let clients = page.gauge("gateway_clients", "Connections, iSCSI sessions and NVMe controllers.");
-        for protocol in ["nbd", "iscsi", "nvme", "vhost-user"] {
+        for protocol in ["nbd", "iscsi", "nvme", "vhost-user", "ublk"] {
             clients.add(&[("protocol", protocol)], state.clients.get(protocol).copied().unwrap_or(0) as f64);
         }
     }

@@ -2,8 +2,10 @@
 //! while the others are still served (docs/decisions/066-restart-in-place.md).
 
 use crate::clients::Clients;
+use crate::ublk::Devices;
 use crate::vhost::{Left, Sockets};
 use ashlar_driver_nbd::{Handover, Server};
+use ashlar_types::DiskName;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
@@ -24,30 +26,39 @@ pub async fn all(
     clients: &Clients,
     nbd: &Server,
     vhost: &mut Sockets,
+    devices: &Devices,
     end_targets: impl Future<Output = ()>,
 ) -> (Handover, Vec<Left>) {
     nbd.prepare_hand_over().await;
     let (began, mut resting) = (Instant::now(), BTreeSet::new());
-    tokio::join!(round(clients, nbd, vhost, &mut resting), end_targets);
+    tokio::join!(round(clients, nbd, vhost, devices, &mut resting), end_targets);
     for _ in (1..ROUNDS_MAX).take_while(|_| began.elapsed() < ROUNDS_TIME) {
-        if !round(clients, nbd, vhost, &mut resting).await {
+        if !round(clients, nbd, vhost, devices, &mut resting).await {
             break;
         }
     }
-    let (mut handover, sockets) = tokio::join!(nbd.hand_over(), vhost.hand_over());
+    let is_running = |name: &DiskName| !resting.contains(&name.to_string());
+    let (mut handover, sockets, ()) = tokio::join!(nbd.hand_over(), vhost.hand_over(), devices.pause(is_running));
     // The parcel has one count for both protocols.
     handover.lost += vhost.lost;
     (handover, sockets)
 }
 
 /// Says whether any further volume was slow.
-async fn round(clients: &Clients, nbd: &Server, vhost: &mut Sockets, resting: &mut BTreeSet<String>) -> bool {
+async fn round(
+    clients: &Clients,
+    nbd: &Server,
+    vhost: &mut Sockets,
+    devices: &Devices,
+    resting: &mut BTreeSet<String>,
+) -> bool {
     let Some(slow) = heaviest(find_slow(clients, resting).await) else { return false };
     tracing::info!(
         volumes = ?slow,
         "the restart is waiting for in-flight requests of slow volumes; other volumes are still served"
     );
-    tokio::join!(vhost.park(|name| slow.contains(&name.to_string())), nbd.park_exports(&slow));
+    let is_slow = |name: &DiskName| slow.contains(&name.to_string());
+    tokio::join!(vhost.park(is_slow), devices.pause(is_slow), nbd.park_exports(&slow));
     resting.extend(slow);
     true
 }
