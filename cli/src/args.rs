@@ -9,6 +9,7 @@ mod ca;
 mod chaos;
 mod daemon;
 mod data_path;
+mod device;
 mod diff;
 mod disk_list;
 mod events;
@@ -59,6 +60,7 @@ pub use ca::{CaCommand, CaWaitArgs};
 pub use chaos::{ChaosCommand, SimArgs};
 pub use daemon::{DaemonArgs, LogFormat, log_keep, log_max_size};
 pub use data_path::{DataPathCommand, TlsState};
+pub use device::DeviceCommand;
 pub use diff::{Compared, SnapshotDiffArgs, VolumeDiffArgs};
 pub use disk_list::DiskCommand;
 pub use events::{EventsArgs, LowestSeverity};
@@ -214,6 +216,11 @@ pub enum Command {
     /// List NVMe/TCP subsystems and reservations
     #[command(subcommand)]
     Nvme(NvmeCommand),
+    /// Manage this host's block devices of attached volumes
+    ///
+    /// To create one, use `ashlar volume attach --device`.
+    #[command(subcommand)]
+    Device(DeviceCommand),
     /// Show the clients of attached volumes
     ///
     /// To attach a volume, use `ashlar volume attach`.
@@ -262,7 +269,7 @@ pub enum Command {
     Chaos(ChaosCommand),
     /// Manage or run metadata nodes
     Mds(MdsCommand),
-    /// Manage or run gateways, which serve NBD, iSCSI, NVMe/TCP and vhost-user
+    /// Manage or run gateways, which serve NBD, iSCSI, NVMe/TCP, vhost-user and ublk
     Gateway(GatewayCommand),
     /// Run the volume API (OpenStack Block Storage v3) in the foreground
     Api(DaemonArgs),

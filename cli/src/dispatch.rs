@@ -1,8 +1,8 @@
 //! Runs a parsed command, and connects to the cluster if the command needs it.
 
 use crate::args::{
-    self, AuditCommand, ChaosCommand, Command, CommandLine, GatewayAction, GenerateCommand, Global, IdentityCommand,
-    KeyCheckArgs, KeyCommand, MdsAction, OsdAction, SiteCommand,
+    self, AuditCommand, ChaosCommand, Command, CommandLine, DeviceCommand, GatewayAction, GenerateCommand, Global,
+    IdentityCommand, KeyCheckArgs, KeyCommand, MdsAction, OsdAction, SiteCommand,
 };
 use crate::commands::{self, mds, mds_backup, osd_set};
 use crate::control::Control;
@@ -61,6 +61,10 @@ pub fn run(command_line: CommandLine, given: &ArgMatches) -> Result<Output, CliE
             }
         },
         Command::Init(args) => block_on(commands::enrol::init(args)),
+        Command::Device(DeviceCommand::Manager) => daemon::devices::run(),
+        Command::Device(DeviceCommand::List) => commands::device::list(),
+        Command::Device(DeviceCommand::Check) => commands::device::check(),
+        Command::Device(DeviceCommand::Remove { name, force }) => block_on(commands::device::remove(&name, force)),
         Command::Disk(command) => commands::disk_list::run(place, command),
         Command::Join(args) => block_on(commands::enrol::join(args)),
         Command::Host(command) => ask(place, async |control, place| commands::host::run(control, place, command).await),

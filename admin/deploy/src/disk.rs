@@ -6,7 +6,7 @@ pub mod guard;
 pub mod inventory;
 pub mod names;
 pub mod offline;
-mod users;
+pub(crate) mod users;
 
 use crate::config::OsdDaemonConfig;
 use crate::error::DeployError;

@@ -2,6 +2,7 @@
 //!
 //! [`up`] and [`down`] run a whole cluster from one directory. [`setup`] makes the machine a host of a larger cluster.
 //! [`doctor`] and [`support_bundle`] examine both kinds. [`host`] invites, changes and removes hosts.
+//! [`devices`] makes attached volumes block devices of this machine.
 //!
 //! Results are returned for the caller to present; only progress and warnings go to standard error. Daemons are started
 //! as subcommands of the running program, which must therefore be `ashlar`.
@@ -12,6 +13,7 @@ pub mod cluster;
 pub mod cluster_file;
 pub mod config;
 pub mod data_keys;
+pub mod devices;
 pub mod disk;
 pub mod doctor;
 pub mod down;

@@ -7,10 +7,11 @@ use clap::{Args, Subcommand};
 use std::path::PathBuf;
 
 /// Each option lists these itself, because clap waives `requires` if the required option conflicts with a given one.
-const NOT_FOR_NVME: [&str; 11] = [
+const NOT_FOR_NVME: [&str; 12] = [
     "nbd",
     "iscsi",
     "vhost_user",
+    "device",
     "initiator",
     "chap",
     "chap_mutual",

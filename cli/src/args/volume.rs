@@ -142,6 +142,8 @@ pub enum VolumeCommand {
     /// The attachment can stay in use.
     Access(AccessArgs),
     /// Detach a volume or snapshot from its gateway
+    ///
+    /// Its device on this host is removed first. The command fails if that device is in use.
     Detach {
         /// Volume name, or VOLUME@SNAPSHOT
         #[arg(value_parser = disk)]
@@ -251,6 +253,10 @@ pub struct AttachArgs {
     /// Attach over vhost-user-blk, for QEMU on the gateway's host
     #[arg(long, conflicts_with_all = ["nbd", "iscsi"])]
     pub vhost_user: bool,
+    /// Attach as a block device of this host, through ublk; needs root and a gateway on this host
+    #[arg(long, conflicts_with_all = ["nbd", "iscsi", "vhost_user", "libvirt", "libvirt_target", "resizable"])]
+    #[arg(conflicts_with_all = ["initiator", "chap", "chap_mutual", "chap_secret_file"])]
+    pub device: bool,
     /// Initiator that may log in; with --shared, repeat the command to add more [default: any]
     #[arg(long, value_name = "IQN", requires = "iscsi", value_parser = initiator)]
     pub initiator: Option<String>,
@@ -280,7 +286,7 @@ pub struct AttachArgs {
     /// Refuse writes
     #[arg(long)]
     pub read_only: bool,
-    /// Permitted NBD client; may be repeated [default: all, or none with --vhost-user]
+    /// Permitted NBD client; may be repeated [default: all; none with --vhost-user; uid:0 with --device]
     ///
     /// Give an address, a network such as 10.0.0.0/8, cert:NAME for TLS, or uid:N for the Unix socket.
     #[arg(long, value_name = "CLIENT", conflicts_with = "iscsi")]
@@ -319,7 +325,11 @@ impl AttachArgs {
             return Err(CliError::Usage { what: format!("{} is a snapshot and cannot be resized", self.name) });
         }
         let limits = attachment_limits(Limits::default(), &self.limit)?;
-        Ok(ExportPolicy { allow: self.allow.clone(), resizable: self.resizable, limits, vhost_user: self.vhost_user })
+        let mut allow = self.allow.clone();
+        if self.device && !allow.contains(&Principal::User(0)) {
+            allow.push(Principal::User(0));
+        }
+        Ok(ExportPolicy { allow, resizable: self.resizable, limits, vhost_user: self.vhost_user })
     }
 }
 

@@ -7,8 +7,8 @@ mod nvme_keys;
 mod target;
 mod vhost;
 
-use super::barrier;
 use super::volume::attachment_json;
+use super::{barrier, device};
 use crate::args::AttachArgs;
 use crate::control::Control;
 use crate::error::CliError;
@@ -39,6 +39,9 @@ pub async fn run(control: &Control, place: &Place, args: AttachArgs) -> Result<O
 async fn attach(control: &Control, place: &Place, args: AttachArgs) -> Result<Output, CliError> {
     libvirt::check(&args)?;
     target::check(control, &args).await?;
+    if args.device {
+        ashlar_deploy::devices::check_support()?;
+    }
     let ours: Vec<String> = place.gateways().into_iter().flatten().map(|(entry, _)| entry.name).collect();
     let gateway = match (&args.gateway, &args.host, &ours[..]) {
         (Some(gateway), ..) | (None, None, [gateway]) => gateway.clone(),
@@ -54,11 +57,22 @@ async fn attach(control: &Control, place: &Place, args: AttachArgs) -> Result<Ou
     if args.gateway.is_some() && !is_ours {
         super::gateway::check_registered(control, &gateway).await?;
     }
+    if args.device && !is_ours {
+        super::gateway::check_local(control, &gateway).await?;
+    }
     let options = options(&args, gateway)?;
     let volume = control.volume(args.name.volume.clone()).await?;
-    let attachment = ashlar_ops::attachment::attach(control, &volume, args.name.snapshot.clone(), &options).await?;
+    let own = if args.device { device::own_attachment(&volume, &args.name, &options).await } else { None };
+    let attachment = match own {
+        Some(attachment) => attachment,
+        None => ashlar_ops::attachment::attach(control, &volume, args.name.snapshot.clone(), &options).await?,
+    };
     if !args.shared && args.name.snapshot.is_none() {
         note_removed_access_list(&volume, &attachment);
+    }
+    if args.device {
+        barrier::wait_until_passed(control, &attachment.name, attachment.volume, "attached").await?;
+        return device::map(control, &attachment).await;
     }
     let is_tls = wait_until_served(control, &attachment, is_ours).await?;
     if args.vhost_user {

@@ -1,6 +1,6 @@
 //! `ashlar volume detach`: takes a volume or a snapshot from its gateways, and returns when none of them can write to it any more.
 
-use super::barrier;
+use super::{barrier, device};
 use crate::control::Control;
 use crate::error::CliError;
 use crate::output::Output;
@@ -22,7 +22,10 @@ pub async fn run(
             });
         }
         Some(initiator) => iscsi::detach_initiator(control, &volume, &initiator).await?,
-        None => attachment::detach(control, &volume, name.snapshot.clone(), gateway.as_deref()).await?,
+        None => {
+            device::remove_before_detach(control, &name, gateway.as_deref()).await?;
+            attachment::detach(control, &volume, name.snapshot.clone(), gateway.as_deref()).await?;
+        }
     }
     barrier::wait_until_passed(control, &name, volume.id, "detached").await?;
     let kind = if name.snapshot.is_some() { "snapshot" } else { "volume" };

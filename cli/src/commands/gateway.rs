@@ -95,11 +95,25 @@ pub async fn check_registered(control: &Control, name: &str) -> Result<(), CliEr
     Ok(())
 }
 
+/// Refuses a gateway of another host before a volume is taken from its holder for it.
+pub async fn check_local(control: &Control, name: &str) -> Result<(), CliError> {
+    let here = [host_name(), caller(control)];
+    if gateway::list(control).await?.iter().any(|gateway| gateway.name == name && here.contains(&gateway.host)) {
+        return Ok(());
+    }
+    let what = format!("--device needs a gateway on this host, and {name:?} is not one; see `ashlar gateway list`");
+    Err(CliError::Precondition { what })
+}
+
+fn caller(control: &Control) -> String {
+    control.client().credentials().map_or_else(host_name, |own| own.identity().name.into())
+}
+
 /// Among those that are up, serve the protocol, and are on `--host` if that is given.
 pub async fn choose(control: &Control, args: &AttachArgs) -> Result<String, CliError> {
     let volume = control.volume(args.name.volume.clone()).await?;
     let view = control.view().await?;
-    let caller = control.client().credentials().map_or_else(host_name, |own| own.identity().name.into());
+    let caller = caller(control);
     let mut options = ChoiceOptions::default();
     options.host = args.host.as_deref();
     options.needs_fabric = args.fabric();

@@ -15,6 +15,7 @@ pub mod chaos;
 pub mod clone;
 pub mod data_path;
 pub mod detach;
+pub mod device;
 pub mod df;
 mod diff;
 pub mod disk;

@@ -55,6 +55,7 @@ impl Kind {
             ("snapshot", _, "disk" | "snapshot" | "names") | ("volume", _, "source") => Some(Kind::Snapshot),
             ("volume", "attach" | "detach" | "access", "name")
             | ("volume" | "backup", _, "disk")
+            | ("device", _, "name")
             | ("qos", "set" | "clear", "name") => Some(Kind::VolumeOrSnapshot),
             ("volume" | "qos" | "attach" | "iscsi" | "nvme" | "explain", _, "name") => Some(Kind::Volume),
             _ => None,

@@ -25,7 +25,15 @@ static IS_JSON: AtomicBool = AtomicBool::new(false);
 pub fn start(args: &DaemonArgs) -> Result<(), CliError> {
     let filter = EnvFilter::try_new(&args.log)
         .map_err(|error| CliError::Usage { what: format!("--log {}: {error}", args.log) })?;
-    let Settings { format, file, max_bytes, keep } = Settings::of(args)?;
+    start_with(filter, Settings::of(args)?)
+}
+
+/// For a daemon that has no log options.
+pub fn start_from_environment() -> Result<(), CliError> {
+    start_with(EnvFilter::new("info"), Settings::of_environment()?)
+}
+
+fn start_with(filter: EnvFilter, Settings { format, file, max_bytes, keep }: Settings) -> Result<(), CliError> {
     let writer = match file {
         None => BoxMakeWriter::new(stderr),
         Some(path) => match RotatingStderr::redirect(&path, max_bytes, keep) {

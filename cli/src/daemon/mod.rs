@@ -4,6 +4,7 @@
 pub mod agent;
 pub mod api;
 pub mod csi;
+pub mod devices;
 mod failed_start;
 pub mod gateway;
 mod log;
@@ -44,6 +45,9 @@ fn load_and_run<C: ConfigFile>(
         let _ = rustix::process::setsid();
     }
     let _held = args.pid_file.as_deref().map(process::hold_pid_file_across_exec).transpose()?;
+    if ["gateway", "osd", "mds"].contains(&name) {
+        become_io_flusher();
+    }
     log::start(args)?;
     abort_on_panic();
     tracing::info!(daemon = name, pid = std::process::id(), version = env!("CARGO_PKG_VERSION"), "starting");
@@ -53,6 +57,21 @@ fn load_and_run<C: ConfigFile>(
     body(config)?;
     tracing::info!(daemon = name, "ended");
     Ok(Output::new("", Value::Null))
+}
+
+/// Tells the kernel that writeback may depend on this process, as it does where the host uses its own volumes. Otherwise
+/// the process could wait for memory that only its own progress frees. Threads inherit this, so none may exist yet.
+fn become_io_flusher() {
+    // This fails without the capability. A gateway that restarts in place has given it up, but keeps the state.
+    if rustix::process::configure_io_flusher_behavior(true).is_ok()
+        && !ashlar_system::account::is_root()
+        && let Ok(mut sets) = rustix::thread::capabilities(None)
+    {
+        for set in [&mut sets.effective, &mut sets.permitted, &mut sets.inheritable] {
+            set.remove(rustix::thread::CapabilitySet::SYS_RESOURCE);
+        }
+        rustix::thread::set_capabilities(None, sets).expect("a process can always give up a capability");
+    }
 }
 
 /// D1.

@@ -18,7 +18,7 @@ const GROUPS: [(&str, &[&str]); 7] = [
         "Monitoring",
         &["status", "health", "protection", "events", "df", "top", "perf", "metrics", "attach", "iscsi", "nvme"],
     ),
-    ("Cluster", &["host", "disk", "osd", "mds", "gateway", "api", "agent", "csi", "config", "upgrade"]),
+    ("Cluster", &["host", "disk", "osd", "mds", "gateway", "device", "api", "agent", "csi", "config", "upgrade"]),
     ("Placement and repair", &["balance", "site", "explain", "what-if", "scrub"]),
     ("Security", &["audit", "ca", "data-path", "identity", "key"]),
     ("Tools", &["doctor", "support-bundle", "completion", "chaos"]),
@@ -28,9 +28,24 @@ const GROUPS: [(&str, &[&str]); 7] = [
 const EXAMPLES: &str = include_str!("examples.txt");
 const EXAMPLES_SHOWN: usize = 3;
 
-const WITHOUT_CLUSTER: [&str; 10] =
-    ["init", "join", "api", "csi", "completion", "chaos", "chaos sim", "osd inspect", "osd fsck", "osd survey"];
-const WITHOUT_JSON: [&str; 4] = ["api", "agent", "csi", "completion"];
+const WITHOUT_CLUSTER: [&str; 15] = [
+    "init",
+    "join",
+    "api",
+    "csi",
+    "completion",
+    "chaos",
+    "chaos sim",
+    "osd inspect",
+    "osd fsck",
+    "osd survey",
+    "device",
+    "device list",
+    "device remove",
+    "device check",
+    "device manager",
+];
+const WITHOUT_JSON: [&str; 5] = ["api", "agent", "csi", "completion", "device manager"];
 
 const EXIT_STATUSES: [(&str, &str); 4] = [
     ("0", "The command succeeded"),

@@ -9,7 +9,7 @@ use crate::installation::entries;
 use rustix::fs::{Mode, OFlags};
 use rustix::ioctl::{Getter, Opcode, ioctl, opcode};
 use std::os::unix::fs::{FileTypeExt, MetadataExt};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 /// 0x4C05 in linux/loop.h.
 const LOOP_GET_STATUS64: Opcode = opcode::none(0x4c, 0x05);
@@ -42,13 +42,28 @@ impl Storage {
     }
 }
 
-/// The devices that processes have open for writing. Readers do not count, because udev reads a device at any time.
+pub struct OpenDevice {
+    pub storage: Storage,
+    pub pid: u32,
+    pub is_writable: bool,
+}
+
+/// The files below `/dev` that processes have open. Other paths are not followed, since NFS could hang.
+pub fn open_devices(proc: &Path) -> Vec<OpenDevice> {
+    let mut found = Vec::new();
+    for process in entries(proc) {
+        let Some(pid) = process.file_name().and_then(|name| name.to_str()?.parse().ok()) else { continue };
+        let is_device = |link: &PathBuf| link.read_link().is_ok_and(|target| target.starts_with("/dev"));
+        for link in entries(&process.join("fd")).into_iter().filter(is_device) {
+            // The mode of a descriptor's link is its access mode.
+            let is_writable = link.symlink_metadata().is_ok_and(|found| found.mode() & 0o200 != 0);
+            found.extend(Storage::at(&link).map(|storage| OpenDevice { storage, pid, is_writable }));
+        }
+    }
+    found
+}
+
+/// Readers do not count, because udev reads a device at any time.
 pub fn open_for_writing(proc: &Path) -> Vec<Storage> {
-    // The mode of a descriptor's link is its access mode. Other paths are not followed, since NFS could hang.
-    let writes_device = |link: &Path| {
-        link.read_link().is_ok_and(|target| target.starts_with("/dev"))
-            && link.symlink_metadata().is_ok_and(|found| found.mode() & 0o200 != 0)
-    };
-    let descriptors = entries(proc).into_iter().flat_map(|process| entries(&process.join("fd")));
-    descriptors.filter(|link| writes_device(link)).filter_map(|link| Storage::at(&link)).collect()
+    open_devices(proc).into_iter().filter(|open| open.is_writable).map(|open| open.storage).collect()
 }

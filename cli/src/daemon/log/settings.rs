@@ -34,7 +34,7 @@ impl Settings {
         })
     }
 
-    fn of_environment() -> Result<Settings, CliError> {
+    pub fn of_environment() -> Result<Settings, CliError> {
         let format = |text: &str| LogFormat::from_str(text, false).map_err(|_| "expected text or json".to_owned());
         Ok(Settings {
             format: parsed("ASHLAR_LOG_FORMAT", format)?.unwrap_or(LogFormat::Text),
