@@ -114,4 +114,15 @@ def stack_steps() -> list[Step]:
             seconds=360,
             first_seconds=120,
         ),
+        *(
+            stack(
+                f"ublk-{kernel}",
+                f"ublk devices in an emulated host with Debian's {kernel} kernel",
+                f"tests/ublk/run {kernel}",
+                HOSTS.plus("tests/ublk/", "admin/deploy/src/devices", "cli/src/commands/device.rs", "integrations/systemd/"),
+                seconds=420,
+                first_seconds=120,
+            )
+            for kernel in ("stable", "backports")
+        ),
     ]

@@ -13,8 +13,9 @@ skip_unless_root() {
 
 # debian_root RELEASE PACKAGE...: prints the path of a minimal root with these packages.
 # With root_variant=extract, they and their dependencies are only unpacked, which is much faster.
+# PACKAGE/RELEASE-backports takes a package from the backports.
 debian_root() {
-    local release=$1 root mirror
+    local release=$1 root mirror backports=()
     shift
     root=${cache:?}/roots/$release${root_variant:+-$root_variant}-$(sha256sum <<<"$*" | cut -c 1-8)
     mkdir -p "$cache/roots"
@@ -24,11 +25,13 @@ debian_root() {
         say "creating a root file system of Debian $release"
         # shellcheck disable=SC2016 # apt expands the field, not the shell
         mirror=$(apt-get indextargets --no-release-info --format '$(REPO_URI)' "Release: $(host_release)" | sed -n 1p)
+        [[ $* != *-backports* ]] || backports=("deb $mirror $release-backports main")
         rm -rf --one-file-system "$root.partial"
         mkdir -p "$root.partial"
         # The mounts of an interrupted run disappear with the namespace.
         unshare --mount mmdebstrap --variant="${root_variant:-apt}" --include="$*" --aptopt="$(apt-config dump Acquire)" \
-            --dpkgopt=force-unsafe-io "$release" "$root.partial" "$mirror" || fail "mmdebstrap could not create $root"
+            --dpkgopt=force-unsafe-io "$release" "$root.partial" "$mirror" "${backports[@]}" ||
+            fail "mmdebstrap could not create $root"
         mv "$root.partial" "$root"
     fi >&2 9>"$root.lock"
     echo "$root"

@@ -29,6 +29,7 @@ def boot(root: Path, logs: Path) -> Machine:
         "/etc/nvme/hostnqn": FIRST.nqn,
         "/etc/nvme/hostid": FIRST.id,
         "/opt/tests": PACKAGE.parent / "guest",
+        "/opt/tests/verifying_writer.py": PACKAGE.parents[1] / "machine/verifying_writer.py",
         **{f"/boot/{config.name}": config for config in emulator().glob("boot/config-*")},
     }
     if blktests := os.environ["ASHLAR_TEST_BLKTESTS"]:

@@ -1,0 +1,1 @@
+"""Tests of `volume attach --device` with a real kernel."""
