@@ -51,6 +51,8 @@ pub struct ClientProcess {
     pub(super) session: SessionId,
     /// What the process before has left to this one.
     pub(super) handed_over: Option<(SessionId, SessionProgress)>,
+    /// Half of the sessions leave their payloads to one, as those on several threads do.
+    codec: Option<ashlar_client::core::Codec>,
     /// Of its present session.
     pub number: ClientNumber,
     pub in_flight: BTreeMap<u64, OpRef>,
@@ -108,6 +110,7 @@ impl World {
             boot: BootId(0),
             session: SessionId(0),
             handed_over: None,
+            codec: None,
             number: ClientNumber(0),
             in_flight: BTreeMap::new(),
             workload,
@@ -265,6 +268,10 @@ impl World {
                 session.set_read_policy(self.shape.read_policy(id));
                 session.keep_clone_map();
                 let client = self.clients.get_mut(&id).expect("it was just there");
+                client.codec = client.session.0.is_multiple_of(2).then(|| {
+                    session.delegate_payloads();
+                    session.codec()
+                });
                 client.state = ClientState::Running(Box::new(session));
                 self.size_granted(id, size);
                 self.watch(ProcId::Client(id));
@@ -389,8 +396,21 @@ impl World {
             self.stats.new_keys += 1;
             session.set_cipher(next, cipher);
         }
-        session.step(now, event, &mut actions);
+        match (event, &mut client.codec) {
+            (ClientEvent::Received(osd, message), Some(codec)) => {
+                session.receive(now, osd, codec.open(message), &mut actions)
+            }
+            (event, _) => session.step(now, event, &mut actions),
+        }
         let has_changed_over = session.volume() != volume;
+        if let Some(codec) = &mut client.codec {
+            let mut former = has_changed_over.then(|| std::mem::replace(codec, session.codec()));
+            for action in &mut actions {
+                if let ClientAction::LinkSend(_, message) = action {
+                    assert!(codec.seal(message) || former.as_mut().is_some_and(|former| former.seal(message)));
+                }
+            }
+        }
         for action in actions {
             self.on_client_action(id, action);
         }

@@ -97,9 +97,33 @@ fn an_iscsi_session_shares_its_volumes_thread_also_after_a_failover() {
     }
 }
 
-/// A volume's first queue stays beside its session, and each of the others adds a thread.
+/// A volume's first queue stays beside its session. The link to `osd.1` is on the second of the added threads.
 const QUEUE_THREADS: [&[&str]; 3] =
-    [&["ashlar-io-0"], &["ashlar-io-0", "ashlar-io-1"], &["ashlar-io-0", "ashlar-io-2"]];
+    [&["ashlar-io-0", "ashlar-io-2"], &["ashlar-io-0", "ashlar-io-1", "ashlar-io-2"], &["ashlar-io-0", "ashlar-io-2"]];
+
+#[test]
+fn an_encrypted_volume_on_several_threads_keeps_its_data_through_a_new_key_and_an_osds_restart() {
+    let cluster = start("threads_per_volume = 2");
+    cluster.ok(&["volume", "create", "v", "--size", "8MiB", "--encrypt"]);
+    let address = cluster.attach(&["v", "--gateway", "gateway.1"]).address;
+    let (mut nbd, mut expected) = (Nbd::connect(&address, "v").expect("served"), vec![0; 8 << 20]);
+    let rekey = || drop(cluster.ok(&["volume", "rekey", "v"]));
+    let restart = || drop((cluster.ok(&["osd", "kill", "1"]), cluster.up_again(&[])));
+    for (round, change) in (1..).zip([&rekey as &dyn Fn(), &restart]) {
+        // Whole blocks across the end of a chunk, and a part of a block.
+        for (offset, len) in [((4 << 20) - 8192 * round, 65536), (4 << 20, 100 + round)] {
+            expected[offset..offset + len].fill((len / 100 + round) as u8);
+            nbd.write(offset as u64, &expected[offset..offset + len]).expect("connected").expect("written");
+        }
+        change();
+        assert!(nbd.read(0, 8 << 20).expect("connected").expect("read") == expected);
+    }
+    // This session has no codec, so it shows that both store the same form.
+    cluster.ok(&["snapshot", "create", "v@s"]);
+    let copy = cluster.dir().join("copy.raw");
+    cluster.ok(&["volume", "export", "v@s", copy.to_str().expect("UTF-8")]);
+    assert!(std::fs::read(copy).expect("exported") == expected);
+}
 
 #[test]
 fn the_queues_of_one_guest_use_several_threads_also_after_a_restart_in_place() {

@@ -4,8 +4,8 @@
 //! OSDs pad partial writes and apply discards with plain zeroes, so an AES block of zeroes is not ciphertext, and reads
 //! as zeroes.
 
-use ashlar_types::BLOCK_BYTES;
 use ashlar_types::encryption::VolumeKey;
+use ashlar_types::{BLOCK_BYTES, Crc};
 use bytes::{Bytes, BytesMut};
 use openssl::cipher_ctx::CipherCtx;
 use openssl::error::ErrorStack;
@@ -40,6 +40,15 @@ impl Cipher {
         set_up().map_err(CipherError)
     }
 
+    /// Another one with the same key, for another thread.
+    pub(super) fn duplicate(&self) -> Cipher {
+        let copy = |context: &CipherCtx| {
+            let copied = CipherCtx::new().and_then(|mut new| new.copy(context).map(|()| new));
+            copied.expect("only an allocation can fail")
+        };
+        Cipher { encrypter: copy(&self.encrypter), decrypter: copy(&self.decrypter) }
+    }
+
     /// Returns the stored form of the bytes that begin at `offset` of the volume. Only whole units can be decrypted.
     pub fn encrypt(&mut self, offset: u64, plaintext: &[u8]) -> Bytes {
         by_blocks(offset, plaintext, |number, block| {
@@ -54,9 +63,14 @@ impl Cipher {
         by_blocks(offset, stored, |number, block| self.decrypt_block(number, block))
     }
 
-    /// Decrypts whole blocks that need not be adjacent, such as those of a read reply. They are copied only if their
+    /// Decrypts the payload of a read reply, whose `blocks` begin with number `first`.
+    pub(super) fn decrypt_present(&mut self, first: u64, blocks: &[Option<Crc>], stored: Bytes) -> Bytes {
+        self.decrypt_blocks((first..).zip(blocks).filter_map(|(number, crc)| crc.map(|_| number)), stored)
+    }
+
+    /// Decrypts whole blocks that need not be adjacent. They are copied only if their
     /// buffer is shared, which that of a large reply is not.
-    pub(super) fn decrypt_blocks(&mut self, numbers: impl Iterator<Item = u64>, stored: Bytes) -> Bytes {
+    fn decrypt_blocks(&mut self, numbers: impl Iterator<Item = u64>, stored: Bytes) -> Bytes {
         let mut blocks = BytesMut::from(stored);
         for (number, block) in numbers.zip(blocks.chunks_exact_mut(BLOCK)) {
             self.decrypt_block(number, block);

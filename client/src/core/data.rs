@@ -79,18 +79,22 @@ pub(super) enum DamagedReply {
 /// The plaintext of a read reply's present blocks, after their checksums have been verified.
 pub(super) struct Verified(Bytes);
 
-/// Verifies every block of a read reply, and decrypts them if the volume is encrypted.
+/// Verifies every block of a read reply, and decrypts them if the volume is encrypted. `opened_at` is the position for
+/// which a codec has done that already.
 pub(super) fn verified_payload(
     part: &Part,
     blocks: &[Option<Crc>],
     payload: Bytes,
     cipher: Option<&mut Cipher>,
+    opened_at: Option<u64>,
 ) -> Result<Verified, DamagedReply> {
+    let position = part.position(part.offset);
+    if let Some(opened_at) = opened_at {
+        return if opened_at == position { Ok(Verified(payload)) } else { Err(DamagedReply::Form) };
+    }
     verify(part.offset, part.len, blocks, &payload)?;
     let Some(cipher) = cipher else { return Ok(Verified(payload)) };
-    let numbers = part.position(part.offset) / u64::from(BLOCK_BYTES)..;
-    let present = numbers.zip(blocks).filter_map(|(number, crc)| crc.map(|_| number));
-    Ok(Verified(cipher.decrypt_blocks(present, payload)))
+    Ok(Verified(cipher.decrypt_present(position / u64::from(BLOCK_BYTES), blocks, payload)))
 }
 
 /// Returns the chunk's bytes `offset..offset + len`. Each run of present blocks is one slice of the payload, and each run
@@ -182,7 +186,12 @@ fn segments(
 }
 
 /// Checks a reply's length and the CRC of every block.
-fn verify(offset: u32, len: u32, blocks: &[Option<Crc>], payload: &Bytes) -> Result<BlockRange, DamagedReply> {
+pub(super) fn verify(
+    offset: u32,
+    len: u32,
+    blocks: &[Option<Crc>],
+    payload: &Bytes,
+) -> Result<BlockRange, DamagedReply> {
     let range = checked_range(offset, len, blocks)?;
     let expected = blocks.iter().flatten().count() * BLOCK_BYTES as usize;
     if payload.len() != expected {

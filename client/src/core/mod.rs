@@ -14,6 +14,7 @@
 mod base;
 mod cipher;
 mod clone_map;
+mod codec;
 mod data;
 mod delays;
 mod fill;
@@ -43,6 +44,7 @@ mod window;
 mod tests;
 
 pub use cipher::{Cipher, CipherError};
+pub use codec::{Codec, Opened};
 pub(crate) use data::{is_zeroes, zeroes};
 pub use delays::{Delay, Delays};
 pub use fill::{FillAction, FillKind, Filler};
@@ -195,6 +197,27 @@ impl VolumeClient {
     /// this, because a guest writes beside it. The time of each `Submit` must then be taken after the request arrived.
     pub fn keep_clone_map(&mut self) {
         self.keeps_map = true;
+    }
+
+    /// Leaves most work on payloads to codecs. From now on, each message must pass through [`Codec::seal`] before it is
+    /// sent, and replies may pass through [`Codec::open`] to [`VolumeClient::receive`].
+    pub fn delegate_payloads(&mut self) {
+        (self.router.delegates, self.requests.delegates) = (true, true);
+    }
+
+    /// A codec for the links until the next cutover.
+    pub fn codec(&self) -> Codec {
+        self.router.codec()
+    }
+
+    /// Like a step with [`ClientEvent::Received`].
+    pub fn receive(&mut self, now: Tick, from: OsdId, opened: Opened, actions: &mut Vec<ClientAction>) {
+        match opened.plaintext_of {
+            Some((volume, _)) if volume != self.volume() => return,
+            of => self.router.opened_at = of.map(|(_, position)| position),
+        }
+        self.step(now, ClientEvent::Received(from, opened.message), actions);
+        self.router.opened_at = None;
     }
 
     /// Chooses the copies that serve later reads. A new client has [`ReadPolicy::Primary`].

@@ -29,7 +29,7 @@ enum Work {
     },
     Write {
         data: Bytes,
-        /// Empty for an encrypted volume, whose checksums cover the ciphertext.
+        /// Empty for an encrypted volume, whose checksums cover the ciphertext, and if a codec computes them.
         crcs: Vec<Crc>,
         fills: bool,
     },

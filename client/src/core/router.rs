@@ -63,6 +63,10 @@ pub(super) struct Router {
     cipher: Option<Cipher>,
     /// For the newest volume that the session has been told to migrate to.
     next_cipher: Option<(VolumeId, Cipher)>,
+    /// Whether a codec completes the writes of whole blocks.
+    pub(super) delegates: bool,
+    /// Set while a reply is handled that a codec has verified and decrypted for this position.
+    pub(super) opened_at: Option<u64>,
     limits: ClientLimits,
     cluster: ClusterId,
     revision: Revision,
@@ -118,6 +122,8 @@ impl Router {
             next: None,
             cipher: None,
             next_cipher: None,
+            delegates: false,
+            opened_at: None,
             limits,
             cluster: ClusterId::default(),
             revision: Revision(0),

@@ -60,6 +60,12 @@ impl Part {
         u64::from(self.chunk.0) * u64::from(CHUNK_BYTES) + u64::from(offset)
     }
 
+    /// Whether it writes whole blocks of data that has been neither encrypted nor checksummed.
+    pub(super) fn is_plain_blocks(&self) -> bool {
+        let is_aligned = (self.offset | self.len).is_multiple_of(BLOCK_BYTES);
+        self.kind == IoKind::Write && is_aligned && self.crcs.is_empty() && !is_zeroes(&self.payload)
+    }
+
     /// Encrypts a writing part, unless that has been done.
     pub(super) fn seal(&mut self, cipher: &mut Cipher) {
         if self.plain.is_some() || !self.is_write() {

@@ -8,6 +8,7 @@ use super::connection::LinkError;
 use super::keys::{Granted, Unlocked};
 use super::link::{Destination, Link, LinkChange};
 use super::polling;
+use super::relay::{Relay, Relayed};
 use super::same_host::Target;
 use super::stuck::Listing;
 use super::throttle::Throttle;
@@ -28,6 +29,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::task::{Context, Poll};
 use std::time::Duration;
+use tokio::runtime::Handle;
 use tokio::sync::mpsc::WeakUnboundedSender;
 use tokio::sync::{mpsc, oneshot};
 use tokio::task::JoinHandle;
@@ -63,6 +65,9 @@ pub(super) enum Command {
         key: u64,
         result: Result<BlockReply, BlockError>,
     },
+    Relayed(Relayed),
+    /// Moves the links to these runtimes. It precedes all requests.
+    UseHelpers(Vec<Handle>),
     /// Ends the engine when all requests have completed, or at the deadline, when the remaining ones fail.
     Close {
         deadline: Instant,
@@ -92,6 +97,9 @@ pub(super) struct Engine {
     callers: Callers,
     throttle: Throttle,
     connections: BTreeMap<OsdId, Link>,
+    /// If there are any, the links run there as `relays`, and `connections` is empty.
+    helpers: Vec<Handle>,
+    relays: BTreeMap<OsdId, Relay>,
     /// Whether the connections use TLS, according to the newest view.
     has_tls: bool,
     /// Whether the connections share sockets with other sessions, which needs level 6.
@@ -148,6 +156,8 @@ impl Engine {
             callers: Callers::default(),
             throttle: Throttle::default(),
             connections: BTreeMap::new(),
+            helpers: Vec::new(),
+            relays: BTreeMap::new(),
             has_tls: false,
             shares_sockets: false,
             warned_at: None,
@@ -173,7 +183,7 @@ impl Engine {
     pub(super) async fn run(mut self) {
         std::future::poll_fn(|cx| self.poll(cx)).await;
         self.shared.is_cut_off.store(!self.core.is_idle(), Ordering::Release);
-        self.connections.clear();
+        self.drop_links();
         self.fail_remaining();
         if let Some((_, closed)) = self.closing.take() {
             // The caller may have gone.
@@ -193,6 +203,7 @@ impl Engine {
             // The steps above may start a stack request, which must be polled before the task sleeps.
             busy |= self.poll_stack(cx);
             self.connections.values_mut().for_each(Link::flush);
+            self.relays.values_mut().for_each(Relay::flush);
             if self.sample_at.is_none() && !self.core.is_idle() {
                 self.sample_at = Some(self.now() + SAMPLE_INTERVAL);
                 self.arm();
@@ -285,6 +296,12 @@ impl Engine {
             Command::Resized(size) if size <= self.core.size() => {}
             Command::Resized(size) => self.step(ClientEvent::Resized(size)),
             Command::BaseRead { key, result } => self.step(ClientEvent::BaseRead { key, result }),
+            Command::Relayed(relayed) => self.on_relayed(relayed),
+            Command::UseHelpers(helpers) => {
+                self.helpers = helpers;
+                self.core.delegate_payloads();
+                self.reconnect();
+            }
             Command::Close { deadline, closed } => {
                 self.closing = Some((deadline, closed));
                 self.throttle.lift(self.now());
@@ -298,12 +315,40 @@ impl Engine {
         let kind = (view.data_path.tls, self.shares_sockets || view.has_level(Level::SIX));
         if kind != (self.has_tls, self.shares_sockets) {
             (self.has_tls, self.shares_sockets) = kind;
-            for osd in std::mem::take(&mut self.connections).into_keys() {
-                self.step(ClientEvent::LinkDown(osd));
-            }
+            self.reconnect();
         }
         self.core.offer_routes(routes);
         self.step(ClientEvent::View(view));
+    }
+
+    fn drop_links(&mut self) {
+        self.connections.clear();
+        self.relays.clear();
+    }
+
+    fn reconnect(&mut self) {
+        let linked: Vec<OsdId> = self.connections.keys().chain(self.relays.keys()).copied().collect();
+        self.drop_links();
+        linked.into_iter().for_each(|osd| self.step(ClientEvent::LinkDown(osd)));
+    }
+
+    fn on_relayed(&mut self, relayed: Relayed) {
+        let osd = relayed.osd;
+        if !self.relays.get(&osd).is_some_and(|relay| relay.is_source_of(&relayed)) {
+            return;
+        }
+        for opened in relayed.messages {
+            self.run_core(|core, now, actions| core.receive(now, osd, opened, actions));
+        }
+        self.on_link_change(osd, relayed.change);
+    }
+
+    fn on_link_change(&mut self, osd: OsdId, change: Option<LinkChange>) {
+        match change {
+            None => {}
+            Some(LinkChange::Up) => self.step(ClientEvent::LinkUp(osd)),
+            Some(LinkChange::Down(error)) => self.on_link_error(osd, &error),
+        }
     }
 
     fn poll_connections(&mut self, cx: &Context<'_>) {
@@ -315,11 +360,7 @@ impl Engine {
             for message in inbox.drain(..) {
                 self.step(ClientEvent::Received(osd, message));
             }
-            match change {
-                None => {}
-                Some(LinkChange::Up) => self.step(ClientEvent::LinkUp(osd)),
-                Some(LinkChange::Down(error)) => self.on_link_error(osd, &error),
-            }
+            self.on_link_change(osd, change);
         }
         self.inbox = inbox;
     }
@@ -436,6 +477,7 @@ impl Engine {
             }
         }
         self.connections.remove(&osd);
+        self.relays.remove(&osd);
         self.step(ClientEvent::LinkDown(osd));
     }
 
@@ -452,14 +494,18 @@ impl Engine {
     }
 
     fn step(&mut self, event: ClientEvent) {
+        self.run_core(|core, now, actions| core.step(now, event, actions));
+    }
+
+    fn run_core(&mut self, step: impl FnOnce(&mut VolumeClient, Tick, &mut Vec<ClientAction>)) {
         let now = self.now();
         let mut actions = std::mem::take(&mut self.actions);
-        let is_stack = matches!(event, ClientEvent::Stack(_) | ClientEvent::Received(_, Message::SignedStack(_)));
         let volume = self.core.volume();
-        self.core.step(now, event, &mut actions);
-        if is_stack {
-            // Publish the stack before completing any request that used it (X2 in core/presence.rs).
-            self.shared.stack.store(self.core.stack().to_bits(), Ordering::Release);
+        step(&mut self.core, now, &mut actions);
+        // Publish the stack before completing any request that used it (X2 in core/presence.rs).
+        let stack = self.core.stack().to_bits();
+        if self.shared.stack.load(Ordering::Relaxed) != stack {
+            self.shared.stack.store(stack, Ordering::Release);
         }
         for action in actions.drain(..) {
             self.perform(action);
@@ -477,14 +523,23 @@ impl Engine {
                 tracing::debug!(volume = %self.shared.name, %osd, address, "connecting");
                 let target = Target { cluster: self.cluster.id(), osd, boot, address };
                 let destination = Destination { target, has_tls: self.has_tls };
-                let credentials = self.cluster.control().credentials();
-                let link = self.cluster.sockets().open(destination, self.shares_sockets, credentials, &self.limits);
-                self.connections.insert(osd, link);
-                self.has_new_source = true;
+                let (cluster, is_shared, limits) = (self.cluster.clone(), self.shares_sockets, self.limits);
+                let open =
+                    move || cluster.sockets().open(destination, is_shared, cluster.control().credentials(), &limits);
+                if let Some(helper) = (osd.0 as usize).checked_rem(self.helpers.len()) {
+                    let relay =
+                        Relay::start(&self.helpers[helper], osd, open, self.core.codec(), self.weak_sender.clone());
+                    self.relays.insert(osd, relay);
+                } else {
+                    self.connections.insert(osd, open());
+                    self.has_new_source = true;
+                }
             }
             ClientAction::LinkSend(osd, message) => {
                 if let Some(link) = self.connections.get_mut(&osd) {
                     link.send(message);
+                } else if let Some(relay) = self.relays.get_mut(&osd) {
+                    relay.send(message);
                 }
             }
             ClientAction::ReadBase { key, op } => match &self.base {
@@ -507,7 +562,7 @@ impl Engine {
                     id = %self.core.volume(),
                     "completed the cutover to the new pool"
                 );
-                self.connections.clear();
+                self.drop_links();
                 let mut bases = std::mem::take(&mut self.next_bases);
                 self.base = base.and_then(|base| bases.remove(&base));
             }
@@ -522,7 +577,7 @@ impl Engine {
                 self.shared.fenced.store(true, Ordering::Release);
                 // Throttled requests fail now, not at the limited rate.
                 self.throttle.lift(self.now());
-                self.connections.clear();
+                self.drop_links();
                 self.hold_waiter = None;
             }
         }

@@ -282,6 +282,7 @@ impl Gateway {
         let progress = last_session.map_or_else(SessionProgress::default, |(_, progress)| progress);
         let placement = self.place(&name);
         let volume = self.start(placement.runtime(), grant, sector_size, progress).await?;
+        volume.use_helpers(&placement.queue_runtimes()[1..]);
         let mut state = slot.lock();
         // Connections to an ended session keep it until they close. It has no work left.
         state.volume = Some(volume.clone());

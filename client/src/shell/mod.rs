@@ -15,6 +15,7 @@ mod link;
 mod observer;
 mod polling;
 mod presence;
+mod relay;
 mod same_host;
 mod shrink;
 mod snapshot_reader;

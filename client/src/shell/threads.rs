@@ -1,5 +1,5 @@
 //! A gateway's I/O threads. Each has its own runtime, and each volume stays on one of them together with its clients'
-//! queues, so that a request never waits for another thread to wake up. Optionally, further queues use other threads.
+//! queues, so that a request never waits for another thread to wake up. Optionally, further queues and the links to OSDs use other threads.
 
 use super::polling;
 use ashlar_spare_cores::SpareCores;
@@ -89,7 +89,7 @@ impl IoThreads {
         IoThreads { count, per_volume: NonZeroUsize::MIN, poll_timeout: None, state: Mutex::default() }
     }
 
-    /// Lets the queues of each volume use up to this many threads.
+    /// Lets the queues and links of each volume use up to this many threads.
     pub fn with_threads_per_volume(self, count: NonZeroUsize) -> IoThreads {
         IoThreads { per_volume: count.min(self.count), ..self }
     }

@@ -282,6 +282,14 @@ impl Volume {
         });
     }
 
+    /// Moves the links to OSDs, with checksums and encryption, to these runtimes. Call it before the first request.
+    pub(super) fn use_helpers(&self, helpers: &[Handle]) {
+        if !helpers.is_empty() {
+            // An engine that has ended has no links.
+            let _ = self.commands.send(Command::UseHelpers(helpers.to_vec()));
+        }
+    }
+
     /// Disables the QoS limits for as long as the volume is open.
     pub(super) fn lift_limits(&self) {
         // An engine that has ended has no limits to lift.

@@ -30,6 +30,8 @@ pub(in crate::core) struct Requests {
     held_from: Option<u64>,
     read_only: bool,
     is_encrypted: bool,
+    /// Whether a codec computes the checksums of whole blocks.
+    pub(in crate::core) delegates: bool,
     /// The clone's parent, which may have the blocks that none of the volume's layers has.
     base: Option<BaseLayer>,
     extents_bytes_max: u64,
@@ -53,6 +55,7 @@ impl Requests {
             held_from: None,
             read_only,
             is_encrypted: false,
+            delegates: false,
             base,
             extents_bytes_max,
             layers_bytes_max,
@@ -207,7 +210,8 @@ impl Requests {
 
     fn write(&self, offset: u64, data: Bytes, fills: bool, end: u64) -> (Work, u64, u64) {
         let len = data.len() as u64;
-        let needs_crcs = !self.is_encrypted && self.refusal(offset, len, true, end).is_none();
+        let is_delegated = self.delegates && !fills && (offset | len).is_multiple_of(ashlar_types::BLOCK_BYTES.into());
+        let needs_crcs = !self.is_encrypted && !is_delegated && self.refusal(offset, len, true, end).is_none();
         let crcs = if needs_crcs { fragment_crcs(offset, &data) } else { Vec::new() };
         (Work::Write { data, crcs, fills }, offset, len)
     }

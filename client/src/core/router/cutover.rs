@@ -54,7 +54,7 @@ impl Router {
         let mut old = std::mem::replace(self, next);
         self.cipher = old.next_cipher.take().map(|(_, cipher)| cipher);
         assert!(self.cipher.is_some() || old.cipher.is_none(), "the shell sets the key of an encrypted volume");
-        self.replicas = std::mem::take(&mut old.replicas);
+        (self.replicas, self.delegates) = (std::mem::take(&mut old.replicas), old.delegates);
         let parts: Vec<Part> = old.window.drain().chain(std::mem::take(&mut old.restarts)).collect();
         let fails = |part: &Part| (is_open(part) || part.is_in_doubt) && !old.may_repeat(part);
         let (failed, others): (Vec<Part>, Vec<Part>) = parts.into_iter().partition(fails);

@@ -146,7 +146,7 @@ impl Router {
             let (offset, len, blocks) = (part.offset, part.len, &reply.blocks);
             let segments = match part.kind {
                 IoKind::Extents => verified_extents_over(offset, len, blocks, unwritten),
-                _ => verified_payload(part, blocks, reply.payload, self.cipher.as_mut())
+                _ => verified_payload(part, blocks, reply.payload, self.cipher.as_mut(), self.opened_at)
                     .and_then(|payload| read_over(offset, len, blocks, unwritten, &payload)),
             };
             return match segments {
@@ -157,7 +157,7 @@ impl Router {
         let output = match part.kind {
             IoKind::Fill => Ok(PartOutput::Filled { is_busy: reply.status == IoStatus::OkBusy }),
             IoKind::Write | IoKind::Zero | IoKind::CompareAndWrite => Ok(PartOutput::Done),
-            IoKind::Read => verified_payload(part, &reply.blocks, reply.payload, self.cipher.as_mut())
+            IoKind::Read => verified_payload(part, &reply.blocks, reply.payload, self.cipher.as_mut(), self.opened_at)
                 .and_then(|payload| read(part.offset, part.len, &reply.blocks, &payload))
                 .map(PartOutput::Data),
             IoKind::Extents => verified_extents(part.offset, part.len, &reply.blocks).map(PartOutput::Extents),

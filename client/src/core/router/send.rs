@@ -4,10 +4,10 @@
 //! T4: a stack is sent on a connection before any request that names it.
 
 use super::Router;
-use crate::core::ClientAction;
 use crate::core::lane::{Gate, LaneId};
 use crate::core::link::LinkState;
 use crate::core::part::{Part, ReadKind, Sent};
+use crate::core::{Cipher, ClientAction, Codec};
 use ashlar_types::view::place_chunk;
 use ashlar_types::{ChunkId, Crc, Duration, Epoch, OpId, OpNumber, OsdId, PgId, Tick};
 use ashlar_wire::{IoKind, IoRequest, LayersRequest, Message, OverRequest};
@@ -23,7 +23,8 @@ fn transfer_time_max(part: &Part) -> Duration {
 
 impl Router {
     pub(in crate::core) fn take(&mut self, now: Tick, mut part: Part, actions: &mut Vec<ClientAction>) {
-        if let Some(cipher) = &mut self.cipher {
+        let is_delegated = self.delegates && part.is_plain_blocks();
+        if let Some(cipher) = self.cipher.as_mut().filter(|_| !is_delegated) {
             part.seal(cipher);
         }
         let id = self.lane_of(&part);
@@ -36,6 +37,10 @@ impl Router {
         }
         self.enqueue(number);
         self.pump(now, id, actions);
+    }
+
+    pub(in crate::core) fn codec(&self) -> Codec {
+        Codec::new(self.grant.session, self.grant.volume, self.cipher.as_ref().map(Cipher::duplicate))
     }
 
     fn lane_of(&self, part: &Part) -> LaneId {
