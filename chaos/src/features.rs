@@ -32,10 +32,12 @@ pub enum Feature {
     Tiering,
     /// The members of a PG fail in turn as the load ends, and some stay down.
     Outages,
+    /// The replicated pools that are not stretched are local, and gateways change their hosts.
+    Locality,
 }
 
 impl Feature {
-    pub const ALL: [Feature; 18] = {
+    pub const ALL: [Feature; 19] = {
         use Feature as F;
         [
             F::Coding,
@@ -56,6 +58,7 @@ impl Feature {
             F::Mirrors,
             F::Tiering,
             F::Outages,
+            F::Locality,
         ]
     };
 
@@ -144,7 +147,7 @@ mod tests {
     #[test]
     fn the_draws_cover_every_allowed_pair_and_no_other() {
         let (mut pairs, mut rng) = (Pairs::default(), Rng::new(1));
-        assert_eq!(pairs.missing().len(), 18 * 17 / 2 - 1);
+        assert_eq!(pairs.missing().len(), 19 * 18 / 2 - 1);
         for drawn in (0..200).map(|_| Features::draw(&mut rng)) {
             assert!(!(drawn.has(Feature::Coding) && drawn.has(Feature::Sites)), "{drawn:?}");
             pairs.add(drawn);

@@ -46,6 +46,11 @@ impl Faults {
                 self.maybe_crash(world, 250);
                 600 * MS
             }
+            Some(Feature::Locality) => {
+                world.move_gateways(&mut self.rng);
+                self.uniform(world);
+                600 * MS
+            }
             Some(Feature::NearlyFull) => {
                 world.fill_pool();
                 300 * MS

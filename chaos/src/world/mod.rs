@@ -21,6 +21,7 @@ mod hybrid;
 mod jobs;
 mod keys;
 mod liveness;
+mod locality;
 mod lost_blocks;
 mod lost_shards;
 mod mds;

@@ -141,6 +141,7 @@ impl World {
         }
         self.push_failure_domain();
         self.push_sites();
+        self.push_locality(false);
         if self.has_volume_keys() && self.rng.permille(400) {
             let pool = if self.rng.permille(700) { pool_name() } else { other_pool_name() };
             self.operator.script.push_back(EncryptionRequest::PoolEncrypt { pool, on: true }.into());
@@ -171,6 +172,7 @@ impl World {
                 self.push_attach(volume, mode);
             }
         }
+        self.push_locality(true);
         self.ask_next();
     }
 

@@ -267,6 +267,7 @@ impl World {
         clients.into_iter().for_each(|c| self.queue.put(now, Happening::StartClient(c)));
         self.worker_ids().into_iter().for_each(|w| self.queue.put(now, Happening::StartWorker(w)));
         self.take_all_in();
+        self.end_locality();
         self.schedule_net();
         self.queue.put(now + LOOK, Happening::Phase);
     }

@@ -28,7 +28,10 @@ impl World {
     }
 
     fn changes_placement(&self) -> bool {
-        self.loses_osds() || self.shape.growth.is_some() || self.shape.sites.is_some()
+        self.shape.features.has(crate::features::Feature::Locality)
+            || self.loses_osds()
+            || self.shape.growth.is_some()
+            || self.shape.sites.is_some()
     }
 
     /// The OSDs that are to hold nothing.

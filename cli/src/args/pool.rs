@@ -98,6 +98,12 @@ pub struct PoolCreateArgs {
     /// Encrypt every volume that is created in the pool or migrates to it
     #[arg(long)]
     pub encrypt: bool,
+    /// Keep each volume's data on the host where it is attached
+    #[arg(long, conflicts_with_all = ["ec", "stretch"])]
+    pub local: bool,
+    /// Time that a volume must stay on a host before a replica moves there, at most 1d [default: 5m]
+    #[arg(long, value_name = "TIME", requires = "local", conflicts_with_all = ["ec", "stretch"], value_parser = local_after)]
+    pub local_after: Option<u64>,
     /// Keep the copies in two sites, as `ashlar pool stretch` does
     #[arg(long, conflicts_with_all = ["replicas", "ec", "min_size", "zone", "degraded_ok"])]
     pub stretch: bool,
@@ -105,8 +111,20 @@ pub struct PoolCreateArgs {
     pub rule: StretchArgs,
 }
 
-const CHANGES: [&str; 10] =
-    ["ec", "pgs", "class", "zone", "replicas", "min_size", "failure_domain", "over_commit", "bin_retention", "encrypt"];
+const CHANGES: [&str; 12] = [
+    "ec",
+    "pgs",
+    "class",
+    "zone",
+    "replicas",
+    "min_size",
+    "failure_domain",
+    "over_commit",
+    "bin_retention",
+    "encrypt",
+    "local",
+    "local_after",
+];
 
 #[derive(Debug, Args)]
 #[command(group = ArgGroup::new("change").required(true).multiple(true).args(CHANGES))]
@@ -142,6 +160,12 @@ pub struct PoolSetArgs {
     /// Encrypt every volume that is created in the pool or migrates to it; existing volumes stay as they are
     #[arg(long, value_name = "on|off")]
     pub encrypt: Option<super::SwitchArg>,
+    /// Keep data on the host where it is attached, for volumes that are created in the pool or migrate to it from now on
+    #[arg(long, value_name = "on|off")]
+    pub local: Option<super::SwitchArg>,
+    /// Time that a volume must stay on a host before a replica moves there, at most 1d; implies --local on [default: 5m]
+    #[arg(long, value_name = "TIME", value_parser = local_after)]
+    pub local_after: Option<u64>,
 }
 
 #[derive(Debug, Args)]
@@ -171,4 +195,9 @@ fn pgs(text: &str) -> Result<PgCount, String> {
         "auto" => Ok(PgCount::Automatic),
         _ => text.parse().map(PgCount::Fixed).map_err(|_| "give a power of two, or auto".to_owned()),
     }
+}
+
+fn local_after(text: &str) -> Result<u64, String> {
+    let seconds = ashlar_types::parse_duration(text).map_err(|error| error.to_string())?;
+    if seconds <= ashlar_types::locality::DELAY_MAX { Ok(seconds) } else { Err("it can be at most 1d".to_owned()) }
 }

@@ -66,14 +66,18 @@ pub async fn disconnect(disk: &DiskName, config: &Path, dry_run: bool) -> Result
     Ok(Output::new(text, DisconnectJson { gateway, connections, closed: !dry_run }))
 }
 
-/// The gateways that the leader does not hear, for lists that mention them. Empty if a new leader cannot say yet, or
-/// if the caller may not ask.
-pub async fn down(control: &Control) -> BTreeSet<String> {
+/// For lists that mention gateways. Empty if a new leader cannot say yet, or if the caller may not ask.
+pub async fn heard(control: &Control) -> Vec<GatewayInfo> {
     const TIMEOUT: Duration = Duration::from_millis(500);
     match control.client().request_within(ControlRequest::GatewayList, TIMEOUT).await {
-        Ok(ControlReply::Gateways(gateways)) => down_among(&gateways),
-        _ => BTreeSet::new(),
+        Ok(ControlReply::Gateways(gateways)) => gateways,
+        _ => Vec::new(),
     }
+}
+
+/// The gateways that the leader does not hear.
+pub async fn down(control: &Control) -> BTreeSet<String> {
+    down_among(&heard(control).await)
 }
 
 pub fn down_among(gateways: &[GatewayInfo]) -> BTreeSet<String> {

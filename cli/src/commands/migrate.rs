@@ -46,7 +46,8 @@ pub async fn run(control: &Control, args: MigrateArgs) -> Result<Output, CliErro
         return Err(CliError::MigratedThin { volume: name, pool });
     }
     let volume = job::zeroed(control, volume, how).await?;
-    Ok(Output::new(format!("volume {name} has migrated to pool {pool}"), volume_json(&volume)))
+    let preposition = if before.pool == volume.pool { "within" } else { "to" };
+    Ok(Output::new(format!("volume {name} has migrated {preposition} pool {pool}"), volume_json(&volume)))
 }
 
 pub async fn pool(control: &Control, args: PoolMigrateArgs) -> Result<Output, CliError> {

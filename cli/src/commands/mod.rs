@@ -42,6 +42,7 @@ pub mod iscsi;
 pub mod job;
 mod kept;
 pub mod key;
+mod locality;
 pub mod maintenance;
 pub mod mds;
 pub mod mds_backup;

@@ -1,6 +1,6 @@
 //! `ashlar pool`.
 
-use super::{growth, key, move_job, space, stretch};
+use super::{growth, key, locality, move_job, space, stretch};
 use crate::args::{FailureDomainArg, PoolCommand, PoolCreateArgs, PoolSetArgs, SwitchArg};
 use crate::control::Control;
 use crate::error::CliError;
@@ -47,10 +47,13 @@ pub async fn run(control: &Control, command: PoolCommand) -> Result<Output, CliE
             let report = space::of_pools(control).await?;
             let used = report.pools.iter().find(|(id, _)| *id == pool.id).map(|(_, space)| *space).unwrap_or_default();
             let encrypt = key::status(control).await?.pools.contains(&pool.name);
-            let value = PoolDetailsJson { pool: pool_json(pool, &view), space: space::pool_space_json(&used), encrypt };
+            let local_after = locality::delay_of(control, &view, pool.id).await?;
+            let (json, space) = (pool_json(pool, &view), space::pool_space_json(&used));
+            let value = PoolDetailsJson { pool: json, space, encrypt, local_after };
+            let local = local_after.map(|delay| format!("local       {}\n", locality::rule(delay))).unwrap_or_default();
             let encrypts = if encrypt { "encrypts    new volumes\n" } else { "" };
             let space = space::describe_pool(&used, view.stretch(pool.id).is_some());
-            Ok(Output::new(describe(pool, &view) + encrypts + &space, value))
+            Ok(Output::new(describe(pool, &view) + encrypts + &local + &space, value))
         }
         PoolCommand::Set(args) => set(control, args).await,
         PoolCommand::Stretch { name, rule, witness } => stretch::stretch(control, name, rule, witness).await,
@@ -73,6 +76,8 @@ async fn create(control: &Control, args: PoolCreateArgs) -> Result<Output, CliEr
         over_commit,
         bin_retention,
         encrypt,
+        local,
+        local_after,
         stretch,
         rule,
     } = args;
@@ -90,7 +95,8 @@ async fn create(control: &Control, args: PoolCreateArgs) -> Result<Output, CliEr
     if let Some(code) = ec.filter(|_| !degraded_ok) {
         check_domains(&control.view().await?, &spec, code, failure_domain.is_some())?;
     }
-    let pool = ashlar_ops::pool::create(control, spec, ec, bin_retention.unwrap_or(0), encrypt).await?;
+    let local = local.then(|| local_after.unwrap_or(locality::DELAY_DEFAULT));
+    let pool = ashlar_ops::pool::create(control, spec, ec, bin_retention.unwrap_or(0), encrypt, local).await?;
     let pool = if stretch { stretch::new_pool(control, pool.name, rule).await? } else { pool };
     if encrypt {
         key::tell_what_to_back_up(control).await;
@@ -99,9 +105,10 @@ async fn create(control: &Control, args: PoolCreateArgs) -> Result<Output, CliEr
         None | Some(0) => String::new(),
         Some(seconds) => format!("; deleted volumes are kept in the bin for {}", span_text(seconds)),
     };
+    let local = local.map(|delay| format!("; {}", locality::rule(delay))).unwrap_or_default();
     let view = control.view().await?;
     let text = format!(
-        "pool {} created: {}, writes need {}, {} placement groups{kept}",
+        "pool {} created: {}, writes need {}, {} placement groups{kept}{local}",
         pool.name,
         placement::apart(&view, pool.id).describe(),
         pool.min_size,
@@ -132,8 +139,20 @@ fn check_domains(view: &ClusterView, spec: &PoolSpec, code: Code, is_explicit: b
 }
 
 async fn set(control: &Control, args: PoolSetArgs) -> Result<Output, CliError> {
-    let PoolSetArgs { name, pgs, replicas, ec, min_size, failure_domain, scope, over_commit, bin_retention, encrypt } =
-        args;
+    let PoolSetArgs {
+        name,
+        pgs,
+        replicas,
+        ec,
+        min_size,
+        failure_domain,
+        scope,
+        over_commit,
+        bin_retention,
+        encrypt,
+        local,
+        local_after,
+    } = args;
     if let Some(code) = ec {
         let what = format!(
             "the erasure code of pool {name} cannot be changed in place; run `ashlar pool create NEW --ec {code}`, \
@@ -153,6 +172,7 @@ async fn set(control: &Control, args: PoolSetArgs) -> Result<Output, CliError> {
     changes.over_commit = over_commit.map(|arg| arg.0);
     changes.retention = bin_retention;
     changes.encrypt = encrypt.map(SwitchArg::is_on);
+    changes.local = locality::change(control, &name, local.map(SwitchArg::is_on), local_after).await?;
     ashlar_ops::pool::change(control, &name, &changes).await?;
 
     let view = control.view().await?;
@@ -163,6 +183,7 @@ async fn set(control: &Control, args: PoolSetArgs) -> Result<Output, CliError> {
         over_commit: None,
         bin_retention: None,
         encrypt: None,
+        local_after: None,
     };
     if let Some(scope) = &changes.placement.scope {
         said.push(format!("pool {name} uses {scope}; copies move in the background"));
@@ -202,6 +223,16 @@ async fn set(control: &Control, args: PoolSetArgs) -> Result<Output, CliError> {
         }
         said.push(format!("pool {name} {} new volumes", if on { "encrypts" } else { "does not encrypt" }));
         json.encrypt = Some(on);
+    }
+    if let Some(rule) = changes.local {
+        said.push(match rule {
+            Some(delay) => format!(
+                "pool {name} is local: {}; convert an existing volume with `ashlar volume migrate VOLUME --pool {name}`",
+                locality::rule(delay)
+            ),
+            None => format!("pool {name} is not local"),
+        });
+        json.local_after = Some(rule);
     }
     let output = Output::new(said.join("\n"), json);
     match replicas.and(Some(MoveGoal::Replicas(pool.id))) {
@@ -258,6 +289,9 @@ struct PoolDetailsJson {
     pool: PoolJson,
     space: space::PoolSpaceJson,
     encrypt: bool,
+    /// In seconds, if the pool is local.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    local_after: Option<u64>,
 }
 
 #[derive(Serialize)]
@@ -290,6 +324,9 @@ struct ChangesJson {
     bin_retention: Option<u64>,
     #[serde(skip_serializing_if = "Option::is_none")]
     encrypt: Option<bool>,
+    /// Null if the pool is no longer local.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    local_after: Option<Option<u64>>,
 }
 
 #[derive(Serialize)]

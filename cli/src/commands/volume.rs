@@ -9,8 +9,8 @@ pub use json::{attachment_json, origin_json, volume_json};
 use super::merges::{self, Merging};
 use super::mirror::MirrorSummary;
 use super::{
-    access, bin, clone, detach, diff, export, flatten, gateway, host_list, import, job, key, migrate, mirrored, mode,
-    new_key, qos, reserve, sectors, set, snapshot, space, tree, wipe_freed,
+    access, bin, clone, detach, diff, export, flatten, gateway, host_list, import, job, key, locality, migrate,
+    mirrored, mode, new_key, qos, reserve, sectors, set, snapshot, space, tree, wipe_freed,
 };
 use crate::args::{VolumeCommand, several_hosts};
 use crate::control::Control;
@@ -129,6 +129,10 @@ async fn show(control: &Control, name: Name) -> Result<Output, CliError> {
     if let Some(waiting) = &waiting {
         let _ = writeln!(text, "wipe freed  on; {}", wipe_freed::describe(waiting));
     }
+    let local = locality::of_volume(control, &view, &volume).await?;
+    if let Some(local) = &local {
+        let _ = writeln!(text, "local       {local}");
+    }
     if let Some(work) = &work {
         let _ = writeln!(text, "job         {}", job::summary(work));
     }
@@ -143,6 +147,7 @@ async fn show(control: &Control, name: Name) -> Result<Output, CliError> {
         space: space::space_json(&used),
         job: work.as_ref().map(job::job_json),
         mirror,
+        local,
         unwiped: waiting.as_deref().map(wipe_freed::waiting_json),
     };
     Ok(Output::new(text, to_value(details)))

@@ -94,6 +94,36 @@ fn a_pool_grows_with_its_cluster_under_writes_and_nothing_is_lost() {
     });
 }
 
+#[test]
+fn a_volume_becomes_local_under_writes_and_then_needs_no_other_hosts_primary() {
+    let cluster = of_hosts(5, "600");
+    cluster.ok(&["down"]);
+    configure(&cluster, "gateway", "host", "\"h4\"");
+    cluster.up_again(&[]);
+    under_writes(&cluster, |cluster| {
+        let local = || cluster.json(&["volume", "show", "v"])["local"].clone();
+        assert_eq!(local(), Value::Null);
+        cluster.ok(&["pool", "set", "default", "--local-after", "1s"]);
+        assert_eq!(local()["follows"], false);
+        cluster.ok(&["volume", "migrate", "v", "--pool", "default"]);
+        let all = json!({ "host": "h4", "replica_percent": 100, "primary_percent": 100, "follows": true });
+        wait_until("the data follows", PATIENCE, || {
+            Some(local()).filter(|it| *it != all).map_or(Ok(()), |it| Err(it.to_string()))
+        });
+        assert!(cluster.ok(&["volume", "show", "v"]).contains("100 % has a replica on h4, and 100 % its primary"));
+        assert!(cluster.fails(&["volume", "migrate", "v", "--pool", "default"]).contains("already in pool default"));
+
+        cluster.ok(&["osd", "kill", "4"]);
+        cluster.up_again(&[]);
+        wait_until("the primaries return", PATIENCE, || {
+            Some(local()).filter(|it| *it != all).map_or(Ok(()), |it| Err(it.to_string()))
+        });
+        cluster.ok(&["pool", "set", "default", "--pgs", "128"]);
+        wait_settled(cluster);
+        assert_eq!(local(), all, "a split moves the slice as a whole");
+    });
+}
+
 /// Afterwards every acknowledged write is there, all copies agree, and every disk is clean.
 fn under_writes(cluster: &Cluster, change: impl FnOnce(&Cluster)) {
     let volume = cluster.volume("v", "64MiB");

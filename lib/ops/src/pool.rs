@@ -5,7 +5,8 @@ use ashlar_types::daemon::LevelReport;
 use ashlar_types::encryption::EncryptionRequest;
 use ashlar_types::erasure::Code;
 use ashlar_types::layout::{FailureDomain, PoolSpec, Scope};
-use ashlar_types::view::PoolInfo;
+use ashlar_types::locality::LocalPools;
+use ashlar_types::view::{ClusterView, PoolInfo};
 use ashlar_types::{Level, Name};
 use ashlar_wire_control::{ControlClientError, MetadataService, if_understood};
 
@@ -19,6 +20,8 @@ pub struct Changes {
     /// The seconds for which the bin keeps deleted volumes.
     pub retention: Option<u64>,
     pub encrypt: Option<bool>,
+    /// The delay of the rule of locality, in seconds. `Some(None)` removes the rule.
+    pub local: Option<Option<u64>>,
 }
 
 /// Creates a pool with all of these settings, or deletes it again: it must not be mistaken for one that encrypts or
@@ -29,9 +32,10 @@ pub async fn create(
     code: Option<Code>,
     retention: u64,
     encrypt: bool,
+    local: Option<u64>,
 ) -> Result<PoolInfo, ControlClientError> {
     let (retention, encrypt) = ((retention > 0).then_some(retention), encrypt.then_some(true));
-    let mut rest = Changes { retention, encrypt, ..Changes::default() };
+    let mut rest = Changes { retention, encrypt, local: local.map(Some), ..Changes::default() };
     // A cluster of level 1 takes the failure domain in a second step.
     if code.is_none() && spec.has_rule() && spec.scope == Scope::default() {
         let levels: Option<LevelReport> = if_understood(service.call(ControlRequest::LevelStatus).await)?;
@@ -57,8 +61,17 @@ pub async fn change(service: &dyn MetadataService, pool: &Name, changes: &Change
     requests.extend(
         changes.encrypt.map(|on| ControlRequest::from(EncryptionRequest::PoolEncrypt { pool: pool.clone(), on })),
     );
+    requests.extend(changes.local.map(|delay| ControlRequest::PoolSetLocal { name: pool.clone(), delay }));
     for request in requests {
         service.request(request).await?;
     }
     Ok(())
+}
+
+/// The rules of locality. A cluster below level 7 has none.
+pub async fn local_pools(service: &dyn MetadataService, view: &ClusterView) -> Result<LocalPools, ControlClientError> {
+    match view.has_level(Level::SEVEN) {
+        true => service.call(ControlRequest::LocalPools).await,
+        false => Ok(LocalPools::default()),
+    }
 }

@@ -41,6 +41,7 @@ pub mod iscsi;
 pub mod job;
 pub mod layout;
 pub mod lineage;
+pub mod locality;
 pub mod mirror;
 pub mod monitoring;
 pub mod nvme;

@@ -37,6 +37,7 @@ pub struct MoveRecord {
     /// If this is false, the rule before this record only holds its place.
     pub has_rule: bool,
     pub stable_id: StableId,
+    pub placement_key: u64,
     pub is_encrypted: bool,
     /// The layer that a non-persistent volume falls back to.
     pub base: Option<LayerId>,
@@ -50,6 +51,7 @@ pub struct MoveRecord {
 pub struct FormerStack {
     pub volume: VolumeId,
     pub pool: PoolId,
+    pub placement_key: u64,
     pub stack: StackRecord,
 }
 

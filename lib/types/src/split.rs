@@ -38,7 +38,7 @@ pub fn ancestor_of(mut pg: PgId, pg_count: u32) -> PgId {
     pg
 }
 
-/// What a volume's chunks are placed by. Data on disks depends on it, so it never changes. The cluster is part of it only so that two
+/// What a volume's chunks are placed by, unless it has a [slice](crate::locality::Slice). Data on disks depends on it, so it never changes. The cluster is part of it only so that two
 /// clusters don't place alike.
 pub fn placement_key(cluster: ClusterId, volume: VolumeId) -> u64 {
     // splitmix64 (Steele, Lea, Flood 2014).

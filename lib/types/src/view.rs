@@ -5,6 +5,7 @@ use crate::erasure::{Code, Coding};
 use crate::hardware::{Drives, NO_DRIVES};
 use crate::history::Position;
 use crate::layout::{Layout, Turnover};
+use crate::locality::Slice;
 use crate::qos::Shares;
 use crate::scrub::PgScrub;
 use crate::wipe::{FreedWipes, Wipe};
@@ -189,6 +190,11 @@ pub fn place_chunk(placement_key: u64, chunk: ChunkIndex, pg_count: u32) -> u32 
     x = (x ^ (x >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
     x = (x ^ (x >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
     let hash = (x ^ (x >> 31)) as u32;
+    pg_of_hash(Slice::of_key(placement_key).map_or(hash, |slice| slice.confine(chunk, hash)), pg_count)
+}
+
+/// The PG of a hash, in a pool of `pg_count`.
+pub fn pg_of_hash(hash: u32, pg_count: u32) -> u32 {
     let wide = pg_count.next_power_of_two();
     let slot = hash & (wide - 1);
     if slot < pg_count { slot } else { slot & (wide / 2 - 1) }

@@ -37,6 +37,7 @@ pub(crate) fn put<'m>(message: &'m Message, out: &mut BytesMut) -> &'m Bytes {
         Message::SignedHello(m) => m.put(out),
         Message::SignedStack(m) => m.put(out),
         Message::Renew(m) => m.put(out),
+        Message::SliceKey(key) => key.put(out),
         Message::Close => {}
         Message::Probe(m) | Message::ProbeReply(m) => m.put(out),
         Message::HelloReply(m) => m.put(out),
@@ -125,6 +126,7 @@ pub(crate) fn get(kind: Kind, body: &[u8], payload: Bytes) -> Result<Message, Fr
         Kind::Hello => Message::Hello(Field::get(from)?),
         Kind::SignedHello => Message::SignedHello(Field::get(from)?),
         Kind::SignedStack => Message::SignedStack(Field::get(from)?),
+        Kind::SliceKey => Message::SliceKey(Field::get(from)?),
         Kind::Renew => Message::Renew(Field::get(from)?),
         Kind::Close => Message::Close,
         Kind::Probe => Message::Probe(Field::get(from)?),

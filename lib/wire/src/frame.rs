@@ -39,10 +39,12 @@ pub enum DataVersion {
     /// `Relay`, `RelayReply`: barriers without the metadata service. `Forward`, `StagedWrite`, `StagedPrepare`,
     /// `WriteReceipt`, and compact frames: writes between two sites.
     V7 = 7,
+    /// Sent only from level 7. `SliceKey`: local pools.
+    V8 = 8,
 }
 
 impl DataVersion {
-    pub const NEWEST: DataVersion = DataVersion::V7;
+    pub const NEWEST: DataVersion = DataVersion::V8;
 }
 
 /// Every part of a frame is padded to a multiple of this many bytes.
@@ -124,10 +126,11 @@ pub enum Kind {
     StagedWrite = 50,
     StagedPrepare = 51,
     WriteReceipt = 52,
+    SliceKey = 53,
 }
 
 impl Kind {
-    pub const ALL: [Kind; 52] = [
+    pub const ALL: [Kind; 53] = [
         Kind::Hello,
         Kind::HelloReply,
         Kind::IoRequest,
@@ -180,6 +183,7 @@ impl Kind {
         Kind::StagedWrite,
         Kind::StagedPrepare,
         Kind::WriteReceipt,
+        Kind::SliceKey,
     ];
 
     #[inline]
@@ -244,6 +248,7 @@ impl Kind {
             Message::StagedWrite(_) => Kind::StagedWrite,
             Message::StagedPrepare(_) => Kind::StagedPrepare,
             Message::WriteReceipt(_) => Kind::WriteReceipt,
+            Message::SliceKey(_) => Kind::SliceKey,
         }
     }
 
@@ -260,6 +265,7 @@ impl Kind {
             Kind::Progress | Kind::Close | Kind::BriefPromise | Kind::BriefPromiseReply => DataVersion::V7,
             Kind::Probe | Kind::ProbeReply | Kind::Relay | Kind::RelayReply | Kind::Forward => DataVersion::V7,
             Kind::StagedWrite | Kind::StagedPrepare | Kind::WriteReceipt => DataVersion::V7,
+            Kind::SliceKey => DataVersion::V8,
             _ => DataVersion::V1,
         }
     }

@@ -91,6 +91,8 @@ pub enum Message {
     /// A prepare without its payload, which the member has from the client's [`StagedWrite`].
     StagedPrepare(Prepare),
     WriteReceipt(WriteReceipt),
+    /// Client → OSD, before a stack: the volume's placement key, if that does not follow from its id. No reply.
+    SliceKey(u64),
 }
 
 impl Message {
@@ -126,6 +128,7 @@ impl Message {
             | Message::Stack(_)
             | Message::SignedStack(_)
             | Message::Renew(_)
+            | Message::SliceKey(_)
             | Message::Close
             | Message::HelloReply(_)
             | Message::ProbeReply(_)

@@ -127,7 +127,8 @@ fn use_of_one(d: &mut Digits, view: &ClusterView) -> ControlRequest {
 fn placement(d: &mut Digits, view: &ClusterView) -> Command {
     use ControlRequest as R;
     let osd = d.osd();
-    Command::Request(match d.next(8) {
+    Command::Request(match d.next(9) {
+        8 => R::PoolSetLocal { name: d.name(), delay: (d.next(3) > 0).then_some(60) },
         0 => R::OsdSet { osd, change: OsdChange::Out(d.next(2) == 0) },
         1 => R::OsdSet { osd, change: OsdChange::Weight(d.small(3) * 50) },
         2 => R::OsdRemove { osd },

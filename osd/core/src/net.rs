@@ -43,6 +43,8 @@ pub(crate) enum Peer {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Client {
     pub hello: ClientHello,
+    /// It serves only to find the client's own errors, so it needs no signature.
+    pub slice_key: Option<u64>,
     /// `None` if no capability was required.
     scope: Option<Scope>,
     /// The stacks that the client has sent most recently, one per revision.
@@ -69,7 +71,7 @@ pub(crate) type Below = Option<Arc<[LayerId]>>;
 
 impl Client {
     fn new(hello: ClientHello, scope: Option<Scope>) -> Client {
-        Client { hello, scope, stacks: Vec::new(), mismatches: BTreeMap::new() }
+        Client { hello, slice_key: None, scope, stacks: Vec::new(), mismatches: BTreeMap::new() }
     }
 
     #[inline]

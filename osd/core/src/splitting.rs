@@ -15,7 +15,7 @@ use crate::store::api::StoreOp;
 use ashlar_types::control::ControlRequest;
 use ashlar_types::split::{LAYERS_ASKED_MAX, Split, lineage, placement_key};
 use ashlar_types::view::place_chunk;
-use ashlar_types::{ChunkId, ChunkIndex, Duration, Epoch, LayerId, PgId, Tick, VolumeId};
+use ashlar_types::{ChunkId, ChunkIndex, Duration, Epoch, LayerId, PgId, Tick};
 use ashlar_wire::{IoRequest, Promise};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -28,8 +28,8 @@ const REST: Duration = Duration::from_millis(1);
 pub(crate) struct Splitting {
     /// PGs that this OSD is a member of or has chunks of, and whose splits are not all in the store.
     behind: BTreeSet<PgId>,
-    /// What the metadata service has answered, kept while any PG is behind. A layer never changes its volume.
-    volumes: BTreeMap<LayerId, Option<VolumeId>>,
+    /// What the metadata service has answered, kept while any PG is behind. A layer never changes its placement key.
+    keys: BTreeMap<LayerId, Option<u64>>,
     act_at: Tick,
     /// The newest request of each PG that waits for X1 or X2.
     deferred: BTreeMap<PgId, (ConnId, Promise)>,
@@ -49,9 +49,9 @@ impl Splitting {
         }
     }
 
-    pub(crate) fn on_volumes(&mut self, volumes: Vec<(LayerId, Option<VolumeId>)>, now: Tick) {
-        if !self.behind.is_empty() && volumes.iter().any(|(layer, _)| !self.volumes.contains_key(layer)) {
-            self.volumes.extend(volumes);
+    pub(crate) fn on_keys(&mut self, keys: Vec<(LayerId, Option<u64>)>, now: Tick) {
+        if !self.behind.is_empty() && keys.iter().any(|(layer, _)| !self.keys.contains_key(layer)) {
+            self.keys.extend(keys);
             self.act_at = now;
         }
     }
@@ -82,7 +82,7 @@ impl Splitting {
         }
         self.behind.retain(|pg| is_behind(env, *pg));
         if self.behind.is_empty() {
-            self.volumes.clear();
+            self.keys.clear();
         } else {
             env.control(ControlRequest::LayerVolumes { layers: unknown.into_iter().take(LAYERS_ASKED_MAX).collect() });
             self.act_at = env.now + ASK_AGAIN;
@@ -93,7 +93,7 @@ impl Splitting {
     fn unknown_layers<P: Policy>(&self, pg: PgId, env: &Env<P>) -> Vec<LayerId> {
         let layer_after = |after| env.store.chunks(pg, after, 1).first().map(|(chunk, _)| chunk.layer);
         let next = |layer: &LayerId| layer_after(Some(ChunkId { layer: *layer, index: ChunkIndex(u32::MAX) }));
-        std::iter::successors(layer_after(None), next).filter(|layer| !self.volumes.contains_key(layer)).collect()
+        std::iter::successors(layer_after(None), next).filter(|layer| !self.keys.contains_key(layer)).collect()
     }
 
     /// Chunks of a retired layer stay with the parent. Only an OSD that missed the layer's barrier has any, and drops them when it joins
@@ -101,7 +101,7 @@ impl Splitting {
     fn submit<P: Policy>(&self, split: Split, env: &mut Env<P>) -> usize {
         let Split { parent, child, epoch } = split;
         let moves = |chunk: &ChunkId| {
-            let key = self.volumes[&chunk.layer].map(|volume| placement_key(env.view.cluster, volume));
+            let key = self.keys[&chunk.layer];
             key.is_some_and(|key| place_chunk(key, chunk.index, child.index + 1) == child.index)
         };
         let all = env.store.chunks(parent, None, usize::MAX);
@@ -156,7 +156,7 @@ pub(crate) fn may_promise<P: Policy>(env: &Env<P>, pg: PgId, epoch: Epoch) -> bo
 }
 
 /// Whether a request names a chunk outside its PG. Only a faulty client does: the view that tells it the epoch tells it the split.
-pub(crate) fn is_misplaced<P: Policy>(env: &Env<P>, request: &IoRequest) -> bool {
-    let key = || placement_key(env.view.cluster, request.volume);
+pub(crate) fn is_misplaced<P: Policy>(env: &Env<P>, request: &IoRequest, slice_key: Option<u64>) -> bool {
+    let key = || slice_key.unwrap_or_else(|| placement_key(env.view.cluster, request.volume));
     !env.view.splits.is_empty() && env.view.pg_of(request.pg.pool, key(), request.chunk.index) != Some(request.pg)
 }

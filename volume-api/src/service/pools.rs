@@ -3,9 +3,10 @@
 use super::Service;
 use crate::core::Fault;
 use crate::core::scheduler::Pool;
-use ashlar_types::Revision;
 use ashlar_types::control::{ControlRequest, PoolSpace, SpaceReport};
+use ashlar_types::locality::LocalPools;
 use ashlar_types::view::{ClusterView, PoolInfo};
+use ashlar_types::{Level, Revision};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -46,7 +47,11 @@ impl Service {
         if newer.revision != view.revision && !view.apply(newer) {
             view = self.view_since(Revision(0)).await?;
         }
-        let pools = describe(&infos, &view, space, &peers);
+        let local = match view.has_level(Level::SEVEN) {
+            true => self.query(ControlRequest::LocalPools).await?,
+            false => LocalPools::default(),
+        };
+        let pools = describe(&infos, &view, space, &peers, &local);
         *reported = Some(Report { at: Instant::now(), pools: pools.clone(), view });
         Ok(pools)
     }
@@ -56,7 +61,13 @@ impl Service {
     }
 }
 
-fn describe(infos: &[PoolInfo], view: &ClusterView, space: SpaceReport, peers: &[String]) -> Arc<[Pool]> {
+fn describe(
+    infos: &[PoolInfo],
+    view: &ClusterView,
+    space: SpaceReport,
+    peers: &[String],
+    local: &LocalPools,
+) -> Arc<[Pool]> {
     let layout = view.layout.clone().unwrap_or_default();
     let hosts: BTreeMap<_, String> = view.osds.values().map(|osd| (osd.id, osd.host.clone())).collect();
     let spaces: BTreeMap<_, PoolSpace> = space.pools.into_iter().collect();
@@ -64,6 +75,7 @@ fn describe(infos: &[PoolInfo], view: &ClusterView, space: SpaceReport, peers: &
     // One that was made between the two questions is there next time.
     let pools = infos.iter().filter_map(|info| {
         let mut pool = Pool::new(info, view.code_of(info.id), spaces.get(&info.id)?, &layout, &hosts, peers);
+        pool.is_local = local.0.contains_key(&info.id);
         // The pool's own totals know nothing of other pools on its OSDs, or of an OSD that is fuller than the rest.
         if let Some(available) = ashlar_health::space::available(view, &usage, info.id) {
             pool.free = pool.free.min(available.bytes);
@@ -98,7 +110,7 @@ mod tests {
         let free_gib = |osds: Vec<(OsdId, OsdUsage)>| {
             let pools = vec![(pool, PoolSpace { capacity: 200 * GIB, ..PoolSpace::default() })];
             let space = SpaceReport { pools, osds, ..SpaceReport::default() };
-            describe(std::slice::from_ref(&info), &view, space, &[])[0].free / GIB
+            describe(std::slice::from_ref(&info), &view, space, &[], &LocalPools::default())[0].free / GIB
         };
         let usage = |gib: u64| OsdUsage { total: 100 * GIB, free: gib * GIB, ..OsdUsage::default() };
         assert_eq!(free_gib(Vec::new()), 100, "no OSD has reported yet");

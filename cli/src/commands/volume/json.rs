@@ -141,5 +141,7 @@ pub(super) struct Details<'a, Snapshot, Merge, Space, Job, Unwiped> {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub mirror: Option<MirrorSummary>,
     #[serde(skip_serializing_if = "Option::is_none")]
+    pub local: Option<crate::commands::locality::Share>,
+    #[serde(skip_serializing_if = "Option::is_none")]
     pub unwiped: Option<Unwiped>,
 }

@@ -8,6 +8,7 @@ use crate::core::lane::{Gate, LaneId};
 use crate::core::link::LinkState;
 use crate::core::part::{Part, ReadKind, Sent};
 use crate::core::{Cipher, ClientAction, Codec};
+use ashlar_types::locality::Slice;
 use ashlar_types::view::place_chunk;
 use ashlar_types::{ChunkId, Crc, Duration, Epoch, OpId, OpNumber, OsdId, PgId, Tick};
 use ashlar_wire::{IoKind, IoRequest, LayersRequest, Message, OverRequest};
@@ -124,6 +125,8 @@ impl Router {
         let layers = self.stacks.layers(stack_revision);
         part.layers_above = u32::try_from(layers.len()).expect("a stack has few layers");
         if self.links.get_mut(&osd).is_some_and(|link| link.sent_stacks.insert(stack_revision)) {
+            let key = self.grant.placement_key;
+            actions.extend(Slice::of_key(key).map(|_| ClientAction::LinkSend(osd, Message::SliceKey(key))));
             actions.push(ClientAction::LinkSend(osd, self.stacks.message(stack_revision)));
         }
         assert!(part.sent.is_none(), "a part that waits isn't sent");

@@ -103,6 +103,9 @@ pub enum ControlReply {
     /// serving ciphertext. [`EncryptionRequest::VolumeKey`](crate::encryption::EncryptionRequest) fetches the key.
     Encrypted(Box<ControlReply>),
     Encryption(Box<crate::encryption::EncryptionReply>),
+    /// Replaces `LayerVolumes` from level 7, where a placement key need not follow from the volume's id.
+    LayerKeys(Vec<(LayerId, Option<u64>)>),
+    LocalPools(crate::locality::LocalPools),
 }
 
 impl ControlReply {

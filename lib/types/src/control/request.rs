@@ -743,6 +743,13 @@ pub enum ControlRequest {
         name: Name,
         gateway: String,
     },
+    /// Sets the pool's rule of [locality](crate::locality::LocalPools); `None` removes it.
+    PoolSetLocal {
+        name: Name,
+        delay: Option<u64>,
+    },
+    /// Read. Answered by [`ControlReply::LocalPools`].
+    LocalPools,
     /// From level 7, replaces `BarrierPassed` and `MergeDone`.
     Passed(Box<super::PassReport>),
     /// From an OSD whose PGs have no primary.
@@ -900,6 +907,8 @@ impl ControlRequest {
             R::MaintenanceEnter { .. } => logged(5, Operate).repeatable(),
             R::MaintenanceExit { .. } => logged(5, Operate).repeatable(),
             R::PoolDelete { .. } => logged(5, Admin).with_records(),
+            R::LocalPools => read(7, Volumes),
+            R::PoolSetLocal { .. } => logged(7, Admin).repeatable(),
             R::PoolKeepDeleted { .. } => logged(1, Admin).repeatable().with_records(),
             R::PoolList => read(1, ByRule),
             R::PoolPlan { .. } => read(6, Operate),

@@ -118,6 +118,7 @@ replies! {
     monitoring::ActivityStatus: Activity(it) => *it;
     mirror::MirrorList: Mirrors(it) => *it;
     EncryptionReply: Encryption(it) => *it;
+    ashlar_types::locality::LocalPools: LocalPools(it) => it;
 }
 
 /// Does the same for the kinds of [`EncryptionReply`].

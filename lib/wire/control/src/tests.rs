@@ -412,6 +412,8 @@ fn requests_come_back_the_same() {
         R::SnapshotGroupList,
         R::SnapshotGroupShow { name: name("g") },
         R::SnapshotGroupDelete { name: name("g") },
+        R::PoolSetLocal { name: name("p"), delay: Some(0) },
+        R::LocalPools,
         R::PoolKeepDeleted { name: name("p"), retention: u64::MAX },
         R::VolumeToBin { name: name("v"), with_snapshots: true, retention: None, at: u64::MAX },
         R::VolumeToBin { name: name("v"), with_snapshots: false, retention: Some(0), at: 0 },
@@ -696,6 +698,8 @@ fn answers_come_back_the_same() {
         }])),
         Ok(R::CapabilityKeys(KeyRing { number: KeyNumber(3), previous, current, next })),
         Ok(R::MovePlan(Box::default())),
+        Ok(R::LayerKeys(vec![(LayerId(3), Some(u64::MAX)), (LayerId(4), None)])),
+        Ok(R::LocalPools(ashlar_types::locality::LocalPools([(PoolId(1), 300)].into()))),
         Ok(R::LayerVolumes(vec![(LayerId(3), Some(VolumeId(2))), (LayerId(4), None)])),
         Ok(R::MovePlan(Box::new(plan))),
         Ok(R::MdsNodes(vec![node])),
@@ -884,6 +888,11 @@ fn the_grant_of_a_clone_is_told_in_a_field_of_its_own() {
     let without = Kind::OpenedClone(proto::AttachGrant { base: None, ..of_clone });
     let refused = ControlReply::try_from(proto::ControlReply { reply: Some(without) });
     assert_eq!(refused, Err(ProtoError::Missing("AttachGrant.base")));
+
+    // An older client would put the chunks of a slice into the wrong PGs, so it must not find a valid name.
+    let sliced = AttachGrant { placement_key: ashlar_types::locality::Slice::new(0, 2, 8).key(), ..grant(None) };
+    assert_eq!(proto::AttachGrant::from(sliced.clone()).name, "");
+    round_trip::<_, proto::AttachGrant>(sliced);
 }
 
 /// A change of golden/control-v1.hex is a change of the protocol: only ever add to it, and say so in the commit's first line.

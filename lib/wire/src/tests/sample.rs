@@ -218,6 +218,7 @@ pub(crate) fn message(kind: Kind, rng: &mut Rng) -> Message {
     match kind {
         Kind::Hello => Message::Hello(Sample::sample(rng)),
         Kind::SignedHello => Message::SignedHello(Sample::sample(rng)),
+        Kind::SliceKey => Message::SliceKey(Sample::sample(rng)),
         Kind::Renew => Message::Renew(Sample::sample(rng)),
         Kind::SignedStack => {
             let mut signed = SignedStack::sample(rng);

@@ -18,6 +18,7 @@ mod group;
 mod idle;
 mod keys;
 mod ledger;
+mod locality;
 mod lost_log;
 mod members;
 mod merge_review;
@@ -193,6 +194,7 @@ pub struct MetadataNode {
     roster: roster::Roster,
     scrubs: scrubs::Scrubs,
     site_watch: sites::SiteWatch,
+    locality: locality::Locality,
     starting: starting::Starting,
     monitor: monitor::Monitor,
     witnesses: witnesses::Witnesses,
@@ -253,6 +255,7 @@ impl MetadataNode {
             roster: roster::Roster::default(),
             scrubs: scrubs::Scrubs::default(),
             site_watch: sites::SiteWatch::default(),
+            locality: locality::Locality::default(),
             starting: starting::Starting::default(),
             monitor: monitor::Monitor::default(),
             witnesses: witnesses::Witnesses::default(),
@@ -414,6 +417,7 @@ impl MetadataNode {
             commands.extend(self.detector.rebalance(&self.state, &self.config));
             commands.extend(self.silent_shrinks());
             commands.extend(self.balance());
+            commands.extend(self.review_locality());
             commands.extend(self.review_deferred_merges());
             commands.extend(self.review_merges());
             for command in commands {

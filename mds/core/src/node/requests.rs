@@ -500,6 +500,7 @@ impl MetadataNode {
             self.balance = super::balance::Balance::default();
             self.starting = super::starting::Starting::default();
             self.site_watch = super::sites::SiteWatch::default();
+            self.locality = super::locality::Locality::default();
             self.witnesses = super::witnesses::Witnesses::default();
             self.monitor.on_leader_change();
         }

@@ -3,8 +3,10 @@
 
 use super::ClusterState;
 use super::attachment::AttachmentRecord;
+use super::backing::Backing;
 use super::volume::Volume;
 use super::volume_keys::KeysByVersion;
+use ashlar_types::locality::Slice;
 use ashlar_types::{AttachmentId, PoolId, VolumeId};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -22,6 +24,8 @@ pub(super) struct Census {
     pub wiping: BTreeSet<VolumeId>,
     pub with_share: BTreeSet<VolumeId>,
     pub keys: KeysByVersion,
+    /// By pool, the backings that keep to a slice.
+    pub slices: BTreeMap<PoolId, Slices>,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -41,6 +45,33 @@ impl PerPool {
             0 => self.0.remove(&pool),
             left => self.0.insert(pool, left),
         };
+    }
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(super) struct Slices {
+    pub volumes: BTreeMap<VolumeId, Slice>,
+    /// How many volumes use each PG, by its index in the largest pool that is possible.
+    pub users: BTreeMap<u32, u32>,
+}
+
+impl Slices {
+    const PGS_MAX: u32 = 1 << 16;
+
+    fn add(&mut self, volume: VolumeId, slice: Slice) {
+        self.volumes.insert(volume, slice);
+        slice.pgs(Slices::PGS_MAX).for_each(|pg| *self.users.entry(pg).or_default() += 1);
+    }
+
+    fn remove(&mut self, volume: VolumeId) -> bool {
+        let Some(slice) = self.volumes.remove(&volume) else { return false };
+        for pg in slice.pgs(Slices::PGS_MAX) {
+            match self.users[&pg] - 1 {
+                0 => self.users.remove(&pg),
+                left => self.users.insert(pg, left),
+            };
+        }
+        true
     }
 }
 
@@ -71,9 +102,26 @@ impl ByGateway {
 }
 
 impl Census {
+    pub(super) fn add_backing(&mut self, backing: &Backing) {
+        self.volumes.add(backing.pool);
+        if let Some(slice) = Slice::of_key(backing.placement_key) {
+            self.slices.entry(backing.pool).or_default().add(backing.id, slice);
+        }
+    }
+
+    pub(super) fn remove_backing(&mut self, backing: &Backing) {
+        self.volumes.remove(backing.pool);
+        if let Some(slices) = self.slices.get_mut(&backing.pool)
+            && slices.remove(backing.id)
+            && slices.volumes.is_empty()
+        {
+            self.slices.remove(&backing.pool);
+        }
+    }
+
     pub(super) fn add(&mut self, volume: &Volume) {
         let id = volume.id();
-        self.volumes.add(volume.backing.pool);
+        self.add_backing(&volume.backing);
         volume.attachments.values().for_each(|attachment| self.attachments.add(id, attachment));
         volume.backing.key.iter().for_each(|key| self.keys.insert(key.version(), id));
         for index in self.indexes_of(volume) {
@@ -83,7 +131,7 @@ impl Census {
 
     pub(super) fn remove(&mut self, volume: &Volume) {
         let id = volume.id();
-        self.volumes.remove(volume.backing.pool);
+        self.remove_backing(&volume.backing);
         volume.attachments.values().for_each(|attachment| self.attachments.remove(id, attachment));
         volume.backing.key.iter().for_each(|key| self.keys.remove(key.version(), id));
         for index in self.indexes_of(volume) {

@@ -82,6 +82,8 @@ pub enum Command {
     SitesReview(super::SitesReview),
     /// What the backup of the metadata that has just been saved knows.
     BackupCovers(super::Coverage),
+    /// These members lead their PGs from now on, each only if the PG's epoch is still this one.
+    PrimariesFollow { pgs: Vec<(PgId, Epoch, OsdId)> },
 }
 
 /// Ignored unless the volume is still asked for by the view of this revision.

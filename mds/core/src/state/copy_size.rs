@@ -38,7 +38,7 @@ impl ClusterState {
             R::VolumeFlatten { name, .. } => idle(name).map(|volume| self.size_of_fill(volume, None, blocks)),
             R::VolumeMigrate { name, pool, provision, .. } => self.pool_for_volume(Some(pool)).ok().and_then(|to| {
                 let volume = idle(name).or(self.volume(name).ok().filter(|volume| self.can_move_on(volume, to)))?;
-                Some(match to == volume.backing.pool && !wants_new_key {
+                Some(match self.keeps_backing(volume, to, wants_new_key) {
                     true => self.size_of_fill(volume, None, blocks),
                     false => {
                         self.size_of_move(volume, to, *provision, self.needs_target(volume, to, wants_new_key), blocks)

@@ -82,17 +82,24 @@ impl ClusterState {
         let formers = bases.take_while(is_former).take(FORMERS_MAX).map(|base| {
             let former = &self.volumes[&base.volume];
             let stack = self.stack_record(barrier, former, base.layer, base.size);
-            FormerStack { volume: former.id(), pool: former.backing.pool, stack }
+            FormerStack {
+                volume: former.id(),
+                pool: former.backing.pool,
+                placement_key: former.backing.placement_key,
+                stack,
+            }
         });
         // Until the tail is complete, the stack does not show the base that lies below it.
         let hidden_base = self.mode_base(volume.id()).filter(|base| !stack.contains(base)).map(|base| FormerStack {
             volume: volume.id(),
             pool: volume.backing.pool,
+            placement_key: volume.backing.placement_key,
             stack: self.stack_record(barrier, volume, base, volume.size),
         });
         Some(MoveRecord {
             has_rule,
             stable_id: volume.stable_id,
+            placement_key: volume.backing.placement_key,
             is_encrypted: volume.backing.key.is_some(),
             base: self.mode_base(volume.id()),
             snapshots: snapshots.collect(),

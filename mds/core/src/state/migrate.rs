@@ -44,7 +44,7 @@ impl ClusterState {
             return Err(limit(format!("volume {name} has reached the maximum stack revision")));
         }
         let id = volume.id();
-        let total = if migration.pool == volume.backing.pool && !wants_new_key {
+        let total = if self.keeps_backing(volume, migration.pool, wants_new_key) {
             let size = self.left_behind(volume, pool, provision)?.size;
             self.give_base(id);
             size
@@ -64,12 +64,17 @@ impl ClusterState {
         self.job_reply(job)
     }
 
+    /// Whether a migration has nothing to do but to finish an earlier one.
+    pub(super) fn keeps_backing(&self, volume: &Volume, to: PoolId, wants_new_key: bool) -> bool {
+        to == volume.backing.pool && !wants_new_key && !self.would_gain_slice(volume)
+    }
+
     /// Whether the volume's layers are copied before its cutover. For an encrypted volume, that lets the new key be stored
     /// before any gateway needs it.
     pub(super) fn needs_target(&self, volume: &Volume, pool: PoolId, wants_new_key: bool) -> bool {
         let encrypts = wants_new_key || volume.backing.key.is_some() || self.pool_encrypts(pool);
         let has_layers = !volume.snapshots.is_empty() || volume.tail().is_some() || self.is_nonpersistent(volume.id());
-        encrypts || has_layers || self.is_mirrored(volume.id())
+        encrypts || has_layers || self.is_mirrored(volume.id()) || pool == volume.backing.pool
     }
 
     /// A job that copies a tail cannot be cancelled. Its way out is another move, which takes the tail along (Q4).
@@ -136,7 +141,7 @@ impl ClusterState {
     ) -> Option<Demand> {
         let volume = self.volume(name).ok()?;
         let is_reserved = provision.unwrap_or_else(|| self.provision_of(volume.id())) != Provision::Thin;
-        let moves = self.pool_for_volume(Some(pool)).is_ok_and(|pool| pool != volume.backing.pool || wants_new_key);
+        let moves = self.pool_for_volume(Some(pool)).is_ok_and(|pool| !self.keeps_backing(volume, pool, wants_new_key));
         (is_reserved && moves).then(|| self.demand_of_new(Some(pool), volume.size))
     }
 

@@ -41,6 +41,7 @@ mod layer;
 mod layout;
 mod level;
 mod lineage;
+mod locality;
 mod master_keys;
 mod merge;
 mod migrate;
@@ -92,6 +93,7 @@ pub use format::FormatError;
 pub(crate) use hardware::check_hardware;
 pub(crate) use influx::ReportedSpace;
 pub(crate) use job::NO_GATEWAY;
+pub(crate) use locality::{Home, OsdSpace};
 pub(crate) use mirror::UnsentLayers;
 pub(crate) use monitoring::check_monitoring_texts;
 pub use monitoring::{Condition, DaemonRecord, MediaRecord, Monitoring, Notice, Observation};
@@ -335,6 +337,7 @@ impl ClusterState {
             Command::FaultsOver { faults } => self.faults_over(&faults),
             Command::MoveJobsDone { jobs } => self.move_jobs_done(&jobs),
             Command::Rebalance { pgs } => self.rebalance(&pgs),
+            Command::PrimariesFollow { pgs } => self.primaries_follow(&pgs),
             Command::ReserveJudged(verdict) => self.reserve_judged(&verdict),
             Command::JobTake { job, replaces, gateway, boot } => self.job_take(job, replaces, gateway, boot),
             Command::BinClock { now } => self.bin_clock_set(now),
@@ -412,6 +415,7 @@ impl ClusterState {
                 self.scheduled_create_each(run, &name, &volumes, taken_at)
             }
             R::ScheduledExpire { schedule, snapshots } => self.scheduled_expire(schedule, &snapshots),
+            R::PoolSetLocal { name, delay } => self.pool_set_local(&name, delay),
             R::PoolKeepDeleted { name, retention } => self.pool_keep_deleted(&name, retention),
             R::VolumeToBin { name, with_snapshots, retention, at } => {
                 self.volume_to_bin(&name, with_snapshots, retention, at)
@@ -517,6 +521,7 @@ impl ClusterState {
             // Which one is to be had the leader says, by what it has heard of workers (node/work.rs).
             R::JobTake { .. } => Ok(ControlReply::JobTaken(None)),
             R::RecordsSince { revision, whole_at } => self.records_since(*revision, *whole_at),
+            R::LocalPools => Ok(ControlReply::LocalPools(self.local_pools())),
             R::LayerVolumes { layers } => self.layer_volumes(layers),
             R::PoolPlan { name, change } => self.pool_plan(name, change),
             R::MovePlan { suppose } => self.move_plan(suppose),

@@ -260,6 +260,21 @@ impl ClusterState {
         if present.is_empty() { self.unchanged() } else { self.done() }
     }
 
+    /// The first member is the one that a PG's primary returns to.
+    pub(super) fn primaries_follow(&mut self, pgs: &[(PgId, Epoch, OsdId)]) -> Outcome {
+        let mut has_changed = false;
+        for (pg, epoch, osd) in pgs {
+            let Ok(config) = self.config_at(*pg, *epoch) else { continue };
+            if config.is_in_sync(*osd) && epoch.0 < Epoch::MAX.0 - EPOCHS_RESERVED {
+                let mut wanted = Wanted { goes_home: true, ..Wanted::of(config, config.in_sync.clone()) };
+                wanted.members.sort_by_key(|member| member != osd);
+                wanted.in_sync.sort_by_key(|member| member != osd);
+                has_changed |= self.reconfigure(*pg, wanted);
+            }
+        }
+        if has_changed { self.done() } else { self.unchanged() }
+    }
+
     /// A PG gets a member, is to give one up, or both. Says whether it does.
     pub(super) fn exchange(&mut self, pg: PgId, from: Option<OsdId>, to: Option<OsdId>) -> bool {
         let config = &self.pgs[&pg].value;

@@ -3,12 +3,12 @@
 
 use super::layout::{changed_place, lead_evenly};
 use super::planner::{Copies, Disk, Limits, Planner, Rule, is_shared, position};
-use super::{ClusterState, Outcome, invalid, not_found};
+use super::{ClusterState, Home, OsdSpace, Outcome, invalid, not_found};
 use ashlar_types::control::{ControlError, ControlReply};
 use ashlar_types::layout::{MovePlan, OsdPlace, Out, PgMove, PoolSpec, Scope, Supposition};
 use ashlar_types::split::{PgTarget, parent_of};
 use ashlar_types::view::PgConfig;
-use ashlar_types::{BootId, Epoch, Level, Name, OsdId, PgId, PoolId, Revision};
+use ashlar_types::{BootId, Epoch, LayerId, Level, Name, OsdId, PgId, PoolId, Revision};
 use std::borrow::Cow;
 use std::cell::LazyCell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -77,6 +77,50 @@ impl ClusterState {
         let (moves, _) = self.plan(&candidates, &mut disks, pgs, limits);
         let moves = steering.moves.into_iter().chain(moves).filter(|next| !self.drops_last_resort(next));
         moves.map(|next| (next, self.pgs[&next.pg].value.epoch)).collect()
+    }
+
+    /// The next moves of the PGs that belong to slices: to their hosts, and for the balance of bytes.
+    pub(crate) fn next_local_moves(
+        &self,
+        homes: &BTreeMap<PgId, Home>,
+        spaces: &BTreeMap<OsdId, OsdSpace>,
+        blocks: &BTreeMap<LayerId, u64>,
+    ) -> Vec<(PgMove, Epoch)> {
+        let steering = self.steering(&BTreeSet::new(), ARRIVING_MAX);
+        if self.places.is_paused || steering.holds_balance {
+            return Vec::new();
+        }
+        let candidates = self.candidates();
+        let mut disks = self.disks(&candidates);
+        let is_usable = |osd| self.is_up(osd) && !self.is_in_maintenance(osd);
+        disks.iter_mut().for_each(|disk| disk.takes = is_usable(disk.osd) && spaces.contains_key(&disk.osd));
+        let mut spaces: Vec<_> = disks.iter().map(|disk| spaces.get(&disk.osd).copied()).collect();
+        let hosts: BTreeMap<&str, u32> = candidates.iter().zip(&disks).map(|(it, disk)| (it.host, disk.host)).collect();
+        let mut moves = Vec::new();
+        for pool in self.sliced_pools() {
+            let rule = self.rule(pool);
+            // Repairs come first.
+            let is_busy = |config: &PgConfig| {
+                let is_whole = config.members.len() == rule.replicas && config.in_sync.len() == rule.replicas;
+                !is_whole || !config.members.iter().copied().all(is_usable) || steering.held.contains(&config.pg)
+            };
+            let claims = self.claims(pool, blocks, homes, |host| hosts.get(host).copied());
+            // One copy at a time goes to an OSD, so that its next report shows the result.
+            let limits = Limits { arriving: 1, one_each: true, balance: true };
+            let planner =
+                Planner::new(&mut disks, self.usable_by(pool, &candidates), rule, self.copies(pool, is_busy), limits);
+            moves.extend(planner.plan_claims(&claims, &mut spaces, self.has_unsliced_volumes(pool)));
+        }
+        moves.into_iter().map(|next| (next, self.pgs[&next.pg].value.epoch)).collect()
+    }
+
+    fn rule(&self, pool: PoolId) -> Rule {
+        let record = &self.pools[&pool].value;
+        Rule {
+            replicas: record.info.replicas.into(),
+            domain: record.failure_domain,
+            is_stretched: self.is_stretched(pool),
+        }
     }
 
     /// The members of the PGs of a pool that is about to be made, the primary first.
@@ -183,12 +227,7 @@ impl ClusterState {
         let mut moves = Vec::new();
         for limits in repairs.into_iter().chain([limits]) {
             for (id, pgs) in &mut pools {
-                let pool = &self.pools[id].value;
-                let rule = Rule {
-                    replicas: pool.info.replicas.into(),
-                    domain: pool.failure_domain,
-                    is_stretched: self.is_stretched(*id),
-                };
+                let rule = self.rule(*id);
                 let (more, after) =
                     Planner::new(disks, self.usable_by(*id, candidates), rule, std::mem::take(pgs), limits).plan();
                 moves.extend(more);
@@ -204,10 +243,17 @@ impl ClusterState {
     }
 
     fn copies(&self, pool: PoolId, is_busy: impl Fn(&PgConfig) -> bool) -> Vec<Copies> {
+        let claimed = self.claimed_pgs(pool);
         let copies = |config: &PgConfig| {
             let leaving = self.leaving(config.pg);
             let members = config.members.iter().copied().filter(|osd| !leaving.contains(osd)).collect();
-            Copies { pg: config.pg, members, in_sync: config.in_sync.len(), is_busy: is_busy(config) }
+            Copies {
+                pg: config.pg,
+                members,
+                in_sync: config.in_sync.len(),
+                is_busy: is_busy(config),
+                is_claimed: claimed.contains(&config.pg.index),
+            }
         };
         self.pgs.of_pool(pool).map(copies).collect()
     }

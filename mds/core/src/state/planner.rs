@@ -7,6 +7,10 @@
 //! R20: no zone gets more than half of the copies of a stretched pool. Y1 and Y3 then apply within each zone.
 //! OSDs are kept in order of their load, so a move costs the logarithm of their number. Only the leader plans; no log entry depends on this code.
 
+mod claims;
+
+pub(super) use claims::Claim;
+
 use super::mix;
 use ashlar_types::layout::{FailureDomain, MoveReason, PgMove};
 use ashlar_types::{OsdId, PgId};
@@ -70,6 +74,8 @@ pub(super) struct Copies {
     pub in_sync: usize,
     /// Not to be touched now.
     pub is_busy: bool,
+    /// It belongs to a slice, so it is balanced by bytes (claims.rs) instead of by counts.
+    pub is_claimed: bool,
 }
 
 /// What may begin at once.
@@ -236,7 +242,7 @@ impl<'a> Planner<'a> {
         while let Some(giver) = givers.pop_last() {
             let from = self.disks[giver.disk].osd;
             let own = held.get_mut(&from).expect("each giver has an entry");
-            let movable = own.iter().filter(|pg| !self.pgs[**pg].is_busy);
+            let movable = own.iter().filter(|pg| !self.pgs[**pg].is_busy && !self.pgs[**pg].is_claimed);
             let movable: Vec<(usize, Vec<Disk>)> =
                 movable.map(|pg| (*pg, self.staying(&self.pgs[*pg], Some(from)).collect())).collect();
             let found = self.takers.iter().take_while(|taker| taker.of_pool < giver.of_pool).find_map(|taker| {

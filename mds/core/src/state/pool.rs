@@ -31,6 +31,9 @@ pub(super) struct PoolRecord {
     /// Whether the volumes that are created here, or migrate here, are encrypted.
     #[serde(default, skip_serializing_if = "ashlar_types::tagged::is_default")]
     pub(super) encrypts: bool,
+    /// The delay of its rule of locality, in seconds.
+    #[serde(default, skip_serializing_if = "ashlar_types::tagged::is_default")]
+    pub(super) local_after: Option<u64>,
 }
 
 impl PoolRecord {
@@ -43,6 +46,7 @@ impl PoolRecord {
             retention: 0,
             fixed_pgs: None,
             encrypts: false,
+            local_after: None,
         }
     }
 }

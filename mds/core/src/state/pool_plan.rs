@@ -25,6 +25,7 @@ impl ClusterState {
             sites: self.sites.clone(),
             ..ClusterState::at_level(self.cluster, self.level)
         };
+        copy.census.slices.clone_from(&self.census.slices);
         for request in change.requests(name) {
             copy.apply_request(request)?;
         }

@@ -161,6 +161,10 @@ impl ClusterState {
         if layers.len() > LAYERS_ASKED_MAX {
             return Err(invalid(format!("a request can name at most {LAYERS_ASKED_MAX} layers, not {}", layers.len())));
         }
+        if self.level() >= Level::SEVEN {
+            let key = |layer| Some(self.volumes[&self.layers.get(layer)?.volume].backing.placement_key);
+            return Ok(ControlReply::LayerKeys(layers.iter().map(|layer| (*layer, key(layer))).collect()));
+        }
         let volume_of = |layer: &LayerId| (*layer, self.layers.get(layer).map(|record| record.volume));
         Ok(ControlReply::LayerVolumes(layers.iter().map(volume_of).collect()))
     }

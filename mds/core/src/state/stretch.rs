@@ -48,6 +48,11 @@ impl ClusterState {
                 "pool {name} is erasure coded, and only replicated pools can be stretched; migrate its volumes to one"
             )));
         }
+        if self.pools[&id].value.local_after.is_some() {
+            return Err(invalid(format!(
+                "pool {name} is local, so it cannot be stretched; run `ashlar pool set {name} --local off` first"
+            )));
+        }
         let scope = Scope { zone: None, ..self.scope_of(id) };
         let candidates = self.candidate_sites();
         let zones = self.choose_zones(zones, &candidates)?;

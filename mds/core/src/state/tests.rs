@@ -30,6 +30,7 @@ mod layout;
 mod level_2;
 mod level_3;
 mod level_5;
+mod locality;
 mod merges;
 mod migrations;
 mod mirrors;

@@ -230,11 +230,11 @@ impl ClusterState {
         let id = VolumeId(self.next.volume);
         self.next.volume += 1;
         let top = self.add_layer_in(pool, id, None);
-        let key = ashlar_types::split::placement_key(self.cluster, id);
+        let key = self.new_placement_key(id, pool, size);
         let (identity, span) = (self.new_identity(id), Span::new(size, self.pg_count(pool), self.level()));
         let backing = Backing { origin, span, ..Backing::new(id, pool, key, top) };
+        self.census.add_backing(&backing);
         self.volumes.insert(id, Volume { identity, ..Volume::new(name.clone(), size, backing) });
-        self.census.volumes.add(pool);
         self.volume_names.insert(name, id);
         id
     }
@@ -247,7 +247,7 @@ impl ClusterState {
         self.set_qos(volume, &Default::default());
         self.erase_key(volume);
         let record = self.volumes.remove(&volume).expect("the caller looked it up");
-        self.census.volumes.remove(record.backing.pool);
+        self.census.remove_backing(&record.backing);
         // The name of one that was hidden or in the bin may be another's by now.
         if is_listed {
             self.volume_names.remove(&record.name);

@@ -144,6 +144,12 @@ impl Net {
         }
     }
 
+    pub(crate) fn on_slice_key(&mut self, conn: ConnId, key: u64) {
+        if let Some(Peer::Client(client)) = self.conns.get_mut(&conn) {
+            client.slice_key = Some(key);
+        }
+    }
+
     fn warn_of_forgery(&mut self, what: &str, now: Tick, actions: &mut Vec<Action>) {
         self.forgeries += 1;
         if now >= self.warn_not_before {

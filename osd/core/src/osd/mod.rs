@@ -147,8 +147,11 @@ impl<P: Policy> Osd<P> {
             Event::LinkReceived(osd, message) => self.on_reply(osd, message),
             Event::View(view) => self.on_view(view),
             Event::ControlResult(_, Ok(ControlReply::LayerVolumes(volumes))) => {
-                self.splitting.on_volumes(volumes, self.env.now);
+                let key = |volume| ashlar_types::split::placement_key(self.env.view.cluster, volume);
+                let keys = volumes.into_iter().map(|(layer, volume)| (layer, volume.map(key))).collect();
+                self.splitting.on_keys(keys, self.env.now);
             }
+            Event::ControlResult(_, Ok(ControlReply::LayerKeys(keys))) => self.splitting.on_keys(keys, self.env.now),
             Event::ControlResult(_, Ok(ControlReply::IdleProbe(probe))) => self.on_idle_probe(*probe),
             Event::ControlResult(number, Ok(ControlReply::ScrubCursor(pg, cursor))) => {
                 if let Some(pg) = self.pgs.get_mut(&pg) {
@@ -452,6 +455,7 @@ impl<P: Policy> Osd<P> {
                 self.on_io_request(conn, request, Form::Layers);
             }
             (Some(Peer::Client(_)), Message::StagedWrite(staged)) => self.on_staged_write(conn, *staged),
+            (Some(Peer::Client(_)), Message::SliceKey(key)) => self.env.net.on_slice_key(conn, key),
             (Some(Peer::Client(_)), Message::Stack(stack)) => self.env.net.on_stack(conn, &stack, None, now, actions),
             (Some(Peer::Client(_)), Message::SignedStack(SignedStack { stack, signature })) => {
                 self.env.net.on_stack(conn, &stack, Some(signature), now, actions);

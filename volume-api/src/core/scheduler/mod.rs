@@ -38,6 +38,8 @@ pub struct Pool {
     pub code: Option<Code>,
     /// The clusters to which its volumes can be mirrored.
     pub peers: Vec<String>,
+    /// Whether the data of its volumes follows their gateways.
+    pub is_local: bool,
 }
 
 impl Pool {
@@ -63,6 +65,7 @@ impl Pool {
             over_commit: space.over_commit,
             code,
             peers: peers.to_vec(),
+            is_local: false,
             zones: zones_of_pool(layout, info.id),
             hosts: hosts.iter().filter(|(osd, _)| is_used(**osd)).map(|(_, host)| host.clone()).collect(),
             class: layout.scope(info.id).class,
@@ -101,6 +104,7 @@ impl Pool {
             ("QoS_support", Capability::Flag(true)),
         ]);
         all.extend(self.class.iter().map(|class| ("device_class", text(class.as_str()))));
+        all.insert("data_locality", Capability::Flag(self.is_local));
         all.insert("erasure_coded", Capability::Flag(self.code.is_some()));
         all.extend(self.code.iter().map(|code| ("erasure_code", text(&code.to_string()))));
         for key in ["replication_enabled", "group_replication_enabled", "consistent_group_replication_enabled"] {

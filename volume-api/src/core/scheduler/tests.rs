@@ -15,6 +15,7 @@ fn pool(name: &str, total: u64, free: u64, promised: u64, over_commit: Option<u3
         failure_domain: FailureDomain::Host,
         code: None,
         peers: Vec::new(),
+        is_local: false,
     }
 }
 

@@ -5,7 +5,8 @@ use super::mode::disk_mode;
 use super::qos::{or_default, try_or_default, unless_default};
 use super::space::{osd_usage_from_proto, osd_usage_to_proto, provision};
 use super::{
-    ProtoError, cluster_from_bytes, cluster_to_bytes, disk_name, each, name, pg_from_proto, pg_to_proto, required,
+    ProtoError, cluster_from_bytes, cluster_to_bytes, disk_name, each, name, part_from_proto, part_to_proto,
+    pg_from_proto, pg_to_proto, required,
 };
 use crate::proto;
 use crate::proto::control_reply::Reply as Kind;
@@ -75,6 +76,8 @@ impl From<ControlReply> for proto::ControlReply {
             R::Opened4Kn(grant) => Kind::OpenedLargeSectors(grant.into()),
             R::Opened(grant) => Kind::Opened(grant.into()),
             R::Encrypted(reply) => Kind::Encrypted(Box::new((*reply).into())),
+            R::LayerKeys(keys) => Kind::LayerKeys(part_to_proto(&keys)),
+            R::LocalPools(pools) => Kind::LocalPools(part_to_proto(&pools)),
             R::Encryption(reply) => Kind::Encryption(tagged::encode(&reply)),
             R::OsdCreated { osd, cluster } => {
                 Kind::OsdCreated(proto::OsdCreated { osd: osd.0, cluster: cluster_to_bytes(cluster) })
@@ -148,6 +151,8 @@ impl TryFrom<proto::ControlReply> for ControlReply {
             Kind::OpenedLargeSectors(grant) => R::Opened4Kn(grant.try_into()?),
             Kind::Opened(grant) => R::Opened(grant.try_into()?),
             Kind::Encrypted(reply) => R::Encrypted(Box::new((*reply).try_into()?)),
+            Kind::LayerKeys(bytes) => R::LayerKeys(part_from_proto("ControlReply.layer_keys", &bytes)?),
+            Kind::LocalPools(bytes) => R::LocalPools(part_from_proto("ControlReply.local_pools", &bytes)?),
             Kind::Encryption(bytes) => R::Encryption(
                 tagged::decode_known(&bytes)
                     .map_err(|source| ProtoError::Tagged { field: "ControlReply.encryption", source })?,
@@ -381,10 +386,15 @@ impl TryFrom<proto::AttachmentInfo> for AttachmentInfo {
 
 impl From<AttachGrant> for proto::AttachGrant {
     fn from(g: AttachGrant) -> Self {
+        let (name, name_in_slice) = match ashlar_types::locality::Slice::of_key(g.placement_key) {
+            Some(_) => (String::new(), g.name.to_string()),
+            None => (g.name.to_string(), String::new()),
+        };
         proto::AttachGrant {
             volume: g.volume.0,
             first_id: (g.first_id != g.volume).then_some(g.first_id.0),
-            name: g.name.to_string(),
+            name,
+            name_in_slice,
             attachment: g.attachment.0,
             generation: g.generation.0,
             session: g.session.0,
@@ -408,7 +418,7 @@ impl TryFrom<proto::AttachGrant> for AttachGrant {
         Ok(AttachGrant {
             volume: VolumeId(g.volume),
             first_id: VolumeId(g.first_id.unwrap_or(g.volume)),
-            name: disk_name("AttachGrant.name", &g.name)?,
+            name: disk_name("AttachGrant.name", if g.name.is_empty() { &g.name_in_slice } else { &g.name })?,
             attachment: AttachmentId(g.attachment),
             generation: Generation(g.generation),
             session: SessionId(g.session),

@@ -125,6 +125,7 @@ impl ClusterState {
             | R::PoolCreate { .. }
             | R::PoolDelete { .. }
             | R::PoolKeepDeleted { .. }
+            | R::PoolSetLocal { .. }
             | R::PoolRename { .. }
             | R::PoolSet { .. }
             | R::PoolSetCopies { .. }
@@ -153,6 +154,7 @@ impl ClusterState {
             | R::LayersGrant { .. }
             | R::LevelStatus
             | R::LoadStatus { .. }
+            | R::LocalPools
             | R::MdsBackup
             | R::MdsList
             | R::MirrorList(_)

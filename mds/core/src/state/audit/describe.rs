@@ -162,6 +162,7 @@ impl Command {
             | Command::MergesReview(_)
             | Command::SitesReview(_)
             | Command::BackupCovers(_)
+            | Command::PrimariesFollow { .. }
             | Command::Observed { .. } => return None,
             Command::OsdStarted { process, mark, reached, .. } => {
                 let change = AuditChange::of(&R::from((**process).clone()));

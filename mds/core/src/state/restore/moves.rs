@@ -10,7 +10,6 @@ use crate::state::volume::{Life, Volume};
 use ashlar_types::control::BaseLayer;
 use ashlar_types::job::{JobKind, Migration};
 use ashlar_types::lineage::{FormerStack, MoveRecord, StackRecord};
-use ashlar_types::split::placement_key;
 use ashlar_types::{LayerId, PoolId, SnapshotId, StackRevision, VolumeId};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -39,6 +38,7 @@ struct Move {
 struct FoundBacking {
     id: VolumeId,
     pool: PoolId,
+    placement_key: u64,
     stack: StackRecord,
     /// Without the retired ones.
     layers: Vec<LayerId>,
@@ -62,7 +62,7 @@ impl ClusterState {
                     continue;
                 };
                 if newest.get(&moved.stable_id).is_none_or(|(other, ..): &(FormerStack, _, _)| other.volume < *id) {
-                    let present = FormerStack { volume: *id, pool: *pool, stack };
+                    let present = FormerStack { volume: *id, pool: *pool, placement_key: moved.placement_key, stack };
                     newest.insert(moved.stable_id, (present, moved, floor.stack_revision));
                 }
             }
@@ -102,7 +102,9 @@ impl ClusterState {
         let all = present.stack.layers()?;
         let snapshots = snapshots.into_iter().filter_map(|(id, depth)| Some((id, *all.get(depth as usize)?)));
         let (mut backings, listed) = (Vec::new(), formers.len());
-        for (depth, FormerStack { volume: id, pool, mut stack }) in [present].into_iter().chain(formers).enumerate() {
+        for (depth, FormerStack { volume: id, pool, placement_key, mut stack }) in
+            [present].into_iter().chain(formers).enumerate()
+        {
             // A list that was not cut short ends with a stack that reads no former, even if its snapshots still do.
             stack.is_clone &= id == volume.id() || depth < listed || listed == FORMERS_MAX;
             let is_older = backings.last().is_none_or(|above: &FoundBacking| id < above.id);
@@ -117,7 +119,7 @@ impl ClusterState {
                 None => id.0 >= self.next.volume && self.pools.contains_key(&pool),
             };
             let layers = self.live_layers(id, &stack, fences.get(&pool)?).filter(|_| is_possible)?;
-            backings.push(FoundBacking { id, pool, stack, layers });
+            backings.push(FoundBacking { id, pool, placement_key, stack, layers });
         }
         let (first, last) = (backings.first()?, backings.last()?);
         // Without a base, the temporary writes in the tail would become permanent.
@@ -134,12 +136,12 @@ impl ClusterState {
             adopted.remove(known);
             let (name, size) = (self.volumes[known].name.clone(), self.volumes[known].size);
             self.volume_mut(*known).backing.moves_to = None;
-            for (depth, FoundBacking { id, pool, stack, layers }) in backings.iter().enumerate() {
+            for (depth, FoundBacking { id, pool, placement_key, stack, layers }) in backings.iter().enumerate() {
                 let used_before = self.volumes.get(id).map(|record| self.layers_in_use(record)).unwrap_or_default();
                 if !self.volumes.contains_key(id) {
-                    let backing = Backing::new(*id, *pool, placement_key(self.cluster, *id), layers[0]);
+                    let backing = Backing::new(*id, *pool, *placement_key, layers[0]);
+                    self.census.add_backing(&backing);
                     self.volumes.insert(*id, Volume { life: Life::Hidden, ..Volume::new(name.clone(), size, backing) });
-                    self.census.volumes.add(*pool);
                 }
                 self.link_layers(*id, layers);
                 let record = self.volume_mut(*id);

@@ -105,6 +105,17 @@ fn golden_bytes_of_the_removal_of_a_gateway() {
     assert_eq!(Command::decode(&bytes_of(golden)), Ok(command));
 }
 
+#[test]
+fn golden_bytes_of_locality() {
+    let commands = [
+        Command::Request(ControlRequest::PoolSetLocal { name: name("p"), delay: Some(300) }),
+        Command::PrimariesFollow { pgs: vec![(PgId { pool: PoolId(1), index: 2 }, Epoch(3), OsdId(4))] },
+    ];
+    assert!(commands.iter().all(|command| command.level() == Level::SEVEN));
+    let encoded = commands.map(|command| hex(&command.encode()));
+    assert!(include_str!("../../../golden/locality.hex").lines().eq(&encoded), "{}", encoded.join("\n"));
+}
+
 /// Renames an optional field, as if a newer binary had written another one.
 fn with_unknown_field(mut bytes: Vec<u8>, field: &str) -> Vec<u8> {
     let at = bytes.windows(field.len()).position(|window| window == field.as_bytes()).expect("the field is stored");

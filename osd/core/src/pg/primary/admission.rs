@@ -125,7 +125,7 @@ impl Pg {
         if request.epoch != self.config.epoch || !(self.is_active() || self.serves_as_member(request, env)) {
             return Err(IoStatus::WrongEpoch);
         }
-        if crate::splitting::is_misplaced(env, request) {
+        if crate::splitting::is_misplaced(env, request, client.slice_key) {
             return Err(IoStatus::Invalid);
         }
         self.recheck_request(request, env)?;
