@@ -85,6 +85,9 @@ pub(crate) enum Act {
     Flatten {
         draw: u64,
     },
+    MoveGateways {
+        draw: u64,
+    },
     StepMirror {
         draw: u64,
     },
@@ -393,6 +396,7 @@ impl Faults {
             }
             Act::DeleteSnapshot { draw } => world.delete_snapshot(&mut Rng::new(draw)),
             Act::SlowDisk { osd, factor, span } => world.slow_disk(osd, factor, span),
+            Act::MoveGateways { draw } => world.move_gateways(&mut Rng::new(draw)),
             Act::StepMirror { draw } => world.step_mirror(&mut Rng::new(draw)),
             Act::MakeEager { draw } => world.zero_a_volume(&mut Rng::new(draw)),
             Act::Flatten { draw } => world.flatten_a_clone(&mut Rng::new(draw)),

@@ -47,7 +47,10 @@ impl Faults {
                 600 * MS
             }
             Some(Feature::Locality) => {
-                world.move_gateways(&mut self.rng);
+                for millis in [0, 100, 1500] {
+                    let draw = self.rng.next_u64();
+                    self.plan(world.now + millis * MS, Act::MoveGateways { draw });
+                }
                 self.uniform(world);
                 600 * MS
             }

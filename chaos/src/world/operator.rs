@@ -35,6 +35,8 @@ pub struct Operator {
     pub(super) script: VecDeque<ControlRequest>,
     /// Sessions that were opened: client, volume, gateway, attachment, session.
     pub sessions: Vec<(ClientNumber, u32, String, AttachmentId, SessionId)>,
+    /// Where the leader was last told that each gateway is.
+    pub(super) gateway_hosts: std::collections::BTreeMap<String, String>,
     last_gateway: u32,
     last_scratch: u32,
     last_snapshot: u32,
@@ -93,6 +95,7 @@ impl Operator {
             process,
             script: VecDeque::new(),
             sessions: Vec::new(),
+            gateway_hosts: Default::default(),
             last_gateway: 0,
             last_scratch: 0,
             last_snapshot: 0,
@@ -586,6 +589,7 @@ impl World {
             (
                 ControlRequest::OsdSet { .. }
                 | ControlRequest::PoolSetPgs { .. }
+                | ControlRequest::PoolSetLocal { .. }
                 | ControlRequest::PoolSetCopies { .. },
                 Ok(_),
             ) => {}
