@@ -27,6 +27,13 @@ pub struct Opened {
     pub(super) plaintext_of: Option<(VolumeId, u64)>,
 }
 
+/// Leaves the verification and decryption to the session.
+impl From<Message> for Opened {
+    fn from(message: Message) -> Opened {
+        Opened { message, plaintext_of: None }
+    }
+}
+
 impl Codec {
     pub(super) fn new(session: SessionId, volume: VolumeId, cipher: Option<Cipher>) -> Codec {
         Codec { session, volume, cipher, reads: BTreeMap::new() }

@@ -527,8 +527,8 @@ impl Engine {
                 let open =
                     move || cluster.sockets().open(destination, is_shared, cluster.control().credentials(), &limits);
                 if let Some(helper) = (osd.0 as usize).checked_rem(self.helpers.len()) {
-                    let relay =
-                        Relay::start(&self.helpers[helper], osd, open, self.core.codec(), self.weak_sender.clone());
+                    let codecs = (self.core.codec(), (self.helpers.len() == 1).then(|| self.core.codec()));
+                    let relay = Relay::start(&self.helpers[helper], osd, open, codecs, self.weak_sender.clone());
                     self.relays.insert(osd, relay);
                 } else {
                     self.connections.insert(osd, open());

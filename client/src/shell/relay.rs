@@ -11,11 +11,27 @@ use tokio::runtime::Handle;
 use tokio::sync::mpsc::{self, UnboundedReceiver, UnboundedSender, WeakUnboundedSender};
 use tokio::task::{self, JoinHandle};
 
+/// From this size on, a payload's checksums and encryption cost more than the rest of its request.
+const LARGE_BYTES: usize = 64 << 10;
+
+/// Picks every second large payload. A lone helper leaves those to the session's thread, which has little else to do then.
+#[derive(Default)]
+struct Turns(bool);
+
+impl Turns {
+    fn is_sessions(&mut self, message: &Message) -> bool {
+        let is_large = ashlar_wire::queued_bytes(message) >= LARGE_BYTES;
+        self.0 ^= is_large;
+        is_large && self.0
+    }
+}
+
 /// Dropping it closes the link.
 pub(super) struct Relay {
     task: JoinHandle<()>,
     batches: UnboundedSender<Vec<Message>>,
     unsent: Vec<Message>,
+    own_share: Option<(Turns, Codec)>,
 }
 
 /// What a link has received. The messages precede the change.
@@ -27,19 +43,21 @@ pub(super) struct Relayed {
 }
 
 impl Relay {
+    /// With `own_codec`, the calling thread shares the work on large payloads.
     pub(super) fn start(
         runtime: &Handle,
         osd: OsdId,
         open: impl FnOnce() -> Link + Send + 'static,
-        codec: Codec,
+        (codec, own_codec): (Codec, Option<Codec>),
         engine: WeakUnboundedSender<Command>,
     ) -> Relay {
         let (batches, outgoing) = mpsc::unbounded_channel();
+        let turns = own_codec.as_ref().map(|_| Turns::default());
         let task = runtime.spawn(async move {
-            let mut worker = Worker { osd, link: open(), codec, outgoing, engine, inbox: Vec::new() };
+            let mut worker = Worker { osd, link: open(), codec, turns, outgoing, engine, inbox: Vec::new() };
             std::future::poll_fn(|cx| worker.poll(cx)).await;
         });
-        Relay { task, batches, unsent: Vec::new() }
+        Relay { task, batches, unsent: Vec::new(), own_share: own_codec.map(|codec| (Turns::default(), codec)) }
     }
 
     /// False for what an earlier link to the OSD has left in the engine's queue.
@@ -47,7 +65,13 @@ impl Relay {
         self.task.id() == relayed.relay
     }
 
-    pub(super) fn send(&mut self, message: Message) {
+    pub(super) fn send(&mut self, mut message: Message) {
+        if let Some((turns, codec)) = &mut self.own_share
+            && turns.is_sessions(&message)
+            && !codec.seal(&mut message)
+        {
+            return;
+        }
         self.unsent.push(message);
     }
 
@@ -70,6 +94,7 @@ struct Worker {
     osd: OsdId,
     link: Link,
     codec: Codec,
+    turns: Option<Turns>,
     outgoing: UnboundedReceiver<Vec<Message>>,
     engine: WeakUnboundedSender<Command>,
     inbox: Vec<Message>,
@@ -93,7 +118,11 @@ impl Worker {
         }
         polling::note_activity();
         let is_down = matches!(change, Some(LinkChange::Down(_)));
-        let messages = self.inbox.drain(..).map(|message| self.codec.open(message)).collect();
+        let open = |message| match self.turns.as_mut().is_some_and(|turns| turns.is_sessions(&message)) {
+            true => Opened::from(message),
+            false => self.codec.open(message),
+        };
+        let messages = self.inbox.drain(..).map(open).collect();
         let relayed = Command::Relayed(Relayed { osd: self.osd, relay: task::id(), messages, change });
         let is_delivered = self.engine.upgrade().is_some_and(|engine| engine.send(relayed).is_ok());
         if is_down || !is_delivered { Poll::Ready(()) } else { Poll::Pending }
