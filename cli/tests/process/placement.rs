@@ -98,7 +98,9 @@ fn a_pool_grows_with_its_cluster_under_writes_and_nothing_is_lost() {
 fn a_volume_becomes_local_under_writes_and_then_needs_no_other_hosts_primary() {
     let cluster = of_hosts(5, "600");
     cluster.ok(&["down"]);
-    configure(&cluster, "gateway", "host", "\"h4\"");
+    let path = cluster.dir().join("gateway/config.toml");
+    let config = std::fs::read_to_string(&path).expect("written by up");
+    std::fs::write(path, format!("host = \"h4\"\n{config}")).expect("ours");
     cluster.up_again(&[]);
     under_writes(&cluster, |cluster| {
         let local = || cluster.json(&["volume", "show", "v"])["local"].clone();

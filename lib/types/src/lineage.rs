@@ -135,11 +135,12 @@ mod tests {
     fn a_move_follows_the_rule_and_can_withdraw_it() {
         let stack = [0, 0, 0, 0, 0, 0, 0, 5, 0, 0, 1, 1, 9, 0];
         for has_rule in [0, 1] {
-            let bytes = [&stack[..], &[0, 0], &[has_rule, 3, 1, 1, 8, 1, 4, 2, 1, 6, 2], &stack].concat();
+            let bytes = [&stack[..], &[0, 0], &[has_rule, 3, 77, 1, 1, 8, 1, 4, 2, 1, 6, 2, 78], &stack].concat();
             let lineage = Lineage(bytes.clone().into());
             let (record, moved) =
                 (StackRecord::decode(&lineage).expect("valid"), MoveRecord::decode(&lineage).expect("valid"));
             assert_eq!((moved.stable_id, moved.is_encrypted, moved.base), (StableId(3), true, Some(LayerId(8))));
+            assert_eq!((moved.placement_key, moved.formers[0].placement_key), (77, 78));
             assert_eq!(moved.snapshots, [(SnapshotId(4), 2)]);
             assert_eq!((moved.formers[0].volume, moved.formers[0].pool), (VolumeId(6), PoolId(2)));
             assert_eq!(record.encode_with_move(&OfferRule::default(), &moved), bytes);

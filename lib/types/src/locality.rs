@@ -86,7 +86,7 @@ mod tests {
         assert_eq!(Slice::of_key(slice.key()), Some(slice));
         assert_eq!(Slice::of_key(slice.key() ^ 1 << MARK_SHIFT), None);
         let pgs: Vec<u32> = (0..8).map(|chunk| place_chunk(slice.key(), ChunkIndex(chunk), 64)).collect();
-        assert_eq!(pgs, [0; 8]);
+        assert_eq!(pgs, [52, 53, 54, 53, 52, 54, 52, 55]);
     }
 
     #[test]

@@ -149,7 +149,7 @@ fn failure_domains_win() {
 fn a_migration_within_the_pool_converts_a_volume_and_a_restore_finds_its_slice() {
     let (mut cluster, mut survey) =
         (Cluster::with_volume(1, 1), Survey { cluster: ClusterId(7), osd: OsdId(1), ..Survey::default() });
-    assert!(refusal(cluster.migrate("p", None).map(|_| ControlReply::Done)).contains("already in pool p"));
+    assert!(cluster.migrate("p", None).expect_err("refused").to_string().contains("already in pool p"));
     cluster.make_local("p");
     for size in [GIB, 300 * GIB] {
         cluster.ask(ControlRequest::VolumeExtend { name: name("v"), size }).expect("thin");
@@ -161,7 +161,7 @@ fn a_migration_within_the_pool_converts_a_volume_and_a_restore_finds_its_slice()
             cluster.copy_layers_into(job, cluster.jobs().len(), &mut survey);
         }
         assert!(cluster.slice("v").is_some_and(|slice| slice.holds(size)) && cluster.jobs().is_empty());
-        assert!(refusal(cluster.migrate("p", None).map(|_| ControlReply::Done)).contains("already in pool p"));
+        assert!(cluster.migrate("p", None).expect_err("refused").to_string().contains("already in pool p"));
         let restored = Cluster { state: backup.restored(&[survey.clone()], 1_800_000_000).expect("restored").0 };
         assert_eq!((restored.v().id, restored.slice("v")), (cluster.v().id, cluster.slice("v")));
     }
