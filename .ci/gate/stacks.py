@@ -119,7 +119,13 @@ def stack_steps() -> list[Step]:
                 f"ublk-{kernel}",
                 f"ublk devices in an emulated host with Debian's {kernel} kernel",
                 f"tests/ublk/run {kernel}",
-                HOSTS.plus("tests/ublk/", "admin/deploy/src/devices", "cli/src/commands/device.rs", "integrations/systemd/"),
+                HOSTS.plus(
+                    "tests/ublk/",
+                    "admin/deploy/src/devices",
+                    "cli/src/commands/device.rs",
+                    "integrations/proxmox/",
+                    "integrations/systemd/",
+                ),
                 seconds=420,
                 first_seconds=120,
             )

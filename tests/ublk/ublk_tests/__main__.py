@@ -47,6 +47,8 @@ def main(root: str, fsx: str, logs: str, pattern: str) -> bool:
     files = {
         **installation(Path(root)),
         "/usr/bin/fsx": Path(fsx),
+        "/opt/AshlarPlugin.pm": CHECKOUT / "integrations/proxmox/PVE/Storage/Custom/AshlarPlugin.pm",
+        "/opt/plugin-call.pl": PACKAGE.parent / "plugin-call.pl",
         "/opt/verifying_writer.py": CHECKOUT / "tests/machine/verifying_writer.py",
     }
     image = make_root_image(Path(root), Path.home() / "host.img", files)

@@ -502,7 +502,7 @@ sub _settle ($disk) {
         for my $here (_holders($volume, $disk, PVE::INotify::nodename())) {
             # A VM that has started since the deactivation will deactivate its disk itself.
             next if $is_for_guests && _qemu_nodes($disk);
-            return if -e "$MAP_DIRECTORY/$disk" || _is_open($disk, $here);
+            return if -e "$MAP_DIRECTORY/$disk" || _ublk_device($disk) || _is_open($disk, $here);
             _detach($disk, $here);
         }
         _ashlar([qw(volume delete --snapshots), $disk]) if $disk =~ /\A\Q$volume->{pool}\E[.]import-[0-9a-f]{16}\z/;
@@ -526,12 +526,17 @@ sub _sweep () {
     return;
 }
 
+# Live migration opens the disk on two nodes.
+sub _attach_command ($disk) {
+    return (qw(volume attach --shared --allow uid:0 --gateway), PVE::INotify::nodename(), $disk);
+}
+
 sub _attach ($disk, $is_kept) {
     die "there is no gateway at $SOCKET; start ashlar-gateway.service\n" if !-S $SOCKET;
     return _with_lock($disk, sub {
         my $lease = _take_lease($disk);
-        # Live migration opens the disk on two nodes. The command also waits for a fence that a killed call has begun.
-        _ashlar([qw(volume attach --shared --allow uid:0 --gateway), PVE::INotify::nodename(), $disk]);
+        # The command also waits for a fence that a killed call has begun.
+        _ashlar([_attach_command($disk)]);
         _save_lease($disk, { %$lease, is_kept => 1 }) if $is_kept;
     });
 }
@@ -599,9 +604,24 @@ sub qemu_blockdev_options ($class, $scfg, $storeid, $volname, $machine = undef, 
 
 # Kernel devices, for containers and TPM state
 #
-# The kernel's NBD client does not reconnect by itself, so a device is a loop device on nbdfuse, for which qemu-nbd
+# A device is a ublk device if the kernel can resize those, as `pct resize` needs.
+# The kernel's NBD client does not reconnect by itself, so otherwise it is a loop device on nbdfuse, for which qemu-nbd
 # reconnects. QEMU's own FUSE export would save a process, but in version 10.0.2 it corrupts concurrent writes.
 # Neither process can grow, so they serve the unbounded export, and only the loop device has the volume's size.
+
+sub _ublk_device ($disk) { return -b "/dev/ashlar/$disk" ? "/dev/ashlar/$disk" : undef }
+
+sub _has_ublk () {
+    return eval { _ashlar([qw(device check)], errfunc => sub { })->{can_resize} };
+}
+
+sub _map_ublk ($disk, $bytes) {
+    my $attached = _ashlar([_attach_command($disk), '--device']);
+    my $device = _checked('device', $attached->{device}, qr{/dev/ublkb\d+});
+    _wait($seconds{command}, sub { _output([qw(blockdev --getsize64), $device]) >= $bytes })
+        or die "$device has not grown to the size of $disk; see 'ashlar device list'\n";
+    return $device;
+}
 
 sub _mount_and_unit ($disk) { return ("$MAP_DIRECTORY/$disk", "ashlar-map-$disk.service" =~ tr/@/:/r) }
 
@@ -613,7 +633,7 @@ sub _loop_device ($mount) { return _output([qw(losetup --noheadings --output NAM
 # A file system has its device open exclusively, so this also finds the mounts of other namespaces.
 sub _is_mounted ($disk) {
     my ($mount) = _mount_and_unit($disk);
-    my $device = -e $mount && _loop_device($mount) or return 0;
+    my $device = _ublk_device($disk) // (-e $mount && _loop_device($mount)) or return 0;
     return !IO::File->new($device, O_RDONLY | O_EXCL) && $!{EBUSY};
 }
 
@@ -633,6 +653,8 @@ sub _map ($disk) {
     my ($mount, $unit) = _mount_and_unit($disk);
     my @read_only = $disk =~ /@/ ? '-r' : ();
     my $bytes = _size(_ashlar([@read_only ? 'snapshot' : 'volume', 'show', $disk])->{size});
+    # A disk keeps its kind of device until it is unmapped.
+    return _map_ublk($disk, $bytes) if _ublk_device($disk) || (!-e $mount && $!{ENOENT} && _has_ublk());
     if (!_is_served($mount)) {
         _unmap($disk);
         make_path($mount, { mode => oct 700 });
@@ -653,6 +675,8 @@ sub _map ($disk) {
 }
 
 sub _unmap ($disk) {
+    # The command waits for the device's users, and fails if any remain.
+    _ashlar([qw(device remove), $disk]) if _ublk_device($disk);
     my ($mount, $unit) = _mount_and_unit($disk);
     return if !-e $mount && $!{ENOENT};
     if (my $device = _loop_device($mount)) {
