@@ -42,4 +42,5 @@ local @INC{ map { "PVE/$_.pm" } qw(Cluster INotify ProcFSTools Storage/Plugin To
 do '/opt/AshlarPlugin.pm' or die "cannot load the plugin: $@\n";
 
 my ($method, @disk) = @ARGV;
-say PVE::Storage::Custom::AshlarPlugin->$method('storage', { pool => 'default' }, @disk);
+my $plugin = 'PVE::Storage::Custom::AshlarPlugin';
+say $method eq 'has_ublk' ? 0 + $plugin->can('_has_ublk')->() : $plugin->$method('storage', { pool => 'default' }, @disk);

@@ -7,8 +7,11 @@ CALL = "perl /opt/plugin-call.pl"
 
 class ProxmoxTest(DeviceTest):
     def test_a_containers_disk_is_mapped_grown_and_released(self):
-        if not ashlar("device check")["can_resize"]:
-            self.skipTest("the plugin uses loop devices with this kernel")
+        can_resize = ashlar("device check")["can_resize"]
+        self.assertEqual(run(f"{CALL} has_ublk"), f"{can_resize:d}\n")
+        if not can_resize:
+            # tests/proxmox covers the loop devices that it uses then.
+            return
         disk = "vm-100-disk-0"
         ashlar(f"volume rename {self.volume} default.{disk}")
         self.volume = f"default.{disk}"
