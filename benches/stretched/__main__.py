@@ -13,6 +13,7 @@ from statistics import median
 
 from cloud.processes import Site
 
+from . import locality
 from .cluster import Cluster
 from .guest import BLOCK, MIB, scattered
 from .links import EAST, WEST, WITNESS, Links
@@ -152,7 +153,9 @@ def measure(copies: int, logs: Path) -> None:
 
 def main() -> None:
     parser = argparse.ArgumentParser(prog="benches/stretched/run", description=__doc__)
-    parser.add_argument("--copies", type=int, choices=(1, 2), help="copies in each site (default: both in turn)")
+    setups = parser.add_mutually_exclusive_group()
+    setups.add_argument("--locality", action="store_true", help="count round trips on five hosts in one site instead")
+    setups.add_argument("--copies", type=int, choices=(1, 2), help="copies in each site (default: both in turn)")
     parser.add_argument("--logs", type=Path, metavar="DIR", help="directory for logs (default: a new temporary one)")
     arguments = parser.parse_args()
     if os.getpid() != 1:
@@ -162,6 +165,11 @@ def main() -> None:
     # Process 1 ignores the signals that it has no handler for.
     signal.signal(signal.SIGTERM, signal.default_int_handler)
     logs = arguments.logs or Path(tempfile.mkdtemp(prefix="ashlar-stretched-"))
+    if arguments.locality:
+        table("Network round trips of 4 KiB at QD1, with three replicas on five hosts", "pool", "write", "read")
+        for pool, round_trips in locality.measure(logs).items():
+            row(pool, *round_trips)
+        return
     for copies in [arguments.copies] if arguments.copies else [1, 2]:
         measure(copies, logs / f"{copies}+{copies}")
 

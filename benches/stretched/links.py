@@ -59,16 +59,16 @@ class Path:
 
 
 class Links:
-    """A learning switch between three bridges, which are named after the locations."""
+    """A learning switch between bridges, which are named after the locations."""
 
-    def __init__(self, stack: ExitStack) -> None:
+    def __init__(self, stack: ExitStack, locations: tuple[str, ...] = LOCATIONS) -> None:
         self.paths = {
             (source, target): Path(WITNESS_ROUND_TRIP_MS / 2000, 8 / WITNESS_BITS_PER_SECOND)
             if WITNESS in (source, target)
             else Path()
-            for source, target in permutations(LOCATIONS, 2)
+            for source, target in permutations(locations, 2)
         }
-        self._taps = {location: os.open("/dev/net/tun", os.O_RDWR) for location in LOCATIONS}
+        self._taps = {location: os.open("/dev/net/tun", os.O_RDWR) for location in locations}
         for location, tap in self._taps.items():
             stack.callback(os.close, tap)
             fcntl.ioctl(tap, _TUNSETIFF, struct.pack("16sH22x", f"tap-{location}".encode(), _IFF_TAP_NO_PI))
@@ -82,7 +82,9 @@ class Links:
         stack.callback(self._stopped.set)
 
     def set_round_trip(self, milliseconds: float) -> None:
-        self.paths[EAST, WEST].delay = self.paths[WEST, EAST].delay = milliseconds / 2000
+        for ends, path in self.paths.items():
+            if WITNESS not in ends:
+                path.delay = milliseconds / 2000
 
     @contextmanager
     def cut(self, *ends: str) -> Iterator[None]:
@@ -109,6 +111,6 @@ class Links:
             for tap in select.select(sources, [], [], max(0, wake_at - time.monotonic()))[0]:
                 frame, source = os.read(tap, 2048), sources[tap]
                 learned[frame[6:12]] = (source,)
-                for target in learned.get(frame[:6], LOCATIONS):
+                for target in learned.get(frame[:6], self._taps):
                     if target != source:
                         self.paths[source, target].send(frame)
