@@ -7,6 +7,7 @@ use ashlar_types::control::VolumeInfo;
 use ashlar_types::locality::Slice;
 use ashlar_types::view::{ClusterView, place_chunk};
 use ashlar_types::{CHUNK_BYTES, ChunkIndex, Name, OsdId, PgId, PoolId};
+use ashlar_wire_control::ControlClientError;
 use serde::Serialize;
 use std::collections::BTreeSet;
 use std::fmt;
@@ -19,8 +20,12 @@ pub fn rule(delay: u64) -> String {
     format!("primaries follow a volume's gateway, and a replica does {when}")
 }
 
+/// A role that may see a volume or a pool need not be allowed to read the rules.
 pub async fn delay_of(control: &Control, view: &ClusterView, pool: PoolId) -> Result<Option<u64>, CliError> {
-    Ok(ashlar_ops::pool::local_pools(control, view).await?.0.get(&pool).copied())
+    match ashlar_ops::pool::local_pools(control, view).await {
+        Err(ControlClientError::Denied { .. }) => Ok(None),
+        rules => Ok(rules?.0.get(&pool).copied()),
+    }
 }
 
 /// The rule that `--local` and `--local-after` ask for. `--local on` keeps a delay that the pool has.

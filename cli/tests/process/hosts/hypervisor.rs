@@ -61,6 +61,8 @@ fn a_hypervisor_reaches_only_its_pool_for_as_long_as_it_is_a_host() {
     ok(&host.cli, "volume attach default.disk --shared");
     let mut nbd = Nbd::connect(&address, "default.disk").expect("served");
     assert_eq!(nbd.write(0, &[7; 4096]).expect("a reply"), Ok(()));
+    ok(admin, "pool set default --local on");
+    assert!(ok(&host.cli, "volume show default.disk").contains("\nlocal  "));
     check_confinement(&host.cli);
     assert_eq!(names(&host.cli, "gateway list"), json!(["hv"]));
     assert_eq!(names(admin, "volume list --pool other"), json!(["default.foreign"]));

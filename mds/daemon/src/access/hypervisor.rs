@@ -65,7 +65,7 @@ impl Confinement {
             }
         }
         match request {
-            R::VolumeList | R::SpaceUseOfAll | R::JobList | R::GatewayList => Ok(()),
+            R::VolumeList | R::SpaceUseOfAll | R::JobList | R::GatewayList | R::LocalPools => Ok(()),
             R::SnapshotList { volume: None } | R::SpaceUse { volume: None } => Ok(()),
             R::ListPage(query) if matches!(query.kind, ListKind::Volumes | ListKind::Snapshots) => Ok(()),
             R::VolumeShow { name }
