@@ -135,10 +135,11 @@ fn failure_domains_win() {
     cluster.make_local("p");
     for osd in 1..=4 {
         let volume = format!("v{osd}");
-        cluster.volume(&volume, 500 * GIB).expect("thin");
+        cluster.volume(&volume, 20 * GIB).expect("thin");
         cluster.attach_disk(&volume, &format!("host{osd}")).expect("free");
     }
-    cluster.follow(0);
+    assert!(cluster.follow(0) > 0);
+    assert_eq!([1, 2, 3, 4].map(|osd| cluster.local_primaries(&format!("v{osd}"), osd)), [2; 4]);
     for pg in cluster.state.pgs.values() {
         let racks: BTreeSet<u32> = pg.value.members.iter().map(|osd| osd.0.div_ceil(2)).collect();
         assert_eq!(racks.len(), 3, "{pg:?}");
