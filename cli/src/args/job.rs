@@ -86,7 +86,7 @@ pub struct MigrateArgs {
     /// Volume name
     #[arg(value_parser = super::name)]
     pub name: Name,
-    /// Destination pool; name the current pool to resume a cancelled migration
+    /// Destination pool; name the current pool to resume a cancelled migration, or to become local in a local pool
     #[arg(long, value_parser = super::name)]
     pub pool: Name,
     /// Provisioning mode in the destination pool [default: unchanged]
