@@ -152,9 +152,11 @@ pub fn visible<'a>(state: &'a State, caller: &Caller, id: &str) -> Result<&'a Ar
     if caller.sees(&backup.project_id) { Ok(backup) } else { Err(Fault::not_found(Backup::NAME, id)) }
 }
 
-/// Whether others were made after it: then it can't go before them.
+/// Whether others were made after it, which have to be deleted first. Each backup is complete by itself, so a client need
+/// not wait for the end of those deletions.
 pub fn has_dependents(state: &State, backup: &Backup) -> bool {
-    state.of_parent::<Backup>(&backup.volume_id).any(|other| other.parent_id.as_deref() == Some(&backup.id))
+    let mut others = state.of_parent::<Backup>(&backup.volume_id);
+    others.any(|other| other.parent_id.as_deref() == Some(&backup.id) && other.status != Status::Deleting)
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -478,6 +480,17 @@ mod tests {
         assert!(take(&mut state, 1), "whoever goes on with it has its turn, too");
         state.remove(&format!("task/{}", Uuid::from_u128(1)));
         assert!(take(&mut state, 2));
+    }
+
+    #[test]
+    fn an_incremental_backup_does_not_hold_its_parent_once_its_deletion_has_begun() {
+        for (status, holds) in [(Status::Available, true), (Status::Error, true), (Status::Deleting, false)] {
+            let mut state = state(&[]);
+            let [parent, child] = ["1", "2"].map(|id| (**state.get::<Backup>(id).expect("it is there")).clone());
+            let child = Backup { parent_id: Some(parent.id.clone()), status, ..child };
+            state.put("backup/2", &serde_json::to_vec(&child).expect("JSON")).expect("readable");
+            assert_eq!(has_dependents(&state, &parent), holds, "{status:?}");
+        }
     }
 
     #[test]
