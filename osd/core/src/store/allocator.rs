@@ -345,6 +345,19 @@ impl Allocator {
         }
     }
 
+    /// Takes the first `count` of an extent's worth of free blocks, and returns all of those. The following allocations
+    /// pass over the others. A third of the free space stays in extents, for large writes and the rewrite.
+    pub(super) fn open_extent(&mut self, count: u32) -> Option<Run> {
+        if self.contiguous_free_blocks() < self.free / 3 {
+            return None;
+        }
+        let extent = Run { first: BlockAddr(self.find_in_extent(EXTENT_BLOCKS as u32)?), count: EXTENT_BLOCKS as u32 };
+        assert!(self.take_run(Run { count, ..extent }), "A1: only free blocks are allocated");
+        self.cursor = if extent.end() < self.blocks { extent.end() } else { 0 };
+        self.frontier = self.frontier.max(extent.end());
+        Some(extent)
+    }
+
     fn take_and_move(&mut self, run: Run) {
         assert!(self.take_run(run), "A1: only free blocks are allocated");
         self.cursor = if run.end() < self.blocks { run.end() } else { 0 };

@@ -1,5 +1,6 @@
 //! Disk operations that are queued or in flight: their numbers, what each is for, and what has gone to the disk.
 
+mod joined;
 mod queue;
 mod seeks;
 
@@ -15,6 +16,7 @@ use crate::policy::Policy;
 use crate::{Action, DiskError, DiskOp, IoId};
 use ashlar_types::control::CacheStats;
 use ashlar_types::{FlatMap, PgId, Tick};
+use joined::Joined;
 use queue::Queue;
 use seeks::SeekDetector;
 
@@ -46,6 +48,8 @@ pub(super) enum Purpose {
         read: u64,
         run: super::read::DataRun,
     },
+    /// Several reads of data, by the number of the operation.
+    Joined(u64),
     /// The n-th page that the checkpoint's present step needs.
     CheckpointRead(usize),
     CheckpointWrite,
@@ -103,6 +107,7 @@ pub(super) struct Device {
     in_flight: FlatMap<IoId, InFlight>,
     queue: Queue<(Purpose, DiskOp)>,
     flash_queue: Queue<(Purpose, DiskOp)>,
+    joined: FlatMap<u64, Joined>,
     /// With a cache device, every operation passes through this before it is queued.
     pub hybrid: Option<Box<Hybrid>>,
     seeks: SeekDetector,
@@ -202,6 +207,10 @@ impl Device {
             while !self.queue_of(medium).is_empty()
                 && let Some((class, (purpose, op))) = self.queue_of(medium).pop()
             {
+                let (purpose, op) = match medium {
+                    Medium::Disk => self.join(IoClass::ALL[usize::from(class)], purpose, op),
+                    Medium::Flash => (purpose, op),
+                };
                 self.issue(medium, class, purpose, op);
             }
         }
@@ -239,6 +248,10 @@ impl Device {
     #[inline]
     pub(super) fn is_rotational(&self) -> bool {
         self.seeks.is_rotational
+    }
+
+    pub(super) fn now(&self) -> Tick {
+        self.seeks.now
     }
 
     /// Whether writers wait for the mover, which other background work must then leave the disk to.
@@ -285,7 +298,7 @@ impl<P: Policy> Store<P> {
         }
     }
 
-    /// The time serves only to measure the disk, and to pace the mover and the writers of a hybrid store.
+    /// The time serves only to measure the disk, to place writes on it, and to pace the mover and the writers of a hybrid store.
     #[inline]
     pub fn set_time(&mut self, now: Tick) {
         self.device.seeks.now = now;

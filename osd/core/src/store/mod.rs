@@ -38,6 +38,7 @@ mod log_scan;
 mod lone;
 mod merge;
 mod mount;
+mod neighbourhoods;
 mod offline;
 mod owed;
 mod pg_table;
@@ -363,6 +364,9 @@ impl<P: Policy> Store<P> {
             return;
         }
         let Some((purpose, error)) = self.device.finish(io) else { return };
+        if let Purpose::Joined(number) = purpose {
+            return self.on_joined(number, result);
+        }
         let is_read = matches!(
             purpose,
             Purpose::Mount(_)
@@ -390,6 +394,13 @@ impl<P: Policy> Store<P> {
         }
     }
 
+    #[cold]
+    fn on_joined(&mut self, number: u64, result: DiskResult) {
+        for (purpose, result) in self.device.split(number, result) {
+            self.on_completed(purpose, result);
+        }
+    }
+
     #[inline(always)]
     fn on_completed(&mut self, purpose: Purpose, result: DiskResult) {
         let (identity, uses_flush) = (self.identity(), self.uses_flush());
@@ -411,6 +422,7 @@ impl<P: Policy> Store<P> {
                 match purpose {
                     Purpose::Mount(_) => unreachable!("mount is done"),
                     Purpose::Hybrid(_) => unreachable!("it is only a part of an operation"),
+                    Purpose::Joined(_) => unreachable!("it is split first"),
                     Purpose::Page { pg, addr, place } => running.reads.on_page(&mut cx, pg, addr, place, result),
                     Purpose::RepairPage(token) => {
                         let waiting = running.repairs.iter_mut().find(|r| r.token() == token);
@@ -614,7 +626,9 @@ impl<P: Policy> Store<P> {
         stats.memory_summary_bytes = self.state.summaries.memory_bytes();
         if let Phase::Running(running) = &self.phase {
             let allocator = &running.space.allocator;
-            stats.memory_allocator_bytes = allocator.memory_bytes() + running.space.unwiped.memory_bytes();
+            stats.memory_allocator_bytes = allocator.memory_bytes()
+                + running.space.unwiped.memory_bytes()
+                + running.space.neighbourhoods.memory_bytes();
         }
         stats
     }

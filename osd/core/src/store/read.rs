@@ -19,8 +19,9 @@ use std::collections::BTreeSet;
 
 /// Neighbouring blocks are read together up to this many.
 const BLOCKS_PER_READ_MAX: u16 = 256;
-/// A client's read goes on as a large one after this many device reads.
-const SMALL_READ_RUNS: u32 = 8;
+/// A client's read is a large one if it has this many blocks, or needs more device reads than that.
+const LARGE_READ_BLOCKS: usize = 64;
+const SMALL_READ_RUNS: usize = 8;
 /// The scattered chunks that are remembered for the rewrite, which are 256 GiB of data.
 const SCATTERED_MAX: usize = 65_536;
 
@@ -50,6 +51,11 @@ impl ReadOp {
         if self.kind != ReadKind::Verify {
             self.outcome.data = addrs.iter().map(|_| Bytes::new()).collect();
         }
+        // All of it joins one sweep, because a part that went ahead would take the head away from that.
+        let is_large = |blocks| blocks >= LARGE_READ_BLOCKS || count_runs(addrs) > SMALL_READ_RUNS;
+        if addrs.len() > SMALL_READ_RUNS && self.class == IoClass::Client && is_large(addrs.len()) {
+            self.class = IoClass::LargeRead;
+        }
         let mut last: Option<DataRun> = None;
         for (nth, addr) in addrs.iter().enumerate() {
             let Some(at) = *addr else { continue };
@@ -74,9 +80,13 @@ impl ReadOp {
     fn start_run(&mut self, device: &mut Device, number: u64, run: DataRun) {
         self.outstanding += 1;
         let read = DiskOp::Read { at: run.at.byte_offset(), len: u32::from(run.count) * BLOCK_BYTES };
-        let class = if self.outstanding > SMALL_READ_RUNS { self.class.max(IoClass::LargeRead) } else { self.class };
-        device.start_with(class, Purpose::Data { read: number, run }, read, self.admission.is_some());
+        device.start_with(self.class, Purpose::Data { read: number, run }, read, self.admission.is_some());
     }
+}
+
+fn count_runs(addrs: &[Option<BlockAddr>]) -> usize {
+    let runs = addrs.chunk_by(|a, b| a.zip(*b).is_some_and(|(a, b)| a.0 + 1 == b.0));
+    runs.filter(|run| run[0].is_some()).count()
 }
 
 /// Neighbours in the range of a read that are neighbours on the disk.
@@ -177,7 +187,8 @@ impl Reads {
         if op.kind != ReadKind::States {
             op.read_blocks(cx, number, &self.addrs);
         }
-        if op.outstanding > SMALL_READ_RUNS && op.class <= IoClass::LargeRead && self.scattered.len() < SCATTERED_MAX {
+        let is_scattered = op.outstanding as usize > SMALL_READ_RUNS && op.class <= IoClass::LargeRead;
+        if is_scattered && self.scattered.len() < SCATTERED_MAX {
             self.scattered.insert((op.pg, op.outcome.chunk));
         }
         if op.outstanding == 0 {
@@ -271,6 +282,7 @@ impl Reads {
         if result.is_err() && count > 1 {
             // One bad sector fails the whole read. Its neighbours must not count as damaged: they may be the last copies.
             let single = |i| DataRun { first: first + i, count: 1, at: BlockAddr(at.0 + u64::from(i)) };
+            op.class = op.class.max(IoClass::LargeRead);
             return (0..count).for_each(|i| op.start_run(cx.device, number, single(i)));
         }
         let mut bytes = result.ok().filter(|b| b.len() == usize::from(count) * BLOCK_BYTES as usize);

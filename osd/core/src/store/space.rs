@@ -7,10 +7,12 @@
 use super::allocator::{Allocator, Near, Runs};
 use super::api::{Space, StoreError};
 use super::delta::{FreedRun, blocks_to_wipe};
+use super::neighbourhoods::Neighbourhoods;
 use super::space_map::SpaceMap;
 use super::trim::TrimMap;
 use super::wipe::Unwiped;
 use crate::format::Run;
+use ashlar_types::{ChunkIndex, PgId};
 use std::collections::VecDeque;
 
 /// The size limit of one discard, which a device completes in a few milliseconds.
@@ -20,6 +22,7 @@ const TRIM_BLOCKS_MAX: u64 = 1024;
 pub(super) struct SpaceKeeper {
     pub allocator: Allocator,
     pub map: SpaceMap,
+    pub neighbourhoods: Neighbourhoods,
     reserve: u64,
     /// Freed runs, each with the number of the first read that began after it was freed.
     limbo: VecDeque<(u64, FreedRun)>,
@@ -45,6 +48,7 @@ impl SpaceKeeper {
         SpaceKeeper {
             allocator,
             map,
+            neighbourhoods: Neighbourhoods::default(),
             reserve,
             limbo: VecDeque::new(),
             trim: TrimMap::default(),
@@ -78,11 +82,25 @@ impl SpaceKeeper {
         if blocks == 0 {
             return Runs::new();
         }
-        let free = self.allocator.free_blocks();
-        assert!(u64::from(blocks) + self.reserve / 4 <= free, "P2: {blocks} blocks beyond the space that was promised");
+        self.assert_promised(blocks);
         let mut runs = Runs::new();
         self.allocator.allocate(blocks, near, &mut runs);
         runs
+    }
+
+    /// Allocates a small write's blocks beside those of the chunk's previous one, if there is room for that.
+    pub(super) fn allocate_beside(&mut self, chunk: (PgId, ChunkIndex), blocks: u32) -> Runs {
+        self.assert_promised(blocks);
+        match self.neighbourhoods.allocate(&mut self.allocator, chunk, blocks) {
+            Some(run) => Runs::from_buf([run]),
+            None => self.allocate_data(blocks, Near::Last),
+        }
+    }
+
+    #[inline]
+    fn assert_promised(&self, blocks: u32) {
+        let free = self.allocator.free_blocks();
+        assert!(u64::from(blocks) + self.reserve / 4 <= free, "P2: {blocks} blocks beyond the space that was promised");
     }
 
     /// Allocates pages for a checkpoint, from the reserve if necessary.

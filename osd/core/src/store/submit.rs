@@ -6,6 +6,7 @@ use super::cache::{CachedPage, PageCache};
 use super::device::{Device, Purpose};
 use super::hybrid::Place;
 use super::merge::{self, WaitingMerge};
+use super::neighbourhoods::SeekBudget;
 use super::read::check_page;
 use super::running::Running;
 use super::state::State;
@@ -124,12 +125,24 @@ pub(super) fn added(cx: &mut SubmitContext<'_>, token: Option<Token>) {
     cx.device.stats.records += 1;
 }
 
+fn allocate_on_rotating_disk(cx: &mut SubmitContext<'_>, pg: PgId, chunk: ChunkId, blocks: u32) -> Runs {
+    let buffer = cx.device.hybrid.as_ref().map(|hybrid| hybrid.geometry().buffer_blocks);
+    let budget = buffer.map_or(SeekBudget::DISK_ALONE, SeekBudget::behind_buffer);
+    let space = &mut cx.running.space;
+    if space.neighbourhoods.admits(blocks, cx.device.now(), budget) {
+        return space.allocate_beside((pg, chunk.index), blocks);
+    }
+    // The holes are kept for the rewrite, which returns overwritten blocks to them.
+    space.allocate_data(blocks, Near::Last)
+}
+
 fn prepare(cx: &mut SubmitContext<'_>, token: Token, pg: PgId, write: WriteMeta, payload: Bytes) {
     let blocks = write.change.local_blocks();
     assert_eq!(payload.len(), blocks * PAGE_BYTES, "a payload fills its blocks");
-    // A rotating disk keeps its holes for the rewrite, which returns overwritten blocks to them.
-    let near = if cx.device.is_rotational() { Near::Last } else { cx.running.log.near() };
-    let runs = cx.running.space.allocate_data(blocks as u32, near);
+    let runs = match cx.device.is_rotational() {
+        true => allocate_on_rotating_disk(cx, pg, write.chunk, blocks as u32),
+        false => cx.running.space.allocate_data(blocks as u32, cx.running.log.near()),
+    };
     if cx.device.hybrid.is_some() {
         pass_copies_on(cx, pg, &write, &runs);
     }

@@ -2,10 +2,12 @@
 
 use crate::support::volume::{PG, Volume, chunk};
 use crate::support::{MIB, config, formatted};
+use ashlar_osd_core::DiskOp;
 use ashlar_osd_core::store::api::{ReadKind, StoreConfig};
+use ashlar_osd_core::store::pair::Medium;
 use ashlar_osd_core::store::{RewriteLimits, RewriteStep};
 use ashlar_sim_disk::Rng;
-use ashlar_types::BlockRange;
+use ashlar_types::{BlockRange, Tick};
 
 /// A disk that is 80 % full of a volume whose blocks were all overwritten in random order.
 fn aged(mib: u64) -> Volume {
@@ -84,7 +86,7 @@ fn on_a_rotating_disk_only_the_overwritten_blocks_are_moved() {
         let written = 64 * 256 * percent / 100;
         (0..written).for_each(|_| volume.write(1, rng.below(64 * 256), 1));
         volume.settle();
-        assert!(volume.read_all(1, 64) > 20 * 64);
+        assert!(volume.stats().data_extents > 20 * 64);
         volume.rewrite();
         let moved = volume.stats().rewritten_bytes / 4096;
         assert!(moved * 100 <= written * moved_percent_max, "{percent} %: {moved} blocks were moved for {written}");
@@ -92,6 +94,50 @@ fn on_a_rotating_disk_only_the_overwritten_blocks_are_moved() {
         let reads = volume.crashed().read_all(1, 64);
         assert!(reads <= 3 * 64, "{percent} %: {reads} reads");
     }
+}
+
+/// The places at which a rotating disk has to seek for the data of a chunk.
+fn seeks_for_chunk(volume: &mut Volume, index: u64) -> usize {
+    volume.rig.trace = Some(Vec::new());
+    volume.rig.read(PG, chunk(1, index), BlockRange::WHOLE, ReadKind::Data);
+    let span = |op: &DiskOp| if let DiskOp::Read { at, len } = op { Some((*at, at + u64::from(*len))) } else { None };
+    let reads: Vec<(u64, u64)> = volume.rig.traced(Medium::Disk).filter_map(span).collect();
+    assert!(reads.is_sorted(), "one sweep");
+    reads.windows(2).filter(|pair| pair[1].0 > pair[0].1 + 64 * 4096).count()
+}
+
+#[test]
+fn a_chunk_that_a_light_load_has_overwritten_is_read_in_one_sweep_of_few_seeks() {
+    let seeks = [10, 1000].map(|per_second| {
+        let config = StoreConfig { is_rotational: true, ..config(700 * MIB, MIB, true) };
+        let (mut volume, mut rng): (Volume, _) = (Volume::on(formatted(&config), config), Rng::new(1));
+        (0..512).for_each(|at| volume.write(1, at * 256, 256));
+        for nth in 0..512 * 256 / 10 {
+            volume.rig.store.set_time(Tick(nth * 1_000_000 / per_second));
+            volume.write(1, rng.below(512 * 256), 1);
+        }
+        volume.settle();
+        // This brings the index pages in.
+        volume.read_all(1, 64);
+        let seeks: usize = (0..16).map(|index| seeks_for_chunk(&mut volume, index)).sum();
+        volume.rewrite();
+        assert!(volume.stats().rewritten_bytes <= 512 * MIB / 8, "{:?}", volume.stats());
+        volume.crashed().read_all(1, 512);
+        seeks / 16
+    });
+    assert!(seeks[0] <= 6 && seeks[1] > 40, "{seeks:?} seeks for each chunk, after a light and a heavy load");
+}
+
+#[test]
+fn a_bad_sector_fails_no_other_block_of_a_joined_read() {
+    let config = StoreConfig { is_rotational: true, ..config(32 * MIB, MIB, true) };
+    let mut volume: Volume = Volume::on(formatted(&config), config);
+    volume.age(1, 4);
+    assert!(volume.read_all(1, 4) < 100, "its 1,024 scattered blocks are read together");
+    let data = volume.rig.disk.blocks_from(2 * MIB).filter(|(at, _)| !volume.rig.store.is_free(*at));
+    let (at, _) = data.filter(|(_, block)| !block.starts_with(b"ASHL")).nth(100).expect("there is data");
+    volume.rig.disk.make_unreadable(at);
+    assert_eq!(volume.rig.read(PG, chunk(1, 0), BlockRange::WHOLE, ReadKind::Data).bad.len(), 1);
 }
 
 #[test]

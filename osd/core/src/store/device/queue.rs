@@ -15,7 +15,7 @@ pub enum IoClass {
     /// Log batches with their data, and flushes.
     Log,
     Client,
-    /// The rest of a client's read that is scattered over many places. It must not hold up small reads.
+    /// A client's read that is long, or scattered over many places. It must not hold up small reads.
     LargeRead,
     /// Checkpoints, and other upkeep of the store that has its own pace.
     Checkpoint,
@@ -25,6 +25,11 @@ pub enum IoClass {
 }
 
 const CLASSES: usize = IoClass::Scrub as usize + 1;
+
+impl IoClass {
+    pub(super) const ALL: [IoClass; CLASSES] =
+        [IoClass::Log, IoClass::Client, IoClass::LargeRead, IoClass::Checkpoint, IoClass::Recovery, IoClass::Scrub];
+}
 
 /// The bounds for one kind of disk. The arrays are in the order of [`IoClass`].
 #[derive(Debug)]
@@ -66,17 +71,26 @@ const SEEKING: Limits = Limits {
 const PASSED_MAX: [u32; CLASSES] = [0, 2, 2, 2, 4, 16];
 /// Recovery and scrub have one operation in flight on a seeking disk, until this many have started without a client's in between.
 const QUIET_AFTER: u32 = 256;
-/// The number of operations that are sorted into one sweep of the head: those of one scattered chunk.
-const SWEEP_MAX: usize = 1024;
+/// The number of operations that are sorted into one sweep of the head: those of the 16 MiB that one client may be
+/// reading, however scattered they are.
+const SWEEP_MAX: usize = 4096;
+/// Arrivals ahead of the head join a sweep until it has started this many operations. Others wait for the next sweep,
+/// so none is overtaken for ever.
+const SWEEP_OPEN_FOR: usize = 64;
 
 #[derive(Debug)]
 struct Lane<T> {
     /// Each with its address. Others depend on these, so they go first.
     urgent: VecDeque<(u64, T)>,
     waiting: VecDeque<(u64, T)>,
-    /// The length of the sorted front of `waiting`. Later arrivals wait for the next sweep, so none is overtaken for ever.
+    /// The length of the sorted front of `waiting`.
     sweep: usize,
+    /// The address that the sweep has reached, and the operations that it has started.
+    head: u64,
+    started: usize,
+    has_arrivals: bool,
     passed: u32,
+    was_urgent: bool,
 }
 
 impl<T> Lane<T> {
@@ -86,17 +100,35 @@ impl<T> Lane<T> {
 
     fn pop(&mut self, sorts: bool) -> Option<(u64, T)> {
         self.passed = 0;
-        if !self.urgent.is_empty() {
+        self.was_urgent = !self.urgent.is_empty();
+        if self.was_urgent {
             return self.urgent.pop_front();
         }
-        if sorts && self.sweep == 0 {
-            self.sweep = self.waiting.len().min(SWEEP_MAX);
-            self.waiting.make_contiguous()[..self.sweep].sort_unstable_by_key(|(at, _)| *at);
+        if sorts {
+            self.plan_sweep();
+            self.started += 1;
         }
+        self.pop_waiting()
+    }
+
+    fn plan_sweep(&mut self) {
+        if self.sweep == 0 {
+            (self.head, self.started) = (0, 0);
+        } else if !self.has_arrivals || self.started >= SWEEP_OPEN_FOR {
+            return;
+        }
+        let (head, list) = (self.head, self.waiting.make_contiguous());
+        list[self.sweep..].sort_by_key(|(at, _)| *at < head);
+        self.sweep += list[self.sweep..].iter().take(SWEEP_MAX - self.sweep).take_while(|(at, _)| *at >= head).count();
+        list[..self.sweep].sort_by_key(|(at, _)| *at);
+        self.has_arrivals = false;
+    }
+
+    fn pop_waiting(&mut self) -> Option<(u64, T)> {
         self.sweep = self.sweep.saturating_sub(1);
-        let next = self.waiting.pop_front();
+        let next = self.waiting.pop_front().inspect(|(at, _)| self.head = *at);
         if self.waiting.is_empty() {
-            self.waiting.shrink_to(SWEEP_MAX);
+            self.waiting.shrink_to(SWEEP_MAX / 4);
         }
         next
     }
@@ -121,7 +153,16 @@ impl<T> Default for Queue<T> {
 
 impl<T> Queue<T> {
     pub(super) fn new(is_seeking: bool) -> Queue<T> {
-        let lane = |_| Lane { urgent: VecDeque::new(), waiting: VecDeque::new(), sweep: 0, passed: 0 };
+        let lane = |_| Lane {
+            urgent: VecDeque::new(),
+            waiting: VecDeque::new(),
+            sweep: 0,
+            head: 0,
+            started: 0,
+            has_arrivals: false,
+            passed: 0,
+            was_urgent: false,
+        };
         let (limits, lanes) = (Limits::of(is_seeking), std::array::from_fn(lane));
         Queue { limits, lanes, waiting: 0, in_flight: [0; CLASSES], total: 0, quiet: 0 }
     }
@@ -152,6 +193,7 @@ impl<T> Queue<T> {
 
     pub(super) fn push(&mut self, class: IoClass, at: u64, is_urgent: bool, item: T) {
         let lane = &mut self.lanes[class as usize];
+        lane.has_arrivals = true;
         let list = if is_urgent { &mut lane.urgent } else { &mut lane.waiting };
         list.push_back((at, item));
         self.waiting += 1;
@@ -184,6 +226,16 @@ impl<T> Queue<T> {
         Some((nth as u8, item))
     }
 
+    /// Takes the next operation of a class's sweep if `take` accepts it, to be done as part of the one before. An urgent
+    /// one is no part of the sweep, and stays alone.
+    pub(super) fn pop_in_sweep<R>(&mut self, class: IoClass, take: impl FnOnce(&T) -> Option<R>) -> Option<R> {
+        let lane = &mut self.lanes[class as usize];
+        let taken = take(&lane.waiting.front().filter(|_| lane.sweep > 0 && !lane.was_urgent)?.1)?;
+        lane.pop_waiting();
+        self.waiting -= 1;
+        Some(taken)
+    }
+
     #[inline]
     pub(super) fn on_completed(&mut self, class: u8) {
         self.in_flight[usize::from(class)] -= 1;
@@ -212,8 +264,6 @@ mod tests {
     use super::IoClass::*;
     use super::*;
 
-    const ALL: [IoClass; CLASSES] = [Log, Client, LargeRead, Checkpoint, Recovery, Scrub];
-
     fn start_all<T>(queue: &mut Queue<T>) -> Vec<T> {
         std::iter::from_fn(|| queue.pop()).map(|(_, item)| item).collect()
     }
@@ -222,7 +272,7 @@ mod tests {
     fn every_class_gets_a_share_of_a_saturated_disk_and_the_depth_is_bounded() {
         for is_seeking in [false, true] {
             let (mut queue, mut served, mut in_flight) = (Queue::new(is_seeking), [0; CLASSES], VecDeque::new());
-            for class in ALL {
+            for class in IoClass::ALL {
                 (0..20_000).for_each(|at| queue.push(class, at, false, class));
             }
             for _ in 0..10_000 {
@@ -252,6 +302,22 @@ mod tests {
             queue.on_completed(Scrub as u8);
         }
         assert_eq!(start_all(&mut queue).len(), 8, "an idle drive gets enough to reorder");
+    }
+
+    #[test]
+    fn a_sweep_takes_in_what_arrives_ahead_of_it_but_not_for_ever() {
+        let (mut queue, mut order) = (Queue::new(true), Vec::new());
+        [100, 1000].into_iter().for_each(|at| queue.push(LargeRead, at, false, at));
+        while let Some((class, at)) = queue.pop().filter(|(_, at)| *at != 5) {
+            queue.on_completed(class);
+            order.push(at);
+            queue.push(LargeRead, at + 1, false, at + 1);
+            if at == 100 {
+                queue.push(LargeRead, 5, false, 5);
+            }
+            assert!(order.len() <= SWEEP_OPEN_FOR + 2, "a stream holds the head: {order:?}");
+        }
+        assert!(order.is_sorted() && order.starts_with(&[100, 101, 102]), "{order:?}");
     }
 
     #[test]
