@@ -229,10 +229,18 @@ impl Piece {
         if !has_data {
             return Ok(None);
         }
+        // A rotating disk reads the requests that it has together in the order of their addresses.
+        let mut reads = JoinSet::new();
+        for at in (0..self.len).step_by(REQUEST_BYTES) {
+            let (disk, offset, len) = (self.disk.clone(), self.offset + at as u64, REQUEST_BYTES.min(self.len - at));
+            reads.spawn(async move { (at, disk.read(offset, len as u32).await) });
+        }
         let mut content = Vec::with_capacity(self.stored_len());
-        while content.len() < self.len {
-            let len = u32::try_from(REQUEST_BYTES.min(self.len - content.len())).expect("a MiB at most");
-            content.extend_from_slice(&self.disk.read(self.offset + content.len() as u64, len).await?);
+        content.resize(self.len, 0);
+        while let Some(read) = reads.join_next().await {
+            let (at, part) = read.map_err(|_| BlockError::ShuttingDown)?;
+            let part = part?;
+            content[at..at + part.len()].copy_from_slice(&part);
         }
         Ok((!is_zero(&content)).then_some(content))
     }

@@ -9,7 +9,8 @@ use ashlar_types::mirror::{Cursor, Member, Mirror, PointId};
 use ashlar_types::{BLOCK_BYTES, BlockError, DiskName, LayerExtent, LayerId, Name};
 use std::sync::Arc;
 
-const PAGES_AHEAD: usize = 2;
+/// Two chunks, so that a rotating disk gets the reads of each together, and can order them by address.
+const PAGES_AHEAD: usize = 8;
 /// The most that one layer query covers.
 const QUERY_BYTES: u64 = 1 << 40;
 
