@@ -14,6 +14,7 @@ pub fn info(state: &State, attachment: &Attachment) -> Option<(&'static str, Map
     let (driver, mut data) = match &attachment.target {
         Some(target) if attachment.is_nvme => ("nvmeof", nvme(state, attachment, target)?),
         Some(target) => ("iscsi", iscsi(state, attachment, target)?),
+        None if attachment.device_gateway().is_some() => ("ublk", ublk(attachment, volume)?),
         None => ("nbd", nbd(attachment.address.as_deref()?, attachment.is_tls, volume)?),
     };
     // A host's cache needs a block device, which QEMU's own NBD client does not give it.
@@ -40,6 +41,19 @@ pub fn info(state: &State, attachment: &Attachment) -> Option<(&'static str, Map
         Value::Object(data) => Some((driver, data)),
         _ => None,
     }
+}
+
+/// What the host's device manager needs. The host is repeated, because nothing else shows it before the attachment is
+/// complete.
+fn ublk(attachment: &Attachment, volume: &Volume) -> Option<Value> {
+    let device = attachment.device.as_ref()?;
+    Some(json!({
+        "name": volume.cluster_name.as_str(),
+        "host": attachment.host(),
+        "ublk_gateway": attachment.device_gateway()?,
+        "cluster_id": device.cluster,
+        "cluster_attachment": device.attachment.0.to_string(),
+    }))
 }
 
 /// What libvirt's network disks take as they are: name, hosts, ports, tls.

@@ -162,6 +162,9 @@ pub(super) async fn connect(
     mut make: impl FnMut(&mut Draft<'_>) -> Result<Attachment, Fault>,
 ) -> Result<Attachment, Fault> {
     let (mut unit, secrets) = (None, secrets(call)?);
+    if let Some(gateway) = connector.and_then(attachment::device_gateway) {
+        check_is_up(call, gateway).await?;
+    }
     if connector.is_some_and(|connector| connector["initiator"].is_string() || connector["nqn"].is_string()) {
         let name = |state: &State| Ok(volume::visible(state, &call.caller, volume_id)?.cluster_name.clone());
         // Where the cluster has no such volume, the change says why better.
@@ -182,6 +185,19 @@ pub(super) async fn connect(
     with_way(call, made.await?.value, &secrets).await
 }
 
+/// The cluster would attach a volume to any name, and the host would wait for its device for ever.
+async fn check_is_up(call: &Call, gateway: &str) -> Result<(), Fault> {
+    let all = ashlar_ops::gateway::list(call.api.service.cluster()).await.map_err(silent)?;
+    match all.iter().any(|known| known.name == gateway && known.up) {
+        true => Ok(()),
+        false => Err(Fault::bad_request("Invalid input: the connector's ublk_gateway is not a gateway that is up.")),
+    }
+}
+
+fn silent(error: ControlClientError) -> Fault {
+    Fault::unavailable(format!("The storage cluster did not respond: {error}"))
+}
+
 fn secrets(call: &Call) -> Result<Secrets, Fault> {
     Ok(Secrets { chap: call.api.iscsi_chap.then(random_secret).transpose()?, dhchap: random_dhchap_key()? })
 }
@@ -192,36 +208,39 @@ async fn serving(call: &Call, volume_id: &str) -> Result<String, Fault> {
         let id = &volume::visible(state, &call.caller, volume_id)?.id;
         Ok(state.of_parent::<Attachment>(id).any(|attachment| attachment.connector.is_some()))
     };
-    let served = if call.read(is_served).await? { served(call, volume_id).await.ok() } else { None };
+    let served = if call.read(is_served).await? { served(call, volume_id, None).await.ok() } else { None };
     Ok(served.map_or_else(|| call.api.gateway.clone(), |(served, _)| served.gateway))
 }
 
 /// The host that asks how to connect needs the answer at once.
 async fn with_way(call: &Call, attachment: Attachment, secrets: &Secrets) -> Result<Attachment, Fault> {
     let is_open = |state: &State| Ok(attachment.connector.is_none() || attachment::is_let_in(state, &attachment));
-    if call.read(is_open).await? {
+    // A device belongs to one attachment of the cluster, so a repeated request must not name a later one.
+    if attachment.device.is_some() || call.read(is_open).await? {
         return Ok(attachment);
     }
-    let (served, sector_size) = served(call, &attachment.volume_id).await?;
+    let (served, sector_size) = served(call, &attachment.volume_id, attachment.device_gateway()).await?;
     let service = &call.api.service;
     let cluster = service.cluster_id().await?;
     let is_over_nbd = call.look(|state| attachment::initiator_at(state, &attachment, &served.gateway).is_none());
-    let is_tls = is_over_nbd && service.requires_nbd_tls(&served.nbd_address).await;
+    let is_tls =
+        is_over_nbd && attachment.device_gateway().is_none() && service.requires_nbd_tls(&served.nbd_address).await;
     let open = |draft: &mut Draft<'_>| {
         attachment::open_way(draft, &attachment.id, cluster, &served, sector_size, secrets, is_tls)
     };
     Ok(call.change(open).await?.value)
 }
 
-/// The volume as a gateway has it. Another one than it was given to may have taken it.
-async fn served(call: &Call, volume_id: &str) -> Result<(AttachmentInfo, SectorSize), Fault> {
+/// The volume as a gateway has it. Another one than it was given to may have taken it, unless `only` names one.
+async fn served(call: &Call, volume_id: &str, only: Option<&str>) -> Result<(AttachmentInfo, SectorSize), Fault> {
     let name = call.read(|state| Ok(state.find::<Volume>(volume_id)?.cluster_name.clone())).await?;
     let (attachments, sector_size) =
         shown(call, name).await?.map(|volume| (volume.attachments, volume.properties.sector_size)).unwrap_or_default();
     let served = attachments.into_iter().filter(|a| a.name.snapshot.is_none() && !a.nbd_address.is_empty());
-    let gateway = &call.api.gateway;
+    let gateway = only.unwrap_or(&call.api.gateway);
     served
-        .max_by_key(|attachment| attachment.gateway == *gateway)
+        .filter(|attachment| only.is_none() || attachment.gateway == gateway)
+        .max_by_key(|attachment| attachment.gateway == gateway)
         .map(|attachment| (attachment, sector_size))
         .ok_or_else(|| Fault::unavailable(format!("The gateway {gateway} is unavailable. Try again.")))
 }
@@ -230,7 +249,7 @@ async fn shown(call: &Call, name: Name) -> Result<Option<VolumeInfo>, Fault> {
     match call.api.service.cluster().call(ControlRequest::VolumeShow { name }).await {
         Ok(volume) => Ok(Some(volume)),
         Err(ControlClientError::Refused(_)) => Ok(None),
-        Err(error) => Err(Fault::unavailable(format!("The storage cluster did not respond: {error}"))),
+        Err(error) => Err(silent(error)),
     }
 }
 

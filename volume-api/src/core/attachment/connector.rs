@@ -1,6 +1,7 @@
 //! What a host's connector asks for, and whether it can be served so.
 //! C1: a host that asks for iSCSI, or for a protocol that we lack, is never sent to NBD instead where that would avoid authentication.
 
+use super::device::{GATEWAY_KEY, device_gateway};
 use super::{Attachment, iscsi};
 use crate::core::scheduler::Protocol;
 use crate::core::{Draft, Fault, State, Volume, volume_type};
@@ -29,6 +30,9 @@ pub(super) fn check(connector: &Value) -> Result<(), Fault> {
     }
     if !connector[DHCHAP].is_null() && !connector[DHCHAP].is_boolean() {
         return refuse("the connector's dhchap must be true or false");
+    }
+    if !connector[GATEWAY_KEY].is_null() && device_gateway(connector).is_none_or(str::is_empty) {
+        return refuse("the connector's ublk_gateway must be the name of a gateway");
     }
     let mode = &connector["mode"];
     if !mode.is_null() && mode != "ro" && mode != "rw" {
@@ -64,7 +68,9 @@ pub fn choose_fabric(
     gateway: &str,
     needs_chap: bool,
 ) -> Result<Attachment, Fault> {
-    let (Some(connector), None) = (&attachment.connector, &attachment.target) else { return Ok(attachment) };
+    let (Some(connector), None, None) = (&attachment.connector, &attachment.target, attachment.device_gateway()) else {
+        return Ok(attachment);
+    };
     let state = draft.state();
     let specs = volume_type::of_volume(state, state.find::<Volume>(&attachment.volume_id)?).map(|of| &of.extra_specs);
     let is_allowed = specs.is_none_or(|specs| Protocol::Nvme.is_allowed_by(specs));
@@ -90,7 +96,7 @@ pub(super) fn is_read_only(connector: &Value) -> bool {
 /// C1: refuses an attachment that `gateway` would serve over NBD although its connector or its volume type asks for more.
 /// `needs_chap` says that iSCSI hosts must authenticate, which NBD hosts cannot.
 pub fn check_protocol(state: &State, attachment: &Attachment, gateway: &str, needs_chap: bool) -> Result<(), Fault> {
-    let Some(connector) = &attachment.connector else { return Ok(()) };
+    let (Some(connector), None) = (&attachment.connector, attachment.device_gateway()) else { return Ok(()) };
     if attachment.target.is_some() && iscsi::is_let_in(state, attachment) {
         return Ok(());
     }

@@ -41,9 +41,9 @@ impl Document for NvmePort {
     }
 }
 
-/// Who the attachment's host is to a target. `None`: it attaches over NBD.
+/// Who the attachment's host is to a target. `None`: it attaches over NBD, or has a ublk device.
 pub fn initiator(attachment: &Attachment) -> Option<String> {
-    let connector = attachment.connector.as_ref()?;
+    let connector = attachment.connector.as_ref().filter(|_| attachment.device_gateway().is_none())?;
     match attachment.fabric() {
         Fabric::Iscsi => connector::initiator(connector).filter(|name| is_name(name)),
         Fabric::Nvme => connector::nqn(connector),

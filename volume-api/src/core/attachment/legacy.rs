@@ -2,8 +2,8 @@
 //! back. Each knows only its own part, so what a host has connected and what a server uses come together here.
 
 use super::{
-    AttachStatus, Attachment, Detacher, check_mode, connector, followed, give_to_gateway, is_connected, iscsi, remove,
-    remove_all, status_of, store, take_from_gateway,
+    AttachStatus, Attachment, Detacher, check_mode, connector, device, followed, give_to_gateway, is_connected, iscsi,
+    remove, remove_all, status_of, store, take_from_gateway,
 };
 use crate::core::volume::{self, InCluster, Status};
 use crate::core::{Caller, Draft, Fault, Volume};
@@ -72,11 +72,13 @@ pub fn initialize(
     let is_read_only = volume.is_read_only == Some(true) || connector::is_read_only(connector);
     // A host that has gained an initiator since its last request must not be given its old way over NBD.
     let present = draft.state().of_parent::<Attachment>(id).find(|a| is_from(a, connector));
+    let present = present.filter(|present| present.device_gateway() == device::device_gateway(connector));
     if let Some(present) = present.filter(|present| present.is_read_only || !connector::is_read_only(connector)) {
         return Ok((**present).clone());
     }
     check_mode(draft.state(), id, is_read_only)?;
-    give_to_gateway(draft, gateway, volume, is_read_only)?;
+    device::check(draft.state(), volume, None, connector)?;
+    give_to_gateway(draft, gateway, volume, is_read_only, connector)?;
     let attachment = Attachment {
         id: attachment.to_string(),
         volume_id: volume.id.clone(),
@@ -93,6 +95,7 @@ pub fn initialize(
         target: None,
         is_nvme: false,
         namespace: None,
+        device: None,
         attached_at: None,
         created_at: draft.now(),
     };
@@ -150,7 +153,9 @@ fn is_named_by(attachment: &Attachment, connector: &Value) -> bool {
 fn disconnect(draft: &mut Draft<'_>, attachment: &Attachment) {
     match attachment.status {
         AttachStatus::Connected => draft.delete::<Attachment>(&attachment.id),
-        _ => draft.put(&Attachment { connector: None, address: None, target: None, ..attachment.clone() }),
+        _ => {
+            draft.put(&Attachment { connector: None, address: None, target: None, device: None, ..attachment.clone() })
+        }
     }
 }
 
@@ -202,6 +207,7 @@ pub fn attach(draft: &mut Draft<'_>, caller: &Caller, id: &str, attachment: Uuid
         target: connected.and_then(|a| a.target.clone()),
         is_nvme: connected.is_some_and(|a| a.is_nvme),
         namespace: connected.and_then(|a| a.namespace),
+        device: connected.and_then(|a| a.device.clone()),
         attached_at: Some(draft.now()),
         created_at: connected.map_or(draft.now(), |a| a.created_at),
         host_name: by.host.clone(),
@@ -271,6 +277,7 @@ pub fn hand_over(draft: &mut Draft<'_>, old: &Volume, new: &Volume, there: InClu
             target: connected.and_then(|a| a.target.clone()),
             is_nvme: connected.is_some_and(|a| a.is_nvme),
             namespace: connected.and_then(|a| a.namespace),
+            device: connected.and_then(|a| a.device.clone()),
             attached_at: Some(draft.now()),
             ..(**attachment).clone()
         });

@@ -7,10 +7,12 @@
 //! A3: the gateway serves a volume to all hosts in the mode of the first, so no host joins that wants the other.
 
 mod connector;
+mod device;
 mod iscsi;
 mod legacy;
 
 pub use connector::{check_protocol, choose_fabric};
+pub use device::{Device, device_gateway};
 pub use iscsi::{NvmePort, Secrets, Unit, initiator, initiator_at, is_let_in, let_in_at_once, portal};
 pub use legacy::{
     Use, attach, begin_detaching, detach, hand_over, initialize, reserve, roll_detaching, terminate, unreserve,
@@ -83,6 +85,9 @@ pub struct Attachment {
     /// The UUID of the NVMe namespace, known once the host is connected.
     #[serde(default, skip_serializing_if = "is_default")]
     pub namespace: Option<Uuid>,
+    /// Known once a host that has asked for a ublk device is connected.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub device: Option<Device>,
     pub attached_at: Option<Time>,
     pub created_at: Time,
 }
@@ -91,6 +96,11 @@ impl Attachment {
     /// The protocol of its target, if it has or gets one.
     pub fn fabric(&self) -> Fabric {
         if self.is_nvme { Fabric::Nvme } else { Fabric::Iscsi }
+    }
+
+    /// The gateway of which its host wants a ublk device.
+    pub fn device_gateway(&self) -> Option<&str> {
+        self.connector.as_ref().and_then(device_gateway)
     }
 
     /// The server, if its host is connected to the volume.
@@ -179,6 +189,7 @@ pub fn create(
         target: None,
         is_nvme: false,
         namespace: None,
+        device: None,
         attached_at: None,
         created_at: draft.now(),
     };
@@ -236,7 +247,8 @@ fn connect(
     if attachment.connector.is_none() || is_read_only != attachment.is_read_only {
         check_mode(draft.state(), &volume.id, is_read_only)?;
     }
-    give_to_gateway(draft, gateway, volume, is_read_only)?;
+    device::check(draft.state(), volume, Some(&attachment.id), connector)?;
+    give_to_gateway(draft, gateway, volume, is_read_only, connector)?;
     let status = match attachment.status {
         AttachStatus::Attached => AttachStatus::Attached,
         _ => AttachStatus::Attaching,
@@ -273,7 +285,14 @@ fn check_mode(state: &State, id: &str, is_read_only: bool) -> Result<(), Fault> 
 }
 
 /// A1. It has it already if another attachment is connected.
-fn give_to_gateway(draft: &mut Draft<'_>, gateway: &str, volume: &Volume, read_only: bool) -> Result<(), Fault> {
+fn give_to_gateway(
+    draft: &mut Draft<'_>,
+    gateway: &str,
+    volume: &Volume,
+    read_only: bool,
+    connector: &serde_json::Value,
+) -> Result<(), Fault> {
+    let (gateway, policy) = device_gateway(connector).map_or((gateway, None), |own| (own, Some(device::policy())));
     if gateway.is_empty() {
         return Err(Fault::bad_request("Invalid input: no gateway is configured to serve the volume."));
     }
@@ -299,7 +318,7 @@ fn give_to_gateway(draft: &mut Draft<'_>, gateway: &str, volume: &Volume, read_o
             gateway: gateway.to_owned(),
             mode,
             read_only,
-            policy: Box::default(),
+            policy: Box::new(policy.unwrap_or_default()),
         });
     }
     Ok(())
@@ -340,8 +359,8 @@ pub fn complete(draft: &mut Draft<'_>, caller: &Caller, id: &str) -> Result<Atta
     Ok(store(draft, volume, Attachment { status: AttachStatus::Attached, attached_at, ..(**attachment).clone() }))
 }
 
-/// Connects the host to the gateway that has the volume: through a target if possible, or else over NBD where C1 allows
-/// it. `is_tls` says whether the gateway requires TLS of NBD clients.
+/// Connects the host to the gateway that has the volume: by the device that it asks for, through a target if possible,
+/// or else over NBD where C1 allows it. `is_tls` says whether the gateway requires TLS of NBD clients.
 pub fn open_way(
     draft: &mut Draft<'_>,
     id: &str,
@@ -352,6 +371,12 @@ pub fn open_way(
     is_tls: bool,
 ) -> Result<Attachment, Fault> {
     let attachment = draft.find::<Attachment>(id)?;
+    if attachment.device_gateway().is_some() {
+        let attachment =
+            Attachment { device: Some(Device::new(cluster, served.id)), sector_size, ..attachment.clone() };
+        draft.put(&attachment);
+        return Ok(attachment);
+    }
     // The volume may have gone to another gateway since the host connected.
     check_protocol(draft.state(), attachment, &served.gateway, secrets.chap.is_some())?;
     if let Some(initiator) = initiator_at(draft.state(), attachment, &served.gateway) {
