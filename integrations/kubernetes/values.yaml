@@ -13,6 +13,9 @@ kubeletDirectory: /var/lib/kubelet
 seLinuxType: spc_t
 # Without multipath a node uses one gateway, and its I/O stops while that is down.
 multipath: true
+# Nodes that run an Ashlar gateway on Linux 6.16 or later attach volumes as its ublk devices, unless a class names a
+# protocol.
+ublk: true
 # Fences the volumes of pods that Kubernetes evicts from an unreachable node, so that the pods can start elsewhere.
 # It lets the controller list and delete pods in all namespaces.
 failover: true

@@ -5,7 +5,8 @@ import random
 import binaries
 from checks import eventually, require, require_preserved, require_same_bytes
 from cluster import Cluster
-from csi_client import Controller, controller, fields
+from csi_calls import fields
+from csi_client import Controller, controller
 from iscsi_client import IscsiLogin
 from nbd_client import MIB
 

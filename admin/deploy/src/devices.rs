@@ -2,12 +2,14 @@
 //! as there are devices, so that the gateway needs no privileges.
 
 mod client;
+mod csi;
 mod device;
 pub mod manager;
 mod protocol;
 mod record;
 
 pub use client::{Support, check_support, is_manager_running, map, open_unused, unmap};
+pub use csi::CsiDevices;
 pub use record::{Mapping, Record, records};
 
 use crate::error::DeployError;

@@ -37,6 +37,10 @@ impl Cloud {
         self.admin.expect(0, request, &body)
     }
 
+    pub fn ask(&self, request: &str, body: Value) -> (u16, Value) {
+        self.admin.ask(0, request, &body).unwrap()
+    }
+
     pub fn add_type(&self, name: &str, specs: Value) -> String {
         id(&self.admin("POST /v3/types", json!({"volume_type": {"name": name, "extra_specs": specs}}))["volume_type"])
     }

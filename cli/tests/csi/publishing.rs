@@ -52,6 +52,43 @@ fn a_class_selects_nvme_and_a_returning_node_gets_a_new_secret() {
 }
 
 #[test]
+fn a_node_with_a_gateway_gets_the_volume_there_unless_it_needs_the_network() {
+    let cloud = Cloud::up("2");
+    cloud.add_type("shared", json!({"multiattach": "<is> True"}));
+    cloud.add_type("iscsi", json!({"storage_protocol": "iSCSI"}));
+    let (plugin, node) = (cloud.plugin(), format!("{NODE_A}/gateway.2"));
+    let id = plugin.volume(claim("a"));
+    let first = plugin.publish(&id, &node).unwrap().target;
+    let attachments = || cloud.cluster.json(&["volume", "show", &first.name])["attachments"].clone();
+    assert_eq!(first.local.as_ref().unwrap().ublk_gateway, "gateway.2");
+    assert_eq!((&attachments()[0]["gateway"], &attachments()[0]["allow"]), (&json!("gateway.2"), &json!(["uid:0"])));
+    assert_eq!(plugin.get(&id).unwrap().status.unwrap().published_node_ids, [node.as_str()]);
+    assert_eq!(code(plugin.publish(&id, NODE_B)), FailedPrecondition);
+    let other = json!({"os-initialize_connection": {"connector": {"host": "b", "initiator": NODE_B}}});
+    let (status, refusal) = cloud.ask(&format!("POST /v3/volumes/{id}/action"), other);
+    assert!(status == 400 && refusal.to_string().contains("ublk device must be the only one"), "{refusal}");
+
+    // The node is the same after it has lost its gateway.
+    assert_eq!(plugin.publish(&id, NODE_A).unwrap().target, first);
+    plugin.unpublish(&id, NODE_A).unwrap();
+    assert_eq!(attachments(), json!([]));
+    assert_ne!(plugin.publish(&id, &node).unwrap().target, first, "a fenced device must not continue");
+    plugin.unpublish(&id, &node).unwrap();
+
+    let with = |name, key, value| plugin.volume(CreateVolumeRequest { parameters: map(key, value), ..claim(name) });
+    for (id, node) in [
+        (id, &format!("{NODE_A}/unknown")),
+        (with("b", "protocol", "iscsi"), &node),
+        (with("c", "type", "shared"), &node),
+        (with("d", "type", "iscsi"), &node),
+    ] {
+        let connection = plugin.publish(&id, node).unwrap();
+        assert_eq!((&connection.target.local, connection.chap_user.as_str()), (&None, NODE_A));
+        Initiator::open(&connection).write(1);
+    }
+}
+
+#[test]
 fn a_404_from_a_proxy_is_neither_a_fence_nor_a_deletion() {
     let cloud = Cloud::up("1");
     let id = cloud.plugin().volume(claim("a"));

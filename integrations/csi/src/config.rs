@@ -28,6 +28,8 @@ pub struct NodeConfig {
     pub initiator_file: PathBuf,
     pub multipath: bool,
     pub zone: Option<String>,
+    /// The configuration of the host's gateway. If it exists, and the kernel has ublk, volumes become its devices.
+    pub gateway_config: Option<PathBuf>,
 }
 
 impl Default for NodeConfig {
@@ -38,6 +40,7 @@ impl Default for NodeConfig {
             initiator_file: "/etc/iscsi/initiatorname.iscsi".into(),
             multipath: true,
             zone: None,
+            gateway_config: None,
         }
     }
 }
@@ -49,6 +52,9 @@ impl CsiConfig {
             _ if self.failover && !self.controller => Err("failover needs controller = true"),
             None if !self.controller => Err("there is nothing to serve; set controller = true or add a [node] table"),
             Some(node) if !node.state_directory.is_absolute() => Err("node.state_directory must be an absolute path"),
+            Some(NodeConfig { gateway_config: Some(path), .. }) if !path.is_absolute() => {
+                Err("node.gateway_config must be an absolute path")
+            }
             Some(node) if node.zone.as_deref() == Some("") => Err("node.zone must not be empty"),
             Some(node) if node.zone.is_some() != self.topology => Err("node.zone and topology = true need each other"),
             _ => Ok(()),

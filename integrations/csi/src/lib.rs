@@ -25,9 +25,9 @@ pub mod proto {
 }
 
 pub use config::{CsiConfig, NodeConfig};
-pub use connection::{Connection, Target};
+pub use connection::{Connection, LocalAttachment, Target};
 pub use error::CsiError;
-pub use node::{Attacher, Node, enter_mount_namespace};
+pub use node::{Attacher, LocalDevices, Node, enter_mount_namespace};
 pub use run::run;
 
 pub const DRIVER_NAME: &str = "csi.ashlar.io";

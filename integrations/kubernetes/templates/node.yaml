@@ -24,6 +24,9 @@ spec:
           mount_namespace = "/proc/1/ns/mnt"
           state_directory = "{{ $directory }}/volumes"
           multipath = {{ $.Values.multipath }}
+          {{- if $.Values.ublk }}
+          gateway_config = "/etc/ashlar/gateway.toml"
+          {{- end }}
           {{- with $zone }}
           zone = {{ quote . }}
           {{- end }}

@@ -1,6 +1,6 @@
 //! The fields of the volume API's resources that the controller reads. Sizes are in GiB.
 
-use crate::Map;
+use crate::{LocalAttachment, Map};
 use ashlar_tenant::attachment::NvmeConnection;
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
@@ -81,6 +81,16 @@ pub struct ConnectionInfo {
     pub auth_password: Option<String>,
     #[serde(flatten)]
     pub nvme: Option<NvmeConnection>,
+    #[serde(flatten)]
+    pub ublk: Option<UblkConnection>,
+}
+
+#[derive(Deserialize)]
+pub struct UblkConnection {
+    pub name: String,
+    pub host: Option<String>,
+    #[serde(flatten)]
+    pub local: LocalAttachment,
 }
 
 #[derive(Deserialize)]

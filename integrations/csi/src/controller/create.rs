@@ -2,7 +2,7 @@
 
 use super::Controller;
 use super::names::set_given_name;
-use super::placement::{PROTOCOL_KEY, class_fabric, encrypts, volume_fabric};
+use super::placement::{PROTOCOL_KEY, PROTOCOL_PARAMETER, class_fabric, encrypts, volume_fabric};
 use super::volume::{ENCRYPTED, content_source};
 use crate::Result;
 use crate::access::Access;
@@ -10,7 +10,6 @@ use crate::api::{Snapshot, Type, Volume};
 use crate::proto::{CreateVolumeRequest, CreateVolumeResponse, Topology, VolumeContentSource};
 use crate::request::{GIB, check_name, check_parameters, missing, required};
 use crate::wait::unfinished;
-use ashlar_types::nvme::Fabric;
 use serde_json::json;
 use tonic::{Code, Status};
 
@@ -47,8 +46,8 @@ impl Controller {
             // An API that does not know the field refuses the request.
             fields["ashlar:encrypt"] = true.into();
         }
-        if class_fabric(&request.parameters)? == Fabric::Nvme {
-            fields["metadata"][PROTOCOL_KEY] = "nvme".into();
+        if let Some(protocol) = request.parameters.get(PROTOCOL_PARAMETER) {
+            fields["metadata"][PROTOCOL_KEY] = protocol.as_str().into();
         }
         let mut minimum = 1;
         if let Some(source) = &request.volume_content_source {

@@ -12,7 +12,7 @@ use tonic::{Code, Status};
 
 const TYPE_PARAMETER: &str = "type";
 const ENCRYPTED_PARAMETER: &str = "encrypted";
-const PROTOCOL_PARAMETER: &str = "protocol";
+pub const PROTOCOL_PARAMETER: &str = "protocol";
 /// Keeps the parameter in a volume's metadata, because later calls do not get the storage class.
 pub const PROTOCOL_KEY: &str = "csi.protocol";
 const VOLUME_SIZE_QUOTA: &str = "per_volume_gigabytes";

@@ -1,12 +1,12 @@
 //! Giving a node access to a volume, and fencing it. Neither needs the node's help.
 
 use super::Controller;
-use super::placement::volume_fabric;
+use super::placement::{PROTOCOL_KEY, volume_fabric};
 use super::volume::ENCRYPTED;
 use crate::Result;
 use crate::access::Access;
-use crate::api::{Attachment, Volume};
-use crate::connection::{Connection, HOST_NQN_PREFIX, Target, is_node_id};
+use crate::api::{Attachment, ConnectionInfo, Volume};
+use crate::connection::{Connection, HOST_NQN_PREFIX, Target, is_node_id, split_node_id};
 use crate::proto::{
     ControllerPublishVolumeRequest, ControllerPublishVolumeResponse, ControllerUnpublishVolumeRequest, Empty,
 };
@@ -20,6 +20,12 @@ struct Holder {
     /// Empty if the attachment names no host.
     host: String,
     attachment: Attachment,
+}
+
+impl Holder {
+    fn is(&self, node: &str) -> bool {
+        split_node_id(&self.host).0 == split_node_id(node).0
+    }
 }
 
 impl Controller {
@@ -38,7 +44,7 @@ impl Controller {
         if volume.encrypted {
             return Err(Status::invalid_argument(ENCRYPTED));
         }
-        let (mut own, others): (Vec<_>, Vec<_>) = self.holders(&volume)?.into_iter().partition(|one| one.host == node);
+        let (mut own, others): (Vec<_>, Vec<_>) = self.holders(&volume)?.into_iter().partition(|one| one.is(node));
         let unsupported = if own.is_empty() { Code::InvalidArgument } else { Code::AlreadyExists };
         let access = Access::parse_for(capability, volume.multiattach, unsupported)?;
         if let Some(Holder { host, attachment }) = others.first().filter(|_| !access.is_multi_node()) {
@@ -56,7 +62,7 @@ impl Controller {
                     "volume {id} is published to this node, but not as {mode}"
                 )));
             }
-            None => self.attach(id, node, mode, fabric)?,
+            None => self.attach(&volume, node, mode, fabric)?,
         };
         let connection =
             connection(&attachment).ok_or_else(|| Status::unavailable(format!("no gateway serves {fabric} now")))?;
@@ -66,13 +72,32 @@ impl Controller {
         Ok(ControllerPublishVolumeResponse { publish_context: connection.into_context() })
     }
 
-    fn attach(&self, volume: &str, node: &str, mode: &str, fabric: Fabric) -> Result<Attachment> {
+    fn attach(&self, volume: &Volume, node: &str, mode: &str, fabric: Fabric) -> Result<Attachment> {
+        let (initiator, gateway) = split_node_id(node);
         let connector = match fabric {
-            Fabric::Iscsi => json!({ "host": node, "initiator": node, "multipath": true }),
-            Fabric::Nvme => json!({ "host": node, "nqn": format!("{HOST_NQN_PREFIX}{node}"), "dhchap": true }),
+            Fabric::Iscsi => json!({ "host": node, "initiator": initiator, "multipath": true }),
+            Fabric::Nvme => json!({ "host": node, "nqn": format!("{HOST_NQN_PREFIX}{initiator}"), "dhchap": true }),
         };
-        let id =
-            self.api.create::<Attachment>(json!({ "volume_uuid": volume, "connector": connector, "mode": mode }))?;
+        let create = |connector| {
+            let fields = json!({ "volume_uuid": volume.header.id, "connector": connector, "mode": mode });
+            self.api.create::<Attachment>(fields)
+        };
+        let may_be_local = !volume.multiattach && !volume.header.metadata.contains_key(PROTOCOL_KEY);
+        let id = match gateway.filter(|_| may_be_local) {
+            None => create(connector)?,
+            Some(gateway) => {
+                // An older API ignores the key, and uses the initiator.
+                let mut local = connector.clone();
+                local["ublk_gateway"] = gateway.into();
+                match create(local) {
+                    Err(error) if matches!(error.code(), Code::FailedPrecondition | Code::PermissionDenied) => {
+                        tracing::warn!(node, reason = error.message(), "cannot use a ublk device, and tries iSCSI");
+                        create(connector)?
+                    }
+                    created => created?,
+                }
+            }
+        };
         let attachment: Attachment = self.api.get(&id).map_err(unfinished)?;
         let refusal = if connection(&attachment).is_none() {
             // Without a new secret, a fenced node's old session would resume its writes when the volume returns to it.
@@ -97,9 +122,9 @@ impl Controller {
         let (id, node) = (required("volume_id", &request.volume_id)?, &request.node_id);
         let _lock = self.locks.take("volume", id)?;
         let Some(volume) = self.api.find::<Volume>(id)? else { return Ok(Empty {}) };
-        for Holder { host, attachment } in self.holders(&volume)? {
-            if is_node_id(&host) && (node.is_empty() || host == *node) {
-                self.api.delete::<Attachment>(&attachment.id)?;
+        for holder in self.holders(&volume)? {
+            if is_node_id(&holder.host) && (node.is_empty() || holder.is(node)) {
+                self.api.delete::<Attachment>(&holder.attachment.id)?;
             }
         }
         // An earlier call may have deleted the attachment and ended before the OSDs enforced that. This request waits
@@ -115,10 +140,11 @@ impl Controller {
             let Some(attachment) = self.api.find::<Attachment>(&listed.id)? else { continue };
             let host = match volume.attachments.iter().find(|attached| attached.attachment_id == listed.id) {
                 Some(attached) => attached.host_name.as_deref(),
-                // The API shows no host before completion, but the host NQN or the CHAP user names the node.
-                None => match &attachment.connection_info.nvme {
-                    Some(nvme) => nvme.host_nqn.strip_prefix(HOST_NQN_PREFIX),
-                    None => attachment.connection_info.auth_username.as_deref(),
+                // The API shows no host before completion, but the connection info names the node.
+                None => match &attachment.connection_info {
+                    ConnectionInfo { ublk: Some(ublk), .. } => ublk.host.as_deref(),
+                    ConnectionInfo { nvme: Some(nvme), .. } => nvme.host_nqn.strip_prefix(HOST_NQN_PREFIX),
+                    info => info.auth_username.as_deref(),
                 },
             };
             holders.push(Holder { host: host.unwrap_or_default().to_owned(), attachment });
@@ -128,7 +154,10 @@ impl Controller {
 }
 
 fn connection(attachment: &Attachment) -> Option<Connection> {
-    let info = &attachment.connection_info;
+    let (info, is_read_only) = (&attachment.connection_info, attachment.attach_mode == "ro");
+    if let Some(ublk) = &info.ublk {
+        return Some(Connection::local(attachment.id.clone(), ublk.name.clone(), ublk.local.clone(), is_read_only));
+    }
     let (name, portals, chap_user, chap_secret) = match &info.nvme {
         Some(nvme) => (&nvme.target_nqn, nvme.portals(), &nvme.host_nqn, &nvme.dhchap_secret),
         None => (
@@ -140,9 +169,9 @@ fn connection(attachment: &Attachment) -> Option<Connection> {
     };
     Some(Connection {
         attachment: attachment.id.clone(),
-        target: Target { name: name.clone(), portals },
+        target: Target { name: name.clone(), portals, local: None },
         chap_user: chap_user.clone(),
         chap_secret: chap_secret.clone(),
-        is_read_only: attachment.attach_mode == "ro",
+        is_read_only,
     })
 }

@@ -10,10 +10,12 @@ mod publish;
 mod records;
 mod stage;
 mod sysfs;
+mod ublk;
 mod usage;
 
 pub use host::enter_mount_namespace;
 pub use initiators::Initiators;
+pub use ublk::LocalDevices;
 
 use crate::locks::Locks;
 use crate::proto::{Empty, NodeInfo, Topology};

@@ -90,7 +90,7 @@ fn signed(number: u64) -> i64 {
     number.try_into().unwrap_or(i64::MAX)
 }
 
-fn device_bytes(device: &Path) -> Result<i64> {
+pub(super) fn device_bytes(device: &Path) -> Result<i64> {
     File::open(device).and_then(|mut file| file.seek(SeekFrom::End(0))).map(signed).map_err(cannot("open", device))
 }
 

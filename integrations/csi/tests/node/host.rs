@@ -133,7 +133,7 @@ impl Drop for Host {
     fn drop(&mut self) {
         for entry in fs::read_dir(self.directory.path()).unwrap() {
             if let Some(name) = entry.unwrap().path().to_str().unwrap().strip_suffix(".device") {
-                Loop.detach(&Target { name: name.into(), portals: Vec::new() }).unwrap();
+                Loop.detach(&Target { name: name.into(), portals: Vec::new(), local: None }).unwrap();
             }
         }
         run(&["umount", "--lazy", &self.path("")]);
@@ -163,7 +163,7 @@ impl Disk<'_> {
     }
 
     fn target(&self) -> Target {
-        Target { name: self.image.clone(), portals: vec!["none".into()] }
+        Target { name: self.image.clone(), portals: vec!["none".into()], local: None }
     }
 
     pub fn is_attached(&self) -> bool {

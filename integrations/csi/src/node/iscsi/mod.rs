@@ -6,7 +6,7 @@ mod tests;
 use super::Attacher;
 use super::host::{HostPrograms, Programs};
 use super::sysfs::Sysfs;
-use crate::connection::is_node_id;
+use crate::connection::is_initiator_name;
 use crate::wait::{TIMEOUT, wait_for};
 use crate::{Connection, NodeConfig, Result, Target};
 use ashlar_types::iscsi::{target_name, unit_id};
@@ -106,7 +106,7 @@ impl Attacher for Iscsi {
         let text = std::fs::read_to_string(&self.initiator_file).map_err(|error| unusable(&error.to_string()))?;
         let name = text.lines().rev().find_map(|line| line.trim().strip_prefix("InitiatorName="));
         name.map(str::to_ascii_lowercase)
-            .filter(|name| is_node_id(name))
+            .filter(|name| is_initiator_name(name))
             .ok_or_else(|| unusable("it has no valid InitiatorName"))
     }
 

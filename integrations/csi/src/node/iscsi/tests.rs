@@ -99,7 +99,7 @@ fn host(uses_multipath: bool) -> (Model, Iscsi, Connection) {
         uses_multipath,
         timeout: Duration::ZERO,
     };
-    let target = Target { name: TARGET.into(), portals: vec!["a".into(), "b".into()] };
+    let target = Target { name: TARGET.into(), portals: vec!["a".into(), "b".into()], local: None };
     let connection = Connection {
         attachment: "1".into(),
         target,

@@ -66,7 +66,7 @@ fn host() -> (Model, Nvme, Connection) {
     };
     let connection = Connection {
         attachment: "1".into(),
-        target: Target { name: NQN.into(), portals: vec!["[::1]:1".into(), "[::1]:2".into()] },
+        target: Target { name: NQN.into(), portals: vec!["[::1]:1".into(), "[::1]:2".into()], local: None },
         chap_user: "nqn.host".into(),
         chap_secret: "secret".into(),
         is_read_only: false,
