@@ -48,6 +48,8 @@ def main(root: str, fsx: str, logs: str, pattern: str) -> bool:
         **installation(Path(root)),
         "/usr/bin/fsx": Path(fsx),
         "/opt/AshlarPlugin.pm": CHECKOUT / "integrations/proxmox/PVE/Storage/Custom/AshlarPlugin.pm",
+        "/usr/lib/udev/rules.d/59-ashlar-proxmox.rules": CHECKOUT / "integrations/proxmox/59-ashlar-proxmox.rules",
+        "/opt/csi_calls.py": CHECKOUT / "tests/csi_calls.py",
         "/opt/plugin-call.pl": PACKAGE.parent / "plugin-call.pl",
         "/opt/verifying_writer.py": CHECKOUT / "tests/machine/verifying_writer.py",
     }

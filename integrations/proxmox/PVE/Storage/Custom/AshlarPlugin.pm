@@ -1,5 +1,5 @@
 # The storage plugin for Proxmox VE (docs/guide/proxmox.md). It manages volumes with the `ashlar` command, and guests
-# reach them through the NBD socket of the node's gateway, which has the node's name.
+# reach them through a ublk device or the NBD socket of the node's gateway, which has the node's name.
 package PVE::Storage::Custom::AshlarPlugin;
 
 use 5.036;
@@ -118,8 +118,15 @@ sub plugindata {
     };
 }
 
+# All plugins share one namespace of properties.
+sub properties {
+    my $description = 'Give guests ublk devices where the kernel supports them, instead of NBD.';
+    return { 'ashlar-ublk' => { description => $description, type => 'boolean', default => 1 } };
+}
+
 sub options {
-    return { pool => { fixed => 1 }, map { $_ => { optional => 1 } } qw(bwlimit content disable nodes shared) };
+    my @optional = qw(ashlar-ublk bwlimit content disable nodes shared);
+    return { pool => { fixed => 1 }, map { $_ => { optional => 1 } } @optional };
 }
 
 sub check_config ($class, @arguments) {
@@ -264,9 +271,11 @@ sub volume_resize ($class, $scfg, $storeid, $volname, $bytes, $running = 0, $sna
     _ashlar([qw(volume extend), $disk, '--size', _size($bytes)]);
     # pve-container calls map_volume next, which grows the kernel device.
     return if !$running;
+    _with_lock($disk, sub { _map_ublk($disk, _size($bytes)) }) if _ublk_device($disk);
+    my @over_nbd = grep { $_->{is_nbd} } @nodes or return;
     # QEMU learns the size when it reconnects, which an idle guest would not make it do before `block_resize`.
     _ashlar([qw(gateway disconnect), $disk]);
-    for my $node (@nodes) {
+    for my $node (@over_nbd) {
         my @read = ('command-line' => qq(qemu-io $node->{name} "read -q 0 512"), timeout => $seconds{command});
         _monitor($node->{vmid}, 'human-monitor-command', @read);
     }
@@ -357,8 +366,9 @@ sub _qemu_nodes ($disk) {
         next if $vmid ne $owner && !_names_disk($config, $name);
         # A killed QEMU leaves its file behind.
         my $all = eval { _monitor($vmid, 'query-named-block-nodes', flat => JSON::true) } // next;
-        my @own = grep { $_->{drv} eq 'nbd' && $_->{file} eq _uri($disk) } @$all;
-        push @nodes, map { +{ vmid => $vmid, name => $_->{'node-name'} } } @own;
+        my %file = (nbd => _uri($disk), host_device => _ublk_link($disk));
+        my @own = grep { $_->{file} eq ($file{ $_->{drv} } // '') } @$all;
+        push @nodes, map { +{ vmid => $vmid, name => $_->{'node-name'}, is_nbd => $_->{drv} eq 'nbd' } } @own;
     }
     return @nodes;
 }
@@ -498,6 +508,7 @@ sub _settle ($disk) {
         return if _is_mounted($disk);
         _unmap($disk);
     }
+    _unmap($disk) if !$lease->{is_kept} && $lease->{has_vm_device} && !_qemu_nodes($disk);
     if (my $volume = !$lease->{is_kept} && _find($disk)) {
         for my $here (_holders($volume, $disk, PVE::INotify::nodename())) {
             # A VM that has started since the deactivation will deactivate its disk itself.
@@ -564,7 +575,8 @@ sub activate_volume ($class, $storeid, $scfg, $volname, $snapshot = undef, @) {
 sub deactivate_volume ($class, $storeid, $scfg, $volname, $snapshot = undef, @) {
     my $disk = _disk($scfg, $volname, $snapshot);
     _with_lock($disk, sub {
-        _unmap($disk);
+        # Another task's VM may be about to open the device, so that goes with the lease.
+        _unmap($disk) if !(_lease($disk) // {})->{has_vm_device};
         if (_is_for_guests($volname, $snapshot) && _is_attached($disk)) {
             _wait_until_closed($disk, sub { _is_open($disk, PVE::INotify::nodename()) });
         }
@@ -598,8 +610,28 @@ sub path ($class, $scfg, $volname, $storeid = undef, $snapshot = undef) {
     return wantarray ? ($path, $vmid, $type) : $path;
 }
 
+# Only a task that has activated the disk gets a device, so `qm showcmd` creates none. EFI and cloud-init disks keep NBD,
+# because Proxmox VE writes to them through `path`, which would bypass the device's page cache.
 sub qemu_blockdev_options ($class, $scfg, $storeid, $volname, $machine = undef, $options = {}) {
-    return _blockdev(_disk($scfg, $volname, $options->{'snapshot-name'}));
+    my $snapshot = $options->{'snapshot-name'};
+    my $disk = _disk($scfg, $volname, $snapshot);
+    my $is_small = $options->{hints}{'efi-disk'} || $volname =~ /-cloudinit\z/;
+    my $may_have_device = _is_for_guests($volname, $snapshot) && !$is_small && (_lease($disk) // {})->{tasks}{$$};
+    return _blockdev($disk) if !$may_have_device || !_has_ublk($scfg) || !_map_for_vm($disk);
+    # The kernel reuses a device's number, while the link can lead only to this disk.
+    return { driver => 'host_device', filename => _ublk_link($disk) };
+}
+
+sub _map_for_vm ($disk) {
+    my $device = eval {
+        _with_lock($disk, sub {
+            _save_lease($disk, { _lease($disk)->%*, has_vm_device => 1 });
+            _map_ublk($disk, 1);
+        });
+    };
+    chomp(my $error = $@);
+    warn "$disk uses NBD, because it got no ublk device: $error\n" if !$device;
+    return $device;
 }
 
 # Kernel devices, for containers and TPM state
@@ -609,10 +641,12 @@ sub qemu_blockdev_options ($class, $scfg, $storeid, $volname, $machine = undef, 
 # reconnects. QEMU's own FUSE export would save a process, but in version 10.0.2 it corrupts concurrent writes.
 # Neither process can grow, so they serve the unbounded export, and only the loop device has the volume's size.
 
-sub _ublk_device ($disk) { return -b "/dev/ashlar/$disk" ? "/dev/ashlar/$disk" : undef }
+sub _ublk_link ($disk) { return "/dev/ashlar/$disk" }
 
-sub _has_ublk () {
-    return eval { _ashlar([qw(device check)], errfunc => sub { })->{can_resize} };
+sub _ublk_device ($disk) { return -b _ublk_link($disk) ? _ublk_link($disk) : undef }
+
+sub _has_ublk ($scfg) {
+    return ($scfg->{'ashlar-ublk'} // 1) && eval { _ashlar([qw(device check)], errfunc => sub { })->{can_resize} };
 }
 
 sub _map_ublk ($disk, $bytes) {
@@ -649,12 +683,12 @@ sub _set_size_limit ($device, $bytes) {
     return;
 }
 
-sub _map ($disk) {
+sub _map ($scfg, $disk) {
     my ($mount, $unit) = _mount_and_unit($disk);
     my @read_only = $disk =~ /@/ ? '-r' : ();
     my $bytes = _size(_ashlar([@read_only ? 'snapshot' : 'volume', 'show', $disk])->{size});
     # A disk keeps its kind of device until it is unmapped.
-    return _map_ublk($disk, $bytes) if _ublk_device($disk) || (!-e $mount && $!{ENOENT} && _has_ublk());
+    return _map_ublk($disk, $bytes) if _ublk_device($disk) || (!-e $mount && $!{ENOENT} && _has_ublk($scfg));
     if (!_is_served($mount)) {
         _unmap($disk);
         make_path($mount, { mode => oct 700 });
@@ -695,7 +729,7 @@ sub _unmap ($disk) {
 sub map_volume ($class, $storeid, $scfg, $volname, $snapshot = undef, @) {
     $class->activate_volume($storeid, $scfg, $volname, $snapshot);
     my $disk = _disk($scfg, $volname, $snapshot);
-    return _with_lock($disk, sub { _map($disk) });
+    return _with_lock($disk, sub { _map($scfg, $disk) });
 }
 
 sub unmap_volume ($class, $storeid, $scfg, $volname, $snapshot = undef) {
