@@ -6,7 +6,7 @@
 //! - [`overload`] measures real metadata nodes with hollow OSDs, and a cluster that lacks CPU time.
 //! - [`tls`] measures what TLS on the data path costs, [`coded`] erasure-coded pools, [`attachments`] what guests see of failures and of QoS.
 //! - [`failures`] measures what failures cost on several hosts, [`monitoring`] scrapes and dashboard requests, [`mirror`] two sites.
-//! - [`age`] measures what random overwrites leave behind, [`hdd`] recovery and scrubs on rotating disks.
+//! - [`age`] measures what random overwrites leave behind; [`hdd`] recovery and scrubs, and [`aged_backup`] backups, on rotating disks.
 //! - [`hybrid`] measures flash in front of a rotating disk, [`encryption`] what encrypted volumes cost.
 //! - [`compare`] measures beside Vitastor and other builds, [`local_reads`] reads from a copy on the same host; both through a [`client`].
 //! - [`figures`] says what is wanted of each figure, and judges.
@@ -18,6 +18,7 @@
 mod accept;
 mod accounting;
 mod age;
+mod aged_backup;
 mod api;
 mod attachments;
 mod bare;
@@ -168,6 +169,7 @@ fn run(sandbox: &Sandbox, CommandLine { common, command }: CommandLine) -> Resul
             take("size", size::run(sandbox, &settings, &shape)?);
         }
         Command::Age(args) => take("age", age::run(sandbox, &settings, &args)?),
+        Command::AgedBackup(args) => take("aged-backup", aged_backup::run(sandbox, &settings, &args)?),
         Command::Hdd(args) => take("hdd", hdd::run(sandbox, &settings, &args)?),
         Command::Hybrid(args) => take("hybrid", hybrid::run(sandbox, &settings, &args)?),
         Command::Layers(args) => {

@@ -141,6 +141,8 @@ pub enum Command {
     },
     /// Device reads per sequential MiB and 4 KiB rates after random overwrites, beside a fresh cluster; needs root
     Age(crate::age::AgeArgs),
+    /// A full backup of an aged volume beside that of a fresh one, on a modelled rotating disk; needs root
+    AgedBackup(crate::aged_backup::AgedBackupArgs),
     /// A catch-up and a deep scrub of an aged volume beside a client, on modelled rotating disks; needs root
     Hdd(crate::hdd::HddArgs),
     /// A hybrid OSD on a modelled rotating disk, beside each device alone and beside Vitastor; needs root

@@ -89,7 +89,7 @@ fn front_end(
             Box::new(Driver::new(Virtio::connect(Path::new(&socket)), bytes)?.paying(bench.surcharge))
         }
         Row::QemuNbd => {
-            let (daemon, socket) = qemu::start(cluster, volume)?;
+            let (daemon, socket) = qemu::over_nbd(cluster, volume)?;
             daemons.push(daemon);
             Box::new(Driver::new(Virtio::connect_to_qemu(&socket), bytes)?.paying(bench.surcharge))
         }

@@ -81,7 +81,11 @@ impl Row {
 
     /// The row of `system` that this one is compared with. Vitastor is measured only through its library.
     pub fn counterpart(self, system: System) -> Row {
-        if system == System::Vitastor && self != Row::Ec { Row::Library } else { self }
+        match system {
+            System::Vitastor if self != Row::Ec => Row::Library,
+            System::VitastorGuest if self == Row::QemuNbd => Row::VhostUser,
+            _ => self,
+        }
     }
 
     fn usually_runs(self, workload: Workload) -> bool {

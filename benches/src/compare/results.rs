@@ -12,6 +12,8 @@ use std::fmt;
 pub enum System {
     Ashlar,
     Vitastor,
+    /// An estimate: see [`Results::estimate_guest`].
+    VitastorGuest,
     /// With its index among the `--baseline` options.
     Baseline(usize),
 }
@@ -21,6 +23,7 @@ impl fmt::Display for System {
         match self {
             System::Ashlar => f.write_str("Ashlar"),
             System::Vitastor => f.write_str("Vitastor"),
+            System::VitastorGuest => f.write_str("Vitastor's guest (estimate)"),
             System::Baseline(index) => write!(f, "baseline {}", index + 1),
         }
     }
@@ -80,6 +83,29 @@ pub struct Report {
 impl Results {
     pub fn add(&mut self, system: System, row: Row, workload: Workload, sample: Sample) {
         self.samples.entry((row, workload, system)).or_default().push(sample);
+    }
+
+    /// Adds the cost of a virtio driver on QEMU with a null device to Vitastor's last sample. QEMU counts as the hop's
+    /// gateway. The driver's CPU time is left out, because that sample includes fio's. The sum of the p99s is too high.
+    pub fn estimate_guest(&mut self, workload: Workload, hop: &Sample) {
+        let library = self.samples.get(&(Row::Library, workload, System::Vitastor)).and_then(|all| all.last());
+        let library = library.expect("its library has run the jobs of all rows").clone();
+        let cpu_us = hop.gateway_cpu_us;
+        let iops = match workload.kind().depth {
+            1 => 1.0 / (1.0 / library.iops + 1.0 / hop.iops),
+            // All CPUs are busy then.
+            _ => library.iops * library.machine_cpu_us / (library.machine_cpu_us + cpu_us),
+        };
+        let guest = Sample {
+            iops,
+            p99_us: library.p99_us + hop.p99_us,
+            machine_cpu_us: library.machine_cpu_us + cpu_us,
+            process_cpu_us: library.process_cpu_us + cpu_us,
+            client_cpu_us: library.client_cpu_us + cpu_us,
+            switches: library.switches + hop.switches,
+            ..library
+        };
+        self.add(System::VitastorGuest, Row::VhostUser, workload, guest);
     }
 
     pub fn footprint(&mut self, cluster: &str) -> &mut Footprint {
@@ -176,6 +202,21 @@ mod tests {
         .markdown();
         assert!(text.contains("| Ashlar ÷ Vitastor | job |"), "{text}");
         assert!(text.contains("| library | 4k read QD1 | 2.00 | 1.00–4.00 | 0.50 | 1.00 |"), "{text}");
+    }
+
+    #[test]
+    fn vitastors_guest_pays_for_its_library_and_for_qemu() {
+        let mut results = Results::default();
+        let sample =
+            |iops, cpu_us| Sample { iops, machine_cpu_us: cpu_us, process_cpu_us: cpu_us, ..Sample::default() };
+        for job in [Workload::ReadQd1, Workload::ReadQd32] {
+            results.add(System::Ashlar, Row::QemuNbd, job, sample(8000.0, 25.0));
+            results.add(System::Vitastor, Row::Library, job, sample(10_000.0, 40.0));
+            results.estimate_guest(job, &Sample { gateway_cpu_us: 10.0, ..sample(40_000.0, 15.0) });
+        }
+        let text = results.report().markdown();
+        let estimate = text.split("Ashlar ÷ Vitastor's guest (estimate)").nth(1).expect("it has a table");
+        assert_eq!(estimate.matches("| 1.00 | 1.00–1.00 | NaN | 0.50 |").count(), 2, "{text}");
     }
 
     #[test]

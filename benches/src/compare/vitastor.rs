@@ -2,8 +2,12 @@
 
 use super::Bench;
 use super::plan::{Row, Turn};
+use super::qemu;
 use super::results::{Results, System};
+use crate::client::Client;
 use crate::error::BenchError;
+use crate::initiator::{Driver, Virtio};
+use crate::process::Daemon;
 use crate::vitastor::{JOURNAL_OFFSET, Vitastor};
 use serde_json::{Value, json};
 use std::path::Path;
@@ -28,6 +32,23 @@ pub fn run(bench: &Bench, turn: &Turn, directory: &Path, results: &mut Results) 
         if !cluster.is_healthy()? {
             return Err(BenchError::Wrong("Vitastor's PGs were degraded after the jobs".to_owned()));
         }
+    }
+    measure_guests_hop(bench, results)
+}
+
+/// Vitastor's driver runs inside QEMU, so its guests also pay for QEMU's block layer.
+fn measure_guests_hop(bench: &Bench, results: &mut Results) -> Result<(), BenchError> {
+    let workloads = bench.plan.workloads(System::VitastorGuest, Row::VhostUser);
+    if workloads.is_empty() {
+        return Ok(());
+    }
+    let bytes = bench.settings.volume_bytes;
+    let (daemon, socket) = qemu::over_nothing(bench.sandbox, &bench.disks.folder, bytes)?;
+    let daemon = Daemon { name: "gateway".to_owned(), ..daemon };
+    let mut driver = Driver::new(Virtio::connect_to_qemu(&socket), bytes)?;
+    for workload in workloads {
+        let hop = driver.sample(&workload.kind(), bench.plan.time, std::slice::from_ref(&daemon))?;
+        results.estimate_guest(workload, &hop);
     }
     Ok(())
 }
