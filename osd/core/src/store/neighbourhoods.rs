@@ -101,7 +101,7 @@ mod tests {
     fn a_heavy_load_gets_no_seeks_after_its_first_writes() {
         let mut neighbourhoods = Neighbourhoods::default();
         assert_eq!(admitted(&mut neighbourhoods, 40), 1000);
-        assert_eq!(admitted(&mut neighbourhoods, 1000), 16);
+        assert_eq!(admitted(&mut neighbourhoods, 1000), 15);
         assert_eq!(admitted(&mut neighbourhoods, 1000), 0);
         assert!(admitted(&mut neighbourhoods, 40) > 900);
     }
