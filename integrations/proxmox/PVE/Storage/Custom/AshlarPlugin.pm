@@ -367,7 +367,7 @@ sub _qemu_nodes ($disk) {
         # A killed QEMU leaves its file behind.
         my $all = eval { _monitor($vmid, 'query-named-block-nodes', flat => JSON::true) } // next;
         my %file = (nbd => _uri($disk), host_device => _ublk_link($disk));
-        my @own = grep { $_->{file} eq ($file{ $_->{drv} } // '') } @$all;
+        my @own = grep { $file{ $_->{drv} } && $_->{file} eq $file{ $_->{drv} } } @$all;
         push @nodes, map { +{ vmid => $vmid, name => $_->{'node-name'}, is_nbd => $_->{drv} eq 'nbd' } } @own;
     }
     return @nodes;
