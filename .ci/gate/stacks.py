@@ -121,6 +121,8 @@ def stack_steps() -> list[Step]:
                 f"tests/ublk/run {kernel}",
                 HOSTS.plus(
                     "tests/ublk/",
+                    "tests/csi_calls.py",
+                    "integrations/csi/",
                     "admin/deploy/src/devices",
                     "cli/src/commands/device.rs",
                     "integrations/proxmox/",

@@ -17,7 +17,7 @@ CLUSTER_TESTS = STORAGE | GATEWAY | Files(("ashlar-hosts", "ashlar-ops"), ("cli/
 """What every slow process test watches."""
 OPENSTACK_SUITE = Files(paths=("tests/openstack", "tests/openstack-clients/"))
 OPENSTACK = PRODUCT | OPENSTACK_SUITE
-RELEASE = PRODUCT.plus("tests/release/", "tests/polling.py")
+RELEASE = PRODUCT.plus("tests/release/", "tests/csi_calls.py", "tests/polling.py")
 PACKAGING = Files(paths=("packaging/", "integrations/", "tests/installation/", "README.md", "docs/guide/install.md"))
 MONITORING = SUITE_SUPPORT.plus("integrations/prometheus/", "integrations/grafana/", "tests/monitoring/")
 MIRRORS = Files(("ashlar-mirror",), ("cli/src/commands/mirror/", "cli/tests/process/mirrors"))

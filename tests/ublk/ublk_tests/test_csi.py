@@ -51,7 +51,9 @@ class CsiTest(DeviceTest):
     def test_a_claim_is_a_device_that_grows_outlives_its_gateway_and_is_fenced(self):
         if not ashlar("device check")["can_resize"]:
             run("echo InitiatorName=iqn.2026-12.example:a >/run/kubelet/no-open-iscsi")
-            self.assertEqual(fields(call("Node/NodeGetInfo", {}), 1), [b"iqn.2026-12.example:a"], "it offers no gateway")
+            self.assertEqual(
+                fields(call("Node/NodeGetInfo", {}), 1), [b"iqn.2026-12.example:a"], "it offers no gateway"
+            )
             return
         [node] = fields(call("Node/NodeGetInfo", {}), 1)
         [volume] = fields(fields(call("Controller/CreateVolume", {1: "claim", 3: CAPABILITY}), 1)[0], 2)

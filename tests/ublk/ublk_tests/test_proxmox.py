@@ -46,7 +46,11 @@ class ProxmoxTest(DeviceTest):
             return
         self.assertEqual(blockdev, {"driver": "host_device", "filename": self.link})
         self.assertNotIn("ID_FS_TYPE", run(f"udevadm settle; udevadm info {self.link}"), "the host leaves it alone")
-        node = {"driver": "raw", "node-name": "disk", "file": {**blockdev, "aio": "io_uring", "cache": {"direct": True}}}
+        node = {
+            "driver": "raw",
+            "node-name": "disk",
+            "file": {**blockdev, "aio": "io_uring", "cache": {"direct": True}},
+        }
         run(
             f"mkdir -p /run/qemu-server; cd /run/qemu-server; qemu-storage-daemon --blockdev '{json.dumps(node)}' "
             "--chardev socket,id=qmp,path=$PWD/100.qmp,server=on,wait=off --monitor qmp --pidfile $PWD/100.pid "
