@@ -85,7 +85,7 @@ impl<P: Policy> OsdMachine for Osd<P> {
 
     fn bytes_read(&self) -> u64 {
         let stats = self.store().stats();
-        stats.device_bytes_read - stats.rewrite_bytes_read
+        stats.device_bytes_read - stats.rewrite_bytes_read - stats.gap_bytes_read
     }
 
     fn outdated_copies(&self) -> u64 {

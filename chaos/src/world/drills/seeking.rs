@@ -123,7 +123,8 @@ fn large_reads_of_an_aged_volume_are_read_once_although_the_client_repeats_them(
     for code in [None, Code::new(2, 1).ok()] {
         let mut drill = Drill::seeking(AGED_CHUNKS, code);
         drill.age();
-        drill.pause_client();
+        // The disk reads these few tracks in one sweep, so only a slow one outlasts the client's patience.
+        drill.set_drive(Drive { bytes_per_second: 3_000_000, ..Drive::RPM_7200 });
         drill.world.workload.sweep = (OpKind::Read, BLOCKS_PER_MIB);
         let (began, before) = (drill.world.now, drill.bytes_read());
         let epochs = drill.world.stats.epochs;

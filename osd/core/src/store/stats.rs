@@ -46,6 +46,8 @@ pub struct StoreStats {
     pub free_contiguous_blocks: u64,
     /// The part of `device_bytes_read` that the background rewrite has read.
     pub rewrite_bytes_read: u64,
+    /// The part that lay between reads which were joined.
+    pub gap_bytes_read: u64,
     /// Data that the background rewrite has moved.
     pub rewritten_bytes: u64,
 }

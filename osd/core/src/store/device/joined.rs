@@ -25,13 +25,17 @@ fn part(purpose: Purpose, op: &DiskOp) -> Option<(Purpose, u64, u32)> {
 impl Device {
     /// Extends an operation that is about to start by the reads that follow it in its sweep.
     pub(super) fn join(&mut self, class: IoClass, purpose: Purpose, op: DiskOp) -> (Purpose, DiskOp) {
-        let Some(first @ (_, at, len)) = part(purpose, &op) else { return (purpose, op) };
+        // Each push holds up writes at the joining member, so a catch-up beside clients must not come in quicker bursts.
+        let Some(first @ (_, at, len)) = part(purpose, &op).filter(|_| class != IoClass::Recovery) else {
+            return (purpose, op);
+        };
         let (mut parts, mut end) = (Vec::new(), at + u64::from(len));
         while let Some(next @ (_, from, len)) = self.queue.pop_in_sweep(class, |(purpose, op)| {
             let is_near = |from: u64| (at..=end + GAP_BYTES_MAX).contains(&from);
             part(*purpose, op)
                 .filter(|(_, from, len)| is_near(*from) && from + u64::from(*len) <= at + JOINED_BYTES_MAX)
         }) {
+            self.stats.gap_bytes_read += from.saturating_sub(end);
             end = end.max(from + u64::from(len));
             parts.push(next);
         }

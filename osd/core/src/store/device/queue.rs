@@ -71,12 +71,20 @@ const SEEKING: Limits = Limits {
 const PASSED_MAX: [u32; CLASSES] = [0, 2, 2, 2, 4, 16];
 /// Recovery and scrub have one operation in flight on a seeking disk, until this many have started without a client's in between.
 const QUIET_AFTER: u32 = 256;
-/// The number of operations that are sorted into one sweep of the head: those of the 16 MiB that one client may be
-/// reading, however scattered they are.
-const SWEEP_MAX: usize = 4096;
-/// Arrivals ahead of the head join a sweep until it has started this many operations. Others wait for the next sweep,
-/// so none is overtaken for ever.
-const SWEEP_OPEN_FOR: usize = 64;
+
+/// How a class's operations are sorted into sweeps of the head.
+#[derive(Clone, Copy, Debug)]
+struct Sweeps {
+    len_max: usize,
+    /// Arrivals ahead of the head join a sweep until it has started this many operations. Others wait for the next
+    /// sweep, so none is overtaken for ever.
+    open_for: usize,
+}
+
+/// One scattered chunk at a time, so that chunks complete one by one and their pushes do not come in bursts.
+const BACKGROUND_SWEEPS: Sweeps = Sweeps { len_max: 1024, open_for: 0 };
+/// The 16 MiB that one client may be reading, however scattered they are.
+const CLIENT_SWEEPS: Sweeps = Sweeps { len_max: 4096, open_for: 64 };
 
 #[derive(Debug)]
 struct Lane<T> {
@@ -98,28 +106,28 @@ impl<T> Lane<T> {
         self.urgent.is_empty() && self.waiting.is_empty()
     }
 
-    fn pop(&mut self, sorts: bool) -> Option<(u64, T)> {
+    fn pop(&mut self, sweeps: Option<Sweeps>) -> Option<(u64, T)> {
         self.passed = 0;
         self.was_urgent = !self.urgent.is_empty();
         if self.was_urgent {
             return self.urgent.pop_front();
         }
-        if sorts {
-            self.plan_sweep();
+        if let Some(sweeps) = sweeps {
+            self.plan_sweep(sweeps);
             self.started += 1;
         }
         self.pop_waiting()
     }
 
-    fn plan_sweep(&mut self) {
+    fn plan_sweep(&mut self, Sweeps { len_max, open_for }: Sweeps) {
         if self.sweep == 0 {
             (self.head, self.started) = (0, 0);
-        } else if !self.has_arrivals || self.started >= SWEEP_OPEN_FOR {
+        } else if !self.has_arrivals || self.started >= open_for {
             return;
         }
         let (head, list) = (self.head, self.waiting.make_contiguous());
         list[self.sweep..].sort_by_key(|(at, _)| *at < head);
-        self.sweep += list[self.sweep..].iter().take(SWEEP_MAX - self.sweep).take_while(|(at, _)| *at >= head).count();
+        self.sweep += list[self.sweep..].iter().take(len_max - self.sweep).take_while(|(at, _)| *at >= head).count();
         list[..self.sweep].sort_by_key(|(at, _)| *at);
         self.has_arrivals = false;
     }
@@ -128,7 +136,7 @@ impl<T> Lane<T> {
         self.sweep = self.sweep.saturating_sub(1);
         let next = self.waiting.pop_front().inspect(|(at, _)| self.head = *at);
         if self.waiting.is_empty() {
-            self.waiting.shrink_to(SWEEP_MAX / 4);
+            self.waiting.shrink_to(BACKGROUND_SWEEPS.len_max);
         }
         next
     }
@@ -215,7 +223,8 @@ impl<T> Queue<T> {
         let overdue = ready.clone().rfind(|nth| self.is_overdue(*nth));
         let nth = overdue.or_else(|| ready.clone().find(|nth| !self.must_yield(*nth)))?;
         let is_bulk = nth > IoClass::Client as usize;
-        let (_, item) = self.lanes[nth].pop(self.limits.sorts && is_bulk)?;
+        let sweeps = if nth == IoClass::LargeRead as usize { CLIENT_SWEEPS } else { BACKGROUND_SWEEPS };
+        let (_, item) = self.lanes[nth].pop((self.limits.sorts && is_bulk).then_some(sweeps))?;
         for lane in self.lanes[nth + 1..].iter_mut().filter(|lane| !lane.is_empty()) {
             lane.passed = lane.passed.saturating_add(1);
         }
@@ -315,7 +324,7 @@ mod tests {
             if at == 100 {
                 queue.push(LargeRead, 5, false, 5);
             }
-            assert!(order.len() <= SWEEP_OPEN_FOR + 2, "a stream holds the head: {order:?}");
+            assert!(order.len() <= CLIENT_SWEEPS.open_for + 2, "a stream holds the head: {order:?}");
         }
         assert!(order.is_sorted() && order.starts_with(&[100, 101, 102]), "{order:?}");
     }
