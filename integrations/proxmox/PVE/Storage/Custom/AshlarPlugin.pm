@@ -646,7 +646,8 @@ sub _ublk_link ($disk) { return "/dev/ashlar/$disk" }
 sub _ublk_device ($disk) { return -b _ublk_link($disk) ? _ublk_link($disk) : undef }
 
 sub _has_ublk ($scfg) {
-    return ($scfg->{'ashlar-ublk'} // 1) && eval { _ashlar([qw(device check)], errfunc => sub { })->{can_resize} };
+    return 0 if !($scfg->{'ashlar-ublk'} // 1);
+    return eval { _ashlar([qw(device check)], errfunc => sub { })->{can_resize} };
 }
 
 sub _map_ublk ($disk, $bytes) {
