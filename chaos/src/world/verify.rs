@@ -182,11 +182,17 @@ impl World {
         let first = of(&config.in_sync[0]);
         let has_scratch = self.truth.pools[&config.pg.pool].name == super::operator::pool_name();
         // R25: a relay also reaches the PGs that a small volume does not involve, and no barrier completes it there.
-        let mut uninvolved = self.volumes_alive();
-        uninvolved.retain(|it| !self.has_chunk_in(it, it.size.max(self.workload.volume_bytes()), config.pg));
+        // That floor stays when the volume migrates, if its clones keep its layers here.
+        let alive = self.volumes_alive().into_iter().map(|it| (it.id, it.pool, it.placement_key, it.size));
+        let left = self.left_behind().into_iter().map(|it| (it.volume, it.pool, it.placement_key, it.size));
+        let (involved, uninvolved): (Vec<_>, Vec<_>) = alive.chain(left).partition(|(_, pool, key, size)| {
+            self.has_chunk_in(*pool, *key, self.workload.volume_bytes().max(*size), config.pg)
+        });
         let needed = |fences: &Fences| {
             let mut fences = fences.clone();
-            fences.floors.retain(|id, _| uninvolved.iter().all(|volume| volume.id != *id));
+            fences.floors.retain(|id, _| {
+                involved.iter().any(|(volume, ..)| volume == id) || uninvolved.iter().all(|(volume, ..)| volume != id)
+            });
             fences
         };
         for osd in &config.in_sync {
@@ -208,14 +214,15 @@ impl World {
         Ok(())
     }
 
-    fn has_chunk_in(&self, volume: &VolumeInfo, size: u64, pg: PgId) -> bool {
+    fn has_chunk_in(&self, pool: ashlar_types::PoolId, placement_key: u64, size: u64, pg: PgId) -> bool {
         let mut chunks = (0..size.div_ceil(ashlar_types::CHUNK_BYTES.into()) as u32).map(ashlar_types::ChunkIndex);
-        chunks.any(|chunk| self.truth.pg_of(volume.pool, volume.placement_key, chunk) == Some(pg))
+        chunks.any(|chunk| self.truth.pg_of(pool, placement_key, chunk) == Some(pg))
     }
 
     /// R25: a PG hears of the dead layers of other PGs' small volumes only with a later deletion, so those count as known.
     fn retired_ranges(&self, config: &PgConfig, fences: &Fences) -> usize {
-        let has_chunk = |volume: &VolumeInfo| self.has_chunk_in(volume, volume.size, config.pg);
+        let has_chunk =
+            |volume: &VolumeInfo| self.has_chunk_in(volume.pool, volume.placement_key, volume.size, config.pg);
         let mut retired = fences.retired.clone();
         if !self.left_behind().is_empty() || !self.volumes_alive().iter().all(has_chunk) {
             for other in self.truth.pgs.values().filter(|other| other.pg.pool == config.pg.pool) {
