@@ -481,10 +481,17 @@ impl World {
         if process.life != life || !process.is_up {
             return;
         }
-        if now < process.paused_until {
+        // An input that arrives at the very end of a pause must not overtake those that wait: a connection keeps its order.
+        if now < process.paused_until || !process.held.is_empty() {
             process.held.push_back(input);
             return;
         }
+        self.dispatch(to, input);
+    }
+
+    fn dispatch(&mut self, to: ProcId, input: Input) {
+        let now = self.now;
+        let Some(process) = self.process(to) else { return };
         if let Input::Wake(number) = input {
             if number != process.wake_number {
                 return;
@@ -538,14 +545,10 @@ impl World {
 
     fn on_resume(&mut self, id: ProcId) {
         let now = self.now;
-        let Some(process) = self.process(id) else { return };
-        if now < process.paused_until {
-            return;
-        }
-        let held = std::mem::take(&mut process.held);
-        let life = process.life;
-        for input in held {
-            self.on_input(id, life, input);
+        while let Some(input) =
+            self.process(id).filter(|process| process.paused_until <= now).and_then(|process| process.held.pop_front())
+        {
+            self.dispatch(id, input);
         }
     }
 
