@@ -2,6 +2,7 @@
 
 from typing import Any
 
+import binaries
 from checks import BLOCK, eventually, require, require_preserved
 from cluster import Cluster
 from disks import SIZE, SIZE_OPTION, connect, require_exported, scribble_detached
@@ -56,9 +57,18 @@ class BackupData:
         require(report["stored_bytes"] < SIZE // 2, f"the backup is not incremental: {report}")
         first, *others = self._backups
         self._backup("delete", first)
+        self._let_the_release_prune(report["id"])
         for index, backup in enumerate(others):
             self._backup("restore", backup, f"{self.volume}-{index}")
             require_exported(self._cluster, f"{self.volume}-{index}", self._backups[backup])
+
+    def _let_the_release_prune(self, newer: str) -> None:
+        """The release must refuse a backup in the new format, and keep its data, which the caller then restores."""
+        home = self._cluster.home
+        shown = binaries.run(binaries.released(), ["backup", "show", newer, *self.options], home)
+        require(shown.returncode == 1 and "version 4 is not supported" in shown.stderr, f"the release shows {shown}")
+        pruned = binaries.run(binaries.released(), ["backup", "prune", *self.options], home)
+        require(pruned.returncode == 0 and "the rest" in pruned.stdout, f"the release prunes with {pruned}")
 
 
 class EncryptedBackupData(BackupData):

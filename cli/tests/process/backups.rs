@@ -7,7 +7,7 @@ use crate::support::nbd::{CMD_TRIM, Nbd};
 use crate::support::rest::Project;
 use crate::support::tools::wait_until;
 use serde_json::{Value, json};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 const MIB: usize = 1 << 20;
@@ -35,6 +35,13 @@ pub fn with_disk(cluster: &Cluster, volume: &str, work: impl FnOnce(&mut Nbd)) {
     let export = cluster.attach(&[&name]);
     work(&mut Nbd::connect(&export.address, &name).expect("it is served"));
     cluster.ok(&["volume", "detach", &name]);
+}
+
+/// The largest file with data in the first 4 GiB of a volume's directory in a plain repository.
+pub fn largest_object(directory: &Path) -> PathBuf {
+    let files = std::fs::read_dir(directory.join("0")).expect("listed").map(|entry| entry.expect("an entry").path());
+    let objects = files.filter(|path| std::fs::read(path).expect("readable").starts_with(b"ASHLIDX"));
+    objects.max_by_key(|path| path.metadata().expect("a file").len()).expect("there is one")
 }
 
 /// Writes here and there, and discards a part, also of what earlier rounds have written.
@@ -82,11 +89,9 @@ fn each_backup_holds_its_moment_and_damage_is_found_without_a_cluster() {
 
     let whole = cluster.json(&["backup", "verify"]);
     assert_eq!((&whole["backups"], &whole["fault_count"]), (&json!(ROUNDS), &json!(0)), "{whole}");
-    let folder = cluster.dir().join("backups").join(&volume).join("0");
-    let pieces = std::fs::read_dir(&folder).expect("of the first page").map(|entry| entry.expect("an entry").path());
-    let piece: PathBuf = pieces.max_by_key(|path| path.metadata().expect("a file").len()).expect("there is one");
+    let piece = largest_object(&cluster.dir().join("backups").join(&volume));
     let mut content = std::fs::read(&piece).expect("readable");
-    content[MIB] ^= 1;
+    content[20] ^= 1;
     std::fs::write(&piece, content).expect("writable");
 
     let repository = cluster.dir().join("backups");

@@ -1,6 +1,8 @@
 //! Writes a backup to a disk. Each piece is written only after its hash is verified, and zero blocks become holes.
 
-use crate::manifest::{Hash, Manifest, PAGE_HASHES, PIECE_BYTES, piece_len};
+use crate::manifest::{Manifest, PAGE_HASHES, PIECE_BYTES, piece_len};
+use crate::page::Piece;
+use crate::repository::PieceAt;
 use crate::{BLOCK_BYTES, REQUEST_BYTES, Repository, Task, TransferError, is_zero};
 use ashlar_client::Disk;
 use ashlar_types::BlockError;
@@ -36,20 +38,20 @@ pub async fn download(
         let mut number = at * PAGE_HASHES;
         let mut writes = JoinSet::<Result<_, TransferError>>::new();
         // Adjacent zero pieces take one discard.
-        for run in repository.page(volume_id, manifest, at).await?.chunk_by(|a, b| [*a, *b] == [Hash::ZEROES; 2]) {
-            let (hash, offset) = (run[0], (number * PIECE_BYTES) as u64);
+        for run in repository.page(volume_id, manifest, at).await?.chunk_by(|a, b| [a, b] == [&Piece::Zeroes; 2]) {
+            let (piece, offset) = (run[0].clone(), (number * PIECE_BYTES) as u64);
             let len: usize = (number..number + run.len()).map(|number| piece_len(manifest.size, number as u64)).sum();
             let (repository, volume_id, target) = (repository.clone(), volume_id.to_owned(), target.clone());
             let turns = turns.clone();
             writes.spawn(async move {
-                if hash == Hash::ZEROES {
+                if piece == Piece::Zeroes {
                     target.zero(offset, len as u64).await?;
                     return Ok((0, 0));
                 }
-                let _turn = turns.acquire().await;
+                let (_turn, at) = (turns.acquire().await, PieceAt { volume_id: &volume_id, page: at, len });
                 loop {
                     let room = repository.room().await;
-                    let result = target.write(offset, repository.piece(&volume_id, at, hash, len).await?).await;
+                    let result = target.write(offset, repository.piece(at, &piece).await?).await;
                     // All backups of this process share the repository's memory, so a paused restore must hold none.
                     drop(room);
                     if !matches!(result, Err(BlockError::NoSpace)) || !target.disk.wait_for_room().await {
@@ -79,9 +81,10 @@ pub(crate) async fn has_more_data_than(
 ) -> Result<bool, TransferError> {
     let mut total = 0;
     for at in 0..manifest.pages.len() {
-        for (number, hash) in (at * PAGE_HASHES..).zip(repository.page(volume_id, manifest, at).await?) {
-            if hash != Hash::ZEROES {
-                let content = repository.piece(volume_id, at, hash, piece_len(manifest.size, number as u64)).await?;
+        for (number, piece) in (at * PAGE_HASHES..).zip(repository.page(volume_id, manifest, at).await?) {
+            if piece != Piece::Zeroes {
+                let at = PieceAt { volume_id, page: at, len: piece_len(manifest.size, number as u64) };
+                let content = repository.piece(at, &piece).await?;
                 total +=
                     content.chunks(BLOCK_BYTES).filter(|block| !is_zero(block)).map(<[u8]>::len).sum::<usize>() as u64;
             }

@@ -6,9 +6,13 @@
 mod changes;
 mod cluster;
 mod cutoff;
+mod device;
 mod download;
 mod error;
 pub mod manifest;
+pub mod object;
+pub mod page;
+mod patch;
 mod record;
 mod repository;
 mod restore;
@@ -18,6 +22,7 @@ mod upload;
 
 pub use cluster::{Backups, CreateRequest, Created, RestoreRequest, is_base_snapshot};
 pub use cutoff::BaseCutoff;
+pub use device::BackupDevice;
 pub use download::{Target, download};
 pub use error::{BackupError, TransferError};
 pub use record::{

@@ -1,19 +1,42 @@
-//! What a backup consists of: a tree of hashes over the pieces of a disk. All of it, pieces and tree, is kept by its own hash (BLAKE3), so a backup
-//! is named by one hash, whatever is damaged is noticed, and what two backups have in common is kept once.
+//! The root of a backup's tree of BLAKE3 hashes (docs/decisions/044-incremental-backups.md).
 //!
-//! A **piece** is [`PIECE_BYTES`] of the disk (the last one may be shorter). A **page** has the hashes of [`PAGE_HASHES`] neighbouring pieces,
-//! 32 bytes each; a piece of zeroes has the hash of nothing but zeroes and is not kept. The **manifest** has, little-endian: magic `ASHLBKP1`, the
-//! disk's size in bytes (u64), and the hashes of its pages; a page without any data is left out in the same way.
+//! A *piece* is [`PIECE_BYTES`] of the disk, and the last one may be shorter. A [page](crate::page) describes
+//! [`PAGE_HASHES`] neighbouring pieces. The *manifest* has the magic of its [`Format`], the disk's size in bytes (u64,
+//! little-endian), and the hashes of its pages. A page without data is not stored, and has the hash [`Hash::ZEROES`].
 
+use ashlar_types::Level;
 use serde::{Deserialize, Serialize};
 use std::fmt;
 use std::str::FromStr;
 
 pub const PIECE_BYTES: usize = 4 << 20;
 pub const PAGE_HASHES: usize = 1024;
-const MAGIC: &[u8; 8] = b"ASHLBKP1";
 const HEADER_BYTES: usize = 16;
-const HASH_BYTES: usize = 32;
+pub(crate) const HASH_BYTES: usize = 32;
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Format {
+    /// Pieces are stored whole and uncompressed. Versions up to 0.3.0 read no other format.
+    #[default]
+    Whole,
+    /// Pieces consist of [objects](crate::object) with compressed slices.
+    Sliced,
+}
+
+impl Format {
+    /// Until an upgrade is finished, the cluster may go back to a version that has to restore the backup.
+    pub fn at(level: Level) -> Format {
+        if level >= Level::SEVEN { Format::Sliced } else { Format::Whole }
+    }
+
+    fn magic(self) -> &'static [u8; 8] {
+        match self {
+            Format::Whole => b"ASHLBKP1",
+            Format::Sliced => b"ASHLBKP2",
+        }
+    }
+}
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
@@ -29,6 +52,10 @@ impl Hash {
 
     pub(crate) fn from_bytes(bytes: [u8; HASH_BYTES]) -> Hash {
         Hash(bytes)
+    }
+
+    pub(crate) fn as_bytes(&self) -> &[u8; HASH_BYTES] {
+        &self.0
     }
 
     /// The first 128 bits, for ids that are derived from names.
@@ -90,6 +117,7 @@ impl FromStr for Hash {
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Manifest {
+    pub format: Format,
     /// Bytes of the disk.
     pub size: u64,
     pub pages: Vec<Hash>,
@@ -120,7 +148,7 @@ pub fn page_len(size: u64, at: usize) -> usize {
 impl Manifest {
     pub fn encode(&self) -> Vec<u8> {
         let mut bytes = Vec::with_capacity(HEADER_BYTES + self.pages.len() * HASH_BYTES);
-        bytes.extend_from_slice(MAGIC);
+        bytes.extend_from_slice(self.format.magic());
         bytes.extend_from_slice(&self.size.to_le_bytes());
         bytes.extend(self.pages.iter().flat_map(|page| page.0));
         bytes
@@ -133,23 +161,14 @@ impl Manifest {
         let Some((magic, size)) = header.split_first_chunk::<8>() else { return Err(wrong) };
         let size = u64::from_le_bytes(size.try_into().map_err(|_| wrong.clone())?);
         let Some(pages) = hashes(pages) else { return Err(wrong) };
-        if magic != MAGIC || pages.len() != self::pages(size) {
-            return Err(wrong);
+        match [Format::Whole, Format::Sliced].into_iter().find(|format| format.magic() == magic) {
+            Some(format) if pages.len() == self::pages(size) => Ok(Manifest { format, size, pages }),
+            _ => Err(wrong),
         }
-        Ok(Manifest { size, pages })
     }
 }
 
-pub fn encode_page(pieces: &[Hash]) -> Vec<u8> {
-    pieces.iter().flat_map(|piece| piece.0).collect()
-}
-
-/// `count`: of the pieces that are to be in it.
-pub fn decode_page(hash: Hash, bytes: &[u8], count: usize) -> Result<Vec<Hash>, ManifestError> {
-    hashes(bytes).filter(|pieces| pieces.len() == count).ok_or(ManifestError::Page(hash))
-}
-
-fn hashes(bytes: &[u8]) -> Option<Vec<Hash>> {
+pub(crate) fn hashes(bytes: &[u8]) -> Option<Vec<Hash>> {
     let (hashes, rest) = bytes.as_chunks::<HASH_BYTES>();
     rest.is_empty().then(|| hashes.iter().map(|hash| Hash(*hash)).collect())
 }
@@ -160,7 +179,7 @@ mod tests {
 
     #[test]
     fn a_manifest_is_read_as_it_was_written_and_nothing_else_is_one() {
-        let manifest = Manifest { size: 5 << 30, pages: vec![Hash::of(b"a"), Hash::ZEROES] };
+        let manifest = Manifest { format: Format::Whole, size: 5 << 30, pages: vec![Hash::of(b"a"), Hash::ZEROES] };
         let bytes = manifest.encode();
         assert_eq!(bytes[..16], [&b"ASHLBKP1"[..], &[0, 0, 0, 0x40, 1, 0, 0, 0]].concat());
         let hash = Hash::of(&bytes);

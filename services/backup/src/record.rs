@@ -1,10 +1,12 @@
-//! The record that describes a backup: one line of JSON. Versions 1 and 2 are the volume API's exported records.
+//! The record that describes a backup: one line of JSON. Versions 1, 2, 5 and 6 are the volume API's exported records.
+//! Versions 4 to 6 differ from the others only in the [`Format`] of the data, so that older binaries refuse them.
 
 use crate::Settings;
-use crate::manifest::{Hash, PIECE_BYTES};
+use crate::manifest::{Format, Hash, PIECE_BYTES};
 use ashlar_types::control::SnapshotInfo;
 use ashlar_types::encryption::Erasure;
 use ashlar_types::history::Position;
+use ashlar_types::lock::Lock;
 use ashlar_types::qos::Qos;
 use ashlar_types::tagged::is_default;
 use ashlar_types::{ClusterId, Name, SectorSize, SnapshotId, StableId, VolumeIdentity};
@@ -14,7 +16,8 @@ use std::fmt;
 use std::str::FromStr;
 use uuid::Uuid;
 
-const VERSION: u32 = 3;
+const VERSION_WHOLE: u32 = 3;
+const VERSION_SLICED: u32 = 4;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(transparent)]
@@ -44,13 +47,15 @@ impl FromStr for BackupId {
     }
 }
 
-/// The field names are the stored format of version 3.
+/// The field names are the stored format of versions 3 and 4.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct BackupInfo {
     pub id: BackupId,
     /// The volume's directory in the repository.
     #[serde(skip)]
     pub directory: String,
+    #[serde(skip)]
+    pub format: Format,
     /// The volume's name at the time of the backup.
     pub volume: String,
     /// Bytes. The volume API rounds them up to whole GiB; the manifest has the exact size.
@@ -84,6 +89,12 @@ pub struct BackupInfo {
     /// `None` in the records of 0.2.0, which ignores this field, and in those of the volume API.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub provenance: Option<Provenance>,
+    /// Set in the copy of a record that keeps the data for an instant restore to the volume of this name.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub pinned_for: Option<Name>,
+    /// It stays in the record after it has ended.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub lock: Option<Lock>,
 }
 
 /// Tells whose backup this is. Its directory does not: a site that is rolled back or copied reuses volume ids.
@@ -117,7 +128,7 @@ pub struct SourceSnapshot {
 pub enum RecordError {
     #[error(transparent)]
     Form(#[from] serde_json::Error),
-    #[error("version {0} is not supported")]
+    #[error("version {0} is not supported; read it with the newer release of Ashlar that wrote it")]
     Version(u32),
     #[error("it describes another backup, {0}")]
     Misplaced(BackupId),
@@ -155,6 +166,7 @@ impl From<ApiRecord> for BackupInfo {
         BackupInfo {
             id: record.id,
             directory: record.volume_id.to_string(),
+            format: Format::Whole,
             volume: format!("volume-{}", record.volume_id),
             size: u64::from(record.size) << 30,
             root: record.root,
@@ -175,26 +187,35 @@ impl From<ApiRecord> for BackupInfo {
             display_name: record.volume_name,
             encryption_key_id: record.encryption_key_id,
             provenance: None,
+            pinned_for: None,
+            lock: None,
         }
     }
 }
 
 impl BackupInfo {
     pub fn encode(&self) -> String {
-        serde_json::to_string(&Versioned { version: VERSION, fields: self }).expect("all keys are strings")
+        let version = if self.format == Format::Whole { VERSION_WHOLE } else { VERSION_SLICED };
+        serde_json::to_string(&Versioned { version, fields: self }).expect("all keys are strings")
     }
 
     pub fn decode(directory: &str, file: &str, record: &str) -> Result<BackupInfo, RecordError> {
         let Versioned { version, fields } = serde_json::from_str(record)?;
         let backup: BackupInfo = match version {
-            1 | 2 => serde_json::from_value::<ApiRecord>(fields)?.into(),
-            VERSION => serde_json::from_value(fields)?,
+            1 | 2 | 5 | 6 => serde_json::from_value::<ApiRecord>(fields)?.into(),
+            VERSION_WHOLE | VERSION_SLICED => serde_json::from_value(fields)?,
             other => return Err(RecordError::Version(other)),
         };
-        if version == VERSION && backup.id.to_string() != file {
+        if matches!(version, VERSION_WHOLE | VERSION_SLICED) && backup.id.to_string() != file {
             return Err(RecordError::Misplaced(backup.id));
         }
-        Ok(BackupInfo { directory: directory.to_owned(), ..backup })
+        let format = if version < VERSION_SLICED { Format::Whole } else { Format::Sliced };
+        Ok(BackupInfo { directory: directory.to_owned(), format, ..backup })
+    }
+
+    /// `now` is in seconds since 1970.
+    pub fn is_locked(&self, now: u64) -> bool {
+        self.lock.is_some_and(|lock| now < lock.until)
     }
 
     /// The size of the pieces that hold data, including those shared with other backups.
@@ -271,7 +292,7 @@ mod tests {
     #[test]
     fn a_newer_or_renamed_record_is_refused() {
         assert!(matches!(BackupInfo::decode("d", "copy", GOLDEN), Err(RecordError::Misplaced(_))));
-        assert!(matches!(BackupInfo::decode("d", ID, r#"{"version":4}"#), Err(RecordError::Version(4))));
+        assert!(matches!(BackupInfo::decode("d", ID, r#"{"version":7}"#), Err(RecordError::Version(7))));
     }
 
     #[test]

@@ -11,6 +11,7 @@ mod key_file;
 mod lease;
 mod listing;
 mod lock;
+mod pieces;
 mod remove;
 mod root;
 mod s3;
@@ -26,8 +27,10 @@ pub use verify::{Checked, Wrong};
 pub use writer::Writer;
 
 pub(crate) use cipher::Cipher;
+pub(crate) use pieces::PieceAt;
 
-use crate::manifest::{Hash, Manifest, ManifestError, PIECE_BYTES, decode_page, page_len};
+use crate::manifest::{Hash, Manifest, ManifestError, PIECE_BYTES, page_len};
+use crate::page::{self, Piece};
 use crate::record::RecordError;
 use ashlar_types::control::VolumeInfo;
 use ashlar_types::{BoxFuture, Name};
@@ -44,7 +47,7 @@ use std::sync::Arc;
 use tokio::sync::{OnceCell, Semaphore, SemaphorePermit};
 use url::Url;
 
-/// Pieces that a process has in memory at a time: 32 MiB of them.
+/// Pieces that a process has in memory at a time. With their stored form, they take about 64 MiB.
 const PIECES_MAX: usize = 8;
 /// What is larger nobody here has written, and it isn't taken into memory. The manifest of a disk of 16 PiB has 128 MiB.
 const MANIFEST_BYTES_MAX: usize = 129 << 20;
@@ -100,6 +103,8 @@ pub enum RepositoryError {
     Unauthentic { path: String },
     #[error("{path} is not a valid backup record: {source}")]
     Record { path: String, source: RecordError },
+    #[error("{path} was written by a newer release of Ashlar, in version {version}; use that release for this backup")]
+    Newer { path: String, version: u32 },
     #[error(transparent)]
     Manifest(#[from] ManifestError),
     #[error(transparent)]
@@ -116,6 +121,11 @@ impl RepositoryError {
             self,
             E::Missing { .. } | E::Damaged { .. } | E::Unauthentic { .. } | E::Record { .. } | E::Manifest(_)
         )
+    }
+
+    /// The record may be intact, so the backup must neither be deleted nor lose its data.
+    pub fn is_newer(&self) -> bool {
+        matches!(self, RepositoryError::Newer { .. })
     }
 
     /// The repository is missing, is another one, or cannot be decrypted. Nothing was changed in it.
@@ -139,6 +149,7 @@ impl RepositoryError {
             | RepositoryError::Unauthentic { .. }
             | RepositoryError::Record { .. }
             | RepositoryError::Manifest(_) => "some of the backup's data is damaged",
+            RepositoryError::Newer { .. } => "the backup was written by a newer release",
             RepositoryError::DeleteDenied => "the backup repository denies the deletion of objects",
             RepositoryError::LockLost => "the lock in the backup repository has expired",
             RepositoryError::Pinned { .. } => "an unfinished deletion has locked the backup repository",
@@ -178,7 +189,9 @@ async fn blocking<T: Send + 'static>(
     on_thread(work).await?.map_err(file_error)
 }
 
-async fn on_thread<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> Result<T, RepositoryError> {
+pub(crate) async fn on_thread<T: Send + 'static>(
+    work: impl FnOnce() -> T + Send + 'static,
+) -> Result<T, RepositoryError> {
     Ok(tokio::task::spawn_blocking(work).await.map_err(|source| object_store::Error::JoinError { source })?)
 }
 
@@ -387,24 +400,12 @@ impl Repository {
     }
 
     /// The pieces of one page of a manifest, in the order of the disk.
-    pub async fn page(&self, volume_id: &str, manifest: &Manifest, at: usize) -> Result<Vec<Hash>, RepositoryError> {
+    pub async fn page(&self, volume_id: &str, manifest: &Manifest, at: usize) -> Result<Vec<Piece>, RepositoryError> {
         let count = page_len(manifest.size, at);
         match manifest.pages[at] {
-            Hash::ZEROES => Ok(vec![Hash::ZEROES; count]),
-            hash => Ok(decode_page(hash, &self.get(volume_id, Shelf::Page(at), hash).await?, count)?),
+            Hash::ZEROES => Ok(vec![Piece::Zeroes; count]),
+            hash => Ok(page::decode(manifest.format, hash, &self.get(volume_id, Shelf::Page(at), hash).await?, count)?),
         }
-    }
-
-    /// Reads a piece of page `at`, and checks its hash and length.
-    pub(crate) async fn piece(
-        &self,
-        volume_id: &str,
-        at: usize,
-        hash: Hash,
-        len: usize,
-    ) -> Result<Bytes, RepositoryError> {
-        let content = self.get(volume_id, Shelf::Page(at), hash).await?;
-        if content.len() == len { Ok(content) } else { Err(ManifestError::Page(hash).into()) }
     }
 }
 

@@ -44,6 +44,12 @@ impl Task {
         *self.is_cancelled.borrow()
     }
 
+    /// Resolves once the task is cancelled.
+    pub async fn cancelled(&self) {
+        // The sender is part of `self`, so the wait cannot fail.
+        let _ = self.is_cancelled.subscribe().wait_for(|is_cancelled| *is_cancelled).await;
+    }
+
     pub(crate) fn begin(&self, phase: Phase, total: u64) {
         self.progress.send_replace(Progress { phase, done: 0, total, is_paused: false });
     }

@@ -1,34 +1,55 @@
 //! Copies a snapshot into a repository, page by page. A repeated upload reads again, but stores only what is missing.
 
+mod piece;
+
 use crate::changes::{Changes, Stack};
-use crate::manifest::{Hash, Manifest, PAGE_HASHES, PIECE_BYTES, encode_page, page_len, pages, piece_len, pieces};
+use crate::manifest::{Format, Hash, Manifest, PAGE_HASHES, PIECE_BYTES, page_len, pages, piece_len, pieces};
+use crate::page::{self, Piece};
 use crate::repository::{Cipher, Shelf, unless_damaged};
-use crate::{Phase, REQUEST_BYTES, Repository, RepositoryError, Task, TransferError, Writer, is_zero};
+use crate::{Phase, Repository, RepositoryError, Task, TransferError, Writer};
 use ashlar_client::Disk;
 use ashlar_types::BlockError;
 use ashlar_types::control::SnapshotInfo;
+use piece::PageUpload;
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 use tokio::task::JoinSet;
 
-/// Decides which pieces are read.
+/// Decides which pieces are read, and what they are compared with.
 #[derive(Debug)]
 pub struct Plan {
+    format: Format,
     changes: Changes,
-    /// The backup that has the unchanged pieces. Without one, they are zeroes.
+    /// Only what differs from this backup is stored.
     earlier: Option<Manifest>,
+    /// Whether `earlier` has the unchanged pieces. Otherwise they are zeroes.
+    is_incremental: bool,
     rewrites: bool,
 }
 
 impl Plan {
-    /// Reads all data. With `rewrites`, it also replaces the stored pieces, which repairs damaged ones.
-    pub fn full(size: u64, rewrites: bool) -> Plan {
-        Plan { changes: Changes::since_nothing(size), earlier: None, rewrites }
+    /// Reads and stores all data. That replaces the files with the same contents, and so repairs them.
+    pub fn rewriting(format: Format, size: u64) -> Plan {
+        Plan { format, changes: Changes::since_nothing(size), earlier: None, is_incremental: false, rewrites: true }
+    }
+
+    /// Reads all data, and stores what differs from the directory's newest backup. The hashes decide that, so it does
+    /// not matter whose backup this is.
+    pub async fn comparing(writer: &Writer, format: Format, size: u64) -> Result<Plan, RepositoryError> {
+        let (repository, volume_id) = writer.place();
+        // Whole pieces are found by their names.
+        let newest = if format == Format::Sliced { repository.intact(volume_id).await?.pop() } else { None };
+        let earlier = match newest {
+            Some(newest) => unless_damaged(repository.manifest(volume_id, newest.root).await)?,
+            None => None,
+        };
+        Ok(Plan { earlier, rewrites: false, ..Plan::rewriting(format, size) })
     }
 
     /// Reads the changes since the first usable base, or else all data. Each base comes with the root of its backup.
     pub async fn since(
         writer: &Writer,
+        format: Format,
         snapshot: &SnapshotInfo,
         bases: &[(&SnapshotInfo, Hash)],
     ) -> Result<Plan, RepositoryError> {
@@ -37,16 +58,18 @@ impl Plan {
         for (base, root) in bases {
             if let Some(changes) = Changes::between(Stack { size: base.size, layers: &base.layers }, newer)
                 && let Some(earlier) = unless_damaged(repository.manifest(volume_id, *root).await)?
+                && (format, earlier.format) != (Format::Whole, Format::Sliced)
             {
-                return Ok(Plan { changes, earlier: Some(earlier), rewrites: false });
+                return Ok(Plan { format, changes, earlier: Some(earlier), is_incremental: true, rewrites: false });
             }
         }
-        Ok(Plan::full(snapshot.size, false))
+        Plan::comparing(writer, format, snapshot.size).await
     }
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Uploaded {
+    pub format: Format,
     pub root: Hash,
     /// The number of pieces that hold data.
     pub pieces: u64,
@@ -86,9 +109,9 @@ impl<'a> Upload<'a> {
         let changed = (0..pieces(size)).filter(|piece| plan.changes.has_changed(*piece));
         task.begin(Phase::Copying, changed.map(|piece| piece_len(size, piece) as u64).sum());
         let (repository, volume_id) = writer.place();
-        let is_incremental = plan.earlier.is_some();
-        let sum = Uploaded { root: Hash::ZEROES, pieces: 0, read_bytes: 0, stored_bytes: 0, is_incremental };
-        let manifest = Manifest { size, pages: Vec::new() };
+        let Plan { format, is_incremental, .. } = plan;
+        let sum = Uploaded { format, root: Hash::ZEROES, pieces: 0, read_bytes: 0, stored_bytes: 0, is_incremental };
+        let manifest = Manifest { format, size, pages: Vec::new() };
         Ok(Upload { repository, cipher: writer.cipher(), volume_id, disk, task, plan, manifest, sum })
     }
 
@@ -113,135 +136,87 @@ impl<'a> Upload<'a> {
     }
 
     async fn page(&mut self, at: usize) -> Result<Hash, TransferError> {
-        let known = self.known(at).await?;
-        if known.iter().all(|piece| *piece == Some(Hash::ZEROES)) {
+        let numbers = (0..page_len(self.manifest.size, at)).map(|number| (at * PAGE_HASHES + number) as u64);
+        if !self.plan.is_incremental && !numbers.clone().any(|number| self.plan.changes.has_changed(number)) {
             return Ok(Hash::ZEROES);
         }
-        let is_same = !known.contains(&None);
-        let pieces = self.read(at, known).await?;
-        let with_data = pieces.iter().filter(|piece| **piece != Hash::ZEROES).count();
+        let (before, earlier) = match &self.plan.earlier {
+            Some(earlier) if at < earlier.pages.len() => {
+                let pieces = unless_damaged(self.repository.page(self.volume_id, earlier, at).await)?;
+                pieces.map(|pieces| (earlier.pages[at], pieces)).unzip()
+            }
+            _ => (None, None),
+        };
+        let mut earlier = earlier.into_iter().flatten();
+        let sources = Vec::from_iter(numbers.map(|number| self.source(number, earlier.next())));
+        if sources.iter().all(|source| matches!(source, Source::Unchanged(Piece::Zeroes))) {
+            return Ok(Hash::ZEROES);
+        }
+        let pieces = self.store(at, sources).await?;
+        let with_data = pieces.iter().filter(|piece| **piece != Piece::Zeroes).count();
         if with_data == 0 {
             return Ok(Hash::ZEROES);
         }
         self.sum.pieces += with_data as u64;
-        let content = encode_page(&pieces);
+        let content = page::encode(self.plan.format, &pieces);
         let hash = self.repository.hash(self.cipher, self.volume_id, Shelf::Page(at), &content);
-        let before = self.plan.earlier.as_ref().and_then(|earlier| earlier.pages.get(at));
-        if !is_same || before != Some(&hash) {
+        if before != Some(hash) {
             self.repository.put(self.cipher, self.volume_id, Shelf::Page(at), hash, content).await?;
         }
         Ok(hash)
     }
 
-    /// The hashes of a page's unchanged pieces, and `None` for each that must be read.
-    async fn known(&self, at: usize) -> Result<Vec<Option<Hash>>, RepositoryError> {
-        let count = page_len(self.manifest.size, at);
-        let before = match &self.plan.earlier {
-            None => vec![Hash::ZEROES; count],
-            Some(earlier) if at >= earlier.pages.len() => Vec::new(),
-            Some(earlier) => {
-                unless_damaged(self.repository.page(self.volume_id, earlier, at).await)?.unwrap_or_default()
-            }
-        };
-        let has_changed = |number: usize| self.plan.changes.has_changed((at * PAGE_HASHES + number) as u64);
-        Ok((0..count).map(|number| before.get(number).copied().filter(|_| !has_changed(number))).collect())
+    fn source(&self, number: u64, earlier: Option<Piece>) -> Source {
+        let is_as_long = |it: &Manifest| piece_len(it.size, number) == piece_len(self.manifest.size, number);
+        let earlier = earlier.filter(|_| self.plan.earlier.as_ref().is_some_and(is_as_long));
+        match (self.plan.changes.has_changed(number), self.plan.is_incremental, earlier) {
+            (false, false, _) => Source::Unchanged(Piece::Zeroes),
+            (false, true, Some(piece)) => Source::Unchanged(piece),
+            (_, _, earlier) => Source::Changed(earlier.unwrap_or(Piece::Zeroes)),
+        }
     }
 
-    async fn read(&mut self, at: usize, mut known: Vec<Option<Hash>>) -> Result<Vec<Hash>, TransferError> {
+    async fn store(&mut self, at: usize, sources: Vec<Source>) -> Result<Vec<Piece>, TransferError> {
         let stored = match self.plan.rewrites {
             true => BTreeMap::new(),
             false => self.repository.shelf(self.volume_id, Shelf::Page(at)).await?,
         };
-        let stored = Arc::new(Mutex::new(stored));
-        let mut reads = JoinSet::new();
-        for (number, known) in known.iter().enumerate().filter(|(_, known)| **known != Some(Hash::ZEROES)) {
-            let number_on_disk = at * PAGE_HASHES + number;
-            let piece = Piece {
-                disk: self.disk.clone(),
-                repository: self.repository.clone(),
-                cipher: self.cipher.clone(),
-                volume_id: self.volume_id.to_owned(),
-                page: at,
-                offset: (number_on_disk * PIECE_BYTES) as u64,
-                len: piece_len(self.manifest.size, number_on_disk as u64),
-                stored: stored.clone(),
-            };
-            // A piece that the repository has lost is read again too.
-            if known.is_none_or(|known| !piece.is_stored(known)) {
-                reads.spawn(async move { (number, piece.len as u64, piece.store().await) });
+        let upload = Arc::new(PageUpload {
+            disk: self.disk.clone(),
+            repository: self.repository.clone(),
+            cipher: self.cipher.clone(),
+            volume_id: self.volume_id.to_owned(),
+            page: at,
+            format: self.plan.format,
+            stored: Mutex::new(stored),
+        });
+        let (mut pieces, mut reads) = (vec![Piece::Zeroes; sources.len()], JoinSet::new());
+        for (number, source) in sources.into_iter().enumerate() {
+            let number_on_disk = (at * PAGE_HASHES + number) as u64;
+            let (offset, len) = (number_on_disk * PIECE_BYTES as u64, piece_len(self.manifest.size, number_on_disk));
+            match source {
+                Source::Unchanged(piece) if upload.has(&piece, len) => pieces[number] = piece,
+                // A piece that the repository has lost is read again too.
+                Source::Unchanged(earlier) | Source::Changed(earlier) => {
+                    let upload = upload.clone();
+                    reads.spawn(async move { (number, len as u64, upload.store(offset, len, earlier).await) });
+                }
             }
         }
         while let Some(read) = reads.join_next().await {
             let (number, len, result) = read.map_err(|_| BlockError::ShuttingDown)?;
-            let (hash, is_new) = result?;
-            known[number] = Some(hash);
-            self.sum.read_bytes += if hash == Hash::ZEROES { 0 } else { len };
-            self.sum.stored_bytes += if is_new { len } else { 0 };
+            let (piece, stored_bytes) = result?;
+            self.sum.read_bytes += if piece == Piece::Zeroes { 0 } else { len };
+            self.sum.stored_bytes += stored_bytes as u64;
             self.task.advance(len);
+            pieces[number] = piece;
         }
-        Ok(known.into_iter().flatten().collect())
+        Ok(pieces)
     }
 }
 
-struct Piece {
-    disk: Disk,
-    repository: Repository,
-    cipher: Cipher,
-    volume_id: String,
-    page: usize,
-    offset: u64,
-    len: usize,
-    /// The lengths of the page's objects. It includes those being written, since any failure ends the upload.
-    stored: Arc<Mutex<BTreeMap<Hash, u64>>>,
-}
-
-impl Piece {
-    fn stored_len(&self) -> usize {
-        self.cipher.stored_len(self.len)
-    }
-
-    fn is_stored(&self, hash: Hash) -> bool {
-        self.stored.lock().unwrap_or_else(PoisonError::into_inner).get(&hash) == Some(&(self.stored_len() as u64))
-    }
-
-    /// Returns the hash, and whether the piece had to be written.
-    async fn store(&self) -> Result<(Hash, bool), TransferError> {
-        let _room = self.repository.room().await;
-        let Some(content) = self.read().await? else { return Ok((Hash::ZEROES, false)) };
-        let (shelf, len) = (Shelf::Page(self.page), self.stored_len() as u64);
-        let hash = self.repository.hash(&self.cipher, &self.volume_id, shelf, &content);
-        let is_new = self.stored.lock().unwrap_or_else(PoisonError::into_inner).insert(hash, len) != Some(len);
-        if is_new {
-            self.repository.put(&self.cipher, &self.volume_id, shelf, hash, content).await?;
-        }
-        Ok((hash, is_new))
-    }
-
-    /// `None`: it has nothing but zeroes.
-    async fn read(&self) -> Result<Option<Vec<u8>>, BlockError> {
-        let (mut known, mut has_data) = (0, false);
-        while known < self.len as u64 && !has_data {
-            for extent in self.disk.extents(self.offset + known, self.len as u64 - known).await? {
-                known += extent.len;
-                has_data |= !extent.zero;
-            }
-        }
-        if !has_data {
-            return Ok(None);
-        }
-        // A rotating disk reads the requests that it has together in the order of their addresses.
-        let mut reads = JoinSet::new();
-        for at in (0..self.len).step_by(REQUEST_BYTES) {
-            let (disk, offset, len) = (self.disk.clone(), self.offset + at as u64, REQUEST_BYTES.min(self.len - at));
-            reads.spawn(async move { (at, disk.read(offset, len as u32).await) });
-        }
-        let mut content = Vec::with_capacity(self.stored_len());
-        content.resize(self.len, 0);
-        while let Some(read) = reads.join_next().await {
-            let (at, part) = read.map_err(|_| BlockError::ShuttingDown)?;
-            let part = part?;
-            content[at..at + part.len()].copy_from_slice(&part);
-        }
-        Ok((!is_zero(&content)).then_some(content))
-    }
+/// What the earlier backup has in the place of a piece.
+enum Source {
+    Unchanged(Piece),
+    Changed(Piece),
 }

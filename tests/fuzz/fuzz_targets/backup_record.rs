@@ -1,9 +1,10 @@
-//! The files that describe a backup in a repository: its record, its manifest and the manifest's pages. Also the
-//! encrypted forms: sealed objects, key files and metadata backups.
+//! The files that describe a backup in a repository: its record, its manifest, the manifest's pages and their
+//! objects. Also the encrypted forms: sealed objects, key files and metadata backups.
 #![no_main]
 
-use ashlar_backup::manifest::{self, Hash, Manifest, PAGE_HASHES, PIECE_BYTES};
-use ashlar_backup::{BackupInfo, RecordError};
+use ashlar_backup::manifest::{self, Format, Hash, Manifest, PAGE_HASHES, PIECE_BYTES};
+use ashlar_backup::object::{self, Index};
+use ashlar_backup::{BackupInfo, RecordError, page};
 use ashlar_seal::{Contents, Envelope, EnvelopeError, Key};
 use libfuzzer_sys::fuzz_target;
 
@@ -28,11 +29,9 @@ fuzz_target!(|data: &[u8]| {
         assert_eq!(lengths.sum::<usize>() as u64, found.size.div_ceil(PIECE_BYTES as u64));
     }
 
-    let count = data.len() / size_of::<Hash>();
-    if let Ok(pieces) = manifest::decode_page(hash, data, count) {
-        assert_eq!(manifest::encode_page(&pieces), data);
-    }
-    assert!(manifest::decode_page(hash, data, count + 1).is_err());
+    check_pages(hash, data);
+    check_object(data);
+    check_round_trip(data);
 
     let key = Key::new([7; 32]);
     assert_eq!(key.open(b"name", data.to_vec()), None, "the input was not sealed with this key");
@@ -47,3 +46,33 @@ fuzz_target!(|data: &[u8]| {
         }
     }
 });
+
+fn check_pages(hash: Hash, data: &[u8]) {
+    let counts = [(Format::Whole, data.len() / size_of::<Hash>())].into_iter();
+    for (format, count) in counts.chain((1..=8).map(|count| (Format::Sliced, count))) {
+        if let Ok(pieces) = page::decode(format, hash, data, count) {
+            assert_eq!(page::encode(format, &pieces), data);
+            assert!(page::decode(format, hash, data, count + 1).is_err());
+        }
+    }
+}
+
+/// The input is the piece's length in sectors less one (u16), the index's length (u16), the index, and the frames.
+fn check_object(data: &[u8]) {
+    let Some((&[a, b, c, d], rest)) = data.split_first_chunk() else { return };
+    let piece_len = usize::from(u16::from_le_bytes([a, b])) * 512 % PIECE_BYTES + 512;
+    let Some((encoded, frames)) = rest.split_at_checked(u16::from_le_bytes([c, d]).into()) else { return };
+    let Some(index) = Index::decode(encoded, piece_len) else { return };
+    assert_eq!(index.encode(), encoded);
+    if let Some(slices) = index.unpack(frames.to_vec().into(), piece_len) {
+        assert_eq!(object::assemble(&[(index, slices)], piece_len).len(), piece_len);
+    }
+}
+
+fn check_round_trip(data: &[u8]) {
+    let piece = &data[..data.len().min(PIECE_BYTES)];
+    let (index, frames) = object::pack(piece, (0..).zip(object::hash_slices(piece)).collect(), 0);
+    assert!(frames.len() <= piece.len());
+    let slices = index.unpack(frames.into(), piece.len()).expect("our own object");
+    assert_eq!(object::assemble(&[(index, slices)], piece.len()), piece);
+}

@@ -25,9 +25,14 @@ pub async fn verify(
     let mut report = Report { backups: backups.len() + unreadable.len(), ..Report::default() };
     for Unreadable { id, reason, .. } in unreadable {
         let Some(id) = id else { return Err(opened.failed(reason)) };
-        report.add(&Wrong { reason, backups: vec![id], offset: None });
+        if reason.is_newer() {
+            report.backups -= 1;
+            report.newer.push(reasons(&reason));
+        } else {
+            report.add(&Wrong { reason, backups: vec![id], offset: None });
+        }
     }
-    if let Some(id) = id.filter(|_| report.backups == 0) {
+    if let Some(id) = id.filter(|_| report.backups == 0 && report.newer.is_empty()) {
         return Err(CliError::NotFound { what: format!("{} has no backup {id}", opened.name) });
     }
     let total = backups.iter().map(BackupInfo::data_bytes).fold(0, u64::saturating_add);
@@ -53,6 +58,8 @@ struct Report {
     /// The first of them, for people and for programs.
     told: Vec<(String, FaultJson)>,
     damaged: BTreeSet<String>,
+    /// Why the backups of newer releases were left out.
+    newer: Vec<String>,
 }
 
 impl Report {
@@ -74,6 +81,7 @@ impl Report {
         if self.faults > faults.len() {
             text.push_str(&format!("\nand {} more errors", self.faults - faults.len()));
         }
+        text.extend(self.newer.iter().map(|reason| format!("\nnot verified: {reason}")));
         let backups = format!("{} backup{}", self.backups, if self.backups == 1 { "" } else { "s" });
         text.push_str(&format!("\n{backups} verified, {} of data intact", format_bytes(self.bytes)));
         let json = VerificationJson {
@@ -84,7 +92,9 @@ impl Report {
             faults,
         };
         let failure = format!("{} of {backups} cannot be restored intact", self.damaged.len());
-        Output::new(text.trim_start(), json).failed((self.faults > 0).then_some(failure))
+        let incomplete =
+            (!self.newer.is_empty()).then(|| "some backups need a newer release to be verified".to_owned());
+        Output::new(text.trim_start(), json).failed((self.faults > 0).then_some(failure).or(incomplete))
     }
 }
 

@@ -70,8 +70,7 @@ fn tasks_are_shared_and_limited_and_a_killed_restore_leaves_no_volume_that_looks
     admin.refused(&format!("DELETE {}", &backup[..backup.len() - 1]), NONE, "not_found");
 
     // A FIFO in the place of the data makes its readers hang.
-    let files = fs::read_dir(site.cluster.dir().join("backups").join(&directory).join("0")).unwrap();
-    let piece = files.map(|file| file.unwrap().path()).max_by_key(|path| path.metadata().unwrap().len()).unwrap();
+    let piece = crate::backups::largest_object(&site.cluster.dir().join("backups").join(&directory));
     let data = fs::read(&piece).unwrap();
     fs::remove_file(&piece).unwrap();
     mkfifoat(CWD, &piece, Mode::RWXU).unwrap();

@@ -3,7 +3,7 @@
 mod encryption;
 mod repositories;
 
-use super::{MIB, make, with_disk};
+use super::{MIB, largest_object, make, with_disk};
 use crate::support::Cluster;
 use crate::support::cluster::{freeze, signal};
 use crate::support::nbd::Nbd;
@@ -62,10 +62,8 @@ fn until_lines(cluster: &Cluster, line: &str, text: &str, count: usize) {
     });
 }
 
-fn largest_file(cluster: &Cluster, backup: &Value, shelf: &str) -> PathBuf {
-    let directory = cluster.dir().join("backups").join(backup["directory"].as_str().unwrap()).join(shelf);
-    let files = fs::read_dir(directory).unwrap().map(|entry| entry.unwrap().path());
-    files.max_by_key(|path| path.metadata().unwrap().len()).unwrap()
+fn directory(cluster: &Cluster, backup: &Value) -> PathBuf {
+    cluster.dir().join("backups").join(backup["directory"].as_str().unwrap())
 }
 
 /// Makes every reader of the file hang during `work`.
@@ -155,11 +153,12 @@ fn interrupted_and_failed_commands_expose_nothing_and_can_be_repeated() {
     let mut db = connect(cluster, "db");
     write(&mut db, 0, 1);
     let backup = run(cluster, "backup create db");
-    let (piece, restore) = (largest_file(cluster, &backup, "0"), format!("backup restore {}", id(&backup)));
+    let (piece, restore) = (largest_object(&directory(cluster, &backup)), format!("backup restore {}", id(&backup)));
     let (copy, overwrite) = (format!("{restore} copy"), format!("{restore} db --overwrite"));
+    let manifest = fs::read_dir(directory(cluster, &backup).join("manifests")).unwrap().next().unwrap().unwrap().path();
     write(&mut db, 0, 2);
     for (file, command, list, text, before) in [
-        (&largest_file(cluster, &backup, "manifests"), "backup create db", "snapshot list", "backup-base-", 1),
+        (&manifest, "backup create db", "snapshot list", "backup-base-", 1),
         (&piece, &copy, "volume list", "unfinished-restore-", 0),
     ] {
         stalling(file, || {
@@ -240,7 +239,7 @@ fn a_partial_restore_that_an_operator_has_used_goes_to_the_bin() {
     let backup = run(cluster, "backup create db");
     let restore = format!("backup restore {} copy", id(&backup));
     let mut partial = String::new();
-    stalling(&largest_file(cluster, &backup, "0"), || {
+    stalling(&largest_object(&directory(cluster, &backup)), || {
         let running = Running::start(cluster, &restore);
         wait_until("the restore has attached no volume", Duration::from_secs(120), || {
             let volumes = run(cluster, "volume list");
@@ -277,7 +276,7 @@ fn a_replica_is_backed_up_and_no_partial_restore_is_mirrored() {
 
     let restore = format!("backup restore {} --repository {}", id(&backup), west.dir().join("backups").display());
     refused(west, &format!("{restore} db --overwrite"), "not the primary");
-    stalling(&largest_file(west, &backup, "0"), || {
+    stalling(&largest_object(&directory(west, &backup)), || {
         let _running = Running::start(west, &format!("{restore} partial"));
         until_lines(west, "volume list", "unfinished-restore-", 1);
         let list = west.ok(&words("volume list"));

@@ -4,6 +4,7 @@ use super::bases::{candidates, keeps_base};
 use super::ownership::Owned;
 use super::source::Source;
 use super::{Backups, if_found};
+use crate::manifest::Format;
 use crate::repository::unless_damaged;
 use crate::{
     BackupError, BackupId, BackupInfo, BaseCutoff, Plan, Provenance, SourceSnapshot, Task, Upload, Uploaded, Writer,
@@ -11,6 +12,7 @@ use crate::{
 };
 use ashlar_client::{Cluster, SnapshotReader};
 use ashlar_types::control::{SnapshotInfo, VolumeInfo};
+use ashlar_types::lock::LockRule;
 use ashlar_types::{BoxFuture, DiskName, Name};
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -29,6 +31,8 @@ pub struct CreateRequest {
     pub skip_unchanged: bool,
     /// The caller has made backups before, so an empty repository is suspect. See [`Repository::claim`](crate::Repository::claim).
     pub has_predecessors: bool,
+    /// The repository's policy can make the lock longer or stricter.
+    pub lock: Option<LockRule>,
 }
 
 impl CreateRequest {
@@ -42,6 +46,7 @@ impl CreateRequest {
             full: false,
             skip_unchanged: false,
             has_predecessors: false,
+            lock: None,
         }
     }
 }
@@ -198,9 +203,10 @@ impl Creation<'_> {
             return Err(BackupError::SnapshotGone(name));
         };
         let cutoff = BaseCutoff::load(&self.backups.control).await?;
+        let format = Format::at(self.backups.level().await?);
         let plan = match self.request.full {
-            true => Plan::full(snapshot.size, true),
-            false => Plan::since(writer, snapshot, &candidates(&snapshots, earlier, cutoff)).await?,
+            true => Plan::rewriting(format, snapshot.size),
+            false => Plan::since(writer, format, snapshot, &candidates(&snapshots, earlier, cutoff)).await?,
         };
         let reader = SnapshotReader::open(&self.cluster, &name).await.map_err(Box::new)?;
         if reader.state().id.snapshot != Some(snapshot.id) || snapshot.volume != self.volume.id {
@@ -222,9 +228,12 @@ impl Creation<'_> {
             encryption_key_id: self.backups.encryption_key_id(volume).await?,
             id: request.id,
             provenance: Some(provenance),
+            pinned_for: None,
+            lock: None,
             directory: self.directory.clone(),
             volume: volume.name.to_string(),
             size: snapshot.size,
+            format: uploaded.format,
             root: uploaded.root,
             pieces: uploaded.pieces,
             data_at: snapshot.taken_at,

@@ -2,6 +2,7 @@
 
 mod bases;
 mod create;
+mod instant;
 mod ownership;
 mod restore;
 mod source;
@@ -10,6 +11,7 @@ pub use bases::is_base_snapshot;
 pub use create::{CreateRequest, Created};
 pub use restore::RestoreRequest;
 
+use crate::repository::unless_damaged;
 use crate::{BackupError, BackupInfo, Freed, Initialized, Repository, Task, is_api_directory, record};
 use ashlar_client::Cluster;
 use ashlar_types::control::{ControlError, ControlReply, ControlRequest, SnapshotInfo, VolumeInfo};
@@ -95,8 +97,12 @@ impl Backups {
         Ok(self.control.call(request).await?)
     }
 
+    async fn level(&self) -> Result<Level, BackupError> {
+        Ok(self.call::<LevelReport>(ControlRequest::LevelStatus).await?.cluster)
+    }
+
     async fn connect(&self) -> Result<Cluster, BackupError> {
-        let level = self.call::<LevelReport>(ControlRequest::LevelStatus).await?.cluster;
+        let level = self.level().await?;
         if level < Level::FIVE {
             return Err(BackupError::Refused(format!(
                 "this needs cluster level 5, and the cluster is at level {}; see `ashlar upgrade status`",
@@ -144,7 +150,7 @@ impl Repository {
                  if its cluster is lost"
                 )));
             }
-            let root = self.record(directory, id).await.ok().map(|backup| backup.root);
+            let root = unless_damaged(self.record(directory, id).await)?.map(|backup| backup.root);
             Ok(self.remove(directory, id, root, &BTreeMap::new()).await?.run(task).await?)
         })
     }

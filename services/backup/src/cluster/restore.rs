@@ -8,7 +8,6 @@ use crate::manifest::Hash;
 use crate::{BackupError, BackupInfo, Destination, Restore, Restored, Target, Task, Written, random};
 use ashlar_client::{Cluster, Disk};
 use ashlar_types::control::{AttachMode, ControlRequest, Provision, VolumeInfo, VolumeState};
-use ashlar_types::daemon::LevelReport;
 use ashlar_types::mirror::{Mirror, MirrorRole};
 use ashlar_types::view::PoolInfo;
 use ashlar_types::{BootId, BoxFuture, DiskName, Level, Name};
@@ -166,7 +165,7 @@ impl Destination for Attempt<'_> {
         let why = if let Some(Mirror { peer, .. }) = mirror.as_ref().filter(|it| it.role != MirrorRole::Primary) {
             format!("is mirrored with {peer}, and this side is not the primary; restore there, or to another name")
         } else if let Some(Mirror { peer, .. }) = &mirror
-            && self.backups.call::<LevelReport>(ControlRequest::LevelStatus).await?.cluster < Level::SEVEN
+            && self.backups.level().await? < Level::SEVEN
         {
             // Half a restore would replace the replica's last good point.
             format!("is mirrored with {peer}; restore to another name, or run `ashlar upgrade finish` first")

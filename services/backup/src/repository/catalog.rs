@@ -3,7 +3,7 @@
 
 use super::{Cipher, Repository, RepositoryError, Shelf, unless_damaged};
 use crate::manifest::{Hash, PIECE_BYTES};
-use crate::record::{BackupId, BackupInfo};
+use crate::record::{BackupId, BackupInfo, RecordError};
 use ashlar_types::BoxFuture;
 use object_store::ObjectStoreExt;
 use object_store::path::Path;
@@ -41,6 +41,10 @@ impl Repository {
         Ok(())
     }
 
+    pub(crate) async fn delete_record(&self, volume_id: &str, backup_id: &str) -> Result<(), RepositoryError> {
+        self.delete(vec![self.records(volume_id).join(backup_id)]).await
+    }
+
     pub fn record<'a>(
         &'a self,
         volume_id: &'a str,
@@ -57,8 +61,10 @@ impl Repository {
                 Cipher::Keyed(_) => Some(text),
             });
             let record = record.ok_or_else(|| RepositoryError::Damaged { path: path.to_string() })?;
-            BackupInfo::decode(volume_id, backup_id, record)
-                .map_err(|source| RepositoryError::Record { path: path.to_string(), source })
+            BackupInfo::decode(volume_id, backup_id, record).map_err(|source| match source {
+                RecordError::Version(version) => RepositoryError::Newer { path: path.to_string(), version },
+                source => RepositoryError::Record { path: path.to_string(), source },
+            })
         })
     }
 
@@ -110,10 +116,11 @@ impl Repository {
         })
     }
 
-    /// One volume's backups, oldest first, without those whose records are damaged.
+    /// One volume's backups, oldest first, without those whose records are damaged or of a newer version.
     pub(crate) async fn intact(&self, volume_id: &str) -> Result<Vec<BackupInfo>, RepositoryError> {
         let catalog = self.catalog_of(vec![volume_id.to_owned()], "").await;
-        let failure = catalog.unreadable.into_iter().find(|entry| !entry.reason.is_damage());
+        let failure =
+            catalog.unreadable.into_iter().find(|entry| !entry.reason.is_damage() && !entry.reason.is_newer());
         failure.map_or(Ok(catalog.backups), |entry| Err(entry.reason))
     }
 

@@ -4,6 +4,7 @@
 use super::lock::{Kind, Lock, Origin};
 use super::{Repository, RepositoryError, Shelf, is_caused_by};
 use crate::manifest::{Hash, Manifest};
+use crate::page::Piece;
 use crate::{BackupId, Task};
 use ashlar_types::BoxFuture;
 use object_store::path::Path;
@@ -18,7 +19,7 @@ const BATCH: usize = 256;
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Freed {
     pub bytes: u64,
-    /// Some data was kept, because a running or damaged backup may need it. A later removal frees it.
+    /// Some data was kept, because a running, damaged or newer backup may need it. A later removal frees it.
     pub is_deferred: bool,
     /// What is damaged, if that is why data was kept. Nothing frees that data until the damaged backup is deleted.
     pub damage: Option<String>,
@@ -67,10 +68,10 @@ impl Removal {
         let locks = self.lock.others().await?;
         let others = match locks.has(Kind::Write) {
             true => None,
-            false => {
-                let others = self.repository.others(&self.volume_id, known).await;
-                self.freed.unless_damaged(others)?
-            }
+            false => match self.repository.others(&self.volume_id, known).await {
+                Err(error) if error.is_newer() => None,
+                others => self.freed.unless_damaged(others)?,
+            },
         };
         self.marks = locks.marks;
         let Some(others) = others else {
@@ -283,7 +284,7 @@ impl Repository {
         let (mut pages, mut found) = (BTreeSet::new(), BTreeSet::new());
         for manifest in manifests {
             if manifest.pages.get(at).is_some_and(|page| *page != Hash::ZEROES && pages.insert(*page)) {
-                found.extend(self.page(volume_id, manifest, at).await?);
+                found.extend(self.page(volume_id, manifest, at).await?.iter().flat_map(Piece::names));
             }
         }
         found.extend(pages);

@@ -1,8 +1,10 @@
 //! Reads all that backups consist of, without a cluster, and says what is missing or damaged. What several of them need is read once.
 
-use super::{Repository, RepositoryError};
+use super::{PieceAt, Repository, RepositoryError};
 use crate::BackupInfo;
 use crate::manifest::{Hash, Manifest, PAGE_HASHES, PIECE_BYTES, piece_len};
+use crate::object::ObjectRef;
+use crate::page::Piece;
 use std::collections::{BTreeMap, BTreeSet};
 use tokio::task::JoinSet;
 
@@ -25,6 +27,21 @@ pub enum Checked {
 
 /// A backup and what it says of itself.
 type Opened<'a> = (&'a BackupInfo, Manifest);
+
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum File {
+    Whole(Hash),
+    Object(ObjectRef),
+}
+
+/// Who needs a file.
+struct Need {
+    /// Where on the disk it is needed first.
+    offset: u64,
+    backups: BTreeSet<String>,
+    /// The bytes of the pieces whose oldest file it is, so that each piece counts once.
+    bytes: u64,
+}
 
 impl Repository {
     /// Of the backups of one volume.
@@ -52,33 +69,44 @@ impl Repository {
                 pages.entry(*page).or_default().push(one);
             }
         }
-        // By hash and length: where on the disk it is first, and who has it.
-        let mut pieces: BTreeMap<(Hash, usize), (u64, Vec<String>)> = BTreeMap::new();
+        // By file and length of the piece.
+        let mut files: BTreeMap<(File, usize), Need> = BTreeMap::new();
         for sharers in pages.into_values() {
             let backups: Vec<String> = sharers.iter().map(|(backup, _)| backup.id.to_string()).collect();
             let manifest = &sharers[0].1;
-            match self.page(volume_id, manifest, at).await {
-                Ok(hashes) => {
-                    for (number, hash) in hashes.into_iter().enumerate().filter(|(_, hash)| *hash != Hash::ZEROES) {
-                        let len = piece_len(manifest.size, (at * PAGE_HASHES + number) as u64);
-                        let piece = pieces.entry((hash, len)).or_insert_with(|| (offset(number), Vec::new()));
-                        piece.1.extend(backups.iter().cloned());
-                    }
+            let pieces = match self.page(volume_id, manifest, at).await {
+                Ok(pieces) => pieces,
+                Err(reason) => {
+                    tell(Checked::Wrong(Wrong { reason, backups, offset: Some(offset(0)) }));
+                    continue;
                 }
-                Err(reason) => tell(Checked::Wrong(Wrong { reason, backups, offset: Some(offset(0)) })),
+            };
+            for (number, piece) in pieces.iter().enumerate() {
+                let len = piece_len(manifest.size, (at * PAGE_HASHES + number) as u64);
+                let whole = if let Piece::Whole(hash) = piece { Some(File::Whole(*hash)) } else { None };
+                for (age, file) in
+                    whole.into_iter().chain(piece.objects().iter().copied().map(File::Object)).enumerate()
+                {
+                    let first = || Need { offset: offset(number), backups: BTreeSet::new(), bytes: 0 };
+                    let need = files.entry((file, len)).or_insert_with(first);
+                    need.backups.extend(backups.iter().cloned());
+                    need.bytes += if age == 0 { (len * backups.len()) as u64 } else { 0 };
+                }
             }
         }
         let mut reads = JoinSet::new();
-        for ((hash, len), (offset, backups)) in pieces {
+        for ((file, len), Need { offset, backups, bytes }) in files {
             let (repository, volume_id) = (self.clone(), volume_id.to_owned());
             reads.spawn(async move {
-                let _room = repository.room().await;
-                match repository.piece(&volume_id, at, hash, len).await {
-                    Ok(_) => Checked::Right(len as u64 * backups.len() as u64),
+                let (_room, at) = (repository.room().await, PieceAt { volume_id: &volume_id, page: at, len });
+                let read = match file {
+                    File::Whole(hash) => repository.piece(at, &Piece::Whole(hash)).await.map(drop),
+                    File::Object(object) => repository.object(at, object).await.map(drop),
+                };
+                match read {
+                    Ok(()) => Checked::Right(bytes),
                     Err(reason) => {
-                        // One may have it at several places.
-                        let backups = BTreeSet::from_iter(backups).into_iter().collect();
-                        Checked::Wrong(Wrong { reason, backups, offset: Some(offset) })
+                        Checked::Wrong(Wrong { reason, backups: Vec::from_iter(backups), offset: Some(offset) })
                     }
                 }
             });

@@ -3,6 +3,7 @@
 use super::lock::{HEARTBEAT, Kind, Lock, Locks};
 use super::{Cipher, Repository, RepositoryError, Shelf};
 use crate::manifest::Hash;
+use crate::page::Piece;
 use crate::{BackupError, BackupId, Phase, Task};
 use ashlar_types::BoxFuture;
 use object_store::path::Path;
@@ -41,7 +42,7 @@ impl Repository {
         for at in (0..manifest.pages.len()).filter(|at| manifest.pages[*at] != Hash::ZEROES) {
             let stored = self.shelf(volume_id, Shelf::Page(at)).await?;
             let pieces = self.page(volume_id, &manifest, at).await?;
-            if !pieces.iter().all(|piece| *piece == Hash::ZEROES || stored.get(piece).is_some_and(|bytes| *bytes > 0)) {
+            if !pieces.iter().flat_map(Piece::names).all(|name| stored.get(&name).is_some_and(|bytes| *bytes > 0)) {
                 return Ok(false);
             }
         }

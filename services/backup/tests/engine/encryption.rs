@@ -1,7 +1,7 @@
 //! Encrypted repositories.
 
 use super::{Records, Store, VOLUME, commit, disk, id, sector};
-use ashlar_backup::manifest::{Hash, PIECE_BYTES};
+use ashlar_backup::manifest::{Format, Hash, PIECE_BYTES};
 use ashlar_backup::{KeyError, Repository, RepositoryError, Task, TransferError, is_api_directory};
 use ashlar_seal::Passphrase;
 use std::collections::BTreeMap;
@@ -14,7 +14,7 @@ const GOLDEN_BACKUP: &str = "0a000000-0000-4000-8000-000000000000";
 const GOLDEN_KEY: &str = "key.906f6b8f-27fa-4269-851d-b2151433df54";
 
 /// All files below a directory, by their relative paths.
-fn files(root: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
+pub fn files(root: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
     let (mut found, mut pending) = (BTreeMap::new(), vec![root.to_owned()]);
     while let Some(path) = pending.pop() {
         match fs::read_dir(&path) {
@@ -43,7 +43,14 @@ impl Store {
         Store { repository: store.opened(PASSPHRASE), ..store }
     }
 
-    fn root(&self) -> &Path {
+    pub async fn encrypted() -> Store {
+        let empty = Store::new();
+        let store = Store { repository: empty.opened(PASSPHRASE), ..empty };
+        assert!(store.repository.encrypt().await.unwrap());
+        store
+    }
+
+    pub fn root(&self) -> &Path {
         self.directory.path()
     }
 
@@ -59,7 +66,7 @@ impl Store {
 
 #[tokio::test]
 async fn version_1_stays_readable_and_new_backups_share_its_pieces() {
-    let store = Store::golden();
+    let store = Store { format: Format::Whole, ..Store::golden() };
     let backup = store.repository.catalog("").await.unwrap().backups.remove(0);
     assert_eq!([backup.id.to_string().as_str(), &backup.volume, &backup.directory], [GOLDEN_BACKUP, "db", VOLUME]);
     let manifest = store.repository.manifest(VOLUME, backup.root).await.unwrap();
@@ -76,9 +83,8 @@ async fn version_1_stays_readable_and_new_backups_share_its_pieces() {
 
 #[tokio::test]
 async fn neither_contents_nor_names_reveal_the_data_and_older_versions_see_no_volume() {
-    let empty = Store::new();
-    let store = Store { repository: empty.opened(PASSPHRASE), ..empty };
-    assert_eq!([store.repository.encrypt().await.unwrap(), store.repository.encrypt().await.unwrap()], [true, false]);
+    let store = Store::encrypted().await;
+    assert!(!store.repository.encrypt().await.unwrap());
     let (source, target, data) = (disk(PIECE_BYTES as u64 + 512), disk(2 * PIECE_BYTES as u64), b"a marker".repeat(64));
     for offset in [0, PIECE_BYTES as u64] {
         source.write(offset, data.clone().into()).await.unwrap();
@@ -90,7 +96,7 @@ async fn neither_contents_nor_names_reveal_the_data_and_older_versions_see_no_vo
     let stored = files(store.root());
     assert_eq!(stored.len(), 6, "a key, two pieces, a list, a manifest and a record");
     for (path, content) in &stored {
-        for secret in ["a marker", "nightly", "ASHLBKP1", PASSPHRASE] {
+        for secret in ["a marker", "nightly", "ASHLBKP", "ASHLIDX", PASSPHRASE] {
             assert!(!String::from_utf8_lossy(content).contains(secret), "{path:?} holds {secret}");
         }
         assert!(!path.ends_with(Hash::of(&data).to_string()));

@@ -1,8 +1,9 @@
 //! The engine on disks in memory and a repository in a directory.
 
 mod encryption;
+mod slices;
 
-use ashlar_backup::manifest::{Hash, PIECE_BYTES};
+use ashlar_backup::manifest::{Format, Hash, PIECE_BYTES};
 use ashlar_backup::{
     BackupId, Freed, Phase, Plan, Removal, Repository, RepositoryError, Target, Task, TransferError, Upload, Uploaded,
     Writer, download,
@@ -20,23 +21,32 @@ use std::fs;
 use std::os::unix::ffi::OsStrExt;
 use std::path::PathBuf;
 use std::sync::Mutex;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::UNIX_EPOCH;
 use tempfile::TempDir;
 
 const VOLUME: &str = "00000000000000000000000000000001-1";
+/// The manifest, the page and the object's index of a backup of one sector.
+const SECTOR_BACKUP_BYTES_MIN: u64 = 48 + 71 + 47;
 
 struct Store {
     repository: Repository,
     directory: TempDir,
+    /// Of new backups.
+    format: Format,
 }
 
 fn id(name: &str) -> String {
     BackupId::derived(name).to_string()
 }
 
-fn record(name: &str, root: Hash) -> String {
+fn record(name: &str, uploaded: &Uploaded) -> String {
+    // Comparisons use the newest backup.
+    static CLOCK: AtomicU64 = AtomicU64::new(1 << 31);
     let mut record: Value = serde_json::from_str(include_str!("../record-3.json")).unwrap();
-    (record["id"], record["root"]) = (json!(id(name)), json!(root));
+    (record["id"], record["root"]) = (json!(id(name)), json!(uploaded.root));
+    record["version"] = json!(if uploaded.format == Format::Whole { 3 } else { 4 });
+    record["data_at"] = json!(CLOCK.fetch_add(1, Ordering::Relaxed));
     record.to_string()
 }
 
@@ -53,13 +63,17 @@ async fn sector(byte: u8) -> Disk {
 impl Store {
     fn new() -> Store {
         let directory = tempfile::tempdir().unwrap();
-        Store { repository: Repository::folder(directory.path()).unwrap(), directory }
+        Store { repository: Repository::folder(directory.path()).unwrap(), directory, format: Format::Sliced }
     }
 
     async fn upload(&self, name: &str, disk: &Disk, rewrites: bool) -> (Writer, Uploaded) {
         let (mut writer, task) = (self.repository.writer(VOLUME, &id(name)).await.unwrap(), Task::default());
         writer.ready(&task).await.unwrap();
-        let upload = Upload::start(&writer, disk, Plan::full(disk.size(), rewrites), &task).await.unwrap();
+        let plan = match rewrites {
+            true => Plan::rewriting(self.format, disk.size()),
+            false => Plan::comparing(&writer, self.format, disk.size()).await.unwrap(),
+        };
+        let upload = Upload::start(&writer, disk, plan, &task).await.unwrap();
         let uploaded = upload.finish().await.unwrap();
         (writer, uploaded)
     }
@@ -100,7 +114,7 @@ impl Store {
 }
 
 async fn commit(name: &str, (mut writer, uploaded): (Writer, Uploaded)) -> Result<(), RepositoryError> {
-    let result = writer.commit(uploaded.root, &record(name, uploaded.root)).await;
+    let result = writer.commit(uploaded.root, &record(name, &uploaded)).await;
     writer.end(result.is_err()).await;
     result
 }
@@ -124,8 +138,8 @@ async fn a_restore_writes_only_data_and_clears_everything_else() {
 }
 
 #[tokio::test]
-async fn a_damaged_piece_is_not_restored_and_a_full_backup_repairs_it() {
-    let (store, target) = (Store::new(), sector(9).await);
+async fn a_damaged_whole_piece_is_not_restored_and_a_full_backup_repairs_it() {
+    let (store, target) = (Store { format: Format::Whole, ..Store::new() }, sector(9).await);
     store.back_up("a", &sector(1).await).await;
     fs::write(store.path(&format!("0/{}", Hash::of(&[1; 512]))), [2; 512]).unwrap();
     let result = store.restore("a", &target).await;
@@ -194,7 +208,7 @@ async fn a_stalled_backup_is_published_only_if_its_data_has_survived() {
     let shared = store.upload("shared", &sector(1).await, false).await;
     let swept = store.upload("swept", &sector(2).await, false).await;
     store.expire_locks();
-    assert!(store.delete("none").await.bytes > 512);
+    assert!(store.delete("none").await.bytes > SECTOR_BACKUP_BYTES_MIN);
     assert!(matches!(commit("swept", swept).await, Err(RepositoryError::LockLost)));
     commit("shared", shared).await.unwrap();
     store.delete("old").await;
@@ -251,6 +265,24 @@ async fn a_damaged_record_hides_no_other_and_keeps_its_data_until_it_is_deleted(
 }
 
 #[tokio::test]
+async fn a_record_of_a_newer_version_is_not_damaged_and_keeps_its_data_but_blocks_no_backup() {
+    let store = Store::new();
+    store.back_up("newer", &sector(1).await).await;
+    let (path, newer) = (store.path(&format!("backups/{}", id("newer"))), r#"{"version":99}"#);
+    let original = fs::read(&path).unwrap();
+    fs::write(&path, format!("{}\n{newer}\n", Hash::of(newer.as_bytes()))).unwrap();
+    let reason = store.repository.catalog("").await.unwrap().unreadable.remove(0).reason;
+    assert!(reason.is_newer() && !reason.is_damage(), "{reason}");
+    let error = store.repository.delete_backup(VOLUME, &id("newer"), &Task::default()).await.unwrap_err();
+    assert!(error.to_string().contains("newer release") && path.exists(), "{error}");
+
+    store.back_up("own", &sector(2).await).await;
+    assert_eq!(store.delete("own").await, Freed { is_deferred: true, ..Freed::default() });
+    fs::write(&path, original).unwrap();
+    store.assert_holds("newer", 1).await;
+}
+
+#[tokio::test]
 async fn a_record_that_is_out_of_reach_is_reported_and_keeps_its_data() {
     let record = format!("{VOLUME}/backups/{}", id("a"));
     let records = format!("{VOLUME}/backups");
@@ -298,7 +330,7 @@ async fn stray_files_are_no_backups_and_stay() {
     let catalog = store.repository.catalog("").await.unwrap();
     assert_eq!((catalog.backups.len(), catalog.unreadable.len()), (2, 0));
     let freed = store.delete("old").await;
-    assert!(freed.bytes > 512 && !freed.is_deferred, "{freed:?}");
+    assert!(freed.bytes > SECTOR_BACKUP_BYTES_MIN && !freed.is_deferred, "{freed:?}");
     store.assert_holds("new", 2).await;
     assert!(strays.iter().all(|path| path.exists()));
 }
@@ -378,7 +410,7 @@ async fn a_share_that_is_mounted_late_is_used_and_its_mount_point_stays_empty() 
 
     fs::rename(&unmounted, &share).unwrap();
     late.claim(&cluster, false).await.unwrap();
-    let store = Store { repository: late, directory: root };
+    let store = Store { repository: late, directory: root, format: Format::Sliced };
     store.back_up("first", &sector(1).await).await;
     store.assert_holds("first", 1).await;
 }

@@ -21,7 +21,9 @@ use super::task::{Task, Work};
 use super::volume::{self, Beginning, Boot, CreateVolume, check_metadata, check_text};
 use super::volume_type::VolumeType;
 use super::{Caller, Document, Draft, Fault, State, Time, Volume, secret, service};
+use ashlar_backup::manifest::Format;
 use ashlar_types::SnapshotId;
+use ashlar_types::tagged::is_default;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -96,6 +98,8 @@ pub struct Backup {
     pub base: Option<SnapshotId>,
     /// Names all of it, once it is whole.
     pub root: Option<String>,
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub format: Format,
     /// Pieces that have data.
     #[serde(default)]
     pub object_count: u64,
@@ -216,6 +220,7 @@ pub fn create(draft: &mut Draft<'_>, caller: &Caller, id: Uuid, request: &Create
         parent_id: parent.map(|parent| parent.id.clone()),
         base: None,
         root: None,
+        format: Format::default(),
         object_count: 0,
         fail_reason: None,
         data_at,

@@ -5,17 +5,17 @@ use super::{Backup, Status};
 use crate::core::secret::{self, Secret};
 use crate::core::{Document, Draft, Fault, State, quota};
 use ashlar_backup::Settings;
-use ashlar_backup::manifest::Hash;
+use ashlar_backup::manifest::{Format, Hash};
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
 /// The largest volume that a cluster may have, in GiB.
 const SIZE_MAX: u64 = 1 << 24;
 
-/// Of the form below. Another cluster may be older or newer.
-const VERSION: u32 = 1;
-/// The same with a key. Version 3 is taken by the records of `ashlar backup create`.
-const VERSION_ENCRYPTED: u32 = 2;
+/// The versions for each format of the data, without and with a key. Another cluster may be older or newer. Versions 3
+/// and 4 are taken by the records of `ashlar backup create`.
+const VERSIONS_WHOLE: [u32; 2] = [1, 2];
+const VERSIONS_SLICED: [u32; 2] = [5, 6];
 
 #[derive(Serialize, Deserialize)]
 struct Exported {
@@ -49,7 +49,8 @@ pub enum RecordError {
 pub fn write(backup: &Backup, key: Option<&Secret>, settings: Option<Settings>) -> String {
     // The cluster's snapshot says nothing elsewhere, where another may have its number.
     let backup = Backup { base: None, ..backup.clone() };
-    let version = if key.is_some() { VERSION_ENCRYPTED } else { VERSION };
+    let versions = if backup.format == Format::Whole { VERSIONS_WHOLE } else { VERSIONS_SLICED };
+    let version = versions[usize::from(key.is_some())];
     serde_json::to_string(&Exported { version, backup, key: key.cloned(), settings })
         .expect("our own structures have a JSON form")
 }
@@ -57,9 +58,8 @@ pub fn write(backup: &Backup, key: Option<&Secret>, settings: Option<Settings>) 
 /// The backup is whole, as far as the record says, and has a root.
 fn read_with_key(record: &str) -> Result<(Backup, Option<Secret>), RecordError> {
     let exported: Exported = serde_json::from_str(record)?;
-    match exported.version {
-        VERSION | VERSION_ENCRYPTED => {}
-        other => return Err(RecordError::Version(other)),
+    if !VERSIONS_WHOLE.contains(&exported.version) && !VERSIONS_SLICED.contains(&exported.version) {
+        return Err(RecordError::Version(exported.version));
     }
     if exported.key.is_some() != exported.backup.encryption_key_id.is_some() {
         return Err(RecordError::Key);

@@ -105,7 +105,14 @@ async fn answer(
             bucket.list(query.get("prefix").map_or("", String::as_str)).into_response()
         }
         Method::GET => match bucket.objects.lock().expect("nobody panicked").get(&key) {
-            Some(content) => (marks, content.clone()).into_response(),
+            Some(content) => match head.headers.get("range").and_then(|range| range.to_str().ok()) {
+                Some(range) => {
+                    let last: usize = range.strip_prefix("bytes=0-").expect("a prefix").parse().expect("a number");
+                    let range = [("content-range", format!("bytes 0-{last}/{}", content.len()))];
+                    (StatusCode::PARTIAL_CONTENT, marks, range, content.slice(..=last)).into_response()
+                }
+                None => (marks, content.clone()).into_response(),
+            },
             None => StatusCode::NOT_FOUND.into_response(),
         },
         Method::PUT if !head.headers.contains_key("x-amz-checksum-sha256") => StatusCode::BAD_REQUEST.into_response(),

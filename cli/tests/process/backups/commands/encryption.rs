@@ -83,7 +83,8 @@ fn an_empty_cluster_restores_from_the_repository_and_its_passphrase_alone() {
     let restored = connect(cluster, "ledger").read(0, 4096).expect("connected").expect("read");
     assert_eq!(restored, MARKER.repeat(256).as_bytes());
 
-    let piece = files(repository.path()).into_iter().max_by_key(|path| path.metadata().unwrap().len()).unwrap();
+    let pieces = files(repository.path()).into_iter().filter(|path| path.parent().unwrap().ends_with("0"));
+    let piece = pieces.max_by_key(|path| path.metadata().unwrap().len()).unwrap();
     let mut content = fs::read(&piece).unwrap();
     content[0] ^= 1;
     fs::write(piece, content).unwrap();

@@ -1,12 +1,13 @@
 //! Repositories that are not mounted, damaged or full, and the settings that travel with a backup.
 
-use super::{MIB, connect, id, refused, run, until_lines, words, write};
+use super::{connect, id, refused, run, until_lines, words, write};
 use crate::full_host::Small;
 use crate::support::Cluster;
 use crate::support::sites::SMALL;
 use crate::support::tools::wait_until;
 use serde_json::json;
 use std::fs;
+use std::io::Read;
 use std::time::Duration;
 
 /// Waits until the command prints the text, whatever its exit status.
@@ -60,18 +61,23 @@ fn an_empty_mount_point_and_expiry_that_frees_nothing_are_reported() {
 #[test]
 fn a_lower_retention_makes_room_in_a_full_repository() {
     let cluster = &Cluster::up(SMALL);
-    let Some(_small) = Small::mount("a_lower_retention_makes_room", &cluster.dir().join("backups"), "10m") else {
+    let Some(_small) = Small::mount("a_lower_retention_makes_room", &cluster.dir().join("backups"), "200k") else {
         return;
     };
     run(cluster, "volume create db --size 4MiB");
     let mut db = connect(cluster, "db");
-    // Each version of the volume is one piece of 4 MiB, and two of them fit.
-    write(&mut db, 0, 1);
+    // Each version of the volume takes 80 KiB with its page, manifest and record, and two of them fit.
+    let mut change = || {
+        let mut noise = vec![0; 64 << 10];
+        fs::File::open("/dev/urandom").and_then(|mut file| file.read_exact(&mut noise)).unwrap();
+        db.write(0, &noise).expect("connected").expect("written");
+    };
+    change();
     run(cluster, "schedule create vault --backup --volumes db --every 1s --keep-last 9");
     until_lines(cluster, "backup list", "vault", 1);
-    write(&mut db, MIB, 2);
+    change();
     until_lines(cluster, "backup list", "vault", 2);
-    write(&mut db, 2 * MIB, 3);
+    change();
     until_printed(cluster, "schedule show vault", "the backup repository is full");
     run(cluster, "schedule set vault --keep-last 1");
     until_successful(cluster, "vault");

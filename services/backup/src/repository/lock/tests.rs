@@ -3,7 +3,7 @@
 mod bucket;
 
 use super::{Holder, Kind, PID_SPACE, PINNED};
-use crate::manifest::Hash;
+use crate::manifest::{Format, Hash};
 use crate::repository::lease::ServerTime;
 use crate::{BackupId, Checked, Freed, Phase, Plan, Repository, RepositoryError, Task, Upload, Writer};
 use ashlar_client::Disk;
@@ -161,7 +161,9 @@ async fn try_backup(mut writer: Writer, byte: u8, name: &str) -> Option<Writer> 
     }
     let disk = Disk::over(MemoryDevice::new(512, false, Completing::AtOnce));
     disk.write(0, vec![byte; 512].into()).await.unwrap();
-    let root = Upload::start(&writer, &disk, Plan::full(512, false), &task).await.unwrap().finish().await.unwrap().root;
+    // These tests find a piece by the hash of its contents.
+    let plan = Plan::comparing(&writer, Format::Whole, 512).await.unwrap();
+    let root = Upload::start(&writer, &disk, plan, &task).await.unwrap().finish().await.unwrap().root;
     let mut record: Value = serde_json::from_str(include_str!("../../../tests/record-3.json")).unwrap();
     (record["id"], record["root"]) = (json!(id(byte, name)), json!(root));
     writer.commit(root, &record.to_string()).await.unwrap();

@@ -11,10 +11,11 @@ use crate::core::{Draft, Snapshot, Volume};
 use crate::service::ChangeError;
 use crate::service::tasks::{Held, StepError};
 use crate::service::work::snapshot::{is_available, take};
-use ashlar_backup::manifest::Hash;
+use ashlar_backup::manifest::{Format, Hash};
 use ashlar_backup::{BaseCutoff, Plan, Settings, Upload, Uploaded, Writer};
 use ashlar_client::Disk;
 use ashlar_types::control::{ControlError, ControlRequest, SnapshotInfo};
+use ashlar_types::daemon::LevelReport;
 use ashlar_types::{DiskName, Name, SnapshotId};
 use std::time::{Duration, Instant};
 use uuid::Uuid;
@@ -24,6 +25,7 @@ const TELL_EVERY: Duration = Duration::from_secs(5);
 
 /// What a whole backup gets to know of itself.
 struct Whole {
+    format: Format,
     root: Hash,
     /// Those with data.
     pieces: u64,
@@ -126,7 +128,8 @@ async fn upload(
                 .extend(snapshots.iter().find(|found| found.id == base && cutoff.trusts(found)).zip(root.parse().ok()));
         }
     }
-    let plan = Plan::since(writer, own, &bases).await?;
+    let levels: LevelReport = held.service.cluster().call(ControlRequest::LevelStatus).await?;
+    let plan = Plan::since(writer, Format::at(levels.cluster), own, &bases).await?;
     let (mut upload, mut told_at) = (Upload::start(writer, disk, plan, &progress).await?, Instant::now());
     while let Some(pieces) = upload.step().await? {
         if told_at.elapsed() > TELL_EVERY {
@@ -134,8 +137,8 @@ async fn upload(
             told_at = Instant::now();
         }
     }
-    let Uploaded { root, pieces, .. } = upload.finish().await?;
-    Ok(Whole { root, pieces, base: own.id })
+    let Uploaded { format, root, pieces, .. } = upload.finish().await?;
+    Ok(Whole { format, root, pieces, base: own.id })
 }
 
 async fn commit(
@@ -148,7 +151,7 @@ async fn commit(
     must_be_held(held).await?;
     let key = read(held, |state| backup.key(state).cloned()).await?;
     let (status, root) = (Status::Available, Some(whole.root.to_string()));
-    let complete = Backup { status, root, object_count: whole.pieces, ..backup.clone() };
+    let complete = Backup { status, root, format: whole.format, object_count: whole.pieces, ..backup.clone() };
     writer.commit(whole.root, &backup::record::write(&complete, key.as_ref(), Some(settings))).await?;
     Ok(whole)
 }
@@ -206,6 +209,7 @@ fn put_ended(draft: &mut Draft<'_>, id: &str, copied: &Result<Whole, String>, th
     match copied {
         Ok(whole) => {
             ended.root = Some(whole.root.to_string());
+            ended.format = whole.format;
             ended.object_count = whole.pieces;
             ended.base = Some(whole.base);
         }
