@@ -2,7 +2,7 @@
 
 use super::{Records, Store, VOLUME, commit, disk, id, sector};
 use ashlar_backup::manifest::{Format, Hash, PIECE_BYTES};
-use ashlar_backup::{KeyError, Repository, RepositoryError, Task, TransferError, is_api_directory};
+use ashlar_backup::{KeyError, Repository, RepositoryError, Target, Task, TransferError, download, is_api_directory};
 use ashlar_seal::Passphrase;
 use std::collections::BTreeMap;
 use std::fmt::{Debug, Display};
@@ -35,8 +35,12 @@ impl Store {
     /// A copy of the repository that a second implementation has written from the format's description. Its one
     /// backup holds a sector of ones.
     fn golden() -> Store {
+        Store::copy_of("tests/encrypted-1")
+    }
+
+    fn copy_of(example: &str) -> Store {
         let store = Store::new();
-        for (name, content) in files(&Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/encrypted-1")) {
+        for (name, content) in files(&Path::new(env!("CARGO_MANIFEST_DIR")).join(example)) {
             let path = store.root().join(name);
             fs::create_dir_all(path.parent().unwrap()).and_then(|()| fs::write(path, content)).unwrap();
         }
@@ -79,6 +83,20 @@ async fn version_1_stays_readable_and_new_backups_share_its_pieces() {
     store.assert_holds("again", 1).await;
     store.delete("again").await;
     assert_eq!(Vec::from_iter(files(store.root()).into_keys()), [Path::new(GOLDEN_KEY)]);
+}
+
+/// A second implementation has written this one too: a compressed object, and a second with a raw slice and a hole.
+#[tokio::test]
+async fn version_2_stays_readable_and_new_backups_share_its_objects() {
+    let expected = [&[1; 8192][..], &[0; 8192], &[2; 512]].concat();
+    let (store, target) = (Store::copy_of("tests/encrypted-2"), disk(expected.len() as u64));
+    let backup = store.repository.record(VOLUME, GOLDEN_BACKUP).await.unwrap();
+    let manifest = store.repository.manifest(VOLUME, backup.root).await.unwrap();
+    let to = Target { disk: target.clone(), is_empty: true };
+    download(&store.repository, VOLUME, &manifest, &to, &Task::default()).await.unwrap();
+    assert!(target.read(0, expected.len() as u32).await.unwrap() == expected);
+    let (_, again) = store.upload("again", &target, false).await;
+    assert_eq!((again.root, again.stored_bytes), (backup.root, 0));
 }
 
 #[tokio::test]
