@@ -1,9 +1,14 @@
 //! What `ashlar backup` takes.
 
+use super::{LockModeArg, confirm_lock};
+use crate::commands::time::parse_local;
+use crate::error::CliError;
 use ashlar_backup::BackupId;
 use ashlar_protect::backup::description;
-use ashlar_types::{DiskName, Name};
+use ashlar_types::lock::{LockMode, LockRule};
+use ashlar_types::{DiskName, Name, parse_duration};
 use clap::{Args, Subcommand};
+use std::net::SocketAddr;
 use std::path::PathBuf;
 
 #[derive(Debug, Args)]
@@ -12,6 +17,11 @@ pub struct BackupArgs {
     pub command: BackupCommand,
     #[command(flatten)]
     pub location: RepositoryArgs,
+    /// Earlier time as of which a versioned bucket is read, such as 2h or "2027-01-31 08:00"
+    ///
+    /// It applies to list, show, verify, restore and serve, and finds backups that have since been deleted or overwritten.
+    #[arg(long, global = true, value_name = "TIME", value_parser = parse_local)]
+    pub as_of: Option<u64>,
 }
 
 #[derive(Debug, Subcommand)]
@@ -50,6 +60,11 @@ pub enum BackupCommand {
     ///
     /// A new volume gets its name only when it is complete. After an interruption, repeat the command.
     Restore(RestoreArgs),
+    /// Export a backup as a read-only NBD disk, for example to take one file out of it
+    ///
+    /// The command prints the export's URI, and runs until Ctrl-C. It does not need a cluster. The connection is not
+    /// encrypted, and anyone who has the URI and can reach it can read the backup.
+    Serve(ServeArgs),
     /// Delete a backup and the data that no other backup needs
     ///
     /// Backups can be deleted in any order. Those of the volume API must be deleted through that API.
@@ -57,6 +72,28 @@ pub enum BackupCommand {
         /// ID of the backup, or its first 8 or more characters
         #[arg(value_parser = id)]
         id: String,
+    },
+    /// Lock a backup against deletion, or extend or tighten its lock
+    ///
+    /// A bucket enforces the lock with S3 Object Lock. In a directory, it binds only Ashlar's own commands.
+    Lock(LockArgs),
+    /// Lift a backup's governance lock
+    ///
+    /// In a bucket, the credentials need the permission s3:BypassGovernanceRetention.
+    Unlock {
+        /// ID of the backup, or its first 8 or more characters
+        #[arg(value_parser = id)]
+        id: String,
+    },
+    /// Show or set the lock that the repository gives every new backup
+    ///
+    /// It also applies to the backups of schedules and of the volume API. Existing backups keep their locks.
+    Policy {
+        #[command(flatten)]
+        lock: NewLockArgs,
+        /// Remove the policy
+        #[arg(long, conflicts_with = "lock")]
+        no_lock: bool,
     },
     /// Free the data and snapshots that interrupted backups and deletions have left
     ///
@@ -99,7 +136,7 @@ pub struct CreateArgs {
     /// Note to store with the backup
     #[arg(long, value_name = "TEXT", value_parser = description)]
     pub description: Option<String>,
-    /// Read and store all data again, which also repairs damaged copies of it
+    /// Read and store all data again, so that the backup shares no damage with earlier ones
     #[arg(long)]
     pub full: bool,
     /// Create no backup if the newest manual one has the same contents
@@ -111,6 +148,45 @@ pub struct CreateArgs {
     /// Back up an encrypted volume even to a plain repository, where anyone with access can read its data
     #[arg(long)]
     pub allow_plain: bool,
+    #[command(flatten)]
+    pub lock: NewLockArgs,
+}
+
+#[derive(Clone, Copy, Debug, Args)]
+pub struct NewLockArgs {
+    /// Time for which a new backup cannot be deleted, such as 30d
+    #[arg(long, value_name = "TIME", value_parser = lock_seconds, allow_hyphen_values = true)]
+    pub lock: Option<u64>,
+    /// Mode of that lock [default: governance]
+    #[arg(long, value_enum, value_name = "MODE", requires = "lock")]
+    pub lock_mode: Option<LockModeArg>,
+    /// Confirm a compliance lock, which nobody can lift or shorten
+    #[arg(long, requires = "lock")]
+    pub accept_irreversible: bool,
+}
+
+impl NewLockArgs {
+    pub fn rule(self) -> Result<Option<LockRule>, CliError> {
+        let mode = self.lock_mode.map_or(LockMode::Governance, LockMode::from);
+        confirm_lock(mode, self.accept_irreversible)?;
+        Ok(self.lock.map(|seconds| LockRule { mode, seconds }))
+    }
+}
+
+#[derive(Debug, Args)]
+pub struct LockArgs {
+    /// ID of the backup, or its first 8 or more characters
+    #[arg(value_parser = id)]
+    pub id: String,
+    /// Duration of the lock from now, such as 12h or 30d
+    #[arg(long = "for", value_name = "TIME", value_parser = lock_seconds, allow_hyphen_values = true)]
+    pub seconds: u64,
+    /// Lock mode
+    #[arg(long, value_enum, default_value = "governance")]
+    pub mode: LockModeArg,
+    /// Confirm a compliance lock, which nobody can lift or shorten
+    #[arg(long)]
+    pub accept_irreversible: bool,
 }
 
 #[derive(Debug, Args)]
@@ -132,6 +208,40 @@ pub struct RestoreArgs {
     /// Accept a plain volume although the original was encrypted
     #[arg(long)]
     pub no_encrypt: bool,
+    #[command(flatten)]
+    pub instant: InstantArgs,
+}
+
+#[derive(Clone, Copy, Debug, Args)]
+pub struct InstantArgs {
+    /// Make a new volume usable at once, and copy the data behind its guest
+    ///
+    /// The command serves the backup to the gateways until the copy has ended. If it is interrupted, reads of data that
+    /// is not yet copied wait until you repeat it, on any administrator's host.
+    #[arg(long, conflicts_with = "overwrite")]
+    pub instant: bool,
+    /// Address at which gateways reach this command [default: a free port on the cluster's network]
+    #[arg(long, value_name = "IP:PORT", requires = "instant")]
+    pub listen: Option<SocketAddr>,
+    /// Write limit of the copy in bytes per second, such as 50MiB [default: unlimited]
+    #[arg(long, value_name = "SIZE", value_parser = super::size, allow_hyphen_values = true, requires = "instant")]
+    pub rate: Option<u64>,
+}
+
+#[derive(Debug, Args)]
+pub struct ServeArgs {
+    /// ID of the backup, or its first 8 or more characters
+    #[arg(value_parser = id)]
+    pub id: String,
+    /// Address to listen on; port 0 is any free one
+    #[arg(long, value_name = "IP:PORT", default_value = "127.0.0.1:0")]
+    pub listen: SocketAddr,
+    /// Unix socket to listen on instead
+    #[arg(long, value_name = "PATH", conflicts_with = "listen")]
+    pub socket: Option<PathBuf>,
+    /// Name of the export [default: a random secret]
+    #[arg(long, value_name = "NAME")]
+    pub export: Option<String>,
 }
 
 #[derive(Debug, Args)]
@@ -147,6 +257,11 @@ pub struct RepositoryArgs {
     /// File with the passphrase of an encrypted repository [default: ASHLAR_BACKUP_PASSPHRASE, or else the configuration's backup_passphrase_file]
     #[arg(long, global = true, value_name = "FILE")]
     pub passphrase_file: Option<PathBuf>,
+}
+
+fn lock_seconds(text: &str) -> Result<u64, String> {
+    let seconds = parse_duration(text).map_err(|error| error.to_string())?;
+    LockRule { mode: LockMode::Governance, seconds }.check().map(|rule| rule.seconds)
 }
 
 fn id(text: &str) -> Result<String, &'static str> {
@@ -174,6 +289,9 @@ mod tests {
         }
         for (line, reason) in [
             ("ashlar backup verify monday", "by its id"),
+            ("ashlar backup create db --lock 0", "from 1 second to 3650 days"),
+            ("ashlar backup create db --lock-mode compliance", "--lock <TIME>"),
+            ("ashlar backup policy --lock 1d --no-lock", "--no-lock"),
             ("ashlar backup verify --repository /b --config /c", "--config"),
         ] {
             let error = CommandLine::try_parse_from(line.split(' ')).expect_err(line);

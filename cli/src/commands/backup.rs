@@ -3,14 +3,17 @@
 mod copy;
 mod delete;
 mod init;
+mod instant;
 mod list;
+mod lock;
 mod passphrase;
 mod repository;
+mod serve;
 mod verify;
 
 pub use repository::{Opened, Unused};
 
-use crate::args::backup::{BackupArgs, BackupCommand, PassphraseCommand};
+use crate::args::backup::{BackupArgs, BackupCommand, InstantArgs, PassphraseCommand, RestoreArgs};
 use crate::control::Control;
 use crate::daemon::asked_to_end;
 use crate::error::CliError;
@@ -26,8 +29,12 @@ use std::os::unix::fs::MetadataExt;
 use std::pin::pin;
 use tokio::runtime::{Builder, Runtime};
 
-pub fn run(place: Option<Place>, args: BackupArgs) -> Result<Output, CliError> {
+pub fn run(place: Option<Place>, args: BackupArgs, as_json: bool) -> Result<Output, CliError> {
     let opened = Opened::new(place.clone(), &args.location)?;
+    let opened = match args.as_of {
+        Some(time) => as_of(opened, time, &args.command)?,
+        None => opened,
+    };
     let allow_plain = matches!(&args.command, BackupCommand::Create(args) if args.allow_plain);
     let connect = || {
         let place = Place::or_default(place.clone())?;
@@ -49,11 +56,16 @@ pub fn run(place: Option<Place>, args: BackupArgs) -> Result<Output, CliError> {
         BackupCommand::Init { .. }
             | BackupCommand::Create(_)
             | BackupCommand::Delete { .. }
+            | BackupCommand::Lock(_)
+            | BackupCommand::Unlock { .. }
+            | BackupCommand::Policy { .. }
             | BackupCommand::Prune
+            | BackupCommand::Restore(RestoreArgs { instant: InstantArgs { instant: true, .. }, .. })
             | BackupCommand::Passphrase(PassphraseCommand::Change { .. })
     );
     let runtime = runtime(writes.then_some(&opened.repository))?;
     let output = runtime.block_on(async {
+        opened.repository.require_history().await.map_err(|error| opened.failed(error))?;
         if !matches!(args.command, BackupCommand::Init { .. } | BackupCommand::Passphrase(_)) {
             // Otherwise a wrong passphrase would be reported for each backup.
             opened.repository.unlock().await.map_err(|error| opened.failed(error))?;
@@ -72,6 +84,12 @@ pub fn run(place: Option<Place>, args: BackupArgs) -> Result<Output, CliError> {
                 copy::restore(&control, &backups, &opened.backup(&args.id).await?, args).await
             }
             BackupCommand::Delete { id } => delete::delete(&opened, cluster(), reporter(), &id).await,
+            BackupCommand::Serve(args) => serve::serve(&opened, args, as_json).await,
+            BackupCommand::Lock(args) => lock::lock(&opened, reporter(), args).await,
+            BackupCommand::Unlock { id } => lock::unlock(&opened, reporter(), &id).await,
+            BackupCommand::Policy { lock, no_lock } => {
+                lock::policy(&opened, cluster().ok(), lock.rule()?, no_lock).await
+            }
             BackupCommand::Prune => delete::prune(&opened, cluster()).await,
             BackupCommand::Verify { backup } => {
                 verify::verify(&opened, cluster().ok(), reporter(), backup.as_deref()).await
@@ -81,6 +99,18 @@ pub fn run(place: Option<Place>, args: BackupArgs) -> Result<Output, CliError> {
     // A thread may be stuck on a dead NFS mount.
     runtime.shutdown_background();
     output
+}
+
+fn as_of(opened: Opened, time: u64, command: &BackupCommand) -> Result<Opened, CliError> {
+    use BackupCommand::{List, Restore, Serve, Show, Verify};
+    if !matches!(command, List { .. } | Show { .. } | Verify { .. } | Restore(_) | Serve(_)) {
+        return Err(CliError::Usage {
+            what: "--as-of applies only to list, show, verify, restore and serve".to_owned(),
+        });
+    }
+    let name = format!("{} as of {}", opened.name, super::time::utc(time));
+    // What the bucket held earlier says nothing about a volume's protection now.
+    Ok(Opened { name, repository: opened.repository.as_of(time), is_configured: false, ..opened })
 }
 
 /// The API could not add to or delete from directories that root has created. So the runtime's blocking threads, which

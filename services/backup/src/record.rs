@@ -95,6 +95,9 @@ pub struct BackupInfo {
     /// It stays in the record after it has ended.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub lock: Option<Lock>,
+    /// In a bucket, the retention that all files of its data have at least.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub retained: Option<Lock>,
 }
 
 /// Tells whose backup this is. Its directory does not: a site that is rolled back or copied reuses volume ids.
@@ -159,6 +162,8 @@ struct ApiRecord {
     created_at: u64,
     #[serde(default)]
     settings: Settings,
+    lock: Option<Lock>,
+    retained: Option<Lock>,
 }
 
 impl From<ApiRecord> for BackupInfo {
@@ -188,7 +193,8 @@ impl From<ApiRecord> for BackupInfo {
             encryption_key_id: record.encryption_key_id,
             provenance: None,
             pinned_for: None,
-            lock: None,
+            lock: record.lock,
+            retained: record.retained,
         }
     }
 }

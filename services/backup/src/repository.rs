@@ -6,13 +6,16 @@
 mod catalog;
 mod cipher;
 mod fence;
+mod history;
 mod identity;
 mod key_file;
 mod lease;
 mod listing;
 mod lock;
 mod pieces;
+mod policy;
 mod remove;
+mod retention;
 mod root;
 mod s3;
 mod verify;
@@ -22,6 +25,7 @@ pub use catalog::{Catalog, Unreadable};
 pub use identity::Initialized;
 pub use key_file::KeyError;
 pub use remove::{Freed, Removal};
+pub use retention::Locked;
 pub use s3::{S3Error, S3Options};
 pub use verify::{Checked, Wrong};
 pub use writer::Writer;
@@ -33,12 +37,13 @@ use crate::manifest::{Hash, Manifest, ManifestError, PIECE_BYTES, page_len};
 use crate::page::{self, Piece};
 use crate::record::RecordError;
 use ashlar_types::control::VolumeInfo;
+use ashlar_types::lock::{Lock, LockMode, LockRule};
 use ashlar_types::{BoxFuture, Name};
 use bytes::Bytes;
 use key_file::Encryption;
 use object_store::local::LocalFileSystem;
 use object_store::path::Path;
-use object_store::{ObjectStore, ObjectStoreExt, PutPayload};
+use object_store::{GetOptions, ObjectStore, ObjectStoreExt, PutPayload};
 use std::collections::BTreeMap;
 use std::error::Error;
 use std::io;
@@ -95,6 +100,32 @@ pub enum RepositoryError {
          or accept a plain backup with --allow-plain or the API's setting backup_allow_plain"
     )]
     Plain { volume: Name, place: String },
+    #[error(
+        "the backup has a {} lock until {}{}",
+        .0.mode,
+        date(.0.until),
+        if .0.mode == LockMode::Compliance { ", which cannot be lifted" } else { "; `ashlar backup unlock` lifts it" }
+    )]
+    Locked(Lock),
+    #[error("the backup has a {} lock until {}, which can only be extended or tightened", .0.mode, date(.0.until))]
+    LockWeakened(Lock),
+    #[error(
+        "the repository's policy is a {} lock of {} seconds, and the requested lock is only longer or only stricter; \
+         request one that is at least as long and as strict",
+        .0.mode,
+        .0.seconds
+    )]
+    AgainstPolicy(LockRule),
+    #[error("the repository's lock policy is damaged or of a newer release; set it again with `ashlar backup policy`")]
+    Policy,
+    #[error("the bucket has no Object Lock, so it cannot lock backups; enable it, or use a bucket that has it")]
+    NoObjectLock,
+    #[error("the bucket refuses a request that needs the permission {permission}: {code}: {message}")]
+    Refused { permission: &'static str, code: String, message: String },
+    #[error("only a bucket with versioning can be opened as of an earlier time")]
+    NoHistory,
+    #[error("a repository that is opened as of an earlier time cannot be changed")]
+    ReadOnly,
     #[error("{path} is missing")]
     Missing { path: String },
     #[error("{path} is damaged: the hash of its content does not match its name")]
@@ -154,7 +185,14 @@ impl RepositoryError {
             RepositoryError::LockLost => "the lock in the backup repository has expired",
             RepositoryError::Pinned { .. } => "an unfinished deletion has locked the backup repository",
             RepositoryError::ClockAhead => "the clocks of the service and the backup repository differ",
-            RepositoryError::Store(_) => "the backup repository returned an error",
+            RepositoryError::Locked(_) | RepositoryError::LockWeakened(_) => "the backup is locked",
+            RepositoryError::AgainstPolicy(_) | RepositoryError::Policy | RepositoryError::NoObjectLock => {
+                "the backup repository cannot apply its lock policy"
+            }
+            RepositoryError::Refused { .. }
+            | RepositoryError::NoHistory
+            | RepositoryError::ReadOnly
+            | RepositoryError::Store(_) => "the backup repository returned an error",
         }
     }
 }
@@ -169,6 +207,11 @@ impl From<object_store::Error> for RepositoryError {
             error => RepositoryError::Store(error),
         }
     }
+}
+
+/// Formats seconds since 1970 like 2027-01-31T08:00:00Z.
+fn date(unix: u64) -> jiff::Timestamp {
+    i64::try_from(unix).ok().and_then(|at| jiff::Timestamp::from_second(at).ok()).unwrap_or(jiff::Timestamp::MAX)
 }
 
 fn is_caused_by(error: &(dyn Error + 'static), kinds: &[io::ErrorKind]) -> bool {
@@ -229,6 +272,9 @@ pub struct Repository {
     store: Arc<OnceCell<Arc<dyn ObjectStore>>>,
     /// Of a repository in files.
     folder: Option<PathBuf>,
+    bucket: Option<Arc<s3::Bucket>>,
+    /// See [`Repository::as_of`].
+    as_of: Option<u64>,
     /// The absolute path with its links unresolved, or the bucket's URL and server. It holds no secret.
     place: String,
     room: Arc<Semaphore>,
@@ -263,7 +309,12 @@ impl Repository {
         Ok(Repository { folder: Some(folder), ..repository })
     }
 
-    fn store(&self) -> BoxFuture<'_, Result<Arc<dyn ObjectStore>, RepositoryError>> {
+    /// For everything but the reads that honour [`Repository::as_of`].
+    async fn store(&self) -> Result<Arc<dyn ObjectStore>, RepositoryError> {
+        if self.as_of.is_some() { Err(RepositoryError::ReadOnly) } else { self.open_store().await }
+    }
+
+    fn open_store(&self) -> BoxFuture<'_, Result<Arc<dyn ObjectStore>, RepositoryError>> {
         Box::pin(async move {
             if let Some(store) = self.store.get() {
                 return Ok(store.clone());
@@ -293,7 +344,17 @@ impl Repository {
         let store = Arc::new(OnceCell::new_with(store));
         let tag = Hash::of(location.as_bytes()).short() as u32;
         let room = Arc::new(Semaphore::new(PIECES_MAX));
-        Repository { store, tag, folder: None, place, room, encryption: None, allows_plain: false }
+        Repository {
+            store,
+            tag,
+            folder: None,
+            bucket: None,
+            as_of: None,
+            place,
+            room,
+            encryption: None,
+            allows_plain: false,
+        }
     }
 
     /// Makes [`Repository::admit`] accept every volume if `allow` is true.
@@ -368,19 +429,31 @@ impl Repository {
         hash: Hash,
     ) -> BoxFuture<'a, Result<Bytes, RepositoryError>> {
         Box::pin(async move {
-            let (cipher, path) = (self.cipher().await?, self.path(volume_id, shelf, hash));
+            let (cipher, path) = (&self.cipher().await?, &self.path(volume_id, shelf, hash));
             let bytes_max = if shelf == Shelf::Manifests { MANIFEST_BYTES_MAX } else { PIECE_BYTES };
-            let content = cipher.open(&path, self.read(&path, cipher.stored_len(bytes_max)).await?).await?;
-            match self.hash(&cipher, volume_id, shelf, &content) == hash {
-                true => Ok(content),
-                false => Err(RepositoryError::Damaged { path: path.to_string() }),
-            }
+            let read = |version| async move {
+                let stored = self.read_version(path, version, cipher.stored_len(bytes_max)).await?;
+                let content = cipher.open(path, stored).await?;
+                match self.hash(cipher, volume_id, shelf, &content) == hash {
+                    true => Ok(content),
+                    false => Err(RepositoryError::Damaged { path: path.to_string() }),
+                }
+            };
+            self.first_intact(path, read).await
         })
     }
 
     async fn read(&self, path: &Path, bytes_max: usize) -> Result<Bytes, RepositoryError> {
-        let store = self.store().await?;
-        match store.get(path).await {
+        self.read_version(path, self.version(path).await?, bytes_max).await
+    }
+
+    async fn read_version(
+        &self,
+        path: &Path,
+        version: Option<String>,
+        bytes_max: usize,
+    ) -> Result<Bytes, RepositoryError> {
+        match self.open_store().await?.get_opts(path, GetOptions::new().with_version(version)).await {
             Ok(found) if found.meta.size > bytes_max as u64 => Err(RepositoryError::Damaged { path: path.to_string() }),
             Ok(found) => Ok(found.bytes().await?),
             // Told as we call it, not by its place in somebody's file system.

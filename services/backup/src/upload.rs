@@ -12,6 +12,7 @@ use ashlar_types::BlockError;
 use ashlar_types::control::SnapshotInfo;
 use piece::PageUpload;
 use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 use tokio::task::JoinSet;
 
@@ -76,6 +77,8 @@ pub struct Uploaded {
     pub read_bytes: u64,
     pub stored_bytes: u64,
     pub is_incremental: bool,
+    /// Whether files of earlier backups may have been written again, on request or to repair them.
+    pub has_rewritten: bool,
 }
 
 #[derive(Debug)]
@@ -109,8 +112,16 @@ impl<'a> Upload<'a> {
         let changed = (0..pieces(size)).filter(|piece| plan.changes.has_changed(*piece));
         task.begin(Phase::Copying, changed.map(|piece| piece_len(size, piece) as u64).sum());
         let (repository, volume_id) = writer.place();
-        let Plan { format, is_incremental, .. } = plan;
-        let sum = Uploaded { format, root: Hash::ZEROES, pieces: 0, read_bytes: 0, stored_bytes: 0, is_incremental };
+        let Plan { format, is_incremental, rewrites: has_rewritten, .. } = plan;
+        let sum = Uploaded {
+            format,
+            root: Hash::ZEROES,
+            pieces: 0,
+            read_bytes: 0,
+            stored_bytes: 0,
+            is_incremental,
+            has_rewritten,
+        };
         let manifest = Manifest { format, size, pages: Vec::new() };
         Ok(Upload { repository, cipher: writer.cipher(), volume_id, disk, task, plan, manifest, sum })
     }
@@ -143,6 +154,7 @@ impl<'a> Upload<'a> {
         let (before, earlier) = match &self.plan.earlier {
             Some(earlier) if at < earlier.pages.len() => {
                 let pieces = unless_damaged(self.repository.page(self.volume_id, earlier, at).await)?;
+                self.sum.has_rewritten |= pieces.is_none();
                 pieces.map(|pieces| (earlier.pages[at], pieces)).unzip()
             }
             _ => (None, None),
@@ -189,6 +201,7 @@ impl<'a> Upload<'a> {
             page: at,
             format: self.plan.format,
             stored: Mutex::new(stored),
+            has_found_damage: AtomicBool::new(false),
         });
         let (mut pieces, mut reads) = (vec![Piece::Zeroes; sources.len()], JoinSet::new());
         for (number, source) in sources.into_iter().enumerate() {
@@ -211,6 +224,7 @@ impl<'a> Upload<'a> {
             self.task.advance(len);
             pieces[number] = piece;
         }
+        self.sum.has_rewritten |= upload.has_found_damage.load(Ordering::Relaxed);
         Ok(pieces)
     }
 }

@@ -7,7 +7,8 @@ use super::volumes::action::{no_such_action, read, single};
 use super::{Body, Call, NoContent};
 use crate::core::backup::{self, Backup, CreateBackup, SERVICE, UpdateBackup};
 use crate::core::volume::CreateVolume;
-use crate::core::{Fault, Microversion, Volume};
+use crate::core::{Fault, Microversion, Time, Volume};
+use ashlar_backup::RepositoryError;
 use ashlar_types::records::RecordsChange;
 use axum::Json;
 use axum::extract::{DefaultBodyLimit, Path};
@@ -17,6 +18,7 @@ use base64::engine::general_purpose::STANDARD;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 use std::collections::BTreeMap;
+use std::time::Duration;
 use utoipa::ToSchema;
 use utoipa_axum::router::OpenApiRouter;
 use utoipa_axum::routes;
@@ -25,6 +27,7 @@ use view::{BackupView, BackupViews, Summaries, Summary, WrappedBackup, WrappedSu
 
 /// Every record that can be exported can be imported, though Base64 makes it a third larger.
 const IMPORT_BYTES_MAX: usize = 2 * RecordsChange::VALUE_BYTES_MAX;
+const LOCK_TIMEOUT: Duration = Duration::from_secs(5);
 
 pub(super) fn routes() -> OpenApiRouter<()> {
     OpenApiRouter::new()
@@ -176,9 +179,23 @@ async fn delete(call: Call, Path(id): Path<String>) -> Result<NoContent, Fault> 
 }
 
 async fn remove(call: &Call, id: &str, force: bool) -> Result<NoContent, Fault> {
+    must_be_unlocked(call, id).await?;
     let task = Uuid::new_v4();
     call.change(|draft| backup::delete(draft, &call.caller, id, task, force)).await?;
     Ok(NoContent(202))
+}
+
+/// Only the repository knows a backup's lock. If it does not answer, the deletion's task asks again, and reports why.
+async fn must_be_unlocked(call: &Call, id: &str) -> Result<(), Fault> {
+    let Some((_, repository)) = call.api.service.backups() else { return Ok(()) };
+    let volume_id = call.read(|state| Ok(backup::visible(state, &call.caller, id)?.volume_id.clone())).await?;
+    let Ok(Err(RepositoryError::Locked(lock))) =
+        tokio::time::timeout(LOCK_TIMEOUT, repository.require_deletable(&volume_id, id)).await
+    else {
+        return Ok(());
+    };
+    let until = Time(i64::try_from(lock.until).unwrap_or(i64::MAX).saturating_mul(1_000_000)).text();
+    Err(Fault::bad_request(format!("Invalid backup: it has a {} lock until {until}.", lock.mode)))
 }
 
 #[derive(Debug, Deserialize, ToSchema)]

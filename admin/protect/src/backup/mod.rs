@@ -65,6 +65,14 @@ pub async fn delete(
     backup: Option<&BackupInfo>,
     task: &Task,
 ) -> Result<Freed, BackupError> {
+    repository.require_deletable(directory, id).await?;
+    if let Some((pin, name)) = backup.and_then(|backup| Some((backup, backup.pinned_for.as_ref()?))) {
+        let (_, backups) = reporter.cluster.as_ref().ok_or_else(|| {
+            BackupError::Refused(format!("it is kept for the instant restore of {name}; delete it from that cluster"))
+        })?;
+        backups.check_not_read(pin).await?;
+        return repository.unpin(pin, task).await;
+    }
     if let Some(backup) = backup {
         reporter.announce_deletion(backup).await;
     }

@@ -22,7 +22,15 @@ pub struct Reporter {
 
 impl Reporter {
     pub async fn saved(&self, backup: &BackupInfo) {
-        self.report(vec![(backup, BackupEvent::Saved(backup.data_at))]).await;
+        let locked = backup.lock.map(|lock| BackupEvent::Locked { data_at: backup.data_at, lock });
+        let events = [BackupEvent::Saved(backup.data_at)].into_iter().chain(locked);
+        self.report(events.map(|event| (backup, event)).collect()).await;
+    }
+
+    pub async fn lock_changed(&self, backup: &BackupInfo) {
+        let data_at = backup.data_at;
+        let event = backup.lock.map_or(BackupEvent::Unlocked(data_at), |lock| BackupEvent::Locked { data_at, lock });
+        self.report(vec![(backup, event)]).await;
     }
 
     /// Keeps the cluster from taking the backup for lost while its data is being freed, or if the command is killed.

@@ -1,10 +1,11 @@
 //! `ashlar backup create` and `restore`.
 
-use super::list::{BackupJson, encryption};
+use super::list::{BackupJson, active_lock, encryption};
 use super::repository::Opened;
 use super::{failed, watched};
 use crate::args::backup::{CreateArgs, RestoreArgs};
 use crate::commands::key;
+use crate::commands::lock::describe;
 use crate::commands::time::utc;
 use crate::control::Control;
 use crate::error::CliError;
@@ -21,7 +22,8 @@ pub async fn create(
     reporter: Reporter,
     args: CreateArgs,
 ) -> Result<Output, CliError> {
-    let CreateArgs { disk, id, description, full, skip_unchanged, .. } = args;
+    let CreateArgs { disk, id, description, full, skip_unchanged, lock, .. } = args;
+    let lock = lock.rule()?;
     if let Some(id) = id
         && let Some(other) = opened.catalog(&id.to_string()).await?.backups.pop()
     {
@@ -31,10 +33,10 @@ pub async fn create(
         }
     }
     let plain = CreateRequest::new(id.unwrap_or_else(BackupId::random), disk.clone());
-    let (request, started) = (CreateRequest { description, full, skip_unchanged, ..plain }, Instant::now());
+    let (request, started) = (CreateRequest { description, full, skip_unchanged, lock, ..plain }, Instant::now());
     let created = watched(format!("back up {disk}"), async |task| backups.create(&request, task).await).await?;
     let (id, seconds) = (created.backup().id, started.elapsed().as_secs_f64());
-    let (result, text, read_bytes, stored_bytes) = match created {
+    let (result, mut text, read_bytes, stored_bytes) = match created {
         Created::New { read_bytes, stored_bytes, .. } => {
             let (read, stored) = (format_bytes(read_bytes), format_bytes(stored_bytes));
             let text = format!("backup {id} of {disk} created: {read} read, {stored} stored, in {seconds:.1} s");
@@ -43,6 +45,10 @@ pub async fn create(
         Created::Existing(_) => ("exists", format!("backup {id} already exists"), None, 0),
         Created::Unchanged(_) => ("unchanged", format!("{disk} has not changed since backup {id}"), None, 0),
     };
+    if let Some(lock) = active_lock(created.backup()) {
+        text.push_str(&format!("; it is locked {}", describe(lock)));
+        super::lock::note_if_directory(opened);
+    }
     warn_if_encrypted(created.backup());
     reporter.saved(created.backup()).await;
     Ok(Output::new(
@@ -61,6 +67,10 @@ pub async fn restore(
     let name = name.ok_or_else(|| CliError::Usage { what: "give a name for the restored volume".to_owned() })?;
     let encrypt = args.encrypt || (backup.volume_encrypted && !args.no_encrypt);
     let request = RestoreRequest { name, pool: args.pool, overwrite: args.overwrite, encrypt };
+    if args.instant.instant {
+        warn_if_encrypted(backup);
+        return super::instant::restore(control, backups, backup, &request, args.instant).await;
+    }
     let started = Instant::now();
     let restored =
         watched(format!("restore {}", request.name), async |task| backups.restore(backup, &request, task).await);

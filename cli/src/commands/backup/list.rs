@@ -1,6 +1,7 @@
 //! `ashlar backup list` and `show`, which need no cluster.
 
 use super::repository::{Opened, Unused};
+use crate::commands::lock::describe;
 use crate::commands::qos;
 use crate::commands::time::utc;
 use crate::error::{CliError, reasons};
@@ -9,6 +10,8 @@ use crate::output::{Output, Table, columns};
 use ashlar_backup::{BackupId, BackupInfo, Backups, Catalog, is_api_directory, is_base_snapshot};
 use ashlar_display::names::{Object, Presence, parse};
 use ashlar_display::text::printable;
+use ashlar_trust::unix_now;
+use ashlar_types::lock::Lock;
 use ashlar_types::{Name, VolumeIdentity, format_bytes};
 use serde::Serialize;
 use std::collections::{BTreeMap, BTreeSet};
@@ -33,7 +36,10 @@ pub async fn list(opened: &Opened, cluster: Option<Backups>, volume: Option<&str
             })
         });
     }
-    let mut table = Table::new(&["ID", "VOLUME", "TAKEN", "SIZE", "DATA", "ORIGIN", "GROUP", "DESCRIPTION"]);
+    let has_locks = backups.iter().any(|backup| active_lock(backup).is_some());
+    let mut header = vec!["ID", "VOLUME", "TAKEN", "SIZE", "DATA", "ORIGIN", "GROUP", "DESCRIPTION"];
+    header.extend(has_locks.then_some("LOCKED"));
+    let mut table = Table::new(&header);
     for backup in &backups {
         let cells = [
             backup.id.to_string().chars().take(id_length).collect(),
@@ -45,7 +51,8 @@ pub async fn list(opened: &Opened, cluster: Option<Backups>, volume: Option<&str
             backup.group.clone().unwrap_or_else(|| "-".to_owned()),
             backup.description.clone().unwrap_or_else(|| "-".to_owned()),
         ];
-        table.row(cells.map(|cell| printable(&cell)));
+        let lock = has_locks.then(|| active_lock(backup).map_or_else(|| "-".to_owned(), describe));
+        table.row(cells.into_iter().chain(lock).map(|cell| printable(&cell)));
     }
     let mut lines = vec![if backups.is_empty() { "no backups".to_owned() } else { table.render() }];
     let unreadable: Vec<_> = unreadable
@@ -93,6 +100,7 @@ pub async fn show(opened: &Opened, id: &str) -> Result<Output, CliError> {
         ("size", Some(format_bytes(backup.size))),
         ("data", Some(format_bytes(backup.data_bytes()))),
         ("origin", Some(json.origin.to_owned())),
+        ("locked", json.lock.map(describe)),
         ("schedule", backup.schedule.clone()),
         ("group", backup.group.clone()),
         ("description", backup.description.clone()),
@@ -121,6 +129,10 @@ pub fn encryption(backup: &BackupInfo) -> Option<String> {
     })
 }
 
+pub fn active_lock(backup: &BackupInfo) -> Option<Lock> {
+    backup.lock.filter(|_| backup.is_locked(unix_now()))
+}
+
 fn origin(backup: &BackupInfo) -> &'static str {
     match backup.schedule {
         _ if is_api_directory(&backup.directory) => "api",
@@ -140,6 +152,7 @@ pub struct BackupJson<'a> {
     size: u64,
     data_bytes: u64,
     origin: &'static str,
+    lock: Option<Lock>,
     schedule: Option<&'a str>,
     group: Option<&'a str>,
     description: Option<&'a str>,
@@ -168,6 +181,7 @@ impl BackupJson<'_> {
             size: backup.size,
             data_bytes: backup.data_bytes(),
             origin: origin(backup),
+            lock: active_lock(backup),
             schedule: backup.schedule.as_deref(),
             group: backup.group.as_deref(),
             description: backup.description.as_deref(),

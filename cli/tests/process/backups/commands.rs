@@ -205,6 +205,28 @@ fn interrupted_and_failed_commands_expose_nothing_and_can_be_repeated() {
 }
 
 #[test]
+fn a_locked_backup_is_shown_as_such_and_is_deleted_only_after_it_is_unlocked() {
+    let cluster = &Cluster::up(SMALL);
+    run(cluster, "volume create db --size 1MiB");
+    refused(cluster, "backup create db --lock 1h --lock-mode compliance", "--accept-irreversible");
+    let backup = run(cluster, "backup create db --lock 1h");
+    let (id, lock) = (id(&backup), &backup["lock"]);
+    assert_eq!(lock["mode"], "governance");
+    assert_eq!(&run(cluster, &format!("backup create db --lock 1h --id {id}"))["lock"], lock);
+    until_lines(cluster, "backup list", "(governance)", 1);
+    refused(cluster, &format!("backup delete {id}"), "has a governance lock until");
+    refused(cluster, &format!("backup lock {id} --for 1m"), "can only be extended");
+    refused(cluster, &format!("backup delete {id} --as-of 1h"), "--as-of applies only to");
+    refused(cluster, "backup list --as-of 1h", "only a bucket with versioning");
+
+    run(cluster, "backup policy --lock 1d");
+    let same = run(cluster, "backup create db --skip-unchanged");
+    assert!(same["id"] == id && same["lock"]["until"].as_u64() > lock["until"].as_u64(), "{same}");
+    assert_eq!(run(cluster, &format!("backup unlock {id}"))["lock"], Value::Null);
+    run(cluster, &format!("backup delete {id}"));
+}
+
+#[test]
 fn an_operator_and_a_tenant_do_not_disturb_each_other() {
     let cluster = &Cluster::up(SMALL);
     let url = cluster.up_again(&[])["api"].as_str().unwrap().replace("http://", "").replace("/v3", "");

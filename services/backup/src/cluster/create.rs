@@ -7,12 +7,12 @@ use super::{Backups, if_found};
 use crate::manifest::Format;
 use crate::repository::unless_damaged;
 use crate::{
-    BackupError, BackupId, BackupInfo, BaseCutoff, Plan, Provenance, SourceSnapshot, Task, Upload, Uploaded, Writer,
-    now,
+    BackupError, BackupId, BackupInfo, BaseCutoff, Locked, Plan, Provenance, SourceSnapshot, Task, Upload, Uploaded,
+    Writer, now,
 };
 use ashlar_client::{Cluster, SnapshotReader};
 use ashlar_types::control::{SnapshotInfo, VolumeInfo};
-use ashlar_types::lock::LockRule;
+use ashlar_types::lock::{Lock, LockRule};
 use ashlar_types::{BoxFuture, DiskName, Name};
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -31,7 +31,7 @@ pub struct CreateRequest {
     pub skip_unchanged: bool,
     /// The caller has made backups before, so an empty repository is suspect. See [`Repository::claim`](crate::Repository::claim).
     pub has_predecessors: bool,
-    /// The repository's policy can make the lock longer or stricter.
+    /// The repository's policy applies instead if it is at least as long and as strict.
     pub lock: Option<LockRule>,
 }
 
@@ -106,7 +106,8 @@ impl Backups {
 impl Creation<'_> {
     async fn run(&mut self) -> Result<Created, BackupError> {
         if let Some(existing) = self.existing().await? {
-            return self.claim_repository().await.map(|()| existing);
+            self.claim_repository().await?;
+            return self.finish_lock(existing.backup()).await.map(Created::Existing);
         }
         let (backups, volume) = (self.backups, self.volume.clone());
         backups.repository.admit(&volume)?;
@@ -116,9 +117,10 @@ impl Creation<'_> {
             self.task.unless_cancelled(backups.available_snapshot(&volume.name, name)).await?;
         }
         self.claim_repository().await?;
+        let rule = self.task.unless_cancelled(backups.repository.lock_rule(self.request.lock)).await?;
         let mut writer = backups.repository.writer(&self.directory, &self.request.id.to_string()).await?;
         let result = tokio::select! {
-            result = self.write(&mut writer, &source) => result,
+            result = self.write(&mut writer, &source, rule) => result,
             never = backups.keep_holding(&volume, &source) => match never {},
         };
         writer.end(result.is_err()).await;
@@ -126,6 +128,16 @@ impl Creation<'_> {
             // Another attempt may have finished first, and deleted this one's snapshot.
             Err(error @ BackupError::SnapshotGone(_)) => self.existing().await?.ok_or(error),
             result => result,
+        }
+    }
+
+    /// An earlier attempt may have ended between writing the record and retaining it.
+    async fn finish_lock(&self, backup: &BackupInfo) -> Result<BackupInfo, BackupError> {
+        let repository = &self.backups.repository;
+        let requested = self.request.lock.map(|rule| Lock { mode: rule.mode, until: backup.created_at + rule.seconds });
+        match backup.lock.or(requested) {
+            Some(lock) if lock.until > now() => repository.lock_backup(backup, lock, self.task).await,
+            _ => Ok(backup.clone()),
         }
     }
 
@@ -151,7 +163,12 @@ impl Creation<'_> {
         self.backups.owned(&self.volume, all).await
     }
 
-    async fn write(&mut self, writer: &mut Writer, source: &Source) -> Result<Created, BackupError> {
+    async fn write(
+        &mut self,
+        writer: &mut Writer,
+        source: &Source,
+        rule: Option<LockRule>,
+    ) -> Result<Created, BackupError> {
         let (backups, request, task) = (self.backups, self.request, self.task);
         task.unless_cancelled(writer.ready(task)).await?;
         let name = match source {
@@ -178,10 +195,21 @@ impl Creation<'_> {
             let current = self.earlier().await?.backups;
             let newest = current.into_iter().rfind(|backup| backup.schedule == request.schedule);
             if let Some(same) = newest.filter(|backup| backup.root == uploaded.root) {
-                return Ok(Created::Unchanged(same));
+                match (rule, same.lock.filter(|_| same.is_locked(now()))) {
+                    (None, _) => return Ok(Created::Unchanged(same)),
+                    // One lock cannot stand for two of different modes.
+                    (Some(rule), Some(lock)) if lock.mode != rule.mode => {}
+                    (Some(rule), lock) => {
+                        let until = (now() + rule.seconds).max(lock.map_or(0, |lock| lock.until));
+                        let locked =
+                            backups.repository.lock_backup(&same, Lock { mode: rule.mode, until }, task).await?;
+                        return Ok(Created::Unchanged(locked));
+                    }
+                }
             }
         }
-        let backup = self.describe(snapshot, &uploaded, provenance).await?;
+        let locked = task.unless_cancelled(writer.lock_backup(&uploaded, rule, task)).await?;
+        let backup = self.describe(snapshot, &uploaded, provenance, locked).await?;
         writer.commit(backup.root, &backup.encode()).await?;
         Ok(Created::New { backup, read_bytes: uploaded.read_bytes, stored_bytes: uploaded.stored_bytes })
     }
@@ -222,6 +250,7 @@ impl Creation<'_> {
         snapshot: SnapshotInfo,
         uploaded: &Uploaded,
         provenance: Provenance,
+        locked: Locked,
     ) -> Result<BackupInfo, BackupError> {
         let (request, volume) = (self.request, &self.volume);
         Ok(BackupInfo {
@@ -229,7 +258,8 @@ impl Creation<'_> {
             id: request.id,
             provenance: Some(provenance),
             pinned_for: None,
-            lock: None,
+            lock: locked.lock,
+            retained: locked.retained,
             directory: self.directory.clone(),
             volume: volume.name.to_string(),
             size: snapshot.size,

@@ -45,23 +45,28 @@ impl Repository {
         self.delete(vec![self.records(volume_id).join(backup_id)]).await
     }
 
+    /// Reads what [`Repository::put_record`] has written.
+    pub(super) async fn text(&self, path: &Path) -> Result<String, RepositoryError> {
+        let cipher = self.cipher().await?;
+        let content = cipher.open(path, self.read(path, PIECE_BYTES).await?).await?;
+        let record = std::str::from_utf8(&content).ok().and_then(|text| match cipher {
+            Cipher::Plain => {
+                let (hash, record) = text.trim_end().split_once('\n')?;
+                (hash.parse() == Ok(Hash::of(record.as_bytes()))).then_some(record)
+            }
+            Cipher::Keyed(_) => Some(text),
+        });
+        record.map(str::to_owned).ok_or_else(|| RepositoryError::Damaged { path: path.to_string() })
+    }
+
     pub fn record<'a>(
         &'a self,
         volume_id: &'a str,
         backup_id: &'a str,
     ) -> BoxFuture<'a, Result<BackupInfo, RepositoryError>> {
         Box::pin(async move {
-            let (cipher, path) = (self.cipher().await?, self.records(volume_id).join(backup_id));
-            let content = cipher.open(&path, self.read(&path, PIECE_BYTES).await?).await?;
-            let record = std::str::from_utf8(&content).ok().and_then(|text| match cipher {
-                Cipher::Plain => {
-                    let (hash, record) = text.trim_end().split_once('\n')?;
-                    (hash.parse() == Ok(Hash::of(record.as_bytes()))).then_some(record)
-                }
-                Cipher::Keyed(_) => Some(text),
-            });
-            let record = record.ok_or_else(|| RepositoryError::Damaged { path: path.to_string() })?;
-            BackupInfo::decode(volume_id, backup_id, record).map_err(|source| match source {
+            let path = self.records(volume_id).join(backup_id);
+            BackupInfo::decode(volume_id, backup_id, &self.text(&path).await?).map_err(|source| match source {
                 RecordError::Version(version) => RepositoryError::Newer { path: path.to_string(), version },
                 source => RepositoryError::Record { path: path.to_string(), source },
             })

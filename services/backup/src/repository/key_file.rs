@@ -211,7 +211,14 @@ impl Repository {
         match self.load_key(encryption).await {
             Ok(key) => {
                 let file = wrap(&key, new.clone()).await?;
-                self.store().await?.put(&IdentityFile::Key.path(key.identity()), file.into()).await?;
+                let path = IdentityFile::Key.path(key.identity());
+                // Without locks, the credentials need no permission to ask for a retention.
+                let retention = match &self.bucket {
+                    Some(bucket) => bucket.retention(&path).await.ok().flatten(),
+                    None => None,
+                };
+                self.store().await?.put(&path, file.into()).await?;
+                self.retain_file(&path, retention.filter(|retention| retention.until > crate::now())).await?;
             }
             // An earlier attempt may have succeeded.
             Err(RepositoryError::Key(KeyError::WrongPassphrase { .. })) => {}

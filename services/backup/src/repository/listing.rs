@@ -4,7 +4,7 @@
 //! Deletions rely on what a listing lacks. So a name that exists is never left out: it is listed, or the listing fails.
 
 use super::lease::ServerTime;
-use super::{Repository, RepositoryError, blocking};
+use super::{Repository, RepositoryError, blocking, history};
 use object_store::ObjectMeta;
 use object_store::path::Path;
 use std::collections::BTreeSet;
@@ -33,6 +33,9 @@ pub(super) struct File {
 impl Repository {
     /// A directory that does not exist is empty.
     pub(super) async fn list(&self, path: &Path) -> Result<Listing, RepositoryError> {
+        if let Some((bucket, time)) = self.history() {
+            return Box::pin(history::list(bucket, time, path)).await;
+        }
         // A share that is not mounted yet must not look like an empty repository.
         let store = self.store().await?;
         if let Some(root) = &self.folder {

@@ -44,9 +44,19 @@ impl Repository {
     }
 
     pub(crate) async fn object(&self, at: PieceAt<'_>, object: ObjectRef) -> Result<(Index, Bytes), RepositoryError> {
+        let path = self.path(at.volume_id, Shelf::Page(at.page), object.name);
+        self.first_intact(&path, |version| self.object_version(at, object, version)).await
+    }
+
+    async fn object_version(
+        &self,
+        at: PieceAt<'_>,
+        object: ObjectRef,
+        version: Option<String>,
+    ) -> Result<(Index, Bytes), RepositoryError> {
         let (cipher, path) = (self.cipher().await?, self.path(at.volume_id, Shelf::Page(at.page), object.name));
         // A file of another length fails the checks below, which also tell whether it was tampered with.
-        let mut frames = self.read(&path, object.stored_len(&cipher).max(PIECE_BYTES)).await?;
+        let mut frames = self.read_version(&path, version, object.stored_len(&cipher).max(PIECE_BYTES)).await?;
         // A copy leaves `frames` as the buffer's only owner, so that they are decrypted in place.
         let index =
             Bytes::copy_from_slice(&frames.split_to(cipher.stored_len(object.index_bytes.into()).min(frames.len())));

@@ -173,7 +173,7 @@ struct Others {
 }
 
 impl Repository {
-    /// Deletes the record. `root`: of a whole backup. `known`: the volume's other backups, with their roots; what has a record here is kept too.
+    /// Deletes the record, unless the backup is locked. `root`: of a whole backup. `known`: the volume's other backups, with their roots; what has a record here is kept too.
     pub fn remove<'a>(
         &'a self,
         volume_id: &'a str,
@@ -182,6 +182,7 @@ impl Repository {
         known: &'a BTreeMap<String, Hash>,
     ) -> BoxFuture<'a, Result<Removal, RepositoryError>> {
         Box::pin(async move {
+            self.require_deletable(volume_id, backup_id).await?;
             self.removal(volume_id, backup_id, Some(self.records(volume_id).join(backup_id)), root, known).await
         })
     }
@@ -230,6 +231,10 @@ impl Repository {
             freed: Freed::default(),
         };
         let planned = async {
+            if record.is_some() {
+                // Whoever locks the backup from now on sees this deletion, and waits for it.
+                self.require_deletable(volume_id, owner).await?;
+            }
             self.delete(Vec::from_iter(record)).await?;
             removal.plan(root, known).await
         };

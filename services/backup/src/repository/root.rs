@@ -77,6 +77,10 @@ impl Repository {
                 entries.volumes.push(id.to_owned());
             }
         }
+        // A listing of versions also has the directories that were created later.
+        if self.as_of.is_some() && root.encrypted.identities.is_empty() {
+            root.encrypted.volumes.clear();
+        }
         Ok(root)
     }
 
@@ -90,6 +94,12 @@ impl Repository {
             (true, true) if !plain.is_empty() => Err(KeyError::NotEncrypted { place }.into()),
             (true, _) => Ok(encrypted),
         }
+    }
+
+    /// The key file, or the empty files that name a plain repository.
+    pub(super) async fn identity_files(&self) -> Result<Vec<Path>, RepositoryError> {
+        let kind = if self.is_encrypted() { IdentityFile::Key } else { IdentityFile::Plain };
+        Ok(self.entries().await?.identities.into_iter().map(|identity| kind.path(identity)).collect())
     }
 
     /// The directories of all volumes that have any data here.

@@ -1,13 +1,18 @@
 //! Backups in a bucket of any server that speaks S3. Its secrets are only ever in headers' signatures; no error and no log has them.
 
+mod bucket;
 mod credentials;
 mod settings;
 mod transport;
 
+pub(super) use bucket::{Bucket, Version};
+
 use super::Repository;
 use ashlar_http_client::proxy::Proxies;
-use object_store::ObjectStore;
+use object_store::aws::AmazonS3ConfigKey;
+use object_store::client::HttpConnector;
 use object_store::prefix::PrefixStore;
+use object_store::{ClientOptions, ObjectStore};
 use serde::{Deserialize, Serialize};
 use std::io;
 use std::path::PathBuf;
@@ -69,7 +74,13 @@ impl Repository {
         let builder = settings::builder(options, &Vec::from_iter(variables))?;
         let endpoint = settings::endpoint(&builder).unwrap_or_default();
         let location = format!("{}/{bucket}/{prefix}", endpoint.trim_end_matches('/'));
-        let store = builder.with_http_connector(Transport(Arc::new(proxies))).build()?;
+        let region = builder.get_config_value(&AmazonS3ConfigKey::Region).unwrap_or_else(|| "us-east-1".to_owned());
+        let payer = builder.get_config_value(&AmazonS3ConfigKey::RequestPayer).unwrap_or_default().to_lowercase();
+        let is_paid_by_requester = ["requester", "true", "1", "on", "yes", "y"].contains(&payer.as_str());
+        let transport = Transport(Arc::new(proxies));
+        let client = transport.connect(&ClientOptions::default())?;
+        let store = builder.with_http_connector(transport).build()?;
+        let bucket = Bucket { store: store.clone(), client, region, prefix: prefix.into(), is_paid_by_requester };
         let store: Arc<dyn ObjectStore> = match prefix {
             "" => Arc::new(store),
             prefix => Arc::new(PrefixStore::new(store, prefix)),
@@ -77,7 +88,7 @@ impl Repository {
         // The origin omits a user and a password.
         let server = Url::parse(&endpoint).map(|url| format!(" at {}", url.origin().ascii_serialization()));
         let place = format!("{}{}", options.url.trim_end_matches('/'), server.unwrap_or_default());
-        Ok(Repository::over(&location, place, store))
+        Ok(Repository { bucket: Some(Arc::new(bucket)), ..Repository::over(&location, place, store) })
     }
 }
 

@@ -1,7 +1,7 @@
 //! Protects the data of a new backup from deletions until its record is written, and that of a restore.
 
 use super::lock::{HEARTBEAT, Kind, Lock, Locks};
-use super::{Cipher, Repository, RepositoryError, Shelf};
+use super::{Cipher, Locked, Repository, RepositoryError, Shelf};
 use crate::manifest::Hash;
 use crate::page::Piece;
 use crate::{BackupError, BackupId, Phase, Task};
@@ -20,6 +20,8 @@ pub struct Writer {
     cipher: Cipher,
     record: Path,
     is_ready: bool,
+    /// Set by [`Writer::lock_backup`].
+    pub(super) locked: Locked,
 }
 
 impl Repository {
@@ -32,7 +34,13 @@ impl Repository {
         Box::pin(async move {
             let cipher = self.cipher().await?;
             let lock = Lock::announce(self, volume_id, Kind::Write, backup_id).await?;
-            Ok(Writer { lock, cipher, record: self.records(volume_id).join(backup_id), is_ready: false })
+            Ok(Writer {
+                lock,
+                cipher,
+                record: self.records(volume_id).join(backup_id),
+                is_ready: false,
+                locked: Locked::default(),
+            })
         })
     }
 
@@ -57,6 +65,9 @@ impl Repository {
         task: &Task,
         work: impl Future<Output = Result<T, BackupError>>,
     ) -> Result<T, BackupError> {
+        if self.as_of.is_some() {
+            return work.await;
+        }
         let lock = async { Ok::<_, BackupError>(self.writer(volume_id, &BackupId::random().to_string()).await) };
         let mut writer = match task.unless_cancelled(lock).await? {
             Ok(writer) => writer,
@@ -133,13 +144,15 @@ impl Writer {
     pub fn commit<'a>(&'a mut self, root: Hash, record: &'a str) -> BoxFuture<'a, Result<(), RepositoryError>> {
         Box::pin(async move {
             self.secure(root).await?;
-            self.lock.repository.put_record(&self.cipher, &self.record, record).await?;
+            let locked = self.locked.lock.map(|_| self.locked.put_into(record).expect("a record is a JSON object"));
+            self.lock.repository.put_record(&self.cipher, &self.record, locked.as_deref().unwrap_or(record)).await?;
             // The process may have stalled just before it wrote the record.
             let secured = self.secure(root).await;
             if matches!(secured, Err(RepositoryError::LockLost)) {
                 self.lock.repository.delete(vec![self.record.clone()]).await?;
             }
             secured?;
+            self.lock.repository.retain_file(&self.record, self.locked.lock).await?;
             self.lock.break_predecessors(true).await
         })
     }

@@ -9,6 +9,7 @@ use ashlar_client::Disk;
 use ashlar_types::BlockError;
 use futures_util::future::join_all;
 use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Mutex, PoisonError};
 use tokio::task::JoinSet;
 
@@ -22,6 +23,8 @@ pub(super) struct PageUpload {
     pub format: Format,
     /// The lengths of the page's files. It includes those being written, since any failure ends the upload.
     pub stored: Mutex<BTreeMap<Hash, u64>>,
+    /// Whether a file of the earlier backup is missing or damaged.
+    pub has_found_damage: AtomicBool,
 }
 
 impl PageUpload {
@@ -52,6 +55,7 @@ impl PageUpload {
 
     /// Returns the piece, and the bytes that were written for it.
     pub async fn store(&self, offset: u64, len: usize, earlier: Piece) -> Result<(Piece, usize), TransferError> {
+        self.has_found_damage.fetch_or(!self.has(&earlier, len), Ordering::Relaxed);
         let _room = self.repository.room().await;
         let Some(content) = self.read(offset, len).await? else { return Ok((Piece::Zeroes, 0)) };
         // A whole piece stays so until it changes, or an upgrade would store every volume a second time.
@@ -80,6 +84,7 @@ impl PageUpload {
         let mut indexes = Vec::new();
         for index in join_all(Vec::from_iter(listed.map(|object| self.repository.index(at, *object)))).await {
             let Some(index) = unless_damaged(index)? else {
+                self.has_found_damage.store(true, Ordering::Relaxed);
                 // The new object may have the same name, and must then replace the damaged one.
                 self.stored
                     .lock()

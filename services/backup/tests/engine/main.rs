@@ -1,6 +1,7 @@
 //! The engine on disks in memory and a repository in a directory.
 
 mod encryption;
+mod locks;
 mod slices;
 
 use ashlar_backup::manifest::{Format, Hash, PIECE_BYTES};

@@ -6,6 +6,7 @@ use crate::support::{ADMIN, MEMBER, eventually};
 use ashlar_backup::{Settings, Task};
 use ashlar_http_client::proxy::Proxies;
 use ashlar_types::control::{ControlReply, ControlRequest, PropertyChange, Provision};
+use ashlar_types::lock::{LockMode, LockRule};
 use ashlar_types::qos::{Qos, Share};
 use ashlar_types::{Name, SectorSize};
 use ashlar_volume_api::service::{Repository, S3Options};
@@ -195,4 +196,23 @@ async fn a_bucket_that_denies_deletions_is_refused_with_the_cause_and_can_be_res
     kept.cloud.expect(202, ADMIN, &format!("POST /v3/backups/{backup}/action"), reset).await;
     assert_eq!(kept.restored(&backup).await, [(0, 1)]);
     assert_eq!(bucket.keys(), before);
+}
+
+#[tokio::test]
+async fn the_lock_policy_keeps_a_backup_from_its_owner_and_from_administrators_until_it_is_unlocked() {
+    let kept = Kept::new();
+    let rule = LockRule { mode: LockMode::Governance, seconds: 3600 };
+    kept.repository.set_lock_policy(Some(rule)).await.expect("stored");
+    let volume = kept.volume(&[(0, 1)]).await;
+    let backup = kept.backup(json!({"volume_id": volume}), "available").await;
+    let (path, files) = (format!("/v3/backups/{backup}"), kept.files());
+    let refused = kept.cloud.expect(400, MEMBER, &format!("DELETE {path}"), Value::Null).await;
+    assert!(refused.to_string().contains("governance lock until"), "{refused}");
+    kept.cloud.expect(400, ADMIN, &format!("POST {path}/action"), json!({"os-force_delete": {}})).await;
+    assert_eq!((kept.files(), kept.restored(&backup).await), (files, vec![(0, 1)]));
+
+    let record = kept.repository.record(&volume, &backup).await.expect("readable");
+    kept.repository.unlock_backup(&record, &Task::default()).await.expect("it is a governance lock");
+    kept.delete(&backup).await;
+    assert_eq!(kept.files(), 1, "the policy");
 }

@@ -148,6 +148,9 @@ pub async fn delete_stored_backup(call: Call, Path((id, backup)): Path<(String, 
     if is_api_directory(&id) {
         return Err(Error::conflict("This backup belongs to a project. Delete it in the list of project backups."));
     }
+    if let Some(lock) = record.as_ref().filter(|it| it.is_locked(ashlar_trust::unix_now())).and_then(|it| it.lock) {
+        return Err(Error::conflict(format!("Nothing was deleted: {}.", ashlar_backup::RepositoryError::Locked(lock))));
+    }
     let subject = record.as_ref().map_or(&id, |record| &record.volume).clone();
     let work = async move |task: &Handle| delete(task, &backups, &id, &backup, record.as_ref()).await;
     Ok(Created { id: tasks::start(&call, TaskAction::DeleteBackup, subject, work).await? })

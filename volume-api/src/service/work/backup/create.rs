@@ -16,6 +16,7 @@ use ashlar_backup::{BaseCutoff, Plan, Settings, Upload, Uploaded, Writer};
 use ashlar_client::Disk;
 use ashlar_types::control::{ControlError, ControlRequest, SnapshotInfo};
 use ashlar_types::daemon::LevelReport;
+use ashlar_types::lock::LockRule;
 use ashlar_types::{DiskName, Name, SnapshotId};
 use std::time::{Duration, Instant};
 use uuid::Uuid;
@@ -88,6 +89,7 @@ async fn copy_out(held: &Held, backup: &Backup) -> Result<Whole, CopyError> {
     repository.admit(&show_volume(held, &volume).await?)?;
     let has_backups = read(held, |state| state.all::<Backup>().any(|other| other.root.is_some())).await?;
     repository.claim(held.service.cluster(), has_backups).await?;
+    let rule = repository.lock_rule(None).await?;
     if backup.snapshot_id.is_none() {
         take(held, &volume, &snapshot).await?.map_err(CopyError::Snapshot)?;
     }
@@ -99,7 +101,7 @@ async fn copy_out(held: &Held, backup: &Backup) -> Result<Whole, CopyError> {
     let disk = disks.open(&name, &gateway(backup)).await?;
     let mut writer = repository.writer(&backup.volume_id, &backup.id).await?;
     let stored = async {
-        let whole = upload(held, backup, &mut writer, &name, &disk).await;
+        let whole = upload(held, backup, &mut writer, &name, &disk, rule).await;
         disk.detach().await.map_err(|error| StepError::Again(error.to_string()))?;
         commit(held, backup, &mut writer, whole?, settings).await
     };
@@ -114,6 +116,7 @@ async fn upload(
     writer: &mut Writer,
     name: &DiskName,
     disk: &Disk,
+    rule: Option<LockRule>,
 ) -> Result<Whole, CopyError> {
     let progress = ashlar_backup::Task::default();
     writer.ready(&progress).await?;
@@ -137,7 +140,9 @@ async fn upload(
             told_at = Instant::now();
         }
     }
-    let Uploaded { format, root, pieces, .. } = upload.finish().await?;
+    let uploaded = upload.finish().await?;
+    writer.lock_backup(&uploaded, rule, &progress).await?;
+    let Uploaded { format, root, pieces, .. } = uploaded;
     Ok(Whole { format, root, pieces, base: own.id })
 }
 

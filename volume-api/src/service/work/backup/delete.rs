@@ -24,10 +24,14 @@ pub(in crate::service::work) async fn delete(held: &Held, id: &str) -> Result<()
                 RepositoryError::Gone { .. }
                     | RepositoryError::Replaced { .. }
                     | RepositoryError::Key(_)
+                    | RepositoryError::Locked(_)
                     | RepositoryError::NoRoomForLock
                     | RepositoryError::DeleteDenied
             ))
         );
+    // It was locked after the request had been accepted.
+    let is_locked = matches!(removed, Err(CopyError::Repository(RepositoryError::Locked(_))));
+    let status = if is_locked && backup.root.is_some() { Status::Available } else { Status::Error };
     let deleted = verdict((id, "cannot delete a backup"), removed)?;
     let message_id = Uuid::new_v4();
     held.end(|draft| {
@@ -41,7 +45,7 @@ pub(in crate::service::work) async fn delete(held: &Held, id: &str) -> Result<()
                 if let Some(backup) = draft.state().get::<Backup>(id) {
                     // Some of it may be gone, unless the deletion could not begin.
                     let (root, fail_reason) = (backup.root.clone().filter(|_| is_untouched), Some(reason.clone()));
-                    draft.put(&Backup { status: Status::Error, root, fail_reason, ..(**backup).clone() });
+                    draft.put(&Backup { status, root, fail_reason, ..(**backup).clone() });
                 }
             }
         }
@@ -60,6 +64,7 @@ async fn remove_data(held: &Held, backup: &Backup, has_begun: &mut bool) -> Resu
     if !repository.check(held.service.cluster()).await? && root.is_some() && !repository.exists().await? {
         return Err(repository.gone().into());
     }
+    repository.require_deletable(&backup.volume_id, &backup.id).await?;
     *has_begun = true;
     let others = read(held, |state| {
         let others = state.of_parent::<Backup>(&backup.volume_id).filter(|other| other.id != backup.id);
