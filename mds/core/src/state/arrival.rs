@@ -451,10 +451,29 @@ impl ClusterState {
     /// Nobody completes the tail of a volume that is only kept for its clones, so it needs no future parent. Until its own
     /// move has ended, a restore of the metadata may still bring the volume back. The caller retires what is unreached.
     pub(super) fn abandon_tail(&mut self, volume: VolumeId) {
-        let record = self.volume_mut(volume);
-        if record.is_hidden()
-            && record.backing.moves_to.is_none()
-            && let Some(arrival) = &mut record.backing.arrival
+        let record = &self.volumes[&volume];
+        if !record.is_hidden() || record.backing.moves_to.is_some() {
+            return;
+        }
+        self.forget_future_parent(volume);
+        // Q4: the moves that this one's has superseded have ended with it.
+        let mut later = volume;
+        while let Some(earlier) = self.volumes[&later].backing.origin.map(|origin| &self.volumes[&origin.volume])
+            && earlier.is_hidden()
+            && earlier.backing.moves_to == Some(later)
+        {
+            let used_before = self.layers_in_use(earlier);
+            later = earlier.id();
+            self.forget_future_parent(later);
+            if self.retire_unreached(later, &used_before) {
+                self.raise_floor(later, |_| {});
+                self.revise_merges(later);
+            }
+        }
+    }
+
+    fn forget_future_parent(&mut self, volume: VolumeId) {
+        if let Some(arrival) = &mut self.volume_mut(volume).backing.arrival
             && let Stage::Tail { parent, .. } = &mut arrival.stage
         {
             *parent = None;
