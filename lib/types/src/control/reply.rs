@@ -106,6 +106,10 @@ pub enum ControlReply {
     /// Replaces `LayerVolumes` from level 7, where a placement key need not follow from the volume's id.
     LayerKeys(Vec<(LayerId, Option<u64>)>),
     LocalPools(crate::locality::LocalPools),
+    Locks(crate::lock::LockPage),
+    /// Replaces `Opened` in the reply to `BaseGrant`, so that a caller without sources fails instead of reading zeroes.
+    Source(Box<crate::source::Source>),
+    Importing(Vec<crate::source::Importing>),
 }
 
 impl ControlReply {

@@ -13,12 +13,14 @@ use crate::encryption::EncryptionRequest;
 use crate::erasure::Code;
 use crate::export::ExportPolicy;
 use crate::layout::{FailureDomain, OsdChange, PoolSpec, Scope, Supposition};
+use crate::lock::{LockRule, LockTime};
 use crate::mirror::{MirrorChange, MirrorContact, MirrorQuery};
 use crate::monitoring::{ActivityReport, DaemonId, DaemonReport, EventCursor, PathReport};
 use crate::operations::SettingChange;
 use crate::qos::Qos;
 use crate::records::{RecordKey, RecordsChange};
 use crate::scrub::{ScrubCursor, ScrubReport, ScrubTarget};
+use crate::source::{Import, Source};
 use crate::wipe::WipeReport;
 use crate::{
     AttachmentId, BootId, DiskName, Epoch, JobId, LayerId, Level, MdsId, Name, OsdId, PgId, Revision, SessionId,
@@ -750,6 +752,33 @@ pub enum ControlRequest {
     },
     /// Read. Answered by [`ControlReply::LocalPools`].
     LocalPools,
+    /// Locks all of these snapshots or none, or extends their locks. Answered by [`ControlReply::Locks`].
+    SnapshotLock {
+        snapshots: Vec<DiskName>,
+        rule: LockRule,
+        /// The leader replaces it with its own time.
+        at: LockTime,
+    },
+    /// Lifts a lock in governance mode.
+    SnapshotUnlock {
+        snapshot: DiskName,
+    },
+    /// Read: the locked snapshots of one volume, or a page of all. Answered by [`ControlReply::Locks`].
+    LockList {
+        volume: Option<Name>,
+        after: Option<VolumeId>,
+    },
+    /// Creates a thin volume that reads a source, and the job that copies it. Answered by [`ControlReply::Job`].
+    SourceImport(Box<Import>),
+    /// Gives an importing volume another address for its source. Answered by [`ControlReply::Job`].
+    SourceSet {
+        name: Name,
+        source: Box<Source>,
+        /// Also if the source has other contents, which are then mixed with those that were copied before.
+        accept_change: bool,
+    },
+    /// Read. Answered by [`ControlReply::Importing`].
+    SourceList,
     /// From level 7, replaces `BarrierPassed` and `MergeDone`.
     Passed(Box<super::PassReport>),
     /// From an OSD whose PGs have no primary.
@@ -861,6 +890,7 @@ impl ControlRequest {
             R::LevelStatus => leader(2, Monitor).repeatable(),
             R::ListPage(_) => read(1, Volumes),
             R::LoadStatus { .. } => leader(5, Monitor).repeatable(),
+            R::LockList { .. } => read(7, Monitor),
             R::MdsAdd { .. } => leader(1, ByRule).repeatable(),
             R::MdsBackup => read(2, Admin),
             R::MdsBackupDone { .. } => logged(5, Admin).repeatable(),
@@ -948,8 +978,14 @@ impl ControlRequest {
             R::SnapshotGroupList => read(1, Volumes),
             R::SnapshotGroupShow { .. } => read(1, Volumes),
             R::SnapshotList { .. } => read(1, Volumes),
+            R::SnapshotLock { .. } => logged(7, Volumes).repeatable().with_records(),
             R::SnapshotRename { .. } => logged(5, Volumes).with_records(),
             R::SnapshotShow { .. } => read(1, ByRule),
+            R::SnapshotUnlock { .. } => logged(7, Operate).repeatable(),
+            // Gateways connect to whatever address these name.
+            R::SourceImport(_) => logged(7, Admin),
+            R::SourceSet { .. } => logged(7, Admin).repeatable(),
+            R::SourceList => read(7, Monitor),
             R::SpaceUse { .. } => leader(1, ByRule).repeatable(),
             R::StarvationReport { .. } => leader(6, ByRule).repeatable(),
             R::Summary => leader(6, Monitor).repeatable(),

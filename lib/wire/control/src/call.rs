@@ -119,6 +119,8 @@ replies! {
     mirror::MirrorList: Mirrors(it) => *it;
     EncryptionReply: Encryption(it) => *it;
     ashlar_types::locality::LocalPools: LocalPools(it) => it;
+    ashlar_types::lock::LockPage: Locks(it) => it;
+    Vec<ashlar_types::source::Importing>: Importing(it) => it;
 }
 
 /// Does the same for the kinds of [`EncryptionReply`].

@@ -19,6 +19,7 @@ mod idle;
 mod keys;
 mod ledger;
 mod locality;
+mod lock_clock;
 mod lost_log;
 mod members;
 mod merge_review;
@@ -180,6 +181,7 @@ pub struct MetadataNode {
     backup_read: Option<crate::state::Coverage>,
     has_reader: bool,
     wall: bin::Wall,
+    lock_origin: Option<lock_clock::Origin>,
     rotation: keys::Rotation,
     passes: passes::Passes,
     duties: duties::Duties,
@@ -242,6 +244,7 @@ impl MetadataNode {
             backup_read: None,
             has_reader: false,
             wall: bin::Wall::default(),
+            lock_origin: None,
             rotation: keys::Rotation::default(),
             passes: passes::Passes::default(),
             duties: duties::Duties::default(),
@@ -403,6 +406,7 @@ impl MetadataNode {
         self.requests.expire(now, actions);
         self.retry_snapshots();
         self.on_key_tick(now);
+        self.advance_locks(now);
         self.on_group_tick(now, actions);
         self.on_recovery_tick(now);
         if self.is_leader() && self.halted_by().is_none() {

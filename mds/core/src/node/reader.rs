@@ -69,6 +69,7 @@ pub fn is_bulk_read(request: &ControlRequest) -> bool {
         request,
         R::AttachmentList { gateway: None }
             | R::BinList
+            | R::LockList { volume: None, .. }
             | R::MdsBackup
             | R::MovePlan { .. }
             | R::PoolPlan { .. }

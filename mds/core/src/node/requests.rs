@@ -137,7 +137,7 @@ impl MetadataNode {
         if self.requests.len() >= REQUESTS_MAX || !self.has_room_for_barriers(&request) {
             return self.reply(id, Err(ControlError::Busy), actions);
         }
-        let request = self.stamped(request);
+        let request = self.stamped(now, request);
         let deadline = now + self.config.request_timeout;
         match request {
             ControlRequest::JobTake { gateway, boot, shrinks_only } => {
@@ -281,18 +281,20 @@ impl MetadataNode {
             Command::Request(request) => request,
             _ => return None,
         };
-        let may_create =
-            matches!(request, R::VolumeCreate { .. } | R::VolumeClone { .. } | R::Encrypt(_) | R::MirrorChange(_));
+        let may_create = matches!(
+            request,
+            R::VolumeCreate { .. } | R::VolumeClone { .. } | R::Encrypt(_) | R::MirrorChange(_) | R::SourceImport(_)
+        );
         let entropy = self.rotation.entropy.filter(|_| may_create && self.state.level() >= Level::SIX)?;
         let label = format!("volumes {} {}", self.term(), self.raft.raft.raft_log.last_index());
         ashlar_wire::derive_key(&entropy, label.as_bytes()).0.first_chunk().copied().map(u64::from_le_bytes)
     }
 
     /// Times that the leader later compares with its clock are taken from that clock.
-    fn stamped(&self, mut request: ControlRequest) -> ControlRequest {
+    fn stamped(&mut self, now: Tick, mut request: ControlRequest) -> ControlRequest {
         use ControlRequest as R;
         if let R::RecordsChange(change) = &mut request {
-            change.command = change.command.take().map(|command| self.stamped(command));
+            change.command = change.command.take().map(|command| self.stamped(now, command));
             return request;
         }
         if let (
@@ -307,6 +309,9 @@ impl MetadataNode {
         ) = (&mut request, self.wall.unix)
         {
             *at = unix;
+        }
+        if let R::SnapshotLock { at, .. } = &mut request {
+            *at = self.lock_time(now);
         }
         // The bin counts from this time.
         if let (R::MirrorChange(change), Some(unix)) = (&mut request, self.wall.unix)

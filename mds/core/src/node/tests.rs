@@ -270,6 +270,32 @@ fn a_step_of_the_clock_leaves_a_volume_its_time_in_the_bin() {
 }
 
 #[test]
+fn a_lock_ends_by_the_time_that_the_leader_has_run_and_by_no_wall_clock() {
+    use ashlar_types::lock::{LockMode, LockRule, LockTime};
+    let (mut node, mut give) = alone_with_a_bin("00:00-24:00");
+    let snapshot: ashlar_types::DiskName = "v@s".parse().expect("a name");
+    let (volume, name) = (snapshot.volume.clone(), snapshot.snapshot.clone().expect("a snapshot"));
+    let (rule, at) = (LockRule { mode: LockMode::Compliance, seconds: 1 }, LockTime { running: 1 << 40, unix: 0 });
+    for request in [
+        ControlRequest::BinRestore { volume: ashlar_types::VolumeId(1), name: None },
+        ControlRequest::SnapshotCreate { volume, name, taken_at: 0, thin: false },
+        ControlRequest::SnapshotLock { snapshots: vec![snapshot], rule, at },
+    ] {
+        give(&mut node, NodeEvent::Request { id: 9, request });
+    }
+    assert_eq!(node.state().lock_time(), LockTime { running: 0, unix: 1_000 }, "the caller's time counts for nothing");
+    let is_locked = |node: &MetadataNode| {
+        let list = node.state().query(&ControlRequest::LockList { volume: None, after: None });
+        matches!(list, Some(Ok(ControlReply::Locks(page))) if !page.snapshots.is_empty())
+    };
+    // Each event takes a millisecond.
+    (1..900).for_each(|step| give(&mut node, NodeEvent::WallClock { unix: step * 3_000 }));
+    assert!(is_locked(&node));
+    (0..1_500).for_each(|_| give(&mut node, NodeEvent::Timer));
+    assert!(!is_locked(&node));
+}
+
+#[test]
 fn what_has_expired_waits_for_the_window() {
     let (mut node, mut give) = alone_with_a_bin("01:00-02:00");
     for (unix, left) in [(3_599, 1), (7_200, 1), (86_400 + 3_599, 1), (86_400 + 3_600, 0)] {

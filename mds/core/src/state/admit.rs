@@ -19,6 +19,10 @@ pub(super) enum Operation {
     /// Attach it to one more gateway, beside others.
     Share,
     Snapshot,
+    /// Clone one of its snapshots.
+    Clone,
+    /// Lock one of its snapshots.
+    Lock,
     Revert,
     Extend,
     Shrink,
@@ -53,6 +57,8 @@ pub(super) enum Condition {
 pub(super) enum Activity {
     Zeroing,
     Flattening,
+    /// Its job copies a source outside the cluster.
+    Importing,
     Shrinking,
     /// A move copies its layers, before the cutover.
     Copying,
@@ -66,12 +72,14 @@ pub(super) enum Activity {
 pub(super) fn is_refused(operation: Operation, condition: Condition, level: Level) -> bool {
     use Operation as O;
     let (by_activity, by_nonpersistence, by_primary, by_standby): (&[Activity], _, _, _) = {
-        use Activity::{Arriving, Copying, Flattening, Overwriting, Shrinking, Zeroing};
-        const JOBS: &[Activity] = &[Zeroing, Flattening, Shrinking, Copying, Arriving];
+        use Activity::{Arriving, Copying, Flattening, Importing, Overwriting, Shrinking, Zeroing};
+        const JOBS: &[Activity] = &[Zeroing, Flattening, Importing, Shrinking, Copying, Arriving];
         match operation {
             O::Attach => (&[], false, false, true),
             O::Share => (&[Shrinking], true, false, true),
             O::Snapshot => (&[], true, false, true),
+            // A locked snapshot must not depend on a source, which can be replaced.
+            O::Clone | O::Lock => (&[Importing], false, false, false),
             O::Revert => (&[], true, level < Level::SEVEN, true),
             O::Extend => (&[Shrinking], false, false, true),
             O::Shrink => (JOBS, true, true, true),
@@ -80,7 +88,7 @@ pub(super) fn is_refused(operation: Operation, condition: Condition, level: Leve
             O::Delete | O::MakeIndependent => (&[], false, true, true),
             O::Flatten => (JOBS, false, false, false),
             O::Move => (JOBS, level < Level::SEVEN, level < Level::SIX, level < Level::SIX),
-            O::MakeEager => (&[Flattening, Shrinking, Arriving], true, false, false),
+            O::MakeEager => (&[Flattening, Importing, Shrinking, Arriving], true, false, false),
             O::MakeNonpersistent => (&[Zeroing, Copying], false, true, true),
             O::Mirror => (&[Shrinking, Overwriting], true, true, true),
             // Half a restore would replace the replica's last good point.
@@ -102,6 +110,8 @@ impl Operation {
             Operation::Attach => ("attach", "attached"),
             Operation::Share => ("attach", "shared: its writes belong to a single attachment"),
             Operation::Snapshot => ("snapshot", "snapshotted: its writes are discarded on detach"),
+            Operation::Clone => ("clone", "cloned"),
+            Operation::Lock => ("lock a snapshot of", "locked"),
             Operation::Revert => ("revert", "reverted: it returns to its base automatically on detach"),
             Operation::Extend => ("extend", "extended"),
             Operation::Shrink | Operation::ShrinkWithoutJob => {
@@ -166,6 +176,7 @@ impl ClusterState {
     fn causes<'a>(&'a self, volume: &'a Volume) -> impl Iterator<Item = Cause<'a>> {
         let own_job = self.jobs.of(volume.id()).map(|job| match job.kind {
             JobKind::Zero => Cause::Job(Activity::Zeroing, job),
+            JobKind::Flatten if self.external_source(volume).is_some() => Cause::Job(Activity::Importing, job),
             JobKind::Flatten => Cause::Job(Activity::Flattening, job),
             JobKind::Shrink(_) => Cause::Job(Activity::Shrinking, job),
             JobKind::Migrate(_) => Cause::Job(Activity::Arriving, job),
@@ -196,6 +207,9 @@ impl ClusterState {
                     "volume {name} is independent-nonpersistent and can't be {participle}; {other_ways}run `volume set \
                      {name} --disk-mode dependent` first"
                 )
+            }
+            Cause::Job(Activity::Importing, job) => {
+                format!("{refusal}: it is still being copied into the cluster ({}); wait for the job to finish", job.id)
             }
             Cause::Job(_, job) => {
                 let what = match job.kind {
@@ -245,6 +259,7 @@ mod tests {
         let columns = [
             (activity(Activity::Zeroing), "zeroing"),
             (activity(Activity::Flattening), "flattening"),
+            (activity(Activity::Importing), "importing"),
             (activity(Activity::Shrinking), "shrinking"),
             (activity(Activity::Copying), "copying"),
             (activity(Activity::Arriving), "arriving"),
@@ -257,6 +272,8 @@ mod tests {
             (O::Attach, "attach"),
             (O::Share, "attach shared"),
             (O::Snapshot, "snapshot"),
+            (O::Clone, "clone"),
+            (O::Lock, "lock a snapshot"),
             (O::Revert, "revert"),
             (O::Extend, "extend"),
             (O::Shrink, "shrink"),
@@ -271,7 +288,7 @@ mod tests {
             (O::TakePoint, "take a mirror's point"),
         ];
         let mut text =
-            format!("| operation | {} |\n|{}\n", columns.map(|(_, name)| name).join(" | "), " --- |".repeat(10));
+            format!("| operation | {} |\n|{}\n", columns.map(|(_, name)| name).join(" | "), " --- |".repeat(11));
         for (operation, name) in rows {
             let cells = columns.map(|(it, _)| if is_refused(operation, it, Level::NEWEST) { " no |" } else { " |" });
             writeln!(text, "| {name} |{}", cells.concat()).expect("a string takes any text");

@@ -131,6 +131,7 @@ impl ClusterState {
         if self.is_being_created(volume.id()) {
             return self.volume_delete(name, with_snapshots);
         }
+        self.check_has_no_locks(volume)?;
         self.check_free(volume)?;
         let id = volume.id();
         self.follow_bin_clock(at);

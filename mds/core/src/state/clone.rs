@@ -6,6 +6,7 @@
 //! under way. O4: there are at most [`LEVELS_MAX`] volumes below a clone.
 //! What is frozen changes for nobody, so it is read without an attachment: docs/decisions/028-linked-clones.md.
 
+use super::admit::Operation;
 use super::volume::{Life, Volume};
 use super::{ClusterState, Outcome, invalid, limit, not_found, unavailable};
 use ashlar_types::control::{
@@ -53,6 +54,7 @@ impl ClusterState {
             return Err(invalid(format!("cannot clone volume {source}: only snapshots can be cloned; {way}")));
         };
         let snapshot = volume.snapshot(snapshot)?;
+        self.admit(volume, Operation::Clone)?;
         if volume.snapshot_state(snapshot) == SnapshotState::Creating {
             return Err(unavailable(format!(
                 "snapshot {source} is still being created; clone it when it is available"
@@ -112,6 +114,9 @@ impl ClusterState {
         let unknown = || not_found("frozen layer with clones", format!("{layer} of {volume}"));
         let record = self.volumes.get(&volume).ok_or_else(unknown)?;
         let clone = record.backing.clones.get(&layer).and_then(BTreeSet::first).ok_or_else(unknown)?;
+        if let Some(source) = self.sources.get(&volume) {
+            return Ok(ControlReply::Source(Box::new(source.clone())));
+        }
         let origin =
             self.volumes.get(clone).and_then(|clone| clone.backing.origin).expect("O1: a clone names its origin");
         Ok(self.granting(volume, ControlReply::Opened(self.signed(self.unattached_grant(record, layer, origin.size)))))

@@ -33,6 +33,8 @@ pub enum Command {
     BinExpire { volumes: Vec<VolumeId>, now: u64 },
     /// Records the leader's time, in seconds since 1970. If that has stepped, the bin's expiry times move with it.
     BinClock { now: u64 },
+    /// Records the leader's time, and ends the locks that have run out.
+    LockClock { now: ashlar_types::lock::LockTime },
     /// PGs exchange members, each only if its epoch is still this one.
     PgsMove { moves: Vec<(PgMove, Epoch)> },
     /// This process has been down for too long: its PGs move to other OSDs. Ignored unless it still is, and unless most OSDs stay.

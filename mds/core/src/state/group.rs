@@ -112,6 +112,7 @@ impl ClusterState {
         let volumes: Vec<VolumeId> = group.members.keys().copied().collect();
         for volume in &volumes {
             let (volume, snapshot) = self.member(name, *volume);
+            self.check_unlocked(volume, snapshot)?;
             self.check_detached(volume, snapshot)?;
         }
         for volume in volumes {

@@ -47,6 +47,8 @@ impl ClusterState {
         self.assert_arrivals();
         self.assert_keys();
         self.assert_bin();
+        self.assert_locks();
+        self.assert_sources();
         self.assert_wipes();
         self.assert_modes();
         self.assert_records();

@@ -336,6 +336,13 @@ impl ClusterState {
             return self.done();
         }
         let record = &self.volumes[&volume];
+        if self.external_source(record).is_some() {
+            return Err(wrong_state(format!(
+                "cannot cancel {job}: volume {} would depend on its source for good; pause the job, or delete the \
+                 volume with all that was written to it",
+                record.name
+            )));
+        }
         if record.tail().is_some() {
             return Err(wrong_state(format!(
                 "cannot cancel {job}: volume {} and its snapshots are already in the new pool, and only its last \

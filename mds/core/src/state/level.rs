@@ -59,7 +59,7 @@ impl Command {
             | C::MergesDefer { .. }
             | C::Observed { .. } => Level::FIVE,
             C::ScrubsSchedule { .. } | C::MergesReview(_) | C::SitesReview(_) => Level::SIX,
-            C::BackupCovers(_) | C::PrimariesFollow { .. } => Level::SEVEN,
+            C::BackupCovers(_) | C::LockClock { .. } | C::PrimariesFollow { .. } => Level::SEVEN,
         }
     }
 }

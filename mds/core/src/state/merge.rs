@@ -48,6 +48,7 @@ impl ClusterState {
     /// The name is gone at once; what only it held follows.
     pub(super) fn snapshot_delete(&mut self, volume: &Name, name: &Name) -> Outcome {
         let record = self.open_volume(volume)?;
+        self.check_unlocked(record, record.snapshot(name)?)?;
         self.check_detached(record, record.snapshot(name)?)?;
         self.drop_snapshot(record.id(), name);
         self.done()

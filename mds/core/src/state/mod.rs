@@ -7,6 +7,7 @@
 //! Layers, snapshots and clones: layer.rs, snapshot.rs, group.rs, merge.rs, clone.rs. Scrubs: scrub.rs, scrub_schedule.rs. Space: reserve.rs, usage.rs. Jobs: job.rs, shrink.rs, migrate.rs, arrival.rs, cutover.rs, copy_size.rs.
 //! What may run together: admit.rs. The bin: bin.rs. Wipes: wipe.rs, wipe_freed.rs. Disk modes: mode.rs. Records of the volume API: records.rs.
 //! Export policies and QoS: terms.rs. The audit trail: audit.rs. Rolling upgrades: level.rs. Rollbacks: history.rs.
+//! Locked snapshots: locks.rs. Parents outside the cluster: sources.rs.
 //! Encryption: volume_keys.rs, master_keys.rs, key_erasure.rs. Two sites: stretch.rs, sites.rs.
 
 mod abandon;
@@ -42,6 +43,7 @@ mod layout;
 mod level;
 mod lineage;
 mod locality;
+mod locks;
 mod master_keys;
 mod merge;
 mod migrate;
@@ -71,6 +73,7 @@ mod scrub_schedule;
 mod shrink;
 mod sites;
 mod snapshot;
+mod sources;
 mod span;
 mod split;
 mod stretch;
@@ -108,6 +111,7 @@ use ashlar_types::monitoring::Mute;
 use ashlar_types::operations::Operations;
 use ashlar_types::scrub::ScrubCursor;
 use ashlar_types::sites::Sites;
+use ashlar_types::source::Source;
 use ashlar_types::tagged::is_default;
 use ashlar_types::view::{Barrier, ClusterView};
 use ashlar_types::{ClusterId, LayerId, Level, Name, OsdId, PgId, PoolId, Revision, VolumeId};
@@ -218,6 +222,12 @@ pub struct ClusterState {
     master_keys: master_keys::MasterKeys,
     #[serde(default, skip_serializing_if = "is_default")]
     erasures: key_erasure::Erasures,
+    /// From level 7.
+    #[serde(default, skip_serializing_if = "is_default")]
+    locks: locks::Locks,
+    /// By their stand-ins. From level 7.
+    #[serde(default, skip_serializing_if = "is_default")]
+    sources: BTreeMap<VolumeId, Source>,
 
     // Clients and their access.
     gateways: BTreeMap<String, GatewayRecord>,
@@ -285,6 +295,8 @@ impl ClusterState {
             mirrors: Default::default(),
             master_keys: Default::default(),
             erasures: Default::default(),
+            locks: Default::default(),
+            sources: BTreeMap::new(),
             places: Places::default(),
             deleted_pools: Default::default(),
             codings: Default::default(),
@@ -341,6 +353,7 @@ impl ClusterState {
             Command::ReserveJudged(verdict) => self.reserve_judged(&verdict),
             Command::JobTake { job, replaces, gateway, boot } => self.job_take(job, replaces, gateway, boot),
             Command::BinClock { now } => self.bin_clock_set(now),
+            Command::LockClock { now } => self.lock_clock_set(now),
             Command::BinExpire { volumes, now } => self.bin_expire(&volumes, now),
             Command::PoolGrow { pool, pgs } => self.pool_grow(pool, pgs),
             Command::PgsMove { moves } => self.pgs_move(&moves),
@@ -408,6 +421,10 @@ impl ClusterState {
             R::SnapshotCreate { volume, name, taken_at, thin } => self.snapshot_create(&volume, name, taken_at, thin),
             R::SnapshotRename { volume, name, to } => self.snapshot_rename(&volume, &name, to),
             R::SnapshotDelete { volume, name } => self.snapshot_delete(&volume, &name),
+            R::SnapshotLock { snapshots, rule, at } => self.snapshot_lock(&snapshots, rule, at),
+            R::SnapshotUnlock { snapshot } => self.snapshot_unlock(&snapshot),
+            R::SourceImport(import) => self.source_import(*import),
+            R::SourceSet { name, source, accept_change } => self.source_set(&name, *source, accept_change),
             R::SnapshotGroupCreate { name, volumes, taken_at } => self.snapshot_group_create(name, volumes, taken_at),
             R::SnapshotGroupDelete { name } => self.snapshot_group_delete(&name),
             R::ScheduledCreate { run, name, volumes, taken_at } => self.scheduled_create(run, name, &volumes, taken_at),
@@ -499,6 +516,8 @@ impl ClusterState {
             R::SnapshotGroupList => self.snapshot_group_list(),
             R::SnapshotGroupShow { name } => self.snapshot_group_show(name),
             R::ScheduledList { schedule, volumes } => self.scheduled_list(*schedule, volumes.as_deref()),
+            R::LockList { volume, after } => self.lock_list(volume.as_ref(), *after),
+            R::SourceList => self.source_list(),
             R::BinList => self.bin_list(),
             R::AuditList { after } => self.audit_list(*after),
             R::EventList { cursor, limit } => self.event_list(*cursor, *limit),

@@ -153,6 +153,7 @@ impl ClusterState {
         if !outdated.is_empty() {
             self.repeat_barriers(&self.pools.keys().copied().collect());
         }
+        self.forget_locks_of_deleted_snapshots();
         let losses = findings.iter().filter(|finding| finding.is_loss()).count();
         self.record_lineages(first_barrier);
         self.report_touched();

@@ -98,6 +98,7 @@ impl ClusterState {
             let volume = &self.volumes[&id];
             let snapshot = &volume.snapshots[&snapshot.name];
             snapshot.owner.is_some()
+                || self.is_locked(snapshot)
                 || volume.backing.clones.contains_key(&snapshot.layer)
                 || self.check_detached(volume, snapshot).is_err()
         };

@@ -57,13 +57,13 @@ impl Volume {
     fn is_promised(&self) -> bool {
         !self.backing.floor.closed && (!self.is_hidden() || self.replaces().is_some())
     }
-
-    pub(super) fn is_kept(&self) -> bool {
-        self.is_hidden() && self.replaces().is_none()
-    }
 }
 
 impl ClusterState {
+    pub(super) fn is_kept(&self, volume: &Volume) -> bool {
+        volume.is_hidden() && volume.replaces().is_none() && !self.sources.contains_key(&volume.id())
+    }
+
     /// `blocks` has the blocks of each layer on all OSDs together.
     pub(crate) fn volume_usage(&self, id: VolumeId, blocks: &BTreeMap<LayerId, u64>) -> Option<VolumeUsage> {
         let volume = self.volumes.get(&id)?;
@@ -87,7 +87,7 @@ impl ClusterState {
             size: volume.size,
             name: self.is_listed(volume).then(|| volume.name.clone()),
             is_promised: volume.is_promised(),
-            is_kept: volume.is_kept(),
+            is_kept: self.is_kept(volume),
             blocks: 0,
             parts,
             blocks_by_part: [0; 5],

@@ -246,6 +246,7 @@ impl ClusterState {
         self.forget_wipe_freed(volume);
         self.set_qos(volume, &Default::default());
         self.erase_key(volume);
+        self.sources.remove(&volume);
         let record = self.volumes.remove(&volume).expect("the caller looked it up");
         self.census.remove_backing(&record.backing);
         // The name of one that was hidden or in the bin may be another's by now.
@@ -281,6 +282,7 @@ impl ClusterState {
     }
 
     pub(super) fn check_delete(&self, volume: &Volume, with_snapshots: bool) -> Result<(), ControlError> {
+        self.check_has_no_locks(volume)?;
         self.check_free(volume)?;
         let (name, snapshots) = (&volume.name, volume.snapshots.len());
         if snapshots > 0 && !with_snapshots {
@@ -465,7 +467,7 @@ impl ClusterState {
 
     /// Deleted volumes that are kept for their clones.
     pub fn volumes_kept(&self) -> u64 {
-        self.volumes.values().filter(|volume| volume.is_kept()).count() as u64
+        self.volumes.values().filter(|volume| self.is_kept(volume)).count() as u64
     }
 
     pub(super) fn volume_info(&self, volume: &Volume) -> VolumeInfo {

@@ -134,7 +134,7 @@ impl ClusterState {
     fn deleted_ancestors(&self, volume: VolumeId) -> Vec<(VolumeId, PoolId)> {
         let ancestors = self.origins(&self.volumes[&volume]).map(|origin| &self.volumes[&origin.volume]);
         ancestors
-            .take_while(|it| it.is_hidden() && self.level() >= Level::SEVEN)
+            .take_while(|it| it.is_hidden() && self.level() >= Level::SEVEN && !self.sources.contains_key(&it.id()))
             .map(|it| (it.id(), it.backing.pool))
             .collect()
     }

@@ -69,6 +69,7 @@ impl Confinement {
             R::SnapshotList { volume: None } | R::SpaceUse { volume: None } => Ok(()),
             R::ListPage(query) if matches!(query.kind, ListKind::Volumes | ListKind::Snapshots) => Ok(()),
             R::VolumeShow { name }
+            | R::LockList { volume: Some(name), .. }
             | R::SnapshotList { volume: Some(name) }
             | R::SnapshotShow { volume: name, .. }
             | R::SpaceUse { volume: Some(name) } => sees(name),

@@ -78,6 +78,9 @@ impl From<ControlReply> for proto::ControlReply {
             R::Encrypted(reply) => Kind::Encrypted(Box::new((*reply).into())),
             R::LayerKeys(keys) => Kind::LayerKeys(part_to_proto(&keys)),
             R::LocalPools(pools) => Kind::LocalPools(part_to_proto(&pools)),
+            R::Locks(page) => Kind::Locks(part_to_proto(&page)),
+            R::Source(source) => Kind::Source(ashlar_types::tagged::encode(&source)),
+            R::Importing(volumes) => Kind::Importing(part_to_proto(&volumes)),
             R::Encryption(reply) => Kind::Encryption(tagged::encode(&reply)),
             R::OsdCreated { osd, cluster } => {
                 Kind::OsdCreated(proto::OsdCreated { osd: osd.0, cluster: cluster_to_bytes(cluster) })
@@ -153,6 +156,12 @@ impl TryFrom<proto::ControlReply> for ControlReply {
             Kind::Encrypted(reply) => R::Encrypted(Box::new((*reply).try_into()?)),
             Kind::LayerKeys(bytes) => R::LayerKeys(part_from_proto("ControlReply.layer_keys", &bytes)?),
             Kind::LocalPools(bytes) => R::LocalPools(part_from_proto("ControlReply.local_pools", &bytes)?),
+            Kind::Locks(bytes) => R::Locks(part_from_proto("ControlReply.locks", &bytes)?),
+            Kind::Source(bytes) => R::Source(
+                part_from_proto::<Option<_>>("ControlReply.source", &bytes)?
+                    .ok_or(ProtoError::Missing("ControlReply.source"))?,
+            ),
+            Kind::Importing(bytes) => R::Importing(part_from_proto("ControlReply.importing", &bytes)?),
             Kind::Encryption(bytes) => R::Encryption(
                 tagged::decode_known(&bytes)
                     .map_err(|source| ProtoError::Tagged { field: "ControlReply.encryption", source })?,

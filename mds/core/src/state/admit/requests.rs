@@ -59,6 +59,9 @@ impl ClusterState {
             | R::Passed(_)
             | R::CopyOffer(_)
             | R::OpenAttachment { .. }
+            | R::SnapshotLock { .. }
+            | R::SnapshotUnlock { .. }
+            | R::SourceSet { .. }
             | R::VolumeFlatten { .. }
             | R::VolumeSet { .. }
             | R::VolumeSetQos { .. }
@@ -76,6 +79,7 @@ impl ClusterState {
             | R::BinPurgeExpired { .. }
             | R::BinRestore { .. }
             | R::BinWipe { .. }
+            | R::SourceImport(_)
             | R::VolumeCreate { .. }
             | R::WipeDone { .. }
             | R::WipeForget { .. } => Ok(()),
@@ -155,6 +159,8 @@ impl ClusterState {
             | R::LevelStatus
             | R::LoadStatus { .. }
             | R::LocalPools
+            | R::LockList { .. }
+            | R::SourceList
             | R::MdsBackup
             | R::MdsList
             | R::MirrorList(_)

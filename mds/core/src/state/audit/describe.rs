@@ -84,6 +84,20 @@ fn describe_request(request: &R) -> AuditChange {
     let mut change = match request {
         R::MirrorChange(change) => change.clone(),
         R::Encrypt(request) => return AuditChange::of(request).with("encrypt", true),
+        R::SnapshotLock { snapshots, rule, .. } => {
+            let snapshots = Vec::from_iter(snapshots.iter().map(ToString::to_string));
+            let change = AuditChange::named("SnapshotLock").with("snapshots", snapshots);
+            return change.with("mode", rule.mode).with("seconds", rule.seconds);
+        }
+        // The name of a backup's export is a secret.
+        R::SourceImport(import) => {
+            let change = AuditChange::named("SourceImport").with("name", &import.name).with("pool", &import.pool);
+            return change.with("source", import.source.describe()).with("encrypt", import.encrypt);
+        }
+        R::SourceSet { name, source, accept_change } => {
+            let change = AuditChange::named("SourceSet").with("name", name).with("source", source.describe());
+            return change.with("accept_change", accept_change);
+        }
         R::Encryption(request) => {
             return match &**request {
                 E::MasterKeyAdd(master) => {
@@ -135,8 +149,10 @@ impl Command {
             Command::Request(R::RecordsChange(change)) if is_task_progress(change) => return None,
             // The start and end of the run are recorded. An entry for each volume of a pool would flood the trail.
             Command::Request(R::RecordsChange(change))
-                if matches!(change.command, Some(R::ScheduledCreate { .. } | R::ScheduledCreateEach { .. }))
-                    && change.put.is_empty()
+                if matches!(
+                    change.command,
+                    Some(R::ScheduledCreate { .. } | R::ScheduledCreateEach { .. } | R::SnapshotLock { .. })
+                ) && change.put.is_empty()
                     && change.delete.is_empty() =>
             {
                 return None;
@@ -156,6 +172,7 @@ impl Command {
             Command::FaultsReported { .. } => return None,
             Command::EraBegin { .. }
             | Command::BinClock { .. }
+            | Command::LockClock { .. }
             | Command::MarksRecord { .. }
             | Command::MergesDefer { .. }
             | Command::ScrubsSchedule { .. }

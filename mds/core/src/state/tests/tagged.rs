@@ -116,6 +116,38 @@ fn golden_bytes_of_locality() {
     assert!(include_str!("../../../golden/locality.hex").lines().eq(&encoded), "{}", encoded.join("\n"));
 }
 
+#[test]
+fn golden_bytes_of_locks_and_sources() {
+    use ashlar_types::lock::{LockMode, LockRule, LockTime};
+    use ashlar_types::source::{Contents, Import, Source};
+    let (rule, at) = (LockRule { mode: LockMode::Compliance, seconds: 9 }, LockTime { running: 1, unix: 2 });
+    let source = |contents| Source { address: "h:1".into(), export: "e".into(), size: 512, contents, uses_tls: true };
+    let import = Import {
+        name: name("w"),
+        pool: None,
+        source: source(Contents::Backup("b".into())),
+        rate: None,
+        encrypt: false,
+        sector_size: Default::default(),
+        wipe_freed: false,
+    };
+    let sampled = Box::new(source(Contents::Sampled("a".into())));
+    let commands = [
+        Command::Request(ControlRequest::SnapshotLock { snapshots: vec![disk("v@s")], rule, at }),
+        Command::LockClock { now: at },
+        Command::Request(ControlRequest::SourceImport(Box::new(import))),
+        Command::Request(ControlRequest::SourceSet { name: name("w"), source: sampled, accept_change: true }),
+        Command::Request(ControlRequest::SnapshotUnlock { snapshot: disk("v@s") }),
+    ];
+    assert!(commands.iter().all(|command| command.level() == Level::SEVEN));
+    let mut cluster = Cluster::with_volume(1, 1);
+    cluster.snapshot("v", "s").expect("taken");
+    commands[..4].iter().for_each(|command| drop(cluster.command(command.clone()).expect("accepted")));
+    let stored = ashlar_types::tagged::encode(&(&cluster.state.locks, &cluster.state.sources));
+    let encoded = Vec::from_iter(commands.iter().map(Command::encode).chain([stored]).map(|bytes| hex(&bytes)));
+    assert!(include_str!("../../../golden/locks-and-sources.hex").lines().eq(&encoded), "{}", encoded.join("\n"));
+}
+
 /// Renames an optional field, as if a newer binary had written another one.
 fn with_unknown_field(mut bytes: Vec<u8>, field: &str) -> Vec<u8> {
     let at = bytes.windows(field.len()).position(|window| window == field.as_bytes()).expect("the field is stored");

@@ -52,7 +52,7 @@ impl Cluster {
         self.ask(request.encrypted_if(true)).map(|_| self.jobs()[0].id)
     }
 
-    fn finish_move(&mut self, job: JobId) {
+    pub(super) fn finish_move(&mut self, job: JobId) {
         self.create_keys();
         assert!((0..10).any(|_| (self.copy_layer(job), self.jobs().is_empty()).1), "{:?}", self.jobs());
         self.do_merges();

@@ -1,0 +1,112 @@
+//! Volumes whose parent is outside the cluster (docs/internals/sources.md). The parent is a hidden, empty *stand-in*,
+//! so the rules of clones and of the flatten job apply unchanged. Only its grant differs.
+//!
+//! W1: a stand-in has at most one clone, which has no clones itself and is being flattened until it is deleted. So
+//!     whatever depends on a source has a job that reports it.
+
+use super::job::{check_rate, whole_blocks};
+use super::volume::{Volume, check_size};
+use super::{ClusterState, Outcome, check_text, invalid, wrong_state};
+use ashlar_types::control::{BaseLayer, ControlError, ControlReply};
+use ashlar_types::job::JobKind;
+use ashlar_types::source::{Contents, Import, Importing, Source};
+use ashlar_types::{Name, VolumeId, check_address};
+
+impl ClusterState {
+    pub(super) fn source_import(&mut self, import: Import) -> Outcome {
+        let Import { name, pool, source, rate, encrypt, sector_size, wipe_freed } = import;
+        let size = source.size;
+        self.check_new_name(&name)?;
+        check_source(&source)?;
+        check_rate(rate)?;
+        if !sector_size.divides(size) {
+            return Err(invalid(format!("the source's {size} bytes are no multiple of {sector_size}-byte sectors")));
+        }
+        let pool = self.pool_for_volume(pool.as_ref())?;
+        self.check_room_for_volumes(pool, 2)?;
+        self.check_promise(pool, size)?;
+        self.check_room_for_jobs()?;
+
+        // The new volume's name is free, and the stand-in gives it back when it is hidden.
+        let (stand_in, id) = (self.add_volume(name.clone(), size, pool, None), VolumeId(self.next.volume));
+        let base = BaseLayer { volume: stand_in, layer: self.volumes[&stand_in].backing.top, size };
+        self.volume_mut(stand_in).backing.clones.insert(base.layer, [id].into());
+        self.hide(stand_in);
+        self.volume_mut(stand_in).name = Name::new("external-source").expect("letters and a hyphen");
+        self.sources.insert(stand_in, source);
+
+        self.add_volume(name, size, pool, Some(base));
+        self.volume_mut(id).properties.sector_size = sector_size;
+        if encrypt || self.pool_encrypts(pool) {
+            self.give_key(id);
+        }
+        if wipe_freed {
+            self.wipe_from_the_start(id);
+        }
+        let job = self.begin_job(JobKind::Flatten, id, 0, whole_blocks(size), rate);
+        self.job_reply(job)
+    }
+
+    pub(super) fn source_set(&mut self, name: &Name, source: Source, accept_change: bool) -> Outcome {
+        check_source(&source)?;
+        let volume = self.open_volume(name)?;
+        let Some(((stand_in, known), job)) = self.external_source(volume).zip(self.jobs.of(volume.id())) else {
+            return Err(wrong_state(format!("volume {name} exists already, and is not being imported")));
+        };
+        if source.size != known.size {
+            let sizes = format!("has {} bytes, and this one has {}", known.size, source.size);
+            return Err(invalid(format!("the source of volume {name} {sizes}")));
+        }
+        if source.contents != known.contents && !accept_change {
+            return Err(wrong_state(format!(
+                "volume {name} is being imported from {}, and this source has other contents; if the original is lost, \
+                 --accept-changed-source mixes the two, which can damage the guest's file systems",
+                known.describe()
+            )));
+        }
+        let job = job.id;
+        self.sources.insert(stand_in, source);
+        self.job_reply(job)
+    }
+
+    /// The source that new grants of the volume read, with its stand-in.
+    pub(super) fn external_source(&self, volume: &Volume) -> Option<(VolumeId, &Source)> {
+        let stand_in = self.base_of(volume)?.volume;
+        Some((stand_in, self.sources.get(&stand_in)?))
+    }
+
+    pub(super) fn source_list(&self) -> Outcome {
+        let importing = self.sources.keys().flat_map(|id| self.volumes[id].backing.clones.values().flatten());
+        let list = importing.map(|id| &self.volumes[id]).filter_map(|volume| {
+            let ((_, source), job) = (self.external_source(volume)?, self.jobs.of(volume.id())?);
+            Some(Importing {
+                volume: volume.stable_id,
+                name: volume.name.clone(),
+                is_in_bin: self.is_in_bin(volume.id()),
+                job: job.id,
+                source: source.describe(),
+                backup: if let Contents::Backup(id) = &source.contents { Some(id.clone()) } else { None },
+            })
+        });
+        Ok(ControlReply::Importing(list.collect()))
+    }
+
+    pub(super) fn assert_sources(&self) {
+        for stand_in in self.sources.keys().map(|id| &self.volumes[id]) {
+            assert!(stand_in.is_hidden() && stand_in.clone_count() <= 1, "W1: a stand-in has one clone");
+            for clone in stand_in.backing.clones.values().flatten().map(|id| &self.volumes[id]) {
+                let is_copied = clone.backing.floor.closed || self.jobs.of(clone.id()).is_some();
+                assert!(is_copied, "W1: the source of {} is being copied", clone.name);
+            }
+        }
+    }
+}
+
+fn check_source(source: &Source) -> Result<(), ControlError> {
+    let (Contents::Sampled(contents) | Contents::Backup(contents)) = &source.contents;
+    check_size(source.size)?;
+    check_text("the source's address", &source.address, false)?;
+    check_text("the name of the source's export", &source.export, true)?;
+    check_text("the source's identity", contents, false)?;
+    check_address("the source's address", &source.address).map_err(invalid)
+}
