@@ -80,7 +80,7 @@ impl TlsServer {
             }
         };
         let chain = certificates(certificate)?;
-        let certificate = chain.first().map(|own| Arc::from(&own[..])).unwrap_or_default();
+        let certificate = chain.first().map(|own| own.to_vec()).unwrap_or_default();
         let unread = |source| TlsError::Read { what: "a private key", path: key.to_owned(), source };
         let secret = PrivateKeyDer::from_pem_file(key).map_err(unread)?;
         let mut config = ServerConfig::builder_with_provider(provider)
@@ -90,8 +90,13 @@ impl TlsServer {
         // No session is resumed, so that each connection proves a certificate that is valid now.
         config.send_tls13_tickets = 0;
         config.session_storage = Arc::new(NoServerSessionStorage {});
-        let thread = HandshakeThread::start().map_err(TlsError::Thread)?;
-        Ok(TlsServer { config: Arc::new(config), certificate, thread: Arc::new(thread) })
+        TlsServer::of_config(Arc::new(config), &certificate)
+    }
+
+    /// For a server whose configuration is made elsewhere. `certificate` is its own, in DER.
+    pub fn of_config(config: Arc<ServerConfig>, certificate: &[u8]) -> Result<TlsServer, TlsError> {
+        let thread = Arc::new(HandshakeThread::start().map_err(TlsError::Thread)?);
+        Ok(TlsServer { config, certificate: certificate.into(), thread })
     }
 
     /// The server's own certificate, in DER.
