@@ -69,6 +69,8 @@ struct Chunk {
     pieces: VecDeque<Range<u64>>,
     /// What is left to be zeroed after that.
     zeroes: VecDeque<Range<u64>>,
+    /// The data of the first pieces, if one read has become several because zeroes were left out.
+    read: VecDeque<Bytes>,
     step: Step,
     /// Since when the step is being done.
     began: Option<Tick>,
@@ -77,11 +79,30 @@ struct Chunk {
     not_before: Tick,
 }
 
+impl Chunk {
+    /// Replaces the first piece, which holds `data`, by its runs of blocks that are not zeroes, and returns their data.
+    fn leave_out_zeroes(&mut self, data: &Bytes) -> VecDeque<Bytes> {
+        let (piece, zero) = (self.pieces.pop_front().expect("it was just read"), zeroes(BLOCK_BYTES));
+        let is_zero = Vec::from_iter(data.chunks(BLOCK_BYTES as usize).map(|block| *block == zero[..]));
+        let (mut end, mut runs) = (data.len(), VecDeque::new());
+        for run in is_zero.chunk_by(|a, b| a == b).rev() {
+            let start = end - run.len() * BLOCK_BYTES as usize;
+            if !run[0] {
+                self.pieces.push_front(piece.start + start as u64..piece.start + end as u64);
+                runs.push_front(data.slice(start..end));
+            }
+            end = start;
+        }
+        runs
+    }
+}
+
 /// See the header of this file.
 #[derive(Debug)]
 pub struct Filler {
     kind: FillKind,
     copies_zeroes: bool,
+    skips_zeroes: bool,
     /// Bytes of the disk.
     size: u64,
     chunks: BTreeMap<u64, Chunk>,
@@ -112,6 +133,7 @@ impl Filler {
         Filler {
             kind,
             copies_zeroes: false,
+            skips_zeroes: false,
             size,
             chunks: BTreeMap::new(),
             next_chunk,
@@ -137,6 +159,12 @@ impl Filler {
     /// conditional (J1), so no client may write to the disk's layer.
     pub fn copying_zeroes(self) -> Filler {
         Filler { copies_zeroes: true, scan: self.scan.map(Scan::finding_zeroes), ..self }
+    }
+
+    /// Makes a filler of [`FillKind::Base`] leave the blocks unwritten that the base has as data and that are zeroes, so
+    /// that the copy of a source without holes is thin. The disk must have no layer below the one that is filled.
+    pub fn skipping_zeroes(self) -> Filler {
+        Filler { skips_zeroes: true, ..self }
     }
 
     /// J2. Bytes.
@@ -213,6 +241,7 @@ impl Filler {
         match (&chunk.step, result) {
             (Step::Look, Ok(BlockReply::Layers(extents))) if said(&extents) == self.len(index) => {
                 chunk.pieces = self.unfilled(index * u64::from(CHUNK_BYTES), &extents).collect();
+                chunk.read.clear();
                 chunk.zeroes = self.unzeroed(index * u64::from(CHUNK_BYTES), &extents);
             }
             (Step::Zero, Ok(BlockReply::Done)) => {
@@ -222,8 +251,8 @@ impl Filler {
             (Step::Read, Ok(BlockReply::Data(data)))
                 if chunk.pieces.front().is_some_and(|p| len_of(&data) == len(p)) =>
             {
-                chunk.step = Step::Fill(joined(data));
-                return false;
+                let data = joined(data);
+                chunk.read = if self.skips_zeroes { chunk.leave_out_zeroes(&data) } else { [data].into() };
             }
             (Step::Fill(data), Ok(BlockReply::Filled { .. })) => {
                 self.filled += chunk.sent as u64;
@@ -257,7 +286,7 @@ impl Filler {
             return chunk.zeroes.is_empty();
         };
         chunk.step = match self.kind {
-            FillKind::Base { .. } => Step::Read,
+            FillKind::Base { .. } => chunk.read.pop_front().map_or(Step::Read, Step::Fill),
             FillKind::Zeroes => Step::Fill(zeroes(u32::try_from(len(piece)).expect("a part of a chunk"))),
         };
         false
@@ -331,8 +360,8 @@ impl Filler {
         while self.chunks.len() < CHUNKS_AT_A_TIME
             && let Some(index) = self.take_next_chunk(actions)
         {
-            let (pieces, zeroes) = Default::default();
-            let chunk = Chunk { pieces, zeroes, step: Step::Look, began: None, sent: 0, not_before: Tick(0) };
+            let (pieces, zeroes, read) = Default::default();
+            let chunk = Chunk { pieces, zeroes, read, step: Step::Look, began: None, sent: 0, not_before: Tick(0) };
             self.chunks.insert(index, chunk);
         }
         let mut wake: Option<Tick> = None;

@@ -9,19 +9,22 @@
 
 mod cache;
 mod route;
+mod store;
 
 use self::cache::BlockCache;
 use self::route::Route;
+pub(super) use self::store::Store;
 use super::cluster::Cluster;
 use super::engine::Command;
 use super::keys::{Granted, Unlocked};
 use super::presence::{Map, Maps};
+use super::source::SourceDisk;
 use super::volume::{GrantedBy, OpenError, Volume, random};
 use crate::core::{Ahead, ClientLimits, Level, Place, Presence, SessionProgress, StackState, zeroes};
-use ashlar_types::control::{AttachGrant, BaseLayer, ControlRequest};
+use ashlar_types::control::{AttachGrant, BaseLayer, ControlReply, ControlRequest};
 use ashlar_types::{
-    BLOCK_BYTES, BLOCKS_PER_CHUNK, BlockDevice, BlockError, BlockOp, BlockReply, BlockRequest, CHUNK_BYTES,
-    Completions, DiskName, JobId, LayerId, SessionId, VolumeId,
+    BLOCK_BYTES, BLOCKS_PER_CHUNK, BlockError, BlockOp, BlockReply, BlockRequest, CHUNK_BYTES, Completions, DiskName,
+    JobId, LayerId, SessionId, VolumeId,
 };
 use ashlar_wire_control::ControlClientError;
 use bytes::{Bytes, BytesMut};
@@ -73,13 +76,20 @@ impl Bases {
                 return Ok(disk);
             }
             let named = |source| OpenError::Control { name: clone.clone(), source };
-            let grant = request_base(&self.cluster, base).await.map_err(named)?;
-            let grant = grant.unlock(&self.cluster).await.map_err(named)?;
-            let below = match grant.grant.base {
-                Some(below) => Some(self.open(below, clone, open).await?),
-                None => None,
+            let request = ControlRequest::BaseGrant { volume: base.volume, layer: base.layer };
+            let disk = match self.cluster.control().request(request).await.map_err(named)? {
+                ControlReply::Source(source) => {
+                    self.over(Store::Source(SourceDisk::start(&self.cluster, base, *source)), base, None)
+                }
+                reply => {
+                    let grant = Granted::of_reply(reply).map_err(named)?.unlock(&self.cluster).await.map_err(named)?;
+                    let below = match grant.grant.base {
+                        Some(below) => Some(self.open(below, clone, open).await?),
+                        None => None,
+                    };
+                    self.start(grant, base, below, GrantedBy::Clones(base))
+                }
             };
-            let disk = self.start(grant, base, below, GrantedBy::Clones(base));
             open.insert(key, Arc::downgrade(&disk));
             Ok(disk)
         })
@@ -107,6 +117,10 @@ impl Bases {
     ) -> Arc<BaseDisk> {
         grant.grant.session = SessionId::drawn(random());
         let volume = Volume::run(&self.cluster, grant, self.limits, SessionProgress::default(), below.clone(), by);
+        self.over(Store::Layers(volume), base, below)
+    }
+
+    fn over(&self, volume: Store, base: BaseLayer, below: Option<Arc<BaseDisk>>) -> Arc<BaseDisk> {
         Arc::new_cyclic(|me| BaseDisk {
             me: me.clone(),
             layer: base.layer,
@@ -160,7 +174,7 @@ pub(super) struct BaseDisk {
     layer: LayerId,
     /// Bytes.
     size: u64,
-    volume: Arc<Volume>,
+    volume: Store,
     /// What it stood on when it was opened.
     below: Option<Arc<BaseDisk>>,
     cache: Arc<BlockCache>,
@@ -231,8 +245,8 @@ impl BaseDisk {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// The session that reads it, without the cache.
-    pub(super) fn volume(&self) -> &Arc<Volume> {
+    /// What it is read from, without the cache.
+    pub(super) fn store(&self) -> &Store {
         &self.volume
     }
 

@@ -26,7 +26,11 @@ pub(super) struct Unlocked {
 impl Granted {
     /// Sends a request that is answered with a grant.
     pub(super) async fn request(cluster: &Cluster, request: ControlRequest) -> Result<Granted, ControlClientError> {
-        match cluster.control().request(request).await?.split_encrypted() {
+        Granted::of_reply(cluster.control().request(request).await?)
+    }
+
+    pub(super) fn of_reply(reply: ControlReply) -> Result<Granted, ControlClientError> {
+        match reply.split_encrypted() {
             (ControlReply::Opened(grant), needs_key) if !grant.layers.is_empty() => Ok(Granted { grant, needs_key }),
             _ => Err(wrong_answer("a grant")),
         }

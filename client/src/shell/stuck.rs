@@ -45,7 +45,7 @@ impl Listing {
         let (Stuck { stall, waits_for_parent }, mut sessions) = (stuck, sessions());
         // A read may skip the nearer ancestors.
         let stall = std::iter::successors(parent.filter(|_| waits_for_parent), |disk| disk.below())
-            .find_map(|disk| sessions.get(&(self.0, disk.volume().session())))
+            .find_map(|disk| sessions.get(&(self.0, disk.store().session()?)))
             .map_or(stall, |ancestor| Stall { seconds: stall.seconds, ..ancestor.volume.stall });
         let is_background = !matches!(shared.granted_by, GrantedBy::Attachment(_));
         let volume = StuckVolume { name: shared.name.to_string(), stall, waits_for_parent, is_background };

@@ -2,7 +2,7 @@
 //! on, fills what the job is about, and tells how far it is. What is to be filled with what, core/fill.rs knows; when
 //! nothing is heard of a worker any more, another one gets its job.
 
-use super::base::{BaseDisk, Bases};
+use super::base::{BaseDisk, Bases, Store};
 use super::cluster::{Cluster, wrong_answer};
 use super::gateway::Gateway;
 use super::keys::{Granted, Unlocked, request_key};
@@ -186,7 +186,10 @@ impl Worker {
         };
         place.set_stuck(false);
         let (limits, progress) = (self.limits, SessionProgress::default());
-        let base_volume = base.as_ref().map(|base| base.volume().clone());
+        let base_volume = base.as_ref().map(|base| base.store().clone());
+        if base_volume.as_ref().is_some_and(|base| base.source().is_some()) {
+            filler = filler.skipping_zeroes();
+        }
         let volume = Volume::run(&self.cluster, unlocked, limits, progress, base, GrantedBy::Job(job));
         let mut filling = Filling::new(&self.cluster, (job, session), pool, (volume.clone(), base_volume), filler);
         let mut result = filling.run(place).await;
@@ -301,7 +304,7 @@ struct Filling<'a> {
     session: SessionId,
     pool: PoolId,
     volume: Arc<Volume>,
-    base: Option<Arc<Volume>>,
+    base: Option<Store>,
     filler: Filler,
     completions: Arc<dyn Completions>,
     done: mpsc::UnboundedReceiver<Done>,
@@ -323,7 +326,7 @@ impl<'a> Filling<'a> {
         cluster: &'a Cluster,
         (job, session): (JobId, SessionId),
         pool: PoolId,
-        (volume, base): (Arc<Volume>, Option<Arc<Volume>>),
+        (volume, base): (Arc<Volume>, Option<Store>),
         filler: Filler,
     ) -> Filling<'a> {
         let (sender, done) = mpsc::unbounded_channel();
@@ -341,7 +344,8 @@ impl<'a> Filling<'a> {
         let mut tell_at = Instant::now() + TELL_PAUSE;
         self.step(|filler, now, actions| filler.on_timer(now, actions));
         while !self.filler.is_done() {
-            if self.volume.is_fenced() {
+            // The session of a layer that is copied also ends if it asks for its grant while the job lacks room.
+            if self.volume.is_fenced() || self.base.as_ref().is_some_and(Store::is_fenced) {
                 return Err(Lost);
             }
             let wake_at = self.wake_at;
@@ -355,7 +359,8 @@ impl<'a> Filling<'a> {
                 }
                 () = tokio::time::sleep_until(tell_at) => {
                     tell_at = Instant::now() + TELL_PAUSE;
-                    let trouble = self.filler.trouble().map(|error| self.describe(error));
+                    let trouble = self.base.as_ref().and_then(|base| base.source()?.trouble());
+                    let trouble = trouble.or_else(|| self.filler.trouble().map(|error| self.describe(error)));
                     place.set_stuck(trouble.is_some());
                     // What is done meanwhile waits in the channel; the disk has its hands full.
                     if let Some(info) = tell(self.cluster, self.job, self.session, &self.filler, trouble).await? {
@@ -365,7 +370,18 @@ impl<'a> Filling<'a> {
                 }
             }
         }
-        Ok(())
+        self.confirm_source(place).await
+    }
+
+    /// What was copied counts only if a source outside the cluster is still the same afterwards.
+    async fn confirm_source(&self, place: &mut Place) -> Result<(), Lost> {
+        let Some(source) = self.base.as_ref().and_then(Store::source) else { return Ok(()) };
+        let mut confirmed = std::pin::pin!(source.confirm());
+        while tokio::time::timeout(TELL_PAUSE, &mut confirmed).await.is_err() {
+            place.set_stuck(source.trouble().is_some());
+            tell(self.cluster, self.job, self.session, &self.filler, source.trouble()).await?;
+        }
+        if source.is_gone() { Err(Lost) } else { Ok(()) }
     }
 
     /// A job on a full pool gets on when somebody makes room, so it says how.
@@ -375,8 +391,11 @@ impl<'a> Filling<'a> {
         }
         let view = self.cluster.view();
         let pool = view.pools.get(&self.pool).map_or_else(|| self.pool.to_string(), |info| info.name.to_string());
-        let ways = "delete volumes, empty the bin (`ashlar bin purge --all`), add OSDs";
-        format!("{error} ({pool}): {ways}, or `ashlar job cancel {}`", self.job)
+        let ways = "delete volumes, empty the bin (`ashlar bin purge --all`)";
+        if self.base.as_ref().and_then(Store::source).is_some() {
+            return format!("{error} ({pool}): {ways}, or add OSDs");
+        }
+        format!("{error} ({pool}): {ways}, add OSDs, or `ashlar job cancel {}`", self.job)
     }
 
     fn step(&mut self, step: impl FnOnce(&mut Filler, Tick, &mut Vec<FillAction>)) {
@@ -386,10 +405,10 @@ impl<'a> Filling<'a> {
         step(&mut self.filler, now, &mut actions);
         for action in actions {
             match action {
-                FillAction::Submit { tag, op } => {
-                    let disk = self.base.as_ref().filter(|_| tag == Filler::BASE_TAG).unwrap_or(&self.volume);
-                    disk.submit(BlockRequest { tag, op }, &self.completions);
-                }
+                FillAction::Submit { tag, op } => match self.base.as_ref().filter(|_| tag == Filler::BASE_TAG) {
+                    Some(base) => base.submit(BlockRequest { tag, op }, &self.completions),
+                    None => self.volume.submit(BlockRequest { tag, op }, &self.completions),
+                },
                 FillAction::WakeAt(at) => self.wake_at = Some(self.started + Duration::from_micros(at.0)),
             }
         }
