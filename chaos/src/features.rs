@@ -34,10 +34,14 @@ pub enum Feature {
     Outages,
     /// The replicated pools that are not stretched are local, and gateways change their hosts.
     Locality,
+    /// Snapshots are locked, and something tries to delete them.
+    Locks,
+    /// A guest uses a volume whose parent is outside the cluster.
+    Imports,
 }
 
 impl Feature {
-    pub const ALL: [Feature; 19] = {
+    pub const ALL: [Feature; 21] = {
         use Feature as F;
         [
             F::Coding,
@@ -59,6 +63,8 @@ impl Feature {
             F::Tiering,
             F::Outages,
             F::Locality,
+            F::Locks,
+            F::Imports,
         ]
     };
 
@@ -147,7 +153,7 @@ mod tests {
     #[test]
     fn the_draws_cover_every_allowed_pair_and_no_other() {
         let (mut pairs, mut rng) = (Pairs::default(), Rng::new(1));
-        assert_eq!(pairs.missing().len(), 19 * 18 / 2 - 1);
+        assert_eq!(pairs.missing().len(), 21 * 20 / 2 - 1);
         for drawn in (0..200).map(|_| Features::draw(&mut rng)) {
             assert!(!(drawn.has(Feature::Coding) && drawn.has(Feature::Sites)), "{drawn:?}");
             pairs.add(drawn);

@@ -8,7 +8,7 @@ use std::process::ExitCode;
 static GLOBAL: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 const USAGE: &str =
-    "usage: ashlar-chaos sim [--seeds N] [--first-seed N] [--seed N] [--plant NAME] [--aim NAME] [--ec] [--primary-reads] [--hybrid true|false] [--apart] [--pairs] [--jobs N] [--trace]
+    "usage: ashlar-chaos sim [--seeds N] [--first-seed N] [--seed N] [--plant NAME] [--aim NAME] [--ec] [--primary-reads] [--hybrid true|false] [--apart] [--features N] [--pairs] [--jobs N] [--trace]
        ashlar-chaos plants [--seeds N]     finds each planted bug";
 
 struct Arguments {
@@ -58,6 +58,7 @@ fn parse(mut words: impl Iterator<Item = String>) -> Result<Arguments, String> {
             "--seed" => (arguments.first_seed, arguments.seeds) = (number()?, 1),
             "--jobs" => arguments.jobs = usize::try_from(number()?).map_err(|e| e.to_string())?,
             "--plant" => arguments.options.plant = Some(value.parse::<Plant>().map_err(|e| e.to_string())?),
+            "--features" => arguments.options.features = Some(usize::try_from(number()?).map_err(|e| e.to_string())?),
             "--hybrid" => arguments.options.is_hybrid = Some(value.parse().map_err(|e| format!("--hybrid: {e}"))?),
             "--aim" => arguments.options.aim = Some(value.parse::<Aim>().map_err(|e| e.to_string())?),
             _ => return Err(format!("unknown option {word}")),

@@ -26,6 +26,8 @@ pub struct Options {
     pub is_hybrid: Option<bool>,
     /// The seed does not draw the aim `together`.
     pub keeps_features_apart: bool,
+    /// Only so many of the oldest features are drawn, so that a kept seed stays what it was when more are added.
+    pub features: Option<usize>,
     /// Prints the event log.
     pub trace: bool,
 }
@@ -82,7 +84,8 @@ impl SeedReport {
             self.options.is_hybrid.map(|is_hybrid| if is_hybrid { " --hybrid true" } else { " --hybrid false" });
         // Only the separate binary has these options.
         let apart = self.options.keeps_features_apart.then_some(" --apart");
-        let flags: String = reads.into_iter().chain(hybrid).chain(apart).collect();
+        let features = self.options.features.map(|count| format!(" --features {count}"));
+        let flags: String = reads.into_iter().chain(hybrid).chain(apart).chain(features.as_deref()).collect();
         let command = if flags.is_empty() { "ashlar chaos sim" } else { "ashlar-chaos sim" };
         let mut line = format!("{command}{flags} --seed {}", self.seed);
         if let Some(plant) = self.options.plant {

@@ -7,10 +7,12 @@ use std::path::Path;
 #[global_allocator]
 static GLOBAL: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
-/// `seed = 4711` and `found = "what it was"`; optionally `aim = "joiner"`, `ec = true` and `hybrid = true`.
+/// `seed = 4711` and `found = "what it was"`; optionally `aim = "joiner"`, `ec = true` and `hybrid = true`. A seed
+/// of the aim `together` that was found with more than 19 features says how many there were: `features = 21`.
 fn parse(text: &str) -> Result<(u64, Options), String> {
     let mut seed = None;
-    let mut options = Options { is_hybrid: Some(false), keeps_features_apart: true, ..Options::default() };
+    let mut options =
+        Options { is_hybrid: Some(false), keeps_features_apart: true, features: Some(19), ..Options::default() };
     for line in text.lines().map(str::trim).filter(|l| !l.is_empty() && !l.starts_with('#')) {
         let (key, value) = line.split_once('=').ok_or_else(|| format!("{line:?} is not key = value"))?;
         let value = value.trim().trim_matches('"');
@@ -19,6 +21,7 @@ fn parse(text: &str) -> Result<(u64, Options), String> {
             "ec" => options.is_coded = value.parse::<bool>().map_err(|e| e.to_string())?,
             "aim" => options.aim = Some(value.parse::<Aim>().map_err(|e| e.to_string())?),
             "hybrid" => options.is_hybrid = Some(value.parse::<bool>().map_err(|e| e.to_string())?),
+            "features" => options.features = Some(value.parse::<usize>().map_err(|e| e.to_string())?),
             "found" => {}
             other => return Err(format!("unknown key {other:?}")),
         }

@@ -54,6 +54,19 @@ impl Faults {
                 self.uniform(world);
                 600 * MS
             }
+            Some(Feature::Locks) => {
+                for step in 0..4 {
+                    let draw = self.rng.next_u64();
+                    self.plan(world.now + step * 150 * MS, Act::Lock { draw });
+                }
+                let draw = self.rng.next_u64();
+                self.plan(world.now + 700 * MS, Act::DeleteSnapshot { draw });
+                self.snapshots(world)
+            }
+            Some(Feature::Imports) => {
+                world.stop_source(&mut self.rng);
+                self.clones(world)
+            }
             Some(Feature::NearlyFull) => {
                 world.fill_pool();
                 300 * MS

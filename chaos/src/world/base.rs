@@ -5,7 +5,7 @@ use super::{Input, Process, Purpose, World};
 use crate::net::{NetEvent, ProcId};
 use ashlar_client::core::{ClientAction, ClientEvent, VolumeClient};
 use ashlar_types::control::{AttachGrant, BaseLayer, ControlError, ControlReply, ControlRequest};
-use ashlar_types::{BlockError, BlockOp, BlockRequest, SessionId};
+use ashlar_types::{BlockError, BlockOp, BlockRequest, LayerId, SessionId};
 use std::sync::Arc;
 
 #[derive(Debug)]
@@ -21,6 +21,8 @@ pub struct BaseProcess {
     waiting: Vec<(u64, BlockOp)>,
     /// What it stands on itself.
     below: Option<u32>,
+    /// The layer for which a source outside the cluster stands. It has no session.
+    source: Option<LayerId>,
 }
 
 impl World {
@@ -34,7 +36,7 @@ impl World {
         let mut process = Process::new(self.new_clock());
         process.begin();
         let (session, waiting, below) = (None, Vec::new(), None);
-        self.bases.insert(id, BaseProcess { process, reader, granted_by, session, waiting, below });
+        self.bases.insert(id, BaseProcess { process, reader, granted_by, session, waiting, below, source: None });
         self.open_base(id);
         id
     }
@@ -57,6 +59,9 @@ impl World {
         let Some(base) = self.bases.get_mut(&id) else { return };
         if base.session.is_none() {
             base.waiting.push((key, op));
+            if base.source.is_some() {
+                self.await_source(id);
+            }
             return;
         }
         self.step_base(id, ClientEvent::Submit(BlockRequest { tag: key, op }));
@@ -75,6 +80,7 @@ impl World {
                     self.on_base_answer(id, purpose, result);
                 }
             }
+            Input::Work => self.answer_from_source(id),
             Input::CallTimeout(of) => self.on_call_timeout(ProcId::Base(id), of),
             Input::CallAgain(of) => self.on_call_again(ProcId::Base(id), of),
             Input::WatchAgain if self.bases[&id].session.is_none() => self.open_base(id),
@@ -115,6 +121,13 @@ impl World {
                     self.read_base(id, key, op);
                 }
             }
+            (Purpose::Shell, Ok(ControlReply::Source(_))) => {
+                let ControlRequest::BaseGrant { layer, .. } = base.granted_by else {
+                    unreachable!("only a base is one")
+                };
+                base.source = Some(layer);
+                (0..base.waiting.len()).for_each(|_| self.await_source(id));
+            }
             // Busy; or, of the present stack, gone meanwhile: the clone is being deleted. Asked again where it matters.
             (Purpose::Shell, Err(error)) if base.session.is_none() => {
                 let is_gone = matches!(error, ControlError::NotFound { .. });
@@ -129,6 +142,27 @@ impl World {
             }
             _ => {}
         }
+    }
+
+    fn await_source(&mut self, id: u32) {
+        let at = self.imports.answers_at(self.now, &mut self.rng);
+        self.put(at, ProcId::Base(id), Input::Work);
+    }
+
+    /// Requests overtake each other. Once the import is over, the operator has taken the source away.
+    fn answer_from_source(&mut self, id: u32) {
+        let granted = self.newest_state().and_then(|state| state.query(&self.bases[&id].granted_by));
+        let base = self.bases.get_mut(&id).expect("inputs are for processes that exist");
+        let Some(layer) = base.source.filter(|_| !base.waiting.is_empty()) else { return };
+        let (key, op) = base.waiting.swap_remove(self.rng.below(base.waiting.len() as u64) as usize);
+        let result = match granted {
+            Some(Err(ControlError::NotFound { .. })) => Err(BlockError::Fenced),
+            _ => Ok(self.imports.answer(layer, &op)),
+        };
+        if result.is_ok() && matches!(self.bases[&id].reader, ProcId::Client(_)) {
+            self.stats.used.set(crate::features::Feature::Imports, true);
+        }
+        self.on_base_action(id, ClientAction::Complete(key, result));
     }
 
     fn step_base(&mut self, id: u32, event: ClientEvent) {
@@ -168,7 +202,14 @@ impl World {
             ClientAction::Unreachable(osds) => self.report_unreachable(me, osds),
             ClientAction::WantStack => self.open_base(id),
             ClientAction::WakeAt(tick) => self.wake_at(me, tick),
-            ClientAction::Fenced => self.trace(|| format!("base {id} is closed")),
+            ClientAction::Fenced => {
+                self.trace(|| format!("base {id} is closed"));
+                if let ProcId::Worker(worker) = self.bases[&id].reader
+                    && self.bases[&id].process.is_up
+                {
+                    self.on_worker_action(worker, ClientAction::Fenced);
+                }
+            }
         }
     }
 }

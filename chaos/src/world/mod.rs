@@ -18,10 +18,12 @@ mod control;
 mod drills;
 mod handover;
 mod hybrid;
+mod imports;
 mod jobs;
 mod keys;
 mod liveness;
 mod locality;
+mod locks;
 mod lost_blocks;
 mod lost_shards;
 mod mds;
@@ -166,6 +168,8 @@ pub struct World {
     /// Every configuration that there ever was.
     pub configs: BTreeMap<(PgId, Epoch), PgConfig>,
     given_keys: volume_keys::GivenKeys,
+    imports: imports::Imports,
+    locks: Vec<locks::Promise>,
     noted: verify::Noted,
     /// OSDs that may have bad blocks: their disks were damaged.
     damaged: BTreeSet<OsdId>,
@@ -333,6 +337,8 @@ impl World {
             truth: ClusterView::default(),
             configs: BTreeMap::new(),
             given_keys: Default::default(),
+            imports: imports::Imports::default(),
+            locks: Vec::new(),
             noted: verify::Noted::default(),
             damaged: BTreeSet::new(),
             is_freed: false,

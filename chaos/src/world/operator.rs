@@ -153,13 +153,14 @@ impl World {
             let size = self.workload.volume_bytes();
             let name = volume_name(volume);
             let provision = if self.is_lazy(volume) { Provision::Lazy } else { Provision::Thin };
-            self.operator.script.push_back(ControlRequest::VolumeCreate {
+            let create = self.import_of(volume).unwrap_or(ControlRequest::VolumeCreate {
                 name: name.clone(),
                 size,
                 pool: Some(pool_name()),
                 provision,
                 wipe_freed: false,
             });
+            self.operator.script.push_back(create);
             if self.shape.sector_size != SectorSize::Bytes512 {
                 let changes = vec![PropertyChange::SetSectorSize(self.shape.sector_size)];
                 self.operator.script.push_back(ControlRequest::VolumeUpdate { name: name.clone(), changes });
@@ -433,6 +434,7 @@ impl World {
         if result.is_ok() {
             self.note_use(request);
         }
+        self.watch_locks(request, &result);
         let of_point = as_snapshot_request(request);
         let request = of_point.as_ref().unwrap_or(request);
         let is_missing = matches!(result, Err(ControlError::NotFound { .. }));
@@ -519,12 +521,10 @@ impl World {
                 let is_it = |s: &Snapshot| volume_name(s.volume) == *volume && s.name == *name;
                 self.operator.snapshots.retain(|s| !is_it(s));
             }
-            // A late copy of a request has attached it again.
+            // It is locked, or a late copy of a request has attached it again.
             (ControlRequest::SnapshotDelete { volume, name }, Err(failed_check!())) => {
                 let volume = self.snapshot_mut(volume, name).volume;
-                let name = name.clone();
-                self.operator.script.pop_front();
-                return self.ask_to_delete(volume, &name);
+                self.ask_to_delete(volume, name);
             }
             (ControlRequest::SnapshotShow { volume, name }, Ok(ControlReply::Snapshot(info))) => {
                 if info.state == SnapshotState::Available {
@@ -575,6 +575,12 @@ impl World {
             (
                 ControlRequest::MirrorChange(_),
                 Ok(_) | Err(ControlError::Exists { .. } | ControlError::NotFound { .. } | failed_check!()),
+            ) => {}
+            // Asked twice; or the volume is importing, or the lock cannot be lifted.
+            (ControlRequest::SourceImport(_), Ok(_) | Err(ControlError::Exists { .. }))
+            | (
+                ControlRequest::SnapshotLock { .. } | ControlRequest::SnapshotUnlock { .. },
+                Ok(_) | Err(failed_check!()),
             ) => {}
             (ControlRequest::JobList, Ok(ControlReply::Jobs(jobs))) => self.on_jobs(&jobs),
             (ControlRequest::ScrubStart { .. }, Ok(ControlReply::Scrub { number, .. })) => self.on_scrub_wished(number),

@@ -306,7 +306,7 @@ impl World {
         if let Some(what) = self.truth.pgs.values().find_map(|config| self.unhealed_pg(config)) {
             return Some(what);
         }
-        if let Some(what) = self.unready_client().or_else(|| self.unsalvaged()) {
+        if let Some(what) = self.unready_client().or_else(|| self.unsalvaged()).or_else(|| self.lasting_lock()) {
             return Some(what);
         }
         if let Some(wipe) = self.truth.wipes.first() {

@@ -24,6 +24,7 @@ pub(super) fn complete(seed: u64, options: Options) -> Options {
 /// The options override the draw.
 pub(super) fn draw_features(seed: u64, options: Options) -> Features {
     let mut features = Features::draw(&mut Rng::new(seed).fork(STREAM + 1));
+    Feature::ALL.into_iter().skip(options.features.unwrap_or(usize::MAX)).for_each(|newer| features.set(newer, false));
     options.is_hybrid.into_iter().for_each(|is_hybrid| features.set(Feature::Caches, is_hybrid));
     if options.is_coded {
         features.set(Feature::Coding, true);

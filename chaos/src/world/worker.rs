@@ -223,6 +223,12 @@ impl World {
         if let Some(base) = grant.base {
             filler = filler.scanning_base(base.size);
         }
+        let granted = grant.base.zip(self.newest_state()).and_then(|(base, state)| {
+            state.query(&ControlRequest::BaseGrant { volume: base.volume, layer: base.layer })
+        });
+        if let Some(Ok(ControlReply::Source(_))) = granted {
+            filler = filler.skipping_zeroes();
+        }
         if copies_layer && self.plant != Some(Plant::ZeroesNotCopied) {
             filler = filler.copying_zeroes();
         }
@@ -255,7 +261,7 @@ impl World {
         }
     }
 
-    fn on_worker_action(&mut self, id: u32, action: ClientAction) {
+    pub(super) fn on_worker_action(&mut self, id: u32, action: ClientAction) {
         let me = ProcId::Worker(id);
         let Some(WorkerState::Working(work)) = self.workers.get_mut(&id).map(|w| &mut w.state) else { return };
         match action {
