@@ -6,9 +6,11 @@ use crate::control::Control;
 use crate::error::CliError;
 use crate::output::{Output, Table, to_value};
 use crate::transfer::{Progress, Unit};
+use ashlar_health::imports::{cure, dependence};
 use ashlar_health::text::doing;
 use ashlar_types::control::{ControlRequest, Provision, VolumeInfo};
 use ashlar_types::job::{JobInfo, JobKind, JobState};
+use ashlar_types::source::Importing;
 use ashlar_types::{JobId, Name, VolumeId, format_bytes};
 use serde::Serialize;
 use serde_json::Value;
@@ -26,7 +28,8 @@ pub async fn run(control: &Control, command: JobCommand) -> Result<Output, CliEr
     }
     match command {
         JobCommand::List => {
-            let jobs = list(control).await?;
+            let (jobs, imports) = (list(control).await?, imports(control).await?);
+            let import = |job: &JobInfo| imports.iter().find(|import| import.job == job.id);
             let mut table =
                 Table::new(&["JOB", "KIND", "VOLUME", "STATE", "DONE", "SIZE", "RATE", "GATEWAY", "WAITS FOR"]);
             for job in &jobs {
@@ -38,7 +41,11 @@ pub async fn run(control: &Control, command: JobCommand) -> Result<Output, CliEr
                 let waits_for = job.trouble.clone().or_else(|| job.waits_for.clone()).unwrap_or_else(|| "-".to_owned());
                 table.row([job.id.to_string(), kind, volume, state, done, size, rate, gateway, waits_for]);
             }
-            let (mut text, mut json) = (table.render(), jobs.iter().map(job_json).collect::<Vec<_>>());
+            let mut text = table.render();
+            let mut json: Vec<_> = jobs.iter().map(|job| json_with_source(job, import(job))).collect();
+            for line in jobs.iter().filter_map(|job| Some(dependence(import(job)?, job.paused))) {
+                text = format!("{}\n{line}\n", text.trim_end());
+            }
             let moves = move_job::status(control).await?.jobs;
             if !moves.is_empty() {
                 let view = control.view().await?;
@@ -50,7 +57,8 @@ pub async fn run(control: &Control, command: JobCommand) -> Result<Output, CliEr
         }
         JobCommand::Show { job } => {
             let job = find(control, job).await?;
-            Ok(Output::new(describe(&job), job_json(&job)))
+            let import = import_of(control, job.id).await?;
+            Ok(Output::new(describe(&job, import.as_ref()), json_with_source(&job, import.as_ref())))
         }
         JobCommand::Pause { job } => set(control, job, |job| (job.rate, true), "paused").await,
         JobCommand::Resume { job } => set(control, job, |job| (job.rate, false), "resumed").await,
@@ -82,7 +90,18 @@ async fn set(
     } else {
         ""
     };
-    Ok(Output::new(format!("{} is {is_now}{rests}", job.id), job_json(&job)))
+    let import = import_of(control, job.id).await?;
+    let depends = import.as_ref().map(|it| format!("; {}", dependence(it, job.paused))).unwrap_or_default();
+    Ok(Output::new(format!("{} is {is_now}{rests}{depends}", job.id), json_with_source(&job, import.as_ref())))
+}
+
+/// Empty on a hypervisor, which must not learn the sources' addresses.
+pub async fn imports(control: &Control) -> Result<Vec<Importing>, CliError> {
+    if control.is_gateway() { Ok(Vec::new()) } else { Ok(ashlar_ops::imports::list(control).await?) }
+}
+
+pub async fn import_of(control: &Control, job: JobId) -> Result<Option<Importing>, CliError> {
+    Ok(imports(control).await?.into_iter().find(|import| import.job == job))
 }
 
 pub async fn ask(control: &Control, request: ControlRequest) -> Result<JobInfo, CliError> {
@@ -105,7 +124,18 @@ pub async fn of_volume(control: &Control, volume: VolumeId) -> Result<Option<Job
 
 /// Sets a job's rate, and waits until it is there no more, or has failed and is given, if that is wanted. Whether it was done or given up the caller
 /// looks at.
-pub async fn attend(control: &Control, mut job: JobInfo, args: JobArgs) -> Result<Option<JobInfo>, CliError> {
+pub async fn attend(control: &Control, job: JobInfo, args: JobArgs) -> Result<Option<JobInfo>, CliError> {
+    let interrupted = "the job continues (see `ashlar job list`), but the command takes no further step";
+    attend_warning(control, job, args, interrupted).await
+}
+
+/// `interrupted` says what happens if the command is interrupted.
+pub async fn attend_warning(
+    control: &Control,
+    mut job: JobInfo,
+    args: JobArgs,
+    interrupted: &str,
+) -> Result<Option<JobInfo>, CliError> {
     if args.rate.is_some() && args.rate != job.rate {
         let (rate, paused) = (args.rate, job.paused);
         job = ask(control, ControlRequest::JobSet { job: job.id, rate, paused }).await?;
@@ -114,10 +144,7 @@ pub async fn attend(control: &Control, mut job: JobInfo, args: JobArgs) -> Resul
         return Ok(None);
     }
     let (id, label) = (job.id, format!("{} {}", doing(job.kind), job.volume_name));
-    let waiting = format!(
-        "waiting for {id} ({label}). If you interrupt this command, the job continues (see `ashlar job list`), but the \
-         command takes no further step."
-    );
+    let waiting = format!("waiting for {id} ({label}). If you interrupt this command, {interrupted}.");
     let mut progress = Progress::starting_at(label, Unit::Bytes, job.position, job.total);
     let (mut unnoticed_since, mut waits_since, mut said) = (Instant::now(), Instant::now(), None);
     loop {
@@ -216,11 +243,14 @@ pub fn summary(job: &JobInfo) -> String {
     format!("{} {doing}, {state}, {} % of {}{waits}", job.id, percent(job), format_bytes(job.total))
 }
 
-fn describe(job: &JobInfo) -> String {
+fn describe(job: &JobInfo, import: Option<&Importing>) -> String {
     let mut text = String::new();
     let _ = writeln!(text, "id          {}", job.id);
     let _ = writeln!(text, "kind        {}", kind_word(job.kind));
     let _ = writeln!(text, "volume      {}", job.volume_name);
+    if let Some(import) = import {
+        let _ = writeln!(text, "import      {}", dependence(import, job.paused));
+    }
     let _ = writeln!(text, "state       {}", state_word(job.state));
     let (position, total) = (format_bytes(job.position), format_bytes(job.total));
     let _ = writeln!(text, "done        {position} of {total} ({} %)", percent(job));
@@ -243,6 +273,9 @@ fn describe(job: &JobInfo) -> String {
     if let Some(trouble) = &job.trouble {
         let _ = writeln!(text, "trouble     {trouble}");
     }
+    if let Some(cure) = import.and_then(|import| cure(import, job)) {
+        let _ = writeln!(text, "            {cure}");
+    }
     if job.state == JobState::Failed {
         let _ = writeln!(text, "            the job has failed; `ashlar job cancel {}` removes it", job.id);
     }
@@ -250,6 +283,10 @@ fn describe(job: &JobInfo) -> String {
 }
 
 pub fn job_json(job: &JobInfo) -> Value {
+    json_with_source(job, None)
+}
+
+fn json_with_source(job: &JobInfo, import: Option<&Importing>) -> Value {
     to_value(JobJson {
         id: job.id.0,
         kind: kind_word(job.kind),
@@ -267,6 +304,7 @@ pub fn job_json(job: &JobInfo) -> Value {
             JobKind::Shrink(shrink) => Some(shrink.size),
             JobKind::Flatten | JobKind::Zero | JobKind::Migrate(_) => None,
         },
+        source: import.map(|import| import.source.clone()),
     })
 }
 
@@ -291,4 +329,6 @@ struct JobJson {
     paused: bool,
     waits_for: Option<String>,
     new_size: Option<u64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    source: Option<String>,
 }
