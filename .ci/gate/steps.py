@@ -391,6 +391,16 @@ def heavy_steps(numbers: Numbers) -> list[Step]:
             first_seconds=60,
         ),
         Step(
+            "object-lock",
+            heavy,
+            "locked backups in a real S3 server survive the cluster's credentials",
+            ("tests/object-lock/run",),
+            inputs=RELEASE.plus("tests/object-lock/"),
+            watches=Files(paths=("services/backup/src/", "cli/src/commands/backup", "tests/object-lock/")),
+            seconds=90,
+            first_seconds=30,
+        ),
+        Step(
             "soak",
             heavy,
             f"{SOAK_MINUTES} minutes of churn, schedules, mirrors and faults lose no data and leak nothing",
@@ -429,10 +439,12 @@ def heavy_steps(numbers: Numbers) -> list[Step]:
         Step(
             "ceph-import",
             heavy,
-            "an RBD image is imported from a real Ceph cluster",
+            "RBD images are imported from a real Ceph cluster, one of them under writes",
             ("tests/manual/run", "ceph"),
             inputs=MANUAL,
-            watches=Files(("ashlar-images",), ("docs/guide/ceph.md", "cli/src/transfer/")) | GATEWAY | SUITE_SUPPORT,
+            watches=Files(("ashlar-images",), ("docs/guide/ceph.md", "cli/src/transfer/", "cli/src/commands/import/"))
+            | GATEWAY
+            | SUITE_SUPPORT,
             seconds=120,
             first_seconds=60,
         ),
@@ -487,6 +499,7 @@ def requested_steps() -> list[Step]:
         ("slow-shares", "weights and reservations on a slow disk", ("tests/slow-shares",)),
         ("stretched-figures", "latency, traffic and failover between two distant sites", ("benches/stretched/run",)),
         ("guest-attach", "a Linux guest in each way to attach", ("tests/guest-attach",)),
+        ("guest-instant", "a Linux guest boots from a backup", ("tests/guest-instant",)),
         ("guest-paths", "a Linux host with two iSCSI paths", ("tests/guest-paths",)),
         ("client-suites", "the OpenStack clients' own tests", ("tests/openstack", "--only", "suites")),
         ("keystone", "OpenStack's clients with a real Keystone", ("tests/openstack", "--keystone")),
