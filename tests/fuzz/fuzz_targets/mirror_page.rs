@@ -20,7 +20,27 @@ fuzz_target!(|data: &[u8]| {
         Some(page) => assert_eq!(Page::decode(OF, &page.encode(OF, Vec::new()).into()), Err(PageError::Malformed)),
         None => {}
     }
+    if let Some((&[times, cut], pattern)) = data.split_first_chunk() {
+        assert_compression(pattern.repeat(usize::from(times % 16)).into(), cut.into());
+    }
 });
+
+/// Compression never lengthens a page, and a frame that holds `cut` bytes more than its run is refused.
+fn assert_compression(data: Bytes, cut: u64) {
+    const HEADER_BYTES_MAX: usize = 20;
+    let page = |len| {
+        let runs = vec![Run { offset: 0, len, is_zero: false }];
+        Page { start: Cursor::default(), end: Cursor::default(), runs, data: data.clone() }
+    };
+    let len = data.len() as u64;
+    if len <= PAGE_BYTES_MAX {
+        assert_round_trip(&page(len));
+        assert!(page(len).encode(OF, Vec::new()).len() <= data.len() + HEADER_BYTES_MAX);
+    }
+    if (1..=len).contains(&cut) {
+        assert_eq!(Page::decode(OF, &page(len - cut).encode(OF, Vec::new()).into()), Err(PageError::Malformed));
+    }
+}
 
 /// Reads two cursors, a count of runs and the runs. The rest is the data.
 fn described_page(mut input: Bytes) -> Option<Page> {

@@ -1,7 +1,7 @@
 //! A page is the part of a difference that travels as one message: a header in postcard, then the data in zstd or raw.
 
-use ashlar_types::Crc;
 use ashlar_types::mirror::{Cursor, MirrorId, PointId};
+use ashlar_types::{BLOCK_BYTES, Crc};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
@@ -10,6 +10,8 @@ pub const PAGE_BYTES_MAX: u64 = 1 << 20;
 /// Bounds the memory for the runs of a page that a peer sends.
 const HEADER_BYTES_MAX: u64 = 64 << 10;
 const ZSTD_LEVEL: i32 = 1;
+/// About so many bytes of a page decide whether it is worth compressing.
+const SAMPLE_BYTES: usize = 4096;
 
 /// The blocks that turn one point into another.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -61,8 +63,7 @@ impl Page {
     /// Appends the page to `message`.
     pub fn encode(&self, of: Difference, message: Vec<u8>) -> Vec<u8> {
         let checksum = self.checksum(of);
-        let compressed =
-            zstd::bulk::compress(&self.data, ZSTD_LEVEL).ok().filter(|bytes| bytes.len() < self.data.len());
+        let compressed = compress(&self.data);
         let (runs, is_compressed) = (self.runs.clone(), compressed.is_some());
         let header = Header { start: self.start, end: self.end, runs, is_compressed, checksum };
         let mut message = postcard::to_extend(&header, message).expect("numbers always encode");
@@ -101,4 +102,27 @@ impl Page {
         let mut rest = self.data.clone();
         self.runs.iter().map(move |run| (*run, (!run.is_zero).then(|| rest.split_to(run.len as usize))))
     }
+}
+
+/// Returns `None` unless that makes the data shorter.
+fn compress(data: &[u8]) -> Option<Vec<u8>> {
+    if looks_random(data) {
+        return None;
+    }
+    zstd::bulk::compress(data, ZSTD_LEVEL).ok().filter(|bytes| bytes.len() < data.len())
+}
+
+/// Whether a sample has about as many pairs of equal bytes as ciphertext would. It takes the same places in every block,
+/// so that it also notices blocks that repeat.
+pub(crate) fn looks_random(data: &[u8]) -> bool {
+    let step = (data.len() / SAMPLE_BYTES) | 1;
+    let (mut counts, mut pairs) = ([0u64; 256], 0);
+    for byte in data.chunks(BLOCK_BYTES as usize).flat_map(|block| block.iter().step_by(step)) {
+        pairs += counts[usize::from(*byte)];
+        counts[usize::from(*byte)] += 1;
+    }
+    let sampled: u64 = counts.iter().sum();
+    // This is both the mean and, nearly, the variance.
+    let expected = sampled * sampled.saturating_sub(1) / 2 / 256;
+    pairs.abs_diff(expected) <= 4 * expected.isqrt()
 }

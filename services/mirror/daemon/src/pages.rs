@@ -42,7 +42,12 @@ impl<T: Send + 'static> Pages<T> {
                     Scan::open(site.cluster().await?, member, Difference { base, ..difference }, start).await?;
                 while let Some(outline) = scan.next_outline().await? {
                     let page = read_page(scan.reader.clone(), member.name.clone(), outline);
-                    let _ = pages.send(Task::spawn(async move { Ok(convert(page.await?, difference)) })).await;
+                    let converted = Task::spawn(async move {
+                        let page = page.await?;
+                        // Compression takes milliseconds, and the runtime also serves the APIs.
+                        Ok(Task::spawn_blocking(move || convert(page, difference)).await)
+                    });
+                    let _ = pages.send(converted).await;
                 }
             }
             Ok(())

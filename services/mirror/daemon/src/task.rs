@@ -20,6 +20,11 @@ impl<T: Send + 'static> Task<T> {
     pub(crate) fn spawn(future: impl Future<Output = T> + Send + 'static) -> Task<T> {
         Task(tokio::spawn(future))
     }
+
+    /// For work that would keep the runtime's threads from their other tasks. Once it has begun, it runs to its end.
+    pub(crate) fn spawn_blocking(work: impl FnOnce() -> T + Send + 'static) -> Task<T> {
+        Task(tokio::task::spawn_blocking(work))
+    }
 }
 
 impl<T> Future for Task<T> {

@@ -1,6 +1,7 @@
 //! Making, encoding and hashing pages.
 
 use super::*;
+use crate::page::looks_random;
 use crate::{Difference, Digester, PAGE_BYTES_MAX, PageError, Pager, RangeDigest, fork, with_undone};
 use ashlar_types::{LayerExtent, LayerId, LayerPlace};
 use bytes::Bytes;
@@ -56,6 +57,52 @@ fn a_damaged_page_never_decodes_to_other_contents() {
 fn oversized_pages_are_refused() {
     for runs in [vec![run(0, PAGE_BYTES_MAX / BLOCK + 1, false)], vec![run(1 << 40, 1 << 40, true); 100_000]] {
         let message = page(at(0, 0), at(1, 0), &runs).encode(OF, Vec::new());
+        assert_eq!(Page::decode(OF, &message.into()), Err(PageError::Malformed));
+    }
+}
+
+fn noise(len: usize) -> Vec<u8> {
+    let mut bytes = vec![0; len];
+    blake3::Hasher::new().update(&len.to_le_bytes()).finalize_xof().fill(&mut bytes);
+    bytes
+}
+
+/// The length of the message for this data, which must decode to it.
+fn sent_bytes(data: Vec<u8>) -> usize {
+    let runs = vec![Run { offset: 0, len: data.len() as u64, is_zero: false }];
+    let page = Page { start: at(0, 0), end: at(1, 0), runs, data: data.into() };
+    let message = Bytes::from(page.encode(OF, Vec::new()));
+    assert!(Page::decode(OF, &message) == Ok(page));
+    message.len()
+}
+
+#[test]
+fn random_data_travels_raw_without_an_attempt_to_compress_it() {
+    for len in [512, 4096, 8192, 100 << 10, 1 << 20] {
+        assert!(looks_random(&noise(len)), "{len}");
+        assert!((len..len + 20).contains(&sent_bytes(noise(len))), "{len}");
+    }
+}
+
+#[test]
+fn data_that_is_only_partly_random_is_compressed() {
+    const LEN: usize = 1 << 20;
+    let text = b"A mirror sends the blocks that have changed. ".iter().copied().cycle();
+    let with_text = noise(LEN - LEN / 8).into_iter().chain(text).take(LEN).collect();
+    let half_empty = noise(LEN / 2).chunks(2048).flat_map(|half| [half, &[0; 2048]].concat()).collect();
+    let cases = [(with_text, 90), (half_empty, 55), (noise(4096).repeat(256), 1), (noise(512).repeat(8), 15)];
+    for (data, percent) in cases {
+        let len = data.len();
+        assert!(sent_bytes(data) <= len * percent / 100, "{percent}");
+    }
+}
+
+#[test]
+fn a_frame_that_expands_beyond_its_runs_is_refused() {
+    for len in [BLOCK + 1, 2 * BLOCK, 16 * PAGE_BYTES_MAX] {
+        let page = Page { data: vec![7; len as usize].into(), ..page(at(0, 0), at(1, 0), &[run(0, 1, false)]) };
+        let message = page.encode(OF, Vec::new());
+        assert!(message.len() < BLOCK as usize);
         assert_eq!(Page::decode(OF, &message.into()), Err(PageError::Malformed));
     }
 }
