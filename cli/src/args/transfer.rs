@@ -11,8 +11,9 @@ pub struct ImportArgs {
     /// Disk image, block device, pipe, HTTP(S) URL, or `-` for standard input
     ///
     /// The image may be compressed with gzip, xz, lzma, zstd, bzip2 or lz4. Of a split image, name the first part.
+    /// A stream of `rbd export-diff` is applied as `rbd import-diff` would.
     pub file: PathBuf,
-    /// Name of the new volume
+    /// Name of the new volume, or of the volume that an RBD diff continues
     #[arg(value_parser = name)]
     pub name: Name,
     /// Volume size, such as 10GiB [default: the image's virtual size]
@@ -52,6 +53,20 @@ pub struct ImportArgs {
     /// Resume an interrupted import, writing only the data that differs
     #[arg(long)]
     pub resume: bool,
+    /// Make the volume usable at once, and copy it from the read-only export nbd://HOST:PORT/NAME behind its guest
+    ///
+    /// All gateways must reach the export until the job has ended. Repeat the command to give it another address.
+    #[arg(long, conflicts_with_all = ["size", "provision", "disk_mode", "format", "allow_backing", "no_join", "member", "resume"])]
+    pub live: bool,
+    /// Write limit of a live import in bytes per second, such as 50MiB [default: unlimited]
+    #[arg(long, value_name = "SIZE", value_parser = super::size, allow_hyphen_values = true, requires = "live")]
+    pub rate: Option<u64>,
+    /// Return once a live import has started; `ashlar job list` shows its progress
+    #[arg(long, requires = "live")]
+    pub no_wait: bool,
+    /// Go on with a live import although its source has changed or is another one, which can damage the volume's data
+    #[arg(long, requires = "live")]
+    pub accept_changed_source: bool,
 }
 
 #[derive(Debug, Args)]

@@ -1,12 +1,14 @@
 //! `ashlar volume import`: makes a volume of a file.
 
+mod diff;
+
 use super::{job, mirrored, mode, reserve, sectors};
 use crate::args::{ImportArgs, JobArgs};
 use crate::control::Control;
 use crate::error::{CliError, reasons};
 use crate::output::{Output, note};
 use crate::transfer::{CopyError, Disk, Progress, WAITING_FOR_ROOM, attach, interrupts, open_source};
-use ashlar_images::{AtMargin, Before, Source, TransferError, fill};
+use ashlar_images::{AtMargin, Before, Diffs, Source, SourceError, TransferError, fill};
 use ashlar_types::control::{AttachMode, ControlError, ControlRequest, DiskMode, Provision, VolumeInfo, VolumeState};
 use ashlar_types::{BlockError, DiskName, Name, SectorSize, format_bytes};
 use ashlar_wire_control::ControlClientError;
@@ -34,16 +36,24 @@ pub async fn run(control: &Control, args: ImportArgs) -> Result<Output, CliError
         CliError::Import { name, reason, what_now }
     };
     let mut interrupt = interrupts()?;
-    if !resume {
-        check_name_is_free(control, &name).await?;
+    // Only a diff can go into an existing volume, and its first bytes show whether it is one.
+    let is_taken = !resume && is_name_taken(control, &name).await?;
+    if is_taken && args.format.is_some() {
+        return Err(exists(&name));
     }
     let source = tokio::select! {
         // Ctrl-C also ends the program that feeds a pipe, and that end is not the image's.
         biased;
         _ = interrupt.recv() => Err(CopyError::Interrupted),
-        source = open_source(&args) => source,
+        source = open_source(&args, if is_taken { Diffs::Required } else { Diffs::Allowed }) => source,
     };
-    let source = source.map_err(|error| failed(&error, String::new()))?;
+    let source = source.map_err(|error| match error {
+        CopyError::Transfer(TransferError::Source(SourceError::NoDiff { .. })) => exists(&name),
+        error => failed(&error, String::new()),
+    })?;
+    if let Some(header) = source.diff().cloned() {
+        return Box::pin(diff::run(control, &args, header, source, interrupt)).await;
+    }
     let size = source
         .check_size(args.volume_bytes())
         .map_err(|error| failed(&TransferError::from(error).into(), String::new()))?;
@@ -182,16 +192,17 @@ fn warn_of_doubts(source: &Source, sector_size: SectorSize, is_given: bool) {
     }
 }
 
-/// Spares a long download. Whatever else keeps the volume from being created is reported when that is tried.
-async fn check_name_is_free(control: &Control, name: &Name) -> Result<(), CliError> {
+/// Whatever else keeps the volume from being created is reported when that is tried.
+async fn is_name_taken(control: &Control, name: &Name) -> Result<bool, CliError> {
     match control.volume(name.clone()).await {
-        Ok(volume) if matches!(volume.state, VolumeState::Available | VolumeState::Attached) => {
-            let exists = ControlError::Exists { what: "volume".to_owned(), name: name.to_string() };
-            Err(ControlClientError::Refused(exists).into())
-        }
-        Ok(_) | Err(CliError::Control(ControlClientError::Refused(_))) => Ok(()),
+        Ok(volume) => Ok(matches!(volume.state, VolumeState::Available | VolumeState::Attached)),
+        Err(CliError::Control(ControlClientError::Refused(_))) => Ok(false),
         Err(error) => Err(error),
     }
+}
+
+fn exists(name: &Name) -> CliError {
+    ControlClientError::Refused(ControlError::Exists { what: "volume".to_owned(), name: name.to_string() }).into()
 }
 
 /// The zeroes of an eager volume are written behind the data, not below it.

@@ -2,7 +2,7 @@
 
 use super::{CopyError, Progress, url};
 use crate::args::ImportArgs;
-use ashlar_images::{Expect, Input, Options, Source};
+use ashlar_images::{Diffs, Expect, Input, Options, Source};
 use std::io::{self, IsTerminal};
 use std::path::PathBuf;
 use std::time::Duration;
@@ -13,7 +13,7 @@ const SCRATCH: &str = "/var/tmp";
 const WINDOW_BYTES_MAX: u64 = 1 << 31;
 const TICK: Duration = Duration::from_millis(250);
 
-pub async fn open_source(args: &ImportArgs) -> Result<Source, CopyError> {
+pub async fn open_source(args: &ImportArgs, diffs: Diffs) -> Result<Source, CopyError> {
     let input = match args.file.to_str() {
         Some("-") if io::stdin().is_terminal() => return Err(CopyError::Terminal),
         // Only its expected length tells a raw stream from one that broke off.
@@ -24,6 +24,7 @@ pub async fn open_source(args: &ImportArgs) -> Result<Source, CopyError> {
     let scratch = std::env::var_os("TMPDIR").filter(|directory| !directory.is_empty());
     let options = Options {
         expect: args.format.map_or(Expect::ByName, Expect::from),
+        diffs,
         volume_bytes: args.volume_bytes(),
         allows_backing: args.allow_backing,
         joins_parts: !args.no_join,

@@ -44,7 +44,7 @@ impl Before {
 pub async fn fill(
     disk: &Disk,
     source: Source,
-    before: Before,
+    mut before: Before,
     at_margin: AtMargin,
     mut on_done: impl FnMut(u64),
 ) -> Result<u64, TransferError> {
@@ -59,18 +59,29 @@ pub async fn fill(
     });
     // Those that are left when this ends early are given up.
     let mut under_way: JoinSet<Result<(u64, u64), TransferError>> = JoinSet::new();
-    let (mut is_read, mut written) = (false, 0);
+    let (mut is_read, mut written, mut reached) = (false, 0, 0);
+    let mut finish = |(bytes, were_written)| {
+        on_done(bytes);
+        written += were_written;
+    };
     while !is_read || !under_way.is_empty() {
         tokio::select! {
-            piece = pieces.recv(), if !is_read && under_way.len() < WINDOW => match piece {
-                Some(piece) => drop(under_way.spawn(put(disk.clone(), piece, before, at_margin))),
-                None => is_read = true,
-            },
-            Some(done) = under_way.join_next() => {
-                let (bytes, were_written) = done??;
-                on_done(bytes);
-                written += were_written;
+            piece = pieces.recv(), if !is_read && under_way.len() < WINDOW => {
+                let Some(piece) = piece else {
+                    is_read = true;
+                    continue;
+                };
+                // A diff may go back over what it has written, and the later piece has to win.
+                if piece.offset < reached {
+                    while let Some(done) = under_way.join_next().await {
+                        finish(done??);
+                    }
+                    before = Before::Anything;
+                }
+                reached = piece.offset + piece.length();
+                under_way.spawn(put(disk.clone(), piece, before, at_margin));
             }
+            Some(done) = under_way.join_next() => finish(done??),
         }
     }
     reader.await??;

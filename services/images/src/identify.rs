@@ -34,6 +34,8 @@ use Compression::{Bzip2, Gzip, Lz4, Lzma, Xz, Zstd};
 use ImageFormat::{Qcow2, Raw, Vdi, Vhd, Vhdx, Vmdk};
 use Layer::{Compressed, Image, Other, Tar};
 
+/// Only a caller that asks for [diffs](crate::Diffs) can import it.
+pub const RBD_DIFF: Layer = Other("an RBD diff");
 const ZIP: Layer = Other("a zip archive");
 const SEVEN_ZIP: Layer = Other("a 7-Zip archive");
 const RAR: Layer = Other("a RAR archive");
@@ -69,7 +71,7 @@ const MAGIC: &[(usize, &[u8], Layer)] = &[
     (0, b"EVF\x09\r\n\xff\0", Other("an EWF image")),
     (0, b"MSWIM\0\0\0", Other("a WIM archive")),
     (0, b"partclone-image", Other("a Partclone image")),
-    (0, b"rbd diff v", Other("an RBD diff")),
+    (0, b"rbd diff v", RBD_DIFF),
     (0, b"rbd image v", Other("an RBD export in format 2")),
     (0, b"btrfs-stream\0", Other("a Btrfs send stream")),
     (8, b"\xac\xcb\xba\xf5\x02\0\0\0", Other("a ZFS send stream")),

@@ -9,6 +9,7 @@ mod fill;
 mod identify;
 mod piece;
 mod qcow2;
+mod rbd_diff;
 mod source;
 
 pub use drain::{Drain, drain};
@@ -16,7 +17,8 @@ pub use fill::{AtMargin, Before, fill};
 pub use identify::{Compression, Layer};
 pub use piece::{Content, PIECE_BYTES, Piece, WINDOW, split_zeroes};
 pub use qcow2::Layout;
-pub use source::{Expect, Input, Options, Source, SourceError, Watch};
+pub use rbd_diff::{DiffError, DiffEvent, DiffHeader, DiffParser};
+pub use source::{Diffs, Expect, Input, Options, Source, SourceError, Watch};
 
 use ashlar_types::BlockError;
 use std::fmt;

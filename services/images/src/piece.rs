@@ -9,7 +9,7 @@ pub const WINDOW: usize = 16;
 /// Zeroes of this length, aligned to it, are left out.
 const GRANULE: usize = 64 << 10;
 
-/// Of a disk, in order and without gaps.
+/// Of a disk. Those of an image come in order and without gaps, unlike those of a diff.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Piece {
     /// Bytes from the beginning of the disk.

@@ -4,6 +4,7 @@
 mod archive;
 mod convert;
 mod decompress;
+mod diff;
 mod error;
 mod opened;
 mod options;
@@ -17,10 +18,10 @@ mod unpack;
 mod vhdx;
 
 pub use error::SourceError;
-pub use options::{Expect, Input, Options, Watch};
+pub use options::{Diffs, Expect, Input, Options, Watch};
 
 use super::qcow2::{Header, HeaderError};
-use super::{Content, ImageFormat, Layer, PIECE_BYTES, Piece, TransferError, split_zeroes};
+use super::{Content, DiffHeader, ImageFormat, Layer, PIECE_BYTES, Piece, TransferError, split_zeroes};
 use ashlar_types::{SectorSize, format_bytes};
 use bytes::Bytes;
 use imago::file::File as ImageFile;
@@ -62,6 +63,7 @@ enum Kind {
         /// Nothing has confirmed that it is raw, so its last sector may still show another format.
         checks_footer: bool,
     },
+    Diff(Box<diff::Diff>),
 }
 
 impl std::fmt::Debug for Kind {
@@ -70,13 +72,14 @@ impl std::fmt::Debug for Kind {
             Kind::Raw(_) => "Raw",
             Kind::Qcow2 { .. } => "Qcow2",
             Kind::Stream { .. } => "Stream",
+            Kind::Diff(_) => "Diff",
         })
     }
 }
 
 impl Source {
     /// Identifies, unpacks and checks an image. Blocks, for long if the image has to be copied to a temporary file or converted.
-    /// Only a raw stream is not read to its end before this returns: its faults show in [`Source::read_all`].
+    /// Only a raw stream and a diff are not read to their end before this returns: their faults show in [`Source::read_all`].
     pub fn open(input: Input, options: &Options) -> Result<Source, SourceError> {
         let mut source = unpack::open(input, options)?;
         source.check_size(options.volume_bytes)?;
@@ -108,6 +111,7 @@ impl Source {
                 *from = Box::new(io::Cursor::new(head.clone()).chain(rest));
                 true
             }
+            Kind::Diff(_) => false,
         };
         Ok(if is_read { head } else { Vec::new() })
     }
@@ -144,6 +148,11 @@ impl Source {
         self.format
     }
 
+    /// The header, if this is an RBD diff. Its pieces then cover only what has changed, in any order.
+    pub fn diff(&self) -> Option<&DiffHeader> {
+        if let Kind::Diff(diff) = &self.kind { Some(&diff.header) } else { None }
+    }
+
     /// The number of parts that were joined: 0 for an image that is not split, and 1 for a file that is named like a
     /// first part and has no other beside it.
     pub fn parts(&self) -> usize {
@@ -175,7 +184,7 @@ impl Source {
         match &self.kind {
             Kind::Raw(file) => read_raw(&self.path, file, self.size, count)?,
             Kind::Qcow2 { image, header, file_len } => read_qcow2(&self.path, image, header, *file_len, count)?,
-            Kind::Stream { .. } => {}
+            Kind::Stream { .. } | Kind::Diff(_) => {}
         }
         Ok(total > limit)
     }
@@ -193,7 +202,7 @@ impl Source {
                     let (is_data, len) = next_run(&self.path, image, header, *file_len, at, self.size - at)?;
                     (at + len, if is_data { len } else { 0 })
                 }
-                Kind::Stream { .. } => break,
+                Kind::Stream { .. } | Kind::Diff(_) => break,
             };
             (at, total) = (end, total + data);
         }
@@ -207,6 +216,7 @@ impl Source {
             Kind::Raw(file) => read_raw(&path, &file, size, take),
             Kind::Qcow2 { image, header, file_len } => read_qcow2(&path, &image, &header, file_len, take),
             Kind::Stream { from, least, checks_footer } => read_stream(&path, from, least..=size, checks_footer, take),
+            Kind::Diff(diff) => diff.read_all(&path, take),
         }
     }
 }

@@ -29,6 +29,8 @@ pub enum SourceError {
     Archive { path: PathBuf, problem: String },
     #[error("{} is not an OVA or tar archive, so --member does not apply", path.display())]
     NoArchive { path: PathBuf },
+    #[error("{} is not an RBD diff", path.display())]
+    NoDiff { path: PathBuf },
     #[error("{} is part of a split image: {problem} (--no-join imports this file alone)", path.display())]
     Split { path: PathBuf, problem: String },
     #[error("{} is truncated: {detail}", path.display())]

@@ -34,9 +34,19 @@ pub enum Expect {
     Archive,
 }
 
+/// Whether the input may be an RBD diff, which only [`Expect::ByName`] detects.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Diffs {
+    Refused,
+    Allowed,
+    /// Anything else is refused after its first bytes.
+    Required,
+}
+
 #[derive(Clone, Debug)]
 pub struct Options {
     pub expect: Expect,
+    pub diffs: Diffs,
     /// The size of the volume, where it does not follow from the image. It bounds what is unpacked.
     pub volume_bytes: Option<u64>,
     /// Whether the backing files and VMDK extents that a local image names are read.
@@ -57,6 +67,7 @@ impl Options {
     pub fn new(scratch: PathBuf) -> Options {
         Options {
             expect: Expect::ByName,
+            diffs: Diffs::Refused,
             volume_bytes: None,
             allows_backing: false,
             joins_parts: true,

@@ -3,6 +3,7 @@
 
 use super::table::{TABLE_BYTES, Table};
 use super::{Opened, SourceError};
+use crate::identify::RBD_DIFF;
 use crate::{ImageFormat, Layer};
 use std::collections::VecDeque;
 use std::fs::File;
@@ -239,9 +240,10 @@ fn begins_like_a_disk(path: &Path) -> bool {
     Opened::at(path).and_then(|file| file.read(0, TABLE_BYTES as u64)).is_ok_and(|head| is_head_of_disk(&head))
 }
 
-/// Whether these bytes begin with a partition table or an image header.
+/// Whether these bytes begin with a partition table, or with the header of an image or a diff.
 pub fn is_head_of_disk(head: &[u8]) -> bool {
-    Table::of(head).is_some() || Layer::of(head).format().is_some_and(|format| format != ImageFormat::Raw)
+    let layer = Layer::of(head);
+    Table::of(head).is_some() || layer == RBD_DIFF || layer.format().is_some_and(|format| format != ImageFormat::Raw)
 }
 
 /// Whether this is `disk-f001.vmdk` or the like, and not the only extent. Its contents are raw data.

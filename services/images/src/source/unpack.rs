@@ -2,9 +2,10 @@
 //! compared with what the name or the caller claims.
 
 use super::decompress::Decompressed;
+use super::diff::Diff;
 use super::parts::{self, Part};
-use super::{Expect, Input, Kind, Opened, Options, Reader, Source, SourceError, archive, read_piece, scratch};
-use crate::identify::{Compression, HEAD_BYTES};
+use super::{Diffs, Expect, Input, Kind, Opened, Options, Reader, Source, SourceError, archive, read_piece, scratch};
+use crate::identify::{Compression, HEAD_BYTES, RBD_DIFF};
 use crate::{ImageFormat, Layer};
 use std::collections::VecDeque;
 use std::fs::File;
@@ -80,6 +81,12 @@ impl Unpacker<'_> {
     fn unpack(mut self, mut data: Data) -> Result<Source, SourceError> {
         loop {
             let found = self.identify(&mut data)?;
+            if found == RBD_DIFF && self.options.diffs != Diffs::Refused && self.options.expect == Expect::ByName {
+                return self.finish_diff(data);
+            }
+            if self.options.diffs == Diffs::Required && !matches!(found, Layer::Compressed(_)) {
+                return Err(SourceError::NoDiff { path: self.path });
+            }
             // Only its last sector tells a fixed VHD from a raw disk.
             if found == RAW && matches!(data, Data::Stream { .. }) && !self.may_stream(&data) {
                 data = Data::File(self.spool(data)?);
@@ -184,6 +191,17 @@ impl Unpacker<'_> {
                 Ok(Opened { directory: self.directory.clone(), ..Opened::unnamed(&self.path, file)? })
             }
         }
+    }
+
+    fn finish_diff(self, data: Data) -> Result<Source, SourceError> {
+        if let Some(claimed) = self.claims.front().copied() {
+            return Err(SourceError::Misnamed { path: self.path, found: RBD_DIFF, claimed });
+        }
+        if self.options.member.is_some() && !self.is_from_archive {
+            return Err(SourceError::NoArchive { path: self.path });
+        }
+        let diff = Box::new(Diff::open(&self.path, data.into_reader())?);
+        Ok(Source::new(self.path, diff.header.size, ImageFormat::Raw, Kind::Diff(diff)))
     }
 
     fn finish(self, data: Data, format: ImageFormat) -> Result<Source, SourceError> {

@@ -2,6 +2,7 @@
 
 mod archives;
 mod compression;
+mod diffs;
 mod formats;
 mod other_files;
 mod parts;
