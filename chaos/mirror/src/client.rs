@@ -2,7 +2,7 @@
 //! It tries both sites all the time, whatever their roles.
 
 use crate::cluster::{Group, name};
-use crate::disks::{BLOCK, CHUNK_BLOCKS, Refusal};
+use crate::disks::{BLOCK, CHUNK_BLOCKS, Refusal, SOURCE_BLOCKS};
 use crate::history::{Image, Place};
 use crate::oracle::Line;
 use crate::report::Check;
@@ -52,7 +52,11 @@ impl Site {
     pub fn create_volumes(&self, group: &Group) -> Option<()> {
         let (mut image, mut sizes) = (Image::new(), Vec::new());
         for (member, volume) in group.volumes.iter().cloned().enumerate() {
-            if self.one_in(5) {
+            if let Some(import) = self.draw_import(&volume) {
+                self.order(import).ok()?;
+                image.extend(SOURCE_BLOCKS.map(|(block, value)| ((member, block), value)));
+                sizes.push(CHUNK);
+            } else if self.one_in(5) {
                 self.order(ControlRequest::VolumeClone { source: template(), names: vec![volume], pool: None }).ok()?;
                 image.extend(TEMPLATE_BLOCKS.map(|(block, value)| ((member, block), value)));
                 sizes.push(CHUNK);

@@ -1,6 +1,6 @@
 //! What one cluster stores: the real metadata, and the model of its disks.
 
-use crate::disks::{BLOCK, Disks};
+use crate::disks::{BLOCK, Disks, SOURCE};
 use crate::history::Image;
 use ashlar_mds_core::state::{ClusterState, Command};
 use ashlar_types::control::{
@@ -127,14 +127,16 @@ impl Cluster {
         }
     }
 
-    /// Extends a clone's stack by those of its ancestors.
+    /// Extends a clone's stack by those of its ancestors, or by its source.
     pub fn with_parents(&self, mut stack: Vec<LayerId>, mut base: Option<BaseLayer>) -> Option<Vec<LayerId>> {
         while let Some(BaseLayer { volume, layer, .. }) = base {
-            let Ok(ControlReply::Opened(grant)) = self.query(&ControlRequest::BaseGrant { volume, layer }) else {
-                return None;
+            let (layers, next) = match self.query(&ControlRequest::BaseGrant { volume, layer }) {
+                Ok(ControlReply::Opened(grant)) => (grant.layers, grant.base),
+                Ok(ControlReply::Source(_)) => (vec![SOURCE], None),
+                _ => return None,
             };
-            stack.extend(grant.layers);
-            base = grant.base;
+            stack.extend(layers);
+            base = next;
         }
         Some(stack)
     }

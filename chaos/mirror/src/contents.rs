@@ -2,7 +2,7 @@
 
 use crate::client::{CHUNK, TEMPLATE_BLOCKS, attach, create, template};
 use crate::cluster::{Group, name};
-use crate::disks::CHUNK_BLOCKS;
+use crate::disks::{CHUNK_BLOCKS, SOURCE_BLOCKS};
 use crate::history::Image;
 use crate::report::{Check, Checked};
 use crate::world::Site;
@@ -31,6 +31,7 @@ impl Site {
             return;
         }
         self.count("operator: revert");
+        self.count_if(self.is_importing(volume), "import: reverted meanwhile");
         self.count_if(self.cluster().jobs().iter().any(|job| job.volume_name == *volume), "move: reverted meanwhile");
         let mut expected = self.expect(group);
         expected.sizes[member] = expected.sizes[member].max(snapshot.size);
@@ -69,7 +70,10 @@ impl Site {
         }
         let (volume, mut image) = (name(&format!("new-{:x}", self.random())), Image::new());
         let mut request = create(volume.clone(), CHUNK);
-        if self.one_in(3) {
+        if let Some(import) = self.draw_import(&volume) {
+            request = import;
+            image.extend(SOURCE_BLOCKS.map(|(block, value)| ((0, block), value)));
+        } else if self.one_in(3) {
             request = R::VolumeClone { source: template(), names: vec![volume.clone()], pool: None };
             image.extend(TEMPLATE_BLOCKS.map(|(block, value)| ((0, block), value)));
         }

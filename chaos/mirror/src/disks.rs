@@ -12,6 +12,10 @@ use std::collections::BTreeMap;
 pub const BLOCK: u64 = BLOCK_BYTES as u64;
 pub const CHUNK_BLOCKS: u64 = BLOCKS_PER_CHUNK as u64;
 
+/// Stands for the source below a volume that is being imported. No OSD has it, and no real layer has its id.
+pub const SOURCE: LayerId = LayerId(0);
+pub const SOURCE_BLOCKS: [(u64, u64); 3] = [(1, 4), (7, 5), (CHUNK_BLOCKS - 1, 6)];
+
 /// The layer and the value of each block that was written. A discard writes the value 0.
 pub type Blocks = BTreeMap<u64, (LayerId, u64)>;
 
@@ -77,6 +81,9 @@ impl Disks {
             return None;
         }
         let mut blocks = Blocks::new();
+        if stack.contains(&SOURCE) {
+            blocks.extend(SOURCE_BLOCKS.map(|(block, value)| (block, (SOURCE, value))));
+        }
         for id in stack.iter().rev() {
             for pg in self.pgs.values() {
                 blocks.extend(pg.layers.get(id).into_iter().flatten().map(|(block, value)| (*block, (*id, *value))));

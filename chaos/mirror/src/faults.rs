@@ -75,6 +75,9 @@ impl Site {
         self.start_osd_work();
         self.daemon.replace(self.start_daemon());
         self.spawn(self.clone().run_worker());
+        if self.world.has_locks {
+            self.spawn(self.clone().run_locks());
+        }
         for group in &self.world.groups {
             self.spawn(self.clone().run_client(group.clone()));
         }

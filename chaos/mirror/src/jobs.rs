@@ -54,7 +54,7 @@ impl Site {
                 self.tell(EncryptionRequest::KeysStore { keys, at: 0 }.into());
             }
             let jobs = self.cluster().jobs();
-            jobs.iter().for_each(|job| self.work_on(job));
+            jobs.iter().filter(|job| !self.waits_for_source(&job.volume_name)).for_each(|job| self.work_on(job));
         }
     }
 
@@ -81,6 +81,7 @@ impl Site {
         self.fill(&to, &from, finishes);
         if finishes {
             self.count_if(matches!(info.kind, JobKind::Migrate(_)), "move: layer copied");
+            self.count_if(self.is_importing(&info.volume_name), "import: layer copied");
             let _ = self.apply(Sender::System, Command::Request(R::JobDone { job: info.id, session }));
         }
     }

@@ -10,7 +10,9 @@ mod disaster;
 mod disks;
 mod faults;
 mod history;
+mod imports;
 mod jobs;
+mod locks;
 mod operator;
 mod oracle;
 mod osds;
@@ -26,7 +28,7 @@ mod world;
 
 use clap::{Parser, ValueEnum};
 use plant::Plant;
-use report::{Coverage, Failure};
+use report::{Coverage, EXEMPTIONS, Failure};
 use run::run;
 use std::io::{self, Write};
 use std::ops::Range;
@@ -89,7 +91,7 @@ fn simulate(options: &Options, seeds: Range<u64>, out: &mut impl Write) -> io::R
     }
     let (missing, all) = (coverage.missing(), coverage.0.len());
     writeln!(out, "{failed} of {count} seeds failed; {} of {all} scenarios occurred", all - missing.len())?;
-    let is_covered = count < COVERING_SEEDS || missing.is_empty();
+    let is_covered = count < COVERING_SEEDS || missing.iter().all(|scenario| EXEMPTIONS.contains(scenario));
     if !is_covered {
         writeln!(out, "never occurred: {}", missing.join("; "))?;
     }

@@ -29,6 +29,10 @@ pub enum Plant {
     FailbackOnSurvivor,
     /// A repeated failback forces the promotion of a returned site that has not diverged, but has not caught up either.
     OldDataPromoted,
+    /// A step of the wall clock counts towards the end of a lock.
+    LockFollowsClock,
+    /// A volume that is being imported is sent without the blocks that only its source has.
+    SourceSkipped,
 }
 
 impl Plant {
@@ -39,6 +43,7 @@ impl Plant {
             Plant::UnaskedResync => Check::LostWrite,
             Plant::AssumedIdle => Check::CurrentAt,
             Plant::FailbackOnSurvivor | Plant::OldDataPromoted => Check::Consent,
+            Plant::LockFollowsClock => Check::Locked,
             _ => Check::Contents,
         }
     }

@@ -14,6 +14,7 @@ pub enum Check {
     OnlyDifferences,
     Guard,
     Identity,
+    Locked,
     Convergence,
     Panic,
 }
@@ -64,6 +65,28 @@ const SCENARIOS: &[&str] = &[
     "full: diverged points set aside",
     "full: point skipped",
     "full: transfer discarded",
+    "import: a replica still reads its source",
+    "import: difference sent",
+    "import: full copy sent",
+    "import: layer copied",
+    "import: metadata restored meanwhile",
+    "import: reverted meanwhile",
+    "lock: deletion refused",
+    "lock: ended",
+    "lock: extended",
+    "lock: lifted",
+    "lock: of a kept snapshot",
+    "lock: outlasts a disabled replica",
+    "lock: outlasts a failover",
+    "lock: outlasts a full copy",
+    "lock: outlasts a metadata restore",
+    "lock: outlasts a resync",
+    "lock: outlasts a transfer",
+    "lock: refused during an import",
+    "lock: refused for a point",
+    "lock: replica not deleted",
+    "lock: taken",
+    "lock: the operator waits for its end",
     "members: diverged points set aside",
     "members: followed",
     "members: one has left with its data",
@@ -123,13 +146,17 @@ const SCENARIOS: &[&str] = &[
     "transfer: resumed",
 ];
 
+/// The cases in which a check of locks does not apply. They are counted, and need not occur.
+pub const EXEMPTIONS: [&str; 2] = ["lock: newer than the backup", "lock: volume lost in a restore"];
+
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Coverage(pub BTreeMap<String, u64>);
 
 impl Default for Coverage {
     fn default() -> Coverage {
         let crashes = VICTIMS.iter().flat_map(|victim| STEPS.map(|step| crash_scenario(victim, step)));
-        Coverage(SCENARIOS.iter().map(ToString::to_string).chain(crashes).map(|scenario| (scenario, 0)).collect())
+        let listed = SCENARIOS.iter().chain(&EXEMPTIONS).map(ToString::to_string);
+        Coverage(listed.chain(crashes).map(|scenario| (scenario, 0)).collect())
     }
 }
 

@@ -30,10 +30,12 @@ impl Site {
         }
         self.log(format_args!("is saved"));
         let (cluster, expected) = (self.cluster().clone(), self.expected.borrow().clone());
+        let locks = self.locks.borrow().clone();
         self.sleep(500, self.pick(&[4000, 20_000])).await;
         self.stop_for_restore();
         self.stored.replace(cluster);
         self.expected.replace(expected);
+        self.locks.replace(locks);
         self.count("restore: whole site");
         self.count_if(self.has_unsettled_point(), "restore: whole site with an unsettled point");
     }
@@ -43,7 +45,7 @@ impl Site {
             self.sleep(20, 100).await;
         }
         self.log(format_args!("backs up its metadata"));
-        let (backup, saved_at) = (self.cluster().state.clone(), self.now());
+        let (backup, locks, saved_at) = (self.cluster().state.clone(), self.locks.borrow().clone(), self.now());
         self.sleep(100, self.pick(&[1500, 4000, 15_000])).await;
         // A restore does not detect a snapshot deletion that is still merging (docs/guide/recover.md).
         while !self.cluster().is_quiet() {
@@ -64,6 +66,9 @@ impl Site {
         let were_replicas: Vec<bool> = self.world.groups.iter().map(|group| is_replica(group)).collect();
         self.stored.borrow_mut().state = state;
         self.stored.borrow_mut().start_osd();
+        self.report(self.check_restored_locks(locks, &findings));
+        let mut volumes = self.world.groups.iter().flat_map(|group| &group.volumes);
+        self.count_if(volumes.any(|name| self.is_importing(name)), "import: metadata restored meanwhile");
         for (group, was_replica) in self.world.groups.iter().zip(were_replicas) {
             let went_back = group.volumes.iter().any(|name| findings.contains(&Finding::WentBack(name.clone())));
             self.report(

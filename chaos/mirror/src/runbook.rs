@@ -73,6 +73,9 @@ impl Site {
         let (peer, has_data) = (self.peer(), self.expect(group).line.is_some());
         let other = peer.mirror(group);
         if !has_data || other.as_ref().is_some_and(|other| other.role.is_source()) {
+            if group.volumes.iter().any(|name| self.has_lock(name)) {
+                return self.count("lock: the operator waits for its end");
+            }
             self.expect(group).forget_volumes();
             self.delete_former_members(group);
             self.detach_all(group);

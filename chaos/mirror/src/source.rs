@@ -1,7 +1,7 @@
 //! What a site serves: lists of its mirrors, and pages from the real [`Pager`].
 
 use crate::daemon::Fallible;
-use crate::disks::{BLOCK, Blocks, CHUNK_BLOCKS, bytes_of};
+use crate::disks::{BLOCK, Blocks, CHUNK_BLOCKS, SOURCE, bytes_of};
 use crate::plant::Plant;
 use crate::tasks::Scope;
 use crate::world::Site;
@@ -93,7 +93,8 @@ impl Pages {
         let point = find(self.difference.point)?;
         let confirmation = ControlRequest::SnapshotGrant { volume: point.volume, snapshot: point.id };
         let grant = site.grant(&confirmation)?;
-        let data = cluster.with_parents(grant.layers, grant.base).ok_or(GONE)?;
+        let mut data = cluster.with_parents(grant.layers, grant.base).ok_or(GONE)?;
+        data.retain(|layer| *layer != SOURCE || !site.has_plant(Plant::SourceSkipped));
         let has_member = |base: &_| mirror.point(*base).is_none_or(|base| base.sizes.len() > self.next.member as usize);
         let base = match self.difference.base.filter(has_member).map(find) {
             Some(Err(_)) if site.has_plant(Plant::FailbackOverDiverged) => Some(find(mirror.points[0].id)?),

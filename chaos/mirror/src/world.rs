@@ -3,6 +3,7 @@
 use crate::cluster::{Answer, Cluster, Group, name};
 use crate::disks::Refusal;
 use crate::faults::Conditions;
+use crate::locks::Locks;
 use crate::oracle::{Consent, Expected, Truth};
 use crate::plant::Plant;
 use crate::report::{Check, Checked, Coverage, Failure};
@@ -12,7 +13,7 @@ use ashlar_sim_disk::Rng;
 use ashlar_types::control::{AttachGrant, ControlError, ControlReply, ControlRequest};
 use ashlar_types::mirror::Mirror;
 use ashlar_types::{BootId, ClusterId, JobId, Name, SessionId, VolumeIdentity};
-use std::cell::{Cell, Ref, RefCell};
+use std::cell::{Cell, Ref, RefCell, RefMut};
 use std::collections::BTreeSet;
 use std::fmt;
 use std::ops::Deref;
@@ -31,7 +32,11 @@ pub struct World {
     pub coverage: RefCell<Coverage>,
     pub failure: RefCell<Option<Failure>>,
     pub trace: Option<RefCell<Vec<String>>>,
+    pub has_locks: bool,
+    /// The time from which jobs can read the source, or `None` if the seed imports nothing.
+    pub imports_resume_at: Option<u64>,
     rng: RefCell<Rng>,
+    extra_rng: RefCell<Rng>,
     sites: [SiteState; 2],
 }
 
@@ -40,6 +45,7 @@ pub struct SiteState {
     pub stored: RefCell<Cluster>,
     /// One for each group.
     pub expected: RefCell<Vec<Expected>>,
+    pub locks: RefCell<Locks>,
     /// Everything that runs at the site, with its requests in flight. It is dead while the site is down.
     pub scope: RefCell<Scope>,
     pub daemon: RefCell<Scope>,
@@ -86,7 +92,7 @@ impl Deref for Site {
 impl Site {
     /// Creates a world, and returns its first site.
     pub fn first(seed: u64, plant: Option<Plant>, is_traced: bool) -> Site {
-        let mut rng = Rng::new(seed);
+        let (mut rng, mut extra_rng) = (Rng::new(seed), Rng::new(seed).fork(1));
         let count = 1 + usize::from(rng.one_in(5));
         let group = |index| {
             let members = [1, 1, 2, 2, 3][rng.index(5)];
@@ -98,6 +104,7 @@ impl Site {
             name: name(text),
             stored: RefCell::new(Cluster::new(ClusterId(id), 2 + rng.index(2))),
             expected: RefCell::new(vec![Expected::default(); count]),
+            locks: RefCell::default(),
             scope: RefCell::default(),
             daemon: RefCell::default(),
             started: Cell::default(),
@@ -120,7 +127,10 @@ impl Site {
             coverage: RefCell::default(),
             failure: RefCell::default(),
             trace: is_traced.then(RefCell::default),
+            has_locks: extra_rng.one_in(2),
+            imports_resume_at: extra_rng.one_in(3).then(|| extra_rng.between(0, 48_000)),
             rng: RefCell::new(rng),
+            extra_rng: RefCell::new(extra_rng),
             sites,
         };
         Site { world: Rc::new(world), index: 0 }
@@ -140,6 +150,11 @@ impl Site {
 
     pub fn either(&self) -> Site {
         if self.one_in(2) { self.clone() } else { self.peer() }
+    }
+
+    /// The random stream of locks and imports. A seed that has neither does not depend on it.
+    pub fn extra(&self) -> RefMut<'_, Rng> {
+        self.world.extra_rng.borrow_mut()
     }
 
     pub fn random(&self) -> u64 {
@@ -236,13 +251,20 @@ impl Site {
         self.log(format_args!("{sender:?} {command:?}"));
         let is_creation = matches!(
             command,
-            Command::Request(ControlRequest::VolumeCreate { .. } | ControlRequest::VolumeClone { .. })
+            Command::Request(
+                ControlRequest::VolumeCreate { .. }
+                    | ControlRequest::VolumeClone { .. }
+                    | ControlRequest::SourceImport(_)
+            )
         );
         // A site that is down has no leader, whose era would renew the seed.
         let identities = (self.is_up() && (is_creation || change.is_some())).then(|| self.cluster().identities());
         let answer = self.stored.borrow_mut().apply(&command);
         if let Some(identities) = identities {
             self.report(self.check_new_identities(&identities));
+        }
+        if let Some((change, before)) = change.zip(before.as_ref()) {
+            self.report(self.check_locks_after(&change.action, before, &answer));
         }
         if let Err(refusal) = &answer {
             self.log(format_args!("  refused: {refusal}"));

@@ -93,6 +93,12 @@ impl Site {
         self.expect(group).may_resync &= before.resync == Some(Resync::Full) && base.is_some();
         self.count_if(group.volumes.len() > 1, "transfer: group");
         self.count_if(traffic.zero_bytes > 0, "transfer: discards");
+        if self.world.imports_resume_at.is_some() {
+            let is_importing = |site: Site| before.members.iter().any(|member| site.is_importing(&member.name));
+            let scenario = if base.is_some() { "import: difference sent" } else { "import: full copy sent" };
+            self.count_if(is_importing(self.peer()), scenario);
+            self.count_if(is_importing(self.clone()), "import: a replica still reads its source");
+        }
         let was_rewound = self.truth(group).was_rewound;
         if let Some(base) = base {
             self.count(if leaves_writes { "transfer: failback as a difference" } else { "transfer: difference" });
