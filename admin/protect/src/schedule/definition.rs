@@ -2,6 +2,7 @@
 
 use crate::{ProtectError, find_pool};
 use ashlar_schedule_types::{Invalid, LabelSelector, Member, Policy, Retention, Target, Tiering, Timing};
+use ashlar_types::lock::{LockMode, LockRule};
 use ashlar_types::{Label, Name};
 use ashlar_wire_control::MetadataService;
 
@@ -34,6 +35,9 @@ pub struct Settings {
     pub keep_weekly: Option<u32>,
     pub keep_monthly: Option<u32>,
     pub keep_yearly: Option<u32>,
+    /// 0 turns the lock off.
+    pub lock_seconds: Option<u64>,
+    pub lock_mode: Option<LockMode>,
     /// The seconds between verifications; 0 means in every run.
     pub verify: Option<Option<u64>>,
     pub idle_seconds: Option<u64>,
@@ -88,11 +92,21 @@ impl Settings {
                 weekly: self.keep_weekly.unwrap_or(old.keep.weekly),
                 monthly: self.keep_monthly.unwrap_or(old.keep.monthly),
                 yearly: self.keep_yearly.unwrap_or(old.keep.yearly),
+                lock: self.lock(old.keep.lock)?,
             },
             paused: self.paused.unwrap_or(old.paused),
             verify: self.verify.unwrap_or(old.verify),
             tiering: self.tiering(old.tiering)?,
         })
+    }
+
+    fn lock(&self, old: Option<LockRule>) -> Result<Option<LockRule>, Invalid> {
+        let mode = self.lock_mode.or(old.map(|old| old.mode)).unwrap_or(LockMode::Governance);
+        match self.lock_seconds.or(old.map(|old| old.seconds)) {
+            Some(seconds @ 1..) => Ok(Some(LockRule { mode, seconds })),
+            _ if self.lock_mode.is_some() => Err(Invalid("a lock's mode needs its duration, as in --lock 7d".into())),
+            _ => Ok(None),
+        }
     }
 
     fn tiering(&self, old: Option<Tiering>) -> Result<Option<Tiering>, Invalid> {

@@ -116,7 +116,7 @@ pub async fn request_run(service: &Service, name: &Name) -> Result<Schedule, Pro
     request.await
 }
 
-/// Backups always stay, and so do snapshots that are in use.
+/// Backups always stay, and so do snapshots that are in use or locked.
 pub async fn delete(service: &Service, name: &Name, with_snapshots: bool) -> Result<Deleted, ProtectError> {
     let mut before = 0;
     if with_snapshots {
@@ -158,6 +158,9 @@ async fn update(
 }
 
 async fn check_level(service: &Service, given: &Settings) -> Result<(), ProtectError> {
+    if given.lock_seconds.is_some_and(|seconds| seconds > 0) {
+        return require_level(&service.0, Level::SEVEN, "locks require").await;
+    }
     match given.of_level_six() {
         Some(setting) => require_level(&service.0, Level::SIX, &format!("{setting} requires")).await,
         None => require_level(&service.0, Level::FIVE, "schedules require").await,

@@ -7,6 +7,7 @@ use ashlar_schedule::Store;
 use ashlar_schedule_core::{Repository, expired, reads, select};
 use ashlar_schedule_types::{Action, Zone};
 use ashlar_types::Name;
+use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
 /// Reading the copies of every volume in a large pool would take minutes.
@@ -18,6 +19,7 @@ pub struct Expiring {
     pub taken_at: u64,
     /// The same for the copies of a group that were made together.
     set: u64,
+    /// Or locked.
     is_in_use: bool,
 }
 
@@ -44,6 +46,7 @@ pub async fn preview(
     }
     let volumes = select(service, &mut schedule.target).await?.volumes;
     let (zone, store, began) = (Zone::named(&schedule.policy.zone)?, backups.map(Store), Instant::now());
+    let now = ashlar_trust::unix_now();
     for unit in volumes.chunks(if schedule.target.group().is_some() { usize::MAX } else { 1 }) {
         let mut lists: Vec<Vec<Expiring>> = Vec::new();
         for volume in unit {
@@ -57,15 +60,18 @@ pub async fn preview(
                 (_, Some(store)) => {
                     let all = tokio::time::timeout(TIME_MAX, store.list(&schedule, &volume.name)).await;
                     let all = all.ok().and_then(Result::ok);
-                    all.map(|all| all.iter().rev().map(|it| copy(it.taken_at, it.taken_at, false)).collect())
+                    all.map(|all| {
+                        all.iter().rev().map(|it| copy(it.taken_at, it.taken_at, it.is_locked(now))).collect()
+                    })
                 }
                 (_, None) => None,
             };
             let Some(listed) = listed else { return Ok(Preview { copies, is_complete: false }) };
             lists.push(listed);
         }
+        let held: BTreeSet<u64> = lists.iter().flatten().filter(|copy| copy.is_in_use).map(|copy| copy.set).collect();
         let found = expired(&schedule.policy.keep, &zone, lists, |copy| (copy.set, copy.taken_at));
-        copies.extend(found.into_iter().filter(|copy| !copy.is_in_use));
+        copies.extend(found.into_iter().filter(|copy| !held.contains(&copy.set)));
     }
     Ok(Preview { copies, is_complete: true })
 }

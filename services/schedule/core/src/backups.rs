@@ -2,10 +2,11 @@
 
 use crate::protection::{self, BackupEvent};
 use crate::run::{Attempt, Status, Unit};
-use crate::{Host, Repository, RequestError, SaveError, expiry, reads};
+use crate::{Backup, Host, Repository, RequestError, SaveError, expiry, reads};
 use ashlar_types::StableId;
 use ashlar_types::control::ScheduledSnapshot;
 use std::cmp::Reverse;
+use std::collections::BTreeSet;
 
 impl<H: Host> Attempt<'_, H> {
     /// Also saves the snapshot of an unchanged volume, in case its backup failed or was deleted.
@@ -147,7 +148,7 @@ impl<H: Host> Attempt<'_, H> {
         is_saved: bool,
     ) -> Result<Result<(), String>, RequestError> {
         let schedule = &self.stored.schedule;
-        let mut volumes = Vec::new();
+        let (mut volumes, mut locked) = (Vec::new(), BTreeSet::new());
         for (volume, snapshot) in unit.iter().zip(newest) {
             let mut backups = match repository.list(schedule, &snapshot.volume_name).await {
                 Ok(backups) => backups,
@@ -159,10 +160,15 @@ impl<H: Host> Attempt<'_, H> {
             if is_saved && backups.first().is_none_or(|backup| backup.taken_at != snapshot.taken_at) {
                 return Ok(Err("the repository does not list the new backup".into()));
             }
+            if let Some(&Backup { taken_at, lock: Some(lock), .. }) = backups.first() {
+                self.events.push((volume.stable_id(), BackupEvent::Locked { data_at: taken_at, lock }));
+            }
+            locked.extend(backups.iter().filter(|it| it.is_locked(self.host.now())).map(|it| it.taken_at));
             volumes.push(backups.into_iter().map(|backup| (volume.stable_id(), backup)).collect::<Vec<_>>());
         }
         let expired = expiry::expired(&schedule.policy.keep, &self.zone, volumes, |(_, b)| (b.taken_at, b.taken_at));
-        for (volume, backup) in expired {
+        // The backups of a group stay together until the last of their locks has ended.
+        for (volume, backup) in expired.into_iter().filter(|(_, backup)| !locked.contains(&backup.taken_at)) {
             self.confirm_schedule().await?;
             if let Err(reason) = repository.delete(&backup.handle).await {
                 return Ok(Err(reason));

@@ -154,9 +154,7 @@ impl Site {
                     Vec::new()
                 });
                 for mut entry in entries {
-                    if self.level < Level::SIX {
-                        entry.policy = entry.policy.at_level_five();
-                    }
+                    entry.policy = entry.policy.at_level(self.level);
                     let members = entry.members.iter().filter(|_| mirror.role == MirrorRole::Primary);
                     let members: Vec<_> =
                         members.filter_map(|at| Some(self.member(mirror, *at)?.stable_id())).collect();

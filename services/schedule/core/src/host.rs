@@ -5,6 +5,7 @@
 use crate::tiering::Space;
 use ashlar_schedule_types::Schedule;
 use ashlar_types::control::{ControlError, ControlReply, ControlRequest, ScheduledSnapshot, VolumeInfo};
+use ashlar_types::lock::Lock;
 use ashlar_types::{Level, Name};
 use ashlar_wire_control::{ControlClientError, FromReply};
 
@@ -76,7 +77,7 @@ pub trait Host: Metadata {
 pub trait Repository {
     type Handle;
 
-    /// Backs the snapshot up unless that has been done, and returns whether the backup is new.
+    /// Backs the snapshot up unless that has been done, with the schedule's lock. Returns whether the backup is new.
     async fn save(&self, schedule: &Schedule, snapshot: &ScheduledSnapshot) -> Result<bool, SaveError>;
 
     /// The complete backups that this schedule has made of the volume, in the order of their snapshots' ids.
@@ -90,8 +91,8 @@ pub trait Repository {
     /// Reads all data of the backup, and returns the first damage. An error proves nothing about the backup.
     async fn verify(&self, backup: &Self::Handle) -> Result<Option<String>, String>;
 
-    /// The times of the data in the volume's backups, whether a schedule or an operator has made them.
-    async fn times(&self, volume: &VolumeInfo) -> Result<Vec<u64>, String>;
+    /// The time of the data and the lock of each of the volume's backups, whether a schedule or an operator has made it.
+    async fn times(&self, volume: &VolumeInfo) -> Result<Vec<(u64, Option<Lock>)>, String>;
 
     /// The hashes of the manifests of the volume with this id in the volume API. An imported backup may have no record.
     async fn tenant_roots(&self, volume_id: &str) -> Result<Vec<String>, String>;
@@ -112,4 +113,12 @@ pub struct Backup<Handle> {
     pub handle: Handle,
     /// The time of the backup's snapshot, which is the same for all volumes of a group.
     pub taken_at: u64,
+    /// It may have ended.
+    pub lock: Option<Lock>,
+}
+
+impl<Handle> Backup<Handle> {
+    pub fn is_locked(&self, now: u64) -> bool {
+        self.lock.is_some_and(|lock| now < lock.until)
+    }
 }

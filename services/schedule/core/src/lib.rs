@@ -11,6 +11,7 @@ mod backups;
 mod carry;
 mod expiry;
 mod host;
+mod locks;
 mod moves;
 pub mod protection;
 pub mod reads;

@@ -3,6 +3,7 @@
 use crate::{Host, Metadata, Repository, RequestError, reads};
 use ashlar_schedule_types::protection::{Assessment, Entry, Facts, StoredEntry, Summary, TenantBackup};
 use ashlar_types::control::{ControlRequest, VolumeInfo, VolumeState};
+use ashlar_types::lock::Lock;
 use ashlar_types::records::{Condition, RecordKey, RecordsChange};
 use ashlar_types::{Level, Name, StableId};
 use std::collections::{BTreeMap, BTreeSet};
@@ -18,6 +19,11 @@ const ATTEMPTS_MAX: usize = 5;
 #[derive(Clone, Copy, Debug)]
 pub enum BackupEvent {
     Saved(u64),
+    Locked {
+        data_at: u64,
+        lock: Lock,
+    },
+    Unlocked(u64),
     Expired(u64),
     /// An operator is about to delete it.
     Deleting(u64),
@@ -33,6 +39,10 @@ pub enum BackupEvent {
 pub async fn list(service: &impl Metadata, now: u64) -> Result<Assessment, RequestError> {
     let mut facts = read_facts(service, &Facts::LIST_PREFIXES).await?;
     facts.snapshots = service.call(ControlRequest::SnapshotList { volume: None }).await?;
+    if service.level().await? >= Level::SEVEN {
+        facts.locks = reads::locks(service, None).await?;
+        facts.imports = service.call(ControlRequest::SourceList).await?;
+    }
     Ok(facts.assess(now))
 }
 
@@ -134,6 +144,8 @@ async fn record_batch(service: &impl Metadata, batch: &[(StableId, Vec<BackupEve
         for event in events {
             match *event {
                 BackupEvent::Saved(data_at) => entry.backup_saved(data_at),
+                BackupEvent::Locked { data_at, lock } => entry.backup_locked(data_at, lock),
+                BackupEvent::Unlocked(data_at) => entry.locked = entry.locked.filter(|it| it.data_at != data_at),
                 BackupEvent::Expired(data_at) => entry.backup_expired(data_at),
                 BackupEvent::Deleting(data_at) => entry.deleting.extend([data_at]),
                 BackupEvent::Deleted(data_at) => entry.backup_deleted(data_at),

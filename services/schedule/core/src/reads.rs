@@ -3,9 +3,10 @@
 use crate::{Metadata, RequestError};
 use ashlar_schedule_types::{KEY_PREFIX, ScheduleId, Stored};
 use ashlar_types::control::{ControlRequest, ScheduledSnapshot, VolumeInfo};
+use ashlar_types::lock::{LockPage, LockedSnapshot};
 use ashlar_types::mirror::{Mirror, MirrorList};
 use ashlar_types::records::Record;
-use ashlar_types::{VolumeId, owner};
+use ashlar_types::{Name, VolumeId, owner};
 use ashlar_wire_control::records;
 
 /// All schedules, by name.
@@ -50,6 +51,19 @@ pub async fn snapshots(
     volumes: Option<Vec<VolumeId>>,
 ) -> Result<Vec<ScheduledSnapshot>, RequestError> {
     service.call(ControlRequest::ScheduledList { schedule, volumes }).await
+}
+
+/// The locked snapshots of one volume, or of all. It needs level 7.
+pub(crate) async fn locks(service: &impl Metadata, volume: Option<&Name>) -> Result<Vec<LockedSnapshot>, RequestError> {
+    let (mut all, mut after) = (Vec::new(), None);
+    loop {
+        let page: LockPage = service.call(ControlRequest::LockList { volume: volume.cloned(), after }).await?;
+        all.extend(page.snapshots);
+        after = page.next;
+        if after.is_none() {
+            return Ok(all);
+        }
+    }
 }
 
 pub(crate) async fn volumes(service: &impl Metadata) -> Result<Vec<VolumeInfo>, RequestError> {

@@ -143,6 +143,7 @@ impl<H: Host> Attempt<'_, H> {
             (Action::Snapshot, _) => {
                 for batch in units.chunks(batch_units) {
                     let snapshots = self.take_snapshots(batch).await?;
+                    self.lock_snapshots(batch, &snapshots).await?;
                     self.apply_retention(batch, &snapshots).await?;
                 }
             }

@@ -69,8 +69,8 @@ impl<H: Host> Attempt<'_, H> {
         Ok(after)
     }
 
-    async fn refusal_of(&self, create: ControlRequest) -> Result<Option<String>, RequestError> {
-        match self.host.request(self.stored.guard(create)).await {
+    pub(crate) async fn refusal_of(&self, request: ControlRequest) -> Result<Option<String>, RequestError> {
+        match self.host.request(self.stored.guard(request)).await {
             Ok(_) => Ok(None),
             Err(RequestError::Refused(why)) => Ok(Some(why.to_string())),
             Err(error) => Err(error),
@@ -89,7 +89,7 @@ impl<H: Host> Attempt<'_, H> {
         Ok(())
     }
 
-    /// Returns how many were not in use.
+    /// Returns how many were neither in use nor locked.
     pub(crate) async fn delete_snapshots(&self, mut expired: Vec<&ScheduledSnapshot>) -> Result<u64, RequestError> {
         expired.retain(|snapshot| !snapshot.is_in_use);
         // The members of a group have consecutive ids, and go in one log entry.

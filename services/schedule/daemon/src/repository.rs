@@ -4,6 +4,7 @@ use ashlar_backup::{BackupError, BackupId, BackupInfo, Backups, Checked, CreateR
 use ashlar_schedule_core::{Backup, Repository, SaveError};
 use ashlar_schedule_types::Schedule;
 use ashlar_types::control::{ScheduledSnapshot, VolumeInfo};
+use ashlar_types::lock::{Lock, LockRule};
 use ashlar_types::{DiskName, Name};
 use std::cell::Cell;
 use std::sync::Once;
@@ -33,15 +34,36 @@ impl Store {
         let mut request = CreateRequest {
             schedule: Some(mark(schedule)),
             has_predecessors,
+            lock: schedule.policy.keep.lock,
             ..CreateRequest::new(BackupId::derived(&seed), source)
         };
         let mut alternates = (1..=ALTERNATE_IDS).map(|number| BackupId::derived(&format!("{seed}/{number}")));
         loop {
             match (Box::pin(self.0.create(&request, task)).await, alternates.next()) {
                 (Err(BackupError::IdInUse(_)), Some(id)) => request.id = id,
+                (Ok(Created::Existing(backup)), _) => {
+                    return self.extend_lock(backup, request.lock, task).await.map(Created::Existing);
+                }
                 (result, _) => return result,
             }
         }
+    }
+
+    /// An unchanged volume gets no new backup, and would have no locked one after a while.
+    async fn extend_lock(
+        &self,
+        backup: BackupInfo,
+        rule: Option<LockRule>,
+        task: &Task,
+    ) -> Result<BackupInfo, BackupError> {
+        let Some(LockRule { mode, seconds }) = rule else { return Ok(backup) };
+        let now = ashlar_trust::unix_now();
+        let lock = Lock { mode, until: now + seconds };
+        // A lock that is longer or stricter cannot be replaced.
+        if backup.lock.is_some_and(|held| held.until >= lock.until || (held.mode > mode && backup.is_locked(now))) {
+            return Ok(backup);
+        }
+        self.0.repository().lock_backup(&backup, lock, task).await
     }
 }
 
@@ -82,7 +104,10 @@ impl Repository for Store {
         let (all, mark) = (self.0.list(volume).await.map_err(|error| error.to_string())?, Some(mark(schedule)));
         let mut own: Vec<_> = all.into_iter().filter(|backup| backup.schedule == mark).collect();
         own.sort_by_key(|backup| backup.snapshot.as_ref().map(|snapshot| snapshot.id));
-        Ok(own.into_iter().map(|backup| Backup { taken_at: backup.data_at, handle: backup }).collect())
+        Ok(own
+            .into_iter()
+            .map(|backup| Backup { taken_at: backup.data_at, lock: backup.lock, handle: backup })
+            .collect())
     }
 
     async fn delete(&self, backup: &BackupInfo) -> Result<(), String> {
@@ -125,9 +150,9 @@ impl Repository for Store {
         Ok(damage)
     }
 
-    async fn times(&self, volume: &VolumeInfo) -> Result<Vec<u64>, String> {
+    async fn times(&self, volume: &VolumeInfo) -> Result<Vec<(u64, Option<Lock>)>, String> {
         let all = Box::pin(self.0.list_of(volume)).await.map_err(|error| error.to_string())?;
-        Ok(all.iter().map(|backup| backup.data_at).collect())
+        Ok(all.iter().map(|backup| (backup.data_at, backup.lock)).collect())
     }
 
     async fn tenant_roots(&self, volume_id: &str) -> Result<Vec<String>, String> {

@@ -9,7 +9,7 @@ mod entry;
 mod tenant;
 
 pub use assessment::{Assessed, Assessment, Coverage, Facts, Standing};
-pub use entry::{Cover, ENTRY_PREFIX, Entry, Gone, StoredEntry, Verified};
+pub use entry::{Cover, ENTRY_PREFIX, Entry, Gone, LockedBackup, StoredEntry, Verified};
 pub use tenant::{TenantBackup, TenantLoss};
 
 use crate::Failure;

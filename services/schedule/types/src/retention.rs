@@ -2,6 +2,8 @@
 //! clock can make all of them expire.
 
 use crate::Zone;
+use crate::timing::short_duration;
+use ashlar_types::lock::LockRule;
 use ashlar_types::tagged::is_default;
 use jiff::Zoned;
 use serde::{Deserialize, Serialize};
@@ -19,6 +21,9 @@ pub struct Retention {
     /// From level 6 on.
     #[serde(default, skip_serializing_if = "is_default")]
     pub yearly: u32,
+    /// Each run locks the newest copies, which then stay whatever the rules say. From level 7 on.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub lock: Option<LockRule>,
 }
 
 impl Retention {
@@ -65,6 +70,7 @@ impl fmt::Display for Retention {
         ];
         let rules = rules.iter().filter(|(count, _)| *count > 0).map(|(count, word)| format!("{count} {word}"));
         let last = (self.last > 0).then(|| format!("last {}", self.last));
-        f.write_str(&last.into_iter().chain(rules).collect::<Vec<_>>().join(", "))
+        let lock = self.lock.map(|lock| format!("locked for {} ({})", short_duration(lock.seconds), lock.mode));
+        f.write_str(&last.into_iter().chain(rules).chain(lock).collect::<Vec<_>>().join(", "))
     }
 }

@@ -2,7 +2,7 @@
 
 use crate::{Failure, Invalid, Progress, Retention, ScheduleId, Tiering, Timing, Zone};
 use ashlar_types::control::{DiskMode, VolumeInfo};
-use ashlar_types::{Name, PoolId, StableId};
+use ashlar_types::{Level, Name, PoolId, StableId};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -51,9 +51,15 @@ impl Policy {
         self.tiering.as_ref().map_or_else(|| self.keep.to_string(), |it| format!("idle volumes in {}", it.cheap.name))
     }
 
-    /// Without the settings that need level 6.
-    pub fn at_level_five(&self) -> Policy {
-        Policy { keep: Retention { yearly: 0, ..self.keep }, verify: None, ..self.clone() }
+    /// Without the settings that need a higher level.
+    pub fn at_level(mut self, level: Level) -> Policy {
+        if level < Level::SIX {
+            (self.keep.yearly, self.verify) = (0, None);
+        }
+        if level < Level::SEVEN {
+            self.keep.lock = None;
+        }
+        self
     }
 }
 
@@ -156,7 +162,11 @@ impl Schedule {
             return Err(Invalid(format!("a schedule's name can have at most {NAME_BYTES_MAX} characters")));
         }
         let Policy { action, timing, zone, keep, .. } = &self.policy;
-        timing.next(&Zone::named(zone)?, 0, 0)?;
+        let zone = Zone::named(zone)?;
+        timing.next(&zone, 0, 0)?;
+        if keep.lock.is_some() && (self.is_tiering() || self.is_of_metadata()) {
+            return Err(Invalid("only a schedule that makes snapshots or backups of volumes can lock them".into()));
+        }
         match (action, &self.policy.tiering) {
             (Action::Migration, Some(tiering)) => {
                 return tiering.check(&self.policy, &self.target).and_then(|()| self.target.check());
@@ -170,6 +180,17 @@ impl Schedule {
             return Err(Invalid(format!(
                 "the --keep options add up to {total}; a schedule keeps 1 to {max} {action}s"
             )));
+        }
+        if let Some(lock) = keep.lock {
+            lock.check().map_err(Invalid)?;
+            // The newest snapshots are the locked ones, so those of `last` take no room of their own.
+            let room = SNAPSHOTS_MAX.saturating_sub(keep.total() - u64::from(keep.last));
+            if *action == Action::Snapshot && timing.exceeds(&zone, room, lock.seconds) {
+                return Err(Invalid(format!(
+                    "with this lock, a volume would have more than the {SNAPSHOTS_MAX} snapshots that a schedule can \
+                     keep; shorten the lock, or run less often"
+                )));
+            }
         }
         if self.policy.verify.is_some() && (*action == Action::Snapshot || self.is_of_metadata()) {
             return Err(Invalid("only a schedule that backs up volumes can verify its copies".into()));

@@ -10,6 +10,7 @@ use std::cmp::Ordering;
 use std::fmt;
 
 const INTERVAL_DAYS_MAX: u64 = 366;
+const SAMPLE_SECONDS: u64 = 2 * ashlar_types::lock::LOCK_SECONDS_MAX;
 const CRON_BYTES_MAX: usize = 255;
 const FIELDS: [&str; 5] =
     ["minute (0-59)", "hour (0-23)", "day of the month (1-31)", "month (1-12 or JAN-DEC)", "weekday (0-7 or SUN-SAT)"];
@@ -62,6 +63,21 @@ impl Timing {
             }),
         }
     }
+
+    /// Whether some period of `seconds` has more than `count` planned runs.
+    pub(crate) fn exceeds(&self, zone: &Zone, count: u64, seconds: u64) -> bool {
+        match self {
+            Timing::Every(interval) => count.saturating_mul(*interval) < seconds,
+            Timing::Cron(_) if count * 60 >= seconds => false,
+            Timing::Cron(_) => {
+                // An expression repeats itself, so a few such periods are a fair sample.
+                let runs = std::iter::successors(Some(0), |at| self.next(zone, *at, *at).ok()).skip(1);
+                let runs: Vec<u64> =
+                    runs.take(3 * (count as usize + 1)).take_while(|at| *at < SAMPLE_SECONDS).collect();
+                runs.iter().zip(runs.iter().skip(count as usize)).any(|(first, last)| last - first < seconds)
+            }
+        }
+    }
 }
 
 /// Whether both day fields are restricted, and one of them begins with `*` all the same.
@@ -103,14 +119,17 @@ fn wrong_field(parser: &CronParser, fields: &[&str]) -> Option<String> {
     })
 }
 
+/// In the largest unit that divides it, such as `90m`.
+pub(crate) fn short_duration(seconds: u64) -> String {
+    let units = [(86_400, 'd'), (3600, 'h'), (60, 'm')];
+    let (size, unit) = units.into_iter().find(|(size, _)| seconds.is_multiple_of(*size)).unwrap_or((1, 's'));
+    format!("{}{unit}", seconds / size)
+}
+
 impl fmt::Display for Timing {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Timing::Every(seconds) => {
-                let units = [(86_400, 'd'), (3600, 'h'), (60, 'm')];
-                let (size, unit) = units.into_iter().find(|(size, _)| seconds % size == 0).unwrap_or((1, 's'));
-                write!(f, "every {}{unit}", seconds / size)
-            }
+            Timing::Every(seconds) => write!(f, "every {}", short_duration(*seconds)),
             Timing::Cron(text) => {
                 let typed = self.expression().unwrap_or_default();
                 // Release 0.2.0 stored such an expression as it was typed, and the schedule keeps its days.

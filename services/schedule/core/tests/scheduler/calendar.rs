@@ -106,7 +106,7 @@ fn odd_expressions_are_refused_or_lead_to_a_later_time() {
 #[test]
 fn retention_keeps_the_newest_copy_of_each_local_period() {
     let zone = Zone::named("Asia/Kolkata").unwrap();
-    let keep = Retention { last: 2, hourly: 3, daily: 2, weekly: 3, monthly: 3, yearly: 0 };
+    let keep = Retention { last: 2, hourly: 3, daily: 2, weekly: 3, monthly: 3, yearly: 0, lock: None };
     // Expiring after every run must leave what one decision over all runs would.
     let mut copies = Vec::new();
     for time in (at("2026-10-01T00:00+05:30")..=at("2027-01-06T10:20+05:30")).step_by(1200) {

@@ -4,6 +4,7 @@ mod calendar;
 mod faults;
 mod formats;
 mod gateways;
+mod locks;
 mod mirrors;
 mod moves;
 mod protection;

@@ -9,6 +9,7 @@ use ashlar_schedule_types::{Action, Member, Outcome, Policy, Retention, Schedule
 use ashlar_types::control::{
     ControlError, ControlReply, ControlRequest as R, Provision, ScheduledSnapshot, SnapshotInfo, VolumeInfo,
 };
+use ashlar_types::lock::{Lock, LockTime};
 use ashlar_types::records::RecordsChange;
 use ashlar_types::{BootId, ClusterId, LayerId, Level, Name, OsdId, PoolId, Revision, SnapshotId, VolumeId};
 use std::cell::{Cell, RefCell};
@@ -25,6 +26,7 @@ pub struct World {
     /// The writes in each layer, by their numbers.
     writes: RefCell<BTreeMap<LayerId, BTreeSet<u64>>>,
     pub backups: RefCell<BTreeMap<SnapshotId, ScheduledSnapshot>>,
+    pub backup_locks: RefCell<BTreeMap<SnapshotId, Lock>>,
     /// The volume whose backups fail.
     pub unreadable: Cell<Option<VolumeId>>,
     /// Whether they fail because the repository has no room for them.
@@ -91,11 +93,16 @@ async fn effect<T>(work: impl FnOnce() -> T) -> T {
 
 impl World {
     pub fn new(cluster: u128, volumes: &[&str]) -> World {
+        World::of(ClusterState::new(ClusterId(cluster)), volumes)
+    }
+
+    pub fn of(state: ClusterState, volumes: &[&str]) -> World {
         let world = World {
-            state: ClusterState::new(ClusterId(cluster)).into(),
+            state: state.into(),
             now: START.into(),
             writes: Default::default(),
             backups: Default::default(),
+            backup_locks: Default::default(),
             unreadable: None.into(),
             is_full: false.into(),
             capacity: usize::MAX.into(),
@@ -134,8 +141,13 @@ impl World {
     }
 
     /// Commands pass through the log's format.
-    pub fn apply(&self, request: R) -> Result<ControlReply, ControlError> {
+    pub fn apply(&self, mut request: R) -> Result<ControlReply, ControlError> {
         let mut state = self.state.borrow_mut();
+        if let R::RecordsChange(change) = &mut request
+            && let Some(R::SnapshotLock { at, .. }) = &mut change.command
+        {
+            *at = self.lock_time();
+        }
         if request == R::ActivityStatus {
             return Ok(ControlReply::Activity(Box::new(self.gateways.borrow().report(state.activity()))));
         }
@@ -150,6 +162,21 @@ impl World {
         let reply = self.apply(request).unwrap();
         self.run_osds();
         reply
+    }
+
+    /// Records the present time for locks, as the leader does.
+    pub fn advance_locks(&self) {
+        let mut state = self.state.borrow_mut();
+        let index = state.applied() + 1;
+        state.apply(index, Command::LockClock { now: self.lock_time() }).unwrap();
+    }
+
+    fn lock_time(&self) -> LockTime {
+        LockTime { running: self.now.get() - START, unix: self.now.get() }
+    }
+
+    fn lock_of(&self, backup: &ScheduledSnapshot) -> Option<Lock> {
+        self.backup_locks.borrow().get(&backup.id).copied()
     }
 
     pub fn run_osds(&self) {
@@ -308,7 +335,7 @@ impl Host for World {
 impl Repository for World {
     type Handle = SnapshotId;
 
-    async fn save(&self, _: &Schedule, snapshot: &ScheduledSnapshot) -> Result<bool, SaveError> {
+    async fn save(&self, schedule: &Schedule, snapshot: &ScheduledSnapshot) -> Result<bool, SaveError> {
         let save = || {
             if self.unreadable.get() == Some(snapshot.volume) {
                 return Err(SaveError { reason: "the backup failed".into(), is_full: self.is_full.get() });
@@ -318,6 +345,8 @@ impl Repository for World {
             }
             let grant = R::SnapshotGrant { volume: snapshot.volume, snapshot: snapshot.id };
             self.apply(grant).map_err(|error| SaveError { reason: error.to_string(), is_full: false })?;
+            let lock = schedule.policy.keep.lock.map(|it| Lock { mode: it.mode, until: self.now.get() + it.seconds });
+            self.backup_locks.borrow_mut().extend(lock.map(|lock| (snapshot.id, lock)));
             Ok(self.backups.borrow_mut().insert(snapshot.id, snapshot.clone()).is_none())
         };
         effect(save).await
@@ -327,12 +356,17 @@ impl Repository for World {
         let list = || {
             let (volume, all) = (self.find(volume)?.id, self.backups.borrow());
             let own = all.values().filter(|backup| backup.volume == volume && backup.run.schedule == schedule.id);
-            Ok(own.map(|backup| Backup { handle: backup.id, taken_at: backup.taken_at }).collect())
+            Ok(own
+                .map(|backup| Backup { handle: backup.id, taken_at: backup.taken_at, lock: self.lock_of(backup) })
+                .collect())
         };
         effect(list).await
     }
 
     async fn delete(&self, backup: &SnapshotId) -> Result<(), String> {
+        if self.backup_locks.borrow().get(backup).is_some_and(|lock| self.now.get() < lock.until) {
+            return Err("the backup is locked".into());
+        }
         effect(|| self.backups.borrow_mut().remove(backup)).await;
         Ok(())
     }
@@ -341,9 +375,9 @@ impl Repository for World {
         Ok(effect(|| self.rotten.borrow().contains(backup)).await.then(|| "a piece is missing".to_owned()))
     }
 
-    async fn times(&self, volume: &VolumeInfo) -> Result<Vec<u64>, String> {
+    async fn times(&self, volume: &VolumeInfo) -> Result<Vec<(u64, Option<Lock>)>, String> {
         let all = self.backups.borrow();
-        Ok(all.values().filter(|backup| backup.volume == volume.id).map(|backup| backup.taken_at).collect())
+        Ok(all.values().filter(|backup| backup.volume == volume.id).map(|it| (it.taken_at, self.lock_of(it))).collect())
     }
 
     async fn tenant_roots(&self, _: &str) -> Result<Vec<String>, String> {

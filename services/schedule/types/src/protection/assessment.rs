@@ -3,8 +3,10 @@
 use super::{Cover, ENTRY_PREFIX, Entry, Gone, StoredEntry, Summary, TenantBackup};
 use crate::{Action, Failure, KEY_PREFIX, Schedule, Target};
 use ashlar_types::control::{DiskMode, SnapshotInfo, SnapshotState, VolumeInfo, VolumeState};
+use ashlar_types::lock::{Lock, LockedSnapshot};
 use ashlar_types::mirror::{Mirror, MirrorRole};
 use ashlar_types::records::Record;
+use ashlar_types::source::Importing;
 use ashlar_types::{Name, Revision, StableId, VolumeId};
 use serde::Serialize;
 use std::collections::BTreeMap;
@@ -18,8 +20,10 @@ const LOSSES_NAMED: usize = 3;
 pub struct Facts {
     pub volumes: Vec<VolumeInfo>,
     pub mirrors: Vec<Mirror>,
-    /// They change no entry and no summary, so only lists need them.
+    /// These three change no entry and no summary, so only lists need them.
     pub snapshots: Vec<SnapshotInfo>,
+    pub locks: Vec<LockedSnapshot>,
+    pub imports: Vec<Importing>,
     pub entries: BTreeMap<StableId, StoredEntry>,
     pub summary: Summary,
     /// 0 if no summary is stored.
@@ -69,6 +73,12 @@ pub struct Coverage {
     pub schedules: Vec<Name>,
     pub mirror_peer: Option<Name>,
     pub losses: Vec<String>,
+    /// Of the snapshots' locks, the one that ends last.
+    pub snapshot_lock: Option<Lock>,
+    /// Likewise of the backups.
+    pub backup_lock: Option<Lock>,
+    /// The source of an importing volume, which alone has the data that is not copied yet.
+    pub source: Option<String>,
 }
 
 #[derive(Debug)]
@@ -92,6 +102,8 @@ struct Present<'a> {
     schedules: Vec<&'a Schedule>,
     mirror: Option<&'a Mirror>,
     snapshot_at: Option<u64>,
+    snapshot_lock: Option<Lock>,
+    source: Option<&'a String>,
     /// A schedule of the volume that had this one's name, and that volume's new name.
     predecessor: Option<(&'a Name, &'a Name)>,
 }
@@ -135,7 +147,7 @@ impl Facts {
                     summary.losses.push(Failure { subject: volume.name.to_string(), reason: loss.reason.clone() });
                 }
             }
-            let coverage = self.describe(volume, &present, &entry, losses);
+            let coverage = self.describe(volume, &present, &entry, losses, now);
             summary.covered += u64::from(present.is_covered());
             summary.with_backup += u64::from(entry.backup_at.is_some() && entry.gone.is_none());
             summary.with_verified_backup += u64::from(coverage.verified_at.is_some());
@@ -164,6 +176,17 @@ impl Facts {
                 name.starts_with("backup-base-") || (present.mirror.is_some() && name.starts_with("mirror-"));
             if !is_internal {
                 present.snapshot_at = present.snapshot_at.max(Some(snapshot.taken_at));
+            }
+        }
+        let ids: BTreeMap<StableId, VolumeId> = self.volumes.iter().map(|it| (it.stable_id(), it.id)).collect();
+        for locked in &self.locks {
+            let Some(present) = ids.get(&locked.volume).map(|id| all.entry(*id).or_default()) else { continue };
+            let locks = present.snapshot_lock.into_iter().chain([locked.lock]);
+            present.snapshot_lock = locks.max_by_key(|lock| (lock.until, lock.mode));
+        }
+        for import in &self.imports {
+            if let Some(id) = ids.get(&import.volume) {
+                all.entry(*id).or_default().source = Some(&import.source);
             }
         }
         for schedule in self.schedules.iter().filter(|schedule| !schedule.policy.paused) {
@@ -235,7 +258,14 @@ impl Facts {
         }
     }
 
-    fn describe(&self, volume: &VolumeInfo, present: &Present<'_>, entry: &Entry, losses: Vec<Loss>) -> Coverage {
+    fn describe(
+        &self,
+        volume: &VolumeInfo,
+        present: &Present<'_>,
+        entry: &Entry,
+        losses: Vec<Loss>,
+        now: u64,
+    ) -> Coverage {
         let of_tenant = volume.owner.as_ref().and_then(|owner| self.tenant_backups.get(&owner.id)).copied();
         let of_tenant = match entry.tenant_loss {
             Some(loss) if of_tenant <= Some(loss.missing_at) => loss.found_at.min(of_tenant),
@@ -265,6 +295,9 @@ impl Facts {
             schedules: present.schedules.iter().map(|schedule| schedule.name.clone()).collect(),
             mirror_peer: present.mirror.map(|mirror| mirror.peer.clone()),
             losses: losses.into_iter().map(|loss| loss.reason).collect(),
+            snapshot_lock: present.snapshot_lock,
+            backup_lock: entry.locked.map(|it| it.lock).filter(|lock| entry.gone.is_none() && now < lock.until),
+            source: present.source.cloned(),
         }
     }
 }

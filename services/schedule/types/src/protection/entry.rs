@@ -1,6 +1,7 @@
 //! The record of one volume's protection. Backups are identified by the time of their data.
 
 use super::TenantLoss;
+use ashlar_types::lock::Lock;
 use ashlar_types::records::{Condition, Record, RecordKey, RecordsChange};
 use ashlar_types::tagged::is_default;
 use ashlar_types::{Name, Revision, StableId};
@@ -43,6 +44,15 @@ pub struct Entry {
     pub deletions: u64,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub tenant_loss: Option<TenantLoss>,
+    /// The backup whose lock ends last, which may be in the past.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub locked: Option<LockedBackup>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct LockedBackup {
+    pub data_at: u64,
+    pub lock: Lock,
 }
 
 /// A schedule or a mirror that covers a volume, or did.
@@ -71,11 +81,18 @@ impl Entry {
     pub fn backup_saved(&mut self, data_at: u64) {
         self.backup_at = self.backup_at.filter(|_| self.gone.is_none()).max(Some(data_at));
         if self.gone.take().is_some() {
-            self.verified = None;
+            (self.verified, self.locked) = (None, None);
+        }
+    }
+
+    pub fn backup_locked(&mut self, data_at: u64, lock: Lock) {
+        if self.locked.is_none_or(|known| known.lock.until <= lock.until) {
+            self.locked = Some(LockedBackup { data_at, lock });
         }
     }
 
     pub fn backup_expired(&mut self, data_at: u64) {
+        self.locked = self.locked.filter(|locked| locked.data_at != data_at);
         self.backup_at = self.backup_at.filter(|at| *at != data_at);
         self.verified = self.verified.filter(|verified| verified.data_at != data_at);
     }
@@ -90,8 +107,9 @@ impl Entry {
         self.gone = self.gone.filter(|_| self.backup_at.is_some());
     }
 
-    /// Takes the times of all backups that the repository has of the volume.
-    pub fn backups_found(&mut self, times: &[u64]) {
+    /// Takes the times and locks of all backups that the repository has of the volume.
+    pub fn backups_found(&mut self, backups: &[(u64, Option<Lock>)]) {
+        let times: Vec<u64> = backups.iter().map(|(data_at, _)| *data_at).collect();
         for data_at in self.deleting.clone() {
             if !times.contains(&data_at) {
                 self.backup_deleted(data_at);
@@ -109,6 +127,8 @@ impl Entry {
             }
             None => self.gone = self.backup_at.map(|_| Gone::Backups),
         }
+        let locked = backups.iter().filter_map(|&(data_at, lock)| Some(LockedBackup { data_at, lock: lock? }));
+        self.locked = locked.max_by_key(|it| (it.lock.until, it.data_at));
     }
 
     /// Takes the times of the tenant's backups that the repository lacks, and of the newest that it has.
@@ -145,7 +165,7 @@ impl Entry {
             cover.take_if(|cover| cover.ended_at.is_some());
         }
         if self.gone.take().is_some() {
-            (self.backup_at, self.verified) = (None, None);
+            (self.backup_at, self.verified, self.locked) = (None, None, None);
         }
         self.damaged_at = None;
         if let Some(loss) = &mut self.tenant_loss {
