@@ -6,6 +6,7 @@ use crate::{Leaderless, Probe, ProtectionCache, Report, Snapshot, checks, leader
 use ashlar_trust::replacement;
 use ashlar_types::control::{ControlReply as Reply, ControlRequest as Request, ServiceStatus, SpaceReport};
 use ashlar_types::encryption::EncryptionRequest;
+use ashlar_types::job::JobInfo;
 use ashlar_types::monitoring::MonitorStatus;
 use ashlar_types::view::ClusterView;
 use ashlar_types::{BoxFuture, Level, Revision};
@@ -61,7 +62,12 @@ where
     let status: ServiceStatus = call(&ask, Request::ServiceStatus).await?;
     let nodes = call(&ask, Request::MdsList).await?;
     let mut space: SpaceReport = call(&ask, Request::SpaceUse { volume: None }).await?;
-    let jobs = call(&ask, Request::JobList).await?;
+    let jobs: Vec<JobInfo> = call(&ask, Request::JobList).await?;
+    // Each import has a job, and this list comes second so that it lacks none of theirs.
+    let imports = match view.has_level(Level::SEVEN) && !jobs.is_empty() {
+        true => if_understood(call(&ask, Request::SourceList).await)?.unwrap_or_default(),
+        false => Vec::new(),
+    };
     let wipes = call(&ask, Request::WipeList).await?;
     let keys = if_understood(call(&ask, EncryptionRequest::Status.into()).await)?.unwrap_or_default();
     let ca = if_understood(records::get_with(|request| call(&ask, request), replacement::RECORD).await)?.flatten();
@@ -84,6 +90,7 @@ where
         space,
         recovery,
         jobs,
+        imports,
         wipes,
         keys,
         gateways,

@@ -11,6 +11,7 @@ pub mod drives;
 pub mod findings;
 mod forecast;
 mod gather;
+pub mod imports;
 pub mod leaders;
 pub mod mirrors;
 pub mod moves;

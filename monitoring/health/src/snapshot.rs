@@ -11,6 +11,7 @@ use ashlar_types::history::Rollback;
 use ashlar_types::job::JobInfo;
 use ashlar_types::monitoring::{DaemonId, DaemonKind, DaemonState, MonitorStatus};
 use ashlar_types::recovery::RecoveryStatus;
+use ashlar_types::source::Importing;
 use ashlar_types::view::ClusterView;
 use ashlar_types::wipe::WipeInfo;
 use ashlar_types::{DiskName, OsdId};
@@ -29,6 +30,8 @@ pub struct Snapshot {
     pub space: SpaceReport,
     pub recovery: RecoveryStatus,
     pub jobs: Vec<JobInfo>,
+    /// Empty if the leader runs an older version.
+    pub imports: Vec<Importing>,
     pub wipes: Vec<WipeInfo>,
     /// Empty while a new leader still waits to hear the gateways.
     pub gateways: Vec<GatewayInfo>,

@@ -3,9 +3,10 @@
 use super::{Context, file_under, rebuild, share_an_osd};
 use crate::pgs::{PgState, is_serving, pg_state};
 use crate::text::{doing, join, name_some};
-use crate::{Code, Problem, Severity};
+use crate::{Code, Problem, Severity, imports};
 use ashlar_schedule_types::Schedule;
 use ashlar_types::job::{JobInfo, JobKind, JobState};
+use ashlar_types::source::Importing;
 use ashlar_types::view::{Barrier, Merge};
 use ashlar_types::wipe::WipeInfo;
 use ashlar_types::{OsdId, format_bytes};
@@ -32,7 +33,7 @@ pub(super) fn add_waiting(cx: &Context, causes: &mut Vec<Problem>) {
 }
 
 pub(super) fn check(cx: &Context) -> Vec<Problem> {
-    let mut problems = first_few(cx.snapshot.jobs.iter().filter_map(stalled), |problem| problem);
+    let mut problems = first_few(cx.snapshot.jobs.iter().filter_map(|job| stalled(cx, job)), |problem| problem);
     problems.extend(first_few(cx.snapshot.wipes.iter().filter_map(unverified_wipe), |problem| problem));
     for (osd, usage) in cx.snapshot.usage.iter().filter(|(_, usage)| usage.wipe_unverified > 0) {
         let what = format!("{osd} overwrote {} and could not read it back", format_bytes(usage.wipe_unverified));
@@ -97,9 +98,12 @@ fn stalled_merge(cx: &Context, merge: &Merge) -> Problem {
         .on_osds(missing)
 }
 
-fn stalled(job: &JobInfo) -> Option<Problem> {
+fn stalled(cx: &Context, job: &JobInfo) -> Option<Problem> {
     // The caller of a failed job got its error, and nothing is left to do.
     let trouble = job.trouble.as_ref().filter(|_| job.state != JobState::Failed)?;
+    if let Some(import) = cx.snapshot.imports.iter().find(|import| import.job == job.id) {
+        return Some(stalled_import(job, import, trouble));
+    }
     let what = format!("{} ({} {}) is stalled: {trouble}", job.id, doing(job.kind), job.volume_name);
     let mut advice = format!("fix the cause, or run `ashlar job cancel {}`, which loses no data", job.id);
     if matches!(job.kind, JobKind::Migrate(_)) {
@@ -109,6 +113,19 @@ fn stalled(job: &JobInfo) -> Option<Problem> {
         .means("the job retries automatically until it succeeds")
         .advice(advice);
     Some(problem.command(format!("ashlar job show {}", job.id)))
+}
+
+/// An import cannot be cancelled.
+fn stalled_import(job: &JobInfo, import: &Importing, trouble: &str) -> Problem {
+    let what = format!("{} (importing {} from {}) is stalled: {trouble}", job.id, import.name, import.source);
+    let (means, advice) = match imports::cure(import, job) {
+        Some(cure) => ("reads of data that is not copied yet wait for the source".to_owned(), cure),
+        None => (imports::dependence(import, job.paused), "fix the cause, and keep the source available".to_owned()),
+    };
+    Problem::new(Code::JobStalled, job.id, what)
+        .means(means)
+        .advice(advice)
+        .command(format!("ashlar job show {}", job.id))
 }
 
 fn waiting_wipe(wipe: &WipeInfo) -> Option<Problem> {

@@ -2,11 +2,13 @@
 
 use crate::fixture::{Cluster, GIB, POOL, name};
 use ashlar_health::{Code, Probe};
-use ashlar_types::OsdId;
 use ashlar_types::daemon::GatewayInfo;
 use ashlar_types::hardware::Hardware;
+use ashlar_types::job::{JobInfo, JobKind, JobState};
 use ashlar_types::layout::{Out, Scope};
 use ashlar_types::monitoring::MediaErrors;
+use ashlar_types::source::Importing;
+use ashlar_types::{JobId, OsdId, StableId, VolumeId};
 
 /// Loses host c, which has only osd.3.
 fn advice_for_a_lost_host(cluster: &mut Cluster) -> String {
@@ -121,4 +123,37 @@ fn the_disk_is_not_blamed_alone_if_the_osd_has_a_cache() {
     cluster.0.monitor.media.clear();
     cluster.fail(3, Probe::Refused);
     assert!(cluster.only(Code::OsdDown).what_to_do.contains("cache drive ssd"));
+}
+
+#[test]
+fn a_stalled_import_names_its_source_and_is_never_told_to_cancel() {
+    let stalled = |trouble: &str, backup: Option<&str>| {
+        let mut cluster = Cluster::of_three();
+        cluster.0.jobs.push(JobInfo {
+            id: JobId(7),
+            kind: JobKind::Flatten,
+            volume: VolumeId(2),
+            volume_name: name("db"),
+            state: JobState::Running,
+            position: 0,
+            total: GIB,
+            filled: 0,
+            rate: None,
+            gateway: None,
+            trouble: Some(trouble.into()),
+            paused: false,
+            waits_for: None,
+        });
+        assert!(cluster.only(Code::JobStalled).what_to_do.contains("job cancel"), "a clone's job can be cancelled");
+        let (source, backup) = ("nbd://old:10809/db".to_owned(), backup.map(str::to_owned));
+        let import =
+            Importing { volume: StableId(2), name: name("db"), is_in_bin: false, job: JobId(7), source, backup };
+        cluster.0.imports.push(import);
+        let problem = cluster.only(Code::JobStalled);
+        assert!(problem.what.contains("nbd://old:10809/db") && !problem.what_to_do.contains("cancel"), "{problem:?}");
+        problem.what_to_do
+    };
+    assert!(stalled("cannot read the source", None).contains("`ashlar volume import --live URL db`"));
+    assert!(stalled("cannot read the source", Some("b1")).contains("`ashlar backup restore b1 db --instant`"));
+    assert!(!stalled("the pool is full", None).contains("--live"));
 }
