@@ -12,6 +12,7 @@ use super::{
 use ashlar_types::Name;
 use ashlar_types::control::{SnapshotInfo, SnapshotState, VolumeInfo, VolumeState};
 use ashlar_types::owner::gibibytes;
+use ashlar_types::source::Importing;
 use std::collections::BTreeMap;
 use uuid::Uuid;
 
@@ -45,11 +46,18 @@ impl Listed for Manageable {
     }
 }
 
-fn obstacle_of_volume(state: &State, info: &VolumeInfo, id: Option<&str>) -> Option<&'static str> {
+fn obstacle_of_volume(
+    state: &State,
+    info: &VolumeInfo,
+    id: Option<&str>,
+    imports: &[Importing],
+) -> Option<&'static str> {
     match info.state {
         _ if id.is_some() => Some("already managed"),
         _ if state.get::<Entry>(info.name.as_str()).is_some() => Some("part of the image cache"),
         _ if state.mirrors().is_standby(&info.name) => Some("replica of a mirror"),
+        // A tenant could neither clone nor migrate it, and could do nothing about a source that is down.
+        _ if imports.iter().any(|import| import.volume == info.stable_id()) => Some("volume is still being imported"),
         VolumeState::Creating => Some("volume is being created"),
         VolumeState::Deleting => Some("volume is being deleted"),
         VolumeState::Attached => Some("volume in use"),
@@ -57,7 +65,7 @@ fn obstacle_of_volume(state: &State, info: &VolumeInfo, id: Option<&str>) -> Opt
     }
 }
 
-pub fn volumes(state: &State, infos: &[VolumeInfo], pool: &Name) -> Vec<Manageable> {
+pub fn volumes(state: &State, infos: &[VolumeInfo], imports: &[Importing], pool: &Name) -> Vec<Manageable> {
     let known: BTreeMap<&Name, &str> = state.all::<Volume>().map(|v| (&v.cluster_name, v.id.as_str())).collect();
     let in_pool = infos.iter().filter(|info| info.pool_name == *pool);
     let row = |info: &VolumeInfo| {
@@ -66,7 +74,7 @@ pub fn volumes(state: &State, infos: &[VolumeInfo], pool: &Name) -> Vec<Manageab
             name: info.name.to_string(),
             volume_name: None,
             size: gibibytes(info.size),
-            obstacle: obstacle_of_volume(state, info, id),
+            obstacle: obstacle_of_volume(state, info, id, imports),
             id: id.map(str::to_owned),
         }
     };
@@ -123,19 +131,20 @@ pub struct ManageVolume {
     pub is_bootable: bool,
 }
 
-/// `info`: what the cluster has.
+/// `info` and `imports`: what the cluster has.
 pub fn manage_volume(
     draft: &mut Draft<'_>,
     caller: &Caller,
     id: Uuid,
     request: &ManageVolume,
     info: &VolumeInfo,
+    imports: &[Importing],
     pools: &[Pool],
 ) -> Result<Volume, Fault> {
     request.described.check()?;
     let state = draft.state();
     let known = state.all::<Volume>().find(|volume| volume.cluster_name == info.name);
-    if let Some(why) = obstacle_of_volume(state, info, known.map(|volume| volume.id.as_str())) {
+    if let Some(why) = obstacle_of_volume(state, info, known.map(|volume| volume.id.as_str()), imports) {
         return Err(refuse(&info.name, why));
     }
     let volume_type = volume_type::of_new_volume(state, caller, request.volume_type.as_deref(), None)?;

@@ -12,6 +12,7 @@ use crate::core::manage::{self, Described, ManageVolume, Manageable};
 use crate::core::{Fault, volume};
 use ashlar_types::Name;
 use ashlar_types::control::{ControlRequest, SnapshotInfo, VolumeInfo};
+use ashlar_types::source::Importing;
 use ashlar_wire_control::FromReply;
 use axum::Json;
 use axum::http::StatusCode;
@@ -117,12 +118,17 @@ async fn ask<T: FromReply>(call: &Call, request: ControlRequest) -> Result<T, Fa
     })
 }
 
+async fn imports(call: &Call) -> Result<Vec<Importing>, Fault> {
+    ashlar_ops::imports::list(call.api.service.cluster()).await.map_err(|error| Fault::unavailable(error.to_string()))
+}
+
 async fn list_volumes(call: &Call, with_detail: bool) -> Result<ManageableVolumes, Fault> {
     call.caller.must_see_all("volume_extension:list_manageable")?;
     let pool = pool(call.query.get("host"))?;
     let infos: Vec<VolumeInfo> = ask(call, ControlRequest::VolumeList).await?;
     call.api.service.refresh_mirrors().await?;
-    let all = call.read(|state| Ok(manage::volumes(state, &infos, &pool))).await?;
+    let imports = imports(call).await?;
+    let all = call.read(|state| Ok(manage::volumes(state, &infos, &imports, &pool))).await?;
     Ok(ManageableVolumes { rows: rows(call, all, with_detail)? })
 }
 
@@ -211,7 +217,9 @@ async fn manage_volume(call: Call, Body(body): Body<ManageVolumeBody>) -> Result
         is_bootable: body.bootable == Some(Flag(true)),
     };
     let (id, pools) = (Uuid::new_v4(), call.api.service.pools().await?);
-    let managed = call.change(|draft| manage::manage_volume(draft, &call.caller, id, &request, &info, &pools)).await?;
+    let imports = imports(&call).await?;
+    let managed =
+        call.change(|draft| manage::manage_volume(draft, &call.caller, id, &request, &info, &imports, &pools)).await?;
     let volume = volume::Volume { status: volume::Status::Creating, ..managed.value };
     Ok((StatusCode::ACCEPTED, volumes::view(&call, &volume)))
 }

@@ -10,6 +10,7 @@ mod fence;
 mod identity;
 mod image_cache;
 mod keys;
+mod locks;
 mod login;
 mod nbd_probe;
 mod notifications;

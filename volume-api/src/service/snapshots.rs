@@ -24,10 +24,28 @@ impl Service {
                 Err(ChangeError::Refused(ControlError::NotFound { .. })) if there == InCluster::Yes => {
                     there = InCluster::No;
                 }
+                // It stays as the snapshot of the operator who has locked it.
+                Err(ChangeError::Refused(ControlError::WrongState(_)))
+                    if there == InCluster::Yes && self.is_next_locked(volume_id, release).await =>
+                {
+                    there = InCluster::No;
+                }
                 Err(error) => return Err(error.into()),
             }
         }
         Ok((release == Release::All && self.release_operator_bases(volume_id).await?) || has_released)
+    }
+
+    async fn is_next_locked(&self, volume_id: &str, release: Release<'_>) -> bool {
+        let next = self.look(|state| {
+            Some((
+                state.get::<Volume>(volume_id)?.cluster_name.clone(),
+                backup::to_release(state, volume_id, release)?.base?,
+            ))
+        });
+        let Some((volume, snapshot)) = next else { return false };
+        let locks = ashlar_ops::locks::list(self.cluster(), Some(&volume)).await;
+        locks.is_ok_and(|locks| locks.iter().any(|locked| locked.id == snapshot))
     }
 
     /// Deletes the snapshots of `ashlar backup create`, which a tenant can neither see nor delete. One that stays is

@@ -7,7 +7,7 @@ fn id(body: &Value, kind: &str) -> String {
     body[kind]["id"].as_str().expect("an id").to_owned()
 }
 
-async fn group(cloud: &Cloud) -> String {
+pub async fn group(cloud: &Cloud) -> String {
     let body =
         json!({"group_type": {"name": "together", "group_specs": {"consistent_group_snapshot_enabled": "<is> True"}}});
     // There may be one from another group.
@@ -16,7 +16,7 @@ async fn group(cloud: &Cloud) -> String {
     id(&cloud.expect(202, MEMBER, "POST /v3/groups", body).await, "group")
 }
 
-async fn volume_in(cloud: &Cloud, group: &str) -> String {
+pub async fn volume_in(cloud: &Cloud, group: &str) -> String {
     let body = json!({"volume": {"size": 1, "volume_type": DEFAULT_TYPE, "group_id": group}});
     let made = cloud.expect(202, MEMBER, "POST /v3/volumes", body).await;
     assert_eq!(made["volume"]["group_id"], group);

@@ -14,6 +14,7 @@ mod image_formats;
 mod images;
 mod interruptions;
 mod keystone;
+mod locks;
 mod manage;
 mod messages;
 mod metadata;

@@ -97,6 +97,13 @@ struct Delete {
 async fn delete(call: &Call, id: &str, body: Delete) -> Result<NoContent, Fault> {
     call.caller.must_be_member("group:delete")?;
     let with_volumes = body.with_volumes.is_some_and(|flag| flag.0);
+    if with_volumes {
+        let volumes =
+            call.read(|state| Ok(Vec::from_iter(group::visible(state, &call.caller, id)?.volumes(state).cloned())));
+        for volume in volumes.await? {
+            call.api.service.check_has_no_locks(&volume).await?;
+        }
+    }
     let task = Uuid::new_v4();
     call.change(|draft| group::delete(draft, &call.caller, id, with_volumes, task)).await?;
     Ok(NoContent(202))

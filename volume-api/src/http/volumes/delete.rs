@@ -36,6 +36,8 @@ pub(super) async fn force(call: &Call, id: &str) -> Result<Response, Fault> {
 }
 
 async fn remove(call: &Call, id: &str, how: Delete) -> Result<NoContent, Fault> {
+    let found = call.read(|state| volume::visible(state, &call.caller, id).cloned()).await?;
+    call.api.service.check_has_no_locks(&found).await?;
     let task = Uuid::new_v4();
     let delete = |there| call.change(move |draft| volume::delete(draft, &call.caller, id, how, there, task));
     let mut there = InCluster::Yes;

@@ -68,7 +68,10 @@ pub(super) async fn copy(held: &Held, id: &str, source: &str) -> Result<(), Step
             Ok(()) => return Ok(()),
             // It was lost before it was of use, or with its volume.
             Err(ChangeError::Refused(ControlError::NotFound { .. })) if gone.is_some() => gone = None,
-            Err(error) => return Err(StepError::Again(error.to_string())),
+            Err(error) => match &gone {
+                Some(deletion) if held.service.is_kept_by_lock(deletion, &error).await => gone = None,
+                _ => return Err(StepError::Again(error.to_string())),
+            },
         }
     }
 }

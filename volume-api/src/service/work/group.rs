@@ -150,12 +150,14 @@ async fn forget_passing(held: &Held, group: &Group) -> Result<(), StepError> {
 }
 
 async fn delete_passing(held: &Held, group: &str) -> Result<(), StepError> {
+    let deletion = ControlRequest::SnapshotGroupDelete { name: passing_name(group) };
     let deleted = held.change(|draft| {
-        draft.command(ControlRequest::SnapshotGroupDelete { name: passing_name(group) });
+        draft.command(deletion.clone());
         Ok(())
     });
     match deleted.await? {
         Ok(()) | Err(ChangeError::Refused(ControlError::NotFound { .. })) => Ok(()),
+        Err(error) if held.service.is_kept_by_lock(&deletion, &error).await => Ok(()),
         Err(error) => Err(StepError::Again(error.to_string())),
     }
 }

@@ -63,7 +63,10 @@ pub(in crate::service::work) async fn upload(
             Ok(()) => return Ok(()),
             // It was never taken, or somebody has deleted it.
             Err(ChangeError::Refused(ControlError::NotFound { .. })) if gone.is_some() => gone = None,
-            Err(error) => return Err(StepError::Again(error.to_string())),
+            Err(error) => match &gone {
+                Some(deletion) if held.service.is_kept_by_lock(deletion, &error).await => gone = None,
+                _ => return Err(StepError::Again(error.to_string())),
+            },
         }
     }
 }
