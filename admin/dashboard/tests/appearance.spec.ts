@@ -8,6 +8,7 @@ const PAGES = {
   Mirrors: "No mirrors",
   Schedules: "No schedules",
   Protection: "desk-2",
+  Locks: "No locked snapshots",
   Scrubs: "No findings",
   Encryption: "No master key",
   Bin: "The bin is empty",

@@ -80,9 +80,9 @@ test("an administrator without cluster authority is given the command", async ({
   await expect(ui.main).not.toContainText("ashlar identity authorize");
 });
 
-test("a security administrator sees only users and projects", async ({ page, ui, cluster }) => {
+test("a security administrator sees only locks, users and projects", async ({ page, ui, cluster }) => {
   await ui.signIn("", await (await OpenStack.signIn(cluster)).addUser("security", "security_administrator"));
-  await expect(page.getByRole("navigation").getByRole("link")).toHaveText(["Users", "Projects"]);
+  await expect(page.getByRole("navigation").getByRole("link")).toHaveText(["Locks", "Users", "Projects"]);
   await expect(ui.row("Security administrator")).toBeVisible();
   await ui.inspect("security administrator");
 });

@@ -5,6 +5,7 @@ mod backups;
 pub mod client;
 mod cluster;
 mod disks;
+mod locks;
 mod mirrors;
 mod pools;
 mod roles;

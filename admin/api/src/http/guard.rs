@@ -24,6 +24,9 @@ pub enum Permission {
     Administer,
     SeeUsers,
     ChangeUsers,
+    SeeLocks,
+    /// Not for system administrators, against whom a lock protects.
+    LiftLocks,
 }
 
 impl Permission {
@@ -35,7 +38,8 @@ impl Permission {
             Permission::SeeCluster => caller.sees_all(),
             Permission::ChangeCluster | Permission::Administer => caller.is_admin(),
             Permission::SeeUsers => caller.manages_users() || caller.is_auditor(),
-            Permission::ChangeUsers => caller.manages_users(),
+            Permission::ChangeUsers | Permission::LiftLocks => caller.manages_users(),
+            Permission::SeeLocks => caller.sees_all() || caller.manages_users(),
             Permission::SignIn => Permission::SeeVolumes.is_held_by(caller) || caller.manages_users(),
         }
     }
@@ -55,7 +59,8 @@ impl Permission {
             Permission::SeeCluster => "the role of an administrator or auditor",
             Permission::ChangeCluster | Permission::Administer => "the role of an administrator",
             Permission::SeeUsers => "the role admin, security_administrator or auditor",
-            Permission::ChangeUsers => "the role admin or security_administrator",
+            Permission::ChangeUsers | Permission::LiftLocks => "the role admin or security_administrator",
+            Permission::SeeLocks => "the role of an administrator, security administrator or auditor",
         };
         Err(Error::forbidden(format!("This requires {needed}.")))
     }

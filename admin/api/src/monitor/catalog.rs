@@ -5,6 +5,8 @@ use crate::error::{Error, Result};
 use crate::tenant::{self, Project};
 use ashlar_display::names::Names;
 use ashlar_types::control::{BinInfo, ControlRequest, SnapshotInfo, VolumeInfo};
+use ashlar_types::lock::LockedSnapshot;
+use ashlar_types::source::Importing;
 use ashlar_types::{Name, Revision, StableId, VolumeId};
 use ashlar_volume_api::core::backup::Backup;
 use ashlar_volume_api::core::names::given;
@@ -23,6 +25,8 @@ pub struct Catalog {
     pub bin: Index<Owned<BinInfo>>,
     pub backups: Index<Owned<Arc<Backup>>>,
     pub names: Arc<Names>,
+    /// Also of volumes in the bin.
+    pub imports: Vec<Importing>,
     by_id: HashMap<String, usize>,
     by_number: HashMap<VolumeId, usize>,
     clones: HashMap<VolumeId, Vec<usize>>,
@@ -35,6 +39,7 @@ pub struct Entry {
     pub info: Option<VolumeInfo>,
     pub record: Option<Arc<Volume>>,
     pub snapshots: Vec<SnapshotInfo>,
+    pub locks: Vec<LockedSnapshot>,
 }
 
 pub struct Owned<T> {
@@ -64,13 +69,22 @@ impl Catalog {
         let volumes = control.call(ControlRequest::VolumeList).await?;
         let snapshots = control.call(ControlRequest::SnapshotList { volume: None }).await?;
         let bin = control.call(ControlRequest::BinList).await?;
+        let (locks, imports) =
+            (ashlar_ops::locks::list(control, None).await?, ashlar_ops::imports::list(control).await?);
         let records =
             service.read(|state| Records::copy(state, bin)).await.map_err(|_| Error::metadata_unavailable())?;
-        let build = move || Arc::new(Catalog::new(revision, volumes, snapshots, records));
+        let build = move || Arc::new(Catalog::new(revision, volumes, snapshots, locks, imports, records));
         tokio::task::spawn_blocking(build).await.map_err(|_| Error::metadata_unavailable())
     }
 
-    fn new(revision: Revision, volumes: Vec<VolumeInfo>, snapshots: Vec<SnapshotInfo>, records: Records) -> Catalog {
+    fn new(
+        revision: Revision,
+        volumes: Vec<VolumeInfo>,
+        snapshots: Vec<SnapshotInfo>,
+        mut locks: Vec<LockedSnapshot>,
+        imports: Vec<Importing>,
+        records: Records,
+    ) -> Catalog {
         let Records { volumes: owned, mut backups, mut bin, names } = records;
         let mut entries = join(with_present_parents(volumes), owned);
         entries.sort_by_cached_key(|entry| (entry.name().to_lowercase(), entry.id.clone()));
@@ -90,10 +104,16 @@ impl Catalog {
             }
         }
         entries.iter_mut().for_each(|entry| entry.snapshots.sort_by_key(|snapshot| snapshot.id));
+        locks.sort_by_key(|locked| locked.id);
+        for locked in locks {
+            if let Some(position) = by_number.get(&locked.volume.first_backing()) {
+                entries[*position].locks.push(locked);
+            }
+        }
         backups.sort_by_key(|backup| Reverse(backup.value.created_at));
         bin.sort_by_key(|entry| Reverse((entry.value.deleted_at, entry.value.id)));
         let (volumes, bin, backups) = (Index::new(entries), Index::new(bin), Index::new(backups));
-        Catalog { revision, volumes, bin, backups, names: Arc::new(names()), by_id, by_number, clones }
+        Catalog { revision, volumes, bin, backups, names: Arc::new(names()), imports, by_id, by_number, clones }
     }
 
     /// Another project's volume is reported as missing, so that its name stays private.
@@ -109,6 +129,10 @@ impl Catalog {
 
     pub fn by_stable_id(&self, volume: StableId) -> Option<&Entry> {
         self.by_number(volume.first_backing())
+    }
+
+    pub fn import_of(&self, volume: &VolumeInfo) -> Option<&Importing> {
+        self.imports.iter().find(|import| import.volume == volume.stable_id())
     }
 
     pub fn clones_of(&self, volume: VolumeId) -> impl ExactSizeIterator<Item = &Entry> {
@@ -154,11 +178,18 @@ fn join(volumes: Vec<VolumeInfo>, records: Vec<Owned<Arc<Volume>>>) -> Vec<Entry
         let by_name = || if record.is_placed() { unowned.remove(&record.cluster_name) } else { None };
         let info = owned.remove(&record.id).or_else(by_name);
         let id = tenant::volume_id(&record).into_owned();
-        entries.push(Entry { id, project, info, record: Some(record), snapshots: Vec::new() });
+        entries.push(Entry { id, project, info, record: Some(record), snapshots: Vec::new(), locks: Vec::new() });
     }
     for info in unowned.into_values().chain(owned.into_values()) {
         let id = info.name.to_string();
-        entries.push(Entry { id, project: None, info: Some(info), record: None, snapshots: Vec::new() });
+        entries.push(Entry {
+            id,
+            project: None,
+            info: Some(info),
+            record: None,
+            snapshots: Vec::new(),
+            locks: Vec::new(),
+        });
     }
     entries
 }

@@ -16,5 +16,7 @@ pub async fn fetch(control: &ControlClient, mirrors: Vec<Mirror>) -> Result<Arc<
     facts.mirrors = mirrors;
     facts.volumes = control.call(ControlRequest::VolumeList).await?;
     facts.snapshots = control.call(ControlRequest::SnapshotList { volume: None }).await?;
+    facts.locks = ashlar_ops::locks::list(control, None).await?;
+    facts.imports = ashlar_ops::imports::list(control).await?;
     Ok(Arc::new(facts.assess(unix_now()).volumes.into_iter().map(|volume| volume.coverage).collect()))
 }

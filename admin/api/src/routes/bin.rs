@@ -23,6 +23,8 @@ pub struct BinEntry {
     snapshots: u64,
     deleted_at: u64,
     expires_at: u64,
+    /// What the volume still depends on, if its import had not finished.
+    source: Option<String>,
 }
 
 #[derive(Deserialize, ToSchema)]
@@ -45,6 +47,7 @@ pub async fn list_bin(call: Call, Query(paging): Query<Paging>) -> Result<Json<P
         snapshots: entry.value.snapshots,
         deleted_at: entry.value.deleted_at,
         expires_at: entry.value.expires_at,
+        source: (entry.value.volume.as_ref()).and_then(|volume| Some(catalog.import_of(volume)?.source.clone())),
     });
     page.map(Json)
 }

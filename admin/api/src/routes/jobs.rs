@@ -37,6 +37,8 @@ pub struct Job {
     /// Why the job makes no progress. Null for tenants.
     note: Option<String>,
     paused: bool,
+    /// Set for the `flatten` job of an import, which cannot be cancelled. Null for tenants.
+    source: Option<String>,
 }
 
 /// Lists unfinished jobs, newest first. Tenants see those on their project's volumes.
@@ -55,6 +57,7 @@ pub async fn list_jobs(call: Call, Query(paging): Query<Paging>) -> Result<Json<
 
 fn of_volume(job: &JobInfo, catalog: &Catalog, caller: &Caller) -> Option<Job> {
     let entry = catalog.by_number(job.volume).filter(|entry| entry.is_visible_to(caller));
+    let import = catalog.imports.iter().find(|import| import.job == job.id && caller.sees_all());
     (entry.is_some() || caller.sees_all()).then(|| Job {
         id: job.id.0,
         kind: match job.kind {
@@ -78,6 +81,7 @@ fn of_volume(job: &JobInfo, catalog: &Catalog, caller: &Caller) -> Option<Job> {
         seconds_left: None,
         note: job.trouble.as_ref().or(job.waits_for.as_ref()).filter(|_| caller.sees_all()).cloned(),
         paused: job.paused,
+        source: import.map(|import| import.source.clone()),
     })
 }
 
@@ -105,6 +109,7 @@ fn of_move(job: &MoveJob, view: &ClusterView) -> Job {
         seconds_left: job.seconds_left,
         note: None,
         paused: job.paused,
+        source: None,
     }
 }
 

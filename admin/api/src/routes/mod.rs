@@ -13,6 +13,7 @@ mod hosts;
 mod identity;
 mod jobs;
 mod latency;
+mod locks;
 mod logs;
 mod maintenance;
 mod membership;
@@ -111,6 +112,7 @@ pub fn all() -> Vec<RouteGroup> {
         .routes(routes!(volume_moves::migrate_volume))
         .routes(routes!(volume_moves::encrypt_volume))
         .routes(routes!(volume_moves::rekey_volume))
+        .routes(routes!(locks::lock_snapshot))
         .routes(routes!(bin::restore_volume))
         .routes(routes!(bin::purge_volume))
         .routes(routes!(jobs::pause_job))
@@ -155,6 +157,8 @@ pub fn all() -> Vec<RouteGroup> {
         (Some(Permission::Administer), administer),
         (Some(Permission::SeeUsers), see_users),
         (Some(Permission::ChangeUsers), change_users),
+        (Some(Permission::SeeLocks), OpenApiRouter::new().routes(routes!(locks::list_locks))),
+        (Some(Permission::LiftLocks), OpenApiRouter::new().routes(routes!(locks::unlock_snapshot))),
     ];
     groups.extend(protect::groups());
     groups

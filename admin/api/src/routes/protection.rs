@@ -1,5 +1,6 @@
 //! The newest copies of each volume.
 
+use super::locks::Lock;
 use super::paging::{Page, Paging};
 use crate::error::Result;
 use crate::http::{Call, Query};
@@ -24,6 +25,12 @@ pub struct VolumeProtection {
     schedules: Vec<String>,
     mirror_peer: Option<String>,
     losses: Vec<String>,
+    /// Of the snapshots' locks, the one that ends last.
+    snapshot_lock: Option<Lock>,
+    /// Likewise of the backups.
+    backup_lock: Option<Lock>,
+    /// The source of an importing volume, which alone has the data that is not copied yet.
+    source: Option<String>,
 }
 
 /// Lists the newest copies of each volume, beginning with losses. A search covers names, pools and states.
@@ -50,5 +57,8 @@ fn describe(coverage: &Coverage) -> VolumeProtection {
         schedules: coverage.schedules.iter().map(ToString::to_string).collect(),
         mirror_peer: coverage.mirror_peer.as_ref().map(ToString::to_string),
         losses: coverage.losses.clone(),
+        snapshot_lock: coverage.snapshot_lock.map(Lock::from),
+        backup_lock: coverage.backup_lock.map(Lock::from),
+        source: coverage.source.clone(),
     }
 }

@@ -38,6 +38,8 @@ pub struct Session {
     see_volumes: bool,
     see_users: bool,
     change_users: bool,
+    see_locks: bool,
+    lift_locks: bool,
     /// Why an administrator cannot use the operations with the permission `administer`.
     missing_authority: Option<MissingAuthority>,
     /// Keystone's URL, if it manages the users.
@@ -156,6 +158,8 @@ async fn describe(call: &Call) -> Json<Session> {
         see_volumes,
         see_users: Permission::SeeUsers.is_held_by(caller),
         change_users: Permission::ChangeUsers.is_held_by(caller),
+        see_locks: Permission::SeeLocks.is_held_by(caller),
+        lift_locks: Permission::LiftLocks.is_held_by(caller),
         missing_authority,
         keystone: admin.logins.built_in().is_none().then(|| admin.logins.uri()),
         csrf_token: csrf_token(&proof.token).to_string(),

@@ -1,5 +1,6 @@
 //! Snapshots: listing, creating, deleting, cloning and reverting.
 
+use super::locks::Lock;
 use super::{Created, apply};
 use crate::error::Result;
 use crate::http::{Body, Call, Path};
@@ -25,6 +26,7 @@ pub struct Snapshot {
     pub taken_at: u64,
     /// `creating`, `available`, or another status of the Block Storage API.
     state: &'static str,
+    lock: Option<Lock>,
 }
 
 #[derive(Deserialize, ToSchema)]
@@ -63,10 +65,15 @@ pub fn of_volume(call: &Call, entry: &Entry) -> Vec<Snapshot> {
             size: info.size,
             taken_at: info.taken_at,
             state: if info.state == SnapshotState::Creating { "creating" } else { "available" },
+            lock: None,
         };
         snapshots.extend(recorded.remove(info.name.as_str()).or_else(|| call.caller.sees_all().then(unrecorded)));
     }
     snapshots.extend(recorded.into_values());
+    let locks: BTreeMap<&str, _> = entry.locks.iter().map(|locked| (locked.name.as_str(), locked.lock)).collect();
+    for snapshot in &mut snapshots {
+        snapshot.lock = locks.get(snapshot.id.as_str()).copied().map(Lock::from);
+    }
     snapshots.sort_by_key(|snapshot| snapshot.taken_at);
     snapshots
 }
@@ -79,6 +86,7 @@ fn of_record(record: &Record) -> Snapshot {
         size: tenant::bytes(record.size),
         taken_at: record.created_at.unix(),
         state: record.status.word(),
+        lock: None,
     }
 }
 

@@ -65,7 +65,9 @@ impl<'a> Builder<'a> {
         let parent = |entry: &&Entry| catalog.by_number(entry.parent()?).filter(|it| it.is_visible_to(caller));
         let line: Vec<&Entry> = std::iter::successors(Some(volume), parent).take(ANCESTORS_MAX).collect();
         let root = line[line.len() - 1];
-        let deleted = origin(root).filter(|origin| origin.deleted && caller.sees_all());
+        // The parent of an importing volume only stands in for its source.
+        let is_importing = root.info.as_ref().is_some_and(|info| catalog.import_of(info).is_some());
+        let deleted = origin(root).filter(|origin| origin.deleted && caller.sees_all() && !is_importing);
         let deleted = deleted.map(|origin| (origin.base.volume, self.add_deleted(origin)));
         // The line from the root comes first, so that the volume is in the tree however large that is.
         self.add_volume(root, deleted.as_ref().map(|(_, node)| node.as_str()));

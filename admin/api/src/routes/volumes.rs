@@ -56,6 +56,8 @@ pub struct VolumeDetail {
     clients: Vec<Client>,
     /// The seconds for which the bin keeps the volume if this user deletes it. With 0, deletion is permanent.
     retention: u64,
+    /// What an importing volume still reads. Null for tenants.
+    source: Option<String>,
 }
 
 /// Repeats the fields of `Paging`, because serde cannot flatten numbers from a query string.
@@ -104,6 +106,7 @@ pub async fn show_volume(call: Call, Path(id): Path<String>) -> Result<Json<Volu
         attachments: Vec::new(),
         clients: Vec::new(),
         retention: 0,
+        source: None,
     };
     let Some(info) = &entry.info else { return Ok(Json(detail)) };
     detail.provision = Some(info.provision.into());
@@ -112,6 +115,7 @@ pub async fn show_volume(call: Call, Path(id): Path<String>) -> Result<Json<Volu
     detail.clients = clients::of_volume(&call, info).await.into_iter().map(Client::from).collect();
     if call.caller.sees_all() {
         detail.clones = catalog.clones_of(info.id).len();
+        detail.source = catalog.import_of(info).map(|import| import.source.clone());
         detail.labels = info.properties.labels.clone();
         detail.used = call.admin.monitor.space_of(info.id).await.as_ref().map(super::pools::used_bytes);
         if entry.record.is_none() || info.owner.is_some() {

@@ -1,10 +1,11 @@
 // The fields of a schedule, and the settings that they stand for.
 import { useState } from "preact/hooks";
-import type { ScheduleSettings } from "../api/schema";
+import type { LockMode, ScheduleSettings } from "../api/schema";
 import { DurationField, secondsOf } from "../components/duration-field";
-import { NumberField, type Option, SelectField, TextArea, TextField, type Values } from "../components/form";
+import { Checkbox, NumberField, type Option, SelectField, TextArea, TextField, type Values } from "../components/form";
 import { PoolPicker, VolumePicker } from "../components/pickers";
 import { DAY, duration, MIB } from "../format";
+import { LOCK_MODES } from "./lock";
 
 export const KEEP_RULES = ["last", "hourly", "daily", "weekly", "monthly", "yearly"] as const;
 
@@ -132,6 +133,27 @@ function RetentionFields({ kind, from }: Props) {
   );
 }
 
+function LockFields({ from }: Props) {
+  const [mode, setMode] = useState<string>(from.lock_mode ?? "");
+  return (
+    <>
+      <SelectField
+        label="Lock copies"
+        name="lock_mode"
+        defaultValue={mode}
+        options={[["", "No lock"], ...LOCK_MODES]}
+        onChange={setMode}
+      />
+      {mode && (
+        <DurationField label="Lock time" name="lock" seconds={(from.lock_mode && from.lock_seconds) ?? 7 * DAY} />
+      )}
+      {mode === "compliance" && (
+        <Checkbox label="I understand that nobody can lift or shorten these locks" name="irreversible" required />
+      )}
+    </>
+  );
+}
+
 function TieringFields({ from }: Props) {
   return (
     <>
@@ -158,6 +180,7 @@ export function PolicyFields(props: Props) {
     <>
       <TimingFields {...props} />
       {props.kind === "migration" ? <TieringFields {...props} /> : <RetentionFields {...props} />}
+      {["snapshot", "backup"].includes(props.kind) && <LockFields {...props} />}
     </>
   );
 }
@@ -177,6 +200,7 @@ export function settingsOf(values: Values, kind: string): ScheduleSettings[] {
     { every_seconds: secondsOf(values, "every"), cron: values.optional("cron") },
     { time_zone: values.optional("time_zone") },
     { verify: verified !== undefined, verify_every_seconds: verified },
+    { lock_seconds: secondsOf(values, "lock") ?? 0, lock_mode: values.optional("lock_mode") as LockMode | undefined },
     ...KEEP_RULES.map((rule) => ({ [`keep_${rule}`]: values.optionalNumber(`keep_${rule}`) })),
     kind === "migration"
       ? {

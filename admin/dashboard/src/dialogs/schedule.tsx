@@ -133,7 +133,7 @@ export function DeleteScheduleDialog({ schedule }: { schedule: Schedule }) {
   const loses = withSnapshots && (
     <>
       {count(total - in_use, "snapshot")} of <Named text={target} /> will be lost.
-      {in_use > 0 && ` ${count(in_use, "snapshot")} in use will stay.`}
+      {in_use > 0 && ` ${count(in_use, "snapshot")} in use or locked will stay.`}
     </>
   );
   return (

@@ -9,6 +9,17 @@ import { PurgeDialog, PurgeManyDialog, RestoreDialog, RestoreManyDialog } from "
 import { bytes, NONE, time } from "../format";
 import { useSession } from "../state/authentication";
 
+const nameCell = ({ name, source }: BinEntry) => (
+  <>
+    <bdi>{name}</bdi>
+    {source && (
+      <p class="muted">
+        Its import has not finished, so it still depends on <bdi>{source}</bdi>.
+      </p>
+    )}
+  </>
+);
+
 const actions = (entry: BinEntry) => (
   <>
     <DialogButton class="small" dialog={<RestoreDialog entry={entry} />}>
@@ -45,7 +56,7 @@ export function BinPage() {
           </Empty>
         }
         columns={[
-          { title: "Name", kind: "text", cell: (entry) => <bdi>{entry.name}</bdi> },
+          { title: "Name", kind: "text", cell: nameCell },
           { title: "Project", cell: (entry) => entry.project?.name ?? NONE },
           { title: "Pool", cell: (entry) => entry.pool },
           { title: "Size", kind: "number", cell: (entry) => bytes(entry.size) },

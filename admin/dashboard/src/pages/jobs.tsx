@@ -13,7 +13,7 @@ import { bytes, count, duration, number, sentence, words } from "../format";
 import { VolumeLink } from "../panels/volume-columns";
 import { useSession } from "../state/authentication";
 
-function progress({ id, done, total, unit, seconds_left, note }: Job) {
+function progress({ id, done, total, unit, seconds_left, note, source }: Job) {
   return (
     <div class="stack tight">
       <Bar role="progressbar" label={`Progress of job.${id}`} value={done} total={total} />
@@ -24,6 +24,11 @@ function progress({ id, done, total, unit, seconds_left, note }: Job) {
         {seconds_left !== null && ` · ${duration(seconds_left)} left`}
         {note && <Named text={` · ${sentence(note)}`} />}
       </small>
+      {source && (
+        <small>
+          The volume depends on <bdi>{source}</bdi> until the job has finished.
+        </small>
+      )}
     </div>
   );
 }
@@ -39,9 +44,11 @@ function actions(job: Job) {
       >
         {words(verb)}
       </ActionButton>
-      <DialogButton class="small danger" dialog={<CancelJobDialog job={job} />}>
-        Cancel
-      </DialogButton>
+      {!job.source && (
+        <DialogButton class="small danger" dialog={<CancelJobDialog job={job} />}>
+          Cancel
+        </DialogButton>
+      )}
     </>
   );
 }
@@ -63,7 +70,7 @@ export function JobsPage() {
             title: "Job",
             cell: (job) => (
               <>
-                {words(job.kind)} <small>job.{job.id}</small>
+                {job.source ? "Import" : words(job.kind)} <small>job.{job.id}</small>
               </>
             ),
           },

@@ -5,10 +5,11 @@ import { Page } from "../components/layout";
 import { Named } from "../components/named";
 import { PagedList } from "../components/paged-list";
 import { Empty } from "../components/states";
+import { lockText } from "../dialogs/lock";
 import { sentence, time } from "../format";
 import { volumeHref } from "../state/route";
 
-function nameCell({ id, schedules, mirror_peer, losses }: VolumeProtection) {
+function nameCell({ id, schedules, mirror_peer, losses, snapshot_lock, backup_lock, source }: VolumeProtection) {
   const covers = schedules
     .map((name) => `schedule ${name}`)
     .concat(mirror_peer ? [`a mirror with ${mirror_peer}`] : []);
@@ -18,6 +19,13 @@ function nameCell({ id, schedules, mirror_peer, losses }: VolumeProtection) {
         <Named text={id} />
       </a>
       {covers.length > 0 && <p class="muted">Covered by {covers.join(", ")}</p>}
+      {snapshot_lock && <p class="muted">A snapshot is locked {lockText(snapshot_lock)}</p>}
+      {backup_lock && <p class="muted">A backup is locked {lockText(backup_lock)}</p>}
+      {source && (
+        <p>
+          It is not yet protected by the cluster's redundancy: it is still being imported from <bdi>{source}</bdi>.
+        </p>
+      )}
       {losses.map((loss) => (
         <p key={loss}>
           <Named text={sentence(loss)} />

@@ -3,7 +3,7 @@ import { hasCode, volumePath } from "../api/client";
 import { usePoll } from "../api/poll";
 import type { VolumeDetail } from "../api/schema";
 import { DialogButton } from "../components/dialog";
-import { Badge, StateBadge } from "../components/indicators";
+import { Badge, Notice, StateBadge } from "../components/indicators";
 import { Facts, Page } from "../components/layout";
 import { Empty, Loaded } from "../components/states";
 import { AttachDialog, DetachDialog } from "../dialogs/attach";
@@ -110,6 +110,12 @@ export function VolumePage({ encodedId }: { encodedId: string }) {
       <Loaded from={resource}>
         {(detail) => (
           <>
+            {detail.source && (
+              <Notice tone="info">
+                This volume is being imported from <bdi>{detail.source}</bdi>. It depends on that source until{" "}
+                <a href="#/jobs">its job</a> has finished, also while the job is paused.
+              </Notice>
+            )}
             <Summary detail={detail} />
             {detail.attachments.length > 0 && <AttachmentsPanel detail={detail} />}
             <PerformancePanel path={`${volumePath(detail.volume.id)}/history`} load={detail.volume.load} />

@@ -11,6 +11,7 @@ import { EventsPage } from "../pages/events";
 import { HostPage } from "../pages/host";
 import { HostsPage } from "../pages/hosts";
 import { JobsPage } from "../pages/jobs";
+import { LocksPage } from "../pages/locks";
 import { MirrorPage } from "../pages/mirror";
 import { MirrorsPage } from "../pages/mirrors";
 import { OsdPage } from "../pages/osd";
@@ -33,8 +34,8 @@ interface Section {
   label: string;
   icon: IconName;
   startsGroup?: true;
-  forTenants?: true;
-  ofIdentity?: true;
+  /** The default is `see_cluster`. */
+  needs?: "see_volumes" | "see_users" | "see_locks";
   page: (route: Route, overview: Resource<Overview>) => ComponentChildren;
 }
 
@@ -43,7 +44,7 @@ const SECTIONS: Section[] = [
     id: "overview",
     label: "Overview",
     icon: "overview",
-    forTenants: true,
+    needs: "see_volumes",
     page: (_, overview) => <OverviewPage overview={overview} />,
   },
   {
@@ -61,11 +62,18 @@ const SECTIONS: Section[] = [
     id: "volumes",
     label: "Volumes",
     icon: "volume",
-    forTenants: true,
+    needs: "see_volumes",
     page: ({ id, query }) => (id ? <VolumePage encodedId={id} /> : <VolumesPage pool={query.get("pool")} />),
   },
   { id: "bin", label: "Bin", icon: "bin", page: () => <BinPage /> },
-  { id: "backups", startsGroup: true, label: "Backups", icon: "backup", forTenants: true, page: () => <BackupsPage /> },
+  {
+    id: "backups",
+    startsGroup: true,
+    label: "Backups",
+    icon: "backup",
+    needs: "see_volumes",
+    page: () => <BackupsPage />,
+  },
   {
     id: "mirrors",
     label: "Mirrors",
@@ -74,16 +82,14 @@ const SECTIONS: Section[] = [
   },
   { id: "schedules", label: "Schedules", icon: "schedule", page: () => <SchedulesPage /> },
   { id: "protection", label: "Protection", icon: "protection", page: () => <ProtectionPage /> },
+  { id: "locks", label: "Locks", icon: "lock", needs: "see_locks", page: () => <LocksPage /> },
   { id: "scrubs", label: "Scrubs", icon: "scrub", page: (_, overview) => <ScrubsPage now={overview.data?.now} /> },
   { id: "encryption", label: "Encryption", icon: "lock", page: () => <EncryptionPage /> },
-  { id: "jobs", startsGroup: true, label: "Jobs", icon: "job", forTenants: true, page: () => <JobsPage /> },
+  { id: "jobs", startsGroup: true, label: "Jobs", icon: "job", needs: "see_volumes", page: () => <JobsPage /> },
   { id: "events", label: "Events", icon: "event", page: () => <EventsPage /> },
   { id: "audit", label: "Audit trail", icon: "audit", page: () => <AuditPage /> },
-  { id: "users", startsGroup: true, label: "Users", icon: "user", ofIdentity: true, page: () => <UsersPage /> },
-  { id: "projects", label: "Projects", icon: "project", ofIdentity: true, page: () => <ProjectsPage /> },
+  { id: "users", startsGroup: true, label: "Users", icon: "user", needs: "see_users", page: () => <UsersPage /> },
+  { id: "projects", label: "Projects", icon: "project", needs: "see_users", page: () => <ProjectsPage /> },
 ];
 
-export const sectionsFor = (session: Session) =>
-  SECTIONS.filter((section) =>
-    section.ofIdentity ? session.see_users : section.forTenants ? session.see_volumes : session.see_cluster,
-  );
+export const sectionsFor = (session: Session) => SECTIONS.filter(({ needs }) => session[needs ?? "see_cluster"]);

@@ -43,7 +43,7 @@ export function Shell() {
   // A security administrator has no overview, and starts at the users.
   const section =
     current.section === "overview"
-      ? sections[0]
+      ? sections.find(({ id }) => id === "overview" || id === "users")
       : sections.find(({ id, alias }) => [id, alias].includes(current.section));
   // This interval adds to the time until a failure shows. The server answers from memory.
   const overview = usePoll<Overview>("/overview", session.see_volumes ? 0.5 : 30);

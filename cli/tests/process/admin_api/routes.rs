@@ -13,6 +13,7 @@ pub const ADMINS: &[&str] = &["admin", "system_administrator"];
 pub const AUTHORIZED: &[&str] = &["ticket"];
 const USER_READERS: &[&str] = &["admin", "security_administrator", "auditor"];
 const USER_ADMINS: &[&str] = &["admin", "security_administrator"];
+const LOCK_READERS: &[&str] = &["admin", "system_administrator", "security_administrator", "auditor"];
 
 /// Written out, so that a route in the wrong group of the server's table fails the test.
 pub const ROUTES: &[(&str, &[&str])] = &[
@@ -146,6 +147,9 @@ pub const ROUTES: &[(&str, &[&str])] = &[
     ("PUT /users/{id}/enabled", USER_ADMINS),
     ("PUT /users/{id}/password", USER_ADMINS),
     ("POST /users/{id}/roles", USER_ADMINS),
+    ("GET /locks", LOCK_READERS),
+    ("PUT /volumes/{id}/snapshots/{snapshot}/lock", ADMINS),
+    ("DELETE /volumes/{id}/snapshots/{snapshot}/lock", USER_ADMINS),
 ];
 
 /// Returns a well-formed request for a route.
@@ -163,7 +167,7 @@ pub fn sample(route: &str, id: &str, snapshot: &str) -> (String, Value) {
         (_, "revert") => json!({"snapshot": snapshot}),
         (_, "mute") => json!({"code": "OSD_DOWN", "seconds": 60}),
         (_, "unmute") => json!({"code": "OSD_DOWN"}),
-        (_, "maintenance") => json!({"seconds": 60}),
+        (_, "maintenance" | "lock") => json!({"seconds": 60}),
         (_, "pools") => json!({"name": "default", "replicas": 1}),
         (_, "settings") => json!({"retention": 60}),
         (_, "labels") => json!({"set": {"key": "value"}}),

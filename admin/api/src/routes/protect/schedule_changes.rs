@@ -44,7 +44,7 @@ pub struct ScheduleDeletion {
 #[derive(Serialize, ToSchema)]
 pub struct ScheduledSnapshots {
     total: usize,
-    /// Those that a clone, an attachment or a tenant depends on.
+    /// Those that a clone, an attachment, a tenant or a lock depends on.
     in_use: usize,
 }
 

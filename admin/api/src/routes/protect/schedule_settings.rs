@@ -2,6 +2,7 @@
 
 use super::optional_name;
 use crate::error::{Error, Result};
+use crate::routes::locks::LockMode;
 use crate::target;
 use ashlar_protect::schedule::{Scope, Settings};
 use ashlar_schedule_types::{Schedule, Target, Timing};
@@ -30,6 +31,10 @@ pub struct ScheduleSettings {
     keep_weekly: Option<u32>,
     keep_monthly: Option<u32>,
     keep_yearly: Option<u32>,
+    /// For how long each run locks its copies, or 0 for no lock.
+    lock_seconds: Option<u64>,
+    /// The default is `governance`.
+    lock_mode: Option<LockMode>,
     verify: Option<bool>,
     /// With `verify`. The default, 0, verifies in every run.
     verify_every_seconds: Option<u64>,
@@ -55,6 +60,8 @@ impl ScheduleSettings {
             keep_weekly: Some(policy.keep.weekly),
             keep_monthly: Some(policy.keep.monthly),
             keep_yearly: Some(policy.keep.yearly),
+            lock_seconds: Some(policy.keep.lock.map_or(0, |lock| lock.seconds)),
+            lock_mode: policy.keep.lock.map(|lock| lock.mode.into()),
             verify: Some(policy.verify.is_some()),
             verify_every_seconds: policy.verify,
             idle_seconds: tiering.map(|it| it.idle_seconds),
@@ -96,6 +103,8 @@ impl ScheduleSettings {
             keep_weekly: self.keep_weekly,
             keep_monthly: self.keep_monthly,
             keep_yearly: self.keep_yearly,
+            lock_seconds: self.lock_seconds,
+            lock_mode: self.lock_mode.map(Into::into),
             verify: self.verify.map(|is_on| is_on.then_some(self.verify_every_seconds.unwrap_or(0))),
             idle_seconds: self.idle_seconds,
             moves_max: self.max_moves,
