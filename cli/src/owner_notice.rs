@@ -4,6 +4,7 @@ use crate::{names, output};
 use ashlar_types::Name;
 use ashlar_types::control::{ControlReply, ControlRequest, VolumeInfo};
 use ashlar_wire_control::{ControlClient, ControlClientError};
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 /// The lines to print once the request has succeeded.
@@ -46,6 +47,13 @@ pub async fn prepare(
         }
         R::VolumeRevert { volume, .. } => (lookup.named(volume).await?, "the project now sees the snapshot's data"),
         R::SnapshotDelete { volume, .. } => (lookup.named(volume).await?, SNAPSHOT_DELETED),
+        R::SnapshotLock { snapshots, .. } => {
+            let mut volumes = Vec::new();
+            for name in snapshots.iter().map(|disk| &disk.volume).collect::<BTreeSet<_>>() {
+                volumes.extend(lookup.named(name).await?);
+            }
+            (volumes, "the project cannot delete it until the lock ends")
+        }
         R::SnapshotGroupDelete { name } => (lookup.of_group(name).await?, SNAPSHOT_DELETED),
         R::BinRestore { volume, .. } | R::BinPurge { volume } | R::BinWipe { volume, .. } => {
             let effect = match request {

@@ -1,6 +1,7 @@
 //! Scheduled snapshots, backups and tiering.
 
 use super::job::{Rate, rate};
+use super::lock::LockModeArg;
 use super::{bin, name};
 use ashlar_protect::schedule::new_name;
 use ashlar_types::Name;
@@ -79,7 +80,7 @@ pub enum ScheduleCommand {
         /// Schedule name
         #[arg(value_parser = name)]
         name: Name,
-        /// Also delete its snapshots, except those in use
+        /// Also delete its snapshots, except those in use or locked
         #[arg(long)]
         snapshots: bool,
     },
@@ -129,6 +130,15 @@ pub struct ScheduleOptions {
     /// Keep the newest copy of each of the last N years that have one
     #[arg(long, value_name = "N", allow_negative_numbers = true)]
     pub keep_yearly: Option<u32>,
+    /// Time for which each run locks its snapshots or backups against deletion, such as 7d; 0 turns the lock off
+    #[arg(long, value_name = "TIME", value_parser = bin::retention, allow_hyphen_values = true)]
+    pub lock: Option<u64>,
+    /// Mode of --lock; governance for a new lock
+    #[arg(long, value_name = "MODE", value_enum)]
+    pub lock_mode: Option<LockModeArg>,
+    /// Confirm compliance locks, which nobody can lift or shorten
+    #[arg(long)]
+    pub accept_irreversible: bool,
     /// Read each volume's newest backup back in every run, before old ones expire
     #[arg(long)]
     pub verify: bool,

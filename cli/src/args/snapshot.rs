@@ -1,6 +1,6 @@
 //! What `ashlar snapshot` takes.
 
-use super::{SnapshotDiffArgs, SnapshotGroupCommand, TIMEOUT_SECONDS_MAX, disk, name};
+use super::{SnapshotDiffArgs, SnapshotGroupCommand, SnapshotLockArgs, TIMEOUT_SECONDS_MAX, disk, name};
 use crate::error::CliError;
 use ashlar_types::{DiskName, Name};
 use clap::{Args, Subcommand};
@@ -45,7 +45,7 @@ pub enum SnapshotCommand {
         #[arg(value_name = "NEW_NAME", value_parser = name)]
         to: Name,
     },
-    /// Delete a snapshot; refused while it is attached
+    /// Delete a snapshot; refused while it is attached or locked
     ///
     /// Its space is freed in the background.
     Delete {
@@ -59,6 +59,15 @@ pub enum SnapshotCommand {
         /// Revert an attached volume and fence its current holder
         #[arg(long)]
         force: bool,
+    },
+    /// Lock snapshots against deletion for a time, or extend their locks
+    ///
+    /// The volume of a locked snapshot cannot be deleted either. It can still be written and reverted.
+    Lock(SnapshotLockArgs),
+    /// Lift a snapshot's governance lock
+    Unlock {
+        #[command(flatten)]
+        snapshot: SnapshotArg,
     },
     /// Manage crash-consistent snapshots of several volumes
     #[command(subcommand)]

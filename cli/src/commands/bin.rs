@@ -2,13 +2,14 @@
 
 use super::time::utc;
 use super::volume::volume_json;
-use super::wipe;
+use super::{job, wipe};
 use crate::args::{BinCommand, DeleteArgs, PurgeArgs};
 use crate::control::Control;
 use crate::error::CliError;
 use crate::names::resolve::Resolver;
 use crate::output::{Output, Table};
 use ashlar_display::names::{Kind, Presence};
+use ashlar_health::imports::dependence;
 use ashlar_trust::unix_now;
 use ashlar_types::control::{BinInfo, ControlError, ControlReply, ControlRequest, VolumeInfo};
 use ashlar_types::{Name, VolumeId, format_bytes};
@@ -33,6 +34,11 @@ pub async fn delete(control: &Control, args: DeleteArgs) -> Result<Output, CliEr
             let until = utc(info.expires_at);
             let text =
                 format!("volume {name} is in the bin until {until}; restore it with `ashlar bin restore {}`", info.id);
+            // The volume is deleted, whether or not this note can be given.
+            let imports = job::imports(control).await.unwrap_or_default();
+            if let Some(import) = imports.iter().find(|import| import.volume.first_backing() == info.id) {
+                crate::output::note(&format!("notice: {}", dependence(import, true)));
+            }
             Ok(Output::new(text, bin_json(info)))
         }
         _ => Ok(Output::new(format!("volume {name} deleted"), DeletedJson { name, deleted: true })),
@@ -50,7 +56,11 @@ pub async fn run(control: &Control, command: BinCommand) -> Result<Output, CliEr
                 let cells = [info.name.to_string(), info.id.to_string(), format_bytes(info.size)];
                 table.row(cells.into_iter().chain(times).chain(counts));
             }
-            Ok(Output::new(table.render(), infos.iter().map(bin_json).collect::<Vec<_>>()))
+            let mut text = table.render();
+            for import in job::imports(control).await?.iter().filter(|import| import.is_in_bin) {
+                text = format!("{}\n{}\n", text.trim_end(), dependence(import, true));
+            }
+            Ok(Output::new(text, infos.iter().map(bin_json).collect::<Vec<_>>()))
         }
         BinCommand::Restore { volume, name } => restore(control, &cluster_name(control, &volume).await?, name).await,
         BinCommand::Purge(mut args) => {

@@ -60,8 +60,10 @@ async fn list(service: &Service, names: &BTreeSet<Name>, states: &[StandingArg])
     });
     let counts = STANDINGS.map(|(_, state)| (state.word(), volumes.iter().filter(|it| it.state == state).count()));
 
-    let mut table =
-        Table::new(&["VOLUME", "STATE", "SNAPSHOT", "BACKUP", "VERIFIED BACKUP", "MIRROR POINT", "COVERED BY"]);
+    let mut head = vec!["VOLUME", "STATE", "SNAPSHOT", "BACKUP", "VERIFIED BACKUP", "MIRROR POINT", "COVERED BY"];
+    let has_locks = volumes.iter().any(|volume| volume.snapshot_lock.or(volume.backup_lock).is_some());
+    head.extend(has_locks.then_some("LOCKED"));
+    let mut table = Table::new(&head);
     let mut lines = Vec::new();
     for volume in &volumes {
         let word = volume.state.word();
@@ -71,7 +73,19 @@ async fn list(service: &Service, names: &BTreeSet<Name>, states: &[StandingArg])
         let mut covers: Vec<String> = volume.schedules.iter().map(Name::to_string).collect();
         covers.extend(volume.mirror_peer.iter().map(|peer| format!("mirror with {peer}")));
         let covers = if covers.is_empty() { "-".to_owned() } else { covers.join(", ") };
-        table.row([volume.name.to_string(), state].into_iter().chain(ages).chain([covers]));
+        table.row(
+            [volume.name.to_string(), state]
+                .into_iter()
+                .chain(ages)
+                .chain([covers])
+                .chain(has_locks.then(|| locked(volume))),
+        );
+        lines.extend(volume.source.iter().map(|source| {
+            format!(
+                "volume {} is not yet protected by the cluster's redundancy: it is still being imported from {source}",
+                volume.name
+            )
+        }));
         lines.extend(volume.losses.iter().map(|loss| format!("volume {}: {loss}", volume.name)));
     }
     let ineffective = assessment.summary.ineffective.into_iter();
@@ -81,6 +95,13 @@ async fn list(service: &Service, names: &BTreeSet<Name>, states: &[StandingArg])
     lines.push(counts.map(|(word, count)| format!("{word}: {count}")).join(", "));
     let text = format!("{}\n\n{}", table.render().trim_end(), lines.join("\n"));
     Ok(Output::new(text, ListJson { volumes, counts: counts.into(), ineffective_schedules: ineffective }))
+}
+
+/// Names the lock that ends last.
+fn locked(volume: &Coverage) -> String {
+    let locks = [("snapshot", volume.snapshot_lock), ("backup", volume.backup_lock)];
+    let last = locks.into_iter().filter_map(|(copy, lock)| Some((copy, lock?))).max_by_key(|(_, lock)| lock.until);
+    last.map_or_else(|| "-".to_owned(), |(copy, lock)| format!("{copy} {}", super::lock::describe(lock)))
 }
 
 #[derive(Serialize)]

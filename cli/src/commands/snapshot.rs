@@ -1,5 +1,6 @@
 //! `ashlar snapshot`: what a volume held at a moment, under a name.
 
+use super::lock::{self, Locks};
 use super::time::utc;
 use super::volume::volume_json;
 use super::{barrier, diff, group, reserve};
@@ -11,6 +12,7 @@ use ashlar_deploy::progress::explain_wait;
 use ashlar_ops::snapshot::WaitOptions;
 use ashlar_trust::unix_now;
 use ashlar_types::control::{ControlRequest, Provision, SnapshotInfo, SnapshotState};
+use ashlar_types::lock::Lock;
 use ashlar_types::{DiskName, Name, format_bytes};
 use serde::Serialize;
 use serde_json::Value;
@@ -28,25 +30,35 @@ pub async fn run(control: &Control, command: SnapshotCommand, json: bool) -> Res
         }
         SnapshotCommand::List { volume } => {
             let snapshots = list(control, volume).await?;
-            let mut table = Table::new(&["NAME", "SIZE", "TAKEN", "STATE", "GROUP"]);
-            for snapshot in &snapshots {
-                let (size, state) = (format_bytes(snapshot.size), state_word(snapshot.state).to_owned());
-                let cells = [disk_name(snapshot).to_string(), size, utc(snapshot.taken_at), state];
-                table.row(cells.into_iter().chain(snapshot.group.as_ref().map(ToString::to_string)));
-            }
-            Ok(Output::new(table.render(), snapshots.iter().map(snapshot_json).collect::<Vec<_>>()))
+            Ok(table(&snapshots, &lock::of(control, &snapshots).await?))
         }
         SnapshotCommand::Show { snapshot } => {
             let (volume, name) = snapshot.resolve()?;
             let info = control.call(ControlRequest::SnapshotShow { volume, name }).await?;
-            Ok(Output::new(describe(&info), snapshot_json(&info)))
+            let locks = lock::of(control, std::slice::from_ref(&info)).await?;
+            Ok(Output::new(describe(&info, &locks), json_with_lock(&info, &locks)))
         }
         SnapshotCommand::Diff(args) => diff::run(control, args.compared()?, json).await,
         SnapshotCommand::Delete { snapshot } => delete(control, &snapshot).await,
         SnapshotCommand::Revert { snapshot, force } => revert(control, &snapshot, force).await,
         SnapshotCommand::Rename { snapshot, to } => super::rename::snapshot(control, snapshot, to).await,
+        SnapshotCommand::Lock(args) => lock::lock(control, args).await,
+        SnapshotCommand::Unlock { snapshot } => lock::unlock(control, &snapshot).await,
         SnapshotCommand::Group(command) => group::run(control, command).await,
     }
+}
+
+fn table(snapshots: &[SnapshotInfo], locks: &Locks) -> Output {
+    let mut head = vec!["NAME", "SIZE", "TAKEN", "STATE", "GROUP"];
+    head.extend((!locks.is_empty()).then_some("LOCKED"));
+    let mut table = Table::new(&head);
+    for snapshot in snapshots {
+        let (size, state) = (format_bytes(snapshot.size), state_word(snapshot.state).to_owned());
+        let group = snapshot.group.as_ref().map(ToString::to_string).unwrap_or_default();
+        let cells = [disk_name(snapshot).to_string(), size, utc(snapshot.taken_at), state, group];
+        table.row(cells.into_iter().chain(locks.get(&snapshot.id).copied().map(lock::describe)));
+    }
+    Output::new(table.render(), snapshots.iter().map(|it| json_with_lock(it, locks)).collect::<Vec<_>>())
 }
 
 async fn create(control: &Control, snapshot: &SnapshotArg, thin: bool, patience: Duration) -> Result<Output, CliError> {
@@ -115,7 +127,7 @@ pub fn state_word(state: SnapshotState) -> &'static str {
     }
 }
 
-fn describe(snapshot: &SnapshotInfo) -> String {
+fn describe(snapshot: &SnapshotInfo, locks: &Locks) -> String {
     let mut text = String::new();
     let _ = writeln!(text, "name        {}", disk_name(snapshot));
     let _ = writeln!(text, "id          {}", snapshot.id);
@@ -127,13 +139,21 @@ fn describe(snapshot: &SnapshotInfo) -> String {
     if let Some(group) = &snapshot.group {
         let _ = writeln!(text, "group       {group}");
     }
+    if let Some(lock) = locks.get(&snapshot.id) {
+        let _ = writeln!(text, "locked      {}", lock::describe(*lock));
+    }
     text
 }
 
 /// One line of `volume show`.
-pub fn describe_briefly(snapshot: &SnapshotInfo) -> String {
+pub fn describe_briefly(snapshot: &SnapshotInfo, locks: &Locks) -> String {
     let state = if snapshot.state == SnapshotState::Creating { ", creating" } else { "" };
-    format!("{}, {}, taken {}{state}", snapshot.name, format_bytes(snapshot.size), utc(snapshot.taken_at))
+    let lock = locks.get(&snapshot.id).map(|lock| format!(", locked {}", lock::describe(*lock))).unwrap_or_default();
+    format!("{}, {}, taken {}{state}{lock}", snapshot.name, format_bytes(snapshot.size), utc(snapshot.taken_at))
+}
+
+pub fn json_with_lock(snapshot: &SnapshotInfo, locks: &Locks) -> Value {
+    to_value(WithLockJson { snapshot: snapshot_json(snapshot), lock: locks.get(&snapshot.id).copied() })
 }
 
 pub fn snapshot_json(snapshot: &SnapshotInfo) -> Value {
@@ -147,6 +167,13 @@ pub fn snapshot_json(snapshot: &SnapshotInfo) -> Value {
         layers: snapshot.layers.iter().map(|layer| layer.0).collect(),
         group: snapshot.group.clone(),
     })
+}
+
+#[derive(Serialize)]
+struct WithLockJson {
+    #[serde(flatten)]
+    snapshot: Value,
+    lock: Option<Lock>,
 }
 
 #[derive(Serialize)]

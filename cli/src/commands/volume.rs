@@ -6,6 +6,7 @@ mod list;
 
 pub use json::{attachment_json, origin_json, volume_json};
 
+use super::lock::{self, Locks};
 use super::merges::{self, Merging};
 use super::mirror::MirrorSummary;
 use super::{
@@ -18,6 +19,7 @@ use crate::error::CliError;
 use crate::output::{Output, to_value};
 use crate::tenant::TenantError;
 use ashlar_deploy::place::Place;
+use ashlar_health::imports;
 use ashlar_types::control::{
     AttachmentInfo, ControlError, ControlRequest, OriginInfo, Provision, SnapshotInfo, SpaceUse, VolumeInfo,
     VolumeState,
@@ -105,6 +107,7 @@ pub async fn run(control: &Control, place: &Place, command: VolumeCommand, json:
             );
             Ok(Output::new(text, volume_json(&volume)))
         }
+        VolumeCommand::Import(args) if args.live => super::live_import::run(control, args).await,
         VolumeCommand::Import(args) => import::run(control, args).await,
         VolumeCommand::Export(args) => export::run(control, args).await,
         VolumeCommand::Attach(args) => host_list::attach_each(control, place, args).await,
@@ -125,7 +128,12 @@ async fn show(control: &Control, name: Name) -> Result<Output, CliError> {
     let work = job::of_volume(control, volume.id).await?;
     let waiting = if volume.wipe_freed { Some(wipe_freed::waiting(&view, &control.status().await?)) } else { None };
     let down = if volume.attachments.is_empty() { BTreeSet::new() } else { gateway::down(control).await };
-    let mut text = describe(&volume, &snapshots, &merges, &used, &down);
+    let locks = lock::of(control, &snapshots).await?;
+    let import = match &work {
+        Some(work) => job::import_of(control, work.id).await?,
+        None => None,
+    };
+    let mut text = describe(&volume, &snapshots, &locks, &merges, &used, &down, import.is_some());
     if let Some(waiting) = &waiting {
         let _ = writeln!(text, "wipe freed  on; {}", wipe_freed::describe(waiting));
     }
@@ -136,16 +144,23 @@ async fn show(control: &Control, name: Name) -> Result<Output, CliError> {
     if let Some(work) = &work {
         let _ = writeln!(text, "job         {}", job::summary(work));
     }
+    if let Some((import, work)) = import.as_ref().zip(work.as_ref()) {
+        let _ = writeln!(text, "import      {}", imports::dependence(import, work.paused));
+        if let Some(cure) = imports::cure(import, work) {
+            let _ = writeln!(text, "            reads wait for the source; {cure}");
+        }
+    }
     let mirror = mirrored::of_volume(control, &volume.name).await?.as_ref().map(MirrorSummary::new);
     if let Some(mirror) = &mirror {
         let _ = writeln!(text, "mirror      {mirror}");
     }
     let details = json::Details {
         volume: (&volume).into(),
-        snapshots: snapshots.iter().map(snapshot::snapshot_json).collect(),
+        snapshots: snapshots.iter().map(|it| snapshot::json_with_lock(it, &locks)).collect(),
         merges: merges.iter().map(merges::merge_json).collect(),
         space: space::space_json(&used),
         job: work.as_ref().map(job::job_json),
+        source: import.map(|import| import.source),
         mirror,
         local,
         unwiped: waiting.as_deref().map(wipe_freed::waiting_json),
@@ -180,9 +195,11 @@ pub fn if_reserved(volume: &VolumeInfo) -> &'static str {
 fn describe(
     volume: &VolumeInfo,
     snapshots: &[SnapshotInfo],
+    locks: &Locks,
     merges: &[Merging],
     used: &SpaceUse,
     down: &BTreeSet<String>,
+    is_importing: bool,
 ) -> String {
     let mut text = String::new();
     let _ = writeln!(text, "name        {}", volume.name);
@@ -215,7 +232,8 @@ fn describe(
     text.push_str(&space::describe(used));
     let layers: Vec<String> = volume.layers.iter().map(ToString::to_string).collect();
     let _ = writeln!(text, "layers      {}", layers.join(", "));
-    if let Some(origin) = volume.origin.as_deref() {
+    // The parent of an importing volume only stands in for its source.
+    if let Some(origin) = volume.origin.as_deref().filter(|_| !is_importing) {
         let (layer, size) = (origin.base.layer, format_bytes(origin.base.size));
         let _ = match !volume.has_moved() {
             true => writeln!(text, "clone of    {}, {layer}, {size}", describe_origin(origin)),
@@ -226,7 +244,7 @@ fn describe(
         let _ = writeln!(text, "clones      {}", volume.clones);
     }
     for snapshot in snapshots {
-        let _ = writeln!(text, "snapshot    {}", snapshot::describe_briefly(snapshot));
+        let _ = writeln!(text, "snapshot    {}", snapshot::describe_briefly(snapshot, locks));
     }
     for merge in merges {
         let _ = writeln!(text, "merging     {}", merges::describe(merge));

@@ -5,7 +5,7 @@ mod run;
 mod show;
 mod tiering;
 
-use crate::args::{ScheduleCommand, ScheduleOptions};
+use crate::args::{ScheduleCommand, ScheduleOptions, confirm_lock};
 use crate::control::Control;
 use crate::error::CliError;
 use crate::output::Output;
@@ -48,6 +48,11 @@ pub async fn run(control: &Control, command: ScheduleCommand) -> Result<Output, 
 async fn set(control: &Control, service: &Service, name: &Name, given: &ScheduleOptions) -> Result<Output, CliError> {
     if *given == ScheduleOptions::default() {
         return Err(CliError::Usage { what: "nothing to change; see `ashlar schedule set --help`".into() });
+    }
+    if let (Some(seconds), None) = (given.lock, given.lock_mode)
+        && let Some(old) = find(service, name).await?.schedule.policy.keep.lock.filter(|old| seconds > old.seconds)
+    {
+        confirm_lock(old.mode, given.accept_irreversible)?;
     }
     let settings = options::settings(control, given).await?;
     let changed = schedule::change(service, name, &settings).await?;

@@ -1,6 +1,6 @@
 //! Turns the options of `schedule create` and `schedule set` into settings.
 
-use crate::args::ScheduleOptions;
+use crate::args::{ScheduleOptions, confirm_lock};
 use crate::commands::volume_group;
 use crate::control::Control;
 use crate::error::CliError;
@@ -9,6 +9,9 @@ use ashlar_schedule_types::Timing;
 use ashlar_types::parse_labels;
 
 pub async fn settings(control: &Control, given: &ScheduleOptions) -> Result<Settings, CliError> {
+    if let Some(mode) = given.lock_mode {
+        confirm_lock(mode.into(), given.accept_irreversible)?;
+    }
     let verify = given.verify.then_some(0).or(given.verify_every);
     Ok(Settings {
         scope: scope(control, given).await?,
@@ -20,6 +23,8 @@ pub async fn settings(control: &Control, given: &ScheduleOptions) -> Result<Sett
         keep_weekly: given.keep_weekly,
         keep_monthly: given.keep_monthly,
         keep_yearly: given.keep_yearly,
+        lock_seconds: given.lock,
+        lock_mode: given.lock_mode.map(Into::into),
         verify: (given.no_verify || verify.is_some()).then_some(verify),
         idle_seconds: given.idle,
         moves_max: given.max_moves,

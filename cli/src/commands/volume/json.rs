@@ -138,6 +138,9 @@ pub(super) struct Details<'a, Snapshot, Merge, Space, Job, Unwiped> {
     pub merges: Vec<Merge>,
     pub space: Space,
     pub job: Option<Job>,
+    /// Of an importing volume.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub source: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub mirror: Option<MirrorSummary>,
     #[serde(skip_serializing_if = "Option::is_none")]

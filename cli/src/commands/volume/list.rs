@@ -38,6 +38,9 @@ pub async fn run(control: &Control, pool: Option<Name>) -> Result<Output, CliErr
     let usage: BTreeMap<_, _> = report.volumes.into_iter().collect();
     let is_attached = volumes.iter().any(|volume| !volume.attachments.is_empty());
     let down = if is_attached { gateway::down(control).await } else { Default::default() };
+    let has_deleted_parents = volumes.iter().any(|volume| volume.origin.as_ref().is_some_and(|it| it.deleted));
+    let imports = if has_deleted_parents { crate::commands::job::imports(control).await? } else { Vec::new() };
+    let sources: BTreeMap<_, _> = imports.into_iter().map(|import| (import.volume, import.source)).collect();
     let has_owners = volumes.iter().any(|volume| owner(volume).is_some());
     let mut head = vec!["NAME", "SIZE", "POOL", "STATE", "GATEWAYS", "CLONE OF", "RAW USED", "RAW PROVISIONED"];
     if has_owners {
@@ -56,7 +59,7 @@ pub async fn run(control: &Control, pool: Option<Name>) -> Result<Output, CliErr
             Some(volume.pool_name.to_string()),
             Some(state_word(volume.state).to_owned()),
             (!gateways.is_empty()).then(|| gateways.join(",")),
-            volume.origin.as_deref().map(describe_origin),
+            sources.get(&volume.stable_id()).cloned().or_else(|| volume.origin.as_deref().map(describe_origin)),
             used.map(format_bytes),
             provisioned.map(format_bytes),
             owner(volume).map(|owner| names::project(&owner.project)),

@@ -107,6 +107,17 @@ fn a_hypervisor_reaches_only_its_pool_for_as_long_as_it_is_a_host() {
     ok(admin, "volume create brief.a --pool brief --size 1MiB");
     refused(&orphan.cli, "volume create brief.b --pool brief --size 1MiB", "has been deleted");
     assert_eq!(names(&orphan.cli, "volume list"), json!([]));
+
+    ok(admin, "volume create default.second --pool default --size 1MiB");
+    ok(admin, "snapshot create default.disk@kept");
+    ok(admin, "snapshot create default.second@free");
+    ok(admin, "snapshot lock default.disk@kept --for 1h");
+    for line in ["snapshot list", "snapshot list default.disk", "volume show default.disk"] {
+        says(&ok(&successor.cli, line), "(governance)");
+    }
+    refused(&successor.cli, "snapshot delete default.disk@kept", "is locked");
+    refused(&successor.cli, "snapshot unlock default.disk@kept", "is not allowed to");
+    refused(&successor.cli, "snapshot lock default.second@free --for 1h", "is not allowed to");
 }
 
 #[test]
