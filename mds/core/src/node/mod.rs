@@ -314,11 +314,12 @@ impl MetadataNode {
             self.on_tick(now, actions);
         }
         actions.extend(self.detector.probes.drain(..).map(NodeAction::Probe));
+        self.set_election_timeout();
+        self.process_ready(actions);
+        // A heartbeat that had to wait for Raft is only taken in `process_ready`.
         for (layer, blocks) in self.detector.block_changes.drain(..) {
             self.ledger.add_blocks(&self.state, layer, blocks);
         }
-        self.set_election_timeout();
-        self.process_ready(actions);
         self.set_election_timeout();
     }
 
