@@ -6,7 +6,7 @@ use super::work::first_few;
 use super::{Context, file_under, share_an_osd};
 use crate::pgs::is_serving;
 use crate::text::{join, span};
-use crate::{Code, Problem, Severity};
+use crate::{Code, Problem, Severity, imports};
 use ashlar_types::OsdId;
 use ashlar_types::monitoring::{DaemonId, Stall, StuckVolume};
 use std::cmp::Reverse;
@@ -49,10 +49,16 @@ fn describe<'a>(cx: &Context<'a>, daemon: &'a DaemonId, volume: &StuckVolume) ->
             format!("run `ashlar doctor` on {host}; `ashlar attach list` shows what the requests wait for"),
         ),
     };
-    let awaited = match (volume.waits_for_parent, pg) {
-        (true, Some(_)) => format!("the clone's parent, which waits for {awaited}"),
-        (true, None) => "the clone's parent".to_owned(),
-        (false, _) => awaited,
+    let name = volume.name.split('@').next();
+    let import = cx.snapshot.imports.iter().find(|it| Some(it.name.as_str()) == name && !it.is_in_bin);
+    let (awaited, advice) = match (volume.waits_for_parent, pg, import) {
+        (true, Some(_), _) => (format!("the clone's parent, which waits for {awaited}"), advice),
+        (true, None, Some(import)) => (
+            import.source.clone(),
+            format!("check that {host} reaches it; if it is down, {}", imports::revival(import)),
+        ),
+        (true, None, None) => ("the clone's parent".to_owned(), advice),
+        (false, ..) => (awaited, advice),
     };
     let effect = match volume.is_background {
         true => "a job, mirror, backup or image copy of the volume makes no progress",
