@@ -104,7 +104,7 @@ pub fn run(command_line: CommandLine, given: &ArgMatches) -> Result<Output, CliE
         Command::Wipe(command) => ask(place, async |control, _| commands::wipe::run(control, command).await),
         Command::Backup(args) => {
             names::use_cluster(place.clone());
-            commands::backup::run(place, args)
+            commands::backup::run(place, args, json)
         }
         Command::ImageCache(command) => {
             ask(place, async |control, _| commands::image_cache::run(control, command).await)

@@ -41,6 +41,6 @@ pub struct ScheduledSnapshot {
     pub layer: LayerId,
     pub is_available: bool,
     pub is_in_group: bool,
-    /// A clone, an attachment or a tenant depends on this snapshot, or on another of its group.
+    /// A clone, an attachment, a tenant or a lock depends on this snapshot, or on another of its group.
     pub is_in_use: bool,
 }
