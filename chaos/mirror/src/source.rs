@@ -88,7 +88,7 @@ impl Pages {
         let (site, cluster) = (&self.site, self.site.cluster());
         let mirror = cluster.state.mirror(self.difference.mirror).filter(|mirror| mirror.has_volumes()).ok_or(GONE)?;
         site.expect(site.group_of(&mirror.name)).tip().ok_or("the volumes are unreadable")?;
-        let name = &mirror.members[self.next.member as usize].name;
+        let name = &mirror.members.get(self.next.member as usize).ok_or(GONE)?.name;
         let find = |id| mirror.point(id).and_then(|point| cluster.snapshot(name, &point.id.snapshot())).ok_or(GONE);
         let point = find(self.difference.point)?;
         let confirmation = ControlRequest::SnapshotGrant { volume: point.volume, snapshot: point.id };
