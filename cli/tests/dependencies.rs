@@ -57,9 +57,17 @@ const ALLOWED: &[(&str, &[&str], &[&str])] = &[
         ],
         &["ashlar-powerloss"],
     ),
+    // A clone's parent can be an NBD export, and the protocol's messages are defined once, in its front end.
     (
         "ashlar-client",
-        &["ashlar-spare-cores", "ashlar-trust", "ashlar-types", "ashlar-wire", "ashlar-wire-control"],
+        &[
+            "ashlar-driver-nbd",
+            "ashlar-spare-cores",
+            "ashlar-trust",
+            "ashlar-types",
+            "ashlar-wire",
+            "ashlar-wire-control",
+        ],
         &[],
     ),
     ("ashlar-driver-nbd", &["ashlar-types"], &["ashlar-memory-disk"]),
