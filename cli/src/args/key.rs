@@ -68,7 +68,7 @@ pub struct KeyCheckArgs {
 #[derive(Debug, Args)]
 #[command(group = clap::ArgGroup::new("store"))]
 pub struct KeyStoreArgs {
-    /// Vault or OpenBao server, such as https://vault.example.com:8200
+    #[arg(help = "Vault or OpenBao server, such as https://vault.example.com:8200")]
     #[arg(long, value_name = "URL", group = "store", requires = "token_file")]
     vault: Option<String>,
     /// File with the Vault token, which is read for each request
