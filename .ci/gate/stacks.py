@@ -9,6 +9,18 @@ CINDER = (CLOUD | GATEWAY).plus("integrations/cinder/", "tests/cinder-driver/")
 CSI = Files(("ashlar-csi",), ("integrations/kubernetes/", "packaging/")) | VOLUME_API
 HOSTS = GATEWAY.plus("tests/machine/", "tests/installation/roots.sh", "docs/guide/iscsi.md")
 PROXMOX = Files(("ashlar-ops",), ("integrations/proxmox/", "packaging/", "tests/proxmox/", "docs/guide/proxmox.md"))
+SHARED = SUITE_SUPPORT.plus(
+    "docs/guide/",
+    "docs/openstack/",
+    "integrations/",
+    "packaging/",
+    "tests/cloud/",
+    "tests/csi_calls.py",
+    "tests/installation/roots.sh",
+    "tests/machine/",
+    "tests/suite_parts.py",
+)
+"""What any of the suites may read. A suite's own directory is left out, so that its fix keeps the others' passes."""
 
 
 def stack(name: str, about: str, command: str, watches: Files, seconds: int, first_seconds: int) -> Step:
@@ -18,7 +30,7 @@ def stack(name: str, about: str, command: str, watches: Files, seconds: int, fir
         about,
         tuple(command.split()),
         group="stacks",
-        inputs=(PRODUCT | watches).plus(".ci/", "tests/", "docs/"),
+        inputs=PRODUCT | SHARED | watches,
         watches=watches | SUITE_SUPPORT.plus("tests/cloud/"),
         seconds=seconds,
         first_seconds=first_seconds,

@@ -189,6 +189,12 @@ class Table(unittest.TestCase):
         self.assertLess(len(select(steps, ["nova"])), len(select(steps, ["stacks"])))
         self.assertEqual(select(steps, ["nova", "stacks"]), select(steps, ["stacks"]))
 
+    def test_a_stack_depends_on_its_own_suite_and_on_no_other(self):
+        stacks = select(all_steps(Numbers()), ["stacks"])
+        for step in stacks:
+            scripts = {other.command[0] for other in stacks if other.command[0].startswith(step.inputs.paths)}
+            self.assertEqual({Path(script).parent for script in scripts}, {Path(step.command[0]).parent}, step.name)
+
     def test_each_allowed_skip_names_a_step(self):
         self.assertLessEqual({name for name, _ in ALLOWED}, {step.name for step in all_steps(Numbers())})
 
