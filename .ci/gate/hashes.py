@@ -4,7 +4,7 @@ import hashlib
 import json
 import os
 import subprocess
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from functools import cached_property
 from pathlib import Path
 
@@ -15,6 +15,12 @@ NOT_SOURCES = ("tests/", "seeds/")
 """Directories of a package that do not go into its library or binaries."""
 VARIABLES = ("RUSTFLAGS", "CARGO_PROFILE_", "CARGO_INCREMENTAL", "ASHLAR_TEST_")
 """Prefixes of environment variables that change what is built or tested."""
+SUPPLIED = {
+    "tests/kubernetes/": "ASHLAR_TEST_CSI_SIDECARS",
+    "tests/nvme/": "ASHLAR_TEST_BLKTESTS",
+    "tests/proxmox/": "ASHLAR_TEST_PROXMOX",
+}
+"""The variables that only one suite reads, by its directory. Setting one keeps the passes of all other steps."""
 
 
 @dataclass(frozen=True)
@@ -33,6 +39,8 @@ class Sources:
     """The hash of each file, by its path."""
     packages: dict[str, Package]
     toolchain: str
+    supplied: dict[str, str] = field(default_factory=dict)
+    """The values of the variables in `SUPPLIED` that are set, by the suite's directory."""
 
     def closure(self, names: tuple[str, ...]) -> set[str]:
         return {found for name in names for found in (name, *self.closure(self.packages[name].dependencies))}
@@ -58,7 +66,8 @@ class Sources:
         return digest([(path, self.files[path]) for path in sorted(self.paths_of(files))])
 
     def of_inputs(self, step: Step) -> str:
-        return digest((self.hash_of(step.inputs), step.command, step.environment, self.toolchain))
+        supplied = [value for suite, value in self.supplied.items() if step.command[0].startswith(suite)]
+        return digest((self.hash_of(step.inputs), step.command, step.environment, self.toolchain, *supplied))
 
     def of_watched(self, step: Step) -> str:
         return self.hash_of(step.watches) if step.watches else self.of_inputs(step)
@@ -93,4 +102,5 @@ def read_packages(tree: Path) -> dict[str, Package]:
 def read_sources(tree: Path) -> Sources:
     compiler = subprocess.check_output(["rustc", "-vV"], cwd=tree, text=True)
     variables = {name: value for name, value in os.environ.items() if name.startswith(VARIABLES)}
-    return Sources(hash_files(tree), read_packages(tree), digest((compiler, variables)))
+    supplied = {suite: variables.pop(name) for suite, name in SUPPLIED.items() if name in variables}
+    return Sources(hash_files(tree), read_packages(tree), digest((compiler, variables)), supplied)

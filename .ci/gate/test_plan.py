@@ -1,9 +1,11 @@
 """Which steps run, and when a pass counts again."""
 
+import os
 import tempfile
 import unittest
 from dataclasses import replace
 from pathlib import Path
+from unittest import mock
 
 from . import arguments
 from .hashes import Package, Sources, read_sources
@@ -194,6 +196,15 @@ class Table(unittest.TestCase):
         for step in stacks:
             scripts = {other.command[0] for other in stacks if other.command[0].startswith(step.inputs.paths)}
             self.assertEqual({Path(script).parent for script in scripts}, {Path(step.command[0]).parent}, step.name)
+
+    def test_a_supplied_part_repeats_only_the_steps_that_use_it(self):
+        steps = all_steps(Numbers())
+        with mock.patch.dict(os.environ, ASHLAR_TEST_PROXMOX="/one"):
+            one = read_sources(ROOT)
+        with mock.patch.dict(os.environ, ASHLAR_TEST_PROXMOX="/another"):
+            another = read_sources(ROOT)
+        repeated = [step.name for step in steps if one.of_inputs(step) != another.of_inputs(step)]
+        self.assertEqual(repeated, ["proxmox", "proxmox-systemd"])
 
     def test_each_allowed_skip_names_a_step(self):
         self.assertLessEqual({name for name, _ in ALLOWED}, {step.name for step in all_steps(Numbers())})
