@@ -61,23 +61,10 @@ impl Pg {
 
     /// Q2
     fn report_mismatch<P: Policy>(&mut self, queued: Queued, old: Bytes, env: &mut Env<P>) {
+        let Some(queued) = self.confirm_refusal(queued, env) else { return };
         let (chunk, op) = (queued.request.chunk, queued.request.op);
-        if let Err(status) = self.recheck_request(&queued.request, env) {
-            return self.fail_write(chunk, op, status, env);
-        }
-        let has_leases = self.has_leases::<P>(env.me(), env.now);
         let Some(primary) = self.primary() else { return };
-        if !has_leases {
-            if !primary.awaits_leases() {
-                primary.unleased_since = env.now;
-            }
-            primary.unleased_mismatches.push(queued);
-            self.request_leases(env);
-            self.arm_timer(env);
-            return;
-        }
         let (epoch, to) = (primary.epoch, primary.ops.get(&op).map(|to| to.conn));
-        self.renew_leases(env);
         let blocks = vec![(!old.is_empty()).then(|| Crc::of(&old))];
         let reply = IoReply { op, status: IoStatus::Differs, epoch, blocks, payload: old };
         let lowest = queued.request.lowest_unanswered;

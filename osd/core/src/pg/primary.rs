@@ -57,8 +57,8 @@ pub(super) struct Primary {
     pub unleased_since: Tick,
     /// Zeroes that change nothing, and whose replies wait for leases. Their blocks are locked.
     pub idle_zeroes: Vec<Proposal>,
-    /// Compare-and-writes that found a mismatch, and whose replies wait for leases. Their blocks are locked.
-    pub unleased_mismatches: Vec<Queued>,
+    /// Writes whose refusal reports their old blocks, and therefore waits for leases. Their blocks are locked.
+    pub unleased_refusals: Vec<Queued>,
     /// Entries of `reads` that have their data, and whose replies wait for leases.
     pub unleased_data: Vec<(Token, ReadOutcome)>,
     /// When each member's lease expires, by this OSD's clock.
@@ -265,7 +265,7 @@ impl Primary {
             unleased: VecDeque::new(),
             unleased_since: Tick(0),
             idle_zeroes: Vec::new(),
-            unleased_mismatches: Vec::new(),
+            unleased_refusals: Vec::new(),
             unleased_data: Vec::new(),
             leases: BTreeMap::new(),
             lease_requested_at: BTreeMap::new(),
@@ -302,7 +302,7 @@ impl Primary {
     pub(super) fn awaits_leases(&self) -> bool {
         !self.unleased.is_empty()
             || !self.idle_zeroes.is_empty()
-            || !self.unleased_mismatches.is_empty()
+            || !self.unleased_refusals.is_empty()
             || !self.unleased_data.is_empty()
     }
 

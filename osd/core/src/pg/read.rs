@@ -142,8 +142,8 @@ impl Pg {
         for zero in zeroes {
             self.propose(zero, env);
         }
-        let differing = self.primary().map(|p| std::mem::take(&mut p.unleased_mismatches)).unwrap_or_default();
-        for queued in differing {
+        let refused = self.primary().map(|p| std::mem::take(&mut p.unleased_refusals)).unwrap_or_default();
+        for queued in refused {
             self.begin_write(queued, env);
         }
         let read = self.primary().map(|p| std::mem::take(&mut p.unleased_data)).unwrap_or_default();
@@ -170,6 +170,28 @@ impl Pg {
         primary.idle_zeroes.push(zero);
         self.request_leases(env);
         self.arm_timer(env);
+    }
+
+    /// Returns the write if it may now be refused for the state of its old blocks. Such a refusal is a read (R5): a
+    /// deposed primary would report blocks that its successor has changed. Without leases, the write starts again when
+    /// they arrive.
+    pub(super) fn confirm_refusal<P: Policy>(&mut self, queued: Queued, env: &mut Env<P>) -> Option<Queued> {
+        if let Err(status) = self.recheck_request(&queued.request, env) {
+            self.fail_write(queued.request.chunk, queued.request.op, status, env);
+            return None;
+        }
+        if self.has_leases::<P>(env.me(), env.now) {
+            self.renew_leases(env);
+            return Some(queued);
+        }
+        let primary = self.primary()?;
+        if !primary.awaits_leases() {
+            primary.unleased_since = env.now;
+        }
+        primary.unleased_refusals.push(queued);
+        self.request_leases(env);
+        self.arm_timer(env);
+        None
     }
 
     pub(super) fn on_client_read<P: Policy>(

@@ -155,8 +155,10 @@ impl Pg {
             Some(base) if is_unwritten && !P::has(Bug::ForgottenBase) => match base.get(&block) {
                 Some(old) => old.clone(),
                 None => {
-                    ops.read_modify_writes.remove(&op);
-                    self.fail_write(chunk, op, IoStatus::NeedsBase, env);
+                    let queued = ops.read_modify_writes.remove(&op).expect("the write awaits this read").queued;
+                    if self.confirm_refusal(queued, env).is_some() {
+                        self.fail_write(chunk, op, IoStatus::NeedsBase, env);
+                    }
                     return;
                 }
             },

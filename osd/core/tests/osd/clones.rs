@@ -6,7 +6,9 @@ use crate::support::node::{Node, PG, chunk};
 use ashlar_types::lineage::StackRecord;
 use ashlar_types::view::{Floor, Lineage};
 use ashlar_types::{AttachmentId, BLOCK_BYTES, IdSet, LayerId, Level, OpNumber, StackRevision, Version};
-use ashlar_wire::{IoKind, IoStatus};
+use ashlar_wire::{IoKind, IoStatus, Message};
+use std::cell::Cell;
+use std::rc::Rc;
 
 const BLOCK: usize = BLOCK_BYTES as usize;
 
@@ -65,6 +67,22 @@ fn a_write_of_a_part_of_an_unwritten_block_needs_the_base() {
         assert!(block[100..200].iter().all(|b| *b == written), "{kind:?}");
         assert!(block[..100].iter().chain(&block[200..]).all(|b| *b == 3));
     }
+}
+
+/// R5: another primary may have flattened the clone meanwhile, and then the client no longer finds the base.
+#[test]
+fn the_base_is_asked_for_only_under_leases() {
+    let mut node = Node::new(16 * MIB);
+    let grants = Rc::new(Cell::new(false));
+    let is_granting = grants.clone();
+    node.script =
+        Box::new(move |_, message| (matches!(message, Message::LeaseRequest(_)) && !is_granting.get()).then(Vec::new));
+    node.lead(1, &[7, 8], &[7, 8], 2);
+    let (number, status) = over(&mut node, IoKind::Write, 100..200, &[]);
+    assert_eq!(status, None);
+    grants.set(true);
+    node.pass(200);
+    assert_eq!(node.answers.get(&number), Some(&IoStatus::NeedsBase));
 }
 
 #[test]
