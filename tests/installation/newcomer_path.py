@@ -92,6 +92,12 @@ def start_guest(hosts: list[Container]) -> None:
         hosts[0].type(command)
 
 
+def wait_for_new_api(host: Container) -> None:
+    """All instances restart together, and a command that needs one is refused meanwhile."""
+    restart = r"(?s)configuration has changed.*(serving the volume API)"
+    eventually(lambda: find(restart, host.run("journalctl --unit=ashlar-api --output=cat")))
+
+
 def protect(hosts: list[Container], mail: Path) -> None:
     admin, page = hosts[0], Reader("docs/start/protect.md", hosts)
     page.follow(until="ashlar snapshot list")
@@ -106,6 +112,9 @@ def protect(hosts: list[Container], mail: Path) -> None:
         host.type(f"mkdir {REPOSITORY} && mount --bind {SHARE} {REPOSITORY}")
     admin.type(f"chown ashlar {REPOSITORY}")
     before = require_guest_writes(admin)
+    page.follow(until="ashlar schedule create nightly")
+    for host in hosts:
+        wait_for_new_api(host)
     backup = find(r"backup (\w{8})\S+ of web created", page.follow(until="ashlar backup restore"))
     after = writes_in(admin, "web")
     page.follow(own={"5f0c2a9e": backup})
