@@ -252,6 +252,34 @@ fn in_the_foreground_what_dies_is_restarted_and_the_end_stops_everything() {
 }
 
 #[test]
+fn in_the_foreground_a_daemon_is_restarted_while_another_waits_for_it() {
+    let cluster = Cluster::up(&["--osds", "1"]);
+    let path = cluster.dir().join("foreground.log");
+    let log = || std::fs::read_to_string(&path).expect("ours");
+    let file = std::fs::File::create(&path).expect("ours");
+    let mut command = cluster.command(&["up", "--foreground"]);
+    command.stdin(Stdio::null()).stdout(file.try_clone().expect("a descriptor")).stderr(file);
+    let mut up = command.spawn().expect("ashlar");
+    let wait = |what: &str, holds: &dyn Fn() -> bool| {
+        wait_until(what, Duration::from_secs(120), || holds().then_some(()).ok_or_else(log));
+    };
+    let restart = |daemon: &str| {
+        let pid = cluster.pid(daemon).expect("it runs");
+        kill(pid);
+        wait(&format!("{daemon} stays down"), &|| cluster.pid(daemon).is_some_and(|new| new != pid));
+    };
+    wait("the first start has not ended", &|| log().contains("nbd"));
+
+    // The API cannot become ready while the metadata node is frozen.
+    signal(cluster.pid("mds.1").expect("it runs"), Signal::STOP);
+    restart("api");
+    restart("mds.1");
+    assert!(!log().contains("api does not answer"), "{}", log());
+    cluster.ok(&["down"]);
+    assert!(up.wait().expect("our own child").success());
+}
+
+#[test]
 fn a_signal_during_the_first_start_stops_what_was_started() {
     let cluster = Cluster::nothing();
     cluster.keep_ports();

@@ -2,12 +2,13 @@
 //! down until `osd start` or `up`. It holds `run/up.pid`, so that `down` stops it first.
 //! F1: from the first daemon on that it starts, a signal stops them all.
 //! F2: nothing that it finds in the folder ends it.
+//! F3: the wait for one daemon does not delay the restart of another, which the first may need.
 
 use super::{Outcome, Services};
 use crate::cluster_file::ClusterFile;
 use crate::down;
 use crate::error::DeployError;
-use crate::layout::Service;
+use crate::layout::{Layout, Service};
 use crate::process;
 use crate::progress::note;
 use std::collections::{BTreeMap, BTreeSet};
@@ -65,6 +66,23 @@ struct Memory {
     told: BTreeSet<String>,
 }
 
+impl Memory {
+    fn may_restart(&self, layout: &Layout, service: Service) -> bool {
+        let has_paused = self.restarts.get(&service).is_none_or(|restart| restart.not_before <= Instant::now());
+        has_paused && !layout.stopped_file(service).exists()
+    }
+
+    fn count_restart(&mut self, service: Service) {
+        let now = Instant::now();
+        let restart = self.restarts.entry(service).or_insert(Restart { pause: PAUSE_MIN, not_before: now });
+        if now > restart.not_before + PAUSE_MAX {
+            restart.pause = PAUSE_MIN;
+        }
+        restart.not_before = now + restart.pause;
+        restart.pause = (restart.pause * 2).min(PAUSE_MAX);
+    }
+}
+
 pub async fn run(mut services: Services<'_>, mut end: EndSignals) -> Result<Outcome, DeployError> {
     let mut memory = Memory::default();
     loop {
@@ -103,6 +121,7 @@ async fn watch(services: &mut Services<'_>, memory: &mut Memory) {
         Ok(None) => {}
         Err(failure) => drop(unreadable.insert(failure.one_line())),
     }
+    let mut down = Vec::new();
     for service in services.cluster.services() {
         // Reaps it, should it be a child of ours that has ended.
         if let Some(child) = services.children.get_mut(&service)
@@ -112,42 +131,54 @@ async fn watch(services: &mut Services<'_>, memory: &mut Memory) {
             note(&format!("{service} exited ({status})"));
         }
         match process::running(&services.layout.pid_file(service)) {
-            Ok(None) => start_again(services, memory, service).await,
-            Ok(Some(_)) => {}
+            // A child that has just been started does not hold its pid file yet.
+            Ok(None) if !services.children.contains_key(&service) => down.push(service),
+            Ok(_) => {}
             Err(failure) => drop(unreadable.insert(failure.one_line())),
         }
     }
     unreadable.difference(&memory.told).for_each(|line| note(&format!("ashlar: {line}")));
     memory.told = unreadable;
+    down.retain(|service| memory.may_restart(services.layout, *service));
+    // The metadata nodes go first, because starting an OSD takes a request to them.
+    let is_node = |service: &Service| matches!(service, Service::Mds(_));
+    if down.iter().any(is_node) {
+        down.retain(is_node);
+    }
+    if !down.is_empty() {
+        start_again(services, memory, down).await;
+    }
 }
 
-async fn start_again(services: &mut Services<'_>, memory: &mut Memory, service: Service) {
-    if services.layout.stopped_file(service).exists() {
-        return;
+async fn start_again(services: &mut Services<'_>, memory: &mut Memory, mut down: Vec<Service>) {
+    let layout = services.layout;
+    for service in &down {
+        memory.count_restart(*service);
+        note(&format!("{service} is down, starting it"));
     }
-    let now = Instant::now();
-    let restart = memory.restarts.entry(service).or_insert(Restart { pause: PAUSE_MIN, not_before: now });
-    if now < restart.not_before {
-        return;
-    }
-    if now > restart.not_before + PAUSE_MAX {
-        restart.pause = PAUSE_MIN;
-    }
-    restart.not_before = now + restart.pause;
-    restart.pause = (restart.pause * 2).min(PAUSE_MAX);
-    note(&format!("{service} is down, starting it"));
     // Someone else's `osd start` or `down` is at work: look again later.
-    let lock = process::lock_folder(&services.layout.lock_file(), services.layout.root(), Duration::ZERO);
-    let Ok(_lock) = lock else { return };
-    // An `up` that has ended since the look may have taken it away.
-    if let Ok(Some(cluster)) = ClusterFile::load(services.layout) {
+    let Ok(_lock) = process::lock_folder(&layout.lock_file(), layout.root(), Duration::ZERO) else { return };
+    // An `up` that has ended since the look may have taken some away.
+    if let Ok(Some(cluster)) = ClusterFile::load(layout) {
         services.cluster = cluster;
     }
-    if !services.cluster.services().contains(&service) {
-        return;
-    }
-    match services.bring_up(&[service]).await {
-        Ok(failures) => failures.iter().for_each(|failure| note(&format!("ashlar: {}", failure.one_line()))),
-        Err(failure) => note(&format!("ashlar: {}", failure.one_line())),
+    let mut others = services.cluster.services();
+    down.retain(|service| others.contains(service));
+    others.retain(|service| !down.contains(service));
+    let failures = tokio::select! {
+        failures = services.bring_up(&down) => failures.unwrap_or_else(|failure| vec![failure]),
+        () = until_one_is_down(layout, memory, &others) => return,
+    };
+    failures.iter().for_each(|failure| note(&format!("ashlar: {}", failure.one_line())));
+}
+
+/// Returns when one of these daemons needs a restart (F3).
+async fn until_one_is_down(layout: &Layout, memory: &Memory, services: &[Service]) {
+    let is_down = |service: Service| matches!(process::running(&layout.pid_file(service)), Ok(None));
+    loop {
+        tokio::time::sleep(POLL).await;
+        if services.iter().any(|service| is_down(*service) && memory.may_restart(layout, *service)) {
+            return;
+        }
     }
 }
