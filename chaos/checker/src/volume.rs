@@ -40,21 +40,29 @@ pub fn gateways_for(run: &Run, number: usize) -> Vec<usize> {
     (0..count.min(GATEWAYS_PER_VOLUME)).map(|at| (number * GATEWAYS_PER_VOLUME + at + number / count) % count).collect()
 }
 
+/// `name` may be that of a snapshot.
 pub fn attach(run: &Run, name: &str, gateways: &[usize]) -> Step<()> {
     let shared = if gateways.len() > 1 { " --shared" } else { "" };
     gateways.iter().try_for_each(|gateway| {
         let gateway = &run.survey.gateways[*gateway].name;
-        run.insist(&format!("volume attach {name} --gateway {gateway}{shared}"), || Ok(false))
+        // The cluster refuses to repeat an exclusive attachment whose reply was lost.
+        let is_done = || Ok(holders(run, name)?.contains(gateway));
+        run.insist(&format!("volume attach {name} --gateway {gateway}{shared}"), is_done)
     })
 }
 
 /// `name` may be that of a snapshot.
 pub fn detach(run: &Run, name: &str) -> Step<()> {
+    run.insist(&format!("volume detach {name}"), || Ok(holders(run, name)?.is_empty()))
+}
+
+/// The gateways that a volume or snapshot is attached to.
+fn holders(run: &Run, name: &str) -> Attempt<Vec<String>> {
     let (volume, snapshot) = name.split_once('@').map_or((name, None), |(volume, snapshot)| (volume, Some(snapshot)));
-    run.insist(&format!("volume detach {name}"), || {
-        let volume = run.listed("volume list", volume)?;
-        Ok(!volume["attachments"].as_array().into_iter().flatten().any(|it| it["snapshot"].as_str() == snapshot))
-    })
+    let volume = run.listed("volume list", volume)?;
+    let attachments = volume["attachments"].as_array().into_iter().flatten();
+    let own = attachments.filter(|it| it["snapshot"].as_str() == snapshot);
+    Ok(own.filter_map(|it| it["gateway"].as_str().map(str::to_owned)).collect())
 }
 
 /// Reads a snapshot or a detached volume through a gateway.

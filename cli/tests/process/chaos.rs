@@ -4,7 +4,7 @@ mod proxy;
 
 use crate::crash::power_loss_disk;
 use crate::support::Cluster;
-use crate::support::cluster::{Daemons, usual_osds};
+use crate::support::cluster::{Daemons, kill, usual_osds};
 use crate::support::tools::wait_until;
 use proxy::Plant;
 use serde_json::Value;
@@ -121,6 +121,26 @@ fn a_correct_cluster_passes_under_faults_and_keeps_nothing_of_the_run() {
     let reads = history.lines().filter(|line| serde_json::from_str::<Value>(line).expect("JSON")["kind"] == "read");
     assert_eq!(report["reads"], reads.count());
     wait_for_no_volumes(&cluster);
+}
+
+#[test]
+fn a_run_goes_on_after_an_attach_that_took_effect_and_then_failed() {
+    let cluster = Cluster::up(&["--osds", "1", "--gateways", "2"]);
+    let gateways = cluster.json(&["gateway", "list"]);
+    // The run finds a gateway at the address, while its `volume attach` waits for the one that is down.
+    kill(cluster.pid("gateway").expect("it runs"));
+    let address = gateways[1]["nbd_address"].as_str().expect("an address");
+    let checker = Checker::start(&cluster, &format!("--outside-faults --gateway gateway.1={address}"));
+    let wait_for = |what: &str, holds: &dyn Fn() -> bool| {
+        wait_until(what, TIMEOUT, || holds().then_some(()).ok_or_else(|| checker.read("check.log")));
+    };
+    wait_for("nothing is attached", &|| cluster.json(&["volume", "list"])[0]["attachments"][0].is_object());
+    let parent = format!("PPid:\t{}\n", checker.child.id());
+    let is_command =
+        |pid: &i32| std::fs::read_to_string(format!("/proc/{pid}/status")).is_ok_and(|it| it.contains(&parent));
+    let processes = std::fs::read_dir("/proc").expect("it is mounted").flatten();
+    processes.filter_map(|entry| entry.file_name().to_str()?.parse().ok()).filter(is_command).for_each(kill);
+    wait_for("the run is stuck at its first volume", &|| volumes(&cluster).len() > 1);
 }
 
 #[test]
