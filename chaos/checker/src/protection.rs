@@ -4,7 +4,7 @@ use crate::cluster::{Attempt, Commands, fields};
 use crate::disk::decode;
 use crate::life::export;
 use crate::options::Mirror;
-use crate::run::{Run, Step};
+use crate::run::{Run, Step, lock};
 use crate::stamp::BLOCK;
 use crate::volume::{self, Mark, Volume};
 use ashlar_chaos::check::Value;
@@ -147,20 +147,27 @@ impl<'a> Schedule<'a> {
         let kind = if self.kind == Kind::Backups { "scheduled backups" } else { "scheduled snapshots" };
         let unless_expired = |error| if self.names()?.contains(copy) { Err(error) } else { Ok(None) };
         let data = run.operation(kind, copy, || run.retry(|_| read().map(Some).or_else(unless_expired)))?;
-        let Some(data) = data else { return Ok(None) };
+        let Some(data) = data else {
+            lock(&run.report).count("copies that expired before they were read", 1);
+            return Ok(None);
+        };
         let what = format!("{copy} of schedule {}", self.name);
         let image = decode(run, &what, &data, BLOCK, 0)?;
         volume.check_copy(&what, &image, &self.bounds.listed[copy], begin).map(|()| Some(image))
     }
 
     fn check_new(&mut self) -> Step<()> {
-        let (run, is_over) = (self.run, self.run.deadline());
+        let (run, is_over, seen_before) = (self.run, self.run.deadline(), self.seen);
         while !is_over() {
             let new = run.wait(|| self.update())?;
             match new.last() {
                 Some(copy) if self.check(copy)?.is_some() => return Ok(()),
                 _ => run.pause(Duration::from_secs(1))?,
             }
+        }
+        // On a busy cluster, each copy can expire while it is being read. `check_kept` reads the last ones, which stay.
+        if self.seen > seen_before {
+            return Ok(());
         }
         Err(run.time_out(&format!("schedule {} has made no new copy", self.name)))
     }
