@@ -26,10 +26,15 @@ def step_clock(site: Site, seconds: int) -> None:
     say(f"{site.name}: stepping the clock by {seconds:+} s")
     site.step_clock(seconds)
     time.sleep(CLOCK_DELAY_SECONDS)
-    # This sets the default, only so that the audit trail has an entry with the leader's time.
-    site.insist("config set osd_out_after 600")
-    offset = site.insist("audit list --last 1")[0]["at"] - time.time()
-    require(abs(offset - site.clock_offset) < 60, f"{site.name}: the leader's clock is off by {offset:.0f} s")
+
+    def require_leader_follows() -> None:
+        # This sets the default, only so that the audit trail has an entry with the leader's time.
+        site.ashlar("config set osd_out_after 600")
+        offset = site.ashlar("audit list --last 1")[0]["at"] - time.time()
+        require(abs(offset - site.clock_offset) < 60, f"{site.name}: the leader's clock is off by {offset:.0f} s")
+
+    # The leader reads its clock only once a second.
+    until(require_leader_follows)
     site.tally["clock steps"] += 1
 
 
