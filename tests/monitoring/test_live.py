@@ -5,6 +5,7 @@ import re
 import subprocess
 import tempfile
 import unittest
+from itertools import cycle
 from pathlib import Path
 from string import Template
 from urllib.request import urlopen
@@ -16,6 +17,8 @@ from .shipped import RULES, boards, find_all
 
 DAEMONS = 8
 PATTERN = 0xA5
+# This is the rule of OSD_FULL in docs/reference/health.md.
+FULL_BYTES = 8 << 20
 # A cache on a file has no SMART data, so this query runs on another metric with the same labels.
 WEAR, WEAR_STAND_IN = "ashlar_osd_cache_wear_ratio", "ashlar_osd_cache_size_bytes"
 
@@ -103,8 +106,14 @@ class Live(unittest.TestCase):
         until(lambda: self.hosts.ashlar("health"))
 
     def fill_the_pool(self) -> None:
-        with self.assertRaisesRegex(AssertionError, "No space left"):
-            run("qemu-io", "-f", "raw", *(f"--cmd=write {at}M 1M" for at in range(128)), self.volume)
+        def fill() -> None:
+            with self.assertRaisesRegex(AssertionError, "No space left"):
+                run("qemu-io", "-f", "raw", *(f"--cmd=write {next(offsets)}M 1M" for _ in range(128)), self.volume)
+            self.assertLess(min(osd["space"]["free"] for osd in self.hosts.ashlar("osd list")), FULL_BYTES)
+
+        # Writes begin to fail while PGs still hold space for their next writes, which they return after a second.
+        offsets = cycle(range(1024))
+        until(fill)
         self.expect_alerts("AshlarStorageFull POOL_FULL default", "AshlarVolumeErrors db")
 
     def lose_the_quorum(self) -> None:
