@@ -39,7 +39,9 @@ fn a_lock_keeps_a_snapshot_and_its_volume_until_it_is_lifted_or_ends() {
     }
     let listed = json("snapshot list");
     assert_eq!([&listed[0]["lock"], &listed[1]["lock"]["mode"]], [&Value::Null, &lock["mode"]]);
-    assert!(listed[1]["lock"]["until"].as_u64() >= lock["until"].as_u64(), "{listed}");
+    // The end is estimated from two clocks in whole seconds, of which the wall clock is read once a second.
+    let until = |lock: &Value| lock["until"].as_u64().expect("an end");
+    assert!(until(&listed[1]["lock"]) + 2 >= until(&lock), "{lock} became {listed}");
     assert_eq!(json("volume show v")["snapshots"][1]["lock"]["mode"], "governance");
     assert_eq!(json("protection")["volumes"][0]["snapshot_lock"]["mode"], "governance");
     for line in ["snapshot list v", "snapshot show v@s", "volume show v", "protection"] {
