@@ -11,6 +11,15 @@ until [ -e stop ]; do dd if=/mnt/file iflag=nocache count=0 status=none; sleep 0
 until [ -e stop ]; do fsx -f fsx.toml -P . -N 60 -S "$(stat -c %s rounds)" /mnt/file; printf . >>rounds; done
 wait
 """
+# A block holds its offset and the round's number, so that the previous round's data cannot hide a lost write.
+FIO = """
+cd /run/load
+until [ -e stop ]; do
+    printf . >>rounds
+    fio --name=full --filename={device} --direct=1 --ioengine=libaio --iodepth=200 --rw=randwrite --size=4M \\
+        --verify=pattern --verify_pattern="%o$(stat -c %s rounds)"
+done
+"""
 QUEUE_DEPTH = 128
 PF_MEMALLOC_NOIO, PF_LOCAL_THROTTLE = 0x80000, 0x100000
 
@@ -45,20 +54,20 @@ class Faults(DeviceTest):
                 goes_on()
 
     def test_a_crash_with_a_full_queue_loses_no_write(self):
-        name = self.attach().removeprefix("/dev/")
-        fio = f"fio --name=full --filename={self.link} --direct=1 --ioengine=libaio --iodepth=200 --rw=randwrite"
-        options = "--size=4M --verify=crc32c --loops=10"
-        in_flight = f"awk '{{ print $1 + $2 }}' /sys/block/{name}/inflight"
-        with self.load(
-            f"cd /run/load; {fio} {options} & until [ -e stop ]; do printf . >>rounds; sleep 0.2; done; wait $!"
-        ) as goes_on:
-            eventually(lambda: self.assertGreater(int(run(in_flight)), 0))
-            run("systemctl kill --signal=STOP 'ashlar-osd@*'")
+        writes_in_flight = f"awk '{{ print $2 }}' /sys/block/{self.attach().removeprefix('/dev/')}/inflight"
+        osd = pid("osd@1")
+
+        def stop_osd_with_a_full_queue():
+            # The queue cannot fill while fio drains it at the end of a round, so each attempt lets the OSD run first.
+            run(f"kill -CONT {osd}; sleep 0.2; kill -STOP {osd}; sleep 1")
+            self.assertGreaterEqual(int(run(writes_in_flight)), QUEUE_DEPTH)
+
+        with self.load(FIO.format(device=self.link)) as goes_on:
             try:
-                eventually(lambda: self.assertGreaterEqual(int(run(in_flight)), QUEUE_DEPTH))
+                eventually(stop_osd_with_a_full_queue)
                 kill("gateway")
             finally:
-                run("systemctl kill --signal=CONT 'ashlar-osd@*'")
+                run(f"kill -CONT {osd}")
             goes_on()
 
     def test_a_stopped_gateway_is_reported_and_requests_wait(self):
