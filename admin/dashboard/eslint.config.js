@@ -17,8 +17,11 @@ export default defineConfig(
   },
   {
     files: ["src/**/*.ts", "src/**/*.tsx"],
-    extends: [hooks.configs["recommended-latest"]],
+    plugins: { "react-hooks": hooks },
     rules: {
+      // The plugin's other rules serve React's compiler, and do not recognise Preact's refs.
+      "react-hooks/rules-of-hooks": "error",
+      "react-hooks/exhaustive-deps": "error",
       "no-restricted-syntax": [
         "error",
         {
