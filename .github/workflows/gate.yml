@@ -20,7 +20,7 @@ jobs:
     timeout-minutes: 240
     container:
       # The gate installs Debian 12's packages. The compiler is pinned, because each release has new lints.
-      image: rust:1.95-bookworm
+      image: rust:1.100-bookworm
       # Docker's seccomp profile forbids io_uring, and the tests create namespaces and loop devices.
       options: --privileged --init
     steps:
@@ -29,6 +29,9 @@ jobs:
           # The upgrade tests build earlier releases from the history.
           fetch-depth: 0
           persist-credentials: false
+      - uses: actions/setup-node@v4
+        with:
+          node-version: 26
       - name: Prepare the container
         run: |
           git config --global --add safe.directory "$GITHUB_WORKSPACE"

@@ -180,7 +180,7 @@ fn grant(size: u64) -> AttachGrant {
 fn contents() -> Bytes {
     let mut bytes = aligned_payload(CHUNK_BYTES as usize);
     bytes.resize(CHUNK_BYTES as usize, 0);
-    for (word, at) in (0u64..).zip(bytes.chunks_exact_mut(8)) {
+    for (word, at) in (0u64..).zip(bytes.as_chunks_mut::<8>().0) {
         at.copy_from_slice(&word.wrapping_mul(0x9e37_79b9_7f4a_7c15).to_le_bytes());
     }
     bytes.freeze()

@@ -80,7 +80,7 @@ fn payload(blocks: u16) -> Bytes {
 }
 
 fn crcs(payload: &Bytes) -> Vec<Crc> {
-    payload.chunks_exact(BLOCK_BYTES as usize).map(Crc::of).collect()
+    payload.as_chunks::<{ BLOCK_BYTES as usize }>().0.iter().map(|block| Crc::of(block)).collect()
 }
 
 fn io_request(blocks: u16) -> Message {

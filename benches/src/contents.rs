@@ -81,8 +81,8 @@ impl Contents {
             UNKNOWN => true,
             0 => found.iter().all(|byte| *byte == 0),
             _ => words(self.seed, block, writes)
-                .zip(found.chunks_exact(WORD))
-                .all(|(word, bytes)| bytes == word.to_le_bytes()),
+                .zip(found.as_chunks::<WORD>().0)
+                .all(|(word, bytes)| *bytes == word.to_le_bytes()),
         };
         if is_right {
             return Ok(());

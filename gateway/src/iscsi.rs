@@ -38,7 +38,7 @@ pub async fn serve(portal: Portal, config: &IscsiConfig, grace: Duration) -> Res
 /// I1, and tells the cluster who is logged in.
 async fn look_after(served: Arc<Targets>, server: Server) {
     let (mut told, mut tenures) = (None, BTreeMap::new());
-    for round in 0.. {
+    for round in 0..=usize::MAX {
         tokio::time::sleep(POLL_INTERVAL).await;
         // Listed before the targets are read, so that no session is judged by a record older than its login.
         let sessions = server.sessions();

@@ -71,7 +71,7 @@ async fn register(portal: &Portal, address: &str) -> Option<u16> {
 /// Keeps idle hosts up to date. Fencing does not depend on it, because the OSDs refuse a fenced gateway.
 async fn follow(targets: &Arc<Targets>, server: &Server) {
     let mut previous = BTreeMap::new();
-    for round in 0.. {
+    for round in 0..=usize::MAX {
         tokio::time::sleep(POLL_INTERVAL).await;
         let in_use = server.in_use();
         if in_use.is_empty() {

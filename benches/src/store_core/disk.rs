@@ -68,12 +68,12 @@ impl Disk {
         }
         // Pieces of data are whole blocks; a batch of the log may come in others.
         if data.iter().all(|piece| piece.len().is_multiple_of(BLOCK)) {
-            let blocks = data.iter().flat_map(|piece| piece.chunks_exact(BLOCK));
+            let blocks = data.iter().flat_map(|piece| piece.as_chunks::<BLOCK>().0.iter());
             (at / BLOCK as u64..).zip(blocks).for_each(|(block, bytes)| self.write_block(block, bytes));
         } else {
             let whole = data.concat();
             (at / BLOCK as u64..)
-                .zip(whole.chunks_exact(BLOCK))
+                .zip(whole.as_chunks::<BLOCK>().0)
                 .for_each(|(block, bytes)| self.write_block(block, bytes));
         }
         Ok(())
@@ -94,7 +94,7 @@ impl Disk {
     fn read(&mut self, at: u64, len: u32) -> DiskResult {
         let mut data = aligned_payload(len as usize);
         data.resize(len as usize, 0);
-        for (block, bytes) in (at / BLOCK as u64..).zip(data.chunks_exact_mut(BLOCK)) {
+        for (block, bytes) in (at / BLOCK as u64..).zip(data.as_chunks_mut::<BLOCK>().0) {
             let kept = self.kept.get(&block).ok_or(DiskError { kind: ErrorKind::NotFound, code: None })?;
             unpack(kept, bytes);
         }

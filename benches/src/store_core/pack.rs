@@ -91,7 +91,7 @@ mod tests {
     #[test]
     fn entries_that_count_up_pack_well() {
         let mut page = vec![0; 4096];
-        for (entry, n) in page[HEAD..].chunks_exact_mut(STRIDE).zip(123_456_u64..) {
+        for (entry, n) in page[HEAD..].as_chunks_mut::<STRIDE>().0.iter_mut().zip(123_456_u64..) {
             entry[..8].copy_from_slice(&n.to_le_bytes());
             entry[9..13].copy_from_slice(&[1, 2, 3, 4]);
         }

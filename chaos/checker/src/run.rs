@@ -95,8 +95,7 @@ impl Run {
     pub fn now(&self) -> u64 {
         let elapsed = self.begin.elapsed().as_nanos() as u64;
         let next = |last: u64| elapsed.max(last + 1);
-        let (Ok(last) | Err(last)) =
-            self.last_time.fetch_update(Ordering::SeqCst, Ordering::SeqCst, |it| Some(next(it)));
+        let (Ok(last) | Err(last)) = self.last_time.try_update(Ordering::SeqCst, Ordering::SeqCst, |it| Some(next(it)));
         next(last)
     }
 

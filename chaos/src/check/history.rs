@@ -91,7 +91,7 @@ pub struct Checked {
 /// Fills a sector with what names the operation and the sector, so that a sector at a wrong place is noticed.
 fn fill_sector(op: OpRef, volume: u32, sector: u64, bytes: &mut [u8]) {
     let check = mix(mix(op.0) ^ mix(u64::from(volume) << 48 ^ sector));
-    for (i, word) in bytes.chunks_exact_mut(8).enumerate() {
+    for (i, word) in bytes.as_chunks_mut::<8>().0.iter_mut().enumerate() {
         word.copy_from_slice(&(if i == 0 { op.0 } else { check }).to_le_bytes());
     }
 }
@@ -179,7 +179,7 @@ impl History {
     pub fn payload(&self, op: OpRef) -> Vec<u8> {
         let o = self.op(op);
         let mut bytes = vec![0; usize::try_from(o.sectors).expect("small") * SECTOR_BYTES as usize];
-        for (i, sector) in bytes.chunks_exact_mut(SECTOR_BYTES as usize).enumerate() {
+        for (i, sector) in bytes.as_chunks_mut::<{ SECTOR_BYTES as usize }>().0.iter_mut().enumerate() {
             fill_sector(op, o.volume, o.first_sector + i as u64, sector);
         }
         bytes

@@ -516,7 +516,9 @@ impl World {
 /// The first word of each sector: the operation that wrote it.
 fn values(bytes: &[u8]) -> Vec<u64> {
     bytes
-        .chunks_exact(SECTOR_BYTES as usize)
+        .as_chunks::<{ SECTOR_BYTES as usize }>()
+        .0
+        .iter()
         .map(|s| u64::from_le_bytes(s[..8].try_into().expect("eight bytes")))
         .collect()
 }

@@ -25,9 +25,10 @@ pub(super) struct Hidden {
 impl Hidden {
     pub(super) fn hits(&self, op: &DiskOp, disk: &SimDisk, now: Instant) -> bool {
         let DiskOp::Read { at, len } = *op else { return false };
-        let is_hidden =
-            |block: &[u8]| super::osd::is_data(block) && u64::from(Crc::of(block).0) % self.one_of == self.remainder;
-        now < self.until && disk.read_now(at, len).is_ok_and(|data| data.chunks_exact(BLOCK).any(is_hidden))
+        let is_hidden = |block: &[u8; BLOCK]| {
+            super::osd::is_data(block) && u64::from(Crc::of(block).0) % self.one_of == self.remainder
+        };
+        now < self.until && disk.read_now(at, len).is_ok_and(|data| data.as_chunks::<BLOCK>().0.iter().any(is_hidden))
     }
 }
 
@@ -42,8 +43,8 @@ pub(super) fn placeholders_in(message: &Message) -> u64 {
         Message::CodedPush(CodedPush { push, stripes }) => (push, stripes),
         _ => return 0,
     };
-    let blocks = push.payload.chunks_exact(BLOCK).zip(pushed_crcs(&push.blocks, stripes));
-    blocks.filter(|(block, crc)| is_placeholder(block, *crc)).count() as u64
+    let blocks = push.payload.as_chunks::<BLOCK>().0.iter().zip(pushed_crcs(&push.blocks, stripes));
+    blocks.filter(|&(block, crc)| is_placeholder(block, crc)).count() as u64
 }
 
 impl World {

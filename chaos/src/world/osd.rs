@@ -563,7 +563,8 @@ fn batch_at(disk: &SimDisk, at: u64, identity: Identity) -> Option<BatchHeader> 
 /// Whether a block holds what the workload writes: in each sector the words after the first are all alike, and in
 /// one they are not zero. Without the latter, a log batch that ends in a block's first word would pass for data.
 pub(super) fn is_data(block: &[u8]) -> bool {
-    block.chunks_exact(512).all(|s| s[8..504] == s[16..]) && block.chunks_exact(512).any(|s| s[8..16] != [0; 8])
+    block.as_chunks::<512>().0.iter().all(|s| s[8..504] == s[16..])
+        && block.as_chunks::<512>().0.iter().any(|s| s[8..16] != [0; 8])
 }
 
 impl World {

@@ -35,7 +35,7 @@ pub fn secrets_in(path: PathBuf) -> u64 {
     let mut piece = vec![0; MIB as usize];
     for at in (0..len / MIB * MIB).step_by(MIB as usize) {
         file.read_exact_at(&mut piece, at).expect("within the file");
-        found += piece.chunks_exact(4096).filter(|block| block.starts_with(SECRET)).count() as u64;
+        found += piece.as_chunks::<4096>().0.iter().filter(|block| block.starts_with(SECRET)).count() as u64;
     }
     found
 }

@@ -72,7 +72,7 @@ impl Cipher {
     /// buffer is shared, which that of a large reply is not.
     fn decrypt_blocks(&mut self, numbers: impl Iterator<Item = u64>, stored: Bytes) -> Bytes {
         let mut blocks = BytesMut::from(stored);
-        for (number, block) in numbers.zip(blocks.chunks_exact_mut(BLOCK)) {
+        for (number, block) in numbers.zip(blocks.as_chunks_mut::<BLOCK>().0) {
             self.decrypt_block(number, block);
         }
         blocks.freeze()
@@ -87,7 +87,7 @@ impl Cipher {
         let (context, len) = (&mut self.decrypter, block.len());
         let started = context.decrypt_init(None, None, Some(&tweak(number)));
         started.and_then(|()| context.cipher_update_inplace(block, len)).expect("the key and length are valid");
-        for (unit, _) in block.chunks_exact_mut(UNIT).zip(holes).filter(|(_, is_hole)| *is_hole) {
+        for (unit, _) in block.as_chunks_mut::<UNIT>().0.iter_mut().zip(holes).filter(|(_, is_hole)| *is_hole) {
             unit.fill(0);
         }
     }

@@ -197,7 +197,7 @@ pub(super) fn verify(
     if payload.len() != expected {
         return Err(DamagedReply::PayloadLength { expected, found: payload.len() });
     }
-    let mut data = payload.chunks_exact(BLOCK_BYTES as usize);
+    let mut data = payload.as_chunks::<{ BLOCK_BYTES as usize }>().0.iter();
     for (block, crc) in range.iter().zip(blocks) {
         let Some(expected) = *crc else { continue };
         let found = Crc::of(data.next().expect("as many blocks of payload as of checksums"));

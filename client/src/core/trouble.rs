@@ -10,7 +10,7 @@ pub(crate) fn cut(text: &str) -> String {
         return text;
     }
     let most = "…".len();
-    let end = (0..=TROUBLE_BYTES_MAX - most).rev().find(|at| text.is_char_boundary(*at)).unwrap_or(0);
+    let end = text.floor_char_boundary(TROUBLE_BYTES_MAX - most);
     let head = &text[..end];
     let head = head.rsplit_once(' ').map_or(head, |(words, _)| words);
     format!("{head}…")

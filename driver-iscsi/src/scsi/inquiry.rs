@@ -38,7 +38,7 @@ fn standard(peripheral: u8) -> Vec<u8> {
     data[7] = 0x02; // CMDQUE
     data[8..16].copy_from_slice(VENDOR);
     data[16..36].copy_from_slice(b"VOLUME          0001");
-    for (place, version) in data[58..].chunks_exact_mut(2).zip([SAM_5, ISCSI, SPC_4, SBC_3]) {
+    for (place, version) in data[58..].as_chunks_mut::<2>().0.iter_mut().zip([SAM_5, ISCSI, SPC_4, SBC_3]) {
         place.copy_from_slice(&version.to_be_bytes());
     }
     data

@@ -69,7 +69,7 @@ fn ranges(list: &[u8], blocks: u64, block_bytes: u32) -> Result<Vec<(u64, u64)>,
     let len = usize::from(u16::from_be_bytes([header[2], header[3]])).min(descriptors.len());
     let (mut ranges, mut total): (Vec<(u64, u64)>, u64) = (Vec::new(), 0);
     // One that isn't complete is to be ignored.
-    for (number, descriptor) in (0u32..).zip(descriptors[..len].chunks_exact(16)) {
+    for (number, descriptor) in (0u32..).zip(descriptors[..len].as_chunks::<16>().0) {
         let number_at =
             |at: usize, len: usize| descriptor[at..at + len].iter().fold(0, |n, byte| n << 8 | u64::from(*byte));
         let (lba, count) = (number_at(0, 8), number_at(8, 4));

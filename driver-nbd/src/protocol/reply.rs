@@ -166,11 +166,7 @@ fn simple(error: u32, cookie: u64, out: &mut BytesMut) {
 
 /// The longest prefix of `text` that has at most `max` bytes.
 pub(super) fn clip(text: &str, max: usize) -> &str {
-    let mut end = max.min(text.len());
-    while !text.is_char_boundary(end) {
-        end -= 1;
-    }
-    &text[..end]
+    &text[..text.floor_char_boundary(max)]
 }
 
 impl Failure {

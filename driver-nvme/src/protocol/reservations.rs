@@ -155,7 +155,7 @@ impl Reservations {
     }
 
     fn reserve(&mut self, host: HostId, kind: ReservationKind) {
-        (self.kind, self.holder) = (Some(kind), Some(host).filter(|_| !kind.is_held_by_all()));
+        (self.kind, self.holder) = (Some(kind), (!kind.is_held_by_all()).then_some(host));
     }
 
     fn preempt(&mut self, host: HostId, key: u64, kind: ReservationKind) -> Result<(), Status> {

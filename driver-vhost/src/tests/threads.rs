@@ -45,9 +45,9 @@ fn a_fence_that_one_thread_sees_ends_the_connection_after_the_requests_of_all() 
     let (rig, held) = (Rig::with(3, Duration::ZERO), Held::over(&disk(Completing::AtOnce)));
     let (_export, socket) = rig.serve("a", held.clone());
     let mut guest = connect(&socket, true);
-    for queue in 0..2 {
-        guest.queues[queue].submit(&Request::flush());
-        until("it is at the device", || held.count() == queue + 1);
+    for (queue, count) in guest.queues.iter_mut().zip(1..=2) {
+        queue.submit(&Request::flush());
+        until("it is at the device", || held.count() == count);
     }
     held.answer(1, Err(BlockError::Fenced));
     assert_eq!(guest.queues[1].answer().status, IOERR);

@@ -35,42 +35,96 @@ impl StableId {
     }
 }
 
-id!(/// One metadata node, numbered from 1 (Raft reserves 0).
-    MdsId(u64), "mds.");
-id!(/// One OSD: one disk, one process.
-    OsdId(u32), "osd.");
-id!(/// One start of one OSD process, drawn at random at start. A newer boot of an OSD proves the older one dead (R5, R7).
-    BootId(u64), "boot.");
-id!(/// A pool.
-    PoolId(u32), "pool.");
-id!(/// A volume's backing: its storage in one pool, under one key.
-    VolumeId(u64), "vol.");
-id!(/// A user's volume, for its whole life. Store and compare this, because a move changes the [`VolumeId`].
-    StableId(u64), "vol.");
-id!(/// A layer of a volume: a map from blocks to data (docs/internals/replication.md#layers-and-jobs). Never used again after it is purged.
-    LayerId(u64), "layer.");
-id!(/// A snapshot of a volume.
-    SnapshotId(u64), "snap.");
-id!(/// A job: what a worker does for a volume, however long that takes.
-    JobId(u64), "job.");
-id!(/// A volume that is deleted securely, with the record of that.
-    WipeId(u64), "wipe.");
-id!(/// An attachment of a volume to a gateway. It keeps its id while its generation rises.
-    AttachmentId(u64), "att.");
-id!(/// Rises each time an attachment is taken over; below the floor of a PG, requests are refused (docs/internals/replication.md#fencing).
-    Generation(u32), "gen.");
-id!(/// Rises each time the stack of layers of a volume changes.
-    StackRevision(u32), "stack.");
-id!(/// One client of one attachment generation. A session numbers its requests (R10).
-    SessionId(u64), "session.");
-id!(/// A key that signs capabilities, from 1, rising with each rotation.
-    KeyNumber(u64), "key.");
-id!(/// The number of a request in its session, from 1, rising.
-    OpNumber(u64), "op.");
-id!(/// The revision of the metadata state: the Raft index of the command that last changed it.
-    Revision(u64), "rev.");
-id!(/// The place of a chunk in its layer: byte offset / [`CHUNK_BYTES`](crate::CHUNK_BYTES).
-    ChunkIndex(u32), "chunk.");
+id!(
+    /// One metadata node, numbered from 1 (Raft reserves 0).
+    MdsId(u64),
+    "mds."
+);
+id!(
+    /// One OSD: one disk, one process.
+    OsdId(u32),
+    "osd."
+);
+id!(
+    /// One start of one OSD process, drawn at random at start. A newer boot of an OSD proves the older one dead (R5, R7).
+    BootId(u64),
+    "boot."
+);
+id!(
+    /// A pool.
+    PoolId(u32),
+    "pool."
+);
+id!(
+    /// A volume's backing: its storage in one pool, under one key.
+    VolumeId(u64),
+    "vol."
+);
+id!(
+    /// A user's volume, for its whole life. Store and compare this, because a move changes the [`VolumeId`].
+    StableId(u64),
+    "vol."
+);
+id!(
+    /// A layer of a volume: a map from blocks to data (docs/internals/replication.md#layers-and-jobs). Never used again after it is purged.
+    LayerId(u64),
+    "layer."
+);
+id!(
+    /// A snapshot of a volume.
+    SnapshotId(u64),
+    "snap."
+);
+id!(
+    /// A job: what a worker does for a volume, however long that takes.
+    JobId(u64),
+    "job."
+);
+id!(
+    /// A volume that is deleted securely, with the record of that.
+    WipeId(u64),
+    "wipe."
+);
+id!(
+    /// An attachment of a volume to a gateway. It keeps its id while its generation rises.
+    AttachmentId(u64),
+    "att."
+);
+id!(
+    /// Rises each time an attachment is taken over; below the floor of a PG, requests are refused (docs/internals/replication.md#fencing).
+    Generation(u32),
+    "gen."
+);
+id!(
+    /// Rises each time the stack of layers of a volume changes.
+    StackRevision(u32),
+    "stack."
+);
+id!(
+    /// One client of one attachment generation. A session numbers its requests (R10).
+    SessionId(u64),
+    "session."
+);
+id!(
+    /// A key that signs capabilities, from 1, rising with each rotation.
+    KeyNumber(u64),
+    "key."
+);
+id!(
+    /// The number of a request in its session, from 1, rising.
+    OpNumber(u64),
+    "op."
+);
+id!(
+    /// The revision of the metadata state: the Raft index of the command that last changed it.
+    Revision(u64),
+    "rev."
+);
+id!(
+    /// The place of a chunk in its layer: byte offset / [`CHUNK_BYTES`](crate::CHUNK_BYTES).
+    ChunkIndex(u32),
+    "chunk."
+);
 
 /// The identity of a cluster, drawn at random when it is made. Every structure on disk and every frame carries it.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Serialize, Deserialize)]

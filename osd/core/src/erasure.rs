@@ -102,7 +102,7 @@ impl Codec {
         stripe.resize(count * BLOCK, 0);
         let mut lacking = usize::from(self.code.data());
         let mut places: Vec<(&mut [u8], bool)> = Vec::with_capacity(count);
-        for (place, shard) in stripe.chunks_exact_mut(BLOCK).zip(shards) {
+        for (place, shard) in stripe.as_chunks_mut::<BLOCK>().0.iter_mut().zip(shards) {
             let taken = shard.filter(|_| lacking > 0);
             if let Some(shard) = taken {
                 place.copy_from_slice(shard);

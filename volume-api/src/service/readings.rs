@@ -83,7 +83,8 @@ impl Service {
     }
 
     pub(super) fn whole_state(&self) -> Option<RwLockReadGuard<'_, State>> {
-        Some(self.state()).filter(|_| !self.readings.is_partial.load(Ordering::SeqCst))
+        let state = self.state();
+        (!self.readings.is_partial.load(Ordering::SeqCst)).then_some(state)
     }
 
     /// Returns when a reading has ended that began after the call.

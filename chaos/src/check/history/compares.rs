@@ -27,7 +27,7 @@ impl History {
     pub fn expected(&self, op: OpRef) -> Vec<u8> {
         let o = self.op(op);
         let mut bytes = vec![0; o.expected.len() * SECTOR_BYTES as usize];
-        let sectors = bytes.chunks_exact_mut(SECTOR_BYTES as usize).zip(o.first_sector..);
+        let sectors = bytes.as_chunks_mut::<{ SECTOR_BYTES as usize }>().0.iter_mut().zip(o.first_sector..);
         for ((bytes, sector), value) in sectors.zip(&o.expected).filter(|(_, value)| **value != Value::ZERO) {
             // A clone may have it from its origin.
             fill_sector(OpRef(value.0), self.op(OpRef(value.0)).volume, sector, bytes);

@@ -76,10 +76,8 @@ impl History {
                 let number = self.writes;
                 let offset = block * BLOCK as u64;
                 self.unanswered.entry(block).or_default().push(number);
-                match nbd.send(super::nbd::CMD_WRITE, 0, offset, BLOCK as u32, &content(block, number)) {
-                    Ok(cookie) => under_way.insert(cookie, (block, number)),
-                    Err(error) => return Err(error),
-                };
+                let cookie = nbd.send(super::nbd::CMD_WRITE, 0, offset, BLOCK as u32, &content(block, number))?;
+                under_way.insert(cookie, (block, number));
                 continue;
             }
             match nbd.receive() {

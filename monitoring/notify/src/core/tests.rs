@@ -196,7 +196,7 @@ impl World {
         assert!(serde_json::to_vec(&entry.ledger).unwrap().len() <= RecordsChange::VALUE_BYTES_MAX);
         self.saves += 1;
         self.stored = Entry { ledger_revision: Revision(self.saves), ..entry };
-        Some(self.stored.ledger_revision).filter(|_| !self.random.one_in(self.faults.save))
+        (!self.random.one_in(self.faults.save)).then_some(self.stored.ledger_revision)
     }
 
     fn deliver(&mut self, message: Option<Box<Message>>) -> Result<(), String> {

@@ -85,7 +85,7 @@ pub fn encode(pg: PgId, checkpoint: u64, changes: &[PackedChange], identity: Ide
     put_u32_at(page, PG_AT, pg.index);
     put_u64_at(page, CHECKPOINT_AT, checkpoint);
     put_u16_at(page, COUNT_AT, changes.len() as u16);
-    for (bytes, change) in page[CHANGES_AT..].chunks_exact_mut(CHANGE_BYTES).zip(changes) {
+    for (bytes, change) in page[CHANGES_AT..].as_chunks_mut::<CHANGE_BYTES>().0.iter_mut().zip(changes) {
         bytes.copy_from_slice(&change.0);
     }
     prefix::seal(page, MAGIC, identity)
@@ -103,9 +103,11 @@ impl ChangePage {
         check_zero(&page[END..CHANGES_AT])?;
         check_zero(&page[CHANGES_AT + count * CHANGE_BYTES..])?;
         let changes: Vec<_> = page[CHANGES_AT..]
-            .chunks_exact(CHANGE_BYTES)
+            .as_chunks::<CHANGE_BYTES>()
+            .0
+            .iter()
             .take(count)
-            .map(PackedChange::decode)
+            .map(|bytes| PackedChange::decode(bytes))
             .collect::<Result<_, _>>()?;
         if !changes.is_sorted_by(|a, b| a.quarter() < b.quarter()) {
             return Err(FormatError::Invalid("a change page out of order"));

@@ -80,7 +80,9 @@ impl DirectoryEntry {
             put_u64_at(head, 16, self.committed.to_bits());
         } else {
             head[12] = u8::from(self.lost) * LOST + u8::from(self.has_layer_pages) * HAS_LAYER_PAGES;
-            for (field, version) in head[13..].chunks_exact_mut(VERSION_BYTES).zip([self.committed, self.stamp_floor]) {
+            for (field, version) in
+                head[13..].as_chunks_mut::<VERSION_BYTES>().0.iter_mut().zip([self.committed, self.stamp_floor])
+            {
                 field.copy_from_slice(&pack_version(version).to_le_bytes()[..VERSION_BYTES]);
             }
         }

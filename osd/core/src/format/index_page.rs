@@ -174,7 +174,7 @@ impl IndexPage {
         put_u32_at(page, CHUNK_AT, self.place.chunk.index.0);
         put_u32_at(page, QUARTER_AT, u32::from(self.place.quarter));
         put_u64_at(page, CHECKPOINT_AT, self.place.checkpoint);
-        for (entry, slot) in page[ENTRIES_AT..].chunks_exact_mut(ENTRY_BYTES).zip(self.slots.iter()) {
+        for (entry, slot) in page[ENTRIES_AT..].as_chunks_mut::<ENTRY_BYTES>().0.iter_mut().zip(self.slots.iter()) {
             entry.copy_from_slice(&slot.encode());
         }
         prefix::seal_as(page, MAGIC, version, identity);
@@ -212,8 +212,8 @@ impl IndexPage {
             return Err(FormatError::Invalid("a quarter number out of range"));
         }
         let mut slots = Box::new([Slot::Never; SLOTS]);
-        for (entry, slot) in page[ENTRIES_AT..].chunks_exact(ENTRY_BYTES).zip(slots.iter_mut()) {
-            *slot = Slot::decode(entry.try_into().expect("chunks_exact"))?;
+        for (entry, slot) in page[ENTRIES_AT..].as_chunks::<ENTRY_BYTES>().0.iter().zip(slots.iter_mut()) {
+            *slot = Slot::decode(entry)?;
         }
         let place = PagePlace {
             chunk: ChunkId { layer: LayerId(layer), index: ChunkIndex(u32_at(page, CHUNK_AT)) },

@@ -474,7 +474,9 @@ impl Pg {
             .and_then(|(first, last)| BlockRange::new(first.block, (last.block.0 + 1).checked_sub(first.block.0)?));
         let pages = if stripes.is_empty() { range.map_or(0, Store::<P>::pages_of) } else { CODED_PAGES_MAX };
         let is_retired = env.store.pg(pg).is_some_and(|s| s.fences.retired.contains(chunk.layer));
-        let is_whole = || payload.chunks_exact(BLOCK_BYTES as usize).zip(&crcs).all(|(b, crc)| is_as_pushed(b, *crc));
+        let is_whole = || {
+            payload.as_chunks::<{ BLOCK_BYTES as usize }>().0.iter().zip(&crcs).all(|(b, crc)| is_as_pushed(b, *crc))
+        };
         let refused = if is_retired {
             Some(Outcome::Missing)
         } else if epoch != promised || self.joining != Some((epoch, join)) {

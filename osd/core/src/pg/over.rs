@@ -43,7 +43,12 @@ impl SentBase {
 
     #[inline]
     pub(super) fn is_undamaged(&self) -> bool {
-        self.data.chunks_exact(BLOCK_BYTES as usize).map(Crc::of).eq(self.crcs.iter().copied())
+        self.data
+            .as_chunks::<{ BLOCK_BYTES as usize }>()
+            .0
+            .iter()
+            .map(|block| Crc::of(block))
+            .eq(self.crcs.iter().copied())
     }
 
     pub(super) fn into_blocks(self) -> BTreeMap<BlockIndex, Bytes> {

@@ -337,7 +337,7 @@ impl Checkpoint {
         let mut bytes = aligned_payload(pages * PAGE_BYTES);
         bytes.resize(pages * PAGE_BYTES, 0);
         let addrs = runs.iter().flat_map(|run| run.blocks());
-        for (nth, (addr, page)) in addrs.zip(bytes.chunks_exact_mut(PAGE_BYTES)).enumerate() {
+        for (nth, (addr, page)) in addrs.zip(bytes.as_chunks_mut::<PAGE_BYTES>().0).enumerate() {
             encode(self, cx.state, nth, addr, page);
         }
         self.write(cx, &runs, bytes);

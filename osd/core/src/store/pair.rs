@@ -120,7 +120,7 @@ fn repair_root_pages(hybrid: &mut Hybrid, perform: Perform<'_>) -> Result<(), St
         let mut read = |(medium, at), len| perform(medium, DiskOp::Read { at, len });
         // The buffer is empty, so each read is on one device. An unreadable page fails its checksum.
         let mut bytes = read(hybrid.locate(at), len).map_or_else(|_| vec![0; len as usize], Vec::from);
-        for (addr, page) in (at / BLOCK..).map(BlockAddr).zip(bytes.chunks_exact_mut(PAGE_BYTES)) {
+        for (addr, page) in (at / BLOCK..).map(BlockAddr).zip(bytes.as_chunks_mut::<PAGE_BYTES>().0) {
             let copy = hybrid.copy_of_page(addr, |at| read((Medium::Flash, at), BLOCK as u32));
             if let Some(copy) = copy.filter(|copy| copy[..] != page[..]) {
                 page.copy_from_slice(&copy);

@@ -112,7 +112,7 @@ impl NewSegment {
         pages.resize(len, 0);
         let addrs = runs.iter().flat_map(|run| run.blocks());
         let payloads = self.bytes.chunks(PAYLOAD_BYTES).skip(self.pages_written);
-        for ((addr, payload), page) in addrs.zip(payloads).zip(pages.chunks_exact_mut(PAGE_BYTES)) {
+        for ((addr, payload), page) in addrs.zip(payloads).zip(pages.as_chunks_mut::<PAGE_BYTES>().0) {
             table::encode_page(checkpoint, addr, payload, identity, page);
         }
         self.pages_written += len / PAGE_BYTES;
@@ -134,7 +134,7 @@ pub(super) fn read_segment<B: AsRef<[u8]>>(
     for run in &segment.runs {
         let pages = read(*run).filter(|pages| pages.as_ref().len() as u64 == run.bytes());
         let pages = pages.ok_or((run.first, FormatError::Invalid("it cannot be read")))?;
-        for (addr, page) in run.blocks().zip(pages.as_ref().chunks_exact(PAGE_BYTES)) {
+        for (addr, page) in run.blocks().zip(pages.as_ref().as_chunks::<PAGE_BYTES>().0.iter()) {
             let payload = table::decode_page(page, identity, segment.checkpoint, addr).map_err(|e| (addr, e))?;
             bytes.extend_from_slice(payload);
         }

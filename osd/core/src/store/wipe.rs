@@ -404,5 +404,6 @@ impl Round {
 }
 
 fn is_zero(bytes: &Bytes, run: Run) -> bool {
-    bytes.len() == run.count as usize * PAGE_BYTES && bytes.chunks_exact(PAGE_BYTES).all(crate::format::is_blank)
+    bytes.len() == run.count as usize * PAGE_BYTES
+        && bytes.as_chunks::<PAGE_BYTES>().0.iter().all(|page| crate::format::is_blank(page))
 }

@@ -526,7 +526,7 @@ impl Node {
         let number = self.ask(PG, chunk, IoKind::Read, blocks, 0);
         self.pass(100);
         assert_eq!(self.answers.get(&number), Some(&IoStatus::Ok));
-        self.payloads[&number].chunks_exact(BLOCK_BYTES as usize).map(|block| block[0]).collect()
+        self.payloads[&number].as_chunks::<{ BLOCK_BYTES as usize }>().0.iter().map(|block| block[0]).collect()
     }
 
     /// Asks and gives it some time.

@@ -12,7 +12,7 @@ use std::collections::BTreeSet;
 /// The number that is written all over a block, if one is.
 pub fn tag_of(bytes: &[u8]) -> Option<Tag> {
     let (first, _) = bytes.split_first_chunk::<8>()?;
-    let is_all = *first != [0; 8] && bytes.chunks_exact(8).all(|eight| eight == first);
+    let is_all = *first != [0; 8] && bytes.as_chunks::<8>().0.iter().all(|eight| eight == first);
     is_all.then(|| Tag::from_le_bytes(*first))
 }
 

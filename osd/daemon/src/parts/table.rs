@@ -86,7 +86,7 @@ impl Table {
     pub(super) fn decode(page: &[u8]) -> Option<Table> {
         let page = page.get(..PAGE)?;
         let (mut table, mut end) = (Table::default(), UNIT);
-        for entry in page[ENTRIES_AT..].chunks_exact(ENTRY_BYTES).take(PARTS_MAX) {
+        for entry in page[ENTRIES_AT..].as_chunks::<ENTRY_BYTES>().0.iter().take(PARTS_MAX) {
             let medium = match entry[20] {
                 1 => Medium::Disk,
                 2 => Medium::Flash,

@@ -62,7 +62,7 @@ impl Backups {
     }
 
     pub(super) async fn keep_holding(&self, volume: &VolumeInfo, source: &Source) -> Infallible {
-        let Source::Point(point) = source else { return std::future::pending().await };
+        let Source::Point(point) = source else { std::future::pending().await };
         loop {
             tokio::time::sleep(HOLD / 4).await;
             // A migration gives the volume another id.

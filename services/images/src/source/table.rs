@@ -50,7 +50,7 @@ fn gpt(head: &[u8], sector_size: SectorSize) -> Option<Table> {
 
 fn mbr(head: &[u8]) -> Option<Table> {
     const PROTECTIVE: u8 = 0xee;
-    let entries = head.get(446..512)?.strip_suffix(b"\x55\xaa")?.chunks_exact(16);
+    let entries = head.get(446..512)?.strip_suffix(b"\x55\xaa")?.as_chunks::<16>().0.iter();
     // The boot sector of a file system has the same signature, and code in this place.
     if entries.clone().any(|entry| !matches!(entry[0], 0 | 0x80)) {
         return None;

@@ -12,7 +12,12 @@ const LOGICAL_SECTOR_SIZE: &[u8] = b"\x1d\xbf\x41\x81\x6f\xa9\x09\x47\xba\x47\xf
 pub fn logical_sector_bytes(image: &Opened) -> Option<u32> {
     let read = |at: u64, most: u64| if at < image.length { image.read(at, most).ok() } else { None };
     let after_guid = |entries_at: u64, guid: &[u8]| {
-        read(entries_at, TABLE_BYTES)?.chunks_exact(32).find_map(|entry| entry.strip_prefix(guid)).map(<[u8]>::to_vec)
+        read(entries_at, TABLE_BYTES)?
+            .as_chunks::<32>()
+            .0
+            .iter()
+            .find_map(|entry| entry.strip_prefix(guid))
+            .map(<[u8]>::to_vec)
     };
     let metadata = u64::from_le_bytes(*after_guid(REGION_TABLE_AT + 16, METADATA_REGION)?.first_chunk()?);
     let item = u32::from_le_bytes(*after_guid(metadata.checked_add(32)?, LOGICAL_SECTOR_SIZE)?.first_chunk()?);

@@ -171,7 +171,7 @@ pub(crate) async fn changed_bytes(site: &Site, mirror: &Mirror, since: PointId) 
     let in_point = mirror.point(since).ok_or(MirrorError::Gone)?.sizes.len();
     let (cluster, mut bytes) = (site.cluster().await?, 0);
     for (index, member) in mirror.members.iter().enumerate() {
-        let since = Some(since).filter(|_| index < in_point);
+        let since = (index < in_point).then_some(since);
         let changes = Changes::open(cluster, member, since, &member.name.clone().into()).await?;
         let (mut offset, size) = (0, changes.newer.state().size);
         while offset < size {

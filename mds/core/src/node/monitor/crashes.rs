@@ -23,7 +23,7 @@ impl MetadataNode {
         let running = match last {
             // A process that returns has a twin, and the two report in turn.
             Some(last) if last.previous == Some(report.boot) => None,
-            Some(last) => Some(last.report.boot).filter(|_| !last.report.is_stopping),
+            Some(last) => (!last.report.is_stopping).then_some(last.report.boot),
             None if report.id.kind == DaemonKind::Mds => {
                 self.state.monitoring().daemons.get(&report.id).map(|record| record.boot)
             }

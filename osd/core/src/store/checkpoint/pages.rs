@@ -146,7 +146,7 @@ impl Checkpoint {
         let mut bytes = aligned_payload(window.len() * PAGE_BYTES);
         bytes.resize(window.len() * PAGE_BYTES, 0);
         let addrs = runs.iter().flat_map(|run| run.blocks());
-        for ((wanted, addr), page) in window.iter().zip(addrs).zip(bytes.chunks_exact_mut(PAGE_BYTES)) {
+        for ((wanted, addr), page) in window.iter().zip(addrs).zip(bytes.as_chunks_mut::<PAGE_BYTES>().0) {
             let mut slots = self.merge(cx, wanted);
             if let Some(moved) = moved.as_ref().and_then(|all| all.get(&(wanted.pg, wanted.chunk, wanted.quarter))) {
                 self.relocate(cx, wanted, moved, &mut slots);
