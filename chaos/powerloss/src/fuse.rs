@@ -8,12 +8,13 @@ use crate::error::FsError;
 use crate::mount::Shared;
 use ashlar_sim_disk::hdd::Access;
 use fuser::{
-    AccessFlags, BsdFileFlags, CopyFileRangeFlags, Errno, FileAttr, FileHandle, FileType, Filesystem, FopenFlags,
-    Generation, INodeNo, InitFlags, IoctlFlags, KernelConfig, LockOwner, OpenFlags, RenameFlags, ReplyAttr,
-    ReplyCreate, ReplyData, ReplyDirectory, ReplyEmpty, ReplyEntry, ReplyIoctl, ReplyLseek, ReplyOpen, ReplyStatfs,
-    ReplyWrite, ReplyXattr, Request, TimeOrNow, WriteFlags,
+    AccessFlags, CopyFileRangeFlags, Errno, FallocateFlags, FileAttr, FileHandle, FileType, Filesystem, FopenFlags,
+    Generation, INodeNo, InitFlags, IoctlFlags, KernelConfig, LockOwner, Mode, OpenFlags, RenameFlags, ReplyAttr,
+    ReplyCopyFileRange, ReplyCreate, ReplyData, ReplyDirectory, ReplyEmpty, ReplyEntry, ReplyIoctl, ReplyLseek,
+    ReplyOpen, ReplyStatfs, ReplyWrite, ReplyXattr, Request, SecurityContext, SetAttr, TimeOrNow, Whence, WriteFlags,
+    XattrFlags,
 };
-use rustix::fs::{FallocateFlags, OFlags};
+use rustix::fs::OFlags;
 use std::collections::HashMap;
 use std::ffi::OsStr;
 use std::io;
@@ -123,13 +124,12 @@ fn file_attr(attributes: &Attributes) -> FileAttr {
     }
 }
 
-fn owner(request: &Request, mode: u32, umask: u32) -> Owner {
-    let mode = u16::try_from(mode & !umask & 0o7777).expect("masked to 12 bits");
-    Owner { mode, uid: request.uid(), gid: request.gid() }
+fn owner(user: fuser::Owner, mode: Mode, umask: Mode) -> Owner {
+    Owner { mode: (mode - umask).bits(), uid: user.uid, gid: user.gid }
 }
 
-fn open_flags(flags: i32) -> OFlags {
-    OFlags::from_bits_retain(flags.cast_unsigned())
+fn open_flags(flags: OpenFlags) -> OFlags {
+    OFlags::from_bits_retain(flags.0.cast_unsigned())
 }
 
 fn time(time: Option<TimeOrNow>) -> Option<SystemTime> {
@@ -139,15 +139,14 @@ fn time(time: Option<TimeOrNow>) -> Option<SystemTime> {
     })
 }
 
-fn preallocation(mode: i32) -> Result<Preallocate, FsError> {
-    let flags = FallocateFlags::from_bits_retain(mode.cast_unsigned());
-    let keep_size = flags.contains(FallocateFlags::KEEP_SIZE);
-    let rest = flags - FallocateFlags::KEEP_SIZE;
+fn preallocation(flags: FallocateFlags) -> Result<Preallocate, FsError> {
+    let keep_size = flags.contains(FallocateFlags::FALLOC_FL_KEEP_SIZE);
+    let rest = flags - FallocateFlags::FALLOC_FL_KEEP_SIZE;
     if rest.is_empty() {
         Ok(Preallocate::Reserve { grow: !keep_size })
-    } else if rest == FallocateFlags::PUNCH_HOLE && keep_size {
+    } else if rest == FallocateFlags::FALLOC_FL_PUNCH_HOLE && keep_size {
         Ok(Preallocate::PunchHole)
-    } else if rest == FallocateFlags::ZERO_RANGE {
+    } else if rest == FallocateFlags::FALLOC_FL_ZERO_RANGE {
         Ok(Preallocate::ZeroRange { grow: !keep_size })
     } else {
         Err(FsError::NotSupported)
@@ -186,29 +185,20 @@ impl Filesystem for Adapter {
         &self,
         _: &Request,
         inode: INodeNo,
-        mode: Option<u32>,
-        uid: Option<u32>,
-        gid: Option<u32>,
-        size: Option<u64>,
-        accessed: Option<TimeOrNow>,
-        modified: Option<TimeOrNow>,
-        _: Option<SystemTime>,
+        set: SetAttr,
         handle: Option<FileHandle>,
-        _: Option<SystemTime>,
-        _: Option<SystemTime>,
-        _: Option<SystemTime>,
-        _: Option<BsdFileFlags>,
+        _: bool,
         reply: ReplyAttr,
     ) {
         let changes = Changes {
-            mode: mode.map(|mode| u16::try_from(mode & 0o7777).expect("masked to 12 bits")),
-            uid,
-            gid,
-            accessed: time(accessed),
-            modified: time(modified),
+            mode: set.mode.map(|mode| mode.bits()),
+            uid: set.uid,
+            gid: set.gid,
+            accessed: time(set.atime),
+            modified: time(set.mtime),
         };
         let answer = self.ask(|disk| {
-            if let Some(size) = size {
+            if let Some(size) = set.size {
                 disk.truncate(handle.map_or(disk.era(), |handle| handle.0), inode.0, size)?;
             }
             disk.change_attributes(inode.0, changes)?;
@@ -229,25 +219,38 @@ impl Filesystem for Adapter {
 
     fn mknod(
         &self,
-        request: &Request,
+        _: &Request,
         parent: INodeNo,
         name: &OsStr,
-        mode: u32,
-        umask: u32,
+        kind: FileType,
+        mode: Mode,
+        umask: Mode,
         _: u32,
+        user: fuser::Owner,
+        _: &[SecurityContext<'_>],
         reply: ReplyEntry,
     ) {
-        let kind = match rustix::fs::FileType::from_raw_mode(mode) {
-            rustix::fs::FileType::RegularFile => Kind::File,
-            rustix::fs::FileType::Socket => Kind::Socket,
-            rustix::fs::FileType::Fifo => Kind::Fifo,
+        let kind = match kind {
+            FileType::RegularFile => Kind::File,
+            FileType::Socket => Kind::Socket,
+            FileType::NamedPipe => Kind::Fifo,
             _ => return reply.error(Errno::EPERM),
         };
-        self.ask_entry(reply, |disk| disk.create(parent.0, name, kind, owner(request, mode, umask)));
+        self.ask_entry(reply, |disk| disk.create(parent.0, name, kind, owner(user, mode, umask)));
     }
 
-    fn mkdir(&self, request: &Request, parent: INodeNo, name: &OsStr, mode: u32, umask: u32, reply: ReplyEntry) {
-        self.ask_entry(reply, |disk| disk.create(parent.0, name, Kind::Directory, owner(request, mode, umask)));
+    fn mkdir(
+        &self,
+        _: &Request,
+        parent: INodeNo,
+        name: &OsStr,
+        mode: Mode,
+        umask: Mode,
+        user: fuser::Owner,
+        _: &[SecurityContext<'_>],
+        reply: ReplyEntry,
+    ) {
+        self.ask_entry(reply, |disk| disk.create(parent.0, name, Kind::Directory, owner(user, mode, umask)));
     }
 
     fn unlink(&self, _: &Request, parent: INodeNo, name: &OsStr, reply: ReplyEmpty) {
@@ -258,8 +261,24 @@ impl Filesystem for Adapter {
         self.ask_empty(reply, |disk| disk.remove(parent.0, name, true));
     }
 
-    fn symlink(&self, request: &Request, parent: INodeNo, name: &OsStr, target: &Path, reply: ReplyEntry) {
-        self.ask_entry(reply, |disk| disk.create_symlink(parent.0, name, target.as_os_str(), owner(request, 0o777, 0)));
+    fn symlink(
+        &self,
+        _: &Request,
+        parent: INodeNo,
+        name: &OsStr,
+        target: &Path,
+        user: fuser::Owner,
+        _: &[SecurityContext<'_>],
+        reply: ReplyEntry,
+    ) {
+        self.ask_entry(reply, |disk| {
+            disk.create_symlink(
+                parent.0,
+                name,
+                target.as_os_str(),
+                owner(user, Mode::S_IRWXU | Mode::S_IRWXG | Mode::S_IRWXO, Mode::empty()),
+            )
+        });
     }
 
     fn rename(
@@ -270,6 +289,7 @@ impl Filesystem for Adapter {
         new_parent: INodeNo,
         new_name: &OsStr,
         flags: RenameFlags,
+        _: Option<fuser::Owner>,
         reply: ReplyEmpty,
     ) {
         let mode = if flags.is_empty() {
@@ -288,7 +308,7 @@ impl Filesystem for Adapter {
         self.ask_entry(reply, |disk| disk.link(inode.0, parent.0, name).map(|()| inode.0));
     }
 
-    fn open(&self, _: &Request, inode: INodeNo, _: OpenFlags, reply: ReplyOpen) {
+    fn open(&self, _: &Request, inode: INodeNo, _: OpenFlags, _: bool, reply: ReplyOpen) {
         match self.ask(|disk| disk.open(inode.0).map(|()| disk.era())) {
             Ok(era) => reply.opened(FileHandle(era), opened()),
             Err(error) => reply.error(error),
@@ -297,16 +317,19 @@ impl Filesystem for Adapter {
 
     fn create(
         &self,
-        request: &Request,
+        _: &Request,
         parent: INodeNo,
         name: &OsStr,
-        mode: u32,
-        umask: u32,
-        flags: i32,
+        mode: Mode,
+        umask: Mode,
+        flags: OpenFlags,
+        _: bool,
+        user: fuser::Owner,
+        _: &[SecurityContext<'_>],
         reply: ReplyCreate,
     ) {
         let answer = self.ask(|disk| {
-            let inode = match disk.create(parent.0, name, Kind::File, owner(request, mode, umask)) {
+            let inode = match disk.create(parent.0, name, Kind::File, owner(user, mode, umask)) {
                 // Without O_EXCL, losing a race to make the file is opening it.
                 Err(FsError::Exists) if !open_flags(flags).contains(OFlags::EXCL) => disk.lookup(parent.0, name)?,
                 made => made?,
@@ -333,7 +356,7 @@ impl Filesystem for Adapter {
         _: Option<LockOwner>,
         reply: ReplyData,
     ) {
-        let direct = open_flags(flags.0).contains(OFlags::DIRECT);
+        let direct = open_flags(flags).contains(OFlags::DIRECT);
         match self.ask(|disk| disk.read(handle.0, inode.0, offset, size as usize, direct)) {
             Ok(bytes) => {
                 self.shared.after(inode.0, Access::Read { at: offset, len: size.into() }, move || reply.data(&bytes));
@@ -354,7 +377,7 @@ impl Filesystem for Adapter {
         _: Option<LockOwner>,
         reply: ReplyWrite,
     ) {
-        let flags = open_flags(flags.0);
+        let flags = open_flags(flags);
         // O_SYNC contains O_DSYNC's bit; the kernel sets it for RWF_DSYNC too (fuse_write_flags, fs/fuse/file.c).
         let mode = WriteMode { direct: flags.contains(OFlags::DIRECT), synced: flags.intersects(OFlags::DSYNC) };
         match self.ask(|disk| disk.write(handle.0, inode.0, offset, data, mode)) {
@@ -446,7 +469,7 @@ impl Filesystem for Adapter {
         handle: FileHandle,
         offset: u64,
         length: u64,
-        mode: i32,
+        mode: FallocateFlags,
         reply: ReplyEmpty,
     ) {
         self.ask_empty(reply, |disk| disk.preallocate(handle.0, inode.0, offset, length, preallocation(mode)?));
@@ -458,7 +481,17 @@ impl Filesystem for Adapter {
         reply.error(Errno::ENOSYS);
     }
 
-    fn setxattr(&self, _: &Request, _: INodeNo, _: &OsStr, _: &[u8], _: i32, _: u32, reply: ReplyEmpty) {
+    fn setxattr(
+        &self,
+        _: &Request,
+        _: INodeNo,
+        _: &OsStr,
+        _: &[u8],
+        _: XattrFlags,
+        _: u32,
+        _: bool,
+        reply: ReplyEmpty,
+    ) {
         reply.error(Errno::ENOSYS);
     }
 
@@ -474,7 +507,7 @@ impl Filesystem for Adapter {
         reply.error(Errno::ENOSYS);
     }
 
-    fn lseek(&self, _: &Request, _: INodeNo, _: FileHandle, _: i64, _: i32, reply: ReplyLseek) {
+    fn lseek(&self, _: &Request, _: INodeNo, _: FileHandle, _: u64, _: Whence, reply: ReplyLseek) {
         reply.error(Errno::ENOSYS);
     }
 
@@ -503,7 +536,7 @@ impl Filesystem for Adapter {
         _: u64,
         _: u64,
         _: CopyFileRangeFlags,
-        reply: ReplyWrite,
+        reply: ReplyCopyFileRange,
     ) {
         reply.error(Errno::ENOSYS);
     }

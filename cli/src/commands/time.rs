@@ -22,7 +22,10 @@ static LOCAL: LazyLock<TimeZone> = LazyLock::new(|| {
 /// Formats seconds since 1970 like 2026-11-27 09:30:00 CET.
 pub fn local(unix: u64) -> String {
     let time = i64::try_from(unix).ok().and_then(|seconds| Timestamp::from_second(seconds).ok());
-    time.map_or_else(|| utc(unix), |time| time.to_zoned(LOCAL.clone()).strftime("%Y-%m-%d %H:%M:%S %Z").to_string())
+    time.map_or_else(
+        || utc(unix),
+        |time| time.to_zoned_datetime(LOCAL.clone()).strftime("%Y-%m-%d %H:%M:%S %Z").to_string(),
+    )
 }
 
 /// Reads an age, a local time, or a time with an offset, as seconds since 1970.

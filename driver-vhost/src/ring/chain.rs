@@ -28,7 +28,7 @@ pub struct Chain {
 #[derive(Debug, Default)]
 pub struct Buffers {
     /// None is empty, or reaches beyond the last address. A small request has one for its data, and one for its header or status.
-    parts: SmallVec<[(u64, u32); 2]>,
+    parts: SmallVec<(u64, u32), 2>,
 }
 
 impl Chain {

@@ -10,7 +10,7 @@ use kmip_protocol::types::common::{
     AttributeName, AttributeValue, CryptographicAlgorithm, CryptographicUsageMask, KeyFormatType, KeyMaterial,
     ObjectType, RevocationReasonCode, State, UniqueIdentifier,
 };
-use kmip_protocol::types::request::{Attribute, RequestPayload, RevocationReason, TemplateAttribute};
+use kmip_protocol::types::request::{Attribute, Name, RequestPayload, RevocationReason, TemplateAttribute};
 use kmip_protocol::types::response::{ManagedObject, ResponsePayload};
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -80,12 +80,10 @@ impl Kmip {
 
     async fn create_inactive(&mut self, name: &str) -> Result<UniqueIdentifier, KmsError> {
         const ACTION: &str = "create a key";
-        // The library's `|` yields an invalid value of its enum, which is undefined behaviour.
-        let usage = CryptographicUsageMask::Encrypt as i32 | CryptographicUsageMask::Decrypt as i32;
-        let attributes = TemplateAttribute::unnamed(vec![
+        let attributes = TemplateAttribute::new(vec![
             Attribute::CryptographicAlgorithm(CryptographicAlgorithm::AES),
             Attribute::CryptographicLength(256),
-            Attribute(AttributeName("Cryptographic Usage Mask".to_owned()), None, AttributeValue::Integer(usage)),
+            Attribute::CryptographicUsageMask(CryptographicUsageMask::Encrypt | CryptographicUsageMask::Decrypt),
             Attribute::Name(name.to_owned()),
         ]);
         match self.0.call(ACTION, RequestPayload::Create(ObjectType::SymmetricKey, attributes)).await? {
@@ -133,7 +131,7 @@ impl Kmip {
             let (mut names, mut state) = (Vec::new(), None);
             for attribute in attributes {
                 match attribute.value {
-                    AttributeValue::Name(value, _) => names.push(value.0),
+                    AttributeValue::Name(Name(value, _)) => names.push(value.0),
                     AttributeValue::State(value) => state = Some(value),
                     _ => {}
                 }

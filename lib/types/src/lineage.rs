@@ -77,13 +77,13 @@ impl MoveRecord {
 
 impl StackRecord {
     pub fn encode_with_move(&self, rule: &OfferRule, moved: &MoveRecord) -> Vec<u8> {
-        postcard::to_stdvec(&(self, rule, moved)).expect("numbers always encode")
+        postcard::to_vec(&(self, rule, moved)).expect("numbers always encode")
     }
 
     pub fn encode(&self, rule: Option<&OfferRule>) -> Vec<u8> {
         let bytes = match rule {
-            Some(rule) => postcard::to_stdvec(&(self, rule)),
-            None => postcard::to_stdvec(self),
+            Some(rule) => postcard::to_vec(&(self, rule)),
+            None => postcard::to_vec(self),
         };
         bytes.expect("numbers always encode")
     }

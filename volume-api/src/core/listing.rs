@@ -274,7 +274,7 @@ fn parse_time(text: &str) -> Option<Time> {
         return Some(Time(time.as_microsecond()));
     }
     let civil: jiff::civil::DateTime = text.parse().ok()?;
-    Some(Time(civil.to_zoned(jiff::tz::TimeZone::UTC).ok()?.timestamp().as_microsecond()))
+    Some(Time(civil.to_zoned_datetime(jiff::tz::TimeZone::UTC).ok()?.timestamp().as_microsecond()))
 }
 
 /// `{'key': 'value'}`, as Python writes a dict; also JSON.

@@ -48,7 +48,7 @@ impl HistoryFile {
     }
 
     pub fn encode(history: &History) -> Vec<u8> {
-        postcard::to_stdvec(&(history, &history.devices)).expect("a history has only sized collections")
+        postcard::to_vec(&(history, &history.devices)).expect("a history has only sized collections")
     }
 
     pub fn write(&self, body: &[u8]) -> io::Result<()> {

@@ -4,8 +4,8 @@ use crate::error::{excerpt, is_version_1, untrusted};
 use crate::{KmsError, blocking};
 use ashlar_http_client::https::{self, pem};
 use ashlar_types::encryption::{KeyStore, KmipStore};
-use kmip_protocol::types::request::RequestPayload;
-use kmip_protocol::types::response::{ResponseMessage, ResponsePayload, ResultReason, ResultStatus};
+use kmip_protocol::types::request::{self, RequestPayload};
+use kmip_protocol::types::response::{self, ResponsePayload, ResultReason, ResultStatus};
 use rustls::pki_types::ServerName;
 use rustls::{AlertDescription, ClientConfig};
 use std::io;
@@ -50,11 +50,10 @@ impl Connection {
         request: RequestPayload,
     ) -> Result<Option<ResponsePayload>, KmsError> {
         let operation = request.operation();
-        let request = kmip_protocol::request::to_vec(request, None).map_err(|error| self.failure(action, error))?;
+        let request = request::to_vec(request, None).map_err(|error| self.failure(action, error))?;
         let response = self.exchange(&request).await.map_err(|error| transport_error(&self.server, &error))?;
-        // The decoder's message could quote a key, so only the place is reported.
-        let response: ResponseMessage = kmip_protocol::response::from_slice(&response)
-            .map_err(|error| self.failure(action, format!("its response is not understood at {}", error.location())))?;
+        let response =
+            response::from_slice(&response).map_err(|_| self.failure(action, "its response is not understood"))?;
         let item = response.batch_items.into_iter().next().ok_or_else(|| self.unexpected(action))?;
         let message = excerpt(&item.result_message.unwrap_or_default());
         match (item.result_status, item.result_reason) {

@@ -11,6 +11,7 @@ use ashlar_types::Level;
 use ashlar_types::tagged::{self, TaggedError};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
+use std::convert::Infallible;
 
 const COMMAND_MAGIC: [u8; 2] = *b"AC";
 const COMMAND_VERSION: u16 = 13;
@@ -34,7 +35,7 @@ pub enum FormatError {
     #[error("{what}: checksum {found:08x}, expected {expected:08x}")]
     Checksum { what: &'static str, expected: u32, found: u32 },
     #[error("{what}: checksum is correct but the contents are not readable: {source}")]
-    Contents { what: &'static str, source: postcard::Error },
+    Contents { what: &'static str, source: postcard::DeserializerError<postcard::UnexpectedEnd, Infallible> },
     #[error("{what}: checksum is correct but the contents are not readable: {source}")]
     Tagged { what: &'static str, source: TaggedError },
     #[error("{what}: checksum is correct but the contents are inconsistent")]
@@ -105,7 +106,7 @@ impl ClusterState {
 }
 
 pub(crate) fn seal(magic: [u8; 2], version: u16, value: &impl Serialize) -> Vec<u8> {
-    envelope(magic, version, &postcard::to_stdvec(value).expect("maps, strings and numbers in memory always encode"))
+    envelope(magic, version, &postcard::to_vec(value).expect("maps, strings and numbers in memory always encode"))
 }
 
 fn seal_tagged(magic: [u8; 2], version: u16, value: &impl Serialize) -> Vec<u8> {

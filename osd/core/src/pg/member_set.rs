@@ -6,13 +6,13 @@ use std::ops::Deref;
 
 /// Distinct OSDs, in the order in which they were added.
 #[derive(Debug, Default)]
-pub(super) struct MemberSet(SmallVec<[OsdId; 6]>);
+pub(super) struct MemberSet(SmallVec<OsdId, 6>);
 
 impl MemberSet {
     /// `members` must be distinct, as the lists of a configuration are.
     #[inline]
     pub(super) fn of(members: &[OsdId]) -> MemberSet {
-        MemberSet(SmallVec::from_slice(members))
+        MemberSet(members.into())
     }
 
     pub(super) fn insert(&mut self, member: OsdId) {

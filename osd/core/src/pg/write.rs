@@ -452,7 +452,7 @@ impl Pg {
             return;
         }
         let (pg, me) = (self.id, env.me());
-        let (mut committed, mut merged) = (SmallVec::<[_; 2]>::new(), Vec::new());
+        let (mut committed, mut merged) = (SmallVec::<_, 2>::new(), Vec::new());
         let Role::Active(primary) = &mut self.role else { return };
         let Some(ops) = primary.chunks.get_mut(&chunk) else { return };
         if ops.pinned > 0 {

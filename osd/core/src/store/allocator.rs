@@ -17,7 +17,7 @@ use smallvec::SmallVec;
 use std::ops::Range;
 
 /// The blocks of one allocation, which is nearly always a single run.
-pub(super) type Runs = SmallVec<[Run; 1]>;
+pub(super) type Runs = SmallVec<Run, 1>;
 
 const WORD_BITS: u64 = 64;
 /// A free word of the bitmap is an *extent*, of 256 KiB. Other free blocks are *holes*.

@@ -82,7 +82,7 @@ impl PgMem {
             index.add_volume(key, session, &self.state.fences);
         }
         // Nearly every write goes to the same layer as the last one, and leaves the index as it is.
-        let mut changed: SmallVec<[LayerId; 2]> = SmallVec::new();
+        let mut changed: SmallVec<LayerId, 2> = SmallVec::new();
         let was_indexed = session.writes.last_key_value().is_some_and(|(_, (chunk, _))| chunk.layer == layer);
         if id.lowest_unanswered > session.lowest_unanswered {
             session.lowest_unanswered = id.lowest_unanswered;

@@ -92,7 +92,7 @@ impl SpaceKeeper {
     pub(super) fn allocate_beside(&mut self, chunk: (PgId, ChunkIndex), blocks: u32) -> Runs {
         self.assert_promised(blocks);
         match self.neighbourhoods.allocate(&mut self.allocator, chunk, blocks) {
-            Some(run) => Runs::from_buf([run]),
+            Some(run) => Runs::from([run]),
             None => self.allocate_data(blocks, Near::Last),
         }
     }

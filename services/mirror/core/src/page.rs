@@ -61,12 +61,12 @@ struct Header {
 
 impl Page {
     /// Appends the page to `message`.
-    pub fn encode(&self, of: Difference, message: Vec<u8>) -> Vec<u8> {
+    pub fn encode(&self, of: Difference, mut message: Vec<u8>) -> Vec<u8> {
         let checksum = self.checksum(of);
         let compressed = compress(&self.data);
         let (runs, is_compressed) = (self.runs.clone(), compressed.is_some());
         let header = Header { start: self.start, end: self.end, runs, is_compressed, checksum };
-        let mut message = postcard::to_extend(&header, message).expect("numbers always encode");
+        postcard::to_extend(&header, &mut message).expect("numbers always encode");
         message.extend_from_slice(compressed.as_deref().unwrap_or(&self.data));
         message
     }
@@ -93,7 +93,7 @@ impl Page {
 
     /// Covers the uncompressed data and where it belongs, so that a page of another transfer fails it too.
     fn checksum(&self, of: Difference) -> u32 {
-        let place = postcard::to_stdvec(&(of, self.start, self.end, &self.runs)).expect("numbers always encode");
+        let place = postcard::to_vec(&(of, self.start, self.end, &self.runs)).expect("numbers always encode");
         Crc::of(&self.data).append(&place).0
     }
 

@@ -5,7 +5,7 @@ use crate::Zone;
 use crate::timing::short_duration;
 use ashlar_types::lock::LockRule;
 use ashlar_types::tagged::is_default;
-use jiff::Zoned;
+use jiff::ZonedDateTime;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use std::fmt;
@@ -47,7 +47,7 @@ impl Retention {
 }
 
 /// Numbers the hour, day, ISO week, month and year of a time. The hour that repeats in autumn counts as two.
-fn periods(time: &Zoned) -> [i64; 5] {
+fn periods(time: &ZonedDateTime) -> [i64; 5] {
     let within = |year: i16, part: i16| i64::from(year) * 1000 + i64::from(part);
     let week = time.date().iso_week_date();
     [

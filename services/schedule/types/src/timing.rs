@@ -4,7 +4,7 @@ use crate::Invalid;
 use croner::parser::{CronParser, FixedTimeRule};
 use croner::{CivilDateTime, CronDateTime, CronError, Resolution, Weekday};
 use jiff::tz::{AmbiguousOffset, TimeZone, TimeZoneDatabase};
-use jiff::{SignedDuration, Timestamp, Zoned};
+use jiff::{SignedDuration, Timestamp, ZonedDateTime};
 use serde::{Deserialize, Serialize};
 use std::cmp::Ordering;
 use std::fmt;
@@ -86,7 +86,7 @@ fn has_stepped_star(day: &str, weekday: &str) -> bool {
     is_restricted(day) && is_restricted(weekday) && (day.starts_with('*') || weekday.starts_with('*'))
 }
 
-fn next_match(text: &str, after: Zoned) -> Result<u64, String> {
+fn next_match(text: &str, after: ZonedDateTime) -> Result<u64, String> {
     if text.len() > CRON_BYTES_MAX || !text.bytes().all(|byte| byte.is_ascii_graphic() || b" \t".contains(&byte)) {
         return Err(format!("use at most {CRON_BYTES_MAX} printable ASCII characters"));
     }
@@ -158,8 +158,8 @@ impl Zone {
         self.local(at).strftime("%Y-%m-%d %H:%M:%S %Z").to_string()
     }
 
-    pub(crate) fn local(&self, at: u64) -> Zoned {
-        timestamp(at).to_zoned(self.0.clone())
+    pub(crate) fn local(&self, at: u64) -> ZonedDateTime {
+        timestamp(at).to_zoned_datetime(self.0.clone())
     }
 }
 
@@ -175,7 +175,7 @@ pub(crate) fn timestamp(at: u64) -> Timestamp {
 
 /// Adapts jiff 0.2 to croner, whose own adapter needs jiff 1.
 #[derive(Clone)]
-struct Local(Zoned);
+struct Local(ZonedDateTime);
 
 impl CronDateTime for Local {
     fn to_civil(&self) -> CivilDateTime {
@@ -195,7 +195,7 @@ impl CronDateTime for Local {
             [at.month(), at.day(), at.hour(), at.minute(), at.second()].map(|part| part as i8);
         let resolve = || -> Result<_, jiff::Error> {
             let civil = jiff::civil::DateTime::new(at.year() as i16, month, day, hour, minute, second, 0)?;
-            let found = self.0.time_zone().to_ambiguous_zoned(civil);
+            let found = self.0.time_zone().to_ambiguous_zoned_datetime(civil);
             Ok(match found.offset() {
                 AmbiguousOffset::Gap { .. } => Resolution::Gap,
                 AmbiguousOffset::Unambiguous { .. } => Resolution::Single(Local(found.earlier()?)),

@@ -115,7 +115,7 @@ proptest! {
 
             readers[(dice >> 16) as usize % 3].read(&records, &history, revision);
             if (dice >> 24) % 4 == 0 {
-                let bytes = postcard::to_stdvec(&replica).expect("encodes");
+                let bytes = postcard::to_vec(&replica).expect("encodes");
                 replica = postcard::from_bytes(&bytes).expect("was just written");
             }
             prop_assert_eq!(&replica, &records);

@@ -29,7 +29,7 @@ fn keys_are_in_no_view_no_grant_and_no_debug_text() {
     cluster.attach("g", AttachMode::Exclusive).expect("attached");
     let grant = cluster.open("g", 1).expect("opened");
     assert!(grant.capability.is_some());
-    let told = postcard::to_stdvec(&(cluster.state.view_since(Revision(0)), grant)).expect("encoded");
+    let told = postcard::to_vec(&(cluster.state.view_since(Revision(0)), grant)).expect("encoded");
     let text = format!("{:?}", cluster.state);
     for key in [keys.previous.0, keys.current.0, keys.next.0] {
         assert!(!told.windows(32).any(|bytes| bytes == key) && !text.contains(&format!("{key:?}")));

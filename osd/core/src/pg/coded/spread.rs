@@ -49,7 +49,7 @@ impl<'a> Encoder<'a> {
     pub(super) fn add<'b>(&mut self, row: Row, blocks: impl Iterator<Item = Option<(Crc, &'b [u8])>>) {
         let (data, parity) = self.shards.split_at_mut(self.scheme.code().data().into());
         let entry = |crc: Option<Crc>| Entry { at: row.slot(), content: crc.map_or(Content::Zero, Content::Here) };
-        let (mut inputs, mut has_data) = (SmallVec::<[&[u8]; 16]>::new(), false);
+        let (mut inputs, mut has_data) = (SmallVec::<&[u8], 16>::new(), false);
         for ((entries, payload), block) in data.iter_mut().zip(blocks.chain(std::iter::repeat(None))) {
             entries.push(entry(block.map(|(crc, _)| crc)));
             payload.extend_from_slice(block.map_or(&[], |(_, bytes)| bytes));
@@ -59,7 +59,7 @@ impl<'a> Encoder<'a> {
         if !has_data {
             return parity.iter_mut().for_each(|(entries, _)| entries.push(entry(None)));
         }
-        let mut outputs = SmallVec::<[&mut [u8]; 4]>::new();
+        let mut outputs = SmallVec::<&mut [u8], 4>::new();
         for (_, payload) in parity.iter_mut() {
             let at = payload.len();
             payload.resize(at + BLOCK, 0);
@@ -82,7 +82,7 @@ impl<'a> Encoder<'a> {
 pub(in crate::pg) struct Spread {
     scheme: Arc<Scheme>,
     /// They get the overlay's entries without its data. Everybody else is a holder, also who joins later (EC1).
-    bystanders: SmallVec<[OsdId; 8]>,
+    bystanders: SmallVec<OsdId, 8>,
     shards: Shards,
 }
 
@@ -158,7 +158,7 @@ impl Pg {
         );
         let others = self.config.in_sync.iter().copied().filter(|member| *member != me);
         let count = self.config.in_sync.len() - 1;
-        let mut bystanders: SmallVec<[OsdId; 8]> =
+        let mut bystanders: SmallVec<OsdId, 8> =
             others.cycle().skip(write.chunk.index.0 as usize % count).take(count).collect();
         let bit = |block| 1u32 << code.locate(block).1;
         let kept: u32 = match &write.change {

@@ -39,5 +39,5 @@ pub(super) fn write_command(command: &Command) -> (u16, Vec<u8>) {
         _ => 12,
     };
     let released = CommandV12::of(command.clone()).expect("U1: a command of a released level has a released form");
-    (version, postcard::to_stdvec(&released).expect("maps, strings and numbers in memory always encode"))
+    (version, postcard::to_vec(&released).expect("maps, strings and numbers in memory always encode"))
 }

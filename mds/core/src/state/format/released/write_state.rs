@@ -35,7 +35,7 @@ struct Writer(Vec<u8>);
 
 impl Writer {
     fn put(&mut self, value: impl Serialize) {
-        postcard::to_io(&value, &mut self.0).expect("maps, strings and numbers in memory always encode");
+        postcard::to_extend(&value, &mut self.0).expect("maps, strings and numbers in memory always encode");
     }
 
     /// Writes a map of the records for which `value` returns something.
