@@ -9,8 +9,8 @@ use std::process::Command;
 
 const COUNTED: &str = "ashlar_micro::benchmark::counted";
 const STAND_INS: [&str; 3] = [
-    "ashlar_micro::memory_disk::MemoryDisk::stand_in_for_write",
-    "ashlar_micro::memory_disk::MemoryDisk::stand_in_for_read",
+    "<ashlar_micro::memory_disk::MemoryDisk>::stand_in_for_write",
+    "<ashlar_micro::memory_disk::MemoryDisk>::stand_in_for_read",
     "ashlar_micro::stream::stand_in_for_kernel",
 ];
 
