@@ -26,6 +26,9 @@ mod source;
 mod tasks;
 mod world;
 
+// Cargo would report this dev-dependency as unused, although it only unifies features.
+#[cfg(test)]
+use ashlar_features as _;
 use clap::{Parser, ValueEnum};
 use plant::Plant;
 use report::{Coverage, EXEMPTIONS, Failure};
