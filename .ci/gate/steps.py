@@ -91,6 +91,8 @@ SIMULATOR_SLICES = 9
 TOGETHER_SEEDS = 400
 ENDURANCE_MINUTES = 30
 SHORT_RUN_MINUTES = 2
+# The first build of an earlier commit also compiles the older crates that it locks.
+OLD_BUILD_SECONDS = 480
 NEXTEST_PART = "--partition=count:"
 
 
@@ -372,7 +374,7 @@ def release_step(version: str, seconds: int) -> Step:
         group="release",
         inputs=RELEASE.plus(".ci/old-binary"),
         seconds=seconds,
-        first_seconds=130,
+        first_seconds=OLD_BUILD_SECONDS,
         is_urgent=True,
     )
 
@@ -434,7 +436,7 @@ def heavy_steps(numbers: Numbers) -> list[Step]:
             inputs=PROCESS_TESTS.plus(".ci/previous", ".ci/old-binary"),
             watches=(PRODUCT | CLUSTER_TESTS).plus(".ci/previous", ".ci/old-binary", "cli/tests/process/upgrade.rs"),
             seconds=60,
-            first_seconds=130,
+            first_seconds=OLD_BUILD_SECONDS,
         ),
         Step(
             "plants",
@@ -549,7 +551,7 @@ def heavy_steps(numbers: Numbers) -> list[Step]:
                 inputs=(RELEASE | PACKAGING).plus(".ci/packages", ".ci/old-binary", "docs/guide/upgrade.md"),
                 watches=(RELEASE | PACKAGING).plus("docs/guide/upgrade.md"),
                 seconds=420,
-                first_seconds=280,
+                first_seconds=OLD_BUILD_SECONDS,
             ),
             2,
         ),
@@ -571,7 +573,7 @@ def heavy_steps(numbers: Numbers) -> list[Step]:
             inputs=(RELEASE | PACKAGING).plus(".ci/packages", ".ci/old-binary", "docs/guide/upgrade.md"),
             watches=PACKAGING,
             seconds=400,
-            first_seconds=300,
+            first_seconds=OLD_BUILD_SECONDS,
         ),
         Step(
             "ceph-import",
