@@ -24,12 +24,12 @@ jobs:
       # Docker's seccomp profile forbids io_uring, and the tests create namespaces and loop devices.
       options: --privileged --init
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v7
         with:
           # The upgrade tests build earlier releases from the history.
           fetch-depth: 0
           persist-credentials: false
-      - uses: actions/setup-node@v4
+      - uses: actions/setup-node@v7
         with:
           node-version: 26
       - name: Prepare the container
@@ -40,7 +40,7 @@ jobs:
         run: ./check
       - name: Keep the logs
         if: failure()
-        uses: actions/upload-artifact@v4
+        uses: actions/upload-artifact@v7
         with:
           name: logs
           path: ~/.cache/ashlar/logs
