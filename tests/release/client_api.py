@@ -4,7 +4,7 @@
         cargo doc --no-deps --package=ashlar-{client,types,trust,wire,wire-control}
     python3 tests/release/client_api.py target/doc/ashlar_*.json
 
-The format is unstable; this reads that of Rust 1.95. It starts at the public items of ashlar-client, and follows every
+The format is unstable; this reads that of Rust 1.100. It starts at the public items of ashlar-client, and follows every
 type in a field or a signature.
 """
 
@@ -20,13 +20,14 @@ Json = dict[str, Any]
 
 PRELUDE = {"Box", "Option", "Result", "String", "Vec", "Send", "Sync", "Iterator", "Future", "From", "TryFrom"}
 PRELUDE |= {"Clone", "Copy", "Default", "Eq", "PartialEq", "Ord", "PartialOrd", "Unpin", "AsRef", "FromIterator"}
+PRELUDE |= {"Fn", "FnMut", "FnOnce"}
 UNCHECKED_TRAITS = {"Freeze", "StructuralPartialEq", "UnsafeUnpin", "Drop", "Numbered"}
 PRIVATE_MODULES = {"btree", "map", "set", "range", "arith", "bit", "traits", "nonzero", "bounded", "handle", "bytes"}
 PRIVATE_MODULES |= {"socket_addr", "ip_addr", "unwind_safe", "iterator", "collect", "future", "exact_size"}
 """Rustdoc names an item of another crate by where it is defined."""
 NAMED_CRATES = {"core", "alloc", "std", "bytes", "serde_core", "tokio"}
 """The types of other third-party crates are left to inference."""
-INSTANCES = {"IdSet": "IdSet<LayerId>", "T": "LayerId"}
+INSTANCES = {"BoxFuture": "BoxFuture<LayerId>", "IdSet": "IdSet<LayerId>", "T": "LayerId"}
 BOUNDED_INSTANCES = {"FromReply": "VolumeInfo"}
 """The type for a function's own type parameter, by the parameter's bound."""
 
@@ -81,6 +82,8 @@ class Program:
 
     def path(self, path: Json) -> str:
         name = self.name(self.definition(path["id"]).replace("de::Deserialize", "de::DeserializeOwned"))
+        if call := (path["args"] or {}).get("parenthesized"):
+            return name + self.signature(call)
         given = (path["args"] or {}).get("angle_bracketed", {})
         arguments = ["'_"] * given.get("args", []).count({"lifetime": "'_"})
         arguments += [self.type(argument["type"]) for argument in given.get("args", ()) if "type" in argument]
@@ -88,6 +91,9 @@ class Program:
             f"{c['name']} = {self.type(c['binding']['equality']['type'])}" for c in given.get("constraints", ())
         ]
         return f"{name}<{', '.join(arguments)}>" if arguments else name
+
+    def signature(self, call: Json) -> str:
+        return f"({', '.join(map(self.type, call['inputs']))}) -> {self.type(call['output'])}"
 
     def type(self, type_: Json | None, is_argument: bool = False) -> str:
         match type_:
@@ -100,7 +106,11 @@ class Program:
             case {"resolved_path": path}:
                 return self.path(path)
             case {"borrowed_ref": reference}:
-                return ("&mut " if reference["is_mutable"] else "&") + self.type(reference["type"], is_argument)
+                target = self.type(reference["type"], is_argument)
+                # Rust refuses `&dyn A + B` as ambiguous.
+                if len(reference["type"].get("dyn_trait", {}).get("traits", ())) > 1:
+                    target = f"({target})"
+                return ("&mut " if reference["is_mutable"] else "&") + target
             case {"tuple": items}:
                 return f"({', '.join(map(self.type, items))})"
             case {"slice": item}:
@@ -116,15 +126,17 @@ class Program:
         raise ValueError(f"unknown kind of type: {type_}")
 
     def implementor(self, trait: Json) -> str:
-        """A type that can be passed as `impl Trait`."""
+        """A type that can be passed as `impl Trait`, or for a type parameter with this bound."""
         match trait["args"]:
+            case {"angle_bracketed": {"constraints": [{"name": "Output"} as output]}}:
+                return f"std::future::Ready<{self.type(output['binding']['equality']['type'])}>"
             case {"parenthesized": call}:
-                return f"fn({', '.join(map(self.type, call['inputs']))}) -> {self.type(call['output'])}"
+                return "fn" + self.signature(call)
             case {"angle_bracketed": {"constraints": [item]}}:
                 return f"std::vec::IntoIter<{self.type(item['binding']['equality']['type'], is_argument=True)}>"
             case {"angle_bracketed": {"args": [target]}}:
                 return ("&" if trait["path"] == "AsRef" else "") + self.type(target["type"])
-        return "String"
+        return BOUNDED_INSTANCES.get(trait["path"], "String")
 
     def fields(self, kind: Any) -> str:
         match kind:
@@ -139,7 +151,7 @@ class Program:
         calls: dict[str, list[str]] = {}
         for item in map(self.item, numbers):
             if function := item["inner"].get("function"):
-                self.parameters = dict(own_parameters(function))
+                self.parameters = {name: self.implementor(trait) for name, trait in parameter_bounds(function)}
                 arguments = ", ".join(self.type(type_, is_argument=True) for _, type_ in function["sig"]["inputs"])
                 call = f"{item['name']}({arguments}) -> {self.type(function['sig']['output'])}"
                 calls.setdefault("awaits" if function["header"]["is_async"] else "calls", []).append(call)
@@ -188,22 +200,31 @@ class Program:
                 yield f"impl {name} for Double {{ {' '.join(self.required_methods(methods))} }}"
                 self.own = f"dyn {name}"
                 yield from self.members(methods)
-            case {"function": {"sig": call, "header": {"is_async": False}}}:
+            case {"function": {"sig": call, "header": {"is_async": is_async}}}:
                 arguments = (f"any::<{self.type(type_, is_argument=True)}>()" for _, type_ in call["inputs"])
-                yield f"let _: {self.type(call['output'])} = {name}({', '.join(arguments)});"
+                result, value = self.type(call["output"]), f"{name}({', '.join(arguments)})"
+                if is_async:
+                    result, value = f"&(dyn Future<Output = {result}> + Send)", f"&{value}"
+                yield f"let _: {result} = {value};"
             case {"type_alias": {"type": type_}}:
-                yield f"let _: {self.type(type_)} = any::<{name}>();"
+                yield f"let _: {self.type(type_)} = any::<{self.own}>();"
             case {"constant": {"type": type_}}:
                 yield f"let _: {self.type(type_)} = {name};"
             case _:
                 raise ValueError(f"unknown kind of item: {key}")
 
 
-def own_parameters(function: Json) -> Iterator[tuple[str, str]]:
-    for parameter in function["generics"]["params"]:
-        match parameter["kind"]:
-            case {"type": {"is_synthetic": False, "bounds": [{"trait_bound": {"trait": trait}}]}}:
-                yield parameter["name"], BOUNDED_INSTANCES[trait["path"]]
+def parameter_bounds(function: Json) -> Iterator[tuple[str, Json]]:
+    """The first trait that each of a function's own type parameters must implement."""
+    generics = function["generics"]
+    clauses = [clause["bound_predicate"] for clause in generics["where_predicates"]]
+    for parameter in generics["params"]:
+        match parameter:
+            case {"name": name, "kind": {"type": {"is_synthetic": False, "bounds": bounds}}}:
+                later = [
+                    bound for clause in clauses if clause["type"] == {"generic": name} for bound in clause["bounds"]
+                ]
+                yield name, [*bounds, *later][0]["trait_bound"]["trait"]
 
 
 def wrapped(line: str, indent: str = "") -> str:
