@@ -44,6 +44,7 @@ class Blktests(VolumeTest):
         closed_port = self.enterContext(ExitStack())
         configuration = {
             "--show-blkdev-type": "device",
+            "--show-features": "dhchap-sha256",
             "--show-hostid": FIRST.id,
             "--show-hostnqn": FIRST.nqn,
             "--show-subsys-uuid": self.attached["uuid"],
