@@ -23,8 +23,10 @@ impl Level {
     pub const SIX: Level = Level(6);
     /// Barriers share reports and log entries, a small volume involves only its own PGs, and pools are larger.
     pub const SEVEN: Level = Level(7);
+    /// The safe defaults: private attachments, TLS between hosts, a bin in every pool, and a `min_size` that follows the pool.
+    pub const EIGHT: Level = Level(8);
     /// The highest that this program supports; new clusters begin there.
-    pub const NEWEST: Level = Level::SEVEN;
+    pub const NEWEST: Level = Level::EIGHT;
 }
 
 impl fmt::Display for Level {
