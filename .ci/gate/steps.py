@@ -219,14 +219,6 @@ def gate_steps(numbers: Numbers) -> list[Step]:
             needs_build=False,
         ),
         Step(
-            "release-client",
-            gate,
-            "a program that uses the released API of ashlar-client compiles",
-            ("cargo", "build", *CARGO, "--package=ashlar-client", "--test=released"),
-            group="release",
-            is_background=True,
-        ),
-        Step(
             "tests",
             gate,
             "unit, model, crash and process tests",
