@@ -37,7 +37,8 @@ pub struct ApiConfig {
     /// The name of the gateway that serves the volumes which hosts attach. Without it none can be attached.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub gateway: Option<String>,
-    /// Hosts that attach over iSCSI prove by CHAP who they are. Default: their names are enough. Most of them prove it by MD5, which each gateway has to allow by `chap_md5`.
+    /// Refuses a host that asks for iSCSI and cannot get it, instead of serving it over a protocol without a secret.
+    /// iSCSI hosts get a CHAP secret in any case, but below level 8 only with this.
     #[serde(default)]
     pub iscsi_chap: bool,
     /// Connections at a time; more wait until one ends. Default 4096.

@@ -7,7 +7,8 @@ use crate::core::attachment::{self, Attachment, Detacher, NewAttachment, Secrets
 use crate::core::{Draft, Fault, Microversion, State, Volume, listing, volume};
 use crate::service::{random_dhchap_key, random_secret};
 use ashlar_types::control::{AttachmentInfo, ControlRequest, VolumeInfo};
-use ashlar_types::{Name, SectorSize};
+use ashlar_types::daemon::LevelReport;
+use ashlar_types::{Level, Name, SectorSize};
 use ashlar_wire_control::ControlClientError;
 use axum::Json;
 use axum::extract::Path;
@@ -161,7 +162,7 @@ pub(super) async fn connect(
     connector: Option<&Value>,
     mut make: impl FnMut(&mut Draft<'_>) -> Result<Attachment, Fault>,
 ) -> Result<Attachment, Fault> {
-    let (mut unit, secrets) = (None, secrets(call)?);
+    let (mut unit, secrets) = (None, secrets(call).await?);
     if let Some(gateway) = connector.and_then(attachment::device_gateway) {
         check_is_up(call, gateway).await?;
     }
@@ -198,8 +199,13 @@ fn silent(error: ControlClientError) -> Fault {
     Fault::unavailable(format!("The storage cluster did not respond: {error}"))
 }
 
-fn secrets(call: &Call) -> Result<Secrets, Fault> {
-    Ok(Secrets { chap: call.api.iscsi_chap.then(random_secret).transpose()?, dhchap: random_dhchap_key()? })
+/// Below level 8 a gateway may run that refuses MD5, which is all that os-brick's hosts offer for CHAP.
+async fn secrets(call: &Call) -> Result<Secrets, Fault> {
+    let has_chap = call.api.iscsi_chap || {
+        let levels: LevelReport = call.api.service.cluster().call(ControlRequest::LevelStatus).await.map_err(silent)?;
+        levels.cluster >= Level::EIGHT
+    };
+    Ok(Secrets { chap: has_chap.then(random_secret).transpose()?, dhchap: random_dhchap_key()? })
 }
 
 /// The gateway that has the volume for other hosts, or else the one that will get it.

@@ -68,7 +68,7 @@ pub struct Api {
     pub authenticate: Arc<dyn Authenticate>,
     /// Which gateway serves the volumes that hosts attach; empty: none does.
     pub gateway: String,
-    /// Whether hosts that attach over iSCSI are to prove by CHAP who they are.
+    /// Whether a host that cannot have iSCSI with CHAP is refused. From level 8, iSCSI has CHAP in any case.
     pub iscsi_chap: bool,
     /// `http://HOST:PORT` as clients reach it, where that is not what their requests name.
     pub public_endpoint: Option<String>,

@@ -243,13 +243,17 @@ impl Cloud {
 
     /// Of an instance that reaches the cluster in its own way.
     pub fn of(service: Arc<Service>, cluster: Arc<TestCluster>) -> Cloud {
+        Cloud::with_iscsi_chap(service, cluster, true)
+    }
+
+    pub fn with_iscsi_chap(service: Arc<Service>, cluster: Arc<TestCluster>, iscsi_chap: bool) -> Cloud {
         let worker = service.clone();
         tokio::spawn(async move { worker.work().await });
         let api = Api {
             service,
             authenticate: Arc::new(Tokens),
             gateway: GATEWAY.to_owned(),
-            iscsi_chap: true,
+            iscsi_chap,
             public_endpoint: None,
         };
         let keys = key_manager_routes(&api);

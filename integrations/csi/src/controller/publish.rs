@@ -103,8 +103,8 @@ impl Controller {
             // Without a new secret, a fenced node's old session would resume its writes when the volume returns to it.
             match fabric {
                 Fabric::Iscsi => {
-                    "the volume API must offer iSCSI with CHAP; set iscsi_chap = true there and enable iSCSI on its \
-                     gateway"
+                    "the volume API must offer iSCSI with CHAP; enable iSCSI on its gateway, and below cluster level 8 \
+                     set iscsi_chap = true for the API"
                 }
                 Fabric::Nvme => "the volume API must offer NVMe/TCP with DH-HMAC-CHAP; upgrade it",
             }

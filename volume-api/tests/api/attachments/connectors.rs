@@ -1,10 +1,13 @@
 //! A connector is served as it asks, or refused.
 
 use super::{SERVER, attach, attached_in_cluster, connector, let_in, open_portal, status, volume};
-use crate::support::{ADMIN, Cloud, GATEWAY, MEMBER};
+use crate::support::{ADMIN, Cloud, GATEWAY, MEMBER, TestCluster};
+use ashlar_types::Level;
 use ashlar_volume_api::core::State;
 use ashlar_volume_api::core::attachment::{Attachment, check_protocol};
+use ashlar_volume_api::service::Service;
 use serde_json::{Value, json};
+use std::sync::Arc;
 
 pub fn with_portal() -> Cloud {
     let cloud = Cloud::new();
@@ -43,6 +46,17 @@ async fn a_connector_that_cannot_have_its_protocol_is_not_sent_to_nbd() {
     assert_refused(&cloud, &volume, &json!({"host": "h", "mode": "readonly"})).await;
     open_portal(&cloud, GATEWAY, "");
     assert_refused(&cloud, &volume, &connector("one")).await;
+}
+
+#[tokio::test]
+async fn from_level_8_an_initiator_gets_a_secret_without_iscsi_chap() {
+    for (level, has_secret) in [(Level::SEVEN, false), (Level::EIGHT, true)] {
+        let cluster = Arc::new(TestCluster::at_level(level));
+        let cloud = Cloud::with_iscsi_chap(Service::new(cluster.clone()), cluster, false);
+        open_portal(&cloud, GATEWAY, "10.0.0.1:3260");
+        let (_, info) = attach(&cloud, &volume(&cloud).await, &connector("one")).await;
+        assert_eq!((&info["driver_volume_type"], info["auth_password"].is_string()), (&json!("iscsi"), has_secret));
+    }
 }
 
 #[test]
