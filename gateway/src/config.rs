@@ -115,8 +115,9 @@ pub struct IscsiConfig {
     /// `HOST:PORT` at which initiators reach that, if it isn't what `listen` says. Must be given where that is all addresses.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub advertise: Option<String>,
-    /// Let initiators prove who they are by MD5 too, which libiscsi, and so QEMU, has nothing better than. Default: SHA-256 and SHA3-256 only.
-    #[serde(default)]
+    /// Allows MD5 for CHAP besides SHA-256 and SHA3-256. It is the default, because QEMU, Windows and os-brick use no
+    /// other hash, and CHAP does not depend on resistance to collisions.
+    #[serde(default = "default_chap_md5")]
     pub chap_md5: bool,
     /// What who asks for the list of targets has to prove. Default: nothing; he sees only those that he may use.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -124,6 +125,10 @@ pub struct IscsiConfig {
     /// What the gateway proves to him, if he wants to know. Only beside `discovery`, and with another secret.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub discovery_mutual: Option<ProofConfig>,
+}
+
+fn default_chap_md5() -> bool {
+    true
 }
 
 /// Subsystems and discovery for NVMe/TCP hosts.

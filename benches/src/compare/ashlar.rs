@@ -76,7 +76,7 @@ fn front_end(
     daemons: &mut Vec<Daemon>,
 ) -> Result<Box<dyn Client>, BenchError> {
     let bytes = bench.settings.volume_bytes;
-    let attach = |protocol| cluster.ashlar(&["volume", "attach", volume, protocol]);
+    let attach = |options: &[&str]| cluster.ashlar(&[&["volume", "attach", volume], options].concat());
     let text = |reply: &serde_json::Value, key: &str| {
         reply[key].as_str().map(str::to_owned).ok_or_else(|| BenchError::Output {
             command: "ashlar volume attach".to_owned(),
@@ -85,7 +85,7 @@ fn front_end(
     };
     Ok(match row {
         Row::VhostUser | Row::Polling => {
-            let socket = text(&attach("--vhost-user")?, "vhost_user_socket")?;
+            let socket = text(&attach(&["--vhost-user"])?, "vhost_user_socket")?;
             Box::new(Driver::new(Virtio::connect(Path::new(&socket)), bytes)?.paying(bench.surcharge))
         }
         Row::QemuNbd => {
@@ -93,15 +93,16 @@ fn front_end(
             daemons.push(daemon);
             Box::new(Driver::new(Virtio::connect_to_qemu(&socket), bytes)?.paying(bench.surcharge))
         }
+        // The benchmark's initiators cannot authenticate, which affects only the login.
         Row::Iscsi => {
-            let reply = attach("--iscsi")?;
+            let reply = attach(&["--iscsi", "--open"])?;
             Box::new(
                 Driver::new(Iscsi::login(&text(&reply, "portal")?, &text(&reply, "target")?), bytes)?
                     .paying(bench.surcharge),
             )
         }
         Row::Nvme => {
-            let reply = attach("--nvme")?;
+            let reply = attach(&["--nvme", "--open"])?;
             let portal = reply["portals"][0].as_str().unwrap_or_default();
             Box::new(Driver::new(Nvme::connect(portal, &text(&reply, "nqn")?), bytes)?.paying(bench.surcharge))
         }

@@ -39,7 +39,7 @@ pub struct NvmeArgs {
     /// Attach over NVMe/TCP, and print the `nvme connect` commands
     #[arg(id = "nvme", long = "nvme", conflicts_with_all = NOT_FOR_NVME)]
     pub is_chosen: bool,
-    /// NVMe host that may connect; with --shared, list several with commas or repeat the command [default: any]
+    /// NVMe host that may connect; with --shared, list several with commas or repeat the command [default: any with the secret]
     #[arg(long, value_name = "NQN", requires = "nvme", conflicts_with_all = NOT_FOR_NVME, value_parser = host_nqn)]
     pub host_nqn: Option<String>,
     /// Authenticate the NVMe host with DH-HMAC-CHAP

@@ -257,7 +257,7 @@ pub struct AttachArgs {
     #[arg(long, conflicts_with_all = ["nbd", "iscsi", "vhost_user", "libvirt", "libvirt_target", "resizable"])]
     #[arg(conflicts_with_all = ["initiator", "chap", "chap_mutual", "chap_secret_file"])]
     pub device: bool,
-    /// Initiator that may log in; with --shared, repeat the command to add more [default: any]
+    /// Initiator that may log in; with --shared, repeat the command to add more [default: any with the secret]
     #[arg(long, value_name = "IQN", requires = "iscsi", value_parser = initiator)]
     pub initiator: Option<String>,
     /// CHAP user name of the initiator; a secret is generated and printed
@@ -271,6 +271,12 @@ pub struct AttachArgs {
     pub chap_secret_file: Option<PathBuf>,
     #[command(flatten)]
     pub nvme: NvmeArgs,
+    /// Let any host use the iSCSI target or NVMe subsystem, without a secret
+    ///
+    /// Otherwise a secret is generated and printed, unless --initiator or --host-nqn names the host.
+    #[arg(long, conflicts_with_all = ["initiator", "chap", "chap_mutual", "chap_secret_file"])]
+    #[arg(conflicts_with_all = ["host_nqn", "dhchap", "dhchap_mutual", "tls", "nvme_key_file"])]
+    pub open: bool,
     /// Use the least loaded gateway on this host
     #[arg(long, conflicts_with = "gateway")]
     pub host: Option<String>,

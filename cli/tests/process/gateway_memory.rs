@@ -127,7 +127,7 @@ fn iscsi_writes_that_are_repeated_during_an_outage_are_capped() {
     // What ended sessions may keep of their own, and the budget for immediate data.
     const BUDGET_MIB: u64 = 32 + 256;
     let cluster = cluster();
-    let (portal, name) = target(&cluster, "v", &["--iscsi"]);
+    let (portal, name) = target(&cluster, "v", &["--iscsi", "--open"]);
     let log_in = |isid| Initiator::log_in(connect(&portal), &name, isid);
     let (mut first, data) = (log_in(1), vec![2; 64 << 10]);
     first.write(0, &data);
@@ -185,7 +185,7 @@ fn nvme_writes_that_are_repeated_during_an_outage_are_capped() {
     // For the commands of closed queues, and for the queue that is open.
     const BUDGET_MIB: u64 = 128 + 8;
     let cluster = cluster();
-    let subsystem = target(&cluster, "v", &["--nvme"]);
+    let subsystem = target(&cluster, "v", &["--nvme", "--open"]);
     let _first = open_subsystem(&subsystem);
     let (meter, osd, data) = (Meter::start(&cluster), stop_pool(&cluster), vec![2; MIB]);
     for _ in 0..64 {
@@ -199,7 +199,7 @@ fn nvme_writes_that_are_repeated_during_an_outage_are_capped() {
 #[test]
 fn nvme_volumes_share_one_budget() {
     let cluster = cluster();
-    let subsystems: Vec<_> = (0..10).map(|nth| target(&cluster, &format!("v{nth}"), &["--nvme"])).collect();
+    let subsystems: Vec<_> = (0..10).map(|nth| target(&cluster, &format!("v{nth}"), &["--nvme", "--open"])).collect();
     let _open: Vec<Controller> = subsystems.iter().map(open_subsystem).collect();
     stop_pool(&cluster);
     // Reads count like writes, so 128 MiB for each of nine volumes use up the budget without moving data.
@@ -265,7 +265,8 @@ fn leave_unfinished(mut socket: TcpStream, header: &[u8], bytes: usize) -> TcpSt
 #[test]
 fn unfinished_nbd_and_iscsi_logins_are_capped() {
     let cluster = cluster();
-    let (address, (portal, name)) = (cluster.volume("a", "64MiB").address, target(&cluster, "b", &["--iscsi"]));
+    let (address, (portal, name)) =
+        (cluster.volume("a", "64MiB").address, target(&cluster, "b", &["--iscsi", "--open"]));
     let (meter, mut strangers) = (Meter::start(&cluster), Vec::new());
     // The longest login PDU, the longest NBD option, and more than either.
     for bytes in [8 << 10, 64 << 10, 2 * MIB].into_iter().cycle().take(STRANGERS) {
@@ -306,7 +307,7 @@ fn fill_admin_queue(portal: &str, subsystem: &str, is_connected: bool) -> TcpStr
 fn nvme_connections_without_credentials_are_capped() {
     let cluster = cluster();
     let (portal, secured) = target(&cluster, "secured", &["--nvme", "--dhchap", "--host-nqn", HOST]);
-    let open = target(&cluster, "open", &["--nvme"]);
+    let open = target(&cluster, "open", &["--nvme", "--open"]);
     let meter = Meter::start(&cluster);
     // Before Connect, before authentication, and in discovery.
     let stages = [(secured.as_str(), false), (secured.as_str(), true), (DISCOVERY_NQN, true)];

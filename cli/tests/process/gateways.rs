@@ -20,7 +20,7 @@ fn answers(portal: &Value, target: &Value) -> bool {
 pub fn attach_to_both(cluster: &Cluster) -> Value {
     let mut attached = Value::Null;
     wait_until("the second gateway is no portal", PATIENCE, || {
-        attached = cluster.json(&["volume", "attach", "v", "--iscsi"]);
+        attached = cluster.json(&["volume", "attach", "v", "--iscsi", "--open"]);
         if attached["portals"].as_array().is_some_and(|portals| portals.len() == 2) {
             return Ok(());
         }

@@ -1,5 +1,6 @@
 //! Volumes as iSCSI targets, for libiscsi's tools and QEMU's block driver.
 
+mod defaults;
 mod secrets;
 mod suite;
 

@@ -17,7 +17,7 @@ fn targets_are_listed_for_who_proves_himself_where_that_is_set() {
     let portal = format!("127.0.0.1:{}", free_port());
     let text = format!(
         "name = \"other\"\nmds = [\"{mds}\"]\nnbd_listen = \"127.0.0.1:{}\"\nnbd_socket = \"{}\"\n\
-         [iscsi]\nlisten = \"{portal}\"\nchap_md5 = true\ndiscovery = {{ user = \"finder\", secret_file = \"{}\" }}\n",
+         [iscsi]\nlisten = \"{portal}\"\ndiscovery = {{ user = \"finder\", secret_file = \"{}\" }}\n",
         free_port(),
         socket.display(),
         secret.display()

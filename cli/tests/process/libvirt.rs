@@ -15,6 +15,7 @@ fn the_xml_follows_the_options_and_bad_options_attach_nothing() {
         ("v --libvirt --iscsi --chap me --chap-mutual it", "--chap-mutual"),
         ("v --libvirt --libvirt-target /dev/vdb", "such as vda"),
         ("v --libvirt-target vdc", "--libvirt"),
+        ("v --libvirt --open", "--iscsi or --nvme"),
     ] {
         let ran = cluster.run(&attach(options));
         assert!(!ran.ok && ran.stdout.is_empty() && ran.stderr.contains(reason), "{options}: {}", ran.stderr);
@@ -29,6 +30,7 @@ fn the_xml_follows_the_options_and_bad_options_attach_nothing() {
         (" --allow uid:7 --allow 127.0.0.1", "<host name=", "transport="),
         (" --vhost-user --read-only", "type='vhostuser'", "<readonly/>"),
         (" --iscsi --initiator iqn.a:b", "<iqn name='iqn.a:b'/>", "<auth"),
+        (" --iscsi --open", "protocol='iscsi'", "<initiator"),
     ] {
         let options = format!("v --libvirt{options}");
         let xml = cluster.ok(&attach(&options));

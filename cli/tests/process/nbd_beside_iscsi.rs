@@ -45,7 +45,7 @@ fn a_target_that_asks_for_a_name_or_a_secret_keeps_nbd_clients_out() {
         cluster.ok(&["volume", "create", name, "--size", "8MiB"]);
     }
     let address = cluster.attach(&["plain", "--shared"]).address;
-    attach("free", &[]);
+    attach("free", &["--open"]);
     attach("named", &["--initiator", HOST]);
     attach("secret", &["--chap", "me"]);
     for name in ["named", "secret", &format!("id:{}", cluster.json(&["volume", "show", "secret"])["id"])] {

@@ -32,7 +32,7 @@ pub enum AttachmentError {
     SharedLimits { volume: Name },
     #[error("{volume} is not attached for {initiator}")]
     UnknownInitiator { volume: Name, initiator: String },
-    #[error("cannot detach a single initiator: any host may use {volume}")]
+    #[error("cannot detach a single initiator: {volume} also admits hosts of any name")]
     OpenTarget { volume: Name },
     #[error("cannot attach {volume} over {wanted} while it is attached over {present}; detach it first")]
     OtherFabric { volume: Name, present: Fabric, wanted: Fabric },

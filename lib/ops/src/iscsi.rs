@@ -18,25 +18,36 @@ use ashlar_wire_control::records::{self, RecordsError, Versioned};
 pub struct TargetOptions {
     pub attachment: AttachOptions,
     pub fabric: Fabric,
-    /// The initiator that may log in. It replaces an entry of the same name.
+    /// The initiator that may log in.
     pub entry: IscsiInitiator,
-    /// Keeps the CHAP secrets that the same users have in a shared target. New ones would end the host's sessions.
-    pub keep_secrets: bool,
+    pub join: Join,
     /// The caller has specified limits, which a host that joins a shared target cannot have.
     pub sets_limits: bool,
+}
+
+/// How an entry joins a shared target, which may have one of the same name. New secrets end that host's sessions.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Join {
+    Replace,
+    /// Replaces the present entry, but keeps the secrets of the same users.
+    KeepSecrets,
+    /// Leaves a present entry as it is, so that an omitted option neither removes a secret nor ends a session.
+    KeepEntry,
+    /// Adds only the path, and admits no further host.
+    PathOnly,
 }
 
 impl TargetOptions {
     pub fn new(attachment: AttachOptions, entry: IscsiInitiator) -> TargetOptions {
         let sets_limits = attachment.policy.limits != Default::default();
-        TargetOptions { attachment, fabric: Fabric::Iscsi, entry, keep_secrets: false, sets_limits }
+        TargetOptions { attachment, fabric: Fabric::Iscsi, entry, join: Join::Replace, sets_limits }
     }
 }
 
 #[derive(Debug)]
 pub struct Attached {
     pub target: IscsiTarget,
-    /// The initiator's entry as it was stored.
+    /// The initiator's entry as it was stored. It is empty if [`Join::PathOnly`] has found none.
     pub entry: IscsiInitiator,
     /// The entry that it replaced in a shared target.
     pub previous: Option<IscsiInitiator>,
@@ -54,7 +65,7 @@ pub async fn attach(
     portals: &[IscsiGateway],
     options: TargetOptions,
 ) -> Result<Attached, AttachmentError> {
-    let TargetOptions { attachment, fabric, mut entry, keep_secrets, sets_limits } = options;
+    let TargetOptions { attachment, fabric, mut entry, join: how, sets_limits } = options;
     let (gateway, is_shared) = (&attachment.gateway, attachment.mode == AttachMode::Shared);
     let cluster = cluster_id(service).await?;
     let present = find(service, cluster, volume.stable_id()).await?;
@@ -74,7 +85,7 @@ pub async fn attach(
     let (target, previous, command) = match present.filter(|_| joins) {
         Some(_) if sets_limits => return Err(AttachmentError::SharedLimits { volume: volume.name.clone() }),
         Some(Versioned { value: mut target, .. }) => {
-            let previous = join(&mut target, gateway, &mut entry, keep_secrets);
+            let previous = join(&mut target, gateway, &mut entry, how);
             (target, previous, None)
         }
         None => {
@@ -97,27 +108,30 @@ pub async fn attach(
 }
 
 /// Adds an initiator and a path, and returns the initiator's previous entry. The volume stays at its gateway.
-fn join(
-    target: &mut IscsiTarget,
-    gateway: &str,
-    entry: &mut IscsiInitiator,
-    keep_secrets: bool,
-) -> Option<IscsiInitiator> {
+fn join(target: &mut IscsiTarget, gateway: &str, entry: &mut IscsiInitiator, how: Join) -> Option<IscsiInitiator> {
     let previous = target.initiators.iter().find(|other| other.name == entry.name).cloned();
-    if let Some(previous) = previous.as_ref().filter(|_| keep_secrets) {
-        // The mutual secret is kept only together with the initiator's own.
-        for logins in [(&mut entry.login, &previous.login), (&mut entry.mutual, &previous.mutual)] {
-            match logins {
-                (Some(new), Some(old)) if new.user == old.user => new.clone_from(old),
-                _ => break,
-            }
-        }
-    }
-    target.initiators.retain(|other| other.name != entry.name);
-    target.initiators.push(entry.clone());
     if !target.gateways.iter().any(|other| other == gateway) {
         target.gateways.push(gateway.to_owned());
     }
+    match (how, &previous) {
+        (Join::PathOnly, _) => {
+            *entry = previous.clone().unwrap_or_default();
+            return previous;
+        }
+        (Join::KeepEntry, Some(previous)) => entry.clone_from(previous),
+        (Join::KeepSecrets, Some(previous)) => {
+            // The mutual secret is kept only together with the initiator's own.
+            for logins in [(&mut entry.login, &previous.login), (&mut entry.mutual, &previous.mutual)] {
+                match logins {
+                    (Some(new), Some(old)) if new.user == old.user => new.clone_from(old),
+                    _ => break,
+                }
+            }
+        }
+        _ => {}
+    }
+    target.initiators.retain(|other| other.name != entry.name);
+    target.initiators.push(entry.clone());
     previous
 }
 

@@ -29,7 +29,7 @@ fn holds(target: &IscsiTarget, gateway: &str) -> bool {
 }
 
 pub(crate) fn lets_anybody_in(entry: &IscsiInitiator) -> bool {
-    entry.name.as_deref().map_or(entry.login.is_none(), |name| name == NBD_HOSTS)
+    entry.admits_any_host() || entry.name.as_deref() == Some(NBD_HOSTS)
 }
 
 /// A metadata node that is too old to be asked for targets has none.

@@ -19,6 +19,9 @@ pub const SESSIONS: &str = "iscsi-sessions/";
 /// in by it: initiators' names are taken in small letters (RFC 7143, 4.2.7.2).
 pub const NBD_HOSTS: &str = "NBD";
 
+/// The CHAP user of a target whose operator has named none.
+pub const DEFAULT_USER: &str = "ashlar";
+
 /// RFC 7143, 4.2.7.1.
 pub const NAME_BYTES_MAX: usize = 223;
 
@@ -38,7 +41,7 @@ pub struct IscsiTarget {
     pub initiators: Vec<IscsiInitiator>,
 }
 
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct IscsiInitiator {
     /// `None`: any that has no entry of its own.
     pub name: Option<String>,
@@ -47,6 +50,19 @@ pub struct IscsiInitiator {
     /// By what the target proves itself, if the initiator wants to know; only beside a `login`, and with another secret.
     #[serde(default)]
     pub mutual: Option<IscsiLogin>,
+    /// The operator has asked for a target that any host may use, so health does not warn of it. From level 8.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub open: bool,
+    /// Discovery without authentication omits the target, because it cannot tell who has the secret. From level 8.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub unlisted: bool,
+}
+
+impl IscsiInitiator {
+    /// Whether it admits a host of any name without a secret.
+    pub fn admits_any_host(&self) -> bool {
+        self.name.is_none() && self.login.is_none()
+    }
 }
 
 /// What CHAP (RFC 1994) proves. Never printed.
@@ -179,7 +195,7 @@ mod tests {
         let entry = |name: Option<&str>, user: &str| IscsiInitiator {
             name: name.map(str::to_owned),
             login: Some(IscsiLogin { user: user.to_owned(), secret: "s3cret".to_owned() }),
-            mutual: None,
+            ..IscsiInitiator::default()
         };
         let mut target = IscsiTarget {
             name: "iqn.t".into(),

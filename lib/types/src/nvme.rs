@@ -165,7 +165,8 @@ impl HostKeys {
             let (kinds, texts): (Vec<_>, Vec<_>) = keys.map(|key| (key.kind.prefix(), key.text())).unzip();
             (!texts.is_empty()).then(|| IscsiLogin { user: kinds.join(" "), secret: texts.join(" ") })
         };
-        IscsiInitiator { name: host_nqn, login: login(&[&self.host, &self.tls]), mutual: login(&[&self.controller]) }
+        let (login, mutual) = (login(&[&self.host, &self.tls]), login(&[&self.controller]));
+        IscsiInitiator { name: host_nqn, login, mutual, ..IscsiInitiator::default() }
     }
 
     pub fn of(entry: &IscsiInitiator) -> Result<HostKeys, KeyError> {
@@ -213,6 +214,6 @@ mod tests {
             assert_eq!(HostKeys::of(&keys.entry(None)), Ok(keys));
         }
         let login = Some(IscsiLogin { user: "user".into(), secret: "0123456789ab".into() });
-        assert_eq!(HostKeys::of(&IscsiInitiator { name: None, login, mutual: None }), Err(KeyError::Format));
+        assert_eq!(HostKeys::of(&IscsiInitiator { login, ..IscsiInitiator::default() }), Err(KeyError::Format));
     }
 }

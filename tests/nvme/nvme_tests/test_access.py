@@ -20,6 +20,13 @@ class Access(VolumeTest):
         address, port = self.attached["portals"][0].split(":")
         return f"nvme connect --transport tcp --traddr {address} --trsvcid {port} --nqn {self.attached['nqn']}"
 
+    def test_by_default_a_host_needs_the_printed_secret(self) -> None:
+        self.attach()
+        discover = f"nvme discover --transport tcp --traddr {HOST_ADDRESS} --trsvcid {gateways(self.volume)[0].port}"
+        self.assertNotIn(self.attached["nqn"], run(discover))
+        self.assert_refused(self.bare_command(), "no key")
+        self.connect()
+
     def test_only_a_listed_host_discovers_and_connects(self) -> None:
         self.attach("--host-nqn", FIRST.nqn)
         discover = f"nvme discover --transport tcp --traddr {HOST_ADDRESS} --trsvcid {gateways(self.volume)[0].port}"

@@ -38,7 +38,7 @@ class Blktests(VolumeTest):
 
     def start_target_control(self) -> str:
         """Serves the requests of guest/target-control, and returns the settings that make blktests use it."""
-        self.attach()
+        self.attach("--open")
         gateway = gateways(self.volume)[0]
         ashlar("volume", "detach", self.volume)
         closed_port = self.enterContext(ExitStack())
@@ -77,7 +77,7 @@ class Blktests(VolumeTest):
         self.check(FABRICS_TESTS, f"{self.start_target_control()} NVME_IMG_SIZE={VOLUME_BYTES >> 20}M")
 
     def test_rescan(self) -> None:
-        self.attach()
+        self.attach("--open")
         self.connect()
         self.check((RESCAN_TEST,), f"TEST_DEVS=$(realpath {self.device}) TIMEOUT=5")
 

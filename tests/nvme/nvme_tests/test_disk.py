@@ -20,7 +20,7 @@ class Disk(VolumeTest):
         run(f"e2fsck -fn {self.device}; debugfs -R 'cat bash' {self.device} | cmp - /bin/bash")
 
     def test_discovery_at_one_gateway_finds_both_paths(self) -> None:
-        self.attach()
+        self.attach("--open")
         portal = f"--transport tcp --traddr {HOST_ADDRESS} --trsvcid {gateways(self.volume)[1].port}"
         found = [(it["subnqn"], f"{it['traddr']}:{it['trsvcid']}") for it in nvme(f"discover {portal}")["records"]]
         self.assertCountEqual(found, [(self.attached["nqn"], portal) for portal in self.attached["portals"]])
@@ -30,7 +30,7 @@ class Disk(VolumeTest):
         self.assert_stores_data()
 
     def test_reads_writes_and_polled_requests_use_their_own_queues(self) -> None:
-        self.attach()
+        self.attach("--open")
         (controller,) = self.connect("--nr-write-queues=1 --nr-poll-queues=1", paths=1)
         self.assertEqual(controller.attribute("queue_count"), "4")
         run(f"""fio --filename={self.device} --direct=1 --ioengine=io_uring --rw=randwrite --verify=crc32c \
@@ -38,14 +38,14 @@ class Disk(VolumeTest):
         self.assert_no_kernel_warning()
 
     def test_each_digest_works_alone_and_with_the_other(self) -> None:
-        self.attach()
+        self.attach("--open")
         for options in ("--hdr-digest", "--data-digest", "--hdr-digest --data-digest"):
             self.connect(options, paths=1)
             self.assert_stores_data()
             self.disconnect()
 
     def test_deallocate_and_write_zeroes_clear_exactly_their_ranges(self) -> None:
-        self.attach()
+        self.attach("--open")
         self.connect(paths=1)
         contents = run(f"""
             printf %32768s | dd of={self.device} bs=32K iflag=fullblock oflag=direct
@@ -61,7 +61,7 @@ class Disk(VolumeTest):
         self.assertEqual(sectors, [{"\0" if sector in cleared else " "} for sector in range(64)])
 
     def test_compare_tells_equal_from_different_data(self) -> None:
-        self.attach()
+        self.attach("--open")
         self.connect(paths=1)
         run(write_script(self.device, "stored"))
         compare = f"nvme compare {self.device} --block-count=7 --data-size=4096 --data=/run/data"
@@ -70,7 +70,7 @@ class Disk(VolumeTest):
 
     def test_a_volume_can_have_4096_byte_sectors(self) -> None:
         ashlar("volume", "set", self.volume, "--sector-size=4096")
-        self.attach()
+        self.attach("--open")
         self.connect()
         self.assertEqual(run(f"blockdev --getsize64 --getss {self.device}").split(), [str(VOLUME_BYTES), "4096"])
         self.assert_stores_data()
@@ -83,7 +83,7 @@ class Disk(VolumeTest):
         run(f"cmp --bytes=4096 {self.device} /dev/zero")
 
     def test_both_paths_learn_of_each_new_size_without_a_rescan(self) -> None:
-        self.attach()
+        self.attach("--open")
         self.connect()
         for size in (2 * VOLUME_BYTES, 3 * VOLUME_BYTES):
             ashlar("volume", "extend", self.volume, f"--size={size}")

@@ -21,7 +21,7 @@ class Failover(VolumeTest):
         return self.connect(f"--hostid {host.id}")
 
     def test_the_optimized_path_follows_the_volume_without_a_reconnection(self) -> None:
-        self.attach()
+        self.attach("--open")
         order = gateways(self.volume)
         first, second = self.connect()
         self.wait_for_paths(first, second)
@@ -35,7 +35,7 @@ class Failover(VolumeTest):
         self.assertNotIn("Reconnecting", run("dmesg"))
 
     def test_ten_gateway_kills_give_a_verifying_writer_no_error(self) -> None:
-        self.attach()
+        self.attach("--open")
         paths = self.connect()
         state = run("mktemp --directory").strip()
         run(f"cd {state}; touch rounds; python3 /opt/tests/verifying_writer.py {self.device} . &>result &")
@@ -74,13 +74,13 @@ class Failover(VolumeTest):
         self.assertEqual(first_block(self.device), "current")
 
     def test_a_paused_owner_drops_a_write_that_the_host_has_repeated_elsewhere(self) -> None:
-        self.attach()
+        self.attach("--open")
         first, second = self.connect()
         self.assert_stale_write_is_dropped(gateways(self.volume)[0], lambda: run(write_script(self.device, "stale")))
         self.wait_for_paths(second, first)
 
     def test_a_paused_standby_drops_a_write_that_the_host_has_given_up(self) -> None:
-        self.attach()
+        self.attach("--open")
         _, second = self.connect()
         self.assert_stale_write_is_dropped(
             gateways(self.volume)[1], lambda: self.assertRaises(CommandFailed, run, second.write_script("stale"))

@@ -109,7 +109,7 @@ DIFFERENT = {
 
 class Statuses(VolumeTest):
     def test_statuses_equal_those_of_the_kernels_target_except_where_listed(self) -> None:
-        self.attach()
+        self.attach("--open")
         (own,) = self.connect(paths=1)
         run(f"/opt/tests/kernel-target {KERNEL_NQN} {VOLUME_BYTES}")
         kernel = nvme(f"connect --transport tcp --traddr 127.0.0.1 --trsvcid 4420 --nqn {KERNEL_NQN}")["device"]

@@ -104,7 +104,6 @@ fn write_gateway(layout: &Layout, cluster: &ClusterFile, number: u8) -> Result<(
         nbd_connections_max: GatewayConfig::CONNECTIONS_DEFAULT,
         nbd_tls: nbd_tls::config(layout),
         nbd_refuse_at_shutdown: false,
-        // Only this machine reaches it, and its QEMU has nothing better than MD5.
         iscsi: iscsi.map(|listen| IscsiConfig {
             listen,
             advertise: None,

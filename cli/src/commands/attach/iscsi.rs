@@ -3,18 +3,20 @@
 use super::libvirt;
 use super::target::{self, Served};
 use crate::args::AttachArgs;
+use crate::commands::up::shell_word;
 use crate::control::Control;
 use crate::error::CliError;
 use crate::output::Output;
 use ashlar_gateway::chap_secret;
 use ashlar_types::Name;
 use ashlar_types::control::VolumeInfo;
-use ashlar_types::iscsi::{IscsiInitiator, IscsiLogin, IscsiTarget};
+use ashlar_types::iscsi::{DEFAULT_USER, IscsiInitiator, IscsiLogin, IscsiTarget};
 use ashlar_types::nvme::Fabric;
+use base64::prelude::{BASE64_URL_SAFE_NO_PAD, Engine};
 use serde::Serialize;
 
 pub async fn run(control: &Control, gateway: String, args: AttachArgs) -> Result<Output, CliError> {
-    let entry = entry(&args)?;
+    let entry = |needs_secret| entry(&args, needs_secret);
     let Served { volume, target, entry, portals } =
         target::attach(control, gateway, &args, Fabric::Iscsi, entry).await?;
     let output = describe(&volume, &target, &portals, &entry, args.read_only);
@@ -25,24 +27,53 @@ pub async fn run(control: &Control, gateway: String, args: AttachArgs) -> Result
     // Hosts that share the volume through different gateways would move it back and forth.
     let portal = &portals[0];
     let cluster = ashlar_ops::cluster_id(control).await?;
-    Ok(libvirt::with_xml(output, libvirt::iscsi(&args, cluster, &volume, &target.name, portal)))
+    Ok(libvirt::with_xml(output, libvirt::iscsi(&args, cluster, &volume, &target.name, &entry, portal)))
 }
 
-fn entry(args: &AttachArgs) -> Result<IscsiInitiator, CliError> {
+fn entry(args: &AttachArgs, needs_secret: bool) -> Result<IscsiInitiator, CliError> {
+    if needs_secret && args.libvirt {
+        // libvirt's XML cannot hold a CHAP secret. It can hold an initiator name that no other host can guess.
+        let mut random = [0; 16];
+        ashlar_system::random::fill(&mut random)?;
+        let name = format!("iqn.2026-12.io.ashlar:guest-{:032x}", u128::from_be_bytes(random));
+        return Ok(IscsiInitiator { name: Some(name), ..IscsiInitiator::default() });
+    }
     let login = match (&args.chap, &args.chap_secret_file) {
-        (None, _) => None,
+        (None, _) => needs_secret.then(|| new_login(DEFAULT_USER)).transpose()?,
         (Some(user), Some(path)) => Some(IscsiLogin { user: user.clone(), secret: chap_secret::read(path)? }),
         (Some(user), None) => Some(new_login(user)?),
     };
     let mutual = args.chap_mutual.as_deref().map(new_login).transpose()?;
-    Ok(IscsiInitiator { name: args.initiator.clone(), login, mutual })
+    Ok(IscsiInitiator { name: args.initiator.clone(), login, mutual, ..IscsiInitiator::default() })
 }
 
+/// The secret has the 96 bits that RFC 7143, 9.2.1 asks for, in the 16 characters that Windows takes at most.
 fn new_login(user: &str) -> Result<IscsiLogin, CliError> {
     let mut random = [0; 12];
     ashlar_system::random::fill(&mut random)?;
-    let secret = random.iter().map(|byte| format!("{byte:02x}")).collect();
-    Ok(IscsiLogin { user: user.to_owned(), secret })
+    Ok(IscsiLogin { user: user.to_owned(), secret: BASE64_URL_SAFE_NO_PAD.encode(random) })
+}
+
+/// The commands of open-iscsi that log in at each portal. They need no discovery, which may not list the target.
+fn commands(target: &str, portals: &[String], entry: &IscsiInitiator) -> Vec<String> {
+    let node = format!("iscsiadm -m node -T {target}");
+    let mut commands: Vec<String> =
+        portals.iter().map(|portal| format!("{node} -p {} -o new", shell_word(portal))).collect();
+    let mut set = |key: &str, value: &str| {
+        commands.push(format!("{node} -o update -n node.session.auth.{key} -v {}", shell_word(value)));
+    };
+    if let Some(login) = &entry.login {
+        set("authmethod", "CHAP");
+        set("chap_algs", "SHA3-256,SHA256");
+        set("username", &login.user);
+        set("password", &login.secret);
+    }
+    if let Some(mutual) = &entry.mutual {
+        set("username_in", &mutual.user);
+        set("password_in", &mutual.secret);
+    }
+    commands.push(format!("{node} --login"));
+    commands
 }
 
 fn describe(
@@ -65,6 +96,8 @@ fn describe(
     if let Some(mutual) = mutual {
         text.push_str(&format!("\nmutual CHAP user {}, secret {}", mutual.user, mutual.secret));
     }
+    let commands = commands(&target.name, portals, entry);
+    text.push_str(&format!("\n\n{}", commands.join("\n")));
     let value = IscsiAttachmentJson {
         volume: volume.name.clone(),
         gateway: target.gateways.first().cloned(),
@@ -80,6 +113,7 @@ fn describe(
         chap_mutual_user: mutual.map(|login| login.user.clone()),
         chap_mutual_secret: mutual.map(|login| login.secret.clone()),
         initiators: target.initiators.iter().map(|entry| entry.name.clone()).collect(),
+        commands,
     };
     Output::new(text, value)
 }
@@ -100,4 +134,5 @@ struct IscsiAttachmentJson {
     chap_mutual_user: Option<String>,
     chap_mutual_secret: Option<String>,
     initiators: Vec<Option<String>>,
+    commands: Vec<String>,
 }

@@ -6,6 +6,7 @@ use crate::output::{Output, note};
 use ashlar_gateway::vhost_socket;
 use ashlar_types::control::{AttachmentInfo, VolumeInfo};
 use ashlar_types::export::Principal;
+use ashlar_types::iscsi::{IscsiInitiator, IscsiLogin};
 use ashlar_types::{ClusterId, SectorSize, StableId};
 use std::fmt::{self, Write};
 
@@ -51,13 +52,20 @@ pub(super) fn nbd(
 }
 
 /// QEMU's initiator has no multipath, so the disk has one portal.
-pub(super) fn iscsi(args: &AttachArgs, cluster: ClusterId, volume: &VolumeInfo, target: &str, portal: &str) -> String {
+pub(super) fn iscsi(
+    args: &AttachArgs,
+    cluster: ClusterId,
+    volume: &VolumeInfo,
+    target: &str,
+    entry: &IscsiInitiator,
+    portal: &str,
+) -> String {
     let mut children = vec![tcp_host(portal)];
-    if let Some(user) = &args.chap {
+    if let Some(IscsiLogin { user, .. }) = &entry.login {
         let secret = format!("<secret type='iscsi' usage='ashlar-{}'/>", Escaped(&args.name));
         children.push(element("auth", &format!("username='{}'", Escaped(user)), &[secret]));
     }
-    if let Some(initiator) = &args.initiator {
+    if let Some(initiator) = &entry.name {
         children.push(format!("<initiator><iqn name='{}'/></initiator>", Escaped(initiator)));
     }
     let source = element("source", &format!("protocol='iscsi' name='{}/0'", Escaped(target)), &children);

@@ -14,7 +14,7 @@ use serde::Serialize;
 use uuid::Uuid;
 
 pub(super) async fn run(control: &Control, gateway: String, args: AttachArgs) -> Result<Output, CliError> {
-    let entry = nvme_keys::choose(&args.nvme)?.entry(args.nvme.host_nqn.clone());
+    let entry = |needs_secret| Ok(nvme_keys::choose(&args.nvme, needs_secret)?.entry(args.nvme.host_nqn.clone()));
     let cluster = ashlar_ops::cluster_id(control).await?;
     let Served { volume, target, entry, portals } =
         target::attach(control, gateway, &args, Fabric::Nvme, entry).await?;

@@ -12,7 +12,7 @@ const SHA256_BYTES: usize = 32;
 /// A TLS identity has room for 200 bytes of NQNs, and a subsystem's takes up to 66.
 const TLS_HOST_NQN_BYTES_MAX: usize = 134;
 
-pub fn choose(args: &NvmeArgs) -> Result<HostKeys, CliError> {
+pub fn choose(args: &NvmeArgs, needs_secret: bool) -> Result<HostKeys, CliError> {
     if args.tls && args.host_nqn.as_ref().is_some_and(|nqn| nqn.len() > TLS_HOST_NQN_BYTES_MAX) {
         let what = format!("with --tls, the host's NQN can have at most {TLS_HOST_NQN_BYTES_MAX} bytes");
         return Err(CliError::Usage { what });
@@ -22,7 +22,7 @@ pub fn choose(args: &NvmeArgs) -> Result<HostKeys, CliError> {
         None => HostKeys::default(),
     };
     Ok(HostKeys {
-        host: complete(given.host, KeyKind::DhChap, "--dhchap", args.dhchap || args.dhchap_mutual)?,
+        host: complete(given.host, KeyKind::DhChap, "--dhchap", needs_secret || args.dhchap || args.dhchap_mutual)?,
         controller: complete(given.controller, KeyKind::DhChap, "--dhchap-mutual", args.dhchap_mutual)?,
         tls: complete(given.tls, KeyKind::Tls, "--tls", args.tls)?,
     })

@@ -5,7 +5,8 @@ use crate::commands::{barrier, upgrade};
 use crate::control::Control;
 use crate::error::CliError;
 use crate::output::note;
-use ashlar_ops::iscsi::{self, Attached, TargetOptions};
+use ashlar_ops::iscsi::{self, Attached, Join, TargetOptions};
+use ashlar_types::Level;
 use ashlar_types::control::VolumeInfo;
 use ashlar_types::iscsi::{IscsiGateway, IscsiInitiator, IscsiTarget};
 use ashlar_types::nvme::{Fabric, LEVEL};
@@ -15,6 +16,7 @@ use tokio::time::{Instant, sleep};
 /// How long a gateway that has just started may take to register its portal.
 const PORTAL_TIMEOUT: Duration = Duration::from_secs(5);
 const PORTAL_PAUSE: Duration = Duration::from_millis(100);
+const NO_DEFAULTS: &str = "new targets get a secret once `ashlar upgrade finish` has raised the cluster to level 8";
 
 pub struct Served {
     pub volume: VolumeInfo,
@@ -27,6 +29,9 @@ pub struct Served {
 
 /// Refuses what no gateway could serve.
 pub async fn check(control: &Control, args: &AttachArgs) -> Result<(), CliError> {
+    if args.open && args.fabric().is_none() {
+        return Err(CliError::Usage { what: "--open needs --iscsi or --nvme".to_owned() });
+    }
     let (Some(fabric), name) = (args.fabric(), &args.name) else { return Ok(()) };
     if name.snapshot.is_some() {
         let what = format!(
@@ -41,34 +46,67 @@ pub async fn check(control: &Control, args: &AttachArgs) -> Result<(), CliError>
     Ok(())
 }
 
+fn asks_for_secret(args: &AttachArgs) -> bool {
+    let nvme = &args.nvme;
+    args.chap.is_some() || nvme.dhchap || nvme.dhchap_mutual || nvme.tls || nvme.nvme_key_file.is_some()
+}
+
+/// Whether the options leave it to the default who may use the target.
+fn is_access_omitted(args: &AttachArgs) -> bool {
+    !args.open && args.initiator.is_none() && args.nvme.host_nqn.is_none() && !asks_for_secret(args)
+}
+
+fn join(args: &AttachArgs) -> Join {
+    if args.open || args.chap_secret_file.is_some() || args.nvme.nvme_key_file.is_some() {
+        Join::Replace
+    } else if asks_for_secret(args) {
+        Join::KeepSecrets
+    } else if is_access_omitted(args) && args.gateway.is_some() && !args.libvirt {
+        Join::PathOnly
+    } else {
+        Join::KeepEntry
+    }
+}
+
 /// Admits a host, and returns when the volume's previous holders are fenced.
+///
+/// `entry` returns the host's entry. Its argument says that the options protect nothing, so it must generate a secret.
 pub async fn attach(
     control: &Control,
     gateway: String,
     args: &AttachArgs,
     fabric: Fabric,
-    requested: IscsiInitiator,
+    entry: impl FnOnce(bool) -> Result<IscsiInitiator, CliError>,
 ) -> Result<Served, CliError> {
+    // Below level 8 a gateway may run that refuses MD5, which is all that QEMU offers for CHAP.
+    let has_defaults = upgrade::level(control).await? >= Level::EIGHT;
+    let mut requested = entry(has_defaults && is_access_omitted(args))?;
+    requested.open = has_defaults && args.open;
+    // Initiators that are given --chap, such as those of Windows and ESXi, find their targets by discovery.
+    requested.unlisted = has_defaults && requested.name.is_none() && requested.login.is_some() && args.chap.is_none();
     let volume = control.volume(args.name.volume.clone()).await?;
     let known = wait_for_portal(control, fabric, &gateway).await?;
-    let (file, kept, replaced) = match fabric {
+    let (kept, replaced) = match fabric {
         Fabric::Iscsi => (
-            &args.chap_secret_file,
             "keeping the current CHAP secret; use --chap-secret-file to replace it",
             "replacing the CHAP credentials; the initiator's sessions will be closed, and must log in again",
         ),
         Fabric::Nvme => (
-            &args.nvme.nvme_key_file,
             "keeping the host's current keys; use --nvme-key-file to replace them",
             "replacing the host's keys; it must connect again with the new ones",
         ),
     };
     let mut options = TargetOptions::new(super::options(args, gateway)?, requested.clone());
     options.fabric = fabric;
-    options.keep_secrets = file.is_none();
+    options.join = join(args);
     options.sets_limits = !args.limit.is_empty();
     let Attached { target, entry, previous } = iscsi::attach(control, &volume, &known, options).await?;
-    if entry.login != requested.login {
+    if !args.open && target.initiators.iter().any(|entry| entry.admits_any_host() && !entry.open) {
+        let remedy = if has_defaults { "`ashlar health` has the command that closes it" } else { NO_DEFAULTS };
+        note(&format!("any host may use {}; {remedy}", volume.name));
+    } else if !target.initiators.contains(&entry) {
+        note("the path is added for the present hosts, which keep their names and secrets");
+    } else if entry.login.is_some() && entry.login != requested.login {
         note(kept);
     } else if entry.login.is_some() && previous.is_some_and(|previous| previous.login != entry.login) {
         note(replaced);

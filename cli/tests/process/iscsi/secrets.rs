@@ -13,7 +13,7 @@ fn a_new_secret_ends_sessions_and_a_repeated_command_keeps_the_secret() {
     cluster.ok(&["volume", "create", "v", "--size", "8MiB"]);
     attach_to_both(&cluster);
     cluster.ok(&["volume", "detach", "v"]);
-    let (target, portals) = both_ways(&attach(&cluster, "v", &["--shared"]));
+    let (target, portals) = both_ways(&attach(&cluster, "v", &["--shared", "--open"]));
     let mut hosts = ["me", "other"].map(|name| Host::new(name, &target, &portals));
     for host in &mut hosts {
         assert_eq!(host.write(0, 1), 0);

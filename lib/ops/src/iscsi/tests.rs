@@ -7,7 +7,7 @@ fn db() -> Name {
 }
 
 fn target(gateways: &[&str], initiators: &[Option<&str>], tenure: u64) -> IscsiTarget {
-    let entry = |name: &Option<&str>| IscsiInitiator { name: name.map(str::to_owned), login: None, mutual: None };
+    let entry = |name: &Option<&str>| IscsiInitiator { name: name.map(str::to_owned), ..Default::default() };
     let gateways = gateways.iter().map(ToString::to_string).collect();
     let initiators = initiators.iter().map(entry).collect();
     IscsiTarget { name: "iqn".into(), volume: StableId(1), volume_name: db(), gateways, tenure, initiators }
@@ -41,11 +41,28 @@ fn an_initiator_is_detached_only_if_that_locks_it_out() {
 fn a_host_that_joins_again_can_keep_the_secrets_of_the_same_user() {
     let entry = |user: &str, secret: &str| {
         let login = |user: &str| Some(IscsiLogin { user: user.into(), secret: secret.into() });
-        IscsiInitiator { name: None, login: login(user), mutual: login("target") }
+        IscsiInitiator { login: login(user), mutual: login("target"), ..Default::default() }
     };
-    for (user, keep_secrets, secret) in [("u", true, "old"), ("u", false, "new"), ("v", true, "new")] {
+    for (user, how, secret) in
+        [("u", Join::KeepSecrets, "old"), ("u", Join::Replace, "new"), ("v", Join::KeepSecrets, "new")]
+    {
         let mut shared = IscsiTarget { initiators: vec![entry("u", "old")], ..target(&["a"], &[], 0) };
-        assert_eq!(join(&mut shared, "b", &mut entry(user, "new"), keep_secrets), Some(entry("u", "old")));
+        assert_eq!(join(&mut shared, "b", &mut entry(user, "new"), how), Some(entry("u", "old")));
         assert_eq!(shared, IscsiTarget { initiators: vec![entry(user, secret)], ..target(&["a", "b"], &[], 0) });
+    }
+}
+
+#[test]
+fn omitted_options_neither_remove_a_secret_nor_admit_a_host_with_a_path() {
+    let login = Some(IscsiLogin { user: "u".into(), secret: "s".into() });
+    let named = IscsiInitiator { name: Some("x".into()), login, ..Default::default() };
+    let with_paths = |paths: &[&str]| IscsiTarget { initiators: vec![named.clone()], ..target(paths, &[], 0) };
+    for (name, how, expected) in
+        [(Some("x"), Join::KeepEntry, named.clone()), (None, Join::PathOnly, Default::default())]
+    {
+        let mut shared = with_paths(&["a"]);
+        let mut entry = IscsiInitiator { name: name.map(str::to_owned), ..Default::default() };
+        join(&mut shared, "b", &mut entry, how);
+        assert_eq!((shared, entry), (with_paths(&["a", "b"]), expected));
     }
 }

@@ -212,7 +212,7 @@ fn only_a_path_of_a_target_takes_its_volume_and_reads_its_secrets() {
         volume_name: of("v"),
         gateways: vec!["h3".into(), "h2".into()],
         tenure: 0,
-        initiators: vec![IscsiInitiator { name: None, login, mutual: None }],
+        initiators: vec![IscsiInitiator { login, ..IscsiInitiator::default() }],
     };
     world.apply(change(put(KEY, &target)));
     let switch = |volume: &str, to: &str, target: &IscsiTarget| RecordsChange {

@@ -95,7 +95,7 @@ fn target_for(draft: &Draft<'_>, name: &str, wanted: Fabric) -> Result<Option<Is
 /// Random secrets for a host that is new to a target.
 #[expect(missing_debug_implementations, reason = "it holds a CHAP secret")]
 pub struct Secrets {
-    /// `None` if iSCSI hosts need not authenticate.
+    /// `None` only below level 8, without `iscsi_chap`.
     pub chap: Option<String>,
     pub dhchap: Key,
 }
@@ -107,7 +107,7 @@ impl Secrets {
             return HostKeys { host, ..HostKeys::default() }.entry(Some(name));
         }
         let login = self.chap.clone().map(|secret| IscsiLogin { user: name.clone(), secret });
-        IscsiInitiator { name: Some(name), login, mutual: None }
+        IscsiInitiator { name: Some(name), login, ..IscsiInitiator::default() }
     }
 }
 
@@ -195,7 +195,7 @@ fn has_others_over_nbd(state: &State, attachment: &Attachment) -> bool {
 fn set_nbd_hosts(target: &mut IscsiTarget, has_some: bool) {
     target.initiators.retain(|entry| entry.name.as_deref() != Some(NBD_HOSTS));
     if has_some {
-        target.initiators.push(IscsiInitiator { name: Some(NBD_HOSTS.to_owned()), login: None, mutual: None });
+        target.initiators.push(IscsiInitiator { name: Some(NBD_HOSTS.to_owned()), ..IscsiInitiator::default() });
     }
 }
 

@@ -1,0 +1,84 @@
+//! Who can use a target or a subsystem when the operator has not said so.
+
+use super::{ME, attach, can_log_in, uri};
+use crate::gateways::attach_to_both;
+use crate::support::{Cluster, missing, run_ok};
+use ashlar_memory_disk::nvme::Controller;
+use serde_json::{Value, json};
+use std::process::Command;
+
+const STRANGER: &str = "iqn.2026-12.example:stranger";
+
+fn text(value: &Value) -> &str {
+    value.as_str().expect("a string")
+}
+
+fn cluster(gateways: &str) -> Cluster {
+    let cluster = Cluster::up(&["--osds", "1", "--gateways", gateways]);
+    cluster.ok(&["volume", "create", "v", "--size", "8MiB"]);
+    cluster
+}
+
+/// Whether a host without a secret discovers the target, and whether it can log in.
+fn strangers_access(attached: &Value) -> [bool; 2] {
+    let (portal, target) = (format!("iscsi://{}", text(&attached["portal"])), text(&attached["target"]));
+    let listed = run_ok(Command::new("iscsi-ls").args(["-i", STRANGER, &portal]));
+    [listed.contains(target), can_log_in(STRANGER, &format!("{portal}/{target}/0"))]
+}
+
+#[test]
+fn a_target_needs_the_printed_secret_unless_it_is_opened() {
+    if missing("a_target_needs_the_printed_secret_unless_it_is_opened", &["iscsi-inq", "iscsi-ls"]) {
+        return;
+    }
+    let cluster = cluster("1");
+    let first = attach(&cluster, "v", &[]);
+    assert!(can_log_in(ME, &uri(&first)));
+    assert_eq!(strangers_access(&first), [false, false]);
+    let password = format!("node.session.auth.password -v {}", text(&first["chap_secret"]));
+    assert!(first["commands"].to_string().contains(&password), "{first}");
+
+    let taken = attach(&cluster, "v", &["--force"]);
+    assert_eq!([&taken, &first].map(|attached| can_log_in(ME, &uri(attached))), [true, false]);
+    assert_eq!(strangers_access(&attach(&cluster, "v", &["--force", "--chap", "me"])), [true, false]);
+    assert_eq!(strangers_access(&attach(&cluster, "v", &["--force", "--open"])), [true, true]);
+
+    let guest = attach(&cluster, "v", &["--force", "--libvirt"]);
+    let name = text(&guest["initiators"][0]);
+    assert!(text(&guest["libvirt_xml"]).contains(&format!("<iqn name='{name}'/>")), "{guest}");
+    assert!(can_log_in(name, &uri(&guest)));
+    assert_eq!(strangers_access(&guest), [false, false]);
+    assert_ne!(attach(&cluster, "v", &["--force", "--libvirt"])["initiators"], guest["initiators"]);
+    assert!(cluster.fails(&["volume", "attach", "v", "--iscsi", "--open", "--chap", "me"]).contains("--open"));
+}
+
+#[test]
+fn a_repeated_command_without_options_opens_nothing_and_keeps_the_secret() {
+    let cluster = cluster("2");
+    attach_to_both(&cluster);
+    cluster.ok(&["volume", "detach", "v"]);
+    let first = attach(&cluster, "v", &["--shared"]);
+    for options in [&["--shared"][..], &["--shared", "--gateway", "gateway.2"]] {
+        assert_eq!(text(&attach(&cluster, "v", options)["chap_secret"]), first["chap_secret"]);
+    }
+
+    cluster.ok(&["volume", "detach", "v"]);
+    let named = attach(&cluster, "v", &["--shared", "--initiator", ME, "--chap", "me"]);
+    assert_eq!(text(&attach(&cluster, "v", &["--shared", "--initiator", ME])["chap_secret"]), named["chap_secret"]);
+    attach(&cluster, "v", &["--shared", "--gateway", "gateway.2"]);
+    assert_eq!(cluster.json(&["iscsi", "targets"])[0]["initiators"], json!([{"name": ME, "chap_user": "me"}]));
+}
+
+#[test]
+fn a_subsystem_needs_the_printed_secret_unless_it_is_opened() {
+    let cluster = cluster("1");
+    let attach = |options: &[&str]| cluster.json(&[&["volume", "attach", "v", "--nvme", "--force"], options].concat());
+    let admits_stranger = |attached: &Value| {
+        let (portal, nqn) = (text(&attached["portals"][0]), text(&attached["nqn"]));
+        Controller::connect(portal, nqn, "nqn.2026-12.example:stranger", true).is_ok()
+    };
+    assert!(admits_stranger(&attach(&["--open"])));
+    let closed = attach(&[]);
+    assert!(text(&closed["commands"][0]).contains(&format!("--dhchap-secret {}", text(&closed["dhchap_secret"]))));
+    assert!(!admits_stranger(&closed));
+}
