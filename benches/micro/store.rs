@@ -217,7 +217,9 @@ impl Rig {
                         assert!(outcome.bad.is_empty() && !outcome.data[0].is_empty(), "the block is there");
                         self.answers += 1;
                     }
-                    StoreEvent::MergeRefused(..) | StoreEvent::Wiped(_) => panic!("nothing is merged or wiped here"),
+                    StoreEvent::MergeRefused(..) | StoreEvent::Wiped(_) | StoreEvent::Scrubbed { .. } => {
+                        panic!("nothing is merged, wiped or scrubbed here")
+                    }
                     StoreEvent::DamagedPage(text) => panic!("{text}"),
                     StoreEvent::Failed(error) => panic!("nothing fails here, but the store says {error}"),
                 }

@@ -224,7 +224,10 @@ impl Driver {
                 match event {
                     StoreEvent::Mounted(report) => assert!(!report.damaged, "memory keeps what it was given"),
                     StoreEvent::Stored(_) => self.answered += 1,
-                    StoreEvent::Read(..) | StoreEvent::MergeRefused(..) | StoreEvent::Wiped(_) => {}
+                    StoreEvent::Read(..)
+                    | StoreEvent::MergeRefused(..)
+                    | StoreEvent::Wiped(_)
+                    | StoreEvent::Scrubbed { .. } => {}
                     StoreEvent::DamagedPage(text) => return Err(BenchError::Wrong(text)),
                     StoreEvent::Failed(error) => return Err(failed(&error)),
                 }

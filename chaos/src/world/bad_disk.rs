@@ -122,8 +122,10 @@ impl World {
             let (Some((medium, at)), Some(o)) = (rng.choose(&places).copied(), self.osds.get_mut(&osd)) else { return };
             let page = o.disk.device(medium).read_now(at, BLOCK as u32).unwrap_or_default();
             o.disk.device_mut(medium).rot(at + rng.below(BLOCK), 2);
-            // A good copy would put the page into memory, where it hides the damage from scrubs.
-            if let Some(flash) = o.disk.flash.as_mut().filter(|_| medium == Medium::Disk) {
+            // Every other page keeps its good copy, which hides the damage from everything but a deep scrub.
+            if let Some(flash) =
+                o.disk.flash.as_mut().filter(|_| medium == Medium::Disk && (at / BLOCK).is_multiple_of(2))
+            {
                 let copies: Vec<u64> =
                     flash.blocks_from(0).filter(|(_, copy)| **copy == page).map(|(at, _)| at).collect();
                 copies.into_iter().for_each(|at| flash.rot(at, 2));

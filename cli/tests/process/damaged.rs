@@ -1,4 +1,4 @@
-//! A disk that was damaged while its OSD was down: the daemon says what and where, destroys nothing, and has its peers repair it.
+//! A disk that was damaged: the daemon says what and where, destroys nothing, and has its peers repair it.
 
 use crate::support::Cluster;
 use crate::support::history::{BLOCK, History};
@@ -167,4 +167,16 @@ fn a_damaged_index_page_is_told_and_repaired_from_peers() {
     damaged.cluster.wait_in_sync(PATIENCE);
     damaged.cluster.run(&["scrub", "--wait"]);
     damaged.check(&format!("at block {page} is damaged"));
+}
+
+#[test]
+fn a_deep_scrub_repairs_an_index_page_that_the_cache_hides() {
+    let mut damaged = Damaged::new();
+    // A deep scrub ends with a checkpoint, which leaves the index pages both on the disk and in the cache.
+    damaged.cluster.ok(&["scrub", "--deep", "--wait"]);
+    let page = damaged.an_index_page().expect("the index is written");
+    damaged.flip(page * BLOCK as u64 + 1000);
+    let scrub = damaged.cluster.json(&["scrub", "--deep", "--wait"]);
+    assert_eq!((&scrub["bad_blocks"], &scrub["repaired_blocks"]), (&Value::from(1), &Value::from(1)), "{scrub}");
+    damaged.check(&format!("at block {page} is damaged; rewriting it from memory"));
 }

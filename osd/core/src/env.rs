@@ -9,13 +9,13 @@ use crate::pace::{Need, Pace};
 use crate::passes::Passes;
 use crate::peers::Peers;
 use crate::perf::Perf;
-use crate::pg::{MergeWindow, Pending, RelayedWaits, UnsentCommits};
+use crate::pg::{BEFORE_ALL, MergeWindow, Pending, RelayedWaits, UnsentCommits};
 use crate::policy::{Bug, Policy};
 use crate::progress::Tracker;
 use crate::renewals::Renewals;
 use crate::staged::StagedCopies;
-use crate::store::Store;
 use crate::store::api::{ReadKind, StoreOp, Token};
+use crate::store::{ScrubScope, Store};
 use crate::turns::Turns;
 use crate::{Action, ConnId};
 use ashlar_types::control::{ControlRequest, PgChange};
@@ -120,12 +120,14 @@ pub(crate) struct DigestRead {
     pub chunk: ChunkId,
     pub deep: bool,
     pub next: Option<ChunkId>,
+    /// The store's own pages that a deep scrub has repaired before this read.
+    pub repaired_pages: u16,
 }
 
 impl DigestRead {
     /// Whether both answer the same request. The next chunk may have changed between a request and its repetition.
     pub(crate) fn is_same(&self, other: &DigestRead) -> bool {
-        DigestRead { next: other.next, ..self.clone() } == *other
+        DigestRead { next: other.next, repaired_pages: other.repaired_pages, ..self.clone() } == *other
     }
 }
 
@@ -509,6 +511,23 @@ impl<P: Policy> Env<P> {
 
     fn start_digest(&mut self, digest: DigestRead) {
         self.digests.reading.push(digest.clone());
+        if !digest.deep {
+            return self.read_chunk_for(digest);
+        }
+        let scope = if digest.chunk == BEFORE_ALL { ScrubScope::Root } else { ScrubScope::Chunk(digest.chunk) };
+        let pg = digest.pg;
+        let token = self.token(pg, Pending::Digest(digest));
+        self.store.scrub(token, pg, scope);
+    }
+
+    pub(crate) fn on_pages_scrubbed(&mut self, token: Token, repaired_pages: u16) {
+        self.repaired_blocks += u64::from(repaired_pages);
+        if let Some((_, Pending::Digest(digest))) = self.take_pending(token) {
+            self.read_chunk_for(DigestRead { repaired_pages, ..digest });
+        }
+    }
+
+    fn read_chunk_for(&mut self, digest: DigestRead) {
         let DigestRead { pg, chunk, deep, .. } = digest;
         let kind = if deep { ReadKind::Verify } else { ReadKind::States };
         // The primary's audit reads only the rows in use, which need no index page if they were written recently.
@@ -521,7 +540,7 @@ impl<P: Policy> Env<P> {
 
     pub(crate) fn digest_is_read(&mut self, done: &DigestRead) {
         let Digests { reading, waiting, .. } = &mut self.digests;
-        reading.retain(|other| other != done);
+        reading.retain(|other| !other.is_same(done));
         if let Some(next) = waiting.iter().position(|next| next.deep == done.deep).and_then(|nth| waiting.remove(nth)) {
             self.start_digest(next);
         }

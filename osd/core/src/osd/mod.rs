@@ -368,6 +368,7 @@ impl<P: Policy> Osd<P> {
                     pg.on_merge_refused(&pending, why, &mut self.env);
                 }
             }
+            StoreEvent::Scrubbed { token, repaired_pages } => self.env.on_pages_scrubbed(token, repaired_pages),
             StoreEvent::DamagedPage(text) => self.env.warn(text),
             StoreEvent::Wiped(report) => {
                 self.wiping_freed.on_wiped(report.unverified);

@@ -58,6 +58,7 @@ pub(crate) use merge::MergeWindow;
 use primary::Primary;
 pub(crate) use primary::{UnsentCommits, refusal};
 use repair::Repairs;
+pub(crate) use scrub::BEFORE_ALL;
 use std::sync::Arc;
 
 /// The purpose of a store operation, which decides how its PG handles the completion.

@@ -52,8 +52,9 @@ const CLIENTS_LATELY: Duration = Duration::from_millis(1000);
 const REST_MIN: Duration = Duration::from_millis(1);
 /// A report is repeated after this time, until the view has it.
 const REPORT_AGAIN: Duration = Duration::from_millis(300);
-/// Before the first chunk that can be: nobody has it, and what all say comes next is the first.
-const BEFORE_ALL: ChunkId = ChunkId { layer: ashlar_types::LayerId(0), index: ashlar_types::ChunkIndex(0) };
+/// Before the first chunk that can be: nobody has it, and what all say comes next is the first. A deep scrub
+/// verifies the store's root in its place.
+pub(crate) const BEFORE_ALL: ChunkId = ChunkId { layer: ashlar_types::LayerId(0), index: ashlar_types::ChunkIndex(0) };
 
 /// The scrub of one PG at its primary.
 #[derive(Debug)]
@@ -373,7 +374,8 @@ impl Pg {
     fn read_digests<P: Policy>(&self, conn: Option<ConnId>, request: DigestRequest, env: &mut Env<P>) {
         let DigestRequest { pg, epoch, round, chunks, deep } = request;
         for chunk in chunks.into_iter().take(BATCH) {
-            let read = DigestRead { pg, conn, epoch, round, chunk, deep, next: next_committed(pg, chunk, env) };
+            let next = next_committed(pg, chunk, env);
+            let read = DigestRead { pg, conn, epoch, round, chunk, deep, next, repaired_pages: 0 };
             if !self.is_auditing(&read) {
                 env.read_digest(read);
             }
@@ -382,7 +384,9 @@ impl Pg {
 
     pub(super) fn on_digest_read<P: Policy>(&mut self, read: &DigestRead, outcome: ReadOutcome, env: &mut Env<P>) {
         env.digest_is_read(read);
-        let entry = DigestEntry { next: read.next, ..digest(&outcome) };
+        let mut entry = DigestEntry { next: read.next, ..digest(&outcome) };
+        // The primary looks again, and then counts these pages as repaired blocks.
+        entry.bad += read.repaired_pages;
         if !outcome.bad.is_empty() {
             self.repair_for(super::repair::Waiting::Nobody, &outcome, env);
         }

@@ -131,7 +131,12 @@ pub enum StoreEvent {
     Read(Token, ReadOutcome),
     /// A merge was not prepared, and will not be.
     MergeRefused(Token, MergeRefusal),
-    /// An index page has failed its check, whichever operation read it. The text is for the log.
+    /// See [`Store::scrub`](super::Store::scrub).
+    Scrubbed {
+        token: Token,
+        repaired_pages: u16,
+    },
+    /// One of the store's pages has failed its check, whichever operation read it. The text is for the log.
     DamagedPage(String),
     /// See [`Store::begin_wipe`](super::Store::begin_wipe).
     Wiped(super::WipeReport),

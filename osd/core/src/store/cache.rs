@@ -1,6 +1,6 @@
 //! Cache of index pages, by address, within a budget that it shares with what has changed since they were written. CLOCK: a page that was used since
 //! the hand passed gets another round.
-//! C1: a page is in the cache only as it is on disk; a freed address is forgotten before it is used again.
+//! C1: a page is in the cache only as it was written; a freed address is forgotten before it is used again.
 
 use crate::format::{BlockAddr, PAGE_BYTES};
 use ashlar_types::FlatMap;
@@ -24,6 +24,8 @@ struct Place {
 pub(super) struct PageCache {
     places: Vec<Place>,
     by_addr: FlatMap<BlockAddr, usize>,
+    /// The last good copies of pages that are damaged on the disk. They stay until a checkpoint has replaced them.
+    pinned: FlatMap<BlockAddr, CachedPage>,
     hand: usize,
     places_max: usize,
     /// The budget.
@@ -36,7 +38,8 @@ fn places_in(bytes: u64) -> usize {
 
 impl PageCache {
     pub(super) fn new(bytes: u64) -> PageCache {
-        PageCache { places: Vec::new(), by_addr: FlatMap::new(), hand: 0, places_max: places_in(bytes), bytes }
+        let (by_addr, pinned) = (FlatMap::new(), FlatMap::new());
+        PageCache { places: Vec::new(), by_addr, pinned, hand: 0, places_max: places_in(bytes), bytes }
     }
 
     /// Leaves so much of its budget to others, but for an eighth.
@@ -45,7 +48,7 @@ impl PageCache {
         self.places_max = places_in(self.bytes.saturating_sub(bytes).max(self.bytes / 8));
         while self.places.len() > self.places_max {
             let last = self.places.last().expect("there are more than there may be").addr;
-            self.remove(last);
+            self.evict(last);
         }
     }
 
@@ -62,7 +65,8 @@ impl PageCache {
     }
 
     pub(super) fn get_ref(&mut self, addr: BlockAddr) -> Option<&CachedPage> {
-        let place = &mut self.places[*self.by_addr.get(&addr)?];
+        let Some(at) = self.by_addr.get(&addr) else { return self.pinned.get(&addr) };
+        let place = &mut self.places[*at];
         place.is_used = true;
         Some(&place.page)
     }
@@ -88,7 +92,17 @@ impl PageCache {
         self.hand = (self.hand + 1) % self.places.len();
     }
 
+    /// The page must be in use, so that [`PageCache::remove`] is still to be called for it.
+    pub(super) fn pin(&mut self, addr: BlockAddr, page: Bytes) {
+        self.pinned.insert(addr, CachedPage::Good(page));
+    }
+
     pub(super) fn remove(&mut self, addr: BlockAddr) {
+        self.pinned.remove(&addr);
+        self.evict(addr);
+    }
+
+    fn evict(&mut self, addr: BlockAddr) {
         let Some(at) = self.by_addr.remove(&addr) else { return };
         self.places.swap_remove(at);
         if let Some(moved) = self.places.get(at) {

@@ -195,6 +195,11 @@ impl Checkpoint {
         }
     }
 
+    /// Frees the pages of a table that it replaces, once its superblock is durable.
+    pub(super) fn free_table(&mut self, table: &Table) {
+        self.freed.extend(table.runs().map(own));
+    }
+
     pub(super) fn load(&self) -> u64 {
         self.load
     }

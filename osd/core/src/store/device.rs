@@ -48,6 +48,11 @@ pub(super) enum Purpose {
         read: u64,
         run: super::read::DataRun,
     },
+    /// The n-th page that a deep scrub verifies.
+    Scrub {
+        token: Token,
+        nth: usize,
+    },
     /// Several reads of data, by the number of the operation.
     Joined(u64),
     /// The n-th page that the checkpoint's present step needs.

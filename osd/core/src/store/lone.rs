@@ -181,6 +181,13 @@ impl LoneChanges {
         }
     }
 
+    /// Makes the next checkpoint write this leaf again.
+    pub(super) fn mark_changed(&mut self, key: Quarter) {
+        if let Some(leaf) = self.leaves.get_mut(&key) {
+            leaf.stored = None;
+        }
+    }
+
     pub(super) fn quarters_in(&self, range: RangeInclusive<Quarter>) -> impl Iterator<Item = Quarter> {
         let (first, last) = range.into_inner();
         let leaves = self.leaves.range((self.key_of(first).map_or(Unbounded, Included), Unbounded));

@@ -49,6 +49,7 @@ mod reserve;
 mod resolved;
 mod rewrite;
 mod running;
+mod scrub;
 pub(crate) mod sessions;
 mod sorted_map;
 mod space;
@@ -72,6 +73,7 @@ pub use device::IoClass;
 pub use offline::ReadAt;
 pub use resolved::NextBelow;
 pub use rewrite::{RewriteLimits, RewriteStep};
+pub use scrub::ScrubScope;
 pub use stats::StoreStats;
 pub use wipe::WipeReport;
 
@@ -376,6 +378,7 @@ impl<P: Policy> Store<P> {
                 | Purpose::Data { .. }
                 | Purpose::CheckpointRead(_)
                 | Purpose::RewriteRead(_)
+                | Purpose::Scrub { .. }
                 | Purpose::Discard(_)
                 | Purpose::WipeRead(_)
                 | Purpose::Hybrid(Part::Read { .. } | Part::TaskRead { .. })
@@ -435,6 +438,7 @@ impl<P: Policy> Store<P> {
                         }
                     }
                     Purpose::Data { read, run } => running.reads.on_data(&mut cx, read, run, result),
+                    Purpose::Scrub { token, nth } => running.scrubs.on_read(&mut cx, token, nth, result),
                     Purpose::Discard(run) => running.space.trimmed(run, result.is_ok()),
                     Purpose::Batch(seq) => self.on_batch_written(seq),
                     Purpose::Flush => running.on_flushed(&mut self.events),
@@ -597,6 +601,7 @@ impl<P: Policy> Store<P> {
                     && r.log.is_idle()
                     && r.checkpoint.is_none()
                     && r.reads.is_idle()
+                    && r.scrubs.is_idle()
                     && r.repairs.is_empty()
                     && r.merges.is_empty()
                     && !r.has_space_to_settle()

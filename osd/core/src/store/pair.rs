@@ -112,7 +112,7 @@ pub fn detach(config: &StoreConfig, perform: Perform<'_>) -> Result<Drained, Sto
     Ok(drained)
 }
 
-/// No scrub reads the pages that a mount needs, and mounts have used their copies. Damage to one of them on the disk
+/// Mounts have used the copies of the pages that they need. Damage to one of them on the disk since the last deep scrub
 /// would therefore show only without the cache, and cost the whole OSD.
 fn repair_root_pages(hybrid: &mut Hybrid, perform: Perform<'_>) -> Result<(), StoreError> {
     let mut repairs = Vec::new();

@@ -141,6 +141,15 @@ impl Reads {
         self.oldest
     }
 
+    /// Returns a number for a read that another part of the store performs and tracks.
+    pub(super) fn skip_number(&mut self) -> u64 {
+        self.next += 1;
+        if self.active.is_empty() {
+            self.oldest = self.next;
+        }
+        self.next - 1
+    }
+
     pub(super) fn is_idle(&self) -> bool {
         self.active.is_empty()
     }

@@ -10,6 +10,7 @@ use super::merge::{WaitingMerge, retry_merges};
 use super::mount::{Mounted, Pending};
 use super::read::Reads;
 use super::rewrite::Rewriter;
+use super::scrub::Scrubs;
 use super::space::{SpaceKeeper, fixed_blocks};
 use super::state::State;
 use super::submit::{SubmitContext, WaitingRepair, retry_repairs};
@@ -33,10 +34,11 @@ const LONE_WORTH: u64 = 2;
 #[derive(Debug)]
 pub(super) struct Running {
     pub superblock: Superblock,
-    root: Root,
+    pub root: Root,
     pub log: Log,
     pub space: SpaceKeeper,
     pub reads: Reads,
+    pub scrubs: Scrubs,
     pub checkpoint: Option<Checkpoint>,
     /// Records that did not fit in the ring when the running checkpoint began. The checkpoint contains them, and
     /// completes their operations. Until then no batch is sent, because a replay from the old superblock would miss
@@ -70,6 +72,7 @@ impl Running {
             log,
             space: SpaceKeeper::new(allocator, map),
             reads: Reads::default(),
+            scrubs: Scrubs::default(),
             checkpoint: None,
             subsumed: None,
             flush: None,
@@ -260,13 +263,18 @@ impl Running {
             return;
         }
         let most = if self.log.is_idle() { RUNS_SETTLED_IDLE_MAX } else { RUNS_SETTLED_MAX };
-        self.space.settle(self.reads.oldest(), most);
+        self.space.settle(self.oldest_read(), most);
     }
 
     /// Whether further polls would free more, without anything having to end first.
     #[inline]
     pub(super) fn has_space_to_settle(&self) -> bool {
-        !self.space.has_settled(self.reads.oldest())
+        !self.space.has_settled(self.oldest_read())
+    }
+
+    #[inline]
+    fn oldest_read(&self) -> u64 {
+        self.scrubs.oldest_read(self.reads.oldest())
     }
 
     /// Limits the page cache to the index memory that deltas do not use.
@@ -350,6 +358,7 @@ impl Running {
             || covered > space.open()
             || state.is_space_wanted
             || state.is_all_wanted
+            || self.scrubs.wants_checkpoint()
             || state.dropped.backlog() > 0
             || (self.is_converting(state) && space.free > self.space.reserve())
     }
@@ -401,7 +410,9 @@ impl Running {
         self.send(device, Sending::All);
         self.retire_lone(state);
         let (number, point) = (self.superblock.seq + 1, self.log.head());
+        let damaged_fences = self.scrubs.begin_checkpoint(state, &mut self.root.fences);
         let mut checkpoint = Checkpoint::begin(state, &mut self.space, &self.root.fences, number, point);
+        checkpoint.free_table(&damaged_fences);
         if self.log.has_open() {
             let mut subsumed = Subsumed::default();
             for batch in self.log.take_open() {
@@ -483,6 +494,7 @@ impl Running {
             pending.wants_checkpoint = false;
             pending.is_flushed = true;
         }
+        self.scrubs.end_checkpoint(events);
         device.stats.checkpoints += 1;
     }
 

@@ -9,6 +9,7 @@ mod hybrid;
 mod lone_changes;
 mod model;
 mod rewrite;
+mod scrub;
 mod sizes;
 mod space;
 mod space_map;

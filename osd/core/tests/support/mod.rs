@@ -11,7 +11,7 @@ use ashlar_osd_core::store::api::{
     FlashConfig, MergeRefusal, MountReport, ReadKind, ReadOutcome, StoreConfig, StoreError, StoreEvent, StoreOp, Token,
 };
 use ashlar_osd_core::store::pair::{self, Medium};
-use ashlar_osd_core::store::{RewriteLimits, Store, WipeReport};
+use ashlar_osd_core::store::{RewriteLimits, ScrubScope, Store, WipeReport};
 use ashlar_osd_core::{Action, DiskOp, Honest, IoId, Policy};
 use ashlar_sim_disk::{Rng, SimDisk};
 use ashlar_types::{BlockRange, ChunkId, ClusterId, OsdId, PgId, Tick, Version};
@@ -75,6 +75,8 @@ pub struct Rig<P: Policy = Honest> {
     pub failed: Option<StoreError>,
     pub wiped: Option<WipeReport>,
     pub damaged_pages: Vec<String>,
+    /// The pages that each finished scrub has repaired.
+    pub scrubbed: BTreeMap<Token, u16>,
     /// Records refused merges while it is set. Otherwise a refusal fails the test.
     pub refusals: Option<Vec<MergeRefusal>>,
     pub next_token: u64,
@@ -100,6 +102,7 @@ impl<P: Policy> Rig<P> {
             failed: None,
             wiped: None,
             damaged_pages: Vec::new(),
+            scrubbed: BTreeMap::new(),
             refusals: None,
             next_token: 1,
             actions: 0,
@@ -147,6 +150,9 @@ impl<P: Policy> Rig<P> {
                     Some(refusals) => refusals.push(why),
                     None => panic!("merge {token:?} is refused: {why:?}"),
                 },
+                StoreEvent::Scrubbed { token, repaired_pages } => {
+                    self.scrubbed.insert(token, repaired_pages);
+                }
                 StoreEvent::DamagedPage(text) => self.damaged_pages.push(text),
                 StoreEvent::Wiped(report) => self.wiped = Some(report),
                 StoreEvent::Failed(error) => self.failed = Some(error),
@@ -285,6 +291,20 @@ impl<P: Policy> Rig<P> {
     pub fn rewrite_some(&mut self) {
         let blocks = (self.store.space().free / 2).min(600);
         self.store.rewrite(RewriteLimits { blocks, extents_max: 1, yields: self.rng.one_in(4) });
+    }
+
+    /// Starts a scrub of the store's own pages.
+    pub fn begin_scrub(&mut self, pg: PgId, scope: ScrubScope) -> Token {
+        let token = self.token();
+        self.store.scrub(token, pg, scope);
+        token
+    }
+
+    /// Returns the number of pages that the scrub has repaired.
+    pub fn scrub(&mut self, pg: PgId, scope: ScrubScope) -> u16 {
+        let token = self.begin_scrub(pg, scope);
+        self.run();
+        self.scrubbed.remove(&token).expect("the scrub ends")
     }
 
     /// Another process on the same disk.
