@@ -29,7 +29,7 @@ Suggests: iscsi-initiator-utils, nbd, nftables, nvme-cli, smartmontools
 %include %{_sourcedir}/description
 
 %install
-cp --archive %{_sourcedir}/root/usr %{buildroot}
+cp --archive %{_sourcedir}/root/etc %{_sourcedir}/root/usr %{buildroot}
 
 %pre -f %{_sourcedir}/preinst
 
@@ -40,6 +40,9 @@ cp --archive %{_sourcedir}/root/usr %{buildroot}
 %postun -f %{_sourcedir}/postrm
 
 %files
+%dir /etc/needrestart
+%dir /etc/needrestart/conf.d
+%config(noreplace) /etc/needrestart/conf.d/ashlar.conf
 /usr/bin/ashlar
 /usr/lib/systemd/system/*
 /usr/lib/sysusers.d/*

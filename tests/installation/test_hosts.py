@@ -9,7 +9,7 @@ from checks import eventually, require_same_bytes
 from container import DISK_LINK, Container
 from dashboard_client import DashboardClient, password_of
 from nbd_client import MIB, NbdClient
-from testbed import NBD_PORT, daemons, provide_newer_package, three_hosts, wait_until_healthy
+from testbed import NBD_PORT, booted_hosts, daemons, provide_newer_package, three_hosts, wait_until_healthy
 from walkthrough import follow
 from writer import Writer
 
@@ -240,6 +240,32 @@ class Hosts(unittest.TestCase):
             host.type("apt remove ashlar")
             eventually(lambda: host.run("systemctl is-active ashlar-smart.timer", succeeds=False))
 
+    def test_needrestart_leaves_the_daemons_to_the_upgrade(self) -> None:
+        with booted_hosts(1) as (host,):
+            host.type("apt install ./ashlar_*.deb")
+            host.type("ashlar init --address 10.0.0.1 --start")
+            host.type(f"ashlar osd create --disk {host.disk} --start")
+            # As a package does it.
+            library = "$(ldd /usr/bin/ashlar | grep -o '/[^ ]*libcrypto[^ ]*')"
+            for update in (
+                "dpkg --install ashlar_*.deb",
+                f"library={library}; cp $library /usr/lib/new && mv /usr/lib/new $library && ldconfig",
+            ):
+                before = daemons(host)
+                host.type(update)
+                self.require_spared_by_needrestart(host)
+                eventually(lambda: self.assertNotIn("Nothing to restart", host.type("ashlar upgrade start")))
+                self.assertEqual(list(daemons(host).values()), ["/usr/bin/ashlar"] * len(before))
+                self.assertNotIn("ashlar", host.type("needrestart -l -b"))
+
+    def require_spared_by_needrestart(self, host: Container) -> None:
+        """It restarts without asking, as on Ubuntu's servers. It must have found the daemons, and deferred them."""
+        before = daemons(host)
+        deferred = host.type("needrestart -l -r a").partition("being deferred")[2]
+        for unit in ("mds", "osd@1", "gateway", "api"):
+            self.assertIn(f"ashlar-{unit}.service", deferred)
+        self.assertEqual(daemons(host), before)
+
     def test_tarball(self) -> None:
         with three_hosts() as (host, *_):
             host.type("tar -xzf ashlar-*.tar.gz -C /usr/local --strip-components=1")
@@ -254,4 +280,6 @@ class Hosts(unittest.TestCase):
                 writer.wait_for_writes()
             self.verify(writer)
             self.assertEqual(set(daemons(host).values()), {"/usr/local/bin/ashlar"})
+            host.type("tar -xzf ashlar-*.tar.gz -C /usr/local --strip-components=1")
+            self.require_spared_by_needrestart(host)
             self.assertIn("/usr/local/bin/ashlar overrides", host.type("apt install ./ashlar_*.deb"))
