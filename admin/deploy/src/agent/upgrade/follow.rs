@@ -1,6 +1,6 @@
 //! Watches this host's installed program, and obeys the orders to restart daemons.
 
-use super::units::{self, Survey};
+use super::units::{self, Stamp, Survey};
 use crate::error::DeployError;
 use crate::host_folder::HostFolder;
 use crate::progress::note;
@@ -21,7 +21,7 @@ pub struct Follower {
     listener: Listener,
     epoch: Instant,
     survey: Survey,
-    surveyed: (Instant, Option<(u64, i64, i64)>),
+    surveyed: (Instant, Option<Stamp>),
     /// Why the last order has failed.
     failure: Option<String>,
 }

@@ -1,4 +1,4 @@
-//! Finds the daemons of this host that run a program which has since been replaced, and restarts them.
+//! Finds the daemons of this host that run a program or a library which has since been replaced, and restarts them.
 //!
 //! The names of units and programs come from systemd, and never from the cluster.
 
@@ -12,6 +12,8 @@ const DEVICES: &str = "ashlar-devices";
 const GATEWAY: &str = "ashlar-gateway";
 /// Where systemd looks for a program that a unit names without a directory.
 const SEARCH_PATH: [&str; 4] = ["/usr/local/sbin", "/usr/local/bin", "/usr/sbin", "/usr/bin"];
+/// Package managers have `ldconfig` write this anew after they have installed a library.
+const LIBRARY_CACHE: &str = "/etc/ld.so.cache";
 
 #[derive(Debug, Default)]
 pub struct Survey {
@@ -21,9 +23,13 @@ pub struct Survey {
     pub outdated: BTreeSet<String>,
 }
 
-/// Changes when a package replaces the file.
-pub fn stamp(program: &Path) -> Option<(u64, i64, i64)> {
-    std::fs::metadata(program).ok().map(|file| (file.ino(), file.ctime(), file.ctime_nsec()))
+/// Changes when a package replaces the program or a library.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub struct Stamp([Option<(u64, i64, i64)>; 2]);
+
+pub fn stamp(program: &Path) -> Option<Stamp> {
+    let of = |path: &Path| std::fs::metadata(path).ok().map(|file| (file.ino(), file.ctime(), file.ctime_nsec()));
+    Some(Stamp([Some(of(program)?), of(Path::new(LIBRARY_CACHE))]))
 }
 
 pub fn survey() -> Result<Survey, String> {
@@ -37,9 +43,21 @@ pub fn survey() -> Result<Survey, String> {
     let is_outdated = |(pid, program): (u32, &str)| {
         let runs = std::fs::read_link(format!("/proc/{pid}/exe"));
         runs.is_ok_and(|runs| resolve(program).canonicalize().is_ok_and(|installed| installed != runs))
+            || std::fs::read(format!("/proc/{pid}/maps"))
+                .is_ok_and(|maps| has_replaced_code(&String::from_utf8_lossy(&maps)))
     };
     let outdated = running.iter().filter(|(_, unit)| is_outdated(**unit)).map(|(name, _)| (*name).to_owned()).collect();
     Ok(Survey { program, version, outdated })
+}
+
+/// Whether the text of `/proc/PID/maps` has code from a system library that was replaced. The packages keep needrestart
+/// from restarting the daemons, so only an upgrade makes them load a security update.
+fn has_replaced_code(maps: &str) -> bool {
+    maps.lines().filter_map(|line| line.strip_suffix(" (deleted)")).any(|line| {
+        let mut fields = line.split_whitespace();
+        let is_code = fields.nth(1).is_some_and(|permissions| permissions.contains('x'));
+        is_code && fields.nth(3).is_some_and(|path| path.starts_with("/usr/") || path.starts_with("/lib"))
+    })
 }
 
 /// Returns the process and the program of each daemon that runs.
@@ -103,6 +121,20 @@ mod tests {
         let units = [("ashlar-osd@3", 7), ("ashlar-mds", 0), ("ashlar-smart", 8), ("ashlar-osd@x", 9), ("sshd", 10)];
         let shown = units.map(|(id, pid)| block(id, pid)).join("\n");
         assert_eq!(parse(&shown), BTreeMap::from([("ashlar-osd@3", (7, "/usr/bin/ashlar"))]));
+    }
+
+    #[test]
+    fn a_replaced_library_is_found_but_no_deleted_data() {
+        let has = |permissions: &str, file: &str| {
+            has_replaced_code(&format!(
+                "7f10-7f20 rw-p 00000000 00:00 0\n7f20-7f30 {permissions} 00026000 fe:00 131   {file}\n"
+            ))
+        };
+        assert!(has("r-xp", "/usr/lib/x86_64-linux-gnu/libssl.so.3 (deleted)"));
+        assert!(has("r-xp", "/lib64/libc.so.6 (deleted)"));
+        assert!(!has("r-xp", "/usr/lib/x86_64-linux-gnu/libssl.so.3"));
+        assert!(!has("r--p", "/usr/lib/locale/locale-archive (deleted)"));
+        assert!(!has("rwxs", "/memfd:guest memory (deleted)"));
     }
 
     #[test]
