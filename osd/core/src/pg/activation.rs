@@ -6,8 +6,8 @@
 //! A3: below `min_size` what is kept stays undecided (R12).
 //! A4: a member that lost something durable never vetoes: it is taken out of `in_sync` first, unless it is the last.
 //!
-//! A5: in an erasure-coded PG "one" in A2 is `k`, and "the last" in A4 are the last `k` (EC4). Only a member that can tell leads them. Where fewer are
-//!     left, they decide all the same: no joining member could be given an undecided write.
+//! A5: in an erasure-coded PG "one" in A2 is `k`, and "the last" in A4 are the last `k` (EC4). Only a member that can tell leads them. A3 does not
+//!     apply: no joining member could be given an undecided write (EC5).
 //!
 //! A6: below `min_size` the layers that a pending barrier retires go with the decisions, and a merge out of one is committed: it was, or the
 //!     layer would not be retired. An earlier primary may have dropped them at the members that have to join now, which take nothing of them
@@ -249,7 +249,7 @@ impl Pg {
     }
 
     fn decide_if_all_reported<P: Policy>(&mut self, env: &mut Env<P>) {
-        let (me, in_sync_min, is_stranded) = (env.me(), self.in_sync_min(), self.is_stranded());
+        let (me, in_sync_min) = (env.me(), self.in_sync_min());
         let can_spare_one = self.config.in_sync.len() > in_sync_min;
         let Role::Activating(activation) = &mut self.role else { return };
         let Stage::Promises { reports, differing, .. } = &mut activation.stage else { return };
@@ -276,7 +276,7 @@ impl Pg {
         outdated::drop_decided(&mut reports);
         let Role::Activating(activation) = &mut self.role else { unreachable!("the activation goes on") };
         let is_enough = self.config.in_sync.len() >= usize::from(self.config.min_size)
-            || is_stranded
+            || self.scheme.is_some()
             || P::has(Bug::MinSizeAtAdmissionOnly);
         let merged = env.store.prepared(self.id).filter_map(|prepared| prepared.write.merged_chunk());
         let listed = reports.values().flat_map(|report| &report.chunks).map(|copy| copy.chunk);

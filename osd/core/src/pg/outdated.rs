@@ -100,8 +100,9 @@ impl Pg {
             return false;
         }
         // Commits reach the disks late, so a write that all others have may have been acknowledged. Catching the
-        // member up keeps the write; that is worth it while the PG stays writable and redundant.
-        let can_spare_one = reports.len() > usize::from(self.config.min_size).max(2);
+        // member up keeps the write; that is worth it while the others can commit it (EC5) and are redundant.
+        let to_commit = if self.scheme.is_some() { self.in_sync_min() } else { self.config.min_size.into() };
+        let can_spare_one = reports.len() > to_commit.max(2);
         let suspects = vetoes.into_iter().filter(|(member, _)| can_spare_one && self.may_have_restarted(*member, env));
         let suspect = suspects.max_by_key(|(_, writes)| *writes);
         suspect.map(|(member, _)| self.await_removal(member, env)).is_none()

@@ -156,7 +156,8 @@ impl Pg {
     /// Begins a round if one is due.
     pub(in crate::pg) fn drive_destage<P: Policy>(&mut self, env: &mut Env<P>) {
         let (pg, now) = (self.id, env.now);
-        if self.scheme.is_none() || self.is_stranded() {
+        // EC5
+        if self.scheme.is_none() || !self.has_min_size::<P>(false) {
             return;
         }
         if let Some(round) = self.destage().and_then(|destage| destage.round.as_mut()) {

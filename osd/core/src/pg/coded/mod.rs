@@ -9,6 +9,8 @@
 //!      stripe's *generation* and the stamp of those blocks. There is no write hole, and shards of different generations are never decoded together.
 //! EC3: whatever is fetched or decoded for a block must have the checksum that the primary's own index has.
 //! EC4: a write that is undecided is kept only if `k` members have it good, and a member that has it torn leaves `in_sync` (`activation`).
+//! EC5: no joining member can be given an undecided write, so activation commits what it keeps even below `min_size`. Until the PG has `min_size` members
+//!      again, it acknowledges no write, not even a committed one, and destages nothing, since a new stripe would replace one that more members have.
 //!
 //! `spread`: who gets what of a write. `gather`: fetching and decoding, for reads (`read`) and for joins, repairs and scrubs (`rebuild`).
 //! `member_read`: reads that don't pass the primary. `overlay`: what waits for a destage, of which `census` tells a new primary. `plan`: which rows that takes. `destage`: doing it.

@@ -196,14 +196,16 @@ impl Pg {
             Some(*version <= env.store.versions(pg, *chunk).committed)
         });
         let epoch = self.config.epoch;
+        // EC5: the write may have been committed by too few members. It waits for an epoch that has enough.
+        let may_acknowledge = self.scheme.is_none() || self.has_min_size::<P>(true);
         let Some(primary) = self.primary() else { return true };
         match done {
-            Some(true) => {
+            Some(true) if may_acknowledge => {
                 primary.ops.remove(&op);
                 env.reply(conn, refusal(op, IoStatus::Ok, epoch));
                 true
             }
-            Some(false) => {
+            Some(_) => {
                 primary.ops.insert(op, ReplyTo::new(conn, request));
                 true
             }

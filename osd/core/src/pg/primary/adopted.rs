@@ -24,7 +24,7 @@ impl Pg {
     pub(super) fn adopt_undecided<P: Policy>(&mut self, env: &mut Env<P>) {
         let now = env.now;
         let undecided: Vec<WriteMeta> = env.store.prepared(self.id).map(|p| p.write.clone()).collect();
-        assert!(undecided.is_empty() || self.scheme.is_none(), "min_size is k, so {} has decided all", self.id);
+        assert!(undecided.is_empty() || self.scheme.is_none(), "EC5: {} has decided all", self.id);
         let primary = self.expect_primary();
         let epoch = primary.epoch;
         primary.has_adopted_merge = undecided.iter().any(|write| write.change.is_merge());

@@ -46,7 +46,8 @@ impl Pg {
     }
 
     fn start_chunk<P: Policy>(&mut self, chunk: ChunkId, env: &mut Env<P>) {
-        let code = self.scheme.as_ref().map(|scheme| scheme.code());
+        // Below `min_size` nothing is destaged, so a write that waited for room would hold up reads for good.
+        let code = self.scheme.as_ref().filter(|_| self.has_min_size::<P>(false)).map(|scheme| scheme.code());
         let Some(primary) = self.primary() else { return };
         let Some(ops) = primary.chunks.get_mut(&chunk) else { return };
         if ops.queue.is_empty() && !ops.holds_writes() {
