@@ -110,7 +110,7 @@ fn a_volume_keeps_its_data_on_its_way_to_another_pool() {
     let cluster = Cluster::nothing();
     cluster.keep_ports();
     let up = cluster.up_again(&[]);
-    // With fewer copies it has more room, so the volume begins there.
+    // With fewer copies it has more room, and is less safe.
     cluster.ok(&["pool", "create", "other", "--replicas", "2"]);
     cluster.wait_in_sync(Duration::from_secs(20));
     let project = Project::open(&cluster, vec![address(&up)]);
@@ -124,14 +124,14 @@ fn a_volume_keeps_its_data_on_its_way_to_another_pool() {
         });
         volume
     };
-    until("os-vol-host-attr:host", "ashlar@other#other");
+    until("os-vol-host-attr:host", "ashlar@default#default");
     let name = format!("volume-{}", made["volume"]["id"].as_str().expect("an id"));
     let mut nbd = Nbd::connect(&cluster.attach(&[&name]).address, &name).expect("served");
     write_marks(&mut nbd, 0);
 
-    let migrate = json!({"os-migrate_volume": {"host": "ashlar@default#default"}});
+    let migrate = json!({"os-migrate_volume": {"host": "ashlar@other#other"}});
     project.expect(0, &format!("POST {path}/action"), &migrate);
-    until("os-vol-host-attr:host", "ashlar@default#default");
+    until("os-vol-host-attr:host", "ashlar@other#other");
     has_marks(&mut nbd, 0);
     write_marks(&mut nbd, 100);
     until("migration_status", "success");

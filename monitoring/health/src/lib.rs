@@ -21,6 +21,7 @@ pub mod probe;
 mod protection;
 mod report;
 mod roster;
+pub mod safety;
 pub mod schedules;
 pub mod scrubs;
 pub mod sites;

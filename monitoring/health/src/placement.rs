@@ -108,7 +108,8 @@ pub fn parts_name(view: &ClusterView, domain: FailureDomain) -> &'static str {
     if domain == FailureDomain::Osd && view.drives().has_shared_disks() { "drives" } else { plural(domain) }
 }
 
-const DOMAINS: [FailureDomain; 4] = [FailureDomain::Osd, FailureDomain::Host, FailureDomain::Rack, FailureDomain::Zone];
+pub(crate) const DOMAINS: [FailureDomain; 4] =
+    [FailureDomain::Osd, FailureDomain::Host, FailureDomain::Rack, FailureDomain::Zone];
 
 pub fn apart(view: &ClusterView, pool: PoolId) -> Apart {
     let domains = view.layout.as_ref().map(|layout| &layout.domains);

@@ -4,10 +4,11 @@ use super::Service;
 use crate::core::Fault;
 use crate::core::scheduler::Pool;
 use ashlar_types::control::{ControlRequest, PoolSpace, SpaceReport};
+use ashlar_types::encryption::{EncryptionRequest, KeyStatus};
 use ashlar_types::locality::LocalPools;
 use ashlar_types::view::{ClusterView, PoolInfo};
-use ashlar_types::{Level, Revision};
-use std::collections::BTreeMap;
+use ashlar_types::{Level, PoolId, Revision};
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -51,7 +52,14 @@ impl Service {
             true => self.query(ControlRequest::LocalPools).await?,
             false => LocalPools::default(),
         };
-        let pools = describe(&infos, &view, space, &peers, &local);
+        let less_safe = match view.has_level(Level::EIGHT) && infos.len() > 1 {
+            true => {
+                let keys: KeyStatus = self.query(EncryptionRequest::Status.into()).await?;
+                ashlar_health::safety::less_safe_pools(&view, &keys.pools)
+            }
+            false => BTreeSet::new(),
+        };
+        let pools = describe(&infos, &view, space, &peers, &local, &less_safe);
         *reported = Some(Report { at: Instant::now(), pools: pools.clone(), view });
         Ok(pools)
     }
@@ -67,6 +75,7 @@ fn describe(
     space: SpaceReport,
     peers: &[String],
     local: &LocalPools,
+    less_safe: &BTreeSet<PoolId>,
 ) -> Arc<[Pool]> {
     let layout = view.layout.clone().unwrap_or_default();
     let hosts: BTreeMap<_, String> = view.osds.values().map(|osd| (osd.id, osd.host.clone())).collect();
@@ -76,6 +85,7 @@ fn describe(
     let pools = infos.iter().filter_map(|info| {
         let mut pool = Pool::new(info, view.code_of(info.id), spaces.get(&info.id)?, &layout, &hosts, peers);
         pool.is_local = local.0.contains_key(&info.id);
+        pool.is_less_safe = less_safe.contains(&info.id);
         // The pool's own totals know nothing of other pools on its OSDs, or of an OSD that is fuller than the rest.
         if let Some(available) = ashlar_health::space::available(view, &usage, info.id) {
             pool.free = pool.free.min(available.bytes);
@@ -90,7 +100,7 @@ mod tests {
     use super::*;
     use ashlar_types::control::OsdUsage;
     use ashlar_types::view::{OsdInfo, PgConfig};
-    use ashlar_types::{BootId, Epoch, OsdId, PgId, PoolId};
+    use ashlar_types::{BootId, Epoch, OsdId, PgId};
 
     const GIB: u64 = 1 << 30;
 
@@ -110,7 +120,8 @@ mod tests {
         let free_gib = |osds: Vec<(OsdId, OsdUsage)>| {
             let pools = vec![(pool, PoolSpace { capacity: 200 * GIB, ..PoolSpace::default() })];
             let space = SpaceReport { pools, osds, ..SpaceReport::default() };
-            describe(std::slice::from_ref(&info), &view, space, &[], &LocalPools::default())[0].free / GIB
+            describe(std::slice::from_ref(&info), &view, space, &[], &LocalPools::default(), &BTreeSet::new())[0].free
+                / GIB
         };
         let usage = |gib: u64| OsdUsage { total: 100 * GIB, free: gib * GIB, ..OsdUsage::default() };
         assert_eq!(free_gib(Vec::new()), 100, "no OSD has reported yet");

@@ -8,8 +8,8 @@ use ashlar_types::layout::{OsdChange, Scope};
 use serde_json::{Value, json};
 use std::sync::Arc;
 
-/// The pool `default` spans east and west; the pool `local` keeps to east, and has more room.
-fn two_zones() -> Cloud {
+/// The pool `default` spans east and west; the pool `local` keeps to east, and has more room with its one replica.
+fn two_pools() -> Cloud {
     let cluster = TestCluster::new();
     for (osd, zone) in [(1, "east"), (2, "west")] {
         let change = OsdChange::Place { rack: String::new(), zone: zone.into() };
@@ -23,6 +23,15 @@ fn two_zones() -> Cloud {
     Cloud::on(Arc::new(cluster))
 }
 
+/// The default type is opened to every pool.
+async fn two_zones() -> Cloud {
+    let cloud = two_pools();
+    let id = cloud.expect(200, ADMIN, "GET /v3/types/default", Value::Null).await["volume_type"]["id"].clone();
+    let specs = json!({"extra_specs": {"volume_backend_name": "<or> default <or> local <or> western"}});
+    cloud.expect(200, ADMIN, &format!("POST /v3/types/{}/extra_specs", id.as_str().expect("an id")), specs).await;
+    cloud
+}
+
 async fn create(cloud: &Cloud, volume: Value) -> Value {
     let made = cloud.expect(202, MEMBER, "POST /v3/volumes", json!({ "volume": volume })).await;
     let path = format!("GET /v3/volumes/{}", made["volume"]["id"].as_str().expect("an id"));
@@ -31,7 +40,7 @@ async fn create(cloud: &Cloud, volume: Value) -> Value {
 
 #[tokio::test]
 async fn the_zones_of_osds_are_listed() {
-    let listed = two_zones().expect(200, MEMBER, "GET /v3/os-availability-zone", Value::Null).await;
+    let listed = two_zones().await.expect(200, MEMBER, "GET /v3/os-availability-zone", Value::Null).await;
     let names: Value = listed["availabilityZoneInfo"]
         .as_array()
         .expect("a list")
@@ -43,7 +52,7 @@ async fn the_zones_of_osds_are_listed() {
 
 #[tokio::test]
 async fn a_volume_goes_to_a_pool_that_serves_its_zone() {
-    let cloud = two_zones();
+    let cloud = two_zones().await;
     for (asked, zone, pool) in
         [(Some("west"), "west", "default"), (Some("nova"), "nova", "default"), (None, "east", "local")]
     {
@@ -55,15 +64,24 @@ async fn a_volume_goes_to_a_pool_that_serves_its_zone() {
 }
 
 #[tokio::test]
+async fn a_volume_of_the_default_type_stays_out_of_a_less_safe_pool() {
+    let cloud = two_pools();
+    for zone in [None, Some("east")] {
+        let volume = create(&cloud, json!({"size": 1, "availability_zone": zone})).await;
+        assert_eq!(volume["os-vol-host-attr:host"], "ashlar@default#default");
+    }
+}
+
+#[tokio::test]
 async fn a_copy_is_in_the_zone_of_its_source() {
-    let cloud = two_zones();
+    let cloud = two_zones().await;
     let source = create(&cloud, json!({"size": 1, "availability_zone": "west"})).await;
     assert_eq!(create(&cloud, json!({"source_volid": source["id"]})).await["availability_zone"], "west");
 }
 
 #[tokio::test]
 async fn a_volume_that_leaves_its_zone_says_so() {
-    let cloud = two_zones();
+    let cloud = two_zones().await;
     let volume = create(&cloud, json!({"size": 1, "availability_zone": "west"})).await;
     let id = volume["id"].as_str().expect("an id");
     cloud
@@ -79,7 +97,7 @@ async fn a_volume_that_leaves_its_zone_says_so() {
 
 #[tokio::test]
 async fn hints_keep_volumes_on_the_same_hosts_or_apart() {
-    let cloud = two_zones();
+    let cloud = two_zones().await;
     let name = || "western".parse().expect("a name");
     let scope = Scope { class: None, zone: "west".parse().ok() };
     let pool = ControlRequest::pool_create(name(), 1, None, None);
@@ -104,7 +122,7 @@ async fn hints_keep_volumes_on_the_same_hosts_or_apart() {
 
 #[tokio::test]
 async fn a_volume_is_in_the_zone_of_its_group() {
-    let cloud = two_zones();
+    let cloud = two_zones().await;
     cloud.expect(202, ADMIN, "POST /v3/group_types", json!({"group_type": {"name": "g"}})).await;
     let group = json!({"group": {"group_type": "g", "volume_types": ["__DEFAULT__"], "availability_zone": "west"}});
     let group = cloud.expect(202, MEMBER, "POST /v3/groups", group).await;

@@ -24,13 +24,27 @@ pub enum Capability {
 
 /// Specs with a scope other than `capabilities:` are not about pools.
 pub(super) fn satisfies(capabilities: &Capabilities, specs: &Specs) -> bool {
-    asked(specs).all(|(key, wanted)| match (capabilities.get(key), wanted) {
+    asked(specs).all(|(key, wanted)| has(capabilities, key, wanted.as_deref()))
+}
+
+/// Like [`satisfies`], but whatever space the pool has at the moment.
+pub(super) fn suits(capabilities: &Capabilities, specs: &Specs) -> bool {
+    asked(specs).all(|(key, wanted)| key.ends_with("_capacity_gb") || has(capabilities, key, wanted.as_deref()))
+}
+
+/// Whether the specs choose pools by their names.
+pub(super) fn names_pools(specs: &Specs) -> bool {
+    asked(specs).any(|(key, _)| ["volume_backend_name", "pool_name"].contains(&key))
+}
+
+fn has(capabilities: &Capabilities, key: &str, wanted: Option<&str>) -> bool {
+    match (capabilities.get(key), wanted) {
         (Some(_), Some(wanted)) if key == PROTOCOL => {
             [Protocol::Nbd, Protocol::Iscsi, Protocol::Nvme].iter().any(|protocol| protocol.matches(wanted))
         }
         (Some(capability), Some(wanted)) => capability.matches(wanted),
         _ => false,
-    })
+    }
 }
 
 /// Whether the specs ask for a flag to be true, in any spelling that the scheduler accepts.

@@ -40,6 +40,8 @@ pub struct Pool {
     pub peers: Vec<String>,
     /// Whether the data of its volumes follows their gateways.
     pub is_local: bool,
+    /// Whether it protects data less than the default pool does, so that a volume's type has to ask for it.
+    pub is_less_safe: bool,
 }
 
 impl Pool {
@@ -66,6 +68,7 @@ impl Pool {
             code,
             peers: peers.to_vec(),
             is_local: false,
+            is_less_safe: false,
             zones: zones_of_pool(layout, info.id),
             hosts: hosts.iter().filter(|(osd, _)| is_used(**osd)).map(|(_, host)| host.clone()).collect(),
             class: layout.scope(info.id).class,
@@ -140,7 +143,25 @@ pub struct Wish<'a> {
 
 /// `None`: nothing fits.
 pub fn choose<'p>(state: &State, pools: &'p [Pool], wish: &Wish<'_>) -> Option<&'p Pool> {
-    pools.iter().filter(|pool| fits(state, pools, pool, wish)).max_by_key(|pool| weight(pool))
+    let open = pools.iter().filter(|pool| is_open(pools, pool, wish.volume_type));
+    open.filter(|pool| fits(state, pools, pool, wish)).max_by_key(|pool| weight(pool))
+}
+
+/// A less safe pool takes only the volumes of a type that names it, or that asks for something which no safe pool has.
+/// That a safe pool is full or disabled, or that a tenant asks for a zone or gives a hint, opens no other.
+fn is_open(pools: &[Pool], pool: &Pool, volume_type: &VolumeType) -> bool {
+    let suits = |safe: &Pool| {
+        capability::suits(&safe.capabilities(), &volume_type.extra_specs) && safe.zone_for(volume_type, None).is_some()
+    };
+    !pool.is_less_safe
+        || capability::names_pools(&volume_type.extra_specs)
+        || !pools.iter().any(|other| !other.is_less_safe && suits(other))
+}
+
+/// Whether data that is in `pool` with the type `old` has to leave it for the type `new`, which promises a safer pool.
+pub fn is_too_unsafe_for(pools: &[Pool], pool: &str, old: Option<&VolumeType>, new: &VolumeType) -> bool {
+    let Some(pool) = pools.iter().find(|candidate| candidate.name.as_str() == pool) else { return false };
+    !is_open(pools, pool, new) && old.is_some_and(|old| is_open(pools, pool, old))
 }
 
 /// `pools`: all, among which are those of the volumes that hints name.

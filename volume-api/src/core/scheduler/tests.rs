@@ -16,6 +16,7 @@ fn pool(name: &str, total: u64, free: u64, promised: u64, over_commit: Option<u3
         code: None,
         peers: Vec::new(),
         is_local: false,
+        is_less_safe: false,
     }
 }
 
@@ -34,6 +35,39 @@ fn chosen(pools: &[Pool], size: u64, specs: &[(&str, &str)]) -> Option<String> {
 fn a_volume_goes_where_most_is_free() {
     let pools = [pool("a", 100, 40, 0, None), pool("b", 100, 60, 90, None), pool("c", 100, 60, 80, None)];
     assert_eq!(chosen(&pools, 1000, &[]).as_deref(), Some("c"));
+}
+
+fn default_and_scratch() -> [Pool; 2] {
+    let class = Some("ssd".parse().expect("a name"));
+    [pool("default", 100, 10, 0, None), Pool { is_less_safe: true, class, ..pool("scratch", 300, 300, 0, None) }]
+}
+
+#[test]
+fn a_less_safe_pool_takes_only_the_types_that_ask_for_it() {
+    let pools = default_and_scratch();
+    assert_eq!(chosen(&pools, 1, &[]).as_deref(), Some("default"));
+    assert_eq!(chosen(&pools, 1, &[("multiattach", "<is> True")]).as_deref(), Some("default"));
+    assert_eq!(chosen(&pools, 1, &[("device_class", "ssd")]).as_deref(), Some("scratch"));
+    assert_eq!(chosen(&pools, 1, &[("volume_backend_name", "<or> default <or> scratch")]).as_deref(), Some("scratch"));
+}
+
+#[test]
+fn neither_a_full_default_pool_nor_a_tenants_zone_opens_a_less_safe_pool() {
+    let mut pools = default_and_scratch();
+    assert_eq!(chosen(&pools, 11, &[("ashlar:provision", "lazy")]), None);
+    assert_eq!(chosen(&pools, 1, &[("free_capacity_gb", ">= 0.0000001")]), None);
+    pools[1].zones = vec!["edge".into()];
+    let wish = Wish { volume_type: &volume_type(&[]), size: 1, hints: &Hints::default(), zone: Some("edge") };
+    assert_eq!(choose(&State::new(), &pools, &wish), None);
+    assert_eq!(chosen(&pools, 1, &[("RESKEY:availability_zones", "edge")]).as_deref(), Some("scratch"));
+}
+
+#[test]
+fn a_retype_or_clone_leaves_a_less_safe_pool_if_only_the_old_type_asked_for_it() {
+    let (pools, plain, named) = (default_and_scratch(), volume_type(&[]), volume_type(&[("pool_name", "scratch")]));
+    assert!(is_too_unsafe_for(&pools, "scratch", Some(&named), &plain));
+    assert!(!is_too_unsafe_for(&pools, "scratch", Some(&plain), &plain), "an administrator has put it there");
+    assert!(!is_too_unsafe_for(&pools, "scratch", Some(&named), &named));
 }
 
 #[test]

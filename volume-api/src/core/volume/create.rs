@@ -90,6 +90,9 @@ pub fn create(
     // What it shares with its source is read there: best beside it.
     let beside = origin.and_then(|origin| pools.iter().find(|pool| pool.name.as_str() == origin.volume.pool));
     let beside = beside.filter(|pool| scheduler::fits(state, pools, pool, &wish));
+    let source_type = source_type.and_then(|id| state.get::<volume_type::VolumeType>(id)).map(|of| &**of);
+    let beside =
+        beside.filter(|pool| !scheduler::is_too_unsafe_for(pools, pool.name.as_str(), source_type, volume_type));
     let pool = beside.or_else(|| scheduler::choose(state, pools, &wish));
     let is_whole = match origin {
         None => request.image.is_none() && !is_4kn,

@@ -42,7 +42,8 @@ pub fn retype(
              attaches the volume. Detach the volume first.",
         ));
     }
-    let can_stay = scheduler::can_stay(state, pools, &volume.pool, new_type);
+    let can_stay = scheduler::can_stay(state, pools, &volume.pool, new_type)
+        && !scheduler::is_too_unsafe_for(pools, &volume.pool, old_type.map(|old| &**old), new_type);
     // Encrypting a volume copies its data, as a migration does, even if it stays in its pool.
     if !can_stay || (volume_type::encrypts(new_type) && !volume.encrypts) {
         let own = pools.iter().find(|pool| can_stay && pool.name.as_str() == volume.pool);
