@@ -76,13 +76,13 @@ pub struct PoolCreateArgs {
     #[arg(required_unless_present_any = ["ec", "stretch"])]
     pub replicas: Option<u8>,
     /// Erasure code with K data and M parity shards, such as 4+2; survives the loss of M OSDs
-    #[arg(long, value_name = "K+M", conflicts_with_all = ["replicas", "min_size"], allow_hyphen_values = true)]
+    #[arg(long, value_name = "K+M", conflicts_with = "replicas", allow_hyphen_values = true)]
     pub ec: Option<Code>,
     /// Allow an erasure-coded pool with fewer failure domains than shards
     #[arg(long, requires = "ec", conflicts_with = "replicas")]
     pub degraded_ok: bool,
-    /// Minimum number of replicas for a write [default: 2 of 3 replicas, 1 of 1 or 2]
-    #[arg(long, value_name = "M", value_parser = clap::value_parser!(u8).range(1..=16), allow_hyphen_values = true)]
+    /// Minimum number of replicas or shards for a write [default: all replicas but one; K+1 shards, or K with one parity shard]
+    #[arg(long, value_name = "M", value_parser = clap::value_parser!(u8).range(1..=20), allow_hyphen_values = true)]
     pub min_size: Option<u8>,
     /// Failure domain that separates replicas, once there are enough domains [default: host]
     #[arg(long, value_name = "DOMAIN")]
@@ -132,14 +132,14 @@ pub struct PoolSetArgs {
     /// Pool name
     #[arg(value_parser = name)]
     pub name: Name,
-    /// Number of replicas; they are added or removed in the background
-    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u8).range(1..=16), allow_hyphen_values = true)]
+    /// Number of replicas, or `auto` for one on each drive up to 3; they are added or removed in the background
+    #[arg(long, value_name = "N|auto", value_parser = copies, allow_hyphen_values = true)]
     pub replicas: Option<u8>,
     /// Always refused, because a pool's erasure code cannot change
     #[arg(long, value_name = "K+M", hide = true)]
     pub ec: Option<Code>,
-    /// Minimum number of replicas for a write [default: unchanged, but below the replica count]
-    #[arg(long, value_name = "M", value_parser = clap::value_parser!(u8).range(1..=16), allow_hyphen_values = true)]
+    /// Minimum number of replicas or shards for a write, or `auto` to follow the replicas again
+    #[arg(long, value_name = "M|auto", value_parser = copies, allow_hyphen_values = true)]
     pub min_size: Option<u8>,
     /// Failure domain that separates replicas, once there are enough domains
     #[arg(long, value_name = "DOMAIN")]
@@ -187,6 +187,14 @@ impl ScopeArgs {
     pub fn over(self, before: Scope) -> Scope {
         let is_limit = |name: &Name| name.as_str() != "any";
         Scope { class: self.class.or(before.class).filter(is_limit), zone: self.zone.or(before.zone).filter(is_limit) }
+    }
+}
+
+fn copies(text: &str) -> Result<u8, String> {
+    match (text, text.parse()) {
+        ("auto", _) => Ok(ashlar_types::control::AUTOMATIC),
+        (_, Ok(count @ 1..=20)) => Ok(count),
+        _ => Err("give a number from 1 to 20, or auto".to_owned()),
     }
 }
 

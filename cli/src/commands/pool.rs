@@ -89,7 +89,7 @@ async fn create(control: &Control, args: PoolCreateArgs) -> Result<Output, CliEr
     let failure_domain = failure_domain.or(stretch.then_some(FailureDomainArg::Zone));
     let over_commit = over_commit.and_then(|arg| arg.0);
     let replicas = replicas.or(ec.map(Code::shards)).expect("the command line requires one of them");
-    let usual = PoolSpec::new(name, replicas, min_size.or(ec.map(Code::data)), over_commit);
+    let usual = PoolSpec::new(name, replicas, min_size, over_commit);
     let domain = failure_domain.map_or(usual.failure_domain, Into::into);
     let spec = PoolSpec { failure_domain: domain, scope: scope.over(Scope::default()), ..usual };
     if let Some(code) = ec.filter(|_| !degraded_ok) {
@@ -111,7 +111,7 @@ async fn create(control: &Control, args: PoolCreateArgs) -> Result<Output, CliEr
         "pool {} created: {}, writes need {}, {} placement groups{kept}{local}",
         pool.name,
         placement::apart(&view, pool.id).describe(),
-        pool.min_size,
+        describe_min_size(&pool, &view),
         pool.pg_count
     );
     let apart = placement::apart(&view, pool.id);
@@ -193,7 +193,7 @@ async fn set(control: &Control, args: PoolSetArgs) -> Result<Output, CliError> {
         let apart = placement::apart(&view, pool.id).describe();
         said.push(format!(
             "pool {name} keeps {apart}, and writes need {}; copies move in the background",
-            pool.min_size
+            describe_min_size(pool, &view)
         ));
         json.pool = ChangedPoolJson::Whole(pool_json(pool, &view));
     }
@@ -246,15 +246,29 @@ fn describe(pool: &PoolInfo, view: &ClusterView) -> String {
     let _ = writeln!(text, "name        {}", pool.name);
     let _ = writeln!(text, "id          {}", pool.id);
     let _ = writeln!(text, "state       {}", pool_state(view, pool.id).word());
+    let min_size = describe_min_size(pool, view);
     let _ = match view.code_of(pool.id) {
-        Some(code) => writeln!(text, "code        {code}, reads and writes need {} shards", pool.min_size),
-        None => writeln!(text, "replicas    {}, writes need {}", pool.replicas, pool.min_size),
+        Some(code) => writeln!(text, "code        {code}, reads need {} shards, writes need {min_size}", code.data()),
+        None => writeln!(text, "replicas    {}, writes need {min_size}", pool.replicas),
     };
     let _ = writeln!(text, "uses        {}", placement::scope(view, pool.id));
     let _ = writeln!(text, "apart       {}", placement::apart(view, pool.id).describe());
     text.extend(stretch::describe(view, pool.id));
     let _ = writeln!(text, "pgs         {}", growth::describe(view, pool));
     text
+}
+
+/// The pool's `min_size`, and where it differs from what an operator may expect.
+pub(super) fn describe_min_size(pool: &PoolInfo, view: &ClusterView) -> String {
+    let default = view.default_min_size(pool);
+    let fixed = (view.is_min_size_fixed(pool.id) && pool.min_size != default)
+        .then(|| format!("set by hand; the default is {default}"));
+    let behind = view.pgs.values().filter(|pg| pg.pg.pool == pool.id && pg.min_size < pool.min_size).count();
+    let behind = (behind > 0).then(|| format!("fewer in {behind} placement groups, until they have as many in sync"));
+    match Vec::from_iter(fixed.into_iter().chain(behind)).join("; ") {
+        notes if notes.is_empty() => pool.min_size.to_string(),
+        notes => format!("{} ({notes})", pool.min_size),
+    }
 }
 
 /// In the largest unit that it is a whole number of.
@@ -272,6 +286,7 @@ pub fn pool_json(pool: &PoolInfo, view: &ClusterView) -> PoolJson {
         replicas: pool.replicas,
         ec: view.code_of(pool.id).map(|code| code.to_string()),
         min_size: pool.min_size,
+        min_size_fixed: view.is_min_size_fixed(pool.id),
         pg_count: pool.pg_count,
         scope: placement::scope(view, pool.id),
         pg_target: growth::target(view, pool).count,
@@ -301,6 +316,7 @@ pub struct PoolJson {
     replicas: u8,
     ec: Option<String>,
     min_size: u8,
+    min_size_fixed: bool,
     pg_count: u32,
     scope: Scope,
     pg_target: u32,

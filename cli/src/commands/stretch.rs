@@ -117,14 +117,16 @@ fn find<'a>(view: &'a ClusterView, name: &Name) -> Result<&'a PoolInfo, CliError
 async fn report(control: &Control, name: &Name) -> Result<Output, CliError> {
     let view = control.view().await?;
     let pool = find(&view, name)?;
-    let usual = if view.stretch(pool.id).is_some() { pool.replicas / 2 } else { pool.replicas - 1 };
-    if pool.min_size < usual {
+    let usual = view.default_min_size(pool);
+    // From level 8, only an operator's choice keeps it lower.
+    if pool.min_size < usual && !view.is_min_size_fixed(pool.id) {
         note(&format!(
             "warning: writes need fewer copies than usual; once all are in sync, run `ashlar pool set {name} --min-size {usual}`"
         ));
     }
     let apart = placement::apart(&view, pool.id).describe();
-    let text = format!("pool {name} keeps {apart}, and writes need {}; copies move in the background", pool.min_size);
+    let min_size = super::pool::describe_min_size(pool, &view);
+    let text = format!("pool {name} keeps {apart}, and writes need {min_size}; copies move in the background");
     Ok(Output::new(text, pool_json(pool, &view)))
 }
 

@@ -96,7 +96,8 @@ fn render(report: &Report) -> Output {
         let kept = view
             .code_of(pool.id)
             .map_or_else(|| format!("{} replicas", pool.replicas), |code| format!("erasure-coded {code}"));
-        let _ = writeln!(text, "  pool  {}, {kept}, writes need {}", pool.name, pool.min_size);
+        let _ =
+            writeln!(text, "  pool  {}, {kept}, writes need {}", pool.name, super::pool::describe_min_size(pool, view));
     }
     let _ = writeln!(text, "  NBD   {} and {}", cluster.gateway.nbd, cluster.gateway.nbd_socket.display());
     if let Some(folder) = nbd_tls::folder(layout) {

@@ -106,8 +106,9 @@ fn cold_data_takes_half_as_much_again_and_survives_the_loss_of_any_m_osds() {
     for (lost, number) in [(["1", "2"], 3), (["3", "6"], 5)] {
         lost.iter().for_each(|osd| drop(cluster.ok(&["osd", "kill", osd])));
         assert_mixed(&mut nbd, 8, number - 2);
+        cluster.ok(&["osd", "start", lost[0]]);
         write_mixed(&mut nbd, 8, number);
-        lost.iter().for_each(|osd| drop(cluster.ok(&["osd", "start", osd])));
+        cluster.ok(&["osd", "start", lost[1]]);
         cluster.wait_in_sync(PATIENCE);
     }
     assert_mixed(&mut nbd, 8, 5);
@@ -357,9 +358,11 @@ fn codes_that_do_not_fit_are_refused_with_the_way_out() {
     assert!(create("--ec 2+2").contains("--degraded-ok"));
     assert!(create("--ec 2+1 --failure-domain host").contains("needs 3 hosts"));
     assert!(create("--ec 4+2 --degraded-ok").contains("4 to work at all"));
-    for change in [["--ec", "4+2"], ["--replicas", "4"], ["--min-size", "1"]] {
+    for change in [["--ec", "4+2"], ["--replicas", "4"]] {
         assert!(cluster.fails(&[&["pool", "set", "default"], &change[..]].concat()).contains("ashlar volume migrate"));
     }
+    assert!(cluster.fails(&["pool", "set", "default", "--min-size", "1"]).contains("must be 2 to 3"));
+    assert!(create("--ec 2+1 --min-size 4").contains("must be 2 to 3"));
 }
 
 #[test]

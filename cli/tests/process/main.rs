@@ -88,6 +88,7 @@ mod production;
 mod provision;
 mod read_from;
 mod reconnects;
+mod redundancy;
 mod restore;
 mod rollbacks;
 mod same_host;

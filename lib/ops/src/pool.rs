@@ -25,7 +25,7 @@ pub struct Changes {
 }
 
 /// Creates a pool with all of these settings, or deletes it again: it must not be mistaken for one that encrypts or
-/// that has a bin.
+/// that has a bin. Also with a `code`, the spec has a `min_size` only if the operator has given one.
 pub async fn create(
     service: &dyn MetadataService,
     mut spec: PoolSpec,
@@ -43,13 +43,18 @@ pub async fn create(
             rest.placement.failure_domain = Some(std::mem::replace(&mut spec.failure_domain, FailureDomain::Host));
         }
     }
+    // The request for an erasure-coded pool gives `k` to ask for the default, so `k` itself is set in a second step.
+    if let Some(k) = code.map(Code::data) {
+        rest.placement.min_size = spec.min_size.filter(|min_size| *min_size == k);
+        spec.min_size.get_or_insert(k);
+    }
     let pool: PoolInfo = service.call(ControlRequest::PoolCreate { spec: Box::new(spec), code }).await?;
     if let Err(error) = change(service, &pool.name, &rest).await {
         // The first error is the one that explains the failure.
         let _ = service.request(ControlRequest::PoolDelete { name: pool.name }).await;
         return Err(error);
     }
-    Ok(pool)
+    Ok(PoolInfo { min_size: rest.placement.min_size.unwrap_or(pool.min_size), ..pool })
 }
 
 /// Stops at the first refusal. The changes before it stay in force, and all can be repeated.

@@ -100,6 +100,9 @@ pub struct Layout {
     pub drives: Drives,
     #[serde(default, skip_serializing_if = "crate::tagged::is_default")]
     pub sites: Sites,
+    /// The pools whose `min_size` an operator has set, so that it does not follow the replicas. Empty below level 8.
+    #[serde(default, skip_serializing_if = "crate::tagged::is_default")]
+    pub fixed_min_sizes: BTreeSet<PoolId>,
 }
 
 impl Layout {
@@ -144,12 +147,23 @@ impl fmt::Display for Scope {
     }
 }
 
+/// The `min_size` of a pool from level 8, unless an operator has set another. A write then survives the loss of a disk
+/// wherever the pool can also take writes with one member down.
+pub fn default_min_size(replicas: u8, code: Option<Code>, is_stretched: bool) -> u8 {
+    match code {
+        Some(code) => (code.data() + 1).min(code.shards() - 1),
+        None if is_stretched => replicas / 2,
+        None => replicas.saturating_sub(1).max(1),
+    }
+}
+
 /// Everything that is asked of a new pool.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PoolSpec {
     pub name: Name,
     pub replicas: u8,
-    /// `None`: one less than `replicas`, and at least 1.
+    /// `None` for the [default](default_min_size). An erasure-coded pool asks for the default with `k`, which is the only
+    /// value below level 8.
     pub min_size: Option<u8>,
     pub over_commit: Option<OverCommit>,
     pub failure_domain: FailureDomain,

@@ -139,6 +139,15 @@ impl ClusterView {
         self.code_of(pool).map_or(1, Code::data)
     }
 
+    /// The `min_size` that the pool has from level 8, unless an operator has set another.
+    pub fn default_min_size(&self, pool: &PoolInfo) -> u8 {
+        crate::layout::default_min_size(pool.replicas, self.code_of(pool.id), self.stretch(pool.id).is_some())
+    }
+
+    pub fn is_min_size_fixed(&self, pool: PoolId) -> bool {
+        self.layout.as_ref().is_some_and(|layout| layout.fixed_min_sizes.contains(&pool))
+    }
+
     /// The PG that serves a chunk of a volume (docs/internals/replication.md#layers-and-jobs): by the volume's
     /// placement key, so that all layers of one volume meet in one PG.
     pub fn pg_of(&self, pool: PoolId, placement_key: u64, chunk: ChunkIndex) -> Option<PgId> {

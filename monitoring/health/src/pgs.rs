@@ -49,7 +49,8 @@ pub fn pg_state(pg: &PgConfig, view: &ClusterView) -> PgState {
     if !has_primary {
         PgState::WithoutPrimary
     } else if view.codings.contains_key(&pg.pg)
-        && pg.in_sync.iter().filter(|osd| view.osds.get(osd).is_some_and(|osd| osd.up)).count() < pg.min_size.into()
+        && pg.in_sync.iter().filter(|osd| view.osds.get(osd).is_some_and(|osd| osd.up)).count()
+            < view.data_shards(pg.pg.pool).into()
     {
         PgState::TooFewShards
     } else if pg.in_sync.len() < usize::from(pg.min_size) {

@@ -191,10 +191,13 @@ pub fn loss(snapshot: &Snapshot, zones: &[&str]) -> ZoneLoss {
     let metadata_majority = left().any(|candidate| 2 * votes_for(candidate) > voters().count());
     let (mut survives, mut unavailable_pools, mut read_only_pools) = (metadata_majority, Vec::new(), Vec::new());
     for pool in view.pools.values() {
-        let list = match pgs_of(view, pool.id).map(|pg| serving(view, pg, |zone| !zones.contains(&zone))).min() {
-            Some(copies) if copies < usize::from(view.data_shards(pool.id)) => &mut unavailable_pools,
-            Some(copies) if copies < usize::from(pool.min_size) => &mut read_only_pools,
-            _ => continue,
+        let copies = |pg| serving(view, pg, |zone| !zones.contains(&zone));
+        let list = if pgs_of(view, pool.id).any(|pg| copies(pg) < view.data_shards(pool.id).into()) {
+            &mut unavailable_pools
+        } else if pgs_of(view, pool.id).any(|pg| copies(pg) < pg.min_size.into()) {
+            &mut read_only_pools
+        } else {
+            continue;
         };
         list.push(pool.name.to_string());
         survives &= view.stretch(pool.id).is_none();

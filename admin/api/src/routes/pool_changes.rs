@@ -20,7 +20,7 @@ pub struct NewPool {
     name: String,
     /// Either this or `erasure_code` is required.
     replicas: Option<u8>,
-    /// The replicas that a write needs. The default is one less than all, and at least 1.
+    /// The replicas or shards that a write needs. The default is all replicas but one, or the data shards and one more, and lets one member fail.
     min_size: Option<u8>,
     /// Data and parity shards, such as `4+2`.
     erasure_code: Option<String>,
@@ -64,11 +64,9 @@ pub async fn create_pool(call: Call, Body(new): Body<NewPool>) -> Result<Created
     let code = new.erasure_code.as_deref().map(str::parse::<Code>).transpose().map_err(Error::invalid)?;
     let mut spec = match (new.replicas, code) {
         (Some(replicas), None) if !new.degraded_ok => PoolSpec::new(name, replicas, new.min_size, limit),
-        (None, Some(code)) if new.min_size.is_none() => PoolSpec::coded(name, code, limit),
+        (None, Some(code)) => PoolSpec::new(name, code.shards(), new.min_size, limit),
         _ => {
-            return Err(Error::invalid(
-                "Give either `replicas`, optionally with `min_size`, or `erasure_code`, optionally with `degraded_ok`.",
-            ));
+            return Err(Error::invalid("Give either `replicas`, or `erasure_code`, optionally with `degraded_ok`."));
         }
     };
     spec.failure_domain = new.failure_domain.map_or(spec.failure_domain, Into::into);

@@ -43,7 +43,7 @@ impl From<PoolFailureDomain> for FailureDomain {
 #[into_params(parameter_in = Query)]
 pub struct PoolPlacement {
     replicas: Option<u8>,
-    /// The replicas that a write needs. Without it, a new replica count lowers it as far as needed to survive a failure.
+    /// The replicas or shards that a write needs, or 0 to follow the replicas, as it does until it is set.
     min_size: Option<u8>,
     failure_domain: Option<PoolFailureDomain>,
     /// A device class, or `any`.
@@ -97,6 +97,9 @@ pub fn restriction(given: Option<&str>, before: Option<Name>) -> Result<Option<N
 
 impl PoolPlacement {
     fn change(&self, before: Scope) -> Result<PlacementChange> {
+        if self.replicas == Some(0) {
+            return Err(Error::invalid("A pool needs at least one replica."));
+        }
         let class = restriction(self.class.as_deref(), before.class)?;
         let zone = restriction(self.zone.as_deref(), before.zone)?;
         let change = PlacementChange {

@@ -52,6 +52,7 @@ pub struct PoolDetail {
     /// Replicas or shards.
     replicas: u8,
     min_size: u8,
+    min_size_fixed: bool,
     erasure_code: Option<String>,
     class: Option<String>,
     zone: Option<String>,
@@ -119,6 +120,7 @@ pub async fn show_pool(call: Call, Path(name): Path<String>) -> Result<Json<Pool
         pool: describe(&call, &cluster, &catalog, info).ok_or_else(|| Error::not_found("pool", &name))?,
         replicas: info.replicas,
         min_size: info.min_size,
+        min_size_fixed: view.is_min_size_fixed(info.id),
         erasure_code: view.code_of(info.id).map(|code| code.to_string()),
         class: scope.class.map(Into::into),
         zone: scope.zone.map(Into::into),

@@ -38,11 +38,11 @@ use crate::{cluster, first_administrator, process};
 use ashlar_osd::OsdError;
 use ashlar_osd::parts::Table;
 use ashlar_trust::hosts::host_name;
-use ashlar_types::control::ControlRequest;
+use ashlar_types::control::{AUTOMATIC, ControlRequest};
 use ashlar_types::erasure::Code;
 use ashlar_types::layout::PoolSpec;
 use ashlar_types::view::ClusterView;
-use ashlar_types::{BootId, ClusterId, MdsId, Name, OsdId, format_bytes};
+use ashlar_types::{BootId, ClusterId, Level, MdsId, Name, OsdId, format_bytes};
 use ashlar_wire_control::ControlClient;
 use site::Site;
 use std::collections::BTreeSet;
@@ -272,7 +272,7 @@ async fn bring_everything_up(
         .filter(|service| !matches!(service, Service::Mds(_)) && !existing.contains(service));
     failures.extend(services.bring_up(&rest.collect::<Vec<_>>()).await?);
     if is_whole {
-        // Otherwise the next `up` makes it: a pool keeps the number of replicas that it was made with.
+        // Otherwise the next `up` makes it, with all the OSDs that were asked for.
         make_default_pool(services, &control, options.code).await?;
     }
     if failures.is_empty() {
@@ -433,7 +433,13 @@ async fn make_default_pool(
         ));
     }
     let replicas = u8::try_from(replicas).expect("at most three");
-    Ok(control.request(ControlRequest::pool_create(name, replicas, None, None)).await.map(drop)?)
+    control.request(ControlRequest::pool_create(name.clone(), replicas, None, None)).await?;
+    if usize::from(replicas) < REPLICAS_DEFAULT && cluster::view(control).await?.has_level(Level::EIGHT) {
+        let grows =
+            ControlRequest::PoolSetCopies { name, replicas: Some(AUTOMATIC), min_size: None, failure_domain: None };
+        control.request(grows).await?;
+    }
+    Ok(())
 }
 
 async fn wait_for_primaries(control: &ControlClient) -> Result<(), DeployError> {

@@ -39,6 +39,7 @@ pub(super) fn show(value: &Value, format: &str) -> Option<String> {
         (Value::Bool(on), _) => if *on { "on" } else { "off" }.to_owned(),
         (Value::Number(number), "bytes") => format_bytes(number.as_u64()?),
         (Value::Number(number), "seconds") => duration(number.as_u64()?),
+        (Value::Number(number), "auto") if number.as_u64() == Some(0) => "automatic".to_owned(),
         (Value::String(text), "words") => words(text),
         (Value::String(text), _) => text.clone(),
         (Value::Number(number), prefix) if prefix.ends_with('.') => format!("{prefix}{number}"),

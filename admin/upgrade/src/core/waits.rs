@@ -69,7 +69,7 @@ pub fn majority(node: &Daemon, absent: &[&Daemon]) -> UpgradeWait {
 pub fn redundancy(osds: &[&Daemon], outage: &Outage, absent: &[&Daemon]) -> UpgradeWait {
     let effect = format!("restarting {} would stop I/O in pool {}", names(osds), name_some(outage.pools.iter()));
     if absent.is_empty() {
-        let advice = "give the pool more replicas, or run `ashlar upgrade cancel` and \
+        let advice = "give the pool more replicas or a lower min-size, or run `ashlar upgrade cancel` and \
                       `ashlar upgrade start --allow-downtime`";
         return for_operator(format!("more redundancy, because {effect}"), advice.to_owned());
     }

@@ -30,7 +30,7 @@ pub use offer::{CONFIRMATION_LEASE, CopyOffer, OfferedCopy};
 pub use osd::{CacheReport, CacheStats, Fragmentation, OsdHeartbeat, OsdReport, OsdUsage, PgChange};
 pub use page::{ListKind, ListQuery};
 pub use passes::{Pass, PassReport, control_delay};
-pub use placement_change::{PgCount, PlacementChange};
+pub use placement_change::{AUTOMATIC, PgCount, PlacementChange};
 pub use properties::{PropertyChange, VolumeProperties};
 pub use reply::ControlReply;
 pub use request::ControlRequest;

@@ -5,6 +5,10 @@ use crate::Name;
 use crate::layout::{FailureDomain, Scope};
 use serde::{Deserialize, Serialize};
 
+/// As a change of `min_size`, lets it follow the replicas again. As a change of `replicas`, keeps one on each drive, up
+/// to three, also as drives are added. Both need level 8.
+pub const AUTOMATIC: u8 = 0;
+
 /// `None` keeps a setting.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PlacementChange {

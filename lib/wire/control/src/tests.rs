@@ -120,6 +120,7 @@ fn view() -> ClusterView {
             ]),
             domains: BTreeMap::from([(PoolId(3), FailureDomain::Rack)]),
             is_paused: true,
+            fixed_min_sizes: [PoolId(3)].into(),
             pg_targets: BTreeMap::from([(PoolId(3), ashlar_types::split::PgTarget { count: 64, is_fixed: true })]),
         }),
         data_path: DataPath {

@@ -153,10 +153,26 @@ impl ClusterState {
         members.iter().copied().filter(|osd| is_wanted(osd) || others.contains(osd)).collect()
     }
 
+    pub(super) fn check_shards(&self, spec: &PoolSpec, code: Code, osds: usize) -> Result<(), ControlError> {
+        let (k, shards) = (code.data(), code.shards());
+        let Some(min_size) = spec.min_size.filter(|_| spec.replicas == shards) else {
+            return Err(invalid(format!(
+                "a pool with erasure code {code} has {shards} members in each PG, and a min_size of at least {k}"
+            )));
+        };
+        self.check_coded_min_size(code, min_size)?;
+        if osds < usize::from(min_size) {
+            return Err(wrong_state(format!(
+                "{code} needs {shards} OSDs, and {min_size} to work at all, but only {osds} have started and are in; start more OSDs or use a smaller code"
+            )));
+        }
+        Ok(())
+    }
+
     /// The code is in every stripe that was ever written.
-    pub(super) fn check_code_stays(&self, pool: PoolId, replicas: u8, min_size: u8) -> Result<(), ControlError> {
+    pub(super) fn check_code_stays(&self, pool: PoolId, replicas: Option<u8>) -> Result<(), ControlError> {
         let name = &self.pools[&pool].value.info.name;
-        match self.code_of(pool).filter(|code| (code.shards(), code.data()) != (replicas, min_size)) {
+        match self.code_of(pool).filter(|code| replicas.is_some_and(|replicas| replicas != code.shards())) {
             None => Ok(()),
             Some(code) => Err(invalid(format!(
                 "pool {name} is erasure-coded {code}, which can't be changed in place; create another pool, and move \
@@ -168,7 +184,7 @@ impl ClusterState {
     pub(super) fn assert_coding(&self, config: &PgConfig, Coding { code, positions, is_salvaged }: &Coding) {
         let pg = config.pg;
         assert!(config.in_sync.len() >= code.data().into() || *is_salvaged, "C1: {config:?}");
-        assert!(config.min_size == code.data(), "C1: {config:?}");
+        assert!(config.min_size >= code.data(), "C1: {config:?}");
         assert!(positions.len() == config.members.len(), "C2: only members of {pg} have positions");
         let leaving = self.leaving(pg);
         let staying: Vec<OsdId> = config.members.iter().copied().filter(|osd| !leaving.contains(osd)).collect();
@@ -183,21 +199,6 @@ impl ClusterState {
 /// Positions are given in the order of the members, so a PG's first primary has data, and reads a part of it from its own disk.
 pub(super) fn first_coding(code: Code, members: &[OsdId]) -> Coding {
     Coding { code, positions: members.iter().copied().zip(0..).collect(), is_salvaged: false }
-}
-
-pub(super) fn check_shards(spec: &PoolSpec, code: Code, osds: usize) -> Result<(), ControlError> {
-    let (k, shards) = (code.data(), code.shards());
-    if (spec.replicas, spec.min_size) != (shards, Some(k)) {
-        return Err(invalid(format!(
-            "a pool with erasure code {code} has {shards} members in each PG, and writes need {k} of them"
-        )));
-    }
-    if osds < usize::from(k) {
-        return Err(wrong_state(format!(
-            "{code} needs {shards} OSDs, and {k} to work at all, but only {osds} have started and are in; start more OSDs or use a smaller code"
-        )));
-    }
-    Ok(())
 }
 
 fn scale(bytes: u64, times: u64, per: u64) -> u64 {

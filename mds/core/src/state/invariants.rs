@@ -20,6 +20,14 @@ impl ClusterState {
         for pool in self.pools.values().map(|p| &p.value.info) {
             let of_pool = self.pgs.of_pool(pool.id).count();
             assert!(of_pool == pool.pg_count as usize, "{} has all its PGs", pool.id);
+            let lags =
+                |config: &PgConfig| config.min_size < pool.min_size && config.in_sync.len() < pool.min_size.into();
+            let mut configs = self.pgs.of_pool(pool.id).filter(|config| config.epoch < Epoch::MAX);
+            assert!(
+                configs.all(|config| config.min_size == pool.min_size || lags(config) || config.primary.is_none()),
+                "R12: a PG of {} has its pool's min_size, unless it has yet to get as many members",
+                pool.id
+            );
             assert!((1..=pool.replicas).contains(&pool.min_size), "R12: min_size lies within the copies");
         }
         self.assert_scrubs();

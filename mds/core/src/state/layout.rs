@@ -3,9 +3,11 @@
 //! T1: members that are leaving are members, and not all of them. T2: of each member that came later it is known since when (`Turnover::since`).
 
 use super::format::placement_v9::spread;
-use super::{ClusterState, Outcome, Revised, changed, check_text, invalid, not_found, unavailable, wrong_state};
-use ashlar_types::control::{ControlError, ControlReply};
-use ashlar_types::layout::{FailureDomain, Layout, OsdChange, OsdPlace, Out, PgMove, Turnover};
+use super::{
+    ClusterState, Outcome, PoolRecord, Revised, changed, check_text, invalid, not_found, unavailable, wrong_state,
+};
+use ashlar_types::control::{AUTOMATIC, ControlError, ControlReply};
+use ashlar_types::layout::{FailureDomain, Layout, OsdChange, OsdPlace, Out, PgMove, Turnover, default_min_size};
 use ashlar_types::recovery::MoveGoal;
 use ashlar_types::view::PgConfig;
 use ashlar_types::{BootId, Epoch, Name, OsdId, PgId, Revision};
@@ -33,6 +35,7 @@ impl ClusterState {
             domains: self.pools.values().map(|p| (p.value.info.id, p.value.failure_domain)).collect(),
             is_paused: self.places.is_paused,
             pg_targets: self.pg_targets(),
+            fixed_min_sizes: self.pools_with_fixed_min_size(),
             classes: self.classes(),
             scopes: self.scopes(),
             drives: self.drives(),
@@ -79,6 +82,7 @@ impl ClusterState {
         }
         self.set_place(osd, place);
         self.begin_osd_job(osd, &before);
+        self.grow_automatic_replicas();
         self.done()
     }
 
@@ -164,37 +168,54 @@ impl ClusterState {
                 || min_size > Some(copies)
                 || domain == Some(FailureDomain::Zone)
         })?;
-        self.set_copies(name, replicas, min_size, domain)
+        let is_stretched = self.is_stretched(self.pool_for_volume(Some(name))?);
+        self.set_copies(name, replicas, min_size, domain, is_stretched)
     }
 
+    /// `is_stretched`: whether the pool is stretched after the change.
     pub(super) fn set_copies(
         &mut self,
         name: &Name,
         replicas: Option<u8>,
         min_size: Option<u8>,
         domain: Option<FailureDomain>,
+        is_stretched: bool,
     ) -> Outcome {
         let pool = self.pools.values().find(|p| p.value.info.name == *name).ok_or_else(|| not_found("pool", name))?;
         let before = pool.value.clone();
         let mut info = before.info.clone();
         let id = info.id;
-        info.replicas = replicas.unwrap_or(info.replicas);
-        let usual = match replicas {
-            Some(replicas) => info.min_size.min(replicas.saturating_sub(1).max(1)),
-            None => info.min_size,
+        self.check_code_stays(id, replicas)?;
+        let follows = self.has_automatic_redundancy();
+        if !follows && [replicas, min_size].contains(&Some(AUTOMATIC)) {
+            return Err(invalid("automatic replicas and min_size need level 8; run `ashlar upgrade finish` first"));
+        }
+        let has_automatic_replicas = replicas.map_or(before.has_automatic_replicas, |count| count == AUTOMATIC);
+        info.replicas = match replicas {
+            Some(AUTOMATIC) => self.automatic_replicas(id),
+            other => other.unwrap_or(info.replicas),
         };
-        info.min_size = min_size.unwrap_or(usual);
-        self.check_code_stays(id, info.replicas, min_size.unwrap_or(before.info.min_size))?;
-        if self.code_of(id).is_none() {
-            let able = self.osds_for(&self.scope_of(id)).count();
-            super::pool::check_copies(info.replicas, info.min_size, able.max(usize::from(before.info.replicas)))?;
+        let fixed_min_size;
+        (fixed_min_size, info.min_size) = match (min_size, replicas) {
+            _ if follows => self.next_min_size(id, info.replicas, min_size, is_stretched),
+            (None, Some(replicas)) => (None, info.min_size.min(default_min_size(replicas, None, false))),
+            _ => (None, min_size.unwrap_or(info.min_size)),
+        };
+        match self.code_of(id) {
+            Some(code) => self.check_coded_min_size(code, info.min_size)?,
+            None => {
+                let able = self.osds_for(&self.scope_of(id)).count();
+                super::pool::check_copies(info.replicas, info.min_size, able.max(usize::from(before.info.replicas)))?;
+            }
         }
         if info.replicas > before.info.replicas {
             self.check_drives(&self.scope_of(id), info.replicas, "copies")?;
         }
         let needs_more = |config: &&PgConfig| config.pg.pool == id && config.in_sync.len() < info.min_size.into();
         let waiting = self.pgs.values().map(|pg| &pg.value).filter(needs_more).count();
-        if info.min_size > before.info.min_size && waiting > 0 {
+        // A number that an operator gives is in force at once. One that follows the replicas waits for each PG.
+        let is_given = min_size.is_some_and(|min_size| min_size != AUTOMATIC);
+        if is_given && info.min_size > before.info.min_size && waiting > 0 {
             return Err(unavailable(format!(
                 "{waiting} placement groups have fewer than {} copies now, and would stop accepting writes; wait \
                  until all are in sync",
@@ -205,19 +226,14 @@ impl ClusterState {
         if failure_domain != before.failure_domain {
             self.check_scope(&self.scope_of(id), info.replicas, failure_domain)?;
         }
-        if info == before.info && failure_domain == before.failure_domain {
+        let value =
+            PoolRecord { info: info.clone(), failure_domain, fixed_min_size, has_automatic_replicas, ..before.clone() };
+        if value == before {
             return Ok(ControlReply::Pool(info));
         }
-        let is_other = info.min_size != before.info.min_size;
         self.layout_changes();
-        let modified = self.view_revision;
-        let record = self.pools.get_mut(&id).expect("it was just found");
-        record.modified = modified;
-        record.value.info = info.clone();
-        record.value.failure_domain = failure_domain;
-        if is_other {
-            self.pgs_of_other_min_size(id, info.min_size);
-        }
+        self.pools.insert(id, Revised { modified: self.view_revision, value });
+        self.pgs_follow_min_size(id);
         self.begin_pool_job(before.info);
         Ok(ControlReply::Pool(info))
     }

@@ -20,6 +20,9 @@ impl ClusterState {
         if before < Level::FIVE && level >= Level::FIVE {
             self.adopt_owners();
         }
+        if before < Level::EIGHT && level >= Level::EIGHT {
+            self.adopt_automatic_redundancy();
+        }
         self.seed_from_era();
         self.publish_all_mirror_settings();
         // Pools may grow from now on.

@@ -64,6 +64,7 @@ mod pool_delete;
 mod pool_plan;
 mod records;
 mod recovery;
+mod redundancy;
 mod reserve;
 mod restore;
 mod scheduled;

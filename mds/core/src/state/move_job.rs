@@ -148,7 +148,10 @@ impl ClusterState {
                 Setting::Pool(PoolInfo { id, replicas, min_size, .. }) => {
                     // The pool may have been renamed since.
                     let name = self.pools[&id].value.info.name.clone();
-                    self.pool_set_copies(&name, Some(replicas), Some(min_size), None).map_err(|refusal| {
+                    // A `min_size` that follows the replicas goes back with them, and must not become fixed.
+                    let follows = self.has_automatic_redundancy() && self.pools[&id].value.fixed_min_size.is_none();
+                    let fixed = (!follows).then_some(min_size);
+                    self.pool_set_copies(&name, Some(replicas), fixed, None).map_err(|refusal| {
                         wrong_state(format!(
                             "pool {name} can't go back to {replicas} copies with a min-size of {min_size} in one \
                              step ({refusal}); change one setting at a time with `ashlar pool set`"

@@ -121,7 +121,12 @@ impl ClusterState {
 
         let elsewhere = || config.members.iter().filter(|osd| !osds.contains(osd));
         let advice = if elsewhere().count() < needed(config) {
-            "the pool needs more replicas on other hosts".to_owned()
+            match self.code_of(config.pg.pool).filter(|code| elsewhere().count() >= code.data().into()) {
+                Some(_) => {
+                    "the pool needs more hosts, or a lower min-size, with which writes have less redundancy".into()
+                }
+                None => "the pool needs more replicas on other hosts".to_owned(),
+            }
         } else if let Some(other) = elsewhere().find(|osd| self.is_in_maintenance(**osd)) {
             format!("end the maintenance of {} first", self.osds[other].value.info.host)
         } else {

@@ -101,6 +101,7 @@ impl ClusterState {
             self.pgs_on_up_again(osd);
         }
         self.heard_again(osd);
+        self.grow_automatic_replicas();
         if has_moved {
             self.layout_changes();
         }
@@ -135,6 +136,7 @@ impl ClusterState {
         self.set_up(osd, true);
         self.pgs_on_up_again(osd);
         self.heard_again(osd);
+        self.grow_automatic_replicas();
         self.done()
     }
 

@@ -296,13 +296,15 @@ impl ClusterState {
         true
     }
 
-    /// R12: what has changed is a rule of the pool.
-    pub(super) fn pgs_of_other_min_size(&mut self, pool: PoolId, min_size: u8) {
-        let pgs: Vec<PgId> = self.pgs.keys().copied().filter(|pg| pg.pool == pool).collect();
-        for pg in pgs {
+    /// R12: gives the PGs their pool's `min_size`, except those that have too few members in sync for a higher one.
+    pub(super) fn pgs_follow_min_size(&mut self, pool: PoolId) {
+        let target = self.pools[&pool].value.info.min_size;
+        let is_due = |c: &&PgConfig| c.min_size > target || (c.min_size < target && c.in_sync.len() >= target.into());
+        let due: Vec<PgId> = self.pgs.of_pool(pool).filter(is_due).map(|config| config.pg).collect();
+        for pg in due {
             let config = &self.pgs[&pg].value;
             let wanted = Wanted { next_epoch: true, ..Wanted::of(config, config.in_sync.clone()) };
-            self.reconfigure(pg, Wanted { min_size, ..wanted });
+            self.reconfigure(pg, Wanted { min_size: target, ..wanted });
         }
     }
 
@@ -359,6 +361,9 @@ impl ClusterState {
         assert!(!wanted.in_sync.is_empty(), "R2: the last in-sync member is never removed");
         assert!(primary.is_none_or(|p| wanted.in_sync.contains(&p)), "R2: only an in-sync member is made primary");
         let Wanted { members, in_sync, min_size, .. } = wanted;
+        let target = self.pools[&pg.pool].value.info.min_size;
+        let min_size =
+            if self.has_automatic_redundancy() && in_sync.len() >= target.into() { target } else { min_size };
         let value = PgConfig { pg, epoch: now.epoch.next(), members, in_sync, primary, primary_boot, min_size };
         self.note_runner_up(pg, &value.in_sync);
         self.note_complete(&value, &complete);

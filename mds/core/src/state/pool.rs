@@ -5,7 +5,7 @@ use super::reserve::check_over_commit;
 use super::{ClusterState, Command, Outcome, Revised, exists, invalid, limit, wrong_state};
 use ashlar_types::control::{ControlError, ControlReply, OverCommit};
 use ashlar_types::erasure::Code;
-use ashlar_types::layout::{FailureDomain, PoolSpec, Scope};
+use ashlar_types::layout::{FailureDomain, PoolSpec, Scope, default_min_size};
 use ashlar_types::view::{OsdInfo, PgConfig, PoolInfo};
 use ashlar_types::{BootId, Epoch, Name, OsdId, PgId, PoolId};
 use serde::{Deserialize, Serialize};
@@ -16,7 +16,7 @@ const POOLS_MAX: usize = 256;
 pub(super) const FIRST_PGS_MAX: u32 = 4096;
 const REPLICAS_MAX: u8 = 5;
 /// The pool that is meant where a request names none and there are several.
-const DEFAULT_POOL: &str = "default";
+pub(super) const DEFAULT_POOL: &str = "default";
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct PoolRecord {
@@ -34,6 +34,12 @@ pub(super) struct PoolRecord {
     /// The delay of its rule of locality, in seconds.
     #[serde(default, skip_serializing_if = "ashlar_types::tagged::is_default")]
     pub(super) local_after: Option<u64>,
+    /// The `min_size` that an operator has set. The pool has a lower one while it has too few replicas for it.
+    #[serde(default, skip_serializing_if = "ashlar_types::tagged::is_default")]
+    pub(super) fixed_min_size: Option<u8>,
+    /// Whether the pool gets more replicas as drives are added.
+    #[serde(default, skip_serializing_if = "ashlar_types::tagged::is_default")]
+    pub(super) has_automatic_replicas: bool,
 }
 
 impl PoolRecord {
@@ -47,6 +53,8 @@ impl PoolRecord {
             fixed_pgs: None,
             encrypts: false,
             local_after: None,
+            fixed_min_size: None,
+            has_automatic_replicas: false,
         }
     }
 }
@@ -77,7 +85,14 @@ impl ClusterState {
             // The OSDs have changed since it was planned; clients ask again by themselves.
             return Err(ControlError::Busy);
         }
-        let (id, min_size) = (PoolId(self.next.pool), min_size(&spec));
+        let id = PoolId(self.next.pool);
+        let (fixed_min_size, min_size) = match self.has_automatic_redundancy() {
+            true => {
+                let fixed = spec.min_size.filter(|asked| code.is_none_or(|code| *asked != code.data()));
+                (fixed, fixed.unwrap_or(default_min_size(spec.replicas, code, false)))
+            }
+            false => (None, min_size(&spec)),
+        };
         let pg_count = u32::try_from(map.len()).expect("planned for a number of PGs");
         let PoolSpec { name, replicas, over_commit, failure_domain, scope, .. } = spec;
         let info = PoolInfo { id, name, replicas, min_size, pg_count };
@@ -86,14 +101,16 @@ impl ClusterState {
         let modified = self.touch_view();
         for (index, members) in (0..).zip(map) {
             let pg = PgId { pool: id, index };
-            let mut config = first_config(pg, members, min_size, &osds);
+            // An erasure-coded pool may begin with vacant positions, and reaches its `min_size` as they are filled.
+            let first_min_size = if code.is_some() { min_size.min(members.len() as u8) } else { min_size };
+            let mut config = first_config(pg, members, first_min_size, &osds);
             if let Some(code) = code {
                 let coding = super::coded::first_coding(code, &config.members);
                 config.in_sync = self.enough_in_sync(&coding, &config.members, &config.in_sync, &config.members);
             }
             self.pgs.insert(pg, Revised { modified, value: config });
         }
-        let value = PoolRecord { scope, over_commit, ..PoolRecord::new(info.clone(), failure_domain) };
+        let value = PoolRecord { scope, over_commit, fixed_min_size, ..PoolRecord::new(info.clone(), failure_domain) };
         self.pools.insert(id, Revised { modified, value });
         self.layout_changes();
         Ok(ControlReply::Pool(info))
@@ -133,7 +150,7 @@ impl ClusterState {
         self.check_scope(&spec.scope, code.map_or(spec.replicas, Code::data), spec.failure_domain)?;
         let osds: BTreeMap<_, _> = self.osds_for(&spec.scope).map(|o| (o.id, o.clone())).collect();
         match code {
-            Some(code) => super::coded::check_shards(spec, code, osds.len())?,
+            Some(code) => self.check_shards(spec, code, osds.len())?,
             None => check_copies(spec.replicas, min_size(spec), osds.len())?,
         }
         let (needed, what) = code.map_or((spec.replicas, "copies"), |code| (code.data(), "data shards"));
@@ -162,7 +179,7 @@ impl ClusterState {
 
 /// One less than `replicas` unless given, but at least 1: one failure costs no availability (R12: 2 of 3).
 fn min_size(spec: &PoolSpec) -> u8 {
-    spec.min_size.unwrap_or(spec.replicas.saturating_sub(1).max(1))
+    spec.min_size.unwrap_or(default_min_size(spec.replicas, None, false))
 }
 
 /// How many PGs a pool gets: about 32 copies for each OSD, a power of two, at least 8. What `PoolCreate` entries mean depends on it, so it is

@@ -90,9 +90,10 @@ impl ClusterState {
         // One site must be able to take writes alone, and stretching must not stop the writes of a degraded pool.
         let is_writable = self.pgs.of_pool(id).all(|config| config.in_sync.len() >= copies.into());
         let min_size = if is_writable && present != Some(copies) { copies } else { pool.info.min_size.min(copies) };
+        let min_size = (!self.has_automatic_redundancy()).then_some(min_size);
         let domain = if pool.failure_domain == FailureDomain::Zone { FailureDomain::Host } else { pool.failure_domain };
         self.set_scope(id, Scope { zone: None, ..pool.scope });
-        self.set_copies(name, Some(2 * copies), Some(min_size), Some(domain))?;
+        self.set_copies(name, Some(2 * copies), min_size, Some(domain), true)?;
         self.sites.pools.entry(id).or_insert_with(|| Stretch { primaries: zones[0].clone(), ..Stretch::default() });
         self.sites.zones = Some(zones);
         Ok(())
@@ -159,7 +160,7 @@ impl ClusterState {
         self.forget_stretch(id);
         self.resume_waiting_pgs(id);
         self.set_scope(id, scope);
-        self.set_copies(name, Some(replicas), None, None).map(drop)
+        self.set_copies(name, Some(replicas), None, None, false).map(drop)
     }
 
     pub(super) fn forget_stretch(&mut self, pool: PoolId) {

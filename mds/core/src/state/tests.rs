@@ -43,6 +43,7 @@ mod pgs;
 mod pool_delete;
 mod records;
 mod recovery;
+mod redundancy;
 mod renames;
 mod reserves;
 mod restored_stacks;

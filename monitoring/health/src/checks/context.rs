@@ -40,7 +40,9 @@ impl<'a> Context<'a> {
         let pgs: Vec<&PgConfig> = view.pgs.range(range).map(|(_, pg)| pg).collect();
         let copies = self.copies.entry(id).or_default();
         pgs.iter().flat_map(|pg| &pg.members).for_each(|osd| *copies.entry(*osd).or_default() += 1);
-        let spare = |needed| pgs.iter().map(|pg| spare_drives(pg, needed, view)).min().unwrap_or(0);
+        let spare = |needed: &dyn Fn(&PgConfig) -> u8| {
+            pgs.iter().map(|pg| spare_drives(pg, needed(pg), view)).min().unwrap_or(0)
+        };
         let growth = forecast::growth(&self.snapshot.monitor, id);
         self.steadily_filling.extend(growth.filter(|growth| growth.is_steady).map(|_| id));
         let volumes = self.snapshot.monitor.pools.get(&id);
@@ -54,8 +56,8 @@ impl<'a> Context<'a> {
                 (None, copies) => format!("{copies} copies"),
             },
             state: pool_state(view, id),
-            failures_to_spare: spare(view.data_shards(id)),
-            failures_to_spare_for_writes: spare(pool.min_size),
+            failures_to_spare: spare(&|_| view.data_shards(id)),
+            failures_to_spare_for_writes: spare(&|pg| pg.min_size),
             volumes: volumes.map(|volumes| volumes.count),
             volume_names: volumes.iter().flat_map(|volumes| &volumes.names).map(ToString::to_string).collect(),
             growth_per_day: growth.map(|growth| growth.per_day),

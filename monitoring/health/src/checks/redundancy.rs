@@ -58,7 +58,7 @@ fn of_pgs(cx: &Context, state: PgState, pgs: &[&PgConfig]) -> Problem {
     };
     let pools: BTreeSet<PoolId> = pgs.iter().map(|pg| pg.pg.pool).collect();
     // The advice if the scope of a pool has fewer OSDs than it needs.
-    let add_osds = |needed: fn(&PoolInfo) -> u8| {
+    let add_osds = |needed: &dyn Fn(&PoolInfo) -> u8| {
         let lacking = pools.iter().filter_map(|pool| view.pools.get(pool)).map(|pool| {
             let takes = |osd: &&OsdId| {
                 placement::admits(view, pool.id, **osd) && !placement::place(view, **osd).takes_nothing()
@@ -84,15 +84,21 @@ fn of_pgs(cx: &Context, state: PgState, pgs: &[&PgConfig]) -> Problem {
         }
         PgState::TooFewShards => {
             let advice = match awaited.first() {
-                None => add_osds(|pool| pool.min_size).unwrap_or(advice),
+                None => add_osds(&|pool| view.data_shards(pool.id)).unwrap_or(advice),
                 Some(osd) => format!(
                     "{advice}; if the disk of {osd} is permanently lost, `ashlar osd remove {} --force` reports which \
                      data would be lost",
                     osd.0
                 ),
             };
-            let what = format!("have fewer than {min_size} shards up");
+            let what = format!("have fewer than {} shards up", view.data_shards(first.pool));
             problem(Code::PgUnavailable, &what).error().means(BLOCKED).advice(advice)
+        }
+        PgState::BelowMinSize if pools.iter().all(|pool| view.code_of(*pool).is_some()) => {
+            problem(Code::PgReadOnly, &format!("have fewer than {min_size} shards in sync"))
+                .error()
+                .means("writes to these placement groups are blocked; reads work")
+                .advice(add_osds(&|pool| pool.min_size).filter(|_| awaited.is_empty()).unwrap_or(advice))
         }
         PgState::BelowMinSize => problem(Code::PgReadOnly, &format!("have fewer than {min_size} copies in sync"))
             .error()
@@ -102,7 +108,7 @@ fn of_pgs(cx: &Context, state: PgState, pgs: &[&PgConfig]) -> Problem {
                 false => advice,
             }),
         PgState::Degraded | PgState::Active => {
-            let degraded = match add_osds(|pool| pool.replicas) {
+            let degraded = match add_osds(&|pool| pool.replicas) {
                 Some(add) => problem(Code::PgDegraded, "need more copies than there are eligible OSDs").advice(add),
                 None => problem(Code::PgDegraded, "are degraded").advice(advice),
             };
@@ -148,13 +154,15 @@ fn lower_min_size(cx: &Context, state: PgState, pgs: &[&PgConfig]) -> Option<Str
     let pools: BTreeSet<PoolId> = short.iter().map(|pg| pg.pg.pool).collect();
     let command = |pool: &PoolId| {
         let copies = cx.view.pgs.values().filter(|pg| pg.pg.pool == *pool).map(|pg| pg.in_sync.len()).min()?;
-        Some(format!("`ashlar pool set {} --min-size {}`", cx.view.pools.get(pool)?.name, copies.max(1)))
+        let least = copies.max(cx.view.data_shards(*pool).into());
+        Some(format!("`ashlar pool set {} --min-size {least}`", cx.view.pools.get(pool)?.name))
     };
     let commands = join(pools.iter().filter_map(command));
+    let how = if cx.view.has_level(ashlar_types::Level::EIGHT) { " with `--min-size auto`" } else { "" };
     (!commands.is_empty()).then(|| {
         format!(
-            "; if writes cannot wait for more OSDs, run {commands}, and raise it again afterwards, because new data \
-             has fewer copies meanwhile"
+            "; if writes cannot wait for more OSDs, run {commands}, and raise it again afterwards{how}, because new \
+             data has fewer copies meanwhile"
         )
     })
 }
@@ -172,7 +180,7 @@ fn awaited(cx: &Context, state: PgState, pgs: &[&PgConfig]) -> Vec<OsdId> {
         // The copies of an OSD that was marked out are being rebuilt, if they have anywhere to go.
         PgState::Degraded => !rebuilt.contains(&osd),
         // Members that left earlier have outdated shards, and cannot join until the others are back or removed.
-        PgState::TooFewShards => pg.is_in_sync(osd) || pg.in_sync.len() < pg.min_size.into(),
+        PgState::TooFewShards => pg.is_in_sync(osd) || pg.in_sync.len() < view.data_shards(pg.pg.pool).into(),
         PgState::WithoutPrimary if view.stretch(pg.pg.pool).is_some() => pg.is_in_sync(osd),
         _ => true,
     };

@@ -194,7 +194,7 @@ fn a_pool_is_stretched_only_if_it_fits_and_a_replaced_host_stays_its_site() {
     sites.wait(EAST, "health", "the zone is reported", |health| health.to_string().contains("HOST_MISPLACED"));
     sites.ok(EAST, "osd place 4 --zone host-1");
     sites.wait(EAST, "health", "the zone is right", |health| !health.to_string().contains("HOST_MISPLACED"));
-    says(&warnings("pool unstretch default --replicas 3"), "ashlar pool set default --min-size 2");
+    says(&sites.ok(EAST, "pool unstretch default --replicas 3"), "writes need 2");
     guest.finish().expect("every acknowledged write is there");
 }
 

@@ -135,14 +135,16 @@ impl ClusterState {
 
     fn pool_conditions(&self, pool: &PoolInfo, all: &mut Conditions) {
         let PoolInfo { id, name, pg_count, .. } = pool;
-        let count_below = |needed: usize| {
-            let is_below = |pg: &&PgConfig| pg.primary.is_none() || pg.in_sync.len() < needed;
+        let count_below = |needed: Option<usize>| {
+            let is_below =
+                |pg: &&PgConfig| pg.primary.is_none() || pg.in_sync.len() < needed.unwrap_or(pg.min_size.into());
             self.pgs.of_pool(*id).filter(is_below).count()
         };
         let grades = [
-            (self.in_sync_min(*id), Error, "pool_unavailable", "are unavailable"),
-            (pool.min_size.into(), Error, "pool_read_only", "cannot take writes"),
-            (pool.replicas.into(), Warning, "pool_degraded", "have reduced redundancy"),
+            (Some(self.in_sync_min(*id)), Error, "pool_unavailable", "are unavailable"),
+            // Each PG has a `min_size` of its own.
+            (None, Error, "pool_read_only", "cannot take writes"),
+            (Some(pool.replicas.into()), Warning, "pool_degraded", "have reduced redundancy"),
         ];
         let worst = grades.into_iter().find_map(|(needed, severity, kind, what)| {
             let count = Some(count_below(needed)).filter(|count| *count > 0)?;

@@ -6,13 +6,13 @@ use ashlar_types::layout::PoolSpec;
 use ashlar_types::scrub::{ScrubReport, ScrubTarget};
 
 impl Cluster {
-    fn with_coded_pool(osds: u32, code: &str) -> Cluster {
+    pub(super) fn with_coded_pool(osds: u32, code: &str) -> Cluster {
         let mut cluster = Cluster::with_osds(osds);
         cluster.coded_pool(code).expect("made");
         cluster
     }
 
-    fn coded_pool(&mut self, code: &str) -> Outcome {
+    pub(super) fn coded_pool(&mut self, code: &str) -> Outcome {
         let code: Code = code.parse().expect("a code");
         let command = self.state.plan_coded_pool(PoolSpec::coded(name("p"), code, None), code)?;
         self.command(command)
@@ -33,7 +33,7 @@ fn each_member_of_a_new_pool_has_a_position_of_its_own() {
     for index in cluster.indexes() {
         let mut positions: Vec<u8> = cluster.positions(index).into_values().collect();
         positions.sort_unstable();
-        assert_eq!((positions, cluster.pg(index).min_size), (vec![0, 1, 2, 3, 4, 5], 4));
+        assert_eq!((positions, cluster.pg(index).min_size), (vec![0, 1, 2, 3, 4, 5], 5));
     }
 }
 

@@ -155,9 +155,7 @@ fn a_pool_gets_more_copies_and_fewer() {
     assert!(cluster.ask(copies(Some(3), Some(3))).is_err(), "nothing could be written before they are there");
     cluster.ask(copies(Some(3), None)).expect("possible");
     cluster.settle();
-    assert!(cluster.state.pgs.values().all(|pg| pg.value.in_sync.len() == 3 && pg.value.min_size == 1));
-    cluster.ask(copies(None, Some(2))).expect("all are there");
-    assert!(cluster.state.pgs.values().all(|pg| pg.value.min_size == 2));
+    assert!(cluster.state.pgs.values().all(|pg| pg.value.in_sync.len() == 3 && pg.value.min_size == 2));
     let Ok(ControlReply::Pool(info)) = cluster.ask(copies(Some(2), None)) else { panic!("possible") };
     assert_eq!(info.min_size, 1);
     cluster.settle();
