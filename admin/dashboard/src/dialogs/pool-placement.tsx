@@ -20,7 +20,7 @@ const LABELS = {
 
 const placementOf = (detail: PoolDetail) => ({
   replicas: detail.replicas,
-  min_size: detail.min_size,
+  min_size: detail.min_size_fixed ? detail.min_size : 0,
   failure_domain: detail.pool.failure_domain,
   pgs: detail.pgs_fixed ? detail.pg_target : 0,
   class: detail.class ?? "any",
@@ -31,12 +31,13 @@ type Changes = Partial<ReturnType<typeof placementOf>>;
 
 function risksOf(plan: PoolPlan, { replicas, min_size }: Required<Changes>, coded: boolean): string[] {
   const full = plan.osds.filter(({ fits }) => !fits).map(({ id }) => `osd.${id}`);
+  const needed = min_size === 0 ? Math.max(replicas - 1, 1) : Math.min(min_size, replicas);
   return [
     full.length > 0 && `There is too little free space on ${full.join(", ")}, so the moves could not finish.`,
     plan.pgs_sharing_domain > 0 &&
       `${count(plan.pgs_sharing_domain, "PG")} would have several copies in one failure domain.`,
-    !coded && replicas > 1 && min_size === replicas && "Writes would stop whenever one OSD is down.",
-    !coded && replicas > 1 && min_size === 1 && "After a failure, writes would continue with a single copy.",
+    replicas > 1 && needed === replicas && "Writes would stop whenever one OSD is down.",
+    !coded && replicas > 1 && needed === 1 && "After a failure, writes would continue with a single copy.",
   ].filter((risk) => risk !== false);
 }
 
@@ -103,39 +104,44 @@ export function PlacementDialog({ detail }: { detail: PoolDetail }) {
   async function review(values: Values) {
     const changes = changesFrom<Changes>(before, {
       replicas: values.optionalNumber("replicas"),
-      min_size: values.optionalNumber("min_size"),
+      min_size: values.optionalNumber("min_size") ?? 0,
       failure_domain: values.text("failure_domain"),
       pgs: values.number("pgs"),
       class: values.text("class"),
       zone: values.text("zone"),
     });
-    // The server would otherwise choose a minimum that the plan does not show.
-    if (changes.replicas) changes.min_size = values.number("min_size");
     const query = new URLSearchParams(Object.entries(changes).map(([key, value]) => [key, String(value)]));
     const plan = await get<PoolPlan>(`${poolPath(detail.pool.name)}/placement-plan?${query.toString()}`);
     return <PlanDialog detail={detail} changes={changes} plan={plan} />;
   }
+  const coded = detail.erasure_code !== null;
   const least = 2 ** Math.ceil(Math.log2(detail.pool.pgs));
   const counts = [...new Set([least, 2 * least, 4 * least, 8 * least, detail.pg_target])].map(String);
   return (
     <FormDialog title="Change the placement" verb="Show plan" action={review}>
-      {detail.erasure_code === null ? (
-        <div class="fields">
-          {(["replicas", "min_size"] as const).map((key) => (
-            <NumberField
-              key={key}
-              label={LABELS[key]}
-              name={key}
-              defaultValue={`${before[key]}`}
-              min={1}
-              max={16}
-              required
-            />
-          ))}
-        </div>
-      ) : (
+      {coded && (
         <p>The erasure code {detail.erasure_code} is fixed. For another one, move the volumes to a new pool.</p>
       )}
+      <div class="fields">
+        {!coded && (
+          <NumberField
+            label={LABELS.replicas}
+            name="replicas"
+            defaultValue={`${before.replicas}`}
+            min={1}
+            max={16}
+            required
+          />
+        )}
+        <NumberField
+          label={coded ? "Shards needed to write" : LABELS.min_size}
+          name="min_size"
+          defaultValue={before.min_size === 0 ? "" : `${before.min_size}`}
+          placeholder="Automatic"
+          min={1}
+          max={20}
+        />
+      </div>
       <div class="fields">
         <SelectField
           label={LABELS.failure_domain}
