@@ -38,10 +38,12 @@ pub enum Feature {
     Locks,
     /// A guest uses a volume whose parent is outside the cluster.
     Imports,
+    /// The operator changes the replicas, fixes `min_size` or lets it follow, while members fail.
+    MinSize,
 }
 
 impl Feature {
-    pub const ALL: [Feature; 21] = {
+    pub const ALL: [Feature; 22] = {
         use Feature as F;
         [
             F::Coding,
@@ -65,6 +67,7 @@ impl Feature {
             F::Locality,
             F::Locks,
             F::Imports,
+            F::MinSize,
         ]
     };
 
@@ -153,7 +156,7 @@ mod tests {
     #[test]
     fn the_draws_cover_every_allowed_pair_and_no_other() {
         let (mut pairs, mut rng) = (Pairs::default(), Rng::new(1));
-        assert_eq!(pairs.missing().len(), 21 * 20 / 2 - 1);
+        assert_eq!(pairs.missing().len(), Feature::ALL.len() * (Feature::ALL.len() - 1) / 2 - 1);
         for drawn in (0..200).map(|_| Features::draw(&mut rng)) {
             assert!(!(drawn.has(Feature::Coding) && drawn.has(Feature::Sites)), "{drawn:?}");
             pairs.add(drawn);

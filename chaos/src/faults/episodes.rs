@@ -314,7 +314,7 @@ impl Faults {
         self.rng.between(1000, 4000) * MS
     }
 
-    fn below_min_size(&mut self, world: &mut World, config: &PgConfig, primary: OsdId) -> Instant {
+    pub(super) fn below_min_size(&mut self, world: &mut World, config: &PgConfig, primary: OsdId) -> Instant {
         let down = self.rng.between(600, 3000) * MS;
         for other in config.members.iter().copied().filter(|m| *m != primary) {
             let at =

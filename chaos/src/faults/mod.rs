@@ -88,6 +88,9 @@ pub(crate) enum Act {
     MoveGateways {
         draw: u64,
     },
+    ChangeRedundancy {
+        draw: u64,
+    },
     Lock {
         draw: u64,
     },
@@ -400,6 +403,7 @@ impl Faults {
             Act::DeleteSnapshot { draw } => world.delete_snapshot(&mut Rng::new(draw)),
             Act::SlowDisk { osd, factor, span } => world.slow_disk(osd, factor, span),
             Act::MoveGateways { draw } => world.move_gateways(&mut Rng::new(draw)),
+            Act::ChangeRedundancy { draw } => world.change_redundancy(&mut Rng::new(draw)),
             Act::Lock { draw } => world.lock_a_snapshot(&mut Rng::new(draw)),
             Act::StepMirror { draw } => world.step_mirror(&mut Rng::new(draw)),
             Act::MakeEager { draw } => world.zero_a_volume(&mut Rng::new(draw)),

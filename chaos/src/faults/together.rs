@@ -63,6 +63,7 @@ impl Faults {
                 self.plan(world.now + 700 * MS, Act::DeleteSnapshot { draw });
                 self.snapshots(world)
             }
+            Some(Feature::MinSize) => self.min_sizes(world),
             Some(Feature::Imports) => {
                 world.stop_source(&mut self.rng);
                 self.clones(world)
@@ -85,5 +86,22 @@ impl Faults {
             }
         };
         span / 2
+    }
+
+    /// The redundancy changes, and members fail while the copies are made or soon after.
+    fn min_sizes(&mut self, world: &mut World) -> Instant {
+        for millis in [0, self.rng.between(100, 1500)] {
+            let draw = self.rng.next_u64();
+            self.plan(world.now + millis * MS, Act::ChangeRedundancy { draw });
+        }
+        let Some(mut config) = world.hot_config(&mut self.rng) else { return 50 * MS };
+        let Some(primary) = config.primary else { return 50 * MS };
+        // An erasure-coded PG keeps at least `k` members, with which it reads and recovers.
+        config.members.retain(|member| *member != primary);
+        config
+            .members
+            .truncate((config.members.len() + 1).saturating_sub(world.truth.data_shards(config.pg.pool).into()));
+        config.members.retain(|_| self.rng.permille(800));
+        self.below_min_size(world, &config, primary)
     }
 }

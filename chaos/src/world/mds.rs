@@ -12,6 +12,7 @@ use ashlar_mds_core::node::{
 use ashlar_mds_core::state::ClusterState;
 use ashlar_types::MdsId;
 use ashlar_types::control::{ControlReply, ControlRequest, VolumeInfo};
+use ashlar_types::view::PgConfig;
 use std::collections::{BTreeMap, VecDeque};
 
 /// Long enough for the node to apply further entries meanwhile.
@@ -236,7 +237,10 @@ impl World {
             self.configs.insert((config.pg, config.epoch), config.clone());
         }
         self.judge_scrubs(&news);
+        let with_former = |new: &PgConfig| (new.clone(), self.truth.pgs.get(&new.pg).map(|old| old.min_size));
+        let changed: Vec<_> = news.pgs.values().map(with_former).collect();
         self.truth.apply(news);
+        self.check_min_sizes(&changed);
         self.trace(|| "the view changes".to_owned());
     }
 

@@ -28,6 +28,7 @@ mod lost_blocks;
 mod lost_shards;
 mod mds;
 mod migrations;
+mod min_size;
 mod mirrors;
 mod modes;
 mod moves;

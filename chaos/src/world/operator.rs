@@ -602,6 +602,9 @@ impl World {
                 | ControlRequest::PoolSetCopies { .. },
                 Ok(_),
             ) => {}
+            // Too few members are in sync for that `min_size`, or the pool has changed since it was drawn.
+            (ControlRequest::PoolSetCopies { .. }, Err(failed_check!()))
+                if self.phase != Phase::Setup && self.shape.features.has(Feature::MinSize) => {}
             // Asked twice, because the first answer was lost.
             (ControlRequest::OsdAbandon { osd, .. }, Ok(_) | Err(ControlError::NotFound { .. })) => {
                 self.on_abandoned(*osd)

@@ -81,6 +81,7 @@ impl World {
             R::VolumeExtend { .. } | R::ShrinkStart { .. } => Feature::Resizing,
             R::BinRestore { .. } => Feature::Bin,
             R::PoolSetPgs { .. } if self.phase != super::Phase::Setup => Feature::Splits,
+            R::PoolSetCopies { .. } if self.phase != super::Phase::Setup => Feature::MinSize,
             R::MirrorChange(change) if matches!(change.action, MirrorAction::Take { .. }) => Feature::Mirrors,
             R::VolumeMigrate { name, pool, .. } if self.is_way_back(name, pool) => Feature::Tiering,
             _ => return,

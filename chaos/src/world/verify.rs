@@ -118,8 +118,10 @@ impl World {
         if config.in_sync.len() >= usize::from(config.min_size) && !is_coded_now {
             return;
         }
+        // EC5: the copies of members that have left do not count, since `k` members commit what they alone have.
+        let is_short = config.in_sync.len() < usize::from(config.min_size) && self.truth.code_of(pg.pool).is_some();
         let others = version.map_or(0, |v| self.copies_of(*v));
-        if others + 1 < usize::from(config.min_size) {
+        if is_short || others + 1 < usize::from(config.min_size) {
             let text = format!(
                 "R12: {osd} answered {} of {pg} with in_sync {:?}, others have {others} copies",
                 reply.op, config.in_sync
