@@ -3,7 +3,10 @@
 //! A test program of its own, so that its eleven daemons don't compete with those of other tests.
 
 use ashlar_hosts::{Cluster, Daemon, Dice, Guest, Host, Load, Network, Process, Result, wait_until};
-use std::io::Write;
+use ashlar_types::{BootId, ClusterId, OsdId};
+use ashlar_wire::{Hello, Message, PeerHello, encode};
+use std::io::{Read, Write};
+use std::net::{SocketAddr, TcpStream};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
@@ -201,6 +204,27 @@ impl Rig {
         self.mend("all metadata nodes are down")
     }
 
+    /// An OSD answers a hello without TLS, if only to deny it, on its own host and on no other.
+    fn check_tls_between_hosts(&self) -> Result<()> {
+        let (status, osds) = (self.cluster.ask("status")?, self.cluster.ask("osd list")?);
+        let cluster = ClusterId(u128::from_str_radix(status["cluster"].as_str().expect("an id"), 16).expect("hex"));
+        let (to, address) = (OsdId(osds[0]["id"].as_u64().expect("an id") as u32), osds[0]["address"].as_str());
+        let address: SocketAddr = address.and_then(|address| address.parse().ok()).expect("an address");
+        let from = PeerHello::Osd { id: OsdId(99), boot: BootId(9) };
+        let (hello, network) =
+            (encode(&Message::Hello(Hello { cluster, to, from, connection: 1 }), cluster), &self.cluster.network);
+        for host in Host::ALL {
+            let ask = || -> Result<bool> {
+                network.enter_host(host)?;
+                let mut stream = TcpStream::connect(address).expect("connected");
+                Ok(stream.write_all(&hello.head).and_then(|()| stream.read_exact(&mut [0; 512])).is_ok())
+            };
+            let is_answered = std::thread::scope(|scope| scope.spawn(ask).join().expect("no panic"))?;
+            assert_eq!(is_answered, host.ip() == address.ip().to_string(), "from {host}");
+        }
+        Ok(())
+    }
+
     fn lose_the_first_rack(&mut self) -> Result<()> {
         self.guests[0].expect_disconnect();
         self.cluster.lose(Host::Storage(1))?;
@@ -238,6 +262,7 @@ fn partitions_and_lost_hosts_cost_no_data_and_stop_no_guest_that_has_a_path() ->
 
     let folder = tempfile::tempdir().expect("a temporary folder");
     let mut rig = Rig::new(network, folder.path(), is_long)?;
+    rig.check_tls_between_hosts()?;
     rig.under_fio(&[1, 2], |rig| {
         rig.lose_all_metadata_nodes()?;
         partitions.iter().try_for_each(|partition| rig.partition(partition))?;

@@ -6,7 +6,7 @@ use clap::{Subcommand, ValueEnum};
 pub enum DataPathCommand {
     /// Show whether OSDs require capabilities and TLS
     Status,
-    /// Turn mutual TLS to and between OSDs on or off; volumes stay in use
+    /// Choose which connections to OSDs use mutual TLS; volumes stay in use
     Tls {
         /// New TLS state
         state: TlsState,
@@ -17,6 +17,10 @@ pub enum DataPathCommand {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub enum TlsState {
+    /// Those that leave a host, as by default
+    BetweenHosts,
+    /// All, even within a host
     On,
+    /// None
     Off,
 }

@@ -9,6 +9,8 @@ use ashlar_wire::{Decoder, Hello, HelloStatus, Message, PeerHello, encode};
 use rustix::process::Signal;
 use std::io::{Read, Write};
 use std::net::TcpStream;
+use std::os::linux::net::SocketAddrExt;
+use std::os::unix::net::{SocketAddr, UnixStream};
 use std::time::Duration;
 
 const CHUNK: u64 = 4 << 20;
@@ -73,11 +75,34 @@ fn sessions_outlive_their_keys_and_the_metadata_service() {
 }
 
 #[test]
+fn the_unix_socket_of_an_osd_serves_nobody_without_a_capability() {
+    let cluster = Cluster::up(&[]);
+    let id = cluster.status()["cluster"].as_str().expect("an id").to_owned();
+    let (table, prefix) = (std::fs::read_to_string("/proc/net/unix").expect("Linux"), format!("@ashlar/{id}/osd.1/"));
+    let name = table.split_whitespace().find(|word| word.starts_with(&prefix)).expect("the OSD listens");
+    let address = SocketAddr::from_abstract_name(&name[1..]).expect("short");
+    let id = ClusterId(u128::from_str_radix(&id, 16).expect("hex"));
+    let from = PeerHello::Osd { id: OsdId(9), boot: BootId(9) };
+    let hello = encode(&Message::Hello(Hello { cluster: id, to: OsdId(1), from, connection: 1 }), id);
+    wait_for_answer(&cluster, Some(HelloStatus::Denied));
+    let (mut stream, mut reply) = (UnixStream::connect_addr(&address).expect("connected"), [0; 512]);
+    stream.write_all(&hello.head).and_then(|()| stream.read_exact(&mut reply)).expect("answered");
+    let mut decoder = Decoder::new(id);
+    decoder.buffer().extend_from_slice(&reply);
+    assert!(matches!(decoder.next(), Ok(Some(Message::HelloReply(reply))) if reply.status == HelloStatus::Denied));
+}
+
+#[test]
 fn tls_is_turned_on_and_off_under_a_volume_in_use() {
     let cluster = Cluster::up(&[]);
     let mut nbd = Nbd::connect(&cluster.volume("v", "64MiB").address, "v").expect("served");
     round(&mut nbd, 1);
-    assert_eq!(cluster.json(&["data-path", "tls", "on"])["tls"], true);
+    let tls = |command: &[&str]| {
+        let status = cluster.json(&[&["data-path"], command].concat());
+        ["tls", "tls_within_hosts"].map(|key| status[key].as_bool().expect("a flag"))
+    };
+    assert_eq!(tls(&["status"]), [true, false]);
+    assert_eq!(tls(&["tls", "on"]), [true, true]);
     round(&mut nbd, 2);
     wait_for_answer(&cluster, None);
     cluster.ok(&["osd", "kill", "2"]);
@@ -87,14 +112,18 @@ fn tls_is_turned_on_and_off_under_a_volume_in_use() {
     cluster.ok(&["snapshot", "create", "v@s"]);
     round(&mut nbd, 4);
     cluster.ok(&["volume", "diff", "v@s"]);
-    cluster.ok(&["data-path", "tls", "off"]);
+    assert_eq!(tls(&["tls", "off"]), [false, false]);
     round(&mut nbd, 5);
     wait_for_answer(&cluster, Some(HelloStatus::Denied));
+    assert_eq!(tls(&["tls", "between-hosts"]), [true, false]);
+    round(&mut nbd, 6);
 }
 
 #[test]
 fn a_cluster_without_certificates_refuses_to_turn_tls_on() {
     let cluster = Cluster::up(&["--plaintext"]);
-    assert!(cluster.fails(&["data-path", "tls", "on"]).contains("without certificates"));
+    for state in ["on", "between-hosts"] {
+        assert!(cluster.fails(&["data-path", "tls", state]).contains("without certificates"));
+    }
     assert_eq!(cluster.json(&["data-path", "status"])["tls"], false);
 }

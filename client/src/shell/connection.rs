@@ -2,8 +2,10 @@
 //! buffers, and payloads are slices of those buffers.
 
 use super::same_host::{Stream, Target};
+use ashlar_trust::same_host::TrustedUsers;
 use ashlar_trust::{Credentials, Distrust, Role};
 use ashlar_types::ClusterId;
+use ashlar_types::capability::TlsScope;
 use ashlar_wire::{Backlog, Channel, Decoder, Encoder, FrameError, Message};
 use bytes::{Buf, Bytes};
 use std::collections::VecDeque;
@@ -48,16 +50,14 @@ fn describe_tls_error(error: &rustls::Error) -> String {
 
 pub(super) type Dial = Pin<Box<dyn Future<Output = Result<Box<dyn Stream>, LinkError>> + Send>>;
 
-pub(super) fn dial(target: Target) -> Dial {
-    Box::pin(async { Ok(target.connect().await?) })
-}
-
-/// Connects with TLS, even over a Unix socket, because any local process can bind the socket name of a remote OSD.
-pub(super) fn dial_tls(target: Target, credentials: Option<Credentials>) -> Dial {
+pub(super) fn dial(target: Target, scope: TlsScope, credentials: Option<Credentials>) -> Dial {
     Box::pin(async move {
+        let (stream, is_local) = target.connect(TrustedUsers::of(credentials.as_ref())).await?;
+        if scope == TlsScope::Off || (scope == TlsScope::BetweenHosts && is_local) {
+            return Ok(stream);
+        }
         let connector = TlsConnector::from(credentials.ok_or(LinkError::NoCredentials)?.client_config(Role::Osd));
-        let stream = connector.connect(ashlar_trust::server_name(), target.connect().await?).await?;
-        Ok(Box::new(stream) as Box<dyn Stream>)
+        Ok(Box::new(connector.connect(ashlar_trust::server_name(), stream).await?) as Box<dyn Stream>)
     })
 }
 

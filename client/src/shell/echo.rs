@@ -2,7 +2,7 @@
 //! what the network alone can do.
 
 use super::cluster::Cluster;
-use super::connection::{Connection, LinkError, dial, dial_tls};
+use super::connection::{Connection, LinkError, dial};
 use super::same_host::Target;
 use super::volume::{Holder, OpenError, request_grant};
 use ashlar_types::capability::Capability;
@@ -65,10 +65,8 @@ impl EchoSession {
     pub async fn connect(&self, osd: &OsdInfo) -> Result<Echo, EchoError> {
         let cluster = self.cluster.id();
         let target = Target { cluster, osd: osd.id, boot: osd.boot, address: osd.address.clone() };
-        let dialing = match self.cluster.view().data_path.tls {
-            true => dial_tls(target, self.cluster.control().credentials().cloned()),
-            false => dial(target),
-        };
+        let dialing =
+            dial(target, self.cluster.view().data_path.tls_scope(), self.cluster.control().credentials().cloned());
         let stream = tokio::time::timeout(TIMEOUT, dialing).await.map_err(|_| LinkError::TimedOut)??;
         let mut echo = Echo { connection: Connection::new(stream, cluster), inbox: VecDeque::new() };
         let hello =

@@ -14,6 +14,7 @@ use super::stuck::Listing;
 use super::throttle::Throttle;
 use super::volume::{GrantedBy, Shared, request_stack};
 use crate::core::{ClientAction, ClientEvent, ClientLimits, Delays, Routes, SessionProgress, VolumeClient};
+use ashlar_types::capability::TlsScope;
 use ashlar_types::control::{BaseLayer, ControlError};
 use ashlar_types::export::Terms;
 use ashlar_types::view::ClusterView;
@@ -101,7 +102,7 @@ pub(super) struct Engine {
     helpers: Vec<Handle>,
     relays: BTreeMap<OsdId, Relay>,
     /// Whether the connections use TLS, according to the newest view.
-    has_tls: bool,
+    tls: TlsScope,
     /// Whether the connections share sockets with other sessions, which needs level 6.
     shares_sockets: bool,
     /// When a TLS failure was last logged. The warning is rate-limited, because every attempt fails again.
@@ -158,7 +159,7 @@ impl Engine {
             connections: BTreeMap::new(),
             helpers: Vec::new(),
             relays: BTreeMap::new(),
-            has_tls: false,
+            tls: TlsScope::Off,
             shares_sockets: false,
             warned_at: None,
             inbox: Vec::new(),
@@ -312,9 +313,9 @@ impl Engine {
 
     fn on_view(&mut self, view: Arc<ClusterView>, routes: Arc<Routes>) {
         // A difference has no level unless the layout has changed.
-        let kind = (view.data_path.tls, self.shares_sockets || view.has_level(Level::SIX));
-        if kind != (self.has_tls, self.shares_sockets) {
-            (self.has_tls, self.shares_sockets) = kind;
+        let kind = (view.data_path.tls_scope(), self.shares_sockets || view.has_level(Level::SIX));
+        if kind != (self.tls, self.shares_sockets) {
+            (self.tls, self.shares_sockets) = kind;
             self.reconnect();
         }
         self.core.offer_routes(routes);
@@ -522,7 +523,7 @@ impl Engine {
             ClientAction::Link { osd, boot, address } => {
                 tracing::debug!(volume = %self.shared.name, %osd, address, "connecting");
                 let target = Target { cluster: self.cluster.id(), osd, boot, address };
-                let destination = Destination { target, has_tls: self.has_tls };
+                let destination = Destination { target, tls: self.tls };
                 let (cluster, is_shared, limits) = (self.cluster.clone(), self.shares_sockets, self.limits);
                 let open =
                     move || cluster.sockets().open(destination, is_shared, cluster.control().credentials(), &limits);

@@ -1,6 +1,7 @@
 //! How an OSD is reached. One on the same host listens on an abstract Unix socket, too, whose name follows from what the cluster view says of its process; that costs
-//! less than TCP. Who finds nobody under it takes TCP. `osd/daemon/src/same_host.rs` makes the same name; docs/internals/osd.md#sockets-and-tls.
+//! less than TCP. Who finds nobody under it, or an untrusted user, takes TCP. `osd/daemon/src/same_host.rs` makes the same name; docs/internals/osd.md#sockets-and-tls.
 
+use ashlar_trust::same_host::TrustedUsers;
 use ashlar_types::{BootId, ClusterId, OsdId};
 use std::io::{self, IoSlice, Write};
 use std::net::Shutdown;
@@ -32,16 +33,20 @@ impl Target {
         format!("ashlar/{cluster}/{osd}/{boot}")
     }
 
-    pub(super) async fn connect(self) -> io::Result<Box<dyn Stream>> {
-        if let Ok(stream) = UnixStream::connect(format!("\0{}", self.name())).await {
+    /// Also tells whether the stream ends at a process of one of `users` on this host.
+    pub(super) async fn connect(self, users: TrustedUsers) -> io::Result<(Box<dyn Stream>, bool)> {
+        if let Ok(stream) = UnixStream::connect(format!("\0{}", self.name())).await
+            && stream.peer_cred().is_ok_and(|peer| users.contains(peer.uid()))
+        {
             if let Err(error) = rustix::net::sockopt::set_socket_send_buffer_size(&stream, BUFFER_BYTES) {
                 tracing::debug!(%error, "cannot set a socket option");
             }
-            return Ok(Box::new(Near::new(stream.into_std()?)?));
+            return Ok((Box::new(Near::new(stream.into_std()?)?), true));
         }
         let stream = TcpStream::connect(self.address).await?;
         stream.set_nodelay(true)?;
-        Ok(Box::new(stream))
+        let is_local = users.own_tcp_peer(&stream);
+        Ok((Box::new(stream), is_local))
     }
 }
 
@@ -156,7 +161,8 @@ mod tests {
         let boot = BootId(u64::from(std::process::id()));
         let target = Target { cluster: ClusterId(2), osd: OsdId(1), boot, address };
         let say = async |text: &[u8]| {
-            let mut stream = target.clone().connect().await.expect("connected");
+            let (mut stream, is_local) = target.clone().connect(TrustedUsers::of(None)).await.expect("connected");
+            assert!(is_local);
             stream.write_all(text).await.expect("sent");
         };
 

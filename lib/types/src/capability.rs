@@ -81,12 +81,31 @@ pub struct DataPath {
     pub tls: bool,
     /// In order; a difference begins with the era of the revision that it builds on. Empty below level 5.
     pub eras: Vec<Era>,
+    /// Mutual TLS at least on the connections that leave a host. From level 8.
+    #[serde(default, skip_serializing_if = "crate::tagged::is_default")]
+    pub tls_between_hosts: bool,
+}
+
+/// Which connections to OSDs use TLS.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub enum TlsScope {
+    Off,
+    BetweenHosts,
+    Everywhere,
 }
 
 impl DataPath {
+    pub fn tls_scope(&self) -> TlsScope {
+        match (self.tls, self.tls_between_hosts) {
+            (true, _) => TlsScope::Everywhere,
+            (false, true) => TlsScope::BetweenHosts,
+            (false, false) => TlsScope::Off,
+        }
+    }
+
     pub(crate) fn apply(&mut self, newer: DataPath) {
-        let DataPath { key, tls, eras } = newer;
-        (self.key, self.tls) = (key, tls);
+        let DataPath { key, tls, eras, tls_between_hosts } = newer;
+        (self.key, self.tls, self.tls_between_hosts) = (key, tls, tls_between_hosts);
         self.eras.retain(|era| eras.first().is_some_and(|first| era.since < first.since));
         self.eras.extend(eras);
     }

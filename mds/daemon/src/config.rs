@@ -86,6 +86,7 @@ pub(crate) struct Settings {
     pub(crate) cluster: Option<ClusterId>,
     pub(crate) bin_window: DailyWindow,
     pub(crate) osd_out_after: Duration,
+    pub(crate) has_certificates: Option<bool>,
     pub(crate) join: bool,
     pub(crate) is_witness: bool,
     /// Whether a data directory without a node gets a new one.
@@ -149,7 +150,13 @@ impl MdsConfig {
         let osd_out_after = Duration::from_millis(self.osd_out_after * 1000);
         let (id, data_dir, join) = (MdsId(self.id), self.data_dir.clone(), self.join);
         let is_witness = self.credentials.as_deref().is_some_and(ashlar_trust::witness::is_marked);
+        let has_certificates = match (&self.credentials, self.allow_plaintext) {
+            (None, _) => Some(false),
+            (Some(_), true) => None,
+            (Some(_), false) => Some(true),
+        };
         Ok(Settings {
+            has_certificates,
             id,
             data_dir,
             listen,

@@ -182,7 +182,7 @@ async fn serve(config: MdsConfig, may_create: bool, mut shutdown: BoxFuture<'_, 
         door.credentials.clone(),
         witnesses.clone(),
     ));
-    let demands_certificates = keys.is_some() && !config.allow_plaintext;
+    let demands_certificates = settings.has_certificates == Some(true);
     let control = server::ControlService::new(handle.clone(), volume_keys.clone(), demands_certificates, hosts.clone());
     let agent_polls = control.agent_polls.clone();
     let raft = server::RaftService::new(handle.clone(), settings.id, cluster, book, hosts, witnesses.clone());

@@ -80,7 +80,9 @@ impl Control for ControlService {
             return Ok(Response::new(Err(refusal).into()));
         }
         self.agent_polls.on_request(who, &request);
-        if matches!(request, ControlRequest::DataTlsSet { on: true }) && !self.demands_certificates {
+        if matches!(request, ControlRequest::DataTlsSet { on: true } | ControlRequest::DataTlsReset)
+            && !self.demands_certificates
+        {
             let why = "daemons without certificates would be locked out; migrate the cluster from plaintext to \
                  certificates first";
             return Ok(Response::new(Err(ControlError::Invalid(format!("{why} (docs/guide/security.md)"))).into()));

@@ -15,11 +15,14 @@ use rustix::io::Errno;
 use rustix::net::{AddressFamily, SendAncillaryBuffer, SendFlags, sendmsg};
 use std::collections::{BTreeMap, VecDeque};
 use std::io::{self, IoSlice};
+use std::os::fd::OwnedFd;
 use std::time::Duration;
 
 /// The send buffer of a Unix socket. With the default size, a 1 MiB payload wakes both sides about six times. The
 /// system may grant less.
 const SAME_HOST_BUFFER_BYTES: usize = 1 << 20;
+/// The first byte of a TLS connection (RFC 8446, 5.1).
+pub(crate) const TLS_HANDSHAKE: u8 = 22;
 /// Until a hello is accepted, only short frames are allowed, so that an unauthorized client cannot tie up memory.
 const UNWELCOMED_BYTES_MAX: usize = 16 << 10;
 /// The peer's name in the log for a Unix socket, which has no peer address.
@@ -225,6 +228,22 @@ impl Connection {
             return Err(StreamError::Mixed);
         }
         Ok(message)
+    }
+
+    /// The socket, unless the connection has TLS.
+    pub(crate) fn plain_socket(&self) -> Option<&OwnedFd> {
+        self.tls.is_none().then_some(&self.socket)
+    }
+
+    /// If a plain connection begins with a TLS handshake, this ends it without a shutdown, and returns its socket with
+    /// what was received.
+    pub(crate) fn give_up_for_tls(&mut self) -> Option<(OwnedFd, Vec<u8>)> {
+        if self.is_greeted() || self.tls.is_some() || self.decoder.buffer().first() != Some(&TLS_HANDSHAKE) {
+            return None;
+        }
+        let socket = self.socket.try_clone().ok()?;
+        self.state = State::Dead;
+        Some((socket, self.decoder.buffer().to_vec()))
     }
 
     /// A receive to start, unless one runs.

@@ -13,6 +13,7 @@ use crate::shell::{DataPort, Shared, ToControl, ToData};
 use crate::space_outbox::SpaceOutbox;
 use ashlar_metrics::{Daemon, Monitor};
 use ashlar_osd_core::SpaceUpdate;
+use ashlar_trust::same_host::TrustedUsers;
 use ashlar_types::control::{ControlError, ControlRequest, OsdHeartbeat, OsdReport};
 use ashlar_types::hardware::Hardware;
 use ashlar_types::history::{DiskEvidence, OsdProcess};
@@ -301,7 +302,8 @@ impl Control {
 
     async fn connect(self: Arc<Self>, osd: OsdId, boot: BootId, serial: u64, address: String) {
         let name = same_host::name(self.identity.cluster, osd, boot);
-        let result = match tokio::time::timeout(CONNECT_LIMIT, connect_to(&name, &address)).await {
+        let users = TrustedUsers::of(self.client.credentials());
+        let result = match tokio::time::timeout(CONNECT_LIMIT, connect_to(&name, &address, users)).await {
             Ok(result) => result,
             Err(_) => Err(io::ErrorKind::TimedOut.into()),
         };
@@ -464,8 +466,8 @@ async fn ended(alive: &mut Option<tokio::task::JoinHandle<ControlError>>) -> Con
     }
 }
 
-async fn connect_to(name: &str, address: &str) -> io::Result<OwnedFd> {
-    let socket: OwnedFd = match same_host::connect(name).await {
+async fn connect_to(name: &str, address: &str, users: TrustedUsers) -> io::Result<OwnedFd> {
+    let socket: OwnedFd = match same_host::connect(name, users).await {
         Ok(stream) => stream.into_std()?.into(),
         Err(_) => tokio::net::TcpStream::connect(address).await?.into_std()?.into(),
     };

@@ -3,15 +3,15 @@
 
 use crate::shell::{DataPort, ToData};
 use crate::tls::Tls;
-use ashlar_trust::{Certificate, Credentials, Distrust, Role};
+use ashlar_trust::{Certificate, Credentials, Distrust, Role, same_host};
 use ashlar_types::OsdId;
-use rustix::net::{AddressFamily, sockopt};
+use rustix::net::sockopt;
 use std::collections::VecDeque;
 use std::io;
 use std::os::fd::OwnedFd;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite};
 use tokio::net::{TcpStream, UnixStream};
 use tokio::runtime::{Builder, Runtime};
 use tokio::sync::Semaphore;
@@ -84,8 +84,9 @@ impl Handshaker {
         }
     }
 
-    /// One that has begun ends with [`ToData::Secured`], unless it was accepted and is dropped for a newer one.
-    pub(crate) fn begin(&mut self, side: Side, socket: OwnedFd) -> Result<(), HandshakeError> {
+    /// One that has begun ends with [`ToData::Secured`], unless it was accepted and is dropped for a newer one. `received` is
+    /// what has been read from the socket already.
+    pub(crate) fn begin(&mut self, side: Side, socket: OwnedFd, received: Vec<u8>) -> Result<(), HandshakeError> {
         let credentials = self.credentials.clone().ok_or(HandshakeError::NoCredentials)?;
         let places = if matches!(side, Side::Accepted) { &self.accepted } else { &self.dialed };
         let place = places.clone().try_acquire_owned().map_err(|_| HandshakeError::TooMany)?;
@@ -96,7 +97,7 @@ impl Handshaker {
         };
         let (port, patience) = (self.port.clone(), self.patience);
         let handshake = runtime.spawn(async move {
-            let result = tokio::time::timeout(patience, secure(side, socket, &credentials)).await;
+            let result = tokio::time::timeout(patience, secure(side, socket, &received, &credentials)).await;
             let result = result.unwrap_or_else(|late| Err(late.into()));
             port.send(ToData::Secured(side, result.map_err(Into::into)));
             drop(place);
@@ -123,14 +124,19 @@ impl Drop for Handshaker {
     }
 }
 
-async fn secure(side: Side, socket: OwnedFd, credentials: &Credentials) -> io::Result<(OwnedFd, Box<Tls>)> {
+async fn secure(
+    side: Side,
+    socket: OwnedFd,
+    received: &[u8],
+    credentials: &Credentials,
+) -> io::Result<(OwnedFd, Box<Tls>)> {
     rustix::io::ioctl_fionbio(&socket, true)?;
     let lent = socket.try_clone()?;
-    let session = if sockopt::socket_domain(&socket)? == AddressFamily::UNIX {
-        shake_hands(side, UnixStream::from_std(lent.into())?, credentials).await?
+    let session = if same_host::is_unix(&socket) {
+        shake_hands(side, UnixStream::from_std(lent.into())?, received, credentials).await?
     } else {
         sockopt::set_tcp_nodelay(&socket, true)?;
-        shake_hands(side, TcpStream::from_std(lent.into())?, credentials).await?
+        shake_hands(side, TcpStream::from_std(lent.into())?, received, credentials).await?
     };
     // io_uring waits by itself.
     rustix::io::ioctl_fionbio(&socket, false)?;
@@ -141,8 +147,11 @@ async fn secure(side: Side, socket: OwnedFd, credentials: &Credentials) -> io::R
 async fn shake_hands(
     side: Side,
     stream: impl AsyncRead + AsyncWrite + Unpin,
+    received: &[u8],
     credentials: &Credentials,
 ) -> io::Result<rustls::Connection> {
+    let (reader, writer) = tokio::io::split(stream);
+    let stream = tokio::io::join(received.chain(reader), writer);
     Ok(match side {
         Side::Accepted => TlsAcceptor::from(credentials.server_config()).accept(stream).await?.into_inner().1.into(),
         Side::Dialed { .. } => {
@@ -176,7 +185,7 @@ mod tests {
         handshaker.patience = PATIENCE * 100;
         let [first, second, third, fourth] = [(); 4].map(|()| {
             let (accepted, peer) = UnixStream::pair().expect("sockets");
-            handshaker.begin(Side::Accepted, accepted.into()).expect("begun");
+            handshaker.begin(Side::Accepted, accepted.into(), Vec::new()).expect("begun");
             peer
         });
         for mut peer in [first, second] {
@@ -185,7 +194,7 @@ mod tests {
         }
         // Those that this OSD dials push nobody out.
         for peer in [third, fourth] {
-            handshaker.begin(Side::Dialed { osd: OsdId(2), serial: 1 }, peer.into()).expect("begun");
+            handshaker.begin(Side::Dialed { osd: OsdId(2), serial: 1 }, peer.into(), Vec::new()).expect("begun");
         }
         let ends = [(); 4].map(|()| inbox.recv_timeout(PATIENCE).expect("both sides of both end"));
         assert!(ends.iter().all(|end| matches!(end, ToData::Secured(_, Ok(_)))), "{ends:?}");

@@ -219,7 +219,8 @@ mod tests {
             let boot = draw_boot_id().expect("a boot id");
             let (_listeners, bound) = listen(&config, boot).expect("a free port");
             std::net::TcpStream::connect(bound).expect("TCP is always served");
-            let unix = same_host::connect(&same_host::name(config.cluster, config.osd, boot)).await;
+            let users = ashlar_trust::same_host::TrustedUsers::of(None);
+            let unix = same_host::connect(&same_host::name(config.cluster, config.osd, boot), users).await;
             assert_eq!(unix.is_err(), tcp_only);
         }
     }

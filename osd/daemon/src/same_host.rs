@@ -3,6 +3,7 @@
 //! (the OSD is on another host or in another network namespace) takes TCP.
 //! `client/src/shell/same_host.rs` makes the same name. Why so: docs/internals/osd.md#sockets-and-tls.
 
+use ashlar_trust::same_host::TrustedUsers;
 use ashlar_types::{BootId, ClusterId, OsdId};
 use std::io;
 use std::os::linux::net::SocketAddrExt;
@@ -17,8 +18,10 @@ pub(crate) fn listen(name: &str) -> io::Result<UnixListener> {
     UnixListener::bind_addr(&SocketAddr::from_abstract_name(name)?)
 }
 
-pub(crate) async fn connect(name: &str) -> io::Result<UnixStream> {
-    UnixStream::connect(format!("\0{name}")).await
+/// Fails unless one of `users` listens, because any local user can bind an abstract name.
+pub(crate) async fn connect(name: &str, users: TrustedUsers) -> io::Result<UnixStream> {
+    let stream = UnixStream::connect(format!("\0{name}")).await?;
+    if users.contains(stream.peer_cred()?.uid()) { Ok(stream) } else { Err(io::ErrorKind::PermissionDenied.into()) }
 }
 
 #[cfg(test)]
@@ -34,11 +37,12 @@ mod tests {
     #[tokio::test]
     async fn a_name_leads_to_its_process_and_to_nobody_once_that_has_ended() {
         let name = name(ClusterId(1), OsdId(1), BootId(u64::from(std::process::id())));
-        assert!(connect(&name).await.is_err(), "nobody has it yet");
+        let users = TrustedUsers::of(None);
+        assert!(connect(&name, users).await.is_err(), "nobody has it yet");
         let listener = listen(&name).expect("a free name");
         assert!(listen(&name).is_err(), "it is taken");
-        connect(&name).await.expect("it leads there");
+        connect(&name, users).await.expect("it leads there");
         drop(listener);
-        assert!(connect(&name).await.is_err(), "nothing is left of it");
+        assert!(connect(&name, users).await.is_err(), "nothing is left of it");
     }
 }

@@ -34,7 +34,9 @@ use ashlar_osd_core::store::pair::Medium;
 use ashlar_osd_core::{Action, ConnId, Event, IoId, Moment, Perf, SpaceUpdate};
 use ashlar_spare_cores::SpareCores;
 use ashlar_trust::Credentials;
+use ashlar_trust::same_host::TrustedUsers;
 use ashlar_types::LongestTurn;
+use ashlar_types::capability::TlsScope;
 use ashlar_types::control::{ControlError, ControlReply, ControlRequest, OsdUsage};
 use ashlar_types::history::DiskEvidence;
 use ashlar_types::perf::PerfReport;
@@ -217,8 +219,9 @@ pub(crate) struct Shell<C> {
     /// Listening sockets that have no accept in flight.
     listeners: Vec<Descriptor>,
     accept_again_at: Option<Tick>,
-    /// Whether the newest view requires TLS. All usable connections match this setting.
-    has_tls: bool,
+    /// Where the newest view requires TLS. All usable connections match this setting.
+    tls: TlsScope,
+    trusted_users: TrustedUsers,
     view_revision: Revision,
     keyed_view: KeyedView,
     views: views::Views,
@@ -285,7 +288,8 @@ impl<C: Core> Shell<C> {
             is_host_full: false,
             listeners: parts.listeners,
             accept_again_at: None,
-            has_tls: false,
+            tls: TlsScope::Off,
+            trusted_users: TrustedUsers::of(parts.credentials.as_ref()),
             view_revision: Revision(0),
             keyed_view: KeyedView::default(),
             views: views::Views::default(),

@@ -26,7 +26,7 @@ async fn dial(own: Option<Credentials>, server: Credentials) -> Result<(), Strin
     let address = listener.local_addr().expect("bound").to_string();
     tokio::spawn(async move { TlsAcceptor::from(server.server_config()).accept(listener.accept().await?.0).await });
     let target = Target { cluster: CLUSTER, osd: OsdId(1), boot: BootId(1), address };
-    dial_tls(target, own).await.map(drop).map_err(|error| error.to_string())
+    super::dial(target, TlsScope::Everywhere, own).await.map(drop).map_err(|error| error.to_string())
 }
 
 #[tokio::test]
@@ -61,4 +61,31 @@ async fn data_buffered_by_tls_is_flushed_without_a_further_message() {
         if inbox.len() == FRAMES { Poll::Ready(()) } else { Poll::Pending }
     });
     tokio::time::timeout(Duration::from_secs(60), all).await.expect("all of it arrives");
+}
+
+#[tokio::test]
+async fn another_user_who_has_the_name_and_the_port_of_an_osd_gets_only_a_tls_handshake() {
+    use std::io::Read;
+    use std::os::linux::net::SocketAddrExt;
+    use std::os::unix::net::{SocketAddr, UnixListener};
+    if !rustix::process::geteuid().is_root() {
+        return eprintln!("skipped: listening as another user needs root");
+    }
+    let boot = BootId(u64::from(std::process::id()));
+    let listen = move || {
+        rustix::thread::set_thread_uid(rustix::process::Uid::from_raw(65534)).expect("allowed for root");
+        let name = SocketAddr::from_abstract_name(format!("ashlar/{CLUSTER}/osd.1/{boot}")).expect("short");
+        (UnixListener::bind_addr(&name).expect("free"), std::net::TcpListener::bind("127.0.0.1:0").expect("a port"))
+    };
+    let (unix, tcp) = std::thread::spawn(listen).join().expect("no panic");
+    let target =
+        Target { cluster: CLUSTER, osd: OsdId(1), boot, address: tcp.local_addr().expect("bound").to_string() };
+    let first_byte = std::thread::spawn(move || {
+        let mut byte = [0];
+        tcp.accept().and_then(|(mut stream, _)| stream.read_exact(&mut byte)).map(|()| (byte, tcp))
+    });
+    let issuer = Issuer::new();
+    assert!(super::dial(target, TlsScope::BetweenHosts, Some(issuer.issue(Role::Gateway))).await.is_err());
+    assert_eq!(first_byte.join().expect("no panic").expect("connected").0, [22]);
+    assert_eq!(unix.accept().expect("it was tried").0.read(&mut [0]).expect("closed"), 0);
 }

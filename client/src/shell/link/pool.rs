@@ -3,9 +3,10 @@
 use super::Link;
 use super::socket::Socket;
 use crate::core::ClientLimits;
-use crate::shell::connection::{Dial, dial, dial_tls};
+use crate::shell::connection::{Dial, dial};
 use crate::shell::same_host::Target;
 use ashlar_trust::Credentials;
+use ashlar_types::capability::TlsScope;
 use std::collections::HashMap;
 use std::sync::atomic::AtomicU32;
 use std::sync::{Arc, Mutex, PoisonError, Weak};
@@ -15,13 +16,12 @@ use tokio::runtime::{self, Handle};
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(in crate::shell) struct Destination {
     pub target: Target,
-    pub has_tls: bool,
+    pub tls: TlsScope,
 }
 
 impl Destination {
     fn dial(&self, credentials: Option<&Credentials>) -> Dial {
-        let target = self.target.clone();
-        if self.has_tls { dial_tls(target, credentials.cloned()) } else { dial(target) }
+        dial(self.target.clone(), self.tls, credentials.cloned())
     }
 }
 

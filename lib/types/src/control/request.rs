@@ -553,6 +553,8 @@ pub enum ControlRequest {
     DataTlsSet {
         on: bool,
     },
+    /// Returns to the default: TLS between hosts, and none within a host.
+    DataTlsReset,
     /// A gateway gets no answer from these OSDs, if any. Answered as `ViewSince`, but by any node that knows a leader, with what it has applied.
     OsdsUnreachable {
         osds: Vec<OsdId>,
@@ -848,6 +850,7 @@ impl ControlRequest {
             R::DaemonForget { .. } => logged(5, Admin),
             R::DaemonReport(_) => leader(5, ByRule).repeatable(),
             R::DataTlsSet { .. } => logged(2, Admin).repeatable(),
+            R::DataTlsReset => logged(8, Admin).repeatable(),
             R::Detach { .. } => logged(1, Volumes).with_records(),
             R::DutyTake { .. } => leader(5, Monitor).repeatable(),
             R::Encrypt(_) => logged(6, Volumes).with_records(),

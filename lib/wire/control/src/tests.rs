@@ -124,6 +124,7 @@ fn view() -> ClusterView {
             pg_targets: BTreeMap::from([(PoolId(3), ashlar_types::split::PgTarget { count: 64, is_fixed: true })]),
         }),
         data_path: DataPath {
+            tls_between_hosts: true,
             key: Some(KeyNumber(3)),
             tls: true,
             eras: vec![Era::BEFORE_RESTORE, Era { since: Revision(5), id: u64::MAX }],

@@ -21,6 +21,7 @@ pub mod password;
 mod pem_file;
 pub mod plan;
 pub mod replacement;
+pub mod same_host;
 mod tls;
 mod token;
 pub mod witness;

@@ -54,6 +54,8 @@ pub struct NodeConfig {
     pub bin_window: DailyWindow,
     /// A witness campaigns after the other nodes, and hands the leadership over as soon as it can.
     pub is_witness: bool,
+    /// Whether all daemons have certificates. `None`: this node admits callers with and without one, so it cannot tell.
+    pub has_certificates: Option<bool>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -88,6 +90,7 @@ impl NodeConfig {
             snapshot_resend_ticks: 40,
             bin_window: DailyWindow::WHOLE_DAY,
             is_witness: false,
+            has_certificates: None,
         }
     }
 

@@ -17,6 +17,7 @@ pub(super) struct Rotation {
     key: Option<KeyNumber>,
     age: Duration,
     not_before: Tick,
+    certificates_not_before: Tick,
 }
 
 impl MetadataNode {
@@ -27,6 +28,14 @@ impl MetadataNode {
         }
         if self.leader.is_some() {
             self.rotation.age.0 += self.config.tick.0;
+        }
+        // A new cluster's OSDs thus hear of TLS no later than of the first keys.
+        if now >= self.rotation.certificates_not_before
+            && self.is_leader()
+            && let Some(command) = self.certificates_change(self.state.level())
+        {
+            self.rotation.certificates_not_before = now + PROPOSE_AGAIN;
+            self.propose_own(command);
         }
         let is_due = (key.is_none() || self.rotation.age >= self.config.key_period) && now >= self.rotation.not_before;
         if is_due
@@ -43,6 +52,12 @@ impl MetadataNode {
             Ok(command) => self.propose(id, command, deadline, actions),
             Err(error) => self.reply(id, Err(error), actions),
         }
+    }
+
+    /// What the log has yet to record of the certificates, in a cluster of this level.
+    pub(super) fn certificates_change(&self, level: Level) -> Option<Command> {
+        let everywhere = self.config.has_certificates.filter(|_| level >= Level::EIGHT)?;
+        (everywhere != self.state.has_certificates()).then_some(Command::CertificatesFound { everywhere })
     }
 
     fn next_keys(&self) -> Result<Command, ControlError> {

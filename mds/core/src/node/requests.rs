@@ -165,6 +165,9 @@ impl MetadataNode {
             }
             ControlRequest::MediaErrorsClear { .. } => self.store_reports(now),
             ControlRequest::ScrubCancel { ref target } => self.postpone_scrubs(target),
+            ControlRequest::LevelRaise { level, .. } if let Some(found) = self.certificates_change(level) => {
+                return self.propose_raise(id, request, &found, deadline, actions);
+            }
             ControlRequest::KeysRotate => return self.on_keys_rotate(id, deadline, actions),
             ControlRequest::BinPurgeExpired { volume, secure } => {
                 return self.on_purge_expired(id, volume, secure, deadline, actions);
@@ -230,6 +233,24 @@ impl MetadataNode {
             R::LevelRaise { level, force } => Err(self.check_raise(now, *level, *force).err()?),
             _ => return None,
         })
+    }
+
+    /// Logs `then` right behind the raise, and answers once it is applied: TLS is on when `upgrade finish` returns. If
+    /// it is lost, the next leader proposes it.
+    fn propose_raise(
+        &mut self,
+        id: u64,
+        raise: ControlRequest,
+        then: &Command,
+        deadline: Tick,
+        actions: &mut Vec<NodeAction>,
+    ) {
+        let index = self.raft.raft.raft_log.last_index() + 1;
+        self.propose(id, Command::Request(raise), deadline, actions);
+        if self.raft.raft.raft_log.last_index() == index && self.raft.propose(Vec::new(), then.encode()).is_ok() {
+            self.requests.writes.remove(&index);
+            self.await_entry(id, deadline, actions);
+        }
     }
 
     fn propose_pool(

@@ -7,7 +7,7 @@
 use super::{ClusterState, Outcome, not_found, unavailable};
 use ashlar_types::capability::{DataPath, KeyRing};
 use ashlar_types::control::{AttachGrant, ControlReply, SnapshotState};
-use ashlar_types::{LayerId, Revision, SnapshotId, VolumeId};
+use ashlar_types::{LayerId, Level, Revision, SnapshotId, VolumeId};
 use serde::{Deserialize, Serialize};
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -16,7 +16,18 @@ pub(super) struct DataAccess {
     tls: bool,
 }
 
+/// TLS between hosts is on wherever it can be, unless an operator has turned it off.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct DefaultTls {
+    has_certificates: bool,
+    is_turned_off: bool,
+}
+
 impl ClusterState {
+    pub(crate) fn has_certificates(&self) -> bool {
+        self.default_tls.has_certificates
+    }
+
     pub(crate) fn keys(&self) -> Option<&KeyRing> {
         self.data_access.keys.as_ref()
     }
@@ -26,6 +37,7 @@ impl ClusterState {
             key: self.keys().map(|keys| keys.number),
             tls: self.data_access.tls,
             eras: self.history.eras_since(revision),
+            tls_between_hosts: self.default_tls.has_certificates && !self.default_tls.is_turned_off,
         }
     }
 
@@ -40,9 +52,22 @@ impl ClusterState {
     }
 
     pub(super) fn data_tls_set(&mut self, on: bool) -> Outcome {
-        if std::mem::replace(&mut self.data_access.tls, on) == on {
+        self.change_tls(on, DefaultTls { is_turned_off: !on && self.level() >= Level::EIGHT, ..self.default_tls })
+    }
+
+    pub(super) fn data_tls_reset(&mut self) -> Outcome {
+        self.change_tls(false, DefaultTls { is_turned_off: false, ..self.default_tls })
+    }
+
+    pub(super) fn certificates_found(&mut self, has_certificates: bool) -> Outcome {
+        self.change_tls(self.data_access.tls, DefaultTls { has_certificates, ..self.default_tls })
+    }
+
+    fn change_tls(&mut self, everywhere: bool, default: DefaultTls) -> Outcome {
+        if (self.data_access.tls, self.default_tls) == (everywhere, default) {
             return self.unchanged();
         }
+        (self.data_access.tls, self.default_tls) = (everywhere, default);
         self.touch_view();
         self.done()
     }

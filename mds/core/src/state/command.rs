@@ -48,6 +48,8 @@ pub enum Command {
     PoolPlaced { spec: Box<PoolSpec>, code: Option<Code>, members: Vec<Vec<OsdId>> },
     /// The keys of capabilities from now on. Ignored unless they are the first ones, or follow the present ones.
     KeysRotate(KeyRing),
+    /// Whether all daemons have certificates, as the leader's configuration shows. TLS between hosts needs them.
+    CertificatesFound { everywhere: bool },
     /// These were reported, for the first time or again. Ignored of OSDs that are down.
     FaultsReported { faults: Vec<(OsdId, Fault)> },
     /// Nobody has reported these for a while.

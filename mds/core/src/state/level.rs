@@ -55,6 +55,7 @@ impl Command {
             | C::MoveJobsDone { .. }
             | C::PoolGrow { .. } => Level::TWO,
             C::PoolPlaced { code: Some(_), .. } => Level::THREE,
+            C::CertificatesFound { .. } => Level::EIGHT,
             C::EraBegin { .. }
             | C::MarksRecord { .. }
             | C::OsdStarted { .. }

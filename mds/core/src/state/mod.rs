@@ -234,6 +234,9 @@ pub struct ClusterState {
     gateways: BTreeMap<String, GatewayRecord>,
     terms: terms::TermsRevisions,
     data_access: capability::DataAccess,
+    /// From level 8.
+    #[serde(default, skip_serializing_if = "is_default")]
+    default_tls: capability::DefaultTls,
     records: Records,
     trail: audit::Trail,
 
@@ -308,6 +311,7 @@ impl ClusterState {
             sites: Sites::default(),
             terms: Default::default(),
             data_access: Default::default(),
+            default_tls: Default::default(),
             trail: Default::default(),
             monitoring: Monitoring::default(),
             coverage: None,
@@ -345,6 +349,7 @@ impl ClusterState {
             Command::Request(request) => self.apply_request(request),
             Command::OsdDown { osd, boot } => self.osd_down(osd, boot),
             Command::KeysRotate(keys) => self.keys_rotate(keys),
+            Command::CertificatesFound { everywhere } => self.certificates_found(everywhere),
             Command::OsdUp { osd, boot } => self.osd_up(osd, boot),
             Command::FaultsReported { faults } => self.faults_reported(&faults),
             Command::FaultsOver { faults } => self.faults_over(&faults),
@@ -447,6 +452,7 @@ impl ClusterState {
             R::VolumeSetMode { names, mode } => self.volume_set_mode(&names, mode),
             R::VolumeSetWipeFreed { names, on } => self.volume_set_wipe_freed(&names, on),
             R::DataTlsSet { on } => self.data_tls_set(on),
+            R::DataTlsReset => self.data_tls_reset(),
             R::MergeDone { merge, pgs } => self.merge_done(merge, &pgs),
             R::VolumeFlatten { name, rate } => self.volume_flatten(&name, rate),
             R::VolumeMigrate { name, pool, provision, rate } => {

@@ -244,7 +244,7 @@ fn only_osds_get_keys_and_no_gateway_looks_at_layers() {
     let world = World::new();
     assert_eq!(world.allowed(&R::CapabilityKeys), "osd:h1 osd:h2");
     assert_eq!(world.allowed(&R::LayersGrant { volume: VolumeId(1), snapshot: None }), "admin:h1 api:h1");
-    for request in [R::KeysRotate, R::DataTlsSet { on: false }] {
+    for request in [R::KeysRotate, R::DataTlsSet { on: false }, R::DataTlsReset] {
         assert_eq!(world.allowed(&request), "admin:h1");
     }
 }

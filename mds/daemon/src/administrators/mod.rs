@@ -63,7 +63,10 @@ fn acting_for(api: &Peer, administrator: &Administrator) -> Caller {
 /// The dashboard offers none of these, and a metadata backup contains the cluster's keys.
 fn needs_certificate(request: &ControlRequest) -> bool {
     match request {
-        ControlRequest::MdsBackup | ControlRequest::LevelRaise { .. } | ControlRequest::DataTlsSet { .. } => true,
+        ControlRequest::MdsBackup
+        | ControlRequest::LevelRaise { .. }
+        | ControlRequest::DataTlsSet { .. }
+        | ControlRequest::DataTlsReset => true,
         ControlRequest::RecordsChange(change) => {
             change.put.iter().map(|(key, _)| key).chain(&change.delete).any(|key| key.as_str() == replacement::RECORD)
         }

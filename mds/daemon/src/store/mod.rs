@@ -130,6 +130,7 @@ fn node_config(settings: &Settings, cluster: ClusterId) -> NodeConfig {
         bin_window: settings.bin_window,
         osd_out_after: settings.osd_out_after,
         is_witness: settings.is_witness,
+        has_certificates: settings.has_certificates,
         ..config
     }
 }

@@ -7,12 +7,13 @@ use super::{
     QUEUED_BYTES_PAUSE, QUEUED_BYTES_PAUSE_SHARED, QUEUED_BYTES_UNDER_PRESSURE, Shell, Tag, ToControl,
 };
 use crate::clock;
-use crate::connection::{Connection, Role, StreamError};
+use crate::connection::{Connection, Role, StreamError, TLS_HANDSHAKE};
 use crate::counters::add;
 use crate::handshake::Side;
 use crate::ring::{Descriptor, Done, Op};
 use crate::tls::Tls;
 use ashlar_osd_core::{ConnId, Event};
+use ashlar_types::capability::TlsScope;
 use ashlar_types::{BootId, OsdId};
 use ashlar_wire::{FrameError, Message};
 use std::fmt::Display;
@@ -20,9 +21,6 @@ use std::io;
 use std::os::fd::OwnedFd;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
-
-/// The first byte of a TLS connection (RFC 8446, 5.1).
-const TLS_HANDSHAKE: u8 = 22;
 
 fn queued_for(connection: &Connection, route: Route, all: usize) -> Queued {
     Queued { session: connection.queued_bytes_of(route.channel), connection: connection.queued_bytes(), all }
@@ -109,6 +107,15 @@ impl<C: Core> Shell<C> {
             Ok(Done::Bytes(bytes)) => add(&self.shared.counters.bytes_received_total, bytes as u64),
             Ok(Done::Accepted(_)) => unreachable!("a receive gives bytes"),
             Err(error) => return self.end(key, &error.to_string()),
+        }
+        // A local client that cannot tell this OSD's user from a stranger asks for its certificate.
+        if self.tls == TlsScope::BetweenHosts
+            && connection.role == Role::Inbound
+            && let Some((socket, received)) = connection.give_up_for_tls()
+        {
+            self.count_closed(key);
+            self.forget_if_over(key);
+            return self.begin_handshake(Side::Accepted, socket, received);
         }
         self.deliver(key);
     }

@@ -1,9 +1,12 @@
 //! A new socket becomes a connection at once, or behind a TLS handshake where the view demands one.
 
 use super::{Core, Shell};
+use crate::connection::{Connection, Role};
 use crate::counters::add;
 use crate::handshake::{HandshakeError, Secured, Side};
+use ashlar_trust::same_host;
 use ashlar_types::Duration;
+use ashlar_types::capability::TlsScope;
 use ashlar_types::view::ClusterView;
 use std::os::fd::OwnedFd;
 
@@ -17,17 +20,40 @@ impl<C: Core> Shell<C> {
             return;
         }
         self.view_revision = view.revision;
-        if std::mem::replace(&mut self.has_tls, view.data_path.tls) != self.has_tls {
-            tracing::info!(osd = self.osd.0, on = self.has_tls, "applied the data path TLS setting");
-            let keys: Vec<u64> = self.connections.keys().copied().collect();
+        let scope = view.data_path.tls_scope();
+        if std::mem::replace(&mut self.tls, scope) != scope {
+            tracing::info!(osd = self.osd.0, ?scope, "applied the data path TLS setting");
+            let may_stay = |connection: &Connection| {
+                connection
+                    .plain_socket()
+                    .is_some_and(|socket| !self.needs_tls(socket, connection.role == Role::Inbound))
+            };
+            let ending = self.connections.iter().filter(|(_, connection)| !may_stay(connection));
+            let keys: Vec<u64> = ending.map(|(key, _)| *key).collect();
             keys.into_iter().for_each(|key| self.end(key, "TLS was turned on or off"));
         }
     }
 
+    fn needs_tls(&self, socket: &OwnedFd, is_accepted: bool) -> bool {
+        match self.tls {
+            TlsScope::Off => false,
+            TlsScope::BetweenHosts if is_accepted => !same_host::is_local(socket),
+            // The control thread has checked the user of a Unix socket.
+            TlsScope::BetweenHosts => !same_host::is_unix(socket) && !self.trusted_users.own_tcp_peer(socket),
+            TlsScope::Everywhere => true,
+        }
+    }
+
     pub(super) fn on_socket(&mut self, side: Side, socket: OwnedFd) {
-        if !self.has_tls {
+        if self.needs_tls(&socket, matches!(side, Side::Accepted)) {
+            self.begin_handshake(side, socket, Vec::new());
+        } else {
             self.establish(side, socket, None);
-        } else if let Err(error) = self.handshaker.begin(side, socket) {
+        }
+    }
+
+    pub(super) fn begin_handshake(&mut self, side: Side, socket: OwnedFd, received: Vec<u8>) {
+        if let Err(error) = self.handshaker.begin(side, socket, received) {
             self.on_secured(side, Err(error));
         }
     }
@@ -37,7 +63,7 @@ impl<C: Core> Shell<C> {
             return;
         }
         match result {
-            Ok((socket, tls)) if self.has_tls => return self.establish(side, socket, Some(tls)),
+            Ok((socket, tls)) if self.tls != TlsScope::Off => return self.establish(side, socket, Some(tls)),
             // Turned off meanwhile.
             Ok(_) => {}
             Err(error) => self.note_failed_handshake(side, &error),

@@ -37,6 +37,7 @@ impl From<ClusterView> for proto::ClusterView {
             revision: v.revision.0,
             capability_key: v.data_path.key.map(|key| key.0),
             data_tls: v.data_path.tls,
+            data_tls_between_hosts: v.data_path.tls_between_hosts,
             osds: v.osds.into_values().map(Into::into).collect(),
             pools: v.pools.into_values().map(Into::into).collect(),
             pgs: v.pgs.into_values().map(Into::into).collect(),
@@ -69,6 +70,7 @@ impl TryFrom<proto::ClusterView> for ClusterView {
             data_path: DataPath {
                 key: v.capability_key.map(KeyNumber),
                 tls: v.data_tls,
+                tls_between_hosts: v.data_tls_between_hosts,
                 eras: v.eras.into_iter().map(|era| Era { since: Revision(era.since), id: era.id }).collect(),
             },
             osds: v.osds.into_iter().map(|o| (OsdId(o.id), o.into())).collect(),

@@ -1,6 +1,7 @@
 //! U1 and U2: a new program in a cluster of level 1.
 
 use super::*;
+use ashlar_types::capability::TlsScope;
 
 /// A group of one on the golden state of version 8, which has two OSDs that are up.
 struct Old {
@@ -51,6 +52,10 @@ impl Old {
 
     fn raise(&mut self, force: bool) -> Result<ControlReply, String> {
         self.ask(ControlRequest::LevelRaise { level: Level::TWO, force })
+    }
+
+    fn tls(&self) -> TlsScope {
+        self.node.view_since(Revision(0)).data_path.tls_scope()
     }
 
     /// The newest of any log entry, and the snapshot's.
@@ -131,4 +136,42 @@ fn mirrors_need_level_5() {
     assert!(old.ask(adopt).expect_err("too early").contains("needs level 5"));
     let listed = old.ask(ControlRequest::MirrorList(Box::default()));
     assert!(matches!(&listed, Ok(ControlReply::Mirrors(list)) if list.mirrors.is_empty()), "{listed:?}");
+}
+
+#[test]
+fn the_raise_to_level_8_turns_tls_between_hosts_on_if_all_daemons_have_certificates() {
+    for (has_certificates, scope) in
+        [(Some(true), TlsScope::BetweenHosts), (Some(false), TlsScope::Off), (None, TlsScope::Off)]
+    {
+        let mut old = Old::new();
+        old.node.config.has_certificates = has_certificates;
+        old.ask(ControlRequest::LevelRaise { level: Level::SEVEN, force: true }).expect("raised");
+        old.ask(ControlRequest::DataTlsSet { on: false }).expect("as it is");
+        old.node.on_key_tick(Tick(1));
+        assert!(old.ask(ControlRequest::DataTlsReset).expect_err("too early").contains("needs level 8"));
+        assert_eq!(old.tls(), TlsScope::Off);
+        old.ask(ControlRequest::LevelRaise { level: Level::EIGHT, force: true }).expect("raised");
+        assert_eq!(old.tls(), scope);
+    }
+}
+
+#[test]
+fn the_default_of_tls_follows_the_certificates_and_yields_to_the_operator() {
+    let (mut old, mut now) = (Old::new(), Tick(1));
+    old.ask(ControlRequest::LevelRaise { level: Level::EIGHT, force: true }).expect("raised");
+    for (has_certificates, request, scope) in [
+        (Some(true), ControlRequest::DataTlsReset, TlsScope::BetweenHosts),
+        (None, ControlRequest::PoolList, TlsScope::BetweenHosts),
+        (Some(false), ControlRequest::PoolList, TlsScope::Off),
+        (Some(false), ControlRequest::DataTlsSet { on: false }, TlsScope::Off),
+        (Some(true), ControlRequest::PoolList, TlsScope::Off),
+        (Some(true), ControlRequest::DataTlsSet { on: true }, TlsScope::Everywhere),
+        (Some(true), ControlRequest::DataTlsReset, TlsScope::BetweenHosts),
+    ] {
+        old.node.config.has_certificates = has_certificates;
+        now = now + Duration::from_millis(2000);
+        old.node.on_key_tick(now);
+        old.ask(request.clone()).expect("accepted");
+        assert_eq!(old.tls(), scope, "{has_certificates:?}, {request:?}");
+    }
 }

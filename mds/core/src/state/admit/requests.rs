@@ -91,6 +91,7 @@ impl ClusterState {
             | R::DaemonForget { .. }
             | R::DaemonReport(_)
             | R::DataTlsSet { .. }
+            | R::DataTlsReset
             | R::DutyTake { .. }
             | R::Encryption(_)
             | R::GatewayHeartbeat { .. }

@@ -171,6 +171,7 @@ impl Command {
             // Repeated for as long as a fault lasts; its end is recorded.
             Command::FaultsReported { .. } => return None,
             Command::EraBegin { .. }
+            | Command::CertificatesFound { .. }
             | Command::BinClock { .. }
             | Command::LockClock { .. }
             | Command::MarksRecord { .. }

@@ -97,6 +97,14 @@ fn golden_bytes_of_mirrors() {
 }
 
 #[test]
+fn golden_bytes_of_tls_between_hosts() {
+    let commands = [Command::CertificatesFound { everywhere: true }, Command::Request(ControlRequest::DataTlsReset)];
+    assert!(commands.iter().all(|command| command.level() == Level::EIGHT));
+    let encoded = commands.map(|command| hex(&command.encode()));
+    assert!(include_str!("../../../golden/default-tls.hex").lines().eq(&encoded), "{}", encoded.join("\n"));
+}
+
+#[test]
 fn golden_bytes_of_the_removal_of_a_gateway() {
     let command = Command::Request(ControlRequest::GatewayRemove { gateway: "host-2".into() });
     let golden = include_str!("../../../golden/gateway-remove.hex").trim_end();

@@ -44,7 +44,11 @@ impl Issuer {
 }
 
 fn turn(shell: &Running, revision: u64, tls: bool) {
-    let (revision, data_path) = (Revision(revision), DataPath { tls, ..DataPath::default() });
+    publish(shell, revision, DataPath { tls, ..DataPath::default() });
+}
+
+fn publish(shell: &Running, revision: u64, data_path: DataPath) {
+    let revision = Revision(revision);
     shell.port.send(ToData::View(Box::new(ClusterView { revision, data_path, ..ClusterView::default() })));
     shell.hears(Heard::View);
 }
@@ -111,6 +115,23 @@ fn turning_tls_on_or_off_ends_and_refuses_connections_of_the_other_kind() {
     turn(&shell, 3, false);
     assert!(!is_answered(&mut secure.stream, &extents(1)));
     shell.client();
+    shell.stop();
+}
+
+#[test]
+fn with_tls_between_hosts_local_clients_stay_connected_and_may_use_either_kind() {
+    let issuer = Issuer::new();
+    let shell = start_with(Vec::new(), Some(issuer.issue(Role::Osd)));
+    let mut earlier = shell.client();
+    publish(&shell, 1, DataPath { tls_between_hosts: true, ..DataPath::default() });
+    let data = Bytes::from(vec![7; 4096]);
+    earlier.send(&request(1, IoKind::Write, 0, 4096, data.clone()));
+    earlier.reply();
+    let (mut plain, mut secure) = (shell.client(), issuer.client(&shell));
+    let read = request(1, IoKind::Read, 0, 4096, Bytes::new());
+    plain.send(&read);
+    secure.send(&read);
+    assert!(plain.reply().payload == data && secure.reply().payload == data);
     shell.stop();
 }
 
