@@ -26,11 +26,12 @@ use ashlar_volume_api::glance::{GlanceOptions, Images};
 use ashlar_volume_api::http::{Api, Logins, ServeLimits, app, identity_routes, key_manager_routes, serve, whole};
 use ashlar_volume_api::keystone::{Keystone, KeystoneOptions, Password};
 use ashlar_volume_api::nova::{Nova, NovaOptions};
+use ashlar_volume_api::service::Patrol;
 use ashlar_volume_api::service::{Identity, NbdProbe, Parts, ProbeFuture, Service};
 use ashlar_wire_control::ControlClient;
 use resources::Resources;
 use std::path::Path;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 use tokio::net::TcpListener;
 use tokio::runtime::Builder;
@@ -235,6 +236,13 @@ async fn acquire_files(config: &ApiConfig, resources: &Resources, service: &Arc<
         Vec::from_iter(config.backup_folder.iter().chain(credentials).chain(&config.backup_passphrase_file).cloned());
     let open = move || paths.iter().try_for_each(|path| check_readable(path));
     resources.watch("backups and restores fail", open);
+    if let Some(directory) = config.backup_folder.clone() {
+        let (place, patrol) = (directory.display().to_string(), Arc::new(Mutex::new(Patrol::new(directory))));
+        resources.watch("this host cannot restore or continue all backups", move || {
+            let checked = patrol.lock().unwrap_or_else(PoisonError::into_inner).step();
+            checked.map_err(|denied| DaemonError::Repository { place: place.clone(), source: denied.into() })
+        });
+    }
     if let Some(path) = config.tls.as_ref().and_then(|tls| tls.ca_file.clone()) {
         let effect = "clients that use the openrc cannot verify the API's certificate";
         resources.watch(effect, move || tls::check_ca_file(&path));

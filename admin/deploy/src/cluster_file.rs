@@ -11,6 +11,7 @@ use ashlar_types::{ClusterId, MdsId, OsdId};
 use serde::{Deserialize, Serialize};
 use std::fs::{self, File};
 use std::io::Write;
+use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 
 const VERSION: u32 = 1;
@@ -254,9 +255,9 @@ pub fn to_toml<T: Serialize>(value: &T) -> String {
 pub fn replace_file(path: &Path, text: &str) -> Result<(), DeployError> {
     let attempt = || {
         let folder = path.parent().unwrap_or(Path::new("/"));
-        fs::create_dir_all(folder)?;
+        ashlar_system::private_file::create_directories(folder)?;
         let fresh = path.with_extension("new");
-        let mut file = File::create(&fresh)?;
+        let mut file = File::options().write(true).create(true).truncate(true).mode(0o644).open(&fresh)?;
         file.write_all(text.as_bytes())?;
         file.sync_all()?;
         fs::rename(&fresh, path)?;

@@ -18,6 +18,7 @@ use division::Drive;
 use rustix::fs::FallocateFlags;
 use std::fs::{File, OpenOptions};
 use std::io::{self, Seek, SeekFrom};
+use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
 
 pub use ashlar_osd::{holds, owner};
@@ -134,9 +135,9 @@ fn make_file(path: &Path, bytes: u64, preallocate: bool) -> Result<(), DeployErr
 
 fn try_make_file(path: &Path, bytes: u64, preallocate: bool) -> io::Result<()> {
     if let Some(folder) = path.parent() {
-        std::fs::create_dir_all(folder)?;
+        ashlar_system::private_file::create_directories(folder)?;
     }
-    let file = OpenOptions::new().write(true).create(true).truncate(false).open(path)?;
+    let file = OpenOptions::new().write(true).create(true).truncate(false).mode(0o600).open(path)?;
     // One that has a size is somebody's, or was made by an attempt before this; whether it may be used, mkfs decides.
     let is_fresh = file.metadata()?.len() == 0;
     let made = fill(&file, bytes, preallocate, is_fresh);

@@ -6,7 +6,7 @@ use crate::error::DeployError;
 use crate::keyring::Keyring;
 use crate::setup::systemd;
 use ashlar_system::account::{self, Account};
-use ashlar_system::private_file::write_readable;
+use ashlar_system::private_file::{create_directories, write_readable};
 use ashlar_system::{DATA_DEFAULT, FOLDER_DEFAULT};
 use ashlar_trust::known_nodes;
 use ashlar_types::Name;
@@ -88,7 +88,7 @@ impl HostFolder {
                 account.provide_directory(path, mode).map_err(failed)?;
             }
         }
-        std::fs::create_dir_all(&self.0).map_err(failed)?;
+        create_directories(&self.0).map_err(failed)?;
         rustix::fs::access(&self.0, Access::WRITE_OK).map_err(|error| failed(error.into()))?;
         let directory = File::open(&self.0).map_err(failed)?;
         match rustix::fs::flock(&directory, FlockOperation::NonBlockingLockExclusive) {

@@ -1,8 +1,10 @@
 //! The folder of a one-machine cluster: which file is where.
 
 use crate::error::DeployError;
+use ashlar_system::private_file::create_directories;
 use ashlar_types::{MdsId, OsdId};
 use std::fmt;
+use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 
 /// A daemon of the folder.
@@ -128,10 +130,8 @@ impl Layout {
     /// Where the volume API keeps backups; made if it isn't there.
     pub fn backups(&self) -> Result<PathBuf, DeployError> {
         let path = self.root.join("backups");
-        match std::fs::create_dir_all(&path) {
-            Ok(()) => Ok(path),
-            Err(source) => Err(DeployError::File { action: "create directory", path, source }),
-        }
+        // One that exists may be shared with a group. The repository protects what it holds.
+        if path.exists() { Ok(path) } else { make_private_directory(&path).map(|()| path) }
     }
 
     pub fn log(&self, service: Service) -> PathBuf {
@@ -147,16 +147,21 @@ impl Layout {
         self.root.join("run").join(format!("{service}.stopped"))
     }
 
-    /// Makes the folders that everything else needs.
+    /// Makes the folders that everything else needs. Other users may enter the root, because a hypervisor has to reach
+    /// the gateway's sockets.
     pub fn make_folders(&self) -> Result<(), DeployError> {
-        for folder in ["run", "logs"] {
-            let path = self.root.join(folder);
-            std::fs::create_dir_all(&path).map_err(|source| DeployError::File {
-                action: "create directory",
-                path,
-                source,
-            })?;
-        }
-        Ok(())
+        let path = self.root.join("run");
+        create_directories(&path).map_err(|source| DeployError::File { action: "create directory", path, source })?;
+        make_private_directory(&self.root.join("logs"))
     }
+}
+
+/// Creates it if it is missing.
+pub(crate) fn make_private_directory(path: &Path) -> Result<(), DeployError> {
+    let made = create_directories(path).and_then(|()| match ashlar_trust::make_private(path) {
+        // It is another user's, such as a share that is linked here, and that user decides.
+        Err(error) if error.kind() == ErrorKind::PermissionDenied => Ok(()),
+        result => result,
+    });
+    made.map_err(|source| DeployError::File { action: "create directory", path: path.to_owned(), source })
 }

@@ -13,6 +13,7 @@ use std::fs::{File, OpenOptions};
 use std::io::{self, Read, Seek, SeekFrom, Write};
 use std::os::fd::OwnedFd;
 use std::os::unix::ffi::OsStrExt;
+use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
@@ -154,7 +155,7 @@ pub const EXIT_ADDRESS_IN_USE: u8 = 4;
 
 /// Starts a daemon of this very binary. It appends to its log, so that earlier runs stay readable.
 pub fn start(daemon: &DaemonCommand<'_>) -> io::Result<Child> {
-    let log = OpenOptions::new().create(true).append(true).open(daemon.log)?;
+    let log = OpenOptions::new().create(true).append(true).mode(0o600).open(daemon.log)?;
     Command::new(own_program()?)
         .arg(daemon.subcommand)
         .arg("--config")
@@ -224,7 +225,7 @@ pub fn lock_folder(path: &Path, folder: &Path, patience: Duration) -> Result<Hel
 }
 
 fn open_pid_file(path: &Path) -> io::Result<File> {
-    OpenOptions::new().read(true).write(true).create(true).truncate(false).open(path)
+    OpenOptions::new().read(true).write(true).create(true).truncate(false).mode(0o644).open(path)
 }
 
 fn open_pid_file_to_ask(path: &Path) -> io::Result<File> {

@@ -4,7 +4,7 @@ use crate::account::Account;
 use crate::{DATA_DEFAULT, FOLDER_DEFAULT, SystemError};
 use std::fs::{self, File, OpenOptions, Permissions};
 use std::io::{self, Write};
-use std::os::unix::fs::{OpenOptionsExt, PermissionsExt};
+use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt, PermissionsExt};
 use std::path::Path;
 
 /// Replaces it as a whole. Never readable for others, not even for a moment.
@@ -20,6 +20,11 @@ pub fn write_readable(path: &Path, text: &str) -> Result<(), SystemError> {
     replace(path, text.as_bytes(), Some(0o644), Account::inherited_from(directory))?;
     let synced = File::open(directory).and_then(|directory| directory.sync_all());
     synced.map_err(|source| SystemError::File { action: "write", path: path.to_owned(), source })
+}
+
+/// Creates the missing directories of `path`. Whatever the umask, no other user can replace what they hold.
+pub fn create_directories(path: &Path) -> io::Result<()> {
+    fs::DirBuilder::new().recursive(true).mode(0o755).create(path)
 }
 
 fn replace(path: &Path, contents: &[u8], mode: Option<u32>, owner: Option<Account>) -> Result<(), SystemError> {

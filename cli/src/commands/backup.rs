@@ -19,11 +19,12 @@ use crate::daemon::asked_to_end;
 use crate::error::CliError;
 use crate::output::Output;
 use crate::transfer::Progress;
-use ashlar_backup::{BackupError, Backups, Phase, Repository, Task};
+use ashlar_backup::{BackupError, Backups, Phase, Task};
 use ashlar_deploy::place::Place;
 use ashlar_protect::backup::Reporter;
+use ashlar_system::account::Account;
 use ashlar_trust::Role;
-use rustix::process::{Gid, Uid, geteuid};
+use rustix::process::{Gid, Uid};
 use rustix::thread::{set_thread_gid, set_thread_uid};
 use std::os::unix::fs::MetadataExt;
 use std::pin::pin;
@@ -63,7 +64,7 @@ pub fn run(place: Option<Place>, args: BackupArgs, as_json: bool) -> Result<Outp
             | BackupCommand::Restore(RestoreArgs { instant: InstantArgs { instant: true, .. }, .. })
             | BackupCommand::Passphrase(PassphraseCommand::Change { .. })
     );
-    let runtime = runtime(writes.then_some(&opened.repository))?;
+    let runtime = runtime(writes.then_some(&opened))?;
     let output = runtime.block_on(async {
         opened.repository.require_history().await.map_err(|error| opened.failed(error))?;
         if !matches!(args.command, BackupCommand::Init { .. } | BackupCommand::Passphrase(_)) {
@@ -117,11 +118,16 @@ fn as_of(opened: Opened, time: u64, command: &BackupCommand) -> Result<Opened, C
 
 /// The API could not add to or delete from directories that root has created. So the runtime's blocking threads, which
 /// do all file I/O of a repository, run as the owner of the repository that is written.
-fn runtime(written: Option<&Repository>) -> Result<Runtime, CliError> {
+/// In a directory of root's that everybody may write to, they run as the API's user.
+fn runtime(written: Option<&Opened>) -> Result<Runtime, CliError> {
     let mut builder = Builder::new_current_thread();
-    let directory = written.and_then(Repository::directory).and_then(|path| path.metadata().ok());
-    if let Some(directory) = directory.filter(|directory| geteuid().is_root() && directory.uid() != 0) {
-        let (user, group) = (Uid::from_raw(directory.uid()), Gid::from_raw(directory.gid()));
+    let owner = written.and_then(|opened| {
+        let directory = opened.repository.directory()?;
+        let is_public = directory.metadata().is_ok_and(|found| found.mode() & 0o002 != 0);
+        Account::inherited_from(directory).or(opened.api_user.filter(|_| is_public))
+    });
+    if let Some(Account { uid, gid }) = owner {
+        let (user, group) = (Uid::from_raw(uid), Gid::from_raw(gid));
         builder.on_thread_start(move || {
             // Root in a container may lack the capability. The backup is still valid then.
             let _ = set_thread_gid(group).and_then(|()| set_thread_uid(user));

@@ -11,7 +11,7 @@ use rustix::io::Errno;
 use std::fs::File;
 use std::hash::{BuildHasher, Hasher, RandomState};
 use std::io::{self, Write};
-use std::os::unix::fs::{FileExt, FileTypeExt, OpenOptionsExt, PermissionsExt};
+use std::os::unix::fs::{FileExt, FileTypeExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 
 static ZEROES: [u8; 64 << 10] = [0; 64 << 10];
@@ -58,8 +58,8 @@ impl Sink {
     /// For a disk of `size` bytes. `-` is standard output.
     pub fn create(path: &Path, format: ExportFormat, size: u64, force: bool) -> Result<Sink, SinkError> {
         let failed = |source| SinkError::Write { path: path.to_owned(), source };
-        let (path, permissions) = match Target::open(path, format, size, force)? {
-            Target::File { path, replaces } => (path, replaces),
+        let path = match Target::open(path, format, size, force)? {
+            Target::File(path) => path,
             Target::Stream(out) => {
                 return Ok(Sink { path: path.to_owned(), kind: Kind::Stream(out), partial: None, replaces: false });
             }
@@ -69,10 +69,7 @@ impl Sink {
         partial.push(format!(".{unlike_any:016x}.partial"));
         let partial = PathBuf::from(partial);
         // Nobody else's: what is there is not opened.
-        let mut options = File::options();
-        // The image that replaces a private file is private from its first byte on.
-        let mode = permissions.map_or(0o666, |permissions| (permissions.mode() & 0o777) | 0o600);
-        let file = options.write(true).create_new(true).mode(mode).open(&partial).map_err(failed)?;
+        let file = File::options().write(true).create_new(true).mode(0o600).open(&partial).map_err(failed)?;
         let mut sink = Sink { path, kind: Kind::Raw(file), partial: Some(partial.clone()), replaces: force };
         sink.make(&partial, format, size).map_err(failed)?;
         Ok(sink)
@@ -227,6 +224,24 @@ mod tests {
             std::fs::remove_file(folder.path().join("other")).expect("there");
             let left: Vec<_> = std::fs::read_dir(folder.path()).expect("there").collect();
             assert_eq!(left.len(), 1, "what is given up leaves nothing, and the old file is there");
+        }
+    }
+
+    #[test]
+    fn an_export_is_private_from_its_first_byte_even_if_it_replaces_a_public_file() {
+        use std::os::unix::fs::PermissionsExt;
+        for format in [ExportFormat::Raw, ExportFormat::Qcow2] {
+            let directory = tempfile::tempdir().expect("made");
+            let (path, mode) = (directory.path().join("image"), |path: &Path| {
+                path.metadata().expect("it exists").permissions().mode() & 0o777
+            });
+            for force in [false, true] {
+                let sink = Sink::create(&path, format, 1 << 20, force).expect("made");
+                assert_eq!(sink.partial.as_deref().map(mode), Some(0o600));
+                sink.finish().expect("whole");
+                assert_eq!(mode(&path), 0o600);
+                std::fs::set_permissions(&path, std::fs::Permissions::from_mode(0o666)).expect("changed");
+            }
         }
     }
 

@@ -5,15 +5,15 @@ use crate::args::ExportFormat;
 use ashlar_images::{ImageFormat, Layer};
 use ashlar_types::format_bytes;
 use rustix::fs::OFlags;
-use std::fs::{File, Permissions};
+use std::fs::File;
 use std::io::{self, IsTerminal, Seek, SeekFrom};
 use std::os::fd::AsFd;
 use std::os::unix::fs::{FileTypeExt, MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 
 pub enum Target {
-    /// A regular file, which is written under another name first. `path` is no symbolic link.
-    File { path: PathBuf, replaces: Option<Permissions> },
+    /// A regular file, which is written under another name first. The path is no symbolic link.
+    File(PathBuf),
     /// A device, a pipe or standard output, which is written in order.
     Stream(File),
 }
@@ -39,6 +39,8 @@ impl Target {
         let must_be_raw = |to| if format == ExportFormat::Raw { Ok(()) } else { Err(SinkError::StreamFormat { to }) };
         if is_stdout(path) {
             must_be_raw("to standard output")?;
+            // A shell creates the file of a redirection by its umask. Another user's file is that user's concern.
+            let _ = ashlar_trust::make_private(Path::new("/proc/self/fd/1"));
             return stream(path, io::stdout().as_fd().try_clone_to_owned().map_err(failed)?.into(), size);
         }
         let there = match std::fs::metadata(path) {
@@ -46,7 +48,7 @@ impl Target {
             Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(failed(error)),
             // A mistyped or unplugged device, or a link to a file system that is not mounted.
             Err(error) if path.is_symlink() || is_among_devices(path) => return Err(failed(error)),
-            Err(_) => return Ok(Target::File { path: path.to_owned(), replaces: None }),
+            Err(_) => return Ok(Target::File(path.to_owned())),
         };
         let kind = there.file_type();
         if kind.is_block_device() || kind.is_char_device() || kind.is_fifo() {
@@ -64,9 +66,7 @@ impl Target {
         match (kind.is_file(), force) {
             (false, _) => Err(SinkError::NoFile { path: path.to_owned() }),
             (true, false) => Err(SinkError::Exists { path: path.to_owned() }),
-            (true, true) => {
-                Ok(Target::File { path: path.canonicalize().map_err(failed)?, replaces: Some(there.permissions()) })
-            }
+            (true, true) => Ok(Target::File(path.canonicalize().map_err(failed)?)),
         }
     }
 }

@@ -84,6 +84,7 @@ mod owners;
 mod perf;
 mod placement;
 mod policies;
+mod private_files;
 mod production;
 mod provision;
 mod read_from;

@@ -72,6 +72,13 @@ impl Disk {
         Ok(Disk { start, size, ..drive })
     }
 
+    /// Keeps other users from reading a file that stands in for a drive.
+    pub(crate) fn make_private(&self) {
+        if let Err(error) = ashlar_trust::make_private(&self.path) {
+            tracing::warn!(disk = %self.path.display(), %error, "other users have access to the file; give it mode 600");
+        }
+    }
+
     /// The offset on the drive of `len` bytes at `at`, unless they end beyond this part.
     pub(crate) fn offset(&self, at: u64, len: u64) -> Option<u64> {
         (at.checked_add(len)? <= self.size).then(|| self.start + at)

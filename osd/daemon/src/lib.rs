@@ -102,6 +102,8 @@ pub fn run_planted<P: Policy>(config: OsdDaemonConfig, shutdown: Shutdown) -> Re
     let limit = ConnectionLimit::new(config.client_connections_max(), allow_many_descriptors());
     check_cache(&config)?;
     let (disk, cache) = hybrid::open(&config)?;
+    disk.make_private();
+    cache.iter().for_each(|cache| cache.make_private());
     if disk.path != config.disk {
         let (configured, found) = (config.disk.display(), disk.path.display());
         tracing::warn!(osd = config.osd.0, %configured, %found, "the disk's kernel name has changed");

@@ -11,6 +11,7 @@ use ashlar_osd_core::store::pair::Medium;
 use ashlar_osd_core::{DiskOp, Honest};
 use bytes::Bytes;
 use rustix::fs::FallocateFlags;
+use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
 
 const PAGE: u64 = 4096;
@@ -46,7 +47,7 @@ pub(crate) fn store_config(
 /// Creates a sparse file to stand in for a disk. An existing file is left alone and is an error.
 pub fn create_disk_file(path: &Path, bytes: u64) -> Result<(), OsdError> {
     let failed = |source| OsdError::Disk { disk: path.to_owned(), action: "created", source };
-    let file = std::fs::OpenOptions::new().write(true).create_new(true).open(path).map_err(failed)?;
+    let file = std::fs::OpenOptions::new().write(true).create_new(true).mode(0o600).open(path).map_err(failed)?;
     file.set_len(bytes).and_then(|()| file.sync_all()).map_err(|source| {
         // A file of the wrong size would be taken for a disk next time.
         let _ = std::fs::remove_file(path);
@@ -60,6 +61,7 @@ pub fn create_disk_file(path: &Path, bytes: u64) -> Result<(), OsdError> {
 pub fn mkfs(config: &OsdDaemonConfig, force: bool) -> Result<(), OsdError> {
     let (disk, store) = examine(config, force)?;
     let ops = format(config, &store)?;
+    disk.make_private();
     // First, so that an interrupted run never leaves an OSD that also looks like a member of a RAID.
     if force && disk.start == 0 {
         clear_end(&disk)?;

@@ -29,8 +29,8 @@ pub use record::{
     BackupId, BackupInfo, Provenance, RecordError, SourceSnapshot, Span, directory, is_api_directory, is_directory,
 };
 pub use repository::{
-    Catalog, Checked, Freed, Initialized, KeyError, Locked, Removal, Repository, RepositoryError, S3Error, S3Options,
-    Unreadable, Writer, Wrong,
+    Catalog, Checked, Denied, Freed, Initialized, KeyError, Locked, Patrol, Removal, Repository, RepositoryError,
+    S3Error, S3Options, Unreadable, Writer, Wrong,
 };
 pub use restore::{Destination, Restore, Restored, Written};
 pub use settings::Settings;

@@ -5,6 +5,7 @@
 
 mod catalog;
 mod cipher;
+mod directory;
 mod fence;
 mod history;
 mod identity;
@@ -12,6 +13,7 @@ mod key_file;
 mod lease;
 mod listing;
 mod lock;
+mod patrol;
 mod pieces;
 mod policy;
 mod remove;
@@ -24,6 +26,7 @@ mod writer;
 pub use catalog::{Catalog, Unreadable};
 pub use identity::Initialized;
 pub use key_file::KeyError;
+pub use patrol::{Denied, Patrol};
 pub use remove::{Freed, Removal};
 pub use retention::Locked;
 pub use s3::{S3Error, S3Options};
@@ -40,8 +43,8 @@ use ashlar_types::control::VolumeInfo;
 use ashlar_types::lock::{Lock, LockMode, LockRule};
 use ashlar_types::{BoxFuture, Name};
 use bytes::Bytes;
+use directory::Directory;
 use key_file::Encryption;
-use object_store::local::LocalFileSystem;
 use object_store::path::Path;
 use object_store::{GetOptions, ObjectStore, ObjectStoreExt, PutPayload};
 use std::collections::BTreeMap;
@@ -242,10 +245,6 @@ fn file_error(error: io::Error) -> RepositoryError {
     object_store::Error::Generic { store: "LocalFileSystem", source: error.into() }.into()
 }
 
-fn open_folder(path: &std::path::Path) -> Result<LocalFileSystem, RepositoryError> {
-    Ok(LocalFileSystem::new_with_prefix(path)?.with_fsync(true).with_automatic_cleanup(true))
-}
-
 /// Canonicalizes as much of an absolute path as exists, and follows links whose targets do not.
 fn resolve(path: &std::path::Path, links_left: usize) -> PathBuf {
     if let Ok(found) = path.canonicalize() {
@@ -289,7 +288,7 @@ pub struct Repository {
 impl Repository {
     /// `path`: a folder that is there. What it has answered for is on stable storage.
     pub fn folder(path: &std::path::Path) -> Result<Repository, RepositoryError> {
-        let store = open_folder(path)?;
+        let store = Directory::open(path)?;
         let folder = Some(std::fs::canonicalize(path).map_err(file_error)?);
         let place: PathBuf = std::path::absolute(path).map_err(file_error)?.components().collect();
         Ok(Repository { folder, ..Repository::over(&store.to_string(), place.display().to_string(), Arc::new(store)) })
@@ -321,7 +320,7 @@ impl Repository {
             }
             self.require_folder().await?;
             let folder = self.folder.clone().ok_or_else(|| self.gone())?;
-            let opened = on_thread(move || open_folder(&folder)).await??;
+            let opened = on_thread(move || Directory::open(&folder)).await??;
             let store: Arc<dyn ObjectStore> = Arc::new(opened);
             // If another task was faster, its store is just as good.
             let _ = self.store.set(store.clone());

@@ -28,7 +28,7 @@ mod terminal;
 mod throttle;
 mod work;
 
-pub use ashlar_backup::{Checked, Repository, RepositoryError, S3Error, S3Options, Wrong};
+pub use ashlar_backup::{Checked, Patrol, Repository, RepositoryError, S3Error, S3Options, Wrong};
 pub(crate) use change::Instance;
 pub use change::{ChangeError, Changed};
 pub use disks::{DiskFuture, Disks};

@@ -14,6 +14,10 @@ use std::path::{Path, PathBuf};
 
 /// Writes the file of one daemon, or corrects the addresses and paths in it.
 pub fn write(layout: &Layout, cluster: &ClusterFile, service: Service) -> Result<(), DeployError> {
+    // A gateway's directory has the sockets that hypervisors open.
+    if !matches!(service, Service::Gateway(_)) {
+        crate::layout::make_private_directory(&layout.folder(service))?;
+    }
     match service {
         Service::Mds(id) => write_mds(layout, cluster, id),
         Service::Osd(id) => write_osd(layout, cluster, id),

@@ -56,7 +56,7 @@ pub fn make(layout: &Layout) -> Result<(), DeployError> {
     }
     let (path, made) = (place(layout), certificates());
     let files = made.map_err(|source| DeployError::NbdCertificates { source })?;
-    std::fs::create_dir_all(&path).map_err(|source| DeployError::File {
+    private_file::create_directories(&path).map_err(|source| DeployError::File {
         action: "create directory",
         path: path.clone(),
         source,

@@ -10,6 +10,7 @@ use ashlar_deploy::config::{self, ApiConfig};
 use ashlar_deploy::layout::Service;
 use ashlar_deploy::place::Place;
 use ashlar_seal::Passphrase;
+use ashlar_system::account::Account;
 use std::error::Error;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -34,6 +35,8 @@ pub struct Opened {
     pub is_configured: bool,
     /// The configuration's `backup_passphrase_file`.
     pub configured_passphrase: Option<PathBuf>,
+    /// The owner of the API's configuration, if root runs this command for another user's API.
+    pub api_user: Option<Account>,
 }
 
 impl Opened {
@@ -51,7 +54,13 @@ impl Opened {
     fn locate(place: Option<Place>, args: &RepositoryArgs) -> Result<Opened, CliError> {
         if let Some(name) = &args.repository {
             let repository = open(name).map_err(|source| CliError::Repository { place: name.clone(), source })?;
-            return Ok(Opened { name: name.clone(), repository, is_configured: false, configured_passphrase: None });
+            return Ok(Opened {
+                name: name.clone(),
+                repository,
+                is_configured: false,
+                configured_passphrase: None,
+                api_user: None,
+            });
         }
         let path = args.config.clone().map_or_else(|| default_config(place), Ok)?;
         let config: ApiConfig = config::load(&path)?;
@@ -61,6 +70,7 @@ impl Opened {
                 repository,
                 is_configured: true,
                 configured_passphrase: config.backup_passphrase_file,
+                api_user: Account::inherited_from(&path),
             }),
             None => {
                 let reason = "no backup repository is configured; set backup_folder or backup_s3, or use --repository";

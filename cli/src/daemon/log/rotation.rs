@@ -7,6 +7,7 @@ use rustix::fs::{Stat, fstat, ftruncate, stat};
 use rustix::stdio::{dup2_stderr, dup2_stdout};
 use std::fs::File;
 use std::io::{self, Write, stderr};
+use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 
 pub struct RotatingStderr {
@@ -69,7 +70,7 @@ impl Write for RotatingStderr {
 }
 
 fn redirect_to(path: &Path) -> io::Result<()> {
-    let file = File::options().create(true).append(true).open(path)?;
+    let file = File::options().create(true).append(true).mode(0o600).open(path)?;
     dup2_stdout(&file)?;
     Ok(dup2_stderr(&file)?)
 }

@@ -32,7 +32,7 @@ pub use credentials::Credentials;
 pub use error::{Distrust, TrustError, span};
 pub use https_names::{HTTPS_CERTIFICATE, HttpsNames};
 pub use identity::{Identity, Role};
-pub use pem_file::write as write_private;
+pub use pem_file::{make_private, write as write_private};
 pub use tls::{server_name, tls_provider};
 pub use token::{JoinToken, TokenError};
 

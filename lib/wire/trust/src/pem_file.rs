@@ -7,7 +7,7 @@ use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivatePkcs8KeyDer};
 use std::fs::{self, DirBuilder, File};
 use std::io::{self, Read, Write};
-use std::os::unix::fs::{DirBuilderExt, MetadataExt, lchown};
+use std::os::unix::fs::{DirBuilderExt, MetadataExt, PermissionsExt, lchown};
 use std::path::Path;
 
 /// Ours have 2 KiB.
@@ -81,6 +81,17 @@ pub fn write(path: &Path, text: &[u8]) -> Result<(), TrustError> {
         File::open(folder)?.sync_all()
     };
     attempt().map_err(|source| TrustError::File { action: "write", path: path.to_owned(), source })
+}
+
+/// Takes the access of other users to a regular file or a directory away, as earlier versions left it to the umask. One
+/// that only its owner and a group may write is shared on purpose, and stays so.
+pub fn make_private(path: &Path) -> io::Result<()> {
+    let found = fs::metadata(path)?;
+    let (mode, is_shared) = (found.mode() & 0o7777, found.mode() & 0o027 == 0o020);
+    if mode & 0o077 == 0 || is_shared || !(found.is_file() || found.is_dir()) {
+        return Ok(());
+    }
+    fs::set_permissions(path, fs::Permissions::from_mode(mode & !0o077))
 }
 
 /// What root writes into the daemons' folder must stay readable for them.

@@ -20,7 +20,7 @@ use rocksdb::{
 use rustix::fs::{FlockOperation, flock};
 use rustix::rand::{GetRandomFlags, getrandom};
 use std::io;
-use std::os::unix::fs::{DirBuilderExt, PermissionsExt};
+use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 use torn::Tail;
 
@@ -155,9 +155,9 @@ fn open_db(path: &Path) -> Result<DB, StoreError> {
     if !has_db && names.any(|n| !of_rocksdb(&n) && !is_expected(&n)) {
         return Err(StoreError::NotOurs { path: path.to_owned() });
     }
-    if !has_db {
-        // An existing directory, such as a mount point, is usually readable for all. If it is another user's, that user decides.
-        let _ = std::fs::set_permissions(path, std::fs::Permissions::from_mode(0o700));
+    // An existing directory, such as a mount point, is usually readable for all.
+    if let Err(error) = ashlar_trust::make_private(path) {
+        tracing::warn!(path = %path.display(), %error, "other users have access to the metadata; give it mode 700");
     }
     let mut options = Options::default();
     options.create_if_missing(!has_db);

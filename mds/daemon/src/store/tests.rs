@@ -8,6 +8,7 @@ use crate::MdsConfig;
 use crate::config::PeerConfig;
 use ashlar_mds_core::node::{EntryKind, HardState, Members, SnapshotRecord};
 use std::collections::BTreeMap;
+use std::os::unix::fs::PermissionsExt;
 
 fn settings(folder: &Path, id: u64, cluster: u128) -> Settings {
     let config = MdsConfig {

@@ -3,6 +3,7 @@
 //! The sweep names each file by a path through an empty directory of its own. Breaking the lock removes that directory,
 //! and the kernel then fails every later deletion.
 
+use super::directory::Owners;
 use super::{RepositoryError, blocking};
 use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
@@ -14,7 +15,9 @@ pub(super) struct Fence(pub PathBuf);
 impl Fence {
     pub async fn create(&self) -> Result<(), RepositoryError> {
         let directory = self.0.clone();
-        blocking(move || ignoring(ErrorKind::AlreadyExists, std::fs::create_dir(directory))).await
+        // Whoever breaks the lock has to remove it.
+        blocking(move || Owners::of(directory.ancestors().nth(2).unwrap_or(&directory))?.create_directory(&directory))
+            .await
     }
 
     pub async fn remove(&self) -> Result<(), RepositoryError> {

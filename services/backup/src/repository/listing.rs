@@ -125,7 +125,7 @@ fn names(directory: &std::path::Path) -> io::Result<BTreeSet<String>> {
     Ok(names)
 }
 
-fn may_be_ours(name: &str) -> bool {
+pub(super) fn may_be_ours(name: &str) -> bool {
     !name.starts_with('.') && name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b".-".contains(&byte))
 }
 

@@ -36,6 +36,12 @@ impl IdentityFile {
     }
 }
 
+/// Whether a name in the root is a volume's directory or an identity's file.
+pub(super) fn is_entry(name: &str) -> bool {
+    is_directory(name.strip_suffix(ENCRYPTED_SUFFIX).unwrap_or(name))
+        || [IdentityFile::Plain, IdentityFile::Key].iter().any(|kind| kind.parse(name).is_some())
+}
+
 /// The entries of one kind of repository.
 #[derive(Debug, Default)]
 pub(super) struct Entries {
