@@ -23,6 +23,8 @@ impl World {
     pub(super) fn hurry_keys(&mut self, config: &mut NodeConfig) {
         if self.rng.one_in(3) {
             config.key_period = Duration(self.rng.between(300, 2000) * MS);
+            // Nodes that disagree turn TLS between hosts on and off with a change of leader. Only shells encrypt.
+            config.has_certificates = Some(config.seed.is_multiple_of(2));
         }
     }
 }
