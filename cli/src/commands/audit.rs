@@ -101,7 +101,10 @@ impl Export<'_> {
         if new.is_empty() {
             return Ok(());
         }
-        let lines: String = new.iter().map(|entry| format!("{}\n", to_value(Exported::of(entry)))).collect();
+        let lines: String = new
+            .iter()
+            .map(|(entry, dropped)| format!("{}\n", to_value(Exported { dropped: *dropped, ..Exported::of(entry) })))
+            .collect();
         let length = self.file.metadata().map_err(failed)?.len();
         if let Err(error) = self.file.write_all(lines.as_bytes()).and_then(|()| self.file.sync_all()) {
             // Half a line would look like tampering. Where this fails too, the first error is the one to tell.
@@ -132,26 +135,40 @@ impl Export<'_> {
 struct Chain {
     first: Option<u64>,
     last: Option<AuditEntry>,
+    /// The entries between the two that the cluster has dropped.
+    dropped: u64,
 }
 
 impl Chain {
-    fn push(&mut self, entry: &AuditEntry) -> Result<(), ChainError> {
-        entry.verify(self.last.as_ref())?;
+    /// The number of entries that are missing before this one.
+    fn gap_before(&self, entry: &AuditEntry) -> u64 {
+        self.last.as_ref().map_or(0, |last| entry.number.saturating_sub(last.number).saturating_sub(1))
+    }
+
+    /// Accepts a gap only if it has exactly the size `dropped`.
+    fn push(&mut self, entry: &AuditEntry, dropped: u64) -> Result<(), ChainError> {
+        let gap = self.gap_before(entry);
+        entry.verify(self.last.as_ref().filter(|_| gap == 0 || gap != dropped))?;
+        self.dropped += gap;
         self.first.get_or_insert(entry.number);
         self.last = Some(entry.clone());
         Ok(())
     }
 
-    /// Verifies the cluster's entries, and goes on with those behind its own end, which it returns.
-    fn follow(&mut self, mut entries: Vec<AuditEntry>) -> Result<Vec<AuditEntry>, CliError> {
+    /// Verifies the cluster's entries, and goes on with those behind its own end. Returns these, each with the
+    /// size of the gap before it.
+    fn follow(&mut self, mut entries: Vec<AuditEntry>) -> Result<Vec<(AuditEntry, u64)>, CliError> {
         let broken = |source| CliError::Chain { of: "of the cluster".into(), source };
         let mut theirs = Chain::default();
-        entries.iter().try_for_each(|entry| theirs.push(entry)).map_err(broken)?;
+        entries.iter().try_for_each(|entry| theirs.push(entry, theirs.gap_before(entry))).map_err(broken)?;
         if let Some(last) = &self.last {
             let number = last.number;
+            let is_continued = |entry: &AuditEntry| entry == last || entry.verify(Some(last)).is_ok();
+            let later = entries.iter().filter(|entry| entry.number > number);
+            let is_complete = later.zip(1..).all(|(entry, count)| entry.number - number == count);
             let why = match entries.iter().find(|entry| entry.number >= number) {
-                Some(entry) if entry == last || entry.verify(Some(last)).is_ok() => None,
-                Some(entry) if entry.number - number > 1 => {
+                Some(entry) if is_continued(entry) && is_complete => None,
+                Some(entry) if is_continued(entry) || entry.number - number > 1 => {
                     Some("the cluster has already discarded the next entries; export to a new file with --follow")
                 }
                 _ => Some(
@@ -166,8 +183,11 @@ impl Chain {
             }
             entries.retain(|entry| entry.number > number);
         }
-        entries.iter().try_for_each(|entry| self.push(entry)).map_err(broken)?;
-        Ok(entries)
+        let append = |entry: AuditEntry| {
+            let dropped = self.gap_before(&entry);
+            self.push(&entry, dropped).map(|()| (entry, dropped))
+        };
+        entries.into_iter().map(append).collect::<Result<_, _>>().map_err(broken)
     }
 
     fn report(&self) -> Output {
@@ -180,13 +200,20 @@ impl Chain {
             return ("the audit trail is empty".into(), Verified::default());
         };
         let (last, hash) = (last.number, hex(&last.hash));
-        let mut text = format!("entries {first} to {last} form an unbroken chain that ends in {hash}");
+        let dropped = self.dropped;
+        let mut text = match dropped {
+            0 => format!("entries {first} to {last} form an unbroken chain that ends in {hash}"),
+            _ => format!(
+                "entries {first} to {last} end in {hash}; {dropped} between them were dropped from the full trail, so \
+                 the chain was verified only between these gaps"
+            ),
+        };
         if first > 1 {
             text.push_str(&format!(
                 "; entries before {first} are gone and were not verified: only an earlier export contains them"
             ));
         }
-        (text, Verified { first: Some(first), last: Some(last), hash: Some(hash), appended: None })
+        (text, Verified { first: Some(first), last: Some(last), hash: Some(hash), dropped, appended: None })
     }
 }
 
@@ -203,8 +230,10 @@ fn read_export(path: &Path) -> Result<Chain, CliError> {
             path: path.to_owned(),
             reason: format!("line {number} is not a complete audit trail entry"),
         };
-        let entry = line.strip_suffix(b"\n").and_then(from_json).ok_or_else(unreadable)?;
-        chain.push(&entry).map_err(|source| CliError::Chain { of: format!("in {}", path.display()), source })?;
+        let (entry, dropped) = line.strip_suffix(b"\n").and_then(from_json).ok_or_else(unreadable)?;
+        chain
+            .push(&entry, dropped)
+            .map_err(|source| CliError::Chain { of: format!("in {}", path.display()), source })?;
     }
     Ok(chain)
 }
@@ -226,7 +255,7 @@ async fn page(control: &Control, after: u64) -> Result<AuditPage, CliError> {
     control.call(ControlRequest::AuditList { after }).await
 }
 
-/// A line of an export. It has only what the hash covers, so that all of it can be verified.
+/// A line of an export. It has only what the hash covers or the numbers show, so that all of it can be verified.
 #[derive(Serialize)]
 struct Exported<'a> {
     number: u64,
@@ -236,12 +265,15 @@ struct Exported<'a> {
     refused: bool,
     previous: String,
     hash: String,
+    /// The entries directly before this one that the cluster had dropped.
+    #[serde(skip_serializing_if = "ashlar_types::tagged::is_default")]
+    dropped: u64,
 }
 
 impl Exported<'_> {
     fn of(entry: &AuditEntry) -> Exported<'_> {
         let AuditEntry { number, at, ref by, ref what, refused, previous, hash } = *entry;
-        Exported { number, at, by, what, refused, previous: hex(&previous), hash: hex(&hash) }
+        Exported { number, at, by, what, refused, previous: hex(&previous), hash: hex(&hash), dropped: 0 }
     }
 }
 
@@ -259,18 +291,20 @@ struct Verified {
     first: Option<u64>,
     last: Option<u64>,
     hash: Option<String>,
+    dropped: u64,
     #[serde(skip_serializing_if = "Option::is_none")]
     appended: Option<usize>,
 }
 
-fn from_json(line: &[u8]) -> Option<AuditEntry> {
+fn from_json(line: &[u8]) -> Option<(AuditEntry, u64)> {
     let mut value: Value = serde_json::from_slice(line).ok()?;
     for field in ["previous", "hash"] {
         let digits = value.get(field)?.as_str()?;
         let bytes = (0..digits.len()).step_by(2).map(|at| u8::from_str_radix(digits.get(at..at + 2)?, 16).ok());
         value[field] = bytes.collect::<Option<Value>>()?;
     }
-    serde_json::from_value(value).ok()
+    let dropped = value.get("dropped").map_or(Some(0), Value::as_u64)?;
+    Some((serde_json::from_value(value).ok()?, dropped))
 }
 
 fn hex(hash: &AuditHash) -> String {
@@ -281,17 +315,44 @@ fn hex(hash: &AuditHash) -> String {
 mod tests {
     use super::{AuditEntry, Chain};
 
-    #[test]
-    fn entries_that_were_pushed_out_are_never_passed_over_in_silence() {
+    fn trail(length: u64) -> Vec<AuditEntry> {
         let mut trail: Vec<AuditEntry> = Vec::new();
-        for at in 0..4 {
+        for at in 0..length {
             let entry = AuditEntry::after(trail.last(), at, "admin:h1".into(), "a change".into(), false);
             trail.push(entry);
         }
+        trail
+    }
+
+    #[test]
+    fn a_gap_is_reported_and_never_begins_after_the_end_of_an_export() {
+        let trail = trail(6);
+        let kept = [&trail[..2], &trail[4..]].concat();
+        let mut new = Chain::default();
+        let gaps = Vec::from_iter(new.follow(kept.clone()).expect("a new file").into_iter().map(|(_, gap)| gap));
+        assert_eq!(gaps, [0, 0, 2, 0]);
+        assert!(new.report().human.contains("2 between them were dropped"));
+        for exported in 1..=6 {
+            let mut chain = Chain::default();
+            trail[..exported].iter().for_each(|entry| chain.push(entry, 0).expect("a chain"));
+            match chain.follow(kept.clone()) {
+                Ok(_) => assert!(exported >= 4 && chain.report().human.contains("unbroken")),
+                Err(error) => assert!(exported < 4 && error.to_string().contains("already discarded"), "{error}"),
+            }
+        }
+        // A line that was removed beside a gap.
+        let mut forged = Chain::default();
+        forged.push(&trail[0], 0).expect("the first");
+        forged.push(&trail[4], 2).expect_err("three are missing");
+    }
+
+    #[test]
+    fn entries_that_were_pushed_out_are_never_passed_over_in_silence() {
+        let trail = trail(4);
         // The cluster keeps entries 3 and 4.
         let verify = |exported: usize| {
             let mut chain = Chain::default();
-            trail[..exported].iter().for_each(|entry| chain.push(entry).expect("a chain"));
+            trail[..exported].iter().for_each(|entry| chain.push(entry, 0).expect("a chain"));
             chain.follow(trail[2..].to_vec()).map(|_| chain.report().human).map_err(|error| error.to_string())
         };
         assert!(verify(0).expect("a chain").contains("entries before 3 are gone"));

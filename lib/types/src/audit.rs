@@ -8,7 +8,7 @@ pub type AuditHash = [u8; 32];
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AuditEntry {
-    /// From 1, without gaps.
+    /// Counts from 1. From level 8 on, a full trail also drops entries between those that it keeps.
     pub number: u64,
     /// Seconds since 1970 by the leader's clock.
     pub at: u64,

@@ -23,7 +23,16 @@ pub struct Caller {
     pub access_rules: Option<Vec<AccessRule>>,
 }
 
+/// Names a user in the audit trail. The name is shortened so that the id always fits.
+pub fn audit_name(name: &str, id: &str) -> String {
+    format!("{name:.40} ({id})")
+}
+
 impl Caller {
+    pub fn audit_name(&self) -> String {
+        audit_name(&self.user_name, &self.user_id)
+    }
+
     /// Whether the access rules allow this request. They do not limit what a service does on the caller's behalf.
     pub fn may_request(&self, services: &[&str], method: &str, path: &str) -> bool {
         self.has_service_token || access_rule::allow(self.access_rules.as_deref(), services, method, path)

@@ -4,6 +4,7 @@ use super::Api;
 use super::call::{Call, Links};
 use crate::core::listing::Query;
 use crate::core::{Caller, Fault, Microversion, access_rule};
+use ashlar_wire_control::on_behalf_of;
 use axum::extract::Request;
 use axum::http::request::Parts;
 use axum::http::{HeaderMap, HeaderName, HeaderValue, StatusCode, Uri, header};
@@ -68,8 +69,11 @@ async fn enter(api: Arc<Api>, mut routes: Router, request: Request) -> Response 
             let (mut head, body) = request.into_parts();
             match call(&api, &mut head, &id, *version).await {
                 Ok(call) => {
+                    let user = call.caller.audit_name();
                     head.extensions.insert(call);
-                    routes.call(Request::from_parts(head, body)).await.unwrap_or_else(|never| match never {})
+                    on_behalf_of(user, routes.call(Request::from_parts(head, body)))
+                        .await
+                        .unwrap_or_else(|never| match never {})
                 }
                 Err(fault) => refuse(fault, &api),
             }

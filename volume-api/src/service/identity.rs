@@ -4,9 +4,10 @@
 //! S2: after some wrong passwords in a row a user is locked for a while. The count is each instance's own; the lock is in the records, for all.
 //! S3: an address from which too many fail is turned away before anything is hashed (throttle.rs).
 
-use super::Service;
 use super::single_sign_on::ProviderLink;
 use super::throttle::Throttle;
+use super::{ChangeError, Changed, Service};
+use crate::core::caller::audit_name;
 use crate::core::identity::access::{self, Access};
 use crate::core::identity::begin::{self, NewIds};
 use crate::core::identity::change::{self, Fields};
@@ -15,6 +16,7 @@ use crate::core::identity::{ApplicationCredential, DEFAULT_DOMAIN, Domain, Scope
 use crate::core::{Caller, Document, Draft, Fault, State, Time};
 use crate::http::{AuthFuture, Authenticate};
 use ashlar_trust::password;
+use ashlar_wire_control::on_behalf_of;
 use ring::rand::{SecureRandom, SystemRandom};
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -33,6 +35,9 @@ const COUNTED_MAX: usize = 10_000;
 const HASHES_WAITING: usize = 250;
 /// A token that was right this long ago is taken for right: a change of another instance ends it a moment later.
 pub(super) const TOKEN_AGE: Duration = Duration::from_secs(1);
+
+/// In the audit trail, for the changes that anybody can cause.
+pub(super) const ANONYMOUS: &str = "anonymous";
 
 type Hashing = Box<dyn FnOnce() + Send>;
 
@@ -157,7 +162,7 @@ impl Identity {
         by: &Access,
         mut make: impl FnMut(&mut Draft<'_>) -> Result<T, Fault>,
     ) -> Result<T, Fault> {
-        let changed = self.service.change(|draft| {
+        let changed = self.change_for(&by.user.id, |draft| {
             let made = make(draft)?;
             // The caller may have lost a role since the request was admitted.
             let current = access::of(draft.state(), by.claims.clone(), draft.now());
@@ -167,6 +172,16 @@ impl Identity {
         let (made, records) = changed.await?.value;
         tracing::info!(by = by.user.name, ?records, "updated identity records");
         Ok(made)
+    }
+
+    /// Records a change under this user in the audit trail, where it then competes only with that user's entries.
+    pub(super) async fn change_for<T>(
+        &self,
+        user_id: &str,
+        make: impl FnMut(&mut Draft<'_>) -> Result<T, Fault>,
+    ) -> Result<Changed<T>, ChangeError> {
+        let user = self.service.look(|state| state.get::<User>(user_id).map(|user| audit_name(&user.name, user_id)));
+        on_behalf_of(user.unwrap_or_else(|| ANONYMOUS.to_owned()), self.service.change(make)).await
     }
 
     async fn with_hasher<T: Send + 'static>(&self, work: impl FnOnce() -> T + Send + 'static) -> Result<T, Fault> {
@@ -300,7 +315,7 @@ impl Identity {
                 }
                 Ok(())
             });
-            locked.await?;
+            on_behalf_of(ANONYMOUS.to_owned(), locked).await?;
         }
         Err(Fault::unauthorized())
     }
@@ -341,7 +356,7 @@ impl Identity {
             ));
         }
         let hash = self.hash(fresh).await?;
-        let changed = self.service.change(|draft| {
+        let changed = self.change_for(&id, |draft| {
             let mut user = draft.find::<User>(&id)?.clone();
             change::set_password(draft, &mut user, hash.clone());
             draft.put(&user);
@@ -354,7 +369,7 @@ impl Identity {
     /// It is good for nothing from now on.
     pub async fn revoke(&self, claims: &Claims) -> Result<(), Fault> {
         let revoked = Revoked { id: claims.audit_id.clone(), expires_at: claims.expires_at };
-        let done = self.service.change(|draft| {
+        let done = self.change_for(&claims.user_id, |draft| {
             draft.put(&revoked);
             let now = draft.now();
             let past = draft.state().all::<Revoked>().filter(|one| one.expires_at < now).take(100);

@@ -94,7 +94,7 @@ impl Identity {
             }
             (true, Some(code)) => code,
         };
-        if self.service().change(|draft| totp::redeem(draft, user_id, code)).await?.value {
+        if self.change_for(user_id, |draft| totp::redeem(draft, user_id, code)).await?.value {
             return Ok(());
         }
         if self.service().look(|state| totp::is_paused(state, user_id, Service::now())) {

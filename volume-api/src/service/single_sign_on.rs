@@ -8,6 +8,7 @@ use crate::core::identity::{Assignment, Project, Scope};
 use crate::core::{Draft, Fault, State};
 use crate::oidc::{Attempt, Client, ProviderError};
 use ashlar_types::error_text::reasons;
+use ashlar_wire_control::on_behalf_of;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
@@ -165,7 +166,10 @@ impl Identity {
         });
         let admission = match tried.await?? {
             Some(admission) => admission,
-            None => self.service().change(|draft| provider::admit(draft, issuer, profile)).await?.value,
+            None => {
+                let admitted = self.service().change(|draft| provider::admit(draft, issuer, profile));
+                on_behalf_of("single sign-on".to_owned(), admitted).await?.value
+            }
         };
         match admission {
             Admission::User(id) => Ok(id),

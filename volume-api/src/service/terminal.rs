@@ -1,11 +1,12 @@
 //! Gives a token to a terminal that a user has approved in the dashboard.
 
-use super::identity::{TOKEN_AGE, new_claims};
+use super::identity::{ANONYMOUS, TOKEN_AGE, new_claims};
 use super::{Identity, Service, Wanted};
 use crate::core::Fault;
 use crate::core::identity::access::{self, Access};
 use crate::core::identity::terminal::{self, Approval};
 use crate::core::identity::token::Revoked;
+use ashlar_wire_control::on_behalf_of;
 
 impl Identity {
     /// `token` is that of the user's session, and `code` what the user has read off the terminal.
@@ -32,7 +33,7 @@ impl Identity {
             Ok(access::of(state, by, now).filter(|_| !is_signed_out))
         });
         let ended = || Fault::new(401, "The session that approved this terminal has ended. Sign in again.");
-        let by = redeemed.await?.value.ok_or_else(ended)?.claims;
+        let by = on_behalf_of(ANONYMOUS.to_owned(), redeemed).await?.value.ok_or_else(ended)?.claims;
         claims.user_id = by.user_id;
         claims.methods = [by.methods, vec![terminal::METHOD.to_owned()]].concat();
         self.give_token(claims, Wanted::Scope(by.scope)).await.map(Some)

@@ -96,8 +96,7 @@ pub async fn admit(
         return Err(Fault::outside_access_rules().into());
     }
     permission.check(&caller)?;
-    // The name is shortened so that the id always fits into the audit entry.
-    let user = format!("{:.40} ({})", caller.user_name, caller.user_id);
+    let user = caller.audit_name();
     let ticket = proof.ticket.clone().filter(|_| permission.uses_ticket());
     let call = Call { admin: admin.clone(), caller, proof };
     if matches!(permission, Permission::Administer)

@@ -101,7 +101,7 @@ pub async fn start(
         message: None,
     };
     store::add(&admin.control, &record).await?;
-    let (id, user) = (record.id.clone(), format!("{:.40} ({})", call.caller.user_name, call.caller.user_id));
+    let (id, user) = (record.id.clone(), call.caller.audit_name());
     on_own_thread(async move || {
         let handle =
             Handle { control: admin.control.clone(), engine: Default::default(), progress: RefCell::default() };

@@ -72,9 +72,35 @@ impl Filter {
             let after = last.saturating_sub(step);
             let mut page: AuditPage = service.call(ControlRequest::AuditList { after }).await?;
             page.entries.retain(|entry| entry.number <= last);
-            (last, step) = (if page.entries.is_empty() { 0 } else { after }, AUDIT_PAGE);
+            if (page.entries.len() as u64) < last - after {
+                let older = self.sparse_entries(service, names, last, limit - found.len()).await?;
+                found.extend(older.into_iter().rev());
+                break;
+            }
+            (last, step) = (after, AUDIT_PAGE);
             let matching = page.entries.into_iter().rev().filter(|entry| self.selects_entry(entry, names));
             found.extend(matching.take(limit - found.len()));
+        }
+        Ok(found)
+    }
+
+    /// Returns the newest matches up to entry `last`, oldest first. Where the trail has gaps, only reading forwards
+    /// skips them without a request for each thousand numbers.
+    async fn sparse_entries(
+        &self,
+        service: &dyn MetadataService,
+        names: &Names,
+        last: u64,
+        limit: usize,
+    ) -> Result<Vec<AuditEntry>, ControlClientError> {
+        let (mut found, mut after) = (Vec::new(), 0);
+        while after < last {
+            let page: AuditPage = service.call(ControlRequest::AuditList { after }).await?;
+            after = page.entries.last().map_or(last, |entry| entry.number);
+            let entries = page.entries.into_iter().rev().filter(|entry| entry.number <= last);
+            let newest = Vec::from_iter(entries.filter(|entry| self.selects_entry(entry, names)).take(limit));
+            found.extend(newest.into_iter().rev());
+            found.drain(..found.len().saturating_sub(limit));
         }
         Ok(found)
     }

@@ -1,7 +1,8 @@
 //! The audit trail (docs/guide/audit.md). An entry is made by the very log entry that makes the change, so there is neither without the other.
-//! No command changes or removes one; the oldest make room when the trail is full.
+//! No command changes or removes one. A full trail drops entries of those who have the most, and below level 8 its oldest.
 
 mod describe;
+mod retention;
 
 pub use describe::AuditChange;
 pub(super) use describe::restore_text;
@@ -15,6 +16,8 @@ use std::collections::VecDeque;
 
 /// The trail is part of every snapshot. About 100,000 entries.
 const TRAIL_BYTES_MAX: u64 = 20 << 20;
+/// A full trail drops this much at once, because choosing the entries reads all of them.
+const BATCH_BYTES: u64 = 1 << 20;
 /// Of an entry beside its texts.
 const ENTRY_BYTES: u64 = 80;
 const PAGE_ENTRIES: usize = 1000;
@@ -25,16 +28,22 @@ pub(super) struct Trail {
     bytes: u64,
 }
 
+fn size(entry: &AuditEntry) -> u64 {
+    ENTRY_BYTES + (entry.by.len() + entry.what.len()) as u64
+}
+
 impl Trail {
     /// The state machine has no clock. This is the leader's time at the last change that somebody asked for.
     pub(super) fn newest_time(&self) -> u64 {
         self.entries.back().map_or(0, |entry| entry.at)
     }
 
-    pub(super) fn append(&mut self, at: u64, by: String, what: String, refused: bool) {
-        let size = |entry: &AuditEntry| ENTRY_BYTES + (entry.by.len() + entry.what.len()) as u64;
+    fn append(&mut self, level: Level, at: u64, by: String, what: String, refused: bool) {
         let entry = AuditEntry::after(self.entries.back(), at, by, what, refused);
         self.bytes += size(&entry);
+        if level >= Level::EIGHT && self.bytes > TRAIL_BYTES_MAX {
+            self.bytes -= retention::make_room(&mut self.entries, self.bytes - TRAIL_BYTES_MAX + BATCH_BYTES);
+        }
         while self.bytes > TRAIL_BYTES_MAX
             && let Some(oldest) = self.entries.pop_front()
         {
@@ -52,7 +61,7 @@ impl ClusterState {
             Err(ControlError::Conflict(_) | ControlError::Busy | ControlError::WrongEpoch { .. }) => {}
             // Fencing is done, and only not in force everywhere yet.
             Ok(_) | Err(ControlError::Fencing { .. }) => self.note(at, by, what),
-            Err(_) => self.trail.append(at, by, what, true),
+            Err(_) => self.trail.append(self.level(), at, by, what, true),
         }
         outcome
     }
@@ -60,7 +69,7 @@ impl ClusterState {
     /// Records a change that was made. There is no trail below level 2 (U1).
     pub(crate) fn note(&mut self, at: u64, by: String, what: String) {
         if self.level() >= Level::TWO {
-            self.trail.append(at, by, what, false);
+            self.trail.append(self.level(), at, by, what, false);
         }
     }
 

@@ -39,8 +39,10 @@ impl Rewraps {
         loop {
             let reply = ask(ControlRequest::AuditList { after }).await?;
             let ControlReply::Audit(page) = reply else { return Ok(None) };
-            let found = is_backup_last(&page.entries);
-            if found.is_some() || after == 0 || page.entries.first().is_some_and(|first| first.number - 1 > after) {
+            // The later of the two may have been dropped in a gap, so nothing before one counts.
+            let unbroken = page.entries.chunk_by(|one, next| one.number + 1 == next.number).last().unwrap_or_default();
+            let found = is_backup_last(unbroken);
+            if found.is_some() || after == 0 || unbroken.first().is_some_and(|first| first.number - 1 > after) {
                 return Ok(found);
             }
             after = after.min(page.newest).saturating_sub(PAGE_ENTRIES);

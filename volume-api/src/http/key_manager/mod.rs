@@ -7,8 +7,9 @@ mod secrets;
 use super::Api;
 use super::enter::{Authenticate, host};
 use crate::core::secret::seal::MasterKey;
-use crate::core::{Caller, Fault};
+use crate::core::{Caller, Draft, Fault};
 use crate::service::{ChangeError, Service};
+use ashlar_wire_control::on_behalf_of;
 use axum::extract::{DefaultBodyLimit, FromRequest, FromRequestParts, Request, State};
 use axum::http::request::Parts;
 use axum::http::{HeaderMap, HeaderName, StatusCode, header};
@@ -128,6 +129,10 @@ impl FromRequestParts<Site> for Asker {
 }
 
 impl Asker {
+    async fn change<T>(&self, make: impl FnMut(&mut Draft<'_>) -> Result<T, Fault>) -> Result<T, ChangeError> {
+        Ok(on_behalf_of(self.caller.audit_name(), self.service.change(make)).await?.value)
+    }
+
     /// Barbican knows no readers, and nobody without a project.
     fn must_be_member(&self, rule: &str) -> Result<(), Fault> {
         if self.caller.project_id.is_empty() {

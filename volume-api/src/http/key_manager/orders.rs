@@ -65,7 +65,7 @@ async fn create(asker: Asker, Sent(Create { kind, meta }): Sent<Create>) -> Resu
         is_ordered: true,
         content: random_key(usize::from(bits / 8))?,
     };
-    asker.service.change(|draft| secret::store(draft, &asker.caller, &key)).await?;
+    asker.change(|draft| secret::store(draft, &asker.caller, &key)).await?;
     let url = format!("{}/orders/{}", asker.base, key.id);
     Ok((StatusCode::ACCEPTED, [(header::LOCATION, url.clone())], Json(json!({ "order_ref": url }))).into_response())
 }
@@ -105,6 +105,6 @@ async fn list(asker: Asker, Query(query): Query<BTreeMap<String, String>>) -> Re
 /// The key stays.
 async fn delete(asker: Asker, Path(id): Path<String>) -> Result<NoContent, Refusal> {
     asker.must_be_member("order:delete")?;
-    asker.service.change(|draft| secret::forget_order(draft, &asker.caller, &id)).await?;
+    asker.change(|draft| secret::forget_order(draft, &asker.caller, &id)).await?;
     Ok(NoContent(204))
 }

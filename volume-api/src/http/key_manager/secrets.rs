@@ -98,7 +98,7 @@ async fn create(asker: Asker, Sent(body): Sent<Create>) -> Result<Response, Refu
         is_ordered: false,
         content,
     };
-    asker.service.change(|draft| secret::store(draft, &asker.caller, &secret)).await?;
+    asker.change(|draft| secret::store(draft, &asker.caller, &secret)).await?;
     let url = format!("{}/secrets/{}", asker.base, secret.id);
     Ok((StatusCode::CREATED, [(header::LOCATION, url.clone())], Json(json!({ "secret_ref": url }))).into_response())
 }
@@ -152,7 +152,7 @@ async fn payload(asker: Asker, Path(id): Path<String>, headers: HeaderMap) -> Re
 
 async fn delete(asker: Asker, Path(id): Path<String>) -> Result<NoContent, Refusal> {
     asker.must_be_member("secret:delete")?;
-    asker.service.change(|draft| secret::delete(draft, &asker.caller, &id)).await?;
+    asker.change(|draft| secret::delete(draft, &asker.caller, &id)).await?;
     Ok(NoContent(204))
 }
 

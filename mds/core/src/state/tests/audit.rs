@@ -18,7 +18,7 @@ impl Cluster {
                 return all;
             }
             for entry in page.entries {
-                entry.verify(all.last()).expect("a chain");
+                entry.verify(all.last().filter(|last| last.number + 1 == entry.number)).expect("a chain");
                 all.push(entry);
             }
         }
@@ -46,11 +46,67 @@ fn values_of_records_stay_out_of_the_trail() {
 }
 
 #[test]
-fn a_full_trail_drops_its_oldest_entries_and_stays_a_chain() {
+fn a_full_trail_below_level_8_drops_its_oldest_entries() {
     let mut cluster = Cluster::new();
+    cluster.state = ClusterState::at_level(ClusterId(1), Level::SEVEN);
+    cluster.state.note(7, "bob".into(), "first".into());
     (0..1500).for_each(|_| cluster.state.note(7, "ann".into(), "x".repeat(16 << 10)));
     let trail = cluster.trail();
-    assert_eq!((trail.len(), trail.last().map(|entry| entry.number)), (1273, Some(1500)));
+    assert_eq!((trail.len(), trail.last().map(|entry| entry.number)), (1273, Some(1501)));
+    assert_eq!(trail[0].number, 229);
+}
+
+/// Returns the trail after 48 MiB of noise, having checked that it is bounded and that its end has no gap.
+fn flooded(mut cluster: Cluster, mut noise: impl FnMut(&mut Cluster, usize, String)) -> Vec<AuditEntry> {
+    let what = format!(r#"{{"action":"VolumeCreate","args":"{}"}}"#, "x".repeat(16 << 10));
+    (0..3000).for_each(|number| noise(&mut cluster, number, what.clone()));
+    let trail = cluster.trail();
+    let bytes: usize = trail.iter().map(|entry| entry.by.len() + entry.what.len()).sum();
+    assert!((18 << 20..20 << 20).contains(&bytes), "{bytes}");
+    assert_eq!(trail[trail.len() - 250].number + 249, trail[trail.len() - 1].number);
+    trail
+}
+
+fn with_entries(by: &[&str], action: &str) -> Cluster {
+    let mut cluster = Cluster::new();
+    let what = format!(r#"{{"action":"{action}","args":"{}"}}"#, "x".repeat(2000));
+    by.iter().cycle().take(1000).for_each(|by| cluster.state.note(7, (*by).into(), what.clone()));
+    cluster
+}
+
+#[test]
+fn one_users_noise_evicts_nothing_of_others_under_whatever_names() {
+    let cluster = with_entries(&["admin:h1", "api:h1", "api:h1 for ann (01)", "api:h2 for ann (01)"], "VolumeCreate");
+    let trail = flooded(cluster, |cluster, number, what| {
+        cluster.state.note(7, format!("api:h1 for eve for {number} (01) (02)"), what)
+    });
+    assert_eq!(trail[999].number, 1000);
+}
+
+#[test]
+fn a_host_that_invents_users_evicts_nothing_of_other_hosts() {
+    let cluster = with_entries(&["admin:h1", "api:h1 for ann (01)"], "VolumeCreate");
+    let trail =
+        flooded(cluster, |cluster, number, what| cluster.state.note(7, format!("api:h2 for u ({number})"), what));
+    assert_eq!(trail[999].number, 1000);
+}
+
+#[test]
+fn a_user_cannot_hide_changes_behind_others_or_behind_refusals() {
+    let others = |cluster: &mut Cluster, _, what| cluster.state.note(7, "eve".into(), what);
+    assert_eq!(flooded(with_entries(&["eve"], "VolumeDelete"), others)[999].number, 1000);
+    let refusals = |cluster: &mut Cluster, _, what| {
+        let command = Command::Request(ControlRequest::VolumeExtend { name: name("none"), size: 512 });
+        cluster.state.audited(7, "eve".into(), what, command).expect_err("no such volume");
+    };
+    assert_eq!(flooded(with_entries(&["eve"], "VolumeCreate"), refusals)[999].number, 1000);
+}
+
+#[test]
+fn equally_busy_users_lose_their_oldest_entries_alike() {
+    let trail =
+        flooded(Cluster::new(), |cluster, number, what| cluster.state.note(7, format!("u{}", number % 3), what));
+    assert!(trail[0].number + trail.len() as u64 > 2995, "{} of {}", trail[0].number, trail.len());
 }
 
 #[test]
