@@ -159,6 +159,7 @@ async fn serve_api(
     // Now that what stays is in its place: each password then has the same memory for its hash.
     if let Some(identity) = identity {
         begin(&config, &identity).await?;
+        tokio::spawn(confine_admins(identity.clone()));
         tokio::spawn(identity_provider::watch(resources.clone(), identity));
         // The operator may keep these files read-only, and the API works without them.
         if let Err(error) = openrc::follow_tls(&config) {
@@ -303,6 +304,13 @@ async fn begin(config: &ApiConfig, identity: &Identity) -> Result<(), DaemonErro
     identity.begin(&password).await.map_err(failed)?;
     tracing::info!(openrc = %path.display(), "created the first administrator");
     Ok(())
+}
+
+/// Waits for level 8, from which `admin` in a project no longer counts for the cluster.
+async fn confine_admins(identity: Arc<Identity>) {
+    while !identity.confine_admins().await.unwrap_or(false) {
+        tokio::time::sleep(Duration::from_secs(1)).await;
+    }
 }
 
 fn ask_keystone(user: KeystoneOptions) -> Result<Keystone, DaemonError> {

@@ -1,5 +1,6 @@
 //! Who asks, and what he may. The roles and scopes are those of Cinder's present default policies: `reader` sees what his project has,
-//! `member` changes it, `admin` (in whatever project) may do everything, `service` speaks for another service.
+//! `member` changes it, `admin` may do everything, `service` speaks for another service.
+//! With Keystone that is `admin` in any project. The built-in identity gives it only to the cluster's administrators (identity/admins.rs).
 //! Of the offices for the whole system, `system_administrator` is as good as `admin` here, `auditor` looks at everything but what leads to data, and
 //! `security_administrator` is nobody (docs/openstack/setup.md#separation-of-duties).
 

@@ -12,10 +12,11 @@ use crate::core::identity::access::{self, Access};
 use crate::core::identity::begin::{self, NewIds};
 use crate::core::identity::change::{self, Fields};
 use crate::core::identity::token::{self, Claims, LIFETIME_SECONDS, Revoked, SigningKey};
-use crate::core::identity::{ApplicationCredential, DEFAULT_DOMAIN, Domain, Scope, User, offices, totp};
+use crate::core::identity::{ApplicationCredential, DEFAULT_DOMAIN, Domain, Scope, User, admins, offices, totp};
 use crate::core::{Caller, Document, Draft, Fault, State, Time};
 use crate::http::{AuthFuture, Authenticate};
 use ashlar_trust::password;
+use ashlar_types::Level;
 use ashlar_wire_control::on_behalf_of;
 use ring::rand::{SecureRandom, SystemRandom};
 use std::collections::BTreeMap;
@@ -156,14 +157,32 @@ impl Identity {
         Ok(())
     }
 
+    /// Brings the rules of [`admins`] into force if the cluster has level 8. Returns whether they are.
+    pub async fn confine_admins(&self) -> Result<bool, Fault> {
+        while !self.service.look(admins::is_confined) {
+            if self.service.level().await? < Level::EIGHT {
+                return Ok(false);
+            }
+            let step = self.service.change(|draft| {
+                admins::bring_into_force(draft);
+                Ok(())
+            });
+            on_behalf_of("itself".to_owned(), step).await?;
+        }
+        Ok(true)
+    }
+
     /// Changes users, projects or roles, unless that breaks the separation of duties or leaves no administrator.
     pub async fn change_as<T>(
         &self,
         by: &Access,
         mut make: impl FnMut(&mut Draft<'_>) -> Result<T, Fault>,
     ) -> Result<T, Fault> {
+        // A grant that is made at level 8 must never be taken for an older one.
+        self.confine_admins().await?;
         let changed = self.change_for(&by.user.id, |draft| {
             let made = make(draft)?;
+            admins::settle_widened(draft);
             // The caller may have lost a role since the request was admitted.
             let current = access::of(draft.state(), by.claims.clone(), draft.now());
             offices::check(draft, &current.ok_or_else(Fault::unauthorized)?)?;

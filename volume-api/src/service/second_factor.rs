@@ -11,9 +11,13 @@ use ashlar_types::daemon::LevelReport;
 use std::sync::Arc;
 
 impl Service {
+    pub async fn level(&self) -> Result<Level, Fault> {
+        Ok(self.query::<LevelReport>(ControlRequest::LevelStatus).await?.cluster)
+    }
+
     /// Fails below level 7, where an API may run that asks for no code, and a leader that seals no such secret.
     pub async fn check_level_for_sign_in(&self, feature: &str) -> Result<(), Fault> {
-        match self.query::<LevelReport>(ControlRequest::LevelStatus).await?.cluster >= Level::SEVEN {
+        match self.level().await? >= Level::SEVEN {
             true => Ok(()),
             false => {
                 Err(Fault::conflict(format!("{feature} needs cluster level 7. Run `ashlar upgrade finish` first.")))

@@ -190,3 +190,57 @@ async fn the_built_in_identity_stores_and_enforces_access_rules() {
     let response = tower::ServiceExt::oneshot(site.routes.clone(), request).await.expect("the router never fails");
     assert_eq!(response.status().as_u16(), 200);
 }
+
+/// Returns the names of the token's roles, and whether it reaches the users and the volumes of other projects.
+async fn power(site: &Site, token: &str) -> (Vec<String>, bool) {
+    let shown = site.send(token, Some(token), "GET /auth/tokens", Value::Null).await.body;
+    let roles = shown["token"]["roles"].as_array().expect("roles").iter();
+    let volumes = site.expect(200, token, "GET /v3/volumes?all_tenants=1", Value::Null).await;
+    let sees_others = volumes["volumes"].as_array().expect("a list").iter().any(|it| it["name"] == "private");
+    assert_eq!(site.send(token, None, "GET /users", Value::Null).await.code, if sees_others { 200 } else { 403 });
+    (roles.map(|role| role["name"].as_str().expect("a name").to_owned()).collect(), sees_others)
+}
+
+/// Returns the first administrator's token, and the path of the grant for the system and the token of `u`, whose only
+/// role is `admin` in a project.
+async fn project_admin(site: &Site) -> (String, String, String) {
+    let admin = site.admin().await;
+    site.expect(202, &admin, "POST /v3/volumes", json!({ "volume": { "size": 1, "name": "private" } })).await;
+    let ((user, project), role) = (site.user(&admin, "u").await, site.role(&admin, "admin").await);
+    let (roles, member) = (format!("/projects/{project}/users/{user}/roles"), site.role(&admin, "member").await);
+    site.expect(204, &admin, &format!("PUT {roles}/{role}"), Value::Null).await;
+    site.expect(204, &admin, &format!("DELETE {roles}/{member}"), Value::Null).await;
+    let token = site.sign_in("u", "secret", Value::Null).await.token.expect("signed in");
+    (admin, format!("/system/users/{user}/roles/{role}"), token)
+}
+
+#[tokio::test]
+async fn admin_in_a_project_is_a_member_without_the_grant_for_the_system() {
+    let site = Site::new().await;
+    let (admin, system, token) = project_admin(&site).await;
+    let (member, administrator) = ((vec!["member".to_owned()], false), (vec!["admin".to_owned()], true));
+    assert_eq!(power(&site, &token).await, member);
+    site.expect(202, &token, "POST /v3/volumes", json!({ "volume": { "size": 1 } })).await;
+    site.expect(403, &token, &format!("PUT {system}"), Value::Null).await;
+    let first = site.expect(200, &admin, "GET /users?name=admin", Value::Null).await;
+    let last_administrator = format!("DELETE /users/{}", first["users"][0]["id"].as_str().expect("an id"));
+    site.expect(409, &admin, &last_administrator, Value::Null).await;
+
+    let program = async |name: &str| {
+        let path = format!("POST {}/application_credentials", &system["/system".len()..system.find("/roles").unwrap()]);
+        let made = site.expect(201, &token, &path, json!({ "application_credential": { "name": name } })).await;
+        let identity =
+            json!({ "methods": ["application_credential"], "application_credential": made["application_credential"] });
+        site.send("", None, "POST /auth/tokens", json!({ "auth": { "identity": identity } })).await.token.unwrap()
+    };
+    let of_member = program("early").await;
+    site.expect(204, &admin, &format!("PUT {system}"), Value::Null).await;
+    let of_administrator = program("late").await;
+    for (token, expected) in [(&token, &administrator), (&of_administrator, &administrator), (&of_member, &member)] {
+        assert_eq!(&power(&site, token).await, expected);
+    }
+    site.expect(204, &admin, &format!("DELETE {system}"), Value::Null).await;
+    for token in [&token, &of_administrator, &of_member] {
+        assert_eq!(power(&site, token).await, member);
+    }
+}

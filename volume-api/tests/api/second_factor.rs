@@ -145,8 +145,10 @@ async fn a_user_of_the_provider_gets_nothing_that_outlasts_its_account_there() {
         label: "ID".into(),
     };
     let mapping = Mapping { group: "ops".into(), role_id: role_id.clone(), scope: Scope::Project(project) };
+    let for_system = Mapping { group: "leads".into(), scope: Scope::System, ..mapping.clone() };
     service.change_as_operator(|draft| provider::set(draft, &settings)).await.expect("set");
     service.change_as_operator(|draft| provider::map(draft, &mapping)).await.expect("mapped");
+    service.change_as_operator(|draft| provider::map(draft, &for_system)).await.expect("mapped");
     let profile = Profile { subject: local, name: "u".into(), groups: vec!["ops".into()] };
     let admitted = service.change(|draft| provider::admit(draft, &settings.issuer, &profile)).await.expect("decided");
     let Admission::User(id) = admitted.value else { panic!("refused") };
@@ -173,6 +175,9 @@ async fn a_user_of_the_provider_gets_nothing_that_outlasts_its_account_there() {
     site.expect(409, &admin, &format!("PUT /system/users/{id}/roles/{role_id}"), Value::Null).await;
     let first = site.expect(200, &admin, "GET /users?name=admin", Value::Null).await;
     let last_local = format!("DELETE /users/{}", first["users"][0]["id"].as_str().expect("an id"));
+    site.expect(403, &own, &last_local, Value::Null).await;
+    let lead = Profile { groups: vec!["ops".into(), "leads".into()], ..profile };
+    service.change(|draft| provider::admit(draft, &settings.issuer, &lead)).await.expect("decided");
     site.expect(409, &own, &last_local, Value::Null).await;
 
     service.change_as_operator(provider::remove).await.expect("removed");

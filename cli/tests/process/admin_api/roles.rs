@@ -19,10 +19,12 @@ fn every_route_admits_exactly_its_roles() {
         documented.symmetric_difference(&listed).map(|it| format!("{it}: in one list only")).collect();
 
     let project = site.project("shop");
-    let in_project = ["admin", "manager", "member", "reader", "service"].map(|role| (role, role, Some(&*project)));
-    let in_system = ["system_administrator", "security_administrator", "auditor"].map(|role| (role, role, None));
-    for (label, role, project) in in_project.into_iter().chain(in_system).chain([("system_member", "member", None)]) {
-        let name = format!("a-{label}");
+    let in_project = ["manager", "member", "reader", "service"].map(|role| (role, role, Some(&*project)));
+    let in_system =
+        ["admin", "system_administrator", "security_administrator", "auditor"].map(|role| (role, role, None));
+    let misplaced = [("system_member", "member", None), ("member", "admin", Some(&*project))];
+    for (label, role, project) in in_project.into_iter().chain(in_system).chain(misplaced) {
+        let name = format!("a-{label}-{role}");
         let user = json!({"id": site.add_user(&name, role, project), "password": PASSWORD});
         let scope = project.map_or(json!({"system": {"all": true}}), |id| json!({"project": {"id": id}}));
         let identity = json!({"methods": ["password"], "password": {"user": user}});

@@ -2,7 +2,7 @@
 
 use super::offices::Office;
 use super::token::Claims;
-use super::{ADMIN, ApplicationCredential, Assignment, Domain, Project, Role, Scope, User, provider};
+use super::{ADMIN, ApplicationCredential, Assignment, Domain, Project, Role, Scope, User, admins, provider};
 use crate::core::access_rule::AccessRule;
 use crate::core::{Caller, Fault, State, Time};
 use std::sync::Arc;
@@ -36,10 +36,12 @@ pub fn of(state: &State, claims: Claims, now: Time) -> Option<Access> {
         if credential.expires_at.is_some_and(|at| at <= now) {
             return None;
         }
+        admins::add_implied(state, &mut roles);
         // Those that he has lost since, it has lost too.
         roles.retain(|role| credential.role_ids.contains(&role.id));
         access_rules.clone_from(&credential.access_rules);
     }
+    admins::confine(state, &user.id, &mut roles);
     // A scope without a role is none.
     let is_scoped = claims.scope != Scope::Unscoped;
     (!is_scoped || !roles.is_empty()).then_some(Access { claims, user, roles, access_rules })
@@ -94,7 +96,7 @@ impl Access {
         }
     }
 
-    /// Of everything: the role `admin` in a project or for the system.
+    /// Of the whole cluster. Nobody else has `admin` among the roles of a token (A1).
     pub fn is_admin(&self) -> bool {
         !matches!(self.claims.scope, Scope::Domain(_)) && self.has_role(ADMIN)
     }

@@ -3,7 +3,7 @@
 use super::change::{remove_assignments, set_password};
 use super::{
     ADMIN, ApplicationCredential, Assignment, DEFAULT_DOMAIN, DEFAULT_REGION, Domain, Extra, Project, Region, Role,
-    Scope, User, project_by_name, role_by_name, totp, user_by_name,
+    Scope, User, admins, project_by_name, role_by_name, totp, user_by_name,
 };
 use crate::core::{Draft, Fault, Time};
 
@@ -75,4 +75,5 @@ pub fn make_admin(draft: &mut Draft<'_>, password_hash: &str, description: &str,
     remove_assignments(draft, |one| one.user_id == user.id);
     draft.put(&Assignment::new(&user.id, role_id, Scope::Project(project.id)));
     draft.put(&Assignment::new(&user.id, role_id, Scope::System));
+    admins::settle_widened(draft);
 }

@@ -5,6 +5,7 @@
 //! What keeps the cluster's administrators apart is in offices.rs.
 
 pub mod access;
+pub mod admins;
 pub mod begin;
 pub mod change;
 pub mod offices;
@@ -23,7 +24,7 @@ use serde_json::{Map, Value};
 pub const DEFAULT_DOMAIN: &str = "default";
 /// Of this API's own endpoints.
 pub const DEFAULT_REGION: &str = "RegionOne";
-/// The role that may do everything; also who has it first, and his project.
+/// The role that may do everything (admins.rs), and the name of the first user and project.
 pub const ADMIN: &str = "admin";
 
 /// Attributes that clients give and nobody here interprets, as `email`.
@@ -181,6 +182,8 @@ macro_rules! documents {
         pub(super) fn register(state: &mut State) {
             $(state.knows::<$kind>();)*
             state.knows::<Role>();
+            state.knows::<admins::Confinement>();
+            state.knows::<admins::Widened>();
             state.knows::<token::SigningKey>();
             state.knows::<token::Revoked>();
             state.knows::<totp::Factor>();

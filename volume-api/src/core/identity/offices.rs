@@ -7,9 +7,9 @@
 use super::access::Access;
 use super::{
     ADMIN, ApplicationCredential, Assignment, CatalogService, Domain, Endpoint, Extra, Project, Role, Scope, User,
-    provider, role_by_name,
+    admins, provider, role_by_name,
 };
-use crate::core::{Draft, Fault};
+use crate::core::{Draft, Fault, State};
 use uuid::Uuid;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -67,9 +67,11 @@ pub fn check(draft: &Draft<'_>, asker: &Access) -> Result<(), Fault> {
         let (role, is_given) = match (before, &after) {
             (Some(taken), None) => (&**taken, false),
             (None, Some(given)) => (given, true),
+            // Repeating a grant confirms one that the upgrade has made.
+            (Some(held), Some(_)) if held.role_id == admin && !asker.is_admin() => (&**held, true),
             _ => continue,
         };
-        if !asker.is_admin() && role.role_id == admin {
+        if !asker.is_admin() && role.role_id == admin && (is_given || is_protected(draft.state(), role)) {
             return Err(refused("only a user with the admin role can grant or revoke that role"));
         }
         if !asker.is_admin() && role.user_id == asker.user.id {
@@ -101,6 +103,12 @@ fn refused(why: &str) -> Fault {
     Fault::new(403, format!("You are not authorized to perform the requested action: {why}."))
 }
 
+/// Whether O2 covers a grant of `admin`. For a user who is no administrator of the cluster, it is an ordinary role.
+fn is_protected(state: &State, held: &Assignment) -> bool {
+    let mut all = state.of_parent::<Assignment>(&held.user_id);
+    !admins::is_confined(state) || all.any(|one| admins::is_for_cluster(state, one))
+}
+
 /// O1.
 fn check_given(draft: &Draft<'_>, given: &Assignment) -> Result<(), Fault> {
     if let Some(office) = Office::of_role(&given.role_id).filter(|_| given.scope != Scope::System) {
@@ -124,14 +132,12 @@ fn check_given(draft: &Draft<'_>, given: &Assignment) -> Result<(), Fault> {
 fn check_users(draft: &Draft<'_>, asker: &Access, admin: &str) -> Result<(), Fault> {
     for (before, after) in draft.changed::<User>() {
         let Some(before) = before.filter(|before| before.id != asker.user.id) else { continue };
-        let has = |is_meant: &dyn Fn(&str) -> bool| {
-            draft.state().of_parent::<Assignment>(&before.id).any(|one| is_meant(&one.role_id))
-        };
-        if has(&|role| role == admin) {
+        let held = || draft.state().of_parent::<Assignment>(&before.id);
+        if held().any(|one| one.role_id == admin && is_protected(draft.state(), one)) {
             return Err(refused("only a user with the admin role can modify a user who has that role"));
         }
         let is_set = after.is_some_and(|after| after.password != before.password);
-        if is_set && has(&|role| Office::of_role(role).is_some()) {
+        if is_set && held().any(|one| Office::of_role(&one.role_id).is_some()) {
             return Err(refused("users with an administrator role must set their own passwords"));
         }
     }
@@ -141,7 +147,8 @@ fn check_users(draft: &Draft<'_>, asker: &Access, admin: &str) -> Result<(), Fau
 /// O2, of what `admin` depends on: where he signs in and works, what his programs sign in with, and where the catalog sends his tokens.
 fn check_admins(draft: &Draft<'_>, asker: &Access, admin: &str) -> Result<(), Fault> {
     let before = Draft::new(draft.state(), draft.now(), Uuid::nil());
-    let held = before.all_after(|one: &Assignment| one.role_id == admin && is_usable(&before, one));
+    let is_held = |one: &Assignment| one.role_id == admin && is_protected(draft.state(), one);
+    let held = before.all_after(|one: &Assignment| is_held(one) && is_usable(&before, one));
     if held.is_empty() {
         return Ok(());
     }
@@ -162,7 +169,8 @@ fn check_admins(draft: &Draft<'_>, asker: &Access, admin: &str) -> Result<(), Fa
 
 /// O4: an office that nobody could use, where nobody could use `admin` either.
 fn vacant(draft: &Draft<'_>, admin: &str) -> Option<Office> {
-    let mut held = draft.all_after(|one: &Assignment| one.role_id == admin || Office::of_role(&one.role_id).is_some());
+    let is_admin = |one: &Assignment| one.role_id == admin && admins::is_for_cluster(draft.state(), one);
+    let mut held = draft.all_after(|one: &Assignment| is_admin(one) || Office::of_role(&one.role_id).is_some());
     held.retain(|one| is_usable(draft, one));
     let is_held = |role: &str| held.iter().any(|one| one.role_id == role);
     if is_held(admin) { None } else { Office::ALL.into_iter().find(|office| !is_held(office.name())) }

@@ -6,7 +6,7 @@ use crate::http::{Body, Call, Path};
 use crate::tenant;
 use ashlar_trust::administrators::key;
 use ashlar_volume_api::core::identity::offices::Office;
-use ashlar_volume_api::core::identity::{ADMIN, Assignment, DEFAULT_DOMAIN, Project, Role, Scope, User, role_by_name};
+use ashlar_volume_api::core::identity::{Assignment, DEFAULT_DOMAIN, Project, Role, Scope, User, admins, role_by_name};
 use ashlar_volume_api::core::{Document, Draft, Fault, State};
 use ashlar_wire_control::administrators;
 use axum::Json;
@@ -116,6 +116,5 @@ pub(super) fn is_administrator(state: &State, user_id: &str) -> bool {
 }
 
 fn administers(state: &State, held: &Assignment) -> bool {
-    let is_admin = state.get::<Role>(&held.role_id).is_some_and(|role| role.name.eq_ignore_ascii_case(ADMIN));
-    !matches!(held.scope, Scope::Domain(_)) && (is_admin || held.role_id == Office::SystemAdministrator.name())
+    admins::is_for_cluster(state, held) || held.role_id == Office::SystemAdministrator.name()
 }
