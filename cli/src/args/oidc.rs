@@ -8,7 +8,8 @@ use std::path::PathBuf;
 pub enum OidcCommand {
     /// Test an OpenID Connect provider and let its users sign in
     ///
-    /// Replaces all earlier settings, and keeps the mappings of groups.
+    /// Replaces all earlier settings, and keeps the mappings of groups. The users of another issuer get new accounts,
+    /// unless you pass --renamed-from. Disabled users stay out in both cases.
     Set(OidcSetArgs),
     /// Show the provider and the roles of its groups
     Show,
@@ -26,6 +27,9 @@ pub enum OidcCommand {
 pub struct OidcSetArgs {
     /// URL of the issuer, below which the provider serves `/.well-known/openid-configuration`
     pub issuer: String,
+    /// Former URL of the same provider, whose users keep their accounts and cluster authority
+    #[arg(long, value_name = "URL")]
+    pub renamed_from: Option<String>,
     /// Id of the client that is registered at the provider
     #[arg(long, value_name = "ID", value_parser = NonEmptyStringValueParser::new())]
     pub client_id: String,

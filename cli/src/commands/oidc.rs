@@ -10,7 +10,7 @@ use crate::output::{self, Output, Table};
 use ashlar_http_client::https::pem;
 use ashlar_volume_api::core::identity::offices::Office;
 use ashlar_volume_api::core::identity::provider::{self, Mapping, Settings};
-use ashlar_volume_api::core::identity::{ADMIN, Project, Role, Scope, role_by_name};
+use ashlar_volume_api::core::identity::{ADMIN, Project, Role, Scope, issuers, role_by_name};
 use ashlar_volume_api::core::{Draft, Fault, State};
 use ashlar_volume_api::oidc::{Client, ProviderError};
 use ashlar_volume_api::service::Service;
@@ -57,9 +57,10 @@ pub async fn run(control: &Control, command: OidcCommand) -> Result<Output, CliE
     match command {
         OidcCommand::Set(args) => {
             service.check_level_for_sign_in("Single sign-on").await.map_err(refusal)?;
+            let renamed_from = args.renamed_from.as_deref().map(issuer_url);
             let settings = settings(args)?;
             check(&settings).await?;
-            service.change_as_operator(|draft| provider::set(draft, &settings)).await.map_err(refusal)?;
+            set(&service, &settings, renamed_from.as_deref()).await.map_err(refusal)?;
             output::note(
                 "At the provider, register each address of the dashboard as a redirect URI: https://HOST:PORT/dashboard/",
             );
@@ -88,10 +89,38 @@ pub async fn run(control: &Control, command: OidcCommand) -> Result<Output, CliE
             show(&service).await
         }
         OidcCommand::Remove => {
-            service.change_as_operator(provider::remove).await.map_err(refusal)?;
+            let level = service.level().await.map_err(refusal)?;
+            let remove = |draft: &mut Draft<'_>| {
+                issuers::record(draft, level, None, None)?;
+                provider::remove(draft)
+            };
+            service.change_as_operator(remove).await.map_err(refusal)?;
             Ok(Output::text("The identity provider is removed, and its users are signed out."))
         }
     }
+}
+
+async fn set(service: &Service, settings: &Settings, renamed_from: Option<&str>) -> Result<(), Fault> {
+    let (level, mut replaced) = (service.level().await?, None);
+    let changed = service.change_as_operator(|draft| {
+        let state = draft.state();
+        let old = provider::current(state).map(|old| old.settings.issuer.clone());
+        replaced = old.filter(|old| !issuers::have_same_users(state, old, renamed_from.unwrap_or(&settings.issuer)));
+        issuers::record(draft, level, Some(&settings.issuer), renamed_from)?;
+        provider::set(draft, settings)
+    });
+    changed.await?;
+    if let Some(old) = replaced {
+        output::note(&printable(&format!(
+            "The users of this issuer get other accounts than those of {old}, without their cluster authority, and \
+             disabled users stay out. If it is the same provider, repeat the command with --renamed-from {old}"
+        )));
+    }
+    Ok(())
+}
+
+fn issuer_url(text: &str) -> String {
+    text.trim().trim_end_matches('/').to_owned()
 }
 
 fn settings(args: OidcSetArgs) -> Result<Settings, CliError> {
@@ -100,7 +129,7 @@ fn settings(args: OidcSetArgs) -> Result<Settings, CliError> {
     let certificates = ca_file
         .map(|path| pem::certificates(&path).map_err(|error| CliError::Config { reason: reasons(&error), path }));
     Ok(Settings {
-        issuer: issuer.trim().trim_end_matches('/').to_owned(),
+        issuer: issuer_url(&issuer),
         client_id,
         client_secret: client_secret_file.as_deref().map(read_secret).transpose()?,
         authorities: certificates.transpose()?.iter().flatten().map(|der| STANDARD.encode(der)).collect(),

@@ -20,6 +20,7 @@ const NOUNS: &[(&str, &str)] = &[
     ("identity-app-credential/", "application credential {}"),
     ("identity-domain/", "domain {}"),
     ("identity-endpoint/", "an endpoint of the service catalog"),
+    ("identity-issuer/", "an issuer of the OpenID Connect provider"),
     ("identity-key/", "the key that signs tokens"),
     ("identity-project/", "project project-{}"),
     ("identity-region/", "region {}"),

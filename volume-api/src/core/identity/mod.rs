@@ -8,6 +8,7 @@ pub mod access;
 pub mod admins;
 pub mod begin;
 pub mod change;
+pub mod issuers;
 pub mod offices;
 pub mod provider;
 pub mod terminal;
@@ -188,6 +189,7 @@ macro_rules! documents {
             state.knows::<token::Revoked>();
             state.knows::<totp::Factor>();
             state.knows::<provider::Provider>();
+            state.knows::<issuers::Issuer>();
             state.knows::<terminal::Approval>();
         }
     };

@@ -4,12 +4,13 @@
 //! P2: its roles are those that its groups were mapped to at its last sign-in. It has no password, no application
 //! credential and no other role, since those would outlast its account at the provider.
 //! P3: removing a mapping or changing the provider ends the tokens of all such users.
+//! P4: a disabled user stays out under whatever issuer (issuers.rs).
 
 use super::offices::Office;
-use super::{Assignment, DEFAULT_DOMAIN, Domain, Extra, Project, Role, Scope, User, domain_by_name, user_by_name};
+use super::{
+    Assignment, DEFAULT_DOMAIN, Domain, Extra, Project, Role, Scope, User, domain_by_name, issuers, user_by_name,
+};
 use crate::core::{Document, Draft, Fault, State, Time};
-use data_encoding::HEXLOWER;
-use ring::digest;
 use serde::{Deserialize, Serialize};
 use std::fmt;
 
@@ -118,6 +119,10 @@ pub fn has_user(user: &User) -> bool {
     user.domain_id == ID
 }
 
+pub fn users(state: &State) -> impl Iterator<Item = &User> {
+    state.of_parent::<User>(ID).map(|user| &**user)
+}
+
 /// P3.
 pub(super) fn accepts(state: &State, issued_at: Time) -> bool {
     current(state).is_some_and(|provider| issued_at >= provider.tokens_from)
@@ -203,17 +208,23 @@ pub fn admit(draft: &mut Draft<'_>, issuer: &str, profile: &Profile) -> Result<A
     if provider.settings.issuer != issuer {
         return Err(Fault::conflict("The identity provider has just been changed. Sign in again."));
     }
-    let id = user_id(issuer, &profile.subject);
+    let id = issuers::user_id(state, issuer, &profile.subject);
     let mapped = provider.mappings(state).filter(|mapping| profile.groups.contains(&mapping.group));
     let mut roles: Vec<Assignment> = mapped.map(|mapping| mapping.assignment(&id)).collect();
     roles.sort_by(|one, other| one.id().cmp(other.id()));
     roles.dedup();
 
     let known = state.get::<User>(&id);
+    let claimed = printable_name(&profile.name);
+    let double = issuers::disabled_double(state, &profile.subject, known.is_none().then_some(&claimed));
     let refusal = match roles.iter().find_map(|role| Office::of_role(&role.role_id)) {
         _ if known.is_some_and(|user| !user.enabled) || !domain(state).is_some_and(|domain| domain.enabled) => {
             Some("Your user is disabled in this cluster. Ask an administrator.".to_owned())
         }
+        _ if let Some(double) = double => Some(format!(
+            "You have the subject or the name of the user {}, who is disabled in this cluster. Ask an administrator.",
+            double.name
+        )),
         Some(office) if roles.len() > 1 => Some(format!(
             "Your groups give you the role {} and another one, which the separation of duties forbids. Ask an \
              administrator.",
@@ -239,7 +250,7 @@ pub fn admit(draft: &mut Draft<'_>, issuer: &str, profile: &Profile) -> Result<A
     }
     roles.iter().filter(|role| state.get::<Assignment>(role.id()).is_none()).for_each(|role| draft.put(role));
 
-    let name = free_name(state, &id, &profile.name);
+    let name = free_name(state, &id, claimed);
     match known {
         Some(user) if user.name == name => {}
         Some(user) => draft.put(&User { name, ..(**user).clone() }),
@@ -259,17 +270,14 @@ pub fn admit(draft: &mut Draft<'_>, issuer: &str, profile: &Profile) -> Result<A
     Ok(Admission::User(id))
 }
 
-/// P1. The result has the form of other users' ids.
-fn user_id(issuer: &str, subject: &str) -> String {
-    let both = format!("{} {issuer} {subject}", issuer.len());
-    HEXLOWER.encode(&digest::digest(&digest::SHA256, both.as_bytes()).as_ref()[..16])
+fn printable_name(claimed: &str) -> String {
+    // A tilde marks the names that have a suffix, so no claim can collide with one.
+    let printable = claimed.trim().chars().map(|c| if c.is_control() || c == '~' { '?' } else { c });
+    printable.take(NAME_CHARS_MAX).collect()
 }
 
 /// Providers let users choose names, and give a name to another user later. Its first holder keeps it here.
-fn free_name(state: &State, id: &str, claimed: &str) -> String {
-    // A tilde marks the names that have a suffix, so no claim can collide with one.
-    let printable = claimed.trim().chars().map(|c| if c.is_control() || c == '~' { '?' } else { c });
-    let name: String = printable.take(NAME_CHARS_MAX).collect();
+fn free_name(state: &State, id: &str, name: String) -> String {
     let is_free = |name: &String| !name.is_empty() && user_by_name(state, ID, name).is_none_or(|user| user.id == id);
     [name.clone(), format!("{name}~{}", &id[..8])].into_iter().find(is_free).unwrap_or_else(|| format!("{name}~{id}"))
 }
@@ -279,6 +287,7 @@ mod tests {
     use super::*;
     use crate::core::identity::testing::{apply, begun};
     use crate::core::identity::{ADMIN, role_by_name};
+    use ashlar_types::Level;
 
     const ISSUER: &str = "https://id.example.org";
 
@@ -313,7 +322,8 @@ mod tests {
     }
 
     fn sign_in(state: &mut State, subject: &str, name: &str, groups: &str) -> Result<User, String> {
-        match apply(state, Time(2), |draft| admit(draft, ISSUER, &profile(subject, name, groups))).expect("decided") {
+        let issuer = current(state).expect("set").settings.issuer.clone();
+        match apply(state, Time(2), |draft| admit(draft, &issuer, &profile(subject, name, groups))).expect("decided") {
             Admission::User(id) => Ok((**state.get::<User>(&id).expect("the user")).clone()),
             Admission::Refused(why) => Err(why),
         }
@@ -337,7 +347,70 @@ mod tests {
 
         let renamed = sign_in(&mut state, "other", " a\nb~ ", "ops").expect("admitted");
         assert_eq!((renamed.id, renamed.name), (second.id, "a?b?".to_owned()));
-        assert_ne!(user_id(ISSUER, "a"), user_id("https://other.example.org", "a"));
+    }
+
+    const OTHER: &str = "https://other.example.org";
+
+    fn change_issuer(state: &mut State, level: Level, issuer: &str, renamed_from: Option<&str>) -> Result<(), Fault> {
+        let settings = Settings { issuer: issuer.to_owned(), ..current(&configured()).expect("set").settings.clone() };
+        apply(state, Time(2), |draft| {
+            issuers::record(draft, level, Some(issuer), renamed_from)?;
+            set(draft, &settings)
+        })
+    }
+
+    fn disable(state: &mut State, user: &User) {
+        let disabled = apply(state, Time(2), |draft| {
+            draft.put(&User { enabled: false, ..user.clone() });
+            Ok(())
+        });
+        disabled.expect("stored");
+    }
+
+    #[test]
+    fn a_disabled_user_stays_out_under_any_issuer_or_subject() {
+        let mut state = configured();
+        let ann = sign_in(&mut state, "1", "ann", "ops").expect("admitted");
+        disable(&mut state, &ann);
+        change_issuer(&mut state, Level::SEVEN, ISSUER, None).expect("the same issuer");
+        assert_eq!(change_issuer(&mut state, Level::SEVEN, OTHER, None).expect_err("too early").code, 409);
+        let removed =
+            |draft: &mut Draft<'_>| issuers::record(draft, Level::EIGHT, None, None).and_then(|()| remove(draft));
+        apply(&mut state, Time(2), removed).expect("removed");
+        for (issuer, renamed_from) in [(OTHER, None), ("https://third.example.org", Some(OTHER)), (ISSUER, None)] {
+            change_issuer(&mut state, Level::EIGHT, issuer, renamed_from).expect("set");
+            let ops = mapping(&state, "ops", ADMIN);
+            apply(&mut state, Time(2), |draft| map(draft, &ops)).expect("mapped");
+            for (subject, name) in [("1", "ann"), ("1", "renamed"), ("pairwise", "ann")] {
+                assert!(sign_in(&mut state, subject, name, "ops").expect_err(name).contains("disabled"));
+            }
+            sign_in(&mut state, "2", "bob", "ops").expect("another person");
+        }
+        // The account at the first issuer is older than this decision.
+        let later = user_by_name(&state, ID, "bob").expect("the account at the second issuer").clone();
+        disable(&mut state, &later);
+        assert!(sign_in(&mut state, "2", "bob", "ops").expect_err("disabled").contains("user bob,"));
+    }
+
+    #[test]
+    fn accounts_pass_to_another_issuer_only_if_it_is_called_a_renaming() {
+        let mut state = configured();
+        let ann = sign_in(&mut state, "1", "ann", "ops").expect("admitted");
+        // Version 0.4.0 has stored users under this id.
+        assert_eq!(ann.id, "504c7ca649cda2061e262a80f2221718");
+        change_issuer(&mut state, Level::EIGHT, OTHER, None).expect("set");
+        let stranger = sign_in(&mut state, "1", "ann", "staff").expect("admitted");
+        assert!(stranger.id != ann.id && stranger.name != ann.name);
+        assert_eq!(roles(&state, &stranger), ["reader"]);
+
+        assert_eq!(
+            change_issuer(&mut state, Level::EIGHT, OTHER, Some("https://typo")).expect_err("unknown").code,
+            404
+        );
+        for renamed_from in [Some(ISSUER), None] {
+            change_issuer(&mut state, Level::EIGHT, OTHER, renamed_from).expect("set");
+            assert_eq!(sign_in(&mut state, "1", "ann", "ops").as_ref(), Ok(&ann));
+        }
     }
 
     #[test]
