@@ -13,6 +13,7 @@ mod names;
 mod output;
 mod owner_notice;
 mod placement;
+mod process_list;
 mod style;
 mod tenant;
 mod transfer;
@@ -34,6 +35,7 @@ const EXIT_FAILURE: u8 = 1;
 const EXIT_USAGE: u8 = 2;
 
 fn main() -> ExitCode {
+    process_list::hide_secrets();
     let parsed = match parse(args::parser()) {
         Err(error) if error.kind() == ErrorKind::ValueValidation => match names::arguments::parser() {
             Ok(parser) => parse(parser),
@@ -65,7 +67,7 @@ fn main() -> ExitCode {
 
 /// The command, and what of it was typed rather than a default.
 fn parse(parser: clap::Command) -> Result<(CommandLine, ArgMatches), clap::Error> {
-    let given = parser.try_get_matches()?;
+    let given = parser.try_get_matches_from(process_list::arguments())?;
     let command_line = CommandLine::from_arg_matches(&given).map_err(|error| error.format(&mut args::parser()))?;
     Ok((command_line, given))
 }
@@ -76,7 +78,7 @@ fn usage(error: clap::Error) -> ExitCode {
         ErrorKind::DisplayVersion => error,
         // Parsing a second time spares all other commands the cost of assembling the help.
         ErrorKind::DisplayHelp | ErrorKind::DisplayHelpOnMissingArgumentOrSubcommand => {
-            help::command().try_get_matches().err().unwrap_or(error)
+            help::command().try_get_matches_from(process_list::arguments()).err().unwrap_or(error)
         }
         _ => return fail(&format!("{}; {}", args::first_paragraph(&error.to_string()), advice(&error)), EXIT_USAGE),
     };
@@ -102,7 +104,7 @@ fn advice(error: &clap::Error) -> String {
 fn fail(message: &str, status: u8) -> ExitCode {
     if !daemon::log_exit_as_json(message) {
         // An error repeats a cluster name that was typed.
-        let is_typed = std::env::args_os().any(|word| has_generated_names(&word.to_string_lossy()));
+        let is_typed = process_list::arguments().iter().any(|word| has_generated_names(&word.to_string_lossy()));
         let message = if is_typed { message.to_owned() } else { names::show(message) };
         output::note(&format!("{} {message}", style::error("ashlar:")));
     }

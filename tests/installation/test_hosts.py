@@ -106,7 +106,7 @@ class Hosts(unittest.TestCase):
 
     def repeat_setup(self, typed: list[tuple[Container, str]]) -> None:
         for host, command in typed:
-            if command.startswith(("ashlar init", "ashlar join", "ashlar osd create")):
+            if command.startswith(("ashlar init", "ashlar join", "echo ashlar1-", "ashlar osd create")):
                 host.type(command)
         wait_until_healthy(self.admin)
 

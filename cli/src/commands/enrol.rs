@@ -11,7 +11,7 @@ use ashlar_deploy::setup::invitations::Invited;
 use ashlar_trust::{JoinToken, Role, span, unix_now};
 use ashlar_types::Name;
 use serde::Serialize;
-use std::io::Read;
+use std::io::{IsTerminal, Read};
 use std::net::IpAddr;
 use std::path::PathBuf;
 
@@ -62,7 +62,9 @@ fn site_options(site: SiteArgs) -> SiteOptions {
 
 /// Returns a token argument, or standard input if the argument is `-`.
 pub(super) fn token_text(mut text: String) -> Result<String, CliError> {
-    if text == "-" {
+    if text == "-" && std::io::stdin().is_terminal() {
+        text = super::prompt::secret("token", "Paste the token:")?;
+    } else if text == "-" {
         let read = std::io::read_to_string(std::io::stdin().take(TOKEN_BYTES_MAX));
         text = read.map_err(|source| CliError::System { what: "cannot read the token", source })?;
     }
@@ -95,14 +97,14 @@ fn role_words(roles: &[Role], is_witness: bool) -> String {
     if is_witness { "of a witness".to_owned() } else { super::host::words(roles) }
 }
 
-/// `join_options` ends each printed join command.
+/// `join_options` ends each printed join command. The shell runs `echo` itself, so no process list shows the token.
 pub(super) fn join_commands(hosts: &[Invited], join_options: &str) -> String {
     let mut text = String::new();
     for Invited { name, roles, expires_at, token, witness } in hosts {
         let (left, roles) = (span(expires_at.saturating_sub(unix_now())), role_words(roles, *witness));
         let option = if *witness { " --witness" } else { "" };
         text.push_str(&format!("\n\nRun this on {name} within {left}. Keep it secret: it grants the roles {roles}."));
-        text.push_str(&format!("\nashlar join {token}{option}{join_options}"));
+        text.push_str(&format!("\necho {token} | ashlar join -{option}{join_options}"));
     }
     text
 }

@@ -93,7 +93,7 @@ async fn add(control: &Control, args: HostAddArgs) -> Result<Output, CliError> {
     let (left, roles) = (span(expires), granted(control, &invited).await);
     let option = if invited.witness { " --witness" } else { "" };
     note(&format!(
-        "Within {left}, run `ashlar join TOKEN{option} --start` on {name}. Keep the token secret: it grants the \
+        "Within {left}, paste the token into `ashlar join -{option} --start` on {name}. Keep the token secret: it grants the \
          roles {roles}."
     ));
     Ok(Output::new(invited.token.clone(), invited))
@@ -162,7 +162,7 @@ async fn replace(control: &Control, place: &Place, args: HostReplaceArgs) -> Res
         (true, false) => ", and then `ashlar osd create`",
     };
     note(&format!(
-        "The old certificates of {name} are revoked. Within {}, run `ashlar join TOKEN --start` on the new \
+        "The old certificates of {name} are revoked. Within {}, paste the token into `ashlar join - --start` on the new \
          machine{disks}. Keep the token secret: it grants the roles {roles}.",
         span(expires)
     ));
@@ -181,7 +181,9 @@ async fn rename(control: &Control, place: &Place, args: HostRenameArgs) -> Resul
     let token = token.map(|token| token.encode());
     if let Some(token) = &token {
         let left = span(LIFETIME);
-        note(&format!("Within {left}, run `ashlar join TOKEN --rename --start` on {old}. Keep the token secret."));
+        note(&format!(
+            "Within {left}, paste the token into `ashlar join - --rename --start` on {old}. Keep the token secret."
+        ));
         text.clone_from(token);
     }
     Ok(Output::new(text, RenamedJson { name: new, previous: old, token }))

@@ -20,7 +20,7 @@ pub async fn run(control: &Control, command: PeerCommand) -> Result<Output, CliE
             let token = pairing::invite(client, &pair.peer, expires_at, &pair.options()).await?;
             if std::io::stdout().is_terminal() {
                 note(&format!(
-                    "On {}, run `ashlar mirror peer add NAME TOKEN` within {}, with a NAME for this cluster. It connects to {}.",
+                    "On {}, paste the token into `ashlar mirror peer add NAME -` within {}, with a NAME for this cluster. It connects to {}.",
                     pair.peer,
                     span(expires),
                     token.address()

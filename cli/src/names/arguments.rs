@@ -35,7 +35,8 @@ pub fn parser() -> Result<Command, CliError> {
     });
     let lenient = translating(args::parser(), "", &collect);
     // Parsing again reports the other mistake.
-    let Ok(line) = lenient.clone().try_get_matches().and_then(|given| CommandLine::from_arg_matches(&given)) else {
+    let given = lenient.clone().try_get_matches_from(crate::process_list::arguments());
+    let Ok(line) = given.and_then(|given| CommandLine::from_arg_matches(&given)) else {
         return Ok(lenient);
     };
     if tenant::is_chosen(&line, &std::env::var("ASHLAR_API").unwrap_or_default())? {

@@ -268,6 +268,33 @@ fn a_join_that_is_refused_says_why_and_leaves_the_token_good() {
     says(&other.cli.fails(&["join", &text, "--dir", other.dir()]), "has been used");
 }
 
+#[test]
+fn a_token_that_two_parties_present_at_once_admits_neither() {
+    let (h1, _) = Host::first();
+    let token: JoinToken = h1.token("h2", "osd").parse().expect("a token");
+    let join = || ControlClient::join(&token, unix_now());
+    let (first, second) = runtime().block_on(async { tokio::join!(join(), join()) });
+    for refused in [first, second, runtime().block_on(join())] {
+        says(&refused.expect_err("contested").to_string(), "has admitted nobody");
+    }
+    h1.invite("h2", "osd");
+}
+
+#[test]
+fn the_process_list_does_not_show_the_token_of_a_running_join() {
+    let ((h1, _), new) = (Host::first(), Host::new());
+    let token = h1.token("h2", "osd");
+    let mut command = new.cli.command(&["join", &token, "--dir", new.dir()]);
+    let mut join = command.stdout(std::process::Stdio::null()).spawn().expect("the binary is built");
+    // The cluster lets it wait for a second.
+    wait_until("the token is not hidden", PATIENCE, || {
+        let shown = std::fs::read_to_string(format!("/proc/{}/cmdline", join.id())).expect("our child");
+        let hidden = format!("\0ashlar1-{}\0--dir", "x".repeat(token.len() - "ashlar1-".len()));
+        if shown.contains(&hidden) { Ok(()) } else { Err(shown) }
+    });
+    assert!(join.wait().expect("our child").success());
+}
+
 fn wait_past(time: u64) {
     wait_until("time passes", PATIENCE, || if unix_now() > time { Ok(()) } else { Err(String::new()) });
 }

@@ -114,7 +114,8 @@ fn assert_refused(command: &mut Command, reason: &str) {
 
 /// The arguments of each join command that `init` printed.
 pub fn tokens(printed: &str) -> Vec<String> {
-    printed.lines().filter_map(|line| line.strip_prefix("ashlar join ")).map(str::to_owned).collect()
+    let commands = printed.lines().filter_map(|line| line.strip_prefix("echo ")?.split_once(" | ashlar join -"));
+    commands.map(|(token, options)| format!("{token}{options}")).collect()
 }
 
 #[test]

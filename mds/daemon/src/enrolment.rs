@@ -1,13 +1,14 @@
 //! Signs certificates: for a host that shows a token, and for whoever has one that is still good. They last as long as this node's own.
-//! E1: a certificate leaves only after its token's use is committed, on condition that the host's record is the one that was read. So of
-//! two who race with one token one wins, and nobody slips past a revocation.
+//! E1: a certificate leaves only after its token's use is committed, on condition that the host's record is the one that was read. So at
+//! most one party gets certificates for a token, and nobody slips past a revocation.
+//! E2: of two who race with one token, neither wins (`ashlar_wire_control::claim`).
 
-use crate::administrators::SignIns;
+use crate::administrators::{SignIns, refusal};
 use crate::caller::{Caller, Denial, Peer};
 use crate::node_thread::NodeHandle;
 use crate::witnesses::is_witness_host;
 use crate::{ConfigError, MdsError, replacement};
-use ashlar_trust::hosts::{HOSTS, Host, JoinRefusal};
+use ashlar_trust::hosts::{CLAIMS, HOSTS, Host, JoinRefusal};
 use ashlar_trust::replacement::{Phase, Replacement, Report};
 use ashlar_trust::{
     Authority, Credentials, Fingerprint, HTTPS_CERTIFICATE, HttpsNames, Identity, Role, TrustError, unix_now, witness,
@@ -17,7 +18,7 @@ use ashlar_types::control::{ControlError, ControlReply, ControlRequest};
 use ashlar_types::records::{Condition, RecordKey, RecordsChange, RecordsDelta};
 use ashlar_wire_control::proto::enrolment_server::Enrolment;
 use ashlar_wire_control::proto::{AuthorityRequest, Enrolled, FollowRequest, JoinRequest, RenewRequest, SignInRequest};
-use ashlar_wire_control::{ControlClient, ControlClientError, FromReply, records};
+use ashlar_wire_control::{ControlClient, ControlClientError, FromReply, MetadataService, ReplyFuture, claim, records};
 use std::path::Path;
 use std::sync::{Arc, Mutex, PoisonError};
 use tokio::sync::{Semaphore, watch};
@@ -137,7 +138,7 @@ impl EnrolmentService {
     }
 
     async fn redeem(&self, request: &JoinRequest) -> Result<Enrolled, ControlError> {
-        let _turn = self.joins.try_acquire().map_err(|_| ControlError::Busy)?;
+        let turn = self.joins.try_acquire().map_err(|_| ControlError::Busy)?;
         if !*self.is_imported.borrow() {
             return Err(ControlError::NotLeader { leader: self.node.published().borrow().leader.clone() });
         }
@@ -153,6 +154,7 @@ impl EnrolmentService {
 
         let public_key = |role: Role| request.public_keys.get(role.word()).map_or(&[][..], Vec::as_slice);
         let attempt = Fingerprint::of(&Role::ALL.map(public_key).concat());
+        let is_unused = host.invitation.as_ref().is_some_and(|invitation| invitation.used_by.is_none());
         let roles = host.redeem(&request.secret, attempt, request.clock, unix_now()).map_err(invalid)?;
         if request.as_witness && !host.is_witness {
             return Err(invalid(JoinRefusal::NoWitness));
@@ -169,10 +171,22 @@ impl EnrolmentService {
             self.keys.sign(&signer, &identity, public_key(role), &mut enrolled).map_err(invalid)?;
         }
 
+        // E2. Only the holder of a valid token gets here, and other hosts need not wait for it.
+        drop(turn);
+        let claim = format!("{CLAIMS}{}", host.name);
+        if is_unused && !claim::is_uncontested(self, &claim, &request.secret, attempt).await.map_err(refusal)? {
+            tracing::warn!(host = request.host, "two parties have presented one join token, and both are refused");
+            return Err(invalid(
+                "someone else has presented this token at the same time, so it is void and has admitted nobody; \
+                 create a new one with `ashlar host add`, and paste it into `ashlar join -`",
+            ));
+        }
+
         // E1.
         let conditions = vec![Condition::At { key: key.clone(), revision: record.revision }];
         let put = vec![(key, serde_json::to_vec(&host).expect("our own structures have a JSON form"))];
-        let change = RecordsChange { conditions, put, ..RecordsChange::default() };
+        let change =
+            RecordsChange { conditions, put, delete: vec![records::key(&claim).map_err(refusal)?], command: None };
         match self.ask(ControlRequest::RecordsChange(Box::new(change))).await {
             Err(ControlError::Conflict(_)) => Err(ControlError::Busy),
             changed => changed.map(|_| enrolled),
@@ -234,6 +248,12 @@ impl EnrolmentService {
             replacement::record_report(&self.node, host, &report).await?;
         }
         Ok(Enrolled::default())
+    }
+}
+
+impl MetadataService for EnrolmentService {
+    fn request(&self, request: ControlRequest) -> ReplyFuture<'_> {
+        Box::pin(async move { self.ask(request).await.map_err(ControlClientError::Refused) })
     }
 }
 

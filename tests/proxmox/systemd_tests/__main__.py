@@ -31,7 +31,7 @@ def follow_guide(pool: str) -> None:
         for node in PLACES.get(place, []):
             print(f"{node.name}# {script}", end="", flush=True)
             own = script.replace("TOKEN", tokens.pop(0)) if "TOKEN" in script else script
-            tokens += re.findall(r"ashlar join (\S{20,})", node.shell(f"exec 2>&1; {own}"))
+            tokens += re.findall(r"echo (\S{20,}) \| ashlar join", node.shell(f"exec 2>&1; {own}"))
 
 
 def main(usr: str, pattern: str) -> bool:

@@ -37,7 +37,7 @@ export class Host {
 
   /** Runs a command line, which is split at spaces. */
   async run(line: string) {
-    const [program = "", ...words] = line.split(" ");
+    const [program = "", ...words] = line.replace(/^echo (\S+) \| ashlar join -/, "ashlar join $1").split(" ");
     await execute(program === "ashlar" ? BINARY : program, words, { env: this.env });
   }
 

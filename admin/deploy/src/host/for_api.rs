@@ -40,7 +40,7 @@ impl Deployment for ApiDeployment {
             let grant = Grant { roles, takes_jobs: jobs, hypervisor_pools, witness: false };
             let Invited { token, roles, expires_at, .. } =
                 super::add(&control, &name, grant, seconds.unwrap_or(LIFETIME)).await?;
-            Ok(JoinCommand { command: format!("ashlar join {token} --start"), roles, expires_at })
+            Ok(JoinCommand { command: format!("echo {token} | ashlar join - --start"), roles, expires_at })
         })
     }
 

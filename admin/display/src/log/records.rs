@@ -89,6 +89,8 @@ const BOOKKEEPING: &[(&str, &str)] = &[
     ("outbox/", "update the queue of notifications"),
     ("former-name/", "update the names of deleted objects"),
     ("project-name/", "record the name of a project"),
+    ("trust-join/", "record who presents a join token"),
+    ("mirror-claim/", "record who presents a peering token"),
     ("trust-first-admin", "record that the first administrator is set up"),
     ("trust-health/machine/", "record where a daemon runs"),
     ("default-mirror-endpoint", "choose the API instance for new mirror peers"),

@@ -8,6 +8,7 @@
 
 pub mod administrators;
 mod call;
+pub mod claim;
 mod client;
 pub mod convert;
 mod dial;

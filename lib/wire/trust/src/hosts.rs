@@ -10,6 +10,8 @@ use std::collections::BTreeSet;
 pub const PREFIX: &str = "trust-";
 /// By name: a [`Host`].
 pub const HOSTS: &str = "trust-host/";
+/// By name: who is redeeming the host's token. The prefix is no longer than [`HOSTS`], so that every name fits.
+pub const CLAIMS: &str = "trust-join/";
 /// By name: the lowest generation that is accepted. Apart from the host's record, since each request is held against it.
 pub const REVOKED: &str = "trust-revoked/";
 /// By name: the [`HypervisorPools`] of a hypervisor that has several, from level 7 on.

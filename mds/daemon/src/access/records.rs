@@ -13,6 +13,10 @@ use ashlar_types::nvme;
 use ashlar_types::records::{Condition, RecordsChange};
 use serde::de::DeserializeOwned;
 
+fn is_of_joining(key: &str) -> bool {
+    key.starts_with(hosts::HOSTS) || key.starts_with(hosts::CLAIMS)
+}
+
 impl Asker<'_> {
     pub(super) fn document<T: DeserializeOwned>(&self, key: &str) -> Option<T> {
         parse(&self.sealer.open(self.state.record(key)?.clone())?.value)
@@ -23,7 +27,7 @@ impl Asker<'_> {
         if prefix == plan::PLAN || (self.role == Mds && prefix.starts_with(schedules::KEY_PREFIX)) {
             return Ok(());
         }
-        if prefix == replacement::RECORD || (prefix.starts_with(hosts::HOSTS) && self.may_redeem_tokens()) {
+        if prefix == replacement::RECORD || (is_of_joining(prefix) && self.may_redeem_tokens()) {
             return Ok(());
         }
         // `osd adopt` checks whether an administrator has assigned the disk to its host.
@@ -40,7 +44,7 @@ impl Asker<'_> {
             return self.may_change_iscsi(change);
         }
         let mut keys = change.put.iter().map(|(key, _)| key).chain(&change.delete);
-        let is_of_hosts = change.command.is_none() && keys.clone().all(|key| key.as_str().starts_with(hosts::HOSTS));
+        let is_of_hosts = change.command.is_none() && keys.clone().all(|key| is_of_joining(key.as_str()));
         if is_of_hosts && self.may_redeem_tokens() {
             return Ok(());
         }

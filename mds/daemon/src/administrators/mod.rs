@@ -30,7 +30,7 @@ impl MetadataService for OwnNode {
     }
 }
 
-fn refusal(error: RecordsError) -> ControlError {
+pub(crate) fn refusal(error: RecordsError) -> ControlError {
     match error {
         RecordsError::Control(ControlClientError::Refused(refusal)) => refusal,
         other => ControlError::Invalid(other.to_string()),

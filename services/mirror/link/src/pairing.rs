@@ -12,9 +12,12 @@ use crate::{Failure, LinkError, Peer, PeerChange, Refusal, Token, check_endpoint
 use ashlar_trust::{Fingerprint, tls_provider, unix_now};
 use ashlar_types::control::ControlRequest;
 use ashlar_types::mirror::{MirrorList, MirrorQuery};
+use ashlar_types::records::RecordsChange;
 use ashlar_types::{ClusterId, Level, Name};
-use ashlar_wire_control::ControlClient;
+use ashlar_wire_control::{ControlClient, claim, records};
 
+/// By peer: who is redeeming its token.
+const CLAIMS: &str = "mirror-claim/";
 /// How many mirrors an error names.
 const MIRRORS_SHOWN: usize = 5;
 
@@ -103,12 +106,26 @@ pub(crate) async fn redeem(
 ) -> Result<Peer, Refusal> {
     let now = unix_now();
     // A dry run, so that only the holder of a valid token can make this cluster connect anywhere.
-    let address = snapshot.registry.clone().redeem(secret, caller, address, now)?.address;
+    let Peer { name, address, .. } = snapshot.registry.clone().redeem(secret, caller, address, now)?;
     let no_way_back = |reason| Refusal::NoWayBack { address: address.clone(), reason };
     let unavailable = |error: LinkError| {
         tracing::warn!(%error, "cannot pair with a mirror peer");
         Refusal::Unavailable
     };
+    let claim = records::key(&format!("{CLAIMS}{name}")).map_err(|_| Refusal::Unavailable)?;
+    if snapshot.registry.invitations.get(&name).is_some_and(|invitation| !invitation.is_used) {
+        match claim::is_uncontested(control, claim.as_str(), secret, caller.certificate).await {
+            Ok(true) => {}
+            Ok(false) => {
+                tracing::warn!(peer = %name, "two clusters have presented one pairing token, and both are refused");
+                return Err(Refusal::UsedToken);
+            }
+            Err(error) => {
+                tracing::warn!(%error, "cannot record who presents a pairing token");
+                return Err(Refusal::Unavailable);
+            }
+        }
+    }
     check_endpoint(&address).map_err(|error| no_way_back(error.to_string()))?;
     match snapshot.dialer().map_err(unavailable)?.call(&address, caller, Request::Check).await {
         Ok(_) | Err(Failure::Refused(Refusal::NotPaired)) => {}
@@ -119,6 +136,8 @@ pub(crate) async fn redeem(
     }
     let stored = store::update(control, |registry| Ok(registry.redeem(secret, caller, &address, now))).await;
     let peer = stored.map_err(unavailable)??;
+    // A claim that stays does no harm, and the next token's replaces it.
+    let _ = records::change(control, RecordsChange { delete: vec![claim], ..RecordsChange::default() }).await;
     tracing::info!(peer = %peer.name, cluster = %peer.cluster, address, "paired with a mirror peer");
     Ok(peer)
 }

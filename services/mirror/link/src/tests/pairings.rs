@@ -23,13 +23,17 @@ async fn wrong_replaced_expired_and_cancelled_tokens_pair_nothing() {
 }
 
 #[tokio::test]
-async fn only_one_of_two_racing_clusters_redeems_a_token() {
+async fn neither_of_two_racing_clusters_redeems_a_token() {
     with_sites(async |[east, west, north]| {
         let token = east.invite("west", &USUAL).await.expect("a token");
         let (first, second) = tokio::join!(west.add("east", &token, &USUAL), north.add("east", &token, &USUAL));
-        let (winner, lost) = if first.is_ok() { (west, second) } else { (north, first) };
-        assert_eq!(refusal(lost), Refusal::UsedToken);
-        connect(east, winner).await;
+        assert_eq!([refusal(first), refusal(second)], [Refusal::UsedToken, Refusal::UsedToken]);
+        assert_eq!(refusal(north.add("east", &token, &USUAL).await), Refusal::UsedToken);
+        assert_eq!(east.peers().await, vec![]);
+
+        let token = pair(east, west).await;
+        assert_eq!(refusal(north.add("east", &token, &USUAL).await), Refusal::UsedToken);
+        connect(east, west).await;
     })
     .await;
 }
