@@ -12,6 +12,7 @@ use ashlar_display::names::{Kind, Presence};
 use ashlar_health::imports::dependence;
 use ashlar_trust::unix_now;
 use ashlar_types::control::{BinInfo, ControlError, ControlReply, ControlRequest, VolumeInfo};
+use ashlar_types::owner::Owner;
 use ashlar_types::{Name, VolumeId, format_bytes};
 use ashlar_wire_control::ControlClientError;
 use serde::Serialize;
@@ -32,14 +33,15 @@ pub async fn delete(control: &Control, args: DeleteArgs) -> Result<Output, CliEr
                 return Err(ControlClientError::missing("the deleted volume").into());
             };
             let until = utc(info.expires_at);
-            let text =
-                format!("volume {name} is in the bin until {until}; restore it with `ashlar bin restore {}`", info.id);
+            let early = if info.is_default { ", or until its space is needed" } else { "" };
+            let way = format!("restore it with `ashlar bin restore {}`", info.id);
+            let text = format!("volume {name} is in the bin until {until}{early}; {way}");
             // The volume is deleted, whether or not this note can be given.
             let imports = job::imports(control).await.unwrap_or_default();
             if let Some(import) = imports.iter().find(|import| import.volume.first_backing() == info.id) {
                 crate::output::note(&format!("notice: {}", dependence(import, true)));
             }
-            Ok(Output::new(text, bin_json(info)))
+            Ok(Output::new(text, BinnedJson { entry: bin_json(info), deleted: true }))
         }
         _ => Ok(Output::new(format!("volume {name} deleted"), DeletedJson { name, deleted: true })),
     }
@@ -195,6 +197,8 @@ fn bin_json(info: &BinInfo) -> BinEntryJson {
         expires_at: info.expires_at,
         snapshots: info.snapshots,
         clones: info.clones,
+        purged_when_full: info.is_default,
+        owner: info.volume.as_ref().and_then(|volume| volume.owner.as_deref().cloned()),
     }
 }
 
@@ -221,6 +225,15 @@ struct BinEntryJson {
     expires_at: u64,
     snapshots: u64,
     clones: u64,
+    purged_when_full: bool,
+    owner: Option<Owner>,
+}
+
+#[derive(Serialize)]
+struct BinnedJson {
+    #[serde(flatten)]
+    entry: BinEntryJson,
+    deleted: bool,
 }
 
 #[cfg(test)]
@@ -240,6 +253,7 @@ mod tests {
             clones: 0,
             volume: None,
             own: Vec::new(),
+            is_default: false,
         }
     }
 

@@ -390,6 +390,7 @@ mod tests {
 
     fn snapshot(text: &str, layers: &[u64]) -> SnapshotInfo {
         SnapshotInfo {
+            expires_at: None,
             id: SnapshotId(layers[0]),
             name: name(text),
             volume: VolumeId(1),

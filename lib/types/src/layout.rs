@@ -103,6 +103,9 @@ pub struct Layout {
     /// The pools whose `min_size` an operator has set, so that it does not follow the replicas. Empty below level 8.
     #[serde(default, skip_serializing_if = "crate::tagged::is_default")]
     pub fixed_min_sizes: BTreeSet<PoolId>,
+    /// Whether the leader has deleted volumes or undo snapshots to purge when an OSD runs out of space.
+    #[serde(default, skip_serializing_if = "crate::tagged::is_default")]
+    pub has_expendable: bool,
 }
 
 impl Layout {

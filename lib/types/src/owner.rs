@@ -10,6 +10,8 @@ use std::fmt;
 
 /// Key prefix of the API's volumes. Each value has at least the fields of [`VolumeClaim`].
 pub const VOLUMES: &str = "volume/";
+/// Key prefix of the records of the API's volumes that are in the bin.
+pub const BINNED_VOLUMES: &str = "binned-volume/";
 /// Key prefix of the API's snapshots. Each value has at least the fields of [`SnapshotClaim`].
 pub const SNAPSHOTS: &str = "snapshot/";
 /// Key prefix of the API's instances. A cluster without such a record has never been changed through the API.

@@ -141,3 +141,71 @@ async fn volumes_from_level_4_get_their_owners_and_earlier_changes_at_level_5() 
     operate(&cloud, R::BinRestore { volume: in_bin, name: None });
     assert_eq!(get(&cloud, &format!("volumes/{binned}")).await["volume"]["status"], "available");
 }
+
+pub fn bin(cloud: &Cloud) -> Vec<ashlar_types::control::BinInfo> {
+    let ControlReply::Bin(all) = operate(cloud, R::BinList) else { panic!("the bin") };
+    all
+}
+
+#[tokio::test]
+async fn a_volume_that_its_tenant_has_deleted_returns_to_its_project() {
+    let cloud = Cloud::new();
+    let id = volume(&cloud).await;
+    let own = snapshot(&cloud, &id, "own").await;
+    let before = usage(&cloud, "aa01").await;
+    cloud.expect(202, MEMBER, &format!("DELETE /v3/volumes/{id}?cascade=true"), Value::Null).await;
+    assert_eq!(usage(&cloud, "aa01").await, [0, 0, 0]);
+    let [entry] = &bin(&cloud)[..] else { panic!("it is in the bin") };
+    let owner = entry.volume.as_ref().and_then(|volume| volume.owner.as_ref()).expect("it keeps its owner");
+    assert_eq!((owner.project.as_str(), entry.is_default), ("aa01", true));
+    operate(&cloud, R::BinRestore { volume: entry.id, name: None });
+    cloud.until("available", "volumes", &id).await;
+    cloud.until("available", "snapshots", &own).await;
+    assert_eq!(usage(&cloud, "aa01").await, before);
+}
+
+#[tokio::test]
+async fn a_permanent_deletion_and_one_in_a_pool_without_a_bin_leave_no_record() {
+    let cloud = Cloud::new();
+    for query in ["?permanent=true", ""] {
+        let id = volume(&cloud).await;
+        cloud.expect(202, MEMBER, &format!("DELETE /v3/volumes/{id}{query}"), Value::Null).await;
+        assert!(bin(&cloud).is_empty() && records(&cloud, "binned-").is_empty(), "{query}");
+        operate(&cloud, R::PoolKeepDeleted { name: name("default"), retention: 0 });
+    }
+}
+
+#[tokio::test]
+async fn a_tenant_cannot_destroy_the_snapshots_of_an_operator() {
+    for (retention, query) in [(None, ""), (Some(0), ""), (Some(60), ""), (None, "&permanent=true")] {
+        let cloud = Cloud::new();
+        retention.into_iter().for_each(|retention| {
+            operate(&cloud, R::PoolKeepDeleted { name: name("default"), retention });
+        });
+        let id = volume(&cloud).await;
+        snapshot(&cloud, &id, "own").await;
+        operate(&cloud, R::SnapshotCreate { volume: name_of(&id), name: name("hourly"), taken_at: 1, thin: false });
+        cloud.expect(202, MEMBER, &format!("DELETE /v3/volumes/{id}?cascade=true{query}"), Value::Null).await;
+        let [entry] = &bin(&cloud)[..] else { panic!("it is in the bin") };
+        let kept = (entry.snapshots, entry.expires_at - entry.deleted_at, entry.is_default);
+        assert_eq!(kept, (2, R::CLEAN_UP_RETENTION, false));
+        operate(&cloud, R::BinRestore { volume: entry.id, name: None });
+        cloud.until("available", "volumes", &id).await;
+    }
+}
+
+#[tokio::test]
+async fn a_volume_whose_records_exceed_one_transaction_goes_to_the_bin_and_returns() {
+    let cloud = Cloud::new();
+    let unlimited = json!({"quota_set": {"snapshots": -1, "gigabytes": -1}});
+    cloud.expect(200, ADMIN, "PUT /v3/os-quota-sets/aa01", unlimited).await;
+    let id = volume(&cloud).await;
+    for _ in 0..260 {
+        snapshot(&cloud, &id, "own").await;
+    }
+    let before = usage(&cloud, "aa01").await;
+    cloud.expect(202, MEMBER, &format!("DELETE /v3/volumes/{id}?cascade=true"), Value::Null).await;
+    assert_eq!(usage(&cloud, "aa01").await, [0, 0, 0]);
+    operate(&cloud, R::BinRestore { volume: bin(&cloud)[0].id, name: None });
+    assert_eq!(usage(&cloud, "aa01").await, before);
+}

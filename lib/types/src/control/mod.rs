@@ -36,6 +36,6 @@ pub use reply::ControlReply;
 pub use request::ControlRequest;
 pub use scheduled::{RunId, SCHEDULED_VOLUMES_MAX, ScheduleId, ScheduledSnapshot};
 pub use service::{MdsNode, ServiceStatus};
-pub use snapshot::{SnapshotGroupInfo, SnapshotInfo, SnapshotState};
+pub use snapshot::{Replacement, SnapshotGroupInfo, SnapshotInfo, SnapshotState};
 pub use space::{HostSpace, OverCommit, PoolSpace, SpaceReport, SpaceUse};
 pub use volume::{BaseLayer, BinInfo, DiskMode, OriginInfo, Provision, VolumeInfo, VolumeState};

@@ -129,7 +129,7 @@ pub enum ControlRequest {
         volume: Name,
         name: Name,
     },
-    /// Makes a volume what its snapshot is; what was written since is dropped. Refused while it is attached, unless `force` fences the holders.
+    /// Makes a volume what its snapshot is; what was written since goes into an undo snapshot. Refused while it is attached, unless `force` fences the holders.
     VolumeRevert {
         volume: Name,
         snapshot: Name,
@@ -761,6 +761,12 @@ pub enum ControlRequest {
         /// The leader replaces it with its own time.
         at: LockTime,
     },
+    /// Takes an undo snapshot of a volume whose contents are about to be replaced. Answered by
+    /// [`ControlReply::Snapshot`], or by [`ControlReply::Done`] if the pool keeps nothing or has no room for it.
+    SnapshotKeep {
+        volume: Name,
+        before: super::Replacement,
+    },
     /// Lifts a lock in governance mode.
     SnapshotUnlock {
         snapshot: DiskName,
@@ -980,6 +986,7 @@ impl ControlRequest {
             R::SnapshotGroupDelete { .. } => logged(1, Volumes).with_records(),
             R::SnapshotGroupList => read(1, Volumes),
             R::SnapshotGroupShow { .. } => read(1, Volumes),
+            R::SnapshotKeep { .. } => logged(8, Volumes).with_records(),
             R::SnapshotList { .. } => read(1, Volumes),
             R::SnapshotLock { .. } => logged(7, Volumes).repeatable().with_records(),
             R::SnapshotRename { .. } => logged(5, Volumes).with_records(),

@@ -25,6 +25,30 @@ pub struct SnapshotInfo {
     pub layers: Vec<LayerId>,
     /// With which others it was taken at one moment.
     pub group: Option<Name>,
+    /// When an undo snapshot is deleted at the latest, in seconds since 1970. `None` for all other snapshots.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub expires_at: Option<u64>,
+}
+
+/// What replaces the contents that an undo snapshot keeps.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Replacement {
+    Revert,
+    Restore,
+    Reimage,
+    Shrink,
+}
+
+impl Replacement {
+    /// Part of the snapshot's name. The log is replayed through it, so it must not change.
+    pub fn word(self) -> &'static str {
+        match self {
+            Replacement::Revert => "revert",
+            Replacement::Restore => "restore",
+            Replacement::Reimage => "reimage",
+            Replacement::Shrink => "shrink",
+        }
+    }
 }
 
 /// Snapshots of several volumes, taken at one moment.

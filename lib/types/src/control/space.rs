@@ -41,7 +41,7 @@ pub struct PoolSpace {
     pub over_commit: Option<OverCommit>,
     /// Seconds for which its volumes are kept when they are deleted; 0: not at all.
     pub retention: u64,
-    /// Of `provisioned`: what lies in the bin.
+    /// Of `provisioned`: what lies in the bin. What only the default retention keeps counts in neither.
     pub in_bin: u64,
 }
 

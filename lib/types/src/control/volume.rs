@@ -143,6 +143,9 @@ pub struct BinInfo {
     /// As it would be shown if it were in the list, under the name that it had. `None`: the leader is of a version that doesn't tell.
     pub volume: Option<Box<VolumeInfo>>,
     pub own: Vec<SnapshotInfo>,
+    /// Whether only the pool's default keeps it, so that it is purged early when space is short.
+    #[serde(default, skip_serializing_if = "crate::tagged::is_default")]
+    pub is_default: bool,
 }
 
 impl ControlRequest {

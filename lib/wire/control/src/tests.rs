@@ -121,6 +121,7 @@ fn view() -> ClusterView {
             domains: BTreeMap::from([(PoolId(3), FailureDomain::Rack)]),
             is_paused: true,
             fixed_min_sizes: [PoolId(3)].into(),
+            has_expendable: true,
             pg_targets: BTreeMap::from([(PoolId(3), ashlar_types::split::PgTarget { count: 64, is_fixed: true })]),
         }),
         data_path: DataPath {
@@ -209,6 +210,7 @@ fn terms() -> Box<Terms> {
 
 fn snapshot(state: SnapshotState) -> SnapshotInfo {
     SnapshotInfo {
+        expires_at: Some(9),
         id: SnapshotId(4),
         name: name("s"),
         volume: VolumeId(2),
@@ -258,6 +260,7 @@ fn binned() -> BinInfo {
         expires_at: u64::MAX,
         snapshots: 3,
         clones: 4,
+        is_default: true,
         volume: Some(Box::new(volume(VolumeState::Available))),
         own: vec![snapshot(SnapshotState::Available)],
     }

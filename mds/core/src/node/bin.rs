@@ -36,6 +36,10 @@ impl MetadataNode {
         if !volumes.is_empty() {
             self.propose_own(Command::BinExpire { volumes, now: unix });
         }
+        let snapshots = self.state.undo_expired(unix, PURGED_AT_ONCE);
+        if !snapshots.is_empty() {
+            self.propose_own(Command::UndoExpire { snapshots, now: unix });
+        }
     }
 
     /// By this clock, and not by that of whoever asks; outside of the window too. What has not expired costs no entry. Who brings the volume back at that

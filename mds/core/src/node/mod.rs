@@ -26,6 +26,7 @@ mod merge_review;
 mod mirror;
 mod monitor;
 mod passes;
+mod pressure;
 mod reader;
 mod ready;
 mod recovery;
@@ -177,6 +178,7 @@ pub struct MetadataNode {
     lateness: slack::Lateness,
     ledger: ledger::Ledger,
     room: room::Room,
+    pressure: pressure::Pressure,
     /// What the last backup that was read from this node covers.
     backup_read: Option<crate::state::Coverage>,
     has_reader: bool,
@@ -241,6 +243,7 @@ impl MetadataNode {
             lateness: slack::Lateness::default(),
             ledger: ledger::Ledger::default(),
             room: room::Room::default(),
+            pressure: pressure::Pressure::default(),
             backup_read: None,
             has_reader: false,
             wall: bin::Wall::default(),
@@ -414,6 +417,7 @@ impl MetadataNode {
             self.record_marks();
             self.propose_partial_passes();
             self.ledger.update(&mut self.state, LEDGER_UPDATES_PER_TICK);
+            self.relieve_pressure();
             if std::mem::take(&mut self.detector.has_news) {
                 self.judge_reserves();
             }

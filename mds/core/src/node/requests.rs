@@ -114,6 +114,7 @@ impl MetadataNode {
             }
             other => other,
         };
+        self.survey_expendable();
         if let Some(result) = self.answer_from_memory(now, &request) {
             return self.reply(id, result, actions);
         }
@@ -131,7 +132,7 @@ impl MetadataNode {
         if let Err(error) = self.check_room_for_copies(&request).and_then(|()| self.check_worker_has_room(&request)) {
             return self.reply(id, Err(error), actions);
         }
-        if let Err(error) = self.state.check_restored_replica(&request) {
+        if let Err(error) = self.state.check_restored_replica(&request).and_then(|()| self.clear_pool(&request)) {
             return self.reply(id, Err(error), actions);
         }
         if self.requests.len() >= REQUESTS_MAX || !self.has_room_for_barriers(&request) {
@@ -209,6 +210,9 @@ impl MetadataNode {
             R::MergeDone { merge, pgs } => self.on_passed(Subject::Merge(*merge), pgs),
             R::Passed(report) => self.on_pass_report(report),
             R::Summary => self.summary(),
+            R::SnapshotKeep { volume, .. } if self.lacks_room_for_undo(volume) => {
+                Ok(ControlReply::Done { revision: self.state.view_revision() })
+            }
             R::StarvationReport { from, delay_ms } => self.on_starvation_report(from, *delay_ms),
             R::GatewayHeartbeat { gateway, host, level } => self.on_gateway_heartbeat(now, gateway, host, *level),
             R::ClientsReport { gateway, report } => self.on_clients_report(now, gateway, report),

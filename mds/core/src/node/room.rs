@@ -30,7 +30,7 @@ impl MetadataNode {
     /// The bytes that copies may still write to the pool. `None` until its OSDs have reported.
     pub(super) fn room_for_copies(&self, pool: PoolId) -> Option<u64> {
         self.state.room_of_pool(pool, |osd| {
-            let usage = self.detector.heard_of(osd)?.usage?;
+            let usage = self.usage_after_purge(osd, self.detector.heard_of(osd)?.usage?);
             let own = usage.free.saturating_sub(usage.unfilled).saturating_sub(usage.total / MARGIN_PARTS);
             Some(own.min(usage.host.map_or(u64::MAX, |host| host.available)))
         })

@@ -7,7 +7,7 @@ use super::balance::FULL_PARTS;
 use super::detector::Heard;
 use super::ledger::Listed;
 use crate::state::{Command, Demand, ReportedSpace, Verdict};
-use ashlar_types::control::{ControlError, ControlReply, ControlRequest, Provision, SpaceReport};
+use ashlar_types::control::{ControlError, ControlReply, ControlRequest, OsdUsage, Provision, SpaceReport};
 use ashlar_types::mirror::{Mirror, MirrorAction};
 use ashlar_types::view::RESERVED_HEADROOM_BLOCKS;
 use ashlar_types::{BLOCK_BYTES, LayerId, Name, OsdId};
@@ -38,7 +38,7 @@ impl MetadataNode {
                 let Some((demand, _)) = state.demand_of_size(name, *size) else { return Ok(()) };
                 (format!("volume {name}"), demand, None)
             }
-            // What its top has is freed; only a snapshot that is larger needs more.
+            // What its top has is freed, or purged when needed; only a snapshot that is larger needs more.
             R::VolumeRevert { volume, snapshot, .. } if state.reserved_top(volume).is_some() => {
                 let Some(size) = state.snapshot_size(volume, snapshot) else { return Ok(()) };
                 let Some((demand, _)) = state.demand_of_size(volume, size) else { return Ok(()) };
@@ -91,6 +91,7 @@ impl MetadataNode {
     fn reported_space(&self) -> BTreeMap<OsdId, ReportedSpace<'_>> {
         let reports = self.detector.heard().filter_map(|(osd, heard)| {
             let usage = heard.usage.filter(|usage| usage.total > 0 && !heard.has_more_layers)?;
+            let usage = self.usage_after_purge(osd, usage);
             let room = usage.free.saturating_sub(usage.unfilled + usage.total / FULL_PARTS);
             Some((osd, ReportedSpace { room, layer_blocks: &heard.layers }))
         });
@@ -138,7 +139,7 @@ impl MetadataNode {
             // Of those that have the headroom already the others ask for a little more than they take.
             let blocks = blocks.saturating_sub(has) + RESERVED_HEADROOM_BLOCKS;
             let wanted = blocks * u64::from(BLOCK_BYTES);
-            let left = usage.free.saturating_sub(usage.unfilled);
+            let left = self.usage_after_purge(*osd, usage).free.saturating_sub(usage.unfilled);
             if wanted > left {
                 return Err(ControlError::Limit(format!(
                     "cannot reserve space for {what}: {osd} has {left} unreserved bytes, and {wanted} are needed there"
@@ -150,6 +151,7 @@ impl MetadataNode {
 
     /// What OSDs have told about what they are asked to keep.
     pub(super) fn judge_reserves(&mut self) {
+        self.survey_expendable();
         let mut verdicts = Vec::new();
         for (volume, since, osds) in self.state.asked_reserves() {
             // Not by a view in which more was reserved: who has gone since would count against those who are left.
@@ -158,7 +160,12 @@ impl MetadataNode {
                 self.detector.heard_of(*osd).filter(|heard| heard.view >= by).and_then(|heard| heard.usage)
             };
             let Some(usages) = osds.iter().map(told).collect::<Option<Vec<_>>>() else { continue };
-            verdicts.push(Verdict { volume, since, is_kept: usages.iter().all(|usage| usage.unfilled <= usage.free) });
+            let fits = |usage: &OsdUsage| usage.unfilled <= usage.free;
+            let is_kept = usages.iter().all(fits);
+            let fits_after_purge = osds.iter().zip(usages).all(|(osd, it)| fits(&self.usage_after_purge(*osd, it)));
+            if is_kept || !fits_after_purge {
+                verdicts.push(Verdict { volume, since, is_kept });
+            }
         }
         // Where several don't fit together the newest goes first; the others are judged by what is then told.
         let refused = verdicts.iter().filter(|verdict| !verdict.is_kept).max_by_key(|verdict| verdict.since).copied();
@@ -173,7 +180,8 @@ impl MetadataNode {
 
     pub(super) fn space_use(&mut self, listed: Listed) -> Result<SpaceReport, ControlError> {
         self.update_ledger();
-        Ok(SpaceReport { osds: self.osd_usage().collect(), ..self.ledger.report(&self.state, listed)? })
+        let osds = self.osd_usage().map(|(osd, usage)| (osd, self.usage_after_purge(osd, usage))).collect();
+        Ok(SpaceReport { osds, ..self.ledger.report(&self.state, listed)? })
     }
 
     /// For tests: compares a leader's ledger with sums that are computed anew.

@@ -55,7 +55,9 @@ impl Trail {
 
 impl ClusterState {
     pub(super) fn audited(&mut self, at: u64, by: String, what: String, command: Command) -> Outcome {
+        self.asked_at = Some(at);
         let outcome = self.execute(command);
+        self.asked_at = None;
         match outcome {
             // A race that was lost: the caller decides again, and that is recorded.
             Err(ControlError::Conflict(_) | ControlError::Busy | ControlError::WrongEpoch { .. }) => {}

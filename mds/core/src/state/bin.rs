@@ -1,18 +1,23 @@
 //! The bin: volumes that were deleted and are kept for a while, with their snapshots (docs/internals/control-plane.md#the-bin). Such a volume is as it was, but that nothing
 //! leads to it: it has no name, and whoever asks by name doesn't find it. Restored it gets a name again; purged it is deleted as any other.
-//! It keeps its reservation, so that bringing it back meets no full disk, and counts for what its pool has promised. A job on it rests.
+//! A job on it rests. With a retention that somebody has set, it keeps its reservation and counts for what its pool has promised.
+//! With the default retention of level 8 it does neither, and is expendable (expendable.rs).
 //! B1: who is in the bin has no name and no attachments, and nobody works on it. B2: it expires after it was deleted.
 //! No clock here: who puts one in says when that is, and the leader says what time it is when it purges.
 //! B3: from level 6 on, a step of that clock leaves each entry the time that it had left.
 
 use super::volume::{Life, Volume};
 use super::{ClusterState, Outcome, invalid, not_found};
-use ashlar_types::control::{BinInfo, ControlError, ControlReply};
+use ashlar_types::control::{BinInfo, ControlError, ControlReply, Provision};
+use ashlar_types::tagged::is_default;
 use ashlar_types::{Level, Name, PoolId, VolumeId};
 use serde::{Deserialize, Serialize};
 
 /// Ten years, in seconds: who keeps something longer than that doesn't delete it.
 pub(super) const RETENTION_MAX: u64 = 3650 * 24 * 60 * 60;
+
+/// Of a pool whose retention nobody has set, from level 8 on.
+const DEFAULT_RETENTION: u64 = 24 * 60 * 60;
 
 /// While the bin has entries, the leader records its time this often, in seconds.
 const CLOCK_PERIOD: u64 = 600;
@@ -22,8 +27,20 @@ const CLOCK_GAP_MAX: u64 = 3600;
 /// Seconds since 1970.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct BinRecord {
-    deleted_at: u64,
-    expires_at: u64,
+    pub(super) deleted_at: u64,
+    pub(super) expires_at: u64,
+    /// Whether only the default retention keeps the volume.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub(super) is_default: bool,
+    /// What such a volume was before it gave up its reservation.
+    #[serde(default, skip_serializing_if = "is_default")]
+    provision: Provision,
+}
+
+impl BinRecord {
+    pub(super) fn new(deleted_at: u64, expires_at: u64) -> BinRecord {
+        BinRecord { deleted_at, expires_at, is_default: false, provision: Provision::Thin }
+    }
 }
 
 impl ClusterState {
@@ -46,12 +63,16 @@ impl ClusterState {
             let grace = record.expires_at.saturating_sub(record.deleted_at).min(GRACE_SECONDS);
             record.expires_at = record.expires_at.max(now.saturating_add(grace));
         }
+        for record in self.undo.values_mut() {
+            let grace = record.expires_at.saturating_sub(record.kept_at).min(GRACE_SECONDS);
+            record.expires_at = record.expires_at.max(now.saturating_add(grace));
+        }
     }
 
     /// Whether the leader has to record its time.
     pub(crate) fn is_bin_clock_due(&self, now: u64) -> bool {
         let is_outdated = self.bin_clock.is_none_or(|recorded| recorded.abs_diff(now) >= CLOCK_PERIOD);
-        self.level >= Level::SIX && !self.census.binned.is_empty() && is_outdated
+        self.level >= Level::SIX && !(self.census.binned.is_empty() && self.undo.is_empty()) && is_outdated
     }
 
     /// B3: the last known time, if the clock has stepped from there to `now`. Nothing may expire until that is recorded.
@@ -59,7 +80,10 @@ impl ClusterState {
         if !self.is_bin_clock_due(now) {
             return None;
         }
-        let last_deletion = || self.census.binned.iter().filter_map(|id| Some(self.bin_record(*id)?.deleted_at)).max();
+        let last_deletion = || {
+            let deleted = self.census.binned.iter().filter_map(|id| Some(self.bin_record(*id)?.deleted_at));
+            deleted.chain(self.undo.values().map(|record| record.kept_at)).max()
+        };
         self.bin_clock.or_else(last_deletion).filter(|known| known.abs_diff(now) > CLOCK_GAP_MAX)
     }
 
@@ -69,7 +93,7 @@ impl ClusterState {
     }
 
     /// For commands that bring their own time. Only a leader starts the clock.
-    fn follow_bin_clock(&mut self, now: u64) {
+    pub(super) fn follow_bin_clock(&mut self, now: u64) {
         if self.bin_clock.is_some() {
             self.advance_bin_clock(now);
         }
@@ -83,6 +107,10 @@ impl ClusterState {
                     record.deleted_at = record.deleted_at.min(now);
                 }
             }
+            for record in self.undo.values_mut() {
+                record.expires_at = now.saturating_add(record.expires_at.saturating_sub(before));
+                record.kept_at = record.kept_at.min(now);
+            }
         }
         self.bin_clock = Some(now);
     }
@@ -94,17 +122,32 @@ impl ClusterState {
     /// It is restored, hidden or gone.
     pub(super) fn leave_bin(&mut self, volume: VolumeId) {
         if self.census.binned.remove(&volume) {
+            self.census.expendable.remove(&volume);
             self.volume_mut(volume).life = Life::Listed;
         }
     }
 
     pub(super) fn retention_of(&self, pool: PoolId) -> u64 {
-        self.pools[&pool].value.retention
+        let pool = &self.pools[&pool].value;
+        let has_default = pool.retention == 0 && !pool.has_no_bin && self.level() >= Level::EIGHT;
+        if has_default { DEFAULT_RETENTION } else { pool.retention }
+    }
+
+    pub(super) fn has_set_retention(&self, pool: PoolId) -> bool {
+        self.pools[&pool].value.retention > 0
+    }
+
+    /// The seconds for which the pool keeps this volume, if it does. A volume that wipes its freed blocks has asked for
+    /// its data to be erased promptly, which outweighs a default.
+    pub(super) fn retention_for(&self, volume: &Volume) -> Option<u64> {
+        let pool = volume.backing.pool;
+        Some(self.retention_of(pool)).filter(|time| *time > 0 && (self.has_set_retention(pool) || !volume.wipe_freed))
     }
 
     pub(super) fn pool_keep_deleted(&mut self, name: &Name, retention: u64) -> Outcome {
         let pool = self.pool_for_volume(Some(name))?;
         self.pool_mut(pool).retention = check_retention(retention)?;
+        self.pool_mut(pool).has_no_bin = retention == 0 && self.level() >= Level::EIGHT;
         self.done()
     }
 
@@ -120,30 +163,35 @@ impl ClusterState {
         if volume.backing.floor.closed {
             return self.unchanged();
         }
-        let of_pool = self.retention_of(volume.backing.pool);
-        let retention = match retention {
+        let is_default = retention.is_none() && !self.has_set_retention(volume.backing.pool);
+        let retention = match retention.or_else(|| self.retention_for(volume)) {
             Some(0) => return Err(invalid("the retention time in the bin must be at least 1 second")),
             Some(seconds) => check_retention(seconds)?,
-            None if of_pool == 0 => return self.volume_delete(name, with_snapshots),
-            None => of_pool,
+            None => return self.volume_delete(name, with_snapshots),
         };
         // Nothing was ever written to it, and whether it gets its space isn't known.
         if self.is_being_created(volume.id()) {
             return self.volume_delete(name, with_snapshots);
         }
-        self.check_has_no_locks(volume)?;
-        self.check_free(volume)?;
+        // The default bin may be purged at any time, so it takes snapshots only if the caller gives them up.
+        self.check_delete(volume, with_snapshots || !is_default)?;
         let id = volume.id();
         self.follow_bin_clock(at);
         self.touch_owned(id);
         self.census.binned.insert(id);
-        self.volume_mut(id).life = Life::InBin(BinRecord { deleted_at: at, expires_at: at.saturating_add(retention) });
+        let provision = if is_default { self.provision_of(id) } else { Provision::Thin };
+        let record = BinRecord { deleted_at: at, expires_at: at.saturating_add(retention), is_default, provision };
+        self.volume_mut(id).life = Life::InBin(record);
         self.volume_names.remove(name);
         self.give_up_move(id);
         match self.is_leaving(id) {
             // It is brought back by the id that it has now.
             true => self.drop_job(id),
             false => self.end_worker(id),
+        }
+        if is_default {
+            self.census.expendable.insert(id);
+            self.unreserve(id);
         }
         Ok(ControlReply::Bin(self.bin_info(&self.volumes[&id]).into_iter().collect()))
     }
@@ -170,6 +218,7 @@ impl ClusterState {
             clones: volume.clone_count(),
             volume: Some(Box::new(self.volume_info(volume))),
             own: self.snapshot_infos(volume),
+            is_default: bin.is_default,
         })
     }
 
@@ -180,10 +229,13 @@ impl ClusterState {
         sizes.fold((0, 0), |(count, bytes), size| (count + 1, u64::saturating_add(bytes, size)))
     }
 
-    /// The sizes of those of a pool.
+    /// The sizes of those that count as provisioned in a pool.
     pub(super) fn bin_bytes_of(&self, pool: PoolId) -> u64 {
         let there = self.census.binned.iter().filter(|id| self.bin_record(**id).is_some()).map(|id| &self.volumes[id]);
-        there.filter(|volume| volume.backing.pool == pool).map(|volume| volume.size).fold(0, u64::saturating_add)
+        there
+            .filter(|volume| volume.backing.pool == pool && !volume.is_expendable())
+            .map(|volume| volume.size)
+            .fold(0, u64::saturating_add)
     }
 
     /// Under the name that it had, or another one.
@@ -191,10 +243,16 @@ impl ClusterState {
         let record = self.binned(id)?;
         let name = name.unwrap_or_else(|| record.name.clone());
         self.check_new_name(&name)?;
+        let provision = record.bin().map_or(Provision::Thin, |bin| bin.provision);
         let record = self.volumes.get_mut(&id).expect("looked up above");
         record.name = name.clone();
         self.volume_names.insert(name, id);
         self.leave_bin(id);
+        // The data matters more than the reservation, so the volume returns thin if that cannot be had.
+        if provision != Provision::Thin && self.check_reserve(self.volumes[&id].size).is_ok() {
+            self.reserve_or_stay_thin(id);
+            self.set_eager(id, provision == Provision::Eager && self.check_eager(&self.volumes[&id]).is_ok());
+        }
         self.touch_owned(id);
         Ok(ControlReply::Volume(self.volume_info(&self.volumes[&id])))
     }

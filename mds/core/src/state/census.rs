@@ -20,6 +20,7 @@ pub(super) struct Census {
     /// Indexes of the volumes that have the matching field set, so that views and timers do not scan all volumes.
     pub overwritten: BTreeSet<VolumeId>,
     pub binned: BTreeSet<VolumeId>,
+    pub expendable: BTreeSet<VolumeId>,
     pub reserved: BTreeSet<VolumeId>,
     pub wiping: BTreeSet<VolumeId>,
     pub with_share: BTreeSet<VolumeId>,
@@ -144,6 +145,7 @@ impl Census {
             (&mut self.attached, !volume.attachments.is_empty()),
             (&mut self.overwritten, volume.overwriter().is_some()),
             (&mut self.binned, volume.bin().is_some()),
+            (&mut self.expendable, volume.is_expendable()),
             (&mut self.reserved, volume.backing.reserve.is_some()),
             (&mut self.wiping, volume.wipe_freed),
             (&mut self.with_share, volume.qos.as_ref().is_some_and(|qos| qos.share != Default::default())),

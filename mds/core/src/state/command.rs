@@ -9,7 +9,7 @@ use ashlar_types::history::{DiskMark, OsdProcess};
 use ashlar_types::layout::{PgMove, PoolSpec};
 use ashlar_types::recovery::Fault;
 use ashlar_types::tagged::is_default;
-use ashlar_types::{BootId, Epoch, JobId, LayerId, OsdId, PgId, PoolId, Revision, SessionId, VolumeId};
+use ashlar_types::{BootId, Epoch, JobId, LayerId, OsdId, PgId, PoolId, Revision, SessionId, SnapshotId, VolumeId};
 use serde::{Deserialize, Serialize};
 
 /// An entry of the Raft log. Its bytes: [`Command::encode`] in format.rs.
@@ -31,6 +31,10 @@ pub enum Command {
     JobTake { job: JobId, replaces: Option<SessionId>, gateway: String, boot: BootId },
     /// The leader's clock says that it is `now`, in seconds since 1970: these are purged, as far as they are in the bin and have expired.
     BinExpire { volumes: Vec<VolumeId>, now: u64 },
+    /// The same for undo snapshots.
+    UndoExpire { snapshots: Vec<SnapshotId>, now: u64 },
+    /// Space is short, or a limit is near: these are purged before their time, as far as they are still expendable.
+    MakeRoom { volumes: Vec<VolumeId>, snapshots: Vec<SnapshotId> },
     /// Records the leader's time, in seconds since 1970. If that has stepped, the bin's expiry times move with it.
     BinClock { now: u64 },
     /// Records the leader's time, and ends the locks that have run out.

@@ -80,6 +80,7 @@ impl ClusterState {
         }
         self.name_successor(id, former, cloned);
         self.note_release(id);
+        self.move_undo(id);
         self.touch_owned(id);
         self.move_mirror_member(former, id);
         self.publish_mirror_settings(id);

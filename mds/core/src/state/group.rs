@@ -42,7 +42,8 @@ impl ClusterState {
 
     /// The volumes of which snapshots are taken, and those that are independent disks.
     fn check_group(&self, name: &Name, volumes: &[Name]) -> Result<(BTreeSet<VolumeId>, Vec<Name>), ControlError> {
-        if self.groups.by_name.contains_key(name) {
+        // A group that has only members in the default bin gives up its name. They keep their snapshots.
+        if self.group_volumes(name).any(|volume| !self.volumes[&volume].is_expendable()) {
             return Err(exists("snapshot group", name));
         }
         if volumes.is_empty() || volumes.len() > VOLUMES_PER_GROUP_MAX {

@@ -15,7 +15,7 @@ use std::ops::Bound;
 /// A PG keeps the gaps between the ids of its pool's layers, 16 bytes each, and sends them in one frame. OSDs of level 6
 /// take smaller frames (docs/decisions/023-volumes-that-are-gone.md).
 const LAYERS_PER_POOL_BELOW_LEVEL_7_MAX: usize = 100_000;
-const LAYERS_MAX: usize = 2_000_000;
+pub(super) const LAYERS_MAX: usize = 2_000_000;
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct LayerRecord {
@@ -30,6 +30,7 @@ impl ClusterState {
     pub(super) fn check_room_for_layers(&self, pool: PoolId, more: usize) -> Result<(), ControlError> {
         let all = self.layers.len();
         if all + more > LAYERS_MAX {
+            self.wait_for_purge(None)?;
             let most = format!("a cluster can have at most {LAYERS_MAX}");
             return Err(limit(format!("cannot add {more} layers to the existing {all} layers: {most}")));
         }

@@ -40,6 +40,7 @@ impl ClusterState {
             scopes: self.scopes(),
             drives: self.drives(),
             sites: self.sites.clone(),
+            has_expendable: self.has_expendable(),
             deleted_pools: self.deleted_pools.keys().copied().collect(),
             operations: self.operations.value.clone(),
             level: Some(self.level()).filter(|level| *level >= ashlar_types::Level::SIX),

@@ -64,6 +64,7 @@ impl Command {
             | C::Observed { .. } => Level::FIVE,
             C::ScrubsSchedule { .. } | C::MergesReview(_) | C::SitesReview(_) => Level::SIX,
             C::BackupCovers(_) | C::LockClock { .. } | C::PrimariesFollow { .. } => Level::SEVEN,
+            C::MakeRoom { .. } | C::UndoExpire { .. } => Level::EIGHT,
         }
     }
 }

@@ -74,6 +74,7 @@ impl ClusterState {
         let record = self.volumes.get_mut(&volume).expect("the caller looked it up");
         let snapshot = record.snapshots.remove(name).expect("the caller looked it up");
         self.leave_groups(volume, [&snapshot]);
+        self.undo.remove(&snapshot.id);
         if self.retire_unreached(volume, &used_before) {
             self.raise_floor(volume, |_| {});
         }

@@ -5,7 +5,7 @@
 //! Every node applies the same commands in the same order and must reach the same state: no clock, no randomness, no
 //! unordered maps. PG rules: pg.rs, complete.rs. Placement: planner.rs, plan.rs, layout.rs, scope.rs, split.rs. Volumes and fencing: volume.rs, backing.rs, attachment.rs, barrier.rs.
 //! Layers, snapshots and clones: layer.rs, snapshot.rs, group.rs, merge.rs, clone.rs. Scrubs: scrub.rs, scrub_schedule.rs. Space: reserve.rs, usage.rs. Jobs: job.rs, shrink.rs, migrate.rs, arrival.rs, cutover.rs, copy_size.rs.
-//! What may run together: admit.rs. The bin: bin.rs. Wipes: wipe.rs, wipe_freed.rs. Disk modes: mode.rs. Records of the volume API: records.rs.
+//! What may run together: admit.rs. The bin: bin.rs, undo.rs, expendable.rs. Wipes: wipe.rs, wipe_freed.rs. Disk modes: mode.rs. Records of the volume API: records.rs.
 //! Export policies and QoS: terms.rs. The audit trail: audit.rs. Rolling upgrades: level.rs. Rollbacks: history.rs.
 //! Locked snapshots: locks.rs. Parents outside the cluster: sources.rs.
 //! Encryption: volume_keys.rs, master_keys.rs, key_erasure.rs. Two sites: stretch.rs, sites.rs.
@@ -28,6 +28,7 @@ mod complete;
 mod copy_size;
 mod coverage;
 mod cutover;
+mod expendable;
 pub(crate) mod format;
 mod group;
 mod hardware;
@@ -79,6 +80,7 @@ mod span;
 mod split;
 mod stretch;
 mod terms;
+mod undo;
 pub(crate) mod usage;
 mod volume;
 mod volume_keys;
@@ -93,6 +95,7 @@ pub use audit::AuditChange;
 pub use command::{Command, Verdict};
 pub(crate) use copy_size::CopySize;
 pub use coverage::Coverage;
+pub(crate) use expendable::{Candidates, Expendable};
 pub use format::FormatError;
 pub(crate) use hardware::check_hardware;
 pub(crate) use influx::ReportedSpace;
@@ -115,7 +118,7 @@ use ashlar_types::sites::Sites;
 use ashlar_types::source::Source;
 use ashlar_types::tagged::is_default;
 use ashlar_types::view::{Barrier, ClusterView};
-use ashlar_types::{ClusterId, LayerId, Level, Name, OsdId, PgId, PoolId, Revision, VolumeId};
+use ashlar_types::{ClusterId, LayerId, Level, Name, OsdId, PgId, PoolId, Revision, SnapshotId, VolumeId};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
@@ -201,6 +204,9 @@ pub struct ClusterState {
     /// The leader's time when it last recorded it for the bin, in seconds since 1970 (B3).
     #[serde(default, skip_serializing_if = "is_default")]
     bin_clock: Option<u64>,
+    /// From level 8.
+    #[serde(default, skip_serializing_if = "is_default")]
+    undo: BTreeMap<SnapshotId, undo::UndoRecord>,
     layers: BTreeMap<LayerId, LayerRecord>,
     groups: Groups,
     reserves: Reserves,
@@ -253,6 +259,9 @@ pub struct ClusterState {
     census: Census,
     #[serde(skip)]
     touched: owner::Touched,
+    /// The leader's time for the audited command that is being applied. `None` between commands.
+    #[serde(skip)]
+    asked_at: Option<u64>,
 }
 
 /// What a handler gives back.
@@ -278,6 +287,8 @@ impl ClusterState {
             volumes: VolumeTable::default(),
             seeds: None,
             bin_clock: None,
+            undo: BTreeMap::new(),
+            asked_at: None,
             volume_names: BTreeMap::new(),
             layers: BTreeMap::new(),
             gateways: BTreeMap::new(),
@@ -330,7 +341,11 @@ impl ClusterState {
             self.touch_view();
         }
         let first_barrier = self.next.barrier;
+        let had_expendable = self.has_expendable();
         let outcome = self.execute(command);
+        if self.has_expendable() != had_expendable {
+            self.layout_changes();
+        }
         self.update_sites();
         self.record_lineages(first_barrier);
         self.report_touched();
@@ -361,6 +376,8 @@ impl ClusterState {
             Command::BinClock { now } => self.bin_clock_set(now),
             Command::LockClock { now } => self.lock_clock_set(now),
             Command::BinExpire { volumes, now } => self.bin_expire(&volumes, now),
+            Command::UndoExpire { snapshots, now } => self.undo_expire(&snapshots, now),
+            Command::MakeRoom { volumes, snapshots } => self.make_room(&volumes, &snapshots),
             Command::PoolGrow { pool, pgs } => self.pool_grow(pool, pgs),
             Command::PgsMove { moves } => self.pgs_move(&moves),
             Command::OsdSilent { osd, boot } => self.osd_silent(osd, boot),
@@ -425,6 +442,7 @@ impl ClusterState {
             R::VolumeExtend { name, size } => self.volume_extend(&name, size),
             R::VolumeShrink { name, size, gateway } => self.volume_shrink(&name, size, &gateway),
             R::SnapshotCreate { volume, name, taken_at, thin } => self.snapshot_create(&volume, name, taken_at, thin),
+            R::SnapshotKeep { volume, before } => self.snapshot_keep(&volume, before),
             R::SnapshotRename { volume, name, to } => self.snapshot_rename(&volume, &name, to),
             R::SnapshotDelete { volume, name } => self.snapshot_delete(&volume, &name),
             R::SnapshotLock { snapshots, rule, at } => self.snapshot_lock(&snapshots, rule, at),

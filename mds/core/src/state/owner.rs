@@ -4,12 +4,12 @@
 //! none of them can act on an outdated name, size or quota.
 //! W3: a records transaction writes no report. The API applies its own transactions to its cache without reading them back.
 
-use super::ClusterState;
 use super::volume::Volume;
-use ashlar_types::control::ControlError;
+use super::{ClusterState, limit, wrong_state};
+use ashlar_types::control::{ControlError, ControlRequest};
 use ashlar_types::owner::{
-    ClaimStatus, Event, INSTANCES, Owner, REPORTS, Report, SNAPSHOTS, SnapshotClaim, VOLUMES, VolumeClaim, VolumeFacts,
-    gibibytes,
+    BINNED_VOLUMES, ClaimStatus, Event, INSTANCES, Owner, REPORTS, Report, SNAPSHOTS, SnapshotClaim, VOLUMES,
+    VolumeClaim, VolumeFacts, gibibytes,
 };
 use ashlar_types::records::RecordKey;
 use ashlar_types::{Level, Name, Revision, VolumeId};
@@ -125,8 +125,38 @@ impl ClusterState {
             }
         }
         let deleted = delete.iter().filter_map(|key| self.owned_by(key.as_str().strip_prefix(VOLUMES)?));
-        claims.released.extend(deleted.map(|volume| volume.id()));
+        for volume in deleted {
+            let key = volume.owner.as_ref().map(|owner| format!("{BINNED_VOLUMES}{}", owner.id));
+            // A volume whose record is set aside for the bin keeps its owner.
+            if self.level() < Level::EIGHT || put.iter().all(|(it, _)| Some(it.as_str()) != key.as_deref()) {
+                claims.released.push(volume.id());
+            }
+        }
         Ok(claims)
+    }
+
+    /// Refuses a tenant's deletion that would take other people's snapshots along, or whose records say that the volume is
+    /// in the bin although the pool would not keep it. The API then chooses another way (`Removal::after`).
+    pub(super) fn check_tenant_deletion(&self, command: &ControlRequest, claims: &Claims) -> Result<(), ControlError> {
+        use ControlRequest as R;
+        let (R::VolumeDelete { name, .. } | R::VolumeToBin { name, .. }) = command else { return Ok(()) };
+        let Ok(volume) = self.volume(name) else { return Ok(()) };
+        let is_released = claims.released.contains(&volume.id());
+        // The records of a volume with many snapshots are set aside in later transactions.
+        let is_set_aside = !is_released && volume.owner.is_some() && matches!(command, R::VolumeToBin { .. });
+        if self.level() < Level::EIGHT || !is_set_aside && !is_released {
+            return Ok(());
+        }
+        let has_own_retention = matches!(command, R::VolumeToBin { retention: Some(_), .. });
+        let foreign = volume.snapshots.values().find(|it| it.owner.is_none() && self.undo_of(it).is_none());
+        if let Some(snapshot) = foreign.filter(|_| !has_own_retention) {
+            return Err(wrong_state(format!("snapshot {name}@{} is not the tenant's", snapshot.name)));
+        }
+        let is_kept = has_own_retention || self.retention_for(volume).is_some();
+        if is_set_aside && (!is_kept || self.is_being_created(volume.id())) {
+            return Err(limit(format!("the bin does not keep volume {name}")));
+        }
+        Ok(())
     }
 
     /// Sets and clears owners after the transaction's command and records have been applied (W1, W3).

@@ -24,8 +24,11 @@ pub(super) struct PoolRecord {
     pub(super) failure_domain: FailureDomain,
     pub(super) scope: Scope,
     pub(super) over_commit: Option<OverCommit>,
-    /// Seconds for which deleted volumes stay in the bin.
+    /// The seconds for which an operator wants deleted volumes kept in the bin, or 0.
     pub(super) retention: u64,
+    /// Whether an operator has set the retention to 0, from level 8 on. Otherwise 0 stands for the default.
+    #[serde(default, skip_serializing_if = "ashlar_types::tagged::is_default")]
+    pub(super) has_no_bin: bool,
     /// The PG count that an operator has set, in place of the automatic target.
     pub(super) fixed_pgs: Option<u32>,
     /// Whether the volumes that are created here, or migrate here, are encrypted.
@@ -50,6 +53,7 @@ impl PoolRecord {
             scope: Scope::default(),
             over_commit: None,
             retention: 0,
+            has_no_bin: false,
             fixed_pgs: None,
             encrypts: false,
             local_after: None,

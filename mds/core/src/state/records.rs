@@ -215,6 +215,10 @@ impl Records {
         Ok(())
     }
 
+    pub(super) fn is_near_limit(&self, is_near: impl Fn(usize, usize) -> bool) -> bool {
+        is_near(self.live.len(), RECORDS_MAX) || is_near(self.bytes, BYTES_MAX)
+    }
+
     fn is_consistent(&self) -> bool {
         let changes = self.put.iter().all(|(at, key)| self.live.get(key).is_some_and(|r| r.revision == *at));
         let deletions = self.gone.iter().all(|(at, key)| self.gone_at.get(key) == Some(at));
@@ -252,6 +256,7 @@ impl ClusterState {
             return Err(ControlError::Conflict(broken));
         }
         let claims = self.check_claims(command.is_some(), &put, &delete)?;
+        command.iter().try_for_each(|command| self.check_tenant_deletion(command, &claims))?;
         // The last that can be refused, and it leaves no trace if it is (S3).
         let reply = command.map(|command| self.apply_request(command)).transpose()?.map(Box::new);
         put.into_iter().for_each(|(key, value)| self.records.put(revision, key, value));

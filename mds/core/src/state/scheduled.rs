@@ -93,7 +93,7 @@ impl ClusterState {
         self.volumes.get(&id).filter(|volume| self.is_listed(volume))
     }
 
-    fn is_snapshot_in_use(&self, volume: &Volume, snapshot: &SnapshotRecord) -> bool {
+    pub(super) fn is_snapshot_in_use(&self, volume: &Volume, snapshot: &SnapshotRecord) -> bool {
         let has_dependents = |id: VolumeId| {
             let volume = &self.volumes[&id];
             let snapshot = &volume.snapshots[&snapshot.name];

@@ -6,7 +6,7 @@
 use super::admit::{Condition, Operation};
 use super::volume::Volume;
 use super::{ClusterState, Outcome, exists, limit, not_found, unavailable, wrong_state};
-use ashlar_types::control::{ControlError, ControlReply, RunId, SnapshotInfo, SnapshotState};
+use ashlar_types::control::{ControlError, ControlReply, Replacement, RunId, SnapshotInfo, SnapshotState};
 use ashlar_types::tagged::is_default;
 use ashlar_types::view::PgConfig;
 use ashlar_types::{DiskName, LayerId, Name, PoolId, STACK_LAYERS_MAX, SnapshotId, StackRevision, VolumeId};
@@ -85,7 +85,9 @@ impl ClusterState {
         }
         self.check_detached(record, snapshot)?;
         let (id, renamed) = (record.id(), SnapshotRecord { name: to.clone(), run: None, ..snapshot.clone() });
-        let info = self.snapshot_info(record, &renamed);
+        // Whoever names an undo snapshot wants to keep it.
+        let info = SnapshotInfo { expires_at: None, ..self.snapshot_info(record, &renamed) };
+        self.undo.remove(&renamed.id);
         let snapshots = &mut self.volume_mut(id).snapshots;
         snapshots.remove(name);
         snapshots.insert(to, renamed);
@@ -108,6 +110,12 @@ impl ClusterState {
 
     /// Whether the top can be frozen, and another one put on it.
     pub(super) fn check_freeze(&self, volume: &Volume, refusal: &str) -> Result<(), ControlError> {
+        self.check_room_on_top(volume, refusal)?;
+        self.check_all_serve(volume.backing.pool, refusal)
+    }
+
+    /// The same, however long the barrier takes.
+    pub(super) fn check_room_on_top(&self, volume: &Volume, refusal: &str) -> Result<(), ControlError> {
         if self.joined_chain(volume, volume.backing.top).count() >= STACK_LAYERS_MAX {
             let most = format!("it has {STACK_LAYERS_MAX} layers, which is the maximum for a volume");
             return Err(limit(format!("{refusal}: {most}")));
@@ -117,8 +125,7 @@ impl ClusterState {
                 "{refusal} now: its cutover to another pool is in progress; try again in a moment"
             )));
         }
-        self.check_new_top(volume)?;
-        self.check_all_serve(volume.backing.pool, refusal)
+        self.check_new_top(volume)
     }
 
     /// Freezes the top. The caller has checked that it can.
@@ -161,7 +168,22 @@ impl ClusterState {
         let (id, size) =
             (record.id(), if self.is_mirrored(record.id()) { snapshot.size.max(record.size) } else { snapshot.size });
         self.check_reserved_size(id, size)?;
-        self.replace_top(id, Some(snapshot.layer), size);
+        let (layer, top) = (snapshot.layer, record.backing.top);
+        // Only an undo snapshot can be this deep, because any other had a top layer on it.
+        if self.undo_of(snapshot).is_some() && self.joined_chain(record, layer).count() >= STACK_LAYERS_MAX {
+            let way = "delete one of the volume's older snapshots first";
+            return Err(limit(format!("snapshot {volume}@{} has {STACK_LAYERS_MAX} layers; {way}", snapshot.name)));
+        }
+        // Half a restore or import is not worth keeping.
+        if let Some(retention) = self.undo_retention(record).filter(|_| record.overwriter().is_none()) {
+            if self.is_leaving(id) {
+                let why = "its cutover to another pool is in progress; try again in a moment";
+                return Err(unavailable(format!("cannot revert volume {volume} now: {why}")));
+            }
+            let revision = StackRevision(record.backing.stack_revision.0 + 1);
+            self.add_undo(id, top, revision, Replacement::Revert, retention);
+        }
+        self.replace_top(id, Some(layer), size);
         self.mark_mirror_writable(id);
         Ok(ControlReply::Volume(self.volume_info(&self.volumes[&id])))
     }
@@ -247,6 +269,7 @@ impl ClusterState {
             state: volume.snapshot_state(snapshot),
             layers: self.stack(snapshot.layer),
             group: self.group_of(volume, snapshot).cloned(),
+            expires_at: self.undo_of(snapshot).map(|record| record.expires_at),
         }
     }
 }

@@ -58,6 +58,7 @@ mod spans;
 mod splits;
 mod tagged;
 mod terms;
+mod undo;
 mod volume_keys;
 mod wipe_freed;
 mod wipes;

@@ -55,7 +55,7 @@ impl VolumeUsage {
 
 impl Volume {
     fn is_promised(&self) -> bool {
-        !self.backing.floor.closed && (!self.is_hidden() || self.replaces().is_some())
+        !self.backing.floor.closed && !self.is_expendable() && (!self.is_hidden() || self.replaces().is_some())
     }
 }
 

@@ -22,10 +22,10 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::num::NonZeroU64;
 
-const VOLUMES_MAX: usize = 1_000_000;
+pub(super) const VOLUMES_MAX: usize = 1_000_000;
 /// A PG keeps a floor for each volume of its pool that was ever fenced, and the gaps between their ids. All of it must
 /// fit into one frame of the data protocol (docs/decisions/023-volumes-that-are-gone.md).
-const VOLUMES_PER_POOL_MAX: usize = 100_000;
+pub(super) const VOLUMES_PER_POOL_MAX: usize = 100_000;
 /// OSDs of level 6 take smaller frames.
 const VOLUMES_PER_POOL_BELOW_LEVEL_7_MAX: usize = 40_000;
 /// 16 PiB: chunk indexes have 32 bits.
@@ -197,6 +197,7 @@ impl ClusterState {
     pub(super) fn check_room_for_volumes(&self, pool: PoolId, more: usize) -> Result<(), ControlError> {
         let all = self.volumes.len();
         if all + more > VOLUMES_MAX {
+            self.wait_for_purge(None)?;
             let kept = self.kept_text(|_| true);
             let most = format!("a cluster can have at most {VOLUMES_MAX}");
             return Err(limit(format!(
@@ -209,6 +210,7 @@ impl ClusterState {
             false => (VOLUMES_PER_POOL_BELOW_LEVEL_7_MAX, "create another pool, or finish the upgrade to level 7"),
         };
         if in_pool + more > limit_of_pool {
+            self.wait_for_purge(Some(pool))?;
             let kept = self.kept_text(|v| v.backing.pool == pool);
             let most = format!("a pool can have at most {limit_of_pool}; {way}");
             let have = format!("there are already {in_pool} volumes in the pool{kept}");
@@ -284,7 +286,8 @@ impl ClusterState {
     pub(super) fn check_delete(&self, volume: &Volume, with_snapshots: bool) -> Result<(), ControlError> {
         self.check_has_no_locks(volume)?;
         self.check_free(volume)?;
-        let (name, snapshots) = (&volume.name, volume.snapshots.len());
+        let name = &volume.name;
+        let snapshots = volume.snapshots.values().filter(|snapshot| self.undo_of(snapshot).is_none()).count();
         if snapshots > 0 && !with_snapshots {
             let plural = if snapshots == 1 { "" } else { "s" };
             let way = "use `volume delete --snapshots` to delete the volume with its snapshots";

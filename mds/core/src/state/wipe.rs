@@ -105,6 +105,7 @@ impl ClusterState {
             if !is_closed {
                 self.end(volume);
             }
+            all.iter().for_each(|(id, _)| self.purge_expendable_clones(*id));
         }
         let own = self.wipes.all.values().filter(|record| all.contains(&(record.volume, record.pool)));
         Ok(ControlReply::Wipes(own.map(|record| self.wipe_info(record)).collect()))

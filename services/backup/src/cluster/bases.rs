@@ -130,6 +130,7 @@ mod tests {
 
     fn snapshot(id: u64, name: &str) -> SnapshotInfo {
         SnapshotInfo {
+            expires_at: None,
             id: SnapshotId(id),
             name: name.parse().unwrap(),
             volume: VolumeId(1),

@@ -136,6 +136,7 @@ mod tests {
     fn snapshot_of(backup: &BackupInfo) -> SnapshotInfo {
         let SourceSnapshot { id, name, .. } = backup.snapshot.clone().unwrap();
         SnapshotInfo {
+            expires_at: None,
             id,
             name,
             volume: VolumeId(1),

@@ -16,6 +16,7 @@ impl From<BinInfo> for proto::BinInfo {
             expires_at: b.expires_at,
             snapshots: b.snapshots,
             clones: b.clones,
+            is_default: b.is_default,
             volume: b.volume.map(|volume| (*volume).into()),
             own: b.own.into_iter().map(Into::into).collect(),
         }
@@ -34,6 +35,7 @@ impl TryFrom<proto::BinInfo> for BinInfo {
             expires_at: b.expires_at,
             snapshots: b.snapshots,
             clones: b.clones,
+            is_default: b.is_default,
             volume: b.volume.map(|volume| Ok(Box::new(volume.try_into()?))).transpose()?,
             own: each(b.own)?,
         })

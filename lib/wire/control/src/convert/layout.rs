@@ -69,6 +69,7 @@ impl From<Layout> for proto::Layout {
             classes: layout.classes.into_iter().map(|(osd, class)| (osd.0, class.into())).collect(),
             scopes: layout.scopes.into_iter().map(|(pool, scope)| (pool.0, scope.into())).collect(),
             is_paused: layout.is_paused,
+            has_expendable: layout.has_expendable,
         }
     }
 }
@@ -104,6 +105,7 @@ impl TryFrom<proto::Layout> for Layout {
             level: (layout.level > 0).then_some(ashlar_types::Level(layout.level)),
             domains: layout.pools.into_iter().map(pool).collect::<Result<_, ProtoError>>()?,
             is_paused: layout.is_paused,
+            has_expendable: layout.has_expendable,
         })
     }
 }

@@ -32,7 +32,9 @@ impl ClusterState {
             | R::MoveAttachment { name: DiskName { volume, .. }, .. }
             | R::OverwriteBegin { name: volume, .. } => self.admit_by_mirror(volume, O::Attach),
             R::VolumeExtend { name, .. } => self.admit_by_mirror(name, O::Extend),
-            R::SnapshotCreate { volume, .. } => self.admit_by_mirror(volume, O::Snapshot),
+            R::SnapshotCreate { volume, .. } | R::SnapshotKeep { volume, .. } => {
+                self.admit_by_mirror(volume, O::Snapshot)
+            }
             R::SnapshotGroupCreate { volumes, .. } => {
                 volumes.iter().try_for_each(|volume| self.admit_by_mirror(volume, O::Snapshot))
             }

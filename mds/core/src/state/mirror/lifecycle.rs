@@ -136,7 +136,8 @@ impl ClusterState {
             return refuse("it may have data that the primary lacks");
         }
         let is_point = |snapshot: &Name| mirror.points.iter().any(|point| point.id.snapshot() == *snapshot);
-        if !volumes_of(&mirror).all(|volume| self.volumes[&volume].snapshots.keys().all(is_point)) {
+        let snapshots = volumes_of(&mirror).flat_map(|volume| self.volumes[&volume].snapshots.values());
+        if snapshots.filter(|it| !is_point(&it.name) && self.unused_undo(it.id).is_none()).count() > 0 {
             return refuse("it has other snapshots");
         }
         for volume in self.release_volumes(&mut mirror, at)? {
@@ -148,7 +149,7 @@ impl ClusterState {
     /// Below level 6, a pool that keeps nothing in the bin deletes the volume at once.
     pub(super) fn put_replica_in_bin(&mut self, volume: VolumeId, at: u64) {
         let record = &self.volumes[&volume];
-        let needs_retention = self.level() >= Level::SIX && self.retention_of(record.backing.pool) == 0;
+        let needs_retention = self.level() >= Level::SIX && !self.has_set_retention(record.backing.pool);
         let (name, retention) = (record.name.clone(), needs_retention.then_some(ControlRequest::CLEAN_UP_RETENTION));
         self.disown(volume);
         // If the bin refuses the volume, it stays as an ordinary one.

@@ -115,7 +115,8 @@ impl ClusterState {
         let equals_a_snapshot = |id: VolumeId| {
             let volume = &self.volumes[&id];
             let below = self.chain(volume.backing.top).nth(1);
-            volume.snapshots.values().any(|it| Some(it.layer) == below && it.revision == volume.backing.stack_revision)
+            let mut lasting = volume.snapshots.values().filter(|it| self.undo_of(it).is_none());
+            lasting.any(|it| Some(it.layer) == below && it.revision == volume.backing.stack_revision)
         };
         if self.protects_data_without_point(mirror) && !volumes_of(mirror).all(equals_a_snapshot) {
             self.keep_contents(mirror, now);

@@ -3,6 +3,7 @@
 
 use crate::state::attachment::AttachmentRecord;
 use crate::state::backing::Backing;
+use crate::state::bin::BinRecord;
 use crate::state::format::volume::Past;
 use crate::state::layer::LayerRecord;
 use crate::state::osd::OsdRecord;
@@ -165,7 +166,9 @@ impl Reader<'_> {
             5 => {
                 state.jobs = self.take()?;
                 self.fold(volumes, |volume, ()| volume.backing.is_eager = true)?;
-                self.fold(volumes, |volume, bin| volume.life = Life::InBin(bin))?;
+                self.fold(volumes, |volume, (deleted_at, expires_at)| {
+                    volume.life = Life::InBin(BinRecord::new(deleted_at, expires_at))
+                })?;
                 self.fold(pools, |pool, seconds| pool.value.retention = seconds)?;
             }
             6 => {

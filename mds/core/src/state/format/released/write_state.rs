@@ -63,7 +63,7 @@ impl Writer {
         self.table(pools, |pool| pool.value.over_commit);
         self.put((&state.groups, &state.jobs));
         self.table(volumes, |volume| volume.backing.is_eager.then_some(()));
-        self.table(volumes, Volume::bin);
+        self.table(volumes, |volume| volume.bin().map(|bin| (bin.deleted_at, bin.expires_at)));
         self.table(pools, |pool| unless_default(&pool.value.retention));
         self.put(&state.wipes);
         self.table(volumes, |volume| volume.mode);
