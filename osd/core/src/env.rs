@@ -66,6 +66,7 @@ pub(crate) struct Env<P: Policy> {
     pub credit: CreditLedger,
     /// Another OSD has granted less than was requested, so stretched PGs hold no spare credit until then.
     pub peer_full_until: Tick,
+    pub space_wait: crate::space_wait::SpaceWait,
     pub actions: Vec<Action>,
     pub repaired_blocks: u64,
     pub lost_blocks: u64,
@@ -167,6 +168,7 @@ impl<P: Policy> Env<P> {
             unresponsive_grantors: BTreeSet::new(),
             credit: CreditLedger::default(),
             peer_full_until: Tick(0),
+            space_wait: Default::default(),
             actions: Vec::new(),
             repaired_blocks: 0,
             lost_blocks: 0,

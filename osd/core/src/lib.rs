@@ -24,6 +24,7 @@ mod progress;
 mod renewals;
 mod rewriting;
 mod shares;
+mod space_wait;
 mod splitting;
 mod staged;
 mod turns;

@@ -101,6 +101,7 @@ impl<P: Policy> Osd<P> {
     fn follow_view(&mut self, changes_shares: bool) {
         self.record_position(self.env.view.position());
         self.forget_foreign_pgs();
+        self.env.space_wait.on_view(&self.env.view, self.env.now);
         self.relaying = Relaying::new(&self.env.view, self.env.now);
         if self.env.view.has_level(Level::SIX) && !self.env.store.is_format_2() {
             let token = self.env.new_token();

@@ -13,7 +13,7 @@ use crate::env::Env;
 use crate::policy::Policy;
 use crate::store::Store;
 use ashlar_types::{ChunkId, Duration, Epoch, OsdId};
-use ashlar_wire::{Change, CreditGrant, CreditRequest, IoStatus, Message, ReservedGrant, ReservedRequest};
+use ashlar_wire::{Change, CreditGrant, CreditRequest, Message, ReservedGrant, ReservedRequest};
 
 /// Blocks of credit requested in advance: enough for a few large writes. When space is short, only a small fraction of
 /// the free space is requested, so that one PG does not hold what others need.
@@ -379,7 +379,7 @@ impl Pg {
                     return self.request_reserved(member, blocks, env);
                 }
                 Some(_) => {
-                    self.fail_write(chunk, op, IoStatus::NoSpace, env);
+                    self.fail_write(chunk, op, env.space_wait.refusal(env.now), env);
                     continue;
                 }
                 None => {}
@@ -403,7 +403,7 @@ impl Pg {
                 self.requeue_first(proposal);
                 return self.await_space(env);
             }
-            self.fail_write(chunk, op, IoStatus::NoSpace, env);
+            self.fail_write(chunk, op, env.space_wait.refusal(env.now), env);
         }
     }
 
