@@ -111,7 +111,7 @@ def fill(site: Site, generator: random.Random, seconds: float) -> None:
         connected(top_up)
     connected(verify)
     site.insist("volume detach filler", lambda: not site.listed("volume list", "filler")["attachments"])
-    site.insist("volume delete filler", lambda: not filler())
+    site.insist("volume delete filler --now", lambda: not filler())
     until(lambda: require(not codes() & (FULL | NEARLY_FULL), f"{site.name}: the pool is not freed"))
     site.full_times.append((begin, time.monotonic()))
     site.tally["full pools"] += 1

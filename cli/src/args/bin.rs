@@ -9,7 +9,7 @@ pub struct DeleteArgs {
     /// Volume name
     #[arg(value_parser = name)]
     pub name: Name,
-    /// Also delete the volume's snapshots; they always follow it into the bin
+    /// Also delete the volume's snapshots; they follow it into the bin
     #[arg(long)]
     pub snapshots: bool,
     /// Time to keep the volume in the bin, such as 12h or 7d [default: the pool's setting]

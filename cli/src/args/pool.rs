@@ -92,7 +92,7 @@ pub struct PoolCreateArgs {
     /// Limit on provisioned size divided by capacity, such as 1.5 [default: none]
     #[arg(long, value_name = "RATIO", value_parser = provision::over_commit, allow_hyphen_values = true)]
     pub over_commit: Option<OverCommitArg>,
-    /// Time to keep deleted volumes in the bin, such as 12h or 7d [default: 0]
+    /// Time to keep deleted volumes in the bin, such as 12h or 7d; 0 disables the bin [default: 1d, while there is room]
     #[arg(long, value_name = "TIME", value_parser = bin::retention, allow_hyphen_values = true)]
     pub bin_retention: Option<u64>,
     /// Encrypt every volume that is created in the pool or migrates to it

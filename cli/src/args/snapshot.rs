@@ -52,7 +52,9 @@ pub enum SnapshotCommand {
         #[command(flatten)]
         snapshot: SnapshotArg,
     },
-    /// Revert a volume to a snapshot, discarding all later writes
+    /// Revert a volume to a snapshot
+    ///
+    /// An undo snapshot keeps the present contents for as long as the pool's bin keeps a volume.
     Revert {
         #[command(flatten)]
         snapshot: SnapshotArg,

@@ -96,7 +96,7 @@ async fn create(control: &Control, args: PoolCreateArgs) -> Result<Output, CliEr
         check_domains(&control.view().await?, &spec, code, failure_domain.is_some())?;
     }
     let local = local.then(|| local_after.unwrap_or(locality::DELAY_DEFAULT));
-    let pool = ashlar_ops::pool::create(control, spec, ec, bin_retention.unwrap_or(0), encrypt, local).await?;
+    let pool = ashlar_ops::pool::create(control, spec, ec, bin_retention, encrypt, local).await?;
     let pool = if stretch { stretch::new_pool(control, pool.name, rule).await? } else { pool };
     if encrypt {
         key::tell_what_to_back_up(control).await;

@@ -43,7 +43,7 @@ pub async fn run(control: &Control, args: VolumeSetArgs) -> Result<Output, CliEr
     if let Some(sector_size) = sector_size {
         volume = sectors::set(control, volume, sector_size).await?;
     }
-    let mut shrinking = None;
+    let (mut shrinking, mut undo) = (None, None);
     // Before anything that frees something.
     if let Some(switch) = wipe_freed.filter(|switch| switch.is_on()) {
         volume = wipe_freed::set(control, volume, switch.is_on()).await?;
@@ -55,6 +55,9 @@ pub async fn run(control: &Control, args: VolumeSetArgs) -> Result<Output, CliEr
         volume = mode::set(control, volume, mode, patience).await?;
     }
     if let Some(size) = size.map(|size| size.for_volume(&volume)) {
+        if size < volume.size && may_shrink && force {
+            undo = shrink::keep_contents(control, &name, patience).await?;
+        }
         volume = match size < volume.size {
             true if may_shrink && shrink::is_in_use(&volume) => {
                 let (now, job) = shrink::run(control, &volume, size, force, how).await?;
@@ -113,7 +116,7 @@ pub async fn run(control: &Control, args: VolumeSetArgs) -> Result<Output, CliEr
     let sectors = sector_size.map_or(String::new(), |size| format!(", with {size}-byte sectors"));
     let text =
         format!("volume {} is now {how}{and}, size {size}{}{sectors}{wipes}{begun}", volume.name, if_reserved(&volume));
-    Ok(Output::new(text, volume_json(&volume)))
+    Ok(Output::new(text + &super::snapshot::way_back(undo.as_ref()), volume_json(&volume)))
 }
 
 /// While a volume is written with zeroes its worker would go on behind the new end, where this process has discarded already, and nobody would give that

@@ -104,11 +104,28 @@ async fn delete(control: &Control, snapshot: &SnapshotArg) -> Result<Output, Cli
 async fn revert(control: &Control, snapshot: &SnapshotArg, force: bool) -> Result<Output, CliError> {
     let (volume, name) = snapshot.resolve()?;
     let disk = DiskName { volume: volume.clone(), snapshot: Some(name.clone()) };
+    let newest = list(control, Some(volume.clone())).await?.last().map(|snapshot| snapshot.id);
     let reverted = ashlar_ops::snapshot::revert(control, volume.clone(), name, force).await;
     let info = reverted.map_err(|error| CliError::from(error).suggest_force("snapshot revert"))?;
-    barrier::wait_until_passed(control, &volume.into(), info.id, "reverted").await?;
-    let text = format!("volume {} reverted to {disk}: {}", info.name, format_bytes(info.size));
-    Ok(Output::new(text, volume_json(&info)))
+    barrier::wait_until_passed(control, &volume.clone().into(), info.id, "reverted").await?;
+    let snapshots = list(control, Some(volume)).await?;
+    let undo = snapshots.iter().find(|snapshot| snapshot.expires_at.is_some() && Some(snapshot.id) > newest);
+    let text = format!("volume {} reverted to {disk}: {}{}", info.name, format_bytes(info.size), way_back(undo));
+    Ok(Output::new(
+        text,
+        RevertedJson { volume: volume_json(&info), undo: undo.map(|undo| disk_name(undo).to_string()) },
+    ))
+}
+
+/// The last line of a command that has replaced a volume's contents. It is empty if they were not kept.
+pub fn way_back(undo: Option<&SnapshotInfo>) -> String {
+    let Some((undo, until)) = undo.and_then(|undo| Some((disk_name(undo), utc(undo.expires_at?)))) else {
+        return String::new();
+    };
+    format!(
+        "\nits former contents are kept until {until}, or until their space is needed; go back with `ashlar snapshot \
+         revert {undo}`"
+    )
 }
 
 /// In the order in which they were taken, volume by volume.
@@ -139,6 +156,9 @@ fn describe(snapshot: &SnapshotInfo, locks: &Locks) -> String {
     if let Some(group) = &snapshot.group {
         let _ = writeln!(text, "group       {group}");
     }
+    if let Some(at) = snapshot.expires_at {
+        let _ = writeln!(text, "expires     {}, or when its space is needed; a rename keeps it", utc(at));
+    }
     if let Some(lock) = locks.get(&snapshot.id) {
         let _ = writeln!(text, "locked      {}", lock::describe(*lock));
     }
@@ -149,7 +169,8 @@ fn describe(snapshot: &SnapshotInfo, locks: &Locks) -> String {
 pub fn describe_briefly(snapshot: &SnapshotInfo, locks: &Locks) -> String {
     let state = if snapshot.state == SnapshotState::Creating { ", creating" } else { "" };
     let lock = locks.get(&snapshot.id).map(|lock| format!(", locked {}", lock::describe(*lock))).unwrap_or_default();
-    format!("{}, {}, taken {}{state}{lock}", snapshot.name, format_bytes(snapshot.size), utc(snapshot.taken_at))
+    let expiry = snapshot.expires_at.map(|at| format!(", expires {}", utc(at))).unwrap_or_default();
+    format!("{}, {}, taken {}{state}{lock}{expiry}", snapshot.name, format_bytes(snapshot.size), utc(snapshot.taken_at))
 }
 
 pub fn json_with_lock(snapshot: &SnapshotInfo, locks: &Locks) -> Value {
@@ -166,6 +187,7 @@ pub fn snapshot_json(snapshot: &SnapshotInfo) -> Value {
         state: state_word(snapshot.state),
         layers: snapshot.layers.iter().map(|layer| layer.0).collect(),
         group: snapshot.group.clone(),
+        expires_at: snapshot.expires_at,
     })
 }
 
@@ -193,4 +215,14 @@ struct SnapshotJson {
     state: &'static str,
     layers: Vec<u64>,
     group: Option<Name>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    expires_at: Option<u64>,
+}
+
+#[derive(Serialize)]
+struct RevertedJson {
+    #[serde(flatten)]
+    volume: Value,
+    /// The snapshot that has the former contents.
+    undo: Option<String>,
 }

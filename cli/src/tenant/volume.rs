@@ -30,7 +30,7 @@ pub async fn run(session: &Session, command: VolumeCommand) -> Result<Output, Cl
         }
         VolumeCommand::Delete(args) => {
             let volume = find(session, &args.name).await?;
-            volume.delete(session, &format!("?cascade={}", args.snapshots)).await?;
+            volume.delete(session, &format!("?cascade={}&permanent={}", args.snapshots, args.now)).await?;
             let value = DeletedJson { name: volume.name.clone(), deleted: true };
             Ok(Output::new(format!("volume {} deleted", volume.label()), value))
         }

@@ -182,3 +182,53 @@ fn clones_read_on_while_their_volume_is_in_the_bin() {
     assert!(cluster.ok(&["volume", "tree"]).contains("golden  (deleted, kept for its clones)"));
     assert!(cluster.ok(&["status"]).contains("1 deleted volume is kept for its clones"));
 }
+
+/// Writes the first `mebibytes` of a new volume, and detaches it.
+fn filled(cluster: &Cluster, name: &str, mebibytes: u64) {
+    let volume = cluster.volume(name, &format!("{mebibytes}MiB"));
+    let mut nbd = Nbd::connect(&volume.address, name).expect("served");
+    for at in 0..mebibytes {
+        nbd.write(at * MIB, &vec![7; MIB as usize]).expect("connected").expect("the bin makes room");
+    }
+    nbd.disconnect();
+    cluster.ok(&["volume", "detach", name]);
+}
+
+#[test]
+fn the_default_bin_gives_way_to_guests_reservations_and_the_deletion_of_its_pool() {
+    let cluster = Cluster::up(&["--osds", "1", "--osd-size", "256MiB"]);
+    for name in ["a", "b"] {
+        filled(&cluster, name, 60);
+        assert!(cluster.ok(&["volume", "delete", name]).contains("or until its space is needed"));
+    }
+    assert_eq!(names(&cluster.json(&["bin", "list"])), ["a", "b"]);
+    filled(&cluster, "c", 150);
+    assert!(!names(&cluster.json(&["bin", "list"])).contains(&"a"), "the oldest goes first");
+    cluster.ok(&["volume", "delete", "c"]);
+    wait_until("the OSD has reported the volume's blocks", Duration::from_secs(10), || {
+        let ran = cluster.run(&["volume", "create", "d", "--size", "140MiB", "--provision", "lazy"]);
+        if ran.ok { Ok(()) } else { Err(ran.stderr) }
+    });
+    cluster.ok(&["volume", "delete", "d"]);
+    assert!(names(&cluster.json(&["bin", "list"])).contains(&"d"));
+    cluster.ok(&["pool", "delete", "default"]);
+}
+
+#[test]
+fn a_revert_and_a_forced_shrink_name_the_command_that_undoes_them() {
+    let cluster = Cluster::up(&["--osds", "1"]);
+    cluster.ok(&["volume", "create", "v", "--size", "8MiB"]);
+    cluster.ok(&["snapshot", "create", "v@empty"]);
+    let mut nbd = Nbd::connect(&cluster.attach(&["v"]).address, "v").expect("served");
+    nbd.write(7 * MIB, &[2; 4096]).expect("connected").expect("written");
+    nbd.disconnect();
+    for mistake in ["snapshot revert v@empty", "volume set v --size 4MiB --shrink --force"] {
+        cluster.ok(&["volume", "detach", "v"]);
+        let said = cluster.ok(&Vec::from_iter(mistake.split(' ')));
+        let way_back = said.split('`').nth(1).and_then(|it| it.strip_prefix("ashlar ")).expect("a command");
+        cluster.ok(&Vec::from_iter(way_back.split(' ')));
+        let mut nbd = Nbd::connect(&cluster.attach(&["v"]).address, "v").expect("served");
+        assert_eq!(nbd.read(7 * MIB, 4096).expect("connected").expect("read"), [2; 4096], "{mistake}");
+        nbd.disconnect();
+    }
+}

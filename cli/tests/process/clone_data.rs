@@ -117,7 +117,7 @@ fn a_clone_outlives_what_it_stands_on_and_gives_its_space_back() {
     let mut one = connect(&cluster.attach(&["one"]));
     one.write(0, &content(3)).expect("connected").expect("written");
     cluster.ok(&["volume", "detach", "golden"]);
-    cluster.ok(&["volume", "delete", "golden", "--snapshots"]);
+    cluster.ok(&["volume", "delete", "golden", "--snapshots", "--now"]);
     assert_eq!(cluster.status()["volumes_kept"], 1);
     assert!(read(&mut one, 0, BLOCK) == content(3) && read(&mut one, 15 * MIB, BLOCK) == content(1));
     one.disconnect();
@@ -126,7 +126,7 @@ fn a_clone_outlives_what_it_stands_on_and_gives_its_space_back() {
     assert!(read(&mut one, 8 * MIB, BLOCK) == content(1), "opened anew");
     one.disconnect();
     cluster.ok(&["volume", "detach", "one"]);
-    cluster.ok(&["volume", "delete", "one"]);
+    cluster.ok(&["volume", "delete", "one", "--now"]);
     wait_until("the space is free", Duration::from_secs(30), || {
         let (used, kept) = (cluster.used_bytes(), cluster.status()["volumes_kept"].clone());
         // Logs and checkpoints take what they take.
@@ -155,7 +155,7 @@ fn a_snapshot_with_clones_loses_its_name_and_they_read_on() {
     assert!(read(&mut one, PLACES[3], BLOCK) == content(1) && read(&mut one, PLACES[1], BLOCK) == content(3));
     one.disconnect();
     cluster.ok(&["volume", "detach", "one"]);
-    cluster.ok(&["volume", "delete", "one"]);
+    cluster.ok(&["volume", "delete", "one", "--now"]);
     wait_until("the layer is merged", Duration::from_secs(60), || {
         if layers() == 1 { Ok(()) } else { Err(format!("{} layers", layers())) }
     });
@@ -201,15 +201,15 @@ fn clones_of_a_file_system_come_and_go() {
         run_ok(Command::new("qemu-img").args(["convert", "-f", "raw", "-O", "raw", &export.uri, copy]));
         run_ok(Command::new("e2fsck").args(["-fn", copy]));
         cluster.ok(&["volume", "detach", &name]);
-        cluster.ok(&["volume", "delete", &name, "--snapshots"]);
+        cluster.ok(&["volume", "delete", &name, "--snapshots", "--now"]);
     }
     cluster.ok(&["volume", "detach", "golden"]);
-    cluster.ok(&["volume", "delete", "golden", "--snapshots"]);
+    cluster.ok(&["volume", "delete", "golden", "--snapshots", "--now"]);
     let listed = cluster.json(&["volume", "list"]);
     for volume in listed.as_array().expect("a list") {
         let name = volume["name"].as_str().expect("a name");
         if volume["state"] != "deleting" {
-            cluster.ok(&["volume", "delete", name]);
+            cluster.ok(&["volume", "delete", name, "--now"]);
         }
     }
     wait_until("everything is gone", Duration::from_secs(60), || {

@@ -90,7 +90,7 @@ fn a_deleted_volume_is_gone_for_people_and_kept_for_its_clones() {
     cluster.ok(&["snapshot", "create", "one@mine"]);
     cluster.ok(&["volume", "clone", "one@mine", "two"]);
     assert!(cluster.fails(&["volume", "delete", "golden"]).contains("has 1 snapshot"));
-    cluster.ok(&["volume", "delete", "golden", "--snapshots"]);
+    cluster.ok(&["volume", "delete", "golden", "--snapshots", "--now"]);
     assert_eq!(listed(&cluster), ["one", "two"]);
     assert!(!cluster.ok(&["snapshot", "list"]).contains("golden"));
     for command in
@@ -100,7 +100,7 @@ fn a_deleted_volume_is_gone_for_people_and_kept_for_its_clones() {
     }
     cluster.ok(&["volume", "create", "golden", "--size", "1MiB"]);
     assert_eq!(cluster.json(&["volume", "show", "one"])["origin"]["deleted"], true);
-    cluster.ok(&["volume", "delete", "one", "--snapshots"]);
+    cluster.ok(&["volume", "delete", "one", "--snapshots", "--now"]);
     let status = cluster.ok(&["status"]);
     assert!(status.contains("volumes  2, 65MiB in total; 2 deleted volumes are kept for their clones"), "{status}");
     let tree = cluster.ok(&["volume", "tree"]);
@@ -111,8 +111,8 @@ fn a_deleted_volume_is_gone_for_people_and_kept_for_its_clones() {
     ] {
         assert!(tree.contains(drawn), "{drawn} in {tree}");
     }
-    cluster.ok(&["volume", "delete", "golden"]);
-    cluster.ok(&["volume", "delete", "two"]);
+    cluster.ok(&["volume", "delete", "golden", "--now"]);
+    cluster.ok(&["volume", "delete", "two", "--now"]);
     wait_gone(&cluster);
     cluster.ok(&["volume", "create", "two", "--size", "1MiB"]);
 }

@@ -307,7 +307,7 @@ fn fill_and_delete(code: &str) {
     }
     drop(nbd);
     cluster.ok(&["volume", "detach", "v"]);
-    cluster.ok(&["volume", "delete", "v"]);
+    cluster.ok(&["volume", "delete", "v", "--now"]);
     cluster.wait_for_data(12 * MIB);
 }
 

@@ -100,14 +100,14 @@ fn a_thousand_clones_of_a_file_system_come_and_go_without_a_trace() {
         for some in names.chunks(CLONES / DELETERS) {
             let cluster = &cluster;
             scope.spawn(move || {
-                some.iter().for_each(|name| drop(cluster.ok(&["volume", "delete", name, "--snapshots"])))
+                some.iter().for_each(|name| drop(cluster.ok(&["volume", "delete", name, "--snapshots", "--now"])))
             });
         }
     });
     // What clones had is free, what they stood on is as it was.
     wait_for_data(&cluster, before);
     assert_is(&cluster, "golden", &image);
-    cluster.ok(&["volume", "delete", "golden", "--snapshots"]);
+    cluster.ok(&["volume", "delete", "golden", "--snapshots", "--now"]);
     wait_for_data(&cluster, 0);
     cluster.wait_in_sync(Duration::from_secs(30));
     cluster.ok(&["down"]);

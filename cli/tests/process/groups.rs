@@ -108,7 +108,7 @@ fn groups_are_listed_shown_and_deleted_and_outlive_every_process() {
     assert_eq!(groups_of(&cluster), json!([["hourly", ["a"]], ["nightly", ["a", "c"]]]));
     let said = cluster.ok(&["snapshot", "group", "delete", "nightly"]);
     assert_eq!(said.trim_end(), "snapshot group nightly deleted, with its snapshots");
-    cluster.ok(&["volume", "delete", "a", "--snapshots"]);
+    cluster.ok(&["volume", "delete", "a", "--snapshots", "--now"]);
     assert_eq!(groups_of(&cluster), json!([]));
     assert!(!cluster.ok(&["snapshot", "list"]).contains("nightly"));
 }

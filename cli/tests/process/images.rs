@@ -199,7 +199,7 @@ fn volumes_and_snapshots_become_images() {
         std::fs::read_dir(cluster.dir()).expect("there").map(|e| e.expect("read").path()).collect();
     assert!(left.iter().all(|path| path.extension().is_none_or(|e| e != "partial")), "{left:?}");
     // Nobody is attached any more.
-    cluster.ok(&["volume", "delete", "v", "--snapshots"]);
+    cluster.ok(&["volume", "delete", "v", "--snapshots", "--now"]);
 }
 
 #[test]

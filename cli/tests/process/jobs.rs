@@ -95,7 +95,7 @@ fn a_clone_is_flattened_while_it_is_written_and_its_origin_can_go() {
     });
     assert!(written.len() > 20, "it took its time");
     assert!(origin(&cluster, "clone").is_null());
-    cluster.ok(&["volume", "delete", "golden", "--snapshots"]);
+    cluster.ok(&["volume", "delete", "golden", "--snapshots", "--now"]);
     wait_until("the origin is kept", PATIENCE, || match cluster.status()["volumes_kept"].as_u64() {
         Some(0) => Ok(()),
         kept => Err(format!("{kept:?}")),
@@ -168,7 +168,7 @@ fn a_flatten_outlives_its_gateway_an_osd_and_the_metadata_service() {
     cluster.ok(&["job", "rate", "job.1", "none"]);
     wait_for_jobs(&cluster);
     assert!(origin(&cluster, "clone").is_null());
-    cluster.ok(&["volume", "delete", "golden", "--snapshots"]);
+    cluster.ok(&["volume", "delete", "golden", "--snapshots", "--now"]);
     let mut nbd = connect(&cluster.attach(&["clone"]));
     for mib in 0..64 {
         assert_eq!(numbers(&mut nbd, mib * MIB, MIB), [if mib < 48 { mib as u8 + 1 } else { 0 }]);
@@ -297,7 +297,7 @@ fn a_flatten_that_finds_no_room_waits_for_it() {
     assert!(refused.contains("the copy of volume second needs"), "{refused}");
     write(&mut connect(&cluster.attach(&["filler"])), 0, 7, MIB);
     cluster.ok(&["volume", "detach", "filler"]);
-    cluster.ok(&["volume", "delete", "filler"]);
+    cluster.ok(&["volume", "delete", "filler", "--now"]);
     wait_for_jobs(&cluster);
     advice::wait_until_gone(&cluster, &stalled);
     assert!(origin(&cluster, "clone").is_null());

@@ -310,10 +310,10 @@ fn what_is_used_is_told_to_the_block_and_comes_back_to_the_block() {
     nbd.send(CMD_TRIM, 0, 4 * MIB, 4 * MIB as u32, &[]).expect("connected");
     assert_eq!(nbd.receive().expect("connected").1, 0);
     wait_for(&cluster, "trimmed", "v", |s| s["live"] == 0);
-    cluster.ok(&["volume", "delete", "c"]);
+    cluster.ok(&["volume", "delete", "c", "--now"]);
     nbd.disconnect();
     cluster.ok(&["volume", "detach", "v"]);
-    cluster.ok(&["volume", "delete", "v", "--snapshots"]);
+    cluster.ok(&["volume", "delete", "v", "--snapshots", "--now"]);
     wait_until("everything is free again", Duration::from_secs(30), || match data(&cluster) {
         0 => Ok(()),
         bytes => Err(format!("{bytes} bytes")),

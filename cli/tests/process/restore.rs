@@ -59,7 +59,7 @@ fn what_the_backup_does_not_know_is_lost_only_by_consent_and_never_shows_in_new_
     let (address, backup) = (cluster.volume("v", "256MiB").address, path(&cluster, "backup"));
     cluster.ok(&["volume", "create", "doomed", "--size", "8MiB"]);
     cluster.ok(&["mds", "backup", &backup]);
-    cluster.ok(&["volume", "delete", "doomed"]);
+    cluster.ok(&["volume", "delete", "doomed", "--now"]);
     fill(&cluster.volume("later", "256MiB").address, "later", 9);
     fill(&address, "v", 1);
     cluster.ok(&["snapshot", "create", "v@s"]);

@@ -177,7 +177,7 @@ fn deleting_with_snapshots_gives_all_space_back() {
         let used = cluster.used_bytes();
         if used >= before + raw_bytes(3 * 16 * MIB) { Ok(()) } else { Err(format!("{used} bytes, {before} before")) }
     });
-    cluster.ok(&["volume", "delete", "v", "--snapshots"]);
+    cluster.ok(&["volume", "delete", "v", "--snapshots", "--now"]);
     wait_until("the volume is gone", Duration::from_secs(20), || {
         match cluster.json(&["volume", "list"]).as_array().map(Vec::len) {
             Some(1) => Ok(()),
@@ -217,7 +217,7 @@ fn mistakes_with_snapshots_make_one_clear_line() {
     assert_eq!((&listed[0]["name"], &listed[0]["volume"]), (&"s".into(), &"v".into()));
     let listed = cluster.ok(&["snapshot", "list"]);
     assert!(listed.contains("v@s") && listed.contains("available"), "{listed}");
-    cluster.ok(&["volume", "delete", "v", "--snapshots"]);
+    cluster.ok(&["volume", "delete", "v", "--snapshots", "--now"]);
 }
 
 /// Kills the only OSD, and returns the error of a snapshot that begins while that OSD still counts as up. If the

@@ -30,11 +30,11 @@ pub async fn create(
     service: &dyn MetadataService,
     mut spec: PoolSpec,
     code: Option<Code>,
-    retention: u64,
+    retention: Option<u64>,
     encrypt: bool,
     local: Option<u64>,
 ) -> Result<PoolInfo, ControlClientError> {
-    let (retention, encrypt) = ((retention > 0).then_some(retention), encrypt.then_some(true));
+    let encrypt = encrypt.then_some(true);
     let mut rest = Changes { retention, encrypt, local: local.map(Some), ..Changes::default() };
     // A cluster of level 1 takes the failure domain in a second step.
     if code.is_none() && spec.has_rule() && spec.scope == Scope::default() {

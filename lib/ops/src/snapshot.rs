@@ -1,9 +1,12 @@
 //! Waits until snapshots can no longer change, and reverts volumes to them.
 
 use crate::{AttachmentError, WaitError, fence, iscsi};
-use ashlar_types::control::{ControlRequest, SnapshotGroupInfo, SnapshotInfo, SnapshotState, VolumeInfo};
-use ashlar_types::{Name, VolumeId};
-use ashlar_wire_control::{FromReply, MetadataService};
+use ashlar_types::control::{
+    ControlReply, ControlRequest, Replacement, SnapshotGroupInfo, SnapshotInfo, SnapshotState, VolumeInfo,
+};
+use ashlar_types::daemon::LevelReport;
+use ashlar_types::{Level, Name, VolumeId};
+use ashlar_wire_control::{ControlClientError, FromReply, MetadataService};
 use std::time::{Duration, Instant};
 
 #[derive(Clone, Copy, Debug)]
@@ -70,6 +73,22 @@ async fn poll<T: FromReply>(
     }
 }
 
+/// Takes an undo snapshot of a volume whose contents the caller is about to replace. Returns `None` if the cluster keeps
+/// none. If the volume is attached, [`wait`] for the snapshot before changing anything.
+pub async fn keep(
+    service: &dyn MetadataService,
+    volume: &Name,
+    before: Replacement,
+) -> Result<Option<SnapshotInfo>, ControlClientError> {
+    if service.call::<LevelReport>(ControlRequest::LevelStatus).await?.cluster < Level::EIGHT {
+        return Ok(None);
+    }
+    Ok(match service.request(ControlRequest::SnapshotKeep { volume: volume.clone(), before }).await? {
+        ControlReply::Snapshot(kept) => Some(kept),
+        _ => None,
+    })
+}
+
 /// Reverts a volume. `force` ends its attachments and deletes its iSCSI target; follow it with [`fence::wait`].
 pub async fn revert(
     service: &dyn MetadataService,
@@ -88,7 +107,7 @@ pub async fn revert(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use ashlar_types::control::{ControlError, ControlReply};
+    use ashlar_types::control::ControlError;
     use ashlar_wire_control::ReplyFuture;
 
     struct WithoutView;

@@ -5,7 +5,7 @@ use crate::download::has_more_data_than;
 use crate::manifest::Manifest;
 use crate::{BackupError, BackupInfo, Checked, Phase, Repository, Settings, Target, Task, TransferError, download};
 use ashlar_client::{Allowance, Disk};
-use ashlar_types::control::{ControlRequest, DiskMode, VolumeInfo};
+use ashlar_types::control::{ControlRequest, DiskMode, SnapshotInfo, VolumeInfo};
 
 /// How a caller reaches the volume. Each has its own way to keep a replaced attempt from doing harm.
 pub trait Destination {
@@ -16,6 +16,9 @@ pub trait Destination {
 
     /// Gives the volume one of the backup's settings.
     fn configure(&self, request: ControlRequest) -> impl Future<Output = Result<(), Self::Error>>;
+
+    /// Takes an undo snapshot of the contents that the restore replaces, if the cluster keeps one.
+    fn keep(&self, volume: &VolumeInfo) -> impl Future<Output = Result<Option<SnapshotInfo>, Self::Error>>;
 
     /// Attaches the volume, and marks it as being overwritten.
     fn open(&self, volume: &VolumeInfo) -> impl Future<Output = Result<Target, Self::Error>>;
@@ -36,6 +39,8 @@ pub enum Written {
 pub struct Restored {
     pub volume: VolumeInfo,
     pub written_bytes: u64,
+    /// The snapshot that has the former contents.
+    pub undo: Option<SnapshotInfo>,
 }
 
 #[derive(Debug)]
@@ -52,7 +57,7 @@ pub struct Restore<'a> {
 
 impl Restore<'_> {
     pub async fn run<D: Destination>(&self, to: &D) -> Result<Restored, D::Error> {
-        let mut volume = to.volume().await?;
+        let (mut volume, mut undo) = (to.volume().await?, None);
         if !self.is_new {
             self.check(&volume)?;
             self.task.unless_cancelled(self.verify()).await?;
@@ -62,6 +67,7 @@ impl Restore<'_> {
                 return Err(BackupError::Refused(format!("another volume has taken the name {}", volume.name)).into());
             }
             self.check(&volume)?;
+            undo = to.keep(&volume).await?;
         }
         let settings = self.record.map(Settings::of_backup);
         for request in settings.as_ref().map(|settings| settings.before_copy(&volume)).unwrap_or_default() {
@@ -81,7 +87,7 @@ impl Restore<'_> {
         .await;
         let closed = to.close(&volume, target.disk, written).await;
         let written_bytes = result?;
-        closed.map(|()| Restored { volume, written_bytes })
+        closed.map(|()| Restored { volume, written_bytes, undo })
     }
 
     fn check(&self, volume: &VolumeInfo) -> Result<(), BackupError> {

@@ -52,7 +52,9 @@ class Volumes(Case):
         clone = PVE1.call("vdisk_clone", disk, self.vmid + 1, "old")
         for _ in range(2):
             PVE1.call("volume_snapshot_delete", disk, "old")
-        self.assertEqual([it["name"] for it in ashlar("snapshot", "list", volume(disk))], ["new"])
+        snapshots = ashlar("snapshot", "list", volume(disk))
+        self.assertEqual([it["name"] for it in snapshots if "expires_at" not in it], ["new"])
+        self.assertTrue(any(it["name"].startswith("before-revert-") for it in snapshots))
         PVE2.call("activate_volumes", [disk], "new")
         PVE1.call("vdisk_free", disk)
         self.assertEqual(read(clone), OLD)

@@ -83,7 +83,7 @@ pub async fn create_pool(call: Call, Body(new): Body<NewPool>) -> Result<Created
         }
     }
     let PoolSettings { retention, encrypt, .. } = new.settings;
-    pool::create(&call.admin.control, spec, code, retention.unwrap_or(0), encrypt.unwrap_or(false), None).await?;
+    pool::create(&call.admin.control, spec, code, retention, encrypt.unwrap_or(false), None).await?;
     Ok(Created { id: new.name })
 }
 

@@ -6,6 +6,7 @@ use super::{failed, watched};
 use crate::args::backup::{CreateArgs, RestoreArgs};
 use crate::commands::key;
 use crate::commands::lock::describe;
+use crate::commands::snapshot;
 use crate::commands::time::utc;
 use crate::control::Control;
 use crate::error::CliError;
@@ -74,7 +75,7 @@ pub async fn restore(
     let started = Instant::now();
     let restored =
         watched(format!("restore {}", request.name), async |task| backups.restore(backup, &request, task).await);
-    let Restored { volume, written_bytes } = restored.await?;
+    let Restored { volume, written_bytes, undo } = restored.await?;
     key::tell_if_encrypted(control, &volume).await;
     let (name, seconds) = (volume.name, started.elapsed().as_secs_f64());
     match volume.owner {
@@ -82,15 +83,25 @@ pub async fn restore(
         None => warn_if_encrypted(backup),
     }
     let text = format!(
-        "volume {name} restored as of {}: {} in pool {}, {} written, in {seconds:.1} s",
+        "volume {name} restored as of {}: {} in pool {}, {} written, in {seconds:.1} s{}",
         utc(backup.data_at),
         format_bytes(volume.size),
         volume.pool_name,
-        format_bytes(written_bytes)
+        format_bytes(written_bytes),
+        snapshot::way_back(undo.as_ref())
     );
+    let undo = undo.map(|undo| snapshot::disk_name(&undo).to_string());
     Ok(Output::new(
         text,
-        RestoredJson { backup: backup.id, name, pool: volume.pool_name, size: volume.size, written_bytes, seconds },
+        RestoredJson {
+            backup: backup.id,
+            name,
+            pool: volume.pool_name,
+            size: volume.size,
+            written_bytes,
+            seconds,
+            undo,
+        },
     ))
 }
 
@@ -118,4 +129,6 @@ struct RestoredJson {
     size: u64,
     written_bytes: u64,
     seconds: f64,
+    /// The snapshot that has the former contents.
+    undo: Option<String>,
 }

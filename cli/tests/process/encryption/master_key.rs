@@ -15,7 +15,7 @@ fn an_erasure_is_complete_when_no_metadata_backup_opens_the_volume() {
     let (old_keys, old_metadata) = (copy_key_file(&cluster, "old-keys"), path(&cluster, "old.bak"));
     cluster.ok(&["mds", "backup", &old_metadata]);
     assert_eq!(cluster.json(&["key", "check", &old_keys, "--metadata", &old_metadata])["opened"], 2);
-    cluster.ok(&["volume", "delete", "gone"]);
+    cluster.ok(&["volume", "delete", "gone", "--now"]);
     wait_until("no erasure", PATIENCE, || match cluster.json(&["key", "erasures"]) {
         erasures if erasures[0]["state"] == "pending" && erasures[0]["until_version"] == 1 => Ok(()),
         erasures => Err(erasures.to_string()),
@@ -56,7 +56,7 @@ fn an_erasure_waits_for_a_version_that_a_restore_has_forgotten() {
     cluster.up_again(&[]);
     assert_eq!(cluster.json(&["key", "status"])["forgotten"][0]["name"], forgotten);
 
-    cluster.ok(&["volume", "delete", "gone"]);
+    cluster.ok(&["volume", "delete", "gone", "--now"]);
     wait_until("the key is still stored", PATIENCE, || match cluster.json(&["key", "status"]) {
         status if status["versions"][0]["keys"] == 0 => Ok(()),
         status => Err(status.to_string()),

@@ -28,7 +28,7 @@ fn a_full_pool_stalls_a_rekey_with_its_reason_and_loses_nothing() {
     });
     assert!(contents(&cluster, "v@s") == expected);
 
-    cluster.ok(&["volume", "delete", "filler"]);
+    cluster.ok(&["volume", "delete", "filler", "--now"]);
     wait_until("the job does not end", PATIENCE, || match cluster.json(&["job", "list"]) {
         jobs if jobs[0].is_null() => Ok(()),
         jobs => Err(jobs.to_string()),

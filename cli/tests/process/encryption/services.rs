@@ -57,7 +57,7 @@ fn a_backup_is_plain_only_on_request_restores_encrypted_and_is_named_after_the_e
 
     let plain = cluster.json(&["backup", "create", "v", "--allow-plain"])["id"].clone();
     cluster.ok(&["backup", "create", "plain"]);
-    cluster.ok(&["volume", "delete", "v", "--snapshots"]);
+    cluster.ok(&["volume", "delete", "v", "--snapshots", "--now"]);
     wait_until("no erasure", PATIENCE, || match cluster.json(&["key", "erasures"]) {
         erasures if erasures[0]["backups"] == json!([plain]) => Ok(()),
         erasures => Err(erasures.to_string()),
@@ -82,7 +82,7 @@ fn a_replica_has_its_own_key_and_is_named_after_the_erasure() {
     assert!(!holds_marker(east.dir()) && !holds_marker(west.dir()));
 
     east.ok(&["mirror", "disable", "v"]);
-    east.ok(&["volume", "delete", "v", "--snapshots"]);
+    east.ok(&["volume", "delete", "v", "--snapshots", "--now"]);
     wait_until("no erasure", PATIENCE, || match east.json(&["key", "erasures"]) {
         erasures if erasures.as_array().expect("a list").iter().any(is_deleted_and_at_west) => Ok(()),
         erasures => Err(erasures.to_string()),

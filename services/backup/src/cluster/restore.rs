@@ -7,7 +7,9 @@ use super::{Backups, if_found};
 use crate::manifest::Hash;
 use crate::{BackupError, BackupInfo, Destination, Restore, Restored, Target, Task, Written, random};
 use ashlar_client::{Cluster, Disk};
-use ashlar_types::control::{AttachMode, ControlRequest, Provision, VolumeInfo, VolumeState};
+use ashlar_types::control::{
+    AttachMode, ControlRequest, Provision, Replacement, SnapshotInfo, VolumeInfo, VolumeState,
+};
 use ashlar_types::mirror::{Mirror, MirrorRole};
 use ashlar_types::view::PoolInfo;
 use ashlar_types::{BootId, BoxFuture, DiskName, Level, Name};
@@ -147,7 +149,7 @@ impl Attempt<'_> {
         backups.request(create.encrypted_if(self.request.encrypt)).await?;
         let written_bytes = restore.run(self).await?.written_bytes;
         let rename = ControlRequest::VolumeRename { name: name.clone(), to: self.request.name.clone() };
-        Ok(Restored { volume: backups.call(rename).await?, written_bytes })
+        Ok(Restored { volume: backups.call(rename).await?, written_bytes, undo: None })
     }
 }
 
@@ -190,6 +192,10 @@ impl Destination for Attempt<'_> {
 
     async fn configure(&self, request: ControlRequest) -> Result<(), BackupError> {
         self.backups.request(request).await.map(drop)
+    }
+
+    async fn keep(&self, volume: &VolumeInfo) -> Result<Option<SnapshotInfo>, BackupError> {
+        Ok(ashlar_ops::snapshot::keep(&self.backups.control, &volume.name, Replacement::Restore).await?)
     }
 
     async fn open(&self, volume: &VolumeInfo) -> Result<Target, BackupError> {

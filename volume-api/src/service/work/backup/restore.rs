@@ -12,7 +12,7 @@ use crate::service::work::migrate::is_being_filled;
 use ashlar_backup::{Destination, Restore, Target, Task, Written};
 use ashlar_client::Disk;
 use ashlar_types::Name;
-use ashlar_types::control::{ControlRequest, VolumeInfo};
+use ashlar_types::control::{ControlRequest, Replacement, SnapshotInfo, VolumeInfo};
 use ashlar_types::qos::Qos;
 use uuid::Uuid;
 
@@ -178,6 +178,10 @@ impl Destination for TenantVolume<'_> {
             Ok(())
         });
         applied.await?.map_err(CopyError::Settings)
+    }
+
+    async fn keep(&self, _: &VolumeInfo) -> Result<Option<SnapshotInfo>, CopyError> {
+        Ok(ashlar_ops::snapshot::keep(self.held.service.cluster(), self.name, Replacement::Restore).await?)
     }
 
     async fn open(&self, _: &VolumeInfo) -> Result<Target, CopyError> {

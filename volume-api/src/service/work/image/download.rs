@@ -12,7 +12,9 @@ use crate::service::work::backup::{must_be_held, take_back};
 use crate::service::work::volume::{NO_4KN, Sectors, is_made, set_sector_size};
 use ashlar_client::Disk;
 use ashlar_images::{AtMargin, Before, ImageFormat, Source, SourceError, TransferError, fill};
+use ashlar_types::control::{ControlError, Replacement};
 use ashlar_types::{BlockError, Name, SectorSize};
+use ashlar_wire_control::ControlClientError;
 use std::time::Duration;
 use uuid::Uuid;
 
@@ -35,6 +37,9 @@ pub(in crate::service::work) async fn download(
         true if sectors == Sectors::Refused => Err(CopyError::SectorsRefused),
         true => {
             say_that_it_begins(held, id).await?;
+            if !is_new {
+                keep_contents(held, &name).await?;
+            }
             tokio::select! {
                 copied = try_often(held, || copy_in(held, &name, image, asker)) => copied,
                 () = until_deleted(held, id) => Err(CopyError::NoVolume),
@@ -72,6 +77,15 @@ pub(super) async fn until_deleted(held: &Held, id: &str) {
     let is_deleted = |state: &State| state.get::<Volume>(id).is_none_or(|volume| volume.status == Status::Deleting);
     while !held.service.look(is_deleted) {
         tokio::time::sleep(POLL).await;
+    }
+}
+
+async fn keep_contents(held: &Held, name: &Name) -> Result<(), StepError> {
+    held.check_names().await?;
+    match ashlar_ops::snapshot::keep(held.service.cluster(), name, Replacement::Reimage).await {
+        // Asking again would not help, and the copy reports a volume that is gone or cannot be written.
+        Err(ControlClientError::Refused(ControlError::NotFound { .. } | ControlError::WrongState(_))) => Ok(()),
+        kept => kept.map(drop).map_err(|error| StepError::Again(error.to_string())),
     }
 }
 
