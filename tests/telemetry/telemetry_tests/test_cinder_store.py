@@ -47,7 +47,9 @@ class CinderStore(unittest.TestCase):
 
         glance.delete(f"/v2/images/{image}")
         site.wait("the image volume to be deleted", lambda: not image_volumes(image))
-        self.assertNotIn(name, str(ashlar.command("bin", "list")))
+        # Its snapshot is Ashlar's own, and must not earn it a week in the bin.
+        binned = [one for one in ashlar.command("bin", "list") if one["name"] == name]
+        self.assertEqual([(one["snapshots"], one["purged_when_full"]) for one in binned], [(0, True)])
         for clone in clones:
             self.check_and_delete(clone)
 

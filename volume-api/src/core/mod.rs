@@ -58,6 +58,7 @@ fn register(state: &mut State) {
     state.knows::<Snapshot>();
     state.knows::<report::Binned<Volume>>();
     state.knows::<report::Binned<Snapshot>>();
+    state.knows::<report::Binned<volume_type::VolumeType>>();
     state.knows::<ashlar_types::owner::Report>();
     state.knows::<transfer::Transfer>();
     state.knows::<attachment::Attachment>();

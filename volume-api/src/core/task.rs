@@ -74,6 +74,8 @@ pub enum Work {
     VolumeRemove {
         volume: String,
         cascade: bool,
+        #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+        permanent: bool,
     },
     /// Its new type wants its space reserved.
     VolumeRetype {

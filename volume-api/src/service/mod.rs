@@ -163,6 +163,13 @@ impl Service {
         ashlar_ops::cluster_id(self.cluster()).await.map_err(|error| unreachable(&error))
     }
 
+    /// The first way to try for deleting a volume.
+    pub async fn first_removal(&self) -> Result<crate::core::volume::Removal, Fault> {
+        use crate::core::volume::{InCluster, Removal};
+        let levels: ashlar_types::daemon::LevelReport = self.query(ControlRequest::LevelStatus).await?;
+        Ok(Removal { there: InCluster::Yes, to_bin: levels.cluster >= ashlar_types::Level::EIGHT, permanent: false })
+    }
+
     /// Sends a request that the cluster has no reason to refuse, so that any failure is an outage.
     async fn query<T: FromReply>(&self, request: ControlRequest) -> Result<T, Fault> {
         self.cluster.call(request).await.map_err(|error| unreachable(&error))

@@ -95,6 +95,7 @@ async fn a_volume_has_a_key_that_its_project_fetches_and_that_ends_with_it() {
     }
     cloud.expect(409, MEMBER, &format!("DELETE /key-manager/v1/secrets/{key_id}"), Value::Null).await;
     cloud.expect(202, MEMBER, &format!("DELETE {path}"), Value::Null).await;
+    cloud.cluster.ask(ControlRequest::BinPurge { volume: crate::owners::bin(&cloud)[0].id }).expect("purged");
     cloud.expect(404, MEMBER, &payload, Value::Null).await;
     key(&cloud, MEMBER, &other).await;
 }
@@ -376,8 +377,24 @@ async fn an_instance_with_another_master_key_makes_no_keys() {
     let list = second.expect(200, MEMBER, "GET /v3/volumes", Value::Null).await;
     let left = list["volumes"].as_array().expect("a list").iter().map(|one| one["id"].as_str().expect("an id"));
     for id in left {
-        second.call(MEMBER, &format!("DELETE /v3/volumes/{id}"), Value::Null).await;
+        second.call(MEMBER, &format!("DELETE /v3/volumes/{id}?permanent=true"), Value::Null).await;
     }
     let (_, fresh) = volume(&second, json!({"size": 1, "volume_type": "luks"})).await;
     key(&second, MEMBER, &fresh).await;
+}
+
+#[tokio::test]
+async fn a_deleted_volume_returns_with_its_key_and_its_encryption_even_if_its_type_is_gone() {
+    let cloud = cloud(Arc::new(TestCluster::new()), with_keys(1)).await;
+    let (id, key_id) = volume(&cloud, json!({"size": 1, "volume_type": "luks"})).await;
+    let (content, shown) = (key(&cloud, MEMBER, &key_id).await, cloud.until("available", "volumes", &id).await);
+    let show_encryption = format!("GET /v3/volumes/{id}/encryption");
+    let encryption = cloud.expect(200, MEMBER, &show_encryption, Value::Null).await;
+    cloud.expect(202, MEMBER, &format!("DELETE /v3/volumes/{id}"), Value::Null).await;
+    let delete_type = format!("DELETE /v3/types/{}", shown["volume_type_id"].as_str().expect("an id"));
+    cloud.expect(202, ADMIN, &delete_type, Value::Null).await;
+    let restore = ControlRequest::BinRestore { volume: crate::owners::bin(&cloud)[0].id, name: None };
+    cloud.cluster.ask(restore).expect("restored");
+    assert_eq!(cloud.expect(200, MEMBER, &show_encryption, Value::Null).await, encryption);
+    assert_eq!(key(&cloud, MEMBER, &key_id).await, content);
 }

@@ -221,7 +221,7 @@ async fn each_pool_has_its_own_copy_which_follows_a_rename() {
     let copy = site.info(&after).origin.expect("a clone").volume_name;
     delete_cached_image(&*site.cluster, &copy).await.expect("deleted");
     for id in [before, after] {
-        cloud.expect(202, MEMBER, &format!("DELETE /v3/volumes/{id}"), Value::Null).await;
+        cloud.expect(202, MEMBER, &format!("DELETE /v3/volumes/{id}?permanent=true"), Value::Null).await;
     }
     site.cluster.ask(ControlRequest::PoolDelete { name: name("fast") }).expect("nothing is left in it");
     site.until_cached(&[&site.image]).await;

@@ -172,8 +172,16 @@ async fn use_up(links: Arc<Links>, service: Arc<Service>) -> u64 {
         }
         if links.dice.draw(2) == 0 {
             let name = id.to_string();
-            let delete =
-                service.change(|draft| volume::delete(draft, &caller, &name, Delete::default(), InCluster::Yes, id));
+            let delete = service.change(|draft| {
+                volume::delete(
+                    draft,
+                    &caller,
+                    &name,
+                    Delete::default(),
+                    volume::Removal { there: InCluster::Yes, to_bin: true, permanent: false },
+                    id,
+                )
+            });
             delete.await.expect("it is ours");
             made -= 1;
         }

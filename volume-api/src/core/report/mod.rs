@@ -8,6 +8,7 @@ mod pool;
 mod volume;
 
 pub use bin::Binned;
+pub(in crate::core) use bin::put_in_bin;
 pub(crate) use volume::{creating_request, fail_creation};
 
 use super::scheduler::Pool;

@@ -22,7 +22,8 @@ pub(super) fn update(
 ) -> Result<(), Full> {
     let state = draft.state();
     let listed = state.get::<Volume>(id).map(|volume| &**volume);
-    let Some(mut volume) = listed.cloned().or_else(|| bin::take_volume(draft, id)) else { return Ok(()) };
+    let restored = || bin::take_volume(draft, id).map(|volume| bin::restore_type(draft, volume));
+    let Some(mut volume) = listed.cloned().or_else(restored) else { return Ok(()) };
     if facts.size > volume.size {
         compute::tell(draft, compute_task, Event::Extended, id, "");
     }

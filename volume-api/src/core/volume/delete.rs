@@ -1,4 +1,4 @@
-//! Deleting volumes. One is gone at once, for the API and the cluster, which frees its space in the background; only one that is just
+//! Deleting volumes. One is gone at once for its project, and goes to its pool's bin; only one that is just
 //! being copied stays until the copy is done, a replicated one until its mirror has ended, and a connected one until its hosts are fenced.
 
 use super::{Status, Volume, is_changing_over, is_copied, visible};
@@ -6,7 +6,7 @@ use crate::core::attachment::{self, Attachment};
 use crate::core::secret::Secret;
 use crate::core::task::Work;
 use crate::core::transfer::Transfer;
-use crate::core::{Caller, Draft, Fault, Snapshot, State, image_volume, replication, service, snapshot};
+use crate::core::{Caller, Draft, Fault, Snapshot, State, image_volume, replication, report, service, snapshot};
 use ashlar_types::control::{ControlError, ControlRequest};
 use std::sync::Arc;
 use uuid::Uuid;
@@ -17,6 +17,8 @@ pub struct Delete {
     pub cascade: bool,
     /// Whatever its status is.
     pub force: bool,
+    /// Bypassing the bin.
+    pub permanent: bool,
 }
 
 /// Whether the cluster has what a document stands for. Somebody may have deleted it there.
@@ -28,13 +30,28 @@ pub enum InCluster {
     No,
 }
 
-impl InCluster {
+/// One attempt to delete a volume in the cluster. Only the cluster knows which way applies, and it refuses the others.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Removal {
+    pub there: InCluster,
+    /// Whether the volume goes to its pool's bin, from which it can return to its project. That needs level 8.
+    pub to_bin: bool,
+    /// The tenant wants it gone for good. The snapshots of others still keep it in the bin.
+    pub permanent: bool,
+}
+
+impl Removal {
     /// How else to delete a volume that the cluster has refused to delete so.
-    pub fn after(self, refusal: &ControlError) -> Option<InCluster> {
-        match (self, refusal) {
+    pub fn after(self, refusal: &ControlError) -> Option<Removal> {
+        use InCluster::{No, WithSnapshots, Yes};
+        match (self.there, refusal) {
             // A metadata service below level 5 may report the snapshots as `Invalid`.
-            (InCluster::Yes, ControlError::WrongState(_) | ControlError::Invalid(_)) => Some(InCluster::WithSnapshots),
-            (InCluster::Yes | InCluster::WithSnapshots, ControlError::NotFound { .. }) => Some(InCluster::No),
+            (Yes, ControlError::WrongState(_) | ControlError::Invalid(_)) => {
+                Some(Removal { there: WithSnapshots, ..self })
+            }
+            (Yes | WithSnapshots, ControlError::NotFound { .. }) => Some(Removal { there: No, ..self }),
+            // The pool does not keep it, or there is no room for its records.
+            (Yes | WithSnapshots, ControlError::Limit(_)) if self.to_bin => Some(Removal { to_bin: false, ..self }),
             _ => None,
         }
     }
@@ -46,7 +63,7 @@ pub fn delete(
     caller: &Caller,
     id: &str,
     how: Delete,
-    there: InCluster,
+    removal: Removal,
     task: Uuid,
 ) -> Result<(), Fault> {
     let volume = visible(draft.state(), caller, id)?;
@@ -58,11 +75,11 @@ pub fn delete(
     let holds_image = volume.is_placed() && image_volume::snapshot_name(volume).is_some();
     if is_connected || holds_image || is_copied(draft.state(), id) || replication::is_replicated(draft.state(), volume)
     {
-        end_connections(draft, volume, there);
+        end_connections(draft, volume, removal.there);
         draft.put(&Volume { status: Status::Deleting, updated_at: Some(draft.now()), ..(**volume).clone() });
-        draft.begin(task, Work::VolumeRemove { volume: id.to_owned(), cascade: how.cascade });
+        draft.begin(task, Work::VolumeRemove { volume: id.to_owned(), cascade: how.cascade, permanent: how.permanent });
     } else {
-        remove(draft, volume, how.cascade, there);
+        remove(draft, volume, how.cascade, removal);
     }
     Ok(())
 }
@@ -95,19 +112,18 @@ pub fn end_connections(draft: &mut Draft<'_>, volume: &Volume, there: InCluster)
 }
 
 /// The caller has checked that it may go.
-pub fn remove(draft: &mut Draft<'_>, volume: &Volume, cascade: bool, there: InCluster) {
-    let name = volume.cluster_name.clone();
-    match there {
-        InCluster::Yes if volume.is_placed() => {
-            draft.command(ControlRequest::VolumeDelete { name, with_snapshots: cascade });
-        }
-        InCluster::WithSnapshots => {
-            let at = draft.now().unix();
-            draft.command(ControlRequest::clean_up_to_bin(name, at));
-        }
-        InCluster::Yes | InCluster::No => {}
-    }
-    forget(draft, volume);
+pub fn remove(draft: &mut Draft<'_>, volume: &Volume, cascade: bool, Removal { there, to_bin, permanent }: Removal) {
+    let to_bin = to_bin && (!permanent || there == InCluster::WithSnapshots);
+    let (name, at) = (volume.cluster_name.clone(), draft.now().unix());
+    let command = match there {
+        InCluster::Yes if !volume.is_placed() => return forget(draft, volume),
+        InCluster::Yes if to_bin => ControlRequest::VolumeToBin { name, with_snapshots: cascade, retention: None, at },
+        InCluster::Yes => ControlRequest::VolumeDelete { name, with_snapshots: cascade },
+        InCluster::WithSnapshots => ControlRequest::clean_up_to_bin(name, at),
+        InCluster::No => return forget(draft, volume),
+    };
+    draft.command(command);
+    if to_bin { report::put_in_bin(draft, volume) } else { forget(draft, volume) }
 }
 
 /// The documents of it and of what belongs to it.

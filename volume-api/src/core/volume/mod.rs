@@ -19,7 +19,7 @@ mod status;
 pub use boot::Boot;
 pub use cached::{bypass_cache, clone_image};
 pub use create::{CreateVolume, create};
-pub use delete::{Delete, InCluster, delete, end_connections, remove};
+pub use delete::{Delete, InCluster, Removal, delete, end_connections, remove};
 pub(super) use delete::{check as check_delete, forget};
 pub use encryption::Beginning;
 pub use extend::{Extend, Grow, clear_extend_error, extend, grow};

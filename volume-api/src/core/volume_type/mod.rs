@@ -121,9 +121,12 @@ impl VolumeType {
 
     fn is_in_use(&self, state: &State) -> bool {
         let has_it = |volume: &Volume| volume.volume_type_id.as_ref() == Some(&self.id);
-        // A restored volume needs its type, which says how it is encrypted.
+        // A restored volume needs its type, or a copy of it, to say how it is encrypted.
+        let needs_it = |volume: &Volume| {
+            volume.encryption_key_id.is_some() && state.get::<Binned<VolumeType>>(&volume.id).is_none()
+        };
         state.all::<Volume>().any(|volume| has_it(volume))
-            || state.all::<Binned<Volume>>().any(|binned| has_it(&binned.0))
+            || state.all::<Binned<Volume>>().any(|binned| has_it(&binned.0) && needs_it(&binned.0))
     }
 }
 

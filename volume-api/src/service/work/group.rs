@@ -5,7 +5,7 @@ use crate::core::backup::Release;
 use crate::core::group::{Group, Status};
 use crate::core::group_snapshot::{self, GroupSnapshot};
 use crate::core::message::{self, Action, Detail, Subject, To};
-use crate::core::volume::{self, InCluster, Volume};
+use crate::core::volume::{self, Volume};
 use crate::core::{Draft, Fault, Snapshot, State, snapshot};
 use crate::service::ChangeError;
 use crate::service::tasks::{Held, StepError};
@@ -202,18 +202,18 @@ pub(super) async fn delete(held: &Held, id: &str) -> Result<(), StepError> {
         super::remove::end_mirror(held, &volume.id).await?;
         // Where that fails, so does the deletion, and tells why.
         let _ = held.service.release_snapshots(&volume.id, Release::All).await;
-        let mut there = InCluster::Yes;
+        let mut removal = held.service.first_removal().await.map_err(|fault| StepError::Again(fault.message))?;
         let deleted = loop {
             let delete = held.change(|draft| {
                 if let Some(current) = draft.state().get::<Volume>(&volume.id) {
-                    volume::remove(draft, current, false, there);
+                    volume::remove(draft, current, false, removal);
                 }
                 Ok(())
             });
             let deleted = delete.await?;
             let Err(ChangeError::Refused(refusal)) = &deleted else { break deleted };
-            let Some(next) = there.after(refusal) else { break deleted };
-            there = next;
+            let Some(next) = removal.after(refusal) else { break deleted };
+            removal = next;
         };
         if let Err(error) = deleted {
             tracing::warn!(group = id, volume = volume.id, %error, "cannot delete a volume of a group");

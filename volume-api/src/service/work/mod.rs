@@ -37,7 +37,7 @@ pub(super) async fn run(held: &Held, work: &Work) -> Result<(), StepError> {
             migrate::stay(held, volume, successor).await
         }
         Work::VolumeFill { volume, name } => fill::fill(held, volume, name).await,
-        Work::VolumeRemove { volume, cascade } => remove::remove(held, volume, *cascade).await,
+        Work::VolumeRemove { volume, cascade, permanent } => remove::remove(held, volume, *cascade, *permanent).await,
         Work::VolumeExtend { volume, size } => extend::extend(held, volume, *size).await,
         Work::ImageDownload { volume, image, asker, is_new } => {
             image::download(held, volume, image, asker, *is_new).await

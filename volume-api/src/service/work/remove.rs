@@ -67,7 +67,7 @@ async fn release_image(held: &Held, id: &str) -> Result<(), StepError> {
     released.await.map(drop)
 }
 
-pub(super) async fn remove(held: &Held, id: &str, cascade: bool) -> Result<(), StepError> {
+pub(super) async fn remove(held: &Held, id: &str, cascade: bool, permanent: bool) -> Result<(), StepError> {
     let copied = || held.service.read(|state| is_copied(state, id));
     while copied().await.map_err(|fault| StepError::Again(fault.message))? {
         tokio::time::sleep(POLL).await;
@@ -77,20 +77,21 @@ pub(super) async fn remove(held: &Held, id: &str, cascade: bool) -> Result<(), S
     release_image(held, id).await?;
     // Where that fails, so does the deletion, and tells why.
     let _ = held.service.release_snapshots(id, Release::All).await;
-    let mut there = InCluster::Yes;
+    let mut removal = held.service.first_removal().await.map_err(|fault| StepError::Again(fault.message))?;
+    removal.permanent = permanent;
     loop {
         let removed = held.change(|draft| {
             draft.delete::<Task>(&held.id);
             if let Some(volume) = draft.state().get::<Volume>(id).filter(|volume| volume.status == Status::Deleting) {
-                volume::remove(draft, volume, cascade, there);
+                volume::remove(draft, volume, cascade, removal);
             }
             Ok(())
         });
         let Err(error) = removed.await? else { return Ok(()) };
         if let ChangeError::Refused(refusal) = &error
-            && let Some(next) = there.after(refusal)
+            && let Some(next) = removal.after(refusal)
         {
-            there = next;
+            removal = next;
             continue;
         }
         tracing::warn!(volume = id, %error, "cannot delete a volume");

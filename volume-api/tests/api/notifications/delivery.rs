@@ -95,7 +95,9 @@ async fn large_metadata_is_left_out_so_that_no_event_is() {
             site.create("snapshot", json!({"volume_id": id, "metadata": metadata(50)}), "available").await;
         }
         site.drain().await;
-        site.cloud.expect(202, MEMBER, &format!("DELETE /v3/volumes/{id}?cascade=true"), Value::Null).await;
+        // On its way to the bin, a volume with large records takes several transactions, which all have room.
+        let delete = format!("DELETE /v3/volumes/{id}?cascade=true&permanent=true");
+        site.cloud.expect(202, MEMBER, &delete, Value::Null).await;
         let messages = site.drain().await;
         assert_eq!((messages.len(), messages[0]["payload"]["metadata"] != ""), (2 * count + 2, keeps_metadata));
     }
