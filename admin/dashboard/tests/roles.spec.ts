@@ -70,7 +70,7 @@ test("a tenant works in one project and sees nothing else", async ({ page, ui, c
   await expect(ui.title()).toHaveText("preview");
   await expect(summary).toContainText("Available");
   await ui.click("Delete volume");
-  await ui.acceptLoss("Delete permanently", /preview/);
+  await ui.submit("Move to bin");
   await expect(ui.main.getByRole("link")).toHaveText(["web root"]);
   await ui.open("overview");
   await expect(ui.region("Quotas")).toContainText("Volumes1 ");

@@ -107,7 +107,7 @@ test("a member deletes several volumes, and an outage stops the requests", async
   await select(ui, "this page");
   await expect(ui.region("Selection")).not.toContainText("Move to pool");
   const remove = () =>
-    perform(ui, "Delete as a project member", ["Delete", ["Confirmation", "delete 4 volumes"], "Delete permanently"]);
+    perform(ui, "Delete as a project member", ["Delete", ["Confirmation", "delete 4 volumes"], "Delete"]);
 
   await page.context().setOffline(true);
   await remove();

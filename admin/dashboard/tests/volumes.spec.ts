@@ -45,6 +45,8 @@ test("snapshot, clone and revert give the snapshot's data", async ({ ui, cluster
   await ui.acceptLoss("Revert", /Everything written to db since .* will be lost/);
   await cluster.io("db", "read -P 1 0 64k");
 
+  await ui.click("Delete", ui.row("before-revert-"));
+  await ui.acceptLoss("Delete snapshot", /Snapshot before-revert-.* will be lost/);
   await ui.click("Delete", ui.row("monday"));
   await ui.acceptLoss("Delete snapshot", /Snapshot monday.* will be lost/);
   await expect(ui.main).toContainText("No snapshots");

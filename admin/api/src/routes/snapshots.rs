@@ -140,7 +140,7 @@ pub async fn clone_snapshot(call: Call, Path(id): Path<String>, Body(new): Body<
     }
 }
 
-/// Discards everything written to a detached volume since a snapshot.
+/// Returns a detached volume to a snapshot. An undo snapshot keeps its present contents, unless its pool has no bin.
 ///
 /// A project's snapshot must be the newest one, and have the volume's current size.
 #[utoipa::path(post, path = "/volumes/{id}/revert", request_body = Revert, responses((status = 204)))]

@@ -128,7 +128,7 @@ pub async fn extend_volume(call: Call, Path(id): Path<String>, Body(new): Body<N
     }
 }
 
-/// Deletes a volume. A tenant's deletion is permanent; an administrator's uses the bin if there is a retention time.
+/// Deletes a volume. It goes to the bin, unless the retention time is 0.
 #[utoipa::path(delete, path = "/volumes/{id}", params(Deletion), responses((status = 204)))]
 pub async fn delete_volume(call: Call, Path(id): Path<String>, Query(how): Query<Deletion>) -> Result<NoContent> {
     let Deletion { snapshots: with_snapshots, retention } = how;
@@ -154,7 +154,10 @@ pub async fn delete_volume(call: Call, Path(id): Path<String>, Query(how): Query
             "The bin cannot keep this volume: it has no data, or the cluster is below level 5.",
         ));
     }
-    api.delete(&format!("/volumes/{}?cascade={with_snapshots}", volume.id)).await.map(|()| NoContent)
+    let permanent = retention == Some(0);
+    api.delete(&format!("/volumes/{}?cascade={with_snapshots}&permanent={permanent}", volume.id))
+        .await
+        .map(|()| NoContent)
 }
 
 /// Replaces a volume's QoS settings. The keys are those of `ashlar qos set`; an empty object removes all.

@@ -118,11 +118,14 @@ pub async fn show_volume(call: Call, Path(id): Path<String>) -> Result<Json<Volu
         detail.source = catalog.import_of(info).map(|import| import.source.clone());
         detail.labels = info.properties.labels.clone();
         detail.used = call.admin.monitor.space_of(info.id).await.as_ref().map(super::pools::used_bytes);
-        if entry.record.is_none() || info.owner.is_some() {
-            detail.retention = call.admin.monitor.cluster().await?.pool_space(info.pool).retention;
-        }
     } else {
         detail.clones = catalog.clones_of(info.id).filter(|clone| clone.is_visible_to(&call.caller)).count();
+    }
+    let cluster = call.admin.monitor.cluster().await?;
+    let uses_bin = call.caller.sees_all() || cluster.snapshot.view.has_level(ashlar_types::Level::EIGHT);
+    // The default bin does not keep a volume that wipes its freed blocks, so nothing is promised for one.
+    if uses_bin && !info.wipe_freed && (entry.record.is_none() || info.owner.is_some()) {
+        detail.retention = cluster.pool_space(info.pool).retention;
     }
     Ok(Json(detail))
 }

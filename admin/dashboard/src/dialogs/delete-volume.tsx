@@ -54,7 +54,8 @@ export function DeleteVolumeDialog({ detail }: { detail: VolumeDetail }) {
   const [retention, setRetention] = useState(suggested);
 
   async function remove() {
-    await deleteVolume(volume, change_cluster ? retention : undefined);
+    // A time that is sent is a promise, which holds even when the pool runs out of space.
+    await deleteVolume(volume, retention === detail.retention ? undefined : retention);
     navigate("#/volumes");
     return retention > 0 ? `Moved ${volume.name} to the bin.` : `Deleted volume ${volume.name}.`;
   }
@@ -81,7 +82,7 @@ export function DeleteVolumeDialog({ detail }: { detail: VolumeDetail }) {
       {change_cluster && <RetentionField suggested={suggested} onChange={setRetention} />}
       {retention > 0 && (
         <div>
-          An administrator can restore {subject} for {duration(retention)}. After that, the data will be lost.
+          An administrator can restore {subject} for up to {duration(retention)}. After that, the data will be lost.
           <SnapshotNames snapshots={snapshots} />
         </div>
       )}

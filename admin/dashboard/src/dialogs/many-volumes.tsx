@@ -46,9 +46,16 @@ export function DeleteManyDialog({ volumes }: { volumes: Volume[] }) {
   return (
     <FormDialog
       title={title}
-      verb={retention > 0 ? "Move to bin" : "Delete permanently"}
+      verb={retention > 0 ? "Move to bin" : change_cluster ? "Delete permanently" : "Delete"}
       action={remove}
-      loses={retention === 0 && <>All data of these volumes will be lost: {names}</>}
+      loses={
+        retention === 0 && (
+          <>
+            All data of these volumes will be lost
+            {!change_cluster && ", unless an administrator restores them from the bin in time"}: {names}
+          </>
+        )
+      }
       confirm={title.toLowerCase()}
     >
       {change_cluster && <RetentionField suggested={7 * DAY} onChange={setRetention} />}

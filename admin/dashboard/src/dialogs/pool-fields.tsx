@@ -28,7 +28,7 @@ export function ScopeFields({ before }: { before?: PoolDetail }) {
 }
 
 export function SettingsFields({ before }: { before?: Pool }) {
-  const retention = before?.retention ?? 0;
+  const retention = before?.retention ?? DAY;
   const periods = [...new Set([retention || DAY, HOUR, DAY, 3 * DAY, 7 * DAY, 14 * DAY, 30 * DAY])].sort(
     (a, b) => a - b,
   );

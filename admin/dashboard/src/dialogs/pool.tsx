@@ -1,11 +1,11 @@
 // Creating, renaming and deleting a pool, and the settings that move no data.
 import { useState } from "preact/hooks";
 import { poolPath, send } from "../api/client";
-import type { Pool, PoolDetail } from "../api/schema";
+import type { Pool, PoolDetail, PoolSettings } from "../api/schema";
 import { FormDialog, Name } from "../components/dialog";
 import { Checkbox, NumberField, SelectField, TextField, type Values } from "../components/form";
 import { Notice } from "../components/indicators";
-import { count } from "../format";
+import { count, DAY } from "../format";
 import { navigate, poolHref, poolVolumesHref } from "../state/route";
 import { changesFrom, DOMAINS, ScopeFields, SettingsFields, settingsOf } from "./pool-fields";
 
@@ -22,7 +22,8 @@ export function CreatePoolDialog() {
       failure_domain: values.optional("failure_domain"),
       class: values.text("class"),
       zone: values.text("zone"),
-      settings: settingsOf(values),
+      // A retention that is left alone stays the default, whose volumes are purged when space is short.
+      settings: changesFrom<PoolSettings>({ retention: DAY }, settingsOf(values)),
     });
     navigate(poolHref(name));
     return `Created pool ${name}.`;
@@ -128,7 +129,8 @@ export function DeletePoolDialog({ detail: { pool, volumes_in_bin } }: { detail:
               , and <a href="#/bin">{volumes_in_bin} in the bin</a>
             </>
           )}
-          . Its deletion is refused until they are moved or purged, unless they are cached images.
+          . Its deletion is refused until they are moved or purged. Cached images, and volumes that only the default
+          retention keeps, are deleted with it.
         </Notice>
       )}
     </FormDialog>

@@ -53,7 +53,8 @@ export function RevertDialog({ volume, snapshot }: SnapshotProps) {
   const loses = (
     <>
       Everything written to <Name>{volume.name}</Name> since {time(snapshot.taken_at)} will be lost, unless another
-      snapshot contains it.
+      snapshot contains it. If the pool has a bin, an administrator can go back to the snapshot{" "}
+      <Name>before-revert-…</Name> until that expires.
     </>
   );
   return (

@@ -45,14 +45,17 @@ const selectionActions = (entries: BinEntry[]) => (
 export function BinPage() {
   const { change_cluster } = useSession();
   return (
-    <Page title="Bin" subtitle="Deleted volumes keep their data and their space until they expire.">
+    <Page
+      title="Bin"
+      subtitle="Deleted volumes keep their data until they expire. With the default retention, they are purged early when space is short."
+    >
       <PagedList<BinEntry>
         path="/bin"
         noun="deleted volumes"
         selectable={change_cluster && { name: fullName, actions: selectionActions }}
         empty={
           <Empty icon="bin" title="The bin is empty">
-            Volumes that are deleted with a retention period appear here.
+            Deleted volumes appear here.
           </Empty>
         }
         columns={[
