@@ -40,10 +40,12 @@ pub enum Feature {
     Imports,
     /// The operator changes the replicas, fixes `min_size` or lets it follow, while members fail.
     MinSize,
+    /// Reverts are undone, the bin has its default retention, and the leader purges both when a disk fills.
+    Undo,
 }
 
 impl Feature {
-    pub const ALL: [Feature; 22] = {
+    pub const ALL: [Feature; 23] = {
         use Feature as F;
         [
             F::Coding,
@@ -68,6 +70,7 @@ impl Feature {
             F::Locks,
             F::Imports,
             F::MinSize,
+            F::Undo,
         ]
     };
 

@@ -46,6 +46,11 @@ impl Faults {
                 self.maybe_crash(world, 250);
                 600 * MS
             }
+            Some(Feature::Undo) => {
+                world.make_mistake(&mut self.rng);
+                self.maybe_crash(world, 250);
+                600 * MS
+            }
             Some(Feature::Locality) => {
                 for millis in [0, 100, 1500] {
                     let draw = self.rng.next_u64();

@@ -3,12 +3,13 @@
 use super::client::volume_name;
 use super::{Input, World};
 use crate::clock::MS;
+use crate::features::Feature;
 use crate::net::ProcId;
 use crate::rng::Rng;
-use ashlar_types::control::{AttachMode, ControlReply, ControlRequest};
+use ashlar_types::control::{AttachMode, BinInfo, ControlReply, ControlRequest};
 
 /// Each visit gives the volume and its snapshots new gateways.
-const CLIENTS_MAX: usize = 24;
+pub(super) const CLIENTS_MAX: usize = 24;
 
 impl World {
     /// The request that attaches the volume again finds it in the bin.
@@ -22,21 +23,30 @@ impl World {
         for disk in self.release_snapshots(volume).into_iter().chain([name.clone().into()]) {
             self.ask_as_operator(ControlRequest::Detach { name: disk, gateway: None });
         }
+        // The default bin would lose the volume if a disk filled, and does not keep one that wipes its freed blocks.
+        let is_default = self.shape.features.has(Feature::Undo) && !self.may_lack_room() && !self.shape.wipes_freed;
         self.ask_as_operator(ControlRequest::VolumeToBin {
             name,
             with_snapshots: true,
-            retention: Some(1 << 28),
+            retention: (!is_default).then_some(1 << 28),
             at: 0,
         });
         self.push_attach(volume, AttachMode::Force);
     }
 
+    pub(super) fn bin(&self) -> Vec<BinInfo> {
+        match self.newest_state().and_then(|state| state.query(&ControlRequest::BinList)) {
+            Some(Ok(ControlReply::Bin(bin))) => bin,
+            _ => Vec::new(),
+        }
+    }
+
     /// Puts the restore of a volume ahead of the operator's next request. Returns false if the bin is empty. A late copy
     /// of a request can put a volume there whenever it is detached.
     pub(super) fn restore_from_bin(&mut self) -> bool {
-        let listed = self.newest_state().and_then(|state| state.query(&ControlRequest::BinList));
-        let Some(Ok(ControlReply::Bin(bin))) = listed else { return false };
-        let Some(entry) = bin.first() else { return false };
+        let Some(entry) = self.bin().into_iter().find(|entry| !super::undo::is_mistake(&entry.name)) else {
+            return false;
+        };
         self.operator.script.push_front(ControlRequest::BinRestore { volume: entry.id, name: None });
         let at = self.now + self.rng.below(300 * MS);
         self.put(at, ProcId::Operator, Input::WatchAgain);

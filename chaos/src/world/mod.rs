@@ -54,6 +54,7 @@ pub mod steps;
 mod teardown;
 mod together;
 mod trace;
+mod undo;
 mod verify;
 mod volume_keys;
 mod wipe_freed;
@@ -171,6 +172,7 @@ pub struct World {
     given_keys: volume_keys::GivenKeys,
     imports: imports::Imports,
     locks: Vec<locks::Promise>,
+    undo: undo::Undo,
     noted: verify::Noted,
     /// OSDs that may have bad blocks: their disks were damaged.
     damaged: BTreeSet<OsdId>,
@@ -340,6 +342,7 @@ impl World {
             given_keys: Default::default(),
             imports: imports::Imports::default(),
             locks: Vec::new(),
+            undo: undo::Undo::default(),
             noted: verify::Noted::default(),
             damaged: BTreeSet::new(),
             is_freed: false,

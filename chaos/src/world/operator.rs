@@ -434,6 +434,9 @@ impl World {
         if result.is_ok() {
             self.note_use(request);
         }
+        if self.on_undo_answer(request, &result) {
+            return;
+        }
         self.watch_locks(request, &result);
         let of_point = as_snapshot_request(request);
         let request = of_point.as_ref().unwrap_or(request);

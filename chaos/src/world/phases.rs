@@ -50,6 +50,7 @@ impl World {
             Phase::Heal => {
                 // First, because the operator would be busy asking about the jobs that wait for this room.
                 self.drop_ballast();
+                self.drop_mistakes();
                 self.drive_snapshots();
                 self.drive_jobs();
                 self.drive_loss();

@@ -37,8 +37,8 @@ impl Shape {
     /// Precedes the draws of a code and of caches.
     pub(super) fn combine(&mut self, features: Features, rng: &mut Rng) {
         self.features = features;
-        // The operator attaches a volume exclusively after a change of its mode, and after the bin.
-        if features.has(Feature::DiskModes) || features.has(Feature::Bin) {
+        // The operator attaches a volume exclusively after a change of its mode, after the bin, and after a revert.
+        if [Feature::DiskModes, Feature::Bin, Feature::Undo].into_iter().any(|it| features.has(it)) {
             self.sharers = 1;
         }
         if features.has(Feature::SlowNodes) {
