@@ -112,7 +112,7 @@ async fn each_copy_of_a_volume_has_a_copy_of_the_key() {
         assert!(!ids.contains(&copy));
         ids.push(copy);
     }
-    cloud.expect(202, MEMBER, &format!("DELETE /v3/volumes/{source}?cascade=true"), Value::Null).await;
+    cloud.expect(202, MEMBER, &format!("DELETE /v3/volumes/{source}?cascade=true&permanent=true"), Value::Null).await;
     has_no_key(&cloud, &ids[0]).await;
     for copy in &ids[1..] {
         assert_eq!(key(&cloud, MEMBER, copy).await, content);

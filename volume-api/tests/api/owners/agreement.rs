@@ -232,7 +232,8 @@ impl Model {
                 let request = format!("DELETE /v3/volumes/{id}?cascade={}", value < 3);
                 send(cloud, ADMIN, &request, Value::Null).await?;
                 assert_eq!((actual(), volumes(cloud).len()), (None, others));
-                self.volumes.remove(&stable_id);
+                let is_it = |volume: &VolumeInfo| volume.stable_id() == stable_id;
+                assert!(bin(cloud).iter().any(|entry| entry.volume.as_deref().is_some_and(is_it)));
             }
             Tenant::Snapshot => {
                 let made = send(cloud, ADMIN, "POST /v3/snapshots", json!({"snapshot": {"volume_id": id}})).await?;

@@ -107,6 +107,7 @@ fn the_pool_says_how_long_unless_the_request_does() {
     for volume in ["a", "b", "c", "d"] {
         cluster.volume(volume, 512).expect("made");
     }
+    cluster.set_retention("p", 0).expect("none");
     assert!(cluster.put_in_bin("a", None).expect("free").is_empty(), "deleted for good");
     cluster.set_retention("p", 3600).expect("set");
     let expires = |infos: Vec<BinInfo>| infos[0].expires_at;

@@ -101,6 +101,7 @@ fn neighbours_are_merged_one_after_the_other_the_newest_first() {
 #[test]
 fn a_layer_with_two_children_stays_until_it_has_one() {
     let mut cluster = Cluster::with_snapshots(&["a", "b"]);
+    cluster.set_retention("p", 0).expect("no undo snapshots");
     cluster.revert("v", "a", false).expect("nobody has it");
     cluster.pass_barriers();
     cluster.snapshot_delete("v", "a").expect("nobody has it");
@@ -128,6 +129,7 @@ fn a_snapshot_that_is_taken_meanwhile_freezes_what_is_merged_into() {
 #[test]
 fn what_is_given_up_is_not_merged() {
     let mut cluster = Cluster::with_snapshots(&["a", "b"]);
+    cluster.set_retention("p", 0).expect("no undo snapshots");
     cluster.snapshot_delete("v", "b").expect("nobody has it");
     assert_eq!(cluster.pairs(), [(2, 3)]);
     cluster.revert("v", "a", false).expect("nobody has it");

@@ -168,6 +168,7 @@ fn a_stack_has_so_many_layers_and_no_more() {
 #[test]
 fn reverting_gives_up_what_was_written_since_and_nothing_else() {
     let mut cluster = Cluster::with_volume(1, 1);
+    cluster.set_retention("p", 0).expect("no undo snapshots");
     cluster.snapshot("v", "s").expect("taken");
     let refused = cluster.revert("v", "s", false).expect_err("not yet");
     assert_eq!(refused.to_string(), "snapshot v@s is still being created; revert to it when it is available");
@@ -189,6 +190,7 @@ fn reverting_gives_up_what_was_written_since_and_nothing_else() {
 #[test]
 fn what_a_replaced_barrier_gave_up_goes_with_the_new_one() {
     let mut cluster = Cluster::with_volume(1, 1);
+    cluster.set_retention("p", 0).expect("no undo snapshots");
     cluster.snapshot("v", "s").expect("taken");
     cluster.pass_barriers();
     cluster.revert("v", "s", false).expect("nobody has it");
@@ -207,6 +209,7 @@ fn what_a_replaced_barrier_gave_up_goes_with_the_new_one() {
 #[test]
 fn layers_beside_the_given_up_are_told_only_if_nobody_has_them() {
     let mut cluster = Cluster::with_volume(1, 1);
+    cluster.set_retention("p", 0).expect("no undo snapshots");
     cluster.snapshot("v", "s").expect("taken");
     cluster.volume("w", 512).expect("made");
     cluster.pass_barriers();
