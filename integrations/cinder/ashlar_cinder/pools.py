@@ -4,6 +4,7 @@ from cinder.volume import volume_utils
 from cinder.volume.configuration import Configuration
 
 from .api import Api, AshlarError, Json
+from .volumes import host_of
 
 CAPACITIES = ("total_capacity_gb", "free_capacity_gb", "provisioned_capacity_gb")
 CAPABILITIES = (
@@ -26,8 +27,17 @@ def report(api: Api, configuration: Configuration) -> list[Json]:
     if not all(pool["name"].startswith("ashlar@") for pool in pools):
         raise AshlarError(reason=f"{api.url} is not Ashlar's volume API; check ashlar_api_url")
     wanted = configuration.ashlar_pools
-    described = (_describe(pool["capabilities"], configuration) for pool in pools)
-    return [pool for pool in described if not wanted or pool["pool_name"] in wanted]
+    found = (pool["capabilities"] for pool in pools)
+    offered = (pool for pool in found if (pool["pool_name"] in wanted if wanted else _is_offered_by_default(api, pool)))
+    return [_describe(pool, configuration) for pool in offered]
+
+
+def _is_offered_by_default(api: Api, pool: Json) -> bool:
+    """Cinder prefers the pool with the most free space, which is the least redundant one."""
+    if not pool.get("less_safe"):
+        return True
+    # Cinder can neither extend nor clone a volume in a pool that its scheduler does not know.
+    return bool(api.call("GET", "volumes/detail", limit="1", host=host_of(pool["pool_name"]))["volumes"])
 
 
 def _describe(pool: Json, configuration: Configuration) -> Json:

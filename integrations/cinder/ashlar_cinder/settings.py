@@ -12,7 +12,10 @@ REQUEST_TIMEOUT_SECONDS = 50
 OPTIONS = [
     # The catalog is no help: if Ashlar shares the cloud's Keystone, it names Cinder itself.
     cfg.URIOpt("ashlar_api_url", schemes=["http", "https"], help="URL of Ashlar's volume API, ending in /v3."),
-    cfg.ListOpt("ashlar_pools", help="Pools to offer to the scheduler. The default is all pools."),
+    cfg.ListOpt(
+        "ashlar_pools",
+        help="Pools to offer to the scheduler. The default is those that are as safe as the default pool, or in use.",
+    ),
     cfg.StrOpt("ashlar_protocol", default="iscsi", choices=["iscsi", "nvme"], help="Protocol of new volumes."),
     cfg.IntOpt("ashlar_operation_timeout", default=600, min=1, help="Seconds to wait for a task in Ashlar."),
 ]

@@ -30,6 +30,15 @@ class Settings(Case):
         reserves = {pool["pool_name"]: pool["reserved_percentage"] for pool in pools}
         self.assertEqual(reserves, {"default": 5, "second": 5, "third": 5})
 
+    def test_a_less_safe_pool_is_offered_only_if_it_is_named(self):
+        def offered(**changes):
+            return {pool["pool_name"] for pool in start_driver(**changes).get_volume_stats(True)["pools"]}
+
+        stack.ashlar("pool", "create", "scratch", "--replicas=1")
+        self.addCleanup(stack.ashlar, "pool", "delete", "scratch")
+        self.assertNotIn("scratch", offered())
+        self.assertEqual(offered(ashlar_pools="scratch"), {"scratch"})
+
     def test_wrong_extra_specs(self):
         for specs in (
             {"ashlar:provision": "fat"},

@@ -70,6 +70,9 @@ async fn a_volume_of_the_default_type_stays_out_of_a_less_safe_pool() {
         let volume = create(&cloud, json!({"size": 1, "availability_zone": zone})).await;
         assert_eq!(volume["os-vol-host-attr:host"], "ashlar@default#default");
     }
+    // Cinder's driver reads this.
+    let pools = cloud.expect(200, ADMIN, "GET /v3/scheduler-stats/get_pools?detail=true", Value::Null).await;
+    assert_eq!([0, 1].map(|nth| pools["pools"][nth]["capabilities"]["less_safe"].clone()), [false, true]);
 }
 
 #[tokio::test]

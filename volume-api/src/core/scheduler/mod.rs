@@ -108,6 +108,7 @@ impl Pool {
         ]);
         all.extend(self.class.iter().map(|class| ("device_class", text(class.as_str()))));
         all.insert("data_locality", Capability::Flag(self.is_local));
+        all.insert("less_safe", Capability::Flag(self.is_less_safe));
         all.insert("erasure_coded", Capability::Flag(self.code.is_some()));
         all.extend(self.code.iter().map(|code| ("erasure_code", text(&code.to_string()))));
         for key in ["replication_enabled", "group_replication_enabled", "consistent_group_replication_enabled"] {
