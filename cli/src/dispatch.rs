@@ -37,6 +37,7 @@ pub fn run(command_line: CommandLine, given: &ArgMatches) -> Result<Output, CliE
             (Some(GatewayAction::Disconnect { name, config, dry_run }), _) => {
                 block_on(commands::gateway::disconnect(&name, &config, dry_run))
             }
+            (Some(GatewayAction::Readmit { name, config }), _) => block_on(commands::gateway::readmit(&name, &config)),
             (Some(GatewayAction::List) | None, _) => {
                 ask(place, async |control, _| commands::gateway::list(control).await)
             }

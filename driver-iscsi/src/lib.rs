@@ -6,4 +6,6 @@ pub mod scsi;
 pub mod server;
 
 pub use protocol::{Access, Chap, Credentials, Names, Refusal};
-pub use server::{Opened, Portal, Server, SessionInfo, Settings, Tap, TargetEntry, Targets, TargetsFuture, Tenure};
+pub use server::{
+    Opened, Pass, Portal, Server, SessionInfo, Settings, Tap, TargetEntry, Targets, TargetsFuture, Tenure,
+};

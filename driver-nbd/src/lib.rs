@@ -10,6 +10,6 @@ pub mod server;
 
 pub use protocol::Session;
 pub use server::{
-    AdoptError, Export, ExportEntry, ExportFuture, Exports, Handover, Later, Limits, Listen, OpenError, Origin, Parked,
-    Peer, Server, TlsError, TlsServer,
+    AdoptError, Export, ExportEntry, ExportFuture, Exports, Handover, Holder, Later, Limits, Listen, OpenError, Origin,
+    Parked, Peer, Server, Source, TlsError, TlsServer,
 };

@@ -39,6 +39,12 @@ pub struct GatewayConfig {
     /// unanswered, so that a client that reconnects sends them again.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub nbd_refuse_at_shutdown: bool,
+    /// User ids that the access list entry `local` admits, beside root, the gateway's user, libvirt-qemu, qemu and nova.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub qemu_users: Vec<u32>,
+    /// Let every vhost-user front end migrate, because all hosts have QEMU 10.1. Default: only those whose machine type shows it.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub vhost_user_migrate_any: bool,
     /// Serve iSCSI too. Default: only NBD.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub iscsi: Option<IscsiConfig>,
@@ -266,6 +272,8 @@ mod tests {
             nbd_connections_max: GatewayConfig::CONNECTIONS_DEFAULT,
             nbd_tls: None,
             nbd_refuse_at_shutdown: false,
+            qemu_users: Vec::new(),
+            vhost_user_migrate_any: false,
             iscsi: None,
             nvme: None,
             clone_cache_bytes: None,

@@ -25,6 +25,9 @@ pub struct Target {
     pub cluster: ClusterId,
     pub disk: DiskName,
     pub attachment: AttachmentId,
+    /// The attachment's `Terms::tenure`, which a takeover for the same gateway raises. 0 stands for the first.
+    #[serde(default)]
+    pub tenure: u32,
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]

@@ -36,6 +36,8 @@ pub enum GatewayError {
     RestartLate { gateway: String, waited: std::time::Duration },
     #[error("cannot disconnect the clients of {disk}: {reason}")]
     Disconnect { disk: String, reason: String },
+    #[error("cannot readmit the guests of {disk}: {reason}")]
+    Readmit { disk: String, reason: String },
     #[error("this binary supports handover versions {oldest} to {newest}, not {version}")]
     HandoverVersion { version: u32, oldest: u32, newest: u32 },
     #[error("{what}")]

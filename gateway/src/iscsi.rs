@@ -3,6 +3,7 @@
 //! I2: reservations are answered for when the metadata service has them, and only by who knew the last ones.
 
 mod discovery;
+mod pass;
 mod space;
 mod volumes;
 

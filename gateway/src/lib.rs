@@ -10,7 +10,9 @@ mod clients;
 mod config;
 mod error;
 mod fd_store;
+mod guests;
 mod iscsi;
+mod local_users;
 mod metrics;
 mod nbd;
 mod nvme;
@@ -21,6 +23,7 @@ mod size_pace;
 mod targets;
 mod ublk;
 mod vhost;
+mod vhost_migration;
 
 pub mod chap_secret;
 pub mod device_protocol;

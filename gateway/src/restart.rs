@@ -8,7 +8,9 @@ pub(crate) mod pause;
 pub(crate) mod resume;
 
 use crate::config::GatewayConfig;
+use crate::disconnect::Action;
 use crate::error::GatewayError;
+use crate::guests::Guests;
 use crate::nbd::InUse;
 use crate::serve::load_tls;
 use crate::ublk::Devices;
@@ -122,12 +124,19 @@ pub(crate) struct Door {
     path: PathBuf,
     invocation: Invocation,
     in_use: InUse,
+    guests: Guests,
     devices: Devices,
 }
 
 impl Door {
     /// A gateway without it serves all the same.
-    pub fn open(config: &GatewayConfig, invocation: &Invocation, in_use: InUse, devices: Devices) -> Option<Door> {
+    pub fn open(
+        config: &GatewayConfig,
+        invocation: &Invocation,
+        in_use: InUse,
+        guests: Guests,
+        devices: Devices,
+    ) -> Option<Door> {
         let path = socket_beside(&config.nbd_socket);
         // Of a killed process, if there is one; else binding says what is wrong.
         let _ = std::fs::remove_file(&path);
@@ -143,6 +152,7 @@ impl Door {
             path,
             invocation: invocation.clone(),
             in_use,
+            guests,
             devices,
         })
     }
@@ -174,17 +184,18 @@ impl Door {
             let ((mut stream, _), mut request) = (self.listener.accept().await?, [0; REQUEST.len()]);
             timeout(REQUEST_PATIENCE, stream.read_exact(&mut request)).await??;
             let may = [0, rustix::process::geteuid().as_raw()].contains(&stream.peer_cred()?.uid());
-            let closes = match &request {
+            let action = match &request {
                 REQUEST => return Ok((stream.into_std()?, may)),
-                disconnect::CLOSE => true,
-                disconnect::COUNT => false,
+                disconnect::CLOSE => Action::Close,
+                disconnect::COUNT => Action::Count,
+                disconnect::READMIT => Action::Readmit,
                 device_protocol::GREETING => {
                     tokio::spawn(self.devices.clone().answer(stream, may));
                     continue;
                 }
                 _ => return Err(io::ErrorKind::InvalidData.into()),
             };
-            tokio::spawn(disconnect::answer(stream, closes, may, self.in_use.clone()));
+            tokio::spawn(disconnect::answer(stream, action, may, self.in_use.clone(), self.guests.clone()));
         }
     }
 }

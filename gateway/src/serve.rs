@@ -4,6 +4,8 @@
 use crate::config::{GatewayConfig, ReadFrom};
 use crate::error::GatewayError;
 use crate::fd_store;
+use crate::guests::{Guests, Store};
+use crate::local_users::LocalUsers;
 use crate::metrics::GatewayMetrics;
 use crate::nbd::{Clearances, InUse, Volumes};
 use crate::outage::outlast;
@@ -91,7 +93,10 @@ pub async fn serve(
     );
     let clearances = Clearances::new(control.clone(), config.name.clone());
     let in_use = InUse::new(gateway.clone(), control.clone());
+    let (guests, users) = (Guests::load(Store::of_gateway(&config)), LocalUsers::new(&config.qemu_users));
     let volumes = Volumes {
+        guests: guests.clone(),
+        users: users.clone(),
         gateway: gateway.clone(),
         clients: clients.clone(),
         gateway_name: config.name.clone(),
@@ -102,10 +107,16 @@ pub async fn serve(
     let size_pace = SizePace::default();
     let devices =
         Devices::new(gateway.clone(), config.name.clone(), control.clone(), clients.clone(), size_pace.clone());
+    let front_ends = crate::vhost::FrontEnds {
+        clients: clients.clone(),
+        guests: guests.clone(),
+        users,
+        may_always_migrate: config.vhost_user_migrate_any,
+    };
     let mut vhost = crate::vhost::Sockets::new(
         gateway.clone(),
         control.clone(),
-        clients.clone(),
+        front_ends,
         config.nbd_socket.clone(),
         SHUTDOWN_GRACE,
         size_pace,
@@ -147,6 +158,7 @@ pub async fn serve(
         gateway: gateway.clone(),
         control: control.clone(),
         clients: clients.clone(),
+        guests: guests.clone(),
         name: config.name.clone(),
         boot,
     };
@@ -177,7 +189,8 @@ pub async fn serve(
         () = &mut ended => return Ok(None),
     };
     let monitor = start_monitor(&config, &control, advertised, metrics, adopting.is_some()).await;
-    let door = invocation.and_then(|invocation| Door::open(&config, invocation, in_use.clone(), devices.clone()));
+    let door = invocation
+        .and_then(|invocation| Door::open(&config, invocation, in_use.clone(), guests.clone(), devices.clone()));
     // Last, since `up` takes it for a sign that the gateway is up: by then the cluster knows its addresses.
     // A socket file that a killed process left is ours: the pid file, or the service manager, allows one process.
     server.listen_unix(&config.nbd_socket, on_unix).await.map_err(daemon("cannot listen for NBD on nbd_socket"))?;

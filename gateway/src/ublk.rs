@@ -10,7 +10,6 @@ use ashlar_client::{Gateway, OpenError, OpenVolume};
 use ashlar_driver_ublk::{QueueShape, Server};
 use ashlar_types::control::AttachmentInfo;
 use ashlar_types::error_text::reasons;
-use ashlar_types::export::Principal;
 use ashlar_types::{AttachmentId, BlockDevice, DiskName};
 use ashlar_wire_control::{ControlClient, if_found};
 use rustix::net::{RecvAncillaryBuffer, RecvAncillaryMessage, RecvFlags, recvmsg};
@@ -143,9 +142,11 @@ impl Devices {
         let volume = if_found(shown).map_err(|error| Refusal::Unavailable(reasons(&error)))?.ok_or_else(taken_over)?;
         let is_meant = |info: &AttachmentInfo| info.id == target.attachment && info.gateway == self.gateway_name;
         let info = volume.attachments.into_iter().find(is_meant).ok_or_else(taken_over)?;
+        if info.terms.tenure > target.tenure.max(1) {
+            return Err(taken_over());
+        }
         let policy = &info.terms.policy;
-        let is_open_to_all = policy.allow.is_empty() && !policy.vhost_user;
-        if !is_open_to_all && !policy.allow.contains(&Principal::User(0)) {
+        if (policy.vhost_user && !policy.names_clients()) || !policy.admits_user(0, |_| true) {
             return Err(Refusal::Revoked("uid:0 is not on the attachment's access list".to_owned()));
         }
         Ok(Attached { info, volume_size: volume.size })

@@ -1,14 +1,19 @@
 //! A gateway's vhost-user side: a socket for each attachment whose policy asks for one, as long as that lasts, also across a restart in place.
 
 use crate::clients::Clients;
+use crate::guests::{self, Guests, Visit};
+use crate::local_users::LocalUsers;
 use crate::report::Who;
 use crate::restart::resume::Claim;
 use crate::size_pace::SizePace;
+use crate::vhost_migration::Migration;
 use crate::vhost_socket;
 use ashlar_client::{Gateway, OpenVolume};
+use ashlar_driver_nbd::{Holder, Source};
 use ashlar_driver_vhost::{Disk, Export, Handover, OpenFuture, Patience, Peer, Serial, Threads};
 use ashlar_types::control::{AttachmentInfo, ControlReply, ControlRequest};
-use ashlar_types::export::{ExportPolicy, Principal};
+use ashlar_types::export::ExportPolicy;
+use ashlar_types::tenure::Tenure;
 use ashlar_types::{BlockDevice, DiskName, SessionId, StableId};
 use ashlar_wire_control::ControlClient;
 use std::collections::{BTreeMap, BTreeSet};
@@ -29,10 +34,19 @@ const FRONT_END_PATIENCE: Duration = Duration::from_secs(1);
 type Key = (StableId, DiskName);
 type Failure = Box<dyn std::error::Error + Send + Sync>;
 
+/// What admits and meters front ends.
+#[derive(Clone)]
+pub struct FrontEnds {
+    pub clients: Clients,
+    pub guests: Guests,
+    pub users: LocalUsers,
+    pub may_always_migrate: bool,
+}
+
 pub struct Sockets {
     gateway: Gateway,
     control: ControlClient,
-    clients: Clients,
+    front_ends: FrontEnds,
     nbd_socket: PathBuf,
     /// For requests in flight, when a socket goes.
     grace: Duration,
@@ -66,7 +80,8 @@ struct Served {
 
 struct Attached {
     gateway: Gateway,
-    clients: Clients,
+    front_ends: FrontEnds,
+    path: PathBuf,
     volume: StableId,
     name: DiskName,
     /// Lets a predecessor's front end go on.
@@ -80,6 +95,9 @@ struct User {
     peer: Peer,
     session: SessionId,
     open: Weak<OpenVolume>,
+    tenure: Tenure,
+    visit: Arc<Visit>,
+    may_migrate: bool,
 }
 
 #[derive(Debug, thiserror::Error)]
@@ -90,13 +108,20 @@ enum Refusal {
     Withdrawn(DiskName),
     #[error("{0} was detached or taken over, or the metadata service cannot confirm the attachment")]
     Fenced(DiskName),
+    #[error(transparent)]
+    Guest(#[from] guests::Refusal),
+    #[error(
+        "a migration into this QEMU could corrupt its guest; give it a machine type of version 10.1 or later, or set \
+         vhost_user_migrate_any if all hosts have QEMU 10.1"
+    )]
+    UnsafeMigration,
 }
 
 impl Sockets {
     pub fn new(
         gateway: Gateway,
         control: ControlClient,
-        clients: Clients,
+        front_ends: FrontEnds,
         nbd_socket: PathBuf,
         grace: Duration,
         size_pace: SizePace,
@@ -105,7 +130,7 @@ impl Sockets {
         Sockets {
             gateway,
             control,
-            clients,
+            front_ends,
             nbd_socket,
             grace,
             served,
@@ -140,12 +165,17 @@ impl Sockets {
     /// Says whether all are served.
     async fn serve(&mut self, attachments: Vec<AttachmentInfo>) -> bool {
         let wanted = attachments.into_iter().filter(|attachment| attachment.terms.policy.vhost_user);
-        let wanted: BTreeMap<Key, ExportPolicy> = wanted.map(|a| ((a.stable_id(), a.name), a.terms.policy)).collect();
+        let cluster = self.gateway.cluster().id();
+        let entry = |a: AttachmentInfo| {
+            let tenure = Tenure::new(cluster, a.stable_id(), a.id, a.terms.tenure);
+            ((a.stable_id(), a.name), (a.terms.policy, tenure))
+        };
+        let wanted: BTreeMap<Key, (ExportPolicy, Tenure)> = wanted.map(entry).collect();
         while self.ending.try_join_next().is_some() {}
         let (mut is_complete, had) = (true, self.served.keys().cloned().collect::<BTreeSet<Key>>());
         for (key, served) in std::mem::take(&mut self.served) {
             // A front end that may no longer use it goes with the socket, and the next round makes a new one.
-            if wanted.get(&key).is_some_and(|policy| served.disk.user().is_none_or(|(peer, _)| admits(policy, peer))) {
+            if wanted.get(&key).is_some_and(|(policy, tenure)| served.disk.may_stay(policy, *tenure)) {
                 self.served.insert(key, served);
             } else {
                 tracing::info!(volume = %key.1, "closed the volume's vhost-user socket");
@@ -176,14 +206,22 @@ impl Sockets {
 
     async fn listen(&self, (volume, name): &Key) -> Result<Served, Failure> {
         let path = vhost_socket::path(&self.nbd_socket, *volume, name)?;
-        let disk = self.disk(*volume, name, None);
+        let disk = self.disk(&path, *volume, name, None);
         let export = Export::listen(&path, disk.clone()).await?;
         Ok(self.served(&path, export, disk))
     }
 
-    fn disk(&self, volume: StableId, name: &DiskName, inherited: Option<Claim>) -> Arc<Attached> {
-        let (gateway, clients, name) = (self.gateway.clone(), self.clients.clone(), name.clone());
-        Arc::new(Attached { gateway, clients, volume, name, inherited, user: Mutex::default() })
+    fn disk(&self, path: &Path, volume: StableId, name: &DiskName, inherited: Option<Claim>) -> Arc<Attached> {
+        let (gateway, front_ends, name) = (self.gateway.clone(), self.front_ends.clone(), name.clone());
+        Arc::new(Attached {
+            gateway,
+            front_ends,
+            path: path.to_owned(),
+            volume,
+            name,
+            inherited,
+            user: Mutex::default(),
+        })
     }
 
     fn served(&self, path: &Path, export: Export, disk: Arc<Attached>) -> Served {
@@ -200,9 +238,9 @@ impl Sockets {
     pub async fn adopt(&mut self, all: Vec<(Left, Option<Claim>)>) -> JoinSet<bool> {
         let mut resuming = JoinSet::new();
         for (Left { volume, name, handover, .. }, claim) in all {
-            let disk = self.disk(volume, &name, claim.clone());
             let adopting = async {
                 let path = vhost_socket::path(&self.nbd_socket, volume, &name)?;
+                let disk = self.disk(&path, volume, &name, claim.clone());
                 let (export, is_resumed) = Export::adopt(&path, disk.clone(), handover).await?;
                 resuming.spawn(is_resumed);
                 Ok::<_, Failure>(self.served(&path, export, disk))
@@ -265,10 +303,6 @@ impl Sockets {
     }
 }
 
-fn admits(policy: &ExportPolicy, peer: Peer) -> bool {
-    policy.allow.is_empty() || policy.allow.contains(&Principal::User(peer.user))
-}
-
 impl Attached {
     /// While one is connected.
     fn user(&self) -> Option<(Peer, Arc<OpenVolume>)> {
@@ -280,21 +314,55 @@ impl Attached {
         self.user.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
-    fn admit(&self, peer: Peer, open: Arc<OpenVolume>) -> Result<Arc<dyn BlockDevice>, Refusal> {
+    fn admits(&self, policy: &ExportPolicy, peer: Peer) -> bool {
+        policy.admits_user(peer.user, |user| self.front_ends.users.contains(user))
+    }
+
+    /// Whether the connected front end, if any, may keep the socket. An idle one would not notice that it was fenced.
+    fn may_stay(&self, policy: &ExportPolicy, tenure: Tenure) -> bool {
+        let connected = self.last_user().filter(|user| user.open.strong_count() > 0);
+        connected.is_none_or(|user| user.tenure == tenure && self.admits(policy, user.peer))
+    }
+
+    /// `is_new` is false for a connection that a predecessor has admitted.
+    async fn admit(&self, peer: Peer, open: Arc<OpenVolume>, is_new: bool) -> Result<Arc<dyn BlockDevice>, Refusal> {
         let policy = open.policy();
         // The socket may be a moment behind.
         if !policy.vhost_user || open.stable_id() != self.volume {
             return Err(Refusal::Withdrawn(self.name.clone()));
         }
-        if !admits(&policy, peer) {
+        if !self.admits(&policy, peer) {
             return Err(Refusal::NotAllowed(peer.user));
         }
-        let user = User { peer, session: open.session(), open: Arc::downgrade(&open) };
+        let FrontEnds { clients, guests, may_always_migrate, .. } = &self.front_ends;
+        let tenure = guests::tenure_of(&self.gateway, &open);
+        let source = Source::Local { user: peer.user, holder: Holder::Process(peer.process) };
+        let visit = Arc::new(guests.visit(&self.path.to_string_lossy(), &self.name, tenure, source));
+        let process = visit.processes().await.map_err(guests::Refusal::from)?.first().copied();
+        let migration = if *may_always_migrate { Migration::Safe } else { Migration::of(process) };
+        if is_new {
+            visit.check(None).await?;
+            // QEMU blocks migrations only while it is connected, so the destination has to refuse too.
+            if migration == Migration::UnsafeArrival && self.is_shared().await {
+                return Err(Refusal::UnsafeMigration);
+            }
+        }
+        visit.record().await?;
+        // A front end has one connection, so any further one is a reconnection.
+        visit.count_as_lost();
+        let may_migrate = migration == Migration::Safe;
+        let user = User { peer, session: open.session(), open: Arc::downgrade(&open), tenure, visit, may_migrate };
         *self.user.lock().unwrap_or_else(PoisonError::into_inner) = Some(user);
         let process = peer.process.map(|process| format!(", process {process}")).unwrap_or_default();
         let peer = format!("user {}{process}", peer.user);
         let who = Who { export: self.name.to_string(), protocol: "vhost-user".into(), peer, tls: false };
-        Ok(self.clients.metered(who, open))
+        Ok(clients.metered(who, open))
+    }
+
+    /// A guest that is restored from a file arrives like one that migrates, but has its disk alone.
+    async fn is_shared(&self) -> bool {
+        let Ok(attachments) = self.gateway.list().await else { return true };
+        attachments.iter().any(|attachment| attachment.name == self.name && attachment.shared)
     }
 
     async fn follow_size(self: Arc<Self>, control: ControlClient, pace: SizePace) {
@@ -319,7 +387,15 @@ impl Disk for Attached {
     }
 
     fn open(&self, peer: Peer) -> OpenFuture<'_> {
-        Box::pin(async move { Ok(self.admit(peer, self.gateway.open(&self.name.to_string()).await?)?) })
+        Box::pin(async move { Ok(self.admit(peer, self.gateway.open(&self.name.to_string()).await?, true).await?) })
+    }
+
+    fn may_migrate(&self) -> bool {
+        self.last_user().is_some_and(|user| user.may_migrate)
+    }
+
+    fn on_left(&self) {
+        self.last_user().inspect(|user| user.visit.leave());
     }
 
     fn threads(&self) -> Threads {
@@ -332,7 +408,7 @@ impl Disk for Attached {
         Box::pin(async move {
             let fenced = || Refusal::Fenced(self.name.clone());
             let open = self.inherited.as_ref().ok_or_else(fenced)?.reopen(1).await.ok_or_else(fenced)?;
-            Ok(self.admit(peer, open)?)
+            Ok(self.admit(peer, open, false).await?)
         })
     }
 }

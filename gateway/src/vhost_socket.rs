@@ -24,7 +24,7 @@ pub fn serial(cluster: ClusterId, volume: StableId, name: &DiskName) -> Serial {
     Serial(std::array::from_fn(|index| hash.as_bytes()[index]))
 }
 
-fn hash(text: &str) -> String {
+pub(crate) fn hash(text: &str) -> String {
     digest(&SHA256, text.as_bytes()).as_ref().iter().map(|byte| format!("{byte:02x}")).collect()
 }
 

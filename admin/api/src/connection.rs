@@ -14,7 +14,7 @@ pub struct Connection {
 
 impl Connection {
     /// Returns `None` unless the address is a plain `HOST:PORT`: a gateway chooses it, and the user pastes it into a shell.
-    /// `export` is a disk name, which needs no escaping.
+    /// `export` needs no escaping.
     pub fn nbd(address: &str, export: &str, is_tls: bool, read_only: bool) -> Option<Connection> {
         if !address.bytes().all(|byte| byte.is_ascii_alphanumeric() || b".-_:[]".contains(&byte)) {
             return None;
@@ -25,7 +25,8 @@ impl Connection {
         Some(Connection {
             uri: nbd_uri::tcp(address, export, is_tls, None),
             command: format!(
-                "sudo nbd-client -N {export} {host} {port} /dev/nbd0{}{}",
+                "sudo nbd-client -N {} {host} {port} /dev/nbd0{}{}",
+                nbd_uri::export_at(address, export),
                 when(read_only, " -readonly"),
                 when(is_tls, " -cacertfile ca-cert.pem -certfile client-cert.pem -keyfile client-key.pem"),
             ),

@@ -182,6 +182,8 @@ mod tests {
             nbd_socket: "/s".into(),
             nbd_connections_max: 1,
             nbd_refuse_at_shutdown: true,
+            qemu_users: vec![42436],
+            vhost_user_migrate_any: true,
             nbd_tls: Some(NbdTlsConfig {
                 certificate: "/c".into(),
                 key: "/k".into(),

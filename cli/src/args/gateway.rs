@@ -49,6 +49,18 @@ pub enum GatewayAction {
         #[arg(long)]
         dry_run: bool,
     },
+    /// Let the guests that have lost a volume at a local gateway reconnect to its present attachment
+    ///
+    /// A process that had the volume before a detach, takeover or revert stays fenced until it ends. Readmit it only if
+    /// nothing has changed the volume since, because it resumes with its cached data and waiting writes.
+    Readmit {
+        /// Volume name, or VOLUME@SNAPSHOT
+        #[arg(value_parser = disk)]
+        name: DiskName,
+        /// Configuration file of the gateway
+        #[arg(long, value_name = "FILE", default_value = "/etc/ashlar/gateway.toml")]
+        config: PathBuf,
+    },
 }
 
 #[derive(Debug, Args)]

@@ -157,6 +157,9 @@ pub enum VolumeCommand {
         /// Hosts to detach from a shared NVMe/TCP volume, separated by commas
         #[arg(long, value_name = "NQN", conflicts_with_all = ["gateway", "initiator"], value_parser = host_nqn)]
         host_nqn: Option<String>,
+        /// Do not ask at a terminal before cutting off a connected guest
+        #[arg(long, conflicts_with_all = ["initiator", "host_nqn"])]
+        force: bool,
     },
 }
 
@@ -292,9 +295,10 @@ pub struct AttachArgs {
     /// Refuse writes
     #[arg(long)]
     pub read_only: bool,
-    /// Permitted NBD client; may be repeated [default: all; none with --vhost-user; uid:0 with --device]
+    /// Permitted NBD or vhost-user client; may be repeated [default: local and this user; uid:0 with --device]
     ///
-    /// Give an address, a network such as 10.0.0.0/8, cert:NAME for TLS, or uid:N for the Unix socket.
+    /// Give an address, a network such as 10.0.0.0/8, cert:NAME for TLS, uid:N for the Unix socket, or
+    /// local for root and QEMU's user on the gateway's host and for verified TLS clients.
     #[arg(long, value_name = "CLIENT", conflicts_with = "iscsi")]
     pub allow: Vec<Principal>,
     /// Allow NBD clients to extend the volume
@@ -351,7 +355,7 @@ pub struct AccessArgs {
     /// Entry of the new access list, as for `volume attach`; may be repeated
     #[arg(long, value_name = "CLIENT", group = "change")]
     pub allow: Vec<Principal>,
-    /// Remove the access list; a vhost-user attachment is then no longer served over NBD
+    /// Admit every client that reaches the gateway; a vhost-user attachment is then no longer served over NBD
     #[arg(long, group = "change", conflicts_with = "allow")]
     pub allow_all: bool,
     /// Allow NBD clients to extend the volume

@@ -22,6 +22,8 @@ use ashlar_ops::attachment::AttachOptions;
 use ashlar_ops::nbd_uri;
 use ashlar_types::SectorSize;
 use ashlar_types::control::{AttachMode, AttachmentInfo, VolumeInfo};
+use ashlar_types::export::Principal;
+use ashlar_types::tenure::{Tenure, export_name};
 use serde::Serialize;
 use serde_json::Value;
 use std::path::PathBuf;
@@ -60,7 +62,15 @@ async fn attach(control: &Control, place: &Place, args: AttachArgs) -> Result<Ou
     if args.device && !is_ours {
         super::gateway::check_local(control, &gateway).await?;
     }
-    let options = options(&args, gateway)?;
+    let mut options = options(&args, gateway)?;
+    // On another host, the same user id is somebody else. Root is admitted anyway.
+    if options.policy.allow.is_empty()
+        && user() != 0
+        && ashlar_ops::attachment::has_default_list(control).await?
+        && (is_ours || super::gateway::is_local(control, &options.gateway).await?)
+    {
+        options.policy.allow.push(Principal::Local(user()));
+    }
     let volume = control.volume(args.name.volume.clone()).await?;
     let own = if args.device { device::own_attachment(&volume, &args.name, &options).await } else { None };
     let attachment = match own {
@@ -82,13 +92,22 @@ async fn attach(control: &Control, place: &Place, args: AttachArgs) -> Result<Ou
         Place::Folder(folder) if is_tls && is_ours => nbd_tls::folder(&Layout::new(folder)?),
         _ => None,
     };
-    let output = describe(&attachment, is_tls, certificates);
+    let cluster = ashlar_ops::cluster_id(control).await?;
+    let export = export_name(&attachment.name, Tenure::of(cluster, &attachment));
+    let output = describe(&attachment, &export, is_tls, certificates);
     let sector_size = control.volume(args.name.volume.clone()).await?.properties.sector_size;
     if !args.libvirt {
         note_sector_size(sector_size);
         return Ok(output);
     }
-    Ok(libvirt::with_xml(output, libvirt::nbd(&args, control.view().await?.cluster, &attachment, sector_size, is_tls)))
+    Ok(libvirt::with_xml(output, libvirt::nbd(&args, cluster, &attachment, sector_size, is_tls)))
+}
+
+/// The user who runs this command, also through sudo.
+pub fn user() -> u32 {
+    let own = rustix::process::geteuid().as_raw();
+    let through_sudo = || std::env::var("SUDO_UID").ok()?.parse().ok();
+    if own == 0 { through_sudo().unwrap_or(0) } else { own }
 }
 
 /// QEMU does not pass the sector size of an NBD or iSCSI disk on to its guest.
@@ -116,9 +135,9 @@ fn options(args: &AttachArgs, gateway: String) -> Result<AttachOptions, CliError
 /// `volume` is its state before the attachment.
 fn note_removed_access_list(volume: &VolumeInfo, new: &AttachmentInfo) {
     let name = &volume.name;
-    let is_open = |attachment: &AttachmentInfo| attachment.terms.policy.allow.is_empty();
-    let had_list = volume.attachments.iter().any(|old| old.name.snapshot.is_none() && !is_open(old));
-    if had_list && is_open(new) {
+    let has_list = |attachment: &AttachmentInfo| attachment.terms.policy.names_clients();
+    let had_list = volume.attachments.iter().any(|old| old.name.snapshot.is_none() && has_list(old));
+    if had_list && !has_list(new) {
         note(&format!(
             "the previous access list of {name} was removed; set a new one with `ashlar volume access {name} \
              --allow ...`"
@@ -143,7 +162,7 @@ async fn wait_until_served(control: &Control, attachment: &AttachmentInfo, is_ou
         // Its own socket is waited for.
         return Ok(false);
     }
-    if !attachment.terms.policy.allow.is_empty() {
+    if attachment.terms.policy.names_clients() {
         // This command need not be among the clients that the gateway answers.
         return Ok(nbd_probe::requires_tls(address, if is_ours { PATIENCE } else { ELSEWHERE_PATIENCE }).await);
     }
@@ -172,10 +191,9 @@ async fn wait_until_served(control: &Control, attachment: &AttachmentInfo, is_ou
     Ok(false)
 }
 
-fn describe(attachment: &AttachmentInfo, is_tls: bool, certificates: Option<PathBuf>) -> Output {
-    let export = attachment.name.to_string();
-    let tcp = nbd_uri::tcp(&attachment.nbd_address, &export, is_tls, certificates.as_deref());
-    let unix = nbd_uri::unix(&attachment.nbd_socket, &export);
+fn describe(attachment: &AttachmentInfo, export: &str, is_tls: bool, certificates: Option<PathBuf>) -> Output {
+    let tcp = nbd_uri::tcp(&attachment.nbd_address, export, is_tls, certificates.as_deref());
+    let unix = nbd_uri::unix(&attachment.nbd_socket, &attachment.name.to_string());
     let value = NbdAttachmentJson { attachment: attachment_json(attachment), uri: tcp.clone(), unix_uri: unix.clone() };
     let text = if attachment.nbd_socket.is_empty() { tcp } else { format!("{tcp}\n{unix}") };
     Output::new(text, value)

@@ -4,7 +4,7 @@ use super::volume::attachment_json;
 use crate::control::Control;
 use crate::error::CliError;
 use crate::output::{Output, Table, note};
-use ashlar_gateway::report::{Client, Report, SLOW_MS, SlowRequest, Traffic};
+use ashlar_gateway::report::{Client, Report, SLOW_MS, SlowRequest, Traffic, Who};
 use ashlar_types::control::{AttachmentInfo, ControlRequest};
 use ashlar_types::iscsi::{IscsiTarget, TARGETS};
 use ashlar_types::nvme::record_name;
@@ -86,6 +86,22 @@ pub async fn run(control: &Control, name: Option<Name>) -> Result<Output, CliErr
         text = format!("{}\n\nRequests that took {SLOW_MS} ms or longer:\n{}", text.trim_end(), table.render());
     }
     Ok(Output::new(text, values))
+}
+
+/// The clients of an attachment that its gateways have reported within the last second or so. A failure hides them.
+pub(super) async fn clients_of(
+    control: &Control,
+    attachment: &AttachmentInfo,
+    target: Option<IscsiTarget>,
+) -> Vec<Who> {
+    let (targets, mut clients) = (target.into_iter().map(|target| (target.volume, target)).collect(), Vec::new());
+    for (gateway, export) in places(attachment, &targets) {
+        let bytes: Vec<u8> =
+            control.call(ControlRequest::ClientsOf { gateway: gateway.to_owned() }).await.unwrap_or_default();
+        let reported = serde_json::from_slice::<Report>(&bytes).into_iter().flat_map(|report| report.clients);
+        clients.extend(reported.map(|client| client.who).filter(|who| who.export == export));
+    }
+    clients
 }
 
 /// Where an attachment has clients. A host is logged in at all gateways of a target, of which one has the attachment.

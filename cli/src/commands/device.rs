@@ -81,7 +81,12 @@ pub async fn own_attachment(volume: &VolumeInfo, name: &DiskName, options: &Atta
 /// Creates the device of an attachment whose barrier has been passed.
 pub async fn map(control: &Control, attachment: &AttachmentInfo) -> Result<Output, CliError> {
     let name = &attachment.name;
-    let target = Target { cluster: control.view().await?.cluster, disk: name.clone(), attachment: attachment.id };
+    let target = Target {
+        cluster: control.view().await?.cluster,
+        disk: name.clone(),
+        attachment: attachment.id,
+        tenure: attachment.terms.tenure,
+    };
     let mapping = Mapping { target, gateway: attachment.gateway.clone(), nbd_socket: (&attachment.nbd_socket).into() };
     let text = format!(
         "waiting for gateway {:?} to serve the device of {name}; the device may still appear if you interrupt this \

@@ -1,4 +1,4 @@
-//! `ashlar gateway list`, `restart` and `disconnect`, and which gateway gets a volume when none is named.
+//! `ashlar gateway list`, `restart`, `disconnect` and `readmit`, and which gateway gets a volume when none is named.
 
 use super::osd::or_dash;
 use crate::args::{AttachArgs, RestartArgs};
@@ -66,6 +66,12 @@ pub async fn disconnect(disk: &DiskName, config: &Path, dry_run: bool) -> Result
     Ok(Output::new(text, DisconnectJson { gateway, connections, closed: !dry_run }))
 }
 
+pub async fn readmit(disk: &DiskName, config: &Path) -> Result<Output, CliError> {
+    let GatewayConfig { name: gateway, nbd_socket, .. } = config::load::<GatewayConfig>(config)?;
+    let guests = ashlar_gateway::disconnect::readmit(&nbd_socket, disk).await?;
+    Ok(Output::new(format!("guests of {disk} at {gateway}: {guests} readmitted"), ReadmitJson { gateway, guests }))
+}
+
 /// For lists that mention gateways. Empty if a new leader cannot say yet, or if the caller may not ask.
 pub async fn heard(control: &Control) -> Vec<GatewayInfo> {
     const TIMEOUT: Duration = Duration::from_millis(500);
@@ -99,10 +105,14 @@ pub async fn check_registered(control: &Control, name: &str) -> Result<(), CliEr
     Ok(())
 }
 
+pub async fn is_local(control: &Control, name: &str) -> Result<bool, CliError> {
+    let here = [host_name(), caller(control)];
+    Ok(gateway::list(control).await?.iter().any(|gateway| gateway.name == name && here.contains(&gateway.host)))
+}
+
 /// Refuses a gateway of another host before a volume is taken from its holder for it.
 pub async fn check_local(control: &Control, name: &str) -> Result<(), CliError> {
-    let here = [host_name(), caller(control)];
-    if gateway::list(control).await?.iter().any(|gateway| gateway.name == name && here.contains(&gateway.host)) {
+    if is_local(control, name).await? {
         return Ok(());
     }
     let what = format!("--device needs a gateway on this host, and {name:?} is not one; see `ashlar gateway list`");
@@ -144,4 +154,10 @@ struct DisconnectJson {
     gateway: String,
     connections: usize,
     closed: bool,
+}
+
+#[derive(Serialize)]
+struct ReadmitJson {
+    gateway: String,
+    guests: usize,
 }

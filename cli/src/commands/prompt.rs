@@ -1,4 +1,4 @@
-//! Reads passwords and codes from standard input.
+//! Reads passwords, codes and answers from standard input.
 
 use crate::error::CliError;
 use crate::output;
@@ -33,4 +33,15 @@ pub fn secret(what: &str, question: &str) -> Result<String, CliError> {
 /// Reads the code of a user who has two-factor authentication.
 pub fn code() -> Result<String, CliError> {
     secret("code", "Enter the code of your authenticator app, or a recovery code:")
+}
+
+/// Asks a question that is answered with yes or no. Returns `None` without a terminal.
+pub fn confirm(question: &str) -> Option<bool> {
+    if !io::stdin().is_terminal() || !io::stderr().is_terminal() {
+        return None;
+    }
+    output::note(&format!("{question} [y/N]"));
+    let mut line = String::new();
+    let is_read = io::stdin().lock().take(100).read_line(&mut line).is_ok();
+    Some(is_read && ["y", "yes"].contains(&line.trim().to_ascii_lowercase().as_str()))
 }

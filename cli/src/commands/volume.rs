@@ -112,9 +112,16 @@ pub async fn run(control: &Control, place: &Place, command: VolumeCommand, json:
         VolumeCommand::Export(args) => export::run(control, args).await,
         VolumeCommand::Attach(args) => host_list::attach_each(control, place, args).await,
         VolumeCommand::Access(args) => access::run(control, args).await,
-        VolumeCommand::Detach { name, gateway, initiator, host_nqn } => match several_hosts(host_nqn.as_deref()) {
+        VolumeCommand::Detach { name, gateway, initiator, host_nqn, force } => match several_hosts(host_nqn.as_deref())
+        {
             Some(hosts) => host_list::detach_each(control, name, hosts).await,
-            None => detach::run(control, name, gateway, initiator.or(host_nqn)).await,
+            None => {
+                let initiator = initiator.or(host_nqn);
+                if initiator.is_none() {
+                    detach::announce(control, place, &name, gateway.as_deref(), force).await?;
+                }
+                detach::run(control, name, gateway, initiator).await
+            }
         },
     }
 }
@@ -286,7 +293,7 @@ pub fn describe_attachment(attachment: &AttachmentInfo, down: &BTreeSet<String>)
     if !limits.is_empty() {
         let _ = write!(text, ", limited to {}", qos::describe(&limits));
     }
-    if !policy.allow.is_empty() {
+    if !policy.allow.is_empty() && policy.allow != [ashlar_types::export::Principal::Local(0)] {
         let _ = write!(text, ", only for {}", access::allowed(policy).join(" "));
     }
     text

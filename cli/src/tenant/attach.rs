@@ -27,6 +27,7 @@ pub async fn attach(session: &Session, args: &AttachArgs) -> Result<Output, Tena
     let mut options = AttachOptions::default();
     options.initiator.clone_from(&args.initiator);
     options.host_nqn.clone_from(&args.nvme.host_nqn);
+    options.user = Some(crate::commands::attach::user());
     (options.requires_iscsi, options.read_only) = (args.iscsi, args.read_only);
     let on_leak = || {
         note(&format!("the attachment was not cleaned up; remove it with `ashlar volume detach {}`", args.name));

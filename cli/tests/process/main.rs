@@ -35,6 +35,7 @@ mod doctor;
 mod encryption;
 mod erasure;
 mod events;
+mod fenced_guests;
 mod flash;
 mod full_host;
 mod gateway_memory;

@@ -65,6 +65,9 @@ fn a_target_that_asks_for_a_name_or_a_secret_keeps_nbd_clients_out() {
     assert_kept_out(&address, "free");
 
     cluster.attach(&["free", "--force"]);
+    // The takeover has fenced this process, which did not close the disk itself.
+    let config = cluster.dir().join("gateway/config.toml").display().to_string();
+    cluster.ok(&["gateway", "readmit", "free", "--config", &config]);
     assert_eq!(Nbd::connect(&address, "free").expect("served").read(0, 512).expect("connected"), Ok(vec![1; 512]));
 }
 

@@ -22,7 +22,7 @@ fn a_policy_is_kept_with_its_attachment_and_iscsi_is_no_way_around_it() {
     assert_eq!((&changed["allow"], &changed["resizable"]), (&json!(["cert:host"]), &json!(true)));
     cluster.ok(&["volume", "detach", "v"]);
     cluster.ok(&["volume", "attach", "v", "--iscsi"]);
-    assert_eq!(attachment(&cluster)["allow"], json!([]));
+    assert_eq!(attachment(&cluster)["allow"], json!(["local"]));
     assert!(cluster.fails(&["volume", "access", "v", "--allow", "uid:7"]).contains("is an iSCSI target"));
 }
 

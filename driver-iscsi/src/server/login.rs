@@ -100,10 +100,13 @@ async fn run_session(shared: &Shared, place: &Place, socket: TcpStream, route: R
     let portal = Portal { address: local.to_string(), group: route.portal_group };
     let (initiator, target) = (record.names.initiator.clone(), record.names.target.clone());
     tracing::debug!(%peer, initiator, target_name = target, "iSCSI session started");
-    let service = Service::new(session, out, shared.targets.clone(), record, portal, seat, account);
+    let service = Service::new(session, out, shared.targets.clone(), record.clone(), portal, seat, account);
     let connection = Connection::new(socket, service, input, shared.settings.patience);
     let on_end = |ended: Ended| {
         place.leave();
+        if let (Ended::LoggedOut, Some(pass)) = (ended, &record.pass) {
+            pass.on_logout();
+        }
         match ended {
             Ended::Violation(_) | Ended::Stalled | Ended::Silent | Ended::DeviceLost => {
                 tracing::info!(%peer, initiator, target_name = target, reason = %ended, "iSCSI session ended");
@@ -204,9 +207,14 @@ async fn enter(
             Some(_) => {}
         }
     }
+    let pass = match &settled.names.target {
+        Some(name) => shared.targets.pass(name, &settled.names.initiator, route.peer, route.local).await?,
+        None => None,
+    };
     let record = Arc::new(Record {
         names: settled.names.clone(),
         proved,
+        pass,
         isid: settled.isid,
         cid: settled.cid,
         portal_group: route.portal_group,

@@ -20,7 +20,7 @@ mod targets;
 mod tenure;
 mod work;
 
-pub use targets::{Opened, Portal, Tap, TargetEntry, Targets, TargetsFuture, Tenure};
+pub use targets::{Opened, Pass, Portal, Tap, TargetEntry, Targets, TargetsFuture, Tenure};
 
 use crate::protocol::{Access, Violation};
 use crate::scsi::{Abort, LogicalUnit, Reservations};

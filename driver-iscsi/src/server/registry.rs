@@ -18,6 +18,7 @@ pub(super) struct Record {
     pub names: Names,
     /// The authentication that its login passed.
     pub proved: Access,
+    pub pass: Option<Box<dyn super::Pass>>,
     pub isid: [u8; 6],
     pub cid: u16,
     pub portal_group: u16,

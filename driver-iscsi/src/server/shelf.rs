@@ -124,7 +124,11 @@ impl OpenTarget {
     /// back has the same name and a new secret.
     pub async fn lets_in(&self, session: &Record) -> Result<(), Refusal> {
         let required = self.targets.access(&session.names).await?;
-        required.is_met_by(&session.proved).then_some(()).ok_or(Refusal::NotAuthorized)
+        required.is_met_by(&session.proved).then_some(()).ok_or(Refusal::NotAuthorized)?;
+        match &session.pass {
+            Some(pass) => pass.check().await,
+            None => Ok(()),
+        }
     }
 
     /// Checks that an initiator has a session here whose login would still succeed.

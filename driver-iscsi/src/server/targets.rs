@@ -62,10 +62,30 @@ pub trait Targets: Send + Sync + 'static {
         Handle::current()
     }
 
+    /// Called for each login to a target that has passed its authentication. It may refuse it, or put a further condition
+    /// on the session.
+    fn pass<'a>(
+        &'a self,
+        _target: &'a str,
+        _initiator: &'a str,
+        _peer: SocketAddr,
+        _local: SocketAddr,
+    ) -> TargetsFuture<'a, Result<Option<Box<dyn Pass>>, Refusal>> {
+        Box::pin(async { Ok(None) })
+    }
+
     /// Called when a session with a target begins; it drops what this gives when it ends.
     fn tap(&self, _names: &Names, _address: SocketAddr) -> Option<Box<dyn Tap>> {
         None
     }
+}
+
+/// One session's right to its target, beyond its name and secret.
+pub trait Pass: Send + Sync + fmt::Debug {
+    /// Called whenever the session's access is checked again.
+    fn check(&self) -> TargetsFuture<'_, Result<(), Refusal>>;
+
+    fn on_logout(&self);
 }
 
 /// Passes one session's requests on to the device that all share, and so can measure them. Those of third-party copies go past it.

@@ -216,6 +216,7 @@ impl Haggling<'_> {
             let most = self.shared.limits.connections_max;
             return Err(OpenError::Busy(format!("the server has reached its limit of {most} connections")));
         }
+        export.on_chosen().await?;
         Ok((export, Some(seat), offer))
     }
 
@@ -330,6 +331,9 @@ async fn read_and_write(
             Some(Ok(Ok(_))) => unreachable!("the writer goes on until the reader is done"),
         },
     };
+    if let StopReason::Disconnected | StopReason::Closed | StopReason::Truncated = ended {
+        export.on_left();
+    }
     if let StopReason::Stalled | StopReason::Socket(_) = ended {
         return ended; // and the replies with it, which hold memory, and which nobody takes
     }
@@ -337,7 +341,7 @@ async fn read_and_write(
     place.leave();
     flight.reader_is_done();
     let Some(Ok(Ok(mut write))) = writer.join_next().await else { return ended };
-    let (name, grant) = (export.name(), export.grant());
+    let (name, asked, grant) = (export.name(), export.asked(), export.grant());
     let (read, input) = reader.into_input();
     drop(export); // whoever waits for it need not wait for the client's manners
     match ended {
@@ -345,7 +349,7 @@ async fn read_and_write(
         StopReason::Parked if peer.tls.is_some() => drop(write.shutdown().await),
         StopReason::Parked => match write.into_socket() {
             Ok(socket) => {
-                let parked = Parked { export: name, grant, peer, style, input: input.to_vec() };
+                let parked = Parked { export: name, asked, grant, peer, style, input: input.to_vec() };
                 shared.parked.lock().expect("nobody panics with it").push((socket, parked));
             }
             Err(error) => tracing::warn!(volume = %name, %peer, %error, "an NBD connection can't be handed over"),

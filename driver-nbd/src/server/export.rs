@@ -1,8 +1,9 @@
 //! What the server is given to serve, and what it tells of who asks.
 
+use super::source::Source;
 use crate::protocol::{Failure, Offer, OpenError, Snapshot};
 use ashlar_types::BlockDevice;
-use ashlar_types::export::Principal;
+use ashlar_types::export::{ExportPolicy, Principal};
 use serde::{Deserialize, Serialize};
 use std::net::{IpAddr, SocketAddr};
 use std::pin::Pin;
@@ -32,6 +33,19 @@ pub struct ExportEntry {
 pub trait Export: Send + Sync {
     /// The canonical one.
     fn name(&self) -> String;
+
+    /// The name by which the client has opened it.
+    fn asked(&self) -> String {
+        self.name()
+    }
+
+    /// The client has chosen it for transmission, and is told so when this succeeds.
+    fn on_chosen(&self) -> ExportFuture<'_, ()> {
+        Box::pin(async { Ok(()) })
+    }
+
+    /// The client has ended the connection itself.
+    fn on_left(&self) {}
 
     fn device(&self) -> Arc<dyn BlockDevice>;
 
@@ -84,6 +98,8 @@ pub struct Peer {
     pub origin: Origin,
     /// `None`: plain text. Else the names in its certificate, of which it may have none.
     pub tls: Option<Vec<String>>,
+    #[serde(skip)]
+    pub source: Source,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -93,21 +109,25 @@ pub enum Origin {
 }
 
 impl Peer {
-    /// An empty list lets everybody in.
-    pub fn is_allowed(&self, allow: &[Principal]) -> bool {
-        allow.is_empty() || allow.iter().any(|principal| self.is(principal))
-    }
-
-    fn is(&self, principal: &Principal) -> bool {
-        match (principal, self.origin) {
-            (Principal::Network { address, prefix }, Origin::Tcp(own)) => {
+    /// An empty list admits everybody. For `is_trusted`, see [`ExportPolicy::admits_user`].
+    pub fn is_allowed(&self, policy: &ExportPolicy, is_trusted: impl FnOnce(u32) -> bool) -> bool {
+        let names = self.tls.as_deref().unwrap_or_default();
+        let names_certificates = policy.allow.iter().any(|entry| matches!(entry, Principal::Certificate(_)));
+        // Every local user can connect from any address of this host.
+        let counts_address = self.source == Source::Remote || !policy.admits_local();
+        let matches = |entry: &Principal| match (entry, self.origin) {
+            (Principal::Network { address, prefix }, Origin::Tcp(own)) if counts_address => {
                 // A listener on `[::]` sees IPv4 clients as `::ffff:a.b.c.d`.
                 is_in_network(own.ip().to_canonical(), *address, *prefix) || is_in_network(own.ip(), *address, *prefix)
             }
+            (Principal::Certificate(name), _) => names.iter().any(|own| own.eq_ignore_ascii_case(name)),
+            (Principal::Local(_), _) => !names.is_empty() && !names_certificates,
             (Principal::User(allowed), Origin::Unix { user }) => *allowed == user,
-            (Principal::Certificate(name), _) => self.tls.iter().flatten().any(|own| own.eq_ignore_ascii_case(name)),
-            (Principal::Network { .. }, Origin::Unix { .. }) | (Principal::User(_), Origin::Tcp(_)) => false,
-        }
+            (Principal::Network { .. } | Principal::User(_), _) => false,
+        };
+        policy.allow.is_empty()
+            || policy.allow.iter().any(matches)
+            || matches!(self.source, Source::Local { user, .. } if policy.admits_as_local(user, is_trusted))
     }
 }
 
@@ -135,22 +155,55 @@ impl std::fmt::Display for Peer {
 
 #[cfg(test)]
 mod tests {
+    use super::super::source::Holder;
     use super::*;
+
+    const QEMU: u32 = 107;
+
+    fn tcp(address: &str) -> Peer {
+        Peer { origin: Origin::Tcp(address.parse().expect("an address")), tls: None, source: Source::Remote }
+    }
+
+    fn local(address: &str, user: u32) -> Peer {
+        Peer { source: Source::Local { user, holder: Holder::Process(None) }, ..tcp(address) }
+    }
+
+    fn unix(user: u32) -> Peer {
+        Peer { origin: Origin::Unix { user }, ..local("127.0.0.1:1", user) }
+    }
+
+    fn named(name: &str) -> Peer {
+        Peer { tls: Some(vec!["other".into(), name.into()]), ..tcp("1.1.1.1:1") }
+    }
+
+    fn is_allowed(peer: &Peer, list: &str) -> bool {
+        let allow = list.split_whitespace().map(|entry| entry.parse().expect("an entry")).collect();
+        peer.is_allowed(&ExportPolicy { allow, ..ExportPolicy::default() }, |user| [0, QEMU].contains(&user))
+    }
 
     #[test]
     fn a_client_is_let_in_by_any_entry_of_its_own_kind() {
-        let network = |text: &str, prefix| Principal::Network { address: text.parse().expect("an address"), prefix };
-        let allow =
-            [network("10.1.2.0", 23), network("fd00::", 8), Principal::User(7), Principal::Certificate("kvm-1".into())];
-        let tcp = |text: &str| Peer { origin: Origin::Tcp(text.parse().expect("an address")), tls: None };
-        let unix = |user| Peer { origin: Origin::Unix { user }, tls: None };
-        let named = |name: &str| Peer { tls: Some(vec!["other".into(), name.into()]), ..tcp("1.1.1.1:1") };
+        let list = "10.1.2.0/23 fd00::/8 uid:7 cert:kvm-1";
         for peer in [tcp("10.1.3.255:1"), tcp("[::ffff:10.1.2.9]:1"), tcp("[fd12::1]:1"), unix(7), named("KVM-1")] {
-            assert!(peer.is_allowed(&allow), "{peer}");
+            assert!(is_allowed(&peer, list), "{peer}");
         }
         for peer in [tcp("10.1.4.0:1"), tcp("[fe00::1]:1"), tcp("253.0.0.1:1"), unix(0), named("kvm-10")] {
-            assert!(!peer.is_allowed(&allow) && peer.is_allowed(&[]), "{peer}");
+            assert!(!is_allowed(&peer, list) && is_allowed(&peer, ""), "{peer}");
         }
-        assert!(tcp("8.8.8.8:1").is_allowed(&[network("0.0.0.0", 0)]) && !unix(0).is_allowed(&[network("0.0.0.0", 0)]));
+        assert!(is_allowed(&tcp("8.8.8.8:1"), "0.0.0.0/0") && !is_allowed(&unix(0), "0.0.0.0/0"));
+        assert!(!is_allowed(&local("127.0.0.1:1", 7), list) && is_allowed(&local("10.1.2.1:1", 8), list));
+    }
+
+    #[test]
+    fn the_default_admits_known_local_users_and_verified_clients() {
+        for peer in [unix(0), unix(7), local("127.0.0.1:1", QEMU), named("kvm-1")] {
+            assert!(is_allowed(&peer, "local:7"), "{peer}");
+        }
+        let unknown = Peer { source: Source::Unknown, ..tcp("10.0.0.1:1") };
+        let unverified = Peer { tls: Some(Vec::new()), ..tcp("1.1.1.1:1") };
+        for peer in [unix(8), local("10.0.0.1:1", 8), tcp("10.0.0.2:1"), unknown, unverified] {
+            assert!(!is_allowed(&peer, "local:7 10.0.0.1"), "{peer}");
+        }
+        assert!(is_allowed(&tcp("10.0.0.1:1"), "local 10.0.0.1") && !is_allowed(&named("kvm-1"), "local cert:kvm-2"));
     }
 }

@@ -8,15 +8,16 @@
 //! T4: so are the connections of exports that the caller knows to be slow: [`Server::park_exports`].
 
 use super::crowd::Party;
-use super::export::Peer;
+use super::export::{Origin, Peer};
 use super::flight::InFlight;
+use super::source::Source;
 use super::window::Window;
 use super::{Export, OpenError, Server, Shared, connection, link::Link};
 use crate::protocol::ReplyStyle;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use std::io;
-use std::os::fd::OwnedFd;
+use std::os::fd::{AsFd, OwnedFd};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -42,12 +43,25 @@ pub struct Handover {
 pub struct Parked {
     /// [`Export::name`]
     pub export: String,
+    /// [`Export::asked`]. It is empty if the predecessor is older than version 0.5.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub asked: String,
     /// [`Export::grant`]
     pub grant: u64,
     pub peer: Peer,
     pub(super) style: ReplyStyle,
     /// Received and not looked at.
     pub(super) input: Vec<u8>,
+}
+
+impl Parked {
+    /// Asks the kernel for [`Peer::source`] again, which is not handed over.
+    pub fn find_source(&mut self, socket: impl AsFd) {
+        self.peer.source = match self.peer.origin {
+            Origin::Tcp(_) => Source::of_tcp(socket.as_fd()),
+            Origin::Unix { user } => Source::of_inherited_unix(socket, user),
+        };
+    }
 }
 
 #[derive(Debug, thiserror::Error)]

@@ -2,10 +2,11 @@
 
 use super::export::{Origin, Peer};
 use super::socket::{Socket, Stream};
+use super::source::Source;
 use socket2::SockRef;
 use std::io::{self, IoSlice};
 use std::net::Shutdown;
-use std::os::fd::OwnedFd;
+use std::os::fd::{AsFd, OwnedFd};
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 use tokio::io::{AsyncRead, AsyncWrite};
@@ -37,13 +38,17 @@ pub(super) struct Link {
 
 impl Link {
     pub fn tcp(stream: TcpStream) -> io::Result<Link> {
-        let peer = Peer { origin: Origin::Tcp(stream.peer_addr()?), tls: None };
+        let peer = Peer { origin: Origin::Tcp(stream.peer_addr()?), tls: None, source: Source::of_tcp(stream.as_fd()) };
         SockRef::from(&stream).set_tcp_notsent_lowat(INITIAL_UNSENT_BYTES)?;
         Ok(Link::new(Stream::Tcp(stream), peer))
     }
 
     pub fn unix(stream: UnixStream) -> io::Result<Link> {
-        let peer = Peer { origin: Origin::Unix { user: stream.peer_cred()?.uid() }, tls: None };
+        let peer = Peer {
+            origin: Origin::Unix { user: stream.peer_cred()?.uid() },
+            tls: None,
+            source: Source::of_unix(&stream)?,
+        };
         Ok(Link::new(Stream::Unix(stream), peer))
     }
 
@@ -136,7 +141,6 @@ impl Drop for SocketWriter {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use std::os::fd::AsFd;
     use tokio::io::AsyncWriteExt;
     use tokio::net::TcpListener;
 

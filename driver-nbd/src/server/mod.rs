@@ -21,6 +21,7 @@ mod reader;
 mod registry;
 mod slices;
 mod socket;
+mod source;
 mod tls;
 mod turnstile;
 mod window;
@@ -30,6 +31,7 @@ pub use crate::protocol::OpenError;
 pub use export::{Export, ExportEntry, ExportFuture, Exports, Later, Origin, Peer};
 pub use handover::{AdoptError, Handover, Parked};
 pub use listen::Listen;
+pub use source::{Holder, Source};
 pub use tls::{TlsError, TlsServer};
 
 use accounts::Accounts;

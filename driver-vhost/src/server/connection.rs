@@ -19,6 +19,7 @@ use std::io;
 use std::net::Shutdown;
 use std::os::fd::OwnedFd;
 use std::os::unix::net::UnixStream;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, MutexGuard};
 use std::time::Duration;
 use tokio::sync::oneshot;
@@ -46,6 +47,8 @@ pub struct Shared {
     workers: Vec<Worker>,
     /// An eventfd: the thread is to stop between two messages.
     hush: OwnedFd,
+    /// Whether the front end has closed the connection while it was served.
+    has_left: AtomicBool,
 }
 
 impl Connection {
@@ -67,9 +70,10 @@ impl Connection {
             announcer: Announcer::default(),
             workers: runtimes.into_iter().map(worker).collect(),
             hush: eventfd(0, EventfdFlags::CLOEXEC).map_err(io::Error::from).map_err(failed)?,
+            has_left: AtomicBool::new(false),
         });
         let _entered = runtime.enter();
-        let mut control = Control::new(shared.clone());
+        let mut control = Control::new(shared.clone(), disk.may_migrate());
         prepare(&mut control)?;
         let (runtime, span, (tell, silent)) = (runtime.clone(), Span::current(), oneshot::channel());
         let thread = std::thread::Builder::new().name("vhost-user".to_owned()).spawn(move || {
@@ -87,6 +91,10 @@ impl Connection {
     /// Whether it only waits for its device: either side has closed the socket.
     pub fn is_ending(&self) -> bool {
         super::listener::has_hung_up(&self.shared.socket)
+    }
+
+    pub fn has_left(&self) -> bool {
+        self.shared.has_left.load(Ordering::Acquire)
     }
 
     /// It takes no more requests, and ends when those in flight are returned.
@@ -202,7 +210,10 @@ fn talk(mut control: Control, silent: oneshot::Sender<Control>) {
     match serve() {
         // It comes back if the connection was closed meanwhile.
         Ok(()) => return drop(silent.send(control)),
-        Err(SetupError::Message(MessageError::Ended)) => tracing::debug!("vhost-user connection ended"),
+        Err(SetupError::Message(MessageError::Ended)) => {
+            control.shared.has_left.store(control.shared.phase() == Phase::Serving, Ordering::Release);
+            tracing::debug!("vhost-user connection ended");
+        }
         Err(error) => tracing::info!(%error, "vhost-user connection closed"),
     }
     control.shared.close();

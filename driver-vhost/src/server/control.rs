@@ -21,7 +21,6 @@ use vm_memory::{ByteValued, GuestAddress};
 const PROTOCOL_FEATURES: u64 = VhostUserVirtioFeatures::PROTOCOL_FEATURES.bits();
 const REPLY_ACK: u64 = VhostUserProtocolFeatures::REPLY_ACK.bits();
 const PROTOCOL_OFFERED: u64 = REPLY_ACK
-    | LOG_SHMFD
     | VhostUserProtocolFeatures::MQ.bits()
     | VhostUserProtocolFeatures::CONFIG.bits()
     | VhostUserProtocolFeatures::BACKEND_REQ.bits()
@@ -41,11 +40,20 @@ pub struct Control {
     pub inflight: Option<InflightRegion>,
     /// Kept while logging is off, because the front end can turn it on again without sending a log.
     pub log: Option<DirtyLog>,
+    pub offers_log: bool,
 }
 
 impl Control {
-    pub fn new(shared: Arc<Shared>) -> Control {
-        Control { shared, features: 0, protocol_features: 0, memory: Memory::default(), inflight: None, log: None }
+    pub fn new(shared: Arc<Shared>, offers_log: bool) -> Control {
+        Control {
+            shared,
+            features: 0,
+            protocol_features: 0,
+            memory: Memory::default(),
+            inflight: None,
+            log: None,
+            offers_log,
+        }
     }
 
     /// Waits for the next message and answers it. Within a tokio runtime. After an error the connection is to be closed.
@@ -72,7 +80,7 @@ impl Control {
     fn on_question(&mut self, message: &mut Message) -> Result<Option<Reply>> {
         Ok(Some(match message.request {
             FrontendReq::GET_FEATURES => Reply::number(self.offered()),
-            FrontendReq::GET_PROTOCOL_FEATURES => Reply::number(PROTOCOL_OFFERED),
+            FrontendReq::GET_PROTOCOL_FEATURES => Reply::number(self.protocol_offered()),
             FrontendReq::GET_QUEUE_NUM => Reply::number(QUEUES_MAX.into()),
             FrontendReq::GET_MAX_MEM_SLOTS => Reply::number(REGIONS_MAX as u64),
             FrontendReq::GET_VRING_BASE => {
@@ -81,7 +89,7 @@ impl Control {
             }
             FrontendReq::GET_CONFIG => self.get_config(message.take()?),
             FrontendReq::GET_INFLIGHT_FD => self.get_inflight(&message.take()?)?,
-            FrontendReq::SET_LOG_BASE => self.set_log_base(message)?,
+            FrontendReq::SET_LOG_BASE if self.offers_log => self.set_log_base(message)?,
             _ => return Ok(None),
         }))
     }
@@ -130,7 +138,11 @@ impl Control {
     }
 
     fn offered(&self) -> u64 {
-        self.shared.config().features() | PROTOCOL_FEATURES | LOG_ALL
+        self.shared.config().features() | PROTOCOL_FEATURES | if self.offers_log { LOG_ALL } else { 0 }
+    }
+
+    fn protocol_offered(&self) -> u64 {
+        PROTOCOL_OFFERED | if self.offers_log { LOG_SHMFD } else { 0 }
     }
 
     pub fn set_features(&mut self, features: u64) -> Result<()> {
@@ -139,7 +151,7 @@ impl Control {
     }
 
     pub fn set_protocol_features(&mut self, features: u64) -> Result<()> {
-        self.protocol_features = among(features, PROTOCOL_OFFERED)?;
+        self.protocol_features = among(features, self.protocol_offered())?;
         Ok(())
     }
 

@@ -75,7 +75,12 @@ impl Listener {
                 continue;
             };
             tokio::select! {
-                () = connection.ended() => self.connection = None,
+                () = connection.ended() => {
+                    if connection.has_left() {
+                        self.disk.on_left();
+                    }
+                    self.connection = None;
+                }
                 socket = accept(&self.socket) => match connection.is_ending() {
                     // E1.
                     true => self.waiting = Some(socket),

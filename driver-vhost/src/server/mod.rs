@@ -45,6 +45,12 @@ pub trait Disk: Send + Sync + 'static {
     /// The same for the connection that [`Export::adopt`] goes on with. It fails unless that may still use what it had.
     fn reopen(&self, peer: Peer) -> OpenFuture<'_>;
 
+    /// Whether the front end that was admitted last is offered the dirty log, without which it refuses to migrate.
+    fn may_migrate(&self) -> bool;
+
+    /// The front end has closed its connection itself.
+    fn on_left(&self) {}
+
     /// Where and how to serve the queues of the device that was opened last.
     fn threads(&self) -> Threads;
 }

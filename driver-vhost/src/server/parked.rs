@@ -6,6 +6,7 @@
 use super::SetupError;
 use super::control::Control;
 use super::memory::{map_inflight, map_log};
+use super::migration::{LOG_ALL, LOG_SHMFD};
 use super::vring::Vring;
 use crate::ring::DirtyLog;
 use serde::{Deserialize, Serialize};
@@ -168,6 +169,8 @@ impl FrontEnd {
 
     /// Into a connection that has had no message, and whose data path doesn't run yet (P1).
     pub fn restore(&self, control: &mut Control, descriptors: &Descriptors) -> Result<(), SetupError> {
+        // An offer cannot be withdrawn from a front end that stays connected.
+        control.offers_log |= self.protocol_features & LOG_SHMFD != 0 || self.features & LOG_ALL != 0;
         control.set_features(self.features)?;
         control.set_protocol_features(self.protocol_features)?;
         control.shared.sessions().for_each(|mut session| session.config.writeback = self.writeback);

@@ -203,6 +203,10 @@ impl Disk for Unwilling {
         unreachable!("it opens no device")
     }
 
+    fn may_migrate(&self) -> bool {
+        true
+    }
+
     fn serial(&self) -> Serial {
         SERIAL
     }

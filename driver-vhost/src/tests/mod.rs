@@ -26,6 +26,10 @@ const LONG: Duration = Duration::from_secs(60);
 struct Fixed(Arc<dyn BlockDevice>, Threads);
 
 impl Disk for Fixed {
+    fn may_migrate(&self) -> bool {
+        true
+    }
+
     fn serial(&self) -> Serial {
         SERIAL
     }

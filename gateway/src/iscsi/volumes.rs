@@ -7,7 +7,7 @@ use crate::report::Who;
 use crate::targets::{self, OpenTarget, TargetError};
 use ashlar_driver_iscsi::scsi::{self, Identity, KeepError, Naa, PortGroup, Reservations, TargetPort};
 use ashlar_driver_iscsi::{
-    Access, Chap, Credentials, Names, Opened, Portal, Refusal, Tap, TargetEntry, Targets, TargetsFuture, Tenure,
+    Access, Chap, Credentials, Names, Opened, Pass, Portal, Refusal, Tap, TargetEntry, Targets, TargetsFuture, Tenure,
 };
 use ashlar_types::ClusterId;
 use ashlar_types::iscsi::{IscsiGateway, IscsiInitiator, IscsiLogin, IscsiTarget, unit_id};
@@ -165,6 +165,16 @@ impl Targets for Volumes {
 
     fn runtime(&self, target: &str) -> Handle {
         self.targets.runtime(target)
+    }
+
+    fn pass<'a>(
+        &'a self,
+        target: &'a str,
+        initiator: &'a str,
+        peer: SocketAddr,
+        local: SocketAddr,
+    ) -> TargetsFuture<'a, Result<Option<Box<dyn Pass>>, Refusal>> {
+        Box::pin(super::pass::issue(&self.targets, target, initiator, peer, local))
     }
 
     fn tap(&self, names: &Names, address: SocketAddr) -> Option<Box<dyn Tap>> {

@@ -5,14 +5,17 @@ use super::clearances::{Clearance, Clearances};
 use super::in_use::InUse;
 use super::pieces::ZeroSplitter;
 use crate::clients::Clients;
+use crate::guests::{self, Guests, Visit};
+use crate::local_users::LocalUsers;
 use crate::report::Who;
 use ashlar_client::{ConnectionThread, Gateway, OpenError, OpenVolume};
 use ashlar_driver_nbd::OpenError as Refusal;
 use ashlar_driver_nbd::protocol::spec::{NBD_EINVAL, NBD_EIO, NBD_EPERM};
 use ashlar_driver_nbd::protocol::{Failure, Snapshot};
-use ashlar_driver_nbd::{Export, ExportEntry, ExportFuture, Exports, Later, Peer};
+use ashlar_driver_nbd::{Export, ExportEntry, ExportFuture, Exports, Later, Origin, Peer, Source};
 use ashlar_types::control::AttachmentInfo;
 use ashlar_types::export::ExportPolicy;
+use ashlar_types::tenure::Tenure;
 use ashlar_types::{BlockDevice, DiskName, StableId, VolumeId};
 use ashlar_wire_control::ControlClientError;
 use std::sync::Arc;
@@ -37,13 +40,15 @@ pub struct Volumes {
     pub clients: Clients,
     pub clearances: Clearances,
     pub in_use: InUse,
+    pub guests: Guests,
+    pub users: LocalUsers,
 }
 
 impl Exports for Volumes {
     fn list<'a>(&'a self, peer: &'a Peer) -> ExportFuture<'a, Vec<ExportEntry>> {
         Box::pin(async {
             let mut attachments = self.gateway.list().await.map_err(unavailable)?;
-            attachments.retain(|attachment| admits(&attachment.terms.policy, peer));
+            attachments.retain(|attachment| admits(&attachment.terms.policy, peer, &self.users));
             let barred = self.clearances.barred().await?;
             attachments
                 .retain(|attachment| attachment.name.snapshot.is_some() || !barred.contains(&attachment.stable_id()));
@@ -62,7 +67,7 @@ impl Exports for Volumes {
 
     fn open<'a>(&'a self, asked: &'a str, peer: &'a Peer) -> ExportFuture<'a, Arc<dyn Export>> {
         Box::pin(async move {
-            let name = asked.strip_prefix(UNBOUNDED).unwrap_or(asked);
+            let (name, named) = Tenure::split(asked.strip_prefix(UNBOUNDED).unwrap_or(asked));
             let volume = match name.strip_prefix(BY_ID) {
                 Some(rest) => self.open_by_id(rest, name, peer).await?,
                 None if name.is_empty() => {
@@ -73,15 +78,20 @@ impl Exports for Volumes {
                     self.gateway.open(name).await.map_err(|error| refusal(&error, error.to_string()))?
                 }
             };
-            self.export(volume, asked, peer).await
+            let served = self.export(volume, asked, peer).await?;
+            served.visit.check(named).await.map_err(|refusal| {
+                tracing::info!(volume = %served.volume.name(), %peer, %refusal, "refused an NBD client");
+                guest_refusal(asked, &refusal)
+            })?;
+            Ok(served as Arc<dyn Export>)
         })
     }
 }
 
 impl Volumes {
     /// `asked`: what the client has called it.
-    pub async fn export(&self, volume: Arc<OpenVolume>, asked: &str, peer: &Peer) -> Result<Arc<dyn Export>, Refusal> {
-        check_access(&volume.policy(), volume.name(), asked, peer)?;
+    pub async fn export(&self, volume: Arc<OpenVolume>, asked: &str, peer: &Peer) -> Result<Arc<Served>, Refusal> {
+        check_access(&volume.policy(), volume.name(), asked, peer, &self.users)?;
         let clearance = self.clearances.get(&self.gateway, &volume, asked).await?;
         let (export, tls) = (volume.name().to_string(), peer.tls.is_some());
         let device = self.clients.metered(
@@ -91,15 +101,28 @@ impl Volumes {
         let disconnect = Mutex::new(self.in_use.add(&volume));
         let (gateway, in_use) = (self.gateway.clone(), self.in_use.clone());
         let thread = gateway.place(volume.name()).add_connection();
-        let (peer, is_unbounded) = (peer.clone(), asked.starts_with(UNBOUNDED));
-        Ok(Arc::new(Served { thread, gateway, in_use, volume, device, peer, clearance, disconnect, is_unbounded }))
+        let visit = self.guests.visit(asked, volume.name(), guests::tenure_of(&gateway, &volume), peer.source);
+        let (peer, asked, users) = (peer.clone(), asked.to_owned(), self.users.clone());
+        Ok(Arc::new(Served {
+            thread,
+            gateway,
+            in_use,
+            volume,
+            device,
+            peer,
+            clearance,
+            disconnect,
+            asked,
+            users,
+            visit,
+        }))
     }
 
     /// An opening takes the attachment over and starts a session, or keeps one alive, which is not for anybody to bring about.
     async fn check_unopened(&self, name: &str, asked: &str, peer: &Peer) -> Result<(), Refusal> {
         let Ok(name) = name.parse::<DiskName>() else { return Ok(()) };
         let policy = match self.gateway.policy_if_open(&name) {
-            Some(known) if admits(&known, peer) => return Ok(()),
+            Some(known) if admits(&known, peer, &self.users) => return Ok(()),
             // It may have been put on the list just now.
             Some(known) => match tokio::time::timeout(POLICY_PATIENCE, self.ask_policy(&name)).await {
                 Ok(Ok(policy)) => policy,
@@ -115,7 +138,7 @@ impl Volumes {
                 Refusal::Unavailable(format!("{asked} {NO_ANSWER}"))
             })?,
         };
-        policy.map_or(Ok(()), |policy| check_access(&policy, &name, asked, peer))
+        policy.map_or(Ok(()), |policy| check_access(&policy, &name, asked, peer, &self.users))
     }
 
     /// `None`: it is not attached here, and an opening says why.
@@ -149,7 +172,9 @@ impl Volumes {
     }
 }
 
-struct Served {
+pub struct Served {
+    /// First, so that the connection stops counting before anything else ends.
+    visit: Visit,
     thread: ConnectionThread,
     gateway: Gateway,
     in_use: InUse,
@@ -160,12 +185,25 @@ struct Served {
     clearance: Option<Clearance>,
     /// A clone would count as another connection.
     disconnect: Mutex<watch::Receiver<()>>,
-    is_unbounded: bool,
+    asked: String,
+    users: LocalUsers,
 }
 
 impl Export for Served {
     fn name(&self) -> String {
         self.volume.name().to_string()
+    }
+
+    fn asked(&self) -> String {
+        self.asked.clone()
+    }
+
+    fn on_chosen(&self) -> ExportFuture<'_, ()> {
+        Box::pin(async { self.visit.record().await.map_err(|refusal| guest_refusal(&self.asked, &refusal)) })
+    }
+
+    fn on_left(&self) {
+        self.visit.leave();
     }
 
     fn device(&self) -> Arc<dyn BlockDevice> {
@@ -206,7 +244,7 @@ impl Export for Served {
     }
 
     fn is_unbounded(&self) -> bool {
-        self.is_unbounded
+        self.asked.starts_with(UNBOUNDED)
     }
 
     fn resize(&self, size: u64) -> Later<'_, Result<(), Failure>> {
@@ -235,7 +273,7 @@ impl Export for Served {
             };
             tokio::select! {
                 // It fails only without the volume, which is in `self`.
-                _ = terms.wait_for(|terms| !admits(&terms.policy, &self.peer)) => {}
+                _ = terms.wait_for(|terms| !admits(&terms.policy, &self.peer, &self.users)) => {}
                 () = withdrawn => {}
                 Ok(()) = disconnect.changed() => {}
             }
@@ -245,22 +283,43 @@ impl Export for Served {
 
 /// Who has attached it so has given it to a socket in the file system, and not to all that reach the gateway's port.
 fn is_for_vhost_user_alone(policy: &ExportPolicy) -> bool {
-    policy.vhost_user && policy.allow.is_empty()
+    policy.vhost_user && !policy.names_clients()
 }
 
-fn admits(policy: &ExportPolicy, peer: &Peer) -> bool {
-    !is_for_vhost_user_alone(policy) && peer.is_allowed(&policy.allow)
+fn admits(policy: &ExportPolicy, peer: &Peer, users: &LocalUsers) -> bool {
+    !is_for_vhost_user_alone(policy) && peer.is_allowed(policy, |user| users.contains(user))
 }
 
-fn check_access(policy: &ExportPolicy, name: &DiskName, asked: &str, peer: &Peer) -> Result<(), Refusal> {
+fn check_access(
+    policy: &ExportPolicy,
+    name: &DiskName,
+    asked: &str,
+    peer: &Peer,
+    users: &LocalUsers,
+) -> Result<(), Refusal> {
     if is_for_vhost_user_alone(policy) {
         return Err(Refusal::Forbidden(format!("{asked} is attached over vhost-user, and has no access list")));
     }
-    if !admits(policy, peer) {
+    if !admits(policy, peer, users) {
         tracing::info!(volume = %name, %peer, "an NBD client is not on the access list");
-        return Err(Refusal::Forbidden(format!("{peer} is not on the access list of {asked}")));
+        let who = match (peer.origin, peer.source) {
+            (Origin::Tcp(_), Source::Local { user, .. }) => format!("user {user} at {peer}"),
+            (_, Source::Unknown) => format!("{peer}, whose user the gateway cannot learn through sock_diag,"),
+            _ => peer.to_string(),
+        };
+        let advice = "see `ashlar volume access --help`";
+        return Err(Refusal::Forbidden(format!("{who} is not on the access list of {asked}; {advice}")));
     }
     Ok(())
+}
+
+fn guest_refusal(asked: &str, refusal: &guests::Refusal) -> Refusal {
+    let text = format!("{asked}: {refusal}");
+    match refusal {
+        guests::Refusal::OtherVolume => Refusal::Unknown(text),
+        guests::Refusal::Outdated | guests::Refusal::Fenced(_) => Refusal::Forbidden(text),
+        guests::Refusal::Unidentified(_) => Refusal::Unavailable(text),
+    }
 }
 
 fn unavailable(error: ControlClientError) -> Refusal {

@@ -5,6 +5,7 @@
 use ashlar_client::{Gateway, OpenVolume};
 use ashlar_types::control::VolumeInfo;
 use ashlar_types::qos::Limits;
+use ashlar_types::tenure::Tenure;
 use ashlar_types::{BlockDevice, DiskName, Name};
 use ashlar_wire_control::{ControlClient, ControlClientError, if_found};
 use std::collections::BTreeMap;
@@ -84,6 +85,14 @@ impl InUse {
     /// What the metadata service says of a volume, if there is one.
     pub async fn show(&self, name: &Name) -> Result<Option<VolumeInfo>, ControlClientError> {
         if_found(ashlar_ops::volume(&self.control, name).await)
+    }
+
+    /// The tenures of the disk's attachments at this gateway and at others.
+    pub async fn tenures(&self, disk: &DiskName) -> Result<Vec<Tenure>, ControlClientError> {
+        let cluster = self.gateway.cluster().id();
+        let attachments = self.show(&disk.volume).await?.into_iter().flat_map(|volume| volume.attachments);
+        let own = attachments.filter(|attachment| attachment.name == *disk);
+        Ok(own.map(|it| Tenure::new(cluster, it.stable_id(), it.id, it.terms.tenure)).collect())
     }
 
     /// Without an answer, the size that is known stays.

@@ -6,7 +6,7 @@ use crate::nbd::Volumes;
 use crate::outage::outlast;
 use crate::vhost::Left;
 use ashlar_client::{Gateway, OpenError, OpenVolume};
-use ashlar_driver_nbd::{OpenError as Refusal, Origin, Parked, Server};
+use ashlar_driver_nbd::{Export, OpenError as Refusal, Origin, Parked, Server};
 use ashlar_types::control::AttachmentInfo;
 use ashlar_types::error_text::reasons;
 use ashlar_types::{DiskName, SessionId, StableId};
@@ -194,13 +194,19 @@ impl Claim {
             volumes.clearances.clear(&volume);
         }
         let (name, mut count) = (self.name.to_string(), 0);
-        for (socket, parked) in all {
+        for (socket, mut parked) in all {
+            parked.find_source(&socket);
+            let asked = if parked.asked.is_empty() { name.clone() } else { parked.asked.clone() };
             let may_wait =
                 |error: &Refusal| matches!(error, Refusal::Unavailable(_)) && Instant::now() < self.resumption.deadline;
-            let export = || volumes.export(volume.clone(), &name, &parked.peer);
+            let export = || volumes.export(volume.clone(), &asked, &parked.peer);
             match outlast("checking access to a volume", may_wait, export).await {
-                Ok(export) => match server.adopt(socket, parked, export) {
-                    Ok(()) => count += 1,
+                Ok(export) => match server.adopt(socket, parked, export.clone()) {
+                    Ok(()) => {
+                        count += 1;
+                        // Its guest is waiting, and is on record already unless the predecessor is older.
+                        tokio::spawn(async move { export.on_chosen().await });
+                    }
                     Err(error) => self.lose(1, &error.to_string()),
                 },
                 Err(Refusal::Busy(error) | Refusal::Forbidden(error)) => {

@@ -156,7 +156,7 @@ impl Targets {
             error => TargetError::Unavailable(error.to_string()),
         })?;
         // An access list names NBD clients, and no initiator is one of them.
-        if !open.policy().allow.is_empty() {
+        if open.policy().is_exclusive() {
             return Err(TargetError::NotAuthorized);
         }
         let (info, sector_size) = (open.info(), open.sector_size());

@@ -3,6 +3,7 @@
 use super::TRIES;
 use crate::clients::Clients;
 use crate::error::GatewayError;
+use crate::guests::Guests;
 use crate::outage::outlast;
 use ashlar_client::Gateway;
 use ashlar_types::control::ControlError;
@@ -21,6 +22,7 @@ pub struct Portal {
     pub gateway: Gateway,
     pub control: ControlClient,
     pub clients: Clients,
+    pub guests: Guests,
     pub name: String,
     pub boot: BootId,
 }

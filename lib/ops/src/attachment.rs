@@ -4,9 +4,10 @@
 
 use crate::{AttachmentError, cluster_id, iscsi, iscsi_only};
 use ashlar_types::control::{AttachMode, AttachmentInfo, ControlError, ControlReply, ControlRequest, VolumeInfo};
+use ashlar_types::daemon::LevelReport;
 use ashlar_types::export::ExportPolicy;
 use ashlar_types::records::{Condition, RecordsChange};
-use ashlar_types::{DiskName, Generation, Name};
+use ashlar_types::{DiskName, Generation, Level, Name};
 use ashlar_wire_control::records::{self, Changed};
 use ashlar_wire_control::{ControlClientError, FromReply, MetadataService};
 use std::slice;
@@ -31,6 +32,11 @@ impl AttachOptions {
         let AttachOptions { gateway, mode, read_only, policy } = self.clone();
         ControlRequest::Attach { name, gateway, mode, read_only, policy: Box::new(policy) }
     }
+}
+
+/// Whether an attachment that is requested without an access list gets the entry `local`, and a list may have that entry.
+pub async fn has_default_list(service: &dyn MetadataService) -> Result<bool, ControlClientError> {
+    Ok(service.call::<LevelReport>(ControlRequest::LevelStatus).await?.cluster >= Level::EIGHT)
 }
 
 /// Attaches a volume, or one of its snapshots, for NBD or vhost-user. See [`iscsi::attach`] for iSCSI.

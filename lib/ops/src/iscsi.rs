@@ -241,7 +241,7 @@ pub(crate) fn keys(cluster: ClusterId, volume: StableId) -> [RecordKey; 2] {
     record_keys(&target_name(cluster, volume)).map(|key| key.parse().expect("a target's name is short and printable"))
 }
 
-pub(crate) async fn find(
+pub async fn find(
     service: &dyn MetadataService,
     cluster: ClusterId,
     volume: StableId,

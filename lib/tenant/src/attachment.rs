@@ -14,6 +14,8 @@ pub struct AttachOptions {
     /// Asks for NVMe/TCP with DH-HMAC-CHAP.
     pub host_nqn: Option<String>,
     pub read_only: bool,
+    /// The user who may connect over NBD if the gateway is on this host. The API then also admits this host's address.
+    pub user: Option<u32>,
 }
 
 #[expect(missing_debug_implementations, reason = "it may hold a CHAP secret")]
@@ -81,6 +83,9 @@ pub async fn attach(
     if let Some(nqn) = &options.host_nqn {
         connector["nqn"] = nqn.as_str().into();
         connector["dhchap"] = true.into();
+    }
+    if let Some(user) = options.user.filter(|_| options.initiator.is_none() && options.host_nqn.is_none()) {
+        connector["uid"] = user.into();
     }
     let mode = if options.read_only { "ro" } else { "rw" };
     let body = json!({ "attachment": { "volume_uuid": volume.id, "connector": connector, "mode": mode } });

@@ -58,6 +58,7 @@ pub mod source;
 pub mod split;
 pub mod survey;
 pub mod tagged;
+pub mod tenure;
 pub mod view;
 pub mod wipe;
 

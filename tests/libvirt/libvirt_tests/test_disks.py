@@ -115,7 +115,7 @@ class Disks(unittest.TestCase):
         self.assert_guest_reads()
         self.assert_guest_writes(across_crash=True)
         disk = ElementTree.fromstring(shell("virsh dumpxml --inactive guest1")).find("devices/disk")
-        self.assertEqual(disk.find("source").get("name"), "disk4")
+        self.assertEqual(disk.find("source").get("name").split("+")[0], "disk4")
         self.assertIsNotNone(disk.find("source/reconnect"))
         self.assertEqual((disk.find("driver").get("type"), disk.findtext("serial")), ("raw", "old"))
 

@@ -6,7 +6,7 @@ from pathlib import Path
 
 from cloud.suite import run_tests
 
-from .cluster import CLUSTER, ashlar
+from .cluster import CLUSTER, allow_migration, ashlar
 from .qemu import LOGS
 
 
@@ -15,7 +15,7 @@ def main(pattern: str) -> bool:
     # The guest so moves between a gateway that needs its notifications and one that suppresses them.
     config = CLUSTER / "gateway.2/config.toml"
     config.write_text("poll_microseconds = 20000\nthreads_per_volume = 2\n" + config.read_text())
-    ashlar("gateway", "restart")
+    allow_migration(True)
     try:
         return run_tests(Path(__file__).parent, pattern)
     finally:

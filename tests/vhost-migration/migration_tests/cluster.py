@@ -22,6 +22,14 @@ def attach(volume: str, gateway: str, *options: str) -> Path:
     return Path(ashlar("volume", "attach", volume, "--vhost-user", "--gateway", gateway, limit, *options))
 
 
+def allow_migration(allowed: bool) -> None:
+    """The tests' QEMU may be older than 10.1, and they never complete a migration without the gateway."""
+    setting = "vhost_user_migrate_any = true\n"
+    for config in CLUSTER.glob("gateway*/config.toml"):
+        config.write_text((setting if allowed else "") + config.read_text().replace(setting, ""))
+    ashlar("gateway", "restart")
+
+
 def kill(gateway: str) -> None:
     """Returns when the gateway's process has ended."""
     process = os.pidfd_open(int(PID_FILES[gateway].read_text().split()[0]))

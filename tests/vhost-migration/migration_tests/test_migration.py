@@ -7,7 +7,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
 
-from .cluster import ashlar, attach, kill
+from .cluster import CLUSTER, allow_migration, ashlar, attach, kill
 from .proxy import start_proxy
 from .qemu import GuestFailed, Qemu
 from .stream import Migration
@@ -45,6 +45,14 @@ class LiveMigration(unittest.TestCase):
         yield
         self.guest.verify()
         self.finish(migration)
+
+    def test_a_qemu_that_is_not_known_to_be_safe_refuses_to_migrate(self) -> None:
+        allow_migration(False)
+        self.addCleanup(allow_migration, True)
+        self.boot(attach(self.volume, self.source, "--shared"))
+        with self.assertRaisesRegex(RuntimeError, "Migration disabled"):
+            self.guest.execute("migrate", {"uri": "file:/dev/null"})
+        self.guest.verify()
 
     def test_twenty_migrations(self) -> None:
         self.boot(attach(self.volume, self.source, "--shared"))
@@ -87,6 +95,7 @@ class LiveMigration(unittest.TestCase):
         self.guest.execute("stop")
         ashlar("volume", "detach", self.volume)
         attach(self.volume, self.source, "--shared")
+        ashlar("gateway", "readmit", self.volume, "--config", str(CLUSTER / "gateway/config.toml"))
         self.guest.execute("cont")
         self.guest.verify()
         self.finish(self.begin())

@@ -15,7 +15,10 @@ pub fn info(state: &State, attachment: &Attachment) -> Option<(&'static str, Map
         Some(target) if attachment.is_nvme => ("nvmeof", nvme(state, attachment, target)?),
         Some(target) => ("iscsi", iscsi(state, attachment, target)?),
         None if attachment.device_gateway().is_some() => ("ublk", ublk(attachment, volume)?),
-        None => ("nbd", nbd(attachment.address.as_deref()?, attachment.is_tls, volume)?),
+        None => (
+            "nbd",
+            nbd(attachment.address.as_deref()?, attachment.is_tls, attachment.export_name(&volume.cluster_name))?,
+        ),
     };
     // A host's cache needs a block device, which QEMU's own NBD client does not give it.
     let is_cacheable =
@@ -57,14 +60,14 @@ fn ublk(attachment: &Attachment, volume: &Volume) -> Option<Value> {
 }
 
 /// What libvirt's network disks take as they are: name, hosts, ports, tls.
-fn nbd(address: &str, is_tls: bool, volume: &Volume) -> Option<Value> {
+fn nbd(address: &str, is_tls: bool, export: &str) -> Option<Value> {
     let (host, port) = host_and_port(address)?;
     Some(json!({
-        "name": volume.cluster_name.as_str(),
+        "name": export,
         "hosts": [host],
         "ports": [port],
         "tls": is_tls,
-        "uri": nbd_uri::tcp(address, volume.cluster_name.as_str(), is_tls, None),
+        "uri": nbd_uri::tcp(address, export, is_tls, None),
     }))
 }
 

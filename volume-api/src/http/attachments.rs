@@ -1,8 +1,9 @@
 //! `/attachments`, from 3.27 on: how Nova uses volumes.
 
+pub(super) mod access;
 mod view;
 
-use super::{Body, Call, NoContent};
+use super::{Body, Call, NoContent, Peer};
 use crate::core::attachment::{self, Attachment, Detacher, NewAttachment, Secrets, Unit};
 use crate::core::{Draft, Fault, Microversion, State, Volume, listing, volume};
 use crate::service::{random_dhchap_key, random_secret};
@@ -10,8 +11,8 @@ use ashlar_types::control::{AttachmentInfo, ControlRequest, VolumeInfo};
 use ashlar_types::daemon::LevelReport;
 use ashlar_types::{Level, Name, SectorSize};
 use ashlar_wire_control::ControlClientError;
-use axum::Json;
 use axum::extract::Path;
+use axum::{Extension, Json};
 use serde::Deserialize;
 use serde_json::Value;
 use utoipa::ToSchema;
@@ -101,10 +102,20 @@ enum Mode {
 
 /// Reserves a volume for a server, or attaches it to a host immediately.
 #[utoipa::path(post, path = "/attachments", request_body = Create, responses((status = 200, body = WrappedAttachment)))]
-async fn create(call: Call, Body(body): Body<Create>) -> Result<Json<WrappedAttachment>, Fault> {
+async fn create(
+    call: Call,
+    peer: Option<Extension<Peer>>,
+    Body(body): Body<Create>,
+) -> Result<Json<WrappedAttachment>, Fault> {
     call.since(27)?;
     call.caller.must_be_member("volume:attachment_create")?;
-    let body = body.attachment;
+    let mut body = body.attachment;
+    // A tenant's command knows its user, but not the address by which this network sees its host.
+    if let (Some(Value::Object(connector)), Some(Extension(Peer(address)))) = (&mut body.connector, peer)
+        && connector.contains_key("uid")
+    {
+        connector.entry("ip").or_insert_with(|| address.to_canonical().to_string().into());
+    }
     if body.mode.is_some() && call.version < Microversion(54) {
         return Err(Fault::bad_request("Invalid input: mode requires microversion 3.54 or later."));
     }
@@ -175,6 +186,7 @@ pub(super) async fn connect(
         }
     }
     let serving = if connector.is_some() { serving(call, volume_id).await? } else { call.api.gateway.clone() };
+    let before = access::clients(call, volume_id).await?;
     let made = call.change(|draft| {
         let made = make(draft)?;
         let made = attachment::choose_fabric(draft, made, &serving, call.api.iscsi_chap)?;
@@ -183,7 +195,9 @@ pub(super) async fn connect(
         let Some(unit) = &unit else { return Ok(made) };
         attachment::let_in_at_once(draft, made, unit, &call.api.gateway, &secrets)
     });
-    with_way(call, made.await?.value, &secrets).await
+    let attachment = with_way(call, made.await?.value, &secrets).await?;
+    access::update(call, volume_id, &before).await?;
+    Ok(attachment)
 }
 
 /// The cluster would attach a volume to any name, and the host would wait for its device for ever.
@@ -290,7 +304,9 @@ async fn delete(call: Call, Path(id): Path<String>) -> Result<Json<Remaining>, F
     };
     let (name, volume_id) = call.read(volume_of).await?;
     let by = detacher(&call, &volume_id).await?;
+    let before = access::clients(&call, &volume_id).await?;
     call.take_away(|draft, there| attachment::delete(draft, &by, &id, there)).await?;
+    access::update(&call, &volume_id, &before).await?;
     call.api.service.wait_until_fenced(&name).await?;
     let rest = call.read(|state| Ok(state.of_parent::<Attachment>(&volume_id).map(|a| Summary::new(a)).collect()));
     Ok(Json(Remaining { attachments: rest.await? }))

@@ -70,6 +70,29 @@ async fn a_server_reserves_connects_completes_and_detaches() {
 }
 
 #[tokio::test]
+async fn a_host_is_on_the_access_list_while_it_has_the_volume_over_nbd() {
+    let cloud = Cloud::new();
+    let volume = volume(&cloud).await;
+    let allowed = || match cloud.cluster.ask(ControlRequest::AttachmentList { gateway: None }) {
+        Ok(ControlReply::Attachments(all)) => Vec::from_iter(all[0].terms.policy.allow.iter().map(ToString::to_string)),
+        other => panic!("{other:?}"),
+    };
+    let connect = async |ip: &str| {
+        let connector = json!({"host": ip, "ip": ip});
+        let body = json!({"attachment": {"volume_uuid": volume, "instance_uuid": SERVER, "connector": connector}});
+        let made = cloud.expect(200, MEMBER, "POST /v3/attachments", body).await;
+        let export = made["attachment"]["connection_info"]["name"].as_str().expect("a name");
+        assert!(ashlar_types::tenure::Tenure::split(export).1.is_some(), "{export}");
+        format!("DELETE /v3/attachments/{}", made["attachment"]["id"].as_str().expect("an id"))
+    };
+    let delete_source = connect("10.0.0.5").await;
+    connect("10.0.0.6").await;
+    assert_eq!(allowed(), ["local", "10.0.0.5/32", "10.0.0.6/32"]);
+    cloud.expect_of_service(200, MEMBER, &delete_source, Value::Null).await;
+    assert_eq!(allowed(), ["local", "10.0.0.6/32"]);
+}
+
+#[tokio::test]
 async fn a_server_that_moves_has_the_volume_twice_and_the_gateway_once() {
     let cloud = Cloud::new();
     let volume = volume(&cloud).await;

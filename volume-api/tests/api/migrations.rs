@@ -118,7 +118,8 @@ async fn a_volume_is_used_while_its_data_follow() {
 
     let attachment = json!({"attachment": {"volume_uuid": id, "connector": {"host": "h"}}});
     let made = cloud.expect(200, MEMBER, "POST /v3/attachments", attachment).await;
-    assert_eq!(made["attachment"]["connection_info"]["name"], only_volume(&cloud).name.as_str());
+    let export = made["attachment"]["connection_info"]["name"].as_str().expect("a name");
+    assert_eq!(ashlar_types::tenure::Tenure::split(export).0, only_volume(&cloud).name.as_str());
     cloud.cluster.works(true);
     assert_eq!(until_migration(&cloud, "success", &id).await["status"], "attaching");
     assert_eq!(only_volume(&cloud).origin, None);

@@ -10,15 +10,20 @@ use crate::target::{self, Target};
 use crate::tenant::VolumeApi;
 use ashlar_ops::attachment::{self, AttachOptions};
 use ashlar_ops::gateway::{self, ChoiceOptions};
+use ashlar_ops::nbd_uri;
 use ashlar_types::Name;
 use ashlar_types::control::{AttachmentInfo, VolumeInfo};
+use ashlar_types::export::Principal;
 use ashlar_types::nvme::Fabric;
+use ashlar_types::tenure::{Tenure, export_name};
 use ashlar_volume_api::core::Volume;
 use ashlar_volume_api::core::attachment::Attachment as Record;
-use axum::Json;
+use ashlar_volume_api::http::Peer;
 use axum::response::NoContent;
+use axum::{Extension, Json};
 use serde::{Deserialize, Serialize};
 use serde_json::json;
+use std::net::IpAddr;
 use std::sync::Arc;
 use utoipa::ToSchema;
 
@@ -86,8 +91,8 @@ fn records(call: &Call, volume: &Volume) -> Vec<Arc<Record>> {
     call.admin.service.look(|state| state.of_parent::<Record>(&volume.id).cloned().collect())
 }
 
-fn recorded_connection(record: &Record, export: &Name) -> Option<Connection> {
-    Connection::nbd(record.address.as_ref()?, export.as_str(), record.is_tls, record.is_read_only)
+fn recorded_connection(record: &Record, volume: &Name) -> Option<Connection> {
+    Connection::nbd(record.address.as_ref()?, record.export_name(volume), record.is_tls, record.is_read_only)
 }
 
 /// Only the gateway knows whether it requires TLS. Like the volume API, this assumes no TLS if it cannot be reached.
@@ -97,24 +102,36 @@ async fn probed_connection(call: &Call, attachment: &AttachmentInfo) -> Option<C
     let key = (address.clone(), crate::unix_now() / 60);
     let probe = tokio::time::timeout(OPTIONAL_TIMEOUT, call.admin.service.requires_nbd_tls(address));
     let is_tls = call.admin.nbd_tls.get_or_insert_async(&key, probe).await.unwrap_or(false);
-    Connection::nbd(address, &attachment.name.to_string(), is_tls, attachment.read_only)
+    Connection::nbd(address, &export_of(call, attachment).await.ok()?, is_tls, attachment.read_only)
+}
+
+async fn export_of(call: &Call, attachment: &AttachmentInfo) -> Result<String> {
+    Ok(export_name(&attachment.name, Tenure::of(call.admin.service.cluster_id().await?, attachment)))
 }
 
 /// Attaches a volume over NBD, and returns how to connect to it.
 #[utoipa::path(post, path = "/volumes/{id}/attach", request_body = NewAttachment, responses((status = 200, body = Connection)))]
 pub async fn attach_volume(
     call: Call,
+    peer: Option<Extension<Peer>>,
     Path(id): Path<String>,
     Body(new): Body<NewAttachment>,
 ) -> Result<Json<Connection>> {
+    // The user runs the printed command on the browser's host.
+    let browser = peer.map(|Extension(Peer(address))| address.to_canonical()).filter(|address| !address.is_loopback());
     let connection = match Target::find(&call, &id).await? {
-        Target::Cluster(name) => attach_in_cluster(&call, name, new).await?,
-        Target::Project(api, volume) => attach_in_project(&call, &api, &volume, new).await?,
+        Target::Cluster(name) => attach_in_cluster(&call, name, new, browser).await?,
+        Target::Project(api, volume) => attach_in_project(&call, &api, &volume, new, browser).await?,
     };
     connection.map(Json).ok_or_else(|| Error::conflict("The volume is attached, but its gateway has no valid address."))
 }
 
-async fn attach_in_cluster(call: &Call, name: Name, new: NewAttachment) -> Result<Option<Connection>> {
+async fn attach_in_cluster(
+    call: &Call,
+    name: Name,
+    new: NewAttachment,
+    browser: Option<IpAddr>,
+) -> Result<Option<Connection>> {
     let volume = target::show(call, &name).await?;
     let mut choice = ChoiceOptions::default();
     choice.name = new.gateway.as_deref();
@@ -123,10 +140,15 @@ async fn attach_in_cluster(call: &Call, name: Name, new: NewAttachment) -> Resul
     let gateway = chosen.ok_or_else(|| Error::conflict("No suitable gateway is up. See `ashlar gateway list`."))?;
     let mut options = AttachOptions::new(gateway.name);
     options.read_only = new.read_only;
-    attachment::attach(&call.admin.control, &volume, None, &options).await?;
+    if let Some(browser) = browser.filter(|_| !nbd_uri::is_loopback(&gateway.nbd_address))
+        && attachment::has_default_list(&call.admin.control).await?
+    {
+        options.policy.allow = vec![Principal::Local(0), Principal::host(browser)];
+    }
+    let attached = attachment::attach(&call.admin.control, &volume, None, &options).await?;
     wait_until_fenced(call, &volume).await?;
     let is_tls = call.admin.service.requires_nbd_tls(&gateway.nbd_address).await;
-    Ok(Connection::nbd(&gateway.nbd_address, name.as_str(), is_tls, new.read_only))
+    Ok(Connection::nbd(&gateway.nbd_address, &export_of(call, &attached).await?, is_tls, new.read_only))
 }
 
 async fn attach_in_project(
@@ -134,6 +156,7 @@ async fn attach_in_project(
     api: &VolumeApi,
     volume: &Volume,
     new: NewAttachment,
+    browser: Option<IpAddr>,
 ) -> Result<Option<Connection>> {
     if new.gateway.is_some() {
         return Err(Error::invalid("The API's configuration chooses the gateway of a project's volume."));
@@ -142,7 +165,11 @@ async fn attach_in_project(
         return Err(Error::conflict("Attach an encrypted volume through Nova. Plain writes would destroy its header."));
     }
     let mode = if new.read_only { "ro" } else { "rw" };
-    let fields = json!({ "volume_uuid": volume.id, "connector": { "host": "dashboard" }, "mode": mode });
+    let mut connector = json!({ "host": "dashboard" });
+    if let Some(browser) = browser {
+        connector["ip"] = browser.to_string().into();
+    }
+    let fields = json!({ "volume_uuid": volume.id, "connector": connector, "mode": mode });
     let id = api.create("attachment", fields).await?;
     api.post(&format!("/attachments/{id}/action"), json!({ "os-complete": {} })).await?;
     Ok(call.admin.service.look(|state| recorded_connection(state.get::<Record>(&id)?, &volume.cluster_name)))

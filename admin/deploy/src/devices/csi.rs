@@ -42,6 +42,8 @@ impl LocalDevices for CsiDevices {
             cluster: parse_cluster(&local.cluster_id)?,
             disk: volume.parse().map_err(|error| format!("{volume:?} is not a volume's name: {error}"))?,
             attachment: AttachmentId(local.cluster_attachment.parse().map_err(|_| "the attachment is not a number")?),
+            // The volume API never takes a volume over, so each of its attachments has one tenure.
+            tenure: 0,
         };
         map(Mapping { target, gateway, nbd_socket }).map(|record| record.path()).map_err(text)
     }

@@ -106,6 +106,8 @@ fn write_gateway(layout: &Layout, cluster: &ClusterFile, number: u8) -> Result<(
         nbd_advertise: None,
         nbd_socket: entry.nbd_socket.clone(),
         nbd_connections_max: GatewayConfig::CONNECTIONS_DEFAULT,
+        qemu_users: Vec::new(),
+        vhost_user_migrate_any: false,
         nbd_tls: nbd_tls::config(layout),
         nbd_refuse_at_shutdown: false,
         iscsi: iscsi.map(|listen| IscsiConfig {

@@ -7,6 +7,7 @@ use ashlar_gateway::vhost_socket;
 use ashlar_types::control::{AttachmentInfo, VolumeInfo};
 use ashlar_types::export::Principal;
 use ashlar_types::iscsi::{IscsiInitiator, IscsiLogin};
+use ashlar_types::tenure::{Tenure, export_name};
 use ashlar_types::{ClusterId, SectorSize, StableId};
 use std::fmt::{self, Write};
 
@@ -46,7 +47,8 @@ pub(super) fn nbd(
     } else {
         (tcp_host(&attachment.nbd_address), if is_tls { " tls='yes'" } else { "" })
     };
-    let attributes = format!("protocol='nbd' name='{}'{tls}", Escaped(&attachment.name));
+    let export = export_name(&attachment.name, Tenure::of(cluster, attachment));
+    let attributes = format!("protocol='nbd' name='{}'{tls}", Escaped(export));
     let source = element("source", &attributes, &[host, format!("<reconnect delay='{RECONNECT_SECONDS}'/>")]);
     network_disk(args, cluster, attachment.stable_id(), sector_size, source)
 }

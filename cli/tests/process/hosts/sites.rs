@@ -192,6 +192,11 @@ impl Sites {
     fn attach(&self, guest: usize, site: usize) {
         let volume = format!("guest-{guest}");
         self.ok(site, &documented("volume attach NAME --gateway HOST --force", &[&volume, NAMES[site]]));
+        // The guest stands for one that is started anew, but is a thread of a process that this gateway may have fenced.
+        let config = format!("{}/gateway.toml", self.hosts[site].dir());
+        self.wait(site, &format!("gateway readmit {volume} --config {config}"), "the gateway answers", |it| {
+            it["guests"].is_u64()
+        });
         let link = self.sockets.path().join("new");
         std::os::unix::fs::symlink(self.hosts[site].path("nbd.sock"), &link).expect("ours");
         std::fs::rename(link, self.sockets.path().join(volume)).expect("ours");

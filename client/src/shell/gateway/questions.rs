@@ -5,7 +5,7 @@ use crate::shell::cluster::wrong_answer;
 use crate::shell::keys::Granted;
 use crate::shell::observer::DiskState;
 use ashlar_types::control::{AttachmentInfo, ControlError, ControlReply, ControlRequest, SnapshotState};
-use ashlar_types::{DiskName, LayerId, Name, SessionId, VolumeId};
+use ashlar_types::{AttachmentId, DiskName, LayerId, Name, SessionId, VolumeId};
 use ashlar_wire_control::ControlClientError;
 use std::time::{Duration, Instant};
 
@@ -75,6 +75,10 @@ impl Gateway {
 impl OpenVolume {
     pub fn session(&self) -> SessionId {
         self.volume.session()
+    }
+
+    pub fn attachment(&self) -> AttachmentId {
+        self.volume.attachment()
     }
 
     /// Whether it is of this attachment, whose generation nothing but its own opening has raised since.

@@ -835,9 +835,13 @@ impl ControlRequest {
         use super::handling::{leader, logged, read};
         use {ControlRequest as R, EncryptionRequest as E};
         match self {
+            R::Attach { policy, .. } if policy.admits_local() => logged(8, Volumes).with_records(),
             R::Attach { policy, .. } if **policy != ExportPolicy::default() => logged(3, Volumes).with_records(),
             R::Attach { .. } => logged(1, Volumes).with_records(),
             R::AttachmentList { .. } => read(1, Volumes),
+            R::AttachmentSetPolicy { policy, .. } if policy.admits_local() => {
+                logged(8, Volumes).repeatable().with_records()
+            }
             R::AttachmentSetPolicy { .. } => logged(3, Volumes).repeatable().with_records(),
             R::AuditList { .. } => read(2, Operate),
             R::BalancePause { .. } => logged(1, Admin).repeatable(),

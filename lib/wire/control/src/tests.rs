@@ -205,7 +205,13 @@ fn policy() -> Box<ExportPolicy> {
 }
 
 fn terms() -> Box<Terms> {
-    Box::new(Terms { revision: Revision(70), policy: *policy(), volume_limits: qos().limits, other_attachments: 2 })
+    Box::new(Terms {
+        revision: Revision(70),
+        policy: *policy(),
+        volume_limits: qos().limits,
+        other_attachments: 2,
+        tenure: 3,
+    })
 }
 
 fn snapshot(state: SnapshotState) -> SnapshotInfo {

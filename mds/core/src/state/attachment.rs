@@ -10,13 +10,16 @@
 //! What is written to a non-persistent volume ends with the attachment (mode.rs).
 
 use super::admit::{Condition, Operation};
+use super::terms::local_users;
 use super::volume::Volume;
 use super::{ClusterState, Outcome, check_text, invalid, limit, not_found, wrong_state};
 use ashlar_types::control::{AttachGrant, AttachMode, AttachmentInfo, ControlError, ControlReply};
 use ashlar_types::daemon::GatewayInfo;
-use ashlar_types::export::ExportPolicy;
+use ashlar_types::export::{ExportPolicy, Principal};
 use ashlar_types::tagged::is_default;
-use ashlar_types::{AttachmentId, BootId, DiskName, Generation, Name, SectorSize, SessionId, SnapshotId, VolumeId};
+use ashlar_types::{
+    AttachmentId, BootId, DiskName, Generation, Level, Name, SectorSize, SessionId, SnapshotId, VolumeId,
+};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 
@@ -59,6 +62,13 @@ pub(super) struct AttachmentRecord {
     /// Its holder replaces the volume's contents, which are incomplete until the attachment ends. From level 7.
     #[serde(rename = "ov", default, skip_serializing_if = "is_default")]
     pub(super) overwrites: bool,
+    /// An access list of only `Principal::Local`. Nearly every attachment has one, so it is kept apart from `policy`,
+    /// which is large and which all gateways are told about. From level 8.
+    #[serde(rename = "lu", default, skip_serializing_if = "is_default")]
+    pub(super) local_users: Vec<u32>,
+    /// See `Terms::tenure`. From level 8.
+    #[serde(rename = "t", default, skip_serializing_if = "is_default")]
+    pub(super) tenure: u32,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -75,10 +85,13 @@ impl ClusterState {
         gateway: String,
         mode: AttachMode,
         read_only: bool,
-        policy: ExportPolicy,
+        mut policy: ExportPolicy,
     ) -> Outcome {
         check_text("the gateway's name", &gateway, false)?;
         policy.check().map_err(|error| invalid(error.to_string()))?;
+        if policy.allow.is_empty() && self.level() >= Level::EIGHT {
+            policy.allow.push(Principal::Local(0));
+        }
         let volume = self.usable_volume(&name.volume)?;
         let id = volume.id();
         let snapshot = volume.snapshot_id(name)?;
@@ -87,6 +100,7 @@ impl ClusterState {
             return match present {
                 Some(present) => {
                     self.check_same_policy(name, &volume.attachments[&present], &policy)?;
+                    self.admit_local_users(id, present, &policy)?;
                     self.attachment_reply(id, present)
                 }
                 None => self.add_attachment(id, snapshot, gateway, true, true, policy),
@@ -106,7 +120,9 @@ impl ClusterState {
                 }
                 if let Some(present) = present {
                     self.check_same_policy(name, &volume.attachments[&present], &policy)?;
-                    return self.attach_again(id, present, read_only);
+                    self.check_same_mode(id, present, read_only)?;
+                    self.admit_local_users(id, present, &policy)?;
+                    return self.attachment_reply(id, present);
                 }
                 self.admit(volume, Operation::Share)?;
             }
@@ -122,11 +138,11 @@ impl ClusterState {
     }
 
     /// The same once more is the same answer; a gateway has one attachment of a volume, which is not changed under its users.
-    fn attach_again(&self, volume: VolumeId, present: AttachmentId, read_only: bool) -> Outcome {
+    fn check_same_mode(&self, volume: VolumeId, present: AttachmentId, read_only: bool) -> Result<(), ControlError> {
         let record = &self.volumes[&volume];
         let attachment = &record.attachments[&present];
         if attachment.read_only == read_only {
-            return self.attachment_reply(volume, present);
+            return Ok(());
         }
         let text = |read_only| if read_only { "read-only" } else { "for reading and writing" };
         let (name, gateway) = (record.name.as_str(), &attachment.gateway);
@@ -141,14 +157,21 @@ impl ClusterState {
         if !read_only {
             self.mark_mirror_writable(volume);
         }
+        let Some(kept) = kept else { return };
+        let counts_tenures = self.level() >= Level::EIGHT;
         let record = self.volumes.get_mut(&volume).expect("the caller looked it up");
-        let Some(attachment) = kept.and_then(|id| record.attachments.get_mut(&id)) else {
-            return;
-        };
+        let attachment = record.attachments.get_mut(&kept).expect("the caller looked it up");
         attachment.shared = false;
         attachment.read_only = read_only;
+        if counts_tenures {
+            // A device takes the numbers 0 and 1 for the same tenure.
+            attachment.tenure = attachment.tenure.max(1).saturating_add(1);
+        }
         if attachment.opened {
-            self.next_generation(volume, kept.expect("it was found by this id"));
+            self.next_generation(volume, kept);
+        }
+        if counts_tenures {
+            self.policy_moved(volume, kept);
         }
     }
 
@@ -161,6 +184,7 @@ impl ClusterState {
         read_only: bool,
         policy: ExportPolicy,
     ) -> Outcome {
+        let tenure = u32::from(self.level() >= Level::EIGHT);
         let record = self.volumes.get_mut(&volume).expect("the caller looked it up");
         let alike = record.attachments.values().filter(|a| a.snapshot.is_some() == snapshot.is_some()).count();
         if alike >= ATTACHMENTS_PER_VOLUME_MAX {
@@ -183,6 +207,8 @@ impl ClusterState {
             replaced: BTreeSet::new(),
             policy: None,
             overwrites: false,
+            local_users: local_users(&policy),
+            tenure,
         };
         self.census.attachments.add(volume, &attachment);
         record.attachments.insert(id, attachment);
@@ -528,7 +554,9 @@ impl Volume {
 
 impl AttachmentRecord {
     pub(super) fn policy(&self) -> ExportPolicy {
-        self.policy.as_deref().cloned().unwrap_or_default()
+        let mut policy = self.policy.as_deref().cloned().unwrap_or_default();
+        policy.allow.extend(self.local_users.iter().copied().map(Principal::Local));
+        policy
     }
 
     fn is_at(&self, gateway: &str, snapshot: Option<SnapshotId>) -> bool {

@@ -7,7 +7,7 @@ use super::format::compact::CompactQos;
 use super::volume::Volume;
 use super::{ClusterState, Outcome, invalid, not_found, wrong_state};
 use ashlar_types::control::ControlError;
-use ashlar_types::export::{ExportPolicy, Terms};
+use ashlar_types::export::{ExportPolicy, Principal, Terms};
 use ashlar_types::iscsi::{TARGETS, target_name};
 use ashlar_types::qos::{Qos, Shares};
 use ashlar_types::tagged::is_default;
@@ -70,7 +70,7 @@ impl ClusterState {
         let volume = volume.id();
         // Initiators that are logged in would go on. Gateways refuse new ones by themselves.
         let target = format!("{TARGETS}{}", target_name(self.cluster, self.volumes[&volume].stable_id));
-        if !policy.allow.is_empty() && name.snapshot.is_none() && self.record(&target).is_some() {
+        if policy.is_exclusive() && name.snapshot.is_none() && self.record(&target).is_some() {
             return Err(wrong_state(format!(
                 "volume {name} is an iSCSI target or an NVMe subsystem, and access lists apply only to NBD; use \
                  --initiator and --chap, or --host-nqn and --dhchap, of `volume attach` instead"
@@ -80,13 +80,35 @@ impl ClusterState {
         self.attachment_reply(volume, id)
     }
 
-    pub(super) fn set_policy(&mut self, volume: VolumeId, attachment: AttachmentId, policy: ExportPolicy) {
+    pub(super) fn set_policy(&mut self, volume: VolumeId, attachment: AttachmentId, mut policy: ExportPolicy) {
+        let users = local_users(&policy);
+        if !users.is_empty() {
+            policy.allow.clear();
+        }
         let policy = (!is_default(&policy)).then(|| Box::new(policy));
         let record = self.volume_mut(volume).attachments.get_mut(&attachment).expect("the caller looked it up");
-        if record.policy != policy {
-            record.policy = policy;
+        if record.policy != policy || record.local_users != users {
+            (record.policy, record.local_users) = (policy, users);
             self.touch_terms();
         }
+    }
+
+    /// Adds the user who attaches a disk once more to its default access list. An open attachment stays open.
+    pub(super) fn admit_local_users(
+        &mut self,
+        volume: VolumeId,
+        attachment: AttachmentId,
+        asked: &ExportPolicy,
+    ) -> Result<(), ControlError> {
+        let mut policy = self.volumes[&volume].attachments[&attachment].policy();
+        if policy.admits_local() {
+            let is_new = |user: &u32| !policy.admits_user(*user, |user| user == 0);
+            let new: Vec<_> = local_users(asked).into_iter().filter(is_new).map(Principal::Local).collect();
+            policy.allow.extend(new);
+            policy.check().map_err(|error| invalid(error.to_string()))?;
+            self.set_policy(volume, attachment, policy);
+        }
+        Ok(())
     }
 
     /// Whether an attachment that is there already is what somebody asks for. Who names no policy takes it as it is, unless it has an access
@@ -98,7 +120,9 @@ impl ClusterState {
         asked: &ExportPolicy,
     ) -> Result<(), ControlError> {
         let has = present.policy();
-        if has == *asked || (*asked == ExportPolicy::default() && has.allow.is_empty()) {
+        let options = |policy: &ExportPolicy| ExportPolicy { allow: Vec::new(), ..policy.clone() };
+        let has_options = options(asked) == options(&has) || is_default(&options(asked));
+        if has == *asked || (has_options && !asked.names_clients() && !has.is_exclusive()) {
             return Ok(());
         }
         Err(wrong_state(format!(
@@ -114,7 +138,7 @@ impl ClusterState {
         }
     }
 
-    /// Y2: another gateway has it now, and may have to offer it by itself.
+    /// Y2: another gateway or another guest has it now, and the gateway may have to offer it by itself.
     pub(super) fn policy_moved(&mut self, volume: VolumeId, attachment: AttachmentId) {
         if self.volumes[&volume].attachments[&attachment].policy.is_some() {
             self.touch_terms();
@@ -137,6 +161,7 @@ impl ClusterState {
             policy: attachment.policy(),
             volume_limits: limits.copied().unwrap_or_default(),
             other_attachments: u32::try_from(others).expect("a volume has few attachments"),
+            tenure: attachment.tenure,
         })
     }
 
@@ -148,4 +173,10 @@ impl ClusterState {
         let entry = |volume: &VolumeId| (*volume, (self.volumes[volume].backing.pool, self.qos_of(*volume).share));
         (self.terms.shares_modified > revision).then(|| self.census.with_share.iter().map(entry).collect())
     }
+}
+
+/// Returns the users of an access list that has only [`Principal::Local`], and none for any other.
+pub(super) fn local_users(policy: &ExportPolicy) -> Vec<u32> {
+    let user = |entry: &Principal| if let Principal::Local(user) = entry { Some(*user) } else { None };
+    policy.allow.iter().map(user).collect::<Option<_>>().unwrap_or_default()
 }

@@ -34,6 +34,9 @@ pub(super) fn check(connector: &Value) -> Result<(), Fault> {
     if !connector[GATEWAY_KEY].is_null() && device_gateway(connector).is_none_or(str::is_empty) {
         return refuse("the connector's ublk_gateway must be the name of a gateway");
     }
+    if !connector["uid"].is_null() && connector["uid"].as_u64().is_none_or(|user| user > u32::MAX.into()) {
+        return refuse("the connector's uid must be a user id");
+    }
     let mode = &connector["mode"];
     if !mode.is_null() && mode != "ro" && mode != "rw" {
         return refuse("the connector's mode must be 'ro' or 'rw'");

@@ -24,7 +24,8 @@ use super::{Caller, Document, Draft, Fault, State, Time, Volume};
 use ashlar_types::control::{AttachMode, AttachmentInfo, ControlRequest};
 use ashlar_types::nvme::Fabric;
 use ashlar_types::tagged::is_default;
-use ashlar_types::{ClusterId, DiskName, SectorSize};
+use ashlar_types::tenure::{Tenure, export_name};
+use ashlar_types::{ClusterId, DiskName, Name, SectorSize};
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 use uuid::Uuid;
@@ -73,6 +74,9 @@ pub struct Attachment {
     /// Whether the gateway required TLS at `address` when the host connected.
     #[serde(default)]
     pub is_tls: bool,
+    /// The export name at `address`, if it is qualified by a tenure. From level 8.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub export: Option<String>,
     /// The volume's, known once the host is connected.
     #[serde(default, skip_serializing_if = "is_default")]
     pub sector_size: SectorSize,
@@ -96,6 +100,11 @@ impl Attachment {
     /// The protocol of its target, if it has or gets one.
     pub fn fabric(&self) -> Fabric {
         if self.is_nvme { Fabric::Nvme } else { Fabric::Iscsi }
+    }
+
+    /// The name of its NBD export.
+    pub fn export_name<'a>(&'a self, volume: &'a Name) -> &'a str {
+        self.export.as_deref().unwrap_or(volume.as_str())
     }
 
     /// The gateway of which its host wants a ublk device.
@@ -185,6 +194,7 @@ pub fn create(
         host_name: None,
         address: None,
         is_tls: false,
+        export: None,
         sector_size: SectorSize::default(),
         target: None,
         is_nvme: false,
@@ -387,7 +397,8 @@ pub fn open_way(
     iscsi::leave_target(draft, attachment);
     iscsi::bind(draft, cluster, served);
     let address = Some(served.nbd_address.clone());
-    let attachment = Attachment { address, is_tls, sector_size, target: None, ..attachment.clone() };
+    let export = Tenure::of(cluster, served).map(|tenure| export_name(&served.name, Some(tenure)));
+    let attachment = Attachment { address, is_tls, export, sector_size, target: None, ..attachment.clone() };
     draft.put(&attachment);
     Ok(attachment)
 }

@@ -28,6 +28,7 @@ impl From<Terms> for proto::Terms {
             policy: unless_default(t.policy),
             volume_limits: unless_default(t.volume_limits),
             other_attachments: t.other_attachments,
+            tenure: t.tenure,
         }
     }
 }
@@ -40,6 +41,7 @@ impl TryFrom<proto::Terms> for Terms {
             policy: try_or_default(t.policy)?,
             volume_limits: or_default(t.volume_limits),
             other_attachments: t.other_attachments,
+            tenure: t.tenure,
         })
     }
 }

@@ -12,6 +12,10 @@ fn only(user: u32) -> ExportPolicy {
     ExportPolicy { allow: vec![Principal::User(user)], ..ExportPolicy::default() }
 }
 
+fn local(users: &[u32]) -> ExportPolicy {
+    ExportPolicy { allow: users.iter().copied().map(Principal::Local).collect(), ..ExportPolicy::default() }
+}
+
 fn iops(per_second: u64) -> Limits {
     Limits { total_iops: Rate { per_second, ..Rate::default() }, ..Limits::default() }
 }
@@ -59,7 +63,7 @@ fn a_policy_is_in_the_first_grant_and_ends_with_its_attachment() {
     cluster.detach(None).expect("attached");
     cluster.attach("a", AttachMode::Exclusive).expect("free");
     assert!(matches!(cluster.set_policy(first.id, only(8)), Err(ControlError::NotFound { .. })));
-    assert_eq!(cluster.terms_at("a").policy, ExportPolicy::default());
+    assert_eq!(cluster.terms_at("a").policy, local(&[0]));
 }
 
 #[test]
@@ -86,11 +90,36 @@ fn attaching_again_never_changes_an_access_list_and_taking_over_replaces_it() {
     cluster.attach("a", AttachMode::Shared).expect_err("no list");
     assert_eq!(cluster.attach_with("a", AttachMode::Force, only(8)).expect("taken").terms.policy, only(8));
     cluster.attach("a", AttachMode::Force).expect("taken");
-    assert_eq!(cluster.terms_at("a").policy, ExportPolicy::default());
+    assert_eq!(cluster.terms_at("a").policy, local(&[0]));
     cluster
         .attach_with("b", AttachMode::Force, ExportPolicy { allow: vec![Principal::User(1); 65], ..only(1) })
         .expect_err("too long");
     assert_eq!(cluster.show("v").expect("there").attachments[0].gateway, "a", "S3");
+}
+
+#[test]
+fn the_default_list_has_each_user_who_attached_and_an_open_attachment_stays_open() {
+    let mut cluster = Cluster::with_volume(1, 1);
+    let revision = cluster.state.terms_revision();
+    let id = cluster.attach_with("a", AttachMode::Shared, local(&[7])).expect("free").id;
+    assert_eq!(cluster.state.terms_revision(), revision, "other gateways need not hear of it");
+    cluster.attach("a", AttachMode::Shared).expect("root is admitted already");
+    cluster.attach_with("a", AttachMode::Shared, local(&[8])).expect("another user");
+    assert_eq!(cluster.terms_at("a").policy, local(&[7, 8]));
+    cluster.set_policy(id, ExportPolicy::default()).expect("opened");
+    cluster.attach_with("a", AttachMode::Shared, local(&[9])).expect("its clients stay");
+    assert_eq!(cluster.terms_at("a").policy, ExportPolicy::default());
+}
+
+#[test]
+fn a_takeover_begins_a_tenure_and_a_new_process_of_the_gateway_does_not() {
+    let mut cluster = Cluster::with_volume(1, 1);
+    cluster.attach("a", AttachMode::Exclusive).expect("free");
+    cluster.open("a", 1).expect("granted");
+    cluster.open("a", 2).expect_err("the first process is being fenced");
+    assert_eq!(cluster.terms_at("a").tenure, 1);
+    cluster.attach("a", AttachMode::Force).expect("taken");
+    assert_eq!(cluster.terms_at("a").tenure, 2);
 }
 
 #[test]

@@ -2,7 +2,7 @@
 
 use crate::core::attachment::{self, Detacher, Use};
 use crate::core::{Draft, Fault, Volume, connection};
-use crate::http::attachments::{connect, detacher};
+use crate::http::attachments::{access, connect, detacher};
 use crate::http::{Call, NoContent};
 use axum::Json;
 use axum::response::{IntoResponse, Response};
@@ -91,7 +91,9 @@ pub(super) async fn detach(call: &Call, id: &str, body: Option<Detach>, force: b
     let which = body.unwrap_or_default().attachment_id;
     let which = which.as_deref();
     let by = if force { Detacher { caller: &call.caller, stale: Vec::new() } } else { detacher(call, id).await? };
+    let before = access::clients(call, id).await?;
     call.take_away(|draft, there| attachment::detach(draft, &by, id, which, force, there)).await?;
+    access::update(call, id, &before).await?;
     Ok(NoContent(202).into_response())
 }
 
@@ -121,7 +123,9 @@ pub(super) async fn terminate(call: &Call, id: &str, body: Connection) -> Result
         attachment::terminate(draft, &by, id, &body.connector, there)?;
         Ok(draft.find::<Volume>(id)?.cluster_name.clone())
     };
+    let before = access::clients(call, id).await?;
     let name = call.take_away(terminate).await?.value;
+    access::update(call, id, &before).await?;
     call.api.service.wait_until_fenced(&name).await?;
     Ok(NoContent(202).into_response())
 }

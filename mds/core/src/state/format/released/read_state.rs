@@ -137,6 +137,8 @@ impl Reader<'_> {
         let (generation, shared, read_only, boot, session, opened, active, replaced) = self.take()?;
         Ok(AttachmentRecord {
             overwrites: false,
+            local_users: Vec::new(),
+            tenure: 0,
             id,
             gateway,
             snapshot,
