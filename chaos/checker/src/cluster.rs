@@ -7,6 +7,7 @@ use ashlar_trust::Role;
 use ashlar_types::control::{AttachmentInfo, ControlRequest, MdsNode};
 use ashlar_types::daemon::GatewayInfo;
 use ashlar_types::error_text::reasons;
+use ashlar_types::tenure::{Tenure, export_name};
 use ashlar_types::view::ClusterView;
 use ashlar_types::{OsdId, Revision};
 use ashlar_wire_control::{ControlClient, FromReply};
@@ -59,6 +60,14 @@ impl Cluster {
     pub fn attached_volumes(&self) -> Attempt<BTreeSet<String>> {
         let attachments: Vec<AttachmentInfo> = self.call(ControlRequest::AttachmentList { gateway: None })?;
         Ok(attachments.iter().map(|attachment| attachment.name.volume.to_string()).collect())
+    }
+
+    /// The export name that opens a disk's present attachment, also for a process that has lost an earlier one.
+    pub fn export_name(&self, disk: &str, gateway: &str) -> Attempt<String> {
+        let all: Vec<AttachmentInfo> =
+            self.call(ControlRequest::AttachmentList { gateway: Some(gateway.to_owned()) })?;
+        let (cluster, attachment) = (self.view()?.cluster, all.iter().find(|it| it.name.to_string() == disk));
+        Ok(export_name(disk, attachment.and_then(|attachment| Tenure::of(cluster, attachment))))
     }
 
     /// Fails with what is missing, unless these OSDs and all metadata nodes are up, and every copy is in sync.

@@ -15,13 +15,14 @@ pub const SWEEP_BYTES: usize = 1 << 20;
 pub struct Disk<'a> {
     run: &'a Run,
     name: &'a str,
+    export: String,
     pub gateway: usize,
     connection: Option<Nbd>,
 }
 
 impl<'a> Disk<'a> {
     pub fn new(run: &'a Run, name: &'a str, gateway: usize) -> Disk<'a> {
-        Disk { run, name, gateway, connection: None }
+        Disk { run, name, export: name.to_owned(), gateway, connection: None }
     }
 
     /// Repeats `attempt` until it succeeds. An I/O error fails the run, unless `may_fail` allows it.
@@ -35,7 +36,7 @@ impl<'a> Disk<'a> {
         loop {
             let (since, was_connected) = (run.seconds(), self.connection.is_some());
             let connected =
-                self.connection.take().map_or_else(|| Nbd::connect(&gateway.address, self.name, &is_over), Ok);
+                self.connection.take().map_or_else(|| Nbd::connect(&gateway.address, &self.export, &is_over), Ok);
             let error = match connected.and_then(|nbd| attempt(self.connection.insert(nbd), &is_over)) {
                 Ok(done) => return Ok(done),
                 Err(error) => error,
@@ -51,6 +52,13 @@ impl<'a> Disk<'a> {
             };
             if !matches!(error, NbdError::Reply(_)) {
                 self.connection = None;
+            }
+            if matches!(error, NbdError::Refused(..))
+                && let Ok(export) = run.cluster.export_name(self.name, &gateway.name)
+                && export != self.export
+            {
+                self.export = export;
+                continue;
             }
             // A gateway learns of a new attachment a moment after the command that made it.
             if !(matches!(error, NbdError::Refused(..)) && begin.elapsed() < Duration::from_secs(5)) {

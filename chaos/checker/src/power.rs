@@ -43,8 +43,8 @@ pub fn check(run: &Run, path: &Path, resumed: Option<Journal>) -> Step<()> {
         }
         lock(&run.report).notes.push("This run has only verified the journal of an earlier one.".to_owned());
         return watching_for_rollbacks(run, || {
-            let gateway = &run.survey.gateways[0].name;
-            run.insist(&format!("volume attach {name} --gateway {gateway} --force"), || Ok(false))?;
+            let options = run.survey.gateways[0].attach_options();
+            run.insist(&format!("volume attach {name} {options} --force"), || Ok(false))?;
             with_advice(run, || compare(run, &name, &journal).and_then(|()| course::scrub(run)))
         });
     }

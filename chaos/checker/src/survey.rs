@@ -27,6 +27,19 @@ pub struct Gateway {
     pub address: String,
 }
 
+impl Gateway {
+    /// The options of `volume attach` that give a volume to this gateway, and admit this host.
+    pub fn attach_options(&self) -> String {
+        let source = |to: SocketAddr| {
+            let any = if to.is_ipv4() { "0.0.0.0:0" } else { "[::]:0" };
+            let socket = std::net::UdpSocket::bind(any).ok()?;
+            socket.connect(to).and_then(|()| socket.local_addr()).ok()
+        };
+        let remote = resolve(&self.address).filter(|to| !to.ip().is_loopback()).filter_map(source);
+        remote.fold(format!("--gateway {}", self.name), |options, own| format!("{options} --allow {}", own.ip()))
+    }
+}
+
 #[derive(Debug, Default)]
 pub struct Survey {
     pub gateways: Vec<Gateway>,

@@ -44,10 +44,10 @@ pub fn gateways_for(run: &Run, number: usize) -> Vec<usize> {
 pub fn attach(run: &Run, name: &str, gateways: &[usize]) -> Step<()> {
     let shared = if gateways.len() > 1 { " --shared" } else { "" };
     gateways.iter().try_for_each(|gateway| {
-        let gateway = &run.survey.gateways[*gateway].name;
+        let (options, gateway) = (run.survey.gateways[*gateway].attach_options(), &run.survey.gateways[*gateway].name);
         // The cluster refuses to repeat an exclusive attachment whose reply was lost.
         let is_done = || Ok(holders(run, name)?.contains(gateway));
-        run.insist(&format!("volume attach {name} --gateway {gateway}{shared}"), is_done)
+        run.insist(&format!("volume attach {name} {options}{shared}"), is_done)
     })
 }
 
