@@ -452,6 +452,20 @@ tests:
 
   - interval: 1m
     input_series:
+      - series: ashlar_health_check{cluster="c",code="ATTACHMENT_OPEN",subject="db",severity="warning",muted="false"}
+        values: _ 1x61
+    alert_rule_test:
+      - { alertname: AshlarAttachmentOpen, eval_time: 60m, exp_alerts: [] }
+      - alertname: AshlarAttachmentOpen
+        eval_time: 61m
+        exp_alerts:
+          - exp_labels: { cluster: c, code: ATTACHMENT_OPEN, subject: db, severity: warning }
+            exp_annotations:
+              summary: "An attachment is open to every host: db"
+              runbook_url: file:///usr/share/doc/ashlar/docs/reference/health.md#attachment_open
+
+  - interval: 1m
+    input_series:
       - series: ashlar_health_check{cluster="c",code="KEY_NOT_BACKED_UP",subject="",severity="warning",muted="false"}
         values: _ 1x61
     alert_rule_test:

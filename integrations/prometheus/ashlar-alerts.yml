@@ -237,6 +237,13 @@ groups:
           summary: "The sealing key cannot be used{{ with $labels.subject }}: {{ . }}{{ end }}"
           runbook_url: *runbook
 
+      - alert: AshlarAttachmentOpen
+        expr: ashlar:problems{code="ATTACHMENT_OPEN"}
+        for: 60m
+        annotations:
+          summary: "An attachment is open to every host{{ with $labels.subject }}: {{ . }}{{ end }}"
+          runbook_url: *runbook
+
       - alert: AshlarMasterKeyNotBackedUp
         expr: ashlar:problems{code="KEY_NOT_BACKED_UP"}
         for: 60m

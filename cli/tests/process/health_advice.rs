@@ -93,6 +93,7 @@ const FOLLOWED: &[(&str, &str, &[Code])] = &[
         "volumes_open_after_the_sealing_key_is_lost_and_targets_stay_closed_until_it_is_found",
         &[SealingKeyFailing],
     ),
+    ("iscsi/defaults.rs", "what_was_open_at_level_7_stays_until_the_advice_of_health_closes_it", &[AttachmentOpen]),
     ("jobs.rs", "a_flatten_that_finds_no_room_waits_for_it", &[JobStalled]),
     (
         "mirror_health.rs",

@@ -219,6 +219,7 @@ async fn serve(config: MdsConfig, may_create: bool, mut shutdown: BoxFuture<'_, 
     tasks.spawn(volume_keys.run());
     tasks.spawn(witnesses.run());
     tasks.spawn(findings::agents::run(agent_polls, handle.clone(), client.clone()));
+    tasks.spawn(findings::exposure::run(handle.clone(), client.clone()));
     tasks.spawn(findings::paths::run(settings.id, handle.clone(), client.clone()));
     if !settings.is_witness {
         tasks.spawn(voters::run(handle.clone(), client.clone()));

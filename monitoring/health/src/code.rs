@@ -78,6 +78,7 @@ codes! {
     KeyCredentialExpiring = "KEY_CREDENTIAL_EXPIRING",
     SealingKeyFailing = "SEALING_KEY_FAILING",
     CaReplacementWaiting = "CA_REPLACEMENT_WAITING",
+    AttachmentOpen = "ATTACHMENT_OPEN",
     NoOsds = "NO_OSDS",
     NoPool = "NO_POOL",
     PoolTooFewDomains = "POOL_TOO_FEW_DOMAINS",

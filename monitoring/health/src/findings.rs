@@ -1,5 +1,6 @@
 //! Evidence that daemons keep in records, as JSON. A record is written only when its finding changes.
 
+use crate::exposure::OpenAttachment;
 use ashlar_types::MdsId;
 use ashlar_types::records::Record;
 use serde::{Deserialize, Serialize};
@@ -15,6 +16,8 @@ pub const APIS: &str = "trust-health/api/";
 pub const KEY_CREDENTIALS: &str = "trust-health/key-credentials/";
 /// By notification target: [`FailingTarget`]. Any API instance may write these.
 pub const NOTIFICATIONS: &str = "trust-health/notify/";
+/// [`OpenAttachments`]. The leader writes it, from level 8.
+pub const OPEN_ATTACHMENTS: &str = "trust-health/open-attachments";
 /// By host: [`BrokenPaths`].
 pub const PATHS: &str = "trust-health/paths/";
 /// By host: [`SealingTrouble`].
@@ -56,6 +59,25 @@ pub struct FailingTarget {
     pub cause: String,
 }
 
+/// The attachments that any host may use.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct OpenAttachments {
+    pub first: Vec<OpenAttachment>,
+    /// How many are left out.
+    pub more: u64,
+}
+
+impl OpenAttachments {
+    /// Each is a problem of its own, and an old cluster can have thousands.
+    pub const NAMED_MAX: usize = 20;
+
+    pub fn of(mut all: Vec<OpenAttachment>) -> Option<OpenAttachments> {
+        let more = all.len().saturating_sub(OpenAttachments::NAMED_MAX) as u64;
+        all.truncate(OpenAttachments::NAMED_MAX);
+        (!all.is_empty()).then_some(OpenAttachments { first: all, more })
+    }
+}
+
 /// The machine on which a daemon runs.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Whereabouts {
@@ -81,6 +103,7 @@ pub struct Findings {
     /// The records below [`APIS`].
     pub missing_resources: BTreeMap<String, BTreeMap<String, String>>,
     pub notifications: Vec<FailingTarget>,
+    pub open_attachments: Option<OpenAttachments>,
     pub paths: Vec<BrokenPaths>,
     pub sealing: Vec<SealingTrouble>,
     pub key_credentials: Vec<ExpiringCredential>,
@@ -101,6 +124,8 @@ impl Findings {
             self.notifications.extend(serde_json::from_slice::<FailingTarget>(&record.value).ok());
         } else if record.key.as_str() == crate::upgrade::RECORD {
             self.upgrade = serde_json::from_slice(&record.value).ok();
+        } else if record.key.as_str() == OPEN_ATTACHMENTS {
+            self.open_attachments = serde_json::from_slice(&record.value).ok();
         } else if record.key.as_str().starts_with(PATHS) {
             self.paths.extend(serde_json::from_slice::<BrokenPaths>(&record.value).ok());
         } else if record.key.as_str().starts_with(KEY_CREDENTIALS) {

@@ -8,6 +8,7 @@ pub mod ca;
 mod checks;
 mod code;
 pub mod drives;
+pub mod exposure;
 pub mod findings;
 mod forecast;
 mod gather;

@@ -2,8 +2,11 @@
 
 use super::{ME, attach, can_log_in, uri};
 use crate::gateways::attach_to_both;
+use crate::setup::Host;
+use crate::support::advice::{follow, problem};
 use crate::support::{Cluster, missing, run_ok};
 use ashlar_memory_disk::nvme::Controller;
+use ashlar_types::Level;
 use serde_json::{Value, json};
 use std::process::Command;
 
@@ -81,4 +84,42 @@ fn a_subsystem_needs_the_printed_secret_unless_it_is_opened() {
     let closed = attach(&[]);
     assert!(text(&closed["commands"][0]).contains(&format!("--dhchap-secret {}", text(&closed["dhchap_secret"]))));
     assert!(!admits_stranger(&closed));
+}
+
+#[test]
+fn what_was_open_at_level_7_stays_until_the_advice_of_health_closes_it() {
+    if missing("what_was_open_at_level_7_stays_until_the_advice_of_health_closes_it", &["iscsi-inq", "iscsi-ls"]) {
+        return;
+    }
+    let host = Host::new();
+    host.cli.keep_ports();
+    crate::flash::create_metadata_at(&host, Level::SEVEN);
+    host.ok("up --osds 1 --osd-size 256MiB --tls");
+    let cluster = &host.cli;
+    let create_and_attach = |volume: &str, options: &str| {
+        host.ok(&format!("volume create {volume} --size 8MiB"));
+        host.json(&format!("volume attach {volume} {options}"))
+    };
+    let old = [
+        ("alone", "--iscsi --read-only"),
+        ("shared", "--iscsi --shared"),
+        ("fast", "--nvme"),
+        ("both", "--nvme --shared"),
+        ("plain", "--nbd"),
+    ];
+    let attached = old.map(|(volume, options)| create_and_attach(volume, options));
+    create_and_attach("named", &format!("--iscsi --initiator {ME}"));
+    host.ok("upgrade finish");
+    create_and_attach("meant", "--iscsi --open");
+    create_and_attach("new", "--nbd");
+
+    let problems = old.map(|(volume, _)| problem(cluster, "ATTACHMENT_OPEN", volume));
+    assert_eq!([0, 1].map(|nth| strangers_access(&attached[nth])), [[true, true]; 2]);
+    for problem in &problems {
+        follow(cluster, problem, "volume");
+    }
+    assert_eq!([0, 1].map(|nth| strangers_access(&attached[nth])[1]), [false; 2]);
+    assert_eq!(host.json("volume show alone")["attachments"][0]["read_only"], true);
+    let report = cluster.run(&["health"]).stdout;
+    assert!(!report.contains("ATTACHMENT_OPEN"), "{report}");
 }

@@ -2,7 +2,7 @@
 
 use super::{Asker, TEXT_BYTES_MAX};
 use crate::witnesses::is_witness_host;
-use ashlar_health::findings::{AGENTS, APIS, KEY_CREDENTIALS, PATHS, PREFIX, SEALING};
+use ashlar_health::findings::{AGENTS, APIS, KEY_CREDENTIALS, OPEN_ATTACHMENTS, PATHS, PREFIX, SEALING};
 use ashlar_health::upgrade::order_key;
 use ashlar_trust::Role;
 use ashlar_types::control::ControlRequest;
@@ -37,6 +37,7 @@ impl Asker<'_> {
                 let instance = key.strip_prefix(APIS).and_then(|instance| instance.rsplit_once(':'));
                 instance.is_some_and(|(host, port)| host == self.name && port.parse::<u16>().is_ok())
             }
+            Role::Mds if key == OPEN_ATTACHMENTS => true,
             Role::Mds if key.starts_with(AGENTS) => self.state.record(key).is_some(),
             Role::Mds => [KEY_CREDENTIALS, PATHS, SEALING].iter().any(|kind| key.strip_prefix(kind) == Some(self.name)),
             _ => false,
@@ -53,12 +54,22 @@ mod tests {
     use ashlar_types::ClusterId;
     use ashlar_wire_control::records;
 
+    fn may(role: Role, mut request: ControlRequest) -> bool {
+        let who = Identity::new(ClusterId(1), role, "h1".parse().unwrap());
+        authorise(&who, &mut request, &ClusterState::new(ClusterId(1)), &Default::default()).is_ok()
+    }
+
+    #[test]
+    fn only_metadata_nodes_report_open_attachments() {
+        let put = || ControlRequest::RecordsChange(Box::new(records::put(OPEN_ATTACHMENTS, None, &true).unwrap()));
+        assert_eq!(
+            [Role::Mds, Role::Gateway, Role::Osd, Role::Api].map(|role| may(role, put())),
+            [true, false, false, false]
+        );
+    }
+
     #[test]
     fn a_host_reports_only_on_itself() {
-        let may = |role: Role, mut request: ControlRequest| {
-            let who = Identity::new(ClusterId(1), role, "h1".parse().unwrap());
-            authorise(&who, &mut request, &ClusterState::new(ClusterId(1)), &Default::default()).is_ok()
-        };
         for (host, is_allowed) in [("h1", true), ("h10", false)] {
             let place = SiteChange::PlaceHost { host: host.into(), zone: "east".into() };
             assert_eq!(may(Role::Gateway, ControlRequest::SiteChange(Box::new(place))), is_allowed);

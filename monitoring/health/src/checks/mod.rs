@@ -12,6 +12,7 @@ mod daemons;
 mod damage;
 mod disks;
 mod drives;
+mod exposure;
 mod host_space;
 mod hosts;
 mod key_credentials;
@@ -93,6 +94,7 @@ pub fn evaluate(snapshot: &Snapshot) -> Report {
     problems.extend(keys::check(&snapshot.keys, snapshot.monitor.now));
     problems.extend(key_credentials::check(snapshot));
     problems.extend(sealing::check(snapshot));
+    problems.extend(exposure::check(snapshot));
     problems.extend(clocks::check(&snapshot.monitor));
     problems.extend(crate::ca::check(snapshot));
     let outdated = || metadata::outdated_backup(snapshot.summary.as_ref()?);

@@ -3,6 +3,7 @@
 mod advice;
 mod data;
 mod drives;
+mod exposure;
 mod fixture;
 mod keys;
 mod outages;
