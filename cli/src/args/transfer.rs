@@ -79,7 +79,7 @@ pub struct ExportArgs {
     /// Image format [default: qcow2 for a .qcow2 file, otherwise raw]
     #[arg(long, ignore_case = true)]
     pub format: Option<ExportFormat>,
-    /// Overwrite an existing file
+    /// Overwrite an existing file, or a device that is not blank
     #[arg(long)]
     pub force: bool,
 }

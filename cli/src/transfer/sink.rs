@@ -33,6 +33,8 @@ pub enum SinkError {
     TooSmall { path: PathBuf, room: String, missing: String },
     #[error("{} is mounted or otherwise in use; nothing was written", path.display())]
     Busy { path: PathBuf },
+    #[error("{} holds {contents}; --force overwrites it", path.display())]
+    Occupied { path: PathBuf, contents: String },
     #[error("cannot write a disk image to a terminal; redirect the output, or name a file")]
     Terminal,
     #[error("cannot write {}", path.display())]

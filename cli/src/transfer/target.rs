@@ -56,6 +56,14 @@ impl Target {
             // The kernel refuses an exclusive open of a block device that is mounted, or held by LVM, RAID or an OSD.
             let flags = if kind.is_block_device() { OFlags::EXCL } else { OFlags::empty() };
             return match File::options().write(true).custom_flags(flags.bits().cast_signed()).open(path) {
+                Ok(file) if kind.is_block_device() && !force => {
+                    let target = stream(path, file, size)?;
+                    // A mistyped name must not destroy what another disk holds.
+                    match ashlar_osd::contents_of(path).map_err(failed)? {
+                        Some(contents) => Err(SinkError::Occupied { path: path.to_owned(), contents }),
+                        None => Ok(target),
+                    }
+                }
                 Ok(file) => stream(path, file, size),
                 Err(error) if error.kind() == io::ErrorKind::ResourceBusy => {
                     Err(SinkError::Busy { path: path.to_owned() })

@@ -240,7 +240,12 @@ fn a_block_device_is_imported_and_is_overwritten_only_if_the_export_can_succeed(
     let holder = File::options().read(true).custom_flags(exclusive).open(&device.0).expect("free");
     assert!(cluster.fails(&["volume", "export", "v", &device.0]).contains("in use"));
     drop(holder);
+    assert!(cluster.fails(&["volume", "export", "v", &device.0]).contains("--force overwrites it"));
     sh(&cluster, &format!("cmp before {}", device.0));
+    cluster.ok(&["volume", "export", "v", &device.0, "--force"]);
+    let compare = format!("cmp -n $(stat -c %s {raw}) {raw} {}", device.0);
+    sh(&cluster, &compare);
+    sh(&cluster, &format!("dd if=/dev/zero of={} bs=1M count=48 status=none", device.0));
     cluster.ok(&["volume", "export", "v", &device.0]);
-    sh(&cluster, &format!("cmp -n $(stat -c %s {raw}) {raw} {}", device.0));
+    sh(&cluster, &compare);
 }

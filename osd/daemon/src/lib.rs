@@ -39,6 +39,7 @@ pub use hybrid::{attach_cache, cache_bytes_min, check_cache, detach_cache, find_
 pub use locate::{locate, locate_cache, search_cache, why_disk_is_absent};
 pub use mkfs::{check_disk, check_size, create_disk_file, mkfs};
 pub use probe::{Window, holds, is_paired, owner, owners};
+pub use signature::contents_of;
 
 use ashlar_osd_core::{Action, Event, Honest, Osd, OsdConfig, Perf, Policy, SpaceUpdate};
 use ashlar_types::control::OsdUsage;

@@ -5,10 +5,24 @@ use crate::parts::{Part, Table};
 use ashlar_osd_core::format::superblock::{SLOTS, Superblock};
 use ashlar_osd_core::store::pair::{self, Medium};
 use ashlar_types::{ClusterId, OsdId};
-use std::io;
+use std::fs::File;
+use std::io::{self, Seek, SeekFrom};
+use std::os::unix::fs::FileExt;
+use std::path::Path;
 
 /// Bytes at each end of a disk that must be looked at.
 pub(crate) const LOOK_BYTES: usize = 1 << 20;
+
+/// Names what a disk holds, such as a file system, or returns `None` if it has no known signature.
+pub fn contents_of(path: &Path) -> io::Result<Option<String>> {
+    let mut file = File::open(path)?;
+    let size = file.seek(SeekFrom::End(0))?;
+    let len = size.min(LOOK_BYTES as u64);
+    let (mut beginning, mut end) = (vec![0; len as usize], vec![0; len as usize]);
+    file.read_exact_at(&mut beginning, 0)?;
+    file.read_exact_at(&mut end, size - len)?;
+    Ok(find(&beginning).or_else(|| find_at_end(&end, size)))
+}
 
 struct Mark {
     at: usize,
