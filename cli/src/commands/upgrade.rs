@@ -1,11 +1,13 @@
 //! `ashlar upgrade`: the status, and the cluster's level.
 
+mod changes;
 mod rolling;
 
 use crate::args::UpgradeCommand;
 use crate::control::Control;
 use crate::error::CliError;
-use crate::output::{Output, Table};
+use crate::names;
+use crate::output::{Output, Table, is_raw, note, print_line};
 use ashlar_deploy::place::Place;
 use ashlar_types::Level;
 use ashlar_types::control::ControlRequest;
@@ -29,6 +31,13 @@ pub async fn run(control: &Control, place: &Place, command: UpgradeCommand) -> R
                 let what = "an upgrade is under way; wait for it with `ashlar upgrade resume`, or cancel it".to_owned();
                 return Err(CliError::Precondition { what });
             }
+            let preview = changes::render(&changes::list(control).await?);
+            if !is_raw() {
+                // A closed pipe is no reason to leave the upgrade unfinished.
+                let _ = print_line(&names::show(&preview));
+            } else if !preview.is_empty() {
+                note(preview.trim_end());
+            }
             control.ask(ControlRequest::LevelRaise { level: Level::NEWEST, force }).await?;
             status(control).await
         }
@@ -45,9 +54,11 @@ async fn status(control: &Control) -> Result<Output, CliError> {
         report.daemons.iter().map(|(name, level)| DaemonJson { name: name.clone(), level: *level }).collect();
     let upgrade = rolling::latest(control).await?;
     let progress = upgrade.as_ref().map(|upgrade| rolling::describe(upgrade) + "\n").unwrap_or_default();
+    // The status also serves callers that may not read what the preview needs.
+    let changes = changes::list(control).await.unwrap_or_default();
     Ok(Output::new(
-        table.render() + &progress + &describe(report.cluster),
-        LevelsJson { level: report.cluster, newest: Level::NEWEST, daemons, upgrade },
+        table.render() + &progress + &changes::render(&changes) + &describe(report.cluster),
+        LevelsJson { level: report.cluster, newest: Level::NEWEST, daemons, upgrade, changes },
     ))
 }
 
@@ -87,4 +98,6 @@ struct LevelsJson {
     daemons: Vec<DaemonJson>,
     /// The latest rolling upgrade, over or not.
     upgrade: Option<ashlar_upgrade::Upgrade>,
+    /// What `upgrade finish` will change.
+    changes: Vec<String>,
 }
