@@ -1,7 +1,6 @@
 """The skips that the full tier accepts. Any other means that a suite did not run, and fails it."""
 
 ALLOWED = {
-    ("release-0.1.0", "the release has no mirrors"): "Mirrors came with 0.2.0, whose step tests them.",
     ("tests", "ext4_grows_in_use: it needs CAP_SYS_RESOURCE"): "Containers withhold this capability even from root.",
     ("nvme", "does not name a checkout of blktests"): "No package has blktests, so the caller must supply it.",
     **{

@@ -19,6 +19,7 @@ CLUSTER_TESTS = STORAGE | GATEWAY | Files(("ashlar-hosts", "ashlar-ops"), ("cli/
 OPENSTACK_SUITE = Files(paths=("tests/openstack", "tests/openstack-clients/"))
 OPENSTACK = PRODUCT | OPENSTACK_SUITE
 RELEASE = PRODUCT.plus("tests/release/", "tests/csi_calls.py", "tests/polling.py")
+OLD_BINARIES = (".ci/old-binary", ".ci/releases")
 PACKAGING = Files(paths=("packaging/", "integrations/", "tests/installation/", "README.md", "docs/guide/install.md"))
 ARM64_TESTS = ("osd/core/tests/", "mds/core/tests/")
 NEWCOMER = SUITE_SUPPORT.plus("docs/start/", "tests/proxmox/guest.s", "cli/tests/process/support/receivers.py")
@@ -357,14 +358,14 @@ def observability_steps(numbers: Numbers) -> list[Step]:
     ]
 
 
-def release_step(version: str, seconds: int) -> Step:
+def release_step(version: str, about: str, seconds: int) -> Step:
     return Step(
         f"release-{version}",
         Tier.HEAVY,
-        f"the data and interfaces of {version}",
+        f"{about} of {version}",
         ("tests/release/run", "--release", version),
         group="release",
-        inputs=RELEASE.plus(".ci/old-binary"),
+        inputs=RELEASE.plus(*OLD_BINARIES),
         seconds=seconds,
         first_seconds=OLD_BUILD_SECONDS,
         is_urgent=True,
@@ -417,16 +418,17 @@ def arm64_step() -> Step:
 def heavy_steps(numbers: Numbers) -> list[Step]:
     heavy = Tier.HEAVY
     return [
-        *split(release_step("0.3.0", seconds=300), 2),
-        release_step("0.2.0", seconds=350),
-        release_step("0.1.0", seconds=200),
+        *split(release_step("0.4.0", "the data, the interface and the live upgrade", seconds=330), 2),
+        release_step("0.3.0", "the stored data", seconds=220),
+        release_step("0.2.0", "the stored data", seconds=140),
+        release_step("0.1.0", "the stored data", seconds=100),
         Step(
             "upgrade",
             heavy,
-            "a rolling upgrade from the previous level",
+            "a rolling upgrade from the last release, and back",
             (".ci/previous", *nextest(numbers, UPGRADE)),
-            inputs=PROCESS_TESTS.plus(".ci/previous", ".ci/old-binary"),
-            watches=(PRODUCT | CLUSTER_TESTS).plus(".ci/previous", ".ci/old-binary", "cli/tests/process/upgrade.rs"),
+            inputs=PROCESS_TESTS.plus(".ci/previous", *OLD_BINARIES),
+            watches=(PRODUCT | CLUSTER_TESTS).plus(".ci/previous", *OLD_BINARIES, "cli/tests/process/upgrade.rs"),
             seconds=60,
             first_seconds=OLD_BUILD_SECONDS,
         ),
@@ -538,9 +540,9 @@ def heavy_steps(numbers: Numbers) -> list[Step]:
             Step(
                 "upgrade-hosts",
                 heavy,
-                "`upgrade start` from 0.3.0 on systemd hosts and on two sites, under writes through all front ends",
+                "`upgrade start` from the last release on hosts and on two sites, under writes through all front ends",
                 ("tests/installation/upgrade",),
-                inputs=(RELEASE | PACKAGING).plus(".ci/packages", ".ci/old-binary", "docs/guide/upgrade.md"),
+                inputs=(RELEASE | PACKAGING).plus(".ci/packages", *OLD_BINARIES, "docs/guide/upgrade.md"),
                 watches=(RELEASE | PACKAGING).plus("docs/guide/upgrade.md"),
                 seconds=420,
                 first_seconds=OLD_BUILD_SECONDS,
@@ -562,7 +564,7 @@ def heavy_steps(numbers: Numbers) -> list[Step]:
             heavy,
             "the RPM, the SBOMs, and hosts that install and upgrade from signed apt and dnf repositories",
             ("tests/installation/repositories",),
-            inputs=(RELEASE | PACKAGING).plus(".ci/packages", ".ci/old-binary", "docs/guide/upgrade.md"),
+            inputs=(RELEASE | PACKAGING).plus(".ci/packages", *OLD_BINARIES, "docs/guide/upgrade.md"),
             watches=PACKAGING,
             seconds=400,
             first_seconds=OLD_BUILD_SECONDS,

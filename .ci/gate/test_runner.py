@@ -80,18 +80,18 @@ class Running(unittest.TestCase):
         self.assertEqual(turns, ["absent", "good"] * 2)
 
     def test_the_full_tier_fails_on_a_skip_that_is_not_listed_even_after_the_gate_has_passed(self):
-        no_mirrors = "echo \"test_a (A.test_a) ... skipped 'the release has no mirrors'\""
+        no_nova = "echo \"test_a (A.test_a) ... skipped 'Nova is not available'\""
         some = JUNIT.replace("<failure/>", "")
         steps = (
-            step("release-0.1.0", no_mirrors),
-            step("release-0.2.0", no_mirrors),
+            step("tempest", no_nova),
+            step("nova", no_nova),
             step("suite", "echo 'SKIPPED: no guest'"),
             step("some", f"echo '{some}' >\"$ASHLAR_TEST_REPORT\""),
         )
         self.assertEqual(set(self.run_steps(*steps).values()), {Verdict.PASSED})
         verdicts = self.run_steps(*steps, resumes=True, is_strict=True)
         self.assertEqual(list(verdicts.values()), [Verdict.UNCHANGED, *[Verdict.FAILED] * 3])
-        self.assertEqual(self.run_steps(steps[0], is_strict=True), {"release-0.1.0": Verdict.PASSED})
+        self.assertEqual(self.run_steps(steps[0], is_strict=True), {"tempest": Verdict.PASSED})
 
     def test_a_step_leaves_no_daemon_and_no_temporary_file(self):
         self.run_steps(step("a", 'setsid sleep 600 & echo $! >pid; touch "$TMPDIR/file"; printf %s "$TMPDIR" >scratch'))

@@ -57,7 +57,8 @@ class Apt(unittest.TestCase):
                 add_source(host, repository)
                 host.type(UPDATE)
             form_cluster(hosts, "ashlar")
-            self.assertIn("ashlar 0.3.0", hosts[0].type("ashlar --version"))
+            release = Path(released).name.split("_")[1]
+            self.assertIn(f"ashlar {release}", hosts[0].type("ashlar --version"))
             repository.publish(artifact("ashlar_*.deb"))
             version = artifact("ashlar_*.deb").name.split("_")[1]
 
@@ -78,7 +79,7 @@ class Apt(unittest.TestCase):
                     self.assertEqual(set(daemons(host).values()), {"/usr/bin/ashlar"})
             with NbdClient(NBD_PORT, "disk1") as disk:
                 require_same_bytes("disk1", disk.read(0, MIB), bytes(writer.contents))
-            self.assertIn(" 0.3.0 ", hosts[0].type("apt-cache madison ashlar"), "a rollback needs it")
+            self.assertIn(f" {release} ", hosts[0].type("apt-cache madison ashlar"), "a rollback needs it")
 
 
 class Dnf(unittest.TestCase):

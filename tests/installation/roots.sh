@@ -49,19 +49,21 @@ debian_package() (
     packaging/deb "$stage/usr" "$version" "$2/ashlar_${version}_$(dpkg --print-architecture).deb"
 )
 
-# Prints the path of the Debian package of 0.3.0, or nothing if the checkout lacks its commit.
+# Prints the path of the Debian package of the last release, or nothing if the checkout lacks its commit.
 # The release's own scripts package it, so that the hosts have its units too.
 released_package() (
     set -e
-    release=9655307c
-    released=$(.ci/old-binary $release)
+    # shellcheck source=.ci/releases
+    . .ci/releases
+    release=${release_commits[$last_release]}
+    released=$(.ci/old-binary "$release")
     [ -n "$released" ] || exit 0
     kept=$(dirname "$released")/package
     if [ ! -d "$kept" ]; then
         install_packages dpkg-dev binutils jq
         tree=$(mktemp -d)
         trap 'rm -rf "$tree"' EXIT
-        git archive $release | tar -x -C "$tree"
+        git archive "$release" | tar -x -C "$tree"
         mkdir "$tree/package"
         (cd "$tree" && debian_package "$released" "$tree/package")
         mv "$tree/package" "$kept"

@@ -1,4 +1,4 @@
-"""`ashlar upgrade start` on systemd hosts that run 0.3.0. tests/installation/upgrade runs these tests."""
+"""`ashlar upgrade start` on systemd hosts that run the last release. tests/installation/upgrade runs these tests."""
 
 import json
 import os
@@ -13,7 +13,8 @@ from typing import Any
 from checks import eventually, require
 from container import Container
 from dashboard_client import DashboardClient, password_of
-from front_ends import Load, verified_writes, wait_for_writes
+from front_ends import verified_writes
+from loads import Load, wait_for_writes
 from polling import retry
 from testbed import (
     booted_hosts,
@@ -87,9 +88,9 @@ class Upgrades(unittest.TestCase):
     def follow_the_manual(self, hosts: list[Container]) -> None:
         admin = hosts[0]
         self.assertIn("ashlar upgrade start", admin.type(f"apt install {NEW}"))
-        self.assertEqual(status(admin)["level"], 6)
+        self.assertEqual(status(admin)["level"], 7)
         refusal = admin.type("ashlar upgrade start", succeeds=False)
-        self.assertIn("the agent on host-2, host-3 is stopped, or is too old", refusal)
+        self.assertIn("is not installed on host-2, host-3", refusal)
         self.assertIsNone(status(admin)["upgrade"])
 
         follow("docs/guide/upgrade.md", hosts)

@@ -32,13 +32,18 @@ class ApiData:
     def _create_user(self) -> None:
         admin = self.admin
         self.project = admin.create("/identity/v3/projects", "project", name=PROJECT, domain_id="default")
-        self.user = admin.create("/identity/v3/users", "user", name=USER, password=PASSWORD, domain_id="default")
-        (role,) = admin.call("GET", "/identity/v3/roles?name=member")["roles"]
+        self.user = self.create_member(USER, PASSWORD)
         roles = f"/identity/v3/projects/{self.project}/users/{self.user}/roles"
-        admin.call("PUT", f"{roles}/{role['id']}")
         quotas = f"/v3/os-quota-sets/{self.project}"
         admin.call("PUT", quotas, {"quota_set": {"volumes": 17}})
         self._paths += [f"/identity/v3/projects/{self.project}", f"/identity/v3/users/{self.user}", roles, quotas]
+
+    def create_member(self, name: str, password: str) -> str:
+        admin = self.admin
+        user = admin.create("/identity/v3/users", "user", name=name, password=password, domain_id="default")
+        (role,) = admin.call("GET", "/identity/v3/roles?name=member")["roles"]
+        admin.call("PUT", f"/identity/v3/projects/{self.project}/users/{user}/roles/{role['id']}")
+        return user
 
     def _create_application_credential(self) -> None:
         path, kind = f"/identity/v3/users/{self.user}/application_credentials", "application_credential"

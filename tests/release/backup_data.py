@@ -8,6 +8,7 @@ from cluster import Cluster
 from disks import SIZE, SIZE_OPTION, connect, require_exported, scribble_detached
 
 SCHEDULES = ("snapshots", "backups", "metadata")
+SLICE = 8 << 10
 BACKUP_PASSPHRASE = "the repository's passphrase"
 STORED_KEYS = ("id", "name", "action", "target", "every_seconds", "cron", "timezone", "keep", "volumes", "snapshots")
 
@@ -25,7 +26,9 @@ class BackupData:
         self._contents = scribble_detached(cluster, self.volume, bytes(SIZE), self.volume)
         self._backups: dict[str, bytes] = {}
         self._change_and_back_up()
-        self._change_and_back_up()
+        stored = self._change_and_back_up()["stored_bytes"]
+        if binaries.release_has("0.4.0"):
+            require(stored <= 2 * SLICE, f"the change of one block has stored {stored} bytes instead of a slice")
         self._list = self._backup("list")
 
     def _create_volume_and_repository(self) -> None:
@@ -57,18 +60,9 @@ class BackupData:
         require(report["stored_bytes"] < SIZE // 2, f"the backup is not incremental: {report}")
         first, *others = self._backups
         self._backup("delete", first)
-        self._let_the_release_prune(report["id"])
         for index, backup in enumerate(others):
             self._backup("restore", backup, f"{self.volume}-{index}")
             require_exported(self._cluster, f"{self.volume}-{index}", self._backups[backup])
-
-    def _let_the_release_prune(self, newer: str) -> None:
-        """The release must refuse a backup in the new format, and keep its data, which the caller then restores."""
-        home = self._cluster.home
-        shown = binaries.run(binaries.released(), ["backup", "show", newer, *self.options], home)
-        require(shown.returncode == 1 and "version 4 is not supported" in shown.stderr, f"the release shows {shown}")
-        pruned = binaries.run(binaries.released(), ["backup", "prune", *self.options], home)
-        require(pruned.returncode == 0 and "the rest" in pruned.stdout, f"the release prunes with {pruned}")
 
 
 class EncryptedBackupData(BackupData):

@@ -10,7 +10,7 @@ from disks import SIZE, SIZE_OPTION, require_exported, require_served, scribble,
 from iscsi_client import IscsiLogin
 from nbd_client import MIB
 
-EC_POOL = "coded"
+EC_POOL, LOCAL_POOL = "coded", "near"
 INITIATOR = "iqn.2026-01.test.release:host"
 CHAP_USER, CHAP_SECRET = "release", "release-chap-secret"
 # These keys change with gateway restarts and background work, so they are not compared.
@@ -24,6 +24,7 @@ class BlockData:
         self._cluster = cluster
         self.attached: dict[str, bytes] = {}
         self.detached: dict[str, bytes] = {}
+        self._pools = ["default", EC_POOL]
         cluster.json("pool", "create", EC_POOL, "--ec", "2+2", "--over-commit", "50")
         cluster.wait_in_sync()
         self._create_family("replicated", "default")
@@ -36,6 +37,13 @@ class BlockData:
         cluster.json("qos", "set", "replicated", "total_iops_sec=5000", "write_bytes_sec=200MiB", "weight=3000")
         cluster.json("qos", "set", "erasure", "read_iops_sec=4000", "--attachment")
         self._reports: dict[tuple[str, ...], Any] = {}
+
+    def create_local_volume(self) -> None:
+        cluster = self._cluster
+        cluster.json("pool", "create", LOCAL_POOL, "--replicas", "3", "--local")
+        cluster.wait_in_sync()
+        self._pools.append(LOCAL_POOL)
+        self._create_family("nearby", LOCAL_POOL)
 
     def note_settings(self) -> None:
         """Must follow everything that adds to the lists of targets and of the bin."""
@@ -81,7 +89,7 @@ class BlockData:
         names = [*self.attached, *self.detached, "lun"]
         return [
             *(("snapshot" if "@" in name else "volume", "show", name) for name in names),
-            *(("pool", "show", pool) for pool in ("default", EC_POOL)),
+            *(("pool", "show", pool) for pool in self._pools),
             *(("qos", "show", volume) for volume in self.attached),
             ("snapshot", "group", "show", "group"),
             ("bin", "list"),

@@ -21,7 +21,7 @@ class Cluster(Host):
         super().__init__(home, nbd_port=free_ports[3])
         self.mds_addresses = [f"127.0.0.1:{port}" for port in free_ports[:3]]
         self.iscsi_port, self.api_port, self.spare_port, self.mirror_port = free_ports[4:8]
-        self._osd_port_first = free_ports[8]
+        self._osd_port_first, self.source_port = free_ports[8], free_ports[-1]
 
     def create(self, metadata_nodes: int = len(METADATA_NODES), osds: int = len(OSDS), osd_size: str = "2GiB") -> Any:
         """Creates and starts the cluster. `up` has no options for ports or metadata nodes, but reads cluster.toml."""
@@ -49,6 +49,11 @@ class Cluster(Host):
         """Returns the arguments with which `osd fsck` and `osd inspect` find an OSD's disk and its cache."""
         config = tomllib.loads((self.directory / osd / "config.toml").read_text())
         return [config["disk"], *(("--cache", config["cache"]) if "cache" in config else ())]
+
+    def check_disks(self) -> None:
+        """The cluster must be stopped."""
+        for osd in OSDS:
+            self.json("osd", "fsck", *self.disk_options(osd))
 
     def discard_metadata(self) -> None:
         """Leaves a single, empty metadata node, which is what `mds restore` starts from (docs/guide/recover.md)."""

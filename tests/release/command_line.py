@@ -45,16 +45,13 @@ UNLISTED = [
     *(f"accepts ashlar host add --roles={role}" for role in ("mds", "osd", "gateway", "api", "admin")),
     *(f"accepts ashlar volume {verb} --format={name}" for verb in ("import", "export") for name in ("raw", "qcow2")),
     *(f"accepts ashlar qos set 1 {setting}=1" for setting in _QOS_SETTINGS),
-]
-UNLISTED_SINCE_0_2 = [
     "command ashlar osd grant-disk",
     *(f"command ashlar mirror {alias}" for alias in ("list", "ls", "show", "promote")),
     *(f"command ashlar {noun} {alias}" for noun in ("volume", "snapshot", "pool", "backup") for alias in ("ls", "rm")),
-    "switch ashlar mirror test-failover --cleanup",
-    *(f"option ashlar schedule create --{alias}" for alias in ("volume", "time-zone", "keep")),
+    "command ashlar attach list",
+    "accepts ashlar attach list 1",
+    *(f"option ashlar schedule create --{alias}" for alias in ("volume", "keep")),
     *(f"accepts ashlar volume import --format={alias}" for alias in ("vpc", "tar")),
-]
-UNLISTED_SINCE_0_3 = [
     "command ashlar host rm",
     "option ashlar protection --volume",
     "accepts ashlar host add --roles=hypervisor",
@@ -62,7 +59,6 @@ UNLISTED_SINCE_0_3 = [
     "accepts ashlar schedule create --rate=none",
     *(f"accepts ashlar volume {verb} --sector-size=4096" for verb in ("create", "set", "import")),
 ]
-UNLISTED_BY_RELEASE = {"0.1.0": UNLISTED, "0.2.0": UNLISTED_SINCE_0_2, "0.3.0": UNLISTED_SINCE_0_3}
 
 
 class CommandLine:
@@ -76,8 +72,7 @@ class CommandLine:
             return set(compress(candidates, pool.map(self._has, candidates)))
 
     def discover(self) -> set[str]:
-        unlisted = (listed for release, listed in UNLISTED_BY_RELEASE.items() if binaries.release_has(release))
-        items = set(self._discover([])).union(*unlisted)
+        items = {*self._discover([]), *UNLISTED}
         if rejected := items - self.supported(items):
             raise RuntimeError(f"the binary rejects these items: {sorted(rejected)}")
         return items

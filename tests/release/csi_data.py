@@ -1,8 +1,8 @@
 """What Kubernetes stores through the CSI controller: a published volume and its snapshot."""
 
 import random
+from pathlib import Path
 
-import binaries
 from checks import eventually, require, require_preserved, require_same_bytes
 from cluster import Cluster
 from csi_calls import fields
@@ -45,12 +45,14 @@ class CsiData:
         require_same_bytes("the CSI volume", eventually(lambda: login.read(self._scratch)), expected)
 
     def verify(self) -> None:
-        """Repeats the calls, as Kubernetes does after a restart. The plugin is upgraded separately, so both run."""
         self._require_contents(self._login, self._contents)
-        for binary in (binaries.released(), self._cluster.binary):
-            with controller(self._cluster, binary) as csi:
-                repeated = _create_volume(csi, "pvc-1"), self._create_snapshot(csi), self._publish(csi, self._volume)
-            require_preserved("the repeated CSI calls", repeated, (self._volume, self._snapshot, self._login))
+        self.repeat_calls(self._cluster.binary)
+
+    def repeat_calls(self, plugin: Path) -> None:
+        """Kubernetes does this after a restart."""
+        with controller(self._cluster, plugin) as csi:
+            repeated = _create_volume(csi, "pvc-1"), self._create_snapshot(csi), self._publish(csi, self._volume)
+        require_preserved("the repeated CSI calls", repeated, (self._volume, self._snapshot, self._login))
 
     def continue_working(self) -> None:
         with controller(self._cluster, self._cluster.binary) as csi:

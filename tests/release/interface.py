@@ -1,4 +1,4 @@
-"""The recorded interface of the release. As a program, this prints the interface of $ASHLAR_RELEASED:
+"""The recorded interface of the last release. As a program, this prints the interface of $ASHLAR_RELEASED:
 
 ASHLAR_RELEASE=VERSION ASHLAR_RELEASED=/path/to/ashlar PYTHONPATH=tests python3 -B tests/release/interface.py
 """
@@ -13,8 +13,6 @@ import binaries
 import config_keys
 import environment
 import json_tour
-import json_tour_0_2
-import json_tour_0_3
 import json_tour_sites
 import metric_names
 import routes
@@ -29,21 +27,15 @@ from released_cluster import ReleasedCluster
 
 # Some metrics appear only after a daemon's next report, so a recording waits this long for them.
 RECORDING_SECONDS = 40
-LISTS = Path(__file__).with_name("interfaces")
+RECORD = Path(__file__).with_name("interface.txt")
 
 
 def recorded(*kinds: str) -> set[str]:
     """Returns the recorded items whose first word is one of `kinds`."""
-    file = LISTS / f"{binaries.release()}.txt"
-    items = {line for line in file.read_text().splitlines() if line.split()[0] in kinds}
+    items = {line for line in RECORD.read_text().splitlines() if line.split()[0] in kinds}
     for kind in kinds:
-        require(any(item.startswith(f"{kind} ") for item in items), f"{file.name} has no items of the kind {kind}")
+        require(any(item.startswith(f"{kind} ") for item in items), f"{RECORD.name} has no items of the kind {kind}")
     return items
-
-
-def of_earlier_releases() -> set[str]:
-    files = (file for file in LISTS.iterdir() if binaries.release_has(file.stem) and file.stem != binaries.release())
-    return {line for file in files for line in file.read_text().splitlines()}
 
 
 def require_subset(released: Iterable[str], current: Iterable[str]) -> None:
@@ -53,22 +45,16 @@ def require_subset(released: Iterable[str], current: Iterable[str]) -> None:
 
 def collect_from_cluster(binary: Path, is_recording: bool = False) -> set[str]:
     """Returns the routes, variables, JSON keys and metrics of the release's features, from running clusters."""
-    items = _collect_from_sites(binary, is_recording) if binaries.release_has("0.3.0") else set()
+    items = _collect_from_sites(binary, is_recording)
     with temporary_cluster(binary) as cluster, ExitStack() as peers:
         record = Recorder(cluster)
         record.add("up", cluster.create())
         stored = ReleasedCluster(cluster, peers)
         items |= routes.collect(stored.api.admin) | environment.collect(cluster, stored.api)
-        if binaries.release_has("0.2.0"):
-            items |= routes.collect_administration(stored.api.admin)
-            expected = None if is_recording else recorded("metric") - _of_sites(recorded("metric"))
-            items |= _collect_metrics(cluster, "replicated", expected)
-        if binaries.release_has("0.3.0"):
-            items |= environment.collect_passphrases(stored)
-            json_tour_0_3.run(record, stored)
-        if binaries.release_has("0.2.0"):
-            json_tour_0_2.run(record, stored.peer)
-        json_tour.run(record, stored.blocks.iscsi)
+        items |= routes.collect_administration(stored.api.admin)
+        expected = None if is_recording else recorded("metric") - _of_sites(recorded("metric"))
+        items |= _collect_metrics(cluster, "replicated", expected) | environment.collect_passphrases(stored)
+        json_tour.run(record, stored)
         return items | record.items
 
 

@@ -1,4 +1,4 @@
-"""Runs the commands that 0.3.0 added for hosts and sites, like `json_tour`, on a stretched `JoinedCluster`."""
+"""Runs the commands for hosts and sites, like `json_tour`, on a stretched `JoinedCluster`."""
 
 from checks import eventually
 from joined_cluster import JoinedCluster

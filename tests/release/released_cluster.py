@@ -8,12 +8,20 @@ from admin_data import AdminData
 from api_data import ApiData
 from backup_data import BackupData, EncryptedBackupData, ScheduleData
 from block_data import BlockData
-from cluster import Cluster, small_cluster
+from checks import require
+from cluster import OSDS, Cluster, small_cluster
 from csi_data import CsiData
 from encryption_data import EncryptionData
+from import_data import ImportData
+from lock_data import LockedBackupData, LockedSnapshotData
 from mirror_data import MirrorData
 from move_data import MoveData, TieringData
+from notify_data import NotifyData
 from nvme_data import NvmeData
+from totp_data import TotpData
+
+# The superblock has at least this version on a disk of the newest format (docs/internals/formats.md).
+CONVERTED_SUPERBLOCK = 4
 
 
 class Data(Protocol):
@@ -40,18 +48,18 @@ class ReleasedCluster:
         if binaries.release_has("0.2.0"):
             self.peer = stack.enter_context(small_cluster(binaries.released()))
             self.mirrors = MirrorData(cluster, self.peer, encrypts=binaries.release_has("0.3.0"))
-            self._more = [
-                self.mirrors,
-                BackupData(cluster),
-                ScheduleData(cluster),
-                CsiData(cluster),
-                AdminData(cluster),
-            ]
+            backups, schedules, self.csi = BackupData(cluster), ScheduleData(cluster), CsiData(cluster)
+            self._more = [self.mirrors, backups, schedules, self.csi, AdminData(cluster)]
         if binaries.release_has("0.3.0"):
             self.encryption, self.encrypted_backups = EncryptionData(cluster), EncryptedBackupData(cluster)
             tiering.wait_until_moved()
             self.moves = MoveData(cluster)
             self._more += [self.moves, tiering, self.encrypted_backups, NvmeData(cluster), self.encryption]
+        if binaries.release_has("0.4.0"):
+            self.blocks.create_local_volume()
+            self.imports, self.notify = ImportData(cluster, stack), NotifyData(cluster, stack)
+            self.totp, self.locked_backups = TotpData(cluster, self.api), LockedBackupData(cluster)
+            self._more += [self.imports, self.notify, self.totp, self.locked_backups, LockedSnapshotData(cluster)]
         self.blocks.note_settings()
         self.audit_export = str(cluster.home / "audit.jsonl")
         cluster.json("audit", "export", self.audit_export)
@@ -63,6 +71,12 @@ class ReleasedCluster:
             data.verify()
         self.cluster.json("audit", "verify", self.audit_export)
 
+    def finish_upgrade(self) -> None:
+        # A disk without a checkpoint has nothing to convert, and on a busy machine the tests do not fill its log.
+        self.cluster.json("volume", "create", "wiped", "--size", "64MiB", "--provision", "eager")
+        self.cluster.json("volume", "delete", "wiped", "--secure")
+        self.cluster.finish_upgrade()
+
     def continue_working(self) -> None:
         self.blocks.restore_from_bin()
         self.blocks.overwrite()
@@ -70,3 +84,17 @@ class ReleasedCluster:
         for data in self._more:
             data.continue_working()
         self.cluster.json("scrub", "--deep", "--wait")
+
+    def reopen_disks(self) -> None:
+        """After the upgrade, every disk must have the newest format and the same data."""
+        cluster = self.cluster
+        cluster.down()
+        cluster.check_disks()
+        for osd in OSDS:
+            slots = cluster.json("osd", "inspect", *cluster.disk_options(osd))["items"]
+            (current,) = (dict(slot["fields"]) for slot in slots if "(current)" in slot["title"])
+            require(int(current["version"]) >= CONVERTED_SUPERBLOCK, f"the disk of {osd} was not converted: {current}")
+        cluster.up()
+        self.blocks.verify_contents()
+        if self.mirrors:
+            self.mirrors.change()

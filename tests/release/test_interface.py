@@ -1,4 +1,4 @@
-"""The release's interface is a subset of today's."""
+"""The last release's interface is a subset of today's."""
 
 import tempfile
 import tomllib
@@ -18,15 +18,14 @@ class InterfaceTest(unittest.TestCase):
         self.home = Path(self.enterContext(tempfile.TemporaryDirectory()))
 
     def test_commands_and_flags(self):
-        # Each probe starts a process, so an item is probed only for the release that added it.
-        released = interface.recorded(*command_line.KINDS) - interface.of_earlier_releases()
+        released = interface.recorded(*command_line.KINDS)
         interface.require_subset(released, command_line.CommandLine(self.binary, self.home).supported(released))
 
     def test_configuration_keys(self):
         interface.require_subset(interface.recorded("config"), config_keys.collect(self.binary, self.home))
 
     def test_configuration_files_with_optional_keys_keep_their_meaning(self):
-        files = [file for file in Path(__file__).parent.glob("configs/*/*") if binaries.release_has(file.parent.name)]
+        files = list(Path(__file__).parent.glob("configs/*/*"))
         self.assertTrue(files)
         for file in files:
             with self.subTest(file):
@@ -34,8 +33,7 @@ class InterfaceTest(unittest.TestCase):
                 require_preserved(file.name, self.effective_config(self.binary, file), released)
 
     def test_json_keys_routes_metrics_and_environment_variables(self):
-        more = ("field", "metric") if binaries.release_has("0.2.0") else ()
-        released = interface.recorded("json", "route", "variable", *more)
+        released = interface.recorded("json", "route", "variable", "field", "metric")
         interface.require_subset(released, interface.collect_from_cluster(self.binary))
 
     def effective_config(self, binary, file):

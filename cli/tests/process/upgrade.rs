@@ -1,4 +1,4 @@
-//! The program of the level before and this one in one cluster, forth and back. `.ci/previous` builds the former and names it in
+//! The program of the last release and this one in one cluster, forth and back. `.ci/previous` builds the former and names it in
 //! `$ASHLAR_PREVIOUS`.
 
 use crate::production::ByHand;
