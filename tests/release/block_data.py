@@ -49,6 +49,10 @@ class BlockData:
         """Must follow everything that adds to the lists of targets and of the bin."""
         self._reports = {query: _without_volatile_keys(self._cluster.json(*query)) for query in self._queries()}
 
+    def expect_level_8(self) -> None:
+        """From then on, an erasure-coded pool needs k + 1 shards for a write."""
+        self._reports["pool", "show", EC_POOL]["min_size"] = 3
+
     def _create_family(self, volume: str, pool: str) -> None:
         """Creates a volume with two snapshots and a clone, each with different contents."""
         cluster, clone, contents = self._cluster, f"{volume}-clone", bytes(SIZE)
@@ -80,7 +84,7 @@ class BlockData:
         cluster.json("volume", "create", "lun", "--size", "1MiB")
         chap = ("--chap", CHAP_USER, "--chap-secret-file", str(secret_file))
         cluster.json("volume", "attach", "lun", "--iscsi", "--initiator", INITIATOR, *chap)
-        (target,) = cluster.json("iscsi", "targets")
+        (target,) = (it for it in cluster.json("iscsi", "targets") if it["volume"] == "lun")
         self.iscsi = IscsiLogin(cluster.iscsi_port, target["target"], INITIATOR, CHAP_USER, CHAP_SECRET)
         self._lun = random.Random("lun").randbytes(MIB)
         self.iscsi.write(self._lun, cluster.home / "lun.raw")

@@ -76,6 +76,7 @@ class ReleasedCluster:
         self.cluster.json("volume", "create", "wiped", "--size", "64MiB", "--provision", "eager")
         self.cluster.json("volume", "delete", "wiped", "--secure")
         self.cluster.finish_upgrade()
+        self.blocks.expect_level_8()
 
     def continue_working(self) -> None:
         self.blocks.restore_from_bin()

@@ -7,14 +7,16 @@ from itertools import cycle
 
 import binaries
 from block_data import EC_POOL
-from checks import eventually, require_same_bytes
+from checks import eventually, require, require_same_bytes
 from cluster import DAEMONS, METADATA_NODES, OSDS, small_cluster, temporary_cluster
-from disks import SIZE, SIZE_OPTION, require_exported, require_served, scribble
+from disks import SIZE, SIZE_OPTION, require_exported, require_served, scribble, scribble_detached
 from mirror_data import MirrorData
 from nbd_client import NbdClient
+from open_guests import OVER_NBD, TARGETS, OpenGuests
 from released_cluster import ReleasedCluster
 from writer import Writer
 
+DAY = 24 * 3600
 # The kinds alternate, so that each kind of daemon meets both versions of the others.
 UPGRADE_ORDER = ("mds.1", "osd.1", "mds.2", "gateway", "osd.2", "api", "osd.3", "mds.3", "osd.4")
 
@@ -27,6 +29,7 @@ class UpgradeTest(unittest.TestCase):
         self.assertCountEqual(UPGRADE_ORDER, DAEMONS)
         with temporary_cluster(self.released) as cluster, ExitStack() as peers:
             cluster.create()
+            guests = OpenGuests(cluster)
             stored = ReleasedCluster(cluster, peers)
             snapshotted = create_attached(cluster, "snapshotted")
             snapshots = {}
@@ -49,11 +52,13 @@ class UpgradeTest(unittest.TestCase):
                     if daemon in ("mds.1", "api"):
                         stored.mirrors.change()
                 self.assert_released_command_line_works(cluster)
+                writers_and_guests = writers + stack.enter_context(guests.connected())
                 stored.finish_upgrade()
-                # Each OSD has to open its disk at the new level.
+                # Each OSD has to open its disk at the new level, and the new min-size must let it restart.
                 for osd, how in zip(OSDS, cycle((signal.SIGKILL, signal.SIGTERM))):
-                    wait_for_writes(writers)
+                    wait_for_writes(writers_and_guests)
                     cluster.stop(osd, how)
+                    wait_for_writes(writers_and_guests)
                     cluster.up()
                 wait_for_writes(writers)
 
@@ -71,6 +76,37 @@ class UpgradeTest(unittest.TestCase):
             for writer in writers:
                 require_served(cluster, writer.volume, bytes(writer.contents))
 
+    def test_finish_brings_the_safe_defaults_and_cuts_off_no_guest(self):
+        with temporary_cluster(self.released) as cluster:
+            cluster.create(metadata_nodes=1)
+            for pool in (f"{EC_POOL} --ec 2+2", "grown --replicas 1", "chosen --replicas 2 --bin-retention 1h"):
+                cluster.json("pool", "create", *pool.split())
+            cluster.json("pool", "set", "grown", "--replicas", "3")
+            guests = OpenGuests(cluster)
+            cluster.down()
+            cluster.install(self.current)
+            cluster.up()
+            old = {"default": (2, 0), EC_POOL: (2, 0), "grown": (1, 0), "chosen": (1, 3600)}
+            self.assertEqual(min_sizes_and_bins(cluster), old)
+
+            with guests.connected() as loads:
+                printed = eventually(lambda: finish_upgrade(cluster))
+                for change in ("default keeps deleted", "coded needs 3", "grown needs 2", OVER_NBD, *TARGETS):
+                    self.assertIn(change, printed)
+                wait_for_writes(loads)
+                new = {"default": (2, DAY), EC_POOL: (3, DAY), "grown": (2, DAY), "chosen": (1, 3600)}
+                self.assertEqual(min_sizes_and_bins(cluster), new)
+                cluster.json("volume", "create", "mistake", *SIZE_OPTION)
+                contents = scribble_detached(cluster, "mistake", bytes(SIZE), "mistake")
+                cluster.json("volume", "delete", "mistake")
+                cluster.json("bin", "restore", "mistake")
+                require_exported(cluster, "mistake", contents)
+                eventually(lambda: self.assertEqual(guests.reported().keys(), {OVER_NBD, *TARGETS}))
+                # An access list keeps the local guest connected, whereas a target's new secret cannot.
+                self.assertEqual(guests.close_all_but(TARGETS), {OVER_NBD})
+            self.assertEqual(guests.close_all_but(set()), TARGETS)
+            guests.require_targets_closed()
+
     def test_released_cluster_pairs_and_mirrors_with_a_new_one(self):
         with small_cluster(self.released) as old, small_cluster(self.current) as new:
             mirrors = MirrorData(old, new, encrypts=True)
@@ -83,6 +119,18 @@ class UpgradeTest(unittest.TestCase):
         result = binaries.run(self.released, ["volume", "list", "--cluster", str(cluster.directory)], cluster.home)
         self.assertEqual(result.returncode, 0, result.stderr)
         self.assertIn("replicated-clone", result.stdout)
+
+
+def finish_upgrade(cluster):
+    """Returns what an operator sees."""
+    result = cluster.run("upgrade", "finish")
+    require(result.returncode == 0, result.stderr)
+    return result.stdout
+
+
+def min_sizes_and_bins(cluster):
+    pools = (cluster.json("pool", "show", pool["name"]) for pool in cluster.json("pool", "list"))
+    return {pool["name"]: (pool["min_size"], pool["space"]["bin_retention"]) for pool in pools}
 
 
 def create_attached(cluster, prefix):
