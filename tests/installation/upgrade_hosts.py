@@ -99,7 +99,22 @@ class Upgrades(unittest.TestCase):
         levels = status(admin)
         self.assertEqual(levels["level"], levels["newest"])
         self.assertIn("Nothing to restart", admin.type("ashlar upgrade start"))
+        self.close_open_attachments(admin)
         wait_until_healthy(admin)
+
+    def close_open_attachments(self, admin: Container) -> None:
+        """The release has opened them to every host. The targets stay open, because a secret cuts off their guests."""
+
+        def advice() -> dict[str, str]:
+            problems = json.loads(admin.run("ashlar health --json 2>/dev/null || true"))["problems"]
+            return {it["subject"]: it["command"] for it in problems if it["code"] == "ATTACHMENT_OPEN"}
+
+        over_nbd, targets = ["disk1", "over-nbd"], ["over-iscsi", "over-nvme"]
+        eventually(lambda: self.assertCountEqual(advice(), over_nbd + targets))
+        for volume in over_nbd:
+            admin.type(advice()[volume])
+        eventually(lambda: self.assertCountEqual(advice(), targets))
+        admin.type("ashlar health mute ATTACHMENT_OPEN --for 1d")
 
     def upgrade_in_the_dashboard_with_faults(self, hosts: list[Container], loads: list[Load]) -> None:
         """The package is a new build of the same version, which only the agents can tell."""
