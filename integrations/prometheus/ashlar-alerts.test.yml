@@ -784,6 +784,20 @@ tests:
 
   - interval: 1m
     input_series:
+      - series: ashlar_health_check{cluster="c",code="ADMIN_UNCONFIRMED",subject="ab12",severity="warning",muted="false"}
+        values: _ 1x61
+    alert_rule_test:
+      - { alertname: AshlarAdminUnconfirmed, eval_time: 60m, exp_alerts: [] }
+      - alertname: AshlarAdminUnconfirmed
+        eval_time: 61m
+        exp_alerts:
+          - exp_labels: { cluster: c, code: ADMIN_UNCONFIRMED, subject: ab12, severity: warning }
+            exp_annotations:
+              summary: "A project's admin has kept power over the cluster: ab12"
+              runbook_url: file:///usr/share/doc/ashlar/docs/reference/health.md#admin_unconfirmed
+
+  - interval: 1m
+    input_series:
       - series: ashlar_health_check{cluster="c",code="NOTIFICATION_FAILING",subject="ops",severity="warning",muted="false"}
         values: _ 1x16
     alert_rule_test:

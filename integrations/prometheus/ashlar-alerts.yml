@@ -300,6 +300,13 @@ groups:
           summary: "Volumes are not protected as intended{{ with $labels.subject }}: {{ . }}{{ end }}"
           runbook_url: *runbook
 
+      - alert: AshlarAdminUnconfirmed
+        expr: ashlar:problems{code="ADMIN_UNCONFIRMED"}
+        for: 60m
+        annotations:
+          summary: "A project's admin has kept power over the cluster{{ with $labels.subject }}: {{ . }}{{ end }}"
+          runbook_url: *runbook
+
       - alert: AshlarNotificationFailing
         expr: ashlar:problems{code="NOTIFICATION_FAILING"}
         for: 15m

@@ -66,6 +66,11 @@ const FOLLOWED: &[(&str, &str, &[Code])] = &[
         "a_mirror_gets_a_primary_ends_a_split_brain_and_outlives_its_source",
         &[MirrorNoPrimary, MirrorSplitBrain, MirrorOrphaned],
     ),
+    (
+        "admin_api/users.rs",
+        "admins_of_projects_keep_their_power_at_level_8_until_the_operator_decides",
+        &[AdminUnconfirmed],
+    ),
     ("api.rs", "a_missing_password_file_stops_only_the_notifications", &[ApiDegraded]),
     ("encryption/master_key.rs", "a_backup_right_after_a_creation_has_the_key_or_fails_its_check", &[KeyLost]),
     ("encryption/master_key.rs", "a_rotation_saves_the_keys_in_memory_when_the_master_key_is_lost", &[KeyStoreFailing]),

@@ -109,6 +109,7 @@ codes! {
     ScheduleOverdue = "SCHEDULE_OVERDUE",
     ProtectionLost = "PROTECTION_LOST",
     NotificationFailing = "NOTIFICATION_FAILING",
+    AdminUnconfirmed = "ADMIN_UNCONFIRMED",
     ReservationShort = "RESERVATION_SHORT",
     PoolFilling = "POOL_FILLING",
     PoolOverCommitted = "POOL_OVER_COMMITTED",

@@ -24,6 +24,17 @@ pub const PATHS: &str = "trust-health/paths/";
 pub const SEALING: &str = "trust-health/sealing/";
 /// By daemon, such as `gateway.NAME` or `agent.HOST`: [`Whereabouts`]. The leader writes these.
 pub const WHEREABOUTS: &str = "trust-health/machine/";
+/// By user: [`WidenedAdmin`]. These are documents of the built-in identity service, and not below [`PREFIX`].
+pub const WIDENED_ADMINS: &str = "identity-widened-admin/";
+
+/// A user who got `admin` for the system at the raise to level 8, for having it in a project.
+#[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
+pub struct WidenedAdmin {
+    pub user_id: String,
+    pub user: String,
+    pub domain: String,
+    pub project: String,
+}
 
 /// The metadata nodes that one node cannot connect to, although the leader hears them.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -107,6 +118,7 @@ pub struct Findings {
     pub paths: Vec<BrokenPaths>,
     pub sealing: Vec<SealingTrouble>,
     pub key_credentials: Vec<ExpiringCredential>,
+    pub widened_admins: Vec<WidenedAdmin>,
     /// The daemons that have twins, by name.
     pub duplicates: Vec<(String, Whereabouts)>,
     /// The latest one, over or not.
@@ -130,6 +142,8 @@ impl Findings {
             self.paths.extend(serde_json::from_slice::<BrokenPaths>(&record.value).ok());
         } else if record.key.as_str().starts_with(KEY_CREDENTIALS) {
             self.key_credentials.extend(serde_json::from_slice::<ExpiringCredential>(&record.value).ok());
+        } else if record.key.as_str().starts_with(WIDENED_ADMINS) {
+            self.widened_admins.extend(serde_json::from_slice::<WidenedAdmin>(&record.value).ok());
         } else if record.key.as_str().starts_with(SEALING) {
             self.sealing.extend(serde_json::from_slice::<SealingTrouble>(&record.value).ok());
         } else {

@@ -75,6 +75,9 @@ where
     if view.has_level(Level::SIX) {
         records::scan(|request| call(&ask, request), findings::PREFIX, |record| findings.add(&record)).await?;
     }
+    if view.has_level(Level::EIGHT) {
+        records::scan(|request| call(&ask, request), findings::WIDENED_ADMINS, |record| findings.add(&record)).await?;
+    }
     let listing = call(&ask, Request::GatewayList);
     let gateways = match monitor.leading_ms < NEW_LEADER_MS {
         true => tokio::time::timeout(NEW_LEADER_TIMEOUT, listing).await.ok().and_then(Result::ok).unwrap_or_default(),

@@ -21,6 +21,10 @@ impl Site {
     pub fn up(options: &[&str]) -> Site {
         let cluster = Cluster::nothing();
         cluster.keep_ports();
+        Site::up_in(cluster, options)
+    }
+
+    pub fn up_in(cluster: Cluster, options: &[&str]) -> Site {
         let up = cluster.up_again(options);
         let address = text(&up["api"]).trim_start_matches("http://").trim_end_matches("/v3");
         Site { openstack: Project::open(&cluster, vec![address.to_owned()]), cluster }

@@ -1,7 +1,12 @@
 //! The refusals of the routes for users, projects and roles. The browser tests follow the manual through the rest.
 
 use super::client::{GIB, NONE, PASSWORD, Site, text};
+use crate::setup::Host;
+use crate::support::advice;
+use crate::support::tools::wait_until;
+use ashlar_types::Level;
 use serde_json::json;
+use std::time::Duration;
 
 /// The cluster is plaintext, so this also shows that its administrators need no ticket.
 #[test]
@@ -35,4 +40,32 @@ fn bad_input_and_lockouts_are_refused() {
     admin.refused(&format!("DELETE {}", path("boss")), NONE, "conflict");
     admin.refused(&format!("PUT {}/enabled", path("boss")), json!({"enabled": false}), "conflict");
     admin.refused(&format!("DELETE /role-assignments/{}", text(&find("boss")["roles"][0]["id"])), NONE, "conflict");
+}
+
+#[test]
+fn admins_of_projects_keep_their_power_at_level_8_until_the_operator_decides() {
+    let host = Host::new();
+    host.cli.keep_ports();
+    crate::flash::create_metadata_at(&host, Level::SEVEN);
+    let site = Site::up_in(host.cli, &["--osds", "1"]);
+    let project = site.project("shop");
+    let [driver, tenant] = ["driver", "tenant"].map(|name| site.add_user(name, "admin", Some(&project)));
+    let role_of = |name: &str| site.anonymous().sign_in(name).get("/session")["role"].clone();
+    assert_eq!(role_of("tenant"), "admin");
+
+    wait_until("the level is not raised", Duration::from_secs(60), || {
+        let ran = site.cluster.run(&["upgrade", "finish"]);
+        if ran.ok { Ok(()) } else { Err(ran.stderr) }
+    });
+    site.add_user("later", "admin", Some(&project));
+    assert_eq!(["driver", "tenant", "later"].map(role_of), ["admin", "admin", "member"]);
+    let admin = site.openstack.expect(0, "GET /identity/v3/roles?name=admin", &NONE)["roles"][0]["id"].clone();
+    for (user, verb, method) in [(driver, "add", "PUT"), (tenant, "remove", "DELETE")] {
+        let problem = advice::problem(&site.cluster, "ADMIN_UNCONFIRMED", &user);
+        let advised = format!("`openstack role {verb} admin --system all --user {user}`");
+        assert!(text(&problem["what_to_do"]).contains(&advised), "{problem}");
+        site.openstack.expect(0, &format!("{method} /identity/v3/system/users/{user}/roles/{}", text(&admin)), &NONE);
+        advice::wait_until_gone(&site.cluster, &problem);
+    }
+    assert_eq!(["driver", "tenant"].map(role_of), ["admin", "member"]);
 }

@@ -2,7 +2,7 @@
 
 use super::{Asker, Refusal, Verdict, allow};
 use crate::witnesses::is_witness_host;
-use ashlar_health::findings::NOTIFICATIONS;
+use ashlar_health::findings::{NOTIFICATIONS, WIDENED_ADMINS};
 use ashlar_schedule_types as schedules;
 use ashlar_trust::Role::{Admin, Api, Gateway, Mds, Osd};
 use ashlar_trust::replacement::{self, Replacement};
@@ -23,8 +23,9 @@ impl Asker<'_> {
     }
 
     pub(super) fn may_read(&self, prefix: &str) -> Verdict {
-        // The leader checks the health of schedules for its metrics.
-        if prefix == plan::PLAN || (self.role == Mds && prefix.starts_with(schedules::KEY_PREFIX)) {
+        // The leader checks the health for its metrics.
+        let is_of_health = prefix.starts_with(schedules::KEY_PREFIX) || prefix == WIDENED_ADMINS;
+        if prefix == plan::PLAN || (self.role == Mds && is_of_health) {
             return Ok(());
         }
         if prefix == replacement::RECORD || (is_of_joining(prefix) && self.may_redeem_tokens()) {

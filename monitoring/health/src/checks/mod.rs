@@ -2,6 +2,7 @@
 
 #![deny(clippy::disallowed_methods, clippy::disallowed_types)]
 
+mod administrators;
 mod agents;
 mod capacity;
 mod certificates;
@@ -82,6 +83,7 @@ pub fn evaluate(snapshot: &Snapshot) -> Report {
     problems.extend(resources::check(snapshot));
     problems.extend(upgrade::check(snapshot));
     problems.extend(notifications::check(snapshot));
+    problems.extend(administrators::check(snapshot));
     problems.extend(damage::check(&cx));
     problems.extend(drives::check(&cx));
     disks::add(&cx, &mut problems);
