@@ -440,4 +440,8 @@ fn delete_all(cloud: &Cloud) {
         volumes => Err(volumes.to_string()),
     });
     assert_eq!(cloud.cluster.json(&["snapshot", "list"]), json!([]));
+    let bin = cloud.cluster.json(&["bin", "list"]);
+    let is_tenants = |entry: &Value| entry["purged_when_full"] == true && entry["owner"].is_object();
+    assert!(bin.as_array().expect("a list").iter().all(is_tenants), "a task has left something: {bin}");
+    cloud.cluster.ok(&["bin", "purge", "--all"]);
 }

@@ -90,7 +90,7 @@ fn a_restore_pauses_while_a_snapshot_keeps_the_data_that_it_replaces() {
     let backup = cluster.json(&["backup", "create", "full"]);
     let (image, notes) = (path(&cluster, "full.raw"), path(&cluster, "notes"));
     let used = cluster.used_bytes();
-    cluster.ok(&["volume", "delete", "full", "--snapshots"]);
+    cluster.ok(&["volume", "delete", "full", "--snapshots", "--now"]);
     wait_until("the space is not freed", TIMEOUT, || match cluster.used_bytes() {
         left if left < used / 2 => Ok(()),
         left => Err(left.to_string()),

@@ -308,6 +308,8 @@ fn a_flatten_that_finds_no_room_waits_for_it() {
 #[test]
 fn shrinking_a_volume_while_it_is_zeroed_leaves_nothing_behind_its_end() {
     let cluster = Cluster::up(&[]);
+    // An undo snapshot would keep the end.
+    cluster.ok(&["pool", "set", "default", "--bin-retention", "0"]);
     cluster.ok(&["volume", "create", "other", "--size", "1MiB"]);
     let before = cluster.used_bytes();
     cluster.ok(&["volume", "create", "v", "--size", "256MiB", "--provision", "eager", "--rate", "64MiB", "--no-wait"]);

@@ -34,8 +34,11 @@ fn daily_work(client: &Client, name: &str) -> (String, String) {
     client.ok(&format!("POST {volume}/extend"), json!({"size": 2 * GIB}));
     client.until(&volume, |detail| detail["volume"]["size"] == 2 * GIB && detail["volume"]["state"] == "available");
     let nodes = &client.get(&format!("{clone}/tree"))["nodes"];
-    assert_eq!(column(nodes, "name"), [name, "monday", "copy"]);
-    assert_eq!(column(nodes, "parent")[1..], column(nodes, "id")[..2]);
+    let mut names = column(nodes, "name");
+    // Only those who see the cluster's own snapshots see what the revert has kept.
+    names.retain(|name| !text(name).starts_with("before-revert-"));
+    assert_eq!(names, [name, "monday", "copy"]);
+    assert_eq!(column(nodes, "parent")[1..3], column(nodes, "id")[..2]);
     (volume, clone)
 }
 

@@ -242,7 +242,8 @@ fn an_operator_and_a_tenant_do_not_disturb_each_other() {
     let reverted = run(cluster, &create);
     project.expect(0, &format!("DELETE /v3/snapshots/{snapshot}"), &Value::Null);
     project.expect(0, &format!("DELETE /v3/volumes/{volume}"), &Value::Null);
-    assert!(!cluster.ok(&words("bin list --raw")).contains(&volume));
+    assert_eq!(run(cluster, "bin list")[0]["purged_when_full"], true, "a backup's snapshot earns it no week");
+    run(cluster, "bin purge --all");
 
     assert_eq!(run(cluster, "backup list web")["backups"][0]["origin"], "api");
     refused(cluster, &format!("backup delete {tenants}"), "belongs to the volume API");
