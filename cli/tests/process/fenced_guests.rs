@@ -78,7 +78,8 @@ fn a_fenced_guest_stays_fenced_across_crashes_and_restarts_and_a_new_process_use
 
     cluster.ok(&["volume", "detach", "v"]);
     cluster.ok(&["volume", "rename", "v", "old"]);
-    cluster.volume("v", "8MiB");
+    cluster.ok(&["volume", "create", "v", "--size", "8MiB"]);
+    cluster.ok(&["volume", "attach", "v"]);
     assert_refused(&address, "v", "is fenced");
     assert_refused(&address, &qualified, "deleted volume or to another cluster");
     assert!(write_as_new_guest(&address, "v") && !write_as_new_guest(&address, &qualified));

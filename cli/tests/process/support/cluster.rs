@@ -152,12 +152,25 @@ impl Cluster {
         self.attach(&[name])
     }
 
+    /// Attaches a disk for a new guest, for which this process then stands.
     pub fn attach(&self, options: &[&str]) -> Export {
         let mut arguments = vec!["volume", "attach"];
         arguments.extend(options);
         let attached = self.json(&arguments);
         let text = |field: &str| attached[field].as_str().unwrap_or_else(|| panic!("{field} in {attached}")).to_owned();
+        let snapshot = attached["snapshot"].as_str().map(|snapshot| format!("@{snapshot}")).unwrap_or_default();
+        self.readmit(Path::new(&text("nbd_socket")), &format!("{}{snapshot}", text("volume")));
         Export { uri: text("uri"), unix_uri: text("unix_uri"), address: text("nbd_address") }
+    }
+
+    /// The gateway fences this process if it has lost a connection to the disk as an earlier guest.
+    fn readmit(&self, nbd_socket: &Path, disk: &str) {
+        let guests = std::fs::read_to_string(nbd_socket.with_added_extension("guests")).unwrap_or_default();
+        let config = nbd_socket.with_file_name("config.toml");
+        if guests.contains(&format!("\"pid\":{},", std::process::id())) && config.exists() {
+            // A gateway that is down or busy may refuse. A test that needs it then fails when it connects.
+            self.run(&["gateway", "readmit", disk, "--config", &config.to_string_lossy()]);
+        }
     }
 
     pub fn status(&self) -> Value {
