@@ -22,7 +22,7 @@ struct OneDisk {
 }
 
 impl Targets for OneDisk {
-    fn list<'a>(&'a self, _: &'a Names) -> TargetsFuture<'a, Vec<TargetEntry>> {
+    fn list<'a>(&'a self, _: &'a str) -> TargetsFuture<'a, Vec<TargetEntry>> {
         Box::pin(async { vec![TargetEntry { name: TARGET.to_owned(), portals: Vec::new() }] })
     }
 

@@ -303,7 +303,7 @@ impl Service {
         self.is_listing = true;
         let (targets, record, portal) = (self.targets.clone(), self.record.clone(), self.portal.clone());
         tokio::spawn(async move {
-            let mut entries = targets.list(&record.names).await;
+            let mut entries = targets.list(&record.names.initiator).await;
             entries.retain(|entry| is_wanted(&entry.name));
             let records = entries.into_iter().map(|mut entry| {
                 if entry.portals.iter().all(|known| known.group != portal.group) {

@@ -14,7 +14,7 @@ pub type TargetsFuture<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;
 /// The targets that can be had, by their iSCSI names. Asked anew by each login, so that what exists may change.
 pub trait Targets: Send + Sync + 'static {
     /// For SendTargets: those that this initiator may use.
-    fn list<'a>(&'a self, names: &'a Names) -> TargetsFuture<'a, Vec<TargetEntry>>;
+    fn list<'a>(&'a self, initiator: &'a str) -> TargetsFuture<'a, Vec<TargetEntry>>;
 
     /// Whether an initiator may log in, and what it has to prove. Who wants to discover names no target.
     fn access<'a>(&'a self, names: &'a Names) -> TargetsFuture<'a, Result<Access, Refusal>>;

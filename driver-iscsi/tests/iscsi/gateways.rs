@@ -101,7 +101,7 @@ struct Gateway {
 }
 
 impl Targets for Gateway {
-    fn list<'a>(&'a self, _: &'a Names) -> TargetsFuture<'a, Vec<TargetEntry>> {
+    fn list<'a>(&'a self, _: &'a str) -> TargetsFuture<'a, Vec<TargetEntry>> {
         Box::pin(async { Vec::new() })
     }
 

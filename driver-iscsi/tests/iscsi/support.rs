@@ -61,7 +61,7 @@ impl Disks {
 }
 
 impl Targets for Disks {
-    fn list<'a>(&'a self, _: &'a Names) -> TargetsFuture<'a, Vec<TargetEntry>> {
+    fn list<'a>(&'a self, _: &'a str) -> TargetsFuture<'a, Vec<TargetEntry>> {
         let disks = self.disks.lock().expect("not poisoned");
         let entries = disks.keys().map(|name| TargetEntry { name: iqn(name), portals: Vec::new() }).collect();
         Box::pin(async { entries })

@@ -10,7 +10,7 @@ use ashlar_driver_iscsi::{
     Access, Chap, Credentials, Names, Opened, Pass, Portal, Refusal, Tap, TargetEntry, Targets, TargetsFuture, Tenure,
 };
 use ashlar_types::ClusterId;
-use ashlar_types::iscsi::{IscsiGateway, IscsiInitiator, IscsiLogin, IscsiTarget, unit_id};
+use ashlar_types::iscsi::{IscsiGateway, IscsiLogin, IscsiTarget, unit_id};
 use std::net::SocketAddr;
 use std::sync::Arc;
 use tokio::runtime::Handle;
@@ -123,17 +123,14 @@ impl From<TargetError> for Refusal {
 }
 
 impl Targets for Volumes {
-    fn list<'a>(&'a self, names: &'a Names) -> TargetsFuture<'a, Vec<TargetEntry>> {
+    fn list<'a>(&'a self, initiator: &'a str) -> TargetsFuture<'a, Vec<TargetEntry>> {
         Box::pin(async move {
             let known = async { Ok((self.targets.all().await?, self.targets.gateways().await?)) };
             let (targets, gateways) = known.await.unwrap_or_else(|error: GatewayError| {
                 tracing::warn!(error = %error.one_line(), "cannot list iSCSI targets");
                 Default::default()
             });
-            // A normal session has passed the login of its target, and is told of that one alone.
-            let is_authenticated = names.target.is_some() || matches!(self.discovery, Access::Chap(_));
-            let is_listed = |entry: &IscsiInitiator| is_authenticated || !entry.unlisted;
-            let visible = targets.into_iter().filter(|target| target.entry(&names.initiator).is_some_and(is_listed));
+            let visible = targets.into_iter().filter(|target| target.entry(initiator).is_some());
             visible.map(|target| self.entry(target, &gateways)).collect()
         })
     }

@@ -27,7 +27,7 @@ fn host_list(record: &IscsiTarget) -> HostList {
 async fn discover(targets: &Targets, host: &str) -> Result<Vec<DiscoveryEntry>, Refusal> {
     let (mut records, gateways) =
         tokio::try_join!(targets.all(), targets.gateways()).map_err(TargetError::unavailable)?;
-    records.retain(|record| record.entry(host).is_some_and(|entry| !entry.unlisted));
+    records.retain(|record| record.entry(host).is_some());
     let mut entries = Vec::new();
     for gateway in gateways {
         let served: Vec<_> = records.iter().filter(|record| record.gateways.contains(&gateway.name)).collect();

@@ -53,9 +53,6 @@ pub struct IscsiInitiator {
     /// The operator has asked for a target that any host may use, so health does not warn of it. From level 8.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub open: bool,
-    /// Discovery without authentication omits the target, because it cannot tell who has the secret. From level 8.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub unlisted: bool,
 }
 
 impl IscsiInitiator {

@@ -22,8 +22,6 @@ class Access(VolumeTest):
 
     def test_by_default_a_host_needs_the_printed_secret(self) -> None:
         self.attach()
-        discover = f"nvme discover --transport tcp --traddr {HOST_ADDRESS} --trsvcid {gateways(self.volume)[0].port}"
-        self.assertNotIn(self.attached["nqn"], run(discover))
         self.assert_refused(self.bare_command(), "no key")
         self.connect()
 

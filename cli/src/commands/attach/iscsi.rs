@@ -54,7 +54,7 @@ fn new_login(user: &str) -> Result<IscsiLogin, CliError> {
     Ok(IscsiLogin { user: user.to_owned(), secret: BASE64_URL_SAFE_NO_PAD.encode(random) })
 }
 
-/// The commands of open-iscsi that log in at each portal. They need no discovery, which may not list the target.
+/// The commands of open-iscsi that log in at each portal. They need no discovery, which may have credentials of its own.
 fn commands(target: &str, portals: &[String], entry: &IscsiInitiator) -> Vec<String> {
     let node = format!("iscsiadm -m node -T {target}");
     let mut commands: Vec<String> =

@@ -82,8 +82,6 @@ pub async fn attach(
     let has_defaults = upgrade::level(control).await? >= Level::EIGHT;
     let mut requested = entry(has_defaults && is_access_omitted(args))?;
     requested.open = has_defaults && args.open;
-    // Initiators that are given --chap, such as those of Windows and ESXi, find their targets by discovery.
-    requested.unlisted = has_defaults && requested.name.is_none() && requested.login.is_some() && args.chap.is_none();
     let volume = control.volume(args.name.volume.clone()).await?;
     let known = wait_for_portal(control, fabric, &gateway).await?;
     let (kept, replaced) = match fabric {

@@ -37,7 +37,7 @@ fn a_target_needs_the_printed_secret_unless_it_is_opened() {
     let cluster = cluster("1");
     let first = attach(&cluster, "v", &[]);
     assert!(can_log_in(ME, &uri(&first)));
-    assert_eq!(strangers_access(&first), [false, false]);
+    assert_eq!(strangers_access(&first), [true, false]);
     let password = format!("node.session.auth.password -v {}", text(&first["chap_secret"]));
     assert!(first["commands"].to_string().contains(&password), "{first}");
 
