@@ -95,6 +95,7 @@ async fn a_volume_has_a_key_that_its_project_fetches_and_that_ends_with_it() {
     }
     cloud.expect(409, MEMBER, &format!("DELETE /key-manager/v1/secrets/{key_id}"), Value::Null).await;
     cloud.expect(202, MEMBER, &format!("DELETE {path}"), Value::Null).await;
+    cloud.expect(404, MEMBER, &payload, Value::Null).await;
     cloud.cluster.ask(ControlRequest::BinPurge { volume: crate::owners::bin(&cloud)[0].id }).expect("purged");
     cloud.expect(404, MEMBER, &payload, Value::Null).await;
     key(&cloud, MEMBER, &other).await;

@@ -1,9 +1,10 @@
 //! What projects keep and order themselves. Who may do what is as in Barbican: members use all secrets of their project, administrators also delete
 //! those of others, but read none.
 
-use super::{Secret, sealer};
+use super::{Owner, Secret, sealer};
+use crate::core::report::Binned;
 use crate::core::volume::check_text;
-use crate::core::{Caller, Draft, Fault, State, Time};
+use crate::core::{Caller, Draft, Fault, State, Time, Volume};
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 
@@ -121,6 +122,11 @@ impl Secret {
     pub fn is_over(&self, now: Time) -> bool {
         self.expires_at.is_some_and(|end| end <= now)
     }
+
+    /// The key of a volume in the bin is kept, but nobody can fetch it until the volume is restored.
+    pub fn is_in_bin(&self, state: &State) -> bool {
+        matches!(&self.owner, Some(Owner::Volume(id)) if state.get::<Binned<Volume>>(id).is_some())
+    }
 }
 
 fn not_there() -> Fault {
@@ -139,7 +145,7 @@ pub fn visible<'a>(
 }
 
 fn known<'a>(state: &'a State, caller: &Caller, id: &str, may_all: bool) -> Result<&'a Arc<Secret>, Fault> {
-    let secret = state.get::<Secret>(id).ok_or_else(not_there)?;
+    let secret = state.get::<Secret>(id).filter(|secret| !secret.is_in_bin(state)).ok_or_else(not_there)?;
     let is_own = !caller.project_id.is_empty() && caller.project_id == secret.project_id;
     // Barbican too tells strangers that there is one.
     match is_own || (may_all && caller.is_admin()) {

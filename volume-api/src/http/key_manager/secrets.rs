@@ -187,7 +187,8 @@ pub(super) async fn page(
     let (offset, limit) = (number("offset").unwrap_or(0), number("limit").unwrap_or(PAGE).clamp(1, PAGE_MAX));
     let (now, project) = (Service::now(), asker.caller.project_id.as_str());
     let own = asker.service.read(|state| {
-        let own = state.of_project::<Secret>(project).filter(|secret| !secret.is_over(now) && is_asked(secret));
+        let is_listed = |secret: &Secret| !secret.is_over(now) && !secret.is_in_bin(state) && is_asked(secret);
+        let own = state.of_project::<Secret>(project).filter(|secret| is_listed(secret));
         own.cloned().collect::<Vec<Arc<Secret>>>()
     });
     let mut all = own.await?;
