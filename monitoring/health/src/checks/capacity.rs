@@ -28,7 +28,9 @@ pub(super) fn check(cx: &Context) -> Vec<Problem> {
 }
 
 fn make_room(cx: &Context) -> String {
-    format!("{}, or delete unneeded data{}", remedies::add_osds(cx.snapshot, 1), purge_bin(cx))
+    // A local cluster turns its first three drives into replicas, so only the fourth adds space.
+    let more = 4usize.saturating_sub(cx.snapshot.view.osds.len()).max(1);
+    format!("{}, or delete unneeded data{}", remedies::add_osds(cx.snapshot, more), purge_bin(cx))
 }
 
 /// The end of the advice to delete data; empty if no pool has a bin that keeps it.
