@@ -75,6 +75,10 @@ NOT_CODED = (
     "_that_cannot_be_finished_",
     # Each of its two clusters has one OSD.
     "mirrors::migrations::both_sides",
+    # They check who may log in, on a cluster of one OSD.
+    "iscsi::defaults::",
+    # They fill or revert a volume on a cluster of one OSD.
+    "bin::(the_default_bin_gives_way|a_revert_and_a_forced_shrink)",
     # It fills a pool with one file, which would have to be `k` times as long.
     "images::what_cannot_be_imported",
     # It creates a pool of three replicas and counts on three OSDs.
