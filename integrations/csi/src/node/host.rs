@@ -3,7 +3,7 @@
 use crate::Result;
 use rustix::thread::{LinkNameSpaceType, UnshareFlags, move_into_link_name_space, unshare_unsafe};
 use std::fs::File;
-use std::io;
+use std::io::{self, Write};
 use std::os::fd::AsFd;
 use std::path::Path;
 use std::process::{Command, Output};
@@ -20,7 +20,7 @@ pub fn enter_mount_namespace(path: &Path) -> io::Result<()> {
 }
 
 /// Runs a program to its end, and accepts the exit codes in `tolerated` besides 0.
-/// Errors omit the arguments, which may be secret.
+/// Every user of the node can read the arguments, so they must not hold a secret.
 pub fn run(command: &mut Command, tolerated: &[i32]) -> Result<Output> {
     let program = command.get_program().display().to_string();
     let output = command.output().map_err(|error| {
@@ -36,6 +36,12 @@ pub fn run(command: &mut Command, tolerated: &[i32]) -> Result<Output> {
 pub trait Programs: std::fmt::Debug + Send + Sync {
     /// Returns the exit code, which is 0 or one in `tolerated`.
     fn run(&self, command: &[&str], tolerated: &[i32]) -> Result<i32>;
+
+    /// Writes to an existing file or device, which is how a secret reaches an initiator.
+    fn append(&self, path: &Path, text: &str) -> Result<()> {
+        let file = File::options().append(true).open(path);
+        file.and_then(|mut file| file.write_all(text.as_bytes())).map_err(cannot("write to", path))
+    }
 }
 
 #[derive(Debug)]

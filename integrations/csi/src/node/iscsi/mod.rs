@@ -4,7 +4,7 @@
 mod tests;
 
 use super::Attacher;
-use super::host::{HostPrograms, Programs};
+use super::host::{HostPrograms, Programs, cannot};
 use super::sysfs::Sysfs;
 use crate::connection::is_initiator_name;
 use crate::wait::{TIMEOUT, wait_for};
@@ -22,12 +22,15 @@ const ISCSI_ERR_NO_OBJS_FOUND: i32 = 21;
 /// do is one, so their effect is read from sysfs instead.
 const MULTIPATH_FAILED: i32 = 1;
 const DATABASE_RETRIES: u32 = 4;
+/// Distributions build open-iscsi with one or the other.
+const NODE_DATABASES: [&str; 2] = ["/etc/iscsi/nodes", "/var/lib/iscsi/nodes"];
 
 #[derive(Debug)]
 pub struct Iscsi {
     programs: Box<dyn Programs>,
     sysfs: Sysfs,
     initiator_file: PathBuf,
+    node_databases: [PathBuf; 2],
     uses_multipath: bool,
     timeout: Duration,
 }
@@ -38,6 +41,7 @@ impl Iscsi {
             programs: Box::new(HostPrograms),
             sysfs: Sysfs("/sys".into()),
             initiator_file: config.initiator_file.clone(),
+            node_databases: NODE_DATABASES.map(PathBuf::from),
             uses_multipath: config.multipath,
             timeout: TIMEOUT,
         }
@@ -68,14 +72,32 @@ impl Iscsi {
             ("node.session.auth.authmethod", "CHAP"),
             ("node.session.auth.chap_algs", "SHA3-256,SHA256"),
             ("node.session.auth.username", &connection.chap_user),
-            ("node.session.auth.password", &connection.chap_secret),
             // The default of 8 takes two minutes at a dead gateway, which is all the time that the kubelet allows.
             ("node.session.initial_login_retry_max", "1"),
         ];
         let mut update = vec!["-p", portal, "-o", "update"];
         update.extend(settings.into_iter().flat_map(|(key, value)| ["-n", key, "-v", value]));
         self.iscsiadm(target, &update, &[])?;
+        self.store_secret(connection)?;
         self.iscsiadm(target, &["-p", portal, "--login"], &[ISCSI_ERR_SESS_EXISTS]).map(drop)
+    }
+
+    /// iscsiadm takes a secret only as an argument, which `ps` shows, so this adds it to the target's records.
+    /// iscsiadm creates those for root alone, and uses the last line of each setting.
+    fn store_secret(&self, Connection { target, chap_secret, .. }: &Connection) -> Result<()> {
+        if chap_secret.contains(char::is_control) {
+            return Err(Status::invalid_argument("the CHAP secret contains a control character"));
+        }
+        let mut records = Vec::new();
+        for directory in self.node_databases.iter().map(|database| database.join(&target.name)) {
+            find_files(&directory, &mut records).map_err(cannot("list", &directory))?;
+        }
+        if records.is_empty() {
+            let databases = NODE_DATABASES.join(" or ");
+            return Err(Status::failed_precondition(format!("open-iscsi must keep its node records in {databases}")));
+        }
+        let line = format!("node.session.auth.password = {chap_secret}\n");
+        records.iter().try_for_each(|record| self.programs.append(record, &line))
     }
 
     fn paths_wanted(&self, target: &Target) -> usize {
@@ -97,6 +119,15 @@ impl Iscsi {
             Ok(self.sysfs.map_of(wwid)?.is_none().then_some(()))
         })
     }
+}
+
+/// A portal has one record, or a directory of them once its portal group is known.
+fn find_files(path: &Path, files: &mut Vec<PathBuf>) -> std::io::Result<()> {
+    if path.is_dir() {
+        return path.read_dir()?.try_for_each(|entry| find_files(&entry?.path(), files));
+    }
+    files.extend(path.is_file().then(|| path.to_owned()));
+    Ok(())
 }
 
 /// The WWID of the target's disk. It follows from the name, so it is known before the first path and after the last.

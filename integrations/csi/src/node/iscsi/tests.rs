@@ -8,6 +8,7 @@ use tonic::Code;
 
 const TARGET: &str = "iqn.2026-12.io.ashlar:0123456789abcdef:volume-17";
 const WWID: &str = "3602a541789abcdef0000000000000011";
+const SECRET: &str = "0123secret";
 
 /// Portal `a` gives the disk `sda`. The files `down-a`, `busy`, `race` and `broken` inject faults.
 #[derive(Clone, Debug)]
@@ -27,6 +28,12 @@ impl Model {
         fs::write(self.path(file), format!("{text}\n")).unwrap();
     }
 
+    /// Like open-iscsi, this takes the last line of a setting.
+    fn secret(&self, portal: &str) -> Option<String> {
+        let text = fs::read_to_string(self.path(&record(portal))).unwrap();
+        text.lines().rev().find_map(|line| line.strip_prefix("node.session.auth.password = ")).map(str::to_owned)
+    }
+
     fn create_map(&self) {
         self.put("block/dm-0/dm/uuid", &format!("mpath-{WWID}"));
         self.put("block/dm-0/dm/name", "mpatha");
@@ -43,16 +50,13 @@ impl Model {
     fn iscsiadm(&self, arguments: &[&str]) -> i32 {
         match arguments {
             _ if self.has("broken") || fs::remove_file(self.path("race")).is_ok() => return ISCSI_ERR_IDBM,
-            ["-p", portal, "-o", "new"] => self.put(&format!("nodes/{portal}/default"), ""),
-            ["-p", portal, ..] if !self.has(&format!("nodes/{portal}")) => return ISCSI_ERR_NO_OBJS_FOUND,
-            ["-p", _] => {}
-            ["-p", portal, "-o", "update", settings @ ..] => {
-                settings.chunks(4).for_each(|words| self.put(&format!("nodes/{portal}/{}", words[1]), words[3]));
-            }
+            ["-p", portal, "-o", "new"] => self.put(&record(portal), "# END RECORD"),
+            ["-p", portal, ..] if !self.has(&record(portal)) => return ISCSI_ERR_NO_OBJS_FOUND,
+            ["-p", _] | ["-p", _, "-o", "update", ..] => {}
             ["-p", portal, "--login"] if self.has(&format!("down-{portal}")) => return 8,
             ["-p", portal, "--login"] if self.has(&format!("block/sd{portal}")) => return ISCSI_ERR_SESS_EXISTS,
             ["-p", portal, "--login"] => {
-                assert!(self.has(&format!("nodes/{portal}/node.session.auth.password")));
+                assert_eq!(self.secret(portal).as_deref(), Some(SECRET));
                 let session = format!("class/iscsi_session/session{portal}");
                 self.put(&format!("{session}/targetname"), TARGET);
                 self.put(&format!("{session}/state"), "LOGGED_IN");
@@ -73,8 +77,14 @@ impl Model {
     }
 }
 
+/// The portals have one of open-iscsi's two layouts each.
+fn record(portal: &str) -> String {
+    format!("nodes/{TARGET}/{portal},3260{}", if portal == "a" { "" } else { ",1/default" })
+}
+
 impl Programs for Model {
     fn run(&self, command: &[&str], tolerated: &[i32]) -> Result<i32> {
+        assert!(!command.concat().contains(SECRET), "{command:?}");
         let mut code = 0;
         match command {
             ["iscsiadm", "-m", "node", "-T", TARGET, rest @ ..] => code = self.iscsiadm(rest),
@@ -97,6 +107,7 @@ fn host(uses_multipath: bool) -> (Model, Iscsi, Connection) {
         programs: Box::new(model.clone()),
         sysfs: Sysfs(model.path("")),
         initiator_file: model.path("name"),
+        node_databases: [model.path("absent"), model.path("nodes")],
         uses_multipath,
         timeout: Duration::ZERO,
     };
@@ -105,7 +116,7 @@ fn host(uses_multipath: bool) -> (Model, Iscsi, Connection) {
         attachment: "1".into(),
         target,
         chap_user: "user".into(),
-        chap_secret: "secret".into(),
+        chap_secret: SECRET.into(),
         is_read_only: false,
     };
     (model, iscsi, connection)
@@ -125,10 +136,28 @@ fn one_path_is_enough_and_is_reported_as_a_fault() {
 }
 
 #[test]
+fn the_secret_replaces_an_old_one_without_being_an_argument() {
+    let (model, iscsi, connection) = host(true);
+    model.put(&record("a"), "node.session.auth.password = old");
+    iscsi.attach(&connection).unwrap();
+    assert_eq!(iscsi.fault(&connection.target).unwrap(), None);
+}
+
+#[test]
+fn a_secret_with_a_line_break_or_without_a_record_is_refused() {
+    let (model, mut iscsi, mut connection) = host(true);
+    connection.chap_secret.push_str("\nnode.startup = automatic");
+    assert_eq!(iscsi.attach(&connection).unwrap_err().code(), Code::InvalidArgument);
+    connection.chap_secret = SECRET.into();
+    iscsi.node_databases[1] = model.path("elsewhere");
+    assert_eq!(iscsi.attach(&connection).unwrap_err().code(), Code::FailedPrecondition);
+}
+
+#[test]
 fn without_multipath_there_is_one_session() {
     let (model, iscsi, connection) = host(false);
     assert_eq!(iscsi.attach(&connection).unwrap(), Path::new("/dev/sda"));
-    assert!(!model.has("nodes/b"));
+    assert!(!model.has(&record("b")));
 }
 
 #[test]

@@ -1,4 +1,4 @@
-//! Attaching with the kernel's NVMe/TCP initiator and its native multipath, through the host's nvme-cli.
+//! Attaching with the kernel's NVMe/TCP initiator and its native multipath.
 
 #[cfg(test)]
 mod tests;
@@ -7,11 +7,14 @@ use super::host::{HostPrograms, Programs};
 use super::sysfs::{NvmeController, Sysfs};
 use crate::wait::{TIMEOUT, wait_for};
 use crate::{Connection, NodeConfig, Result, Target};
+use std::net::ToSocketAddrs;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 use tonic::Status;
 
 const MODPROBE_FAILED: i32 = 1;
+/// Each write to this device creates a controller, and returns when that has connected.
+const FABRICS: &str = "/dev/nvme-fabrics";
 
 #[derive(Debug)]
 pub struct Nvme {
@@ -33,7 +36,7 @@ impl Nvme {
 
     pub fn attach(&self, connection: &Connection) -> Result<PathBuf> {
         let target = &connection.target;
-        // The driver may be built in. If it is missing, nvme-cli says so.
+        // The driver may be built in. If it is missing, connecting fails.
         self.programs.run(&["modprobe", "nvme-tcp"], &[MODPROBE_FAILED])?;
         if self.paths_wanted(target) > 1 && !self.sysfs.has_nvme_multipath() {
             return Err(Status::failed_precondition(
@@ -59,26 +62,28 @@ impl Nvme {
         wait_for(&format!("the namespace of {}", target.name), self.timeout, || self.device(target))
     }
 
+    /// Asks the kernel directly. nvme-cli takes the secret as an argument, which `ps` shows, or from a configuration
+    /// file whose meaning differs between its versions.
     fn connect(&self, connection: &Connection, portal: &str) -> Result<()> {
-        let invalid = || Status::invalid_argument(format!("the portal {portal:?} is not HOST:PORT"));
-        let (address, port) = portal.rsplit_once(':').ok_or_else(invalid)?;
-        let host_id = host_id(&connection.chap_user);
-        let command = [
-            ["nvme", "connect"],
-            ["--transport", "tcp"],
-            ["--traddr", address.trim_matches(['[', ']'])],
-            ["--trsvcid", port],
-            ["--nqn", &connection.target.name],
-            ["--hostnqn", &connection.chap_user],
-            ["--hostid", &host_id],
-            ["--dhchap-secret", &connection.chap_secret],
-            ["--reconnect-delay", "1"],
+        let Connection { target, chap_user, chap_secret, .. } = connection;
+        // The kernel splits its options at these characters.
+        if [&target.name, chap_user, chap_secret].iter().any(|value| value.contains([',', '\n', '\0'])) {
+            return Err(Status::invalid_argument("an NQN or the secret contains a comma or a control character"));
+        }
+        // The kernel resolves no names.
+        let address = portal.to_socket_addrs().ok().and_then(|mut addresses| addresses.next());
+        let address = address.ok_or_else(|| Status::unavailable(format!("cannot resolve the portal {portal:?}")))?;
+        let options = [
+            "transport=tcp",
+            &format!("traddr={},trsvcid={},nqn={}", address.ip(), address.port(), target.name),
+            &format!("hostnqn={chap_user},hostid={},dhchap_secret={chap_secret}", host_id(chap_user)),
+            "reconnect_delay=1",
             // Otherwise a long outage of a gateway would remove its path for good.
-            ["--ctrl-loss-tmo", "-1"],
+            "ctrl_loss_tmo=-1",
             // The queued I/O of a fenced node has to fail, or its file system could never be unmounted.
-            ["--fast_io_fail_tmo", "120"],
+            "fast_io_fail_tmo=120",
         ];
-        self.programs.run(command.as_flattened(), &[]).map(drop)
+        self.programs.append(Path::new(FABRICS), &options.join(","))
     }
 
     fn paths_wanted(&self, target: &Target) -> usize {

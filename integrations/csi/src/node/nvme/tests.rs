@@ -1,4 +1,4 @@
-//! The order of steps, against a model of nvme-cli that edits a directory in place of sysfs.
+//! The order of steps, against a model of the kernel and nvme-cli that edits a directory in place of sysfs.
 
 use super::*;
 use std::fs;
@@ -31,26 +31,30 @@ impl Model {
 
 impl Programs for Model {
     fn run(&self, command: &[&str], _: &[i32]) -> Result<i32> {
-        let option = |name: &str| command.chunks(2).find(|pair| pair[0] == name).unwrap()[1];
         match command {
             ["modprobe", "nvme-tcp"] => {}
-            ["nvme", "connect", ..] => {
-                assert_eq!(["--traddr", "--hostnqn", "--dhchap-secret"].map(option), ["::1", "nqn.host", "secret"]);
-                let port = option("--trsvcid");
-                let controller = format!("class/nvme/nvme{port}");
-                if self.path(&format!("down-{port}")).exists() || self.path(&controller).exists() {
-                    return Err(Status::internal("failed"));
-                }
-                self.put(&format!("{controller}/subsysnqn"), option("--nqn"));
-                self.put(&format!("{controller}/state"), "live");
-                self.put(&format!("{controller}/nvme1c{port}n1"), "");
-                self.add_disk(&format!("nvme1c{port}n1"), NQN);
-                self.add_disk("nvme1n1", NQN);
-            }
             ["nvme", "disconnect", "--nqn", NQN] => fs::remove_dir_all(self.path("class")).unwrap(),
             other => panic!("{other:?}"),
         }
         Ok(0)
+    }
+
+    fn append(&self, path: &Path, text: &str) -> Result<()> {
+        assert_eq!(path, Path::new("/dev/nvme-fabrics"));
+        let options: Vec<_> = text.split(',').map(|option| option.split_once('=').unwrap()).collect();
+        let option = |name: &str| options.iter().find(|pair| pair.0 == name).unwrap().1;
+        assert_eq!(["traddr", "hostnqn", "dhchap_secret"].map(option), ["::1", "nqn.host", "secret"]);
+        let port = option("trsvcid");
+        let controller = format!("class/nvme/nvme{port}");
+        if self.path(&format!("down-{port}")).exists() || self.path(&controller).exists() {
+            return Err(Status::internal("failed"));
+        }
+        self.put(&format!("{controller}/subsysnqn"), option("nqn"));
+        self.put(&format!("{controller}/state"), "live");
+        self.put(&format!("{controller}/nvme1c{port}n1"), "");
+        self.add_disk(&format!("nvme1c{port}n1"), NQN);
+        self.add_disk("nvme1n1", NQN);
+        Ok(())
     }
 }
 
@@ -85,6 +89,15 @@ fn one_path_is_enough_and_is_reported_as_a_fault() {
         assert_eq!(nvme.attach(&connection).unwrap(), Path::new("/dev/nvme1n1"));
         assert_eq!(nvme.fault(&connection.target).unwrap().as_deref(), fault);
     }
+}
+
+#[test]
+fn the_secret_goes_to_the_kernel_unless_it_would_add_an_option() {
+    let (_model, nvme, mut connection) = host();
+    connection.chap_secret.push_str(",duplicate_connect");
+    assert_eq!(nvme.attach(&connection).unwrap_err().code(), Code::InvalidArgument);
+    connection.chap_secret = "secret".into();
+    nvme.attach(&connection).unwrap();
 }
 
 #[test]
