@@ -78,6 +78,7 @@ fn register(state: &mut State) {
     state.knows::<quota::QuotaSet>();
     state.knows::<quota::QuotaClass>();
     state.knows::<secret::Secret>();
+    state.knows::<volume::keyring::Keyring>();
     state.knows::<image_cache::Entry>();
     state.knows::<notification::Outbox>();
     state.knows::<notification::Batch>();

@@ -151,6 +151,7 @@ pub fn accept(draft: &mut Draft<'_>, caller: &Caller, id: &str, key: &str) -> Re
     let mut taken = Volume { project_id, user_id, status, updated_at: Some(draft.now()), ..(**volume).clone() };
     if let Some(key) = &volume.encryption_key_id {
         secret::hand_over_key(draft, key, &taken.holder(id))?;
+        volume::keyring::hand_over(draft, &taken, key, id)?;
         draft.delete::<Secret>(key);
         taken.encryption_key_id = Some(id.to_owned());
     }

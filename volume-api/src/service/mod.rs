@@ -9,6 +9,7 @@ mod disks;
 mod fence;
 mod identity;
 mod image_cache;
+mod keyrings;
 mod keys;
 mod locks;
 mod login;

@@ -180,7 +180,7 @@ impl Service {
     /// Works on tasks for as long as the instance lives.
     pub async fn work(self: &Arc<Service>) {
         let tasks = ashlar_runner::run(Tasks { service: self.clone(), seen: Seen::new() });
-        tokio::join!(tasks, self.maintain_image_cache(), self.maintain_replication());
+        tokio::join!(tasks, self.maintain_image_cache(), self.maintain_replication(), self.maintain_keyrings());
     }
 
     fn is_configured_for(&self, work: &Work) -> bool {

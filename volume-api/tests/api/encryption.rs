@@ -5,7 +5,7 @@ use crate::snapshots::snapshot;
 use crate::support::disks::MemoryDisks;
 use crate::support::glance::{StandIn, Trouble};
 use crate::support::{ADMIN, Cloud, MEMBER, READER, STRANGER, TestCluster};
-use ashlar_types::control::ControlRequest;
+use ashlar_types::control::{ControlReply, ControlRequest};
 use ashlar_types::{Level, Name};
 use ashlar_volume_api::core::secret::seal::MasterKey;
 use ashlar_volume_api::service::{Parts, Repository, Service};
@@ -248,16 +248,67 @@ async fn a_backup_keeps_the_key_for_who_restores_it() {
     let into = |volume: &str| json!({"restore": {"volume_id": volume}});
     let plain = crate::snapshots::volume(cloud).await;
     cloud.expect(400, MEMBER, &path, into(&plain)).await;
-    let (other, other_key) = volume(cloud, json!({"size": 1, "volume_type": "luks"})).await;
+    let (other, _) = volume(cloud, json!({"size": 1, "volume_type": "luks"})).await;
     let taken = snapshot(cloud, &other, "s").await;
     cloud.expect(400, MEMBER, &path, into(&other)).await;
     cloud.expect(202, MEMBER, &format!("DELETE /v3/snapshots/{taken}"), Value::Null).await;
     assert_eq!(kept.restore(&backup, json!({"volume_id": other})).await, content);
-    has_no_key(cloud, &other_key).await;
 
     cloud.expect(202, MEMBER, &format!("DELETE /v3/backups/{backup}"), Value::Null).await;
     cloud.until_gone("backups", &backup).await;
     has_no_key(cloud, &backup).await;
+}
+
+#[tokio::test]
+async fn a_key_that_a_restore_replaces_lives_as_long_as_the_undo_snapshot() {
+    let kept = Kept::new(1, &Arc::new(tempfile::tempdir().expect("a folder"))).await;
+    let cloud = &kept.cloud;
+    let (source, _) = volume(cloud, json!({"size": 1, "volume_type": "luks"})).await;
+    let backup = kept.backup(&source).await;
+    let (id, old_id) = volume(cloud, json!({"size": 1, "volume_type": "luks"})).await;
+    let old = key(cloud, MEMBER, &old_id).await;
+    let new = kept.restore(&backup, json!({"volume_id": id})).await;
+    assert_ne!(new, old);
+    let name: Name = format!("volume-{id}").parse().expect("a name");
+    let snapshots = || match cloud.cluster.ask(ControlRequest::SnapshotList { volume: Some(name.clone()) }) {
+        Ok(ControlReply::Snapshots(snapshots)) => snapshots,
+        other => panic!("{other:?}"),
+    };
+    let go_back = || {
+        let snapshot = snapshots().pop().expect("an undo snapshot").name;
+        cloud.cluster.ask(ControlRequest::VolumeRevert { volume: name.clone(), snapshot, force: false }).expect("done");
+    };
+    let current = async || {
+        let shown = cloud.until("available", "volumes", &id).await;
+        key(cloud, MEMBER, shown["encryption_key_id"].as_str().expect("a key")).await
+    };
+    go_back();
+    assert_eq!(current().await, old, "the restore is undone");
+    go_back();
+    assert_eq!(current().await, new, "and done again");
+
+    // The tenant's snapshot keeps its key when an operator gives the volume the other one.
+    let undo = snapshots().remove(0).name;
+    let taken = snapshot(cloud, &id, "s").await;
+    let revert = ControlRequest::VolumeRevert { volume: name.clone(), snapshot: undo, force: false };
+    cloud.cluster.ask(revert).expect("done");
+    assert_eq!(current().await, old);
+    let (_, of_clone) = volume(cloud, json!({"snapshot_id": taken, "volume_type": "luks"})).await;
+    assert_eq!(key(cloud, MEMBER, &of_clone).await, new);
+    let revert = json!({"revert": {"snapshot_id": taken}});
+    cloud.expect(202, MEMBER, &format!("POST /v3/volumes/{id}/action"), revert).await;
+    assert_eq!(current().await, new);
+    for content in [&old, &new] {
+        go_back();
+        assert_eq!(&current().await, content);
+    }
+
+    for undo in snapshots().into_iter().filter(|snapshot| snapshot.expires_at.is_some()) {
+        assert_eq!(key(cloud, MEMBER, &old_id).await, old);
+        cloud.cluster.ask(ControlRequest::SnapshotDelete { volume: name.clone(), name: undo.name }).expect("deleted");
+    }
+    has_no_key(cloud, &old_id).await;
+    assert_eq!(current().await, new);
 }
 
 #[tokio::test]

@@ -2,6 +2,7 @@
 
 use super::Backup;
 use crate::core::secret::{self, Holder, Owner, Secret};
+use crate::core::volume::keyring::{self, Stacks};
 use crate::core::{Draft, Fault, Snapshot, State, Volume};
 
 impl Backup {
@@ -38,17 +39,22 @@ pub(super) fn check_restore(draft: &Draft<'_>, backup: &Backup, volume: &Volume)
 }
 
 /// The key of a volume that holds now what the backup holds. `new`: the id of a copy, if it needs one.
+/// The former key stays for the snapshots in `stacks`, which is `None` for a new volume.
 pub fn key_after_restore(
     draft: &mut Draft<'_>,
     backup: &Backup,
     volume: &Volume,
     new: &str,
+    stacks: Option<&Stacks>,
 ) -> Result<Option<String>, Fault> {
     if let (Some(of_backup), Some(of_volume)) = (&backup.encryption_key_id, &volume.encryption_key_id)
         && !secret::are_same(draft, of_backup, of_volume)?
     {
         secret::copy_key(draft, of_backup, &volume.holder(new), None)?;
-        draft.delete::<Secret>(of_volume);
+        match stacks {
+            Some(stacks) => keyring::replace(draft, &volume.id, stacks, of_volume, new),
+            None => draft.delete::<Secret>(of_volume),
+        }
         return Ok(Some(new.to_owned()));
     }
     Ok(volume.encryption_key_id.clone())

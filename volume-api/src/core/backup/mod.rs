@@ -229,8 +229,9 @@ pub fn create(draft: &mut Draft<'_>, caller: &Caller, id: Uuid, request: &Create
     };
     describe::check_size(&backup)?;
     quota::admit(draft, &backup.project_id, &backup.uses())?;
-    if let Some(key) = &volume.encryption_key_id {
-        secret::copy_key(draft, key, &backup.holder(), None)?;
+    let source = request.snapshot_id.as_deref().and_then(|id| state.get::<Snapshot>(id));
+    if let Some(key) = volume::keyring::key_of(state, volume, source.map(|snapshot| &**snapshot)) {
+        secret::copy_key(draft, &key, &backup.holder(), None)?;
         backup.encryption_key_id = Some(backup.id.clone());
         backup.volume_type_id.clone_from(&volume.volume_type_id);
     }

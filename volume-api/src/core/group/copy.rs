@@ -119,11 +119,13 @@ fn of_snapshot(state: &State, snapshot: &Arc<GroupSnapshot>) -> Result<Vec<Volum
     }
     let mut copies = Vec::new();
     for part in snapshot.parts(state) {
-        let volume = like(state.find::<Volume>(&part.volume_id)?);
+        let source = state.find::<Volume>(&part.volume_id)?;
+        let (volume, encryption_key_id) = (like(source), volume::keyring::key_of(state, source, Some(part)));
         let Boot { is_bootable, image_metadata } = Boot::of(&volume, Some(part));
         copies.push(Volume {
             snapshot_id: Some(part.id.clone()),
             size: part.size,
+            encryption_key_id,
             is_bootable,
             image_metadata,
             ..volume

@@ -2,7 +2,7 @@
 
 use super::encryption::give_key;
 use super::source::{Origin, name_of_copy};
-use super::{Beginning, Boot, Source, Status, Volume, check_metadata, check_text};
+use super::{Beginning, Boot, Source, Status, Volume, check_metadata, check_text, keyring};
 use crate::core::image::{Asker, Image};
 use crate::core::scheduler::{self, Hints, Pool, Wish};
 use crate::core::state::Document;
@@ -106,7 +106,7 @@ pub fn create(
     let image_key = request.image.as_ref().and_then(Image::encryption_key);
     image_key.map_or(Ok(()), |key| secret::visible(state, caller, key, draft.now(), false).map(|_| ()))?;
     let beginning = match (origin, &request.image) {
-        (Some(origin), _) => Beginning::of(origin.volume.encryption_key_id.as_deref()),
+        (Some(origin), _) => Beginning::of(keyring::key_of(state, origin.volume, origin.snapshot).as_deref()),
         (None, Some(_)) => Beginning::of(image_key),
         (None, None) => request.beginning.clone(),
     };

@@ -1,9 +1,8 @@
 //! Deleting volumes. One is gone at once for its project, and goes to its pool's bin; only one that is just
 //! being copied stays until the copy is done, a replicated one until its mirror has ended, and a connected one until its hosts are fenced.
 
-use super::{Status, Volume, is_changing_over, is_copied, visible};
+use super::{Status, Volume, is_changing_over, is_copied, keyring, visible};
 use crate::core::attachment::{self, Attachment};
-use crate::core::secret::Secret;
 use crate::core::task::Work;
 use crate::core::transfer::Transfer;
 use crate::core::{Caller, Draft, Fault, Snapshot, State, image_volume, replication, report, service, snapshot};
@@ -132,6 +131,6 @@ pub(in crate::core) fn forget(draft: &mut Draft<'_>, volume: &Volume) {
     state.of_parent::<Snapshot>(&volume.id).for_each(|snapshot| snapshot::forget(draft, snapshot));
     state.of_parent::<Transfer>(&volume.id).for_each(|transfer| draft.delete::<Transfer>(&transfer.id));
     state.of_parent::<Attachment>(&volume.id).for_each(|attachment| draft.delete::<Attachment>(&attachment.id));
-    volume.encryption_key_id.iter().for_each(|key| draft.delete::<Secret>(key));
+    volume.encryption_key_id.iter().for_each(|key| keyring::forget(draft, &volume.id, key));
     draft.delete::<Volume>(&volume.id);
 }

@@ -10,6 +10,7 @@ mod extend;
 mod fill;
 mod flags;
 mod image;
+pub mod keyring;
 mod migrate;
 mod retype;
 mod revert;

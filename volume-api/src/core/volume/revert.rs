@@ -1,6 +1,6 @@
 //! Making a volume again what its newest snapshot is.
 
-use super::{Status, visible};
+use super::{Status, keyring, visible};
 use crate::core::{Caller, Draft, Fault, Snapshot, Volume, snapshot};
 use ashlar_types::control::ControlRequest;
 
@@ -30,6 +30,7 @@ pub fn revert(draft: &mut Draft<'_>, caller: &Caller, id: &str, snapshot_id: &st
         snapshot: newest.cluster_name.clone(),
         force: false,
     });
-    draft.put(&Volume { updated_at: Some(draft.now()), ..(**volume).clone() });
+    let encryption_key_id = keyring::key_of(draft.state(), volume, Some(&**newest));
+    draft.put(&Volume { encryption_key_id, updated_at: Some(draft.now()), ..(**volume).clone() });
     Ok(())
 }

@@ -6,6 +6,7 @@ use super::{
 };
 use crate::core::backup::{self, Backup};
 use crate::core::qos::back_end;
+use crate::core::volume::keyring::Stacks;
 use crate::core::{Draft, State, Volume, volume};
 use crate::service::tasks::{Held, StepError};
 use crate::service::work::migrate::is_being_filled;
@@ -38,6 +39,11 @@ pub(in crate::service::work) async fn restore(
         _ => Err(CopyError::Gone),
     };
     let copied = verdict((id, "cannot restore a backup"), copied)?;
+    let may_replace_key = copied.is_ok() && !is_new && backup.as_ref().is_some_and(|it| it.encryption_key_id.is_some());
+    let stacks = match &name {
+        Some(name) if may_replace_key => Some(held.service.stacks(name).await?),
+        _ => None,
+    };
     if copied.is_err()
         && let Some(name) = name
     {
@@ -47,7 +53,7 @@ pub(in crate::service::work) async fn restore(
     }
     let (message_id, fill_id) = (Uuid::new_v4(), Uuid::new_v4());
     held.end(|draft| {
-        let has_key = leave(draft, id, volume_id, copied.is_ok(), is_new, &held.id);
+        let has_key = leave(draft, id, volume_id, copied.is_ok(), is_new, &held.id, stacks.as_ref());
         let target = draft.state().get::<Volume>(volume_id);
         if let Some(target) = target.filter(|target| is_new && target.status != volume::Status::Deleting) {
             volume::fill_if_eager(draft, target, fill_id);
@@ -66,14 +72,22 @@ pub(in crate::service::work) async fn restore(
 
 /// The volume has the key and the description of what it holds. `new`: the id of another one, if it needs that. Its status may be what somebody else has said meanwhile.
 /// Returns false if the volume could not get the backup's key.
-fn leave(draft: &mut Draft<'_>, backup_id: &str, volume_id: &str, is_written: bool, is_new: bool, new: &str) -> bool {
+fn leave(
+    draft: &mut Draft<'_>,
+    backup_id: &str,
+    volume_id: &str,
+    is_written: bool,
+    is_new: bool,
+    new: &str,
+    stacks: Option<&Stacks>,
+) -> bool {
     let state = draft.state();
     let Some(volume) = state.get::<Volume>(volume_id) else { return true };
     let mut has_key = true;
     let mut volume = Volume { updated_at: Some(draft.now()), ..(**volume).clone() };
     if let Some(backup) = state.get::<Backup>(backup_id).filter(|_| is_written) {
         volume = backup::described(backup, &volume, is_new);
-        match backup::key_after_restore(draft, backup, &volume, new) {
+        match backup::key_after_restore(draft, backup, &volume, new, stacks) {
             Ok(key) => volume.encryption_key_id = key,
             Err(fault) => {
                 tracing::error!(
