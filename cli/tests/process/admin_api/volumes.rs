@@ -118,6 +118,28 @@ fn a_projects_quota_and_records_follow_every_change() {
 }
 
 #[test]
+fn an_administrator_reverts_a_projects_volume_to_its_undo_snapshot() {
+    let site = Site::up(&["--osds", "1"]);
+    let project = site.project("shop");
+    let (admin, tenant) = (site.admin(), site.user("tenant", "member", Some(&project)));
+    let volume = tenant.create("POST /volumes", json!({"name": "db", "size": GIB}));
+    assert_eq!(exchange(&tenant, &volume, 1), 0);
+    let (revert, snapshot) = (format!("POST {volume}/revert"), tenant.snapshot(&volume, "monday"));
+    assert_eq!(exchange(&tenant, &volume, 2), 1);
+    tenant.ok(&revert, json!({"snapshot": snapshot}));
+
+    let undo = |detail: &Value| {
+        let is_available = |id: &(Value, Value)| text(&id.0).starts_with("before-revert-") && id.1 == "available";
+        let [ids, states] = ["id", "state"].map(|key| column(&detail["snapshots"], key));
+        ids.into_iter().zip(states).find(is_available).map(|(id, _)| json!({"snapshot": id}))
+    };
+    let undo = undo(&admin.until(&volume, |detail| undo(detail).is_some())).expect("an undo snapshot");
+    tenant.refused(&revert, undo.clone(), "not_found");
+    admin.ok(&revert, undo);
+    assert_eq!(exchange(&tenant, &volume, 3), 2);
+}
+
+#[test]
 fn lists_are_paged_and_bad_input_changes_nothing() {
     let site = Site::up(&["--osds", "1"]);
     let admin = site.admin();
