@@ -280,7 +280,7 @@ async fn check_master_key(service: &Service) -> Result<(), DaemonError> {
             master_key = name,
             "master_key_file does not contain the master key that protects the keys of encrypted volumes; restore it \
              from your backup and restart the API. If the key is lost, so are those volumes: delete them, their \
-             backups and all other secrets to use a new master key"
+             backups and all other secrets, and purge them with `ashlar bin purge NAME`, to use a new master key"
         );
     }
     Ok(())

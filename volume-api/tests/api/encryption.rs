@@ -436,6 +436,20 @@ async fn an_instance_with_another_master_key_makes_no_keys() {
 }
 
 #[tokio::test]
+async fn the_refusal_of_a_new_master_key_names_the_volumes_in_the_bin() {
+    let cluster = Arc::new(TestCluster::new());
+    let first = cloud(cluster.clone(), with_keys(1)).await;
+    let new = json!({"size": 1, "volume_type": "luks"});
+    let (id, _) = volume(&first, new.clone()).await;
+    first.expect(202, MEMBER, &format!("DELETE /v3/volumes/{id}"), Value::Null).await;
+    let second = Cloud::of(Service::with(cluster.clone(), with_keys(2)), cluster);
+    let refused = second.expect(400, MEMBER, "POST /v3/volumes", json!({ "volume": new })).await;
+    assert!(refused.to_string().contains(&format!("`ashlar bin purge NAME`: volume-{id}.")), "{refused}");
+    second.cluster.ask(ControlRequest::BinPurge { volume: crate::owners::bin(&second)[0].id }).expect("purged");
+    volume(&second, new).await;
+}
+
+#[tokio::test]
 async fn a_deleted_volume_returns_with_its_key_and_its_encryption_even_if_its_type_is_gone() {
     let cloud = cloud(Arc::new(TestCluster::new()), with_keys(1)).await;
     let (id, key_id) = volume(&cloud, json!({"size": 1, "volume_type": "luks"})).await;

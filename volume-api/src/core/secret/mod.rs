@@ -7,8 +7,9 @@ mod store;
 
 pub use store::{Content, ContentType, Kind, Store, delete, forget_order, name_of_master, ordered, store, visible};
 
+use super::report::Binned;
 use super::volume_type::Scheme;
-use super::{Document, Draft, Fault, State, Time};
+use super::{Document, Draft, Fault, State, Time, Volume};
 use seal::{KEY_BYTES_MAX, MasterKey, Sealed, Sealer};
 use serde::{Deserialize, Serialize};
 
@@ -119,11 +120,28 @@ fn refusal(why: impl std::fmt::Display) -> Fault {
 fn sealer<'d, 'a>(draft: &'d Draft<'a>) -> Result<&'d Sealer<'a>, Fault> {
     let sealer = draft.sealer().ok_or_else(|| refusal("this instance of the API has no master key."))?;
     match name_of_master(draft.state()) {
-        Some(name) if name != sealer.master.name() => {
-            Err(refusal("the master key of this API instance is not the one that encrypted the cluster's secrets."))
-        }
+        Some(name) if name != sealer.master.name() => Err(refusal(format!(
+            "the master key of this API instance is not the one that encrypted the cluster's secrets.{}",
+            advice_on_bin(draft.state())
+        ))),
         _ => Ok(sealer),
     }
+}
+
+/// Volumes in the bin keep their keys, and no listing of the API shows them to whoever has lost the master key.
+fn advice_on_bin(state: &State) -> String {
+    const NAMED_MAX: usize = 10;
+    let encrypted = state.all::<Binned<Volume>>().filter(|binned| binned.0.encryption_key_id.is_some());
+    let names: Vec<&str> = encrypted.map(|binned| binned.0.cluster_name.as_str()).collect();
+    let named = match names.len() {
+        0 => return String::new(),
+        1..=NAMED_MAX => names.join(", "),
+        count => format!("{} and {} more", names[..NAMED_MAX].join(", "), count - NAMED_MAX),
+    };
+    format!(
+        " If that key is lost, an operator must also purge the encrypted volumes in the bin with `ashlar bin purge \
+         NAME`: {named}."
+    )
 }
 
 fn open(draft: &Draft<'_>, id: &str) -> Result<Content, Fault> {
