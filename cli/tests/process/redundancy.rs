@@ -2,7 +2,7 @@
 
 use crate::erasure::{assert_mixed, write_mixed};
 use crate::support::Cluster;
-use crate::support::advice::{follow, problem};
+use crate::support::advice::{follow, problem, wait_until_gone};
 use crate::support::nbd::Nbd;
 use serde_json::{Value, json};
 use std::sync::mpsc::{self, Receiver};
@@ -73,11 +73,13 @@ fn a_local_cluster_keeps_the_replicas_that_its_operator_has_chosen() {
 
 #[test]
 fn with_k_shards_reads_and_rebuilds_go_on_and_writes_wait() {
-    let (cluster, address, mut nbd, _) = with_two_shards_left();
+    let (cluster, address, mut nbd, read_only) = with_two_shards_left();
     let write = held_write(&address);
     assert_mixed(&mut nbd, 4, 3);
     cluster.ok(&["osd", "start", "1"]);
     assert_eq!(write.recv_timeout(PATIENCE), Ok(Ok(())));
+    // The write shows only that its own PG has been rebuilt.
+    wait_until_gone(&cluster, &read_only);
     cluster.ok(&["osd", "kill", "3"]);
     assert_mixed(&mut nbd, 4, 3);
     assert_eq!(nbd.read(OFFSET, 4096).expect("connected"), Ok(vec![7; 4096]));

@@ -46,6 +46,8 @@ fn writes_after_the_backup_survive_although_it_takes_a_stale_osd_for_in_sync() {
     lose_metadata(&cluster);
     cluster.ok(&["mds", "restore", &backup]);
     cluster.up_again(&[]);
+    // The gateway may have died before it recorded that this process had left the attachment that is now undone.
+    cluster.ok(&["gateway", "readmit", "v", "--config", &path(&cluster, "gateway/config.toml")]);
     assert_holds(&address, "v", 2);
     cluster.wait_in_sync(PATIENCE);
     fill(&address, "v", 3);
