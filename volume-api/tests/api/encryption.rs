@@ -436,7 +436,7 @@ async fn an_instance_with_another_master_key_makes_no_keys() {
 }
 
 #[tokio::test]
-async fn the_refusal_of_a_new_master_key_names_the_volumes_in_the_bin() {
+async fn the_refusal_of_a_new_master_key_points_to_the_bin() {
     let cluster = Arc::new(TestCluster::new());
     let first = cloud(cluster.clone(), with_keys(1)).await;
     let new = json!({"size": 1, "volume_type": "luks"});
@@ -444,7 +444,7 @@ async fn the_refusal_of_a_new_master_key_names_the_volumes_in_the_bin() {
     first.expect(202, MEMBER, &format!("DELETE /v3/volumes/{id}"), Value::Null).await;
     let second = Cloud::of(Service::with(cluster.clone(), with_keys(2)), cluster);
     let refused = second.expect(400, MEMBER, "POST /v3/volumes", json!({ "volume": new })).await;
-    assert!(refused.to_string().contains(&format!("`ashlar bin purge NAME`: volume-{id}.")), "{refused}");
+    assert!(refused.to_string().contains("`ashlar bin purge NAME`") && !refused.to_string().contains(&id), "{refused}");
     second.cluster.ask(ControlRequest::BinPurge { volume: crate::owners::bin(&second)[0].id }).expect("purged");
     volume(&second, new).await;
 }

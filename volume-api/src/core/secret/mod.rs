@@ -129,19 +129,12 @@ fn sealer<'d, 'a>(draft: &'d Draft<'a>) -> Result<&'d Sealer<'a>, Fault> {
 }
 
 /// Volumes in the bin keep their keys, and no listing of the API shows them to whoever has lost the master key.
-fn advice_on_bin(state: &State) -> String {
-    const NAMED_MAX: usize = 10;
-    let encrypted = state.all::<Binned<Volume>>().filter(|binned| binned.0.encryption_key_id.is_some());
-    let names: Vec<&str> = encrypted.map(|binned| binned.0.cluster_name.as_str()).collect();
-    let named = match names.len() {
-        0 => return String::new(),
-        1..=NAMED_MAX => names.join(", "),
-        count => format!("{} and {} more", names[..NAMED_MAX].join(", "), count - NAMED_MAX),
-    };
-    format!(
-        " If that key is lost, an operator must also purge the encrypted volumes in the bin with `ashlar bin purge \
-         NAME`: {named}."
-    )
+/// The advice names none of them, because they may belong to other projects.
+fn advice_on_bin(state: &State) -> &'static str {
+    if state.all::<Binned<Volume>>().all(|binned| binned.0.encryption_key_id.is_none()) {
+        return "";
+    }
+    " If that key is lost, an operator must also purge the encrypted volumes in the bin with `ashlar bin purge NAME`."
 }
 
 fn open(draft: &Draft<'_>, id: &str) -> Result<Content, Fault> {
