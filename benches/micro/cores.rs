@@ -10,7 +10,7 @@ use crate::stream::Stream;
 use ashlar_client::core::{ClientAction, ClientEvent, ClientLimits, VolumeClient};
 use ashlar_osd_core::store::Store;
 use ashlar_osd_core::store::api::StoreConfig;
-use ashlar_osd_core::{Action, ConnId, DiskResult, Event, Honest, IoId, Osd, OsdConfig};
+use ashlar_osd_core::{Action, ConnId, DiskResult, Event, IoId, Osd, OsdConfig};
 use ashlar_types::control::AttachGrant;
 use ashlar_types::view::{ClusterView, OsdInfo, PgConfig, PoolInfo};
 use ashlar_types::{
@@ -75,7 +75,7 @@ pub struct DiskFigures {
 /// A process of an OSD, its shell left out.
 #[derive(Debug)]
 struct Process {
-    osd: Osd<Honest>,
+    osd: Osd,
     disk: MemoryDisk,
     done: Vec<(IoId, DiskResult)>,
     deferred: Vec<Event>,
@@ -201,7 +201,7 @@ impl Process {
             flash: None,
         };
         let mut disk = MemoryDisk::new(capacity);
-        for op in Store::<Honest>::format(&store).expect("the configuration is good") {
+        for op in Store::format(&store).expect("the configuration is good") {
             disk.perform(op).expect("memory does not fail");
         }
         let osd = Osd::new(

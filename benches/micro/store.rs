@@ -5,7 +5,7 @@ use crate::memory_disk::MemoryDisk;
 use crate::scatter::scattered;
 use ashlar_osd_core::store::Store;
 use ashlar_osd_core::store::api::{ReadKind, StoreConfig, StoreEvent, StoreOp, Token};
-use ashlar_osd_core::{Action, DiskResult, Honest, IoId};
+use ashlar_osd_core::{Action, DiskResult, IoId};
 use ashlar_types::{
     AttachmentId, BLOCK_BYTES, BLOCKS_PER_CHUNK, BlockIndex, BlockRange, ChunkId, ChunkIndex, ClusterId, Crc, Epoch,
     Generation, LayerId, OpId, OpNumber, OsdId, PgId, PoolId, SessionId, Version, VolumeId, aligned_payload,
@@ -41,7 +41,7 @@ const WHOLE_CHUNK: u16 = BLOCKS_PER_CHUNK as u16;
 
 /// A store and its disk, which never lets it wait.
 struct Rig {
-    store: Store<Honest>,
+    store: Store,
     disk: MemoryDisk,
     done: Vec<(IoId, DiskResult)>,
     actions: Vec<Action>,
@@ -86,7 +86,7 @@ impl Rig {
             flash: None,
         };
         let mut disk = MemoryDisk::new(CAPACITY);
-        for op in Store::<Honest>::format(&config).expect("the configuration is good") {
+        for op in Store::format(&config).expect("the configuration is good") {
             disk.perform(op).expect("memory does not fail");
         }
         let mut payload = aligned_payload(CHUNK_BLOCKS as usize * BLOCK_BYTES as usize);

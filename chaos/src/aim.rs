@@ -1,7 +1,7 @@
 //! What a seed aims its faults at: uniform ones find little.
 
 use crate::plant::Plant;
-use crate::rng::Rng;
+use ashlar_types::rng::Rng;
 use std::fmt;
 use std::str::FromStr;
 

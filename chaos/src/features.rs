@@ -1,6 +1,6 @@
 //! The features that a seed can combine, and how often each pair of them has met.
 
-use crate::rng::Rng;
+use ashlar_types::rng::Rng;
 use std::collections::BTreeMap;
 use std::fmt;
 

@@ -3,14 +3,12 @@
 //! clients saw. docs/internals/testing.md says how to use it.
 
 pub mod aim;
-pub mod check;
 pub mod clock;
 mod faults;
 pub mod features;
 pub mod net;
-pub use ashlar_plants as plant;
+pub mod plant;
 pub mod queue;
-pub use ashlar_sim_disk::rng;
 pub mod run;
 mod workload;
 mod world;

@@ -1,6 +1,9 @@
-//! `ashlar chaos sim` without the rest of Ashlar: builds in half the time.
+//! The program that `ashlar chaos sim` runs. It has some more options, for the simulator's own tests.
 
 use ashlar_chaos::{Aim, Options, Plant, Summary};
+use serde_json::{Value, json};
+use std::fmt::Display;
+use std::io::{self, Write};
 use std::process::ExitCode;
 
 /// As in `ashlar`; a tenth of a seed's time is spent in the system's.
@@ -8,7 +11,7 @@ use std::process::ExitCode;
 static GLOBAL: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 const USAGE: &str =
-    "usage: ashlar-chaos sim [--seeds N] [--first-seed N] [--seed N] [--plant NAME] [--aim NAME] [--ec] [--primary-reads] [--hybrid true|false] [--apart] [--features N] [--pairs] [--jobs N] [--trace]
+    "usage: ashlar-chaos sim [--seeds N] [--first-seed N] [--seed N] [--plant NAME] [--aim NAME] [--ec] [--primary-reads] [--hybrid true|false] [--apart] [--features N] [--pairs] [--jobs N] [--trace] [--json]
        ashlar-chaos plants [--seeds N]     finds each planted bug";
 
 struct Arguments {
@@ -18,6 +21,7 @@ struct Arguments {
     jobs: usize,
     /// Prints how often each pair of features has met, and fails if one never has.
     needs_pairs: bool,
+    is_json: bool,
     options: Options,
 }
 
@@ -35,10 +39,12 @@ fn main() -> ExitCode {
 fn parse(mut words: impl Iterator<Item = String>) -> Result<Arguments, String> {
     let command = words.next().filter(|c| c == "sim" || c == "plants").ok_or("sim or plants?")?;
     let seeds = if command == "plants" { 5000 } else { 100 };
-    let mut arguments =
-        Arguments { command, first_seed: 0, seeds, jobs: 2, needs_pairs: false, options: Options::default() };
+    let jobs = std::thread::available_parallelism().map_or(1, usize::from);
+    let options = Options::default();
+    let mut arguments = Arguments { command, first_seed: 0, seeds, jobs, needs_pairs: false, is_json: false, options };
     while let Some(word) = words.next() {
-        if matches!(word.as_str(), "--trace" | "--ec" | "--primary-reads" | "--apart" | "--pairs") {
+        if matches!(word.as_str(), "--trace" | "--ec" | "--primary-reads" | "--apart" | "--pairs" | "--json") {
+            arguments.is_json |= word == "--json";
             arguments.options.keeps_features_apart |= word == "--apart";
             arguments.needs_pairs |= word == "--pairs";
             arguments.options.trace |= word == "--trace";
@@ -73,13 +79,18 @@ fn parse(mut words: impl Iterator<Item = String>) -> Result<Arguments, String> {
 fn simulate(arguments: &Arguments) -> ExitCode {
     let began = std::time::Instant::now();
     let one = arguments.seeds == 1;
-    let jobs = if one { 1 } else { arguments.jobs };
+    // A trace of two seeds at a time could not be read.
+    let jobs = if arguments.options.trace { 1 } else { arguments.jobs };
     let summary: Summary =
         ashlar_chaos::run(arguments.first_seed, arguments.seeds, arguments.options, jobs, |report| {
-            if one || report.failure.is_some() {
-                println!("{report}");
+            if !arguments.is_json && (one || report.failure.is_some()) {
+                print_line(report);
             }
         });
+    if arguments.is_json {
+        print_line(to_json(arguments.first_seed, &summary));
+        return ExitCode::from(u8::from(!summary.failures.is_empty()));
+    }
     eprintln!(
         "{} events, {} requests ({} local and {} spread reads), {} crashes, {} blocks checked ({} undecided), {} restores skipped in {:.1} s",
         summary.events,
@@ -98,8 +109,35 @@ fn simulate(arguments: &Arguments) -> ExitCode {
         missing = summary.pairs.missing();
         missing.iter().for_each(|(one, other)| println!("{one:?} and {other:?} have never met"));
     }
-    println!("{summary}");
+    print_line(&summary);
     ExitCode::from(u8::from(!summary.failures.is_empty() || !missing.is_empty()))
+}
+
+/// A reader that has gone away, such as `head`, is no failure.
+fn print_line(line: impl Display) {
+    if let Err(error) = writeln!(io::stdout(), "{line}")
+        && error.kind() != io::ErrorKind::BrokenPipe
+    {
+        eprintln!("cannot write to standard output: {error}");
+        std::process::exit(1);
+    }
+}
+
+fn to_json(first_seed: u64, summary: &Summary) -> Value {
+    let failures = summary.failures.iter().map(|report| {
+        let reason = report.failure.as_ref().map(ToString::to_string);
+        json!({ "seed": report.seed, "replay": report.replay(), "reason": reason })
+    });
+    json!({
+        "first_seed": first_seed,
+        "seeds": summary.seeds,
+        "failed": summary.failures.len(),
+        "failures": Vec::from_iter(failures),
+        "events": summary.events,
+        "requests": summary.requests,
+        "crashes": summary.crashes,
+        "blocks_checked": summary.registers,
+    })
 }
 
 fn find_plants(arguments: &Arguments) -> ExitCode {

@@ -16,7 +16,7 @@ pub use impaired::Impairment;
 
 use crate::clock::{Instant, MS};
 use crate::queue::Queue;
-use crate::rng::Rng;
+use ashlar_types::rng::Rng;
 use ashlar_types::{ClusterId, MdsId, OsdId};
 use ashlar_wire::{Decoder, Message};
 use frames::Pieces;

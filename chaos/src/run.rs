@@ -1,10 +1,10 @@
 //! Runs seeds, one or many, and says what was found.
 
 use crate::aim::Aim;
-use crate::check::Violation;
 use crate::features::Pairs;
 use crate::plant::Plant;
 use crate::world::{Stats, World};
+use ashlar_history::Violation;
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::fmt;
@@ -167,6 +167,9 @@ fn catch_panics() {
 
 /// Simulates one seed on this thread.
 fn simulate(seed: u64, options: Options) -> SeedReport {
+    if let Some(bug) = options.plant.and_then(Plant::in_core) {
+        bug.plant();
+    }
     let mut stats = Stats::default();
     let run = AssertUnwindSafe(|| {
         let mut world = World::new(seed, options);

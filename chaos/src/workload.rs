@@ -1,8 +1,8 @@
 //! What clients ask for: few volumes, few chunks, few hot blocks, so that requests meet.
 
-use crate::check::{OpKind, SECTORS_PER_BLOCK};
 use crate::clock::MS;
-use crate::rng::Rng;
+use ashlar_history::{OpKind, SECTORS_PER_BLOCK};
+use ashlar_types::rng::Rng;
 use ashlar_types::{BLOCKS_PER_CHUNK, CHUNK_BYTES};
 use std::collections::BTreeMap;
 

@@ -4,18 +4,9 @@
 //! `osd_no_flush CONFIG` takes the configuration of `ashlar osd`.
 
 use ashlar_osd::{OsdDaemonConfig, Shutdown};
-use ashlar_osd_core::{Bug, Policy};
+use ashlar_osd_core::Bug;
 use std::path::PathBuf;
 use std::process::ExitCode;
-
-#[derive(Debug)]
-struct NoFlush;
-
-impl Policy for NoFlush {
-    fn has(bug: Bug) -> bool {
-        bug == Bug::NoFlush
-    }
-}
 
 fn main() -> ExitCode {
     let Some(config) = std::env::args_os().nth(1).map(PathBuf::from) else {
@@ -23,8 +14,8 @@ fn main() -> ExitCode {
         return ExitCode::from(2);
     };
     tracing_subscriber::fmt().with_writer(std::io::stderr).init();
-    let ended = OsdDaemonConfig::from_file(&config)
-        .and_then(|config| ashlar_osd::run_planted::<NoFlush>(config, Shutdown::new()));
+    Bug::NoFlush.plant();
+    let ended = OsdDaemonConfig::from_file(&config).and_then(|config| ashlar_osd::run(config, Shutdown::new()));
     match ended {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {

@@ -289,12 +289,19 @@ const ALLOWED: &[(&str, &[&str], &[&str])] = &[
     // Judges a real cluster with the simulator's linearizability checker, and talks to the agents that deployment runs.
     (
         "ashlar-checker",
-        &["ashlar-chaos", "ashlar-deploy", "ashlar-driver-nbd", "ashlar-trust", "ashlar-types", "ashlar-wire-control"],
-        &[],
+        &[
+            "ashlar-deploy",
+            "ashlar-driver-nbd",
+            "ashlar-history",
+            "ashlar-trust",
+            "ashlar-types",
+            "ashlar-wire-control",
+        ],
+        &["ashlar-osd-core"],
     ),
     ("ashlar-sim-disk", &["ashlar-osd-core", "ashlar-types"], &[]),
-    ("ashlar-plants", &["ashlar-osd-core", "ashlar-types"], &[]),
-    ("ashlar-mirror-sim", &["ashlar-mds-core", "ashlar-mirror-core", "ashlar-sim-disk", "ashlar-types"], &[]),
+    ("ashlar-history", &["ashlar-types"], &[]),
+    ("ashlar-mirror-sim", &["ashlar-mds-core", "ashlar-mirror-core", "ashlar-types"], &[]),
     ("ashlar-memory-disk", &["ashlar-types"], &[]),
     ("ashlar-guest", &[], &[]),
     ("ashlar-hosts", &["ashlar-types"], &[]),
@@ -305,17 +312,22 @@ const ALLOWED: &[(&str, &[&str], &[&str])] = &[
 /// The package that unifies features. It is a dev-dependency of all others.
 const FEATURES: &str = "ashlar-features";
 
-/// May depend on everything below; but of these, only the command line may depend on the others.
+/// May depend on everything below; but not on each other, except for tests.
 const TOP: &[&str] = &["ashlar", "ashlar-chaos", "ashlar-benches", "ashlar-fuzz"];
 
-fn workspace_packages() -> Vec<Value> {
+fn cargo(arguments: &str) -> String {
     let output = Command::new(env!("CARGO"))
-        .args(["metadata", "--format-version", "1", "--no-deps", "--offline"])
+        .args(arguments.split(' '))
         .current_dir(env!("CARGO_MANIFEST_DIR"))
         .output()
         .expect("cargo runs, since it runs this test");
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
-    let metadata: Value = serde_json::from_slice(&output.stdout).expect("JSON");
+    String::from_utf8(output.stdout).expect("text")
+}
+
+fn workspace_packages() -> Vec<Value> {
+    let metadata: Value =
+        serde_json::from_str(&cargo("metadata --format-version 1 --no-deps --offline")).expect("JSON");
     metadata["packages"].as_array().expect("packages").clone()
 }
 
@@ -338,7 +350,7 @@ fn dependencies_point_down_only() {
             let is_allowed = match allowed.get(name) {
                 _ if on == FEATURES => is_dev,
                 Some((normal, dev)) => normal.contains(&on) || (is_dev && dev.contains(&on)),
-                None if TOP.contains(&name) => name == "ashlar" || !TOP.contains(&on) || is_dev,
+                None if TOP.contains(&name) => !TOP.contains(&on) || is_dev,
                 None => false,
             };
             if !is_allowed {
@@ -348,6 +360,24 @@ fn dependencies_point_down_only() {
         }
     }
     assert!(wrong.is_empty(), "edges that are not in {}: {wrong:#?}", file!());
+}
+
+#[test]
+fn the_product_is_built_without_the_simulator_and_its_planted_bugs() {
+    let tree = cargo("tree --offline --package ashlar --edges normal --prefix none --format {p}[{f}]");
+    let osd = tree.lines().find(|line| line.starts_with("ashlar-osd-core ")).expect("the product has an OSD");
+    assert!(!osd.contains("plants") && !tree.contains("ashlar-chaos "), "{tree}");
+}
+
+#[test]
+fn packages_are_optimised_fully() {
+    let manifest: toml::Table = include_str!("../../Cargo.toml").parse().expect("TOML");
+    let level = |profile: &str, package: &str| manifest["profile"][profile]["package"].get(package)?.get("opt-level");
+    for package in manifest["profile"]["release"]["package"].as_table().expect("a table").keys() {
+        let level = level("dist", package).or(level("release", package));
+        let is_enough = level.is_none_or(|level| level.as_integer() >= Some(2)) || package == "ashlar-mirror-sim";
+        assert!(is_enough, "the profile dist inherits a low level for {package}");
+    }
 }
 
 /// The third-party crates that a package names, and each feature that it enables in them.

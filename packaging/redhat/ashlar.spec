@@ -48,6 +48,7 @@ cp --archive %{_sourcedir}/root/etc %{_sourcedir}/root/usr %{buildroot}
 /usr/lib/sysusers.d/*
 /usr/lib/tmpfiles.d/*
 /usr/lib/udev/rules.d/*
+/usr/libexec/ashlar
 /usr/share/ashlar
 /usr/share/bash-completion/completions/*
 /usr/share/fish/vendor_completions.d/*

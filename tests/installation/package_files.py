@@ -42,7 +42,7 @@ class Packages(unittest.TestCase):
         print(run("rpmlint", "--strict", "--config", "packaging/redhat/rpmlint.toml", artifact("*.rpm")))
 
     def test_the_rpm_has_the_binary_and_the_units_of_the_debian_package(self) -> None:
-        for part in ("etc", "usr/bin", "usr/lib", "usr/share/ashlar", "usr/share/man"):
+        for part in ("etc", "usr/bin", "usr/lib", "usr/libexec", "usr/share/ashlar", "usr/share/man"):
             run("diff", "--recursive", self.root / "deb" / part, self.root / "rpm" / part)
 
     def components(self, path: str) -> set[str]:

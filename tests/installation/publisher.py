@@ -12,6 +12,7 @@ from pathlib import Path
 from shell import artifact, run
 
 KEY = "packages@test.invalid"
+PROGRAMS = ("bin/ashlar", "libexec/ashlar/ashlar-chaos")
 PORT = 8080
 
 
@@ -46,14 +47,15 @@ class Publisher:
         prefix = self.prefix(work)
         (work / "empty.s").write_text(".globl _start\n_start:\n")
         run(f"{cpu}-linux-gnu-as", "-o", work / "empty.o", work / "empty.s")
-        run(f"{cpu}-linux-gnu-ld", "-o", prefix / "bin/ashlar", work / "empty.o")
+        for program in PROGRAMS:
+            run(f"{cpu}-linux-gnu-ld", "-o", prefix / program, work / "empty.o")
         for kind in ("deb", "rpm"):
             run(f"packaging/{kind}", prefix, version, work / f"package.{kind}", architecture)
         return work / "package.deb", work / "package.rpm"
 
     def prefix(self, work: Path) -> Path:
-        """The files of packaging/stage without the binary, and with little documentation."""
-        skipped = ("--exclude=bin/ashlar", "--exclude=docs", "--exclude=manual", "--exclude=man1/ashlar-*")
+        """The files of packaging/stage without the programs, and with little documentation."""
+        skipped = [f"--exclude={name}" for name in (*PROGRAMS, "docs", "manual", "man1/ashlar-*")]
         unpacked = self.directory / "prefix"
         if not unpacked.exists():
             unpacked.mkdir()

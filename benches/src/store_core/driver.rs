@@ -5,7 +5,7 @@ use super::{Counts, Shape};
 use crate::error::BenchError;
 use ashlar_osd_core::store::Store;
 use ashlar_osd_core::store::api::{StoreConfig, StoreError, StoreEvent, StoreOp, Token};
-use ashlar_osd_core::{Action, DiskResult, Honest, IoId, store::StoreStats};
+use ashlar_osd_core::{Action, DiskResult, IoId, store::StoreStats};
 use ashlar_types::{
     AttachmentId, BLOCK_BYTES, BLOCKS_PER_CHUNK, BlockIndex, BlockRange, ChunkId, ChunkIndex, ClusterId, Crc, Epoch,
     Generation, LayerId, OpId, OpNumber, OsdId, PgId, PoolId, SessionId, Version, VolumeId, aligned_payload,
@@ -25,7 +25,7 @@ const LOOKS_EVERY: u64 = 32;
 const WRITES_TO_CHECKPOINT_MAX: u64 = 100_000_000;
 
 pub struct Driver {
-    store: Store<Honest>,
+    store: Store,
     disk: Disk,
     done: Vec<(IoId, DiskResult)>,
     actions: Vec<Action>,
@@ -81,7 +81,7 @@ impl Driver {
         let data_block = payload.slice(..BLOCK_BYTES as usize);
         let crc = Crc::of(&data_block);
         let mut disk = Disk::new(data_block, shape.log_bytes);
-        for op in Store::<Honest>::format(&config).map_err(|error| failed(&error))? {
+        for op in Store::format(&config).map_err(|error| failed(&error))? {
             disk.perform(op).map_err(|error| BenchError::Wrong(format!("the disk: {error}")))?;
         }
         let mut driver = Driver {

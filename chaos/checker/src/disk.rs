@@ -3,8 +3,8 @@
 use crate::nbd::{Cancel, Nbd, NbdError};
 use crate::report::Trouble;
 use crate::run::{Run, Step};
-use ashlar_chaos::check::Value;
 use ashlar_driver_nbd::protocol::spec::{NBD_EIO, NBD_ENOSPC};
+use ashlar_history::Value;
 use std::time::{Duration, Instant};
 
 const RETRY_PERIOD: Duration = Duration::from_millis(100);

@@ -5,7 +5,7 @@
 
 mod moments;
 
-use ashlar_chaos::check::{Access, RegisterOp, Value, Verdict, check_register};
+use ashlar_history::{Access, RegisterOp, Value, Verdict, check_register};
 use moments::Writes;
 use std::collections::BTreeSet;
 use std::ops::Range;

@@ -5,7 +5,7 @@ use crate::disk::decode;
 use crate::plan::{Change, Life};
 use crate::run::{Run, Step};
 use crate::volume::{self, Volume, read_detached, require_same};
-use ashlar_chaos::check::Value;
+use ashlar_history::Value;
 use std::ffi::OsStr;
 use std::sync::atomic::Ordering;
 use uuid::Uuid;

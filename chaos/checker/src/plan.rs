@@ -2,8 +2,8 @@
 
 use crate::options::{Operation, Options};
 use crate::stamp::{BLOCK, SECTOR};
-use ashlar_chaos::rng::{Rng, mix};
 use ashlar_deploy::faults::protocol::{Action, Kind};
+use ashlar_types::rng::{Rng, mix};
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 

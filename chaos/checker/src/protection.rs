@@ -7,7 +7,7 @@ use crate::options::Mirror;
 use crate::run::{Run, Step, lock};
 use crate::stamp::BLOCK;
 use crate::volume::{self, Mark, Volume};
-use ashlar_chaos::check::Value;
+use ashlar_history::Value;
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use std::time::Duration;

@@ -1,7 +1,7 @@
 //! The contents of a block, which say which write of which run they belong to, and where.
 
-use ashlar_chaos::check::Value;
-use ashlar_chaos::rng::{Rng, mix};
+use ashlar_history::Value;
+use ashlar_types::rng::{Rng, mix};
 
 pub const BLOCK: usize = 4096;
 pub const SECTOR: usize = 512;

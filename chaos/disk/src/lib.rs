@@ -9,11 +9,9 @@
 
 pub mod hdd;
 mod hybrid;
-pub mod rng;
-
-pub use rng::Rng;
 
 use ashlar_osd_core::{DiskError, DiskOp, DiskResult, IoId};
+use ashlar_types::rng::Rng;
 use bytes::{Bytes, BytesMut};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::LazyLock;

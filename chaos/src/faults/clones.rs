@@ -3,8 +3,8 @@
 use super::{Act, Faults};
 use crate::clock::{Instant, MS};
 use crate::net::ProcId;
-use crate::rng::Rng;
 use crate::world::World;
+use ashlar_types::rng::Rng;
 
 impl Faults {
     pub(super) fn clones(&mut self, world: &mut World) -> Instant {

@@ -4,8 +4,8 @@ use super::Faults;
 use crate::aim::Aim;
 use crate::clock::MS;
 use crate::net::{Impairment, ProcId};
-use crate::rng::Rng;
 use crate::world::World;
+use ashlar_types::rng::Rng;
 
 const STREAM: u64 = 0x3f;
 /// Seeds that have such links, of a thousand.

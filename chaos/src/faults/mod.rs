@@ -28,8 +28,8 @@ use crate::aim::Aim;
 use crate::clock::{Instant, MS};
 use crate::features::{Feature, Features};
 use crate::net::ProcId;
-use crate::rng::Rng;
 use crate::world::World;
+use ashlar_types::rng::Rng;
 use ashlar_types::{Epoch, OsdId, PgId};
 
 /// Something that a fault plan does later.

@@ -4,8 +4,8 @@ use super::{Act, Faults};
 use crate::aim::Aim;
 use crate::clock::{Instant, MS};
 use crate::net::ProcId;
-use crate::rng::Rng;
 use crate::world::World;
+use ashlar_types::rng::Rng;
 
 /// How often a volume moves beside what a seed aims at, in thousandths of ticks: each seed its own.
 pub(super) fn draw_permille(rng: &mut Rng, aim: Aim) -> u64 {

@@ -5,8 +5,8 @@ use crate::aim::Aim;
 use crate::clock::MS;
 use crate::features::{Feature, Features};
 use crate::net::ProcId;
-use crate::rng::Rng;
 use crate::world::{Throttle, World};
+use ashlar_types::rng::Rng;
 
 const STREAM: u64 = 0x73;
 /// Seeds of other aims that have slow processes, of a thousand.

@@ -3,8 +3,8 @@
 //! A frame leaves as pieces whose payload is not copied; it is copied once, into the receiver's buffer, as the kernel does. A receive may end in the
 //! middle of a frame. In some seeds a bit flips on the way.
 
-use crate::rng::Rng;
 use ashlar_types::ClusterId;
+use ashlar_types::rng::Rng;
 use ashlar_wire::{Decoder, Encoder, FrameError, HEADER_BYTES, Message, encode};
 use bytes::Bytes;
 

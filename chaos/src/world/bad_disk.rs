@@ -7,13 +7,13 @@
 use super::World;
 use super::osd::log_at;
 use crate::clock::{Instant, MS};
-use crate::rng::Rng;
 use crate::run::Reason;
 use ashlar_osd_core::format::index_page;
 use ashlar_osd_core::store::pair::Medium;
 use ashlar_osd_core::{DiskOp, IoId};
 use ashlar_sim_disk::Fault;
 use ashlar_types::OsdId;
+use ashlar_types::rng::Rng;
 use std::collections::BTreeSet;
 
 const BLOCK: u64 = ashlar_types::BLOCK_BYTES as u64;

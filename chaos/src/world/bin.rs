@@ -5,8 +5,8 @@ use super::{Input, World};
 use crate::clock::MS;
 use crate::features::Feature;
 use crate::net::ProcId;
-use crate::rng::Rng;
 use ashlar_types::control::{AttachMode, BinInfo, ControlReply, ControlRequest};
+use ashlar_types::rng::Rng;
 
 /// Each visit gives the volume and its snapshots new gateways.
 pub(super) const CLIENTS_MAX: usize = 24;

@@ -2,11 +2,11 @@
 //! its blocks too soon for the clone's map to matter.
 
 use super::World;
-use crate::check::{OpKind, SECTORS_PER_BLOCK};
 use crate::clock::{Instant, MS};
-use crate::rng::Rng;
 use crate::workload::Request;
+use ashlar_history::{OpKind, SECTORS_PER_BLOCK};
 use ashlar_types::BLOCKS_PER_CHUNK;
+use ashlar_types::rng::Rng;
 
 const BLOCKS: u64 = 8;
 

@@ -3,14 +3,14 @@
 use super::sizes::Sizing;
 use super::{Happening, Input, Phase, Process, Purpose, World, shrink};
 use crate::aim::Aim;
-use crate::check::{ClientNumber, OpKind, OpRef, SnapshotRef};
 use crate::clock::{Instant, MS};
 use crate::features::Feature;
 use crate::net::{NetEvent, ProcId};
+use crate::plant::Plant;
 use crate::run::Reason;
 use crate::workload::{Request, Workload};
 use ashlar_client::core::{ClientAction, ClientEvent, OUTCOME_UNKNOWN, SessionProgress, VolumeClient};
-use ashlar_plants::Plant;
+use ashlar_history::{ClientNumber, OpKind, OpRef, SnapshotRef};
 use ashlar_types::control::{ControlError, ControlReply, ControlRequest};
 use ashlar_types::view::ClusterView;
 use ashlar_types::{

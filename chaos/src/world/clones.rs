@@ -2,9 +2,9 @@
 
 use super::World;
 use super::client::volume_name;
-use crate::check::SnapshotRef;
-use crate::rng::Rng;
+use ashlar_history::SnapshotRef;
 use ashlar_types::control::{AttachMode, ControlRequest};
+use ashlar_types::rng::Rng;
 use ashlar_types::{DiskName, Name};
 
 /// Clones of one simulation.

@@ -7,7 +7,6 @@ use super::{Phase, Shape, World};
 use crate::aim::Aim;
 use crate::clock::Instant;
 use crate::plant::Plant;
-use crate::rng::Rng;
 use crate::run::{Options, Reason};
 use crate::workload::WorkloadProfile;
 use ashlar_osd_core::store::api::{PairError, StoreError};
@@ -15,6 +14,7 @@ use ashlar_osd_core::store::pair::{self, Medium, Perform};
 use ashlar_sim_disk::SimDisk;
 use ashlar_sim_disk::hdd::Drive;
 use ashlar_types::hardware::Hardware;
+use ashlar_types::rng::Rng;
 use ashlar_types::{BLOCK_BYTES, OsdId};
 use std::collections::BTreeSet;
 

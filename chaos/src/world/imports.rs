@@ -4,11 +4,11 @@
 use super::World;
 use super::client::volume_name;
 use super::operator::pool_name;
-use crate::check::{OpKind, SECTORS_PER_BLOCK};
 use crate::clock::{Instant, MS};
 use crate::features::Feature;
-use crate::rng::Rng;
+use ashlar_history::{OpKind, SECTORS_PER_BLOCK};
 use ashlar_types::control::ControlRequest;
+use ashlar_types::rng::Rng;
 use ashlar_types::source::{Contents, Import, Source};
 use ashlar_types::{BLOCK_BYTES, BlockOp, BlockReply, Extent, LayerExtent, LayerId, LayerPlace};
 use std::collections::BTreeMap;

@@ -3,9 +3,9 @@
 use super::World;
 use super::client::volume_name;
 use super::clones::CloneProgress;
-use crate::rng::Rng;
 use ashlar_types::control::{ControlRequest, Provision};
 use ashlar_types::job::{JobInfo, JobState};
+use ashlar_types::rng::Rng;
 
 /// What the operator knows of jobs.
 #[derive(Debug, Default)]

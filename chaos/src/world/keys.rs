@@ -2,11 +2,11 @@
 
 use super::World;
 use crate::clock::MS;
-use crate::rng::Rng;
 use ashlar_client::core::ClientLimits;
 use ashlar_mds_core::node::NodeConfig;
 use ashlar_types::Duration;
 use ashlar_types::capability::Secret;
+use ashlar_types::rng::Rng;
 
 pub(super) fn client_limits() -> ClientLimits {
     ClientLimits { renewal_spread: Duration::from_millis(400), ..ClientLimits::default() }

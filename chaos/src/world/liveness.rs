@@ -131,7 +131,7 @@ impl World {
             return false;
         }
         let is_decided = |osd: &OsdId| {
-            let chunks = self.osds[osd].machine.iter().flat_map(|machine| machine.chunks(pg));
+            let chunks = self.osds[osd].machine.iter().flat_map(|machine| machine.store().chunks(pg, None, usize::MAX));
             chunks.into_iter().all(|(_, versions)| versions.newest == versions.committed)
         };
         let has_volume = || self.volumes_alive().iter().any(|volume| volume.pool == pg.pool);

@@ -5,10 +5,10 @@ use super::client::volume_name;
 use super::migrations::other_pool_name;
 use super::operator::pool_name;
 use crate::features::Feature;
-use crate::rng::Rng;
 use ashlar_mds_core::node::NodeEvent;
 use ashlar_types::control::{ControlRequest, VolumeInfo};
 use ashlar_types::locality::Slice;
+use ashlar_types::rng::Rng;
 use ashlar_types::{BootId, Level, Name, PgId, Revision};
 
 impl World {

@@ -3,11 +3,11 @@
 use super::World;
 use super::mirrors::point_of;
 use crate::clock::{Instant, SECOND};
-use crate::rng::Rng;
 use crate::run::Reason;
 use ashlar_types::DiskName;
 use ashlar_types::control::{ControlError, ControlReply, ControlRequest};
 use ashlar_types::lock::{LockMode, LockRule, LockTime};
+use ashlar_types::rng::Rng;
 
 /// A lock that the operator has asked for.
 #[derive(Debug)]

@@ -4,11 +4,11 @@
 use super::{Phase, World};
 use crate::aim::Aim;
 use crate::clock::{Instant, MS};
-use crate::rng::Rng;
 use ashlar_osd_core::format::log_record::pushed_crcs;
 use ashlar_osd_core::format::placeholder::is_placeholder;
 use ashlar_osd_core::{DiskOp, LOST_AFTER};
 use ashlar_sim_disk::SimDisk;
+use ashlar_types::rng::Rng;
 use ashlar_types::{BLOCK_BYTES, Crc, Duration};
 use ashlar_wire::{CodedPush, Message, PushedStripes};
 

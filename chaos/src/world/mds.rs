@@ -4,7 +4,6 @@ use super::{Happening, Input, Process, World, keys, planted};
 use crate::clock::{Instant, MS};
 use crate::net::ProcId;
 use crate::plant::Plant;
-use crate::rng::mix;
 use crate::run::Reason;
 use ashlar_mds_core::node::{
     DurableState, MetadataNode, NodeAction, NodeConfig, NodeEvent, Persist, Reader, ReaderTask,
@@ -12,6 +11,7 @@ use ashlar_mds_core::node::{
 use ashlar_mds_core::state::ClusterState;
 use ashlar_types::MdsId;
 use ashlar_types::control::{ControlReply, ControlRequest, VolumeInfo};
+use ashlar_types::rng::mix;
 use ashlar_types::view::PgConfig;
 use std::collections::{BTreeMap, VecDeque};
 

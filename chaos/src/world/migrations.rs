@@ -5,10 +5,10 @@ use super::operator::pool_name;
 use super::{Shape, World};
 use crate::aim::Aim;
 use crate::net::ProcId;
-use crate::rng::Rng;
 use ashlar_client::core::ClientEvent;
 use ashlar_types::Name;
 use ashlar_types::control::{AttachGrant, BaseLayer, ControlReply, ControlRequest};
+use ashlar_types::rng::Rng;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 

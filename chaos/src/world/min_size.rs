@@ -4,9 +4,9 @@
 use super::World;
 use super::operator::pool_name;
 use crate::features::Feature;
-use crate::rng::Rng;
 use crate::run::Reason;
 use ashlar_types::control::{AUTOMATIC, ControlRequest};
+use ashlar_types::rng::Rng;
 use ashlar_types::view::{PgConfig, PoolInfo};
 
 impl World {

@@ -3,12 +3,12 @@
 
 use super::World;
 use super::client::volume_name;
-use crate::rng::Rng;
 use ashlar_types::Name;
 use ashlar_types::control::{ControlReply, ControlRequest};
 use ashlar_types::mirror::{
     Mirror, MirrorAction, MirrorChange, MirrorId, MirrorRole, MirrorSettings, PeerState, PeerView, PointId,
 };
+use ashlar_types::rng::Rng;
 
 /// Each volume has its own mirror, with the same name.
 fn change(volume: u32, action: MirrorAction) -> ControlRequest {

@@ -66,16 +66,16 @@ pub use process::{Input, Process, Purpose, Throttle, Try, Withheld};
 pub use rollbacks::Copies;
 pub use shape::Shape;
 
-use crate::check::{ClientNumber, History};
 use crate::clock::{Clock, Instant, MS, SECOND};
 use crate::faults::Faults;
 use crate::features::{Feature, Features};
 use crate::net::{Impairment, Net, NetProfile, NetTimer, ProcId};
 use crate::plant::Plant;
 use crate::queue::Queue;
-use crate::rng::{Rng, mix};
 use crate::run::{Options, Reason};
 use crate::workload::WorkloadProfile;
+use ashlar_history::{ClientNumber, History};
+use ashlar_types::rng::{Rng, mix};
 use ashlar_types::view::{ClusterView, PgConfig};
 use ashlar_types::{ClusterId, Epoch, MdsId, OsdId, PgId, Tick};
 use mds::MdsProcess;

@@ -7,12 +7,12 @@
 
 use super::client::volume_name;
 use super::{Phase, World};
-use crate::check::SnapshotRef;
 use crate::clock::MS;
 use crate::features::Feature;
-use crate::rng::Rng;
 use crate::run::Reason;
+use ashlar_history::SnapshotRef;
 use ashlar_types::control::{AttachMode, ControlRequest, DiskMode};
+use ashlar_types::rng::Rng;
 use ashlar_types::{AttachmentId, Name};
 use std::collections::BTreeMap;
 

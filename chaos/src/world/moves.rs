@@ -5,8 +5,8 @@
 
 use super::World;
 use super::client::{ClientState, volume_name};
-use crate::rng::Rng;
 use ashlar_types::control::ControlRequest;
+use ashlar_types::rng::Rng;
 use ashlar_types::{AttachmentId, BootId, DiskName};
 
 /// Sessions of one simulation, those that are over among them.

@@ -8,16 +8,16 @@ use super::migrations::other_pool_name;
 use super::mirrors::{as_snapshot_request, point_of, snapshot_create, snapshot_delete};
 use super::modes::Modes;
 use super::{Happening, Input, Phase, Process, Purpose, World};
-use crate::check::{ClientNumber, SnapshotRef};
 use crate::clock::{Instant, MS};
 use crate::features::Feature;
 use crate::net::ProcId;
-use crate::rng::Rng;
 use crate::run::Reason;
+use ashlar_history::{ClientNumber, SnapshotRef};
 use ashlar_types::control::{
     AttachMode, ControlError, ControlReply, ControlRequest, PropertyChange, Provision, SnapshotState,
 };
 use ashlar_types::encryption::EncryptionRequest;
+use ashlar_types::rng::Rng;
 use ashlar_types::{AttachmentId, DiskName, Name, SectorSize, SessionId, VolumeId};
 use std::collections::VecDeque;
 

@@ -5,20 +5,20 @@ use super::hybrid::Caches;
 use super::{Happening, Input, Process, Purpose, Withheld, World};
 use crate::clock::{Instant, MS};
 use crate::net::{NetEvent, ProcId};
-use crate::plant::{OsdMachine, Plant, new_machine};
-use crate::rng::Rng;
+use crate::plant::Plant;
 use crate::run::Reason;
 use ashlar_osd_core::format::log_batch::BatchHeader;
 use ashlar_osd_core::format::{Identity, superblock};
 use ashlar_osd_core::store::Store;
 use ashlar_osd_core::store::api::{StoreConfig, StoreError};
 use ashlar_osd_core::store::pair::Medium;
-use ashlar_osd_core::{Action, ConnId, DiskOp, Event, Honest, IoId, OsdConfig, SpaceUpdate};
+use ashlar_osd_core::{Action, ConnId, DiskOp, Event, IoId, Osd, OsdConfig, SpaceUpdate};
 use ashlar_sim_disk::SimDisk;
 use ashlar_types::control::{ControlError, ControlReply, ControlRequest, OsdHeartbeat};
 use ashlar_types::history::{self, DiskEvidence};
 use ashlar_types::monitoring::Bottleneck;
 use ashlar_types::perf::PerfReport;
+use ashlar_types::rng::Rng;
 use ashlar_types::{BootId, OsdId};
 use ashlar_wire::Message;
 use std::collections::BTreeMap;
@@ -31,7 +31,7 @@ const BLOCK: usize = ashlar_types::BLOCK_BYTES as usize;
 #[derive(Debug)]
 pub struct OsdProcess {
     pub process: Process,
-    pub machine: Option<Box<dyn OsdMachine>>,
+    pub machine: Option<Box<Osd>>,
     pub disk: SimDisk,
     pub(super) boot: BootId,
     pub(super) is_mounted: bool,
@@ -128,7 +128,7 @@ impl World {
         o.suspects.clear();
         o.linked.clear();
         o.trouble.on_start();
-        o.machine = Some(new_machine(self.plant, config, now));
+        o.machine = Some(Box::new(Osd::new(config, now)));
         self.trace(|| format!("{osd} starts as {boot}"));
         self.step_osd(osd, Event::Start);
     }
@@ -317,6 +317,7 @@ impl World {
         let Some(machine) = o.machine.as_mut() else { return };
         let mut actions = Vec::new();
         machine.poll(now, &mut actions);
+        machine.perf().on_turn_end(now);
         if self.stats.events.is_multiple_of(INVARIANTS_EVERY) {
             machine.assert_invariants();
         }
@@ -570,7 +571,7 @@ pub(super) fn is_data(block: &[u8]) -> bool {
 impl World {
     pub(super) fn format_disk(&mut self, osd: OsdId) -> Result<SimDisk, StoreError> {
         let mut disk = SimDisk::new(self.shape.disk_bytes, true);
-        disk.perform(Store::<Honest>::format(&self.store_config(osd, &disk))?);
+        disk.perform(Store::format(&self.store_config(osd, &disk))?);
         if self.shape.caches != Caches::None {
             self.attach_cache(osd, &mut disk)?;
         }

@@ -166,7 +166,7 @@ impl World {
             }
             Phase::Scrub => Err(Reason::Stuck(self.unscrubbed().unwrap_or_default())),
             Phase::Settle => {
-                let is_idle = self.osds.values().flat_map(|osd| &osd.machine).all(|machine| machine.is_disk_idle());
+                let is_idle = self.osds.values().flat_map(|osd| &osd.machine).all(|machine| machine.store().is_idle());
                 if self.is_owed_a_wipe() && self.now < self.settled_at + super::wipe_freed::WITHIN {
                     self.stores_until = self.now + STORES_TIME;
                     self.phase_until = self.now + STORES_LOOK;
@@ -336,7 +336,7 @@ impl World {
             return Some(format!("{config:?} is not in sync"));
         }
         let Some(primary) = config.primary else { return Some(format!("{} has no primary", config.pg)) };
-        let active = self.osds.get(&primary).and_then(|o| o.machine.as_ref()).map(|m| m.active_pgs());
+        let active = self.osds.get(&primary).and_then(|o| o.machine.as_ref()).map(|m| Vec::from_iter(m.active_pgs()));
         let is_active = active.is_some_and(|pgs| pgs.contains(&(config.pg, config.epoch)));
         (!is_active).then(|| format!("{config:?} is not active at {primary}"))
     }
@@ -391,7 +391,7 @@ impl World {
     }
 
     /// The configuration of a PG that clients use.
-    pub fn hot_config(&self, rng: &mut crate::rng::Rng) -> Option<PgConfig> {
+    pub fn hot_config(&self, rng: &mut ashlar_types::rng::Rng) -> Option<PgConfig> {
         let placements: BTreeSet<_> = self.clients.values().filter_map(|c| c.placement).collect();
         let placements: Vec<_> = placements.into_iter().collect();
         let (pool, key) = *rng.choose(&placements)?;

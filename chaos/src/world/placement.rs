@@ -77,7 +77,11 @@ impl World {
     pub(super) fn check_left(&self) -> Result<(), Reason> {
         for config in self.truth.pgs.values() {
             for (osd, process) in self.osds.iter().filter(|(osd, _)| !config.is_member(**osd)) {
-                let kept = process.machine.as_ref().map(|machine| machine.chunks(config.pg)).unwrap_or_default();
+                let kept = process
+                    .machine
+                    .as_ref()
+                    .map(|machine| machine.store().chunks(config.pg, None, usize::MAX))
+                    .unwrap_or_default();
                 if !kept.is_empty() {
                     let text = format!("{osd} has {} chunks of {config:?}, which it has left", kept.len());
                     return Err(Reason::Stores(text));

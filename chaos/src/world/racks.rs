@@ -3,10 +3,10 @@
 use super::World;
 use super::hybrid::Caches;
 use crate::net::ProcId;
-use crate::rng::Rng;
 use crate::run::Reason;
 use ashlar_types::control::ControlRequest;
 use ashlar_types::layout::{FailureDomain, OsdChange};
+use ashlar_types::rng::Rng;
 use ashlar_types::{MdsId, OsdId};
 use std::collections::BTreeSet;
 

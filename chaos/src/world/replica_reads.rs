@@ -4,10 +4,10 @@ use super::{Phase, Shape, World};
 use crate::aim::Aim;
 use crate::clock::{Instant, MS};
 use crate::plant::Plant;
-use crate::rng::Rng;
 use crate::run::Options;
 use ashlar_client::ReadPolicy;
 use ashlar_types::OsdId;
+use ashlar_types::rng::Rng;
 use ashlar_types::view::PgConfig;
 use ashlar_wire::{Message, OverReply, OverRequest};
 

@@ -6,13 +6,13 @@ use super::{Purpose, World};
 use crate::clock::{Instant, MS, SECOND};
 use crate::net::ProcId;
 use crate::plant::Plant;
-use crate::rng::Rng;
 use crate::run::Reason;
 use ashlar_mds_core::node::DurableState;
 use ashlar_mds_core::state::{ClusterState, Finding};
 use ashlar_sim_disk::SimDisk;
 use ashlar_types::control::ControlRequest;
 use ashlar_types::history::Rollback;
+use ashlar_types::rng::Rng;
 use ashlar_types::{BootId, MdsId, OsdId};
 use std::collections::BTreeMap;
 

@@ -4,10 +4,10 @@
 use super::{Phase, World};
 use crate::aim::Aim;
 use crate::clock::{Instant, SECOND};
-use crate::rng::Rng;
 use crate::run::Reason;
 use ashlar_types::OsdId;
 use ashlar_types::control::ControlRequest;
+use ashlar_types::rng::Rng;
 use ashlar_types::scrub::ScrubTarget;
 use ashlar_types::view::ClusterView;
 

@@ -5,8 +5,8 @@ use super::{migrations, racks, splits, wipe_freed};
 use crate::aim::Aim;
 use crate::clock::{Instant, SECOND};
 use crate::features::{Feature, Features};
-use crate::rng::Rng;
 use ashlar_types::SectorSize;
+use ashlar_types::rng::Rng;
 
 /// How large a cluster the seed has drawn.
 #[derive(Clone, Copy, Debug)]

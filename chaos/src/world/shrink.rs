@@ -4,11 +4,11 @@
 
 use super::client::volume_name;
 use super::{Input, Purpose, World};
-use crate::check::{OpKind, OpRef};
 use crate::clock::{Instant, MS};
 use crate::net::ProcId;
 use crate::plant::Plant;
 use ashlar_client::core::{ClientEvent, ShrinkAction, ShrinkJob, ShrinkJobAction};
+use ashlar_history::{OpKind, OpRef};
 use ashlar_types::control::{ControlError, ControlReply, ControlRequest};
 use ashlar_types::job::{JobInfo, JobKind, JobState, Shrink};
 use ashlar_types::{BlockError, BlockOp, BlockReply, BlockRequest, JobId, SECTOR_BYTES, SessionId};

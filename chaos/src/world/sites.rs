@@ -5,12 +5,12 @@ use super::{Shape, World};
 use crate::clock::{MS, SECOND};
 use crate::net::ProcId;
 use crate::net::sites::{Distances, Site, WITNESS};
-use crate::rng::Rng;
 use crate::run::Reason;
 use ashlar_mds_core::node::NodeEvent;
 use ashlar_types::control::ControlRequest;
 use ashlar_types::layout::OsdChange;
 use ashlar_types::monitoring::{DaemonInfo, DaemonReport};
+use ashlar_types::rng::Rng;
 use ashlar_types::sites::SiteChange;
 use ashlar_types::{BootId, MdsId};
 

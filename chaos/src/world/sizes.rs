@@ -7,16 +7,16 @@
 use super::client::volume_name;
 use super::shrink::Work;
 use super::{Phase, Purpose, World};
-use crate::check::OpRef;
 use crate::net::ProcId;
-use crate::rng::Rng;
 use crate::run::Reason;
 use ashlar_client::core::{ClientEvent, KnownSize, SizeMark};
+use ashlar_history::OpRef;
 use ashlar_types::control::{ControlError, ControlReply, ControlRequest};
+use ashlar_types::rng::Rng;
 use ashlar_types::{BlockRequest, DiskName, Name, SECTOR_BYTES};
 
 const SECTOR: u64 = SECTOR_BYTES as u64;
-const SECTORS_PER_BLOCK: u64 = crate::check::SECTORS_PER_BLOCK;
+const SECTORS_PER_BLOCK: u64 = ashlar_history::SECTORS_PER_BLOCK;
 
 /// What a gateway knows of the size of its volume.
 #[derive(Debug)]

@@ -3,10 +3,10 @@
 use super::{Shape, World};
 use crate::aim::Aim;
 use crate::clock::Instant;
-use crate::rng::Rng;
 use crate::run::Reason;
 use ashlar_types::PgId;
 use ashlar_types::control::ControlRequest;
+use ashlar_types::rng::Rng;
 use ashlar_types::split::parent_of;
 use ashlar_types::view::PgConfig;
 
@@ -65,7 +65,7 @@ impl World {
             self.volumes_alive().into_iter().map(|v| (v.layers, v.pool, v.placement_key)).chain(left).collect();
         for (osd, machine) in self.osds.iter().filter_map(|(osd, o)| Some((osd, o.machine.as_ref()?))) {
             for pg in self.truth.pgs.keys() {
-                for (chunk, _) in machine.chunks(*pg) {
+                for (chunk, _) in machine.store().chunks(*pg, None, usize::MAX) {
                     let volume = volumes.iter().find(|(layers, ..)| layers.contains(&chunk.layer));
                     let home = volume.and_then(|(_, pool, key)| self.truth.pg_of(*pool, *key, chunk.index));
                     if home != Some(*pg) {

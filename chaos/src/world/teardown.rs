@@ -86,7 +86,8 @@ impl World {
         if !self.truth.pools.is_empty() || !self.truth.pgs.is_empty() {
             return Some("the view still has pools or PGs".to_owned());
         }
-        let busy = self.osds.iter().find(|(_, osd)| osd.machine.as_ref().is_none_or(|it| !it.active_pgs().is_empty()));
+        let busy =
+            self.osds.iter().find(|(_, osd)| osd.machine.as_ref().is_none_or(|it| it.active_pgs().next().is_some()));
         busy.map(|(osd, _)| format!("{osd} is down or still leads a PG")).or_else(|| self.unfreed())
     }
 }

@@ -4,10 +4,10 @@ use super::{Shape, World, splits};
 use crate::aim::Aim;
 use crate::clock::SECOND;
 use crate::features::{Feature, Features};
-use crate::rng::Rng;
 use crate::run::Options;
 use ashlar_types::control::{ControlRequest, DiskMode, Provision};
 use ashlar_types::mirror::MirrorAction;
+use ashlar_types::rng::Rng;
 
 const STREAM: u64 = 0x74;
 /// Of the seeds without an aim or a planted bug.

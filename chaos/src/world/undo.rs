@@ -7,11 +7,11 @@ use super::{Input, World};
 use crate::clock::MS;
 use crate::features::Feature;
 use crate::net::ProcId;
-use crate::rng::Rng;
 use ashlar_types::control::{
     AttachMode, ControlError, ControlReply, ControlRequest, Replacement, SnapshotInfo, SnapshotState,
 };
 use ashlar_types::records::{Condition, RecordKey, RecordsChange};
+use ashlar_types::rng::Rng;
 use ashlar_types::{Name, Revision, SnapshotId};
 
 /// Each episode adds layers, and the disks are small.

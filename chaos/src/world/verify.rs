@@ -3,11 +3,11 @@
 use super::World;
 use crate::clock::Instant;
 use crate::run::Reason;
+use ashlar_osd_core::Action;
 use ashlar_osd_core::store::Store;
 use ashlar_osd_core::store::api::{ReadKind, ReadOutcome, StoreEvent, Token};
 use ashlar_osd_core::store::fsck::{FsckReport, fsck};
 use ashlar_osd_core::store::pair::Medium;
-use ashlar_osd_core::{Action, Honest};
 use ashlar_sim_disk::SimDisk;
 use ashlar_types::control::{ControlReply, VolumeInfo};
 use ashlar_types::history::DiskEvidence;
@@ -141,7 +141,13 @@ impl World {
         }
         let configs: Vec<_> = self.truth.pgs.values().cloned().collect();
         for config in &configs {
-            let of = |osd: &OsdId| self.osds[osd].machine.as_ref().map(|m| m.chunks(config.pg)).unwrap_or_default();
+            let of = |osd: &OsdId| {
+                self.osds[osd]
+                    .machine
+                    .as_ref()
+                    .map(|m| m.store().chunks(config.pg, None, usize::MAX))
+                    .unwrap_or_default()
+            };
             let first = of(&config.in_sync[0]);
             for other in &config.in_sync[1..] {
                 let theirs = of(other);
@@ -180,7 +186,13 @@ impl World {
 
     /// Every in-sync member refuses what every other does, and all that was deleted, in a few ranges.
     fn check_fences(&self, config: &PgConfig) -> Result<(), Reason> {
-        let of = |osd: &OsdId| self.osds[osd].machine.as_ref().map(|m| m.fences(config.pg)).unwrap_or_default();
+        let of = |osd: &OsdId| {
+            self.osds[osd]
+                .machine
+                .as_ref()
+                .and_then(|m| Some(m.store().pg(config.pg)?.fences.clone()))
+                .unwrap_or_default()
+        };
         let first = of(&config.in_sync[0]);
         let has_scratch = self.truth.pools[&config.pg.pool].name == super::operator::pool_name();
         // R25: a relay also reaches the PGs that a small volume does not involve, and no barrier completes it there.
@@ -229,7 +241,8 @@ impl World {
         if !self.left_behind().is_empty() || !self.volumes_alive().iter().all(has_chunk) {
             for other in self.truth.pgs.values().filter(|other| other.pg.pool == config.pg.pool) {
                 let machine = self.osds[&other.in_sync[0]].machine.as_ref();
-                machine.into_iter().for_each(|machine| retired.extend(&machine.fences(other.pg).retired));
+                let state = machine.and_then(|machine| machine.store().pg(other.pg));
+                state.into_iter().for_each(|state| retired.extend(&state.fences.retired));
             }
         }
         retired.ranges().len()
@@ -267,7 +280,11 @@ impl World {
         had.extend(self.left_behind().into_iter().flat_map(|grant| grant.layers));
         for config in self.truth.pgs.values() {
             for osd in &config.members {
-                let kept = self.osds[osd].machine.as_ref().map(|m| m.chunks(config.pg)).unwrap_or_default();
+                let kept = self.osds[osd]
+                    .machine
+                    .as_ref()
+                    .map(|m| m.store().chunks(config.pg, None, usize::MAX))
+                    .unwrap_or_default();
                 if let Some((chunk, _)) = kept.iter().find(|(chunk, _)| !had.contains(&chunk.layer)) {
                     let text = format!("{osd}: {} has chunk {chunk} of a layer that nobody has", config.pg);
                     return Err(Reason::Stores(text));
@@ -320,7 +337,7 @@ impl World {
     }
 
     pub(super) fn mount_copy(&self, osd: OsdId, disk: SimDisk) -> Result<Aside, Reason> {
-        let mut aside = Aside { store: Store::<Honest>::new(self.store_config(osd, &disk)), disk };
+        let mut aside = Aside { store: Store::new(self.store_config(osd, &disk)), disk };
         match aside.run_until(|event| matches!(event, StoreEvent::Mounted(_))) {
             Ok(_) => Ok(aside),
             Err(text) => Err(Reason::Stores(format!("{osd} cannot be mounted again: {text}"))),
@@ -340,7 +357,7 @@ fn same_states(one: &ReadOutcome, other: &ReadOutcome) -> bool {
 
 /// A store on a copy of a disk, whose operations are done at once.
 pub(super) struct Aside {
-    store: Store<Honest>,
+    store: Store,
     disk: SimDisk,
 }
 

@@ -3,16 +3,16 @@
 
 use super::World;
 use crate::features::Feature;
-use crate::rng::Rng;
+use crate::plant::Plant;
 use crate::run::Reason;
 use ashlar_client::core::{Cipher, SessionProgress, VolumeClient};
 use ashlar_mds_core::node::NodeEvent;
 use ashlar_mds_core::state::ClusterState;
-use ashlar_plants::Plant;
 use ashlar_types::control::{AttachGrant, ControlError, ControlReply, ControlRequest};
 use ashlar_types::encryption::{
     EncryptionReply, EncryptionRequest, KeyStore, MasterKey, MasterKeyState, VolumeKey, WrappedKey,
 };
+use ashlar_types::rng::Rng;
 use ashlar_types::{MdsId, VolumeId};
 use std::collections::BTreeMap;
 

@@ -1,7 +1,6 @@
 //! Arguments of `ashlar chaos`.
 
 use super::{AllowArgs, CleanArgs, RunArgs};
-use ashlar_chaos::{Aim, Plant};
 use clap::{Args, Subcommand};
 
 #[derive(Debug, Subcommand)]
@@ -32,10 +31,10 @@ pub struct SimArgs {
     pub seed: Option<u64>,
     /// Deliberate bug to inject, which the simulator must detect
     #[arg(long, value_name = "NAME")]
-    pub plant: Option<Plant>,
+    pub plant: Option<String>,
     /// Fault scenario [default: chosen by each seed]
     #[arg(long, value_name = "NAME")]
-    pub aim: Option<Aim>,
+    pub aim: Option<String>,
     /// Use an erasure-coded pool, with a code chosen by each seed
     #[arg(long)]
     pub ec: bool,

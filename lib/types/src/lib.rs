@@ -52,6 +52,7 @@ pub mod perf;
 pub mod qos;
 pub mod records;
 pub mod recovery;
+pub mod rng;
 pub mod scrub;
 pub mod sites;
 pub mod source;

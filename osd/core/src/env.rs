@@ -1,5 +1,6 @@
 //! What every placement group of an OSD shares: the store, the network, the view, leases, credit, time.
 
+use crate::bug::Bug;
 use crate::credit::CreditLedger;
 use crate::erasure::Codec;
 use crate::lease::Grants;
@@ -10,7 +11,6 @@ use crate::passes::Passes;
 use crate::peers::Peers;
 use crate::perf::Perf;
 use crate::pg::{BEFORE_ALL, MergeWindow, Pending, RelayedWaits, UnsentCommits};
-use crate::policy::{Bug, Policy};
 use crate::progress::Tracker;
 use crate::renewals::Renewals;
 use crate::staged::StagedCopies;
@@ -50,10 +50,10 @@ const DIGESTS_MAX: usize = 4;
 const DIGESTS_WAITING_MAX: usize = 1024;
 
 #[derive(Debug)]
-pub(crate) struct Env<P: Policy> {
+pub(crate) struct Env {
     pub now: Tick,
     pub config: OsdConfig,
-    pub store: Store<P>,
+    pub store: Store,
     pub mounted: bool,
     /// The log was damaged, so this OSD cannot report which writes it had (R4).
     pub damaged: bool,
@@ -155,8 +155,8 @@ pub(crate) fn earliest<const N: usize>(times: [Option<Tick>; N]) -> Option<Tick>
     (first < NEVER).then_some(first)
 }
 
-impl<P: Policy> Env<P> {
-    pub(crate) fn new(config: OsdConfig, now: Tick) -> Env<P> {
+impl Env {
+    pub(crate) fn new(config: OsdConfig, now: Tick) -> Env {
         Env {
             now,
             store: Store::new(config.store.clone()),
@@ -218,7 +218,7 @@ impl<P: Policy> Env<P> {
     /// The blocks available to volumes without a reservation.
     pub(crate) fn open_space(&self) -> u64 {
         let space = self.store.space();
-        self.credit.within_host_limit(if P::has(Bug::ReservationGivenAway) { space.free } else { space.open() })
+        self.credit.within_host_limit(if Bug::ReservationGivenAway.is_planted() { space.free } else { space.open() })
     }
 
     /// Divides the OSD's overlay space evenly among its PGs. Placement assigns PGs in proportion to capacity, so a PG's

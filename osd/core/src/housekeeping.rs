@@ -2,7 +2,6 @@
 //! overwritten.
 //! Called by `Osd::poll`.
 
-use crate::policy::Policy;
 use crate::store::Store;
 use ashlar_types::{Duration, Tick};
 
@@ -77,7 +76,7 @@ struct Tidy {
 }
 
 impl Tidy {
-    fn act<P: Policy>(&mut self, now: Tick, store: &mut Store<P>) {
+    fn act(&mut self, now: Tick, store: &mut Store) {
         if self.at.is_none_or(|at| at > now) {
             return;
         }
@@ -91,7 +90,7 @@ impl Tidy {
         }
     }
 
-    fn next<P: Policy>(&mut self, now: Tick, store: &Store<P>) -> Option<Tick> {
+    fn next(&mut self, now: Tick, store: &Store) -> Option<Tick> {
         if store.has_overwritten() {
             self.at.get_or_insert(now + TIDY_EVERY);
         }
@@ -100,7 +99,7 @@ impl Tidy {
 }
 
 impl Housekeeping {
-    pub(crate) fn set_host_short<P: Policy>(&mut self, is_short: bool, store: &mut Store<P>) {
+    pub(crate) fn set_host_short(&mut self, is_short: bool, store: &mut Store) {
         self.is_host_short = is_short;
         if is_short && !self.has_queued_all && store.is_mounted() {
             self.has_queued_all = true;
@@ -109,7 +108,7 @@ impl Housekeeping {
     }
 
     /// Before the store is polled.
-    pub(crate) fn act<P: Policy>(&mut self, now: Tick, store: &mut Store<P>) {
+    pub(crate) fn act(&mut self, now: Tick, store: &mut Store) {
         if self.is_host_short {
             store.trim();
         }
@@ -133,7 +132,7 @@ impl Housekeeping {
     }
 
     /// After it was polled: when to be called again.
-    pub(crate) fn next<P: Policy>(&mut self, now: Tick, store: &Store<P>) -> Option<Tick> {
+    pub(crate) fn next(&mut self, now: Tick, store: &Store) -> Option<Tick> {
         if store.has_unsettled() {
             self.settle_at.get_or_insert(now + SETTLE_AFTER);
         } else {

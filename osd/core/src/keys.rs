@@ -3,7 +3,6 @@
 //! Z1: before the first view nobody is let in, since it is not known yet whether signatures are needed.
 
 use crate::env::Env;
-use crate::policy::Policy;
 use ashlar_types::capability::{KeyRing, Signature};
 use ashlar_types::control::{ControlError, ControlReply, ControlRequest};
 use ashlar_types::{ClusterId, Duration, KeyNumber, PgId, Tick};
@@ -57,7 +56,7 @@ struct Asking {
 }
 
 impl KeyFetch {
-    pub(crate) fn on_view<P: Policy>(&mut self, env: &mut Env<P>) {
+    pub(crate) fn on_view(&mut self, env: &mut Env) {
         let named = env.view.data_path.key;
         env.net.on_demand(named.is_some());
         if std::mem::replace(&mut self.named, named) != named {
@@ -65,18 +64,13 @@ impl KeyFetch {
         }
     }
 
-    pub(crate) fn act<P: Policy>(&mut self, env: &mut Env<P>) {
+    pub(crate) fn act(&mut self, env: &mut Env) {
         if let Some(asking) = self.asking.as_mut().filter(|asking| asking.again_at <= env.now) {
             *asking = Asking { first: asking.first, ..ask(Duration(asking.pause.0 * 2).min(ASK_AGAIN_MAX), env) };
         }
     }
 
-    pub(crate) fn on_answer<P: Policy>(
-        &mut self,
-        number: u64,
-        answer: &Result<ControlReply, ControlError>,
-        env: &mut Env<P>,
-    ) {
+    pub(crate) fn on_answer(&mut self, number: u64, answer: &Result<ControlReply, ControlError>, env: &mut Env) {
         if let Ok(ControlReply::CapabilityKeys(keys)) = answer
             && self.asking.take_if(|asking| asking.first <= number).is_some()
         {
@@ -85,7 +79,7 @@ impl KeyFetch {
     }
 }
 
-fn ask<P: Policy>(pause: Duration, env: &mut Env<P>) -> Asking {
+fn ask(pause: Duration, env: &mut Env) -> Asking {
     // No PG has this id: the timer only brings `poll` here again.
     env.wake_in(PgId::default(), pause);
     Asking { first: env.control(ControlRequest::CapabilityKeys), again_at: env.now + pause, pause }

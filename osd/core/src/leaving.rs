@@ -6,7 +6,6 @@
 
 use crate::env::Env;
 use crate::pg::Pending;
-use crate::policy::Policy;
 use crate::store::api::StoreOp;
 use ashlar_types::{Duration, Epoch, IdSet, PgId, Tick};
 use std::collections::BTreeSet;
@@ -24,12 +23,12 @@ pub(crate) struct Leaving {
 
 impl Leaving {
     /// The view or what the store has of PGs is new.
-    pub(crate) fn look<P: Policy>(&mut self, env: &Env<P>) {
+    pub(crate) fn look(&mut self, env: &Env) {
         self.pgs = env.store.pgs().filter(|pg| has_useless(env, *pg)).collect();
     }
 
     /// Returns PGs of which nothing is left.
-    pub(crate) fn act<P: Policy>(&mut self, env: &mut Env<P>) -> Vec<PgId> {
+    pub(crate) fn act(&mut self, env: &mut Env) -> Vec<PgId> {
         let mut done = Vec::new();
         if !env.mounted || self.next_at > env.now {
             return done;
@@ -64,12 +63,12 @@ impl Leaving {
 }
 
 /// Q2: whether a join must wait.
-pub(crate) fn has_useless<P: Policy>(env: &Env<P>, pg: PgId) -> bool {
+pub(crate) fn has_useless(env: &Env, pg: PgId) -> bool {
     useless_until(env, pg).is_some() && !env.store.chunks(pg, None, 1).is_empty()
 }
 
 /// The last epoch of those for which what this OSD has of a PG is of no use; `None`: it is of use.
-fn useless_until<P: Policy>(env: &Env<P>, pg: PgId) -> Option<Epoch> {
+fn useless_until(env: &Env, pg: PgId) -> Option<Epoch> {
     if env.view.is_deleted(pg.pool) {
         // No volume is left whose writes Q1 would protect, so the present promise is enough.
         return env.store.pg(pg).map(|state| state.promised);

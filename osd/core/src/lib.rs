@@ -5,6 +5,7 @@
 #![deny(clippy::disallowed_methods, clippy::disallowed_types)]
 #![forbid(unsafe_code)]
 
+mod bug;
 mod credit;
 mod env;
 mod event;
@@ -19,7 +20,6 @@ mod passes;
 mod peers;
 mod perf;
 mod pg;
-mod policy;
 mod progress;
 mod renewals;
 mod rewriting;
@@ -35,7 +35,7 @@ pub mod erasure;
 pub mod format;
 pub mod store;
 
+pub use bug::Bug;
 pub use event::{Action, ConnId, DiskError, DiskOp, DiskResult, Event, IoId};
 pub use osd::{DESTAGE_AFTER, LOST_AFTER, Osd, OsdConfig, SpaceUpdate};
 pub use perf::{Moment, Perf};
-pub use policy::{Bug, Honest, Policy};

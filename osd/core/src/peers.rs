@@ -3,7 +3,6 @@
 //! Nothing is sent while all requests are answered. Why: docs/decisions/058-partial-partitions.md.
 
 use crate::env::Env;
-use crate::policy::Policy;
 use ashlar_types::control::ControlRequest;
 use ashlar_types::monitoring::{Bottleneck, PATH_OSDS_MAX, PathReport};
 use ashlar_types::{Duration, Level, OsdId, Tick};
@@ -125,7 +124,7 @@ impl Peers {
     }
 }
 
-impl<P: Policy> Env<P> {
+impl Env {
     /// With each poll. Returns whether PGs have to look at their members.
     pub(crate) fn look_at_peers(&mut self) -> bool {
         let now = self.now;

@@ -6,7 +6,6 @@
 
 use crate::env::Env;
 use crate::pg::Pending;
-use crate::policy::Policy;
 use crate::store::DiskProgress;
 use crate::store::api::Token;
 use ashlar_types::{Duration, Level, OsdId, PgId, Tick};
@@ -84,7 +83,7 @@ pub(crate) fn stretched(since: Tick, progress: Tick, timeout: Duration) -> Tick 
     (since.max(progress) + timeout).min(since + Duration(timeout.0 * STRETCH_MAX))
 }
 
-impl<P: Policy> Env<P> {
+impl Env {
     /// Called with each poll. It needs no timer: a disk that causes no poll has no progress to report.
     #[inline]
     pub(crate) fn watch_progress(&mut self) {

@@ -2,7 +2,6 @@
 //! disk and slowly beside clients. On flash it is more reluctant, and has a daily budget. Called by `Osd::poll`.
 
 use crate::env::Env;
-use crate::policy::Policy;
 use crate::store::{RewriteLimits, RewriteStep, Store};
 use ashlar_types::{BLOCK_BYTES, Duration, Tick};
 
@@ -43,13 +42,13 @@ pub(crate) struct Rewriting {
     day: (Tick, u64),
 }
 
-fn extents_max<P: Policy>(store: &Store<P>) -> u16 {
+fn extents_max(store: &Store) -> u16 {
     if store.is_seeking() { EXTENTS_MAX_ROTATIONAL } else { EXTENTS_MAX_FLASH }
 }
 
 impl Rewriting {
     /// Before the store is polled.
-    pub(crate) fn act<P: Policy>(&mut self, env: &mut Env<P>) {
+    pub(crate) fn act(&mut self, env: &mut Env) {
         let now = env.now;
         if self.at.take_if(|at| *at <= now).is_none() {
             return;
@@ -79,7 +78,7 @@ impl Rewriting {
         }
     }
 
-    fn has_budget<P: Policy>(&mut self, now: Tick, store: &Store<P>) -> bool {
+    fn has_budget(&mut self, now: Tick, store: &Store) -> bool {
         if self.day.0 <= now {
             self.day = (now + DAY, store.fragmentation().rewritten_bytes);
         }
@@ -88,7 +87,7 @@ impl Rewriting {
     }
 
     /// After the store was polled: when to be called again.
-    pub(crate) fn next<P: Policy>(&mut self, now: Tick, store: &Store<P>) -> Option<Tick> {
+    pub(crate) fn next(&mut self, now: Tick, store: &Store) -> Option<Tick> {
         if let Some(began) = self.began {
             if store.is_rewriting() {
                 return None;

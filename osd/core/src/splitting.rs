@@ -10,7 +10,6 @@
 use crate::ConnId;
 use crate::env::Env;
 use crate::pg::{Pending, promised};
-use crate::policy::Policy;
 use crate::store::api::StoreOp;
 use ashlar_types::control::ControlRequest;
 use ashlar_types::split::{LAYERS_ASKED_MAX, Split, lineage, placement_key};
@@ -37,7 +36,7 @@ pub(crate) struct Splitting {
 
 impl Splitting {
     /// The view is new.
-    pub(crate) fn look<P: Policy>(&mut self, members: impl Iterator<Item = PgId>, env: &Env<P>) {
+    pub(crate) fn look(&mut self, members: impl Iterator<Item = PgId>, env: &Env) {
         if env.view.splits.is_empty() {
             return;
         }
@@ -61,7 +60,7 @@ impl Splitting {
     }
 
     /// Submits and returns the splits whose layers are all known, and asks about the others.
-    pub(crate) fn act<P: Policy>(&mut self, env: &mut Env<P>) -> Vec<Split> {
+    pub(crate) fn act(&mut self, env: &mut Env) -> Vec<Split> {
         let (mut done, mut unknown) = (Vec::new(), BTreeSet::new());
         let mut visited = 0;
         for pg in self.behind.clone() {
@@ -90,7 +89,7 @@ impl Splitting {
         done
     }
 
-    fn unknown_layers<P: Policy>(&self, pg: PgId, env: &Env<P>) -> Vec<LayerId> {
+    fn unknown_layers(&self, pg: PgId, env: &Env) -> Vec<LayerId> {
         let layer_after = |after| env.store.chunks(pg, after, 1).first().map(|(chunk, _)| chunk.layer);
         let next = |layer: &LayerId| layer_after(Some(ChunkId { layer: *layer, index: ChunkIndex(u32::MAX) }));
         std::iter::successors(layer_after(None), next).filter(|layer| !self.keys.contains_key(layer)).collect()
@@ -98,7 +97,7 @@ impl Splitting {
 
     /// Chunks of a retired layer stay with the parent. Only an OSD that missed the layer's barrier has any, and drops them when it joins
     /// the parent or leaves it. Returns the number of the parent's chunks and floors.
-    fn submit<P: Policy>(&self, split: Split, env: &mut Env<P>) -> usize {
+    fn submit(&self, split: Split, env: &mut Env) -> usize {
         let Split { parent, child, epoch } = split;
         let moves = |chunk: &ChunkId| {
             let key = self.keys[&chunk.layer];
@@ -127,36 +126,36 @@ impl Splitting {
 }
 
 /// X3
-fn next_split<P: Policy>(env: &Env<P>, pg: PgId) -> Option<Split> {
+fn next_split(env: &Env, pg: PgId) -> Option<Split> {
     env.view.splits_of(pg).find(|split| promised(env, split.child) == Epoch(0))
 }
 
 /// X1: whether the view tells of a split that shapes this PG and is not in the store.
-pub(crate) fn is_behind<P: Policy>(env: &Env<P>, pg: PgId) -> bool {
+pub(crate) fn is_behind(env: &Env, pg: PgId) -> bool {
     !env.view.splits.is_empty() && next_split(env, pg).is_some()
 }
 
 /// Whether the store has a split that the view lacks, as when metadata is restored from before it. Serving the PG would give zeroes for
 /// the other half.
-fn is_ahead<P: Policy>(env: &Env<P>, pg: PgId) -> bool {
+fn is_ahead(env: &Env, pg: PgId) -> bool {
     let Some(pool) = env.view.pools.get(&pg.pool) else { return false };
     lineage(pg).find(|child| child.index >= pool.pg_count).is_some_and(|child| promised(env, child) > Epoch(0))
 }
 
 /// Whether store and view agree on which chunks the PG has. One that is ahead must not get in sync either: it would pass over the split
 /// when that is made again (X3), and have the child as it was before the restore.
-pub(crate) fn is_split_alike<P: Policy>(env: &Env<P>, pg: PgId) -> bool {
+pub(crate) fn is_split_alike(env: &Env, pg: PgId) -> bool {
     !is_behind(env, pg) && !is_ahead(env, pg)
 }
 
 /// X1, X2
-pub(crate) fn may_promise<P: Policy>(env: &Env<P>, pg: PgId, epoch: Epoch) -> bool {
+pub(crate) fn may_promise(env: &Env, pg: PgId, epoch: Epoch) -> bool {
     let known = env.view.pgs.get(&pg).map_or(Epoch(0), |config| config.epoch).max(promised(env, pg));
     epoch.0 <= known.0.saturating_add(1) && is_split_alike(env, pg)
 }
 
 /// Whether a request names a chunk outside its PG. Only a faulty client does: the view that tells it the epoch tells it the split.
-pub(crate) fn is_misplaced<P: Policy>(env: &Env<P>, request: &IoRequest, slice_key: Option<u64>) -> bool {
+pub(crate) fn is_misplaced(env: &Env, request: &IoRequest, slice_key: Option<u64>) -> bool {
     let key = || slice_key.unwrap_or_else(|| placement_key(env.view.cluster, request.volume));
     !env.view.splits.is_empty() && env.view.pg_of(request.pg.pool, key(), request.chunk.index) != Some(request.pg)
 }

@@ -3,8 +3,8 @@
 //! PG that was absent hears that when it joins.
 //! Whoever crashes in the middle is still asked by the view, and begins anew. Called by `Osd`.
 
+use crate::bug::Bug;
 use crate::env::Env;
-use crate::policy::{Bug, Policy};
 use crate::store::WipeReport as Blocks;
 use ashlar_types::control::ControlRequest;
 use ashlar_types::wipe::{Wipe, WipeReport};
@@ -59,12 +59,12 @@ impl Wiping {
     }
 
     /// Before the store is polled.
-    pub(crate) fn act<P: Policy>(&mut self, env: &mut Env<P>) {
+    pub(crate) fn act(&mut self, env: &mut Env) {
         if self.is_wanted() && self.look_at <= env.now && env.mounted {
             self.look_at = env.now + GONE_EVERY;
             let is_ready = |wipe: &&Wipe| !self.done.contains_key(&wipe.id) && is_gone(wipe, env);
             let ready: BTreeSet<WipeId> = self.wished.iter().filter(is_ready).map(|wipe| wipe.id).collect();
-            if !ready.is_empty() && P::has(Bug::WipeToldEarly) {
+            if !ready.is_empty() && Bug::WipeToldEarly.is_planted() {
                 self.under_way = ready;
                 self.on_wiped(Blocks::default(), env);
             } else if !ready.is_empty() && env.store.begin_wipe() {
@@ -87,7 +87,7 @@ impl Wiping {
     }
 
     /// One request for those that one wipe was for.
-    fn tell<P: Policy>(&self, env: &mut Env<P>) {
+    fn tell(&self, env: &mut Env) {
         let mut told: Vec<(WipeReport, Vec<WipeId>)> = Vec::new();
         for (id, report) in &self.done {
             match told.iter_mut().find(|(of, _)| of == report) {
@@ -102,7 +102,7 @@ impl Wiping {
     }
 
     /// The store has wiped all that was free when it began.
-    pub(crate) fn on_wiped<P: Policy>(&mut self, blocks: Blocks, env: &mut Env<P>) {
+    pub(crate) fn on_wiped(&mut self, blocks: Blocks, env: &mut Env) {
         let bytes = |blocks: u64| blocks * u64::from(BLOCK_BYTES);
         let report = WipeReport {
             ended_at: env.config.unix_at_tick_0 + env.now.0 / 1_000_000,
@@ -129,7 +129,7 @@ impl Wiping {
 }
 
 /// G1
-fn is_gone<P: Policy>(wipe: &Wipe, env: &Env<P>) -> bool {
+fn is_gone(wipe: &Wipe, env: &Env) -> bool {
     // A PG that this OSD has left is told nothing any more, and counts as long as it has something of it.
     let is_here = |pg: &PgId| {
         let is_member = env.view.pgs.get(pg).is_none_or(|config| config.is_member(env.me()));

@@ -5,7 +5,6 @@
 //! owed the less they do. Called by `Osd`.
 
 use crate::env::Env;
-use crate::policy::Policy;
 use ashlar_types::{Duration, Tick};
 
 /// Between two looks whether something is to be wiped.
@@ -41,7 +40,7 @@ pub(crate) struct WipingFreed {
 
 impl WipingFreed {
     /// Before the store is polled. `gives_way`: a wipe that was asked for waits for the store.
-    pub(crate) fn act<P: Policy>(&mut self, env: &mut Env<P>, gives_way: bool) {
+    pub(crate) fn act(&mut self, env: &mut Env, gives_way: bool) {
         if !is_wanted(env) {
             return;
         }
@@ -71,7 +70,7 @@ impl WipingFreed {
         }
     }
 
-    fn begin<P: Policy>(&mut self, env: &mut Env<P>) {
+    fn begin(&mut self, env: &mut Env) {
         let wished = env.view.wipe_freed.as_ref().map_or(0, |wiped| wiped.sweep);
         // One that waits for undecided writes would hold up what is owed.
         if self.sweep < wished && !env.store.has_suspects() && env.store.begin_wipe() {
@@ -93,7 +92,7 @@ impl WipingFreed {
     }
 
     /// After the store was polled: when to be called again.
-    pub(crate) fn next<P: Policy>(&self, env: &Env<P>) -> Option<Tick> {
+    pub(crate) fn next(&self, env: &Env) -> Option<Tick> {
         if !is_wanted(env) {
             return None;
         }
@@ -106,12 +105,12 @@ impl WipingFreed {
         look_at.into_iter().chain(step_at).chain(checkpoint_at).min()
     }
 
-    fn has_sweep_due<P: Policy>(&self, env: &Env<P>) -> bool {
+    fn has_sweep_due(&self, env: &Env) -> bool {
         env.view.wipe_freed.as_ref().is_some_and(|wiped| wiped.sweep > self.sweep)
     }
 
     /// Blocks that such volumes may have given up and that are not wiped yet, about; before the first sweep has ended, all that may hold anything.
-    pub(crate) fn unwiped<P: Policy>(&self, env: &Env<P>) -> u64 {
+    pub(crate) fn unwiped(&self, env: &Env) -> u64 {
         if !is_wanted(env) {
             return 0;
         }
@@ -120,12 +119,12 @@ impl WipingFreed {
         sweep.max(env.store.owed())
     }
 
-    pub(crate) fn unverified<P: Policy>(&self, env: &Env<P>) -> u64 {
+    pub(crate) fn unverified(&self, env: &Env) -> u64 {
         self.unverified + env.store.wiped_owed().unverified
     }
 }
 
 /// There is, or was, such a volume.
-fn is_wanted<P: Policy>(env: &Env<P>) -> bool {
+fn is_wanted(env: &Env) -> bool {
     env.mounted && env.view.wipe_freed.as_ref().is_some_and(|wiped| wiped.sweep > 0)
 }

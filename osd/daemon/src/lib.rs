@@ -41,7 +41,7 @@ pub use mkfs::{check_disk, check_size, create_disk_file, mkfs};
 pub use probe::{Window, holds, is_paired, owner, owners};
 pub use signature::contents_of;
 
-use ashlar_osd_core::{Action, Event, Honest, Osd, OsdConfig, Perf, Policy, SpaceUpdate};
+use ashlar_osd_core::{Action, Event, Osd, OsdConfig, Perf, SpaceUpdate};
 use ashlar_types::control::OsdUsage;
 use ashlar_types::{BootId, Tick};
 use ashlar_wire_control::ControlClient;
@@ -56,7 +56,7 @@ const CONTROL_WAITING_MAX: usize = 4096;
 
 const LISTEN_BACKLOG: i32 = 4096;
 
-impl<P: Policy> Core for Osd<P> {
+impl Core for Osd {
     fn step(&mut self, now: Tick, event: Event, actions: &mut Vec<Action>) {
         Osd::step(self, now, event, actions);
     }
@@ -92,11 +92,6 @@ impl<P: Policy> Core for Osd<P> {
 
 /// Serves one disk until `shutdown` is triggered or the OSD must give up. The calling thread becomes the data thread.
 pub fn run(config: OsdDaemonConfig, shutdown: Shutdown) -> Result<(), OsdError> {
-    run_planted::<Honest>(config, shutdown)
-}
-
-/// [`run`] with a bug planted in the core: only for the tests that have to find it. No shipped program calls this.
-pub fn run_planted<P: Policy>(config: OsdDaemonConfig, shutdown: Shutdown) -> Result<(), OsdError> {
     config.check()?;
     tracing::info!(osd = config.osd.0, ?config, "loaded the OSD configuration");
     let credentials = config.load_credentials()?;
@@ -159,7 +154,7 @@ pub fn run_planted<P: Policy>(config: OsdDaemonConfig, shutdown: Shutdown) -> Re
         lost_after: ashlar_osd_core::LOST_AFTER,
         scan_page: OsdConfig::SCAN_PAGE_DEFAULT,
     };
-    let core = Osd::<P>::new(core_config, clock::now());
+    let core = Osd::new(core_config, clock::now());
     let (osd, cluster) = (config.osd, config.cluster);
     let parts = Parts { core, osd, cluster, disk, cache, listeners, limit, credentials, port, inbox, outbox, shared };
     let served = Shell::new(parts).and_then(Shell::run);

@@ -5,10 +5,10 @@ use crate::disk::Disk;
 use crate::error::OsdError;
 use crate::ring::Ring;
 use crate::{parts, signature};
+use ashlar_osd_core::DiskOp;
 use ashlar_osd_core::store::Store;
 use ashlar_osd_core::store::api::{FlashConfig, StoreConfig};
 use ashlar_osd_core::store::pair::Medium;
-use ashlar_osd_core::{DiskOp, Honest};
 use bytes::Bytes;
 use rustix::fs::FallocateFlags;
 use std::os::unix::fs::OpenOptionsExt;
@@ -117,7 +117,7 @@ fn examine(config: &OsdDaemonConfig, force: bool) -> Result<(Disk, StoreConfig),
 
 /// What has to be written; refuses a size on which no store fits.
 fn format(config: &OsdDaemonConfig, store: &StoreConfig) -> Result<Vec<DiskOp>, OsdError> {
-    Store::<Honest>::format(store).map_err(|e| OsdError::Failed { disk: config.disk.clone(), reason: e.to_string() })
+    Store::format(store).map_err(|e| OsdError::Failed { disk: config.disk.clone(), reason: e.to_string() })
 }
 
 pub(crate) fn beginning(disk: &Disk) -> Result<Bytes, OsdError> {

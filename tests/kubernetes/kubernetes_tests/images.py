@@ -36,6 +36,8 @@ def _build_ashlar(site: Site, archive: Path) -> str:
     documents = prefix / "share/doc/ashlar"
     documents.mkdir(parents=True)
     (prefix / "bin").mkdir()
+    (prefix / "libexec/ashlar").mkdir(parents=True)
+    (prefix / "libexec/ashlar/ashlar-chaos").touch()
     (prefix / "share/ashlar/manual").mkdir(parents=True)
     shutil.copy(ROOT / "LICENSE", documents)
     (documents / "third-party-notices.gz").touch()

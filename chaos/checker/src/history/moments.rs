@@ -1,7 +1,7 @@
 //! The moments at which a block can have held a value, by its writes alone.
 
 use super::seconds;
-use ashlar_chaos::check::Value;
+use ashlar_history::Value;
 use std::ops::Range;
 
 #[derive(Clone, Copy, Debug)]

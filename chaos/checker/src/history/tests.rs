@@ -1,5 +1,5 @@
 use super::*;
-use ashlar_chaos::rng::Rng;
+use ashlar_types::rng::Rng;
 
 /// A history whose clock advances by one at each step.
 struct Script {

@@ -136,7 +136,9 @@ fn a_member_that_gets_no_lease_keeps_one_read_waiting_and_refuses_the_others_at_
     drill.world.workload.read_permille = 1000;
     drill.load(MS, 0);
     drill.pass(200 * MS);
-    let has_data = |pg: &&PgConfig| drill.world.osds[&OsdId(1)].machine.iter().any(|m| !m.chunks(pg.pg).is_empty());
+    let has_data = |pg: &&PgConfig| {
+        drill.world.osds[&OsdId(1)].machine.iter().any(|m| !m.store().chunks(pg.pg, None, usize::MAX).is_empty())
+    };
     let pg = drill.world.truth.pgs.values().find(has_data).expect("the one chunk's").clone();
     let others: Vec<_> = pg.in_sync.iter().filter(|member| Some(**member) != pg.primary).collect();
     drill.world.cut_both(ProcId::Osd(*others[0]), ProcId::Osd(*others[1]), 5 * SECOND);

@@ -1,7 +1,7 @@
 //! Hosts that come back with another address or name.
 
 use super::*;
-use crate::rng::Rng;
+use ashlar_types::rng::Rng;
 
 /// The host's OSDs stop, and start with what has changed.
 fn change_host(world: &mut World, osd: OsdId, is_renamed: bool, down: Instant) {

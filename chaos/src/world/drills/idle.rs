@@ -1,10 +1,10 @@
 //! The leader never calls a mirror idle if an OSD has acknowledged a change since its newest point.
 
 use super::*;
-use crate::rng::Rng;
 use ashlar_mds_core::node::NodeEvent;
 use ashlar_osd_core::Event;
 use ashlar_types::mirror::{MirrorAction, MirrorChange, MirrorId, MirrorList, MirrorSettings, PointId};
+use ashlar_types::rng::Rng;
 use ashlar_types::{LayerId, Name, VolumeId};
 
 const MIRROR: MirrorId = MirrorId(1);

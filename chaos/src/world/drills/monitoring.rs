@@ -1,11 +1,11 @@
 //! Drives the replicated monitoring data through the faults of ordinary seeds, with a random stream of its own.
 
 use super::*;
-use crate::rng::Rng;
 use ashlar_mds_core::node::NodeEvent;
 use ashlar_mds_core::state::Monitoring;
 use ashlar_types::BootId;
 use ashlar_types::monitoring::{DaemonId, DaemonKind, DaemonReport, DaemonState, Event};
+use ashlar_types::rng::Rng;
 use std::collections::BTreeMap;
 
 #[derive(Default)]

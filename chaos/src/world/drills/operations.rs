@@ -1,9 +1,9 @@
 //! Host maintenance and live settings.
 
 use super::*;
-use crate::rng::Rng;
 use ashlar_mds_core::node::NodeEvent;
 use ashlar_types::operations::{Operations, SettingChange};
+use ashlar_types::rng::Rng;
 
 const HOUR: u64 = 3600;
 

@@ -120,7 +120,7 @@ fn the_next_primary_resumes_a_scrub_and_skips_no_chunk() {
     drill.until("the primary is down", |world| !world.truth.osds[&primary].up);
     let reads = |world: &World| {
         let survivors = world.osds.iter().filter(|(osd, _)| **osd != primary);
-        survivors.map(|(_, osd)| osd.machine.as_ref().expect("it runs").device_reads()).sum::<u64>()
+        survivors.map(|(_, osd)| osd.machine.as_ref().expect("it runs").store().stats().device_reads).sum::<u64>()
     };
     let before = reads(&drill.world);
     assert_eq!(finish(&mut drill), chunks);

@@ -1,7 +1,7 @@
 //! Aged volumes on rotating disks, where reading one chunk takes longer than any timeout.
 
 use super::*;
-use crate::check::OpKind;
+use ashlar_history::OpKind;
 use ashlar_sim_disk::hdd::Drive;
 use ashlar_types::erasure::Code;
 
@@ -75,7 +75,8 @@ impl Drill {
     }
 
     fn bytes_read(&self) -> u64 {
-        self.world.osds.values().flat_map(|o| &o.machine).map(|machine| machine.bytes_read()).sum()
+        let stats = self.world.osds.values().flat_map(|o| &o.machine).map(|machine| machine.store().stats());
+        stats.map(|stats| stats.device_bytes_read - stats.rewrite_bytes_read - stats.gap_bytes_read).sum()
     }
 
     fn end_seeking(mut self) {
@@ -163,7 +164,7 @@ fn a_member_whose_disk_hangs_or_crawls_is_left_as_quickly_beside_a_scrub() {
         drill.pass(2 * SECOND);
         // Writes go to one chunk, whose primary keeps a healthy disk.
         drill.world.workload.places = vec![0];
-        let config = drill.world.hot_config(&mut crate::rng::Rng::new(0)).expect("the volume is open");
+        let config = drill.world.hot_config(&mut ashlar_types::rng::Rng::new(0)).expect("the volume is open");
         let member = *config.in_sync.iter().find(|osd| Some(**osd) != config.primary).expect("there are three");
         drill.load(MS, 0);
         drill.pass(SECOND);

@@ -4,8 +4,8 @@ use super::*;
 use crate::faults::Faults;
 use crate::faults::cluster::lose;
 use crate::net::sites::{Distances, Site, WITNESS};
-use crate::rng::Rng;
 use crate::world::sites::SiteShape;
+use ashlar_types::rng::Rng;
 use ashlar_types::sites::SiteChange;
 
 const ROUND_TRIP: Instant = 10 * MS;

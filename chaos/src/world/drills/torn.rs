@@ -20,7 +20,10 @@ fn data_in_flight(world: &World, osd: OsdId) -> Vec<u64> {
 }
 
 fn undecided(world: &World) -> Undecided {
-    let mounted = world.osds.iter().filter_map(|(id, osd)| Some((*id, osd.machine.as_ref()?.undecided()?)));
+    let mounted = world.osds.iter().filter_map(|(id, osd)| {
+        let store = osd.machine.as_ref().filter(|machine| machine.is_mounted())?.store();
+        Some((*id, Vec::from_iter(store.pgs().flat_map(|pg| store.prepared(pg)))))
+    });
     mounted.map(|(id, writes)| (id, writes.iter().map(|p| (p.write.version, p.data_good)).collect())).collect()
 }
 

@@ -4,7 +4,6 @@ use super::Osd;
 use crate::net::Peer;
 use crate::perf::Job;
 use crate::pg::Form;
-use crate::policy::Policy;
 use crate::{Action, ConnId};
 use ashlar_types::{CHUNK_BYTES, Epoch};
 use ashlar_wire::{IoKind, IoRequest, IoStatus, Message};
@@ -12,7 +11,7 @@ use ashlar_wire::{IoKind, IoRequest, IoStatus, Message};
 /// Smaller requests are latency-sensitive: waiting behind a large request delays them noticeably.
 const SMALL_BYTES: u32 = 256 << 10;
 
-impl<P: Policy> Osd<P> {
+impl Osd {
     pub(super) fn on_io_request(&mut self, conn: ConnId, request: IoRequest, form: Form) {
         if self.shares.is_unused() {
             return self.serve(conn, request, form);

@@ -7,7 +7,6 @@
 use super::Osd;
 use crate::net::Peer;
 use crate::pg::{Form, payload_matches};
-use crate::policy::Policy;
 use crate::{Action, ConnId};
 use ashlar_types::{BootId, ChunkId, Duration, Epoch, OpId, OsdId, PgId, Tick, Version};
 use ashlar_wire::{Change, Forward, LeaseGrant, Message, Outcome, Prepare, Prepared, StagedWrite};
@@ -65,7 +64,7 @@ impl Forwarding {
     }
 }
 
-impl<P: Policy> Osd<P> {
+impl Osd {
     pub(super) fn on_staged_write(&mut self, conn: ConnId, staged: StagedWrite) {
         let (StagedWrite { request, is_over, copies }, now) = (staged, self.env.now);
         if !copies.contains(&self.env.me()) {

@@ -1,10 +1,9 @@
 //! An OSD on a sparse file, whose host can run out of space before the store does (docs/internals/osd.md#a-full-host).
 
 use super::Osd;
-use crate::policy::Policy;
 use ashlar_types::BLOCK_BYTES;
 
-impl<P: Policy> Osd<P> {
+impl Osd {
     /// Limits new space credit to `bytes`, so that clients get ENOSPC before the host refuses a write. While `is_short`, free blocks are
     /// discarded without pauses, because only a discard returns their space to the host.
     pub fn set_host_limit(&mut self, bytes: u64, is_short: bool) {

@@ -1,7 +1,6 @@
 //! Answers the leader's probes for layers that are still empty (docs/internals/mirroring.md#idle-volumes).
 
 use super::Osd;
-use crate::policy::Policy;
 use ashlar_types::control::{ControlRequest, IdleProbe, IdleReport, ProbeStamp, control_delay};
 use ashlar_types::{Duration, LayerId, Tick};
 use std::collections::BTreeSet;
@@ -31,7 +30,7 @@ impl IdleWatch {
     }
 }
 
-impl<P: Policy> Osd<P> {
+impl Osd {
     #[cold]
     pub(super) fn report_idle_layers(&mut self) {
         let (env, watch) = (&mut self.env, &mut self.idle);

@@ -18,7 +18,6 @@ use crate::leaving::Leaving;
 use crate::net::Peer;
 use crate::perf::Perf;
 use crate::pg::{Form, Pending, Pg};
-use crate::policy::{Honest, Policy};
 use crate::rewriting::Rewriting;
 use crate::shares::Shares;
 use crate::splitting::Splitting;
@@ -82,8 +81,8 @@ impl OsdConfig {
 }
 
 #[derive(Debug)]
-pub struct Osd<P: Policy = Honest> {
-    env: Env<P>,
+pub struct Osd {
+    env: Env,
     pgs: FlatMap<PgId, Pg>,
     housekeeping: Housekeeping,
     rewriting: Rewriting,
@@ -103,9 +102,9 @@ pub struct Osd<P: Policy = Honest> {
     offer_at: Option<Tick>,
 }
 
-impl<P: Policy> Osd<P> {
+impl Osd {
     /// `now` is the start of the process. The wait for leases after a restart (R5) counts from then.
-    pub fn new(config: OsdConfig, now: Tick) -> Osd<P> {
+    pub fn new(config: OsdConfig, now: Tick) -> Osd {
         Osd {
             shares: Shares::new(config.share_depth),
             env: Env::new(config, now),
@@ -538,7 +537,7 @@ impl<P: Policy> Osd<P> {
     }
 
     /// The store, for the simulator's checkers and for `ashlar` commands.
-    pub fn store(&self) -> &Store<P> {
+    pub fn store(&self) -> &Store {
         &self.env.store
     }
 

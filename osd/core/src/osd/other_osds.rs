@@ -2,7 +2,6 @@
 
 use super::Osd;
 use crate::pg::Pg;
-use crate::policy::Policy;
 use crate::{Action, ConnId, splitting};
 use ashlar_types::dropped::DropReason;
 use ashlar_types::{BootId, Epoch, OsdId};
@@ -10,7 +9,7 @@ use ashlar_wire::{
     BriefPromise, JoinChunks, JoinStart, LeaseGrant, LeaseRequest, Message, Outcome, Promise, PushedStripes,
 };
 
-impl<P: Policy> Osd<P> {
+impl Osd {
     /// Requests of other OSDs.
     pub(super) fn on_peer_request(&mut self, conn: ConnId, from: (OsdId, BootId), message: Message) {
         let pg = match &message {

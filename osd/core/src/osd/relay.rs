@@ -7,7 +7,6 @@
 use super::Osd;
 use crate::ConnId;
 use crate::passes::backlog_delay;
-use crate::policy::Policy;
 use ashlar_types::control::control_delay;
 use ashlar_types::lineage::StackRecord;
 use ashlar_types::view::{Barrier, ClusterView};
@@ -106,7 +105,7 @@ impl Coordinator {
     }
 }
 
-impl<P: Policy> Osd<P> {
+impl Osd {
     #[cold]
     pub(super) fn relay_barriers(&mut self) {
         let (env, relaying) = (&mut self.env, &mut self.relaying);

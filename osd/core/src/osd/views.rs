@@ -3,7 +3,7 @@
 
 use super::{Osd, Relaying};
 use crate::Action;
-use crate::policy::{Bug, Policy};
+use crate::bug::Bug;
 use crate::store::api::{StoreOp, Token};
 use ashlar_types::Level;
 use ashlar_types::history::{DiskEvidence, DiskMark, Position, Rollback};
@@ -29,15 +29,15 @@ impl Views {
     }
 }
 
-impl<P: Policy> Osd<P> {
+impl Osd {
     /// The store has just been mounted. Returns what the process registers with.
     pub(super) fn take_evidence(&mut self) -> DiskEvidence {
         self.views.durable = self.env.store.seen();
-        if P::has(Bug::OldMetadataTrusted) { DiskEvidence::default() } else { self.env.store.evidence() }
+        if Bug::OldMetadataTrusted.is_planted() { DiskEvidence::default() } else { self.env.store.evidence() }
     }
 
     pub(super) fn mark(&self) -> DiskMark {
-        if P::has(Bug::MarkNotReported) {
+        if Bug::MarkNotReported.is_planted() {
             return DiskMark::default();
         }
         DiskMark::new(self.views.durable, self.env.store.durable_batch())
@@ -64,7 +64,7 @@ impl<P: Policy> Osd<P> {
             .early
             .osds
             .get(&osd)
-            .is_some_and(|info| info.boot == self.env.config.boot || P::has(Bug::BootIdIgnored));
+            .is_some_and(|info| info.boot == self.env.config.boot || Bug::BootIdIgnored.is_planted());
         if !self.env.mounted || !is_registered {
             return;
         }
@@ -80,7 +80,7 @@ impl<P: Policy> Osd<P> {
 
     /// R14.
     pub(super) fn record_position(&mut self, position: Position) {
-        if position > self.env.store.seen() && !P::has(Bug::OldMetadataTrusted) {
+        if position > self.env.store.seen() && !Bug::OldMetadataTrusted.is_planted() {
             let token = self.env.new_token();
             self.env.store.submit(token, StoreOp::Seen(position));
             self.views.recording.push_back((token, position));
@@ -107,7 +107,7 @@ impl<P: Policy> Osd<P> {
             let token = self.env.new_token();
             self.env.store.submit(token, StoreOp::Upgrade);
         }
-        if P::has(Bug::BootIdIgnored)
+        if Bug::BootIdIgnored.is_planted()
             && let Some(info) = self.env.view.osds.get(&self.env.me())
         {
             self.env.net.pose_as(info.boot);

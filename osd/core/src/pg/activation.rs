@@ -19,8 +19,8 @@
 use super::primary::Primary;
 use super::torn::Torn;
 use super::{Pending, Pg, Role, outdated, promised};
+use crate::bug::Bug;
 use crate::env::Env;
-use crate::policy::{Bug, Policy};
 use crate::progress::Work;
 use crate::store::api::StoreOp;
 use ashlar_types::control::PgChange;
@@ -74,7 +74,7 @@ impl Activation {
 
 impl Pg {
     /// Serves nothing until a configuration comes in which `member` is not in sync.
-    pub(super) fn await_removal<P: Policy>(&mut self, member: OsdId, env: &mut Env<P>) {
+    pub(super) fn await_removal(&mut self, member: OsdId, env: &mut Env) {
         self.leave_role(env);
         let stage = match self.config.in_sync.len() > self.in_sync_min() {
             true => Stage::Stuck { change: PgChange::Remove(member) },
@@ -91,7 +91,7 @@ impl Pg {
         Some(by)
     }
 
-    pub(super) fn begin_activation<P: Policy>(&mut self, env: &mut Env<P>) {
+    pub(super) fn begin_activation(&mut self, env: &mut Env) {
         let epoch = self.config.epoch;
         let stage = Stage::OwnPromise { submitted: false };
         self.role = Role::Activating(Box::new(Activation { epoch, since: env.now, wake_at: Tick(0), stage }));
@@ -105,13 +105,13 @@ impl Pg {
         self.drive_activation(env);
     }
 
-    pub(super) fn others_in_sync<P: Policy>(&self, env: &Env<P>) -> Vec<OsdId> {
+    pub(super) fn others_in_sync(&self, env: &Env) -> Vec<OsdId> {
         let me = env.me();
         self.config.in_sync.iter().copied().filter(|m| *m != me).collect()
     }
 
     /// Goes on where an activation waits for time or for others.
-    pub(super) fn drive_activation<P: Policy>(&mut self, env: &mut Env<P>) {
+    pub(super) fn drive_activation(&mut self, env: &mut Env) {
         let is_among_last = self.scheme.is_some() && self.config.in_sync.len() <= self.in_sync_min();
         let Role::Activating(activation) = &mut self.role else { return };
         let epoch = activation.epoch;
@@ -152,7 +152,7 @@ impl Pg {
     }
 
     /// R2: only the metadata service takes out a member that does not answer.
-    fn check_activation_timeouts<P: Policy>(&mut self, missing: Vec<OsdId>, env: &mut Env<P>) {
+    fn check_activation_timeouts(&mut self, missing: Vec<OsdId>, env: &mut Env) {
         let Role::Activating(activation) = &self.role else { return };
         let (since, epoch, me) = (activation.since, activation.epoch, env.me());
         let missing: Vec<OsdId> = missing.into_iter().filter(|m| *m != me).collect();
@@ -175,7 +175,7 @@ impl Pg {
         }
     }
 
-    pub(super) fn on_own_promise<P: Policy>(&mut self, epoch: Epoch, env: &mut Env<P>) {
+    pub(super) fn on_own_promise(&mut self, epoch: Epoch, env: &mut Env) {
         let mine = self.report(&[], &[], env);
         let others = self.others_in_sync(env);
         let Role::Activating(activation) = &mut self.role else { return };
@@ -199,7 +199,7 @@ impl Pg {
     }
 
     /// Sends a member what it has not answered.
-    pub(super) fn resend_activation<P: Policy>(&mut self, member: OsdId, env: &mut Env<P>) {
+    pub(super) fn resend_activation(&mut self, member: OsdId, env: &mut Env) {
         let Role::Activating(activation) = &self.role else { return };
         if !self.config.is_in_sync(member) || member == env.me() {
             return;
@@ -222,12 +222,12 @@ impl Pg {
     }
 
     /// `buckets`: those whose floors the reply reports.
-    pub(crate) fn on_promise_reply<P: Policy>(
+    pub(crate) fn on_promise_reply(
         &mut self,
         from: OsdId,
         reply: PromiseReply,
         buckets: impl IntoIterator<Item = u8>,
-        env: &mut Env<P>,
+        env: &mut Env,
     ) {
         let why = self.why_dropped(reply.epoch);
         let Role::Activating(activation) = &mut self.role else { return env.dropped.count(why) };
@@ -248,13 +248,13 @@ impl Pg {
         }
     }
 
-    fn decide_if_all_reported<P: Policy>(&mut self, env: &mut Env<P>) {
+    fn decide_if_all_reported(&mut self, env: &mut Env) {
         let (me, in_sync_min) = (env.me(), self.in_sync_min());
         let can_spare_one = self.config.in_sync.len() > in_sync_min;
         let Role::Activating(activation) = &mut self.role else { return };
         let Stage::Promises { reports, differing, .. } = &mut activation.stage else { return };
         let differing: Vec<u8> = differing.iter().copied().collect();
-        if P::has(Bug::SkipReconcile) {
+        if Bug::SkipReconcile.is_planted() {
             reports.retain(|member, _| *member == me);
         } else if reports.len() < self.config.in_sync.len() {
             return;
@@ -262,7 +262,7 @@ impl Pg {
         if !can_spare_one {
             reports.retain(|member, report| *member == me || !report.damaged);
         }
-        if !P::has(Bug::DamagedTailVetoes)
+        if !Bug::DamagedTailVetoes.is_planted()
             && let Some((member, _)) = reports.iter().find(|(m, r)| **m != me && r.damaged)
         {
             activation.stage = Stage::Stuck { change: PgChange::Remove(*member) };
@@ -277,7 +277,7 @@ impl Pg {
         let Role::Activating(activation) = &mut self.role else { unreachable!("the activation goes on") };
         let is_enough = self.config.in_sync.len() >= usize::from(self.config.min_size)
             || self.scheme.is_some()
-            || P::has(Bug::MinSizeAtAdmissionOnly);
+            || Bug::MinSizeAtAdmissionOnly.is_planted();
         let merged = env.store.prepared(self.id).filter_map(|prepared| prepared.write.merged_chunk());
         let listed = reports.values().flat_map(|report| &report.chunks).map(|copy| copy.chunk);
         let is_retired = |layer: &_| env.store.pg(self.id).is_some_and(|state| state.fences.retired.contains(*layer));
@@ -321,7 +321,7 @@ impl Pg {
             None => torn.defers_commits().then_some(PgChange::NextEpoch),
         };
         let decide = Decide { pg: self.id, epoch: self.config.epoch, decisions, fences };
-        let missing: BTreeSet<OsdId> = if P::has(Bug::SkipReconcile) {
+        let missing: BTreeSet<OsdId> = if Bug::SkipReconcile.is_planted() {
             BTreeSet::from([me])
         } else {
             self.config.in_sync.iter().copied().collect()
@@ -336,7 +336,7 @@ impl Pg {
         self.apply_decisions(&own, Pending::OwnDecision { epoch }, env);
     }
 
-    pub(crate) fn on_decided<P: Policy>(&mut self, from: OsdId, epoch: Epoch, outcome: Outcome, env: &mut Env<P>) {
+    pub(crate) fn on_decided(&mut self, from: OsdId, epoch: Epoch, outcome: Outcome, env: &mut Env) {
         let why = self.why_dropped(epoch);
         let Role::Activating(activation) = &mut self.role else { return env.dropped.count(why) };
         if activation.epoch != epoch || outcome != Outcome::Ok {

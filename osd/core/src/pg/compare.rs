@@ -11,9 +11,9 @@ use super::Pg;
 use super::primary::Queued;
 use super::write::{ReadModifyWrite, apply_to_old_blocks};
 use crate::ConnId;
+use crate::bug::Bug;
 use crate::env::Env;
 use crate::net::Peer;
-use crate::policy::{Bug, Policy};
 use ashlar_types::{BLOCK_BYTES, Crc};
 use ashlar_wire::{IoKind, IoReply, IoRequest, IoStatus, Message};
 use bytes::Bytes;
@@ -39,7 +39,7 @@ fn is_as_expected(request: &IoRequest, old: &[u8]) -> bool {
 }
 
 /// Q3: answers a copy of a request whose client was told of a difference.
-pub(super) fn resends_mismatch<P: Policy>(conn: ConnId, request: &IoRequest, env: &mut Env<P>) -> bool {
+pub(super) fn resends_mismatch(conn: ConnId, request: &IoRequest, env: &mut Env) -> bool {
     let Some(Peer::Client(client)) = env.net.peer(conn) else { return false };
     let Some(told) = client.mismatch(request.op.number, request.epoch).cloned() else { return false };
     env.reply(conn, Message::IoReply(told));
@@ -48,11 +48,11 @@ pub(super) fn resends_mismatch<P: Policy>(conn: ConnId, request: &IoRequest, env
 
 impl Pg {
     /// Q1: the old data is there.
-    pub(super) fn compare<P: Policy>(&mut self, rmw: ReadModifyWrite, env: &mut Env<P>) {
+    pub(super) fn compare(&mut self, rmw: ReadModifyWrite, env: &mut Env) {
         let old = rmw.old.first().map(|(_, old)| old.clone()).unwrap_or_default();
         if !is_as_expected(&rmw.queued.request, &old) {
             self.report_mismatch(rmw.queued, old, env);
-        } else if P::has(Bug::ComparedTooEarly) {
+        } else if Bug::ComparedTooEarly.is_planted() {
             self.write_later(rmw.queued, env);
         } else {
             self.propose(apply_to_old_blocks(rmw), env);
@@ -60,7 +60,7 @@ impl Pg {
     }
 
     /// Q2
-    fn report_mismatch<P: Policy>(&mut self, queued: Queued, old: Bytes, env: &mut Env<P>) {
+    fn report_mismatch(&mut self, queued: Queued, old: Bytes, env: &mut Env) {
         let Some(queued) = self.confirm_refusal(queued, env) else { return };
         let (chunk, op) = (queued.request.chunk, queued.request.op);
         let Some(primary) = self.primary() else { return };
@@ -79,7 +79,7 @@ impl Pg {
     }
 
     /// Plant `ComparedTooEarly`: others come between.
-    fn write_later<P: Policy>(&mut self, mut queued: Queued, env: &mut Env<P>) {
+    fn write_later(&mut self, mut queued: Queued, env: &mut Env) {
         let (chunk, request) = (queued.request.chunk, &mut queued.request);
         request.kind = IoKind::Write;
         request.payload = request.payload.split_off(request.len as usize);

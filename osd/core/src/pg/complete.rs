@@ -2,8 +2,8 @@
 //! docs/internals/replication.md#complete-copies).
 
 use super::{Pg, promised};
+use crate::bug::Bug;
 use crate::env::{CONTROL_RETRY, Env};
-use crate::policy::{Bug, Policy};
 use crate::splitting::is_split_alike;
 use ashlar_types::control::{CONFIRMATION_LEASE, ControlRequest, OfferedCopy};
 use ashlar_types::{Duration, Epoch, Level, Tick};
@@ -16,7 +16,7 @@ const OFFER_AGAIN: Duration = Duration::from_millis(5000);
 
 impl Pg {
     /// When this member next offers its copy, if the PG has no primary.
-    pub(crate) fn plan_offer<P: Policy>(&mut self, env: &Env<P>) -> Option<Tick> {
+    pub(crate) fn plan_offer(&mut self, env: &Env) -> Option<Tick> {
         let (me, epoch) = (env.me(), self.config.epoch);
         if self.config.primary.is_some()
             || !self.is_member(me)
@@ -31,7 +31,7 @@ impl Pg {
         self.offer_at.map(|(_, at)| at)
     }
 
-    pub(crate) fn take_offer<P: Policy>(&mut self, env: &Env<P>) -> Option<OfferedCopy> {
+    pub(crate) fn take_offer(&mut self, env: &Env) -> Option<OfferedCopy> {
         self.plan_offer(env).filter(|at| *at <= env.now)?;
         let epoch = self.config.epoch;
         self.offer_at = Some((epoch, env.now + OFFER_AGAIN));
@@ -45,15 +45,15 @@ impl Pg {
     }
 
     /// R27: a member that grants this primary no lease may be elected in its place.
-    pub(super) fn needs_confirmation<P: Policy>(&self, env: &Env<P>) -> bool {
+    pub(super) fn needs_confirmation(&self, env: &Env) -> bool {
         self.config.in_sync.len() < usize::from(self.config.min_size)
             && self.scheme.is_none()
             && env.view.has_level(Level::SEVEN)
-            && !P::has(Bug::LastCopyUnconfirmed)
+            && !Bug::LastCopyUnconfirmed.is_planted()
     }
 
     /// Asks the metadata service to confirm the epoch, if the last confirmation ends soon.
-    pub(super) fn renew_confirmation<P: Policy>(&mut self, env: &mut Env<P>) {
+    pub(super) fn renew_confirmation(&mut self, env: &mut Env) {
         let (pg, epoch, now) = (self.id, self.config.epoch, env.now);
         let is_due = |until: Tick| until <= now + Duration(CONFIRMATION_LEASE.0 / 2);
         let Some(primary) = self.primary().filter(|p| is_due(p.confirmed_until) && p.confirm_again_at <= now) else {
@@ -67,7 +67,7 @@ impl Pg {
         env.confirmations.insert(request, (pg, epoch, now + CONFIRMATION_LEASE));
     }
 
-    pub(crate) fn on_confirmed<P: Policy>(&mut self, epoch: Epoch, until: Tick, env: &mut Env<P>) {
+    pub(crate) fn on_confirmed(&mut self, epoch: Epoch, until: Tick, env: &mut Env) {
         if let Some(primary) = self.primary().filter(|primary| primary.epoch == epoch) {
             primary.confirmed_until = primary.confirmed_until.max(until);
             self.retry_unleased(env);

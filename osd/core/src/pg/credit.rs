@@ -10,7 +10,6 @@ use super::join::Join;
 use super::primary::Proposal;
 use crate::credit::CreditLedger;
 use crate::env::Env;
-use crate::policy::Policy;
 use crate::store::Store;
 use ashlar_types::{ChunkId, Duration, Epoch, OsdId};
 use ashlar_wire::{Change, CreditGrant, CreditRequest, Message, ReservedGrant, ReservedRequest};
@@ -93,12 +92,12 @@ impl Pg {
     ///
     /// A destage may use recovery's space, because a full pool must be able to free overwritten blocks. `is_again`
     /// means that client writes have used up its last grant. It then requests extra credit, or they would starve it.
-    pub(super) fn take_destage_credit<P: Policy>(
+    pub(super) fn take_destage_credit(
         &mut self,
         chunk: ChunkId,
         (blocks, pages): (u64, u64),
         is_again: bool,
-        env: &mut Env<P>,
+        env: &mut Env,
     ) -> DestageCredit {
         let (pg, me, epoch, space) = (self.id, env.me(), self.config.epoch, env.store.space());
         if blocks == 0 {
@@ -106,7 +105,7 @@ impl Pg {
             let has_room = env.credit.available(space.free) >= pages || env.store.has_reserve_for(pages);
             return if has_room { DestageCredit::Taken } else { DestageCredit::Refused };
         }
-        let participants = self.participants::<P>(chunk);
+        let participants = self.participants(chunk);
         let ahead = if is_again { credit_ahead(env.open_space(), &env.credit) } else { 0 };
         let Some(primary) = self.primary() else { return DestageCredit::Refused };
         primary.credit_used_at = env.now;
@@ -134,7 +133,7 @@ impl Pg {
         DestageCredit::Taken
     }
 
-    pub(crate) fn on_destage_grant<P: Policy>(&mut self, from: OsdId, grant: &ReservedGrant, env: &mut Env<P>) {
+    pub(crate) fn on_destage_grant(&mut self, from: OsdId, grant: &ReservedGrant, env: &mut Env) {
         if !self.accepts_grant(from, grant.epoch, grant.wanted_total) {
             return;
         }
@@ -145,9 +144,9 @@ impl Pg {
     }
 
     /// Takes `blocks` from every participant's credit. If any has too little, requests more and returns false.
-    pub(super) fn take_credit<P: Policy>(&mut self, proposal: &Proposal, blocks: u64, env: &mut Env<P>) -> bool {
+    pub(super) fn take_credit(&mut self, proposal: &Proposal, blocks: u64, env: &mut Env) -> bool {
         let (pg, me, epoch, now) = (self.id, env.me(), self.config.epoch, env.now);
-        let participants = self.participants::<P>(proposal.request.chunk);
+        let participants = self.participants(proposal.request.chunk);
         let primary = self.expect_primary();
         let mut suffices = true;
         let mut short = Vec::new();
@@ -188,7 +187,7 @@ impl Pg {
     }
 
     /// Requests the credit for another write of this size, so that the grant returns with this one's acknowledgement.
-    fn top_up_far_credit<P: Policy>(&mut self, blocks: u64, env: &mut Env<P>) {
+    fn top_up_far_credit(&mut self, blocks: u64, env: &mut Env) {
         if credit_ahead(env.credit.available(env.open_space()), &env.credit) < CREDIT_AHEAD
             || env.now < env.peer_full_until
         {
@@ -202,7 +201,7 @@ impl Pg {
         }
     }
 
-    pub(crate) fn on_credit_grant<P: Policy>(&mut self, from: OsdId, grant: &CreditGrant, env: &mut Env<P>) {
+    pub(crate) fn on_credit_grant(&mut self, from: OsdId, grant: &CreditGrant, env: &mut Env) {
         if !self.accepts_grant(from, grant.epoch, grant.wanted_total) {
             return;
         }
@@ -214,7 +213,7 @@ impl Pg {
         self.on_granted(from, grant.granted_total, is_full.then_some(Refused::Unreserved), env);
     }
 
-    pub(crate) fn on_reserved_grant<P: Policy>(&mut self, from: OsdId, grant: &ReservedGrant, env: &mut Env<P>) {
+    pub(crate) fn on_reserved_grant(&mut self, from: OsdId, grant: &ReservedGrant, env: &mut Env) {
         if !self.accepts_grant(from, grant.epoch, grant.wanted_total) {
             return;
         }
@@ -233,7 +232,7 @@ impl Pg {
             && primary.credit.entry(from).or_default().on_reply(wanted_total)
     }
 
-    fn on_granted<P: Policy>(&mut self, from: OsdId, granted_total: u64, refused: Option<Refused>, env: &mut Env<P>) {
+    fn on_granted(&mut self, from: OsdId, granted_total: u64, refused: Option<Refused>, env: &mut Env) {
         let Some(primary) = self.primary() else { return };
         let line = primary.credit.entry(from).or_default();
         line.granted = line.granted.max(granted_total);
@@ -251,7 +250,7 @@ impl Pg {
     }
 
     /// Asks a member for credit that some writes lack.
-    pub(super) fn request_credit<P: Policy>(&mut self, member: OsdId, blocks: u64, env: &mut Env<P>) {
+    pub(super) fn request_credit(&mut self, member: OsdId, blocks: u64, env: &mut Env) {
         // The members of a PG are about equally full.
         let free = env.credit.within_host_limit(env.store.space().free);
         let (pg, epoch) = (self.id, self.config.epoch);
@@ -270,13 +269,13 @@ impl Pg {
 
     /// The cost of the first waiting write, and of the writes with reserved space that directly follow it. These take
     /// the grant first. It must not be any larger, because other writes could take the surplus.
-    fn reserved_need<P: Policy>(&mut self, first: u64, env: &mut Env<P>) -> u64 {
+    fn reserved_need(&mut self, first: u64, env: &mut Env) -> u64 {
         let primary = self.expect_primary();
         let cost = |p: &Proposal| match &p.change {
             Change::Write { range, .. } if env.is_reserved(&p.request) => {
-                Some(u64::from(range.count()) + Store::<P>::pages_of(*range))
+                Some(u64::from(range.count()) + Store::pages_of(*range))
             }
-            Change::Coded(coded) if env.is_reserved(&p.request) => Some(super::coded::cost_of::<P>(coded)),
+            Change::Coded(coded) if env.is_reserved(&p.request) => Some(super::coded::cost_of(coded)),
             _ => None,
         };
         let mut need = first;
@@ -290,7 +289,7 @@ impl Pg {
     }
 
     /// Asks a member for just the credit that waiting writes lack, out of what is reserved there.
-    fn request_reserved<P: Policy>(&mut self, member: OsdId, blocks: u64, env: &mut Env<P>) {
+    fn request_reserved(&mut self, member: OsdId, blocks: u64, env: &mut Env) {
         let (pg, epoch) = (self.id, self.config.epoch);
         let primary = self.expect_primary();
         let line = primary.credit.entry(member).or_default();
@@ -300,13 +299,13 @@ impl Pg {
     }
 
     /// Waits while reserved space is reclaimed for the first waiting write. No member times out meanwhile.
-    fn await_space<P: Policy>(&mut self, env: &mut Env<P>) {
+    fn await_space(&mut self, env: &mut Env) {
         self.expect_primary().uncredited_since = env.now;
         self.arm_timer(env);
     }
 
     /// Returns an idle PG's credit, so that other PGs can use the space.
-    pub(super) fn return_credit<P: Policy>(&mut self, env: &mut Env<P>) {
+    pub(super) fn return_credit(&mut self, env: &mut Env) {
         let (pg, me, now) = (self.id, env.me(), env.now);
         let Some(primary) = self.primary() else { return };
         let is_kept = !primary.far.is_empty()
@@ -336,13 +335,13 @@ impl Pg {
     }
 
     /// Repeats credit requests. Replies may have been lost, or a member may not have known the epoch yet.
-    pub(super) fn repeat_credit<P: Policy>(&mut self, env: &mut Env<P>) {
+    pub(super) fn repeat_credit(&mut self, env: &mut Env) {
         let Some(primary) = self.primary().filter(|p| !p.uncredited.is_empty()) else { return };
         primary.credit.values_mut().for_each(|line| line.wanted = 0);
         self.retry_uncredited(None, env);
     }
 
-    pub(super) fn resend_credit<P: Policy>(&mut self, member: OsdId, env: &mut Env<P>) {
+    pub(super) fn resend_credit(&mut self, member: OsdId, env: &mut Env) {
         let (pg, epoch) = (self.id, self.config.epoch);
         if let Some(line) = self.primary().and_then(|p| p.credit.get_mut(&member)) {
             *line = CreditLine { granted: line.granted, used: line.used, ..CreditLine::default() };
@@ -359,13 +358,13 @@ impl Pg {
     /// `refused_by` is a member that has just granted less than requested, of its unreserved or its reserved space. A
     /// write that lacks credit there fails with `NoSpace` before any of it is applied
     /// (docs/internals/replication.md#store). A write with a reservation first requests reserved space.
-    fn retry_uncredited<P: Policy>(&mut self, mut refused_by: Option<(OsdId, Refused)>, env: &mut Env<P>) {
+    fn retry_uncredited(&mut self, mut refused_by: Option<(OsdId, Refused)>, env: &mut Env) {
         while let Some(proposal) = self.primary().and_then(|p| p.uncredited.pop_front()) {
             let (chunk, op) = (proposal.request.chunk, proposal.request.op);
             let is_reserved = env.is_reserved(&proposal.request);
             let blocks = self.cost_of(chunk, &proposal.change, env);
             let is_short = |line: Option<&CreditLine>| line.is_none_or(|l| l.granted - l.used < blocks);
-            let participants = self.participants::<P>(chunk);
+            let participants = self.participants(chunk);
             if self.is_fenced_off(&proposal, env) {
                 continue;
             }

@@ -16,9 +16,9 @@ mod table;
 
 use super::primary::{Queued, check_floor, refusal};
 use super::{Pending, Pg, Role};
+use crate::bug::Bug;
 use crate::env::Env;
 use crate::passes::repeat_after;
-use crate::policy::{Bug, Policy};
 use crate::store::api::StoreOp;
 use ashlar_types::dropped::DropReason;
 use ashlar_types::view::{Barrier, ClusterView, Floor};
@@ -81,13 +81,13 @@ impl FloorOp {
 
 impl Pg {
     /// Goes on with the barriers of the view. Every commit calls this, so only a new view is searched for them.
-    pub(super) fn drive_floors<P: Policy>(&mut self, env: &mut Env<P>) {
+    pub(super) fn drive_floors(&mut self, env: &mut Env) {
         let Some(primary) = self.primary() else { return };
         if env.view.barriers.is_empty() && primary.floors.is_empty() {
             return;
         }
         if std::mem::replace(&mut primary.floors.view, env.view.revision) != env.view.revision
-            || P::has(Bug::FloorSkipped)
+            || Bug::FloorSkipped.is_planted()
         {
             self.take_up_barriers(env);
         }
@@ -113,7 +113,7 @@ impl Pg {
     }
 
     /// Takes up new barriers, and forgets those that the view has forgotten.
-    fn take_up_barriers<P: Policy>(&mut self, env: &mut Env<P>) {
+    fn take_up_barriers(&mut self, env: &mut Env) {
         let pg = self.id;
         let Some(primary) = self.primary() else { return };
         let waiting = Vec::from_iter(env.view.barriers.iter().filter(|barrier| barrier.pgs.binary_search(&pg).is_ok()));
@@ -137,11 +137,11 @@ impl Pg {
         let ended = Vec::from_iter(primary.floors.iter().filter(has_ended).map(|op| op.barrier.id));
         ended.into_iter().for_each(|id| primary.floors.remove(id));
         let mut fresh = Vec::new();
-        for barrier in new.into_iter().take(if P::has(Bug::BarriersPassTogether) { 1 } else { usize::MAX }) {
+        for barrier in new.into_iter().take(if Bug::BarriersPassTogether.is_planted() { 1 } else { usize::MAX }) {
             let known = env.store.pg(pg).and_then(|s| s.fences.floors.get(&barrier.volume)).map(|f| f.stack_revision);
             let is_new = barrier.floor.stack_revision > known.unwrap_or_default().max(StackRevision::FIRST);
             let raises_stack = is_new || raising.contains(&barrier.volume);
-            if P::has(Bug::FloorSkipped) {
+            if Bug::FloorSkipped.is_planted() {
                 env.passes.add_barrier(barrier.id, pg);
                 continue;
             }
@@ -156,13 +156,13 @@ impl Pg {
 
     /// Takes up a floor from another OSD's view, in which this PG has `epoch`. Returns whether all awaited members
     /// durably refuse the older stacks. `owing` are the PGs that owe a barrier of the volume in this OSD's own view.
-    pub(crate) fn follow_relayed_floor<P: Policy>(
+    pub(crate) fn follow_relayed_floor(
         &mut self,
         view: Revision,
         epoch: Epoch,
         relayed: &RelayedFloor,
         owing: &[PgId],
-        env: &mut Env<P>,
+        env: &mut Env,
     ) -> bool {
         let (pg, volume, floor) = (self.id, relayed.volume, &relayed.floor);
         // Every later epoch then comes with a view that has the barrier, so no successor admits what is refused here.
@@ -190,9 +190,9 @@ impl Pg {
     }
 
     /// Queued requests below the floor will never start.
-    fn refuse_below<P: Policy>(&mut self, volume: VolumeId, floor: &Floor, env: &mut Env<P>) {
+    fn refuse_below(&mut self, volume: VolumeId, floor: &Floor, env: &mut Env) {
         let epoch = self.config.epoch;
-        let is_below = |q: &Queued| q.request.volume == volume && check_floor::<P>(floor, &q.request).is_err();
+        let is_below = |q: &Queued| q.request.volume == volume && check_floor(floor, &q.request).is_err();
         let Some(primary) = self.primary() else { return };
         let mut refused = Vec::new();
         for ops in primary.chunks.values_mut() {
@@ -203,7 +203,7 @@ impl Pg {
         primary.unleased.retain(|q| !is_below(q));
         for queued in refused {
             primary.ops.remove(&queued.request.op);
-            let status = check_floor::<P>(floor, &queued.request).err().unwrap_or(IoStatus::Fenced);
+            let status = check_floor(floor, &queued.request).err().unwrap_or(IoStatus::Fenced);
             env.reply(queued.conn, refusal(queued.request.op, status, epoch));
         }
         let chunks: Vec<_> = primary.chunks.keys().copied().collect();
@@ -213,13 +213,13 @@ impl Pg {
     }
 
     /// Sends a draining barrier's floor to the members, unless an older write is undecided (L1) or a map is leased (R28).
-    fn raise_if_drained<P: Policy>(&mut self, id: u64, env: &mut Env<P>) {
+    fn raise_if_drained(&mut self, id: u64, env: &mut Env) {
         let (pg, now, me, epoch) = (self.id, env.now, env.me(), self.config.epoch);
-        let has_min_size = self.has_min_size::<P>(false);
+        let has_min_size = self.has_min_size(false);
         let Role::Active(primary) = &mut self.role else { return };
         let Some(op) = primary.floors.get(id) else { return };
         let leased_until = primary.floors.map_leases.end_for(&op.barrier, env.view.has_level(Level::SEVEN));
-        if now < leased_until && !P::has(Bug::MapLeaseIgnored) {
+        if now < leased_until && !Bug::MapLeaseIgnored.is_planted() {
             return env.wake(pg, leased_until);
         }
         // What has begun and is not in a chain yet meets the floor in `propose`.
@@ -240,14 +240,7 @@ impl Pg {
         env.store(pg, StoreOp::RaiseFloor { pg, fences }, Pending::OwnFloor { epoch, barrier: id });
     }
 
-    pub(crate) fn on_floor_raised<P: Policy>(
-        &mut self,
-        from: OsdId,
-        epoch: Epoch,
-        barrier: u64,
-        outcome: Outcome,
-        env: &mut Env<P>,
-    ) {
+    pub(crate) fn on_floor_raised(&mut self, from: OsdId, epoch: Epoch, barrier: u64, outcome: Outcome, env: &mut Env) {
         let (pg, now) = (self.id, env.now);
         let Some(primary) = self.primary().filter(|p| p.epoch == epoch) else { return };
         let is_relayed = primary.floors.get(barrier).is_some_and(|op| op.relayed.is_some());
@@ -264,7 +257,7 @@ impl Pg {
         } else if missing.is_empty() {
             primary.floors.report(barrier, now);
             env.passes.add_barrier(barrier, pg);
-            if P::has(Bug::BarriersPassTogether) {
+            if Bug::BarriersPassTogether.is_planted() {
                 let others = env.view.barriers.iter().filter(|other| other.pgs.contains(&pg));
                 others.for_each(|other| env.passes.add_barrier(other.id, pg));
             }
@@ -276,13 +269,13 @@ impl Pg {
     }
 
     /// A member that was proposed for `in_sync` must have every floor before its barrier is passed.
-    pub(super) fn await_floors_of<P: Policy>(&mut self, member: OsdId, env: &mut Env<P>) {
+    pub(super) fn await_floors_of(&mut self, member: OsdId, env: &mut Env) {
         let Some(primary) = self.primary() else { return };
         primary.floors.await_member(member);
         self.resend_floors(member, env);
     }
 
-    pub(super) fn resend_floors<P: Policy>(&mut self, member: OsdId, env: &mut Env<P>) {
+    pub(super) fn resend_floors(&mut self, member: OsdId, env: &mut Env) {
         let (pg, epoch) = (self.id, self.config.epoch);
         let Some(primary) = self.primary() else { return };
         let owed = primary.floors.raising().iter().filter(|(_, raising)| raising.missing.contains(&member));

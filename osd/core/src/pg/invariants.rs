@@ -2,12 +2,12 @@
 
 use super::primary::{ChunkOps, Primary};
 use super::{Pg, Role, promised};
+use crate::bug::Bug;
 use crate::env::Env;
-use crate::policy::{Bug, Policy};
 use ashlar_types::ChunkId;
 
 impl Pg {
-    pub(crate) fn assert_invariants<P: Policy>(&self, env: &Env<P>) {
+    pub(crate) fn assert_invariants(&self, env: &Env) {
         let (pg, config) = (self.id, &self.config);
         assert_eq!(config.pg, pg, "a PG has its own configuration");
         assert!(!config.in_sync.is_empty(), "R2: {pg} has an in-sync member");
@@ -29,11 +29,14 @@ impl Pg {
         assert_eq!(epoch, config.epoch, "the role in {pg} ends with its epoch");
         assert_eq!(config.primary, Some(env.me()), "R2: only the appointed member leads {pg}");
         assert!(config.is_in_sync(env.me()), "R2: the primary of {pg} is in sync");
-        assert!(config.primary_boot == env.config.boot || P::has(Bug::BootIdIgnored), "R7: {pg} names this process");
+        assert!(
+            config.primary_boot == env.config.boot || Bug::BootIdIgnored.is_planted(),
+            "R7: {pg} names this process"
+        );
         assert!(self.joining.is_none(), "R8: a joining member does not lead {pg}");
     }
 
-    fn assert_primary<P: Policy>(&self, primary: &Primary, env: &Env<P>) {
+    fn assert_primary(&self, primary: &Primary, env: &Env) {
         let (pg, config) = (self.id, &self.config);
         assert_eq!(promised(env, pg), primary.epoch, "R3: {pg} is served in the promised epoch");
         for member in primary.joins.keys() {

@@ -18,8 +18,8 @@ mod push;
 use super::Pg;
 use super::primary::{ChunkOps, InFlight};
 use super::unreadable::Unreadable;
+use crate::bug::Bug;
 use crate::env::Env;
-use crate::policy::{Bug, Policy};
 use crate::progress::Work;
 use ashlar_types::control::{ControlRequest, PgChange};
 use ashlar_types::dropped::DropReason;
@@ -152,7 +152,7 @@ impl Join {
     }
 
     /// Whether the join waits for the member's disk, or for the disks that read for it, and sees no progress there.
-    fn is_stalled<P: Policy>(&self, pg: PgId, member: OsdId, env: &Env<P>) -> bool {
+    fn is_stalled(&self, pg: PgId, member: OsdId, env: &Env) -> bool {
         let progress = match self.is_beginning() || !self.sent.is_empty() {
             true => env.progress.last(pg, Work::Storing, member),
             false if self.slots() > 0 => env.progress.last_read(pg),
@@ -164,7 +164,7 @@ impl Join {
 
 impl Pg {
     /// Begins with every member that is up, linked and not in sync.
-    pub(super) fn begin_joins<P: Policy>(&mut self, env: &mut Env<P>) {
+    pub(super) fn begin_joins(&mut self, env: &mut Env) {
         let (pg, epoch, now) = (self.id, self.config.epoch, env.now);
         let joining: Vec<OsdId> = self.config.joining().collect();
         for member in joining {
@@ -209,7 +209,7 @@ impl Pg {
     }
 
     /// The member is gone or must begin again. Nobody waits for it any more, unless it was proposed (J3).
-    pub(super) fn lose_joiner<P: Policy>(&mut self, member: OsdId, env: &mut Env<P>) {
+    pub(super) fn lose_joiner(&mut self, member: OsdId, env: &mut Env) {
         let Some(primary) = self.primary() else { return };
         if primary.pending_add.contains(&member) {
             return;
@@ -238,7 +238,7 @@ impl Pg {
 
     /// A member that is not in sync has less space than a write or a push needs. That is no reason to refuse the write, which has room where it must
     /// be; the member begins again later. Returns whether it was so.
-    pub(super) fn back_off_full_joiner<P: Policy>(&mut self, member: OsdId, env: &mut Env<P>) -> bool {
+    pub(super) fn back_off_full_joiner(&mut self, member: OsdId, env: &mut Env) -> bool {
         if self.config.is_in_sync(member) {
             return false;
         }
@@ -258,7 +258,7 @@ impl Pg {
         is_short
     }
 
-    fn back_off<P: Policy>(&mut self, member: OsdId, span: Duration, env: &mut Env<P>) {
+    fn back_off(&mut self, member: OsdId, span: Duration, env: &mut Env) {
         let (pg, epoch, until) = (self.id, self.config.epoch, env.now + span);
         let Some(primary) = self.primary() else { return };
         if primary.pending_add.contains(&member) {
@@ -278,7 +278,7 @@ impl Pg {
         primary.joins.get_mut(&member).filter(|j| j.number == number)
     }
 
-    pub(crate) fn on_join_chunks<P: Policy>(&mut self, member: OsdId, page: JoinChunks, env: &mut Env<P>) {
+    pub(crate) fn on_join_chunks(&mut self, member: OsdId, page: JoinChunks, env: &mut Env) {
         let JoinChunks { pg, epoch, join: number, outcome, chunks, last, .. } = page;
         let (now, is_ahead) = (env.now, chunks.iter().any(|(chunk, version)| self.lacks(*chunk, *version, env)));
         let Some(join) = self.join_of(member, epoch, number) else { return env.dropped.count(DropReason::NotAwaited) };
@@ -311,7 +311,7 @@ impl Pg {
     }
 
     /// Keeps pushes going, and proposes who needs no more.
-    pub(super) fn drive_joins<P: Policy>(&mut self, env: &mut Env<P>) {
+    pub(super) fn drive_joins(&mut self, env: &mut Env) {
         let (pg, epoch) = (self.id, self.config.epoch);
         let members: Vec<OsdId> = self.primary().map(|p| p.joins.keys().copied().collect()).unwrap_or_default();
         for member in members {
@@ -354,7 +354,7 @@ impl Pg {
             let is_done = join.is_pushing()
                 && join.todo.is_empty()
                 && join.slots() == 0
-                && (!lacks_adopted || P::has(Bug::JoinerNotAwaited));
+                && (!lacks_adopted || Bug::JoinerNotAwaited.is_planted());
             if is_done {
                 if primary.pending_add.insert(member) {
                     self.await_floors_of(member, env);
@@ -365,7 +365,7 @@ impl Pg {
     }
 
     /// The member has the chunk at `from`, and is to have nothing of it.
-    fn send_drop<P: Policy>(&mut self, member: OsdId, chunk: ChunkId, from: Version, env: &mut Env<P>) {
+    fn send_drop(&mut self, member: OsdId, chunk: ChunkId, from: Version, env: &mut Env) {
         let (pg, epoch, to) = (self.id, self.config.epoch, Version::NONE);
         let Some(join) = self.primary().and_then(|p| p.joins.get_mut(&member)) else { return };
         join.on_sent(chunk, Sent { from, to }, env.now);
@@ -375,7 +375,7 @@ impl Pg {
     }
 
     /// The writes that followed a refused push were refused too; nobody waits for the member with them.
-    fn forget_sent_after<P: Policy>(&mut self, member: OsdId, chunk: ChunkId, env: &mut Env<P>) {
+    fn forget_sent_after(&mut self, member: OsdId, chunk: ChunkId, env: &mut Env) {
         if let Some(ops) = self.primary().and_then(|p| p.chunks.get_mut(&chunk)) {
             for in_flight in &mut ops.chain {
                 in_flight.waiting.remove(&member);
@@ -384,7 +384,7 @@ impl Pg {
         self.try_commit(chunk, env);
     }
 
-    fn next_push<P: Policy>(&mut self, member: OsdId, env: &mut Env<P>) -> Option<(ChunkId, Version)> {
+    fn next_push(&mut self, member: OsdId, env: &mut Env) -> Option<(ChunkId, Version)> {
         let now = env.now;
         let primary = self.primary()?;
         let join = primary.joins.get(&member).filter(|j| j.is_pushing())?;
@@ -402,7 +402,7 @@ impl Pg {
         env.take_push_slot(&self.config).then_some((chunk, from))
     }
 
-    pub(crate) fn on_pushed<P: Policy>(&mut self, member: OsdId, answer: &Pushed, env: &mut Env<P>) {
+    pub(crate) fn on_pushed(&mut self, member: OsdId, answer: &Pushed, env: &mut Env) {
         let Pushed { epoch, join: number, chunk, to, outcome, .. } = *answer;
         let newest = env.store.versions(self.id, chunk).newest;
         let (now, is_salvaged) = (env.now, self.is_salvaged());
@@ -412,7 +412,7 @@ impl Pg {
             return env.dropped.count(DropReason::NotAwaited);
         };
         let is_planted =
-            P::has(Bug::WriteOnMissingChunk) && matches!(outcome, Outcome::Mismatch { newest } if newest >= to);
+            Bug::WriteOnMissingChunk.is_planted() && matches!(outcome, Outcome::Mismatch { newest } if newest >= to);
         match outcome {
             Outcome::Ok => {}
             _ if is_planted => {}
@@ -453,14 +453,7 @@ impl Pg {
 
 /// Sends the page of the PG's floors that begins at `first`, and returns the join's next stage. Each page begins the join
 /// again at the member, as all versions allow. Floors that rise meanwhile reach it like any member.
-fn send_floors<P: Policy>(
-    pg: PgId,
-    epoch: Epoch,
-    join: u32,
-    member: OsdId,
-    first: VolumeId,
-    env: &mut Env<P>,
-) -> Stage {
+fn send_floors(pg: PgId, epoch: Epoch, join: u32, member: OsdId, first: VolumeId, env: &mut Env) -> Stage {
     let mut next = None;
     let meta = env.store.pg(pg).map_or_else(JoinMeta::default, |state| {
         let mut floors = state.fences.floors.range(first..);
@@ -478,6 +471,6 @@ fn send_floors<P: Policy>(
     next.map_or(Stage::Listing { theirs: BTreeMap::new() }, |next| Stage::Fencing { next })
 }
 
-fn is_deep_scrub_wished<P: Policy>(pg: PgId, env: &Env<P>) -> bool {
+fn is_deep_scrub_wished(pg: PgId, env: &Env) -> bool {
     env.view.scrubs.get(&pg).and_then(|scrub| scrub.wish).is_some_and(|wish| wish.deep)
 }

@@ -4,7 +4,6 @@
 use super::Pg;
 use super::primary::Queued;
 use crate::env::Env;
-use crate::policy::Policy;
 use ashlar_types::{ChunkId, ChunkIndex, Crc, LayerId, OsdId, Version};
 use ashlar_wire::{BlockState, LayerRun, LayersReply, Message};
 
@@ -23,13 +22,7 @@ pub(crate) enum Form {
 }
 
 impl Pg {
-    pub(super) fn answer_layers<P: Policy>(
-        &self,
-        queued: &Queued,
-        states: &[BlockState],
-        depths: &[u16],
-        env: &mut Env<P>,
-    ) {
+    pub(super) fn answer_layers(&self, queued: &Queued, states: &[BlockState], depths: &[u16], env: &mut Env) {
         let next = self.next_written(queued, env);
         let reply =
             LayersReply { op: queued.request.op, epoch: self.config.epoch, runs: layer_runs(states, depths), next };
@@ -38,7 +31,7 @@ impl Pg {
 
     /// The next chunk in which a layer of the stack has anything. One with an undecided write counts: who asks for it waits for that (R6). Every
     /// write that was answered is known here while the leases hold (R5).
-    fn next_written<P: Policy>(&self, queued: &Queued, env: &Env<P>) -> Option<ChunkIndex> {
+    fn next_written(&self, queued: &Queued, env: &Env) -> Option<ChunkIndex> {
         let chunk = queued.request.chunk;
         let below = queued.below.iter().flat_map(|layers| layers.iter().copied());
         let next_in = |layer: LayerId| {

@@ -3,13 +3,13 @@
 
 use super::{Pending, Pg, Withheld, payload_matches, promised};
 use crate::ConnId;
+use crate::bug::Bug;
 use crate::env::Env;
 use crate::format::log_record::pushed_crcs;
 use crate::format::placeholder::is_as_pushed;
 use crate::lease::Lessee;
 use crate::pace::Receipt;
 use crate::perf::{Job, Lap, Stopwatch};
-use crate::policy::{Bug, Policy};
 use crate::store::Store;
 use crate::store::api::{ReadKind, StoreOp};
 use ashlar_types::dropped::DropReason;
@@ -29,7 +29,7 @@ const CODED_PAGES_MAX: u64 = 6;
 
 impl Pg {
     /// R1, R3, R8, R9: logs a write as prepared, or replies with the reason for refusing it.
-    pub(crate) fn on_prepare<P: Policy>(&mut self, conn: ConnId, prepare: Prepare, env: &mut Env<P>) {
+    pub(crate) fn on_prepare(&mut self, conn: ConnId, prepare: Prepare, env: &mut Env) {
         let Prepare { pg, epoch, mut write, payload } = prepare;
         let (chunk, version) = (write.chunk, write.version);
         if write.change.is_merge()
@@ -68,15 +68,16 @@ impl Pg {
         env.store(pg, StoreOp::Prepare { pg, write, payload }, pending);
     }
 
-    fn check_prepare<P: Policy>(
+    fn check_prepare(
         &mut self,
         epoch: Epoch,
         write: &mut ashlar_wire::WriteMeta,
         payload: &[u8],
-        env: &mut Env<P>,
+        env: &mut Env,
     ) -> Result<(), Outcome> {
         let promised = promised(env, self.id);
-        if (epoch != promised && !(P::has(Bug::StaleEpochAccepted) && epoch < promised)) || epoch < self.offered_in {
+        if (epoch != promised && !(Bug::StaleEpochAccepted.is_planted() && epoch < promised)) || epoch < self.offered_in
+        {
             return Err(Outcome::WrongEpoch { promised });
         }
         let newest = env.store.versions(self.id, write.chunk).newest;
@@ -88,7 +89,7 @@ impl Pg {
             });
         }
         if write.prev != newest {
-            if !P::has(Bug::WriteOnMissingChunk) && !P::has(Bug::StaleEpochAccepted) {
+            if !Bug::WriteOnMissingChunk.is_planted() && !Bug::StaleEpochAccepted.is_planted() {
                 return Err(Outcome::Mismatch { newest });
             }
             write.prev = newest;
@@ -122,19 +123,19 @@ impl Pg {
     }
 
     /// Whether a version not above the chunk's newest is one that this member holds.
-    fn has_version<P: Policy>(&self, chunk: ChunkId, version: Version, env: &Env<P>) -> bool {
+    fn has_version(&self, chunk: ChunkId, version: Version, env: &Env) -> bool {
         version <= env.store.versions(self.id, chunk).committed
             || env.store.prepared_of(self.id, chunk).any(|p| p.write.version == version)
     }
 
-    pub(super) fn reply_to_prepare<P: Policy>(
+    pub(super) fn reply_to_prepare(
         &mut self,
         epoch: Epoch,
         chunk: ChunkId,
         version: Version,
         attempt: u64,
         watch: Option<Stopwatch>,
-        env: &mut Env<P>,
+        env: &mut Env,
     ) {
         // A join may have rolled this version back before it was prepared again. Only the last attempt's completion
         // counts.
@@ -156,7 +157,7 @@ impl Pg {
 
     /// Applies the primary's commits. Versions that are not prepared here are skipped: this member may be joining, or
     /// the message may be a duplicate.
-    pub(crate) fn on_commit<P: Policy>(&mut self, commit: Commit, env: &mut Env<P>) {
+    pub(crate) fn on_commit(&mut self, commit: Commit, env: &mut Env) {
         if commit.epoch != promised(env, self.id) {
             return env.dropped.count(DropReason::OtherEpoch);
         }
@@ -175,7 +176,7 @@ impl Pg {
     }
 
     /// R3 to R5: promises the epoch, unless a higher one was promised or a lease has not expired.
-    pub(crate) fn on_promise<P: Policy>(&mut self, conn: ConnId, promise: Promise, env: &mut Env<P>) {
+    pub(crate) fn on_promise(&mut self, conn: ConnId, promise: Promise, env: &mut Env) {
         let epoch = promise.config.epoch;
         let promised = promised(env, self.id);
         if epoch < promised || !promise.config.is_in_sync(env.me()) {
@@ -199,12 +200,12 @@ impl Pg {
         self.accept_promise(conn, promise, env);
     }
 
-    fn withheld_until<P: Policy>(&self, promise: &Promise, env: &Env<P>) -> Option<ashlar_types::Tick> {
+    fn withheld_until(&self, promise: &Promise, env: &Env) -> Option<ashlar_types::Tick> {
         let primary = (promise.config.primary?, promise.config.primary_boot);
         env.grants.withheld_until(self.id, primary, &promise.config.in_sync, env.now, &env.view)
     }
 
-    pub(super) fn retry_withheld<P: Policy>(&mut self, env: &mut Env<P>) {
+    pub(super) fn retry_withheld(&mut self, env: &mut Env) {
         let Some(withheld) = self.withheld.take_if(|w| w.until <= env.now) else { return };
         match withheld.conn {
             Some(conn) => self.on_promise(conn, withheld.promise, env),
@@ -213,7 +214,7 @@ impl Pg {
     }
 
     /// Retries a withheld promise, because a lease has ended early (L3 in lease.rs).
-    pub(crate) fn on_lease_given_back<P: Policy>(&mut self, env: &mut Env<P>) {
+    pub(crate) fn on_lease_given_back(&mut self, env: &mut Env) {
         if let Some(withheld) = &mut self.withheld {
             withheld.until = env.now;
             self.retry_withheld(env);
@@ -222,7 +223,7 @@ impl Pg {
 
     /// Withholds a new primary's own promise until the leases that it granted to its predecessor expire. Returns
     /// whether the promise must wait.
-    pub(super) fn withhold_own<P: Policy>(&mut self, promise: Promise, env: &mut Env<P>) -> bool {
+    pub(super) fn withhold_own(&mut self, promise: Promise, env: &mut Env) -> bool {
         // A predecessor that receives no views keeps requesting leases, and each grant would delay the promise again.
         self.wanted = self.wanted.max(promise.config.epoch);
         let Some(until) = self.withheld_until(&promise, env) else { return false };
@@ -234,12 +235,12 @@ impl Pg {
         true
     }
 
-    fn accept_promise<P: Policy>(&mut self, conn: ConnId, promise: Promise, env: &mut Env<P>) {
+    fn accept_promise(&mut self, conn: ConnId, promise: Promise, env: &mut Env) {
         let epoch = promise.config.epoch;
         self.yield_to(&promise.config, env);
         self.joining = None;
         env.credit.begin_epoch(self.id, epoch);
-        if P::has(Bug::LatePrepareAfterReport) {
+        if Bug::LatePrepareAfterReport.is_planted() {
             self.reply_to_promise(conn, promise.clone(), env);
             env.store(self.id, StoreOp::Promise { pg: self.id, epoch }, Pending::Nothing);
             return;
@@ -252,7 +253,7 @@ impl Pg {
     }
 
     /// R4: sends the report once the promise is durable. The log is ordered, so every earlier prepare is durable too.
-    pub(super) fn reply_to_promise<P: Policy>(&mut self, conn: ConnId, promise: Promise, env: &mut Env<P>) {
+    pub(super) fn reply_to_promise(&mut self, conn: ConnId, promise: Promise, env: &mut Env) {
         let epoch = promise.config.epoch;
         let digests = env.primary_digests.remove(&self.id).filter(|(of, _)| *of == epoch);
         if epoch < promised(env, self.id) {
@@ -273,7 +274,7 @@ impl Pg {
 
     /// Reports this member's undecided and recent writes, and the chunks in `also`, which the primary has requested.
     /// Only the floors and ranges of `buckets` are included.
-    pub(super) fn report<P: Policy>(&self, also: &[ChunkId], buckets: &[u8], env: &Env<P>) -> Report {
+    pub(super) fn report(&self, also: &[ChunkId], buckets: &[u8], env: &Env) -> Report {
         let mut chunks: BTreeMap<ChunkId, ReportedChunk> = BTreeMap::new();
         let committed = |chunk| env.store.versions(self.id, chunk).committed;
         for chunk in also.iter().chain(&self.recent_chunks(env)) {
@@ -281,7 +282,7 @@ impl Pg {
         }
         for prepared in env.store.prepared(self.id) {
             let write = &prepared.write;
-            if P::has(Bug::LatePrepareAfterReport) && self.preparing.contains_key(&(write.chunk, write.version)) {
+            if Bug::LatePrepareAfterReport.is_planted() && self.preparing.contains_key(&(write.chunk, write.version)) {
                 continue;
             }
             let reported = chunks.entry(write.chunk).or_insert_with(|| ReportedChunk {
@@ -303,7 +304,7 @@ impl Pg {
     }
 
     /// R4: applies the primary's decisions, and replies when they are durable.
-    pub(crate) fn on_decide<P: Policy>(&mut self, conn: ConnId, decide: Decide, env: &mut Env<P>) {
+    pub(crate) fn on_decide(&mut self, conn: ConnId, decide: Decide, env: &mut Env) {
         let epoch = decide.epoch;
         let promised = promised(env, self.id);
         if epoch != promised {
@@ -317,7 +318,7 @@ impl Pg {
 
     /// Applies the decisions of R4, at the primary or at a member. Store operations complete in order, so `done` on the
     /// last one covers all of them.
-    pub(super) fn apply_decisions<P: Policy>(&mut self, decide: &Decide, done: Pending, env: &mut Env<P>) {
+    pub(super) fn apply_decisions(&mut self, decide: &Decide, done: Pending, env: &mut Env) {
         let (mut commit, mut rollback, mut rolled_back) = (vec![], vec![], vec![]);
         for decision in &decide.decisions {
             let chunk = decision.chunk;
@@ -359,7 +360,7 @@ impl Pg {
     }
 
     /// Stores the fences that are new to this member, in records that fit the smallest log.
-    fn raise_own_fences<P: Policy>(&mut self, fences: &Fences, env: &mut Env<P>) {
+    fn raise_own_fences(&mut self, fences: &Fences, env: &mut Env) {
         let fresh = match env.store.pg(self.id) {
             Some(state) => fences.beyond(&state.fences),
             None => fences.clone(),
@@ -374,7 +375,7 @@ impl Pg {
         }
     }
 
-    pub(crate) fn on_raise_floor<P: Policy>(&mut self, conn: ConnId, request: RaiseFloor, env: &mut Env<P>) {
+    pub(crate) fn on_raise_floor(&mut self, conn: ConnId, request: RaiseFloor, env: &mut Env) {
         let RaiseFloor { pg, epoch, barrier, fences } = request;
         let promised = promised(env, pg);
         if epoch != promised {
@@ -388,7 +389,7 @@ impl Pg {
     }
 
     /// R8: begins a join session, or sends the next page of its chunk list.
-    pub(crate) fn on_join_start<P: Policy>(&mut self, conn: ConnId, start: JoinStart, env: &mut Env<P>) {
+    pub(crate) fn on_join_start(&mut self, conn: ConnId, start: JoinStart, env: &mut Env) {
         let JoinStart { pg, epoch, join, after, meta } = start;
         let promised = promised(env, pg);
         let refuse =
@@ -442,13 +443,13 @@ impl Pg {
         env.store(pg, StoreOp::Join { pg, meta }, Pending::JoinBegun { conn, epoch, join });
     }
 
-    pub(super) fn reply_to_join<P: Policy>(
+    pub(super) fn reply_to_join(
         &mut self,
         conn: ConnId,
         epoch: Epoch,
         join: u32,
         after: Option<ChunkId>,
-        env: &mut Env<P>,
+        env: &mut Env,
     ) {
         // A promise or another join may have replaced this join while its record was being written.
         if self.joining != Some((epoch, join)) {
@@ -462,7 +463,7 @@ impl Pg {
     }
 
     /// R8: one chunk, once, only upward, from exactly what this member has.
-    pub(crate) fn on_push<P: Policy>(&mut self, conn: ConnId, push: Push, stripes: PushedStripes, env: &mut Env<P>) {
+    pub(crate) fn on_push(&mut self, conn: ConnId, push: Push, stripes: PushedStripes, env: &mut Env) {
         let Push { pg, epoch, join, chunk, from, to, blocks, ids, payload } = push;
         let reply = |outcome| Message::Pushed(Pushed { pg, epoch, join, chunk, to, outcome });
         let versions = env.store.versions(pg, chunk);
@@ -472,7 +473,7 @@ impl Pg {
             .first()
             .zip(blocks.last())
             .and_then(|(first, last)| BlockRange::new(first.block, (last.block.0 + 1).checked_sub(first.block.0)?));
-        let pages = if stripes.is_empty() { range.map_or(0, Store::<P>::pages_of) } else { CODED_PAGES_MAX };
+        let pages = if stripes.is_empty() { range.map_or(0, Store::pages_of) } else { CODED_PAGES_MAX };
         let is_retired = env.store.pg(pg).is_some_and(|s| s.fences.retired.contains(chunk.layer));
         let is_whole = || {
             payload.as_chunks::<{ BLOCK_BYTES as usize }>().0.iter().zip(&crcs).all(|(b, crc)| is_as_pushed(b, *crc))
@@ -504,7 +505,7 @@ impl Pg {
         env.store(pg, op, Pending::Pushed(Box::new(receipt)));
     }
 
-    pub(crate) fn on_credit_request<P: Policy>(&mut self, conn: ConnId, request: CreditRequest, env: &mut Env<P>) {
+    pub(crate) fn on_credit_request(&mut self, conn: ConnId, request: CreditRequest, env: &mut Env) {
         let CreditRequest { pg, epoch, wanted_total, is_return } = request;
         if epoch != promised(env, pg) {
             // A reply would be taken for a lack of space. The sender's epoch is over or has not begun here, and the
@@ -520,7 +521,7 @@ impl Pg {
         env.reply(conn, Message::CreditGrant(CreditGrant { pg, epoch, wanted_total, granted_total }));
     }
 
-    pub(crate) fn on_reserved_request<P: Policy>(&mut self, conn: ConnId, request: ReservedRequest, env: &mut Env<P>) {
+    pub(crate) fn on_reserved_request(&mut self, conn: ConnId, request: ReservedRequest, env: &mut Env) {
         let ReservedRequest { pg, epoch, wanted_total } = request;
         if epoch != promised(env, pg) {
             // See `on_credit_request`.
@@ -534,7 +535,7 @@ impl Pg {
         env.reply(conn, Message::ReservedGrant(grant));
     }
 
-    pub(crate) fn on_destage_request<P: Policy>(&mut self, conn: ConnId, request: ReservedRequest, env: &mut Env<P>) {
+    pub(crate) fn on_destage_request(&mut self, conn: ConnId, request: ReservedRequest, env: &mut Env) {
         let ReservedRequest { pg, epoch, wanted_total } = request;
         if epoch != promised(env, pg) {
             // See `on_credit_request`.
@@ -551,19 +552,19 @@ impl Pg {
     }
 
     /// Whether this member is being recovered. New writes to its chunks then use recovery's part of the reserve too.
-    fn is_being_joined<P: Policy>(&self, epoch: Epoch, env: &Env<P>) -> bool {
+    fn is_being_joined(&self, epoch: Epoch, env: &Env) -> bool {
         self.joining.is_some_and(|(of, _)| of == epoch) && !self.config.is_in_sync(env.me())
     }
 
     /// R11: every member is in sync and the primary writes again, so no rolled-back version is left anywhere.
-    fn forget_rolled_back<P: Policy>(&mut self, env: &mut Env<P>) {
+    fn forget_rolled_back(&mut self, env: &mut Env) {
         if env.store.pg(self.id).is_some_and(|s| !s.rolled_back.is_empty()) {
             env.store(self.id, StoreOp::ForgetRolledBack { pg: self.id }, Pending::Nothing);
         }
     }
 
     /// R5: the role in which `holder` may be granted a lease of this PG in this epoch, or `None` if it may not.
-    pub(crate) fn may_grant<P: Policy>(&self, holder: OsdId, epoch: Epoch, env: &Env<P>) -> Option<Lessee> {
+    pub(crate) fn may_grant(&self, holder: OsdId, epoch: Epoch, env: &Env) -> Option<Lessee> {
         let lessee = if self.member_reads.is_reader(holder, epoch) { Lessee::Member } else { Lessee::Primary };
         let is_giving_back = self.config.epoch == epoch && self.config.primary != Some(holder);
         let is_refused = if lessee == Lessee::Member { self.withholds_member_leases(env.me()) } else { is_giving_back };

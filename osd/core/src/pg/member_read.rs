@@ -14,6 +14,7 @@
 //! MR6: replicas serve only while all members are in sync. A joining member has granted them nothing, and can become the
 //!      only member in sync without any of their lessors promising. That cannot happen where `k` members must remain.
 
+use crate::bug::Bug;
 use crate::env::Env;
 use crate::lease::{ASK_AGAIN, GRANT, LEASE};
 use crate::perf::{Job, Lap};
@@ -23,7 +24,6 @@ use crate::pg::primary::Queued;
 use crate::pg::repair::Waiting;
 use crate::pg::stack::StackRead;
 use crate::pg::{Pending, Pg, Role, promised};
-use crate::policy::{Bug, Policy};
 use crate::store::api::{ReadKind, ReadOutcome, Token};
 use ashlar_types::view::PgConfig;
 use ashlar_types::{AttachmentId, BlockRange, ChunkId, Duration, Epoch, FlatMap, LayerId, OsdId, Tick};
@@ -107,7 +107,7 @@ impl Pg {
     }
 
     /// Whether the request is one for a member, and this is one that serves such.
-    pub(super) fn serves_as_member<P: Policy>(&self, request: &IoRequest, env: &Env<P>) -> bool {
+    pub(super) fn serves_as_member(&self, request: &IoRequest, env: &Env) -> bool {
         let epoch = self.config.epoch;
         let is_one_block = || BlockRange::covering(request.offset, request.len).is_some_and(|r| r.count() == 1);
         matches!(self.role, Role::Follower)
@@ -120,14 +120,14 @@ impl Pg {
     }
 
     /// MR4
-    fn serves_parent<P: Policy>(&self, layer: LayerId, env: &Env<P>) -> bool {
+    fn serves_parent(&self, layer: LayerId, env: &Env) -> bool {
         env.view.pgs.get(&self.id).is_some_and(|config| config.epoch == self.config.epoch)
             && is_comparable(self.id, layer, env)
             && !self.member_reads.merging.contains(&layer)
     }
 
     /// MR4: the primary's view may be ahead of this member's.
-    pub(super) fn note_merge_from<P: Policy>(&mut self, layer: LayerId, env: &Env<P>) {
+    pub(super) fn note_merge_from(&mut self, layer: LayerId, env: &Env) {
         let merging = &mut self.member_reads.merging;
         if merging.insert(layer)
             && let Some(state) = env.store.pg(self.id)
@@ -137,11 +137,11 @@ impl Pg {
     }
 
     /// MR6. Eras begin with level 5, below which another member may not know these leases.
-    fn replicas_serve<P: Policy>(&self, env: &Env<P>) -> bool {
+    fn replicas_serve(&self, env: &Env) -> bool {
         self.config.in_sync.len() == self.config.members.len() && !env.view.data_path.eras.is_empty()
     }
 
-    pub(super) fn begin_member_read<P: Policy>(&mut self, mut queued: Queued, env: &mut Env<P>) {
+    pub(super) fn begin_member_read(&mut self, mut queued: Queued, env: &mut Env) {
         let (chunk, range) = (queued.request.chunk, queued.range);
         let is_full = self.member_reads.reading.len() + self.member_reads.unleased.len() >= READS_MAX;
         let is_long =
@@ -165,8 +165,9 @@ impl Pg {
 
     /// MR1. A destage changes nothing for a reader. A merge would not either, but the stack may be the one after it.
     /// All layers are checked now: the resolved index skips one in which a block is only prepared.
-    fn may_be_outdated<P: Policy>(&self, queued: &Queued, env: &Env<P>) -> bool {
-        if P::has(if self.scheme.is_some() { Bug::MemberReadsPastPrepared } else { Bug::ReplicaReadsPastPrepared }) {
+    fn may_be_outdated(&self, queued: &Queued, env: &Env) -> bool {
+        let bug = if self.scheme.is_some() { Bug::MemberReadsPastPrepared } else { Bug::ReplicaReadsPastPrepared };
+        if bug.is_planted() {
             return false;
         }
         let top = queued.request.chunk;
@@ -178,7 +179,7 @@ impl Pg {
         env.store.prepared(self.id).any(|prepared| overlaps(&prepared.write) && is_read(prepared.write.chunk))
     }
 
-    pub(super) fn on_member_read<P: Policy>(&mut self, token: Token, outcome: ReadOutcome, env: &mut Env<P>) {
+    pub(super) fn on_member_read(&mut self, token: Token, outcome: ReadOutcome, env: &mut Env) {
         let Some(mut read) = self.member_reads.reading.remove(&token) else { return };
         if !outcome.bad.is_empty() {
             self.repair_for(Waiting::Nobody, &outcome, env);
@@ -194,12 +195,7 @@ impl Pg {
     }
 
     /// Returns `None` if the primary has to serve the read.
-    fn next_for_member_read<P: Policy>(
-        &self,
-        read: &mut MemberRead,
-        outcome: ReadOutcome,
-        env: &mut Env<P>,
-    ) -> Option<Step> {
+    fn next_for_member_read(&self, read: &mut MemberRead, outcome: ReadOutcome, env: &mut Env) -> Option<Step> {
         if !outcome.bad.is_empty() || read.is_outdated {
             return None;
         }
@@ -213,7 +209,7 @@ impl Pg {
     }
 
     /// MR2. A lease that comes later shows as well that this member was in sync when it read.
-    fn end_member_read<P: Policy>(&mut self, mut queued: Queued, outcome: ReadOutcome, env: &mut Env<P>) {
+    fn end_member_read(&mut self, mut queued: Queued, outcome: ReadOutcome, env: &mut Env) {
         if let Err(status) = self.recheck_request(&queued.request, env) {
             return self.fail_read(&queued, status, env);
         }
@@ -232,20 +228,20 @@ impl Pg {
         self.renew_leases(env);
     }
 
-    fn has_member_leases<P: Policy>(&self, env: &Env<P>) -> bool {
+    fn has_member_leases(&self, env: &Env) -> bool {
         self.lacking_lessors(env).next().is_none()
     }
 
-    fn lacking_lessors<P: Policy>(&self, env: &Env<P>) -> impl Iterator<Item = OsdId> {
+    fn lacking_lessors(&self, env: &Env) -> impl Iterator<Item = OsdId> {
         let (me, now) = (env.me(), env.now);
         let bug = if self.scheme.is_some() { Bug::NoMemberLease } else { Bug::NoReplicaLease };
         let is_held = move |member: &OsdId| self.member_reads.leases.get(member).is_some_and(|until| now < *until);
-        let is_lacking = move |member: &OsdId| *member != me && !is_held(member) && !P::has(bug);
-        let is_needed = move |member: &OsdId| !(P::has(Bug::LeasesWithinSite) && self.is_far(*member, env));
+        let is_lacking = move |member: &OsdId| *member != me && !is_held(member) && !bug.is_planted();
+        let is_needed = move |member: &OsdId| !(Bug::LeasesWithinSite.is_planted() && self.is_far(*member, env));
         self.config.in_sync.iter().copied().filter(is_lacking).filter(is_needed)
     }
 
-    pub(super) fn renew_member_leases<P: Policy>(&mut self, is_due: impl Fn(OsdId, Tick) -> bool, env: &mut Env<P>) {
+    pub(super) fn renew_member_leases(&mut self, is_due: impl Fn(OsdId, Tick) -> bool, env: &mut Env) {
         let (reads, me, now) = (&mut self.member_reads, env.me(), env.now);
         if !reads.is_reader(me, self.config.epoch) {
             return;
@@ -260,7 +256,7 @@ impl Pg {
         }
     }
 
-    pub(super) fn on_member_lease<P: Policy>(&mut self, from: OsdId, epoch: Epoch, until: Tick, env: &mut Env<P>) {
+    pub(super) fn on_member_lease(&mut self, from: OsdId, epoch: Epoch, until: Tick, env: &mut Env) {
         if !self.member_reads.is_reader(env.me(), epoch) {
             return;
         }
@@ -275,7 +271,7 @@ impl Pg {
     }
 
     /// What was asked before the link was ready is lost.
-    pub(super) fn resend_member_lease_request<P: Policy>(&mut self, member: OsdId, env: &mut Env<P>) {
+    pub(super) fn resend_member_lease_request(&mut self, member: OsdId, env: &mut Env) {
         let is_needed = self.member_reads.is_reading() || !self.member_reads.unleased.is_empty();
         if is_needed && self.config.is_in_sync(member) {
             self.member_reads.asked.insert(member, env.now);
@@ -283,7 +279,7 @@ impl Pg {
         }
     }
 
-    pub(super) fn drive_member_reads<P: Policy>(&mut self, env: &mut Env<P>) {
+    pub(super) fn drive_member_reads(&mut self, env: &mut Env) {
         if self.member_reads.unleased.is_empty() {
             return;
         }
@@ -299,7 +295,7 @@ impl Pg {
     }
 
     /// L3 in lease.rs. `newer` is taken up at once, so this epoch is over here.
-    pub(super) fn give_member_leases_back<P: Policy>(&mut self, newer: &PgConfig, env: &mut Env<P>) {
+    pub(super) fn give_member_leases_back(&mut self, newer: &PgConfig, env: &mut Env) {
         if !newer.is_in_sync(env.me()) {
             let asked = std::mem::take(&mut self.member_reads.asked).into_iter();
             let lessors: Vec<_> = asked.filter(|(_, at)| env.now < *at + LEASE + GRANT).collect();
@@ -308,7 +304,7 @@ impl Pg {
     }
 
     /// P2
-    pub(super) fn refuse_member_reads<P: Policy>(&mut self, env: &mut Env<P>) {
+    pub(super) fn refuse_member_reads(&mut self, env: &mut Env) {
         let reading = std::mem::take(&mut self.member_reads.reading).into_values().map(|read| read.queued);
         let unleased = std::mem::take(&mut self.member_reads.unleased).into_iter().map(|(queued, _)| queued);
         reading.chain(unleased).for_each(|queued| self.fail_read(&queued, IoStatus::Retry, env));

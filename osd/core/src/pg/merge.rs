@@ -19,9 +19,9 @@ use super::coded::Shards;
 use super::primary::ReadOp;
 use super::repair::Waiting;
 use super::{Pending, Pg, Role};
+use crate::bug::Bug;
 use crate::env::Env;
 use crate::passes::{backlog_delay, repeat_after};
-use crate::policy::{Bug, Policy};
 use crate::store::api::{MergeRefusal, Token};
 use ashlar_types::control::PgChange;
 use ashlar_types::view::Merge;
@@ -84,7 +84,7 @@ impl Merges {
     }
 
     /// The epoch ends.
-    pub(super) fn abandon<P: Policy>(&self, env: &mut Env<P>) {
+    pub(super) fn abandon(&self, env: &mut Env) {
         let Some(batch) = &self.batch else { return };
         if !batch.begun.is_empty() {
             env.merge_window.on_abandoned();
@@ -95,7 +95,7 @@ impl Merges {
 
 impl Pg {
     /// Begins what can begin, and tells what is done.
-    pub(super) fn drive_merges<P: Policy>(&mut self, env: &mut Env<P>) {
+    pub(super) fn drive_merges(&mut self, env: &mut Env) {
         let (pg, now) = (self.id, env.now);
         let Some(merges) = self.primary().map(|primary| &primary.merges) else { return };
         let is_searched = merges.searched.0 == env.view.revision && now < merges.searched.1;
@@ -121,10 +121,10 @@ impl Pg {
             if self.is_barred(merge.volume) {
                 continue;
             }
-            if first_chunks(pg, merge.from, 1, env).is_empty() || P::has(Bug::LayerPurgedEarly) {
+            if first_chunks(pg, merge.from, 1, env).is_empty() || Bug::LayerPurgedEarly.is_planted() {
                 self.expect_primary().merges.told.insert(merge.id, now);
                 env.passes.add_merge(merge.id, pg);
-            } else if !is_busy && self.may_merge::<P>(&merge) {
+            } else if !is_busy && self.may_merge(&merge) {
                 (is_busy, has_chunks) = (self.start_batch(merge, env), true);
             }
         }
@@ -134,7 +134,7 @@ impl Pg {
         self.arm_timer(env);
     }
 
-    pub(super) fn has_merges_to_do<P: Policy>(&self, env: &Env<P>) -> bool {
+    pub(super) fn has_merges_to_do(&self, env: &Env) -> bool {
         env.view.merges.iter().any(|m| m.waits_for(self.id))
     }
 
@@ -144,13 +144,13 @@ impl Pg {
     }
 
     /// M1
-    fn may_merge<P: Policy>(&self, merge: &Merge) -> bool {
+    fn may_merge(&self, merge: &Merge) -> bool {
         let is_whole = self.config.in_sync.len() == self.config.members.len();
-        (is_whole || merge.runs_degraded) && self.has_min_size::<P>(false)
+        (is_whole || merge.runs_degraded) && self.has_min_size(false)
     }
 
     /// Returns whether the PG is busy with it now, or has to rest first.
-    fn start_batch<P: Policy>(&mut self, merge: Merge, env: &mut Env<P>) -> bool {
+    fn start_batch(&mut self, merge: Merge, env: &mut Env) -> bool {
         let (pg, now) = (self.id, env.now);
         let Some(primary) = self.primary() else { return false };
         if primary.merges.rest_until > now {
@@ -176,7 +176,7 @@ impl Pg {
     }
 
     /// Takes the first chunks of the layer that fit the window, except those that are destaged or pushed first.
-    fn choose_batch<P: Policy>(&mut self, merge: Merge, env: &mut Env<P>) -> Batch {
+    fn choose_batch(&mut self, merge: Merge, env: &mut Env) -> Batch {
         let (pg, is_coded) = (self.id, self.scheme.is_some());
         let (window, has_relabelling) = (env.merge_window.size(), env.view.has_level(Level::SIX));
         let candidates = first_chunks(pg, merge.from, MergeWindow::chunks_max(env.store.space().free), env);
@@ -198,7 +198,7 @@ impl Pg {
     }
 
     /// Begins the merges of the held chunks on which nothing is in flight any more.
-    pub(super) fn begin_held_merge<P: Policy>(&mut self, env: &mut Env<P>) {
+    pub(super) fn begin_held_merge(&mut self, env: &mut Env) {
         let Some(batch) = self.batch().filter(|batch| !batch.waiting.is_empty()) else { return };
         let (volume, waiting) = (batch.merge.volume, batch.waiting.clone());
         if !self.is_barred(volume) {
@@ -210,7 +210,7 @@ impl Pg {
         self.primary()?.merges.batch.as_mut()
     }
 
-    fn begin_merge<P: Policy>(&mut self, index: ChunkIndex, env: &mut Env<P>) {
+    fn begin_merge(&mut self, index: ChunkIndex, env: &mut Env) {
         let (pg, epoch) = (self.id, self.config.epoch);
         let Some(primary) = self.primary() else { return };
         let Some(batch) = primary.merges.batch.as_ref().filter(|batch| batch.waiting.contains(&index)) else { return };
@@ -254,21 +254,21 @@ impl Pg {
     }
 
     /// Releases the chunks of the batch whose merge has not begun: their writes go on.
-    pub(super) fn put_off_merge<P: Policy>(&mut self, env: &mut Env<P>) {
+    pub(super) fn put_off_merge(&mut self, env: &mut Env) {
         let Some(batch) = self.batch() else { return };
         let uppers: Vec<ChunkId> = std::mem::take(&mut batch.waiting).iter().map(|index| batch.upper(*index)).collect();
         self.end_batch_if_done(env);
         uppers.into_iter().for_each(|upper| self.release_held(upper, env));
     }
 
-    fn release_held<P: Policy>(&mut self, upper: ChunkId, env: &mut Env<P>) {
+    fn release_held(&mut self, upper: ChunkId, env: &mut Env) {
         if let Some(ops) = self.primary().and_then(|primary| primary.chunks.get_mut(&upper)) {
             ops.is_held_for_merge = false;
         }
         self.start_queued(upper, env);
     }
 
-    fn end_batch_if_done<P: Policy>(&mut self, env: &mut Env<P>) {
+    fn end_batch_if_done(&mut self, env: &mut Env) {
         let (pg, now) = (self.id, env.now);
         let Some(merges) = self.primary().map(|primary| &mut primary.merges) else { return };
         let Some(batch) = merges.batch.take_if(|batch| batch.waiting.is_empty() && batch.begun.is_empty()) else {
@@ -288,8 +288,8 @@ impl Pg {
     }
 
     /// A merge is committed, in this primary's memory at least, before anything else is done.
-    pub(super) fn on_merged<P: Policy>(&mut self, upper: ChunkId, lower: ChunkId, env: &mut Env<P>) {
-        if !P::has(Bug::ReadAcrossMerge) {
+    pub(super) fn on_merged(&mut self, upper: ChunkId, lower: ChunkId, env: &mut Env) {
+        if !Bug::ReadAcrossMerge.is_planted() {
             self.begin_reads_anew(lower);
         }
         self.note_merged(upper, lower, env);
@@ -301,7 +301,7 @@ impl Pg {
         let Some(batch) = self.batch().filter(|batch| batch.upper(upper.index) == upper) else { return };
         let Some(Begun { at, .. }) = batch.begun.remove(&upper.index) else { return };
         batch.has_merged = true;
-        self.drop_merged_at_joiners::<P>(upper, lower, at);
+        self.drop_merged_at_joiners(upper, lower, at);
         self.end_batch_if_done(env);
         self.release_held(upper, env);
     }
@@ -313,7 +313,7 @@ impl Pg {
     }
 
     /// A read through the stack that M2 concerns has ended; it begins anew.
-    pub(super) fn read_anew<P: Policy>(&mut self, token: Token, pending: &Pending, env: &mut Env<P>) {
+    pub(super) fn read_anew(&mut self, token: Token, pending: &Pending, env: &mut Env) {
         let Some(primary) = self.primary() else { return };
         match pending {
             Pending::ClientRead { .. } => {
@@ -331,7 +331,7 @@ impl Pg {
         }
     }
 
-    pub(super) fn go_on_with<P: Policy>(&mut self, waiting: Waiting, env: &mut Env<P>) {
+    pub(super) fn go_on_with(&mut self, waiting: Waiting, env: &mut Env) {
         match waiting {
             Waiting::Read(queued) => match self.recheck_request(&queued.request, env) {
                 Ok(()) => {
@@ -349,7 +349,7 @@ impl Pg {
     }
 
     /// The store could not prepare a merge, and will not.
-    pub(crate) fn on_merge_refused<P: Policy>(&mut self, pending: &Pending, why: MergeRefusal, env: &mut Env<P>) {
+    pub(crate) fn on_merge_refused(&mut self, pending: &Pending, why: MergeRefusal, env: &mut Env) {
         let (pg, own_epoch) = (self.id, self.config.epoch);
         if why == MergeRefusal::Lost {
             self.enter_doubt(env);
@@ -372,24 +372,20 @@ impl Pg {
     }
 
     /// Whether a request may be answered, also after it has waited: below the floor, or of a layer that was dropped meanwhile, it may not.
-    pub(super) fn recheck_request<P: Policy>(
-        &self,
-        request: &ashlar_wire::IoRequest,
-        env: &Env<P>,
-    ) -> Result<(), IoStatus> {
+    pub(super) fn recheck_request(&self, request: &ashlar_wire::IoRequest, env: &Env) -> Result<(), IoStatus> {
         self.check_floors(request, env)?;
         if self.is_given_up(request.chunk.layer, env) { Err(IoStatus::LayerGone) } else { Ok(()) }
     }
 
     /// M4
-    fn is_given_up<P: Policy>(&self, layer: LayerId, env: &Env<P>) -> bool {
+    fn is_given_up(&self, layer: LayerId, env: &Env) -> bool {
         let is_retired = || env.store.pg(self.id).is_some_and(|s| s.fences.retired.contains(layer));
         let is_dropped = if self.is_active() { self.is_retiring(layer, env) } else { is_retired() };
         is_dropped || env.view.merges.iter().any(|merge| merge.from == layer)
     }
 
     /// Whether its chunks are dropped, or about to be.
-    pub(super) fn is_retiring<P: Policy>(&self, layer: LayerId, env: &Env<P>) -> bool {
+    pub(super) fn is_retiring(&self, layer: LayerId, env: &Env) -> bool {
         let Role::Active(primary) = &self.role else { return true };
         env.store.pg(self.id).is_some_and(|s| s.fences.retired.contains(layer))
             || primary.floors.iter().any(|op| op.barrier.retire.contains(layer))
@@ -405,7 +401,7 @@ impl Pg {
 }
 
 /// The first chunks that are left of a layer.
-fn first_chunks<P: Policy>(pg: PgId, layer: LayerId, limit: usize, env: &Env<P>) -> Vec<ChunkId> {
+fn first_chunks(pg: PgId, layer: LayerId, limit: usize, env: &Env) -> Vec<ChunkId> {
     let before = layer.0.checked_sub(1).map(|l| ChunkId { layer: LayerId(l), index: ChunkIndex(u32::MAX) });
     let chunks = env.store.chunks(pg, before, limit).into_iter().map(|(chunk, _)| chunk);
     chunks.take_while(|chunk| chunk.layer == layer).collect()

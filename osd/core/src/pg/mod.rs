@@ -36,10 +36,10 @@ mod unreadable;
 mod write;
 
 use crate::ConnId;
+use crate::bug::Bug;
 use crate::env::{DigestRead, Env};
 use crate::pace::{Need, Receipt};
 use crate::perf::Stopwatch;
-use crate::policy::{Bug, Policy};
 use crate::progress::Work;
 use crate::splitting;
 use crate::store::IoClass;
@@ -325,7 +325,7 @@ impl Pg {
 
     /// Handles a loss that cannot be distinguished from unwritten blocks. Another member must lead, and this one must
     /// be rebuilt.
-    fn enter_doubt<P: Policy>(&mut self, env: &mut Env<P>) {
+    fn enter_doubt(&mut self, env: &mut Env) {
         if !std::mem::replace(&mut self.in_doubt, true) {
             env.warn(format!(
                 "{}: part of its index is lost on this disk; leaving in_sync for a full rebuild",
@@ -337,7 +337,7 @@ impl Pg {
     }
 
     /// R4: a member in doubt leaves `in_sync`, unless too few members would remain.
-    fn leave_in_doubt<P: Policy>(&mut self, env: &mut Env<P>) {
+    fn leave_in_doubt(&mut self, env: &mut Env) {
         if self.in_doubt && self.config.in_sync.len() > self.in_sync_min() && self.config.is_in_sync(env.me()) {
             let is_primary = !matches!(self.role, Role::Follower);
             let change = if is_primary { PgChange::Resign } else { PgChange::Remove(env.me()) };
@@ -380,7 +380,7 @@ impl Pg {
     }
 
     /// Handles a new view, in which the configuration may be newer and other OSDs may have gone up or down.
-    pub(crate) fn on_view<P: Policy>(&mut self, env: &mut Env<P>) {
+    pub(crate) fn on_view(&mut self, env: &mut Env) {
         let Some(newer) = env.view.pgs.get(&self.id).cloned() else { return };
         let begins = newer.epoch > self.config.epoch || matches!(self.role, Role::Follower);
         if newer.epoch > self.config.epoch {
@@ -407,21 +407,21 @@ impl Pg {
     }
 
     /// Refuses waiting requests and releases the PG's write credit, before the OSD forgets the PG.
-    pub(crate) fn on_pool_deleted<P: Policy>(&mut self, env: &mut Env<P>) {
+    pub(crate) fn on_pool_deleted(&mut self, env: &mut Env) {
         self.leave_role(env);
         env.credit.begin_epoch(self.id, Epoch::MAX);
     }
 
     /// Whether this process is to lead the PG (P1). A configuration that names an older boot does not count (R7).
-    fn should_lead<P: Policy>(&self, env: &Env<P>) -> bool {
+    fn should_lead(&self, env: &Env) -> bool {
         self.config.primary == Some(env.me())
-            && (self.config.primary_boot == env.config.boot || P::has(Bug::BootIdIgnored))
+            && (self.config.primary_boot == env.config.boot || Bug::BootIdIgnored.is_planted())
             && promised(env, self.id) <= self.config.epoch
             && splitting::is_split_alike(env, self.id)
     }
 
     /// Becomes a follower, and replies `Retry` to all waiting requests (P2).
-    fn leave_role<P: Policy>(&mut self, env: &mut Env<P>) {
+    fn leave_role(&mut self, env: &mut Env) {
         if let Role::Active(primary) = std::mem::replace(&mut self.role, Role::Follower) {
             primary.refuse_all(self.id, env);
         }
@@ -434,7 +434,7 @@ impl Pg {
     }
 
     /// Adopts a newer configuration from another primary, which may arrive before the view that has it.
-    fn yield_to<P: Policy>(&mut self, config: &PgConfig, env: &mut Env<P>) {
+    fn yield_to(&mut self, config: &PgConfig, env: &mut Env) {
         if config.epoch > self.config.epoch {
             self.leave_role(env);
             self.config = config.clone();
@@ -442,7 +442,7 @@ impl Pg {
     }
 
     /// Resends requests on a new link to `osd`, because those on the previous link may be lost.
-    pub(crate) fn on_link_ready<P: Policy>(&mut self, osd: OsdId, env: &mut Env<P>) {
+    pub(crate) fn on_link_ready(&mut self, osd: OsdId, env: &mut Env) {
         match &self.role {
             Role::Follower => self.resend_member_lease_request(osd, env),
             Role::Activating(_) => self.resend_activation(osd, env),
@@ -453,7 +453,7 @@ impl Pg {
         self.drive_repairs(env);
     }
 
-    pub(crate) fn on_link_lost<P: Policy>(&mut self, osd: OsdId, env: &mut Env<P>) {
+    pub(crate) fn on_link_lost(&mut self, osd: OsdId, env: &mut Env) {
         if matches!(self.role, Role::Active(_)) {
             self.lose_joiner(osd, env);
         }
@@ -463,7 +463,7 @@ impl Pg {
         self.repairs.on_link_lost(osd);
     }
 
-    pub(crate) fn on_timer<P: Policy>(&mut self, env: &mut Env<P>) {
+    pub(crate) fn on_timer(&mut self, env: &mut Env) {
         self.retry_withheld(env);
         self.keep_leases(env);
         match &self.role {
@@ -477,7 +477,7 @@ impl Pg {
     }
 
     /// Handles a store operation that has become durable.
-    pub(crate) fn on_stored<P: Policy>(&mut self, pending: Pending, env: &mut Env<P>) {
+    pub(crate) fn on_stored(&mut self, pending: Pending, env: &mut Env) {
         match pending {
             Pending::OwnPrepare { epoch, chunk, version } => {
                 let me = env.me();
@@ -528,13 +528,7 @@ impl Pg {
     }
 
     /// Handles a completed read of the local store.
-    pub(crate) fn on_read<P: Policy>(
-        &mut self,
-        token: Token,
-        pending: Pending,
-        outcome: ReadOutcome,
-        env: &mut Env<P>,
-    ) {
+    pub(crate) fn on_read(&mut self, token: Token, pending: Pending, outcome: ReadOutcome, env: &mut Env) {
         if self.scheme.is_none() {
             self.on_whole_read(token, pending, outcome, env);
         } else if let Some((pending, outcome)) = self.complete_read(token, pending, outcome, env) {
@@ -543,7 +537,7 @@ impl Pg {
     }
 
     /// Handles a read that includes any data it needed from other members.
-    fn on_whole_read<P: Policy>(&mut self, token: Token, pending: Pending, outcome: ReadOutcome, env: &mut Env<P>) {
+    fn on_whole_read(&mut self, token: Token, pending: Pending, outcome: ReadOutcome, env: &mut Env) {
         let Some(outcome) = self.look_below(token, &pending, outcome, env) else { return };
         match pending {
             Pending::ClientRead { epoch } => self.on_client_read(token, epoch, outcome, env),
@@ -577,7 +571,7 @@ impl Pg {
 }
 
 /// R3: the highest epoch that this OSD has promised for a PG.
-pub(crate) fn promised<P: Policy>(env: &Env<P>, pg: PgId) -> Epoch {
+pub(crate) fn promised(env: &Env, pg: PgId) -> Epoch {
     env.store.pg(pg).map_or(Epoch(0), |state| state.promised)
 }
 

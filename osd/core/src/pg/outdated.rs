@@ -3,8 +3,8 @@
 //! for, and works at every level.
 
 use super::Pg;
+use crate::bug::Bug;
 use crate::env::Env;
-use crate::policy::{Bug, Policy};
 use ashlar_types::{BootId, ChunkId, LayerId, OsdId, PgId, Version};
 use ashlar_wire::{Report, ReportedChunk};
 use std::collections::{BTreeMap, BTreeSet};
@@ -19,7 +19,7 @@ pub(super) struct Outdated {
 
 /// Whether all current members have the same chunks of this layer. While it is merged or retired, a missing chunk
 /// means that a member is ahead.
-pub(super) fn is_comparable<P: Policy>(pg: PgId, layer: LayerId, env: &Env<P>) -> bool {
+pub(super) fn is_comparable(pg: PgId, layer: LayerId, env: &Env) -> bool {
     !env.view.merges.iter().any(|merge| merge.from == layer)
         && !env.view.barriers.iter().any(|barrier| barrier.retire.contains(layer) && is_of_pool(&barrier.pgs, pg))
         && !env.store.pg(pg).is_some_and(|state| state.fences.retired.contains(layer))
@@ -31,15 +31,15 @@ fn is_of_pool(pgs: &[PgId], pg: PgId) -> bool {
 }
 
 /// A member that lost the end of its log looks rolled back, so the comparison would hide that plant too.
-fn is_planted<P: Policy>() -> bool {
-    P::has(Bug::CopiesNotCompared) || P::has(Bug::DamagedTailVetoes)
+fn is_planted() -> bool {
+    Bug::CopiesNotCompared.is_planted() || Bug::DamagedTailVetoes.is_planted()
 }
 
 impl Pg {
     /// The chunks that this member adds to its report: a disk that went back lacks the most recent writes.
-    pub(super) fn recent_chunks<P: Policy>(&self, env: &Env<P>) -> BTreeSet<ChunkId> {
+    pub(super) fn recent_chunks(&self, env: &Env) -> BTreeSet<ChunkId> {
         let mut chunks = env.store.recent_chunks(self.id);
-        chunks.retain(|chunk| is_comparable(self.id, chunk.layer, env) && !is_planted::<P>());
+        chunks.retain(|chunk| is_comparable(self.id, chunk.layer, env) && !is_planted());
         // This member's view may not show the merge yet.
         for merged in env.store.prepared(self.id).filter_map(|prepared| prepared.write.merged_chunk()) {
             chunks.remove(&merged);
@@ -47,17 +47,17 @@ impl Pg {
         chunks
     }
 
-    pub(super) fn note_processes<P: Policy>(&mut self, env: &Env<P>) {
+    pub(super) fn note_processes(&mut self, env: &Env) {
         let members = self.config.in_sync.iter().filter_map(|member| env.view.osds.get(member));
         self.outdated.processes = members.map(|info| (info.id, info.boot)).collect();
     }
 
-    fn may_have_restarted<P: Policy>(&self, member: OsdId, env: &Env<P>) -> bool {
+    fn may_have_restarted(&self, member: OsdId, env: &Env) -> bool {
         env.view.osds.get(&member).is_none_or(|info| !self.outdated.processes.contains(&(member, info.boot)))
     }
 
     /// Stops serving until these members have left `in_sync`.
-    pub(super) fn on_outdated<P: Policy>(&mut self, members: impl IntoIterator<Item = OsdId>, env: &mut Env<P>) {
+    pub(super) fn on_outdated(&mut self, members: impl IntoIterator<Item = OsdId>, env: &mut Env) {
         for member in members {
             env.warn(format!("{}: {member} lacks committed writes, so its disk is outdated", self.id));
             env.outdated_copies += 1;
@@ -67,13 +67,13 @@ impl Pg {
     }
 
     /// Returns whether there is one. The primary goes last, since its successor would not know the others.
-    pub(super) fn remove_next_outdated<P: Policy>(&mut self, env: &mut Env<P>) -> bool {
+    pub(super) fn remove_next_outdated(&mut self, env: &mut Env) -> bool {
         let next = self.outdated.members.iter().copied().min_by_key(|member| *member == env.me());
         next.map(|member| self.await_removal(member, env)).is_some()
     }
 
     /// Forgets members that have left `in_sync`, or run in a new process and so perhaps on another disk.
-    pub(super) fn review_outdated<P: Policy>(&mut self, env: &Env<P>) {
+    pub(super) fn review_outdated(&mut self, env: &Env) {
         let mut members = std::mem::take(&mut self.outdated.members);
         members.retain(|m| self.config.is_in_sync(*m) && (*m == env.me() || !self.may_have_restarted(*m, env)));
         self.outdated.members = members;
@@ -85,15 +85,15 @@ impl Pg {
     }
 
     /// Whether a version that another member has committed is missing here.
-    pub(super) fn lacks<P: Policy>(&self, chunk: ChunkId, version: Version, env: &Env<P>) -> bool {
+    pub(super) fn lacks(&self, chunk: ChunkId, version: Version, env: &Env) -> bool {
         version > env.store.versions(self.id, chunk).committed
             && env.store.prepared_of(self.id, chunk).all(|prepared| prepared.write.version != version)
             && is_comparable(self.id, chunk.layer, env)
-            && !is_planted::<P>()
+            && !is_planted()
     }
 
     /// Compares the reports of an activation. Returns whether it can go on.
-    pub(super) fn compare_reports<P: Policy>(&mut self, reports: &BTreeMap<OsdId, Report>, env: &mut Env<P>) -> bool {
+    pub(super) fn compare_reports(&mut self, reports: &BTreeMap<OsdId, Report>, env: &mut Env) -> bool {
         let Comparison { outdated, vetoes } = self.comparison(reports, env);
         if !outdated.is_empty() {
             self.on_outdated(outdated, env);
@@ -108,7 +108,7 @@ impl Pg {
         suspect.map(|(member, _)| self.await_removal(member, env)).is_none()
     }
 
-    fn comparison<P: Policy>(&self, reports: &BTreeMap<OsdId, Report>, env: &Env<P>) -> Comparison {
+    fn comparison(&self, reports: &BTreeMap<OsdId, Report>, env: &Env) -> Comparison {
         let mut by_chunk: BTreeMap<ChunkId, BTreeMap<OsdId, &ReportedChunk>> = BTreeMap::new();
         for (member, report) in reports {
             for copy in &report.chunks {
@@ -118,7 +118,7 @@ impl Pg {
         let mut comparison = Comparison::default();
         for (chunk, copies) in by_chunk {
             let is_retired = reports.values().any(|report| report.fences.retired.contains(chunk.layer));
-            if is_retired || !is_comparable(self.id, chunk.layer, env) || is_planted::<P>() {
+            if is_retired || !is_comparable(self.id, chunk.layer, env) || is_planted() {
                 continue;
             }
             let committed = env.store.versions(self.id, chunk).committed;

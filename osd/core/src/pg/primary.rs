@@ -31,7 +31,6 @@ use crate::ConnId;
 use crate::env::Env;
 use crate::net::Below;
 use crate::perf::{Moment, Stopwatch};
-use crate::policy::Policy;
 use crate::store::api::{ReadOutcome, Token};
 use ashlar_types::{BlockIndex, BlockRange, ChunkId, Duration, Epoch, FlatMap, OpId, OsdId, PgId, Tick, Version};
 use ashlar_wire::{Change, IoKind, IoReply, IoRequest, IoStatus, LeaseGrant, Message, Prepare, WriteMeta};
@@ -307,7 +306,7 @@ impl Primary {
     }
 
     /// Releases the role's resources and replies `Retry` to every request, so that clients go to the next primary (P2).
-    pub(super) fn refuse_all<P: Policy>(self, pg: PgId, env: &mut Env<P>) {
+    pub(super) fn refuse_all(self, pg: PgId, env: &mut Env) {
         let held: usize = self.joins.values().map(Join::slots).sum();
         env.release_push_slots(held);
         if self.scrub.is_running() {
@@ -360,7 +359,7 @@ impl Pg {
     }
 
     /// Starts serving after activation: adopts undecided writes, recovers members and applies barriers.
-    pub(super) fn begin_primary<P: Policy>(&mut self, env: &mut Env<P>) {
+    pub(super) fn begin_primary(&mut self, env: &mut Env) {
         if self.needs_confirmation(env) {
             self.expect_primary().confirmed_until = Tick(0);
         }
@@ -380,7 +379,7 @@ impl Pg {
     }
 
     /// Resends all outstanding requests to a member whose link is ready again.
-    pub(super) fn resend_to<P: Policy>(&mut self, member: OsdId, env: &mut Env<P>) {
+    pub(super) fn resend_to(&mut self, member: OsdId, env: &mut Env) {
         let (pg, is_coded) = (self.id, self.scheme.is_some());
         let commits_first = self.needs_commits_first();
         if commits_first {
@@ -411,7 +410,7 @@ impl Pg {
         self.request_leases(env);
     }
 
-    pub(super) fn on_primary_view<P: Policy>(&mut self, env: &mut Env<P>) {
+    pub(super) fn on_primary_view(&mut self, env: &mut Env) {
         self.find_far_members(env);
         self.begin_joins(env);
         self.drive_floors(env);
@@ -419,7 +418,7 @@ impl Pg {
         self.drive_merges(env);
     }
 
-    pub(super) fn on_primary_timer<P: Policy>(&mut self, env: &mut Env<P>) {
+    pub(super) fn on_primary_timer(&mut self, env: &mut Env) {
         for member in self.others_in_sync(env) {
             env.want_link(self.id, member);
         }
@@ -440,7 +439,7 @@ impl Pg {
     }
 
     /// Schedules the next tick if there is work in flight. An idle primary has no timer.
-    pub(super) fn arm_timer<P: Policy>(&mut self, env: &mut Env<P>) {
+    pub(super) fn arm_timer(&mut self, env: &mut Env) {
         let (pg, now) = (self.id, env.now);
         if self.primary().is_none_or(|p| p.timer_at.is_some_and(|at| now < at)) {
             return;
@@ -463,13 +462,7 @@ impl Pg {
     }
 
     /// R5, the holder's side: the lease counts from when it was asked for.
-    pub(crate) fn on_lease_grant<P: Policy>(
-        &mut self,
-        from: OsdId,
-        grant: &LeaseGrant,
-        epoch: Epoch,
-        env: &mut Env<P>,
-    ) {
+    pub(crate) fn on_lease_grant(&mut self, from: OsdId, grant: &LeaseGrant, epoch: Epoch, env: &mut Env) {
         let until = grant.asked_at + crate::lease::LEASE;
         let Some(primary) = self.primary().filter(|p| p.epoch == epoch) else {
             return self.on_member_lease(from, epoch, until, env);

@@ -6,10 +6,10 @@ use super::primary::{Proposal, Queued, ReadOp, refusal};
 use super::repair::Waiting;
 use super::stack::StackRead;
 use super::{Pending, Pg};
+use crate::bug::Bug;
 use crate::env::Env;
 use crate::lease::{ASK_AGAIN, GRANT, RENEW_BEFORE};
 use crate::perf::{Job, Lap};
-use crate::policy::{Bug, Policy};
 use crate::store::api::{ReadKind, ReadOutcome, Token};
 use ashlar_types::view::PgConfig;
 use ashlar_types::{BLOCK_BYTES, Epoch, OsdId, Tick, Version, aligned_payload};
@@ -18,12 +18,12 @@ use bytes::Bytes;
 use std::collections::BTreeSet;
 
 impl Pg {
-    pub(super) fn begin_read<P: Policy>(&mut self, mut queued: Queued, env: &mut Env<P>) {
+    pub(super) fn begin_read(&mut self, mut queued: Queued, env: &mut Env) {
         let now = env.now;
         if self.leases_end(env.me()).is_some_and(|end| now + RENEW_BEFORE < end) {
             self.read_at = now;
             self.plan_lease_renewal(env);
-        } else if self.has_leases::<P>(env.me(), now) {
+        } else if self.has_leases(env.me(), now) {
             self.renew_leases(env);
         } else {
             queued.watch.come(Lap::Lease, &env.perf, now);
@@ -64,12 +64,12 @@ impl Pg {
         Some(ends.fold(primary.confirmed_until, Tick::min))
     }
 
-    pub(super) fn has_leases<P: Policy>(&self, me: OsdId, now: Tick) -> bool {
-        self.leases_end(me).is_some_and(|end| now < end || P::has(Bug::NoReadLease))
+    pub(super) fn has_leases(&self, me: OsdId, now: Tick) -> bool {
+        self.leases_end(me).is_some_and(|end| now < end || Bug::NoReadLease.is_planted())
     }
 
     /// Asks for leases that are missing.
-    pub(super) fn request_leases<P: Policy>(&mut self, env: &mut Env<P>) {
+    pub(super) fn request_leases(&mut self, env: &mut Env) {
         if self.primary().is_none_or(|p| !p.awaits_leases()) {
             return;
         }
@@ -81,7 +81,7 @@ impl Pg {
     }
 
     /// Asks early for leases that are in use, so that readers don't wait.
-    pub(super) fn renew_leases<P: Policy>(&mut self, env: &mut Env<P>) {
+    pub(super) fn renew_leases(&mut self, env: &mut Env) {
         self.read_at = env.now;
         self.plan_lease_renewal(env);
         self.renew_confirmation(env);
@@ -90,14 +90,14 @@ impl Pg {
     }
 
     /// Another PG of this OSD asks `lessor`.
-    pub(crate) fn renew_lease_in_company<P: Policy>(&mut self, lessor: OsdId, env: &mut Env<P>) {
+    pub(crate) fn renew_lease_in_company(&mut self, lessor: OsdId, env: &mut Env) {
         if env.now < self.read_at + RENEW_BEFORE {
             self.renew_leases_if(|member, _| member == lessor, env);
         }
     }
 
     /// `is_due`: by the lessor and the end of its lease; tick 0 if there is none.
-    pub(super) fn renew_leases_if<P: Policy>(&mut self, is_due: impl Fn(OsdId, Tick) -> bool, env: &mut Env<P>) {
+    pub(super) fn renew_leases_if(&mut self, is_due: impl Fn(OsdId, Tick) -> bool, env: &mut Env) {
         let super::Role::Active(primary) = &self.role else { return self.renew_member_leases(is_due, env) };
         let due = self.lessors(env.me()).filter(|m| is_due(*m, primary.leases.get(m).copied().unwrap_or_default()));
         for member in due.collect::<Vec<_>>() {
@@ -105,7 +105,7 @@ impl Pg {
         }
     }
 
-    fn request_lease<P: Policy>(&mut self, member: OsdId, env: &mut Env<P>) {
+    fn request_lease(&mut self, member: OsdId, env: &mut Env) {
         let (pg, now, epoch) = (self.id, env.now, self.config.epoch);
         let Some(primary) = self.primary() else { return };
         if primary.lease_requested_at.get(&member).is_some_and(|at| now < *at + ASK_AGAIN) {
@@ -117,7 +117,7 @@ impl Pg {
     }
 
     /// L3 in lease.rs. The caller leaves the role for good: the view has `newer`.
-    pub(super) fn give_leases_back<P: Policy>(&mut self, newer: &PgConfig, env: &mut Env<P>) {
+    pub(super) fn give_leases_back(&mut self, newer: &PgConfig, env: &mut Env) {
         let (pg, me) = (self.id, env.me());
         let Some(primary) = self.primary().filter(|_| newer.primary != Some(me)) else { return };
         // A grant outlasts its lease, and one that was asked for may be on its way.
@@ -126,8 +126,8 @@ impl Pg {
         lessors.into_iter().for_each(|member| env.request_lease(member, pg, newer.epoch));
     }
 
-    pub(super) fn retry_unleased<P: Policy>(&mut self, env: &mut Env<P>) {
-        if !self.has_leases::<P>(env.me(), env.now) {
+    pub(super) fn retry_unleased(&mut self, env: &mut Env) {
+        if !self.has_leases(env.me(), env.now) {
             return;
         }
         let Some(primary) = self.primary() else { return };
@@ -155,9 +155,9 @@ impl Pg {
     /// Answers a zero in whose range nothing was ever written: it changes nothing, so nobody need have it. But as with a read it takes leases to
     /// know that nobody else has written there meanwhile (R5). Repeated after its answer was lost it is judged anew, which does no harm: it
     /// then takes effect there and then.
-    pub(super) fn reply_to_idle_zero<P: Policy>(&mut self, zero: Proposal, env: &mut Env<P>) {
+    pub(super) fn reply_to_idle_zero(&mut self, zero: Proposal, env: &mut Env) {
         let now = env.now;
-        if self.has_leases::<P>(env.me(), now) {
+        if self.has_leases(env.me(), now) {
             self.renew_leases(env);
             let (chunk, op) = (zero.request.chunk, zero.request.op);
             self.finish_begun(chunk, op, IoStatus::Ok, env);
@@ -175,12 +175,12 @@ impl Pg {
     /// Returns the write if it may now be refused for the state of its old blocks. Such a refusal is a read (R5): a
     /// deposed primary would report blocks that its successor has changed. Without leases, the write starts again when
     /// they arrive.
-    pub(super) fn confirm_refusal<P: Policy>(&mut self, queued: Queued, env: &mut Env<P>) -> Option<Queued> {
+    pub(super) fn confirm_refusal(&mut self, queued: Queued, env: &mut Env) -> Option<Queued> {
         if let Err(status) = self.recheck_request(&queued.request, env) {
             self.fail_write(queued.request.chunk, queued.request.op, status, env);
             return None;
         }
-        if self.has_leases::<P>(env.me(), env.now) {
+        if self.has_leases(env.me(), env.now) {
             self.renew_leases(env);
             return Some(queued);
         }
@@ -194,15 +194,9 @@ impl Pg {
         None
     }
 
-    pub(super) fn on_client_read<P: Policy>(
-        &mut self,
-        token: Token,
-        epoch: Epoch,
-        outcome: ReadOutcome,
-        env: &mut Env<P>,
-    ) {
+    pub(super) fn on_client_read(&mut self, token: Token, epoch: Epoch, outcome: ReadOutcome, env: &mut Env) {
         // R5. A read may take longer than a lease lasts, each time. A later lease shows as well that no other primary served meanwhile.
-        let keeps_data = outcome.bad.is_empty() && !self.has_leases::<P>(env.me(), env.now);
+        let keeps_data = outcome.bad.is_empty() && !self.has_leases(env.me(), env.now);
         let Some(primary) = self.primary().filter(|p| p.epoch == epoch) else { return };
         if keeps_data {
             if !primary.awaits_leases() {
@@ -236,7 +230,7 @@ impl Pg {
         }
     }
 
-    pub(super) fn answer_read<P: Policy>(&mut self, queued: &Queued, outcome: ReadOutcome, env: &mut Env<P>) {
+    pub(super) fn answer_read(&mut self, queued: &Queued, outcome: ReadOutcome, env: &mut Env) {
         let blocks: Vec<_> = outcome.states.iter().map(|s| s.crc).collect();
         let is_read = queued.request.kind == IoKind::Read;
         let payload = if is_read { join_blocks(outcome.data, outcome.run) } else { Bytes::new() };
@@ -249,7 +243,7 @@ impl Pg {
         env.reply(queued.conn, message);
     }
 
-    pub(super) fn fail_read<P: Policy>(&mut self, queued: &Queued, status: IoStatus, env: &mut Env<P>) {
+    pub(super) fn fail_read(&mut self, queued: &Queued, status: IoStatus, env: &mut Env) {
         env.reply(queued.conn, refusal(queued.request.op, status, self.config.epoch));
     }
 }

@@ -7,7 +7,6 @@ use super::{Pending, Pg};
 use crate::ConnId;
 use crate::env::Env;
 use crate::format::placeholder::CRC_UNKNOWN;
-use crate::policy::Policy;
 use crate::progress::Work;
 use crate::store::api::{ReadKind, ReadOutcome, StoreOp};
 use ashlar_types::dropped::DropReason;
@@ -96,7 +95,7 @@ impl Repairs {
 
 impl Pg {
     /// Repairs every bad block of `outcome`; `waiting` goes on after the first of them (and finds the others, if any are left).
-    pub(super) fn repair_for<P: Policy>(&mut self, waiting: Waiting, outcome: &ReadOutcome, env: &mut Env<P>) {
+    pub(super) fn repair_for(&mut self, waiting: Waiting, outcome: &ReadOutcome, env: &mut Env) {
         let mut waiting = Some(waiting);
         let state_of = |block: &BlockIndex| outcome.states.get(usize::from(block.0 - outcome.range.first().0));
         if outcome.bad.iter().any(|block| state_of(block).is_none_or(|state| state.crc.is_none())) {
@@ -138,7 +137,7 @@ impl Pg {
     }
 
     /// The repairs of chunks that a split has given to the child go on there.
-    pub(crate) fn hand_repairs_to<P: Policy>(&mut self, child: &mut Pg, env: &mut Env<P>) {
+    pub(crate) fn hand_repairs_to(&mut self, child: &mut Pg, env: &mut Env) {
         for ((chunk, block), repair) in std::mem::take(&mut self.repairs.blocks) {
             if repair.is_writing || env.store.versions(child.id, chunk).newest == Version::NONE {
                 self.repairs.blocks.insert((chunk, block), repair);
@@ -149,7 +148,7 @@ impl Pg {
         }
     }
 
-    pub(super) fn drive_repairs<P: Policy>(&mut self, env: &mut Env<P>) {
+    pub(super) fn drive_repairs(&mut self, env: &mut Env) {
         if self.repairs.blocks.is_empty() {
             return;
         }
@@ -207,12 +206,12 @@ impl Pg {
         }
     }
 
-    fn count_lost<P: Policy>(&self, chunk: ChunkId, block: BlockIndex, env: &mut Env<P>) {
+    fn count_lost(&self, chunk: ChunkId, block: BlockIndex, env: &mut Env) {
         env.lost_blocks += 1;
         env.warn(format!("{}: no good copy of block {} of {chunk} is left", self.id, block.0));
     }
 
-    fn fail_waiting<P: Policy>(&mut self, waiting: Option<Waiting>, status: IoStatus, env: &mut Env<P>) {
+    fn fail_waiting(&mut self, waiting: Option<Waiting>, status: IoStatus, env: &mut Env) {
         match waiting {
             Some(Waiting::Read(queued)) => self.fail_read(&queued, status, env),
             Some(Waiting::ReadModifyWrite(queued)) => {
@@ -223,7 +222,7 @@ impl Pg {
     }
 
     /// Another OSD's block is bad: does this one have the very same?
-    pub(crate) fn on_fetch<P: Policy>(&mut self, conn: ConnId, request: FetchRequest, env: &mut Env<P>) {
+    pub(crate) fn on_fetch(&mut self, conn: ConnId, request: FetchRequest, env: &mut Env) {
         let (pg, chunk) = (self.id, request.chunk);
         if request.epoch < super::promised(env, pg) && env.store.versions(pg, chunk).newest == Version::NONE {
             // A split may have moved it. Told that it is missing, a primary that has not heard yet would report a good block as lost.
@@ -242,13 +241,7 @@ impl Pg {
         env.read(pg, chunk, range, kind, Pending::Fetch { conn, request });
     }
 
-    pub(super) fn reply_to_fetch<P: Policy>(
-        &mut self,
-        conn: ConnId,
-        request: FetchRequest,
-        outcome: ReadOutcome,
-        env: &mut Env<P>,
-    ) {
+    pub(super) fn reply_to_fetch(&mut self, conn: ConnId, request: FetchRequest, outcome: ReadOutcome, env: &mut Env) {
         let FetchRequest { pg, epoch, chunk, block, stamp, crc } = request;
         let at = usize::from(block.0 - outcome.range.first().0);
         let state = outcome.states.get(at).copied().unwrap_or_default();
@@ -263,7 +256,7 @@ impl Pg {
         env.reply(conn, Message::FetchReply(reply));
     }
 
-    pub(crate) fn on_fetch_reply<P: Policy>(&mut self, from: OsdId, reply: FetchReply, env: &mut Env<P>) {
+    pub(crate) fn on_fetch_reply(&mut self, from: OsdId, reply: FetchReply, env: &mut Env) {
         if self.take_adopted_block(&reply) {
             return;
         }
@@ -291,7 +284,7 @@ impl Pg {
         env.store(self.id, op, Pending::Repaired { chunk, block });
     }
 
-    pub(super) fn on_repaired<P: Policy>(&mut self, chunk: ChunkId, block: BlockIndex, env: &mut Env<P>) {
+    pub(super) fn on_repaired(&mut self, chunk: ChunkId, block: BlockIndex, env: &mut Env) {
         let Some(repair) = self.repairs.blocks.remove(&(chunk, block)) else { return };
         env.repaired_blocks += 1;
         let (pg, at, owner) = (self.id, block.0, chunk.owner());

@@ -14,7 +14,6 @@ mod cursor;
 use super::{Pg, Role, outdated, promised};
 use crate::ConnId;
 use crate::env::{DigestRead, Env};
-use crate::policy::Policy;
 use crate::progress::stretched;
 use crate::store::api::ReadOutcome;
 use ashlar_types::control::ControlRequest;
@@ -152,7 +151,7 @@ impl Round {
     }
 
     /// Chooses what to ask for next: what is to be looked at again, then new chunks.
-    fn choose<P: Policy>(&mut self, pg: PgId, env: &Env<P>) {
+    fn choose(&mut self, pg: PgId, env: &Env) {
         let size = if self.report.deep { BATCH_DEEP } else { BATCH };
         let due = self.checks.iter().filter(|(_, c)| c.look_at <= env.now).map(|(chunk, _)| *chunk);
         self.asked = due.take(size).collect();
@@ -250,7 +249,7 @@ impl Check {
 
 impl Pg {
     /// Takes up a wish, goes on with it, forgets one that was withdrawn or is known to be fulfilled.
-    pub(super) fn drive_scrub<P: Policy>(&mut self, env: &mut Env<P>) {
+    pub(super) fn drive_scrub(&mut self, env: &mut Env) {
         let (pg, now) = (self.id, env.now);
         let wish = env.view.scrubs.get(&pg).and_then(|scrub| scrub.wish);
         let Some(primary) = self.primary() else { return };
@@ -290,7 +289,7 @@ impl Pg {
     }
 
     /// Every member that could be in sync is: a scrub that a joining one is not part of would have to be done again.
-    fn is_whole<P: Policy>(&self, env: &Env<P>) -> bool {
+    fn is_whole(&self, env: &Env) -> bool {
         self.config.joining().all(|member| env.view.osds.get(&member).is_none_or(|osd| !osd.up))
     }
 
@@ -301,7 +300,7 @@ impl Pg {
         }
     }
 
-    fn ask_digests<P: Policy>(&mut self, env: &mut Env<P>) {
+    fn ask_digests(&mut self, env: &mut Env) {
         if !self.sync_scrub_cursor(env) {
             return;
         }
@@ -332,7 +331,7 @@ impl Pg {
     }
 
     /// Asks everybody for what he has not answered (SC1).
-    fn ask_missing_digests<P: Policy>(&mut self, env: &mut Env<P>) {
+    fn ask_missing_digests(&mut self, env: &mut Env) {
         let (pg, epoch, me, now) = (self.id, self.config.epoch, env.me(), env.now);
         self.send_commits_now(env);
         let in_sync = self.config.in_sync.clone();
@@ -356,7 +355,7 @@ impl Pg {
     }
 
     /// SC2.
-    fn hold_writes<P: Policy>(&mut self, chunk: ChunkId, is_held: bool, env: &mut Env<P>) {
+    fn hold_writes(&mut self, chunk: ChunkId, is_held: bool, env: &mut Env) {
         let Some(primary) = self.primary() else { return };
         if is_held {
             primary.chunks.entry(chunk).or_default().is_held_for_scrub = true;
@@ -367,11 +366,11 @@ impl Pg {
     }
 
     /// Any member: reads the digests of some chunks.
-    pub(crate) fn on_digest_request<P: Policy>(&mut self, conn: ConnId, request: DigestRequest, env: &mut Env<P>) {
+    pub(crate) fn on_digest_request(&mut self, conn: ConnId, request: DigestRequest, env: &mut Env) {
         self.read_digests(Some(conn), request, env);
     }
 
-    fn read_digests<P: Policy>(&self, conn: Option<ConnId>, request: DigestRequest, env: &mut Env<P>) {
+    fn read_digests(&self, conn: Option<ConnId>, request: DigestRequest, env: &mut Env) {
         let DigestRequest { pg, epoch, round, chunks, deep } = request;
         for chunk in chunks.into_iter().take(BATCH) {
             let next = next_committed(pg, chunk, env);
@@ -382,7 +381,7 @@ impl Pg {
         }
     }
 
-    pub(super) fn on_digest_read<P: Policy>(&mut self, read: &DigestRead, outcome: ReadOutcome, env: &mut Env<P>) {
+    pub(super) fn on_digest_read(&mut self, read: &DigestRead, outcome: ReadOutcome, env: &mut Env) {
         env.digest_is_read(read);
         let mut entry = DigestEntry { next: read.next, ..digest(&outcome) };
         // The primary looks again, and then counts these pages as repaired blocks.
@@ -401,7 +400,7 @@ impl Pg {
         }
     }
 
-    pub(super) fn answer_digest<P: Policy>(&mut self, read: &DigestRead, entry: DigestEntry, env: &mut Env<P>) {
+    pub(super) fn answer_digest(&mut self, read: &DigestRead, entry: DigestEntry, env: &mut Env) {
         let (pg, epoch, round) = (self.id, read.epoch, read.round);
         // In a later epoch this copy may have been written, split or dropped, which the old primary would take for a
         // rollback (R16).
@@ -418,7 +417,7 @@ impl Pg {
         }
     }
 
-    pub(crate) fn on_digest_reply<P: Policy>(&mut self, from: OsdId, reply: DigestReply, env: &mut Env<P>) {
+    pub(crate) fn on_digest_reply(&mut self, from: OsdId, reply: DigestReply, env: &mut Env) {
         let in_sync = self.config.in_sync.clone();
         if reply.outcome != Outcome::Ok || self.primary().is_none_or(|p| p.epoch != reply.epoch) {
             return;
@@ -436,7 +435,7 @@ impl Pg {
         }
     }
 
-    fn judge_digests<P: Policy>(&mut self, env: &mut Env<P>) {
+    fn judge_digests(&mut self, env: &mut Env) {
         let (pg, me, now) = (self.id, env.me(), env.now);
         let repair_looks_max = if self.is_salvaged() { REPAIR_LOOKS_SALVAGED } else { REPAIR_LOOKS_MAX };
         let Some(round) = self.round() else { return };
@@ -472,7 +471,7 @@ impl Pg {
         }
     }
 
-    fn finish_scrub<P: Policy>(&mut self, env: &mut Env<P>) {
+    fn finish_scrub(&mut self, env: &mut Env) {
         let copies = u8::try_from(self.config.in_sync.len()).unwrap_or(u8::MAX);
         let Some(round) = self.round() else { return };
         let ended_at = env.config.unix_at_tick_0 + env.now.0 / 1_000_000;
@@ -485,7 +484,7 @@ impl Pg {
         self.report_scrub(report, env);
     }
 
-    fn report_scrub<P: Policy>(&mut self, report: ScrubReport, env: &mut Env<P>) {
+    fn report_scrub(&mut self, report: ScrubReport, env: &mut Env) {
         let (pg, epoch, from, told) = (self.id, self.config.epoch, env.me(), env.now);
         let Role::Active(primary) = &mut self.role else { return };
         primary.scrub = Scrub::Done { report, told };
@@ -494,7 +493,7 @@ impl Pg {
     }
 
     /// The round is over, done or not.
-    fn end_scrub<P: Policy>(&mut self, env: &mut Env<P>) {
+    fn end_scrub(&mut self, env: &mut Env) {
         let Some(primary) = self.primary() else { return };
         let Scrub::Running(round) = std::mem::replace(&mut primary.scrub, Scrub::Idle) else { return };
         env.release_scrub_slot();
@@ -514,14 +513,14 @@ fn behind(chunk: ChunkId, answers: &BTreeMap<OsdId, DigestEntry>) -> Vec<(OsdId,
 }
 
 /// SC3.
-fn rest_after<P: Policy>(took: Duration, env: &Env<P>) -> Duration {
+fn rest_after(took: Duration, env: &Env) -> Duration {
     let do_clients_work = env.client_at > Tick(0) && env.now < env.client_at + CLIENTS_LATELY;
     let rest = if do_clients_work { Duration::from_micros(took.as_micros() * REST_FACTOR) } else { REST_MIN };
     rest.clamp(REST_MIN, REST_MAX)
 }
 
 /// Not those of which something is only prepared: who has them is being decided.
-fn next_committed<P: Policy>(pg: PgId, after: ChunkId, env: &Env<P>) -> Option<ChunkId> {
+fn next_committed(pg: PgId, after: ChunkId, env: &Env) -> Option<ChunkId> {
     const PAGE: usize = 8;
     let mut after = after;
     loop {

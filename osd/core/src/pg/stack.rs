@@ -10,7 +10,6 @@ use super::repair::Waiting;
 use super::{Pending, Pg};
 use crate::env::Env;
 use crate::net::Below;
-use crate::policy::Policy;
 use crate::store::NextBelow;
 use crate::store::api::{ReadKind, ReadOutcome, Token};
 use ashlar_types::{BlockIndex, BlockRange, ChunkId, ChunkIndex, LayerId, PgId, Version};
@@ -91,7 +90,7 @@ impl StackRead {
     }
 
     /// Moves on to the next layer that may have a missing block.
-    fn next_layer<P: Policy>(&mut self, pg: PgId, env: &mut Env<P>) -> Option<(ChunkId, BlockRange)> {
+    fn next_layer(&mut self, pg: PgId, env: &mut Env) -> Option<(ChunkId, BlockRange)> {
         let NextBelow { nth, range, is_resolved } =
             env.store.next_below(pg, &self.below, self.looked_at, self.index, self.unknown())?;
         self.looked_at = nth + 1;
@@ -100,12 +99,7 @@ impl StackRead {
     }
 
     /// Adds one layer's intact blocks. Returns `None` where a primary would start again.
-    pub(super) fn step_at_replica<P: Policy>(
-        &mut self,
-        pg: PgId,
-        outcome: ReadOutcome,
-        env: &mut Env<P>,
-    ) -> Option<Step> {
+    pub(super) fn step_at_replica(&mut self, pg: PgId, outcome: ReadOutcome, env: &mut Env) -> Option<Step> {
         let chunk = outcome.chunk;
         self.add(outcome);
         if self.is_missed() {
@@ -133,12 +127,12 @@ impl StackRead {
 impl Pg {
     /// A part of a read has ended. Gives what was found when it is all there, or when a block was bad: that outcome names the layer whose block it
     /// is. `None`: it goes on in a layer below.
-    pub(super) fn look_below<P: Policy>(
+    pub(super) fn look_below(
         &mut self,
         token: Token,
         pending: &Pending,
         outcome: ReadOutcome,
-        env: &mut Env<P>,
+        env: &mut Env,
     ) -> Option<ReadOutcome> {
         let pg = self.id;
         let Some(reads) = self.primary().map(|p| &mut p.stack_reads).filter(|reads| !reads.is_empty()) else {
@@ -185,7 +179,7 @@ impl Pg {
     }
 
     /// What is below isn't decided: the client asks again.
-    fn put_off<P: Policy>(&mut self, token: Token, pending: &Pending, env: &mut Env<P>) {
+    fn put_off(&mut self, token: Token, pending: &Pending, env: &mut Env) {
         let Some(primary) = self.primary() else { return };
         primary.stack_reads.remove(&token);
         match pending {
@@ -205,13 +199,7 @@ impl Pg {
     }
 
     /// The smallest part of a range in which any layer of the stack was ever written, by whole quarters of a chunk.
-    pub(super) fn touched<P: Policy>(
-        &self,
-        top: ChunkId,
-        below: &Below,
-        range: BlockRange,
-        env: &Env<P>,
-    ) -> Option<BlockRange> {
+    pub(super) fn touched(&self, top: ChunkId, below: &Below, range: BlockRange, env: &Env) -> Option<BlockRange> {
         let chunks = below.iter().flat_map(|layers| layers.iter()).map(|layer| ChunkId { layer: *layer, ..top });
         let touched = std::iter::once(top).chain(chunks).filter_map(|chunk| env.store.touched(self.id, chunk, range));
         touched.reduce(|a, b| {

@@ -4,7 +4,6 @@
 use super::primary::{InFlight, Primary};
 use super::{Pg, Role};
 use crate::env::Env;
-use crate::policy::Policy;
 use ashlar_types::{ChunkId, OsdId, PgId, Version};
 use ashlar_wire::{IoRequest, Message, Prepare, WriteReceipt};
 use bytes::Bytes;
@@ -30,10 +29,10 @@ impl Pg {
     }
 
     /// Sends the primary's receipt if only far members are still awaited.
-    pub(super) fn send_primary_receipt<P: Policy>(&self, chunk: ChunkId, version: Version, env: &mut Env<P>) {
+    pub(super) fn send_primary_receipt(&self, chunk: ChunkId, version: Version, env: &mut Env) {
         let Role::Active(primary) = &self.role else { return };
         // A joining member could become a participant of the write after the receipt has left.
-        if self.config.in_sync.len() < self.config.members.len() || !self.has_min_size::<P>(true) {
+        if self.config.in_sync.len() < self.config.members.len() || !self.has_min_size(true) {
             return;
         }
         let mut chain = primary.chunks.get(&chunk).into_iter().flat_map(|ops| &ops.chain);
@@ -51,7 +50,7 @@ impl Pg {
     }
 
     /// Sends this member's receipt for a durable write, if its client has asked for one.
-    pub(super) fn send_member_receipt<P: Policy>(&self, chunk: ChunkId, version: Version, env: &mut Env<P>) {
+    pub(super) fn send_member_receipt(&self, chunk: ChunkId, version: Version, env: &mut Env) {
         let op = env.store.prepared_of(self.id, chunk).find(|p| p.write.version == version).map(|p| p.write.op);
         if let Some(op) = op
             && let Some(conn) = env.staged.remove(op)
@@ -63,7 +62,7 @@ impl Pg {
 
 impl Primary {
     /// Sends the far members a prepare without data if they have it from the client, and returns whether it did.
-    pub(super) fn prepare_staged<P: Policy>(&self, pg: PgId, in_flight: &InFlight, env: &mut Env<P>) -> bool {
+    pub(super) fn prepare_staged(&self, pg: PgId, in_flight: &InFlight, env: &mut Env) -> bool {
         if self.ops.get(&in_flight.write.op).is_none_or(|to| to.staging != Staging::Data)
             || self.far.iter().any(|member| env.peers.is_forwarding_paused(*member, env.now))
         {

@@ -2,8 +2,8 @@
 //! It never asks for a removal that would stop writes; that is left to the timeouts of the writes themselves.
 
 use super::{Pg, Role};
+use crate::bug::Bug;
 use crate::env::Env;
-use crate::policy::{Bug, Policy};
 use ashlar_types::control::PgChange;
 use ashlar_types::{Duration, OsdId};
 
@@ -11,7 +11,7 @@ use ashlar_types::{Duration, OsdId};
 const LOOK_AGAIN: Duration = Duration::from_millis(250);
 
 impl Pg {
-    pub(crate) fn leave_unfit_members<P: Policy>(&mut self, env: &mut Env<P>) {
+    pub(crate) fn leave_unfit_members(&mut self, env: &mut Env) {
         if matches!(self.role, Role::Follower) {
             return;
         }
@@ -20,7 +20,7 @@ impl Pg {
                 self.lose_joiner(joiner, env);
             }
         }
-        if P::has(Bug::SiteGoesOnAlone) {
+        if Bug::SiteGoesOnAlone.is_planted() {
             self.ignore_silent_site(env);
         }
         let others = self.others_in_sync(env);
@@ -38,7 +38,7 @@ impl Pg {
     }
 
     /// Writes wait for a joining member too (R1), so a slow one stays away while the PG can spare it. Sees to it that the PG looks again.
-    pub(super) fn must_wait_to_join<P: Policy>(&self, member: OsdId, env: &mut Env<P>) -> bool {
+    pub(super) fn must_wait_to_join(&self, member: OsdId, env: &mut Env) -> bool {
         let is_spare = self.config.in_sync.len() > usize::from(self.config.min_size) && !self.is_moving(env);
         let waits = env.peers.is_given_up(member) || (env.peers.is_slow(member) && is_spare);
         if waits {
@@ -48,7 +48,7 @@ impl Pg {
     }
 
     /// A member leaves only when all others are in sync.
-    fn is_moving<P: Policy>(&self, env: &Env<P>) -> bool {
+    fn is_moving(&self, env: &Env) -> bool {
         env.view.turnovers.get(&self.id).is_some_and(|turnover| !turnover.leaving.is_empty())
     }
 }

@@ -7,9 +7,9 @@ use super::member_set::MemberSet;
 use super::primary::{InFlight, Proposal, Queued, refusal};
 use super::stack::StackRead;
 use super::{Pending, Pg, Role};
+use crate::bug::Bug;
 use crate::env::Env;
 use crate::perf::{Job, Lap, Stopwatch};
-use crate::policy::{Bug, Policy};
 use crate::store::Store;
 use crate::store::api::{ReadKind, ReadOutcome, StoreOp, Token};
 use ashlar_types::control::PgChange;
@@ -70,8 +70,8 @@ pub(super) fn edges(request: &IoRequest, range: BlockRange) -> impl Iterator<Ite
 
 impl Pg {
     /// Starts a write whose blocks are locked (`ChunkOps::begun`).
-    pub(super) fn begin_write<P: Policy>(&mut self, mut queued: Queued, env: &mut Env<P>) {
-        if !self.has_min_size::<P>(false) {
+    pub(super) fn begin_write(&mut self, mut queued: Queued, env: &mut Env) {
+        if !self.has_min_size(false) {
             self.end_begun(queued.request.chunk, queued.request.op, env);
             self.reply(queued.request.op, IoStatus::Retry, env);
             return;
@@ -94,13 +94,13 @@ impl Pg {
     }
 
     /// Whether enough members are in sync to admit or acknowledge a write (R12).
-    pub(super) fn has_min_size<P: Policy>(&self, is_at_ack: bool) -> bool {
+    pub(super) fn has_min_size(&self, is_at_ack: bool) -> bool {
         self.config.in_sync.len() >= usize::from(self.config.min_size)
-            || (is_at_ack && P::has(Bug::MinSizeAtAdmissionOnly))
+            || (is_at_ack && Bug::MinSizeAtAdmissionOnly.is_planted())
     }
 
     /// Starts the reads that must precede a write: the data of its partial blocks, or the block states for a fill.
-    fn read_old_blocks<P: Policy>(&mut self, queued: Queued, kind: ReadKind, env: &mut Env<P>) {
+    fn read_old_blocks(&mut self, queued: Queued, kind: ReadKind, env: &mut Env) {
         let ranges: Vec<BlockRange> = match kind {
             ReadKind::Data => {
                 edges(&queued.request, queued.range).filter_map(|block| BlockRange::new(block, 1)).collect()
@@ -123,14 +123,14 @@ impl Pg {
         ops.read_modify_writes.insert(op, ReadModifyWrite { queued, awaited, old: vec![] });
     }
 
-    pub(super) fn on_old_blocks_read<P: Policy>(
+    pub(super) fn on_old_blocks_read(
         &mut self,
         token: Token,
         epoch: Epoch,
         chunk: ChunkId,
         op: OpId,
         outcome: ReadOutcome,
-        env: &mut Env<P>,
+        env: &mut Env,
     ) {
         // The completion is stale if the role has ended, or if the write has since failed or restarted.
         let Some(primary) = self.primary().filter(|p| p.epoch == epoch) else { return };
@@ -152,7 +152,7 @@ impl Pg {
         let block = outcome.range.first();
         let is_unwritten = outcome.states.first().is_none_or(|state| state.stamp == Version::NONE);
         let old = match &rmw.queued.over {
-            Some(base) if is_unwritten && !P::has(Bug::ForgottenBase) => match base.get(&block) {
+            Some(base) if is_unwritten && !Bug::ForgottenBase.is_planted() => match base.get(&block) {
                 Some(old) => old.clone(),
                 None => {
                     let queued = ops.read_modify_writes.remove(&op).expect("the write awaits this read").queued;
@@ -178,10 +178,10 @@ impl Pg {
     }
 
     /// Proposes a fill if all of its blocks are unwritten, and refuses it otherwise.
-    fn on_fill_read<P: Policy>(&mut self, chunk: ChunkId, op: OpId, outcome: &ReadOutcome, env: &mut Env<P>) {
+    fn on_fill_read(&mut self, chunk: ChunkId, op: OpId, outcome: &ReadOutcome, env: &mut Env) {
         let ops = self.expect_primary().chunks.get_mut(&chunk).expect("the chunk has a fill in flight");
         let queued = ops.read_modify_writes.remove(&op).expect("the fill awaits this read").queued;
-        if outcome.states.iter().any(|state| state.stamp != Version::NONE) && !P::has(Bug::StaleJobWorker) {
+        if outcome.states.iter().any(|state| state.stamp != Version::NONE) && !Bug::StaleJobWorker.is_planted() {
             self.fail_write(chunk, op, IoStatus::Written, env);
             return;
         }
@@ -191,19 +191,19 @@ impl Pg {
     }
 
     /// Fails a write before it has changed anything, for example for lack of old contents or of space.
-    pub(super) fn fail_write<P: Policy>(&mut self, chunk: ChunkId, op: OpId, status: IoStatus, env: &mut Env<P>) {
+    pub(super) fn fail_write(&mut self, chunk: ChunkId, op: OpId, status: IoStatus, env: &mut Env) {
         self.finish_begun(chunk, op, status, env);
     }
 
     /// Replies to a started request that leaves no log record.
-    pub(super) fn finish_begun<P: Policy>(&mut self, chunk: ChunkId, op: OpId, status: IoStatus, env: &mut Env<P>) {
+    pub(super) fn finish_begun(&mut self, chunk: ChunkId, op: OpId, status: IoStatus, env: &mut Env) {
         self.end_begun(chunk, op, env);
         self.reply(op, status, env);
     }
 
     /// Unlocks a started request's blocks, and starts queued requests. A write that is already in the chain is
     /// unaffected.
-    pub(super) fn end_begun<P: Policy>(&mut self, chunk: ChunkId, op: OpId, env: &mut Env<P>) {
+    pub(super) fn end_begun(&mut self, chunk: ChunkId, op: OpId, env: &mut Env) {
         let Some(primary) = self.primary() else { return };
         if let Some(ops) = primary.chunks.get_mut(&chunk) {
             ops.begun.retain(|(o, _)| *o != op);
@@ -211,7 +211,7 @@ impl Pg {
         self.start_queued(chunk, env);
     }
 
-    pub(super) fn reply<P: Policy>(&mut self, op: OpId, status: IoStatus, env: &mut Env<P>) {
+    pub(super) fn reply(&mut self, op: OpId, status: IoStatus, env: &mut Env) {
         let epoch = self.config.epoch;
         if let Some(to) = self.primary().and_then(|p| p.ops.remove(&op)) {
             let status = if status == IoStatus::Ok && to.is_fill && env.is_busy() { IoStatus::OkBusy } else { status };
@@ -221,19 +221,20 @@ impl Pg {
 
     /// The members that must store a write to this chunk (R1): those in sync, those proposed for `in_sync`, and joining
     /// members to which the chunk has been pushed.
-    pub(super) fn participants<P: Policy>(&self, chunk: ChunkId) -> MemberSet {
+    pub(super) fn participants(&self, chunk: ChunkId) -> MemberSet {
         let mut participants = MemberSet::of(&self.config.in_sync);
         if let Role::Active(primary) = &self.role
             && !primary.joins.is_empty()
         {
-            let joins = primary.joins.iter().filter(|(_, join)| join.covers(chunk) || P::has(Bug::WriteOnMissingChunk));
+            let joins =
+                primary.joins.iter().filter(|(_, join)| join.covers(chunk) || Bug::WriteOnMissingChunk.is_planted());
             joins.for_each(|(member, _)| participants.insert(*member));
         }
         participants
     }
 
     /// Replicates a whole-block change, or queues it until it has space credit. Its blocks must be locked.
-    pub(super) fn propose<P: Policy>(&mut self, mut proposal: Proposal, env: &mut Env<P>) {
+    pub(super) fn propose(&mut self, mut proposal: Proposal, env: &mut Env) {
         if self.is_fenced_off(&proposal, env) {
             return;
         }
@@ -252,7 +253,7 @@ impl Pg {
         let now = env.now;
         if let Change::Zero { range } = proposal.change {
             // On a full disk discards give space back, but only as fast as checkpoints can follow.
-            let pages = Store::<P>::pages_of(range);
+            let pages = Store::pages_of(range);
             if env.credit.available(env.store.space().free) < pages && !env.store.has_reserve_for(pages) {
                 self.fail_write(proposal.request.chunk, proposal.request.op, IoStatus::Retry, env);
                 return;
@@ -274,26 +275,26 @@ impl Pg {
     ///
     /// A write pays for its blocks and for the index pages that it dirties. A zero pays only for new pages: the others
     /// replace an old page when the checkpoint ends, and the reserve covers them until then.
-    pub(super) fn cost_of<P: Policy>(&self, chunk: ChunkId, change: &Change, env: &Env<P>) -> u64 {
+    pub(super) fn cost_of(&self, chunk: ChunkId, change: &Change, env: &Env) -> u64 {
         match change {
-            Change::Write { range, .. } => u64::from(range.count()) + Store::<P>::pages_of(*range),
+            Change::Write { range, .. } => u64::from(range.count()) + Store::pages_of(*range),
             Change::Zero { range } => env.store.untouched_quarters(self.id, chunk, *range),
             // The store itself makes sure that a merge's pages have room.
             Change::Merge { .. } => 0,
-            Change::Coded(coded) => coded::cost_of::<P>(coded),
+            Change::Coded(coded) => coded::cost_of(coded),
         }
     }
 
     /// Fails the write and returns true if a floor raised during its read-modify-write or its wait for credit refuses
     /// it. This must come before taking credit, because only a prepare consumes what was taken.
-    pub(super) fn is_fenced_off<P: Policy>(&mut self, proposal: &Proposal, env: &mut Env<P>) -> bool {
+    pub(super) fn is_fenced_off(&mut self, proposal: &Proposal, env: &mut Env) -> bool {
         let Err(status) = self.check_floors(&proposal.request, env) else { return false };
         self.fail_write(proposal.request.chunk, proposal.request.op, status, env);
         true
     }
 
     /// Assigns the write's version, and prepares it at all participants in parallel.
-    pub(super) fn replicate<P: Policy>(&mut self, proposal: Proposal, env: &mut Env<P>) {
+    pub(super) fn replicate(&mut self, proposal: Proposal, env: &mut Env) {
         let (pg, now) = (self.id, env.now);
         let Proposal { request, mut change, payload, mut watch, shards, .. } = proposal;
         watch.go(Lap::Store, &env.perf, now);
@@ -322,20 +323,20 @@ impl Pg {
 
     /// Sends the prepares and submits the local one. The write must be the next of its chunk, and have taken its
     /// credit.
-    pub(super) fn prepare_everywhere<P: Policy>(
+    pub(super) fn prepare_everywhere(
         &mut self,
         write: WriteMeta,
         payload: Bytes,
         shards: Shards,
         watch: Option<Stopwatch>,
-        env: &mut Env<P>,
+        env: &mut Env,
     ) {
         let (pg, epoch, me, now) = (self.id, self.config.epoch, env.me(), env.now);
         let (chunk, version, spread) = (write.chunk, write.version, self.spread(me, &write, shards));
-        let participants = self.participants::<P>(chunk);
+        let participants = self.participants(chunk);
         let mut waiting =
-            MemberSet::of(if P::has(Bug::JoinerNotAwaited) { &self.config.in_sync } else { &participants });
-        if P::has(Bug::SwitchBeforeDurable) && matches!(write.change, Change::Coded(_)) {
+            MemberSet::of(if Bug::JoinerNotAwaited.is_planted() { &self.config.in_sync } else { &participants });
+        if Bug::SwitchBeforeDurable.is_planted() && matches!(write.change, Change::Coded(_)) {
             waiting = MemberSet::of(&[me]);
         }
         let Some(primary) = self.primary() else { return };
@@ -369,18 +370,18 @@ impl Pg {
         self.arm_timer(env);
     }
 
-    pub(crate) fn on_prepared<P: Policy>(&mut self, from: OsdId, reply: &Prepared, env: &mut Env<P>) {
+    pub(crate) fn on_prepared(&mut self, from: OsdId, reply: &Prepared, env: &mut Env) {
         self.on_prepared_by(from, reply.epoch, reply.chunk, reply.version, reply.outcome, env);
     }
 
-    pub(super) fn on_prepared_by<P: Policy>(
+    pub(super) fn on_prepared_by(
         &mut self,
         from: OsdId,
         epoch: Epoch,
         chunk: ChunkId,
         version: Version,
         outcome: Outcome,
-        env: &mut Env<P>,
+        env: &mut Env,
     ) {
         // Slow-member detection needs three members: with two, the remote one always looks slower than the local one.
         let has_peers = self.config.in_sync.len() > 2 && env.view.drives().can_keep_up(from, &self.config.in_sync);
@@ -415,7 +416,7 @@ impl Pg {
     }
 
     /// R9: a member that cannot accept the next write of a chunk is out of sync, and must be recovered by a join.
-    fn on_prepare_refused<P: Policy>(&mut self, from: OsdId, chunk: ChunkId, outcome: Outcome, env: &mut Env<P>) {
+    fn on_prepare_refused(&mut self, from: OsdId, chunk: ChunkId, outcome: Outcome, env: &mut Env) {
         let (pg, epoch) = (self.id, self.config.epoch);
         match outcome {
             // Another primary has taken over, or the member does not know this epoch yet. A new view resolves both.
@@ -447,8 +448,8 @@ impl Pg {
 
     /// Commits and acknowledges the writes at the front of the chain that are durable at all participants (W1 in
     /// primary.rs, R1, R12).
-    pub(super) fn try_commit<P: Policy>(&mut self, chunk: ChunkId, env: &mut Env<P>) {
-        if !self.has_min_size::<P>(true) {
+    pub(super) fn try_commit(&mut self, chunk: ChunkId, env: &mut Env) {
+        if !self.has_min_size(true) {
             return;
         }
         let (pg, me) = (self.id, env.me());

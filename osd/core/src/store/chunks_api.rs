@@ -2,11 +2,10 @@
 
 use super::api::{ChunkVersions, PgState, PreparedWrite};
 use super::{Phase, Store, coded, state};
-use crate::policy::Policy;
 use ashlar_types::{BlockRange, ChunkId, PgId, Version};
 use ashlar_wire::{RetryId, WriteMeta};
 
-impl<P: Policy> Store<P> {
+impl Store {
     pub fn pg(&self, pg: PgId) -> Option<&PgState> {
         self.state.pgs.get(&pg).map(|m| &m.state)
     }

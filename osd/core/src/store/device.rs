@@ -12,7 +12,6 @@ use super::stats::StoreStats;
 use super::{Phase, Store};
 use crate::format::hybrid::Medium;
 use crate::format::{BlockAddr, Run, directory_page::PageRef, index_page::PagePlace};
-use crate::policy::Policy;
 use crate::{Action, DiskError, DiskOp, IoId};
 use ashlar_types::control::CacheStats;
 use ashlar_types::{FlatMap, PgId, Tick};
@@ -121,8 +120,8 @@ pub(super) struct Device {
 }
 
 impl Device {
-    pub(super) fn new<P: Policy>(config: &StoreConfig) -> Device {
-        let hybrid = config.flash.map(|flash| Box::new(Hybrid::new(config, flash, P::has)));
+    pub(super) fn new(config: &StoreConfig) -> Device {
+        let hybrid = config.flash.map(|flash| Box::new(Hybrid::new(config, flash)));
         // The flash's completions would mislead the seek detector.
         let is_seeking = config.is_rotational || hybrid.is_some();
         Device { queue: Queue::new(is_seeking), seeks: SeekDetector::new(is_seeking), hybrid, ..Device::default() }
@@ -279,7 +278,7 @@ pub(super) fn describe(medium: Medium, op: &DiskOp) -> (&'static str, u64, u64) 
     }
 }
 
-impl<P: Policy> Store<P> {
+impl Store {
     /// When a hybrid store must be polled, even if no operation completes.
     #[inline]
     pub fn wake_at(&self) -> Option<Tick> {

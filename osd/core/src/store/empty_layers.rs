@@ -4,11 +4,10 @@
 use super::Store;
 use super::directory::Directory;
 use super::state::State;
-use crate::policy::Policy;
 use ashlar_types::{ChunkId, ChunkIndex, LayerId};
 use std::collections::BTreeSet;
 
-impl<P: Policy> Store<P> {
+impl Store {
     /// Adds those of `layers` that have no chunk to [`Store::empty_layers`]. The store must be mounted.
     pub fn watch_layers(&mut self, mut layers: BTreeSet<LayerId>) {
         for (_, mem) in self.state.pgs.iter() {

@@ -1,7 +1,6 @@
 //! What the store can show of how far it has got, to the metadata service (R14, R15) and to other members (R16).
 
 use super::{Phase, Store};
-use crate::policy::Policy;
 use ashlar_types::history::{DiskEvidence, DiskMark, Position};
 use ashlar_types::{ChunkId, PgId};
 use std::cmp::Reverse;
@@ -12,7 +11,7 @@ const RECENT_MAX: usize = 64;
 /// How many of a session's last writes it takes.
 const RECENT_PER_SESSION: usize = 4;
 
-impl<P: Policy> Store<P> {
+impl Store {
     /// The newest view that is recorded, durably or not.
     pub fn seen(&self) -> Position {
         self.state.seen

@@ -3,7 +3,6 @@
 
 use super::Store;
 use super::state::PgMem;
-use crate::policy::Policy;
 use ashlar_types::view::{Fences, Floor};
 use ashlar_types::{Crc, IdSet, Numbered, PgId, VolumeId};
 use std::collections::{BTreeMap, BTreeSet};
@@ -80,7 +79,7 @@ impl PgMem {
     }
 }
 
-impl<P: Policy> Store<P> {
+impl Store {
     pub fn floor_digests(&self, pg: PgId) -> BTreeMap<u8, u64> {
         self.state.pgs.get(&pg).map(|mem| mem.floor_digests.0.clone()).unwrap_or_default()
     }

@@ -77,9 +77,9 @@ pub use scrub::ScrubScope;
 pub use stats::StoreStats;
 pub use wipe::WipeReport;
 
+use crate::bug::Bug;
 use crate::format::superblock::{LOG_AT, Superblock};
 use crate::format::{BlockAddr, Identity, PAGE_BYTES};
-use crate::policy::{Bug, Honest, Policy};
 use crate::{Action, DiskOp, DiskResult, IoId};
 use api::{Accounting, ReadKind, ReadOutcome, StoreConfig, StoreError, StoreEvent, StoreOp, Token};
 use ashlar_types::{BlockIndex, BlockRange, ChunkId, ChunkIndex, Crc, LayerId, PgId, Version};
@@ -93,7 +93,6 @@ use read::ReadContext;
 use resolved::{Resolved, Stack};
 use running::Running;
 use state::State;
-use std::marker::PhantomData;
 use std::sync::Arc;
 use wiped_layers::WipedLayers;
 
@@ -112,7 +111,7 @@ enum Phase {
 
 /// Stores the chunks and PG state of one disk. It emits disk operations, and reports results as [`StoreEvent`]s.
 #[derive(Debug)]
-pub struct Store<P = Honest> {
+pub struct Store {
     config: StoreConfig,
     phase: Phase,
     state: State,
@@ -121,10 +120,9 @@ pub struct Store<P = Honest> {
     events: Vec<StoreEvent>,
     /// The space map is being destroyed, after which the store fails.
     is_discarding_map: bool,
-    policy: PhantomData<P>,
 }
 
-impl<P: Policy> Store<P> {
+impl Store {
     /// Returns the operations that format a disk, whatever it contains. The caller performs them in order, then
     /// flushes.
     pub fn format(config: &StoreConfig) -> Result<Vec<DiskOp>, StoreError> {
@@ -163,21 +161,21 @@ impl<P: Policy> Store<P> {
         Ok(ops)
     }
 
-    pub fn new(config: StoreConfig) -> Store<P> {
+    pub fn new(config: StoreConfig) -> Store {
         let cache = PageCache::new(config.index_cache_bytes);
         let resolved = Resolved::new(config.index_cache_bytes / 8);
-        let wiped_layers = WipedLayers::new(P::has(Bug::ReplacedNotWiped));
+        let wiped_layers = WipedLayers::new(Bug::ReplacedNotWiped.is_planted());
         let index_memory = IndexMemory { bytes: config.index_cache_bytes, is_hybrid: config.flash.is_some() };
-        let retry_ids_max = if P::has(Bug::ForgottenRetryId) { Some(4) } else { None };
-        let device = Device::new::<P>(&config);
+        let retry_ids_max = if Bug::ForgottenRetryId.is_planted() { Some(4) } else { None };
+        let device = Device::new(&config);
         Store {
             config,
             phase: Phase::New,
             state: State {
                 retry_ids_max,
-                split_forgets_ids: P::has(Bug::SplitForgetsRetryIds),
-                skips_fence_changes: P::has(Bug::FencesMissingFromTable),
-                keeps_relabelled_stamps: P::has(Bug::RelabelKeepsStamps),
+                split_forgets_ids: Bug::SplitForgetsRetryIds.is_planted(),
+                skips_fence_changes: Bug::FencesMissingFromTable.is_planted(),
+                keeps_relabelled_stamps: Bug::RelabelKeepsStamps.is_planted(),
                 resolved,
                 wiped_layers,
                 index_memory,
@@ -187,7 +185,6 @@ impl<P: Policy> Store<P> {
             device,
             events: Vec::new(),
             is_discarding_map: false,
-            policy: PhantomData,
         }
     }
 
@@ -196,7 +193,7 @@ impl<P: Policy> Store<P> {
     }
 
     fn uses_flush(&self) -> bool {
-        self.config.flash.map_or(self.config.volatile_cache, |flash| flash.volatile_cache) && !P::has(Bug::NoFlush)
+        self.config.flash.map_or(self.config.volatile_cache, |flash| flash.volatile_cache) && !Bug::NoFlush.is_planted()
     }
 
     fn writes_through(&self) -> bool {
@@ -495,7 +492,7 @@ impl<P: Policy> Store<P> {
         let needs_flush = self.uses_flush();
         let Phase::Running(running) = &mut self.phase else { return };
         running.log.on_written(seq);
-        if P::has(Bug::AckBeforeFlush) {
+        if Bug::AckBeforeFlush.is_planted() {
             let tokens = running.log.take_written_tokens();
             self.events.extend(tokens.into_iter().map(StoreEvent::Stored));
         }
@@ -545,7 +542,7 @@ impl<P: Policy> Store<P> {
 
     /// Starts running once the state is loaded. That state may have to be made durable before the mount is reported.
     fn run(&mut self, mut mounted: mount::Mounted) {
-        mounted.map.skips_frees = P::has(Bug::FreesMissingFromSpaceMap);
+        mounted.map.skips_frees = Bug::FreesMissingFromSpaceMap.is_planted();
         self.phase = Phase::Running(Box::new(Running::new(mounted)));
     }
 
@@ -554,7 +551,7 @@ impl<P: Policy> Store<P> {
         let identity = self.identity();
         let Phase::Running(running) = &mut self.phase else { return };
         running.retry_waiting(&mut self.state, &mut self.cache, &mut self.device, &mut self.events);
-        running.finish_mount(&mut self.events, uses_flush, P::has(Bug::DamagedTailVetoes));
+        running.finish_mount(&mut self.events, uses_flush, Bug::DamagedTailVetoes.is_planted());
         running.advance_wipe(&mut self.state, &mut self.device, &mut self.events);
         running.share_memory(&self.state, &mut self.cache);
         running.send_batches(&self.state, &mut self.device, writes_through);
@@ -567,7 +564,7 @@ impl<P: Policy> Store<P> {
             }
             // A finished checkpoint makes room in the ring, or lets mount end.
             running.send_batches(&self.state, &mut self.device, writes_through);
-            running.finish_mount(&mut self.events, uses_flush, P::has(Bug::DamagedTailVetoes));
+            running.finish_mount(&mut self.events, uses_flush, Bug::DamagedTailVetoes.is_planted());
             if running.checkpoint.is_some() {
                 break;
             }

@@ -166,7 +166,7 @@ impl View {
 }
 
 fn new_hybrid(config: &StoreConfig) -> Result<Hybrid, PairError> {
-    Ok(Hybrid::new(config, config.flash.ok_or(PairError::Missing)?, |_| false))
+    Ok(Hybrid::new(config, config.flash.ok_or(PairError::Missing)?))
 }
 
 fn drive(hybrid: &mut Hybrid, perform: Perform<'_>, is_done: impl Fn(&Hybrid) -> bool) -> Result<(), StoreError> {

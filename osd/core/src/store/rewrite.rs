@@ -16,8 +16,8 @@ use super::directory::Entry;
 use super::running::Running;
 use super::state::{PgMem, State};
 use super::{Phase, Store};
+use crate::bug::Bug;
 use crate::format::index_page::SLOTS;
-use crate::policy::{Bug, Policy};
 use ashlar_types::{ChunkId, PgId};
 use copy::Job;
 use std::collections::BTreeSet;
@@ -206,7 +206,7 @@ impl Running {
     }
 }
 
-impl<P: Policy> Store<P> {
+impl Store {
     /// Whether [`Store::rewrite`] has work.
     pub fn wants_rewrite(&self, extents_max: u16) -> bool {
         matches!(&self.phase, Phase::Running(running) if running.wants_rewrite(&self.state, extents_max))
@@ -268,7 +268,7 @@ impl<P: Policy> Store<P> {
         running.begin_checkpoint(state, &mut self.device);
         let rewrite = Rewrite::new(jobs, allowance, limits.extents_max, limits.yields && !is_seeking);
         running.checkpoint_mut().rewrite = Some(rewrite);
-        if P::has(Bug::MergeDuringRewrite) {
+        if Bug::MergeDuringRewrite.is_planted() {
             running.rewriter.chunks = BTreeSet::from([ChunkId::default()]);
         }
         RewriteStep::Begun

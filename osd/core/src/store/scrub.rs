@@ -19,7 +19,6 @@ use crate::format::directory_page::{DirectoryPage, PageRef};
 use crate::format::index_page::{IndexPage, PagePlace, QUARTERS};
 use crate::format::table::{self, Table};
 use crate::format::{Identity, PAGE_BYTES, Run};
-use crate::policy::Policy;
 use crate::{DiskOp, DiskResult};
 use ashlar_types::{ChunkId, PgId};
 use bytes::Bytes;
@@ -252,7 +251,7 @@ fn root_pages(state: &State, pg: PgId, root: &Root, last_checkpoint: u64) -> Vec
     pages
 }
 
-impl<P: Policy> Store<P> {
+impl Store {
     /// Verifies some of the store's own pages on the disk, and repairs them. Answered by [`StoreEvent::Scrubbed`].
     pub fn scrub(&mut self, token: Token, pg: PgId, scope: ScrubScope) {
         let pages = match (scope, &self.phase) {

@@ -2,11 +2,10 @@
 
 use super::api::{Accounting, Space};
 use super::{Phase, Store};
-use crate::policy::Policy;
 use ashlar_types::LayerId;
 use std::collections::BTreeSet;
 
-impl<P: Policy> Store<P> {
+impl Store {
     pub fn space(&self) -> Space {
         match &self.phase {
             Phase::Running(running) => running.space(&self.state),

@@ -1,7 +1,6 @@
 //! What the store counts, for metrics and for tests.
 
 use super::{Phase, Store};
-use crate::policy::Policy;
 use ashlar_types::BLOCK_BYTES;
 use ashlar_types::control::Fragmentation;
 
@@ -52,7 +51,7 @@ pub struct StoreStats {
     pub rewritten_bytes: u64,
 }
 
-impl<P: Policy> Store<P> {
+impl Store {
     /// For heartbeats: unlike [`Store::stats`], this takes constant time.
     pub fn fragmentation(&self) -> Fragmentation {
         let (mut found, block) = (Fragmentation::default(), u64::from(BLOCK_BYTES));

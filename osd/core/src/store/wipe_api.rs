@@ -3,11 +3,10 @@
 use super::state::State;
 use super::{Phase, Store, WipeReport};
 use crate::format::BlockAddr;
-use crate::policy::Policy;
 use ashlar_types::wipe::FreedWipes;
 use ashlar_types::{BLOCK_BYTES, IdSet, LayerId, PgId};
 
-impl<P: Policy> Store<P> {
+impl Store {
     /// Begins to wipe whatever was freed, or dropped by a record, before now; ended by [`StoreEvent::Wiped`](super::api::StoreEvent::Wiped). One at a
     /// time: while one is under way this does nothing and returns false.
     pub fn begin_wipe(&mut self) -> bool {

@@ -3,9 +3,9 @@
 use crate::support::MIB;
 use crate::support::node::{CLUSTER, ME, Node, PG, in_layer};
 use ashlar_osd_core::{ConnId, Event};
-use ashlar_sim_disk::rng::Rng;
 use ashlar_types::capability::{KeyRing, Secret, Signature};
 use ashlar_types::lineage::{OfferRule, StackRecord};
+use ashlar_types::rng::Rng;
 use ashlar_types::view::{Floor, Lineage, PgConfig};
 use ashlar_types::{
     AttachmentId, BLOCK_BYTES, BootId, ClusterId, Epoch, Generation, IdSet, KeyNumber, LayerId, OpId, OpNumber, OsdId,

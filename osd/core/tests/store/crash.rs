@@ -4,17 +4,18 @@
 use crate::support::model::{Block, Chunk, Model, Op, check_chunk, check_pg, check_space};
 use crate::support::workload::Workload;
 use crate::support::{MIB, Rig, config, formatted, formatted_as_released};
+use ashlar_osd_core::Bug;
 use ashlar_osd_core::store::StoreStats;
 use ashlar_osd_core::store::api::{ReadKind, StoreOp};
 use ashlar_osd_core::store::fsck::fsck;
 use ashlar_osd_core::store::inspect::{InspectWhat, inspect};
-use ashlar_osd_core::{Bug, Honest, Policy};
-use ashlar_sim_disk::{Rng, SimDisk};
+use ashlar_sim_disk::SimDisk;
+use ashlar_types::rng::Rng;
 use ashlar_types::{BlockRange, ChunkId, PgId, Version};
 
 /// A random history with its model after each operation.
-struct History<P: Policy> {
-    rig: Rig<P>,
+struct History {
+    rig: Rig,
     workload: Workload,
     /// `models[n]`: after `n` operations.
     models: Vec<Model>,
@@ -26,13 +27,13 @@ struct History<P: Policy> {
     first_token: u64,
 }
 
-impl<P: Policy> History<P> {
+impl History {
     /// `is_scattered`: single blocks over more index than there is memory for, so that checkpoints carry lone changes.
-    fn new(seed: u64, volatile_cache: bool, is_scattered: bool) -> History<P> {
+    fn new(seed: u64, volatile_cache: bool, is_scattered: bool) -> History {
         History::of(Workload::new(seed), seed, volatile_cache, is_scattered)
     }
 
-    fn of(mut workload: Workload, seed: u64, volatile_cache: bool, is_scattered: bool) -> History<P> {
+    fn of(mut workload: Workload, seed: u64, volatile_cache: bool, is_scattered: bool) -> History {
         let mut config = workload.configure(config(8 * MIB, MIB / 4, volatile_cache), seed);
         config.write_through = seed.is_multiple_of(2);
         if is_scattered {
@@ -55,7 +56,7 @@ impl<P: Policy> History<P> {
     }
 
     /// Of erasure-coded PGs; in each second one they split.
-    fn coded(seed: u64) -> History<P> {
+    fn coded(seed: u64) -> History {
         let mut history = History::new(seed, seed % 5 != 2, seed % 4 < 2);
         history.workload.row_blocks = Workload::coded(seed).row_blocks;
         if seed % 2 == 1 {
@@ -85,7 +86,7 @@ impl<P: Policy> History<P> {
 /// was found incomplete may be further back, and so may those of which it took back a merge.
 ///
 /// `had_crash`: an earlier recovery may have found that, and written it down, before it was cut short itself.
-fn check_recovered<P: Policy>(rig: &mut Rig<P>, history: &History<P>, had_crash: bool) -> Result<usize, String> {
+fn check_recovered(rig: &mut Rig, history: &History, had_crash: bool) -> Result<usize, String> {
     let History { models, acknowledged, .. } = history;
     let acknowledged = *acknowledged;
     rig.store.assert_invariants();
@@ -109,12 +110,7 @@ fn check_recovered<P: Policy>(rig: &mut Rig<P>, history: &History<P>, had_crash:
     Err(format!("after {acknowledged} acknowledged of {}: {why}", models.len() - 1))
 }
 
-fn check_against<P: Policy>(
-    rig: &mut Rig<P>,
-    history: &History<P>,
-    reached: usize,
-    has_undone: bool,
-) -> Result<(), String> {
+fn check_against(rig: &mut Rig, history: &History, reached: usize, has_undone: bool) -> Result<(), String> {
     let History { models, acknowledged, .. } = history;
     let acknowledged = *acknowledged;
     let model = &models[reached];
@@ -156,7 +152,7 @@ fn check_against<P: Policy>(
 
 /// What the models would be after what was not acknowledged, up to `reached`, if some of the pushes among that had never come: a push that is undone
 /// takes no merge back.
-fn without_pushes<P: Policy>(history: &History<P>, reached: usize) -> Vec<Model> {
+fn without_pushes(history: &History, reached: usize) -> Vec<Model> {
     const PUSHES_MAX: u32 = 5;
     let History { models, ops, acknowledged, .. } = history;
     let ops = &ops[*acknowledged..reached];
@@ -180,19 +176,14 @@ fn without_pushes<P: Policy>(history: &History<P>, reached: usize) -> Vec<Model>
 }
 
 /// Crashes a copy of the disk now, mounts it, maybe crashing again on the way, and checks.
-fn crash_and_check<P: Policy>(
-    history: &History<P>,
-    rng: &mut Rng,
-    disk: &SimDisk,
-    by_power: bool,
-) -> Result<usize, String> {
+fn crash_and_check(history: &History, rng: &mut Rng, disk: &SimDisk, by_power: bool) -> Result<usize, String> {
     let mut disk = disk.clone();
     if by_power {
         disk.crash(rng)
     } else {
         disk.kill(rng)
     }
-    let mut rig: Rig<P> = Rig::new(history.rig.config.clone(), disk, rng.next_u64());
+    let mut rig = Rig::new(history.rig.config.clone(), disk, rng.next_u64());
     rig.poll();
     let had_crash = rng.one_in(3);
     if had_crash {
@@ -216,7 +207,7 @@ fn crash_and_check<P: Policy>(
     let has_undone = rig.mounted.as_ref().is_some_and(|r| r.findings.iter().any(|f| f.contains("undone")));
     if rng.one_in(2) {
         rig.disk.crash(rng);
-        let mut again: Rig<P> = Rig::new(rig.config.clone(), rig.disk.clone(), rng.next_u64());
+        let mut again = Rig::new(rig.config.clone(), rig.disk.clone(), rng.next_u64());
         again.run();
         if again.mounted.is_none() {
             return Err(format!("second mount: {:?}", again.failed));
@@ -235,7 +226,7 @@ fn crash_and_check<P: Policy>(
 }
 
 /// EC4 counts on what a mount says of an undecided write's data. That of an erasure-coded one can be read only when it is committed.
-fn check_good_writes<P: Policy>(rig: &mut Rig<P>) -> Result<(), String> {
+fn check_good_writes(rig: &mut Rig) -> Result<(), String> {
     for pg in rig.store.pgs().collect::<Vec<_>>() {
         for (chunk, _) in rig.store.chunks(pg, None, usize::MAX) {
             let good = rig.store.prepared_of(pg, chunk).take_while(|p| p.data_good && !p.write.change.is_merge());
@@ -263,13 +254,13 @@ struct Crashes {
     rewritten_bytes: u64,
 }
 
-fn run<P: Policy>(seed: u64, operations: usize, volatile_cache: bool) -> Result<u64, String> {
-    let history: History<P> = History::new(seed, volatile_cache, false);
+fn run(seed: u64, operations: usize, volatile_cache: bool) -> Result<u64, String> {
+    let history = History::new(seed, volatile_cache, false);
     run_history(history, seed, operations).map(|crashes| crashes.all)
 }
 
 /// Runs a history, failing at every action; the first thing that is wrong.
-fn run_history<P: Policy>(mut history: History<P>, seed: u64, operations: usize) -> Result<Crashes, String> {
+fn run_history(mut history: History, seed: u64, operations: usize) -> Result<Crashes, String> {
     let mut rng = Rng::new(seed + 1_000_000);
     let mut crashes = Crashes::default();
     while history.models.len() <= operations {
@@ -315,7 +306,7 @@ fn run_history<P: Policy>(mut history: History<P>, seed: u64, operations: usize)
 fn what_was_stored_survives_a_power_failure_at_any_disk_action() {
     let mut crashes = 0;
     for seed in 0..6 {
-        crashes += run::<Honest>(seed, 120, seed % 3 != 2).unwrap_or_else(|e| panic!("{e}"));
+        crashes += run(seed, 120, seed % 3 != 2).unwrap_or_else(|e| panic!("{e}"));
     }
     assert!(crashes > 1000, "{crashes}");
 }
@@ -329,7 +320,7 @@ fn has_change_pages(disk: &SimDisk) -> bool {
 fn lone_changes_survive_a_power_failure_at_any_disk_action() {
     let mut crashes = Crashes::default();
     for seed in 100..106 {
-        let history: History<Honest> = History::new(seed, seed % 3 != 2, true);
+        let history = History::new(seed, seed % 3 != 2, true);
         let more = run_history(history, seed, 200).unwrap_or_else(|e| panic!("{e}"));
         crashes.all += more.all;
         crashes.with_lone_changes += more.with_lone_changes;
@@ -340,23 +331,22 @@ fn lone_changes_survive_a_power_failure_at_any_disk_action() {
 #[test]
 fn splits_survive_a_power_failure_at_any_disk_action() {
     for seed in 200..212 {
-        let mut history: History<Honest> = History::new(seed, seed % 3 != 2, seed % 4 < 2);
+        let mut history = History::new(seed, seed % 3 != 2, seed % 4 < 2);
         (history.workload.pgs, history.workload.pgs_max) = (1, 8);
         run_history(history, seed, 100).unwrap_or_else(|e| panic!("{e}"));
     }
 }
 
 /// A history with rewrites, and with merges into chunks that do not exist yet.
-fn run_merges<P: Policy>(seed: u64) -> Result<Crashes, String> {
-    let mut history: History<P> = if seed % 4 == 3 { History::coded(seed) } else { History::new(seed, true, false) };
+fn run_merges(seed: u64) -> Result<Crashes, String> {
+    let mut history: History = if seed % 4 == 3 { History::coded(seed) } else { History::new(seed, true, false) };
     (history.workload.pgs, history.workload.chunks, history.workload.has_many_merges) = (1, 8, true);
     run_history(history, seed, 150)
 }
 
 #[test]
 fn relabelling_and_rewriting_survive_a_power_failure_at_any_disk_action() {
-    let all: Vec<Crashes> =
-        (400..406).map(|seed| run_merges::<Honest>(seed).unwrap_or_else(|e| panic!("{e}"))).collect();
+    let all: Vec<Crashes> = (400..406).map(|seed| run_merges(seed).unwrap_or_else(|e| panic!("{e}"))).collect();
     let (relabelled, rewritten) = all.iter().fold((0, 0), |(a, b), c| (a + c.relabelled_chunks, b + c.rewritten_bytes));
     assert!(relabelled >= 5 && rewritten > 100 * 4096, "{all:?}");
 }
@@ -365,7 +355,7 @@ fn relabelling_and_rewriting_survive_a_power_failure_at_any_disk_action() {
 fn erasure_coded_chunks_survive_a_power_failure_at_any_disk_action() {
     let mut crashes = Crashes::default();
     for seed in 300..304 {
-        let more = run_history(History::<Honest>::coded(seed), seed, 130).unwrap_or_else(|e| panic!("{e}"));
+        let more = run_history(History::coded(seed), seed, 130).unwrap_or_else(|e| panic!("{e}"));
         crashes.all += more.all;
         crashes.with_lone_changes += more.with_lone_changes;
     }
@@ -377,7 +367,7 @@ fn erasure_coded_chunks_survive_a_power_failure_at_any_disk_action() {
 #[ignore = "the same for more seeds and longer histories: some minutes"]
 fn erasure_coded_chunks_survive_a_power_failure_over_many_seeds() {
     for seed in 2000..2040 {
-        run_history(History::<Honest>::coded(seed), seed, 200).unwrap_or_else(|e| panic!("{e}"));
+        run_history(History::coded(seed), seed, 200).unwrap_or_else(|e| panic!("{e}"));
     }
 }
 
@@ -386,21 +376,21 @@ fn erasure_coded_chunks_survive_a_power_failure_over_many_seeds() {
 #[ignore = "the same for more seeds and longer histories: some minutes"]
 fn what_was_stored_survives_a_power_failure_over_many_seeds() {
     for seed in 1000..1020 {
-        run::<Honest>(seed, 250, seed % 3 != 2).unwrap_or_else(|e| panic!("{e}"));
-        let scattered: History<Honest> = History::new(seed, seed % 3 != 2, true);
+        run(seed, 250, seed % 3 != 2).unwrap_or_else(|e| panic!("{e}"));
+        let scattered = History::new(seed, seed % 3 != 2, true);
         run_history(scattered, seed, 400).unwrap_or_else(|e| panic!("{e}"));
     }
 }
 
-fn run_hybrid<P: Policy>(seed: u64, operations: usize) -> Result<u64, String> {
-    let mut history: History<P> = History::of(Workload::hybrid(seed), seed, seed % 7 != 5, seed % 4 == 2);
+fn run_hybrid(seed: u64, operations: usize) -> Result<u64, String> {
+    let mut history = History::of(Workload::hybrid(seed), seed, seed % 7 != 5, seed % 4 == 2);
     history.workload.has_many_merges = seed.is_multiple_of(3);
     run_history(history, seed, operations).map(|crashes| crashes.all)
 }
 
 #[test]
 fn a_hybrid_store_survives_a_power_failure_at_any_action_of_either_device() {
-    let crashes: u64 = (0..5).map(|seed| run_hybrid::<Honest>(seed, 100).unwrap_or_else(|e| panic!("{e}"))).sum();
+    let crashes: u64 = (0..5).map(|seed| run_hybrid(seed, 100).unwrap_or_else(|e| panic!("{e}"))).sum();
     assert!(crashes > 1000, "{crashes}");
 }
 
@@ -408,38 +398,29 @@ fn a_hybrid_store_survives_a_power_failure_at_any_action_of_either_device() {
 #[ignore = "the same for more seeds and longer histories: some minutes"]
 fn a_hybrid_store_survives_a_power_failure_over_many_seeds() {
     for seed in 3000..3020 {
-        run_hybrid::<Honest>(seed, 200).unwrap_or_else(|e| panic!("{e}"));
-    }
-}
-
-#[derive(Debug)]
-struct Planted<const BUG: u8>;
-
-impl<const BUG: u8> Policy for Planted<BUG> {
-    fn has(bug: Bug) -> bool {
-        bug as u8 == BUG
+        run_hybrid(seed, 200).unwrap_or_else(|e| panic!("{e}"));
     }
 }
 
 #[test]
 fn a_store_that_answers_before_the_flush_is_found_out() {
-    assert!((0..3).any(|seed| run::<Planted<{ Bug::AckBeforeFlush as u8 }>>(seed, 60, true).is_err()));
+    Bug::AckBeforeFlush.plant();
+    assert!((0..3).any(|seed| run(seed, 60, true).is_err()));
 }
 
 #[test]
 fn a_store_that_never_flushes_is_found_out() {
-    assert!((0..3).any(|seed| run::<Planted<{ Bug::NoFlush as u8 }>>(seed, 60, true).is_err()));
-}
-
-/// The store's own assertions count as finding it, too.
-fn is_found_out<const BUG: u8>() -> bool {
-    (400..440).any(|seed| !std::panic::catch_unwind(|| run_merges::<Planted<BUG>>(seed).is_ok()).unwrap_or(false))
+    Bug::NoFlush.plant();
+    assert!((0..3).any(|seed| run(seed, 60, true).is_err()));
 }
 
 #[test]
 fn the_bugs_that_are_planted_in_format_2_are_found_out() {
-    assert!(is_found_out::<{ Bug::FreesMissingFromSpaceMap as u8 }>());
-    assert!(is_found_out::<{ Bug::FencesMissingFromTable as u8 }>());
-    assert!(is_found_out::<{ Bug::RelabelKeepsStamps as u8 }>());
-    assert!(is_found_out::<{ Bug::MergeDuringRewrite as u8 }>());
+    use Bug::{FencesMissingFromTable, FreesMissingFromSpaceMap, MergeDuringRewrite, RelabelKeepsStamps};
+    for bug in [FreesMissingFromSpaceMap, FencesMissingFromTable, RelabelKeepsStamps, MergeDuringRewrite] {
+        bug.plant();
+        // The store's own assertions count as finding it, too.
+        let passes = |seed| std::panic::catch_unwind(|| run_merges(seed).is_ok()).unwrap_or(false);
+        assert!(!(400..440).all(passes), "{bug:?}");
+    }
 }

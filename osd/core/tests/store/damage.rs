@@ -7,8 +7,9 @@ use ashlar_osd_core::store::Store;
 use ashlar_osd_core::store::api::{MergeRefusal, ReadKind, StoreConfig, StoreError, StoreOp};
 use ashlar_osd_core::store::fsck::fsck;
 use ashlar_osd_core::store::inspect::{InspectWhat, inspect};
-use ashlar_osd_core::{Bug, DiskOp, Honest, Policy};
-use ashlar_sim_disk::{Fault, Rng, SimDisk};
+use ashlar_osd_core::{Bug, DiskOp};
+use ashlar_sim_disk::{Fault, SimDisk};
+use ashlar_types::rng::Rng;
 use ashlar_types::{BlockIndex, BlockRange, ChunkId, ChunkIndex, ClusterId, LayerId, OsdId, PgId, PoolId};
 use ashlar_wire::{BlockState, Change, JoinMeta, PushedBlock};
 
@@ -18,7 +19,7 @@ const UPPER: ChunkId = ChunkId { layer: LayerId(2), ..CHUNK };
 const LOG_AT: u64 = 128 << 10;
 
 struct Bench {
-    rig: Rig<Honest>,
+    rig: Rig,
     model: Model,
     workload: Workload,
 }
@@ -189,20 +190,13 @@ fn a_merge_into_a_torn_push_is_undone_for_both_chunks() {
     check(&mut bench.tear(), &before, &|_, _, _, _| false).expect("both chunks are as they were");
 }
 
-#[derive(Debug)]
-struct Vetoes;
-impl Policy for Vetoes {
-    fn has(bug: Bug) -> bool {
-        bug == Bug::DamagedTailVetoes
-    }
-}
-
 #[test]
 fn the_plant_hides_damage() {
     let mut bench = Bench::new(small());
     (0..5).for_each(|i| bench.write(i, 100 + u64::from(i)));
     bench.rig.disk.rot(LOG_AT + 2 * 4096 + 200, 3);
-    let rig: Rig<Vetoes> = Rig::mount(bench.rig.config, bench.rig.disk, 2);
+    Bug::DamagedTailVetoes.plant();
+    let rig = Rig::mount(bench.rig.config, bench.rig.disk, 2);
     assert!(rig.mounted.is_some_and(|r| !r.damaged));
 }
 
@@ -333,7 +327,7 @@ fn lost_and_misdirected_writes_are_never_believed() {
         // The running store knows what it wrote; what reads bring is right or bad.
         check(&mut bench.rig, &bench.model, &|_, _, _, _| true).expect("right or bad");
         let Bench { rig, model, .. } = bench;
-        let mut rig: Rig<Honest> = Rig::new(rig.config, rig.disk, seed);
+        let mut rig = Rig::new(rig.config, rig.disk, seed);
         rig.run();
         let Some(report) = rig.mounted.clone() else { continue };
         if !report.damaged {
@@ -365,7 +359,7 @@ fn a_failed_write_or_flush_latches_the_store() {
 }
 
 fn failure_of(config: StoreConfig, disk: SimDisk) -> StoreError {
-    let mut rig: Rig<Honest> = Rig::new(config, disk, 1);
+    let mut rig = Rig::new(config, disk, 1);
     rig.run();
     rig.failed.expect("it does not mount")
 }
@@ -382,7 +376,7 @@ fn foreign_blank_and_shrunken_disks_are_refused_by_name() {
     let other = StoreConfig { capacity: 8 * MIB, ..config.clone() };
     assert!(matches!(failure_of(other, disk), StoreError::TooSmall { .. }));
     let tiny = StoreConfig { capacity: MIB, ..config };
-    assert!(matches!(Store::<Honest>::format(&tiny), Err(StoreError::TooSmall { .. })));
+    assert!(matches!(Store::format(&tiny), Err(StoreError::TooSmall { .. })));
 }
 
 #[test]
@@ -424,7 +418,7 @@ fn random_damage_is_refused_reported_or_found_when_read() {
         ] {
             let _ = inspect(&mut |at, len| disk.read_now(at, len), what).to_string();
         }
-        let mut rig: Rig<Honest> = Rig::new(bench.rig.config.clone(), disk, seed);
+        let mut rig = Rig::new(bench.rig.config.clone(), disk, seed);
         rig.run();
         match rig.mounted.clone() {
             None => {

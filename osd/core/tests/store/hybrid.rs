@@ -14,8 +14,9 @@ use ashlar_osd_core::format::{checkpoint, directory_page};
 use ashlar_osd_core::store::IoClass;
 use ashlar_osd_core::store::api::{FlashConfig, ReadKind, StoreConfig};
 use ashlar_osd_core::store::pair::{self, Drained, Medium};
-use ashlar_sim_disk::{Fault, Rng};
+use ashlar_sim_disk::Fault;
 use ashlar_types::control::CacheStats;
+use ashlar_types::rng::Rng;
 use ashlar_types::{BlockIndex, BlockRange};
 
 const FLASH_BYTES: u64 = 12 * MIB;

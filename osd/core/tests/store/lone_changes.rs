@@ -4,10 +4,10 @@
 use crate::support::model::{Model, Op, check, contents};
 use crate::support::workload::Workload;
 use crate::support::{MIB, Rig, config, formatted, formatted_as_released};
+use ashlar_osd_core::store::StoreStats;
 use ashlar_osd_core::store::api::{ReadKind, StoreConfig, StoreError, StoreOp};
 use ashlar_osd_core::store::fsck::fsck;
 use ashlar_osd_core::store::inspect::{InspectWhat, Inspection, inspect};
-use ashlar_osd_core::{Honest, store::StoreStats};
 use ashlar_sim_disk::SimDisk;
 use ashlar_types::wipe::FreedWipes;
 use ashlar_types::{BlockIndex, BlockRange, ChunkId, ChunkIndex, IdSet, LayerId, PgId, PoolId, Version};
@@ -24,7 +24,7 @@ fn chunk(index: u32) -> ChunkId {
 }
 
 struct Scattered {
-    rig: Rig<Honest>,
+    rig: Rig,
     model: Model,
     workload: Workload,
     tag: u64,
@@ -225,7 +225,7 @@ fn a_damaged_change_page_refuses_the_mount() {
     scattered.rig.disk.rot(page * 4096 + 100, 3);
     let report = fsck(&mut |at, len| scattered.rig.disk.read_now(at, len), false);
     assert!(report.problems.iter().any(|problem| problem.contains("change page")), "{report}");
-    let mut rig: Rig<Honest> = Rig::new(scattered.rig.config, scattered.rig.disk, 3);
+    let mut rig = Rig::new(scattered.rig.config, scattered.rig.disk, 3);
     rig.run();
     assert!(matches!(rig.failed, Some(StoreError::Corrupt { structure: "change page", .. })), "{:?}", rig.failed);
 }

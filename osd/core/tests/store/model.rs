@@ -3,7 +3,6 @@
 use crate::support::model::{Model, check, check_space};
 use crate::support::workload::Workload;
 use crate::support::{MIB, Rig, config, formatted, formatted_as_released};
-use ashlar_osd_core::Honest;
 use ashlar_osd_core::store::NextBelow;
 use ashlar_osd_core::store::api::ReadKind;
 use ashlar_types::{BlockIndex, ChunkId, ChunkIndex, LayerId, Version};
@@ -28,7 +27,7 @@ fn run_workload(
     config.write_through = seed % 4 < 2;
     workload.upgrades = seed % 5 == 1;
     let disk = if workload.upgrades { formatted_as_released(&config) } else { formatted(&config) };
-    let mut rig: Rig<Honest> = Rig::mount(config, disk, seed);
+    let mut rig = Rig::mount(config, disk, seed);
     let mut model = Model::default();
     let (mut submitted, mut with_lone_changes) = (0, 0);
     for step in 0..steps {
@@ -181,7 +180,7 @@ struct Told {
 }
 
 /// Goes through a stack of all layers there are, as a read does whose top layer has nothing.
-fn walk_down(rig: &mut Rig<Honest>, workload: &mut Workload, model: &Model, told: &mut Told) {
+fn walk_down(rig: &mut Rig, workload: &mut Workload, model: &Model, told: &mut Told) {
     let (pg, index) = (workload.pg(), ChunkIndex(workload.rng.below(u64::from(workload.chunks)) as u32));
     let Some(chunks) = model.pgs.get(&pg).map(|of| &of.chunks) else { return };
     let mut layers: Vec<LayerId> = chunks.keys().map(|chunk| chunk.layer).collect();
@@ -234,7 +233,7 @@ fn the_resolved_index_passes_over_no_layer_that_has_a_block() {
         // Of the maps one each is kept of the smaller ones.
         config.index_cache_bytes = if seed % 3 == 0 { 4096 } else { MIB };
         let disk = formatted(&config);
-        let mut rig: Rig<Honest> = Rig::mount(config, disk, seed);
+        let mut rig = Rig::mount(config, disk, seed);
         let mut workload = if seed < 112 { Workload::new(seed) } else { Workload::coded(seed) };
         let mut model = Model::default();
         workload.layers = 5;

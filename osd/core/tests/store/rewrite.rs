@@ -6,7 +6,7 @@ use ashlar_osd_core::DiskOp;
 use ashlar_osd_core::store::api::{ReadKind, StoreConfig};
 use ashlar_osd_core::store::pair::Medium;
 use ashlar_osd_core::store::{RewriteLimits, RewriteStep};
-use ashlar_sim_disk::Rng;
+use ashlar_types::rng::Rng;
 use ashlar_types::{BlockRange, Tick};
 
 /// A disk that is 80 % full of a volume whose blocks were all overwritten in random order.

@@ -9,8 +9,8 @@ use ashlar_osd_core::format::{change_page, checkpoint, directory_page, index_pag
 use ashlar_osd_core::store::ScrubScope;
 use ashlar_osd_core::store::api::StoreConfig;
 use ashlar_osd_core::store::fsck::fsck;
-use ashlar_sim_disk::Rng;
 use ashlar_types::PgId;
+use ashlar_types::rng::Rng;
 
 /// Damages all pages of these kinds on the disk, whether or not they are in use.
 fn rot_pages(rig: &mut Rig, magics: &[u64]) {

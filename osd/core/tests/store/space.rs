@@ -4,7 +4,6 @@
 use crate::support::model::{Model, Op, check, contents, crc_of};
 use crate::support::workload::Workload;
 use crate::support::{MIB, Rig, config, formatted};
-use ashlar_osd_core::Honest;
 use ashlar_osd_core::store::api::{ReadKind, StoreError, StoreOp};
 use ashlar_osd_core::store::fsck::fsck;
 use ashlar_types::{BlockIndex, BlockRange, ChunkId, ChunkIndex, Epoch, LayerId, PgId, PoolId, Seq, Version};
@@ -17,14 +16,7 @@ fn chunk(index: u32) -> ChunkId {
     ChunkId { layer: LayerId(1), index: ChunkIndex(index) }
 }
 
-fn write(
-    rig: &mut Rig<Honest>,
-    model: &mut Model,
-    workload: &mut Workload,
-    to: ChunkId,
-    range: BlockRange,
-    tags: Vec<u64>,
-) {
+fn write(rig: &mut Rig, model: &mut Model, workload: &mut Workload, to: ChunkId, range: BlockRange, tags: Vec<u64>) {
     let op = workload.prepare_of(model, PG, to, range, tags);
     model.apply(&op);
     rig.submit(op.op);
@@ -42,7 +34,7 @@ fn a_destage_or_a_merge_touches_the_same_quarters_before_and_after_its_commit() 
     for is_merge in [false, true] {
         let config = config(16 * MIB, MIB / 4, true);
         let disk = formatted(&config);
-        let mut rig: Rig<Honest> = Rig::mount(config, disk, 1);
+        let mut rig = Rig::mount(config, disk, 1);
         let (mut model, mut workload) = (Model::default(), Workload::new(1));
         let (lower, upper) = (chunk(0), ChunkId { layer: LayerId(2), ..chunk(0) });
         let ends = [255, 768].map(|block| BlockRange::new(BlockIndex(block), 1).expect("a block"));
@@ -71,7 +63,7 @@ fn a_destage_or_a_merge_touches_the_same_quarters_before_and_after_its_commit() 
 fn a_full_disk_takes_overwrites_discards_and_deletes_and_gives_back_what_they_free() {
     let config = config(16 * MIB, MIB / 4, true);
     let disk = formatted(&config);
-    let mut rig: Rig<Honest> = Rig::mount(config, disk, 1);
+    let mut rig = Rig::mount(config, disk, 1);
     let (mut model, mut workload) = (Model::default(), Workload::new(1));
     let empty = rig.store.space();
     let (mut tag, mut discards) = (0, 0);
@@ -136,7 +128,7 @@ fn a_full_disk_takes_overwrites_discards_and_deletes_and_gives_back_what_they_fr
 fn a_disk_that_is_full_of_index_pages_is_taken_out_of_service() {
     let config = config(4 * MIB, MIB / 4, true);
     let disk = formatted(&config);
-    let mut rig: Rig<Honest> = Rig::mount(config, disk, 1);
+    let mut rig = Rig::mount(config, disk, 1);
     let (mut model, mut workload) = (Model::default(), Workload::new(1));
     for index in 0..2000 {
         let op = workload.prepare_of(&model, PG, chunk(index), BlockRange::WHOLE, vec![]);
@@ -161,7 +153,7 @@ fn a_tiny_store_runs_for_ever() {
     let mut config = config(4 * MIB, MIB / 4, true);
     config.index_cache_bytes = 4 * 4096;
     let disk = formatted(&config);
-    let mut rig: Rig<Honest> = Rig::mount(config, disk, 5);
+    let mut rig = Rig::mount(config, disk, 5);
     let (mut model, mut workload) = (Model::default(), Workload::new(5));
     let (mut checkpoints, mut batches) = (0, 0);
     for step in 0..30_000u32 {
@@ -204,11 +196,11 @@ fn whole_chunk(payload: &Bytes, index: u32) -> StoreOp {
     StoreOp::Push { pg: PG, chunk, from, to, blocks, stripes: Default::default(), ids, payload }
 }
 
-fn filled(chunks: u32) -> Rig<Honest> {
+fn filled(chunks: u32) -> Rig {
     let mut config = config(u64::from(chunks) * 5 * MIB + 64 * MIB, 16 * MIB, true);
     config.index_cache_bytes = 4 * MIB;
     let disk = formatted(&config);
-    let mut rig: Rig<Honest> = Rig::mount(config, disk, 1);
+    let mut rig = Rig::mount(config, disk, 1);
     let payload = contents(&[1; 1024]);
     for index in 0..chunks {
         rig.submit(whole_chunk(&payload, index));
@@ -240,7 +232,7 @@ fn device_bytes_for_each_client_byte_stay_low() {
     for (depth, most) in [(1u32, 3.2), (32, 1.8)] {
         let config = config(256 * MIB, 16 * MIB, true);
         let disk = formatted(&config);
-        let mut rig: Rig<Honest> = Rig::mount(config, disk, 1);
+        let mut rig = Rig::mount(config, disk, 1);
         let (mut model, mut workload) = (Model::default(), Workload::new(1));
         let before = rig.store.stats();
         let (mut answered, mut commits) = (0u32, Vec::new());

@@ -6,14 +6,14 @@ use ashlar_osd_core::format::index_page::{self, IndexPage, Slot};
 use ashlar_osd_core::format::{BlockAddr, Identity, table};
 use ashlar_osd_core::store::api::{ReadKind, StoreError, StoreOp};
 use ashlar_osd_core::store::fsck::fsck;
-use ashlar_osd_core::{Honest, Policy};
-use ashlar_sim_disk::{Rng, SimDisk};
+use ashlar_sim_disk::SimDisk;
+use ashlar_types::rng::Rng;
 use ashlar_types::view::{Fences, Floor};
 use ashlar_types::{BlockRange, LayerId, VolumeId};
 use bytes::Bytes;
 
 /// The pages of a kind that are in use.
-fn pages<P: Policy>(rig: &Rig<P>, magic: u64) -> Vec<(u64, Bytes)> {
+fn pages(rig: &Rig, magic: u64) -> Vec<(u64, Bytes)> {
     let of_kind = rig.disk.blocks_from(LOG_BYTES).filter(|(_, page)| page[..8] == magic.to_le_bytes());
     of_kind.filter(|(at, _)| !rig.store.is_free(*at)).map(|(at, page)| (at, page.clone())).collect()
 }
@@ -146,7 +146,7 @@ fn damage_to_any_table_page_is_refused_or_repaired() {
         let mut disk = volume.rig.disk.clone();
         disk.rot(at + 70, 3);
         assert_ne!(problems(&disk), "");
-        let mut rig: Rig<Honest> = Rig::new(volume.rig.config.clone(), disk, 1);
+        let mut rig = Rig::new(volume.rig.config.clone(), disk, 1);
         rig.run();
         if let Some(error) = rig.failed {
             assert!(matches!(error, StoreError::Corrupt { structure: "fence table", .. }), "{error}");

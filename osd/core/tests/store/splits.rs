@@ -6,7 +6,7 @@ use crate::support::{MIB, Rig, config, formatted};
 use ashlar_osd_core::store::api::{ReadKind, StoreOp};
 use ashlar_osd_core::store::fsck::fsck;
 use ashlar_osd_core::store::inspect::{InspectWhat, inspect};
-use ashlar_sim_disk::Rng;
+use ashlar_types::rng::Rng;
 use ashlar_types::split::Split;
 use ashlar_types::{BlockIndex, BlockRange, ChunkId, ChunkIndex, Epoch, LayerId, PgId, PoolId};
 
@@ -30,7 +30,7 @@ fn split(chunks: Vec<ChunkId>) -> Op {
 fn with_chunks(count: u32) -> (Rig, Model) {
     let mut config = config(64 * MIB, MIB / 4, true);
     config.index_cache_bytes = 2 * 4096;
-    let mut rig: Rig = Rig::mount(config.clone(), formatted(&config), 1);
+    let mut rig = Rig::mount(config.clone(), formatted(&config), 1);
     let (mut workload, mut model) = (Workload::new(1), Model::default());
     for index in 0..count {
         let write = workload.prepare_of(&model, PARENT, chunk(index), first_block(), vec![u64::from(index) + 1]);
@@ -69,7 +69,7 @@ fn a_split_of_several_records_is_whole_or_not_at_all() {
         let log = format!("{:?}", inspect(&mut |at, len| disk.read_now(at, len), InspectWhat::Log));
         (log.contains("is_first: true") && !log.contains("is_last: true")).then_some(disk)
     });
-    let mut rig: Rig = Rig::mount(rig.config, cut_short.expect("some of its records are in the log"), 2);
+    let mut rig = Rig::mount(rig.config, cut_short.expect("some of its records are in the log"), 2);
     assert!(is(&rig, &before));
     rig.submit(op.op);
     rig.run();

@@ -5,7 +5,6 @@ use crate::support::model::{Model, Op, Tag, check};
 use crate::support::tags::{check_gone, dead, decide_suspects, drop_bad_chunks, tags_in_store, tags_on, wipe};
 use crate::support::workload::Workload;
 use crate::support::{MIB, Rig, config, formatted};
-use ashlar_osd_core::Honest;
 use ashlar_osd_core::store::api::StoreOp;
 use ashlar_types::{BlockIndex, BlockRange, ChunkId, ChunkIndex, LayerId, PgId, PoolId};
 use std::collections::BTreeSet;
@@ -26,7 +25,7 @@ fn run_workload(
     let mut config = workload.configure(config(16 * MIB, MIB / 4, volatile_cache), seed);
     config.write_through = seed % 4 < 2;
     config.index_cache_bytes = index_cache_bytes;
-    let mut rig: Rig<Honest> = Rig::mount(config.clone(), formatted(&config), seed);
+    let mut rig = Rig::mount(config.clone(), formatted(&config), seed);
     let mut model = Model::default();
     let mut written = BTreeSet::new();
     let mut under_way: Option<BTreeSet<Tag>> = None;
@@ -73,7 +72,7 @@ fn run_workload(
         if under_way.is_some() && workload.rng.one_in(25) {
             let mut disk = rig.disk.clone();
             disk.crash(&mut workload.rng);
-            let mut again: Rig<Honest> = Rig::mount(config.clone(), disk, workload.rng.next_u64());
+            let mut again = Rig::mount(config.clone(), disk, workload.rng.next_u64());
             decide_suspects(&mut again);
             drop_bad_chunks(&mut again);
             wipe(&mut again);
@@ -158,9 +157,9 @@ fn chunk(layer: u64) -> ChunkId {
 }
 
 /// A store with one chunk of so many blocks, committed and stored.
-fn with_chunk(blocks: u16) -> (Rig<Honest>, Model, Workload) {
+fn with_chunk(blocks: u16) -> (Rig, Model, Workload) {
     let config = config(16 * MIB, MIB / 4, true);
-    let mut rig: Rig<Honest> = Rig::mount(config.clone(), formatted(&config), 1);
+    let mut rig = Rig::mount(config.clone(), formatted(&config), 1);
     let (mut model, mut workload) = (Model::default(), Workload::new(1));
     let range = BlockRange::new(BlockIndex(0), blocks).expect("inside");
     let tags: Vec<Tag> = (1_000_000..1_000_000 + u64::from(blocks)).collect();
@@ -172,7 +171,7 @@ fn with_chunk(blocks: u16) -> (Rig<Honest>, Model, Workload) {
     (rig, model, workload)
 }
 
-fn commit(rig: &mut Rig<Honest>, model: &mut Model, version: ashlar_types::Version) {
+fn commit(rig: &mut Rig, model: &mut Model, version: ashlar_types::Version) {
     let op = StoreOp::Resolve { pg: PG, commit: vec![(chunk(1), version)], rollback: vec![], rolled_back: vec![] };
     model.apply(&Op { op: op.clone(), tags: vec![] });
     rig.submit(op);

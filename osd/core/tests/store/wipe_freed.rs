@@ -7,22 +7,12 @@ use crate::support::workload::Workload;
 use crate::support::{MIB, Rig, config, formatted};
 use ashlar_osd_core::format::superblock::LOG_AT;
 use ashlar_osd_core::store::api::StoreOp;
-use ashlar_osd_core::{Bug, DiskOp, Honest, Policy};
+use ashlar_osd_core::{Bug, DiskOp};
 use ashlar_types::wipe::FreedWipes;
 use ashlar_types::{BlockIndex, BlockRange, ChunkId, ChunkIndex, IdSet, LayerId, PgId, PoolId};
 use std::collections::{BTreeMap, BTreeSet};
 
 const PG: PgId = PgId { pool: PoolId(1), index: 0 };
-
-/// F1: what is found at a checkpoint is forgotten.
-#[derive(Debug)]
-struct Forgets;
-
-impl Policy for Forgets {
-    fn has(bug: Bug) -> bool {
-        bug == Bug::ReplacedNotWiped
-    }
-}
 
 /// All layers, or each second one.
 fn told(all: bool) -> FreedWipes {
@@ -42,7 +32,7 @@ fn layer_of(op: &StoreOp) -> Option<LayerId> {
 }
 
 /// As the OSD does it while nothing else goes on.
-fn wipe_owed(rig: &mut Rig<impl Policy>) {
+fn wipe_owed(rig: &mut Rig) {
     for _ in 0..1_000_000 {
         rig.run();
         if rig.store.wants_checkpoint_for_wipe() {
@@ -57,12 +47,7 @@ fn wipe_owed(rig: &mut Rig<impl Policy>) {
 }
 
 /// What layers that wipe have given up, whether it is on the disk or not.
-fn given_up(
-    rig: &Rig<impl Policy>,
-    model: &Model,
-    told: &FreedWipes,
-    written: &BTreeMap<Tag, LayerId>,
-) -> BTreeSet<Tag> {
+fn given_up(rig: &Rig, model: &Model, told: &FreedWipes, written: &BTreeMap<Tag, LayerId>) -> BTreeSet<Tag> {
     let is_wiped = |tag: &Tag| told.layers.contains(written[tag]);
     let wiped: BTreeSet<Tag> = written.keys().filter(|tag| is_wiped(tag)).copied().collect();
     dead(rig, model, &wiped).into_iter().filter(is_wiped).collect()
@@ -70,8 +55,8 @@ fn given_up(
 
 /// A history with quiet times in it, after each of which the disk is searched, as it is and as a power failure leaves it. Now and then the power fails in
 /// the middle of all, and the next process looks at all that is free.
-fn run<P: Policy>(seed: u64, steps: u32, volatile_cache: bool) -> Result<u64, String> {
-    run_workload::<P>(Workload::new(seed), MIB, seed, steps, volatile_cache).map(|done| done.overwritten)
+fn run(seed: u64, steps: u32, volatile_cache: bool) -> Result<u64, String> {
+    run_workload(Workload::new(seed), MIB, seed, steps, volatile_cache).map(|done| done.overwritten)
 }
 
 struct Done {
@@ -79,7 +64,7 @@ struct Done {
     steps_with_lone_changes: u32,
 }
 
-fn run_workload<P: Policy>(
+fn run_workload(
     mut workload: Workload,
     index_cache_bytes: u64,
     seed: u64,
@@ -89,7 +74,7 @@ fn run_workload<P: Policy>(
     let mut config = workload.configure(config(16 * MIB, MIB / 4, volatile_cache), seed);
     config.write_through = seed % 4 < 2;
     config.index_cache_bytes = index_cache_bytes;
-    let mut rig: Rig<P> = Rig::mount(config.clone(), formatted(&config), seed);
+    let mut rig = Rig::mount(config.clone(), formatted(&config), seed);
     let (mut model, mut steps_with_lone_changes) = (Model::default(), 0);
     let all = seed.is_multiple_of(2);
     // Merges are within one volume.
@@ -139,7 +124,7 @@ fn run_workload<P: Policy>(
         if workload.rng.one_in(80) {
             let mut disk = rig.disk.clone();
             disk.crash(&mut workload.rng);
-            let mut again: Rig<P> = Rig::mount(config.clone(), disk, workload.rng.next_u64());
+            let mut again = Rig::mount(config.clone(), disk, workload.rng.next_u64());
             again.store.set_wiped_layers(&told);
             decide_suspects(&mut again);
             wipe(&mut again);
@@ -162,7 +147,7 @@ fn run_workload<P: Policy>(
 #[test]
 fn freed_data_is_wiped_from_both_devices_of_a_hybrid_store() {
     for seed in 0..10 {
-        let done = run_workload::<Honest>(Workload::hybrid(seed), MIB, seed, 300, seed % 7 != 2);
+        let done = run_workload(Workload::hybrid(seed), MIB, seed, 300, seed % 7 != 2);
         assert!(done.unwrap_or_else(|e| panic!("{e}")).overwritten > 0, "seed {seed}");
     }
 }
@@ -171,7 +156,7 @@ fn freed_data_is_wiped_from_both_devices_of_a_hybrid_store() {
 fn nothing_that_such_a_volume_freed_is_left_when_all_is_quiet() {
     let mut overwritten = 0;
     for seed in 0..24 {
-        overwritten += run::<Honest>(seed, 400, seed % 3 != 2).unwrap_or_else(|e| panic!("{e}"));
+        overwritten += run(seed, 400, seed % 3 != 2).unwrap_or_else(|e| panic!("{e}"));
     }
     assert!(overwritten > 10_000, "{overwritten}");
 }
@@ -180,7 +165,7 @@ fn nothing_that_such_a_volume_freed_is_left_when_all_is_quiet() {
 fn nothing_is_left_of_the_shards_and_the_overlay_that_such_a_volume_freed() {
     let mut overwritten = 0;
     for seed in 400..406 {
-        let done = run_workload::<Honest>(Workload::coded(seed), MIB, seed, 400, seed % 4 != 2);
+        let done = run_workload(Workload::coded(seed), MIB, seed, 400, seed % 4 != 2);
         overwritten += done.unwrap_or_else(|e| panic!("{e}")).overwritten;
     }
     assert!(overwritten > 500, "{overwritten}");
@@ -193,7 +178,7 @@ fn nothing_that_such_a_volume_freed_is_left_beside_lone_changes_of_others() {
     for seed in (301..325).step_by(2) {
         let mut workload = Workload::new(seed);
         (workload.blocks_max, workload.chunks) = (1, 12);
-        let done = run_workload::<Honest>(workload, 2 * 4096, seed, 400, seed % 3 != 2);
+        let done = run_workload(workload, 2 * 4096, seed, 400, seed % 3 != 2);
         let done = done.unwrap_or_else(|e| panic!("{e}"));
         overwritten += done.overwritten;
         steps_with_lone_changes += done.steps_with_lone_changes;
@@ -209,7 +194,7 @@ fn who_hears_that_nothing_is_owed_finds_nothing_on_the_disk() {
     for seed in 0..6 {
         let mut config = config(16 * MIB, MIB / 4, seed % 3 != 2);
         config.write_through = seed % 4 < 2;
-        let mut rig: Rig<Honest> = Rig::mount(config.clone(), formatted(&config), seed);
+        let mut rig = Rig::mount(config.clone(), formatted(&config), seed);
         let (mut workload, mut model) = (Workload::new(seed), Model::default());
         let told = told(true);
         workload.has_merges = true;
@@ -252,7 +237,8 @@ fn who_hears_that_nothing_is_owed_finds_nothing_on_the_disk() {
 
 #[test]
 fn a_store_that_forgets_what_checkpoints_find_is_caught() {
-    let caught = (0..24).filter(|seed| run::<Forgets>(*seed, 400, true).is_err()).count();
+    Bug::ReplacedNotWiped.plant();
+    let caught = (0..24).filter(|seed| run(*seed, 400, true).is_err()).count();
     assert!(caught > 12, "{caught}");
 }
 
@@ -261,12 +247,12 @@ fn a_store_that_forgets_what_checkpoints_find_is_caught() {
 #[ignore = "the same for more seeds and longer histories: some minutes"]
 fn nothing_that_such_a_volume_freed_is_left_over_many_seeds() {
     for seed in 1000..1200 {
-        run::<Honest>(seed, 1500, seed % 3 != 2).unwrap_or_else(|e| panic!("{e}"));
+        run(seed, 1500, seed % 3 != 2).unwrap_or_else(|e| panic!("{e}"));
     }
 }
 
 struct Setup {
-    rig: Rig<Honest>,
+    rig: Rig,
     model: Model,
     workload: Workload,
 }
@@ -275,7 +261,7 @@ impl Setup {
     /// Of a chunk of layer 1, which wipes, and one of layer 2, which does not.
     fn new() -> Setup {
         let config = config(16 * MIB, MIB / 4, true);
-        let mut rig: Rig<Honest> = Rig::mount(config.clone(), formatted(&config), 1);
+        let mut rig = Rig::mount(config.clone(), formatted(&config), 1);
         rig.store.set_wiped_layers(&told(false));
         Setup { rig, model: Model::default(), workload: Workload::new(1) }
     }
@@ -366,7 +352,7 @@ fn a_power_failure_at_every_disk_action_leaves_what_the_next_process_wipes() {
         };
         let mut disk = setup.rig.disk.clone();
         disk.crash(&mut setup.workload.rng);
-        let mut again: Rig<Honest> = Rig::mount(setup.rig.config.clone(), disk, cut);
+        let mut again = Rig::mount(setup.rig.config.clone(), disk, cut);
         again.store.set_wiped_layers(&told(false));
         decide_suspects(&mut again);
         wipe(&mut again);
@@ -399,7 +385,7 @@ fn what_lies_under_a_write_whose_data_was_lost_is_wiped_when_that_is_repaired() 
             through: true,
         }));
         let (mut workload, model) = (Workload::new(seed), Model::default());
-        let mut rig: Rig<Honest> = Rig::mount(config.clone(), disk, seed);
+        let mut rig = Rig::mount(config.clone(), disk, seed);
         let range = BlockRange::new(BlockIndex(0), 8).expect("inside");
         rig.submit(workload.prepare_of(&model, PG, chunk(2), range, (1..9).collect()).op);
         rig.poll();

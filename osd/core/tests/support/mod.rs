@@ -12,8 +12,9 @@ use ashlar_osd_core::store::api::{
 };
 use ashlar_osd_core::store::pair::{self, Medium};
 use ashlar_osd_core::store::{RewriteLimits, ScrubScope, Store, WipeReport};
-use ashlar_osd_core::{Action, DiskOp, Honest, IoId, Policy};
-use ashlar_sim_disk::{Rng, SimDisk};
+use ashlar_osd_core::{Action, DiskOp, IoId};
+use ashlar_sim_disk::SimDisk;
+use ashlar_types::rng::Rng;
 use ashlar_types::{BlockRange, ChunkId, ClusterId, OsdId, PgId, Tick, Version};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -43,7 +44,7 @@ pub fn with_flash(config: StoreConfig, seed: u64) -> StoreConfig {
 
 /// An empty disk of format 2.
 pub fn formatted(config: &StoreConfig) -> SimDisk {
-    let mut rig: Rig<Honest> = Rig::mount(config.clone(), formatted_as_released(config), 0);
+    let mut rig = Rig::mount(config.clone(), formatted_as_released(config), 0);
     rig.submit(StoreOp::Upgrade);
     rig.run();
     rig.disk
@@ -52,7 +53,7 @@ pub fn formatted(config: &StoreConfig) -> SimDisk {
 /// An empty disk of format 1.
 pub fn formatted_as_released(config: &StoreConfig) -> SimDisk {
     let mut disk = SimDisk::new(config.capacity, config.volatile_cache);
-    disk.perform(Store::<Honest>::format(config).expect("the configuration is good"));
+    disk.perform(Store::format(config).expect("the configuration is good"));
     if let Some(flash) = config.flash {
         disk.flash = Some(Box::new(SimDisk::new(flash.capacity, flash.volatile_cache)));
         pair::attach(config, 1, &mut |medium, op| disk.perform_on(medium, op)).expect("the cache is large enough");
@@ -61,8 +62,8 @@ pub fn formatted_as_released(config: &StoreConfig) -> SimDisk {
 }
 
 /// A store, its disk, and what it has reported.
-pub struct Rig<P: Policy = Honest> {
-    pub store: Store<P>,
+pub struct Rig {
+    pub store: Store,
     pub config: StoreConfig,
     pub disk: SimDisk,
     pub rng: Rng,
@@ -88,8 +89,8 @@ pub struct Rig<P: Policy = Honest> {
     pub now: Tick,
 }
 
-impl<P: Policy> Rig<P> {
-    pub fn new(config: StoreConfig, disk: SimDisk, seed: u64) -> Rig<P> {
+impl Rig {
+    pub fn new(config: StoreConfig, disk: SimDisk, seed: u64) -> Rig {
         Rig {
             store: Store::new(config.clone()),
             config,
@@ -112,7 +113,7 @@ impl<P: Policy> Rig<P> {
     }
 
     /// Mounted; panics if it fails.
-    pub fn mount(config: StoreConfig, disk: SimDisk, seed: u64) -> Rig<P> {
+    pub fn mount(config: StoreConfig, disk: SimDisk, seed: u64) -> Rig {
         let mut rig = Rig::new(config, disk, seed);
         rig.run();
         assert!(rig.mounted.is_some(), "mount: {:?}", rig.failed);
@@ -308,7 +309,7 @@ impl<P: Policy> Rig<P> {
     }
 
     /// Another process on the same disk.
-    pub fn restarted(self, seed: u64) -> Rig<P> {
+    pub fn restarted(self, seed: u64) -> Rig {
         Rig::mount(self.config, self.disk, seed)
     }
 }

@@ -2,7 +2,6 @@
 
 use super::Rig;
 use super::tags::tag_of;
-use ashlar_osd_core::Policy;
 use ashlar_osd_core::store::api::{ChunkVersions, PgState, ReadKind, ReadOutcome, SessionState, StoreOp};
 use ashlar_types::{BlockRange, ChunkId, Crc, LayerId, OpNumber, PgId, Version};
 use ashlar_wire::{Change, Content, Entry, RetryId, WriteMeta};
@@ -300,7 +299,7 @@ impl Model {
 pub type MayBeBad<'a> = &'a dyn Fn(PgId, ChunkId, u16, &Block) -> bool;
 
 /// The store says of everything what the model says, and its data is right.
-pub fn check<P: Policy>(rig: &mut Rig<P>, model: &Model, may_be_bad: MayBeBad<'_>) -> Result<(), String> {
+pub fn check(rig: &mut Rig, model: &Model, may_be_bad: MayBeBad<'_>) -> Result<(), String> {
     rig.store.assert_invariants();
     let pgs: Vec<PgId> = rig.store.pgs().collect();
     for pg in pgs.iter().chain(model.pgs.keys()) {
@@ -314,7 +313,7 @@ pub fn check<P: Policy>(rig: &mut Rig<P>, model: &Model, may_be_bad: MayBeBad<'_
 }
 
 /// Everything but the blocks.
-pub fn check_pg<P: Policy>(rig: &Rig<P>, pg: PgId, expected: &Pg) -> Result<(), String> {
+pub fn check_pg(rig: &Rig, pg: PgId, expected: &Pg) -> Result<(), String> {
     let state = rig.store.pg(pg).cloned().unwrap_or_default();
     if state != expected.state {
         return Err(format!("{pg}: {state:?} instead of {:?}", expected.state));
@@ -351,8 +350,8 @@ pub fn check_pg<P: Policy>(rig: &Rig<P>, pg: PgId, expected: &Pg) -> Result<(), 
     Ok(())
 }
 
-pub fn check_chunk<P: Policy>(
-    rig: &mut Rig<P>,
+pub fn check_chunk(
+    rig: &mut Rig,
     pg: PgId,
     chunk: ChunkId,
     expected: &Chunk,
@@ -416,7 +415,7 @@ fn check_part(
 }
 
 /// When all that was replaced is given back, each layer is charged for just the blocks and shards that reads find of it, and all else for undecided writes.
-pub fn check_space<P: Policy>(rig: &mut Rig<P>) -> Result<(), String> {
+pub fn check_space(rig: &mut Rig) -> Result<(), String> {
     rig.run();
     for _ in 0..10 {
         if !rig.store.reclaim() {

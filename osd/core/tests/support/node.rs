@@ -2,7 +2,7 @@
 
 use super::config;
 use ashlar_osd_core::store::Store;
-use ashlar_osd_core::{Action, ConnId, Event, Honest, Osd, OsdConfig};
+use ashlar_osd_core::{Action, ConnId, Event, Osd, OsdConfig};
 use ashlar_sim_disk::SimDisk;
 use ashlar_types::capability::KeyRing;
 use ashlar_types::control::{ControlReply, ControlRequest};
@@ -45,7 +45,7 @@ pub fn chunk(index: u32) -> ChunkId {
 pub type Script = Box<dyn FnMut(OsdId, &Message) -> Option<Vec<Message>>>;
 
 pub struct Node {
-    pub osd: Osd<Honest>,
+    pub osd: Osd,
     pub disk: SimDisk,
     pub now: Tick,
     pub script: Script,
@@ -140,7 +140,7 @@ impl Node {
     pub fn without_view(capacity: u64) -> Node {
         let store = config(capacity, 1 << 20, true);
         let mut disk = SimDisk::new(capacity, true);
-        disk.perform(Store::<Honest>::format(&store).expect("the configuration is good"));
+        disk.perform(Store::format(&store).expect("the configuration is good"));
         let now = Tick(1);
         let osd = Osd::new(
             OsdConfig {

@@ -2,7 +2,6 @@
 
 use super::Rig;
 use super::model::{Model, Tag, crc_of, is_readable};
-use ashlar_osd_core::Policy;
 use ashlar_osd_core::store::WipeReport;
 use ashlar_osd_core::store::api::{ReadKind, StoreOp};
 use ashlar_sim_disk::SimDisk;
@@ -29,7 +28,7 @@ pub fn tags_in(model: &Model) -> BTreeSet<Tag> {
 }
 
 /// The same of a store, by reading all of it.
-pub fn tags_in_store(rig: &mut Rig<impl Policy>) -> BTreeSet<Tag> {
+pub fn tags_in_store(rig: &mut Rig) -> BTreeSet<Tag> {
     let mut tags = BTreeSet::new();
     let whole = BlockRange::new(BlockIndex(0), 1024).expect("a chunk");
     for pg in rig.store.pgs().collect::<Vec<_>>() {
@@ -53,7 +52,7 @@ pub fn tags_in_store(rig: &mut Rig<impl Policy>) -> BTreeSet<Tag> {
 }
 
 /// On the disk now and needed by nobody, or about to be freed.
-pub fn dead(rig: &Rig<impl Policy>, model: &Model, written: &BTreeSet<Tag>) -> BTreeSet<Tag> {
+pub fn dead(rig: &Rig, model: &Model, written: &BTreeSet<Tag>) -> BTreeSet<Tag> {
     let needed = tags_in(model);
     tags_on(&rig.disk).union(written).filter(|tag| !needed.contains(*tag)).copied().collect()
 }
@@ -64,7 +63,7 @@ pub fn check_gone(disk: &SimDisk, dead: &BTreeSet<Tag>) -> Result<(), String> {
 }
 
 /// Wipes to the end while nothing else goes on.
-pub fn wipe(rig: &mut Rig<impl Policy>) -> WipeReport {
+pub fn wipe(rig: &mut Rig) -> WipeReport {
     rig.wiped = None;
     assert!(rig.store.begin_wipe());
     for _ in 0..1_000_000 {
@@ -80,7 +79,7 @@ pub fn wipe(rig: &mut Rig<impl Policy>) -> WipeReport {
 
 /// Random operations commit a write now and then that was not durable yet, which no replication core does. If its data was lost, what was there before
 /// is that of a chunk that lives: until that is given up.
-pub fn drop_bad_chunks(rig: &mut Rig<impl Policy>) {
+pub fn drop_bad_chunks(rig: &mut Rig) {
     let whole = BlockRange::new(BlockIndex(0), 1024).expect("a chunk");
     for pg in rig.store.pgs().collect::<Vec<_>>() {
         for (chunk, _) in rig.store.chunks(pg, None, usize::MAX) {
@@ -92,7 +91,7 @@ pub fn drop_bad_chunks(rig: &mut Rig<impl Policy>) {
 }
 
 /// Undoes the writes whose data did not arrive, as who is asked for them would; a wipe that was begun before waits for that.
-pub fn decide_suspects(rig: &mut Rig<impl Policy>) {
+pub fn decide_suspects(rig: &mut Rig) {
     let mut suspects = Vec::new();
     for pg in rig.store.pgs().collect::<Vec<_>>() {
         for (chunk, versions) in rig.store.chunks(pg, None, usize::MAX) {

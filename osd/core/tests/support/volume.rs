@@ -4,8 +4,8 @@ use super::model::{contents, crc_of};
 use super::{MIB, Rig, config, formatted};
 use ashlar_osd_core::store::api::{ReadKind, StoreConfig, StoreOp};
 use ashlar_osd_core::store::{RewriteLimits, RewriteStep, StoreStats};
-use ashlar_osd_core::{Honest, Policy};
-use ashlar_sim_disk::{Rng, SimDisk};
+use ashlar_sim_disk::SimDisk;
+use ashlar_types::rng::Rng;
 use ashlar_types::view::Fences;
 use ashlar_types::{
     AttachmentId, BlockIndex, BlockRange, ChunkId, ChunkIndex, Epoch, Generation, IdSet, LayerId, OpId, OpNumber, PgId,
@@ -21,8 +21,8 @@ pub fn chunk(layer: u64, index: u64) -> ChunkId {
     ChunkId { layer: LayerId(layer), index: ChunkIndex(index as u32) }
 }
 
-pub struct Volume<P: Policy = Honest> {
-    pub rig: Rig<P>,
+pub struct Volume {
+    pub rig: Rig,
     /// The store runs until it is idle after this many operations, which therefore share a log batch.
     pub depth: u64,
     payload: Bytes,
@@ -36,8 +36,8 @@ impl Volume {
     }
 }
 
-impl<P: Policy> Volume<P> {
-    pub fn on(disk: SimDisk, config: StoreConfig) -> Volume<P> {
+impl Volume {
+    pub fn on(disk: SimDisk, config: StoreConfig) -> Volume {
         Volume { rig: Rig::mount(config, disk, 1), depth: 128, payload: contents(&[1; 256]), operations: 0 }
     }
 
@@ -154,7 +154,7 @@ impl<P: Policy> Volume<P> {
     }
 
     /// After a power failure.
-    pub fn crashed(mut self) -> Volume<P> {
+    pub fn crashed(mut self) -> Volume {
         self.rig.disk.crash(&mut Rng::new(7));
         Volume { rig: self.rig.restarted(2), ..self }
     }

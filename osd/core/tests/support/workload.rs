@@ -4,7 +4,7 @@ mod coded;
 
 use super::model::{Block, Model, Op, Tag, contents, crc_of};
 use ashlar_osd_core::store::api::{StoreConfig, StoreOp};
-use ashlar_sim_disk::Rng;
+use ashlar_types::rng::Rng;
 use ashlar_types::split::Split;
 use ashlar_types::view::{Fences, Floor, Lineage};
 use ashlar_types::{

@@ -6,7 +6,6 @@
 use super::Destage;
 use crate::env::Env;
 use crate::pg::{Pending, Pg};
-use crate::policy::Policy;
 use crate::store::api::{ReadKind, ReadOutcome};
 use ashlar_types::{BlockRange, ChunkId, Duration, Epoch, PgId, Tick};
 
@@ -33,13 +32,13 @@ impl Census {
     }
 
     /// Whether the chunk is unclean, and the search has yet to reach it.
-    pub(super) fn will_find<P: Policy>(&self, pg: PgId, chunk: ChunkId, env: &Env<P>) -> bool {
+    pub(super) fn will_find(&self, pg: PgId, chunk: ChunkId, env: &Env) -> bool {
         self.is_searching && self.after < Some(chunk) && env.store.is_unclean(pg, chunk)
     }
 }
 
 impl Pg {
-    pub(in crate::pg) fn begin_destage<P: Policy>(&mut self, env: &mut Env<P>) {
+    pub(in crate::pg) fn begin_destage(&mut self, env: &mut Env) {
         let is_coded = self.scheme.is_some();
         let Some(destage) = self.destage().filter(|_| is_coded) else { return };
         destage.census.is_searching = true;
@@ -47,7 +46,7 @@ impl Pg {
         self.drive_destage(env);
     }
 
-    pub(in crate::pg) fn drive_census<P: Policy>(&mut self, env: &mut Env<P>) {
+    pub(in crate::pg) fn drive_census(&mut self, env: &mut Env) {
         let (pg, epoch) = (self.id, self.config.epoch);
         let Some(Destage { census, overlay, .. }) = self.destage() else { return };
         if census.reading > 0 || env.now < census.rest_until {
@@ -71,7 +70,7 @@ impl Pg {
         }
     }
 
-    pub(in crate::pg) fn on_counted<P: Policy>(&mut self, epoch: Epoch, index: &ReadOutcome, env: &mut Env<P>) {
+    pub(in crate::pg) fn on_counted(&mut self, epoch: Epoch, index: &ReadOutcome, env: &mut Env) {
         let Some(primary) = self.primary().filter(|primary| primary.epoch == epoch) else { return };
         let found = index.contents().filter(|(_, _, content)| content.is_overlay()).map(|(block, ..)| (block, true));
         if primary.destage.overlay.is_dirty(index.chunk) {

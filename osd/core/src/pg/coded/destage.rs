@@ -11,13 +11,13 @@ use super::overlay::Overlay;
 use super::plan::{self, Index, Plan, Source};
 use super::runs_of;
 use super::spread::{Encoder, Shards, cost_of};
+use crate::bug::Bug;
 use crate::env::Env;
 use crate::pace::Pace;
 use crate::pg::credit::DestageCredit;
 use crate::pg::merge::NO_OP;
 use crate::pg::primary::{ChunkOps, Queued};
 use crate::pg::{Pending, Pg};
-use crate::policy::{Bug, Policy};
 use crate::progress::stretched;
 use crate::store::Store;
 use crate::store::api::{ReadKind, ReadOutcome, Token};
@@ -98,7 +98,7 @@ impl Destage {
         self.overlay.is_empty() && self.round.is_none() && !self.census.is_searching()
     }
 
-    fn is_dirty<P: Policy>(&self, pg: PgId, chunk: ChunkId, env: &Env<P>) -> bool {
+    fn is_dirty(&self, pg: PgId, chunk: ChunkId, env: &Env) -> bool {
         self.overlay.is_dirty(chunk) || self.census.will_find(pg, chunk, env)
     }
 
@@ -136,7 +136,7 @@ impl Pg {
     }
 
     /// A client's write is about to be numbered.
-    pub(in crate::pg) fn note_write<P: Policy>(&mut self, chunk: ChunkId, change: &mut Change, env: &mut Env<P>) {
+    pub(in crate::pg) fn note_write(&mut self, chunk: ChunkId, change: &mut Change, env: &mut Env) {
         let (pg, is_coded) = (self.id, self.scheme.is_some());
         let Some(destage) = self.destage().filter(|_| is_coded) else { return };
         if let Change::Coded(coded) = change {
@@ -154,10 +154,10 @@ impl Pg {
     }
 
     /// Begins a round if one is due.
-    pub(in crate::pg) fn drive_destage<P: Policy>(&mut self, env: &mut Env<P>) {
+    pub(in crate::pg) fn drive_destage(&mut self, env: &mut Env) {
         let (pg, now) = (self.id, env.now);
         // EC5
-        if self.scheme.is_none() || !self.has_min_size::<P>(false) {
+        if self.scheme.is_none() || !self.has_min_size(false) {
             return;
         }
         if let Some(round) = self.destage().and_then(|destage| destage.round.as_mut()) {
@@ -188,7 +188,7 @@ impl Pg {
     }
 
     /// Else when to look again, if ever.
-    fn next_to_destage<P: Policy>(&mut self, env: &mut Env<P>) -> Result<ChunkId, Option<Tick>> {
+    fn next_to_destage(&mut self, env: &mut Env) -> Result<ChunkId, Option<Tick>> {
         let now = env.now;
         loop {
             let primary = self.primary().ok_or(None)?;
@@ -222,7 +222,7 @@ impl Pg {
         }
     }
 
-    fn admit_throttled<P: Policy>(&mut self, env: &mut Env<P>) {
+    fn admit_throttled(&mut self, env: &mut Env) {
         let Some(destage) = self.destage().filter(|d| d.overlay.movable_blocks() < env.overlay_blocks_max) else {
             return;
         };
@@ -231,7 +231,7 @@ impl Pg {
         }
     }
 
-    fn begin_round<P: Policy>(&mut self, chunk: ChunkId, lower: Option<ChunkId>, env: &mut Env<P>) {
+    fn begin_round(&mut self, chunk: ChunkId, lower: Option<ChunkId>, env: &mut Env) {
         env.wake(self.id, env.now + TURN_MAX);
         let Some(primary) = self.primary() else { return };
         primary.chunks.entry(chunk).or_default().is_held_for_destage = true;
@@ -257,7 +257,7 @@ impl Pg {
     }
 
     /// What the round waits for may have come: the end of the chunk's writes, or credit.
-    pub(in crate::pg) fn resume_destage<P: Policy>(&mut self, env: &mut Env<P>) {
+    pub(in crate::pg) fn resume_destage(&mut self, env: &mut Env) {
         let (pg, epoch) = (self.id, self.config.epoch);
         let Some(code) = self.scheme.as_ref().map(|scheme| scheme.code()) else { return };
         let Some(primary) = self.primary() else { return };
@@ -272,7 +272,7 @@ impl Pg {
             }
             Stage::Credit { coded, since, .. } => {
                 let is_again = *since < env.now;
-                let (chunk, blocks, pages) = (round.chunk, cost_of::<P>(coded), Store::<P>::pages_of_coded(coded));
+                let (chunk, blocks, pages) = (round.chunk, cost_of(coded), Store::pages_of_coded(coded));
                 if self.is_retiring(chunk.layer, env) {
                     return self.fail_round(BUSY_AGAIN, env);
                 }
@@ -286,13 +286,7 @@ impl Pg {
         }
     }
 
-    pub(in crate::pg) fn on_destage_read<P: Policy>(
-        &mut self,
-        token: Token,
-        epoch: Epoch,
-        outcome: ReadOutcome,
-        env: &mut Env<P>,
-    ) {
+    pub(in crate::pg) fn on_destage_read(&mut self, token: Token, epoch: Epoch, outcome: ReadOutcome, env: &mut Env) {
         let Some(primary) = self.primary().filter(|primary| primary.epoch == epoch) else { return };
         let Some(round) = primary.destage.round.as_mut().filter(|round| round.awaited.contains(&token)) else { return };
         if outcome.bad.iter().any(|block| outcome.state(*block).crc.is_none()) {
@@ -306,7 +300,7 @@ impl Pg {
         }
     }
 
-    fn on_round_read<P: Policy>(&mut self, env: &mut Env<P>) {
+    fn on_round_read(&mut self, env: &mut Env) {
         let pg = self.id;
         let Some(round) = self.destage().and_then(|destage| destage.round.as_mut()) else { return };
         let mut chunks = std::iter::once(round.chunk).chain(round.lower);
@@ -322,7 +316,7 @@ impl Pg {
         }
     }
 
-    fn plan_round<P: Policy>(&mut self, read: &[ReadOutcome], env: &mut Env<P>) {
+    fn plan_round(&mut self, read: &[ReadOutcome], env: &mut Env) {
         let (pg, epoch) = (self.id, self.config.epoch);
         let Some(code) = self.scheme.as_ref().map(|scheme| scheme.code()) else { return };
         let Some(Destage { round: Some(round), overlay, .. }) = self.destage() else { return };
@@ -337,7 +331,7 @@ impl Pg {
         if round.lower.is_some() && plan.rows.is_empty() {
             return self.end_round(true, env);
         }
-        plant::<P>(&mut plan, of(chunk));
+        plant(&mut plan, of(chunk));
         plan.rows.last().into_iter().for_each(|last| overlay.on_planned(chunk, last.row));
         for from in std::iter::once(chunk).chain(round.lower) {
             let blocks =
@@ -355,7 +349,7 @@ impl Pg {
         }
     }
 
-    fn encode_round<P: Policy>(&mut self, mut plan: Plan, read: &[ReadOutcome], env: &mut Env<P>) {
+    fn encode_round(&mut self, mut plan: Plan, read: &[ReadOutcome], env: &mut Env) {
         let (pg, Some(scheme)) = (self.id, self.scheme.clone()) else { return };
         let Some(Destage { round: Some(round), overlay, .. }) = self.destage() else { return };
         // D1: each block has one source, which is as it was planned.
@@ -389,7 +383,7 @@ impl Pg {
             }));
         }
         let mut shards = encoder.finish();
-        if P::has(Bug::ParityFromMixedGenerations) {
+        if Bug::ParityFromMixedGenerations.is_planted() {
             shards.forget_from(scheme.code().data().into());
         }
         let (first, last) = blocks.first().zip(blocks.last()).map_or((0, 0), |(first, last)| (first.at.0, last.at.0));
@@ -402,7 +396,7 @@ impl Pg {
     }
 
     /// The credit is taken.
-    fn propose_round<P: Policy>(&mut self, env: &mut Env<P>) {
+    fn propose_round(&mut self, env: &mut Env) {
         let (pg, epoch) = (self.id, self.config.epoch);
         let Some(primary) = self.primary() else { return };
         let Some(round) = &mut primary.destage.round else { return };
@@ -432,7 +426,7 @@ impl Pg {
     }
 
     /// D2: the round's record has committed.
-    pub(in crate::pg) fn on_destaged<P: Policy>(&mut self, env: &mut Env<P>) {
+    pub(in crate::pg) fn on_destaged(&mut self, env: &mut Env) {
         match self.destage().and_then(|destage| destage.round.as_ref()) {
             Some(round) if round.has_unreadable => self.fail_round(UNREADABLE_AGAIN, env),
             _ => self.end_round(true, env),
@@ -440,7 +434,7 @@ impl Pg {
     }
 
     /// A member has no room.
-    pub(in crate::pg) fn on_destage_refused<P: Policy>(&mut self, env: &mut Env<P>) {
+    pub(in crate::pg) fn on_destage_refused(&mut self, env: &mut Env) {
         let round = self.destage().and_then(|destage| destage.round.as_ref());
         if round.is_some_and(|round| matches!(round.stage, Stage::Credit { .. })) {
             self.fail_round(FULL_AGAIN, env);
@@ -448,13 +442,13 @@ impl Pg {
     }
 
     /// D3
-    fn fail_round<P: Policy>(&mut self, again: Duration, env: &mut Env<P>) {
+    fn fail_round(&mut self, again: Duration, env: &mut Env) {
         let Some(Destage { round: Some(round), overlay, .. }) = self.destage() else { return };
         overlay.set_stuck(round.chunk, env.now + again);
         self.end_round(false, env);
     }
 
-    fn end_round<P: Policy>(&mut self, is_done: bool, env: &mut Env<P>) {
+    fn end_round(&mut self, is_done: bool, env: &mut Env) {
         let (pg, now) = (self.id, env.now);
         let Some(primary) = self.primary() else { return };
         let Some(Round { chunk, lower, has_turn, .. }) = primary.destage.round.take() else { return };
@@ -476,7 +470,7 @@ impl Pg {
     }
 
     /// Whether a chunk that is to be merged is to be destaged first: what was zeroed in it could not be told afterwards. It is due at once then.
-    pub(in crate::pg) fn destages_before_merge<P: Policy>(&mut self, lower: ChunkId, env: &Env<P>) -> bool {
+    pub(in crate::pg) fn destages_before_merge(&mut self, lower: ChunkId, env: &Env) -> bool {
         let pg = self.id;
         let Some(destage) = self.destage() else { return false };
         let is_first = destage.is_dirty(pg, lower, env) && !destage.overlay.is_stuck(lower);
@@ -487,7 +481,7 @@ impl Pg {
     }
 
     /// Whether two quiet chunks can be merged as they are. If that isn't known a round finds out, and sees to it.
-    pub(in crate::pg) fn share_no_row<P: Policy>(&mut self, upper: ChunkId, lower: ChunkId, env: &mut Env<P>) -> bool {
+    pub(in crate::pg) fn share_no_row(&mut self, upper: ChunkId, lower: ChunkId, env: &mut Env) -> bool {
         let versions = [upper, lower].map(|chunk| (chunk, env.store.versions(self.id, chunk).committed));
         let is_coded = self.scheme.is_some();
         let Some(destage) = self.destage().filter(|_| is_coded && versions[0].1 != Version::NONE) else { return true };
@@ -502,7 +496,7 @@ impl Pg {
     }
 
     /// The upper chunk has what was left of the lower one's overlay, and is clean only if the store has re-labelled a clean chunk (E1 in store/coded.rs).
-    pub(in crate::pg) fn note_merged<P: Policy>(&mut self, upper: ChunkId, lower: ChunkId, env: &mut Env<P>) {
+    pub(in crate::pg) fn note_merged(&mut self, upper: ChunkId, lower: ChunkId, env: &mut Env) {
         let (pg, is_coded) = (self.id, self.scheme.is_some());
         let Some(destage) = self.destage().filter(|_| is_coded) else { return };
         let version = |part| env.store.versions(pg, part).committed;
@@ -515,8 +509,8 @@ impl Pg {
 }
 
 /// Plants `GcTooEarly` and `OverlayDroppedAtEpochChange`.
-fn plant<P: Policy>(plan: &mut Plan, index: &ReadOutcome) {
-    for row in plan.rows.iter_mut().filter(|_| P::has(Bug::GcTooEarly)) {
+fn plant(plan: &mut Plan, index: &ReadOutcome) {
+    for row in plan.rows.iter_mut().filter(|_| Bug::GcTooEarly.is_planted()) {
         if row
             .blocks
             .iter()
@@ -527,7 +521,7 @@ fn plant<P: Policy>(plan: &mut Plan, index: &ReadOutcome) {
     }
     for (block, source) in plan.rows.iter_mut().flat_map(|row| &mut row.blocks) {
         let is_elsewhere = |entry: &Entry| entry.at == *block && entry.content.is_overlay();
-        if P::has(Bug::OverlayDroppedAtEpochChange) && index.remote.iter().any(is_elsewhere) {
+        if Bug::OverlayDroppedAtEpochChange.is_planted() && index.remote.iter().any(is_elsewhere) {
             *source = Source::Zero;
         }
     }

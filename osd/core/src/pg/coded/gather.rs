@@ -14,7 +14,6 @@ use crate::erasure::ZERO_SHARD;
 use crate::pg::read::join_blocks;
 use crate::pg::repair::Waiting;
 use crate::pg::{Pending, Pg, promised};
-use crate::policy::Policy;
 use crate::progress::{Work, stretched};
 use crate::store::IoClass;
 use crate::store::api::{ReadKind, ReadOutcome, Token};
@@ -239,7 +238,7 @@ impl Gather {
 
 impl Pg {
     /// `token` is the number of its questions.
-    pub(super) fn begin_gather<P: Policy>(&mut self, token: Token, mut gather: Gather, env: &mut Env<P>) {
+    pub(super) fn begin_gather(&mut self, token: Token, mut gather: Gather, env: &mut Env) {
         gather.asked_at = env.now;
         let mut asks = Vec::new();
         for run in runs_of(gather.copies.keys().copied()) {
@@ -250,7 +249,7 @@ impl Pg {
         self.keep_gather_timer(env);
     }
 
-    fn ask_keepers<P: Policy>(&mut self, token: Token, mut asks: Vec<Ask>, env: &mut Env<P>) {
+    fn ask_keepers(&mut self, token: Token, mut asks: Vec<Ask>, env: &mut Env) {
         let me = env.me();
         let Some(gather) = self.gathers.active.get_mut(&token) else { return };
         let mut keepers = vec![None; gather.scheme.code().shards().into()];
@@ -275,7 +274,7 @@ impl Pg {
         self.go_on_gathering(token, env);
     }
 
-    fn send_asks<P: Policy>(&mut self, token: Token, asks: &[Ask], is_repeated: bool, env: &mut Env<P>) {
+    fn send_asks(&mut self, token: Token, asks: &[Ask], is_repeated: bool, env: &mut Env) {
         let (pg, epoch) = (self.id, self.config.epoch);
         if !asks.is_empty() {
             // G2
@@ -295,7 +294,7 @@ impl Pg {
         }
     }
 
-    fn go_on_gathering<P: Policy>(&mut self, token: Token, env: &mut Env<P>) {
+    fn go_on_gathering(&mut self, token: Token, env: &mut Env) {
         let Some(gather) = self.gathers.active.get_mut(&token) else { return };
         if !gather.is_enough() {
             if !gather.awaited.is_empty() {
@@ -315,7 +314,7 @@ impl Pg {
     }
 
     /// Any member: another one wants what is kept here. A repeated request joins the running one.
-    pub(crate) fn on_shard_request<P: Policy>(&mut self, conn: ConnId, request: ShardRequest, env: &mut Env<P>) {
+    pub(crate) fn on_shard_request(&mut self, conn: ConnId, request: ShardRequest, env: &mut Env) {
         let key = |conn: ConnId, r: &ShardRequest| (conn, r.question | REPEATED, r.chunk, r.range);
         let is_same =
             |p: &Pending| matches!(p, Pending::Shards { conn: c, request: r } if key(*c, r) == key(conn, &request));
@@ -325,12 +324,7 @@ impl Pg {
         env.read(self.id, request.chunk, request.range, ReadKind::Data, Pending::Shards { conn, request });
     }
 
-    pub(in crate::pg) fn on_own_shards_read<P: Policy>(
-        &mut self,
-        token: Token,
-        outcome: ReadOutcome,
-        env: &mut Env<P>,
-    ) {
+    pub(in crate::pg) fn on_own_shards_read(&mut self, token: Token, outcome: ReadOutcome, env: &mut Env) {
         if !outcome.bad.is_empty() {
             self.repair_for(Waiting::Nobody, &outcome, env);
         }
@@ -343,12 +337,12 @@ impl Pg {
         self.go_on_gathering(token, env);
     }
 
-    pub(in crate::pg) fn on_shards_read<P: Policy>(
+    pub(in crate::pg) fn on_shards_read(
         &mut self,
         conn: ConnId,
         request: ShardRequest,
         outcome: ReadOutcome,
-        env: &mut Env<P>,
+        env: &mut Env,
     ) {
         if !outcome.bad.is_empty() && !request.is_for_repair {
             self.repair_for(Waiting::Nobody, &outcome, env);
@@ -363,7 +357,7 @@ impl Pg {
         env.reply(conn, Message::ShardReply(ShardReply { request, outcome, states, bad, payload }));
     }
 
-    pub(crate) fn on_shard_reply<P: Policy>(&mut self, from: OsdId, reply: ShardReply, env: &mut Env<P>) {
+    pub(crate) fn on_shard_reply(&mut self, from: OsdId, reply: ShardReply, env: &mut Env) {
         const BLOCK: usize = BLOCK_BYTES as usize;
         let ShardReply { request, outcome, states, bad, mut payload } = reply;
         if outcome != Outcome::Ok {
@@ -390,20 +384,20 @@ impl Pg {
     }
 
     /// What was asked on an older link may be lost.
-    pub(in crate::pg) fn gather_again_from<P: Policy>(&mut self, member: OsdId, env: &mut Env<P>) {
+    pub(in crate::pg) fn gather_again_from(&mut self, member: OsdId, env: &mut Env) {
         for token in self.gathers.active.keys().copied().collect::<Vec<_>>() {
             self.ask_again(token, |asked| asked == member, env);
         }
     }
 
-    fn ask_again<P: Policy>(&mut self, token: Token, is_meant: impl Fn(OsdId) -> bool, env: &mut Env<P>) {
+    fn ask_again(&mut self, token: Token, is_meant: impl Fn(OsdId) -> bool, env: &mut Env) {
         let awaited = self.gathers.active.get(&token).into_iter().flat_map(|gather| &gather.awaited);
         let asks: Vec<_> = awaited.copied().filter(|(member, ..)| is_meant(*member)).collect();
         self.send_asks(token, &asks, true, env);
     }
 
     /// G3
-    pub(in crate::pg) fn drive_gathers<P: Policy>(&mut self, env: &mut Env<P>) {
+    pub(in crate::pg) fn drive_gathers(&mut self, env: &mut Env) {
         let (me, now) = (env.me(), env.now);
         for token in self.gathers.active.keys().copied().collect::<Vec<_>>() {
             let Some(gather) = self.gathers.active.get_mut(&token) else { continue };
@@ -426,7 +420,7 @@ impl Pg {
         self.keep_gather_timer(env);
     }
 
-    fn keep_gather_timer<P: Policy>(&mut self, env: &mut Env<P>) {
+    fn keep_gather_timer(&mut self, env: &mut Env) {
         if !self.gathers.active.is_empty() && self.gathers.wake_at <= env.now {
             self.gathers.wake_at = env.now + SHARD_TIMEOUT;
             env.wake(self.id, self.gathers.wake_at);

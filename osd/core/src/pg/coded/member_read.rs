@@ -5,7 +5,6 @@ use crate::env::Env;
 use crate::net::Below;
 use crate::pg::Pg;
 use crate::pg::member_read::Step;
-use crate::policy::Policy;
 use crate::store::NextBelow;
 use crate::store::api::ReadOutcome;
 use ashlar_types::{BlockRange, ChunkId, Version};
@@ -34,12 +33,12 @@ impl BlockSearch {
 
 impl Pg {
     /// Returns `None` if the block is not here.
-    pub(in crate::pg) fn seek_block<P: Policy>(
+    pub(in crate::pg) fn seek_block(
         &self,
         search: &mut BlockSearch,
         below: &Below,
         outcome: ReadOutcome,
-        env: &mut Env<P>,
+        env: &mut Env,
     ) -> Option<Step> {
         let scheme = self.scheme.as_ref()?;
         let (block, stamp, content) = outcome.contents().next()?;

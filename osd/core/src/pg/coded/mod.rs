@@ -33,7 +33,6 @@ pub(super) use spread::{Shards, Spread, cost_of};
 use super::Pg;
 use crate::env::Env;
 use crate::erasure::Codec;
-use crate::policy::Policy;
 use ashlar_types::erasure::{Code, Coding};
 use ashlar_types::{BlockIndex, BlockRange, OsdId};
 use std::sync::Arc;
@@ -58,7 +57,7 @@ impl Scheme {
 
 impl Pg {
     /// The configuration has just been taken from the view.
-    pub(super) fn take_coding<P: Policy>(&mut self, env: &mut Env<P>) {
+    pub(super) fn take_coding(&mut self, env: &mut Env) {
         let Some(coding) = env.view.codings.get(&self.id) else { return };
         if self.scheme.as_ref().is_none_or(|scheme| scheme.coding != *coding) {
             let coding = coding.clone();

@@ -7,7 +7,6 @@ use super::gather::{Gather, Goal};
 use crate::env::Env;
 use crate::pg::repair::Waiting;
 use crate::pg::{Pending, Pg};
-use crate::policy::Policy;
 use crate::store::api::{ReadOutcome, Token};
 use ashlar_types::{BlockIndex, Version};
 use ashlar_wire::{BlockState, Content};
@@ -32,12 +31,12 @@ pub(super) struct Failure {
 
 impl Pg {
     /// Gives the outcome back if it lacks nothing; else [`Pg::on_whole_read`] gets it later.
-    pub(in crate::pg) fn complete_read<P: Policy>(
+    pub(in crate::pg) fn complete_read(
         &mut self,
         token: Token,
         pending: Pending,
         mut outcome: ReadOutcome,
-        env: &mut Env<P>,
+        env: &mut Env,
     ) -> Option<(Pending, ReadOutcome)> {
         let Some(scheme) = self.scheme.clone() else { return Some((pending, outcome)) };
         let failure = self.gathers.failures.remove(&token);
@@ -79,7 +78,7 @@ impl Pg {
         None
     }
 
-    pub(super) fn finish_read<P: Policy>(&mut self, gather: Gather, env: &mut Env<P>) {
+    pub(super) fn finish_read(&mut self, gather: Gather, env: &mut Env) {
         let Gather { goal: Goal::Read(read), scheme, stripes, copies, .. } = gather else {
             unreachable!("the caller looked");
         };

@@ -6,7 +6,6 @@ use crate::env::{DigestRead, Env};
 use crate::erasure::ZERO_SHARD;
 use crate::format::placeholder::{CRC_UNKNOWN, placeholder};
 use crate::pg::Pg;
-use crate::policy::Policy;
 use crate::store::IoClass;
 use crate::store::api::{ReadOutcome, Token};
 use ashlar_types::erasure::Row;
@@ -16,14 +15,14 @@ use bytes::Bytes;
 
 impl Pg {
     /// Begins to make a joining member's shards of the rows that these striped blocks are in. [`Pg::on_push_shards`] gets them, with `token`.
-    pub(in crate::pg) fn rebuild_for_join<P: Policy>(
+    pub(in crate::pg) fn rebuild_for_join(
         &mut self,
         token: Token,
         (member, join): (OsdId, u32),
         chunk: ChunkId,
         striped: &[(Version, Entry)],
         class: IoClass,
-        env: &mut Env<P>,
+        env: &mut Env,
     ) {
         let scheme = self.scheme.clone().expect("only such a PG has striped blocks");
         let position = scheme.position(member).expect("the view gives each member a position");
@@ -39,14 +38,7 @@ impl Pg {
         self.gathers.active.values().any(|gather| matches!(gather.goal, Goal::Push { .. }))
     }
 
-    pub(super) fn finish_shards<P: Policy>(
-        &mut self,
-        token: Token,
-        member: OsdId,
-        join: u32,
-        gather: &Gather,
-        env: &mut Env<P>,
-    ) {
+    pub(super) fn finish_shards(&mut self, token: Token, member: OsdId, join: u32, gather: &Gather, env: &mut Env) {
         let position = gather.scheme.position(member).expect("it had one when this began");
         let mut lacking = 0;
         let rebuilt = gather.stripes.iter().map(|(row, stripe)| {
@@ -68,13 +60,7 @@ impl Pg {
 
     /// Begins to make this OSD's shard of a row anew, unless that is under way. It goes on as a copy that was fetched, so it is taken only if it has
     /// the checksum that the damaged one had, where that is known.
-    pub(in crate::pg) fn rebuild_own<P: Policy>(
-        &mut self,
-        shards: ChunkId,
-        at: BlockIndex,
-        generation: Version,
-        env: &mut Env<P>,
-    ) {
+    pub(in crate::pg) fn rebuild_own(&mut self, shards: ChunkId, at: BlockIndex, generation: Version, env: &mut Env) {
         let (chunk, row) = (shards.owner(), Row(at.0));
         let is_it = |g: &Gather| matches!(g.goal, Goal::Repair) && g.chunk == chunk && g.stripes.contains_key(&row);
         let Some(scheme) = self.scheme.clone().filter(|_| !self.gathers.active.values().any(is_it)) else { return };
@@ -85,7 +71,7 @@ impl Pg {
         self.begin_gather(token, gather, env);
     }
 
-    pub(super) fn finish_repair<P: Policy>(&mut self, gather: &Gather, env: &mut Env<P>) {
+    pub(super) fn finish_repair(&mut self, gather: &Gather, env: &mut Env) {
         for (row, stripe) in &gather.stripes {
             let rebuilt = stripe.wanted(&gather.scheme).next().map(|(_, data)| data);
             let reply = FetchReply {
@@ -106,12 +92,12 @@ impl Pg {
     }
 
     /// The primary's own part of a deep scrub ends when all shards of the chunk are checked, those of all members. Returns whether there are any.
-    pub(in crate::pg) fn begin_audit<P: Policy>(
+    pub(in crate::pg) fn begin_audit(
         &mut self,
         read: &DigestRead,
         entry: DigestEntry,
         index: &ReadOutcome,
-        env: &mut Env<P>,
+        env: &mut Env,
     ) -> bool {
         let is_own = read.deep && read.conn.is_none() && self.is_active() && read.epoch == self.config.epoch;
         let Some(scheme) = self.scheme.clone().filter(|_| is_own) else { return false };
@@ -129,13 +115,7 @@ impl Pg {
         true
     }
 
-    pub(super) fn finish_audit<P: Policy>(
-        &mut self,
-        read: &DigestRead,
-        mut entry: DigestEntry,
-        gather: &Gather,
-        env: &mut Env<P>,
-    ) {
+    pub(super) fn finish_audit(&mut self, read: &DigestRead, mut entry: DigestEntry, gather: &Gather, env: &mut Env) {
         let shards = gather.stripes.values().flat_map(|stripe| &stripe.shards);
         let unreadable = shards.filter(|shard| shard.state == Arrival::Unreadable).count();
         entry.bad = entry.bad.saturating_add(u16::try_from(unreadable).unwrap_or(u16::MAX));

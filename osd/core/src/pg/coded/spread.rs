@@ -5,7 +5,6 @@ use crate::erasure::ZERO_SHARD;
 use crate::pg::Pg;
 use crate::pg::primary::Proposal;
 use crate::pg::read::join_pieces;
-use crate::policy::Policy;
 use crate::store::Store;
 use ashlar_types::erasure::Row;
 use ashlar_types::{BLOCK_BYTES, BlockRange, Crc, OsdId, aligned_payload};
@@ -113,11 +112,11 @@ fn overlay_write(range: BlockRange, crcs: &[Crc]) -> Coded {
 }
 
 /// The credit that a write takes. It is the same at all members, whatever each of them keeps, so that their accounts agree with the primary's.
-pub(in crate::pg) fn cost_of<P: Policy>(coded: &Coded) -> u64 {
+pub(in crate::pg) fn cost_of(coded: &Coded) -> u64 {
     let count = |is_such: fn(Content) -> bool| coded.blocks.iter().filter(|entry| is_such(entry.content)).count();
     match count(Content::is_overlay) + count(Content::is_striped).min(coded.shards.len()) {
         0 => 0,
-        blocks => blocks as u64 + Store::<P>::pages_of_coded(coded),
+        blocks => blocks as u64 + Store::pages_of_coded(coded),
     }
 }
 

@@ -6,7 +6,6 @@
 use super::Stage;
 use crate::env::Env;
 use crate::pg::Pg;
-use crate::policy::Policy;
 use ashlar_types::{ChunkId, Duration, OsdId, PgId, Version};
 use ashlar_wire::WriteMeta;
 use std::collections::{BTreeMap, BTreeSet};
@@ -31,7 +30,7 @@ impl Comparison {
     }
 
     /// Compares the next page, and returns whether it was the last.
-    fn advance<P: Policy>(&mut self, pg: PgId, env: &Env<P>) -> bool {
+    fn advance(&mut self, pg: PgId, env: &Env) -> bool {
         let limit = env.config.scan_page;
         let own = env.store.chunks(pg, self.after, limit).into_iter().map(|(chunk, _)| chunk);
         let theirs = self.theirs.range((self.after.map_or(Unbounded, Excluded), Unbounded)).take(limit);
@@ -47,7 +46,7 @@ impl Comparison {
         is_last
     }
 
-    fn compare<P: Policy>(&mut self, pg: PgId, chunk: ChunkId, env: &Env<P>) {
+    fn compare(&mut self, pg: PgId, chunk: ChunkId, env: &Env) {
         let theirs = self.theirs.get(&chunk).copied().unwrap_or(Version::NONE);
         // J4
         let is_merging = || env.store.prepared_of(pg, chunk).any(|prepared| prepared.write.change.is_merge());
@@ -68,7 +67,7 @@ impl Pg {
         primary.joins.get_mut(&member).expect("the member is joining").stage = Stage::Comparing(comparison);
     }
 
-    pub(super) fn drive_comparison<P: Policy>(&mut self, member: OsdId, env: &mut Env<P>) {
+    pub(super) fn drive_comparison(&mut self, member: OsdId, env: &mut Env) {
         let pg = self.id;
         let Some(primary) = self.primary() else { return };
         let Some(join) = primary.joins.get_mut(&member) else { return };

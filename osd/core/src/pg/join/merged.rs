@@ -1,7 +1,7 @@
 //! Keeps a join's list of differences right while its PG merges (J6).
 
+use crate::bug::Bug;
 use crate::pg::Pg;
-use crate::policy::{Bug, Policy};
 use ashlar_types::{ChunkId, Version};
 
 impl Pg {
@@ -22,11 +22,11 @@ impl Pg {
     }
 
     /// A merge has committed. A member that took no part may still have the lower chunk, which was at `at`.
-    pub(in crate::pg) fn drop_merged_at_joiners<P: Policy>(&mut self, upper: ChunkId, lower: ChunkId, at: Version) {
+    pub(in crate::pg) fn drop_merged_at_joiners(&mut self, upper: ChunkId, lower: ChunkId, at: Version) {
         let joins = self.primary().into_iter().flat_map(|primary| primary.joins.values_mut());
         for join in joins.filter(|join| join.is_pushing() && !join.covers(upper)) {
             join.todo.entry(lower).or_insert(at);
-            if P::has(Bug::JoinerMissesMerge) {
+            if Bug::JoinerMissesMerge.is_planted() {
                 join.todo.remove(&upper);
             }
         }

@@ -8,7 +8,6 @@ use crate::env::Env;
 use crate::format::placeholder::is_placeholder;
 use crate::pg::coded::runs_of;
 use crate::pg::{Pending, Pg};
-use crate::policy::Policy;
 use crate::store::IoClass;
 use crate::store::api::{ReadKind, ReadOutcome, Token};
 use ashlar_types::{BlockIndex, BlockRange, ChunkId, Epoch, OsdId, Version};
@@ -46,7 +45,7 @@ impl Prefetch {
 
 impl Pg {
     /// Requires a push slot, which the push takes over.
-    pub(super) fn start_prefetch<P: Policy>(&mut self, member: OsdId, chunk: ChunkId, env: &mut Env<P>) {
+    pub(super) fn start_prefetch(&mut self, member: OsdId, chunk: ChunkId, env: &mut Env) {
         let (pg, epoch) = (self.id, self.config.epoch);
         let Some(join) = self.primary().and_then(|p| p.joins.get_mut(&member)) else { return };
         if join.slots() == 0 {
@@ -58,14 +57,14 @@ impl Pg {
     }
 
     /// The index has been read, or the data after it. Damage is left to the push, which reads those blocks again.
-    pub(in crate::pg) fn on_prefetch_read<P: Policy>(
+    pub(in crate::pg) fn on_prefetch_read(
         &mut self,
         token: Token,
         epoch: Epoch,
         member: OsdId,
         number: u32,
         outcome: ReadOutcome,
-        env: &mut Env<P>,
+        env: &mut Env,
     ) {
         let (pg, chunk) = (self.id, outcome.chunk);
         let Some(join) = self.join_of(member, epoch, number) else { return };
@@ -99,7 +98,7 @@ impl Pg {
         self.rebuild_for_join(token, (member, number), chunk, &striped, IoClass::Recovery, env);
     }
 
-    pub(super) fn push_when_prefetched<P: Policy>(&mut self, member: OsdId, chunk: ChunkId, env: &mut Env<P>) {
+    pub(super) fn push_when_prefetched(&mut self, member: OsdId, chunk: ChunkId, env: &mut Env) {
         let Some(primary) = self.primary() else { return };
         let Some(join) = primary.joins.get_mut(&member) else { return };
         if join.prefetching.get(&chunk).is_none_or(|prefetch| !prefetch.awaited.is_empty()) {

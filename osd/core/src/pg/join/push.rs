@@ -2,6 +2,7 @@
 
 use super::prefetch::Prefetch;
 use super::{Join, Sent, is_deep_scrub_wished};
+use crate::bug::Bug;
 use crate::env::Env;
 use crate::format::placeholder::placeholder;
 use crate::pace::Need;
@@ -11,7 +12,6 @@ use crate::pg::read::join_pieces;
 use crate::pg::repair::Waiting;
 use crate::pg::unreadable::PLACEHOLDERS_MAX;
 use crate::pg::{Pending, Pg};
-use crate::policy::{Bug, Policy};
 use crate::store::api::{ReadKind, ReadOutcome, Token};
 use ashlar_types::view::PoolInfo;
 use ashlar_types::{BlockIndex, BlockRange, ChunkId, Epoch, OsdId, Version};
@@ -39,13 +39,13 @@ pub(super) struct Reading {
 
 impl Pg {
     /// Holds a push slot. Returns whether to go on with further chunks.
-    pub(super) fn start_push<P: Policy>(
+    pub(super) fn start_push(
         &mut self,
         member: OsdId,
         chunk: ChunkId,
         from: Version,
         prefetched: Prefetch,
-        env: &mut Env<P>,
+        env: &mut Env,
     ) -> bool {
         let (pg, epoch) = (self.id, self.config.epoch);
         let committed = env.store.versions(pg, chunk).committed;
@@ -82,14 +82,14 @@ impl Pg {
         true
     }
 
-    pub(in crate::pg) fn on_push_states<P: Policy>(
+    pub(in crate::pg) fn on_push_states(
         &mut self,
         token: Token,
         epoch: Epoch,
         member: OsdId,
         number: u32,
         outcome: ReadOutcome,
-        env: &mut Env<P>,
+        env: &mut Env,
     ) {
         let (pg, chunk, code) = (self.id, outcome.chunk.owner(), self.scheme.as_ref().map(|scheme| scheme.code()));
         let Some(join) = self.join_of(member, epoch, number) else { return };
@@ -142,14 +142,14 @@ impl Pg {
     }
 
     /// The member's shards are made; `lacking` of them are placeholders, since too few of the others are good.
-    pub(in crate::pg) fn on_push_shards<P: Policy>(
+    pub(in crate::pg) fn on_push_shards(
         &mut self,
         token: Token,
         (member, number): (OsdId, u32),
         chunk: ChunkId,
         shards: Vec<(Version, Entry, Bytes)>,
         lacking: usize,
-        env: &mut Env<P>,
+        env: &mut Env,
     ) {
         let Some(join) = self.join_of(member, self.config.epoch, number) else { return };
         if let Some(prefetch) = join.prefetching.get_mut(&chunk).filter(|p| p.awaited.contains(&token)) {
@@ -164,7 +164,7 @@ impl Pg {
         self.finish_push_when_read(member, chunk, env);
     }
 
-    fn finish_push_when_read<P: Policy>(&mut self, member: OsdId, chunk: ChunkId, env: &mut Env<P>) {
+    fn finish_push_when_read(&mut self, member: OsdId, chunk: ChunkId, env: &mut Env) {
         let (pg, is_coded) = (self.id, self.scheme.is_some());
         let Some(reading) = join_reading(self.primary(), member, chunk) else { return };
         if is_coded && env.store.versions(pg, chunk).committed != reading.to {
@@ -184,7 +184,7 @@ impl Pg {
     }
 
     /// U1 to U5
-    fn may_give_up<P: Policy>(&mut self, member: OsdId, chunk: ChunkId, lacking: usize, env: &Env<P>) -> bool {
+    fn may_give_up(&mut self, member: OsdId, chunk: ChunkId, lacking: usize, env: &Env) -> bool {
         let (is_salvaged, is_stranded) = (self.is_salvaged(), self.is_stranded());
         let has_all_copies = |pool: &PoolInfo| self.config.in_sync.len() >= pool.replicas.into();
         if !is_salvaged && env.view.pools.get(&self.id.pool).is_some_and(has_all_copies) {
@@ -213,14 +213,14 @@ impl Pg {
         joins.for_each(|join| join.unreadable.on_unfound(chunk, block, stamp));
     }
 
-    pub(in crate::pg) fn on_push_data<P: Policy>(
+    pub(in crate::pg) fn on_push_data(
         &mut self,
         token: Token,
         epoch: Epoch,
         member: OsdId,
         number: u32,
         outcome: ReadOutcome,
-        env: &mut Env<P>,
+        env: &mut Env,
     ) {
         let (chunk, is_coded) = (outcome.chunk, self.scheme.is_some());
         let Some(join) = self.join_of(member, epoch, number) else { return };
@@ -250,13 +250,13 @@ impl Pg {
     }
 
     /// What this primary's index said of a chunk is lost. Nothing can stand for that: it cannot bring anybody back.
-    fn on_index_lost<P: Policy>(&mut self, member: OsdId, outcome: &ReadOutcome, env: &mut Env<P>) {
+    fn on_index_lost(&mut self, member: OsdId, outcome: &ReadOutcome, env: &mut Env) {
         self.repair_for(Waiting::Nobody, outcome, env);
         self.put_off_push(member, outcome.chunk.owner(), PLACEHOLDERS_MAX, env);
     }
 
     /// A chunk cannot be read here. The member gets every other chunk first, and this one when it is repaired, written anew, or given up on.
-    fn put_off_push<P: Policy>(&mut self, member: OsdId, chunk: ChunkId, lacking: usize, env: &mut Env<P>) {
+    fn put_off_push(&mut self, member: OsdId, chunk: ChunkId, lacking: usize, env: &mut Env) {
         let pg = self.id;
         self.cancel_push(member, chunk, true, env);
         let Some(join) = self.primary().and_then(|p| p.joins.get_mut(&member)) else { return };
@@ -268,7 +268,7 @@ impl Pg {
     }
 
     /// Gives up what was read of a chunk for a member, before it was sent; `again`: the chunk is pushed later.
-    fn cancel_push<P: Policy>(&mut self, member: OsdId, chunk: ChunkId, again: bool, env: &mut Env<P>) {
+    fn cancel_push(&mut self, member: OsdId, chunk: ChunkId, again: bool, env: &mut Env) {
         let Some(join) = self.primary().and_then(|p| p.joins.get_mut(&member)) else { return };
         let Some(reading) = join.reading.remove(&chunk) else { return };
         if again {
@@ -280,7 +280,7 @@ impl Pg {
         self.unpin(chunk, env);
     }
 
-    fn unpin<P: Policy>(&mut self, chunk: ChunkId, env: &mut Env<P>) {
+    fn unpin(&mut self, chunk: ChunkId, env: &mut Env) {
         if let Some(ops) = self.primary().and_then(|p| p.chunks.get_mut(&chunk)) {
             ops.pinned -= 1;
         }
@@ -289,7 +289,7 @@ impl Pg {
     }
 
     /// Sends the push, and behind it the chunk's undecided writes; from now on the member is awaited (J1, J2). `false`: it must wait for credit.
-    fn finish_push<P: Policy>(&mut self, member: OsdId, chunk: ChunkId, env: &mut Env<P>) -> bool {
+    fn finish_push(&mut self, member: OsdId, chunk: ChunkId, env: &mut Env) -> bool {
         let (pg, epoch, need) = (self.id, self.config.epoch, Need::of(&self.config, &env.view));
         if !self.credit_for_chain(member, chunk, env) {
             return false;
@@ -323,7 +323,7 @@ impl Pg {
         }
         if let Some(ops) = primary.chunks.get_mut(&chunk) {
             for in_flight in &mut ops.chain {
-                if !P::has(Bug::JoinerNotAwaited) {
+                if !Bug::JoinerNotAwaited.is_planted() {
                     in_flight.waiting.insert(member);
                     in_flight.since = env.now;
                 }
@@ -336,7 +336,7 @@ impl Pg {
     }
 
     /// The undecided writes of a chunk need credit at the member too. Without it the chunk goes back to `todo` until it has come.
-    fn credit_for_chain<P: Policy>(&mut self, member: OsdId, chunk: ChunkId, env: &mut Env<P>) -> bool {
+    fn credit_for_chain(&mut self, member: OsdId, chunk: ChunkId, env: &mut Env) -> bool {
         let Some(primary) = self.primary() else { return false };
         let chain = primary.chunks.get(&chunk).into_iter().flat_map(|c| &c.chain);
         let blocks = chain.map(|w| w.share_of(member).0.change.local_blocks() as u64).sum();

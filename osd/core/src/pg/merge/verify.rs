@@ -4,7 +4,6 @@
 use crate::env::Env;
 use crate::pg::repair::Waiting;
 use crate::pg::{Pending, Pg};
-use crate::policy::Policy;
 use crate::store::api::{ReadKind, ReadOutcome};
 use ashlar_types::{BlockRange, ChunkId, Duration, Epoch, Tick, Version};
 use std::collections::BTreeMap;
@@ -36,7 +35,7 @@ impl Verified {
 
 impl Pg {
     /// Returns the candidates that may be merged. There are none until all of a batch have been read.
-    pub(super) fn verified<P: Policy>(&mut self, mut candidates: Vec<ChunkId>, env: &mut Env<P>) -> Vec<ChunkId> {
+    pub(super) fn verified(&mut self, mut candidates: Vec<ChunkId>, env: &mut Env) -> Vec<ChunkId> {
         let (pg, epoch, now) = (self.id, self.config.epoch, env.now);
         if self.config.joining().next().is_none() {
             return candidates;
@@ -61,7 +60,7 @@ impl Pg {
         candidates
     }
 
-    pub(in crate::pg) fn on_verified<P: Policy>(&mut self, epoch: Epoch, outcome: &ReadOutcome, env: &mut Env<P>) {
+    pub(in crate::pg) fn on_verified(&mut self, epoch: Epoch, outcome: &ReadOutcome, env: &mut Env) {
         let pg = self.id;
         let Some(verified) = self.primary().filter(|p| p.epoch == epoch).map(|p| &mut p.merges.verified) else {
             return;

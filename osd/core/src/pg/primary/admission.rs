@@ -5,6 +5,7 @@
 
 use super::{Primary, Queued, ReadOp, ReplyTo, refusal};
 use crate::ConnId;
+use crate::bug::Bug;
 use crate::env::Env;
 use crate::net::{Below, Peer};
 use crate::perf::Stopwatch;
@@ -12,7 +13,6 @@ use crate::pg::layers::Form;
 use crate::pg::over::{self, SentBase};
 use crate::pg::staging::Staging;
 use crate::pg::{Pg, Role, compare};
-use crate::policy::{Bug, Policy};
 use ashlar_types::{AttachmentId, BLOCK_BYTES, BlockRange, CHUNK_BYTES, StackRevision};
 use ashlar_wire::{IoKind, IoRequest, IoStatus};
 
@@ -21,7 +21,7 @@ pub(super) const OPS_MAX: usize = 8192;
 
 impl Pg {
     /// Handles a client's request: runs the checks that need no waiting, then starts or queues it.
-    pub(crate) fn on_request<P: Policy>(&mut self, conn: ConnId, mut request: IoRequest, form: Form, env: &mut Env<P>) {
+    pub(crate) fn on_request(&mut self, conn: ConnId, mut request: IoRequest, form: Form, env: &mut Env) {
         let epoch = self.config.epoch;
         let is_layers = matches!(form, Form::Layers);
         let (base, staging) = match form {
@@ -92,13 +92,13 @@ impl Pg {
 
     /// Checks fencing (docs/internals/replication.md#fencing), then epochs, then the request itself. Returns the layers
     /// below the one that the request names.
-    fn check_request<P: Policy>(
+    fn check_request(
         &self,
         conn: ConnId,
         request: &IoRequest,
         is_layers: bool,
         base: Option<&SentBase>,
-        env: &Env<P>,
+        env: &Env,
     ) -> Result<Below, IoStatus> {
         let Some(Peer::Client(client)) = env.net.peer(conn) else { return Err(IoStatus::Invalid) };
         let hello = &client.hello;
@@ -153,7 +153,7 @@ impl Pg {
     }
 
     /// Checks a request against the durable floors and those being raised (docs/internals/replication.md#fencing).
-    pub(in crate::pg) fn check_floors<P: Policy>(&self, request: &IoRequest, env: &Env<P>) -> Result<(), IoStatus> {
+    pub(in crate::pg) fn check_floors(&self, request: &IoRequest, env: &Env) -> Result<(), IoStatus> {
         let coming = match &self.role {
             Role::Active(primary) => Some(&primary.floors).filter(|floors| !floors.is_empty()),
             _ if self.serves_as_member(request, env) => None,
@@ -167,12 +167,12 @@ impl Pg {
         }
         let durable = fences.and_then(|f| f.floors.get(&request.volume));
         if let Some(floor) = durable {
-            check_floor::<P>(floor, request)?;
+            check_floor(floor, request)?;
         }
         let mut is_coming = false;
         if let Some(floors) = coming {
             for op in floors.of_volume(request.volume) {
-                check_floor::<P>(&op.barrier.floor, request)?;
+                check_floor(&op.barrier.floor, request)?;
                 is_coming |= op.is_raising(request.stack_revision);
             }
             if floors.gone.contains(request.volume) {
@@ -186,18 +186,18 @@ impl Pg {
 
     /// Handles a duplicate write, and returns whether it was one (R10). A committed write is acknowledged again, and a
     /// write in flight gets its reply on the newer connection.
-    fn is_repeated<P: Policy>(&mut self, conn: ConnId, request: &IoRequest, env: &mut Env<P>) -> bool {
+    fn is_repeated(&mut self, conn: ConnId, request: &IoRequest, env: &mut Env) -> bool {
         let (pg, op) = (self.id, request.op);
         let done = env.store.pg(pg).and_then(|s| s.sessions.get(&op.session)).and_then(|s| {
             let (chunk, version) = s.writes.get(&op.number)?;
-            if P::has(Bug::ForgottenRetryId) && s.writes.keys().rev().take(2).all(|n| *n != op.number) {
+            if Bug::ForgottenRetryId.is_planted() && s.writes.keys().rev().take(2).all(|n| *n != op.number) {
                 return None;
             }
             Some(*version <= env.store.versions(pg, *chunk).committed)
         });
         let epoch = self.config.epoch;
         // EC5: the write may have been committed by too few members. It waits for an epoch that has enough.
-        let may_acknowledge = self.scheme.is_none() || self.has_min_size::<P>(true);
+        let may_acknowledge = self.scheme.is_none() || self.has_min_size(true);
         let Some(primary) = self.primary() else { return true };
         match done {
             Some(true) if may_acknowledge => {
@@ -240,14 +240,11 @@ impl Primary {
     }
 }
 
-pub(in crate::pg) fn check_floor<P: Policy>(
-    floor: &ashlar_types::view::Floor,
-    request: &IoRequest,
-) -> Result<(), IoStatus> {
+pub(in crate::pg) fn check_floor(floor: &ashlar_types::view::Floor, request: &IoRequest) -> Result<(), IoStatus> {
     if floor.fences(request.attachment, request.generation) {
         return Err(IoStatus::Fenced);
     }
-    let is_let_pass = P::has(Bug::StaleStackRead) && request.kind == IoKind::Read;
+    let is_let_pass = Bug::StaleStackRead.is_planted() && request.kind == IoKind::Read;
     if request.stack_revision < floor.stack_revision && !is_let_pass {
         return Err(IoStatus::StaleStack);
     }

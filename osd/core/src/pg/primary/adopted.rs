@@ -7,7 +7,6 @@ use crate::env::Env;
 use crate::net::Below;
 use crate::pg::member_set::MemberSet;
 use crate::pg::{Pending, Pg, Role};
-use crate::policy::Policy;
 use crate::store::api::{ReadKind, ReadOutcome};
 use ashlar_types::{BLOCK_BYTES, ChunkId, Crc, Duration, Epoch, Tick, Version, aligned_payload};
 use ashlar_wire::{Change, FetchReply, FetchRequest, Message, Outcome, WriteMeta};
@@ -21,7 +20,7 @@ const FETCHES_MAX: usize = 64;
 
 impl Pg {
     /// A3, R12: undecided writes wait for more members. Members that already have them are not awaited again.
-    pub(super) fn adopt_undecided<P: Policy>(&mut self, env: &mut Env<P>) {
+    pub(super) fn adopt_undecided(&mut self, env: &mut Env) {
         let now = env.now;
         let undecided: Vec<WriteMeta> = env.store.prepared(self.id).map(|p| p.write.clone()).collect();
         assert!(undecided.is_empty() || self.scheme.is_none(), "EC5: {} has decided all", self.id);
@@ -52,13 +51,13 @@ impl Pg {
         }
     }
 
-    pub(in crate::pg) fn on_adopted_data<P: Policy>(
+    pub(in crate::pg) fn on_adopted_data(
         &mut self,
         epoch: Epoch,
         chunk: ChunkId,
         version: Version,
         outcome: ReadOutcome,
-        env: &mut Env<P>,
+        env: &mut Env,
     ) {
         let (pg, others) = (self.id, self.others_in_sync(env));
         // The completion is stale if the role has ended, or if the write has left the chain.
@@ -112,7 +111,7 @@ impl Pg {
 
     /// M2 in merge.rs: an earlier primary may have committed an adopted merge and reported it. Stacks then lack the lower
     /// layer, which still has the blocks here.
-    pub(super) fn misses_adopted_merge<P: Policy>(&self, top: ChunkId, below: &Below, env: &Env<P>) -> bool {
+    pub(super) fn misses_adopted_merge(&self, top: ChunkId, below: &Below, env: &Env) -> bool {
         let is_read = |chunk: ChunkId| {
             chunk == top
                 || (chunk.index == top.index && below.as_ref().is_some_and(|below| below.contains(&chunk.layer)))
@@ -124,7 +123,7 @@ impl Pg {
     }
 
     /// Retries failed reads of adopted writes, without limit: no member can be recovered without their data.
-    pub(super) fn reread_adopted<P: Policy>(&mut self, env: &mut Env<P>) {
+    pub(super) fn reread_adopted(&mut self, env: &mut Env) {
         let now = env.now;
         let Some(primary) = self.primary() else { return };
         let epoch = primary.epoch;

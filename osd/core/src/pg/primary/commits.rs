@@ -6,7 +6,6 @@
 use super::admission::OPS_MAX;
 use crate::env::Env;
 use crate::pg::Pg;
-use crate::policy::Policy;
 use ashlar_types::{ChunkId, Duration, OsdId, PgId, Tick, Version};
 use ashlar_wire::{Commit, Message};
 use std::collections::VecDeque;
@@ -138,7 +137,7 @@ impl Commits {
 
 impl Pg {
     /// Sends queued commits to each member that gets another message in this turn, or to all once they are due.
-    pub(super) fn send_commits<P: Policy>(&mut self, env: &mut Env<P>) {
+    pub(super) fn send_commits(&mut self, env: &mut Env) {
         let (pg, now) = (self.id, env.now);
         let primary = self.expect_primary();
         let (epoch, commits) = (primary.epoch, &mut primary.commits);
@@ -158,21 +157,21 @@ impl Pg {
     }
 
     /// As [`Pg::send_commits`], for a PG that was taken out of [`UnsentCommits`].
-    pub(crate) fn send_listed_commits<P: Policy>(&mut self, env: &mut Env<P>) {
+    pub(crate) fn send_listed_commits(&mut self, env: &mut Env) {
         // The role may have ended since the PG was listed.
         let Some(primary) = self.primary() else { return };
         primary.commits.is_listed = false;
         self.send_commits(env);
     }
 
-    pub(in crate::pg) fn send_commits_now<P: Policy>(&mut self, env: &mut Env<P>) {
+    pub(in crate::pg) fn send_commits_now(&mut self, env: &mut Env) {
         let Some(primary) = self.primary() else { return };
         primary.commits.due_at = Some(Tick(0));
         self.send_commits(env);
     }
 
     /// Queues the unconfirmed commits again for a member whose link has been re-established.
-    pub(super) fn requeue_commits<P: Policy>(&mut self, member: OsdId, env: &mut Env<P>) {
+    pub(super) fn requeue_commits(&mut self, member: OsdId, env: &mut Env) {
         let pg = self.id;
         let primary = self.expect_primary();
         let outbox = primary.commits.outbox(member);

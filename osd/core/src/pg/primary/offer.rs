@@ -3,16 +3,16 @@
 //! (docs/decisions/026-stacks-are-named-by-clients.md#without-the-metadata-service).
 
 use crate::ConnId;
+use crate::bug::Bug;
 use crate::env::Env;
 use crate::net::Peer;
 use crate::pg::Pg;
-use crate::policy::{Bug, Policy};
 use ashlar_types::lineage::StackRecord;
 use ashlar_wire::{IoRequest, Message, SignedStack, Stack};
 
 impl Pg {
     /// `has_base` says whether the client reads unwritten blocks from a clone's parent.
-    pub(super) fn offer_stack<P: Policy>(&self, conn: ConnId, request: &IoRequest, has_base: bool, env: &mut Env<P>) {
+    pub(super) fn offer_stack(&self, conn: ConnId, request: &IoRequest, has_base: bool, env: &mut Env) {
         if let Some(stack) = self.newer_stack(conn, request, has_base, env)
             && let Some(signature) = env.net.sign_stack(conn, &stack)
         {
@@ -20,7 +20,7 @@ impl Pg {
         }
     }
 
-    fn newer_stack<P: Policy>(&self, conn: ConnId, request: &IoRequest, has_base: bool, env: &Env<P>) -> Option<Stack> {
+    fn newer_stack(&self, conn: ConnId, request: &IoRequest, has_base: bool, env: &Env) -> Option<Stack> {
         // Another member can have a floor that is newer than its view, which then lacks the barriers to wait for.
         let Some(Peer::Client(client)) = env.net.peer(conn).filter(|_| self.is_active()) else { return None };
         let stored = env.store.pg(self.id).and_then(|state| state.fences.floors.get(&request.volume));
@@ -34,7 +34,7 @@ impl Pg {
         }
         let layers = if rule.attachments.contains(&request.attachment) {
             let must_wait = env.relayed_waits.is_any_pending(&rule.waits_for, &env.view);
-            record.layers().filter(|_| !must_wait || P::has(Bug::StackOfferedEarly))?
+            record.layers().filter(|_| !must_wait || Bug::StackOfferedEarly.is_planted())?
         } else {
             // A reader of frozen layers needs only the new revision. A job's worker needs the metadata service anyway.
             let named = client.stack(request.stack_revision).filter(|old| old.is_proven && client.hello.read_only)?;

@@ -6,14 +6,13 @@
 use super::{ChunkOps, Queued};
 use crate::env::Env;
 use crate::pg::Pg;
-use crate::policy::Policy;
 use ashlar_types::ChunkId;
 use std::collections::VecDeque;
 
 impl Pg {
     /// W2: starts a new request at once if nothing waits in its chunk or overlaps it, and queues it otherwise.
     #[inline]
-    pub(super) fn start_or_queue<P: Policy>(&mut self, queued: Queued, env: &mut Env<P>) {
+    pub(super) fn start_or_queue(&mut self, queued: Queued, env: &mut Env) {
         let (chunk, is_write) = (queued.request.chunk, queued.is_write());
         let may_be_throttled = is_write && self.scheme.is_some();
         let primary = self.expect_primary();
@@ -31,7 +30,7 @@ impl Pg {
     }
 
     /// W2: starts every queued request of a chunk that no earlier request blocks.
-    pub(in crate::pg) fn start_queued<P: Policy>(&mut self, chunk: ChunkId, env: &mut Env<P>) {
+    pub(in crate::pg) fn start_queued(&mut self, chunk: ChunkId, env: &mut Env) {
         let Some(primary) = self.primary() else { return };
         primary.to_start.push(chunk);
         if std::mem::replace(&mut primary.is_starting, true) {
@@ -45,9 +44,9 @@ impl Pg {
         }
     }
 
-    fn start_chunk<P: Policy>(&mut self, chunk: ChunkId, env: &mut Env<P>) {
+    fn start_chunk(&mut self, chunk: ChunkId, env: &mut Env) {
         // Below `min_size` nothing is destaged, so a write that waited for room would hold up reads for good.
-        let code = self.scheme.as_ref().filter(|_| self.has_min_size::<P>(false)).map(|scheme| scheme.code());
+        let code = self.scheme.as_ref().filter(|_| self.has_min_size(false)).map(|scheme| scheme.code());
         let Some(primary) = self.primary() else { return };
         let Some(ops) = primary.chunks.get_mut(&chunk) else { return };
         if ops.queue.is_empty() && !ops.holds_writes() {

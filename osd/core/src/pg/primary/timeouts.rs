@@ -5,7 +5,6 @@ use super::InFlight;
 use crate::env::Env;
 use crate::pg::Pg;
 use crate::pg::merge::MERGE_TIMEOUT;
-use crate::policy::Policy;
 use crate::progress::Work;
 use ashlar_types::control::PgChange;
 use ashlar_types::{Duration, OsdId, Tick};
@@ -17,7 +16,7 @@ const MEMBER_TIMEOUT: Duration = Duration::from_millis(1500);
 impl Pg {
     /// R2: requests the removal of members that have timed out. They are awaited until the metadata service removes
     /// them.
-    pub(super) fn check_member_timeouts<P: Policy>(&mut self, env: &mut Env<P>) {
+    pub(super) fn check_member_timeouts(&mut self, env: &mut Env) {
         let (pg, now, me) = (self.id, Tick(env.now.0.saturating_sub(env.view.timeout_slack().0)), env.me());
         let is_late = |member: OsdId, since, timeout| {
             member != me && env.progress.deadline(pg, Work::StoringForClients, member, since, timeout) <= now
@@ -57,7 +56,7 @@ impl Pg {
         }
     }
 
-    fn on_members_timed_out<P: Policy>(&mut self, late: BTreeSet<OsdId>, env: &mut Env<P>) {
+    fn on_members_timed_out(&mut self, late: BTreeSet<OsdId>, env: &mut Env) {
         let (pg, epoch) = (self.id, self.config.epoch);
         for member in &late {
             env.want_link(pg, *member);
@@ -81,7 +80,7 @@ impl Pg {
     ///
     /// Normally the first of them is removed. If too few members would remain and the metadata service considers the
     /// others up, the fault may be local, so the primary resigns in favour of one of them.
-    pub(in crate::pg) fn change_for_unresponsive<P: Policy>(&self, lost: &[OsdId], env: &Env<P>) -> Option<PgChange> {
+    pub(in crate::pg) fn change_for_unresponsive(&self, lost: &[OsdId], env: &Env) -> Option<PgChange> {
         let lost: Vec<OsdId> = lost.iter().copied().filter(|member| !self.is_in_silent_site(*member, env)).collect();
         let first = lost.first()?;
         let left = self.config.in_sync.len() - lost.len();

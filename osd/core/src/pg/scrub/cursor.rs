@@ -5,7 +5,6 @@
 
 use crate::env::Env;
 use crate::pg::Pg;
-use crate::policy::Policy;
 use ashlar_types::control::ControlRequest;
 use ashlar_types::scrub::ScrubCursor;
 use ashlar_types::{Duration, Level, Tick};
@@ -38,7 +37,7 @@ impl Progress {
 
 impl Pg {
     /// Fetches or stores the cursor, between two batches of chunks. Returns whether the scrub may continue now.
-    pub(super) fn sync_scrub_cursor<P: Policy>(&mut self, env: &mut Env<P>) -> bool {
+    pub(super) fn sync_scrub_cursor(&mut self, env: &mut Env) -> bool {
         // A clean deep scrub ends the salvage of a PG, so it must not rely on what was read before the loss.
         if !env.view.has_level(Level::SIX) || self.is_salvaged() {
             return true;
@@ -74,7 +73,7 @@ impl Pg {
         true
     }
 
-    pub(crate) fn on_scrub_cursor<P: Policy>(&mut self, request: u64, cursor: Option<&ScrubCursor>, env: &mut Env<P>) {
+    pub(crate) fn on_scrub_cursor(&mut self, request: u64, cursor: Option<&ScrubCursor>, env: &mut Env) {
         // The metadata service may have replied for the members of a later epoch.
         let cursor = cursor.filter(|cursor| self.config.in_sync.iter().all(|member| cursor.members.contains(member)));
         let Some(round) = self.round() else { return };

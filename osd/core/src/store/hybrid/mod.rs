@@ -29,7 +29,6 @@ use super::api::{FlashConfig, StoreConfig, StoreError};
 use super::device::{IoClass, Purpose};
 use crate::format::hybrid::{Geometry, Label, Medium};
 use crate::format::{BlockAddr, Identity, PAGE_BYTES, Run};
-use crate::policy::Bug;
 use crate::{DiskOp, DiskResult};
 use ashlar_types::control::CacheStats;
 use ashlar_types::{FlatMap, Tick};
@@ -48,7 +47,6 @@ const BLOCK: u64 = PAGE_BYTES as u64;
 pub(super) struct Hybrid {
     flash: FlashConfig,
     disk_has_volatile_cache: bool,
-    has_bug: fn(Bug) -> bool,
     /// The flash's newest label. Until the devices are opened, it has only the expected identity.
     label: Label,
     opening: Option<Opening>,
@@ -67,12 +65,11 @@ pub(super) struct Hybrid {
 }
 
 impl Hybrid {
-    pub(super) fn new(config: &StoreConfig, flash: FlashConfig, has_bug: fn(Bug) -> bool) -> Hybrid {
+    pub(super) fn new(config: &StoreConfig, flash: FlashConfig) -> Hybrid {
         let (identity, geometry) = (Identity { cluster: config.cluster, osd: config.osd }, Geometry::default());
         Hybrid {
             flash,
             disk_has_volatile_cache: config.volatile_cache,
-            has_bug,
             label: Label { identity, medium: Medium::Flash, pair: 0, seq: 0, geometry, tail: 0, mount: 0 },
             opening: Some(Opening::New { disk_bytes: config.capacity }),
             buffer: Buffer::default(),

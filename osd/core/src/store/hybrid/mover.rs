@@ -4,10 +4,10 @@
 use super::io::{Part, READ_ATTEMPTS, Task};
 use super::{Admission, BLOCK, Hybrid, zero_block};
 use crate::DiskOp;
+use crate::bug::Bug;
 use crate::format::hybrid::{Buffered, Label, Medium, encode_tags};
 use crate::format::superblock::SLOTS;
 use crate::format::{BlockAddr, Run};
-use crate::policy::Bug;
 use crate::store::allocator::Allocator;
 use crate::store::batch::BatchData;
 use crate::store::device::IoClass;
@@ -112,7 +112,7 @@ impl Hybrid {
             }
             (label.tail, label.mount) = (entry.end(), entry.mount);
             for (position, block) in entry.placed() {
-                if !((self.has_bug)(Bug::MoverKeepsOlderVersion) && newest.contains_key(&block.addr)) {
+                if !(Bug::MoverKeepsOlderVersion.is_planted() && newest.contains_key(&block.addr)) {
                     newest.insert(block.addr, (position, block));
                 }
             }
@@ -136,7 +136,7 @@ impl Hybrid {
                     round.writes.is_empty() && round.unread.is_empty(),
                     "HY4: the flush follows all writes of its round"
                 );
-                if !(self.has_bug)(Bug::MoverSkipsFlush) {
+                if !Bug::MoverSkipsFlush.is_planted() {
                     self.io.flush(Task::Mover, Medium::Disk);
                 }
                 Step::FlushingDisk

@@ -4,9 +4,9 @@ use super::buffer::{Sent, Waiting};
 use super::io::Part;
 use super::{BLOCK, Hybrid, blocks_of};
 use crate::DiskOp;
+use crate::bug::Bug;
 use crate::format::BlockAddr;
 use crate::format::hybrid::{Buffered, Medium};
-use crate::policy::Bug;
 use crate::store::device::{IoClass, Purpose};
 use ashlar_types::{Crc, FlatMap};
 use bytes::Bytes;
@@ -59,7 +59,7 @@ impl Hybrid {
                 self.heirs.remove(&addr);
             }
             // HY2
-            if !bypasses || (self.buffer.position_of(addr).is_some() && !(self.has_bug)(Bug::BypassIgnoresBuffer)) {
+            if !bypasses || (self.buffer.position_of(addr).is_some() && !Bug::BypassIgnoresBuffer.is_planted()) {
                 let block = Buffered { addr, crc: Crc::of(&bytes), is_page };
                 self.buffer.enqueue(Waiting { request, block, bytes });
                 outstanding += 1;

@@ -9,8 +9,9 @@ use ashlar_osd_core::format::superblock::SLOTS;
 use ashlar_osd_core::store::api::{PairError, StoreConfig, StoreError};
 use ashlar_osd_core::store::fsck::fsck;
 use ashlar_osd_core::store::pair::{self, Medium};
-use ashlar_sim_disk::{Rng, SimDisk};
+use ashlar_sim_disk::SimDisk;
 use ashlar_types::OsdId;
+use ashlar_types::rng::Rng;
 
 fn plain() -> StoreConfig {
     config(8 * MIB, MIB / 4, true)
@@ -49,7 +50,7 @@ fn assert_intact(disk: &SimDisk, model: &Model, when: &str) {
     let disk = paired(disk, disk.flash.as_deref().filter(|_| has_label(disk)));
     let report = fsck(&mut disk.reader(), true);
     assert!(report.is_clean(), "{when}: {report}");
-    let mut rig: Rig = Rig::new(config_of(&disk), disk, 1);
+    let mut rig = Rig::new(config_of(&disk), disk, 1);
     rig.run();
     assert!(rig.mounted.as_ref().is_some_and(|report| !report.damaged), "{when}: {:?}", rig.failed);
     check(&mut rig, model, &|_, _, _, _| false).unwrap_or_else(|error| panic!("{when}: {error}"));
@@ -182,7 +183,7 @@ fn devices_that_are_not_a_pair_are_refused_without_a_write() {
     ] {
         let mut disk = paired(disk, flash);
         let config = config_of(&disk);
-        let mut rig: Rig = Rig::new(config.clone(), disk.clone(), 1);
+        let mut rig = Rig::new(config.clone(), disk.clone(), 1);
         rig.trace = Some(Vec::new());
         rig.run();
         assert_eq!(rig.failed, Some(expected.clone().into()));

@@ -2,8 +2,8 @@
 
 use super::{DATA_BLOCKS, FLASH_BYTES, filled, stats};
 use ashlar_osd_core::store::pair::Medium;
-use ashlar_sim_disk::Rng;
 use ashlar_sim_disk::hdd::{Access, Drive, Hdd};
+use ashlar_types::rng::Rng;
 use ashlar_types::{Duration, Tick};
 use std::collections::{BTreeSet, VecDeque};
 

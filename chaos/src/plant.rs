@@ -1,14 +1,7 @@
 //! The planted bugs: each is a [`Bug`] of the OSD core, or lies between the cores: between the
 //! metadata service and who asks it (chaos/src/world/planted.rs), or a gateway and its disk (chaos/src/world/shrink.rs). The simulator is tested by them.
-//! It is a package of its own because the core is compiled here, once for the simulator and its unit tests.
 
-mod machine;
-
-pub use machine::OsdMachine;
-
-use ashlar_osd_core::{Bug, Osd, OsdConfig, Policy};
-use ashlar_types::Tick;
-use std::cell::Cell;
+use ashlar_osd_core::Bug;
 use std::fmt;
 use std::str::FromStr;
 
@@ -30,12 +23,13 @@ macro_rules! plants {
             pub fn name(self) -> &'static str {
                 match self { $(Plant::$plant => $name,)+ $(Plant::$asked => $asked_name,)+ }
             }
-        }
 
-        fn bug_in_core(plant: Plant) -> Option<Bug> {
-            match plant {
-                $(Plant::$plant => Some(Bug::$plant),)+
-                $(Plant::$asked)|+ => None,
+            /// The bug, if it is one of the OSD core.
+            pub(crate) fn in_core(self) -> Option<Bug> {
+                match self {
+                    $(Plant::$plant => Some(Bug::$plant),)+
+                    $(Plant::$asked)|+ => None,
+                }
             }
         }
     };
@@ -102,26 +96,6 @@ plants! {
         StaleCopyElected, "stale-copy-elected";
         HandoverForgetsNumbers, "handover-forgets-numbers";
     }
-}
-
-thread_local! {
-    /// A world has one plant, and its thread to itself. With a type for each bug the core would be compiled thirty times.
-    static BUG: Cell<Option<Bug>> = const { Cell::new(None) };
-}
-
-#[derive(Clone, Copy, Debug)]
-struct Planted;
-
-impl Policy for Planted {
-    fn has(bug: Bug) -> bool {
-        BUG.get() == Some(bug)
-    }
-}
-
-/// Returns an OSD core with the bug, if there is one. All cores of a thread have the bug of the last.
-pub fn new_machine(plant: Option<Plant>, config: OsdConfig, now: Tick) -> Box<dyn OsdMachine> {
-    BUG.set(plant.and_then(bug_in_core));
-    Box::new(Osd::<Planted>::new(config, now))
 }
 
 impl Plant {

@@ -1,5 +1,5 @@
-//! The places where the simulator plants bugs (CONTRIBUTING.md#cores-and-shells). Daemons are built with [`Honest`],
-//! which has none, and the compiler drops the branches.
+//! The places where the simulator plants bugs (CONTRIBUTING.md#cores-and-shells). Daemons are built without the
+//! feature `plants`, so the compiler drops the branches.
 
 /// One planted bug each; the names are those of `ashlar chaos sim --plant`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -103,18 +103,27 @@ pub enum Bug {
     LastCopyUnconfirmed,
 }
 
-/// Which bugs a core has. The answers stay the same for as long as the core lives.
-pub trait Policy: std::fmt::Debug + 'static {
-    fn has(bug: Bug) -> bool;
+#[cfg(feature = "plants")]
+thread_local! {
+    static PLANTED: std::cell::Cell<Option<Bug>> = const { std::cell::Cell::new(None) };
 }
 
-/// No planted bug: what daemons run.
-#[derive(Clone, Copy, Debug)]
-pub struct Honest;
+#[cfg(feature = "plants")]
+impl Bug {
+    /// Plants this bug in all cores of the calling thread, in place of any other. Call it before creating them.
+    pub fn plant(self) {
+        PLANTED.set(Some(self));
+    }
 
-impl Policy for Honest {
+    pub(crate) fn is_planted(self) -> bool {
+        PLANTED.get() == Some(self)
+    }
+}
+
+#[cfg(not(feature = "plants"))]
+impl Bug {
     #[inline(always)]
-    fn has(_: Bug) -> bool {
+    pub(crate) fn is_planted(self) -> bool {
         false
     }
 }

@@ -1,6 +1,6 @@
 use super::register::settle_unanswered;
 use super::*;
-use crate::rng::Rng;
+use ashlar_types::rng::Rng;
 
 fn write(value: u64, invoked: u64, until: u64) -> RegisterOp {
     RegisterOp { access: Access::Write(Value(value)), invoked, until, answered: true }

@@ -6,7 +6,7 @@ use super::Contradiction;
 use super::register::{Access, RegisterOp, Value};
 use super::search::Verdict;
 use super::snapshots::{SnapshotRef, Snapshots, Written};
-use crate::rng::mix;
+use ashlar_types::rng::mix;
 use ashlar_types::{BLOCK_BYTES, SECTOR_BYTES};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
