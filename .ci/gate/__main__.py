@@ -37,7 +37,7 @@ def run_gate(runner: Runner, steps: list[Step], minutes: int | None, begin: floa
     minutes = minutes or plan.budget_minutes(is_cold, cores != planner.record.cores)
     exception = "" if limit is None else ", except for the one that has waited longest"
     print(f"check: the budget is {minutes} minutes; heavy steps are added only within it{exception}", flush=True)
-    if not run_steps(runner, steps, plan.select(steps, [Tier.GATE.value])):
+    if not run_steps(runner, steps, plan.select(steps, [Tier.SHORT.value, Tier.GATE.value])):
         return
     planner.record.cores = cores
     # They start only now, so that they cannot slow down the gate's own steps.
@@ -72,7 +72,7 @@ def run_command(runner: Runner, steps: list[Step], command: list[str]) -> int:
 def check(options: Namespace, workspace: Workspace, steps: list[Step], numbers: Numbers) -> int:
     # Before the lock, so that a mistyped name is refused at once.
     names = [name for word in options.only or () for name in word.split(",")]
-    chosen = plan.select(steps, [tier.value for tier in FULL_TIER] if options.full else names)
+    chosen = plan.select(steps, [tier.value for tier in FULL_TIER] if options.full else names or [Tier.SHORT.value])
     with workspace.lock():
         begin = time.monotonic()
         for number in (signal.SIGINT, signal.SIGTERM, signal.SIGHUP):
@@ -87,10 +87,10 @@ def check(options: Namespace, workspace: Workspace, steps: list[Step], numbers: 
         if options.package is not None:
             package = find_package(sources.packages, options.package)
             chosen = [package_step(numbers, package, options.filter, options.unit)]
-        if chosen:
-            run_steps(runner, steps, chosen)
-        else:
+        if options.gate:
             run_gate(runner, steps, options.budget, begin)
+        else:
+            run_steps(runner, steps, chosen)
         has_run_tests = any(result.step.name == "tests" and result.seconds for result in runner.results)
         ignored = report.ignored_tests(workspace.tree, list(sources.files)) if has_run_tests else []
         print(report.summary(runner.results, ignored, time.monotonic() - begin))

@@ -3,8 +3,11 @@
 import argparse
 
 DESCRIPTION = """\
-Without options, run the gate: format, lints, tests, some seeds of the simulator and OpenStack's clients.
-The gate adds the heavy step that has waited longest and, within a time budget, those whose code has changed."""
+Without options, run the short check: formatting, the unit, model and crash tests, some seeds of the simulator, and one
+process test of each feature."""
+GATE = """\
+run what CI runs: the short check, the lints, the other process tests, more seeds, the heavy step that has waited
+longest and, within a time budget, those whose code has changed"""
 
 
 def positive(text: str) -> int:
@@ -20,6 +23,7 @@ def not_negative(text: str) -> int:
 def parse(words: list[str]) -> argparse.Namespace:
     parser = argparse.ArgumentParser(prog="./check", description=DESCRIPTION, allow_abbrev=False)
     add, add_mode = parser.add_argument, parser.add_mutually_exclusive_group().add_argument
+    add_mode("--gate", action="store_true", help=GATE)
     add_mode("--full", action="store_true", help="run the gate and all heavy and endurance steps; a skip fails it")
     add_mode("--only", action="append", metavar="STEP", help="run a step, a group or a tier; repeat it or use commas")
     add_mode("-p", "--package", metavar="CRATE", help="build and run the tests of one crate, by name or directory")
@@ -47,14 +51,14 @@ def parse(words: list[str]) -> argparse.Namespace:
     has_seeds = options.seeds is not None or options.first_seed is not None
     runs_steps = options.package is None and options.command is None and not options.list
     # These numbers describe the full tier, so they ask for it unless something else was asked for.
-    options.full |= runs_steps and not options.only and (has_seeds or options.rounds is not None)
+    options.full |= runs_steps and not options.only and not options.gate and (has_seeds or options.rounds is not None)
     for is_wrong, message in (
         (options.package is None and (options.filter or options.unit), "FILTER and --unit need -p CRATE"),
         (options.resume and options.force, "--resume and --force contradict each other"),
         (not runs_steps and (options.resume or options.force), "--resume and --force apply only to steps"),
         (options.package is not None and has_seeds, "--seeds and --first-seed do not apply to -p"),
         (options.command is not None and (has_seeds or options.rounds), "--exec takes no numbers"),
-        (options.budget and (not runs_steps or options.full or options.only), "--budget applies only to the gate"),
+        (options.budget and not options.gate, "--budget applies only to --gate"),
         (options.command == [], "--exec needs a command"),
     ):
         if is_wrong:

@@ -9,8 +9,10 @@ class Tier(Enum):
 
     SETUP = "setup"
     """Before all others, which do not run if it fails."""
+    SHORT = "short"
+    """In every `./check`."""
     GATE = "gate"
-    """In every gate."""
+    """In `./check --gate`, which CI runs."""
     HEAVY = "heavy"
     """In the full tier, and in the gate as far as the budget allows, or when it has waited longest."""
     ENDURANCE = "endurance"
@@ -19,7 +21,7 @@ class Tier(Enum):
     """Only when `--only` names it."""
 
 
-FULL_TIER = (Tier.GATE, Tier.HEAVY, Tier.ENDURANCE)
+FULL_TIER = (Tier.SHORT, Tier.GATE, Tier.HEAVY, Tier.ENDURANCE)
 
 
 @dataclass(frozen=True)

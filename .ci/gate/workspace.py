@@ -48,7 +48,8 @@ class Workspace:
 
     def environment(self) -> dict[str, str]:
         path = os.pathsep.join((str(self.programs), str(self.cache / "tools" / "bin"), os.environ["PATH"]))
-        return {**os.environ, "PATH": path, "CARGO_TARGET_DIR": str(self.programs.parent)}
+        cargo = {"CARGO_TARGET_DIR": str(self.programs.parent), "RUSTC_WRAPPER": str(self.tree / ".ci" / "rustc")}
+        return {**os.environ, "PATH": path, **cargo}
 
     def lock(self) -> IO[str]:
         """Waits for other runs. The lock lasts until the returned file is closed."""

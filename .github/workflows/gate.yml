@@ -1,4 +1,4 @@
-# Runs ./check. It needs no secret, so it also runs in a fork. The first build takes about 20 GB of disk space.
+# Runs the gate. It needs no secret, so it also runs in a fork. The first build takes about 20 GB of disk space.
 name: gate
 
 on:
@@ -37,7 +37,7 @@ jobs:
           git config --global --add safe.directory "$GITHUB_WORKSPACE"
           rustup component add clippy rustfmt
       - name: Run the gate
-        run: ./check
+        run: .ci/run
       - name: Keep the logs
         if: failure()
         uses: actions/upload-artifact@v7
