@@ -18,7 +18,7 @@ SLACK_KIB = 64
 
 def built_crates() -> dict[str, Path]:
     """Asks Cargo, since the target directory also holds older builds and those of the releases."""
-    build = ["cargo", "build", "--quiet", "--locked", "--profile=ci", "--workspace", "--bins", "--tests"]
+    build = ["cargo", "build", "--quiet", "--locked", "--profile=ci", "--workspace", "--tests"]
     output = subprocess.run([*build, "--message-format=json"], check=True, stdout=subprocess.PIPE, text=True).stdout
     crates = {}
     for message in map(json.loads, output.splitlines()):

@@ -2,6 +2,7 @@
 
 import os
 from dataclasses import dataclass
+from pathlib import Path
 
 from .model import Files, Step, Tier
 from .parts import API_DAEMON, GATEWAY, PRODUCT, STORAGE, SUITE_SUPPORT, VOLUME_API
@@ -27,6 +28,7 @@ MONITORING = SUITE_SUPPORT.plus("integrations/prometheus/", "integrations/grafan
 MIRRORS = Files(("ashlar-mirror",), ("cli/src/commands/mirror/", "cli/tests/process/mirrors"))
 KEY_STORES = Files(("ashlar-kms",), ("lib/kms/tests/", "tests/kms/", "cli/tests/process/key_stores.rs"))
 BENCHMARKS = Files(("ashlar-benches",))
+BENCHMARK_RUNS = BENCHMARKS.plus(".ci/bench")
 DASHBOARD = Files(
     paths=(
         "admin/dashboard/",
@@ -60,6 +62,9 @@ OWN_STEPS = " | ".join(
     (PLANTS, TWO_SITES, STRETCHED, PARTITIONS, UPGRADE, HEALTH_FAULTS, KEY_SERVERS, NOTIFICATIONS, LONG_SCENARIOS)
 )
 """The tests that are too slow for the gate's queue, or need other servers, and have a heavy step each."""
+PROCESS = "(binary_id(ashlar::process) | binary_id(ashlar::csi))"
+SAMPLE_NAMES = [line for line in Path(__file__).with_name("sample.txt").read_text().splitlines() if line[0] != "#"]
+SAMPLE = f"({PROCESS} & test(/^({'|'.join(SAMPLE_NAMES)})$/))"
 
 # Whole modules, so that a new test runs on erasure-coded pools unless it is named below.
 CODED = (
@@ -90,6 +95,7 @@ NOT_CODED = (
 CODED_SAMPLE = f"^(crash|discards|clone_data)::|^{CODED_LIFECYCLE}"
 ENCRYPTED = "clients|clone_data|crash|differences|discards|iscsi|nbd_protocol|nvme|sectors|shrinks|snapshots|vhost"
 
+SHORT_SEEDS = 20
 GATE_SEEDS = 200
 SIMULATOR_SLICES = 9
 # Enough for the rarest pair of features to meet several times.
@@ -182,11 +188,18 @@ def seed_ranges(numbers: Numbers) -> tuple[range, range]:
 
 def gate_steps(numbers: Numbers) -> list[Step]:
     seeds, coded_seeds = seed_ranges(numbers)
-    gate = Tier.GATE
+    short, gate = Tier.SHORT, Tier.GATE
     return [
         Step("install", Tier.SETUP, "packages and tools", (".ci/install",), needs_build=False),
-        Step("build", Tier.SETUP, "all binaries and tests", (".ci/nextest", "--build")),
-        Step("format", gate, "rustfmt", ("cargo", "fmt", "--all", "--", "--check"), needs_build=False),
+        Step("build", Tier.SETUP, "the binaries and the tests", (".ci/nextest", "--build")),
+        Step("format", short, "rustfmt", ("cargo", "fmt", "--all", "--", "--check"), needs_build=False),
+        Step(
+            "tests",
+            short,
+            "unit, model and crash tests, and one process test of each feature",
+            nextest(numbers, f"{SAMPLE} | not (package(ashlar-chaos) | {PROCESS} | {OWN_STEPS})", per_core=2),
+        ),
+        *simulation("simulator-sample", short, "simulator", seeds[:SHORT_SEEDS]),
         Step("shellcheck", gate, "lints of shell scripts", (".ci/lint", "shell"), needs_build=False),
         Step("python", gate, "ruff and mypy", (".ci/lint", "python"), needs_build=False),
         Step("perlcritic", gate, "lints of Perl", (".ci/lint", "perl"), needs_build=False),
@@ -224,10 +237,10 @@ def gate_steps(numbers: Numbers) -> list[Step]:
             needs_build=False,
         ),
         Step(
-            "tests",
+            "process-tests",
             gate,
-            "unit, model, crash and process tests",
-            nextest(numbers, f"not (package(ashlar-chaos) | {OWN_STEPS})", per_core=2),
+            "the other process tests",
+            nextest(numbers, f"{PROCESS} & not ({SAMPLE} | {OWN_STEPS})", per_core=2),
         ),
         Step(
             "coded-sample",
@@ -249,7 +262,7 @@ def gate_steps(numbers: Numbers) -> list[Step]:
             is_deterministic=True,
             is_background=True,
         ),
-        *simulation("simulator-0", gate, "simulator", seeds[:GATE_SEEDS]),
+        *simulation("simulator-0", gate, "simulator", seeds[SHORT_SEEDS:GATE_SEEDS]),
         *simulation("simulator-ec-0", gate, "simulator", coded_seeds[: GATE_SEEDS // 20], "--ec"),
         *simulation("sites-sample", gate, None, seeds[: GATE_SEEDS // 10], "--aim", "sites"),
         mirror_simulation("mirror-sample", gate, "500 seeds", numbers, 500),
@@ -589,19 +602,21 @@ def heavy_steps(numbers: Numbers) -> list[Step]:
             "benchmarks",
             heavy,
             "a short run of the benchmarks that checks their data",
-            ("ashlar-bench", "--smoke"),
-            inputs=PRODUCT | BENCHMARKS,
-            watches=BENCHMARKS | STORAGE | GATEWAY,
+            (".ci/bench", "--smoke"),
+            inputs=PRODUCT | BENCHMARK_RUNS,
+            watches=BENCHMARK_RUNS | STORAGE | GATEWAY,
             seconds=100,
+            first_seconds=200,
         ),
         Step(
             "rotating-disks",
             heavy,
             "a catch-up and a deep scrub of an aged volume on the HDD model drop no member",
-            ("ashlar-bench", "hdd"),
-            inputs=PRODUCT | BENCHMARKS,
-            watches=BENCHMARKS | STORAGE,
+            (".ci/bench", "hdd"),
+            inputs=PRODUCT | BENCHMARK_RUNS,
+            watches=BENCHMARK_RUNS | STORAGE,
             seconds=180,
+            first_seconds=200,
         ),
         Step(
             "code-size",

@@ -13,7 +13,7 @@ from .model import EVERYTHING, FULL_TIER, Files, Step, Tier
 from .plan import TURN_SECONDS, Planner, UnknownStepError, select, share_time
 from .record import Record
 from .skips import ALLOWED
-from .steps import Numbers, all_steps
+from .steps import SAMPLE_NAMES, Numbers, all_steps
 
 ROOT = Path(__file__).resolve().parents[2]
 PACKAGES = {
@@ -205,6 +205,12 @@ class Table(unittest.TestCase):
             another = read_sources(ROOT)
         repeated = [step.name for step in steps if one.of_inputs(step) != another.of_inputs(step)]
         self.assertEqual(repeated, ["proxmox", "proxmox-systemd"])
+
+    def test_each_test_of_the_sample_exists(self):
+        for name in SAMPLE_NAMES:
+            *modules, test = name.split("::")
+            files = (ROOT / "cli/tests").glob(f"*/{'/'.join(modules)}.rs")
+            self.assertTrue(any(f"fn {test}()" in file.read_text() for file in files), name)
 
     def test_each_allowed_skip_names_a_step(self):
         self.assertLessEqual({name for name, _ in ALLOWED}, {step.name for step in all_steps(Numbers())})

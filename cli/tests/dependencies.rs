@@ -372,10 +372,8 @@ fn the_product_is_built_without_the_simulator_and_its_planted_bugs() {
 #[test]
 fn packages_are_optimised_fully() {
     let manifest: toml::Table = include_str!("../../Cargo.toml").parse().expect("TOML");
-    let level = |profile: &str, package: &str| manifest["profile"][profile]["package"].get(package)?.get("opt-level");
-    for package in manifest["profile"]["release"]["package"].as_table().expect("a table").keys() {
-        let level = level("dist", package).or(level("release", package));
-        let is_enough = level.is_none_or(|level| level.as_integer() >= Some(2)) || package == "ashlar-mirror-sim";
+    for (package, settings) in manifest["profile"]["release"]["package"].as_table().expect("a table") {
+        let is_enough = settings.get("opt-level").is_none_or(|level| level.as_integer() == Some(3));
         assert!(is_enough, "the profile dist inherits a low level for {package}");
     }
 }

@@ -67,12 +67,15 @@ pub fn run_ok(command: &mut Command) -> String {
 
 /// Waits until something holds; fails with its last reason. Not a sleep: the condition is asked again and again.
 pub fn wait_until(what: &str, patience: Duration, mut holds: impl FnMut() -> Result<(), String>) {
+    const POLL_MIN: Duration = Duration::from_millis(20);
+    const POLL_MAX: Duration = Duration::from_millis(400);
     let begin = Instant::now();
     loop {
         match holds() {
             Ok(()) => return,
             Err(reason) if begin.elapsed() > patience => panic!("{what} after {patience:?}: {reason}"),
-            Err(_) => std::thread::sleep(Duration::from_millis(20)),
+            // Most conditions start a command, and polling without a backoff would starve the daemons.
+            Err(_) => std::thread::sleep((begin.elapsed() / 4).clamp(POLL_MIN, POLL_MAX)),
         }
     }
 }
