@@ -372,7 +372,9 @@ fn the_product_is_built_without_the_simulator_and_its_planted_bugs() {
 #[test]
 fn packages_are_optimised_fully() {
     let manifest: toml::Table = include_str!("../../Cargo.toml").parse().expect("TOML");
-    for (package, settings) in manifest["profile"]["release"]["package"].as_table().expect("a table") {
+    let packages = |profile: &str| manifest["profile"][profile]["package"].as_table().expect("a table");
+    for (package, inherited) in packages("release") {
+        let settings = packages("dist").get(package).unwrap_or(inherited);
         let is_enough = settings.get("opt-level").is_none_or(|level| level.as_integer() == Some(3));
         assert!(is_enough, "the profile dist inherits a low level for {package}");
     }
