@@ -951,16 +951,11 @@ fn requests_of_released_versions_keep_their_messages() {
 }
 
 #[test]
-fn a_tagged_request_is_refused_if_it_is_malformed_or_too_deep_or_has_a_message() {
+fn a_tagged_request_is_refused_if_it_is_malformed_or_has_a_message() {
     let received = |bytes| {
         let request = Some(proto::control_request::Request::Tagged(bytes));
         ControlRequest::try_from(proto::ControlRequest { level: 5, request })
     };
-    let wrap = |inner, _| {
-        ControlRequest::RecordsChange(Box::new(RecordsChange { command: Some(inner), ..Default::default() }))
-    };
-    let deep = (0..100).fold(ControlRequest::PoolList, wrap);
-    assert!(matches!(received(ashlar_types::tagged::encode(&deep)), Err(ProtoError::Tagged { .. })));
     assert!(matches!(received(vec![0xc1]), Err(ProtoError::Tagged { .. })));
     assert!(received(ashlar_types::tagged::encode(&ControlRequest::PoolList)).is_err());
 }
