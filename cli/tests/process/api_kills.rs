@@ -413,7 +413,10 @@ fn recount(cloud: &Cloud) {
         let name = |one: &Value| (cluster_name(&one["volume_id"]), format!("{kind}-{}", text(&one["id"])));
         list.iter().map(name).collect()
     };
-    let found = in_cluster("snapshot").into_iter().map(|snapshot| (text(&snapshot["volume"]), text(&snapshot["name"])));
+    // A restore into a volume leaves an undo snapshot, which the API does not list.
+    let is_undo = |it: &Value| !it["expires_at"].is_null() && text(&it["name"]).starts_with("before-restore-");
+    let found = in_cluster("snapshot").into_iter().filter(|snapshot| !is_undo(snapshot));
+    let found = found.map(|snapshot| (text(&snapshot["volume"]), text(&snapshot["name"])));
     // That of a volume's newest backup is kept, so that the next one can be incremental.
     let of_backups = names(&backups, "backup");
     let (kept, found): (BTreeSet<_>, BTreeSet<_>) = found.partition(|name| of_backups.contains(name));
