@@ -606,7 +606,7 @@ impl World {
                 Ok(_),
             ) => {}
             // Too few members are in sync for that `min_size`, or the pool has changed since it was drawn.
-            (ControlRequest::PoolSetCopies { .. }, Err(failed_check!()))
+            (ControlRequest::PoolSetCopies { .. } | ControlRequest::PoolSetPgs { .. }, Err(failed_check!()))
                 if self.phase != Phase::Setup && self.shape.features.has(Feature::MinSize) => {}
             // Asked twice, because the first answer was lost.
             (ControlRequest::OsdAbandon { osd, .. }, Ok(_) | Err(ControlError::NotFound { .. })) => {

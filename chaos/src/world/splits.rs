@@ -45,8 +45,12 @@ impl World {
         let Some(Growth { before_end, pgs }) = self.shape.growth else { return };
         let is_asked = self.truth.layout.iter().flat_map(|l| l.pg_targets.values()).any(|target| target.is_fixed);
         if !is_asked && self.now + before_end >= self.phase_until && self.is_operator_idle() {
+            // A pool that has been given fewer replicas may have grown further by itself.
+            let name = super::operator::pool_name();
+            let pool = self.truth.pools.values().find(|pool| pool.name == name);
+            let pgs = pool.map_or(pgs, |pool| pgs.max(pool.pg_count.next_power_of_two()));
             self.trace(|| format!("the pool is to have {pgs} PGs"));
-            self.ask_as_operator(ControlRequest::PoolSetPgs { name: super::operator::pool_name(), pgs: Some(pgs) });
+            self.ask_as_operator(ControlRequest::PoolSetPgs { name, pgs: Some(pgs) });
         }
     }
 
