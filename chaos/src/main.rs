@@ -19,7 +19,7 @@ struct Arguments {
     first_seed: u64,
     seeds: u64,
     jobs: usize,
-    /// Prints how often each pair of features has met, and fails if one never has.
+    /// Prints what the seeds have covered, and fails if a pair of features has never met.
     needs_pairs: bool,
     is_json: bool,
     options: Options,
@@ -77,7 +77,6 @@ fn parse(mut words: impl Iterator<Item = String>) -> Result<Arguments, String> {
 }
 
 fn simulate(arguments: &Arguments) -> ExitCode {
-    let began = std::time::Instant::now();
     let one = arguments.seeds == 1;
     // A trace of two seeds at a time could not be read.
     let jobs = if arguments.options.trace { 1 } else { arguments.jobs };
@@ -87,30 +86,31 @@ fn simulate(arguments: &Arguments) -> ExitCode {
                 print_line(report);
             }
         });
+    let mut missing = Vec::new();
     if arguments.is_json {
         print_line(to_json(arguments.first_seed, &summary));
-        return ExitCode::from(u8::from(!summary.failures.is_empty()));
+    } else {
+        if arguments.needs_pairs {
+            print_counts(&summary);
+            missing = summary.pairs.missing();
+            missing.iter().for_each(|(one, other)| print_line(format_args!("{one:?} and {other:?} have never met")));
+        }
+        print_line(&summary);
     }
-    eprintln!(
-        "{} events, {} requests ({} local and {} spread reads), {} crashes, {} blocks checked ({} undecided), {} restores skipped in {:.1} s",
-        summary.events,
-        summary.requests,
-        summary.local_reads,
-        summary.spread_reads,
-        summary.crashes,
-        summary.registers,
-        summary.unknown,
-        summary.skipped_restores,
-        began.elapsed().as_secs_f64()
-    );
-    let mut missing = Vec::new();
-    if arguments.needs_pairs {
-        print!("{}", summary.pairs);
-        missing = summary.pairs.missing();
-        missing.iter().for_each(|(one, other)| println!("{one:?} and {other:?} have never met"));
+    if !summary.failures.is_empty() {
+        eprintln!("ashlar: {} of {} seeds failed", summary.failures.len(), summary.seeds);
     }
-    print_line(&summary);
     ExitCode::from(u8::from(!summary.failures.is_empty() || !missing.is_empty()))
+}
+
+fn print_counts(summary: &Summary) {
+    let Summary { events, requests, local_reads, spread_reads, crashes, registers, unknown, skipped_restores, .. } =
+        summary;
+    print_line(format_args!(
+        "{events} events, {requests} requests ({local_reads} local and {spread_reads} spread reads), {crashes} crashes, \
+         {registers} blocks checked ({unknown} undecided), {skipped_restores} restores skipped\n{}",
+        summary.pairs
+    ));
 }
 
 /// A reader that has gone away, such as `head`, is no failure.
