@@ -59,8 +59,8 @@ class Step:
     """How long a heavy step takes on two cores."""
     first_seconds: int = 0
     """How much longer its first run on a machine takes."""
-    is_deterministic: bool = False
-    """The same inputs always give the same result, so a pass need not be repeated."""
+    keeps_pass: bool = False
+    """A pass stands until the inputs change, because a repeat would take minutes and show little or nothing new."""
     is_background: bool = False
     """It only computes, and runs at the lowest priority beside the steps that mostly wait for daemons."""
     is_urgent: bool = False

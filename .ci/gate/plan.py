@@ -58,7 +58,7 @@ class Planner:
 
     def is_done(self, step: Step) -> bool:
         """Whether an earlier pass on the same inputs stands for this run."""
-        if self.forces or step.tier is Tier.SETUP or not (step.is_deterministic or self.resumes):
+        if self.forces or step.tier is Tier.SETUP or not (step.keeps_pass or self.resumes):
             return False
         return self.sources.of_inputs(step) in self.record.of(step.name).inputs
 

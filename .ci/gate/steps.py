@@ -14,6 +14,19 @@ FUZZ_TARGETS = "--features=ashlar-fuzz/targets"
 
 SIMULATOR = Files(packages=("ashlar-chaos",))
 SIMULATOR_TESTS = SIMULATOR.plus("chaos/tests/", "chaos/seeds/")
+CORES = {
+    "ashlar-mds-core": "mds/core/",
+    "ashlar-mirror-core": "services/mirror/core/",
+    "ashlar-mirror-sim": "chaos/mirror/",
+    "ashlar-notify": "monitoring/notify/",
+    "ashlar-osd-core": "osd/core/",
+    "ashlar-schedule-core": "services/schedule/core/",
+    "ashlar-upgrade": "admin/upgrade/",
+}
+"""The packages whose tests drive models for minutes, with their directories."""
+CORE_TESTS = Files((*CORES, "ashlar-sim-disk"), (*CORES.values(), ".config/")).plus(
+    "docs/internals/formats.md", "docs/reference/combinations.md"
+)
 PROCESS_TESTS = PRODUCT | Files(("ashlar-guest", "ashlar-hosts", "ashlar-powerloss"), ("cli/tests/", ".config/"))
 CLUSTER_TESTS = STORAGE | GATEWAY | Files(("ashlar-hosts", "ashlar-ops"), ("cli/tests/process/support/",))
 """What every slow process test watches."""
@@ -63,6 +76,16 @@ OWN_STEPS = " | ".join(
 )
 """The tests that are too slow for the gate's queue, or need other servers, and have a heavy step each."""
 PROCESS = "(binary_id(ashlar::process) | binary_id(ashlar::csi))"
+SLOW_PROCESS_NAMES = (
+    "admin_api::roles::every_route_admits",
+    "api_kills::whoever_is_killed",
+    "audit::a_tenants_entry_outlasts_a_flood",
+    "iscsi::suite::libiscsis_suite",
+    "snapshots::a_volume_of_1024_layers",
+    "unattended::all_that_runs_in_the_background",
+)
+SLOW_PROCESS = f"(binary_id(ashlar::process) & test(/^({'|'.join(SLOW_PROCESS_NAMES)})/))"
+OF_CORES = f"({' | '.join(f'package({name})' for name in CORES)})"
 SAMPLE_NAMES = [line for line in Path(__file__).with_name("sample.txt").read_text().splitlines() if line[0] != "#"]
 SAMPLE = f"({PROCESS} & test(/^({'|'.join(SAMPLE_NAMES)})$/))"
 
@@ -160,7 +183,7 @@ def simulation(name: str, tier: Tier, group: str | None, seeds: range, *options:
         SIMULATOR,
         # Erasure-coded clusters have more OSDs.
         seconds=round(len(seeds) * (1.0 if "--ec" in options else 0.5)),
-        is_deterministic=True,
+        keeps_pass=True,
         is_background=True,
     )
     return [step] if seeds else []
@@ -175,7 +198,7 @@ def mirror_simulation(name: str, tier: Tier, about: str, numbers: Numbers, seeds
         group="mirror-simulator",
         inputs=Files(packages=("ashlar-mirror-sim",)),
         seconds=seeds // 30,
-        is_deterministic=True,
+        keeps_pass=True,
         is_background=True,
     )
 
@@ -194,10 +217,18 @@ def gate_steps(numbers: Numbers) -> list[Step]:
         Step("build", Tier.SETUP, "the binaries and the tests", (".ci/nextest", "--build")),
         Step("format", short, "rustfmt", ("cargo", "fmt", "--all", "--", "--check"), needs_build=False),
         Step(
+            "core-tests",
+            short,
+            "the unit, model and crash tests of the cores",
+            nextest(numbers, OF_CORES),
+            inputs=CORE_TESTS,
+            keeps_pass=True,
+        ),
+        Step(
             "tests",
             short,
-            "unit, model and crash tests, and one process test of each feature",
-            nextest(numbers, f"{SAMPLE} | not (package(ashlar-chaos) | {PROCESS} | {OWN_STEPS})", per_core=2),
+            "the tests of the other packages, and one process test of each feature",
+            nextest(numbers, f"{SAMPLE} | not (package(ashlar-chaos) | {OF_CORES} | {PROCESS} | {OWN_STEPS})", 2),
         ),
         *simulation("simulator-sample", short, "simulator", seeds[:SHORT_SEEDS]),
         Step("shellcheck", gate, "lints of shell scripts", (".ci/lint", "shell"), needs_build=False),
@@ -240,7 +271,15 @@ def gate_steps(numbers: Numbers) -> list[Step]:
             "process-tests",
             gate,
             "the other process tests",
-            nextest(numbers, f"{PROCESS} & not ({SAMPLE} | {OWN_STEPS})", per_core=2),
+            nextest(numbers, f"{PROCESS} & not ({SAMPLE} | {SLOW_PROCESS} | {OWN_STEPS})", per_core=2),
+        ),
+        Step(
+            "slow-process-tests",
+            gate,
+            "libiscsi's suite, and the process tests that take minutes each",
+            nextest(numbers, SLOW_PROCESS, per_core=2),
+            inputs=PROCESS_TESTS,
+            keeps_pass=True,
         ),
         Step(
             "coded-sample",
@@ -259,7 +298,7 @@ def gate_steps(numbers: Numbers) -> list[Step]:
             "kept seeds, drills and the simulator's own tests",
             nextest(numbers, f"package(ashlar-chaos) & not {PLANTS}"),
             inputs=SIMULATOR_TESTS,
-            is_deterministic=True,
+            keeps_pass=True,
             is_background=True,
         ),
         *simulation("simulator-0", gate, "simulator", seeds[SHORT_SEEDS:GATE_SEEDS]),
@@ -273,7 +312,7 @@ def gate_steps(numbers: Numbers) -> list[Step]:
             "instruction counts against their record",
             ("ashlar-instructions",),
             inputs=BENCHMARKS,
-            is_deterministic=True,
+            keeps_pass=True,
             is_background=True,
         ),
     ]
@@ -456,7 +495,7 @@ def heavy_steps(numbers: Numbers) -> list[Step]:
             nextest(numbers, PLANTS),
             inputs=SIMULATOR_TESTS,
             seconds=60,
-            is_deterministic=True,
+            keeps_pass=True,
             is_background=True,
             is_urgent=True,
         ),

@@ -23,7 +23,7 @@ PACKAGES = {
     "sim": Package("sim/", ("wire",)),
 }
 PATHS = ("Cargo.lock", "README.md", "types/src/a.rs", "wire/src/a.rs", "wire/tests/a.rs", "wire/control/src/a.rs")
-SIM = Step("sim", Tier.HEAVY, "", ("sim",), inputs=Files(packages=("sim",)), is_deterministic=True)
+SIM = Step("sim", Tier.HEAVY, "", ("sim",), inputs=Files(packages=("sim",)), keeps_pass=True)
 
 
 def sources(*edited):
