@@ -3,7 +3,6 @@
 use crate::accept::Verdict;
 use crate::accounting::{Snapshot, Usage};
 use crate::bare;
-use crate::ceph;
 use crate::cluster::Cluster;
 use crate::disks::Disks;
 use crate::error::BenchError;
@@ -31,9 +30,6 @@ const MERGED_BYTES: u64 = 128 << 20;
 const MIB: f64 = (1 << 20) as f64;
 
 pub fn run(sandbox: &Sandbox, settings: &Settings, code: Code) -> Result<Verdict, BenchError> {
-    if settings.ceph_scripts.is_some() && (code.data(), code.parity()) != (2, 1) {
-        return Err(BenchError::Wrong(format!("--vs-ceph: its scripts make a pool of 2+1, and none of {code}")));
-    }
     let keep = sandbox.len();
     let time = Duration::from_secs(settings.seconds);
     let raw = raw(sandbox, settings, time)?;
@@ -59,28 +55,23 @@ pub fn run(sandbox: &Sandbox, settings: &Settings, code: Code) -> Result<Verdict
     let degraded = read_degraded(&cluster, &mut library, time)?;
     library.detach()?;
     cluster.down()?;
-    sandbox.clean_to(keep);
-    let ceph = ceph::measure(sandbox, settings, ceph::Pool::TwoPlusOne)?.map_or_else(Vec::new, |ceph| ceph.rows);
 
     let [_, read, _, write_1m, write_qd1, write_qd32] = &coded[..] else { unreachable!("one for each of JOBS") };
-    let beside_others = |subject, row: &Row, [of_raw, of_ceph]: [Kind; 2], value: fn(&Row) -> f64| {
+    let beside_others = |subject, row: &Row, of_raw: Kind, value: fn(&Row) -> f64| {
         let find = |rows: &[Row], kind: Kind| rows.iter().find(|row| row.job == kind.name).map(value);
-        Figure::new(subject, value(row), row.disturbance())
-            .beside_raw(find(&raw, of_raw))
-            .beside_ceph(find(&ceph, of_ceph))
+        Figure::new(subject, value(row), row.disturbance()).beside_raw(find(&raw, of_raw))
     };
     let figures = vec![
-        beside_others(Subject::CodedIopsWrite, write_qd32, [WRITE_QD32; 2], |row| row.iops),
-        beside_others(Subject::CodedWallWrite, write_qd1, [measure::DURABLE, WRITE_QD1], Row::wall_us),
-        beside_others(Subject::CodedSpeedWrite, write_1m, [WRITE_1M; 2], |row| row.mb_per_s),
+        beside_others(Subject::CodedIopsWrite, write_qd32, WRITE_QD32, |row| row.iops),
+        beside_others(Subject::CodedWallWrite, write_qd1, measure::DURABLE, Row::wall_us),
+        beside_others(Subject::CodedSpeedWrite, write_1m, WRITE_1M, |row| row.mb_per_s),
         Figure::new(Subject::CodedRead, 100.0 * read.iops / replicated[1].iops, read.disturbance()),
         Figure::new(Subject::CodedReadDegraded, 100.0 * degraded.iops / read.iops, degraded.disturbance()),
         Figure::new(Subject::CodedSpace, space / (f64::from(code.shards()) / f64::from(code.data())) * 1.5, 0.0),
         Figure::new(Subject::CodedDestage, destaging.osds * 1e3 / (destaged / MIB), destaging.others_cores),
         Figure::new(Subject::CodedEncode, encode_rate(code) / 1e9, 0.0),
     ];
-    let rows: Vec<Row> =
-        raw.into_iter().chain(replicated).chain(coded).chain([in_order, degraded]).chain(ceph).collect();
+    let rows: Vec<Row> = raw.into_iter().chain(replicated).chain(coded).chain([in_order, degraded]).collect();
     print!("{}", table(&rows));
     for (members, us) in bare {
         println!("a bare 4k write at QD1, only sockets and {members} disks: {us:.0} us");

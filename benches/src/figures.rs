@@ -216,8 +216,6 @@ pub struct Figure {
     /// The same of the raw device in this run, and the measured one divided by it.
     raw: Option<f64>,
     of_raw: Option<f64>,
-    /// The same of Ceph in this run.
-    ceph: Option<f64>,
     others_cores: f64,
 }
 
@@ -242,8 +240,8 @@ impl Figure {
             Slowed if others_cores > OTHERS_CORES_MAX => Judgement::NotJudged,
             _ => Judgement::Missed,
         };
-        let (raw, of_raw, ceph) = (None, None, None);
-        Figure { subject, what, unit, better, measured, goal, least, judgement, raw, of_raw, ceph, others_cores }
+        let (raw, of_raw) = (None, None);
+        Figure { subject, what, unit, better, measured, goal, least, judgement, raw, of_raw, others_cores }
     }
 
     /// The run itself was too noisy.
@@ -266,10 +264,6 @@ impl Figure {
         Figure { raw, of_raw: raw.map(|raw| self.measured / raw), ..self }
     }
 
-    pub fn beside_ceph(self, ceph: Option<f64>) -> Figure {
-        Figure { ceph, ..self }
-    }
-
     pub fn is_measured(&self) -> bool {
         self.measured.is_finite()
     }
@@ -280,8 +274,7 @@ impl Figure {
     }
 }
 
-const HEADER: [&str; 10] =
-    ["figure", "judged", "measured", "unit", "goal", "at least", "raw", "of raw", "Ceph", "others"];
+const HEADER: [&str; 9] = ["figure", "judged", "measured", "unit", "goal", "at least", "raw", "of raw", "others"];
 
 /// One line for each figure.
 pub fn table(figures: &[Figure]) -> String {
@@ -309,7 +302,6 @@ fn cells_of(figure: &Figure) -> Vec<String> {
         figure.least.map_or("-".to_owned(), bar),
         optional(figure.raw),
         optional(figure.of_raw),
-        optional(figure.ceph),
         format!("{:.2}", figure.others_cores),
     ]
 }
@@ -373,13 +365,13 @@ mod tests {
     }
 
     #[test]
-    fn the_table_has_the_bars_the_raw_device_and_ceph() {
-        let figure = Figure::new(Subject::WallRead, 40.0, 0.02).beside_raw(Some(20.0)).beside_ceph(Some(157.0));
+    fn the_table_has_the_bars_and_the_raw_device() {
+        let figure = Figure::new(Subject::WallRead, 40.0, 0.02).beside_raw(Some(20.0));
         let scaling = Figure::with_bar(Subject::ScalingClients, 3.0, 4.5, 0.0);
         let text = table(&[figure, scaling]);
         let words: Vec<&str> = text.lines().nth(1).expect("two lines").split_whitespace().collect();
         let line = ["4k", "read", "QD1,", "wall", "at", "least", "40.0", "us", "<=", "33.0", "<=", "42.0", "20.0"];
-        assert_eq!(words, [&line[..], &["2.00", "157", "0.02"]].concat());
+        assert_eq!(words, [&line[..], &["2.00", "0.02"]].concat());
         assert!(text.lines().nth(2).is_some_and(|line| line.contains("goal") && line.contains("<= 4.50")), "{text}");
     }
 }

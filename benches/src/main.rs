@@ -1,6 +1,6 @@
 //! `ashlar-bench`: one command that measures a cluster of its own beside the raw disk and prints one table, and JSON.
 //!
-//! - [`jobs`] and [`measure`] have the jobs, [`ceph`] puts another system beside them, [`accept`] has the acceptance measurements.
+//! - [`jobs`] and [`measure`] have the jobs, [`accept`] has the acceptance measurements.
 //! - [`scaling`], [`size`] and [`store_core`] say how cost grows with a cluster; [`layers`] measures snapshots and clones; [`smoke`] is the short run for CI.
 //! - [`api`] measures requests to the volume API, [`scale`] the metadata service of a simulated cluster of 10,000 OSDs.
 //! - [`overload`] measures real metadata nodes with hollow OSDs, and a cluster that lacks CPU time.
@@ -22,7 +22,6 @@ mod aged_backup;
 mod api;
 mod attachments;
 mod bare;
-mod ceph;
 mod client;
 mod cluster;
 mod coded;
@@ -206,11 +205,6 @@ fn run(sandbox: &Sandbox, CommandLine { common, command }: CommandLine) -> Resul
 }
 
 fn settings(sandbox: &Sandbox, common: &Common) -> Result<Settings, BenchError> {
-    let ceph_scripts = common.peers.clone().filter(|_| common.vs_ceph);
-    if common.vs_ceph && ceph_scripts.is_none() {
-        return Err(BenchError::Wrong("--vs-ceph needs --peers DIR, the directory with Ceph's scripts".to_owned()));
-    }
-    ceph_scripts.as_deref().map_or(Ok(()), ceph::check)?;
     Ok(Settings {
         ashlar: find_ashlar(sandbox, common)?,
         medium: common.medium.unwrap_or(Medium::Ram),
@@ -219,7 +213,6 @@ fn settings(sandbox: &Sandbox, common: &Common) -> Result<Settings, BenchError> 
         is_sparse: common.sparse,
         volume_bytes: common.volume_size,
         seconds: common.seconds,
-        ceph_scripts,
     })
 }
 

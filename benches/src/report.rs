@@ -38,7 +38,6 @@ pub enum Path {
     Raw,
     Library,
     Nbd,
-    Ceph,
 }
 
 impl Path {
@@ -47,7 +46,6 @@ impl Path {
             Path::Raw => "raw",
             Path::Library => "library",
             Path::Nbd => "nbd",
-            Path::Ceph => "ceph",
         }
     }
 }

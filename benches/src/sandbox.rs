@@ -18,8 +18,6 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 const PREFIX: &str = "ashlar-bench.";
 /// The mount point in a folder.
 const MOUNT: &str = "fuse";
-/// In the environment of scripts, and so of all that they start: the folder that it belongs to.
-const MARK: &str = "ASHLAR_BENCH_FOLDER";
 
 #[derive(Debug)]
 enum Leftover {
@@ -33,8 +31,6 @@ enum Leftover {
     Mount(Mounted),
     /// Volumes of somebody's cluster.
     Attached(Attachments),
-    /// What scripts have started, and their loop devices over files in this folder.
-    Scripts(PathBuf),
     /// A folder, with the lock that tells other runs that its owner lives.
     Folder(PathBuf, File),
 }
@@ -114,22 +110,6 @@ impl Sandbox {
         state.refuse_after_end()?;
         state.leftovers.push(Leftover::Attached(attachments));
         Ok(())
-    }
-
-    /// For programs that start others and don't take them along when they are killed: from now on, all that was started with a
-    /// command of [`Sandbox::script`] is killed at the end, and loop devices over files in the folder are detached.
-    pub fn add_scripts(&self, folder: &Path) -> Result<(), BenchError> {
-        let mut state = self.lock();
-        state.refuse_after_end()?;
-        state.leftovers.push(Leftover::Scripts(folder.to_owned()));
-        Ok(())
-    }
-
-    /// Its temporary files come into the folder, since a script that is killed leaves them.
-    pub fn script(path: &Path, folder: &Path) -> Command {
-        let mut command = Command::new("bash");
-        command.arg(path).env(MARK, folder).env("TMPDIR", folder);
-        command
     }
 
     /// Mounts `fs` in a folder of this sandbox, and returns the mount point.
@@ -269,7 +249,6 @@ impl Leftover {
                     eprintln!("{error}");
                 }
             }
-            Leftover::Scripts(folder) => kill_scripts(&folder),
             Leftover::Folder(path, _lock) => {
                 if let Err(error) = std::fs::remove_dir_all(&path) {
                     eprintln!("cannot remove {}: {error}", path.display());
@@ -292,18 +271,6 @@ fn kill_cluster(folder: &Path) {
             }
         }
     }
-}
-
-fn kill_scripts(folder: &Path) {
-    // What was killed may just have started something.
-    for _ in 0..5 {
-        let running = process::marked(MARK, folder);
-        running.iter().filter_map(Daemon::open).for_each(|handle| handle.kill());
-        if running.is_empty() {
-            break;
-        }
-    }
-    loops_over(folder).iter().for_each(|device| detach(device));
 }
 
 fn write_cache(device: &Path) -> PathBuf {
@@ -336,7 +303,7 @@ fn sweep(parent: &Path) {
         }
         eprintln!("taking away what an earlier run has left in {}", path.display());
         kill_cluster(&path.join("cluster"));
-        kill_scripts(&path);
+        loops_over(&path).iter().for_each(|device| detach(device));
         // Most folders have no mount. One that stays is reported when the folder cannot be removed.
         let _ = rustix::mount::unmount(path.join(MOUNT), UnmountFlags::DETACH);
         Leftover::Folder(path, owner).take_away();

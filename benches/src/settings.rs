@@ -32,12 +32,6 @@ pub struct Common {
     /// Where files on the disk come [default: the folder for temporary files]
     #[arg(long, global = true, value_name = "DIR")]
     pub file_parent: Option<PathBuf>,
-    /// Also measure Debian's Ceph in `jobs` and `coded`, on disks in RAM; needs --peers
-    #[arg(long, global = true)]
-    pub vs_ceph: bool,
-    /// Directory with your ceph-up.sh, ceph-bench.sh and ceph-down.sh, for --vs-ceph
-    #[arg(long, global = true, value_name = "DIR")]
-    pub peers: Option<PathBuf>,
     /// Also write all figures into this file, as JSON
     #[arg(long, global = true, value_name = "FILE")]
     pub json: Option<PathBuf>,
@@ -281,8 +275,6 @@ pub struct Settings {
     pub is_sparse: bool,
     pub volume_bytes: u64,
     pub seconds: u64,
-    /// The scripts that bring up Ceph, if it is to be measured too.
-    pub ceph_scripts: Option<PathBuf>,
 }
 
 impl Settings {
@@ -320,7 +312,7 @@ mod tests {
         for line in [
             "b",
             "b --smoke",
-            "b jobs --vs-ceph --peers ../peers",
+            "b jobs --no-nbd",
             "b resync --bytes 64MiB --medium file",
             "b scaling --rounds 5 --json f",
             "b size --volumes 100 --overwrites 1",
