@@ -64,11 +64,7 @@ pub struct Usage {
     pub steal_cores: f64,
     /// Bytes written to the disks of all OSDs; `None` where nobody counts them.
     pub device_bytes: Option<u64>,
-    /// Per OSD, in order.
-    pub device_bytes_by_osd: Option<Vec<u64>>,
     pub flushes: Option<u64>,
-    /// Bytes read from the disks of all OSDs.
-    pub device_read_bytes: Option<u64>,
 }
 
 impl Usage {
@@ -128,17 +124,13 @@ impl Snapshot {
         if later.disks.is_empty() {
             return;
         }
-        let mut by_osd = Vec::new();
-        let (mut flushes, mut read) = (0, 0);
+        let (mut written, mut flushes) = (0, 0);
         for (name, after) in &later.disks {
             let before = self.disks.get(name).copied().unwrap_or_default();
-            by_osd.push(after.written_bytes.saturating_sub(before.written_bytes));
+            written += after.written_bytes.saturating_sub(before.written_bytes);
             flushes += after.flushes.saturating_sub(before.flushes);
-            read += after.read_bytes.saturating_sub(before.read_bytes);
         }
-        usage.device_bytes = Some(by_osd.iter().sum());
-        usage.device_read_bytes = Some(read);
-        usage.device_bytes_by_osd = Some(by_osd);
+        usage.device_bytes = Some(written);
         usage.flushes = later.disks.keys().all(|name| name.contains("loop")).then_some(flushes);
     }
 }
@@ -225,12 +217,8 @@ fn disk_counts(cluster: &Cluster, daemons: &[Daemon]) -> BTreeMap<String, Device
 /// proc(5), `/proc/PID/io`. It counts nothing for files in RAM.
 fn process_counts(pid: i32) -> Option<DeviceCounts> {
     let text = std::fs::read_to_string(format!("/proc/{pid}/io")).ok()?;
-    let field = |name: &str| text.lines().find_map(|line| line.strip_prefix(name))?.trim().parse().ok();
-    Some(DeviceCounts {
-        read_bytes: field("read_bytes: ")?,
-        written_bytes: field("write_bytes: ")?,
-        ..DeviceCounts::default()
-    })
+    let written_bytes = text.lines().find_map(|line| line.strip_prefix("write_bytes: "))?.trim().parse().ok()?;
+    Some(DeviceCounts { written_bytes, ..DeviceCounts::default() })
 }
 
 /// Resident memory of a process: now, and at most so far. Bytes.

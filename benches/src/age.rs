@@ -2,20 +2,18 @@
 //!
 //! Each turn has a new cluster, because measuring random writes ages the volume.
 
-use crate::accept::Verdict;
 use crate::cluster::Cluster;
 use crate::disks::{DeviceCounts, Disks};
 use crate::error::BenchError;
-use crate::layers::turns::{self, Compared};
 use crate::library::Library;
 use crate::load::{Job, Until};
 use crate::measure::{self, CALM, COPIES, RAW_UNUSED, READ_QD32, WRITE_QD32};
 use crate::noise::median;
 use crate::progress;
-use crate::report::Bar;
+use crate::report::{Bar, Verdict};
 use crate::sandbox::Sandbox;
 use crate::settings::Settings;
-use crate::size::bytes_to_write;
+use crate::turns::{self, Compared};
 use ashlar_types::BLOCK_BYTES;
 use clap::Args;
 use serde::Serialize;
@@ -24,6 +22,10 @@ use std::time::{Duration, Instant};
 
 const MIB: u64 = 1 << 20;
 const OVERWRITE_DEPTH: usize = 64;
+/// OSDs tell how full they are with their heartbeats, a few each second.
+const USAGE_AGE_MAX: Duration = Duration::from_secs(2);
+/// A page of the index for 256 blocks.
+const INDEX_SHARE: f64 = 257.0 / 256.0;
 const READS_PER_MIB_BAR: f64 = 16.0;
 const RATE_BAR: f64 = 0.85;
 
@@ -80,7 +82,7 @@ pub fn run(sandbox: &Sandbox, settings: &Settings, args: &AgeArgs) -> Result<Ver
         Bar::at_least("aged against fresh: 4k read QD32", rates[0].ratio, RATE_BAR, "x"),
         Bar::at_least("aged against fresh: 4k write QD32", rates[1].ratio, RATE_BAR, "x"),
     ];
-    Ok(Verdict { bars, figures: Vec::new(), details: json!({ "iops": rates, "fresh": sides[0], "aged": sides[1] }) })
+    Ok(Verdict { bars, details: json!({ "iops": rates, "fresh": sides[0], "aged": sides[1] }) })
 }
 
 fn turn(sandbox: &Sandbox, settings: &Settings, args: &AgeArgs, percent: u64) -> Result<Turn, BenchError> {
@@ -113,6 +115,18 @@ fn turn(sandbox: &Sandbox, settings: &Settings, args: &AgeArgs, percent: u64) ->
     library.detach()?;
     let rewritten = (settled.written_bytes - before.written_bytes) as f64 / (bytes * COPIES as u64) as f64;
     Ok(Turn { settle_seconds, rewritten, reads_per_mib, read_iops, write_iops })
+}
+
+/// Until the fullest OSD is `full_percent` full, in whole MiB.
+fn bytes_to_write(library: &Library, full_percent: f64) -> Result<u64, BenchError> {
+    std::thread::sleep(USAGE_AGE_MAX);
+    let usage = library.watcher().usage()?;
+    let free = usage.iter().map(|(used, total)| *total as f64 * full_percent / 100.0 - *used as f64);
+    let bytes = free.fold(f64::INFINITY, f64::min) / INDEX_SHARE;
+    if !bytes.is_finite() || bytes < MIB as f64 {
+        return Err(BenchError::Wrong(format!("there is no space to fill up to {full_percent} %: {usage:?}")));
+    }
+    Ok(bytes as u64 / MIB * MIB)
 }
 
 /// Writes `percent` of `blocks` 4 KiB blocks at random. A block can be hit again, so 100 % changes about 63 % of them.

@@ -1,13 +1,12 @@
 //! `ashlar-bench aged-backup`: the rate of a full backup right after random overwrites, beside that of the fresh volume.
 //! One OSD runs on the HDD model, alone or behind flash.
 
-use crate::accept::Verdict;
 use crate::cluster::Cluster;
 use crate::disks::{Disks, WriteCache};
 use crate::error::BenchError;
 use crate::load::{Job, Rate, Until};
 use crate::measure::{self, WRITE_QD32};
-use crate::report::{Bar, markdown};
+use crate::report::{Bar, Verdict, markdown};
 use crate::sandbox::Sandbox;
 use crate::settings::{Settings, size};
 use crate::{age, progress};
@@ -81,5 +80,5 @@ pub fn run(sandbox: &Sandbox, settings: &Settings, args: &AgedBackupArgs) -> Res
     println!("{}", markdown(&["full backup", "MB/s", "against fresh"], cells));
     let bars = vec![Bar::at_least("backup of an aged volume against a fresh one", aged / fresh, RATIO_BAR, "x")];
     let details = json!({ "writes_per_second": writes_per_second, "fresh": fresh, "aged": aged, "settled": settled });
-    Ok(Verdict { bars, figures: Vec::new(), details })
+    Ok(Verdict { bars, details })
 }

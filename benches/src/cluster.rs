@@ -20,9 +20,6 @@ pub struct Cluster {
     /// By the name of the OSD.
     disks: Vec<(String, Disk)>,
     mds: Vec<String>,
-    /// `HOST:PORT`
-    api: String,
-    openrc: PathBuf,
 }
 
 impl Cluster {
@@ -69,15 +66,8 @@ impl Cluster {
     pub fn up_with(sandbox: &Sandbox, ashlar: &Path, disks: &Disks, options: &[String]) -> Result<Cluster, BenchError> {
         let folder = disks.folder.join("cluster");
         sandbox.add_cluster(&folder)?;
-        let mut cluster = Cluster {
-            ashlar: ashlar.to_owned(),
-            folder,
-            sandbox: sandbox.clone(),
-            disks: Vec::new(),
-            mds: Vec::new(),
-            api: String::new(),
-            openrc: PathBuf::new(),
-        };
+        let mut cluster =
+            Cluster { ashlar: ashlar.to_owned(), folder, sandbox: sandbox.clone(), disks: Vec::new(), mds: Vec::new() };
         let mut command = Command::new(ashlar);
         command.arg("up").arg("--json").arg("--dir").arg(&cluster.folder).args(options);
         for disk in &disks.osds {
@@ -85,9 +75,6 @@ impl Cluster {
         }
         let told = cluster.json(&mut command)?;
         cluster.mds = strings(&told["mds"]);
-        let api = told["api"].as_str().unwrap_or_default();
-        cluster.api = api.trim_start_matches("http://").trim_end_matches("/v3").to_owned();
-        cluster.openrc = told["openrc"].as_str().unwrap_or_default().into();
         for osd in told["osds"].as_array().into_iter().flatten() {
             let path = osd["disk"].as_str().unwrap_or_default();
             let disk = disks.osds.iter().find(|disk| disk.path == Path::new(path)).cloned();
@@ -141,16 +128,6 @@ impl Cluster {
 
     pub fn mds(&self) -> &[String] {
         &self.mds
-    }
-
-    /// `HOST:PORT` of the volume API.
-    pub fn api(&self) -> &str {
-        &self.api
-    }
-
-    /// How its first administrator signs in.
-    pub fn openrc(&self) -> &Path {
-        &self.openrc
     }
 
     pub fn sandbox(&self) -> &Sandbox {

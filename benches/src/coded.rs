@@ -1,24 +1,19 @@
 //! An erasure-coded pool beside a replicated one and the raw device, on disks of the same kind: the jobs, reads without a shard, destaging and space.
 
-use crate::accept::Verdict;
 use crate::accounting::{Snapshot, Usage};
 use crate::bare;
 use crate::cluster::Cluster;
 use crate::disks::Disks;
 use crate::error::BenchError;
-use crate::figures::{Figure, Subject};
-use crate::layers::merge::{Merged, merge};
 use crate::library::Library;
 use crate::measure::{self, COPIES, Kind, RAW_UNUSED, READ_1M, READ_QD1, READ_QD32, WRITE_1M, WRITE_QD1, WRITE_QD32};
 use crate::progress;
-use crate::report::{Row, table};
+use crate::report::{Row, Verdict, table};
 use crate::sandbox::Sandbox;
 use crate::settings::Settings;
-use ashlar_osd_core::erasure::Codec;
+use ashlar_types::OsdId;
 use ashlar_types::erasure::Code;
-use ashlar_types::{BLOCK_BYTES, OsdId};
 use serde_json::json;
-use std::hint::black_box;
 use std::time::{Duration, Instant};
 
 const PATIENCE: Duration = Duration::from_secs(600);
@@ -26,7 +21,6 @@ const PATIENCE: Duration = Duration::from_secs(600);
 const LOOK: Duration = Duration::from_secs(1);
 /// Reads first, while all data is in stripes.
 const JOBS: [Kind; 6] = [READ_QD1, READ_QD32, READ_1M, WRITE_1M, WRITE_QD1, WRITE_QD32];
-const MERGED_BYTES: u64 = 128 << 20;
 const MIB: f64 = (1 << 20) as f64;
 
 pub fn run(sandbox: &Sandbox, settings: &Settings, code: Code) -> Result<Verdict, BenchError> {
@@ -51,26 +45,10 @@ pub fn run(sandbox: &Sandbox, settings: &Settings, code: Code) -> Result<Verdict
     let in_order = Kind { name: "4k write QD32 in order", random: false, ..WRITE_QD32 };
     let in_order = job(&cluster, &mut library, &in_order, time, &code.to_string())?;
     let (dense, destaging_dense) = destage(&cluster)?;
-    let merges = merges(&cluster, code)?;
     let degraded = read_degraded(&cluster, &mut library, time)?;
     library.detach()?;
     cluster.down()?;
 
-    let [_, read, _, write_1m, write_qd1, write_qd32] = &coded[..] else { unreachable!("one for each of JOBS") };
-    let beside_others = |subject, row: &Row, of_raw: Kind, value: fn(&Row) -> f64| {
-        let find = |rows: &[Row], kind: Kind| rows.iter().find(|row| row.job == kind.name).map(value);
-        Figure::new(subject, value(row), row.disturbance()).beside_raw(find(&raw, of_raw))
-    };
-    let figures = vec![
-        beside_others(Subject::CodedIopsWrite, write_qd32, WRITE_QD32, |row| row.iops),
-        beside_others(Subject::CodedWallWrite, write_qd1, measure::DURABLE, Row::wall_us),
-        beside_others(Subject::CodedSpeedWrite, write_1m, WRITE_1M, |row| row.mb_per_s),
-        Figure::new(Subject::CodedRead, 100.0 * read.iops / replicated[1].iops, read.disturbance()),
-        Figure::new(Subject::CodedReadDegraded, 100.0 * degraded.iops / read.iops, degraded.disturbance()),
-        Figure::new(Subject::CodedSpace, space / (f64::from(code.shards()) / f64::from(code.data())) * 1.5, 0.0),
-        Figure::new(Subject::CodedDestage, destaging.osds * 1e3 / (destaged / MIB), destaging.others_cores),
-        Figure::new(Subject::CodedEncode, encode_rate(code) / 1e9, 0.0),
-    ];
     let rows: Vec<Row> = raw.into_iter().chain(replicated).chain(coded).chain([in_order, degraded]).collect();
     print!("{}", table(&rows));
     for (members, us) in bare {
@@ -83,20 +61,9 @@ pub fn run(sandbox: &Sandbox, settings: &Settings, code: Code) -> Result<Verdict
             usage.osds * 1e3 / mib
         );
     }
-    for (merged, recoded) in &merges {
-        let rows = (MERGED_BYTES / u64::from(BLOCK_BYTES)).div_ceil(code.data().into());
-        let written = merged.merge.device_bytes.map_or(f64::NAN, |bytes| bytes as f64) / MIB;
-        let shards = recoded * f64::from(u32::from(code.shards()) * BLOCK_BYTES) / MIB;
-        println!(
-            "a layer of {rows} rows was merged: the disks wrote {shards:.1} MiB for the {recoded} that were encoded anew, and {:.1} MiB beside",
-            written - shards
-        );
-    }
-    Ok(Verdict {
-        bars: Vec::new(),
-        figures,
-        details: json!({ "rows": rows, "destaging": destaging, "merges": merges, "bare_write_us": bare }),
-    })
+    println!("after destaging, data and index take {space:.2} times the volume's size");
+    let details = json!({ "rows": rows, "destaging": destaging, "space": space, "bare_write_us": bare });
+    Ok(Verdict { bars: Vec::new(), details })
 }
 
 /// One more disk of the kind that the OSDs get.
@@ -154,16 +121,6 @@ fn destage(cluster: &Cluster) -> Result<(f64, Usage), BenchError> {
     Ok((bytes, before.until(&Snapshot::take(Some(cluster)), 0.0)))
 }
 
-/// Deletes a snapshot under writes of whole rows, and one under writes of single blocks, whose rows both layers then have something of.
-/// With each, how many rows were encoded anew: the OSDs start anew just before the deletion.
-fn merges(cluster: &Cluster, code: Code) -> Result<[(Merged, f64); 2], BenchError> {
-    let under = |volume, blocks: u8| -> Result<_, BenchError> {
-        let merged = merge(cluster, volume, MERGED_BYTES, u32::from(blocks) * BLOCK_BYTES, measure::CALM)?;
-        Ok((merged, sum_of_osds(cluster, &["recoded_rows"])?))
-    };
-    Ok([under("whole-rows", code.data())?, under("shared-rows", 1)?])
-}
-
 fn sum_of_osds(cluster: &Cluster, parts: &[&str]) -> Result<f64, BenchError> {
     let status = cluster.ashlar(&["status"])?;
     let spaces = status["osds"].as_array().into_iter().flatten().map(|osd| &osd["space"]);
@@ -179,17 +136,4 @@ fn read_degraded(cluster: &Cluster, library: &mut Library, time: Duration) -> Re
     // New primaries look at all their chunks first.
     library.run(READ_QD32.job(library.blocks(), LOOK, false))?;
     job(cluster, library, &READ_QD32, time, "a shard lost")
-}
-
-/// Bytes of data a second, of rows that lie in the processor's cache.
-fn encode_rate(code: Code) -> f64 {
-    const ROWS: u32 = 200_000;
-    let (codec, block) = (Codec::new(code), BLOCK_BYTES as usize);
-    let data: Vec<u8> = (0..block * usize::from(code.data())).map(|at| (at % 251) as u8).collect();
-    let mut parity = vec![0; block * usize::from(code.parity())];
-    let (data, mut parity): (Vec<&[u8]>, Vec<&mut [u8]>) =
-        (data.chunks(block).collect(), parity.chunks_mut(block).collect());
-    let begin = Instant::now();
-    (0..ROWS).for_each(|_| codec.encode(black_box(&data), black_box(&mut parity)));
-    f64::from(ROWS) * (data.len() * block) as f64 / begin.elapsed().as_secs_f64()
 }

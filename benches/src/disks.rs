@@ -197,14 +197,13 @@ fn disk_name(osd: usize) -> String {
 pub struct DeviceCounts {
     /// Read requests, before the kernel merges them.
     pub reads: u64,
-    pub read_bytes: u64,
     pub written_bytes: u64,
     pub flushes: u64,
 }
 
 impl DeviceCounts {
-    /// From `/sys/block/NAME/stat` (Documentation/block/stat.rst): fields 1 and 2 are completed and merged reads, field 3 sectors
-    /// read, field 7 sectors written, field 16 flushes.
+    /// From `/sys/block/NAME/stat` (Documentation/block/stat.rst): fields 1 and 2 are completed and merged reads,
+    /// field 7 sectors written, field 16 flushes.
     pub fn of(loop_name: &str) -> Option<DeviceCounts> {
         DeviceCounts::parse(&std::fs::read_to_string(format!("/sys/block/{loop_name}/stat")).ok()?)
     }
@@ -213,7 +212,6 @@ impl DeviceCounts {
         let fields: Vec<u64> = text.split_whitespace().map_while(|field| field.parse().ok()).collect();
         Some(DeviceCounts {
             reads: fields.first()? + fields.get(1)?,
-            read_bytes: fields.get(2)? * 512,
             written_bytes: fields.get(6)? * 512,
             flushes: fields.get(15).copied().unwrap_or(0),
         })
@@ -238,7 +236,7 @@ mod tests {
     #[test]
     fn sectors_and_flushes_are_found_in_stat() {
         let counts = DeviceCounts::parse("1 2 3 4 5 6 16 8 9 10 11 12 13 14 15 77 17\n").expect("17 fields");
-        assert_eq!((counts.reads, counts.read_bytes, counts.written_bytes, counts.flushes), (3, 1536, 8192, 77));
+        assert_eq!((counts.reads, counts.written_bytes, counts.flushes), (3, 8192, 77));
         assert!(DeviceCounts::parse("1 2").is_none());
     }
 }

@@ -1,14 +1,14 @@
 //! What encryption costs: the jobs on a plain and an encrypted volume of one cluster, and full backups, in turns.
 
-use crate::accept::Verdict;
 use crate::cluster::Cluster;
 use crate::disks::Disks;
 use crate::error::BenchError;
-use crate::layers::turns::{self, Compared};
 use crate::measure::{self, COPIES, KINDS, RAW_UNUSED};
 use crate::progress;
+use crate::report::Verdict;
 use crate::sandbox::Sandbox;
 use crate::settings::Settings;
+use crate::turns::{self, Compared};
 use serde_json::json;
 use std::time::{Duration, Instant};
 
@@ -39,7 +39,7 @@ pub fn run(sandbox: &Sandbox, settings: &Settings, rounds: usize) -> Result<Verd
     cluster.down()?;
     print!("{}", turns::table("IOPS", &rates));
     print!("{}", turns::table("MB/s", &backups));
-    Ok(Verdict { bars: Vec::new(), figures: Vec::new(), details: json!({ "iops": rates, "backups": backups }) })
+    Ok(Verdict { bars: Vec::new(), details: json!({ "iops": rates, "backups": backups }) })
 }
 
 /// Backs up the plain volume to a plain and an encrypted repository. The time includes the derivation of the key.

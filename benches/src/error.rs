@@ -26,8 +26,8 @@ pub enum BenchError {
     Open(Box<OpenError>),
     #[error(transparent)]
     Hosts(#[from] ashlar_hosts::HostsError),
-    #[error("the volume API gave no answer to {request}: {source}")]
-    Http { request: String, source: HttpError },
+    #[error("{address} gave no answer: {source}")]
+    Http { address: String, source: HttpError },
     #[error("{op} of {len} bytes at {offset}: {reason}")]
     Io { op: &'static str, offset: u64, len: u32, reason: BlockError },
     #[error("I/O over {protocol} failed: {source}")]
@@ -47,9 +47,9 @@ impl BenchError {
         move |source| BenchError::File { action, path, source }
     }
 
-    pub fn http(request: &str) -> impl FnOnce(HttpError) -> BenchError {
-        let request = request.to_owned();
-        move |source| BenchError::Http { request, source }
+    pub fn http(address: &str) -> impl FnOnce(HttpError) -> BenchError {
+        let address = address.to_owned();
+        move |source| BenchError::Http { address, source }
     }
 }
 

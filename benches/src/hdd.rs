@@ -2,7 +2,6 @@
 //!
 //! The run fails if the work does not finish, a PG loses a member or the client reads wrong data. Latency is only reported.
 
-use crate::accept::Verdict;
 use crate::age;
 use crate::cluster::Cluster;
 use crate::disks::{Disks, WriteCache};
@@ -11,7 +10,7 @@ use crate::library::{self, Library, Watcher, is_in_sync};
 use crate::load::{Job, Rate, Until};
 use crate::measure::{self, COPIES, WRITE_QD32};
 use crate::progress;
-use crate::report::{Bar, render};
+use crate::report::{Bar, Verdict, render};
 use crate::sandbox::Sandbox;
 use crate::settings::{Settings, size};
 use ashlar_powerloss::{Drive, Options, PowerLossFs};
@@ -56,7 +55,7 @@ struct Phase {
 pub fn run(sandbox: &Sandbox, settings: &Settings, args: &HddArgs) -> Result<Verdict, BenchError> {
     if !rustix::process::geteuid().is_root() || !std::path::Path::new("/dev/fuse").exists() {
         println!("SKIPPED: hdd needs root and /dev/fuse");
-        return Ok(Verdict { bars: Vec::new(), figures: Vec::new(), details: json!({}) });
+        return Ok(Verdict { bars: Vec::new(), details: json!({}) });
     }
     let fs = PowerLossFs::new(Options::default());
     let disks = Disks::rotating(sandbox, &fs, COPIES, OSD_BYTES_MIN.max(args.bytes * 2), WriteCache::On)?;
@@ -99,7 +98,7 @@ pub fn run(sandbox: &Sandbox, settings: &Settings, args: &HddArgs) -> Result<Ver
     let phases = [alone, catch_up, deep_scrub];
     print!("{}", table(&phases));
     println!("no member was dropped, and all data was right");
-    Ok(Verdict { bars, figures: Vec::new(), details: json!(phases) })
+    Ok(Verdict { bars, details: json!(phases) })
 }
 
 /// The disks are slow only during the phases.

@@ -5,11 +5,10 @@
 mod target;
 mod turn;
 
-use crate::accept::Verdict;
 use crate::cluster::Cluster;
 use crate::disks::{Disks, WriteCache};
 use crate::error::BenchError;
-use crate::report::{Bar, markdown};
+use crate::report::{Bar, Verdict, markdown};
 use crate::sandbox::Sandbox;
 use crate::settings::{Settings, size};
 use crate::vitastor::{self, JOURNAL_OFFSET, Vitastor};
@@ -91,7 +90,7 @@ pub fn run(sandbox: &Sandbox, settings: &Settings, args: &HybridArgs) -> Result<
     }
     println!("\n{}\nall data checks passed\n", table(&all));
     let bars = bars(&all[0], &all[1], &all[2], all.get(3));
-    Ok(Verdict { bars, figures: Vec::new(), details: json!({ "setup": setup, "systems": all }) })
+    Ok(Verdict { bars, details: json!({ "setup": setup, "systems": all }) })
 }
 
 fn measure_system(

@@ -112,8 +112,8 @@ impl Library {
         });
     }
 
-    /// Gives the volumes back, and what they hold.
-    pub fn detach(mut self) -> Result<Option<Contents>, BenchError> {
+    /// Gives the volumes back.
+    pub fn detach(mut self) -> Result<(), BenchError> {
         let detach = |volume: Arc<Volume>| {
             let (control, gateway) = (self.control.clone(), self.gateway.clone());
             async move {
@@ -123,7 +123,7 @@ impl Library {
             }
         };
         self.runtime.block_on(all_in_order(self.volumes.drain(..).map(detach)))?;
-        Ok(self.contents.take())
+        Ok(())
     }
 }
 
@@ -296,11 +296,6 @@ impl Watcher {
             }
             other => Err(BenchError::Wrong(format!("the metadata service answered {other:?} instead of its status"))),
         }
-    }
-
-    /// Waits until every PG has all its copies in sync and a primary; how long it took.
-    pub fn wait_in_sync(&self, patience: Duration) -> Result<Duration, BenchError> {
-        self.wait_for("getting all PGs in sync", patience, is_in_sync)
     }
 
     pub fn wait_for(

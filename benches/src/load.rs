@@ -26,7 +26,6 @@ pub use pace::Rate;
 const NOISE: usize = 4 << 20;
 /// How long a job may go on after its end until its last request is answered.
 const DRAIN: Duration = Duration::from_secs(60);
-const SLOW_MAX: usize = 100_000;
 /// Longer ones count as this.
 const LATENCY_NS_MAX: u64 = 600_000_000_000;
 
@@ -46,8 +45,6 @@ pub struct Job {
     /// The part of the volume to work on, in blocks.
     pub blocks: Range<u64>,
     pub until: Until,
-    /// Requests that take longer are listed.
-    pub slow: Duration,
     pub seed: u64,
 }
 
@@ -74,7 +71,6 @@ pub struct Outcome {
     pub unsent: u64,
     /// Nanoseconds.
     pub latency: Histogram<u64>,
-    pub slow: Vec<Slow>,
     pub timeline: Timeline,
 }
 
@@ -96,13 +92,6 @@ impl Timeline {
     }
 }
 
-/// A request that took long.
-#[derive(Clone, Copy, Debug)]
-pub struct Slow {
-    pub sent: Instant,
-    pub took: Duration,
-}
-
 impl Outcome {
     pub fn requests(&self) -> u64 {
         self.reads + self.writes
@@ -115,7 +104,6 @@ impl Outcome {
         self.unsent += other.unsent;
         self.elapsed = self.elapsed.max(other.elapsed);
         self.latency += other.latency;
-        self.slow.extend(other.slow);
         other.timeline.0.into_iter().enumerate().for_each(|(second, requests)| self.timeline.add(second, requests));
         self
     }
@@ -173,7 +161,6 @@ struct State {
     reads: u64,
     writes: u64,
     latency: Histogram<u64>,
-    slow: Vec<Slow>,
     timeline: Timeline,
     failure: Option<BenchError>,
     done: Option<oneshot::Sender<()>>,
@@ -216,7 +203,6 @@ impl Generator {
             reads: 0,
             writes: 0,
             latency: latencies(),
-            slow: Vec::new(),
             timeline: Timeline::default(),
             failure: None,
             done: Some(done),
@@ -371,9 +357,6 @@ impl State {
             self.reads += 1
         }
         self.latency.saturating_record(u64::try_from(took.as_nanos()).unwrap_or(u64::MAX));
-        if took >= self.job.slow && self.slow.len() < SLOW_MAX {
-            self.slow.push(Slow { sent: slot.sent, took });
-        }
         if let Err(error) = self.judge(place, result) {
             self.failure.get_or_insert(error);
         }
@@ -404,7 +387,6 @@ impl State {
                 _ => 0,
             },
             latency: self.latency.clone(),
-            slow: std::mem::take(&mut self.slow),
             timeline: std::mem::take(&mut self.timeline),
         }
     }

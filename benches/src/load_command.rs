@@ -78,13 +78,12 @@ fn job(args: &LoadArgs, blocks: &Range<u64>, rate: Option<Rate>, seconds: u64) -
         verify: args.verify,
         blocks: blocks.clone(),
         until: Until::Elapsed(Duration::from_secs(seconds)),
-        slow: Duration::from_secs(1),
         seed: u64::from(std::process::id()) ^ blocks.start,
     }
 }
 
 /// Each client's job at the same time; all that happened.
-pub fn run_together(clients: &mut [Library], jobs: Vec<Job>) -> Result<Outcome, BenchError> {
+fn run_together(clients: &mut [Library], jobs: Vec<Job>) -> Result<Outcome, BenchError> {
     let mut running = Vec::new();
     for (client, job) in clients.iter_mut().zip(jobs) {
         running.push(client.start(job)?);
@@ -131,7 +130,6 @@ fn read_back_known(client: &mut Library, slice: Range<u64>, request_blocks: u64)
             verify: true,
             until: Until::Requests((blocks.end - blocks.start) / request_blocks),
             blocks,
-            slow: Duration::from_secs(1),
             seed: 1,
         })?;
     }

@@ -1,26 +1,20 @@
-//! `ashlar-bench`: one command that measures a cluster of its own beside the raw disk and prints one table, and JSON.
+//! `ashlar-bench`: each subcommand measures a cluster of its own, and prints tables and JSON.
 //!
-//! - [`jobs`] and [`measure`] have the jobs, [`accept`] has the acceptance measurements.
-//! - [`scaling`], [`size`] and [`store_core`] say how cost grows with a cluster; [`layers`] measures snapshots and clones; [`smoke`] is the short run for CI.
-//! - [`api`] measures requests to the volume API, [`scale`] the metadata service of a simulated cluster of 10,000 OSDs.
-//! - [`overload`] measures real metadata nodes with hollow OSDs, and a cluster that lacks CPU time.
-//! - [`tls`] measures what TLS on the data path costs, [`coded`] erasure-coded pools, [`attachments`] what guests see of failures and of QoS.
-//! - [`failures`] measures what failures cost on several hosts, [`monitoring`] scrapes and dashboard requests, [`mirror`] two sites.
-//! - [`age`] measures what random overwrites leave behind; [`hdd`] recovery and scrubs, and [`aged_backup`] backups, on rotating disks.
-//! - [`hybrid`] measures flash in front of a rotating disk, [`encryption`] what encrypted volumes cost.
+//! - [`jobs`] and [`measure`] have the jobs, beside the raw disk; [`smoke`] is the short run for CI.
 //! - [`compare`] measures beside Vitastor and other builds, [`local_reads`] reads from a copy on the same host; both through a [`client`].
-//! - [`figures`] says what is wanted of each figure, and judges.
+//! - [`tls`], [`encryption`] and [`coded`] measure what TLS on the data path, encrypted volumes and erasure-coded pools cost.
+//! - [`age`] measures what random overwrites leave behind; [`hdd`] recovery and scrubs, and [`aged_backup`] backups, on rotating disks.
+//! - [`hybrid`] measures flash in front of a rotating disk, [`mirror`] mirroring between two clusters.
+//! - [`overload`] measures real metadata nodes with hollow OSDs, and a cluster that lacks CPU time.
+//! - [`scale`] measures the metadata service of a simulated cluster of 10,000 OSDs.
 //! - [`load`] makes the load over the library, [`contents`] knows what a volume should hold; [`load_command`] does so on others' clusters.
-//! - [`accounting`] says what it cost, [`sandbox`] takes everything away again.
+//! - [`accounting`] says what it cost, [`turns`] compares two things, [`sandbox`] takes everything away again.
 
 #![forbid(unsafe_code)]
 
-mod accept;
 mod accounting;
 mod age;
 mod aged_backup;
-mod api;
-mod attachments;
 mod bare;
 mod client;
 mod cluster;
@@ -30,22 +24,18 @@ mod contents;
 mod disks;
 mod encryption;
 mod error;
-mod failures;
-mod figures;
 mod fio;
 mod hdd;
 mod hybrid;
 mod initiator;
 mod jobs;
 mod joined;
-mod layers;
 mod library;
 mod load;
 mod load_command;
 mod local_reads;
 mod measure;
 mod mirror;
-mod monitoring;
 mod noise;
 mod overload;
 mod process;
@@ -54,27 +44,23 @@ mod report;
 mod sample;
 mod sandbox;
 mod scale;
-mod scaling;
 mod settings;
-mod size;
 mod smoke;
-mod store_core;
 mod surcharge;
 mod tls;
+mod turns;
 mod vitastor;
 
 /// The one of the gateway, since the client code that is measured runs here.
 #[global_allocator]
 static GLOBAL: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
-use accept::Verdict;
-use disks::Medium;
 use error::BenchError;
-use figures::{Figure, Judgement};
 use jobs::Wanted;
+use report::Verdict;
 use sandbox::Sandbox;
 use serde_json::{Value, json};
-use settings::{Command, CommandLine, Common, Settings, StoreArgs};
+use settings::{Command, CommandLine, Common, Settings};
 use std::path::PathBuf;
 use std::process::ExitCode;
 use std::time::Duration;
@@ -110,40 +96,20 @@ fn run(sandbox: &Sandbox, CommandLine { common, command }: CommandLine) -> Resul
     if common.smoke {
         return smoke::run(sandbox, &settings);
     }
+    let Some(command) = command else {
+        return Err(BenchError::Wrong("name a benchmark, or give --smoke; --help lists the benchmarks".to_owned()));
+    };
     println!("{}", machine_line());
     let mut report = json!({ "machine": machine(), "seconds_per_job": common.seconds });
     let mut bars = Vec::new();
-    let mut figures: Vec<Figure> = Vec::new();
     let mut take = |name: &str, verdict: Verdict| {
         if !verdict.bars.is_empty() {
             print!("{}", report::bars(&verdict.bars));
         }
-        report[name] = json!({ "bars": verdict.bars, "figures": verdict.details, "judged": verdict.figures });
+        report[name] = json!({ "bars": verdict.bars, "figures": verdict.details });
         bars.extend(verdict.bars);
-        figures.extend(verdict.figures);
     };
-    let keep = sandbox.len();
-    match command.unwrap_or(Command::All) {
-        Command::All => {
-            let media = common.medium.map_or(vec![Medium::Ram, Medium::File], |medium| vec![medium]);
-            for medium in media {
-                let verdict = jobs::run(sandbox, &Settings { medium, ..settings.clone() }, &Wanted::all())?;
-                take(&format!("jobs on {medium:?}").to_lowercase(), verdict);
-                sandbox.clean_to(keep);
-            }
-            take("scaling", scaling::run(sandbox, &settings, &scaling::Shape::whole(&settings, 3))?);
-            sandbox.clean_to(keep);
-            take("size", size::run(sandbox, &settings, &size::Shape::whole(&settings, 10_000, 10, 3))?);
-            sandbox.clean_to(keep);
-            take("store", store_core::run(&StoreArgs::default().into())?);
-            take("api", api::run(sandbox, &settings, &api::Shape::whole(&settings))?);
-            sandbox.clean_to(keep);
-            take("start", accept::start(sandbox, &settings)?);
-            sandbox.clean_to(keep);
-            take("kill-stall", accept::kill_stall(sandbox, &settings, 20)?);
-            sandbox.clean_to(keep);
-            take("resync", accept::resync(sandbox, &settings, 1 << 30)?);
-        }
+    match command {
         Command::Jobs { no_nbd, no_raw, verify } => {
             take("jobs", jobs::run(sandbox, &settings, &Wanted { nbd: !no_nbd, raw: !no_raw, verify })?);
         }
@@ -155,31 +121,13 @@ fn run(sandbox: &Sandbox, CommandLine { common, command }: CommandLine) -> Resul
             let shape = local_reads::Shape { kinds, rounds, time: Duration::from_secs(settings.seconds) };
             report["local-reads"] = json!(local_reads::run(sandbox, &settings, ashlar_hosts::Network::new()?, &shape)?);
         }
-        Command::KillStall { kills } => take("kill-stall", accept::kill_stall(sandbox, &settings, kills as usize)?),
-        Command::Resync { bytes } => take("resync", accept::resync(sandbox, &settings, bytes)?),
-        Command::Failures { rounds } => take("failures", failures::run(sandbox, &settings, rounds)?),
-        Command::Start => take("start", accept::start(sandbox, &settings)?),
-        Command::Scaling { rounds } => {
-            let shape = scaling::Shape::whole(&settings, rounds as usize);
-            take("scaling", scaling::run(sandbox, &settings, &shape)?);
-        }
-        Command::Size { volumes, overwrites, rounds } => {
-            let shape = size::Shape::whole(&settings, volumes, overwrites, rounds as usize);
-            take("size", size::run(sandbox, &settings, &shape)?);
-        }
         Command::Age(args) => take("age", age::run(sandbox, &settings, &args)?),
         Command::AgedBackup(args) => take("aged-backup", aged_backup::run(sandbox, &settings, &args)?),
         Command::Hdd(args) => take("hdd", hdd::run(sandbox, &settings, &args)?),
         Command::Hybrid(args) => take("hybrid", hybrid::run(sandbox, &settings, &args)?),
-        Command::Layers(args) => {
-            take("layers", layers::run(sandbox, &settings, &layers::Shape::whole(&settings, &args))?)
-        }
         Command::Tls { rounds } => take("tls", tls::run(sandbox, &settings, rounds as usize)?),
         Command::Encryption { rounds } => take("encryption", encryption::run(sandbox, &settings, rounds as usize)?),
         Command::Coded { ec } => take("coded", coded::run(sandbox, &settings, ec)?),
-        Command::Attachments { rounds } => take("attachments", attachments::run(sandbox, &settings, rounds as usize)?),
-        Command::Api => take("api", api::run(sandbox, &settings, &api::Shape::whole(&settings))?),
-        Command::Monitoring { volumes } => take("monitoring", monitoring::run(sandbox, &settings, volumes as usize)?),
         Command::Mirror(args) => take("mirror", mirror::run(sandbox, &settings, &args)?),
         Command::Hollow(args) => take("hollow", overload::large::run(sandbox, &settings, &args)?),
         Command::Herds { volumes } => take("herds", overload::herds::run(sandbox, &settings, volumes)?),
@@ -187,17 +135,10 @@ fn run(sandbox: &Sandbox, CommandLine { common, command }: CommandLine) -> Resul
             take("starved", overload::starved::run(sandbox, &settings, percent, Duration::from_secs(60 * minutes))?);
         }
         Command::Scale { hosts, volumes } => report["scale"] = scale::run(hosts, volumes)?,
-        Command::Store(args) => take("store", store_core::run(&args.into())?),
         Command::Load(_) => unreachable!("done above"),
     }
-    if !figures.is_empty() {
-        println!("\n== what is wanted, and what is");
-        print!("{}", figures::table(&figures));
-    }
     write_json(&common, &report)?;
-    let missed_figures = figures.iter().filter(|figure| figure.judgement == Judgement::Missed).map(Figure::name);
-    let missed: Vec<&str> =
-        bars.iter().filter(|bar| !bar.met).map(|bar| bar.what.as_str()).chain(missed_figures).collect();
+    let missed: Vec<&str> = bars.iter().filter(|bar| !bar.met).map(|bar| bar.what.as_str()).collect();
     if common.assert && !missed.is_empty() {
         return Err(BenchError::Missed(missed.join("; ")));
     }
@@ -207,7 +148,7 @@ fn run(sandbox: &Sandbox, CommandLine { common, command }: CommandLine) -> Resul
 fn settings(sandbox: &Sandbox, common: &Common) -> Result<Settings, BenchError> {
     Ok(Settings {
         ashlar: find_ashlar(sandbox, common)?,
-        medium: common.medium.unwrap_or(Medium::Ram),
+        medium: common.medium,
         file_parent: common.file_parent.clone().unwrap_or_else(std::env::temp_dir),
         osd_bytes: common.osd_size,
         is_sparse: common.sparse,

@@ -59,7 +59,6 @@ impl Kind {
             verify,
             blocks: 0..volume_blocks,
             until: Until::Elapsed(time),
-            slow: Duration::from_secs(1),
             seed: u64::from(self.request_bytes) + self.depth as u64,
         }
     }
@@ -172,7 +171,6 @@ pub fn sequential(is_write: bool, blocks: u64, requests: u64, verify: bool) -> J
         verify,
         blocks: 0..blocks,
         until: Until::Requests(requests),
-        slow: Duration::from_secs(1),
         seed: 1,
     }
 }

@@ -6,8 +6,8 @@ mod sites;
 mod transfers;
 mod writer;
 
-use crate::accept::Verdict;
 use crate::error::BenchError;
+use crate::report::Verdict;
 use crate::sandbox::Sandbox;
 use crate::settings::Settings;
 use clap::{Args, ValueEnum};
@@ -49,7 +49,7 @@ pub struct MirrorArgs {
 pub fn run(sandbox: &Sandbox, settings: &Settings, args: &MirrorArgs) -> Result<Verdict, BenchError> {
     let cpus = Cpus::of_sites(args.shared_cpus)?;
     let details = json!({ "shared_cpus": args.shared_cpus });
-    let (mut all, keep) = (Verdict { bars: Vec::new(), figures: Vec::new(), details }, sandbox.len());
+    let (mut all, keep) = (Verdict { bars: Vec::new(), details }, sandbox.len());
     for part in Part::value_variants().iter().filter(|part| args.only.is_empty() || args.only.contains(part)) {
         let name = part.to_possible_value().expect("no part is hidden").get_name().to_owned();
         println!("\n== mirroring: {name}");

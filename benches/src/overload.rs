@@ -10,12 +10,13 @@ mod power_cut;
 mod schedule;
 pub mod starved;
 
-use crate::api::client::{Access, Client};
 use crate::error::BenchError;
+use ashlar_http_client::{Connection, read_body};
 use ashlar_types::control::ControlRequest;
 use ashlar_types::view::ClusterView;
 use ashlar_types::{Name, Revision};
 use ashlar_wire_control::ControlClient;
+use hyper::Request;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -63,7 +64,10 @@ fn count_downs(control: &ControlClient) -> Arc<AtomicU64> {
 
 /// The value of a metadata node's metric.
 async fn metric(address: &str, name: &str) -> Result<f64, BenchError> {
-    let page = Client::connect(&Access::anonymous(address)).await?.get("/metrics").await?;
+    let mut connection = Connection::open(address).await.map_err(BenchError::file("connect to", address))?;
+    let request = Request::builder().uri("/metrics").body(String::new()).expect("a valid path");
+    let response = connection.send(request).await.map_err(BenchError::http(address))?;
+    let page = read_body(response.into_body(), usize::MAX).await.map_err(BenchError::http(address))?;
     let page = String::from_utf8_lossy(&page);
     let line = page.lines().find(|line| line.split([' ', '{']).next().is_some_and(|metric| metric.ends_with(name)));
     let value = line.and_then(|line| line.rsplit(' ').next()?.parse().ok());

@@ -5,6 +5,7 @@ use crate::fio::FioOutcome;
 use crate::load::Outcome;
 use hdrhistogram::Histogram;
 use serde::Serialize;
+use serde_json::Value;
 use std::fmt::Write as _;
 
 /// One job measured one way.
@@ -109,11 +110,6 @@ impl Row {
         self
     }
 
-    /// Processors that were not there for this: others' work, and what the host took.
-    pub fn disturbance(&self) -> f64 {
-        self.others_cores + self.steal_cores
-    }
-
     /// Microseconds of wall-clock time for one request at a time.
     pub fn wall_us(&self) -> f64 {
         1e6 / self.iops
@@ -215,6 +211,13 @@ pub fn markdown(header: &[&str], rows: impl IntoIterator<Item = Vec<String>>) ->
         let _ = writeln!(text, "| {} |", row.join(" | "));
     }
     text
+}
+
+/// What a benchmark has measured.
+#[derive(Debug)]
+pub struct Verdict {
+    pub bars: Vec<Bar>,
+    pub details: Value,
 }
 
 /// A figure beside what is wanted.

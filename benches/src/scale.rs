@@ -1,5 +1,5 @@
 //! A cluster far larger than this machine, by the metadata service's own core: what its state, its placement and a host's death cost.
-//! Times are processor time of this thread, so other work on the machine hardly changes them. Method and figures: docs/reference/performance.md.
+//! Times are processor time of this thread, so other work on the machine hardly changes them. The method is in docs/internals/benchmarks.md.
 
 mod group;
 

@@ -2,7 +2,6 @@
 
 use crate::compare::CompareArgs;
 use crate::disks::Medium;
-use crate::layers::Part;
 use ashlar_types::erasure::Code;
 use ashlar_types::parse_size;
 use clap::{Args, Parser, Subcommand};
@@ -26,9 +25,9 @@ pub struct Common {
     /// The `ashlar` binary [default: the one beside this program]
     #[arg(long, global = true, value_name = "PATH")]
     pub ashlar: Option<PathBuf>,
-    /// Under the OSDs [default for `all`: first ram, then file; otherwise ram]
-    #[arg(long, global = true, value_enum)]
-    pub medium: Option<Medium>,
+    /// Under the OSDs
+    #[arg(long, global = true, value_enum, default_value = "ram")]
+    pub medium: Medium,
     /// Where files on the disk come [default: the folder for temporary files]
     #[arg(long, global = true, value_name = "DIR")]
     pub file_parent: Option<PathBuf>,
@@ -41,7 +40,7 @@ pub struct Common {
     /// Size of each OSD's disk
     #[arg(long, global = true, value_name = "SIZE", value_parser = size, default_value = "5GiB")]
     pub osd_size: u64,
-    /// In `jobs`, `coded`, `compare` and `scaling` leave disks in RAM empty, as the others do, so that the kernel's getting memory for them is measured too
+    /// In `jobs`, `coded` and `compare` leave disks in RAM empty, as the others do, so that the kernel's getting memory for them is measured too
     #[arg(long, global = true)]
     pub sparse: bool,
     /// Size of the volume
@@ -54,9 +53,7 @@ pub struct Common {
 
 #[derive(Clone, Debug, Subcommand)]
 pub enum Command {
-    /// jobs, scaling, size, store, api, start, kill-stall and resync, one after the other; what happens without a command
-    All,
-    /// The jobs only: raw, through the library, through NBD
+    /// The jobs: raw, through the library, through NBD
     Jobs {
         /// Leave out NBD
         #[arg(long)]
@@ -76,30 +73,6 @@ pub enum Command {
         #[arg(long, value_name = "N", default_value_t = 3, value_parser = clap::value_parser!(u32).range(1..=100))]
         rounds: u32,
     },
-    /// SIGKILL of one OSD after the other under QD1 writes: the longest stall
-    KillStall {
-        #[arg(long, default_value_t = 20, value_parser = clap::value_parser!(u32).range(1..=10_000))]
-        kills: u32,
-    },
-    /// A volume is rewritten while an OSD is away: how soon it is in sync
-    Resync {
-        #[arg(long, value_name = "SIZE", value_parser = size, default_value = "1GiB")]
-        bytes: u64,
-    },
-    /// On five hosts that are network namespaces: stalls, rebuilds, the loss of the metadata leader, volume creates; needs root
-    Failures {
-        /// Each failure happens so often
-        #[arg(long, default_value_t = 4, value_parser = clap::value_parser!(u8).range(1..))]
-        rounds: u8,
-    },
-    /// From the built binary to the first attached volume
-    Start,
-    /// 4 KiB writes at 1 to 8 clients and at 8 to 512 volumes: what all get must not fall
-    Scaling {
-        /// Each point is measured so often, in turns
-        #[arg(long, value_name = "N", default_value_t = 3, value_parser = clap::value_parser!(u32).range(2..=100))]
-        rounds: u32,
-    },
     /// The jobs through the library without and with TLS on the data path, on one cluster
     Tls {
         /// Each job is measured so often, in turns
@@ -117,22 +90,6 @@ pub enum Command {
         #[arg(long, value_name = "K+M", default_value = "2+1")]
         ec: Code,
     },
-    /// The pauses that QEMU sees when daemons go, and how well limits and shares hold; needs qemu-io and fio
-    Attachments {
-        /// Each failure happens so often
-        #[arg(long, value_name = "N", default_value_t = 3, value_parser = clap::value_parser!(u32).range(1..=100))]
-        rounds: u32,
-    },
-    /// What a request costs with many volumes, and on full disks that were overwritten, each beside a fresh cluster
-    Size {
-        #[arg(long, value_name = "N", default_value_t = 10_000, value_parser = clap::value_parser!(u32).range(1..=40_000))]
-        volumes: u32,
-        /// How often everything is overwritten at random
-        #[arg(long, value_name = "N", default_value_t = 10, value_parser = clap::value_parser!(u32).range(0..=1000))]
-        overwrites: u32,
-        #[arg(long, value_name = "N", default_value_t = 3, value_parser = clap::value_parser!(u32).range(2..=100))]
-        rounds: u32,
-    },
     /// Device reads per sequential MiB and 4 KiB rates after random overwrites, beside a fresh cluster; needs root
     Age(crate::age::AgeArgs),
     /// A full backup of an aged volume beside that of a fresh one, on a modelled rotating disk; needs root
@@ -141,19 +98,8 @@ pub enum Command {
     Hdd(crate::hdd::HddArgs),
     /// A hybrid OSD on a modelled rotating disk, beside each device alone and beside Vitastor; needs root
     Hybrid(crate::hybrid::HybridArgs),
-    /// Snapshots, clones, deep chains, merges and eager volumes, each beside the same without
-    Layers(LayersArgs),
-    /// Requests to the volume API: lists, single volumes, new ones; and its memory
-    Api,
-    /// Scrapes and the dashboard's requests with many volumes, beside a tenth as many
-    Monitoring {
-        #[arg(long, value_name = "N", default_value_t = 10_000, value_parser = clap::value_parser!(u32).range(10..=40_000))]
-        volumes: u32,
-    },
     /// Mirroring between two clusters: link bytes, cycles, the first copy, a writer, an outage and idle volumes
     Mirror(crate::mirror::MirrorArgs),
-    /// Device bytes for each byte written at random, of the store core on a simulated disk far larger than its index cache
-    Store(StoreArgs),
     /// Real metadata nodes with hollow OSDs and gateways: idle cost, stalls, commands and snapshots
     Hollow(crate::overload::large::LargeArgs),
     /// Many volumes do the same at once: a restart in place, an evacuation, a boot storm and a schedule
@@ -215,55 +161,6 @@ pub struct LoadArgs {
     pub verify: bool,
 }
 
-#[derive(Clone, Debug, Args)]
-pub struct LayersArgs {
-    /// Only these parts, one after the other [default: all]
-    #[arg(long, value_enum, value_delimiter = ',', value_name = "PART")]
-    pub only: Vec<Part>,
-    /// Reads that are compared take so many turns
-    #[arg(long, value_name = "N", default_value_t = 150, value_parser = clap::value_parser!(u32).range(2..=1000))]
-    pub rounds: u32,
-    /// Of `many`, in the whole cluster; a pool has at most 100,000
-    #[arg(long, value_name = "N", default_value_t = 100_000, value_parser = clap::value_parser!(u32).range(101..=100_000))]
-    pub layers: u32,
-    /// Of `shared`, the parent
-    #[arg(long, value_name = "SIZE", value_parser = size, default_value = "1GiB")]
-    pub shared_bytes: u64,
-    /// Of `shared`, the gateway's; takes as much memory
-    #[arg(long, value_name = "SIZE", value_parser = size, default_value = "1.5GiB")]
-    pub cache: u64,
-}
-
-#[derive(Clone, Debug, PartialEq, Eq, Args)]
-pub struct StoreArgs {
-    /// Of the simulated disk; 4 TiB take about 3 GiB of memory
-    #[arg(long, value_name = "SIZE", value_parser = size, default_value = "4TiB")]
-    pub capacity: u64,
-    /// Of that, what is written before
-    #[arg(long, value_name = "PERCENT", default_value_t = 85, value_parser = clap::value_parser!(u64).range(1..=95))]
-    pub fill: u64,
-    /// What an OSD has on a disk this large
-    #[arg(long, value_name = "SIZE", value_parser = size, default_value = "128MiB")]
-    pub log: u64,
-    #[arg(long, value_name = "SIZE", value_parser = size, default_value = "100MiB")]
-    pub index_cache: u64,
-    /// Writes that come together
-    #[arg(long, value_name = "N", default_value_t = 32, value_parser = clap::value_parser!(u64).range(1..=1024))]
-    pub depth: u64,
-    /// Before anything is measured: until as many changes of index pages are written back as are new
-    #[arg(long, value_name = "N", default_value_t = 5_000_000)]
-    pub warm_up_writes: u64,
-    #[arg(long, value_name = "N", default_value_t = 1_000_000, value_parser = clap::value_parser!(u64).range(1000..))]
-    pub writes: u64,
-}
-
-impl Default for StoreArgs {
-    fn default() -> StoreArgs {
-        let (capacity, log, index_cache) = (4 << 40, 128 << 20, 100 << 20);
-        StoreArgs { capacity, fill: 85, log, index_cache, depth: 32, warm_up_writes: 5_000_000, writes: 1_000_000 }
-    }
-}
-
 /// What the measurements share.
 #[derive(Clone, Debug)]
 pub struct Settings {
@@ -301,30 +198,17 @@ mod tests {
     use clap::CommandFactory;
 
     #[test]
-    fn all_measures_the_store_as_its_own_command_does() {
-        let line = CommandLine::try_parse_from(["b", "store"]).expect("complete");
-        assert!(matches!(line.command, Some(Command::Store(args)) if args == StoreArgs::default()));
-    }
-
-    #[test]
     fn the_command_line_is_consistent() {
         CommandLine::command().debug_assert();
         for line in [
-            "b",
             "b --smoke",
             "b jobs --no-nbd",
-            "b resync --bytes 64MiB --medium file",
-            "b scaling --rounds 5 --json f",
-            "b size --volumes 100 --overwrites 1",
+            "b tls --rounds 5 --medium file --json f",
             "b compare --vitastor v --baseline a --baseline b --only vhost-user,ec --jobs read-qd1,write-1m",
             "b local-reads --rounds 1 --seconds 1",
             "b age --overwrite 10 --fill 50 --settle 0",
             "b hdd --bytes 32MiB --rate 5",
             "b hybrid --vitastor v --flash 128MiB --overwrite 10",
-            "b layers",
-            "b api --medium file",
-            "b layers --only snapshot,first-write --layers 1000 --shared-bytes 64MiB --cache 1.5GiB",
-            "b store --capacity 1GiB --writes 5000",
             "b load --mds a:1 --volume v --depth 32",
             "b load --mds a:1 --volume v --volume w --clients 4 --rate 5000 --size 1GiB --verify",
         ] {
@@ -335,14 +219,11 @@ mod tests {
             "b load --mds a:1",
             "b load --mds a:1 --volume v --request-size 1000",
             "b load --mds a:1 --volume v --rate 0",
-            "b kill-stall --kills 0",
             "b age --fill 100",
             "b hdd --rate 0",
             "b hybrid --flash 1MiB",
             "b compare --rounds 0",
             "b compare --jobs read",
-            "b layers --only none",
-            "b layers --layers 100001",
         ] {
             assert!(CommandLine::try_parse_from(line.split(' ')).is_err(), "{line}");
         }

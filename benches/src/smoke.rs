@@ -1,15 +1,11 @@
 //! A few seconds over everything that the measurements use. Right or wrong is asserted, time isn't.
 
-use crate::accept::Verdict;
 use crate::age::{self, AgeArgs};
-use crate::api;
 use crate::cluster::Cluster;
 use crate::compare::{self, Plan, Workload};
 use crate::disks::{Disks, Medium};
 use crate::error::BenchError;
-use crate::figures::Figure;
 use crate::fio;
-use crate::layers;
 use crate::library::create_volumes;
 use crate::load::{Job, Until};
 use crate::load_command;
@@ -17,10 +13,7 @@ use crate::local_reads;
 use crate::measure::{self, attach_nbd, make_volume, nbd_device};
 use crate::report::{Row, table};
 use crate::sandbox::Sandbox;
-use crate::scaling;
-use crate::settings::{LoadArgs, Settings, StoreArgs};
-use crate::size;
-use crate::store_core;
+use crate::settings::{LoadArgs, Settings};
 use ashlar_types::BLOCK_BYTES;
 use clap::ValueEnum;
 use std::time::Duration;
@@ -40,44 +33,7 @@ pub fn run(sandbox: &Sandbox, settings: &Settings) -> Result<(), BenchError> {
     sandbox.clean_to(keep);
     read_locally(sandbox, &small, time)?;
     sandbox.clean_to(keep);
-    let shape = scaling::Shape {
-        clients: vec![1, 2],
-        volumes: vec![2, 8],
-        depth_per_client: 8,
-        depth_per_volume: 4,
-        set_bytes: 16 * MIB,
-        osd_bytes: OSD_BYTES,
-        rounds: 1,
-        time,
-        verify: true,
-    };
-    check_figures(&scaling::run(sandbox, settings, &shape)?, 2)?;
-    sandbox.clean_to(keep);
-    let shape = size::Shape {
-        osd_bytes: 256 * MIB,
-        volume_bytes: 16 * MIB,
-        volumes: 200,
-        full_percent: 50.0,
-        overwrites: 1,
-        rounds: 1,
-        time,
-        verify: true,
-    };
-    check_figures(&size::run(sandbox, settings, &shape)?, 4)?;
-    sandbox.clean_to(keep);
     age_briefly(sandbox, &small)?;
-    check_layers(&layers::run(sandbox, settings, &layers::Shape::smoke())?)?;
-    sandbox.clean_to(keep);
-    check_figures(&api::run(sandbox, settings, &api::Shape { volumes: 20, osd_bytes: OSD_BYTES, time })?, 5)?;
-    let args = StoreArgs {
-        capacity: 512 * MIB,
-        log: 4 * MIB,
-        index_cache: MIB,
-        warm_up_writes: 1000,
-        writes: 10_000,
-        ..StoreArgs::default()
-    };
-    check_figures(&store_core::run(&args.into())?, 1)?;
     println!("smoke: all data was right");
     Ok(())
 }
@@ -166,6 +122,7 @@ fn one_cluster(sandbox: &Sandbox, settings: &Settings) -> Result<(), BenchError>
     let mut args = nbd_device(&uri).to_vec();
     args.extend(["--rw=randwrite", "--bs=4k", "--iodepth=16", "--size=16M", "--verify=crc32c"].map(str::to_owned));
     fio::run(sandbox, &args)?;
+    read_clones(&cluster)?;
     println!("several clients and volumes, at a rate");
     let names = ["load-a", "load-b"].map(str::to_owned).to_vec();
     create_volumes(cluster.mds(), names.clone(), 16 * MIB)?;
@@ -174,6 +131,24 @@ fn one_cluster(sandbox: &Sandbox, settings: &Settings) -> Result<(), BenchError>
     cluster.down()?;
     print!("{}", table(&rows));
     Ok(())
+}
+
+/// Clones of one gateway share a cache of their parent, and here they ask it for the same blocks at the same time.
+fn read_clones(cluster: &Cluster) -> Result<(), BenchError> {
+    println!("clones read what fio wrote, all at once");
+    cluster.ashlar(&["snapshot", "create", "smoke@base"])?;
+    let mut jobs = Vec::new();
+    for name in ["clone-a", "clone-b", "clone-c", "clone-d"] {
+        cluster.ashlar(&["volume", "clone", "smoke@base", name])?;
+        let mut args = nbd_device(&attach_nbd(cluster, name)?).to_vec();
+        args.extend(["--rw=read", "--bs=4k", "--iodepth=16", "--size=16M", "--verify=crc32c"].map(str::to_owned));
+        jobs.push(args);
+    }
+    let sandbox = cluster.sandbox();
+    std::thread::scope(|scope| {
+        let readers: Vec<_> = jobs.iter().map(|args| scope.spawn(move || fio::run(sandbox, args))).collect();
+        readers.into_iter().try_for_each(|reader| reader.join().expect("the thread does not panic").map(drop))
+    })
 }
 
 fn mixed(write_percent: u32, request_bytes: u32, depth: usize, blocks: u64) -> Job {
@@ -186,7 +161,6 @@ fn mixed(write_percent: u32, request_bytes: u32, depth: usize, blocks: u64) -> J
         verify: true,
         blocks: 0..blocks,
         until: Until::Elapsed(Duration::from_secs(1)),
-        slow: Duration::from_secs(1),
         seed: u64::from(write_percent),
     }
 }
@@ -204,18 +178,6 @@ fn loads(mds: String, volume: Vec<String>) -> LoadArgs {
         size: Some(24 * MIB),
         verify: true,
     }
-}
-
-fn check_figures(verdict: &Verdict, count: usize) -> Result<(), BenchError> {
-    match verdict.figures.len() == count && verdict.figures.iter().all(Figure::is_measured) {
-        true => Ok(()),
-        false => Err(BenchError::Wrong(format!("figures are missing: {:?}", verdict.figures))),
-    }
-}
-
-/// Two of them are counts of disks, which nobody counts where they are files in RAM.
-fn check_layers(verdict: &Verdict) -> Result<(), BenchError> {
-    check_figures(verdict, verdict.figures.len().max(20))
 }
 
 /// What the figures stand on: requests were made, processes were found, disks counted.

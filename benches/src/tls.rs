@@ -1,15 +1,15 @@
 //! What TLS on the data path costs: the jobs on one cluster and one volume, with TLS turned off and on in turns.
 
-use crate::accept::Verdict;
 use crate::accounting::Snapshot;
 use crate::cluster::Cluster;
 use crate::disks::Disks;
 use crate::error::BenchError;
-use crate::layers::turns::{self, Compared};
 use crate::measure::{self, COPIES, KINDS, RAW_UNUSED};
 use crate::progress;
+use crate::report::Verdict;
 use crate::sandbox::Sandbox;
 use crate::settings::Settings;
+use crate::turns::{self, Compared};
 use serde_json::json;
 use std::time::Duration;
 
@@ -45,5 +45,5 @@ pub fn run(sandbox: &Sandbox, settings: &Settings, rounds: usize) -> Result<Verd
     cluster.down()?;
     print!("{}\n{}", turns::table("IOPS", &rates), turns::table("CPU us", &costs));
     let details = json!({ "iops": rates, "cpu_us_per_request": costs });
-    Ok(Verdict { bars: Vec::new(), figures: Vec::new(), details })
+    Ok(Verdict { bars: Vec::new(), details })
 }

@@ -1,5 +1,5 @@
 //! Five hosts that are network namespaces, cut from each other and lost, while `fio --verify` and guests with the per-sector oracle work through both
-//! gateways. Judged by progress and by data, never by the clock; stalls are printed, and measured by `ashlar-bench failures`.
+//! gateways. Judged by progress and by data, never by the clock; stalls are only printed.
 //! A test program of its own, so that its eleven daemons don't compete with those of other tests.
 
 use ashlar_hosts::{Cluster, Daemon, Dice, Guest, Host, Load, Network, Process, Result, wait_until};

@@ -60,7 +60,6 @@ fn mixed(requests: u64) -> Job {
         verify: true,
         blocks: 0..16,
         until: Until::Requests(requests),
-        slow: Duration::from_secs(1),
         seed: 5,
     }
 }
@@ -91,11 +90,11 @@ async fn a_forgotten_write_is_found() {
 }
 
 #[tokio::test]
-async fn a_slow_disk_is_listed_and_the_time_is_kept() {
+async fn the_latency_of_a_slow_disk_is_recorded() {
     let disk = Memory::disk(64, u64::MAX, Duration::from_millis(3));
-    let job = Job { until: Until::Requests(3), depth: 1, blocks: 0..64, slow: Duration::from_millis(3), ..mixed(0) };
+    let job = Job { until: Until::Requests(3), depth: 1, blocks: 0..64, ..mixed(0) };
     let outcome = run(disk, job, Contents::new(3, 64)).await.0.expect("answered");
-    assert_eq!(outcome.slow.len(), 3);
+    assert_eq!(outcome.latency.len(), 3);
     assert!(outcome.latency.min() >= 2_900_000, "{}", outcome.latency.min());
 }
 

@@ -3,14 +3,13 @@
 
 use super::schedule::Scheduler;
 use super::{PATIENCE, count_downs, metric, name, wait_for_pending_work};
-use crate::accept::Verdict;
 use crate::cluster::Cluster;
 use crate::disks::Disks;
 use crate::error::BenchError;
 use crate::library::{all_in_order, create_volumes, load_runtime};
 use crate::noise::median;
 use crate::progress;
-use crate::report::Bar;
+use crate::report::{Bar, Verdict};
 use crate::sandbox::Sandbox;
 use crate::settings::Settings;
 use ashlar_types::control::{AttachMode, AttachmentInfo, ControlRequest};
@@ -54,7 +53,7 @@ pub fn run(sandbox: &Sandbox, settings: &Settings, volumes: u32) -> Result<Verdi
         flushes.push(each);
     }
     bars.push(Bar::at_most("flushes of a schedule, 64 OSDs against 8", flushes[1] / flushes[0], 2.0, "times as many"));
-    Ok(Verdict { bars, figures: Vec::new(), details })
+    Ok(Verdict { bars, details })
 }
 
 fn note(details: &mut Value, what: &str, value: f64) {

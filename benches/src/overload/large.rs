@@ -4,12 +4,11 @@ use super::hollow::{self, Osd};
 use super::nodes::Nodes;
 use super::schedule::Scheduler;
 use super::{OSDS_PER_HOST, count_downs, metric, name, power_cut, wait_for_pending_work};
-use crate::accept::Verdict;
 use crate::accounting::Snapshot;
 use crate::error::BenchError;
 use crate::library::{all_in_order, load_runtime};
 use crate::progress;
-use crate::report::Bar;
+use crate::report::{Bar, Verdict};
 use crate::sandbox::Sandbox;
 use crate::settings::Settings;
 use ashlar_trust::Role;
@@ -107,7 +106,7 @@ pub fn run(sandbox: &Sandbox, settings: &Settings, args: &LargeArgs) -> Result<V
         bench.stall(None).await?;
         let downs = bench.downs.load(Ordering::Relaxed) as f64;
         bench.judge("OSDs marked down in the whole run", downs, 0.0, "");
-        Ok(Verdict { bars: bench.bars, figures: Vec::new(), details: bench.details })
+        Ok(Verdict { bars: bench.bars, details: bench.details })
     })
 }
 

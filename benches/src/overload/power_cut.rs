@@ -3,11 +3,10 @@
 use super::hollow::{self, Osd};
 use super::nodes::Nodes;
 use super::{OSDS_PER_HOST, PATIENCE, count_downs, name};
-use crate::accept::Verdict;
 use crate::error::BenchError;
 use crate::library::{is_in_sync, load_runtime};
 use crate::progress;
-use crate::report::Bar;
+use crate::report::{Bar, Verdict};
 use crate::sandbox::Sandbox;
 use crate::settings::Settings;
 use ashlar_trust::Role;
@@ -66,6 +65,6 @@ pub(super) fn run(
         opening.join_all().await.into_iter().collect::<Result<(), _>>()?;
         reached("all volumes are open");
         let bars = vec![Bar::at_most("OSDs marked down", downs.load(Ordering::Relaxed) as f64, 0.0, "")];
-        Ok(Verdict { bars, figures: Vec::new(), details })
+        Ok(Verdict { bars, details })
     })
 }

@@ -1,12 +1,10 @@
 //! Three storage hosts under verified writes, while every daemon has a small share of a core.
 
 use super::{count_downs, metric};
-use crate::accept::Verdict;
 use crate::disks::Disks;
 use crate::error::BenchError;
-use crate::failures::in_thread;
 use crate::library::{control_runtime, load_runtime};
-use crate::report::Bar;
+use crate::report::{Bar, Verdict};
 use crate::sandbox::Sandbox;
 use crate::settings::Settings;
 use ashlar_hosts::{Cluster, Guest, Host, Load, Network};
@@ -21,6 +19,12 @@ const METRICS_ADDRESS: &str = "127.0.0.1:9747";
 
 pub fn run(sandbox: &Sandbox, settings: &Settings, percent: u8, span: Duration) -> Result<Verdict, BenchError> {
     in_thread(|| measure(sandbox, settings, percent, span))
+}
+
+/// For work that enters a network namespace, since its thread stays there.
+fn in_thread<T: Send>(work: impl FnOnce() -> Result<T, BenchError> + Send) -> Result<T, BenchError> {
+    let ended = std::thread::scope(|scope| scope.spawn(work).join());
+    ended.unwrap_or_else(|_| Err(BenchError::Wrong("the measuring thread panicked".to_owned())))
 }
 
 fn measure(sandbox: &Sandbox, settings: &Settings, percent: u8, span: Duration) -> Result<Verdict, BenchError> {
@@ -51,7 +55,7 @@ fn measure(sandbox: &Sandbox, settings: &Settings, percent: u8, span: Duration) 
     println!("longest write: {longest_write:.1} s; health reports the starvation: {is_reported}");
     let bars = vec![Bar::at_most("elections", elections, 2.0, ""), Bar::at_most("OSDs marked down", downs, 2.0, "")];
     let details = json!({ "longest_write_s": longest_write, "is_reported": is_reported });
-    Ok(Verdict { bars, figures: Vec::new(), details })
+    Ok(Verdict { bars, details })
 }
 
 fn term(network: &Network) -> Result<f64, BenchError> {

@@ -2,7 +2,6 @@
 //! T1: each round begins with another one, so that none always follows the same.
 
 use crate::error::BenchError;
-use crate::figures::{Figure, Subject};
 use crate::noise::median;
 use crate::report::render;
 use serde::Serialize;
@@ -35,8 +34,8 @@ pub struct Compared {
     measured: f64,
     /// The median of the rounds' ratios, and between what the median of endless rounds lies.
     pub ratio: f64,
-    pub low: f64,
-    pub high: f64,
+    low: f64,
+    high: f64,
     rounds: usize,
 }
 
@@ -56,15 +55,6 @@ impl Compared {
             rounds: ratios.len(),
         }
     }
-
-    /// Times 100, where the figure is in percent.
-    pub fn figure(&self, subject: Subject, scale: f64, others_cores: f64) -> Figure {
-        Figure::new(subject, self.ratio * scale, others_cores).between(self.low * scale, self.high * scale)
-    }
-}
-
-pub fn worst(values: &[f64]) -> f64 {
-    values.iter().copied().fold(f64::NAN, f64::max)
 }
 
 /// Between which of these the median of what they are drawn from lies, whatever the distribution: as many are left out at both ends as it
@@ -106,7 +96,6 @@ pub fn table(unit: &str, rows: &[Compared]) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::figures::Judgement;
 
     fn ascending(count: u32) -> Vec<f64> {
         (1..=count).map(f64::from).collect()
@@ -145,13 +134,5 @@ mod tests {
         let measured: Vec<f64> = base.iter().map(|value| value * 1.02).collect();
         let compared = Compared::of("deep", &base, &measured);
         assert!((compared.ratio - 1.02).abs() < 1e-9 && compared.high - compared.low < 1e-9, "{compared:?}");
-        assert_eq!(compared.figure(Subject::ReadDepth1, 1.0, 1.5).judgement, Judgement::Goal);
-    }
-
-    #[test]
-    fn rounds_that_differ_too_much_judge_nothing() {
-        let measured = [9.0, 12.0, 9.5, 11.0, 10.0, 12.5, 8.0, 11.5];
-        let compared = Compared::of("deep", &[10.0; 8], &measured);
-        assert_eq!(compared.figure(Subject::ReadDepth1, 1.0, 0.0).judgement, Judgement::NotJudged);
     }
 }
