@@ -87,16 +87,6 @@ pub enum Work {
         volume: String,
         to: volume::Destination,
     },
-    /// Left by a program before cluster level 3: a clone in another pool was to take its place. What there is of the clone is deleted.
-    VolumeMigrate {
-        volume: String,
-        successor: volume::Successor,
-    },
-    /// The same.
-    VolumeStay {
-        volume: String,
-        successor: volume::Successor,
-    },
     /// The cluster's volume `name` gets what it still reads from others, and then zeroes where nobody has written, if its type says so.
     VolumeFill {
         volume: String,
@@ -114,7 +104,7 @@ pub enum Work {
         asker: Asker,
         is_new: bool,
     },
-    /// A new volume, which the cluster does not have yet, is cloned from an image volume or the image cache. Only from level 5 on.
+    /// A new volume, which the cluster does not have yet, is cloned from an image volume or the image cache.
     ImageClone {
         volume: String,
         image: String,
@@ -147,8 +137,7 @@ pub enum Work {
     GroupSnapshotSettle {
         group_snapshot: String,
     },
-    /// `volume_was`: the status that the volume gets back. `BackingUp` means that the task holds a snapshot and not the volume;
-    /// older versions can read that too, and leave the volume as it is.
+    /// `volume_was`: the status that the volume gets back. `BackingUp` means that the task holds a snapshot and not the volume.
     BackupCreate {
         backup: String,
         volume_was: volume::Status,

@@ -316,10 +316,6 @@ fn give_to_gateway(
             "Invalid volume: Volume {id} is {status}. Try again when that operation has finished."
         )));
     }
-    if volume::is_changing_over(draft.state(), &volume.id) {
-        let id = &volume.id;
-        return Err(Fault::bad_request(format!("Invalid volume: Volume {id} is moving to another pool. Try again.")));
-    }
     if !is_connected(draft.state(), &volume.id, None) {
         let mode = if volume.is_multiattach { AttachMode::Shared } else { AttachMode::Exclusive };
         let name = DiskName::from(volume.cluster_name.clone());

@@ -1,7 +1,7 @@
 //! Deleting volumes. One is gone at once for its project, and goes to its pool's bin; only one that is just
 //! being copied stays until the copy is done, a replicated one until its mirror has ended, and a connected one until its hosts are fenced.
 
-use super::{Status, Volume, is_changing_over, is_copied, keyring, visible};
+use super::{Status, Volume, is_copied, keyring, visible};
 use crate::core::attachment::{self, Attachment};
 use crate::core::task::Work;
 use crate::core::transfer::Transfer;
@@ -44,10 +44,7 @@ impl Removal {
     pub fn after(self, refusal: &ControlError) -> Option<Removal> {
         use InCluster::{No, WithSnapshots, Yes};
         match (self.there, refusal) {
-            // A metadata service below level 5 may report the snapshots as `Invalid`.
-            (Yes, ControlError::WrongState(_) | ControlError::Invalid(_)) => {
-                Some(Removal { there: WithSnapshots, ..self })
-            }
+            (Yes, ControlError::WrongState(_)) => Some(Removal { there: WithSnapshots, ..self }),
             (Yes | WithSnapshots, ControlError::NotFound { .. }) => Some(Removal { there: No, ..self }),
             // The pool does not keep it, or there is no room for its records.
             (Yes | WithSnapshots, ControlError::Limit(_)) if self.to_bin => Some(Removal { to_bin: false, ..self }),
@@ -93,7 +90,7 @@ pub(in crate::core) fn check(state: &State, caller: &Caller, volume: &Volume, ho
     let is_ready = how.force || volume.status.is_deletable() || !volume.is_placed();
     let is_free = !attachment::prevents_deletion(state, volume) && (volume.group_id.is_none() || !volume.is_placed());
     let is_alone = if how.cascade { snapshots.iter().all(may_go) } else { snapshots.is_empty() };
-    if is_ready && is_free && !is_changing_over(state, &volume.id) && is_alone {
+    if is_ready && is_free && is_alone {
         return Ok(());
     }
     let status = "status must be available or error or error_restoring or error_extending or error_managing and";

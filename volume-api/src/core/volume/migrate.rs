@@ -1,7 +1,5 @@
 //! Moving volumes to another pool, in use or not. The cluster does it (docs/decisions/073-migration.md); the volume's pool and type change in the very
 //! change that asks for it.
-//! M1: programs before cluster level 3 moved a volume by a clone that took its place. As long as there is a task `VolumeMigrate` or `VolumeStay` of
-//! theirs, nobody gets the volume.
 
 use super::retype::{self, Placing};
 use super::{Status, Volume, bytes, fill, fill_if_eager, visible};
@@ -10,7 +8,7 @@ use crate::core::message::{self, Action, Detail, Subject, To};
 use crate::core::scheduler::{self, Hints, Pool, Wish};
 use crate::core::task::{Task, Work};
 use crate::core::volume_type::{self, VolumeType};
-use crate::core::{Caller, Document, Draft, Fault, Snapshot, State, quota, replication, service};
+use crate::core::{Caller, Document, Draft, Fault, Snapshot, quota, replication, service};
 use ashlar_types::Name;
 use ashlar_types::control::ControlRequest;
 use serde::{Deserialize, Serialize};
@@ -27,9 +25,7 @@ pub struct Destination {
     pub pool: Name,
     /// By id: what the volume becomes with it. `None`: it keeps its type.
     pub volume_type: Option<String>,
-    /// `None`: begun by a program that knew one zone only.
-    #[serde(default)]
-    pub zone: Option<String>,
+    pub zone: String,
 }
 
 impl Destination {
@@ -37,15 +33,6 @@ impl Destination {
     pub fn is_recorded_in(&self, volume: &Volume) -> bool {
         volume.pool == self.pool.as_str() && (self.volume_type.is_none() || self.volume_type == volume.volume_type_id)
     }
-}
-
-/// M1: the clone that was to take the place of a volume.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Successor {
-    /// In the cluster. The snapshot from which it is made has the same name.
-    pub name: Name,
-    #[serde(flatten)]
-    pub to: Destination,
 }
 
 /// To a pool that an administrator names. It keeps its type, which that pool must be good for.
@@ -100,7 +87,7 @@ pub(super) fn migrate_for(
 
 fn begin(draft: &mut Draft<'_>, volume: &Volume, pool: &Pool, zone: String, new_type: Option<&VolumeType>, task: Uuid) {
     let volume_type = new_type.map(|new_type| new_type.id.clone());
-    let to = Destination { pool: pool.name.clone(), zone: Some(zone), volume_type };
+    let to = Destination { pool: pool.name.clone(), zone, volume_type };
     draft.put(&Volume {
         status: if new_type.is_some() { Status::Retyping } else { volume.status },
         migration_status: Some(MIGRATING.to_owned()),
@@ -110,14 +97,6 @@ fn begin(draft: &mut Draft<'_>, volume: &Volume, pool: &Pool, zone: String, new_
     draft.begin(task, Work::VolumeMove { volume: volume.id.clone(), to });
 }
 
-/// M1
-pub(in crate::core) fn is_changing_over(state: &State, id: &str) -> bool {
-    state.all::<Task>().any(|task| match &task.work {
-        Work::VolumeMigrate { volume, .. } | Work::VolumeStay { volume, .. } => volume == id,
-        _ => false,
-    })
-}
-
 /// Asks the cluster to move the volume. Asked again, the cluster answers with the job that it has.
 pub fn leave(draft: &mut Draft<'_>, id: &str, to: &Destination) -> Result<(), Fault> {
     let volume = draft.find::<Volume>(id)?;
@@ -125,7 +104,7 @@ pub fn leave(draft: &mut Draft<'_>, id: &str, to: &Destination) -> Result<(), Fa
     if !to.is_recorded_in(volume) {
         let mut next = Volume {
             pool: to.pool.to_string(),
-            availability_zone: to.zone.as_ref().unwrap_or(&volume.availability_zone).clone(),
+            availability_zone: to.zone.clone(),
             updated_at: Some(draft.now()),
             ..volume.clone()
         };
@@ -159,8 +138,7 @@ pub fn change_over(draft: &mut Draft<'_>, id: &str, to: &Destination, filling: U
 /// With the status that its attachments give it, unless somebody has said something else meanwhile.
 fn released(draft: &Draft<'_>, volume: &Volume) -> Volume {
     let attachments = draft.state().of_parent::<Attachment>(&volume.id);
-    let is_held = volume.status == Status::Retyping
-        || (volume.status == Status::Maintenance && is_changing_over(draft.state(), &volume.id));
+    let is_held = volume.status == Status::Retyping;
     let status = if is_held { attachment::status_of(attachments.map(|one| one.status)) } else { volume.status };
     Volume { status, former_type_id: None, updated_at: Some(draft.now()), ..volume.clone() }
 }

@@ -52,7 +52,7 @@ async fn remove(call: &Call, id: &str, how: Delete) -> Result<NoContent, Fault> 
             deleted => return deleted.map(|_| NoContent(202)).map_err(Fault::from),
         };
         // The cluster has snapshots of it. What it keeps for backups alone doesn't hold it up.
-        let has_snapshots = matches!(refusal, ControlError::WrongState(_) | ControlError::Invalid(_));
+        let has_snapshots = matches!(refusal, ControlError::WrongState(_));
         if has_snapshots && call.api.service.release_snapshots(id, Release::All).await? {
             continue;
         }

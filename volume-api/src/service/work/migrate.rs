@@ -3,10 +3,9 @@
 use super::clone::{self, Goal, grow, show};
 use crate::core::Snapshot;
 use crate::core::backup::Release;
-use crate::core::volume::{self, Destination, Status, Successor, Volume, is_copied};
-use crate::service::ChangeError;
+use crate::core::volume::{self, Destination, Status, Volume, is_copied};
 use crate::service::tasks::{Held, StepError};
-use ashlar_types::control::{ControlError, ControlRequest, Provision};
+use ashlar_types::control::{ControlRequest, Provision};
 use ashlar_types::job::{JobInfo, JobState};
 use ashlar_types::{Name, VolumeId};
 use std::time::Duration;
@@ -95,31 +94,4 @@ async fn is_reserved(held: &Held, goal: Goal) -> Result<bool, StepError> {
         }
         Some(_) | None => Ok(true),
     }
-}
-
-/// Takes away what an older program has begun. Nobody has had the successor, so nothing is lost with it; its snapshot has made the volume thin.
-pub(super) async fn stay(held: &Held, id: &str, successor: &Successor) -> Result<(), StepError> {
-    let old = clone::goal(held, id).await?;
-    let name = successor.name.clone();
-    let snapshot = old.as_ref().map(|old| (old.volume.cluster_name.clone(), name.clone()));
-    let snapshot = snapshot.map(|(volume, name)| ControlRequest::SnapshotDelete { volume, name });
-    let clone = ControlRequest::VolumeDelete { name, with_snapshots: false };
-    for command in std::iter::once(clone).chain(snapshot) {
-        let removed = held.change(|draft| {
-            draft.command(command.clone());
-            Ok(())
-        });
-        match removed.await? {
-            Ok(()) | Err(ChangeError::Refused(ControlError::NotFound { .. })) => {}
-            Err(reason) => {
-                tracing::warn!(volume = id, %reason, "cannot delete the volume that a migration left in the cluster")
-            }
-        }
-    }
-    if let Some(old) = old
-        && !is_reserved(held, old).await?
-    {
-        tracing::warn!(volume = id, "cannot restore a volume's reservation, because the space is no longer available");
-    }
-    fail(held, id, None, "the process that started the migration has exited").await
 }

@@ -33,9 +33,6 @@ pub(super) async fn run(held: &Held, work: &Work) -> Result<(), StepError> {
         Work::VolumeCopy { volume, source } => clone::copy(held, volume, source).await,
         Work::VolumeRetype { volume, old_type } => retype::retype(held, volume, old_type.as_deref()).await,
         Work::VolumeMove { volume, to } => migrate::migrate(held, volume, to).await,
-        Work::VolumeMigrate { volume, successor } | Work::VolumeStay { volume, successor } => {
-            migrate::stay(held, volume, successor).await
-        }
         Work::VolumeFill { volume, name } => fill::fill(held, volume, name).await,
         Work::VolumeRemove { volume, cascade, permanent } => remove::remove(held, volume, *cascade, *permanent).await,
         Work::VolumeExtend { volume, size } => extend::extend(held, volume, *size).await,

@@ -52,8 +52,6 @@ fn subjects<'a>(state: &'a State, work: &'a Work) -> (Vec<&'a String>, Option<&'
         | Work::VolumeFit { volume }
         | Work::VolumeRetype { volume, .. }
         | Work::VolumeMove { volume, .. }
-        | Work::VolumeMigrate { volume, .. }
-        | Work::VolumeStay { volume, .. }
         | Work::VolumeFill { volume, .. }
         | Work::ImageDownload { volume, .. }
         | Work::ImageUpload { volume, .. }

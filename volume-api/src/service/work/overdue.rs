@@ -41,12 +41,7 @@ fn allowed(state: &State, work: &Work, pace: &Pace) -> Option<Duration> {
         Work::BackupCreate { backup, .. } | Work::BackupDelete { backup } => {
             of_copy(state.get::<Backup>(backup).map(|backup| backup.size))
         }
-        Work::VolumeMigrate { .. }
-        | Work::VolumeStay { .. }
-        | Work::VolumeFill { .. }
-        | Work::GroupDelete { .. }
-        | Work::ComputeTell { .. }
-        | Work::QosApply { .. } => None,
+        Work::VolumeFill { .. } | Work::GroupDelete { .. } | Work::ComputeTell { .. } | Work::QosApply { .. } => None,
     }
 }
 
@@ -122,12 +117,7 @@ pub(in crate::service) fn give_up(draft: &mut Draft<'_>, task: &Task, next: Uuid
             backup::fail_restore(draft, backup, volume, next);
             true
         }
-        Work::VolumeMigrate { .. }
-        | Work::VolumeStay { .. }
-        | Work::VolumeFill { .. }
-        | Work::GroupDelete { .. }
-        | Work::ComputeTell { .. }
-        | Work::QosApply { .. } => true,
+        Work::VolumeFill { .. } | Work::GroupDelete { .. } | Work::ComputeTell { .. } | Work::QosApply { .. } => true,
     };
     if stays {
         draft.put(&task.overdue());
