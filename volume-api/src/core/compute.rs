@@ -1,6 +1,6 @@
 //! What the compute service is told of the volumes of its servers (service/work/compute.rs).
 //! N1: the task that tells of a change begins with that very change, so no instance's death loses an event. One may arrive twice.
-//! N2: no status waits for that task. So an older instance, which can't read it and leaves it out, decides nothing wrongly.
+//! N2: no status waits for that task.
 
 use super::attachment::Attachment;
 use super::message::{self, Action, Detail, Subject, To};

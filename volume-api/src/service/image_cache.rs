@@ -6,10 +6,9 @@ use crate::core::image_cache::{Entry, Status, fingerprint, garbage, snapshot_nam
 use crate::core::image_volume;
 use crate::core::state::key;
 use crate::glance::Images;
+use ashlar_types::Name;
 use ashlar_types::control::{ControlError, ControlRequest, SnapshotInfo};
-use ashlar_types::daemon::LevelReport;
 use ashlar_types::records::{Condition, RecordsChange};
-use ashlar_types::{Level, Name};
 use ashlar_wire_control::{ControlClientError, MetadataService, if_found, records};
 use std::sync::Arc;
 
@@ -19,12 +18,9 @@ const TRIES_MAX: usize = 20;
 
 impl Service {
     /// Whether a new volume may be cloned from the cache or from an image volume.
-    /// Below level 5 there may be instances that cannot resume such a task.
-    pub(crate) async fn caches(&self, image: &Image) -> bool {
-        let has_level = |levels: LevelReport| levels.cluster >= Level::FIVE;
+    pub(crate) fn caches(&self, image: &Image) -> bool {
         let is_stored = || !self.look(|state| image_volume::candidates(state, image)).is_empty();
         self.images().is_some_and(|images| images.cache.allow(image) || is_stored())
-            && self.cluster.call(ControlRequest::LevelStatus).await.is_ok_and(has_level)
     }
 
     pub(super) async fn maintain_image_cache(&self) {
@@ -113,7 +109,7 @@ async fn try_delete(cluster: &dyn MetadataService, volume: &Name) -> Result<(), 
         ..RecordsChange::default()
     };
     let shown = if_found(ashlar_ops::volume(cluster, volume).await)?;
-    // An instance of an older version would let an administrator give the volume to a tenant.
+    // A volume of this name that has an owner is a tenant's, and must stay.
     if let Some(info) = shown
         && info.owner.is_none()
     {

@@ -44,11 +44,13 @@ pub use single_sign_on::Callback;
 
 use crate::core::secret::seal::MasterKey;
 use crate::core::task::Pace;
+use crate::core::volume::{InCluster, Removal};
 use crate::core::{Fault, State, Time, notification};
 use crate::glance::Images;
 use crate::nova::Nova;
-use ashlar_types::ClusterId;
 use ashlar_types::control::ControlRequest;
+use ashlar_types::daemon::LevelReport;
+use ashlar_types::{ClusterId, Level};
 use ashlar_wire_control::{ControlClientError, FromReply, MetadataService};
 use std::sync::{Arc, OnceLock, PoisonError, RwLock, RwLockReadGuard};
 use std::time::{SystemTime, UNIX_EPOCH};
@@ -164,11 +166,13 @@ impl Service {
         ashlar_ops::cluster_id(self.cluster()).await.map_err(|error| unreachable(&error))
     }
 
+    pub async fn level(&self) -> Result<Level, Fault> {
+        Ok(self.query::<LevelReport>(ControlRequest::LevelStatus).await?.cluster)
+    }
+
     /// The first way to try for deleting a volume.
-    pub async fn first_removal(&self) -> Result<crate::core::volume::Removal, Fault> {
-        use crate::core::volume::{InCluster, Removal};
-        let levels: ashlar_types::daemon::LevelReport = self.query(ControlRequest::LevelStatus).await?;
-        Ok(Removal { there: InCluster::Yes, to_bin: levels.cluster >= ashlar_types::Level::EIGHT, permanent: false })
+    pub async fn first_removal(&self) -> Result<Removal, Fault> {
+        Ok(Removal { there: InCluster::Yes, to_bin: self.level().await? >= Level::EIGHT, permanent: false })
     }
 
     /// Sends a request that the cluster has no reason to refuse, so that any failure is an outage.

@@ -48,10 +48,7 @@ impl Service {
         if newer.revision != view.revision && !view.apply(newer) {
             view = self.view_since(Revision(0)).await?;
         }
-        let local = match view.has_level(Level::SEVEN) {
-            true => self.query(ControlRequest::LocalPools).await?,
-            false => LocalPools::default(),
-        };
+        let local = self.query(ControlRequest::LocalPools).await?;
         let less_safe = match view.has_level(Level::EIGHT) && infos.len() > 1 {
             true => {
                 let keys: KeyStatus = self.query(EncryptionRequest::Status.into()).await?;

@@ -33,7 +33,6 @@ struct Visit {
     logged: String,
 }
 
-/// Peers exist only from level 5 on, so older metadata nodes are never asked for mirrors.
 fn has_mirroring(state: &State) -> bool {
     let mirrors = state.mirrors();
     !mirrors.peers().is_empty() || mirrors.all().next().is_some() || state.all::<Replication>().next().is_some()

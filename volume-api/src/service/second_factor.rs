@@ -6,15 +6,9 @@ use crate::core::Fault;
 use crate::core::identity::User;
 use crate::core::identity::totp::{self, CODE_REQUIRED, Factor, Key, RECOVERY_CODES};
 use ashlar_types::Level;
-use ashlar_types::control::ControlRequest;
-use ashlar_types::daemon::LevelReport;
 use std::sync::Arc;
 
 impl Service {
-    pub async fn level(&self) -> Result<Level, Fault> {
-        Ok(self.query::<LevelReport>(ControlRequest::LevelStatus).await?.cluster)
-    }
-
     /// Fails below level 7, where an API may run that asks for no code, and a leader that seals no such secret.
     pub async fn check_level_for_sign_in(&self, feature: &str) -> Result<(), Fault> {
         match self.level().await? >= Level::SEVEN {
@@ -69,7 +63,6 @@ impl Identity {
     }
 
     async fn check_can_enable(&self, user: &User) -> Result<(), Fault> {
-        self.service().check_level_for_sign_in("Two-factor authentication").await?;
         self.service().read(|state| totp::check_can_enable(state, user)).await?
     }
 

@@ -340,12 +340,12 @@ fn make_small(cloud: &Cloud, volume: &str) {
 }
 
 #[tokio::test]
-async fn a_volume_that_is_not_found_at_the_upgrade_to_level_5_keeps_its_key() {
-    let cloud = cloud(Arc::new(TestCluster::at_level(Level::FOUR)), with_keys(1)).await;
+async fn a_volume_that_is_not_found_at_the_raise_from_level_4_keeps_its_key() {
+    let cloud = cloud(Arc::new(TestCluster::at_level(Level(4))), with_keys(1)).await;
     let (id, key_id) = volume(&cloud, json!({"size": 1, "volume_type": "luks"})).await;
     let restore = ControlRequest::BinRestore { volume: crate::owners::to_bin(&cloud, &id), name: "other".parse().ok() };
     cloud.cluster.ask(restore).expect("restored");
-    cloud.cluster.ask(ControlRequest::LevelRaise { level: Level::FIVE, force: false }).expect("raised");
+    cloud.cluster.ask(ControlRequest::LevelRaise { level: Level::NEWEST, force: false }).expect("raised");
     cloud.until("error", "volumes", &id).await;
     key(&cloud, MEMBER, &key_id).await;
 }

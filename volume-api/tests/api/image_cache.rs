@@ -9,8 +9,8 @@ use crate::images::{parts_with_cache, raw};
 use crate::support::disks::MemoryDisks;
 use crate::support::glance::StandIn;
 use crate::support::{ADMIN, Cloud, MEMBER, STRANGER, TestCluster, eventually};
+use ashlar_types::Name;
 use ashlar_types::control::{ControlReply, ControlRequest, Provision, VolumeInfo};
-use ashlar_types::{Level, Name};
 use ashlar_volume_api::core::image_cache::{Entry, Limits};
 use ashlar_volume_api::core::task::Pace;
 use ashlar_volume_api::service::{Parts, Service, delete_cached_image};
@@ -33,14 +33,14 @@ struct Site {
 }
 
 impl Site {
-    fn at_level(level: Level) -> Site {
-        let (cluster, glance) = (Arc::new(TestCluster::at_level(level)), StandIn::default());
+    fn new() -> Site {
+        let (cluster, glance) = (Arc::new(TestCluster::new()), StandIn::default());
         let image = glance.put("aa01", json!({}), raw());
         Site { disks: Arc::new(MemoryDisks::new(cluster.clone())), cluster, glance, image }
     }
 
     async fn start(limits: Limits) -> (Site, Cloud) {
-        let site = Site::at_level(Level::NEWEST);
+        let site = Site::new();
         let cloud = site.instance(limits, PATIENT).await;
         (site, cloud)
     }
@@ -227,16 +227,9 @@ async fn each_pool_has_its_own_copy_which_follows_a_rename() {
     site.until_cached(&[&site.image]).await;
 }
 
-#[tokio::test]
-async fn nothing_is_cached_before_the_upgrade_is_finished() {
-    let site = Site::at_level(Level::FOUR);
-    let id = create(&site.instance(ROOMY, PATIENT).await, &site.image).await;
-    assert_eq!((site.info(&id).origin, site.entries()), (None, vec![]));
-}
-
 #[test]
 fn large_encrypted_and_unhashed_images_are_not_cached() {
-    let site = Site::at_level(Level::NEWEST);
+    let site = Site::new();
     let is_allowed = |field: &str, value: Value| {
         let (mut image, _) = site.glance.has(&site.image).expect("there");
         image[field] = value;

@@ -1,41 +1,18 @@
 //! Requests and tasks whose commands the cluster refuses for a while, and operators' changes during that time.
 
 use crate::snapshots::volume;
+use crate::support::intercepted::Intercepted;
 use crate::support::{Cloud, MEMBER, TestCluster};
 use ashlar_types::Name;
 use ashlar_types::control::{ControlError, ControlRequest as R};
 use ashlar_volume_api::core::task::Pace;
 use ashlar_volume_api::service::Service;
-use ashlar_wire_control::{MetadataService, ReplyFuture};
 use serde_json::{Value, json};
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
-
-type Hook = Box<dyn FnMut(&R) -> Result<(), ControlError> + Send>;
-
-/// Calls a hook before each command of the API reaches the cluster.
-struct Intercepted(Arc<TestCluster>, Mutex<Hook>);
-
-impl Intercepted {
-    fn set(&self, hook: impl FnMut(&R) -> Result<(), ControlError> + Send + 'static) {
-        *self.1.lock().expect("no panic") = Box::new(hook);
-    }
-}
 
 fn busy() -> Result<(), ControlError> {
     Err(ControlError::Unavailable("try again in a moment".to_owned()))
-}
-
-impl MetadataService for Intercepted {
-    fn request(&self, request: R) -> ReplyFuture<'_> {
-        if let R::RecordsChange(change) = &request
-            && let Some(command) = &change.command
-            && let Err(refusal) = self.1.lock().expect("no panic")(command)
-        {
-            return Box::pin(async { Err(refusal.into()) });
-        }
-        self.0.request(request)
-    }
 }
 
 fn cloud() -> (Cloud, Arc<Intercepted>) {
@@ -44,7 +21,7 @@ fn cloud() -> (Cloud, Arc<Intercepted>) {
 
 fn cloud_at(pace: Pace) -> (Cloud, Arc<Intercepted>) {
     let cluster = Arc::new(TestCluster::new());
-    let link = Arc::new(Intercepted(cluster.clone(), Mutex::new(Box::new(|_| Ok(())))));
+    let link = Intercepted::new(cluster.clone());
     (Cloud::of(Service::with_pace(link.clone(), pace), cluster), link)
 }
 

@@ -3,13 +3,13 @@
 use crate::groups::{group, volume_in};
 use crate::migrations::until_migration;
 use crate::snapshots::{snapshot, volume};
+use crate::support::intercepted::Intercepted;
 use crate::support::{ADMIN, Cloud, MEMBER, STRANGER, TestCluster};
 use ashlar_types::control::ControlRequest as R;
 use ashlar_types::lock::{LockMode, LockRule, LockTime};
 use ashlar_types::source::{Contents, Import, Source};
 use ashlar_types::{DiskName, SectorSize};
 use ashlar_volume_api::service::Service;
-use ashlar_wire_control::{MetadataService, ReplyFuture};
 use serde_json::{Value, json};
 use std::sync::Arc;
 
@@ -89,24 +89,17 @@ async fn a_group_with_a_locked_volume_is_refused_before_any_volume_is_deleted() 
     cloud.until_gone("groups", &group).await;
 }
 
-/// Locks each snapshot just before the API deletes it.
-struct Locking(Arc<TestCluster>);
-
-impl MetadataService for Locking {
-    fn request(&self, request: R) -> ReplyFuture<'_> {
-        if let R::RecordsChange(change) = &request
-            && let Some(R::SnapshotDelete { volume, name }) = &change.command
-        {
-            lock(&self.0, &format!("{volume}@{name}"));
-        }
-        self.0.request(request)
-    }
-}
-
 #[tokio::test]
 async fn a_clone_becomes_available_although_its_temporary_snapshot_was_locked() {
     let cluster = Arc::new(TestCluster::new());
-    let cloud = Cloud::of(Service::new(Arc::new(Locking(cluster.clone()))), cluster);
+    let link = Intercepted::new(cluster.clone());
+    let cloud = Cloud::of(Service::new(link.clone()), cluster.clone());
+    link.set(move |command| {
+        if let R::SnapshotDelete { volume, name } = command {
+            lock(&cluster, &format!("{volume}@{name}"));
+        }
+        Ok(())
+    });
     let source = json!({"volume": {"source_volid": volume(&cloud).await}});
     let clone = cloud.expect(202, MEMBER, "POST /v3/volumes", source).await;
     cloud.until("available", "volumes", clone["volume"]["id"].as_str().unwrap()).await;

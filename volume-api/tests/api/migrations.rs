@@ -1,8 +1,10 @@
 //! Volumes that move from one pool to another: by an administrator's word, or for a new type.
 
 use crate::snapshots::{snapshot, volume};
+use crate::support::intercepted::Intercepted;
 use crate::support::{ADMIN, Cloud, MEMBER, TestCluster};
 use ashlar_types::control::{ControlReply, ControlRequest, Provision, VolumeInfo};
+use ashlar_volume_api::service::Service;
 use serde_json::{Value, json};
 use std::sync::Arc;
 
@@ -206,10 +208,11 @@ async fn a_retype_takes_the_snapshots_along() {
 }
 
 #[tokio::test]
-async fn below_level_6_a_volume_with_snapshots_stays() {
-    let cluster = TestCluster::at_level(ashlar_types::Level::FIVE);
+async fn a_volume_stays_if_its_type_or_the_cluster_refuses_the_move() {
+    let cluster = Arc::new(TestCluster::new());
     cluster.add_pool("other");
-    let cloud = Cloud::on(Arc::new(cluster));
+    let link = Intercepted::new(cluster.clone());
+    let cloud = Cloud::of(Service::new(link.clone()), cluster);
     make_type(&cloud, "here", json!({"volume_backend_name": "default"})).await;
     make_type(&cloud, "there", json!({"volume_backend_name": "other"})).await;
     let made = cloud.expect(202, MEMBER, "POST /v3/volumes", json!({"volume": {"size": 1, "volume_type": "here"}}));
@@ -217,16 +220,12 @@ async fn below_level_6_a_volume_with_snapshots_stays() {
     cloud.expect(202, ADMIN, &act(&id), migrate(OTHER)).await;
     assert_eq!(shown(&cloud, &id).await["migration_status"], "error", "its type is for the other pool");
 
-    let name: ashlar_types::Name = format!("volume-{id}").parse().expect("a name");
-    let own = "an-operators".parse().expect("a name");
-    let take = ControlRequest::SnapshotCreate { volume: name.clone(), name: own, taken_at: 1, thin: false };
-    cloud.cluster.ask(take).expect("a snapshot");
+    link.refuse(|command| matches!(command, ControlRequest::VolumeMigrate { .. }));
     cloud.expect(202, MEMBER, &act(&id), retype("there", "on-demand")).await;
     let volume = cloud.until("available", "volumes", &id).await;
     let told = ["volume_type", "os-vol-host-attr:host", "migration_status"];
     assert_eq!(told.map(|field| volume[field].as_str().expect("text")), ["here", HOST, "error"]);
-    assert_eq!(cloud.cluster.sizes().into_keys().collect::<Vec<_>>(), [name.as_str()]);
-    assert_eq!(cloud.cluster.snapshots(), ["an-operators"]);
+    assert_eq!(cloud.cluster.sizes().into_keys().collect::<Vec<_>>(), [format!("volume-{id}")]);
 }
 
 #[tokio::test]

@@ -121,8 +121,8 @@ async fn managing_a_volume_that_has_changed_since_it_was_read_is_refused() {
 }
 
 #[tokio::test]
-async fn volumes_from_level_4_get_their_owners_and_earlier_changes_at_level_5() {
-    let cloud = Cloud::on(Arc::new(TestCluster::at_level(Level::FOUR)));
+async fn volumes_from_level_4_get_their_owners_and_earlier_changes_at_the_raise() {
+    let cloud = Cloud::on(Arc::new(TestCluster::at_level(Level(4))));
     let (kept, extended) = (volume(&cloud).await, volume(&cloud).await);
     let (deleted, binned) = (volume(&cloud).await, volume(&cloud).await);
     snapshot(&cloud, &extended, "kept").await;
@@ -134,7 +134,7 @@ async fn volumes_from_level_4_get_their_owners_and_earlier_changes_at_level_5() 
     assert_eq!((info(&cloud, name_of(&kept)).owner, records(&cloud, "report/")), (None, vec![]));
     assert_eq!(usage(&cloud, "aa01").await, [4, 2, 6]);
 
-    operate(&cloud, R::LevelRaise { level: Level::FIVE, force: false });
+    operate(&cloud, R::LevelRaise { level: Level::NEWEST, force: false });
     let owner = info(&cloud, name_of(&kept)).owner.expect("an owner");
     assert_eq!((owner.id.as_str(), owner.project.as_str()), (kept.as_str(), "aa01"));
     assert_eq!(usage(&cloud, "aa01").await, [2, 1, 5]);

@@ -6,9 +6,9 @@ mod notes;
 mod sites;
 
 use crate::support::{ADMIN, Cloud, MEMBER, STRANGER, TestCluster};
+use ashlar_types::Revision;
 use ashlar_types::control::{ControlReply, ControlRequest};
 use ashlar_types::mirror::{MirrorAction, PointId};
-use ashlar_types::{Level, Revision};
 use ashlar_volume_api::service::Service;
 use ashlar_wire_control::{MetadataService, ReplyFuture};
 use serde_json::{Value, json};
@@ -194,8 +194,8 @@ async fn new_points_and_a_flapping_link_write_no_records() {
 }
 
 #[tokio::test]
-async fn at_level_4_a_replicated_type_finds_no_pool_and_nothing_asks_for_mirrors() {
-    let (watched, cloud) = Watched::start(Arc::new(TestCluster::at_level(Level::FOUR)));
+async fn without_a_peer_a_replicated_type_finds_no_pool_and_nothing_asks_for_mirrors() {
+    let (watched, cloud) = Watched::start(Arc::new(TestCluster::new()));
     cloud.add_type("mirrored", json!({"replication_enabled": TRUE})).await;
     let id = cloud.add_volume(json!({"volume_type": "mirrored"})).await;
     assert_eq!(cloud.until("error", "volumes", &id).await["replication_status"], "disabled");

@@ -1,8 +1,6 @@
 //! Second factors at Keystone's API, and the limits of the users of an OpenID Connect provider.
 
-use crate::support::TestCluster;
 use crate::support::site::{Answer, Site};
-use ashlar_types::Level;
 use ashlar_volume_api::core::Time;
 use ashlar_volume_api::core::identity::provider::{self, Admission, Mapping, Profile, Settings};
 use ashlar_volume_api::core::identity::token::{Claims, signing_key};
@@ -98,15 +96,6 @@ async fn instances_share_the_used_codes_and_the_count_of_wrong_ones() {
     }
     assert_eq!(other.with_code(&id, &recovery[0]).await.code, 201);
     assert_eq!(site.with_code(&id, &recovery[0]).await.code, 401);
-}
-
-#[tokio::test]
-async fn no_factor_is_enabled_while_an_older_instance_may_run() {
-    let site = Site::on(Arc::new(TestCluster::at_level(Level::SIX))).await;
-    let (id, _) = site.user(&site.admin().await, "u").await;
-    let refused = site.identity.enable_totp(site.stored_user(&id).await, "secret".into(), &KEY, &code(0)).await;
-    assert!(refused.expect_err("too early").message.contains("upgrade finish"));
-    assert_eq!(site.sign_in("u", "secret", Value::Null).await.code, 201);
 }
 
 /// That record decides if the factor's own cannot be unsealed.

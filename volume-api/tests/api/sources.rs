@@ -1,9 +1,8 @@
 use crate::snapshots::{snapshot, volume};
-use crate::support::{ADMIN, Cloud, MEMBER, STRANGER, TestCluster};
+use crate::support::{ADMIN, Cloud, MEMBER, STRANGER};
+use ashlar_types::Name;
 use ashlar_types::control::{ControlReply, ControlRequest, Provision};
-use ashlar_types::{Level, Name};
 use serde_json::{Value, json};
-use std::sync::Arc;
 use std::time::Duration;
 
 async fn make(cloud: &Cloud, volume: Value) -> String {
@@ -155,17 +154,4 @@ async fn force_deletes_from_any_status_and_is_for_administrators() {
         cloud.expect(202, ADMIN, &what.replace("ID", &id), body).await;
         cloud.expect(404, ADMIN, &format!("GET /v3/volumes/{id}"), Value::Null).await;
     }
-}
-
-#[tokio::test]
-async fn what_the_cluster_has_lost_can_still_be_deleted_below_level_5() {
-    let cloud = Cloud::on(Arc::new(TestCluster::at_level(Level::FOUR)));
-    let source = volume(&cloud).await;
-    let snapshot = snapshot(&cloud, &source, "s").await;
-    let name = format!("volume-{source}").parse().expect("a name");
-    let lost = ControlRequest::VolumeDelete { name, with_snapshots: true };
-    cloud.cluster.ask(lost).expect("it is deleted");
-    cloud.expect(202, MEMBER, &format!("DELETE /v3/snapshots/{snapshot}"), Value::Null).await;
-    cloud.expect(202, MEMBER, &format!("DELETE /v3/volumes/{source}"), Value::Null).await;
-    cloud.expect(404, MEMBER, &format!("GET /v3/volumes/{source}"), Value::Null).await;
 }

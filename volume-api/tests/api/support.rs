@@ -4,6 +4,7 @@
 pub mod dice;
 pub mod disks;
 pub mod glance;
+pub mod intercepted;
 pub mod nova;
 pub mod s3;
 pub mod site;
@@ -151,8 +152,9 @@ impl TestCluster {
         if let Some(answer) = node.state.query(&request) {
             return answer;
         }
-        // A real node checks the level before the state sees the request.
-        if request.properties().level > node.state.level() {
+        // A real node checks the level before the state sees the request. Below the oldest level that it serves, this
+        // node stands in for the release that stored the state.
+        if request.properties().level > node.state.level().max(Level::OLDEST) {
             return Err(ControlError::WrongState("the cluster's level is too low".into()));
         }
         let answer = node.apply(request);

@@ -35,7 +35,7 @@ use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 use uuid::Uuid;
 
-/// The API's side of a mirror of tenants' volumes. The volumes and their group refer to it. Only from level 5 on.
+/// The API's side of a mirror of tenants' volumes. The volumes and their group refer to it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Replication {
     /// The mirror's id, as text.

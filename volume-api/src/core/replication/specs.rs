@@ -59,7 +59,7 @@ pub(super) fn peer_of(state: &State, volume_type: &VolumeType) -> Result<Name, F
     let why = match (value(volume_type, PEER), peers.first()) {
         _ if !volume_type.is_replicated() => "does not have 'replication_enabled' set to '<is> True'".to_owned(),
         _ if volume_type.encryption.is_some() => "is encrypted, and keys are not replicated to other sites".to_owned(),
-        (_, None) => "needs a peer cluster, and therefore cluster level 5; see `ashlar mirror peer`".to_owned(),
+        (_, None) => "needs a peer cluster; see `ashlar mirror peer`".to_owned(),
         (Some(peer), _) if peers.contains(&peer) => return Ok(peer),
         (Some(peer), _) => format!("replicates to {peer}, which is not a peer of this cluster"),
         (None, Some(only)) if peers.len() == 1 => return Ok(only.clone()),

@@ -67,6 +67,6 @@ pub(super) async fn choose(
     let image = find(call, token, image_ref).await?;
     match image.snapshot_id().filter(|_| call.version >= Microversion(46)) {
         Some(snapshot) => Ok(CreateVolume { source: Some(Source::Snapshot(snapshot)), ..request }),
-        None => Ok(CreateVolume { uses_cache: call.api.service.caches(&image).await, image: Some(image), ..request }),
+        None => Ok(CreateVolume { uses_cache: call.api.service.caches(&image), image: Some(image), ..request }),
     }
 }

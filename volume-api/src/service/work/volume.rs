@@ -11,8 +11,7 @@ use uuid::Uuid;
 
 const POLL: Duration = Duration::from_millis(20);
 
-pub(super) const NO_4KN: &str = "The storage cluster refused the 4096-byte sectors of the volume type, which need \
-                                 cluster level 6. An operator must finish the upgrade.";
+pub(super) const NO_4KN: &str = "The storage cluster refused the 4096-byte sectors of the volume type.";
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Sectors {

@@ -15,7 +15,7 @@ async fn stall(site: &Site, cloud: &Cloud) -> String {
 #[tokio::test]
 async fn an_instance_may_die_at_any_request() {
     for dies_at in 0..1000 {
-        let site = Site::at_level(Level::NEWEST);
+        let site = Site::new();
         let way = Mortal::new(&site.cluster, dies_at, true);
         let parts = parts_with_cache(&site.glance, site.disks.clone(), true, ROOMY).await;
         // Without polling, the number of its requests does not depend on the machine's speed.
@@ -46,7 +46,7 @@ async fn an_instance_may_die_at_any_request() {
 
 #[tokio::test]
 async fn a_half_filled_entry_is_replaced_after_a_takeover() {
-    let site = Site::at_level(Level::NEWEST);
+    let site = Site::new();
     let id = stall(&site, &site.successor(site.cluster.clone()).await).await;
     let half = site.entries().remove(0);
     site.successor(site.cluster.clone()).await.until("available", "volumes", &id).await;
@@ -86,7 +86,7 @@ async fn a_broken_download_is_not_cached_and_does_not_fail_the_volume() {
 
 #[tokio::test]
 async fn a_download_past_its_deadline_leaves_nothing() {
-    let site = Site::at_level(Level::NEWEST);
+    let site = Site::new();
     let pace = Pace { sign_every: HASTE.sign_every, patience: Duration::from_millis(10), ..PATIENT };
     let cloud = site.instance(ROOMY, pace).await;
     site.glance.goes_wrong(Trouble::Stalls);

@@ -1,6 +1,7 @@
 //! Volume types with 4096-byte sectors, whose volumes bypass the image cache.
 
 use super::*;
+use crate::support::intercepted::Intercepted;
 use ashlar_types::SectorSize::Bytes4096;
 
 /// The type is named after its provisioning mode.
@@ -64,10 +65,12 @@ async fn data_for_another_sector_size_is_refused_with_the_cause() {
 }
 
 #[tokio::test]
-async fn a_sector_size_that_the_cluster_level_lacks_fails_the_volume() {
-    let site = Site::at_level(Level::FIVE);
-    let cloud = site.instance(ROOMY, PATIENT).await;
+async fn a_sector_size_that_the_cluster_refuses_fails_the_volume() {
+    let site = Site::new();
+    let link = Intercepted::new(site.cluster.clone());
+    link.refuse(|command| matches!(command, ControlRequest::VolumeUpdate { .. }));
+    let cloud = site.successor(link).await;
     add_type(&cloud, 200, "thin", "4096").await;
-    assert_fails(&cloud, json!({"size": 1, "volume_type": "thin"}), "level 6").await;
-    assert_fails(&cloud, json!({"size": 1, "volume_type": "thin", "imageRef": site.image}), "level 6").await;
+    assert_fails(&cloud, json!({"size": 1, "volume_type": "thin"}), "refused the 4096").await;
+    assert_fails(&cloud, json!({"size": 1, "volume_type": "thin", "imageRef": site.image}), "refused the 4096").await;
 }

@@ -15,7 +15,6 @@ use ashlar_backup::manifest::{Format, Hash};
 use ashlar_backup::{BaseCutoff, Plan, Settings, Upload, Uploaded, Writer};
 use ashlar_client::Disk;
 use ashlar_types::control::{ControlError, ControlRequest, SnapshotInfo};
-use ashlar_types::daemon::LevelReport;
 use ashlar_types::lock::LockRule;
 use ashlar_types::{DiskName, Name, SnapshotId};
 use std::time::{Duration, Instant};
@@ -26,7 +25,6 @@ const TELL_EVERY: Duration = Duration::from_secs(5);
 
 /// What a whole backup gets to know of itself.
 struct Whole {
-    format: Format,
     root: Hash,
     /// Those with data.
     pieces: u64,
@@ -131,8 +129,7 @@ async fn upload(
                 .extend(snapshots.iter().find(|found| found.id == base && cutoff.trusts(found)).zip(root.parse().ok()));
         }
     }
-    let levels: LevelReport = held.service.cluster().call(ControlRequest::LevelStatus).await?;
-    let plan = Plan::since(writer, Format::at(levels.cluster), own, &bases).await?;
+    let plan = Plan::since(writer, own, &bases).await?;
     let (mut upload, mut told_at) = (Upload::start(writer, disk, plan, &progress).await?, Instant::now());
     while let Some(pieces) = upload.step().await? {
         if told_at.elapsed() > TELL_EVERY {
@@ -142,8 +139,8 @@ async fn upload(
     }
     let uploaded = upload.finish().await?;
     writer.lock_backup(&uploaded, rule, &progress).await?;
-    let Uploaded { format, root, pieces, .. } = uploaded;
-    Ok(Whole { format, root, pieces, base: own.id })
+    let Uploaded { root, pieces, .. } = uploaded;
+    Ok(Whole { root, pieces, base: own.id })
 }
 
 async fn commit(
@@ -156,7 +153,7 @@ async fn commit(
     must_be_held(held).await?;
     let key = read(held, |state| backup.key(state).cloned()).await?;
     let (status, root) = (Status::Available, Some(whole.root.to_string()));
-    let complete = Backup { status, root, format: whole.format, object_count: whole.pieces, ..backup.clone() };
+    let complete = Backup { status, root, format: Format::Sliced, object_count: whole.pieces, ..backup.clone() };
     writer.commit(whole.root, &backup::record::write(&complete, key.as_ref(), Some(settings))).await?;
     Ok(whole)
 }
@@ -214,7 +211,7 @@ fn put_ended(draft: &mut Draft<'_>, id: &str, copied: &Result<Whole, String>, th
     match copied {
         Ok(whole) => {
             ended.root = Some(whole.root.to_string());
-            ended.format = whole.format;
+            ended.format = Format::Sliced;
             ended.object_count = whole.pieces;
             ended.base = Some(whole.base);
         }
