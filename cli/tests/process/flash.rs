@@ -10,8 +10,7 @@ use crate::support::history::History;
 use crate::support::nbd::Nbd;
 use crate::support::tools::{Stop, wait_until};
 use crate::wipes::{MIB, secret, secrets_in};
-use ashlar_mds::backup::{self, ClusterState};
-use ashlar_types::{ClusterId, Crc, Level};
+use ashlar_types::Crc;
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
 use std::fs::{self, File};
@@ -306,54 +305,4 @@ fn a_reinstalled_host_adopts_hybrid_and_split_drives() {
     host.refuses("osd adopt --disk nvme --disk hdd", "--cache");
     assert_eq!(host.column("osd adopt --disk hdd --disk nvme --cache renamed --start", "osd"), json!([1, 4, 3]));
     wait_for(&host, "/cache/size_bytes", json!([24 * MIB, null, null]));
-}
-
-/// Gives the directory of [`local`] the empty metadata with which a binary of that level starts.
-pub fn create_metadata_at(host: &Host, level: Level) {
-    let file: toml::Table = host.read("cluster.toml").parse().expect("TOML");
-    let (cluster, address) = (file["cluster"].as_str().expect("an id"), &file["mds"][0]["address"]);
-    let config = format!(
-        "id = 1\ncluster = \"{cluster}\"\ndata_dir = \"{}\"\nlisten = {address}\n\
-         [[peers]]\nid = 1\naddress = {address}",
-        host.path("mds.1/data").display()
-    );
-    let state = ClusterState::at_level(ClusterId(u128::from_str_radix(cluster, 16).expect("hexadecimal")), level);
-    fs::create_dir(host.path("mds.1")).expect("created");
-    backup::restore(&toml::from_str(&config).expect("a configuration"), &state).expect("stored");
-}
-
-#[test]
-fn caches_and_split_drives_are_refused_below_level_6_and_nothing_changes() {
-    let host = local();
-    create_metadata_at(&host, Level::FIVE);
-    host.ok("up --osds 1 --osd-size 128MiB");
-    blank(&host, "drive", 257);
-    let state = || {
-        let written = host.path("drive").metadata().expect("it exists").blocks();
-        let created = ["hdd", "ssd", "osd.2"].map(|name| host.path(name).exists());
-        let files = ["cluster.toml", "osd.1/config.toml"].map(|name| host.read(name));
-        (written, created, files, host.json("osd list").as_array().map(Vec::len), host.cli.pid("osd.1"))
-    };
-    let (before, add) = (state(), "osd cache add 1 --cache ssd --cache-size 24MiB --force");
-    for line in [
-        "osd create --disk hdd --size 128MiB --cache ssd --cache-size 24MiB",
-        "osd create --disk hdd --size 128MiB --cache drive",
-        "osd create --disk drive --osds-per-disk 2",
-        add,
-        "up --osds 2 --osd-size 128MiB --cache-size 24MiB",
-        "up --osds 2 --osd-size 128MiB --cache ssd --cache-size 24MiB",
-        "up --disk drive --osds-per-disk 2",
-    ] {
-        let output = host.command(line).output().expect("it runs");
-        let has_cause = String::from_utf8_lossy(&output.stderr).contains("need level 6; run `ashlar upgrade finish`");
-        assert!(!output.status.success() && has_cause, "{line}: {output:?}");
-        assert_eq!(state(), before, "{line}");
-    }
-    // The leader learns each daemon's level from a heartbeat.
-    wait_until("the upgrade is refused", TIMEOUT, || match host.cli.run(&["upgrade", "finish"]) {
-        ran if ran.ok => Ok(()),
-        ran => Err(ran.stderr),
-    });
-    host.ok(add);
-    wait_for(&host, "/cache/size_bytes", json!([24 * MIB]));
 }

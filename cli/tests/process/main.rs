@@ -58,6 +58,7 @@ mod iscsi_host;
 mod iscsi_paths;
 mod jobs;
 mod key_stores;
+mod levels;
 mod libvirt;
 mod lifecycle;
 mod live_imports;

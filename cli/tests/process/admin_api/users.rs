@@ -1,7 +1,7 @@
 //! The refusals of the routes for users, projects and roles. The browser tests follow the manual through the rest.
 
 use super::client::{GIB, NONE, PASSWORD, Site, text};
-use crate::setup::Host;
+use crate::levels::stored_at;
 use crate::support::advice;
 use crate::support::tools::wait_until;
 use ashlar_types::Level;
@@ -44,10 +44,7 @@ fn bad_input_and_lockouts_are_refused() {
 
 #[test]
 fn admins_of_projects_keep_their_power_at_level_8_until_the_operator_decides() {
-    let host = Host::new();
-    host.cli.keep_ports();
-    crate::flash::create_metadata_at(&host, Level::SEVEN);
-    let site = Site::up_in(host.cli, &["--osds", "1"]);
+    let site = Site::up_in(stored_at(Level::SEVEN), &["--osds", "1"]);
     let project = site.project("shop");
     let [driver, tenant] = ["driver", "tenant"].map(|name| site.add_user(name, "admin", Some(&project)));
     let role_of = |name: &str| site.anonymous().sign_in(name).get("/session")["role"].clone();

@@ -146,16 +146,6 @@ fn a_hypervisor_gains_pools_at_once_and_loses_them_only_with_its_certificate() {
     assert_eq!(names(&narrowed.cli, "volume list"), json!(["a.v"]));
 }
 
-#[test]
-fn there_are_no_hypervisors_while_an_older_leader_would_not_confine_them() {
-    let host = crate::setup::Host::new();
-    host.cli.keep_ports();
-    crate::flash::create_metadata_at(&host, ashlar_types::Level::FIVE);
-    host.ok("up --osds 1 --osd-size 128MiB --tls");
-    refused(&host.cli, "host add hv --roles hypervisor --pool default", "hypervisors need level 6");
-    refused(&host.cli, "host add hv --roles hypervisor --pool default,other", "several pools need level 7");
-}
-
 fn check_confinement(cli: &Cluster) {
     assert_eq!(names(cli, "volume list"), json!(["default.disk"]));
     assert_eq!(names(cli, "snapshot list"), json!([]));

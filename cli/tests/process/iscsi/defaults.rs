@@ -2,7 +2,7 @@
 
 use super::{ME, attach, can_log_in, uri};
 use crate::gateways::attach_to_both;
-use crate::setup::Host;
+use crate::levels::stored_at;
 use crate::support::advice::{follow, problem};
 use crate::support::{Cluster, missing, run_ok};
 use ashlar_memory_disk::nvme::Controller;
@@ -91,14 +91,11 @@ fn what_was_open_at_level_7_stays_until_the_advice_of_health_closes_it() {
     if missing("what_was_open_at_level_7_stays_until_the_advice_of_health_closes_it", &["iscsi-inq", "iscsi-ls"]) {
         return;
     }
-    let host = Host::new();
-    host.cli.keep_ports();
-    crate::flash::create_metadata_at(&host, Level::SEVEN);
-    host.ok("up --osds 1 --osd-size 256MiB --tls");
-    let cluster = &host.cli;
+    let cluster = &stored_at(Level::SEVEN);
+    cluster.ok(&["up", "--osds", "1", "--osd-size", "256MiB", "--tls"]);
     let create_and_attach = |volume: &str, options: &str| {
-        host.ok(&format!("volume create {volume} --size 8MiB"));
-        host.json(&format!("volume attach {volume} {options}"))
+        cluster.ok(&["volume", "create", volume, "--size", "8MiB"]);
+        cluster.json(&Vec::from_iter(["volume", "attach", volume].into_iter().chain(options.split(' '))))
     };
     let old = [
         ("alone", "--iscsi --read-only"),
@@ -109,7 +106,7 @@ fn what_was_open_at_level_7_stays_until_the_advice_of_health_closes_it() {
     ];
     let attached = old.map(|(volume, options)| create_and_attach(volume, options));
     create_and_attach("named", &format!("--iscsi --initiator {ME}"));
-    host.ok("upgrade finish");
+    cluster.ok(&["upgrade", "finish"]);
     create_and_attach("meant", "--iscsi --open");
     create_and_attach("new", "--nbd");
 
@@ -119,7 +116,7 @@ fn what_was_open_at_level_7_stays_until_the_advice_of_health_closes_it() {
         follow(cluster, problem, "volume");
     }
     assert_eq!([0, 1].map(|nth| strangers_access(&attached[nth])[1]), [false; 2]);
-    assert_eq!(host.json("volume show alone")["attachments"][0]["read_only"], true);
+    assert_eq!(cluster.json(&["volume", "show", "alone"])["attachments"][0]["read_only"], true);
     let report = cluster.run(&["health"]).stdout;
     assert!(!report.contains("ATTACHMENT_OPEN"), "{report}");
 }
