@@ -80,7 +80,7 @@ fn hosts_are_detached_one_by_one() {
     let listed = cluster.ok(&["nvme", "subsystems"]);
     assert!(listed.contains(TWO) && !listed.contains(ONE), "{listed}");
     cluster.ok(&["volume", "detach", "v", "--host-nqn", TWO]);
-    assert_eq!([["nvme", "subsystems"], ["attach", "list"]].map(|list| cluster.json(&list)), [json!([]), json!([])]);
+    assert_eq!([["nvme", "subsystems"], ["client", "list"]].map(|list| cluster.json(&list)), [json!([]), json!([])]);
 }
 
 #[test]

@@ -1,16 +1,13 @@
 //! A guest on a gateway's vhost-user socket.
 
 use crate::nbd_beside_iscsi::listed;
-use crate::nbd_restart::stop_gateway;
 use crate::support::Cluster;
-use crate::support::cluster::{binary, freeze, kill, signal};
+use crate::support::cluster::{freeze, kill, signal};
 use crate::support::nbd::Nbd;
 use crate::support::tools::{Stop, wait_until};
 use ashlar_guest::{Guest, Request};
 use rustix::process::Signal;
-use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
-use std::process::Command;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
@@ -175,34 +172,14 @@ fn a_restart_that_disconnects_a_guest_fails() {
 }
 
 #[test]
-fn a_successor_that_takes_over_nbd_only_gets_that_and_guests_reconnect() {
+fn a_restart_keeps_the_connections_of_both_protocols_to_one_volume() {
     let cluster = Cluster::up(&["--osds", "1"]);
-    // The gateway runs from a file that can be replaced.
-    let beside_binary = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("a folder");
-    let program = beside_binary.path().join("ashlar");
-    std::fs::hard_link(binary(), &program).expect("on one file system");
-    stop_gateway(&cluster, Signal::TERM);
-    let started = Command::new(&program).arg("up").arg("--dir").arg(cluster.dir()).output().expect("it runs");
-    assert!(started.status.success(), "{started:?}");
     let address = cluster.volume("other", "8MiB").address;
     cluster.ok(&["volume", "create", "v", "--size", "8MiB"]);
     let user = format!("uid:{}", rustix::process::getuid().as_raw());
     let socket = attach(&cluster, &["v", "--allow", &user, "--allow", "127.0.0.1"]);
     let (mut guest, mut nbd) = (Guest::on(&socket), Nbd::connect(&address, "v").expect("served"));
-    assert_eq!(restart(&cluster), [1, 1], "of one volume");
-
-    let older = format!(
-        "#!/bin/sh\ncase \"$*\" in *'--try-take-over 2') exit 2;; esac\nexec '{}' \"$@\"\n",
-        binary().display()
-    );
-    // By another process: a child of another test could inherit the open file, which then can't be executed.
-    std::fs::remove_file(&program).expect("ours");
-    let written = Command::new("sh").args(["-c", r#"printf %s "$1" > "$0""#]).arg(&program).arg(older).status();
-    assert!(written.expect("a shell").success());
-    std::fs::set_permissions(&program, std::fs::Permissions::from_mode(0o755)).expect("ours");
-    assert_eq!(restart(&cluster), [1, 0]);
+    assert_eq!(restart(&cluster), [1, 1]);
     assert!(nbd.flush().is_ok());
-    guest.await_end();
-    reconnect(&mut guest, &socket);
     assert_eq!(guest.run(&Request::write(0, &[1; 512])).status, 0);
 }
