@@ -5,9 +5,9 @@ use ashlar_schedule::{Service, Store};
 use ashlar_schedule_core::tiering::Space;
 use ashlar_schedule_core::{Host, Metadata, Repository, RequestError, reads};
 use ashlar_schedule_types::{Action, Policy, Retention, Schedule, Target, Timing};
+use ashlar_types::Name;
 use ashlar_types::control::{ControlReply, ControlRequest, ScheduleId, ScheduledSnapshot};
 use ashlar_types::view::PoolInfo;
-use ashlar_types::{Level, Name};
 use ashlar_wire_control::ControlClient;
 use std::time::Duration;
 
@@ -54,10 +54,6 @@ impl Scheduler {
 impl Metadata for Scheduler {
     async fn request(&self, request: ControlRequest) -> Result<ControlReply, RequestError> {
         self.service.request(request).await
-    }
-
-    async fn level(&self) -> Result<Level, RequestError> {
-        self.service.level().await
     }
 
     async fn give_way(&self) {
