@@ -2,8 +2,11 @@
 
 use super::{ChangeError, Instance, Service, work};
 use crate::core::task::{Task, Work};
-use crate::core::{Draft, Fault, State};
+use crate::core::volume::Status;
+use crate::core::{Draft, Fault, State, Volume};
 use ashlar_runner::{Kind, Source, Worker};
+use ashlar_types::Name;
+use ashlar_types::control::{ControlError, ControlRequest};
 use ashlar_wire_control::ControlClientError;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -16,6 +19,8 @@ const TAKEOVERS_PER_ROUND_MAX: usize = 64;
 
 /// An instance that could only fail an abandoned task leaves it to the others for this many timeouts.
 const UNCONFIGURED_TIMEOUTS: u32 = 20;
+
+const DELETION_POLL: Duration = Duration::from_millis(200);
 
 const OUTDATED: &str = "a volume, snapshot or pool of the task was renamed or deleted";
 
@@ -39,14 +44,35 @@ pub(crate) enum StepError {
     Again(String),
 }
 
-impl From<ControlClientError> for StepError {
-    fn from(error: ControlClientError) -> StepError {
+impl StepError {
+    pub fn again(error: impl ToString) -> StepError {
         StepError::Again(error.to_string())
     }
 }
 
+impl From<ControlClientError> for StepError {
+    fn from(error: ControlClientError) -> StepError {
+        StepError::again(error)
+    }
+}
+
+impl From<Fault> for StepError {
+    fn from(fault: Fault) -> StepError {
+        StepError::Again(fault.message)
+    }
+}
+
 impl Held {
-    /// A change in the task's name (K1). With `None` the task goes on; otherwise it ends with this change.
+    pub async fn read<T>(&self, look: impl FnOnce(&State) -> T) -> Result<T, StepError> {
+        Ok(self.service.read(look).await?)
+    }
+
+    /// Returns the cluster's name for a volume, or `None` if the volume was deleted.
+    pub async fn cluster_name(&self, volume: &str) -> Result<Option<Name>, StepError> {
+        self.read(|state| state.get::<Volume>(volume).map(|volume| volume.cluster_name.clone())).await
+    }
+
+    /// A change in the task's name (K1). The inner error is a refusal that trying again would not change.
     pub async fn change<T>(
         &self,
         mut make: impl FnMut(&mut Draft<'_>) -> Result<T, Fault>,
@@ -70,30 +96,58 @@ impl Held {
         }
         match result {
             Ok(changed) => Ok(Ok(changed.value)),
-            Err(ChangeError::Fault(fault)) if fault.code == 503 => Err(StepError::Again(fault.message)),
+            Err(ChangeError::Fault(fault)) if fault.code == 503 => Err(fault.into()),
             Err(ChangeError::Transient(reason)) => Err(StepError::Again(reason)),
             Err(error) => Ok(Err(error)),
         }
     }
 
+    /// A change that consists of one command to the cluster.
+    pub async fn command(&self, command: &ControlRequest) -> Result<Result<(), ChangeError>, StepError> {
+        let sent = self.change(|draft| {
+            draft.command(command.clone());
+            Ok(())
+        });
+        sent.await
+    }
+
     /// The last change of a task: it is gone with it.
-    pub async fn end(&self, mut make: impl FnMut(&mut Draft<'_>) -> Result<(), Fault>) -> Result<(), StepError> {
+    pub async fn end(&self, mut make: impl FnMut(&mut Draft<'_>)) -> Result<(), StepError> {
         let ended = self.change(|draft| {
             draft.delete::<Task>(&self.id);
-            make(draft)
+            make(draft);
+            Ok(())
         });
-        ended.await?.map_err(|error| StepError::Again(error.to_string()))
+        ended.await?.map_err(StepError::again)
+    }
+
+    /// Like [`Held::end`], and deletes the task's temporary snapshot in the same change, unless it is gone or locked.
+    pub async fn end_with_deletion(
+        &self,
+        mut deletion: Option<ControlRequest>,
+        mut make: impl FnMut(&mut Draft<'_>),
+    ) -> Result<(), StepError> {
+        loop {
+            let ended = self.change(|draft| {
+                deletion.iter().for_each(|command| draft.command(command.clone()));
+                draft.delete::<Task>(&self.id);
+                make(draft);
+                Ok(())
+            });
+            let Err(error) = ended.await? else { return Ok(()) };
+            let is_gone = matches!(error, ChangeError::Refused(ControlError::NotFound { .. }));
+            match deletion.take() {
+                Some(refused) if is_gone || self.service.is_kept_by_lock(&refused, &error).await => {}
+                _ => return Err(StepError::again(error)),
+            }
+        }
     }
 
     /// Restarts the task if a name that it uses is outdated. An attached volume cannot be renamed, so a task that calls this after opening
     /// a volume knows that it writes to the right one.
     pub async fn check_names(&self) -> Result<(), StepError> {
         let is_outdated = |state: &State| self.names.as_ref().is_some_and(|names| names.are_outdated(state, true));
-        match self.service.read(is_outdated).await {
-            Ok(false) => Ok(()),
-            Ok(true) => Err(StepError::Again(OUTDATED.to_owned())),
-            Err(fault) => Err(StepError::Again(fault.message)),
-        }
+        if self.read(is_outdated).await? { Err(StepError::again(OUTDATED)) } else { Ok(()) }
     }
 
     /// K3: then its documents have their status already, or that of another task by now.
@@ -108,6 +162,14 @@ impl Held {
         }
     }
 
+    /// Returns when the deletion of a volume has begun. That deletion waits for the end of this task.
+    pub async fn until_deleted(&self, volume: &str) {
+        let is_deleted = |state: &State| state.get::<Volume>(volume).is_none_or(|it| it.status == Status::Deleting);
+        while !self.service.look(is_deleted) {
+            tokio::time::sleep(DELETION_POLL).await;
+        }
+    }
+
     async fn sign(&self) -> Result<(), StepError> {
         let (next, tells) = (Uuid::new_v4(), self.service.compute_task());
         let signed = self.change(|draft| {
@@ -119,7 +181,7 @@ impl Held {
             draft.put(&task.signed(task.worker));
             Ok(None)
         });
-        if let Some(work) = signed.await?.map_err(|error| StepError::Again(error.to_string()))? {
+        if let Some(work) = signed.await?.map_err(StepError::again)? {
             tracing::error!(
                 task = self.id,
                 ?work,

@@ -138,8 +138,10 @@ pub fn change_over(draft: &mut Draft<'_>, id: &str, to: &Destination, filling: U
 /// With the status that its attachments give it, unless somebody has said something else meanwhile.
 fn released(draft: &Draft<'_>, volume: &Volume) -> Volume {
     let attachments = draft.state().of_parent::<Attachment>(&volume.id);
-    let is_held = volume.status == Status::Retyping;
-    let status = if is_held { attachment::status_of(attachments.map(|one| one.status)) } else { volume.status };
+    let status = match volume.status {
+        Status::Retyping => attachment::status_of(attachments.map(|one| one.status)),
+        other => other,
+    };
     Volume { status, former_type_id: None, updated_at: Some(draft.now()), ..volume.clone() }
 }
 

@@ -13,7 +13,7 @@ use crate::core::attachment::{self, Attachment};
 use crate::core::backup::{self, Backup, Status};
 use crate::core::message::{self, Action, Detail, Subject, To};
 use crate::core::task::Task;
-use crate::core::{Draft, Snapshot, State, Volume, snapshot, volume};
+use crate::core::{Draft, Snapshot, Volume, snapshot, volume};
 use crate::service::ChangeError;
 use crate::service::tasks::{Held, StepError};
 use ashlar_backup::manifest::ManifestError;
@@ -89,7 +89,7 @@ impl From<BackupError> for CopyError {
         match error {
             BackupError::Transfer(error) => error.into(),
             BackupError::Refused(why) => CopyError::Unfit(why),
-            error => StepError::Again(error.to_string()).into(),
+            error => StepError::again(error).into(),
         }
     }
 }
@@ -111,8 +111,8 @@ fn verdict<T>(what: (&str, &'static str), result: Result<T, CopyError>) -> Resul
     match result {
         Ok(value) => Ok(Ok(value)),
         Err(CopyError::Step(error)) => Err(error),
-        Err(error @ CopyError::Repository(RepositoryError::LockLost)) => Err(StepError::Again(error.to_string())),
-        Err(CopyError::Attach(error)) if may_open_later(&error) => Err(StepError::Again(error.to_string())),
+        Err(error @ CopyError::Repository(RepositoryError::LockLost)) => Err(StepError::again(error)),
+        Err(CopyError::Attach(error)) if may_open_later(&error) => Err(StepError::again(error)),
         Err(error) => {
             tracing::warn!(backup = what.0, reason = %error, "{}", what.1);
             Ok(Err(error.in_short()))
@@ -120,22 +120,18 @@ fn verdict<T>(what: (&str, &'static str), result: Result<T, CopyError>) -> Resul
     }
 }
 
-async fn read<T>(held: &Held, look: impl FnOnce(&State) -> T) -> Result<T, StepError> {
-    held.service.read(look).await.map_err(|fault| StepError::Again(fault.message))
-}
-
 async fn find(held: &Held, id: &str) -> Result<Option<Backup>, StepError> {
-    read(held, |state| state.get::<Backup>(id).map(|backup| (**backup).clone())).await
+    held.read(|state| state.get::<Backup>(id).map(|backup| (**backup).clone())).await
 }
 
 /// B1.
 async fn wait_for_turn(held: &Held) -> Result<(), StepError> {
     loop {
-        while read(held, |state| backup::must_wait(state, &held.id)).await? {
+        while held.read(|state| backup::must_wait(state, &held.id)).await? {
             tokio::time::sleep(TURN_POLL).await;
         }
         let taken = held.change(|draft| backup::take_turn(draft, &held.id));
-        if taken.await?.map_err(|error| StepError::Again(error.to_string()))? {
+        if taken.await?.map_err(StepError::again)? {
             return Ok(());
         }
     }
@@ -144,7 +140,7 @@ async fn wait_for_turn(held: &Held) -> Result<(), StepError> {
 /// K1, where it is not the records that change: before something is deleted from the repository, or a backup is whole there.
 pub(super) async fn must_be_held(held: &Held) -> Result<(), StepError> {
     let worker = held.service.instance();
-    let is_held = read(held, |state| Task::held(state, &held.id, worker).is_ok()).await?;
+    let is_held = held.read(|state| Task::held(state, &held.id, worker).is_ok()).await?;
     if is_held { Ok(()) } else { Err(StepError::Lost) }
 }
 

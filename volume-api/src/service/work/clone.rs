@@ -2,12 +2,11 @@
 
 use super::snapshot::is_available;
 use crate::core::message::{self, Action, Detail, Subject, To};
-use crate::core::task::Task;
 use crate::core::volume::{self, Status, name_of_copy};
 use crate::core::{Draft, Fault, Volume, volume_type};
 use crate::service::ChangeError;
 use crate::service::tasks::{Held, StepError};
-use ashlar_types::control::{ControlError, ControlRequest, Provision, VolumeInfo};
+use ashlar_types::control::{ControlRequest, Provision, VolumeInfo};
 use ashlar_types::{DiskName, Name};
 use ashlar_wire_control::if_found;
 use std::time::Duration;
@@ -23,13 +22,13 @@ pub(super) struct Goal {
 
 /// `None`: it was deleted.
 pub(super) async fn goal(held: &Held, id: &str) -> Result<Option<Goal>, StepError> {
-    let goal = held.service.read(|state| {
+    let goal = held.read(|state| {
         let volume = (**state.get::<Volume>(id).filter(|volume| volume.is_placed())?).clone();
         let volume_type = volume_type::of_volume(state, &volume);
         let provision = volume_type.map_or(Provision::Thin, |of| volume_type::provision_at_first(of));
         Some(Goal { bytes: volume.size << 30, provision, volume })
     });
-    goal.await.map_err(|fault| StepError::Again(fault.message))
+    goal.await
 }
 
 pub(super) async fn fit(held: &Held, id: &str) -> Result<(), StepError> {
@@ -38,42 +37,20 @@ pub(super) async fn fit(held: &Held, id: &str) -> Result<(), StepError> {
         None => Status::Error,
     };
     let next = Uuid::new_v4();
-    held.end(|draft| {
-        settle(draft, id, status, next);
-        Ok(())
-    })
-    .await
+    held.end(|draft| settle(draft, id, status, next)).await
 }
 
 /// The snapshot through which it goes is there already; it goes with the change that ends the task.
 pub(super) async fn copy(held: &Held, id: &str, source: &str) -> Result<(), StepError> {
-    let read = held.service.read(|state| state.get::<Volume>(source).map(|source| source.cluster_name.clone())).await;
-    let source = read.map_err(|fault| StepError::Again(fault.message))?;
-    let disk = source.map(|volume| DiskName { volume, snapshot: Some(name_of_copy(id)) });
+    let disk = held.cluster_name(source).await?.map(|volume| DiskName { volume, snapshot: Some(name_of_copy(id)) });
     let status = match (&disk, goal(held, id).await?) {
         (Some(disk), Some(goal)) if is_cloned(held, disk, &goal).await? => grow(held, &goal).await?,
         _ => Status::Error,
     };
-    let mut gone =
+    let deletion =
         disk.and_then(|disk| Some(ControlRequest::SnapshotDelete { volume: disk.volume, name: disk.snapshot? }));
     let next = Uuid::new_v4();
-    loop {
-        let ended = held.change(|draft| {
-            gone.iter().for_each(|command| draft.command(command.clone()));
-            draft.delete::<Task>(&held.id);
-            settle(draft, id, status, next);
-            Ok(())
-        });
-        match ended.await? {
-            Ok(()) => return Ok(()),
-            // It was lost before it was of use, or with its volume.
-            Err(ChangeError::Refused(ControlError::NotFound { .. })) if gone.is_some() => gone = None,
-            Err(error) => match &gone {
-                Some(deletion) if held.service.is_kept_by_lock(deletion, &error).await => gone = None,
-                _ => return Err(StepError::Again(error.to_string())),
-            },
-        }
-    }
+    held.end_with_deletion(deletion, |draft| settle(draft, id, status, next)).await
 }
 
 /// `false`: it can't be, and the log says why.

@@ -9,14 +9,10 @@ use uuid::Uuid;
 const TRIES: u32 = 8;
 
 pub(super) async fn tell(held: &Held, notice: &Notice) -> Result<(), StepError> {
-    let Err(error) = try_often(held, notice).await? else { return held.end(|_| Ok(())).await };
+    let Err(error) = try_often(held, notice).await? else { return held.end(|_| {}).await };
     tracing::warn!(volume = %notice.volume, event = ?notice.event, %error, "cannot notify the compute service");
     let told = Uuid::new_v4();
-    held.end(|draft| {
-        compute::give_up(draft, notice, told);
-        Ok(())
-    })
-    .await
+    held.end(|draft| compute::give_up(draft, notice, told)).await
 }
 
 async fn try_often(held: &Held, notice: &Notice) -> Result<Result<(), TellError>, StepError> {

@@ -38,11 +38,7 @@ pub(super) async fn extend(held: &Held, id: &str, size: u64) -> Result<(), StepE
         }
     }
     let told = Uuid::new_v4();
-    held.end(|draft| {
-        fail(draft, id, told);
-        Ok(())
-    })
-    .await
+    held.end(|draft| fail(draft, id, told)).await
 }
 
 /// Marks the extension as failed. `told`: the id of the user message.

@@ -17,11 +17,7 @@ pub(super) async fn fill(held: &Held, id: &str, name: &Name) -> Result<(), StepE
     let (mut pause, mut is_refused) = (POLL, false);
     // Asked again a job that runs is only answered; one that somebody has given up begins anew.
     while let Some(command) = next(held, id, name).await? {
-        let begun = held.change(|draft| {
-            draft.command(command.clone());
-            Ok(())
-        });
-        let begun = begun.await?;
+        let begun = held.command(&command).await?;
         // Once is no matter: the job before may just be ending.
         if let (Err(error), true) = (&begun, is_refused) {
             tracing::warn!(volume = id, %error, "cannot flatten or zero-fill a volume");
@@ -34,7 +30,6 @@ pub(super) async fn fill(held: &Held, id: &str, name: &Name) -> Result<(), StepE
         if let Some(volume) = find(draft.state(), id, name) {
             volume::arrive(draft, volume);
         }
-        Ok(())
     })
     .await
 }
@@ -55,11 +50,10 @@ async fn next(held: &Held, id: &str, name: &Name) -> Result<Option<ControlReques
     if info.origin.is_some() {
         return Ok(Some(ControlRequest::VolumeFlatten { name: name.clone(), rate: None }));
     }
-    let wanted = held.service.read(|state| {
+    let wanted = held.read(|state| {
         let volume_type = volume_type::of_volume(state, find(state, id, name)?)?;
         Some(volume_type::provision(volume_type))
     });
-    let wanted = wanted.await.map_err(|fault| StepError::Again(fault.message))?;
-    let needs_zeroes = wanted == Some(Provision::Eager) && info.provision != Provision::Eager;
+    let needs_zeroes = wanted.await? == Some(Provision::Eager) && info.provision != Provision::Eager;
     Ok(needs_zeroes.then(|| ControlRequest::VolumeSet { name: name.clone(), provision: Provision::Eager }))
 }

@@ -1,7 +1,6 @@
 //! Groups that are being made from others or deleted, and group snapshots whose barrier is under way.
 
 use super::snapshot::{WAIT, unless_gone};
-use crate::core::backup::Release;
 use crate::core::group::{Group, Status};
 use crate::core::group_snapshot::{self, GroupSnapshot};
 use crate::core::message::{self, Action, Detail, Subject, To};
@@ -13,10 +12,6 @@ use ashlar_types::control::{ControlError, ControlRequest};
 use ashlar_types::{DiskName, Name};
 use uuid::Uuid;
 
-async fn read<T>(held: &Held, look: impl FnOnce(&State) -> T) -> Result<T, StepError> {
-    held.service.read(look).await.map_err(|fault| StepError::Again(fault.message))
-}
-
 /// Waits until nothing that is written can come into the snapshots any more. The volumes of those that were taken, or `None`: there is no such
 /// group of snapshots (any more).
 async fn taken(held: &Held, name: &Name) -> Result<Option<Vec<Name>>, StepError> {
@@ -27,11 +22,7 @@ async fn taken(held: &Held, name: &Name) -> Result<Option<Vec<Name>>, StepError>
 /// A group snapshot is what its parts are: an `error` if the cluster left out one of them.
 pub(super) async fn settle_snapshot(held: &Held, id: &str) -> Result<(), StepError> {
     let taken = taken(held, &group_snapshot::cluster_name(id)).await?.unwrap_or_default();
-    held.end(|draft| {
-        put_snapshot(draft, id, &taken);
-        Ok(())
-    })
-    .await
+    held.end(|draft| put_snapshot(draft, id, &taken)).await
 }
 
 /// `taken`: the volumes of the cluster that have their snapshot.
@@ -46,13 +37,8 @@ pub(super) fn put_snapshot(draft: &mut Draft<'_>, id: &str, taken: &[Name]) {
             status = Status::Error;
             let to = To { project: &part.project_id, request: "" };
             let event = (Action::CREATE_SNAPSHOT, Detail::SNAPSHOT_FAILED);
-            message::add(
-                draft,
-                Uuid::try_parse(&part.id).unwrap_or_default(),
-                to,
-                event,
-                (Subject::Snapshot, &part.id),
-            );
+            let message_id = Uuid::try_parse(&part.id).unwrap_or_default();
+            message::add(draft, message_id, to, event, (Subject::Snapshot, &part.id));
         }
         let status = if is_taken { snapshot::Status::Available } else { snapshot::Status::Error };
         draft.put(&Snapshot { status, updated_at: Some(draft.now()), ..(**part).clone() });
@@ -70,10 +56,10 @@ fn passing_name(group: &str) -> Name {
 
 /// Makes the volumes of a group: clones of what its source is at one instant.
 pub(super) async fn fill(held: &Held, id: &str, request: &str) -> Result<(), StepError> {
-    let Some(group) = read(held, |state| state.get::<Group>(id).cloned()).await? else {
+    let Some(group) = held.read(|state| state.get::<Group>(id).cloned()).await? else {
         // It was deleted when it had failed for being late.
         delete_passing(held, id).await?;
-        return held.end(|_| Ok(())).await;
+        return held.end(|_| {}).await;
     };
     if group.source_group_id.is_some()
         && let Some(refusal) = freeze_sources(held, &group).await?
@@ -82,7 +68,7 @@ pub(super) async fn fill(held: &Held, id: &str, request: &str) -> Result<(), Ste
     }
     let is_new = |volume: &Volume| volume.status == volume::Status::Creating;
     let volumes = |state: &State| group.volumes(state).filter(|v| is_new(v)).map(|v| v.id.clone()).collect::<Vec<_>>();
-    for volume in read(held, volumes).await? {
+    for volume in held.read(volumes).await? {
         if let Err(error) = held.change(|draft| clone_volume(draft, &group, &volume)).await? {
             return give_up(held, &group, request, &error.to_string()).await;
         }
@@ -93,7 +79,6 @@ pub(super) async fn fill(held: &Held, id: &str, request: &str) -> Result<(), Ste
         if draft.state().get::<Group>(id).is_some_and(|group| group.status == Status::Creating) {
             set_status(draft, id, Status::Available);
         }
-        Ok(())
     })
     .await
 }
@@ -151,25 +136,17 @@ async fn forget_passing(held: &Held, group: &Group) -> Result<(), StepError> {
 
 async fn delete_passing(held: &Held, group: &str) -> Result<(), StepError> {
     let deletion = ControlRequest::SnapshotGroupDelete { name: passing_name(group) };
-    let deleted = held.change(|draft| {
-        draft.command(deletion.clone());
-        Ok(())
-    });
-    match deleted.await? {
+    match held.command(&deletion).await? {
         Ok(()) | Err(ChangeError::Refused(ControlError::NotFound { .. })) => Ok(()),
         Err(error) if held.service.is_kept_by_lock(&deletion, &error).await => Ok(()),
-        Err(error) => Err(StepError::Again(error.to_string())),
+        Err(error) => Err(StepError::again(error)),
     }
 }
 
 async fn give_up(held: &Held, group: &Group, request: &str, reason: &str) -> Result<(), StepError> {
     tracing::warn!(group = group.id, reason, "cannot create a group from its source");
     forget_passing(held, group).await?;
-    held.end(|draft| {
-        fail(draft, &group.id, request);
-        Ok(())
-    })
-    .await
+    held.end(|draft| fail(draft, &group.id, request)).await
 }
 
 /// What isn't made yet is an `error`, and so is the group.
@@ -197,43 +174,32 @@ pub(super) async fn delete(held: &Held, id: &str) -> Result<(), StepError> {
         let doomed = group.volumes(state).filter(|volume| volume.status == volume::Status::Deleting);
         Some(doomed.cloned().collect::<Vec<_>>())
     };
-    for volume in read(held, volumes).await?.unwrap_or_default() {
+    for volume in held.read(volumes).await?.unwrap_or_default() {
         super::remove::fence(held, &volume.id).await?;
         super::remove::end_mirror(held, &volume.id).await?;
-        // Where that fails, so does the deletion, and tells why.
-        let _ = held.service.release_snapshots(&volume.id, Release::All).await;
-        let mut removal = held.service.first_removal().await.map_err(|fault| StepError::Again(fault.message))?;
-        let deleted = loop {
-            let delete = held.change(|draft| {
-                if let Some(current) = draft.state().get::<Volume>(&volume.id) {
-                    volume::remove(draft, current, false, removal);
-                }
-                Ok(())
-            });
-            let deleted = delete.await?;
-            let Err(ChangeError::Refused(refusal)) = &deleted else { break deleted };
-            let Some(next) = removal.after(refusal) else { break deleted };
-            removal = next;
-        };
-        if let Err(error) = deleted {
+        let deleted = super::remove::delete_in_cluster(held, &volume.id, false, |draft, removal| {
+            if let Some(current) = draft.state().get::<Volume>(&volume.id) {
+                volume::remove(draft, current, false, removal);
+            }
+        });
+        if let Err(error) = deleted.await? {
             tracing::warn!(group = id, volume = volume.id, %error, "cannot delete a volume of a group");
             let message_id = Uuid::new_v4();
             let kept = held.change(|draft| {
                 super::remove::fail(draft, &volume.id, message_id);
                 Ok(())
             });
-            kept.await?.map_err(|error| StepError::Again(error.to_string()))?;
+            kept.await?.map_err(StepError::again)?;
         }
     }
     held.end(|draft| {
         let state = draft.state();
-        let Some(group) = state.get::<Group>(id) else { return Ok(()) };
+        let Some(group) = state.get::<Group>(id) else { return };
         if group.volumes(state).next().is_some() {
             set_status(draft, id, Status::ErrorDeleting);
         } else {
             draft.delete::<Group>(id);
         }
-        Ok(())
     })
     .await
 }

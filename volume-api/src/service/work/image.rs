@@ -116,7 +116,7 @@ fn verdict<T>(id: &str, copied: Result<T, CopyError>) -> Result<Result<T, CopyEr
     match copied {
         Ok(value) => Ok(Ok(value)),
         Err(CopyError::Step(error)) => Err(error),
-        Err(CopyError::Attach(error)) if may_open_later(&error) => Err(StepError::Again(error.to_string())),
+        Err(CopyError::Attach(error)) if may_open_later(&error) => Err(StepError::again(error)),
         Err(error) => {
             let cause = std::error::Error::source(&error).map(ToString::to_string);
             tracing::warn!(volume = id, reason = %error, ?cause, "cannot copy an image");

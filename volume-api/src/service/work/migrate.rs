@@ -17,23 +17,21 @@ const POLL_MAX: Duration = Duration::from_secs(1);
 
 /// Until the cluster has the volume in the new pool, or refuses to move it.
 pub(super) async fn migrate(held: &Held, id: &str, to: &Destination) -> Result<(), StepError> {
-    let again = |fault: crate::core::Fault| StepError::Again(fault.message);
     // A clone that is being made would keep its parent's data in the old pool.
-    while held.service.read(|state| is_copied(state, id)).await.map_err(again)? {
+    while held.read(|state| is_copied(state, id)).await? {
         tokio::time::sleep(POLL).await;
     }
     // Without snapshots the cutover comes first, so those of backups stay only if the tenant's have to be copied anyway.
-    let has_snapshots =
-        held.service.read(|state| state.of_parent::<Snapshot>(id).next().is_some()).await.map_err(again)?;
+    let has_snapshots = held.read(|state| state.of_parent::<Snapshot>(id).next().is_some()).await?;
     if !has_snapshots
         && let Err(fault) = held.service.release_snapshots(id, Release::All).await
         && fault.code == 503
     {
-        return Err(again(fault));
+        return Err(fault.into());
     }
     let (mut pause, mut refusal) = (POLL, None);
     loop {
-        let Some(goal) = clone::goal(held, id).await? else { return held.end(|_| Ok(())).await };
+        let Some(goal) = clone::goal(held, id).await? else { return held.end(|_| {}).await };
         let Some(info) = show(held, &goal.volume.cluster_name).await? else {
             return fail(held, id, None, "the cluster has no such volume").await;
         };
@@ -65,11 +63,7 @@ async fn settle(held: &Held, id: &str, to: &Destination, goal: Goal) -> Result<(
         return fail(held, id, None, "the space to reserve for the volume is no longer available").await;
     }
     let filling = Uuid::new_v4();
-    held.end(|draft| {
-        volume::change_over(draft, id, to, filling);
-        Ok(())
-    })
-    .await
+    held.end(|draft| volume::change_over(draft, id, to, filling)).await
 }
 
 /// `pools`: the pool in the volume's record and the pool in the cluster, as last read.
@@ -81,7 +75,6 @@ async fn fail(held: &Held, id: &str, pools: Option<(&String, &Name)>, reason: im
         let recorded = draft.state().get::<Volume>(id).map(|volume| &volume.pool);
         let pool = pools.filter(|(read, _)| recorded == Some(*read)).map(|(_, actual)| actual);
         volume::fail(draft, id, pool, next);
-        Ok(())
     })
     .await
 }

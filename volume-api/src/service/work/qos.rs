@@ -7,8 +7,7 @@ use crate::service::tasks::{Held, StepError};
 use ashlar_types::control::ControlError;
 
 pub(super) async fn apply(held: &Held, types: &[String], volumes: &[String]) -> Result<(), StepError> {
-    let ids = held.service.read(|state| back_end::concerned(state, types, volumes)).await;
-    let mut ids = ids.map_err(|fault| StepError::Again(fault.message))?;
+    let mut ids = held.read(|state| back_end::concerned(state, types, volumes)).await?;
     while !ids.is_empty() {
         let before = ids.len();
         match held.change(|draft| Ok(back_end::apply(draft, &ids))).await? {
@@ -22,8 +21,8 @@ pub(super) async fn apply(held: &Held, types: &[String], volumes: &[String]) -> 
                     return Err(StepError::Again(format!("the cluster has no volume {name}")));
                 }
             }
-            Err(error) => return Err(StepError::Again(error.to_string())),
+            Err(error) => return Err(StepError::again(error)),
         }
     }
-    held.end(|_| Ok(())).await
+    held.end(|_| {}).await
 }

@@ -3,7 +3,7 @@
 use crate::core::backup::Release;
 use crate::core::message::{self, Action, Detail, Subject, To};
 use crate::core::task::Task;
-use crate::core::volume::{self, InCluster, Status, is_copied};
+use crate::core::volume::{self, InCluster, Removal, Status, is_copied};
 use crate::core::{Draft, Volume, attachment, image_volume, replication};
 use crate::service::ChangeError;
 use crate::service::tasks::{Held, StepError};
@@ -42,7 +42,7 @@ pub(super) async fn fence(held: &Held, id: &str) -> Result<(), StepError> {
 
 /// Ends a volume's mirror, so that the peer deletes its replica. If that is refused, so is the deletion that follows.
 pub(super) async fn end_mirror(held: &Held, id: &str) -> Result<(), StepError> {
-    held.service.refresh_mirrors().await.map_err(|fault| StepError::Again(fault.message))?;
+    held.service.refresh_mirrors().await?;
     if held
         .service
         .look(|state| state.get::<Volume>(id).is_some_and(|volume| replication::is_replicated(state, volume)))
@@ -68,41 +68,44 @@ async fn release_image(held: &Held, id: &str) -> Result<(), StepError> {
 }
 
 pub(super) async fn remove(held: &Held, id: &str, cascade: bool, permanent: bool) -> Result<(), StepError> {
-    let copied = || held.service.read(|state| is_copied(state, id));
-    while copied().await.map_err(|fault| StepError::Again(fault.message))? {
+    while held.read(|state| is_copied(state, id)).await? {
         tokio::time::sleep(POLL).await;
     }
     fence(held, id).await?;
     end_mirror(held, id).await?;
     release_image(held, id).await?;
+    let removed = delete_in_cluster(held, id, permanent, |draft, removal| {
+        draft.delete::<Task>(&held.id);
+        if let Some(volume) = draft.state().get::<Volume>(id).filter(|volume| volume.status == Status::Deleting) {
+            volume::remove(draft, volume, cascade, removal);
+        }
+    });
+    let Err(error) = removed.await? else { return Ok(()) };
+    tracing::warn!(volume = id, %error, "cannot delete a volume");
+    let message_id = Uuid::new_v4();
+    held.end(|draft| fail(draft, id, message_id)).await
+}
+
+/// Lets `delete` try each way of deleting the volume, until the cluster accepts one or none is left.
+pub(super) async fn delete_in_cluster(
+    held: &Held,
+    id: &str,
+    permanent: bool,
+    mut delete: impl FnMut(&mut Draft<'_>, Removal),
+) -> Result<Result<(), ChangeError>, StepError> {
     // Where that fails, so does the deletion, and tells why.
     let _ = held.service.release_snapshots(id, Release::All).await;
-    let mut removal = held.service.first_removal().await.map_err(|fault| StepError::Again(fault.message))?;
-    removal.permanent = permanent;
+    let mut removal = Removal { permanent, ..held.service.first_removal().await? };
     loop {
-        let removed = held.change(|draft| {
-            draft.delete::<Task>(&held.id);
-            if let Some(volume) = draft.state().get::<Volume>(id).filter(|volume| volume.status == Status::Deleting) {
-                volume::remove(draft, volume, cascade, removal);
-            }
+        let attempt = held.change(|draft| {
+            delete(draft, removal);
             Ok(())
         });
-        let Err(error) = removed.await? else { return Ok(()) };
-        if let ChangeError::Refused(refusal) = &error
-            && let Some(next) = removal.after(refusal)
-        {
-            removal = next;
-            continue;
-        }
-        tracing::warn!(volume = id, %error, "cannot delete a volume");
-        break;
+        let deleted = attempt.await?;
+        let Err(ChangeError::Refused(refusal)) = &deleted else { return Ok(deleted) };
+        let Some(next) = removal.after(refusal) else { return Ok(deleted) };
+        removal = next;
     }
-    let message_id = Uuid::new_v4();
-    held.end(|draft| {
-        fail(draft, id, message_id);
-        Ok(())
-    })
-    .await
 }
 
 /// Marks the deletion as failed, unless an administrator has reset the volume's status.

@@ -14,14 +14,14 @@ use uuid::Uuid;
 pub(super) async fn retype(held: &Held, id: &str, old_type: Option<&str>) -> Result<(), StepError> {
     // With its space reserved it would need as much again for what backups are compared with.
     let _ = held.service.release_snapshots(id, Release::Unneeded { whole: None }).await;
-    let found = held.service.read(|state| {
+    let found = held.read(|state| {
         let volume = state.get::<Volume>(id)?;
         let volume_type = volume_type::of_volume(state, volume);
         let provision = volume_type.map_or(Provision::Thin, |of| volume_type::provision_at_first(of));
         Some((volume.cluster_name.clone(), provision))
     });
-    let Some((name, wanted)) = found.await.map_err(|fault| StepError::Again(fault.message))? else {
-        return held.end(|_| Ok(())).await;
+    let Some((name, wanted)) = found.await? else {
+        return held.end(|_| {}).await;
     };
     let has = after_reserving(held, &name).await?.map(|info| info.provision);
     let next = Uuid::new_v4();
@@ -33,7 +33,6 @@ pub(super) async fn retype(held: &Held, id: &str, old_type: Option<&str>) -> Res
         if !held.is_overdue(draft.state()) {
             settle(draft, id, old_type, has == Some(wanted), next);
         }
-        Ok(())
     })
     .await
 }

@@ -25,15 +25,11 @@ pub(super) async fn settle(held: &Held, id: &str) -> Result<(), StepError> {
         let volume = state.get::<Volume>(&snapshot.volume_id)?;
         Some((volume.cluster_name.clone(), snapshot.cluster_name.clone()))
     };
-    let names = held.service.read(names).await.map_err(|fault| StepError::Again(fault.message))?;
-    let Some((volume, name)) = names else { return held.end(|_| Ok(())).await };
+    let names = held.read(names).await?;
+    let Some((volume, name)) = names else { return held.end(|_| {}).await };
     let is_taken = is_available(held, &volume, &name).await?;
     let told = Uuid::new_v4();
-    held.end(|draft| {
-        put_settled(draft, id, is_taken, told);
-        Ok(())
-    })
-    .await
+    held.end(|draft| put_settled(draft, id, is_taken, told)).await
 }
 
 /// An administrator may have said something else in the meantime. `told`: the id of a message.
@@ -76,6 +72,6 @@ pub(super) async fn is_available(held: &Held, volume: &Name, name: &Name) -> Res
 pub(super) fn unless_gone<T>(waited: Result<T, WaitError>) -> Result<Option<T>, StepError> {
     match waited {
         Err(WaitError::Control(ControlClientError::Refused(ControlError::NotFound { .. }))) => Ok(None),
-        other => other.map(Some).map_err(|error| StepError::Again(error.to_string())),
+        other => other.map(Some).map_err(StepError::again),
     }
 }

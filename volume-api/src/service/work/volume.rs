@@ -30,21 +30,17 @@ pub(super) async fn set_sector_size(held: &Held, id: &str, name: &Name) -> Resul
     if !held.service.look(is_4kn) {
         return Ok(Sectors::Unchanged);
     }
-    let set = held.change(|draft| {
-        let changes = vec![PropertyChange::SetSectorSize(SectorSize::Bytes4096)];
-        draft.command(ControlRequest::VolumeUpdate { name: name.clone(), changes });
-        Ok(())
-    });
-    let Err(error) = set.await? else { return Ok(Sectors::Set) };
+    let changes = vec![PropertyChange::SetSectorSize(SectorSize::Bytes4096)];
+    let update = ControlRequest::VolumeUpdate { name: name.clone(), changes };
+    let Err(error) = held.command(&update).await? else { return Ok(Sectors::Set) };
     tracing::warn!(volume = id, %error, "cannot set the sector size of a new volume");
     Ok(Sectors::Refused)
 }
 
 /// Waits until the OSDs keep its space free; if they can't, the cluster has no such volume any more.
 pub(super) async fn settle(held: &Held, id: &str, request: &str) -> Result<(), StepError> {
-    let volume = held.service.read(|state| state.get::<Volume>(id).cloned()).await;
-    let Some(volume) = volume.map_err(|fault| StepError::Again(fault.message))? else {
-        return held.end(|_| Ok(())).await;
+    let Some(volume) = held.read(|state| state.get::<Volume>(id).cloned()).await? else {
+        return held.end(|_| {}).await;
     };
     let is_there = is_made(held, &volume.cluster_name).await?;
     // A restore sets the sector size of its backup.
@@ -74,7 +70,6 @@ pub(super) async fn settle(held: &Held, id: &str, request: &str) -> Result<(), S
             }
             draft.put(&Volume { updated_at: Some(draft.now()), ..volume });
         }
-        Ok(())
     })
     .await
 }

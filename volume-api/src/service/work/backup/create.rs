@@ -2,7 +2,7 @@
 //! still has what that was read from. A new worker begins from the beginning and finds what is kept already, so it only reads again.
 
 use super::{
-    CopyError, find, must_be_held, read, release_source, report_failure, show_volume, take_back, verdict, wait_for_turn,
+    CopyError, find, must_be_held, release_source, report_failure, show_volume, take_back, verdict, wait_for_turn,
 };
 use crate::core::backup::{self, Backup, Release, Status};
 use crate::core::task::Task;
@@ -37,7 +37,7 @@ pub(in crate::service::work) async fn create(
     volume_was: volume::Status,
 ) -> Result<(), StepError> {
     wait_for_turn(held).await?;
-    let Some(backup) = find(held, id).await? else { return held.end(|_| Ok(())).await };
+    let Some(backup) = find(held, id).await? else { return held.end(|_| {}).await };
     let copied = match backup.status {
         Status::Creating => tokio::select! {
             copied = copy_out(held, &backup) => copied,
@@ -70,7 +70,7 @@ fn gateway(backup: &Backup) -> String {
 
 /// The cluster's volume and its snapshot that is read: a user's, or one for this backup alone. `None`: it is gone.
 async fn source(held: &Held, backup: &Backup) -> Result<Option<(Name, Name)>, StepError> {
-    let names = read(held, |state| {
+    let names = held.read(|state| {
         let volume = state.get::<Volume>(&backup.volume_id)?.cluster_name.clone();
         let snapshot = match &backup.snapshot_id {
             Some(id) => state.get::<Snapshot>(id)?.cluster_name.clone(),
@@ -85,7 +85,7 @@ async fn copy_out(held: &Held, backup: &Backup) -> Result<Whole, CopyError> {
     let (disks, repository) = held.service.backups().ok_or(CopyError::NoRepository)?;
     let (volume, snapshot) = source(held, backup).await?.ok_or(CopyError::Gone)?;
     repository.admit(&show_volume(held, &volume).await?)?;
-    let has_backups = read(held, |state| state.all::<Backup>().any(|other| other.root.is_some())).await?;
+    let has_backups = held.read(|state| state.all::<Backup>().any(|other| other.root.is_some())).await?;
     repository.claim(held.service.cluster(), has_backups).await?;
     let rule = repository.lock_rule(None).await?;
     if backup.snapshot_id.is_none() {
@@ -100,7 +100,7 @@ async fn copy_out(held: &Held, backup: &Backup) -> Result<Whole, CopyError> {
     let mut writer = repository.writer(&backup.volume_id, &backup.id).await?;
     let stored = async {
         let whole = upload(held, backup, &mut writer, &name, &disk, rule).await;
-        disk.detach().await.map_err(|error| StepError::Again(error.to_string()))?;
+        disk.detach().await.map_err(StepError::again)?;
         commit(held, backup, &mut writer, whole?, settings).await
     };
     let stored = stored.await;
@@ -124,7 +124,7 @@ async fn upload(
     let mut bases = Vec::new();
     if backup.parent_id.is_some() {
         let cutoff = BaseCutoff::load(held.service.cluster()).await?;
-        for (base, root) in read(held, |state| backup::earlier(state, backup)).await? {
+        for (base, root) in held.read(|state| backup::earlier(state, backup)).await? {
             bases
                 .extend(snapshots.iter().find(|found| found.id == base && cutoff.trusts(found)).zip(root.parse().ok()));
         }
@@ -151,7 +151,7 @@ async fn commit(
     settings: Settings,
 ) -> Result<Whole, CopyError> {
     must_be_held(held).await?;
-    let key = read(held, |state| backup.key(state).cloned()).await?;
+    let key = held.read(|state| backup.key(state).cloned()).await?;
     let (status, root) = (Status::Available, Some(whole.root.to_string()));
     let complete = Backup { status, root, format: Format::Sliced, object_count: whole.pieces, ..backup.clone() };
     writer.commit(whole.root, &backup::record::write(&complete, key.as_ref(), Some(settings))).await?;
@@ -168,7 +168,7 @@ async fn tell(held: &Held, id: &str, object_count: u64) -> Result<(), CopyError>
         }
         Ok(backup.is_some())
     });
-    match told.await?.map_err(|error| StepError::Again(error.to_string()))? {
+    match told.await?.map_err(StepError::again)? {
         true => Ok(()),
         false => Err(CopyError::Cancelled),
     }
@@ -199,7 +199,7 @@ async fn settle(
             Err(ChangeError::Refused(ControlError::NotFound { .. })) if there == InCluster::Yes => {
                 there = InCluster::No;
             }
-            Err(error) => return Err(StepError::Again(error.to_string())),
+            Err(error) => return Err(StepError::again(error)),
         }
     }
 }

@@ -1,6 +1,6 @@
 //! Deletes backups: what the cluster kept for them, then the record in the repository, then what only they have there.
 
-use super::{CopyError, find, must_be_held, read, report_failure, verdict, wait_for_turn};
+use super::{CopyError, find, must_be_held, report_failure, verdict, wait_for_turn};
 use crate::core::backup::{Backup, Release, Status};
 use crate::core::secret::Secret;
 use crate::service::tasks::{Held, StepError};
@@ -12,9 +12,8 @@ use uuid::Uuid;
 pub(in crate::service::work) async fn delete(held: &Held, id: &str) -> Result<(), StepError> {
     wait_for_turn(held).await?;
     // As it is now that nobody makes it any more.
-    let Some(backup) = find(held, id).await? else { return held.end(|_| Ok(())).await };
-    let released = held.service.release_snapshots(&backup.volume_id, Release::Unneeded { whole: None }).await;
-    released.map_err(|fault| StepError::Again(fault.message))?;
+    let Some(backup) = find(held, id).await? else { return held.end(|_| {}).await };
+    held.service.release_snapshots(&backup.volume_id, Release::Unneeded { whole: None }).await?;
     let mut has_begun = false;
     let removed = remove_data(held, &backup, &mut has_begun).await;
     let is_untouched = !has_begun
@@ -49,7 +48,6 @@ pub(in crate::service::work) async fn delete(held: &Held, id: &str) -> Result<()
                 }
             }
         }
-        Ok(())
     })
     .await
 }
@@ -66,7 +64,7 @@ async fn remove_data(held: &Held, backup: &Backup, has_begun: &mut bool) -> Resu
     }
     repository.require_deletable(&backup.volume_id, &backup.id).await?;
     *has_begun = true;
-    let others = read(held, |state| {
+    let others = held.read(|state| {
         let others = state.of_parent::<Backup>(&backup.volume_id).filter(|other| other.id != backup.id);
         let root = |other: &Backup| Some(other.root.as_deref()?.parse::<Hash>().map(|root| (other.id.clone(), root)));
         others.filter_map(|other| root(other)).collect::<Result<BTreeMap<String, Hash>, ManifestError>>()

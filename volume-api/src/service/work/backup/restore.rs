@@ -1,13 +1,13 @@
 //! Writes backups to volumes, each piece after its hash was found right. A new worker writes all of it again.
 
 use super::{
-    CopyError, TURN_POLL, find, must_be_held, read, release_restored, report_restore_failure, show_volume, take_back,
+    CopyError, TURN_POLL, find, must_be_held, release_restored, report_restore_failure, show_volume, take_back,
     verdict, wait_for_turn,
 };
 use crate::core::backup::{self, Backup};
 use crate::core::qos::back_end;
 use crate::core::volume::keyring::Stacks;
-use crate::core::{Draft, State, Volume, volume};
+use crate::core::{Draft, Volume, volume};
 use crate::service::tasks::{Held, StepError};
 use crate::service::work::migrate::is_being_filled;
 use ashlar_backup::{Destination, Restore, Target, Task, Written};
@@ -25,14 +25,14 @@ pub(in crate::service::work) async fn restore(
 ) -> Result<(), StepError> {
     wait_for_turn(held).await?;
     let backup = find(held, id).await?;
-    let name = read(held, |state| state.get::<Volume>(volume_id).map(|volume| volume.cluster_name.clone())).await?;
+    let name = held.cluster_name(volume_id).await?;
     let gateway = format!("restore-{}", held.id);
     let copied = match (&backup, &name) {
         (Some(backup), Some(name)) => {
             let to = TenantVolume { held, id: volume_id, name, gateway: &gateway };
             tokio::select! {
                 copied = copy_in(held, backup, &to, is_new) => copied,
-                () = until_deleted(held, volume_id) => Err(CopyError::Gone),
+                () = held.until_deleted(volume_id) => Err(CopyError::Gone),
                 () = held.until_overdue() => Err(CopyError::Overdue),
             }
         }
@@ -65,7 +65,6 @@ pub(in crate::service::work) async fn restore(
             }
             release_restored(draft, id);
         }
-        Ok(())
     })
     .await
 }
@@ -106,15 +105,6 @@ fn leave(
     has_key
 }
 
-/// The deletion of the volume waits for the end of this task.
-async fn until_deleted(held: &Held, volume_id: &str) {
-    let is_deleted =
-        |state: &State| state.get::<Volume>(volume_id).is_none_or(|volume| volume.status == volume::Status::Deleting);
-    while !held.service.look(is_deleted) {
-        tokio::time::sleep(TURN_POLL).await;
-    }
-}
-
 /// Returns once writes to the volume are encrypted.
 async fn encrypt(held: &Held, name: &Name) -> Result<(), CopyError> {
     let mut refused = None;
@@ -128,11 +118,7 @@ async fn encrypt(held: &Held, name: &Name) -> Result<(), CopyError> {
         if !is_being_filled(held, volume.id).await? {
             let (name, pool) = (volume.name, volume.pool_name);
             let request = ControlRequest::VolumeMigrate { name, pool, provision: None, rate: None }.encrypted_if(true);
-            let asked = held.change(|draft| {
-                draft.command(request.clone());
-                Ok(())
-            });
-            refused = asked.await?.err();
+            refused = held.command(&request).await?.err();
         }
         tokio::time::sleep(TURN_POLL).await;
     }
@@ -213,6 +199,6 @@ impl Destination for TenantVolume<'_> {
 
     /// The volume's status keeps tenants away from a partial restore.
     async fn close(&self, _: &VolumeInfo, disk: Disk, _: Written) -> Result<(), CopyError> {
-        disk.detach().await.map_err(|error| StepError::Again(error.to_string()).into())
+        disk.detach().await.map_err(|error| StepError::again(error).into())
     }
 }

@@ -1,7 +1,6 @@
 //! Creates a volume through the image cache (core/image_cache.rs). The cluster gets the volume with the task's last change.
 //! Whatever keeps the cache from serving it, the volume gets a download of its own, which retries and reports a bad image to the user.
 
-use super::download::until_deleted;
 use super::{CopyError, check_sectors, parts, stored, token};
 use crate::core::image::{Asker, Image};
 use crate::core::image_cache::{self, Entry, Limits, Status};
@@ -28,7 +27,7 @@ pub(in crate::service::work) async fn through_cache(
 ) -> Result<(), StepError> {
     let cloned = tokio::select! {
         biased;
-        () = until_deleted(held, id) => return give_up(held, id, asker).await,
+        () = held.until_deleted(id) => return give_up(held, id, asker).await,
         cloned = clone(held, id, image, asker) => cloned,
     };
     match cloned {
@@ -49,11 +48,7 @@ pub(in crate::service::work) async fn through_cache(
 }
 
 async fn give_up(held: &Held, id: &str, asker: &Asker) -> Result<(), StepError> {
-    held.end(|draft| {
-        fail_clone(draft, id, asker);
-        Ok(())
-    })
-    .await
+    held.end(|draft| fail_clone(draft, id, asker)).await
 }
 
 pub(in crate::service::work) fn fail_clone(draft: &mut Draft<'_>, id: &str, asker: &Asker) {
@@ -65,7 +60,7 @@ pub(in crate::service::work) fn fail_clone(draft: &mut Draft<'_>, id: &str, aske
 /// I2: deletes what earlier attempts of this task have left.
 async fn drop_unfinished(held: &Held) -> Result<(), StepError> {
     let own = Status::Filling { task: held.id.clone() };
-    let left = read(held, |state| {
+    let left = held.read(|state| {
         // A worker that was replaced must leave the entry of its successor alone.
         Task::held(state, &held.id, held.service.instance()).ok()?;
         Some(state.all::<Entry>().filter(|entry| entry.status == own).cloned().collect::<Vec<_>>())
@@ -124,8 +119,8 @@ async fn clone(held: &Held, id: &str, image: &str, asker: &Asker) -> Result<(), 
 async fn find_or_claim(held: &Held, wanted: &Entry, limits: Limits) -> Result<Option<Arc<Entry>>, CopyError> {
     let find = |state: &State| image_cache::find(state, wanted).cloned();
     loop {
-        match read(held, find).await? {
-            Some(entry) if entry.is_ready() && held.service.is_intact(&entry).await.map_err(again)? => {
+        match held.read(find).await? {
+            Some(entry) if entry.is_ready() && held.service.is_intact(&entry).await.map_err(StepError::again)? => {
                 return Ok(Some(entry));
             }
             Some(entry) if entry.is_ready() || entry.status == wanted.status => {
@@ -179,7 +174,7 @@ async fn fill(held: &Held, claimed: &Entry, image: &Image, gib_max: u64) -> Resu
     let written = ashlar_images::fill(&disk, source, Before::Zeroes, AtMargin::Fail, |_| {}).await;
     let detached = disk.detach().await;
     written?;
-    detached.map_err(again)?;
+    detached.map_err(StepError::again)?;
     freeze(held, claimed).await
 }
 
@@ -187,7 +182,7 @@ async fn freeze(held: &Held, entry: &Entry) -> Result<Entry, CopyError> {
     let name = image_cache::snapshot_name();
     snapshot::take(held, &entry.volume, &name).await?.map_err(CopyError::Snapshot)?;
     let is_frozen = snapshot::is_available(held, &entry.volume, &name).await?;
-    let status = held.service.frozen_status(entry).await.map_err(again)?;
+    let status = held.service.frozen_status(entry).await.map_err(StepError::again)?;
     let status = status.filter(|_| is_frozen).ok_or(CopyError::NoVolume)?;
     let ready = held.change(|draft| {
         let entry = Entry { status: status.clone(), used_at: draft.now(), ..draft.find::<Entry>(entry.id())?.clone() };
@@ -195,12 +190,4 @@ async fn freeze(held: &Held, entry: &Entry) -> Result<Entry, CopyError> {
         Ok(entry)
     });
     ready.await?.map_err(CopyError::Cache)
-}
-
-async fn read<T>(held: &Held, look: impl FnOnce(&State) -> T) -> Result<T, StepError> {
-    held.service.read(look).await.map_err(again)
-}
-
-fn again(error: impl ToString) -> StepError {
-    StepError::Again(error.to_string())
 }

@@ -1,11 +1,11 @@
 //! An image becomes what a volume holds.
 
 use super::{CopyError, check_sectors, gateway, parts, token, try_often, verdict};
+use crate::core::Volume;
 use crate::core::compute::{self, Event};
 use crate::core::image::{Asker, Image};
 use crate::core::message::{Action, Detail};
 use crate::core::volume::{self, Status};
-use crate::core::{State, Volume};
 use crate::glance::{Images, download_error};
 use crate::service::tasks::{Held, StepError};
 use crate::service::work::backup::{must_be_held, take_back};
@@ -15,10 +15,7 @@ use ashlar_images::{AtMargin, Before, ImageFormat, Source, SourceError, Transfer
 use ashlar_types::control::{ControlError, Replacement};
 use ashlar_types::{BlockError, Name, SectorSize};
 use ashlar_wire_control::ControlClientError;
-use std::time::Duration;
 use uuid::Uuid;
-
-const POLL: Duration = Duration::from_millis(500);
 
 pub(in crate::service::work) async fn download(
     held: &Held,
@@ -27,9 +24,8 @@ pub(in crate::service::work) async fn download(
     asker: &Asker,
     is_new: bool,
 ) -> Result<(), StepError> {
-    let found = held.service.read(|state| state.get::<Volume>(id).map(|volume| volume.cluster_name.clone()));
-    let Some(name) = found.await.map_err(|fault| StepError::Again(fault.message))? else {
-        return held.end(|_| Ok(())).await;
+    let Some(name) = held.cluster_name(id).await? else {
+        return held.end(|_| {}).await;
     };
     let is_there = is_made(held, &name).await?;
     let sectors = if is_there && is_new { set_sector_size(held, id, &name).await? } else { Sectors::Unchanged };
@@ -42,7 +38,7 @@ pub(in crate::service::work) async fn download(
             }
             tokio::select! {
                 copied = try_often(held, || copy_in(held, &name, image, asker)) => copied,
-                () = until_deleted(held, id) => Err(CopyError::NoVolume),
+                () = held.until_deleted(id) => Err(CopyError::NoVolume),
                 () = held.until_overdue() => Err(CopyError::Overdue),
             }
         }
@@ -67,17 +63,8 @@ pub(in crate::service::work) async fn download(
             }
             compute::tell(draft, tells, outcome, id, &asker.request);
         }
-        Ok(())
     })
     .await
-}
-
-/// Its deletion waits for the end of this task.
-pub(super) async fn until_deleted(held: &Held, id: &str) {
-    let is_deleted = |state: &State| state.get::<Volume>(id).is_none_or(|volume| volume.status == Status::Deleting);
-    while !held.service.look(is_deleted) {
-        tokio::time::sleep(POLL).await;
-    }
 }
 
 async fn keep_contents(held: &Held, name: &Name) -> Result<(), StepError> {
@@ -85,7 +72,7 @@ async fn keep_contents(held: &Held, name: &Name) -> Result<(), StepError> {
     match ashlar_ops::snapshot::keep(held.service.cluster(), name, Replacement::Reimage).await {
         // Asking again would not help, and the copy reports a volume that is gone or cannot be written.
         Err(ControlClientError::Refused(ControlError::NotFound { .. } | ControlError::WrongState(_))) => Ok(()),
-        kept => kept.map(drop).map_err(|error| StepError::Again(error.to_string())),
+        kept => kept.map(drop).map_err(StepError::again),
     }
 }
 
@@ -96,7 +83,7 @@ async fn say_that_it_begins(held: &Held, id: &str) -> Result<(), StepError> {
         }
         Ok(())
     });
-    said.await?.map_err(|error| StepError::Again(error.to_string()))
+    said.await?.map_err(StepError::again)
 }
 
 /// What users are told.
@@ -144,7 +131,7 @@ async fn copy_in(held: &Held, name: &Name, image: &str, asker: &Asker) -> Result
         Ok(()) => write(images, &token, &image, format, &disk).await,
         Err(error) => Err(error.into()),
     };
-    disk.detach().await.map_err(|error| StepError::Again(error.to_string()))?;
+    disk.detach().await.map_err(StepError::again)?;
     written.map(|()| image)
 }
 

@@ -1,20 +1,17 @@
 //! What a volume holds becomes the data of an image, by way of a snapshot: so the volume may be in use, and each try sends the same.
 
 use super::{CopyError, gateway, parts, token, try_often, verdict};
-use crate::core::Volume;
 use crate::core::image::Asker;
 use crate::core::message::Detail;
 use crate::core::secret::Secret;
-use crate::core::task::Task;
 use crate::core::volume::{self, name_of_copy};
 use crate::glance::{Images, Upload};
-use crate::service::ChangeError;
 use crate::service::tasks::{Held, StepError};
 use crate::service::work::backup::{must_be_held, take_back};
 use crate::service::work::snapshot::{is_available, take};
 use ashlar_client::Disk;
 use ashlar_images::{ImageFormat, Layout, Piece, TransferError, WINDOW, drain};
-use ashlar_types::control::{ControlError, ControlRequest};
+use ashlar_types::control::ControlRequest;
 use ashlar_types::{DiskName, Name};
 use tokio::sync::mpsc;
 use uuid::Uuid;
@@ -25,9 +22,8 @@ pub(in crate::service::work) async fn upload(
     image: &str,
     asker: &Asker,
 ) -> Result<(), StepError> {
-    let found = held.service.read(|state| state.get::<Volume>(id).map(|volume| volume.cluster_name.clone()));
-    let Some(volume) = found.await.map_err(|fault| StepError::Again(fault.message))? else {
-        return held.end(|_| Ok(())).await;
+    let Some(volume) = held.cluster_name(id).await? else {
+        return held.end(|_| {}).await;
     };
     let snapshot = name_of_copy(&held.id);
     let source = DiskName { volume: volume.clone(), snapshot: Some(snapshot.clone()) };
@@ -44,31 +40,18 @@ pub(in crate::service::work) async fn upload(
         }
     }
     let why = copied.err().map(|_| Detail::UPLOAD_FAILED);
-    let mut gone = Some(ControlRequest::SnapshotDelete { volume, name: snapshot });
+    let deletion = Some(ControlRequest::SnapshotDelete { volume, name: snapshot });
     let told = Uuid::new_v4();
-    loop {
-        let ended = held.change(|draft| {
-            gone.iter().for_each(|command| draft.command(command.clone()));
-            draft.delete::<Task>(&held.id);
-            if why.is_some() {
-                // Of an encrypted volume, for the image.
-                draft.delete::<Secret>(&held.id);
-            }
-            if !held.is_overdue(draft.state()) {
-                volume::end_upload(draft, id, why, asker, told);
-            }
-            Ok(())
-        });
-        match ended.await? {
-            Ok(()) => return Ok(()),
-            // It was never taken, or somebody has deleted it.
-            Err(ChangeError::Refused(ControlError::NotFound { .. })) if gone.is_some() => gone = None,
-            Err(error) => match &gone {
-                Some(deletion) if held.service.is_kept_by_lock(deletion, &error).await => gone = None,
-                _ => return Err(StepError::Again(error.to_string())),
-            },
+    held.end_with_deletion(deletion, |draft| {
+        if why.is_some() {
+            // Of an encrypted volume, for the image.
+            draft.delete::<Secret>(&held.id);
         }
-    }
+        if !held.is_overdue(draft.state()) {
+            volume::end_upload(draft, id, why, asker, told);
+        }
+    })
+    .await
 }
 
 async fn delete(held: &Held, image: &str, asker: &Asker) -> Result<(), CopyError> {
@@ -93,7 +76,7 @@ async fn copy_out(
     let name = DiskName { volume: volume.clone(), snapshot: Some(snapshot.clone()) };
     let disk = disks.open(&name, &gateway(held)).await?;
     let sent = send(images, &token, image, &disk).await;
-    disk.detach().await.map_err(|error| StepError::Again(error.to_string()))?;
+    disk.detach().await.map_err(StepError::again)?;
     sent
 }
 
