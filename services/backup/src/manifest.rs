@@ -4,7 +4,6 @@
 //! [`PAGE_HASHES`] neighbouring pieces. The *manifest* has the magic of its [`Format`], the disk's size in bytes (u64,
 //! little-endian), and the hashes of its pages. A page without data is not stored, and has the hash [`Hash::ZEROES`].
 
-use ashlar_types::Level;
 use serde::{Deserialize, Serialize};
 use std::fmt;
 use std::str::FromStr;
@@ -17,7 +16,7 @@ pub(crate) const HASH_BYTES: usize = 32;
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Format {
-    /// Pieces are stored whole and uncompressed. Versions up to 0.3.0 read no other format.
+    /// Pieces are stored whole and uncompressed. Backups from below level 7 have this format, and no new one does.
     #[default]
     Whole,
     /// Pieces consist of [objects](crate::object) with compressed slices.
@@ -25,11 +24,6 @@ pub enum Format {
 }
 
 impl Format {
-    /// Until an upgrade is finished, the cluster may go back to a version that has to restore the backup.
-    pub fn at(level: Level) -> Format {
-        if level >= Level::SEVEN { Format::Sliced } else { Format::Whole }
-    }
-
     fn magic(self) -> &'static [u8; 8] {
         match self {
             Format::Whole => b"ASHLBKP1",

@@ -39,16 +39,14 @@ impl Piece {
     }
 }
 
-pub fn encode(format: Format, pieces: &[Piece]) -> Vec<u8> {
+/// Returns the page in [`Format::Sliced`].
+pub fn encode(pieces: &[Piece]) -> Vec<u8> {
     let mut bytes = Vec::new();
     for piece in pieces {
-        match (format, piece) {
-            (Format::Whole, Piece::Zeroes) => bytes.extend(Hash::ZEROES.as_bytes()),
-            (Format::Whole, Piece::Whole(hash)) => bytes.extend(hash.as_bytes()),
-            (Format::Whole, Piece::Sliced { .. }) => unreachable!("a backup of whole pieces has no sliced base"),
-            (Format::Sliced, Piece::Zeroes) => bytes.push(0),
-            (Format::Sliced, Piece::Whole(hash)) => bytes.extend([WHOLE].iter().chain(hash.as_bytes())),
-            (Format::Sliced, Piece::Sliced { digest, objects }) => {
+        match piece {
+            Piece::Zeroes => bytes.push(0),
+            Piece::Whole(hash) => bytes.extend([WHOLE].iter().chain(hash.as_bytes())),
+            Piece::Sliced { digest, objects } => {
                 bytes.extend([objects.len() as u8].iter().chain(digest.as_bytes()));
                 for object in objects {
                     bytes.extend(object.name.as_bytes());
@@ -109,8 +107,10 @@ mod tests {
         let (hash, digest) = (Hash::of(b"a"), Hash::of(b"b"));
         let sliced = Piece::Sliced { digest, objects: vec![ObjectRef::new(hash, 47, 8192).unwrap(); 2] };
         let pieces = [Piece::Zeroes, Piece::Whole(hash), sliced];
-        for (format, pieces, len) in [(Format::Whole, &pieces[..2], 64), (Format::Sliced, &pieces[..], 143)] {
-            let bytes = encode(format, pieces);
+        let whole = [[0; HASH_BYTES], *hash.as_bytes()].concat();
+        for (format, pieces, bytes, len) in
+            [(Format::Whole, &pieces[..2], whole, 64), (Format::Sliced, &pieces[..], encode(&pieces), 143)]
+        {
             assert_eq!((bytes.len(), decode(format, hash, &bytes, pieces.len())), (len, Ok(pieces.to_vec())));
             let longer = [&bytes[..], &[0]].concat();
             for wrong in (0..len).map(|end| &bytes[..end]).chain([&longer[..]]) {

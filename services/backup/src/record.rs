@@ -1,5 +1,5 @@
 //! The record that describes a backup: one line of JSON. Versions 1, 2, 5 and 6 are the volume API's exported records.
-//! Versions 4 to 6 differ from the others only in the [`Format`] of the data, so that older binaries refuse them.
+//! Versions 4 to 6 differ from the others only in the [`Format`] of the data.
 
 use crate::Settings;
 use crate::manifest::{Format, Hash, PIECE_BYTES};
@@ -70,7 +70,7 @@ pub struct BackupInfo {
     pub pool: Option<Name>,
     pub labels: BTreeMap<String, String>,
     pub wipe_freed: bool,
-    /// Version 0.2.0 neither writes nor reads this field and the next two.
+    /// The records of 0.2.0 lack this field and the next two.
     #[serde(default, skip_serializing_if = "is_default")]
     pub qos: Box<Qos>,
     #[serde(default, skip_serializing_if = "is_default")]
@@ -86,7 +86,7 @@ pub struct BackupInfo {
     pub display_name: Option<String>,
     /// Set if the data is encrypted with a key of the volume API.
     pub encryption_key_id: Option<String>,
-    /// `None` in the records of 0.2.0, which ignores this field, and in those of the volume API.
+    /// `None` in the records of 0.2.0, and in those of the volume API.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub provenance: Option<Provenance>,
     /// Set in the copy of a record that keeps the data for an instant restore to the volume of this name.
@@ -106,7 +106,7 @@ pub struct BackupInfo {
 /// Tells whose backup this is. Its directory does not: a site that is rolled back or copied reuses volume ids.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Provenance {
-    /// `None` below level 6.
+    /// `None` in a backup that was made below level 6.
     pub identity: Option<VolumeIdentity>,
     /// The point in the metadata's history at which the backup was made.
     pub position: Position,
@@ -268,7 +268,7 @@ pub fn is_api_directory(directory: &str) -> bool {
     directory.parse::<Uuid>().is_ok()
 }
 
-/// The directory of an operator's backups of a volume. It is not a UUID, so older versions ignore it.
+/// The directory of an operator's backups of a volume. It is not a UUID, unlike those of the volume API.
 pub fn directory(cluster: ClusterId, volume: StableId) -> String {
     format!("{cluster}-{}", volume.0)
 }

@@ -19,7 +19,6 @@ use tokio::task::JoinSet;
 /// Decides which pieces are read, and what they are compared with.
 #[derive(Debug)]
 pub struct Plan {
-    format: Format,
     changes: Changes,
     /// Only what differs from this backup is stored.
     earlier: Option<Manifest>,
@@ -30,27 +29,24 @@ pub struct Plan {
 
 impl Plan {
     /// Reads and stores all data. That replaces the files with the same contents, and so repairs them.
-    pub fn rewriting(format: Format, size: u64) -> Plan {
-        Plan { format, changes: Changes::since_nothing(size), earlier: None, is_incremental: false, rewrites: true }
+    pub fn rewriting(size: u64) -> Plan {
+        Plan { changes: Changes::since_nothing(size), earlier: None, is_incremental: false, rewrites: true }
     }
 
     /// Reads all data, and stores what differs from the directory's newest backup. The hashes decide that, so it does
     /// not matter whose backup this is.
-    pub async fn comparing(writer: &Writer, format: Format, size: u64) -> Result<Plan, RepositoryError> {
+    pub async fn comparing(writer: &Writer, size: u64) -> Result<Plan, RepositoryError> {
         let (repository, volume_id) = writer.place();
-        // Whole pieces are found by their names.
-        let newest = if format == Format::Sliced { repository.intact(volume_id).await?.pop() } else { None };
-        let earlier = match newest {
+        let earlier = match repository.intact(volume_id).await?.pop() {
             Some(newest) => unless_damaged(repository.manifest(volume_id, newest.root).await)?,
             None => None,
         };
-        Ok(Plan { earlier, rewrites: false, ..Plan::rewriting(format, size) })
+        Ok(Plan { earlier, rewrites: false, ..Plan::rewriting(size) })
     }
 
     /// Reads the changes since the first usable base, or else all data. Each base comes with the root of its backup.
     pub async fn since(
         writer: &Writer,
-        format: Format,
         snapshot: &SnapshotInfo,
         bases: &[(&SnapshotInfo, Hash)],
     ) -> Result<Plan, RepositoryError> {
@@ -59,18 +55,16 @@ impl Plan {
         for (base, root) in bases {
             if let Some(changes) = Changes::between(Stack { size: base.size, layers: &base.layers }, newer)
                 && let Some(earlier) = unless_damaged(repository.manifest(volume_id, *root).await)?
-                && (format, earlier.format) != (Format::Whole, Format::Sliced)
             {
-                return Ok(Plan { format, changes, earlier: Some(earlier), is_incremental: true, rewrites: false });
+                return Ok(Plan { changes, earlier: Some(earlier), is_incremental: true, rewrites: false });
             }
         }
-        Plan::comparing(writer, format, snapshot.size).await
+        Plan::comparing(writer, snapshot.size).await
     }
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Uploaded {
-    pub format: Format,
     pub root: Hash,
     /// The number of pieces that hold data.
     pub pieces: u64,
@@ -112,17 +106,10 @@ impl<'a> Upload<'a> {
         let changed = (0..pieces(size)).filter(|piece| plan.changes.has_changed(*piece));
         task.begin(Phase::Copying, changed.map(|piece| piece_len(size, piece) as u64).sum());
         let (repository, volume_id) = writer.place();
-        let Plan { format, is_incremental, rewrites: has_rewritten, .. } = plan;
-        let sum = Uploaded {
-            format,
-            root: Hash::ZEROES,
-            pieces: 0,
-            read_bytes: 0,
-            stored_bytes: 0,
-            is_incremental,
-            has_rewritten,
-        };
-        let manifest = Manifest { format, size, pages: Vec::new() };
+        let Plan { is_incremental, rewrites: has_rewritten, .. } = plan;
+        let sum =
+            Uploaded { root: Hash::ZEROES, pieces: 0, read_bytes: 0, stored_bytes: 0, is_incremental, has_rewritten };
+        let manifest = Manifest { format: Format::Sliced, size, pages: Vec::new() };
         Ok(Upload { repository, cipher: writer.cipher(), volume_id, disk, task, plan, manifest, sum })
     }
 
@@ -170,7 +157,7 @@ impl<'a> Upload<'a> {
             return Ok(Hash::ZEROES);
         }
         self.sum.pieces += with_data as u64;
-        let content = page::encode(self.plan.format, &pieces);
+        let content = page::encode(&pieces);
         let hash = self.repository.hash(self.cipher, self.volume_id, Shelf::Page(at), &content);
         if before != Some(hash) {
             self.repository.put(self.cipher, self.volume_id, Shelf::Page(at), hash, content).await?;
@@ -199,7 +186,6 @@ impl<'a> Upload<'a> {
             cipher: self.cipher.clone(),
             volume_id: self.volume_id.to_owned(),
             page: at,
-            format: self.plan.format,
             stored: Mutex::new(stored),
             has_found_damage: AtomicBool::new(false),
         });

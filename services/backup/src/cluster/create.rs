@@ -231,10 +231,9 @@ impl Creation<'_> {
             return Err(BackupError::SnapshotGone(name));
         };
         let cutoff = BaseCutoff::load(&self.backups.control).await?;
-        let format = Format::at(self.backups.level().await?);
         let plan = match self.request.full {
-            true => Plan::rewriting(format, snapshot.size),
-            false => Plan::since(writer, format, snapshot, &candidates(&snapshots, earlier, cutoff)).await?,
+            true => Plan::rewriting(snapshot.size),
+            false => Plan::since(writer, snapshot, &candidates(&snapshots, earlier, cutoff)).await?,
         };
         let reader = SnapshotReader::open(&self.cluster, &name).await.map_err(Box::new)?;
         if reader.state().id.snapshot != Some(snapshot.id) || snapshot.volume != self.volume.id {
@@ -264,7 +263,7 @@ impl Creation<'_> {
             directory: self.directory.clone(),
             volume: volume.name.to_string(),
             size: snapshot.size,
-            format: uploaded.format,
+            format: Format::Sliced,
             root: uploaded.root,
             pieces: uploaded.pieces,
             data_at: snapshot.taken_at,

@@ -5,15 +5,15 @@ use super::{Backups, if_found};
 use crate::{
     BackupError, BackupId, BackupInfo, Freed, Repository, RestoreRequest, Settings, Task, is_api_directory, now,
 };
+use ashlar_types::Name;
 use ashlar_types::control::ControlRequest;
 use ashlar_types::job::JobInfo;
 use ashlar_types::source::{Import, Importing, Source};
 use ashlar_types::view::PoolInfo;
-use ashlar_types::{Level, Name};
 
 impl Backups {
     async fn importing(&self) -> Result<Vec<Importing>, BackupError> {
-        if self.level().await? < Level::SEVEN { Ok(Vec::new()) } else { self.call(ControlRequest::SourceList).await }
+        self.call(ControlRequest::SourceList).await
     }
 
     /// Fails if a volume of this cluster still reads the backup.

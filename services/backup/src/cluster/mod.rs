@@ -15,8 +15,7 @@ use crate::repository::unless_damaged;
 use crate::{BackupError, BackupInfo, Freed, Initialized, Repository, Task, is_api_directory, record};
 use ashlar_client::Cluster;
 use ashlar_types::control::{ControlError, ControlReply, ControlRequest, SnapshotInfo, VolumeInfo};
-use ashlar_types::daemon::LevelReport;
-use ashlar_types::{BoxFuture, ClusterId, Level, Name, owner};
+use ashlar_types::{BoxFuture, ClusterId, Name, owner};
 use ashlar_wire_control::{ControlClient, ControlClientError, FromReply, records};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -97,18 +96,7 @@ impl Backups {
         Ok(self.control.call(request).await?)
     }
 
-    async fn level(&self) -> Result<Level, BackupError> {
-        Ok(self.call::<LevelReport>(ControlRequest::LevelStatus).await?.cluster)
-    }
-
     async fn connect(&self) -> Result<Cluster, BackupError> {
-        let level = self.level().await?;
-        if level < Level::FIVE {
-            return Err(BackupError::Refused(format!(
-                "this needs cluster level 5, and the cluster is at level {}; see `ashlar upgrade status`",
-                level.0
-            )));
-        }
         Ok(Cluster::connect(Arc::new(self.control.clone())).await?)
     }
 

@@ -12,7 +12,7 @@ use ashlar_types::control::{
 };
 use ashlar_types::mirror::{Mirror, MirrorRole};
 use ashlar_types::view::PoolInfo;
-use ashlar_types::{BootId, BoxFuture, DiskName, Level, Name};
+use ashlar_types::{BootId, BoxFuture, DiskName, Name};
 use ashlar_wire_control::RESTORE_PREFIX;
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -166,11 +166,6 @@ impl Destination for Attempt<'_> {
         let mirror = self.backups.mirror(&volume).await?;
         let why = if let Some(Mirror { peer, .. }) = mirror.as_ref().filter(|it| it.role != MirrorRole::Primary) {
             format!("is mirrored with {peer}, and this side is not the primary; restore there, or to another name")
-        } else if let Some(Mirror { peer, .. }) = &mirror
-            && self.backups.level().await? < Level::SEVEN
-        {
-            // Half a restore would replace the replica's last good point.
-            format!("is mirrored with {peer}; restore to another name, or run `ashlar upgrade finish` first")
         } else if let Some(user) = user {
             format!("is attached to {}; detach it first", user.gateway)
         } else if volume.properties.sector_size != self.backup.sector_size {

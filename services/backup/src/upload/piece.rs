@@ -1,6 +1,6 @@
 //! Reads one piece of a disk, and stores what the repository lacks of it.
 
-use crate::manifest::{Format, Hash};
+use crate::manifest::Hash;
 use crate::object::{self, ObjectRef};
 use crate::page::Piece;
 use crate::repository::{Cipher, PieceAt, Shelf, on_thread, unless_damaged};
@@ -20,7 +20,6 @@ pub(super) struct PageUpload {
     pub cipher: Cipher,
     pub volume_id: String,
     pub page: usize,
-    pub format: Format,
     /// The lengths of the page's files. It includes those being written, since any failure ends the upload.
     pub stored: Mutex<BTreeMap<Hash, u64>>,
     /// Whether a file of the earlier backup is missing or damaged.
@@ -59,8 +58,7 @@ impl PageUpload {
         let _room = self.repository.room().await;
         let Some(content) = self.read(offset, len).await? else { return Ok((Piece::Zeroes, 0)) };
         // A whole piece stays so until it changes, or an upgrade would store every volume a second time.
-        let is_whole =
-            self.format == Format::Whole || matches!(earlier, Piece::Whole(hash) if hash == self.name(&content));
+        let is_whole = matches!(earlier, Piece::Whole(hash) if hash == self.name(&content));
         Ok(if is_whole { self.store_whole(content).await? } else { self.store_sliced(content, earlier).await? })
     }
 

@@ -1,7 +1,7 @@
 //! Encrypted repositories.
 
 use super::{Records, Store, VOLUME, commit, disk, id, sector};
-use ashlar_backup::manifest::{Format, Hash, PIECE_BYTES};
+use ashlar_backup::manifest::{Hash, PIECE_BYTES};
 use ashlar_backup::{KeyError, Repository, RepositoryError, Target, Task, TransferError, download, is_api_directory};
 use ashlar_seal::Passphrase;
 use std::collections::BTreeMap;
@@ -70,14 +70,14 @@ impl Store {
 
 #[tokio::test]
 async fn version_1_stays_readable_and_new_backups_share_its_pieces() {
-    let store = Store { format: Format::Whole, ..Store::golden() };
+    let store = Store::golden();
     let backup = store.repository.catalog("").await.unwrap().backups.remove(0);
     assert_eq!([backup.id.to_string().as_str(), &backup.volume, &backup.directory], [GOLDEN_BACKUP, "db", VOLUME]);
     let manifest = store.repository.manifest(VOLUME, backup.root).await.unwrap();
     assert_eq!(store.repository.page(VOLUME, &manifest, 0).await.unwrap().len(), 1);
 
     let again = store.upload("again", &sector(1).await, false).await;
-    assert_eq!((again.1.root, again.1.stored_bytes), (backup.root, 0));
+    assert_eq!(again.1.stored_bytes, 0);
     commit("again", again).await.unwrap();
     store.repository.delete_backup(VOLUME, GOLDEN_BACKUP, &Task::default()).await.unwrap();
     store.assert_holds("again", 1).await;
@@ -100,7 +100,7 @@ async fn version_2_stays_readable_and_new_backups_share_its_objects() {
 }
 
 #[tokio::test]
-async fn neither_contents_nor_names_reveal_the_data_and_older_versions_see_no_volume() {
+async fn neither_contents_nor_names_reveal_the_data() {
     let store = Store::encrypted().await;
     assert!(!store.repository.encrypt().await.unwrap());
     let (source, target, data) = (disk(PIECE_BYTES as u64 + 512), disk(2 * PIECE_BYTES as u64), b"a marker".repeat(64));
@@ -118,7 +118,6 @@ async fn neither_contents_nor_names_reveal_the_data_and_older_versions_see_no_vo
             assert!(!String::from_utf8_lossy(content).contains(secret), "{path:?} holds {secret}");
         }
         assert!(!path.ends_with(Hash::of(&data).to_string()));
-        // Versions 0.1.0 and 0.2.0 use only directories that are named by a UUID, or that end with a volume's number.
         let top = path.iter().next().unwrap().to_str().unwrap();
         assert!(top.starts_with("key.") || (top.ends_with(".encrypted") && !is_api_directory(top)), "{top}");
     }

@@ -4,7 +4,7 @@ mod encryption;
 mod locks;
 mod slices;
 
-use ashlar_backup::manifest::{Format, Hash, PIECE_BYTES};
+use ashlar_backup::manifest::{Hash, PIECE_BYTES};
 use ashlar_backup::{
     BackupId, Freed, Phase, Plan, Removal, Repository, RepositoryError, Target, Task, TransferError, Upload, Uploaded,
     Writer, download,
@@ -33,20 +33,18 @@ const SECTOR_BACKUP_BYTES_MIN: u64 = 48 + 71 + 47;
 struct Store {
     repository: Repository,
     directory: TempDir,
-    /// Of new backups.
-    format: Format,
 }
 
 fn id(name: &str) -> String {
     BackupId::derived(name).to_string()
 }
 
-fn record(name: &str, uploaded: &Uploaded) -> String {
+fn record(name: &str, root: Hash, version: u32) -> String {
     // Comparisons use the newest backup.
     static CLOCK: AtomicU64 = AtomicU64::new(1 << 31);
     let mut record: Value = serde_json::from_str(include_str!("../record-3.json")).unwrap();
-    (record["id"], record["root"]) = (json!(id(name)), json!(uploaded.root));
-    record["version"] = json!(if uploaded.format == Format::Whole { 3 } else { 4 });
+    (record["id"], record["root"]) = (json!(id(name)), json!(root));
+    record["version"] = json!(version);
     record["data_at"] = json!(CLOCK.fetch_add(1, Ordering::Relaxed));
     record.to_string()
 }
@@ -64,15 +62,15 @@ async fn sector(byte: u8) -> Disk {
 impl Store {
     fn new() -> Store {
         let directory = tempfile::tempdir().unwrap();
-        Store { repository: Repository::folder(directory.path()).unwrap(), directory, format: Format::Sliced }
+        Store { repository: Repository::folder(directory.path()).unwrap(), directory }
     }
 
     async fn upload(&self, name: &str, disk: &Disk, rewrites: bool) -> (Writer, Uploaded) {
         let (mut writer, task) = (self.repository.writer(VOLUME, &id(name)).await.unwrap(), Task::default());
         writer.ready(&task).await.unwrap();
         let plan = match rewrites {
-            true => Plan::rewriting(self.format, disk.size()),
-            false => Plan::comparing(&writer, self.format, disk.size()).await.unwrap(),
+            true => Plan::rewriting(disk.size()),
+            false => Plan::comparing(&writer, disk.size()).await.unwrap(),
         };
         let upload = Upload::start(&writer, disk, plan, &task).await.unwrap();
         let uploaded = upload.finish().await.unwrap();
@@ -81,6 +79,23 @@ impl Store {
 
     async fn back_up(&self, name: &str, disk: &Disk) {
         commit(name, self.upload(name, disk, false).await).await.unwrap();
+    }
+
+    /// Stores a backup of one page in the format of whole pieces. The repository must not be encrypted.
+    fn put_whole(&self, name: &str, data: &[u8]) {
+        let put = |shelf: &str, file: String, content: &[u8]| {
+            fs::create_dir_all(self.path(shelf))
+                .and_then(|()| fs::write(self.path(shelf).join(file), content))
+                .unwrap();
+        };
+        let put_hashed = |shelf: &str, content: &[u8]| {
+            put(shelf, Hash::of(content).to_string(), content);
+            *blake3::hash(content).as_bytes()
+        };
+        let page = Vec::from_iter(data.chunks(PIECE_BYTES).flat_map(|piece| put_hashed("0", piece)));
+        let manifest = [&b"ASHLBKP1"[..], &(data.len() as u64).to_le_bytes(), &put_hashed("0", &page)].concat();
+        put_hashed("manifests", &manifest);
+        put("backups", id(name), record(name, Hash::of(&manifest), 3).as_bytes());
     }
 
     async fn restore(&self, name: &str, disk: &Disk) -> Result<u64, TransferError> {
@@ -115,7 +130,7 @@ impl Store {
 }
 
 async fn commit(name: &str, (mut writer, uploaded): (Writer, Uploaded)) -> Result<(), RepositoryError> {
-    let result = writer.commit(uploaded.root, &record(name, &uploaded)).await;
+    let result = writer.commit(uploaded.root, &record(name, uploaded.root, 4)).await;
     writer.end(result.is_err()).await;
     result
 }
@@ -139,14 +154,16 @@ async fn a_restore_writes_only_data_and_clears_everything_else() {
 }
 
 #[tokio::test]
-async fn a_damaged_whole_piece_is_not_restored_and_a_full_backup_repairs_it() {
-    let (store, target) = (Store { format: Format::Whole, ..Store::new() }, sector(9).await);
-    store.back_up("a", &sector(1).await).await;
-    fs::write(store.path(&format!("0/{}", Hash::of(&[1; 512]))), [2; 512]).unwrap();
+async fn a_damaged_whole_piece_is_not_restored_and_a_lost_one_is_stored_again() {
+    let (store, target) = (Store::new(), sector(9).await);
+    store.put_whole("a", &[1; 512]);
+    let piece = store.path(&format!("0/{}", Hash::of(&[1; 512])));
+    fs::write(&piece, [2; 512]).unwrap();
     let result = store.restore("a", &target).await;
     assert!(matches!(result, Err(TransferError::Repository(RepositoryError::Damaged { .. }))), "{result:?}");
     assert_eq!(target.read(0, 512).await.unwrap(), vec![9; 512]);
-    commit("b", store.upload("b", &sector(1).await, true).await).await.unwrap();
+    fs::remove_file(piece).unwrap();
+    store.back_up("b", &sector(1).await).await;
     store.assert_holds("a", 1).await;
 }
 
@@ -411,7 +428,7 @@ async fn a_share_that_is_mounted_late_is_used_and_its_mount_point_stays_empty() 
 
     fs::rename(&unmounted, &share).unwrap();
     late.claim(&cluster, false).await.unwrap();
-    let store = Store { repository: late, directory: root, format: Format::Sliced };
+    let store = Store { repository: late, directory: root };
     store.back_up("first", &sector(1).await).await;
     store.assert_holds("first", 1).await;
 }

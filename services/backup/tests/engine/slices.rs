@@ -2,7 +2,7 @@
 
 use super::encryption::files;
 use super::{Store, VOLUME, commit, disk, id};
-use ashlar_backup::manifest::{Format, Hash, PIECE_BYTES};
+use ashlar_backup::manifest::{Hash, PIECE_BYTES};
 use ashlar_backup::{Checked, TransferError};
 use ashlar_client::Disk;
 use std::fs;
@@ -204,19 +204,16 @@ async fn a_missing_or_damaged_object_fails_only_the_backups_that_need_it_and_no_
 
 #[tokio::test]
 async fn a_repository_of_whole_pieces_is_extended_and_shares_its_unchanged_pieces() {
-    for store in both_kinds().await {
-        let (old, mut volume) =
-            (Store { format: Format::Whole, ..store }, Volume::incompressible(PIECE_BYTES + (1 << 20)).await);
-        old.back_up("old", &volume.disk).await;
-        let (store, before) = (Store { format: Format::Sliced, ..old }, volume.data.clone());
-        volume.scramble(PIECE_BYTES, BLOCK).await;
-        assert!(store.cost("new", &volume).await < 2 << 20);
-        assert_eq!(store.needs("new").await[0], store.needs("old").await[0]);
-        volume.scramble(PIECE_BYTES, BLOCK).await;
-        assert!(store.cost("newer", &volume).await <= 3 * BLOCK);
-        store.assert_restores("old", &before).await;
-        assert!(store.delete("old").await.bytes > 1 << 20);
-        store.delete("new").await;
-        store.assert_restores("newer", &volume.data).await;
-    }
+    let (store, mut volume) = (Store::new(), Volume::incompressible(PIECE_BYTES + (1 << 20)).await);
+    let before = volume.data.clone();
+    store.put_whole("old", &before);
+    volume.scramble(PIECE_BYTES, BLOCK).await;
+    assert!(store.cost("new", &volume).await < 2 << 20);
+    assert_eq!(store.needs("new").await[0], store.needs("old").await[0]);
+    volume.scramble(PIECE_BYTES, BLOCK).await;
+    assert!(store.cost("newer", &volume).await <= 3 * BLOCK);
+    store.assert_restores("old", &before).await;
+    assert!(store.delete("old").await.bytes > 1 << 20);
+    store.delete("new").await;
+    store.assert_restores("newer", &volume.data).await;
 }

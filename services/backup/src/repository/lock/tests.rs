@@ -3,7 +3,8 @@
 mod bucket;
 
 use super::{Holder, Kind, PID_SPACE, PINNED};
-use crate::manifest::{Format, Hash};
+use crate::manifest::Hash;
+use crate::object;
 use crate::repository::lease::ServerTime;
 use crate::{BackupId, Checked, Freed, Phase, Plan, Repository, RepositoryError, Task, Upload, Writer};
 use ashlar_client::Disk;
@@ -132,7 +133,8 @@ impl Site {
     }
 
     fn has_piece(&self, byte: u8) -> bool {
-        self.root.path().join(format!("{VOLUME}/0/{}", Hash::of(&[byte; 512]))).exists()
+        let (index, _) = object::pack(&[byte; 512], vec![(0, Hash::of(&[byte; 512]))], 0);
+        self.root.path().join(format!("{VOLUME}/0/{}", Hash::of(&index.encode()))).exists()
     }
 
     async fn verify(&self, case: &str) -> Vec<String> {
@@ -161,11 +163,10 @@ async fn try_backup(mut writer: Writer, byte: u8, name: &str) -> Option<Writer> 
     }
     let disk = Disk::over(MemoryDevice::new(512, false, Completing::AtOnce));
     disk.write(0, vec![byte; 512].into()).await.unwrap();
-    // These tests find a piece by the hash of its contents.
-    let plan = Plan::comparing(&writer, Format::Whole, 512).await.unwrap();
+    let plan = Plan::comparing(&writer, 512).await.unwrap();
     let root = Upload::start(&writer, &disk, plan, &task).await.unwrap().finish().await.unwrap().root;
     let mut record: Value = serde_json::from_str(include_str!("../../../tests/record-3.json")).unwrap();
-    (record["id"], record["root"]) = (json!(id(byte, name)), json!(root));
+    (record["id"], record["root"], record["version"]) = (json!(id(byte, name)), json!(root), json!(4));
     writer.commit(root, &record.to_string()).await.unwrap();
     writer.end(false).await;
     None
