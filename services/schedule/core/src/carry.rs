@@ -7,7 +7,7 @@ use crate::{Host, RequestError, reads};
 use ashlar_schedule_types::{Invalid, Origin, Policy, Schedule, ScheduleId, Stored, Target};
 use ashlar_types::control::{ControlRequest, VolumeInfo};
 use ashlar_types::mirror::{Mirror, MirrorAction, MirrorRole};
-use ashlar_types::{ClusterId, Level, Name, StableId, VolumeId};
+use ashlar_types::{ClusterId, Name, StableId, VolumeId};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -48,7 +48,6 @@ pub struct Exchange {
 
 struct Site {
     own_note: String,
-    level: Level,
     schedules: Vec<Stored>,
     mirrors: Vec<Mirror>,
     volumes: BTreeMap<VolumeId, VolumeInfo>,
@@ -65,8 +64,7 @@ pub async fn exchange(host: &impl Host, cluster: ClusterId) -> Result<Exchange, 
     let volumes = if needs_volumes { reads::volumes(host).await? } else { Vec::new() };
     let mut report = Exchange { cost: mirrors.len() + volumes.len(), ..Exchange::default() };
     let volumes = volumes.into_iter().map(|volume| (volume.id, volume)).collect();
-    let level = if has_notes { host.level().await? } else { Level::FIVE };
-    let site = Site { own_note: format!("{NOTE_PREFIX}{cluster}"), level, schedules, mirrors, volumes };
+    let site = Site { own_note: format!("{NOTE_PREFIX}{cluster}"), schedules, mirrors, volumes };
 
     let now = host.now();
     let received = site.receive(now, &mut report.problems);
@@ -89,7 +87,7 @@ impl Site {
         if mirror.role != MirrorRole::Primary {
             return None;
         }
-        // Pools belong to one site, and an older peer could not read a note that has a tiering schedule.
+        // A tiering schedule names pools, which belong to one site.
         let carried = self.schedules.iter().filter(|stored| !stored.schedule.is_tiering());
         let entries = carried.filter_map(|Stored { schedule, .. }| {
             let is_covered = |at: &usize| self.member(mirror, *at).is_some_and(|volume| schedule.target.covers(volume));
@@ -153,8 +151,7 @@ impl Site {
                     problems.insert(format!("{}: the schedules sent by {} are unreadable", mirror.name, mirror.peer));
                     Vec::new()
                 });
-                for mut entry in entries {
-                    entry.policy = entry.policy.at_level(self.level);
+                for entry in entries {
                     let members = entry.members.iter().filter(|_| mirror.role == MirrorRole::Primary);
                     let members: Vec<_> =
                         members.filter_map(|at| Some(self.member(mirror, *at)?.stable_id())).collect();

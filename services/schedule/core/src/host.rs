@@ -4,9 +4,9 @@
 
 use crate::tiering::Space;
 use ashlar_schedule_types::Schedule;
+use ashlar_types::Name;
 use ashlar_types::control::{ControlError, ControlReply, ControlRequest, ScheduledSnapshot, VolumeInfo};
 use ashlar_types::lock::Lock;
-use ashlar_types::{Level, Name};
 use ashlar_wire_control::{ControlClientError, FromReply};
 
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -51,8 +51,6 @@ pub trait Metadata {
     async fn call<T: FromReply>(&self, request: ControlRequest) -> Result<T, RequestError> {
         Ok(T::from_reply(self.request(request).await?)?)
     }
-
-    async fn level(&self) -> Result<Level, RequestError>;
 
     /// Waits long enough for a transaction of the volume API, which every change of records makes start again.
     async fn give_way(&self);

@@ -1,11 +1,11 @@
-//! Keeps the records of the volumes' protection up to date (docs/guide/protection.md). It stores nothing below level 6.
+//! Keeps the records of the volumes' protection up to date (docs/guide/protection.md).
 
 use crate::{Host, Metadata, Repository, RequestError, reads};
 use ashlar_schedule_types::protection::{Assessment, Entry, Facts, StoredEntry, Summary, TenantBackup};
 use ashlar_types::control::{ControlRequest, VolumeInfo, VolumeState};
 use ashlar_types::lock::Lock;
 use ashlar_types::records::{Condition, RecordKey, RecordsChange};
-use ashlar_types::{Level, Name, StableId};
+use ashlar_types::{Name, StableId};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Entries in one log entry, whose audit record lists their keys.
@@ -39,18 +39,13 @@ pub enum BackupEvent {
 pub async fn list(service: &impl Metadata, now: u64) -> Result<Assessment, RequestError> {
     let mut facts = read_facts(service, &Facts::LIST_PREFIXES).await?;
     facts.snapshots = service.call(ControlRequest::SnapshotList { volume: None }).await?;
-    if service.level().await? >= Level::SEVEN {
-        facts.locks = reads::locks(service, None).await?;
-        facts.imports = service.call(ControlRequest::SourceList).await?;
-    }
+    facts.locks = reads::locks(service, None).await?;
+    facts.imports = service.call(ControlRequest::SourceList).await?;
     Ok(facts.assess(now))
 }
 
 /// Stores what covers each volume, and the summary. Writes nothing without news. Returns the number of volumes.
 pub async fn survey(service: &impl Metadata, now: u64) -> Result<usize, RequestError> {
-    if service.level().await? < Level::SIX {
-        return Ok(0);
-    }
     let mut facts = read_facts(service, &Facts::PREFIXES).await?;
     let Assessment { volumes, summary } = facts.assess(now);
     let mut changes = Vec::new();
@@ -115,7 +110,7 @@ pub async fn accept(
 
 /// Records events in their order.
 pub async fn record(service: &impl Metadata, events: &[(StableId, BackupEvent)]) -> Result<(), RequestError> {
-    if events.is_empty() || service.level().await? < Level::SIX {
+    if events.is_empty() {
         return Ok(());
     }
     let mut by_volume: BTreeMap<StableId, Vec<BackupEvent>> = BTreeMap::new();
@@ -161,9 +156,6 @@ async fn record_batch(service: &impl Metadata, batch: &[(StableId, Vec<BackupEve
 /// finds differences. Returns the number of volumes.
 pub async fn inspect(host: &impl Host) -> Result<usize, RequestError> {
     let Some(repository) = host.repository() else { return Ok(0) };
-    if host.level().await? < Level::SIX {
-        return Ok(0);
-    }
     let mut volumes = reads::volumes(host).await?;
     volumes.retain(|volume| volume.state != VolumeState::Deleting);
     let mut of_tenants: BTreeMap<String, Vec<TenantBackup>> = BTreeMap::new();
@@ -255,9 +247,7 @@ async fn read_facts(service: &impl Metadata, prefixes: &[&str]) -> Result<Facts,
             facts.add_record(&record);
         }
     }
-    if service.level().await? >= Level::FIVE {
-        facts.mirrors = reads::mirrors(service).await?;
-    }
+    facts.mirrors = reads::mirrors(service).await?;
     facts.volumes = reads::volumes(service).await?;
     Ok(facts)
 }

@@ -53,7 +53,7 @@ pub async fn snapshots(
     service.call(ControlRequest::ScheduledList { schedule, volumes }).await
 }
 
-/// The locked snapshots of one volume, or of all. It needs level 7.
+/// The locked snapshots of one volume, or of all.
 pub(crate) async fn locks(service: &impl Metadata, volume: Option<&Name>) -> Result<Vec<LockedSnapshot>, RequestError> {
     let (mut all, mut after) = (Vec::new(), None);
     loop {

@@ -5,13 +5,13 @@ use crate::{Host, RequestError, Selection, moves, select, tiering};
 use ashlar_schedule_types::{Action, Invalid, Outcome, Schedule, Stored, Zone};
 use ashlar_types::control::{ControlError, ControlRequest, RunId, SCHEDULED_VOLUMES_MAX, VolumeInfo};
 use ashlar_types::view::PoolInfo;
-use ashlar_types::{Level, Name, StableId, VolumeId};
+use ashlar_types::{Name, StableId, VolumeId};
 use ashlar_wire_control::records::Changed;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The snapshots that are taken at a time, since each of them briefly delays its volume's writes.
 const BATCH_UNITS: usize = 32;
-/// From level 7, a large cluster takes one for each so many PGs, because each round of views and reports takes longer.
+/// A large cluster takes one for each so many PGs, because each round of views and reports takes longer.
 const PGS_PER_UNIT: usize = 4;
 /// Each change of records is audited and makes the volume API's transactions retry, so events are stored in batches.
 const EVENTS_MAX: usize = 200;
@@ -42,8 +42,6 @@ pub(crate) struct Attempt<'a, H> {
     pub(crate) expired: u64,
     /// Cleared after a timeout, so that unreachable OSDs delay the other volumes only once.
     pub(crate) detects_changes: bool,
-    /// Whether one request can take the snapshots of several units.
-    pub(crate) shares_entries: bool,
     /// What has happened to backups since `recorded_at`.
     pub(crate) events: Vec<(StableId, BackupEvent)>,
     pub(crate) recorded_at: u64,
@@ -69,7 +67,6 @@ pub async fn run(host: &impl Host, mut stored: Stored) -> Result<Option<Outcome>
             statuses: BTreeMap::new(),
             expired: 0,
             detects_changes: true,
-            shares_entries: false,
             events: Vec::new(),
             recorded_at: host.now(),
         };
@@ -133,8 +130,7 @@ impl<H: Host> Attempt<'_, H> {
 
     async fn protect(&mut self, units: &[Unit<'_>]) -> Result<(), RequestError> {
         let mut batch_units = BATCH_UNITS;
-        self.shares_entries = units.len() > 1 && self.host.level().await? >= Level::SEVEN;
-        if self.shares_entries && units.len() > BATCH_UNITS {
+        if units.len() > BATCH_UNITS {
             let pools: Vec<PoolInfo> = self.host.call(ControlRequest::PoolList).await?;
             let pgs: usize = pools.iter().map(|pool| pool.pg_count as usize).sum();
             batch_units = (pgs / PGS_PER_UNIT).clamp(BATCH_UNITS, SCHEDULED_VOLUMES_MAX);

@@ -5,7 +5,7 @@ use ashlar_schedule_types::{Failure, Target};
 use ashlar_types::control::{ControlRequest, DiskMode, VolumeInfo, VolumeState};
 use ashlar_types::mirror::MirrorRole;
 use ashlar_types::view::PoolInfo;
-use ashlar_types::{Level, Name, VolumeId};
+use ashlar_types::{Name, VolumeId};
 use ashlar_wire_control::Overwrites;
 use std::collections::BTreeSet;
 
@@ -23,9 +23,8 @@ pub async fn select(service: &impl Metadata, target: &mut Target) -> Result<Sele
     let mut covered = reads::volumes(service).await?;
     let flaws = target.flaws(&covered);
     covered.retain(|volume| target.covers(volume));
-    let level = service.level().await?;
-    target.refresh_names(&covered, level >= Level::SIX);
-    let overwrites = Overwrites::read(level, |request| service.request(request)).await?;
+    target.refresh_names(&covered);
+    let overwrites = Overwrites::read(|request| service.request(request)).await?;
     let mirrors = reads::mirrors(service).await?;
     let replicas = mirrors.iter().filter(|mirror| mirror.role != MirrorRole::Primary);
     let replicas: BTreeSet<VolumeId> = replicas.flat_map(|mirror| &mirror.members).filter_map(|m| m.volume).collect();

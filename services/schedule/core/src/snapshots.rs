@@ -42,7 +42,7 @@ impl<H: Host> Attempt<'_, H> {
         }
         let (run, name) = (self.run, self.stored.schedule.run_name(self.run.started_at));
         let ids = |units: &[Unit<'_>]| units.iter().copied().flatten().map(|volume| volume.id).collect();
-        if self.shares_entries && wanted.len() > 1 {
+        if wanted.len() > 1 {
             let (name, volumes, taken_at) = (name.clone(), ids(&wanted), self.host.now());
             // A refusal, like a volume that is left out, is explained by the requests below.
             self.refusal_of(ControlRequest::ScheduledCreateEach { run, name, volumes, taken_at }).await?;

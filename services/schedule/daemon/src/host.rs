@@ -4,9 +4,7 @@ use crate::repository::Store;
 use ashlar_client::{Cluster, Observer};
 use ashlar_schedule_core::tiering::Space;
 use ashlar_schedule_core::{Host, Metadata, Repository, RequestError};
-use ashlar_types::Level;
 use ashlar_types::control::{ControlReply, ControlRequest, ScheduledSnapshot};
-use ashlar_types::daemon::LevelReport;
 use ashlar_wire_control::ControlClient;
 use std::error::Error;
 use std::sync::Arc;
@@ -29,10 +27,6 @@ impl Metadata for Service {
         tokio::time::sleep(GIVE_WAY_PAUSE).await;
     }
 
-    async fn level(&self) -> Result<Level, RequestError> {
-        Ok(self.call::<LevelReport>(ControlRequest::LevelStatus).await?.cluster)
-    }
-
     async fn request(&self, request: ControlRequest) -> Result<ControlReply, RequestError> {
         // Boxed, because this large future would be part of every other one.
         Ok(Box::pin(self.0.request_within(request, REQUEST_TIMEOUT)).await?)
@@ -47,10 +41,6 @@ pub(crate) struct Site {
 impl Metadata for Site {
     async fn give_way(&self) {
         self.service.give_way().await;
-    }
-
-    async fn level(&self) -> Result<Level, RequestError> {
-        self.service.level().await
     }
 
     async fn request(&self, request: ControlRequest) -> Result<ControlReply, RequestError> {

@@ -2,9 +2,9 @@
 
 use crate::host::Site;
 use ashlar_runner::{Duty, Kind, Source, Worker};
-use ashlar_schedule_core::{Host, Metadata, RequestError, exchange, protection, reads};
+use ashlar_schedule_core::{Host, RequestError, exchange, protection, reads};
 use ashlar_schedule_types::{Failure, Moves, Outcome, ScheduleId, Stored};
-use ashlar_types::{ClusterId, Level};
+use ashlar_types::ClusterId;
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use std::time::{Duration, Instant};
@@ -34,9 +34,6 @@ enum Task {
 }
 
 pub(crate) async fn run(site: Rc<Site>, cluster: ClusterId, instance: String) {
-    while !site.level().await.is_ok_and(|level| level >= Level::FIVE) {
-        sleep(RETRY_PAUSE).await;
-    }
     let (holder, seconds) = if site.store.is_some() { ("configured", DUTY_SECONDS) } else { ("unconfigured", 0) };
     let repository = Duty::new(site.service.0.clone(), "backup-repository", holder.into(), seconds);
     let duty = Duty::new(site.service.0.clone(), "schedules", instance, DUTY_SECONDS);

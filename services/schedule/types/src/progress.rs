@@ -32,7 +32,7 @@ pub struct Progress {
     /// A metadata backup was saved encrypted, so a leader without a passphrase must not save one.
     #[serde(default, skip_serializing_if = "is_default")]
     pub is_encrypted: bool,
-    /// An operator has asked for a run outside the schedule's times. From level 6 on.
+    /// An operator has asked for a run outside the schedule's times.
     #[serde(default, skip_serializing_if = "is_default")]
     pub is_requested: bool,
     /// Of a tiering schedule that has run.

@@ -1,6 +1,6 @@
 //! What protects each volume, and what it has lost (docs/guide/protection.md).
 //!
-//! The metadata shows only the present, and a repository is too slow to read for each question. So from level 6 on,
+//! The metadata shows only the present, and a repository is too slow to read for each question. So
 //! every volume that has been protected has an [`Entry`] with what covered it and what is known of its backups. Health
 //! checks read only the [`Summary`].
 

@@ -18,10 +18,9 @@ pub struct Retention {
     pub daily: u32,
     pub weekly: u32,
     pub monthly: u32,
-    /// From level 6 on.
     #[serde(default, skip_serializing_if = "is_default")]
     pub yearly: u32,
-    /// Each run locks the newest copies, which then stay whatever the rules say. From level 7 on.
+    /// Each run locks the newest copies, which then stay whatever the rules say.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub lock: Option<LockRule>,
 }

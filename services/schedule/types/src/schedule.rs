@@ -2,7 +2,7 @@
 
 use crate::{Failure, Invalid, Progress, Retention, ScheduleId, Tiering, Timing, Zone};
 use ashlar_types::control::{DiskMode, VolumeInfo};
-use ashlar_types::{Level, Name, PoolId, StableId};
+use ashlar_types::{Name, PoolId, StableId};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -37,10 +37,10 @@ pub struct Policy {
     pub zone: String,
     pub keep: Retention,
     pub paused: bool,
-    /// A run verifies a volume's newest backup if the last verification is this many seconds old. From level 6 on.
+    /// A run verifies a volume's newest backup if the last verification is this many seconds old.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub verify: Option<u64>,
-    /// Set exactly for [`Action::Migration`]. From level 6 on.
+    /// Set exactly for [`Action::Migration`].
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub tiering: Option<Tiering>,
 }
@@ -50,17 +50,6 @@ impl Policy {
     pub fn kept(&self) -> String {
         self.tiering.as_ref().map_or_else(|| self.keep.to_string(), |it| format!("idle volumes in {}", it.cheap.name))
     }
-
-    /// Without the settings that need a higher level.
-    pub fn at_level(mut self, level: Level) -> Policy {
-        if level < Level::SIX {
-            (self.keep.yearly, self.verify) = (0, None);
-        }
-        if level < Level::SEVEN {
-            self.keep.lock = None;
-        }
-        self
-    }
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -68,7 +57,7 @@ impl Policy {
 pub enum Action {
     Snapshot,
     Backup,
-    /// Tiering. Older versions cannot read this variant, so they ignore the whole schedule. From level 6 on.
+    /// Tiering.
     Migration,
 }
 
@@ -85,7 +74,7 @@ pub enum Target {
         id: PoolId,
         name: Name,
     },
-    /// The two pools of a tiering schedule. From level 6 on.
+    /// The two pools of a tiering schedule.
     Pools {
         ids: [PoolId; 2],
     },
@@ -94,7 +83,7 @@ pub enum Target {
         key: String,
         value: Option<String>,
     },
-    /// The volumes that match all of several labels. From level 6 on.
+    /// The volumes that match all of several labels.
     Labels {
         all: Vec<LabelSelector>,
     },
@@ -114,7 +103,7 @@ pub struct Member {
     pub id: StableId,
     /// As of the last run.
     pub name: Name,
-    /// Its last few names before that, since the operator listed it. From level 6 on.
+    /// Its last few names before that, since the operator listed it.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub former: Vec<Name>,
 }
@@ -295,8 +284,8 @@ impl Target {
         }
     }
 
-    /// Updates the names of renamed volumes and pools. `keeps_former` needs level 6.
-    pub fn refresh_names(&mut self, volumes: &[VolumeInfo], keeps_former: bool) {
+    /// Updates the names of renamed volumes and pools.
+    pub fn refresh_names(&mut self, volumes: &[VolumeInfo]) {
         match self {
             Target::Volumes { members, .. } => {
                 let mut members: BTreeMap<_, _> = members.iter_mut().map(|member| (member.id, member)).collect();
@@ -305,10 +294,8 @@ impl Target {
                         members.remove(&volume.stable_id()).filter(|member| member.name != volume.name)
                     {
                         let former = std::mem::replace(&mut member.name, volume.name.clone());
-                        if keeps_former {
-                            member.former.insert(0, former);
-                            member.former.truncate(FORMER_NAMES_MAX);
-                        }
+                        member.former.insert(0, former);
+                        member.former.truncate(FORMER_NAMES_MAX);
                     }
                 }
             }

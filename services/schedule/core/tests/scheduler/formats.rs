@@ -67,16 +67,6 @@ const TIERING: &str = r#"{"id": 7, "name": "s", "origin": null, "target": {"pool
             "expired": 0, "failures": [], "file": null, "moves": {"to_cheap": 1, "to_fast": 2, "waiting": 3}}}}"#;
 
 #[test]
-fn the_names_of_tiering_do_not_change_and_release_0_2_0_cannot_read_them() {
+fn the_names_of_tiering_do_not_change() {
     assert_stable::<Schedule>(TIERING);
-
-    // That release skips unknown fields, and ignores a record that it cannot read.
-    #[derive(Debug, serde::Deserialize)]
-    #[serde(rename_all = "snake_case")]
-    enum ReleasedAction {
-        Snapshot,
-        Backup,
-    }
-    let written = serde_json::to_value(serde_json::from_str::<Schedule>(TIERING).unwrap()).unwrap();
-    serde_json::from_value::<ReleasedAction>(written["policy"]["action"].clone()).unwrap_err();
 }

@@ -3,14 +3,13 @@
 use crate::mirrors::{enable, notes, settle};
 use crate::runs::counts;
 use crate::world::{HOUR, START, World, complete, of, policy, pool};
-use ashlar_mds_core::state::ClusterState;
 use ashlar_schedule_core::protection;
 use ashlar_schedule_types::protection::Coverage;
 use ashlar_schedule_types::{Action, Outcome, Policy, Schedule, ScheduleId, Target, Timing};
 use ashlar_types::control::{ControlReply, ControlRequest as R};
 use ashlar_types::lock::{Lock, LockMode, LockRule, LockTime};
 use ashlar_types::source::{Contents, Import, Source};
-use ashlar_types::{ClusterId, DiskName, Level, SectorSize};
+use ashlar_types::{DiskName, SectorSize};
 use std::collections::BTreeMap;
 
 const DAY: u64 = 24 * HOUR;
@@ -131,16 +130,14 @@ fn a_lock_is_refused_if_it_would_keep_too_many_snapshots() {
 }
 
 #[test]
-fn a_lock_travels_with_a_mirror_and_a_site_below_level_seven_runs_without_it() {
+fn a_lock_travels_with_a_mirror() {
     let east = World::new(1, &["a", "b"]);
     east.create("s", pool(), locking(Action::Snapshot, 3));
     enable(&east, "west", BTreeMap::new());
     settle(&east);
-    for (level, expected) in [(Level::SEVEN, vec![until(3)]), (Level::SIX, vec![])] {
-        let west = World::of(ClusterState::at_level(ClusterId(2), level), &["a", "b"]);
-        enable(&west, "east", notes(&east));
-        assert_eq!(settle(&west), 0);
-        assert_eq!(counts(west.run_at(0, &[])), [2, 0, 0, 0]);
-        assert_eq!(locks(&west, "a"), expected);
-    }
+    let west = World::new(2, &["a", "b"]);
+    enable(&west, "east", notes(&east));
+    assert_eq!(settle(&west), 0);
+    assert_eq!(counts(west.run_at(0, &[])), [2, 0, 0, 0]);
+    assert_eq!(locks(&west, "a"), [until(3)]);
 }

@@ -2,7 +2,6 @@
 
 use crate::runs::counts;
 use crate::world::{HOUR, START, World, complete, of, policy, pool, step};
-use ashlar_mds_core::state::ClusterState;
 use ashlar_schedule_core::protection::BackupEvent;
 use ashlar_schedule_core::{protection, run};
 use ashlar_schedule_types::protection::{Coverage, Standing, Summary};
@@ -10,7 +9,7 @@ use ashlar_schedule_types::{Action, LabelSelector, Policy, Retention, Target, Zo
 use ashlar_types::control::{ControlReply, ControlRequest as R, PropertyChange};
 use ashlar_types::mirror::{MirrorAction, MirrorChange, MirrorId, MirrorSettings};
 use ashlar_types::records::{RecordKey, RecordsChange};
-use ashlar_types::{ClusterId, Level, Name, SnapshotId};
+use ashlar_types::{Name, SnapshotId};
 use serde_json::json;
 
 /// Returns the stored summary.
@@ -65,14 +64,6 @@ fn a_conflict_holds_up_neither_the_later_entries_nor_the_summary() {
     assert_eq!(complete(round), Ok(250));
     assert_eq!((count("protection/"), count(Summary::KEY)), (151, 1), "only the second batch is left out");
     assert_eq!((survey(&world).covered, count("protection/")), (250, 250));
-}
-
-#[test]
-fn nothing_is_stored_at_level_5() {
-    let world = World::new(1, &[]);
-    world.state.replace(ClusterState::at_level(ClusterId(1), Level::FIVE));
-    world.create("s", Target::Label { key: "gold".into(), value: None }, policy(Action::Snapshot, 1));
-    assert_eq!(survey(&world), Summary::default());
 }
 
 #[test]

@@ -11,7 +11,7 @@ use ashlar_types::control::{
 };
 use ashlar_types::lock::{Lock, LockTime};
 use ashlar_types::records::RecordsChange;
-use ashlar_types::{BootId, ClusterId, LayerId, Level, Name, OsdId, PoolId, Revision, SnapshotId, VolumeId};
+use ashlar_types::{BootId, ClusterId, LayerId, Name, OsdId, PoolId, Revision, SnapshotId, VolumeId};
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
 use std::pin::{Pin, pin};
@@ -268,10 +268,6 @@ impl World {
 impl Metadata for World {
     async fn give_way(&self) {
         effect(|| ()).await;
-    }
-
-    async fn level(&self) -> Result<Level, RequestError> {
-        Ok(self.state.borrow().level())
     }
 
     async fn request(&self, mut request: R) -> Result<ControlReply, RequestError> {
