@@ -19,6 +19,11 @@ impl Fault {
         Fault::new(400, message)
     }
 
+    /// A field of a request has a word that is not among those allowed.
+    pub fn invalid_value(field: &str, word: &str) -> Fault {
+        Fault::bad_request(format!("Invalid input for field/attribute {field}. Value: {word:.100}."))
+    }
+
     pub fn unauthorized() -> Fault {
         Fault::new(401, "The request you have made requires authentication.")
     }
@@ -36,8 +41,7 @@ impl Fault {
     /// `what` is absent, or belongs to somebody who shall not be told apart from nobody.
     pub fn not_found(what: &str, id: &str) -> Fault {
         // Bounded: the id is whatever stood in the path.
-        let id: String = id.chars().take(255).collect();
-        Fault::new(404, format!("{what} {id} could not be found."))
+        Fault::new(404, format!("{what} {id:.255} could not be found."))
     }
 
     /// A path or method that the asked microversion doesn't have.

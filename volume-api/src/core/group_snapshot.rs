@@ -1,7 +1,7 @@
 //! Group snapshots: one of each volume of a group, all at one instant. The parts are snapshots like any other, but for that they are
 //! deleted together. The cluster has a snapshot group of the name [`cluster_name`], and so is each part called there.
 
-use super::group::{self, Group, Status, part_id};
+use super::group::{Group, Status, part_id};
 use super::listing::{Listed, Value};
 use super::snapshot::{self, Snapshot};
 use super::task::Work;
@@ -47,10 +47,6 @@ impl Listed for GroupSnapshot {
     const SORTS: &'static [&'static str] =
         &["id", "name", "description", "status", "group_id", "group_type_id", "created_at", "updated_at"];
 
-    fn id(&self) -> &str {
-        &self.id
-    }
-
     fn value(&self, field: &str) -> Value<'_> {
         match field {
             "id" => Value::Text(&self.id),
@@ -76,12 +72,6 @@ impl GroupSnapshot {
 /// In the cluster.
 pub fn cluster_name(id: &str) -> Name {
     Name::new(&format!("group-snapshot-{id}")).expect("a UUID is letters, digits and '-'")
-}
-
-/// A group snapshot that the caller may know of.
-pub fn visible<'a>(state: &'a State, caller: &Caller, id: &str) -> Result<&'a Arc<GroupSnapshot>, Fault> {
-    let found = state.find::<GroupSnapshot>(id)?;
-    if caller.sees(&found.project_id) { Ok(found) } else { Err(Fault::not_found(GroupSnapshot::NAME, id)) }
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -112,7 +102,7 @@ pub fn create(
 ) -> Result<GroupSnapshot, Fault> {
     [&request.name, &request.description].into_iter().flatten().try_for_each(|text| check_text(text))?;
     let state = draft.state();
-    let group: &Group = group::visible(state, caller, &request.group_id)?;
+    let group: &Group = state.visible::<Group>(caller, &request.group_id)?;
     if matches!(group.status, Status::Creating | Status::Deleting) {
         return Err(invalid(format!("A group cannot be snapshotted while it is {}.", group.status.word())));
     }
@@ -157,7 +147,7 @@ pub fn create(
 /// It and its parts are gone at once.
 pub fn delete(draft: &mut Draft<'_>, caller: &Caller, id: &str, there: InCluster) -> Result<(), Fault> {
     let state = draft.state();
-    let whole = visible(state, caller, id)?;
+    let whole = state.visible::<GroupSnapshot>(caller, id)?;
     let is_source =
         |group: &&Arc<Group>| group.status == Status::Creating && group.group_snapshot_id.as_deref() == Some(id);
     let is_settled = matches!(whole.status, Status::Available | Status::Error | Status::ErrorDeleting);
@@ -181,7 +171,7 @@ pub fn delete(draft: &mut Draft<'_>, caller: &Caller, id: &str, there: InCluster
 
 /// What an administrator says that its status is.
 pub fn reset(draft: &mut Draft<'_>, caller: &Caller, id: &str, status: Status) -> Result<(), Fault> {
-    let whole = visible(draft.state(), caller, id)?;
+    let whole = draft.state().visible::<GroupSnapshot>(caller, id)?;
     draft.put(&GroupSnapshot { status, updated_at: Some(draft.now()), ..(**whole).clone() });
     Ok(())
 }

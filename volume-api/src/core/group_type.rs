@@ -2,6 +2,8 @@
 
 use super::group::Group;
 use super::listing::{Listed, Value};
+use super::metadata::is_key;
+use super::named_type::{Fields, NamedType, change, check_name};
 use super::volume::check_text;
 use super::volume_type::Specs;
 use super::{Caller, Document, Draft, Fault, State, Time, scheduler};
@@ -32,12 +34,21 @@ impl Document for GroupType {
     }
 }
 
+impl NamedType for GroupType {
+    const TITLE: &'static str = "Group Type";
+    const EMPTY_UPDATE: &'static str = "Specify group type name, description or a combination thereof.";
+    fn name(&self) -> &str {
+        &self.name
+    }
+    fn fields(&mut self) -> Fields<'_> {
+        let GroupType { name, description, is_public, updated_at, .. } = self;
+        Fields { name, description, is_public, updated_at }
+    }
+}
+
 impl Listed for GroupType {
     const FILTERS: &'static [&'static str] = &[];
     const SORTS: &'static [&'static str] = &["id", "name", "description", "is_public", "created_at", "updated_at"];
-    fn id(&self) -> &str {
-        &self.id
-    }
     fn value(&self, field: &str) -> Value<'_> {
         match field {
             "id" => Value::Text(&self.id),
@@ -79,7 +90,7 @@ pub struct CreateGroupType {
 }
 
 pub fn create(draft: &mut Draft<'_>, id: Uuid, request: &CreateGroupType) -> Result<GroupType, Fault> {
-    check_name(draft.state(), &request.name, None)?;
+    check_name::<GroupType>(draft.state(), &request.name, None)?;
     request.description.as_deref().map_or(Ok(()), check_text)?;
     check_specs(&request.specs)?;
     let group_type = GroupType {
@@ -95,70 +106,16 @@ pub fn create(draft: &mut Draft<'_>, id: Uuid, request: &CreateGroupType) -> Res
     Ok(group_type)
 }
 
-/// `but`: whose name it may be already.
-fn check_name(state: &State, name: &str, but: Option<&str>) -> Result<(), Fault> {
-    if name.trim().is_empty() {
-        return Err(Fault::bad_request("Group type name can not be empty."));
-    }
-    check_text(name)?;
-    match state.all::<GroupType>().any(|other| other.name == name && Some(other.id.as_str()) != but) {
-        true => Err(Fault::conflict(format!("Group Type {name} already exists."))),
-        false => Ok(()),
-    }
-}
-
 fn check_specs(specs: &Specs) -> Result<(), Fault> {
     for (key, value) in specs {
-        let is_key =
-            (1..=255).contains(&key.len()) && key.chars().all(|c| c.is_ascii_alphanumeric() || "-_:.".contains(c));
-        if !is_key {
-            let key: String = key.chars().take(100).collect();
+        if !is_key(key, "-_:.") {
             return Err(Fault::bad_request(format!(
-                "Invalid input: '{key}' is not a valid group spec key: use 1 to 255 letters, digits and '-_:.'."
+                "Invalid input: '{key:.100}' is not a valid group spec key: use 1 to 255 letters, digits and '-_:.'."
             )));
         }
         value.as_deref().map_or(Ok(()), check_text)?;
     }
     Ok(())
-}
-
-/// `None` leaves what is.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct UpdateGroupType {
-    pub name: Option<String>,
-    pub description: Option<String>,
-    pub is_public: Option<bool>,
-}
-
-pub fn update(draft: &mut Draft<'_>, id: &str, update: &UpdateGroupType) -> Result<GroupType, Fault> {
-    if *update == UpdateGroupType::default() {
-        return Err(Fault::bad_request("Specify group type name, description or a combination thereof."));
-    }
-    let state = draft.state();
-    change(draft, id, |group_type| {
-        if let Some(name) = &update.name {
-            check_name(state, name, Some(id))?;
-            group_type.name.clone_from(name);
-        }
-        if let Some(description) = &update.description {
-            check_text(description)?;
-            group_type.description = Some(description.clone());
-        }
-        group_type.is_public = update.is_public.unwrap_or(group_type.is_public);
-        Ok(())
-    })
-}
-
-fn change(
-    draft: &mut Draft<'_>,
-    id: &str,
-    make: impl FnOnce(&mut GroupType) -> Result<(), Fault>,
-) -> Result<GroupType, Fault> {
-    let mut group_type = draft.find::<GroupType>(id)?.clone();
-    make(&mut group_type)?;
-    group_type.updated_at = Some(draft.now());
-    draft.put(&group_type);
-    Ok(group_type)
 }
 
 pub fn delete(draft: &mut Draft<'_>, id: &str) -> Result<(), Fault> {
@@ -173,7 +130,7 @@ pub fn delete(draft: &mut Draft<'_>, id: &str) -> Result<(), Fault> {
 /// Adds to its specs, or replaces the values of those that are there.
 pub fn set_specs(draft: &mut Draft<'_>, id: &str, specs: &Specs) -> Result<(), Fault> {
     check_specs(specs)?;
-    change(draft, id, |group_type| {
+    change::<GroupType>(draft, id, |_, group_type| {
         group_type.specs.extend(specs.clone());
         Ok(())
     })?;
@@ -181,11 +138,12 @@ pub fn set_specs(draft: &mut Draft<'_>, id: &str, specs: &Specs) -> Result<(), F
 }
 
 pub fn unset_spec(draft: &mut Draft<'_>, id: &str, key: &str) -> Result<(), Fault> {
-    change(draft, id, |group_type| group_type.specs.remove(key).map(|_| ()).ok_or_else(|| no_such_spec(id, key)))?;
+    change::<GroupType>(draft, id, |_, group_type| {
+        group_type.specs.remove(key).map(|_| ()).ok_or_else(|| no_such_spec(id, key))
+    })?;
     Ok(())
 }
 
 pub fn no_such_spec(id: &str, key: &str) -> Fault {
-    let key: String = key.chars().take(255).collect();
-    Fault::new(404, format!("Group Type {id} has no specs with key {key}."))
+    Fault::new(404, format!("Group Type {id} has no specs with key {key:.255}."))
 }

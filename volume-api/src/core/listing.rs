@@ -24,11 +24,23 @@ impl Query {
     pub fn flag(&self, name: &str) -> bool {
         self.get(name).is_some_and(is_true)
     }
+
+    pub fn without(&self, names: &[&str]) -> Query {
+        Query(self.0.iter().filter(|(key, _)| !names.contains(&key.as_str())).cloned().collect())
+    }
 }
 
-/// As oslo's strutils read it.
+/// Reads a boolean as oslo's strutils do.
+pub fn parse_flag(text: &str) -> Option<bool> {
+    match text.to_ascii_lowercase().as_str() {
+        "1" | "t" | "true" | "on" | "y" | "yes" => Some(true),
+        "0" | "f" | "false" | "off" | "n" | "no" => Some(false),
+        _ => None,
+    }
+}
+
 pub fn is_true(text: &str) -> bool {
-    matches!(text.trim().to_ascii_lowercase().as_str(), "1" | "t" | "true" | "on" | "y" | "yes")
+    parse_flag(text.trim()) == Some(true)
 }
 
 /// What a document has in a field.
@@ -57,9 +69,14 @@ pub trait Listed {
     const ADMIN_FILTERS: &'static [&'static str] = &[];
     /// By which it is sorted.
     const SORTS: &'static [&'static str];
-    fn id(&self) -> &str;
     /// Of those lists; anything else is `Value::None`.
     fn value(&self, field: &str) -> Value<'_>;
+
+    /// The marker of a page. A kind without the field `id` must override this.
+    fn id(&self) -> &str {
+        let Value::Text(id) = self.value("id") else { unreachable!("a listed document has an id") };
+        id
+    }
 }
 
 #[derive(Debug)]
@@ -114,8 +131,7 @@ pub fn page<T: Listed>(
 }
 
 fn unknown_marker(marker: &str) -> Fault {
-    let marker: String = marker.chars().take(255).collect();
-    Fault::new(404, format!("Marker {marker} could not be found."))
+    Fault::new(404, format!("Marker {marker:.255} could not be found."))
 }
 
 fn number(query: &Query, name: &str) -> Result<Option<usize>, Fault> {
@@ -132,7 +148,7 @@ fn order<T: Listed>(query: &Query) -> Result<Order, Fault> {
     let direction = |text: &str| match text.trim() {
         "asc" => Ok(true),
         "desc" | "" => Ok(false),
-        other => Err(Fault::bad_request(format!("Unknown sort direction {}, must be one of: asc, desc.", cut(other)))),
+        other => Err(Fault::bad_request(format!("Unknown sort direction {other:.100}, must be one of: asc, desc."))),
     };
     let mut order = Order::new();
     if let Some(sort) = query.get("sort") {
@@ -153,7 +169,7 @@ fn order<T: Listed>(query: &Query) -> Result<Order, Fault> {
         }
     }
     match order.iter().find(|(field, _)| !T::SORTS.contains(&field.as_str())) {
-        Some((field, _)) => Err(Fault::bad_request(format!("Invalid sort key: {}", cut(field)))),
+        Some((field, _)) => Err(Fault::bad_request(format!("Invalid sort key: {field:.100}"))),
         None => Ok(order),
     }
 }
@@ -211,7 +227,7 @@ fn filters<T: Listed>(query: &Query, caller: &Caller, version: Microversion) -> 
         false if caller.sees_all() => Ok(None),
         false if version < Microversion(31) => Ok(Some(filters)),
         false => {
-            let names: Vec<String> = unknown.iter().map(|name| cut(name)).collect();
+            let names: Vec<String> = unknown.iter().map(|name| format!("{name:.100}")).collect();
             Err(Fault::bad_request(format!("Invalid filters {} are found in query options.", names.join(","))))
         }
     }
@@ -233,10 +249,7 @@ impl Filter {
 fn equals(value: &Value<'_>, text: &str) -> bool {
     match value {
         Value::None => matches!(text, "None" | "null" | ""),
-        Value::Flag(flag) => {
-            let known = ["1", "t", "true", "on", "y", "yes", "0", "f", "false", "off", "n", "no"];
-            known.contains(&text.to_ascii_lowercase().as_str()) && is_true(text) == *flag
-        }
+        Value::Flag(flag) => parse_flag(text) == Some(*flag),
         Value::Number(number) => text.trim().parse() == Ok(*number),
         Value::Time(time) => parse_time(text) == Some(*time),
         Value::Text(own) => *own == text,
@@ -263,7 +276,7 @@ fn times(text: &str) -> Result<Vec<(String, Time)>, Fault> {
             _ => ("eq", part),
         };
         let time =
-            parse_time(time).ok_or_else(|| Fault::bad_request(format!("Invalid time {} in a filter.", cut(part))))?;
+            parse_time(time).ok_or_else(|| Fault::bad_request(format!("Invalid time {part:.100} in a filter.")))?;
         Ok((op.to_owned(), time))
     };
     text.split(',').map(str::trim).map(part).collect()
@@ -279,7 +292,7 @@ fn parse_time(text: &str) -> Option<Time> {
 
 /// `{'key': 'value'}`, as Python writes a dict; also JSON.
 pub fn pairs(text: &str) -> Result<Vec<(String, String)>, Fault> {
-    let wrong = || Fault::bad_request(format!("{} is not a set of keys and values.", cut(text)));
+    let wrong = || Fault::bad_request(format!("{text:.100} is not a set of keys and values."));
     let inner = text.trim().strip_prefix('{').and_then(|t| t.strip_suffix('}')).ok_or_else(wrong)?;
     let mut words = Vec::new();
     let mut rest = inner.trim_start();
@@ -300,10 +313,6 @@ pub fn pairs(text: &str) -> Result<Vec<(String, String)>, Fault> {
         return Err(wrong());
     }
     Ok(words.chunks(2).map(|pair| (pair[0].clone(), pair[1].clone())).collect())
-}
-
-fn cut(text: &str) -> String {
-    text.chars().take(100).collect()
 }
 
 #[cfg(test)]

@@ -248,7 +248,7 @@ pub fn unmanage_volume(draft: &mut Draft<'_>, caller: &Caller, id: &str) -> Resu
 }
 
 pub fn unmanage_snapshot(draft: &mut Draft<'_>, caller: &Caller, id: &str) -> Result<(), Fault> {
-    let snapshot = snapshot::visible(draft.state(), caller, id)?;
+    let snapshot = draft.state().visible::<Snapshot>(caller, id)?;
     snapshot.check_delete(false)?;
     snapshot::forget(draft, snapshot);
     Ok(())

@@ -112,10 +112,6 @@ impl Listed for Message {
     const SORTS: &'static [&'static str] =
         &["id", "resource_uuid", "resource_type", "event_id", "request_id", "message_level", "created_at"];
 
-    fn id(&self) -> &str {
-        &self.id
-    }
-
     fn value(&self, field: &str) -> Value<'_> {
         match field {
             "id" => Value::Text(&self.id),

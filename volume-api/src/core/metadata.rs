@@ -1,52 +1,89 @@
-//! Keys and values that users give to volumes and snapshots.
+//! The name, the description, and the keys and values that users give to volumes, snapshots and backups.
 
-use super::volume::{Status, check_metadata};
-use super::{Caller, Document, Draft, Fault, Snapshot, State, Time, Volume, snapshot, volume};
+use super::backup::Backup;
+use super::volume::{Status, check_metadata, check_text};
+use super::{Caller, Document, Draft, Fault, Snapshot, Time, Volume};
 use ring::digest::{Context, SHA256};
 use std::collections::BTreeMap;
-use std::sync::Arc;
 
 pub type Metadata = BTreeMap<String, String>;
 
+#[derive(Debug)]
+pub struct Fields<'a> {
+    name: &'a mut Option<String>,
+    description: &'a mut Option<String>,
+    metadata: &'a mut Metadata,
+    updated_at: &'a mut Option<Time>,
+}
+
 pub trait HasMetadata: Document + Clone {
-    fn find<'a>(state: &'a State, caller: &Caller, id: &str) -> Result<&'a Arc<Self>, Fault>;
-    fn metadata(&self) -> &Metadata;
-    /// Refuses while it must stay as it is.
-    fn change(&mut self, metadata: Metadata, now: Time) -> Result<(), Fault>;
+    fn fields(&mut self) -> Fields<'_>;
+
+    /// Refuses an [`Edit`] while the metadata must stay as it is.
+    fn check_editable(&self) -> Result<(), Fault> {
+        Ok(())
+    }
 }
 
 impl HasMetadata for Volume {
-    fn find<'a>(state: &'a State, caller: &Caller, id: &str) -> Result<&'a Arc<Volume>, Fault> {
-        volume::visible(state, caller, id)
+    fn fields(&mut self) -> Fields<'_> {
+        let Volume { name, description, metadata, updated_at, .. } = self;
+        Fields { name, description, metadata, updated_at }
     }
-    fn metadata(&self) -> &Metadata {
-        &self.metadata
-    }
-    fn change(&mut self, metadata: Metadata, now: Time) -> Result<(), Fault> {
-        if matches!(self.status, Status::Maintenance | Status::Uploading) {
-            let status = self.status.word();
-            return Err(Fault::bad_request(format!(
-                "Invalid volume: Its metadata can't be changed while it is {status}."
-            )));
+
+    fn check_editable(&self) -> Result<(), Fault> {
+        if !matches!(self.status, Status::Maintenance | Status::Uploading) {
+            return Ok(());
         }
-        self.metadata = metadata;
-        self.updated_at = Some(now);
-        Ok(())
+        let status = self.status.word();
+        Err(Fault::bad_request(format!("Invalid volume: Its metadata can't be changed while it is {status}.")))
     }
 }
 
 impl HasMetadata for Snapshot {
-    fn find<'a>(state: &'a State, caller: &Caller, id: &str) -> Result<&'a Arc<Snapshot>, Fault> {
-        snapshot::visible(state, caller, id)
+    fn fields(&mut self) -> Fields<'_> {
+        let Snapshot { name, description, metadata, updated_at, .. } = self;
+        Fields { name, description, metadata, updated_at }
     }
-    fn metadata(&self) -> &Metadata {
-        &self.metadata
+}
+
+impl HasMetadata for Backup {
+    fn fields(&mut self) -> Fields<'_> {
+        let Backup { name, description, metadata, updated_at, .. } = self;
+        Fields { name, description, metadata, updated_at }
     }
-    fn change(&mut self, metadata: Metadata, now: Time) -> Result<(), Fault> {
-        self.metadata = metadata;
-        self.updated_at = Some(now);
-        Ok(())
+}
+
+/// What a client changes by PUT. `None` leaves a field as it is, and `Some(None)` clears it.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct UpdateFields {
+    pub name: Option<Option<String>>,
+    pub description: Option<Option<String>>,
+    /// Replaces all keys.
+    pub metadata: Option<Metadata>,
+}
+
+pub fn update<T: HasMetadata>(
+    draft: &mut Draft<'_>,
+    caller: &Caller,
+    id: &str,
+    update: &UpdateFields,
+) -> Result<T, Fault> {
+    let mut document = (**draft.state().visible::<T>(caller, id)?).clone();
+    let Fields { name, description, metadata, updated_at } = document.fields();
+    for (field, new) in [(name, &update.name), (description, &update.description)] {
+        if let Some(new) = new {
+            new.as_deref().map_or(Ok(()), check_text)?;
+            field.clone_from(new);
+        }
     }
+    if let Some(new) = &update.metadata {
+        check_metadata(new)?;
+        metadata.clone_from(new);
+    }
+    *updated_at = Some(draft.now());
+    draft.put(&document);
+    Ok(document)
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -64,9 +101,9 @@ pub fn edit<T: HasMetadata>(
     edit: &Edit,
     expected: Option<&[String]>,
 ) -> Result<Metadata, Fault> {
-    let mut document = (**T::find(draft.state(), caller, id)?).clone();
-    let mut metadata = document.metadata().clone();
-    if expected.is_some_and(|tags| !tags.contains(&tag(&metadata))) {
+    let mut document = (**draft.state().visible::<T>(caller, id)?).clone();
+    let Fields { metadata, updated_at, .. } = document.fields();
+    if expected.is_some_and(|tags| !tags.contains(&tag(metadata))) {
         return Err(Fault::new(412, "The metadata does not match the request's If-Match header."));
     }
     match edit {
@@ -81,14 +118,20 @@ pub fn edit<T: HasMetadata>(
             metadata.remove(key).ok_or_else(|| no_such_key(T::NAME, id, key))?;
         }
     }
-    document.change(metadata.clone(), draft.now())?;
+    *updated_at = Some(draft.now());
+    let metadata = metadata.clone();
+    document.check_editable()?;
     draft.put(&document);
     Ok(metadata)
 }
 
+/// Whether a key has 1 to 255 ASCII letters, digits and characters of `others`.
+pub(super) fn is_key(key: &str, others: &str) -> bool {
+    (1..=255).contains(&key.len()) && key.chars().all(|c| c.is_ascii_alphanumeric() || others.contains(c))
+}
+
 pub fn no_such_key(what: &str, id: &str, key: &str) -> Fault {
-    let key: String = key.chars().take(255).collect();
-    Fault::new(404, format!("{what} {id} has no metadata with key {key}."))
+    Fault::new(404, format!("{what} {id} has no metadata with key {key:.255}."))
 }
 
 /// Another one for other metadata.

@@ -38,9 +38,6 @@ impl Document for QosSpecs {
 impl Listed for QosSpecs {
     const FILTERS: &'static [&'static str] = &["id", "name", "consumer"];
     const SORTS: &'static [&'static str] = &["id", "name", "consumer", "created_at", "updated_at"];
-    fn id(&self) -> &str {
-        &self.id
-    }
     fn value(&self, field: &str) -> Value<'_> {
         match field {
             "id" => Value::Text(&self.id),
@@ -54,8 +51,7 @@ impl Listed for QosSpecs {
 }
 
 fn no_such_specs(id: &str) -> Fault {
-    let id: String = id.chars().take(255).collect();
-    Fault::new(404, format!("No such QoS spec {id}."))
+    Fault::new(404, format!("No such QoS spec {id:.255}."))
 }
 
 pub fn find<'a>(state: &'a State, id: &str) -> Result<&'a QosSpecs, Fault> {
@@ -127,8 +123,7 @@ pub fn unset(draft: &mut Draft<'_>, id: &str, keys: &[String]) -> Result<(), Fau
     let mut qos = find(draft.state(), id)?.clone();
     for key in keys {
         if qos.specs.remove(key).is_none() {
-            let key: String = key.chars().take(255).collect();
-            return Err(Fault::new(404, format!("QoS spec {id} has no spec with key {key}.")));
+            return Err(Fault::new(404, format!("QoS spec {id} has no spec with key {key:.255}.")));
         }
     }
     check(&qos)?;

@@ -2,9 +2,9 @@
 //! T1: a state is that of one revision, never a mixture of two.
 //! T2: the indexes and sums of a table say nothing else than its rows.
 
-use super::Fault;
 use super::quota::{Counter, Use};
 use super::replication::Mirrors;
+use super::{Caller, Fault};
 use ashlar_types::Revision;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -237,6 +237,12 @@ impl State {
 
     pub fn find<T: Document>(&self, id: &str) -> Result<&Arc<T>, Fault> {
         self.get(id).ok_or_else(|| Fault::not_found(T::NAME, id))
+    }
+
+    /// Finds a document of a project that the caller may know of. Another project's is not found, never forbidden.
+    pub fn visible<T: Document>(&self, caller: &Caller, id: &str) -> Result<&Arc<T>, Fault> {
+        let found = self.get::<T>(id).filter(|found| found.project().is_some_and(|project| caller.sees(project)));
+        found.ok_or_else(|| Fault::not_found(T::NAME, id))
     }
 
     /// What the documents of a project take of a quota, of whatever kinds they are.

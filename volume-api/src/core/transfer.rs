@@ -5,7 +5,7 @@ use super::metadata::hex;
 use super::secret::{self, Secret};
 use super::snapshot::Status as SnapshotStatus;
 use super::volume::{self, Status, check_text};
-use super::{Caller, Document, Draft, Fault, Snapshot, State, Time, Volume, quota};
+use super::{Caller, Document, Draft, Fault, Snapshot, Time, Volume, quota};
 use ring::digest::{SHA256, digest};
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
@@ -41,9 +41,6 @@ impl Document for Transfer {
 impl Listed for Transfer {
     const FILTERS: &'static [&'static str] = &["id", "name", "display_name", "volume_id", "created_at"];
     const SORTS: &'static [&'static str] = &["id", "name", "display_name", "volume_id", "created_at"];
-    fn id(&self) -> &str {
-        &self.id
-    }
     fn value(&self, field: &str) -> Value<'_> {
         match field {
             "id" => Value::Text(&self.id),
@@ -58,15 +55,6 @@ impl Listed for Transfer {
 /// Of a random key: there is nothing to guess, so one round is enough. The id makes equal keys differ.
 fn hash(id: &str, key: &str) -> String {
     hex(digest(&SHA256, format!("{id}\n{key}").as_bytes()).as_ref())
-}
-
-/// One that the caller's project offers.
-pub fn visible<'a>(state: &'a State, caller: &Caller, id: &str) -> Result<&'a Arc<Transfer>, Fault> {
-    let transfer = state.find::<Transfer>(id)?;
-    match caller.sees(&transfer.source_project_id) {
-        true => Ok(transfer),
-        false => Err(Fault::not_found(Transfer::NAME, id)),
-    }
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -162,7 +150,7 @@ pub fn accept(draft: &mut Draft<'_>, caller: &Caller, id: &str, key: &str) -> Re
 
 /// The offer is withdrawn.
 pub fn delete(draft: &mut Draft<'_>, caller: &Caller, id: &str) -> Result<(), Fault> {
-    let transfer = visible(draft.state(), caller, id)?;
+    let transfer = draft.state().visible::<Transfer>(caller, id)?;
     let volume = draft.state().get::<Volume>(&transfer.volume_id);
     if let Some(volume) = volume.filter(|volume| volume.status == Status::AwaitingTransfer) {
         draft.put(&Volume { status: Status::Available, updated_at: Some(draft.now()), ..(**volume).clone() });

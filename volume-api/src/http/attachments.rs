@@ -34,7 +34,7 @@ pub(super) fn routes() -> OpenApiRouter<()> {
 async fn list(call: Call) -> Result<Json<Summaries>, Fault> {
     let page = page(&call).await?;
     let attachments = page.rows.iter().map(|attachment| Summary::new(attachment)).collect();
-    Ok(Json(Summaries { attachments, attachments_links: next(&call, &page) }))
+    Ok(Json(Summaries { attachments, attachments_links: call.next(&page) }))
 }
 
 /// Lists attachments with details.
@@ -42,21 +42,13 @@ async fn list(call: Call) -> Result<Json<Summaries>, Fault> {
 async fn detail(call: Call) -> Result<Json<AttachmentViews>, Fault> {
     let page = page(&call).await?;
     let attachments = page.rows.iter().map(|attachment| AttachmentView::new(attachment, None)).collect();
-    Ok(Json(AttachmentViews { attachments, attachments_links: next(&call, &page) }))
+    Ok(Json(AttachmentViews { attachments, attachments_links: call.next(&page) }))
 }
 
 async fn page(call: &Call) -> Result<listing::Page<Attachment>, Fault> {
     call.since(27)?;
     call.caller.must_be_reader("volume:attachment_list")?;
-    call.read(|state| match call.listed_project() {
-        Some(project) => listing::page(state.of_project(project).cloned(), &call.query, &call.caller, call.version),
-        None => listing::page(state.all().cloned(), &call.query, &call.caller, call.version),
-    })
-    .await
-}
-
-fn next(call: &Call, page: &listing::Page<Attachment>) -> Option<Value> {
-    page.rows.last().filter(|_| page.is_full).map(|last| call.links.next(&call.query, &last.id))
+    call.read(|state| call.page(state)).await
 }
 
 /// Shows an attachment and its connection info.
@@ -65,7 +57,7 @@ async fn show(call: Call, Path(id): Path<String>) -> Result<Json<WrappedAttachme
     call.since(27)?;
     call.caller.must_be_reader("volume:attachment_get")?;
     let view = call.read(|state| {
-        let attachment = attachment::visible(state, &call.caller, &id)?;
+        let attachment = state.visible::<Attachment>(&call.caller, &id)?;
         Ok(AttachmentView::new(attachment, (!call.caller.is_auditor()).then_some(state)))
     });
     Ok(Json(WrappedAttachment { attachment: view.await? }))
@@ -156,7 +148,7 @@ async fn update(
     call.since(27)?;
     call.caller.must_be_member("volume:attachment_update")?;
     let connector = &body.attachment.connector;
-    let volume_id = call.read(|state| Ok(attachment::visible(state, &call.caller, &id)?.volume_id.clone())).await?;
+    let volume_id = call.read(|state| Ok(state.visible::<Attachment>(&call.caller, &id)?.volume_id.clone())).await?;
     let update = |draft: &mut Draft<'_>| attachment::update(draft, &call.caller, &call.api.gateway, &id, connector);
     answer(&call, connect(&call, &volume_id, Some(connector), update).await?).await
 }
@@ -299,7 +291,7 @@ async fn delete(call: Call, Path(id): Path<String>) -> Result<Json<Remaining>, F
     call.since(27)?;
     call.caller.must_be_member("volume:attachment_delete")?;
     let volume_of = |state: &State| {
-        let volume_id = attachment::visible(state, &call.caller, &id)?.volume_id.clone();
+        let volume_id = state.visible::<Attachment>(&call.caller, &id)?.volume_id.clone();
         Ok((state.find::<Volume>(&volume_id)?.cluster_name.clone(), volume_id))
     };
     let (name, volume_id) = call.read(volume_of).await?;

@@ -111,10 +111,7 @@ async fn capabilities(call: Call, Path(host): Path<String>) -> Result<Json<Capab
     call.caller.must_see_all("volume_extension:capabilities")?;
     let pools = call.api.service.pools().await?;
     let found = pools.iter().find(|pool| backend(pool.name.as_str()) == host || name(pool) == host);
-    let pool = found.ok_or_else(|| {
-        let host: String = host.chars().take(255).collect();
-        Fault::new(404, format!("Can't find service: {host}"))
-    })?;
+    let pool = found.ok_or_else(|| Fault::new(404, format!("Can't find service: {host:.255}")))?;
     let all = pool.capabilities();
     let one = |key: &str| all.get(key).map_or(Value::Null, told);
     let property =
@@ -156,10 +153,7 @@ fn no_clusters(call: &Call) -> Result<Json<ClusterViews>, Fault> {
     let is_known =
         |key: &str| known.contains(&key) || (call.version >= Microversion(26) && of_replication.contains(&key));
     match call.query.0.iter().find(|(key, _)| !is_known(key)) {
-        Some((key, _)) => {
-            let key: String = key.chars().take(100).collect();
-            Err(Fault::bad_request(format!("Invalid input received: Invalid filter keys: {key}")))
-        }
+        Some((key, _)) => Err(Fault::bad_request(format!("Invalid input received: Invalid filter keys: {key:.100}"))),
         None => Ok(Json(ClusterViews { clusters: Vec::new() })),
     }
 }

@@ -2,10 +2,11 @@
 
 mod view;
 
+use super::action::{ResetStatus, no_such_action, read, single};
 use super::fields::Flag;
-use super::volumes::action::{no_such_action, read, single};
 use super::{Body, Call, NoContent};
-use crate::core::backup::{self, Backup, CreateBackup, SERVICE, UpdateBackup};
+use crate::core::backup::{self, Backup, CreateBackup, SERVICE};
+use crate::core::metadata::{self, UpdateFields};
 use crate::core::volume::CreateVolume;
 use crate::core::{Fault, Microversion, Time, Volume};
 use ashlar_backup::RepositoryError;
@@ -166,8 +167,8 @@ async fn update(call: Call, Path(id): Path<String>, Body(body): Body<Update>) ->
     if metadata.is_some() && call.version < Microversion(43) {
         return Err(Fault::bad_request("Invalid input: metadata requires microversion 3.43 or later."));
     }
-    let update = UpdateBackup { name, description, metadata };
-    let backup = call.change(|draft| backup::update(draft, &call.caller, &id, &update)).await?.value;
+    let update = UpdateFields { name, description, metadata };
+    let backup = call.change(|draft| metadata::update::<Backup>(draft, &call.caller, &id, &update)).await?.value;
     Ok(Json(WrappedSummary { backup: Summary::new(&backup, &call) }))
 }
 
@@ -295,20 +296,15 @@ async fn import_record(
     must_be_there(&call)?;
     let Record { backup_service, backup_url } = body.record;
     if backup_service != SERVICE {
-        let service: String = backup_service.chars().take(100).collect();
-        return Err(Fault::bad_request(format!("Invalid input: the backup service {service} is not available.")));
+        return Err(Fault::bad_request(format!(
+            "Invalid input: the backup service {backup_service:.100} is not available."
+        )));
     }
     let record = STANDARD.decode(backup_url).ok().and_then(|record| String::from_utf8(record).ok());
     let record = record.ok_or_else(|| Fault::bad_request("Invalid input: backup_url is not Base64-encoded text."))?;
     let (project, user) = (&call.caller.project_id, &call.caller.user_id);
     let backup = call.change(|draft| backup::import(draft, project, user, &record)).await?.value;
     Ok((StatusCode::CREATED, Json(WrappedSummary { backup: Summary::new(&backup, &call) })))
-}
-
-#[derive(Debug, Deserialize, ToSchema)]
-#[serde(deny_unknown_fields)]
-struct ResetStatus {
-    status: String,
 }
 
 /// Runs a backup action: `os-reset_status` or `os-force_delete`.

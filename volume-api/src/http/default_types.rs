@@ -52,10 +52,7 @@ async fn show(call: Call, Path(project): Path<String>) -> Result<Json<WrappedDef
     call.caller.must_see_all("volume_extension:default_get")?;
     let found = call.read(|state| {
         let found = state.get::<DefaultType>(&project).map(|default| DefaultTypeView::new(default));
-        found.ok_or_else(|| {
-            let project: String = project.chars().take(255).collect();
-            Fault::new(404, format!("Default type for project {project} not found."))
-        })
+        found.ok_or_else(|| Fault::new(404, format!("Default type for project {project:.255} not found.")))
     });
     Ok(Json(WrappedDefaultType { default_type: found.await? }))
 }

@@ -1,5 +1,6 @@
 //! Fields that clients write in more than one way.
 
+use crate::core::listing::parse_flag;
 use serde::de::{Deserialize, Deserializer, Error, Unexpected};
 use serde_json::Value;
 use utoipa::ToSchema;
@@ -11,13 +12,8 @@ pub struct Flag(pub bool);
 impl<'de> Deserialize<'de> for Flag {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Flag, D::Error> {
         let value = Value::deserialize(deserializer)?;
-        let word = value.as_str().map(str::to_ascii_lowercase);
-        match (&value, word.as_deref()) {
-            (Value::Bool(flag), _) => Ok(Flag(*flag)),
-            (_, Some("1" | "t" | "true" | "on" | "y" | "yes")) => Ok(Flag(true)),
-            (_, Some("0" | "f" | "false" | "off" | "n" | "no")) => Ok(Flag(false)),
-            _ => Err(D::Error::invalid_value(unexpected(&value), &"true or false")),
-        }
+        let flag = value.as_bool().or_else(|| value.as_str().and_then(parse_flag));
+        flag.map(Flag).ok_or_else(|| D::Error::invalid_value(unexpected(&value), &"true or false"))
     }
 }
 

@@ -1,12 +1,11 @@
 //! `/group_snapshots`.
 
-use super::groups::ResetStatus;
-use super::volumes::action::{no_such_action, read, single};
+use super::action::{ResetStatus, no_such_action, read, single};
 use super::{Body, Call, NoContent};
 use crate::core::group_snapshot::{self, CreateGroupSnapshot, GroupSnapshot};
-use crate::core::listing::{self, Page, Query};
+use crate::core::listing::{Page, Query};
 use crate::core::time::as_text;
-use crate::core::{Fault, Microversion, State, Time};
+use crate::core::{Fault, Microversion, State, Time, status};
 use axum::Json;
 use axum::extract::Path;
 use axum::http::StatusCode;
@@ -99,10 +98,7 @@ fn page(call: &Call, state: &State) -> Result<Page<GroupSnapshot>, Fault> {
     call.caller.must_be_reader("group:get_all_group_snapshots")?;
     // Before 3.29 there were neither pages nor filters.
     let query = if call.version >= Microversion(29) { call.query.clone() } else { Query::default() };
-    match call.listed_project() {
-        Some(project) => listing::page(state.of_project(project).cloned(), &query, &call.caller, call.version),
-        None => listing::page(state.all().cloned(), &query, &call.caller, call.version),
-    }
+    call.page_of(call.listed(state), &query)
 }
 
 /// Lists the IDs and names of the project's group snapshots.
@@ -161,7 +157,7 @@ async fn create(
 async fn show(call: Call, Path(id): Path<String>) -> Result<Json<WrappedGroupSnapshot>, Fault> {
     call.since(SINCE)?;
     call.caller.must_be_reader("group:get_group_snapshot")?;
-    let found = call.read(|state| group_snapshot::visible(state, &call.caller, &id).cloned()).await?;
+    let found = call.read(|state| state.visible::<GroupSnapshot>(&call.caller, &id).cloned()).await?;
     Ok(Json(WrappedGroupSnapshot { group_snapshot: GroupSnapshotView::new(&found, &call) }))
 }
 
@@ -186,7 +182,7 @@ async fn act(call: Call, Path(id): Path<String>, Body(body): Body<Map<String, Va
         return Err(no_such_action(&name));
     }
     call.caller.must_be_admin("group:reset_group_snapshot_status")?;
-    let status = read::<ResetStatus>(content)?.status()?;
+    let status = status::parse(&read::<ResetStatus>(content)?.status)?;
     call.change(|draft| group_snapshot::reset(draft, &call.caller, &id, status)).await?;
     Ok(NoContent(202))
 }

@@ -5,8 +5,9 @@ mod specs;
 use super::fields::Flag;
 use super::{Body, Call, NoContent};
 use crate::core::Fault;
-use crate::core::group_type::{self, CreateGroupType, GroupType, UpdateGroupType};
-use crate::core::listing::{self, Query, is_true};
+use crate::core::group_type::{self, CreateGroupType, GroupType};
+use crate::core::listing::{Query, is_true};
+use crate::core::named_type::{self, UpdateType};
 use axum::Json;
 use axum::extract::Path;
 use axum::http::StatusCode;
@@ -77,7 +78,7 @@ async fn list(call: Call) -> Result<Json<GroupTypeViews>, Fault> {
     let query = Query(call.query.0.iter().filter(|(key, _)| pages.contains(&key.as_str())).cloned().collect());
     let page = call.read(|state| {
         let rows = state.all::<GroupType>().filter(|found| wanted.is_none_or(|wanted| found.is_public == wanted));
-        listing::page(rows.cloned(), &query, &call.caller, call.version)
+        call.page_of(rows.cloned().collect(), &query)
     });
     let page = page.await?;
     let group_types = page.rows.iter().map(|group_type| GroupTypeView::new(group_type, &call)).collect();
@@ -154,13 +155,9 @@ async fn update(
 ) -> Result<Json<WrappedGroupType>, Fault> {
     call.since(SINCE)?;
     call.caller.must_be_admin("group:group_types:update")?;
-    let body = body.group_type;
-    let update = UpdateGroupType {
-        name: body.name,
-        description: body.description,
-        is_public: body.is_public.map(|flag| flag.0),
-    };
-    let changed = call.change(|draft| group_type::update(draft, &id, &update)).await?.value;
+    let UpdateGroupTypeBody { name, description, is_public } = body.group_type;
+    let update = UpdateType { name, description, is_public: is_public.map(|flag| flag.0) };
+    let changed = call.change(|draft| named_type::update::<GroupType>(draft, &id, &update)).await?.value;
     Ok(Json(WrappedGroupType { group_type: GroupTypeView::new(&changed, &call) }))
 }
 

@@ -3,11 +3,9 @@
 mod action;
 mod replication;
 
-pub(super) use action::ResetStatus;
-
 use super::{Body, Call, NoContent};
 use crate::core::group::{self, CreateGroup, Group, UpdateGroup};
-use crate::core::listing::{self, Page, Query};
+use crate::core::listing::Page;
 use crate::core::replication::status_of_group;
 use crate::core::time::as_text;
 use crate::core::{Fault, Microversion, State, Time};
@@ -123,11 +121,7 @@ fn page(call: &Call, state: &State) -> Result<Page<Group>, Fault> {
     call.since(SINCE)?;
     call.caller.must_be_reader("group:get_all")?;
     // It says what is shown, not of which groups.
-    let query = Query(call.query.0.iter().filter(|(key, _)| key != "list_volume").cloned().collect());
-    match call.listed_project() {
-        Some(project) => listing::page(state.of_project(project).cloned(), &query, &call.caller, call.version),
-        None => listing::page(state.all().cloned(), &query, &call.caller, call.version),
-    }
+    call.page_of(call.listed(state), &call.query.without(&["list_volume"]))
 }
 
 /// Lists the IDs and names of the project's groups.
@@ -195,7 +189,7 @@ async fn show(call: Call, Path(id): Path<String>) -> Result<Json<WrappedGroup>, 
     call.since(SINCE)?;
     call.caller.must_be_reader("group:get")?;
     let view = call.read(|state| {
-        let group = group::visible(state, &call.caller, &id)?;
+        let group = state.visible::<Group>(&call.caller, &id)?;
         Ok(WrappedGroup { group: GroupView::new(state, group, &call) })
     });
     view.await.map(Json)

@@ -170,10 +170,7 @@ async fn update(call: Call, Path(host): Path<String>, Body(body): Body<SetHost>)
     let (change, status) = match body.status.trim().to_lowercase().as_str() {
         "enable" => (Change::Enable, "enabled"),
         "disable" => (Change::Disable { reason: None }, "disabled"),
-        other => {
-            let other: String = other.chars().take(100).collect();
-            return Err(Fault::bad_request(format!("Invalid status: '{other}'")));
-        }
+        other => return Err(Fault::bad_request(format!("Invalid status: '{other:.100}'"))),
     };
     let backend = backend(&call, &host).await?;
     call.change(|draft| service::change(draft, &backend, &change)).await?;

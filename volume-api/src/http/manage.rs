@@ -1,13 +1,12 @@
 //! `/os-volume-manage`, `/os-snapshot-manage` and, from 3.8 on, `/manageable_volumes`, `/manageable_snapshots`: what the cluster has and the API
 //! doesn't know.
 
+use super::action::read;
 use super::call::since;
 use super::fields::Flag;
 use super::snapshots::view::{Summary, WrappedSummary};
-use super::volumes::action::read;
 use super::volumes::{self, view::WrappedVolume};
 use super::{Body, Call, Written};
-use crate::core::listing::{self, Query};
 use crate::core::manage::{self, Described, ManageVolume, Manageable};
 use crate::core::{Fault, volume};
 use ashlar_types::Name;
@@ -46,10 +45,8 @@ pub(super) fn pool_of_host(host: &str) -> Option<Name> {
 
 fn pool(host: Option<&str>) -> Result<Name, Fault> {
     let host = host.ok_or_else(|| Fault::bad_request("Invalid input: host or cluster is missing."))?;
-    pool_of_host(host).ok_or_else(|| {
-        let host: String = host.chars().take(255).collect();
-        Fault::bad_request(format!("Invalid host: No available service named '{host}'"))
-    })
+    pool_of_host(host)
+        .ok_or_else(|| Fault::bad_request(format!("Invalid host: No available service named '{host:.255}'")))
 }
 
 #[derive(Debug, Serialize, Deserialize, ToSchema)]
@@ -97,8 +94,7 @@ fn rows(call: &Call, all: Vec<Manageable>, with_detail: bool) -> Result<Vec<Mana
         query.0.push(("sort_key".to_owned(), "reference".to_owned()));
     }
     // They say which pool is meant, and are no filters here.
-    let query = Query(query.0.into_iter().filter(|(key, _)| key != "host" && key != "cluster").collect());
-    let page = listing::page(all.into_iter().map(Arc::new), &query, &call.caller, call.version)?;
+    let page = call.page_of(all.into_iter().map(Arc::new).collect(), &query.without(&["host", "cluster"]))?;
     let row = |found: &Arc<Manageable>| ManageableRow {
         reference: Reference { name: found.name.clone() },
         size: found.size,

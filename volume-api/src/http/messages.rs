@@ -1,7 +1,7 @@
 //! `/messages`.
 
 use super::{Call, Link, NoContent};
-use crate::core::listing::{self, Query};
+use crate::core::listing::Query;
 use crate::core::message::{self, Message};
 use crate::core::time::as_text;
 use crate::core::{Fault, Microversion, Time};
@@ -74,10 +74,8 @@ async fn list(call: Call) -> Result<Json<MessageViews>, Fault> {
     call.caller.must_be_reader("message:get_all")?;
     // Before 3.5 there were neither pages nor filters.
     let query = if call.version >= Microversion(5) { call.query.clone() } else { Query::default() };
-    let rows = |state: &_| {
-        listing::page(message::all_visible(state, &call.caller, Service::now()), &query, &call.caller, call.version)
-    };
-    let page = call.read(rows).await?;
+    let rows = call.read(|state| Ok(message::all_visible(state, &call.caller, Service::now()).collect())).await?;
+    let page = call.page_of::<Message>(rows, &query)?;
     let messages = page.rows.iter().map(|message| MessageView::new(message, &call)).collect();
     Ok(Json(MessageViews { messages, messages_links: call.next(&page) }))
 }

@@ -2,6 +2,7 @@
 //! H1: every answer has `OpenStack-API-Version`, `Vary` and `x-openstack-request-id`, refusals too.
 //! H2: nothing is looked at before the token is right, but for the versions documents and the identity service.
 
+mod action;
 mod attachments;
 mod backends;
 mod backups;

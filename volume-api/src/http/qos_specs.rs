@@ -3,7 +3,7 @@
 use super::{Body, Call, Link, NoContent};
 use crate::core::qos::{self, QosSpecs};
 use crate::core::volume_type::Specs;
-use crate::core::{Draft, Fault, listing};
+use crate::core::{Draft, Fault};
 use axum::Json;
 use axum::extract::Path;
 use serde::{Deserialize, Serialize};
@@ -64,9 +64,7 @@ impl WrappedQos {
 #[utoipa::path(get, path = "/qos-specs", responses((status = 200, body = QosViews)))]
 async fn list(call: Call) -> Result<Json<QosViews>, Fault> {
     call.caller.must_see_all("volume_extension:qos_specs_manage:get_all")?;
-    let page =
-        call.read(|state| listing::page::<QosSpecs>(state.all().cloned(), &call.query, &call.caller, call.version));
-    let page = page.await?;
+    let page = call.read(|state| call.page_of(state.all::<QosSpecs>().cloned().collect(), &call.query)).await?;
     Ok(Json(QosViews {
         qos_specs: page.rows.iter().map(|qos| QosView::new(qos)).collect(),
         qos_specs_links: call.next(&page),

@@ -208,8 +208,7 @@ async fn backends(call: &Call, host: Option<String>, cluster: Option<String>) ->
 }
 
 fn none_found(what: &str, name: &str) -> Fault {
-    let name: String = name.chars().take(255).collect();
-    Fault::bad_request(format!("Invalid input received: No service found with {what}={name}"))
+    Fault::bad_request(format!("Invalid input received: No service found with {what}={name:.255}"))
 }
 
 async fn freeze_or_thaw(call: &Call, body: OfHost, change: Change) -> Result<StatusCode, Fault> {

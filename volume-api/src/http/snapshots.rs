@@ -1,13 +1,13 @@
 //! `/snapshots`.
 
 mod action;
-mod metadata;
 pub(super) mod view;
 
 use super::fields::Flag;
 use super::{Body, Call, NoContent};
 use crate::core::message::{self, Action, Detail, Subject, To};
-use crate::core::snapshot::{self, CreateSnapshot, Snapshot, Taken, UpdateSnapshot};
+use crate::core::metadata::{self, UpdateFields};
+use crate::core::snapshot::{self, CreateSnapshot, Snapshot, Taken};
 use crate::core::{Fault, Microversion, State, Volume, listing};
 use crate::service::ChangeError;
 use axum::Json;
@@ -27,7 +27,7 @@ pub(super) fn routes() -> OpenApiRouter<()> {
         .routes(routes!(detail))
         .routes(routes!(show, update, delete))
         .routes(routes!(action::act))
-        .merge(metadata::routes())
+        .merge(super::metadata::snapshot_routes())
 }
 
 /// Lists the project's snapshots.
@@ -50,13 +50,9 @@ async fn detail(call: Call) -> Result<Json<SnapshotViews>, Fault> {
 
 fn page(state: &State, call: &Call) -> Result<listing::Page<Snapshot>, Fault> {
     let Some(zone) = call.query.get("availability_zone") else { return call.page(state) };
-    let project = call.listed_project();
-    let listed = state.all::<Snapshot>().filter(|snapshot| {
-        project.is_none_or(|project| snapshot.project_id == project)
-            && state.get::<Volume>(&snapshot.volume_id).is_some_and(|volume| volume.availability_zone == zone)
-    });
-    let rest = listing::Query(call.query.0.iter().filter(|(key, _)| key != "availability_zone").cloned().collect());
-    listing::page(listed.cloned(), &rest, &call.caller, call.version)
+    let mut rows = call.listed::<Snapshot>(state);
+    rows.retain(|it| state.get::<Volume>(&it.volume_id).is_some_and(|volume| volume.availability_zone == zone));
+    call.page_of(rows, &call.query.without(&["availability_zone"]))
 }
 
 #[derive(Debug, Deserialize, ToSchema)]
@@ -124,7 +120,7 @@ async fn create(call: Call, Body(body): Body<Create>) -> Result<(StatusCode, Jso
 #[utoipa::path(get, path = "/snapshots/{id}", params(("id" = String, Path)), responses((status = 200, body = WrappedSnapshot)))]
 async fn show(call: Call, Path(id): Path<String>) -> Result<Json<WrappedSnapshot>, Fault> {
     call.caller.must_be_reader("volume:get_snapshot")?;
-    let snapshot = call.read(|state| snapshot::visible(state, &call.caller, &id).cloned()).await?;
+    let snapshot = call.read(|state| state.visible::<Snapshot>(&call.caller, &id).cloned()).await?;
     Ok(Json(WrappedSnapshot { snapshot: SnapshotView::new(&snapshot, &call) }))
 }
 
@@ -154,15 +150,15 @@ struct UpdateBody {
 async fn update(call: Call, Path(id): Path<String>, Body(body): Body<Update>) -> Result<Json<WrappedSummary>, Fault> {
     call.caller.must_be_member("volume:update_snapshot")?;
     let body = body.snapshot;
-    let update = UpdateSnapshot {
+    let update = UpdateFields {
         name: body.name.or(body.display_name),
         description: body.description.or(body.display_description),
         metadata: None,
     };
-    if update == UpdateSnapshot::default() {
+    if update == UpdateFields::default() {
         return Err(Fault::bad_request("Invalid input: name or description is required."));
     }
-    let snapshot = call.change(|draft| snapshot::update(draft, &call.caller, &id, &update)).await?.value;
+    let snapshot = call.change(|draft| metadata::update::<Snapshot>(draft, &call.caller, &id, &update)).await?.value;
     Ok(Json(WrappedSummary { snapshot: Summary::new(&snapshot) }))
 }
 

@@ -174,7 +174,7 @@ async fn create(call: Call, Body(body): Body<Create>) -> Result<(StatusCode, Jso
 #[utoipa::path(get, path = "/{id}", params(("id" = String, Path)), responses((status = 200, body = WrappedTransfer)))]
 async fn show(call: Call, Path(id): Path<String>) -> Result<Json<WrappedTransfer>, Fault> {
     call.caller.must_be_reader("volume:get_transfer")?;
-    let transfer = call.read(|state| transfer::visible(state, &call.caller, &id).cloned()).await?;
+    let transfer = call.read(|state| state.visible::<Transfer>(&call.caller, &id).cloned()).await?;
     Ok(Json(WrappedTransfer { transfer: TransferView::new(&transfer, &call, None) }))
 }
 

@@ -8,7 +8,8 @@ mod view;
 use super::fields::Flag;
 use super::{Body, Call, NoContent};
 use crate::core::listing::{self, Query};
-use crate::core::volume_type::{self, CreateType, Specs, UpdateType, VolumeType};
+use crate::core::named_type::{self, UpdateType};
+use crate::core::volume_type::{self, CreateType, Specs, VolumeType};
 use crate::core::{Fault, Microversion};
 use axum::Json;
 use axum::extract::Path;
@@ -49,7 +50,7 @@ async fn list(call: Call) -> Result<Json<TypeViews>, Fault> {
             };
             is_asked && specs.iter().all(|(key, value)| has_spec(volume_type, key, value))
         };
-        listing::page(state.all().filter(is_listed).cloned(), &query, &call.caller, call.version)
+        call.page_of(state.all::<VolumeType>().filter(is_listed).cloned().collect(), &query)
     });
     let page = page.await?;
     Ok(Json(TypeViews {
@@ -62,23 +63,19 @@ async fn list(call: Call) -> Result<Json<TypeViews>, Fault> {
 fn is_public(call: &Call) -> Result<Option<bool>, Fault> {
     let asked = call.query.get("is_public").filter(|_| call.caller.sees_all());
     let Some(asked) = asked else { return Ok(Some(true)) };
-    match asked.trim().to_ascii_lowercase().as_str() {
-        "none" => Ok(None),
-        "1" | "t" | "true" | "on" | "y" | "yes" => Ok(Some(true)),
-        "0" | "f" | "false" | "off" | "n" | "no" => Ok(Some(false)),
-        _ => Err(Fault::bad_request(format!(
-            "Invalid is_public filter [{}]",
-            asked.chars().take(100).collect::<String>()
-        ))),
+    match listing::parse_flag(asked.trim()) {
+        None if !asked.trim().eq_ignore_ascii_case("none") => {
+            Err(Fault::bad_request(format!("Invalid is_public filter [{asked:.100}]")))
+        }
+        flag => Ok(flag),
     }
 }
 
 /// `extra_specs={'key': 'value'}` filters from 3.52, and for administrators always.
 fn without_specs(call: &Call) -> Result<(Query, Vec<(String, String)>), Fault> {
-    let (specs, others) = call.query.0.iter().cloned().partition::<Vec<_>, _>(|(key, _)| key == "extra_specs");
     let counts = call.caller.sees_all() || call.version >= Microversion(52);
-    let specs = specs.last().filter(|_| counts).map_or(Ok(Vec::new()), |(_, text)| listing::pairs(text))?;
-    Ok((Query(others), specs))
+    let specs = call.query.get("extra_specs").filter(|_| counts).map_or(Ok(Vec::new()), listing::pairs)?;
+    Ok((call.query.without(&["extra_specs"]), specs))
 }
 
 fn has_spec(volume_type: &VolumeType, key: &str, value: &str) -> bool {
@@ -157,7 +154,7 @@ async fn update(call: Call, Path(id): Path<String>, Body(body): Body<Update>) ->
     call.caller.must_be_admin("volume_extension:type_update")?;
     let UpdateBody { name, description, is_public } = body.volume_type;
     let update = UpdateType { name, description, is_public: is_public.map(|flag| flag.0) };
-    let changed = call.change(|draft| volume_type::update(draft, &id, &update)).await?.value;
+    let changed = call.change(|draft| named_type::update::<VolumeType>(draft, &id, &update)).await?.value;
     Ok(Json(WrappedType { volume_type: TypeView::changed(&changed) }))
 }
 

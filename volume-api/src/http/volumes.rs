@@ -1,16 +1,16 @@
 //! `/volumes`.
 
-pub(super) mod action;
+mod action;
 mod create;
 mod delete;
 mod image;
-mod metadata;
 mod summary;
 pub(super) mod view;
 
 use super::{Body, Call, Written};
 use crate::core::listing;
-use crate::core::volume::{self, UpdateVolume, Volume};
+use crate::core::metadata::{self, UpdateFields};
+use crate::core::volume::{self, Volume};
 use crate::core::{Fault, State};
 use axum::Json;
 use axum::extract::Path;
@@ -30,7 +30,7 @@ pub(super) fn routes() -> OpenApiRouter<()> {
         .routes(routes!(summary::summary))
         .routes(routes!(summary::encryption))
         .routes(routes!(summary::encryption_item))
-        .merge(metadata::routes())
+        .merge(super::metadata::volume_routes())
 }
 
 /// Lists the IDs and names of the project's volumes.
@@ -59,10 +59,9 @@ fn page(state: &State, call: &Call) -> Result<listing::Page<Volume>, Fault> {
     call.caller.must_be_reader("volume:get_all")?;
     // Where a volume is, only those are told who see all.
     let Some(host) = call.query.get("host").filter(|_| call.caller.sees_all()) else { return call.page(state) };
-    let project = call.listed_project();
-    let listed = state.all::<Volume>().filter(|volume| project.is_none_or(|project| volume.project_id == project));
-    let rest = listing::Query(call.query.0.iter().filter(|(key, _)| key != "host").cloned().collect());
-    listing::page(listed.filter(|volume| is_on(volume, host)).cloned(), &rest, &call.caller, call.version)
+    let mut rows = call.listed::<Volume>(state);
+    rows.retain(|volume| is_on(volume, host));
+    call.page_of(rows, &call.query.without(&["host"]))
 }
 
 /// `host`: `ashlar@POOL#POOL`, or the part of it before `#` or `@`.
@@ -114,11 +113,11 @@ struct UpdateBody {
 async fn update(call: Call, Path(id): Path<String>, Body(body): Body<Update>) -> Result<Written, Fault> {
     call.caller.must_be_member("volume:update")?;
     let body = body.volume;
-    let update = UpdateVolume {
+    let update = UpdateFields {
         name: body.name.or(body.display_name),
         description: body.description.or(body.display_description),
         metadata: body.metadata,
     };
-    let volume = call.change(|draft| volume::update(draft, &call.caller, &id, &update)).await?.value;
+    let volume = call.change(|draft| metadata::update::<Volume>(draft, &call.caller, &id, &update)).await?.value;
     Ok(view(&call, &volume))
 }

@@ -6,8 +6,9 @@ use super::{
     remove, remove_all, status_of, store, take_from_gateway,
 };
 use crate::core::volume::{self, InCluster, Status};
-use crate::core::{Caller, Draft, Fault, Volume};
+use crate::core::{Caller, Draft, Fault, Time, Volume};
 use serde_json::Value;
+use std::sync::Arc;
 use uuid::Uuid;
 
 fn set_status(draft: &mut Draft<'_>, volume: &Volume, status: Status) {
@@ -80,25 +81,9 @@ pub fn initialize(
     device::check(draft.state(), volume, None, connector)?;
     give_to_gateway(draft, gateway, volume, is_read_only, connector)?;
     let attachment = Attachment {
-        id: attachment.to_string(),
-        volume_id: volume.id.clone(),
-        project_id: volume.project_id.clone(),
-        instance: None,
-        status: AttachStatus::Connected,
         is_read_only,
-        mountpoint: None,
         connector: Some(connector.clone()),
-        host_name: None,
-        address: None,
-        is_tls: false,
-        export: None,
-        sector_size: Default::default(),
-        target: None,
-        is_nvme: false,
-        namespace: None,
-        device: None,
-        attached_at: None,
-        created_at: draft.now(),
+        ..Attachment::new(attachment, volume, AttachStatus::Connected, draft.now())
     };
     draft.put(&attachment);
     Ok(attachment)
@@ -194,28 +179,21 @@ pub fn attach(draft: &mut Draft<'_>, caller: &Caller, id: &str, attachment: Uuid
     }
     let connected = draft.state().of_parent::<Attachment>(id).find(|a| a.status == AttachStatus::Connected);
     let attachment = Attachment {
-        id: connected.map_or_else(|| attachment.to_string(), |a| a.id.clone()),
-        volume_id: volume.id.clone(),
-        project_id: volume.project_id.clone(),
         instance: by.instance.clone(),
-        status: AttachStatus::Attached,
         is_read_only: by.is_read_only,
         mountpoint: Some(by.mountpoint.clone()),
-        connector: connected.and_then(|a| a.connector.clone()),
-        address: connected.and_then(|a| a.address.clone()),
-        is_tls: connected.is_some_and(|a| a.is_tls),
-        export: connected.and_then(|a| a.export.clone()),
-        sector_size: connected.map(|a| a.sector_size).unwrap_or_default(),
-        target: connected.and_then(|a| a.target.clone()),
-        is_nvme: connected.is_some_and(|a| a.is_nvme),
-        namespace: connected.and_then(|a| a.namespace),
-        device: connected.and_then(|a| a.device.clone()),
-        attached_at: Some(draft.now()),
-        created_at: connected.map_or(draft.now(), |a| a.created_at),
         host_name: by.host.clone(),
+        ..in_use(connected, attachment, volume, draft.now())
     };
     store(draft, volume, attachment);
     Ok(())
+}
+
+/// The volume's bare connection, or else a new attachment with this id, as it is once a server uses it.
+fn in_use(connected: Option<&Arc<Attachment>>, id: Uuid, volume: &Volume, now: Time) -> Attachment {
+    let status = AttachStatus::Attached;
+    let base = connected.map_or_else(|| Attachment::new(id, volume, status, now), |connected| (**connected).clone());
+    Attachment { project_id: volume.project_id.clone(), status, attached_at: Some(now), ..base }
 }
 
 /// `attachment`: which, where there are several. `force`: an administrator takes it from whoever has it.
@@ -268,21 +246,13 @@ pub fn hand_over(draft: &mut Draft<'_>, old: &Volume, new: &Volume, there: InClu
     set_status(draft, old, status);
     for attachment in used {
         draft.put(&Attachment {
-            volume_id: new.id.clone(),
-            project_id: new.project_id.clone(),
-            status: AttachStatus::Attached,
+            id: attachment.id.clone(),
+            instance: attachment.instance.clone(),
             is_read_only: false,
-            connector: connected.and_then(|a| a.connector.clone()),
-            address: connected.and_then(|a| a.address.clone()),
-            is_tls: connected.is_some_and(|a| a.is_tls),
-            export: connected.and_then(|a| a.export.clone()),
-            sector_size: connected.map(|a| a.sector_size).unwrap_or_default(),
-            target: connected.and_then(|a| a.target.clone()),
-            is_nvme: connected.is_some_and(|a| a.is_nvme),
-            namespace: connected.and_then(|a| a.namespace),
-            device: connected.and_then(|a| a.device.clone()),
-            attached_at: Some(draft.now()),
-            ..(**attachment).clone()
+            mountpoint: attachment.mountpoint.clone(),
+            host_name: attachment.host_name.clone(),
+            created_at: attachment.created_at,
+            ..in_use(connected, Uuid::nil(), new, draft.now())
         });
     }
     connected.iter().for_each(|a| draft.delete::<Attachment>(&a.id));

@@ -27,7 +27,6 @@ use ashlar_types::tagged::is_default;
 use ashlar_types::tenure::{Tenure, export_name};
 use ashlar_types::{ClusterId, DiskName, Name, SectorSize};
 use serde::{Deserialize, Serialize};
-use std::sync::Arc;
 use uuid::Uuid;
 
 /// The Cinder driver attaches servers through bare connections, and records each in a metadata key with this prefix.
@@ -97,6 +96,31 @@ pub struct Attachment {
 }
 
 impl Attachment {
+    /// A writable one, without a server or a connection.
+    fn new(id: Uuid, volume: &Volume, status: AttachStatus, now: Time) -> Attachment {
+        Attachment {
+            id: id.to_string(),
+            volume_id: volume.id.clone(),
+            project_id: volume.project_id.clone(),
+            instance: None,
+            status,
+            is_read_only: false,
+            mountpoint: None,
+            connector: None,
+            host_name: None,
+            address: None,
+            is_tls: false,
+            export: None,
+            sector_size: SectorSize::default(),
+            target: None,
+            is_nvme: false,
+            namespace: None,
+            device: None,
+            attached_at: None,
+            created_at: now,
+        }
+    }
+
     /// The protocol of its target, if it has or gets one.
     pub fn fabric(&self) -> Fabric {
         if self.is_nvme { Fabric::Nvme } else { Fabric::Iscsi }
@@ -140,9 +164,6 @@ impl Document for Attachment {
 impl Listed for Attachment {
     const FILTERS: &'static [&'static str] = &["id", "volume_id", "instance_id", "attach_status", "status"];
     const SORTS: &'static [&'static str] = &["id", "volume_id", "instance_id", "attach_status", "status", "created_at"];
-    fn id(&self) -> &str {
-        &self.id
-    }
     fn value(&self, field: &str) -> Value<'_> {
         match field {
             "id" => Value::Text(&self.id),
@@ -152,15 +173,6 @@ impl Listed for Attachment {
             "created_at" => Value::Time(self.created_at),
             _ => Value::None,
         }
-    }
-}
-
-/// An attachment that the caller may know of.
-pub fn visible<'a>(state: &'a State, caller: &Caller, id: &str) -> Result<&'a Arc<Attachment>, Fault> {
-    let attachment = state.find::<Attachment>(id)?;
-    match caller.sees(&attachment.project_id) {
-        true => Ok(attachment),
-        false => Err(Fault::not_found(Attachment::NAME, id)),
     }
 }
 
@@ -183,25 +195,9 @@ pub fn create(
     let volume = volume::visible(draft.state(), caller, &new.volume_id)?;
     check_reservable(draft.state(), volume, new.instance.as_deref())?;
     let attachment = Attachment {
-        id: id.to_string(),
-        volume_id: volume.id.clone(),
-        project_id: volume.project_id.clone(),
         instance: new.instance.clone(),
-        status: AttachStatus::Reserved,
         is_read_only: new.is_read_only || volume.is_read_only == Some(true),
-        mountpoint: None,
-        connector: None,
-        host_name: None,
-        address: None,
-        is_tls: false,
-        export: None,
-        sector_size: SectorSize::default(),
-        target: None,
-        is_nvme: false,
-        namespace: None,
-        device: None,
-        attached_at: None,
-        created_at: draft.now(),
+        ..Attachment::new(id, volume, AttachStatus::Reserved, draft.now())
     };
     match &new.connector {
         Some(connector) => connect(draft, gateway, volume, &attachment, connector),
@@ -233,7 +229,7 @@ pub fn update(
     id: &str,
     connector: &serde_json::Value,
 ) -> Result<Attachment, Fault> {
-    let attachment = visible(draft.state(), caller, id)?;
+    let attachment = draft.state().visible::<Attachment>(caller, id)?;
     let volume = draft.find::<Volume>(&attachment.volume_id)?;
     if volume.status.is_error() {
         let (id, status) = (&volume.id, volume.status.word());
@@ -359,7 +355,7 @@ fn is_connected(state: &State, volume_id: &str, without: Option<&str>) -> bool {
 
 /// The host has connected. Nova also says it for a shelved server, which has no host: the volume is in use then, and no gateway has it (A1).
 pub fn complete(draft: &mut Draft<'_>, caller: &Caller, id: &str) -> Result<Attachment, Fault> {
-    let attachment = visible(draft.state(), caller, id)?;
+    let attachment = draft.state().visible::<Attachment>(caller, id)?;
     let volume = draft.find::<Volume>(&attachment.volume_id)?;
     let attached_at = attachment.attached_at.or(Some(draft.now()));
     Ok(store(draft, volume, Attachment { status: AttachStatus::Attached, attached_at, ..(**attachment).clone() }))
@@ -401,7 +397,7 @@ pub fn open_way(
 
 /// Ends an attachment. A2.
 pub fn delete(draft: &mut Draft<'_>, by: &Detacher<'_>, id: &str, there: InCluster) -> Result<(), Fault> {
-    let attachment = visible(draft.state(), by.caller, id)?.clone();
+    let attachment = draft.state().visible::<Attachment>(by.caller, id)?.clone();
     by.check(&attachment)?;
     remove(draft, &attachment, there)
 }

@@ -132,9 +132,6 @@ impl Listed for Backup {
         &["id", "name", "status", "volume_id", "snapshot_id", "size", "created_at", "updated_at"];
     const SORTS: &'static [&'static str] =
         &["id", "name", "display_name", "status", "volume_id", "size", "created_at", "updated_at"];
-    fn id(&self) -> &str {
-        &self.id
-    }
     fn value(&self, field: &str) -> Value<'_> {
         match field {
             "id" => Value::Text(&self.id),
@@ -152,8 +149,7 @@ impl Listed for Backup {
 
 /// A backup that the caller may know of.
 pub fn visible<'a>(state: &'a State, caller: &Caller, id: &str) -> Result<&'a Arc<Backup>, Fault> {
-    let backup = state.find::<Backup>(id)?;
-    if caller.sees(&backup.project_id) { Ok(backup) } else { Err(Fault::not_found(Backup::NAME, id)) }
+    state.visible(caller, id)
 }
 
 /// Whether others were made after it, which have to be deleted first. Each backup is complete by itself, so a client need
@@ -251,7 +247,7 @@ pub fn create(draft: &mut Draft<'_>, caller: &Caller, id: Uuid, request: &Create
 }
 
 fn snapshot_of<'a>(state: &'a State, caller: &Caller, volume: &Volume, id: &str) -> Result<&'a Snapshot, Fault> {
-    let snapshot = snapshot::visible(state, caller, id)?;
+    let snapshot = state.visible::<Snapshot>(caller, id)?;
     if snapshot.volume_id != volume.id {
         return Err(Fault::bad_request(format!("Invalid snapshot: {id} is not a snapshot of volume {}.", volume.id)));
     }
@@ -271,30 +267,6 @@ fn newest<'a>(state: &'a State, volume: &'a Volume, project_id: &str, data_at: T
         .max_by_key(|backup| (backup.data_at < data_at, backup.data_at))
         .map(|backup| &**backup)
         .ok_or_else(|| Fault::bad_request("Invalid backup: No backups available to do an incremental backup."))
-}
-
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct UpdateBackup {
-    pub name: Option<Option<String>>,
-    pub description: Option<Option<String>>,
-    pub metadata: Option<BTreeMap<String, String>>,
-}
-
-pub fn update(draft: &mut Draft<'_>, caller: &Caller, id: &str, update: &UpdateBackup) -> Result<Backup, Fault> {
-    let mut backup = (**visible(draft.state(), caller, id)?).clone();
-    for (text, field) in [(&update.name, &mut backup.name), (&update.description, &mut backup.description)] {
-        if let Some(text) = text {
-            text.as_deref().map_or(Ok(()), check_text)?;
-            field.clone_from(text);
-        }
-    }
-    if let Some(metadata) = &update.metadata {
-        check_metadata(metadata)?;
-        backup.metadata.clone_from(metadata);
-    }
-    backup.updated_at = Some(draft.now());
-    draft.put(&backup);
-    Ok(backup)
 }
 
 /// Its data follows in the background. `force`: whatever its status is.
@@ -383,10 +355,7 @@ pub fn reset(draft: &mut Draft<'_>, caller: &Caller, id: &str, status: &str) -> 
     let status = match status.to_lowercase().as_str() {
         "available" => Status::Available,
         "error" => Status::Error,
-        other => {
-            let other: String = other.chars().take(100).collect();
-            return Err(Fault::bad_request(format!("Invalid input for field/attribute status. Value: {other}.")));
-        }
+        other => return Err(Fault::invalid_value("status", other)),
     };
     let backup = visible(draft.state(), caller, id)?;
     if backup.status == Status::Creating || (status == Status::Available && backup.root.is_none()) {

@@ -1,7 +1,7 @@
 //! A group made from another one as it is now, or from a group snapshot: each volume a clone. A task makes them (service/work/group.rs).
 
-use super::{Group, Status, part_id, visible};
-use crate::core::group_snapshot::{self, GroupSnapshot};
+use super::{Group, Status, invalid, part_id};
+use crate::core::group_snapshot::GroupSnapshot;
 use crate::core::state::Document;
 use crate::core::task::Work;
 use crate::core::volume::{self, Boot, Volume, check_text};
@@ -32,11 +32,11 @@ pub fn copy(draft: &mut Draft<'_>, caller: &Caller, id: Uuid, request: &CopyGrou
     let state = draft.state();
     let (model, snapshot, volumes) = match &request.source {
         Source::Group(source) => {
-            let group = visible(state, caller, source)?;
+            let group = state.visible::<Group>(caller, source)?;
             (group, None, of_group(state, group)?)
         }
         Source::Snapshot(source) => {
-            let snapshot = group_snapshot::visible(state, caller, source)?;
+            let snapshot = state.visible::<GroupSnapshot>(caller, source)?;
             (state.find::<Group>(&snapshot.group_id)?, Some(snapshot), of_snapshot(state, snapshot)?)
         }
     };
@@ -95,12 +95,7 @@ fn like(volume: &Volume) -> Volume {
 }
 
 fn of_group(state: &State, group: &Arc<Group>) -> Result<Vec<Volume>, Fault> {
-    if group.status != Status::Available {
-        return Err(invalid(format!(
-            "Group status must be available, but current status is: {}.",
-            group.status.word()
-        )));
-    }
+    group.must_be_available()?;
     let mut copies = Vec::new();
     for volume in group.volumes(state) {
         volume.must_be(&[volume::Status::Available, volume::Status::InUse], "to be copied with its group")?;
@@ -135,8 +130,4 @@ fn of_snapshot(state: &State, snapshot: &Arc<GroupSnapshot>) -> Result<Vec<Volum
         true => Err(invalid("Group snapshot is empty. No group will be created.".to_owned())),
         false => Ok(copies),
     }
-}
-
-fn invalid(message: String) -> Fault {
-    Fault::bad_request(format!("Invalid Group: {message}"))
 }

@@ -1,6 +1,6 @@
 //! Deleting a group, alone or with its volumes.
 
-use super::{Group, Status, visible};
+use super::{Group, Status, invalid};
 use crate::core::group_snapshot::GroupSnapshot;
 use crate::core::task::Work;
 use crate::core::volume::{self, Volume};
@@ -14,8 +14,8 @@ fn is_copied(state: &State, id: &str) -> bool {
 /// An empty group is gone at once. Otherwise a task deletes its volumes, one by one, and then the group.
 pub fn delete(draft: &mut Draft<'_>, caller: &Caller, id: &str, with_volumes: bool, task: Uuid) -> Result<(), Fault> {
     let state = draft.state();
-    let group = visible(state, caller, id)?;
-    let refused = |why: String| Err(Fault::bad_request(format!("Invalid Group: {why}")));
+    let group = state.visible::<Group>(caller, id)?;
+    let refused = |why: String| Err(invalid(why));
     let is_settled = match group.status {
         Status::Available | Status::Error | Status::ErrorDeleting => true,
         Status::Creating | Status::Deleting => false,

@@ -1,6 +1,6 @@
 //! Which volumes belong to a group.
 
-use super::{Group, Status, visible};
+use super::{Group, invalid};
 use crate::core::volume::{self, Volume, check_text};
 use crate::core::volume_type::{self, VolumeType};
 use crate::core::{Caller, Draft, Fault, State, replication};
@@ -18,14 +18,12 @@ pub struct UpdateGroup {
 /// All of it at once, or nothing.
 pub fn update(draft: &mut Draft<'_>, caller: &Caller, id: &str, update: &UpdateGroup) -> Result<(), Fault> {
     let state = draft.state();
-    let mut group = (**visible(state, caller, id)?).clone();
-    let changes_members = !update.add_volumes.is_empty() || !update.remove_volumes.is_empty();
-    if changes_members && group.status != Status::Available {
-        let status = group.status.word();
-        return Err(invalid(format!("Group status must be available, but current status is: {status}.")));
+    let mut group = (**state.visible::<Group>(caller, id)?).clone();
+    if !update.add_volumes.is_empty() || !update.remove_volumes.is_empty() {
+        group.must_be_available()?;
     }
     if let Some(both) = update.add_volumes.iter().find(|id| update.remove_volumes.contains(id)) {
-        return Err(invalid(format!("UUID {} is in both add and remove volume list.", cut(both))));
+        return Err(invalid(format!("UUID {both:.100} is in both add and remove volume list.")));
     }
     let mut has_changed = false;
     for (field, new) in [(&mut group.name, &update.name), (&mut group.description, &update.description)] {
@@ -66,8 +64,7 @@ pub fn update(draft: &mut Draft<'_>, caller: &Caller, id: &str, update: &UpdateG
 }
 
 fn to_be_added<'a>(state: &'a State, caller: &Caller, group: &Group, id: &str) -> Result<&'a Volume, Fault> {
-    let refused =
-        |why: &str| Err(invalid(format!("Cannot add volume {} to group {} because {why}.", cut(id), group.id)));
+    let refused = |why: &str| Err(invalid(format!("Cannot add volume {id:.100} to group {} because {why}.", group.id)));
     let Ok(volume) = volume::visible(state, caller, id) else { return refused("volume cannot be found") };
     match &volume.group_id {
         Some(own) if *own == group.id => return Ok(volume),
@@ -88,7 +85,7 @@ fn to_be_added<'a>(state: &'a State, caller: &Caller, group: &Group, id: &str) -
 
 fn to_be_removed<'a>(state: &'a State, group: &Group, id: &str) -> Result<&'a Volume, Fault> {
     let refused =
-        |why: &str| Err(invalid(format!("Cannot remove volume {} from group {} because {why}.", cut(id), group.id)));
+        |why: &str| Err(invalid(format!("Cannot remove volume {id:.100} from group {} because {why}.", group.id)));
     let Some(volume) = state.get::<Volume>(id).filter(|volume| volume.group_id.as_ref() == Some(&group.id)) else {
         return refused("it is not in the group");
     };
@@ -101,14 +98,11 @@ fn to_be_removed<'a>(state: &'a State, group: &Group, id: &str) -> Result<&'a Vo
 
 /// Whether a volume of this type may be made in a group.
 pub fn admit(state: &State, caller: &Caller, id: &str, volume_type: &VolumeType) -> Result<(), Fault> {
-    let group = visible(state, caller, id)?;
+    let group = state.visible::<Group>(caller, id)?;
     if group.project_id != caller.project_id {
         return Err(Fault::not_found("Group", id));
     }
-    if group.status != Status::Available {
-        let status = group.status.word();
-        return Err(invalid(format!("Group status must be available, but current status is: {status}.")));
-    }
+    group.must_be_available()?;
     let volume_type_id = &volume_type.id;
     match group.volume_type_ids.iter().any(|id| id == volume_type_id) {
         true => replication::check_joining(state, group, &[volume_type]),
@@ -117,12 +111,4 @@ pub fn admit(state: &State, caller: &Caller, id: &str, volume_type: &VolumeType)
              type)."
         ))),
     }
-}
-
-fn invalid(message: String) -> Fault {
-    Fault::bad_request(format!("Invalid Group: {message}"))
-}
-
-fn cut(id: &str) -> String {
-    id.chars().take(100).collect()
 }

@@ -67,10 +67,6 @@ impl Listed for Group {
     const SORTS: &'static [&'static str] =
         &["id", "name", "description", "status", "availability_zone", "created_at", "updated_at"];
 
-    fn id(&self) -> &str {
-        &self.id
-    }
-
     fn value(&self, field: &str) -> Value<'_> {
         match field {
             "id" => Value::Text(&self.id),
@@ -90,12 +86,17 @@ impl Group {
         let volumes = state.of_project::<Volume>(&self.project_id);
         volumes.filter(move |volume| volume.group_id.as_ref() == Some(&self.id))
     }
+
+    fn must_be_available(&self) -> Result<(), Fault> {
+        match self.status {
+            Status::Available => Ok(()),
+            other => Err(invalid(format!("Group status must be available, but current status is: {}.", other.word()))),
+        }
+    }
 }
 
-/// A group that the caller may know of.
-pub fn visible<'a>(state: &'a State, caller: &Caller, id: &str) -> Result<&'a Arc<Group>, Fault> {
-    let group = state.find::<Group>(id)?;
-    if caller.sees(&group.project_id) { Ok(group) } else { Err(Fault::not_found(Group::NAME, id)) }
+fn invalid(message: String) -> Fault {
+    Fault::bad_request(format!("Invalid Group: {message}"))
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -157,7 +158,7 @@ pub fn create(
 
 /// What an administrator says that its status is.
 pub fn reset(draft: &mut Draft<'_>, caller: &Caller, id: &str, status: Status) -> Result<(), Fault> {
-    let group = visible(draft.state(), caller, id)?;
+    let group = draft.state().visible::<Group>(caller, id)?;
     draft.put(&Group { status, updated_at: Some(draft.now()), ..(**group).clone() });
     Ok(())
 }

@@ -17,17 +17,6 @@ pub enum Status {
 }
 
 impl Status {
-    pub const ALL: [Status; 8] = [
-        Status::Error,
-        Status::Available,
-        Status::Creating,
-        Status::Deleting,
-        Status::Deleted,
-        Status::Updating,
-        Status::InUse,
-        Status::ErrorDeleting,
-    ];
-
     /// As clients see it.
     pub fn word(self) -> &'static str {
         match self {
@@ -39,23 +28,6 @@ impl Status {
             Status::Updating => "updating",
             Status::InUse => "in-use",
             Status::ErrorDeleting => "error_deleting",
-        }
-    }
-
-    pub fn of_word(word: &str) -> Option<Status> {
-        Status::ALL.into_iter().find(|status| status.word() == word)
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn each_status_is_kept_as_clients_see_it() {
-        for status in Status::ALL {
-            assert_eq!(serde_json::to_value(status).expect("a word"), status.word());
-            assert_eq!(Status::of_word(status.word()), Some(status));
         }
     }
 }

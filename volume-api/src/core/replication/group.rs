@@ -15,7 +15,7 @@ use uuid::Uuid;
 pub(super) const VOLUMES_MAX: usize = 64;
 
 fn find<'a>(state: &'a State, caller: &Caller, id: &str) -> Result<(&'a Group, Option<&'a Replication>), Fault> {
-    let group = group::visible(state, caller, id)?;
+    let group = state.visible::<Group>(caller, id)?;
     let replication = Replication::of(state, &group.replication_id);
     let has_type = state.get::<GroupType>(&group.group_type_id).is_some_and(|group_type| group_type.is_replicated());
     if has_type || replication.is_some_and(|replication| replication.is_for_group) {

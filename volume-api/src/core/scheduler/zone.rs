@@ -42,8 +42,7 @@ pub fn zone(pools: &[Pool], volume_type: &VolumeType, asked: Option<&str>) -> Re
     let served =
         || pools.iter().flat_map(|pool| &pool.zones).map(String::as_str).chain(pools.is_empty().then_some(ZONE));
     if let Some(asked) = asked.filter(|asked| served().all(|zone| zone != *asked)) {
-        let asked: String = asked.chars().take(100).collect();
-        return Err(Fault::bad_request(format!("Availability zone '{asked}' is invalid.")));
+        return Err(Fault::bad_request(format!("Availability zone '{asked:.100}' is invalid.")));
     }
     first_fit(served(), volume_type, asked).map(str::to_owned).ok_or_else(|| {
         let allowed = zones(volume_type).unwrap_or_default().join(", ");

@@ -1,38 +1,11 @@
 //! What is only said of a snapshot, and changes nothing in the cluster.
 
-use super::{Snapshot, Status, visible};
-use crate::core::volume::{check_metadata, check_text};
+use super::{Snapshot, Status};
 use crate::core::{Caller, Draft, Fault};
-use std::collections::BTreeMap;
-
-/// What a client changes of it by PUT. `None` leaves it.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct UpdateSnapshot {
-    pub name: Option<Option<String>>,
-    pub description: Option<Option<String>>,
-    pub metadata: Option<BTreeMap<String, String>>,
-}
-
-pub fn update(draft: &mut Draft<'_>, caller: &Caller, id: &str, update: &UpdateSnapshot) -> Result<Snapshot, Fault> {
-    let mut snapshot = (**visible(draft.state(), caller, id)?).clone();
-    for (field, new) in [(&mut snapshot.name, &update.name), (&mut snapshot.description, &update.description)] {
-        if let Some(new) = new {
-            new.iter().try_for_each(|text| check_text(text))?;
-            field.clone_from(new);
-        }
-    }
-    if let Some(metadata) = &update.metadata {
-        check_metadata(metadata)?;
-        snapshot.metadata.clone_from(metadata);
-    }
-    snapshot.updated_at = Some(draft.now());
-    draft.put(&snapshot);
-    Ok(snapshot)
-}
 
 /// What an administrator says that its status is.
 pub fn reset(draft: &mut Draft<'_>, caller: &Caller, id: &str, status: Status) -> Result<(), Fault> {
-    let snapshot = visible(draft.state(), caller, id)?;
+    let snapshot = draft.state().visible::<Snapshot>(caller, id)?;
     draft.put(&Snapshot { status, updated_at: Some(draft.now()), ..(**snapshot).clone() });
     Ok(())
 }
@@ -45,7 +18,7 @@ pub fn report(
     status: Status,
     progress: Option<&str>,
 ) -> Result<(), Fault> {
-    let snapshot = visible(draft.state(), caller, id)?;
+    let snapshot = draft.state().visible::<Snapshot>(caller, id)?;
     let follows: &[Status] = match snapshot.status {
         Status::Creating => &[Status::Creating, Status::Available, Status::Error],
         Status::Deleting => &[Status::Deleting, Status::ErrorDeleting],

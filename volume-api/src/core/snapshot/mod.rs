@@ -4,7 +4,7 @@
 mod flags;
 mod status;
 
-pub use flags::{UpdateSnapshot, report, reset, update};
+pub use flags::{report, reset};
 pub use status::Status;
 
 use super::listing::{Listed, Value};
@@ -88,10 +88,6 @@ impl Listed for Snapshot {
     const SORTS: &'static [&'static str] =
         &["id", "name", "display_name", "status", "volume_id", "size", "created_at", "updated_at"];
 
-    fn id(&self) -> &str {
-        &self.id
-    }
-
     fn value(&self, field: &str) -> Value<'_> {
         match field {
             "id" => Value::Text(&self.id),
@@ -123,12 +119,6 @@ impl Snapshot {
             self.status.word()
         )))
     }
-}
-
-/// A snapshot that the caller may know of.
-pub fn visible<'a>(state: &'a State, caller: &Caller, id: &str) -> Result<&'a Arc<Snapshot>, Fault> {
-    let snapshot = state.find::<Snapshot>(id)?;
-    if caller.sees(&snapshot.project_id) { Ok(snapshot) } else { Err(Fault::not_found(Snapshot::NAME, id)) }
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -211,7 +201,7 @@ pub fn of_volume(volume: &Volume, id: Uuid, now: Time) -> Snapshot {
 
 /// It is gone at once; clones that stand on it stay as they are. `force`: whatever its status is.
 pub fn delete(draft: &mut Draft<'_>, caller: &Caller, id: &str, force: bool, there: InCluster) -> Result<(), Fault> {
-    let snapshot = visible(draft.state(), caller, id)?;
+    let snapshot = draft.state().visible::<Snapshot>(caller, id)?;
     must_not_be_frozen(draft.state(), snapshot)?;
     snapshot.check_delete(force)?;
     let volume = draft.state().get::<Volume>(&snapshot.volume_id);

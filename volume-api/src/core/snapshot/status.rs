@@ -18,18 +18,6 @@ pub enum Status {
 }
 
 impl Status {
-    pub const ALL: [Status; 9] = [
-        Status::Creating,
-        Status::Available,
-        Status::Deleting,
-        Status::Error,
-        Status::ErrorDeleting,
-        Status::Unmanaging,
-        Status::BackingUp,
-        Status::Restoring,
-        Status::Updating,
-    ];
-
     /// As clients see it.
     pub fn word(self) -> &'static str {
         match self {
@@ -45,24 +33,7 @@ impl Status {
         }
     }
 
-    pub fn of_word(word: &str) -> Option<Status> {
-        Status::ALL.into_iter().find(|status| status.word() == word)
-    }
-
     pub fn is_deletable(self) -> bool {
         matches!(self, Status::Available | Status::Error | Status::ErrorDeleting)
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn each_status_is_kept_as_clients_see_it() {
-        for status in Status::ALL {
-            assert_eq!(serde_json::to_value(status).expect("a word"), status.word());
-            assert_eq!(Status::of_word(status.word()), Some(status));
-        }
     }
 }

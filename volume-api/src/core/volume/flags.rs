@@ -2,7 +2,7 @@
 
 use super::{InCluster, Status, Volume, check_metadata_keys, visible};
 use crate::core::attachment::{self, Attachment};
-use crate::core::{Caller, Draft, Fault};
+use crate::core::{Caller, Draft, Fault, status};
 use std::collections::BTreeMap;
 
 /// What an administrator says that a volume's status is.
@@ -26,25 +26,17 @@ impl Reset {
         attach_status: Option<&str>,
         migration_status: Option<&str>,
     ) -> Result<Reset, Fault> {
-        let wrong = |field: &str, word: &str| {
-            let word: String = word.chars().take(100).collect();
-            Fault::bad_request(format!("Invalid input for field/attribute {field}. Value: {word}."))
-        };
-        let mut reset = Reset::default();
-        if let Some(word) = status {
-            let status = Status::of_word(&word.to_lowercase());
-            reset.status = Some(status.ok_or_else(|| wrong("status", word))?);
-        }
+        let mut reset = Reset { status: status.map(status::parse::<Status>).transpose()?, ..Reset::default() };
         if let Some(word) = attach_status {
             reset.is_attached = Some(match word.to_lowercase().as_str() {
                 "attached" => true,
                 "detached" => false,
-                _ => return Err(wrong("attach_status", word)),
+                _ => return Err(Fault::invalid_value("attach_status", word)),
             });
         }
         if let Some(word) = migration_status.map(str::to_lowercase) {
             if !MIGRATION_STATUSES.contains(&word.as_str()) {
-                return Err(wrong("migration_status", &word));
+                return Err(Fault::invalid_value("migration_status", &word));
             }
             reset.migration_status = Some(Some(word).filter(|word| word != "none"));
         }

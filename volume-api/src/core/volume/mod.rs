@@ -34,8 +34,9 @@ pub use source::{Source, is_copied, name_of_copy};
 pub use status::Status;
 
 use super::listing::{Listed, Value};
+use super::metadata::is_key;
 use super::quota::{Resource, Use};
-use super::{Caller, Document, Draft, Fault, State, Time};
+use super::{Caller, Document, Fault, State, Time};
 use ashlar_types::Name;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -193,10 +194,6 @@ impl Listed for Volume {
     const SORTS: &'static [&'static str] =
         &["id", "name", "display_name", "status", "size", "availability_zone", "bootable", "created_at", "updated_at"];
 
-    fn id(&self) -> &str {
-        &self.id
-    }
-
     fn value(&self, field: &str) -> Value<'_> {
         match field {
             "id" => Value::Text(&self.id),
@@ -225,37 +222,9 @@ impl Listed for Volume {
     }
 }
 
-/// A volume that the caller may know of. Another project's is not found, never forbidden.
+/// A volume that the caller may know of.
 pub fn visible<'a>(state: &'a State, caller: &Caller, id: &str) -> Result<&'a Arc<Volume>, Fault> {
-    let volume = state.find::<Volume>(id)?;
-    if caller.sees(&volume.project_id) { Ok(volume) } else { Err(Fault::not_found(Volume::NAME, id)) }
-}
-
-/// What a client changes of it by PUT. `None` leaves it.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct UpdateVolume {
-    /// `Some(None)`: it has none any more.
-    pub name: Option<Option<String>>,
-    pub description: Option<Option<String>>,
-    /// The whole of it.
-    pub metadata: Option<BTreeMap<String, String>>,
-}
-
-pub fn update(draft: &mut Draft<'_>, caller: &Caller, id: &str, update: &UpdateVolume) -> Result<Volume, Fault> {
-    let mut volume = (**visible(draft.state(), caller, id)?).clone();
-    for (text, field) in [(&update.name, &mut volume.name), (&update.description, &mut volume.description)] {
-        if let Some(text) = text {
-            text.as_deref().map_or(Ok(()), check_text)?;
-            field.clone_from(text);
-        }
-    }
-    if let Some(metadata) = &update.metadata {
-        check_metadata(metadata)?;
-        volume.metadata.clone_from(metadata);
-    }
-    volume.updated_at = Some(draft.now());
-    draft.put(&volume);
-    Ok(volume)
+    state.visible(caller, id)
 }
 
 /// Of a size in GiB.
@@ -278,15 +247,9 @@ pub fn check_metadata(metadata: &BTreeMap<String, String>) -> Result<(), Fault> 
 }
 
 fn check_metadata_keys(metadata: &BTreeMap<String, String>) -> Result<(), Fault> {
-    let is_key = |key: &str| {
-        !key.is_empty()
-            && key.chars().count() <= 255
-            && key.chars().all(|c| c.is_ascii_alphanumeric() || "-_:. /".contains(c))
-    };
-    if let Some(key) = metadata.keys().find(|key| !is_key(key)) {
-        let key: String = key.chars().take(100).collect();
+    if let Some(key) = metadata.keys().find(|key| !is_key(key, "-_:. /")) {
         return Err(Fault::bad_request(format!(
-            "Invalid input: '{key}' is not a valid metadata key: use 1 to 255 letters, digits and '-_:. /'."
+            "Invalid input: '{key:.100}' is not a valid metadata key: use 1 to 255 letters, digits and '-_:. /'."
         )));
     }
     Ok(())

@@ -9,8 +9,9 @@ pub fn revert(draft: &mut Draft<'_>, caller: &Caller, id: &str, snapshot_id: &st
     let snapshots = draft.state().of_parent::<Snapshot>(id);
     let newest = snapshots.max_by_key(|snapshot| (snapshot.created_at, &snapshot.id));
     let Some(newest) = newest.filter(|newest| newest.id == snapshot_id) else {
-        let asked: String = snapshot_id.chars().take(100).collect();
-        return Err(Fault::bad_request(format!("Specified snapshot_id {asked} isn't the latest one of volume {id}.")));
+        return Err(Fault::bad_request(format!(
+            "Specified snapshot_id {snapshot_id:.100} isn't the latest one of volume {id}."
+        )));
     };
     let refusal = |code: u16, why: &str| {
         let what = format!("Can't revert volume {id} to its latest snapshot {snapshot_id}.");

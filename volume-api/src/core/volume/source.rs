@@ -24,7 +24,7 @@ impl<'a> Origin<'a> {
     pub fn find(state: &'a State, caller: &Caller, source: &Source) -> Result<Origin<'a>, Fault> {
         match source {
             Source::Snapshot(id) => {
-                let snapshot = snapshot::visible(state, caller, id)?;
+                let snapshot = state.visible::<Snapshot>(caller, id)?;
                 if !matches!(snapshot.status, snapshot::Status::Available | snapshot::Status::BackingUp) {
                     return Err(Fault::bad_request(format!(
                         "Invalid snapshot: Originating snapshot status must be one of 'available' values. It is {}.",

@@ -36,32 +36,6 @@ pub enum Status {
 }
 
 impl Status {
-    pub const ALL: [Status; 23] = [
-        Status::Creating,
-        Status::Available,
-        Status::Reserved,
-        Status::Attaching,
-        Status::Detaching,
-        Status::InUse,
-        Status::Maintenance,
-        Status::Deleting,
-        Status::AwaitingTransfer,
-        Status::Error,
-        Status::ErrorDeleting,
-        Status::ErrorManaging,
-        Status::Managing,
-        Status::BackingUp,
-        Status::RestoringBackup,
-        Status::ErrorBackingUp,
-        Status::ErrorRestoring,
-        Status::ErrorExtending,
-        Status::Downloading,
-        Status::Uploading,
-        Status::Retyping,
-        Status::Extending,
-        Status::Reverting,
-    ];
-
     /// As clients see it.
     pub fn word(self) -> &'static str {
         match self {
@@ -91,10 +65,6 @@ impl Status {
         }
     }
 
-    pub fn of_word(word: &str) -> Option<Status> {
-        Status::ALL.into_iter().find(|status| status.word() == word)
-    }
-
     pub fn is_error(self) -> bool {
         self.word().starts_with("error")
     }
@@ -110,18 +80,5 @@ impl Status {
                 | Status::ErrorDeleting
                 | Status::ErrorBackingUp
         )
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn each_status_is_kept_as_clients_see_it() {
-        for status in Status::ALL {
-            assert_eq!(serde_json::to_value(status).expect("a word"), status.word());
-            assert_eq!(Status::of_word(status.word()), Some(status));
-        }
     }
 }

@@ -13,7 +13,7 @@ fn must_be_private(volume_type: &VolumeType) -> Result<(), Fault> {
 }
 
 pub fn add_access(draft: &mut Draft<'_>, id: &str, project: &str) -> Result<(), Fault> {
-    change(draft, id, |_, volume_type| {
+    change::<VolumeType>(draft, id, |_, volume_type| {
         must_be_private(volume_type)?;
         match volume_type.projects.insert(project.to_owned()) {
             true => Ok(()),
@@ -26,7 +26,7 @@ pub fn add_access(draft: &mut Draft<'_>, id: &str, project: &str) -> Result<(), 
 }
 
 pub fn remove_access(draft: &mut Draft<'_>, id: &str, project: &str) -> Result<(), Fault> {
-    change(draft, id, |_, volume_type| {
+    change::<VolumeType>(draft, id, |_, volume_type| {
         must_be_private(volume_type)?;
         match volume_type.projects.remove(project) {
             true => Ok(()),

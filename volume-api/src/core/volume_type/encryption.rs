@@ -115,7 +115,7 @@ pub fn create_encryption(
     };
     check_text(provider)?;
     put(&mut encryption, others)?;
-    change(draft, type_id, |state, volume_type| {
+    change::<VolumeType>(draft, type_id, |state, volume_type| {
         must_be_unused(state, volume_type, "create")?;
         if volume_type.encryption.is_some() {
             return Err(Fault::bad_request(format!("Volume type encryption for type {type_id} already exists.")));
@@ -132,7 +132,7 @@ pub fn no_encryption(type_id: &str) -> Fault {
 
 pub fn update_encryption(draft: &mut Draft<'_>, type_id: &str, update: &UpdateEncryption) -> Result<Encryption, Fault> {
     let now = draft.now();
-    let changed = change(draft, type_id, |state, volume_type| {
+    let changed = change::<VolumeType>(draft, type_id, |state, volume_type| {
         must_be_unused(state, volume_type, "update")?;
         let encryption = volume_type.encryption.as_mut().ok_or_else(|| no_encryption(type_id))?;
         encryption.updated_at = Some(now);
@@ -142,7 +142,7 @@ pub fn update_encryption(draft: &mut Draft<'_>, type_id: &str, update: &UpdateEn
 }
 
 pub fn delete_encryption(draft: &mut Draft<'_>, type_id: &str) -> Result<(), Fault> {
-    change(draft, type_id, |state, volume_type| {
+    change::<VolumeType>(draft, type_id, |state, volume_type| {
         must_be_unused(state, volume_type, "delete")?;
         volume_type.encryption.take().map(|_| ()).ok_or_else(|| no_encryption(type_id))
     })?;

@@ -21,6 +21,7 @@ use specs::check_specs;
 
 use super::group::Group;
 use super::listing::{Listed, Value};
+use super::named_type::{Fields, NamedType, change, check_name};
 use super::report::Binned;
 use super::volume::check_text;
 use super::{Caller, Document, Draft, Fault, State, Time, Volume, quota, scheduler};
@@ -76,12 +77,21 @@ impl Document for VolumeType {
     }
 }
 
+impl NamedType for VolumeType {
+    const TITLE: &'static str = "Volume Type";
+    const EMPTY_UPDATE: &'static str = "Specify volume type name, description, is_public or a combination thereof.";
+    fn name(&self) -> &str {
+        &self.name
+    }
+    fn fields(&mut self) -> Fields<'_> {
+        let VolumeType { name, description, is_public, updated_at, .. } = self;
+        Fields { name, description, is_public, updated_at }
+    }
+}
+
 impl Listed for VolumeType {
     const FILTERS: &'static [&'static str] = &["id", "name", "description", "qos_specs_id"];
     const SORTS: &'static [&'static str] = &["id", "name", "description", "is_public", "created_at", "updated_at"];
-    fn id(&self) -> &str {
-        &self.id
-    }
     fn value(&self, field: &str) -> Value<'_> {
         match field {
             "id" => Value::Text(&self.id),
@@ -175,7 +185,7 @@ pub struct CreateType {
 }
 
 pub fn create(draft: &mut Draft<'_>, id: Uuid, request: &CreateType) -> Result<VolumeType, Fault> {
-    check_name(draft.state(), &request.name, None)?;
+    check_name::<VolumeType>(draft.state(), &request.name, None)?;
     request.description.as_deref().map_or(Ok(()), check_text)?;
     check_specs(&request.extra_specs, true)?;
     let volume_type = VolumeType {
@@ -190,56 +200,6 @@ pub fn create(draft: &mut Draft<'_>, id: Uuid, request: &CreateType) -> Result<V
         created_at: draft.now(),
         updated_at: None,
     };
-    draft.put(&volume_type);
-    Ok(volume_type)
-}
-
-/// `but`: whose name it may be already.
-fn check_name(state: &State, name: &str, but: Option<&str>) -> Result<(), Fault> {
-    if name.trim().is_empty() {
-        return Err(Fault::bad_request("Volume type name can not be empty."));
-    }
-    check_text(name)?;
-    match state.all::<VolumeType>().any(|other| other.name == name && Some(other.id.as_str()) != but) {
-        true => Err(Fault::conflict(format!("Volume Type {name} already exists."))),
-        false => Ok(()),
-    }
-}
-
-/// `None` leaves what is.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct UpdateType {
-    pub name: Option<String>,
-    pub description: Option<String>,
-    pub is_public: Option<bool>,
-}
-
-pub fn update(draft: &mut Draft<'_>, id: &str, update: &UpdateType) -> Result<VolumeType, Fault> {
-    if *update == UpdateType::default() {
-        return Err(Fault::bad_request("Specify volume type name, description, is_public or a combination thereof."));
-    }
-    change(draft, id, |state, volume_type| {
-        if let Some(name) = &update.name {
-            check_name(state, name, Some(id))?;
-            volume_type.name.clone_from(name);
-        }
-        if let Some(description) = &update.description {
-            check_text(description)?;
-            volume_type.description = Some(description.clone());
-        }
-        volume_type.is_public = update.is_public.unwrap_or(volume_type.is_public);
-        Ok(())
-    })
-}
-
-fn change(
-    draft: &mut Draft<'_>,
-    id: &str,
-    make: impl FnOnce(&State, &mut VolumeType) -> Result<(), Fault>,
-) -> Result<VolumeType, Fault> {
-    let mut volume_type = draft.find::<VolumeType>(id)?.clone();
-    make(draft.state(), &mut volume_type)?;
-    volume_type.updated_at = Some(draft.now());
     draft.put(&volume_type);
     Ok(volume_type)
 }

@@ -9,6 +9,7 @@
 //! - `ashlar:replication_*`: see core/replication/specs.rs
 
 use super::{VolumeType, change};
+use crate::core::metadata::is_key;
 use crate::core::{Draft, Fault, replication};
 use ashlar_types::SectorSize;
 use ashlar_types::control::Provision;
@@ -42,12 +43,9 @@ impl VolumeType {
 pub(super) fn check_specs(specs: &Specs, with_spaces: bool) -> Result<(), Fault> {
     let others = if with_spaces { "-_:. /" } else { "-_:." };
     for (key, value) in specs {
-        let is_key =
-            (1..=255).contains(&key.len()) && key.chars().all(|c| c.is_ascii_alphanumeric() || others.contains(c));
-        if !is_key {
-            let key: String = key.chars().take(100).collect();
+        if !is_key(key, others) {
             return Err(Fault::bad_request(format!(
-                "Invalid input for field/attribute extra_specs. Value: {key}. A key must have 1 to 255 letters, \
+                "Invalid input for field/attribute extra_specs. Value: {key:.100}. A key must have 1 to 255 letters, \
                  digits and '{others}'."
             )));
         }
@@ -104,7 +102,7 @@ fn must_be_unused(draft: &Draft<'_>, id: &str) -> Result<(), Fault> {
 pub fn set_specs(draft: &mut Draft<'_>, id: &str, specs: &Specs) -> Result<(), Fault> {
     must_be_unused(draft, id)?;
     check_specs(specs, false)?;
-    change(draft, id, |_, volume_type| {
+    change::<VolumeType>(draft, id, |_, volume_type| {
         volume_type.extra_specs.extend(specs.clone());
         check_specs(&volume_type.extra_specs, true)
     })?;
@@ -113,7 +111,7 @@ pub fn set_specs(draft: &mut Draft<'_>, id: &str, specs: &Specs) -> Result<(), F
 
 pub fn unset_spec(draft: &mut Draft<'_>, id: &str, key: &str) -> Result<(), Fault> {
     must_be_unused(draft, id)?;
-    change(draft, id, |_, volume_type| match volume_type.extra_specs.remove(key) {
+    change::<VolumeType>(draft, id, |_, volume_type| match volume_type.extra_specs.remove(key) {
         Some(_) => Ok(()),
         None => Err(no_such_spec(id, key)),
     })?;
@@ -121,8 +119,7 @@ pub fn unset_spec(draft: &mut Draft<'_>, id: &str, key: &str) -> Result<(), Faul
 }
 
 pub fn no_such_spec(id: &str, key: &str) -> Fault {
-    let key: String = key.chars().take(255).collect();
-    Fault::new(404, format!("Volume Type {id} has no extra specs with key {key}."))
+    Fault::new(404, format!("Volume Type {id} has no extra specs with key {key:.255}."))
 }
 
 /// How the space of its volumes is kept.

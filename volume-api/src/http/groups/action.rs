@@ -2,10 +2,10 @@
 
 use super::replication::{self, ReplicationTargets};
 use super::{GroupSummary, SINCE, WrappedGroupSummary};
-use crate::core::Fault;
-use crate::core::group::{self, CopyGroup, Source, Status};
+use crate::core::group::{self, CopyGroup, Group, Source};
+use crate::core::{Fault, status};
+use crate::http::action::{ResetStatus, no_such_action, read, single};
 use crate::http::fields::Flag;
-use crate::http::volumes::action::{no_such_action, read, single};
 use crate::http::{Body, Call, NoContent};
 use axum::Json;
 use axum::extract::Path;
@@ -99,7 +99,7 @@ async fn delete(call: &Call, id: &str, body: Delete) -> Result<NoContent, Fault>
     let with_volumes = body.with_volumes.is_some_and(|flag| flag.0);
     if with_volumes {
         let volumes =
-            call.read(|state| Ok(Vec::from_iter(group::visible(state, &call.caller, id)?.volumes(state).cloned())));
+            call.read(|state| Ok(Vec::from_iter(state.visible::<Group>(&call.caller, id)?.volumes(state).cloned())));
         for volume in volumes.await? {
             call.api.service.check_has_no_locks(&volume).await?;
         }
@@ -109,24 +109,9 @@ async fn delete(call: &Call, id: &str, body: Delete) -> Result<NoContent, Fault>
     Ok(NoContent(202))
 }
 
-#[derive(Debug, Deserialize)]
-#[serde(deny_unknown_fields)]
-pub(in crate::http) struct ResetStatus {
-    status: String,
-}
-
-impl ResetStatus {
-    pub fn status(&self) -> Result<Status, Fault> {
-        Status::of_word(&self.status.to_lowercase()).ok_or_else(|| {
-            let word: String = self.status.chars().take(100).collect();
-            Fault::bad_request(format!("Invalid input for field/attribute status. Value: {word}."))
-        })
-    }
-}
-
 async fn reset_status(call: &Call, id: &str, body: ResetStatus) -> Result<NoContent, Fault> {
     call.caller.must_be_admin("group:reset_status")?;
-    let status = body.status()?;
+    let status = status::parse(&body.status)?;
     call.change(|draft| group::reset(draft, &call.caller, id, status)).await?;
     Ok(NoContent(202))
 }

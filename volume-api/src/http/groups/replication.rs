@@ -1,8 +1,8 @@
 //! The replication actions of `POST /groups/{id}/action`.
 
 use crate::core::{Fault, replication};
+use crate::http::action::read;
 use crate::http::fields::Flag;
-use crate::http::volumes::action::read;
 use crate::http::{Call, NoContent};
 use axum::Json;
 use axum::response::{IntoResponse, Response};

@@ -1,9 +1,9 @@
 //! `POST /snapshots/{id}/action`.
 
 use super::remove;
-use crate::core::snapshot::{self, Status};
-use crate::core::{Fault, manage};
-use crate::http::volumes::action::{no_such_action, read, single};
+use crate::core::snapshot;
+use crate::core::{Fault, manage, status};
+use crate::http::action::{ResetStatus, no_such_action, read, single};
 use crate::http::{Body, Call, NoContent};
 use axum::extract::Path;
 use serde::Deserialize;
@@ -33,16 +33,9 @@ pub(super) async fn act(
     }
 }
 
-#[derive(Debug, Deserialize, ToSchema)]
-#[serde(deny_unknown_fields)]
-#[schema(as = SnapshotResetStatus)]
-struct ResetStatus {
-    status: String,
-}
-
 async fn reset_status(call: &Call, id: &str, body: ResetStatus) -> Result<NoContent, Fault> {
     call.caller.must_be_admin("volume_extension:snapshot_admin_actions:reset_status")?;
-    let status = status(&body.status)?;
+    let status = status::parse(&body.status)?;
     call.change(|draft| snapshot::reset(draft, &call.caller, id, status)).await?;
     Ok(NoContent(202))
 }
@@ -57,7 +50,7 @@ struct Report {
 
 async fn report(call: &Call, id: &str, body: Report) -> Result<NoContent, Fault> {
     call.caller.must_be_member("snapshot_extension:snapshot_actions:update_snapshot_status")?;
-    let status = status(&body.status)?;
+    let status = status::parse(&body.status)?;
     call.change(|draft| snapshot::report(draft, &call.caller, id, status, body.progress.as_deref())).await?;
     Ok(NoContent(202))
 }
@@ -66,11 +59,4 @@ async fn unmanage(call: &Call, id: &str) -> Result<NoContent, Fault> {
     call.caller.must_be_admin("snapshot_extension:snapshot_unmanage")?;
     call.change(|draft| manage::unmanage_snapshot(draft, &call.caller, id)).await?;
     Ok(NoContent(202))
-}
-
-fn status(word: &str) -> Result<Status, Fault> {
-    Status::of_word(&word.to_lowercase()).ok_or_else(|| {
-        let word: String = word.chars().take(100).collect();
-        Fault::bad_request(format!("Invalid input for field/attribute status. Value: {word}."))
-    })
 }

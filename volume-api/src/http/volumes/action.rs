@@ -7,14 +7,13 @@ mod image_metadata;
 mod placing;
 mod size;
 
-use super::super::body::refusal;
+use super::super::action::{no_such_action, read, single};
 use super::super::{Body, Call};
 use super::image::token;
 use crate::core::Fault;
 use axum::extract::Path;
 use axum::http::HeaderMap;
 use axum::response::Response;
-use serde::de::DeserializeOwned;
 use serde_json::{Map, Value};
 
 /// Runs a volume action. The only key of the body names the action, such as `os-extend`.
@@ -59,22 +58,4 @@ pub(super) async fn act(
         "os-unset_image_metadata" => image_metadata::unset(call, id, read(content)?).await,
         _ => Err(no_such_action(&name)),
     }
-}
-
-/// The action's name and what it takes.
-pub(in crate::http) fn single(body: Map<String, Value>) -> Result<(String, Value), Fault> {
-    let mut actions = body.into_iter();
-    match (actions.next(), actions.next()) {
-        (Some(action), None) => Ok(action),
-        _ => Err(Fault::bad_request("Malformed request body: it must contain exactly one action.")),
-    }
-}
-
-pub(in crate::http) fn read<T: DeserializeOwned>(content: Value) -> Result<T, Fault> {
-    serde_path_to_error::deserialize(content).map_err(refusal)
-}
-
-pub(in crate::http) fn no_such_action(name: &str) -> Fault {
-    let name: String = name.chars().take(100).collect();
-    Fault::bad_request(format!("There is no such action: {name}."))
 }

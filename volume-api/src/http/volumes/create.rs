@@ -150,8 +150,9 @@ async fn restore(call: &Call, backup: Uuid, request: &CreateVolume) -> Result<(S
 fn request(call: &Call, body: Create) -> Result<CreateVolume, Fault> {
     let mut volume = body.volume;
     if let Some(key) = volume.unknown.keys().next().filter(|_| call.version >= STRICT) {
-        let key: String = key.chars().take(100).collect();
-        return Err(Fault::bad_request(format!("Invalid input: Additional properties are not allowed ('{key}').")));
+        return Err(Fault::bad_request(format!(
+            "Invalid input: Additional properties are not allowed ('{key:.100}')."
+        )));
     }
     if volume.multiattach == Some(Flag(true)) {
         return Err(Fault::bad_request(

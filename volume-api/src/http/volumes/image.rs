@@ -46,10 +46,9 @@ async fn find(call: &Call, token: &str, image_ref: &str) -> Result<Image, Fault>
     match (named.next(), named.next()) {
         (Some(image), None) => Ok(image),
         (None, _) => Err(no_image()),
-        _ => {
-            let name: String = image_ref.chars().take(255).collect();
-            Err(Fault::conflict(format!("Multiple matches found for '{name}', use an ID to be more specific.")))
-        }
+        _ => Err(Fault::conflict(format!(
+            "Multiple matches found for '{image_ref:.255}', use an ID to be more specific."
+        ))),
     }
 }
 

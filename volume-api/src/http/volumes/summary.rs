@@ -34,16 +34,11 @@ struct Sums {
 pub(super) async fn summary(call: Call) -> Result<Json<Wrapped>, Fault> {
     call.since(12)?;
     call.caller.must_be_reader("volume:get_all")?;
-    let summary = call.read(|state| {
-        Ok(match call.listed_project() {
-            Some(project) => sums(state.of_project(project), call.version),
-            None => sums(state.all(), call.version),
-        })
-    });
+    let summary = call.read(|state| Ok(sums(&call.listed::<Volume>(state), call.version)));
     Ok(Json(Wrapped { summary: summary.await? }))
 }
 
-fn sums<'a>(volumes: impl Iterator<Item = &'a Arc<Volume>>, version: Microversion) -> Sums {
+fn sums(volumes: &[Arc<Volume>], version: Microversion) -> Sums {
     let mut sums = Sums { metadata: (version >= Microversion(36)).then(BTreeMap::new), ..Sums::default() };
     for volume in volumes {
         sums.total_count += 1;

@@ -82,10 +82,8 @@ pub(super) async fn migrate(call: &Call, id: &str, body: Migrate) -> Result<Resp
     let is_up = |pool: &Name| running.iter().any(|service| service.is_up && service.pool.as_ref() == Some(pool));
     let name = pool_of_host(host).filter(|name| cluster.is_none() && is_up(name));
     let target = name.and_then(|name| pools.iter().find(|pool| pool.name == name));
-    let target = target.ok_or_else(|| {
-        let host: String = host.chars().take(255).collect();
-        Fault::bad_request(format!("Invalid host: No available service named '{host}'"))
-    })?;
+    let target =
+        target.ok_or_else(|| Fault::bad_request(format!("Invalid host: No available service named '{host:.255}'")))?;
     let task = Uuid::new_v4();
     place(call, id, |draft| volume::migrate(draft, &call.caller, id, target, task)).await
 }
