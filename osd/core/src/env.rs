@@ -60,8 +60,7 @@ pub(crate) struct Env {
     pub view: ClusterView,
     pub net: Net,
     pub grants: Grants,
-    /// OSDs at which a member's lease request has timed out, and that have granted no lease since. They are unreachable
-    /// or run an older version.
+    /// OSDs at which a member's lease request has timed out, and that have granted no lease since.
     pub unresponsive_grantors: BTreeSet<OsdId>,
     pub credit: CreditLedger,
     /// Another OSD has granted less than was requested, so stretched PGs hold no spare credit until then.

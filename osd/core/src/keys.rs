@@ -17,7 +17,7 @@ const ASK_AGAIN_MAX: Duration = Duration::from_millis(1000);
 pub(crate) enum Admission {
     /// Z1, or the cluster has keys and this OSD has none of them yet.
     Nobody,
-    /// The cluster has no keys: older programs may be part of it.
+    /// The cluster is new, and its leader has not created the first keys yet.
     Anybody,
     Signed(KeyRing),
 }

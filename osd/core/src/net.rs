@@ -5,7 +5,7 @@
 //! - N2: requests to another OSD are sent only on a ready link, after the intended boot has replied to the hello.
 //! - N3: a link that stays completely silent after a request is closed. A frame with a corrupted length makes its
 //!   receiver wait for megabytes that never come, and would swallow all later frames.
-//! - N6: from level 6, the link that replaces a silent one is ready only when its probes have come back.
+//! - N6: the link that replaces a silent one is ready only when its probes have come back.
 //! - N7: the timeouts of links grow while this OSD is late, or while replies arrive late.
 
 mod links;

@@ -1,9 +1,9 @@
-//! Collects the barriers that this OSD's PGs have passed and the merges that they have finished. From level 7, one
-//! report names all of them (R24).
+//! Collects the barriers that this OSD's PGs have passed and the merges that they have finished. One report names
+//! all of them (R24).
 
-use ashlar_types::control::{ControlRequest, Pass, PassReport, control_delay};
+use ashlar_types::control::{Pass, PassReport, control_delay};
 use ashlar_types::view::ClusterView;
-use ashlar_types::{Duration, Level, PgId, Tick};
+use ashlar_types::{Duration, PgId, Tick};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// How long a report waits for the PGs that are still raising a floor.
@@ -55,22 +55,16 @@ impl Passes {
         self.due_at
     }
 
-    /// Returns the requests that are due. `is_raising` tells whether another PG is about to pass a barrier.
-    pub(crate) fn take(&mut self, now: Tick, view: &ClusterView, is_raising: impl Fn() -> bool) -> Vec<ControlRequest> {
-        let is_shared = view.has_level(Level::SEVEN);
+    /// Returns the report if it is due. `is_raising` tells whether another PG is about to pass a barrier.
+    pub(crate) fn take(&mut self, now: Tick, view: &ClusterView, is_raising: impl Fn() -> bool) -> Option<PassReport> {
         let due_at = *self.due_at.get_or_insert(self.quiet_until.max(now + LINGER));
-        if is_shared && now < due_at && (now < self.quiet_until || is_raising()) {
-            return Vec::new();
+        if now < due_at && (now < self.quiet_until || is_raising()) {
+            return None;
         }
         (self.due_at, self.quiet_until) = (None, now + Duration(control_delay(view.osds.len()).0 / 4));
         let [barriers, merges] = [&mut self.barriers, &mut self.merges]
             .map(|passed| std::mem::take(passed).into_iter().map(|(id, pgs)| (id, Vec::from_iter(pgs))));
-        if is_shared {
-            let report = PassReport { barriers: Pass::group(barriers), merges: Pass::group(merges) };
-            return vec![ControlRequest::Passed(Box::new(report))];
-        }
-        let barriers = barriers.map(|(barrier, pgs)| ControlRequest::BarrierPassed { barrier, pgs });
-        barriers.chain(merges.map(|(merge, pgs)| ControlRequest::MergeDone { merge, pgs })).collect()
+        Some(PassReport { barriers: Pass::group(barriers), merges: Pass::group(merges) })
     }
 }
 
@@ -79,12 +73,6 @@ mod tests {
     use super::*;
     use ashlar_types::view::Barrier;
     use ashlar_types::{PoolId, VolumeId};
-
-    fn view_at(level: Level) -> ClusterView {
-        let mut view = ClusterView::default();
-        view.layout.get_or_insert_default().level = Some(level);
-        view
-    }
 
     fn three_passes() -> Passes {
         let (mut passes, pg) = (Passes::default(), PgId { pool: PoolId(1), index: 4 });
@@ -96,11 +84,11 @@ mod tests {
 
     #[test]
     fn one_report_names_all_and_waits_only_while_a_floor_is_being_raised() {
-        let (view, mut passes) = (view_at(Level::SEVEN), three_passes());
-        assert!(passes.take(Tick(0), &view, || true).is_empty());
+        let (view, mut passes) = (ClusterView::default(), three_passes());
+        assert_eq!(passes.take(Tick(0), &view, || true), None);
         assert_eq!(passes.due_at(), Some(Tick(0) + LINGER));
         let pass = |ids: &[u64]| vec![Pass { ids: ids.to_vec(), pool: PoolId(1), indexes: vec![4] }];
-        let expected = [ControlRequest::Passed(Box::new(PassReport { barriers: pass(&[1, 2]), merges: pass(&[1]) }))];
+        let expected = Some(PassReport { barriers: pass(&[1, 2]), merges: pass(&[1]) });
         assert_eq!(passes.take(Tick(0) + LINGER, &view, || true), expected);
         assert!(passes.is_empty() && passes.due_at().is_none());
         assert_eq!(three_passes().take(Tick(0), &view, || false), expected);
@@ -111,15 +99,8 @@ mod tests {
         let (floor, gone, retire) = Default::default();
         let barrier = Barrier { id: 1, volume: VolumeId(1), floor, gone, retire, pgs: Vec::new() };
         let repeat_ms = |pending| {
-            repeat_after(&ClusterView { barriers: vec![barrier.clone(); pending], ..view_at(Level::SEVEN) }).0 / 1000
+            repeat_after(&ClusterView { barriers: vec![barrier.clone(); pending], ..ClusterView::default() }).0 / 1000
         };
         assert_eq!([1, 32, 132, 50_000].map(repeat_ms), [300, 300, 1300, 5300]);
-    }
-
-    #[test]
-    fn below_level_7_each_has_its_own_request_at_once() {
-        let requests = three_passes().take(Tick(0), &view_at(Level::SIX), || true);
-        use ControlRequest::{BarrierPassed, MergeDone};
-        assert!(matches!(requests[..], [BarrierPassed { .. }, BarrierPassed { .. }, MergeDone { .. }]));
     }
 }

@@ -5,7 +5,7 @@
 use crate::env::Env;
 use ashlar_types::control::ControlRequest;
 use ashlar_types::monitoring::{Bottleneck, PATH_OSDS_MAX, PathReport};
-use ashlar_types::{Duration, Level, OsdId, Tick};
+use ashlar_types::{Duration, OsdId, Tick};
 use ashlar_wire::{LeaseRequest, Message};
 use std::collections::BTreeMap;
 
@@ -213,7 +213,7 @@ impl Env {
             slow: slow.take(PATH_OSDS_MAX).collect(),
             stuck: Vec::new(),
         };
-        if !report.is_empty() && self.view.has_level(Level::SIX) {
+        if !report.is_empty() {
             self.control(ControlRequest::PathReport(Box::new(report)));
         }
     }

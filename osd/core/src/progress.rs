@@ -8,7 +8,7 @@ use crate::env::Env;
 use crate::pg::Pending;
 use crate::store::DiskProgress;
 use crate::store::api::Token;
-use ashlar_types::{Duration, Level, OsdId, PgId, Tick};
+use ashlar_types::{Duration, OsdId, PgId, Tick};
 use ashlar_wire::{Message, Progress};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -134,9 +134,6 @@ impl Env {
 
     fn report_progress(&mut self, report: Progress) {
         self.on_progress(self.me(), &report);
-        if !self.view.has_level(Level::SIX) {
-            return;
-        }
         let configs = report.storing.iter().chain(&report.reading).filter_map(|pg| self.view.pgs.get(pg));
         let members: BTreeSet<OsdId> = configs.flat_map(|config| config.members.iter().copied()).collect();
         for member in members {

@@ -2,9 +2,9 @@
 //! another one is told all.
 
 use ashlar_osd_core::SpaceUpdate;
-use ashlar_types::LayerId;
 use ashlar_types::control::{CacheStats, Fragmentation};
 use ashlar_types::history::DiskMark;
+use ashlar_types::{LayerId, Revision};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// That go with one heartbeat.
@@ -39,8 +39,9 @@ impl SpaceOutbox {
         self.newest.usage.mark
     }
 
+    /// `None` until the core has a view.
     pub(crate) fn fragmentation(&self) -> Option<Fragmentation> {
-        self.newest.fragmentation
+        (self.newest.view > Revision(0)).then_some(self.newest.fragmentation)
     }
 
     pub(crate) fn cache(&self) -> Option<CacheStats> {

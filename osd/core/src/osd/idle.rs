@@ -34,8 +34,7 @@ impl Osd {
     #[cold]
     pub(super) fn report_idle_layers(&mut self) {
         let (env, watch) = (&mut self.env, &mut self.idle);
-        // Views have eras from level 5 on. An older leader does not know the request.
-        if env.now < watch.next_at || env.view.data_path.eras.is_empty() {
+        if env.now < watch.next_at {
             return;
         }
         let extension = Duration(POLL_DELAYS * control_delay(env.view.osds.len()).0);

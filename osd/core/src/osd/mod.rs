@@ -27,7 +27,7 @@ use crate::wiping::Wiping;
 use crate::wiping_freed::WipingFreed;
 use crate::{Action, ConnId, Event};
 use ashlar_types::control::{CacheStats, ControlReply, ControlRequest, CopyOffer, Fragmentation, OsdUsage};
-use ashlar_types::{BLOCK_BYTES, BootId, Duration, Epoch, FlatMap, LayerId, Level, PgId, Revision, Tick};
+use ashlar_types::{BLOCK_BYTES, BootId, Duration, Epoch, FlatMap, LayerId, PgId, Revision, Tick};
 use ashlar_wire::{IoRequest, LayersRequest, Message, OverRequest, SignedHello, SignedStack};
 use forwarding::Forwarding;
 use idle::IdleWatch;
@@ -45,8 +45,7 @@ pub struct SpaceUpdate {
     /// The view whose reservations the figures include.
     pub view: Revision,
     pub usage: OsdUsage,
-    /// `None` below level 6, where it cannot be reported.
-    pub fragmentation: Option<Fragmentation>,
+    pub fragmentation: Fragmentation,
     /// `None` without a cache device.
     pub cache: Option<CacheStats>,
     /// The block counts of the layers that have changed. A removed layer has 0.
@@ -145,11 +144,6 @@ impl Osd {
             Event::LinkDown(osd) => self.on_link_down(osd),
             Event::LinkReceived(osd, message) => self.on_reply(osd, message),
             Event::View(view) => self.on_view(view),
-            Event::ControlResult(_, Ok(ControlReply::LayerVolumes(volumes))) => {
-                let key = |volume| ashlar_types::split::placement_key(self.env.view.cluster, volume);
-                let keys = volumes.into_iter().map(|(layer, volume)| (layer, volume.map(key))).collect();
-                self.splitting.on_keys(keys, self.env.now);
-            }
             Event::ControlResult(_, Ok(ControlReply::LayerKeys(keys))) => self.splitting.on_keys(keys, self.env.now),
             Event::ControlResult(_, Ok(ControlReply::IdleProbe(probe))) => self.on_idle_probe(*probe),
             Event::ControlResult(number, Ok(ControlReply::ScrubCursor(pg, cursor))) => {
@@ -185,9 +179,7 @@ impl Osd {
         let has_unfit_peers = self.env.look_at_peers();
         for osd in self.env.net.silent(now) {
             self.env.warn(format!("{osd} is not responding; reconnecting"));
-            if self.env.view.has_level(Level::SIX) {
-                self.env.net.require_test(osd);
-            }
+            self.env.net.require_test(osd);
             self.on_link_down(osd);
         }
         if has_unfit_peers {
@@ -249,8 +241,8 @@ impl Osd {
     #[cold]
     fn report_passes(&mut self) {
         let is_raising = || self.pgs.values().any(Pg::is_raising_a_floor);
-        for request in self.env.passes.take(self.env.now, &self.env.view, is_raising) {
-            self.env.control(request);
+        if let Some(report) = self.env.passes.take(self.env.now, &self.env.view, is_raising) {
+            self.env.control(ControlRequest::Passed(Box::new(report)));
         }
     }
 
@@ -516,8 +508,7 @@ impl Osd {
     /// Takes the report for the next heartbeat.
     pub fn take_space_update(&mut self) -> SpaceUpdate {
         let layers = self.env.store.take_changed_layers(REPORTED_LAYERS_MAX);
-        let fragmentation = self.env.view.has_level(Level::SIX).then(|| self.env.store.fragmentation());
-        let cache = self.env.store.cache_stats();
+        let (fragmentation, cache) = (self.env.store.fragmentation(), self.env.store.cache_stats());
         SpaceUpdate { view: self.env.view.revision, usage: self.usage(), fragmentation, cache, layers }
     }
 

@@ -10,7 +10,7 @@ use crate::passes::backlog_delay;
 use ashlar_types::control::control_delay;
 use ashlar_types::lineage::StackRecord;
 use ashlar_types::view::{Barrier, ClusterView};
-use ashlar_types::{Duration, Epoch, Level, OsdId, PgId, PoolId, Tick, VolumeId};
+use ashlar_types::{Duration, Epoch, OsdId, PgId, PoolId, Tick, VolumeId};
 use ashlar_wire::{Message, Relay, RelayReply, RelayedFloor};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -61,7 +61,7 @@ impl Relaying {
     }
 }
 
-/// The barriers whose stacks OSDs may offer, newest first. There are none below level 6.
+/// The barriers whose stacks OSDs may offer, newest first.
 fn relayable(view: &ClusterView) -> impl Iterator<Item = &Barrier> {
     let has_rule =
         |barrier: &&Barrier| barrier.floor.lineage.as_ref().and_then(StackRecord::decode_with_rule).is_some();
@@ -142,7 +142,7 @@ impl Osd {
         let (own, revision) = (self.env.view.position(), relay.view.revision);
         // R14: a newer view is known to continue this OSD's own only if the same leader has published both.
         let is_same_history = relay.view.era == own.era || self.env.view.continues(relay.view);
-        if !is_same_history || !self.env.view.has_level(Level::SIX) {
+        if !is_same_history {
             return reply;
         }
         if (revision, rank(from)) > (own.revision, rank(self.env.me())) {

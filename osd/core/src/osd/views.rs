@@ -5,7 +5,6 @@ use super::{Osd, Relaying};
 use crate::Action;
 use crate::bug::Bug;
 use crate::store::api::{StoreOp, Token};
-use ashlar_types::Level;
 use ashlar_types::history::{DiskEvidence, DiskMark, Position, Rollback};
 use ashlar_types::view::ClusterView;
 use std::collections::VecDeque;
@@ -69,7 +68,7 @@ impl Osd {
             return;
         }
         if !self.views.early.continues(self.env.store.seen()) {
-            // A metadata node that runs an older program registers an OSD without looking at its evidence.
+            // The leader has compared the evidence, but the watch may have reached a node that was rolled back.
             self.has_failed = true;
             return self.env.actions.push(Action::Fail(Rollback::MetadataOlder { osd }.to_string()));
         }
@@ -103,7 +102,7 @@ impl Osd {
         self.forget_foreign_pgs();
         self.env.space_wait.on_view(&self.env.view, self.env.now);
         self.relaying = Relaying::new(&self.env.view, self.env.now);
-        if self.env.view.has_level(Level::SIX) && !self.env.store.is_format_2() {
+        if !self.env.store.is_format_2() {
             let token = self.env.new_token();
             self.env.store.submit(token, StoreOp::Upgrade);
         }

@@ -25,7 +25,7 @@ use crate::progress::Work;
 use crate::store::api::StoreOp;
 use ashlar_types::control::PgChange;
 use ashlar_types::view::Fences;
-use ashlar_types::{ChunkId, Duration, Epoch, IdSet, LayerId, Level, OsdId, Tick, Version};
+use ashlar_types::{ChunkId, Duration, Epoch, IdSet, LayerId, OsdId, Tick, Version};
 use ashlar_wire::{
     BriefPromise, Decide, Decision, Message, Outcome, Promise, PromiseReply, Report, ReportedChunk, WriteMeta,
 };
@@ -208,9 +208,9 @@ impl Pg {
             Stage::Promises { undecided, reports, .. } if !reports.contains_key(&member) => {
                 let promise = Promise { config: self.config.clone(), undecided: undecided.clone() };
                 let digests = env.store.floor_digests(self.id);
-                let message = match env.view.has_level(Level::SIX) && !digests.is_empty() {
-                    true => Message::BriefPromise(BriefPromise { promise, digests }),
-                    false => Message::Promise(promise),
+                let message = match digests.is_empty() {
+                    true => Message::Promise(promise),
+                    false => Message::BriefPromise(BriefPromise { promise, digests }),
                 };
                 env.send(self.id, member, message);
             }

@@ -6,7 +6,7 @@ use crate::bug::Bug;
 use crate::env::{CONTROL_RETRY, Env};
 use crate::splitting::is_split_alike;
 use ashlar_types::control::{CONFIRMATION_LEASE, ControlRequest, OfferedCopy};
-use ashlar_types::{Duration, Epoch, Level, Tick};
+use ashlar_types::{Duration, Epoch, Tick};
 
 /// Outlasts the lease of a former primary, whatever the drift of its clock.
 const OFFER_AFTER: Duration = Duration(CONFIRMATION_LEASE.0 * 6 / 5);
@@ -18,11 +18,7 @@ impl Pg {
     /// When this member next offers its copy, if the PG has no primary.
     pub(crate) fn plan_offer(&mut self, env: &Env) -> Option<Tick> {
         let (me, epoch) = (env.me(), self.config.epoch);
-        if self.config.primary.is_some()
-            || !self.is_member(me)
-            || self.scheme.is_some()
-            || !env.view.has_level(Level::SEVEN)
-        {
+        if self.config.primary.is_some() || !self.is_member(me) || self.scheme.is_some() {
             self.offer_at = None;
         } else if self.offer_at.is_none_or(|(of, _)| of != epoch) {
             let wait = if self.config.is_in_sync(me) { OFFER_IN_SYNC_AFTER } else { OFFER_AFTER };
@@ -45,10 +41,9 @@ impl Pg {
     }
 
     /// R27: a member that grants this primary no lease may be elected in its place.
-    pub(super) fn needs_confirmation(&self, env: &Env) -> bool {
+    pub(super) fn needs_confirmation(&self) -> bool {
         self.config.in_sync.len() < usize::from(self.config.min_size)
             && self.scheme.is_none()
-            && env.view.has_level(Level::SEVEN)
             && !Bug::LastCopyUnconfirmed.is_planted()
     }
 

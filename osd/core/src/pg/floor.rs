@@ -22,7 +22,7 @@ use crate::passes::repeat_after;
 use crate::store::api::StoreOp;
 use ashlar_types::dropped::DropReason;
 use ashlar_types::view::{Barrier, ClusterView, Floor};
-use ashlar_types::{Epoch, Level, OsdId, PgId, Revision, StackRevision, Tick, VolumeId};
+use ashlar_types::{Epoch, OsdId, PgId, Revision, StackRevision, Tick, VolumeId};
 use ashlar_wire::{IoStatus, Message, Outcome, RaiseFloor, RelayedFloor, WriteMeta};
 use std::collections::BTreeSet;
 pub(super) use table::Floors;
@@ -175,7 +175,7 @@ impl Pg {
             return true;
         }
         // R25: the barrier of a small volume involves only some PGs, and this view shows which still owe one.
-        if view <= env.view.revision && env.view.has_level(Level::SEVEN) && !owing.contains(&pg) {
+        if view <= env.view.revision && !owing.contains(&pg) {
             return true;
         }
         if view > env.view.revision {
@@ -218,7 +218,7 @@ impl Pg {
         let has_min_size = self.has_min_size(false);
         let Role::Active(primary) = &mut self.role else { return };
         let Some(op) = primary.floors.get(id) else { return };
-        let leased_until = primary.floors.map_leases.end_for(&op.barrier, env.view.has_level(Level::SEVEN));
+        let leased_until = primary.floors.map_leases.end_for(&op.barrier);
         if now < leased_until && !Bug::MapLeaseIgnored.is_planted() {
             return env.wake(pg, leased_until);
         }

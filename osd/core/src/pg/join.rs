@@ -336,7 +336,7 @@ impl Pg {
             if join.unreadable.asks_for_scrub(env.now) {
                 if !is_wished {
                     env.control(ControlRequest::ScrubStart { target: ScrubTarget::Pgs(vec![pg]), deep: true });
-                } else if env.view.has_level(ashlar_types::Level::SIX) {
+                } else {
                     // The unreadable chunks may lie before the scrub's cursor.
                     env.control(ControlRequest::ScrubProgress { pg, epoch, from: env.me(), cursor: None });
                 }
@@ -425,11 +425,6 @@ impl Pg {
             }
             Outcome::NoSpace => {
                 self.back_off(member, BACK_OFF_SPACE, env);
-                return;
-            }
-            // An older program takes placeholders for damage. The link is that of all PGs, and is good.
-            Outcome::BadChecksum if join.unreadable.has_sent_placeholders() => {
-                self.back_off(member, env.config.lost_after, env);
                 return;
             }
             Outcome::BadChecksum => {

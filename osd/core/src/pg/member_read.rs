@@ -116,7 +116,7 @@ impl Pg {
             && !self.in_doubt
             && request.kind == IoKind::Read
             && (request.attachment != AttachmentId::FROZEN || self.serves_parent(request.chunk.layer, env))
-            && if self.scheme.is_some() { is_one_block() } else { self.replicas_serve(env) }
+            && if self.scheme.is_some() { is_one_block() } else { self.replicas_serve() }
     }
 
     /// MR4
@@ -136,9 +136,9 @@ impl Pg {
         }
     }
 
-    /// MR6. Eras begin with level 5, below which another member may not know these leases.
-    fn replicas_serve(&self, env: &Env) -> bool {
-        self.config.in_sync.len() == self.config.members.len() && !env.view.data_path.eras.is_empty()
+    /// MR6
+    fn replicas_serve(&self) -> bool {
+        self.config.in_sync.len() == self.config.members.len()
     }
 
     pub(super) fn begin_member_read(&mut self, mut queued: Queued, env: &mut Env) {

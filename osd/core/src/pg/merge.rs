@@ -26,8 +26,8 @@ use crate::store::api::{MergeRefusal, Token};
 use ashlar_types::control::PgChange;
 use ashlar_types::view::Merge;
 use ashlar_types::{
-    AttachmentId, ChunkId, ChunkIndex, Duration, Generation, LayerId, Level, OpId, OpNumber, PgId, Revision, SessionId,
-    Tick, Version, VolumeId,
+    AttachmentId, ChunkId, ChunkIndex, Duration, Generation, LayerId, OpId, OpNumber, PgId, Revision, SessionId, Tick,
+    Version, VolumeId,
 };
 use ashlar_wire::{Change, IoStatus, Message, Outcome, Prepared, WriteMeta};
 pub(crate) use batch::MergeWindow;
@@ -178,7 +178,7 @@ impl Pg {
     /// Takes the first chunks of the layer that fit the window, except those that are destaged or pushed first.
     fn choose_batch(&mut self, merge: Merge, env: &mut Env) -> Batch {
         let (pg, is_coded) = (self.id, self.scheme.is_some());
-        let (window, has_relabelling) = (env.merge_window.size(), env.view.has_level(Level::SIX));
+        let window = env.merge_window.size();
         let candidates = first_chunks(pg, merge.from, MergeWindow::chunks_max(env.store.space().free), env);
         let (mut waiting, mut cost) = (BTreeSet::new(), 0);
         for lower in self.verified(candidates, env) {
@@ -188,7 +188,7 @@ impl Pg {
             }
             let has_upper = env.store.versions(pg, upper).newest != Version::NONE;
             waiting.insert(lower.index);
-            cost += if has_upper || !has_relabelling { INDEX_COST } else { 1 };
+            cost += if has_upper { INDEX_COST } else { 1 };
             // Shared rows are looked for in one chunk at a time, and writes to the others would wait meanwhile.
             if cost >= window || (is_coded && has_upper) {
                 break;

@@ -1,6 +1,6 @@
 //! R16: members are witnesses of each other. A write is committed only when every in-sync member has it, so a member
 //! that lacks a committed write has been rolled back. This catches what the marks at the metadata service are too late
-//! for, and works at every level.
+//! for.
 
 use super::Pg;
 use crate::bug::Bug;

@@ -360,7 +360,7 @@ impl Pg {
 
     /// Starts serving after activation: adopts undecided writes, recovers members and applies barriers.
     pub(super) fn begin_primary(&mut self, env: &mut Env) {
-        if self.needs_confirmation(env) {
+        if self.needs_confirmation() {
             self.expect_primary().confirmed_until = Tick(0);
         }
         self.find_far_members(env);

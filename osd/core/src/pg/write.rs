@@ -14,9 +14,7 @@ use crate::store::Store;
 use crate::store::api::{ReadKind, ReadOutcome, StoreOp, Token};
 use ashlar_types::control::PgChange;
 use ashlar_types::dropped::DropReason;
-use ashlar_types::{
-    BLOCK_BYTES, BlockIndex, BlockRange, ChunkId, Crc, Epoch, Level, OpId, OsdId, Version, aligned_payload,
-};
+use ashlar_types::{BLOCK_BYTES, BlockIndex, BlockRange, ChunkId, Crc, Epoch, OpId, OsdId, Version, aligned_payload};
 use ashlar_wire::{Change, IoKind, IoRequest, IoStatus, Outcome, Prepared, WriteMeta};
 use bytes::Bytes;
 use smallvec::SmallVec;
@@ -389,7 +387,7 @@ impl Pg {
         // The local prepare can complete after the role has ended.
         let Some(primary) = self.primary().filter(|p| p.epoch == epoch) else { return };
         if outcome != Outcome::Ok {
-            if outcome == Outcome::Missing && env.view.has_level(Level::SIX) {
+            if outcome == Outcome::Missing {
                 primary.on_forward_missed(pg, from, chunk, version, env);
             }
             self.on_prepare_refused(from, chunk, outcome, env);

@@ -418,7 +418,7 @@ fn nobody_is_let_in_before_the_view_and_the_keys_have_come() {
 }
 
 #[test]
-fn the_first_keys_end_the_connections_of_before_the_upgrade() {
+fn the_first_keys_end_the_unsigned_connections() {
     let mut rig = Rig { node: Node::new(16 * MIB), serial: 1000 };
     rig.node.lead(1, &[7], &[7], 1);
     let peer = rig.node.peer(8);

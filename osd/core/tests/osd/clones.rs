@@ -5,7 +5,7 @@ use crate::support::MIB;
 use crate::support::node::{Node, PG, chunk};
 use ashlar_types::lineage::StackRecord;
 use ashlar_types::view::{Floor, Lineage};
-use ashlar_types::{AttachmentId, BLOCK_BYTES, IdSet, LayerId, Level, OpNumber, StackRevision, Version};
+use ashlar_types::{AttachmentId, BLOCK_BYTES, IdSet, LayerId, OpNumber, StackRevision, Version};
 use ashlar_wire::{IoKind, IoStatus, Message};
 use std::cell::Cell;
 use std::rc::Rc;
@@ -172,7 +172,6 @@ fn a_barrier_waits_for_the_lease_of_a_map_if_it_can_admit_another_writer() {
 fn a_new_primary_waits_for_the_leases_of_the_old_one() {
     let mut node = clone();
     node.pass(300);
-    node.change_view(|view| view.layout.get_or_insert_default().level = Some(Level::SEVEN));
     node.lead_pg(PG, 2, &[7], &[7], 1);
     node.pass(10);
     node.raise_stack(2, IdSet::default());

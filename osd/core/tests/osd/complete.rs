@@ -4,19 +4,13 @@ use crate::support::MIB;
 use crate::support::node::{ME, Node, PG, in_layer};
 use ashlar_types::control::{ControlRequest, OfferedCopy};
 use ashlar_types::view::{Barrier, PgConfig};
-use ashlar_types::{BootId, Epoch, IdSet, Level, OsdId, VolumeId};
+use ashlar_types::{BootId, Epoch, IdSet, OsdId, VolumeId};
 use ashlar_wire::{IoKind, IoStatus};
-
-fn at_level_7() -> Node {
-    let mut node = Node::new(64 * MIB);
-    node.change_view(|view| view.layout.get_or_insert_default().level = Some(Level::SEVEN));
-    node
-}
 
 #[test]
 fn a_primary_below_min_size_serves_reads_only_while_its_epoch_is_confirmed() {
     for (min_size, unconfirmed) in [(2, None), (1, Some(IoStatus::Ok))] {
-        let mut node = at_level_7();
+        let mut node = Node::new(64 * MIB);
         node.lead(1, &[7, 8, 9], &[7], min_size);
         assert_eq!(node.request(in_layer(1), IoKind::Read, 0..1, 0), Some(IoStatus::Ok));
         node.confirms_epochs = false;
@@ -31,7 +25,7 @@ fn a_primary_below_min_size_serves_reads_only_while_its_epoch_is_confirmed() {
 
 #[test]
 fn a_volume_that_another_volumes_barrier_names_as_gone_is_refused_before_that_has_passed() {
-    let mut node = at_level_7();
+    let mut node = Node::new(64 * MIB);
     node.lead(1, &[7, 8, 9], &[7], 2);
     let (floor, retire, gone) = (Default::default(), IdSet::default(), IdSet::range(VolumeId(1), VolumeId(1)));
     let barrier = Barrier { id: 1, volume: VolumeId(2), floor, gone, retire, pgs: vec![PG] };
@@ -41,7 +35,7 @@ fn a_volume_that_another_volumes_barrier_names_as_gone_is_refused_before_that_ha
 
 #[test]
 fn a_member_offers_its_copy_once_the_lease_of_the_last_primary_has_run_out() {
-    let mut node = at_level_7();
+    let mut node = Node::new(64 * MIB);
     node.follow(8, 1, &[7, 8], 2);
     let (members, in_sync) = (vec![ME, OsdId(8)], vec![OsdId(8)]);
     let config =

@@ -4,7 +4,7 @@ use crate::support::MIB;
 use crate::support::node::{Node, PG};
 use ashlar_osd_core::Event;
 use ashlar_types::view::{Fences, Floor};
-use ashlar_types::{Epoch, IdSet, LayerId, Level, OsdId, StackRevision, VolumeId};
+use ashlar_types::{Epoch, IdSet, LayerId, OsdId, StackRevision, VolumeId};
 use ashlar_wire::{
     BriefPromise, BriefPromiseReply, JoinStart, Message, Outcome, Promise, PromiseReply, RaiseFloor, Report,
 };
@@ -19,9 +19,8 @@ fn floors(volumes: impl IntoIterator<Item = u64>, revision: u32) -> Fences {
 }
 
 /// A member of OSD 8's PG that has a floor for each volume.
-fn member(level: Level) -> (Node, ashlar_osd_core::ConnId) {
+fn member() -> (Node, ashlar_osd_core::ConnId) {
     let mut node = Node::new(16 * MIB);
-    node.change_view(|view| view.layout.get_or_insert_default().level = Some(level));
     let conn = node.follow(8, 1, ALL, 2);
     let raise = RaiseFloor { pg: PG, epoch: Epoch(1), barrier: 1, fences: floors(1..=VOLUMES, 2) };
     node.step(Event::Received(conn, Message::RaiseFloor(raise)));
@@ -40,7 +39,7 @@ fn decided(node: &Node) -> Fences {
 
 #[test]
 fn a_member_reports_the_floors_of_the_buckets_that_differ() {
-    let (mut node, conn) = member(Level::SIX);
+    let (mut node, conn) = member();
     let mut digests = node.osd.store().floor_digests(PG);
     digests.insert(5, 1);
     digests.remove(&6);
@@ -56,7 +55,7 @@ fn a_member_reports_the_floors_of_the_buckets_that_differ() {
 
 #[test]
 fn a_member_reports_only_the_ranges_that_differ() {
-    let (mut node, conn) = member(Level::SIX);
+    let (mut node, conn) = member();
     let mut retire = |ranges: &[(u64, u64)]| {
         let retired = IdSet::from_ranges(ranges.iter().map(|(first, last)| (LayerId(*first), LayerId(*last))));
         let fences = Fences { retired: retired.expect("they are apart"), ..Fences::default() };
@@ -79,7 +78,7 @@ fn a_member_reports_only_the_ranges_that_differ() {
 
 #[test]
 fn a_primary_sends_and_learns_only_the_floors_of_the_buckets_that_differ() {
-    let (mut node, _) = member(Level::SIX);
+    let (mut node, _) = member();
     node.script = Box::new(|osd, message| {
         let Message::BriefPromise(brief) = message else { return None };
         // OSD 8 has a higher floor in bucket 5, and OSD 9 has none in bucket 6.
@@ -97,16 +96,8 @@ fn a_primary_sends_and_learns_only_the_floors_of_the_buckets_that_differ() {
 }
 
 #[test]
-fn below_level_6_all_floors_are_exchanged_as_older_osds_expect() {
-    let (mut node, _) = member(Level::FIVE);
-    node.lead(2, ALL, ALL, 2);
-    assert!(node.sent.iter().all(|(_, message)| !matches!(message, Message::BriefPromise(_))));
-    assert_eq!(decided(&node), floors(1..=VOLUMES, 2));
-}
-
-#[test]
 fn a_joining_member_gets_all_floors_in_pages() {
-    let (mut node, conn) = member(Level::SIX);
+    let (mut node, conn) = member();
     let raise = RaiseFloor { pg: PG, epoch: Epoch(1), barrier: 2, fences: floors(1..=2 * VOLUMES + 5, 2) };
     node.step(Event::Received(conn, Message::RaiseFloor(raise)));
     node.lead(2, ALL, &[7, 8], 2);

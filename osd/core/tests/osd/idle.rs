@@ -4,8 +4,7 @@ use crate::support::MIB;
 use crate::support::node::{Node, PG, chunk, in_layer};
 use ashlar_osd_core::Event;
 use ashlar_types::control::{ControlReply, ControlRequest, IdleProbe, IdleReport, ProbeStamp};
-use ashlar_types::history::Era;
-use ashlar_types::{Epoch, IdSet, LayerId, Revision, Tick};
+use ashlar_types::{Epoch, IdSet, LayerId, Tick};
 use ashlar_wire::{IoKind, IoStatus};
 
 /// Layer 1 has data, and layer 2 is the empty top.
@@ -15,8 +14,6 @@ fn node() -> Node {
     assert_eq!(node.request(chunk(0), IoKind::Write, 0..4, 1), Some(IoStatus::Ok));
     node.raise_stack(2, IdSet::default());
     node.name_stack(2, &[2, 1]);
-    assert_eq!(beat(&mut node), None, "below level 5");
-    node.change_view(|view| view.data_path.eras = vec![Era { since: Revision(1), id: 5 }]);
     node
 }
 

@@ -2,15 +2,14 @@
 
 use crate::support::MIB;
 use crate::support::node::{Node, PG, chunk};
+use ashlar_types::OsdId;
 use ashlar_types::control::ControlRequest;
-use ashlar_types::{Level, OsdId};
-use ashlar_wire::{IoKind, Message};
+use ashlar_wire::IoKind;
 
 const PEER: OsdId = OsdId(8);
 
-fn behind_a_bad_path(level: Level) -> Node {
+fn behind_a_bad_path() -> Node {
     let mut node = Node::new(32 * MIB);
-    node.change_view(|view| view.layout.get_or_insert_default().level = Some(level));
     node.lead(1, &[7, 8, 9], &[7, 8, 9], 2);
     node.pass(3000);
     node.script = Box::new(|osd, _| (osd == PEER).then(Vec::new));
@@ -36,18 +35,11 @@ fn reports(node: &mut Node, millis: u64) -> (bool, bool) {
 
 #[test]
 fn a_peer_stays_unreachable_until_probes_come_back() {
-    let mut node = behind_a_bad_path(Level::SIX);
+    let mut node = behind_a_bad_path();
     for _ in 0..5 {
         assert_eq!(reports(&mut node, 2500), (true, true));
     }
     node.script = Box::new(|_, _| None);
     node.pass(4000);
     assert_eq!(reports(&mut node, 2500), (false, false));
-}
-
-#[test]
-fn below_level_6_no_probe_is_sent() {
-    let node = behind_a_bad_path(Level::FIVE);
-    assert!(node.warnings.iter().any(|warning| warning.contains("reconnecting")));
-    assert!(!node.sent.iter().any(|(_, message)| matches!(message, Message::Probe(_))));
 }

@@ -6,7 +6,7 @@ use ashlar_osd_core::Event;
 use ashlar_types::control::ControlRequest;
 use ashlar_types::history::{Era, Position};
 use ashlar_types::view::Floor;
-use ashlar_types::{Epoch, IdSet, Level, Revision, StackRevision, VolumeId};
+use ashlar_types::{Epoch, IdSet, Revision, StackRevision, VolumeId};
 use ashlar_wire::{IoKind, IoStatus, Message, Relay, RelayedFloor};
 
 const NEWER: Position = Position { revision: Revision(100), era: 5 };
@@ -14,10 +14,7 @@ const NEWER: Position = Position { revision: Revision(100), era: 5 };
 /// The primary of epoch 1, which has just been sent the floor of stack 2. Its disk has not stored that yet.
 fn after_a_relay(view: Position, epoch: u32) -> Node {
     let mut node = Node::new(16 * MIB);
-    node.change_view(|view| {
-        view.data_path.eras = vec![Era { since: Revision(1), id: NEWER.era }];
-        view.layout.get_or_insert_default().level = Some(Level::SIX);
-    });
+    node.change_view(|view| view.data_path.eras = vec![Era { since: Revision(1), id: NEWER.era }]);
     node.lead(1, &[7], &[7], 1);
     let floor = Floor { stack_revision: StackRevision(2), ..Floor::default() };
     let floors = vec![RelayedFloor { barrier: 2, volume: VolumeId(1), pool: PG.pool, floor }];
@@ -36,7 +33,7 @@ fn a_relayed_floor_holds_through_older_views_but_does_not_pass_the_barrier() {
     node.name_stack(2, &[2, 1]);
     assert_eq!(node.request(in_layer(2), IoKind::Write, 0..1, 2), Some(IoStatus::Ok));
     assert_eq!(node.osd.usage().mark.seen, NEWER, "R14");
-    assert!(!node.controls.iter().any(|request| matches!(request, ControlRequest::BarrierPassed { .. })));
+    assert!(!node.controls.iter().any(|request| matches!(request, ControlRequest::Passed(_))));
     node.raise_stack(2, IdSet::default());
     assert!(node.has_passed(2));
 }

@@ -3,9 +3,8 @@
 use crate::support::MIB;
 use crate::support::node::{Node, PG, in_layer};
 use ashlar_osd_core::{ConnId, Event};
-use ashlar_types::history::Era;
 use ashlar_types::view::{Fences, Floor};
-use ashlar_types::{AttachmentId, BlockRange, Epoch, IdSet, OpNumber, OsdId, Revision, StackRevision, VolumeId};
+use ashlar_types::{AttachmentId, BlockRange, Epoch, IdSet, OpNumber, OsdId, StackRevision, VolumeId};
 use ashlar_wire::{
     Change, Commit, Decide, IoKind, IoRequest, IoStatus, LeaseRequest, Message, Prepare, RaiseFloor, WriteMeta,
 };
@@ -35,17 +34,12 @@ impl Replica {
 
     fn serving(node: Node) -> Replica {
         let mut replica = Replica::promised(node);
-        replica.raise_level();
         replica.activate();
         replica
     }
 
     fn new() -> Replica {
         Replica::serving(Replica::former_primary())
-    }
-
-    fn raise_level(&mut self) {
-        self.node.change_view(|view| view.data_path.eras = vec![Era { since: Revision(1), id: 5 }]);
     }
 
     fn receive(&mut self, message: Message) {
@@ -81,16 +75,12 @@ impl Replica {
 }
 
 #[test]
-fn a_replica_serves_only_after_activation_and_from_level_5() {
-    for steps in [[Replica::activate, Replica::raise_level], [Replica::raise_level, Replica::activate]] {
-        let mut replica = Replica::promised(Replica::former_primary());
-        for step in steps {
-            assert_eq!(replica.status(1, 0..4), IoStatus::WrongEpoch);
-            step(&mut replica);
-        }
-        assert_eq!(replica.node.read(in_layer(1), 0..6), [1; 4]);
-        assert_eq!(replica.node.request(in_layer(1), IoKind::Write, 0..1, 2), Some(IoStatus::WrongEpoch));
-    }
+fn a_replica_serves_only_after_activation() {
+    let mut replica = Replica::promised(Replica::former_primary());
+    assert_eq!(replica.status(1, 0..4), IoStatus::WrongEpoch);
+    replica.activate();
+    assert_eq!(replica.node.read(in_layer(1), 0..6), [1; 4]);
+    assert_eq!(replica.node.request(in_layer(1), IoKind::Write, 0..1, 2), Some(IoStatus::WrongEpoch));
 }
 
 #[test]

@@ -38,8 +38,9 @@ fn show_split(node: &mut Node, epoch: u32, halves: [PgConfig; 2]) {
     });
 }
 
-fn tell_volume(node: &mut Node) {
-    node.step(Event::ControlResult(0, Ok(ControlReply::LayerVolumes(vec![(LayerId(1), Some(VolumeId(1)))]))));
+fn tell_key(node: &mut Node) {
+    let keys = vec![(LayerId(1), Some(placement_key(CLUSTER, VolumeId(1))))];
+    node.step(Event::ControlResult(0, Ok(ControlReply::LayerKeys(keys))));
     node.settle();
 }
 
@@ -62,7 +63,7 @@ fn each_half_serves_its_chunks_and_knows_their_retries() {
     show_split(&mut node, 2, [config(PG, 3, &[7]), config(CHILD, 3, &[7])]);
     node.pass(1000);
     assert_eq!(node.osd.active_pgs().count(), 0, "X1");
-    tell_volume(&mut node);
+    tell_key(&mut node);
     assert_eq!([held(&node, PG), held(&node, CHILD)], [half(PG), half(CHILD)]);
     let moved = half(CHILD)[0];
     assert_eq!(node.request(moved, IoKind::Read, 0..1, 0), Some(IoStatus::Invalid), "not zeroes");
@@ -83,7 +84,7 @@ fn a_promise_that_overtakes_the_view_waits_for_the_split() {
     assert_eq!(promised(&node), [1, 0], "X2");
     show_split(&mut node, 2, halves);
     assert_eq!(promised(&node), [1, 0], "X1");
-    tell_volume(&mut node);
+    tell_key(&mut node);
     assert_eq!(promised(&node), [3, 3]);
 }
 
@@ -94,7 +95,7 @@ fn a_lease_of_the_parent_holds_back_another_primary_of_the_child() {
     let lease = LeaseRequest { asked_at: Tick(1), pgs: vec![(PG, Epoch(2))] };
     node.step(Event::Received(conn, Message::LeaseRequest(lease)));
     show_split(&mut node, 3, [config(PG, 5, &[7]), config(CHILD, 5, &[7])]);
-    tell_volume(&mut node);
+    tell_key(&mut node);
     node.pass(200);
     assert_eq!(promised(&node), [3, 3], "X4");
     node.pass(100);
@@ -106,7 +107,7 @@ fn a_member_that_has_left_the_parent_meanwhile_keeps_the_child() {
     let mut node = with_data();
     show_split(&mut node, 2, [config(PG, 6, &[8, 9]), config(CHILD, 3, &[8, 7])]);
     node.pass(1000);
-    tell_volume(&mut node);
+    tell_key(&mut node);
     node.pass(1000);
     assert_eq!([held(&node, PG), held(&node, CHILD)], [vec![], half(CHILD)]);
 }
@@ -115,7 +116,7 @@ fn a_member_that_has_left_the_parent_meanwhile_keeps_the_child() {
 fn a_half_is_not_served_as_the_whole_by_a_view_from_before_the_split() {
     let mut node = with_data();
     show_split(&mut node, 2, [config(PG, 3, &[7]), config(CHILD, 3, &[7])]);
-    tell_volume(&mut node);
+    tell_key(&mut node);
     node.change_view(|view| view.pools.values_mut().for_each(|pool| pool.pg_count = 1));
     node.lead(9, &[7], &[7], 1);
     assert_eq!(node.request(half(CHILD)[0], IoKind::Read, 0..1, 0), Some(IoStatus::WrongEpoch));

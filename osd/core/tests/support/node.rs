@@ -5,7 +5,7 @@ use ashlar_osd_core::store::Store;
 use ashlar_osd_core::{Action, ConnId, Event, Osd, OsdConfig};
 use ashlar_sim_disk::SimDisk;
 use ashlar_types::capability::KeyRing;
-use ashlar_types::control::{ControlReply, ControlRequest};
+use ashlar_types::control::{ControlReply, ControlRequest, PassReport};
 use ashlar_types::layout::Turnover;
 use ashlar_types::view::{Barrier, ClusterView, Floor, Merge, OsdInfo, PgConfig, Reservations};
 use ashlar_types::wipe::{FreedWipes, Wipe};
@@ -132,6 +132,8 @@ impl Node {
     pub fn new(capacity: u64) -> Node {
         let mut node = Node::without_view(capacity);
         node.show_view();
+        // The first view converts the disk to format 2.
+        node.settle();
         node.hello(CLIENT, 1);
         node.name_stack(1, &[1]);
         node
@@ -292,9 +294,8 @@ impl Node {
         self.show_merge(Merge::new(id, VolumeId(1), LayerId(from), LayerId(into), vec![PG]));
     }
 
-    /// The same at level 6, also while members are out of sync.
+    /// The same, also while members are out of sync.
     pub fn allow_merge(&mut self, id: u64, from: u64, into: u64) {
-        self.view.layout.get_or_insert_default().level = Some(ashlar_types::Level::SIX);
         let merge = Merge::new(id, VolumeId(1), LayerId(from), LayerId(into), vec![PG]);
         self.show_merge(Merge { runs_degraded: true, ..merge });
     }
@@ -361,14 +362,19 @@ impl Node {
         self.step(Event::View(self.view.clone()));
     }
 
+    fn pass_reports(&self) -> impl Iterator<Item = &PassReport> {
+        self.controls.iter().filter_map(|request| match request {
+            ControlRequest::Passed(report) => Some(&**report),
+            _ => None,
+        })
+    }
+
     pub fn has_merged(&self, id: u64) -> bool {
-        let is_it = |c: &ControlRequest| matches!(c, ControlRequest::MergeDone { merge, .. } if *merge == id);
-        self.controls.iter().any(is_it)
+        self.pass_reports().flat_map(|report| &report.merges).any(|pass| pass.ids.contains(&id))
     }
 
     pub fn has_passed(&self, revision: u32) -> bool {
-        let is_it = |c: &ControlRequest| matches!(c, ControlRequest::BarrierPassed { barrier, .. } if *barrier == u64::from(revision));
-        self.controls.iter().any(is_it)
+        self.pass_reports().flat_map(|report| &report.barriers).any(|pass| pass.ids.contains(&u64::from(revision)))
     }
 
     /// Asks without waiting.
@@ -609,6 +615,9 @@ impl Node {
                 }
                 Action::Control(number, ControlRequest::EpochConfirm { .. }) if self.confirms_epochs => {
                     follow.push(Event::ControlResult(number, Ok(ControlReply::Done { revision: self.view.revision })));
+                }
+                Action::Control(number, ControlRequest::ScrubCursor { pg }) => {
+                    follow.push(Event::ControlResult(number, Ok(ControlReply::ScrubCursor(pg, None))));
                 }
                 Action::Control(_, request) => self.controls.push(request),
                 Action::WakeAt(at) => self.wake = Some(at),

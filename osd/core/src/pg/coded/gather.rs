@@ -33,7 +33,7 @@ const SHARD_TIMEOUT_SEEKING: Duration = Duration::from_millis(1000);
 /// Members that have not answered are asked again, since they may not have known the PG yet. The time doubles with each repetition.
 const ASK_AGAIN: Duration = Duration::from_millis(2000);
 
-/// Hints in the top bits of `ShardRequest::question`. A member of an older version ignores them, and hands them back.
+/// Hints in the top bits of `ShardRequest::question`. The reply repeats them.
 const FOR_RECOVERY: u64 = 1 << 63;
 const FOR_SCRUB: u64 = 1 << 62;
 const REPEATED: u64 = 1 << 61;
@@ -376,7 +376,7 @@ impl Pg {
             return env.dropped.count(DropReason::NotAwaited);
         };
         if gather.class > IoClass::Client {
-            // Below level 6 this is the only sign of progress.
+            // A member whose reads end quickly sends no `Progress`, so its reply counts as one.
             env.progress.note(self.id, Work::Reading, from, env.now);
         }
         gather.on_answer((from, request.chunk, request.range), blocks.into_iter(), &bad);

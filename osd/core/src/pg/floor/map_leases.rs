@@ -36,8 +36,8 @@ impl MapLeases {
         }
     }
 
-    /// Until when a barrier has to wait. No client relies on a lease below level 7.
-    pub(super) fn end_for(&self, barrier: &Barrier, has_level: bool) -> Tick {
+    /// Until when a barrier has to wait.
+    pub(super) fn end_for(&self, barrier: &Barrier) -> Tick {
         let (volume, floor) = (barrier.volume, &barrier.floor);
         let record = || floor.lineage.as_ref().and_then(StackRecord::decode);
         // A new stack may be that of a cutover, after which another pool admits the writers. A snapshot and the end of
@@ -51,8 +51,6 @@ impl MapLeases {
         let ends = (leases.take_while(|((of, ..), _)| *of == volume))
             .filter(|((_, attachment, generation), lease)| floor.fences(*attachment, *generation) || may_leave(lease))
             .map(|(_, lease)| lease.until);
-        // This view may be older than the one in which the client saw the level.
-        let may_inherit = has_level || record().is_some_and(|record| record.is_clone);
-        ends.chain(may_inherit.then_some(self.inherited_until)).max().unwrap_or_default()
+        ends.fold(self.inherited_until, Tick::max)
     }
 }

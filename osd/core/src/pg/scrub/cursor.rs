@@ -7,7 +7,7 @@ use crate::env::Env;
 use crate::pg::Pg;
 use ashlar_types::control::ControlRequest;
 use ashlar_types::scrub::ScrubCursor;
-use ashlar_types::{Duration, Level, Tick};
+use ashlar_types::{Duration, Tick};
 
 const FETCH_AGAIN: Duration = Duration::from_millis(300);
 /// The time between two stored cursors doubles, so a short scrub costs few log entries and loses little.
@@ -39,14 +39,14 @@ impl Pg {
     /// Fetches or stores the cursor, between two batches of chunks. Returns whether the scrub may continue now.
     pub(super) fn sync_scrub_cursor(&mut self, env: &mut Env) -> bool {
         // A clean deep scrub ends the salvage of a PG, so it must not rely on what was read before the loss.
-        if !env.view.has_level(Level::SIX) || self.is_salvaged() {
+        if self.is_salvaged() {
             return true;
         }
         let (pg, epoch, now, is_whole) = (self.id, self.config.epoch, env.now, self.is_whole(env));
         let members = self.config.in_sync.clone();
         let Some(round) = self.round() else { return false };
         match round.progress {
-            // The cluster has reached level 6 during this scrub.
+            // The PG was still being salvaged when this scrub began.
             Progress::New if round.number != 0 => round.progress = Progress::running(INTERVAL_MIN, now),
             Progress::New | Progress::Fetching { .. } => {
                 let request = env.control(ControlRequest::ScrubCursor { pg });
