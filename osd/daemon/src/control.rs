@@ -2,6 +2,8 @@
 //! the metadata service, opens connections to other OSDs.
 //! T1: a heartbeat leaves only if the data thread has shown life since the last one: a daemon whose data path hangs is not alive.
 //! T2: nothing here blocks the data thread; what doesn't fit into a bounded queue is dropped, and the core asks again.
+//! T3: the disk is only read until the metadata service has served a request. A cluster below level 7 serves none, so
+//! the release that wrote the disk finds it unchanged if the upgrade is not finished.
 
 mod starting;
 
@@ -327,11 +329,12 @@ impl Control {
         let Identity { osd, boot, address, host, capacity, hardware, .. } = self.identity.clone();
         let process = Box::new(OsdProcess { osd, boot, address, host, capacity });
         let request = ControlRequest::OsdStartOn { process, disk, hardware: Box::new(hardware) };
-        let (mut has_warned, mut backoff) = (false, Backoff::default());
+        let (mut logged, mut backoff) = (String::new(), Backoff::default());
         loop {
             match self.client.request(request.clone()).await {
                 Ok(_) => {
                     tracing::info!(osd = osd.0, %boot, "registered with the metadata service");
+                    self.port.send(ToData::MayWrite);
                     return Ok(());
                 }
                 Err(ControlClientError::Refused(
@@ -341,9 +344,9 @@ impl Control {
                 }
                 Err(ControlClientError::Denied { reason }) => return Err(ControlError::Invalid(reason)),
                 Err(ControlClientError::Rollback(why)) => self.on_rollback(why).await,
-                Err(error) if !has_warned => {
+                Err(error) if error.to_string() != logged => {
                     tracing::warn!(osd = osd.0, %error, "cannot register with the metadata service yet");
-                    has_warned = true;
+                    logged = error.to_string();
                 }
                 Err(_) => {}
             }

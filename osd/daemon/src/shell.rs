@@ -31,7 +31,7 @@ use crate::host_space::Budget;
 use crate::ring::{Completion, Descriptor, Op, PollOutcome, Ring};
 use admission::Admission;
 use ashlar_osd_core::store::pair::Medium;
-use ashlar_osd_core::{Action, ConnId, Event, IoId, Moment, Perf, SpaceUpdate};
+use ashlar_osd_core::{Action, ConnId, DiskOp, Event, IoId, Moment, Perf, SpaceUpdate};
 use ashlar_spare_cores::SpareCores;
 use ashlar_trust::Credentials;
 use ashlar_trust::same_host::TrustedUsers;
@@ -110,6 +110,8 @@ pub(crate) enum ToData {
     HostBudget(Option<Budget>),
     /// A liveness check. The data thread writes the number to [`Shared::alive`].
     Beat(u64),
+    /// The metadata service serves this version, so the disk may be changed.
+    MayWrite,
     Stop,
 }
 
@@ -216,6 +218,8 @@ pub(crate) struct Shell<C> {
     host: Host,
     can_discard: bool,
     is_host_full: bool,
+    /// The writes and discards that wait for [`ToData::MayWrite`]. `None` once it has come.
+    held_writes: Option<Vec<(Medium, IoId, DiskOp)>>,
     /// Listening sockets that have no accept in flight.
     listeners: Vec<Descriptor>,
     accept_again_at: Option<Tick>,
@@ -286,6 +290,7 @@ impl<C: Core> Shell<C> {
             disk: parts.disk,
             cache: parts.cache,
             is_host_full: false,
+            held_writes: Some(Vec::new()),
             listeners: parts.listeners,
             accept_again_at: None,
             tls: TlsScope::Off,
@@ -510,6 +515,7 @@ impl<C: Core> Shell<C> {
                 self.event(Event::Beat);
                 self.measure_host_if_due();
             }
+            ToData::MayWrite => self.release_writes(),
             ToData::Stop => self.stop_at = Some(self.now + STOP_TIMEOUT),
         }
     }

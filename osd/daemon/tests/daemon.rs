@@ -5,7 +5,7 @@ mod fake_mds;
 use ashlar_osd::{OsdDaemonConfig, OsdError, Shutdown, create_disk_file, mkfs, run};
 use ashlar_types::control::{ControlError, ControlRequest, OsdHeartbeat};
 use ashlar_types::view::{ClusterView, OsdInfo};
-use ashlar_types::{BootId, ClusterId, OsdId, Revision};
+use ashlar_types::{BootId, ClusterId, Level, OsdId, Revision};
 use ashlar_wire::{ClientHello, Decoder, Hello, HelloReply, HelloStatus, Message, PeerHello, encode};
 use fake_mds::{Asked, FakeMds};
 use std::collections::BTreeMap;
@@ -160,6 +160,20 @@ fn a_process_that_was_replaced_ends() {
         OsdError::Refused { osd: OSD, source } => assert!(source.to_string().contains("started again")),
         other => panic!("{other}"),
     }
+}
+
+#[test]
+fn a_daemon_waits_with_its_disk_unchanged_until_the_level_is_raised() {
+    let (_dir, mds, config) = prepared();
+    let before = std::fs::read(&config.disk).expect("readable");
+    mds.refuse_register(ControlError::needs_finish(Level(6)));
+    let daemon = Daemon::start(&config);
+    let process = registered(&mds);
+    assert_eq!(registered(&mds), process, "it asks again");
+    assert!(before == std::fs::read(&config.disk).expect("readable"), "the disk was changed");
+    mds.accept_register();
+    mds.hears(|asked| matches!(asked, Asked::Heartbeat(beat) if beat.view == Revision(7)).then_some(()));
+    daemon.stop();
 }
 
 #[test]

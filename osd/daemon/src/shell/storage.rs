@@ -18,6 +18,11 @@ impl<C: Core> Shell<C> {
     // ---- The disk.
 
     pub(super) fn start_disk(&mut self, medium: Medium, id: IoId, op: DiskOp) {
+        if let Some(held) = &mut self.held_writes
+            && matches!(op, DiskOp::Write { .. } | DiskOp::Discard { .. })
+        {
+            return held.push((medium, id, op));
+        }
         let counters = &self.shared.counters;
         let device = match medium {
             Medium::Disk => &self.disk,
@@ -66,6 +71,12 @@ impl<C: Core> Shell<C> {
         };
         let begun = self.core.perf().when_sent(self.now);
         self.submit_disk(id, begun, op);
+    }
+
+    pub(super) fn release_writes(&mut self) {
+        for (medium, id, op) in self.held_writes.take().unwrap_or_default() {
+            self.start_disk(medium, id, op);
+        }
     }
 
     fn device_of(&self, op: &Op) -> &Disk {

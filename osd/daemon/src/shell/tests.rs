@@ -2,7 +2,7 @@ mod shared;
 mod tls;
 mod toy;
 
-use super::{ToControl, ToData};
+use super::{ConnectionLimit, ToControl, ToData};
 use crate::disk::Disk;
 use crate::error::OsdError;
 use ashlar_osd_core::{Action, DiskOp, IoId};
@@ -13,7 +13,7 @@ use std::io::{Read, Write};
 use std::net::TcpListener;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
-use toy::{GREEDY, Heard, bytes_of, hello, request, start};
+use toy::{GREEDY, Heard, bytes_of, hello, request, start, start_unregistered};
 
 fn extents(number: u64) -> ashlar_wire::Message {
     request(number, IoKind::Extents, 0, 4096, Bytes::new())
@@ -31,6 +31,23 @@ fn what_is_written_is_read_back_through_the_disk() {
     assert_eq!(shell.count("disk_write_copied_bytes_total"), 0, "a received payload goes to the disk as it is");
     client.send(&request(3, IoKind::Zero, 8192, 4096, Bytes::new()));
     client.reply();
+    shell.stop();
+}
+
+#[test]
+fn the_disk_is_only_read_until_writes_are_allowed() {
+    let shell = start_unregistered(Vec::new(), None, ConnectionLimit::new(4096, u64::MAX));
+    let mut client = shell.client();
+    client.send(&request(1, IoKind::Write, 0, 4096, Bytes::from(vec![1; 4096])));
+    client.send(&request(2, IoKind::Zero, 8192, 4096, Bytes::new()));
+    client.send(&request(3, IoKind::Read, 0, 4096, Bytes::new()));
+    let read = client.reply();
+    assert!(read.op.number.0 == 3 && read.payload.iter().all(|byte| *byte == 0));
+    assert_eq!([shell.count("disk_writes_total"), shell.count("disk_discards_total")], [0, 0]);
+    assert!(shell.port.send(ToData::MayWrite));
+    let mut released = [client.reply().op.number.0, client.reply().op.number.0];
+    released.sort_unstable();
+    assert_eq!(released, [1, 2]);
     shell.stop();
 }
 

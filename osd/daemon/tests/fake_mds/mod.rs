@@ -127,6 +127,10 @@ impl FakeMds {
         self.behaviour.lock().expect("no panic").refuse_register = Some(error);
     }
 
+    pub fn accept_register(&self) {
+        self.behaviour.lock().expect("no panic").refuse_register = None;
+    }
+
     /// Until the next registration.
     pub fn forget_process(&self) {
         self.behaviour.lock().expect("no panic").forget_process = true;

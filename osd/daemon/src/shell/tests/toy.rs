@@ -204,6 +204,16 @@ pub(super) fn start_with(first: Vec<Action>, credentials: Option<Credentials>) -
 }
 
 pub(super) fn start_limited(first: Vec<Action>, credentials: Option<Credentials>, limit: ConnectionLimit) -> Running {
+    let running = start_unregistered(first, credentials, limit);
+    assert!(running.port.send(ToData::MayWrite));
+    running
+}
+
+pub(super) fn start_unregistered(
+    first: Vec<Action>,
+    credentials: Option<Credentials>,
+    limit: ConnectionLimit,
+) -> Running {
     let file = tempfile::NamedTempFile::new().expect("a temporary file");
     file.as_file().set_len(DISK_BYTES).expect("sparse");
     let path = file.path().to_owned();
