@@ -199,8 +199,7 @@ pub(crate) fn get(kind: Kind, body: &[u8], payload: Bytes) -> Result<Message, Fr
     }
 }
 
-/// A compare-and-write is encoded as a `Write` within one block with one extra CRC, so an OSD that lacks the feature
-/// replies with `Invalid`. An unknown tag would make it close the connection, with all requests in flight.
+/// A compare-and-write is encoded as a `Write` within one block with one extra CRC.
 fn detect_compare_and_write(mut request: IoRequest) -> IoRequest {
     let is_in_one_block = || BlockRange::covering(request.offset, request.len).is_some_and(|range| range.count() == 1);
     if request.kind == IoKind::Write && request.crcs.len() == 2 && is_in_one_block() {

@@ -1,4 +1,4 @@
-//! The encoding of a PG's fences. A floor without a lineage has the bytes that it has below level 5.
+//! The encoding of a PG's fences.
 
 use crate::error::FrameError;
 use crate::field::{Field, Reader};
@@ -7,7 +7,7 @@ use bytes::BytesMut;
 
 const CLOSED: u8 = 1;
 const HAS_LINEAGE: u8 = 2;
-/// Larger fences travel without their lineages, so that a pool at its limits still fits a frame
+/// Larger floors travel without their lineages, so that a pool at its limits still fits a frame
 /// (docs/decisions/023-volumes-that-are-gone.md).
 const WITH_LINEAGES_BYTES_MAX: usize = 3_300_000;
 
@@ -36,32 +36,23 @@ impl Field for Floor {
     }
 }
 
-/// The gaps between 40,000 volumes and between 100,000 layers.
-const LEVEL_6_RANGES_MAX: usize = 140_002;
-
 impl Field for Fences {
     const MIN_BYTES: usize = 12;
 
     fn put(&self, out: &mut BytesMut) {
         let start = out.len();
-        put_whole(self, out);
-        // More ranges than a pool of level 6 can have prove that the receiver takes a large frame.
-        let ranges = (self.gone.ranges().len() + self.retired.ranges().len()).saturating_sub(LEVEL_6_RANGES_MAX);
-        if out.len() - start - ranges * 2 * size_of::<u64>() > WITH_LINEAGES_BYTES_MAX {
+        self.floors.put(out);
+        if out.len() - start > WITH_LINEAGES_BYTES_MAX {
             out.truncate(start);
-            put_whole(&self.clone().without_lineages(), out);
+            self.clone().without_lineages().floors.put(out);
         }
+        self.gone.put(out);
+        self.retired.put(out);
     }
 
     fn get(from: &mut Reader<'_>) -> Result<Fences, FrameError> {
         Ok(Fences { floors: Field::get(from)?, gone: Field::get(from)?, retired: Field::get(from)? })
     }
-}
-
-fn put_whole(fences: &Fences, out: &mut BytesMut) {
-    fences.floors.put(out);
-    fences.gone.put(out);
-    fences.retired.put(out);
 }
 
 #[cfg(test)]

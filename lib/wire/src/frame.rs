@@ -34,12 +34,12 @@ pub enum DataVersion {
     V5 = 5,
     /// `CodedPush`, `ShardRequest`, `ShardReply`, `DestageRequest`, `DestageGrant`: erasure-coded pools.
     V6 = 6,
-    /// Sent only from level 6. `Progress`: a busy disk is working. `Close`, and any frame on a [`Channel`]: shared
+    /// `Progress`: a busy disk is working. `Close`, and any frame on a [`Channel`]: shared
     /// connections. `BriefPromise`, `BriefPromiseReply`: floor digests. `Probe`, `ProbeReply`: tests of a path.
     /// `Relay`, `RelayReply`: barriers without the metadata service. `Forward`, `StagedWrite`, `StagedPrepare`,
     /// `WriteReceipt`, and compact frames: writes between two sites.
     V7 = 7,
-    /// Sent only from level 7. `SliceKey`: local pools.
+    /// `SliceKey`: local pools.
     V8 = 8,
 }
 
@@ -52,7 +52,7 @@ pub const FRAME_ALIGN: usize = 512;
 pub const HEADER_BYTES: usize = 64;
 /// The longest body of most kinds; header and body together take at most 4 MiB.
 pub const MAX_BODY_BYTES: usize = (4 << 20) - HEADER_BYTES;
-/// The longest body of the kinds that carry all fences of a PG. Only pools of level 7 grow beyond [`MAX_BODY_BYTES`].
+/// The longest body of the kinds that carry all fences of a PG.
 const MAX_FENCES_BODY_BYTES: usize = (64 << 20) - HEADER_BYTES;
 /// The longest payload: a whole chunk.
 pub const MAX_PAYLOAD_BYTES: usize = CHUNK_BYTES as usize;
@@ -510,7 +510,7 @@ impl Encoder {
         Encoder { cluster, is_compact: false, heads: BytesMut::new(), pieces: Vec::new(), bytes: 0 }
     }
 
-    /// Encodes all further messages but greetings as compact frames. The receiver must know version 7.
+    /// Encodes all further messages but greetings as compact frames.
     pub fn use_compact_frames(&mut self) {
         self.is_compact = true;
     }

@@ -17,7 +17,7 @@ const QUICK: Duration = Duration::from_millis(100);
 /// Without a hello for this long, small packets may be lost too.
 const EVIDENCE_LASTS: Duration = Duration::from_millis(10_000);
 
-/// Sent from level 6. An OSD returns it at once as a `ProbeReply`, without using its disk.
+/// An OSD returns it at once as a `ProbeReply`, without using its disk.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Probe {
     pub padding: Vec<u8>,

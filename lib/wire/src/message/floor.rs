@@ -23,7 +23,7 @@ pub struct FloorRaised {
     pub outcome: Outcome,
 }
 
-/// Sent from level 6 by an OSD whose view has had pending barriers for too long. All fields describe that view.
+/// Sent by an OSD whose view has had pending barriers for too long. All fields describe that view.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Relay {
     pub view: Position,

@@ -2,7 +2,7 @@
 
 use ashlar_types::PgId;
 
-/// Sent without a request, from level 6, on the connections that other OSDs have opened. It postpones their timeouts.
+/// Sent without a request, on the connections that other OSDs have opened. It postpones their timeouts.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Progress {
     /// The disk has completed every operation that it was given longer ago than this.
