@@ -85,8 +85,6 @@ pub(super) struct Router {
     links: BTreeMap<OsdId, Link>,
     round_trips: BTreeMap<OsdId, Delay>,
     reach: reach::Reach,
-    /// Whether the cluster is at level 7, so that all OSDs honour the lease of a clone's map.
-    has_map_leases: bool,
     window: Window,
     stacks: Stacks,
     renewal: Renewal,
@@ -139,7 +137,6 @@ impl Router {
             links: BTreeMap::new(),
             round_trips: BTreeMap::new(),
             reach: reach::Reach::default(),
-            has_map_leases: false,
             window: Window::new(progress.next_number, &limits),
             next_connection: progress.next_connection,
             view_not_before: Tick(0),
@@ -179,7 +176,7 @@ impl Router {
 
     /// R28
     pub(super) fn may_lease_map(&self) -> bool {
-        self.has_map_leases && !self.grant.shared && !self.grant.read_only
+        !self.grant.shared && !self.grant.read_only
     }
 
     pub(super) fn stack(&self) -> StackState {

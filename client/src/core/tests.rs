@@ -235,6 +235,13 @@ impl Rig {
         self.step(ClientEvent::Received(osd, Message::HelloReply(reply)));
     }
 
+    /// Lets the path to an OSD pass its test, if it is being probed.
+    fn return_probes(&mut self, osd: OsdId) {
+        while let Some(probe) = self.probes.pop() {
+            self.step(ClientEvent::Received(osd, Message::ProbeReply(probe)));
+        }
+    }
+
     fn reply(&mut self, osd: u32, reply: IoReply) {
         self.step(ClientEvent::Received(OsdId(osd), Message::IoReply(reply)));
     }

@@ -64,8 +64,8 @@ impl Allowance {
     }
 }
 
-/// Asks until the metadata service answers, because a copy that went on meanwhile could fill the pool. A leader of 0.3.0
-/// or older does not tell its room, and a hypervisor's certificate may not allow the request.
+/// Asks until the metadata service answers, because a copy that went on meanwhile could fill the pool. A refusal
+/// counts as unlimited room: a hypervisor's certificate may not allow the request.
 pub(super) async fn after_outage<F>(room: impl Fn() -> F) -> Option<u64>
 where
     F: Future<Output = Result<Option<u64>, ControlClientError>>,

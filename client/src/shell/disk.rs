@@ -6,12 +6,11 @@ use super::cluster::Cluster;
 use super::gateway::{Gateway, GatewayOptions, OpenVolume};
 use super::volume::{OpenError, Volume};
 use ashlar_types::control::{AttachMode, ControlError, ControlRequest};
-use ashlar_types::daemon::LevelReport;
 use ashlar_types::{
     BLOCK_BYTES, BlockDevice, BlockError, BlockOp, BlockReply, BlockRequest, BootId, Completions, DiskName, Extent,
-    LayerExtent, LayerId, Level, Name, SectorSize,
+    LayerExtent, LayerId, Name, SectorSize,
 };
-use ashlar_wire_control::{ControlClient, ControlClientError, if_understood};
+use ashlar_wire_control::{ControlClient, ControlClientError};
 use bytes::{Bytes, BytesMut};
 use std::collections::BTreeMap;
 use std::convert::Infallible;
@@ -218,16 +217,12 @@ impl Disk {
     }
 
     /// Tells the metadata service that `gateway` is about to replace the volume's contents, so that no mirror copies
-    /// half of that. Does nothing below level 7.
+    /// half of that.
     pub async fn begin_overwrite(
         control: &ControlClient,
         name: &Name,
         gateway: &str,
     ) -> Result<(), ControlClientError> {
-        let levels: Option<LevelReport> = if_understood(control.call(ControlRequest::LevelStatus).await)?;
-        if levels.is_none_or(|levels| levels.cluster < Level::SEVEN) {
-            return Ok(());
-        }
         control
             .request(ControlRequest::OverwriteBegin { name: name.clone(), gateway: gateway.to_owned() })
             .await
@@ -344,8 +339,8 @@ impl Disk {
         }
     }
 
-    /// Like [`Disk::layers`], but blocks that are in no layer newer than `above` may be reported as in no layer. In a
-    /// cluster from level 5, the cost then follows the changes since that layer was frozen.
+    /// Like [`Disk::layers`], but blocks that are in no layer newer than `above` may be reported as in no layer. The
+    /// cost then follows the changes since that layer was frozen.
     pub async fn changes(&self, offset: u64, len: u64, above: LayerId) -> Result<Vec<LayerExtent>, BlockError> {
         let (op, device) = (BlockOp::Layers { offset, len, with_base: false }, &self.inner.device);
         match self.run_by(op, |request, completions| device.submit_changes(above, request, completions)).await? {

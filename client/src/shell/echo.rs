@@ -47,7 +47,7 @@ pub struct EchoSession {
     grant: AttachGrant,
 }
 
-/// A connection to one OSD, from level 6.
+/// A connection to one OSD.
 pub struct Echo {
     connection: Connection,
     inbox: VecDeque<Message>,

@@ -2,11 +2,13 @@
 //! the timer. It handles all pending events before it writes, so that many requests share one socket write. It makes no
 //! protocol decisions.
 
+mod links;
+
 use super::base::{BaseDisk, ReplyTo};
 use super::cluster::Cluster;
 use super::connection::LinkError;
 use super::keys::{Granted, Unlocked};
-use super::link::{Destination, Link, LinkChange};
+use super::link::{Destination, LinkChange};
 use super::polling;
 use super::relay::{Relay, Relayed};
 use super::same_host::Target;
@@ -18,9 +20,10 @@ use ashlar_types::capability::TlsScope;
 use ashlar_types::control::{BaseLayer, ControlError};
 use ashlar_types::export::Terms;
 use ashlar_types::view::ClusterView;
-use ashlar_types::{BlockError, BlockReply, BlockRequest, Completions, Level, OsdId, Tick, VolumeId, Wait};
+use ashlar_types::{BlockError, BlockReply, BlockRequest, Completions, OsdId, Tick, VolumeId, Wait};
 use ashlar_wire::Message;
 use ashlar_wire_control::ControlClientError;
+use links::Links;
 use std::cell::Cell;
 use std::collections::BTreeMap;
 use std::future::Future;
@@ -67,7 +70,7 @@ pub(super) enum Command {
         result: Result<BlockReply, BlockError>,
     },
     Relayed(Relayed),
-    /// Moves the links to these runtimes. It precedes all requests.
+    /// Moves the links to these runtimes, of which there is at least one. It precedes all requests.
     UseHelpers(Vec<Handle>),
     /// Ends the engine when all requests have completed, or at the deadline, when the remaining ones fail.
     Close {
@@ -97,14 +100,9 @@ pub(super) struct Engine {
     batch: Vec<Command>,
     callers: Callers,
     throttle: Throttle,
-    connections: BTreeMap<OsdId, Link>,
-    /// If there are any, the links run there as `relays`, and `connections` is empty.
-    helpers: Vec<Handle>,
-    relays: BTreeMap<OsdId, Relay>,
+    links: Links,
     /// Whether the connections use TLS, according to the newest view.
     tls: TlsScope,
-    /// Whether the connections share sockets with other sessions, which needs level 6.
-    shares_sockets: bool,
     /// When a TLS failure was last logged. The warning is rate-limited, because every attempt fails again.
     warned_at: Option<Instant>,
     inbox: Vec<Message>,
@@ -156,11 +154,8 @@ impl Engine {
             batch: Vec::with_capacity(COMMANDS_PER_BATCH),
             callers: Callers::default(),
             throttle: Throttle::default(),
-            connections: BTreeMap::new(),
-            helpers: Vec::new(),
-            relays: BTreeMap::new(),
+            links: Links::Direct(BTreeMap::new()),
             tls: TlsScope::Off,
-            shares_sockets: false,
             warned_at: None,
             inbox: Vec::new(),
             actions: Vec::new(),
@@ -184,7 +179,7 @@ impl Engine {
     pub(super) async fn run(mut self) {
         std::future::poll_fn(|cx| self.poll(cx)).await;
         self.shared.is_cut_off.store(!self.core.is_idle(), Ordering::Release);
-        self.drop_links();
+        self.links.clear();
         self.fail_remaining();
         if let Some((_, closed)) = self.closing.take() {
             // The caller may have gone.
@@ -203,8 +198,7 @@ impl Engine {
             busy |= self.poll_throttle();
             // The steps above may start a stack request, which must be polled before the task sleeps.
             busy |= self.poll_stack(cx);
-            self.connections.values_mut().for_each(Link::flush);
-            self.relays.values_mut().for_each(Relay::flush);
+            self.links.flush();
             if self.sample_at.is_none() && !self.core.is_idle() {
                 self.sample_at = Some(self.now() + SAMPLE_INTERVAL);
                 self.arm();
@@ -298,10 +292,11 @@ impl Engine {
             Command::Resized(size) => self.step(ClientEvent::Resized(size)),
             Command::BaseRead { key, result } => self.step(ClientEvent::BaseRead { key, result }),
             Command::Relayed(relayed) => self.on_relayed(relayed),
-            Command::UseHelpers(helpers) => {
-                self.helpers = helpers;
+            Command::UseHelpers(runtimes) => {
+                let linked = self.links.osds();
+                self.links = Links::Relayed { runtimes, relays: BTreeMap::new() };
                 self.core.delegate_payloads();
-                self.reconnect();
+                self.report_down(linked);
             }
             Command::Close { deadline, closed } => {
                 self.closing = Some((deadline, closed));
@@ -312,30 +307,23 @@ impl Engine {
     }
 
     fn on_view(&mut self, view: Arc<ClusterView>, routes: Arc<Routes>) {
-        // A difference has no level unless the layout has changed.
-        let kind = (view.data_path.tls_scope(), self.shares_sockets || view.has_level(Level::SIX));
-        if kind != (self.tls, self.shares_sockets) {
-            (self.tls, self.shares_sockets) = kind;
-            self.reconnect();
+        let tls = view.data_path.tls_scope();
+        if std::mem::replace(&mut self.tls, tls) != tls {
+            let linked = self.links.osds();
+            self.links.clear();
+            self.report_down(linked);
         }
         self.core.offer_routes(routes);
         self.step(ClientEvent::View(view));
     }
 
-    fn drop_links(&mut self) {
-        self.connections.clear();
-        self.relays.clear();
-    }
-
-    fn reconnect(&mut self) {
-        let linked: Vec<OsdId> = self.connections.keys().chain(self.relays.keys()).copied().collect();
-        self.drop_links();
-        linked.into_iter().for_each(|osd| self.step(ClientEvent::LinkDown(osd)));
+    fn report_down(&mut self, osds: Vec<OsdId>) {
+        osds.into_iter().for_each(|osd| self.step(ClientEvent::LinkDown(osd)));
     }
 
     fn on_relayed(&mut self, relayed: Relayed) {
         let osd = relayed.osd;
-        if !self.relays.get(&osd).is_some_and(|relay| relay.is_source_of(&relayed)) {
+        if !self.links.is_source_of(&relayed) {
             return;
         }
         for opened in relayed.messages {
@@ -355,7 +343,7 @@ impl Engine {
     fn poll_connections(&mut self, cx: &Context<'_>) {
         let (mut inbox, mut after) = (std::mem::take(&mut self.inbox), Bound::Unbounded);
         // A step may add and remove connections, so each search restarts after the previous OSD.
-        while let Some((osd, change)) = self.next_ready(cx, after, &mut inbox) {
+        while let Some((osd, change)) = self.links.next_ready(cx, after, &mut inbox) {
             after = Bound::Excluded(osd);
             self.now.set(None);
             for message in inbox.drain(..) {
@@ -364,19 +352,6 @@ impl Engine {
             self.on_link_change(osd, change);
         }
         self.inbox = inbox;
-    }
-
-    /// Finds the next connection that has received messages, has been established or has failed.
-    fn next_ready(
-        &mut self,
-        cx: &Context<'_>,
-        after: Bound<OsdId>,
-        inbox: &mut Vec<Message>,
-    ) -> Option<(OsdId, Option<LinkChange>)> {
-        self.connections.range_mut((after, Bound::Unbounded)).find_map(|(osd, link)| {
-            let change = link.poll(cx, inbox);
-            (change.is_some() || !inbox.is_empty()).then_some((*osd, change))
-        })
     }
 
     fn poll_clock(&mut self, cx: &mut Context<'_>) -> bool {
@@ -477,8 +452,7 @@ impl Engine {
                 tracing::warn!(volume = %self.shared.name, %osd, %error, "closed the connection to an OSD")
             }
         }
-        self.connections.remove(&osd);
-        self.relays.remove(&osd);
+        self.links.remove(osd);
         self.step(ClientEvent::LinkDown(osd));
     }
 
@@ -524,25 +498,21 @@ impl Engine {
                 tracing::debug!(volume = %self.shared.name, %osd, address, "connecting");
                 let target = Target { cluster: self.cluster.id(), osd, boot, address };
                 let destination = Destination { target, tls: self.tls };
-                let (cluster, is_shared, limits) = (self.cluster.clone(), self.shares_sockets, self.limits);
-                let open =
-                    move || cluster.sockets().open(destination, is_shared, cluster.control().credentials(), &limits);
-                if let Some(helper) = (osd.0 as usize).checked_rem(self.helpers.len()) {
-                    let codecs = (self.core.codec(), (self.helpers.len() == 1).then(|| self.core.codec()));
-                    let relay = Relay::start(&self.helpers[helper], osd, open, codecs, self.weak_sender.clone());
-                    self.relays.insert(osd, relay);
-                } else {
-                    self.connections.insert(osd, open());
-                    self.has_new_source = true;
+                let (cluster, limits) = (self.cluster.clone(), self.limits);
+                let open = move || cluster.sockets().open(destination, cluster.control().credentials(), &limits);
+                match &mut self.links {
+                    Links::Direct(links) => {
+                        links.insert(osd, open());
+                        self.has_new_source = true;
+                    }
+                    Links::Relayed { runtimes, relays } => {
+                        let runtime = &runtimes[osd.0 as usize % runtimes.len()];
+                        let codecs = (self.core.codec(), (runtimes.len() == 1).then(|| self.core.codec()));
+                        relays.insert(osd, Relay::start(runtime, osd, open, codecs, self.weak_sender.clone()));
+                    }
                 }
             }
-            ClientAction::LinkSend(osd, message) => {
-                if let Some(link) = self.connections.get_mut(&osd) {
-                    link.send(message);
-                } else if let Some(relay) = self.relays.get_mut(&osd) {
-                    relay.send(message);
-                }
-            }
+            ClientAction::LinkSend(osd, message) => self.links.send(osd, message),
             ClientAction::ReadBase { key, op } => match &self.base {
                 Some(base) => base.submit(op, ReplyTo::Clone { key, engine: self.weak_sender.clone() }),
                 None => unreachable!("a volume's base is opened before its session starts"),
@@ -563,7 +533,7 @@ impl Engine {
                     id = %self.core.volume(),
                     "completed the cutover to the new pool"
                 );
-                self.drop_links();
+                self.links.clear();
                 let mut bases = std::mem::take(&mut self.next_bases);
                 self.base = base.and_then(|base| bases.remove(&base));
             }
@@ -578,7 +548,7 @@ impl Engine {
                 self.shared.fenced.store(true, Ordering::Release);
                 // Throttled requests fail now, not at the limited rate.
                 self.throttle.lift(self.now());
-                self.drop_links();
+                self.links.clear();
                 self.hold_waiter = None;
             }
         }

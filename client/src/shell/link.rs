@@ -1,5 +1,5 @@
-//! A session's link to an OSD: a channel of a socket that the sessions of one runtime share, or below level 6 a socket
-//! of its own. To the core, both are a connection.
+//! A session's link to an OSD: a channel of a socket that the sessions of one runtime share. To the core, it is a
+//! connection.
 //!
 //! A socket has no task. It wakes the session that sent last, which reads for all sessions and wakes those that got a
 //! reply. So a session that is alone on its socket pays for no second task, and no request leaves its thread.

@@ -7,10 +7,7 @@ use super::keys::{Granted, Unlocked};
 use super::volume::{GrantedBy, OpenError, Volume, random};
 use crate::core::{ClientLimits, SessionProgress};
 use ashlar_types::control::{AttachGrant, BaseLayer, ControlReply, ControlRequest, SnapshotState};
-use ashlar_types::{
-    AttachmentId, BlockError, DiskName, Generation, LayerExtent, LayerId, SessionId, SnapshotId, StackRevision,
-    VolumeId,
-};
+use ashlar_types::{BlockError, DiskName, LayerExtent, LayerId, SessionId, SnapshotId, VolumeId};
 use ashlar_wire_control::ControlClientError;
 use std::sync::Arc;
 
@@ -33,9 +30,6 @@ pub struct DiskState {
     pub base: Option<BaseLayer>,
     /// A snapshot that is still being created isn't: something may yet come into it.
     pub is_settled: bool,
-    pool: ashlar_types::PoolId,
-    placement_key: u64,
-    revision: StackRevision,
 }
 
 impl DiskState {
@@ -51,9 +45,6 @@ impl DiskState {
             layers: volume.layers,
             base: volume.origin.map(|origin| origin.base),
             is_settled: true,
-            pool: volume.pool,
-            placement_key: volume.placement_key,
-            revision: volume.stack_revision,
         };
         if let Some(snapshot) = &name.snapshot {
             let show = ControlRequest::SnapshotShow { volume: name.volume.clone(), name: snapshot.clone() };
@@ -71,44 +62,16 @@ impl DiskState {
             false => Ok(state),
         }
     }
+}
 
-    /// A cluster without keys may have a metadata service that doesn't know the request, and its OSDs ask for no capability.
-    pub(super) async fn grant(
-        self,
-        cluster: &Cluster,
-        name: DiskName,
-        session: SessionId,
-    ) -> Result<AttachGrant, ControlClientError> {
-        if cluster.view().data_path.key.is_none() {
-            return Ok(self.unsigned_grant(name, session));
-        }
-        let DiskId { volume, snapshot } = self.id;
-        let grant = Granted::request(cluster, ControlRequest::LayersGrant { volume, snapshot }).await?.grant;
-        Ok(AttachGrant { name, session, base: None, ..grant })
-    }
-
-    /// The newest stack revision, as that of what is frozen under clones: who only looks causes nothing that others could see.
-    fn unsigned_grant(self, name: DiskName, session: SessionId) -> AttachGrant {
-        AttachGrant {
-            volume: self.id.volume,
-            first_id: self.id.volume,
-            name,
-            attachment: AttachmentId::FROZEN,
-            generation: Generation(0),
-            session,
-            pool: self.pool,
-            placement_key: self.placement_key,
-            stack_revision: self.revision,
-            layers: self.layers,
-            size: self.size,
-            read_only: true,
-            shared: false,
-            // What the volume stands on is not asked.
-            base: None,
-            capability: None,
-            terms: Box::default(),
-        }
-    }
+pub(super) async fn request_layers(
+    cluster: &Cluster,
+    id: DiskId,
+    name: DiskName,
+    session: SessionId,
+) -> Result<AttachGrant, ControlClientError> {
+    let request = ControlRequest::LayersGrant { volume: id.volume, snapshot: id.snapshot };
+    Ok(AttachGrant { name, session, base: None, ..Granted::request(cluster, request).await?.grant })
 }
 
 pub(super) async fn request_changes(
@@ -144,7 +107,7 @@ impl Observer {
     pub async fn open(cluster: &Cluster, name: &DiskName) -> Result<Observer, OpenError> {
         let named = |source| OpenError::Control { name: name.clone(), source };
         let state = DiskState::look(cluster, name).await.map_err(named)?;
-        let grant = state.clone().grant(cluster, name.clone(), SessionId::drawn(random())).await.map_err(named)?;
+        let grant = request_layers(cluster, state.id, name.clone(), SessionId::drawn(random())).await.map_err(named)?;
         let (limits, progress) = (ClientLimits::default(), SessionProgress::default());
         let volume =
             Volume::run(cluster, Unlocked::of_layers(grant), limits, progress, None, GrantedBy::Observer(state.id));
@@ -152,7 +115,7 @@ impl Observer {
     }
 
     /// Observes only the layers above `above`, so that a query costs in proportion to the changes since that layer was
-    /// frozen. Other blocks are reported as in no layer. Needs cluster level 5.
+    /// frozen. Other blocks are reported as in no layer.
     pub async fn open_above(cluster: &Cluster, name: &DiskName, above: LayerId) -> Result<Observer, OpenError> {
         let named = |source| OpenError::Control { name: name.clone(), source };
         let state = DiskState::look(cluster, name).await.map_err(named)?;

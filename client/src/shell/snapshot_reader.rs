@@ -15,7 +15,7 @@ use ashlar_wire_control::ControlClientError;
 const BASE_CACHE_BYTES: u64 = 1 << 20;
 
 /// Nothing keeps the snapshot from being deleted, so what was read counts only after [`SnapshotReader::confirm`].
-/// Needs cluster level 5. The session ends when the reader and all clones of its disk are dropped.
+/// The session ends when the reader and all clones of its disk are dropped.
 #[derive(Debug)]
 pub struct SnapshotReader {
     cluster: Cluster,

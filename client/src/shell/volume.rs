@@ -5,7 +5,7 @@ use super::changes::Changes;
 use super::cluster::{Cluster, wrong_answer};
 use super::engine::{Command, Engine};
 use super::keys::{Granted, Unlocked};
-use super::observer::{DiskId, DiskState, request_changes};
+use super::observer::{DiskId, DiskState, request_changes, request_layers};
 use super::polling;
 use super::snapshot_reader::follow_snapshot;
 use super::worker::{ToChannel, request_work};
@@ -465,11 +465,11 @@ pub(super) async fn request_stack(cluster: &Cluster, shared: &Shared) -> Result<
         GrantedBy::Job(job) => Some(request_work(cluster, job, session).await?.target),
         GrantedBy::Copy(job, worker) => request_work(cluster, job, worker).await?.source,
         GrantedBy::Observer(id) => {
-            let state = DiskState::look(cluster, name).await?;
-            let gone = || ControlError::NotFound { what: "disk".to_owned(), name: name.to_string() };
             // The name may belong to another disk by now.
-            let state = Some(state).filter(|state| state.id == id).ok_or_else(gone)?;
-            Some(Granted::of_layers(state.grant(cluster, name.clone(), session).await?))
+            if DiskState::look(cluster, name).await?.id != id {
+                return Err(ControlError::NotFound { what: "disk".to_owned(), name: name.to_string() }.into());
+            }
+            Some(Granted::of_layers(request_layers(cluster, id, name.clone(), session).await?))
         }
     })
 }

@@ -42,7 +42,8 @@ impl Chain {
     /// A clone on four disks; each has one block, that of its number, full of its number.
     async fn new(size: u64) -> Chain {
         let setup = Setup::new(size).await;
-        setup.mds.will_grant([Ok(AttachGrant { base: below(0, size), ..grant(11, size) })]);
+        // A shared clone keeps no map of its own, which would make its reads at the OSD depend on timing (R28).
+        setup.mds.will_grant([Ok(AttachGrant { base: below(0, size), shared: true, ..grant(11, size) })]);
         (1..=LEVELS).for_each(|level| setup.mds.set_base(base(level), Some(base_grant(level, size))));
         for level in 1..=LEVELS {
             setup.lock().put(base(level), level, level as u8);

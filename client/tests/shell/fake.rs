@@ -4,12 +4,11 @@ use ashlar_client::{Control, shell::ControlFuture};
 use ashlar_types::control::{AttachGrant, AttachmentInfo, ControlError, ControlReply, ControlRequest};
 use ashlar_types::export::Terms;
 use ashlar_types::job::{JobInfo, JobKind, JobState, JobWork, Shrink};
-use ashlar_types::layout::Layout;
 use ashlar_types::view::{ClusterView, OsdInfo, PgConfig, PoolInfo};
 use ashlar_types::{
     AttachmentId, BLOCK_BYTES, BlockDevice, BlockError, BlockIndex, BlockOp, BlockRange, BlockReply, BlockRequest,
-    BootId, ChunkIndex, ClusterId, Completions, Crc, DiskName, Epoch, Generation, JobId, LayerId, Level, Name,
-    OpNumber, OsdId, PgId, PoolId, Revision, SessionId, StackRevision, VolumeId,
+    BootId, ChunkIndex, ClusterId, Completions, Crc, DiskName, Epoch, Generation, JobId, LayerId, Name, OpNumber,
+    OsdId, PgId, PoolId, Revision, SessionId, StackRevision, VolumeId,
 };
 use ashlar_wire::{
     Channel, Decoder, Encoder, HelloReply, HelloStatus, IoKind, IoReply, IoRequest, IoStatus, LayerRun, LayersReply,
@@ -167,7 +166,7 @@ impl FakeMds {
             data_path: Default::default(),
             wipes: vec![],
             wipe_freed: None,
-            layout: state.view.layout.clone(),
+            layout: None,
             turnovers: BTreeMap::new(),
             splits: BTreeMap::new(),
             terms_revision: state.view.terms_revision,
@@ -176,15 +175,6 @@ impl FakeMds {
         };
         state.watchers.retain(|watcher| watcher.try_send(view.clone()).is_ok());
         state.view = view;
-    }
-
-    /// Raises the cluster to level 6.
-    pub fn finish_upgrade(&self) {
-        let mut state = self.state.lock().expect("no panic");
-        state.view.revision.0 += 1;
-        state.view.layout = Some(Layout { level: Some(Level::SIX), ..Layout::default() });
-        let view = state.view.clone();
-        state.watchers.retain(|watcher| watcher.try_send(view.clone()).is_ok());
     }
 
     /// Changes the terms of the attachment, but not the grants that were prepared.
@@ -416,9 +406,8 @@ async fn serve(mut stream: TcpStream, osd: OsdId, boot: BootId, store: SharedSto
                         append(&mut out, channel, &Message::Close);
                         continue;
                     }
-                    if channel != Channel::NONE {
-                        assert!(store.channels.insert((socket, channel), client.session).is_none());
-                    }
+                    assert_ne!(channel, Channel::NONE, "every session has a channel");
+                    assert!(store.channels.insert((socket, channel), client.session).is_none());
                     Some(Message::HelloReply(HelloReply { osd, boot, status: HelloStatus::Welcome }))
                 }
                 Message::Stack(_) => None,

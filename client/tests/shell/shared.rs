@@ -11,12 +11,6 @@ use std::time::Duration;
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
-async fn at_level_6() -> Setup {
-    let setup = Setup::new(MIB).await;
-    setup.mds.finish_upgrade();
-    setup
-}
-
 /// Volume N has the session N, from 0.
 async fn open(setup: &Setup, count: u64) -> Vec<Arc<Volume>> {
     let cluster = Cluster::connect(setup.mds.clone()).await.expect("a view");
@@ -52,7 +46,7 @@ async fn until(condition: impl Fn() -> bool) {
 
 #[tokio::test]
 async fn a_thousand_active_volumes_use_one_socket_which_closes_with_the_last() {
-    let setup = at_level_6().await;
+    let setup = Setup::new(MIB).await;
     let mut volumes = open(&setup, 1000).await;
     exercise(&volumes, 4096, 0).await;
     until(|| setup.osds[0].connections() == 1).await;
@@ -64,7 +58,7 @@ async fn a_thousand_active_volumes_use_one_socket_which_closes_with_the_last() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
 async fn volumes_on_several_threads_fill_their_socket_while_others_close() {
-    let setup = at_level_6().await;
+    let setup = Setup::new(MIB).await;
     let mut volumes = open(&setup, 12).await;
     while !volumes.is_empty() {
         exercise(&volumes, 1 << 20, volumes.len() as u64).await;
@@ -73,21 +67,8 @@ async fn volumes_on_several_threads_fill_their_socket_while_others_close() {
 }
 
 #[tokio::test]
-async fn volumes_begin_to_share_when_the_cluster_reaches_level_6() {
-    let setup = Setup::new(MIB).await;
-    let volumes = open(&setup, 5).await;
-    exercise(&volumes, 4096, 0).await;
-    until(|| setup.osds[0].connections() == 5).await;
-    assert!(setup.lock().channels.is_empty(), "an older OSD would refuse a channel");
-    setup.mds.finish_upgrade();
-    until(|| !setup.osds[0].has_connections()).await;
-    exercise(&volumes, 4096, 1).await;
-    until(|| setup.osds[0].connections() == 1).await;
-}
-
-#[tokio::test]
 async fn fenced_refused_and_closed_sessions_leave_the_others_connected() {
-    let setup = at_level_6().await;
+    let setup = Setup::new(MIB).await;
     setup.lock().refused.insert(SessionId(0));
     let volumes = open(&setup, 5).await;
     exercise(&volumes[1..], 4096, 0).await;
@@ -108,7 +89,7 @@ async fn fenced_refused_and_closed_sessions_leave_the_others_connected() {
 
 #[tokio::test]
 async fn a_socket_that_breaks_or_falls_silent_is_replaced_for_all_its_sessions() {
-    let setup = at_level_6().await;
+    let setup = Setup::new(MIB).await;
     let volumes = open(&setup, 50).await;
     exercise(&volumes, 4096, 0).await;
     setup.lock().garbage = Some(Bytes::from(vec![0xff; 512]));
@@ -124,7 +105,7 @@ async fn a_socket_that_breaks_or_falls_silent_is_replaced_for_all_its_sessions()
 
 #[tokio::test]
 async fn all_sessions_of_a_socket_follow_when_its_osd_dies_with_requests_in_flight() {
-    let mut setup = at_level_6().await;
+    let mut setup = Setup::new(MIB).await;
     let volumes = open(&setup, 50).await;
     setup.lock().mute = true;
     let io = tokio::spawn(async move { exercise(&volumes, 4096, 0).await });

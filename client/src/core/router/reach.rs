@@ -18,8 +18,6 @@ pub(super) struct Reach {
     /// OSDs that owe an answer to a hello or a probe.
     doubted: BTreeMap<OsdId, Doubt>,
     reported_at: Option<Tick>,
-    /// Whether the cluster is at level 6, so that all OSDs return probes.
-    pub(super) may_probe: bool,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -37,8 +35,7 @@ impl Reach {
 
     /// Like [`Reach::doubt`], for a path that has lost data: only probes can clear it.
     fn suspect(&mut self, osd: OsdId, from: Tick) {
-        let test = self.may_probe.then(PathTest::default);
-        self.doubted.entry(osd).or_insert(Doubt { from, test });
+        self.doubted.entry(osd).or_insert(Doubt { from, test: Some(PathTest::default()) });
     }
 
     /// Called when a hello is welcomed. Returns whether the connection has to be probed before it is used.

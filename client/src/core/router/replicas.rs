@@ -37,8 +37,6 @@ pub(super) struct Replicas {
     local: Vec<OsdId>,
     /// In a stretched pool, the OSDs in that host's site, in order.
     site: Vec<OsdId>,
-    /// Whether the cluster is at level 5.
-    is_supported: bool,
     share: Option<Share>,
     loads: Loads,
 }
@@ -54,7 +52,7 @@ impl Replicas {
 
     /// OSDs divide a reservation by the PGs that they lead, so it holds only at the primaries.
     fn is_enabled(&self) -> bool {
-        self.is_supported && self.host.is_some() && self.share.is_none_or(|share| share.reserved_iops == 0)
+        self.host.is_some() && self.share.is_none_or(|share| share.reserved_iops == 0)
     }
 }
 
@@ -69,7 +67,6 @@ impl Router {
 
     /// Called after the view's OSDs have been recorded.
     pub(super) fn review_replicas(&mut self, view: &ClusterView) {
-        self.replicas.is_supported = !view.data_path.eras.is_empty();
         if let Some(shares) = &view.shares {
             self.replicas.share = shares.get(&self.grant.volume).map(|(_, share)| *share);
         }

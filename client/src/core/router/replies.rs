@@ -74,12 +74,6 @@ impl Router {
                     Err(damage) => self.on_damaged(now, number, damage.to_string(), actions),
                 }
             }
-            // This is how an OSD rejects a kind of request that it does not know (body.rs in ashlar-wire).
-            IoStatus::Invalid if part.kind == IoKind::CompareAndWrite => {
-                let detail =
-                    format!("{from} runs a version that does not support compare-and-write; it must be upgraded");
-                self.settle(now, number, Err(BlockError::Medium { detail }), actions)
-            }
             IoStatus::NoSpace => self.settle(now, number, Err(BlockError::NoSpace), actions),
             IoStatus::Medium => {
                 let detail = format!("{} at byte {}", self.chunk_of(part), part.offset);

@@ -8,7 +8,7 @@ use crate::core::lane::LaneId;
 use crate::core::link::Link;
 use crate::core::routes::{self, Routes};
 use ashlar_types::view::{ClusterView, place_chunk};
-use ashlar_types::{Level, OpNumber, Tick};
+use ashlar_types::{OpNumber, Tick};
 use std::sync::Arc;
 
 impl Router {
@@ -23,9 +23,6 @@ impl Router {
         }
         self.revision = view.revision;
         self.cluster = view.cluster;
-        // A difference has no level unless the layout has changed.
-        self.reach.may_probe |= view.has_level(Level::SIX);
-        self.has_map_leases |= view.has_level(Level::SEVEN);
         self.renewal.on_view(now, view.data_path.key);
         for (osd, info) in &view.osds {
             let leads_there = |link: &Link| link.boot == info.boot && link.address == info.address;

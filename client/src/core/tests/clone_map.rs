@@ -2,20 +2,18 @@
 
 use super::*;
 use ashlar_types::control::BaseLayer;
-use ashlar_types::{BLOCK_BYTES, BlockRange, Duration, Level};
+use ashlar_types::{BLOCK_BYTES, BlockRange, Duration};
 use ashlar_wire::{IoKind, MAP_LEASE, OverReply};
 use bytes::Bytes;
 
 const BLOCK: u64 = BLOCK_BYTES as u64;
 
 /// A clone of which two reads have needed the base.
-fn clone(level: Level, shared: bool) -> Rig {
+fn clone(shared: bool) -> Rig {
     let base = BaseLayer { volume: VolumeId(1), layer: LayerId(2), size: 8 * MIB };
     let mut rig = Rig::new(AttachGrant { base: Some(base), shared, ..grant(8 * MIB) }, ClientLimits::default());
     rig.client.keep_clone_map();
-    let mut view = view(1, 1, 1, Some(0));
-    view.layout.get_or_insert_default().level = Some(level);
-    rig.step(ClientEvent::View(Arc::new(view)));
+    rig.step(ClientEvent::View(Arc::new(view(1, 1, 1, Some(0)))));
     rig.submit(0, BlockOp::Read { offset: 0, len: BLOCK_BYTES });
     rig.welcome(0);
     answer_all(&mut rig);
@@ -24,7 +22,7 @@ fn clone(level: Level, shared: bool) -> Rig {
 }
 
 fn mapped_clone() -> Rig {
-    let mut rig = clone(Level::SEVEN, false);
+    let mut rig = clone(false);
     assert_eq!(read(&mut rig, 2), [IoKind::Read, IoKind::Extents]);
     rig
 }
@@ -77,12 +75,12 @@ fn a_steady_reader_sends_ten_messages_a_second() {
 }
 
 #[test]
-fn a_rare_reader_and_those_without_a_lease_ask_as_before() {
-    for (level, shared, pause) in [(Level::SEVEN, false, 150), (Level::SEVEN, true, 1), (Level::SIX, false, 1)] {
-        let mut rig = clone(level, shared);
+fn a_rare_reader_and_a_shared_volume_ask_the_osd_for_each_read() {
+    for (shared, pause) in [(false, 150), (true, 1)] {
+        let mut rig = clone(shared);
         for block in 0..5 {
             rig.now = rig.now + Duration::from_millis(pause);
-            assert_eq!(read(&mut rig, block), [IoKind::Read], "{level:?}, {shared}, {pause}");
+            assert_eq!(read(&mut rig, block), [IoKind::Read], "{shared}, {pause}");
         }
     }
 }
@@ -96,7 +94,7 @@ fn a_written_block_is_read_from_the_osd() {
 
 #[test]
 fn a_write_that_overtakes_the_reply_to_a_query_is_not_forgotten() {
-    let mut rig = clone(Level::SEVEN, false);
+    let mut rig = clone(false);
     rig.submit(2, BlockOp::Read { offset: 2 * BLOCK, len: BLOCK_BYTES });
     let (_, query) = rig.over.pop().expect("the query follows the read");
     answer_all(&mut rig);
@@ -107,7 +105,7 @@ fn a_write_that_overtakes_the_reply_to_a_query_is_not_forgotten() {
 
 #[test]
 fn the_lease_counts_from_the_query_and_not_from_its_reply() {
-    let mut rig = clone(Level::SEVEN, false);
+    let mut rig = clone(false);
     rig.submit(2, BlockOp::Read { offset: 2 * BLOCK, len: BLOCK_BYTES });
     rig.now = rig.now + MAP_LEASE;
     assert_eq!(answer_all(&mut rig), [IoKind::Read, IoKind::Extents]);

@@ -110,6 +110,10 @@ impl Run {
             self.rig.step(event);
             let after: BTreeSet<OpNumber> = self.rig.client.unanswered().collect();
             self.answered.extend(before.difference(&after));
+        } else if let ClientEvent::Received(osd, Message::HelloReply(_)) = event {
+            self.rig.step(event);
+            // These paths carry large packets as well as small ones.
+            self.rig.return_probes(osd);
         } else {
             self.rig.step(event);
         }

@@ -2,7 +2,6 @@
 
 use super::*;
 use ashlar_types::Duration;
-use ashlar_types::layout::Layout;
 use ashlar_types::monitoring::Stall;
 use bytes::Bytes;
 
@@ -13,11 +12,9 @@ fn write(rig: &mut Rig) -> IoRequest {
     rig.sent().pop().expect("it is sent at once")
 }
 
-/// A session at level 6 whose write has got no reply, and whose next hello was welcomed.
+/// A session whose write has got no reply, and whose next hello was welcomed.
 fn after_a_silence() -> Rig {
     let mut rig = Rig::connected(MIB);
-    let layout = Some(Layout { level: Some(ashlar_types::Level::SIX), ..Layout::default() });
-    rig.step(ClientEvent::View(Arc::new(ClusterView { layout, ..view(2, 1, 1, Some(0)) })));
     write(&mut rig);
     assert!(rig.probes.is_empty(), "a path that works is not probed");
     while rig.links.is_empty() {
@@ -29,11 +26,15 @@ fn after_a_silence() -> Rig {
 
 /// Welcomes every hello meanwhile.
 fn pass(rig: &mut Rig, millis: u64) {
+    pass_with(rig, millis, |rig| rig.welcome(0));
+}
+
+fn pass_with(rig: &mut Rig, millis: u64, on_dial: fn(&mut Rig)) {
     let end = rig.now + Duration::from_millis(millis);
     while rig.wake.is_some_and(|at| at <= end) {
         rig.sleep();
         if !rig.links.is_empty() {
-            rig.welcome(0);
+            on_dial(rig);
         }
     }
     rig.now = end;
@@ -84,7 +85,10 @@ fn crosses_a_slow_link(seconds: u64, has_reads_behind_it: bool) -> bool {
         if has_reads_behind_it {
             rig.submit(second, BlockOp::Read { offset: MIB, len: 4096 });
         }
-        pass(&mut rig, 1000);
+        pass_with(&mut rig, 1000, |rig| {
+            rig.welcome(0);
+            rig.return_probes(OSD);
+        });
         if rig.hellos.len() != connection {
             (connection, since) = (rig.hellos.len(), second);
         } else if second - since >= seconds {

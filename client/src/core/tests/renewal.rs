@@ -60,7 +60,7 @@ fn a_refused_capability_is_replaced_at_once_and_no_request_fails() {
 }
 
 #[test]
-fn a_session_of_before_the_upgrade_asks_for_a_capability_when_the_cluster_has_keys() {
+fn an_unsigned_session_asks_for_a_capability_when_the_cluster_has_keys() {
     let mut rig = Rig::connected(MIB);
     rig.step(rotated_to(1));
     assert_eq!(rig.stacks_wanted, 1);

@@ -2,7 +2,6 @@
 
 use super::*;
 use ashlar_types::Duration;
-use ashlar_types::history::Era;
 use ashlar_types::qos::Share;
 
 const FAST: [u64; 3] = [200; 3];
@@ -11,7 +10,6 @@ fn reader_on(host: &str, change: impl FnOnce(&mut ClusterView)) -> Rig {
     let mut rig = Rig::connected(8 * MIB);
     rig.client.set_read_policy(ReadPolicy::Local { host: host.to_owned() });
     let mut view = view(2, 1, 2, Some(0));
-    view.data_path.eras = vec![Era { since: Revision(1), id: 5 }];
     change(&mut view);
     rig.step(ClientEvent::View(Arc::new(view)));
     assert_eq!(reads(&mut rig, 2, FAST), [2, 0, 0], "one probes the epoch, and one does not wait for a link");
@@ -54,12 +52,11 @@ fn reads_go_to_the_local_copy_and_writes_to_the_primary() {
 
 #[test]
 fn the_primary_serves_where_a_replica_cannot_or_is_no_nearer() {
-    let changes: [fn(&mut ClusterView); 6] = [
+    let changes: [fn(&mut ClusterView); 5] = [
         |view| view.osds.values_mut().for_each(|info| info.host = "h2".into()),
         |view| view.osds.values_mut().for_each(|info| info.host = "elsewhere".into()),
         |view| view.osds.values_mut().for_each(|info| info.up = info.id != OsdId(2)),
         |view| view.pgs.values_mut().for_each(|config| config.in_sync = vec![OsdId(0), OsdId(2)]),
-        |view| view.data_path.eras.clear(),
         |view| with_share(view, 100),
     ];
     for (case, change) in changes.into_iter().enumerate() {

@@ -264,6 +264,7 @@ fn a_silent_osd_is_redialled_and_its_parts_are_retried() {
     }
     assert!(rig.now >= Tick(1_000_000) + ClientLimits::default().answer_timeout);
     rig.welcome(0);
+    rig.return_probes(OsdId(0));
     assert_eq!(numbers(&rig.sent()), numbers(&first));
 }
 
@@ -538,7 +539,7 @@ fn a_miscompare_from_an_earlier_epoch_is_ignored() {
 }
 
 #[test]
-fn an_osd_that_cannot_compare_and_write_fails_that_and_nothing_else() {
+fn a_request_that_an_osd_rejects_as_invalid_fails_alone() {
     let mut rig = Rig::connected(MIB);
     rig.submit(1, compare(0, 0, 2));
     rig.submit(2, write(8192, 512, 1));
@@ -548,7 +549,7 @@ fn an_osd_that_cannot_compare_and_write_fails_that_and_nothing_else() {
     let [(1, Err(BlockError::Medium { detail })), (2, Ok(BlockReply::Done))] = &rig.completed[..] else {
         panic!("{:?}", rig.completed)
     };
-    assert!(detail.contains("must be upgraded"), "{detail}");
+    assert!(detail.contains("as invalid"), "{detail}");
 }
 
 #[test]

@@ -3,7 +3,7 @@
 use super::Link;
 use super::socket::Socket;
 use crate::core::ClientLimits;
-use crate::shell::connection::{Dial, dial};
+use crate::shell::connection::dial;
 use crate::shell::same_host::Target;
 use ashlar_trust::Credentials;
 use ashlar_types::capability::TlsScope;
@@ -17,12 +17,6 @@ use tokio::runtime::{self, Handle};
 pub(in crate::shell) struct Destination {
     pub target: Target,
     pub tls: TlsScope,
-}
-
-impl Destination {
-    fn dial(&self, credentials: Option<&Credentials>) -> Dial {
-        dial(self.target.clone(), self.tls, credentials.cloned())
-    }
 }
 
 /// The shared sockets of a process: one for each runtime and OSD process.
@@ -48,17 +42,9 @@ impl SocketPool {
     pub(in crate::shell) fn open(
         &self,
         destination: Destination,
-        is_shared: bool,
         credentials: Option<&Credentials>,
         limits: &ClientLimits,
     ) -> Link {
-        let connect = |destination: &Destination, unheard| {
-            let socket = Socket::new(destination.dial(credentials), &destination.target, is_shared, limits, unheard);
-            Socket::join(&Arc::new(socket)).expect("a new socket has room")
-        };
-        if !is_shared {
-            return connect(&destination, Arc::default());
-        }
         let key = (Handle::current().id(), destination);
         let mut sockets = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some(link) = sockets.newest.get(&key).and_then(|newest| Socket::join(&newest.socket.upgrade()?)) {
@@ -69,7 +55,9 @@ impl SocketPool {
             sockets.newest.retain(|_, newest| newest.socket.strong_count() > 0);
             sockets.prune_at = 2 * sockets.newest.len();
         }
-        let link = connect(&key.1, unheard.clone());
+        let Destination { target, tls } = &key.1;
+        let socket = Socket::new(dial(target.clone(), *tls, credentials.cloned()), target, limits, unheard.clone());
+        let link = Socket::join(&Arc::new(socket)).expect("a new socket has room");
         sockets.newest.insert(key, Newest { socket: Arc::downgrade(&link.socket), unheard });
         link
     }

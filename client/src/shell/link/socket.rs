@@ -22,7 +22,6 @@ use tokio::time::{Instant, Sleep};
 pub(super) struct Socket {
     cluster: ClusterId,
     osd: OsdId,
-    is_shared: bool,
     /// The timeout for connecting, and then for the first reply.
     connect_timeout: Duration,
     /// A later hello fails the socket once the OSD has been silent for `answer_timeout`, but no sooner than
@@ -100,13 +99,7 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 
 impl Socket {
     /// `unheard` counts the earlier sockets to this OSD process that received nothing. They lengthen the timeout.
-    pub(super) fn new(
-        dial: Dial,
-        target: &Target,
-        is_shared: bool,
-        limits: &ClientLimits,
-        unheard: Arc<AtomicU32>,
-    ) -> Socket {
+    pub(super) fn new(dial: Dial, target: &Target, limits: &ClientLimits, unheard: Arc<AtomicU32>) -> Socket {
         let span = |span: ashlar_types::Duration| Duration::from_micros(span.as_micros());
         let connect_timeout = span(limits.connect_timeout_after(unheard.fetch_add(1, Ordering::Relaxed)));
         let probe_timeout = span(limits.greeting_grace) / 2;
@@ -116,15 +109,14 @@ impl Socket {
             sessions: Sessions::new(),
             last_channel: 0,
             driver: None,
-            // The core handles the timeouts of a socket that is not shared.
-            deadline: is_shared.then(|| Box::pin(tokio::time::sleep(connect_timeout))),
+            deadline: Some(Box::pin(tokio::time::sleep(connect_timeout))),
             heard_at: None,
             unheard,
         };
         let (waker, state) = (signal.clone().into(), Mutex::new(state));
         let answer_timeout = span(limits.answer_timeout);
         let Target { cluster, osd, .. } = *target;
-        Socket { cluster, osd, is_shared, connect_timeout, answer_timeout, probe_timeout, signal, waker, state }
+        Socket { cluster, osd, connect_timeout, answer_timeout, probe_timeout, signal, waker, state }
     }
 
     /// Opens a channel, unless the socket has failed or is full.
@@ -133,7 +125,7 @@ impl Socket {
         if matches!(state.phase, Phase::Failed(_)) || state.sessions.len() >= CHANNELS_MAX {
             return None;
         }
-        state.last_channel += u64::from(socket.is_shared);
+        state.last_channel += 1;
         let (channel, has_events) = (Channel(state.last_channel), Arc::new(AtomicBool::new(true)));
         let session = Session {
             inbox: Vec::new(),
@@ -155,9 +147,7 @@ impl Socket {
             let next = state.sessions.iter().find(|(_, session)| session.task.is_some()).map(|(channel, _)| *channel);
             self.set_driver(state, next);
         }
-        if let Phase::Open(open) = &mut state.phase
-            && self.is_shared
-        {
+        if let Phase::Open(open) = &mut state.phase {
             open.discard(channel);
             if session.has_sent_hello && !session.is_closed {
                 open.send(channel, Message::Close);
@@ -237,7 +227,7 @@ impl Socket {
         if state.driver != Some(channel) {
             self.set_driver(state, Some(channel));
         }
-        if self.is_shared && matches!(messages.first(), Some(Message::Hello(_) | Message::SignedHello(_))) {
+        if matches!(messages.first(), Some(Message::Hello(_) | Message::SignedHello(_))) {
             state.sessions.get_mut(&channel).expect("a link has its session").has_sent_hello = true;
             state.note_progress();
             self.expect_reply(state);
