@@ -38,8 +38,8 @@ pub enum GatewayError {
     Disconnect { disk: String, reason: String },
     #[error("cannot readmit the guests of {disk}: {reason}")]
     Readmit { disk: String, reason: String },
-    #[error("this binary supports handover versions {oldest} to {newest}, not {version}")]
-    HandoverVersion { version: u32, oldest: u32, newest: u32 },
+    #[error("this binary supports handover version {supported}, not {version}")]
+    HandoverVersion { version: u32, supported: u32 },
     #[error("{what}")]
     System { what: &'static str, source: io::Error },
 }

@@ -6,7 +6,6 @@ use crate::config::NvmeConfig;
 use crate::error::GatewayError;
 use crate::targets::{POLL_INTERVAL, Portal, Targets};
 use ashlar_driver_nvme::Server;
-use ashlar_types::nvme;
 use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock};
 use tokio::net::TcpListener;
@@ -18,12 +17,10 @@ pub struct Service {
 }
 
 impl Service {
-    /// In a cluster below [`nvme::LEVEL`], the port is bound now and served once the upgrade is finished.
+    /// Binds the port, and serves it as soon as the metadata service has registered it.
     pub async fn start(portal: Portal, config: Option<&NvmeConfig>) -> Result<Option<Service>, GatewayError> {
         let Some(config) = config else {
-            if has_level(&portal) {
-                portal.withdraw().await;
-            }
+            portal.withdraw().await;
             return Ok(None);
         };
         let failed = |source| GatewayError::System { what: "cannot listen for NVMe/TCP on nvme.listen", source };
@@ -56,14 +53,7 @@ impl Service {
     }
 }
 
-fn has_level(portal: &Portal) -> bool {
-    portal.gateway.cluster().view().has_level(nvme::LEVEL)
-}
-
 async fn register(portal: &Portal, address: &str) -> Option<u16> {
-    if !has_level(portal) {
-        return None;
-    }
     let registered = portal.register(Some(address)).await;
     registered.inspect_err(|error| tracing::warn!(error = error.one_line(), "cannot register the NVMe/TCP port")).ok()
 }

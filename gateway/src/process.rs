@@ -45,7 +45,7 @@ pub fn run_as_process(
     }
 }
 
-fn runtime() -> Result<Runtime, GatewayError> {
+pub(crate) fn runtime() -> Result<Runtime, GatewayError> {
     let runtime = Builder::new_multi_thread().worker_threads(threads()).enable_all().build();
     runtime.map_err(|source| GatewayError::System { what: "cannot start threads", source })
 }

@@ -12,7 +12,7 @@ use crate::disconnect::Action;
 use crate::error::GatewayError;
 use crate::guests::Guests;
 use crate::nbd::InUse;
-use crate::serve::load_tls;
+use crate::serve::{control_client, load_tls};
 use crate::ublk::Devices;
 use crate::{device_protocol, disconnect};
 use ashlar_types::control::ControlRequest;
@@ -35,6 +35,8 @@ const REQUEST: &[u8; 8] = b"restart\n";
 pub(crate) const REQUEST_PATIENCE: Duration = Duration::from_secs(5);
 /// Without the metadata service the successor could open nothing.
 const CONTROL_PATIENCE: Duration = Duration::from_secs(5);
+/// A successor's own request. Its predecessor reports an outage, so it need not wait for the end of one.
+const TRIAL_TIMEOUT: Duration = Duration::from_secs(2);
 /// For the whole of it, takeovers that wait for a placement group included.
 const ANSWER_PATIENCE: Duration = Duration::from_secs(90);
 const ANSWER_BYTES_MAX: u64 = 64 << 10;
@@ -57,10 +59,8 @@ pub struct Restarted {
     /// NBD connections that go on.
     pub connections: usize,
     /// The same of vhost-user.
-    #[serde(default)]
     pub vhost_user_connections: usize,
     /// Connections that had to be closed, although their volumes were not taken away.
-    #[serde(default)]
     pub lost: usize,
     /// From the request being granted until the last of them was served again.
     pub milliseconds: u128,
@@ -111,13 +111,6 @@ pub(crate) async fn exchange<T: DeserializeOwned>(nbd_socket: &Path, request: &[
     serde_json::from_slice(&text).map_err(|_| NoReply::Closed)
 }
 
-/// A wish for a restart that can be granted.
-pub(crate) struct Wish {
-    pub asker: std::os::unix::net::UnixStream,
-    /// Else the successor is an older program, and they are closed.
-    pub takes_vhost_user: bool,
-}
-
 /// Where a gateway is asked to restart, to disconnect clients or to serve devices. The file goes with it.
 pub(crate) struct Door {
     listener: UnixListener,
@@ -157,8 +150,12 @@ impl Door {
         })
     }
 
-    /// The next asker whose wish can be granted (G1).
-    pub async fn granted(door: Option<&Door>, config: &GatewayConfig, control: &ControlClient) -> Wish {
+    /// Returns the connection of the next request to restart that can be granted (G1).
+    pub async fn granted(
+        door: Option<&Door>,
+        config: &GatewayConfig,
+        control: &ControlClient,
+    ) -> std::os::unix::net::UnixStream {
         let Some(door) = door else { return std::future::pending().await };
         loop {
             let Ok((asker, may)) = door.next().await else {
@@ -169,10 +166,7 @@ impl Door {
                 true => check(&door.invocation, config, control).await,
                 false => Err("only the gateway's own user and root may restart it".to_owned()),
             };
-            let reason = match checked {
-                Ok(version) => return Wish { asker, takes_vhost_user: version > parcel::VERSION_NBD_ONLY },
-                Err(reason) => reason,
-            };
+            let Err(reason) = checked else { return asker };
             tracing::warn!(reason, "refused a request to restart in place");
             tell(asker, &Err(reason));
         }
@@ -224,31 +218,19 @@ fn identity(config: &GatewayConfig) -> String {
     format!("{} {} {}", config.name, config.nbd_listen, config.nbd_socket.display())
 }
 
-/// Gives the newest version of the parcel that the successor reads.
-async fn check(invocation: &Invocation, config: &GatewayConfig, control: &ControlClient) -> Result<u32, String> {
-    let program = (invocation.find_binary)().map_err(|error| format!("cannot find the gateway's binary: {error}"))?;
-    let version = match try_successor(&program, invocation, config, parcel::VERSION).await {
-        Ok(version) => version,
-        Err(reason) => {
-            let older = try_successor(&program, invocation, config, parcel::VERSION_NBD_ONLY).await?;
-            tracing::warn!(reason, "the new binary takes over NBD only; vhost-user connections will be closed");
-            older
-        }
-    };
+/// G1: whether a restart would succeed now.
+async fn check(invocation: &Invocation, config: &GatewayConfig, control: &ControlClient) -> Result<(), String> {
+    try_successor(invocation, config).await?;
     let request = ControlRequest::AttachmentList { gateway: Some(config.name.clone()) };
     let answer = control.request_within(request, CONTROL_PATIENCE).await;
-    answer.map(|_| version).map_err(|error| format!("a restart needs the metadata service: {}", reasons(&error)))
+    answer.map(drop).map_err(|error| format!("a restart needs the metadata service: {}", reasons(&error)))
 }
 
-/// Gives the version back if it will do.
-async fn try_successor(
-    program: &Path,
-    invocation: &Invocation,
-    config: &GatewayConfig,
-    version: u32,
-) -> Result<u32, String> {
-    let mut trial = successor(program, invocation);
-    trial.args(["--try-take-over", &version.to_string()]).stdin(Stdio::null());
+/// Runs the successor's binary, which answers with [`try_take_over`].
+async fn try_successor(invocation: &Invocation, config: &GatewayConfig) -> Result<(), String> {
+    let program = (invocation.find_binary)().map_err(|error| format!("cannot find the gateway's binary: {error}"))?;
+    let mut trial = successor(&program, invocation);
+    trial.args(["--try-take-over", &parcel::VERSION.to_string()]).stdin(Stdio::null());
     let ran = tokio::task::spawn_blocking(move || trial.output()).await.map_err(io::Error::from).and_then(|ran| ran);
     let ran = ran.map_err(|error| format!("{} can't be run: {error}", program.display()))?;
     if !ran.status.success() {
@@ -261,18 +243,32 @@ async fn try_successor(
             "name, nbd_listen or nbd_socket has changed, which requires stopping and starting the gateway".to_owned()
         );
     }
-    Ok(version)
+    Ok(())
 }
 
 /// Checks that this binary could take over with `config` from a gateway whose handover state has this `version`.
-/// Returns the line to print for `--try-take-over`, which the running gateway compares with its own.
+/// Returns the line to print for `--try-take-over`, which the running gateway compares with its own. It blocks, and
+/// must not be called within a runtime.
 pub fn try_take_over(config: &GatewayConfig, version: u32) -> Result<String, GatewayError> {
-    let (oldest, newest) = (parcel::VERSION_NBD_ONLY, parcel::VERSION);
-    if !(oldest..=newest).contains(&version) {
-        return Err(GatewayError::HandoverVersion { version, oldest, newest });
-    }
     load_tls(config)?;
+    check_level(config)?;
+    // This comes last, because 0.4.0 offers version 1 after any refusal, and reports only the second error.
+    if version != parcel::VERSION {
+        return Err(GatewayError::HandoverVersion { version, supported: parcel::VERSION });
+    }
     Ok(identity(config))
+}
+
+/// Refuses a cluster below level 7, in which the guests of the predecessor would wait until the level is raised.
+fn check_level(config: &GatewayConfig) -> Result<(), GatewayError> {
+    let request = ControlRequest::AttachmentList { gateway: Some(config.name.clone()) };
+    crate::process::runtime()?.block_on(async {
+        let control = control_client(config)?;
+        match control.request_within(request, TRIAL_TIMEOUT).await {
+            Err(error) if error.needs_finish() => Err(error.into()),
+            _ => Ok(()),
+        }
+    })
 }
 
 /// Returns only if no program can be executed, not even the one that runs.

@@ -106,16 +106,17 @@ fn an_invalid_configuration_is_refused() {
     assert_eq!(error.one_line(), r#"mds: "no-port" is not HOST:PORT"#);
 }
 
-/// Released gateways offer these versions, and compare the reply with their own text.
-#[test]
-fn a_successor_accepts_the_released_handover_versions() {
-    let config = config(Path::new("/run"), "127.0.0.1:7400");
-    for version in [1, 2] {
-        assert_eq!(restart::try_take_over(&config, version).expect("supported"), "g 127.0.0.1:0 /run/nbd.sock");
-    }
-    for version in [0, u32::MAX] {
-        assert!(matches!(restart::try_take_over(&config, version), Err(GatewayError::HandoverVersion { .. })));
-    }
+/// 0.4.0 offers version 2, and compares the reply with its own text.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_successor_accepts_only_the_handover_version_of_the_previous_release() {
+    with_metadata_node(async |config| {
+        let identity = format!("g 127.0.0.1:0 {}", config.nbd_socket.display());
+        let trials = spawn_blocking(move || [2, 1, 3].map(|version| restart::try_take_over(&config, version)));
+        let [accepted, refused @ ..] = trials.await.expect("no panic");
+        assert_eq!(accepted.expect("supported"), identity);
+        assert!(refused.iter().all(|trial| matches!(trial, Err(GatewayError::HandoverVersion { .. }))));
+    })
+    .await;
 }
 
 #[test]

@@ -161,7 +161,6 @@ impl Clients {
                 gateway: gateway.to_owned(),
                 report: Report::encode(clients.collect()),
             };
-            // Older metadata nodes do not accept this report.
             if let Err(error) = control.request_within(request, REPORT_TIMEOUT).await {
                 tracing::debug!(%error, "cannot send the client report to the metadata service");
             }

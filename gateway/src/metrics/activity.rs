@@ -2,10 +2,10 @@
 
 use super::{GatewayMetrics, Sample};
 use crate::clients::Activity;
+use ashlar_types::StableId;
 use ashlar_types::control::ControlRequest;
 use ashlar_types::iscsi::target_name;
 use ashlar_types::monitoring::{ACTIVITY_VOLUMES_MAX, ActivityReport};
-use ashlar_types::{Level, StableId};
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
@@ -69,7 +69,7 @@ impl GatewayMetrics {
             }
         }
         closed.keys().filter(|export| !export.contains('@')).for_each(|export| uses.used_before_closing(now, export));
-        if now - uses.reported < PERIOD || !cluster.view().has_level(Level::SIX) {
+        if now - uses.reported < PERIOD {
             return;
         }
         uses.reported = now;

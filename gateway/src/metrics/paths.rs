@@ -2,9 +2,9 @@
 
 use super::GatewayMetrics;
 use ashlar_client::stuck_volumes;
+use ashlar_types::OsdId;
 use ashlar_types::control::ControlRequest;
 use ashlar_types::monitoring::{DaemonId, PATH_OSDS_MAX, PathReport, STUCK_VOLUMES_MAX, StuckVolume};
-use ashlar_types::{Level, OsdId};
 use ashlar_wire_control::ControlClient;
 use std::time::Duration;
 
@@ -13,15 +13,13 @@ const TIMEOUT: Duration = Duration::from_secs(1);
 
 impl GatewayMetrics {
     pub(super) fn report_paths(&self, from: &DaemonId) {
-        let (stuck, cluster) = (stuck_volumes(), self.gateway.cluster());
+        let stuck = stuck_volumes();
         self.state().stuck_volumes = stuck.len();
-        if cluster.view().has_level(Level::SIX) {
-            send(&self.control, from, stuck, cluster.osds_dropping_large_packets());
-        }
+        send(&self.control, from, stuck, self.gateway.cluster().osds_dropping_large_packets());
     }
 }
 
-/// Reports the stuck requests of a daemon that serves no guests. Below level 6, the leader refuses the report.
+/// Reports the stuck requests of a daemon that serves no guests.
 pub fn report_stuck_copies(control: &ControlClient, from: &DaemonId) {
     let stuck = stuck_volumes().into_iter().map(|volume| StuckVolume { is_background: true, ..volume });
     send(control, from, stuck.collect(), Vec::new());

@@ -21,8 +21,6 @@ use std::time::SystemTime;
 
 /// Rises when a successor can't do with what is packed here. A successor is asked beforehand whether it reads it.
 pub const VERSION: u32 = 2;
-/// A parcel without vhost-user sockets is one of this version, too.
-pub const VERSION_NBD_ONLY: u32 = 1;
 /// `SCM_MAX_FD` of unix(7).
 const DESCRIPTORS_PER_MESSAGE: usize = 253;
 
@@ -33,7 +31,7 @@ pub struct Parcel {
     pub began: SystemTime,
     pub nbd: Handover,
     pub vhost: Vec<Left>,
-    /// `None` if the successor has to fence its predecessor. One that does not know this field always does.
+    /// `None` if the successor has to fence its predecessor.
     pub sessions: Option<(BootId, Vec<ClosedSession>)>,
 }
 
@@ -43,11 +41,8 @@ struct Contents {
     began: SystemTime,
     listeners: usize,
     connections: Vec<Parked>,
-    #[serde(default)]
     lost: usize,
-    #[serde(default)]
     vhost: Vec<Socket>,
-    #[serde(default)]
     sessions: Option<(BootId, Vec<Session>)>,
 }
 
@@ -178,22 +173,24 @@ impl Parcel {
 mod tests {
     use super::*;
 
-    /// As version 1 writes it; whatever later version reads version 1 has to read this.
+    /// As 0.4.0 writes it.
     const PARKED: &str = r#"{"export":"v@s","grant":7,"peer":{"origin":{"Tcp":"10.0.0.1:5"},"tls":null},"style":{"headers":"Extended","contexts":["Allocation","Depth",{"ChangedSince":9}]},"input":[33,228]}"#;
-    /// The same of version 2.
     const SOCKET: &str = r#"{"volume":7,"name":"v@s","session":9,"descriptors":8,"parked":{"listener":0,"waiting":1,"front_end":{"socket":4,"features":5637176902,"protocol_features":37417,"writeback":true,"channel":5,"size_read":8388608,"regions":[{"file":2,"offset":4096,"len":8192,"guest_address":0,"user_address":65536}],"record":{"file":3,"offset":0,"queues":1,"queue_size":128},"queues":[{"size":128,"addresses":[65536,67584,69632],"base":3,"is_enabled":true,"kick":6,"call":7,"error":null}]}}}"#;
 
     #[test]
-    fn what_version_1_says_of_its_descriptors_is_read() {
+    fn the_contents_are_read_and_written_as_0_4_0_does() {
         let began = r#"{"secs_since_epoch":1,"nanos_since_epoch":0}"#;
-        let text = format!(r#"{{"began":{began},"listeners":2,"connections":[{PARKED}]}}"#);
-        let contents: Contents = serde_json::from_str(&text).expect("version 1");
-        assert_eq!((contents.listeners, contents.connections.len(), contents.vhost.len()), (2, 1, 0));
+        let sessions = r#"[5,[{"name":"v@s","session":9,"next_number":8,"next_connection":7}]]"#;
+        let text = format!(
+            r#"{{"began":{began},"listeners":2,"connections":[{PARKED}],"lost":1,"vhost":[{SOCKET}],"sessions":{sessions}}}"#
+        );
+        let contents: Contents = serde_json::from_str(&text).expect("version 2");
+        assert_eq!(serde_json::to_string(&contents).expect("plain data"), text);
     }
 
     #[test]
     fn each_socket_arrives_with_what_is_known_of_it_also_where_they_take_several_messages() {
-        let parked: Parked = serde_json::from_str(PARKED).expect("version 1");
+        let parked: Parked = serde_json::from_str(PARKED).expect("version 2");
         assert_eq!(serde_json::to_string(&parked).expect("plain data"), PARKED);
         let socket = |number: u64| {
             let (mut far, near) = UnixStream::pair().expect("a pair");
