@@ -67,5 +67,5 @@ impl Control {
 /// it resolves a rollback, or ends an OSD that the cluster does not know.
 fn is_from_serving_cluster(error: &ControlClientError) -> bool {
     use ControlClientError::{Denied, Refused, Rollback};
-    matches!(error, Refused(_) | Rollback(_) | Denied { .. }) && !error.is_outage() && !error.needs_finish()
+    matches!(error, Refused(_) | Rollback(_) | Denied { .. }) && !error.is_outage()
 }
