@@ -1,6 +1,7 @@
 mod connectors;
 mod nvme;
 
+use crate::support::resources::volume;
 use crate::support::{ADMIN, AUDITOR, Cloud, GATEWAY, MEMBER, STRANGER};
 use ashlar_types::control::{ControlReply, ControlRequest};
 use ashlar_types::iscsi::{IscsiTarget, TARGETS};
@@ -9,11 +10,6 @@ use ashlar_types::{BootId, DiskName};
 use serde_json::{Value, json};
 
 const SERVER: &str = "7f7b0e5a-4b1c-4c39-a3ac-000000000001";
-
-async fn volume(cloud: &Cloud) -> String {
-    let made = cloud.expect(202, MEMBER, "POST /v3/volumes", json!({"volume": {"size": 1}})).await;
-    made["volume"]["id"].as_str().expect("an id").to_owned()
-}
 
 async fn status(cloud: &Cloud, volume: &str) -> Value {
     cloud.expect(200, MEMBER, &format!("GET /v3/volumes/{volume}"), Value::Null).await["volume"]["status"].clone()

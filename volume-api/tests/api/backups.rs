@@ -3,8 +3,8 @@ mod repositories;
 
 use crate::deaths::{HASTE, Mortal, PLACE, until_idle};
 use crate::messages::only_message;
-use crate::snapshots::snapshot;
 use crate::support::disks::MemoryDisks;
+use crate::support::resources::snapshot;
 use crate::support::s3::{Bucket, KEY};
 use crate::support::{ADMIN, Cloud, MEMBER, STRANGER, TestCluster};
 use ashlar_http_client::proxy::Proxies;
@@ -46,18 +46,14 @@ impl Kept {
 
     /// Of 1 GiB, with these MiBs written.
     async fn volume(&self, content: &[(u64, u8)]) -> String {
-        let made = self.cloud.expect(202, MEMBER, "POST /v3/volumes", json!({"volume": {"size": 1}})).await;
-        let id = made["volume"]["id"].as_str().expect("an id").to_owned();
+        let id = self.cloud.add("volume", json!({"size": 1})).await;
         content.iter().for_each(|(at, byte)| self.disks.write(&id, *at, *byte));
         id
     }
 
     /// The id of a backup that has become `status`.
     async fn backup(&self, body: Value, status: &str) -> String {
-        let made = self.cloud.expect(202, MEMBER, "POST /v3/backups", json!({ "backup": body })).await;
-        let id = made["backup"]["id"].as_str().expect("an id").to_owned();
-        self.cloud.until(status, "backups", &id).await;
-        id
+        self.cloud.add_until(status, "backup", body).await
     }
 
     async fn incremental(&self, volume: &str) -> String {

@@ -2,10 +2,10 @@
 
 use crate::deaths::{HASTE, Mortal, until_idle};
 use crate::images::parts;
-use crate::snapshots::volume;
 use crate::support::disks::MemoryDisks;
 use crate::support::glance::StandIn;
 use crate::support::nova::{Compute, SERVER};
+use crate::support::resources::volume;
 use crate::support::{Cloud, MEMBER, TestCluster};
 use ashlar_volume_api::service::{Parts, Service};
 use serde_json::{Value, json};

@@ -1,6 +1,6 @@
 //! An instance dies at each of the requests that it sends to the cluster, and another one brings to its end what it had begun.
 
-use crate::snapshots::{snapshot, volume};
+use crate::support::resources::{snapshot, volume};
 use crate::support::{ADMIN, Cloud, TestCluster};
 use ashlar_types::control::ControlRequest;
 use ashlar_volume_api::core::task::{Pace, Task};

@@ -1,9 +1,9 @@
 //! Volumes that their compute host encrypts: whose their keys are, who gets copies, and when they end.
 
 use crate::images::parts;
-use crate::snapshots::snapshot;
 use crate::support::disks::MemoryDisks;
 use crate::support::glance::{StandIn, Trouble};
+use crate::support::resources::snapshot;
 use crate::support::{ADMIN, Cloud, MEMBER, READER, STRANGER, TestCluster};
 use ashlar_types::control::{ControlReply, ControlRequest};
 use ashlar_types::{Level, Name};
@@ -25,8 +25,7 @@ async fn cloud(cluster: Arc<TestCluster>, parts: Parts) -> Cloud {
 }
 
 async fn add_type(cloud: &Cloud, name: &str, others: Value) -> String {
-    let made = cloud.expect(200, ADMIN, "POST /v3/types", json!({"volume_type": {"name": name}})).await;
-    let id = made["volume_type"]["id"].as_str().expect("an id").to_owned();
+    let id = cloud.add_type(name, json!({})).await;
     let mut encryption =
         json!({"provider": "luks", "control_location": "front-end", "cipher": "aes-xts-plain64", "key_size": 256});
     encryption.as_object_mut().expect("an object").extend(others.as_object().expect("an object").clone());
@@ -37,8 +36,7 @@ async fn add_type(cloud: &Cloud, name: &str, others: Value) -> String {
 
 /// The ids of a new volume and of its key.
 async fn volume(cloud: &Cloud, body: Value) -> (String, String) {
-    let made = cloud.expect(202, MEMBER, "POST /v3/volumes", json!({ "volume": body })).await;
-    let id = made["volume"]["id"].as_str().expect("an id").to_owned();
+    let id = cloud.add("volume", body).await;
     let shown = cloud.until("available", "volumes", &id).await;
     assert_eq!(shown["encrypted"], true);
     (id, shown["encryption_key_id"].as_str().expect("a key").to_owned())
@@ -158,7 +156,7 @@ async fn what_nobody_could_read_is_refused() {
         refused(MEMBER, create, json!({"volume": {"size": 1, "volume_type": name}}), why).await;
     }
     let (encrypted, _) = volume(&cloud, json!({"size": 1, "volume_type": "luks"})).await;
-    let plain = crate::snapshots::volume(&cloud).await;
+    let plain = crate::support::resources::volume(&cloud).await;
     let of = |source: &str, name: &str| json!({"volume": {"source_volid": source, "volume_type": name}});
     refused(MEMBER, create, of(&plain, "luks"), "not encrypted").await;
     refused(MEMBER, create, of(&encrypted, "__DEFAULT__"), "is encrypted").await;
@@ -213,8 +211,7 @@ impl Kept {
 
     /// The id of a backup, which is also that of its key.
     async fn backup(&self, volume: &str) -> String {
-        let made = self.cloud.expect(202, MEMBER, "POST /v3/backups", json!({"backup": {"volume_id": volume}})).await;
-        let id = made["backup"]["id"].as_str().expect("an id").to_owned();
+        let id = self.cloud.add("backup", json!({"volume_id": volume})).await;
         let made = self.cloud.until("available", "backups", &id).await;
         assert_eq!(made["encryption_key_id"], json!(id));
         id
@@ -246,7 +243,7 @@ async fn a_backup_keeps_the_key_for_who_restores_it() {
 
     let path = format!("POST /v3/backups/{backup}/restore");
     let into = |volume: &str| json!({"restore": {"volume_id": volume}});
-    let plain = crate::snapshots::volume(cloud).await;
+    let plain = crate::support::resources::volume(cloud).await;
     cloud.expect(400, MEMBER, &path, into(&plain)).await;
     let (other, _) = volume(cloud, json!({"size": 1, "volume_type": "luks"})).await;
     let taken = snapshot(cloud, &other, "s").await;

@@ -1,26 +1,22 @@
+use crate::support::resources::id_of;
 use crate::support::{ADMIN, Cloud, MEMBER, READER, STRANGER};
 use serde_json::{Value, json};
 
 const DEFAULT_TYPE: &str = "__DEFAULT__";
-
-fn id(body: &Value, kind: &str) -> String {
-    body[kind]["id"].as_str().expect("an id").to_owned()
-}
 
 pub async fn group(cloud: &Cloud) -> String {
     let body =
         json!({"group_type": {"name": "together", "group_specs": {"consistent_group_snapshot_enabled": "<is> True"}}});
     // There may be one from another group.
     cloud.call(ADMIN, "POST /v3/group_types", body).await;
-    let body = json!({"group": {"name": "db", "group_type": "together", "volume_types": [DEFAULT_TYPE]}});
-    id(&cloud.expect(202, MEMBER, "POST /v3/groups", body).await, "group")
+    cloud.add("group", json!({"name": "db", "group_type": "together", "volume_types": [DEFAULT_TYPE]})).await
 }
 
 pub async fn volume_in(cloud: &Cloud, group: &str) -> String {
     let body = json!({"volume": {"size": 1, "volume_type": DEFAULT_TYPE, "group_id": group}});
     let made = cloud.expect(202, MEMBER, "POST /v3/volumes", body).await;
     assert_eq!(made["volume"]["group_id"], group);
-    id(&made, "volume")
+    id_of(&made, "volume")
 }
 
 async fn until_gone(cloud: &Cloud, path: &str) {
@@ -46,7 +42,7 @@ async fn volumes_are_made_in_groups_added_and_removed() {
     // It belongs to a group, so it goes with that or not at all.
     cloud.expect(400, MEMBER, &format!("DELETE /v3/volumes/{first}"), Value::Null).await;
 
-    let second = id(&cloud.expect(202, MEMBER, "POST /v3/volumes", json!({"volume": {"size": 1}})).await, "volume");
+    let second = cloud.add("volume", json!({"size": 1})).await;
     let update = json!({"group": {"name": "db2", "add_volumes": second, "remove_volumes": first}});
     cloud.expect(403, READER, &format!("PUT {path}"), update.clone()).await;
     cloud.expect(202, MEMBER, &format!("PUT {path}"), update.clone()).await;
@@ -80,9 +76,7 @@ async fn a_group_snapshot_has_a_snapshot_of_each_volume_and_goes_whole() {
     for _ in 0..2 {
         volume_in(&cloud, &group).await;
     }
-    let body = json!({"group_snapshot": {"group_id": group, "name": "night"}});
-    let snapshot = id(&cloud.expect(202, MEMBER, "POST /v3/group_snapshots", body).await, "group_snapshot");
-    cloud.until("available", "group_snapshots", &snapshot).await;
+    let snapshot = cloud.add_until("available", "group_snapshot", json!({"group_id": group, "name": "night"})).await;
     let parts = cloud.expect(200, MEMBER, "GET /v3/snapshots/detail", Value::Null).await;
     let parts = parts["snapshots"].as_array().expect("a list").clone();
     assert_eq!(parts.iter().map(|part| part["status"].clone()).collect::<Vec<_>>(), ["available", "available"]);
@@ -104,13 +98,11 @@ async fn a_group_is_copied_from_a_group_and_from_a_group_snapshot() {
     let cloud = Cloud::new();
     let source = group(&cloud).await;
     let volume = volume_in(&cloud, &source).await;
-    let body = json!({"group_snapshot": {"group_id": source}});
-    let snapshot = id(&cloud.expect(202, MEMBER, "POST /v3/group_snapshots", body).await, "group_snapshot");
-    cloud.until("available", "group_snapshots", &snapshot).await;
+    let snapshot = cloud.add_until("available", "group_snapshot", json!({"group_id": source})).await;
     for (from, field) in [(&source, "source_group_id"), (&snapshot, "group_snapshot_id")] {
         let body = json!({"create-from-src": {"name": "copy", field: from}});
         cloud.expect(404, STRANGER, "POST /v3/groups/action", body.clone()).await;
-        let copy = id(&cloud.expect(202, MEMBER, "POST /v3/groups/action", body).await, "group");
+        let copy = id_of(&cloud.expect(202, MEMBER, "POST /v3/groups/action", body).await, "group");
         let shown = cloud.until("available", "groups", &copy).await;
         assert_eq!(shown[field], from.as_str());
         let volumes = cloud.expect(200, MEMBER, &format!("GET /v3/volumes/detail?group_id={copy}"), Value::Null).await;
@@ -131,8 +123,7 @@ async fn groups_that_are_to_be_replicated_find_no_backend() {
     let specs = json!({"consistent_group_replication_enabled": "<is> True"});
     let body = json!({"group_type": {"name": "twice", "group_specs": specs}});
     cloud.expect(202, ADMIN, "POST /v3/group_types", body).await;
-    let body = json!({"group": {"group_type": "twice", "volume_types": [DEFAULT_TYPE]}});
-    let twice = id(&cloud.expect(202, MEMBER, "POST /v3/groups", body).await, "group");
+    let twice = cloud.add("group", json!({"group_type": "twice", "volume_types": [DEFAULT_TYPE]})).await;
     let shown = cloud.expect(200, MEMBER, &format!("GET /v3/groups/{twice}"), Value::Null).await;
     assert_eq!(shown["group"]["status"], "error");
     cloud.expect(403, MEMBER, &action(&twice), json!({"reset_status": {"status": "available"}})).await;
@@ -146,9 +137,7 @@ async fn the_specs_of_a_group_type_select_no_backend() {
     let cloud = Cloud::new();
     let specs = json!({"colour": "red", "capabilities:tier": "1", "consistent_group_snapshot_enabled": "<is> False"});
     cloud.expect(202, ADMIN, "POST /v3/group_types", json!({"group_type": {"name": "t", "group_specs": specs}})).await;
-    let body = json!({"group": {"group_type": "t", "volume_types": [DEFAULT_TYPE]}});
-    let group = id(&cloud.expect(202, MEMBER, "POST /v3/groups", body).await, "group");
-    cloud.until("available", "groups", &group).await;
+    let group = cloud.add_until("available", "group", json!({"group_type": "t", "volume_types": [DEFAULT_TYPE]})).await;
     cloud.until("available", "volumes", &volume_in(&cloud, &group).await).await;
 }
 
@@ -159,7 +148,7 @@ async fn group_types_are_administrators_and_have_specs() {
     cloud.expect(403, MEMBER, "POST /v3/group_types", body.clone()).await;
     let made = cloud.expect(202, ADMIN, "POST /v3/group_types", body.clone()).await;
     cloud.expect(409, ADMIN, "POST /v3/group_types", body).await;
-    let path = format!("/v3/group_types/{}", id(&made, "group_type"));
+    let path = format!("/v3/group_types/{}", id_of(&made, "group_type"));
     cloud.expect(404, MEMBER, &format!("GET {path}"), Value::Null).await;
     let changed = cloud.expect(200, ADMIN, &format!("PUT {path}"), json!({"group_type": {"is_public": true}})).await;
     assert_eq!(changed["group_type"]["is_public"], true);
@@ -186,10 +175,7 @@ async fn a_group_with_a_reserved_volume_is_snapshotted_renamed_and_deleted() {
     cloud.expect(200, MEMBER, "POST /v3/attachments", json!({"attachment": {"volume_uuid": volume}})).await;
     let action = format!("POST /v3/groups/{group}/action");
     cloud.expect(202, ADMIN, &action, json!({"reset_status": {"status": "in-use"}})).await;
-    let made =
-        cloud.expect(202, MEMBER, "POST /v3/group_snapshots", json!({"group_snapshot": {"group_id": group}})).await;
-    let snapshot = id(&made, "group_snapshot");
-    cloud.until("available", "group_snapshots", &snapshot).await;
+    let snapshot = cloud.add_until("available", "group_snapshot", json!({"group_id": group})).await;
     cloud.expect(202, MEMBER, &format!("DELETE /v3/group_snapshots/{snapshot}"), Value::Null).await;
 
     let update = format!("PUT /v3/groups/{group}");
@@ -209,7 +195,7 @@ async fn a_group_is_deleted_with_connected_volumes_but_not_with_attached_ones() 
         cloud.expect(200, MEMBER, &act, json!({"os-initialize_connection": {"connector": {"host": "h"}}})).await;
     }
     let body = json!({"attachment": {"volume_uuid": volume_in(&cloud, &group).await, "connector": {"host": "h"}}});
-    let attachment = id(&cloud.expect(200, MEMBER, "POST /v3/attachments", body).await, "attachment");
+    let attachment = id_of(&cloud.expect(200, MEMBER, "POST /v3/attachments", body).await, "attachment");
     let (action, delete) = (format!("POST /v3/groups/{group}/action"), json!({"delete": {"delete-volumes": true}}));
     cloud.expect(400, MEMBER, &action, delete.clone()).await;
     cloud.expect(200, MEMBER, &format!("DELETE /v3/attachments/{attachment}"), Value::Null).await;

@@ -8,8 +8,8 @@ use crate::deaths::{HASTE, PLACE};
 use crate::images::{parts_with_cache, raw};
 use crate::support::disks::MemoryDisks;
 use crate::support::glance::StandIn;
+use crate::support::resources::{name, name_of};
 use crate::support::{ADMIN, Cloud, MEMBER, STRANGER, TestCluster, eventually};
-use ashlar_types::Name;
 use ashlar_types::control::{ControlReply, ControlRequest, Provision, VolumeInfo};
 use ashlar_volume_api::core::image_cache::{Entry, Limits};
 use ashlar_volume_api::core::task::Pace;
@@ -77,14 +77,10 @@ impl Site {
     }
 
     fn info(&self, id: &str) -> VolumeInfo {
-        let shown = self.cluster.ask(ControlRequest::VolumeShow { name: name(&format!("volume-{id}")) });
+        let shown = self.cluster.ask(ControlRequest::VolumeShow { name: name_of(id) });
         let Ok(ControlReply::Volume(info)) = shown else { panic!("{shown:?}") };
         info
     }
-}
-
-fn name(text: &str) -> Name {
-    text.parse().expect("a name")
 }
 
 async fn request(cloud: &Cloud, token: &str, volume: Value) -> String {
@@ -97,17 +93,12 @@ async fn begin(cloud: &Cloud, image: &str) -> String {
 }
 
 async fn create(cloud: &Cloud, image: &str) -> String {
-    let id = begin(cloud, image).await;
-    cloud.until("available", "volumes", &id).await;
-    id
+    cloud.add_until("available", "volume", json!({"size": 1, "imageRef": image})).await
 }
 
 async fn create_of_type(cloud: &Cloud, image: &str, (key, value): (&str, &str)) -> String {
-    let volume_type = json!({"volume_type": {"name": value, "extra_specs": {key: value}}});
-    cloud.expect(200, ADMIN, "POST /v3/types", volume_type).await;
-    let id = request(cloud, MEMBER, json!({"size": 1, "imageRef": image, "volume_type": value})).await;
-    cloud.until("available", "volumes", &id).await;
-    id
+    cloud.add_type(value, json!({key: value})).await;
+    cloud.add_until("available", "volume", json!({"size": 1, "imageRef": image, "volume_type": value})).await
 }
 
 #[tokio::test]

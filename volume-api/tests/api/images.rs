@@ -1,5 +1,6 @@
 //! Volumes of images and images of volumes, with the Glance of support/glance.rs.
 
+use crate::deaths::until_idle;
 use crate::support::disks::MemoryDisks;
 use crate::support::glance::{StandIn, Trouble};
 use crate::support::{ADMIN, Cloud, MEMBER, READER, STRANGER, TestCluster, request};
@@ -7,7 +8,7 @@ use ashlar_types::control::{ControlRequest, Provision};
 use ashlar_volume_api::core::State;
 use ashlar_volume_api::core::identity::{DEFAULT_DOMAIN, user_by_name};
 use ashlar_volume_api::core::image_cache::Limits;
-use ashlar_volume_api::core::task::{Pace, Task};
+use ashlar_volume_api::core::task::Pace;
 use ashlar_volume_api::glance::{GlanceOptions, Images};
 use ashlar_volume_api::http::{Api, app};
 use ashlar_volume_api::keystone::KeystoneOptions;
@@ -336,12 +337,6 @@ async fn the_built_in_identity_lets_the_api_go_on_for_who_has_asked() {
     assert_ne!(used, token, "it isn't kept");
     let used = identity.access(&used).await.expect("a good one").caller();
     assert_eq!((used.user_id, used.project_id), (access.user.id.clone(), access.caller().project_id));
-}
-
-async fn until_idle(service: &Service) {
-    while service.read(|state| state.all::<Task>().next().is_some()).await.expect("read") {
-        tokio::time::sleep(Duration::from_millis(5)).await;
-    }
 }
 
 /// The way of an instance to the cluster, until it dies.

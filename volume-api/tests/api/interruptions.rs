@@ -1,9 +1,8 @@
 //! Requests and tasks whose commands the cluster refuses for a while, and operators' changes during that time.
 
-use crate::snapshots::volume;
 use crate::support::intercepted::Intercepted;
+use crate::support::resources::{name_of, volume};
 use crate::support::{Cloud, MEMBER, TestCluster};
-use ashlar_types::Name;
 use ashlar_types::control::{ControlError, ControlRequest as R};
 use ashlar_volume_api::core::task::Pace;
 use ashlar_volume_api::service::Service;
@@ -25,13 +24,8 @@ fn cloud_at(pace: Pace) -> (Cloud, Arc<Intercepted>) {
     (Cloud::of(Service::with_pace(link.clone(), pace), cluster), link)
 }
 
-fn name_of(id: &str) -> Name {
-    format!("volume-{id}").parse().expect("a name")
-}
-
 async fn copy(cloud: &Cloud, source: &str) -> String {
-    let made = cloud.expect(202, MEMBER, "POST /v3/volumes", json!({"volume": {"source_volid": source, "size": 2}}));
-    made.await["volume"]["id"].as_str().expect("an id").to_owned()
+    cloud.add("volume", json!({"source_volid": source, "size": 2})).await
 }
 
 async fn extend(cloud: &Cloud, id: &str) {

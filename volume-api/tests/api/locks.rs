@@ -2,8 +2,8 @@
 
 use crate::groups::{group, volume_in};
 use crate::migrations::until_migration;
-use crate::snapshots::{snapshot, volume};
 use crate::support::intercepted::Intercepted;
+use crate::support::resources::{snapshot, volume};
 use crate::support::{ADMIN, Cloud, MEMBER, STRANGER, TestCluster};
 use ashlar_types::control::ControlRequest as R;
 use ashlar_types::lock::{LockMode, LockRule, LockTime};
@@ -49,8 +49,7 @@ async fn a_locked_snapshot_is_cloned_but_not_deleted() {
     let snapshot = snapshot(&cloud, &volume, "s").await;
     let disk = lock(&cloud.cluster, &format!("volume-{volume}@snapshot-{snapshot}"));
     for source in [json!({"snapshot_id": snapshot}), json!({"source_volid": volume})] {
-        let clone = cloud.expect(202, MEMBER, "POST /v3/volumes", json!({"volume": source})).await;
-        cloud.until("available", "volumes", clone["volume"]["id"].as_str().unwrap()).await;
+        cloud.add_until("available", "volume", source).await;
     }
 
     let delete = format!("DELETE /v3/volumes/{volume}?cascade=true");
@@ -100,9 +99,8 @@ async fn a_clone_becomes_available_although_its_temporary_snapshot_was_locked() 
         }
         Ok(())
     });
-    let source = json!({"volume": {"source_volid": volume(&cloud).await}});
-    let clone = cloud.expect(202, MEMBER, "POST /v3/volumes", source).await;
-    cloud.until("available", "volumes", clone["volume"]["id"].as_str().unwrap()).await;
+    let source = volume(&cloud).await;
+    cloud.add_until("available", "volume", json!({"source_volid": source})).await;
     assert_eq!(cloud.cluster.snapshots().len(), 1);
 }
 

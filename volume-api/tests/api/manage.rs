@@ -1,4 +1,4 @@
-use crate::snapshots::{snapshot, volume};
+use crate::support::resources::{snapshot, volume};
 use crate::support::{ADMIN, Cloud, MEMBER};
 use ashlar_types::control::{ControlReply, ControlRequest};
 use serde_json::{Value, json};

@@ -1,4 +1,4 @@
-use crate::snapshots::{snapshot, volume};
+use crate::support::resources::{snapshot, volume};
 use crate::support::{Cloud, MEMBER, READER, STRANGER, request};
 use serde_json::{Value, json};
 

@@ -1,7 +1,7 @@
 //! Volumes that move from one pool to another: by an administrator's word, or for a new type.
 
-use crate::snapshots::{snapshot, volume};
 use crate::support::intercepted::Intercepted;
+use crate::support::resources::{shown, snapshot, volume};
 use crate::support::{ADMIN, Cloud, MEMBER, TestCluster};
 use ashlar_types::control::{ControlReply, ControlRequest, Provision, VolumeInfo};
 use ashlar_volume_api::service::Service;
@@ -15,16 +15,6 @@ fn two_pools() -> Cloud {
     let cluster = TestCluster::new();
     cluster.add_pool("other");
     Cloud::on(Arc::new(cluster))
-}
-
-/// A new type, for a pool or for all.
-async fn make_type(cloud: &Cloud, name: &str, specs: Value) {
-    let body = json!({"volume_type": {"name": name, "extra_specs": specs}});
-    cloud.expect(200, ADMIN, "POST /v3/types", body).await;
-}
-
-async fn shown(cloud: &Cloud, id: &str) -> Value {
-    cloud.expect(200, ADMIN, &format!("GET /v3/volumes/{id}"), Value::Null).await["volume"].clone()
 }
 
 fn act(id: &str) -> String {
@@ -75,10 +65,9 @@ async fn used(cloud: &Cloud, name: &str) -> Value {
 #[tokio::test]
 async fn a_volume_moves_to_the_pool_of_its_new_type() {
     let cloud = two_pools();
-    make_type(&cloud, "here", json!({"volume_backend_name": "default"})).await;
-    make_type(&cloud, "there", json!({"volume_backend_name": "other", "ashlar:provision": "eager"})).await;
-    let made = cloud.expect(202, MEMBER, "POST /v3/volumes", json!({"volume": {"size": 2, "volume_type": "here"}}));
-    let id = made.await["volume"]["id"].as_str().expect("an id").to_owned();
+    cloud.add_type("here", json!({"volume_backend_name": "default"})).await;
+    cloud.add_type("there", json!({"volume_backend_name": "other", "ashlar:provision": "eager"})).await;
+    let id = cloud.add("volume", json!({"size": 2, "volume_type": "here"})).await;
     assert_eq!(shown(&cloud, &id).await["os-vol-host-attr:host"], HOST);
 
     cloud.expect(202, MEMBER, &act(&id), retype("there", "never")).await;
@@ -136,7 +125,7 @@ async fn a_volume_in_use_moves_and_its_host_goes_on_with_what_it_has() {
         false => (OTHER, HOST),
     };
     let backend = host.rsplit('#').next().expect("a pool");
-    make_type(&cloud, "back", json!({"volume_backend_name": backend, "ashlar:provision": "lazy"})).await;
+    cloud.add_type("back", json!({"volume_backend_name": backend, "ashlar:provision": "lazy"})).await;
     let server = "7f7b0e5a-4b1c-4c39-a3ac-000000000001";
     let attachment = json!({"attachment": {"volume_uuid": id, "instance_uuid": server, "connector": {"host": "h"}}});
     let made = cloud.expect(200, MEMBER, "POST /v3/attachments", attachment).await["attachment"].clone();
@@ -191,7 +180,7 @@ async fn what_can_not_move_is_refused() {
 #[tokio::test]
 async fn a_retype_takes_the_snapshots_along() {
     let cloud = two_pools();
-    make_type(&cloud, "there", json!({"volume_backend_name": "other"})).await;
+    cloud.add_type("there", json!({"volume_backend_name": "other"})).await;
     let id = volume(&cloud).await;
     let taken = snapshot(&cloud, &id, "s").await;
     let before = cloud.cluster.snapshots();
@@ -213,10 +202,9 @@ async fn a_volume_stays_if_its_type_or_the_cluster_refuses_the_move() {
     cluster.add_pool("other");
     let link = Intercepted::new(cluster.clone());
     let cloud = Cloud::of(Service::new(link.clone()), cluster);
-    make_type(&cloud, "here", json!({"volume_backend_name": "default"})).await;
-    make_type(&cloud, "there", json!({"volume_backend_name": "other"})).await;
-    let made = cloud.expect(202, MEMBER, "POST /v3/volumes", json!({"volume": {"size": 1, "volume_type": "here"}}));
-    let id = made.await["volume"]["id"].as_str().expect("an id").to_owned();
+    cloud.add_type("here", json!({"volume_backend_name": "default"})).await;
+    cloud.add_type("there", json!({"volume_backend_name": "other"})).await;
+    let id = cloud.add("volume", json!({"size": 1, "volume_type": "here"})).await;
     cloud.expect(202, ADMIN, &act(&id), migrate(OTHER)).await;
     assert_eq!(shown(&cloud, &id).await["migration_status"], "error", "its type is for the other pool");
 

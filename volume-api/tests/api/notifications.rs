@@ -4,9 +4,9 @@ mod delivery;
 
 use crate::deaths::{HASTE, PLACE};
 use crate::images::{parts_with_cache, raw};
-use crate::snapshots::{snapshot, volume};
 use crate::support::disks::MemoryDisks;
 use crate::support::glance::StandIn;
+use crate::support::resources::{snapshot, volume};
 use crate::support::{ADMIN, Cloud, MEMBER, STRANGER, TestCluster, eventually};
 use ashlar_types::control::ControlRequest;
 use ashlar_volume_api::broker::{Broker, BrokerError, PublishFuture};
@@ -113,13 +113,6 @@ impl Sender {
     async fn act(&self, id: &str, action: Value) {
         self.cloud.expect_of_service(202, MEMBER, &format!("POST /v3/volumes/{id}/action"), action).await;
     }
-
-    async fn create(&self, kind: &str, body: Value, status: &str) -> String {
-        let made = self.cloud.expect(202, MEMBER, &format!("POST /v3/{kind}s"), json!({ kind: body })).await;
-        let id = made[kind]["id"].as_str().expect("an id");
-        self.cloud.until(status, &format!("{kind}s"), id).await;
-        id.to_owned()
-    }
 }
 
 #[tokio::test]
@@ -165,7 +158,7 @@ async fn a_creation_from_an_image_or_a_backup_ends_once_and_only_if_it_succeeds(
             parts_with_cache(&glance, Arc::new(MemoryDisks::new(cluster.clone())), true, cache).await;
         let site = Sender::with(&cluster, cluster.clone(), Parts { disks, images, repository, ..parts(NO_AUDIT) });
         let image = glance.put("aa01", json!({}), raw());
-        let id = site.create("volume", json!({"size": 2, "imageRef": image}), "available").await;
+        let id = site.cloud.add_until("available", "volume", json!({"size": 2, "imageRef": image})).await;
         let created = site.sent(&["volume.create.*"]).await;
         assert!(
             created["glance_metadata"].as_array().expect("rows").contains(&json!({"key": "image_id", "value": image}))
@@ -173,12 +166,12 @@ async fn a_creation_from_an_image_or_a_backup_ends_once_and_only_if_it_succeeds(
         site.act(&id, json!({"os-reimage": {"image_id": image}})).await;
         site.cloud.until("available", "volumes", &id).await;
         glance.set(&image, "os_hash_value", json!("00"));
-        site.create("volume", json!({"size": 1, "imageRef": image}), "error").await;
+        site.cloud.add_until("error", "volume", json!({"size": 1, "imageRef": image})).await;
         site.sent(&["volume.create.start"]).await;
 
-        let backup = site.create("backup", json!({"volume_id": id}), "available").await;
+        let backup = site.cloud.add_until("available", "backup", json!({"volume_id": id})).await;
         assert_eq!(site.sent(&["backup.create.*"]).await["size"], 2);
-        site.create("volume", json!({"backup_id": backup}), "available").await;
+        site.cloud.add_until("available", "volume", json!({"backup_id": backup})).await;
         site.sent(&[
             "volume.create.start",
             "backup.restore.start",

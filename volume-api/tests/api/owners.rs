@@ -2,7 +2,7 @@
 
 mod agreement;
 
-use crate::snapshots::{snapshot, volume};
+use crate::support::resources::{name, name_of, snapshot, volume};
 use crate::support::{ADMIN, Cloud, MEMBER, TestCluster};
 use ashlar_types::control::{ControlError, ControlReply, ControlRequest as R, Provision, VolumeInfo};
 use ashlar_types::records::{Record, RecordsChange};
@@ -11,14 +11,6 @@ use serde_json::{Value, json};
 use std::sync::Arc;
 
 const GIB: u64 = 1 << 30;
-
-fn name(text: &str) -> Name {
-    text.parse().expect("a name")
-}
-
-fn name_of(id: &str) -> Name {
-    name(&format!("volume-{id}"))
-}
 
 fn create(name: Name) -> R {
     R::VolumeCreate { name, size: GIB, pool: None, provision: Provision::Thin, wipe_freed: false }

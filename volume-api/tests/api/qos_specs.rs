@@ -71,17 +71,9 @@ async fn who_attaches_a_volume_is_told_the_qos_of_its_type() {
 }
 
 async fn make_type(cloud: &Cloud, name: &str, specs: &str) -> String {
-    let made = cloud.expect(200, ADMIN, "POST /v3/types", json!({"volume_type": {"name": name}})).await;
-    let id = made["volume_type"]["id"].as_str().expect("an id");
+    let id = cloud.add_type(name, json!({})).await;
     cloud.expect(202, ADMIN, &format!("GET /v3/qos-specs/{specs}/associate?vol_type_id={id}"), Value::Null).await;
-    id.to_owned()
-}
-
-async fn make_volume(cloud: &Cloud, volume: Value) -> String {
-    let made = cloud.expect(202, MEMBER, "POST /v3/volumes", json!({ "volume": volume })).await;
-    let id = made["volume"]["id"].as_str().expect("an id");
-    cloud.until("available", "volumes", id).await;
-    id.to_owned()
+    id
 }
 
 /// Returns when the cluster has these settings for the volume.
@@ -107,8 +99,8 @@ async fn specs_for_the_back_end_reach_volumes_that_are_made_copied_and_retyped_a
     let front = make(&cloud, json!({"name": "front", "consumer": "front-end", "total_iops_sec": "7"})).await;
     let slow_type = make_type(&cloud, "slow", &slow).await;
     make_type(&cloud, "front", &front).await;
-    let first = make_volume(&cloud, json!({"size": 1, "volume_type": "slow"})).await;
-    let copy = make_volume(&cloud, json!({"size": 1, "source_volid": first})).await;
+    let first = cloud.add_until("available", "volume", json!({"size": 1, "volume_type": "slow"})).await;
+    let copy = cloud.add_until("available", "volume", json!({"size": 1, "source_volid": first})).await;
     until_it_has(&cloud, &first, &[("read_bytes_sec", 4096)]).await;
     until_it_has(&cloud, &copy, &[("read_bytes_sec", 4096)]).await;
 
@@ -150,7 +142,7 @@ async fn an_attached_volume_changes_its_type_only_if_its_front_end_specs_stay() 
     let back = make(&cloud, json!({"name": "back", "consumer": null, "qos_policy": "gold", "vendor:key": "x"})).await;
     make_type(&cloud, "front", &front).await;
     make_type(&cloud, "back", &back).await;
-    let act = format!("POST /v3/volumes/{}/action", make_volume(&cloud, json!({"size": 1})).await);
+    let act = format!("POST /v3/volumes/{}/action", cloud.add_until("available", "volume", json!({"size": 1})).await);
     cloud.expect(202, MEMBER, &act, json!({"os-attach": {"host_name": "h", "mountpoint": "/dev/vdb"}})).await;
     cloud.expect(400, MEMBER, &act, json!({"os-retype": {"new_type": "front"}})).await;
     cloud.expect(202, MEMBER, &act, json!({"os-retype": {"new_type": "back"}})).await;

@@ -5,6 +5,7 @@ mod groups;
 mod notes;
 mod sites;
 
+use crate::support::resources::{name, name_of};
 use crate::support::{ADMIN, Cloud, MEMBER, STRANGER, TestCluster};
 use ashlar_types::Revision;
 use ashlar_types::control::{ControlReply, ControlRequest};
@@ -12,7 +13,7 @@ use ashlar_types::mirror::{MirrorAction, PointId};
 use ashlar_volume_api::service::Service;
 use ashlar_wire_control::{MetadataService, ReplyFuture};
 use serde_json::{Value, json};
-use sites::{Sites, TRUE, cluster_name, name, pace};
+use sites::{Sites, TRUE, pace};
 use std::sync::{Arc, Mutex};
 
 fn retype(to: &str) -> Value {
@@ -101,7 +102,7 @@ async fn an_operators_mirror_refuses_requests_at_once_and_leaves_no_status() {
     east.until("available", "snapshots", &snapshot).await;
     east.cluster.add_pool("flash");
     east.add_type("fast", json!({"pool_name": "flash"})).await;
-    east.cluster.mirror_to_west(vec![cluster_name(&id), cluster_name(&other)], None);
+    east.cluster.mirror_to_west(vec![name_of(&id), name_of(&other)], None);
     let action = |id: &str| format!("POST /v3/volumes/{id}/action");
     east.expect(202, MEMBER, &action(&id), json!({"revert": {"snapshot_id": snapshot}})).await;
     for body in [retype("fast"), json!({"os-migrate_volume": {"host": "ashlar@flash"}}), json!({"os-unmanage": {}})] {
@@ -207,7 +208,7 @@ async fn without_a_peer_a_replicated_type_finds_no_pool_and_nothing_asks_for_mir
 async fn a_refused_mirror_shows_as_an_error_and_its_volume_can_be_deleted() {
     let sites @ Sites { east, .. } = &Sites::new().await;
     let id = east.add_volume(json!({})).await;
-    east.cluster.ask(ControlRequest::VolumeRename { name: cluster_name(&id), to: name("scratch") }).expect("renamed");
+    east.cluster.ask(ControlRequest::VolumeRename { name: name_of(&id), to: name("scratch") }).expect("renamed");
     let mode = ashlar_types::control::DiskMode::IndependentNonpersistent;
     east.cluster.ask(ControlRequest::VolumeSetMode { names: vec![name("scratch")], mode }).expect("a new mode");
     east.accepts("volume", &id, retype("mirrored")).await;

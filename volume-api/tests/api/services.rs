@@ -1,4 +1,4 @@
-use crate::snapshots::{snapshot, volume};
+use crate::support::resources::{snapshot, volume};
 use crate::support::{ADMIN, Cloud, MEMBER, READER};
 use serde_json::{Value, json};
 

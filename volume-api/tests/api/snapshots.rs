@@ -1,20 +1,6 @@
+use crate::support::resources::{snapshot, volume};
 use crate::support::{ADMIN, Cloud, MEMBER, READER, STRANGER};
 use serde_json::{Value, json};
-
-pub async fn volume(cloud: &Cloud) -> String {
-    let made = cloud.expect(202, MEMBER, "POST /v3/volumes", json!({"volume": {"size": 1}})).await;
-    made["volume"]["id"].as_str().expect("an id").to_owned()
-}
-
-/// An available snapshot.
-pub async fn snapshot(cloud: &Cloud, volume: &str, name: &str) -> String {
-    let body = json!({"snapshot": {"volume_id": volume, "name": name, "force": true}});
-    let made = cloud.expect(202, MEMBER, "POST /v3/snapshots", body).await;
-    assert_eq!(made["snapshot"]["status"], "creating");
-    let id = made["snapshot"]["id"].as_str().expect("an id").to_owned();
-    cloud.until("available", "snapshots", &id).await;
-    id
-}
 
 #[tokio::test]
 async fn a_snapshot_is_taken_shown_changed_and_deleted() {

@@ -1,4 +1,4 @@
-use crate::snapshots::{snapshot, volume};
+use crate::support::resources::{shown, snapshot, volume};
 use crate::support::{ADMIN, Cloud, MEMBER, STRANGER};
 use ashlar_types::Name;
 use ashlar_types::control::{ControlReply, ControlRequest, Provision};
@@ -11,10 +11,6 @@ async fn make(cloud: &Cloud, volume: Value) -> String {
     let id = made["volume"]["id"].as_str().expect("an id").to_owned();
     cloud.until("available", "volumes", &id).await;
     id
-}
-
-async fn shown(cloud: &Cloud, id: &str) -> Value {
-    cloud.expect(200, ADMIN, &format!("GET /v3/volumes/{id}"), Value::Null).await["volume"].clone()
 }
 
 #[tokio::test]

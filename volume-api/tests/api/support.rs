@@ -6,6 +6,7 @@ pub mod disks;
 pub mod glance;
 pub mod intercepted;
 pub mod nova;
+pub mod resources;
 pub mod s3;
 pub mod site;
 

@@ -1,3 +1,4 @@
+use crate::support::resources::{shown, snapshot};
 use crate::support::{ADMIN, Cloud, MEMBER, READER, STRANGER};
 use ashlar_types::Name;
 use ashlar_types::control::{ControlReply, ControlRequest, VolumeState};
@@ -5,14 +6,9 @@ use serde_json::{Value, json};
 
 /// A volume that is available, and the path of its actions.
 async fn volume(cloud: &Cloud) -> (String, String) {
-    let made = cloud.expect(202, MEMBER, "POST /v3/volumes", json!({"volume": {"size": 2}})).await;
-    let id = made["volume"]["id"].as_str().expect("an id").to_owned();
+    let id = cloud.add("volume", json!({"size": 2})).await;
     let path = format!("POST /v3/volumes/{id}/action");
     (id, path)
-}
-
-async fn shown(cloud: &Cloud, id: &str) -> Value {
-    cloud.expect(200, ADMIN, &format!("GET /v3/volumes/{id}"), Value::Null).await["volume"].clone()
 }
 
 #[tokio::test]
@@ -142,8 +138,8 @@ async fn a_volume_grows_also_while_it_is_used() {
 async fn a_volume_is_reverted_to_its_newest_snapshot_only() {
     let cloud = Cloud::new();
     let (id, act) = volume(&cloud).await;
-    let old = crate::snapshots::snapshot(&cloud, &id, "old").await;
-    let new = crate::snapshots::snapshot(&cloud, &id, "new").await;
+    let old = snapshot(&cloud, &id, "old").await;
+    let new = snapshot(&cloud, &id, "new").await;
     let revert = |snapshot: &str| json!({"revert": {"snapshot_id": snapshot}});
     cloud.expect(400, MEMBER, &act, revert(&old)).await;
     cloud.expect(400, MEMBER, &act, revert("none")).await;
@@ -178,7 +174,7 @@ async fn a_refusal_names_the_field_that_is_wrong() {
 async fn a_reserved_volume_is_not_reverted_but_is_deleted_by_force() {
     let cloud = Cloud::new();
     let (id, act) = volume(&cloud).await;
-    let snapshot = crate::snapshots::snapshot(&cloud, &id, "s").await;
+    let snapshot = snapshot(&cloud, &id, "s").await;
     cloud.expect(200, MEMBER, "POST /v3/attachments", json!({"attachment": {"volume_uuid": id}})).await;
     cloud.expect(409, MEMBER, &act, json!({"revert": {"snapshot_id": snapshot}})).await;
     cloud.expect(400, MEMBER, &format!("DELETE /v3/volumes/{id}?cascade=true"), Value::Null).await;

@@ -175,9 +175,7 @@ async fn a_volume_is_what_its_type_says() {
     cloud.expect(400, MEMBER, "POST /v3/volumes", zone).await;
 
     make(&cloud, json!({"name": "elsewhere", "extra_specs": {"volume_backend_name": "other"}})).await;
-    let made =
-        cloud.expect(202, MEMBER, "POST /v3/volumes", json!({"volume": {"size": 1, "volume_type": "elsewhere"}}));
-    let id = made.await["volume"]["id"].as_str().expect("an id").to_owned();
+    let id = cloud.add("volume", json!({"size": 1, "volume_type": "elsewhere"})).await;
     let lost = cloud.until("error", "volumes", &id).await;
     assert_eq!(lost["os-vol-host-attr:host"], Value::Null);
     cloud.expect(202, MEMBER, &format!("DELETE /v3/volumes/{id}"), Value::Null).await;
@@ -189,9 +187,7 @@ async fn a_type_says_when_its_volumes_get_their_space() {
     let cloud = Cloud::new();
     for (word, provision) in [("thin", Provision::Thin), ("lazy", Provision::Lazy), ("eager", Provision::Eager)] {
         make(&cloud, json!({"name": word, "extra_specs": {"ashlar:provision": word}})).await;
-        let made = cloud.expect(202, MEMBER, "POST /v3/volumes", json!({"volume": {"size": 1, "volume_type": word}}));
-        let id = made.await["volume"]["id"].as_str().expect("an id").to_owned();
-        cloud.until("available", "volumes", &id).await;
+        let id = cloud.add_until("available", "volume", json!({"size": 1, "volume_type": word})).await;
         let name = format!("volume-{id}").parse().expect("a name");
         let Ok(ControlReply::Volume(info)) = cloud.cluster.ask(ControlRequest::VolumeShow { name }) else {
             panic!("the cluster has it")

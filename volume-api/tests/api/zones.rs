@@ -1,6 +1,7 @@
 //! Availability zones are the zones of the cluster's OSDs.
 
 use crate::migrations::until_migration;
+use crate::support::resources::shown;
 use crate::support::{ADMIN, Cloud, MEMBER, TestCluster};
 use ashlar_types::OsdId;
 use ashlar_types::control::ControlRequest;
@@ -33,9 +34,7 @@ async fn two_zones() -> Cloud {
 }
 
 async fn create(cloud: &Cloud, volume: Value) -> Value {
-    let made = cloud.expect(202, MEMBER, "POST /v3/volumes", json!({ "volume": volume })).await;
-    let path = format!("GET /v3/volumes/{}", made["volume"]["id"].as_str().expect("an id"));
-    cloud.expect(200, ADMIN, &path, Value::Null).await["volume"].clone()
+    shown(cloud, &cloud.add("volume", volume).await).await
 }
 
 #[tokio::test]

@@ -16,9 +16,8 @@ pub fn with_portal() -> Cloud {
 }
 
 pub async fn volume_of_type(cloud: &Cloud, specs: Value) -> String {
-    cloud.expect(200, ADMIN, "POST /v3/types", json!({"volume_type": {"name": "t", "extra_specs": specs}})).await;
-    let made = cloud.expect(202, MEMBER, "POST /v3/volumes", json!({"volume": {"size": 1, "volume_type": "t"}})).await;
-    made["volume"]["id"].as_str().expect("an id").to_owned()
+    cloud.add_type("t", specs).await;
+    cloud.add("volume", json!({"size": 1, "volume_type": "t"})).await
 }
 
 /// All three requests that take a connector refuse it, and no gateway gets the volume.

@@ -1,20 +1,13 @@
 //! What a restored volume has besides its data.
 
 use super::Kept;
-use crate::snapshots::snapshot;
+use crate::support::resources::snapshot;
 use crate::support::{ADMIN, MEMBER};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use serde_json::{Value, json};
 
 impl Kept {
-    async fn create(&self, volume: Value) -> String {
-        let made = self.cloud.expect(202, MEMBER, "POST /v3/volumes", json!({ "volume": volume })).await;
-        let id = made["volume"]["id"].as_str().expect("an id").to_owned();
-        self.cloud.until("available", "volumes", &id).await;
-        id
-    }
-
     async fn make_bootable(&self, volume: &str, image_metadata: Value) {
         let act = format!("POST /v3/volumes/{volume}/action");
         self.cloud.expect(200, MEMBER, &act, json!({"os-set_image_metadata": {"metadata": image_metadata}})).await;
@@ -50,7 +43,14 @@ fn boot(volume: &Value) -> Value {
 #[tokio::test]
 async fn a_restored_volume_is_described_as_its_source_was() {
     let kept = Kept::new();
-    let source = kept.create(json!({"size": 1, "name": "boot", "description": "d", "metadata": {"a": "1"}})).await;
+    let source = kept
+        .cloud
+        .add_until(
+            "available",
+            "volume",
+            json!({"size": 1, "name": "boot", "description": "d", "metadata": {"a": "1"}}),
+        )
+        .await;
     kept.make_bootable(&source, json!({"hw_firmware_type": "uefi"})).await;
     let backup = kept.backup(json!({"volume_id": source}), "available").await;
     let (uefi, metadata) = (json!(["true", {"hw_firmware_type": "uefi"}]), json!({"a": "1", "src_backup_id": backup}));
@@ -59,12 +59,14 @@ async fn a_restored_volume_is_described_as_its_source_was() {
     assert_eq!((boot(&new), &new["metadata"]), (uefi.clone(), &metadata));
     assert_eq!((&new["name"], &new["description"]), (&json!("boot"), &json!("d")));
 
-    let other = kept.create(json!({"size": 1, "name": "other", "metadata": {"b": "2"}})).await;
+    let other =
+        kept.cloud.add_until("available", "volume", json!({"size": 1, "name": "other", "metadata": {"b": "2"}})).await;
     kept.make_bootable(&other, json!({"hw_disk_bus": "ide"})).await;
     let other = kept.restore(&backup, json!({"volume_id": other})).await;
     assert_eq!((boot(&other), &other["metadata"], &other["name"]), (uefi.clone(), &metadata, &json!("other")));
 
-    let created = kept.create(json!({"backup_id": backup, "metadata": {"c": "3"}})).await;
+    let created =
+        kept.cloud.add_until("available", "volume", json!({"backup_id": backup, "metadata": {"c": "3"}})).await;
     let created = kept.cloud.until("available", "volumes", &created).await;
     assert_eq!(
         (boot(&created), &created["metadata"]["a"], &created["metadata"]["c"]),
@@ -81,7 +83,7 @@ async fn a_snapshot_keeps_the_image_metadata_of_its_own_time() {
     let snapshot = snapshot(&kept.cloud, &source, "s").await;
     kept.make_bootable(&source, json!({"hw_firmware_type": "uefi"})).await;
     let backup = kept.backup(json!({"volume_id": source, "snapshot_id": snapshot}), "available").await;
-    let clone = kept.create(json!({"snapshot_id": snapshot})).await;
+    let clone = kept.cloud.add_until("available", "volume", json!({"snapshot_id": snapshot})).await;
     for volume in [kept.restore(&backup, json!({})).await, kept.cloud.until("available", "volumes", &clone).await] {
         assert_eq!(boot(&volume), json!(["true", {"hw_firmware_type": "bios"}]));
     }

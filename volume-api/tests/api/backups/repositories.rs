@@ -1,25 +1,22 @@
 //! Repositories that are missing, full or encrypted, and the settings that their records keep.
 
 use super::Kept;
+use crate::support::resources::name_of;
 use crate::support::s3::{Bucket, KEY};
 use crate::support::{ADMIN, MEMBER, eventually};
 use ashlar_backup::{Settings, Task};
 use ashlar_http_client::proxy::Proxies;
+use ashlar_types::SectorSize;
 use ashlar_types::control::{ControlReply, ControlRequest, PropertyChange, Provision};
 use ashlar_types::lock::{LockMode, LockRule};
 use ashlar_types::qos::{Qos, Share};
-use ashlar_types::{Name, SectorSize};
 use ashlar_volume_api::service::{Repository, S3Options};
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
-fn name(volume: &str) -> Name {
-    format!("volume-{volume}").parse().expect("a name")
-}
-
 impl Kept {
     fn settings(&self, volume: &str) -> Settings {
-        match self.cloud.cluster.ask(ControlRequest::VolumeShow { name: name(volume) }) {
+        match self.cloud.cluster.ask(ControlRequest::VolumeShow { name: name_of(volume) }) {
             Ok(ControlReply::Volume(volume)) => Settings::of_volume(&volume),
             other => panic!("{other:?}"),
         }
@@ -28,8 +25,8 @@ impl Kept {
     fn configure(&self, volume: &str, tier: &str, weight: u32) {
         let changes = vec![PropertyChange::SetLabel { key: "tier".to_owned(), value: tier.to_owned() }];
         let qos = Box::new(Qos { share: Share { weight, reserved_iops: 0 }, ..Qos::default() });
-        self.cloud.cluster.ask(ControlRequest::VolumeUpdate { name: name(volume), changes }).expect("labelled");
-        self.cloud.cluster.ask(ControlRequest::VolumeSetQos { names: vec![name(volume)], qos }).expect("set");
+        self.cloud.cluster.ask(ControlRequest::VolumeUpdate { name: name_of(volume), changes }).expect("labelled");
+        self.cloud.cluster.ask(ControlRequest::VolumeSetQos { names: vec![name_of(volume)], qos }).expect("set");
     }
 
     /// Returns the id of the volume once it is available.
@@ -52,11 +49,14 @@ async fn a_restored_volume_gets_the_settings_that_it_lacks() {
     let (source, existing) = (kept.volume(&[]).await, kept.volume(&[]).await);
     for volume in [&source, &existing] {
         let changes = vec![PropertyChange::SetSectorSize(SectorSize::Bytes4096)];
-        kept.cloud.cluster.ask(ControlRequest::VolumeUpdate { name: name(volume), changes }).expect("it is unused");
+        kept.cloud.cluster.ask(ControlRequest::VolumeUpdate { name: name_of(volume), changes }).expect("it is unused");
     }
     kept.configure(&source, "gold", 7);
     kept.configure(&existing, "silver", 9);
-    kept.cloud.cluster.ask(ControlRequest::VolumeSetWipeFreed { names: vec![name(&source)], on: true }).expect("set");
+    kept.cloud
+        .cluster
+        .ask(ControlRequest::VolumeSetWipeFreed { names: vec![name_of(&source)], on: true })
+        .expect("set");
     let backup = kept.backup(json!({"volume_id": source}), "available").await;
 
     let new = kept.restore_to(&backup, json!({})).await;
@@ -71,7 +71,7 @@ async fn a_4kn_backup_is_restored_to_a_new_eager_volume() {
     let kept = Kept::new();
     let source = kept.volume(&[]).await;
     let changes = vec![PropertyChange::SetSectorSize(SectorSize::Bytes4096)];
-    kept.cloud.cluster.ask(ControlRequest::VolumeUpdate { name: name(&source), changes }).expect("it is unused");
+    kept.cloud.cluster.ask(ControlRequest::VolumeUpdate { name: name_of(&source), changes }).expect("it is unused");
     kept.disks.write(&source, 0, 1);
     let backup = kept.backup(json!({"volume_id": source}), "available").await;
     let eager = json!({"volume_type": {"name": "eager", "extra_specs": {"ashlar:provision": "eager"}}});
@@ -84,7 +84,7 @@ async fn a_4kn_backup_is_restored_to_a_new_eager_volume() {
     assert_eq!(kept.settings(new).sector_size, SectorSize::Bytes4096);
     assert_eq!(kept.disks.content(new), [(0, 1)]);
     let is_eager = || {
-        let shown = kept.cloud.cluster.ask(ControlRequest::VolumeShow { name: name(new) });
+        let shown = kept.cloud.cluster.ask(ControlRequest::VolumeShow { name: name_of(new) });
         matches!(shown, Ok(ControlReply::Volume(volume)) if volume.provision == Provision::Eager)
     };
     eventually("zero-filling", is_eager).await;

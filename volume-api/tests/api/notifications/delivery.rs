@@ -85,14 +85,14 @@ async fn a_full_backlog_drops_and_counts_new_events() {
 async fn large_metadata_is_left_out_so_that_no_event_is() {
     let site = Sender::new(NO_AUDIT);
     let metadata = |keys: usize| Value::from_iter((0..keys).map(|key| (key.to_string(), "x".repeat(250))));
-    let id = site.create("volume", json!({"size": 1, "metadata": metadata(100)}), "available").await;
+    let id = site.cloud.add_until("available", "volume", json!({"size": 1, "metadata": metadata(100)})).await;
     assert_eq!(site.sent(&["volume.create.*"]).await["metadata"], json!([]));
     site.cloud.expect(200, ADMIN, "PUT /v3/os-quota-sets/aa01", json!({"quota_set": {"snapshots": 99}})).await;
     // With their metadata, the events of 10 need several records, and those of 45 exceed a transaction.
     for (count, keeps_metadata) in [(10, true), (45, false)] {
         let id = if keeps_metadata { id.clone() } else { volume(&site.cloud).await };
         for _ in 0..count {
-            site.create("snapshot", json!({"volume_id": id, "metadata": metadata(50)}), "available").await;
+            site.cloud.add_until("available", "snapshot", json!({"volume_id": id, "metadata": metadata(50)})).await;
         }
         site.drain().await;
         // On its way to the bin, a volume with large records takes several transactions, which all have room.

@@ -1,6 +1,7 @@
 //! What a site accepts of its peer's description of the volumes.
 
-use super::sites::{Sites, cluster_name, name};
+use super::sites::Sites;
+use crate::support::resources::{name, name_of};
 use crate::support::{ADMIN, MEMBER};
 use ashlar_types::control::{ControlRequest, Provision};
 use serde_json::{Map, Value, json};
@@ -34,7 +35,7 @@ async fn a_note_touches_only_the_volumes_of_its_mirror() {
         assert!(west.cluster.sizes().contains_key(volume));
     };
     send("a", "a", json!({"id": own}), Value::Null);
-    send("b", cluster_name(&own).as_str(), json!({}), Value::Null);
+    send("b", name_of(&own).as_str(), json!({}), Value::Null);
     send("c", "c", json!({}), described(json!({"id": group})));
     send("d", "d", json!({}), described(json!({"project_id": "bb02"})));
     send("e", "e", json!({"id": "not-a-uuid"}), Value::Null);

@@ -1,5 +1,6 @@
 //! Two clusters with an API each. The real protocol runs between them while a test waits, but no data moves.
 
+use crate::support::resources::{name, name_of};
 use crate::support::{ADMIN, Cloud, MEMBER, TestCluster};
 use ashlar_mirror_core::{Action, Driver, Listing};
 use ashlar_types::Name;
@@ -36,14 +37,6 @@ impl PeerProbe for Levels {
 
 pub fn pace() -> Pace {
     Pace { look_every: Duration::from_millis(3), sign_every: Duration::from_millis(50), ..Pace::default() }
-}
-
-pub fn name(text: &str) -> Name {
-    text.parse().expect("a name")
-}
-
-pub fn cluster_name(id: &str) -> Name {
-    name(&format!("volume-{id}"))
 }
 
 fn random() -> u64 {
@@ -157,7 +150,7 @@ impl TestCluster {
     }
 
     pub fn mirror_of(&self, id: &str) -> Mirror {
-        self.mirrors().find(&cluster_name(id)).expect("a mirror").clone()
+        self.mirrors().find(&name_of(id)).expect("a mirror").clone()
     }
 
     /// As an operator does.
@@ -175,18 +168,6 @@ impl TestCluster {
 }
 
 impl Cloud {
-    pub(super) async fn add_type(&self, name: &str, specs: Value) -> String {
-        let made = self
-            .expect(200, ADMIN, "POST /v3/types", json!({"volume_type": {"name": name, "extra_specs": specs}}))
-            .await;
-        made["volume_type"]["id"].as_str().expect("an id").to_owned()
-    }
-
-    pub(super) async fn add(&self, kind: &str, fields: Value) -> String {
-        let made = self.expect(202, MEMBER, &format!("POST /v3/{kind}s"), json!({kind: fields})).await;
-        made[kind]["id"].as_str().expect("an id").to_owned()
-    }
-
     pub(super) async fn add_volume(&self, mut fields: Value) -> String {
         fields["size"] = 1.into();
         self.add("volume", fields).await
