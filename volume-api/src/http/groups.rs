@@ -227,9 +227,6 @@ async fn update(call: Call, Path(id): Path<String>, Body(body): Body<UpdateGroup
         add_volumes: ids(body.add_volumes),
         remove_volumes: ids(body.remove_volumes),
     };
-    if !update.add_volumes.is_empty() {
-        call.api.service.check_peer_of_group(&id).await?;
-    }
     call.change(|draft| group::update(draft, &call.caller, &id, &update)).await?;
     Ok(NoContent(202))
 }

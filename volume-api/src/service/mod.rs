@@ -39,7 +39,6 @@ pub use keys::{random_dhchap_key, random_key, random_secret, random_transfer_key
 pub use nbd_probe::{NbdProbe, ProbeFuture};
 pub use notifications::Backlog;
 pub use pool_delete::delete_pool;
-pub use replication::PeerProbe;
 pub use single_sign_on::Callback;
 
 use crate::core::secret::seal::MasterKey;
@@ -73,8 +72,6 @@ pub struct Parts {
     pub notifications: Option<notification::Settings>,
     /// Without it, no gateway is known to require TLS.
     pub nbd_probe: Option<Arc<dyn NbdProbe>>,
-    /// Without it, a replicated group gains no volumes.
-    pub peer_probe: Option<Arc<dyn PeerProbe>>,
     /// By which the keys of encrypted volumes are sealed.
     pub master_key: Option<MasterKey>,
     /// Where it serves, `HOST/ADDRESS:PORT`. Who served there before has ended: what he has left is taken over at once.
@@ -92,7 +89,6 @@ pub struct Service {
     nova: Option<Nova>,
     notifications: Option<notification::Settings>,
     nbd_probe: Option<Arc<dyn NbdProbe>>,
-    peer_probe: Option<Arc<dyn PeerProbe>>,
     master_key: OnceLock<MasterKey>,
     /// Of this process.
     instance: Uuid,
@@ -131,8 +127,7 @@ impl Service {
     }
 
     pub fn with(cluster: Arc<dyn MetadataService>, parts: Parts) -> Arc<Service> {
-        let Parts { pace, disks, repository, images, nova, notifications, nbd_probe, peer_probe, master_key, place } =
-            parts;
+        let Parts { pace, disks, repository, images, nova, notifications, nbd_probe, master_key, place } = parts;
         Arc::new(Service {
             cluster,
             disks,
@@ -141,7 +136,6 @@ impl Service {
             nova,
             notifications,
             nbd_probe,
-            peer_probe,
             master_key: master_key.map_or_else(OnceLock::new, OnceLock::from),
             instance: Uuid::new_v4(),
             place,

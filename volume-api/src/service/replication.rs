@@ -1,12 +1,12 @@
 //! Keeps the copy of the mirrors fresh, and runs the steps of core/replication. Every instance does so: each step is
 //! conditional, so a second instance only finds it done.
 
-use super::{ChangeError, ProbeFuture, Service, unreachable};
+use super::{ChangeError, Service, unreachable};
 use crate::core::replication::{self, Facts, Replication};
 use crate::core::{Draft, Fault, State, report};
+use ashlar_types::Revision;
 use ashlar_types::control::{ControlError, ControlRequest};
 use ashlar_types::mirror::{MirrorId, MirrorList};
-use ashlar_types::{Name, Revision};
 use ashlar_wire_control::{ControlClientError, FromReply};
 use std::collections::BTreeMap;
 use std::sync::{Arc, PoisonError};
@@ -38,27 +38,7 @@ fn has_mirroring(state: &State) -> bool {
     !mirrors.peers().is_empty() || mirrors.all().next().is_some() || state.all::<Replication>().next().is_some()
 }
 
-/// Asks a peer cluster directly, because the metadata service does not know its level.
-pub trait PeerProbe: Send + Sync + 'static {
-    /// Whether both clusters are at level 7, as far as can be found out now.
-    fn follows_members<'a>(&'a self, peer: &'a Name) -> ProbeFuture<'a>;
-}
-
 impl Service {
-    /// Call this before a request that may add a volume to the group.
-    pub(crate) async fn check_peer_of_group(&self, group: &str) -> Result<(), Fault> {
-        if self.read(has_mirroring).await? {
-            self.refresh_mirrors().await?;
-        }
-        if let Some((peer, probe)) =
-            self.look(|state| replication::unchecked_peer(state, group)).zip(self.peer_probe.as_ref())
-            && probe.follows_members(&peer).await
-        {
-            self.state.write().unwrap_or_else(PoisonError::into_inner).mirrors_mut().note_follows_members(peer);
-        }
-        Ok(())
-    }
-
     /// Sends no request in a cluster without peers.
     pub(crate) async fn refresh_mirrors(&self) -> Result<(), Fault> {
         if !self.look(has_mirroring) {

@@ -5,20 +5,7 @@ use super::{Identity, Service};
 use crate::core::Fault;
 use crate::core::identity::User;
 use crate::core::identity::totp::{self, CODE_REQUIRED, Factor, Key, RECOVERY_CODES};
-use ashlar_types::Level;
 use std::sync::Arc;
-
-impl Service {
-    /// Fails below level 7, where an API may run that asks for no code, and a leader that seals no such secret.
-    pub async fn check_level_for_sign_in(&self, feature: &str) -> Result<(), Fault> {
-        match self.level().await? >= Level::SEVEN {
-            true => Ok(()),
-            false => {
-                Err(Fault::conflict(format!("{feature} needs cluster level 7. Run `ashlar upgrade finish` first.")))
-            }
-        }
-    }
-}
 
 impl Identity {
     /// Returns a key for the user's app. Nothing is stored before [`Identity::enable_totp`].

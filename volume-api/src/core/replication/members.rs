@@ -6,7 +6,6 @@ use super::{Goal, Replication, check_removable, guard, send, specs};
 use crate::core::group::Group;
 use crate::core::volume_type::{self, VolumeType};
 use crate::core::{Draft, Fault, State, Volume};
-use ashlar_types::Name;
 use ashlar_types::mirror::{Mirror, MirrorAction, MirrorState, PointId};
 use std::sync::Arc;
 use uuid::Uuid;
@@ -16,16 +15,6 @@ fn invalid(group: &Group, why: &str) -> Fault {
         "Invalid Group: Cannot add a volume to the replicated group {}, because {why}.",
         group.id
     ))
-}
-
-/// The peer whose level must be known before the group can gain a volume, if it is not known yet.
-pub fn unchecked_peer(state: &State, group: &str) -> Option<Name> {
-    let own = Replication::of(state, &state.get::<Group>(group)?.replication_id)?;
-    state
-        .mirrors()
-        .get(own.mirror)
-        .map(|mirror| mirror.peer.clone())
-        .filter(|peer| !state.mirrors().follows_members(peer))
 }
 
 /// Checks that the group's mirror, if it has one, can gain volumes of these types.
@@ -39,11 +28,6 @@ pub fn check_joining(state: &State, group: &Group, types: &[&VolumeType]) -> Res
     // A volume gives up its own replica when it joins, and must not wait long for the group's.
     if mirror.state() != MirrorState::Mirroring {
         return Err(invalid(group, &format!("its mirror's state is {}, and must be mirroring", mirror.state().word())));
-    }
-    // An older peer would refuse every point from then on.
-    if !state.mirrors().follows_members(&mirror.peer) {
-        let why = format!("both sites need cluster level 7 for that, and {} must be reachable", mirror.peer);
-        return Err(invalid(group, &why));
     }
     if group.volumes(state).count() + types.len() > VOLUMES_MAX {
         return Err(invalid(group, &format!("at most {VOLUMES_MAX} volumes can be replicated together")));

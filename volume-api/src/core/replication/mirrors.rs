@@ -11,8 +11,6 @@ const PEER_KIND: &str = "mirror-peer";
 #[derive(Debug, Default)]
 pub struct Mirrors {
     peers: BTreeSet<Name>,
-    /// The peers that have reported level 7, which this cluster has too.
-    following: BTreeSet<Name>,
     by_id: BTreeMap<MirrorId, Mirror>,
     by_volume: BTreeMap<Name, MirrorId>,
     links: Vec<Link>,
@@ -27,8 +25,6 @@ pub struct Mirrors {
 impl Mirrors {
     pub(in crate::core) fn on_record(&mut self, key: &str, exists: bool) {
         self.changes += 1;
-        // The name may now be another cluster's.
-        self.following.retain(|peer| key.split_once('/') != Some((PEER_KIND, peer.as_str())));
         match key.split_once('/') {
             Some((Replication::KIND, _)) => self.replication_changed_at = self.changes,
             Some((PEER_KIND, name)) if exists => self.peers.extend(Name::new(name).ok()),
@@ -39,7 +35,6 @@ impl Mirrors {
 
     pub(in crate::core) fn on_clear(&mut self) {
         self.peers.clear();
-        self.following.clear();
         self.changes += 1;
         self.replication_changed_at = self.changes;
     }
@@ -80,15 +75,6 @@ impl Mirrors {
 
     pub fn peers(&self) -> &BTreeSet<Name> {
         &self.peers
-    }
-
-    /// Whether the peer is known to follow a mirror that gains members.
-    pub fn follows_members(&self, peer: &Name) -> bool {
-        self.following.contains(peer)
-    }
-
-    pub fn note_follows_members(&mut self, peer: Name) {
-        self.following.insert(peer);
     }
 
     pub fn all(&self) -> impl Iterator<Item = &Mirror> {

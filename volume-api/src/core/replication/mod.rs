@@ -21,7 +21,7 @@ pub use follow::follow;
 pub use group::{disable_group, enable_group, fail_group_over, targets_of_group};
 pub use guard::{check_not_replicated, check_removable, guard, is_point, is_replicated};
 pub use import::unknown_members;
-pub use members::{check_joining, check_leaving, end_own_mirror, unchecked_peer};
+pub use members::{check_joining, check_leaving, end_own_mirror};
 pub use mirrors::Mirrors;
 pub use specs::{SPECS, check_spec, check_type};
 pub use status::{Status, status_of_backend, status_of_group, status_of_volume};

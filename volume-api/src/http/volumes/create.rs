@@ -106,9 +106,6 @@ pub(super) async fn create(
     let image = body.volume.image_id.take().or(body.volume.image_ref.take());
     let backup = body.volume.backup_id.filter(|_| call.version >= Microversion(47));
     let mut request = request(&call, body)?;
-    if let Some(group) = &request.group_id {
-        call.api.service.check_peer_of_group(group).await?;
-    }
     if let Some(image) = image {
         request = choose(&call, token(&headers), &image, request).await?;
     }

@@ -4,7 +4,6 @@ use super::sites::{Sites, TRUE};
 use crate::support::{ADMIN, MEMBER, STRANGER};
 use ashlar_types::mirror::MirrorAction;
 use serde_json::{Value, json};
-use std::sync::atomic::Ordering;
 
 #[tokio::test]
 async fn a_group_is_replicated_and_failed_over_as_one() {
@@ -14,7 +13,7 @@ async fn a_group_is_replicated_and_failed_over_as_one() {
     east.refuses(MEMBER, &action, json!({"enable_replication": {}}), "no volumes").await;
     east.refuses(MEMBER, &action, json!({"failover_replication": {}}), "is not replicated").await;
     let member = json!({"size": 1, "volume_type": "mirrored", "group_id": group});
-    let (new, old) = (east.add_volume(member.clone()).await, sites.replicated_volume(east).await);
+    let (new, old) = (east.add_volume(member).await, sites.replicated_volume(east).await);
     assert_eq!(east.shown("volume", &new).await["replication_status"], "disabled");
     east.expect(202, MEMBER, &update, json!({"group": {"add_volumes": old}})).await;
     let targets = east.expect(200, MEMBER, &action, json!({"list_replication_targets": {}})).await;
@@ -26,7 +25,6 @@ async fn a_group_is_replicated_and_failed_over_as_one() {
     sites.shows(west, "group", &group, json!({"name": "db", "replication_status": "enabled"})).await;
     assert_eq!(west.cluster.mirror_of(&old).members.len(), 2);
     east.refuses(MEMBER, &update, json!({"group": {"remove_volumes": old}}), "while it is replicated").await;
-    east.refuses(MEMBER, "POST /v3/volumes", json!({"volume": member}), "need cluster level 7").await;
     for body in [json!({"disable_replication": {}}), json!({"delete": {"delete-volumes": true}})] {
         west.refuses(MEMBER, &action, body, "only a replica").await;
     }
@@ -79,7 +77,6 @@ async fn a_tenant_fails_over_at_a_survivor_that_lacks_the_types() {
 /// Returns a replicated group and its only volume.
 async fn growing_group(sites: &Sites) -> (String, String) {
     let east = &sites.east;
-    sites.levels.0.store(true, Ordering::Relaxed);
     east.add_type("tight", json!({"replication_enabled": TRUE, "ashlar:replication_rpo_seconds": "7"})).await;
     east.add_type("cold", json!({"replication_enabled": TRUE, "ashlar:replication_pool": "cold"})).await;
     let group =

@@ -8,11 +8,10 @@ use ashlar_types::control::{ControlReply, ControlRequest};
 use ashlar_types::mirror::{Mirror, MirrorAction, MirrorChange, MirrorId, MirrorList, MirrorSettings, Traffic};
 use ashlar_types::records::{RecordKey, RecordsChange};
 use ashlar_volume_api::core::task::Pace;
-use ashlar_volume_api::service::{Parts, PeerProbe, ProbeFuture, Service};
+use ashlar_volume_api::service::Service;
 use serde_json::{Value, json};
 use std::cell::Cell;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 use uuid::Uuid;
 
@@ -22,17 +21,6 @@ pub struct Sites {
     pub east: Cloud,
     pub west: Cloud,
     pub is_linked: Cell<bool>,
-    pub levels: Arc<Levels>,
-}
-
-/// Whether both sites report level 7.
-#[derive(Default)]
-pub struct Levels(pub AtomicBool);
-
-impl PeerProbe for Levels {
-    fn follows_members<'a>(&'a self, _: &'a Name) -> ProbeFuture<'a> {
-        Box::pin(async { self.0.load(Ordering::Relaxed) })
-    }
 }
 
 pub fn pace() -> Pace {
@@ -50,18 +38,16 @@ impl Sites {
     }
 
     pub async fn with_pace(pace: Pace) -> Sites {
-        let levels = Arc::new(Levels::default());
         let site = async |peer: &str| {
             let cluster = Arc::new(TestCluster::new());
             cluster.add_peer(peer);
-            let parts = Parts { pace, peer_probe: Some(levels.clone()), ..Parts::default() };
-            let cloud = Cloud::of(Service::with(cluster.clone(), parts), cluster);
+            let cloud = Cloud::of(Service::with_pace(cluster.clone(), pace), cluster);
             cloud.add_type("mirrored", json!({"replication_enabled": TRUE})).await;
             let group_type = json!({"name": "together", "group_specs": {"consistent_group_replication_enabled": TRUE}});
             cloud.expect(202, ADMIN, "POST /v3/group_types", json!({"group_type": group_type})).await;
             cloud
         };
-        Sites { east: site("west").await, west: site("east").await, is_linked: Cell::new(true), levels }
+        Sites { east: site("west").await, west: site("east").await, is_linked: Cell::new(true) }
     }
 
     pub fn round(&self) {
