@@ -75,11 +75,11 @@ pub struct Capability {
 /// What OSDs demand of whoever connects, and of the metadata. Part of the cluster view, so nothing in it is secret.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DataPath {
-    /// The key that signs. `None` below level 2: no signature is asked for.
+    /// The key that signs. `None` until the leader has created the first one: no signature is asked for.
     pub key: Option<KeyNumber>,
     /// Mutual TLS on every connection.
     pub tls: bool,
-    /// In order; a difference begins with the era of the revision that it builds on. Empty below level 5.
+    /// In order; a difference begins with the era of the revision that it builds on.
     pub eras: Vec<Era>,
     /// Mutual TLS at least on the connections that leave a host. From level 8.
     #[serde(default, skip_serializing_if = "crate::tagged::is_default")]

@@ -135,7 +135,7 @@ pub enum EncryptionRequest {
     MasterKeyDestroy {
         version: u32,
     },
-    /// The same, unless [`KeyStatus::check_backups`] refuses it. From level 7.
+    /// The same, unless [`KeyStatus::check_backups`] refuses it.
     MasterKeyDestroyIfBackedUp {
         version: u32,
     },
@@ -144,7 +144,7 @@ pub enum EncryptionRequest {
     },
     /// Answered with [`EncryptionReply::Forgotten`].
     ForgottenKeys,
-    /// Destroys one of the [`ForgottenKeys`]. From level 7.
+    /// Destroys one of the [`ForgottenKeys`].
     ForgottenKeyDestroy {
         name: String,
     },

@@ -78,7 +78,7 @@ pub struct OsdProcess {
     pub capacity: u64,
 }
 
-/// The registration as clusters below level 5 log it.
+/// A registration without evidence of the disk.
 impl From<OsdProcess> for ControlRequest {
     fn from(OsdProcess { osd, boot, address, host, capacity }: OsdProcess) -> Self {
         ControlRequest::OsdRegister { osd, boot, address, host, capacity }

@@ -93,7 +93,7 @@ pub struct Layout {
     /// Tombstones: a view that takes one over forgets the pool and its PGs.
     pub deleted_pools: BTreeSet<PoolId>,
     pub operations: Operations,
-    /// The cluster's level; `None` below level 6.
+    /// The cluster's level. Releases that run a cluster below level 6 leave it out.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub level: Option<crate::Level>,
     #[serde(default, skip_serializing_if = "crate::tagged::is_default")]

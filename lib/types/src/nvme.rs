@@ -2,15 +2,14 @@
 //!
 //! A subsystem is a target record ([`IscsiTarget`]) whose name is an NQN. It has the key that the volume's iSCSI target
 //! would have, so a volume cannot be served over both protocols, and every operation that ends, moves or renames a
-//! target applies to subsystems too. Subsystems need [`LEVEL`], because an older gateway would serve them over iSCSI.
+//! target applies to subsystems too.
 
 use crate::iscsi::{self, IscsiInitiator, IscsiLogin, IscsiTarget};
-use crate::{ClusterId, Level, StableId};
+use crate::{ClusterId, StableId};
 use base64::prelude::{BASE64_STANDARD, Engine};
 use std::fmt;
 use std::str::FromStr;
 
-pub const LEVEL: Level = Level::SIX;
 /// The prefix of the records of NVMe/TCP ports, by the gateway's name. Their values are [`iscsi::IscsiGateway`].
 pub const GATEWAYS: &str = "nvme-gateway/";
 pub const DISCOVERY_NQN: &str = "nqn.2014-08.org.nvmexpress.discovery";

@@ -1,8 +1,8 @@
 //! Records: small documents by key, in which the volume API keeps what it knows of projects. The metadata service reads only the fields in
 //! [`crate::owner`]. They change by transactions that may carry one request to the cluster, so that both take effect in one entry of its log or neither does.
 
+use crate::Revision;
 use crate::control::ControlRequest;
-use crate::{Level, Revision};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize, Serializer};
 use std::collections::BTreeSet;
@@ -155,16 +155,15 @@ impl RecordsChange {
     pub const KEYS_MAX: usize = 1000;
     /// One record.
     pub const VALUE_BYTES_MAX: usize = 256 << 10;
-    /// Allowed on top of that from level 5 on. An operator's rename lengthens records, and a report that could not be
+    /// Allowed on top of that. An operator's rename lengthens records, and a report that could not be
     /// applied would block all changes of the API.
-    const RENAME_BYTES: usize = 4 << 10;
+    pub const RENAME_BYTES: usize = 4 << 10;
     /// Keys and values together.
     pub const BYTES_MAX: usize = 1 << 20;
 
-    /// All that can be wrong with it whatever the state is.
-    pub fn check(&self, level: Level) -> Result<(), RecordsChangeError> {
+    /// All that can be wrong with it whatever the state is. `value_bytes_max` limits each record.
+    pub fn check(&self, value_bytes_max: usize) -> Result<(), RecordsChangeError> {
         use RecordsChangeError as E;
-        let value_max = Self::VALUE_BYTES_MAX + if level < Level::FIVE { 0 } else { Self::RENAME_BYTES };
         for (what, count) in [("records", self.put.len() + self.delete.len()), ("conditions", self.conditions.len())] {
             if count > RecordsChange::KEYS_MAX {
                 return Err(E::Count { what, count });
@@ -174,7 +173,7 @@ impl RecordsChange {
         if let Some(key) = self.keys().find(|key| !keys.insert(*key)) {
             return Err(E::Twice { key: key.clone() });
         }
-        if let Some((key, value)) = self.put.iter().find(|(_, value)| value.len() > value_max) {
+        if let Some((key, value)) = self.put.iter().find(|(_, value)| value.len() > value_bytes_max) {
             return Err(E::Value { key: key.clone(), bytes: value.len() });
         }
         let values: usize = self.put.iter().map(|(_, value)| value.len()).sum();
@@ -285,7 +284,7 @@ mod tests {
     }
 
     fn refusal(change: RecordsChange) -> String {
-        change.check(Level::FOUR).expect_err("refused").to_string()
+        change.check(RecordsChange::VALUE_BYTES_MAX).expect_err("refused").to_string()
     }
 
     #[test]
@@ -307,12 +306,12 @@ mod tests {
             put: (0..count).map(|i| (key(&format!("{i:04}")), vec![7; bytes])).collect(),
             ..RecordsChange::default()
         };
-        assert_eq!(put(1000, 0).check(Level::FOUR), Ok(()));
-        assert_eq!(put(4, (256 << 10) - 4).check(Level::FOUR), Ok(()));
+        assert_eq!(put(1000, 0).check(RecordsChange::VALUE_BYTES_MAX), Ok(()));
+        assert_eq!(put(4, (256 << 10) - 4).check(RecordsChange::VALUE_BYTES_MAX), Ok(()));
         assert!(refusal(put(1001, 0)).contains("at most 1000 records, this has 1001"));
         assert!(refusal(put(1, (256 << 10) + 1)).contains("at most 262144 are allowed"));
-        assert_eq!(put(1, 260 << 10).check(Level::FIVE), Ok(()));
-        assert!(put(1, (260 << 10) + 1).check(Level::FIVE).is_err());
+        assert_eq!(put(1, 260 << 10).check(260 << 10), Ok(()));
+        assert!(put(1, (260 << 10) + 1).check(260 << 10).is_err());
         assert!(refusal(put(4, 256 << 10)).contains("at most 1048576 bytes, these have 1048592"));
         let deleted = RecordsChange { delete: vec![key("0000")], ..put(1, 1) };
         assert!(refusal(deleted).contains("0000 is changed twice"));
@@ -320,13 +319,15 @@ mod tests {
             conditions: vec![Condition::Unchanged { prefix: prefix.to_owned(), since: Revision(1) }],
             ..RecordsChange::default()
         };
-        assert_eq!(unchanged("").check(Level::FOUR), Ok(()));
+        assert_eq!(unchanged("").check(RecordsChange::VALUE_BYTES_MAX), Ok(()));
         assert!(refusal(unchanged("a b")).contains("not a valid record key prefix"));
     }
 
     #[test]
     fn a_change_carries_what_operators_ask() {
-        let carries = |command| RecordsChange { command: Some(command), ..RecordsChange::default() }.check(Level::FOUR);
+        let carries = |command| {
+            RecordsChange { command: Some(command), ..RecordsChange::default() }.check(RecordsChange::VALUE_BYTES_MAX)
+        };
         let name = Name::new("v").expect("a good name");
         assert_eq!(carries(ControlRequest::VolumeExtend { name, size: 512 }), Ok(()));
         for refused in [

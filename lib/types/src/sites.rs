@@ -11,7 +11,7 @@ pub const COPIES_MAX: u8 = 2;
 const ROUND_TRIPS_PER_TIMEOUT: u64 = 8;
 const TIMEOUT_SLACK_MAX: Duration = Duration::from_millis(2000);
 
-/// Part of the cluster view, from level 6.
+/// Part of the cluster view.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Sites {

@@ -97,7 +97,7 @@ impl ClusterView {
         true
     }
 
-    /// Whether the cluster has reached `level`. Views carry only levels from 6 on.
+    /// Whether the cluster has reached `level`.
     pub fn has_level(&self, level: crate::Level) -> bool {
         self.layout.as_ref().and_then(|layout| layout.level).is_some_and(|reached| reached >= level)
     }
@@ -277,7 +277,7 @@ pub struct Floor {
     pub generations: BTreeMap<AttachmentId, Generation>,
     /// The volume is being deleted: everything is refused.
     pub closed: bool,
-    /// Describes the stack of `stack_revision`, from level 5. Released positional formats have no room for it.
+    /// Describes the stack of `stack_revision`. Released positional formats have no room for it.
     #[serde(skip)]
     pub lineage: Option<Lineage>,
 }
@@ -429,11 +429,11 @@ pub struct Merge {
     pub into: LayerId,
     /// Those that are not done yet, in order.
     pub pgs: Vec<PgId>,
-    /// Whether PGs merge while a member is out of sync, which then has to copy the moved blocks. From level 6.
+    /// Whether PGs merge while a member is out of sync, which then has to copy the moved blocks.
     // Released metadata snapshots store this struct by position, so the flags are stored beside it.
     #[serde(skip)]
     pub runs_degraded: bool,
-    /// Whether the leader has seen no progress for a long time. From level 6.
+    /// Whether the leader has seen no progress for a long time.
     #[serde(skip)]
     pub is_stalled: bool,
 }

@@ -1,7 +1,7 @@
 //! Refusals of the metadata service.
 
 use crate::records::Condition;
-use crate::{Epoch, PgId};
+use crate::{Epoch, Level, PgId};
 use serde::{Deserialize, Serialize};
 
 /// Why the metadata service refused. The texts are for people and name what to do.
@@ -11,8 +11,7 @@ pub enum ControlError {
     NotFound { what: String, name: String },
     #[error("{what} {name:?} exists already")]
     Exists { what: String, name: String },
-    /// The request is wrong, and the caller has to change it. Metadata nodes that support only level 4 also report
-    /// the next three kinds as this one.
+    /// The request is wrong, and the caller has to change it.
     #[error("{0}")]
     Invalid(String),
     /// A transient condition prevents the request. It had no effect; retry it unchanged later.
@@ -46,6 +45,14 @@ pub enum ControlError {
 }
 
 impl ControlError {
+    /// The refusal of a leader whose cluster is at `level`, which is below [`Level::OLDEST`].
+    pub fn needs_finish(level: Level) -> ControlError {
+        ControlError::WrongState(format!(
+            "the cluster is at {level}, and this version serves from {}; run `ashlar upgrade finish`",
+            Level::OLDEST
+        ))
+    }
+
     /// Whether a check of the request's arguments or preconditions failed, for callers that treat all of those alike.
     pub fn is_failed_check(&self) -> bool {
         matches!(self, Self::Invalid(_) | Self::Unavailable(_) | Self::Limit(_) | Self::WrongState(_))

@@ -5,7 +5,7 @@ use crate::Level;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct RequestProperties {
     pub handling: Handling,
-    /// The lowest cluster level whose log may contain the request.
+    /// The lowest cluster level at which the request is served.
     pub level: Level,
     pub access: Access,
     /// Whether the request is idempotent, so that a client may send it again when the outcome is unknown.
@@ -38,25 +38,29 @@ pub enum Access {
     ByRule,
 }
 
-pub(super) fn logged(level: u32, access: Access) -> RequestProperties {
+pub(super) fn logged(access: Access) -> RequestProperties {
     RequestProperties {
         handling: Handling::Logged,
-        level: Level(level),
+        level: Level::OLDEST,
         access,
         is_repeatable: false,
         goes_with_records: false,
     }
 }
 
-pub(super) fn leader(level: u32, access: Access) -> RequestProperties {
-    RequestProperties { handling: Handling::Leader, ..logged(level, access) }
+pub(super) fn leader(access: Access) -> RequestProperties {
+    RequestProperties { handling: Handling::Leader, ..logged(access) }
 }
 
-pub(super) fn read(level: u32, access: Access) -> RequestProperties {
-    RequestProperties { handling: Handling::Read, ..logged(level, access) }.repeatable()
+pub(super) fn read(access: Access) -> RequestProperties {
+    RequestProperties { handling: Handling::Read, ..logged(access) }.repeatable()
 }
 
 impl RequestProperties {
+    pub(super) fn since(self, level: Level) -> Self {
+        RequestProperties { level, ..self }
+    }
+
     pub(super) fn repeatable(self) -> Self {
         RequestProperties { is_repeatable: true, ..self }
     }

@@ -69,7 +69,7 @@ pub struct OsdUsage {
     pub dropped: Dropped,
 }
 
-/// An OSD's statistics, sent once a second from level 6. New ones go here, because callers build [`OsdUsage`].
+/// An OSD's statistics, sent once a second. New ones go here, because callers build [`OsdUsage`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct OsdReport {
@@ -77,7 +77,7 @@ pub struct OsdReport {
     pub fragmentation: Fragmentation,
     #[serde(default)]
     pub cache: Option<CacheReport>,
-    /// Repeated here for a process that registered before the cluster reached level 6.
+    /// Repeated here for a process that has registered without it.
     #[serde(default)]
     pub hardware: Hardware,
 }

@@ -11,7 +11,7 @@ pub enum ListKind {
     Volumes,
     Snapshots,
     Attachments,
-    /// The attachments of the volumes that hold a running or interrupted restore or import. From level 7.
+    /// The attachments of the volumes that hold a running or interrupted restore or import.
     Overwrites,
 }
 

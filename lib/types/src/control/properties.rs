@@ -3,7 +3,7 @@
 
 use super::ControlError;
 use crate::tagged::is_default;
-use crate::{Level, SectorSize, VolumeIdentity};
+use crate::{SectorSize, VolumeIdentity};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
@@ -35,16 +35,6 @@ pub enum PropertyChange {
     SetLabel { key: String, value: String },
     RemoveLabel { key: String },
     SetSectorSize(SectorSize),
-}
-
-impl PropertyChange {
-    /// The lowest cluster level that has this change.
-    pub fn level(&self) -> Level {
-        match self {
-            PropertyChange::SetLabel { .. } | PropertyChange::RemoveLabel { .. } => Level::FIVE,
-            PropertyChange::SetSectorSize(_) => Level::SIX,
-        }
-    }
 }
 
 impl VolumeProperties {

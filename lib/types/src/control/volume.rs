@@ -59,7 +59,7 @@ impl VolumeInfo {
         self.id != self.first_id
     }
 
-    /// `None` below level 6.
+    /// `None` until the cluster has drawn the seed of its identities.
     pub fn identity(&self) -> Option<VolumeIdentity> {
         self.properties.identity
     }

@@ -4,7 +4,7 @@ use super::{
     Cursor, Member, Mirror, MirrorId, MirrorSettings, PeerView, Point, PointId, Resync, Traffic, VolumeSettings,
 };
 use crate::control::ControlRequest;
-use crate::{Level, Name, Revision};
+use crate::{Name, Revision};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
@@ -145,16 +145,6 @@ pub struct NewPoint {
 }
 
 impl MirrorAction {
-    /// The lowest cluster level that has this action.
-    pub fn level(&self) -> Level {
-        use MirrorAction as A;
-        match self {
-            A::Add { .. } | A::Follow { .. } => Level::SEVEN,
-            A::Configure { .. } | A::Discard { .. } | A::Skip { .. } => Level::SIX,
-            _ => Level::FIVE,
-        }
-    }
-
     /// Whether the action can put volumes of a replica into the bin.
     pub fn may_delete_volumes(&self) -> bool {
         use MirrorAction as A;

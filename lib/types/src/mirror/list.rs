@@ -29,7 +29,7 @@ pub struct MirrorList {
     /// `changed` may miss the writes of the last so many milliseconds.
     pub changed_delay_ms: u64,
     pub links: Vec<Link>,
-    /// Whether the cluster has reached level 6, and therefore keeps the settings of members.
+    /// Always true. Release 0.4.0 mirrors the settings of members only if both sites say so.
     #[serde(default, skip_serializing_if = "is_default")]
     pub has_level_6: bool,
 }

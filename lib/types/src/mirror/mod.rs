@@ -84,7 +84,7 @@ pub struct Mirror {
     #[serde(default, skip_serializing_if = "is_default")]
     pub resync: Option<Resync>,
     /// A restore of the metadata has left this replica without points, and with writes that it accepted as a primary.
-    /// Only an operator's resync lets it follow the peer. From level 6.
+    /// Only an operator's resync lets it follow the peer.
     #[serde(default, skip_serializing_if = "is_default")]
     pub has_own_writes: bool,
     /// Until this time, the replica asks the primary to hand its role over.
@@ -114,10 +114,10 @@ pub struct Member {
     pub name: Name,
     /// `None` until a replica's volumes are created, and after a mirror has ended. The name may then be another volume's.
     pub volume: Option<VolumeId>,
-    /// On a source, the volume's labels: below level 6, those at its last point. On a replica, those that it last copied.
+    /// On a source, the volume's labels. On a replica, those that it last copied.
     #[serde(default, skip_serializing_if = "is_default")]
     pub labels: BTreeMap<String, String>,
-    /// Likewise, from level 6.
+    /// Likewise.
     #[serde(default, skip_serializing_if = "is_default")]
     pub settings: VolumeSettings,
 }
@@ -230,7 +230,7 @@ pub struct Incoming {
     pub cursor: Cursor,
     pub traffic: Traffic,
     /// The point did not fit into the pool, and what had been written is dropped. `traffic` is that of the failed
-    /// attempt. From level 6.
+    /// attempt.
     #[serde(default, skip_serializing_if = "is_default")]
     pub is_discarded: bool,
 }

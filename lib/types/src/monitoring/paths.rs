@@ -11,7 +11,7 @@ pub const STUCK_VOLUMES_MAX: usize = 20;
 /// OSDs in each list of a report.
 pub const PATH_OSDS_MAX: usize = 1024;
 
-/// Sent once a second from level 6, while a daemon has findings. It is only evidence for health checks.
+/// Sent once a second, while a daemon has findings. It is only evidence for health checks.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PathReport {
     pub from: DaemonId,

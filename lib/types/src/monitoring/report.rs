@@ -59,7 +59,7 @@ pub struct DaemonInfo {
 }
 
 impl DaemonInfo {
-    /// From level 7, the address in the last report of a gateway or an API instance that could not start.
+    /// The address in the last report of a gateway or an API instance that could not start.
     pub const NOT_STARTED: &str = "not started";
 
     pub fn has_failed_start(&self) -> bool {

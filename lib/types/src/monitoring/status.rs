@@ -14,7 +14,7 @@ pub const MUTE_SECONDS_MAX: u64 = 366 * 24 * 60 * 60;
 /// How long a daemon's crashes are remembered.
 pub const CRASHES_KEPT_SECONDS: u64 = 60 * 60;
 
-/// Below level 5 nothing is stored, so this has only what the current leader has heard.
+/// The stored monitoring data, combined with what the current leader has heard.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct MonitorStatus {
@@ -25,7 +25,7 @@ pub struct MonitorStatus {
     pub daemons: Vec<DaemonStatus>,
     /// The OSDs that have errors or a SMART verdict.
     pub media: BTreeMap<OsdId, MediaErrors>,
-    /// When the cluster began to store monitoring data; `None` below level 5.
+    /// When the cluster began to store monitoring data; `None` until its first record.
     pub recording_since: Option<u64>,
     pub last_backup: Option<u64>,
     /// Oldest first: hourly for the last day, and daily for the month before it.
@@ -33,13 +33,13 @@ pub struct MonitorStatus {
     /// The mutes that have not expired.
     pub mutes: Vec<Mute>,
     pub pools: BTreeMap<PoolId, PoolVolumes>,
-    /// The recent reports. Empty below level 6.
+    /// The recent reports.
     #[serde(skip_serializing_if = "is_default")]
     pub paths: Vec<PathReport>,
     /// The OSDs that are down and whose new process is mounting its store.
     #[serde(skip_serializing_if = "is_default")]
     pub starting: BTreeMap<OsdId, Startup>,
-    /// When each daemon came back from a crash within [`CRASHES_KEPT_SECONDS`], oldest first. Empty below level 6.
+    /// When each daemon came back from a crash within [`CRASHES_KEPT_SECONDS`], oldest first.
     #[serde(skip_serializing_if = "is_default")]
     pub crashes: BTreeMap<DaemonId, Vec<u64>>,
     /// The hosts that were revoked and have not joined again.
@@ -48,16 +48,16 @@ pub struct MonitorStatus {
     /// The recent notices of daemons that cannot authenticate.
     #[serde(skip_serializing_if = "is_default")]
     pub lockouts: Vec<Lockout>,
-    /// Since when each pool's scrubs are scheduled; none is overdue for the time before. Empty below level 6.
+    /// Since when each pool's scrubs are scheduled; none is overdue for the time before.
     #[serde(skip_serializing_if = "is_default")]
     pub scrubs_since: BTreeMap<PoolId, u64>,
-    /// From each OSD's last report to this leader. Empty below level 6.
+    /// From each OSD's last report to this leader.
     #[serde(skip_serializing_if = "is_default")]
     pub fragmentation: BTreeMap<OsdId, Fragmentation>,
     /// From each hybrid OSD's last report to this leader.
     #[serde(skip_serializing_if = "is_default")]
     pub caches: BTreeMap<OsdId, CacheReport>,
-    /// The drives that each OSD last registered with. Empty below level 6.
+    /// The drives that each OSD last registered with.
     #[serde(skip_serializing_if = "is_default")]
     pub hardware: BTreeMap<OsdId, Hardware>,
 }

@@ -14,7 +14,7 @@ pub const HOSTS: &str = "trust-host/";
 pub const CLAIMS: &str = "trust-join/";
 /// By name: the lowest generation that is accepted. Apart from the host's record, since each request is held against it.
 pub const REVOKED: &str = "trust-revoked/";
-/// By name: the [`HypervisorPools`] of a hypervisor that has several, from level 7 on.
+/// By name: the [`HypervisorPools`] of a hypervisor that has several.
 pub const POOLS: &str = "trust-pools/";
 /// By OSD, as `osd.7`: the name of the host that may run it, in the place of the one that did last.
 pub const MOVED_OSDS: &str = "trust-osd/";
@@ -39,10 +39,10 @@ pub struct Host {
     pub takes_jobs: bool,
     /// The newest token.
     pub invitation: Option<Invitation>,
-    /// From level 6 on. The only certificate of such a host is a gateway's. [`Host::pools`] gives all its pools.
+    /// The only certificate of such a host is a gateway's. [`Host::pools`] gives all its pools.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub hypervisor: Option<Hypervisor>,
-    /// From level 6 on. Such a host has only a metadata node's certificate, and receives no keys.
+    /// Such a host has only a metadata node's certificate, and receives no keys.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_witness: bool,
     /// Whether a site takeover has left the host out, so that its daemons belong to another history.

@@ -3,14 +3,12 @@
 
 use crate::hosts::Host;
 use crate::{Fingerprint, Role};
-use ashlar_types::{Level, Name};
+use ashlar_types::Name;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The key of the record that holds the latest [`Replacement`]. Every role may read it.
 pub const RECORD: &str = "trust-ca";
-/// Older daemons trust a single CA.
-pub const LEVEL: Level = Level::SIX;
 
 pub type RolesByHost = BTreeMap<Name, BTreeSet<Role>>;
 
