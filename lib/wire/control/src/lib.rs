@@ -21,8 +21,8 @@ mod resolver;
 
 pub use call::{FromReply, MetadataService, ReplyFuture, if_found, if_understood};
 pub use client::{
-    Applicant, Backoff, ControlClient, ControlClientError, HEARTBEAT_PERIOD, HeartbeatStream, Joined, claimed_user,
-    on_behalf_of, presented_ticket, with_current_user, with_ticket,
+    Applicant, Backoff, ControlClient, ControlClientError, HEARTBEAT_PERIOD, HeartbeatStream, Joined, LEVEL_HEADER,
+    claimed_user, on_behalf_of, presented_ticket, with_current_user, with_ticket,
 };
 pub use convert::{Interest, ProtoError};
 pub use dial::{DialError, Security, Untrusted, dial};

@@ -7,7 +7,6 @@ use std::sync::LazyLock;
 use tonic::Request;
 use tonic::metadata::AsciiMetadataValue;
 
-/// Older nodes ignore this header.
 const HEADER: &str = "ashlar-machine";
 const ID_BYTES_MAX: usize = 128;
 
@@ -34,7 +33,7 @@ impl Machine {
         Machine { id: OWN_ID.clone(), address }
     }
 
-    /// The sender of a received request. Releases up to 0.3.0 do not name it.
+    /// The sender of a received request, if it names one.
     pub fn of<T>(request: &Request<T>) -> Option<Machine> {
         let (id, address) = request.metadata().get(HEADER)?.to_str().ok()?.split_once(' ')?;
         let address = address.parse().ok()?;

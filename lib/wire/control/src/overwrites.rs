@@ -1,8 +1,8 @@
 //! Tells which volumes hold only a part of a restore or an import.
 
 use crate::{ControlClientError, FromReply};
+use ashlar_types::StableId;
 use ashlar_types::control::{AttachmentInfo, ControlReply, ControlRequest, ListKind, ListQuery, VolumeInfo};
-use ashlar_types::{Level, StableId};
 use std::collections::BTreeSet;
 
 /// Starts the names of an operator's restores, as gateways and as temporary volumes.
@@ -12,14 +12,13 @@ pub const RESTORE_PREFIX: &str = "unfinished-restore-";
 pub struct Overwrites(BTreeSet<StableId>);
 
 impl Overwrites {
-    /// `level` is the cluster's.
-    pub async fn read<F, E>(level: Level, request: impl Fn(ControlRequest) -> F) -> Result<Overwrites, E>
+    pub async fn read<F, E>(request: impl Fn(ControlRequest) -> F) -> Result<Overwrites, E>
     where
         F: Future<Output = Result<ControlReply, E>>,
         E: From<ControlClientError>,
     {
         let (mut all, mut query) = (Overwrites::default(), ListQuery::new(ListKind::Overwrites));
-        let mut has_more = level >= Level::SEVEN;
+        let mut has_more = true;
         while has_more {
             let ControlReply::Page { items, next } = request(ControlRequest::ListPage(Box::new(query.clone()))).await?
             else {

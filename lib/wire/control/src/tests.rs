@@ -109,7 +109,7 @@ fn view() -> ClusterView {
         layout: Some(Layout {
             deleted_pools: [PoolId(9)].into(),
             operations: Default::default(),
-            level: Some(ashlar_types::Level::SIX),
+            level: Some(ashlar_types::Level::SEVEN),
             drives: Drives::new(&[(OsdId(1), "h", &hardware()), (OsdId(2), "h", &hardware())]),
             sites: ashlar_types::sites::Sites { zones: Some(["a".into(), "b".into()]), ..Default::default() },
             classes: [(OsdId(1), Name::new("ssd").expect("a name"))].into(),
@@ -590,10 +590,10 @@ fn requests_come_back_the_same() {
         R::OsdAbandon { osd: OsdId(1), accept_data_loss: true },
         R::MdsList,
         R::LevelStatus,
-        R::LevelRaise { level: Level::TWO, force: true },
+        R::LevelRaise { level: Level::EIGHT, force: true },
         R::AuditList { after: 9 },
         R::MdsBackup,
-        R::GatewayHeartbeat { gateway: "g".into(), host: "h".into(), level: Level::TWO },
+        R::GatewayHeartbeat { gateway: "g".into(), host: "h".into(), level: Level::EIGHT },
         R::GatewayList,
         R::ClientsReport { gateway: "g".into(), report: vec![1, 2] },
         R::ClientsOf { gateway: "g".into() },
@@ -690,8 +690,8 @@ fn answers_come_back_the_same() {
         MdsNode { id: MdsId(1), address: "h:1".into(), votes: true, leads: false, behind: 5, heard: true, host: None };
     let answers: Vec<Result<ControlReply, ControlError>> = vec![
         Ok(R::Levels(LevelReport {
-            cluster: Level::ONE,
-            daemons: vec![("a".into(), None), ("b".into(), Some(Level::TWO))],
+            cluster: Level::SEVEN,
+            daemons: vec![("a".into(), None), ("b".into(), Some(Level::EIGHT))],
         })),
         Ok(R::Audit(AuditPage {
             entries: vec![AuditEntry::after(None, 7, "by".into(), "what".into(), true)],
@@ -858,7 +858,7 @@ fn what_is_wrong_is_refused_by_field() {
 
 #[test]
 fn histograms_of_other_versions_are_taken_as_far_as_they_are_understood() {
-    // Of an older peer there are none.
+    // A heartbeat may have none.
     let old = proto::OsdHeartbeat { osd: 1, boot: 2, ..Default::default() };
     assert_eq!(OsdHeartbeat::from(old).perf, PerfReport::new());
     let of = |stage, steps: &[u32], counts: &[u64]| {

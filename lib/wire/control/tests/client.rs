@@ -1,10 +1,12 @@
 //! The client against services that do as they are told: C1 (what is sent twice) and C2 (deadlines).
 
 use ashlar_types::control::{ControlError, ControlReply, ControlRequest, MdsNode, OsdHeartbeat};
+use ashlar_types::layout::Layout;
 use ashlar_types::view::ClusterView;
-use ashlar_types::{BootId, ClusterId, MdsId, Name, OsdId, Revision, VolumeId};
+use ashlar_types::{BootId, ClusterId, Level, MdsId, Name, OsdId, Revision, VolumeId};
 use ashlar_wire_control::proto::control_server::{Control, ControlServer};
-use ashlar_wire_control::{ControlClient, ControlClientError, proto};
+use ashlar_wire_control::{ControlClient, ControlClientError, LEVEL_HEADER, proto};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use tokio_stream::wrappers::ReceiverStream;
@@ -25,11 +27,28 @@ enum Act {
 struct Node {
     script: Script,
     asked: Arc<Mutex<usize>>,
+    has_listed: Arc<AtomicBool>,
+    release: Release,
+}
+
+/// What runs the node, and the level of its cluster.
+#[derive(Clone, Copy)]
+enum Release {
+    This(Level),
+    /// It sends no level in a header, and none in views below level 6.
+    Older(Option<Level>),
 }
 
 impl Node {
     async fn start(script: impl Fn(usize, ControlRequest) -> Act + Send + Sync + 'static) -> (String, Node) {
-        let node = Node { script: Arc::new(script), asked: Arc::default() };
+        Node::start_of(Release::This(Level::NEWEST), script).await
+    }
+
+    async fn start_of(
+        release: Release,
+        script: impl Fn(usize, ControlRequest) -> Act + Send + Sync + 'static,
+    ) -> (String, Node) {
+        let node = Node { script: Arc::new(script), asked: Arc::default(), has_listed: Arc::default(), release };
         let incoming = TcpIncoming::bind("127.0.0.1:0".parse().expect("an address")).expect("a port");
         let address = incoming.local_addr().expect("bound").to_string();
         let server = tonic::transport::Server::builder().add_service(ControlServer::new(node.clone()));
@@ -46,13 +65,23 @@ impl Node {
 impl Control for Node {
     async fn request(&self, request: Request<proto::ControlRequest>) -> Result<Response<proto::ControlAnswer>, Status> {
         let request = ControlRequest::try_from(request.into_inner()).expect("readable");
-        let number = {
+        let is_first_list = request == ControlRequest::MdsList && !self.has_listed.swap(true, Ordering::Relaxed);
+        // A client begins by asking for the level, which is no part of the scripts for this release.
+        let act = if is_first_list && matches!(self.release, Release::This(_)) {
+            done()
+        } else {
             let mut asked = self.asked.lock().expect("no panic");
             *asked += 1;
-            *asked
+            (self.script)(*asked, request)
         };
-        match (self.script)(number, request) {
-            Act::Answer(result) => Ok(Response::new(result.into())),
+        match act {
+            Act::Answer(result) => {
+                let mut response = Response::new(proto::ControlAnswer::from(result));
+                if let Release::This(level) = self.release {
+                    response.metadata_mut().insert(LEVEL_HEADER, level.0.into());
+                }
+                Ok(response)
+            }
             Act::Break => Err(Status::unavailable("gone")),
             Act::Silence => std::future::pending().await,
         }
@@ -64,7 +93,11 @@ impl Control for Node {
     async fn watch(&self, request: Request<proto::WatchRequest>) -> Result<Response<Self::WatchStream>, Status> {
         let (items, stream) = tokio::sync::mpsc::channel(2);
         let revision = Revision(request.into_inner().revision + 1);
-        let view = ClusterView { cluster: ClusterId(1), revision, ..ClusterView::default() };
+        let level = match self.release {
+            Release::This(level) => Some(level),
+            Release::Older(level) => level,
+        };
+        let view = ClusterView { revision, ..view_at(level) };
         let item = proto::WatchItem { item: Some(view.into()) };
         items.send(Ok(item)).await.expect("room for two");
         Ok(Response::new(ReceiverStream::new(stream)))
@@ -79,6 +112,10 @@ impl Control for Node {
     ) -> Result<Response<Self::HeartbeatsStream>, Status> {
         std::future::pending().await
     }
+}
+
+fn view_at(level: Option<Level>) -> ClusterView {
+    ClusterView { cluster: ClusterId(1), layout: Some(Layout { level, ..Layout::default() }), ..ClusterView::default() }
 }
 
 fn done() -> Act {
@@ -109,6 +146,7 @@ async fn a_late_leader_costs_no_second_heartbeat_unless_another_node_may_lead() 
         let refusal = ControlError::NotLeader { leader: Some(leader.clone()) };
         let (other, asked) =
             Node::start(move |_, _| if is_follower { Act::Answer(Err(refusal.clone())) } else { Act::Silence }).await;
+        asked.has_listed.store(true, Ordering::Relaxed);
         let mut stream = ControlClient::new([leader, other]).expect("good addresses").heartbeats();
         let (mut built, mut refused) = (0, 0);
         for _ in 0..6 {
@@ -261,6 +299,53 @@ async fn a_node_that_came_later_is_found_when_the_first_one_is_gone() {
         views.recv().await.expect("never ends by itself");
     }
     client.request(ControlRequest::PoolList).await.expect("the first one breaks off, the other one answers");
+}
+
+#[tokio::test]
+async fn a_cluster_that_an_older_release_runs_is_used_only_from_the_oldest_level() {
+    for level in [None, Some(Level(6)), Some(Level::SEVEN)] {
+        let created = Arc::new(AtomicBool::new(false));
+        let seen = created.clone();
+        let (address, node) = Node::start_of(Release::Older(level), move |_, request| match request {
+            ControlRequest::ViewSince { .. } => Act::Answer(Ok(ControlReply::View(Box::new(view_at(level))))),
+            request => {
+                seen.fetch_or(request == create(), Ordering::Relaxed);
+                done()
+            }
+        })
+        .await;
+        let (client, is_served) = (ControlClient::new([address]).expect("a good address"), level == Some(Level::SEVEN));
+        let raise = ControlRequest::LevelRaise { level: Level::NEWEST, force: false };
+        for request in [ControlRequest::LevelStatus, ControlRequest::ServiceStatus, raise] {
+            client.request(request).await.expect("sent at any level");
+        }
+        match client.request(create()).await {
+            Ok(_) => assert!(is_served),
+            Err(error) => assert!(error.needs_finish() && error.to_string().contains("with 0.4.0 first"), "{error}"),
+        }
+        assert_eq!(created.load(Ordering::Relaxed), is_served);
+        if is_served {
+            let before = node.asked();
+            client.request(create()).await.expect("done");
+            assert_eq!(node.asked(), before + 1, "the level is asked for once");
+        }
+        let limit = Duration::from_millis(if is_served { 20_000 } else { 300 });
+        let mut views = client.watch(Revision(0));
+        assert_eq!(tokio::time::timeout(limit, views.recv()).await.is_ok(), is_served);
+    }
+}
+
+#[tokio::test]
+async fn the_refusal_of_a_cluster_below_the_oldest_level_is_an_outage_and_no_other_is() {
+    let raise = || ControlRequest::LevelRaise { level: Level::NEWEST, force: false };
+    for (level, request, is_outage) in
+        [(Level(6), create(), true), (Level(6), raise(), false), (Level::SEVEN, create(), false)]
+    {
+        let refuse = |_, _| Act::Answer(Err(ControlError::WrongState("why".into())));
+        let (address, _node) = Node::start_of(Release::This(level), refuse).await;
+        let error = ControlClient::new([address]).expect("a good address").request(request).await.expect_err("refused");
+        assert_eq!((error.needs_finish(), error.is_outage(), error.to_string()), (is_outage, is_outage, "why".into()));
+    }
 }
 
 #[test]

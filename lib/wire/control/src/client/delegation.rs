@@ -5,7 +5,6 @@ use ashlar_trust::administrators::Ticket;
 use tonic::Request;
 use tonic::metadata::{AsciiMetadataValue, MetadataValue};
 
-/// Older nodes ignore this header.
 const HEADER: &str = "ashlar-user-bin";
 const TICKET_HEADER: &str = "ashlar-ticket";
 const USER_BYTES_MAX: usize = 256;

@@ -124,18 +124,14 @@ impl ControlClient {
         let request = proto::RenewRequest { public_key: key.public().to_vec(), https_names: names.to_vec() };
         let question = Question::Renew(request);
         let mut answer = self.enrol(question, DEADLINE).await?;
-        // An older node ignores the names and returns a certificate with a role, which must not be served.
-        let Some(certificate) = answer.certificates.remove(HTTPS_CERTIFICATE) else {
-            let reason =
-                "the metadata service is too old to issue HTTPS certificates; upgrade the metadata nodes first";
-            return Err(ControlError::Invalid(reason.into()).into());
-        };
+        let missing = || ControlClientError::missing("an HTTPS certificate");
+        let certificate = answer.certificates.remove(HTTPS_CERTIFICATE).ok_or_else(missing)?;
         Ok(Issued { certificate, authority: answer.authority })
     }
 
     /// Exchanges an administrator's password for a ticket. Requires the role api.
     ///
-    /// Returns `None` if the user is no administrator, the password is wrong, or the leader's version has no tickets.
+    /// Returns `None` if the user is no administrator, or the password is wrong.
     pub async fn sign_in(
         &self,
         domain: &str,
@@ -216,8 +212,8 @@ impl ControlClient {
                 Question::Renew(request) => client.renew(request).await,
                 Question::CreateAuthority => client.create_authority(proto::AuthorityRequest {}).await,
                 Question::FetchAuthority => client.fetch_authority(proto::AuthorityRequest {}).await,
-                Question::Follow(request) => or_empty(client.follow_replacement(request).await),
-                Question::SignIn(request) => or_empty(client.sign_in(request).await),
+                Question::Follow(request) => client.follow_replacement(request).await,
+                Question::SignIn(request) => client.sign_in(request).await,
             }
         };
         let answer = tokio::select! {
@@ -231,16 +227,6 @@ impl ControlClient {
         };
         let error = answer.error.take().map(ControlError::try_from).transpose();
         self.judge(address, error.map(|error| error.map_or(Ok(answer), Err)), true)
-    }
-}
-
-type Reply = Result<tonic::Response<proto::Enrolled>, tonic::Status>;
-
-/// An older node lacks some calls, and its connection must stay in use.
-fn or_empty(reply: Reply) -> Reply {
-    match reply {
-        Err(status) if status.code() == tonic::Code::Unimplemented => Ok(tonic::Response::new(Default::default())),
-        reply => reply,
     }
 }
 

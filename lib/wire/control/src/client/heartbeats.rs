@@ -3,6 +3,7 @@
 //! A stream whose answer is late stays open, and gets no further heartbeat until that answer arrives. A stalled leader
 //! therefore finds one heartbeat of each OSD when it wakes up, and no other work.
 
+use super::level::log_wait;
 use super::nodes::{Link, Nodes};
 use super::{Backoff, ControlClientError, REPORT_PERIOD};
 use crate::proto;
@@ -37,6 +38,8 @@ pub struct HeartbeatStream {
     period: Duration,
     backoff: Backoff,
     last_due: Option<Instant>,
+    /// The last cause of a wait that was logged.
+    logged: String,
 }
 
 struct Stream {
@@ -65,8 +68,8 @@ impl std::fmt::Debug for HeartbeatStream {
 
 impl HeartbeatStream {
     pub(super) fn new(nodes: Arc<Nodes>) -> HeartbeatStream {
-        let (streams, leader, backoff, last_due) = Default::default();
-        HeartbeatStream { nodes, streams, leader, period: HEARTBEAT_PERIOD, backoff, last_due }
+        let (streams, leader, backoff, last_due, logged) = Default::default();
+        HeartbeatStream { nodes, streams, leader, period: HEARTBEAT_PERIOD, backoff, last_due, logged }
     }
 
     /// Waits until the next heartbeat is due, or the leader asks for it.
@@ -122,6 +125,7 @@ impl HeartbeatStream {
                     self.streams.remove(&address);
                     self.nodes.try_next(&address);
                 }
+                Err(ControlClientError::NeedsFinish(cause)) => log_wait(&mut self.logged, cause),
                 Err(_) => {}
             }
             self.period = HEARTBEAT_PERIOD.max(self.backoff.pause());
@@ -152,7 +156,7 @@ impl HeartbeatStream {
         let stream = self.streams.get_mut(address).expect("opened above");
         let heartbeat = heartbeat(!std::mem::replace(&mut stream.is_complete, true));
         // There is room, since no heartbeat is under way. If the call has ended, the answer says so.
-        let _ = stream.sender.try_send(proto::OsdHeartbeat { takes_probes: true, ..heartbeat.into() });
+        let _ = stream.sender.try_send(heartbeat.into());
         stream.is_answer_owed = true;
         self.answer(address).await
     }
@@ -164,7 +168,11 @@ impl HeartbeatStream {
             Ok(Answer::Error(error)) => match ControlError::try_from(error) {
                 Ok(refusal) => {
                     stream.is_complete = false;
-                    return Err(refusal.into());
+                    return Err(match refusal {
+                        // Nothing else about the cluster's state makes a leader refuse a heartbeat so.
+                        ControlError::WrongState(why) => ControlClientError::NeedsFinish(why),
+                        refusal => refusal.into(),
+                    });
                 }
                 Err(source) => ControlClientError::Protocol { address: address.to_owned(), source },
             },

@@ -8,6 +8,7 @@ mod backoff;
 mod delegation;
 mod enrol;
 mod heartbeats;
+mod level;
 mod nodes;
 mod replacement;
 mod watch;
@@ -16,14 +17,14 @@ pub use backoff::Backoff;
 pub use delegation::{claimed_user, on_behalf_of, presented_ticket, with_current_user, with_ticket};
 pub use enrol::{Applicant, Joined};
 pub use heartbeats::{HEARTBEAT_PERIOD, HeartbeatStream};
+pub use level::LEVEL_HEADER;
 
-use crate::{
-    DialError, Interest, Machine, ProtoError, ReplyFuture, Security, Untrusted, if_understood, proto, resolver,
-};
+use crate::{DialError, Interest, Machine, ProtoError, ReplyFuture, Security, Untrusted, proto, resolver};
 use ashlar_trust::{Credentials, TrustError};
 use ashlar_types::control::{ControlError, ControlReply, ControlRequest, ListQuery};
 use ashlar_types::view::ClusterView;
-use ashlar_types::{BoxFuture, Revision};
+use ashlar_types::{BoxFuture, Level, Revision};
+use level::Obstacle;
 use nodes::{Link, Nodes};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -49,6 +50,9 @@ pub enum ControlClientError {
     /// [`ControlError::Rollback`]. Like an outage, and unlike a refusal, it says nothing about the request.
     #[error("{0}")]
     Rollback(String),
+    /// The cluster is below [`Level::OLDEST`]. The request had no effect, and is served after `ashlar upgrade finish`.
+    #[error("{0}")]
+    NeedsFinish(String),
     #[error("no metadata node could be reached within {} ms; tried {}", .waited.as_millis(), .tried.join(", "))]
     Unreachable { tried: Vec<String>, waited: Duration },
     /// Only for requests that must not be sent twice.
@@ -79,10 +83,19 @@ impl From<ControlError> for ControlClientError {
 }
 
 impl ControlClientError {
-    /// Whether the service was unreachable or overloaded, so that the same request may succeed later.
+    /// Whether the service was unreachable or overloaded, or waits for `ashlar upgrade finish`, so that the same request may succeed later.
     pub fn is_outage(&self) -> bool {
         use ControlClientError::{Broken, Refused, Unreachable};
-        matches!(self, Unreachable { .. } | Broken { .. } | Refused(ControlError::Undecided | ControlError::Busy))
+        self.needs_finish()
+            || matches!(
+                self,
+                Unreachable { .. } | Broken { .. } | Refused(ControlError::Undecided | ControlError::Busy)
+            )
+    }
+
+    /// Whether the cluster is below the oldest level at which this version serves, whichever release runs it.
+    pub fn needs_finish(&self) -> bool {
+        matches!(self, ControlClientError::NeedsFinish(_))
     }
 
     fn of_status(address: String, status: tonic::Status) -> ControlClientError {
@@ -155,14 +168,10 @@ impl ControlClient {
 
     /// A long list is read in pages, each within the limit.
     pub fn request_within(&self, request: ControlRequest, limit: Duration) -> ReplyFuture<'_> {
-        Box::pin(async move {
-            if let Some(query) = ListQuery::of(&request)
-                && let Some(all) = if_understood(self.list_within(query, limit).await)?
-            {
-                return Ok(all);
-            }
-            self.request_once(request, limit).await
-        })
+        match ListQuery::of(&request) {
+            Some(query) => Box::pin(self.list_within(query, limit)),
+            None => self.request_once(request, limit),
+        }
     }
 
     /// All items from the query's page on, as the reply of the unpaged list.
@@ -276,7 +285,7 @@ impl ControlClient {
     }
 
     /// Views from `from` on, for as long as the receiver lives: each is a difference for [`ClusterView::apply`]. Follows the
-    /// leader and reconnects by itself. Has to be called within a tokio runtime.
+    /// leader and reconnects by itself. It waits for a cluster below [`Level::OLDEST`], and logs why. Has to be called within a tokio runtime.
     pub fn watch(&self, from: Revision) -> mpsc::Receiver<ClusterView> {
         watch::start(self.nodes.clone(), from, self.interest)
     }
@@ -307,6 +316,22 @@ impl ControlClient {
             (address, Ok(link)) => (address, link),
             (address, Err(error)) => return self.on_unconnected(address, error),
         };
+        let needs_level = !request.is_served_at_any_level();
+        if needs_level {
+            let checked = tokio::select! {
+                biased;
+                checked = Box::pin(level::check(&self.nodes, &link)) => checked,
+                // Nothing has been sent that could not be repeated.
+                () = self.abandoned(&address, &link, true) => return Attempt::Again,
+            };
+            match checked {
+                Ok(()) => {}
+                Err(Obstacle::NotYet(refusal)) => return self.judge(address, Ok(Err(refusal)), true),
+                Err(Obstacle::OldRelease) => {
+                    return Attempt::Decided(Err(ControlClientError::NeedsFinish(level::OLD_RELEASE.to_owned())));
+                }
+            }
+        }
         let (mut client, is_repeatable) = (link.stub(), request.properties().is_repeatable);
         let message = proto::ControlRequest::from(request.clone());
         let answer = tokio::select! {
@@ -321,7 +346,13 @@ impl ControlClient {
         match answer {
             Ok(answer) => {
                 self.nodes.list_again(&client);
-                self.judge(address, answer.into_inner().try_into(), is_repeatable)
+                let is_too_old = needs_level && level::level_of(&answer).is_some_and(|level| level < Level::OLDEST);
+                match Result::<ControlReply, ControlError>::try_from(answer.into_inner()) {
+                    Ok(Err(ControlError::WrongState(why))) if is_too_old => {
+                        Attempt::Decided(Err(ControlClientError::NeedsFinish(why)))
+                    }
+                    answer => self.judge(address, answer, is_repeatable),
+                }
             }
             Err(status) => self.on_status(address, status, is_repeatable),
         }

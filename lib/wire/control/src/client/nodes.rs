@@ -11,7 +11,7 @@ use ashlar_trust::known_nodes;
 use ashlar_types::control::{ControlError, ControlReply, ControlRequest};
 use std::collections::BTreeMap;
 use std::net::IpAddr;
-use std::sync::atomic::AtomicU32;
+use std::sync::atomic::{AtomicBool, AtomicU32};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 use tokio::sync::Notify;
@@ -64,6 +64,8 @@ pub(super) struct Nodes {
     pub(super) distrusted: Notify,
     /// From the last answer to a heartbeat.
     pub(super) report_period_ms: AtomicU32,
+    /// Whether the cluster is known to be at a level that this version serves.
+    pub(super) is_level_checked: AtomicBool,
 }
 
 impl Nodes {
@@ -91,8 +93,8 @@ impl Nodes {
             listed: Instant::now(),
             standby_at: None,
         };
-        let (distrusted, report_period_ms) = Default::default();
-        Ok(Nodes { configured, known: Mutex::new(known), security, distrusted, report_period_ms })
+        let (distrusted, report_period_ms, is_level_checked) = Default::default();
+        Ok(Nodes { configured, known: Mutex::new(known), security, distrusted, report_period_ms, is_level_checked })
     }
 
     pub(super) fn addresses(&self) -> Vec<String> {
@@ -208,7 +210,7 @@ impl Nodes {
         }
     }
 
-    /// Asks a node for the list of all, in the background. If it doesn't lead, or is too old to know, all stays as it is.
+    /// Asks a node for the list of all, in the background. If it doesn't lead, all stays as it is.
     pub(super) fn list(self: &Arc<Self>, client: &Stub<Channel>) {
         self.lock().listed = Instant::now();
         let (nodes, mut client) = (self.clone(), client.clone());

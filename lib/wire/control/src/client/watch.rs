@@ -1,6 +1,7 @@
 //! Watching the view: one task that follows the leader for as long as somebody listens.
 
 use super::Backoff;
+use super::level::{OLD_RELEASE, is_too_old, log_wait};
 use super::nodes::{Link, Nodes};
 use crate::convert::{Received, Update};
 use crate::{Interest, proto};
@@ -23,6 +24,8 @@ struct Progress {
     from: Revision,
     seen: Position,
     received: Received,
+    /// The last cause of a wait that was logged.
+    logged: String,
 }
 
 pub(super) fn start(nodes: Arc<Nodes>, from: Revision, interest: Interest) -> mpsc::Receiver<ClusterView> {
@@ -30,7 +33,8 @@ pub(super) fn start(nodes: Arc<Nodes>, from: Revision, interest: Interest) -> mp
     // A watch learns an OSD's PGs only if it sees all of them.
     let interest = if from > Revision(0) && matches!(interest, Interest::Osd(_)) { Interest::All } else { interest };
     tokio::spawn(async move {
-        let mut progress = Progress { from, seen: Position::default(), received: Received::new(interest) };
+        let mut progress =
+            Progress { from, seen: Position::default(), received: Received::new(interest), logged: String::new() };
         let mut backoff = Backoff::default();
         while !sender.is_closed() {
             let began = Instant::now();
@@ -72,7 +76,7 @@ async fn receive(
     nodes: &Arc<Nodes>,
     address: &str,
     link: &Link,
-    Progress { from, seen, received }: &mut Progress,
+    Progress { from, seen, received, logged }: &mut Progress,
     sender: &mpsc::Sender<ClusterView>,
 ) {
     let mut client = link.stub();
@@ -93,7 +97,12 @@ async fn receive(
             proto::watch_item::Item::Error(error) => {
                 let leader = match ControlError::try_from(error) {
                     Ok(ControlError::NotLeader { leader }) => leader,
-                    _ => None,
+                    Ok(refusal) => {
+                        log_wait(logged, &refusal.to_string());
+                        // This node leads, so the next attempt goes to it too.
+                        return;
+                    }
+                    Err(_) => None,
                 };
                 return nodes.follow(address, leader);
             }
@@ -102,6 +111,9 @@ async fn receive(
         let Ok(update) = update else {
             return nodes.try_next(address);
         };
+        if is_too_old(&update.view) {
+            return log_wait(logged, OLD_RELEASE);
+        }
         // R14. Asking from the revision of such a view would skip changes once the current metadata is back.
         if !update.view.continues(*seen) {
             return nodes.try_next(address);

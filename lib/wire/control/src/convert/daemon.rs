@@ -4,11 +4,6 @@ use crate::proto;
 use ashlar_types::Level;
 use ashlar_types::daemon::{GatewayInfo, LevelReport};
 
-/// What the sender of a message supports. Programs of level 1 leave the field out.
-pub fn level_from_proto(level: u32) -> Level {
-    Level(level).max(Level::ONE)
-}
-
 impl From<LevelReport> for proto::LevelReport {
     fn from(report: LevelReport) -> Self {
         let daemon = |(name, level): (String, Option<Level>)| proto::level_report::Daemon {

@@ -24,8 +24,7 @@ mod split;
 mod view;
 mod wipe;
 
-pub use daemon::level_from_proto;
-pub use pending::{Announced, Encoded, Interest, compact_view};
+pub use pending::{Announced, Encoded, Interest};
 pub(crate) use pending::{Received, Update};
 pub use view::view_from_bytes;
 
@@ -102,7 +101,7 @@ fn pg_required(field: &'static str, pg: Option<proto::PgId>) -> Result<PgId, Pro
     required(field, pg).map(pg_from_proto)
 }
 
-/// A part of a reply in the tagged encoding. The default is empty, which is also what an older service sends.
+/// A part of a reply in the tagged encoding. The default is empty.
 fn part_to_proto<T: Serialize + Default + PartialEq>(part: &T) -> Vec<u8> {
     if tagged::is_default(part) { Vec::new() } else { tagged::encode(part) }
 }

@@ -29,7 +29,7 @@ pub(super) struct Runs(Vec<(PgId, u32)>);
 
 impl Runs {
     /// The PGs are sorted and belong to one pool.
-    fn encode(pgs: &[PgId]) -> Vec<u32> {
+    pub(super) fn encode(pgs: &[PgId]) -> Vec<u32> {
         let (mut numbers, mut end) = (Vec::from_iter(pgs.first().map(|pg| pg.pool.0)), 0);
         for run in pgs.chunk_by(|pg, next| pg.index + 1 == next.index) {
             let length = run.len() as u32;
@@ -40,10 +40,8 @@ impl Runs {
         numbers
     }
 
-    /// A sender uses one of the two forms.
-    pub(super) fn decode(listed: Vec<proto::PgId>, numbers: Vec<u32>) -> Result<Runs, ProtoError> {
-        let mut runs: Vec<_> = listed.into_iter().map(|pg| (super::pg_from_proto(pg), 1)).collect();
-        let (mut numbers, mut end) = (numbers.into_iter(), 0);
+    pub(super) fn decode(numbers: Vec<u32>) -> Result<Runs, ProtoError> {
+        let (mut runs, mut numbers, mut end) = (Vec::new(), numbers.into_iter(), 0);
         let pool = PoolId(numbers.next().unwrap_or(0));
         while let Some(number) = numbers.next() {
             let length = if number & 1 == 1 { super::required("the length of a run", numbers.next())? } else { 1 };
@@ -72,19 +70,7 @@ impl Runs {
     }
 }
 
-/// The view with runs in place of the lists of awaited PGs. Only programs of level 7 read them.
-pub fn compact_view(mut view: ClusterView) -> proto::ClusterView {
-    let awaited = view.barriers.iter_mut().map(|it| &mut it.pgs).chain(view.merges.iter_mut().map(|it| &mut it.pgs));
-    let runs: Vec<Vec<u32>> = awaited.map(|pgs| Runs::encode(&take(pgs))).collect();
-    let mut view = proto::ClusterView::from(view);
-    let fields = view.barriers.iter_mut().map(|it| &mut it.pg_runs);
-    for (field, runs) in fields.chain(view.merges.iter_mut().map(|it| &mut it.pg_runs)).zip(runs) {
-        *field = runs;
-    }
-    view
-}
-
-/// The leader's side of all watches: the last view, in its compact form.
+/// The leader's side of all watches: the last view.
 #[derive(Debug, Default)]
 pub struct Announced {
     barriers: BTreeMap<u64, proto::Barrier>,
@@ -105,7 +91,7 @@ pub struct Encoded {
 
 impl Announced {
     pub fn encode(&mut self, view: ClusterView) -> Encoded {
-        let mut view = compact_view(view);
+        let mut view = proto::ClusterView::from(view);
         let complete = proto::watch_item::Item::View(view.encode_to_vec().into());
         let (barriers, ended_barriers) = replace(&mut self.barriers, take(&mut view.barriers), |it| it.id);
         let (merges, ended_merges) = replace(&mut self.merges, take(&mut view.merges), |it| it.id);
@@ -140,8 +126,8 @@ pub(crate) struct Update {
 impl Update {
     pub(crate) fn decode(bytes: &[u8]) -> Result<Update, ProtoError> {
         let mut view = proto::ClusterView::decode(bytes).map_err(ProtoError::Decode)?;
-        let barrier_runs = view.barriers.iter_mut().map(|it| Runs::decode(take(&mut it.pgs), take(&mut it.pg_runs)));
-        let merge_runs = view.merges.iter_mut().map(|it| Runs::decode(take(&mut it.pgs), take(&mut it.pg_runs)));
+        let barrier_runs = view.barriers.iter_mut().map(|it| Runs::decode(take(&mut it.pg_runs)));
+        let merge_runs = view.merges.iter_mut().map(|it| Runs::decode(take(&mut it.pg_runs)));
         let barrier_runs = barrier_runs.collect::<Result<_, _>>()?;
         let merge_runs = merge_runs.collect::<Result<_, _>>()?;
         let ended = (take(&mut view.ended_barriers), take(&mut view.ended_merges));
@@ -234,7 +220,7 @@ mod tests {
         let encoded = leader.encode(view(2, &many));
         assert!(encoded.is_only_pending_work && bytes(&encoded.changes).len() < 100);
         assert_eq!(receive(&mut watcher, &encoded.changes), view(2, &many));
-        assert_eq!(ClusterView::try_from(compact_view(view(2, &many))), Ok(view(2, &many)));
+        assert_eq!(ClusterView::try_from(proto::ClusterView::from(view(2, &many))), Ok(view(2, &many)));
         assert!(!leader.encode(view(3, &many)).is_only_pending_work, "a new revision alone is meant for everybody");
         assert_eq!(receive(&mut watcher, &leader.encode(view(4, &[])).complete), view(4, &[]));
     }
@@ -259,7 +245,7 @@ mod tests {
     #[test]
     fn runs_that_are_cut_off_empty_or_huge_are_refused() {
         for numbers in [vec![1, 1], vec![1, 1, 0], vec![1, 1, u32::MAX], vec![1, u32::MAX - 1]] {
-            assert!(Runs::decode(Vec::new(), numbers.clone()).is_err(), "{numbers:?}");
+            assert!(Runs::decode(numbers.clone()).is_err(), "{numbers:?}");
         }
     }
 }

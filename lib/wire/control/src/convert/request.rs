@@ -642,7 +642,7 @@ impl From<OsdHeartbeat> for proto::OsdHeartbeat {
             view: h.view.0,
             layers: h.layers.into_iter().map(layer).collect(),
             perf: stages_to_proto(h.perf),
-            takes_probes: false,
+            takes_probes: true,
         }
     }
 }

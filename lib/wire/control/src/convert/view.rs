@@ -206,10 +206,10 @@ impl From<Barrier> for proto::Barrier {
             id: b.id,
             volume: b.volume.0,
             floor: Some(b.floor.into()),
-            pgs: b.pgs.into_iter().map(pg_to_proto).collect(),
+            pgs: Vec::new(),
             gone: ranges_to_proto(&b.gone),
             retire: ranges_to_proto(&b.retire),
-            pg_runs: Vec::new(),
+            pg_runs: Runs::encode(&b.pgs),
         }
     }
 }
@@ -221,7 +221,7 @@ impl TryFrom<proto::Barrier> for Barrier {
             id: b.id,
             volume: VolumeId(b.volume),
             floor: required("Barrier.floor", b.floor)?.into(),
-            pgs: Runs::decode(b.pgs, b.pg_runs)?.all(),
+            pgs: Runs::decode(b.pg_runs)?.all(),
             gone: ranges_from_proto(b.gone),
             retire: ranges_from_proto(b.retire),
         })
@@ -235,8 +235,8 @@ impl From<Merge> for proto::Merge {
             volume: m.volume.0,
             from: m.from.0,
             into: m.into.0,
-            pgs: m.pgs.into_iter().map(pg_to_proto).collect(),
-            pg_runs: Vec::new(),
+            pgs: Vec::new(),
+            pg_runs: Runs::encode(&m.pgs),
             runs_degraded: m.runs_degraded,
             is_stalled: m.is_stalled,
         }
@@ -246,7 +246,7 @@ impl From<Merge> for proto::Merge {
 impl TryFrom<proto::Merge> for Merge {
     type Error = ProtoError;
     fn try_from(m: proto::Merge) -> Result<Self, ProtoError> {
-        let pgs = Runs::decode(m.pgs, m.pg_runs)?.all();
+        let pgs = Runs::decode(m.pg_runs)?.all();
         let merge = Merge::new(m.id, VolumeId(m.volume), LayerId(m.from), LayerId(m.into), pgs);
         Ok(Merge { runs_degraded: m.runs_degraded, is_stalled: m.is_stalled, ..merge })
     }
