@@ -16,7 +16,7 @@ use super::members::{self, Members};
 use super::{MetadataNode, NodeAction, NodeError, SnapshotRecord};
 use crate::state::{ClusterState, Command, FormatError};
 use ashlar_types::control::{ControlError, ControlReply, ControlRequest, MdsNode};
-use ashlar_types::{Level, MdsId, Tick};
+use ashlar_types::{MdsId, Tick};
 use raft::eraftpb::{ConfChangeV2, Entry, Message, MessageType, Snapshot};
 use raft_prost::Message as _;
 use std::collections::{BTreeMap, BTreeSet};
@@ -46,7 +46,7 @@ pub(super) struct Group {
     ticks: u64,
     /// When something came from them last.
     heard: BTreeMap<MdsId, u64>,
-    /// The addresses that their last messages named. Older programs name none.
+    /// The addresses that their last messages named.
     senders: BTreeMap<MdsId, String>,
     split: split::Split,
     /// The tick at which this node last saw the leader change.
@@ -176,8 +176,7 @@ impl MetadataNode {
     pub(super) fn read_snapshot(&self, snapshot: &Snapshot) -> Result<SnapshotRecord, FormatError> {
         let metadata = snapshot.get_metadata();
         let (members, state) = members::unpack(&snapshot.data)?;
-        let of_old = || Members::without_addresses(metadata.get_conf_state().voters.iter().map(|id| MdsId(*id)));
-        let members = members.unwrap_or_else(of_old).with_addresses(&self.config.peers);
+        let members = members.with_addresses(&self.config.peers);
         Ok(SnapshotRecord { index: metadata.index, term: metadata.term, members, data: state.to_vec().into() })
     }
 
@@ -229,7 +228,7 @@ impl MetadataNode {
     /// What the leader changes without being asked.
     fn next_change(&self) -> Option<ConfChangeV2> {
         let members = &self.group.members;
-        if self.is_changing() {
+        if self.is_changing() || self.needs_finish() {
             return None;
         }
         if members.is_joint() {
@@ -306,7 +305,7 @@ impl MetadataNode {
             ControlRequest::MdsLead { node } => self.judge_lead(*node),
             _ => return self.reply(id, Ok(ControlReply::MdsNodes(self.nodes())), actions),
         };
-        if matches!(step, Ok(Step::Change(_) | Step::Remove(..))) && self.state.level() >= Level::TWO {
+        if matches!(step, Ok(Step::Change(_) | Step::Remove(..))) {
             // Raft's own entry has no room for the audit trail's. As a command the request changes nothing.
             let entry = self.log_entry(Command::Request(request.clone()), &self.requests.caller);
             // Dropped only where the change is too.
@@ -490,7 +489,7 @@ impl MetadataNode {
         if !self.group.ticks.is_multiple_of(period) {
             return;
         }
-        for to in nodes.into_iter().filter(|node| *node != self.config.id) {
+        for to in nodes.into_iter().filter(|node| *node != self.config.id && !self.is_too_old(*node)) {
             let msg_type = MessageType::MsgHeartbeatResponse.into();
             let message = Message { msg_type, from: self.config.id.0, to: to.0, ..Message::default() };
             actions.push(NodeAction::Send { to, bytes: message.encode_to_vec() });

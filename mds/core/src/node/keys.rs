@@ -61,11 +61,6 @@ impl MetadataNode {
     }
 
     fn next_keys(&self) -> Result<Command, ControlError> {
-        if self.state.level() < Level::TWO {
-            return Err(ControlError::WrongState(
-                "signed capabilities require level 2; finish the upgrade first".into(),
-            ));
-        }
         let entropy = self.rotation.entropy.ok_or(ControlError::Busy)?;
         let key = |number: u64| ashlar_wire::derive_key(&entropy, &number.to_le_bytes());
         Ok(Command::KeysRotate(match self.state.keys() {

@@ -21,7 +21,7 @@ impl MetadataNode {
                 if message.commit > log.committed && !log.match_term(message.commit, message.term) =>
             {
                 message.commit = log.committed;
-                // Raft never rejects a heartbeat, and older programs ignore the flag.
+                // Raft never rejects a heartbeat, so the flag is free.
                 let msg_type = MessageType::MsgHeartbeatResponse.into();
                 let (from, to, term) = (message.to, message.from, message.term);
                 let rejection = Message { msg_type, from, to, term, reject: true, ..Message::default() };
@@ -44,7 +44,7 @@ impl MetadataNode {
                 // Raft gives term 0 for an entry that was compacted.
                 let lost = committed.find(|(index, term)| log.term(*index).is_ok_and(|own| own != 0 && own != *term));
                 let Some((index, _)) = lost else { return true };
-                // A leader that compares histories halts when this node tells it. Another cannot be told.
+                // A leader halts when this node tells it. One whose history has no era yet cannot be told.
                 if Origin::of(message).is_some_and(|origin| !origin.position.is_none()) {
                     self.on_other_history(MdsId(message.from));
                 } else {
@@ -52,7 +52,7 @@ impl MetadataNode {
                 }
                 false
             }
-            // An older program answers so where this one stops with `LeaderOlder`.
+            // Raft would take a follower whose log is of another history for one that has entries which this node lacks.
             MessageType::MsgAppendResponse if message.term == self.term() => message.index <= log.last_index(),
             // A witness that was rolled back would elect the site that asks first, although the other has gone on.
             MessageType::MsgRequestVote | MessageType::MsgRequestPreVote

@@ -46,7 +46,7 @@ impl Members {
         Members { nodes: nodes.iter().map(voter).collect(), removed: BTreeSet::new() }
     }
 
-    /// As older programs kept them: by their ids alone.
+    /// As version 1 of the daemon's store keeps them: by their ids alone.
     pub fn without_addresses(voters: impl IntoIterator<Item = MdsId>) -> Members {
         Members::voting(&voters.into_iter().map(|id| (id, String::new())).collect())
     }
@@ -214,24 +214,20 @@ pub(super) fn ending() -> ConfChangeV2 {
     ConfChangeV2::default()
 }
 
-/// A snapshot on its way to another node: the length of the members in 4 bytes, big-endian, the members, and the state. Programs that knew no
-/// changes of members send the state alone, which begins otherwise.
+/// A snapshot on its way to another node: the length of the members in 4 bytes, big-endian, the members, and the state.
 pub(super) fn pack(members: &Members, state: &[u8]) -> Vec<u8> {
     let members = members.encode();
     let length = u32::try_from(members.len()).expect("a few nodes, and the ids of those before them");
     [&length.to_be_bytes(), members.as_slice(), state].concat()
 }
 
-/// The members, where they are told, and the state.
-pub(super) fn unpack(bytes: &[u8]) -> Result<(Option<Members>, &[u8]), FormatError> {
-    if bytes.starts_with(b"AS") {
-        return Ok((None, bytes));
-    }
+/// The members and the state.
+pub(super) fn unpack(bytes: &[u8]) -> Result<(Members, &[u8]), FormatError> {
     let short = || FormatError::Short { what: WHAT, len: bytes.len() };
     let (length, rest) = bytes.split_first_chunk::<4>().ok_or_else(short)?;
     let length = usize::try_from(u32::from_be_bytes(*length)).map_err(|_| short())?;
     let (members, state) = rest.split_at_checked(length).ok_or_else(short)?;
-    Ok((Some(Members::decode(members)?), state))
+    Ok((Members::decode(members)?, state))
 }
 
 #[cfg(test)]
@@ -289,8 +285,7 @@ mod tests {
     fn a_packed_snapshot_is_read_whole_or_not_at_all() {
         let members = group(1..=3);
         let packed = pack(&members, b"ASstate");
-        assert_eq!(unpack(&packed), Ok((Some(members), b"ASstate".as_slice())));
-        assert_eq!(unpack(b"ASold"), Ok((None, b"ASold".as_slice())));
+        assert_eq!(unpack(&packed), Ok((members, b"ASstate".as_slice())));
         for length in 0..packed.len() - b"ASstate".len() {
             assert!(unpack(&packed[..length]).is_err(), "{length} bytes");
         }

@@ -5,7 +5,7 @@
 
 use super::MetadataNode;
 use crate::state::{Command, MergeReview};
-use ashlar_types::{Duration, LayerId, Level, Tick, VolumeId};
+use ashlar_types::{Duration, LayerId, Tick, VolumeId};
 use std::collections::{BTreeMap, BTreeSet};
 
 const REVIEW_INTERVAL: Duration = Duration::from_millis(200);
@@ -29,7 +29,7 @@ pub(super) struct MergeReviews {
 impl MetadataNode {
     pub(super) fn review_merges(&mut self) -> Option<Command> {
         let now = self.detector.ran();
-        if self.state.level() < Level::SIX || now < self.merge_reviews.review_at || !self.knows_layer_sizes() {
+        if now < self.merge_reviews.review_at || !self.knows_layer_sizes() {
             return None;
         }
         self.merge_reviews.review_at = now + REVIEW_INTERVAL;

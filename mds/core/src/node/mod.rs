@@ -5,7 +5,7 @@
 //! N3: the failure detector lives in the leader's memory; a new leader gives every OSD a full grace period.
 //! N4: same configuration, durable state and events, same actions. Raft draws election timeouts at random; they are set
 //! after each step to a function of {seed, id, term}.
-//! Disk: durable.rs. Requests: requests.rs. Raft's Ready cycle: ready.rs. Detector: detector.rs. What moves: balance.rs. Jobs: work.rs, room.rs. What expires: bin.rs. Barriers and merges: passes.rs. Delays: slack.rs. Sums: ledger.rs. Bulk reads: reader.rs. The group's own nodes: members.rs, group.rs. Gateways and levels: roster.rs. Rollbacks: witnesses.rs, lost_log.rs.
+//! Disk: durable.rs. Requests: requests.rs. Raft's Ready cycle: ready.rs. Detector: detector.rs. What moves: balance.rs. Jobs: work.rs, room.rs. What expires: bin.rs. Barriers and merges: passes.rs. Delays: slack.rs. Sums: ledger.rs. Bulk reads: reader.rs. The group's own nodes: members.rs, group.rs. Gateways and the levels of daemons: roster.rs. Upgrades: level.rs. Rollbacks: witnesses.rs, lost_log.rs.
 
 mod balance;
 mod bin;
@@ -18,6 +18,7 @@ mod group;
 mod idle;
 mod keys;
 mod ledger;
+mod level;
 mod locality;
 mod lock_clock;
 mod lost_log;
@@ -84,6 +85,8 @@ pub enum NodeEvent {
     PeerLevel { peer: MdsId, level: Level },
     /// The same of an OSD's stream of heartbeats.
     OsdLevel { osd: OsdId, boot: BootId, level: Level },
+    /// A leader has reported that the cluster is at [`Level::OLDEST`] or above, so this node merely lacks the raise (U4).
+    RaiseReported,
     /// Seconds since 1970, about each second. Only what expires and what is stamped depends on it, nothing of the protocol; it may jump.
     WallClock { unix: u64 },
     /// Sent once a second, with the milliseconds since 1970: the leader records what has changed in the cluster.
@@ -295,6 +298,7 @@ impl MetadataNode {
             NodeEvent::RequestBy { id, request, by } => self.on_request(now, id, request, by, actions),
             NodeEvent::PeerLevel { peer, level } => self.on_peer_level(peer, level),
             NodeEvent::OsdLevel { osd, boot, level } => self.on_osd_level(osd, boot, level),
+            NodeEvent::RaiseReported => self.roster.is_raise_reported = true,
             NodeEvent::Entropy(entropy) => self.rotation.entropy = Some(entropy),
             NodeEvent::WallClock { unix } => {
                 self.on_wall_clock(unix);
@@ -409,6 +413,10 @@ impl MetadataNode {
         let span = if std::mem::take(&mut self.lateness.is_deaf) { Duration::ZERO } else { self.config.tick };
         self.requests.expire(now, actions);
         self.retry_snapshots();
+        // U3. The detector's time stands still too, so after the raise every OSD has a full grace period (N3).
+        if self.needs_finish() {
+            return self.on_group_tick(now, actions);
+        }
         self.on_key_tick(now);
         self.advance_locks(now);
         self.on_group_tick(now, actions);
@@ -441,7 +449,11 @@ impl MetadataNode {
             return;
         };
         let is_addressed = message.from == from.0 && message.to == self.config.id.0;
-        if !is_addressed || !self.admits(from, &message, actions) || !self.check_for_lost_log(&mut message, actions) {
+        if !is_addressed
+            || !self.admits_program_of(from)
+            || !self.admits(from, &message, actions)
+            || !self.check_for_lost_log(&mut message, actions)
+        {
             return;
         }
         self.take_heartbeat_stamp(&mut message);

@@ -16,7 +16,7 @@ use ashlar_types::monitoring::{
     ActivityReport, CERTIFICATES_MAX, DaemonId, DaemonKind, DaemonReport, DaemonStatus, MediaErrors, MonitorStatus,
     PathReport,
 };
-use ashlar_types::{BootId, Duration, Level, MdsId, OsdId, Tick};
+use ashlar_types::{BootId, Duration, MdsId, OsdId, Tick};
 use std::collections::{BTreeMap, VecDeque};
 
 const API_INSTANCES_MAX: usize = 1024;
@@ -198,14 +198,14 @@ impl MetadataNode {
         )))
     }
 
-    /// Returns `None` if the request has to go through the log.
-    pub(super) fn on_daemon_forget(&mut self, id: &DaemonId) -> Option<Result<ControlReply, ControlError>> {
-        let heard = self.monitor.heard.get(id).filter(|_| registry::is_front_end(id))?;
+    /// Drops the daemon's last report. The request then goes through the log, which drops its record.
+    pub(super) fn on_daemon_forget(&mut self, id: &DaemonId) -> Result<(), ControlError> {
+        let Some(heard) = self.monitor.heard.get(id).filter(|_| registry::is_front_end(id)) else { return Ok(()) };
         if !heard.report.is_stopping && self.detector.ran() - heard.at < REPORT_OVERDUE {
-            return Some(Err(ControlError::WrongState(format!("cannot forget {id}: it is running; stop it first"))));
+            return Err(ControlError::WrongState(format!("cannot forget {id}: it is running; stop it first")));
         }
         self.monitor.heard.remove(id);
-        (self.state.level() < Level::FIVE).then(|| Ok(ControlReply::Done { revision: self.state.view_revision() }))
+        Ok(())
     }
 
     pub(super) fn monitor_status(&mut self, now: Tick) -> Result<ControlReply, ControlError> {

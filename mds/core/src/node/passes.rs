@@ -7,7 +7,7 @@
 use super::MetadataNode;
 use crate::state::{ClusterState, Command};
 use ashlar_types::control::{ControlError, ControlReply, ControlRequest, Pass, PassReport, control_delay};
-use ashlar_types::{Duration, Level, PgId, Tick};
+use ashlar_types::{Duration, PgId, Tick};
 use std::collections::{BTreeMap, VecDeque};
 
 /// Without a new PG for this long, some OSD is late. The others' reports are then committed, so that they outlive this
@@ -27,7 +27,7 @@ const YOUNG_BARRIERS_MAX: usize = 512;
 const YOUNG_FOR: Duration = Duration::from_millis(10_000);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Subject {
+enum Subject {
     Barrier(u64),
     Merge(u64),
 }
@@ -71,17 +71,6 @@ impl Reports {
 }
 
 impl MetadataNode {
-    pub(super) fn on_passed(&mut self, subject: Subject, pgs: &[PgId]) -> Result<ControlReply, ControlError> {
-        if let Subject::Merge(_) = subject {
-            // R18
-            self.check_current()?;
-        }
-        if self.collect(subject, pgs) {
-            self.propose_passed(&[subject]);
-        }
-        Ok(ControlReply::Done { revision: self.state.view_revision() })
-    }
-
     /// R24: all that a report completes goes into one log entry.
     pub(super) fn on_pass_report(&mut self, report: &PassReport) -> Result<ControlReply, ControlError> {
         // R18
@@ -135,7 +124,7 @@ impl MetadataNode {
     }
 
     fn propose_passed(&mut self, subjects: &[Subject]) {
-        let (now, is_shared) = (self.detector.ran(), self.state.level() >= Level::SEVEN);
+        let now = self.detector.ran();
         let (mut barriers, mut merges, mut named) = (Vec::new(), Vec::new(), 0);
         for (at, subject) in subjects.iter().enumerate() {
             let reports = self.passes.reports.get_mut(subject).expect("the caller has found it");
@@ -144,14 +133,10 @@ impl MetadataNode {
             named += pgs.len();
             match *subject {
                 _ if pgs.is_empty() => {}
-                Subject::Barrier(id) if is_shared => barriers.push((id, pgs)),
-                Subject::Merge(id) if is_shared => merges.push((id, pgs)),
-                Subject::Barrier(barrier) => {
-                    self.propose_own(Command::Request(ControlRequest::BarrierPassed { barrier, pgs }))
-                }
-                Subject::Merge(merge) => self.propose_own(Command::Request(ControlRequest::MergeDone { merge, pgs })),
+                Subject::Barrier(id) => barriers.push((id, pgs)),
+                Subject::Merge(id) => merges.push((id, pgs)),
             }
-            if is_shared && named > 0 && (named >= PGS_PER_ENTRY_MAX || at + 1 == subjects.len()) {
+            if named > 0 && (named >= PGS_PER_ENTRY_MAX || at + 1 == subjects.len()) {
                 let [barriers, merges] = [&mut barriers, &mut merges].map(|passed| Pass::group(passed.drain(..)));
                 self.propose_own(Command::Request(ControlRequest::Passed(Box::new(PassReport { barriers, merges }))));
                 named = 0;

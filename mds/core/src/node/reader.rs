@@ -4,7 +4,6 @@
 
 use super::{MetadataNode, NodeEvent};
 use crate::state::{ClusterState, Command};
-use ashlar_types::Level;
 use ashlar_types::control::{ControlRequest, ListKind};
 
 const SHORT_PAGE_MAX: u32 = 64;
@@ -32,10 +31,6 @@ pub struct Reader {
 }
 
 impl Reader {
-    pub fn level(&self) -> Level {
-        self.state.level()
-    }
-
     /// Returns the event that the node has to get, if any.
     pub fn step(&mut self, task: ReaderTask) -> Option<NodeEvent> {
         match task {

@@ -33,12 +33,14 @@ pub(super) struct DiskQueue {
     pub(super) snapshot_waits: BTreeMap<MdsId, u32>,
     /// Whether the reader is encoding a snapshot.
     is_encoding: bool,
+    /// The last applied entry that raised the level (U5).
+    raised_at: u64,
 }
 
 impl DiskQueue {
     pub(super) fn new(applied: u64, hard_state: HardState) -> DiskQueue {
         let (queue, snapshot_waits) = Default::default();
-        DiskQueue { queue, last_token: 0, hard_state, applied, snapshot_waits, is_encoding: false }
+        DiskQueue { queue, last_token: 0, hard_state, applied, snapshot_waits, is_encoding: false, raised_at: 0 }
     }
 
     fn next_token(&mut self) -> u64 {
@@ -126,7 +128,9 @@ impl MetadataNode {
             self.on_leadership(actions);
         }
         self.apply(committed, actions);
-        self.begin_era();
+        if !self.needs_finish() {
+            self.begin_era();
+        }
         self.tell_applied();
         self.on_read_states(reads, actions);
     }
@@ -147,7 +151,8 @@ impl MetadataNode {
 
     pub(super) fn send(&self, messages: Vec<Message>, actions: &mut Vec<NodeAction>) {
         let origin = Origin { position: self.state.position(), address: &self.config.peers[&self.config.id] };
-        for mut message in messages {
+        // U4
+        for mut message in messages.into_iter().filter(|message| !self.is_too_old(MdsId(message.to))) {
             self.stamp_heartbeat(&mut message);
             origin.attach_to(&mut message);
             let to = MdsId(message.to);
@@ -185,7 +190,12 @@ impl MetadataNode {
             actions
                 .push(NodeAction::Reader(ReaderTask::Apply { index: entry.index, command: Box::new(command.clone()) }));
         }
-        Ok(Some(self.state.apply(entry.index, command)))
+        let level = self.state.level();
+        let result = self.state.apply(entry.index, command);
+        if self.state.level() > level {
+            self.disk.raised_at = entry.index;
+        }
+        Ok(Some(result))
     }
 
     /// Raft takes an index as applied only once it is durable here as well.
@@ -217,8 +227,11 @@ impl MetadataNode {
         let log = self.raft.store();
         // G5. The node encodes this snapshot itself, since the next step of the change waits for it.
         let has_new_members = log.members() != self.members();
-        if index != self.disk.applied || !(has_new_members || log.is_snapshot_due(index, self.config.snapshot_entries))
-        {
+        let is_due = has_new_members
+            || self.has_unsaved_raise(index)
+            || log.is_snapshot_due(index, self.config.snapshot_entries);
+        // U3
+        if index != self.disk.applied || !is_due || self.needs_finish() {
             return;
         }
         if has_new_members || !self.has_reader {
@@ -226,6 +239,11 @@ impl MetadataNode {
         } else if !std::mem::replace(&mut self.disk.is_encoding, true) {
             actions.push(NodeAction::Reader(ReaderTask::Snapshot { index }));
         }
+    }
+
+    /// Whether a snapshot at `index` would be the first to contain the last raise (U5).
+    fn has_unsaved_raise(&self, index: u64) -> bool {
+        (self.raft.store().snapshot_index() + 1..=index).contains(&self.disk.raised_at)
     }
 
     pub(super) fn on_snapshot_encoded(&mut self, index: u64, data: Vec<u8>, actions: &mut Vec<NodeAction>) {
@@ -241,7 +259,9 @@ impl MetadataNode {
     fn save_snapshot(&mut self, index: u64, data: Vec<u8>, actions: &mut Vec<NodeAction>) {
         let term = raft::Storage::term(self.raft.store(), index).expect("an applied entry is in the log");
         let snapshot = SnapshotRecord { index, term, members: self.members().clone(), data: data.into() };
-        let keep = self.raft.mut_store().compact(snapshot.clone(), self.config.log_entries_kept);
+        // U5: a follower that lacks the raise gets this snapshot, and not the entries of the lower level.
+        let kept = if self.has_unsaved_raise(index) { 0 } else { self.config.log_entries_kept };
+        let keep = self.raft.mut_store().compact(snapshot.clone(), kept);
         let token = self.persist(Some(snapshot), keep, Vec::new(), actions);
         self.disk.queue.push_back(InFlight { token: Some(token), number: None, messages: Vec::new() });
         self.group.on_saving(token);

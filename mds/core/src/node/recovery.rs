@@ -6,7 +6,7 @@ use super::MetadataNode;
 use crate::state::{Command, FAULTS_MAX};
 use ashlar_types::control::{ControlError, ControlReply, ControlRequest};
 use ashlar_types::recovery::{Fault, RecoveryStatus};
-use ashlar_types::{Duration, JobId, Level, OsdId, Revision, Tick};
+use ashlar_types::{Duration, JobId, OsdId, Revision, Tick};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// An OSD that has missed two heartbeats may be dead or hung, which is the detector's business.
@@ -50,9 +50,6 @@ impl MetadataNode {
     }
 
     fn note_reports(&mut self, osds: &[OsdId], fault: Fault) {
-        if self.state.level() < Level::TWO {
-            return;
-        }
         for osd in osds.iter().copied().take(FAULTS_MAX - self.recovery.reported.len()) {
             // A gateway has waited long already, and is helped by another primary either way.
             let counts = fault == Fault::CutFromGateway || self.detector.was_heard_within(osd, HEARD_LATELY);

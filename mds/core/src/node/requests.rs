@@ -1,13 +1,12 @@
 //! Requests on their way to an answer. See N2 in mod.rs.
 
 use super::ledger::Listed;
-use super::passes::Subject;
 use super::{MetadataNode, NodeAction, ReaderTask, is_bulk_read};
 use crate::state::{Command, check_monitoring_texts};
 use ashlar_types::control::{ControlError, ControlReply, ControlRequest, Handling, OsdHeartbeat, ServiceStatus};
 use ashlar_types::operations::Settings;
 use ashlar_types::scrub::ScrubReport;
-use ashlar_types::{Level, MdsId, Tick};
+use ashlar_types::{MdsId, Tick};
 use raft::eraftpb::EntryType;
 use raft::{GetEntriesContext, ReadState};
 use std::collections::{BTreeMap, VecDeque};
@@ -59,6 +58,11 @@ impl Requests {
         }
     }
 
+    /// The entry at `index` gets no reply of its own.
+    pub(super) fn forget_write(&mut self, index: u64) {
+        self.writes.remove(&index);
+    }
+
     fn take_reads(&mut self) -> Vec<Read> {
         let mut reads = std::mem::take(&mut self.new_reads);
         reads.extend(std::mem::take(&mut self.asked_reads).into_values().flatten());
@@ -90,7 +94,7 @@ impl MetadataNode {
         actions: &mut Vec<NodeAction>,
     ) {
         self.requests.caller = by;
-        if let Err(refusal) = self.check_not_halted(&request) {
+        if let Err(refusal) = self.check_served(&request).and_then(|()| self.check_not_halted(&request)) {
             return self.reply(id, Err(refusal), actions);
         }
         if let Some(result) = self.on_report(&request) {
@@ -142,13 +146,12 @@ impl MetadataNode {
         let deadline = now + self.config.request_timeout;
         match request {
             ControlRequest::JobTake { gateway, boot, shrinks_only } => {
-                self.on_gateway_asks(now, &gateway);
                 return self.on_job_take(id, (gateway, boot), shrinks_only, deadline, actions);
             }
             ControlRequest::RegisterGateway { ref gateway, .. } | ControlRequest::GatewayRemove { ref gateway } => {
                 self.forget_gateway_process(gateway);
             }
-            ControlRequest::PoolCreate { spec, code: None } if self.state.level() >= Level::TWO || spec.has_rule() => {
+            ControlRequest::PoolCreate { spec, code: None } => {
                 let mut plan = self.state.plan_pool(*spec);
                 if let Ok(Command::PoolPlaced { members, .. }) = &mut plan {
                     members.truncate(self.config.first_pgs_max);
@@ -166,8 +169,8 @@ impl MetadataNode {
             }
             ControlRequest::MediaErrorsClear { .. } => self.store_reports(now),
             ControlRequest::ScrubCancel { ref target } => self.postpone_scrubs(target),
-            ControlRequest::LevelRaise { level, .. } if let Some(found) = self.certificates_change(level) => {
-                return self.propose_raise(id, request, &found, deadline, actions);
+            ControlRequest::LevelRaise { level, .. } => {
+                return self.propose_raise(id, level, request, deadline, actions);
             }
             ControlRequest::KeysRotate => return self.on_keys_rotate(id, deadline, actions),
             ControlRequest::BinPurgeExpired { volume, secure } => {
@@ -206,8 +209,6 @@ impl MetadataNode {
             R::SpaceUse { volume: None } => self.space_use(Listed::None).map(ControlReply::Space),
             R::SpaceUse { volume: Some(name) } => self.space_use(Listed::One(name)).map(ControlReply::Space),
             R::SpaceUseOfAll => self.space_use(Listed::All).map(ControlReply::Space),
-            R::BarrierPassed { barrier, pgs } => self.on_passed(Subject::Barrier(*barrier), pgs),
-            R::MergeDone { merge, pgs } => self.on_passed(Subject::Merge(*merge), pgs),
             R::Passed(report) => self.on_pass_report(report),
             R::Summary => self.summary(),
             R::SnapshotKeep { volume, .. } if self.lacks_room_for_undo(volume) => {
@@ -225,7 +226,7 @@ impl MetadataNode {
             R::GatewayList => self.gateways(now).map(ControlReply::Gateways),
             R::MonitorStatus => self.monitor_status(now),
             R::LoadStatus { volumes_max, volume } => Ok(ControlReply::Load(self.load_status(*volumes_max, *volume))),
-            R::DaemonForget { daemon } => self.on_daemon_forget(daemon)?,
+            R::DaemonForget { daemon } => Err(self.on_daemon_forget(daemon).err()?),
             R::DutyTake { duty, holder, seconds } => {
                 let revision = self.state.view_revision();
                 self.duties.take(now, duty, holder, *seconds).map(|()| ControlReply::Done { revision })
@@ -237,24 +238,6 @@ impl MetadataNode {
             R::LevelRaise { level, force } => Err(self.check_raise(now, *level, *force).err()?),
             _ => return None,
         })
-    }
-
-    /// Logs `then` right behind the raise, and answers once it is applied: TLS is on when `upgrade finish` returns. If
-    /// it is lost, the next leader proposes it.
-    fn propose_raise(
-        &mut self,
-        id: u64,
-        raise: ControlRequest,
-        then: &Command,
-        deadline: Tick,
-        actions: &mut Vec<NodeAction>,
-    ) {
-        let index = self.raft.raft.raft_log.last_index() + 1;
-        self.propose(id, Command::Request(raise), deadline, actions);
-        if self.raft.raft.raft_log.last_index() == index && self.raft.propose(Vec::new(), then.encode()).is_ok() {
-            self.requests.writes.remove(&index);
-            self.await_entry(id, deadline, actions);
-        }
     }
 
     fn propose_pool(
@@ -280,21 +263,19 @@ impl MetadataNode {
             Command::Request(ControlRequest::LevelRaise { level, .. }) => *level,
             _ => self.state.level(),
         };
-        match command.level() {
-            needed if needed > level => Err(ControlError::WrongState(format!(
+        let needed = command.level();
+        if needed > level {
+            return Err(ControlError::WrongState(format!(
                 "this needs {needed}, and the cluster is at {level}; upgrade all daemons, then run `ashlar upgrade \
                  finish`"
-            ))),
-            _ if level >= Level::TWO => {
-                let seed = self.seed_for(&command);
-                let mut command = command.audited(self.wall.unix.unwrap_or(0), by);
-                if let Some(seed) = seed {
-                    command = Command::Seeded { seed, command: Box::new(command) };
-                }
-                Ok(command.encode_at(self.state.level()))
-            }
-            _ => Ok(command.encode()),
+            )));
         }
+        let seed = self.seed_for(&command);
+        let mut command = command.audited(self.wall.unix.unwrap_or(0), by);
+        if let Some(seed) = seed {
+            command = Command::Seeded { seed, command: Box::new(command) };
+        }
+        Ok(command.encode())
     }
 
     /// A new random number for a command that may create volumes. The seed of the era would not do for a virtual
@@ -310,7 +291,7 @@ impl MetadataNode {
             request,
             R::VolumeCreate { .. } | R::VolumeClone { .. } | R::Encrypt(_) | R::MirrorChange(_) | R::SourceImport(_)
         );
-        let entropy = self.rotation.entropy.filter(|_| may_create && self.state.level() >= Level::SIX)?;
+        let entropy = self.rotation.entropy.filter(|_| may_create)?;
         let label = format!("volumes {} {}", self.term(), self.raft.raft.raft_log.last_index());
         ashlar_wire::derive_key(&entropy, label.as_bytes()).0.first_chunk().copied().map(u64::from_le_bytes)
     }
@@ -371,7 +352,7 @@ impl MetadataNode {
 
     /// What the leader finds by itself; nobody waits for the answer.
     pub(super) fn propose_own(&mut self, command: Command) {
-        if self.halted_by().is_some() {
+        if self.halted_by().is_some() || self.needs_finish() {
             return;
         }
         // What the cluster's level does not know is left undone.

@@ -2,9 +2,8 @@
 
 use super::MetadataNode;
 use crate::state::Command;
-use ashlar_types::control::ControlRequest;
+use ashlar_types::PgId;
 use ashlar_types::scrub::ScrubTarget;
-use ashlar_types::{Level, PgId};
 use std::collections::BTreeMap;
 
 /// Each look goes through all PGs, so large clusters are looked at less often.
@@ -14,7 +13,6 @@ const POSTPONED_SECONDS: u64 = 12 * 60 * 60;
 
 #[derive(Debug, Default)]
 pub(super) struct Scrubs {
-    first_look: Option<u64>,
     last_look: u64,
     /// When the scrubs of these PGs were cancelled.
     cancelled: BTreeMap<PgId, u64>,
@@ -28,18 +26,8 @@ impl MetadataNode {
         }
         self.scrubs.last_look = now;
         self.scrubs.cancelled.retain(|_, at| now.abs_diff(*at) < POSTPONED_SECONDS);
-        let is_stored = self.state.level() >= Level::SIX;
-        let first_look = *self.scrubs.first_look.get_or_insert(now);
-        let since = if is_stored { now } else { self.state.monitoring().since.unwrap_or(first_look) };
-        let pgs = self.state.scrubs_due(now, since, |pg| self.scrubs.cancelled.contains_key(&pg));
-        if !is_stored {
-            for (pg, deep) in pgs {
-                self.propose_own(Command::Request(ControlRequest::ScrubStart {
-                    target: ScrubTarget::Pgs(vec![pg]),
-                    deep,
-                }));
-            }
-        } else if !pgs.is_empty() || self.state.pools_without_scrub_schedule(now).next().is_some() {
+        let pgs = self.state.scrubs_due(now, now, |pg| self.scrubs.cancelled.contains_key(&pg));
+        if !pgs.is_empty() || self.state.pools_without_scrub_schedule(now).next().is_some() {
             self.propose_own(Command::ScrubsSchedule { now, pgs });
         }
     }

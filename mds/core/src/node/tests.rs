@@ -3,7 +3,7 @@
 use super::*;
 use crate::state::Command;
 use ashlar_types::ClusterId;
-use ashlar_types::control::{AttachMode, Provision};
+use ashlar_types::control::{AttachMode, Pass, PassReport, Provision};
 use ashlar_types::job::JobState;
 use raft::eraftpb::MessageType;
 use std::collections::BTreeMap;
@@ -81,11 +81,11 @@ fn a_snapshot_that_is_not_readable_is_not_taken() {
     let mut message =
         Message { msg_type: MessageType::MsgSnapshot.into(), from: 2, to: 1, term: 3, ..Message::default() };
     let snapshot = message.mut_snapshot();
-    snapshot.data = ClusterState::new(ClusterId(2)).encode();
+    let packed = |cluster| members::pack(&Members::voting(&config().peers), &ClusterState::new(cluster).encode());
+    snapshot.data = packed(ClusterId(2));
     let metadata = snapshot.mut_metadata();
     (metadata.index, metadata.term) = (50, 2);
     metadata.mut_conf_state().voters = vec![1, 2, 3];
-    // As a program sends it that doesn't know of members yet.
     let state = node.state().clone();
     let bytes = message.encode_to_vec();
     node.step(Tick(2), NodeEvent::RaftMessage { from: MdsId(2), bytes }, &mut actions);
@@ -93,7 +93,7 @@ fn a_snapshot_that_is_not_readable_is_not_taken() {
     let bytes = message.encode_to_vec();
     node.step(Tick(3), NodeEvent::RaftMessage { from: MdsId(2), bytes }, &mut actions);
     assert_eq!(*node.state(), state);
-    message.mut_snapshot().data = ClusterState::new(ClusterId(1)).encode();
+    message.mut_snapshot().data = packed(ClusterId(1));
     let bytes = message.encode_to_vec();
     node.step(Tick(4), NodeEvent::RaftMessage { from: MdsId(2), bytes }, &mut actions);
     let installed =
@@ -378,9 +378,9 @@ fn what_all_have_passed_is_one_entry_and_one_change_of_the_view() {
     give(&mut node, NodeEvent::Request { id: 300, request: create });
     give(&mut node, NodeEvent::Request { id: 301, request: snapshot("s1") });
     let barrier = |node: &MetadataNode| node.view_since(Revision(0)).barriers.into_iter().last().expect("it waits");
-    let tell = |barrier: u64, pgs: &[ashlar_types::PgId]| NodeEvent::Request {
-        id: 302,
-        request: ControlRequest::BarrierPassed { barrier, pgs: pgs.to_vec() },
+    let tell = |barrier: u64, pgs: &[ashlar_types::PgId]| {
+        let report = PassReport { barriers: Pass::group([(barrier, pgs.to_vec())]), merges: Vec::new() };
+        NodeEvent::Request { id: 302, request: ControlRequest::Passed(Box::new(report)) }
     };
     let first = barrier(&node);
     let (some, rest) = first.pgs.split_at(first.pgs.len() / 2);

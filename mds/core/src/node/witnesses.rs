@@ -8,7 +8,7 @@ use crate::state::{Command, check_hardware};
 use ashlar_types::control::{ControlError, ControlRequest, OsdHeartbeat};
 use ashlar_types::hardware::Hardware;
 use ashlar_types::history::{DiskEvidence, DiskMark, Halt, OsdProcess, Position, Rollback};
-use ashlar_types::{BootId, Duration, Level, OsdId, Tick};
+use ashlar_types::{BootId, Duration, OsdId, Tick};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The shortest interval between two commands that record marks.
@@ -82,7 +82,7 @@ impl MetadataNode {
     pub fn records_marks(&self) -> bool {
         let is_running =
             |osd| self.detector.was_heard_within(osd, self.config.osd_silence_max) && self.state.is_up(osd);
-        self.is_leader() && self.state.level() >= Level::FIVE && self.witnesses.agreeing.iter().copied().any(is_running)
+        self.is_leader() && self.witnesses.agreeing.iter().copied().any(is_running)
     }
 
     fn is_confirmed(&self) -> bool {
@@ -142,6 +142,8 @@ impl MetadataNode {
         use ControlRequest as R;
         let is_exempt = match command {
             Command::Request(R::RecordsChange(change)) => change.command.is_none(),
+            // No OSD can register before this raise. The disks are compared afterwards, as at any start.
+            Command::Request(R::LevelRaise { .. }) => self.needs_finish(),
             Command::Request(request) => matches!(
                 request,
                 R::OsdSet { .. } | R::OsdRemove { .. } | R::OsdStopping { .. } | R::RegisterGateway { .. }
@@ -153,6 +155,7 @@ impl MetadataNode {
 
     /// Whether a disk has agreed with this leader's state, and none has contradicted it.
     pub fn check_current(&self) -> Result<(), ControlError> {
+        self.check_level()?;
         if let Some(halt) = self.halted_by() {
             return Err(refusal(halt));
         }
@@ -168,12 +171,11 @@ impl MetadataNode {
         }
     }
 
-    /// Called as soon as this node leads at level 5, so that the era precedes its other commands.
+    /// Called as soon as this node leads and may log commands, so that the era precedes its other commands.
     pub(super) fn begin_era(&mut self) {
         let term = self.term();
         if self.is_leader()
             && self.witnesses.era_term != term
-            && self.state.level() >= Level::FIVE
             && let Some(entropy) = self.rotation.entropy
         {
             // Derived with its own label, since the id is public and the keys of capabilities are not.
@@ -240,11 +242,9 @@ impl MetadataNode {
         deadline: Tick,
         actions: &mut Vec<NodeAction>,
     ) {
-        let hardware = hardware.filter(|_| self.state.level() >= Level::SIX);
         let checked = hardware.as_deref().map_or(Ok(()), check_hardware);
         let command = match checked.and_then(|()| self.judge_start(&process, disk)) {
             Err(refusal) => return self.reply(id, Err(refusal), actions),
-            Ok(_) if self.state.level() < Level::FIVE => Command::Request((*process).into()),
             Ok((mark, reached)) => Command::OsdStarted { process, mark, reached, hardware },
         };
         self.propose(id, command, deadline, actions);

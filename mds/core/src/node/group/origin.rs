@@ -1,5 +1,5 @@
 //! What each Raft message says about the process that sent it. It travels in the field for a snapshot, which Raft reads
-//! only in `MsgSnapshot`, so older programs ignore it.
+//! only in `MsgSnapshot`.
 //! Bytes: the revision and the era of the position, 8 each and little-endian, and then the address.
 
 use ashlar_types::Revision;

@@ -5,8 +5,8 @@
 
 use super::Heard;
 use crate::node::MetadataNode;
+use ashlar_types::BootId;
 use ashlar_types::monitoring::{CRASHES_KEPT_SECONDS, DaemonKind, DaemonReport};
-use ashlar_types::{BootId, Level};
 
 /// For each daemon.
 const CRASHES_MAX: usize = 100;
@@ -29,9 +29,6 @@ impl MetadataNode {
             }
             None => None,
         };
-        // U1. Older daemons also do not report every clean stop.
-        self.state.level() >= Level::SIX
-            && running.is_some_and(|boot| boot != BootId(0) && boot != report.boot)
-            && !report.follows_clean_stop()
+        running.is_some_and(|boot| boot != BootId(0) && boot != report.boot) && !report.follows_clean_stop()
     }
 }

@@ -3,9 +3,9 @@
 
 use crate::node::MetadataNode;
 use crate::state::{Command, DaemonRecord, Notice, Observation};
+use ashlar_types::Tick;
 use ashlar_types::monitoring::EventSeverity::{Info, Warning};
 use ashlar_types::monitoring::{DaemonId, DaemonKind, DaemonState};
-use ashlar_types::{Level, Tick};
 use std::collections::BTreeMap;
 
 /// Bounds each list in a log entry. The remaining differences follow a second later.
@@ -27,7 +27,7 @@ impl MetadataNode {
 
     pub(super) fn observe(&mut self, at: u64) {
         // R18: metadata that may have been rolled back stays as it is.
-        if self.state.level() < Level::FIVE || self.check_up_to_date().is_err() || self.check_current().is_err() {
+        if self.check_up_to_date().is_err() || self.check_current().is_err() {
             return;
         }
         let observation = Box::new(self.observation(at));

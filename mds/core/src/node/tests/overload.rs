@@ -1,7 +1,7 @@
 //! A leader that is late, or that has many OSDs.
 
 use super::*;
-use ashlar_types::control::{OsdHeartbeat, Pass, PassReport};
+use ashlar_types::control::OsdHeartbeat;
 
 const MS: u64 = 1000;
 
