@@ -216,9 +216,7 @@ impl EnrolmentService {
     }
 
     fn check_leader(&self) -> Result<(), ControlError> {
-        let published = self.node.published();
-        let published = published.borrow();
-        if published.is_leader { Ok(()) } else { Err(ControlError::NotLeader { leader: published.leader.clone() }) }
+        self.node.published().borrow().check_leader()
     }
 
     async fn create_successor(&self) -> Result<Enrolled, ControlError> {

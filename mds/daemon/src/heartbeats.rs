@@ -4,8 +4,7 @@ use crate::caller::Caller;
 use crate::node_thread::NodeHandle;
 use ashlar_mds_core::node::{MetadataNode, NodeEvent};
 use ashlar_types::control::{ControlReply, ControlRequest, OsdHeartbeat};
-use ashlar_types::{BootId, OsdId};
-use ashlar_wire_control::convert::level_from_proto;
+use ashlar_types::{BootId, Level, OsdId};
 use ashlar_wire_control::proto::{self, HeartbeatAnswer, heartbeat_answer::Answer};
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicU32, AtomicU64, Ordering::Relaxed};
@@ -21,7 +20,7 @@ pub(crate) struct Pace {
     period_ms: AtomicU32,
     report_period_ms: AtomicU32,
     term: AtomicU64,
-    /// The streams of the OSDs that take probes.
+    /// For probes.
     streams: Mutex<HashMap<OsdId, mpsc::WeakSender<Item>>>,
 }
 
@@ -55,7 +54,7 @@ pub(crate) async fn listen(
     answers: mpsc::Sender<Item>,
 ) {
     let mut heard: Option<(OsdId, BootId)> = None;
-    let (pace, mut stopped) = (node.pace(), std::pin::pin!(node.stopped()));
+    let (pace, published, mut stopped) = (node.pace(), node.published(), std::pin::pin!(node.stopped()));
     loop {
         let heartbeat = tokio::select! {
             biased;
@@ -64,10 +63,15 @@ pub(crate) async fn listen(
             () = &mut stopped => return,
         };
         let Ok(Some(heartbeat)) = heartbeat else { break };
-        let (level, takes_probes) = (level_from_proto(heartbeat.level), heartbeat.takes_probes);
+        let level = Level(heartbeat.level);
         let heartbeat = OsdHeartbeat::from(heartbeat);
         let (osd, boot) = (heartbeat.osd, heartbeat.boot);
-        let result = match node.request(caller.clone(), ControlRequest::OsdHeartbeat(heartbeat)).await {
+        let checked = published.borrow().check_program(level);
+        let result = match checked {
+            Ok(()) => node.request(caller.clone(), ControlRequest::OsdHeartbeat(heartbeat)).await,
+            Err(refusal) => node.admit(&caller).map(|_| Err(refusal)),
+        };
+        let result = match result {
             Ok(result) => result,
             Err(denial) => {
                 let _ = answers.send(Err(denial.into())).await;
@@ -78,9 +82,7 @@ pub(crate) async fn listen(
             Ok(ControlReply::Done { revision }) => {
                 if heard.replace((osd, boot)).is_none() {
                     node.event(NodeEvent::OsdLevel { osd, boot, level });
-                    if takes_probes {
-                        pace.streams.lock().unwrap_or_else(PoisonError::into_inner).insert(osd, answers.downgrade());
-                    }
+                    pace.streams.lock().unwrap_or_else(PoisonError::into_inner).insert(osd, answers.downgrade());
                 }
                 Answer::Revision(revision.0)
             }

@@ -17,6 +17,7 @@ mod findings;
 mod heartbeats;
 mod hosts;
 mod keys;
+mod level;
 mod listener;
 mod lockouts;
 mod metrics;
@@ -197,7 +198,7 @@ async fn serve(config: MdsConfig, may_create: bool, mut shutdown: BoxFuture<'_, 
     let server = Server::builder()
         .http2_keepalive_interval(Some(Duration::from_secs(5)))
         .http2_max_pending_accept_reset_streams(Some(CANCELLED_REQUESTS_MAX))
-        // Requests are small, so tonic's own limit (4 MiB) holds for them; the snapshots of older nodes are not.
+        // Requests are small, so tonic's own limit (4 MiB) holds for them. Raft's messages are not.
         .add_service(ControlServer::with_interceptor(control, caller::turn_strangers_away))
         .add_service(RaftTransportServer::new(raft).max_decoding_message_size(MESSAGE_BYTES_MAX))
         .add_optional_service(enrolment)
@@ -212,6 +213,7 @@ async fn serve(config: MdsConfig, may_create: bool, mut shutdown: BoxFuture<'_, 
     }
     tasks.spawn(listener::Door { node: Some(handle.clone()), ..door }.serve(incoming, accepted));
     tasks.spawn(client.clone().keep_renewed());
+    tasks.spawn(level::run(settings.id, handle.clone(), client.clone()));
     let (sealing_failed, sealing_failure) = tokio::sync::watch::channel(None);
     tasks.spawn(volume_keys.clone().keep_sealing_key(sealing_failed));
     tasks.spawn(findings::sealing::run(settings.id, handle.clone(), client.clone(), sealing_failure));

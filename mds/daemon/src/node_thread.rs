@@ -53,7 +53,10 @@ pub(crate) struct RaftStatus {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Published {
     pub(crate) view_revision: Revision,
+    /// Whether it leads and serves. The daemon's own tasks wait for that.
     pub(crate) is_leader: bool,
+    /// Whether it leads a cluster that is below [`Level::OLDEST`].
+    pub(crate) needs_finish: bool,
     pub(crate) level: Level,
     /// The address of another node that leads.
     pub(crate) leader: Option<String>,
@@ -66,12 +69,39 @@ impl Published {
     fn of(node: &MetadataNode, revocations: Revocations) -> Published {
         Published {
             view_revision: node.state().view_revision(),
-            is_leader: node.is_leader() && node.halted_by().is_none(),
+            is_leader: node.is_leader() && node.halted_by().is_none() && !node.needs_finish(),
+            needs_finish: node.needs_finish() && node.check_up_to_date().is_ok(),
             level: node.state().level(),
             leader: node.leader_address(),
             nodes_changed: node.nodes_changed(),
             revocations,
         }
+    }
+
+    /// Refuses what only a leader that serves may answer.
+    pub(crate) fn check_leader(&self) -> Result<(), ControlError> {
+        if self.needs_finish {
+            return Err(ControlError::needs_finish(self.level));
+        }
+        if self.is_leader { Ok(()) } else { Err(ControlError::NotLeader { leader: self.leader.clone() }) }
+    }
+
+    /// Refuses a program that would misread the view, and what its peers say. Only a leader names the cause, which ends
+    /// a daemon: this node may be the one that was upgraded by mistake, beside a leader that still serves the caller.
+    pub(crate) fn check_program(&self, supported: Level) -> Result<(), ControlError> {
+        if supported >= self.level.max(Level::OLDEST) {
+            return Ok(());
+        }
+        if !self.is_leader && !self.needs_finish {
+            return self.check_leader();
+        }
+        Err(ControlError::Invalid(match supported < Level::OLDEST {
+            true => crate::level::TOO_OLD.to_owned(),
+            false => format!(
+                "this binary supports {supported}, and the cluster is at {}; install the newer version",
+                self.level
+            ),
+        }))
     }
 }
 

@@ -9,7 +9,6 @@ use ashlar_mds_core::state::{ClusterState, FormatError};
 use ashlar_schedule_types::{METADATA_PREFIX, Outcome, Schedule, ScheduleId, Stored, Target, Zone};
 use ashlar_seal::{EnvelopeError, Passphrase, PassphraseFile};
 use ashlar_trust::{TrustError, unix_now};
-use ashlar_types::Level;
 use ashlar_types::control::{ControlError, ControlReply, ControlRequest};
 use ashlar_types::encryption::{EncryptionRequest, KeyStatus};
 use ashlar_wire_control::FromReply;
@@ -42,8 +41,8 @@ pub(crate) async fn run(node: NodeHandle, passphrase_file: Option<PathBuf>) {
         tokio::time::sleep(PERIOD).await;
         while tasks.try_join_next().is_some() {}
         running.retain(|_, task| !task.is_finished());
-        let published = node.published().borrow().clone();
-        if !published.is_leader || published.level < Level::FIVE {
+        let is_leader = node.published().borrow().is_leader;
+        if !is_leader {
             continue;
         }
         // The read fails only while this node is overloaded or losing the leadership.
@@ -117,7 +116,7 @@ async fn back_up(node: &NodeHandle, stored: Stored, passphrase: Option<Arc<Passp
     ask(node, claimed.replace(&schedule)).await.map(drop)
 }
 
-/// `None` below level 6, which has no keys.
+/// `None` if this node is overloaded or losing the leadership.
 async fn rewraps(node: &NodeHandle) -> Option<Rewraps> {
     call::<KeyStatus>(node, EncryptionRequest::Status.into()).await.ok().map(Rewraps::from)
 }

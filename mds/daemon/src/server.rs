@@ -5,7 +5,8 @@ use crate::findings::agents::Polls;
 use crate::findings::twins::{self, Twins};
 use crate::hosts::Hosts;
 use crate::keys::KeyService;
-use crate::node_thread::{NodeHandle, Published};
+use crate::level::TOO_OLD;
+use crate::node_thread::NodeHandle;
 use crate::transport::{ADDRESS_HEADER, AddressBook, PIECES_HEADER};
 use crate::views::{Cursor, Views};
 use crate::witnesses::Witnesses;
@@ -14,10 +15,10 @@ use ashlar_mds_core::node::{NodeEvent, is_bulk_read};
 use ashlar_trust::Role;
 use ashlar_types::control::{ControlError, ControlReply, ControlRequest};
 use ashlar_types::{ClusterId, Level, MdsId};
-use ashlar_wire_control::convert::{cluster_from_bytes, compact_view, level_from_proto};
+use ashlar_wire_control::convert::cluster_from_bytes;
 use ashlar_wire_control::proto::control_server::Control;
 use ashlar_wire_control::proto::raft_transport_server::RaftTransport;
-use ashlar_wire_control::{Machine, proto};
+use ashlar_wire_control::{LEVEL_HEADER, Machine, proto};
 use std::pin::Pin;
 use std::sync::Arc;
 use tokio::sync::mpsc;
@@ -50,27 +51,13 @@ impl ControlService {
         ControlService { node, keys, views, demands_certificates, hosts, twins, agent_polls: Arc::default() }
     }
 
-    /// A program below the cluster's level would misread the view, and what its peers say.
-    fn check_level(&self, told: u32) -> Result<(), ControlError> {
-        let (own, needed) = (level_from_proto(told), self.node.published().borrow().level);
-        if own < needed {
-            return Err(ControlError::Invalid(format!(
-                "this binary supports {own}, and the cluster is at {needed}; install the newer version"
-            )));
-        }
-        Ok(())
-    }
-}
-
-#[tonic::async_trait]
-impl Control for ControlService {
-    async fn request(&self, request: Request<proto::ControlRequest>) -> Result<Response<proto::ControlAnswer>, Status> {
+    async fn answer(&self, request: Request<proto::ControlRequest>) -> Result<Response<proto::ControlAnswer>, Status> {
         let caller = Caller::of(&request);
         let who = self.node.admit(&caller)?;
-        if let Err(refusal) = self.check_level(request.get_ref().level) {
+        let checked = self.node.published().borrow().check_program(Level(request.get_ref().level));
+        if let Err(refusal) = checked {
             return Ok(Response::new(Err(refusal).into()));
         }
-        let reads_runs = level_from_proto(request.get_ref().level) >= Level::SEVEN;
         let user = ashlar_wire_control::claimed_user(&request);
         let ticket = ashlar_wire_control::presented_ticket(&request);
         let machine = Machine::of(&request);
@@ -104,18 +91,23 @@ impl Control for ControlService {
         if let Ok(reply) = &mut answer {
             administrators::redact(reply);
         }
-        let answer = match answer {
-            Ok(ControlReply::View(view)) if reads_runs => {
-                let reply = proto::ControlReply { reply: Some(proto::control_reply::Reply::View(compact_view(*view))) };
-                let answer = Some(proto::control_answer::Answer::Reply(reply));
-                return Ok(Response::new(proto::ControlAnswer { answer }));
-            }
-            answer if !is_bulk => return Ok(Response::new(answer.into())),
-            answer => answer,
-        };
+        if !is_bulk {
+            return Ok(Response::new(answer.into()));
+        }
         // This thread also carries Raft's messages and the heartbeats.
         let converted = tokio::task::spawn_blocking(move || answer.into()).await;
         converted.map(Response::new).map_err(|_| Status::unavailable("the node has stopped"))
+    }
+}
+
+#[tonic::async_trait]
+impl Control for ControlService {
+    async fn request(&self, request: Request<proto::ControlRequest>) -> Result<Response<proto::ControlAnswer>, Status> {
+        // Read first, so that a refusal because of the level never comes with the level after the raise.
+        let level = self.node.published().borrow().level;
+        let mut response = self.answer(request).await?;
+        response.metadata_mut().insert(LEVEL_HEADER, level.0.into());
+        Ok(response)
     }
 
     type WatchStream = BoxStream<proto::WatchItem>;
@@ -123,8 +115,8 @@ impl Control for ControlService {
     async fn watch(&self, request: Request<proto::WatchRequest>) -> Result<Response<Self::WatchStream>, Status> {
         let caller = Caller::of(&request);
         let (items, stream) = mpsc::channel(ITEMS_WAITING_MAX);
-        let cursor = Cursor::new(request.into_inner());
-        let watcher = Watcher { node: self.node.clone(), views: self.views.clone(), caller, items };
+        let (is_too_old, cursor) = (!request.get_ref().takes_changes, Cursor::new(request.into_inner()));
+        let watcher = Watcher { node: self.node.clone(), views: self.views.clone(), caller, is_too_old, items };
         tokio::spawn(watcher.run(cursor));
         Ok(Response::new(Box::pin(ReceiverStream::new(stream))))
     }
@@ -148,6 +140,8 @@ struct Watcher {
     node: NodeHandle,
     views: Arc<Views>,
     caller: Caller,
+    /// A watch states no level, but only programs from release 0.4.0 on take changes.
+    is_too_old: bool,
     items: mpsc::Sender<Result<proto::WatchItem, Status>>,
 }
 
@@ -157,17 +151,17 @@ impl Watcher {
         let begin = announced.borrow().published.nodes_changed;
         loop {
             let announcement = announced.borrow_and_update().clone();
-            let Published { is_leader, leader, nodes_changed, revocations, .. } = announcement.published.clone();
-            if let Err(denial) = self.caller.admit(&revocations) {
+            let published = &announcement.published;
+            if let Err(denial) = self.caller.admit(&published.revocations) {
                 let _ = self.items.send(Err(denial.into())).await;
                 return;
             }
-            if nodes_changed != begin {
+            if published.nodes_changed != begin {
                 return;
             }
-            if !is_leader {
-                let error = proto::ControlError::from(ControlError::NotLeader { leader });
-                let _ = self.send(proto::watch_item::Item::Error(error)).await;
+            let checked = if self.is_too_old { published.check_program(Level(0)) } else { published.check_leader() };
+            if let Err(refusal) = checked {
+                let _ = self.send(proto::watch_item::Item::Error(refusal.into())).await;
                 return;
             }
             let Ok(item) = self.views.next(&self.node, &announcement, &mut cursor).await else { return };
@@ -267,7 +261,11 @@ impl RaftTransport for RaftService {
             self.hosts.on_report(from, message.host.map(Into::into));
             if sender.is_none() {
                 self.witnesses.on_stream(from, self.node.admit(&caller)?.map(|who| who.name.clone()));
-                self.node.event(NodeEvent::PeerLevel { peer: from, level: level_from_proto(message.level) });
+                self.node.event(NodeEvent::PeerLevel { peer: from, level: Level(message.level) });
+            }
+            // The node would drop it silently. An empty message only asks whether a node runs here (sole_process.rs).
+            if Level(message.level) < Level::OLDEST && !message.message.is_empty() {
+                return Err(Status::failed_precondition(TOO_OLD));
             }
             if let (Some(address), None) = (&address, sender.replace(from)) {
                 self.book.tell(from, address);

@@ -31,7 +31,7 @@ use tonic::{Code, Request, Response, Status, Streaming};
 
 /// The address in the reports of a process that is kept out.
 pub(crate) const STANDING_BY: &str = "standing by";
-/// `CLUSTER/NODE/RANDOM`, on each Raft call and on its response. Older programs send none.
+/// `CLUSTER/NODE/RANDOM`, on each Raft call and on its response.
 pub(crate) const PROCESS_HEADER: &str = "ashlar-process";
 /// For a node that is slow. An address without a host fails within a second.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(3);
@@ -63,7 +63,7 @@ impl Process {
         &self.peers[&self.id]
     }
 
-    /// Returns the name of the process of `node` that runs at the address, which is empty for an older program.
+    /// Returns the name of the process of `node` that runs at the address, which is empty before release 0.4.0.
     async fn ask(&self, node: MdsId, address: &str) -> Option<String> {
         // Every version ignores an empty message from itself, and refuses one for another node or cluster.
         let (level, cluster) = (Level::NEWEST.0, cluster_to_bytes(self.cluster));
@@ -182,7 +182,7 @@ impl Gate {
         Gate { service, process, node, admitted: watch::Sender::new(BTreeMap::new()) }
     }
 
-    /// `None` for an older program, a node that is not known yet, and a caller that the service will refuse.
+    /// `None` for a node that is not known yet, and for a caller that the service will refuse.
     fn claim<T>(&self, request: &Request<T>) -> Option<Claim> {
         let caller = Caller::of(request);
         if self.node.admit(&caller).ok()?.is_some_and(|who| who.role != Role::Mds) {

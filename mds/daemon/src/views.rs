@@ -30,7 +30,7 @@ const SKIPPED_MAX: Duration = Duration::from_secs(5);
 
 #[derive(Debug)]
 pub(crate) struct Views {
-    /// For watchers that no step serves: new ones, slow ones, and those of older programs.
+    /// For watchers that no step serves: new ones and slow ones.
     kept: Mutex<VecDeque<Difference>>,
     announced: watch::Receiver<Announcement>,
     large_turn: Mutex<()>,
@@ -56,7 +56,6 @@ struct Step {
 #[derive(Clone, Debug)]
 struct Difference {
     since: Revision,
-    is_compact: bool,
     revision: Revision,
     has_pending_work: bool,
     item: Item,
@@ -67,7 +66,6 @@ struct Difference {
 pub(crate) struct Cursor {
     /// It lacks nothing up to here, except barriers and merges that it was spared.
     from: Revision,
-    takes_changes: bool,
     osd: Option<OsdId>,
     /// Whether the last view on this stream had barriers or merges. `None` before the first.
     has_pending_work: Option<bool>,
@@ -76,8 +74,8 @@ pub(crate) struct Cursor {
 
 impl Cursor {
     pub(crate) fn new(request: WatchRequest) -> Cursor {
-        let (from, takes_changes, osd) = (Revision(request.revision), request.takes_changes, request.osd.map(OsdId));
-        Cursor { from, takes_changes, osd, has_pending_work: None, skipped_at: None }
+        let (from, osd) = (Revision(request.revision), request.osd.map(OsdId));
+        Cursor { from, osd, has_pending_work: None, skipped_at: None }
     }
 
     /// When the watcher is owed a view even if nothing changes.
@@ -128,7 +126,7 @@ impl Views {
         cursor: &mut Cursor,
     ) -> Result<Option<Item>, NoView> {
         let (newest, now) = (announcement.published.view_revision, Instant::now());
-        let step = announcement.step.as_deref().filter(|step| cursor.takes_changes && step.revision >= newest);
+        let step = announcement.step.as_deref().filter(|step| step.revision >= newest);
         if step.map_or(newest, |step| step.revision) <= cursor.from && cursor.due_at().is_none_or(|at| now < at) {
             return Ok(None);
         }
@@ -151,15 +149,15 @@ impl Views {
 
     /// What has changed after the cursor, up to `newest` at least.
     async fn difference(&self, node: &NodeHandle, cursor: &Cursor, newest: Revision) -> Option<Difference> {
-        let (mut kept, since, is_compact) = (self.kept.lock().await, cursor.from, cursor.takes_changes);
+        let (mut kept, since) = (self.kept.lock().await, cursor.from);
         kept.retain(|difference| difference.revision >= newest);
-        if let Some(difference) = kept.iter().find(|it| (it.since, it.is_compact) == (since, is_compact)) {
+        if let Some(difference) = kept.iter().find(|it| it.since == since) {
             return Some(difference.clone());
         }
         let view = node.view_since(since).await?;
         let (revision, has_pending_work) = (view.revision, has_pending_work(&view));
-        let item = if is_compact { Announced::default().encode(view).complete } else { view.into() };
-        let difference = Difference { since, is_compact, revision, has_pending_work, item };
+        let item = Item::from(view);
+        let difference = Difference { since, revision, has_pending_work, item };
         kept.push_front(difference.clone());
         kept.truncate(KEPT_MAX);
         Some(difference)

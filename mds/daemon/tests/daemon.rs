@@ -1,14 +1,14 @@
 //! Real daemons in one process, over loopback and temporary folders.
 
+use ashlar_mds::backup::{self, ClusterState};
 use ashlar_mds::{MdsConfig, MdsError, PeerConfig, bin_window_default, osd_out_after_default, run};
-use ashlar_types::control::{
-    ControlError, ControlReply, ControlRequest, OsdHeartbeat, OsdUsage, Provision, SpaceReport,
-};
-use ashlar_types::perf::PerfReport;
+use ashlar_types::control::{ControlError, ControlReply, ControlRequest, OsdHeartbeat, Provision, SpaceReport};
 use ashlar_types::records::{RecordKey, RecordsChange};
 use ashlar_types::view::ClusterView;
-use ashlar_types::{BootId, LayerId, MdsId, Name, OsdId, Revision};
-use ashlar_wire_control::{ControlClient, ControlClientError};
+use ashlar_types::{BootId, ClusterId, LayerId, Level, MdsId, Name, OsdId, Revision};
+use ashlar_wire_control::proto::control_client::ControlClient as Stub;
+use ashlar_wire_control::proto::raft_transport_client::RaftTransportClient;
+use ashlar_wire_control::{ControlClient, ControlClientError, Security, convert, dial, proto};
 use std::net::{Ipv4Addr, TcpListener, TcpStream};
 use std::path::Path;
 use std::sync::atomic::{AtomicU8, Ordering};
@@ -458,19 +458,7 @@ async fn an_osd_whose_heartbeats_break_off_goes_down_soon() {
     let client = client(&daemons);
     client.request(create_osd()).await.expect("made");
     let mut heartbeats = client.heartbeats();
-    let heartbeat = || {
-        let (usage, perf) = (Box::new(OsdUsage::default()), PerfReport::new());
-        OsdHeartbeat {
-            osd: OsdId(1),
-            boot: BootId(11),
-            suspects: vec![],
-            usage,
-            view: Revision(0),
-            layers: vec![],
-            perf,
-        }
-    };
-    let early = heartbeats.send(heartbeat()).await;
+    let early = heartbeats.send(first_heartbeat()).await;
     assert!(matches!(early, Err(ControlClientError::Refused(ControlError::Invalid(_)))), "{early:?}");
     client.request(register(1, 11)).await.expect("registered");
     // A busy machine lengthens the grace. Silence alone would take longer than this limit in every attempt.
@@ -478,7 +466,7 @@ async fn an_osd_whose_heartbeats_break_off_goes_down_soon() {
     while times.last().is_none_or(|took| *took >= 1400) {
         assert!(times.len() < 8, "a broken stream is followed up after the grace, not after silence: {times:?} ms");
         let begin = Instant::now();
-        while heartbeats.send(heartbeat()).await.is_err() || begin.elapsed() < Duration::from_secs(2) {
+        while heartbeats.send(first_heartbeat()).await.is_err() || begin.elapsed() < Duration::from_secs(2) {
             assert!(begin.elapsed() < PATIENCE, "no heartbeat is answered");
             heartbeats.due().await;
         }
@@ -516,6 +504,81 @@ async fn bulk_reports_of_many_osds_at_once_are_all_counted() {
     let space: SpaceReport = client.call(ControlRequest::SpaceUseOfAll).await.expect("known");
     assert_eq!(space.orphaned, u64::from(OSDS) * LAYERS * 4096);
     daemons[0].stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_cluster_of_an_old_level_serves_once_it_is_raised() {
+    let folder = tempfile::tempdir().expect("a folder");
+    let mut daemons = group(folder.path(), 1);
+    backup::restore(&daemons[0].config, &ClusterState::at_level(ClusterId(0xc1), Level(6))).expect("restored");
+    daemons[0].start();
+    let client = client(&daemons);
+    let (mut changes, mut heartbeats) = (client.watch(Revision(0)), client.heartbeats());
+    let refused = client.request_within(create_osd(), PATIENCE).await.expect_err("refused");
+    assert!(refused.needs_finish() && refused.is_outage(), "{refused:?}");
+    assert_eq!(refused.to_string(), ControlError::needs_finish(Level(6)).to_string());
+    let begin = Instant::now();
+    while !heartbeats.send(first_heartbeat()).await.expect_err("refused").needs_finish() {
+        assert!(begin.elapsed() < PATIENCE, "no heartbeat is answered");
+    }
+    assert!(tokio::time::timeout(Duration::from_millis(300), changes.recv()).await.is_err(), "a view is given out");
+
+    client.request(ControlRequest::LevelRaise { level: Level::NEWEST, force: false }).await.expect("raised");
+    let view = tokio::time::timeout(PATIENCE, changes.recv()).await.expect("in time").expect("no end");
+    assert!(view.has_level(Level::NEWEST));
+    create_osd_somehow(&client).await;
+    daemons[0].stop().await;
+}
+
+fn first_heartbeat() -> OsdHeartbeat {
+    let (suspects, usage, view, layers, perf) = Default::default();
+    OsdHeartbeat { osd: OsdId(1), boot: BootId(11), suspects, usage, view, layers, perf }
+}
+
+/// The refusals that a program of release 0.3.0 gets for a request, a watch and a heartbeat.
+async fn refusals_of_an_old_program(daemon: &Daemon) -> [ControlError; 3] {
+    let mut stub = Stub::new(dial(&daemon.config.listen, &Security::Plaintext).await.expect("it listens"));
+    let request = proto::ControlRequest { level: 6, ..ControlRequest::ServiceStatus.into() };
+    let answer = stub.request(request).await.expect("answered").into_inner().answer;
+    let Some(proto::control_answer::Answer::Error(of_request)) = answer else { panic!("{answer:?}") };
+    let mut views = stub.watch(proto::WatchRequest::default()).await.expect("answered").into_inner();
+    let item = views.message().await.expect("an item").and_then(|item| item.item);
+    let Some(proto::watch_item::Item::Error(of_watch)) = item else { panic!("{item:?}") };
+    let heartbeat = proto::OsdHeartbeat { level: 6, ..first_heartbeat().into() };
+    let mut answers = stub.heartbeats(tokio_stream::once(heartbeat)).await.expect("answered").into_inner();
+    let answer = answers.message().await.expect("an answer").and_then(|answer| answer.answer);
+    let Some(proto::heartbeat_answer::Answer::Error(of_heartbeat)) = answer else { panic!("{answer:?}") };
+    [of_request, of_watch, of_heartbeat].map(|error| ControlError::try_from(error).expect("readable"))
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn programs_before_the_previous_release_are_refused_with_the_cause_by_a_leader_only() {
+    let folder = tempfile::tempdir().expect("a folder");
+    let mut daemons = group(folder.path(), 1);
+    daemons[0].start();
+    // The watch shows that the node has published its leadership.
+    let mut changes = client(&daemons).watch(Revision(0));
+    tokio::time::timeout(PATIENCE, changes.recv()).await.expect("in time").expect("no end");
+    for refusal in refusals_of_an_old_program(&daemons[0]).await {
+        assert!(
+            matches!(&refusal, ControlError::Invalid(why) if why.contains("older than release 0.4.0")),
+            "{refusal}"
+        );
+    }
+    let channel = dial(&daemons[0].config.listen, &Security::Plaintext).await.expect("it listens");
+    let cluster = convert::cluster_to_bytes(ClusterId(0xc1));
+    let message = proto::RaftMessage { level: 6, from: 2, to: 1, cluster, message: vec![0], host: None };
+    let refused = RaftTransportClient::new(channel).deliver(tokio_stream::once(message)).await.expect_err("refused");
+    assert!(refused.message().contains("older than release 0.4.0"), "{refused}");
+    daemons[0].stop().await;
+
+    // One node of three: the others may be of the old release, and serve the caller.
+    let mut follower = group(&folder.path().join("three"), 3).remove(0);
+    start_and_wait(&mut follower).await;
+    for refusal in refusals_of_an_old_program(&follower).await {
+        assert_eq!(refusal, ControlError::NotLeader { leader: None });
+    }
+    follower.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

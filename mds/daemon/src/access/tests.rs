@@ -263,7 +263,6 @@ fn a_gateway_cannot_fill_the_log_with_long_texts() {
 #[test]
 fn only_an_administrator_stops_the_replacement_of_an_osd() {
     let mut world = World::new();
-    world.apply(R::LevelRaise { level: ashlar_types::Level::TWO, force: true });
     world.apply(R::OsdCreate { host: "h1".into() });
     world.apply(register(3, "h1"));
     world.apply(R::OsdReplace { osd: OsdId(1), with: OsdId(3) });

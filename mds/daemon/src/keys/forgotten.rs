@@ -8,7 +8,6 @@ use super::{Keeper, servers};
 use ashlar_health::text::name_some;
 use ashlar_kms::is_master_key_of;
 use ashlar_mds_core::state::ClusterState;
-use ashlar_types::Level;
 use ashlar_types::control::ControlError;
 use ashlar_types::encryption::{ForgottenKeys, KeyStore};
 use std::collections::BTreeSet;
@@ -17,9 +16,7 @@ impl Keeper {
     /// Searches the key files of all nodes, and the servers that the state knows. Only the leader can do this.
     pub(super) async fn forgotten_keys(&self) -> Result<ForgottenKeys, ControlError> {
         let mut found = ForgottenKeys::default();
-        // Below level 7, no request could destroy what is found.
-        let may_have_any = |state: &ClusterState| state.is_restored() && state.level() >= Level::SEVEN;
-        if !self.node.inspect(may_have_any).await.ok_or(ControlError::Busy)? {
+        if !self.node.inspect(ClusterState::is_restored).await.ok_or(ControlError::Busy)? {
             return Ok(found);
         }
         for store in std::iter::once(KeyStore::File).chain(servers(self.master_keys().await?)) {

@@ -1,13 +1,12 @@
 //! Every node keeps the keys of the volumes in use in its memory, so that gateways can restart and leaders can change
 //! while a key store is down, and tests the master key. The leader also creates and rewraps keys, and destroys versions.
 
-use super::rewraps::{self, Rewraps};
 use super::{Keeper, KeyService, PROBE};
 use ashlar_mds_core::state::ClusterState;
 use ashlar_trust::unix_now;
-use ashlar_types::control::{ControlError, ControlReply, ControlRequest};
+use ashlar_types::VolumeId;
+use ashlar_types::control::{ControlError, ControlReply};
 use ashlar_types::encryption::{EncryptionReply, EncryptionRequest, KeyStore, MasterKey, MasterKeyState, WrappedKey};
-use ashlar_types::{Level, VolumeId};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -202,20 +201,9 @@ impl Keeper {
                 None => {}
             }
         }
-        if !keys.is_empty()
-            && let Some(at) = note(troubles, newest.version, self.rewrap_date(newest).await)
-        {
-            note(troubles, newest.version, self.ask(EncryptionRequest::KeysStore { keys, at }).await);
+        if !keys.is_empty() {
+            note(troubles, newest.version, self.ask(EncryptionRequest::KeysStore { keys, at: unix_now() }).await);
         }
-    }
-
-    async fn rewrap_date(&self, newest: &MasterKey) -> Result<u64, ControlError> {
-        if self.node.published().borrow().level >= Level::SEVEN {
-            return Ok(unix_now());
-        }
-        let order = Rewraps::is_backup_after_rotation(|request: ControlRequest| self.ask(request)).await?;
-        let backup_at = self.node.inspect(|state| state.monitoring().last_backup).await.ok_or(ControlError::Busy)?;
-        Ok(rewraps::date(unix_now(), newest.created_at, backup_at.filter(|_| order == Some(true))))
     }
 
     /// `unconfirmed` says which node has not confirmed that its key file is up to date.

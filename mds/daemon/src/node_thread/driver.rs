@@ -8,6 +8,7 @@ use crate::administrators::follow_identity;
 use crate::admission::{is_bulk_report, is_sign_of_life};
 use crate::caller::{Caller, Denial, Revocations, revoked_hosts};
 use crate::heartbeats::Pace;
+use crate::level::log_old_peer;
 use crate::lockouts::Lockouts;
 use crate::pulse::Pulse;
 use crate::rotation::Rotation;
@@ -18,7 +19,7 @@ use ashlar_mds_core::node::{MetadataNode, NodeAction, NodeEvent, Persist, Reader
 use ashlar_types::capability::Secret;
 use ashlar_types::control::{ControlError, ControlReply, ControlRequest};
 use ashlar_types::history::Halt;
-use ashlar_types::{Duration, Level, LongestTurn, Revision, Tick};
+use ashlar_types::{Duration, LongestTurn, MdsId, Revision, Tick};
 use rustix::rand::{GetRandomFlags, getrandom};
 use rustix::time::{ClockId, clock_gettime};
 use std::collections::{BTreeSet, HashMap, VecDeque};
@@ -76,6 +77,7 @@ pub(crate) fn start(
         failed: None,
         stop_at: None,
         halted_by: None,
+        old_peers: BTreeSet::new(),
     };
     let driver = Arc::new(Mutex::new(driver));
     let store = Guarded::new(store, space.clone());
@@ -101,10 +103,7 @@ fn start_reader(
     std::thread::Builder::new().name("mds-reader".into()).spawn(move || {
         for task in tasks {
             let Some(event) = reader.step(task) else { continue };
-            // U1: older programs read only a snapshot that is in the database.
-            if let NodeEvent::SnapshotEncoded { index, data } = &event
-                && reader.level() >= Level::SEVEN
-            {
+            if let NodeEvent::SnapshotEncoded { index, data } = &event {
                 files.stage(*index, data);
             }
             if inputs.send(Input::Event(event)).is_err() {
@@ -198,6 +197,8 @@ pub(super) struct Driver {
     stop_at: Option<Tick>,
     /// As last logged.
     halted_by: Option<Halt>,
+    /// Likewise.
+    old_peers: BTreeSet<MdsId>,
 }
 
 impl Driver {
@@ -461,6 +462,10 @@ impl Driver {
         let logged = std::mem::replace(&mut self.halted_by, self.node.halted_by());
         if let Some(halt) = self.halted_by.filter(|halt| logged != Some(*halt)) {
             tracing::error!(mds = self.node.id().0, "{halt}");
+        }
+        let logged = std::mem::replace(&mut self.old_peers, self.node.old_peers().map(|(peer, _)| peer).collect());
+        for (peer, supported) in self.node.old_peers().filter(|(peer, _)| !logged.contains(peer)) {
+            log_old_peer(self.node.id(), peer, supported, self.node.state().level());
         }
         let revocations = self.revocations();
         let news = Published::of(&self.node, revocations);
