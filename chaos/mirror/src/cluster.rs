@@ -10,7 +10,7 @@ use ashlar_types::job::JobInfo;
 use ashlar_types::layout::PoolSpec;
 use ashlar_types::mirror::Mirror;
 use ashlar_types::view::ClusterView;
-use ashlar_types::{BootId, ClusterId, LayerId, Level, Name, OsdId, VolumeIdentity};
+use ashlar_types::{BootId, ClusterId, LayerId, Name, OsdId, VolumeIdentity};
 use std::collections::BTreeSet;
 
 pub type Answer = Result<ControlReply, ControlError>;
@@ -53,7 +53,7 @@ impl Cluster {
     }
 
     pub fn apply(&mut self, command: &Command) -> Answer {
-        let logged = Command::decode(&command.encode_at(Level::NEWEST)).expect("a log entry is readable");
+        let logged = Command::decode(&command.encode()).expect("a log entry is readable");
         assert_eq!(logged, *command);
         let answer = self.state.apply(self.state.applied() + 1, logged);
         self.state.assert_invariants();

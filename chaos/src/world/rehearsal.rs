@@ -10,7 +10,7 @@ use ashlar_types::control::{ControlReply, ControlRequest, DiskMode, VolumeInfo};
 use ashlar_types::split::parent_of;
 use ashlar_types::survey::{PgSurvey, Survey};
 use ashlar_types::view::{ClusterView, place_chunk};
-use ashlar_types::{ChunkId, LayerId, Level, OsdId, PgId, Revision, Version};
+use ashlar_types::{ChunkId, LayerId, OsdId, PgId, Revision, Version};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Spread evenly over the time of the faults.
@@ -20,7 +20,7 @@ impl World {
     pub(super) fn back_up_metadata_if_due(&mut self) {
         let missing = BACKUPS - self.metadata_backups.len() as u64;
         if missing > 0 && self.now + self.shape.load_time * missing / BACKUPS >= self.phase_until {
-            let backup = self.newest_state().filter(|state| state.level() >= Level::FIVE).cloned();
+            let backup = self.newest_state().cloned();
             self.metadata_backups.extend(backup);
         }
     }
@@ -62,8 +62,7 @@ impl World {
             {
                 let Some(real) = current.iter().find(|real| real.stable_id() == known.stable_id()) else { continue };
                 let Some(found) = all.iter().find(|found| found.id == real.id) else {
-                    // The disks name a move only from level 7.
-                    if backup.level() < Level::SEVEN || real.disk_mode == DiskMode::IndependentNonpersistent {
+                    if real.disk_mode == DiskMode::IndependentNonpersistent {
                         continue;
                     }
                     return Err(Reason::Stores(format!("a restore loses {real:?}: {findings:?}")));
