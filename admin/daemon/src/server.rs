@@ -112,7 +112,6 @@ async fn serve_api(
         nova: nova(&config, user.clone())?,
         notifications: config.notifications.as_ref().map(NotificationsConfig::settings),
         nbd_probe: Some(Arc::new(AsClient)),
-        peer_probe: Some(Arc::new(mirror::Levels(control.clone()))),
         place: Some(format!("{}/{}", host_name(), config.listen)),
         ..Parts::default()
     };

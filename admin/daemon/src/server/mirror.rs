@@ -5,11 +5,10 @@ use crate::config::{ApiConfig, MirrorConfig};
 use crate::error::DaemonError;
 use ashlar_mirror_link::{pairing, published_endpoint};
 use ashlar_trust::hosts::host_name;
+use ashlar_types::ClusterId;
 use ashlar_types::control::ControlRequest;
 use ashlar_types::error_text::reasons;
 use ashlar_types::monitoring::{DaemonId, DaemonState, MonitorStatus};
-use ashlar_types::{ClusterId, Name};
-use ashlar_volume_api::service::{PeerProbe, ProbeFuture};
 use ashlar_wire_control::{ControlClient, records};
 use serde::{Deserialize, Serialize};
 use std::error::Error;
@@ -105,16 +104,4 @@ async fn publish_if_vacant(
     let change = records::put(CLAIM, revision, &claim)?;
     records::change(control, change).await?;
     Ok(pairing::publish_endpoint(control, cluster, address).await?)
-}
-
-/// Tells the volume API whether a mirror can gain members.
-pub(super) struct Levels(pub ControlClient);
-
-impl PeerProbe for Levels {
-    fn follows_members<'a>(&'a self, peer: &'a Name) -> ProbeFuture<'a> {
-        Box::pin(async move {
-            let checked = ashlar_protect::mirror::check_levels_for_members(&self.0, peer).await;
-            checked.inspect_err(|error| tracing::warn!(%error, "a replicated group cannot gain a volume")).is_ok()
-        })
-    }
 }

@@ -99,7 +99,6 @@ impl Resources {
             if reported.as_ref() != Some(&missing) {
                 match findings::report_missing(&control, &instance, &missing).await {
                     Ok(()) => reported = Some(missing),
-                    // An older leader refuses it.
                     Err(error) => tracing::debug!(error = reasons(&error), "cannot report the missing resources"),
                 }
             }

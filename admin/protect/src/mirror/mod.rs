@@ -8,30 +8,26 @@ mod runner;
 pub use loss::Loss;
 pub use runner::{Event, Runner, Task};
 
-use crate::{ProtectError, require_level};
-use ashlar_mirror::{now_ms, peer_level, random_id};
+use crate::ProtectError;
+use ashlar_mirror::{now_ms, random_id};
 use ashlar_mirror_core::procedure::Stage;
 use ashlar_mirror_link::{LinkError, peers};
+use ashlar_types::Name;
 use ashlar_types::control::ControlRequest;
-use ashlar_types::error_text::one_line;
 use ashlar_types::mirror::{
     Mirror, MirrorAction, MirrorChange, MirrorId, MirrorList, MirrorQuery, MirrorSettings, MirrorState, PointId,
 };
-use ashlar_types::{Level, Name};
-use ashlar_wire_control::{ControlClient, ControlClientError, MetadataService, if_understood};
+use ashlar_wire_control::{ControlClient, ControlClientError, MetadataService};
 
 /// The peer checks a new replica only when its first copy gets its turn, which can take hours.
 const QUEUE_MS: u64 = 5000;
 
 pub async fn list(service: &dyn MetadataService, query: MirrorQuery) -> Result<MirrorList, ControlClientError> {
-    let listed: Option<MirrorList> = if_understood(service.call(ControlRequest::MirrorList(Box::new(query))).await)?;
-    // A node that predates mirrors can only lead a cluster that has none.
-    Ok(listed.unwrap_or_default())
+    service.call(ControlRequest::MirrorList(Box::new(query))).await
 }
 
 /// Fails unless this cluster can mirror to the peer.
 pub async fn check_peer(control: &ControlClient, peer: &Name) -> Result<(), ProtectError> {
-    require_level(control, Level::FIVE, "mirroring requires").await?;
     let is_known = peers(control).await?.iter().any(|known| known.name == *peer);
     if is_known { Ok(()) } else { Err(LinkError::UnknownPeer(peer.clone()).into()) }
 }
@@ -56,7 +52,6 @@ pub async fn enable(
 
 /// Adds a volume to a mirror, on its primary. The next transfer copies that volume in full, and only changes of the others.
 pub async fn add(control: &ControlClient, mirror: &Mirror, volume: Name) -> Result<MirrorList, ProtectError> {
-    check_levels_for_members(control, &mirror.peer).await?;
     check_not_being_restored(control, &volume).await?;
     for name in mirror.members.iter().map(|member| &member.name).chain([&volume]) {
         if ashlar_ops::volume(control, name).await?.owner.is_some() {
@@ -69,17 +64,6 @@ pub async fn add(control: &ControlClient, mirror: &Mirror, volume: Name) -> Resu
     }
     let action = MirrorAction::Add { volume, point: PointId(random_id()) };
     Ok(control.call(mirror.change(now_ms(), action).into()).await?)
-}
-
-/// Fails unless mirrors to the peer can gain members. An older peer would refuse every point from then on.
-pub async fn check_levels_for_members(control: &ControlClient, peer: &Name) -> Result<(), ProtectError> {
-    require_level(control, Level::SEVEN, "adding a volume to a mirror requires").await?;
-    let why = match peer_level(control, peer).await {
-        Ok(level) if level >= Some(Level::SEVEN) => return Ok(()),
-        Ok(_) => format!("{peer} does not report level 7; upgrade it, and run `ashlar upgrade finish` there"),
-        Err(error) => format!("cannot ask {peer} for its level: {}", one_line(&error)),
-    };
-    Err(ProtectError::Refused(format!("cannot add a volume to a mirror: {why}")))
 }
 
 /// The metadata service does not know of a restore that began below level 7, and nothing would mark the replica as
@@ -127,10 +111,7 @@ pub async fn change(
             return Err(ProtectError::Refused(format!("cannot change the pool of mirror {}: {why}", mirror.name)));
         }
         Change::Settings { rpo_seconds, keep, pool } => MirrorAction::Set { rpo_seconds, keep, pool },
-        Change::Pause => {
-            require_level(service, Level::SIX, "pausing a mirror requires").await?;
-            MirrorAction::Note { key, value: Some(mirror.term.to_string()) }
-        }
+        Change::Pause => MirrorAction::Note { key, value: Some(mirror.term.to_string()) },
         Change::Resume => MirrorAction::Note { key, value: None },
     };
     Ok(service.call(mirror.change(now_ms(), action).into()).await?)

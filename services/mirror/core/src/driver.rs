@@ -192,11 +192,9 @@ impl Driver {
         if self.running.contains_key(&mirror.id) {
             return None;
         }
-        let obstacle = round.obstacle(mirror);
-        let step = || if obstacle.is_none() { round.step(mirror, random) } else { None };
-        let Some(action) = round.observation(mirror).or_else(step) else {
+        let Some(action) = round.observation(mirror).or_else(|| round.step(mirror, random)) else {
             self.failures.remove(&mirror.id);
-            return (mirror.trouble != obstacle).then_some(MirrorAction::Trouble { text: obstacle });
+            return mirror.trouble.is_some().then_some(MirrorAction::Trouble { text: None });
         };
         // A refused claim must not delay the points of the volume that is still attached.
         if matches!(action, MirrorAction::Demote { .. })

@@ -1,11 +1,11 @@
 //! The next step of one side of a mirror, as a function of both sides' records.
 
 use crate::catalog::Catalog;
+use ashlar_types::Name;
 use ashlar_types::mirror::{
     Incoming, Member, Mirror, MirrorAction, MirrorRole, MirrorState, NewPoint, PeerState, PeerView, Point, PointId,
     WORKER_PREFIX,
 };
-use ashlar_types::{Name, SectorSize};
 
 const TROUBLE_CHARS_MAX: usize = 500;
 /// A point that did not fit is replaced when it is this many times as old as the attempt took, which spares the link.
@@ -14,20 +14,6 @@ const UNFIT_AGE_FACTOR: u64 = 4;
 /// Makes any error text acceptable to the metadata service.
 pub(crate) fn one_line(text: &str) -> String {
     text.chars().take(TROUBLE_CHARS_MAX).map(|c| if c.is_control() { ' ' } else { c }).collect()
-}
-
-fn needs_level_6(own: &Mirror, what: &str) -> String {
-    one_line(&format!("{} needs level 6 for {what}; upgrade it, and run `ashlar upgrade finish` there", own.peer))
-}
-
-fn encryption_obstacle(own: &Mirror) -> Option<String> {
-    let member = own.members.iter().find(|member| member.settings.encrypted)?;
-    Some(needs_level_6(own, &format!("the encryption of volume {}", member.name)))
-}
-
-/// Whether the driver has found that the peer would store plaintext. The record has no other trace of the peer's level.
-pub(crate) fn is_held_back(own: &Mirror) -> bool {
-    own.role == MirrorRole::Primary && own.trouble.is_some() && own.trouble == encryption_obstacle(own)
 }
 
 fn has_same_members(own: &Mirror, other: &Mirror) -> bool {
@@ -94,18 +80,6 @@ impl Round<'_> {
         }
     }
 
-    /// Why the mirror must take no point. An older peer would store plaintext, or create a replica with other sectors.
-    pub(crate) fn obstacle(&self, own: &Mirror) -> Option<String> {
-        if self.remote.list.has_level_6 || own.role != MirrorRole::Primary {
-            return None;
-        }
-        encryption_obstacle(own).or_else(|| {
-            let is_other = |it: &&Member| own.points.is_empty() && it.settings.sector_size != SectorSize::Bytes512;
-            let Member { name, settings, .. } = own.members.iter().find(is_other)?;
-            Some(needs_level_6(own, &format!("the {}-byte sectors of volume {name}", settings.sector_size)))
-        })
-    }
-
     /// M9: a replica needs its source's members before it can receive the newest point.
     fn membership(&self, own: &Mirror, source: &Mirror) -> Option<MirrorAction> {
         let is_due = own.role == MirrorRole::Replica && own.is_flowing() && !has_same_members(own, source);
@@ -116,13 +90,10 @@ impl Round<'_> {
 
     /// Comes before a replica's other steps, so that its settings are never older than its data.
     fn configuration(&self, own: &Mirror, source: &Mirror) -> Option<MirrorAction> {
-        // A source below level 6 lists the default settings, whatever its volumes have.
-        let is_supported = self.local.list.has_level_6 && self.remote.list.has_level_6;
         let differs = |(own, other): (&Member, &Member)| {
             own.settings != other.settings || own.volume.is_some() && own.labels != other.labels
         };
-        let is_due = is_supported
-            && own.role == MirrorRole::Replica
+        let is_due = own.role == MirrorRole::Replica
             && has_same_members(own, source)
             && own.members.iter().zip(&source.members).any(differs)
             && (own.is_flowing() || own.state() == MirrorState::HandedOver);

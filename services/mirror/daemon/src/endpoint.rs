@@ -40,6 +40,10 @@ async fn answer(site: &Site, peer: &Name, connection: &mut Connection, message: 
         }
         Request::Read { difference, from } => {
             let mirror = shared(site, peer, difference.mirror).await?;
+            // A peer whose level is too low may store the replica in plaintext.
+            if mirror.members.iter().any(|member| member.settings.encrypted) {
+                drop(keeping_alive(connection, site.connect_checked(peer)).await?);
+            }
             let mut pages = Pages::read(site, &mirror, difference, from, |page, of| messages::encode_page(&page, of))?;
             while let Some(page) = keeping_alive(connection, pages.next()).await? {
                 connection.send_bulk(&page).await?;

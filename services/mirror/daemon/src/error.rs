@@ -4,7 +4,7 @@ use ashlar_client::OpenError;
 use ashlar_mirror_core::PageError;
 use ashlar_mirror_link::LinkError;
 use ashlar_types::control::ControlError;
-use ashlar_types::{BlockError, Name};
+use ashlar_types::{BlockError, Level, Name};
 use ashlar_wire_control::ControlClientError;
 
 #[derive(Debug, thiserror::Error)]
@@ -35,6 +35,16 @@ pub enum MirrorError {
     NoCommonPoint(Name),
     #[error("the peer reports: {0}")]
     Peer(String),
+    #[error(
+        "the peer is at {0}, and mirroring needs {needed} at both sites; upgrade it, and run `ashlar upgrade finish` there",
+        needed = Level::OLDEST
+    )]
+    OldPeer(Level),
+    #[error(
+        "the peer does not report its level ({0}); if it runs a version before 0.4.0, upgrade it, and run `ashlar \
+         upgrade finish` there"
+    )]
+    UnknownLevel(String),
     #[error("the peer sent a message that this version does not expect")]
     UnexpectedMessage,
     #[error("the metadata service sent an unexpected reply")]

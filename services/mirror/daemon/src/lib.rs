@@ -21,7 +21,6 @@ pub use verify::{Mismatch, Verification, verify};
 
 use ashlar_mirror_link::Links;
 use ashlar_types::mirror::Mirror;
-use ashlar_types::{Level, Name};
 use ashlar_wire_control::ControlClient;
 use messages::{Reply, Request};
 use site::Site;
@@ -72,16 +71,5 @@ pub async fn peer_side(control: &ControlClient, mirror: &Mirror) -> Result<Optio
     match messages::ask(&mut connection, &Request::List { since: Default::default(), only: Some(mirror.id) }).await? {
         Reply::Listing(listing) => Ok(listing.list.mirrors.into_iter().find(|other| other.id == mirror.id)),
         _ => Err(MirrorError::UnexpectedMessage),
-    }
-}
-
-/// Asks the peer for its cluster level. The answer is `None` if it predates the question, or cannot tell at the moment.
-pub async fn peer_level(control: &ControlClient, peer: &Name) -> Result<Option<Level>, MirrorError> {
-    let mut connection = Links::new(control.clone()).connect(peer).await?;
-    match messages::ask(&mut connection, &Request::Level).await {
-        Ok(Reply::Level(level)) => Ok(Some(level)),
-        Ok(_) => Err(MirrorError::UnexpectedMessage),
-        Err(MirrorError::Peer(_)) => Ok(None),
-        Err(error) => Err(error),
     }
 }

@@ -32,7 +32,6 @@ pub(crate) enum Request {
         mirror: MirrorId,
         since: PointId,
     },
-    /// A peer of 0.3.0 or older answers `Failed`.
     Level,
 }
 
@@ -90,4 +89,15 @@ pub(crate) async fn next_reply(connection: &mut Connection) -> Result<Reply, Mir
 pub(crate) async fn ask(connection: &mut Connection, request: &Request) -> Result<Reply, MirrorError> {
     send(connection, request).await?;
     next_reply(connection).await
+}
+
+/// Fails if the peer is below the oldest level that this version works with.
+pub(crate) async fn check_level(connection: &mut Connection) -> Result<(), MirrorError> {
+    match ask(connection, &Request::Level).await {
+        Ok(Reply::Level(level)) if level >= Level::OLDEST => Ok(()),
+        Ok(Reply::Level(level)) => Err(MirrorError::OldPeer(level)),
+        Ok(_) => Err(MirrorError::UnexpectedMessage),
+        Err(MirrorError::Peer(why)) => Err(MirrorError::UnknownLevel(why)),
+        Err(error) => Err(error),
+    }
 }

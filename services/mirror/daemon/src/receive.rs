@@ -20,7 +20,7 @@ pub(crate) async fn receive(site: &Site, begin: MirrorChange, unfit: Option<(Nam
     let mirror = change(&site.control, begin).await?.ok_or(MirrorError::UnexpectedReply)?;
     let mut transfer = Transfer::new(&mirror, now_ms()).ok_or(MirrorError::UnexpectedReply)?;
     let result = run(site, &mirror, &mut transfer).await;
-    // Below level 6 the discard is refused. The transfer then keeps its space, and resumes.
+    // If the discard fails, the transfer keeps its space, and resumes.
     if matches!(result, Err(MirrorError::Full))
         && change(&site.control, mirror.change(now_ms(), transfer.discard(now_ms()))).await.is_ok()
     {

@@ -135,7 +135,7 @@ impl Runner {
     async fn list_remote(&mut self) -> Result<Listing, MirrorError> {
         let mut connection = match self.connection.take() {
             Some(connection) => connection,
-            None => self.site.links.connect(&self.peer.name).await?,
+            None => self.site.connect_checked(&self.peer.name).await?,
         };
         let request = Request::List { since: self.driver.remote_since(), only: None };
         let Reply::Listing(listing) = messages::ask(&mut connection, &request).await? else {

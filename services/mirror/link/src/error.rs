@@ -1,6 +1,6 @@
 //! Why pairing or a connection failed. A text stays the same while its cause does, because mirrors store it.
 
-use ashlar_types::{ClusterId, Level, Name};
+use ashlar_types::{ClusterId, Name};
 use ashlar_wire_control::ControlClientError;
 use serde::{Deserialize, Serialize};
 use std::io;
@@ -15,8 +15,6 @@ pub enum LinkError {
     Record { key: String, source: serde_json::Error },
     #[error("cannot create or load this cluster's mirroring key")]
     Key(#[source] Box<dyn std::error::Error + Send + Sync>),
-    #[error("mirroring needs level 5, and this cluster is at {0}; upgrade all daemons and run `ashlar upgrade finish`")]
-    Level(Level),
     #[error(
         "this cluster has no mirror endpoint; run `ashlar up --mirror-listen IP` for a cluster directory (127.0.0.1 if \
          both clusters are on this machine), or add a [mirror] table with listen = \"IP:7380\" to /etc/ashlar/api.toml \

@@ -9,14 +9,12 @@ use serde::{Deserialize, Serialize};
 
 /// Covers the frames and all messages in them.
 const VERSION: u32 = 1;
-/// Sent whatever the cluster's level is, and ignored on receipt. Levels are internal to a cluster, but 0.2.0 refuses any
-/// peer that states another level than its own.
-const STATED_LEVEL: Level = Level::FIVE;
 const BYTES_MAX: usize = 4 << 10;
 
 #[derive(Serialize, Deserialize)]
 struct Hello<T> {
     version: u32,
+    /// The least that the sender's cluster has. It is ignored on receipt, because 0.4.0 always states level 5.
     level: Level,
     #[serde(default)]
     body: T,
@@ -43,7 +41,7 @@ pub(crate) type Reply = Result<Welcome, Refusal>;
 
 pub(crate) async fn send(frames: &mut Frames, body: impl Serialize) -> Result<(), Failure> {
     let message =
-        serde_json::to_vec(&Hello { version: VERSION, level: STATED_LEVEL, body }).expect("a hello has a JSON form");
+        serde_json::to_vec(&Hello { version: VERSION, level: Level::OLDEST, body }).expect("a hello has a JSON form");
     frames.write(Frames::frame(&message)).await
 }
 

@@ -13,7 +13,7 @@ use ashlar_trust::{Fingerprint, tls_provider, unix_now};
 use ashlar_types::control::ControlRequest;
 use ashlar_types::mirror::{MirrorList, MirrorQuery};
 use ashlar_types::records::RecordsChange;
-use ashlar_types::{ClusterId, Level, Name};
+use ashlar_types::{ClusterId, Name};
 use ashlar_wire_control::{ControlClient, claim, records};
 
 /// By peer: who is redeeming its token.
@@ -179,10 +179,6 @@ pub async fn remove(control: &ControlClient, name: &Name, force: bool) -> Result
 
 /// Checks that this cluster can pair under `name`. Returns its state, and the address to give to the other side.
 async fn prepare(control: &ControlClient, name: &Name, options: &PairOptions) -> Result<(Snapshot, String), LinkError> {
-    let level = store::level(control).await?;
-    if level < Level::FIVE {
-        return Err(LinkError::Level(level));
-    }
     let registry = store::load(control).await?;
     let published = registry.endpoint.clone().ok_or(LinkError::NoEndpoint)?;
     let address = options.advertise.clone().unwrap_or(published);

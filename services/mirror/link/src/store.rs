@@ -2,11 +2,10 @@
 
 use crate::registry::{Invitation, Registry};
 use crate::{LinkError, Peer};
-use ashlar_types::control::{ControlError, ControlRequest};
-use ashlar_types::daemon::LevelReport;
+use ashlar_types::Revision;
+use ashlar_types::control::ControlError;
 use ashlar_types::records::{Condition, Record, RecordKey, RecordsChange};
-use ashlar_types::{Level, Revision};
-use ashlar_wire_control::{ControlClient, ControlClientError, if_understood, records};
+use ashlar_wire_control::{ControlClient, ControlClientError, records};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use std::collections::BTreeMap;
@@ -17,11 +16,6 @@ const KEY: &str = "mirror-peering/key";
 const ENDPOINT: &str = "mirror-peering/endpoint";
 const TOKENS: &str = "mirror-peering/token/";
 const ATTEMPTS_MAX: usize = 32;
-
-pub(crate) async fn level(control: &ControlClient) -> Result<Level, LinkError> {
-    let report: Option<LevelReport> = if_understood(control.call(ControlRequest::LevelStatus).await)?;
-    Ok(report.map_or(Level::ONE, |report| report.cluster))
-}
 
 /// Lists the peers by name.
 pub async fn peers(control: &ControlClient) -> Result<Vec<Peer>, LinkError> {

@@ -1,7 +1,6 @@
 //! The stages of the procedures, and their transitions.
 
 use super::{Facts, Refusal};
-use crate::plan::is_held_back;
 use ashlar_types::mirror::MirrorRole::{Demoted, Ended, Primary, Replica};
 use ashlar_types::mirror::{Mirror, MirrorAction, MirrorState, PeerView, PointId, Resync};
 
@@ -102,10 +101,6 @@ impl Stage {
             Stage::AwaitRemoval | Stage::Done => Next::Wait,
             Stage::Disable { delete_replica, force } => facts.disable(delete_replica, force),
             _ if mirror.role == Ended => Next::Refuse(Refusal::Disabled),
-            // A demotion takes a last point, which the peer would fetch.
-            Stage::Demote { .. } | Stage::HandOver { .. } if is_held_back(mirror) && !is_broken(mirror) => {
-                Next::Refuse(Refusal::NotAccepted)
-            }
             Stage::Accept { queued_at, wait } => facts.accept(queued_at, wait),
             Stage::FirstCopy => go_if(mirror.common_point().is_some(), Stage::Done),
             Stage::Sync(then) => facts.sync(then),

@@ -1,7 +1,6 @@
 //! The steps that a driver chooses.
 
 use super::*;
-use crate::procedure::{Facts, Next, Refusal, Stage};
 use crate::{Action, Driver, Listing, Outcome};
 use ashlar_types::control::ControlRequest;
 use ashlar_types::mirror::MirrorRole::{Demoted, Ended, Primary, Replica};
@@ -91,52 +90,13 @@ fn a_replica_takes_a_complete_point_with_its_age() {
 }
 
 #[test]
-fn changed_settings_come_before_data_and_promotions_if_both_sides_have_level_6() {
+fn changed_settings_come_before_data_and_promotions() {
     for (role, points) in [(Primary, &[1][..]), (Primary, &[1, 2]), (Demoted { hand_over: true }, &[1])] {
         let mut source = mirror(role, points);
         source.members[0].settings.wipe_freed = true;
         let configure = A::Configure { labels: vec![[].into()], settings: vec![source.members[0].settings] };
-        let mut pair = Pair::new(mirror(Replica, &[1]), source);
-        for levels in [(true, true), (true, false), (false, true)] {
-            (pair.local.has_level_6, pair.remote.list.has_level_6) = levels;
-            assert_eq!(pair.step(NOW).as_ref() == Some(&configure), levels == (true, true));
-        }
+        assert_eq!(Pair::new(mirror(Replica, &[1]), source).step(NOW), Some(configure));
     }
-}
-
-#[test]
-fn a_volume_with_large_sectors_is_not_copied_to_an_older_peer() {
-    let mut source = mirror(Primary, &[]);
-    source.members[0].settings.sector_size = ashlar_types::SectorSize::Bytes4096;
-    let mut pair = Pair::new(source, mirror(Replica, &[]));
-    let Some(Action::Record(ControlRequest::MirrorChange(change))) = pair.round(&mut driver(), NOW).pop() else {
-        panic!("the obstacle is recorded")
-    };
-    assert!(matches!(change.action, A::Trouble { text: Some(text) } if text.contains("needs level 6")));
-    pair.remote.list.has_level_6 = true;
-    assert_eq!(pair.step(NOW), Some(A::Take { point: PointId(77) }));
-}
-
-#[test]
-fn an_older_peer_gets_no_point_of_an_encrypted_volume_even_from_a_demotion() {
-    let mut source = mirror(Primary, &[1]);
-    (source.members[0].settings.encrypted, source.wants_point) = (true, true);
-    let mut pair = Pair::new(source, mirror(Replica, &[1]));
-    assert_eq!(pair.step(NOW), None);
-    let Some(Action::Record(ControlRequest::MirrorChange(change))) = pair.round(&mut driver(), NOW).pop() else {
-        panic!("the obstacle is recorded")
-    };
-    let A::Trouble { text } = change.action else { panic!("{change:?}") };
-    for stage in [Stage::Demote { force: true }, Stage::HandOver { force: true }] {
-        let next = |trouble| {
-            let mirror = Mirror { trouble, ..pair.local.mirrors[0].clone() };
-            stage.next(Facts::new(&mirror, None, NOW, PointId(2)))
-        };
-        assert_eq!(next(text.clone()), Next::Refuse(Refusal::NotAccepted));
-        assert!(matches!(next(Some("another error".to_owned())), Next::Send(..)));
-    }
-    pair.remote.list.has_level_6 = true;
-    assert_eq!(pair.step(NOW), Some(A::Take { point: PointId(77) }));
 }
 
 fn replica_that_discarded(id: u64) -> Mirror {

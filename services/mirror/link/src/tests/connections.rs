@@ -91,7 +91,7 @@ async fn any_level_is_accepted_but_no_other_version_or_key() {
                 frames.read_more(&mut reply, length).await.expect("a reply");
             }
             let reply: serde_json::Value = serde_json::from_slice(&reply).expect("JSON");
-            assert_eq!(reply["level"], 5, "0.2.0 accepts no other level");
+            assert_eq!(reply["level"], 7, "0.4.0 requires the field");
             assert_eq!(serde_json::from_value::<Reply>(reply["body"].clone()).expect("a reply").err(), expected);
         }
 
