@@ -2,23 +2,18 @@
 
 use crate::core::{self, Refusal};
 use crate::{Upgrade, UpgradeError, evidence, store};
-use ashlar_types::Level;
 use ashlar_types::control::{ControlError, ControlRequest};
 use ashlar_types::daemon::LevelReport;
 use ashlar_types::monitoring::MonitorStatus;
 use ashlar_wire_control::records::RecordsError;
-use ashlar_wire_control::{ControlClientError, MetadataService, if_understood};
+use ashlar_wire_control::{ControlClientError, MetadataService};
 
 pub async fn start(
     service: &dyn MetadataService,
     version: &str,
     allow_downtime: bool,
 ) -> Result<Upgrade, UpgradeError> {
-    let levels: Option<LevelReport> = if_understood(service.call(ControlRequest::LevelStatus).await)?;
-    if levels.is_none_or(|levels| levels.cluster < Level::SIX) {
-        let why = "a cluster below level 6 cannot upgrade itself; restart its daemons by hand (docs/guide/upgrade.md)";
-        return Err(Refusal::WrongState(why.to_owned()).into());
-    }
+    core::check_level(service.call::<LevelReport>(ControlRequest::LevelStatus).await?.cluster)?;
     let (cluster, _) = evidence::gather(service).await?;
     if cluster.has_new_leader {
         return Err(Refusal::Unprepared("the metadata leader has just changed; try again".to_owned()).into());

@@ -2,7 +2,7 @@
 //!
 //! Several coordinators at once only waste work: each turn changes the record that it has read, or nothing.
 
-use crate::core::{Action, Decision, MAINTENANCE_SECONDS, Planner};
+use crate::core::{Action, Decision, MAINTENANCE_SECONDS, Plan, Planner};
 use crate::{Upgrade, evidence, store};
 use ashlar_types::Revision;
 use ashlar_types::control::{ControlError, ControlRequest};
@@ -51,8 +51,8 @@ impl Coordinator {
         // The planner asks about each of its three batches at most twice.
         let Decision { mut next, actions } = loop {
             match self.planner.decide(&last.value, &cluster, clock) {
-                Ok(decision) => break decision,
-                Err(question) => {
+                Plan::Decided(decision) => break *decision,
+                Plan::Ask(question) => {
                     let outage = evidence::what_if(service, &view, &question).await?;
                     self.planner.on_answer(question, outage, clock);
                 }

@@ -1,4 +1,4 @@
-//! Builds the core's [`Cluster`] from what the metadata service reports. It uses only requests that 0.3.0 answers.
+//! Builds the core's [`Cluster`] from what the metadata service reports.
 
 use crate::core::{Agent, Cluster, Daemon, Kind, Outage, Software, WhatIf};
 use ashlar_health::findings::{self, AGENTS};

@@ -13,7 +13,7 @@ pub struct Cluster {
     /// Whether the leader is too new to know which daemons are up.
     pub has_new_leader: bool,
     pub daemons: Vec<Daemon>,
-    /// By host. Agents of 0.3.0 are missing, and so are those of hosts without the `osd` role, which cannot report.
+    /// By host. The agents of hosts without the `osd` role are missing, because they cannot report.
     pub agents: BTreeMap<String, Agent>,
     /// The hosts in maintenance, each with its end.
     pub maintenance: BTreeMap<String, u64>,

@@ -5,6 +5,7 @@ use super::waits;
 use crate::{Upgrade, UpgradeWait};
 use ashlar_types::OsdId;
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::ControlFlow::{self, Break, Continue};
 
 /// The leader plans every PG for a `what-if`, so an answer is reused for this many seconds, except to order a restart.
 pub(super) const ANSWER_LIFETIME: u64 = 10;
@@ -37,21 +38,21 @@ pub(super) struct Guard<'a> {
 }
 
 impl Guard<'_> {
-    /// `daemons` are all of one kind.
-    pub fn check(&self, daemons: &[&Daemon]) -> Result<Verdict, WhatIf> {
+    /// `daemons` are all of one kind. Breaks with a question whose answer is missing.
+    pub fn check(&self, daemons: &[&Daemon]) -> ControlFlow<WhatIf, Verdict> {
         for daemon in daemons {
             if let Some(agent) = self.cluster.agents.get(&daemon.host)
                 && agent.is_running
                 && agent.software.installed != self.upgrade.version
             {
                 let error = agent.software.error.as_deref();
-                return Ok(Verdict::Wait(waits::package(&daemon.host, &self.upgrade.version, error)));
+                return Continue(Verdict::Wait(waits::package(&daemon.host, &self.upgrade.version, error)));
             }
         }
         match daemons[0].kind {
-            Kind::Mds { votes: true, .. } => Ok(self.check_majority(daemons[0])),
+            Kind::Mds { votes: true, .. } => Continue(self.check_majority(daemons[0])),
             Kind::Osd { .. } => self.check_data(daemons),
-            _ => Ok(Verdict::Safe),
+            _ => Continue(Verdict::Safe),
         }
     }
 
@@ -73,7 +74,7 @@ impl Guard<'_> {
         }
     }
 
-    fn check_data(&self, osds: &[&Daemon]) -> Result<Verdict, WhatIf> {
+    fn check_data(&self, osds: &[&Daemon]) -> ControlFlow<WhatIf, Verdict> {
         let restarting: BTreeSet<OsdId> = osds.iter().filter_map(|daemon| daemon.osd()).collect();
         let others =
             self.cluster.daemons.iter().filter(
@@ -83,10 +84,10 @@ impl Guard<'_> {
         let absent: Vec<&Daemon> = others.filter(|daemon| self.is_absent(daemon)).collect();
         let question = WhatIf(restarting.into_iter().chain(absent.iter().filter_map(|daemon| daemon.osd())).collect());
         match self.answers.get(&question).filter(|(at, _)| *at >= self.since) {
-            None => Err(question),
-            Some((_, outage)) if outage.pools.is_empty() => Ok(Verdict::Safe),
-            Some(_) if self.upgrade.allow_downtime && absent.is_empty() => Ok(Verdict::Downtime),
-            Some((_, outage)) => Ok(Verdict::Wait(waits::redundancy(osds, outage, &absent))),
+            None => Break(question),
+            Some((_, outage)) if outage.pools.is_empty() => Continue(Verdict::Safe),
+            Some(_) if self.upgrade.allow_downtime && absent.is_empty() => Continue(Verdict::Downtime),
+            Some((_, outage)) => Continue(Verdict::Wait(waits::redundancy(osds, outage, &absent))),
         }
     }
 }

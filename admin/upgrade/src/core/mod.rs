@@ -14,6 +14,6 @@ mod waits;
 
 pub use cluster::{Agent, Cluster, Daemon, Kind, Software};
 pub use guard::{Outage, WhatIf};
-pub use operator::{Refusal, cancel, check_start, pause, resume, start};
+pub use operator::{Refusal, cancel, check_level, check_start, has_older_node, pause, resume, start};
 pub use order::{Listener, Order};
-pub use planner::{Action, Decision, MAINTENANCE_SECONDS, Planner};
+pub use planner::{Action, Decision, MAINTENANCE_SECONDS, Plan, Planner};

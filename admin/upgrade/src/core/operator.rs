@@ -4,6 +4,8 @@ use super::cluster::{Cluster, numbers};
 use super::waits;
 use crate::{Upgrade, UpgradeState};
 use ashlar_health::text::name_some;
+use ashlar_types::Level;
+use ashlar_types::daemon::LevelReport;
 use std::collections::BTreeSet;
 
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -16,6 +18,24 @@ pub enum Refusal {
     /// The command does not fit the state of the cluster or of the upgrade.
     #[error("{0}")]
     WrongState(String),
+}
+
+/// Checks that this version's daemons can serve beside those of a cluster at `level`.
+pub fn check_level(level: Level) -> Result<(), Refusal> {
+    if level >= Level::OLDEST {
+        return Ok(());
+    }
+    Err(Refusal::WrongState(format!(
+        "the cluster is at {level}, and a rolling upgrade to this version needs {}; either upgrade to 0.4.0 and run \
+         its `ashlar upgrade finish` first, or stop all daemons, install this version, start them, and run `ashlar \
+         upgrade finish`",
+        Level::OLDEST
+    )))
+}
+
+/// Whether a metadata node runs a version that does not support the newest level.
+pub fn has_older_node(report: &LevelReport) -> bool {
+    report.daemons.iter().any(|(name, level)| name.starts_with("mds.") && level.is_some_and(|it| it < Level::NEWEST))
 }
 
 /// Checks that an upgrade to `version` can start.
@@ -48,7 +68,7 @@ pub fn check_start(last: Option<&Upgrade>, cluster: &Cluster, version: &str) -> 
     let unattended: BTreeSet<_> = with_osds.filter(|host| !cluster.has_agent(host)).collect();
     if !unattended.is_empty() {
         return Err(Refusal::Unprepared(format!(
-            "the agent on {} is stopped, or is too old to restart daemons; install version {version} there, and run \
+            "the agent on {} is stopped; install version {version} there, and run \
              `systemctl enable ashlar-agent && systemctl restart ashlar-agent`, which does not affect I/O",
             name_some(unattended.iter())
         )));

@@ -1,4 +1,11 @@
 //! Decides what an upgrade restarts next, and what it waits for.
+//!
+//! P1: a restart is ordered only for daemons that are up, and only if it is safe or the operator has accepted downtime.
+//! P2: only OSDs of one failure domain restart together.
+//! P3: a paused upgrade orders nothing, and begins no maintenance.
+//! P4: the record lists each host from before its maintenance begins, and only a listed host's maintenance is ended.
+//! P5: a completed upgrade leaves neither a step nor a maintenance.
+//! P6: no question is asked again at the time of its answer, so that asking comes to an end.
 
 use super::cluster::{Cluster, Daemon, Kind};
 use super::guard::{ANSWER_LIFETIME, Guard, Outage, Verdict, WhatIf};
@@ -6,6 +13,7 @@ use super::waits;
 use crate::{Upgrade, UpgradeState, UpgradeStep, UpgradeWait};
 use ashlar_types::MdsId;
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::ControlFlow::{self, Break, Continue};
 
 /// A maintenance is not extended while its OSDs are down, so the data of a host that never returns is rebuilt.
 pub const MAINTENANCE_SECONDS: u64 = 15 * 60;
@@ -19,6 +27,13 @@ const CATCH_UP_REPORT_SECONDS: u64 = 10;
 /// How long the end waits for daemons that are down and last ran another version.
 const STRAGGLER_SECONDS: u64 = 120;
 const HOSTS_PER_STEP_MAX: usize = 32;
+
+#[derive(Debug)]
+pub enum Plan {
+    Decided(Box<Decision>),
+    /// Pass the answer to [`Planner::on_answer`], and call [`Planner::decide`] again with the same arguments.
+    Ask(WhatIf),
+}
 
 /// Actions are carried out in order, and only after the record has been stored.
 #[derive(Debug)]
@@ -62,26 +77,33 @@ struct Turn<'a> {
 }
 
 impl Planner {
-    /// Returns a question if it needs one answered first. Pass the answer to [`Planner::on_answer`], and call this
-    /// again with the same arguments.
-    pub fn decide(&mut self, upgrade: &Upgrade, cluster: &Cluster, clock: u64) -> Result<Decision, WhatIf> {
+    pub fn decide(&mut self, upgrade: &Upgrade, cluster: &Cluster, clock: u64) -> Plan {
         if cluster.has_new_leader || upgrade.state.is_over() {
             self.on_gap();
-            return Ok(Decision { next: upgrade.clone(), actions: Vec::new() });
+            return Plan::Decided(Box::new(Decision { next: upgrade.clone(), actions: Vec::new() }));
         }
         self.answers.retain(|_, (at, _)| *at + ANSWER_LIFETIME >= clock);
         let (next, maintenance, actions) = (upgrade.clone(), BTreeSet::new(), Vec::new());
         let mut turn = Turn { upgrade, cluster, clock, next, maintenance, may_enter: false, actions };
-        turn.next.waiting = match &upgrade.step {
+        let waiting = match &upgrade.step {
             _ if upgrade.state == UpgradeState::Paused => {
                 self.on_gap();
                 turn.maintenance = turn.members().filter(|it| !it.is_up).map(|it| it.host.clone()).collect();
-                None
+                Continue(None)
             }
-            Some(_) => self.follow_step(&mut turn)?,
-            None => self.begin_step(&mut turn)?,
+            Some(_) => self.follow_step(&mut turn),
+            None => self.begin_step(&mut turn),
         };
-        Ok(turn.conclude())
+        match waiting {
+            Continue(waiting) => turn.next.waiting = waiting,
+            Break(question) => {
+                assert!(self.answers.get(&question).is_none_or(|(at, _)| *at < clock), "P6");
+                return Plan::Ask(question);
+            }
+        }
+        let decision = turn.conclude();
+        decision.assert_invariants(upgrade);
+        Plan::Decided(Box::new(decision))
     }
 
     pub fn on_answer(&mut self, question: WhatIf, outage: Outage, clock: u64) {
@@ -98,7 +120,7 @@ impl Planner {
         (self.calm_since, self.catch_up) = (None, None);
     }
 
-    fn follow_step(&mut self, turn: &mut Turn<'_>) -> Result<Option<UpgradeWait>, WhatIf> {
+    fn follow_step(&mut self, turn: &mut Turn<'_>) -> ControlFlow<WhatIf, Option<UpgradeWait>> {
         let (cluster, version) = (turn.cluster, &turn.upgrade.version);
         let members: Vec<&Daemon> = turn.members().collect();
         let down: Vec<&Daemon> = members.iter().copied().filter(|daemon| !daemon.is_up).collect();
@@ -107,7 +129,7 @@ impl Planner {
             let is_front_end = members.iter().all(|daemon| matches!(daemon.kind, Kind::Api | Kind::Gateway));
             let has_osds = members.iter().any(|daemon| daemon.osd().is_some());
             if let Some(wait) = self.settle(turn, has_osds, is_front_end) {
-                return Ok(Some(wait));
+                return Continue(Some(wait));
             }
             (turn.next.step, turn.next.progress_at) = (None, cluster.now);
             return self.begin_step(turn);
@@ -115,14 +137,14 @@ impl Planner {
         self.on_gap();
         turn.maintenance.clone_from(&turn.upgrade.maintenance);
         if !down.is_empty() {
-            return Ok(Some(waits::comeback(&down)));
+            return Continue(Some(waits::comeback(&down)));
         }
         let (first, last) = *self.ordered.get_or_insert((turn.clock, turn.clock));
         let is_withdrawn = turn.upgrade.step.as_ref().is_some_and(|step| step.ordered_at.is_none());
         let is_due =
             is_withdrawn || turn.clock - last >= ((last - first) / 4).clamp(REPEAT_SECONDS.0, REPEAT_SECONDS.1);
         // The check is repeated even if no order is due, since the advice may be to restart the daemons by hand.
-        Ok(Some(match self.guard(turn, is_due).check(&members)? {
+        Continue(Some(match self.guard(turn, is_due).check(&members)? {
             Verdict::Wait(wait) => wait,
             verdict if is_due => {
                 self.order(turn, &members, &verdict).unwrap_or_else(|| waits::restart(cluster, &pending, version))
@@ -131,7 +153,7 @@ impl Planner {
         }))
     }
 
-    fn begin_step(&mut self, turn: &mut Turn<'_>) -> Result<Option<UpgradeWait>, WhatIf> {
+    fn begin_step(&mut self, turn: &mut Turn<'_>) -> ControlFlow<WhatIf, Option<UpgradeWait>> {
         let (cluster, version) = (turn.cluster, &turn.upgrade.version);
         let pending: Vec<&Daemon> = cluster.pending(version).collect();
         turn.next.remaining = pending.len();
@@ -140,9 +162,9 @@ impl Planner {
         let first = pending.iter().min_by_key(|it| (stage(it), !cluster.has_agent(&it.host), &it.host));
         let is_front_end = first.is_none_or(|first| matches!(first.kind, Kind::Api | Kind::Gateway));
         if let Some(wait) = self.settle(turn, first.is_some_and(|first| first.osd().is_some()), is_front_end) {
-            return Ok(Some(wait));
+            return Continue(Some(wait));
         }
-        let Some(first) = first else { return Ok(turn.complete()) };
+        let Some(first) = first else { return Continue(turn.complete()) };
 
         let batches = batches(first, &pending);
         let mut verdicts = Vec::new();
@@ -159,17 +181,18 @@ impl Planner {
             _ => self.guard(turn, true).check(batch)?,
         };
         if let Verdict::Wait(wait) = verdict {
-            return Ok(Some(wait));
+            return Continue(Some(wait));
         }
         if !turn.upgrade.has_moved_lead
             && let Some(node) = successor(cluster, first, version)
         {
             turn.next.has_moved_lead = true;
             turn.actions.push(Action::Lead(node));
-            return Ok(Some(waits::new_leader(first)));
+            return Continue(Some(waits::new_leader(first)));
         }
+        assert!(batch.len() == 1 || batch.iter().all(|daemon| is_in_domain_of(first, daemon)), "P2");
         self.ordered = None;
-        Ok(Some(self.order(turn, batch, &verdict).unwrap_or_else(|| waits::restart(cluster, batch, version))))
+        Continue(Some(self.order(turn, batch, &verdict).unwrap_or_else(|| waits::restart(cluster, batch, version))))
     }
 
     fn guard<'a>(&'a self, turn: &Turn<'a>, is_for_order: bool) -> Guard<'a> {
@@ -202,6 +225,9 @@ impl Planner {
 
     /// Orders the restart, unless it returns a wait for a maintenance.
     fn order(&mut self, turn: &mut Turn<'_>, batch: &[&Daemon], verdict: &Verdict) -> Option<UpgradeWait> {
+        assert!(batch.iter().all(|daemon| daemon.is_up), "P1");
+        assert!(!matches!(verdict, Verdict::Wait(_)), "P1");
+        assert!(turn.upgrade.allow_downtime || matches!(verdict, Verdict::Safe), "P1");
         let mut units: BTreeMap<String, BTreeSet<String>> = BTreeMap::new();
         for daemon in batch {
             units.entry(daemon.host.clone()).or_default().insert(daemon.unit());
@@ -230,6 +256,26 @@ impl Planner {
         self.ordered = Some((self.ordered.map_or(turn.clock, |(first, _)| first), turn.clock));
         (self.calm_since, self.maintenance_refusal) = (None, None);
         None
+    }
+}
+
+impl Decision {
+    fn assert_invariants(&self, last: &Upgrade) {
+        if last.state == UpgradeState::Paused {
+            assert!(self.next.step == last.step, "P3");
+            assert!(self.actions.iter().all(|action| matches!(action, Action::ExitMaintenance(_))), "P3");
+        }
+        for action in &self.actions {
+            match action {
+                Action::EnterMaintenance(host) => assert!(self.next.maintenance.contains(host), "P4"),
+                Action::ExitMaintenance(host) => assert!(last.maintenance.contains(host), "P4"),
+                Action::Lead(_) => {}
+            }
+        }
+        if self.next.state == UpgradeState::Completed {
+            assert!(self.next.step.is_none(), "P5");
+            assert!(self.next.maintenance.is_empty(), "P5");
+        }
     }
 }
 
@@ -280,11 +326,16 @@ fn stage(daemon: &Daemon) -> u8 {
     }
 }
 
+fn is_in_domain_of(osd: &Daemon, other: &Daemon) -> bool {
+    matches!((&osd.kind, &other.kind), (Kind::Osd { domain, .. }, Kind::Osd { domain: own, .. }) if own == domain)
+}
+
 /// The groups in which `first` can be restarted, the largest first: its failure domain, its host, and itself.
 fn batches<'a>(first: &'a Daemon, pending: &[&'a Daemon]) -> Vec<Vec<&'a Daemon>> {
-    let Kind::Osd { domain, .. } = &first.kind else { return vec![vec![first]] };
-    let osds =
-        || pending.iter().copied().filter(|it| matches!(&it.kind, Kind::Osd { domain: own, .. } if own == domain));
+    if first.osd().is_none() {
+        return vec![vec![first]];
+    }
+    let osds = || pending.iter().copied().filter(|daemon| is_in_domain_of(first, daemon));
     let others: BTreeSet<&String> = osds().map(|daemon| &daemon.host).filter(|host| **host != first.host).collect();
     let hosts: BTreeSet<&String> = others.into_iter().take(HOSTS_PER_STEP_MAX - 1).chain([&first.host]).collect();
     let mut batches = vec![

@@ -115,9 +115,7 @@ fn a_missing_package_an_old_agent_and_a_newer_daemon_are_named_at_the_start() {
         refusal
     };
     assert!(refusal(|world| world.hosts[1].installed = OLD).contains("1.10.0 is not installed on host-1"));
-    assert!(
-        refusal(|world| world.hosts[2].has_agent = false).contains("the agent on host-2 is stopped, or is too old")
-    );
+    assert!(refusal(|world| world.hosts[2].has_agent = false).contains("the agent on host-2 is stopped"));
     let newer = refusal(|world| (world.daemons[0].version, world.daemons[0].reported) = ("1.11.0", "1.11.0"));
     assert!(newer.contains("osd.1 runs 1.11.0, which is newer"), "{newer}");
 }

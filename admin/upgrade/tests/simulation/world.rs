@@ -289,7 +289,7 @@ impl World {
     pub fn handle(&mut self, request: ControlRequest) -> Result<ControlReply, ControlError> {
         Ok(match request {
             ControlRequest::LevelStatus => {
-                ControlReply::Levels(LevelReport { cluster: Level::SIX, daemons: Vec::new() })
+                ControlReply::Levels(LevelReport { cluster: Level::OLDEST, daemons: Vec::new() })
             }
             ControlRequest::ViewSince { .. } => ControlReply::View(Box::new(self.view.clone())),
             ControlRequest::MonitorStatus => ControlReply::Monitor(Box::new(self.monitor())),
