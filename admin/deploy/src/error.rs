@@ -130,6 +130,11 @@ impl DeployError {
         matches!(self, DeployError::Control(ControlClientError::Rollback(_)))
     }
 
+    /// Whether the metadata service has refused because it serves only after `ashlar upgrade finish`.
+    pub fn needs_finish(&self) -> bool {
+        matches!(self, DeployError::Control(error) if error.needs_finish())
+    }
+
     /// Returns the error and its sources in one line.
     pub fn one_line(&self) -> String {
         ashlar_types::error_text::one_line(self)

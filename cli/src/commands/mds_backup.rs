@@ -21,9 +21,9 @@ use ashlar_mds::backup::{self, ClusterState, Command, Finding, Rewraps};
 use ashlar_mds::backup_file;
 use ashlar_seal::Passphrase;
 use ashlar_system::account::as_owner_of;
-use ashlar_types::control::{ControlError, ControlRequest};
+use ashlar_types::Level;
+use ashlar_types::control::ControlRequest;
 use ashlar_types::survey::Survey;
-use ashlar_wire_control::ControlClientError;
 use serde::Serialize;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -47,11 +47,8 @@ pub async fn backup(control: &Control, file: &Path, passphrase_file: Option<&Pat
 
 /// The file is good even if this fails.
 async fn record_backup(control: &Control) {
-    use ControlClientError::{NotUnderstood, Refused};
-    match control.client().request(ControlRequest::MdsBackupDone { at: 0 }).await {
-        // Clusters below level 5 do not track backups.
-        Ok(_) | Err(NotUnderstood { .. } | Refused(ControlError::WrongState(_))) => {}
-        Err(error) => note(&format!("the backup is saved, but `ashlar health` may not know of it: {error}")),
+    if let Err(error) = control.client().request(ControlRequest::MdsBackupDone { at: 0 }).await {
+        note(&format!("the backup is saved, but `ashlar health` may not know of it: {error}"));
     }
 }
 
@@ -130,6 +127,12 @@ pub fn restore(place: Option<Place>, args: &MdsRestoreArgs) -> Result<Output, Cl
             "{} is restored; start this node, then the OSDs, then the other daemons",
             config.data_dir.display()
         ));
+        if state.level() < Level::OLDEST {
+            lines.push(format!(
+                "the backup is at {}, so the cluster serves after `ashlar upgrade finish`",
+                state.level()
+            ));
+        }
     }
     let refusal = "nothing was restored because data would be lost; use a newer backup and the surveys of all OSDs, or pass \
          --accept-data-loss";

@@ -8,8 +8,8 @@ use ashlar_deploy::config::{self, ApiConfig};
 use ashlar_deploy::disk;
 use ashlar_deploy::layout::Service;
 use ashlar_deploy::place::Place;
-use ashlar_deploy::up::{self, Options, Outcome, Report, nbd_tls};
-use ashlar_types::{Name, format_bytes};
+use ashlar_deploy::up::{self, Options, Outcome, Report, State, nbd_tls};
+use ashlar_types::{Level, Name, format_bytes};
 use serde::Serialize;
 use std::ffi::OsStr;
 use std::fmt::Write as _;
@@ -41,9 +41,10 @@ pub async fn run(args: UpArgs, place: Option<Place>, as_json: bool) -> Result<Ou
 }
 
 fn render(report: &Report) -> Output {
-    let Report { layout, cluster, view, started, took } = report;
+    let Report { layout, cluster, state, started, took } = report;
+    let id = cluster.id(layout).ok();
     let started: Vec<String> = started.iter().map(Service::to_string).collect();
-    let pools: Vec<_> = view.pools.values().collect();
+    let pools: Vec<_> = if let State::Serving(view) = state { view.pools.values().collect() } else { Vec::new() };
     let api_config = config::read::<ApiConfig>(&layout.config(Service::Api)).ok();
     let has_tls = api_config.as_ref().is_some_and(|config| config.tls().is_some());
     let scheme = if has_tls { "https" } else { "http" };
@@ -57,7 +58,7 @@ fn render(report: &Report) -> Output {
             id: osd.id.0,
             address: osd.address.clone(),
             disk: osd.disk.clone(),
-            bytes: disk::bytes_of(&osd.disk, (view.cluster, osd.id)).ok(),
+            bytes: id.and_then(|id| disk::bytes_of(&osd.disk, (id, osd.id)).ok()),
             cache: osd.cache.clone(),
         })
         .collect();
@@ -80,6 +81,22 @@ fn render(report: &Report) -> Output {
         osds,
         pools: pools.iter().map(|pool| PoolJson { name: pool.name.clone(), replicas: pool.replicas }).collect(),
         started: started.clone(),
+        needs_finish_from: if let State::NeedsFinish(level) = state { Some(*level) } else { None },
+    };
+    let mut try_next = "Try next:\n".to_owned();
+    if Place::default_folder().ok().as_deref() != Some(layout.root()) {
+        let _ = writeln!(try_next, "  export ASHLAR_CLUSTER={}", shell_word(layout.root()));
+    }
+    let view = match state {
+        State::Serving(view) => view,
+        State::NeedsFinish(level) => {
+            let text = format!(
+                "The cluster in {} is at {level}, and serves after `ashlar upgrade finish`, which cannot be undone.\n\
+                 {try_next}  ashlar upgrade finish\n",
+                layout.root().display()
+            );
+            return Output::new(text, value);
+        }
     };
     let mut text = String::new();
     let what = if started.is_empty() {
@@ -126,10 +143,7 @@ fn render(report: &Report) -> Output {
         };
         let _ = writeln!(text, "Dashboard: {dashboard}\n  Sign in {account}.");
     }
-    let _ = writeln!(text, "Try next:");
-    if Place::default_folder().ok().as_deref() != Some(layout.root()) {
-        let _ = writeln!(text, "  export ASHLAR_CLUSTER={}", shell_word(layout.root()));
-    }
+    text.push_str(&try_next);
     text.push_str("  ashlar volume create disk1 --size 1GiB\n  ashlar volume attach disk1\n  ashlar status\n");
     Output::new(text, value)
 }
@@ -193,6 +207,9 @@ struct ClusterJson {
     osds: Vec<OsdJson>,
     pools: Vec<PoolJson>,
     started: Vec<String>,
+    /// The level of a cluster that serves only after `ashlar upgrade finish`. Its pools are unknown until then.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    needs_finish_from: Option<Level>,
 }
 
 #[derive(Serialize)]

@@ -27,8 +27,13 @@ struct Target {
 
 pub async fn check(place: &Place, installation: &Installation) -> Vec<Finding> {
     let view = view(place).await;
-    let local = local_targets(place, installation, view.as_ref().ok());
-    let mut findings = probe("daemons", "every local daemon listens", local).await;
+    let needs_finish = view.as_ref().is_err_and(DeployError::needs_finish);
+    let mut findings = match needs_finish {
+        true => vec![Finding::skipped("daemons", "they wait for the metadata service")],
+        false => {
+            probe("daemons", "every local daemon listens", local_targets(place, installation, view.as_ref().ok())).await
+        }
+    };
     let remote = |name: String, address: String| Target { name, address, remedy: CHECK_ROUTE.into() };
     let nodes = place.mds_addresses().unwrap_or_default();
     let mut peers: Vec<_> = nodes.into_iter().map(|address| remote("the metadata node".into(), address)).collect();
@@ -38,7 +43,10 @@ pub async fn check(place: &Place, installation: &Installation) -> Vec<Finding> {
             let up = view.osds.iter().filter(|(_, osd)| osd.up);
             peers.extend(up.map(|(id, osd)| remote(id.to_string(), osd.address.clone())));
         }
-        Err(error) => findings.push(Finding::error("metadata", error.one_line(), "see docs/guide/recover.md")),
+        Err(error) => {
+            let remedy = if needs_finish { "see docs/guide/upgrade.md" } else { "see docs/guide/recover.md" };
+            findings.push(Finding::error("metadata", error.one_line(), remedy));
+        }
     }
     let addresses = peers.iter().map(|peer| peer.address.clone()).collect();
     findings.extend(probe("network", "every metadata node and running OSD is reachable", peers).await);

@@ -14,7 +14,6 @@ use ashlar_types::control::ControlError;
 use ashlar_types::iscsi::{GATEWAYS, IscsiTarget, SESSIONS, TARGETS};
 use ashlar_types::nvme;
 use ashlar_types::records::RecordsChange;
-use ashlar_types::view::ClusterView;
 use ashlar_wire_control::records::{self, Versioned};
 use ashlar_wire_control::{ControlClientError, MetadataService};
 use std::path::PathBuf;
@@ -59,12 +58,8 @@ pub fn add(layout: &Layout, cluster: &mut ClusterFile, wanted: Option<u8>) -> Re
     Ok(())
 }
 
-/// Gives an NVMe/TCP port to each gateway that is about to start. Below the protocol's level the directory must stay
-/// usable by older binaries, which refuse unknown keys.
-pub fn add_nvme(layout: &Layout, cluster: &mut ClusterFile, view: &ClusterView) -> Result<(), DeployError> {
-    if !view.has_level(nvme::LEVEL) {
-        return Ok(());
-    }
+/// Gives an NVMe/TCP port to each gateway that is about to start.
+pub fn add_nvme(layout: &Layout, cluster: &mut ClusterFile) -> Result<(), DeployError> {
     for number in 1..=cluster.gateway_count() {
         let service = Service::Gateway(number);
         if cluster.gateway(number).nvme.is_none() && process::running(&layout.pid_file(service))?.is_none() {
@@ -135,25 +130,6 @@ async fn forget_paths(control: &dyn MetadataService, gateway: &str) -> Result<()
                 tries += 1;
             }
             changed => changed?,
-        }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use ashlar_types::Level;
-
-    #[test]
-    fn the_directory_names_nvme_only_when_a_rollback_is_no_longer_possible() {
-        let directory = tempfile::tempdir().unwrap();
-        let layout = Layout::new(directory.path()).unwrap();
-        let (mut cluster, mut view) = (crate::up::new_cluster(&layout).unwrap(), ClusterView::default());
-        cluster.save(&layout).unwrap();
-        for (level, has_port) in [(Level::FIVE, false), (Level::SIX, true)] {
-            view.layout.get_or_insert_default().level = Some(level);
-            add_nvme(&layout, &mut cluster, &view).unwrap();
-            assert_eq!(std::fs::read_to_string(layout.cluster_file()).unwrap().contains("nvme = "), has_port);
         }
     }
 }

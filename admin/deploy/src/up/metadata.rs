@@ -1,7 +1,7 @@
 //! Brings up the metadata service of a cluster directory, through other nodes if one of its own is refused.
 
 use super::site::Site;
-use super::{Services, inventory};
+use super::{Services, inventory, unraised};
 use crate::cluster;
 use crate::error::DeployError;
 use crate::layout::Service;
@@ -40,6 +40,10 @@ async fn list_nodes(services: &Services<'_>) -> Result<Vec<MdsNode>, DeployError
         let is_stale =
             |node: &&MdsNode| services.cluster.mds.iter().any(|own| own.id == node.id && own.address != node.address);
         let Some(stale) = nodes.iter().find(is_stale).filter(|_| is_copy) else { return Ok(nodes) };
+        // The node cannot record its address before the raise, and until then a copy starts no other daemon.
+        if unraised::level(&control).await?.is_some() {
+            return Ok(nodes);
+        }
         if begin.elapsed() > ADDRESS_TIMEOUT {
             let what = format!("{} still lists the address {}", stale.id, stale.address);
             return Err(DeployError::NotReady {

@@ -20,15 +20,17 @@ mod services;
 pub mod site;
 mod supervise;
 pub(crate) mod tls;
+mod unraised;
 
 pub use options::{MirrorListen, Options};
 pub use origin::check_config;
 pub use ports::{API_PORT, MDS_PORT, NBD_PORT};
 pub use services::Services;
+pub use unraised::Unraised;
 
 use crate::cluster_file::{ApiEntry, ClusterFile, MdsEntry, OsdEntry, PendingOsd};
 use crate::config::OsdDaemonConfig;
-use crate::disk::division::{self, Drive};
+use crate::disk::division::Drive;
 use crate::disk::guard::Occupant;
 use crate::disk::{self, NewDisk};
 use crate::error::DeployError;
@@ -66,12 +68,19 @@ pub enum Outcome {
     },
 }
 
+#[derive(Debug)]
+pub enum State {
+    Serving(Box<ClusterView>),
+    /// The cluster is at this level, and serves after `ashlar upgrade finish`.
+    NeedsFinish(Level),
+}
+
 /// A cluster that has come up.
 #[derive(Debug)]
 pub struct Report {
     pub layout: Layout,
     pub cluster: ClusterFile,
-    pub view: ClusterView,
+    pub state: State,
     /// The daemons that were not running before.
     pub started: Vec<Service>,
     pub took: Duration,
@@ -102,15 +111,22 @@ pub async fn run(
         brought_up = bring_everything_up(&mut services, &options, endpoint) => failures.extend(brought_up?),
         () = EndSignals::recv_if(&mut end) => return supervise::stop(&mut services),
     }
-    if options.nbd_tls {
-        failures.extend(nbd_tls::turn_on(&layout, &services.cluster).await.err());
-    }
-    failures.extend(first_administrator::authorize(&services.control()?, &layout.openrc()).await.err());
+    let control = services.control()?;
+    let state = match unraised::level(&control).await? {
+        Some(level) => State::NeedsFinish(level),
+        None => {
+            if options.nbd_tls {
+                failures.extend(nbd_tls::turn_on(&layout, &services.cluster).await.err());
+            }
+            failures.extend(first_administrator::authorize(&control, &layout.openrc()).await.err());
+            State::Serving(Box::new(cluster::view(&control).await?))
+        }
+    };
     let report = Report {
         took: begin.elapsed(),
         layout: layout.clone(),
         cluster: services.cluster.clone(),
-        view: cluster::view(&services.control()?).await?,
+        state,
         started: services.children.keys().copied().collect(),
     };
     drop(lock);
@@ -247,6 +263,10 @@ async fn bring_everything_up(
     let node_failures = metadata::bring_up(services).await?;
     tls::publish(services.layout, &services.cluster);
     let control = services.control()?;
+    if unraised::level(&control).await?.is_some() {
+        let failures = unraised::start_daemons(services, &control, options, endpoint).await;
+        return Ok(node_failures.into_iter().chain(failures).collect());
+    }
     let mut failures = add_pending(services, &control, |pending| pending.id.is_some()).await?;
     // Only the existing disks can tell that the metadata is outdated, so they are heard before it gives out ids.
     let existing: Vec<Service> = services.cluster.osd.iter().map(|osd| Service::Osd(osd.id)).collect();
@@ -259,9 +279,7 @@ async fn bring_everything_up(
     failures.extend(new_failures);
     let taken_away = gateways::take_away(services.layout, &mut services.cluster, &control, options.gateways).await;
     failures.extend(taken_away.err());
-    if let Ok(view) = cluster::view(&control).await {
-        failures.extend(gateways::add_nvme(services.layout, &mut services.cluster, &view).err());
-    }
+    failures.extend(gateways::add_nvme(services.layout, &mut services.cluster).err());
     if let Some(change) = endpoint {
         failures.extend(mirror::apply(services, change).await.err());
     }
@@ -363,12 +381,8 @@ fn is_refusal(failure: &DeployError) -> bool {
 
 async fn add_osd(services: &mut Services<'_>, control: &ControlClient, at: usize) -> Result<(), DeployError> {
     let pending = &services.cluster.pending[at];
-    if pending.cache_bytes.is_some() || pending.part_bytes.is_some() {
-        // This comes first, so that a refusal leaves neither an id nor a file behind.
-        let drive = pending.cache.as_deref().or(pending.disk.as_deref()).unwrap_or(services.layout.root());
-        division::check_level(&cluster::view(control).await?, drive)?;
-        caches::provide_shared(&services.cluster, pending)?;
-    }
+    // This comes first, so that a refusal leaves no id behind.
+    caches::provide_shared(&services.cluster, pending)?;
     let id = match services.cluster.pending[at].id {
         Some(id) => id,
         None => {

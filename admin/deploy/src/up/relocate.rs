@@ -100,7 +100,12 @@ async fn check_no_twin_answers(layout: &Layout, cluster: &ClusterFile) -> Result
         }
         let control =
             Probe { client: cluster::connect(vec![address.clone()], admin.as_deref())?, timeout: TWIN_TIMEOUT };
-        if cluster::view(&control).await.is_ok_and(|view| view.cluster.to_string() == cluster.cluster) {
+        let is_twin = match cluster::view(&control).await {
+            Ok(view) => view.cluster.to_string() == cluster.cluster,
+            // Only a node of this cluster accepts its certificate.
+            Err(error) => cluster.tls && error.needs_finish(),
+        };
+        if is_twin {
             let what = format!(
                 "cannot start {id}: this cluster is already running at {address}, from a copy of the directory or a \
                  manually started node; stop that instance first"

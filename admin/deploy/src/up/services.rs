@@ -90,6 +90,14 @@ impl Waiting {
     }
 }
 
+/// The metadata service's reply to a request for the view.
+enum Reply {
+    None,
+    /// It runs, but serves only after `ashlar upgrade finish`.
+    NeedsFinish,
+    View(Box<ClusterView>),
+}
+
 impl<'a> Services<'a> {
     pub fn new(layout: &'a Layout, cluster: ClusterFile) -> Services<'a> {
         Services { layout, cluster, children: BTreeMap::new() }
@@ -107,6 +115,22 @@ impl<'a> Services<'a> {
     /// Starts what does not run and waits until all serve. What fails is returned with its reason; the others are waited for.
     pub async fn bring_up(&mut self, services: &[Service]) -> Result<Vec<DeployError>, DeployError> {
         Ok(self.bring_up_each(services).await?.into_iter().map(|(_, failure)| failure).collect())
+    }
+
+    /// Starts a daemon that cannot serve yet. Returns once it holds its pid file, by which `down` finds it.
+    pub(super) async fn start(&mut self, service: Service) -> Result<(), DeployError> {
+        let begin = Instant::now();
+        self.start_if_down(service)?;
+        while process::running(&self.layout.pid_file(service))?.is_none() {
+            if begin.elapsed() > PATIENCE {
+                return Err(self.not_ready(service, begin));
+            }
+            if self.has_ended(service)? {
+                self.start_if_down(service)?;
+            }
+            tokio::time::sleep(POLL).await;
+        }
+        Ok(())
     }
 
     /// Like [`Services::bring_up`], and names the daemon of each failure.
@@ -131,17 +155,17 @@ impl<'a> Services<'a> {
         }
         let begin = Instant::now();
         while !waiting.is_empty() {
-            let view = self.view_if_needed(&waiting).await?;
+            let reply = self.view_if_needed(&waiting).await?;
             let rollbacks = self.rollbacks_if_needed(&waiting, begin).await?;
             let is_slow = begin.elapsed() > SLOW_AFTER;
             if is_slow && waiting.iter().any(|one| matches!(one.service, Service::Osd(_))) {
-                let reply = self.probe()?.request(ControlRequest::MonitorStatus).await;
-                let starting = reply.and_then(MonitorStatus::from_reply).unwrap_or_default().starting;
+                let status = self.probe()?.request(ControlRequest::MonitorStatus).await;
+                let starting = status.and_then(MonitorStatus::from_reply).unwrap_or_default().starting;
                 waiting.iter_mut().for_each(|one| one.follow_mount(&starting));
             }
             let mut still = Vec::new();
             for mut one in waiting {
-                match self.check(&mut one, view.as_ref()).await {
+                match self.check(&mut one, &reply).await {
                     Ok(true) => {}
                     Ok(false) if Instant::now() > one.deadline => {
                         failures.push((one.service, self.not_ready(one.service, begin)))
@@ -162,7 +186,7 @@ impl<'a> Services<'a> {
     }
 
     /// Whether it serves. Restarts it on another port if its own is taken.
-    async fn check(&mut self, one: &mut Waiting, view: Option<&ClusterView>) -> Result<bool, DeployError> {
+    async fn check(&mut self, one: &mut Waiting, reply: &Reply) -> Result<bool, DeployError> {
         if one.is_new && self.has_ended(one.service)? {
             one.restarts += 1;
             if one.restarts > PORTS_TRIED {
@@ -175,25 +199,30 @@ impl<'a> Services<'a> {
             self.spawn(one.service)?;
             return Ok(false);
         }
+        let is_answered = !matches!(reply, Reply::None);
         Ok(match one.service {
-            // The view may have come from another node. A node listens only after it has accepted its data directory.
+            // The reply may have come from another node. A node listens only after it has accepted its data directory.
             Service::Mds(_) if self.cluster.mds_addresses().len() > 1 => {
-                view.is_some() && TcpStream::connect(self.address(one.service)).await.is_ok()
+                is_answered && TcpStream::connect(self.address(one.service)).await.is_ok()
             }
-            Service::Mds(_) => view.is_some(),
-            Service::Osd(id) => view.is_some_and(|view| is_up(view, id, one.boot_before)),
+            Service::Mds(_) => is_answered,
+            Service::Osd(id) => matches!(reply, Reply::View(view) if is_up(view, id, one.boot_before)),
             Service::Gateway(number) => UnixStream::connect(&self.cluster.gateway(number).nbd_socket).await.is_ok(),
             Service::Api => serves_api(self.address(Service::Api), &self.cluster.cluster, PROBE_TIMEOUT).await,
         })
     }
 
-    async fn view_if_needed(&self, waiting: &[Waiting]) -> Result<Option<ClusterView>, DeployError> {
+    async fn view_if_needed(&self, waiting: &[Waiting]) -> Result<Reply, DeployError> {
         if waiting.iter().all(|one| matches!(one.service, Service::Gateway(_) | Service::Api)) {
-            return Ok(None);
+            return Ok(Reply::None);
         }
-        let view = fail_on_rollback(cluster::view(&self.probe()?).await)?;
+        let view = cluster::view(&self.probe()?).await;
+        if view.as_ref().is_err_and(DeployError::needs_finish) {
+            return Ok(Reply::NeedsFinish);
+        }
         // Another cluster's node may have taken the port (S1).
-        Ok(view.filter(|view| view.cluster.to_string() == self.cluster.cluster))
+        let own = fail_on_rollback(view)?.filter(|view| view.cluster.to_string() == self.cluster.cluster);
+        Ok(own.map_or(Reply::None, |view| Reply::View(Box::new(view))))
     }
 
     /// Asks why daemons are late. Fails if the metadata is older than a disk; `None` if there is no answer.

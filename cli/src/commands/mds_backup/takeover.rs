@@ -12,7 +12,7 @@ use ashlar_system::account::as_owner_of;
 use ashlar_trust::known_nodes;
 use ashlar_types::control::ControlRequest;
 use ashlar_types::survey::Survey;
-use ashlar_types::{Name, Revision, tagged};
+use ashlar_types::{Level, Name, Revision, tagged};
 use serde::Serialize;
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
@@ -59,8 +59,10 @@ pub async fn run(place: Option<Place>, others: &[PathBuf], is_accepted: bool) ->
     let surveys = hosts.iter().flat_map(|host| &host.surveys).map(|bytes| backup::decode_survey(bytes));
     let surveys: Vec<Survey> = surveys.collect::<Result<_, _>>().map_err(refusal)?;
     let state = as_owner_of(&old.data_dir, || backup::salvage(&old))??;
-    if !state.view_since(Revision(0)).has_level(ashlar_types::Level::SIX) {
-        return Err(refusal("this node has no metadata of level 6; see docs/guide/recover.md").into());
+    if state.level() < Level::OLDEST {
+        let why =
+            "this node has no metadata of level 7; use the version that last ran here, or see docs/guide/recover.md";
+        return Err(refusal(why).into());
     }
 
     let Restored { mut state, lines: mut risks, .. } = restored(state, &surveys)?;

@@ -1,53 +1,65 @@
 //! What the raise to level 8 changes in a cluster, as sentences for its operator.
 
-use crate::commands::{identity, space};
+use crate::commands::pool::{describe_min_size, span_text};
+use crate::commands::{identity, key, space};
 use crate::control::Control;
 use crate::error::CliError;
 use ashlar_health::{exposure, safety};
 use ashlar_types::capability::TlsScope;
-use ashlar_types::encryption::{EncryptionRequest, KeyStatus};
 use ashlar_types::view::ClusterView;
 use ashlar_types::{Level, PoolId};
-use ashlar_volume_api::core::identity::admins;
+use ashlar_volume_api::core::State;
+use ashlar_volume_api::core::identity::admins::{self, Widened};
 
 /// The open attachments that are listed one by one. The others are counted.
 const ATTACHMENTS_MAX: usize = 20;
 
-/// Empty if the cluster has that level.
-pub async fn list(control: &Control) -> Result<Vec<String>, CliError> {
+const TLS: &str = "Data between hosts travels over TLS, unless the metadata service allows plaintext.";
+
+/// What the raise will change. Empty if the cluster has that level.
+pub async fn preview(control: &Control) -> Result<Vec<String>, CliError> {
     let view = control.view().await?;
     if view.has_level(Level::EIGHT) {
         return Ok(Vec::new());
     }
     let mut changes = of_pools(control, &view).await?;
-    if view.data_path.tls_scope() == TlsScope::Off {
-        changes.push("Data between hosts travels over TLS, unless the metadata service allows plaintext.".to_owned());
-    }
+    changes.extend(of_less_safe_pools(control, &view).await?);
+    changes.extend((view.data_path.tls_scope() == TlsScope::Off).then(|| TLS.to_owned()));
     changes.extend(of_attachments(control).await?);
-    let widened = identity::service(control).read_as_operator(admins::to_widen).await.map_err(identity::refusal)?;
-    changes.push("The role admin in a project no longer reaches other projects.".to_owned());
-    changes.extend(widened.iter().map(|it| {
-        format!(
-            "User {} has it in project {}, and keeps their access by getting it for the cluster.",
-            it.user, it.project
-        )
-    }));
+    changes.extend(of_administrators(control).await?);
     Ok(changes)
 }
 
-pub fn render(changes: &[String]) -> String {
+/// What holds after the raise, for a cluster whose earlier settings could not be read.
+pub async fn in_force(control: &Control) -> Result<Vec<String>, CliError> {
+    let (view, space) = (control.view().await?, space::of_pools(control).await?);
+    let mut changes = Vec::new();
+    for pool in view.pools.values() {
+        let retention = space.pools.iter().find(|(id, _)| *id == pool.id).map_or(0, |(_, space)| space.retention);
+        if retention > 0 {
+            let (name, span) = (&pool.name, span_text(retention));
+            changes.push(format!(
+                "Pool {name} keeps deleted volumes, and what a revert or a restore replaces, for {span}."
+            ));
+        }
+        changes.push(format!("In pool {}, writes need {}.", pool.name, describe_min_size(pool, &view)));
+    }
+    changes.extend(of_less_safe_pools(control, &view).await?);
+    changes.push(TLS.to_owned());
+    changes.extend(of_attachments(control).await?);
+    changes.extend(of_administrators(control).await?);
+    Ok(changes)
+}
+
+/// `verb` is "makes" or "has made".
+pub fn render(verb: &str, changes: &[String]) -> String {
     let lines: String = changes.iter().map(|change| format!("  - {change}\n")).collect();
-    if lines.is_empty() { lines } else { format!("`ashlar upgrade finish` makes these changes:\n{lines}") }
+    if lines.is_empty() { lines } else { format!("`ashlar upgrade finish` {verb} these changes:\n{lines}") }
 }
 
 async fn of_pools(control: &Control, view: &ClusterView) -> Result<Vec<String>, CliError> {
     let space = space::of_pools(control).await?;
     let has_retention = |pool: PoolId| space.pools.iter().any(|(id, space)| *id == pool && space.retention > 0);
-    let encrypting = match view.has_level(Level::SIX) {
-        true => control.call::<KeyStatus>(EncryptionRequest::Status.into()).await?.pools,
-        false => Vec::new(),
-    };
-    let less_safe = safety::less_safe_pools(view, &encrypting);
     let mut changes = Vec::new();
     for pool in view.pools.values() {
         let (name, min_size) = (&pool.name, view.default_min_size(pool));
@@ -63,12 +75,34 @@ async fn of_pools(control: &Control, view: &ClusterView) -> Result<Vec<String>, 
                 pool.min_size
             ));
         }
-        if less_safe.contains(&pool.id) {
-            changes.push(format!(
-                "Pool {name} is less safe than the default pool, and takes a tenant's volume only if its type asks for it."
-            ));
-        }
     }
+    Ok(changes)
+}
+
+async fn of_less_safe_pools(control: &Control, view: &ClusterView) -> Result<Vec<String>, CliError> {
+    let less_safe = safety::less_safe_pools(view, &key::status(control).await?.pools);
+    let describe = |name| {
+        format!(
+            "Pool {name} is less safe than the default pool, and takes a tenant's volume only if its type asks for it."
+        )
+    };
+    Ok(view.pools.values().filter(|pool| less_safe.contains(&pool.id)).map(|pool| describe(&pool.name)).collect())
+}
+
+async fn of_administrators(control: &Control) -> Result<Vec<String>, CliError> {
+    // After the raise, an API instance may have made some of the grants already.
+    let both = |state: &State| {
+        let granted = state.all::<Widened>().map(|it| Widened::clone(it));
+        Vec::from_iter(granted.chain(admins::to_widen(state)))
+    };
+    let widened = identity::service(control).read_as_operator(both).await.map_err(identity::refusal)?;
+    let mut changes = vec!["The role admin in a project no longer reaches other projects.".to_owned()];
+    changes.extend(widened.iter().map(|it| {
+        format!(
+            "User {} has it in project {}, and keeps their access by getting it for the cluster.",
+            it.user, it.project
+        )
+    }));
     Ok(changes)
 }
 

@@ -71,11 +71,10 @@ pub async fn cancel(control: &Control) -> Result<Output, CliError> {
     Ok(output(commands::cancel(control.client()).await?))
 }
 
-/// Returns `None` also if the caller's role may not read it, or the leader is too old to have records.
+/// Returns `None` also if the caller's role may not read it.
 pub async fn latest(control: &Control) -> Result<Option<Upgrade>, CliError> {
-    use ControlClientError::{Denied, NotUnderstood};
     match store::load(control).await {
-        Err(RecordsError::Control(Denied { .. } | NotUnderstood { .. })) => Ok(None),
+        Err(RecordsError::Control(ControlClientError::Denied { .. })) => Ok(None),
         loaded => Ok(loaded?.map(|upgrade| upgrade.value)),
     }
 }
