@@ -201,7 +201,7 @@ pub struct TestFailoverArgs {
     #[arg(long, value_name = "ID", value_parser = point, conflicts_with_all = ["all", "clean_up"])]
     pub point: Option<PointId>,
     /// Delete the clones of an earlier test; refused while one is attached or has snapshots
-    #[arg(long, alias = "cleanup")]
+    #[arg(long)]
     pub clean_up: bool,
 }
 

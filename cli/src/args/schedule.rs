@@ -110,7 +110,7 @@ pub struct ScheduleOptions {
     #[arg(long, value_name = "EXPRESSION", conflicts_with = "every")]
     pub cron: Option<String>,
     /// IANA time zone of --cron and of the --keep options; UTC for a new schedule
-    #[arg(long, alias = "time-zone", value_name = "ZONE")]
+    #[arg(long, value_name = "ZONE")]
     pub timezone: Option<String>,
     /// Keep the newest N copies of each volume
     #[arg(long, alias = "keep", value_name = "N", allow_negative_numbers = true)]

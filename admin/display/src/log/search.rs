@@ -6,7 +6,6 @@ use ashlar_types::audit::{AuditEntry, AuditPage};
 use ashlar_types::control::ControlRequest;
 use ashlar_types::monitoring::{EVENT_PAGE_MAX, Event, EventCursor, EventPage, EventSeverity};
 use ashlar_wire_control::{ControlClientError, MetadataService};
-use serde_json::Value;
 use std::cell::LazyCell;
 
 /// The metadata service returns this many entries at once.
@@ -132,7 +131,6 @@ impl Filter {
                 || entry.what.contains(text)
                 || has(&sentence, text)
                 || (sentence.contains(" more") && named.contains(text))
-                || (text.contains('=') && key_values(&entry.what).is_some_and(|pairs| pairs.contains(text)))
         };
         self.covers(entry.at)
             && self.refused.is_none_or(|refused| refused == entry.refused)
@@ -160,11 +158,4 @@ fn has_name(text: &str, name: &str) -> bool {
                 && !after.trim_start_matches('.').starts_with(continues)
                 && !after.starts_with("\":")
         })
-}
-
-/// Scripts for version 0.2.0 search for text such as `VolumeCreate name="db"`.
-fn key_values(what: &str) -> Option<String> {
-    let change: Value = serde_json::from_str(what).ok()?;
-    let set = change["args"].as_object()?.iter().filter(|(_, value)| !value.is_null());
-    Some(set.fold(change["action"].as_str()?.to_owned(), |text, (key, value)| format!("{text} {key}={value}")))
 }
