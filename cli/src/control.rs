@@ -97,7 +97,7 @@ impl Control {
         })
     }
 
-    /// Empty if the leader is too old to know, or does not answer.
+    /// Empty if the leader does not answer.
     pub async fn monitor_status(&self) -> MonitorStatus {
         self.call(ControlRequest::MonitorStatus).await.unwrap_or_default()
     }

@@ -71,7 +71,7 @@ pub struct DiskReport {
     pub zone: Option<String>,
     /// The last few, newest first.
     pub changes: Vec<DiskChange>,
-    /// The installed program. It is part of this record because a leader of 0.3.0 lets an agent write no other.
+    /// The installed program.
     pub software: Option<ashlar_upgrade::core::Software>,
 }
 

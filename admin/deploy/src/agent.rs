@@ -70,8 +70,8 @@ pub async fn deregister(folder: &HostFolder) -> Result<(), DeployError> {
 /// Has the leader watch this agent's polls.
 async fn register(control: &ControlClient, host: &str) -> Result<(), DeployError> {
     match records::change(control, records::put(&format!("{AGENTS}{host}"), None, &true)?).await {
-        // The record exists, or the leader runs an older version.
-        Err(ControlClientError::Refused(ControlError::Conflict(_)) | ControlClientError::Denied { .. }) => Ok(()),
+        // The record exists.
+        Err(ControlClientError::Refused(ControlError::Conflict(_))) => Ok(()),
         changed => Ok(changed.map(drop)?),
     }
 }

@@ -5,11 +5,10 @@ use crate::error::DeployError;
 use crate::host::{credentials, recorded};
 use crate::setup::hosts::record_founder;
 use ashlar_trust::hosts::Host;
-use ashlar_trust::replacement::{LEVEL, Phase, RECORD, Replacement, Succession};
+use ashlar_trust::replacement::{Phase, RECORD, Replacement, Succession};
 use ashlar_trust::{Authority, Credentials, Role, unix_now};
 use ashlar_types::Name;
 use ashlar_types::control::{ControlError, ControlRequest};
-use ashlar_types::daemon::LevelReport;
 use ashlar_types::monitoring::{DaemonKind, DaemonState, DaemonStatus, MonitorStatus};
 use ashlar_wire_control::records::{self, Versioned};
 use ashlar_wire_control::{ControlClient, ControlClientError};
@@ -34,13 +33,6 @@ pub async fn latest(control: &ControlClient) -> Result<Option<Replacement>, Depl
 /// Begins a replacement. An unfinished one is kept, unless `restart` abandons it for another new CA.
 pub async fn begin(control: &ControlClient, stolen: bool, restart: bool) -> Result<(), DeployError> {
     let own = credentials(control).await?;
-    let level = control.call::<LevelReport>(ControlRequest::LevelStatus).await?.cluster;
-    if level < LEVEL {
-        return Err(refusal(&format!(
-            "the cluster is at {level}, and daemons below {LEVEL} cannot trust two CAs; upgrade them, and run `ashlar \
-             upgrade finish`"
-        )));
-    }
     if !needs_new_ca(latest(control).await?.as_ref(), own, stolen, restart)? {
         return Ok(());
     }

@@ -122,7 +122,7 @@ pub struct GatewayEntry {
     /// `HOST:PORT` of iSCSI. A cluster that was made before there was one gets it from the next `up`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub iscsi: Option<String>,
-    /// `HOST:PORT` of NVMe/TCP, from level 6 on.
+    /// `HOST:PORT` of NVMe/TCP. Like `iscsi`, it is added if it is missing.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub nvme: Option<String>,
 }

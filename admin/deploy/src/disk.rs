@@ -103,9 +103,6 @@ fn prepare_now(config: &OsdDaemonConfig, new: &NewDisk, view: &ClusterView) -> R
     let is_gone = |id| id == osd || guard::is_removed(view, id);
     let disk = Drive { path, cluster: config.cluster, is_gone: &is_gone, wipe: new.force };
     let cache = config.cache.as_deref().map(|path| Drive { path, ..disk }).zip(new.cache_bytes);
-    if cache.is_some() || new.part_bytes.is_some() {
-        division::check_level(view, path)?;
-    }
     if let Some((cache, bytes)) = &cache {
         division::provide_file(cache.path, &[*bytes])?;
         cache.check()?;

@@ -147,7 +147,7 @@ pub struct DaemonCommand<'a> {
     pub log: &'a Path,
 }
 
-/// Names the file that a daemon rotates. Unlike `--log-file`, it does not keep an older binary from starting.
+/// Names the file that a daemon rotates.
 pub const LOG_FILE_VARIABLE: &str = "ASHLAR_LOG_FILE";
 
 /// The exit status of a daemon whose address is taken, so that `up` knows to choose another.

@@ -9,11 +9,10 @@ pub mod schedule;
 use ashlar_mirror_link::LinkError;
 use ashlar_schedule_core::RequestError;
 use ashlar_schedule_types::Invalid;
+use ashlar_types::Name;
 use ashlar_types::control::{ControlError, ControlRequest};
-use ashlar_types::daemon::LevelReport;
 use ashlar_types::view::PoolInfo;
-use ashlar_types::{Level, Name};
-use ashlar_wire_control::{ControlClientError, MetadataService, if_understood};
+use ashlar_wire_control::{ControlClientError, MetadataService};
 
 #[derive(Debug, thiserror::Error)]
 pub enum ProtectError {
@@ -29,18 +28,6 @@ pub enum ProtectError {
     Schedule(#[from] RequestError),
     #[error(transparent)]
     Link(#[from] LinkError),
-}
-
-/// Fails below `level`. `subject` begins the message, as in "mirroring requires".
-pub async fn require_level(service: &dyn MetadataService, level: Level, subject: &str) -> Result<(), ProtectError> {
-    let report: Option<LevelReport> = if_understood(service.call(ControlRequest::LevelStatus).await)?;
-    if report.is_some_and(|report| report.cluster >= level) {
-        return Ok(());
-    }
-    Err(ProtectError::Refused(format!(
-        "{subject} level {}; upgrade all daemons, and run `ashlar upgrade finish`",
-        level.0
-    )))
 }
 
 pub async fn find_pool(service: &dyn MetadataService, name: &Name) -> Result<PoolInfo, ProtectError> {

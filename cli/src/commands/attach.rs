@@ -40,7 +40,7 @@ pub async fn run(control: &Control, place: &Place, args: AttachArgs) -> Result<O
 
 async fn attach(control: &Control, place: &Place, args: AttachArgs) -> Result<Output, CliError> {
     libvirt::check(&args)?;
-    target::check(control, &args).await?;
+    target::check(&args)?;
     if args.device {
         ashlar_deploy::devices::check_support()?;
     }

@@ -125,9 +125,7 @@ async fn report_of(control: &Control, gateway: &str) -> Result<Option<Report>, C
             return Ok(Some(report));
         }
         Err(_) if bytes.is_empty() => {
-            note(&format!(
-                "gateway {gateway:?} has not reported its clients: it is down, is starting, or runs an older version"
-            ));
+            note(&format!("gateway {gateway:?} has not reported its clients: it is down or is starting"));
         }
         Err(error) => note(&format!("cannot parse the client report of gateway {gateway:?}: {error}")),
     }

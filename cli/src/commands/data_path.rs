@@ -24,7 +24,7 @@ pub async fn run(control: &Control, command: DataPathCommand) -> Result<Output, 
     let (key, scope) = (data_path.key, data_path.tls_scope());
     let capabilities = match key {
         Some(key) => format!("required, signed with {key}"),
-        None => "not required until the cluster is at level 2".to_owned(),
+        None => "not required yet".to_owned(),
     };
     let tls = match scope {
         TlsScope::Off => "off",

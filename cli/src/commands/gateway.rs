@@ -13,7 +13,6 @@ use ashlar_trust::hosts::host_name;
 use ashlar_types::DiskName;
 use ashlar_types::control::{ControlReply, ControlRequest};
 use ashlar_types::daemon::GatewayInfo;
-use ashlar_wire_control::if_understood;
 use serde::Serialize;
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -97,8 +96,7 @@ pub fn down_mark(down: &BTreeSet<String>, gateway: &str) -> &'static str {
 
 /// Refuses a mistyped name before a volume is taken from its holder for it.
 pub async fn check_registered(control: &Control, name: &str) -> Result<(), CliError> {
-    // An older leader doesn't list them.
-    if if_understood(gateway::list(control).await)?.is_some_and(|all| all.iter().all(|gateway| gateway.name != name)) {
+    if gateway::list(control).await?.iter().all(|gateway| gateway.name != name) {
         let what = format!("no gateway {name:?} has ever started; see `ashlar gateway list`");
         return Err(CliError::NotFound { what });
     }

@@ -223,7 +223,6 @@ async fn create(
     provision: Provision,
     encrypt: bool,
 ) -> Result<(), CliError> {
-    sectors::check_level(control, sector_size).await?;
     let request = ControlRequest::VolumeCreate {
         name: name.clone(),
         size,

@@ -3,11 +3,11 @@
 use super::pool::span_text;
 use crate::control::Control;
 use crate::error::CliError;
-use ashlar_types::control::VolumeInfo;
-use ashlar_types::locality::Slice;
+use ashlar_types::control::{ControlRequest, VolumeInfo};
+use ashlar_types::locality::{LocalPools, Slice};
 use ashlar_types::view::{ClusterView, place_chunk};
 use ashlar_types::{CHUNK_BYTES, ChunkIndex, Name, OsdId, PgId, PoolId};
-use ashlar_wire_control::ControlClientError;
+use ashlar_wire_control::{ControlClientError, MetadataService};
 use serde::Serialize;
 use std::collections::BTreeSet;
 use std::fmt;
@@ -21,8 +21,9 @@ pub fn rule(delay: u64) -> String {
 }
 
 /// A role that may see a volume or a pool need not be allowed to read the rules.
-pub async fn delay_of(control: &Control, view: &ClusterView, pool: PoolId) -> Result<Option<u64>, CliError> {
-    match ashlar_ops::pool::local_pools(control, view).await {
+pub async fn delay_of(control: &Control, pool: PoolId) -> Result<Option<u64>, CliError> {
+    let service: &dyn MetadataService = control;
+    match service.call::<LocalPools>(ControlRequest::LocalPools).await {
         Err(ControlClientError::Denied { .. }) => Ok(None),
         rules => Ok(rules?.0.get(&pool).copied()),
     }
@@ -44,7 +45,7 @@ pub async fn change(
             let view = control.view().await?;
             let found = view.pools.values().find(|found| found.name == *pool);
             let id = found.ok_or_else(|| CliError::NoPool { name: pool.clone() })?.id;
-            Ok(Some(delay_of(control, &view, id).await?.or(Some(DELAY_DEFAULT))))
+            Ok(Some(delay_of(control, id).await?.or(Some(DELAY_DEFAULT))))
         }
     }
 }
@@ -63,7 +64,7 @@ pub struct Share {
 pub async fn of_volume(control: &Control, view: &ClusterView, volume: &VolumeInfo) -> Result<Option<Share>, CliError> {
     let own = volume.attachments.iter().filter(|attachment| attachment.name.snapshot.is_none());
     let names: BTreeSet<&str> = own.map(|attachment| attachment.gateway.as_str()).collect();
-    if names.is_empty() || delay_of(control, view, volume.pool).await?.is_none() {
+    if names.is_empty() || delay_of(control, volume.pool).await?.is_none() {
         return Ok(None);
     }
     // As in the list of attachments, a leader that cannot tell yet does not fail the command.

@@ -5,10 +5,9 @@ use crate::args::{SnapshotArg, SnapshotLockArgs, confirm_lock};
 use crate::control::Control;
 use crate::error::CliError;
 use crate::output::Output;
-use ashlar_protect::require_level;
 use ashlar_types::control::{ControlRequest, SnapshotInfo};
 use ashlar_types::lock::{Lock, LockRule};
-use ashlar_types::{DiskName, Level, Name, SnapshotId};
+use ashlar_types::{DiskName, Name, SnapshotId};
 use ashlar_wire_control::if_found;
 use serde::Serialize;
 use std::collections::{BTreeMap, BTreeSet};
@@ -19,7 +18,6 @@ pub async fn lock(control: &Control, args: SnapshotLockArgs) -> Result<Output, C
     let rule = LockRule { mode: args.mode.into(), seconds: args.seconds };
     rule.check().map_err(|what| CliError::Usage { what })?;
     confirm_lock(rule.mode, args.accept_irreversible)?;
-    require_level(control, Level::SEVEN, "locks require").await?;
     let locked = ashlar_ops::locks::lock(control, args.names, rule).await?;
     let lines =
         locked.iter().map(|it| format!("snapshot {}@{} is locked {}", it.volume_name, it.name, describe(it.lock)));
@@ -30,7 +28,6 @@ pub async fn lock(control: &Control, args: SnapshotLockArgs) -> Result<Output, C
 
 pub async fn unlock(control: &Control, snapshot: &SnapshotArg) -> Result<Output, CliError> {
     let (volume, name) = snapshot.resolve()?;
-    require_level(control, Level::SEVEN, "locks require").await?;
     let snapshot = DiskName { volume: volume.clone(), snapshot: Some(name.clone()) };
     let text = format!("snapshot {snapshot} is unlocked");
     control.ask(ControlRequest::SnapshotUnlock { snapshot }).await?;

@@ -23,7 +23,7 @@ struct Endpoint {
     url: Option<String>,
 }
 
-/// The host of each daemon that was not retired, and whether the daemon is up. Empty if the leader is too old to know.
+/// The host of each daemon that was not retired, and whether the daemon is up. Empty if the leader does not answer.
 pub async fn daemons_in_service(control: &Control) -> Vec<(String, bool)> {
     let status = control.monitor_status().await;
     let daemons =

@@ -8,16 +8,11 @@ use crate::output::{Output, Table, to_value};
 use ashlar_types::control::ControlRequest;
 use ashlar_types::recovery::{MoveGoal, MoveJob, RecoveryStatus};
 use ashlar_types::view::ClusterView;
-use ashlar_wire_control::ControlClientError;
 use serde::Serialize;
 use serde_json::Value;
 
 pub async fn status(control: &Control) -> Result<RecoveryStatus, CliError> {
-    match control.call(ControlRequest::RecoveryStatus).await {
-        // An older leader keeps neither faults nor such jobs.
-        Err(CliError::Control(ControlClientError::NotUnderstood { .. })) => Ok(RecoveryStatus::default()),
-        other => other,
-    }
+    control.call(ControlRequest::RecoveryStatus).await
 }
 
 /// `None`: the command is not about one of these jobs.

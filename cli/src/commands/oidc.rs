@@ -56,7 +56,6 @@ pub async fn run(control: &Control, command: OidcCommand) -> Result<Output, CliE
     let service = service(control);
     match command {
         OidcCommand::Set(args) => {
-            service.check_level_for_sign_in("Single sign-on").await.map_err(refusal)?;
             let renamed_from = args.renamed_from.as_deref().map(issuer_url);
             let settings = settings(args)?;
             check(&settings).await?;

@@ -47,7 +47,7 @@ pub async fn run(control: &Control, command: PoolCommand) -> Result<Output, CliE
             let report = space::of_pools(control).await?;
             let used = report.pools.iter().find(|(id, _)| *id == pool.id).map(|(_, space)| *space).unwrap_or_default();
             let encrypt = key::status(control).await?.pools.contains(&pool.name);
-            let local_after = locality::delay_of(control, &view, pool.id).await?;
+            let local_after = locality::delay_of(control, pool.id).await?;
             let (json, space) = (pool_json(pool, &view), space::pool_space_json(&used));
             let value = PoolDetailsJson { pool: json, space, encrypt, local_after };
             let local = local_after.map(|delay| format!("local       {}\n", locality::rule(delay))).unwrap_or_default();

@@ -3,14 +3,14 @@
 use crate::args::{ProtectionAction, ProtectionArgs, StandingArg};
 use crate::control::Control;
 use crate::error::CliError;
-use crate::output::{self, Output, Table};
+use crate::output::{Output, Table};
 use crate::style;
 use ashlar_health::text::{name_some, span};
 use ashlar_schedule::Service;
-use ashlar_schedule_core::{Metadata, protection};
+use ashlar_schedule_core::protection;
 use ashlar_schedule_types::protection::{Coverage, Standing};
 use ashlar_trust::unix_now;
-use ashlar_types::{Level, Name};
+use ashlar_types::Name;
 use serde::Serialize;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -48,9 +48,6 @@ async fn existing(control: &Control, names: Vec<Name>) -> Result<BTreeSet<Name>,
 }
 
 async fn list(service: &Service, names: &BTreeSet<Name>, states: &[StandingArg]) -> Result<Output, CliError> {
-    if service.level().await? < Level::SIX {
-        output::note("notice: losses and the backups of `ashlar backup` and of schedules are shown from level 6 on");
-    }
     let now = unix_now();
     let assessment = protection::list(service, now).await?;
     let mut volumes: Vec<Coverage> = assessment.volumes.into_iter().map(|volume| volume.coverage).collect();

@@ -20,12 +20,10 @@ pub async fn of_pools(control: &Control) -> Result<SpaceReport, CliError> {
     ask(control, None).await
 }
 
-/// Returns an empty report if the leader runs an older version, or if the caller is not an administrator.
+/// Returns an empty report if the caller is not an administrator.
 pub async fn of_all_volumes(control: &Control) -> Result<SpaceReport, CliError> {
     match control.call(ControlRequest::SpaceUseOfAll).await {
-        Err(CliError::Control(ControlClientError::NotUnderstood { .. } | ControlClientError::Denied { .. })) => {
-            Ok(SpaceReport::default())
-        }
+        Err(CliError::Control(ControlClientError::Denied { .. })) => Ok(SpaceReport::default()),
         other => other,
     }
 }

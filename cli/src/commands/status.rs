@@ -81,11 +81,8 @@ async fn gather(control: &Control, place: &Place) -> Result<Facts, CliError> {
     let space = df::Usage::new(&snapshot.view, &snapshot.space);
     let gateways_down = gateway::down_among(&snapshot.gateways);
     let Snapshot { view, usage, mut jobs, recovery, wipes, monitor, summary, .. } = snapshot;
-    let (attachments, attachment_count) = attachments(control, summary.as_ref()).await?;
-    let (volumes, volume_bytes) = match summary {
-        Some(summary) => (summary.volumes, summary.volume_bytes),
-        None => control.volumes().await?.iter().fold((0, 0), |(count, bytes), volume| (count + 1, bytes + volume.size)),
-    };
+    let (attachments, attachment_count) = attachments(control, &summary).await?;
+    let Summary { volumes, volume_bytes, .. } = summary;
     let service = ServiceStatus { usage, ..control.status().await? };
     // Who asked for it was told, and nothing is to be done.
     jobs.retain(|job| job.state != JobState::Failed);
@@ -115,9 +112,8 @@ async fn gather(control: &Control, place: &Place) -> Result<Facts, CliError> {
     })
 }
 
-async fn attachments(control: &Control, summary: Option<&Summary>) -> Result<(Vec<AttachmentInfo>, usize), CliError> {
-    // An older leader counts no attachments, and has no pages.
-    let count = summary.map_or(0, |summary| summary.attachments as usize);
+async fn attachments(control: &Control, summary: &Summary) -> Result<(Vec<AttachmentInfo>, usize), CliError> {
+    let count = summary.attachments as usize;
     if count > ATTACHMENTS_SHOWN && !crate::output::is_raw() {
         let mut query = ListQuery::new(ListKind::Attachments);
         query.limit = ATTACHMENTS_SHOWN as u32;

@@ -49,7 +49,6 @@ pub async fn run(control: &Control, place: &Place, command: VolumeCommand, json:
             job::check(Some(provision.into()), false, how)?;
             mode::check(provision.into(), disk_mode.into())?;
             let patience = Duration::from_secs(reserve.timeout);
-            sectors::check_level(control, sector_size).await?;
             // Zeroing counts as use, so it has to wait until the sector size is set.
             let zeroes_later = Provision::from(provision) == Provision::Eager && sector_size != SectorSize::default();
             let provision = if zeroes_later { Provision::Lazy } else { provision.into() };

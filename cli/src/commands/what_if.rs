@@ -118,7 +118,7 @@ fn lost_drives<'a>(
     for (osd, is_cache) in disks.iter().map(|osd| (osd, false)).chain(caches.iter().map(|osd| (osd, true))) {
         let refuse = |why: &str| CliError::Precondition { what: format!("{osd} {why}") };
         let info = view.osds.get(osd).ok_or_else(|| refuse("does not exist; see `ashlar osd list`"))?;
-        let unknown = || refuse("has not reported its drives; it does so when it runs in a cluster at level 6");
+        let unknown = || refuse("has not reported its drives; it does so when it runs");
         let hardware = monitor.hardware.get(osd).ok_or_else(unknown)?;
         if is_cache && hardware.cache.is_empty() {
             return Err(refuse("has no cache; use --lose-disk for its disk"));

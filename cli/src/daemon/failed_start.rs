@@ -10,8 +10,6 @@ use ashlar_trust::hosts::host_name;
 use ashlar_trust::{Credentials, Role};
 use ashlar_types::control::ControlRequest;
 use ashlar_types::monitoring::{DaemonId, DaemonInfo, DaemonKind, DaemonReport};
-use ashlar_types::view::ClusterView;
-use ashlar_types::{Level, Revision};
 use ashlar_wire_control::ControlClient;
 use serde::Deserialize;
 use std::net::SocketAddr;
@@ -72,11 +70,6 @@ impl Reporter {
                 (id, host)
             }
         };
-        // An older leader would take the report for a clean stop, even of a daemon that has crashed.
-        let view: ClusterView = control.call(ControlRequest::ViewSince { revision: Revision(0) }).await.ok()?;
-        if !view.has_level(Level::SEVEN) {
-            return None;
-        }
         let (address, version) = (DaemonInfo::NOT_STARTED.to_owned(), ashlar_types::VERSION.to_owned());
         let (info, now_ms) =
             (DaemonInfo { host, address, version, ..DaemonInfo::default() }, ashlar_ops::point::now_ms());

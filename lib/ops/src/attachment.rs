@@ -18,7 +18,6 @@ pub struct AttachOptions {
     pub gateway: String,
     pub mode: AttachMode,
     pub read_only: bool,
-    /// Clusters below level 3 accept only the default.
     pub policy: ExportPolicy,
 }
 

@@ -2,9 +2,9 @@
 
 use ashlar_types::control::ControlRequest;
 use ashlar_types::source::Importing;
-use ashlar_wire_control::{ControlClientError, MetadataService, if_understood};
+use ashlar_wire_control::{ControlClientError, MetadataService};
 
-/// Includes the volumes in the bin. A leader of an older version has none.
+/// Includes the volumes in the bin.
 pub async fn list(service: &dyn MetadataService) -> Result<Vec<Importing>, ControlClientError> {
-    Ok(if_understood(service.call(ControlRequest::SourceList).await)?.unwrap_or_default())
+    service.call(ControlRequest::SourceList).await
 }

@@ -3,8 +3,8 @@
 
 use ashlar_types::iscsi::{IscsiInitiator, IscsiTarget, NBD_HOSTS, TARGETS};
 use ashlar_types::{ClusterId, StableId};
+use ashlar_wire_control::MetadataService;
 use ashlar_wire_control::records::{self, RecordsError};
-use ashlar_wire_control::{ControlClientError, MetadataService};
 
 /// Whether `gateway` has the volume for its target's initiators alone.
 pub async fn ask(
@@ -13,13 +13,13 @@ pub async fn ask(
     volume: StableId,
     gateway: &str,
 ) -> Result<bool, RecordsError> {
-    let found = crate::iscsi::find(service, cluster, volume).await;
-    Ok(or_none(found)?.is_some_and(|target| holds(&target.value, gateway)))
+    let found = crate::iscsi::find(service, cluster, volume).await?;
+    Ok(found.is_some_and(|target| holds(&target.value, gateway)))
 }
 
 /// Returns all volumes that `gateway` has for their targets' initiators alone.
 pub async fn volumes(service: &dyn MetadataService, gateway: &str) -> Result<Vec<StableId>, RecordsError> {
-    let targets = or_none(records::all::<IscsiTarget>(service, TARGETS).await)?;
+    let targets = records::all::<IscsiTarget>(service, TARGETS).await?;
     Ok(targets.iter().filter(|target| holds(&target.value, gateway)).map(|target| target.value.volume).collect())
 }
 
@@ -30,12 +30,4 @@ fn holds(target: &IscsiTarget, gateway: &str) -> bool {
 
 pub(crate) fn lets_anybody_in(entry: &IscsiInitiator) -> bool {
     entry.admits_any_host() || entry.name.as_deref() == Some(NBD_HOSTS)
-}
-
-/// A metadata node that is too old to be asked for targets has none.
-fn or_none<T: Default>(found: Result<T, RecordsError>) -> Result<T, RecordsError> {
-    match found {
-        Err(RecordsError::Control(ControlClientError::NotUnderstood { .. })) => Ok(T::default()),
-        found => found,
-    }
 }

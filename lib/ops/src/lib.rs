@@ -23,7 +23,6 @@ pub mod test_failover;
 pub use error::{AttachmentError, PointError, WaitError};
 
 use ashlar_types::control::{ControlRequest, VolumeInfo};
-use ashlar_types::daemon::LevelReport;
 use ashlar_types::view::ClusterView;
 use ashlar_types::{ClusterId, Name, Revision};
 use ashlar_wire_control::{ControlClientError, MetadataService, Overwrites};
@@ -41,8 +40,7 @@ pub async fn is_overwritten(service: &dyn MetadataService, volume: &VolumeInfo) 
     if volume.attachments.is_empty() {
         return Ok(false);
     }
-    let level = service.call::<LevelReport>(ControlRequest::LevelStatus).await?.cluster;
-    Ok(Overwrites::read(level, |request| service.request(request)).await?.has(volume))
+    Ok(Overwrites::read(|request| service.request(request)).await?.has(volume))
 }
 
 /// Returns a view without OSDs, pools or PGs. It still has the cluster's id and all barriers.

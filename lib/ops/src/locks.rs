@@ -3,9 +3,9 @@
 use ashlar_types::control::{ControlError, ControlRequest};
 use ashlar_types::lock::{LockPage, LockRule, LockTime, LockedSnapshot};
 use ashlar_types::{DiskName, Name};
-use ashlar_wire_control::{ControlClientError, MetadataService, if_understood};
+use ashlar_wire_control::{ControlClientError, MetadataService};
 
-/// The locked snapshots of one volume, or of all. A leader of an older version has none.
+/// The locked snapshots of one volume, or of all.
 pub async fn list(
     service: &dyn MetadataService,
     volume: Option<&Name>,
@@ -13,7 +13,7 @@ pub async fn list(
     let (mut all, mut after) = (Vec::new(), None);
     loop {
         let request = ControlRequest::LockList { volume: volume.cloned(), after };
-        let LockPage { snapshots, next } = if_understood(service.call(request).await)?.unwrap_or_default();
+        let LockPage { snapshots, next } = service.call(request).await?;
         all.extend(snapshots);
         after = next;
         if after.is_none() {

@@ -1,14 +1,12 @@
 //! Creating a pool and changing its settings, each of which is a request of its own.
 
+use ashlar_types::Name;
 use ashlar_types::control::{ControlRequest, OverCommit, PlacementChange};
-use ashlar_types::daemon::LevelReport;
 use ashlar_types::encryption::EncryptionRequest;
 use ashlar_types::erasure::Code;
-use ashlar_types::layout::{FailureDomain, PoolSpec, Scope};
-use ashlar_types::locality::LocalPools;
-use ashlar_types::view::{ClusterView, PoolInfo};
-use ashlar_types::{Level, Name};
-use ashlar_wire_control::{ControlClientError, MetadataService, if_understood};
+use ashlar_types::layout::PoolSpec;
+use ashlar_types::view::PoolInfo;
+use ashlar_wire_control::{ControlClientError, MetadataService};
 
 /// `None` keeps a setting.
 #[derive(Clone, Debug, Default)]
@@ -36,13 +34,6 @@ pub async fn create(
 ) -> Result<PoolInfo, ControlClientError> {
     let encrypt = encrypt.then_some(true);
     let mut rest = Changes { retention, encrypt, local: local.map(Some), ..Changes::default() };
-    // A cluster of level 1 takes the failure domain in a second step.
-    if code.is_none() && spec.has_rule() && spec.scope == Scope::default() {
-        let levels: Option<LevelReport> = if_understood(service.call(ControlRequest::LevelStatus).await)?;
-        if levels.is_none_or(|levels| levels.cluster < Level::TWO) {
-            rest.placement.failure_domain = Some(std::mem::replace(&mut spec.failure_domain, FailureDomain::Host));
-        }
-    }
     // The request for an erasure-coded pool gives `k` to ask for the default, so `k` itself is set in a second step.
     if let Some(k) = code.map(Code::data) {
         rest.placement.min_size = spec.min_size.filter(|min_size| *min_size == k);
@@ -71,12 +62,4 @@ pub async fn change(service: &dyn MetadataService, pool: &Name, changes: &Change
         service.request(request).await?;
     }
     Ok(())
-}
-
-/// The rules of locality. A cluster below level 7 has none.
-pub async fn local_pools(service: &dyn MetadataService, view: &ClusterView) -> Result<LocalPools, ControlClientError> {
-    match view.has_level(Level::SEVEN) {
-        true => service.call(ControlRequest::LocalPools).await,
-        false => Ok(LocalPools::default()),
-    }
 }

@@ -23,7 +23,7 @@ pub async fn wait(
     Ok(Some(volume))
 }
 
-/// Reserving can take minutes, so the volume may have been used. It then goes to the bin, as all do below level 6.
+/// Reserving can take minutes, so the volume may have been used. It then goes to the bin.
 pub async fn roll_back(service: &dyn MetadataService, new: &VolumeInfo, now: u64) -> Result<(), ControlClientError> {
     if service.request(ControlRequest::VolumeDeleteUnused { volume: new.id }).await.is_err()
         && if_found(crate::volume(service, &new.name).await)?.is_some_and(|found| found.is_same_volume(new))

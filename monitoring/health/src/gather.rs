@@ -10,7 +10,7 @@ use ashlar_types::job::JobInfo;
 use ashlar_types::monitoring::MonitorStatus;
 use ashlar_types::view::ClusterView;
 use ashlar_types::{BoxFuture, Level, Revision};
-use ashlar_wire_control::{ControlClient, ControlClientError, FromReply, if_understood, records};
+use ashlar_wire_control::{ControlClient, ControlClientError, FromReply, records};
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
@@ -50,31 +50,21 @@ where
     F: Future<Output = Result<Reply, ControlClientError>>,
 {
     let mut view: ClusterView = call(&ask, Request::ViewSince { revision: Revision(0) }).await?;
-    let (monitor, protection) = match if_understood::<MonitorStatus>(call(&ask, Request::MonitorStatus).await)? {
-        Some(monitor) => {
-            let protection = cache.get(&ask, monitor.now, Instant::now()).await?;
-            (monitor, protection)
-        }
-        None => Default::default(),
-    };
-    let recovery = if_understood(call(&ask, Request::RecoveryStatus).await)?.unwrap_or_default();
-    let summary = if_understood(call(&ask, Request::Summary).await)?;
+    let monitor: MonitorStatus = call(&ask, Request::MonitorStatus).await?;
+    let protection = cache.get(&ask, monitor.now, Instant::now()).await?;
+    let recovery = call(&ask, Request::RecoveryStatus).await?;
+    let summary = call(&ask, Request::Summary).await?;
     let status: ServiceStatus = call(&ask, Request::ServiceStatus).await?;
     let nodes = call(&ask, Request::MdsList).await?;
     let mut space: SpaceReport = call(&ask, Request::SpaceUse { volume: None }).await?;
     let jobs: Vec<JobInfo> = call(&ask, Request::JobList).await?;
     // Each import has a job, and this list comes second so that it lacks none of theirs.
-    let imports = match view.has_level(Level::SEVEN) && !jobs.is_empty() {
-        true => if_understood(call(&ask, Request::SourceList).await)?.unwrap_or_default(),
-        false => Vec::new(),
-    };
+    let imports = if jobs.is_empty() { Vec::new() } else { call(&ask, Request::SourceList).await? };
     let wipes = call(&ask, Request::WipeList).await?;
-    let keys = if_understood(call(&ask, EncryptionRequest::Status.into()).await)?.unwrap_or_default();
-    let ca = if_understood(records::get_with(|request| call(&ask, request), replacement::RECORD).await)?.flatten();
+    let keys = call(&ask, EncryptionRequest::Status.into()).await?;
+    let ca = records::get_with(|request| call(&ask, request), replacement::RECORD).await?;
     let mut findings = Findings::default();
-    if view.has_level(Level::SIX) {
-        records::scan(|request| call(&ask, request), findings::PREFIX, |record| findings.add(&record)).await?;
-    }
+    records::scan(|request| call(&ask, request), findings::PREFIX, |record| findings.add(&record)).await?;
     if view.has_level(Level::EIGHT) {
         records::scan(|request| call(&ask, request), findings::WIDENED_ADMINS, |record| findings.add(&record)).await?;
     }

@@ -5,7 +5,7 @@ use ashlar_schedule_types::protection::Summary;
 use ashlar_schedule_types::{KEY_PREFIX, Schedule};
 use ashlar_types::control::{ControlReply as Reply, ControlRequest as Request};
 use ashlar_types::mirror::{Link, Mirror, MirrorList};
-use ashlar_wire_control::{ControlClientError, if_understood, records};
+use ashlar_wire_control::{ControlClientError, records};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant, UNIX_EPOCH};
 
@@ -21,7 +21,7 @@ pub struct Protection {
     pub mirrors: Vec<Mirror>,
     pub links: Vec<Link>,
     pub schedules: Vec<Schedule>,
-    /// As an API instance has last stored it. Empty below level 6.
+    /// As an API instance has last stored it.
     pub summary: Summary,
 }
 
@@ -89,8 +89,7 @@ where
     // The caller's clock may be wrong, so it only refines the leader's whole second.
     let own_ms = UNIX_EPOCH.elapsed().unwrap_or_default().as_millis() as u64;
     let at_ms = own_ms.clamp(leader_time * 1000, leader_time * 1000 + 999);
-    let listed = if_understood::<MirrorList>(call(&ask, Request::MirrorList(Box::default())).await)?;
-    let Some(mut list) = listed else { return Ok(Protection::default()) };
+    let mut list: MirrorList = call(&ask, Request::MirrorList(Box::default())).await?;
     let mut found = Vec::new();
     records::scan(|request| call(&ask, request), KEY_PREFIX, |record| found.push(record)).await?;
     let mut schedules: Vec<_> = found.iter().filter_map(Schedule::from_record).collect();

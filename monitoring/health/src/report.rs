@@ -125,7 +125,7 @@ pub struct PoolHealth {
     pub failures_to_spare: u32,
     /// How many more OSDs can fail, in the worst case, without blocking writes.
     pub failures_to_spare_for_writes: u32,
-    /// `None` if the metadata leader runs an older version.
+    /// `None` if the metadata leader has not counted them.
     pub volumes: Option<u64>,
     /// The first few.
     pub volume_names: Vec<String>,

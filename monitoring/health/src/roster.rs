@@ -162,7 +162,7 @@ fn as_reported<'a>(snapshot: &'a Snapshot) -> Vec<Daemon<'a>> {
         let condition = match status.state {
             DaemonState::Up if status.silent_ms.is_some_and(|age| age <= LATE_AFTER_MS) => Condition::Up,
             DaemonState::Up => Condition::Late,
-            // A gateway that went back to an older version sends heartbeats, but no reports.
+            // Its heartbeats arrive, but its reports do not.
             _ if listed.is_some_and(|gateway| gateway.up) => Condition::Late,
             DaemonState::Stopped => Condition::Stopped,
             DaemonState::Silent => Condition::Silent,
@@ -182,7 +182,7 @@ fn as_reported<'a>(snapshot: &'a Snapshot) -> Vec<Daemon<'a>> {
     daemons
 }
 
-/// A metadata node of an older version does not report its host, but an OSD at the same IP address does.
+/// The host of a metadata node that has not reported, by an OSD at the same IP address.
 fn host_at<'a>(snapshot: &'a Snapshot, address: &str) -> Option<&'a str> {
     let (machine, _) = address.rsplit_once(':')?;
     let mut osds = snapshot.view.osds.values();

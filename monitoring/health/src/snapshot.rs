@@ -30,18 +30,14 @@ pub struct Snapshot {
     pub space: SpaceReport,
     pub recovery: RecoveryStatus,
     pub jobs: Vec<JobInfo>,
-    /// Empty if the leader runs an older version.
     pub imports: Vec<Importing>,
     pub wipes: Vec<WipeInfo>,
     /// Empty while a new leader still waits to hear the gateways.
     pub gateways: Vec<GatewayInfo>,
-    /// Empty if the leader runs an older version.
     pub monitor: MonitorStatus,
-    /// `None` with a leader of 0.3.0 or older.
-    pub summary: Option<ashlar_types::monitoring::Summary>,
-    /// May be older than the rest. Empty if the leader runs an older version.
+    pub summary: ashlar_types::monitoring::Summary,
+    /// May be older than the rest.
     pub protection: Arc<Protection>,
-    /// Empty if the leader runs an older version.
     pub keys: KeyStatus,
     /// The latest one, finished or not.
     pub ca_replacement: Option<Replacement>,

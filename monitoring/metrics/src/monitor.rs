@@ -89,7 +89,7 @@ async fn send_reports(
         // Read last, because the leader takes any delay for clock skew.
         report.unix_ms = unix_time().as_millis() as u64;
         let delay = *starvation.borrow();
-        // Failures are normal during an election, and with a leader of an older version.
+        // Failures are normal during an election.
         if let Err(error) = daemon.control.request_within(ControlRequest::DaemonReport(Box::new(report)), TIMEOUT).await
         {
             tracing::debug!(%error, "cannot send the daemon's report to the metadata service");

@@ -6,13 +6,12 @@ use crate::target::Target;
 use crate::unix_now;
 use ashlar_health::Severity;
 use ashlar_health::findings::NOTIFICATIONS;
+use ashlar_types::Name;
 use ashlar_types::control::ControlRequest;
-use ashlar_types::daemon::LevelReport;
 use ashlar_types::monitoring::{DaemonKind, DaemonState, MonitorStatus};
 use ashlar_types::records::Condition;
-use ashlar_types::{Level, Name};
 use ashlar_wire_control::records::{self, RecordsError};
-use ashlar_wire_control::{ControlClientError, MetadataService, if_understood};
+use ashlar_wire_control::{ControlClientError, MetadataService};
 use serde::Serialize;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
@@ -105,12 +104,6 @@ pub async fn list(service: &dyn MetadataService) -> Result<Vec<Status>, SetupErr
 /// Sends a test, and saves the target only if that succeeds. A replaced target passes on what it is owed.
 pub async fn add(service: &dyn MetadataService, target: &Target, replace: bool) -> Result<Tested, SetupError> {
     target.check().map_err(SetupError::Invalid)?;
-    // An older leader would not seal the secrets.
-    let level: Option<LevelReport> = if_understood(service.call(ControlRequest::LevelStatus).await)?;
-    if level.is_none_or(|level| level.cluster < Level::SEVEN) {
-        let what = "notifications require level 7; upgrade all daemons, and run `ashlar upgrade finish`";
-        return Err(SetupError::Refused(what.to_owned()));
-    }
     let stored = store::read(service).await?;
     check_room(&stored, target, replace)?;
     let tested = run_trial(service, &stored, target, "was not saved, because its test failed").await?;

@@ -164,7 +164,7 @@ impl Records {
     }
 }
 
-/// Pairs records with volumes by owner. Below level 5 volumes have no owner, and the name is the only link.
+/// Pairs records with volumes by owner. The name is the only link to a volume of 0.1.0 that has not got its owner yet.
 fn join(volumes: Vec<VolumeInfo>, records: Vec<Owned<Arc<Volume>>>) -> Vec<Entry> {
     let (mut owned, mut unowned) = (HashMap::<String, _>::new(), HashMap::<Name, _>::new());
     for info in volumes {

@@ -40,7 +40,7 @@ impl ClusterState {
         self.outage.as_ref().unwrap_or(&self.health)
     }
 
-    /// Returns `None` if the leader is too old to count volumes.
+    /// Returns `None` if the leader has not counted the volumes of some pool.
     pub fn volume_count(&self) -> Option<u64> {
         self.health.pools.iter().map(|pool| pool.volumes).sum()
     }

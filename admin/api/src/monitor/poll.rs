@@ -63,7 +63,7 @@ impl Monitor {
                 }
                 Ok(Arc::new(ClusterState::new(snapshot, unix_now())))
             }
-            // An older leader is up, but does not let the API read this.
+            // The leader is up, but does not let the API read this.
             Err(denied @ ControlClientError::Denied { .. }) => {
                 self.stale_since.send_replace(None);
                 Err(denied.into())
@@ -139,7 +139,6 @@ impl Monitor {
         let request = ControlRequest::LoadStatus { volumes_max: LOAD_VOLUMES_MAX, volume: None };
         let loads = match self.control.request_within(request, TIMEOUT).await {
             Ok(ControlReply::Load(daemons)) => Loads::new(&daemons),
-            Err(ControlClientError::NotUnderstood { .. }) => return Ok(Arc::default()),
             _ => {
                 // The cluster's poll may be idle, and it alone declares an outage.
                 self.cluster.touch();

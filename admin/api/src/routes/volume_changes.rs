@@ -150,9 +150,7 @@ pub async fn delete_volume(call: Call, Path(id): Path<String>, Query(how): Query
         return apply(&call, delete(volume.cluster_name.clone())).await;
     }
     if use_bin {
-        return Err(Error::conflict(
-            "The bin cannot keep this volume: it has no data, or the cluster is below level 5.",
-        ));
+        return Err(Error::conflict("The bin cannot keep this volume: it has no data, or has not got its owner yet."));
     }
     let permanent = retention == Some(0);
     api.delete(&format!("/volumes/{}?cascade={with_snapshots}&permanent={permanent}", volume.id))

@@ -12,14 +12,12 @@ use crate::place::Place;
 use crate::progress::note;
 use ashlar_trust::Role;
 use ashlar_upgrade::core::Software;
-use ashlar_wire_control::{ControlClient, ControlClientError};
+use ashlar_wire_control::ControlClient;
 use std::convert::Infallible;
 use std::time::Duration;
 use tokio::sync::watch;
 
 const RETRY_PERIOD: Duration = Duration::from_secs(3);
-/// A leader of 0.3.0 denies a hypervisor's agent its order, and logs each attempt.
-const DENIED_RETRY_PERIOD: Duration = Duration::from_secs(30);
 
 /// Starts the threads, and returns what the agent is to report. Only the default directory has systemd's units.
 pub(super) async fn start(place: &Place) -> Result<watch::Receiver<Option<Software>>, DeployError> {
@@ -55,8 +53,7 @@ fn keep_running(
                     logged = error.one_line();
                     note(&format!("cannot {what}, and will keep trying: {logged}"));
                 }
-                let is_denied = matches!(error, DeployError::Control(ControlClientError::Denied { .. }));
-                tokio::time::sleep(if is_denied { DENIED_RETRY_PERIOD } else { RETRY_PERIOD }).await;
+                tokio::time::sleep(RETRY_PERIOD).await;
             }
         })
     });

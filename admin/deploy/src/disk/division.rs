@@ -5,8 +5,7 @@ use crate::config::OsdDaemonConfig;
 use crate::error::DeployError;
 use ashlar_osd::parts::{self, PARTS_MAX, Part, Table, UNIT};
 use ashlar_osd_core::store::pair::Medium;
-use ashlar_types::view::ClusterView;
-use ashlar_types::{ClusterId, Level, OsdId, format_bytes};
+use ashlar_types::{ClusterId, OsdId, format_bytes};
 use std::path::Path;
 
 /// By default a cache is at most a tenth of its disk, because it costs memory. Below this size, that does not matter.
@@ -137,12 +136,6 @@ pub(crate) fn check_equal(path: &Path, kept: &Table, bytes: u64) -> Result<(), D
     };
     let way = "remove all its OSDs, and then use --wipe";
     Err(refusal(path, format!("it is divided differently, and {} has a part of it; {way}", part.owner.1)))
-}
-
-/// Older versions can neither open a divided drive nor keep two replicas off it.
-pub(crate) fn check_level(view: &ClusterView, path: &Path) -> Result<(), DeployError> {
-    let reason = format!("caches and --osds-per-disk need {}; run `ashlar upgrade finish` first", Level::SIX);
-    if view.has_level(Level::SIX) { Ok(()) } else { Err(refusal(path, reason)) }
 }
 
 pub(crate) fn refusal(path: &Path, reason: String) -> DeployError {

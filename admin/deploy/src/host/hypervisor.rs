@@ -1,15 +1,14 @@
 //! The pools of the role `hypervisor`, and its preconditions. Nothing that a host holds may reach beyond its pools.
 
 use super::Grant;
-use crate::cluster;
 use crate::error::DeployError;
 use ashlar_trust::hosts::{Host, Hypervisor, HypervisorPools, POOLS};
+use ashlar_types::Name;
 use ashlar_types::control::ControlRequest;
 use ashlar_types::job::JobInfo;
 use ashlar_types::nvme::Fabric;
 use ashlar_types::records::RecordsChange;
 use ashlar_types::view::PoolInfo;
-use ashlar_types::{Level, Name};
 use ashlar_wire_control::{ControlClient, records};
 use std::collections::BTreeSet;
 
@@ -46,7 +45,7 @@ pub(super) async fn confinement(
 ) -> Result<Vec<Hypervisor>, DeployError> {
     let (name, present) = (&host.name, hypervisor_pools(control, host).await?);
     let wanted = if !grant.hypervisor_pools.is_empty() {
-        find_pools(control, name, &grant.hypervisor_pools).await?
+        find_pools(control, &grant.hypervisor_pools).await?
     } else if grant.roles.is_empty() {
         present.clone()
     } else {
@@ -73,19 +72,7 @@ pub(super) async fn confinement(
     Ok(wanted)
 }
 
-async fn find_pools(
-    control: &ControlClient,
-    host: &Name,
-    names: &BTreeSet<Name>,
-) -> Result<Vec<Hypervisor>, DeployError> {
-    let (what, level) = match names.len() {
-        1 => ("hypervisors", Level::SIX),
-        _ => ("hypervisors of several pools", Level::SEVEN),
-    };
-    if !cluster::view(control).await?.has_level(level) {
-        let why = format!("{what} need {level}; upgrade all daemons, then run `ashlar upgrade finish`");
-        return Err(refusal(host, &why));
-    }
+async fn find_pools(control: &ControlClient, names: &BTreeSet<Name>) -> Result<Vec<Hypervisor>, DeployError> {
     let pools: Vec<PoolInfo> = control.call(ControlRequest::PoolList).await?;
     let find = |name: &Name| match pools.iter().find(|info| info.name == *name) {
         Some(info) => Ok(Hypervisor { pool: info.id, pool_name: name.clone() }),

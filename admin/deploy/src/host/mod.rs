@@ -20,7 +20,6 @@ pub use remove::{Removed, remove};
 pub use rename::{Renamed, rename};
 pub use replace::{Replaced, replace};
 pub use revoke::{CA_KEY_WARNING, Revoked, revoke};
-pub(crate) use witness::check_witness_level;
 
 use crate::cluster;
 use crate::error::DeployError;
@@ -64,7 +63,7 @@ pub async fn add(control: &ControlClient, name: &Name, grant: Grant, lifetime: u
     let pools = hypervisor::confinement(control, &host, &grant).await?;
     host.generation = host.generation.max(generation(control, name).await?);
     host.hypervisor = pools.first().cloned();
-    host.is_witness = witness::is_witness(control, &host, &grant).await?;
+    host.is_witness = witness::is_witness(&host, &grant)?;
     host.takes_jobs = (host.takes_jobs || grant.takes_jobs) && host.hypervisor.is_none();
     let invited = invitations::invite(&mut host, &token, grant.roles, lifetime, plan::read(control).await?, &all);
     let mut change = records::put(&format!("{HOSTS}{name}"), revision, &host)?;

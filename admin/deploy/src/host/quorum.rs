@@ -1,6 +1,6 @@
 //! `ashlar pool stretch --witness`: arranges for a witness, and for equally many metadata nodes in both sites.
 
-use super::{Grant, add, check_witness_level, list};
+use super::{Grant, add, list};
 use crate::cluster;
 use crate::error::DeployError;
 use crate::setup::invitations::{Invited, LIFETIME};
@@ -25,7 +25,6 @@ pub struct Arranged {
 
 /// Refuses a witness that could not join. Changes nothing.
 pub async fn check(control: &ControlClient, witness: &Name) -> Result<(), DeployError> {
-    check_witness_level(control).await?;
     let (hosts, nodes) = (members(control).await?, cluster::mds_nodes(control).await?.len());
     let why = match hosts.iter().find(|host| host.name == *witness).or(hosts.iter().find(|host| host.is_witness)) {
         Some(host) if !host.is_witness => "it has other roles; choose a new machine outside both sites".to_owned(),

@@ -112,7 +112,7 @@ async fn wait_until_listed(control: &ControlClient, folder: &HostFolder) -> Resu
         |node: &MdsNode| config.peers.iter().any(|peer| peer.id == node.id.0 && peer.address == node.address);
     while cluster::mds_nodes(control).await?.iter().any(|node| node.id.0 == config.id && !is_listed(node)) {
         if begin.elapsed() >= LISTING_TIMEOUT {
-            note("`ashlar mds list` shows the node's old address until it votes, or leads if the leader is older.");
+            note("`ashlar mds list` shows the node's old address until it votes.");
             break;
         }
         tokio::time::sleep(POLL_PERIOD).await;

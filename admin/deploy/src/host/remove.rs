@@ -7,7 +7,6 @@ use super::{check_not_own, unknown};
 use crate::cluster;
 use crate::error::DeployError;
 use crate::place::Place;
-use crate::progress::note;
 use crate::setup::hosts::assignments;
 use crate::up::gateways;
 use ashlar_admin_api::agent;
@@ -18,7 +17,7 @@ use ashlar_types::layout::OsdChange;
 use ashlar_types::records::RecordsChange;
 use ashlar_types::sites::SiteChange;
 use ashlar_types::view::ClusterView;
-use ashlar_types::{Level, MdsId, Name, OsdId, Revision, format_bytes};
+use ashlar_types::{MdsId, Name, OsdId, Revision, format_bytes};
 use ashlar_wire_control::ControlClient;
 use ashlar_wire_control::ControlClientError::Refused;
 use ashlar_wire_control::records;
@@ -217,17 +216,9 @@ pub async fn forget(control: &ControlClient, host: &Inventory) -> Result<(), Dep
     for daemon in &host.front_ends {
         request_until_done(control, ControlRequest::DaemonForget { daemon: daemon.clone() }).await?;
     }
-    let can_remove = host.view.layout.as_ref().and_then(|layout| layout.level).is_some_and(|level| level >= Level::SIX);
     for gateway in &host.gateways {
         gateways::forget_portal(control, gateway).await?;
-        if can_remove {
-            control.request(ControlRequest::GatewayRemove { gateway: gateway.clone() }).await?;
-        } else {
-            note(&format!(
-                "The gateway {gateway} stays listed until you run `ashlar upgrade finish --force` and `ashlar host \
-                 remove {name}`."
-            ));
-        }
+        control.request(ControlRequest::GatewayRemove { gateway: gateway.clone() }).await?;
     }
     for prefix in [agent::tasks_prefix(name.as_str()), format!("{AGENT_REPORTS}{name}/")] {
         let keys = records::list(control, &prefix).await?.1.iter().map(|record| record.key.to_string()).collect();

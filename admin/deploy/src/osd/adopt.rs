@@ -56,11 +56,7 @@ pub async fn run(control: &ControlClient, folder: &HostFolder, options: Options)
         systemd::check(folder, &["osd-1"])?;
     }
     let lock = folder.lock()?;
-    let assigned = match hosts::assignments(control).await {
-        // Older metadata nodes show them only to administrators.
-        Err(DeployError::Control(Denied { .. })) => BTreeMap::new(),
-        found => found?,
-    };
+    let assigned = hosts::assignments(control).await?;
     let (own, view) = (folder.load()?, cluster::view(control).await?);
     let adoption = Adoption { control, folder, own, view, assigned, caches };
     let paths = if disks.is_empty() { adoption.find_disks()? } else { names::distinct(&disks)? };

@@ -116,7 +116,6 @@ fn plan(
             return Err(DeployError::Precondition { what });
         }
     }
-    division::check_level(view, &path)?;
     if disk::holds(&path, config.owner()) {
         return Err(division::refusal(
             &path,

@@ -141,7 +141,7 @@ pub(super) async fn start(control: &ControlClient, folder: &HostFolder) -> Resul
         first_administrator::authorize(control, openrc).await?;
     }
     let (own, monitor) = (folder.load()?.name, control.call::<MonitorStatus>(ControlRequest::MonitorStatus).await);
-    // The list is only a hint, and is not available below level 5.
+    // The list is only a hint.
     let all = monitor.map(|monitor| instances(&monitor)).unwrap_or_default();
     let dashboard = Dashboard {
         url: config.dashboard_url(),

@@ -7,7 +7,7 @@ use ashlar_trust::{Credentials, Role};
 use ashlar_types::control::{ControlError, ControlRequest};
 use ashlar_types::records::RecordsChange;
 use ashlar_types::sites::SiteChange;
-use ashlar_types::{Level, Name, OsdId};
+use ashlar_types::{Name, OsdId};
 use ashlar_wire_control::records::{self, Versioned};
 use ashlar_wire_control::{ControlClientError, MetadataService};
 use std::collections::BTreeMap;
@@ -60,7 +60,7 @@ pub async fn assignments(control: &dyn MetadataService) -> Result<BTreeMap<OsdId
 /// Records the zone of a host, which matters while it has no OSD.
 pub async fn place(control: &dyn MetadataService, host: &Name, zone: &str) -> Result<(), DeployError> {
     let view = cluster::view(control).await?;
-    if view.has_level(Level::SIX) && view.zone_of_host(host.as_str()) != Some(zone) {
+    if view.zone_of_host(host.as_str()) != Some(zone) {
         let change = SiteChange::PlaceHost { host: host.to_string(), zone: zone.to_owned() };
         control.request(ControlRequest::SiteChange(Box::new(change))).await?;
     }

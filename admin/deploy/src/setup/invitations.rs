@@ -108,9 +108,6 @@ pub async fn while_running(
     new: Plan,
 ) -> Result<Vec<Invited>, DeployError> {
     let own = Credentials::load(&keyring.path(Role::Admin))?;
-    if witness.is_some() {
-        crate::host::check_witness_level(control).await?;
-    }
     hosts::record_founder(control, &own).await?;
     plan::update(control, new).await?;
     let before: Vec<Versioned<Host>> = records::all(control, HOSTS).await?;

@@ -7,7 +7,7 @@ use crate::progress::note;
 use ashlar_trust::plan::{DefaultPool, PLAN, POOL_NAME, POOL_REPLICAS, Plan, hosts_missing};
 use ashlar_types::MdsId;
 use ashlar_types::control::{ControlError, ControlRequest};
-use ashlar_wire_control::ControlClientError::{Denied, Refused};
+use ashlar_wire_control::ControlClientError::Refused;
 use ashlar_wire_control::MetadataService;
 use ashlar_wire_control::records::{self, Versioned};
 use std::net::SocketAddr;
@@ -20,11 +20,7 @@ const POOL_TIMEOUT: Duration = Duration::from_secs(60);
 const POLL_PERIOD: Duration = Duration::from_millis(100);
 
 pub async fn read(control: &dyn MetadataService) -> Result<Plan, DeployError> {
-    match records::one(control, PLAN).await.map_err(DeployError::from) {
-        // Older metadata nodes have no plan, and let few roles read records.
-        Err(DeployError::Control(Denied { .. })) => Ok(Plan::default()),
-        found => Ok(found?.map(|kept| kept.value).unwrap_or_default()),
-    }
+    Ok(records::one(control, PLAN).await?.map(|kept| kept.value).unwrap_or_default())
 }
 
 /// Adds the options of a repeated `init` to an earlier plan.

@@ -69,17 +69,6 @@ impl Settings {
         }))
     }
 
-    /// The first setting that an older daemon would drop or misread.
-    pub(super) fn of_level_six(&self) -> Option<&'static str> {
-        let settings = [
-            (matches!(&self.scope, Some(Scope::Labels(all)) if all.len() > 1), "selecting by several labels"),
-            (self.keep_yearly.is_some_and(|count| count > 0), "--keep-yearly"),
-            (self.verify.flatten().is_some(), "verifying backups"),
-            (self.idle_seconds.is_some(), "tiering"),
-        ];
-        settings.into_iter().find_map(|(is_given, setting)| is_given.then_some(setting))
-    }
-
     pub(super) fn policy(&self, old: Policy) -> Result<Policy, Invalid> {
         Ok(Policy {
             action: old.action,

@@ -7,12 +7,12 @@ pub use ashlar_schedule::Service;
 pub use definition::{Kind, Scope, Settings};
 pub use preview::{Expiring, Preview, preview};
 
-use crate::{ProtectError, find_pool, not_found, require_level};
+use crate::{ProtectError, find_pool, not_found};
 use ashlar_schedule_core::{Metadata, RequestError, local_id, reads};
 use ashlar_schedule_types::{Action, Invalid, Policy, Retention, Schedule, Stored, Target, Tier, Tiering};
 use ashlar_trust::unix_now;
+use ashlar_types::Name;
 use ashlar_types::control::ControlRequest;
-use ashlar_types::{Level, Name};
 
 /// Leaves room for the dot and the site's name that each peer appends.
 const NAME_BYTES_MAX: usize = 64;
@@ -36,7 +36,6 @@ pub fn new_name(text: &str) -> Result<Name, String> {
 
 /// Checks a new schedule, which [`create`] then stores.
 pub async fn define(service: &Service, name: Name, kind: Kind, given: &Settings) -> Result<Schedule, ProtectError> {
-    check_level(service, given).await?;
     check_not_of_peer(service, &name).await?;
     let (action, tiering) = match kind {
         Kind::Tiering { fast, cheap } => {
@@ -75,7 +74,6 @@ pub async fn create(service: &Service, schedule: &Schedule) -> Result<(), Protec
 
 /// The next run applies a new retention.
 pub async fn change(service: &Service, name: &Name, given: &Settings) -> Result<Schedule, ProtectError> {
-    check_level(service, given).await?;
     let target = given.target(&service.0).await?;
     let change = update(service, name, |stored, schedule| {
         apply(schedule, target.clone(), given)?;
@@ -108,7 +106,6 @@ pub async fn set_paused(service: &Service, name: &Name, paused: bool) -> Result<
 
 /// Asks for a run outside the schedule's times.
 pub async fn request_run(service: &Service, name: &Name) -> Result<Schedule, ProtectError> {
-    require_level(&service.0, Level::SIX, "`schedule run` requires").await?;
     let request = update(service, name, |stored, schedule| {
         schedule.request_run()?;
         Ok(stored.replace(schedule))
@@ -155,16 +152,6 @@ async fn update(
         }
     }
     Err(RequestError::Outdated.into())
-}
-
-async fn check_level(service: &Service, given: &Settings) -> Result<(), ProtectError> {
-    if given.lock_seconds.is_some_and(|seconds| seconds > 0) {
-        return require_level(&service.0, Level::SEVEN, "locks require").await;
-    }
-    match given.of_level_six() {
-        Some(setting) => require_level(&service.0, Level::SIX, &format!("{setting} requires")).await,
-        None => require_level(&service.0, Level::FIVE, "schedules require").await,
-    }
 }
 
 /// A peer's schedule arrives as `NAME.PEER`, and is left out if that name is taken.

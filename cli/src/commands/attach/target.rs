@@ -9,7 +9,7 @@ use ashlar_ops::iscsi::{self, Attached, Join, TargetOptions};
 use ashlar_types::Level;
 use ashlar_types::control::VolumeInfo;
 use ashlar_types::iscsi::{IscsiGateway, IscsiInitiator, IscsiTarget};
-use ashlar_types::nvme::{Fabric, LEVEL};
+use ashlar_types::nvme::Fabric;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
@@ -28,7 +28,7 @@ pub struct Served {
 }
 
 /// Refuses what no gateway could serve.
-pub async fn check(control: &Control, args: &AttachArgs) -> Result<(), CliError> {
+pub fn check(args: &AttachArgs) -> Result<(), CliError> {
     if args.open && args.fabric().is_none() {
         return Err(CliError::Usage { what: "--open needs --iscsi or --nvme".to_owned() });
     }
@@ -38,10 +38,6 @@ pub async fn check(control: &Control, args: &AttachArgs) -> Result<(), CliError>
             "cannot attach snapshot {name} over {fabric}; attach it over NBD, or clone it and attach the clone"
         );
         return Err(CliError::Usage { what });
-    }
-    if fabric == Fabric::Nvme && upgrade::level(control).await? < LEVEL {
-        let what = format!("{fabric} needs {LEVEL}; upgrade all daemons and run `ashlar upgrade finish`");
-        return Err(CliError::Precondition { what });
     }
     Ok(())
 }

@@ -12,10 +12,9 @@ use crate::control::Control;
 use crate::error::{CliError, reasons};
 use crate::output::{Output, note};
 use crate::transfer::{Disk, Progress, Unit, attach, interrupts};
-use ashlar_protect::require_level;
 use ashlar_system::random;
 use ashlar_types::control::{AttachMode, AttachmentInfo, ControlRequest, Provision, VolumeInfo};
-use ashlar_types::{CHUNK_BYTES, DiskName, Level, Name, format_bytes};
+use ashlar_types::{CHUNK_BYTES, DiskName, Name, format_bytes};
 use limit::Evidence;
 use load::{Measured, Test};
 use report::{Report, Row};
@@ -35,7 +34,6 @@ pub async fn run(control: &Control, args: BenchArgs) -> Result<Output, CliError>
     if args.size < smallest {
         return Err(CliError::Usage { what: format!("--size must be at least {}", format_bytes(smallest)) });
     }
-    require_level(control, Level::SIX, "measuring the network requires").await?;
     check_attachments(control, args.force).await?;
     let mut run = [0; 4];
     random::fill(&mut run)?;

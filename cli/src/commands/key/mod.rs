@@ -19,7 +19,7 @@ use ashlar_types::encryption::{
     EncryptionReply, EncryptionRequest, ForgottenKeys, KeyStatus, KeyStore, KeyTrouble, MasterKey, MasterKeyState,
 };
 use ashlar_types::error_text::reasons;
-use ashlar_wire_control::{MetadataService, if_understood};
+use ashlar_wire_control::MetadataService;
 use serde::Serialize;
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
@@ -44,17 +44,15 @@ pub async fn run(control: &Control, place: &Place, command: KeyCommand) -> Resul
     }
 }
 
-/// Empty if the leader runs a version without encryption.
 pub async fn status(control: &Control) -> Result<KeyStatus, CliError> {
-    let service: &dyn MetadataService = control;
-    Ok(if_understood(service.call(EncryptionRequest::Status.into()).await)?.unwrap_or_default())
+    control.call(EncryptionRequest::Status.into()).await
 }
 
 /// Warns of what cannot be searched, because the status matters most while a store is down.
 async fn forgotten_keys(control: &Control) -> BTreeMap<String, KeyStore> {
     let service: &dyn MetadataService = control;
-    let found = match if_understood(service.call::<EncryptionReply>(EncryptionRequest::ForgottenKeys.into()).await) {
-        Ok(Some(EncryptionReply::Forgotten(found))) => found,
+    let found = match service.call::<EncryptionReply>(EncryptionRequest::ForgottenKeys.into()).await {
+        Ok(EncryptionReply::Forgotten(found)) => found,
         Ok(_) => ForgottenKeys::default(),
         Err(error) => ForgottenKeys { failures: vec![reasons(&error)], ..ForgottenKeys::default() },
     };

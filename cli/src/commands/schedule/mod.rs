@@ -9,18 +9,15 @@ use crate::args::{ScheduleCommand, ScheduleOptions, confirm_lock};
 use crate::control::Control;
 use crate::error::CliError;
 use crate::output::Output;
+use ashlar_protect::ProtectError;
 use ashlar_protect::schedule::{self, Deleted, Kind, find, set_paused};
-use ashlar_protect::{ProtectError, require_level};
 use ashlar_schedule::Service;
 use ashlar_schedule_core::{RequestError, protection, reads};
 use ashlar_trust::unix_now;
-use ashlar_types::{Level, Name};
+use ashlar_types::Name;
 use serde::Serialize;
 
 pub async fn run(control: &Control, command: ScheduleCommand) -> Result<Output, CliError> {
-    if !matches!(command, ScheduleCommand::List) {
-        require_level(control, Level::FIVE, "schedules require").await?;
-    }
     let service = &Service(control.client().clone());
     match command {
         ScheduleCommand::Create { name, backup, fast_pool, cheap_pool, options } => {

@@ -8,10 +8,11 @@ use crate::error::CliError;
 use crate::names;
 use crate::output::{Output, Table, is_raw};
 use ashlar_display::names::has_generated_names;
-use ashlar_types::control::{ControlReply, ListKind, ListQuery, VolumeInfo};
+use ashlar_types::control::{ListKind, ListQuery, VolumeInfo};
 use ashlar_types::owner::Owner;
 use ashlar_types::view::ClusterView;
 use ashlar_types::{Name, format_bytes};
+use ashlar_wire_control::FromReply;
 use serde::Serialize;
 use std::collections::BTreeMap;
 
@@ -73,12 +74,8 @@ pub async fn run(control: &Control, pool: Option<Name>) -> Result<Output, CliErr
 
 async fn of_pool(control: &Control, pool: Name) -> Result<Vec<VolumeInfo>, CliError> {
     let mut query = ListQuery::new(ListKind::Volumes);
-    query.pool = Some(pool.clone());
-    if let Ok(ControlReply::Volumes(volumes)) = control.client().list(query).await {
-        return Ok(volumes);
-    }
-    // An older leader has no filter. After any other failure, this request reports the cause.
-    Ok(control.volumes().await?.into_iter().filter(|volume| volume.pool_name == pool).collect())
+    query.pool = Some(pool);
+    Ok(Vec::<VolumeInfo>::from_reply(control.client().list(query).await?)?)
 }
 
 /// Returns the owner, unless the volume's display name already tells it.

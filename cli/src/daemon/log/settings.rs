@@ -45,7 +45,7 @@ impl Settings {
     }
 }
 
-/// Returns the log options for a process that replaces this one. Defaults are left out, because it may be an older version.
+/// Returns the log options for a process that replaces this one.
 pub fn forwarded(args: &DaemonArgs) -> Vec<OsString> {
     let format = args.log_format.and_then(|format| format.to_possible_value());
     let options: [(&str, Option<OsString>); 5] = [

@@ -54,14 +54,7 @@ impl Controller {
         if volume.header.status != "error_extending" {
             return Ok(volume);
         }
-        match self.api.act::<Volume>(id, "ashlar-clear_extend_error", json!({})) {
-            Ok(()) => self.api.settled(id),
-            // The volume API of 0.2.0 has no such action.
-            Err(error) if error.code() == Code::FailedPrecondition => {
-                tracing::warn!(volume = id, error = error.message(), "cannot clear a failed expansion");
-                Ok(volume)
-            }
-            Err(error) => Err(error),
-        }
+        self.api.act::<Volume>(id, "ashlar-clear_extend_error", json!({}))?;
+        self.api.settled(id)
     }
 }

@@ -86,7 +86,6 @@ impl Controller {
         let id = match gateway.filter(|_| may_be_local) {
             None => create(connector)?,
             Some(gateway) => {
-                // An older API ignores the key, and uses the initiator.
                 let mut local = connector.clone();
                 local["ublk_gateway"] = gateway.into();
                 match create(local) {

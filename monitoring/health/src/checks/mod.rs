@@ -99,7 +99,7 @@ pub fn evaluate(snapshot: &Snapshot) -> Report {
     problems.extend(exposure::check(snapshot));
     problems.extend(clocks::check(&snapshot.monitor));
     problems.extend(crate::ca::check(snapshot));
-    let outdated = || metadata::outdated_backup(snapshot.summary.as_ref()?);
+    let outdated = || metadata::outdated_backup(&snapshot.summary);
     problems.extend(metadata::stale_backup(&snapshot.monitor).or_else(outdated));
     problems.extend(scrubs::overdue(&cx));
 

@@ -11,7 +11,7 @@ const NAMED_MAX: usize = 5;
 pub(super) fn check(snapshot: &Snapshot) -> Vec<Problem> {
     let mut hosts: BTreeMap<&str, Vec<(&DaemonStatus, u64)>> = BTreeMap::new();
     for daemon in snapshot.monitor.daemons.iter().filter(|daemon| daemon.state == DaemonState::Up) {
-        if let Some(delay_ms) = snapshot.summary.as_ref().and_then(|summary| summary.starved.get(&daemon.id)) {
+        if let Some(delay_ms) = snapshot.summary.starved.get(&daemon.id) {
             hosts.entry(&daemon.info.host).or_default().push((daemon, *delay_ms));
         }
     }

@@ -196,7 +196,7 @@ fn a_cloned_host_is_one_problem_that_names_both_addresses() {
 fn a_starved_daemon_is_named_with_its_host() {
     let mut cluster = Cluster::of_three();
     let (id, host) = (cluster.daemon("osd.2").id.clone(), cluster.daemon("osd.2").info.host.clone());
-    cluster.0.summary.get_or_insert_default().starved.insert(id, 140);
+    cluster.0.summary.starved.insert(id, 140);
     let problem = cluster.only(Code::DaemonStarved);
     assert_eq!(problem.subject, host);
     assert!(problem.what.contains("osd.2") && problem.what.contains("140 ms"), "{}", problem.what);

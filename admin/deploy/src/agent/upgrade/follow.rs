@@ -35,7 +35,6 @@ impl Follower {
     }
 
     pub async fn run(&mut self) -> Result<Infallible, DeployError> {
-        // Hosts with a metadata node are upgraded first, and an older leader tells a gateway's certificate nothing.
         let mut roles = [Role::Osd, Role::Mds, Role::Api].into_iter();
         let role = roles.find(|role| self.folder.keyring().path(*role).exists()).unwrap_or(Role::Gateway);
         let (control, host) = super::connect(&self.folder, role)?;
@@ -46,6 +45,7 @@ impl Follower {
                 self.inspect();
             }
             let asked_at = self.epoch.elapsed().as_secs();
+            // Below the oldest level that this version serves, the client refuses to read an order.
             let order = match role {
                 Role::Mds => store::load_as_node(&control).await?.and_then(|upgrade| Order::of(&upgrade, &host)),
                 _ => store::order(&control, &host).await?,

@@ -11,7 +11,7 @@ use crate::osd::proposal;
 use crate::progress::note;
 use ashlar_osd::parts::{Part, Table, UNIT};
 use ashlar_osd_core::store::pair::Medium;
-use ashlar_types::{BootId, ClusterId, Level, OsdId};
+use ashlar_types::{BootId, ClusterId, OsdId};
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
@@ -81,11 +81,11 @@ impl Creation<'_> {
         }
         let cpus = std::thread::available_parallelism().map_or(1, usize::from);
         let choose = |disk: &Disk| {
-            let usual = self.view.has_level(Level::SIX).then(|| proposal::osds_per_disk(disk, &disks, cpus));
-            let osds = self.options.osds_per_disk.map(usize::from).or(usual);
+            let osds =
+                self.options.osds_per_disk.map_or_else(|| proposal::osds_per_disk(disk, &disks, cpus), usize::from);
             Choice {
                 disk: disk.path.clone(),
-                osds: osds.filter(|_| disk.state == State::Blank && !disk.is_rotational),
+                osds: (disk.state == State::Blank && !disk.is_rotational).then_some(osds),
                 cache: pairs.iter().find(|(hdd, _)| *hdd == disk.path).map(|(_, ssd)| ssd.clone()),
             }
         };
@@ -136,7 +136,6 @@ impl Creation<'_> {
         if osds.is_empty() {
             return Ok(());
         }
-        division::check_level(&self.view, path)?;
         let is_gone = |id| guard::is_removed(&self.view, id) || osds.iter().any(|osd| osd.stage == Stage::Pending(id));
         let disks: Vec<u64> = osds.iter().map(|osd| osd.bytes).collect();
         let sizes = self.drive(path, &is_gone).plan_caches(&self.template, &disks, self.options.cache_bytes)?;
@@ -166,9 +165,6 @@ impl Creation<'_> {
             stages = kept.parts.iter().map(|part| self.stage_of_part(path, part)).collect::<Result<_, _>>()?;
         } else if let Some(stage) = self.check_whole(path, is_divided, part_bytes).await? {
             return Ok(vec![planned(stage, None)]);
-        }
-        if part_bytes.is_some() {
-            division::check_level(&self.view, path)?;
         }
         stages.extend(self.pending_id(path, all).map(Stage::Pending));
         stages.resize_with(count, || Stage::New);
