@@ -33,6 +33,7 @@ CLUSTER_TESTS = STORAGE | GATEWAY | Files(("ashlar-hosts", "ashlar-ops"), ("cli/
 OPENSTACK_SUITE = Files(paths=("tests/openstack", "tests/openstack-clients/"))
 OPENSTACK = PRODUCT | OPENSTACK_SUITE
 RELEASE = PRODUCT.plus("tests/release/", "tests/csi_calls.py", "tests/polling.py")
+STORED_DATA = RELEASE.plus("tests/stored/", "tests/isolation")
 OLD_BINARIES = (".ci/old-binary", ".ci/releases")
 PACKAGING = Files(paths=("packaging/", "integrations/", "tests/installation/", "README.md", "docs/guide/install.md"))
 ARM64_TESTS = ("osd/core/tests/", "mds/core/tests/")
@@ -414,18 +415,29 @@ def observability_steps(numbers: Numbers) -> list[Step]:
     ]
 
 
-def release_step(version: str, about: str, seconds: int) -> Step:
-    return Step(
-        f"release-{version}",
+def release_steps() -> list[Step]:
+    live = Step(
+        "release-0.4.0",
         Tier.HEAVY,
-        f"{about} of {version}",
-        ("tests/release/run", "--release", version),
+        "the interface of 0.4.0, the live upgrade from it and the rollback",
+        ("tests/release/run",),
         group="release",
-        inputs=RELEASE.plus(*OLD_BINARIES),
-        seconds=seconds,
+        inputs=STORED_DATA.plus(*OLD_BINARIES),
+        seconds=330,
         first_seconds=OLD_BUILD_SECONDS,
         is_urgent=True,
     )
+    captured = Step(
+        "stored-data",
+        Tier.HEAVY,
+        "the clusters that were captured from each release open whole",
+        ("tests/stored/run",),
+        group="release",
+        inputs=STORED_DATA,
+        seconds=240,
+        is_urgent=True,
+    )
+    return [*split(live, 2), *split(captured, 2)]
 
 
 def checker_step(numbers: Numbers, tier: Tier, scenario: str, suffix: str, minutes: int, about: str) -> Step:
@@ -474,10 +486,7 @@ def arm64_step() -> Step:
 def heavy_steps(numbers: Numbers) -> list[Step]:
     heavy = Tier.HEAVY
     return [
-        *split(release_step("0.4.0", "the data, the interface and the live upgrade", seconds=330), 2),
-        release_step("0.3.0", "the stored data", seconds=220),
-        release_step("0.2.0", "the stored data", seconds=140),
-        release_step("0.1.0", "the stored data", seconds=100),
+        *release_steps(),
         Step(
             "upgrade",
             heavy,

@@ -23,6 +23,7 @@ class AdminData:
         self._contents = scribble_detached(cluster, "managed", self._snapshotted, "managed")
         self._call("POST", "/health/mute", {"code": "OSD_DOWN", "subject": "osd.4", "seconds": 86400})
         self._mutes = cluster.json("health", "mutes")
+        self._has_cluster_authority = binaries.release_has("0.3.0")
 
     def _call(self, method: str, path: str, body: Any = None) -> Any:
         return self._api.call(method, ROOT + path, body)
@@ -48,7 +49,7 @@ class AdminData:
             require_exported(self._cluster, volume, self._snapshotted)
         self._call("POST", "/health/unmute", {"code": "OSD_DOWN", "subject": "osd.4"})
         require_preserved("`health mutes`", self._cluster.json("health", "mutes"), [])
-        if binaries.release_has("0.3.0"):
+        if self._has_cluster_authority:
             self._use_cluster_authority()
 
     def _use_cluster_authority(self) -> None:

@@ -9,6 +9,7 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Any
 
+import clock
 from binaries import TIMEOUT_SECONDS
 from checks import eventually, require
 from cluster import Cluster
@@ -16,6 +17,8 @@ from host import Host
 
 # This is the release's highest microversion.
 MICROVERSION = "volume 3.71"
+# The ssl module has no name for this flag of OpenSSL.
+X509_V_FLAG_NO_CHECK_TIME = 0x200000
 
 
 @dataclass(frozen=True)
@@ -38,6 +41,9 @@ class Api:
         if not self.ca_file:
             return http.client.HTTPConnection("127.0.0.1", self.port, timeout=TIMEOUT_SECONDS)
         context = ssl.create_default_context(cafile=self.ca_file)
+        if clock.variables():
+            # This process keeps the machine's clock, by which the certificate has expired.
+            context.verify_flags |= X509_V_FLAG_NO_CHECK_TIME
         return http.client.HTTPSConnection("127.0.0.1", self.port, timeout=TIMEOUT_SECONDS, context=context)
 
     def send(self, method: str, path: str, body: Any = None, accept: str = "application/json") -> Response:

@@ -5,6 +5,8 @@ import subprocess
 from collections.abc import Mapping, Sequence
 from pathlib import Path
 
+import clock
+
 # Only a hang should reach this timeout, also with a debug build on a busy machine.
 TIMEOUT_SECONDS = 180
 
@@ -22,7 +24,7 @@ def release() -> str:
 
 
 def release_has(version: str) -> bool:
-    """Returns whether the release under test is `version` or a later one."""
+    """Returns whether the release that stores the data is `version` or a later one."""
     return [int(part) for part in release().split(".")] >= [int(part) for part in version.split(".")]
 
 
@@ -43,7 +45,7 @@ def environment(home: Path, variables: Mapping[str, str] | None = None) -> dict[
     """Inherits no variable that could point the binary at another cluster or cloud."""
     # ./check recognises the daemons of a step by the second variable when it has to stop them.
     inherited = {name: os.environ[name] for name in ("PATH", "ASHLAR_CHECK_STEP") if name in os.environ}
-    return {**inherited, "HOME": str(home), **(variables or {})}
+    return {**inherited, **clock.variables(), "HOME": str(home), **(variables or {})}
 
 
 def run(

@@ -1,12 +1,11 @@
 """What an operator stores with the command line: pools, volumes, snapshots, clones, the bin, QoS and iSCSI."""
 
-import random
 from dataclasses import replace
 from typing import Any
 
 from checks import eventually, require, require_preserved, require_same_bytes
 from cluster import Cluster
-from disks import SIZE, SIZE_OPTION, require_exported, require_served, scribble, scribble_detached
+from disks import SIZE, SIZE_OPTION, payload, require_exported, require_served, scribble, scribble_detached
 from iscsi_client import IscsiLogin
 from nbd_client import MIB
 
@@ -27,8 +26,8 @@ class BlockData:
         self._pools = ["default", EC_POOL]
         cluster.json("pool", "create", EC_POOL, "--ec", "2+2", "--over-commit", "50")
         cluster.wait_in_sync()
-        self._create_family("replicated", "default")
-        self._create_family("erasure", EC_POOL)
+        self.create_family("replicated", "default")
+        self.create_family("erasure", EC_POOL)
         self._create_thick_volumes()
         self._create_binned_volume()
         self._create_iscsi_target()
@@ -43,7 +42,7 @@ class BlockData:
         cluster.json("pool", "create", LOCAL_POOL, "--replicas", "3", "--local")
         cluster.wait_in_sync()
         self._pools.append(LOCAL_POOL)
-        self._create_family("nearby", LOCAL_POOL)
+        self.create_family("nearby", LOCAL_POOL)
 
     def note_settings(self) -> None:
         """Must follow everything that adds to the lists of targets and of the bin."""
@@ -53,7 +52,7 @@ class BlockData:
         """From then on, an erasure-coded pool needs k + 1 shards for a write."""
         self._reports["pool", "show", EC_POOL]["min_size"] = 3
 
-    def _create_family(self, volume: str, pool: str) -> None:
+    def create_family(self, volume: str, pool: str) -> None:
         """Creates a volume with two snapshots and a clone, each with different contents."""
         cluster, clone, contents = self._cluster, f"{volume}-clone", bytes(SIZE)
         cluster.json("volume", "create", volume, *SIZE_OPTION, "--pool", pool)
@@ -86,7 +85,7 @@ class BlockData:
         cluster.json("volume", "attach", "lun", "--iscsi", "--initiator", INITIATOR, *chap)
         (target,) = (it for it in cluster.json("iscsi", "targets") if it["volume"] == "lun")
         self.iscsi = IscsiLogin(cluster.iscsi_port, target["target"], INITIATOR, CHAP_USER, CHAP_SECRET)
-        self._lun = random.Random("lun").randbytes(MIB)
+        self._lun = payload(cluster, "lun", MIB)
         self.iscsi.write(self._lun, cluster.home / "lun.raw")
 
     def _queries(self) -> list[tuple[str, ...]]:

@@ -8,6 +8,7 @@ from contextlib import AbstractContextManager, contextmanager
 from pathlib import Path
 from typing import Any
 
+from checks import require
 from host import Host, temporary_host
 
 METADATA_NODES = ("mds.1", "mds.2", "mds.3")
@@ -54,6 +55,13 @@ class Cluster(Host):
         """The cluster must be stopped."""
         for osd in OSDS:
             self.json("osd", "fsck", *self.disk_options(osd))
+
+    def superblock_versions(self) -> list[int]:
+        """The cluster must be stopped."""
+        slots = (slot for osd in OSDS for slot in self.json("osd", "inspect", *self.disk_options(osd))["items"])
+        versions = [int(dict(slot["fields"])["version"]) for slot in slots if "(current)" in slot["title"]]
+        require(len(versions) == len(OSDS), f"not every disk has one current superblock: {versions}")
+        return versions
 
     def discard_metadata(self) -> None:
         """Leaves a single, empty metadata node, which is what `mds restore` starts from (docs/guide/recover.md)."""

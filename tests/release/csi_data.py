@@ -1,12 +1,12 @@
 """What Kubernetes stores through the CSI controller: a published volume and its snapshot."""
 
-import random
 from pathlib import Path
 
 from checks import eventually, require, require_preserved, require_same_bytes
 from cluster import Cluster
 from csi_calls import fields
 from csi_client import Controller, controller
+from disks import payload
 from iscsi_client import IscsiLogin
 from nbd_client import MIB
 
@@ -21,7 +21,7 @@ class CsiData:
 
     def __init__(self, cluster: Cluster) -> None:
         self._cluster, self._scratch = cluster, cluster.home / "claim.raw"
-        self._snapshotted, self._contents = (random.Random(seed).randbytes(MIB) for seed in ("snapshot", "claim"))
+        self._snapshotted, self._contents = (payload(cluster, seed, MIB) for seed in ("snapshot", "claim"))
         with controller(cluster, cluster.binary) as csi:
             self._volume = _create_volume(csi, "pvc-1")
             self._login = self._publish(csi, self._volume)

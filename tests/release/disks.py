@@ -4,7 +4,7 @@ import errno
 import os
 import random
 
-from checks import eventually, require, require_same_bytes
+from checks import BLOCK, eventually, require, require_same_bytes
 from host import Host
 from nbd_client import MIB, NbdClient
 
@@ -27,24 +27,40 @@ def connect(host: Host, name: str) -> NbdClient:
     return eventually(attempt)
 
 
+def payload(host: Host, seed: str, length: int) -> bytes:
+    """Returns data that differs for each seed and in each block. It is random unless it has to compress well."""
+    if not host.keeps_data_small:
+        return random.Random(seed).randbytes(length)
+    blocks = []
+    for index in range(-(-length // BLOCK)):
+        stamp = f"{seed} {index:05}".encode()
+        # With an odd period, neighbouring sectors of a block differ as well.
+        stamp += b"." * (1 + len(stamp) % 2)
+        blocks.append((stamp * (BLOCK // len(stamp) + 1))[:BLOCK])
+    return b"".join(blocks)[:length]
+
+
 def scribble(host: Host, volume: str, before: bytes, seed: str) -> bytes:
     """Changes an attached volume that contains `before`, and returns its new contents."""
     generator, contents = random.Random(seed), bytearray(before)
+    # Ciphertext does not compress.
+    is_costly = host.keeps_data_small and host.json("volume", "show", volume).get("encrypted")
+    unit = 2 * BLOCK if is_costly else 64 * KIB
     extents = [
-        (0, 256 * KIB),
+        (0, 4 * unit),
         # This write crosses a chunk boundary, and the next one covers only parts of blocks.
-        (CHUNK - 64 * KIB, 128 * KIB),
+        (CHUNK - unit, 2 * unit),
         (generator.randrange(SIZE // KIB - 8) * KIB + 512, 5 * KIB),
-        *((generator.randrange(SIZE // (64 * KIB)) * 64 * KIB, 64 * KIB) for _ in range(6)),
+        *((generator.randrange(SIZE // unit) * unit, unit) for _ in range(6)),
         (SIZE - 4 * KIB, 4 * KIB),
     ]
     with connect(host, volume) as disk:
         for offset, length in extents:
-            data = generator.randbytes(length)
+            data = payload(host, f"{seed} at {offset}", length)
             disk.write(offset, data)
             contents[offset : offset + length] = data
         # A discarded range must hide the data of the snapshots and parents below it.
-        offset, length = generator.randrange(8) * 32 * KIB, 32 * KIB
+        offset, length = generator.randrange(8) * unit // 2, unit // 2
         disk.trim(offset, length)
         contents[offset : offset + length] = bytes(length)
     return bytes(contents)

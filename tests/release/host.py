@@ -10,7 +10,7 @@ import subprocess
 import sys
 import tempfile
 from collections.abc import Callable, Iterator
-from contextlib import contextmanager, suppress
+from contextlib import ExitStack, contextmanager, suppress
 from pathlib import Path
 from typing import Any, TypeVar
 
@@ -22,6 +22,8 @@ LOG_TAIL_LINES = 30
 
 
 class Host:
+    UNRECORDED: tuple[str, ...] = ("_installed", "keeps_data_small")
+
     def __init__(self, home: Path, nbd_port: int) -> None:
         self.home = home
         self.directory = home / "cluster"
@@ -31,7 +33,14 @@ class Host:
         self.nbd_endpoint: int | Path = nbd_port
         # Every command gets these variables, and so do the daemons that it starts.
         self.variables = {"ASHLAR_CLUSTER": str(self.directory)}
+        # With this, test data is made to fit into a capture (tests/stored).
+        self.keeps_data_small = "ASHLAR_CAPTURING" in os.environ
         self._installed: dict[Path, os.stat_result] = {}
+
+    def reopen(self, stack: ExitStack) -> None:
+        """Gives a host of a capture today's binary. Its daemons end with `stack`."""
+        self.keeps_data_small, self._installed = False, {}
+        stack.enter_context(_supervised(self, binaries.current()))
 
     def install(self, binary: Path) -> None:
         """Replaces the file at a fixed path, as a package does. A restart in place executes that path again."""
@@ -97,6 +106,11 @@ class Host:
             exited, _, _ = select.select([process], [], [], binaries.TIMEOUT_SECONDS)
             require(exited, f"{daemon} did not exit after {how.name}")
 
+    def kill_all(self) -> None:
+        """Kills the OSDs first, so that they have no time to tidy up their disks."""
+        for daemon in sorted(self.daemons(), key=lambda daemon: not daemon.startswith("osd")):
+            self.stop(daemon, signal.SIGKILL)
+
     def require_running(self, daemon: str, binary: Path) -> None:
         """Compares inodes, because both binaries are installed at the same path and may have the same contents."""
         pid = self.pid(daemon)
@@ -116,18 +130,24 @@ AnyHost = TypeVar("AnyHost", bound=Host)
 @contextmanager
 def temporary_host(kind: Callable[[Path, range], AnyHost], binary: Path) -> Iterator[AnyHost]:
     """Yields a host with only the binary. Afterwards its daemons are killed and its files removed."""
-    # The daemons have their own sessions and would outlive this process if SIGTERM skipped the cleanup.
-    previous_handler = signal.signal(signal.SIGTERM, signal.default_int_handler)
     with tempfile.TemporaryDirectory(prefix="ashlar-release-") as home, ports.reserve() as free_ports:
         host = kind(Path(home), free_ports)
-        try:
-            host.install(binary)
+        with _supervised(host, binary):
             yield host
-        except BaseException:
-            host.print_logs()
-            raise
-        finally:
-            # `ashlar down` is under test, so the cleanup does not rely on it.
-            for daemon in host.daemons():
-                host.stop(daemon, signal.SIGKILL)
-            signal.signal(signal.SIGTERM, previous_handler)
+
+
+@contextmanager
+def _supervised(host: Host, binary: Path) -> Iterator[None]:
+    """Installs the binary. Afterwards it kills the host's daemons, and prints their logs if the block has failed."""
+    # The daemons have their own sessions and would outlive this process if SIGTERM skipped the cleanup.
+    previous_handler = signal.signal(signal.SIGTERM, signal.default_int_handler)
+    try:
+        host.install(binary)
+        yield
+    except BaseException:
+        host.print_logs()
+        raise
+    finally:
+        # `ashlar down` is under test, so the cleanup does not rely on it.
+        host.kill_all()
+        signal.signal(signal.SIGTERM, previous_handler)

@@ -21,6 +21,8 @@ DRIVE_BYTES = 1 << 30
 class JoinedCluster:
     """The constructor creates and starts the cluster, which ends with `stack`."""
 
+    UNRECORDED = ("_stack", "reports")
+
     def __init__(self, binary: Path, stack: ExitStack) -> None:
         self._stack = stack
         self.is_stretched = binaries.release_has("0.3.0")
@@ -37,6 +39,9 @@ class JoinedCluster:
         placement = ("--stretch", "--copies", "1") if self.is_stretched else ("--replicas", "2")
         self.reports.append(("pool create", self.first.json("pool", "create", "default", *placement)))
         self.wait_until_whole()
+
+    def reopen(self, stack: ExitStack) -> None:
+        self._stack = stack
 
     def new_host(self, binary: Path) -> JoinedHost:
         return self._stack.enter_context(temporary_host(JoinedHost, binary))

@@ -3,6 +3,7 @@
 import re
 import signal
 import subprocess
+from contextlib import ExitStack
 from pathlib import Path
 from typing import Any
 
@@ -12,12 +13,18 @@ from host import Host
 
 
 class JoinedHost(Host):
+    UNRECORDED = (*Host.UNRECORDED, "_processes")
+
     def __init__(self, home: Path, free_ports: range) -> None:
         super().__init__(home, nbd_port=free_ports[0])
         self.mds_address = f"127.0.0.1:{free_ports[1]}"
         self.api_port = free_ports[2]
         self.name = ""
         self._processes: dict[str, subprocess.Popen[bytes]] = {}
+
+    def reopen(self, stack: ExitStack) -> None:
+        self._processes = {}
+        super().reopen(stack)
 
     def enrol(self, *arguments: str) -> Any:
         """Runs `init` or `join`, and moves the services that all hosts would have on one port to this host's own."""
@@ -68,6 +75,10 @@ class JoinedHost(Host):
         if process := self._processes.get(daemon):
             process.send_signal(how)
             process.wait(binaries.TIMEOUT_SECONDS)
+
+    def start_all(self) -> None:
+        """Starts the daemons that have run here, the metadata node first."""
+        self.start(*sorted(self.daemons(), key=lambda daemon: daemon != "mds"))
 
     def stop_all(self) -> None:
         """Stops the metadata node last, so that the others do not wait for it."""

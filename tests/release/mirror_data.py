@@ -35,6 +35,15 @@ class Mirror:
             self.contents[volume] = scribble_detached(self._primary, volume, contents, f"{volume} {self._changes}")
         self.sync()
 
+    def log_refused_revert(self) -> None:
+        """Up to level 6 this refusal is in the metadata log. A replay under later rules would discard writes."""
+        volume = next(iter(self.contents))
+        self._primary.json("snapshot", "create", f"{volume}@stale")
+        self.change()
+        refused = self._primary.run("snapshot", "revert", f"{volume}@stale")
+        require(refused.returncode == 1 and "mirror" in refused.stderr, f"the revert gives {refused}")
+        self._primary.json("snapshot", "delete", f"{volume}@stale")
+
     def switch_over(self) -> None:
         self._primary.json("mirror", "switchover", self._name)
         self._primary, self._replica = self._replica, self._primary

@@ -1,12 +1,11 @@
 """Migrations between pools that the release leaves half done, and a tiering schedule."""
 
-import random
 from typing import Any
 
 from block_data import EC_POOL
 from checks import BLOCK, eventually, require, require_preserved
 from cluster import Cluster
-from disks import SIZE, SIZE_OPTION, connect, require_exported, require_served, scribble, scribble_detached
+from disks import SIZE, SIZE_OPTION, connect, payload, require_exported, require_served, scribble, scribble_detached
 from nbd_client import MIB
 
 # At the lowest rate a job reports its first progress within seconds, and needs half a minute for the rest.
@@ -22,7 +21,7 @@ class Move:
         cluster.json("volume", "create", volume, "--size", str(MOVED_SIZE))
         cluster.json("volume", "attach", volume)
         # A job skips what was never written, so the volume is filled.
-        self._contents = random.Random(volume).randbytes(MOVED_SIZE)
+        self._contents = payload(cluster, volume, MOVED_SIZE)
         with connect(cluster, volume) as disk:
             for offset in range(0, MOVED_SIZE, MIB):
                 disk.write(offset, self._contents[offset : offset + MIB])

@@ -13,8 +13,17 @@ TARGET, PATH, TOKEN = "chat", "/hooks/release", "release-webhook-token"
 class NotifyData:
     """The constructor adds a webhook with the installed binary. Its receiver ends with `stack`."""
 
+    UNRECORDED = ("_received",)
+
     def __init__(self, cluster: Cluster, stack: ExitStack) -> None:
-        self._cluster = cluster
+        self._cluster, self._port = cluster, 0
+        self.reopen(stack)
+        self.url_file = cluster.secret_file("webhook-url", f"http://127.0.0.1:{self._port}{PATH}")
+        token_file = cluster.secret_file("webhook-token", TOKEN)
+        cluster.json("notify", "add", "webhook", TARGET, "--url-file", self.url_file, "--token-file", token_file)
+
+    def reopen(self, stack: ExitStack) -> None:
+        """Starts the receiver, on the port that it had before, if any."""
         received: list[tuple[str, str | None]] = []
         self._received = received
 
@@ -28,12 +37,10 @@ class NotifyData:
             def log_message(self, *_: object) -> None:
                 """The test's output would get a line for each request."""
 
-        server = stack.enter_context(ThreadingHTTPServer(("127.0.0.1", 0), Receiver))
+        server = stack.enter_context(ThreadingHTTPServer(("127.0.0.1", self._port), Receiver))
+        self._port = server.server_port
         threading.Thread(target=server.serve_forever, daemon=True).start()
         stack.callback(server.shutdown)
-        self.url_file = cluster.secret_file("webhook-url", f"http://127.0.0.1:{server.server_port}{PATH}")
-        token_file = cluster.secret_file("webhook-token", TOKEN)
-        cluster.json("notify", "add", "webhook", TARGET, "--url-file", self.url_file, "--token-file", token_file)
 
     def verify(self) -> None:
         self._received.clear()

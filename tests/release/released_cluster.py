@@ -9,7 +9,7 @@ from api_data import ApiData
 from backup_data import BackupData, EncryptedBackupData, ScheduleData
 from block_data import BlockData
 from checks import require
-from cluster import OSDS, Cluster, small_cluster
+from cluster import Cluster, small_cluster
 from csi_data import CsiData
 from encryption_data import EncryptionData
 from import_data import ImportData
@@ -40,16 +40,16 @@ class ReleasedCluster:
         self.mirrors: MirrorData | None = None
         self.moves: MoveData | None = None
         self._more: list[Data] = []
+        self.clusters = [cluster]
         if binaries.release_has("0.3.0"):
             cluster.json("osd", "cache", "add", "4", "--cache", str(cluster.home / "ssd"), "--cache-size", "64MiB")
             cluster.wait_in_sync()
             # This comes early, so that the idle time of its volume passes while the rest is stored.
             tiering = TieringData(cluster)
         if binaries.release_has("0.2.0"):
-            self.peer = stack.enter_context(small_cluster(binaries.released()))
-            self.mirrors = MirrorData(cluster, self.peer, encrypts=binaries.release_has("0.3.0"))
+            self.add_mirrors(stack)
             backups, schedules, self.csi = BackupData(cluster), ScheduleData(cluster), CsiData(cluster)
-            self._more = [self.mirrors, backups, schedules, self.csi, AdminData(cluster)]
+            self._more += [backups, schedules, self.csi, AdminData(cluster)]
         if binaries.release_has("0.3.0"):
             self.encryption, self.encrypted_backups = EncryptionData(cluster), EncryptedBackupData(cluster)
             tiering.wait_until_moved()
@@ -63,6 +63,13 @@ class ReleasedCluster:
         self.blocks.note_settings()
         self.audit_export = str(cluster.home / "audit.jsonl")
         cluster.json("audit", "export", self.audit_export)
+
+    def add_mirrors(self, stack: ExitStack) -> MirrorData:
+        self.peer = stack.enter_context(small_cluster(binaries.released()))
+        self.clusters.append(self.peer)
+        self.mirrors = MirrorData(self.cluster, self.peer, encrypts=binaries.release_has("0.3.0"))
+        self._more.append(self.mirrors)
+        return self.mirrors
 
     def verify(self) -> None:
         self.blocks.verify()
@@ -91,10 +98,8 @@ class ReleasedCluster:
         cluster = self.cluster
         cluster.down()
         cluster.check_disks()
-        for osd in OSDS:
-            slots = cluster.json("osd", "inspect", *cluster.disk_options(osd))["items"]
-            (current,) = (dict(slot["fields"]) for slot in slots if "(current)" in slot["title"])
-            require(int(current["version"]) >= CONVERTED_SUPERBLOCK, f"the disk of {osd} was not converted: {current}")
+        versions = cluster.superblock_versions()
+        require(min(versions) >= CONVERTED_SUPERBLOCK, f"a disk was not converted: the superblocks are {versions}")
         cluster.up()
         self.blocks.verify_contents()
         if self.mirrors:

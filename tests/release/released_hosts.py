@@ -61,6 +61,20 @@ class ReleasedHosts:
             settings["caches"] = [osd["cache"] and osd["cache"]["size_bytes"] for osd in first.json("osd", "list")]
         return settings
 
+    def kill_after_writes(self) -> None:
+        """Leaves writes that are only in the OSDs' logs, and with two sites only in the flash cache."""
+
+        def write() -> None:
+            for host, contents in self.contents.items():
+                self.contents[host] = scribble(host, volume_of(host), contents, "before the kill")
+            if self.cluster.is_stretched:
+                self.require_dirty_cache()
+
+        eventually(write)
+        # The host with the cache comes first, so that it has no time to write it back.
+        for host in sorted(self.hosts, key=lambda host: host is not self.cluster.second):
+            host.kill_all()
+
     def require_dirty_cache(self) -> None:
         caches = [osd["cache"] for osd in self.cluster.first.json("osd", "list") if osd["cache"]]
         require(any(cache.get("dirty_bytes") for cache in caches), f"no write is only in the flash cache: {caches}")

@@ -2,9 +2,9 @@
 
 import base64
 import hmac
-import time
 from subprocess import CompletedProcess
 
+import clock
 from api_client import Api
 from api_data import ApiData
 from checks import require
@@ -27,7 +27,7 @@ class TotpData:
 
     def _next_code(self) -> str:
         """Follows RFC 6238. Each code works once, and the API also accepts that of the next step."""
-        self._last_step = max(self._last_step + 1, int(time.time()) // STEP_SECONDS)
+        self._last_step = max(self._last_step + 1, int(clock.now()) // STEP_SECONDS)
         digest = hmac.digest(base64.b32decode(self._key.replace(" ", "")), self._last_step.to_bytes(8), "sha1")
         start = digest[-1] & 0xF
         return f"{(int.from_bytes(digest[start : start + 4]) & 0x7FFFFFFF) % 10**6:06}"
