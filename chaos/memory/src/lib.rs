@@ -10,6 +10,7 @@ pub use dice::Dice;
 pub use programs::{has, run, skipped, succeed, works};
 pub use threads::{SERVER_THREAD, server_panics, until};
 
+use ashlar_types::rng::Rng;
 use ashlar_types::{
     BlockDevice, BlockError, BlockOp, BlockReply, BlockRequest, Completions, DeviceInfo, Extent, LayerExtent, LayerId,
     LayerPlace,
@@ -115,16 +116,16 @@ impl MemoryDevice {
 }
 
 /// The thread behind [`Completing::Later`]; ends with the device.
-fn completer(mut seed: u64) -> std::sync::mpsc::Sender<Completion> {
+fn completer(seed: u64) -> std::sync::mpsc::Sender<Completion> {
     let (sender, receiver) = std::sync::mpsc::channel();
     std::thread::spawn(move || {
+        let mut rng = Rng::new(seed);
         let mut waiting: Vec<Completion> = Vec::new();
         while let Ok(first) = receiver.recv() {
             waiting.push(first);
             waiting.extend(receiver.try_iter());
             while !waiting.is_empty() {
-                seed = seed.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
-                let (completions, tag, result) = waiting.swap_remove((seed >> 33) as usize % waiting.len());
+                let (completions, tag, result) = waiting.swap_remove(rng.index(waiting.len()));
                 completions.complete(tag, result);
             }
         }

@@ -1,6 +1,8 @@
 //! Fate: what a power loss does to each unsynced thing. A pure function of the seed and of the thing's number, so the
 //! same history and the same seed always lose the same bytes, in whatever order questions are asked.
 
+use ashlar_types::rng::mix;
+
 /// What becomes of one unsynced write.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum WriteFate {
@@ -71,12 +73,4 @@ impl Fate {
     fn draw(&self, kind: u64, a: u64, b: u64) -> u64 {
         mix(mix(mix(self.seed ^ kind) ^ a) ^ b)
     }
-}
-
-/// SplitMix64's step and finalizer (Steele, Lea and Flood, OOPSLA 2014).
-fn mix(seed: u64) -> u64 {
-    let mut z = seed.wrapping_add(0x9e37_79b9_7f4a_7c15);
-    z = (z ^ (z >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-    z = (z ^ (z >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-    z ^ (z >> 31)
 }
