@@ -3,7 +3,9 @@
 //!
 //! Each job is done by fio, and by a client that costs less than either server: fio alone may take all of a processor.
 
+#[path = "nbd/support/mod.rs"]
 mod support;
+
 use ashlar_driver_nbd::Limits;
 use ashlar_driver_nbd::protocol::spec::{NBD_CMD_READ, NBD_CMD_WRITE, NBD_OPT_EXPORT_NAME};
 use ashlar_memory_disk::{has, succeed};

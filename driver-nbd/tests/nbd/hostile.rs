@@ -1,7 +1,8 @@
 //! Garbage: seeded mutations of good conversations, cut into random pieces. No panic, bounded memory, and the next client
 //! is served as if nothing had happened.
 
-mod support;
+use crate::support::raw::{Raw, option, request};
+use crate::support::{MIB, Running};
 use ashlar_driver_nbd::Limits;
 use ashlar_driver_nbd::protocol::spec::*;
 use ashlar_driver_nbd::protocol::{Command, Event, Offer, OpenError, ReplyStyle, Session, Tls};
@@ -9,8 +10,6 @@ use ashlar_memory_disk::{Completing, Dice};
 use ashlar_types::{DeviceInfo, SectorSize};
 use bytes::{Buf, BytesMut};
 use std::io::{Read, Write};
-use support::raw::{Raw, option, request};
-use support::{MIB, Running};
 
 fn string(bytes: &[u8]) -> Vec<u8> {
     [&(bytes.len() as u32).to_be_bytes()[..], bytes].concat()
@@ -171,7 +170,7 @@ fn converse(dice: &mut Dice, mut sent: &[u8]) -> u64 {
     }
 }
 
-/// More on demand: `NBD_SEEDS=5000000 cargo test --release -p ashlar-driver-nbd --test hostile`.
+/// More on demand: `NBD_SEEDS=5000000 cargo test --release -p ashlar-driver-nbd --test nbd hostile::`.
 fn seeds() -> u64 {
     std::env::var("NBD_SEEDS").map_or(40_000, |seeds| seeds.parse().expect("a number of seeds"))
 }

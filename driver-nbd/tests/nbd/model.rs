@@ -1,12 +1,11 @@
 //! Random requests, many at a time, against a vector of bytes.
 
-mod support;
+use crate::support::Running;
+use crate::support::raw::{Raw, request};
 use ashlar_driver_nbd::Limits;
 use ashlar_driver_nbd::protocol::spec::*;
 use ashlar_memory_disk::{Completing, Dice};
 use std::collections::BTreeMap;
-use support::Running;
-use support::raw::{Raw, request};
 
 const SIZE: u64 = 256 << 10;
 

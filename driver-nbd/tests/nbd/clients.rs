@@ -1,12 +1,11 @@
 //! Other people's clients against the server, over a device in memory.
 
-mod support;
+use crate::support::{MIB, Running};
 use ashlar_driver_nbd::Limits;
 use ashlar_memory_disk::{Completing, Dice, MemoryDevice, has, run, skipped, succeed, works};
 use ashlar_types::BlockError;
 use std::io::{Read, Seek, SeekFrom, Write};
 use std::sync::Arc;
-use support::{MIB, Running};
 
 fn start(completing: Completing) -> (Running, Arc<MemoryDevice>) {
     let running = Running::new(Limits::default());
@@ -200,7 +199,7 @@ fn libnbd_finds_every_command_and_error_as_specified() {
     let (running, _device) = start(Completing::Later { seed: 4 });
     running.add("frozen", MIB, true, Completing::AtOnce);
     let script = running.path("conformance.py");
-    std::fs::write(&script, include_str!("conformance.py")).expect("a script");
+    std::fs::write(&script, include_str!("../conformance.py")).expect("a script");
     for structured in ["1", "0"] {
         for connection in [running.unix_uri("%s"), running.tcp_uri("%s")] {
             let text = succeed(python, &[&script, &connection, structured, "memory"]);

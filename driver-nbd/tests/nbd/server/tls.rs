@@ -1,6 +1,6 @@
 //! What TLS handshakes cost other clients. Real clients and bad certificates: cli/tests/process/nbd_exports.rs.
 
-use crate::FOR_EVER;
+use super::FOR_EVER;
 use crate::support::raw::{Raw, option, request};
 use crate::support::{MIB, Running};
 use ashlar_driver_nbd::protocol::spec::*;

@@ -1,7 +1,6 @@
 //! The `powerloss` binary and its control socket, as scripts use them.
 
-mod support;
-
+use crate::support;
 use ashlar_powerloss::ask;
 use rustix::process::{Pid, Signal, kill_process};
 use std::fs::{self, File};

@@ -1,6 +1,6 @@
 //! A server over devices in memory.
 
-#![allow(dead_code)] // each test file uses another part of it
+#![allow(dead_code)] // throughput.rs uses only a part of it
 
 pub mod raw;
 

@@ -1,22 +1,18 @@
 //! What the server promises whatever its clients do.
 
-#[path = "server/fairness.rs"]
 mod fairness;
-#[path = "server/handover.rs"]
 mod handover;
-#[path = "server/slices.rs"]
 mod slices;
-mod support;
-#[path = "server/tls.rs"]
 mod tls;
+
+use crate::support::raw::{Raw, option, request};
+use crate::support::{MIB, Running};
 use ashlar_driver_nbd::protocol::spec::*;
 use ashlar_driver_nbd::{Limits, Listen, Server};
 use ashlar_memory_disk::{Completing, until};
 use std::io::{Read, Write};
 use std::sync::atomic::Ordering;
 use std::time::Duration;
-use support::raw::{Raw, option, request};
-use support::{MIB, Running};
 
 const DISC: u16 = NBD_CMD_DISC;
 const FOR_EVER: Duration = Duration::from_secs(3600);

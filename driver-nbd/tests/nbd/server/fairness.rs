@@ -1,6 +1,6 @@
 //! What a client gets that takes places or asks for data, and has no use for them.
 
-use crate::FOR_EVER;
+use super::FOR_EVER;
 use crate::support::raw::{Raw, option, request};
 use crate::support::{MIB, Running, Shelf};
 use ashlar_driver_nbd::Limits;

@@ -1,6 +1,6 @@
 //! One server leaves its clients to another.
 
-use crate::FOR_EVER;
+use super::FOR_EVER;
 use crate::support::raw::{Raw, request};
 use crate::support::{MIB, Running};
 use ashlar_driver_nbd::protocol::spec::*;

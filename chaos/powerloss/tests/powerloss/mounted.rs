@@ -1,7 +1,6 @@
 //! The file system through the kernel: what real programs' system calls come to. Skipped, visibly, where FUSE cannot be mounted.
 
-mod support;
-
+use crate::support;
 use ashlar_powerloss::{Drive, Mounted, Options, PowerLossFs};
 use rustix::fs::{FallocateFlags, OFlags, RenameFlags};
 use std::fs::{self, File, OpenOptions};
