@@ -6,7 +6,7 @@
 
 use crate::cluster::Cluster;
 use crate::disks::DeviceCounts;
-use crate::process::{Daemon, stat_fields};
+use ashlar_test_kit::process::{Daemon, stat_fields};
 use serde::Serialize;
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -219,17 +219,6 @@ fn process_counts(pid: i32) -> Option<DeviceCounts> {
     let text = std::fs::read_to_string(format!("/proc/{pid}/io")).ok()?;
     let written_bytes = text.lines().find_map(|line| line.strip_prefix("write_bytes: "))?.trim().parse().ok()?;
     Some(DeviceCounts { written_bytes, ..DeviceCounts::default() })
-}
-
-/// Resident memory of a process: now, and at most so far. Bytes.
-pub fn resident(pid: i32) -> Option<(u64, u64)> {
-    let text = std::fs::read_to_string(format!("/proc/{pid}/status")).ok()?;
-    let field = |name: &str| -> Option<u64> {
-        let line = text.lines().find_map(|line| line.strip_prefix(name))?;
-        let kib: u64 = line.split_whitespace().next()?.parse().ok()?;
-        Some(kib * 1024)
-    };
-    Some((field("VmRSS:")?, field("VmHWM:")?))
 }
 
 /// Bytes that the machine can give without swapping.

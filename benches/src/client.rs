@@ -6,10 +6,10 @@ use crate::fio::{self, FioOutcome};
 use crate::library::Library;
 use crate::load::{Job, Until};
 use crate::measure::{Kind, WRITE_1M, WRITE_QD32};
-use crate::process::Daemon;
 use crate::report::Latency;
 use crate::sample::Sample;
 use crate::sandbox::Sandbox;
+use ashlar_test_kit::process::Daemon;
 use ashlar_types::BLOCK_BYTES;
 use std::time::Duration;
 

@@ -1,12 +1,11 @@
 //! A cluster for measuring, driven by the `ashlar` command as a person would.
 
-use crate::accounting::resident;
 use crate::disks::{Disk, Disks};
 use crate::error::BenchError;
 use crate::library;
-use crate::process::{self, Daemon, Handle};
 use crate::sandbox::Sandbox;
 use crate::settings::Settings;
+use ashlar_test_kit::process::{self, Daemon, Handle, resident};
 use serde_json::Value;
 use std::path::{Path, PathBuf};
 use std::process::Command;

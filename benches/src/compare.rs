@@ -12,16 +12,16 @@ mod vitastor;
 
 pub use plan::{CompareArgs, Plan, Row, Workload};
 
-use crate::accounting::{self, Snapshot};
+use crate::accounting::Snapshot;
 use crate::client::Client;
 use crate::disks::Disks;
 use crate::error::BenchError;
 use crate::measure::{CALM, COPIES};
-use crate::process::Daemon;
 use crate::progress;
 use crate::sandbox::Sandbox;
 use crate::settings::Settings;
 use crate::surcharge::Surcharge;
+use ashlar_test_kit::process::{Daemon, resident};
 use plan::Turn;
 use results::Results;
 use serde_json::{Value, json};
@@ -108,7 +108,7 @@ impl Bench<'_> {
             results.add(turn.system(), row, workload, sample);
         }
         for daemon in daemons {
-            let (_, peak) = accounting::resident(daemon.pid)
+            let (_, peak) = resident(daemon.pid)
                 .ok_or_else(|| BenchError::Wrong(format!("{cluster}: {} exited during the jobs", daemon.name)))?;
             if daemon.name.starts_with("osd.") {
                 let footprint = results.footprint(&cluster);

@@ -25,7 +25,7 @@ pub enum BenchError {
     #[error(transparent)]
     Open(Box<OpenError>),
     #[error(transparent)]
-    Hosts(#[from] ashlar_hosts::HostsError),
+    Hosts(#[from] ashlar_test_kit::hosts::HostsError),
     #[error("{address} gave no answer: {source}")]
     Http { address: String, source: HttpError },
     #[error("{op} of {len} bytes at {offset}: {reason}")]

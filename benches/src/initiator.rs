@@ -13,11 +13,12 @@ pub use virtio::Virtio;
 use crate::client::{CHECKED_BYTES, Client, Run};
 use crate::contents::Contents;
 use crate::error::BenchError;
-use crate::load::{latencies, noise, splitmix};
+use crate::load::{latencies, noise};
 use crate::measure::Kind;
 use crate::report::Latency;
 use crate::surcharge::Surcharge;
 use ashlar_types::BLOCK_BYTES;
+use ashlar_types::rng::Rng;
 use std::io;
 use std::time::{Duration, Instant};
 
@@ -61,7 +62,7 @@ pub trait Initiator {
 pub struct Driver<I> {
     initiator: I,
     volume_bytes: u64,
-    random: u64,
+    rng: Rng,
     surcharge: Surcharge,
 }
 
@@ -71,7 +72,7 @@ impl<I: Initiator> Driver<I> {
         // A store may take a shortcut for zeroes.
         let noise = noise(1);
         initiator.set_buffer(&noise.repeat(BUFFER_BYTES / noise.len()));
-        Ok(Driver { initiator, volume_bytes, random: 1, surcharge: Surcharge::default() })
+        Ok(Driver { initiator, volume_bytes, rng: Rng::new(1), surcharge: Surcharge::default() })
     }
 
     pub fn paying(self, surcharge: Surcharge) -> Driver<I> {
@@ -93,7 +94,7 @@ impl<I: Initiator> Driver<I> {
             if now - begin < time {
                 for slot in free.drain(..) {
                     self.surcharge.pay();
-                    let position = if kind.random { splitmix(&mut self.random) } else { requests } % positions;
+                    let position = if kind.random { self.rng.next_u64() } else { requests } % positions;
                     self.initiator.queue(Request { slot, is_write, offset: position * u64::from(len), len });
                     sent_at[slot] = now;
                     requests += 1;
@@ -131,7 +132,7 @@ impl<I: Initiator> Client for Driver<I> {
     }
 
     fn round_trip(&mut self, kind: &Kind) -> Result<(), BenchError> {
-        let mut contents = Contents::new(splitmix(&mut self.random), CHECKED_BYTES / u64::from(BLOCK_BYTES));
+        let mut contents = Contents::new(self.rng.next_u64(), CHECKED_BYTES / u64::from(BLOCK_BYTES));
         let bytes = kind.depth * kind.request_bytes as usize;
         let blocks = bytes as u32 / BLOCK_BYTES;
         let batches = (0..contents.blocks()).step_by(blocks as usize);

@@ -10,6 +10,7 @@ mod pace;
 
 use crate::contents::Contents;
 use crate::error::BenchError;
+use ashlar_types::rng::Rng;
 use ashlar_types::{BLOCK_BYTES, BlockDevice, BlockError, BlockOp, BlockReply, BlockRequest, Completions};
 use bytes::Bytes;
 use hdrhistogram::Histogram;
@@ -154,7 +155,7 @@ struct State {
     free: Vec<usize>,
     contents: Option<Contents>,
     noise: Bytes,
-    random: u64,
+    rng: Rng,
     next_block: u64,
     sent: u64,
     under_way: usize,
@@ -196,7 +197,7 @@ impl Generator {
             free: Vec::new(),
             contents: Some(contents),
             noise,
-            random: job.seed,
+            rng: Rng::new(job.seed),
             next_block: job.blocks.start,
             sent: 0,
             under_way: 0,
@@ -300,7 +301,7 @@ impl State {
         let is_write = match self.job.write_percent {
             0 => false,
             100 => true,
-            percent => self.random() % 100 < u64::from(percent),
+            percent => self.rng.next_u64() % 100 < u64::from(percent),
         };
         let count = self.job.request_bytes / BLOCK_BYTES;
         let first = self.choose(u64::from(count));
@@ -322,7 +323,7 @@ impl State {
             contents.forget(first, count);
             let bytes = self.job.request_bytes as usize;
             let spare = (self.noise.len() - bytes) as u64 / 512 + 1;
-            let at = (self.random() % spare) as usize * 512;
+            let at = (self.rng.next_u64() % spare) as usize * 512;
             BlockOp::Write { offset, data: self.noise.slice(at..at + bytes) }
         };
         self.places[place].sent = due.unwrap_or_else(Instant::now);
@@ -333,15 +334,11 @@ impl State {
         let Range { start, end } = self.job.blocks;
         let slots = (end - start) / count;
         if self.job.random {
-            return start + self.random() % slots * count;
+            return start + self.rng.next_u64() % slots * count;
         }
         let first = self.next_block;
         self.next_block = if first + 2 * count > end { start } else { first + count };
         first
-    }
-
-    fn random(&mut self) -> u64 {
-        splitmix(&mut self.random)
     }
 
     fn on_completed(&mut self, place: usize, result: Result<BlockReply, BlockError>) {
@@ -392,25 +389,9 @@ impl State {
     }
 }
 
-/// splitmix64 (Steele, Lea, Flood 2014).
-pub fn splitmix(state: &mut u64) -> u64 {
-    *state = state.wrapping_add(0x9e37_79b9_7f4a_7c15);
-    let mut x = *state;
-    x = (x ^ (x >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-    x = (x ^ (x >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-    x ^ (x >> 31)
-}
-
 pub fn noise(seed: u64) -> Bytes {
-    let mut x = seed | 1;
-    let words = (0..NOISE / 8).flat_map(|_| {
-        // xorshift64 (Marsaglia 2003).
-        x ^= x << 13;
-        x ^= x >> 7;
-        x ^= x << 17;
-        x.to_le_bytes()
-    });
-    words.collect::<Vec<u8>>().into()
+    let mut rng = Rng::new(seed);
+    (0..NOISE / 8).flat_map(|_| rng.next_u64().to_le_bytes()).collect::<Vec<u8>>().into()
 }
 
 #[cfg(test)]

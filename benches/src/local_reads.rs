@@ -9,13 +9,14 @@ use crate::disks::Disks;
 use crate::error::BenchError;
 use crate::measure::{Kind, RAW_UNUSED, nbd_device};
 use crate::noise::median;
-use crate::process::{self, Daemon};
+use crate::process::check_running;
 use crate::progress;
 use crate::report::markdown;
 use crate::sample::{Sample, Summary};
 use crate::sandbox::Sandbox;
 use crate::settings::Settings;
-use ashlar_hosts::{Cluster, Host, Network, wait_until};
+use ashlar_test_kit::hosts::{Cluster, Host, Network, wait_until};
+use ashlar_test_kit::process::{self, Daemon};
 use serde::Serialize;
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -96,9 +97,9 @@ fn start_gateway(sandbox: &Sandbox, cluster: &Cluster, policy: &str) -> Result<D
     let gateway = sandbox.start("gateway", cluster.on_host(READER, "gateway --config").arg(config), &log)?;
     wait_until("the reader's gateway serves", || {
         let text = std::fs::read_to_string(&log).unwrap_or_default();
-        Ok((!text.contains("serving") && gateway.check_running(&log).is_ok()).then_some(text))
+        Ok((!text.contains("serving") && check_running(&gateway, &log).is_ok()).then_some(text))
     })?;
-    gateway.check_running(&log).map(|()| gateway)
+    check_running(&gateway, &log).map(|()| gateway)
 }
 
 /// The daemons of all hosts. The accounting needs unique names.

@@ -119,7 +119,8 @@ fn run(sandbox: &Sandbox, CommandLine { common, command }: CommandLine) -> Resul
         Command::LocalReads { rounds } => {
             let kinds = &[measure::READ_QD1, measure::READ_QD32, measure::READ_1M];
             let shape = local_reads::Shape { kinds, rounds, time: Duration::from_secs(settings.seconds) };
-            report["local-reads"] = json!(local_reads::run(sandbox, &settings, ashlar_hosts::Network::new()?, &shape)?);
+            report["local-reads"] =
+                json!(local_reads::run(sandbox, &settings, ashlar_test_kit::hosts::Network::new()?, &shape)?);
         }
         Command::Age(args) => take("age", age::run(sandbox, &settings, &args)?),
         Command::AgedBackup(args) => take("aged-backup", aged_backup::run(sandbox, &settings, &args)?),

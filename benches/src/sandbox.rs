@@ -4,8 +4,8 @@
 
 use crate::error::BenchError;
 use crate::library::Attachments;
-use crate::process::{self, Daemon, Handle};
 use ashlar_powerloss::{Mounted, PowerLossFs};
+use ashlar_test_kit::process::{self, Daemon, Handle};
 use rustix::fs::FlockOperation;
 use rustix::mount::UnmountFlags;
 use signal_hook::consts::{SIGHUP, SIGINT, SIGTERM};
@@ -166,7 +166,7 @@ impl Sandbox {
         let mut child = spawned.map_err(spawn_error(&program))?;
         state.children += 1;
         let number = state.children;
-        if let Some(handle) = Handle::of_child(child.id()) {
+        if let Some(handle) = Handle::of_pid(child.id()) {
             state.leftovers.push(Leftover::Child(number, handle));
         }
         drop(state);

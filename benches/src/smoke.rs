@@ -66,7 +66,7 @@ fn age_briefly(sandbox: &Sandbox, settings: &Settings) -> Result<(), BenchError>
 }
 
 fn read_locally(sandbox: &Sandbox, settings: &Settings, time: Duration) -> Result<(), BenchError> {
-    let network = match ashlar_hosts::Network::new() {
+    let network = match ashlar_test_kit::hosts::Network::new() {
         Ok(network) => network,
         Err(error) => {
             println!("SKIPPED: local-reads, since it needs network namespaces: {error}");

@@ -5,9 +5,9 @@
 
 use crate::client::Fio;
 use crate::error::BenchError;
-use crate::process::{self, Daemon};
+use crate::process::{check_running, require_programs};
 use crate::sandbox::Sandbox;
-use ashlar_hosts::Process;
+use ashlar_test_kit::process::{Daemon, Process};
 use serde_json::{Value, json};
 use std::fs::File;
 use std::net::TcpListener;
@@ -28,7 +28,7 @@ pub const JOURNAL_OFFSET: u64 = 4096;
 pub fn check(directory: &Path) -> Result<(), BenchError> {
     match [OSD, ENGINE, MONITOR].into_iter().find(|name| !directory.join(name).is_file()) {
         Some(name) => Err(BenchError::Wrong(format!("--vitastor: there is no {name} in {}", directory.display()))),
-        None => process::require_programs("--vitastor", &PROGRAMS, PACKAGES),
+        None => require_programs("--vitastor", &PROGRAMS, PACKAGES),
     }
 }
 
@@ -176,7 +176,7 @@ impl<'a> Vitastor<'a> {
     fn wait_for(&self, what: &str, is_done: impl Fn() -> Result<bool, BenchError>) -> Result<(), BenchError> {
         let begin = Instant::now();
         while !is_done()? {
-            self.daemons.iter().try_for_each(|daemon| daemon.check_running(&self.log(&daemon.name)))?;
+            self.daemons.iter().try_for_each(|daemon| check_running(daemon, &self.log(&daemon.name)))?;
             if begin.elapsed() > TIMEOUT {
                 return Err(BenchError::Late { what: what.to_owned(), waited: TIMEOUT });
             }

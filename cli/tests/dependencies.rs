@@ -304,7 +304,8 @@ const ALLOWED: &[(&str, &[&str], &[&str])] = &[
     ("ashlar-mirror-sim", &["ashlar-mds-core", "ashlar-mirror-core", "ashlar-types"], &[]),
     ("ashlar-memory-disk", &["ashlar-types"], &[]),
     ("ashlar-guest", &[], &[]),
-    ("ashlar-hosts", &["ashlar-types"], &[]),
+    // Its iSCSI initiator uses the headers that the front end defines.
+    ("ashlar-test-kit", &["ashlar-driver-iscsi", "ashlar-types"], &[]),
     ("ashlar-powerloss", &["ashlar-sim-disk", "ashlar-types"], &[]),
     (FEATURES, &[], &[]),
 ];

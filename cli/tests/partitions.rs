@@ -2,7 +2,10 @@
 //! gateways. Judged by progress and by data, never by the clock; stalls are only printed.
 //! A test program of its own, so that its eleven daemons don't compete with those of other tests.
 
-use ashlar_hosts::{Cluster, Daemon, Dice, Guest, Host, Load, Network, Process, Result, wait_until};
+use ashlar_test_kit::binary;
+use ashlar_test_kit::hosts::{Cluster, Daemon, Guest, Host, Load, Network, Result, wait_until};
+use ashlar_test_kit::process::Process;
+use ashlar_types::rng::Rng;
 use ashlar_types::{BootId, ClusterId, OsdId};
 use ashlar_wire::{Hello, Message, PeerHello, encode};
 use std::io::{Read, Write};
@@ -80,7 +83,7 @@ impl Rig {
         for disk in &disks {
             std::fs::File::create(disk).and_then(|file| file.set_len(1 << 30)).expect("a sparse file");
         }
-        let cluster = Cluster::new(network, Path::new(env!("CARGO_BIN_EXE_ashlar")), folder, &disks)?;
+        let cluster = Cluster::new(network, &binary(), folder, &disks)?;
         let guests = [Guest::start(&cluster, 1, 1, Load::Mixed)?, Guest::start(&cluster, 2, 2, Load::Mixed)?];
         let fio = [(cluster.volume("fio-1", 128 << 20, 1)?, 0), (cluster.volume("fio-2", 128 << 20, 2)?, 0)];
         Ok(Rig { cluster, guests, fio, is_long })
@@ -177,12 +180,12 @@ impl Rig {
     }
 
     /// For shorter and for longer than it takes to notice.
-    fn flap(&mut self, host: Host, dice: &mut Dice) -> Result<()> {
+    fn flap(&mut self, host: Host, rng: &mut Rng) -> Result<()> {
         for down_ms in [100, 900, 2000, 400] {
             self.cluster.network.set_link(host, false)?;
-            std::thread::sleep(Duration::from_millis(down_ms + dice.below(400)));
+            std::thread::sleep(Duration::from_millis(down_ms + rng.below(400)));
             self.cluster.network.set_link(host, true)?;
-            std::thread::sleep(Duration::from_millis(100 + dice.below(900)));
+            std::thread::sleep(Duration::from_millis(100 + rng.below(900)));
         }
         self.mend(&format!("the link of {host} flaps"))
     }
@@ -256,8 +259,8 @@ fn partitions_and_lost_hosts_cost_no_data_and_stop_no_guest_that_has_a_path() ->
     let (seed, is_long) =
         (number_in("ASHLAR_TEST_SEED").unwrap_or_else(now), number_in("ASHLAR_TEST_ROUNDS") > Some(1));
     say(&format!("hosts: ASHLAR_TEST_SEED={seed} draws the same partitions again"));
-    let (mut dice, mut partitions) = (Dice(seed), Partition::all());
-    partitions.sort_by_cached_key(|_| dice.below(u32::MAX.into()));
+    let (mut rng, mut partitions) = (Rng::new(seed), Partition::all());
+    partitions.sort_by_cached_key(|_| rng.below(u32::MAX.into()));
     partitions.truncate(if is_long { usize::MAX } else { DRAWN });
 
     let folder = tempfile::tempdir().expect("a temporary folder");
@@ -266,8 +269,8 @@ fn partitions_and_lost_hosts_cost_no_data_and_stop_no_guest_that_has_a_path() ->
     rig.under_fio(&[1, 2], |rig| {
         rig.lose_all_metadata_nodes()?;
         partitions.iter().try_for_each(|partition| rig.partition(partition))?;
-        let flapping = if is_long { Host::ALL.to_vec() } else { vec![Host::ALL[dice.below(5) as usize]] };
-        flapping.into_iter().try_for_each(|host| rig.flap(host, &mut dice))?;
+        let flapping = if is_long { Host::ALL.to_vec() } else { vec![Host::ALL[rng.below(5) as usize]] };
+        flapping.into_iter().try_for_each(|host| rig.flap(host, &mut rng))?;
         rig.lose_the_leaders_host()
     })?;
     rig.under_fio(&[2], Rig::lose_the_first_rack)?;

@@ -10,7 +10,7 @@ use crate::error::BenchError;
 use crate::initiator::{Driver, Iscsi, Nvme, Virtio};
 use crate::library::{self, Library};
 use crate::measure;
-use crate::process::Daemon;
+use ashlar_test_kit::process::Daemon;
 use std::path::Path;
 use std::time::Duration;
 

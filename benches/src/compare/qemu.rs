@@ -3,8 +3,9 @@
 use crate::cluster::Cluster;
 use crate::error::BenchError;
 use crate::measure;
-use crate::process::{Daemon, require_programs};
+use crate::process::{check_running, require_programs};
 use crate::sandbox::Sandbox;
+use ashlar_test_kit::process::Daemon;
 use serde_json::{Value, json};
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -40,7 +41,7 @@ fn start(sandbox: &Sandbox, directory: &Path, mut disk: Value) -> Result<(Daemon
     let (daemon, begin) = (sandbox.start("qemu", &mut command, &log)?, Instant::now());
     // It writes that file when its export listens.
     while !ready.exists() {
-        daemon.check_running(&log)?;
+        check_running(&daemon, &log)?;
         if begin.elapsed() > TIMEOUT {
             return Err(BenchError::Late { what: format!("the start of {PROGRAM}"), waited: TIMEOUT });
         }

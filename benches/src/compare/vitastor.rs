@@ -7,8 +7,8 @@ use super::results::{Results, System};
 use crate::client::Client;
 use crate::error::BenchError;
 use crate::initiator::{Driver, Virtio};
-use crate::process::Daemon;
 use crate::vitastor::{JOURNAL_OFFSET, Vitastor};
+use ashlar_test_kit::process::Daemon;
 use serde_json::{Value, json};
 use std::path::Path;
 

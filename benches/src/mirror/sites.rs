@@ -9,10 +9,10 @@ use crate::error::BenchError;
 use crate::library::{all_in_order, gateway_name, load_runtime};
 use crate::load::noise;
 use crate::measure::{COPIES, RAW_UNUSED};
-use crate::process::Daemon;
 use crate::sandbox::Sandbox;
 use crate::settings::Settings;
 use ashlar_client::{Disk, OpenError};
+use ashlar_test_kit::process::Daemon;
 use ashlar_types::control::{AttachMode, ControlReply, ControlRequest};
 use ashlar_types::mirror::{
     Mirror, MirrorAction, MirrorChange, MirrorId, MirrorList, MirrorQuery, MirrorSettings, PointId,

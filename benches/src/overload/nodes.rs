@@ -1,8 +1,9 @@
 //! Three real metadata nodes with TLS on loopback, and no other daemon.
 
 use crate::error::BenchError;
-use crate::process::Daemon;
+use crate::process::check_running;
 use crate::sandbox::Sandbox;
+use ashlar_test_kit::process::Daemon;
 use ashlar_trust::{Authority, Credentials, Identity, Role};
 use ashlar_types::control::{ControlRequest, MdsNode};
 use ashlar_types::{ClusterId, Name};
@@ -73,7 +74,7 @@ impl Nodes {
     pub(super) async fn wait_until_ready(&self) -> Result<(), BenchError> {
         let led = self.leader().await;
         for Node { daemon, .. } in &self.nodes {
-            daemon.check_running(&self.directory.join(format!("{}.log", daemon.name)))?;
+            check_running(daemon, &self.directory.join(format!("{}.log", daemon.name)))?;
         }
         led.map(drop)
     }

@@ -7,7 +7,7 @@ use crate::library::{control_runtime, load_runtime};
 use crate::report::{Bar, Verdict};
 use crate::sandbox::Sandbox;
 use crate::settings::Settings;
-use ashlar_hosts::{Cluster, Guest, Host, Load, Network};
+use ashlar_test_kit::hosts::{Cluster, Guest, Host, Load, Network};
 use ashlar_trust::Credentials;
 use ashlar_wire_control::{ControlClient, ControlClientError};
 use serde_json::json;

@@ -5,7 +5,7 @@ mod directories;
 mod files;
 mod metadata;
 
-use crate::support::{Cluster, run, run_ok};
+use ashlar_test_kit::{Cluster, binary, run, run_ok};
 use std::fs;
 use std::path::Path;
 use std::process::Command;
@@ -21,7 +21,7 @@ fn small_cluster(options: &[&str]) -> Cluster {
 }
 
 fn import(cluster: &Cluster, volume: &str, byte: u8) {
-    let image = path(cluster, "image");
+    let image = cluster.path("image");
     fs::write(&image, vec![byte; VOLUME_BYTES]).expect("writable");
     cluster.ok(&["volume", "import", &image, volume]);
 }
@@ -36,13 +36,9 @@ fn assert_volume(cluster: &Cluster, volume: &str, byte: u8) {
 #[track_caller]
 fn assert_refused(cluster: &Cluster, arguments: &[&str], expected: &str) {
     let mut command = Command::new("timeout");
-    command.arg("30").arg(crate::support::cluster::binary()).args(arguments).env("ASHLAR_CLUSTER", cluster.dir());
+    command.arg("30").arg(binary()).args(arguments).env("ASHLAR_CLUSTER", cluster.dir());
     let ran = run(&mut command);
     assert!(!ran.ok && ran.stderr.contains(expected), "{arguments:?} does not say {expected:?}: {ran:?}");
-}
-
-fn path(cluster: &Cluster, name: &str) -> String {
-    cluster.dir().join(name).display().to_string()
 }
 
 fn copy(from: impl AsRef<Path>, to: impl AsRef<Path>) {
@@ -73,7 +69,7 @@ impl Accident<'_> {
     /// Applies the accident to a file of the cluster for the time of `check`.
     fn during(self, cluster: &Cluster, name: &str, check: impl FnOnce()) {
         eprintln!("{name}: {self:?}");
-        let (file, kept) = (path(cluster, name), path(cluster, &format!("kept-{}", name.replace('/', "-"))));
+        let (file, kept) = (cluster.path(name), cluster.path(&format!("kept-{}", name.replace('/', "-"))));
         let resize = |bytes| fs::File::options().append(true).create(true).open(&file)?.set_len(bytes);
         fs::rename(&file, &kept).expect("the file exists");
         match self {
@@ -84,8 +80,8 @@ impl Accident<'_> {
                 resize(bytes).expect("writable");
             }
             Accident::Zeroed => fs::metadata(&kept).and_then(|old| resize(old.len())).expect("writable"),
-            Accident::ReplacedBy(other) => copy(path(cluster, other), &file),
-            Accident::Foreign(other) => copy(path(other, name), &file),
+            Accident::ReplacedBy(other) => copy(cluster.path(other), &file),
+            Accident::Foreign(other) => copy(other.path(name), &file),
         }
         check();
         remove(&file);
@@ -94,7 +90,7 @@ impl Accident<'_> {
 
     /// `up` must refuse with `expected`, and must neither create nor change the file.
     fn assert_up_refuses(self, cluster: &Cluster, name: &str, expected: &str) {
-        let stamp = || fs::metadata(path(cluster, name)).and_then(|file| file.modified()).ok();
+        let stamp = || fs::metadata(cluster.path(name)).and_then(|file| file.modified()).ok();
         self.during(cluster, name, || {
             let before = stamp();
             assert_refused(cluster, &["up"], expected);

@@ -1,12 +1,9 @@
 //! The volume API that `up` starts: how clients find it and sign in. What it answers is tested in its own package.
 
 use crate::health::{TIMEOUT, first_problem};
-use crate::support::Cluster;
 use crate::support::advice;
-use crate::support::cluster::signal;
-use crate::support::nbd::Nbd;
-use crate::support::rest::{Project, ask, sign_in};
-use crate::support::tools::{run_ok, wait_until};
+use ashlar_test_kit::rest::{ask, sign_in};
+use ashlar_test_kit::{Cluster, Nbd, Project, run_ok, signal, wait_until};
 use rustix::process::Signal;
 use serde_json::{Value, json};
 use std::net::TcpListener;
@@ -64,7 +61,7 @@ fn up_serves_the_volume_api_and_says_how_to_sign_in() {
 #[test]
 fn who_has_the_machine_can_have_the_administrator_again() {
     let cluster = Cluster::up(&["--osds", "1"]);
-    let openrc = || std::fs::read_to_string(cluster.dir().join("openrc")).expect("written by up");
+    let openrc = || cluster.read("openrc");
     let before = openrc();
     cluster.ok(&["identity", "restore-admin"]);
     assert_ne!(openrc(), before, "a new password");
@@ -94,21 +91,20 @@ const MARKS: [u8; 4] = [1, 5, 9, 15];
 
 fn has_marks(nbd: &mut Nbd, extra: u8) {
     for mark in MARKS {
-        let data = nbd.read(u64::from(mark) << 26, 1 << 20).expect("connected").expect("read");
+        let data = nbd.must_read(u64::from(mark) << 26, 1 << 20);
         assert!(data.iter().all(|byte| *byte == mark + extra), "mark {mark}");
     }
 }
 
 fn write_marks(nbd: &mut Nbd, extra: u8) {
     for mark in MARKS {
-        nbd.write(u64::from(mark) << 26, &vec![mark + extra; 1 << 20]).expect("connected").expect("written");
+        nbd.must_write(u64::from(mark) << 26, &vec![mark + extra; 1 << 20]);
     }
 }
 
 #[test]
 fn a_volume_keeps_its_data_on_its_way_to_another_pool() {
-    let cluster = Cluster::nothing();
-    cluster.keep_ports();
+    let cluster = Cluster::with_ports();
     let up = cluster.up_again(&[]);
     // With fewer copies it has more room, and is less safe.
     cluster.ok(&["pool", "create", "other", "--replicas", "2"]);
@@ -126,7 +122,7 @@ fn a_volume_keeps_its_data_on_its_way_to_another_pool() {
     };
     until("os-vol-host-attr:host", "ashlar@default#default");
     let name = format!("volume-{}", made["volume"]["id"].as_str().expect("an id"));
-    let mut nbd = Nbd::connect(&cluster.attach(&[&name]).address, &name).expect("served");
+    let mut nbd = cluster.open(&name);
     write_marks(&mut nbd, 0);
 
     let migrate = json!({"os-migrate_volume": {"host": "ashlar@other#other"}});

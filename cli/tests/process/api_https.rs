@@ -1,8 +1,8 @@
 //! The volume API over HTTPS, verified by curl, Python and `ashlar --api`.
 
-use crate::support::cluster::{Daemons, binary, free_port};
-use crate::support::tools::{Ran, wait_until};
-use crate::support::{Cluster, missing, run, run_ok};
+use ashlar_test_kit::{
+    Cluster, Daemons, Ran, binary, free_address, free_port, missing, run, run_ok, says, wait_for_text, wait_until,
+};
 use ashlar_trust::{Credentials, HttpsNames, Key, Role};
 use ashlar_wire_control::{ControlClient, ControlClientError};
 use std::fs;
@@ -41,7 +41,7 @@ impl Host {
 
     /// Creates a cluster without starting a daemon.
     fn first(options: &[&str]) -> Host {
-        let host = Host::new(format!("127.0.0.1:{}", free_port()));
+        let host = Host::new(free_address());
         host.cli.ok(&[&["init", "--address", &host.mds, "--name", "h1", "--dir", host.dir()], options].concat());
         host
     }
@@ -94,10 +94,7 @@ impl Host {
     }
 
     fn wait_for_log(&self, text: &str) {
-        wait_until(text, TIMEOUT, || {
-            let log = self.read("logs/api");
-            if log.contains(text) { Ok(()) } else { Err(log) }
-        });
+        wait_for_text(self.path("logs/api"), text, TIMEOUT);
     }
 
     fn curl(&self, scheme: &str, path: &str, options: &[&str]) -> Ran {
@@ -139,11 +136,6 @@ impl Host {
     }
 }
 
-#[track_caller]
-fn assert_contains(text: &str, part: &str) {
-    assert!(text.contains(part), "{part:?} is not in: {text}");
-}
-
 #[test]
 fn a_host_without_the_ca_key_switches_to_https_and_back() {
     if missing("a_host_without_the_ca_key_switches_to_https_and_back", &["curl", "python3"]) {
@@ -160,7 +152,7 @@ fn a_host_without_the_ca_key_switches_to_https_and_back() {
     let mut stalled = TcpStream::connect(("127.0.0.1", host.port)).expect("connected");
     for version in ["1.2", "1.3"] {
         let reply = host.curl("https", "/", &["--cacert", CLUSTER_CA, "--tls-max", version]);
-        assert_contains(&reply.stdout, &format!("https://127.0.0.1:{}/v3", host.port));
+        says(&reply.stdout, &format!("https://127.0.0.1:{}/v3", host.port));
     }
     for (name, is_valid) in [("127.0.0.1", true), ("localhost", true), ("api.test", true), ("other.test", false)] {
         let client = host.verify_strictly(name);
@@ -168,7 +160,7 @@ fn a_host_without_the_ca_key_switches_to_https_and_back() {
     }
     host.assert_openrc_works();
     assert!(!host.read(CLUSTER_CA).contains("PRIVATE"));
-    assert_contains(&host.curl("http", "/identity/v3", &[]).stdout, "This port serves HTTPS");
+    says(&host.curl("http", "/identity/v3", &[]).stdout, "This port serves HTTPS");
     assert_eq!(host.curl("http", "/healthcheck", &[]).stdout, "OK");
     stalled.set_read_timeout(Some(TIMEOUT)).expect("set");
     assert_eq!(stalled.read(&mut [0]).expect("the server closes a stalled handshake"), 0);
@@ -270,7 +262,7 @@ fn a_bad_certificate_fails_the_start_without_waiting_for_the_cluster() {
     ] {
         host.configure_api(&format!("[tls]\ncertificate = '$DIR/{certificate}'\nkey = '$DIR/{key}'"));
         let config = format!("{}/api.toml", host.dir());
-        assert_contains(&host.cli.fails(&["api", "--config", &config, "--log", "warn"]), cause);
+        host.cli.refuses(&["api", "--config", &config, "--log", "warn"], cause);
     }
     assert!(!host.path("openrc").exists());
 }

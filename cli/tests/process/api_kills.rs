@@ -3,13 +3,11 @@
 //! Nobody writes but in the beginning, to one volume: so each volume that was made from others has all of that or nothing.
 //! `ASHLAR_TEST_ROUNDS=20` kills 200 times. `ASHLAR_TEST_SEED` repeats the choices of a run that failed.
 
-use crate::support::Cluster;
-use crate::support::cluster::{Daemons, binary, free_port, kill};
-use crate::support::nbd::Nbd;
-use crate::support::rest::{Project, ask};
-use crate::support::tools::{rounds, wait_until};
+use ashlar_test_kit::rest::ask;
+use ashlar_test_kit::{Cluster, Daemons, Project, Stop, binary, free_address, free_port, kill, rounds, wait_until};
 use ashlar_types::Revision;
 use ashlar_types::control::{ControlReply, ControlRequest};
+use ashlar_types::rng::Rng;
 use ashlar_wire_control::ControlClient;
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
@@ -33,20 +31,8 @@ const DEADLINE: Duration = Duration::from_secs(60);
 /// The instance that `up` doesn't know.
 const SECOND: &str = "api-2";
 
-/// xorshift64 (Marsaglia).
-struct Random(u64);
-
-impl Random {
-    fn below(&mut self, end: u64) -> u64 {
-        self.0 ^= self.0 << 13;
-        self.0 ^= self.0 >> 7;
-        self.0 ^= self.0 << 17;
-        self.0 % end
-    }
-
-    fn pause(&mut self, longest_ms: u64) {
-        std::thread::sleep(Duration::from_millis(self.below(longest_ms)));
-    }
+fn pause(random: &mut Rng, longest_ms: u64) {
+    std::thread::sleep(Duration::from_millis(random.below(longest_ms)));
 }
 
 fn seed() -> u64 {
@@ -54,7 +40,7 @@ fn seed() -> u64 {
     let seed = std::env::var("ASHLAR_TEST_SEED").ok().and_then(|text| text.parse().ok()).unwrap_or_else(drawn);
     // Seen where the test fails.
     println!("ASHLAR_TEST_SEED={seed}");
-    seed.max(1)
+    seed
 }
 
 /// Three metadata nodes, three OSDs, two instances of the API.
@@ -67,8 +53,7 @@ struct Cloud {
 
 impl Cloud {
     fn up() -> Cloud {
-        let cluster = Cluster::nothing();
-        cluster.keep_ports();
+        let cluster = Cluster::with_ports();
         let mut file = OpenOptions::new().append(true).open(cluster.dir().join("cluster.toml")).expect("ours");
         for id in [2, 3] {
             write!(file, "\n[[mds]]\nid = {id}\naddress = \"127.0.0.1:{}\"\n", free_port()).expect("ours");
@@ -77,8 +62,8 @@ impl Cloud {
         let mds = up["mds"].as_array().expect("a list").iter();
         let mds = mds.map(|address| address.as_str().expect("text").to_owned()).collect();
         let first = up["api"].as_str().expect("a URL").trim_start_matches("http://").trim_end_matches("/v3").to_owned();
-        let second = format!("127.0.0.1:{}", free_port());
-        let config = std::fs::read_to_string(cluster.dir().join("api/config.toml")).expect("written by up");
+        let second = free_address();
+        let config = cluster.read("api/config.toml");
         let config = config.replace(&first, &second);
         std::fs::write(cluster.dir().join("api-2.toml"), config).expect("ours");
         let project = Project::open(&cluster, vec![first, second]);
@@ -100,7 +85,7 @@ impl Cloud {
     }
 
     /// SIGKILL to one of them, which is back soon.
-    fn kill_one(&mut self, random: &mut Random) {
+    fn kill_one(&mut self, random: &mut Rng) {
         let name = match random.below(4) {
             0 => SECOND.to_owned(),
             1 => "api".to_owned(),
@@ -110,11 +95,11 @@ impl Cloud {
         println!("kills {name}");
         if name == SECOND {
             self.second.kill(SECOND);
-            random.pause(300);
+            pause(random, 300);
             return self.start_second();
         }
         kill(self.cluster.pid(&name).unwrap_or_else(|| panic!("{name} doesn't run")));
-        random.pause(300);
+        pause(random, 300);
         self.cluster.up_again(&[]);
     }
 
@@ -128,10 +113,10 @@ impl Cloud {
         let made = self.project.expect(0, "POST /v3/volumes", &json!({"volume": {"size": 1}}));
         let volume = &made["volume"]["id"];
         let name = cluster_name(volume);
-        let mut nbd = Nbd::connect(&self.cluster.attach(&[&name]).address, &name).expect("served");
+        let mut nbd = self.cluster.open(&name);
         for mark in 0..MARKS {
             let data = vec![mark + 1; MARK_BYTES as usize];
-            nbd.write(u64::from(mark) * MARK_EVERY, &data).expect("connected").expect("written");
+            nbd.must_write(u64::from(mark) * MARK_EVERY, &data);
         }
         nbd.disconnect();
         self.cluster.ok(&["volume", "detach", &name]);
@@ -140,9 +125,9 @@ impl Cloud {
 
     /// How many of the marks a volume has that nobody uses.
     fn count_marks(&self, name: &str) -> usize {
-        let mut nbd = Nbd::connect(&self.cluster.attach(&[name]).address, name).expect("served");
+        let mut nbd = self.cluster.open(name);
         let has = |mark: &u8| {
-            let data = nbd.read(u64::from(*mark) * MARK_EVERY, MARK_BYTES).expect("connected").expect("read");
+            let data = nbd.must_read(u64::from(*mark) * MARK_EVERY, MARK_BYTES);
             let (first, rest) = (data[0], &data[1..]);
             assert!([0, mark + 1].contains(&first) && rest.iter().all(|byte| *byte == first), "{name} at mark {mark}");
             first != 0
@@ -215,7 +200,7 @@ struct Told {
 struct Client<'a> {
     project: &'a Project,
     told: &'a Mutex<Told>,
-    random: Random,
+    random: Rng,
 }
 
 impl Client<'_> {
@@ -313,15 +298,6 @@ impl Client<'_> {
     }
 }
 
-/// Ends the clients, also where the test has failed.
-struct End<'a>(&'a AtomicBool);
-
-impl Drop for End<'_> {
-    fn drop(&mut self) {
-        self.0.store(true, Ordering::Relaxed);
-    }
-}
-
 #[test]
 fn whoever_is_killed_all_that_the_api_was_asked_for_comes_to_its_end() {
     let seed = seed();
@@ -334,19 +310,20 @@ fn whoever_is_killed_all_that_the_api_was_asked_for_comes_to_its_end() {
     let (told, stop, project) = (Mutex::new(Told::default()), AtomicBool::new(false), cloud.project.clone());
     std::thread::scope(|scope| {
         for number in 1..=CLIENTS {
-            let mut client = Client { project: &project, told: &told, random: Random(seed.rotate_left(number as u32)) };
+            let mut client =
+                Client { project: &project, told: &told, random: Rng::new(seed.rotate_left(number as u32)) };
             let stop = &stop;
             scope.spawn(move || {
                 while !stop.load(Ordering::Relaxed) {
                     let _ = client.step();
-                    client.random.pause(30);
+                    pause(&mut client.random, 30);
                 }
             });
         }
-        let _end = End(&stop);
-        let mut random = Random(seed);
+        let _end = Stop(&stop);
+        let mut random = Rng::new(seed);
         for _ in 0..KILLS * rounds() {
-            random.pause(500);
+            pause(&mut random, 500);
             cloud.kill_one(&mut random);
         }
     });

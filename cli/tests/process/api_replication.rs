@@ -1,10 +1,7 @@
 //! A tenant's volume survives the loss of its site and returns to it, through Cinder's calls alone.
 
-use crate::support::Cluster;
-use crate::support::nbd::Nbd;
-use crate::support::rest::Project;
 use crate::support::sites::Sites;
-use crate::support::tools::wait_until;
+use ashlar_test_kit::{Cluster, Nbd, Project, wait_until};
 use serde_json::{Value, json};
 use std::time::Duration;
 
@@ -14,9 +11,7 @@ struct Api(Project);
 
 impl Api {
     fn of(cluster: &Cluster) -> Api {
-        let text = std::fs::read_to_string(cluster.dir().join("cluster.toml")).expect("written by up");
-        let config: toml::Table = text.parse().expect("valid TOML");
-        Api(Project::open(cluster, vec![config["api"]["address"].as_str().expect("an address").to_owned()]))
+        Api(Project::of(cluster))
     }
 
     /// Only the project's own volumes are listed, and its id differs between the sites.
@@ -33,10 +28,9 @@ impl Api {
         let request = json!({"attachment": {"volume_uuid": id, "connector": {"host": "compute"}}});
         let attachment = &self.0.expect(0, "POST /v3/attachments", &request)["attachment"];
         let uri = attachment["connection_info"]["uri"].as_str().expect("a URI");
-        let (address, export) = uri.trim_start_matches("nbd://").split_once('/').expect("an export");
-        let mut disk = Nbd::connect(address, export).expect("connected");
+        let mut disk = Nbd::open_uri(uri);
         assert_eq!(disk.read(0, 4096).expect("an answer"), Ok(vec![old; 4096]));
-        disk.write(0, &[new; 4096]).expect("an answer").expect("written");
+        disk.must_write(0, &[new; 4096]);
         disk.disconnect();
         self.0.expect(
             0,
@@ -71,10 +65,7 @@ fn the_surviving_api_fails_over_and_the_returned_one_fails_back() {
     west.replace_block(id, 1, 3);
 
     sites.east.up_again(&[]);
-    wait_until("east sees the split brain", TIMEOUT, || {
-        let status = sites.east.run(&["mirror", "status"]).stdout;
-        if status.contains("split-brain") { Ok(()) } else { Err(status) }
-    });
+    sites.east.wait_for_line(TIMEOUT, &["mirror", "status"], &["split-brain"]);
     east.fail_over(Some("default"));
     east.wait_for(id, "available", "enabled");
     east.replace_block(id, 3, 4);

@@ -1,10 +1,8 @@
 //! `ashlar client list`, with a client of each protocol.
 
-use crate::support::cluster::{Daemons, freeze, kill, signal};
-use crate::support::nbd::{CMD_WRITE_ZEROES, Nbd};
-use crate::support::tools::wait_until;
-use crate::support::{Cluster, missing};
 use ashlar_guest::{Guest, Request};
+use ashlar_test_kit::nbd::CMD_WRITE_ZEROES;
+use ashlar_test_kit::{Cluster, Daemons, Nbd, freeze, kill, missing, signal, wait_until};
 use rustix::process::Signal;
 use serde_json::{Value, json};
 use std::process::Command;
@@ -14,12 +12,10 @@ const PATIENCE: Duration = Duration::from_secs(60);
 
 /// The attachment of a volume, as soon as this holds of it.
 pub fn listed(cluster: &Cluster, volume: &str, mut holds: impl FnMut(&Value) -> bool) -> Value {
-    let mut attachment = Value::Null;
     wait_until("the list doesn't show it", PATIENCE, || {
-        attachment = cluster.json(&["client", "list", volume])[0].take();
-        holds(&attachment).then_some(()).ok_or_else(|| attachment.to_string())
-    });
-    attachment
+        let attachment = cluster.json(&["client", "list", volume])[0].take();
+        if holds(&attachment) { Ok(attachment) } else { Err(attachment.to_string()) }
+    })
 }
 
 #[test]
@@ -30,14 +26,14 @@ fn clients_are_listed_with_their_traffic_and_with_what_their_slow_requests_wait_
     cluster.ok(&["volume", "create", "b", "--size", "8MiB"]);
     let socket = crate::vhost::attach(&cluster, &["b"]);
     let mut guest = Guest::on(&socket);
-    let mut nbd = Nbd::connect(&export.address, "a").expect("served");
-    (0..3).for_each(|_| nbd.write(0, &[1; 4096]).expect("answered").expect("written"));
+    let mut nbd = Nbd::open(&export.address, "a");
+    (0..3).for_each(|_| nbd.must_write(0, &[1; 4096]));
     let client = listed(&cluster, "a", |a| a["clients"][0]["requests"] == 3)["clients"][0].take();
     assert_eq!((&client["protocol"], &client["tls"], &client["errors"]), (&json!("nbd"), &json!(false), &json!(0)));
     assert!(client["peer"].as_str().is_some_and(|peer| peer.starts_with("127.0.0.1:")), "{client}");
     listed(&cluster, "a", |a| {
         // So that there is one in the window, however slow the machine is.
-        nbd.write(0, &[1; 4096]).expect("answered").expect("written");
+        nbd.must_write(0, &[1; 4096]);
         let [read, write] = ["read", "write"].map(|kind| &a["clients"][0][kind]);
         read["iops"] == 0.0
             && write["bytes_per_second"].as_u64() > Some(0)
@@ -82,8 +78,8 @@ fn long_zeroes_that_keep_their_space_wait_for_a_limit_themselves() {
     const END: u32 = (32 << 20) + 512;
     let cluster = Cluster::up(&["--osds", "1"]);
     let address = cluster.volume("v", "64MiB").address;
-    let connect = || Nbd::connect(&address, "v").expect("served");
-    connect().write(u64::from(END) - 1024, &[1; 1536]).expect("answered").expect("written");
+    let connect = || Nbd::open(&address, "v");
+    connect().must_write(u64::from(END) - 1024, &[1; 1536]);
     cluster.ok(&["qos", "set", "v", "write_bytes_sec=1024"]);
     // A new connection has the limit from its first request on.
     let mut nbd = connect();
@@ -91,7 +87,7 @@ fn long_zeroes_that_keep_their_space_wait_for_a_limit_themselves() {
     listed(&cluster, "v", |v| v["clients"].to_string().contains("QoS limit"));
     cluster.ok(&["qos", "clear", "v"]);
     assert_eq!(nbd.receive().expect("answered"), (cookie, 0));
-    let around = nbd.read(u64::from(END) - 1024, 1536).expect("answered").expect("read");
+    let around = nbd.must_read(u64::from(END) - 1024, 1536);
     assert_eq!(around, [[0; 512], [0; 512], [1; 512]].concat());
 }
 

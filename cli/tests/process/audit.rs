@@ -1,9 +1,7 @@
 //! The audit trail of a running cluster, and its export.
 
 use crate::admin_api::client::Site;
-use crate::support::Cluster;
-use crate::support::cluster::Daemons;
-use crate::support::tools::wait_until;
+use ashlar_test_kit::{Cluster, Daemons, wait_for_text};
 use ashlar_types::control::ControlRequest;
 use ashlar_wire_control::{ControlClient, on_behalf_of};
 use serde_json::json;
@@ -12,7 +10,7 @@ use std::time::Duration;
 #[test]
 fn an_export_grows_across_restarts_and_shows_tampering() {
     let cluster = Cluster::up(&["--osds", "1"]);
-    let path = cluster.dir().join("trail.jsonl").display().to_string();
+    let path = cluster.path("trail.jsonl");
     cluster.ok(&["volume", "create", "ledger", "--size", "8MiB"]);
     let first = cluster.json(&["audit", "export", &path]);
     cluster.kill_everything();
@@ -46,13 +44,10 @@ fn an_export_that_follows_gets_each_change_across_a_restart_of_the_cluster() {
     followers.start("export", &mut cluster.command(&["audit", "export", &path, "--follow"]));
     let create_and_find = |name: &str| {
         cluster.ok(&["volume", "create", name, "--size", "8MiB"]);
-        wait_until("the change is not exported", Duration::from_secs(60), || {
-            let text = std::fs::read_to_string(&path).unwrap_or_default();
-            if text.contains(name) { Ok(()) } else { Err(text) }
-        });
+        wait_for_text(&path, name, Duration::from_secs(60));
     };
     create_and_find("earlier-volume");
-    assert!(cluster.fails(&["audit", "export", &path]).contains("another export"));
+    cluster.refuses(&["audit", "export", &path], "another export");
     cluster.ok(&["down"]);
     cluster.up_again(&[]);
     create_and_find("later-volume");
@@ -90,5 +85,5 @@ fn a_tenants_entry_outlasts_a_flood_and_is_found_and_exported_across_the_gap() {
     assert!(exported["first"] == 1 && exported["dropped"].as_u64() > Some(0), "{exported}");
     assert_eq!(site.cluster.json(&["audit", "verify", "--offline", &late])["dropped"], exported["dropped"]);
     site.cluster.ok(&["audit", "verify", &late]);
-    assert!(site.cluster.fails(&["audit", "export", &early]).contains("already discarded"));
+    site.cluster.refuses(&["audit", "export", &early], "already discarded");
 }

@@ -2,10 +2,8 @@
 
 mod commands;
 
-use crate::support::Cluster;
-use crate::support::nbd::{CMD_TRIM, Nbd};
-use crate::support::rest::Project;
-use crate::support::tools::wait_until;
+use ashlar_test_kit::nbd::CMD_TRIM;
+use ashlar_test_kit::{Cluster, Nbd, Project, wait_until};
 use serde_json::{Value, json};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -29,12 +27,9 @@ pub fn until(project: &Project, kind: &str, id: &str, status: &str) {
     });
 }
 
-/// Calls with a connection to the volume, and takes it back from the gateway.
+/// Like [`Cluster::with_disk`], for a volume of the API with this id.
 pub fn with_disk(cluster: &Cluster, volume: &str, work: impl FnOnce(&mut Nbd)) {
-    let name = format!("volume-{volume}");
-    let export = cluster.attach(&[&name]);
-    work(&mut Nbd::connect(&export.address, &name).expect("it is served"));
-    cluster.ok(&["volume", "detach", &name]);
+    cluster.with_disk(&format!("volume-{volume}"), work);
 }
 
 /// The largest file with data in the first 4 GiB of a volume's directory in a plain repository.
@@ -50,26 +45,22 @@ fn change(disk: &mut Nbd, data: &mut [u8], round: usize) {
         let at = (round * 5 + step * 11) % 23 * MIB + round * 4096;
         let part = &mut data[at..at + (64 << 10)];
         part.fill(u8::try_from(1 + round * 3 + step).expect("small"));
-        disk.write(at as u64, part).expect("it answers").expect("written");
+        disk.must_write(at as u64, part);
     }
     let at = (round * 5 + 10) % 23 * MIB;
     data[at..at + MIB].fill(0);
-    disk.send(CMD_TRIM, 0, at as u64, MIB as u32, &[]).expect("it listens");
-    assert_eq!(disk.receive().expect("it answers").1, 0);
+    disk.must_run(CMD_TRIM, at as u64, MIB as u32);
 }
 
 fn read(disk: &mut Nbd) -> Vec<u8> {
-    let mib = |at: usize| disk.read(at as u64, MIB as u32).expect("it answers").expect("read");
+    let mib = |at: usize| disk.must_read(at as u64, MIB as u32);
     (0..SIZE).step_by(MIB).flat_map(mib).collect()
 }
 
 #[test]
 fn each_backup_holds_its_moment_and_damage_is_found_without_a_cluster() {
     let cluster = Cluster::up(&["--osds", "1"]);
-    let up = cluster.up_again(&[]);
-    let url = up["api"].as_str().expect("a URL");
-    let address = url.trim_start_matches("http://").trim_end_matches("/v3").to_owned();
-    let project = Project::open(&cluster, vec![address]);
+    let project = Project::of(&cluster);
     let volume = make(&project, "volume", json!({"size": 1}), "available");
     let mut data = vec![0; SIZE];
     let mut backups = Vec::new();
@@ -105,6 +96,5 @@ fn each_backup_holds_its_moment_and_damage_is_found_without_a_cluster() {
     assert!(!bad.is_empty(), "{found:?}");
     bad.iter().for_each(|id| assert!(!cluster.run(&["backup", "verify", id]).ok, "{id}"));
     good.iter().for_each(|id| drop(cluster.ok(&["backup", "verify", id])));
-    let nothing = cluster.fails(&["backup", "verify", "00000000-0000-4000-8000-000000000000"]);
-    assert!(nothing.contains("has no backup"), "{nothing}");
+    cluster.refuses(&["backup", "verify", "00000000-0000-4000-8000-000000000000"], "has no backup");
 }

@@ -1,8 +1,7 @@
 //! What people and broken machines do wrong: one clear line, nothing destroyed.
 
-use crate::support::nbd::{EINVAL, EPERM, Nbd};
-use crate::support::tools::{missing, skipped};
-use crate::support::{Cluster, run, run_ok};
+use ashlar_test_kit::nbd::{EINVAL, EPERM};
+use ashlar_test_kit::{Cluster, Nbd, missing, run, run_ok, skipped};
 use std::os::unix::fs::{FileExt, PermissionsExt};
 use std::path::Path;
 use std::process::Command;
@@ -23,23 +22,23 @@ fn sizes_names_and_duplicates_are_refused_in_one_line() {
         cluster.fails(&["pool", "create", "--replicas", "3", "--", name]);
     }
     cluster.ok(&["volume", "create", "v", "--size", "1GiB"]);
-    assert!(cluster.fails(&["volume", "create", "v", "--size", "1GiB"]).contains("exists already"));
-    assert!(cluster.fails(&["volume", "show", "w"]).contains("does not exist"));
-    assert!(cluster.fails(&["volume", "delete", "w"]).contains("does not exist"));
-    assert!(cluster.fails(&["volume", "attach", "w"]).contains("does not exist"));
-    assert!(cluster.fails(&["volume", "create", "w", "--size", "1G", "--pool", "none"]).contains("does not exist"));
+    cluster.refuses(&["volume", "create", "v", "--size", "1GiB"], "exists already");
+    cluster.refuses(&["volume", "show", "w"], "does not exist");
+    cluster.refuses(&["volume", "delete", "w"], "does not exist");
+    cluster.refuses(&["volume", "attach", "w"], "does not exist");
+    cluster.refuses(&["volume", "create", "w", "--size", "1G", "--pool", "none"], "does not exist");
     cluster.fails(&["volume", "extend", "v", "--size", "512MiB"]);
     cluster.fails(&["pool", "create", "p", "--replicas", "0"]);
     cluster.fails(&["pool", "create", "p", "--replicas", "9"]);
     cluster.fails(&["pool", "create", "p", "--replicas", "3", "--min-size", "4"]);
-    assert!(cluster.fails(&["pool", "create", "default", "--replicas", "3"]).contains("exists already"));
+    cluster.refuses(&["pool", "create", "default", "--replicas", "3"], "exists already");
 }
 
 #[test]
 fn an_attached_volume_is_not_deleted_nor_attached_twice() {
     let cluster = Cluster::up(&[]);
     cluster.volume("v", "64MiB");
-    assert!(cluster.fails(&["volume", "attach", "v"]).contains("is attached to"));
+    cluster.refuses(&["volume", "attach", "v"], "is attached to");
     cluster.fails(&["volume", "delete", "v"]);
     cluster.ok(&["volume", "detach", "v"]);
     cluster.fails(&["volume", "detach", "v"]);
@@ -51,7 +50,7 @@ fn a_read_only_attachment_refuses_writes() {
     let cluster = Cluster::up(&[]);
     cluster.ok(&["volume", "create", "v", "--size", "64MiB"]);
     let volume = cluster.attach(&["v", "--read-only"]);
-    let mut nbd = Nbd::connect(&volume.address, "v").expect("served");
+    let mut nbd = Nbd::open(&volume.address, "v");
     assert_eq!(nbd.flags & 2, 2, "NBD_FLAG_READ_ONLY");
     assert_eq!(nbd.write(0, &[1; 512]).expect("connected"), Err(EPERM));
     assert!(nbd.read(0, 512).expect("connected").is_ok());
@@ -62,8 +61,8 @@ fn a_read_only_attachment_refuses_writes() {
 fn up_with_spoilt_disk(spoil: impl Fn(&Path)) -> String {
     let cluster = Cluster::up(&[]);
     let volume = cluster.volume("v", "64MiB");
-    let mut nbd = Nbd::connect(&volume.address, "v").expect("served");
-    (0..64).for_each(|n| nbd.write(n << 20, &[n as u8 + 1; 65536]).expect("connected").expect("written"));
+    let mut nbd = Nbd::open(&volume.address, "v");
+    (0..64).for_each(|n| nbd.must_write(n << 20, &[n as u8 + 1; 65536]));
     nbd.disconnect();
     cluster.ok(&["down"]);
     let disk = cluster.dir().join("osd.1/disk");
@@ -75,7 +74,7 @@ fn up_with_spoilt_disk(spoil: impl Fn(&Path)) -> String {
     // The others serve, and nothing is lost.
     let mut nbd = Nbd::connect(&volume.address, "v").expect("served by the others");
     (0..64).for_each(|n| {
-        let data = nbd.read(n << 20, 65536).expect("connected").expect("read");
+        let data = nbd.must_read(n << 20, 65536);
         assert!(data == vec![n as u8 + 1; 65536], "block {n}");
     });
     line
@@ -129,11 +128,11 @@ fn a_refused_disk_uses_up_no_osd_id() {
     let foreign = cluster.dir().join("foreign");
     file_with_ext4(&foreign);
     let foreign = foreign.display().to_string();
-    let fresh = cluster.dir().join("fresh").display().to_string();
-    assert!(cluster.fails(&["osd", "create", "--disk", &foreign]).contains("ext2/3/4"));
-    assert!(cluster.fails(&["osd", "create", "--disk", &foreign, "--size", "1GiB"]).contains("ext2/3/4"));
-    assert!(cluster.fails(&["osd", "create", "--disk", &fresh, "--size", "16MiB"]).contains("the store needs"));
-    assert!(cluster.fails(&["osd", "create", "--disk", &fresh]).contains("/fresh"));
+    let fresh = cluster.path("fresh");
+    cluster.refuses(&["osd", "create", "--disk", &foreign], "ext2/3/4");
+    cluster.refuses(&["osd", "create", "--disk", &foreign, "--size", "1GiB"], "ext2/3/4");
+    cluster.refuses(&["osd", "create", "--disk", &fresh, "--size", "16MiB"], "the store needs");
+    cluster.refuses(&["osd", "create", "--disk", &fresh], "/fresh");
     assert!(!Path::new(&fresh).exists(), "nothing was made for nothing");
     assert_eq!(cluster.json(&["osd", "list"]).as_array().map(Vec::len), Some(1));
     assert_eq!(cluster.json(&["osd", "create", "--disk", &fresh, "--size", "1GiB"])["osd"], 2);
@@ -142,52 +141,50 @@ fn a_refused_disk_uses_up_no_osd_id() {
 #[test]
 fn data_without_a_signature_is_destroyed_only_with_wipe() {
     let cluster = Cluster::up(&["--osds", "1"]);
-    let disk = cluster.dir().join("raw").display().to_string();
+    let disk = cluster.path("raw");
     let file = std::fs::File::create(&disk).expect("ours");
     file.set_len(1 << 30).and_then(|()| file.write_all_at(b"rows", 8192)).expect("sparse");
-    assert!(cluster.fails(&["osd", "create", "--disk", &disk]).contains("--wipe"));
+    cluster.refuses(&["osd", "create", "--disk", &disk], "--wipe");
     assert_eq!(cluster.json(&["osd", "create", "--disk", &disk, "--wipe"])["osd"], 2);
 }
 
 #[test]
 fn up_wipes_a_new_disk_if_told_to_and_never_one_of_its_own_osds() {
-    let cluster = Cluster::nothing();
-    cluster.keep_ports();
+    let cluster = Cluster::with_ports();
     let [disk, renamed, by_hand] =
         ["raw", "renamed", "by-hand"].map(|name| cluster.dir().join(name).display().to_string());
     let file = std::fs::File::create(&disk).expect("ours");
     file.set_len(1 << 30).and_then(|()| file.write_all_at(b"rows", 900 << 10)).expect("sparse");
-    assert!(cluster.fails(&["up", "--disk", &disk]).contains("--wipe"));
+    cluster.refuses(&["up", "--disk", &disk], "--wipe");
     cluster.up_again(&["--disk", &disk, "--wipe"]);
     cluster.ok(&["osd", "create", "--disk", &by_hand, "--size", "1GiB"]);
-    assert!(cluster.fails(&["up", "--disk", &by_hand, "--wipe"]).contains("osd.2 of this cluster"));
+    cluster.refuses(&["up", "--disk", &by_hand, "--wipe"], "osd.2 of this cluster");
     cluster.ok(&["down"]);
     std::fs::hard_link(&disk, &renamed).expect("ours");
-    assert!(cluster.fails(&["up", "--disk", &renamed, "--wipe"]).contains("osd.1 of this cluster"));
+    cluster.refuses(&["up", "--disk", &renamed, "--wipe"], "osd.1 of this cluster");
     assert_eq!(cluster.up_again(&["--disk", &disk, "--wipe"])["osds"].as_array().map(Vec::len), Some(1));
 }
 
 #[test]
 fn a_disk_that_up_refuses_keeps_nothing_else_down() {
-    let cluster = Cluster::nothing();
-    cluster.keep_ports();
+    let cluster = Cluster::with_ports();
     let foreign = cluster.dir().join("foreign");
     file_with_ext4(&foreign);
     let foreign = foreign.display().to_string();
     // Of a cluster that isn't there yet, nothing is begun.
-    assert!(cluster.fails(&["up", "--osd-size", "16MiB"]).contains("--osd-size 16MiB"));
-    assert!(cluster.fails(&["up", "--disk", &foreign]).contains("ext2/3/4"));
+    cluster.refuses(&["up", "--osd-size", "16MiB"], "--osd-size 16MiB");
+    cluster.refuses(&["up", "--disk", &foreign], "ext2/3/4");
     assert_eq!(cluster.pids(), vec![]);
     cluster.up_again(&["--osds", "1"]);
     let theirs = Cluster::up(&["--osds", "1"]);
     theirs.ok(&["down"]);
-    let other = theirs.dir().join("osd.1/disk").display().to_string();
+    let other = theirs.path("osd.1/disk");
 
     // A healthy one stays so, is brought up again, and grows as if nobody had asked.
-    assert!(cluster.fails(&["up", "--disk", &foreign]).contains("ext2/3/4"));
-    assert!(cluster.fails(&["up", "--osds", "2", "--osd-size", "16MiB"]).contains("--osd-size 16MiB"));
+    cluster.refuses(&["up", "--disk", &foreign], "ext2/3/4");
+    cluster.refuses(&["up", "--osds", "2", "--osd-size", "16MiB"], "--osd-size 16MiB");
     cluster.kill_everything();
-    assert!(cluster.fails(&["up", "--disk", &other]).contains("osd.1 of cluster"));
+    cluster.refuses(&["up", "--disk", &other], "osd.1 of cluster");
     assert_eq!(cluster.pids().len(), 4, "a metadata node, an OSD, a gateway, the API run all the same");
     assert_eq!(cluster.up_again(&[])["started"].as_array().map(Vec::len), Some(0));
     cluster.wait_in_sync(Duration::from_secs(20));
@@ -214,7 +211,7 @@ fn a_disk_that_is_spoilt_after_it_was_noted_down_gives_its_id_to_the_next() {
         16 << 20
     );
     std::fs::write(&file, text + &pending).expect("ours");
-    assert!(cluster.fails(&["up"]).contains("ext2/3/4"));
+    cluster.refuses(&["up"], "ext2/3/4");
     cluster.up_again(&[]);
     let up = cluster.up_again(&["--osds", "3", "--osd-size", "1GiB"]);
     assert_eq!((&up["osds"][1]["id"], &up["osds"][2]["id"]), (&2.into(), &3.into()));

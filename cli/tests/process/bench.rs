@@ -1,7 +1,6 @@
 //! `ashlar bench` measures with volumes of its own, and leaves nothing behind.
 
-use crate::support::Cluster;
-use crate::support::tools::wait_until;
+use ashlar_test_kit::{Cluster, wait_until};
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
 use std::process::Stdio;
@@ -20,7 +19,7 @@ fn it_measures_the_cluster_and_the_network_over_tls_and_needs_force_beside_other
     cluster.ok(&["data-path", "tls", "on"]);
     cluster.ok(&["volume", "create", "db", "--size", "8MiB"]);
     cluster.attach(&["db"]);
-    assert!(cluster.fails(&SHORT).contains("volume db is attached"));
+    cluster.refuses(&SHORT, "volume db is attached");
     let report = cluster.json(&[&SHORT[..], &["--force"]].concat());
     let tests = report["tests"].as_array().unwrap();
     assert_eq!((tests.len(), &report["size"]), (6, &Value::from(16 << 20)), "{report}");
@@ -43,9 +42,9 @@ fn it_measures_the_cluster_and_the_network_over_tls_and_needs_force_beside_other
 #[test]
 fn it_deletes_its_volumes_when_it_is_refused_or_interrupted() {
     let cluster = Cluster::up(&[]);
-    assert!(cluster.fails(&["bench", "--size", "1MiB", "--jobs", "1"]).contains("at least 4MiB"));
-    assert!(cluster.fails(&["bench", "--pool", "absent"]).contains("absent"));
-    assert!(cluster.fails(&["bench", "--size", "1TiB"]).contains("give a smaller --size"));
+    cluster.refuses(&["bench", "--size", "1MiB", "--jobs", "1"], "at least 4MiB");
+    cluster.refuses(&["bench", "--pool", "absent"], "absent");
+    cluster.refuses(&["bench", "--size", "1TiB"], "give a smaller --size");
     assert_eq!(volumes(&cluster), Vec::<Value>::new());
 
     let running =

@@ -1,17 +1,8 @@
 //! The bin through the programs that people use: in, out again with everything, and emptied by hand and by the clock.
 
-use crate::support::Cluster;
-use crate::support::cluster::raw_bytes;
-use crate::support::nbd::Nbd;
-use crate::support::tools::wait_until;
-use serde_json::{Value, json};
+use ashlar_test_kit::{Cluster, MIB, Nbd, names, raw_bytes, wait_until};
+use serde_json::json;
 use std::time::Duration;
-
-const MIB: u64 = 1 << 20;
-
-fn names(value: &Value) -> Vec<&str> {
-    value.as_array().expect("a list").iter().map(|each| each["name"].as_str().expect("a name")).collect()
-}
 
 fn wait_for_space(cluster: &Cluster, most: u64) {
     wait_until("the space comes back", Duration::from_secs(30), || {
@@ -24,12 +15,12 @@ fn wait_for_space(cluster: &Cluster, most: u64) {
 fn a_deleted_volume_comes_back_with_its_data_and_snapshots() {
     let cluster = Cluster::up(&[]);
     let volume = cluster.volume("v", "64MiB");
-    let mut nbd = Nbd::connect(&volume.address, "v").expect("served");
-    nbd.write(0, &[1; 4096]).expect("connected").expect("written");
+    let mut nbd = Nbd::open(&volume.address, "v");
+    nbd.must_write(0, &[1; 4096]);
     cluster.ok(&["snapshot", "create", "v@s"]);
-    nbd.write(0, &[2; 4096]).expect("connected").expect("written");
+    nbd.must_write(0, &[2; 4096]);
     nbd.disconnect();
-    assert!(cluster.fails(&["volume", "delete", "v", "--defer", "7d"]).contains("is attached to"));
+    cluster.refuses(&["volume", "delete", "v", "--defer", "7d"], "is attached to");
     cluster.ok(&["volume", "detach", "v"]);
     let said = cluster.ok(&["volume", "delete", "v", "--defer", "7d"]);
     assert!(said.contains("volume v is in the bin until") && said.contains("`ashlar bin restore vol.1`"), "{said}");
@@ -40,7 +31,7 @@ fn a_deleted_volume_comes_back_with_its_data_and_snapshots() {
         &["snapshot", "create", "v@t"],
         &["volume", "clone", "v@s", "c"],
     ] {
-        assert!(cluster.fails(command).contains("volume \"v\" does not exist"));
+        cluster.refuses(command, "volume \"v\" does not exist");
     }
     let status = cluster.ok(&["status"]);
     assert!(status.contains("volumes  0, 0B in total; 1 in the bin, 64MiB"), "{status}");
@@ -58,8 +49,8 @@ fn a_deleted_volume_comes_back_with_its_data_and_snapshots() {
     assert_eq!(said.trim_end(), "volume w restored: 64MiB in pool default");
     for (name, number) in [("w", 2), ("w@s", 1)] {
         let export = cluster.attach(&[name]);
-        let mut nbd = Nbd::connect(&export.address, name).expect("served");
-        assert_eq!(nbd.read(0, 4096).expect("connected").expect("read"), vec![number; 4096]);
+        let mut nbd = Nbd::open(&export.address, name);
+        assert_eq!(nbd.must_read(0, 4096), vec![number; 4096]);
         nbd.disconnect();
     }
     assert_eq!(cluster.json(&["bin", "list"]), json!([]));
@@ -72,9 +63,9 @@ fn the_bin_is_emptied_by_hand_and_by_the_clock() {
     let before = cluster.used_bytes();
     for name in ["a", "b"] {
         let volume = cluster.volume(name, "64MiB");
-        let mut nbd = Nbd::connect(&volume.address, name).expect("served");
+        let mut nbd = Nbd::open(&volume.address, name);
         for at in (0..16 * MIB).step_by(1 << 20) {
-            nbd.write(at, &vec![7; 1 << 20]).expect("connected").expect("written");
+            nbd.must_write(at, &vec![7; 1 << 20]);
         }
         nbd.disconnect();
         cluster.ok(&["volume", "detach", name]);
@@ -82,9 +73,8 @@ fn the_bin_is_emptied_by_hand_and_by_the_clock() {
     }
     cluster.ok(&["volume", "delete", "a", "--defer", "1h"]);
     cluster.ok(&["volume", "delete", "b", "--defer", "1s"]);
-    wait_until("the one whose time is over is gone", Duration::from_secs(30), || {
-        let listed = cluster.json(&["bin", "list"]);
-        if names(&listed) == ["a"] { Ok(()) } else { Err(listed.to_string()) }
+    cluster.wait_for("the one whose time is over is gone", Duration::from_secs(30), &["bin", "list"], |listed| {
+        names(listed) == ["a"]
     });
     wait_for_space(&cluster, before + raw_bytes(16 * MIB) + 8 * MIB);
     for how in [&["bin", "purge", "--expired"][..], &["bin", "purge", "--expired", "--secure"]] {
@@ -133,18 +123,18 @@ fn mistakes_with_the_bin_make_one_clear_line() {
     let several = "2 volumes in the bin are named v; specify one by its id: vol.1, vol.2";
     for command in ["restore", "purge"] {
         assert!(cluster.fails(&["bin", command, "v"]).contains(several));
-        assert!(cluster.fails(&["bin", command, "w"]).contains("volume \"w\" is not in the bin"));
+        cluster.refuses(&["bin", command, "w"], "volume \"w\" is not in the bin");
     }
-    assert!(cluster.fails(&["volume", "delete", "v", "--defer", "1d"]).contains("does not exist"));
-    assert!(cluster.fails(&["volume", "delete", "v", "--defer", "soon"]).contains("\"soon\" is not a time"));
-    assert!(cluster.fails(&["volume", "delete", "v", "--defer", "1d", "--now"]).contains("--now"));
+    cluster.refuses(&["volume", "delete", "v", "--defer", "1d"], "does not exist");
+    cluster.refuses(&["volume", "delete", "v", "--defer", "soon"], "\"soon\" is not a time");
+    cluster.refuses(&["volume", "delete", "v", "--defer", "1d", "--now"], "--now");
     cluster.ok(&["volume", "create", "v", "--size", "1MiB"]);
     for (span, reason) in [("0s", "at least 1 second"), ("99999d", "is too long: the time can be at most")] {
         assert!(cluster.fails(&["volume", "delete", "v", "--defer", span]).contains(reason));
     }
-    assert!(cluster.fails(&["pool", "set", "none", "--bin-retention", "1d"]).contains("pool \"none\" does not exist"));
-    assert!(cluster.fails(&["pool", "set", "default", "--bin-retention", "99999d"]).contains("too long"));
-    assert!(cluster.fails(&["bin", "purge"]).contains("<NAME|ID>"));
+    cluster.refuses(&["pool", "set", "none", "--bin-retention", "1d"], "pool \"none\" does not exist");
+    cluster.refuses(&["pool", "set", "default", "--bin-retention", "99999d"], "too long");
+    cluster.refuses(&["bin", "purge"], "<NAME|ID>");
     cluster.ok(&["bin", "restore", "vol.2", "--name", "back"]);
     assert_eq!(names(&cluster.json(&["volume", "list"])), ["back", "v"]);
 }
@@ -154,8 +144,8 @@ fn mistakes_with_the_bin_make_one_clear_line() {
 fn clones_read_on_while_their_volume_is_in_the_bin() {
     let cluster = Cluster::up(&[]);
     let volume = cluster.volume("golden", "64MiB");
-    let mut nbd = Nbd::connect(&volume.address, "golden").expect("served");
-    nbd.write(4096, &[5; 4096]).expect("connected").expect("written");
+    let mut nbd = Nbd::open(&volume.address, "golden");
+    nbd.must_write(4096, &[5; 4096]);
     nbd.disconnect();
     cluster.ok(&["snapshot", "create", "golden@base"]);
     cluster.ok(&["volume", "clone", "golden@base", "one"]);
@@ -168,11 +158,11 @@ fn clones_read_on_while_their_volume_is_in_the_bin() {
         let tree = cluster.ok(&["volume", "tree", name]);
         assert!(tree.contains("golden@base") && tree.contains("clone one"), "{tree}");
     }
-    assert!(cluster.fails(&["volume", "tree", "nothing"]).contains("does not exist"));
+    cluster.refuses(&["volume", "tree", "nothing"], "does not exist");
     let reads = || {
         let clone = cluster.attach(&["one"]);
-        let mut nbd = Nbd::connect(&clone.address, "one").expect("served");
-        assert_eq!(nbd.read(4096, 4096).expect("connected").expect("read"), vec![5; 4096]);
+        let mut nbd = Nbd::open(&clone.address, "one");
+        assert_eq!(nbd.must_read(4096, 4096), vec![5; 4096]);
         nbd.disconnect();
         cluster.ok(&["volume", "detach", "one"]);
     };
@@ -186,7 +176,7 @@ fn clones_read_on_while_their_volume_is_in_the_bin() {
 /// Writes the first `mebibytes` of a new volume, and detaches it.
 fn filled(cluster: &Cluster, name: &str, mebibytes: u64) {
     let volume = cluster.volume(name, &format!("{mebibytes}MiB"));
-    let mut nbd = Nbd::connect(&volume.address, name).expect("served");
+    let mut nbd = Nbd::open(&volume.address, name);
     for at in 0..mebibytes {
         nbd.write(at * MIB, &vec![7; MIB as usize]).expect("connected").expect("the bin makes room");
     }
@@ -205,10 +195,11 @@ fn the_default_bin_gives_way_to_guests_reservations_and_the_deletion_of_its_pool
     filled(&cluster, "c", 150);
     assert!(!names(&cluster.json(&["bin", "list"])).contains(&"a"), "the oldest goes first");
     cluster.ok(&["volume", "delete", "c"]);
-    wait_until("the OSD has reported the volume's blocks", Duration::from_secs(10), || {
-        let ran = cluster.run(&["volume", "create", "d", "--size", "140MiB", "--provision", "lazy"]);
-        if ran.ok { Ok(()) } else { Err(ran.stderr) }
-    });
+    cluster.wait_until_ok(
+        "the OSD has reported the volume's blocks",
+        Duration::from_secs(10),
+        &["volume", "create", "d", "--size", "140MiB", "--provision", "lazy"],
+    );
     cluster.ok(&["volume", "delete", "d"]);
     assert!(names(&cluster.json(&["bin", "list"])).contains(&"d"));
     cluster.ok(&["pool", "delete", "default"]);
@@ -219,16 +210,16 @@ fn a_revert_and_a_forced_shrink_name_the_command_that_undoes_them() {
     let cluster = Cluster::up(&["--osds", "1"]);
     cluster.ok(&["volume", "create", "v", "--size", "8MiB"]);
     cluster.ok(&["snapshot", "create", "v@empty"]);
-    let mut nbd = Nbd::connect(&cluster.attach(&["v"]).address, "v").expect("served");
-    nbd.write(7 * MIB, &[2; 4096]).expect("connected").expect("written");
+    let mut nbd = cluster.open("v");
+    nbd.must_write(7 * MIB, &[2; 4096]);
     nbd.disconnect();
     for mistake in ["snapshot revert v@empty", "volume set v --size 4MiB --shrink --force"] {
         cluster.ok(&["volume", "detach", "v"]);
         let said = cluster.ok(&Vec::from_iter(mistake.split(' ')));
         let way_back = said.split('`').nth(1).and_then(|it| it.strip_prefix("ashlar ")).expect("a command");
         cluster.ok(&Vec::from_iter(way_back.split(' ')));
-        let mut nbd = Nbd::connect(&cluster.attach(&["v"]).address, "v").expect("served");
-        assert_eq!(nbd.read(7 * MIB, 4096).expect("connected").expect("read"), [2; 4096], "{mistake}");
+        let mut nbd = cluster.open("v");
+        assert_eq!(nbd.must_read(7 * MIB, 4096), [2; 4096], "{mistake}");
         nbd.disconnect();
     }
 }

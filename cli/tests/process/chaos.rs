@@ -3,13 +3,12 @@
 mod proxy;
 
 use crate::crash::power_loss_disk;
-use crate::support::Cluster;
-use crate::support::cluster::{Daemons, kill, usual_osds};
-use crate::support::tools::wait_until;
+use ashlar_test_kit::process::Process;
+use ashlar_test_kit::{Cluster, Daemons, kill, signal, usual_osds, wait_for_text, wait_until};
 use proxy::Plant;
 use serde_json::Value;
 use std::fs::File;
-use std::process::{Child, Stdio};
+use std::process::Stdio;
 use std::time::Duration;
 
 const TIMEOUT: Duration = Duration::from_secs(180);
@@ -17,7 +16,7 @@ const TIMEOUT: Duration = Duration::from_secs(180);
 /// A run in the background, which is killed when this is dropped.
 struct Checker<'a> {
     cluster: &'a Cluster,
-    child: Child,
+    child: Process,
 }
 
 impl<'a> Checker<'a> {
@@ -27,34 +26,22 @@ impl<'a> Checker<'a> {
         let file = |name: &str| File::create(cluster.dir().join(name)).expect("ours");
         command.current_dir(cluster.dir()).env("TMPDIR", cluster.dir()).stdin(Stdio::null());
         let child = command.stdout(file("check.json")).stderr(file("check.log")).spawn().expect("it is built");
-        Checker { cluster, child }
-    }
-
-    fn read(&self, name: &str) -> String {
-        std::fs::read_to_string(self.cluster.dir().join(name)).expect("ours")
+        Checker { cluster, child: Process(child) }
     }
 
     fn wait_for_line(&self, text: &str) {
-        wait_until(text, TIMEOUT, || {
-            Some(self.read("check.log")).filter(|log| !log.contains(text)).map_or(Ok(()), Err)
-        });
+        wait_for_text(self.cluster.path("check.log"), text, TIMEOUT);
     }
 
     /// Returns the report, or the error of a run that was refused.
     fn finish(mut self) -> Result<Value, String> {
         let status = self.child.wait().expect("our own child");
-        let report: Value = serde_json::from_str(&self.read("check.json")).map_err(|_| self.read("check.log"))?;
+        let report: Value =
+            serde_json::from_str(&self.cluster.read("check.json")).map_err(|_| self.cluster.read("check.log"))?;
         assert_eq!(status.success(), report["verdict"] == "passed", "{report}");
-        let page = self.read(report["report"].as_str().expect("a path"));
+        let page = self.cluster.read(report["report"].as_str().expect("a path"));
         assert!(page.contains(&report["verdict"].as_str().expect("a word").to_uppercase()) && page.contains("<svg"));
         Ok(report)
-    }
-}
-
-impl Drop for Checker<'_> {
-    fn drop(&mut self) {
-        let _ = self.child.kill();
-        let _ = self.child.wait();
     }
 }
 
@@ -80,13 +67,8 @@ fn start_agent(cluster: &Cluster, daemons: &mut Daemons) {
 
 /// Returns the plan, once the agent offers these faults.
 fn plan(cluster: &Cluster, faults: &str, seed: &str) -> String {
-    let mut plan = String::new();
-    wait_until("the agent offers no faults", TIMEOUT, || {
-        let ran = cluster.run(&["chaos", "run", "--dry-run", "--faults", faults, "--seed", seed]);
-        plan = ran.stdout;
-        if ran.ok { Ok(()) } else { Err(ran.stderr) }
-    });
-    plan
+    let arguments = ["chaos", "run", "--dry-run", "--faults", faults, "--seed", seed];
+    cluster.wait_until_ok("the agent offers no faults", TIMEOUT, &arguments)
 }
 
 #[test]
@@ -95,9 +77,8 @@ fn a_correct_cluster_passes_under_faults_and_keeps_nothing_of_the_run() {
     cluster.ok(&["pool", "create", "second", "--replicas", "2"]);
     let mut daemons = Daemons::default();
     daemons.start("up", cluster.command(&["up", "--foreground"]).stderr(Stdio::null()));
-    wait_until("nothing restarts daemons", TIMEOUT, || match cluster.json(&["chaos", "allow", "--for", "1h"]) {
-        allowed if allowed["impossible"]["kill"].is_null() => Ok(()),
-        allowed => Err(allowed.to_string()),
+    cluster.wait_for("nothing restarts daemons", TIMEOUT, &["chaos", "allow", "--for", "1h"], |allowed| {
+        allowed["impossible"]["kill"].is_null()
     });
     start_agent(&cluster, &mut daemons);
     let faults = "kill,freeze,starve";
@@ -117,7 +98,7 @@ fn a_correct_cluster_passes_under_faults_and_keeps_nothing_of_the_run() {
     for operation in ["snapshots", "clones", "moves", "backups", "restores", "reverts", "deep scrubs"] {
         assert!(report["counts"][operation].as_u64() > Some(0), "{operation}: {report}");
     }
-    let history = std::fs::read_to_string(cluster.dir().join("history")).expect("it was written");
+    let history = cluster.read("history");
     let reads = history.lines().filter(|line| serde_json::from_str::<Value>(line).expect("JSON")["kind"] == "read");
     assert_eq!(report["reads"], reads.count());
     wait_for_no_volumes(&cluster);
@@ -132,7 +113,7 @@ fn a_run_goes_on_after_an_attach_that_took_effect_and_then_failed() {
     let address = gateways[1]["nbd_address"].as_str().expect("an address");
     let checker = Checker::start(&cluster, &format!("--outside-faults --gateway gateway.1={address}"));
     let wait_for = |what: &str, holds: &dyn Fn() -> bool| {
-        wait_until(what, TIMEOUT, || holds().then_some(()).ok_or_else(|| checker.read("check.log")));
+        wait_until(what, TIMEOUT, || holds().then_some(()).ok_or_else(|| checker.cluster.read("check.log")));
     };
     wait_for("nothing is attached", &|| cluster.json(&["volume", "list"])[0]["attachments"][0].is_object());
     let parent = format!("PPid:\t{}\n", checker.child.id());
@@ -197,7 +178,7 @@ fn a_run_needs_an_unused_cluster_and_the_permission_of_a_host_and_touches_no_oth
         let snapshots = cluster.ok(&["snapshot", "list"]);
         if snapshots.contains("first") || snapshots.contains("second") { Ok(()) } else { Err(snapshots) }
     });
-    crate::support::cluster::signal(checker.child.id().cast_signed(), rustix::process::Signal::INT);
+    signal(checker.child.id().cast_signed(), rustix::process::Signal::INT);
     assert_eq!(checker.finish().expect("a report")["verdict"], "incomplete");
     wait_until("volumes are left", TIMEOUT, || match volumes(&cluster) {
         left if left == ["chaos-db"] => Ok(()),
@@ -231,8 +212,7 @@ fn cut_power(test: &str, honours_flushes: bool) -> Option<(Value, String)> {
     let folder = tempfile::tempdir().expect("a temporary folder");
     let disks = folder.path().join("disks");
     let mounted = power_loss_disk(test, &disks)?;
-    let cluster = Cluster::nothing();
-    cluster.keep_ports();
+    let cluster = Cluster::with_ports();
     let paths = Vec::from_iter((1..=usual_osds()).map(|n| format!("{}/disk-{n}", disks.display())));
     for path in &paths {
         File::create(path).and_then(|file| file.set_len(1 << 30).and_then(|()| file.sync_all())).expect("sparse");
@@ -254,7 +234,7 @@ fn cut_power(test: &str, honours_flushes: bool) -> Option<(Value, String)> {
     mounted.power_on();
     mounted.fs().honour_sync(true);
     checker.wait_for_line("RESTORE THE POWER");
-    let log = |osd| std::fs::read_to_string(cluster.dir().join(format!("logs/osd.{osd}.log"))).expect("it has run");
+    let log = |osd| cluster.read(&format!("logs/osd.{osd}.log"));
     let logs = || String::from_iter((1..=usual_osds()).map(log));
     if honours_flushes {
         cluster.up_again(&[]);

@@ -1,9 +1,6 @@
 //! The programs that people use: qemu-img, nbdcopy, fio, qemu-io, nbdinfo.
 
-use crate::support::cluster::Export;
-use crate::support::nbd::Nbd;
-use crate::support::tools::wait_until;
-use crate::support::{Cluster, missing, run, run_ok};
+use ashlar_test_kit::{Cluster, Export, Nbd, missing, run, run_ok, skipped, wait_until};
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
@@ -92,7 +89,7 @@ fn fio_verifies_while_osds_are_killed_and_restarted() {
         return;
     }
     if !run(Command::new("fio").arg("--enghelp")).stdout.contains("nbd") {
-        return crate::support::tools::skipped(test, "this fio has no nbd engine");
+        return skipped(test, "this fio has no nbd engine");
     }
     let cluster = Cluster::up(&[]);
     let volume = cluster.volume("v", "256MiB");
@@ -191,37 +188,36 @@ fn holes_and_zeroes_are_reported() {
 fn a_taken_over_volume_obeys_only_its_new_holder() {
     let cluster = Cluster::up(&[]);
     let volume = cluster.volume("v", "64MiB");
-    let mut old = Nbd::connect(&volume.address, "v").expect("served");
-    old.write(0, &[1; 4096]).expect("connected").expect("written");
-    let line = cluster.fails(&["volume", "attach", "v"]);
-    assert!(line.contains("--force"), "{line}");
+    let mut old = Nbd::open(&volume.address, "v");
+    old.must_write(0, &[1; 4096]);
+    cluster.refuses(&["volume", "attach", "v"], "--force");
     old.write(0, &[2; 4096]).expect("connected").expect("a refused attach disturbs nobody");
-    old.flush().expect("connected").expect("flushed");
+    old.must_flush();
     cluster.attach(&["v", "--force"]);
     let mut new = Nbd::connect(&volume.address, "v").expect("served again");
-    new.write(0, &[3; 4096]).expect("connected").expect("written");
+    new.must_write(0, &[3; 4096]);
     assert!(!matches!(old.write(0, &[4; 4096]), Ok(Ok(()))), "the old holder is fenced");
-    assert!(new.read(0, 4096).expect("connected").expect("read") == [3; 4096]);
+    assert!(new.must_read(0, 4096) == [3; 4096]);
     // Detached, nobody writes.
     cluster.ok(&["volume", "detach", "v"]);
     assert!(!matches!(new.write(0, &[5; 4096]), Ok(Ok(()))), "nobody has it");
     assert!(Nbd::connect(&volume.address, "v").is_err(), "it is not attached");
     cluster.attach(&["v"]);
-    let mut again = Nbd::connect(&volume.address, "v").expect("served");
-    assert!(again.read(0, 4096).expect("connected").expect("read") == [3; 4096]);
+    let mut again = Nbd::open(&volume.address, "v");
+    assert!(again.must_read(0, 4096) == [3; 4096]);
 }
 
 #[test]
 fn an_extended_volume_is_larger_for_who_connects() {
     let cluster = Cluster::up(&[]);
     let volume = cluster.volume("v", "64MiB");
-    let mut nbd = Nbd::connect(&volume.address, "v").expect("served");
+    let mut nbd = Nbd::open(&volume.address, "v");
     assert_eq!(nbd.size, 64 << 20);
-    nbd.write((64 << 20) - 4096, &[1; 4096]).expect("connected").expect("written");
+    nbd.must_write((64 << 20) - 4096, &[1; 4096]);
     nbd.disconnect();
     cluster.ok(&["volume", "extend", "v", "--size", "128MiB"]);
-    let mut nbd = Nbd::connect(&volume.address, "v").expect("served");
+    let mut nbd = Nbd::open(&volume.address, "v");
     assert_eq!(nbd.size, 128 << 20);
-    assert!(nbd.read((64 << 20) - 4096, 4096).expect("connected").expect("read") == [1; 4096]);
-    nbd.write(100 << 20, &[2; 4096]).expect("connected").expect("written");
+    assert!(nbd.must_read((64 << 20) - 4096, 4096) == [1; 4096]);
+    nbd.must_write(100 << 20, &[2; 4096]);
 }

@@ -1,13 +1,10 @@
 //! What linked clones hold, through NBD: what their snapshot held, what was written to them, and nothing of each other.
 
-use crate::support::Cluster;
-use crate::support::cluster::Export;
-use crate::support::nbd::{CMD_WRITE_ZEROES, Nbd};
-use crate::support::tools::{missing, rounds, run_ok, wait_until};
+use ashlar_test_kit::nbd::CMD_WRITE_ZEROES;
+use ashlar_test_kit::{Cluster, Export, MIB, Nbd, missing, rounds, run_ok, wait_until};
 use std::process::Command;
 use std::time::Duration;
 
-const MIB: u64 = 1 << 20;
 const BLOCK: u32 = 4096;
 /// Within a chunk, across its end, and far away.
 const PLACES: [u64; 4] = [0, 4 * MIB - 4096, 4 * MIB, 40 * MIB];
@@ -16,24 +13,15 @@ fn content(number: u8) -> Vec<u8> {
     vec![number; BLOCK as usize]
 }
 
-fn connect(export: &Export) -> Nbd {
-    let name = export.uri.rsplit('/').next().expect("a name");
-    Nbd::connect(&export.address, name).expect("served")
-}
-
 fn write_all(nbd: &mut Nbd, number: u8) {
     for at in PLACES {
-        nbd.write(at, &content(number)).expect("connected").expect("written");
+        nbd.must_write(at, &content(number));
     }
-}
-
-fn read(nbd: &mut Nbd, at: u64, len: u32) -> Vec<u8> {
-    nbd.read(at, len).expect("connected").expect("read")
 }
 
 fn assert_holds(nbd: &mut Nbd, number: u8) {
     for at in PLACES {
-        let data = read(nbd, at, BLOCK);
+        let data = nbd.must_read(at, BLOCK);
         assert!(data == content(number), "at {at}: {} instead of {number}", data[0]);
     }
 }
@@ -42,7 +30,7 @@ fn assert_holds(nbd: &mut Nbd, number: u8) {
 fn golden() -> (Cluster, Export) {
     let cluster = Cluster::up(&[]);
     let golden = cluster.volume("golden", "64MiB");
-    let mut nbd = connect(&golden);
+    let mut nbd = golden.connect();
     write_all(&mut nbd, 1);
     cluster.ok(&["snapshot", "create", "golden@base"]);
     write_all(&mut nbd, 2);
@@ -55,26 +43,26 @@ fn a_clone_holds_what_its_snapshot_held_and_what_is_written_to_it() {
     let (cluster, golden) = golden();
     cluster.ok(&["volume", "clone", "golden@base", "one"]);
     cluster.ok(&["volume", "clone", "golden@base", "two"]);
-    let mut one = connect(&cluster.attach(&["one"]));
+    let mut one = cluster.open("one");
     assert_eq!(one.size, 64 * MIB);
     assert_holds(&mut one, 1);
-    assert!(read(&mut one, 20 * MIB, BLOCK) == content(0), "nobody wrote there");
+    assert!(one.must_read(20 * MIB, BLOCK) == content(0), "nobody wrote there");
     write_all(&mut one, 3);
     assert_holds(&mut one, 3);
-    assert_holds(&mut connect(&cluster.attach(&["two"])), 1);
-    assert_holds(&mut connect(&golden), 2);
+    assert_holds(&mut cluster.open("two"), 1);
+    assert_holds(&mut golden.connect(), 2);
     // A clone of a clone, which stands on two others.
     cluster.ok(&["snapshot", "create", "one@mine"]);
     cluster.ok(&["volume", "clone", "one@mine", "three"]);
-    one.write(PLACES[0], &content(4)).expect("connected").expect("written");
-    let mut three = connect(&cluster.attach(&["three"]));
+    one.must_write(PLACES[0], &content(4));
+    let mut three = cluster.open("three");
     assert_holds(&mut three, 3);
-    three.write(PLACES[0], &content(5)).expect("connected").expect("written");
-    assert!(read(&mut one, PLACES[0], BLOCK) == content(4));
+    three.must_write(PLACES[0], &content(5));
+    assert!(one.must_read(PLACES[0], BLOCK) == content(4));
     cluster.kill_everything();
     cluster.up_again(&[]);
-    let mut three = connect(&cluster.attach(&["three", "--force"]));
-    assert!(read(&mut three, PLACES[0], BLOCK) == content(5) && read(&mut three, PLACES[1], BLOCK) == content(3));
+    let mut three = cluster.attach(&["three", "--force"]).connect();
+    assert!(three.must_read(PLACES[0], BLOCK) == content(5) && three.must_read(PLACES[1], BLOCK) == content(3));
 }
 
 #[test]
@@ -82,23 +70,22 @@ fn parts_of_blocks_zeroes_and_what_lies_beyond_are_right_in_a_clone() {
     let (cluster, _) = golden();
     cluster.ok(&["volume", "clone", "golden@base", "one"]);
     cluster.ok(&["volume", "extend", "one", "--size", "128MiB"]);
-    let mut one = connect(&cluster.attach(&["one"]));
-    one.write(PLACES[0] + 512, &[7; 512]).expect("connected").expect("written");
-    let data = read(&mut one, PLACES[0], BLOCK);
+    let mut one = cluster.open("one");
+    one.must_write(PLACES[0] + 512, &[7; 512]);
+    let data = one.must_read(PLACES[0], BLOCK);
     assert!(data[..512] == [1; 512] && data[512..1024] == [7; 512] && data[1024..] == content(1)[1024..]);
     // From the middle of one block of the base to the middle of another, across chunks.
-    one.write(PLACES[1] + 100, &content(8)).expect("connected").expect("written");
-    let data = read(&mut one, PLACES[1], 2 * BLOCK);
+    one.must_write(PLACES[1] + 100, &content(8));
+    let data = one.must_read(PLACES[1], 2 * BLOCK);
     assert!(data[..100] == [1; 100] && data[100..4196] == content(8)[..] && data[4196..] == content(1)[100..]);
     // NBD_CMD_TRIM is 4.
     for (command, at) in [(CMD_WRITE_ZEROES, PLACES[2]), (4, PLACES[3])] {
-        one.send(command, 0, at, BLOCK, &[]).expect("connected");
-        assert_eq!(one.receive().expect("connected").1, 0);
-        assert!(read(&mut one, at, BLOCK) == content(0), "command {command} hides what the base has");
+        one.must_run(command, at, BLOCK);
+        assert!(one.must_read(at, BLOCK) == content(0), "command {command} hides what the base has");
     }
-    assert!(read(&mut one, 100 * MIB, BLOCK) == content(0), "beyond the end of the base");
-    one.write(100 * MIB + 10, &[9; 10]).expect("connected").expect("written");
-    let data = read(&mut one, 100 * MIB, BLOCK);
+    assert!(one.must_read(100 * MIB, BLOCK) == content(0), "beyond the end of the base");
+    one.must_write(100 * MIB + 10, &[9; 10]);
+    let data = one.must_read(100 * MIB, BLOCK);
     assert!(data[..10] == [0; 10] && data[10..20] == [9; 10] && data[20..] == content(0)[20..]);
 }
 
@@ -107,23 +94,23 @@ fn a_clone_outlives_what_it_stands_on_and_gives_its_space_back() {
     let cluster = Cluster::up(&[]);
     let before = cluster.used_bytes();
     let golden = cluster.volume("golden", "64MiB");
-    let mut nbd = connect(&golden);
+    let mut nbd = golden.connect();
     for at in (0..16 * MIB).step_by(1 << 20) {
-        nbd.write(at, &vec![1; 1 << 20]).expect("connected").expect("written");
+        nbd.must_write(at, &vec![1; 1 << 20]);
     }
     cluster.ok(&["snapshot", "create", "golden@base"]);
     nbd.disconnect();
     cluster.ok(&["volume", "clone", "golden@base", "one"]);
-    let mut one = connect(&cluster.attach(&["one"]));
-    one.write(0, &content(3)).expect("connected").expect("written");
+    let mut one = cluster.open("one");
+    one.must_write(0, &content(3));
     cluster.ok(&["volume", "detach", "golden"]);
     cluster.ok(&["volume", "delete", "golden", "--snapshots", "--now"]);
     assert_eq!(cluster.status()["volumes_kept"], 1);
-    assert!(read(&mut one, 0, BLOCK) == content(3) && read(&mut one, 15 * MIB, BLOCK) == content(1));
+    assert!(one.must_read(0, BLOCK) == content(3) && one.must_read(15 * MIB, BLOCK) == content(1));
     one.disconnect();
     cluster.ok(&["volume", "detach", "one"]);
-    let mut one = connect(&cluster.attach(&["one"]));
-    assert!(read(&mut one, 8 * MIB, BLOCK) == content(1), "opened anew");
+    let mut one = cluster.open("one");
+    assert!(one.must_read(8 * MIB, BLOCK) == content(1), "opened anew");
     one.disconnect();
     cluster.ok(&["volume", "detach", "one"]);
     cluster.ok(&["volume", "delete", "one", "--now"]);
@@ -141,25 +128,25 @@ fn a_clone_outlives_what_it_stands_on_and_gives_its_space_back() {
 fn a_snapshot_with_clones_loses_its_name_and_they_read_on() {
     let (cluster, golden) = golden();
     cluster.ok(&["volume", "clone", "golden@base", "one"]);
-    let mut one = connect(&cluster.attach(&["one"]));
-    one.write(PLACES[1], &content(3)).expect("connected").expect("written");
+    let mut one = cluster.open("one");
+    one.must_write(PLACES[1], &content(3));
     cluster.ok(&["snapshot", "delete", "golden@base"]);
     assert!(cluster.ok(&["volume", "list"]).contains("golden (the snapshot is deleted)"));
     assert!(cluster.ok(&["volume", "tree", "golden"]).contains("clone one"));
     let layers = || cluster.json(&["volume", "show", "golden"])["layers"].as_array().map_or(0, Vec::len);
     assert_eq!(layers(), 2);
-    assert!(read(&mut one, PLACES[0], BLOCK) == content(1) && read(&mut one, PLACES[1], BLOCK) == content(3));
+    assert!(one.must_read(PLACES[0], BLOCK) == content(1) && one.must_read(PLACES[1], BLOCK) == content(3));
     cluster.kill_everything();
     cluster.up_again(&[]);
-    let mut one = connect(&cluster.attach(&["one", "--force"]));
-    assert!(read(&mut one, PLACES[3], BLOCK) == content(1) && read(&mut one, PLACES[1], BLOCK) == content(3));
+    let mut one = cluster.attach(&["one", "--force"]).connect();
+    assert!(one.must_read(PLACES[3], BLOCK) == content(1) && one.must_read(PLACES[1], BLOCK) == content(3));
     one.disconnect();
     cluster.ok(&["volume", "detach", "one"]);
     cluster.ok(&["volume", "delete", "one", "--now"]);
     wait_until("the layer is merged", Duration::from_secs(60), || {
         if layers() == 1 { Ok(()) } else { Err(format!("{} layers", layers())) }
     });
-    assert_holds(&mut connect(&golden), 2);
+    assert_holds(&mut golden.connect(), 2);
     cluster.ok(&["down"]);
     cluster.fsck_all();
 }

@@ -1,7 +1,6 @@
 //! Linked clones as the metadata service knows them: made one by one and by the thousand, listed, drawn, and deleted in whatever order.
 
-use crate::support::Cluster;
-use crate::support::tools::wait_until;
+use ashlar_test_kit::{Cluster, wait_until};
 use serde_json::{Value, json};
 use std::time::Duration;
 
@@ -89,14 +88,14 @@ fn a_deleted_volume_is_gone_for_people_and_kept_for_its_clones() {
     cluster.ok(&["volume", "clone", "golden@base", "one"]);
     cluster.ok(&["snapshot", "create", "one@mine"]);
     cluster.ok(&["volume", "clone", "one@mine", "two"]);
-    assert!(cluster.fails(&["volume", "delete", "golden"]).contains("has 1 snapshot"));
+    cluster.refuses(&["volume", "delete", "golden"], "has 1 snapshot");
     cluster.ok(&["volume", "delete", "golden", "--snapshots", "--now"]);
     assert_eq!(listed(&cluster), ["one", "two"]);
     assert!(!cluster.ok(&["snapshot", "list"]).contains("golden"));
     for command in
         [&["volume", "show", "golden"][..], &["volume", "tree", "golden"], &["volume", "clone", "golden@base", "x"]]
     {
-        assert!(cluster.fails(command).contains("volume \"golden\" does not exist"));
+        cluster.refuses(command, "volume \"golden\" does not exist");
     }
     cluster.ok(&["volume", "create", "golden", "--size", "1MiB"]);
     assert_eq!(cluster.json(&["volume", "show", "one"])["origin"]["deleted"], true);
@@ -122,12 +121,10 @@ fn mistakes_with_clones_make_one_clear_line() {
     let cluster = cluster_with_snapshot();
     let line = cluster.fails(&["volume", "clone", "golden", "c"]);
     assert!(line.contains("only snapshots can be cloned") && line.contains("`snapshot create golden@NAME`"), "{line}");
-    assert!(
-        cluster.fails(&["volume", "clone", "golden@none", "c"]).contains("snapshot \"golden@none\" does not exist")
-    );
-    assert!(cluster.fails(&["volume", "clone", "none@base", "c"]).contains("volume \"none\" does not exist"));
-    assert!(cluster.fails(&["volume", "clone", "golden@base", "golden"]).contains("exists already"));
-    assert!(cluster.fails(&["volume", "clone", "golden@base", "c", "--pool", "none"]).contains("pool \"none\""));
+    cluster.refuses(&["volume", "clone", "golden@none", "c"], "snapshot \"golden@none\" does not exist");
+    cluster.refuses(&["volume", "clone", "none@base", "c"], "volume \"none\" does not exist");
+    cluster.refuses(&["volume", "clone", "golden@base", "golden"], "exists already");
+    cluster.refuses(&["volume", "clone", "golden@base", "c", "--pool", "none"], "pool \"none\"");
     for name in ["a b", "", "-x", "a@b", &"x".repeat(256)] {
         cluster.fails(&["volume", "clone", "golden@base", "--", name]);
     }
@@ -137,8 +134,10 @@ fn mistakes_with_clones_make_one_clear_line() {
         cluster.fails(&["volume", "clone", "golden@base", "--count", count, "--name-template", template]);
     }
     let long = format!("{}%d", "x".repeat(254));
-    let line = cluster.fails(&["volume", "clone", "golden@base", "--count", "10", "--name-template", &long]);
-    assert!(line.contains("--name-template produces an invalid volume name"), "{line}");
+    cluster.refuses(
+        &["volume", "clone", "golden@base", "--count", "10", "--name-template", &long],
+        "--name-template produces an invalid volume name",
+    );
     cluster.fails(&["volume", "clone", "golden@base"]);
     assert_eq!(listed(&cluster), ["golden"]);
 }

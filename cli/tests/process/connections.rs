@@ -1,8 +1,7 @@
 //! A gateway's volumes share their connections to OSDs.
 
 use crate::metrics::{address_of, wait_for};
-use crate::support::Cluster;
-use crate::support::nbd::Nbd;
+use ashlar_test_kit::{Cluster, Nbd};
 use std::time::Duration;
 
 const CHUNK: u64 = 4 << 20;
@@ -16,7 +15,7 @@ fn round(volumes: &mut [Nbd], number: u8) {
             scope.spawn(move || {
                 for offset in (0..8).map(|chunk| chunk * CHUNK) {
                     assert!(nbd.read(offset, 64 << 10).expect("connected") == Ok(block(number - 1)), "round {number}");
-                    nbd.write(offset, &block(number)).expect("connected").expect("written");
+                    nbd.must_write(offset, &block(number));
                 }
             });
         }
@@ -28,7 +27,7 @@ fn volumes_share_sockets_through_fencing_restarts_tls_and_new_keys() {
     let cluster = Cluster::up(&[]);
     let open = |number| {
         let name = format!("v{number}");
-        Nbd::connect(&cluster.volume(&name, "32MiB").address, &name).expect("served")
+        cluster.volume(&name, "32MiB").connect()
     };
     let mut volumes: Vec<Nbd> = (0..VOLUMES).map(open).collect();
     round(&mut volumes, 1);

@@ -1,10 +1,6 @@
 //! Restores and imports in a pool that has too little room for them.
 
-use crate::images::path;
-use crate::support::Cluster;
-use crate::support::cluster::pool_code;
-use crate::support::nbd::Nbd;
-use crate::support::tools::wait_until;
+use ashlar_test_kit::{Cluster, pool_code, wait_for_text, wait_until};
 use std::fs::{self, File};
 use std::io::Write;
 use std::process::{Child, Stdio};
@@ -17,17 +13,14 @@ const TIMEOUT: Duration = Duration::from_secs(120);
 fn half_full() -> (Cluster, Vec<u8>) {
     let cluster = Cluster::up(&["--osd-size", "256MiB"]);
     let data = vec![7; 136 * MIB * pool_code().map_or(1, |code| usize::from(code.data()))];
-    let image = path(&cluster, "full.raw");
+    let image = cluster.path("full.raw");
     fs::write(&image, &data).expect("written");
     cluster.ok(&["volume", "import", &image, "full"]);
     (cluster, data)
 }
 
 fn wait_for_pause(notes: &str) {
-    wait_until("the copy does not pause", TIMEOUT, || match fs::read_to_string(notes).expect("readable") {
-        text if text.contains("paused, because the pool is full") => Ok(()),
-        text => Err(text),
-    });
+    wait_for_text(notes, "paused, because the pool is full", TIMEOUT);
 }
 
 fn wait_for_success(copy: &mut Child, notes: &str) {
@@ -44,7 +37,7 @@ fn a_copy_is_refused_in_advance_only_if_its_data_does_not_fit() {
     let backup = cluster.json(&["backup", "create", "full"]);
     let (backup, size) = (backup["id"].as_str().expect("an id"), data.len().to_string());
     cluster.ok(&["volume", "create", "empty", "--size", &size]);
-    let image = path(&cluster, "full.raw");
+    let image = cluster.path("full.raw");
     for command in [
         &["backup", "restore", backup, "copy"][..],
         &["backup", "restore", backup, "empty", "--overwrite"],
@@ -68,8 +61,8 @@ fn a_copy_is_refused_in_advance_only_if_its_data_does_not_fit() {
 #[test]
 fn an_import_from_a_pipe_pauses_at_the_margin_while_guests_write() {
     let (cluster, data) = half_full();
-    let mut guest = Nbd::connect(&cluster.volume("guest", "16MiB").address, "guest").expect("it is served");
-    let (notes, exported) = (path(&cluster, "notes"), path(&cluster, "exported.raw"));
+    let mut guest = cluster.volume("guest", "16MiB").connect();
+    let (notes, exported) = (cluster.path("notes"), cluster.path("exported.raw"));
     let mut command = cluster.command(&["volume", "import", "-", "v", "--size", &data.len().to_string()]);
     let mut import =
         command.stdin(Stdio::piped()).stderr(File::create(&notes).expect("made")).spawn().expect("started");
@@ -88,7 +81,7 @@ fn an_import_from_a_pipe_pauses_at_the_margin_while_guests_write() {
 fn a_restore_pauses_while_a_snapshot_keeps_the_data_that_it_replaces() {
     let (cluster, data) = half_full();
     let backup = cluster.json(&["backup", "create", "full"]);
-    let (image, notes) = (path(&cluster, "full.raw"), path(&cluster, "notes"));
+    let (image, notes) = (cluster.path("full.raw"), cluster.path("notes"));
     let used = cluster.used_bytes();
     cluster.ok(&["volume", "delete", "full", "--snapshots", "--now"]);
     wait_until("the space is not freed", TIMEOUT, || match cluster.used_bytes() {
@@ -105,7 +98,7 @@ fn a_restore_pauses_while_a_snapshot_keeps_the_data_that_it_replaces() {
 
     cluster.ok(&["snapshot", "delete", "full@newer"]);
     wait_for_success(&mut restore, &notes);
-    let exported = path(&cluster, "exported.raw");
+    let exported = cluster.path("exported.raw");
     cluster.ok(&["volume", "export", "full", &exported]);
     assert!(fs::read(&exported).expect("readable") == data);
 }

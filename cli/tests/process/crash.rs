@@ -1,12 +1,8 @@
 //! Everything dies at once: by SIGKILL, which keeps the page cache, and by a power loss, which doesn't. Every acknowledged
 //! write is there afterwards.
 
-use crate::support::Cluster;
-use crate::support::cluster::{Daemons, usual_osds};
-use crate::support::history::History;
-use crate::support::nbd::Nbd;
-use crate::support::tools::{rounds, skipped, wait_until};
 use ashlar_powerloss::{Mounted, Options, PowerLossFs};
+use ashlar_test_kit::{Cluster, Daemons, History, Nbd, binary, rounds, skipped, usual_osds, wait_until};
 use std::path::Path;
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -145,7 +141,7 @@ fn without_flushes(cluster: &Cluster, program: &Path) -> Daemons {
 #[test]
 fn a_power_loss_finds_the_osd_that_does_not_flush() {
     let test = "a_power_loss_finds_the_osd_that_does_not_flush";
-    let program = crate::support::cluster::binary().with_file_name("examples").join("osd_no_flush");
+    let program = binary().with_file_name("examples").join("osd_no_flush");
     if !program.exists() {
         return skipped(test, "the example osd_no_flush is not built; `cargo test` without --test builds it");
     }

@@ -1,14 +1,12 @@
 //! A disk that was damaged: the daemon says what and where, destroys nothing, and has its peers repair it.
 
-use crate::support::Cluster;
-use crate::support::history::{BLOCK, History};
-use crate::support::nbd::{CMD_WRITE_ZEROES, Nbd};
-use crate::support::tools::wait_until;
 use ashlar_osd_core::format::superblock::LOG_AT;
+use ashlar_test_kit::history::BLOCK;
+use ashlar_test_kit::nbd::CMD_WRITE_ZEROES;
+use ashlar_test_kit::{Cluster, History, Nbd, wait_until};
 use serde_json::Value;
 use std::os::unix::fs::FileExt;
 use std::path::PathBuf;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 const PATIENCE: Duration = Duration::from_secs(60);
@@ -33,22 +31,12 @@ impl Damaged {
 
     /// Blocks all over the first 16 MiB.
     fn write(&mut self, count: u64) {
-        let (stop, written) = (AtomicBool::new(false), AtomicU64::new(0));
-        let mut nbd = Nbd::connect(&self.address, "v").expect("served");
-        std::thread::scope(|scope| {
-            scope.spawn(|| {
-                wait_until("enough is written", PATIENCE, || match written.load(Ordering::Relaxed) {
-                    enough if enough >= count => Ok(()),
-                    few => Err(format!("{few} writes")),
-                });
-                stop.store(true, Ordering::Relaxed);
-            });
-            self.history.write_until(&mut nbd, 0, 4096, &stop, &written).expect("OSDs that live serve the volume");
-        });
+        let mut nbd = Nbd::open(&self.address, "v");
+        self.history.write_during(&mut nbd, 4096, PATIENCE, |more| more("enough is written", count));
     }
 
     fn disk(&self) -> PathBuf {
-        let text = std::fs::read_to_string(self.cluster.dir().join("osd.1/config.toml")).expect("written by up");
+        let text = self.cluster.read("osd.1/config.toml");
         let line = text.lines().find_map(|line| line.strip_prefix("disk = ")).expect("it has a disk");
         line.trim_matches('"').into()
     }
@@ -87,7 +75,7 @@ impl Damaged {
         self.cluster.wait_in_sync(PATIENCE);
         let address = self.address.clone();
         let check = |history: &mut History| {
-            let mut nbd = Nbd::connect(&address, "v").expect("served");
+            let mut nbd = Nbd::open(&address, "v");
             history.check(&mut nbd).unwrap_or_else(|wrong| panic!("{wrong}"));
         };
         check(&mut self.history);
@@ -143,12 +131,11 @@ fn a_damaged_log_is_told_and_repaired_from_peers() {
 fn a_damaged_index_page_is_told_and_repaired_from_peers() {
     let mut damaged = Damaged::new();
     // Zeroes at a place of their own, so that the index is written.
-    let mut nbd = Nbd::connect(&damaged.address, "v").expect("served");
+    let mut nbd = Nbd::open(&damaged.address, "v");
     for block in (0..ZEROED).step_by(256) {
         let offset = (32 << 20) + block * BLOCK as u64;
-        nbd.write(offset, &vec![1; 256 * BLOCK]).expect("connected").expect("written");
-        nbd.send(CMD_WRITE_ZEROES, 0, offset, 256 * BLOCK as u32, &[]).expect("connected");
-        assert_eq!(nbd.receive().expect("connected").1, 0);
+        nbd.must_write(offset, &vec![1; 256 * BLOCK]);
+        nbd.must_run(CMD_WRITE_ZEROES, offset, 256 * BLOCK as u32);
     }
     nbd.disconnect();
     wait_until("an index page is written", PATIENCE, || {

@@ -1,15 +1,11 @@
 //! Capabilities and TLS between real gateways and OSDs.
 
-use crate::support::Cluster;
-use crate::support::cluster::signal;
-use crate::support::nbd::Nbd;
-use crate::support::tools::wait_until;
+use ashlar_test_kit::{Cluster, Nbd, signal, wait_until};
 use ashlar_types::{BootId, ClusterId, OsdId};
 use ashlar_wire::{Decoder, Hello, HelloStatus, Message, PeerHello, encode};
 use rustix::process::Signal;
 use std::io::{Read, Write};
 use std::net::TcpStream;
-use std::os::linux::net::SocketAddrExt;
 use std::os::unix::net::{SocketAddr, UnixStream};
 use std::time::Duration;
 
@@ -27,7 +23,7 @@ fn holds(nbd: &mut Nbd, byte: u8) -> bool {
 fn round(nbd: &mut Nbd, number: u8) {
     assert!(holds(nbd, number - 1), "round {number}");
     for chunk in 0..CHUNKS {
-        nbd.write(chunk * CHUNK, &vec![number; BYTES as usize]).expect("connected").expect("written");
+        nbd.must_write(chunk * CHUNK, &vec![number; BYTES as usize]);
     }
 }
 
@@ -57,11 +53,11 @@ fn wait_for_answer(cluster: &Cluster, expected: Option<HelloStatus>) {
 fn sessions_outlive_their_keys_and_the_metadata_service() {
     let cluster = Cluster::up(&[]);
     wait_for_answer(&cluster, Some(HelloStatus::Denied));
-    let mut nbd = Nbd::connect(&cluster.volume("v", "64MiB").address, "v").expect("served");
+    let mut nbd = cluster.volume("v", "64MiB").connect();
     round(&mut nbd, 1);
     cluster.ok(&["snapshot", "create", "v@s"]);
     cluster.ok(&["volume", "clone", "v@s", "c"]);
-    let mut clone = Nbd::connect(&cluster.attach(&["c"]).address, "c").expect("served");
+    let mut clone = cluster.open("c");
     for key in 2..=4 {
         assert_eq!(cluster.json(&["data-path", "rotate-key"])["key"], key);
         round(&mut nbd, key);
@@ -95,7 +91,7 @@ fn the_unix_socket_of_an_osd_serves_nobody_without_a_capability() {
 #[test]
 fn tls_is_turned_on_and_off_under_a_volume_in_use() {
     let cluster = Cluster::up(&[]);
-    let mut nbd = Nbd::connect(&cluster.volume("v", "64MiB").address, "v").expect("served");
+    let mut nbd = cluster.volume("v", "64MiB").connect();
     round(&mut nbd, 1);
     let tls = |command: &[&str]| {
         let status = cluster.json(&[&["data-path"], command].concat());
@@ -123,7 +119,7 @@ fn tls_is_turned_on_and_off_under_a_volume_in_use() {
 fn a_cluster_without_certificates_refuses_to_turn_tls_on() {
     let cluster = Cluster::up(&["--plaintext"]);
     for state in ["on", "between-hosts"] {
-        assert!(cluster.fails(&["data-path", "tls", state]).contains("without certificates"));
+        cluster.refuses(&["data-path", "tls", state], "without certificates");
     }
     assert_eq!(cluster.json(&["data-path", "status"])["tls"], false);
 }

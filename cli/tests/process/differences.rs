@@ -1,33 +1,17 @@
 //! What has changed between snapshots, told from their layers: held against what was really written, whatever has become of the layers since.
 
-use crate::support::Cluster;
-use crate::support::cluster::Export;
-use crate::support::nbd::{CMD_WRITE_ZEROES, Nbd};
-use crate::support::tools::{missing, run_ok, wait_until};
+use ashlar_test_kit::nbd::{CMD_TRIM, CMD_WRITE_ZEROES};
+use ashlar_test_kit::{Cluster, MIB, Nbd, missing, run_ok};
+use ashlar_types::rng::Rng;
 use serde_json::Value;
 use std::collections::BTreeMap;
 use std::process::Command;
 use std::time::{Duration, Instant};
 
-const MIB: u64 = 1 << 20;
 const BLOCK: u64 = 4096;
 /// Six chunks.
 const SIZE: u64 = 24 * MIB;
 const BLOCKS: usize = (SIZE / BLOCK) as usize;
-const CMD_TRIM: u16 = 4;
-
-/// splitmix64
-struct Random(u64);
-
-impl Random {
-    fn below(&mut self, bound: u64) -> u64 {
-        self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
-        let mut x = self.0;
-        x = (x ^ (x >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-        x = (x ^ (x >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-        (x ^ (x >> 31)) % bound
-    }
-}
 
 /// What was done to a block since the last snapshot.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -77,14 +61,13 @@ impl Disk {
     }
 
     fn write(&mut self, nbd: &mut Nbd, at: u64, len: u64, fill: u8) {
-        nbd.write(at, &vec![fill; len as usize]).expect("connected").expect("written");
+        nbd.must_write(at, &vec![fill; len as usize]);
         self.data[at as usize..(at + len) as usize].fill(fill);
         (at / BLOCK..(at + len).div_ceil(BLOCK)).for_each(|block| self.touch(block as usize, Touched::Written));
     }
 
     fn zero(&mut self, nbd: &mut Nbd, command: u16, at: u64, len: u64) {
-        nbd.send(command, 0, at, len as u32, &[]).expect("connected");
-        assert_eq!(nbd.receive().expect("connected").1, 0);
+        nbd.must_run(command, at, len as u32);
         let is_aligned = at.is_multiple_of(BLOCK) && len.is_multiple_of(BLOCK);
         for block in (at / BLOCK) as usize..(at + len).div_ceil(BLOCK) as usize {
             let noted = self.layers.last().and_then(|top| top.get(&block).copied());
@@ -101,7 +84,7 @@ impl Disk {
     }
 
     /// Writes, discards and zeroes, few of them at borders of blocks.
-    fn scribble(&mut self, nbd: &mut Nbd, random: &mut Random) {
+    fn scribble(&mut self, nbd: &mut Nbd, random: &mut Rng) {
         for _ in 0..25 {
             let unit = [1, 512, BLOCK][random.below(3) as usize];
             let len = (1 + random.below(12 * BLOCK / unit)) * unit;
@@ -163,11 +146,6 @@ fn assert_is_diff(diff: &Value, from: &Disk, to: &Disk, fork: usize) {
     }
 }
 
-fn connect(export: &Export) -> Nbd {
-    let name = export.uri.rsplit('/').next().expect("a name");
-    Nbd::connect(&export.address, name).expect("served")
-}
-
 fn extents(diff: &Value) -> Vec<(u64, u64, String)> {
     let extents = diff["extents"].as_array().expect("a list").iter();
     let number = |extent: &Value, field: &str| extent[field].as_u64().expect("a number");
@@ -187,8 +165,8 @@ fn zero(offset: u64, len: u64) -> (u64, u64, String) {
 #[test]
 fn differences_of_a_chain_are_what_was_written_also_while_it_is_merged_and_osds_fail() {
     let cluster = Cluster::up(&[]);
-    let mut nbd = connect(&cluster.volume("v", "24MiB"));
-    let (mut disk, mut random, mut taken) = (Disk::new(), Random(7), Vec::new());
+    let mut nbd = cluster.volume("v", "24MiB").connect();
+    let (mut disk, mut random, mut taken) = (Disk::new(), Rng::new(7), Vec::new());
     for number in 0..4 {
         disk.scribble(&mut nbd, &mut random);
         cluster.ok(&["snapshot", "create", &format!("v@s{number}")]);
@@ -236,8 +214,8 @@ fn differences_of_a_chain_are_what_was_written_also_while_it_is_merged_and_osds_
 #[test]
 fn differences_of_branches_are_what_either_has_written() {
     let cluster = Cluster::up(&[]);
-    let (mut disk, mut random) = (Disk::new(), Random(8));
-    let mut nbd = connect(&cluster.volume("v", "24MiB"));
+    let (mut disk, mut random) = (Disk::new(), Rng::new(8));
+    let mut nbd = cluster.volume("v", "24MiB").connect();
     disk.scribble(&mut nbd, &mut random);
     cluster.ok(&["snapshot", "create", "v@fork"]);
     let fork = disk.snapshot();
@@ -251,7 +229,7 @@ fn differences_of_branches_are_what_either_has_written() {
     disk.layers.push(BTreeMap::new());
     let diff = cluster.json(&["volume", "diff", "v@fork"]);
     assert_eq!(extents(&diff), [], "it was reverted to that");
-    let mut nbd = connect(&cluster.attach(&["v"]));
+    let mut nbd = cluster.open("v");
     disk.scribble(&mut nbd, &mut random);
     cluster.ok(&["snapshot", "create", "v@right"]);
     let right = disk.snapshot();
@@ -271,13 +249,13 @@ fn what_a_volume_has_grown_by_is_told_as_far_as_it_is_written() {
     let cluster = Cluster::up(&["--osds", "1"]);
     let mut disk = Disk::new();
     let export = cluster.volume("v", "24MiB");
-    let mut nbd = connect(&export);
+    let mut nbd = export.connect();
     disk.write(&mut nbd, 0, BLOCK, 1);
     cluster.ok(&["snapshot", "create", "v@small"]);
     cluster.ok(&["volume", "extend", "v", "--size", "48MiB"]);
     nbd.disconnect();
-    let mut nbd = connect(&export);
-    nbd.write(30 * MIB + 5, &[3; 10]).expect("connected").expect("written");
+    let mut nbd = export.connect();
+    nbd.must_write(30 * MIB + 5, &[3; 10]);
     disk.zero(&mut nbd, CMD_TRIM, 0, BLOCK);
     cluster.ok(&["snapshot", "create", "v@large"]);
     let diff = cluster.json(&["snapshot", "diff", "v@small", "v@large"]);
@@ -291,12 +269,12 @@ fn what_a_volume_has_grown_by_is_told_as_far_as_it_is_written() {
 #[test]
 fn differences_of_a_volume_of_many_tebibytes_take_no_time() {
     let cluster = Cluster::up(&[]);
-    let mut nbd = connect(&cluster.volume("v", "16TiB"));
+    let mut nbd = cluster.volume("v", "16TiB").connect();
     let far = (16 << 40) - MIB;
-    nbd.write(far, &[1; 4096]).expect("connected").expect("written");
+    nbd.must_write(far, &[1; 4096]);
     cluster.ok(&["snapshot", "create", "v@s"]);
-    nbd.write(5 << 40, &[2; 4096]).expect("connected").expect("written");
-    nbd.write(far, &[2; 4096]).expect("connected").expect("written");
+    nbd.must_write(5 << 40, &[2; 4096]);
+    nbd.must_write(far, &[2; 4096]);
     let begin = Instant::now();
     let diff = cluster.json(&["volume", "diff", "v@s"]);
     assert!(begin.elapsed() < Duration::from_secs(30), "{:?}", begin.elapsed());
@@ -306,20 +284,19 @@ fn differences_of_a_volume_of_many_tebibytes_take_no_time() {
 #[test]
 fn what_a_clone_has_changed_and_in_which_layer_everything_lies_is_told() {
     let cluster = Cluster::up(&[]);
-    let mut golden = connect(&cluster.volume("golden", "24MiB"));
-    golden.write(0, &[1; 8 * 4096]).expect("connected").expect("written");
+    let mut golden = cluster.volume("golden", "24MiB").connect();
+    golden.must_write(0, &[1; 8 * 4096]);
     cluster.ok(&["snapshot", "create", "golden@one"]);
-    golden.write(8 * MIB, &[2; 4096]).expect("connected").expect("written");
+    golden.must_write(8 * MIB, &[2; 4096]);
     cluster.ok(&["snapshot", "create", "golden@two"]);
-    golden.write(12 * MIB, &[9; 4096]).expect("connected").expect("written");
+    golden.must_write(12 * MIB, &[9; 4096]);
     cluster.ok(&["volume", "clone", "golden@two", "c"]);
     let export = cluster.attach(&["c"]);
-    let mut clone = connect(&export);
-    clone.write(16 * MIB + 100, &[3; 10]).expect("connected").expect("written");
+    let mut clone = export.connect();
+    clone.must_write(16 * MIB + 100, &[3; 10]);
     cluster.ok(&["snapshot", "create", "c@mine"]);
-    clone.write(2 * BLOCK, &[4; 4096]).expect("connected").expect("written");
-    clone.send(CMD_TRIM, 0, 4 * BLOCK, 2 * BLOCK as u32, &[]).expect("connected");
-    assert_eq!(clone.receive().expect("connected").1, 0);
+    clone.must_write(2 * BLOCK, &[4; 4096]);
+    clone.must_run(CMD_TRIM, 4 * BLOCK, 2 * BLOCK as u32);
     let diff = cluster.json(&["volume", "diff", "c", "--origin"]);
     assert_eq!(
         extents(&diff),
@@ -397,8 +374,7 @@ fn mistakes_with_differences_make_one_clear_line() {
     fails(&["volume", "diff", "v@t"], "snapshot \"v@t\" does not exist");
     fails(&["volume", "diff", "v", "--origin"], "volume v is not a clone");
     assert_eq!(extents(&cluster.json(&["volume", "diff", "v@s"])), []);
-    wait_until("nothing is left attached", Duration::from_secs(1), || {
-        let shown = cluster.json(&["volume", "show", "v"]);
-        if shown["state"] == "available" { Ok(()) } else { Err(shown.to_string()) }
+    cluster.wait_for("nothing is left attached", Duration::from_secs(1), &["volume", "show", "v"], |shown| {
+        shown["state"] == "available"
     });
 }

@@ -1,7 +1,7 @@
 //! Discards of whole thin volumes, as mkfs and blkdiscard send them: most chunks are left out, and never one that has data.
 
-use crate::support::Cluster;
-use crate::support::nbd::{CMD_TRIM, CMD_WRITE_ZEROES, Nbd};
+use ashlar_test_kit::nbd::{CMD_TRIM, CMD_WRITE_ZEROES};
+use ashlar_test_kit::{Cluster, Nbd};
 
 const SIZE: u64 = 64 << 30;
 const PIECE: u32 = 1 << 31;
@@ -10,19 +10,18 @@ const MIB: u32 = 1 << 20;
 
 fn write(nbd: &mut Nbd, places: &[u64]) {
     for (at, len) in places.iter().zip([MIB, 512].into_iter().cycle()) {
-        nbd.write(*at, &vec![7; len as usize]).expect("connected").expect("written");
+        nbd.must_write(*at, &vec![7; len as usize]);
     }
 }
 
 fn has_data(nbd: &mut Nbd, at: u64) -> bool {
-    nbd.read(at, MIB).expect("connected").expect("read").iter().any(|byte| *byte != 0)
+    nbd.must_read(at, MIB).iter().any(|byte| *byte != 0)
 }
 
 /// All of the volume but its first `kept` bytes.
 fn clear(nbd: &mut Nbd, command: u16, kept: u64) {
     for at in (kept..nbd.size).step_by(PIECE as usize) {
-        nbd.send(command, 0, at, (nbd.size - at).min(PIECE.into()) as u32, &[]).expect("connected");
-        assert_eq!(nbd.receive().expect("connected").1, 0);
+        nbd.must_run(command, at, (nbd.size - at).min(PIECE.into()) as u32);
     }
 }
 
@@ -30,7 +29,7 @@ fn clear(nbd: &mut Nbd, command: u16, kept: u64) {
 fn a_discard_of_a_large_volume_finds_what_lies_in_it_in_its_snapshots_and_in_its_base() {
     let cluster = Cluster::up(&[]);
     let address = cluster.volume("v", "1GiB").address;
-    let connect = |name| Nbd::connect(&address, name).expect("served");
+    let connect = |name| Nbd::open(&address, name);
     let old = [0, 8 << 20, 300 << 20, 1023 << 20];
     write(&mut connect("v"), &old);
     cluster.ok(&["snapshot", "create", "v@s"]);

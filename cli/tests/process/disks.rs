@@ -1,9 +1,7 @@
 //! OSDs on block devices and preallocated files, and the names by which their disks are found.
 
-use crate::support::cluster::{Daemons, binary};
-use crate::support::nbd::{CMD_TRIM, Nbd};
-use crate::support::tools::{missing, skipped, wait_until};
-use crate::support::{Cluster, run, run_ok};
+use ashlar_test_kit::nbd::CMD_TRIM;
+use ashlar_test_kit::{Cluster, Daemons, MIB, Nbd, binary, missing, run, run_ok, skipped, wait_for_text, wait_until};
 use rustix::fs::{FlockOperation, flock};
 use std::fs::File;
 use std::os::unix::fs::{FileExt, MetadataExt, symlink};
@@ -11,7 +9,6 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
 
-const MIB: u64 = 1 << 20;
 const PATIENCE: Duration = Duration::from_secs(60);
 
 /// A loop device, detached when dropped.
@@ -53,34 +50,27 @@ fn text(path: &Path) -> &str {
     path.to_str().expect("a plain path")
 }
 
-fn new_cluster() -> Cluster {
-    let cluster = Cluster::nothing();
-    cluster.keep_ports();
-    cluster
-}
-
 /// A volume `v` with 16 MiB of sevens. Returns the gateway's address.
 fn write_volume(cluster: &Cluster) -> String {
     let address = cluster.volume("v", "64MiB").address;
-    let mut nbd = Nbd::connect(&address, "v").expect("served");
-    (0..16).for_each(|mib| nbd.write(mib * MIB, &[7; MIB as usize]).expect("connected").expect("written"));
+    let mut nbd = Nbd::open(&address, "v");
+    (0..16).for_each(|mib| nbd.must_write(mib * MIB, &[7; MIB as usize]));
     address
 }
 
 fn discard_volume(address: &str) {
-    let mut nbd = Nbd::connect(address, "v").expect("served");
-    nbd.send(CMD_TRIM, 0, 0, 16 * MIB as u32, &[]).expect("connected");
-    assert_eq!(nbd.receive().expect("connected").1, 0);
+    let mut nbd = Nbd::open(address, "v");
+    nbd.must_run(CMD_TRIM, 0, 16 * MIB as u32);
 }
 
 fn assert_served(address: &str) {
-    let mut nbd = Nbd::connect(address, "v").expect("served");
+    let mut nbd = Nbd::open(address, "v");
     assert_eq!(nbd.read(15 * MIB, 512).expect("connected"), Ok(vec![7; 512]));
 }
 
 #[test]
 fn a_block_device_gets_discards_and_no_zeroes_and_no_lock_that_udev_waits_for() {
-    let cluster = new_cluster();
+    let cluster = Cluster::with_ports();
     let Some(device) = Loop::over("a_block_device_gets_discards", &sparse(&cluster, "backing")) else { return };
     let raw = File::options().read(true).write(true).open(&device.0).expect("ours");
     for at in [512, 1024 * MIB - 512] {
@@ -117,8 +107,8 @@ fn a_preallocated_file_stays_allocated_while_a_sparse_one_shrinks() {
     cluster.ok(&["pool", "create", "both", "--replicas", "2"]);
     cluster.ok(&["volume", "create", "v", "--size", "64MiB", "--pool", "both"]);
     let address = cluster.attach(&["v"]).address;
-    let mut nbd = Nbd::connect(&address, "v").expect("served");
-    (0..16).for_each(|mib| nbd.write(mib * MIB, &[7; MIB as usize]).expect("connected").expect("written"));
+    let mut nbd = Nbd::open(&address, "v");
+    (0..16).for_each(|mib| nbd.must_write(mib * MIB, &[7; MIB as usize]));
     let full = allocated("osd.2");
     discard_volume(&address);
     wait_until("the sparse file does not shrink", PATIENCE, || {
@@ -129,7 +119,7 @@ fn a_preallocated_file_stays_allocated_while_a_sparse_one_shrinks() {
 
 #[test]
 fn a_disk_keeps_the_name_that_was_typed_and_is_recognised_under_others() {
-    let cluster = new_cluster();
+    let cluster = Cluster::with_ports();
     let [link, moved, last] = ["by-id", "moved", "last"].map(|name| cluster.dir().join(name));
     let first = sparse(&cluster, "first");
     symlink(&first, &link).expect("ours");
@@ -142,7 +132,7 @@ fn a_disk_keeps_the_name_that_was_typed_and_is_recognised_under_others() {
             .map(|osd| osd["disk"].as_str().expect("a path").into())
             .collect::<Vec<PathBuf>>()
     };
-    assert!(cluster.fails(&["up", "--disk", text(&link), "--disk", text(&first)]).contains("given twice"));
+    cluster.refuses(&["up", "--disk", text(&link), "--disk", text(&first)], "given twice");
     assert_eq!(disks(&["--disk", text(&link)]), [link.as_path()]);
     assert_eq!(disks(&["--disk", text(&first), "--wipe"]), [link.as_path()]);
     let address = write_volume(&cluster);
@@ -160,7 +150,7 @@ fn a_disk_keeps_the_name_that_was_typed_and_is_recognised_under_others() {
 #[test]
 fn a_disk_is_found_when_the_kernel_gives_it_another_name() {
     let test = "a_disk_is_found_when_the_kernel_gives_it_another_name";
-    let cluster = new_cluster();
+    let cluster = Cluster::with_ports();
     let (backing, blank) = (sparse(&cluster, "backing"), sparse(&cluster, "blank"));
     let (Some(device), Some(other)) = (Loop::over(test, &backing), Loop::over(test, &blank)) else { return };
     cluster.up_again(&["--disk", &device.0]);
@@ -192,10 +182,7 @@ fn the_units_osd_waits_for_a_late_disk() {
     let mut daemons = Daemons::default();
     let mut command = cluster.command(&["osd", "--config", text(&config), "--wait-for-disk"]);
     daemons.start("osd", command.stderr(File::create(&log).expect("ours")));
-    wait_until("the OSD does not wait", PATIENCE, || {
-        let said = std::fs::read_to_string(&log).expect("ours");
-        if said.contains("waiting for the disk") { Ok(()) } else { Err(said) }
-    });
+    wait_for_text(&log, "waiting for the disk", PATIENCE);
     std::fs::rename(&away, &disk).expect("ours");
     assert_served(&address);
 }
@@ -209,7 +196,7 @@ fn devices_under_and_behind_a_loop_device_and_zoned_ones_are_not_taken() {
         for disk in "$1" "$3"; do if "$ASHLAR" up --disk "$disk" --wipe >&2; then exit 1; fi; done
     "#;
     let test = "devices_under_and_behind_a_loop_device";
-    let cluster = new_cluster();
+    let cluster = Cluster::with_ports();
     let Some(volume) = Loop::over(test, &sparse(&cluster, "volume")) else { return };
     if missing(test, &["unshare"]) || !run(Command::new("unshare").args(["--mount", "true"])).ok {
         return skipped(test, "it needs a mount namespace");

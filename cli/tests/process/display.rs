@@ -1,22 +1,16 @@
 //! What an operator reads about tenants' volumes: names that work in the next command, sentences, and narrow tables.
 
-use crate::admin_api::client::{NONE, Site, column, text};
+use crate::admin_api::client::{NONE, Site, column};
 use crate::backups::make;
-use crate::support::Cluster;
-use crate::support::ports::free_port;
 use crate::support::sites::{SMALL, pair, site};
-use crate::support::tools::{run, run_ok, wait_until};
 use ashlar_display::text::width;
+use ashlar_test_kit::{free_address, run, run_ok, text};
 use regex::Regex;
 use serde_json::json;
 use std::time::Duration;
 
 const LONG: &str = "elasticsearch-data-production-eu-central-hot-tier-replica-0042";
 const ODD: &str = "数据库 \"a\" 'b' $(c),@\n\u{1b}[2J\u{202e}";
-
-fn ok(cluster: &Cluster, line: &str) -> String {
-    cluster.ok(&line.split(' ').collect::<Vec<_>>())
-}
 
 /// Returns the cluster name.
 fn create(site: &Site, name: &str) -> String {
@@ -33,7 +27,7 @@ fn first_words(table: &str) -> Vec<&str> {
 
 #[test]
 fn every_list_fits_120_columns_and_shows_names() {
-    let east = Site::up(&["--mirror-listen", &format!("127.0.0.1:{}", free_port())]);
+    let east = Site::up(&["--mirror-listen", &free_address()]);
     let (cluster, west) = (&east.cluster, site(SMALL));
     pair(cluster, &west);
     let [long, odd, _, _, _, _] = [LONG, ODD, "orders", "old", "secret", "fast"].map(|name| create(&east, name));
@@ -53,14 +47,11 @@ fn every_list_fits_120_columns_and_shows_names() {
         "volume delete admin/secret --secure --no-wait",
         "osd kill 2",
     ] {
-        ok(cluster, line);
+        cluster.ok_line(line);
     }
-    wait_until("health names no volume", Duration::from_secs(60), || {
-        let report = cluster.run(&["health"]).stdout;
-        if report.contains("admin/") { Ok(()) } else { Err(report) }
-    });
+    cluster.wait_for_line(Duration::from_secs(60), &["health"], &["admin/"]);
 
-    let reference = ok(cluster, "generate reference");
+    let reference = cluster.ok_line("generate reference");
     let headings = Regex::new(r"(?m)^\*\*`ashlar ([a-z -]+ list)[ `]").unwrap();
     let lists: Vec<&str> = headings.captures_iter(&reference).map(|found| found.get(1).unwrap().as_str()).collect();
     assert!(lists.len() > 15, "{lists:?}");
@@ -93,11 +84,11 @@ fn every_list_fits_120_columns_and_shows_names() {
     }
     assert!(faults.is_empty(), "{}", faults.join("\n"));
     let rows = east.cli("volume list").as_array().unwrap().len();
-    assert_eq!(ok(cluster, "volume list").lines().count(), 1 + rows, "a pipe gets each row on one line");
-    let backups = ok(cluster, "backup list");
+    assert_eq!(cluster.ok_line("volume list").lines().count(), 1 + rows, "a pipe gets each row on one line");
+    let backups = cluster.ok_line("backup list");
     let row: Vec<_> = backups.lines().nth(1).unwrap().split_whitespace().collect();
     assert_eq!(east.cli(&format!("backup show {:.8}", row[0]))["volume"], long);
-    assert_eq!(ok(cluster, &format!("backup list {}", row[1])), backups);
+    assert_eq!(cluster.ok_line(&format!("backup list {}", row[1])), backups);
 }
 
 #[test]
@@ -106,29 +97,29 @@ fn a_listed_name_selects_its_own_volume_and_never_an_operators() {
     let cluster = &site.cluster;
     let [db, first, second, ..] = ["db", "twin", "twin", LONG, ODD, ""].map(|name| create(&site, name));
     create(&site, &db);
-    assert!(cluster.fails(&["volume", "delete", "db"]).contains("does not exist"));
-    ok(cluster, "volume create db --size 8MiB");
+    cluster.refuses(&["volume", "delete", "db"], "does not exist");
+    cluster.ok_line("volume create db --size 8MiB");
     add(&site, "snapshot", &db, "monday");
     add(&site, "snapshot", &db, "daily");
     add(&site, "snapshot", &first, ODD);
-    ok(cluster, "snapshot create admin/db@daily");
+    cluster.ok_line("snapshot create admin/db@daily");
     for noun in ["volume", "snapshot"] {
-        let table = ok(cluster, &format!("{noun} list"));
+        let table = cluster.ok_line(&format!("{noun} list"));
         let shown = first_words(&table).into_iter().map(|name| cluster.json(&[noun, "show", name])["name"].take());
         assert_eq!(shown.collect::<Vec<_>>(), column(&cluster.json(&[noun, "list"]), "name"), "{table}");
     }
     let refusal = cluster.fails(&["volume", "delete", "admin/twin"]);
     assert!(refusal.contains(&first) && refusal.contains(&second), "{refusal}");
-    assert!(cluster.fails(&["volume", "show", "other/db"]).contains("does not exist"));
-    assert!(cluster.fails(&["snapshot", "delete", &format!("{db}@monday")]).contains("does not exist"));
-    assert!(first_words(&ok(cluster, "volume list --raw")).contains(&db.as_str()));
-    assert!(ok(cluster, "volume show admin/db").contains(&db));
+    cluster.refuses(&["volume", "show", "other/db"], "does not exist");
+    cluster.refuses(&["snapshot", "delete", &format!("{db}@monday")], "does not exist");
+    assert!(first_words(&cluster.ok_line("volume list --raw")).contains(&db.as_str()));
+    assert!(cluster.ok_line("volume show admin/db").contains(&db));
 
     let without_names = cluster.dir().join("credentials/gateway-gateway.1.pem");
     let listed = run_ok(cluster.command(&["snapshot", "list", &db]).env("ASHLAR_CREDENTIALS", without_names));
     assert!(listed.contains(&format!("{db}@snapshot-")), "{listed}");
 
-    ok(cluster, &format!("volume delete {second} --defer 1h"));
+    cluster.ok_line(&format!("volume delete {second} --defer 1h"));
     // The API applies an operator's change before its next answer.
     site.openstack.expect(0, "GET /v3/volumes", &NONE);
     assert_eq!(site.cli("volume show admin/twin")["name"], first);
@@ -141,9 +132,9 @@ fn both_interfaces_search_the_whole_audit_trail_for_the_same_sentences() {
     let (cluster, auditor) = (&site.cluster, site.user("carol", "auditor", None));
     create(&site, "orders");
     cluster.fails(&["volume", "flatten", "admin/orders"]);
-    ok(cluster, "volume delete admin/orders --now");
+    cluster.ok_line("volume delete admin/orders --now");
     site.openstack.expect(0, "GET /v3/volumes", &NONE);
-    assert!(ok(cluster, "audit list --raw --subject carol").contains("Granted role auditor to user carol"));
+    assert!(cluster.ok_line("audit list --raw --subject carol").contains("Granted role auditor to user carol"));
 
     let found = site.cli("audit list --last 1 --subject admin/orders --match created");
     assert!(text(&found[0]["sentence"]).starts_with("Created volume admin/orders~"), "{found}");
@@ -154,8 +145,8 @@ fn both_interfaces_search_the_whole_audit_trail_for_the_same_sentences() {
     for nothing in ["--until 1h", "--since 2999-01-01", "--by nobody", "--subject admin/order"] {
         assert_eq!(site.cli(&format!("audit list {nothing}")), json!([]), "{nothing}");
     }
-    assert!(cluster.fails(&["events", "--since", "soon"]).contains("such as 2h"));
-    assert!(cluster.fails(&["events", "--since", "1h", "--until", "2h"]).contains("range is empty"));
+    cluster.refuses(&["events", "--since", "soon"], "such as 2h");
+    cluster.refuses(&["events", "--since", "1h", "--until", "2h"], "range is empty");
     for bad in ["/events?severity=loud", "/events?by=x", "/audit?severity=info", "/audit?since=2&until=1"] {
         assert_eq!(auditor.send(&format!("GET {bad}"), NONE).status, 400, "{bad}");
     }

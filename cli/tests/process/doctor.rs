@@ -1,7 +1,6 @@
 //! `ashlar doctor` names what is wrong with a host.
 
-use crate::support::cluster::free_port;
-use crate::support::{Cluster, run_ok};
+use ashlar_test_kit::{Cluster, free_address, run_ok};
 use ashlar_trust::{Authority, Credentials, Key, LIFETIME_DEFAULT, unix_now};
 use serde_json::Value;
 use std::fs;
@@ -68,7 +67,7 @@ fn a_host_is_checked_before_and_after_init() {
     let text = run_ok(host.command(&["doctor"]).env("ASHLAR_CLUSTER", default).env("HOME", host.dir()));
     assert!(text.contains("io_uring is available") && text.contains("no cluster"), "{text}");
 
-    let address = format!("127.0.0.1:{}", free_port());
+    let address = free_address();
     host.ok(&["init", "--address", &address, "--name", "h1", "--dir", host.dir().to_str().expect("UTF-8")]);
     // The gateway's default port may belong to another cluster.
     fs::remove_file(host.dir().join("gateway.toml")).expect("written by init");

@@ -5,14 +5,11 @@ mod moves;
 mod services;
 mod traffic;
 
-use crate::migrations::{connect, kill_and_start, while_written};
-use crate::support::Cluster;
-use crate::support::history::History;
-use crate::support::nbd::Nbd;
-use crate::support::tools::{missing, run, run_ok, skipped, wait_until};
-use crate::wipes::{MIB, secret, secrets_on_disks};
+use crate::migrations::{kill_and_start, while_written};
+use crate::wipes::{secret, secrets_on_disks};
 use ashlar_kms::{KeyFile, KeyStores};
 use ashlar_mds::backup::ClusterState;
+use ashlar_test_kit::{Cluster, History, MIB, Nbd, missing, run, run_ok, says, skipped, wait_until};
 use ashlar_types::encryption::wrapping_context;
 use serde_json::Value;
 use std::path::{Path, PathBuf};
@@ -26,38 +23,15 @@ pub fn small_cluster() -> Cluster {
     Cluster::up(&["--osd-size", "256MiB"])
 }
 
-pub fn path(cluster: &Cluster, name: &str) -> String {
-    cluster.dir().join(name).display().to_string()
-}
-
-pub fn open(cluster: &Cluster, name: &str) -> Nbd {
-    Nbd::connect(&cluster.attach(&[name]).address, name).expect("served")
-}
-
-pub fn write(nbd: &mut Nbd, offset: u64, data: &[u8]) {
-    nbd.write(offset, data).expect("connected").expect("written");
-}
-
 pub fn read(nbd: &mut Nbd, offset: u64, len: u64) -> Vec<u8> {
-    nbd.read(offset, len as u32).expect("connected").expect("read")
+    nbd.must_read(offset, len as u32)
 }
 
 /// A detached encrypted volume that begins with a MiB of the marker.
 pub fn with_secrets(cluster: &Cluster, name: &str) {
     cluster.ok(&["volume", "create", name, "--size", "8MiB", "--encrypt"]);
-    write(&mut open(cluster, name), 0, &secret(MIB));
+    cluster.open(name).must_write(0, &secret(MIB));
     cluster.ok(&["volume", "detach", name]);
-}
-
-pub fn contents(cluster: &Cluster, disk: &str) -> Vec<u8> {
-    let output = cluster.command(&["volume", "export", disk, "-"]).output().expect("the binary is built");
-    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
-    output.stdout
-}
-
-#[track_caller]
-pub fn says(text: &str, part: &str) {
-    assert!(text.contains(part), "{part:?} is not in: {text}");
 }
 
 /// Waits until health has the problem, or with `None` no problem of keys, and returns it.
@@ -76,8 +50,8 @@ pub fn wait_for_key_problem(cluster: &Cluster, code: Option<&str>) -> Value {
 }
 
 fn metadata(cluster: &Cluster) -> ClusterState {
-    cluster.ok(&["mds", "backup", &path(cluster, "metadata.bak")]);
-    let bytes = std::fs::read(path(cluster, "metadata.bak")).expect("written");
+    cluster.ok(&["mds", "backup", &cluster.path("metadata.bak")]);
+    let bytes = std::fs::read(cluster.path("metadata.bak")).expect("written");
     ashlar_mds::backup_file::decode(&bytes, None).expect("a backup")
 }
 
@@ -122,9 +96,9 @@ fn snapshots_clones_and_unaligned_writes_work_and_neither_data_nor_keys_are_foun
     let cluster = small_cluster();
     let created = cluster.run(&["volume", "create", "v", "--size", "8MiB", "--encrypt"]);
     says(&created.stderr, "credentials/master-keys");
-    let (mut nbd, mut expected) = (open(&cluster, "v"), vec![0; 8 * MIB as usize]);
+    let (mut nbd, mut expected) = (cluster.open("v"), vec![0; 8 * MIB as usize]);
     let mut put = |nbd: &mut Nbd, offset: usize, len: usize| {
-        write(nbd, offset as u64, &secret(len as u64));
+        nbd.must_write(offset as u64, &secret(len as u64));
         expected[offset..offset + len].copy_from_slice(&secret(len as u64));
         expected.clone()
     };
@@ -132,15 +106,15 @@ fn snapshots_clones_and_unaligned_writes_work_and_neither_data_nor_keys_are_foun
     put(&mut nbd, (2 << 20) + 512, 512);
     let at_snapshot = put(&mut nbd, (4 << 20) - 5001, 12_345);
     cluster.ok(&["snapshot", "create", "v@s"]);
-    write(&mut nbd, 0, &[7; 8192]);
+    nbd.must_write(0, &[7; 8192]);
     assert_eq!(cluster.json(&["volume", "clone", "v@s", "c"])["encrypted"], true);
-    let in_clone = put(&mut open(&cluster, "c"), 4099, 700);
+    let in_clone = put(&mut cluster.open("c"), 4099, 700);
     cluster.ok(&["volume", "flatten", "c"]);
     cluster.ok(&["volume", "detach", "c"]);
-    assert!(contents(&cluster, "v@s") == at_snapshot && contents(&cluster, "c") == in_clone);
+    assert!(cluster.contents("v@s") == at_snapshot && cluster.contents("c") == in_clone);
 
     let found = marker_or_keys(&cluster, 2);
-    cluster.ok(&["support-bundle", &path(&cluster, "bundle.tar.gz")]);
+    cluster.ok(&["support-bundle", &cluster.path("bundle.tar.gz")]);
     run_ok(Command::new("tar").args(["-xzf", "bundle.tar.gz"]).current_dir(cluster.dir()));
     let key_file = cluster.dir().join("credentials/master-keys");
     for path in files_below(cluster.dir()).iter().filter(|path| **path != key_file) {
@@ -161,15 +135,15 @@ fn a_second_implementation_decrypts_a_raw_block_by_the_documented_format() {
     let cluster = small_cluster();
     cluster.ok(&["volume", "create", "v", "--size", "64MiB", "--encrypt"]);
     // The rest of the block is stored as plain zeroes.
-    write(&mut open(&cluster, "v"), 4321 * 4096, &secret(2048));
+    cluster.open("v").must_write(4321 * 4096, &secret(2048));
     let state = metadata(&cluster);
     let (volume, _, wrapped) = state.keys_of_version(1).next().expect("a key");
     let block = run_ok(Command::new(python).args(["-c", include_str!("encryption/decrypt.py")]).args([
-        path(&cluster, "credentials/master-keys"),
+        cluster.path("credentials/master-keys"),
         state.cluster().to_string(),
         volume.0.to_string(),
         hex(&wrapped.bytes),
-        path(&cluster, "osd.1/disk"),
+        cluster.path("osd.1/disk"),
         "4321".to_owned(),
         "a secret".to_owned(),
     ]));
@@ -180,13 +154,13 @@ fn a_second_implementation_decrypts_a_raw_block_by_the_documented_format() {
 fn a_volume_in_use_is_encrypted_and_rekeyed_with_its_snapshots_while_daemons_are_killed() {
     let cluster = small_cluster();
     let export = cluster.volume("disk", "16MiB");
-    let (mut nbd, mut history) = (connect(&export), History::default());
-    (4..8).for_each(|mib| write(&mut nbd, mib * MIB, &secret(MIB)));
+    let (mut nbd, mut history) = (export.connect(), History::default());
+    (4..8).for_each(|mib| nbd.must_write(mib * MIB, &secret(MIB)));
     cluster.ok(&["snapshot", "create", "disk@s"]);
-    write(&mut nbd, 8 * MIB, &secret(MIB));
-    let snapshot = contents(&cluster, "disk@s");
+    nbd.must_write(8 * MIB, &secret(MIB));
+    let snapshot = cluster.contents("disk@s");
     assert!(secrets_on_disks(&cluster) > 0);
-    says(&cluster.fails(&["volume", "rekey", "disk"]), "ashlar volume encrypt disk");
+    cluster.refuses(&["volume", "rekey", "disk"], "ashlar volume encrypt disk");
 
     while_written(&mut history, &mut nbd, || {
         cluster.ok(&["volume", "encrypt", "disk", "--rate", "1MiB", "--no-wait"]);
@@ -195,10 +169,8 @@ fn a_volume_in_use_is_encrypted_and_rekeyed_with_its_snapshots_while_daemons_are
         cluster.wait_in_sync(PATIENCE);
         cluster.ok(&["job", "rate", "job.1", "none"]);
         cluster.ok(&["job", "resume", "job.1"]);
-        wait_until("the plaintext is not wiped", PATIENCE, || match cluster.json(&["wipe", "list"]) {
-            wipes if wipes[0]["state"] == "done" => Ok(()),
-            wipes => Err(wipes.to_string()),
-        });
+        cluster
+            .wait_for("the plaintext is not wiped", PATIENCE, &["wipe", "list"], |wipes| wipes[0]["state"] == "done");
     });
     assert_eq!(
         (secrets_on_disks(&cluster), &cluster.json(&["volume", "show", "disk"])["encrypted"]),
@@ -207,11 +179,11 @@ fn a_volume_in_use_is_encrypted_and_rekeyed_with_its_snapshots_while_daemons_are
     says(&cluster.ok(&["volume", "encrypt", "disk"]), "already encrypted");
 
     kill_and_start(&cluster, &["gateway"]);
-    let mut nbd = connect(&export);
+    let mut nbd = export.connect();
     while_written(&mut history, &mut nbd, || {
         says(&cluster.ok(&["volume", "rekey", "disk"]), "has a new key; its old data is wiped");
     });
-    assert!(contents(&cluster, "disk@s") == snapshot && read(&mut nbd, 8 * MIB, MIB) == secret(MIB));
+    assert!(cluster.contents("disk@s") == snapshot && read(&mut nbd, 8 * MIB, MIB) == secret(MIB));
     let erasure = &cluster.json(&["key", "erasures"])[0];
     assert_eq!((&erasure["deleted"], &erasure["state"]), (&false.into(), &"pending".into()));
 }
@@ -221,11 +193,11 @@ fn a_pool_encrypts_whatever_is_created_cloned_imported_or_moved_there() {
     let cluster = small_cluster();
     says(&cluster.run(&["pool", "create", "safe", "--ec", "2+1", "--encrypt"]).stderr, "ashlar key check");
     let image = [secret(MIB), vec![0; MIB as usize]].concat();
-    std::fs::write(path(&cluster, "image"), &image).expect("ours");
-    cluster.ok(&["volume", "import", &path(&cluster, "image"), "imported", "--pool", "safe"]);
+    std::fs::write(cluster.path("image"), &image).expect("ours");
+    cluster.ok(&["volume", "import", &cluster.path("image"), "imported", "--pool", "safe"]);
     cluster.ok(&["volume", "create", "eager", "--size", "2MiB", "--pool", "safe", "--provision", "eager"]);
     assert_eq!(secrets_on_disks(&cluster), 0);
-    cluster.ok(&["volume", "import", &path(&cluster, "image"), "plain"]);
+    cluster.ok(&["volume", "import", &cluster.path("image"), "plain"]);
     cluster.ok(&["snapshot", "create", "plain@s"]);
     cluster.ok(&["volume", "clone", "plain@s", "clone", "--pool", "safe"]);
     says(&cluster.run(&["volume", "encrypt", "clone"]).stderr, "ashlar volume flatten clone");
@@ -234,10 +206,7 @@ fn a_pool_encrypts_whatever_is_created_cloned_imported_or_moved_there() {
     cluster.ok(&["volume", "migrate", "imported", "--pool", "default"]);
     for name in ["imported", "eager", "clone", "plain"] {
         assert_eq!(cluster.json(&["volume", "show", name])["encrypted"], true, "{name}");
-        assert!(
-            contents(&cluster, name) == if name == "eager" { vec![0; image.len()] } else { image.clone() },
-            "{name}"
-        );
+        assert!(cluster.contents(name) == if name == "eager" { vec![0; image.len()] } else { image.clone() }, "{name}");
     }
     cluster.ok(&["pool", "set", "safe", "--encrypt", "off"]);
     assert_eq!(

@@ -1,11 +1,10 @@
 //! What only erasure-coded pools do. What they do like any pool, the other tests show with `$ASHLAR_TEST_EC`.
 
-use crate::support::Cluster;
 use crate::support::advice;
-use crate::support::history::{BLOCK, content};
-use crate::support::nbd::{CMD_WRITE_ZEROES, Nbd};
-use crate::support::tools::wait_until;
 use ashlar_osd_core::erasure::Codec;
+use ashlar_test_kit::history::{BLOCK, content};
+use ashlar_test_kit::nbd::{CMD_WRITE_ZEROES, ENOSPC};
+use ashlar_test_kit::{Cluster, MIB, Nbd, wait_until};
 use ashlar_types::erasure::Code;
 use serde_json::Value;
 use std::os::unix::fs::FileExt;
@@ -13,8 +12,6 @@ use std::time::Duration;
 
 const PATIENCE: Duration = Duration::from_secs(90);
 const EIO: u32 = 5;
-const ENOSPC: u32 = 28;
-const MIB: u64 = 1 << 20;
 const BLOCKS_PER_MIB: u64 = MIB / BLOCK as u64;
 
 fn blocks(range: std::ops::Range<u64>, number: u64) -> Vec<u8> {
@@ -47,62 +44,55 @@ pub fn assert_mixed(nbd: &mut Nbd, mib: u64, number: u64) {
     }
 }
 
-impl Cluster {
-    /// Until all disks together hold just so many bytes of data.
-    fn wait_for_data(&self, bytes: u64) {
-        wait_until("the disks hold more or less", PATIENCE, || {
-            let status = self.status();
-            let osds = status["osds"].as_array().expect("a list").iter();
-            let data: u64 = osds.filter_map(|osd| osd["space"]["data"].as_u64()).sum();
-            if data == bytes && status["overlay"]["bytes"] == 0 { Ok(()) } else { Err(status.to_string()) }
-        });
-    }
+/// Until all disks together hold just so many bytes of data.
+fn wait_for_data(cluster: &Cluster, bytes: u64) {
+    wait_until("the disks hold more or less", PATIENCE, || {
+        let status = cluster.status();
+        let osds = status["osds"].as_array().expect("a list").iter();
+        let data: u64 = osds.filter_map(|osd| osd["space"]["data"].as_u64()).sum();
+        if data == bytes && status["overlay"]["bytes"] == 0 { Ok(()) } else { Err(status.to_string()) }
+    });
+}
 
-    /// Damages these shards, on whichever disks they are; says of which OSD each.
-    fn rot_all(&self, osds: u32, shards: &[Vec<u8>]) -> Vec<u32> {
-        let (mut piece, mut found) = (vec![0; MIB as usize], vec![None; shards.len()]);
-        for osd in 1..=osds {
-            let path = self.dir().join(format!("osd.{osd}/disk"));
-            let disk = std::fs::File::options().read(true).write(true).open(path).expect("ours");
-            let mut at = 0;
-            while let Ok(next) = rustix::fs::seek(&disk, rustix::fs::SeekFrom::Data(at)) {
-                let len = disk.read_at(&mut piece, next).expect("within the disk");
-                for (nth, block) in piece[..len].chunks(BLOCK).enumerate() {
-                    if let Some(shard) = shards.iter().position(|shard| shard == block) {
-                        disk.write_all_at(b"rotten", next + (nth * BLOCK) as u64 + 99).expect("within the disk");
-                        found[shard] = Some(osd);
-                    }
+/// Damages these shards, on whichever disks they are; says of which OSD each.
+fn rot_all(cluster: &Cluster, osds: u32, shards: &[Vec<u8>]) -> Vec<u32> {
+    let (mut piece, mut found) = (vec![0; MIB as usize], vec![None; shards.len()]);
+    for osd in 1..=osds {
+        let path = cluster.dir().join(format!("osd.{osd}/disk"));
+        let disk = std::fs::File::options().read(true).write(true).open(path).expect("ours");
+        let mut at = 0;
+        while let Ok(next) = rustix::fs::seek(&disk, rustix::fs::SeekFrom::Data(at)) {
+            let len = disk.read_at(&mut piece, next).expect("within the disk");
+            for (nth, block) in piece[..len].chunks(BLOCK).enumerate() {
+                if let Some(shard) = shards.iter().position(|shard| shard == block) {
+                    disk.write_all_at(b"rotten", next + (nth * BLOCK) as u64 + 99).expect("within the disk");
+                    found[shard] = Some(osd);
                 }
-                at = next + len as u64;
             }
-            disk.sync_all().expect("written");
+            at = next + len as u64;
         }
-        found.into_iter().map(|osd| osd.expect("a disk has the shard")).collect()
+        disk.sync_all().expect("written");
     }
+    found.into_iter().map(|osd| osd.expect("a disk has the shard")).collect()
+}
 
-    fn recoded_rows(&self) -> u64 {
-        let status = self.status();
-        status["osds"].as_array().expect("a list").iter().filter_map(|osd| osd["space"]["recoded_rows"].as_u64()).sum()
-    }
+fn recoded_rows(cluster: &Cluster) -> u64 {
+    let status = cluster.status();
+    status["osds"].as_array().expect("a list").iter().filter_map(|osd| osd["space"]["recoded_rows"].as_u64()).sum()
+}
 
-    fn wait_until_merged(&self, volume: &str) {
-        wait_until("the layers are not merged", PATIENCE, || {
-            let shown = self.json(&["volume", "show", volume]);
-            if ["layers", "merges"].map(|list| shown[list].as_array().map_or(0, Vec::len)) == [1, 0] {
-                Ok(())
-            } else {
-                Err(shown.to_string())
-            }
-        });
-    }
+fn wait_until_merged(cluster: &Cluster, volume: &str) {
+    cluster.wait_for("the layers are not merged", PATIENCE, &["volume", "show", volume], |shown| {
+        ["layers", "merges"].map(|list| shown[list].as_array().map_or(0, Vec::len)) == [1, 0]
+    });
 }
 
 #[test]
 fn cold_data_takes_half_as_much_again_and_survives_the_loss_of_any_m_osds() {
     let cluster = Cluster::up(&["--ec", "4+2", "--osd-size", "512MiB"]);
-    let mut nbd = Nbd::connect(&cluster.volume("v", "64MiB").address, "v").expect("served");
+    let mut nbd = cluster.volume("v", "64MiB").connect();
     write_mixed(&mut nbd, 8, 1);
-    cluster.wait_for_data(12 * MIB);
+    wait_for_data(&cluster, 12 * MIB);
     for (lost, number) in [(["1", "2"], 3), (["3", "6"], 5)] {
         lost.iter().for_each(|osd| drop(cluster.ok(&["osd", "kill", osd])));
         assert_mixed(&mut nbd, 8, number - 2);
@@ -120,7 +110,7 @@ fn cold_data_takes_half_as_much_again_and_survives_the_loss_of_any_m_osds() {
 /// Each row has another choice of shards damaged: any `m` of them, or any `m + 1`.
 fn rot_any(code: &str) {
     let cluster = Cluster::up(&["--ec", code, "--osd-size", "128MiB"]);
-    let mut nbd = Nbd::connect(&cluster.volume("v", "64MiB").address, "v").expect("served");
+    let mut nbd = cluster.volume("v", "64MiB").connect();
     let code: Code = code.parse().expect("a code");
     let (k, m) = (u64::from(code.data()), u32::from(code.parity()));
     let choices = |count| (0..1u32 << code.shards()).filter(move |bits| bits.count_ones() == count);
@@ -135,7 +125,7 @@ fn rot_any(code: &str) {
             let stripe = stripe(code, (row * k..(row + 1) * k).map(data).collect());
             shards.extend((0..).zip(stripe).filter(|(position, _)| bits >> position & 1 == 1).map(|(_, shard)| shard));
         }
-        cluster.rot_all(code.shards().into(), &shards).len()
+        rot_all(&cluster, code.shards().into(), &shards).len()
     };
     // A scrub waits only so long for repairs. Gives how many all of them have seen.
     let scrub_until_whole = || {
@@ -192,10 +182,10 @@ fn any_two_rotten_shards_of_4_plus_2_are_repaired_and_three_cost_just_the_blocks
 #[test]
 fn rows_are_destaged_beside_one_that_cannot_be_decoded_and_that_one_when_it_is_written() {
     let cluster = Cluster::up(&["--ec", "2+1", "--osd-size", "128MiB"]);
-    let mut nbd = Nbd::connect(&cluster.volume("v", "64MiB").address, "v").expect("served");
+    let mut nbd = cluster.volume("v", "64MiB").connect();
     let data = |block: u64| content(block, 1 << block);
     assert_eq!(nbd.write(0, &(0..8).flat_map(data).collect::<Vec<u8>>()).expect("connected"), Ok(()));
-    cluster.rot_all(3, &[data(4), data(5)]);
+    rot_all(&cluster, 3, &[data(4), data(5)]);
     (0..8).step_by(2).for_each(|block| assert_eq!(write(&mut nbd, block..block + 1, 3), Ok(())));
     wait_until("not just one block stays in the overlay", PATIENCE, || {
         let overlay = &cluster.status()["overlay"];
@@ -206,17 +196,17 @@ fn rows_are_destaged_beside_one_that_cannot_be_decoded_and_that_one_when_it_is_w
         assert!(read(&mut nbd, block) == if block == 5 { Err(EIO) } else { Ok(expected(block)) }, "block {block}");
     }
     assert_eq!(write(&mut nbd, 5..6, 3), Ok(()));
-    cluster.wait_for_data(12 * BLOCK as u64);
+    wait_for_data(&cluster, 12 * BLOCK as u64);
     (0..8).for_each(|block| assert!(read(&mut nbd, block) == Ok(expected(block)), "block {block}"));
 }
 
 #[test]
 fn a_lost_disk_is_made_anew_although_a_row_cannot_be_decoded() {
     let cluster = Cluster::up(&["--osds", "4", "--ec", "2+1", "--osd-size", "512MiB"]);
-    let mut nbd = Nbd::connect(&cluster.volume("v", "64MiB").address, "v").expect("served");
+    let mut nbd = cluster.volume("v", "64MiB").connect();
     let data = |block: u64| content(block, 1 << block);
     assert_eq!(nbd.write(0, &(0..8).flat_map(data).collect::<Vec<u8>>()).expect("connected"), Ok(()));
-    let [lost, other] = [4, 5].map(|block| cluster.rot_all(4, &[data(block)])[0].to_string());
+    let [lost, other] = [4, 5].map(|block| rot_all(&cluster, 4, &[data(block)])[0].to_string());
     cluster.ok(&["osd", "kill", &lost]);
     cluster.ok(&["osd", "out", &lost]);
     wait_until("the damage is not told", PATIENCE, || {
@@ -233,7 +223,7 @@ fn a_lost_disk_is_made_anew_although_a_row_cannot_be_decoded() {
 #[test]
 fn an_outdated_member_saves_all_but_what_it_missed_when_a_second_disk_is_lost() {
     let cluster = Cluster::up(&["--osds", "3", "--ec", "2+1", "--osd-size", "512MiB"]);
-    let mut nbd = Nbd::connect(&cluster.volume("v", "64MiB").address, "v").expect("served");
+    let mut nbd = cluster.volume("v", "64MiB").connect();
     (0..16).for_each(|mib| assert_eq!(write(&mut nbd, mib * BLOCKS_PER_MIB..(mib + 1) * BLOCKS_PER_MIB, 1), Ok(())));
     // A member keeps what its log has as committed: a scrub tells it, and the next write takes that to its disk.
     cluster.ok(&["scrub", "--wait"]);
@@ -276,8 +266,8 @@ fn an_outdated_member_saves_all_but_what_it_missed_when_a_second_disk_is_lost() 
 
 fn fill_and_delete(code: &str) {
     let cluster = Cluster::up(&["--ec", code, "--osd-size", "128MiB"]);
-    let mut nbd = Nbd::connect(&cluster.volume("v", "1GiB").address, "v").expect("served");
-    let mut other = Nbd::connect(&cluster.volume("other", "64MiB").address, "other").expect("served");
+    let mut nbd = cluster.volume("v", "1GiB").connect();
+    let mut other = cluster.volume("other", "64MiB").connect();
     write_mixed(&mut other, 8, 1);
     cluster.ok(&["snapshot", "create", "other@s"]);
     (0..64).step_by(5).for_each(|block| assert_eq!(write(&mut other, block..block + 1, 7), Ok(())));
@@ -294,10 +284,9 @@ fn fill_and_delete(code: &str) {
 
     // Its rows that both layers share need room to be encoded anew.
     cluster.ok(&["snapshot", "delete", "other@s"]);
-    cluster.wait_until_merged("other");
+    wait_until_merged(&cluster, "other");
     assert!(read(&mut other, 5) == Ok(content(5, 7)) && read(&mut other, 6) == Ok(content(6, 1)));
-    nbd.send(CMD_WRITE_ZEROES, 0, 0, 32 * MIB as u32, &[]).expect("connected");
-    assert_eq!(nbd.receive().expect("connected").1, 0);
+    nbd.must_run(CMD_WRITE_ZEROES, 0, 32 * MIB as u32);
     wait_until("no space has come back", PATIENCE, || {
         write(&mut nbd, full_at..full_at + 8 * BLOCKS_PER_MIB, 1).map_err(|error| error.to_string())
     });
@@ -308,7 +297,7 @@ fn fill_and_delete(code: &str) {
     drop(nbd);
     cluster.ok(&["volume", "detach", "v"]);
     cluster.ok(&["volume", "delete", "v", "--now"]);
-    cluster.wait_for_data(12 * MIB);
+    wait_for_data(&cluster, 12 * MIB);
 }
 
 #[test]
@@ -324,17 +313,17 @@ fn a_full_pool_of_4_plus_2_refuses_writes_and_deletes_work() {
 #[test]
 fn a_merge_encodes_anew_only_the_rows_that_both_layers_share() {
     let cluster = Cluster::up(&["--ec", "2+1", "--osd-size", "128MiB"]);
-    let mut nbd = Nbd::connect(&cluster.volume("v", "64MiB").address, "v").expect("served");
+    let mut nbd = cluster.volume("v", "64MiB").connect();
     assert_eq!(write(&mut nbd, 0..BLOCKS_PER_MIB, 1), Ok(()));
     cluster.ok(&["snapshot", "create", "v@s"]);
     // Ten rows whole, and a half of three others.
     [0..20, 31..32, 40..41, 77..78].into_iter().for_each(|range| assert_eq!(write(&mut nbd, range, 2), Ok(())));
     cluster.ok(&["snapshot", "delete", "v@s"]);
-    cluster.wait_until_merged("v");
+    wait_until_merged(&cluster, "v");
     // Heartbeats from before the snapshot have the same sum of data.
-    wait_until("no row is told", PATIENCE, || if cluster.recoded_rows() > 0 { Ok(()) } else { Err(String::new()) });
-    cluster.wait_for_data(3 * MIB / 2);
-    assert_eq!(cluster.recoded_rows(), 3);
+    wait_until("no row is told", PATIENCE, || if recoded_rows(&cluster) > 0 { Ok(()) } else { Err(String::new()) });
+    wait_for_data(&cluster, 3 * MIB / 2);
+    assert_eq!(recoded_rows(&cluster), 3);
     assert!(cluster.ok(&["status"]).contains("overlay  0B of at most 4MiB is not erasure-coded yet\n"));
 }
 
@@ -342,10 +331,10 @@ fn a_merge_encodes_anew_only_the_rows_that_both_layers_share() {
 fn a_volume_gets_another_code_by_migrating() {
     let cluster = Cluster::up(&["--osds", "4", "--ec", "2+1", "--osd-size", "256MiB"]);
     cluster.ok(&["pool", "create", "wide", "--ec", "3+1"]);
-    let mut nbd = Nbd::connect(&cluster.volume("v", "64MiB").address, "v").expect("served");
+    let mut nbd = cluster.volume("v", "64MiB").connect();
     write_mixed(&mut nbd, 3, 1);
     cluster.ok(&["volume", "migrate", "v", "--pool", "wide"]);
-    cluster.wait_for_data(4 * MIB);
+    wait_for_data(&cluster, 4 * MIB);
     cluster.ok(&["osd", "kill", "2"]);
     assert_mixed(&mut nbd, 3, 1);
 }
@@ -359,9 +348,9 @@ fn codes_that_do_not_fit_are_refused_with_the_way_out() {
     assert!(create("--ec 2+1 --failure-domain host").contains("needs 3 hosts"));
     assert!(create("--ec 4+2 --degraded-ok").contains("4 to work at all"));
     for change in [["--ec", "4+2"], ["--replicas", "4"]] {
-        assert!(cluster.fails(&[&["pool", "set", "default"], &change[..]].concat()).contains("ashlar volume migrate"));
+        cluster.refuses(&[&["pool", "set", "default"], &change[..]].concat(), "ashlar volume migrate");
     }
-    assert!(cluster.fails(&["pool", "set", "default", "--min-size", "1"]).contains("must be 2 to 3"));
+    cluster.refuses(&["pool", "set", "default", "--min-size", "1"], "must be 2 to 3");
     assert!(create("--ec 2+1 --min-size 4").contains("must be 2 to 3"));
 }
 
@@ -370,10 +359,10 @@ fn a_pool_that_begins_with_too_few_osds_gets_its_other_shards_when_there_are_mor
     let cluster = Cluster::up(&["--osds", "3", "--ec", "2+1", "--osd-size", "512MiB"]);
     assert!(cluster.ok(&["pool", "create", "p", "--ec", "2+2", "--degraded-ok"]).contains("starts degraded"));
     cluster.ok(&["volume", "create", "v", "--size", "64MiB", "--pool", "p"]);
-    let mut nbd = Nbd::connect(&cluster.attach(&["v"]).address, "v").expect("served");
+    let mut nbd = cluster.open("v");
     write_mixed(&mut nbd, 4, 1);
     cluster.up_again(&["--osds", "4", "--osd-size", "512MiB"]);
-    cluster.wait_for_data(8 * MIB);
+    wait_for_data(&cluster, 8 * MIB);
     cluster.wait_in_sync(PATIENCE);
     ["1", "2"].iter().for_each(|osd| drop(cluster.ok(&["osd", "kill", osd])));
     assert_mixed(&mut nbd, 4, 1);

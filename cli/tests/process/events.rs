@@ -1,19 +1,17 @@
 //! `ashlar events` against real daemons.
 
-use crate::support::Cluster;
-use crate::support::cluster::kill;
-use crate::support::tools::wait_until;
+use ashlar_test_kit::process::Process;
+use ashlar_test_kit::{Cluster, kill, wait_until};
 use serde_json::Value;
 use std::fs::File;
 use std::path::PathBuf;
-use std::process::Child;
 use std::time::Duration;
 
 const TIMEOUT: Duration = Duration::from_secs(90);
 
 /// A running `events --follow --json`.
 struct Follower {
-    child: Child,
+    _process: Process,
     output: PathBuf,
 }
 
@@ -21,7 +19,8 @@ impl Follower {
     fn start(cluster: &Cluster) -> Follower {
         let output = cluster.dir().join("followed.jsonl");
         let file = File::create(&output).unwrap();
-        Follower { child: cluster.command(&["events", "--follow", "--json"]).stdout(file).spawn().unwrap(), output }
+        let child = cluster.command(&["events", "--follow", "--json"]).stdout(file).spawn().unwrap();
+        Follower { _process: Process(child), output }
     }
 
     fn events(&self) -> Vec<Value> {
@@ -35,13 +34,6 @@ impl Follower {
             let events = self.events();
             if events.iter().any(|event| event["kind"] == kind) { Ok(()) } else { Err(Value::from(events).to_string()) }
         });
-    }
-}
-
-impl Drop for Follower {
-    fn drop(&mut self) {
-        let _ = self.child.kill();
-        let _ = self.child.wait();
     }
 }
 
@@ -71,7 +63,7 @@ fn failures_and_clean_stops_are_followed_without_gaps_across_a_restart() {
 #[test]
 fn a_restore_keeps_the_events_of_the_backup_and_a_follower_continues() {
     let cluster = Cluster::up(&["--osds", "1"]);
-    let (follower, backup) = (Follower::start(&cluster), cluster.dir().join("backup").display().to_string());
+    let (follower, backup) = (Follower::start(&cluster), cluster.path("backup"));
     follower.wait_for("pool_ok");
     let saved = follower.events();
     cluster.ok(&["mds", "backup", &backup]);

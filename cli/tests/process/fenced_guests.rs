@@ -2,11 +2,8 @@
 
 use crate::nbd_beside_iscsi::listed;
 use crate::nbd_restart::stop_gateway;
-use crate::support::Cluster;
-use crate::support::cluster::signal;
-use crate::support::nbd::Nbd;
-use crate::support::tools::{missing, run, skipped, wait_until};
 use ashlar_guest::{Guest, Request};
+use ashlar_test_kit::{Cluster, Nbd, missing, run, signal, skipped, wait_until};
 use rustix::process::Signal;
 use std::io::Write;
 use std::os::unix::process::CommandExt;
@@ -43,7 +40,7 @@ fn a_fenced_guest_stays_fenced_across_crashes_and_restarts_and_a_new_process_use
     cluster.ok(&["snapshot", "create", "v@empty"]);
     let (address, qualified) = attach_for_libvirt(&cluster);
     let names = ["v", qualified.as_str()];
-    let connect = || names.map(|name| Nbd::connect(&address, name).expect("served"));
+    let connect = || names.map(|name| Nbd::open(&address, name));
     let crash = || {
         stop_gateway(&cluster, Signal::KILL);
         cluster.up_again(&[]);
@@ -63,7 +60,7 @@ fn a_fenced_guest_stays_fenced_across_crashes_and_restarts_and_a_new_process_use
     crash();
     assert_only_new_guests_write();
 
-    let config = cluster.dir().join("gateway/config.toml").display().to_string();
+    let config = cluster.path("gateway/config.toml");
     assert_eq!(cluster.json(&["gateway", "readmit", "v", "--config", &config])["guests"], 2);
     let _readmitted = connect();
     cluster.ok(&["snapshot", "revert", "v@empty", "--force"]);
@@ -74,7 +71,7 @@ fn a_fenced_guest_stays_fenced_across_crashes_and_restarts_and_a_new_process_use
     // The same process is given the volume again, as by `virsh attach-device`.
     cluster.ok(&["volume", "detach", "v"]);
     let (_, current) = attach_for_libvirt(&cluster);
-    Nbd::connect(&address, &current).expect("served").disconnect();
+    Nbd::open(&address, &current).disconnect();
 
     cluster.ok(&["volume", "detach", "v"]);
     cluster.ok(&["volume", "rename", "v", "old"]);
@@ -101,7 +98,7 @@ fn a_fenced_vhost_user_guest_stays_fenced_until_it_is_readmitted_and_is_not_offe
         let refusal = guest.connect(&socket).expect_err("it is fenced").to_string();
         cluster.logs().contains("is fenced, because").then_some(()).ok_or(refusal)
     });
-    let config = cluster.dir().join("gateway/config.toml").display().to_string();
+    let config = cluster.path("gateway/config.toml");
     cluster.ok(&["gateway", "readmit", "v", "--config", &config]);
     guest.connect(&socket).expect("readmitted");
     assert_eq!(guest.run(&Request::write(0, &[1; 512])).status, 0);
@@ -110,7 +107,7 @@ fn a_fenced_vhost_user_guest_stays_fenced_until_it_is_readmitted_and_is_not_offe
 #[test]
 fn a_detach_names_the_clients_that_it_cuts_off() {
     let cluster = Cluster::up(&["--osds", "1"]);
-    let _guest = Nbd::connect(&cluster.volume("used", "8MiB").address, "used").expect("served");
+    let _guest = cluster.volume("used", "8MiB").connect();
     cluster.volume("idle", "8MiB");
     for (name, is_used) in [("used", true), ("idle", false)] {
         let ran = cluster.run(&["volume", "detach", name]);

@@ -4,18 +4,14 @@ mod figures;
 
 use crate::placement::of_hosts;
 use crate::setup::Host;
-use crate::support::Cluster;
 use crate::support::advice;
-use crate::support::history::History;
-use crate::support::nbd::Nbd;
-use crate::support::tools::{Stop, wait_until};
-use crate::wipes::{MIB, secret, secrets_in};
+use crate::wipes::{secret, secrets_in};
+use ashlar_test_kit::{Cluster, History, MIB, kill, wait_until};
 use ashlar_types::Crc;
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
 use std::fs::{self, File};
 use std::os::unix::fs::{FileExt, MetadataExt};
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 const TIMEOUT: Duration = Duration::from_secs(120);
@@ -27,12 +23,6 @@ fn local() -> Host {
     host
 }
 
-fn installed() -> Host {
-    let host = Host::new();
-    host.ok(&format!("init --name h1 {} --start", host.site()));
-    host
-}
-
 fn blank(host: &Host, name: &str, mib: u64) -> File {
     let file = File::create(host.path(name)).expect("created");
     file.set_len(mib * MIB).expect("sparse");
@@ -40,47 +30,36 @@ fn blank(host: &Host, name: &str, mib: u64) -> File {
 }
 
 fn wait_for(host: &Host, field: &str, expected: Value) {
-    wait_until(field, TIMEOUT, || {
-        let osds = host.json("osd list");
+    host.cli.wait_for(field, TIMEOUT, &["osd", "list"], |osds| {
         let each = osds.as_array().expect("a list").iter();
         let found: Value = each.map(|osd| osd.pointer(field).cloned().unwrap_or_default()).collect();
-        if found == expected { Ok(()) } else { Err(osds.to_string()) }
+        found == expected
     });
 }
 
 /// Runs each step while a writer is busy with the new volume `v`. Returns a check of all that it wrote.
 fn under_load(cluster: &Cluster, steps: &[&dyn Fn()]) -> impl FnMut() + use<> {
-    let address = cluster.volume("v", "16MiB").address;
-    let connect = move || Nbd::connect(&address, "v").expect("served");
-    let (mut history, stop, written) = (History::default(), AtomicBool::new(false), AtomicU64::new(0));
-    let progress = || {
-        let goal = written.load(Ordering::Relaxed) + 300;
-        wait_until("no writes", TIMEOUT, || {
-            (written.load(Ordering::Relaxed) >= goal).then_some(()).ok_or("too few".into())
-        });
-    };
-    std::thread::scope(|scope| {
-        let _stop = Stop(&stop);
-        scope.spawn(|| history.write_until(&mut connect(), 0, 4096, &stop, &written).expect("no I/O error"));
-        progress();
+    let (volume, mut history) = (cluster.volume("v", "16MiB"), History::default());
+    history.write_during(&mut volume.connect(), 4096, TIMEOUT, |more| {
+        more("no writes before the first step", 300);
         for step in steps {
             step();
-            progress();
+            more("no writes after a step", 300);
         }
     });
-    move || history.check(&mut connect()).expect("nothing is lost")
+    move || history.check(&mut volume.connect()).expect("nothing is lost")
 }
 
 #[test]
 fn the_osds_of_a_lost_ssd_are_rebuilt_under_a_writer() {
-    let host = installed();
+    let host = Host::installed();
     let create = "osd create --disk a --disk b --size 256MiB --cache ssd --cache-size 32MiB --start";
     host.ok(create);
     host.ok("osd create --disk c --disk d --size 256MiB --start");
     host.ok("pool create default --replicas 3");
     wait_for(&host, "/cache/size_bytes", json!([32 * MIB, 32 * MIB, null, null]));
     let lose = || {
-        ["osd-1", "osd-2"].into_iter().for_each(|osd| crate::support::cluster::kill(host.cli.pid(osd).expect(osd)));
+        ["osd-1", "osd-2"].into_iter().for_each(|osd| kill(host.cli.pid(osd).expect(osd)));
         fs::remove_file(host.path("ssd")).expect("removed");
         wait_for(&host, "/up", json!([false, false, true, true]));
         advice::problem(&host.cli, "DRIVE_DOWN", "osd.1,osd.2");
@@ -128,7 +107,7 @@ fn a_cache_is_added_replaced_and_drained_without_a_peer_to_rebuild_from() {
 #[test]
 fn the_host_is_in_maintenance_while_a_cache_is_drained() {
     let cluster = of_hosts(3, "600");
-    let json = |line: &str| cluster.json(&line.split(' ').collect::<Vec<_>>());
+    let json = |line: &str| cluster.json_line(line);
     let add_and_drain = || {
         json(&format!("osd cache add 2 --cache {}/ssd --cache-size 256MiB", cluster.dir().display()));
         cluster.wait_in_sync(TIMEOUT);
@@ -215,9 +194,9 @@ fn secure_deletion_covers_the_cache() {
     let host = local();
     host.ok("up --osds 1 --osd-size 256MiB --cache ssd --cache-size 32MiB");
     assert!(host.path("ssd").metadata().expect("created").blocks() * 512 >= 32 * MIB, "it is preallocated");
-    let mut nbd = Nbd::connect(&host.cli.volume("v", "16MiB").address, "v").expect("served");
+    let mut nbd = host.cli.volume("v", "16MiB").connect();
     let offsets = || (0..100).map(|block| block * 65536);
-    offsets().for_each(|at| nbd.write(at, &secret(4096)).expect("connected").expect("written"));
+    offsets().for_each(|at| nbd.must_write(at, &secret(4096)));
     wait_for(&host, "/cache/dirty_bytes", json!([0]));
     for at in (0..3).flat_map(|_| offsets()) {
         assert_eq!(nbd.read(at, 4096).expect("connected"), Ok(secret(4096)));
@@ -253,7 +232,7 @@ fn two_replicas_never_share_a_split_drive() {
 
 #[test]
 fn an_ssd_is_checked_first_takes_more_disks_later_and_reuses_removed_parts() {
-    let host = installed();
+    let host = Host::installed();
     let create = |rest: &str| format!("osd create --size 128MiB {rest}");
     blank(&host, "ssd", 49);
     blank(&host, "used", 49).write_all_at(b"XFSB", 0).expect("written");
@@ -292,7 +271,7 @@ fn an_ssd_is_checked_first_takes_more_disks_later_and_reuses_removed_parts() {
 
 #[test]
 fn a_reinstalled_host_adopts_hybrid_and_split_drives() {
-    let host = installed();
+    let host = Host::installed();
     host.ok("osd create --disk hdd --size 128MiB --cache ssd --cache-size 24MiB");
     let split = "osd create --disk nvme --size 257MiB --osds-per-disk 2";
     host.ok(split);

@@ -1,15 +1,13 @@
 //! The host's own file system runs full under OSD files, metadata and logs.
 
 use crate::support::advice;
-use crate::support::nbd::{CMD_TRIM, ENOSPC, Nbd};
-use crate::support::tools::{missing, skipped, wait_until};
-use crate::support::{Cluster, run, run_ok};
+use ashlar_test_kit::nbd::{CMD_TRIM, ENOSPC};
+use ashlar_test_kit::{Cluster, MIB, Nbd, missing, run, run_ok, skipped, wait_for_text, wait_until};
 use std::io::Write;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
 
-const MIB: u64 = 1 << 20;
 const PATIENCE: Duration = Duration::from_secs(60);
 
 /// A file system in memory, unmounted when dropped.
@@ -86,7 +84,7 @@ fn a_cluster_on_a_small_file_system_ends_with_its_test() {
 }
 
 fn connect(address: &str, name: &str) -> Nbd {
-    let nbd = Nbd::connect(address, name).expect("served");
+    let nbd = Nbd::open(address, name);
     nbd.stream.set_read_timeout(Some(PATIENCE)).expect("a socket");
     nbd
 }
@@ -104,7 +102,7 @@ fn write_until_full(nbd: &mut Nbd, first: u64) -> u64 {
 
 fn verify(nbd: &mut Nbd, range: std::ops::Range<u64>) {
     for mib in range {
-        let data = nbd.read(mib * MIB, MIB as u32).expect("answered").expect("read");
+        let data = nbd.must_read(mib * MIB, MIB as u32);
         assert!(data == vec![mib as u8 | 1; MIB as usize], "MiB {mib}");
     }
 }
@@ -114,10 +112,7 @@ fn wait_writable(nbd: &mut Nbd) {
 }
 
 fn wait_for_problem(cluster: &Cluster, words: &[&str]) {
-    wait_until("health does not warn", PATIENCE, || {
-        let said = cluster.run(&["health"]).stdout;
-        if said.lines().any(|line| words.iter().all(|word| line.contains(word))) { Ok(()) } else { Err(said) }
-    });
+    cluster.wait_for_line(PATIENCE, &["health"], words);
 }
 
 #[test]
@@ -170,8 +165,7 @@ fn a_host_that_another_program_fills_ends_no_daemon_and_restarts_and_takes_disca
     cluster.up_again(&[]);
     let mut nbd = connect(&address, "v");
     verify(&mut nbd, 0..end);
-    nbd.send(CMD_TRIM, 0, 4 * MIB, 60 * MIB as u32, &[]).expect("connected");
-    assert_eq!(nbd.receive().expect("answered").1, 0);
+    nbd.must_run(CMD_TRIM, 4 * MIB, 60 * MIB as u32);
     wait_writable(&mut nbd);
     verify(&mut nbd, 0..4);
     small.unfill();
@@ -195,13 +189,10 @@ fn an_osd_without_its_reserve_waits_for_space_and_loses_nothing() {
     small.fill(0);
     // A discard needs no credit, and its log record needs a new block of the file.
     nbd.send(CMD_TRIM, 0, 0, 4096, &[]).expect("connected");
-    wait_until("the OSD does not wait", PATIENCE, || {
-        let log = std::fs::read_to_string(cluster.dir().join("logs/osd.1.log")).expect("the OSD's log");
-        if log.contains("writes wait until space is freed") { Ok(()) } else { Err(log) }
-    });
+    wait_for_text(cluster.path("logs/osd.1.log"), "writes wait until space is freed", PATIENCE);
     small.unfill();
     assert_eq!(nbd.receive().expect("answered").1, 0);
-    let data = nbd.read(0, 8192).expect("answered").expect("read");
+    let data = nbd.must_read(0, 8192);
     assert!(data == [[0; 4096], [1; 4096]].concat());
     wait_writable(&mut nbd);
     assert_eq!(cluster.pids(), pids);
@@ -232,7 +223,7 @@ fn a_metadata_node_without_its_reserve_waits_for_space_and_loses_nothing() {
     small.fill(0);
     let mut created = vec!["before".to_owned()];
     let is_waiting = || {
-        let log = std::fs::read_to_string(cluster.dir().join("logs/mds.1.log")).expect("the node's log");
+        let log = cluster.read("logs/mds.1.log");
         log.contains("waits until space is freed")
     };
     std::thread::scope(|scope| {

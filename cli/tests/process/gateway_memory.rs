@@ -4,17 +4,14 @@
 //! The cap is on the kernel's high-water mark of resident memory. An rlimit would count the address space that the
 //! allocator reserves, and a cgroup needs privileges.
 
-mod initiator;
-
-use crate::nbd_hostile::{raise_open_files_limit, resident_bytes};
-use crate::support::Cluster;
-use crate::support::cluster::{freeze, signal};
-use crate::support::nbd::{CMD_READ, CMD_WRITE, IHAVEOPT, Nbd, greet};
-use crate::support::tools::wait_until;
+use crate::nbd_hostile::resident_bytes;
 use ashlar_guest::{Guest, Request};
 use ashlar_memory_disk::nvme::{Command, Controller, Queue};
+use ashlar_test_kit::iscsi::{GOOD, Session, TASK_SET_FULL, TO_FULL_FEATURE_PHASE, WRITE_10, login_header, transfer};
+use ashlar_test_kit::nbd::{CMD_READ, CMD_WRITE, IHAVEOPT, greet};
+use ashlar_test_kit::process::{raise_open_file_limit, resident};
+use ashlar_test_kit::{Cluster, Nbd, freeze, signal, wait_until};
 use ashlar_types::nvme::DISCOVERY_NQN;
-use initiator::Initiator;
 use rustix::process::Signal;
 use std::io::{self, Read, Write};
 use std::net::TcpStream;
@@ -42,10 +39,7 @@ impl Meter {
     }
 
     fn peak_mib(&self) -> u64 {
-        let status = std::fs::read_to_string(format!("/proc/{}/status", self.pid)).expect("the gateway lives");
-        let field = status.lines().find_map(|line| line.strip_prefix("VmHWM:")).expect("proc(5)");
-        let kib: u64 = field.trim_end_matches("kB").trim().parse().expect("a number");
-        (kib << 10).saturating_sub(self.before) >> 20
+        resident(self.pid).expect("the gateway lives").1.saturating_sub(self.before) >> 20
     }
 }
 
@@ -63,7 +57,7 @@ fn assert_filled(peak_mib: u64, budget_mib: u64) {
 }
 
 fn cluster() -> Cluster {
-    raise_open_files_limit();
+    raise_open_file_limit().expect("up to the hard limit");
     Cluster::up(&["--osds", "1"])
 }
 
@@ -105,11 +99,11 @@ fn nbd_writes_that_are_repeated_during_an_outage_are_capped() {
     const BUDGET_MIB: u64 = 320;
     let cluster = cluster();
     let address = cluster.volume("v", "64MiB").address;
-    let mut first = Nbd::connect(&address, "v").expect("served");
-    first.write(0, &[1; 4096]).expect("connected").expect("written");
+    let mut first = Nbd::open(&address, "v");
+    first.must_write(0, &[1; 4096]);
     let (meter, osd, data) = (Meter::start(&cluster), stop_pool(&cluster), vec![2; MIB]);
     for round in 0..3 * BUDGET_MIB {
-        let mut nbd = Nbd::connect(&address, "v").expect("served");
+        let mut nbd = Nbd::open(&address, "v");
         let has_room = round < BUDGET_MIB / 2;
         let timeout = if has_room { TIMEOUT } else { WATCH_TIME };
         if let Err(error) = hand_over_write(&mut nbd, (round % 64) << 20, &data, timeout) {
@@ -119,7 +113,17 @@ fn nbd_writes_that_are_repeated_during_an_outage_are_capped() {
     }
     assert_filled(meter.peak_mib(), BUDGET_MIB);
     signal(osd, Signal::CONT);
-    first.write(0, &[3; 4096]).expect("connected").expect("written");
+    first.must_write(0, &[3; 4096]);
+}
+
+/// Returns once the unit attentions of a new session are cleared.
+fn log_in(portal: &str, target: &str, isid: u8) -> Session {
+    let connected = Session::connect(portal, isid, TIMEOUT).expect("the gateway listens");
+    let mut session = connected.log_in("iqn.2026-12.example:me", target).expect("logged in");
+    // TEST UNIT READY is all zeroes.
+    let is_ready = (0..8).any(|_| session.run([0; 16], &[], 0).expect("connected").status == GOOD);
+    assert!(is_ready, "the unit is not ready");
+    session
 }
 
 #[test]
@@ -128,29 +132,27 @@ fn iscsi_writes_that_are_repeated_during_an_outage_are_capped() {
     const BUDGET_MIB: u64 = 32 + 256;
     let cluster = cluster();
     let (portal, name) = target(&cluster, "v", &["--iscsi", "--open"]);
-    let log_in = |isid| Initiator::log_in(connect(&portal), &name, isid);
-    let (mut first, data) = (log_in(1), vec![2; 64 << 10]);
-    first.write(0, &data);
-    assert_eq!(first.status(), initiator::GOOD);
+    let write_at = |sector: u32| transfer(WRITE_10, sector, 128);
+    let (mut first, data) = (log_in(&portal, &name, 1), vec![2; 64 << 10]);
+    assert_eq!(first.run(write_at(0), &data, 0).expect("connected").status, GOOD);
     let (meter, osd) = (Meter::start(&cluster), stop_pool(&cluster));
     for round in 0..3 * BUDGET_MIB as u32 {
-        let mut session = log_in(2);
+        let mut session = log_in(&portal, &name, 2);
         for nth in 0..16 {
-            session.write((round % 64 * 16 + nth) * 128, &data);
+            session.send(write_at((round % 64 * 16 + nth) * 128), &data, 0).expect("connected");
         }
-        let statuses = session.close();
-        assert!(statuses.iter().all(|status| *status == initiator::TASK_SET_FULL), "{statuses:?}");
+        let statuses = session.close().expect("the target closes too");
+        assert!(statuses.iter().all(|status| *status == TASK_SET_FULL), "{statuses:?}");
         if !statuses.is_empty() {
             break;
         }
     }
     assert_filled(meter.peak_mib(), BUDGET_MIB);
     signal(osd, Signal::CONT);
-    let mut last = log_in(2);
+    let mut last = log_in(&portal, &name, 2);
     wait_until("writes are still refused", TIMEOUT, || {
-        last.write(0, &data);
-        match last.status() {
-            initiator::GOOD => Ok(()),
+        match last.run(write_at(0), &data, 0).expect("connected").status {
+            GOOD => Ok(()),
             status => Err(format!("status {status:#x}")),
         }
     });
@@ -274,10 +276,11 @@ fn unfinished_nbd_and_iscsi_logins_are_capped() {
         greet(&mut socket).expect("an NBD server");
         let go = [&IHAVEOPT.to_be_bytes()[..], &7u32.to_be_bytes(), &(bytes as u32).to_be_bytes()].concat();
         strangers.push(leave_unfinished(socket, &go, bytes));
-        strangers.push(leave_unfinished(connect(&portal), &initiator::login_header(3, bytes), bytes));
+        let login = login_header(TO_FULL_FEATURE_PHASE, 3).with_u32(4, bytes as u32);
+        strangers.push(leave_unfinished(connect(&portal), &login.0, bytes));
     }
-    Nbd::connect(&address, "a").expect("served").write(0, &[1; 4096]).expect("connected").expect("written");
-    Initiator::log_in(connect(&portal), &name, 1);
+    Nbd::open(&address, "a").must_write(0, &[1; 4096]);
+    log_in(&portal, &name, 1);
     assert_capped(meter.peak_mib(), 32);
 }
 

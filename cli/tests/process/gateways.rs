@@ -1,8 +1,6 @@
 //! Several gateways on one machine.
 
-use crate::support::cluster::kill;
-use crate::support::tools::wait_until;
-use crate::support::{Cluster, missing, run};
+use ashlar_test_kit::{Cluster, kill, missing, run, wait_until};
 use serde_json::Value;
 use std::process::Command;
 use std::time::Duration;
@@ -60,10 +58,8 @@ fn a_gateway_goes_when_no_volume_is_attached_to_it() {
     assert_eq!((both.as_array().map(Vec::len), &both[0]), (Some(2), &first[0]), "the first stays as it was");
     cluster.ok(&["volume", "create", "v", "--size", "8MiB"]);
     cluster.ok(&["volume", "attach", "v", "--gateway", "gateway.2"]);
-    let mistyped = cluster.fails(&["volume", "attach", "v", "--force", "--gateway", "gatway.1"]);
-    assert!(mistyped.contains("gateway list"), "{mistyped}");
-    let refused = cluster.fails(&["up", "--gateways", "1"]);
-    assert!(refused.contains("v is attached to gateway.2"), "{refused}");
+    cluster.refuses(&["volume", "attach", "v", "--force", "--gateway", "gatway.1"], "gateway list");
+    cluster.refuses(&["up", "--gateways", "1"], "v is attached to gateway.2");
     assert!(cluster.pid("gateway.2").is_some());
     cluster.ok(&["volume", "detach", "v", "--gateway", "gateway.2"]);
     assert_eq!(cluster.up_again(&["--gateways", "1"])["gateways"], first);
@@ -81,6 +77,6 @@ fn volumes_go_to_the_least_loaded_gateway() {
         listed.as_array().expect("a list").iter().all(|gateway| gateway["up"] == true && gateway["attachments"] == 1),
         "{listed}"
     );
-    assert!(cluster.fails(&["volume", "attach", "a", "--force", "--host", "nowhere"]).contains("no gateway on host"));
+    cluster.refuses(&["volume", "attach", "a", "--force", "--host", "nowhere"], "no gateway on host");
     cluster.attach(&["a", "--force", "--host", listed[0]["host"].as_str().expect("told")]);
 }

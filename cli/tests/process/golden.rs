@@ -1,8 +1,7 @@
 //! One golden image and a thousand desks: a root file system becomes a volume, clones of it are written, snapshotted, reverted and deleted, and then
 //! everything is as it was before, to the block.
 
-use crate::support::Cluster;
-use crate::support::tools::{missing, run, run_ok, skipped, wait_until};
+use ashlar_test_kit::{Cluster, missing, run, run_ok, skipped, wait_until};
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;

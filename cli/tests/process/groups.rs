@@ -1,10 +1,7 @@
 //! Snapshots of several volumes at one moment, through the programs that people use.
 
 use crate::snapshots::fails_just_after_osd_kill;
-use crate::support::Cluster;
-use crate::support::cluster::Export;
-use crate::support::nbd::Nbd;
-use crate::support::tools::wait_until;
+use ashlar_test_kit::{Cluster, Export, Nbd, wait_until};
 use serde_json::{Value, json};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -16,18 +13,17 @@ const PLACES: [u64; 2] = [0, 40 << 20];
 fn put(nbd: &mut Nbd, place: u64, number: u64) {
     let mut data = vec![0; BLOCK as usize];
     data[..8].copy_from_slice(&number.to_le_bytes());
-    nbd.write(place, &data).expect("connected").expect("written");
+    nbd.must_write(place, &data);
 }
 
 fn get(nbd: &mut Nbd, place: u64) -> u64 {
-    let data = nbd.read(place, BLOCK).expect("connected").expect("read");
+    let data = nbd.must_read(place, BLOCK);
     u64::from_le_bytes(data[..8].try_into().expect("eight"))
 }
 
 /// Counts up: each number goes to both places of the first volume, and when that is acknowledged to those of the second.
 fn count_up(volumes: &[(&Export, &str)], is_over: &AtomicBool) -> u64 {
-    let mut nbds: Vec<Nbd> =
-        volumes.iter().map(|(export, name)| Nbd::connect(&export.address, name).expect("served")).collect();
+    let mut nbds: Vec<Nbd> = volumes.iter().map(|(export, name)| Nbd::open(&export.address, name)).collect();
     let mut number = 0;
     while !is_over.load(Ordering::Relaxed) {
         number += 1;
@@ -65,7 +61,7 @@ fn no_snapshot_of_a_group_holds_an_effect_without_its_cause() {
             .flat_map(|volume| {
                 let name = format!("{volume}@{group}");
                 let snapshot = cluster.attach(&[&name]);
-                let mut nbd = Nbd::connect(&snapshot.address, &name).expect("served");
+                let mut nbd = Nbd::open(&snapshot.address, &name);
                 PLACES.map(|place| get(&mut nbd, place))
             })
             .collect();
@@ -135,10 +131,9 @@ fn mistakes_with_groups_make_one_clear_line_and_leave_nothing() {
     }
     assert_eq!(cluster.json(&["snapshot", "list"]).as_array().map(Vec::len), Some(1));
     cluster.ok(&["snapshot", "group", "create", "g", "--volumes", "a,b"]);
-    let line = cluster.fails(&["snapshot", "group", "create", "g", "--volumes", "a"]);
-    assert!(line.contains("snapshot group \"g\" exists already"), "{line}");
+    cluster.refuses(&["snapshot", "group", "create", "g", "--volumes", "a"], "snapshot group \"g\" exists already");
     cluster.attach(&["b@g"]);
-    assert!(cluster.fails(&["snapshot", "group", "delete", "g"]).contains("snapshot b@g is attached to"));
+    cluster.refuses(&["snapshot", "group", "delete", "g"], "snapshot b@g is attached to");
     assert_eq!(groups_of(&cluster), json!([["g", ["a", "b"]]]));
 }
 
@@ -154,7 +149,7 @@ fn a_group_that_cannot_be_finished_says_what_it_waits_for_and_can_be_given_up() 
     cluster.ok(&["snapshot", "group", "delete", "g"]);
     assert_eq!(groups_of(&cluster), json!([]));
     cluster.ok(&["osd", "start", "1"]);
-    let mut nbd = Nbd::connect(&volume.address, "a").expect("served");
+    let mut nbd = Nbd::open(&volume.address, "a");
     wait_until("it is written again", Duration::from_secs(30), || {
         put(&mut nbd, 0, 7);
         if get(&mut nbd, 0) == 7 { Ok(()) } else { Err("other contents".to_owned()) }

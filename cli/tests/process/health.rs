@@ -1,7 +1,6 @@
 //! `ashlar health` on a local cluster: its output, exit status and mutes.
 
-use crate::support::Cluster;
-use crate::support::tools::wait_until;
+use ashlar_test_kit::{Cluster, wait_until};
 use serde_json::{Value, json};
 use std::time::Duration;
 

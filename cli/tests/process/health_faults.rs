@@ -3,15 +3,15 @@
 mod repairs;
 
 use crate::health::{TIMEOUT, first_problem};
-use crate::metrics::{address_of, eventually};
+use crate::metrics::address_of;
 use crate::scrub::{disk_of, flip, place_of, written};
 use crate::setup;
 use crate::support::advice::{self, Canary};
-use crate::support::cluster::{Daemons, binary, free_port, freeze, kill, signal};
-use crate::support::nbd::Nbd;
-use crate::support::tools::{skipped, wait_until};
-use crate::support::{Cluster, missing, run_ok};
-use ashlar_hosts::{Daemon, Guest, Host, Load, Network};
+use ashlar_test_kit::hosts::{self, Daemon, Guest, Host, Load, Network};
+use ashlar_test_kit::{
+    Cluster, Daemons, MIB, Nbd, binary, eventually, free_port, freeze, kill, missing, run_ok, signal, skipped,
+    wait_until,
+};
 use ashlar_types::OsdId;
 use ashlar_types::control::{ControlReply, ControlRequest};
 use ashlar_types::monitoring::{DaemonId, DaemonKind, MonitorStatus};
@@ -20,8 +20,6 @@ use rustix::process::Signal;
 use serde_json::{Value, json};
 use std::process::Command;
 use std::time::Instant;
-
-const MIB: u64 = 1 << 20;
 
 fn healthy(options: &[&str]) -> Cluster {
     let cluster = Cluster::up(options);
@@ -215,17 +213,14 @@ fn a_suspended_gateway_a_killed_gateway_and_a_killed_api_instance_are_named() {
 
     kill(pid(&cluster, "api"));
     let problem = first_problem(&cluster, "API_DOWN", "api.");
-    wait_until("the instance cannot be forgotten", TIMEOUT, || {
-        let ran = cluster.run(&advice::printed(&problem, "health forget"));
-        ran.ok.then_some(()).ok_or(ran.stderr)
-    });
+    cluster.wait_until_ok("the instance cannot be forgotten", TIMEOUT, &advice::printed(&problem, "health forget"));
     cluster.wait_healthy();
 }
 
 #[test]
 fn a_stuck_request_is_named_with_its_volume_and_gateway() {
     let cluster = healthy(&["--osds", "1"]);
-    let mut nbd = Nbd::connect(&cluster.volume("db", "1GiB").address, "db").expect("served");
+    let mut nbd = cluster.volume("db", "1GiB").connect();
     assert!(nbd.write(0, &[1; 4096]).expect("connected").is_ok());
     freeze(pid(&cluster, "osd.1"));
     let writer = std::thread::spawn(move || nbd.write(0, &[2; 4096]).expect("connected").is_ok());
@@ -238,10 +233,7 @@ fn a_stuck_request_is_named_with_its_volume_and_gateway() {
 }
 
 fn wait_for_line(cluster: &Cluster, words: &[&str]) {
-    wait_until(&format!("health has no line with {words:?}"), TIMEOUT, || {
-        let text = cluster.run(&["health"]).stdout;
-        text.lines().any(|line| words.iter().all(|word| line.contains(word))).then_some(()).ok_or(text)
-    });
+    cluster.wait_for_line(TIMEOUT, &["health"], words);
 }
 
 #[test]
@@ -282,7 +274,7 @@ fn a_rotten_disk_is_named_although_it_was_repaired_and_everything_restarted() {
 #[test]
 fn a_pool_that_refuses_writes_is_full() {
     let cluster = healthy(&["--osd-size", "256MiB"]);
-    let mut nbd = Nbd::connect(&cluster.volume("db", "1GiB").address, "db").expect("served");
+    let mut nbd = cluster.volume("db", "1GiB").connect();
     let data = vec![1; MIB as usize];
     let available = eventually("df has no figure", || {
         let usage = cluster.json(&["df"]);
@@ -320,7 +312,7 @@ fn a_pool_that_grows_every_day_is_named_before_it_is_full() {
     let address = cluster.volume("db", "1GiB").address;
     for day in 1..=3 {
         wait_for_capacity_samples(&cluster, day);
-        let mut nbd = Nbd::connect(&address, "db").expect("served");
+        let mut nbd = Nbd::open(&address, "db");
         for mib in day * 25..(day + 1) * 25 {
             assert_eq!(nbd.write(mib * MIB, &vec![1; MIB as usize]).expect("connected"), Ok(()));
         }
@@ -334,7 +326,7 @@ fn a_pool_that_grows_every_day_is_named_before_it_is_full() {
     assert!(cluster.ok(&["status"]).contains("forecast pool default is full in"));
     with_clock(&cluster, "+3d", &advice::printed(&problem, "--osds"));
     advice::wait_until_gone(&cluster, &problem);
-    let mut nbd = Nbd::connect(&address, "db").expect("served");
+    let mut nbd = Nbd::open(&address, "db");
     for mib in 25..100 {
         assert!(nbd.read(mib * MIB, MIB as u32).expect("connected") == Ok(vec![1; MIB as usize]), "MiB {mib}");
     }
@@ -413,8 +405,8 @@ fn a_certificate_near_its_end_is_named() {
 }
 
 /// Waits until this is the only problem, then ends the fault.
-fn only_problem(cluster: &mut ashlar_hosts::Cluster, code: &str, subject: &str) -> ashlar_hosts::Result<()> {
-    ashlar_hosts::wait_until(&format!("{code} {subject} is the only problem"), || {
+fn only_problem(cluster: &mut hosts::Cluster, code: &str, subject: &str) -> hosts::Result<()> {
+    hosts::wait_until(&format!("{code} {subject} is the only problem"), || {
         let problems = cluster.health()?["problems"].take();
         let is_named = problems[0]["code"] == code && problems[0]["subject"] == subject && problems[1].is_null();
         Ok((!is_named).then(|| problems.to_string()))
@@ -424,7 +416,7 @@ fn only_problem(cluster: &mut ashlar_hosts::Cluster, code: &str, subject: &str) 
 }
 
 #[test]
-fn each_fault_of_a_host_or_the_network_is_one_problem() -> ashlar_hosts::Result<()> {
+fn each_fault_of_a_host_or_the_network_is_one_problem() -> hosts::Result<()> {
     let Ok(network) = Network::new() else {
         skipped("each_fault_of_a_host_or_the_network", "it needs root, iproute2 and nftables");
         return Ok(());
@@ -434,14 +426,14 @@ fn each_fault_of_a_host_or_the_network_is_one_problem() -> ashlar_hosts::Result<
     for disk in &disks {
         std::fs::File::create(disk).and_then(|file| file.set_len(1024 * MIB)).expect("a sparse file");
     }
-    let cluster = &mut ashlar_hosts::Cluster::new(network, &binary(), folder.path(), &disks)?;
+    let cluster = &mut hosts::Cluster::new(network, &binary(), folder.path(), &disks)?;
 
     let host = Host::Storage(cluster.leader()?);
     cluster.lose(host)?;
     only_problem(cluster, "HOST_DOWN", &host.to_string())?;
 
     cluster.network.cut(&[host], &host.others())?;
-    ashlar_hosts::wait_until("its daemons are cut off", || {
+    hosts::wait_until("its daemons are cut off", || {
         let report = cluster.health()?.to_string();
         Ok((!["OSD_CUT_OFF", "MDS_CUT_OFF"].into_iter().all(|code| report.contains(code))).then_some(report))
     })?;
@@ -462,7 +454,7 @@ fn each_fault_of_a_host_or_the_network_is_one_problem() -> ashlar_hosts::Result<
 }
 
 #[test]
-fn a_path_that_drops_jumbo_frames_is_avoided_and_named() -> ashlar_hosts::Result<()> {
+fn a_path_that_drops_jumbo_frames_is_avoided_and_named() -> hosts::Result<()> {
     let Ok(network) = Network::new() else {
         skipped("a_path_that_drops_jumbo_frames", "it needs root, iproute2 and nftables");
         return Ok(());
@@ -473,7 +465,7 @@ fn a_path_that_drops_jumbo_frames_is_avoided_and_named() -> ashlar_hosts::Result
     for disk in &disks {
         std::fs::File::create(disk).and_then(|file| file.set_len(1024 * MIB)).expect("a sparse file");
     }
-    let cluster = &mut ashlar_hosts::Cluster::new(network, &binary(), folder.path(), &disks)?;
+    let cluster = &mut hosts::Cluster::new(network, &binary(), folder.path(), &disks)?;
     let mut guest = Guest::start(cluster, 1, 1, Load::Mixed)?;
     let (gateway, storage) = (Host::Gateway(1), Host::Storage(cluster.leader()? % 3 + 1));
     for (from, to) in [(gateway, storage), (storage, gateway)] {

@@ -2,10 +2,8 @@
 //! systemd of setup.rs.
 
 use crate::setup::{Host, tokens};
-use crate::support::nbd::Nbd;
-use crate::support::tools::wait_until;
-use crate::support::{run, run_ok};
 use ashlar_deploy::setup::dashboard;
+use ashlar_test_kit::{Nbd, run, run_ok, wait_until};
 use ashlar_trust::Credentials;
 use ashlar_types::control::{ControlReply, ControlRequest};
 use ashlar_wire_control::ControlClient;
@@ -42,9 +40,9 @@ impl Site {
         first.ok(&format!("pool create default --replicas {replicas}"));
         first.ok("volume create v --size 64MiB");
         first.ok("volume attach v --gateway host-1");
-        let mut nbd = Nbd::connect(&first.nbd, "v").expect("served");
+        let mut nbd = Nbd::open(&first.nbd, "v");
         for chunk in 0..CHUNKS {
-            nbd.write(u64::from(chunk) << 22, &[chunk + 1; 4096]).expect("answered").expect("written");
+            nbd.must_write(u64::from(chunk) << 22, &[chunk + 1; 4096]);
         }
         site.wait_for_daemons(&["host-1", "host-2", "host-3"]);
         site
@@ -106,7 +104,7 @@ impl Site {
     }
 
     fn assert_intact(&self) {
-        let mut nbd = Nbd::connect(&self.hosts[0].nbd, "v").expect("served");
+        let mut nbd = Nbd::open(&self.hosts[0].nbd, "v");
         for chunk in 0..CHUNKS {
             assert_eq!(nbd.read(u64::from(chunk) << 22, 4096).expect("answered"), Ok(vec![chunk + 1; 4096]));
         }

@@ -7,10 +7,7 @@ mod notifications;
 mod sites;
 mod witness;
 
-use crate::support::cluster::{Cluster, Daemons, free_port};
-use crate::support::nbd::Nbd;
-use crate::support::run;
-use crate::support::tools::wait_until;
+use ashlar_test_kit::{Cluster, Daemons, Nbd, free_address, run, says, wait_for_text, wait_until};
 use ashlar_trust::{Authority, Credentials, Fingerprint, JoinToken, Key, LIFETIME_DEFAULT, unix_now};
 use ashlar_types::capability::{Secret, Signature};
 use ashlar_types::control::ControlRequest;
@@ -40,7 +37,7 @@ impl Host {
 
     /// With its metadata node running at the address that is returned.
     fn first() -> (Host, String) {
-        let (mut host, address) = (Host::new(), new_address());
+        let (mut host, address) = (Host::new(), free_address());
         host.cli.ok(&["init", "--address", &address, "--name", "h1", "--dir", host.dir()]);
         host.start("mds");
         (host, address)
@@ -94,18 +91,14 @@ impl Host {
     }
 
     fn wait_for(&self, count: usize, kind: &str, field: &str) {
-        wait_until(field, PATIENCE, || {
-            let all = self.cli.json(&[kind, "list"]);
+        self.cli.wait_for(field, PATIENCE, &[kind, "list"], |all| {
             let found = all.as_array().expect("a list").iter().filter(|one| one[field] == true).count();
-            if found == count { Ok(()) } else { Err(all.to_string()) }
+            found == count
         });
     }
 
     fn wait_for_log(&self, daemon: &str, text: &str) {
-        wait_until(text, PATIENCE, || {
-            let log = std::fs::read_to_string(self.path(&format!("logs/{daemon}"))).expect("made at its start");
-            if log.contains(text) { Ok(()) } else { Err(log) }
-        });
+        wait_for_text(self.path(&format!("logs/{daemon}")), text, PATIENCE);
     }
 
     /// Has this host's CA replace a certificate by one that expires then.
@@ -119,15 +112,6 @@ impl Host {
     }
 }
 
-fn new_address() -> String {
-    format!("127.0.0.1:{}", free_port())
-}
-
-#[track_caller]
-fn says(text: &str, part: &str) {
-    assert!(text.contains(part), "{part:?} is not in: {text}");
-}
-
 fn runtime() -> tokio::runtime::Runtime {
     tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build().expect("threads")
 }
@@ -139,7 +123,7 @@ fn hosts_join_serve_a_volume_and_are_shut_out() {
     let (mut storage, mut hypervisor) = (h1.invite("storage", "osd"), h1.invite("hypervisor", "gateway"));
     assert!(!storage.path("credentials/authority.pem").exists());
     for (id, host) in [("2", &mut h2), ("3", &mut h3)] {
-        host.cli.ok(&["mds", "add", id, &new_address()]);
+        host.cli.ok(&["mds", "add", id, &free_address()]);
         host.start("mds");
     }
     h1.wait_for(3, "mds", "votes");
@@ -148,7 +132,7 @@ fn hosts_join_serve_a_volume_and_are_shut_out() {
     // Nobody depends on the first host.
     h1.daemons.kill("mds");
     storage.start("osd-1");
-    let nbd = new_address();
+    let nbd = free_address();
     hypervisor.edit("gateway", "127.0.0.1:10809", &nbd);
     hypervisor.start("gateway");
     hypervisor.wait_for_log("gateway", "serving");
@@ -157,18 +141,15 @@ fn hosts_join_serve_a_volume_and_are_shut_out() {
     ["127.0.0.2:", "\"r7\"", "\"storage\""].iter().for_each(|part| says(&osds, part));
     h2.cli.ok(&["pool", "create", "default", "--replicas", "1"]);
     h2.cli.ok(&["volume", "create", "v", "--size", "16MiB"]);
-    says(
-        &hypervisor.cli.fails(&["volume", "attach", "v", "--gateway", "hypervisor"]),
-        "gateway:hypervisor is not allowed",
-    );
+    hypervisor.cli.refuses(&["volume", "attach", "v", "--gateway", "hypervisor"], "gateway:hypervisor is not allowed");
     h2.cli.attach(&["v", "--gateway", "hypervisor"]);
-    let mut disk = Nbd::connect(&nbd, "v").expect("served");
-    disk.write(0, &[7; 4096]).expect("answered").expect("written");
+    let mut disk = Nbd::open(&nbd, "v");
+    disk.must_write(0, &[7; 4096]);
 
-    says(&h2.cli.fails(&["host", "revoke", "h2"]), "lock itself out");
-    says(&h2.cli.fails(&["host", "revoke", "hypervisr"]), "there is no host");
+    h2.cli.refuses(&["host", "revoke", "h2"], "lock itself out");
+    h2.cli.refuses(&["host", "revoke", "hypervisr"], "there is no host");
     h2.wait_for(2, "mds", "heard");
-    says(&h2.cli.fails(&["host", "revoke", "h3"]), "loses its majority");
+    h2.cli.refuses(&["host", "revoke", "h3"], "loses its majority");
     says(&h2.cli.ok(&["host", "revoke", "hypervisor"]), "Fenced: v");
     assert!(!matches!(disk.write(0, &[8; 4096]), Ok(Ok(()))), "fenced");
     assert!(Nbd::connect(&nbd, "v").is_err());
@@ -258,14 +239,14 @@ fn a_join_that_is_refused_says_why_and_leaves_the_token_good() {
     }
     let off = runtime().block_on(ControlClient::join(&token, unix_now() - 3600));
     says(&off.expect_err("an hour off").to_string(), "clock is 60 min behind");
-    says(&h1.cli.fails(&["join", &text, "--dir", h1.dir()]), "belongs to the host h1");
-    says(&h1.cli.fails(&["init", "--address", &address, "--dir", h1.dir()]), "belongs to the host h1");
+    h1.cli.refuses(&["join", &text, "--dir", h1.dir()], "belongs to the host h1");
+    h1.cli.refuses(&["init", "--address", &address, "--dir", h1.dir()], "belongs to the host h1");
     wait_past(brief["expires_at"].as_u64().expect("a time"));
     says(&refused(brief["token"].as_str().expect("a token")), "the token expired");
 
     assert_eq!(new.cli.json(&["join", &text, "--dir", new.dir()])["roles"], serde_json::json!(["osd"]));
     let other = Host::new();
-    says(&other.cli.fails(&["join", &text, "--dir", other.dir()]), "has been used");
+    other.cli.refuses(&["join", &text, "--dir", other.dir()], "has been used");
 }
 
 #[test]
@@ -303,9 +284,9 @@ fn wait_past(time: u64) {
 fn a_certificate_is_good_for_its_own_role_host_and_cluster_only() {
     let (mut h1, address) = Host::first();
     let h2 = h1.invite("h2", "osd");
-    says(&h2.cli.fails(&["pool", "create", "p", "--replicas", "1"]), "osd:h2 is not allowed");
-    says(&h2.cli.fails(&["host", "add", "h3", "--roles", "admin"]), "osd:h2 is not allowed");
-    says(&h2.cli.fails(&["status", "--cluster", &address]), "requires a certificate");
+    h2.cli.refuses(&["pool", "create", "p", "--replicas", "1"], "osd:h2 is not allowed");
+    h2.cli.refuses(&["host", "add", "h3", "--roles", "admin"], "osd:h2 is not allowed");
+    h2.cli.refuses(&["status", "--cluster", &address], "requires a certificate");
     let raft = |security| {
         runtime().block_on(async {
             let mut peer = RaftTransportClient::new(dial(&address, &security).await.expect("connected"));
@@ -320,11 +301,11 @@ fn a_certificate_is_good_for_its_own_role_host_and_cluster_only() {
 
     // The disk of h2 is carried to h1.
     h2.create_osd();
-    says(&h1.cli.fails(&["osd", "create", "--disk", &format!("{}/disk", h2.dir())]), "--wipe");
+    h1.cli.refuses(&["osd", "create", "--disk", &format!("{}/disk", h2.dir())], "--wipe");
     std::fs::copy(h2.path("osd-1.toml"), h1.path("osd-1.toml")).expect("ours");
     let foreign = Host::new();
     foreign.cli.ok(&["init", "--address", &address, "--name", "h2", "--dir", foreign.dir()]);
-    says(&foreign.cli.fails(&["status"]), "the certificate belongs to cluster");
+    foreign.cli.refuses(&["status"], "the certificate belongs to cluster");
     let [own, theirs, ours] = [&h2, &foreign, &h1].map(|host| format!("{}/credentials/", host.dir()));
     for (from, to, answer) in [
         (own, theirs.clone(), "the certificate belongs to cluster"),
@@ -372,14 +353,14 @@ fn certificates_are_renewed_in_time_and_refused_when_expired() {
     wait_past(end);
     runtime.block_on(renewed.request(ControlRequest::RecordsChange(Box::default()))).expect("no interruption");
     runtime.block_on(lapsed.renew()).expect_err("too late");
-    says(&h2.cli.fails(&["status"]), "admin:h2 expired");
+    h2.cli.refuses(&["status"], "admin:h2 expired");
 }
 
 #[test]
 fn a_cluster_without_tls_changes_over_one_node_at_a_time() {
     const ID: &str = "00000000000000000000000000c0ffee";
     const ALLOW: &str = "allow_plaintext = true\n";
-    let (mut hosts, addresses) = ([(); 3].map(|()| Host::new()), [(); 3].map(|()| new_address()));
+    let (mut hosts, addresses) = ([(); 3].map(|()| Host::new()), [(); 3].map(|()| free_address()));
     let peers: Vec<String> =
         (1..).zip(&addresses).map(|(id, at)| format!("{{ id = {id}, address = {at:?} }}")).collect();
     for ((id, host), at) in (1..).zip(&mut hosts).zip(&addresses) {
@@ -393,16 +374,13 @@ fn a_cluster_without_tls_changes_over_one_node_at_a_time() {
     hosts.iter().for_each(|host| host.wait_for_log("mds", "starting the metadata node"));
     let (old, all) = (Cluster::nothing(), addresses.join(","));
     let lead = |by: &Cluster, place: &str, id: &str| {
-        wait_until("the lead is handed over", PATIENCE, || {
-            let ran = by.run(&["mds", "transfer-leader", id, "--cluster", place]);
-            if ran.ok { Ok(()) } else { Err(ran.stderr) }
-        });
+        by.wait_until_ok("the lead is handed over", PATIENCE, &["mds", "transfer-leader", id, "--cluster", place]);
     };
     let secure = |host: &mut Host| {
         host.restart_mds(ALLOW, &format!("{ALLOW}credentials = {:?}\n", host.path("credentials/mds.pem")));
     };
     let init = ["init", "--address", &addresses[0], "--name", "h1", "--dir", hosts[0].dir(), "--existing-cluster", ID];
-    says(&old.fails(&init[..7]), "--existing-cluster");
+    old.refuses(&init[..7], "--existing-cluster");
     old.ok(&init);
     secure(&mut hosts[0]);
     lead(&old, &all, "1");
@@ -414,7 +392,7 @@ fn a_cluster_without_tls_changes_over_one_node_at_a_time() {
     hosts.iter_mut().for_each(|host| host.restart_mds(ALLOW, ""));
     lead(&hosts[0].cli, hosts[0].dir(), "3");
     says(&hosts[0].cli.ok(&["host", "list"]), "h3");
-    says(&old.fails(&["status", "--cluster", &all]), "requires a certificate");
+    old.refuses(&["status", "--cluster", &all], "requires a certificate");
 }
 
 #[test]
@@ -424,7 +402,7 @@ fn up_is_without_tls_only_by_choice_and_its_user_needs_no_flags() {
     let stranger = || run(cluster.command(&["volume", "list", "--cluster", &address]).env("HOME", cluster.dir()));
     cluster.ok(&["volume", "create", "kept", "--size", "16MiB"]);
     says(&stranger().stdout, "kept");
-    says(&cluster.fails(&["up", "--tls"]), "`ashlar down` first");
+    cluster.refuses(&["up", "--tls"], "`ashlar down` first");
     cluster.ok(&["down"]);
     cluster.up_again(&["--tls"]);
     says(&stranger().stderr, "requires a certificate");

@@ -1,8 +1,6 @@
 //! `volume import` applies RBD diffs completely or not at all. `tests/manual/ceph-import` has those of a real Ceph.
 
-use crate::images::path;
-use crate::support::Cluster;
-use crate::support::tools::wait_until;
+use ashlar_test_kit::{Cluster, wait_until};
 use std::io::Write;
 use std::process::{Child, Stdio};
 use std::time::Duration;
@@ -50,7 +48,7 @@ impl Diff {
 }
 
 fn file(cluster: &Cluster, bytes: &[u8]) -> String {
-    let path = path(cluster, "disk.diff");
+    let path = cluster.path("disk.diff");
     std::fs::write(&path, bytes).expect("written");
     path
 }
@@ -66,15 +64,14 @@ fn assert_refused(cluster: &Cluster, stream: &[u8], cause: &str) {
 
 /// A volume must also be detached for this.
 fn assert_holds(cluster: &Cluster, disk: &str, diff: &Diff) {
-    let path = path(cluster, "exported.raw");
+    let path = cluster.path("exported.raw");
     cluster.ok(&["volume", "export", disk, &path, "--force"]);
     assert!(std::fs::read(path).expect("exported") == diff.image, "{disk}");
 }
 
 fn wait_for_volumes(cluster: &Cluster, count: usize) {
-    wait_until("the temporary volumes are gone", Duration::from_secs(60), || {
-        let volumes = cluster.json(&["volume", "list"]);
-        if volumes.as_array().map(Vec::len) == Some(count) { Ok(()) } else { Err(volumes.to_string()) }
+    cluster.wait_for("the temporary volumes are gone", Duration::from_secs(60), &["volume", "list"], |volumes| {
+        volumes.as_array().map(Vec::len) == Some(count)
     });
 }
 
@@ -144,7 +141,7 @@ fn an_interrupted_diff_cannot_be_attached_and_can_be_repeated() {
     let mut killed = stalled_import(&cluster, &a);
     killed.kill().expect("ours");
     killed.wait().expect("ours");
-    assert!(cluster.fails(&["volume", "attach", "v"]).contains("does not exist"));
+    cluster.refuses(&["volume", "attach", "v"], "does not exist");
     import(&cluster, &a);
     wait_for_volumes(&cluster, 1);
     assert_holds(&cluster, "v", &a);
@@ -152,8 +149,8 @@ fn an_interrupted_diff_cannot_be_attached_and_can_be_repeated() {
     // An attempt that was taken over fails only after its successor has finished, and must not revert that.
     let other = Diff::new(Some(("a", &a)), Some("b"), 32 * MIB, &[(16 * MIB, 16 * MIB, 9)]);
     let stalled = stalled_import(&cluster, &other);
-    assert!(cluster.fails(&["volume", "attach", "v"]).contains("unfinished-import-"));
-    assert!(cluster.fails(&["backup", "create", "v"]).contains("unfinished restore or import"));
+    cluster.refuses(&["volume", "attach", "v"], "unfinished-import-");
+    cluster.refuses(&["backup", "create", "v"], "unfinished restore or import");
     import(&cluster, &b);
     let ended = stalled.wait_with_output().expect("ours");
     assert!(String::from_utf8_lossy(&ended.stderr).contains("was taken over"), "{ended:?}");

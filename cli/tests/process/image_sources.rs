@@ -1,9 +1,9 @@
 //! Where images come from and go to: pipes, URLs and devices. The formats themselves are tested in the crate `images`.
 
-use crate::images::{assert_holds, image, path};
-use crate::support::Cluster;
-use crate::support::cluster::binary;
-use crate::support::tools::{missing, run, run_ok, skipped, wait_until};
+use crate::disks::Loop;
+use crate::images::{assert_holds, image};
+use crate::support::receivers::pem;
+use ashlar_test_kit::{Cluster, binary, missing, run, run_ok};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use rustls::pki_types::PrivatePkcs8KeyDer;
@@ -25,9 +25,8 @@ fn sh(cluster: &Cluster, script: &str) -> String {
 }
 
 fn wait_for_no_volume(cluster: &Cluster) {
-    wait_until("no volume is left", Duration::from_secs(60), || {
-        let volumes = cluster.json(&["volume", "list"]);
-        if volumes == serde_json::json!([]) { Ok(()) } else { Err(volumes.to_string()) }
+    cluster.wait_for("no volume is left", Duration::from_secs(60), &["volume", "list"], |volumes| {
+        *volumes == serde_json::json!([])
     });
 }
 
@@ -52,17 +51,17 @@ fn packed_images_come_from_files_and_pipes() {
         ("top.qcow2", &[], "--allow-backing"),
     ] {
         wait_for_no_volume(&cluster);
-        let line = cluster.fails(&[&["volume", "import", &path(&cluster, file), "v"], options].concat());
+        let line = cluster.fails(&[&["volume", "import", &cluster.path(file), "v"], options].concat());
         assert!(line.contains(cause), "{line}");
     }
     wait_for_no_volume(&cluster);
     let without_tools = run(Command::new("env")
         .args(["PATH=/nowhere".into(), binary()])
-        .args(["volume", "import", &path(&cluster, "vm.ova"), "v"])
+        .args(["volume", "import", &cluster.path("vm.ova"), "v"])
         .env("ASHLAR_CLUSTER", cluster.dir()));
     assert!(!without_tools.ok && without_tools.stderr.contains("needs qemu-img"), "{}", without_tools.stderr);
 
-    assert_eq!(cluster.json(&["volume", "import", &path(&cluster, "vm.ova"), "ova"])["format"], "vmdk");
+    assert_eq!(cluster.json(&["volume", "import", &cluster.path("vm.ova"), "ova"])["format"], "vmdk");
     sh(
         &cluster,
         "cat disk.raw | $A volume import - pipe; zstd <vm.vmdk | $A volume import - packed --format vmdk
@@ -78,7 +77,7 @@ fn packed_images_come_from_files_and_pipes() {
     assert_eq!(cluster.json(&["volume", "extend", "decimal", "--size", "+1G"])["size"], 1_000_448 + (1 << 30));
     cluster.ok(&["volume", "set", "decimal", "--size", "+1kB"]);
     assert_eq!(size("decimal"), 1_001_472 + (1 << 30));
-    assert!(cluster.fails(&["volume", "extend", "decimal", "--size", "-1G"]).contains("is not a size"));
+    cluster.refuses(&["volume", "extend", "decimal", "--size", "-1G"], "is not a size");
 }
 
 /// Serves the files of a directory for a bounded number of requests. The first part of a path says how.
@@ -134,8 +133,7 @@ fn answer(socket: &mut (impl Read + Write), directory: &Path, port: u16) -> std:
 /// Writes its certificate to `server.pem`.
 fn tls_server(cluster: &Cluster) -> Arc<ServerConfig> {
     let made = rcgen::generate_simple_self_signed(["127.0.0.1".to_owned()]).expect("made");
-    let pem = format!("-----BEGIN CERTIFICATE-----\n{}\n-----END CERTIFICATE-----\n", STANDARD.encode(made.cert.der()));
-    std::fs::write(path(cluster, "server.pem"), pem).expect("written");
+    std::fs::write(cluster.path("server.pem"), pem("CERTIFICATE", made.cert.der())).expect("written");
     let key = PrivatePkcs8KeyDer::from(made.signing_key.serialize_der());
     let config = ServerConfig::builder_with_provider(Arc::new(ashlar_http_client::https::provider()));
     let config = config.with_safe_default_protocol_versions().expect("known").with_no_client_auth();
@@ -166,7 +164,7 @@ fn images_come_from_urls() {
     }
     wait_for_no_volume(&cluster);
     let trusting = |url: String, name: &str| {
-        run(cluster.command(&["volume", "import", &url, name]).env("SSL_CERT_FILE", path(&cluster, "server.pem")))
+        run(cluster.command(&["volume", "import", &url, name]).env("SSL_CERT_FILE", cluster.path("server.pem")))
     };
     assert!(trusting(format!("https://{https}/elsewhere/disk.raw"), "v").stderr.contains("from https to http"));
     for (name, url) in [
@@ -188,9 +186,9 @@ fn an_export_writes_what_its_name_says_where_the_name_leads() {
     let cluster = Cluster::up(&[]);
     cluster.ok(&["volume", "import", &image(&cluster), "v"]);
     for name in ["out.vmdk", "out.raw.gz", "out.ova"] {
-        let to = path(&cluster, name);
+        let to = cluster.path(name);
         std::fs::write(&to, "old").expect("written");
-        assert!(cluster.fails(&["volume", "export", "v", &to, "--force"]).contains("an export is raw or qcow2"));
+        cluster.refuses(&["volume", "export", "v", &to, "--force"], "an export is raw or qcow2");
         assert_eq!(std::fs::read(&to).expect("there"), b"old");
     }
     sh(
@@ -200,23 +198,8 @@ fn an_export_writes_what_its_name_says_where_the_name_leads() {
          $A volume export v /dev/fd/1 >redirected; cmp redirected disk.raw
          $A volume export v /dev/fd/3 3>&1 >/dev/null | cmp - disk.raw; ln -s unmounted/disk dangling",
     );
-    assert_eq!(std::fs::metadata(path(&cluster, "real.img")).expect("there").permissions().mode() & 0o777, 0o600);
-    assert!(cluster.fails(&["volume", "export", "v", &path(&cluster, "dangling"), "--force"]).contains("No such file"));
-}
-
-struct LoopDevice(String);
-
-impl LoopDevice {
-    fn over(file: &str) -> Result<LoopDevice, String> {
-        let ran = run(Command::new("losetup").args(["--find", "--show", file]));
-        if ran.ok { Ok(LoopDevice(ran.stdout.trim().to_owned())) } else { Err(ran.stderr) }
-    }
-}
-
-impl Drop for LoopDevice {
-    fn drop(&mut self) {
-        run(Command::new("losetup").args(["--detach", &self.0]));
-    }
+    assert_eq!(std::fs::metadata(cluster.path("real.img")).expect("there").permissions().mode() & 0o777, 0o600);
+    cluster.refuses(&["volume", "export", "v", &cluster.path("dangling"), "--force"], "No such file");
 }
 
 #[test]
@@ -228,19 +211,16 @@ fn a_block_device_is_imported_and_is_overwritten_only_if_the_export_can_succeed(
     let cluster = Cluster::up(&[]);
     let raw = image(&cluster);
     sh(&cluster, "qemu-img convert -f raw -O vdi disk.raw medium; truncate -s 48M medium; cp medium before");
-    let device = match LoopDevice::over(&path(&cluster, "medium")) {
-        Ok(device) => device,
-        Err(reason) => return skipped(test, &format!("no loop device: {reason}")),
-    };
+    let Some(device) = Loop::over(test, &cluster.dir().join("medium")) else { return };
     assert_eq!(cluster.json(&["volume", "import", &device.0, "v"])["format"], "vdi");
     cluster.ok(&["volume", "create", "large", "--size", "49Mi"]);
-    assert!(cluster.fails(&["volume", "export", "large", &device.0]).contains("1MiB too small"));
+    cluster.refuses(&["volume", "export", "large", &device.0], "1MiB too small");
     sh(&cluster, &format!("if $A volume export large - >{}; then exit 1; fi", device.0));
     let exclusive = rustix::fs::OFlags::EXCL.bits().cast_signed();
     let holder = File::options().read(true).custom_flags(exclusive).open(&device.0).expect("free");
-    assert!(cluster.fails(&["volume", "export", "v", &device.0]).contains("in use"));
+    cluster.refuses(&["volume", "export", "v", &device.0], "in use");
     drop(holder);
-    assert!(cluster.fails(&["volume", "export", "v", &device.0]).contains("--force overwrites it"));
+    cluster.refuses(&["volume", "export", "v", &device.0], "--force overwrites it");
     sh(&cluster, &format!("cmp before {}", device.0));
     cluster.ok(&["volume", "export", "v", &device.0, "--force"]);
     let compare = format!("cmp -n $(stat -c %s {raw}) {raw} {}", device.0);

@@ -1,8 +1,6 @@
 //! Disk images become volumes and volumes become disk images; QEMU's own tools say whether they hold the same.
 
-use crate::support::Cluster;
-use crate::support::cluster::{kill, raw_bytes};
-use crate::support::tools::{missing, run_ok, wait_until};
+use ashlar_test_kit::{Cluster, MIB, kill, missing, raw_bytes, run_ok, wait_until};
 use std::fs::File;
 use std::io::{Read, Write};
 use std::os::unix::fs::FileExt;
@@ -10,16 +8,11 @@ use std::path::PathBuf;
 use std::process::{Command, Stdio};
 use std::time::Duration;
 
-const MIB: u64 = 1 << 20;
 const TOOLS: [&str; 1] = ["qemu-img"];
-
-pub fn path(cluster: &Cluster, name: &str) -> String {
-    cluster.dir().join(name).to_str().expect("text").to_owned()
-}
 
 /// 40 MiB and some sectors: data at the beginning, across a chunk, and at the very end; holes between.
 pub fn image(cluster: &Cluster) -> String {
-    let path = path(cluster, "disk.raw");
+    let path = cluster.path("disk.raw");
     let file = File::create(&path).expect("made");
     file.set_len(40 * MIB + 1024).expect("made longer");
     let noise: Vec<u8> = (0..3 * MIB).map(|n| (n.wrapping_mul(2_654_435_761) >> 7) as u8 | 1).collect();
@@ -47,7 +40,7 @@ fn images_become_volumes() {
     }
     let cluster = Cluster::up(&[]);
     let raw = image(&cluster);
-    let (plain, packed) = (path(&cluster, "plain.qcow2"), path(&cluster, "packed.qcow2"));
+    let (plain, packed) = (cluster.path("plain.qcow2"), cluster.path("packed.qcow2"));
     qemu_img(&["convert", "-f", "raw", "-O", "qcow2", &raw, &plain]);
     qemu_img(&["convert", "-c", "-f", "raw", "-O", "qcow2", &raw, &packed]);
     let told = cluster.ok(&["volume", "import", &raw, "raw"]);
@@ -72,7 +65,7 @@ fn what_cannot_be_imported_leaves_nothing() {
     let cluster = Cluster::up(&["--osd-size", "256MiB"]);
     let raw = image(&cluster);
     let make = |name: &str, arguments: &[&str]| {
-        let to = path(&cluster, name);
+        let to = cluster.path(name);
         let mut all = arguments.to_vec();
         all.push(&to);
         qemu_img(&all);
@@ -83,7 +76,7 @@ fn what_cannot_be_imported_leaves_nothing() {
     let above = make("above.qcow2", &["create", "-q", "-f", "qcow2", "-b", &whole, "-F", "qcow2"]);
     let vmdk = make("vmdk.qcow2", &["convert", "-f", "raw", "-O", "vmdk", &raw]);
     let halve = |from: &str, to: &str| {
-        let to = path(&cluster, to);
+        let to = cluster.path(to);
         let len = std::fs::copy(from, &to).expect("copied");
         File::options().write(true).open(&to).and_then(|file| file.set_len(len / 2)).expect("cut");
         to
@@ -99,23 +92,22 @@ fn what_cannot_be_imported_leaves_nothing() {
         let line = cluster.fails(&["volume", "import", file, "v"]);
         assert!(line.contains(word), "{line}");
     }
-    assert!(cluster.fails(&["volume", "import", &raw, "v", "--size", "1MiB"]).contains("--size is 1MiB"));
-    assert!(cluster.fails(&["volume", "import", "-", "v"]).contains("standard input is empty"));
-    assert!(cluster.fails(&["volume", "import", "-", "v", "--size", "1MiB"]).contains("ended after 0 of"));
-    assert!(cluster.fails(&["volume", "import", &raw, "v", "--resume"]).contains("\"v\" does not exist"));
+    cluster.refuses(&["volume", "import", &raw, "v", "--size", "1MiB"], "--size is 1MiB");
+    cluster.refuses(&["volume", "import", "-", "v"], "standard input is empty");
+    cluster.refuses(&["volume", "import", "-", "v", "--size", "1MiB"], "ended after 0 of");
+    cluster.refuses(&["volume", "import", &raw, "v", "--resume"], "\"v\" does not exist");
     // More than the pool has room for.
-    let large = path(&cluster, "large.raw");
+    let large = cluster.path("large.raw");
     let mut file = File::create(&large).expect("made");
     let noise: Vec<u8> = (0..MIB).map(|n| n as u8 | 1).collect();
     (0..400).for_each(|_| file.write_all(&noise).expect("written"));
     let line = cluster.fails(&["volume", "import", &large, "v"]);
     assert!(line.contains("the pool is full") && line.contains("incomplete volume was deleted"), "{line}");
-    wait_until("nothing is left", Duration::from_secs(60), || {
-        let volumes = cluster.json(&["volume", "list"]);
-        if volumes == serde_json::json!([]) { Ok(()) } else { Err(volumes.to_string()) }
+    cluster.wait_for("nothing is left", Duration::from_secs(60), &["volume", "list"], |volumes| {
+        *volumes == serde_json::json!([])
     });
     cluster.ok(&["volume", "import", &raw, "v"]);
-    assert!(cluster.fails(&["volume", "import", &raw, "v"]).contains("exists"));
+    cluster.refuses(&["volume", "import", &raw, "v"], "exists");
     assert_holds(&cluster, "v", &raw);
 }
 
@@ -138,16 +130,16 @@ fn an_import_that_was_killed_goes_on() {
     });
     import.kill().expect("ours");
     import.wait().expect("ours");
-    assert!(cluster.fails(&["volume", "import", &raw, "v"]).contains("exists"));
-    assert!(cluster.fails(&["backup", "create", "v"]).contains("unfinished restore or import"));
+    cluster.refuses(&["volume", "import", &raw, "v"], "exists");
+    cluster.refuses(&["backup", "create", "v"], "unfinished restore or import");
     let told = cluster.ok(&["volume", "import", &raw, "v", "--resume"]);
     assert!(told.contains("volume v imported"), "{told}");
     assert_holds(&cluster, "v", &raw);
     let told = cluster.json(&["volume", "import", &raw, "v", "--resume"]);
     assert_eq!(told["written_bytes"], 0, "nothing differs");
-    let other = path(&cluster, "other.raw");
+    let other = cluster.path("other.raw");
     File::create(&other).and_then(|file| file.set_len(bytes.len() as u64 + 512)).expect("made");
-    assert!(cluster.fails(&["volume", "import", &other, "v", "--resume"]).contains("cannot resume the import"));
+    cluster.refuses(&["volume", "import", &other, "v", "--resume"], "cannot resume the import");
     File::create(&other)
         .and_then(|file| {
             file.set_len(bytes.len() as u64)?;
@@ -156,7 +148,7 @@ fn an_import_that_was_killed_goes_on() {
         .expect("made");
     cluster.ok(&["volume", "import", &other, "v", "--resume"]);
     assert_holds(&cluster, "v", &other);
-    let short = path(&cluster, "short.raw");
+    let short = cluster.path("short.raw");
     std::fs::write(&short, &bytes[..1 << 20]).expect("made");
     cluster.ok(&["volume", "import", &short, "v", "--resume", "--size", &bytes.len().to_string()]);
     assert_holds(&cluster, "v", &short);
@@ -175,26 +167,26 @@ fn volumes_and_snapshots_become_images() {
     run_ok(Command::new("qemu-io").args(["-f", "raw", "-c", "write -P 0x77 0 1M", &used.uri]));
     let compare = |format: &str, file: &str| qemu_img(&["compare", "-f", "raw", "-F", format, &raw, file]);
     for (name, format) in [("s.raw", "raw"), ("s.qcow2", "qcow2")] {
-        let to = path(&cluster, name);
+        let to = cluster.path(name);
         let told = cluster.json(&["volume", "export", "v@s", &to]);
         assert_eq!((&told["format"], &told["size"]), (&format.into(), &(40 * MIB + 1024).into()));
         compare(format, &to);
         let allocated = std::os::unix::fs::MetadataExt::blocks(&std::fs::metadata(&to).expect("there")) * 512;
         assert!(allocated < 12 * MIB, "{allocated} bytes on the medium, for 9 MiB of data");
-        assert!(cluster.fails(&["volume", "export", "v@s", &to]).contains("--force"));
+        cluster.refuses(&["volume", "export", "v@s", &to], "--force");
         cluster.ok(&["volume", "export", "v@s", &to, "--force"]);
     }
-    qemu_img(&["check", "-q", &path(&cluster, "s.qcow2")]);
-    let to = path(&cluster, "stream.raw");
+    qemu_img(&["check", "-q", &cluster.path("s.qcow2")]);
+    let to = cluster.path("stream.raw");
     let mut stream = cluster.command(&["volume", "export", "v@s", "-"]);
     let stream = stream.stdout(File::create(&to).expect("made")).output().expect("started");
     assert!(stream.status.success(), "{}", String::from_utf8_lossy(&stream.stderr));
     assert!(std::fs::read(&to).expect("there") == std::fs::read(&raw).expect("there"));
-    assert!(cluster.fails(&["volume", "export", "v", &path(&cluster, "v.raw")]).contains("attached to"));
-    assert!(cluster.fails(&["volume", "export", "v@s", "/dev/full"]).contains("No space left"));
-    assert!(cluster.fails(&["volume", "export", "v@s", "/nowhere/s.raw"]).contains("/nowhere/s.raw"));
+    cluster.refuses(&["volume", "export", "v", &cluster.path("v.raw")], "attached to");
+    cluster.refuses(&["volume", "export", "v@s", "/dev/full"], "No space left");
+    cluster.refuses(&["volume", "export", "v@s", "/nowhere/s.raw"], "/nowhere/s.raw");
     cluster.ok(&["volume", "detach", "v"]);
-    cluster.ok(&["volume", "export", "v", &path(&cluster, "v.raw")]);
+    cluster.ok(&["volume", "export", "v", &cluster.path("v.raw")]);
     let left: Vec<PathBuf> =
         std::fs::read_dir(cluster.dir()).expect("there").map(|e| e.expect("read").path()).collect();
     assert!(left.iter().all(|path| path.extension().is_none_or(|e| e != "partial")), "{left:?}");
@@ -217,7 +209,7 @@ fn an_export_that_cannot_detach_says_how_to_do_it() {
     let told = String::from_utf8_lossy(&ended.stderr);
     assert!(!ended.status.success(), "{told}");
     cluster.up_again(&[]);
-    assert!(cluster.fails(&["snapshot", "delete", "v@s"]).contains("is attached to export-v@s"));
+    cluster.refuses(&["snapshot", "delete", "v@s"], "is attached to export-v@s");
     let advice = told.split('`').find_map(|part| part.strip_prefix("ashlar volume detach ")).expect(&told);
     cluster.ok(&[&["volume", "detach"], &Vec::from_iter(advice.split(' '))[..]].concat());
     cluster.ok(&["snapshot", "delete", "v@s"]);

@@ -2,10 +2,8 @@
 
 use crate::gateways::attach_to_both;
 use crate::iscsi_host::{Host, both_ways};
-use crate::support::Cluster;
-use crate::support::nbd::Nbd;
-use crate::support::tools::wait_until;
 use ashlar_guest::{Guest, Request};
+use ashlar_test_kit::{Cluster, Nbd, wait_until};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
@@ -69,14 +67,12 @@ fn volumes_use_all_io_threads_and_each_stays_on_one_also_after_a_restart_in_plac
     for name in ["a", "b", "c"] {
         cluster.ok(&["volume", "create", name, "--size", "8MiB"]);
     }
-    let mut clients = ["a", "b"]
-        .map(|name| Nbd::connect(&cluster.attach(&[name, "--gateway", "gateway.1"]).address, name).expect("served"));
+    let mut clients = ["a", "b"].map(|name| cluster.attach(&[name, "--gateway", "gateway.1"]).connect());
     let mut guest = Guest::on(&crate::vhost::attach(&cluster, &["c", "--gateway", "gateway.1"]));
     let mut threads = || {
         let mut threads = BTreeSet::new();
         for nbd in &mut clients {
-            threads
-                .insert(only_thread(&cluster, "gateway", || drop(nbd.read(0, 512).expect("connected").expect("read"))));
+            threads.insert(only_thread(&cluster, "gateway", || drop(nbd.must_read(0, 512))));
         }
         threads.insert(only_thread(&cluster, "gateway", || assert_eq!(guest.run(&Request::read(0, 512)).status, 0)));
         Vec::from_iter(threads)
@@ -106,17 +102,17 @@ fn an_encrypted_volume_on_several_threads_keeps_its_data_through_a_new_key_and_a
     let cluster = start("threads_per_volume = 2");
     cluster.ok(&["volume", "create", "v", "--size", "8MiB", "--encrypt"]);
     let address = cluster.attach(&["v", "--gateway", "gateway.1"]).address;
-    let (mut nbd, mut expected) = (Nbd::connect(&address, "v").expect("served"), vec![0; 8 << 20]);
+    let (mut nbd, mut expected) = (Nbd::open(&address, "v"), vec![0; 8 << 20]);
     let rekey = || drop(cluster.ok(&["volume", "rekey", "v"]));
     let restart = || drop((cluster.ok(&["osd", "kill", "1"]), cluster.up_again(&[])));
     for (round, change) in (1..).zip([&rekey as &dyn Fn(), &restart]) {
         // Whole blocks across the end of a chunk, and a part of a block.
         for (offset, len) in [((4 << 20) - 8192 * round, 65536), (4 << 20, 100 + round)] {
             expected[offset..offset + len].fill((len / 100 + round) as u8);
-            nbd.write(offset as u64, &expected[offset..offset + len]).expect("connected").expect("written");
+            nbd.must_write(offset as u64, &expected[offset..offset + len]);
         }
         change();
-        assert!(nbd.read(0, 8 << 20).expect("connected").expect("read") == expected);
+        assert!(nbd.must_read(0, 8 << 20) == expected);
     }
     // This session has no codec, so it shows that both store the same form.
     cluster.ok(&["snapshot", "create", "v@s"]);
@@ -155,10 +151,10 @@ fn the_nbd_connections_of_one_volume_use_several_threads() {
     let cluster = start("threads_per_volume = 3");
     cluster.ok(&["volume", "create", "v", "--size", "8MiB"]);
     let address = cluster.attach(&["v", "--gateway", "gateway.1"]).address;
-    let mut clients = [(); 3].map(|()| Nbd::connect(&address, "v").expect("served"));
-    clients[2].write(0, &[7; 512]).expect("connected").expect("written");
+    let mut clients = [(); 3].map(|()| Nbd::open(&address, "v"));
+    clients[2].must_write(0, &[7; 512]);
     for (nbd, expected) in clients.iter_mut().zip(QUEUE_THREADS) {
-        let read = || assert_eq!(nbd.read(0, 512).expect("connected").expect("read"), [7; 512]);
+        let read = || assert_eq!(nbd.must_read(0, 512), [7; 512]);
         assert_eq!(threads(&cluster, "gateway", SWITCHES, expected.len(), read), expected);
     }
 }
@@ -169,8 +165,8 @@ fn a_polling_gateway_needs_no_kicks_and_sleeps_only_when_it_is_idle() {
     for name in ["a", "b"] {
         cluster.ok(&["volume", "create", name, "--size", "8MiB"]);
     }
-    let mut nbd = Nbd::connect(&cluster.attach(&["a", "--gateway", "gateway.1"]).address, "a").expect("served");
-    threads(&cluster, "gateway", SLEEPS, 0, || drop(nbd.read(0, 512).expect("connected").expect("read")));
+    let mut nbd = cluster.attach(&["a", "--gateway", "gateway.1"]).connect();
+    threads(&cluster, "gateway", SLEEPS, 0, || drop(nbd.must_read(0, 512)));
     let mut guest = Guest::on(&crate::vhost::attach(&cluster, &["b", "--gateway", "gateway.1"]));
     let mut kicks = || {
         guest.queues[0].add(&Request::read(0, 512));

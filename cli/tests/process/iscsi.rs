@@ -4,9 +4,7 @@ mod defaults;
 mod secrets;
 mod suite;
 
-use crate::support::cluster::{Daemons, binary, free_port};
-use crate::support::tools::wait_until;
-use crate::support::{Cluster, missing, run, run_ok};
+use ashlar_test_kit::{Cluster, Daemons, binary, free_port, missing, run, run_ok, skipped, wait_until};
 use serde_json::Value;
 use std::process::{Command, Stdio};
 use std::time::Duration;
@@ -39,7 +37,7 @@ fn what_came_in_over_iscsi_goes_out_over_nbd() {
     let target = attach(&cluster, "v", &[]);
     let info = run(Command::new("qemu-img").args(["info", "-f", "raw", &uri(&target)]));
     if info.stderr.contains("Unknown protocol") || info.stderr.contains("Unable to load") {
-        return crate::support::tools::skipped(test, "this QEMU has no iSCSI block driver");
+        return skipped(test, "this QEMU has no iSCSI block driver");
     }
     let image = cluster.dir().join("image");
     let contents: Vec<u8> = (0..64u32 << 18).flat_map(|word| (word / 1000 * 77).to_le_bytes()).collect();
@@ -79,7 +77,7 @@ fn only_who_is_named_and_proves_it_logs_in() {
     let listed = cluster.json(&["iscsi", "targets"]);
     assert_eq!((&listed[0]["volume"], &listed[0]["initiators"][0]["chap_user"]), (&"v".into(), &"me".into()));
     assert!(!listed.to_string().contains(secret));
-    assert!(cluster.fails(&["volume", "attach", "v", "--iscsi"]).contains("is attached to gateway.1"));
+    cluster.refuses(&["volume", "attach", "v", "--iscsi"], "is attached to gateway.1");
 }
 
 #[test]

@@ -1,8 +1,6 @@
 //! A gateway that tells only who proves himself which targets there are.
 
-use crate::support::cluster::{Daemons, binary, free_port};
-use crate::support::tools::wait_until;
-use crate::support::{Cluster, missing, run};
+use ashlar_test_kit::{Cluster, Daemons, binary, free_address, free_port, missing, run};
 use std::process::{Command, Stdio};
 use std::time::Duration;
 
@@ -14,7 +12,7 @@ fn targets_are_listed_for_who_proves_himself_where_that_is_set() {
     let cluster = Cluster::up(&["--osds", "1"]);
     let mds = cluster.up_again(&[])["mds"][0].as_str().expect("an address").to_owned();
     let [config, socket, secret] = ["other.toml", "other.sock", "secret"].map(|name| cluster.dir().join(name));
-    let portal = format!("127.0.0.1:{}", free_port());
+    let portal = free_address();
     let text = format!(
         "name = \"other\"\nmds = [\"{mds}\"]\nnbd_listen = \"127.0.0.1:{}\"\nnbd_socket = \"{}\"\n\
          [iscsi]\nlisten = \"{portal}\"\ndiscovery = {{ user = \"finder\", secret_file = \"{}\" }}\n",
@@ -28,10 +26,11 @@ fn targets_are_listed_for_who_proves_himself_where_that_is_set() {
     let mut command = Command::new(binary());
     daemons.start("gateway", command.arg("gateway").arg("--config").arg(&config).stderr(Stdio::null()));
     cluster.ok(&["volume", "create", "v", "--size", "8MiB"]);
-    wait_until("the gateway is a portal", Duration::from_secs(30), || {
-        let attached = cluster.run(&["volume", "attach", "v", "--iscsi", "--gateway", "other"]);
-        attached.ok.then_some(()).ok_or(attached.stderr)
-    });
+    cluster.wait_until_ok(
+        "the gateway is a portal",
+        Duration::from_secs(30),
+        &["volume", "attach", "v", "--iscsi", "--gateway", "other"],
+    );
     let list = |who: &str| run(Command::new("timeout").args(["10", "iscsi-ls", &format!("iscsi://{who}{portal}")]));
     let listed = list("finder%twelve-bytes@");
     assert!(listed.ok && listed.stdout.contains("volume-"), "{listed:?}");

@@ -2,11 +2,9 @@
 //! stopped. What counts is what is on the disk in the end.
 
 use crate::gateways::attach_to_both;
-use crate::iscsi_host::{BLOCK, Host, Portals, RESERVATION_CONFLICT, both_ways};
-use crate::support::Cluster;
-use crate::support::cluster::{kill, signal};
-use crate::support::nbd::Nbd;
-use crate::support::tools::rounds;
+use crate::iscsi_host::{BLOCK, Host, Portals, both_ways};
+use ashlar_test_kit::iscsi::RESERVATION_CONFLICT;
+use ashlar_test_kit::{Cluster, Stop, kill, rounds, signal};
 use rustix::process::Signal;
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use std::time::Duration;
@@ -65,15 +63,6 @@ fn preempt(host: &mut Host, key: u8, other_key: u8) {
     panic!("a registered host can't preempt the other");
 }
 
-/// Ends what waits for it, also when the test fails.
-struct Over<'a>(&'a AtomicBool);
-
-impl Drop for Over<'_> {
-    fn drop(&mut self) {
-        self.0.store(true, Ordering::SeqCst);
-    }
-}
-
 /// Kills and stops gateways in turn, until nobody fights any more.
 fn trouble(cluster: &Cluster, portals: &Portals, is_over: &AtomicBool) {
     for turn in 0.. {
@@ -109,7 +98,7 @@ fn who_was_preempted_writes_nothing_more_while_gateways_are_killed_and_stopped()
     let is_over = AtomicBool::new(false);
     std::thread::scope(|scope| {
         scope.spawn(|| trouble(&cluster, &portals, &is_over));
-        let _over = Over(&is_over);
+        let _over = Stop(&is_over);
         let [mut loser, mut winner] = hosts.each_mut();
         let (mut own, mut other) = (1, 2);
         for round in 0..rounds {
@@ -125,7 +114,7 @@ fn who_was_preempted_writes_nothing_more_while_gateways_are_killed_and_stopped()
                         }
                     }
                 });
-                let _enough = Over(&is_enough);
+                let _enough = Stop(&is_enough);
                 while written.load(Ordering::SeqCst) == 0 {
                     std::thread::sleep(Duration::from_millis(1));
                 }
@@ -142,10 +131,10 @@ fn who_was_preempted_writes_nothing_more_while_gateways_are_killed_and_stopped()
         }
     });
     drop(hosts);
-    let mut nbd = Nbd::connect(&cluster.attach(&["v", "--force"]).address, "v").expect("served");
+    let mut nbd = cluster.attach(&["v", "--force"]).connect();
     for round in 0..rounds {
         for block in round * BLOCKS..(round + 1) * BLOCKS {
-            let data = nbd.read(u64::from(block) * BLOCK as u64, BLOCK as u32).expect("connected").expect("read");
+            let data = nbd.must_read(u64::from(block) * BLOCK as u64, BLOCK as u32);
             assert!(
                 data == [1 + round as u8 % 100; BLOCK],
                 "round {round}: a write has landed in block {block} behind the winner's"

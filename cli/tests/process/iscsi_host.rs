@@ -1,19 +1,12 @@
 //! A host with a path to each of two gateways, for what no tool of this machine does: it reserves the disk, and goes on at the other gateway when one gives no
 //! answer. One command at a time.
 
-use ashlar_driver_iscsi::protocol::spec::*;
-use ashlar_driver_iscsi::protocol::{Bhs, padding};
+use ashlar_test_kit::iscsi::{GOOD, READ_10, RESERVATION_CONFLICT, Reply, Session, WRITE_10};
 use serde_json::Value;
-use std::io::{self, Read, Write};
-use std::net::TcpStream;
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 const READ_CAPACITY_10: u8 = 0x25;
-const READ_10: u8 = 0x28;
-const WRITE_10: u8 = 0x2a;
-const GOOD: u8 = 0x00;
-pub const RESERVATION_CONFLICT: u8 = 0x18;
 pub const BLOCK: usize = 4096;
 /// A gateway that is stopped is given up then.
 const SILENCE_MAX: Duration = Duration::from_secs(2);
@@ -39,23 +32,8 @@ pub struct Host {
     sessions: [Option<Session>; 2],
 }
 
-struct Session {
-    socket: TcpStream,
-    cmd_sn: u32,
-}
-
-struct Answer {
-    status: u8,
-    data: Vec<u8>,
-}
-
 fn transfer(opcode: u8, block: u32) -> [u8; 16] {
-    const SECTORS: u8 = 8;
-    let mut cdb = [0; 16];
-    cdb[0] = opcode;
-    cdb[2..6].copy_from_slice(&(block * u32::from(SECTORS)).to_be_bytes());
-    cdb[8] = SECTORS;
-    cdb
+    ashlar_test_kit::iscsi::transfer(opcode, block * 8, 8)
 }
 
 impl Host {
@@ -121,10 +99,10 @@ impl Host {
         (u64::from(u32::from_be_bytes(*data.first_chunk().expect("the last sector"))) + 1) * 512
     }
 
-    fn until_answered(&mut self, mut attempt: impl FnMut(&mut Host) -> Option<Answer>) -> (u8, Vec<u8>) {
+    fn until_answered(&mut self, mut attempt: impl FnMut(&mut Host) -> Option<Reply>) -> (u8, Vec<u8>) {
         let begun = Instant::now();
         loop {
-            if let Some(Answer { status, data }) = attempt(self) {
+            if let Some(Reply { status, data }) = attempt(self) {
                 return (status, data);
             }
             assert!(begun.elapsed() < PATIENCE, "{} gets no answer", self.name);
@@ -133,81 +111,17 @@ impl Host {
     }
 
     /// `None`: to be tried again, here or at the other gateway.
-    fn try_at(&mut self, path: usize, cdb: [u8; 16], data: &[u8], length: u32) -> Option<Answer> {
+    fn try_at(&mut self, path: usize, cdb: [u8; 16], data: &[u8], length: u32) -> Option<Reply> {
         let mut session = match self.sessions[path].take() {
             Some(session) => session,
-            None => Session::open(&self.portals.lock().expect("not poisoned")[path].clone(), &self.name, &self.target)
-                .ok()?,
+            None => {
+                let portal = self.portals.lock().expect("not poisoned")[path].clone();
+                Session::connect(&portal, 1, SILENCE_MAX).ok()?.log_in(&self.name, &self.target).ok()?
+            }
         };
-        let answer = session.command(cdb, data, length).ok()?;
+        let answer = session.run(cdb, data, length).ok()?;
         // Else its last command may still be carried out: what the target does with it then is what is tested.
         self.sessions[path] = Some(session);
         matches!(answer.status, GOOD | RESERVATION_CONFLICT).then_some(answer)
-    }
-}
-
-impl Session {
-    fn open(portal: &str, name: &str, target: &str) -> io::Result<Session> {
-        let socket = TcpStream::connect(portal)?;
-        socket.set_nodelay(true)?;
-        socket.set_read_timeout(Some(SILENCE_MAX))?;
-        let mut session = Session { socket, cmd_sn: 1 };
-        let keys = format!("InitiatorName={name}\0TargetName={target}\0");
-        // From operational negotiation to the full feature phase.
-        let header = Bhs::new(LOGIN_REQUEST | IMMEDIATE, 0x87).with(8, &[0x80, 0, 0, 0, 0, 1]);
-        session.send(header.with_u32(16, 1).with_u32(24, session.cmd_sn), keys.as_bytes())?;
-        let (answer, _) = session.receive()?;
-        match (answer.opcode(), answer.u16(36)) {
-            (LOGIN_RESPONSE, 0) => Ok(session),
-            _ => Err(io::ErrorKind::PermissionDenied.into()),
-        }
-    }
-
-    fn send(&mut self, header: Bhs, data: &[u8]) -> io::Result<()> {
-        let length = u32::try_from(data.len()).expect("short").to_be_bytes();
-        let bytes = [&header.with(5, &length[1..]).0[..], data, &[0; 3][..padding(data.len())]].concat();
-        self.socket.write_all(&bytes)
-    }
-
-    fn receive(&mut self) -> io::Result<(Bhs, Vec<u8>)> {
-        let mut header = Bhs([0; BHS_BYTES]);
-        self.socket.read_exact(&mut header.0)?;
-        let length = header.data_bytes();
-        let mut data = vec![0; length + padding(length)];
-        self.socket.read_exact(&mut data)?;
-        data.truncate(length);
-        Ok((header, data))
-    }
-
-    /// `data`: what is sent; `length`: how much is to be read.
-    fn command(&mut self, cdb: [u8; 16], data: &[u8], length: u32) -> io::Result<Answer> {
-        let (direction, expected) = match (data.len(), length) {
-            (0, 0) => (0, 0),
-            (0, length) => (READ, length),
-            (sent, _) => (WRITE, u32::try_from(sent).expect("short")),
-        };
-        let tag = self.cmd_sn;
-        let header = Bhs::new(SCSI_COMMAND, FINAL | direction).with_u32(16, tag).with_u32(20, expected);
-        self.send(header.with_u32(24, self.cmd_sn).with(32, &cdb), data)?;
-        self.cmd_sn += 1;
-        let mut read = Vec::new();
-        loop {
-            let (answer, data) = self.receive()?;
-            match answer.opcode() {
-                NOP_IN if answer.target_transfer_tag() != NO_TAG => {
-                    let pong = Bhs::new(NOP_OUT | IMMEDIATE, FINAL).with_u32(16, NO_TAG);
-                    self.send(pong.with_u32(20, answer.target_transfer_tag()).with_u32(24, self.cmd_sn), &[])?;
-                }
-                DATA_IN => {
-                    read.extend(data);
-                    if answer.flags() & STATUS != 0 {
-                        return Ok(Answer { status: answer.0[3], data: read });
-                    }
-                }
-                SCSI_RESPONSE => return Ok(Answer { status: answer.0[3], data: read }),
-                ASYNC_MESSAGE | NOP_IN => {}
-                _ => return Err(io::ErrorKind::InvalidData.into()),
-            }
-        }
     }
 }

@@ -2,14 +2,12 @@
 
 use crate::gateways::attach_to_both;
 use crate::iscsi_host::{Host, both_ways};
-use crate::support::cluster::{Daemons, signal};
-use crate::support::nbd::Nbd;
-use crate::support::tools::{skipped, wait_until};
-use crate::support::{Cluster, missing, run, run_ok};
+use ashlar_test_kit::process::Process;
+use ashlar_test_kit::{Cluster, Daemons, Nbd, missing, run, run_ok, signal, skipped, wait_until};
 use rustix::process::Signal;
 use serde_json::Value;
 use std::io::{BufRead, BufReader, Write};
-use std::process::{Child, ChildStdin, ChildStdout, Command, Stdio};
+use std::process::{ChildStdin, ChildStdout, Command, Stdio};
 use std::time::Duration;
 
 const PATIENCE: Duration = Duration::from_secs(30);
@@ -54,19 +52,17 @@ impl Paths {
 
     /// Gateways say so once a second, and end the sessions of who has lost the volume then.
     fn wait_for_sessions(&self, there_are_any: bool) {
-        wait_until("sessions are not as they should be", PATIENCE, || {
-            let sessions = self.cluster.json(&["iscsi", "sessions"]);
-            let is_right = sessions.as_array().is_some_and(|sessions| sessions.is_empty() != there_are_any);
-            is_right.then_some(()).ok_or_else(|| sessions.to_string())
+        self.cluster.wait_for("sessions are not as they should be", PATIENCE, &["iscsi", "sessions"], |sessions| {
+            sessions.as_array().is_some_and(|sessions| sessions.is_empty() != there_are_any)
         });
     }
 
     /// Takes the volume from whoever has it over iSCSI, and writes all of it.
     fn take_over_nbd(&self, gateway: &str) -> Nbd {
         let export = self.cluster.attach(&["v", "--force", "--gateway", gateway]);
-        let mut nbd = Nbd::connect(&export.address, "v").expect("served");
+        let mut nbd = Nbd::open(&export.address, "v");
         for offset in (0..nbd.size).step_by(MIB) {
-            nbd.write(offset, &[2; MIB]).expect("connected").expect("written");
+            nbd.must_write(offset, &[2; MIB]);
         }
         nbd
     }
@@ -74,14 +70,14 @@ impl Paths {
 
 fn assert_unchanged(nbd: &mut Nbd) {
     for offset in (0..nbd.size).step_by(MIB) {
-        let data = nbd.read(offset, u32::try_from(MIB).expect("short")).expect("connected").expect("read");
+        let data = nbd.must_read(offset, u32::try_from(MIB).expect("short"));
         assert!(data == [2; MIB], "something has landed behind {offset}");
     }
 }
 
 /// A client that stays, and takes one command after the other.
 struct Client {
-    process: Child,
+    _process: Process,
     commands: ChildStdin,
     answers: BufReader<ChildStdout>,
 }
@@ -92,7 +88,7 @@ impl Client {
         let command = command.args(["-f", "raw", uri]).stdin(Stdio::piped()).stdout(Stdio::piped());
         let mut process = command.spawn().expect("qemu-io runs");
         let (commands, answers) = (process.stdin.take().expect("a pipe"), process.stdout.take().expect("a pipe"));
-        let mut client = Client { process, commands, answers: BufReader::new(answers) };
+        let mut client = Client { _process: Process(process), commands, answers: BufReader::new(answers) };
         client.ask("read 0 512");
         assert!(client.answer().contains("read 512/512"));
         client
@@ -110,14 +106,6 @@ impl Client {
             self.answers.read_line(line).expect("it answers");
         }
         lines[0].clone()
-    }
-}
-
-impl Drop for Client {
-    fn drop(&mut self) {
-        // It may have ended.
-        let _ = self.process.kill();
-        let _ = self.process.wait();
     }
 }
 
@@ -162,7 +150,7 @@ fn who_had_a_volume_writes_nothing_when_it_is_attached_for_another_host() {
     clients.iter_mut().for_each(|client| client.ask("write -P 1 0 4k"));
     paths.wait_for_sessions(false);
     drop(clients);
-    let mut nbd = Nbd::connect(&paths.cluster.attach(&["v", "--force"]).address, "v").expect("served");
+    let mut nbd = paths.cluster.attach(&["v", "--force"]).connect();
     assert_eq!(nbd.read(0, 4096).expect("connected"), Ok(vec![0; 4096]));
 }
 
@@ -182,8 +170,10 @@ fn a_host_that_has_given_a_shared_volume_up_writes_nothing_more_and_the_others_g
     cluster.ok(&["volume", "detach", "v", "--initiator", "iqn.2026-12.example:goes"]);
     assert!(!goes.can_write(0, 3));
     assert_eq!((stays.read(0), stays.write(1, 4)), (vec![1; 4096], 0));
-    let refused = cluster.fails(&["volume", "detach", "v", "--initiator", "iqn.2026-12.example:goes"]);
-    assert!(refused.contains("v is not attached for iqn.2026-12.example:goes"), "{refused}");
+    cluster.refuses(
+        &["volume", "detach", "v", "--initiator", "iqn.2026-12.example:goes"],
+        "v is not attached for iqn.2026-12.example:goes",
+    );
     cluster.ok(&["volume", "detach", "v", "--initiator", "iqn.2026-12.example:stays"]);
     assert_eq!(cluster.json(&["iscsi", "targets"]), serde_json::json!([]), "nobody has it any more");
 }

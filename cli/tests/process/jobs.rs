@@ -1,29 +1,20 @@
 //! Jobs on a real cluster: clones that are flattened and volumes that are zeroed, while they are used and while daemons die.
 
-use crate::support::Cluster;
 use crate::support::advice;
-use crate::support::cluster::{Export, kill, pool_code, raw_bytes, usual_osds};
-use crate::support::nbd::Nbd;
-use crate::support::tools::wait_until;
+use ashlar_test_kit::{Cluster, MIB, Nbd, kill, pool_code, raw_bytes, usual_osds, wait_until};
 use serde_json::Value;
 use std::time::Duration;
 
-const MIB: u64 = 1 << 20;
 const BLOCK: u64 = 4096;
 const PATIENCE: Duration = Duration::from_secs(60);
 
-fn connect(export: &Export) -> Nbd {
-    let name = export.uri.rsplit('/').next().expect("a name");
-    Nbd::connect(&export.address, name).expect("served")
-}
-
 fn write(nbd: &mut Nbd, at: u64, number: u8, len: u64) {
-    nbd.write(at, &vec![number; len as usize]).expect("connected").expect("written");
+    nbd.must_write(at, &vec![number; len as usize]);
 }
 
 /// The bytes of each block that differ from the first, or the first.
 fn numbers(nbd: &mut Nbd, at: u64, len: u64) -> Vec<u8> {
-    let data = nbd.read(at, u32::try_from(len).expect("small")).expect("connected").expect("read");
+    let data = nbd.must_read(at, u32::try_from(len).expect("small"));
     let mut numbers: Vec<u8> = data.chunks(BLOCK as usize).map(|block| block[0]).collect();
     assert!(data.chunks(BLOCK as usize).all(|block| block.iter().all(|byte| *byte == block[0])), "whole blocks");
     numbers.dedup();
@@ -34,7 +25,7 @@ fn numbers(nbd: &mut Nbd, at: u64, len: u64) -> Vec<u8> {
 fn with_clone() -> Cluster {
     let cluster = Cluster::up(&[]);
     let golden = cluster.volume("golden", "64MiB");
-    let mut nbd = connect(&golden);
+    let mut nbd = golden.connect();
     for mib in 0..48 {
         write(&mut nbd, mib * MIB, mib as u8 + 1, MIB);
     }
@@ -75,7 +66,7 @@ fn origin(cluster: &Cluster, volume: &str) -> Value {
 fn a_clone_is_flattened_while_it_is_written_and_its_origin_can_go() {
     let cluster = with_clone();
     let export = cluster.attach(&["clone"]);
-    let mut nbd = connect(&export);
+    let mut nbd = export.connect();
     write(&mut nbd, 3 * MIB, 200, 8 * BLOCK);
     cluster.ok(&["snapshot", "create", "clone@before"]);
     cluster.ok(&["volume", "flatten", "clone", "--rate", "12MiB", "--no-wait"]);
@@ -88,7 +79,7 @@ fn a_clone_is_flattened_while_it_is_written_and_its_origin_can_go() {
         while !poller.is_finished() {
             at = (at * 5 + 7) % (48 * 256);
             write(&mut nbd, at * BLOCK, 201, BLOCK);
-            nbd.write(at * BLOCK + 512, &[202; 512]).expect("connected").expect("written");
+            nbd.must_write(at * BLOCK + 512, &[202; 512]);
             written.push(at);
             std::thread::sleep(std::time::Duration::from_millis(10));
         }
@@ -100,14 +91,14 @@ fn a_clone_is_flattened_while_it_is_written_and_its_origin_can_go() {
         Some(0) => Ok(()),
         kept => Err(format!("{kept:?}")),
     });
-    let mut before = connect(&cluster.attach(&["clone@before"]));
+    let mut before = cluster.open("clone@before");
     for mib in 0..64u64 {
         let number = if mib < 48 { mib as u8 + 1 } else { 0 };
         if mib != 3 {
             assert_eq!(numbers(&mut before, mib * MIB, MIB), [number], "the snapshot is as it was");
         }
         for block in mib * 256..(mib + 1) * 256 {
-            let data = nbd.read(block * BLOCK, BLOCK as u32).expect("connected").expect("read");
+            let data = nbd.must_read(block * BLOCK, BLOCK as u32);
             let is_old = mib == 3 && block % 256 < 8;
             let (number, hole) = match written.contains(&block) {
                 true => (201, 202),
@@ -126,7 +117,7 @@ fn a_clone_whose_origin_ends_inside_of_a_block_is_flattened() {
     let cluster = Cluster::up(&[]);
     for (name, size) in [("small", MIB + 512), ("large", 4 * MIB + 5632)] {
         let export = cluster.volume(name, &size.to_string());
-        let mut nbd = connect(&export);
+        let mut nbd = export.connect();
         write(&mut nbd, 0, 9, size);
         nbd.disconnect();
         cluster.ok(&["volume", "detach", name]);
@@ -136,8 +127,8 @@ fn a_clone_whose_origin_ends_inside_of_a_block_is_flattened() {
         cluster.ok(&["volume", "extend", &clone, "--size", "8MiB"]);
         cluster.ok(&["volume", "flatten", &clone]);
         assert!(origin(&cluster, &clone).is_null());
-        let mut nbd = connect(&cluster.attach(&[&clone]));
-        let data = nbd.read(0, 8 * MIB as u32).expect("connected").expect("read");
+        let mut nbd = cluster.open(&clone);
+        let data = nbd.must_read(0, 8 * MIB as u32);
         let (own, beyond) = data.split_at(size as usize);
         assert!(own.iter().all(|byte| *byte == 9), "{name} is as it was");
         assert!(beyond.iter().all(|byte| *byte == 0), "{name} has nothing behind it");
@@ -169,7 +160,7 @@ fn a_flatten_outlives_its_gateway_an_osd_and_the_metadata_service() {
     wait_for_jobs(&cluster);
     assert!(origin(&cluster, "clone").is_null());
     cluster.ok(&["volume", "delete", "golden", "--snapshots", "--now"]);
-    let mut nbd = connect(&cluster.attach(&["clone"]));
+    let mut nbd = cluster.open("clone");
     for mib in 0..64 {
         assert_eq!(numbers(&mut nbd, mib * MIB, MIB), [if mib < 48 { mib as u8 + 1 } else { 0 }]);
     }
@@ -196,10 +187,10 @@ fn a_job_is_paused_resumed_and_given_up() {
     cluster.ok(&["job", "cancel", "1"]);
     wait_for_jobs(&cluster);
     assert_eq!(origin(&cluster, "clone")["volume"], "golden");
-    assert!(cluster.fails(&["job", "show", "job.1"]).contains("does not exist"));
+    cluster.refuses(&["job", "show", "job.1"], "does not exist");
     let text = cluster.ok(&["volume", "flatten", "clone"]);
     assert!(text.contains("is flattened and is no longer a clone of golden@base"), "{text}");
-    assert!(cluster.fails(&["volume", "flatten", "clone"]).contains("it is not a clone"));
+    cluster.refuses(&["volume", "flatten", "clone"], "it is not a clone");
 }
 
 #[test]
@@ -251,7 +242,7 @@ fn an_eager_volume_is_written_whole_and_reads_as_zeroes() {
         });
     };
     wait_for(40);
-    let mut nbd = connect(&cluster.attach(&["eager"]));
+    let mut nbd = cluster.open("eager");
     write(&mut nbd, 5 * MIB, 7, MIB);
     // It goes on in the background where it grows.
     cluster.ok(&["volume", "extend", "eager", "--size", "44MiB"]);
@@ -259,8 +250,7 @@ fn an_eager_volume_is_written_whole_and_reads_as_zeroes() {
     wait_for(44);
     assert_eq!(numbers(&mut nbd, 0, 5 * MIB), [0]);
     assert_eq!(numbers(&mut nbd, 5 * MIB, MIB), [7]);
-    let refused = cluster.fails(&["volume", "create", "thin", "--size", "1MiB", "--rate", "10MiB"]);
-    assert!(refused.contains("--provision eager"), "{refused}");
+    cluster.refuses(&["volume", "create", "thin", "--size", "1MiB", "--rate", "10MiB"], "--provision eager");
 }
 
 /// It is told, and goes on when there is room.
@@ -270,7 +260,7 @@ fn a_flatten_that_finds_no_room_waits_for_it() {
     // Of each disk they take 96 and 64 MiB.
     let [golden_mib, filler_mib] = [96, 64].map(|mib| mib * pool_code().map_or(1, |code| u64::from(code.data())));
     let golden = cluster.volume("golden", &format!("{golden_mib}MiB"));
-    let mut nbd = connect(&golden);
+    let mut nbd = golden.connect();
     (0..golden_mib).for_each(|mib| write(&mut nbd, mib * MIB, 5, MIB));
     nbd.disconnect();
     cluster.ok(&["volume", "detach", "golden"]);
@@ -278,7 +268,7 @@ fn a_flatten_that_finds_no_room_waits_for_it() {
     cluster.ok(&["volume", "clone", "golden@base", "clone"]);
     cluster.ok(&["volume", "flatten", "clone", "--rate", "1MiB", "--no-wait"]);
     let filler = cluster.volume("filler", &format!("{filler_mib}MiB"));
-    let mut nbd = connect(&filler);
+    let mut nbd = filler.connect();
     (0..filler_mib).for_each(|mib| write(&mut nbd, mib * MIB, 6, MIB));
     nbd.disconnect();
     cluster.ok(&["volume", "detach", "filler"]);
@@ -293,15 +283,14 @@ fn a_flatten_that_finds_no_room_waits_for_it() {
         assert!(told.contains(part), "{told}");
     }
     cluster.ok(&["volume", "clone", "golden@base", "second"]);
-    let refused = cluster.fails(&["volume", "flatten", "second"]);
-    assert!(refused.contains("the copy of volume second needs"), "{refused}");
-    write(&mut connect(&cluster.attach(&["filler"])), 0, 7, MIB);
+    cluster.refuses(&["volume", "flatten", "second"], "the copy of volume second needs");
+    write(&mut cluster.open("filler"), 0, 7, MIB);
     cluster.ok(&["volume", "detach", "filler"]);
     cluster.ok(&["volume", "delete", "filler", "--now"]);
     wait_for_jobs(&cluster);
     advice::wait_until_gone(&cluster, &stalled);
     assert!(origin(&cluster, "clone").is_null());
-    let mut nbd = connect(&cluster.attach(&["clone"]));
+    let mut nbd = cluster.open("clone");
     (0..golden_mib).for_each(|mib| assert_eq!(numbers(&mut nbd, mib * MIB, MIB), [5]));
 }
 

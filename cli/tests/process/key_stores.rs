@@ -3,13 +3,10 @@
 #[path = "../../../lib/kms/tests/support/key_servers.rs"]
 mod key_servers;
 
-use crate::encryption::{
-    PATIENCE, contents, open, path, read, says, small_cluster, wait_for_key_problem, with_secrets,
-};
-use crate::migrations::{connect, kill_and_start, while_written};
-use crate::support::history::History;
-use crate::support::tools::wait_until;
-use crate::wipes::{MIB, secret};
+use crate::encryption::{PATIENCE, read, small_cluster, wait_for_key_problem, with_secrets};
+use crate::migrations::{kill_and_start, while_written};
+use crate::wipes::secret;
+use ashlar_test_kit::{History, MIB};
 use key_servers::{PyKmip, Vault};
 use std::path::Path;
 
@@ -23,7 +20,7 @@ fn a_sealed_vault_blocks_only_new_attachments() {
     let (cluster, store) = (small_cluster(), vault.store());
     with_secrets(&cluster, "idle");
     let server = ["--vault", &store.url, "--token-file", text(&store.token_file)];
-    says(&cluster.fails(&[&["key", "rotate"], &server[..]].concat()), "certificate");
+    cluster.refuses(&[&["key", "rotate"], &server[..]].concat(), "certificate");
     let server = [&server[..], &["--ca-file", text(store.ca_file.as_ref().expect("it has TLS"))]].concat();
     assert_eq!(cluster.json(&[&["key", "rotate"], &server[..]].concat())["versions"][1]["store"], "vault");
     cluster.ok(&["key", "destroy", "1", "--without-backup"]);
@@ -35,19 +32,16 @@ fn a_sealed_vault_blocks_only_new_attachments() {
     vault.seal();
     assert_eq!(wait_for_key_problem(&cluster, Some("KEY_STORE_FAILING"))["severity"], "error");
     kill_and_start(&cluster, &["gateway"]);
-    let mut nbd = connect(&export);
+    let mut nbd = export.connect();
     while_written(&mut history, &mut nbd, || {
         cluster.ok(&["volume", "rekey", "disk", "--no-wait"]);
         kill_and_start(&cluster, &["mds.1"]);
-        says(&cluster.fails(&["volume", "attach", "idle"]), "sealed");
+        cluster.refuses(&["volume", "attach", "idle"], "sealed");
         cluster.ok(&["snapshot", "create", "disk@s"]);
     });
     while_written(&mut history, &mut nbd, || {
         vault.unseal();
-        wait_until("the job waits", PATIENCE, || match cluster.json(&["job", "list"]) {
-            jobs if jobs[0].is_null() => Ok(()),
-            jobs => Err(jobs.to_string()),
-        });
+        cluster.wait_for("the job waits", PATIENCE, &["job", "list"], |jobs| jobs[0].is_null());
         cluster.ok(&["key", "rotate"]);
         cluster.ok(&["key", "destroy", "2", "--without-backup"]);
     });
@@ -55,12 +49,12 @@ fn a_sealed_vault_blocks_only_new_attachments() {
     let newest = cluster.json(&["key", "status"])["versions"][2]["name"].clone();
     assert_eq!(vault.keys(), [newest.as_str().expect("a name")]);
 
-    let moved_token = path(&cluster, "token");
+    let moved_token = cluster.path("token");
     std::fs::rename(&store.token_file, &moved_token).expect("ours");
     wait_for_key_problem(&cluster, Some("KEY_STORE_FAILING"));
-    says(&cluster.fails(&[&["key", "relocate"], &server[..]].concat()), "no version of the master key is in Vault");
+    cluster.refuses(&[&["key", "relocate"], &server[..]].concat(), "no version of the master key is in Vault");
     cluster.ok(&[&["key", "relocate"], &server[..3], &[&moved_token], &server[4..]].concat());
-    assert!(read(&mut open(&cluster, "idle"), 0, MIB) == secret(MIB));
+    assert!(read(&mut cluster.open("idle"), 0, MIB) == secret(MIB));
 }
 
 #[test]
@@ -78,12 +72,12 @@ fn a_kmip_server_holds_the_master_key_and_its_loss_is_an_error() {
     cluster.ok(&["key", "rotate"]);
     cluster.ok(&["key", "destroy", "1", "--without-backup"]);
     kill_and_start(&cluster, &["mds.1"]);
-    assert!(contents(&cluster, "v")[..MIB as usize] == secret(MIB));
+    assert!(cluster.contents("v")[..MIB as usize] == secret(MIB));
     assert!(!cluster.dir().join("credentials/master-keys").exists());
 
     let [name] = &kmip.keys()[..] else { panic!("the old version is destroyed") };
     kmip.delete_key(name);
     kill_and_start(&cluster, &["mds.1"]);
-    says(&cluster.fails(&["volume", "attach", "v"]), "cannot use version 2 of the master key");
+    cluster.refuses(&["volume", "attach", "v"], "cannot use version 2 of the master key");
     wait_for_key_problem(&cluster, Some("KEY_STORE_FAILING"));
 }

@@ -1,6 +1,6 @@
 //! The XML of `volume attach --libvirt`. `tests/libvirt/run` gives it to a real libvirtd.
 
-use crate::support::Cluster;
+use ashlar_test_kit::Cluster;
 
 fn attach(options: &str) -> Vec<&str> {
     ["volume", "attach"].into_iter().chain(options.split(' ')).collect()

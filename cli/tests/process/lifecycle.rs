@@ -1,10 +1,7 @@
 //! `up`, `down`, `osd kill` and `start`: again, interrupted, side by side, grown, contradicted.
 
-use crate::support::cluster::{Daemons, binary, free_port, kill, signal};
-use crate::support::nbd::{CMD_WRITE, Nbd};
-use crate::support::ports::reserve_usual_ports;
-use crate::support::tools::wait_until;
-use crate::support::{Cluster, run};
+use ashlar_test_kit::nbd::CMD_WRITE;
+use ashlar_test_kit::{Cluster, Daemons, Nbd, binary, free_port, kill, reserve_usual_ports, run, signal, wait_until};
 use rustix::process::Signal;
 use std::net::TcpListener;
 use std::process::{Command, Stdio};
@@ -13,14 +10,14 @@ use std::time::{Duration, Instant};
 const PATTERN: [u8; 4096] = [0x5a; 4096];
 
 fn write_pattern(address: &str, export: &str) {
-    let mut nbd = Nbd::connect(address, export).expect("the export is served");
-    nbd.write(4096, &PATTERN).expect("connected").expect("written");
+    let mut nbd = Nbd::open(address, export);
+    nbd.must_write(4096, &PATTERN);
     nbd.disconnect();
 }
 
 fn assert_pattern(address: &str, export: &str) {
-    let mut nbd = Nbd::connect(address, export).expect("the export is served");
-    let data = nbd.read(4096, 4096).expect("connected").expect("read");
+    let mut nbd = Nbd::open(address, export);
+    let data = nbd.must_read(4096, 4096);
     assert!(data == PATTERN, "what was written is there");
     nbd.disconnect();
 }
@@ -52,14 +49,13 @@ fn down_keeps_data_and_up_brings_the_same_ports_back() {
     let cluster = Cluster::up(&[]);
     let volume = cluster.volume("v", "64MiB");
     write_pattern(&volume.address, "v");
-    let before = std::fs::read_to_string(cluster.dir().join("cluster.toml")).expect("written by up");
+    let before = cluster.read("cluster.toml");
     cluster.ok(&["down"]);
     assert_eq!(cluster.pids(), vec![]);
     cluster.ok(&["down"]);
-    let line = cluster.fails(&["status"]);
-    assert!(line.contains("is down; start it with `ashlar up`"), "{line}");
+    cluster.refuses(&["status"], "is down; start it with `ashlar up`");
     cluster.up_again(&[]);
-    let after = std::fs::read_to_string(cluster.dir().join("cluster.toml")).expect("written by up");
+    let after = cluster.read("cluster.toml");
     assert_eq!(before, after);
     assert_pattern(&volume.address, "v");
 }
@@ -110,12 +106,9 @@ fn a_taken_port_is_replaced_by_a_free_one() {
 
 /// Takes the address of a process that was killed, as soon as the kernel has closed its sockets.
 fn squat(address: &str) -> TcpListener {
-    let mut squatter = None;
     wait_until("the address is free", Duration::from_secs(10), || {
-        squatter = Some(TcpListener::bind(address).map_err(|error| error.to_string())?);
-        Ok(())
-    });
-    squatter.expect("bound above")
+        TcpListener::bind(address).map_err(|it| it.to_string())
+    })
 }
 
 #[test]
@@ -124,7 +117,7 @@ fn a_metadata_node_is_not_moved_away_from_daemons_that_look_for_it() {
     let cluster = Cluster::up(&["--osds", "1"]);
     let volume = cluster.volume("v", "64MiB");
     write_pattern(&volume.address, "v");
-    let mut client = Nbd::connect(&volume.address, "v").expect("the export is served");
+    let mut client = Nbd::open(&volume.address, "v");
     let mds = cluster.up_again(&[])["mds"][0].as_str().expect("an address").to_owned();
     kill(cluster.pid("mds.1").expect("runs"));
     let squatter = squat(&mds);
@@ -133,7 +126,7 @@ fn a_metadata_node_is_not_moved_away_from_daemons_that_look_for_it() {
         line.contains(&format!("{mds} is taken by another program, and osd.1, gateway, api expect it at that address")),
         "{line}"
     );
-    assert!(client.read(4096, 4096).expect("connected").expect("read") == PATTERN, "its clients are not disturbed");
+    assert!(client.must_read(4096, 4096) == PATTERN, "its clients are not disturbed");
     drop(squatter);
     assert_eq!(cluster.up_again(&[])["mds"][0], mds);
     cluster.wait_in_sync(Duration::from_secs(20));
@@ -153,18 +146,14 @@ fn more_osds_are_added_and_contradictions_refused() {
     let up = cluster.up_again(&["--osds", "3"]);
     assert_eq!(up["osds"].as_array().map(Vec::len), Some(3));
     cluster.ok(&["pool", "create", "three", "--replicas", "3"]);
-    let line = cluster.fails(&["up", "--osds", "2"]);
-    assert!(line.contains("this cluster has 3 OSDs"), "{line}");
-    let line = cluster.fails(&["up", "--osd-size", "3GiB"]);
-    assert!(line.contains("--osd-size 3GiB"), "{line}");
-    let line = cluster.fails(&["up", "--disk", "/nonexistent/disk"]);
-    assert!(line.contains("/nonexistent/disk"), "{line}");
+    cluster.refuses(&["up", "--osds", "2"], "this cluster has 3 OSDs");
+    cluster.refuses(&["up", "--osd-size", "3GiB"], "--osd-size 3GiB");
+    cluster.refuses(&["up", "--disk", "/nonexistent/disk"], "/nonexistent/disk");
 }
 
 #[test]
 fn given_files_become_disks() {
-    let cluster = Cluster::nothing();
-    cluster.keep_ports();
+    let cluster = Cluster::with_ports();
     let disks: Vec<String> = (0..3)
         .map(|n| {
             let path = cluster.dir().join(format!("disk-{n}"));
@@ -189,10 +178,7 @@ fn a_killed_osd_stays_down_until_started() {
     cluster.ok(&["osd", "kill", "2"]);
     assert_eq!(cluster.pid("osd.2"), None);
     write_pattern(&volume.address, "v");
-    wait_until("osd.2 is seen down", Duration::from_secs(20), || {
-        let osds = cluster.json(&["osd", "list"]);
-        if osds[1]["up"] == false { Ok(()) } else { Err(osds.to_string()) }
-    });
+    cluster.wait_for("osd.2 is seen down", Duration::from_secs(20), &["osd", "list"], |osds| osds[1]["up"] == false);
     let text = cluster.ok(&["status"]);
     assert!(text.contains("osd.2") && text.contains("ashlar osd start 2"), "{text}");
     assert_pattern(&volume.address, "v");
@@ -201,8 +187,7 @@ fn a_killed_osd_stays_down_until_started() {
     assert_ne!(cluster.pid("osd.2"), Some(before));
     let again = cluster.json(&["osd", "start", "2"]);
     assert_eq!(again["started"], false);
-    let line = cluster.fails(&["osd", "kill", "17"]);
-    assert!(line.contains("osd.17 is not in this cluster directory, which has osd.1, osd.2, osd.3"), "{line}");
+    cluster.refuses(&["osd", "kill", "17"], "osd.17 is not in this cluster directory, which has osd.1, osd.2, osd.3");
 }
 
 #[test]
@@ -221,8 +206,7 @@ fn a_reused_pid_is_never_signalled() {
 
 #[test]
 fn in_the_foreground_what_dies_is_restarted_and_the_end_stops_everything() {
-    let cluster = Cluster::nothing();
-    cluster.keep_ports();
+    let cluster = Cluster::with_ports();
     let mut command = cluster.command(&["up", "--foreground", "--osds", "1", "--osd-size", "1GiB"]);
     let mut up = command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null()).spawn().expect("ashlar");
     wait_until("the cluster runs", Duration::from_secs(30), || {
@@ -281,8 +265,7 @@ fn in_the_foreground_a_daemon_is_restarted_while_another_waits_for_it() {
 
 #[test]
 fn a_signal_during_the_first_start_stops_what_was_started() {
-    let cluster = Cluster::nothing();
-    cluster.keep_ports();
+    let cluster = Cluster::with_ports();
     let mut command = cluster.command(&["up", "--foreground", "--osd-size", "1GiB"]);
     let mut up = command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null()).spawn().expect("ashlar");
     wait_until("the first daemon runs", Duration::from_secs(30), || {
@@ -301,7 +284,7 @@ fn down_ends_a_gateway_whose_writes_are_stalled_without_killing_it() {
     cluster.ok(&["osd", "kill", "2"]);
     cluster.ok(&["osd", "kill", "3"]);
     // One copy is fewer than a write needs: it waits.
-    let mut nbd = Nbd::connect(&volume.address, "v").expect("served");
+    let mut nbd = Nbd::open(&volume.address, "v");
     nbd.send(CMD_WRITE, 0, 8192, 4096, &PATTERN).expect("connected");
     let ended = cluster.json(&["down"]);
     assert_eq!(ended["killed"], serde_json::json!([]), "{}", cluster.logs());

@@ -1,11 +1,7 @@
 //! Volumes whose parent is outside the cluster: live imports, instant restores, and `backup serve`.
 
-use crate::support::Cluster;
 use crate::support::advice::{problem, wait_until_gone};
-use crate::support::cluster::{Daemons, kill};
-use crate::support::nbd::Nbd;
-use crate::support::ports::free_port;
-use crate::support::tools::{missing, run_ok, wait_until};
+use ashlar_test_kit::{Cluster, Daemons, Nbd, free_port, kill, missing, run_ok, wait_until, words};
 use serde_json::Value;
 use std::fs;
 use std::io::{BufRead, BufReader};
@@ -19,10 +15,6 @@ const MIB: usize = 1 << 20;
 /// The last block is partial.
 const SIZE: usize = 48 * MIB + 512;
 const TIMEOUT: Duration = Duration::from_secs(180);
-
-fn words(line: &str) -> Vec<&str> {
-    line.split(' ').collect()
-}
 
 /// Data in every second MiB, zeroes that are stored in the next, and the last sector.
 fn image(path: &Path) -> Vec<u8> {
@@ -44,13 +36,13 @@ fn serve(daemons: &mut Daemons, port: u16, options: &str) {
 
 fn write(disk: &mut Nbd, expected: &mut [u8], offset: usize, len: usize, byte: u8) {
     expected[offset..][..len].fill(byte);
-    disk.write(offset as u64, &vec![byte; len]).expect("connected").expect("written");
+    disk.must_write(offset as u64, &vec![byte; len]);
 }
 
 fn assert_holds(address: &str, name: &str, expected: &[u8]) {
-    let mut disk = Nbd::connect(address, name).expect("it is served");
+    let mut disk = Nbd::open(address, name);
     for (number, part) in expected.chunks(4 * MIB).enumerate() {
-        let found = disk.read((number * 4 * MIB) as u64, part.len() as u32).expect("connected").expect("read");
+        let found = disk.must_read((number * 4 * MIB) as u64, part.len() as u32);
         assert!(found == part, "{name} differs in chunk {number}");
     }
 }
@@ -72,11 +64,11 @@ fn a_live_import_is_identical_after_kills_of_its_source_and_its_gateway() {
     let (mut expected, options) = (image(&file), format!("-r -e 0 -f raw {}", file.display()));
     serve(&mut daemons, ports[0], &options);
     let import = |port: u16| format!("volume import --live nbd://127.0.0.1:{port}/db db --encrypt");
-    cluster.ok(&words(&format!("{} --rate 1MiB --no-wait", import(ports[0]))));
+    cluster.ok_line(&format!("{} --rate 1MiB --no-wait", import(ports[0])));
     let address = cluster.attach(&["db"]).address;
-    let mut disk = Nbd::connect(&address, "db").expect("it is served");
+    let mut disk = Nbd::open(&address, "db");
     write(&mut disk, &mut expected, 40 * MIB + 512, 1024, 1);
-    cluster.ok(&words("snapshot create db@early"));
+    cluster.ok_line("snapshot create db@early");
     let early = expected.clone();
     assert_holds(&address, "db", &expected);
 
@@ -88,12 +80,12 @@ fn a_live_import_is_identical_after_kills_of_its_source_and_its_gateway() {
     kill(cluster.pid("gateway").expect("it runs"));
     cluster.up_again(&[]);
     serve(&mut daemons, ports[1], &options);
-    cluster.ok(&words(&format!("{} --rate 1GiB", import(ports[1]))));
+    cluster.ok_line(&format!("{} --rate 1GiB", import(ports[1])));
     daemons.kill("source");
     wait_until_gone(&cluster, &stalled);
     assert_holds(&address, "db", &expected);
     assert_holds(&cluster.attach(&["db@early"]).address, "db@early", &early);
-    cluster.ok(&words("volume detach db"));
+    cluster.ok_line("volume detach db");
     let copy = cluster.dir().join("copy.raw");
     cluster.ok(&["volume", "export", "db", copy.to_str().unwrap()]);
     let allocated = std::os::unix::fs::MetadataExt::blocks(&copy.metadata().unwrap()) * 512;
@@ -121,7 +113,7 @@ fn a_source_that_can_change_is_refused_and_one_that_has_changed_is_not_read() {
 
     let options = format!("-r -e 0 -f raw {}", file.display());
     serve(&mut daemons, port, &options);
-    let job = cluster.json(&words(&format!("{import} --rate 1MiB --no-wait")))["job"].to_string();
+    let job = cluster.json_line(&format!("{import} --rate 1MiB --no-wait"))["job"].to_string();
     refused(&format!("job cancel {job}"), "would depend on its source");
     daemons.kill("source");
     // The job has not reached this block, and the sample has it.
@@ -133,7 +125,7 @@ fn a_source_that_can_change_is_refused_and_one_that_has_changed_is_not_read() {
         if stalled.contains("have changed") { Ok(()) } else { Err(stalled) }
     });
     refused(&import, "--accept-changed-source");
-    cluster.ok(&words(&format!("{import} --rate 1GiB --accept-changed-source")));
+    cluster.ok_line(&format!("{import} --rate 1GiB --accept-changed-source"));
     assert_holds(&cluster.attach(&["db"]).address, "db", &expected);
 }
 
@@ -141,12 +133,12 @@ fn backed_up(cluster: &Cluster) -> (String, Vec<u8>) {
     let file = cluster.dir().join("source.raw");
     let data = image(&file);
     cluster.ok(&["volume", "import", file.to_str().unwrap(), "db", "--format", "raw"]);
-    cluster.ok(&words("volume label db tier=gold"));
-    (cluster.json(&words("backup create db"))["id"].as_str().unwrap().to_owned(), data)
+    cluster.ok_line("volume label db tier=gold");
+    (cluster.json_line("backup create db")["id"].as_str().unwrap().to_owned(), data)
 }
 
 fn backups(cluster: &Cluster) -> Vec<Value> {
-    cluster.json(&words("backup list"))["backups"].as_array().unwrap().clone()
+    cluster.json_line("backup list")["backups"].as_array().unwrap().clone()
 }
 
 #[test]
@@ -154,27 +146,24 @@ fn an_instant_restore_survives_the_end_of_its_command_and_the_deletion_of_its_ba
     let (cluster, mut daemons) = (Cluster::up(&[]), Daemons::default());
     let (id, mut expected) = backed_up(&cluster);
     daemons.start("restore", &mut cluster.command(&words(&format!("backup restore {id} copy --instant --rate 1MiB"))));
-    wait_until("the volume does not appear", TIMEOUT, || {
-        let shown = cluster.run(&words("volume show copy"));
-        if shown.stdout.contains("tier") { Ok(()) } else { Err(format!("{shown:?}")) }
-    });
+    cluster.wait_for_line(TIMEOUT, &["volume", "show", "copy"], &["tier"]);
     let address = cluster.attach(&["copy"]).address;
-    let mut disk = Nbd::connect(&address, "copy").expect("it is served");
+    let mut disk = Nbd::open(&address, "copy");
     write(&mut disk, &mut expected, 46 * MIB + 512, 512, 1);
-    assert_eq!(disk.read(46 * MIB as u64, 8192).unwrap().unwrap(), expected[46 * MIB..][..8192]);
+    assert_eq!(disk.must_read(46 * MIB as u64, 8192), expected[46 * MIB..][..8192]);
 
     daemons.kill("restore");
     write(&mut disk, &mut expected, 44 * MIB, 4096, 2);
     cluster.ok(&["backup", "delete", &id]);
     let pin = backups(&cluster)[0]["id"].as_str().unwrap().to_owned();
-    assert!(cluster.fails(&["backup", "delete", &pin]).contains("volume copy still reads it"));
+    cluster.refuses(&["backup", "delete", &pin], "volume copy still reads it");
     assert!(problem(&cluster, "JOB_STALLED", "job.").to_string().contains(&format!("backup {pin}")));
     std::thread::scope(|scope| {
         // These reads wait for the new server.
         scope.spawn(|| assert_holds(&address, "copy", &expected));
         let stuck = problem(&cluster, "REQUESTS_STUCK", "copy").to_string();
         assert!(stuck.contains(&format!("`ashlar backup restore {pin} copy --instant`")), "{stuck}");
-        cluster.ok(&words(&format!("backup restore {pin} copy --instant --rate 1GiB")));
+        cluster.ok_line(&format!("backup restore {pin} copy --instant --rate 1GiB"));
     });
     wait_for_the_copy(&cluster);
     assert_holds(&address, "copy", &expected);
@@ -186,20 +175,17 @@ fn another_cluster_deletes_the_entry_of_an_instant_restore_only_if_told_that_its
     let (cluster, other, mut daemons) = (Cluster::up(&[]), Cluster::up(&[]), Daemons::default());
     let (id, _) = backed_up(&cluster);
     daemons.start("restore", &mut cluster.command(&words(&format!("backup restore {id} copy --instant --rate 1MiB"))));
-    wait_until("the volume does not appear", TIMEOUT, || match cluster.run(&words("volume show copy")) {
-        shown if shown.stdout.contains("tier") => Ok(()),
-        shown => Err(format!("{shown:?}")),
-    });
+    cluster.wait_for_line(TIMEOUT, &["volume", "show", "copy"], &["tier"]);
     daemons.kill("restore");
-    assert!(cluster.ok(&words("volume tree")).contains("importing from"));
+    assert!(cluster.ok_line("volume tree").contains("importing from"));
     cluster.ok(&["backup", "delete", &id]);
     let (pin, repository) = (backups(&cluster)[0]["id"].as_str().unwrap().to_owned(), cluster.dir().join("backups"));
     let delete = format!("backup delete {pin} --repository {}", repository.display());
     let forced = format!("{delete} --cluster-is-gone");
-    assert!(other.fails(&words(&delete)).contains("which may still read it"));
-    assert!(cluster.fails(&words(&forced)).contains("volume copy still reads it"));
+    other.refuses_line(&delete, "which may still read it");
+    cluster.refuses_line(&forced, "volume copy still reads it");
     assert_eq!(backups(&cluster).len(), 1);
-    other.ok(&words(&forced));
+    other.ok_line(&forced);
     assert_eq!(backups(&cluster), Vec::<Value>::new());
 }
 

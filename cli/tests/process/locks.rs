@@ -1,19 +1,14 @@
 //! Locked snapshots on the command line.
 
-use crate::support::Cluster;
-use crate::support::tools::wait_until;
+use ashlar_test_kit::{Cluster, wait_until};
 use serde_json::{Value, json};
 use std::time::Duration;
 
 #[test]
 fn a_lock_keeps_a_snapshot_and_its_volume_until_it_is_lifted_or_ends() {
     let cluster = Cluster::up(&["--osds", "1"]);
-    let words = |line: &'static str| line.split(' ').collect::<Vec<_>>();
-    let (ok, json) = (|line| cluster.ok(&words(line)), |line| cluster.json(&words(line)));
-    let refused = |line, why: &str| {
-        let said = cluster.fails(&words(line));
-        assert!(said.contains(why), "{line}: {said}");
-    };
+    let (ok, json) = (|line: &str| cluster.ok_line(line), |line: &str| cluster.json_line(line));
+    let refused = |line: &str, why: &str| cluster.refuses_line(line, why);
     for line in ["volume create v --size 8MiB", "snapshot create v@old", "snapshot create v@s"] {
         ok(line);
     }
@@ -61,7 +56,7 @@ fn a_lock_keeps_a_snapshot_and_its_volume_until_it_is_lifted_or_ends() {
     ok("schedule run s --wait");
     assert_eq!(json("schedule delete s --snapshots")["snapshots_kept"], 1);
     let name = json("snapshot list kept")[0]["name"].clone();
-    assert!(cluster.fails(&["snapshot", "unlock", "kept", name.as_str().unwrap()]).contains("nobody can lift"));
+    cluster.refuses(&["snapshot", "unlock", "kept", name.as_str().unwrap()], "nobody can lift");
 
     ok("snapshot lock v@old --for 2s --mode compliance --accept-irreversible");
     wait_until("the lock ends", Duration::from_secs(60), || match &json("snapshot show v@old")["lock"] {
@@ -74,7 +69,7 @@ fn a_lock_keeps_a_snapshot_and_its_volume_until_it_is_lifted_or_ends() {
 #[test]
 fn a_backup_schedule_extends_the_lock_of_an_unchanged_volume_and_keeps_locked_backups() {
     let cluster = Cluster::up(&["--osds", "1"]);
-    let json = |line: &str| cluster.json(&line.split(' ').collect::<Vec<_>>());
+    let json = |line: &str| cluster.json_line(line);
     let locked_until = || json("protection")["volumes"][0]["backup_lock"]["until"].as_u64().expect("a locked backup");
     json("volume create v --size 8MiB");
     json("schedule create s --backup --volumes v --cron @yearly --keep-last 1 --lock 1d");

@@ -1,8 +1,6 @@
 //! The daemons' logs: JSON, rotation and their options.
 
-use crate::support::cluster::{Daemons, kill};
-use crate::support::tools::wait_until;
-use crate::support::{Cluster, run, run_ok};
+use ashlar_test_kit::{Cluster, Daemons, kill, run, run_ok};
 use serde_json::Value;
 use std::path::Path;
 use std::time::Duration;
@@ -16,8 +14,7 @@ fn json_lines(path: &Path) -> Vec<Value> {
 
 #[test]
 fn the_logs_of_up_are_json_and_rotate_while_the_daemons_run() {
-    let cluster = Cluster::nothing();
-    cluster.keep_ports();
+    let cluster = Cluster::with_ports();
     let settings = [("ASHLAR_LOG_FORMAT", "json"), ("ASHLAR_LOG_MAX_SIZE", "4KiB"), ("ASHLAR_LOG_KEEP", "2")];
     run_ok(cluster.command(&["up", "--osds", "1", "--osd-size", "256MiB"]).envs(settings));
     run_ok(cluster.command(&["osd", "list"]).envs(settings));
@@ -66,10 +63,7 @@ fn log_options_are_checked_and_survive_a_restart_in_place() {
         "gateway",
         &mut cluster.command(&["gateway", "--config", &config, "--log-format=json", "--log-file", &log]),
     );
-    wait_until("the gateway does not restart", TIMEOUT, || {
-        let ran = cluster.run(&["gateway", "restart", "--config", &config]);
-        if ran.ok { Ok(()) } else { Err(ran.stderr) }
-    });
+    cluster.wait_until_ok("the gateway does not restart", TIMEOUT, &["gateway", "restart", "--config", &config]);
     daemons.kill_all();
     assert_eq!(json_lines(log.as_ref()).iter().filter(|line| line["fields"]["daemon"] == "gateway").count(), 2);
 }

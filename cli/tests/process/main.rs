@@ -2,9 +2,6 @@
 //! every process it started, also when it fails. A test whose tools are missing says so and passes.
 
 mod support;
-mod vhost;
-mod wipe_freed;
-mod wipes;
 
 mod accidents;
 mod admin_api;
@@ -25,6 +22,7 @@ mod clones;
 mod connections;
 mod copy_room;
 mod crash;
+mod csi;
 mod damaged;
 mod data_path;
 mod differences;
@@ -109,3 +107,6 @@ mod unattached;
 mod unattended;
 mod upgrade;
 mod usability;
+mod vhost;
+mod wipe_freed;
+mod wipes;

@@ -1,8 +1,7 @@
 //! Live settings and host maintenance.
 
 use crate::placement::of_hosts;
-use crate::support::Cluster;
-use crate::support::tools::wait_until;
+use ashlar_test_kit::{Cluster, wait_until};
 use serde_json::json;
 use std::time::Duration;
 

@@ -1,26 +1,13 @@
 //! The metrics endpoints, service discovery and `ashlar top`.
 
 use crate::production::ByHand;
-use crate::support::cluster::{Daemons, kill};
-use crate::support::nbd::Nbd;
-use crate::support::ports::free_ports;
-use crate::support::rest::ask;
-use crate::support::tools::wait_until;
-use crate::support::{Cluster, missing};
+use ashlar_test_kit::rest::ask;
+use ashlar_test_kit::{Cluster, Daemons, Nbd, eventually, free_ports, kill, missing};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::io::{Read, Write};
 use std::net::{TcpListener, TcpStream};
 use std::process::Command;
-use std::time::Duration;
-
-const PATIENCE: Duration = Duration::from_secs(60);
-
-pub fn eventually<T>(what: &str, mut attempt: impl FnMut() -> Result<T, String>) -> T {
-    let mut found = None;
-    wait_until(what, PATIENCE, || attempt().map(|value| found = Some(value)));
-    found.expect("the wait has succeeded")
-}
 
 fn get(address: &str, path: &str) -> Result<String, String> {
     let (head, body) = ask(address, &format!("GET {path}"), "", "").map_err(|error| error.to_string())?;
@@ -57,14 +44,11 @@ pub fn wait_for(address: &str, prefix: &str, holds: impl Fn(f64) -> bool) {
 }
 
 fn set(cluster: &Cluster, daemon: &str, key: &str, value: impl Into<toml::Value>) {
-    let path = cluster.dir().join(daemon).join("config.toml");
-    let mut config: toml::Table = std::fs::read_to_string(&path).expect("written by up").parse().expect("TOML");
-    config.insert(key.to_owned(), value.into());
-    std::fs::write(path, config.to_string()).expect("writable");
+    cluster.configure(daemon, |config| drop(config.insert(key.to_owned(), value.into())));
 }
 
 fn write(nbd: &mut Nbd, times: usize) {
-    (0..times).for_each(|_| nbd.write(0, &[1; 4096]).expect("answered").expect("written"));
+    (0..times).for_each(|_| nbd.must_write(0, &[1; 4096]));
 }
 
 fn discover(address: &str, count: usize) -> Vec<Value> {
@@ -79,7 +63,7 @@ fn discover(address: &str, count: usize) -> Vec<Value> {
 fn discovery_finds_every_daemon_and_every_family_is_documented() {
     const MANUAL: &str = include_str!("../../../docs/reference/metrics.md");
     let cluster = Cluster::up(&["--osds", "3"]);
-    write(&mut Nbd::connect(&cluster.volume("v", "8MiB").address, "v").expect("served"), 1);
+    write(&mut cluster.volume("v", "8MiB").connect(), 1);
     wait_for(&address_of(&cluster, "gateway"), "volume_errors_total", |errors| errors == 0.0);
     let mds = address_of(&cluster, "mds");
     let groups = discover(&mds, 6);
@@ -109,11 +93,11 @@ fn discovery_finds_every_daemon_and_every_family_is_documented() {
 fn requests_are_counted_exactly_over_short_connections_and_shown_by_top() {
     let cluster = Cluster::up(&["--osds", "1"]);
     let (export, gateway) = (cluster.volume("v", "8MiB"), address_of(&cluster, "gateway"));
-    let connect = || Nbd::connect(&export.address, "v").expect("served");
+    let connect = || Nbd::open(&export.address, "v");
     for _ in 0..3 {
         let mut nbd = connect();
         write(&mut nbd, 5);
-        nbd.read(0, 512).expect("answered").expect("read");
+        nbd.must_read(0, 512);
         nbd.disconnect();
     }
     for (series, expected) in [
@@ -143,7 +127,7 @@ fn requests_are_counted_exactly_over_short_connections_and_shown_by_top() {
         (top["volumes"] == json!([]) && top["osds"][0]["write"]["iops"] == 0.0).then_some(()).ok_or(top.to_string())
     });
     assert_eq!(cluster.ok(&["top", "--times", "2"]).matches("VOLUME").count(), 2);
-    assert!(cluster.fails(&["top", "--interval", "0"]).contains("--interval"));
+    cluster.refuses(&["top", "--interval", "0"], "--interval");
 }
 
 #[test]
@@ -173,12 +157,12 @@ fn the_settings_apply_and_a_taken_port_stops_no_daemon() {
     set(&cluster, "gateway", "metrics_listen", format!("{taken}-{}", first + 1));
     set(&cluster, "gateway", "metrics_volumes_max", 0);
     set(&cluster, "osd.1", "metrics_listen", "9100");
-    let config = cluster.dir().join("osd.1/config.toml").display().to_string();
-    assert!(cluster.fails(&["osd", "--config", &config, "--print-config"]).contains("metrics_listen"));
+    let config = cluster.path("osd.1/config.toml");
+    cluster.refuses(&["osd", "--config", &config, "--print-config"], "metrics_listen");
     set(&cluster, "osd.1", "metrics_listen", "off");
     cluster.up_again(&[]);
 
-    write(&mut Nbd::connect(&cluster.volume("v", "8MiB").address, "v").expect("served"), 2);
+    write(&mut cluster.volume("v", "8MiB").connect(), 2);
     wait_for(&next, r#"gateway_requests_total{op="write"}"#, |writes| writes == 2.0);
     wait_for(&next, "gateway_volumes_omitted", |volumes| volumes == 1.0);
     for daemon in ["mds", "osd"] {

@@ -1,42 +1,21 @@
 //! Volumes that migrate to another pool on a real cluster, while they are written and while daemons die.
 
-use crate::support::Cluster;
-use crate::support::cluster::{Export, kill};
-use crate::support::history::{BLOCK, History};
-use crate::support::nbd::Nbd;
-use crate::support::tools::{Stop, wait_until};
+use ashlar_test_kit::history::BLOCK;
+use ashlar_test_kit::{Cluster, History, MIB, Nbd, kill, wait_until};
 use serde_json::Value;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
-const MIB: u64 = 1 << 20;
 const PATIENCE: Duration = Duration::from_secs(120);
 /// The writer has the blocks before this; behind it lies what only the job copies.
 const WRITTEN_BLOCKS: u64 = 4 * MIB / BLOCK as u64;
 const KEPT_MIB: std::ops::Range<u64> = 4..28;
 
-pub fn connect(export: &Export) -> Nbd {
-    Nbd::connect(&export.address, "disk").expect("served")
-}
-
 /// Does something while the volume is written through this connection, which sees no error.
 pub fn while_written(history: &mut History, nbd: &mut Nbd, work: impl FnOnce()) {
-    let (stop, written) = (AtomicBool::new(false), AtomicU64::new(0));
-    std::thread::scope(|scope| {
-        let _stop = Stop(&stop);
-        let writer = scope.spawn(|| history.write_until(nbd, 0, WRITTEN_BLOCKS, &stop, &written));
-        let goes_on = || {
-            let before = written.load(Ordering::Relaxed);
-            wait_until("nothing is written", PATIENCE, || match written.load(Ordering::Relaxed) {
-                now if now > before + 50 || writer.is_finished() => Ok(()),
-                now => Err(format!("{now} writes")),
-            });
-        };
-        goes_on();
+    history.write_during(nbd, WRITTEN_BLOCKS, PATIENCE, |more| {
+        more("nothing is written before", 50);
         work();
-        goes_on();
-        stop.store(true, Ordering::Relaxed);
-        writer.join().expect("no panic").expect("no write fails");
+        more("nothing is written afterwards", 50);
     });
     history.check(nbd).expect("all that was acknowledged is there");
 }
@@ -57,9 +36,9 @@ fn a_volume_migrates_there_and_back_while_it_is_written_and_daemons_are_killed()
     let cluster = Cluster::up(&[]);
     cluster.ok(&["pool", "create", "other", "--replicas", "3"]);
     let export = cluster.volume("disk", "64MiB");
-    let (mut nbd, mut history) = (connect(&export), History::default());
+    let (mut nbd, mut history) = (export.connect(), History::default());
     for mib in KEPT_MIB {
-        nbd.write(mib * MIB, &vec![mib as u8; MIB as usize]).expect("connected").expect("written");
+        nbd.must_write(mib * MIB, &vec![mib as u8; MIB as usize]);
     }
     let before = shown(&cluster);
 
@@ -73,7 +52,7 @@ fn a_volume_migrates_there_and_back_while_it_is_written_and_daemons_are_killed()
     assert_eq!(cluster.json(&["job", "show", "job.1"])["kind"], "migrate");
     cluster.ok(&["job", "pause", "job.1"]);
     kill_and_start(&cluster, &["gateway"]);
-    let mut nbd = connect(&export);
+    let mut nbd = export.connect();
     while_written(&mut history, &mut nbd, || {
         cluster.ok(&["job", "rate", "job.1", "none"]);
         cluster.ok(&["job", "resume", "job.1"]);
@@ -91,7 +70,7 @@ fn a_volume_migrates_there_and_back_while_it_is_written_and_daemons_are_killed()
     assert_eq!((&after["provision"], &after["origin"]), (&"lazy".into(), &Value::Null));
     assert_eq!((&after["first_id"], &after["attachments"][0]["id"]), (&before["id"], &before["attachments"][0]["id"]));
     for mib in KEPT_MIB.start..KEPT_MIB.end + 1 {
-        let data = nbd.read(mib * MIB, MIB as u32).expect("connected").expect("read");
+        let data = nbd.must_read(mib * MIB, MIB as u32);
         assert!(data == vec![if KEPT_MIB.contains(&mib) { mib as u8 } else { 0 }; MIB as usize], "MiB {mib}");
     }
 }
@@ -101,7 +80,7 @@ fn snapshots_move_along_while_the_volume_is_written_and_daemons_are_killed() {
     let cluster = Cluster::up(&[]);
     cluster.ok(&["pool", "create", "other", "--replicas", "3"]);
     let export = cluster.volume("disk", "64MiB");
-    let (mut nbd, mut history) = (connect(&export), History::default());
+    let (mut nbd, mut history) = (export.connect(), History::default());
     let contents = |disk: &str| {
         let output = cluster.command(&["volume", "export", disk, "-"]).output().expect("the binary is built");
         assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
@@ -112,7 +91,7 @@ fn snapshots_move_along_while_the_volume_is_written_and_daemons_are_killed() {
         (disk, contents(disk))
     };
     for mib in KEPT_MIB {
-        nbd.write(mib * MIB, &vec![mib as u8; MIB as usize]).expect("connected").expect("written");
+        nbd.must_write(mib * MIB, &vec![mib as u8; MIB as usize]);
     }
     let mut snapshots = Vec::new();
 
@@ -126,10 +105,7 @@ fn snapshots_move_along_while_the_volume_is_written_and_daemons_are_killed() {
         cluster.wait_in_sync(PATIENCE);
         // On a slow machine the job may have ended meanwhile.
         cluster.run(&["job", "rate", "job.1", "none"]);
-        wait_until("the job goes on", PATIENCE, || match cluster.json(&["job", "list"]) {
-            jobs if jobs == Value::Array(Vec::new()) => Ok(()),
-            jobs => Err(jobs.to_string()),
-        });
+        cluster.wait_for("the job goes on", PATIENCE, &["job", "list"], |jobs| *jobs == Value::Array(Vec::new()));
     });
 
     assert_eq!((&shown(&cluster)["pool"], &shown(&cluster)["origin"]), (&"other".into(), &Value::Null));

@@ -1,10 +1,9 @@
 //! The achieved RPO in status, health, metrics and events.
 
-use crate::metrics::{address_of, eventually, wait_for};
-use crate::support::Cluster;
+use crate::metrics::{address_of, wait_for};
 use crate::support::advice;
-use crate::support::cluster::kill;
 use crate::support::sites::Sites;
+use ashlar_test_kit::{Cluster, eventually, kill};
 use serde_json::{Value, json};
 
 fn status_when(cluster: &Cluster, what: &str, holds: impl Fn(&Value) -> bool) -> Value {

@@ -1,33 +1,21 @@
 //! Pairing clusters with `ashlar up --mirror-listen` and `ashlar mirror peer`.
 
 use crate::health::first_problem;
-use crate::support::Cluster;
-use crate::support::ports::free_port;
 use crate::support::sites::{SMALL, Sites, endpoint, site};
-use crate::support::tools::wait_until;
+use ashlar_test_kit::{Cluster, free_address, run_ok, words};
 use serde_json::{Value, json};
 use std::net::{TcpListener, TcpStream};
 use std::process::Stdio;
 use std::time::Duration;
 
-fn words(line: &str) -> Vec<&str> {
-    line.split(' ').collect()
-}
-
-#[track_caller]
-fn refused(cluster: &Cluster, line: &str, reason: &str) {
-    let error = cluster.fails(&words(line));
-    assert!(error.contains(reason), "{line}: {error}");
-}
-
 fn only_peer(cluster: &Cluster) -> Value {
-    let list = cluster.json(&words("mirror peer list"));
+    let list = cluster.json_line("mirror peer list");
     assert_eq!((list["peers"].as_array().map(Vec::len), &list["tokens"]), (Some(1), &json!([])), "{list}");
     list["peers"][0].clone()
 }
 
 fn listen(cluster: &Cluster) -> String {
-    let address = format!("127.0.0.1:{}", free_port());
+    let address = free_address();
     let up = cluster.up_again(&["--mirror-listen", &address]);
     assert_eq!((&up["started"], &up["mirror_address"]), (&json!(["api"]), &json!(address)));
     address
@@ -36,46 +24,46 @@ fn listen(cluster: &Cluster) -> String {
 #[test]
 fn a_running_plaintext_cluster_gets_an_endpoint_pairs_and_moves() {
     let (east, west) = (Cluster::up(&["--osds", "1", "--plaintext"]), site(SMALL));
-    refused(&east, "mirror peer token west", "ashlar up --mirror-listen");
+    east.refuses_line("mirror peer token west", "ashlar up --mirror-listen");
     let api = east.pid("api");
-    refused(&east, &format!("up --mirror-listen {}", endpoint(&west)), "cannot listen on port");
+    east.refuses_line(&format!("up --mirror-listen {}", endpoint(&west)), "cannot listen on port");
     assert_eq!(east.pid("api"), api);
     listen(&east);
     assert_eq!(east.up_again(&["--mirror-listen", "127.0.0.1"])["started"], json!([]));
 
-    let token = east.ok(&words("mirror peer token west"));
-    assert_eq!(east.json(&words("mirror peer list"))["tokens"][0]["name"], "west");
-    refused(&east, &format!("mirror peer add east {token}"), "itself");
-    refused(&west, &format!("mirror peer add {token}"), "before the token");
-    refused(&west, &format!("mirror peer add east {}", &token[..60]), "incomplete");
-    refused(&west, &format!("mirror peer add east {token} --pool nowhere"), "pool nowhere does not exist");
+    let token = east.ok_line("mirror peer token west");
+    assert_eq!(east.json_line("mirror peer list")["tokens"][0]["name"], "west");
+    east.refuses_line(&format!("mirror peer add east {token}"), "itself");
+    west.refuses_line(&format!("mirror peer add {token}"), "before the token");
+    west.refuses_line(&format!("mirror peer add east {}", &token[..60]), "incomplete");
+    west.refuses_line(&format!("mirror peer add east {token} --pool nowhere"), "pool nowhere does not exist");
     let wrapped =
         format!("mirror peer add east {}\r\n {} --bandwidth 10MiB --pool default", &token[..60], &token[60..]);
-    assert_eq!(west.json(&words(&wrapped))["known_as"], "west");
+    assert_eq!(west.json_line(&wrapped)["known_as"], "west");
     let peer = only_peer(&west);
     assert_eq!(json!([peer["reachable"], peer["bandwidth"], peer["pool"]]), json!([true, 10 << 20, "default"]));
     assert_eq!(only_peer(&east)["reachable"], true);
 
     let moved = listen(&east);
     assert_eq!(only_peer(&west)["reachable"], false);
-    refused(&west, "mirror peer set east", "--bandwidth");
-    refused(&west, "mirror peer set east --bandwidth 1KiB", "at least 64KiB");
-    refused(&west, "mirror peer set east --address nowhere", "HOST:PORT");
-    refused(&west, "mirror peer set north --any-pool", "peer north does not exist");
-    west.ok(&words(&format!("mirror peer set east --address {moved} --bandwidth none --any-pool")));
+    west.refuses_line("mirror peer set east", "--bandwidth");
+    west.refuses_line("mirror peer set east --bandwidth 1KiB", "at least 64KiB");
+    west.refuses_line("mirror peer set east --address nowhere", "HOST:PORT");
+    west.refuses_line("mirror peer set north --any-pool", "peer north does not exist");
+    west.ok_line(&format!("mirror peer set east --address {moved} --bandwidth none --any-pool"));
     let peer = only_peer(&west);
     assert_eq!(json!([peer["reachable"], peer["bandwidth"], peer["pool"]]), json!([true, null, null]));
 
     east.up_again(&["--mirror-listen", "off"]);
     assert!(TcpStream::connect(&moved).is_err());
-    refused(&east, "mirror peer token north", "ashlar up --mirror-listen");
+    east.refuses_line("mirror peer token north", "ashlar up --mirror-listen");
 }
 
 #[test]
 fn an_endpoint_stays_with_its_directory_and_its_port() {
     let (original, copy) = (site(SMALL), Cluster::nothing());
     original.ok(&["down"]);
-    crate::support::run_ok(std::process::Command::new("cp").arg("-aT").args([original.dir(), copy.dir()]));
+    run_ok(std::process::Command::new("cp").arg("-aT").args([original.dir(), copy.dir()]));
     assert_eq!(copy.up_again(&[])["mirror_address"], Value::Null);
 
     let address = endpoint(&original);
@@ -92,13 +80,13 @@ fn an_endpoint_stays_with_its_directory_and_its_port() {
 #[test]
 fn a_rebuilt_site_gets_the_mirrors_of_the_lost_one_only_on_request() {
     let Sites { east, west } = Sites::up();
-    east.ok(&words("volume create db --size 16MiB"));
-    east.ok(&words("mirror enable db --peer west --wait"));
+    east.ok_line("volume create db --size 16MiB");
+    east.ok_line("mirror enable db --peer west --wait");
     drop(west);
-    refused(&east, "mirror peer token west", "is taken");
-    refused(&east, "mirror peer remove west", "it has mirrors (db)");
-    east.ok(&words("mirror peer remove west --force"));
-    refused(&east, "mirror peer token west", "mirrors still name");
+    east.refuses_line("mirror peer token west", "is taken");
+    east.refuses_line("mirror peer remove west", "it has mirrors (db)");
+    east.ok_line("mirror peer remove west --force");
+    east.refuses_line("mirror peer token west", "mirrors still name");
 
     let rebuilt = site(SMALL);
     let mut token =
@@ -108,8 +96,5 @@ fn a_rebuilt_site_gets_the_mirrors_of_the_lost_one_only_on_request() {
         token.wait().expect("it ends").success() && added.as_ref().is_ok_and(|added| added.status.success()),
         "{added:?}"
     );
-    wait_until("the rebuilt site has no point", Duration::from_secs(120), || {
-        let ran = rebuilt.run(&words("mirror verify db"));
-        ran.ok.then_some(()).ok_or(ran.stderr)
-    });
+    rebuilt.wait_until_ok("the rebuilt site has no point", Duration::from_secs(120), &words("mirror verify db"));
 }

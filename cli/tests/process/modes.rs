@@ -1,32 +1,27 @@
 //! Disk modes through the programs that people use: what is left of what was written, and when; and who is in snapshot groups.
 
-use crate::support::Cluster;
-use crate::support::cluster::{Daemons, Export, binary, free_port, kill, pool_code};
-use crate::support::nbd::Nbd;
-use crate::support::run;
-use crate::support::tools::wait_until;
+use ashlar_test_kit::{Cluster, Daemons, Export, MIB, Nbd, binary, free_port, kill, pool_code, run, wait_until};
 use serde_json::{Value, json};
 use std::process::{Command, Stdio};
 use std::time::Duration;
 
-const MIB: u64 = 1 << 20;
 const PATIENCE: Duration = Duration::from_secs(60);
 const NONPERSISTENT: &str = "independent-nonpersistent";
 /// In several chunks.
 const PLACES: [u64; 3] = [0, 5 * MIB, 40 * MIB];
 
 fn connect(export: &Export, name: &str) -> Nbd {
-    Nbd::connect(&export.address, name).expect("served")
+    Nbd::open(&export.address, name)
 }
 
 fn write(nbd: &mut Nbd, number: u8) {
-    PLACES.iter().for_each(|place| nbd.write(*place, &[number; 4096]).expect("connected").expect("written"));
-    nbd.flush().expect("connected").expect("flushed");
+    PLACES.iter().for_each(|place| nbd.must_write(*place, &[number; 4096]));
+    nbd.must_flush();
 }
 
 /// What lies at all places.
 fn read(nbd: &mut Nbd) -> u8 {
-    let blocks = PLACES.map(|place| nbd.read(place, 4096).expect("connected").expect("read"));
+    let blocks = PLACES.map(|place| nbd.must_read(place, 4096));
     let number = blocks[0][0];
     assert!(blocks.iter().all(|block| block.iter().all(|byte| *byte == number)), "all of it or nothing");
     number
@@ -48,10 +43,7 @@ fn written(cluster: &Cluster) {
 }
 
 fn wait_for(cluster: &Cluster, what: &str, volume: &str, wanted: impl Fn(&Value) -> bool) {
-    wait_until(what, PATIENCE, || match cluster.json(&["volume", "show", volume]) {
-        shown if wanted(&shown) => Ok(()),
-        shown => Err(shown.to_string()),
-    });
+    cluster.wait_for(what, PATIENCE, &["volume", "show", volume], wanted);
 }
 
 #[test]
@@ -125,7 +117,7 @@ fn another_host_that_takes_a_nonpersistent_disk_over_finds_what_it_was() {
         Ok(())
     });
     let address = taken["nbd_address"].as_str().expect("it has registered");
-    let mut other = Nbd::connect(address, "v").expect("served");
+    let mut other = Nbd::open(address, "v");
     assert_eq!(read(&mut other), 1);
     write(&mut other, 3);
     // The gateway that had it may have told its clients already.
@@ -166,8 +158,7 @@ fn clones_and_images_are_nonpersistent_from_the_beginning() {
     write(&mut nbd, 8);
     nbd.disconnect();
     cluster.ok(&["volume", "detach", "image"]);
-    let line = cluster.fails(&["volume", "import", image, "image", "--resume"]);
-    assert!(line.contains("volume image is independent-nonpersistent"), "{line}");
+    cluster.refuses(&["volume", "import", image, "image", "--resume"], "volume image is independent-nonpersistent");
     let out = cluster.dir().join("out.raw");
     cluster.ok(&["volume", "export", "image", out.to_str().expect("a path")]);
     assert!(std::fs::read(&out).expect("exported").iter().all(|byte| *byte == 7), "what it falls back to");
@@ -191,8 +182,10 @@ fn independent_disks_are_left_out_of_snapshot_groups() {
     assert!(made.stderr.contains("volume c is an independent disk and was left out"), "{}", made.stderr);
     let made = cluster.json(&["snapshot", "group", "create", "h", "--volumes", "c,a,b"]);
     assert_eq!((&made["left_out"], made["snapshots"].as_array().map(Vec::len)), (&json!(["c", "b"]), Some(1)));
-    let line = cluster.fails(&["snapshot", "group", "create", "i", "--volumes", "b,c"]);
-    assert!(line.contains("cannot create snapshot group i from b, c: independent disks are excluded"), "{line}");
+    cluster.refuses(
+        &["snapshot", "group", "create", "i", "--volumes", "b,c"],
+        "cannot create snapshot group i from b, c: independent disks are excluded",
+    );
     cluster.ok(&["snapshot", "create", "b@alone"]);
     assert_eq!(cluster.json(&["snapshot", "list"]).as_array().map(Vec::len), Some(3));
 }

@@ -1,21 +1,14 @@
 //! Renames, labels and the deletion of pools.
 
-use crate::support::Cluster;
-use crate::support::cluster::kill;
-use crate::support::nbd::Nbd;
-use crate::support::tools::wait_until;
+use ashlar_test_kit::{Cluster, Nbd, kill, wait_until};
 use serde_json::json;
 use std::time::Duration;
 
 const DATA: [u8; 4096] = [7; 4096];
 const TIMEOUT: Duration = Duration::from_secs(60);
 
-fn connect(cluster: &Cluster, disk: &str) -> Nbd {
-    Nbd::connect(&cluster.attach(&[disk]).address, disk).expect("served")
-}
-
 fn assert_data(nbd: &mut Nbd) {
-    assert_eq!(nbd.read(0, 4096).expect("connected").expect("read"), DATA);
+    assert_eq!(nbd.must_read(0, 4096), DATA);
 }
 
 fn wait_for_data(cluster: &Cluster, is_expected: impl Fn(u64) -> bool) {
@@ -30,12 +23,12 @@ fn wait_for_data(cluster: &Cluster, is_expected: impl Fn(u64) -> bool) {
 fn data_and_labels_survive_renames_and_a_restart() {
     let cluster = Cluster::up(&[]);
     cluster.ok(&["volume", "create", "v", "--size", "8MiB"]);
-    let mut nbd = connect(&cluster, "v");
-    nbd.write(0, &DATA).expect("connected").expect("written");
+    let mut nbd = cluster.open("v");
+    nbd.must_write(0, &DATA);
     cluster.ok(&["snapshot", "create", "v@s"]);
     cluster.ok(&["volume", "label", "v", "team=db", "note=a=b c", "old=1"]);
     cluster.ok(&["volume", "label", "v", "--remove", "old"]);
-    assert!(cluster.fails(&["volume", "label", "v", "a b=c"]).contains("invalid label key"));
+    cluster.refuses(&["volume", "label", "v", "a b=c"], "invalid label key");
     assert_eq!(cluster.json(&["pool", "rename", "default", "fast"])["name"], "fast");
     assert_eq!(cluster.json(&["volume", "show", "v"])["pool"], "fast");
     assert_data(&mut nbd);
@@ -49,11 +42,11 @@ fn data_and_labels_survive_renames_and_a_restart() {
 
     cluster.kill_everything();
     cluster.up_again(&[]);
-    assert!(cluster.fails(&["volume", "show", "v"]).contains("does not exist"));
+    cluster.refuses(&["volume", "show", "v"], "does not exist");
     assert_eq!(cluster.json(&["volume", "list"])[0]["labels"], json!({ "team": "db", "note": "a=b c" }));
     assert!(cluster.ok(&["volume", "show", "w"]).contains("team=db"));
-    assert_data(&mut connect(&cluster, "w"));
-    assert_data(&mut connect(&cluster, "w@t"));
+    assert_data(&mut cluster.open("w"));
+    assert_data(&mut cluster.open("w@t"));
     let entries = cluster.json(&["audit", "list", "--match", "VolumeRename"]);
     assert_eq!(entries[1]["change"], json!({ "action": "VolumeRename", "args": { "name": "v", "to": "w" } }));
 }
@@ -64,8 +57,8 @@ fn an_osd_that_missed_the_deletion_of_a_pool_frees_its_data() {
     let create = || {
         let id = cluster.json(&["pool", "create", "p", "--replicas", "3"])["id"].clone();
         cluster.ok(&["volume", "create", "v", "--size", "8MiB", "--pool", "p"]);
-        let mut nbd = connect(&cluster, "v");
-        nbd.write(0, &DATA).expect("connected").expect("written");
+        let mut nbd = cluster.open("v");
+        nbd.must_write(0, &DATA);
         assert_data(&mut nbd);
         nbd.disconnect();
         cluster.ok(&["volume", "detach", "v"]);
@@ -73,7 +66,7 @@ fn an_osd_that_missed_the_deletion_of_a_pool_frees_its_data() {
     };
     let first = create();
     wait_for_data(&cluster, |bytes| bytes > 0);
-    assert!(cluster.fails(&["pool", "delete", "p"]).contains("it has volume v"));
+    cluster.refuses(&["pool", "delete", "p"], "it has volume v");
 
     kill(cluster.pid("osd.3").expect("running"));
     cluster.ok(&["volume", "delete", "v"]);

@@ -1,8 +1,7 @@
 //! NBD is no way around the names and secrets that a volume's iSCSI target asks for.
 
-use crate::support::nbd::{Nbd, greet, read_option_reply, send_option};
-use crate::support::tools::wait_until;
-use crate::support::{Cluster, rest::Project};
+use ashlar_test_kit::nbd::{greet, read_option_reply, send_option};
+use ashlar_test_kit::{Cluster, Nbd, Project, wait_until};
 use serde_json::{Value, json};
 use std::net::TcpStream;
 use std::time::Duration;
@@ -54,42 +53,33 @@ fn a_target_that_asks_for_a_name_or_a_secret_keeps_nbd_clients_out() {
     assert_eq!(listed(&address), ["plain", "free"]);
 
     // Neither command makes an attachment that some of its clients can't use.
-    assert!(cluster.fails(&["volume", "attach", "named", "--shared"]).contains("certain initiators"));
-    let refusal = cluster.fails(&["volume", "attach", "plain", "--iscsi", "--shared", "--chap", "me"]);
-    assert!(refusal.contains("detach it there first"), "{refusal}");
+    cluster.refuses(&["volume", "attach", "named", "--shared"], "certain initiators");
+    cluster.refuses(&["volume", "attach", "plain", "--iscsi", "--shared", "--chap", "me"], "detach it there first");
 
     let mut nbd = Nbd::connect(&address, "free").expect("anybody may use it");
-    nbd.write(0, &[1; 512]).expect("connected").expect("written");
+    nbd.must_write(0, &[1; 512]);
     attach("free", &["--chap", "me"]);
     assert_eq!(nbd.receive().expect_err("closed").kind(), std::io::ErrorKind::UnexpectedEof);
     assert_kept_out(&address, "free");
 
     cluster.attach(&["free", "--force"]);
     // The takeover has fenced this process, which did not close the disk itself.
-    let config = cluster.dir().join("gateway/config.toml").display().to_string();
+    let config = cluster.path("gateway/config.toml");
     cluster.ok(&["gateway", "readmit", "free", "--config", &config]);
-    assert_eq!(Nbd::connect(&address, "free").expect("served").read(0, 512).expect("connected"), Ok(vec![1; 512]));
+    assert_eq!(Nbd::open(&address, "free").read(0, 512).expect("connected"), Ok(vec![1; 512]));
 }
 
 /// With the volume API, and its administrator.
 pub fn cloud(options: &[&str]) -> (Cluster, Project) {
-    let cluster = Cluster::nothing();
-    cluster.keep_ports();
-    let up = cluster.up_again(&[&["--osds", "1"], options].concat());
-    let url = up["api"].as_str().expect("a URL");
-    let admin = Project::open(&cluster, vec![url.trim_start_matches("http://").trim_end_matches("/v3").to_owned()]);
+    let cluster = Cluster::with_ports();
+    cluster.up_again(&[&["--osds", "1"], options].concat());
+    let admin = Project::of(&cluster);
     (cluster, admin)
 }
 
 /// Its id.
 pub fn available_volume(admin: &Project) -> String {
-    let made = admin.expect(0, "POST /v3/volumes", &json!({"volume": {"size": 1}}));
-    let id = made["volume"]["id"].as_str().expect("an id");
-    wait_until("it is not available", PATIENCE, || {
-        let shown = admin.expect(0, &format!("GET /v3/volumes/{id}"), &Value::Null);
-        (shown["volume"]["status"] == "available").then_some(()).ok_or(shown.to_string())
-    });
-    id.to_owned()
+    crate::backups::make(admin, "volume", json!({"size": 1}), "available")
 }
 
 #[test]
@@ -104,8 +94,8 @@ fn a_volume_of_the_api_is_open_over_nbd_only_while_a_host_has_it_so() {
     let told = act("os-initialize_connection", &over_nbd);
     let uri = told["connection_info"]["data"]["uri"].as_str().expect("a URI");
     let (address, export) = uri.trim_start_matches("nbd://").split_once('/').expect("an export");
-    let mut nbd = Nbd::connect(address, export).expect("served");
-    nbd.write(0, &[1; 512]).expect("connected").expect("written");
+    let mut nbd = Nbd::open(address, export);
+    nbd.must_write(0, &[1; 512]);
     act("os-terminate_connection", &over_nbd);
     assert_eq!(nbd.receive().expect_err("closed").kind(), std::io::ErrorKind::UnexpectedEof);
     assert_kept_out(address, export);
@@ -119,8 +109,8 @@ fn a_connected_host_loses_a_volume_that_is_deleted() {
     let told = admin.expect(0, &format!("POST {path}/action"), &body);
     let uri = told["connection_info"]["data"]["uri"].as_str().expect("a URI");
     let (address, export) = uri.trim_start_matches("nbd://").split_once('/').expect("an export");
-    let mut nbd = Nbd::connect(address, export).expect("served");
-    nbd.write(0, &[1; 512]).expect("connected").expect("written");
+    let mut nbd = Nbd::open(address, export);
+    nbd.must_write(0, &[1; 512]);
     admin.expect(0, &format!("DELETE {path}"), &Value::Null);
     wait_until("the volume stays", Duration::from_secs(60), || {
         let list = admin.expect(0, "GET /v3/volumes", &Value::Null);

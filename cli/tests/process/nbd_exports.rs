@@ -3,18 +3,15 @@
 use crate::attach_list::listed;
 use crate::nbd_beside_iscsi::{available_volume, cloud};
 use crate::nbd_protocol::reconfigure;
-use crate::support::cluster::{Export, freeze, signal};
-use crate::support::nbd::{EINVAL, ENOSPC, EPERM, Nbd};
-use crate::support::tools::wait_until;
-use crate::support::{Cluster, missing, run, run_ok};
-use base64::Engine;
+use crate::support::receivers::pem;
+use ashlar_test_kit::nbd::{EINVAL, ENOSPC, EPERM};
+use ashlar_test_kit::{Cluster, Export, MIB, Nbd, freeze, missing, run, run_ok, signal, wait_until};
 use rcgen::{BasicConstraints, CertificateParams, DnType, IsCa, Issuer, KeyPair, date_time_ymd};
 use serde_json::{Value, json};
 use std::io::{BufRead, BufReader};
 use std::process::{Command, Stdio};
 use std::time::Duration;
 
-const MIB: u64 = 1 << 20;
 const CMD_RESIZE: u16 = 8;
 const FLAG_SEND_RESIZE: u16 = 1 << 9;
 
@@ -44,14 +41,14 @@ fn open_exports_tell_their_changes_after_a_migration() {
     }
     let cluster = Cluster::up(&["--osds", "1"]);
     let volume = cluster.volume("v", "64MiB");
-    let mut nbd = Nbd::connect(&volume.address, "v").expect("served");
+    let mut nbd = Nbd::open(&volume.address, "v");
     for (block, snapshot) in [(0, "first"), (2, "second")] {
-        nbd.write(block * 4096, &[1; 4096]).expect("connected").expect("written");
+        nbd.must_write(block * 4096, &[1; 4096]);
         cluster.ok(&["snapshot", "create", &format!("v@{snapshot}")]);
     }
-    nbd.write(8 * MIB, &[2]).expect("connected").expect("written");
+    nbd.must_write(8 * MIB, &[2]);
     let second = cluster.attach(&["v@second"]);
-    let _keeps_it_open = Nbd::connect(&second.address, "v@second").expect("served");
+    let _keeps_it_open = Nbd::open(&second.address, "v@second");
     cluster.ok(&["pool", "create", "other", "--replicas", "1"]);
     cluster.ok(&["volume", "migrate", "v", "--pool", "other"]);
     assert_eq!(dirty(&volume.uri, "qemu:dirty-bitmap:first"), [(8192, 4096), (8 * MIB, 4096)]);
@@ -72,10 +69,10 @@ fn exports_have_ids_tell_their_changes_and_follow_their_policy() {
         assert!(refusal.contains("0x80000006"), "{refusal}");
     }
     for (block, snapshot) in [(0, "first"), (2, "second")] {
-        nbd.write(block * 4096, &[1; 4096]).expect("connected").expect("written");
+        nbd.must_write(block * 4096, &[1; 4096]);
         cluster.ok(&["snapshot", "create", &format!("v@{snapshot}")]);
     }
-    nbd.write(8 * MIB + 1, &[2]).expect("connected").expect("written");
+    nbd.must_write(8 * MIB + 1, &[2]);
     assert_eq!(dirty(&volume.uri, "ashlar:changed-since:first"), [(8192, 4096), (8 * MIB, 4096)]);
     assert_eq!(dirty(&volume.uri, "qemu:dirty-bitmap:second"), [(8 * MIB, 4096)]);
     cluster.attach(&["v@second"]);
@@ -92,17 +89,17 @@ fn exports_have_ids_tell_their_changes_and_follow_their_policy() {
     let set_resizable = |switch: &str, flag: u16| {
         cluster.ok(&["volume", "access", "v", "--resizable", switch]);
         wait_until("the gateway does not know", Duration::from_secs(60), || {
-            let flags = Nbd::connect(&volume.address, "v").expect("served").flags;
+            let flags = Nbd::open(&volume.address, "v").flags;
             if flags & FLAG_SEND_RESIZE == flag { Ok(()) } else { Err(format!("flags {flags:#x}")) }
         });
     };
     set_resizable("on", FLAG_SEND_RESIZE);
-    let mut nbd = Nbd::connect(&volume.address, "v").expect("served");
+    let mut nbd = Nbd::open(&volume.address, "v");
     assert_eq!(resize(&mut nbd, 128 * MIB), 0);
     nbd.write(128 * MIB - 1, &[3]).expect("connected").expect("written behind the old end");
     assert_eq!(resize(&mut nbd, 64 * MIB), EINVAL, "it only grows");
     set_resizable("off", 0);
-    assert_eq!(Nbd::connect(&volume.address, "v").expect("served").size, 128 * MIB);
+    assert_eq!(Nbd::open(&volume.address, "v").size, 128 * MIB);
     assert_eq!(resize(&mut nbd, 256 * MIB), EPERM);
 
     let user = format!("uid:{}", rustix::process::geteuid().as_raw());
@@ -138,7 +135,7 @@ fn exports_have_ids_tell_their_changes_and_follow_their_policy() {
 fn who_is_not_on_the_access_list_does_not_keep_a_volume_open() {
     let cluster = Cluster::up(&["--osds", "1"]);
     let address = cluster.volume("v", "8MiB").address;
-    let mut nbd = Nbd::connect(&address, "v").expect("served");
+    let mut nbd = Nbd::open(&address, "v");
     cluster.ok(&["volume", "access", "v", "--allow", "10.0.0.0/8"]);
     nbd.receive().expect_err("closed, so the gateway knows the list");
     wait_until("the volume is not closed", Duration::from_secs(60), || {
@@ -164,7 +161,7 @@ fn a_stall_of_the_metadata_service_lets_no_stranger_open_a_volume() {
 #[test]
 fn a_client_that_stays_connected_gets_the_space_and_the_limits_of_a_volume_that_has_grown() {
     let cluster = Cluster::up(&["--osds", "1"]);
-    let mut nbd = Nbd::connect(&cluster.volume("v", "8MiB").address, "v").expect("served");
+    let mut nbd = cluster.volume("v", "8MiB").connect();
     assert_eq!(nbd.write(8 * MIB, &[1; 512]).expect("connected"), Err(ENOSPC));
     cluster.ok(&["volume", "extend", "v", "--size", "16MiB"]);
     assert_eq!(nbd.write(8 * MIB, &[1; 512]).expect("connected"), Ok(()));
@@ -181,11 +178,11 @@ fn a_client_that_stays_connected_gets_the_space_and_the_limits_of_a_volume_that_
 
     cluster.ok(&["volume", "create", "scaled", "--size", "1GiB"]);
     cluster.ok(&["qos", "set", "scaled", "write_bytes_sec_per_gb=1"]);
-    let mut nbd = Nbd::connect(&cluster.attach(&["scaled"]).address, "scaled").expect("served");
+    let mut nbd = cluster.open("scaled");
     // A debt of more than eight minutes at this size, and of half a second at the next.
-    nbd.write(0, &[1; 512]).expect("connected").expect("written");
+    nbd.must_write(0, &[1; 512]);
     cluster.ok(&["volume", "extend", "scaled", "--size", "1TiB"]);
-    nbd.write(0, &[2; 512]).expect("answered").expect("written");
+    nbd.must_write(0, &[2; 512]);
 }
 
 #[test]
@@ -195,7 +192,7 @@ fn with_tls_only_clients_with_a_certificate_are_served_and_only_their_own_volume
     }
     let cluster = Cluster::up(&["--osds", "1"]);
     let before = cluster.volume("v", "64MiB");
-    let mut plain = Nbd::connect(&before.address, "v").expect("served");
+    let mut plain = Nbd::open(&before.address, "v");
     let up = cluster.up_again(&["--nbd-tls"]);
     let folder = up["nbd_certificates"].as_str().expect("a folder");
     assert!(plain.receive().is_err(), "plain text has ended");
@@ -238,10 +235,7 @@ fn with_tls_only_clients_with_a_certificate_are_served_and_only_their_own_volume
 /// Another CA, and two clients of it.
 fn make_certificates(folder: &str) {
     let write = |name: String, label: &str, der: &[u8]| {
-        let lines: String =
-            der.chunks(48).map(|bytes| base64::engine::general_purpose::STANDARD.encode(bytes) + "\n").collect();
-        let text = format!("-----BEGIN {label}-----\n{lines}-----END {label}-----\n");
-        std::fs::write(format!("{folder}/{name}.pem"), text).expect("ours");
+        std::fs::write(format!("{folder}/{name}.pem"), pem(label, der)).expect("ours");
     };
     let (mut params, key) = (CertificateParams::default(), KeyPair::generate().expect("a key"));
     params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
@@ -258,7 +252,7 @@ fn make_certificates(folder: &str) {
 }
 
 fn other_listeners_ask_for_what_they_are_configured_to(cluster: &Cluster, export: &Export, folder: &str) {
-    let socket = cluster.dir().join("gateway/nbd.sock").display().to_string();
+    let socket = cluster.path("gateway/nbd.sock");
     let outcome = |address: &str, certificate: Option<&str>| {
         let own = certificate.iter().flat_map(|name| ["cert", "key"].map(|kind| format!("{folder}/{name}-{kind}.pem")));
         let mut client = Command::new("python3");

@@ -1,10 +1,8 @@
 //! What the driver's tests show over a disk in memory, of a real gateway and a real volume.
 
 use crate::nbd_restart::await_gateways_end;
-use crate::support::cluster::signal;
-use crate::support::nbd::{CMD_READ, CMD_TRIM, CMD_WRITE, Nbd, greet, read_option_reply, send_option};
-use crate::support::tools::{skipped, wait_until};
-use crate::support::{Cluster, run_ok};
+use ashlar_test_kit::nbd::{CMD_READ, CMD_TRIM, CMD_WRITE, greet, read_option_reply, send_option};
+use ashlar_test_kit::{Cluster, Nbd, run_ok, signal, skipped, wait_until};
 use bytes::{Buf, BufMut};
 use rustix::process::Signal;
 use std::io::{Read, Write};
@@ -17,10 +15,7 @@ const PATIENCE: Duration = Duration::from_secs(60);
 
 /// Changes a gateway's configuration, and restarts it in place.
 pub fn reconfigure(cluster: &Cluster, change: impl FnOnce(&mut toml::Table)) {
-    let path = cluster.dir().join("gateway/config.toml");
-    let mut config = std::fs::read_to_string(&path).expect("written by up").parse().expect("TOML");
-    change(&mut config);
-    std::fs::write(&path, config.to_string()).expect("ours");
+    cluster.configure("gateway", change);
     cluster.ok(&["gateway", "restart"]);
 }
 
@@ -132,7 +127,7 @@ fn requests_are_refused_at_shutdown_where_that_is_configured(cluster: &Cluster) 
     reconfigure(cluster, |config| drop(config.insert("nbd_refuse_at_shutdown".into(), true.into())));
     // It says so for 200 ms, which a busy machine may keep from this thread.
     wait_until("no request was refused", PATIENCE, || {
-        let mut nbd = Nbd::connect(&address, "last").expect("served");
+        let mut nbd = Nbd::open(&address, "last");
         let pid = cluster.pid("gateway").expect("it runs");
         signal(pid, Signal::TERM);
         let first = std::iter::repeat_with(|| nbd.flush()).find(|answer| !matches!(answer, Ok(Ok(()))));

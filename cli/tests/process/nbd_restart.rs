@@ -1,10 +1,8 @@
 //! Attachments outlive the gateway's process: a restart or an upgrade in place, a stop, a crash.
 
-use crate::support::cluster::{Daemons, binary, freeze, signal};
-use crate::support::nbd::{CMD_WRITE, Nbd};
-use crate::support::tools::{Stop, wait_until};
-use crate::support::{Cluster, missing};
 use ashlar_guest::{Guest, Request};
+use ashlar_test_kit::nbd::CMD_WRITE;
+use ashlar_test_kit::{Cluster, Daemons, Nbd, Stop, binary, freeze, missing, signal, wait_until};
 use rustix::net::{RecvAncillaryBuffer, RecvAncillaryMessage, RecvFlags, recvmsg};
 use rustix::process::Signal;
 use std::collections::BTreeSet;
@@ -31,7 +29,7 @@ fn write_rounds(mut nbd: Nbd, start: u64, rounds: &AtomicU64, is_done: &AtomicBo
             let (cookie, error) = nbd.receive().expect("connected");
             assert_eq!((waiting.remove(&cookie), error), (true, 0));
         }
-        assert!(nbd.read(start + round % DEPTH * 4096, 4096).expect("connected").expect("read") == block);
+        assert!(nbd.must_read(start + round % DEPTH * 4096, 4096) == block);
         rounds.fetch_add(1, Ordering::SeqCst);
     }
 }
@@ -53,7 +51,7 @@ fn clients_stay_connected_while_their_gateway_is_restarted_and_upgraded() {
     assert!(started.status.success(), "{started:?}");
     let pid = cluster.pid("gateway").expect("runs");
     cluster.volume("taken", "64MiB");
-    let mut fenced = Nbd::connect(&volume.address, "taken").expect("served");
+    let mut fenced = Nbd::open(&volume.address, "taken");
     cluster.attach(&["taken", "--force"]);
     let (rounds, is_done) = ([AtomicU64::new(0), AtomicU64::new(0)], AtomicBool::new(false));
     let go_on = || {
@@ -64,7 +62,7 @@ fn clients_stay_connected_while_their_gateway_is_restarted_and_upgraded() {
     std::thread::scope(|threads| {
         let _done = Stop(&is_done);
         for (start, rounds) in [0, 1 << 20].into_iter().zip(&rounds) {
-            let (nbd, is_done) = (Nbd::connect(&volume.address, "v").expect("served"), &is_done);
+            let (nbd, is_done) = (Nbd::open(&volume.address, "v"), &is_done);
             threads.spawn(move || write_rounds(nbd, start, rounds, is_done));
         }
         go_on();
@@ -96,12 +94,12 @@ fn clients_stay_connected_while_their_gateway_is_restarted_and_upgraded() {
 #[test]
 fn a_restart_continues_its_sessions_and_so_needs_no_osd() {
     let cluster = Cluster::up(&["--osds", "1"]);
-    let mut nbd = Nbd::connect(&cluster.volume("v", "8MiB").address, "v").expect("served");
+    let mut nbd = cluster.volume("v", "8MiB").connect();
     let generation = || cluster.json(&["volume", "show", "v"])["attachments"][0]["generation"].as_u64().expect("one");
     let (before, osd) = (generation(), cluster.pid("osd.1").expect("it runs"));
     for round in 1..=3 {
         // The OSD would take a write for a repetition if a successor used its number again.
-        nbd.write(0, &[round; 4096]).expect("connected").expect("written");
+        nbd.must_write(0, &[round; 4096]);
         freeze(osd);
         let restarted = cluster.json(&["gateway", "restart"]);
         signal(osd, Signal::CONT);
@@ -115,8 +113,8 @@ fn a_restart_continues_its_sessions_and_so_needs_no_osd() {
 fn a_gateway_that_is_killed_in_the_midst_of_a_hand_over_has_only_crashed() {
     let cluster = Cluster::up(&["--osds", "1"]);
     let address = cluster.volume("v", "8MiB").address;
-    let [mut idle, mut busy] = [(); 2].map(|()| Nbd::connect(&address, "v").expect("served"));
-    idle.write(0, &[1; 4096]).expect("connected").expect("written");
+    let [mut idle, mut busy] = [(); 2].map(|()| Nbd::open(&address, "v"));
+    idle.must_write(0, &[1; 4096]);
     // Neither the hand-over nor the successor's opening of the volume can end without the OSD.
     let osd = cluster.pid("osd.1").expect("it runs");
     freeze(osd);
@@ -133,8 +131,8 @@ fn a_gateway_that_is_killed_in_the_midst_of_a_hand_over_has_only_crashed() {
     assert!(idle.flush().is_err() && busy.receive().is_err(), "nobody keeps their sockets");
 
     cluster.up_again(&[]);
-    let mut again = Nbd::connect(&address, "v").expect("served");
-    again.write(4096, &[3; 4096]).expect("connected").expect("written");
+    let mut again = Nbd::open(&address, "v");
+    again.must_write(4096, &[3; 4096]);
     assert_eq!(cluster.json(&["gateway", "restart"])[0]["connections"], 1);
     assert!(again.read(0, 8192).expect("connected") == Ok([[1; 4096], [3; 4096]].concat()));
 }
@@ -142,8 +140,7 @@ fn a_gateway_that_is_killed_in_the_midst_of_a_hand_over_has_only_crashed() {
 #[test]
 fn other_volumes_are_served_while_a_restart_waits_for_slow_ones() {
     let cluster = Cluster::up(&["--osds", "1"]);
-    let [mut slow, mut other] =
-        ["slow", "other"].map(|name| Nbd::connect(&cluster.volume(name, "8MiB").address, name).expect("served"));
+    let [mut slow, mut other] = ["slow", "other"].map(|name| cluster.volume(name, "8MiB").connect());
     let [mut slow_guest, mut other_guest] = ["slow-guest", "other-guest"].map(|name| {
         cluster.ok(&["volume", "create", name, "--size", "8MiB"]);
         Guest::on(&crate::vhost::attach(&cluster, &[name]))
@@ -172,8 +169,7 @@ fn other_volumes_are_served_while_a_restart_waits_for_slow_ones() {
 #[test]
 fn a_gateway_that_is_stopped_while_a_restart_waits_answers_what_it_has_taken_and_ends() {
     let cluster = Cluster::up(&["--osds", "1"]);
-    let [mut slow, mut other] =
-        ["slow", "other"].map(|name| Nbd::connect(&cluster.volume(name, "8MiB").address, name).expect("served"));
+    let [mut slow, mut other] = ["slow", "other"].map(|name| cluster.volume(name, "8MiB").connect());
     let osd = cluster.pid("osd.1").expect("it runs");
     freeze(osd);
     let cookie = slow.send(CMD_WRITE, 0, 0, 4096, &[2; 4096]).expect("connected");
@@ -191,7 +187,7 @@ fn a_gateway_that_is_stopped_while_a_restart_waits_answers_what_it_has_taken_and
 #[test]
 fn a_guest_that_a_restart_waits_for_is_answered_though_the_gateway_is_stopped() {
     let cluster = Cluster::up(&["--osds", "1"]);
-    let mut other = Nbd::connect(&cluster.volume("other", "8MiB").address, "other").expect("served");
+    let mut other = cluster.volume("other", "8MiB").connect();
     cluster.ok(&["volume", "create", "slow", "--size", "8MiB"]);
     let socket = crate::vhost::attach(&cluster, &["slow"]);
     let (mut guest, osd) = (Guest::on(&socket), cluster.pid("osd.1").expect("it runs"));
@@ -212,8 +208,8 @@ fn a_guest_that_a_restart_waits_for_is_answered_though_the_gateway_is_stopped() 
 #[test]
 fn a_volume_that_turns_slow_during_a_restart_gets_a_round_of_its_own() {
     let cluster = Cluster::up(&["--osds", "1"]);
-    let [mut first, mut later, mut other] = ["first", "later", "other"]
-        .map(|name| Nbd::connect(&cluster.volume(name, "8MiB").address, name).expect("served"));
+    let [mut first, mut later, mut other] =
+        ["first", "later", "other"].map(|name| cluster.volume(name, "8MiB").connect());
     let osd = cluster.pid("osd.1").expect("it runs");
     let hang = |nbd: &mut Nbd| {
         let cookie = nbd.send(CMD_WRITE, 0, 0, 4096, &[2; 4096]).expect("connected");
@@ -360,7 +356,7 @@ fn clients_that_come_after_a_crash_wait_at_the_sockets_that_the_service_manager_
         assert_eq!((text.as_str(), descriptors.len()), ("FDSTORE=1\nFDNAME=nbd", 1));
         descriptors.remove(0)
     });
-    Nbd::connect(&volume.address, "v").expect("served").write(0, &[7; 4096]).expect("connected").expect("written");
+    Nbd::open(&volume.address, "v").must_write(0, &[7; 4096]);
 
     daemons.kill("gateway");
     let by_tcp = TcpStream::connect(&volume.address).expect("it is not refused");
@@ -373,7 +369,7 @@ fn clients_that_come_after_a_crash_wait_at_the_sockets_that_the_service_manager_
         waiting.read_exact(&mut greeting).expect("the next process speaks");
         assert_eq!(&greeting, b"NBDMAGIC");
     }
-    let read = Nbd::connect(&volume.address, "v").expect("served").read(0, 4096);
+    let read = Nbd::open(&volume.address, "v").read(0, 4096);
     assert_eq!(read.expect("connected").expect("read"), [7; 4096]);
 
     assert_eq!([(); 3].map(|()| notification(&manager).1.len()), [0, 1, 1], "they are kept anew");

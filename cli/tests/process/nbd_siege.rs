@@ -6,9 +6,10 @@
 //! A p99 is noisy, so each siege is repeated (`NBD_SIEGE_ROUNDS`), in turns with the others and with two that leave the gateway alone.
 //! With `NBD_SIEGE_APART` set, the attacker and the metadata service have one processor and all else has the others, as if they were on other hosts.
 
-use crate::nbd_hostile::{raise_open_files_limit, resident_bytes};
-use crate::support::Cluster;
-use crate::support::nbd::{CMD_READ, CMD_WRITE, Nbd, OPT_STRUCTURED_REPLY};
+use crate::nbd_hostile::resident_bytes;
+use ashlar_test_kit::nbd::{CMD_READ, CMD_WRITE, OPT_STRUCTURED_REPLY};
+use ashlar_test_kit::process::raise_open_file_limit;
+use ashlar_test_kit::{Cluster, Nbd};
 use rustix::process::Pid;
 use rustix::thread::{CpuSet, sched_getaffinity, sched_setaffinity};
 use std::io;
@@ -107,7 +108,7 @@ fn p99_and_worst(steady: &mut Nbd, is_done: impl Fn() -> bool) -> [f64; 2] {
     let mut times = Vec::new();
     while times.is_empty() || !is_done() {
         let began = Instant::now();
-        steady.read(0, 4096).expect("connected").expect("read");
+        steady.must_read(0, 4096);
         times.push(began.elapsed());
     }
     times.sort_unstable();
@@ -175,14 +176,14 @@ fn table_row((what, count, _): Siege, rounds: &[Round]) -> String {
 #[test]
 #[ignore = "a measurement of eight minutes"]
 fn a_steady_client_under_siege() {
-    raise_open_files_limit();
+    raise_open_file_limit().expect("up to the hard limit");
     let cluster = placed_cluster();
     let (address, pid) = (cluster.volume("steady", "64MiB").address, cluster.pid("gateway").expect("runs"));
-    let mut steady = Nbd::connect(&address, "steady").expect("served");
-    steady.write(0, &[1; 4096]).expect("connected").expect("written");
+    let mut steady = Nbd::open(&address, "steady");
+    steady.must_write(0, &[1; 4096]);
     for name in VICTIMS {
-        let mut nbd = Nbd::connect(&cluster.volume(name, "64MiB").address, name).expect("served");
-        nbd.write(0, &vec![1; 32 * MIB as usize]).expect("connected").expect("written");
+        let mut nbd = cluster.volume(name, "64MiB").connect();
+        nbd.must_write(0, &vec![1; 32 * MIB as usize]);
     }
     let words = std::env::var("NBD_SIEGE").unwrap_or_default();
     let chosen = SIEGES.into_iter().filter(|(what, ..)| words.split(',').any(|word| what.contains(word)));

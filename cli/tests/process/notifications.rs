@@ -1,10 +1,9 @@
 //! Notifications of a real cluster reach a real mail server and an HTTPS server.
 
-use crate::admin_api::client::{NONE, Site, text};
-use crate::support::cluster::{free_port, kill};
+use crate::admin_api::client::{NONE, Site};
+use crate::support::advice;
 use crate::support::receivers::{MAIL_PASSWORD, Receivers, mute_noise, wait_until_recorded};
-use crate::support::tools::wait_until;
-use crate::support::{Cluster, advice, run_ok};
+use ashlar_test_kit::{Cluster, free_address, kill, run_ok, says, text, wait_until};
 use serde_json::json;
 use std::process::Command;
 use std::time::Duration;
@@ -15,11 +14,6 @@ const TOKEN: &str = "the-token-of-the-webhook";
 
 fn words(line: &str) -> Vec<&str> {
     line.split_whitespace().collect()
-}
-
-#[track_caller]
-fn says(text: &str, part: &str) {
-    assert!(text.contains(part), "{part:?} is not in: {text}");
 }
 
 /// Runs the first `sh` block under a heading of the manual, with some of its text replaced.
@@ -44,7 +38,7 @@ fn assert_no_secret_is_shown(cluster: &Cluster) {
     let bundle = format!("{}/bundle.tar.gz", cluster.dir().display());
     cluster.ok(&["support-bundle", &bundle]);
     assert_no_secret(&run_ok(Command::new("tar").args(["-xzOf", &bundle])));
-    assert_no_secret(&std::fs::read_to_string(cluster.dir().join("logs/api.log")).expect("the API's log"));
+    assert_no_secret(&cluster.read("logs/api.log"));
     for line in ["notify list", "notify list --json", "audit list --json", "health --json", "events --json"] {
         assert_no_secret(&cluster.run(&words(line)).stdout);
     }
@@ -62,7 +56,7 @@ fn a_wrong_address_certificate_or_secret_is_named_at_setup() {
     let email = format!("notify add email ops {}", receivers.email_options());
     let [starttls, implicit, plain] = ["starttls", "implicit", "plain"].map(|server| receivers.address(server));
     let (password, ca) = (receivers.path("password"), format!("--ca-file {}", receivers.path("ca.pem")));
-    let (nowhere, other_ca) = (format!("127.0.0.1:{}", free_port()), receivers.path("other-ca.pem"));
+    let (nowhere, other_ca) = (free_address(), receivers.path("other-ca.pem"));
     for (from, to, cause) in [
         (&*starttls, nowhere.clone(), "Connection refused"),
         (&starttls, starttls.replace("127.0.0.1", "localhost"), "its certificate is not trusted (hostname mismatch)"),

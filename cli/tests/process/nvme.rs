@@ -1,9 +1,7 @@
 //! NVMe/TCP through two real gateways. `tests/nvme` does the same and more with Linux as the host.
 
-use crate::metrics::eventually;
-use crate::support::Cluster;
-use crate::support::cluster::{freeze, kill, signal};
 use ashlar_memory_disk::nvme::{Command, Controller};
+use ashlar_test_kit::{Cluster, eventually, freeze, kill, signal};
 use rustix::process::Signal;
 use serde_json::Value;
 

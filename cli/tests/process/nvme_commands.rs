@@ -1,9 +1,8 @@
 //! The commands that manage NVMe/TCP subsystems.
 
-use crate::support::tools::wait_until;
-use crate::support::{Cluster, run};
+use ashlar_test_kit::{Cluster, reserve_usual_ports, run, text};
 use ashlar_types::nvme::{Key, KeyKind};
-use serde_json::{Value, json};
+use serde_json::json;
 use std::process::Command;
 use std::time::Duration;
 
@@ -18,15 +17,6 @@ fn cluster(gateways: &str) -> Cluster {
 
 fn attach<'a>(options: &[&'a str]) -> Vec<&'a str> {
     [&["volume", "attach", "v", "--nvme"], options].concat()
-}
-
-fn text(value: &Value) -> &str {
-    value.as_str().expect("a string")
-}
-
-fn assert_refused(cluster: &Cluster, arguments: &[&str], reason: &str) {
-    let refusal = cluster.fails(arguments);
-    assert!(refusal.contains(reason), "{refusal}");
 }
 
 #[test]
@@ -59,7 +49,7 @@ fn a_shell_runs_one_connect_command_for_each_path() {
 #[test]
 fn a_list_of_nqns_is_several_hosts() {
     let (cluster, both) = (cluster("1"), format!(" {ONE}, {TWO}\n"));
-    assert_refused(&cluster, &attach(&["--host-nqn", &both]), "add --shared");
+    cluster.refuses(&attach(&["--host-nqn", &both]), "add --shared");
     let attached = cluster.json(&attach(&["--shared", "--dhchap", "--host-nqn", &both]));
     assert_eq!(attached["hosts"], json!([ONE, TWO]));
     let (first, second) = (&attached["connections"][0], &attached["connections"][1]);
@@ -74,8 +64,8 @@ fn hosts_are_detached_one_by_one() {
     let cluster = cluster("1");
     cluster.ok(&attach(&["--shared", "--host-nqn", ONE]));
     assert_eq!(cluster.json(&attach(&["--shared", "--host-nqn", TWO]))["hosts"], json!([ONE, TWO]));
-    assert_refused(&cluster, &["volume", "attach", "v", "--shared"], "for certain initiators only");
-    assert_refused(&cluster, &["volume", "detach", "v", "--host-nqn", &ONE.to_lowercase()], "not attached for");
+    cluster.refuses(&["volume", "attach", "v", "--shared"], "for certain initiators only");
+    cluster.refuses(&["volume", "detach", "v", "--host-nqn", &ONE.to_lowercase()], "not attached for");
     cluster.ok(&["volume", "detach", "v", "--host-nqn", ONE]);
     let listed = cluster.ok(&["nvme", "subsystems"]);
     assert!(listed.contains(TWO) && !listed.contains(ONE), "{listed}");
@@ -89,18 +79,18 @@ fn a_volume_changes_its_protocol_only_by_a_takeover() {
     let counts =
         || [["iscsi", "targets"], ["nvme", "subsystems"]].map(|list| cluster.json(&list).as_array().unwrap().len());
     cluster.ok(&attach(&["--shared"]));
-    assert_refused(&cluster, &["volume", "attach", "v", "--iscsi", "--shared"], "attached over NVMe/TCP");
+    cluster.refuses(&["volume", "attach", "v", "--iscsi", "--shared"], "attached over NVMe/TCP");
     assert_eq!(counts(), [0, 1]);
     cluster.ok(&["volume", "attach", "v", "--iscsi", "--force"]);
-    assert_refused(&cluster, &attach(&[]), "attached over iSCSI");
+    cluster.refuses(&attach(&[]), "attached over iSCSI");
     assert_eq!(counts(), [1, 0]);
     cluster.ok(&attach(&["--force"]));
     assert_eq!(counts(), [0, 1]);
     assert_eq!(cluster.json(&["nvme", "reservations", "v"]), json!([]));
 
-    assert_refused(&cluster, &["nvme", "reservations", "unknown"], "unknown");
-    assert_refused(&cluster, &["volume", "attach", "v@s", "--nvme"], "cannot attach snapshot");
-    assert_refused(&cluster, &attach(&["--force", "--gateway", "other"]), "no [nvme] section");
+    cluster.refuses(&["nvme", "reservations", "unknown"], "unknown");
+    cluster.refuses(&["volume", "attach", "v@s", "--nvme"], "cannot attach snapshot");
+    cluster.refuses(&attach(&["--force", "--gateway", "other"]), "no [nvme] section");
 }
 
 #[test]
@@ -110,8 +100,8 @@ fn a_key_file_is_read_as_editors_save_it_and_mistakes_are_named() {
     let command = attach(&["--host-nqn", ONE, "--dhchap", "--tls", "--nvme-key-file", path.to_str().unwrap()]);
     let [host, controller] = [1, 2].map(|byte| Key::new(KeyKind::DhChap, [byte; 32]).text());
     let tls = Key::new(KeyKind::Tls, [3; 32]).text();
-    assert_refused(&cluster, &command, "cannot read");
-    assert_refused(&cluster, &attach(&["--tls", "--host-nqn", &format!("{ONE:x<135}")]), "at most 134 bytes");
+    cluster.refuses(&command, "cannot read");
+    cluster.refuses(&attach(&["--tls", "--host-nqn", &format!("{ONE:x<135}")]), "at most 134 bytes");
     for (content, reason) in [
         ("\n".to_owned(), "has no key"),
         (format!("{host}\npassword"), "line 2"),
@@ -121,7 +111,7 @@ fn a_key_file_is_read_as_editors_save_it_and_mistakes_are_named() {
         (Key { kind: KeyKind::Tls, hash: 2, bytes: vec![4; 48] }.text(), "SHA-256"),
     ] {
         std::fs::write(&path, content).unwrap();
-        assert_refused(&cluster, &command, reason);
+        cluster.refuses(&command, reason);
     }
     std::fs::write(&path, format!("\u{feff}{tls}\r\n{host} \r\n\r\n")).unwrap();
     let attached = cluster.json(&command);
@@ -130,15 +120,14 @@ fn a_key_file_is_read_as_editors_save_it_and_mistakes_are_named() {
 
 #[test]
 fn up_replaces_a_port_that_another_program_has_taken() {
-    crate::support::ports::reserve_usual_ports();
+    reserve_usual_ports();
     let cluster = cluster("1");
     let old = cluster.json(&attach(&[]))["portals"][0].take();
     cluster.ok(&["down"]);
     let _taken = std::net::TcpListener::bind(text(&old)).unwrap();
     let new = cluster.up_again(&[])["nvme_address"].take();
     assert_ne!(new, old);
-    wait_until("the subsystem has its old portal", Duration::from_secs(30), || {
-        let listed = cluster.json(&["nvme", "subsystems"]);
-        (listed[0]["portals"][0] == new).then_some(()).ok_or_else(|| listed.to_string())
+    cluster.wait_for("the subsystem has its old portal", Duration::from_secs(30), &["nvme", "subsystems"], |listed| {
+        listed[0]["portals"][0] == new
     });
 }

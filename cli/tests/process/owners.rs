@@ -1,16 +1,12 @@
 //! An operator's commands on a tenant's volume print a notice, and the API shows their effect in its next answer.
 
-use crate::support::Cluster;
-use crate::support::rest::Project;
+use ashlar_test_kit::{Cluster, Project};
 use serde_json::{Value, json};
 
 #[test]
 fn the_api_follows_an_operators_changes_to_a_tenants_volume() {
-    let cluster = Cluster::nothing();
-    cluster.keep_ports();
-    let up = cluster.up_again(&["--osds", "1"]);
-    let address = up["api"].as_str().expect("a URL").trim_start_matches("http://").trim_end_matches("/v3");
-    let project = Project::open(&cluster, vec![address.to_owned()]);
+    let cluster = Cluster::up(&["--osds", "1"]);
+    let project = Project::of(&cluster);
     let created = project.expect(0, "POST /v3/volumes", &json!({"volume": {"size": 1, "name": "orders"}}));
     let id = created["volume"]["id"].as_str().expect("an id");
 

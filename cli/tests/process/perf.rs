@@ -1,8 +1,6 @@
 //! `ashlar perf` on real clusters: it counts just the requests that were made, the parts add up, a process begins from nothing.
 
-use crate::support::Cluster;
-use crate::support::nbd::Nbd;
-use crate::support::tools::wait_until;
+use ashlar_test_kit::{Cluster, Nbd, wait_until};
 use serde_json::Value;
 use std::io::{BufRead, BufReader};
 use std::process::Stdio;
@@ -37,7 +35,7 @@ fn osds(perf: &Value) -> &Vec<Value> {
 
 fn write(nbd: &mut Nbd, index: u64) {
     let at = index % CHUNKS * CHUNK + index / CHUNKS * BLOCK;
-    nbd.write(at, &[index as u8 + 1; BLOCK as usize]).expect("connected").expect("written");
+    nbd.must_write(at, &[index as u8 + 1; BLOCK as usize]);
 }
 
 /// All that was done is told, and no more than that.
@@ -57,9 +55,9 @@ fn wait_for(cluster: &Cluster, writes: u64, reads: u64) -> Value {
 fn requests_are_counted_once_and_a_restarted_osd_begins_from_nothing() {
     let cluster = Cluster::up(&[]);
     let volume = cluster.volume("v", "64MiB");
-    let mut nbd = Nbd::connect(&volume.address, "v").expect("the export is served");
+    let mut nbd = Nbd::open(&volume.address, "v");
     (0..WRITES).for_each(|index| write(&mut nbd, index));
-    (0..READS).for_each(|index| drop(nbd.read(index % CHUNKS * CHUNK, 4096).expect("connected").expect("read")));
+    (0..READS).for_each(|index| drop(nbd.must_read(index % CHUNKS * CHUNK, 4096)));
     let perf = wait_for(&cluster, WRITES, READS);
 
     let all = &perf["cluster"];
@@ -103,7 +101,7 @@ fn requests_are_counted_once_and_a_restarted_osd_begins_from_nothing() {
 fn an_interval_shows_what_came_in_it() {
     let cluster = Cluster::up(&[]);
     let volume = cluster.volume("v", "64MiB");
-    let mut nbd = Nbd::connect(&volume.address, "v").expect("the export is served");
+    let mut nbd = Nbd::open(&volume.address, "v");
     (0..WRITES).for_each(|index| write(&mut nbd, index));
     wait_for(&cluster, WRITES, 0);
     let mut watching = cluster.command(&["perf", "--watch", "2", "--times", "3", "--json"]);
@@ -126,11 +124,10 @@ fn an_interval_shows_what_came_in_it() {
 #[test]
 fn what_is_asked_wrongly_is_said_and_a_reader_that_goes_away_ends_it() {
     let cluster = Cluster::up(&["--osds", "1"]);
-    let line = cluster.fails(&["perf", "--osd", "9"]);
-    assert!(line.contains("osd.9 does not exist; the cluster has osd.1"), "{line}");
-    assert!(cluster.fails(&["perf", "--osd", "x"]).contains("'x'"));
-    assert!(cluster.fails(&["perf", "--watch", "0"]).contains("not in 1..=86400"));
-    assert!(cluster.fails(&["perf", "--times", "3"]).contains("--watch"));
+    cluster.refuses(&["perf", "--osd", "9"], "osd.9 does not exist; the cluster has osd.1");
+    cluster.refuses(&["perf", "--osd", "x"], "'x'");
+    cluster.refuses(&["perf", "--watch", "0"], "not in 1..=86400");
+    cluster.refuses(&["perf", "--times", "3"], "--watch");
     let mut watching = cluster.command(&["perf", "--watch", "1"]).stdout(Stdio::piped()).spawn().expect("started");
     let mut first = String::new();
     BufReader::new(watching.stdout.take().expect("piped")).read_line(&mut first).expect("text");
@@ -140,6 +137,5 @@ fn what_is_asked_wrongly_is_said_and_a_reader_that_goes_away_ends_it() {
         other => Err(format!("{other:?}")),
     });
     cluster.kill_everything();
-    let line = cluster.fails(&["perf"]);
-    assert!(line.contains("is down; start it with `ashlar up`"), "{line}");
+    cluster.refuses(&["perf"], "is down; start it with `ashlar up`");
 }

@@ -1,12 +1,8 @@
 //! Disks that come and go: data moves by itself, under writes, and what moves is told before, meanwhile and afterwards.
 
-use crate::support::Cluster;
 use crate::support::advice;
-use crate::support::history::History;
-use crate::support::nbd::Nbd;
-use crate::support::tools::{Stop, wait_until};
+use ashlar_test_kit::{Cluster, History, wait_until};
 use serde_json::{Value, json};
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 /// A copy of everything, on two processors that others use too.
@@ -80,7 +76,7 @@ fn a_pool_grows_with_its_cluster_under_writes_and_nothing_is_lost() {
         assert!(balance["balance"]["now"].as_f64().is_some_and(|ratio| ratio <= 1.03), "{balance}");
         assert!(cluster.ok(&["explain", "pg", "pg.1.0"]).contains("was split from pg.1.0"));
 
-        assert!(cluster.fails(&["pool", "set", "default", "--pgs", "32"]).contains("cannot be merged"));
+        cluster.refuses(&["pool", "set", "default", "--pgs", "32"], "cannot be merged");
         assert!(cluster.ok(&["pool", "set", "default", "--pgs", "128"]).contains("growing to 128"));
         wait_until("nothing splits", PATIENCE, || match pool() {
             pool if pool["pg_count"] == 64 => Err(pool.to_string()),
@@ -113,7 +109,7 @@ fn a_volume_becomes_local_under_writes_and_then_needs_no_other_hosts_primary() {
             Some(local()).filter(|it| *it != all).map_or(Ok(()), |it| Err(it.to_string()))
         });
         assert!(cluster.ok(&["volume", "show", "v"]).contains("100 % has a replica on h4, and 100 % its primary"));
-        assert!(cluster.fails(&["volume", "migrate", "v", "--pool", "default"]).contains("already in pool default"));
+        cluster.refuses(&["volume", "migrate", "v", "--pool", "default"], "already in pool default");
 
         cluster.ok(&["osd", "kill", "4"]);
         cluster.up_again(&[]);
@@ -129,30 +125,13 @@ fn a_volume_becomes_local_under_writes_and_then_needs_no_other_hosts_primary() {
 /// Afterwards every acknowledged write is there, all copies agree, and every disk is clean.
 fn under_writes(cluster: &Cluster, change: impl FnOnce(&Cluster)) {
     let volume = cluster.volume("v", "64MiB");
-    let (stop, written) = (AtomicBool::new(false), AtomicU64::new(0));
     let mut history = History::default();
-    std::thread::scope(|scope| {
-        let writer = scope.spawn(|| {
-            let mut nbd = Nbd::connect(&volume.address, "v").expect("served");
-            history.write_until(&mut nbd, 0, BLOCKS, &stop, &written)
-        });
-        let ending = Stop(&stop);
-        wait_until("nothing is written", PATIENCE, || match written.load(Ordering::Relaxed) {
-            0..=999 => Err("few writes".to_owned()),
-            _ => Ok(()),
-        });
+    history.write_during(&mut volume.connect(), BLOCKS, PATIENCE, |more| {
+        more("nothing is written", 1000);
         change(cluster);
-        let before = written.load(Ordering::Relaxed);
-        wait_until("writes go on", PATIENCE, || match written.load(Ordering::Relaxed) {
-            now if now > before + 100 => Ok(()),
-            now => Err(format!("{now} writes")),
-        });
-        drop(ending);
-        writer.join().expect("no panic").expect("no write failed");
+        more("writes go on", 100);
     });
-    let mut nbd = Nbd::connect(&volume.address, "v").expect("served");
-    history.check(&mut nbd).expect("every acknowledged write is there");
-    drop(nbd);
+    history.check(&mut volume.connect()).expect("every acknowledged write is there");
     let scrub = cluster.json(&["scrub", "--deep", "--wait"]);
     assert_eq!((&scrub["mismatches"], &scrub["degraded_pgs"]), (&json!(0), &json!([])), "{scrub}");
     cluster.wait_healthy();
@@ -176,8 +155,7 @@ fn one_comes(cluster: &Cluster, id: u32) {
 }
 
 fn one_is_emptied_and_removed(cluster: &Cluster) {
-    let line = cluster.fails(&["osd", "remove", "1"]);
-    assert!(line.contains("`ashlar osd drain 1 --wait`"), "{line}");
+    cluster.refuses(&["osd", "remove", "1"], "`ashlar osd drain 1 --wait`");
     let drained = cluster.json(&["osd", "drain", "1", "--wait"]);
     assert_eq!((&drained["empty"], &drained["copies_left"]), (&json!(true), &json!(0)), "{drained}");
     wait_until("its space is not free", PATIENCE, || match &osd(cluster, 1)["space"]["data"] {
@@ -208,8 +186,7 @@ fn one_is_lost(cluster: &Cluster) {
 fn what_would_move_and_why_is_told_by_the_code_that_decides() {
     let cluster = of_hosts(3, "600");
     cluster.ok(&["volume", "create", "v", "--size", "64MiB"]);
-    let line = cluster.fails(&["osd", "drain", "1"]);
-    assert!(line.contains("cannot drain osd.1"), "{line}");
+    cluster.refuses(&["osd", "drain", "1"], "cannot drain osd.1");
     let lost = cluster.json(&["what-if", "--lose-host", "h1", "--lose-host", "h2"]);
     assert_eq!(lost["unavailable"], json!([]));
     let total = cluster.status()["pgs"]["total"].as_u64();
@@ -217,16 +194,16 @@ fn what_would_move_and_why_is_told_by_the_code_that_decides() {
     assert_eq!(lost["planned"]["no_place"].as_u64(), total.map(|pgs| 2 * pgs), "one host can't have them all");
     let joined = cluster.json(&["what-if", "--lose-host", "h1", "--add-osd", "host=h4,size=2GiB"]);
     assert_eq!(joined["planned"]["reasons"], json!({ "out": total }), "{joined}");
-    assert!(cluster.fails(&["what-if", "--lose-host", "h9"]).contains("h9"));
+    cluster.refuses(&["what-if", "--lose-host", "h9"], "h9");
 
     let pg = cluster.json(&["explain", "pg", "pg.1.0"]);
     assert_eq!((&pg["state"], &pg["failure_domain_met"]), (&json!("fully in sync"), &json!(true)), "{pg}");
     assert_eq!(pg["if_out"][0]["to"], Value::Null, "there is no fourth host: {pg}");
     assert!(cluster.ok(&["explain", "pg", "pg.1.0"]).contains("no moves are planned"));
-    assert!(cluster.fails(&["explain", "pg", "pg.9.0"]).contains("pg.9.0 does not exist"));
+    cluster.refuses(&["explain", "pg", "pg.9.0"], "pg.9.0 does not exist");
     let of_osd = cluster.json(&["explain", "osd", "2"]);
     assert_eq!((&of_osd["host"], of_osd["copies"].as_u64()), (&json!("h2"), total), "{of_osd}");
-    assert!(cluster.fails(&["explain", "osd", "9"]).contains("osd.9 does not exist"));
+    cluster.refuses(&["explain", "osd", "9"], "osd.9 does not exist");
     let volume = cluster.json(&["explain", "volume", "v"]);
     assert_eq!(volume["osds"][0], json!({ "osd": 1, "chunks": 16 }), "{volume}");
 
@@ -256,14 +233,14 @@ fn what_would_move_and_why_is_told_by_the_code_that_decides() {
 #[test]
 fn a_drain_is_a_job_and_a_dead_disk_is_replaced() {
     let cluster = Cluster::up(&[]);
-    let mut nbd = Nbd::connect(&cluster.volume("v", "64MiB").address, "v").expect("served");
+    let mut nbd = cluster.volume("v", "64MiB").connect();
     assert_eq!(nbd.write(0, &[7; 4096]).expect("connected"), Ok(()));
     // With three OSDs for three copies it can't get anywhere.
     let job = cluster.json(&["osd", "out", "1"])["job"].to_string();
     assert!(cluster.ok(&["job", "pause", &job]).contains("drain osd.1, paused, 0 %"));
     assert_eq!(cluster.json(&["job", "list"])[0]["copies_left"], osd(&cluster, 1)["pgs"]);
     assert_eq!(cluster.status()["jobs"][0]["state"], "paused");
-    assert!(cluster.fails(&["job", "rate", &job, "1MiB"]).contains("cannot set a rate"));
+    cluster.refuses(&["job", "rate", &job, "1MiB"], "cannot set a rate");
     cluster.ok(&["job", "cancel", &job]);
     assert_eq!((&osd(&cluster, 1)["out"], cluster.json(&["job", "list"])), (&Value::Null, json!([])));
 
@@ -295,7 +272,7 @@ fn kill(cluster: &Cluster, id: u32) {
 fn the_last_good_copy_is_removed_only_by_force_and_the_volume_works_afterwards() {
     let cluster = Cluster::up(&[]);
     cluster.ok(&["pool", "set", "default", "--min-size", "1"]);
-    let mut nbd = Nbd::connect(&cluster.volume("v", "64MiB").address, "v").expect("served");
+    let mut nbd = cluster.volume("v", "64MiB").connect();
     for id in 1..=3 {
         // The others miss its barrier.
         cluster.ok(&["snapshot", "create", &format!("v@s{id}")]);

@@ -1,7 +1,6 @@
 //! No other user can read a guest's data or the cluster's secrets, whatever the umask.
 
-use crate::support::Cluster;
-use crate::support::nbd::Nbd;
+use ashlar_test_kit::Cluster;
 use rustix::fs::Mode;
 use std::fs::{self, File, Permissions};
 use std::os::unix::fs::{MetadataExt, PermissionsExt};
@@ -32,8 +31,8 @@ fn copies_and_daemons_files_are_private_and_existing_ones_become_so() {
     let cluster = Cluster::up(&["--osds", "1"]);
     let path = |name: &str| cluster.dir().join(name);
     let text = |name: &str| path(name).display().to_string();
-    let mut nbd = Nbd::connect(&cluster.volume("v", "4MiB").address, "v").expect("served");
-    nbd.write(0, &[7; 4096]).expect("connected").expect("written");
+    let mut nbd = cluster.volume("v", "4MiB").connect();
+    nbd.must_write(0, &[7; 4096]);
     cluster.ok(&["snapshot", "create", "v@s"]);
     fs::create_dir(path("share")).and_then(|()| fs::write(path("old.raw"), "")).expect("created");
     for name in ["new.raw", "new.qcow2", "old.raw"] {

@@ -1,14 +1,9 @@
 //! The production form: every daemon by hand with its own configuration file, nothing of `up`.
 
-use crate::support::cluster::{Daemons, binary, free_port};
-use crate::support::history::History;
-use crate::support::nbd::Nbd;
-use crate::support::tools::{Stop, wait_until};
-use crate::support::{run, run_ok};
+use ashlar_test_kit::{Daemons, History, Nbd, binary, free_address, free_port, run, run_ok, wait_until};
 use serde_json::Value;
 use std::path::{Path, PathBuf};
 use std::process::Command;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 const IDENTITY: &str = "00000000000000000000000000c0ffee";
@@ -30,7 +25,7 @@ impl ByHand {
 
     pub fn start_with(program: &Path, mds_nodes: usize) -> ByHand {
         let folder = tempfile::tempdir().expect("a temporary folder");
-        let mds: Vec<String> = (0..mds_nodes).map(|_| format!("127.0.0.1:{}", free_port())).collect();
+        let mds: Vec<String> = (0..mds_nodes).map(|_| free_address()).collect();
         let mut by_hand = ByHand { daemons: Daemons::default(), folder, mds, program: program.to_owned() };
         (1..=mds_nodes).for_each(|id| by_hand.start_mds(id));
         (1..=3).for_each(|id| by_hand.start_new_osd(id));
@@ -133,35 +128,18 @@ fn three_metadata_nodes_lose_their_leader_and_io_goes_on() {
     let address = cluster.attach("v");
 
     // A writer goes on while the leader dies, an OSD dies, and the leader comes back.
-    let stop = AtomicBool::new(false);
-    let written = AtomicU64::new(0);
     let mut history = History::default();
-    std::thread::scope(|scope| {
-        let writer = scope.spawn(|| {
-            let mut nbd = Nbd::connect(&address, "v").expect("served");
-            history.write_until(&mut nbd, 0, 4000, &stop, &written)
-        });
-        let ending = Stop(&stop);
-        let more = |what: &str| {
-            let before = written.load(Ordering::Relaxed);
-            wait_until(what, Duration::from_secs(30), || match written.load(Ordering::Relaxed) {
-                now if now > before + 200 => Ok(()),
-                now => Err(format!("{now} writes")),
-            });
-        };
-        more("writes are answered");
+    history.write_during(&mut Nbd::open(&address, "v"), 4000, Duration::from_secs(30), |more| {
+        more("writes are answered", 200);
         let leader = cluster.leader();
         cluster.daemons.kill(&format!("mds-{leader}"));
-        more("writes go on without the leader");
+        more("writes go on without the leader", 200);
         // Another leads, and takes notice of an OSD's death.
         assert_ne!(cluster.leader(), leader);
         cluster.daemons.kill("osd-3");
-        more("writes go on without an OSD");
+        more("writes go on without an OSD", 200);
         cluster.start_mds(leader);
         cluster.ok(&["volume", "create", "w", "--size", "1GiB"]);
-        drop(ending);
-        writer.join().expect("no panic").expect("no write failed");
     });
-    let mut nbd = Nbd::connect(&address, "v").expect("served");
-    history.check(&mut nbd).expect("every acknowledged write is there");
+    history.check(&mut Nbd::open(&address, "v")).expect("every acknowledged write is there");
 }

@@ -1,16 +1,13 @@
 //! When volumes get their space, what pools may promise, and where space is said to be.
 
-use crate::support::Cluster;
 use crate::support::advice;
-use crate::support::cluster::{freeze, pool_code, raw_bytes, signal, usual_osds};
-use crate::support::nbd::{CMD_TRIM, ENOSPC, Nbd};
-use crate::support::tools::wait_until;
+use ashlar_test_kit::nbd::{CMD_TRIM, ENOSPC};
+use ashlar_test_kit::process::Process;
+use ashlar_test_kit::{Cluster, MIB, Nbd, freeze, pool_code, raw_bytes, signal, usual_osds, wait_until};
 use rustix::process::Signal;
 use serde_json::Value;
-use std::process::{Child, Stdio};
+use std::process::Stdio;
 use std::time::Duration;
-
-const MIB: u64 = 1 << 20;
 
 fn write(nbd: &mut Nbd, from: u64, to: u64, number: u8) -> Result<(), u32> {
     (from..to).step_by(MIB as usize).try_for_each(|at| nbd.write(at, &vec![number; MIB as usize]).expect("connected"))
@@ -39,20 +36,18 @@ fn a_lazy_volume_finds_its_space_on_disks_that_others_have_filled() {
     // As large as all disks together: six that hold shards can take a whole GiB.
     let size = u64::from(usual_osds()) * 320 * MIB;
     let thin = cluster.volume("thin", &size.to_string());
-    let mut nbd = Nbd::connect(&thin.address, "thin").expect("served");
+    let mut nbd = Nbd::open(&thin.address, "thin");
     assert_eq!(write(&mut nbd, 0, size, 1), Err(ENOSPC));
     let lazy = cluster.attach(&["lazy"]);
-    let mut nbd = Nbd::connect(&lazy.address, "lazy").expect("served");
+    let mut nbd = Nbd::open(&lazy.address, "lazy");
     for number in 1..=3 {
         assert_eq!(write(&mut nbd, 0, 64 * MIB, number), Ok(()), "round {number}");
     }
     let line = cluster.fails(&["volume", "create", "more", "--size", "64MiB", "--provision", "lazy"]);
     assert!(line.contains("cannot reserve space for volume more") && line.contains("are needed there"), "{line}");
     assert_eq!(cluster.json(&["volume", "list"]).as_array().map(Vec::len), Some(2), "nothing is left of it");
-    let line = cluster.fails(&["volume", "set", "thin", "--provision", "lazy"]);
-    assert!(line.contains("cannot reserve space"), "{line}");
-    let line = cluster.fails(&["snapshot", "create", "lazy@s"]);
-    assert!(line.contains("--thin-snapshots"), "{line}");
+    cluster.refuses(&["volume", "set", "thin", "--provision", "lazy"], "cannot reserve space");
+    cluster.refuses(&["snapshot", "create", "lazy@s"], "--thin-snapshots");
     cluster.ok(&["snapshot", "create", "lazy@s", "--thin-snapshots"]);
     assert_eq!(cluster.json(&["volume", "show", "lazy"])["provision"], "thin");
 }
@@ -61,7 +56,7 @@ fn a_lazy_volume_finds_its_space_on_disks_that_others_have_filled() {
 fn a_volume_is_made_lazy_and_thin_again_while_it_is_written() {
     let cluster = Cluster::up(&[]);
     let export = cluster.volume("v", "64MiB");
-    let mut nbd = Nbd::connect(&export.address, "v").expect("served");
+    let mut nbd = Nbd::open(&export.address, "v");
     assert_eq!(write(&mut nbd, 0, 16 * MIB, 1), Ok(()));
     assert_eq!(cluster.json(&["volume", "set", "v", "--provision", "lazy"])["provision"], "lazy");
     assert_eq!(write(&mut nbd, 0, 32 * MIB, 2), Ok(()));
@@ -81,36 +76,35 @@ fn a_volume_is_made_lazy_and_thin_again_while_it_is_written() {
 fn a_volume_is_shrunk_only_where_nothing_is_lost_or_by_force_and_grows_again_with_zeroes() {
     let cluster = Cluster::up(&["--osds", "1"]);
     let export = cluster.volume("v", "64MiB");
-    let mut nbd = Nbd::connect(&export.address, "v").expect("served");
+    let mut nbd = Nbd::open(&export.address, "v");
     assert_eq!(write(&mut nbd, 0, 4 * MIB, 1), Ok(()));
     assert_eq!(write(&mut nbd, 20 * MIB, 21 * MIB, 2), Ok(()));
     nbd.disconnect();
     cluster.ok(&["snapshot", "create", "v@s"]);
     let set = |size, more: &[&'static str]| [&["volume", "set", "v", "--size", size][..], more].concat();
     cluster.ok(&["volume", "detach", "v"]);
-    assert!(cluster.fails(&set("32MiB", &[])).contains("use --shrink to make it smaller"));
+    cluster.refuses(&set("32MiB", &[]), "use --shrink to make it smaller");
     assert_eq!(cluster.json(&set("32MiB", &["--shrink"]))["size"], 32 * MIB);
     let line = cluster.fails(&set("2MiB", &["--shrink"]));
     assert!(line.contains("has data beyond 2097152 bytes, starting at 2097152") && line.contains("--force"), "{line}");
-    let line = cluster.fails(&set("10MiB", &["--shrink"]));
-    assert!(line.contains("starting at 20971520"), "{line}");
+    cluster.refuses(&set("10MiB", &["--shrink"]), "starting at 20971520");
     assert_eq!(cluster.json(&set("2MiB", &["--shrink", "--force"]))["size"], 2 * MIB);
     assert_eq!(cluster.json(&set("64MiB", &[]))["size"], 64 * MIB);
     let export = cluster.attach(&["v"]);
-    let mut nbd = Nbd::connect(&export.address, "v").expect("served");
-    let byte = |nbd: &mut Nbd, at| nbd.read(at, 4096).expect("connected").expect("read")[0];
+    let mut nbd = Nbd::open(&export.address, "v");
+    let byte = |nbd: &mut Nbd, at| nbd.must_read(at, 4096)[0];
     assert_eq!([0, 2 * MIB, 20 * MIB].map(|at| byte(&mut nbd, at)), [1, 0, 0]);
     // The end within a block: what lies before it is no reason to refuse, and what lies behind it in that block is cleared alone.
     let odd = 30 * MIB + 512;
-    nbd.write(30 * MIB, &[5; 512]).expect("connected").expect("written");
+    nbd.must_write(30 * MIB, &[5; 512]);
     nbd.disconnect();
     cluster.ok(&["volume", "detach", "v"]);
     let odd_size = odd.to_string();
     assert_eq!(cluster.json(&["volume", "set", "v", "--size", &odd_size, "--shrink"])["size"], odd);
     let less = (odd - 256 - 256).to_string();
-    assert!(cluster.fails(&["volume", "set", "v", "--size", &less, "--shrink"]).contains("starting at 31457280"));
+    cluster.refuses(&["volume", "set", "v", "--size", &less, "--shrink"], "starting at 31457280");
     let before = cluster.attach(&["v@s"]);
-    let mut nbd = Nbd::connect(&before.address, "v@s").expect("served");
+    let mut nbd = Nbd::open(&before.address, "v@s");
     assert_eq!([0, 2 * MIB, 20 * MIB].map(|at| byte(&mut nbd, at)), [1, 1, 2], "the snapshot keeps it");
 }
 
@@ -126,8 +120,10 @@ fn a_pool_promises_no_more_than_it_is_allowed_to() {
     let line = cluster.fails(&["volume", "create", "c", "--size", "1GiB", "--pool", "small"]);
     assert!(line.contains("over-commit ratio of 1.5") && line.contains("pool set small"), "{line}");
     cluster.ok(&["volume", "delete", "b", "--defer", "1d"]);
-    let line = cluster.fails(&["volume", "create", "c", "--size", "1GiB", "--pool", "small"]);
-    assert!(line.contains("including 536870912 for volumes in the bin (`bin purge`"), "{line}");
+    cluster.refuses(
+        &["volume", "create", "c", "--size", "1GiB", "--pool", "small"],
+        "including 536870912 for volumes in the bin (`bin purge`",
+    );
     let shown = cluster.ok(&["pool", "show", "small"]);
     assert!(shown.contains("the bin holds 1.5GiB of the provisioned space"), "{shown}");
     assert!(cluster.status()["problems"].to_string().contains("empty the bin, which holds 1.5GiB"));
@@ -140,20 +136,11 @@ fn a_pool_promises_no_more_than_it_is_allowed_to() {
         (&shown["space"]["provisioned"], &shown["space"]["over_commit"]),
         (&(3 * 3584 * MIB).into(), &Value::Null)
     );
-    assert!(cluster.fails(&["pool", "show", "nothing"]).contains("\"nothing\" does not exist"));
-}
-
-/// A command that is killed when it is dropped.
-struct Running(Child);
-
-impl Drop for Running {
-    fn drop(&mut self) {
-        let _ = self.0.kill().and_then(|()| self.0.wait());
-    }
+    cluster.refuses(&["pool", "show", "nothing"], "\"nothing\" does not exist");
 }
 
 /// Stops `volume clone` while it waits for its reservation. Returns `None` if the command was faster.
-fn stop_while_reserving(cluster: &Cluster, name: &str) -> Option<Running> {
+fn stop_while_reserving(cluster: &Cluster, name: &str) -> Option<Process> {
     let is_reserving = || {
         let volumes = cluster.json(&["volume", "list"]);
         volumes.as_array().expect("a list").iter().any(|volume| volume["name"] == name && volume["reserving"] == true)
@@ -162,13 +149,13 @@ fn stop_while_reserving(cluster: &Cluster, name: &str) -> Option<Running> {
     let osd = cluster.pid("osd.1").expect("it runs");
     freeze(osd);
     let mut command = cluster.command(&["volume", "clone", "golden@s", name, "--provision", "lazy"]);
-    let mut running = Running(command.spawn().expect("it starts"));
+    let mut running = Process(command.spawn().expect("it starts"));
     let mut has_ended = false;
     while !has_ended && !is_reserving() {
-        has_ended = running.0.try_wait().expect("it is our child").is_some();
+        has_ended = running.try_wait().expect("it is our child").is_some();
     }
     if !has_ended {
-        signal(running.0.id().cast_signed(), Signal::STOP);
+        signal(running.id().cast_signed(), Signal::STOP);
     }
     let is_caught = !has_ended && is_reserving();
     signal(osd, Signal::CONT);
@@ -187,23 +174,23 @@ fn a_clone_that_was_used_before_its_command_failed_goes_to_the_bin() {
     });
     let (name, mut running) = caught.expect("a reservation waits for a frozen OSD");
     let name = name.as_str();
-    let connect = || Nbd::connect(&cluster.attach(&[name]).address, name).expect("served");
+    let connect = || cluster.open(name);
     assert_eq!(write(&mut connect(), 0, MIB, 7), Ok(()));
     cluster.ok(&["volume", "detach", name]);
     cluster.ok(&["volume", "set", name, "--provision", "thin"]);
-    signal(running.0.id().cast_signed(), Signal::CONT);
-    assert!(!running.0.wait().expect("it ends").success());
+    signal(running.id().cast_signed(), Signal::CONT);
+    assert!(!running.wait().expect("it ends").success());
 
     assert_eq!(cluster.json(&["bin", "list"])[0]["name"], name);
     cluster.ok(&["bin", "restore", name]);
-    assert_eq!(connect().read(0, 4096).expect("connected").expect("read"), vec![7; 4096]);
+    assert_eq!(connect().must_read(0, 4096), vec![7; 4096]);
 }
 
 #[test]
 fn clones_and_imports_have_their_space_at_once_or_are_not_made() {
     let cluster = Cluster::up(&["--osd-size", "320MiB"]);
     let golden = cluster.volume("golden", "16MiB");
-    let mut nbd = Nbd::connect(&golden.address, "golden").expect("served");
+    let mut nbd = Nbd::open(&golden.address, "golden");
     assert_eq!(write(&mut nbd, 0, 4 * MIB, 9), Ok(()));
     nbd.disconnect();
     cluster.ok(&["volume", "detach", "golden"]);
@@ -214,8 +201,10 @@ fn clones_and_imports_have_their_space_at_once_or_are_not_made() {
     assert!(text.contains("3 volumes cloned") && text.contains("fully reserved"), "{text}");
     assert!((1..=3).all(|nth| provision(&format!("c-{nth}")) == "lazy"));
     let too_many = (40 * pool_code().map_or(1, |code| u32::from(code.data()))).to_string();
-    let line = cluster.fails(&[&clones[..], &[&too_many, "--name-template", "d-%d"]].concat());
-    assert!(line.contains("cloning failed and was rolled back: cannot reserve space for volume d-"), "{line}");
+    cluster.refuses(
+        &[&clones[..], &[&too_many, "--name-template", "d-%d"]].concat(),
+        "cloning failed and was rolled back: cannot reserve space for volume d-",
+    );
     let volumes = |cluster: &Cluster| cluster.json(&["volume", "list"]).as_array().map_or(0, Vec::len);
     wait_until("some clones are left", Duration::from_secs(30), || match volumes(&cluster) {
         4 => Ok(()),
@@ -223,14 +212,15 @@ fn clones_and_imports_have_their_space_at_once_or_are_not_made() {
     });
     assert_eq!(cluster.json(&["bin", "list"]).as_array().map(Vec::len), Some(0));
     // OSDs tell a moment later that what was reserved for the others is free again.
-    wait_until("there is room again", Duration::from_secs(30), || {
-        let ran = cluster.run(&["volume", "clone", "golden@s", "eager", "--provision", "eager"]);
-        if ran.ok { Ok(()) } else { Err(ran.stderr) }
-    });
+    cluster.wait_until_ok(
+        "there is room again",
+        Duration::from_secs(30),
+        &["volume", "clone", "golden@s", "eager", "--provision", "eager"],
+    );
     let eager = cluster.json(&["volume", "show", "eager"]);
     assert_eq!((&eager["provision"], &eager["origin"]), (&"eager".into(), &Value::Null));
-    let mut nbd = Nbd::connect(&cluster.attach(&["eager"]).address, "eager").expect("served");
-    assert_eq!(nbd.read(0, 4096).expect("connected").expect("read"), vec![9; 4096]);
+    let mut nbd = cluster.open("eager");
+    assert_eq!(nbd.must_read(0, 4096), vec![9; 4096]);
     let image = cluster.dir().join("image");
     std::fs::write(&image, vec![7; 3 * MIB as usize]).expect("made");
     let image = image.to_str().expect("a plain path");
@@ -239,20 +229,15 @@ fn clones_and_imports_have_their_space_at_once_or_are_not_made() {
         assert_eq!(provision(name), how);
     }
     wait_for(&cluster, "not all is written", "j", |space| space["live"].as_u64() == Some(raw_bytes(8 * MIB)));
-    let line = cluster.fails(&["volume", "import", image, "k", "--size", "2GiB", "--provision", "lazy"]);
-    assert!(line.contains("cannot reserve space for volume k"), "{line}");
+    cluster.refuses(
+        &["volume", "import", image, "k", "--size", "2GiB", "--provision", "lazy"],
+        "cannot reserve space for volume k",
+    );
     assert!(cluster.fails(&["volume", "show", "k"]).contains("does not exist"), "nothing is left of it");
-    let line = cluster.fails(&[
-        "volume",
-        "import",
-        image,
-        "k",
-        "--provision",
-        "eager",
-        "--disk-mode",
-        "independent-nonpersistent",
-    ]);
-    assert!(line.contains("cannot be eager"), "{line}");
+    cluster.refuses(
+        &["volume", "import", image, "k", "--provision", "eager", "--disk-mode", "independent-nonpersistent"],
+        "cannot be eager",
+    );
 }
 
 #[test]
@@ -291,7 +276,7 @@ fn what_is_used_is_told_to_the_block_and_comes_back_to_the_block() {
         0 => Ok(()),
         bytes => Err(bytes.to_string()),
     });
-    let mut nbd = Nbd::connect(&export.address, "v").expect("served");
+    let mut nbd = Nbd::open(&export.address, "v");
     assert_eq!(write(&mut nbd, 0, 10 * MIB, 1), Ok(()));
     cluster.ok(&["snapshot", "create", "v@one"]);
     assert_eq!(write(&mut nbd, 4 * MIB, 8 * MIB, 2), Ok(()));
@@ -307,8 +292,7 @@ fn what_is_used_is_told_to_the_block_and_comes_back_to_the_block() {
     let pool = cluster.json(&["pool", "show", "default"])["space"].clone();
     let parts = ["live", "snapshots", "shared", "garbage"].map(|part| pool[part].as_u64().expect("a number"));
     assert_eq!(parts.iter().sum::<u64>(), data(&cluster), "{pool}");
-    nbd.send(CMD_TRIM, 0, 4 * MIB, 4 * MIB as u32, &[]).expect("connected");
-    assert_eq!(nbd.receive().expect("connected").1, 0);
+    nbd.must_run(CMD_TRIM, 4 * MIB, 4 * MIB as u32);
     wait_for(&cluster, "trimmed", "v", |s| s["live"] == 0);
     cluster.ok(&["volume", "delete", "c", "--now"]);
     nbd.disconnect();

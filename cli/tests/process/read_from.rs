@@ -1,10 +1,7 @@
 //! The gateway's `read_from`, in a cluster whose OSDs name three hosts.
 
 use crate::production::ByHand;
-use crate::support::cluster::binary;
-use crate::support::nbd::Nbd;
-use crate::support::run;
-use crate::support::tools::wait_until;
+use ashlar_test_kit::{Nbd, binary, run, wait_until};
 use std::process::Command;
 use std::time::Duration;
 
@@ -29,7 +26,7 @@ fn served(cluster: &ByHand) -> [u64; 2] {
 fn remote_reads(cluster: &ByHand, nbd: &mut Nbd) -> u64 {
     let before = served(cluster);
     for chunk in 0..CHUNKS {
-        assert!(nbd.read(offset(chunk), 8192).expect("connected").expect("read") == [chunk + 1; 8192]);
+        assert!(nbd.must_read(offset(chunk), 8192) == [chunk + 1; 8192]);
     }
     wait_until("the OSDs report the reads", PATIENCE, || match served(cluster) {
         [local, remote] if local + remote >= before[0] + before[1] + u64::from(CHUNKS) => Ok(()),
@@ -41,12 +38,8 @@ fn remote_reads(cluster: &ByHand, nbd: &mut Nbd) -> u64 {
 fn restart_gateway(cluster: &mut ByHand, config: &str) -> Nbd {
     cluster.daemons.kill("gateway");
     cluster.run_daemon("gateway", "gateway", config);
-    let (address, mut nbd) = (cluster.attach("v"), None);
-    wait_until("the gateway serves the volume", PATIENCE, || {
-        nbd = Some(Nbd::connect(&address, "v").map_err(|error| error.to_string())?);
-        Ok(())
-    });
-    nbd.expect("connected")
+    let address = cluster.attach("v");
+    wait_until("the gateway serves the volume", PATIENCE, || Nbd::connect(&address, "v").map_err(|it| it.to_string()))
 }
 
 #[test]
@@ -57,7 +50,7 @@ fn a_gateway_reads_on_its_own_host_unless_it_is_told_to_use_the_primaries() {
 
     let mut nbd = restart_gateway(&mut cluster, &format!("{config}read_from = \"primary\"\n"));
     for chunk in 0..CHUNKS {
-        nbd.write(offset(chunk), &[chunk + 1; 8192]).expect("connected").expect("written");
+        nbd.must_write(offset(chunk), &[chunk + 1; 8192]);
     }
     (0..3).for_each(|_| assert_ne!(remote_reads(&cluster, &mut nbd), 0));
 

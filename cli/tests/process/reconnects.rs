@@ -1,8 +1,6 @@
 //! Clients connect to a gateway that cannot reach the metadata service.
 
-use crate::support::Cluster;
-use crate::support::cluster::{freeze, signal};
-use crate::support::nbd::Nbd;
+use ashlar_test_kit::{Cluster, Nbd, freeze, signal};
 use rustix::process::Signal;
 
 #[test]
@@ -13,7 +11,7 @@ fn an_open_volume_is_served_unless_it_has_been_detached() {
     // These connections keep the sessions open, however slow the machine is.
     let _earlier = ["kept", "gone"].map(|name| {
         let mut nbd = connect(name).expect("served");
-        nbd.write(0, &[7; 512]).expect("connected").expect("written");
+        nbd.must_write(0, &[7; 512]);
         nbd
     });
     cluster.ok(&["volume", "detach", "gone"]);

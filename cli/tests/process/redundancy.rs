@@ -1,9 +1,8 @@
 //! The redundancy that a pool has by default, as it grows and as its members fail.
 
 use crate::erasure::{assert_mixed, write_mixed};
-use crate::support::Cluster;
 use crate::support::advice::{follow, problem, wait_until_gone};
-use crate::support::nbd::Nbd;
+use ashlar_test_kit::{Cluster, Nbd};
 use serde_json::{Value, json};
 use std::sync::mpsc::{self, Receiver};
 use std::time::Duration;
@@ -20,7 +19,7 @@ fn sizes(cluster: &Cluster, pool: &str) -> Value {
 
 /// Sends a write, and checks that it waits. Its result comes through the channel.
 fn held_write(address: &str) -> Receiver<Result<(), u32>> {
-    let (mut nbd, (sender, result)) = (Nbd::connect(address, "v").expect("served"), mpsc::channel());
+    let (mut nbd, (sender, result)) = (Nbd::open(address, "v"), mpsc::channel());
     std::thread::spawn(move || nbd.write(OFFSET, &[7; 4096]).map(|answer| sender.send(answer)));
     assert_eq!(result.recv_timeout(HELD_FOR), Err(mpsc::RecvTimeoutError::Timeout));
     result
@@ -30,7 +29,7 @@ fn held_write(address: &str) -> Receiver<Result<(), u32>> {
 fn with_two_shards_left() -> (Cluster, String, Nbd, Value) {
     let cluster = Cluster::up(&["--ec", "2+2", "--osd-size", "256MiB"]);
     let address = cluster.volume("v", "64MiB").address;
-    let mut nbd = Nbd::connect(&address, "v").expect("served");
+    let mut nbd = Nbd::open(&address, "v");
     write_mixed(&mut nbd, 4, 1);
     cluster.ok(&["osd", "kill", "1"]);
     write_mixed(&mut nbd, 4, 3);
@@ -43,7 +42,7 @@ fn with_two_shards_left() -> (Cluster, String, Nbd, Value) {
 fn a_local_cluster_that_grows_gets_three_replicas_and_writes_need_two() {
     let cluster = Cluster::up(&["--osds", "1", "--osd-size", "256MiB"]);
     let address = cluster.volume("v", "64MiB").address;
-    let mut nbd = Nbd::connect(&address, "v").expect("served");
+    let mut nbd = Nbd::open(&address, "v");
     write_mixed(&mut nbd, 4, 1);
     cluster.up_again(&["--osds", "3", "--osd-size", "256MiB"]);
     assert_eq!(sizes(&cluster, "default"), json!([3, 2, false]));

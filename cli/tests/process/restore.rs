@@ -1,9 +1,7 @@
 //! The metadata is lost, and comes back from a backup that the disks have left behind.
 
 use crate::erasure::{assert_mixed, write_mixed};
-use crate::support::Cluster;
-use crate::support::nbd::Nbd;
-use crate::support::tools::wait_until;
+use ashlar_test_kit::{Cluster, Nbd};
 use std::time::Duration;
 
 const PATIENCE: Duration = Duration::from_secs(120);
@@ -11,35 +9,31 @@ const PATIENCE: Duration = Duration::from_secs(120);
 const CHUNKS: u64 = 64;
 
 pub fn fill(address: &str, volume: &str, byte: u8) {
-    let mut nbd = Nbd::connect(address, volume).expect("served");
-    (0..CHUNKS).for_each(|chunk| nbd.write(chunk << 22, &[byte; 4096]).expect("connected").expect("written"));
+    let mut nbd = Nbd::open(address, volume);
+    (0..CHUNKS).for_each(|chunk| nbd.must_write(chunk << 22, &[byte; 4096]));
 }
 
 #[track_caller]
 pub fn assert_holds(address: &str, volume: &str, byte: u8) {
-    let mut nbd = Nbd::connect(address, volume).expect("served");
+    let mut nbd = Nbd::open(address, volume);
     for chunk in 0..CHUNKS {
-        let block = nbd.read(chunk << 22, 4096).expect("connected").expect("read");
+        let block = nbd.must_read(chunk << 22, 4096);
         assert!(block == [byte; 4096], "chunk {chunk} of {volume} has {}, not {byte}", block[0]);
     }
 }
 
-fn path(cluster: &Cluster, name: &str) -> String {
-    cluster.dir().join(name).display().to_string()
-}
-
 fn lose_metadata(cluster: &Cluster) {
     cluster.kill_everything();
-    std::fs::remove_dir_all(path(cluster, "mds.1/data")).expect("ours");
+    std::fs::remove_dir_all(cluster.path("mds.1/data")).expect("ours");
 }
 
 #[test]
 fn writes_after_the_backup_survive_although_it_takes_a_stale_osd_for_in_sync() {
     let cluster = Cluster::up(&[]);
-    let (address, backup) = (cluster.volume("v", "256MiB").address, path(&cluster, "backup"));
+    let (address, backup) = (cluster.volume("v", "256MiB").address, cluster.path("backup"));
     fill(&address, "v", 1);
     cluster.ok(&["mds", "backup", &backup]);
-    assert!(cluster.fails(&["mds", "restore", &backup]).contains("ashlar down"));
+    cluster.refuses(&["mds", "restore", &backup], "ashlar down");
     cluster.attach(&["v", "--force"]);
     cluster.ok(&["osd", "kill", "1"]);
     fill(&address, "v", 2);
@@ -47,7 +41,7 @@ fn writes_after_the_backup_survive_although_it_takes_a_stale_osd_for_in_sync() {
     cluster.ok(&["mds", "restore", &backup]);
     cluster.up_again(&[]);
     // The gateway may have died before it recorded that this process had left the attachment that is now undone.
-    cluster.ok(&["gateway", "readmit", "v", "--config", &path(&cluster, "gateway/config.toml")]);
+    cluster.ok(&["gateway", "readmit", "v", "--config", &cluster.path("gateway/config.toml")]);
     assert_holds(&address, "v", 2);
     cluster.wait_in_sync(PATIENCE);
     fill(&address, "v", 3);
@@ -58,7 +52,7 @@ fn writes_after_the_backup_survive_although_it_takes_a_stale_osd_for_in_sync() {
 #[test]
 fn what_the_backup_does_not_know_is_lost_only_by_consent_and_never_shows_in_new_volumes() {
     let cluster = Cluster::up(&[]);
-    let (address, backup) = (cluster.volume("v", "256MiB").address, path(&cluster, "backup"));
+    let (address, backup) = (cluster.volume("v", "256MiB").address, cluster.path("backup"));
     cluster.ok(&["volume", "create", "doomed", "--size", "8MiB"]);
     cluster.ok(&["mds", "backup", &backup]);
     cluster.ok(&["volume", "delete", "doomed", "--now"]);
@@ -81,33 +75,32 @@ fn what_the_backup_does_not_know_is_lost_only_by_consent_and_never_shows_in_new_
 #[test]
 fn a_volume_survives_snapshots_that_came_and_went_after_the_backup() {
     let cluster = Cluster::up(&[]);
-    let (address, backup) = (cluster.volume("v", "256MiB").address, path(&cluster, "backup"));
-    let connect = || Nbd::connect(&address, "v").expect("served");
+    let (address, backup) = (cluster.volume("v", "256MiB").address, cluster.path("backup"));
+    let connect = || Nbd::open(&address, "v");
     let wait_for_layers = |count: usize| {
-        wait_until("the layers are not merged", PATIENCE, || match cluster.json(&["volume", "show", "v"]) {
-            volume if volume["layers"].as_array().expect("a list").len() == count => Ok(()),
-            volume => Err(volume.to_string()),
+        cluster.wait_for("the layers are not merged", PATIENCE, &["volume", "show", "v"], |volume| {
+            volume["layers"].as_array().expect("a list").len() == count
         });
     };
     fill(&address, "v", 1);
     cluster.ok(&["snapshot", "create", "v@s0"]);
     cluster.ok(&["mds", "backup", &backup]);
     for run in 1..=4_u8 {
-        connect().write(u64::from(run) * 4096, &[run; 4096]).expect("connected").expect("written");
+        connect().must_write(u64::from(run) * 4096, &[run; 4096]);
         cluster.ok(&["snapshot", "create", &format!("v@s{run}")]);
         wait_for_layers(3);
         cluster.ok(&["snapshot", "delete", &format!("v@s{}", run - 1)]);
     }
     // The last merge may be unfinished, and one member misses the last write.
     cluster.ok(&["osd", "kill", "1"]);
-    connect().write(5 * 4096, &[5; 4096]).expect("connected").expect("written");
+    connect().must_write(5 * 4096, &[5; 4096]);
     lose_metadata(&cluster);
     assert!(cluster.ok(&["mds", "restore", &backup, "--accept-data-loss"]).contains("its current data is kept"));
     cluster.up_again(&[]);
     let assert_whole = || {
         assert_holds(&address, "v", 1);
         let expected: Vec<u8> = (1..=5).flat_map(|run| [run; 4096]).collect();
-        assert!(connect().read(4096, 5 * 4096).expect("connected").expect("read") == expected);
+        assert!(connect().must_read(4096, 5 * 4096) == expected);
     };
     assert_whole();
     cluster.wait_in_sync(PATIENCE);
@@ -124,12 +117,12 @@ fn the_folder_of_a_stopped_node_is_a_backup_that_lacks_nothing() {
     fill(&address, "v", 1);
     cluster.ok(&["down"]);
     let [backup, config, disk, survey] =
-        ["backup", "mds.1/config.toml", "osd.1/disk", "survey"].map(|name| path(&cluster, name));
+        ["backup", "mds.1/config.toml", "osd.1/disk", "survey"].map(|name| cluster.path(name));
     cluster.ok(&["mds", "backup", &backup, "--config", &config]);
-    assert!(cluster.fails(&["osd", "survey", &disk, &disk]).contains("refusing to overwrite"));
+    cluster.refuses(&["osd", "survey", &disk, &disk], "refusing to overwrite");
     cluster.ok(&["osd", "survey", &disk, &survey]);
     let restore = ["mds", "restore", &backup, "--config", &config, "--survey", &survey];
-    assert!(cluster.fails(&restore).contains("overwrites nothing"));
+    cluster.refuses(&restore, "overwrites nothing");
     lose_metadata(&cluster);
     assert!(cluster.run(&restore[..5]).stdout.contains("osd.1 was not surveyed"));
     cluster.ok(&restore);
@@ -141,15 +134,14 @@ fn the_folder_of_a_stopped_node_is_a_backup_that_lacks_nothing() {
 #[test]
 fn a_backup_from_before_the_cluster_grew_finds_split_pgs_on_new_osds() {
     let cluster = Cluster::up(&[]);
-    let (address, backup) = (cluster.volume("v", "256MiB").address, path(&cluster, "backup"));
+    let (address, backup) = (cluster.volume("v", "256MiB").address, cluster.path("backup"));
     fill(&address, "v", 1);
     cluster.ok(&["mds", "backup", &backup]);
     cluster.up_again(&["--osds", "4"]);
     cluster.ok(&["osd", "drain", "1", "--wait"]);
     cluster.ok(&["pool", "set", "default", "--pgs", "128"]);
-    wait_until("no PG has split", PATIENCE, || match cluster.json(&["pool", "show", "default"]) {
-        pool if pool["pg_count"].as_u64() > Some(40) => Ok(()),
-        pool => Err(pool.to_string()),
+    cluster.wait_for("no PG has split", PATIENCE, &["pool", "show", "default"], |pool| {
+        pool["pg_count"].as_u64() > Some(40)
     });
     fill(&address, "v", 2);
     lose_metadata(&cluster);
@@ -164,8 +156,8 @@ fn a_backup_from_before_the_cluster_grew_finds_split_pgs_on_new_osds() {
 /// Of a code with `shards` in all, every OSD that the backup knows leaves once, and all but the last come back to the position of the next.
 fn restore_after_all_shards_have_moved(code: &str, shards: u32) -> String {
     let cluster = Cluster::up(&["--ec", code]);
-    let (address, backup) = (cluster.volume("v", "32MiB").address, path(&cluster, "backup"));
-    let connect = || Nbd::connect(&address, "v").expect("served");
+    let (address, backup) = (cluster.volume("v", "32MiB").address, cluster.path("backup"));
+    let connect = || Nbd::open(&address, "v");
     cluster.ok(&["mds", "backup", &backup]);
     cluster.up_again(&["--osds", &(shards + 1).to_string()]);
     for osd in 1..=shards {
@@ -181,10 +173,7 @@ fn restore_after_all_shards_have_moved(code: &str, shards: u32) -> String {
     assert_mixed(&mut connect(), 32, 1);
     cluster.wait_in_sync(PATIENCE);
     // It may find parities that have changed places, and mends them.
-    wait_until("a scrub finds something", PATIENCE, || match cluster.run(&["scrub", "--deep", "--wait"]) {
-        scrub if scrub.ok => Ok(()),
-        scrub => Err(scrub.stdout),
-    });
+    cluster.wait_until_ok("a scrub finds something", PATIENCE, &["scrub", "--deep", "--wait"]);
     cluster.ok(&["osd", "kill", "1"]);
     assert_mixed(&mut connect(), 32, 1);
     said

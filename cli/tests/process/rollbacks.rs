@@ -1,10 +1,7 @@
 //! OSD disks and metadata directories that come back older or twice.
 
 use crate::restore::{assert_holds, fill};
-use crate::support::Cluster;
-use crate::support::cluster::{free_port, freeze, kill, signal};
-use crate::support::nbd::Nbd;
-use crate::support::tools::{run_ok, wait_until};
+use ashlar_test_kit::{Cluster, Nbd, free_address, freeze, kill, run_ok, signal, wait_until};
 use rustix::process::Signal;
 use std::process::Command;
 use std::time::Duration;
@@ -12,10 +9,6 @@ use std::time::Duration;
 const TIMEOUT: Duration = Duration::from_secs(120);
 const METADATA: &str = "mds.1/data";
 const DISKS: [&str; 3] = ["osd.1/disk", "osd.2/disk", "osd.3/disk"];
-
-fn path(cluster: &Cluster, name: &str) -> String {
-    cluster.dir().join(name).display().to_string()
-}
 
 /// A running cluster whose volume `v` holds 2, with a copy `PART.other` of each part from the time when it held 1.
 /// The copies are taken as a snapshot of a running machine would be, so no epoch lies between them and the writes.
@@ -25,7 +18,7 @@ fn with_old_copies(options: &[&str]) -> (Cluster, String) {
     fill(&address, "v", 1);
     let pids = cluster.pids();
     pids.iter().for_each(|(_, pid)| freeze(*pid));
-    for part in DISKS.iter().chain(&[METADATA]).map(|part| path(&cluster, part)) {
+    for part in DISKS.iter().chain(&[METADATA]).map(|part| cluster.path(part)) {
         run_ok(Command::new("cp").args(["-a", "--sparse=always", &part, &format!("{part}.other")]));
     }
     pids.iter().rev().for_each(|(_, pid)| signal(*pid, Signal::CONT));
@@ -36,7 +29,7 @@ fn with_old_copies(options: &[&str]) -> (Cluster, String) {
 
 /// Exchanges each part with its other copy.
 fn swap(cluster: &Cluster, parts: &[&str]) {
-    for part in parts.iter().map(|part| path(cluster, part)) {
+    for part in parts.iter().map(|part| cluster.path(part)) {
         let (other, aside) = (format!("{part}.other"), format!("{part}.aside"));
         for (from, to) in [(&part, &aside), (&other, &part), (&aside, &other)] {
             std::fs::rename(from, to).expect("ours");
@@ -65,9 +58,9 @@ fn assert_refused(cluster: &Cluster, cause: &str) {
 /// "Restoring the metadata" in docs/guide/recover.md, with the node's directory as the backup.
 fn restore(cluster: &Cluster, finding: &str) {
     cluster.kill_everything();
-    let backup = path(cluster, "backup");
-    cluster.ok(&["mds", "backup", &backup, "--config", &path(cluster, "mds.1/config.toml")]);
-    std::fs::remove_dir_all(path(cluster, METADATA)).expect("ours");
+    let backup = cluster.path("backup");
+    cluster.ok(&["mds", "backup", &backup, "--config", &cluster.path("mds.1/config.toml")]);
+    std::fs::remove_dir_all(cluster.path(METADATA)).expect("ours");
     let refused = cluster.run(&["mds", "restore", &backup]);
     assert!(!refused.ok && refused.stdout.contains(finding), "{refused:?}");
     cluster.ok(&["mds", "restore", &backup, "--accept-data-loss"]);
@@ -110,10 +103,9 @@ fn with_an_old_last_disk(min_size: &str) -> (Cluster, String) {
     for osd in ["2", "3"] {
         cluster.ok(&["osd", "kill", osd]);
     }
-    wait_until("osd.1 is not alone", TIMEOUT, || {
-        let osds = cluster.json(&["osd", "list"]);
+    cluster.wait_for("osd.1 is not alone", TIMEOUT, &["osd", "list"], |osds| {
         let down = osds.as_array().expect("a list").iter().filter(|osd| osd["up"] == false);
-        (down.count() == 2).then_some(()).ok_or_else(|| osds.to_string())
+        down.count() == 2
     });
     cluster.ok(&["down"]);
     swap(&cluster, &DISKS[..1]);
@@ -144,7 +136,7 @@ fn old_metadata_is_refused_and_changes_nothing() {
     swap(&cluster, &[METADATA, DISKS[0]]);
     assert_refused(&cluster, "the metadata is older than the disk");
     for command in [&["volume", "create", "new", "--size", "8MiB"][..], &["volume", "delete", "v"]] {
-        assert!(cluster.fails(command).contains("the metadata is older"));
+        cluster.refuses(command, "the metadata is older");
     }
     cluster.kill_everything();
     swap(&cluster, &[METADATA]);
@@ -157,7 +149,7 @@ fn attached_volumes_go_on_beside_old_metadata_and_a_restore_makes_it_current() {
     let (cluster, address) = with_old_copies(&[]);
     fill(&cluster.volume("later", "256MiB").address, "later", 9);
     cluster.ok(&["scrub", "--wait"]);
-    let mut guest = Nbd::connect(&address, "later").expect("served");
+    let mut guest = Nbd::open(&address, "later");
     kill(cluster.pid("mds.1").expect("it runs"));
     swap(&cluster, &[METADATA]);
     cluster.run(&["up"]);
@@ -184,17 +176,17 @@ fn metadata_that_was_restored_from_outdated_surveys_is_refused() {
 #[test]
 fn a_copy_of_a_disk_is_refused_beside_the_original_and_a_resync_rebuilds_an_osd() {
     let (cluster, address) = with_old_copies(&[]);
-    let text = std::fs::read_to_string(path(&cluster, "osd.1/config.toml")).expect("written by up");
+    let text = cluster.read("osd.1/config.toml");
     let mut config: toml::Table = text.parse().expect("TOML");
-    config["disk"] = path(&cluster, "osd.1/disk.other").into();
-    config["listen"] = format!("127.0.0.1:{}", free_port()).into();
-    std::fs::write(path(&cluster, "twin.toml"), config.to_string()).expect("ours");
+    config["disk"] = cluster.path("osd.1/disk.other").into();
+    config["listen"] = free_address().into();
+    std::fs::write(cluster.path("twin.toml"), config.to_string()).expect("ours");
     let original = cluster.pid("osd.1");
-    let twin = cluster.run(&["osd", "--config", &path(&cluster, "twin.toml")]);
+    let twin = cluster.run(&["osd", "--config", &cluster.path("twin.toml")]);
     assert!(!twin.ok && twin.stderr.contains("osd.1 is already running"), "{twin:?}");
     assert_eq!(cluster.pid("osd.1"), original);
 
-    assert!(cluster.fails(&["osd", "resync", "1", "--pg", "pg.9.9"]).contains("not a member"));
+    cluster.refuses(&["osd", "resync", "1", "--pg", "pg.9.9"], "not a member");
     for osd in ["1", "2", "3"] {
         cluster.ok(&["osd", "resync", osd]);
         cluster.wait_in_sync(TIMEOUT);

@@ -1,8 +1,6 @@
 //! Processes of one host reach OSDs without TCP, also those that were started anew.
 
-use crate::support::Cluster;
-use crate::support::nbd::Nbd;
-use crate::support::tools::wait_until;
+use ashlar_test_kit::{Cluster, Nbd, wait_until};
 use serde_json::Value;
 use std::time::Duration;
 
@@ -32,12 +30,12 @@ fn unix_connections(name: &str) -> usize {
 
 /// The gateway and both other OSDs.
 fn wait_for_all_without_tcp(cluster: &Cluster, gateway: &str) {
-    let mut nbd = Nbd::connect(gateway, "v").expect("the export is served");
+    let mut nbd = Nbd::open(gateway, "v");
     let id = cluster.status()["cluster"].as_str().expect("an id").to_owned();
     wait_until("somebody reaches an OSD by TCP", PATIENCE, || {
         // The gateway needs an OSD only once that leads something, which may be later than the writes.
         for chunk in 0..CHUNKS {
-            nbd.read(chunk * CHUNK, 4096).expect("connected").expect("read");
+            nbd.must_read(chunk * CHUNK, 4096);
         }
         let osds = cluster.json(&["osd", "list"]);
         let count = |osd: &Value| {
@@ -54,14 +52,14 @@ fn wait_for_all_without_tcp(cluster: &Cluster, gateway: &str) {
 fn osds_of_the_same_host_are_reached_without_tcp_also_after_a_restart() {
     let cluster = Cluster::up(&[]);
     let volume = cluster.volume("v", "256MiB");
-    let mut nbd = Nbd::connect(&volume.address, "v").expect("the export is served");
+    let mut nbd = Nbd::open(&volume.address, "v");
     let block = |byte: u8| vec![byte; BYTES as usize];
     let mut write_all = |byte: u8| {
         for chunk in 0..CHUNKS {
-            nbd.write(chunk * CHUNK, &block(byte)).expect("connected").expect("written");
+            nbd.must_write(chunk * CHUNK, &block(byte));
         }
         for chunk in 0..CHUNKS {
-            assert!(nbd.read(chunk * CHUNK, BYTES).expect("connected").expect("read") == block(byte), "{chunk}");
+            assert!(nbd.must_read(chunk * CHUNK, BYTES) == block(byte), "{chunk}");
         }
     };
     write_all(1);

@@ -1,10 +1,7 @@
 //! `ashlar scrub` on real disks: it reads everything, finds what is damaged, has it repaired, and outlives every process.
 
-use crate::support::Cluster;
 use crate::support::advice;
-use crate::support::cluster::usual_osds;
-use crate::support::nbd::Nbd;
-use crate::support::tools::wait_until;
+use ashlar_test_kit::{Cluster, Nbd, usual_osds, wait_until};
 use serde_json::Value;
 use std::fs::File;
 use std::os::unix::fs::FileExt;
@@ -18,10 +15,10 @@ const CHUNKS: u64 = 16;
 /// A volume with something in each of its chunks.
 pub fn written(cluster: &Cluster) {
     let volume = cluster.volume("v", "64MiB");
-    let mut nbd = Nbd::connect(&volume.address, "v").expect("the export is served");
+    let mut nbd = Nbd::open(&volume.address, "v");
     for chunk in 0..CHUNKS {
         let block = [chunk as u8 + 1; BLOCK];
-        nbd.write(chunk * CHUNK + 8 * BLOCK as u64, &block).expect("connected").expect("written");
+        nbd.must_write(chunk * CHUNK + 8 * BLOCK as u64, &block);
     }
     nbd.disconnect();
     cluster.wait_in_sync(Duration::from_secs(30));
@@ -73,10 +70,8 @@ fn a_deep_scrub_compares_every_chunk_and_status_remembers_it() {
     assert_eq!((&light["chunks"], &light["deep"]), (&Value::from(CHUNKS), &Value::from(false)), "{light}");
     let one = cluster.json(&["scrub", "--pg", "pg.1.0", "--wait"]);
     assert_eq!(one["done"], 1, "{one}");
-    let line = cluster.fails(&["scrub", "--pool", "none"]);
-    assert!(line.contains("pool \"none\" does not exist"), "{line}");
-    let line = cluster.fails(&["scrub", "--osd", "9"]);
-    assert!(line.contains("osd.9"), "{line}");
+    cluster.refuses(&["scrub", "--pool", "none"], "pool \"none\" does not exist");
+    cluster.refuses(&["scrub", "--osd", "9"], "osd.9");
 }
 
 #[test]
@@ -120,8 +115,8 @@ fn damage_that_no_copy_can_mend_fails_the_scrub_and_shows_in_status() {
     // As a restore from a backup would.
     let problem = advice::problem(&cluster, "DATA_DAMAGED", "");
     cluster.ok(&["volume", "detach", "v"]);
-    let mut nbd = Nbd::connect(&cluster.attach(&["v"]).address, "v").expect("the export is served");
-    nbd.write(8 * BLOCK as u64, &[1; BLOCK]).expect("connected").expect("written");
+    let mut nbd = cluster.open("v");
+    nbd.must_write(8 * BLOCK as u64, &[1; BLOCK]);
     advice::follow(&cluster, &problem, "ashlar scrub");
     for chunk in 0..CHUNKS {
         let block = nbd.read(chunk * CHUNK + 8 * BLOCK as u64, BLOCK as u32).expect("connected");

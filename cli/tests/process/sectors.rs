@@ -1,8 +1,6 @@
 //! Volumes with 4096-byte sectors, and imports of 4Kn and split disks.
 
-use crate::images::path;
-use crate::support::Cluster;
-use crate::support::tools::{missing, run, run_ok, skipped};
+use ashlar_test_kit::{Cluster, missing, run, run_ok, skipped};
 use std::process::Command;
 
 #[test]
@@ -12,15 +10,14 @@ fn a_4kn_disk_in_parts_becomes_one_volume_with_its_sector_size() {
     disk[4096..4104].copy_from_slice(b"EFI PART");
     disk[4128..4136].copy_from_slice(&767_u64.to_le_bytes());
     for (number, part) in disk.chunks(1 << 20).enumerate() {
-        std::fs::write(path(&cluster, &format!("disk.img.{number:03}")), part).expect("written");
+        std::fs::write(cluster.path(&format!("disk.img.{number:03}")), part).expect("written");
     }
-    let refusal = cluster.fails(&["volume", "import", &path(&cluster, "disk.img.001"), "v"]);
-    assert!(refusal.contains("name the first part"), "{refusal}");
-    let told = cluster.ok(&["volume", "import", &path(&cluster, "disk.img.000"), "v"]);
+    cluster.refuses(&["volume", "import", &cluster.path("disk.img.001"), "v"], "name the first part");
+    let told = cluster.ok(&["volume", "import", &cluster.path("disk.img.000"), "v"]);
     assert!(told.contains("in 3 parts: 3MiB, with 4096-byte sectors"), "{told}");
-    cluster.ok(&["volume", "export", "v", &path(&cluster, "out.raw")]);
-    assert!(std::fs::read(path(&cluster, "out.raw")).expect("exported") == disk);
-    assert!(cluster.fails(&["volume", "set", "v", "--sector-size", "512"]).contains("it has been used"));
+    cluster.ok(&["volume", "export", "v", &cluster.path("out.raw")]);
+    assert!(std::fs::read(cluster.path("out.raw")).expect("exported") == disk);
+    cluster.refuses(&["volume", "set", "v", "--sector-size", "512"], "it has been used");
     assert_eq!(cluster.json(&["volume", "extend", "v", "--size", "+512"])["size"], (3 << 20) + 4096);
 }
 
@@ -38,7 +35,7 @@ fn qemu_reads_over_iscsi_what_it_wrote_to_a_4kn_volume_over_nbd() {
         let write = format!("write -P {byte} {offset} 5120");
         run_ok(Command::new("qemu-io").args(["-f", "raw", "-c", write.as_str(), uri]));
         expected[offset..offset + 5120].fill(byte);
-        let image = path(&cluster, "expected.raw");
+        let image = cluster.path("expected.raw");
         std::fs::write(&image, &expected).expect("written");
         run_ok(Command::new("qemu-img").args(["compare", "-f", "raw", "-F", "raw", image.as_str(), uri]));
     };

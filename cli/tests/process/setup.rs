@@ -2,9 +2,7 @@
 
 mod dashboard;
 
-use crate::support::cluster::{Cluster, binary, free_port};
-use crate::support::nbd::Nbd;
-use crate::support::tools::{skipped, wait_until};
+use ashlar_test_kit::{Cluster, Nbd, binary, free_address, free_port, skipped, wait_until};
 use serde_json::{Value, json};
 use std::fs;
 use std::net::TcpListener;
@@ -25,9 +23,16 @@ pub struct Host {
 
 impl Host {
     pub fn new() -> Host {
-        let [mds, nbd] = [(); 2].map(|()| format!("127.0.0.1:{}", free_port()));
+        let [mds, nbd] = [(); 2].map(|()| free_address());
         let host = Host { cli: Cluster::nothing(), mds, nbd, api: None };
         ["logs", "run"].iter().for_each(|name| fs::create_dir(host.path(name)).expect("created"));
+        host
+    }
+
+    /// The first host of a new cluster, with its daemons running.
+    pub fn installed() -> Host {
+        let host = Host::new();
+        host.ok(&host.init("--start"));
         host
     }
 
@@ -138,7 +143,7 @@ fn three_hosts_become_a_cluster_that_outlives_the_first() {
     for (host, name) in [(&h1, "v1"), (&h2, "v2")] {
         host.ok(&format!("volume create {name} --size 16MiB"));
         assert_eq!(host.cli.attach(&[name]).address, host.nbd);
-        Nbd::connect(&host.nbd, name).expect("served").write(0, &[7; 4096]).expect("answered").expect("written");
+        Nbd::open(&host.nbd, name).must_write(0, &[7; 4096]);
     }
     assert!(tokens(&h1.ok(&init)).is_empty());
 
@@ -155,10 +160,7 @@ fn three_hosts_become_a_cluster_that_outlives_the_first() {
     assert!(!hypervisor.read("gateway.toml").contains(&h2.mds));
     hypervisor.ok(&hypervisor.join(&printed[2]));
     h2.ok("volume attach v1 --gateway hv --force");
-    assert_eq!(
-        Nbd::connect(&hypervisor.nbd, "v1").expect("served").read(0, 4096).expect("answered"),
-        Ok(vec![7; 4096])
-    );
+    assert_eq!(Nbd::open(&hypervisor.nbd, "v1").read(0, 4096).expect("answered"), Ok(vec![7; 4096]));
 }
 
 #[test]

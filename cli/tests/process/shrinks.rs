@@ -1,21 +1,14 @@
 //! Volumes that shrink and grow on a real cluster while clients use them, and while their gateway dies.
 
 use crate::clients::under_fio;
-use crate::support::cluster::{Export, kill, signal};
-use crate::support::nbd::{EINVAL, ENOSPC, Nbd};
-use crate::support::tools::{skipped, wait_until};
-use crate::support::{Cluster, missing, run};
+use ashlar_test_kit::nbd::{EINVAL, ENOSPC};
+use ashlar_test_kit::{Cluster, MIB, Nbd, kill, missing, run, signal, skipped, wait_until};
 use rustix::process::Signal;
 use serde_json::Value;
 use std::process::Command;
 use std::time::Duration;
 
-const MIB: u64 = 1 << 20;
 const PATIENCE: Duration = Duration::from_secs(60);
-
-fn connect(export: &Export) -> Nbd {
-    Nbd::connect(&export.address, "v").expect("served")
-}
 
 fn write(nbd: &mut Nbd, at: u64, number: u8) -> Result<(), u32> {
     nbd.write(at, &vec![number; 64 << 10]).expect("connected")
@@ -66,7 +59,7 @@ fn a_volume_shrinks_and_grows_under_fio_and_who_connects_again_sees_it() {
     }
     let cluster = Cluster::up(&[]);
     let export = cluster.volume("v", "128MiB");
-    let mut old = connect(&export);
+    let mut old = export.connect();
     under_fio(&cluster, &export, &["--iodepth=8", "--size=24M", "--rate_iops=500"], || {
         for round in 1..=3u8 {
             assert_eq!([40, 64, 100].map(|mib| write(&mut old, mib * MIB, round)), [Ok(()); 3], "round {round}");
@@ -82,10 +75,10 @@ fn a_volume_shrinks_and_grows_under_fio_and_who_connects_again_sees_it() {
             assert_eq!((byte(&mut old, 100 * MIB), write(&mut old, 64 * MIB, 9)), (Err(EINVAL), Err(ENOSPC)));
             assert_eq!(write(&mut old, 64 * MIB - 4096, 9), Err(ENOSPC), "over the end");
             assert_eq!((byte(&mut old, 40 * MIB), write(&mut old, 63 * MIB, round)), (Ok(round), Ok(())));
-            let mut new = connect(&export);
+            let mut new = export.connect();
             assert_eq!((new.size, byte(&mut new, 64 * MIB)), (64 * MIB, Err(EINVAL)));
             assert_eq!(sized(&cluster, "128MiB", &[]), 128 * MIB);
-            let mut again = connect(&export);
+            let mut again = export.connect();
             assert_eq!((again.size, byte(&mut again, 63 * MIB)), (128 * MIB, Ok(round)));
             for mib in [64, 100, 127] {
                 assert_eq!(byte(&mut again, mib * MIB), Ok(0), "what was cut off does not come back");
@@ -106,7 +99,7 @@ fn a_gateway_that_is_killed_while_it_shrinks_leaves_one_size_or_the_other() {
     let mut shrunk = 0;
     for round in 1..=6u64 {
         let number = u8::try_from(round).expect("few");
-        let mut nbd = connect(&export);
+        let mut nbd = export.connect();
         assert_eq!([3, 31, 40, 63].map(|mib| write(&mut nbd, mib * MIB, number)), [Ok(()); 4], "round {round}");
         let arguments = set("32MiB", &["--shrink", "--force", "--no-wait"]);
         cluster.ok(&arguments.iter().map(String::as_str).collect::<Vec<_>>());
@@ -114,20 +107,20 @@ fn a_gateway_that_is_killed_while_it_shrinks_leaves_one_size_or_the_other() {
         std::thread::sleep(Duration::from_millis(400 * round));
         kill(gateway(&cluster));
         cluster.up_again(&[]);
-        let mut nbd = connect(&export);
+        let mut nbd = export.connect();
         wait_until("the shrink does not end", PATIENCE, || match jobs(&cluster) {
             jobs if jobs.iter().all(|job| job["state"] == "failed") => Ok(()),
             jobs => Err(format!("{jobs:?}")),
         });
         nbd.disconnect();
-        nbd = connect(&export);
+        nbd = export.connect();
         assert_eq!((nbd.size, [3, 31].map(|mib| byte(&mut nbd, mib * MIB))), (size(&cluster), [Ok(number); 2]));
         if nbd.size == 32 * MIB {
             shrunk += 1;
             assert_eq!(byte(&mut nbd, 40 * MIB), Err(EINVAL));
             assert_eq!(sized(&cluster, "64MiB", &[]), 64 * MIB);
             nbd.disconnect();
-            nbd = connect(&export);
+            nbd = export.connect();
             assert_eq!([32, 40, 63].map(|mib| byte(&mut nbd, mib * MIB)), [Ok(0); 3], "round {round}");
         } else {
             assert_eq!(nbd.size, 64 * MIB);
@@ -148,7 +141,7 @@ fn a_gateway_that_is_killed_while_it_shrinks_leaves_one_size_or_the_other() {
 fn a_shrink_is_shown_given_up_and_refused_as_other_jobs_are_and_fails_without_its_gateway() {
     let cluster = Cluster::up(&[]);
     let export = cluster.volume("v", "64MiB");
-    let mut nbd = connect(&export);
+    let mut nbd = export.connect();
     assert_eq!(write(&mut nbd, 50 * MIB, 5), Ok(()));
     for (size, says) in [("0", "more than 0"), ("1000", "multiple of 512"), ("65MiB", "omit --shrink")] {
         let line = refused(&cluster, size, &["--shrink"]);
@@ -167,7 +160,7 @@ fn a_shrink_is_shown_given_up_and_refused_as_other_jobs_are_and_fails_without_it
     assert!(cluster.ok(&["status"]).contains("shrinking"));
     assert!(refused(&cluster, "16MiB", &["--shrink"]).contains("volume v is being shrunk (job.1)"));
     assert!(refused(&cluster, "1GiB", &[]).contains("volume v is being shrunk (job.1)"));
-    assert!(cluster.fails(&["job", "pause", "1"]).contains("can be cancelled"));
+    cluster.refuses(&["job", "pause", "1"], "can be cancelled");
     cluster.ok(&["job", "cancel", "1"]);
     signal(pid, Signal::CONT);
     assert_eq!((size(&cluster), jobs(&cluster).len()), (64 * MIB, 0));
@@ -186,6 +179,6 @@ fn a_shrink_is_shown_given_up_and_refused_as_other_jobs_are_and_fails_without_it
     cluster.ok(&["snapshot", "create", "v@s"]);
     assert_eq!(sized(&cluster, "32MiB", &["--shrink", "--force"]), 32 * MIB);
     assert!(jobs(&cluster).is_empty(), "the one before gave way to it");
-    let mut snapshot = Nbd::connect(&cluster.attach(&["v@s"]).address, "v@s").expect("served");
+    let mut snapshot = cluster.open("v@s");
     assert_eq!((snapshot.size, byte(&mut snapshot, 50 * MIB)), (64 * MIB, Ok(5)), "the snapshot keeps its own");
 }

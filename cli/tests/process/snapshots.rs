@@ -1,14 +1,11 @@
 //! Snapshots through the programs that people use: what they hold, reverting, deleting, and what goes wrong.
 
-use crate::support::Cluster;
 use crate::support::advice;
-use crate::support::cluster::{Export, freeze, kill, raw_bytes, signal, usual_osds};
-use crate::support::nbd::{CMD_WRITE_ZEROES, EPERM, Nbd};
-use crate::support::tools::wait_until;
+use ashlar_test_kit::nbd::{CMD_WRITE_ZEROES, EPERM};
+use ashlar_test_kit::{Cluster, Export, MIB, Nbd, freeze, kill, raw_bytes, signal, usual_osds, wait_until};
 use rustix::process::Signal;
 use std::time::Duration;
 
-const MIB: u64 = 1 << 20;
 const BLOCK: u32 = 4096;
 
 fn content(number: u8) -> Vec<u8> {
@@ -20,14 +17,14 @@ const PLACES: [u64; 4] = [0, 4 * MIB - 4096, 4 * MIB, 40 * MIB];
 
 fn write_all(nbd: &mut Nbd, number: u8) {
     for at in PLACES {
-        nbd.write(at, &content(number)).expect("connected").expect("written");
+        nbd.must_write(at, &content(number));
     }
 }
 
 fn assert_holds(export: &Export, name: &str, number: u8) {
-    let mut nbd = Nbd::connect(&export.address, name).expect("served");
+    let mut nbd = Nbd::open(&export.address, name);
     for at in PLACES {
-        let data = nbd.read(at, BLOCK).expect("connected").expect("read");
+        let data = nbd.must_read(at, BLOCK);
         assert!(data == content(number), "{name} at {at}: {} instead of {number}", data[0]);
     }
     nbd.disconnect();
@@ -36,7 +33,7 @@ fn assert_holds(export: &Export, name: &str, number: u8) {
 #[test]
 fn a_gateway_that_has_missed_snapshots_goes_on_without_the_metadata_service() {
     let cluster = Cluster::up(&[]);
-    let connect = |export: Export, name: &str| Nbd::connect(&export.address, name).expect("served");
+    let connect = |export: Export, name: &str| Nbd::open(&export.address, name);
     let mut writers = ["v", "a", "b"].map(|name| connect(cluster.volume(name, "64MiB"), name));
     writers.iter_mut().for_each(|nbd| write_all(nbd, 1));
     cluster.ok(&["snapshot", "create", "v@old"]);
@@ -55,7 +52,7 @@ fn a_gateway_that_has_missed_snapshots_goes_on_without_the_metadata_service() {
     writers.iter_mut().for_each(|nbd| write_all(nbd, 2));
     for (connections, number) in [(&mut writers[..], 2), (&mut readers[..], 1)] {
         for nbd in connections {
-            assert!(nbd.read(PLACES[3], BLOCK).expect("connected").expect("read") == content(number));
+            assert!(nbd.must_read(PLACES[3], BLOCK) == content(number));
         }
     }
     cluster.up_again(&[]);
@@ -66,7 +63,7 @@ fn a_gateway_that_has_missed_snapshots_goes_on_without_the_metadata_service() {
 fn a_snapshot_keeps_what_was_written_before_it_and_the_volume_goes_on() {
     let cluster = Cluster::up(&[]);
     let volume = cluster.volume("v", "64MiB");
-    let mut nbd = Nbd::connect(&volume.address, "v").expect("served");
+    let mut nbd = Nbd::open(&volume.address, "v");
     write_all(&mut nbd, 1);
     let made = cluster.json(&["snapshot", "create", "v", "one"]);
     assert_eq!((&made["state"], &made["size"]), (&"available".into(), &(64 * MIB).into()));
@@ -78,7 +75,7 @@ fn a_snapshot_keeps_what_was_written_before_it_and_the_volume_goes_on() {
         let snapshot = cluster.attach(&[name]);
         assert!(snapshot.uri.ends_with(name), "{}", snapshot.uri);
         assert_holds(&snapshot, name, number);
-        let mut reader = Nbd::connect(&snapshot.address, name).expect("served");
+        let mut reader = Nbd::open(&snapshot.address, name);
         assert_eq!(reader.flags & 2, 2, "NBD_FLAG_READ_ONLY");
         assert_eq!(reader.write(0, &content(9)).expect("connected"), Err(EPERM));
         reader.disconnect();
@@ -102,19 +99,18 @@ fn a_snapshot_keeps_what_was_written_before_it_and_the_volume_goes_on() {
 fn zeroes_hide_what_a_snapshot_holds_and_leave_it_there() {
     let cluster = Cluster::up(&[]);
     let volume = cluster.volume("v", "64MiB");
-    let mut nbd = Nbd::connect(&volume.address, "v").expect("served");
+    let mut nbd = Nbd::open(&volume.address, "v");
     write_all(&mut nbd, 1);
     cluster.ok(&["snapshot", "create", "v", "s"]);
     // NBD_CMD_TRIM is 4.
     for (command, at) in [(CMD_WRITE_ZEROES, PLACES[0]), (4, PLACES[2])] {
-        nbd.send(command, 0, at, BLOCK, &[]).expect("connected");
-        assert_eq!(nbd.receive().expect("connected").1, 0);
-        let data = nbd.read(at, BLOCK).expect("connected").expect("read");
+        nbd.must_run(command, at, BLOCK);
+        let data = nbd.must_read(at, BLOCK);
         assert!(data == content(0), "command {command} leaves zeroes");
     }
     // Part of a block: the rest of it comes from below.
-    nbd.write(PLACES[3], &[7; 512]).expect("connected").expect("written");
-    let data = nbd.read(PLACES[3], BLOCK).expect("connected").expect("read");
+    nbd.must_write(PLACES[3], &[7; 512]);
+    let data = nbd.must_read(PLACES[3], BLOCK);
     assert!(data[..512] == [7; 512] && data[512..] == content(1)[512..]);
     let snapshot = cluster.attach(&["v@s"]);
     assert_holds(&snapshot, "v@s", 1);
@@ -124,7 +120,7 @@ fn zeroes_hide_what_a_snapshot_holds_and_leave_it_there() {
 fn reverting_brings_back_what_was_there_and_keeps_newer_snapshots() {
     let cluster = Cluster::up(&[]);
     let volume = cluster.volume("v", "64MiB");
-    let mut nbd = Nbd::connect(&volume.address, "v").expect("served");
+    let mut nbd = Nbd::open(&volume.address, "v");
     write_all(&mut nbd, 1);
     cluster.ok(&["snapshot", "create", "v", "one"]);
     write_all(&mut nbd, 2);
@@ -139,7 +135,7 @@ fn reverting_brings_back_what_was_there_and_keeps_newer_snapshots() {
     assert_eq!(reverted["size"], 64 * MIB);
     let volume = cluster.attach(&["v"]);
     assert_holds(&volume, "v", 1);
-    let mut nbd = Nbd::connect(&volume.address, "v").expect("served");
+    let mut nbd = Nbd::open(&volume.address, "v");
     assert_eq!(nbd.size, 64 * MIB);
     write_all(&mut nbd, 4);
     let tree = cluster.ok(&["volume", "tree", "v"]);
@@ -160,10 +156,10 @@ fn deleting_with_snapshots_gives_all_space_back() {
     cluster.ok(&["volume", "create", "other", "--size", "64MiB"]);
     let volume = cluster.volume("v", "64MiB");
     let before = cluster.used_bytes();
-    let mut nbd = Nbd::connect(&volume.address, "v").expect("served");
+    let mut nbd = Nbd::open(&volume.address, "v");
     for number in 1..=3_u8 {
         for at in (0..16 * MIB).step_by(1 << 20) {
-            nbd.write(at, &vec![number; 1 << 20]).expect("connected").expect("written");
+            nbd.must_write(at, &vec![number; 1 << 20]);
         }
         cluster.ok(&["snapshot", "create", "v", &format!("s{number}")]);
     }
@@ -197,22 +193,22 @@ fn mistakes_with_snapshots_make_one_clear_line() {
     let cluster = Cluster::up(&["--osds", "1"]);
     cluster.ok(&["volume", "create", "v", "--size", "64MiB"]);
     cluster.ok(&["snapshot", "create", "v", "s"]);
-    assert!(cluster.fails(&["snapshot", "create", "v@s"]).contains("snapshot \"v@s\" exists already"));
-    assert!(cluster.fails(&["snapshot", "create", "v"]).contains("use v@NAME"));
-    assert!(cluster.fails(&["snapshot", "create", "v@s", "t"]).contains("already names a snapshot"));
-    assert!(cluster.fails(&["snapshot", "create", "w@s"]).contains("volume \"w\" does not exist"));
+    cluster.refuses(&["snapshot", "create", "v@s"], "snapshot \"v@s\" exists already");
+    cluster.refuses(&["snapshot", "create", "v"], "use v@NAME");
+    cluster.refuses(&["snapshot", "create", "v@s", "t"], "already names a snapshot");
+    cluster.refuses(&["snapshot", "create", "w@s"], "volume \"w\" does not exist");
     for command in ["show", "revert"] {
-        assert!(cluster.fails(&["snapshot", command, "v@t"]).contains("snapshot \"v@t\" does not exist"));
+        cluster.refuses(&["snapshot", command, "v@t"], "snapshot \"v@t\" does not exist");
     }
     for bad in ["v@", "@s", "v@a b", "v@s@t"] {
         cluster.fails(&["snapshot", "create", bad]);
         cluster.fails(&["volume", "attach", bad]);
     }
-    assert!(cluster.fails(&["snapshot", "list", "w"]).contains("does not exist"));
-    assert!(cluster.fails(&["volume", "attach", "v@t"]).contains("does not exist"));
-    assert!(cluster.fails(&["volume", "detach", "v@s"]).contains("does not exist"));
-    assert!(cluster.fails(&["volume", "delete", "v@s"]).contains("a name takes letters"));
-    assert!(cluster.fails(&["volume", "delete", "v"]).contains("has 1 snapshot"));
+    cluster.refuses(&["snapshot", "list", "w"], "does not exist");
+    cluster.refuses(&["volume", "attach", "v@t"], "does not exist");
+    cluster.refuses(&["volume", "detach", "v@s"], "does not exist");
+    cluster.refuses(&["volume", "delete", "v@s"], "a name takes letters");
+    cluster.refuses(&["volume", "delete", "v"], "has 1 snapshot");
     let listed = cluster.json(&["snapshot", "list", "v"]);
     assert_eq!((&listed[0]["name"], &listed[0]["volume"]), (&"s".into(), &"v".into()));
     let listed = cluster.ok(&["snapshot", "list"]);
@@ -245,7 +241,7 @@ fn a_snapshot_that_cannot_be_finished_says_what_it_waits_for() {
     let line = fails_just_after_osd_kill(&cluster, &["snapshot", "create", "v@s", "--timeout", "1"]);
     assert!(line.contains("waiting for pg.1.") && line.contains("snapshot show v@s"), "{line}");
     assert_eq!(cluster.json(&["snapshot", "show", "v@s"])["state"], "creating");
-    assert!(cluster.fails(&["snapshot", "revert", "v@s"]).contains("still being created"));
+    cluster.refuses(&["snapshot", "revert", "v@s"], "still being created");
     let pending = advice::problem(&cluster, "BARRIER_PENDING", "");
     advice::follow(&cluster, &advice::problem(&cluster, "OSD_DOWN", "osd.1"), "osd start");
     advice::wait_until_gone(&cluster, &pending);
@@ -260,18 +256,18 @@ fn write_its_own(nbd: &mut Nbd, number: u8) {
     write_all(nbd, number);
     for at in 0..64 {
         let place = 8 * MIB + u64::from(number) * MIB + at * u64::from(BLOCK);
-        nbd.write(place, &content(number)).expect("connected").expect("written");
+        nbd.must_write(place, &content(number));
     }
 }
 
 fn assert_holds_its_own(export: &Export, name: &str, number: u8) {
     assert_holds(export, name, number);
-    let mut nbd = Nbd::connect(&export.address, name).expect("served");
+    let mut nbd = Nbd::open(&export.address, name);
     for of in 1..=4u8 {
         let place = 8 * MIB + u64::from(of) * MIB;
         let expected = content(if of <= number { of } else { 0 });
         for at in [0, 63 * u64::from(BLOCK)] {
-            let data = nbd.read(place + at, BLOCK).expect("connected").expect("read");
+            let data = nbd.must_read(place + at, BLOCK);
             assert!(data == expected, "{name} at {}: {}", place + at, data[0]);
         }
     }
@@ -293,15 +289,14 @@ fn snapshots_are_deleted_in_any_order_and_their_space_comes_back() {
         let cluster = Cluster::up(&[]);
         let volume = cluster.volume("v", "64MiB");
         let empty = cluster.used_bytes();
-        let mut nbd = Nbd::connect(&volume.address, "v").expect("served");
+        let mut nbd = Nbd::open(&volume.address, "v");
         for number in 1..=3u8 {
             write_its_own(&mut nbd, number);
             cluster.ok(&["snapshot", "create", &format!("v@s{number}")]);
         }
         write_its_own(&mut nbd, 4);
         let reader = cluster.attach(&["v@s3"]);
-        let line = cluster.fails(&["snapshot", "delete", "v@s3"]);
-        assert!(line.contains("v@s3 is attached to"), "{line}");
+        cluster.refuses(&["snapshot", "delete", "v@s3"], "v@s3 is attached to");
         cluster.ok(&["volume", "detach", "v@s3"]);
         drop(reader);
         let mut left = vec![1, 2, 3u8];
@@ -341,25 +336,24 @@ fn snapshots_are_deleted_in_any_order_and_their_space_comes_back() {
 fn a_volume_of_1024_layers_is_read_and_written_and_gets_no_more() {
     let cluster = Cluster::up(&[]);
     let volume = cluster.volume("v", "16MiB");
-    let mut nbd = Nbd::connect(&volume.address, "v").expect("served");
+    let mut nbd = Nbd::open(&volume.address, "v");
     let written = |nth: u64| (nth * 3 % 4096 * u64::from(BLOCK), (nth % 251) as u8 + 1);
     for nth in 1..1024 {
         if nth % 64 == 1 {
             let (at, number) = written(nth);
-            nbd.write(at, &content(number)).expect("connected").expect("written");
+            nbd.must_write(at, &content(number));
         }
         cluster.ok(&["snapshot", "create", &format!("v@s{nth}")]);
     }
     assert_eq!(cluster.json(&["volume", "show", "v"])["layers"].as_array().map(Vec::len), Some(1024));
-    nbd.write(0, &content(255)).expect("connected").expect("written");
-    let line = cluster.fails(&["snapshot", "create", "v@more"]);
-    assert!(line.contains("it has 1024 layers, which is the maximum for a volume"), "{line}");
+    nbd.must_write(0, &content(255));
+    cluster.refuses(&["snapshot", "create", "v@more"], "it has 1024 layers, which is the maximum for a volume");
     let clone = cluster.ok(&["volume", "clone", "v@s1023", "clone"]);
     assert!(clone.contains("cloned"), "{clone}");
     for (name, export, top) in [("v", &volume, 255), ("clone", &cluster.attach(&["clone"]), 0)] {
-        let mut nbd = Nbd::connect(&export.address, name).expect("served");
+        let mut nbd = Nbd::open(&export.address, name);
         for (at, number) in std::iter::once((0, top)).chain((1..1024).step_by(64).map(written)) {
-            let data = nbd.read(at, BLOCK).expect("connected").expect("read");
+            let data = nbd.must_read(at, BLOCK);
             assert!(data == content(number), "{name} at {at}: {} instead of {number}", data[0]);
         }
         nbd.disconnect();

@@ -1,7 +1,6 @@
 //! A metadata leader that stands still for some seconds.
 
-use crate::support::Cluster;
-use crate::support::cluster::{freeze, signal};
+use ashlar_test_kit::{Cluster, freeze, signal};
 use rustix::process::Signal;
 use std::collections::BTreeSet;
 use std::path::PathBuf;

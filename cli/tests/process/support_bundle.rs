@@ -1,17 +1,12 @@
 //! `ashlar support-bundle` holds state and logs, and no secret.
 
-use crate::support::nbd::Nbd;
-use crate::support::rest::sign_in;
-use crate::support::{Cluster, run_ok};
+use ashlar_test_kit::rest::sign_in;
+use ashlar_test_kit::{Cluster, run_ok};
 use serde_json::{Value, json};
 use std::fs;
 use std::io::Write;
 use std::os::unix::fs::{MetadataExt, symlink};
 use std::process::Command;
-
-fn read(cluster: &Cluster, name: &str) -> String {
-    fs::read_to_string(cluster.dir().join(name)).expect(name)
-}
 
 fn append(cluster: &Cluster, name: &str, text: &str) {
     let mut file = fs::File::options().create(true).append(true).open(cluster.dir().join(name)).expect(name);
@@ -35,17 +30,17 @@ fn secrets_in_files(cluster: &Cluster) -> Vec<String> {
         secrets.extend(key.take_while(|line| !line.starts_with("-----")).map(str::to_owned));
     }
     assert!(secrets.len() >= 6, "the CA and each role have a key");
-    let openrc = read(cluster, "openrc");
+    let openrc = cluster.read("openrc");
     let password = openrc.lines().find_map(|line| line.strip_prefix("export OS_PASSWORD=")).expect("a password");
-    secrets.extend([password.to_owned(), read(cluster, "master-key").trim().to_owned()]);
+    secrets.extend([password.to_owned(), cluster.read("master-key").trim().to_owned()]);
     secrets
 }
 
 /// Creates the secrets that only the cluster knows: CHAP secrets, an API token and a guest's data.
 fn secrets_in_use(cluster: &Cluster) -> Vec<String> {
     let data = "a guest's secret";
-    let mut nbd = Nbd::connect(&cluster.volume("ledger", "64MiB").address, "ledger").expect("served");
-    nbd.write(0, data.repeat(256).as_bytes()).expect("connected").expect("written");
+    let mut nbd = cluster.volume("ledger", "64MiB").connect();
+    nbd.must_write(0, data.repeat(256).as_bytes());
     cluster.ok(&["volume", "create", "lun", "--size", "64MiB"]);
     let target = cluster.json(&["volume", "attach", "lun", "--iscsi", "--chap", "host", "--chap-mutual", "target"]);
     let (head, _) = sign_in(cluster).expect("the API answers");
@@ -61,7 +56,7 @@ fn secrets_of_services(cluster: &Cluster) -> Vec<String> {
     append(cluster, "keystone", "planted keystone pass");
     append(cluster, "chap", "planted-discovery");
     append(cluster, "gateway/config.toml", &format!("[iscsi.discovery]\nuser = 'u'\nsecret_file = '{dir}/chap'"));
-    let api = read(cluster, "api/config.toml").replace("\nbackup_folder", "\n#").replace("\nopenrc", "\n#");
+    let api = cluster.read("api/config.toml").replace("\nbackup_folder", "\n#").replace("\nopenrc", "\n#");
     let services = format!(
         "# planted-comment\n[backup_s3]\nurl = 's3://b'\nendpoint = 'https://u:planted-url@s3.invalid'\n\
          credentials_file = '{dir}/s3'\n[keystone]\nurl = 'https://keystone.invalid/v3'\nusername = 'u'\n\
@@ -116,7 +111,7 @@ fn a_broken_cluster_gives_a_bounded_bundle_and_nothing_is_overwritten() {
     assert!(log.len() <= 4 << 20 && log.starts_with("an old line\n") && log.ends_with("the end\n"));
 
     let before = fs::read(&bundle).expect("written");
-    assert!(cluster.fails(&["support-bundle", &bundle]).contains("already exists"));
-    assert!(cluster.fails(&["support-bundle", &format!("{bundle}/below")]).contains("cannot write"));
+    cluster.refuses(&["support-bundle", &bundle], "already exists");
+    cluster.refuses(&["support-bundle", &format!("{bundle}/below")], "cannot write");
     assert_eq!(fs::read(&bundle).expect("kept"), before);
 }

@@ -1,10 +1,6 @@
 //! `ashlar volume` and `ashlar snapshot` through the volume API, by people who have nothing but an openrc.
 
-use crate::support::cluster::{binary, kill};
-use crate::support::nbd::Nbd;
-use crate::support::rest::Project;
-use crate::support::tools::Ran;
-use crate::support::{Cluster, run};
+use ashlar_test_kit::{Cluster, Nbd, Project, Ran, binary, kill, run};
 use serde_json::{Value, json};
 use std::process::Command;
 
@@ -42,9 +38,7 @@ impl Tenant {
     }
 
     fn attach(&self, what: &str) -> Nbd {
-        let uri = text(&self.json(&format!("volume attach {what}"))["uri"]);
-        let (address, export) = uri.trim_start_matches("nbd://").split_once('/').expect("a URI");
-        Nbd::connect(address, export).expect("served")
+        Nbd::open_uri(&text(&self.json(&format!("volume attach {what}"))["uri"]))
     }
 }
 
@@ -54,10 +48,8 @@ fn text(value: &Value) -> String {
 
 /// With its administrator, and a type that no pool is good for.
 fn cloud() -> (Cluster, Project) {
-    let cluster = Cluster::nothing();
-    cluster.keep_ports();
-    let url = text(&cluster.up_again(&["--osds", "1"])["api"]);
-    let admin = Project::open(&cluster, vec![url.trim_start_matches("http://").trim_end_matches("/v3").to_owned()]);
+    let cluster = Cluster::up(&["--osds", "1"]);
+    let admin = Project::of(&cluster);
     let kind = json!({"volume_type": {"name": "nowhere", "extra_specs": {"volume_backend_name": "none"}}});
     admin.expect(0, "POST /v3/types", &kind);
     (cluster, admin)
@@ -92,17 +84,17 @@ fn a_tenant_keeps_data_in_volumes_within_the_projects_quota() {
     assert_eq!(tenant.json("volume create v --size 1GiB")["state"], "available");
     tenant.fails("volume create v --size 1GiB", "already exists");
     let mut nbd = tenant.attach("v");
-    nbd.write(0, &[1; 4096]).expect("connected").expect("written");
+    nbd.must_write(0, &[1; 4096]);
     let snapshot = tenant.json("snapshot create v@s");
     assert_eq!(snapshot["state"], "available");
-    nbd.write(0, &[2; 4096]).expect("connected").expect("written");
+    nbd.must_write(0, &[2; 4096]);
     nbd.disconnect();
     let shown = tenant.json("volume show v");
     assert_eq!((&shown["state"], &shown["snapshots"][0]), (&json!("attached"), &snapshot));
     tenant.json("volume detach v");
     tenant.json("snapshot revert v@s");
     let mut nbd = tenant.attach("v --read-only");
-    assert_eq!(nbd.read(0, 4096).expect("connected").expect("read"), [1_u8; 4096]);
+    assert_eq!(nbd.must_read(0, 4096), [1_u8; 4096]);
     assert!(nbd.write(0, &[3; 4096]).expect("connected").is_err());
     nbd.disconnect();
     tenant.json("volume detach v");

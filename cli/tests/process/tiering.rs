@@ -1,11 +1,8 @@
 //! A tiering schedule with real daemons.
 
-use crate::schedules::{ask, next_run, wait_for};
-use crate::support::Cluster;
-use crate::support::cluster::kill;
-use crate::support::nbd::Nbd;
+use crate::schedules::{next_run, wait_for};
 use crate::support::sites::SMALL;
-use crate::support::tools::{Stop, wait_until};
+use ashlar_test_kit::{Cluster, Stop, kill, wait_until};
 use serde_json::Value;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -30,14 +27,14 @@ fn daemon(cluster: &Cluster, kind: &str) -> i32 {
 #[test]
 fn idle_volumes_move_to_the_cheap_pool_and_return_when_they_are_used() {
     let cluster = &Cluster::up(SMALL);
-    ask(cluster, "pool create archive --replicas 1");
+    cluster.json_line("pool create archive --replicas 1");
     let [mut busy, mut quiet] = ["busy", "quiet"].map(|name| {
-        ask(cluster, &format!("volume create {name} --size 8MiB --pool default"));
-        let mut nbd = Nbd::connect(&cluster.attach(&[name]).address, name).expect("the gateway answers");
-        nbd.write(0, &[7; 4096]).expect("a reply").expect("written");
+        cluster.json_line(&format!("volume create {name} --size 8MiB --pool default"));
+        let mut nbd = cluster.open(name);
+        nbd.must_write(0, &[7; 4096]);
         nbd
     });
-    ask(cluster, "volume create detached --size 8MiB --pool default");
+    cluster.json_line("volume create detached --size 8MiB --pool default");
     let create = "schedule create cold --fast-pool default --every 1s --cheap-pool";
     for (rest, why) in [
         ("archive", "--idle"),
@@ -50,16 +47,16 @@ fn idle_volumes_move_to_the_cheap_pool_and_return_when_they_are_used() {
         assert!(refusal.contains(why), "{rest}: {refusal}");
     }
     // These read the whole backup in every run, and look for changes.
-    ask(cluster, "schedule create vault --backup --verify --volumes quiet --every 1s --keep-last 1");
-    assert!(cluster.fails(&["schedule", "set", "vault", "--idle", "1d"]).contains("--fast-pool"));
-    ask(cluster, &format!("{create} archive --idle 15s --max-moves 1"));
+    cluster.json_line("schedule create vault --backup --verify --volumes quiet --every 1s --keep-last 1");
+    cluster.refuses(&["schedule", "set", "vault", "--idle", "1d"], "--fast-pool");
+    cluster.json_line(&format!("{create} archive --idle 15s --max-moves 1"));
 
     let stop = AtomicBool::new(false);
     std::thread::scope(|scope| {
         let _stop = Stop(&stop);
         scope.spawn(|| {
             while !stop.load(Ordering::Relaxed) {
-                busy.read(0, 4096).expect("a reply").expect("read");
+                busy.must_read(0, 4096);
                 std::thread::sleep(Duration::from_millis(200));
             }
         });
@@ -71,12 +68,12 @@ fn idle_volumes_move_to_the_cheap_pool_and_return_when_they_are_used() {
         next_run(cluster, "vault");
         let shown = next_run(cluster, "cold");
         assert_eq!(placement(&shown, "quiet")["pool"], "archive", "neither the move nor a backup is use: {shown}");
-        let volume = ask(cluster, "volume show busy");
+        let volume = cluster.json_line("volume show busy");
         assert!(volume["pool"] == "default" && volume["id"] == volume["first_id"], "{volume}");
 
         wait_until("the return of the volume", TIMEOUT, || {
-            assert_eq!(quiet.read(0, 4096).expect("a reply").expect("read"), [7; 4096]);
-            let volume = ask(cluster, "volume show quiet");
+            assert_eq!(quiet.must_read(0, 4096), [7; 4096]);
+            let volume = cluster.json_line("volume show quiet");
             if volume["pool"] == "default" { Ok(()) } else { Err(volume.to_string()) }
         });
     });

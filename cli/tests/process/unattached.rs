@@ -1,8 +1,7 @@
 //! The client's sessions for mirrors and backups, and the detection of idle mirrors, against real daemons.
 
-use crate::support::Cluster;
-use crate::support::tools::wait_until;
 use ashlar_client::{Disk, DiskState, Observer, SnapshotReader};
+use ashlar_test_kit::{Cluster, MIB, wait_until};
 use ashlar_types::control::{AttachMode, ControlReply, ControlRequest};
 use ashlar_types::mirror::{MirrorAction, MirrorChange, MirrorId, MirrorSettings, PointId};
 use ashlar_types::{BlockError, BootId, DiskName};
@@ -11,7 +10,6 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::runtime::Runtime;
 
-const MIB: u64 = 1 << 20;
 const PATIENCE: Duration = Duration::from_secs(120);
 
 struct Client {
@@ -38,7 +36,7 @@ impl Client {
     }
 
     fn ashlar(&self, line: &str) {
-        self.cluster.ok(&line.split(' ').collect::<Vec<_>>());
+        self.cluster.ok_line(line);
     }
 
     fn attach(&self, volume: &str) -> Disk {

@@ -1,28 +1,24 @@
 //! Whatever runs in the background at the same time ends by itself, whoever dies meanwhile: a merge, a secure delete, a purge, a flatten and zeroing.
 
-use crate::support::Cluster;
-use crate::support::cluster::{Export, kill};
-use crate::support::nbd::Nbd;
-use crate::support::tools::wait_until;
+use ashlar_test_kit::{Cluster, Export, MIB, Nbd, kill, wait_until};
 use serde_json::{Value, json};
 use std::time::Duration;
 
-const MIB: u64 = 1 << 20;
 const PATIENCE: Duration = Duration::from_secs(90);
 
 fn write(export: &Export, name: &str, mib: std::ops::Range<u64>, number: u8) {
-    let mut nbd = Nbd::connect(&export.address, name).expect("served");
+    let mut nbd = Nbd::open(&export.address, name);
     for mib in mib {
-        nbd.write(mib * MIB, &vec![number; MIB as usize]).expect("connected").expect("written");
+        nbd.must_write(mib * MIB, &vec![number; MIB as usize]);
     }
     nbd.disconnect();
 }
 
 fn assert_holds(export: &Export, name: &str, expected: &[(std::ops::Range<u64>, u8)]) {
-    let mut nbd = Nbd::connect(&export.address, name).expect("served");
+    let mut nbd = Nbd::open(&export.address, name);
     for (range, number) in expected {
         for mib in range.clone() {
-            let data = nbd.read(mib * MIB, MIB as u32).expect("connected").expect("read");
+            let data = nbd.must_read(mib * MIB, MIB as u32);
             assert!(data.iter().all(|byte| byte == number), "{name}, MiB {mib}: {}", data[0]);
         }
     }

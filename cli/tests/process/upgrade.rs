@@ -3,9 +3,7 @@
 
 use crate::production::ByHand;
 use crate::restore::{assert_holds, fill};
-use crate::support::cluster::binary;
-use crate::support::run;
-use crate::support::tools::{skipped, wait_until};
+use ashlar_test_kit::{Nbd, binary, run, skipped, wait_until};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -56,7 +54,7 @@ impl ByHand {
         for volume in ["v", "coded"] {
             let address = self.attach(volume);
             wait_until("the gateway does not serve", PATIENCE, || {
-                crate::support::nbd::Nbd::connect(&address, volume).map(drop).map_err(|error| error.to_string())
+                Nbd::connect(&address, volume).map(drop).map_err(|error| error.to_string())
             });
             assert_holds(&address, volume, *round);
             self.ok(&["snapshot", "create", &format!("{volume}@{round}")]);

@@ -1,20 +1,12 @@
 //! The command line as people use it: colour, progress bars, completion, space reports and generated documentation.
 
-use crate::support::cluster::{binary, freeze, signal};
-use crate::support::tools::wait_until;
-use crate::support::{Cluster, missing, run, run_ok};
+use ashlar_test_kit::{Cluster, MIB, binary, freeze, missing, run, run_ok, signal, wait_until, words};
 use rustix::process::Signal;
 use serde_json::json;
 use std::net::TcpListener;
 use std::path::Path;
 use std::process::Command;
 use std::time::Duration;
-
-const MIB: u64 = 1 << 20;
-
-fn words(line: &str) -> Vec<&str> {
-    line.split(' ').collect()
-}
 
 /// Runs a shell command in a pseudo-terminal and returns everything that it wrote. `$ASHLAR` is the binary.
 fn on_terminal(cluster: &Cluster, line: &str) -> String {
@@ -98,8 +90,8 @@ fn colour_and_progress_appear_only_on_a_terminal() {
 fn used_and_provisioned_space_is_listed_even_while_osds_are_down() {
     let cluster = Cluster::up(&["--ec", "2+1"]);
     std::fs::write(cluster.dir().join("image"), vec![7; 1 << 20]).expect("written");
-    cluster.ok(&words("pool create triple --replicas 3"));
-    cluster.ok(&words("volume create coded --size 64MiB"));
+    cluster.ok_line("pool create triple --replicas 3");
+    cluster.ok_line("volume create coded --size 64MiB");
     run_ok(cluster.command(&words("volume import image db --size 8MiB --pool triple")).current_dir(cluster.dir()));
     let listed = || cluster.json(&["volume", "ls"]);
     wait_until("the usage is not reported", Duration::from_secs(60), || {
@@ -115,11 +107,10 @@ fn used_and_provisioned_space_is_listed_even_while_osds_are_down() {
     assert_eq!(usage["pools"][1]["stored"], MIB);
     assert_eq!(cluster.json(&["status"])["space"]["pools"][1]["stored"], MIB);
 
-    cluster.ok(&words("osd kill 2"));
-    cluster.ok(&words("osd kill 3"));
-    wait_until("the OSDs are still counted", Duration::from_secs(60), || {
-        let now = cluster.json(&["df"]);
-        if now["osds_not_counted"] == json!([2, 3]) { Ok(()) } else { Err(now.to_string()) }
+    cluster.ok_line("osd kill 2");
+    cluster.ok_line("osd kill 3");
+    cluster.wait_for("the OSDs are still counted", Duration::from_secs(60), &["df"], |now| {
+        now["osds_not_counted"] == json!([2, 3])
     });
     assert_eq!(cluster.json(&["df"])["capacity"], usage["capacity"].as_u64().expect("bytes") / 3);
     assert!(cluster.ok(&["volume", "ls"]).contains(" 24MiB\n"));
@@ -129,7 +120,7 @@ fn used_and_provisioned_space_is_listed_even_while_osds_are_down() {
 fn names_are_completed_from_the_selected_cluster() {
     let cluster = Cluster::up(&["--osds", "1"]);
     for line in ["volume create db --size 1MiB", "volume create web --size 1MiB", "snapshot create db@monday"] {
-        cluster.ok(&words(line));
+        cluster.ok_line(line);
     }
     for (line, expected) in [
         ("vol", &["volume"][..]),
@@ -192,7 +183,7 @@ fn a_slow_command_says_what_it_waits_for_and_what_an_interruption_leaves() {
         ran.stderr.contains("Interrupting this command undoes nothing").then_some(()).ok_or(ran.stderr)
     });
     wait_until("the snapshot is not completed without its command", Duration::from_secs(90), || {
-        let state = cluster.json(&words(&format!("snapshot show v@s{attempt}")))["state"].clone();
+        let state = cluster.json_line(&format!("snapshot show v@s{attempt}"))["state"].clone();
         (state == "available").then_some(()).ok_or(state.to_string())
     });
 }

@@ -1,11 +1,8 @@
 //! A guest on a gateway's vhost-user socket.
 
 use crate::nbd_beside_iscsi::listed;
-use crate::support::Cluster;
-use crate::support::cluster::{freeze, kill, signal};
-use crate::support::nbd::Nbd;
-use crate::support::tools::{Stop, wait_until};
 use ashlar_guest::{Guest, Request};
+use ashlar_test_kit::{Cluster, Nbd, Stop, freeze, kill, signal, wait_until};
 use rustix::process::Signal;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -90,7 +87,7 @@ fn a_guests_volume_is_served_over_nbd_only_to_those_on_its_list() {
     let user = format!("uid:{}", rustix::process::getuid().as_raw());
     cluster.ok(&["volume", "access", "v", "--allow", &user, "--allow", "127.0.0.1"]);
     wait_until("it is not served", PATIENCE, || Nbd::connect(&address, "v").map(drop).map_err(|e| e.to_string()));
-    let mut nbd = Nbd::connect(&address, "v").expect("served");
+    let mut nbd = Nbd::open(&address, "v");
     cluster.ok(&["volume", "access", "v", "--allow-all"]);
     assert_eq!(nbd.receive().expect_err("closed").kind(), std::io::ErrorKind::UnexpectedEof);
     assert_eq!(guest.run(&Request::write(0, &[1; 512])).status, 0);
@@ -178,7 +175,7 @@ fn a_restart_keeps_the_connections_of_both_protocols_to_one_volume() {
     cluster.ok(&["volume", "create", "v", "--size", "8MiB"]);
     let user = format!("uid:{}", rustix::process::getuid().as_raw());
     let socket = attach(&cluster, &["v", "--allow", &user, "--allow", "127.0.0.1"]);
-    let (mut guest, mut nbd) = (Guest::on(&socket), Nbd::connect(&address, "v").expect("served"));
+    let (mut guest, mut nbd) = (Guest::on(&socket), Nbd::open(&address, "v"));
     assert_eq!(restart(&cluster), [1, 1]);
     assert!(nbd.flush().is_ok());
     assert_eq!(guest.run(&Request::write(0, &[1; 512])).status, 0);

@@ -1,18 +1,16 @@
 //! Volumes that wipe as they free, through the programs that people use, and then looking for what was written on the disks themselves.
 
-use crate::support::Cluster;
-use crate::support::cluster::raw_bytes;
-use crate::support::nbd::{CMD_TRIM, Nbd};
-use crate::support::tools::wait_until;
-use crate::wipes::{MIB, secret, secrets_on_disks};
+use crate::wipes::{secret, secrets_on_disks};
+use ashlar_test_kit::nbd::CMD_TRIM;
+use ashlar_test_kit::{Cluster, MIB, Nbd, raw_bytes, wait_until};
 use serde_json::json;
 use std::time::Duration;
 
 fn write(nbd: &mut Nbd, from: u64, to: u64, bytes: &[u8]) {
     for at in (from..to).step_by(MIB as usize) {
-        nbd.write(at, bytes).expect("connected").expect("written");
+        nbd.must_write(at, bytes);
     }
-    nbd.flush().expect("connected").expect("flushed");
+    nbd.must_flush();
 }
 
 /// How many blocks of all disks hold so many bytes of the secret. The parity of blocks that are all the same is that block too.
@@ -40,7 +38,7 @@ fn what_a_volume_overwrites_discards_and_deletes_is_gone_from_all_disks_soon() {
     cluster.ok(&["volume", "create", "v", "--size", "64MiB", "--wipe-freed"]);
     assert_eq!(cluster.json(&["volume", "show", "v"])["wipe_freed"], true);
     let export = cluster.attach(&["v"]);
-    let mut nbd = Nbd::connect(&export.address, "v").expect("served");
+    let mut nbd = Nbd::open(&export.address, "v");
     write(&mut nbd, 0, 8 * MIB, &secret(MIB));
     assert_eq!(secrets_on_disks(&cluster), copies_of(8 * MIB));
     cluster.ok(&["snapshot", "create", "v@s"]);
@@ -48,15 +46,14 @@ fn what_a_volume_overwrites_discards_and_deletes_is_gone_from_all_disks_soon() {
     write(&mut nbd, 0, 4 * MIB, &vec![7; MIB as usize]);
     cluster.ok(&["snapshot", "delete", "v@s"]);
     wait_until_left(&cluster, copies_of(4 * MIB));
-    nbd.send(CMD_TRIM, 0, 4 * MIB, 2 << 20, &[]).expect("connected");
-    assert_eq!(nbd.receive().expect("answered").1, 0);
+    nbd.must_run(CMD_TRIM, 4 * MIB, 2 << 20);
     wait_until_left(&cluster, copies_of(2 * MIB));
     wait_until_wiped(&cluster);
     let shown = cluster.ok(&["volume", "show", "v"]);
     assert!(shown.contains("wipe freed  on; no freed blocks are waiting to be overwritten"), "{shown}");
     // What lives is what it was.
-    assert_eq!(nbd.read(6 * MIB, 4096).expect("connected").expect("read"), secret(4096));
-    assert_eq!(nbd.read(MIB, 4096).expect("connected").expect("read"), vec![7; 4096]);
+    assert_eq!(nbd.must_read(6 * MIB, 4096), secret(4096));
+    assert_eq!(nbd.must_read(MIB, 4096), vec![7; 4096]);
     nbd.disconnect();
     cluster.ok(&["volume", "detach", "v"]);
     cluster.ok(&["volume", "delete", "v", "--now"]);
@@ -70,7 +67,7 @@ fn what_a_volume_overwrites_discards_and_deletes_is_gone_from_all_disks_soon() {
 fn an_osd_that_was_away_and_all_that_were_killed_wipe_what_they_find() {
     let cluster = Cluster::up(&["--osd-size", "1GiB"]);
     let export = cluster.volume("v", "64MiB");
-    let mut nbd = Nbd::connect(&export.address, "v").expect("served");
+    let mut nbd = Nbd::open(&export.address, "v");
     write(&mut nbd, 0, 4 * MIB, &secret(MIB));
     write(&mut nbd, 0, MIB, &vec![7; MIB as usize]);
     // Earlier versions from before go too.

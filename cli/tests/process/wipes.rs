@@ -1,17 +1,13 @@
 //! Deleting securely through the programs that people use, and then looking for what was written on the disks themselves.
 
-use crate::support::Cluster;
 use crate::support::advice;
-use crate::support::cluster::{pool_code, raw_bytes, usual_osds};
-use crate::support::nbd::Nbd;
-use crate::support::tools::wait_until;
+use ashlar_test_kit::{Cluster, MIB, Nbd, pool_code, raw_bytes, usual_osds, wait_until};
 use serde_json::{Value, json};
 use std::fs::File;
 use std::os::unix::fs::FileExt;
 use std::path::PathBuf;
 use std::time::Duration;
 
-pub const MIB: u64 = 1 << 20;
 const SECRET: &[u8; 16] = b"a secret 7f3a91c";
 
 pub fn secret(len: u64) -> Vec<u8> {
@@ -43,17 +39,17 @@ pub fn secrets_in(path: PathBuf) -> u64 {
 /// Written, overwritten, discarded in part, and with a snapshot: its blocks lie in all kinds of places.
 fn write_secrets(cluster: &Cluster, name: &str) {
     let volume = cluster.volume(name, "64MiB");
-    let mut nbd = Nbd::connect(&volume.address, name).expect("served");
+    let mut nbd = Nbd::open(&volume.address, name);
     for round in 0..2 {
         for at in (0..8 * MIB).step_by(1 << 20) {
-            nbd.write(at, &secret(MIB)).expect("connected").expect("written");
+            nbd.must_write(at, &secret(MIB));
         }
         if round == 0 {
             cluster.ok(&["snapshot", "create", &format!("{name}@s")]);
         }
     }
-    nbd.write(0, &vec![0; 1 << 20]).expect("connected").expect("written");
-    nbd.flush().expect("connected").expect("flushed");
+    nbd.must_write(0, &vec![0; 1 << 20]);
+    nbd.must_flush();
     nbd.disconnect();
     cluster.ok(&["volume", "detach", name]);
 }
@@ -69,7 +65,7 @@ fn nothing_of_a_volume_that_is_deleted_securely_is_left_on_any_disk() {
     write_secrets(&cluster, "w");
     let (copies, count) = (pool_code().map_or(3, |_| 1), usual_osds());
     assert!(secrets_on_disks(&cluster) > copies * 2 * 2048, "they are on the disks");
-    assert!(cluster.fails(&["volume", "delete", "v", "--secure"]).contains("--snapshots"));
+    cluster.refuses(&["volume", "delete", "v", "--secure"], "--snapshots");
     // Deleted as usual, long before: its blocks are free, and nobody's.
     cluster.ok(&["volume", "delete", "w", "--snapshots", "--now"]);
     let said = cluster.ok(&["volume", "delete", "v", "--secure", "--snapshots"]);
@@ -113,7 +109,7 @@ fn an_osd_that_was_away_wipes_when_it_is_back_and_one_that_dies_in_the_middle_be
     assert_eq!(wipe_of(&cluster, "wipe.1")["state"], "wiping");
     let status = cluster.ok(&["status"]);
     assert!(status.contains("wipe.1 (volume v) is waiting for osd.3 (down)"), "{status}");
-    assert!(cluster.fails(&["wipe", "forget", "1"]).contains("waits for osd.3"));
+    cluster.refuses(&["wipe", "forget", "1"], "waits for osd.3");
     assert!(secrets_on_disks(&cluster) > 0, "what is on the disk of the one that is away");
     let waiting = advice::problem(&cluster, "WIPE_WAITING", "wipe.1");
     advice::follow(&cluster, &advice::problem(&cluster, "OSD_DOWN", "osd.3"), "osd start");
@@ -134,8 +130,8 @@ fn what_a_clone_shares_is_wiped_when_the_clone_is_gone() {
     let said = cluster.ok(&["volume", "delete", "v", "--secure", "--snapshots"]);
     assert!(said.contains("it still has clones (1) and will be wiped when the last one is gone (wipe.1)"), "{said}");
     let export = cluster.attach(&["c"]);
-    let mut nbd = Nbd::connect(&export.address, "c").expect("served");
-    assert_eq!(nbd.read(MIB, 4096).expect("connected").expect("read"), secret(4096));
+    let mut nbd = Nbd::open(&export.address, "c");
+    assert_eq!(nbd.must_read(MIB, 4096), secret(4096));
     nbd.disconnect();
     cluster.ok(&["volume", "detach", "c"]);
     cluster.ok(&["volume", "delete", "c", "--now"]);

@@ -1,30 +1,21 @@
 //! Metadata backups, surveys, and the repository of volume backups.
 
 use super::Accident::{Foreign, Missing, ReplacedBy, Truncated};
-use super::{SMALL, assert_refused, assert_volume, copy, path, remove, small_cluster};
+use super::{SMALL, assert_refused, assert_volume, copy, remove, small_cluster};
 use crate::backups::{make, until, with_disk};
-use crate::support::Cluster;
-use crate::support::cluster::{free_port, freeze, signal};
-use crate::support::rest::Project;
-use crate::support::tools::wait_until;
 use ashlar_mds::backup::ClusterState;
+use ashlar_test_kit::{Cluster, Project, free_address, freeze, signal, wait_until};
 use rustix::process::Signal;
 use serde_json::{Value, json};
 use std::time::Duration;
 
-pub fn project(cluster: &Cluster) -> Project {
-    let up = cluster.up_again(&[]);
-    let url = up["api"].as_str().expect("a URL");
-    Project::open(cluster, vec![url.trim_start_matches("http://").trim_end_matches("/v3").to_owned()])
-}
-
 fn write(cluster: &Cluster, volume: &str, offset: u64, byte: u8) {
-    with_disk(cluster, volume, |disk| disk.write(offset, &[byte; 4096]).expect("connected").expect("written"));
+    with_disk(cluster, volume, |disk| disk.must_write(offset, &[byte; 4096]));
 }
 
 fn restore_metadata(cluster: &Cluster, backup: &str) -> String {
     cluster.ok(&["down"]);
-    remove(path(cluster, "mds.1/data"));
+    remove(cluster.path("mds.1/data"));
     let said = cluster.ok(&["mds", "restore", backup, "--accept-data-loss"]);
     cluster.up_again(&[]);
     said
@@ -34,14 +25,14 @@ fn restore_metadata(cluster: &Cluster, backup: &str) -> String {
 fn metadata_backups_and_surveys() {
     let (cluster, other) = (small_cluster(&[]), Cluster::up(&SMALL));
     cluster.ok(&["down"]);
-    copy(path(&cluster, "mds.1/data"), path(&cluster, "older"));
+    copy(cluster.path("mds.1/data"), cluster.path("older"));
     cluster.up_again(&[]);
     for each in [&cluster, &other] {
-        each.ok(&["mds", "backup", &path(each, "backup")]);
+        each.ok(&["mds", "backup", &each.path("backup")]);
         each.ok(&["down"]);
-        each.ok(&["osd", "survey", &path(each, "osd.1/disk"), &path(each, "survey")]);
+        each.ok(&["osd", "survey", &each.path("osd.1/disk"), &each.path("survey")]);
     }
-    let [backup, config, survey] = ["backup", "mds.1/config.toml", "survey"].map(|name| path(&cluster, name));
+    let [backup, config, survey] = ["backup", "mds.1/config.toml", "survey"].map(|name| cluster.path(name));
     for (accident, expected) in [(ReplacedBy("older"), "refusing to overwrite"), (Missing, "holds no metadata node")] {
         accident.during(&cluster, "mds.1/data", || {
             assert_refused(&cluster, &["mds", "backup", &backup, "--config", &config], expected);
@@ -49,7 +40,7 @@ fn metadata_backups_and_surveys() {
     }
     let restore = ["mds", "restore", &backup, "--config", &config, "--survey", &survey, &survey];
     assert_refused(&cluster, &restore[..7], "overwrites nothing");
-    remove(path(&cluster, "mds.1/data"));
+    remove(cluster.path("mds.1/data"));
     assert_refused(&cluster, &restore, "two surveys of osd.1");
     assert_refused(&cluster, &restore[..5], "nothing was restored");
     for (name, swapped) in [("backup", "survey"), ("survey", "backup")] {
@@ -65,11 +56,11 @@ fn metadata_backups_and_surveys() {
     assert!(!cluster.dir().join("mds.1/data").exists());
 
     let host = Cluster::nothing();
-    let init = host.json(&["init", "--address", &format!("127.0.0.1:{}", free_port()), "--dir", &path(&host, "")]);
-    let onto_host = ["mds", "restore", &backup, "--config", &path(&host, "mds.toml"), "--survey", &survey];
+    let init = host.json(&["init", "--address", &free_address(), "--dir", &host.path("")]);
+    let onto_host = ["mds", "restore", &backup, "--config", &host.path("mds.toml"), "--survey", &survey];
     assert_refused(&host, &onto_host, init["cluster"].as_str().expect("an id"));
 
-    remove(path(&cluster, "mds.1"));
+    remove(cluster.path("mds.1"));
     cluster.ok(&restore[..3]);
     cluster.up_again(&[]);
     assert_volume(&cluster, "v", 7);
@@ -78,7 +69,7 @@ fn metadata_backups_and_surveys() {
 #[test]
 fn repository() {
     let cluster = Cluster::up(&["--osds", "1"]);
-    let (project, metadata) = (project(&cluster), path(&cluster, "metadata"));
+    let (project, metadata) = (Project::of(&cluster), cluster.path("metadata"));
     let volume = make(&project, "volume", json!({ "size": 1 }), "available");
     let back_up =
         |incremental| make(&project, "backup", json!({ "volume_id": volume, "incremental": incremental }), "available");
@@ -108,7 +99,7 @@ fn repository() {
 #[test]
 fn task_in_a_metadata_backup() {
     let cluster = Cluster::up(&["--osds", "1"]);
-    let (project, metadata) = (project(&cluster), path(&cluster, "metadata"));
+    let (project, metadata) = (Project::of(&cluster), cluster.path("metadata"));
     let back_up_and_count_tasks = || {
         cluster.ok(&["mds", "backup", &metadata]);
         let state = ClusterState::decode(&std::fs::read(&metadata).expect("readable")).expect("a backup");

@@ -1,8 +1,7 @@
 //! Cluster directories that are moved or copied.
 
-use super::{VOLUME_BYTES, assert_refused, assert_volume, copy, edit, import, path, remove, small_cluster};
-use crate::support::nbd::Nbd;
-use crate::support::{Cluster, run_ok};
+use super::{VOLUME_BYTES, assert_refused, assert_volume, copy, edit, import, remove, small_cluster};
+use ashlar_test_kit::{Cluster, run_ok};
 use std::fs;
 use std::process::Command;
 
@@ -22,8 +21,8 @@ fn move_away(cluster: &Cluster) -> Cluster {
 fn assert_no_path_into(cluster: &Cluster, other: &Cluster) {
     let configs = ["mds.1", "osd.1", "gateway", "api"].map(|daemon| format!("{daemon}/config.toml"));
     for name in configs.iter().map(String::as_str).chain(["cluster.toml"]) {
-        let text = fs::read_to_string(path(cluster, name)).expect("readable");
-        assert!(!text.contains(&path(other, "")), "{name}: {text}");
+        let text = cluster.read(name);
+        assert!(!text.contains(&other.path("")), "{name}: {text}");
     }
 }
 
@@ -33,16 +32,16 @@ fn copied() {
     original.ok(&["down"]);
     let twin = copy_of(&original);
     // Earlier versions wrote everything but site.toml, and backups often leave out pid files.
-    ["site.toml", "run"].iter().for_each(|name| remove(path(&twin, name)));
+    ["site.toml", "run"].iter().for_each(|name| remove(twin.path(name)));
     original.up_again(&[]);
     let pids = original.pids();
     for command in [
         &["volume", "delete", "v"][..],
         &["osd", "kill", "1"],
         &["identity", "restore-admin"],
-        &["osd", "--config", &path(&twin, "osd.1/config.toml")],
-        &["mds", "--config", &path(&twin, "mds.1/config.toml")],
-        &["gateway", "restart", "--config", &path(&twin, "gateway/config.toml")],
+        &["osd", "--config", &twin.path("osd.1/config.toml")],
+        &["mds", "--config", &twin.path("mds.1/config.toml")],
+        &["gateway", "restart", "--config", &twin.path("gateway/config.toml")],
     ] {
         assert_refused(&twin, command, "was copied from");
     }
@@ -59,8 +58,8 @@ fn copied() {
     assert_volume(&twin, "v", 7);
     let up = original.run(&["up"]);
     assert!(up.ok && up.stderr.is_empty(), "the original keeps its ports: {up:?}");
-    let mut nbd = Nbd::connect(&twin.attach(&["v"]).address, "v").expect("served");
-    nbd.write(0, &vec![8; VOLUME_BYTES]).expect("connected").expect("written");
+    let mut nbd = twin.open("v");
+    nbd.must_write(0, &vec![8; VOLUME_BYTES]);
     nbd.disconnect();
     twin.ok(&["volume", "detach", "v"]);
     twin.ok(&["down"]);
@@ -74,13 +73,13 @@ fn copied() {
 fn moved() {
     let cluster = small_cluster(&["--nbd-tls"]);
     cluster.ok(&["down"]);
-    remove(path(&cluster, "site.toml"));
+    remove(cluster.path("site.toml"));
     let (twin, moved) = (copy_of(&cluster), move_away(&cluster));
     moved.up_again(&[]);
     assert_no_path_into(&moved, &cluster);
     assert_volume(&moved, "v", 7);
     // With its original gone from the old place, the copy looks as if it had been moved too.
-    remove(path(&twin, "run"));
+    remove(twin.path("run"));
     assert_refused(&twin, &["volume", "delete", "v"], "was moved from");
     assert_refused(&twin, &["up"], "this cluster is already running at");
     assert_refused(&twin, &["volume", "delete", "v"], "was moved from");
@@ -96,18 +95,18 @@ fn moved() {
 #[test]
 fn copied_with_parts_outside() {
     let outside = Cluster::nothing();
-    let [disk, second] = ["disk", "second"].map(|name| path(&outside, name));
+    let [disk, second] = ["disk", "second"].map(|name| outside.path(name));
     fs::File::create(&disk).and_then(|file| file.set_len(128 << 20)).expect("writable");
     let original = Cluster::up(&["--disk", &disk]);
     import(&original, "v", 7);
     original.ok(&["down"]);
-    edit(&path(&original, "api/config.toml"), |text| text.replace(&path(&original, "backups"), &path(&outside, "")));
+    edit(&original.path("api/config.toml"), |text| text.replace(&original.path("backups"), &outside.path("")));
     let twin = copy_of(&original);
     assert_refused(&twin, &["up"], &format!("both would use the disk {disk}"));
     copy(&disk, &second);
-    edit(&path(&twin, "cluster.toml"), |text| text.replace(&disk, &second));
+    edit(&twin.path("cluster.toml"), |text| text.replace(&disk, &second));
     assert_refused(&twin, &["up"], "the same backup repository");
-    remove(path(&twin, "api/config.toml"));
+    remove(twin.path("api/config.toml"));
     for cluster in [twin, copy_of(&original)] {
         cluster.up_again(&[]);
         assert_volume(&cluster, "v", 7);

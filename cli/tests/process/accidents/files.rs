@@ -1,12 +1,10 @@
 //! Single files of a cluster directory.
 
 use super::Accident::{Foreign, Missing, ReplacedBy, Truncated, Zeroed};
-use super::{SMALL, assert_refused, assert_volume, copy, edit, path, remove, small_cluster};
+use super::{SMALL, assert_refused, assert_volume, copy, edit, remove, small_cluster};
 use crate::health::{TIMEOUT, first_problem};
-use crate::support::Cluster;
-use crate::support::cluster::{free_port, kill};
-use crate::support::rest::{Project, sign_in};
-use crate::support::tools::wait_until;
+use ashlar_test_kit::rest::sign_in;
+use ashlar_test_kit::{Cluster, Project, free_address, kill, wait_until};
 use serde_json::{Value, json};
 use std::fs;
 
@@ -23,11 +21,11 @@ fn stopped_cluster(options: &[&str]) -> Cluster {
 #[test]
 fn cluster_file_and_configurations() {
     let (cluster, other) = (small_cluster(&["--plaintext"]), stopped_cluster(&[]));
-    let file = path(&cluster, "cluster.toml");
-    copy(&file, path(&cluster, "before-tls"));
+    let file = cluster.path("cluster.toml");
+    copy(&file, cluster.path("before-tls"));
     cluster.ok(&["down"]);
     cluster.up_again(&["--tls"]);
-    copy(&file, path(&cluster, "before-osd"));
+    copy(&file, cluster.path("before-osd"));
     cluster.up_again(&["--osds", "2", "--osd-size", "128MiB"]);
     ReplacedBy("before-osd").during(&cluster, "cluster.toml", || drop(cluster.ok(&["down"])));
     let without_osds = fs::read_to_string(&file).expect("readable").find("[[osd]]").expect("an entry") as u64;
@@ -45,10 +43,10 @@ fn cluster_file_and_configurations() {
         assert_eq!(cluster.pids(), []);
     }
     for name in ["mds.1/config.toml", "osd.2/config.toml", "gateway/config.toml", "api/config.toml"] {
-        remove(path(&cluster, name));
+        remove(cluster.path(name));
     }
     for name in ["osd.1/config.toml", "site.toml"] {
-        copy(path(&other, name), path(&cluster, name));
+        copy(other.path(name), cluster.path(name));
     }
     cluster.up_again(&[]);
     assert_volume(&cluster, "v", 7);
@@ -70,17 +68,17 @@ fn osd_disks_and_ids() {
         accident.assert_up_refuses(&cluster, "osd.1/disk", expected);
     }
     // As in a cluster.toml from the time when osd.1 was being created.
-    edit(&path(&cluster, "cluster.toml"), |text| text + "\n[[pending]]\nid = 1\nbytes = 134217728\n");
+    edit(&cluster.path("cluster.toml"), |text| text + "\n[[pending]]\nid = 1\nbytes = 134217728\n");
     assert_refused(&cluster, &["up"], "cannot create osd.1");
-    edit(&path(&cluster, "cluster.toml"), |text| format!("osd_ids_unused = [1]\n{text}"));
+    edit(&cluster.path("cluster.toml"), |text| format!("osd_ids_unused = [1]\n{text}"));
     assert_refused(&cluster, &["up", "--osds", "3", "--osd-size", "128MiB"], "cannot create osd.1");
 
-    let (twin, fresh) = (path(&cluster, "twin"), path(&cluster, "fresh"));
-    copy(path(&cluster, "osd.1/disk"), &twin);
+    let (twin, fresh) = (cluster.path("twin"), cluster.path("fresh"));
+    copy(cluster.path("osd.1/disk"), &twin);
     assert_refused(&cluster, &["up", "--disk", &twin], "holds osd.1 of this cluster");
     assert_refused(&cluster, &["osd", "create", "--disk", &twin], "holds osd.1");
-    copy(path(&cluster, "osd.2"), path(&cluster, "osd.3"));
-    edit(&path(&cluster, "osd.3/config.toml"), |text| text.replace("osd = 2", "osd = 3"));
+    copy(cluster.path("osd.2"), cluster.path("osd.3"));
+    edit(&cluster.path("osd.3/config.toml"), |text| text.replace("osd = 2", "osd = 3"));
     assert_refused(&cluster, &["osd", "create", "--disk", &fresh, "--size", "128MiB"], "cannot create osd.3");
     assert_volume(&cluster, "v", 7);
 }
@@ -99,7 +97,7 @@ fn certificates() {
     }
     Missing.during(&cluster, "nbd-tls/ca-cert.pem", || {
         assert_refused(&cluster, &["up", "--nbd-tls"], "ca-cert.pem: is missing");
-        remove(path(&cluster, "gateway/config.toml"));
+        remove(cluster.path("gateway/config.toml"));
         assert_refused(&cluster, &["up"], "ca-cert.pem");
     });
     cluster.ok(&["down"]);
@@ -125,16 +123,16 @@ fn certificates() {
 #[test]
 fn host_file() {
     let host = Cluster::nothing();
-    let (address, dir) = (format!("127.0.0.1:{}", free_port()), path(&host, ""));
+    let (address, dir) = (free_address(), host.path(""));
     let init = ["init", "--address", &address, "--dir", &dir];
     host.ok(&init);
     // Until a node has started, this looks like an interrupted `init`.
-    remove(path(&host, "host.toml"));
+    remove(host.path("host.toml"));
     let id = host.json(&init)["cluster"].as_str().expect("an id").to_owned();
     super::metadata::start_once(&host, "mds.toml", &address);
-    let authority = || fs::read(path(&host, "credentials/authority.pem")).expect("readable");
+    let authority = || fs::read(host.path("credentials/authority.pem")).expect("readable");
     let before = authority();
-    ["host.toml", "mds"].iter().for_each(|name| remove(path(&host, name)));
+    ["host.toml", "mds"].iter().for_each(|name| remove(host.path(name)));
     assert_refused(&host, &init, &format!("holds credentials of cluster {id}"));
     host.ok(&[&init[..], &["--existing-cluster", &id]].concat());
     assert_eq!(authority(), before);
@@ -143,7 +141,7 @@ fn host_file() {
 #[test]
 fn master_key_and_openrc() {
     let cluster = Cluster::up(&SMALL);
-    let project = super::backups::project(&cluster);
+    let project = Project::of(&cluster);
     let secret = json!({ "payload": "7", "payload_content_type": "text/plain" });
     let stored = project.expect(0, "POST /key-manager/v1/secrets", &secret);
     let id = stored["secret_ref"].as_str().and_then(|url| url.rsplit('/').next()).expect("a reference");
@@ -161,13 +159,13 @@ fn master_key_and_openrc() {
         (up.stderr, project.ask(0, &request, &Value::Null).expect("an answer").0)
     };
     Missing.during(&cluster, "master-key", || {
-        remove(path(&cluster, "api/config.toml"));
+        remove(cluster.path("api/config.toml"));
         let (said, code) = restart_and_read(&project);
         assert!(said.contains("master-key is missing") && code >= 400, "{code} {said}");
         assert!(!cluster.dir().join("master-key").exists());
     });
     Truncated(0).during(&cluster, "master-key", || {
-        fs::write(path(&cluster, "master-key"), "ab".repeat(32)).expect("writable");
+        fs::write(cluster.path("master-key"), "ab".repeat(32)).expect("writable");
         assert!(restart_and_read(&project).1 >= 400);
         assert!(project.ask(0, "POST /key-manager/v1/secrets", &secret).expect("an answer").0 >= 400);
         assert_health_says("does not hold the master key");
@@ -187,7 +185,7 @@ fn master_key_and_openrc() {
         accident.during(&cluster, "openrc", || assert_eq!(restart_and_read(&project).1, 200));
         assert!(is_signed_in(), "the password is unchanged");
     }
-    remove(path(&cluster, "openrc"));
+    remove(cluster.path("openrc"));
     cluster.ok(&["identity", "restore-admin"]);
     assert!(is_signed_in());
 }
@@ -196,10 +194,10 @@ fn master_key_and_openrc() {
 fn pid_files() {
     let cluster = small_cluster(&[]);
     // The copies let the test find the daemons, and nothing holds them.
-    copy(path(&cluster, "run"), path(&cluster, "stale"));
-    remove(path(&cluster, "run"));
+    copy(cluster.path("run"), cluster.path("stale"));
+    remove(cluster.path("run"));
     let (up, down) = (cluster.run(&["up"]), cluster.run(&["down"]));
-    copy(path(&cluster, "stale"), path(&cluster, "run"));
+    copy(cluster.path("stale"), cluster.path("run"));
     assert!(!up.ok && up.stderr.contains("its pid file was deleted") && down.ok, "{up:?} {down:?}");
     assert_eq!(cluster.pids(), []);
     cluster.up_again(&[]);

@@ -1,10 +1,9 @@
 //! Only an administrator's password gives the API's certificate the authority to change a pool.
 
-use super::client::{Client, NONE, PASSWORD, Site, text};
-use crate::support::cluster::{Daemons, free_port};
-use crate::support::tools::wait_until;
+use super::client::{Client, NONE, PASSWORD, Site};
 use ashlar_deploy::cluster;
 use ashlar_deploy::place::Place;
+use ashlar_test_kit::{Daemons, free_address, text, wait_until};
 use ashlar_trust::administrators::{ADMINISTRATORS, Administrator, Ticket, TicketRecord, key};
 use ashlar_trust::{Role, unix_now};
 use ashlar_types::Revision;
@@ -166,7 +165,7 @@ async fn a_ticket_ends_with_its_session_password_or_user_but_not_with_the_leader
 fn change_leader(site: &Site) -> Daemons {
     let mut nodes = Daemons::default();
     for id in ["2", "3"] {
-        let (address, data) = (format!("127.0.0.1:{}", free_port()), site.cluster.dir().join(format!("node-{id}")));
+        let (address, data) = (free_address(), site.cluster.dir().join(format!("node-{id}")));
         let config = site.cluster.ok(&["mds", "add", id, &address, "--data-dir", data.to_str().unwrap()]);
         std::fs::write(data.with_extension("toml"), config).unwrap();
         nodes.start(id, site.cluster.command(&["mds", "--config"]).arg(data.with_extension("toml")));

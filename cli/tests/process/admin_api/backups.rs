@@ -1,10 +1,8 @@
 //! Backups in the administration API: tasks across instances and restarts, and the limits of tenants.
 
-use super::client::{Client, GIB, NONE, Site, column, text};
-use crate::support::cluster::{Daemons, free_port};
-use crate::support::nbd::Nbd;
-use crate::support::rest::ask;
-use crate::support::tools::wait_until;
+use super::client::{Client, GIB, NONE, Site, column};
+use ashlar_test_kit::rest::ask;
+use ashlar_test_kit::{Daemons, free_address, text, wait_until};
 use rustix::fs::{CWD, Mode, mkfifoat};
 use serde_json::{Value, json};
 use std::fs;
@@ -21,7 +19,7 @@ pub fn ends(client: &Client, started: &Value, state: &str) -> String {
 
 /// Starts another API instance, whose configuration is that of the first after `edit`.
 fn instance(site: &Site, daemons: &mut Daemons, name: &str, edit: impl Fn(&mut toml::Table)) -> Client {
-    let (dir, address) = (site.cluster.dir(), format!("127.0.0.1:{}", free_port()));
+    let (dir, address) = (site.cluster.dir(), free_address());
     let first = fs::read_to_string(dir.join("api/config.toml")).unwrap();
     let mut config: toml::Table = first.replace(&site.openstack.instances[0], &address).parse().unwrap();
     edit(&mut config);
@@ -34,16 +32,10 @@ fn instance(site: &Site, daemons: &mut Daemons, name: &str, edit: impl Fn(&mut t
     Client::new(&address).sign_in("operator")
 }
 
-fn with_disk<T>(site: &Site, volume: &str, work: impl FnOnce(&mut Nbd) -> T) -> T {
-    let result = work(&mut Nbd::connect(&site.cluster.attach(&[volume]).address, volume).unwrap());
-    site.cli(&format!("volume detach {volume}"));
-    result
-}
-
 /// Creates and backs up the volume `db`. Returns the backup's directory and its path in the API.
 fn back_up_new_volume(site: &Site, admin: &Client) -> (String, String) {
     site.cli("volume create db --size 8MiB");
-    with_disk(site, "db", |disk| disk.write(0, &[7; 4096]).unwrap().unwrap());
+    site.cluster.with_disk("db", |disk| disk.must_write(0, &[7; 4096]));
     let started = admin.ok("POST /repository/backups", json!({"volumes": ["absent", "db"]}));
     assert!(ends(admin, &started, "failed").starts_with("1 of 2 failed: cannot back up absent"));
     let directory = text(&admin.get("/repository/volumes?search=DB")["items"][0]["id"]).to_owned();
@@ -53,7 +45,7 @@ fn back_up_new_volume(site: &Site, admin: &Client) -> (String, String) {
 
 fn restore(site: &Site, admin: &Client, backup: &str, name: &str) {
     ends(admin, &admin.ok(&format!("POST {backup}/restore"), json!({"name": name})), "done");
-    assert!(with_disk(site, name, |disk| disk.read(0, 4096).unwrap().unwrap()) == vec![7_u8; 4096]);
+    assert!(site.cluster.with_disk(name, |disk| disk.must_read(0, 4096)) == vec![7_u8; 4096]);
 }
 
 #[test]
@@ -131,7 +123,7 @@ fn an_encrypted_repository_works_and_a_wrong_or_missing_configuration_is_explain
     const PASSPHRASE: &str = "a passphrase for the vault";
     let site = Site::up(&["--osds", "1"]);
     let (plain, mut daemons) = (site.admin(), Daemons::default());
-    let file = site.cluster.dir().join("passphrase").display().to_string();
+    let file = site.cluster.path("passphrase");
     fs::write(&file, PASSPHRASE).unwrap();
     site.cli(&format!("backup init --encrypt --passphrase-file {file}"));
     assert!(text(&plain.get("/repository")["error"]).contains("passphrase"));

@@ -1,8 +1,7 @@
 //! A cluster with users, and a client that behaves like the dashboard.
 
-use crate::support::Cluster;
-use crate::support::rest::{Project, ask};
-use crate::support::tools::wait_until;
+use ashlar_test_kit::rest::ask;
+use ashlar_test_kit::{Cluster, Project, text, wait_until};
 use serde_json::{Value, json};
 use std::time::Duration;
 
@@ -19,19 +18,16 @@ pub struct Site {
 
 impl Site {
     pub fn up(options: &[&str]) -> Site {
-        let cluster = Cluster::nothing();
-        cluster.keep_ports();
-        Site::up_in(cluster, options)
+        Site::up_in(Cluster::with_ports(), options)
     }
 
     pub fn up_in(cluster: Cluster, options: &[&str]) -> Site {
-        let up = cluster.up_again(options);
-        let address = text(&up["api"]).trim_start_matches("http://").trim_end_matches("/v3");
-        Site { openstack: Project::open(&cluster, vec![address.to_owned()]), cluster }
+        cluster.up_again(options);
+        Site { openstack: Project::of(&cluster), cluster }
     }
 
     pub fn cli(&self, line: &str) -> Value {
-        self.cluster.json(&line.split(' ').collect::<Vec<_>>())
+        self.cluster.json_line(line)
     }
 
     pub fn anonymous(&self) -> Client {
@@ -198,11 +194,6 @@ impl Client {
         });
         text(&created["id"]).to_owned()
     }
-}
-
-#[track_caller]
-pub fn text(value: &Value) -> &str {
-    value.as_str().unwrap_or_else(|| panic!("{value} is not a string"))
 }
 
 #[track_caller]

@@ -1,8 +1,8 @@
 //! Watching and operating the cluster, also while parts of it fail.
 
-use super::client::{Client, GIB, NONE, PASSWORD, Site, column, text};
+use super::client::{Client, GIB, NONE, PASSWORD, Site, column};
 use super::volumes::connect;
-use crate::support::cluster::{freeze, kill, signal};
+use ashlar_test_kit::{freeze, kill, signal, text};
 use rustix::process::Signal;
 use serde_json::{Value, json};
 use std::cell::RefCell;
@@ -75,7 +75,7 @@ fn load_shows_in_pages_and_metrics_and_its_history_survives_a_restart() {
     let nbd = RefCell::new(connect(&tenant, &volume));
     let write_until = |client: &Client, path: &str, condition: fn(&Value) -> bool| {
         client.until(path, |body| {
-            nbd.borrow_mut().write(0, &[1; 4096]).expect("connected").expect("written");
+            nbd.borrow_mut().must_write(0, &[1; 4096]);
             condition(body)
         })
     };

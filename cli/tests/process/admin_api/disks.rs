@@ -1,6 +1,7 @@
 //! Hosts, OSDs and disks of a cluster of `ashlar up`. The browser tests cover the hosts of `init` and `join`.
 
-use super::client::{Client, GIB, NONE, Site, column, text};
+use super::client::{Client, GIB, NONE, Site, column};
+use ashlar_test_kit::text;
 use serde_json::{Value, json};
 
 fn new_file(admin: &Client, host: &str) -> Value {

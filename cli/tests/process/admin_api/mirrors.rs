@@ -1,14 +1,13 @@
 //! The refusals of mirror procedures in the administration API. The dashboard's tests cover those that succeed.
 
 use super::backups::ends;
-use super::client::{NONE, Site, column, text};
-use crate::support::cluster::free_port;
+use super::client::{NONE, Site, column};
+use ashlar_test_kit::{free_address, text};
 use serde_json::json;
 
 #[test]
 fn a_procedure_that_would_lose_data_or_fence_clients_needs_force() {
-    let [east, west] =
-        [(); 2].map(|()| Site::up(&["--osds", "1", "--mirror-listen", &format!("127.0.0.1:{}", free_port())]));
+    let [east, west] = [(); 2].map(|()| Site::up(&["--osds", "1", "--mirror-listen", &free_address()]));
     let (primary, replica) = (east.admin(), west.admin());
     let token = primary.ok("POST /mirror-tokens", json!({"name": "west"}))["token"].take();
     replica.refused("POST /mirror-peers", json!({"name": "east", "token": "nonsense"}), "invalid");

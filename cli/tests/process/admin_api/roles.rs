@@ -1,7 +1,8 @@
 //! Every route with every role, and the isolation of projects.
 
-use super::client::{GIB, NONE, PASSWORD, Site, column, text};
+use super::client::{GIB, NONE, PASSWORD, Site, column};
 use super::routes::{ADMINS, AUTHORIZED, PUBLIC, ROUTES, SIGNED_IN, admitted_statuses, sample};
+use ashlar_test_kit::text;
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
 

@@ -2,7 +2,7 @@
 
 use super::client::{NONE, Site, column};
 use crate::metrics::{address_of, wait_for};
-use crate::support::nbd::Nbd;
+use ashlar_test_kit::Nbd;
 use serde_json::json;
 
 #[test]
@@ -54,9 +54,9 @@ fn bad_settings_are_refused_and_the_preview_names_what_the_next_run_deletes() {
     let settings = json!({"directory": site.cluster.dir(), "cron": "@yearly", "keep_last": 1});
     admin.refused("POST /schedules", json!({"name": "saved", "action": "backup", "settings": settings}), "forbidden");
 
-    let mut disk = Nbd::connect(&export.address, "db").unwrap();
+    let mut disk = Nbd::open(&export.address, "db");
     for byte in 1..=3 {
-        disk.write(0, &[byte; 512]).unwrap().unwrap();
+        disk.must_write(0, &[byte; 512]);
         site.cli("schedule run kept --wait");
     }
     let times = || column(&site.cli("backup list")["backups"], "taken_at");

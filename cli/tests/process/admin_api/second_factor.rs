@@ -1,7 +1,7 @@
 //! Two-factor authentication and `ashlar login`, as a user at a terminal meets them.
 
-use super::client::{Client, NONE, PASSWORD, Site, text};
-use crate::support::run_ok;
+use super::client::{Client, NONE, PASSWORD, Site};
+use ashlar_test_kit::{run_ok, text};
 use ashlar_volume_api::core::Time;
 use ashlar_volume_api::core::identity::totp::Key;
 use ashlar_volume_api::service::Service;
@@ -12,7 +12,7 @@ use std::process::{Command, Stdio};
 /// Runs a script with `ashlar` on the PATH. `answer` turns the first line of its errors into its input.
 /// Returns its output, or its other errors.
 fn shell(site: &Site, script: &str, answer: impl FnOnce(&str) -> String) -> Result<String, String> {
-    let binary = crate::support::cluster::binary();
+    let binary = binary();
     let mut command = Command::new("/bin/sh");
     command.args(["-ec", script]).env_clear().current_dir(site.cluster.dir());
     command
@@ -116,13 +116,13 @@ fn a_session_needs_the_code_and_the_operator_can_always_get_back_in() {
     let reset = format!("DELETE /users/{}/totp", text(&users["items"][0]["id"]));
     operator.refused(&reset, NONE, "forbidden");
     site.user("guard", "security_administrator", None).refused(&reset, NONE, "forbidden");
-    assert!(site.cluster.fails(&["identity", "reset-totp", "nobody"]).contains("no user"));
-    assert!(site.cluster.fails(&["identity", "reset-totp", "guard"]).contains("no second factor"));
+    site.cluster.refuses(&["identity", "reset-totp", "nobody"], "no user");
+    site.cluster.refuses(&["identity", "reset-totp", "guard"], "no second factor");
     site.cli("identity reset-totp operator");
     assert_eq!(anonymous.sign_in("operator").get("/session")["missing_authority"], NONE);
 
     let password = || {
-        let openrc = std::fs::read_to_string(site.cluster.dir().join("openrc")).expect("written");
+        let openrc = site.cluster.read("openrc");
         openrc.lines().find_map(|line| line.strip_prefix("export OS_PASSWORD=")).expect("a password").to_owned()
     };
     enrol(&anonymous.sign_in_with("admin", &password()), &password());

@@ -1,9 +1,8 @@
 //! Cookies, tokens, Keystone, and the headers that protect the dashboard.
 
-use super::client::{Client, GIB, NONE, PASSWORD, Site, text};
-use crate::support::cluster::{Daemons, free_port};
-use crate::support::rest::ask;
-use crate::support::tools::wait_until;
+use super::client::{Client, GIB, NONE, PASSWORD, Site};
+use ashlar_test_kit::rest::ask;
+use ashlar_test_kit::{Daemons, free_address, text, wait_until};
 use serde_json::json;
 use std::time::Duration;
 
@@ -64,8 +63,7 @@ fn users_sign_in_through_keystone() {
     site.add_user("ashlar", "service", Some(&site.project("service")));
     site.add_user("tenant", "member", Some(&site.project("shop")));
     site.add_user("watcher", "auditor", None);
-    let (dir, first, address) =
-        (site.cluster.dir(), &site.openstack.instances[0], format!("127.0.0.1:{}", free_port()));
+    let (dir, first, address) = (site.cluster.dir(), &site.openstack.instances[0], free_address());
     let (config, password) = (dir.join("second-api.toml"), dir.join("keystone-password"));
     let base = std::fs::read_to_string(dir.join("api/config.toml")).expect("written by up").replace(first, &address);
     let keystone = format!("url = 'http://{first}/identity/v3'\nusername = 'ashlar'\npassword_file = {password:?}");

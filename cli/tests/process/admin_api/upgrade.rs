@@ -1,7 +1,7 @@
 //! The routes of a rolling upgrade, in a cluster that systemd does not run. tests/installation/upgrade has real hosts.
 
-use super::client::{NONE, Site, text};
-use crate::support::tools::wait_until;
+use super::client::{NONE, Site};
+use ashlar_test_kit::{text, wait_until};
 use ashlar_types::VERSION;
 use serde_json::json;
 use std::time::Duration;
@@ -29,5 +29,5 @@ fn an_upgrade_that_cannot_work_is_refused_and_leaves_no_record() {
     let status = admin.until("/upgrade", |status| status["hosts"][0]["running"] == json!([VERSION]));
     assert_eq!([&status["upgrade"], &status["available"], &status["hosts"][0]["installed"]], [&NONE; 3]);
     assert_eq!(site.cli("upgrade status")["upgrade"], NONE);
-    assert!(site.cluster.fails(&["upgrade", "start"]).contains("`ashlar down` and `ashlar up`"));
+    site.cluster.refuses(&["upgrade", "start"], "`ashlar down` and `ashlar up`");
 }

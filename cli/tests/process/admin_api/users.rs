@@ -1,9 +1,9 @@
 //! The refusals of the routes for users, projects and roles. The browser tests follow the manual through the rest.
 
-use super::client::{GIB, NONE, PASSWORD, Site, text};
+use super::client::{GIB, NONE, PASSWORD, Site};
 use crate::levels::stored_at;
 use crate::support::advice;
-use crate::support::tools::wait_until;
+use ashlar_test_kit::text;
 use ashlar_types::Level;
 use serde_json::json;
 use std::time::Duration;
@@ -50,10 +50,7 @@ fn admins_of_projects_keep_their_power_at_level_8_until_the_operator_decides() {
     let role_of = |name: &str| site.anonymous().sign_in(name).get("/session")["role"].clone();
     assert_eq!(role_of("tenant"), "admin");
 
-    wait_until("the level is not raised", Duration::from_secs(60), || {
-        let ran = site.cluster.run(&["upgrade", "finish"]);
-        if ran.ok { Ok(()) } else { Err(ran.stderr) }
-    });
+    site.cluster.wait_until_ok("the level is not raised", Duration::from_secs(60), &["upgrade", "finish"]);
     site.add_user("later", "admin", Some(&project));
     assert_eq!(["driver", "tenant", "later"].map(role_of), ["admin", "admin", "member"]);
     let admin = site.openstack.expect(0, "GET /identity/v3/roles?name=admin", &NONE)["roles"][0]["id"].clone();

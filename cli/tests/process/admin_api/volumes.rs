@@ -1,20 +1,19 @@
 //! Daily work on volumes, with and without a project.
 
-use super::client::{Client, GIB, NONE, Site, column, text};
-use crate::support::nbd::Nbd;
+use super::client::{Client, GIB, NONE, Site, column};
+use ashlar_test_kit::{Nbd, text};
 use serde_json::{Value, json};
 
 pub fn connect(client: &Client, volume: &str) -> Nbd {
     let connection = client.ok(&format!("POST {volume}/attach"), json!({}));
-    let (address, export) = text(&connection["uri"]).trim_start_matches("nbd://").split_once('/').expect("a URI");
-    Nbd::connect(address, export).expect("served")
+    Nbd::open_uri(text(&connection["uri"]))
 }
 
 /// Overwrites the first block, and returns the first byte that it had.
 fn exchange(client: &Client, volume: &str, byte: u8) -> u8 {
     let mut nbd = connect(client, volume);
-    let before = nbd.read(0, 4096).expect("connected").expect("read")[0];
-    nbd.write(0, &[byte; 4096]).expect("connected").expect("written");
+    let before = nbd.must_read(0, 4096)[0];
+    nbd.must_write(0, &[byte; 4096]);
     assert_eq!(client.get(volume)["volume"]["state"], "attached");
     nbd.disconnect();
     client.ok(&format!("POST {volume}/detach"), NONE);

@@ -1,6 +1,6 @@
 //! An NBD proxy that plants a fault between the checker and a correct gateway.
 
-use crate::support::nbd::{CMD_READ, CMD_WRITE};
+use ashlar_test_kit::nbd::{CMD_READ, CMD_WRITE};
 use std::collections::BTreeMap;
 use std::io::{self, Read, Write};
 use std::net::{TcpListener, TcpStream};

@@ -1,13 +1,13 @@
 //! Re-keying that meets a full pool or another migration.
 
 use super::*;
-use crate::support::cluster::pool_code;
+use ashlar_test_kit::pool_code;
 
 /// A detached encrypted volume that is full of the marker.
 fn create_full(cluster: &Cluster, name: &str, mib: u64, provision: &str) {
     cluster.ok(&["volume", "create", name, "--size", &format!("{mib}MiB"), "--provision", provision, "--encrypt"]);
-    let (mut nbd, data) = (open(cluster, name), secret(MIB));
-    (0..mib).for_each(|at| write(&mut nbd, at * MIB, &data));
+    let (mut nbd, data) = (cluster.open(name), secret(MIB));
+    (0..mib).for_each(|at| nbd.must_write(at * MIB, &data));
     nbd.disconnect();
     cluster.ok(&["volume", "detach", name]);
 }
@@ -26,15 +26,12 @@ fn a_full_pool_stalls_a_rekey_with_its_reason_and_loses_nothing() {
         text if text.contains("the pool is full") => Ok(()),
         text => Err(text),
     });
-    assert!(contents(&cluster, "v@s") == expected);
+    assert!(cluster.contents("v@s") == expected);
 
     cluster.ok(&["volume", "delete", "filler", "--now"]);
-    wait_until("the job does not end", PATIENCE, || match cluster.json(&["job", "list"]) {
-        jobs if jobs[0].is_null() => Ok(()),
-        jobs => Err(jobs.to_string()),
-    });
+    cluster.wait_for("the job does not end", PATIENCE, &["job", "list"], |jobs| jobs[0].is_null());
     assert_ne!(cluster.json(&["volume", "show", "v"])["id"], id);
-    assert!(contents(&cluster, "v@s") == expected && contents(&cluster, "v") == expected);
+    assert!(cluster.contents("v@s") == expected && cluster.contents("v") == expected);
 }
 
 #[test]
@@ -44,10 +41,7 @@ fn a_rekey_that_finds_a_migration_does_not_claim_a_wipe() {
     // A thick volume is copied after its cutover.
     create_full(&cluster, "v", 32, "lazy");
     cluster.ok(&["volume", "migrate", "v", "--pool", "other", "--rate", "1MiB", "--no-wait"]);
-    wait_until("no cutover", PATIENCE, || match cluster.json(&["volume", "show", "v"]) {
-        volume if volume["pool"] == "other" => Ok(()),
-        volume => Err(volume.to_string()),
-    });
+    cluster.wait_for("no cutover", PATIENCE, &["volume", "show", "v"], |volume| volume["pool"] == "other");
     let joined = cluster.run(&["volume", "rekey", "v", "--rate", "1GiB"]);
     // On a slow machine the migration may have ended first.
     if !joined.ok {

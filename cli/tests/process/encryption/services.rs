@@ -1,12 +1,10 @@
 //! Encrypted volumes with backups, mirrors and the volume API.
 
-use super::{PATIENCE, contents, files_below, open, path, says, small_cluster, with_secrets, write};
+use super::{PATIENCE, files_below, small_cluster, with_secrets};
 use crate::backups::{make, until, with_disk};
-use crate::support::Cluster;
-use crate::support::rest::Project;
 use crate::support::sites::Sites;
-use crate::support::tools::wait_until;
-use crate::wipes::{MIB, secret};
+use crate::wipes::secret;
+use ashlar_test_kit::{Cluster, MIB, Project, says};
 use serde_json::{Value, json};
 use std::path::Path;
 
@@ -15,7 +13,7 @@ fn is_encrypted(cluster: &Cluster, volume: &str) -> bool {
 }
 
 fn has_secrets(cluster: &Cluster, volume: &str) -> bool {
-    contents(cluster, volume)[..MIB as usize] == secret(MIB)
+    cluster.contents(volume)[..MIB as usize] == secret(MIB)
 }
 
 fn holds_marker(directory: &Path) -> bool {
@@ -23,22 +21,17 @@ fn holds_marker(directory: &Path) -> bool {
     files_below(directory).iter().any(|file| marker.is_match(&std::fs::read(file).unwrap_or_default()))
 }
 
-fn project(cluster: &Cluster) -> Project {
-    let url = cluster.up_again(&[])["api"].as_str().expect("a URL").replace("http://", "").replace("/v3", "");
-    Project::open(cluster, vec![url])
-}
-
 #[test]
 fn a_backup_is_plain_only_on_request_restores_encrypted_and_is_named_after_the_erasure() {
     let (cluster, repository) = (small_cluster(), tempfile::tempdir().expect("a directory"));
     with_secrets(&cluster, "v");
-    says(&cluster.fails(&["backup", "create", "v"]), "--allow-plain");
+    cluster.refuses(&["backup", "create", "v"], "--allow-plain");
     assert_eq!(cluster.json(&["snapshot", "list", "v"]), json!([]));
     cluster.ok(&["schedule", "create", "daily", "--volumes", "v", "--backup", "--every", "1h", "--keep-last", "2"]);
     says(&cluster.run(&["schedule", "run", "daily", "--wait"]).stdout, "backup_allow_plain");
     cluster.ok(&["schedule", "delete", "daily"]);
 
-    let passphrase = path(&cluster, "passphrase");
+    let passphrase = cluster.path("passphrase");
     std::fs::write(&passphrase, "correct horse battery").expect("ours");
     let place = ["--repository", repository.path().to_str().expect("UTF-8"), "--passphrase-file", &passphrase];
     let there = |words: &[&str]| cluster.json(&[words, &place].concat());
@@ -50,7 +43,7 @@ fn a_backup_is_plain_only_on_request_restores_encrypted_and_is_named_after_the_e
     assert!(is_encrypted(&cluster, "copy") && has_secrets(&cluster, "copy"));
     cluster.ok(&["volume", "create", "plain", "--size", "8MiB"]);
     let overwrite = ["backup", "restore", id, "plain", "--overwrite"];
-    says(&cluster.fails(&[&overwrite[..], &place].concat()), "ashlar volume encrypt plain");
+    cluster.refuses(&[&overwrite[..], &place].concat(), "ashlar volume encrypt plain");
     assert!(!holds_marker(cluster.dir()));
     there(&[&overwrite[..], &["--no-encrypt"]].concat());
     assert!(!is_encrypted(&cluster, "plain") && holds_marker(cluster.dir()));
@@ -58,10 +51,7 @@ fn a_backup_is_plain_only_on_request_restores_encrypted_and_is_named_after_the_e
     let plain = cluster.json(&["backup", "create", "v", "--allow-plain"])["id"].clone();
     cluster.ok(&["backup", "create", "plain"]);
     cluster.ok(&["volume", "delete", "v", "--snapshots", "--now"]);
-    wait_until("no erasure", PATIENCE, || match cluster.json(&["key", "erasures"]) {
-        erasures if erasures[0]["backups"] == json!([plain]) => Ok(()),
-        erasures => Err(erasures.to_string()),
-    });
+    cluster.wait_for("no erasure", PATIENCE, &["key", "erasures"], |erasures| erasures[0]["backups"] == json!([plain]));
     assert_eq!(there(&["key", "erasures"])[0]["backups"], json!([sealed]));
 }
 
@@ -72,20 +62,19 @@ fn a_replica_has_its_own_key_and_is_named_after_the_erasure() {
     east.ok(&["mirror", "enable", "v", "--peer", "west", "--rpo", "1h", "--wait"]);
     assert!(is_encrypted(west, "v") && has_secrets(west, "v"));
     east.ok(&["volume", "rekey", "v"]);
-    write(&mut open(east, "v"), 2 * MIB, &secret(MIB));
+    east.open("v").must_write(2 * MIB, &secret(MIB));
     east.ok(&["volume", "detach", "v"]);
     east.ok(&["mirror", "switchover", "v"]);
-    write(&mut open(west, "v"), 4 * MIB + 512, &secret(512));
+    west.open("v").must_write(4 * MIB + 512, &secret(512));
     west.ok(&["volume", "detach", "v"]);
     west.ok(&["mirror", "switchover", "v"]);
-    assert!(contents(east, "v") == contents(west, "v") && has_secrets(east, "v"));
+    assert!(east.contents("v") == west.contents("v") && has_secrets(east, "v"));
     assert!(!holds_marker(east.dir()) && !holds_marker(west.dir()));
 
     east.ok(&["mirror", "disable", "v"]);
     east.ok(&["volume", "delete", "v", "--snapshots", "--now"]);
-    wait_until("no erasure", PATIENCE, || match east.json(&["key", "erasures"]) {
-        erasures if erasures.as_array().expect("a list").iter().any(is_deleted_and_at_west) => Ok(()),
-        erasures => Err(erasures.to_string()),
+    east.wait_for("no erasure", PATIENCE, &["key", "erasures"], |erasures| {
+        erasures.as_array().expect("a list").iter().any(is_deleted_and_at_west)
     });
 }
 
@@ -96,7 +85,7 @@ fn is_deleted_and_at_west(erasure: &Value) -> bool {
 #[test]
 fn a_volume_type_encrypts_new_copied_retyped_and_restored_volumes() {
     let cluster = &small_cluster();
-    let project = &project(cluster);
+    let project = &Project::of(cluster);
     let add_type = |value: &str| {
         let body = json!({"volume_type": {"name": "safe", "extra_specs": {"ashlar:encrypt": value}}});
         project.ask(0, "POST /v3/types", &body).expect("answered").0
@@ -105,7 +94,7 @@ fn a_volume_type_encrypts_new_copied_retyped_and_restored_volumes() {
     let create = |body: Value| make(project, "volume", body, "available");
     let is_encrypted = |id: &str| is_encrypted(cluster, &format!("volume-{id}"));
     let plain = create(json!({"size": 1}));
-    with_disk(cluster, &plain, |disk| write(disk, 0, &secret(MIB)));
+    with_disk(cluster, &plain, |disk| disk.must_write(0, &secret(MIB)));
     let snapshot = make(project, "snapshot", json!({"volume_id": plain}), "available");
     let safe = create(json!({"size": 1, "volume_type": "safe"}));
     assert!(is_encrypted(&safe) && !is_encrypted(&plain));
@@ -125,10 +114,11 @@ fn a_volume_type_encrypts_new_copied_retyped_and_restored_volumes() {
     let shown = project.expect(0, &format!("GET /v3/backups/{failed}"), &Value::Null);
     assert_eq!(shown["backup"]["fail_reason"], "the volume is encrypted, and the backup repository is not");
     cluster.ok(&["down"]);
-    let config = path(cluster, "api/config.toml");
+    let config = cluster.path("api/config.toml");
     let others = std::fs::read_to_string(&config).expect("written by up");
     std::fs::write(config, format!("backup_allow_plain = true\n{others}")).expect("ours");
-    let project = &self::project(cluster);
+    cluster.up_again(&[]);
+    let project = &Project::of(cluster);
     let backup = make(project, "backup", json!({"volume_id": plain}), "available");
     let restored = make(project, "volume", json!({"backup_id": backup}), "available");
     assert!(is_encrypted(&restored));

@@ -1,7 +1,7 @@
 //! What crosses the network between a gateway and an OSD, recorded by a relay.
 
 use super::*;
-use crate::support::ports::free_port;
+use ashlar_test_kit::{free_address, usual_osds};
 use std::io::{Read, Write};
 use std::net::{Shutdown, TcpListener, TcpStream};
 use std::sync::{Arc, Mutex};
@@ -32,7 +32,7 @@ fn forward(from: &TcpStream, to: &TcpStream, recording: Recording) {
 
 /// Makes the OSD with this configuration file reachable only through a relay.
 fn relay(file: &Path, recording: Recording) {
-    let address = format!("127.0.0.1:{}", free_port());
+    let address = free_address();
     let listener = TcpListener::bind(&address).expect("a free port");
     let mut config: toml::Table = toml::from_str(&std::fs::read_to_string(file).expect("ours")).expect("TOML");
     let osd = config["listen"].as_str().expect("an address").to_owned();
@@ -52,7 +52,7 @@ fn relay(file: &Path, recording: Recording) {
 fn neither_data_nor_keys_are_in_the_traffic_of_the_osds() {
     let (cluster, recording) = (small_cluster(), Recording::default());
     cluster.ok(&["down"]);
-    for osd in 1..=crate::support::cluster::usual_osds() {
+    for osd in 1..=usual_osds() {
         relay(&cluster.dir().join(format!("osd.{osd}/config.toml")), recording.clone());
     }
     cluster.up_again(&[]);
@@ -61,15 +61,15 @@ fn neither_data_nor_keys_are_in_the_traffic_of_the_osds() {
     cluster.ok(&["snapshot", "create", "v@s"]);
     cluster.ok(&["volume", "clone", "v@s", "c"]);
     // This write is a compare-and-write, and carries a block of the parent.
-    write(&mut open(&cluster, "c"), 4099, &secret(700));
+    cluster.open("c").must_write(4099, &secret(700));
     cluster.ok(&["volume", "flatten", "c"]);
     let secrets = marker_or_keys(&cluster, 2);
     cluster.ok(&["volume", "rekey", "v"]);
-    assert!(contents(&cluster, "v@s")[..MIB as usize] == secret(MIB));
+    assert!(cluster.contents("v@s")[..MIB as usize] == secret(MIB));
     let is_leaked = || recording.lock().expect("no panic").iter().any(|stream| secrets.is_match(stream));
     assert!(!is_leaked());
 
     cluster.ok(&["volume", "create", "plain", "--size", "1MiB"]);
-    write(&mut open(&cluster, "plain"), 0, &secret(4096));
+    cluster.open("plain").must_write(0, &secret(4096));
     assert!(is_leaked(), "the relay sees the data of a plain volume");
 }

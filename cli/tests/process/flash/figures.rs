@@ -2,9 +2,8 @@
 
 use crate::admin_api::client::{Client, Site};
 use crate::disks::Loop;
-use crate::metrics::{address_of, eventually, scrape};
-use crate::support::nbd::Nbd;
-use crate::wipes::MIB;
+use crate::metrics::{address_of, scrape};
+use ashlar_test_kit::{MIB, eventually};
 use serde_json::{Value, json};
 use std::fs::{self, File};
 
@@ -84,12 +83,12 @@ fn offsets() -> impl Iterator<Item = u64> {
 fn hits_dirty_bytes_and_wear_are_reported_alike_everywhere() {
     let site = Site::up(&["--osds", "1", "--osd-size", "256MiB", "--cache-size", "32MiB"]);
     let sources = Sources { admin: site.admin(), metrics: address_of(&site.cluster, "mds"), site };
-    let mut nbd = Nbd::connect(&sources.site.cluster.volume("v", "16MiB").address, "v").expect("served");
+    let mut nbd = sources.site.cluster.volume("v", "16MiB").connect();
 
     // Writes stay dirty for only a moment, so they are repeated until each source has shown some.
     let mut seen = [false; 3];
     eventually("a source shows no dirty bytes", || {
-        offsets().for_each(|at| nbd.write(at, &[7; BLOCK as usize]).expect("connected").expect("written"));
+        offsets().for_each(|at| nbd.must_write(at, &[7; BLOCK as usize]));
         let dirty =
             [sources.listed()["dirty_bytes"].as_f64(), sources.api()["dirty"].as_f64(), sources.metric("dirty_bytes")];
         seen = [0, 1, 2].map(|at| seen[at] || dirty[at].is_some_and(|bytes| bytes >= BLOCK as f64));

@@ -1,17 +1,14 @@
 //! Cheap faults, several to a cluster, that are repaired only as `ashlar health` advises.
 
-use super::{MIB, healthy, pid, with_clock};
+use super::{healthy, pid, with_clock};
 use crate::disks::Loop;
 use crate::health::TIMEOUT;
 use crate::placement::of_hosts;
-use crate::schedules::{ask, next_run, read, write};
+use crate::schedules::{next_run, read, write};
 use crate::setup::Host;
 use crate::support::advice::{Canary, follow, printed, problem, wait_until_gone};
-use crate::support::cluster::{pool_code, signal};
-use crate::support::nbd::Nbd;
 use crate::support::sites::Sites;
-use crate::support::tools::{skipped, wait_until};
-use crate::support::{Cluster, missing};
+use ashlar_test_kit::{Cluster, MIB, missing, pool_code, signal, skipped, wait_until};
 use rustix::process::Signal;
 use serde_json::json;
 use std::fs;
@@ -31,12 +28,6 @@ fn start_osd(cluster: &Cluster, osd: &str) {
 
 fn is_coded(test: &str) -> bool {
     pool_code().inspect(|_| skipped(test, "it needs three replicas")).is_some()
-}
-
-fn installed() -> Host {
-    let host = Host::new();
-    host.ok(&format!("init --name h1 {} --start", host.site()));
-    host
 }
 
 /// R26
@@ -112,7 +103,7 @@ fn another_osd_makes_room_in_a_pool_that_is_nearly_full_and_then_full() {
     // An OSD of this size is nearly full with less than 16 MiB free, and full with less than 8.
     let nearly_full = 128 - cluster.used_bytes() / 3 / MIB - 13;
     let canary = Canary::create(cluster);
-    let mut nbd = Nbd::connect(&cluster.volume("db", "1GiB").address, "db").expect("served");
+    let mut nbd = cluster.volume("db", "1GiB").connect();
     let mut mibs: u64 = 0;
     // Idle PGs hold credit for a moment, so a write can fail early.
     let mut append = || {
@@ -137,7 +128,7 @@ fn another_osd_makes_room_in_a_pool_that_is_nearly_full_and_then_full() {
 
 #[test]
 fn a_new_cluster_is_completed_and_its_mistakes_are_undone() {
-    let host = installed();
+    let host = Host::installed();
     let cluster = &host.cli;
     let empty = problem(cluster, "NO_OSDS", "");
     host.ok("osd create --disk a --disk b --size 256MiB --cache ssd --cache-size 32MiB --start");
@@ -167,7 +158,7 @@ fn drives_that_predict_their_failure_are_drained() {
     // Files have no SMART data.
     let Some(disk) = device("disk") else { return };
     let Some(ssd) = device("ssd") else { return };
-    let host = installed();
+    let host = Host::installed();
     let cluster = &host.cli;
     let set_smart = |passed: bool, wear: u8| {
         let report =
@@ -213,7 +204,7 @@ fn a_key_is_backed_up_and_a_schedule_resumes_after_the_clock_was_ahead() {
     fs::copy(cluster.dir().join("credentials/master-keys"), cluster.dir().join("COPY")).expect("ours");
     canary.repair(&unsaved, "key check");
 
-    ask(cluster, "schedule create often --volumes canary --every 1s --keep-last 1");
+    cluster.json_line("schedule create often --volumes canary --every 1s --keep-last 1");
     next_run(cluster, "often");
     cluster.ok(&["down"]);
     cluster.up_again(&[]);
@@ -234,7 +225,7 @@ fn a_mirror_gets_a_primary_ends_a_split_brain_and_outlives_its_source() {
     let split = problem(west, "MIRROR_SPLIT_BRAIN", "east");
     west.ok(&printed(&split, "mirror demote"));
     replica.repair(&split, "mirror resync");
-    let status = ask(west, "mirror status canary");
+    let status = west.json_line("mirror status canary");
     assert_eq!(read(west, &format!("canary@{}", status["kept_snapshots"][0].as_str().expect("a name"))), 99);
 
     east.ok(&["mirror", "disable", "canary"]);

@@ -1,11 +1,7 @@
 //! Replacing the CA of `ashlar up` and of installed hosts, under a verifying writer and with daemons killed.
 
-use super::{Host, new_address, runtime, says};
-use crate::support::cluster::{Cluster, Daemons};
-use crate::support::history::History;
-use crate::support::nbd::Nbd;
-use crate::support::tools::{Stop, wait_until};
-use crate::support::{missing, run};
+use super::{Host, runtime};
+use ashlar_test_kit::{Cluster, Daemons, History, Nbd, free_address, missing, run, says, wait_until};
 use ashlar_trust::{Authority, Credentials, Identity, LIFETIME_DEFAULT, Role};
 use ashlar_types::control::ControlRequest;
 use ashlar_wire_control::ControlClient;
@@ -13,7 +9,6 @@ use serde_json::{Value, json};
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 const TIMEOUT: Duration = Duration::from_secs(120);
@@ -24,7 +19,7 @@ impl Host {
     }
 
     fn add_node(&mut self, id: &str) {
-        self.cli.ok(&["mds", "add", id, &new_address()]);
+        self.cli.ok(&["mds", "add", id, &free_address()]);
         self.start("mds");
     }
 
@@ -35,7 +30,7 @@ impl Host {
 
     /// Starts a daemon on a free port instead of `usual`, and returns that address.
     fn start_at(&mut self, daemon: &str, usual: &str) -> String {
-        let (path, address) = (self.path(&format!("{daemon}.toml")), new_address());
+        let (path, address) = (self.path(&format!("{daemon}.toml")), free_address());
         fs::write(&path, fs::read_to_string(&path).expect("written").replace(usual, &address)).expect("written");
         self.start(daemon);
         address
@@ -64,23 +59,12 @@ impl Host {
 /// Runs `work` while one connection writes to the volume `v`, and then verifies every block. `work` gets a function
 /// that waits for more acknowledged writes.
 fn under_load(address: &str, work: impl FnOnce(&dyn Fn())) {
-    let (mut nbd, mut history) = (Nbd::connect(address, "v").expect("served"), History::default());
-    let (stop, written) = (AtomicBool::new(false), AtomicU64::new(0));
-    std::thread::scope(|scope| {
-        let writer = scope.spawn(|| history.write_until(&mut nbd, 0, 4096, &stop, &written));
-        let stopper = Stop(&stop);
-        let progress = || {
-            let goal = written.load(Ordering::Relaxed) + 100;
-            wait_until("the writer is stalled", TIMEOUT, || {
-                let has_moved = writer.is_finished() || written.load(Ordering::Relaxed) >= goal;
-                has_moved.then_some(()).ok_or_else(String::new)
-            });
-        };
+    let (mut nbd, mut history) = (Nbd::open(address, "v"), History::default());
+    history.write_during(&mut nbd, 4096, TIMEOUT, |more| {
+        let progress = || more("the writer is stalled", 100);
         progress();
         work(&progress);
         progress();
-        drop(stopper);
-        writer.join().expect("no panic").expect("no I/O error");
     });
     history.check(&mut nbd).expect("every acknowledged write is there");
 }
@@ -131,7 +115,7 @@ fn a_local_cluster_replaces_its_ca_in_use_and_then_refuses_the_old_one() {
     let mds = cluster.up_again(&[])["mds"][0].as_str().expect("an address").to_owned();
     let address = cluster.volume("v", "16MiB").address;
     assert_eq!(cluster.json(&["ca", "status"])["replacement"], Value::Null);
-    says(&cluster.fails(&["ca", "resume"]), "no CA replacement is in progress");
+    cluster.refuses(&["ca", "resume"], "no CA replacement is in progress");
     let admin = Credentials::load(&cluster.dir().join("credentials/admin.pem")).expect("credentials");
     let (runtime, copies) = (runtime(), Cluster::nothing());
 
@@ -268,24 +252,21 @@ fn a_host_that_is_gone_is_skipped_and_joins_again() {
     gone.add_osd("osd-1");
     h1.wait_for(1, "osd", "up");
     gone.daemons.kill("osd-1");
-    says(&h1.cli.fails(&["ca", "replace", "--restart"]), "no replacement is in progress");
+    h1.cli.refuses(&["ca", "replace", "--restart"], "no replacement is in progress");
     h1.cli.ok(&["ca", "replace", "--no-wait"]);
     let first = wait_for_phase(&h1.cli, "trust", &["gone"]);
     says(&h1.cli.ok(&["ca", "status"]), "ashlar ca resume --without gone");
-    says(&gone.cli.fails(&["ca", "replace", "--restart"]), "osd:gone is not allowed");
-    says(&h1.cli.fails(&["ca", "resume", "--without", "h1"]), "cannot go on without h1");
-    says(&h1.cli.fails(&["ca", "resume", "--without", "gome"]), "there is no host gome");
-    says(&h1.cli.fails(&["ca", "replace", "--stolen"]), "add --restart");
+    gone.cli.refuses(&["ca", "replace", "--restart"], "osd:gone is not allowed");
+    h1.cli.refuses(&["ca", "resume", "--without", "h1"], "cannot go on without h1");
+    h1.cli.refuses(&["ca", "resume", "--without", "gome"], "there is no host gome");
+    h1.cli.refuses(&["ca", "replace", "--stolen"], "add --restart");
     h1.cli.ok(&["ca", "replace", "--restart", "--no-wait"]);
     assert_ne!(wait_for_phase(&h1.cli, "trust", &["gone"])["new_ca"], first["new_ca"]);
 
-    wait_until("the OSD counts as running", TIMEOUT, || {
-        let ran = h1.cli.run(&["ca", "resume", "--without", "gone"]);
-        if ran.ok { Ok(()) } else { Err(ran.stderr) }
-    });
+    h1.cli.wait_until_ok("the OSD counts as running", TIMEOUT, &["ca", "resume", "--without", "gone"]);
     let ca = wait_for_phase(&h1.cli, "finished", &[])["new_ca"].take();
     assert_only(&h1.cli, &ca);
-    says(&gone.cli.fails(&["pool", "list"]), "not signed by the CA that is trusted here");
+    gone.cli.refuses(&["pool", "list"], "not signed by the CA that is trusted here");
     gone.join(h1.cli.ok(&["host", "add", "gone"]).trim());
     gone.start("osd-1");
     h1.wait_for(1, "osd", "up");
@@ -305,16 +286,16 @@ fn after_a_theft_only_tokens_give_new_certificates() {
     let address = storage.serve_volume(&h1.cli, "storage", "1");
     let early = h1.cli.ok(&["host", "add", "early", "--roles", "mds"]);
     let old = Authority::load(&h1.path("credentials/authority.pem")).expect("a CA");
-    says(&desk.cli.fails(&["ca", "replace", "--stolen"]), "on a host whose metadata node is up");
+    desk.cli.refuses(&["ca", "replace", "--stolen"], "on a host whose metadata node is up");
 
     under_load(&address, |progress| {
         h1.cli.ok(&["ca", "replace", "--stolen", "--no-wait"]);
         wait_for_phase(&h1.cli, "reissue", &["desk", "h2", "h3", "storage"]);
         assert_eq!(problem(&h1.cli).expect("reported")["severity"], "error");
-        says(&desk.cli.fails(&["host", "add", "more", "--roles", "admin"]), "whose key is stolen");
-        says(&desk.cli.fails(&["host", "refresh"]), "whose key is stolen");
+        desk.cli.refuses(&["host", "add", "more", "--roles", "admin"], "whose key is stolen");
+        desk.cli.refuses(&["host", "refresh"], "whose key is stolen");
         let other = Host::new();
-        says(&other.cli.fails(&["join", early.trim(), "--dir", other.dir()]), "does not know this token");
+        other.cli.refuses(&["join", early.trim(), "--dir", other.dir()], "does not know this token");
         let model = h2.credentials("mds");
         let node = client_of(&old, Role::Mds, &model, other.cli.dir(), &mds);
         says(&runtime().block_on(node.renew()).expect_err("an old certificate").to_string(), "whose key is stolen");
@@ -325,10 +306,7 @@ fn after_a_theft_only_tokens_give_new_certificates() {
 
         // The leader then lacks the new key.
         h1.crash("mds");
-        wait_until("node 2 does not lead", TIMEOUT, || {
-            let ran = h1.cli.run(&["mds", "transfer-leader", "2"]);
-            if ran.ok { Ok(()) } else { Err(ran.stderr) }
-        });
+        h1.cli.wait_until_ok("node 2 does not lead", TIMEOUT, &["mds", "transfer-leader", "2"]);
         for (name, host) in [("storage", &storage), ("desk", &desk), ("h3", &h3), ("h2", &h2)] {
             host.join(h1.cli.ok(&["host", "add", name]).trim());
             progress();
@@ -376,6 +354,6 @@ fn a_new_api_serves_https_and_changes_its_ca_when_its_clients_are_ready() {
 fn a_cluster_without_a_ca_is_told_so() {
     let cluster = Cluster::up(&["--plaintext", "--osds", "1"]);
     for command in ["status", "replace", "resume"] {
-        says(&cluster.fails(&["ca", command]), "this cluster has no CA");
+        cluster.refuses(&["ca", command], "this cluster has no CA");
     }
 }

@@ -1,27 +1,15 @@
 //! The role `hypervisor`, through a host's life. The suite in tests/proxmox runs guests under it.
 
-use super::{Host, PATIENCE, new_address, says};
-use crate::support::Cluster;
-use crate::support::nbd::Nbd;
-use crate::support::rest::Project;
-use crate::support::tools::wait_until;
+use super::{Host, PATIENCE};
+use ashlar_test_kit::{Cluster, Nbd, Project, free_address, says};
 use serde_json::{Value, json};
 
-fn words(line: &str) -> Vec<&str> {
-    line.split(' ').collect()
-}
-
 fn ok(cli: &Cluster, line: &str) -> String {
-    cli.ok(&words(line)).trim().to_owned()
-}
-
-#[track_caller]
-fn refused(cli: &Cluster, line: &str, reason: &str) {
-    says(&cli.fails(&words(line)), reason);
+    cli.ok_line(line).trim().to_owned()
 }
 
 fn names(cli: &Cluster, line: &str) -> Value {
-    cli.json(&words(line)).as_array().expect("a list").iter().map(|one| one["name"].clone()).collect()
+    cli.json_line(line).as_array().expect("a list").iter().map(|one| one["name"].clone()).collect()
 }
 
 fn join(token: &str) -> Host {
@@ -32,11 +20,8 @@ fn join(token: &str) -> Host {
 
 #[test]
 fn a_hypervisor_reaches_only_its_pool_for_as_long_as_it_is_a_host() {
-    let admin = &Cluster::nothing();
-    admin.keep_ports();
-    let up = admin.up_again(&["--osds", "1"]);
-    let api = up["api"].as_str().expect("a URL").trim_start_matches("http://").trim_end_matches("/v3");
-    let project = Project::open(admin, vec![api.to_owned()]);
+    let admin = &Cluster::up(&["--osds", "1"]);
+    let project = Project::of(admin);
     let created = project.expect(0, "POST /v3/volumes", &json!({"volume": {"size": 1}}));
     ok(admin, &format!("volume rename volume-{} default.tenant", created["volume"]["id"].as_str().expect("an id")));
     ok(admin, "pool create other --replicas 1");
@@ -44,14 +29,14 @@ fn a_hypervisor_reaches_only_its_pool_for_as_long_as_it_is_a_host() {
     ok(admin, "snapshot create default.foreign@secret");
     ok(admin, "data-path tls on");
 
-    refused(admin, "host add hv --roles hypervisor", "--pool");
-    refused(admin, "host add hv --roles hypervisor --pool missing", "there is no pool");
-    refused(admin, "host add hv --roles hypervisor,api --pool default", "no other role");
+    admin.refuses_line("host add hv --roles hypervisor", "--pool");
+    admin.refuses_line("host add hv --roles hypervisor --pool missing", "there is no pool");
+    admin.refuses_line("host add hv --roles hypervisor,api --pool default", "no other role");
     let mut host = join(&ok(admin, "host add hv --roles hypervisor --pool default"));
-    refused(admin, "host add hv --jobs", "no jobs");
-    refused(admin, "host add hv --roles api", "has joined as hypervisor of default");
-    refused(admin, "host add hv --roles hypervisor --pool other", "host revoke");
-    let address = new_address();
+    admin.refuses_line("host add hv --jobs", "no jobs");
+    admin.refuses_line("host add hv --roles api", "has joined as hypervisor of default");
+    admin.refuses_line("host add hv --roles hypervisor --pool other", "host revoke");
+    let address = free_address();
     host.edit("gateway", "127.0.0.1:10809", &address);
     host.start("gateway");
     host.wait_for(1, "gateway", "up");
@@ -59,23 +44,23 @@ fn a_hypervisor_reaches_only_its_pool_for_as_long_as_it_is_a_host() {
 
     ok(admin, "volume create default.disk --pool default --size 1MiB --encrypt");
     ok(&host.cli, "volume attach default.disk --shared");
-    let mut nbd = Nbd::connect(&address, "default.disk").expect("served");
+    let mut nbd = Nbd::open(&address, "default.disk");
     assert_eq!(nbd.write(0, &[7; 4096]).expect("a reply"), Ok(()));
     ok(admin, "pool set default --local on");
     assert!(ok(&host.cli, "volume show default.disk").contains("\nlocal  "));
     check_confinement(&host.cli);
     assert_eq!(names(&host.cli, "gateway list"), json!(["hv"]));
     assert_eq!(names(admin, "volume list --pool other"), json!(["default.foreign"]));
-    refused(admin, "volume list --pool missing", "there is no pool");
-    refused(admin, "volume attach default.foreign --gateway hv", "that hypervisor serves only");
-    refused(admin, "volume attach default.tenant --gateway hv", "that hypervisor serves only");
-    refused(admin, "volume attach default.foreign --host hv", "gateway on host");
-    refused(admin, "volume migrate default.disk --pool other", "would lose it");
-    refused(admin, "pool rename default new", "hypervisor hv");
+    admin.refuses_line("volume list --pool missing", "there is no pool");
+    admin.refuses_line("volume attach default.foreign --gateway hv", "that hypervisor serves only");
+    admin.refuses_line("volume attach default.tenant --gateway hv", "that hypervisor serves only");
+    admin.refuses_line("volume attach default.foreign --host hv", "gateway on host");
+    admin.refuses_line("volume migrate default.disk --pool other", "would lose it");
+    admin.refuses_line("pool rename default new", "hypervisor hv");
 
     ok(admin, "ca replace");
     ok(&host.cli, "host refresh");
-    let mut unbounded = Nbd::connect(&address, "unbounded:default.disk").expect("served");
+    let mut unbounded = Nbd::open(&address, "unbounded:default.disk");
     assert_eq!(unbounded.size, 1 << 54);
     assert!(unbounded.write(1 << 20, &[8; 4096]).expect("a reply").is_err());
     ok(&host.cli, "volume extend default.disk --size 2MiB");
@@ -85,16 +70,11 @@ fn a_hypervisor_reaches_only_its_pool_for_as_long_as_it_is_a_host() {
     assert_eq!(nbd.read(0, 4096).expect("a reply"), Ok(vec![7; 4096]));
     says(&ok(&host.cli, &disconnect), "2 closed");
     assert!(nbd.read(0, 4096).is_err());
-    assert_eq!(Nbd::connect(&address, "default.disk").expect("served").size, 2 << 20);
+    assert_eq!(Nbd::open(&address, "default.disk").size, 2 << 20);
 
     host.daemons.kill("gateway");
-    let mut token = String::new();
-    wait_until("the gateway still counts as running", PATIENCE, || {
-        let ran = admin.run(&words("host replace hv"));
-        token = ran.stdout;
-        if ran.ok { Ok(()) } else { Err(ran.stderr) }
-    });
-    refused(&host.cli, "volume list", "revoked");
+    let token = admin.wait_until_ok("the gateway still counts as running", PATIENCE, &["host", "replace", "hv"]);
+    host.cli.refuses_line("volume list", "revoked");
     let successor = join(token.trim());
     ok(&successor.cli, "volume detach default.disk --gateway hv");
     successor.cli.ok(&["join", &ok(admin, "host rename hv hv2"), "--rename", "--dir", successor.dir()]);
@@ -105,7 +85,7 @@ fn a_hypervisor_reaches_only_its_pool_for_as_long_as_it_is_a_host() {
     ok(admin, "pool delete brief");
     ok(admin, "pool create brief --replicas 1");
     ok(admin, "volume create brief.a --pool brief --size 1MiB");
-    refused(&orphan.cli, "volume create brief.b --pool brief --size 1MiB", "has been deleted");
+    orphan.cli.refuses_line("volume create brief.b --pool brief --size 1MiB", "has been deleted");
     assert_eq!(names(&orphan.cli, "volume list"), json!([]));
 
     ok(admin, "volume create default.second --pool default --size 1MiB");
@@ -115,16 +95,14 @@ fn a_hypervisor_reaches_only_its_pool_for_as_long_as_it_is_a_host() {
     for line in ["snapshot list", "snapshot list default.disk", "volume show default.disk"] {
         says(&ok(&successor.cli, line), "(governance)");
     }
-    refused(&successor.cli, "snapshot delete default.disk@kept", "is locked");
-    refused(&successor.cli, "snapshot unlock default.disk@kept", "is not allowed to");
-    refused(&successor.cli, "snapshot lock default.second@free --for 1h", "is not allowed to");
+    successor.cli.refuses_line("snapshot delete default.disk@kept", "is locked");
+    successor.cli.refuses_line("snapshot unlock default.disk@kept", "is not allowed to");
+    successor.cli.refuses_line("snapshot lock default.second@free --for 1h", "is not allowed to");
 }
 
 #[test]
 fn a_hypervisor_gains_pools_at_once_and_loses_them_only_with_its_certificate() {
-    let admin = &Cluster::nothing();
-    admin.keep_ports();
-    admin.up_again(&["--osds", "1"]);
+    let admin = &Cluster::up(&["--osds", "1"]);
     for pool in ["a", "b", "c"] {
         ok(admin, &format!("pool create {pool} --replicas 1"));
         ok(admin, &format!("volume create {pool}.v --pool {pool} --size 1MiB"));
@@ -134,8 +112,8 @@ fn a_hypervisor_gains_pools_at_once_and_loses_them_only_with_its_certificate() {
     ok(admin, "host add hv --roles hypervisor --pool b,a");
     assert_eq!(names(&host.cli, "volume list"), json!(["a.v", "b.v"]));
     says(&ok(admin, "host list"), "hypervisor of a,b");
-    refused(admin, "host add hv --roles hypervisor --pool a,c", "host revoke");
-    refused(&host.cli, "volume create c.new --pool c --size 1MiB", "hypervisor of pools a,b");
+    admin.refuses_line("host add hv --roles hypervisor --pool a,c", "host revoke");
+    host.cli.refuses_line("volume create c.new --pool c --size 1MiB", "hypervisor of pools a,b");
 
     let successor = join(&ok(admin, "host replace hv"));
     successor.cli.ok(&["join", &ok(admin, "host rename hv hv2"), "--rename", "--dir", successor.dir()]);
@@ -155,7 +133,7 @@ fn check_confinement(cli: &Cluster) {
         "volume delete default.tenant",
         "volume clone default.foreign@secret default.copy --pool default",
     ] {
-        refused(cli, line, "does not exist");
+        cli.refuses_line(line, "does not exist");
     }
     for line in [
         "volume create default.new --pool other --size 1MiB",
@@ -167,6 +145,6 @@ fn check_confinement(cli: &Cluster) {
         "bin list",
         "host list",
     ] {
-        refused(cli, line, "is not allowed to");
+        cli.refuses_line(line, "is not allowed to");
     }
 }

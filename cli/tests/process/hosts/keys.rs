@@ -17,7 +17,7 @@ fn master_keys_reach_every_metadata_host_and_are_destroyed_on_each() {
     h1.cli.ok(&["key", "rotate"]);
     let (mut h2, mut h3) = (h1.invite("h2", "mds,admin"), h1.invite("h3", "mds"));
     for (id, host) in [("2", &mut h2), ("3", &mut h3)] {
-        host.cli.ok(&["mds", "add", id, &new_address()]);
+        host.cli.ok(&["mds", "add", id, &free_address()]);
         host.start("mds");
     }
     h1.wait_for(3, "mds", "votes");
@@ -39,9 +39,8 @@ fn master_keys_reach_every_metadata_host_and_are_destroyed_on_each() {
     h1.start("mds");
     assert_eq!(h2.cli.json(&["key", "status"])["versions"][1]["state"], "live");
     wait_for_key_problem(&h2.cli, None);
-    wait_until("not destroyed", PATIENCE, || match h2.cli.json(&["key", "status"]) {
-        status if status["versions"][0]["state"] == "destroyed" => Ok(()),
-        status => Err(status.to_string()),
+    h2.cli.wait_for("not destroyed", PATIENCE, &["key", "status"], |status| {
+        status["versions"][0]["state"] == "destroyed"
     });
     let files =
         [&h1, &h2, &h3].map(|host| std::fs::read_to_string(host.path("credentials/master-keys")).expect("there"));

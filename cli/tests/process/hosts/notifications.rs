@@ -1,12 +1,8 @@
 //! Three hosts, each with a metadata node, an OSD and an API instance, report their failures by email.
 
-use super::{Host, PATIENCE, new_address, says};
+use super::{Host, PATIENCE};
 use crate::support::receivers::{Receivers, mute_noise, wait_until_recorded};
-use crate::support::tools::wait_until;
-
-fn ok(host: &Host, line: &str) -> String {
-    host.cli.ok(&line.split(' ').collect::<Vec<_>>())
-}
+use ashlar_test_kit::{free_address, says, wait_until};
 
 fn install() -> [Host; 3] {
     let (h1, _) = Host::first();
@@ -14,13 +10,13 @@ fn install() -> [Host; 3] {
     let mut hosts = [h1, h2, h3];
     for (id, host) in (1..).zip(&mut hosts) {
         if id > 1 {
-            ok(host, &format!("mds add {id} {}", new_address()));
+            host.cli.ok_line(&format!("mds add {id} {}", free_address()));
             host.start("mds");
         }
         host.wait_for(id, "mds", "heard");
         host.create_osd();
         host.start(&format!("osd-{id}"));
-        let (path, address) = (host.path("api.toml"), new_address());
+        let (path, address) = (host.path("api.toml"), free_address());
         let config = std::fs::read_to_string(&path).expect("written");
         let config = config.lines().filter(|line| !line.starts_with("listen") && !line.contains("_listen"));
         std::fs::write(path, format!("listen = \"{address}\"\n{}\n", Vec::from_iter(config).join("\n"))).expect("ours");
@@ -29,7 +25,7 @@ fn install() -> [Host; 3] {
     }
     hosts[0].wait_for(3, "mds", "votes");
     hosts[0].wait_for(3, "osd", "up");
-    ok(&hosts[0], "pool create default --replicas 3");
+    hosts[0].cli.ok_line("pool create default --replicas 3");
     mute_noise(&hosts[0].cli);
     wait_until("the cluster is not healthy", 2 * PATIENCE, || {
         let ran = hosts[0].cli.run(&["health"]);
@@ -54,9 +50,10 @@ fn a_dead_host_and_a_lost_quorum_each_give_one_message_and_one_all_clear() {
     let test = "a_dead_host_and_a_lost_quorum_each_give_one_message_and_one_all_clear";
     let Some(receivers) = Receivers::start(test) else { return };
     let mut hosts = install();
-    let added = ok(&hosts[0], &format!("notify add email ops --label prod --delay 15s {}", receivers.email_options()));
+    let added =
+        hosts[0].cli.ok_line(&format!("notify add email ops --label prod --delay 15s {}", receivers.email_options()));
     // The senders that this test kills are not its subject.
-    ok(&hosts[0], "health mute API_DOWN");
+    hosts[0].cli.ok_line("health mute API_DOWN");
 
     // The host that dies has the duty.
     let dead = sender_of(&added);

@@ -4,11 +4,11 @@
 mod existing;
 mod sealing;
 
-use super::{Host, says};
+use super::Host;
 use crate::metrics;
-use crate::support::tools::{skipped, wait_until};
-use ashlar_hosts::Host::{Gateway, Storage};
-use ashlar_hosts::{Guest, Load, Network};
+use ashlar_test_kit::hosts::Host::{Gateway, Storage};
+use ashlar_test_kit::hosts::{Guest, Load, Network};
+use ashlar_test_kit::{says, skipped, wait_until, words};
 use serde_json::Value;
 use std::time::Duration;
 
@@ -17,7 +17,7 @@ const TIMEOUT: Duration = Duration::from_secs(180);
 /// So many requests meet nearly every PG.
 const REQUESTS: u64 = 200;
 const NAMES: [&str; 5] = ["host-1", "host-2", "host-3", "host-4", "tiebreaker"];
-const MACHINES: [ashlar_hosts::Host; 5] = [Storage(1), Storage(2), Gateway(1), Gateway(2), Storage(3)];
+const MACHINES: [ashlar_test_kit::hosts::Host; 5] = [Storage(1), Storage(2), Gateway(1), Gateway(2), Storage(3)];
 const WITNESS: usize = 4;
 /// A site has the index of its first host, which runs its guest, and also every second host after that.
 const EAST: usize = 0;
@@ -32,10 +32,6 @@ fn documented(command: &str, values: &[&str]) -> String {
         .filter(|word| *word != "--start")
         .map(|word| if word.chars().all(|c| c.is_ascii_uppercase()) { values.next().expect("a value") } else { word });
     words.collect::<Vec<_>>().join(" ")
-}
-
-fn words(line: &str) -> Vec<&str> {
-    line.split(' ').collect()
 }
 
 struct Sites {
@@ -89,7 +85,7 @@ impl Sites {
     }
 
     fn ok(&self, host: usize, line: &str) -> String {
-        self.on(host).cli.ok(&words(line))
+        self.on(host).cli.ok_line(line)
     }
 
     fn fails(&self, host: usize, line: &str) -> String {
@@ -97,7 +93,7 @@ impl Sites {
     }
 
     fn json(&self, host: usize, line: &str) -> Value {
-        self.on(host).cli.json(&words(line))
+        self.on(host).cli.json_line(line)
     }
 
     fn wait(&self, host: usize, line: &str, what: &str, holds: impl Fn(&Value) -> bool) {

@@ -6,10 +6,9 @@ use ashlar_wire_control::proto::AuthorityRequest;
 use ashlar_wire_control::proto::enrolment_client::EnrolmentClient;
 
 fn wait_for_witnesses(host: &Host, count: usize) {
-    wait_until("other witnesses", PATIENCE, || {
-        let status = host.cli.json(&["site", "status"]);
+    host.cli.wait_for("other witnesses", PATIENCE, &["site", "status"], |status| {
         let reported = status["witnesses"].as_array().expect("a list").iter().filter(|it| it["host"] == "w");
-        if reported.count() == count { Ok(()) } else { Err(status.to_string()) }
+        reported.count() == count
     });
 }
 
@@ -21,21 +20,21 @@ fn secrets(host: &Host) -> Vec<String> {
 
 #[test]
 fn a_witness_stays_without_keys_through_rotation_and_ca_replacement() {
-    let ((h1, first), mut witness, address) = (Host::first(), Host::new(), new_address());
+    let ((h1, first), mut witness, address) = (Host::first(), Host::new(), free_address());
     h1.cli.ok(&["key", "rotate"]);
     let (mut h2, token) = (Host::new(), h1.token("h2", "mds"));
-    says(&h2.cli.fails(&["join", &token, "--witness", "--dir", h2.dir()]), "not a witness's token");
+    h2.cli.refuses(&["join", &token, "--witness", "--dir", h2.dir()], "not a witness's token");
     assert!(secrets(&h2).is_empty());
     h2.cli.ok(&["join", &token, "--dir", h2.dir()]);
-    h2.cli.ok(&["mds", "add", "2", &new_address()]);
+    h2.cli.ok(&["mds", "add", "2", &free_address()]);
     h2.start("mds");
     let token = h1.cli.ok(&["host", "add", "w", "--witness"]);
     witness.cli.ok(&["join", token.trim(), "--witness", "--address", &address, "--dir", witness.dir()]);
     witness.start("mds");
     h1.wait_for(3, "mds", "votes");
     wait_for_witnesses(&h1, 1);
-    says(&h1.cli.fails(&["host", "add", "w", "--roles", "mds"]), "has joined as witness");
-    says(&h1.cli.fails(&["host", "add", "h2", "--witness"]), "has joined as mds");
+    h1.cli.refuses(&["host", "add", "w", "--roles", "mds"], "has joined as witness");
+    h1.cli.refuses(&["host", "add", "h2", "--witness"], "has joined as mds");
 
     runtime().block_on(async {
         let own = witness.credentials("mds");
@@ -62,7 +61,7 @@ fn a_witness_stays_without_keys_through_rotation_and_ca_replacement() {
     // A key that only one site has would be lost with that site.
     h2.daemons.kill("mds");
     h1.wait_for(2, "mds", "heard");
-    says(&h1.cli.fails(&["key", "rotate"]), "a witness stores no keys");
+    h1.cli.refuses(&["key", "rotate"], "a witness stores no keys");
     h2.start("mds");
     h1.wait_for(3, "mds", "heard");
     assert!(!h1.cli.ok(&["host", "remove", "w"]).contains("CA's key"));

@@ -4,17 +4,13 @@ use super::{ME, attach, can_log_in, uri};
 use crate::gateways::attach_to_both;
 use crate::levels::stored_at;
 use crate::support::advice::{follow, problem};
-use crate::support::{Cluster, missing, run_ok};
 use ashlar_memory_disk::nvme::Controller;
+use ashlar_test_kit::{Cluster, missing, run_ok, text};
 use ashlar_types::Level;
 use serde_json::{Value, json};
 use std::process::Command;
 
 const STRANGER: &str = "iqn.2026-12.example:stranger";
-
-fn text(value: &Value) -> &str {
-    value.as_str().expect("a string")
-}
 
 fn cluster(gateways: &str) -> Cluster {
     let cluster = Cluster::up(&["--osds", "1", "--gateways", gateways]);
@@ -52,7 +48,7 @@ fn a_target_needs_the_printed_secret_unless_it_is_opened() {
     assert!(can_log_in(name, &uri(&guest)));
     assert_eq!(strangers_access(&guest), [false, false]);
     assert_ne!(attach(&cluster, "v", &["--force", "--libvirt"])["initiators"], guest["initiators"]);
-    assert!(cluster.fails(&["volume", "attach", "v", "--iscsi", "--open", "--chap", "me"]).contains("--open"));
+    cluster.refuses(&["volume", "attach", "v", "--iscsi", "--open", "--chap", "me"], "--open");
 }
 
 #[test]
@@ -95,7 +91,7 @@ fn what_was_open_at_level_7_stays_until_the_advice_of_health_closes_it() {
     cluster.ok(&["up", "--osds", "1", "--osd-size", "256MiB", "--tls"]);
     let create_and_attach = |volume: &str, options: &str| {
         cluster.ok(&["volume", "create", volume, "--size", "8MiB"]);
-        cluster.json(&Vec::from_iter(["volume", "attach", volume].into_iter().chain(options.split(' '))))
+        cluster.json_line(&format!("volume attach {volume} {options}"))
     };
     let old = [
         ("alone", "--iscsi --read-only"),

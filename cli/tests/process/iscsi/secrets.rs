@@ -3,8 +3,7 @@
 use super::{ME, attach};
 use crate::gateways::attach_to_both;
 use crate::iscsi_host::{Host, both_ways};
-use crate::support::Cluster;
-use crate::support::tools::wait_until;
+use ashlar_test_kit::{Cluster, wait_until};
 use std::time::Duration;
 
 #[test]

@@ -1,7 +1,7 @@
 //! libiscsi's conformance suite against a volume with two paths.
 
 use crate::gateways::attach_to_both;
-use crate::support::{Cluster, missing, run, run_ok};
+use ashlar_test_kit::{Cluster, missing, run, run_ok};
 use std::process::Command;
 use std::time::Instant;
 

@@ -1,8 +1,8 @@
 //! Mistakes get a clear error, and the last good point stays.
 
 use super::*;
-use crate::support::cluster::kill;
 use crate::support::sites::Sites;
+use ashlar_test_kit::kill;
 
 #[test]
 fn a_mirror_that_the_peer_does_not_accept_leaves_nothing_behind() {
@@ -15,16 +15,16 @@ fn a_mirror_that_the_peer_does_not_accept_leaves_nothing_behind() {
     refused(east, "mirror enable --group shop --peer west", "--volumes");
     refused(east, "mirror enable db --peer west", "the name is taken");
     theirs.check(west);
-    ok(west, "volume rename db theirs");
+    west.ok_line("volume rename db theirs");
     refused(east, "mirror enable db --peer west --pool cold", "cold");
     refused(east, "mirror status db", "no mirror");
-    assert!(names(&json(east, "snapshot list")).is_empty());
+    assert!(names(&east.json_line("snapshot list")).is_empty());
     wait_for(west, "mirror status", |all| names(all).is_empty());
 
-    ok(west, "pool create cold --replicas 1");
-    ok(east, "mirror enable db --peer west --pool cold --wait");
-    assert_eq!(json(west, "volume show db")["pool"], "cold");
-    ok(east, "mirror disable db --delete-replica");
+    west.ok_line("pool create cold --replicas 1");
+    east.ok_line("mirror enable db --peer west --pool cold --wait");
+    assert_eq!(west.json_line("volume show db")["pool"], "cold");
+    east.ok_line("mirror disable db --delete-replica");
     wait_for(west, "volume list", |all| names(all) == ["theirs"]);
 
     kill(west.pid("api").expect("it runs"));
@@ -37,9 +37,9 @@ fn a_mirror_that_the_peer_does_not_accept_leaves_nothing_behind() {
 fn refused_volume_commands_change_nothing_on_either_side() {
     let Sites { east, west } = &Sites::up();
     let mut db = Model::create(east, "db", 2 * MIB);
-    ok(east, "snapshot create db@empty");
+    east.ok_line("snapshot create db@empty");
     db.write(east, 0, 2 * MIB);
-    let enabled = json(east, "mirror enable db --peer west --rpo 1h --wait");
+    let enabled = east.json_line("mirror enable db --peer west --rpo 1h --wait");
     let image = east.dir().join("image.raw");
     std::fs::write(&image, vec![7; 2 * MIB]).expect("a temporary file");
     let import = format!("volume import {} db --resume", image.display());
@@ -60,10 +60,10 @@ fn refused_volume_commands_change_nothing_on_either_side() {
     };
     try_all(east);
     try_all(west);
-    let mut client = connect(east, "db");
+    let mut client = east.open("db");
     try_all(east);
     client.write(0, &db.bytes[..512]).expect("still connected").expect("not fenced");
-    ok(east, "volume detach db");
+    east.ok_line("volume detach db");
     for command in [
         "volume attach db --force",
         "volume attach db --iscsi",
@@ -74,15 +74,15 @@ fn refused_volume_commands_change_nothing_on_either_side() {
     ] {
         refused(west, command, "not the primary");
     }
-    let replica = json(west, "volume show db");
+    let replica = west.json_line("volume show db");
     assert!(replica["provision"] == "thin" && replica["wipe_freed"] == false, "{replica}");
     refused(west, "mirror sync db", "run the command on east");
     refused(east, "mirror set db --pool other", "exists already");
     db.check(east);
 
-    ok(east, "mirror disable db");
+    east.ok_line("mirror disable db");
     wait_for_state(west, "db", "orphaned");
-    ok(west, "mirror disable db");
+    west.ok_line("mirror disable db");
     db.write(west, 0, 512);
     db.check(west);
 }
@@ -92,15 +92,15 @@ fn a_full_destination_keeps_its_last_point_and_can_still_take_over() {
     let Sites { east, west } = &Sites::with(&["--osds", "1"], &["--osds", "1", "--osd-size", "128MiB"]);
     let mut db = Model::create(east, "db", 128 * MIB);
     db.write(east, 0, MIB);
-    ok(east, "mirror enable db --peer west --rpo 1h --wait");
-    let mut client = connect(east, "db");
-    (0..128).for_each(|index| client.write(index << 20, &vec![7; MIB]).expect("answered").expect("written"));
-    ok(east, "mirror set db --rpo 5s");
+    east.ok_line("mirror enable db --peer west --rpo 1h --wait");
+    let mut client = east.open("db");
+    (0..128).for_each(|index| client.must_write(index << 20, &vec![7; MIB]));
+    east.ok_line("mirror set db --rpo 5s");
     wait_for(east, "mirror status db", |db| {
         db["peer_error"].as_str().is_some_and(|error| error.contains("pool is full"))
     });
     refused(east, "mirror switchover db --force --timeout 1", "this side is still the primary");
     client.write(0, &[8; 512]).expect("answered").expect("the primary goes on");
-    ok(west, "mirror failover db --force");
+    west.ok_line("mirror failover db --force");
     db.check(west);
 }

@@ -1,9 +1,9 @@
 //! Two sites in network namespaces. All daemons listen on their site's loopback, so only the endpoints are reachable.
 
 use super::*;
-use crate::support::history::{BLOCK, content};
-use crate::support::tools::{Stop, rounds, skipped};
-use ashlar_hosts::{Host, Network};
+use ashlar_test_kit::history::{BLOCK, content};
+use ashlar_test_kit::hosts::{Host, Network};
+use ashlar_test_kit::{Stop, rounds, skipped};
 use std::cell::RefCell;
 use std::net::TcpStream;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -48,7 +48,7 @@ fn write(mut clients: [Nbd; 2], acknowledged: &AtomicU64, stop: &AtomicBool) {
         let (client, offset) = (&mut clients[volume], block * BLOCK as u64);
         let expected = if write > 2 * BLOCKS { content(block, write - 2 * BLOCKS) } else { vec![0; BLOCK] };
         assert!(client.read(offset, BLOCK as u32).expect("answered") == Ok(expected), "before write {write}");
-        client.write(offset, &content(block, write)).expect("answered").expect("written");
+        client.must_write(offset, &content(block, write));
         acknowledged.store(write, Ordering::Relaxed);
         // The pause leaves most blocks unchanged between two points, so that a missed block stays wrong.
         sleep(Duration::from_millis(5));
@@ -57,7 +57,7 @@ fn write(mut clients: [Nbd; 2], acknowledged: &AtomicU64, stop: &AtomicBool) {
 
 /// Returns the number of writes in the volumes, which must be exactly the first ones.
 fn prefix(site: &Cluster, suffix: &str) -> u64 {
-    let found = VOLUMES.map(|volume| contents(site, &format!("{volume}{suffix}")));
+    let found = VOLUMES.map(|volume| site.contents(&format!("{volume}{suffix}")));
     let blocks = found.iter().flat_map(|bytes| bytes.chunks(BLOCK));
     let last = blocks.map(|block| u64::from_le_bytes(block[8..16].try_into().expect("8 bytes"))).max().unwrap_or(0);
     let mut expected = VOLUMES.map(|_| vec![0; BLOCKS as usize * BLOCK]);
@@ -71,10 +71,10 @@ fn prefix(site: &Cluster, suffix: &str) -> u64 {
 
 fn replicated(replica: &Site, suffix: &str) -> u64 {
     let site = replica.enter();
-    let tested = json(site, &format!("mirror test-failover shop --suffix {suffix}"));
+    let tested = site.json_line(&format!("mirror test-failover shop --suffix {suffix}"));
     replica.held.borrow_mut().push(format!("mirror-{}", text(&tested[0]["point"])));
     let writes = prefix(site, &format!("-{suffix}"));
-    ok(site, &format!("mirror test-failover shop --suffix {suffix} --clean-up"));
+    site.ok_line(&format!("mirror test-failover shop --suffix {suffix} --clean-up"));
     writes
 }
 
@@ -98,7 +98,7 @@ fn flap(primary: &Site, replica: &Site, acknowledged: &AtomicU64) {
             wait_for(primary.enter(), "mirror status shop", |shop| {
                 shop["link_error"].is_string() && shop["rpo_missed"] == true
             });
-            let snapshots = json(primary.enter(), "snapshot list a");
+            let snapshots = primary.enter().json_line("snapshot list a");
             let mut points = names(&snapshots);
             points.retain(|point| primary.held.borrow().iter().all(|held| held != point));
             assert!(points.len() <= 2, "points pile up: {points:?}");
@@ -109,7 +109,7 @@ fn flap(primary: &Site, replica: &Site, acknowledged: &AtomicU64) {
         network.heal().and_then(|()| network.set_link(WEST, true)).expect("our own network");
         if round % 2 == 1 {
             last = acknowledged.load(Ordering::Relaxed);
-            ok(primary.enter(), "mirror sync shop");
+            primary.enter().ok_line("mirror sync shop");
         }
     }
 }
@@ -121,26 +121,26 @@ fn the_replica_is_always_one_instant_of_the_writer() {
         Err(error) => return skipped("flapping link", &format!("it needs root, iproute2 and nftables: {error}")),
     };
     let [east, west] = &[EAST, WEST].map(|host| Site::up(&network, host));
-    let osd = text(&json(east.enter(), "osd list")[0]["address"]).replace("127.0.0.1", &EAST.ip());
-    let token = ok(east.enter(), "mirror peer token west");
+    let osd = text(&east.enter().json_line("osd list")[0]["address"]).replace("127.0.0.1", &EAST.ip());
+    let token = east.enter().ok_line("mirror peer token west");
     west.enter().ok(&["mirror", "peer", "add", "east", token.trim()]);
     assert!(TcpStream::connect(&osd).is_err(), "west reaches an OSD of east at {osd}");
     for volume in VOLUMES {
         Model::create(east.enter(), volume, BLOCKS as usize * BLOCK);
     }
-    ok(east.enter(), "mirror peer set west --bandwidth 64KiB");
-    ok(east.enter(), "mirror enable --group shop --volumes a,b --peer west --rpo 5s --wait");
+    east.enter().ok_line("mirror peer set west --bandwidth 64KiB");
+    east.enter().ok_line("mirror enable --group shop --volumes a,b --peer west --rpo 5s --wait");
 
     let acknowledged = AtomicU64::new(0);
     for (primary, replica) in [(east, west), (west, east)] {
-        let (clients, stop) = (VOLUMES.map(|volume| connect(primary.enter(), volume)), AtomicBool::new(false));
+        let (clients, stop) = (VOLUMES.map(|volume| primary.enter().open(volume)), AtomicBool::new(false));
         std::thread::scope(|scope| {
             let _stop = Stop(&stop);
             scope.spawn(|| write(clients, &acknowledged, &stop));
             flap(primary, replica, &acknowledged);
         });
-        ok(primary.enter(), "mirror switchover shop --force");
+        primary.enter().ok_line("mirror switchover shop --force");
         assert_eq!(prefix(replica.enter(), ""), acknowledged.load(Ordering::Relaxed));
     }
-    ok(west.enter(), "mirror verify shop");
+    west.enter().ok_line("mirror verify shop");
 }

@@ -9,9 +9,9 @@ const SMALL: &[&str] = &["--osds", "1", "--osd-size", "128MiB"];
 /// Faster than [`Model::write`], because the data repeats.
 fn fill(model: &mut Model, site: &Cluster, len: usize, byte: u8) {
     model.bytes[..len].fill(byte);
-    let mut nbd = connect(site, model.name);
+    let mut nbd = site.open(model.name);
     for (at, piece) in (0..).step_by(MIB).zip(model.bytes[..len].chunks(MIB)) {
-        nbd.write(at, piece).expect("answered").expect("written");
+        nbd.must_write(at, piece);
     }
     site.ok(&["volume", "detach", model.name]);
 }
@@ -21,7 +21,7 @@ fn a_point_that_does_not_fit_frees_its_space_and_is_replaced() {
     let Sites { east, west } = &Sites::with(&["--osds", "1"], SMALL);
     let (mut db, mut own) = (Model::create(east, "db", 64 * MIB), Model::create(west, "own", 16 * MIB));
     fill(&mut db, east, 64 * MIB, 1);
-    ok(east, "mirror enable db --peer west --rpo 1h --wait");
+    east.ok_line("mirror enable db --peer west --rpo 1h --wait");
     fill(&mut db, east, 64 * MIB, 2);
     refused(east, "mirror sync db --timeout 1", "no progress");
     wait_for(west, "mirror status db", |db| db["transfer_bytes"] == 0 && db["local_error"].is_string());
@@ -35,7 +35,7 @@ fn a_point_that_does_not_fit_frees_its_space_and_is_replaced() {
 
     db.trim(east, 0, 64 * MIB);
     db.write(east, 0, 64 * KIB);
-    ok(east, "mirror sync db");
+    east.ok_line("mirror sync db");
     advice::wait_until_gone(west, &problem);
     db.check(west);
 }
@@ -44,19 +44,19 @@ fn a_point_that_does_not_fit_frees_its_space_and_is_replaced() {
 fn a_split_brain_ends_although_the_losing_side_s_pool_is_full() {
     let Sites { east, west } = &Sites::with(SMALL, &["--osds", "1"]);
     let mut db = Model::create(east, "db", 64 * MIB);
-    ok(east, "mirror enable db --peer west --rpo 1h --wait");
-    ok(west, "mirror failover db --force");
+    east.ok_line("mirror enable db --peer west --rpo 1h --wait");
+    west.ok_line("mirror failover db --force");
     // There is no room to reserve the volume's size again above its last point.
-    ok(east, "volume set db --provision lazy");
+    east.ok_line("volume set db --provision lazy");
     fill(&mut db.clone(), east, 64 * MIB, 1);
     fill(&mut db, west, 64 * MIB, 2);
     wait_for_state(east, "db", "split-brain");
 
-    ok(east, "mirror demote db");
+    east.ok_line("mirror demote db");
     wait_for_state(east, "db", "diverged");
     refused(east, "mirror resync db --timeout 1", "no progress");
     let stuck = wait_for(east, "mirror status db", |db| db["kept_snapshots"][0].is_string());
-    ok(east, &format!("snapshot delete db@{}", text(&stuck["kept_snapshots"][0])));
-    ok(east, "mirror resync db");
+    east.ok_line(&format!("snapshot delete db@{}", text(&stuck["kept_snapshots"][0])));
+    east.ok_line("mirror resync db");
     db.check(east);
 }

@@ -1,9 +1,9 @@
 //! Transfers that are slow, killed or damaged.
 
 use super::*;
-use crate::support::cluster::kill;
 use crate::support::sites::Sites;
 use ashlar_client::Disk;
+use ashlar_test_kit::kill;
 use ashlar_types::BootId;
 use ashlar_wire_control::ControlClient;
 use std::sync::Arc;
@@ -20,12 +20,12 @@ fn a_limited_transfer_stays_invisible_and_resumes_after_each_site_is_killed() {
     let mut db = Model::create(east, "db", 64 * MIB);
     db.write(east, 0, 64 * KIB);
     // At this rate the transfer outlasts both restarts, even on a slow machine.
-    ok(east, "mirror peer set west --bandwidth 384KiB");
-    ok(east, "mirror enable db --peer west --rpo 1h --wait");
+    east.ok_line("mirror peer set west --bandwidth 384KiB");
+    east.ok_line("mirror enable db --peer west --rpo 1h --wait");
     let old = db.clone();
     db.write(east, 0, 64 * MIB);
     let started = Instant::now();
-    ok(east, "mirror set db --rpo 5s");
+    east.ok_line("mirror set db --rpo 5s");
     let mut done = wait_for_bytes(west, 2 * MIB);
     // A slow machine only makes this easier to meet.
     assert!(
@@ -41,8 +41,8 @@ fn a_limited_transfer_stays_invisible_and_resumes_after_each_site_is_killed() {
         done = resumed_at;
     }
     old.check(west);
-    ok(east, "mirror peer set west --bandwidth none");
-    ok(east, "mirror sync db");
+    east.ok_line("mirror peer set west --bandwidth none");
+    east.ok_line("mirror sync db");
     db.check(west);
 }
 
@@ -51,28 +51,28 @@ fn verify_finds_a_stray_block_and_a_full_resync_removes_it() {
     let Sites { east, west } = &Sites::up();
     let mut db = Model::create(east, "db", 16 * MIB);
     db.write(east, 0, 8 * MIB);
-    ok(east, "mirror peer set west --bandwidth 64KiB");
-    ok(east, "mirror enable db --peer west --rpo 1h");
+    east.ok_line("mirror peer set west --bandwidth 64KiB");
+    east.ok_line("mirror enable db --peer west --rpo 1h");
     for command in ["mirror failover db --force", "mirror test-failover db", "volume export db -"] {
         refused(west, command, "first copy is not complete");
     }
     kill(west.pid("api").expect("it runs"));
     write_as_the_worker(west, 13 << 20);
-    ok(east, "mirror peer set west --bandwidth none");
+    east.ok_line("mirror peer set west --bandwidth none");
     west.up_again(&[]);
-    ok(east, "mirror sync db");
+    east.ok_line("mirror sync db");
     for site in [east, west] {
         let output = refused(site, "mirror verify db", "resync db --full");
         assert!(output.contains(&format!("volume db differs within the 4MiB at offset {}", 12 * MIB)), "{output}");
     }
-    ok(west, "mirror resync db --full");
-    assert_eq!(json(west, "mirror verify db")[0]["data_bytes"], 8 * MIB);
+    west.ok_line("mirror resync db --full");
+    assert_eq!(west.json_line("mirror verify db")[0]["data_bytes"], 8 * MIB);
     db.check(west);
 }
 
 /// Does what a faulty transfer would do.
 fn write_as_the_worker(site: &Cluster, offset: u64) {
-    let worker = &json(site, "volume show db")["attachments"][0]["gateway"];
+    let worker = &site.json_line("volume show db")["attachments"][0]["gateway"];
     let control = ControlClient::of_user([text(&site.status()["mds_leader"]).to_owned()]).expect("credentials");
     tokio::runtime::Runtime::new().expect("a runtime").block_on(async {
         let cluster = ashlar_client::Cluster::connect(Arc::new(control)).await.expect("the cluster is up");

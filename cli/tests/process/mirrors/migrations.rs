@@ -4,7 +4,7 @@ use super::*;
 use crate::support::sites::Sites;
 
 fn stored_bytes(site: &Cluster, volume: &str) -> usize {
-    let space = &json(site, &format!("volume show {volume}"))["space"];
+    let space = &site.json_line(&format!("volume show {volume}"))["space"];
     ["live", "snapshots", "shared", "garbage"].iter().map(|part| number(&space[part])).sum()
 }
 
@@ -15,40 +15,37 @@ fn a_pool_moves_to_an_erasure_code_with_all_its_history() {
     for (round, name) in ["a", "b", "c"].into_iter().enumerate() {
         db.write(site, 3 * round * MIB + 512, 5 * MIB);
         db.trim(site, round * MIB, MIB + 4 * KIB);
-        ok(site, &format!("snapshot create db@{name}"));
+        site.ok_line(&format!("snapshot create db@{name}"));
         snapshots.push((format!("db@{name}"), db.clone()));
     }
     // The snapshot `c` is on a branch from here on, and the volume's last chunk has nothing but zeroes in its layer.
-    ok(site, "snapshot revert db@b");
+    site.ok_line("snapshot revert db@b");
     db = snapshots[1].1.clone();
     db.write(site, 12 * MIB, MIB + 512);
-    ok(site, "backup create db");
+    site.ok_line("backup create db");
     db.trim(site, 12 * MIB, MIB);
-    ok(site, "volume clone db@a web");
+    site.ok_line("volume clone db@a web");
     let mut web = Model { name: "web", ..snapshots[0].1.clone() };
     web.write(site, 2 * MIB, 8 * KIB);
-    ok(site, "snapshot create web@own");
-    let (mut reader, changes) = (connect(site, "db@c"), json(site, "snapshot diff db@a db@b"));
+    site.ok_line("snapshot create web@own");
+    let (mut reader, changes) = (site.open("db@c"), site.json_line("snapshot diff db@a db@b"));
 
-    ok(site, "pool create coded --ec 2+1");
+    site.ok_line("pool create coded --ec 2+1");
     refused(site, "pool migrate default --to default", "another pool");
     refused(site, "pool migrate default --to none", "does not exist");
-    assert_eq!(json(site, "pool migrate default --to coded")["volumes"], serde_json::json!(["web", "db"]));
+    assert_eq!(site.json_line("pool migrate default --to coded")["volumes"], serde_json::json!(["web", "db"]));
 
-    let read = reader.read(6 * MIB as u64, MIB as u32).expect("answered").expect("read");
+    let read = reader.must_read(6 * MIB as u64, MIB as u32);
     assert!(read == snapshots[2].1.bytes[6 * MIB..7 * MIB], "an attached snapshot follows its volume");
-    ok(site, "volume detach db@c");
-    wait_until("the old pool keeps something", TIMEOUT, || {
-        let ran = site.run(&["pool", "delete", "default"]);
-        if ran.ok { Ok(()) } else { Err(ran.stderr) }
-    });
+    site.ok_line("volume detach db@c");
+    site.wait_until_ok("the old pool keeps something", TIMEOUT, &["pool", "delete", "default"]);
     db.check(site);
     web.check(site);
     web.check_disk(site, "web@own");
     snapshots.iter().for_each(|(disk, model)| model.check_disk(site, disk));
-    assert_eq!(json(site, "snapshot diff db@a db@b"), changes);
+    assert_eq!(site.json_line("snapshot diff db@a db@b"), changes);
     assert!(
-        number(&json(site, "backup create db")["read_bytes"]) <= 4 * MIB,
+        number(&site.json_line("backup create db")["read_bytes"]) <= 4 * MIB,
         "only the piece that has changed is read"
     );
 }
@@ -58,7 +55,7 @@ fn both_sides_of_a_mirror_migrate_and_it_goes_on_with_differences() {
     let Sites { east, west } = &Sites::up();
     let mut db = Model::create(east, "db", 12 * MIB);
     db.write(east, 0, 10 * MIB);
-    ok(east, "mirror enable db --peer west --rpo 1h --wait");
+    east.ok_line("mirror enable db --peer west --rpo 1h --wait");
     db.write(east, MIB, MIB);
     db.trim(east, 4 * MIB, MIB);
     // Both layers are still there: 10 MiB below the point, and 1 MiB above it.
@@ -67,20 +64,20 @@ fn both_sides_of_a_mirror_migrate_and_it_goes_on_with_differences() {
         bytes => Err(bytes.to_string()),
     });
     for site in [east, west] {
-        ok(site, "pool create other --replicas 1");
-        ok(site, "volume migrate db --pool other");
+        site.ok_line("pool create other --replicas 1");
+        site.ok_line("volume migrate db --pool other");
     }
     wait_until("the volume takes other space than before", TIMEOUT, || match stored_bytes(east, "db") {
         bytes if bytes == 11 * MIB => Ok(()),
         bytes => Err(bytes.to_string()),
     });
 
-    ok(east, "mirror sync db");
+    east.ok_line("mirror sync db");
     db.check(west);
     let last = &status(west, "db")["last_transfer"];
     assert!((MIB..MIB * 105 / 100).contains(&number(&last["link_bytes"])), "{last}");
-    ok(east, "mirror switchover db");
+    east.ok_line("mirror switchover db");
     db.write(west, 9 * MIB, KIB);
-    ok(east, "mirror switchover db");
+    east.ok_line("mirror switchover db");
     db.check(east);
 }

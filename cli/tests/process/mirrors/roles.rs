@@ -2,38 +2,38 @@
 
 use super::*;
 use crate::support::advice;
-use crate::support::cluster::kill;
 use crate::support::sites::Sites;
+use ashlar_test_kit::kill;
 
 #[test]
 fn a_switchover_loses_nothing_and_never_demotes_for_a_missing_peer() {
     let Sites { east, west } = &Sites::up();
     let [mut a, mut b] = ["a", "b"].map(|name| Model::create(east, name, MIB));
     for volume in [&mut a, &mut b] {
-        ok(east, &format!("mirror enable {} --peer west --rpo 1h --wait", volume.name));
+        east.ok_line(&format!("mirror enable {} --peer west --rpo 1h --wait", volume.name));
         volume.write(east, 0, 8 * KIB);
     }
     refused(west, "mirror failback --all", "2 of 2 mirrors failed");
-    ok(east, "volume attach b --iscsi");
+    east.ok_line("volume attach b --iscsi");
     refused(east, "mirror switchover --all", "`ashlar mirror switchover --force`");
     assert_eq!([&status(west, "a")["role"], &status(west, "b")["role"]], ["primary", "replica"]);
     refused(east, "mirror switchover a b", "--to peer");
-    assert!(ok(east, "iscsi targets").contains("iqn."));
-    ok(east, "mirror switchover --all --to peer --force");
-    assert!(!ok(east, "iscsi targets").contains("iqn."));
+    assert!(east.ok_line("iscsi targets").contains("iqn."));
+    east.ok_line("mirror switchover --all --to peer --force");
+    assert!(!east.ok_line("iscsi targets").contains("iqn."));
     a.check(west);
     b.check(west);
 
     b.write(west, 4 * KIB, 8 * KIB);
-    let mut client = connect(west, "b");
+    let mut client = west.open("b");
     refused(west, "mirror demote b", "`ashlar mirror demote --force`");
-    ok(west, "mirror demote b --force");
+    west.ok_line("mirror demote b --force");
     assert!(!matches!(client.write(0, &[1; 512]), Ok(Ok(()))), "the client is fenced");
-    ok(west, "mirror sync b");
+    west.ok_line("mirror sync b");
     wait_for_state(east, "b", "handed-over");
-    assert!(json(east, "mirror promote b")[0]["loss"].is_null());
+    assert!(east.json_line("mirror promote b")[0]["loss"].is_null());
     b.check(east);
-    ok(east, "mirror sync b");
+    east.ok_line("mirror sync b");
     refused(west, "mirror failback --all", "may belong there: b;");
 
     kill(east.pid("api").expect("it runs"));
@@ -46,12 +46,12 @@ fn a_failback_after_a_split_brain_sends_differences_and_keeps_the_losing_writes(
     let Sites { east, west } = &Sites::up();
     let mut db = Model::create(east, "db", 8 * MIB);
     db.write(east, 0, 4 * MIB);
-    ok(east, "mirror enable db --peer west --rpo 1h --wait");
+    east.ok_line("mirror enable db --peer west --rpo 1h --wait");
     let mut lost = db.clone();
     lost.write(east, MIB, 64 * KIB);
     let warning = refused(west, "mirror failover db --timeout 1", "--force");
     assert!(warning.contains("east is up, and counts 64KiB"), "{warning}");
-    ok(west, "mirror failover db --force");
+    west.ok_line("mirror failover db --force");
     db.write(west, 2 * MIB, MIB);
     lost.write(east, 6 * MIB, 4 * KIB);
     [east, west].into_iter().for_each(|site| wait_for_state(site, "db", "split-brain"));
@@ -66,9 +66,9 @@ fn a_failback_after_a_split_brain_sends_differences_and_keeps_the_losing_writes(
     let kept = format!("db@{}", text(&resynced["kept_snapshots"][0]));
     assert!(output.contains(&kept), "{output}");
     assert!((MIB..MIB * 105 / 100).contains(&number(&resynced["received"]["link_bytes"])), "{resynced}");
-    ok(west, "volume detach db");
+    west.ok_line("volume detach db");
     for _ in 0..2 {
-        assert_eq!(json(east, "mirror failback db")[0]["role"], "primary");
+        assert_eq!(east.json_line("mirror failback db")[0]["role"], "primary");
     }
     refused(west, "mirror failback --all", "east has not taken over");
     db.check(east);
@@ -81,10 +81,10 @@ fn a_site_that_took_over_keeps_its_volume_when_older_metadata_makes_it_a_replica
     let Sites { east, west } = &Sites::up();
     let mut db = Model::create(east, "db", 2 * MIB);
     db.write(east, 0, 64 * KIB);
-    ok(east, "mirror enable db --peer west --rpo 1h --wait");
-    let backup = west.dir().join("backup").display().to_string();
+    east.ok_line("mirror enable db --peer west --rpo 1h --wait");
+    let backup = west.path("backup");
     west.ok(&["mds", "backup", &backup]);
-    ok(west, "mirror failover db --force");
+    west.ok_line("mirror failover db --force");
     db.write(west, MIB, 64 * KIB);
     west.kill_everything();
     std::fs::remove_dir_all(west.dir().join("mds.1/data")).expect("ours");
@@ -93,9 +93,9 @@ fn a_site_that_took_over_keeps_its_volume_when_older_metadata_makes_it_a_replica
 
     [east, west].into_iter().for_each(|site| wait_for_state(site, "db", "diverged"));
     for kept in status(west, "db")["kept_snapshots"].as_array().expect("a list") {
-        ok(west, &format!("snapshot delete db@{}", text(kept)));
+        west.ok_line(&format!("snapshot delete db@{}", text(kept)));
     }
-    assert!(ok(west, "mirror disable db --force").contains("with the data that they had"));
+    assert!(west.ok_line("mirror disable db --force").contains("with the data that they had"));
     db.check(west);
 }
 
@@ -104,12 +104,12 @@ fn a_primary_keeps_its_unsent_writes_when_old_metadata_is_restored() {
     let Sites { east, west } = &Sites::up();
     let mut db = Model::create(east, "db", 8 * MIB);
     db.write(east, 0, MIB);
-    ok(east, "mirror enable db --peer west --rpo 1h --wait");
-    let backup = east.dir().join("backup").display().to_string();
+    east.ok_line("mirror enable db --peer west --rpo 1h --wait");
+    let backup = east.path("backup");
     east.ok(&["mds", "backup", &backup]);
     for cycle in 1..=4 {
         db.write(east, cycle * MIB, MIB);
-        ok(east, "mirror sync db");
+        east.ok_line("mirror sync db");
     }
     db.write(east, 7 * MIB, 4 * KIB);
     east.kill_everything();
@@ -120,6 +120,6 @@ fn a_primary_keeps_its_unsent_writes_when_old_metadata_is_restored() {
 
     wait_for_state(west, "db", "diverged");
     advice::follow(west, &advice::problem(west, "MIRROR_DIVERGED", "east"), "mirror resync");
-    ok(east, "mirror sync db");
+    east.ok_line("mirror sync db");
     db.check(west);
 }

@@ -1,8 +1,7 @@
 //! Runs the commands of docs/guide/disaster-recovery.md, with this test's own directories and ports.
 
 use super::*;
-use crate::support::cluster::{binary, free_port};
-use crate::support::{missing, run};
+use ashlar_test_kit::{binary, free_port, missing, run};
 use std::process::Command;
 
 const PAGE: &str = include_str!("../../../../docs/guide/disaster-recovery.md");
@@ -35,6 +34,6 @@ fn the_runbook_survives_the_loss_of_a_site() {
     assert!(std::fs::read(directory.path().join("lost.raw")).expect("exported") == with(2, MIB));
     for (site, role) in [(&east, "replica"), (&west, "primary")] {
         assert_eq!(status(site, "shop")["role"], role);
-        assert!(contents(site, "db") == with(3, 2 * MIB), "the {role} has other data");
+        assert!(site.contents("db") == with(3, 2 * MIB), "the {role} has other data");
     }
 }

@@ -1,10 +1,8 @@
 //! The dashboard that `init --start` and `join --start` serve, used over HTTPS with curl.
 
 use super::{Host, TIMEOUT, tokens};
-use crate::support::cluster::free_port;
-use crate::support::tools::wait_until;
-use crate::support::{missing, run};
 use ashlar_api_daemon::openrc;
+use ashlar_test_kit::{free_port, missing, run, wait_for_text, wait_until};
 use serde_json::{Value, json};
 use std::fs;
 use std::net::TcpListener;
@@ -136,10 +134,7 @@ fn an_older_host_gets_the_dashboard_and_scripts_can_still_configure_the_api() {
     host.refuses(&format!("{by_default} --dashboard-listen {api}"), "already sets listen");
     let (edited, running) = (host.read("api.toml").replace("127.0.0.34:8776", &api), host.cli.pid("api"));
     save("lisen = 1");
-    wait_until("the mistake is not logged", TIMEOUT, || {
-        let log = host.read("logs/ashlar-api");
-        if log.contains("lisen") { Ok(()) } else { Err(log) }
-    });
+    wait_for_text(host.path("logs/ashlar-api"), "lisen", TIMEOUT);
     assert_eq!(host.cli.pid("api"), running);
     save(&format!("{edited}gateway = 'h1'\n[tls]\n[mirror]\nlisten = '{mirror}'\n"));
     host.api = Some(api);

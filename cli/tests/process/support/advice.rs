@@ -1,7 +1,6 @@
 //! Follows the advice of `ashlar health`. health_advice.rs lists the test that does so for each code.
 
-use super::Cluster;
-use super::tools::{run, wait_until};
+use ashlar_test_kit::{Cluster, run, wait_until};
 use serde_json::Value;
 use std::time::Duration;
 
@@ -23,13 +22,10 @@ fn reported(cluster: &Cluster) -> Result<Vec<Value>, String> {
 /// Waits for a problem or a symptom with this code and a subject that starts like this, and returns it.
 pub fn problem(cluster: &Cluster, code: &str, subject: &str) -> Value {
     let is_it = |it: &&Value| it["code"] == code && it["subject"].as_str().is_some_and(|it| it.starts_with(subject));
-    let mut found = Value::Null;
     wait_until(&format!("{code} {subject} is not reported"), TIMEOUT, || {
         let all = reported(cluster)?;
-        found = all.iter().find(is_it).cloned().ok_or_else(|| Value::from(all.clone()).to_string())?;
-        Ok(())
-    });
-    found
+        all.iter().find(is_it).cloned().ok_or_else(|| Value::from(all.clone()).to_string())
+    })
 }
 
 pub fn wait_until_gone(cluster: &Cluster, problem: &Value) {
@@ -91,9 +87,7 @@ impl<'a> Canary<'a> {
 
     #[track_caller]
     pub fn verify(&self) {
-        let output = self.0.command(&["volume", "export", "canary", "-"]).output().expect("the binary is built");
-        assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
-        assert!(output.stdout == canary_data(), "the repair has changed the data");
+        assert!(self.0.contents("canary") == canary_data(), "the repair has changed the data");
     }
 }
 

@@ -1,8 +1,6 @@
 //! Where notifications arrive in tests: aiosmtpd with TLS and authentication, and an HTTPS server (`receivers.py`).
 
-use super::Cluster;
-use super::cluster::Daemons;
-use super::tools::{run, skipped, wait_until};
+use ashlar_test_kit::{Cluster, Daemons, run, skipped, wait_until};
 use rcgen::{BasicConstraints, CertificateParams, DnType, IsCa, Issuer, KeyPair};
 use serde_json::Value;
 use std::process::Command;
@@ -99,8 +97,7 @@ impl Receivers {
     #[track_caller]
     pub fn wait_for(&self, to: &str, part: &str) -> Value {
         let find = || self.received(to).into_iter().find(|delivery| delivery.to_string().contains(part));
-        wait_until(part, TIMEOUT, || find().map(drop).ok_or_else(|| format!("{:#?}", self.received(to))));
-        find().expect("the wait has succeeded")
+        wait_until(part, TIMEOUT, || find().ok_or_else(|| format!("{:#?}", self.received(to))))
     }
 }
 
@@ -121,7 +118,7 @@ pub fn wait_until_recorded(cluster: &Cluster, open: u64) {
     });
 }
 
-fn pem(label: &str, der: &[u8]) -> String {
+pub fn pem(label: &str, der: &[u8]) -> String {
     use base64::Engine;
     let text = base64::engine::general_purpose::STANDARD.encode(der);
     let lines = Vec::from_iter(text.as_bytes().chunks(64).map(String::from_utf8_lossy));

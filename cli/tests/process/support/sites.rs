@@ -1,7 +1,6 @@
 //! Two small clusters that are paired for mirroring.
 
-use super::Cluster;
-use super::ports::free_port;
+use ashlar_test_kit::{Cluster, free_address};
 
 pub const SMALL: &[&str] = &["--osds", "1"];
 
@@ -30,7 +29,7 @@ impl Sites {
 
 /// Starts a cluster that has a mirror endpoint and no peer.
 pub fn site(options: &[&str]) -> Cluster {
-    Cluster::up(&[options, &["--mirror-listen", &format!("127.0.0.1:{}", free_port())]].concat())
+    Cluster::up(&[options, &["--mirror-listen", &free_address()]].concat())
 }
 
 pub fn pair(east: &Cluster, west: &Cluster) {
@@ -39,7 +38,5 @@ pub fn pair(east: &Cluster, west: &Cluster) {
 
 /// The address on which a cluster listens for its peers.
 pub fn endpoint(cluster: &Cluster) -> String {
-    let text = std::fs::read_to_string(cluster.dir().join("api/config.toml")).expect("written by up");
-    let config: toml::Table = text.parse().expect("valid TOML");
-    config["mirror"]["listen"].as_str().expect("an address").to_owned()
+    cluster.read_toml("api/config.toml")["mirror"]["listen"].as_str().expect("an address").to_owned()
 }

@@ -1,10 +1,9 @@
 //! Encrypted repositories and metadata backups.
 
+use super::id;
 use super::repositories::{until_printed, until_successful};
-use super::{connect, id, refused, run, words};
 use crate::support::sites::SMALL;
-use crate::support::tools::{self, wait_until};
-use crate::support::{Cluster, run_ok};
+use ashlar_test_kit::{Cluster, run, run_ok, words};
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -32,8 +31,8 @@ fn configure(cluster: &Cluster, daemon: &str, file: Option<&str>) {
 }
 
 fn create_marked_volume(cluster: &Cluster) {
-    run(cluster, "volume create ledger --size 4MiB");
-    connect(cluster, "ledger").write(0, MARKER.repeat(256).as_bytes()).expect("connected").expect("written");
+    cluster.json_line("volume create ledger --size 4MiB");
+    cluster.open("ledger").must_write(0, MARKER.repeat(256).as_bytes());
 }
 
 fn files(path: &Path) -> Vec<PathBuf> {
@@ -60,27 +59,27 @@ fn an_empty_cluster_restores_from_the_repository_and_its_passphrase_alone() {
     let bare = |line: &str| format!("backup {line} --repository {}", repository.path().display());
     let with = |file: &str, line: &str| format!("{} --passphrase-file {file}", bare(line));
     create_marked_volume(&lost);
-    refused(&lost, &bare("init --encrypt"), "needs a passphrase");
-    refused(&lost, &with(&old, "create ledger"), "`ashlar backup init --encrypt`");
-    assert!(lost.ok(&words(&with(&old, "init --encrypt"))).contains("Keep the passphrase and a copy of"));
-    refused(&lost, &bare("create ledger"), "no passphrase is given");
-    let backup = run(&lost, &with(&old, "create ledger"));
-    assert_eq!(run(&lost, &with(&old, "create ledger --skip-unchanged"))["result"], "unchanged");
+    lost.refuses_line(&bare("init --encrypt"), "needs a passphrase");
+    lost.refuses_line(&with(&old, "create ledger"), "`ashlar backup init --encrypt`");
+    assert!(lost.ok_line(&with(&old, "init --encrypt")).contains("Keep the passphrase and a copy of"));
+    lost.refuses_line(&bare("create ledger"), "no passphrase is given");
+    let backup = lost.json_line(&with(&old, "create ledger"));
+    assert_eq!(lost.json_line(&with(&old, "create ledger --skip-unchanged"))["result"], "unchanged");
     lost.kill_everything();
     drop(lost);
     assert_hides(repository.path(), &[MARKER, PASSPHRASE, "ledger"]);
 
     let nowhere = Cluster::nothing();
-    refused(&nowhere, &bare("list"), "no passphrase is given");
-    refused(&nowhere, &with(&new, &format!("delete {}", id(&backup))), "passphrase does not open");
-    run(&nowhere, &with(&old, &format!("passphrase change --new-passphrase-file {new}")));
-    refused(&nowhere, &with(&old, "passphrase check"), "passphrase does not open");
+    nowhere.refuses_line(&bare("list"), "no passphrase is given");
+    nowhere.refuses_line(&with(&new, &format!("delete {}", id(&backup))), "passphrase does not open");
+    nowhere.json_line(&with(&old, &format!("passphrase change --new-passphrase-file {new}")));
+    nowhere.refuses_line(&with(&old, "passphrase check"), "passphrase does not open");
     let checked = run_ok(nowhere.command(&words(&bare("passphrase check"))).env("ASHLAR_BACKUP_PASSPHRASE", OTHER));
     assert!(checked.starts_with("the passphrase opens repository"), "{checked}");
 
     let cluster = &Cluster::up(SMALL);
-    run(cluster, &with(&new, &format!("restore {}", id(&backup))));
-    let restored = connect(cluster, "ledger").read(0, 4096).expect("connected").expect("read");
+    cluster.json_line(&with(&new, &format!("restore {}", id(&backup))));
+    let restored = cluster.open("ledger").must_read(0, 4096);
     assert_eq!(restored, MARKER.repeat(256).as_bytes());
 
     let pieces = files(repository.path()).into_iter().filter(|path| path.parent().unwrap().ends_with("0"));
@@ -92,7 +91,7 @@ fn an_empty_cluster_restores_from_the_repository_and_its_passphrase_alone() {
         let ran = cluster.run(&words(&with(&new, &line)));
         assert!(!ran.ok && format!("{ran:?}").contains("was tampered with"), "{ran:?}");
     }
-    refused(cluster, "volume show copy", "does not exist");
+    cluster.refuses_line("volume show copy", "does not exist");
 }
 
 #[test]
@@ -100,30 +99,30 @@ fn health_reports_a_schedule_that_lacks_its_passphrase_and_no_record_shows_it() 
     let cluster = &Cluster::up(SMALL);
     let (dir, file) = (cluster.dir(), passphrase_file(cluster.dir(), "passphrase", PASSPHRASE));
     create_marked_volume(cluster);
-    let advice = cluster.ok(&words(&format!("backup init --encrypt --passphrase-file {file}")));
+    let advice = cluster.ok_line(&format!("backup init --encrypt --passphrase-file {file}"));
     assert!(advice.contains("until you set backup_passphrase_file"), "{advice}");
-    run(cluster, "schedule create vault --backup --volumes ledger --every 1s --keep-last 1");
+    cluster.json_line("schedule create vault --backup --volumes ledger --every 1s --keep-last 1");
     until_printed(cluster, "health --json", "no passphrase is given");
     assert_eq!(files(&dir.join("backups")).len(), 1, "only the key");
 
     configure(cluster, "api", Some(&file));
     until_successful(cluster, "vault");
     let new = passphrase_file(dir, "new", OTHER);
-    run(cluster, &format!("backup passphrase change --new-passphrase-file {new}"));
+    cluster.json_line(&format!("backup passphrase change --new-passphrase-file {new}"));
     until_printed(cluster, "health --json", "passphrase does not open");
     fs::rename(new, &file).unwrap();
     until_successful(cluster, "vault");
 
     // The metadata holds the audit trail too.
-    run(cluster, &format!("mds backup {}/metadata", dir.display()));
+    cluster.json_line(&format!("mds backup {}/metadata", dir.display()));
     cluster.ok(&["down"]);
-    assert_eq!(run(cluster, "backup verify")["fault_count"], 0);
+    assert_eq!(cluster.json_line("backup verify")["fault_count"], 0);
     for path in ["backups", "logs", "metadata"] {
         assert_hides(&dir.join(path), &[MARKER, PASSPHRASE, OTHER]);
     }
     fs::write(dir.join("logs/api.log"), format!("leaked <{OTHER}>\n")).unwrap();
     let bundle = format!("{}/bundle.tar.gz", dir.display());
-    run(cluster, &format!("support-bundle {bundle}"));
+    cluster.json_line(&format!("support-bundle {bundle}"));
     let bundled = run_ok(Command::new("gzip").args(["-dc", &bundle]));
     assert!(bundled.contains("leaked <[redacted]>") && !bundled.contains(OTHER) && !bundled.contains(MARKER));
 }
@@ -134,31 +133,30 @@ fn metadata_backups_are_encrypted_expire_and_restore() {
     let (dir, file) = (cluster.dir(), passphrase_file(cluster.dir(), "passphrase", PASSPHRASE));
     let (wrong, saved) = (passphrase_file(dir, "wrong", OTHER), dir.join("saved"));
     let [manual, plain] = ["manual", "plain"].map(|name| dir.join(name).display().to_string());
-    run(cluster, "volume create ledger --size 4MiB");
-    assert_eq!(run(cluster, &format!("mds backup {manual} --passphrase-file {file}"))["encrypted"], true);
+    cluster.json_line("volume create ledger --size 4MiB");
+    assert_eq!(cluster.json_line(&format!("mds backup {manual} --passphrase-file {file}"))["encrypted"], true);
     assert_hides(Path::new(&manual), &["ledger", PASSPHRASE]);
-    refused(cluster, &format!("mds backup {manual}"), "refusing to overwrite it without its passphrase");
-    refused(cluster, &format!("mds verify-backup {manual}"), "give its passphrase");
-    refused(cluster, &format!("mds restore {manual} --passphrase-file {wrong}"), "the passphrase is wrong");
+    cluster.refuses_line(&format!("mds backup {manual}"), "refusing to overwrite it without its passphrase");
+    cluster.refuses_line(&format!("mds verify-backup {manual}"), "give its passphrase");
+    cluster.refuses_line(&format!("mds restore {manual} --passphrase-file {wrong}"), "the passphrase is wrong");
     let verify = || cluster.command(&["mds", "verify-backup", &manual]);
     assert!(run_ok(verify().env("ASHLAR_METADATA_PASSPHRASE", PASSPHRASE)).contains("the passphrase opens it"));
-    assert!(tools::run(verify().env("ASHLAR_METADATA_PASSPHRASE", "")).stderr.contains("is empty"));
-    assert_eq!(run(cluster, &format!("mds backup {plain}"))["encrypted"], false);
-    refused(cluster, &format!("mds restore {plain} --passphrase-file {file}"), "is not encrypted");
+    assert!(run(verify().env("ASHLAR_METADATA_PASSPHRASE", "")).stderr.contains("is empty"));
+    assert_eq!(cluster.json_line(&format!("mds backup {plain}"))["encrypted"], false);
+    cluster.refuses_line(&format!("mds restore {plain} --passphrase-file {file}"), "is not encrypted");
 
     configure(cluster, "mds.1", Some(&file));
-    run(cluster, &format!("schedule create meta --metadata {} --every 1s --keep-last 1", saved.display()));
-    wait_until("no backup has expired", Duration::from_secs(120), || {
-        let shown = run(cluster, "schedule show meta");
-        if shown["last_run"]["expired"].as_u64() > Some(0) { Ok(()) } else { Err(shown.to_string()) }
+    cluster.json_line(&format!("schedule create meta --metadata {} --every 1s --keep-last 1", saved.display()));
+    cluster.wait_for("no backup has expired", Duration::from_secs(120), &words("schedule show meta"), |shown| {
+        shown["last_run"]["expired"].as_u64() > Some(0)
     });
     cluster.ok(&["down"]);
     assert_hides(&saved, &["ledger", PASSPHRASE]);
     let newest = files(&saved).into_iter().filter(|path| path.extension().is_some_and(|end| end == "mds")).max();
     fs::remove_dir_all(dir.join("mds.1/data")).unwrap();
-    run(cluster, &format!("mds restore {}", newest.unwrap().display()));
+    cluster.json_line(&format!("mds restore {}", newest.unwrap().display()));
     cluster.up_again(&[]);
-    assert_eq!(run(cluster, "volume list")[0]["name"], "ledger");
+    assert_eq!(cluster.json_line("volume list")[0]["name"], "ledger");
 
     configure(cluster, "mds.1", None);
     until_printed(cluster, "health --json", "this node has no passphrase");

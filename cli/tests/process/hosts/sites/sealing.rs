@@ -1,10 +1,9 @@
 //! A witness's disk has no secret that opens a volume, and volumes stay usable despite that.
 
 use crate::hosts::ca::wait_for_phase;
-use crate::hosts::{Host, PATIENCE, new_address, runtime, says};
-use crate::support::nbd::Nbd;
-use crate::support::tools::wait_until;
+use crate::hosts::{Host, PATIENCE, runtime};
 use ashlar_mds::backup::ClusterState;
+use ashlar_test_kit::{Nbd, free_address, says, wait_until};
 use ashlar_types::VolumeId;
 use ashlar_types::capability::{KeyRing, Secret};
 use ashlar_types::control::{ControlReply, ControlRequest};
@@ -21,10 +20,6 @@ use std::time::Instant;
 
 const TOKEN_KEY: &str = "identity-key/1";
 const MIRROR_KEY: &str = "mirror-peering/key";
-
-fn ok(host: &Host, line: &str) -> String {
-    host.cli.ok(&line.split(' ').collect::<Vec<_>>())
-}
 
 fn ask(host: &Host, role: &str, node: &str, request: ControlRequest) -> Result<ControlReply, String> {
     runtime().block_on(async {
@@ -63,10 +58,10 @@ fn all_files(path: &Path) -> Vec<u8> {
 fn serve(host: &mut Host, osd: &str) -> String {
     host.create_osd();
     host.start(osd);
-    let (nbd, path) = (new_address(), host.path("gateway.toml"));
+    let (nbd, path) = (free_address(), host.path("gateway.toml"));
     host.edit("gateway", "127.0.0.1:10809", &nbd);
     let config = std::fs::read_to_string(&path).expect("written");
-    std::fs::write(path, format!("{config}\n[iscsi]\nlisten = \"{}\"\n", new_address())).expect("ours");
+    std::fs::write(path, format!("{config}\n[iscsi]\nlisten = \"{}\"\n", free_address())).expect("ours");
     host.start("gateway");
     host.wait_for_log("gateway", "serving");
     nbd
@@ -76,21 +71,21 @@ fn serve(host: &mut Host, osd: &str) -> String {
 fn attach_with_chap(host: &Host, volume: &str) -> String {
     let (secret, file) = (format!("the-secret-of-{volume}"), format!("{}/chap", host.dir()));
     std::fs::write(&file, &secret).expect("ours");
-    ok(host, &format!("volume create {volume} --size 8MiB"));
+    host.cli.ok_line(&format!("volume create {volume} --size 8MiB"));
     for gateway in ["h1", "h2"] {
         let chap = format!("--chap me --chap-secret-file {file}");
-        ok(host, &format!("volume attach {volume} --iscsi --shared --gateway {gateway} {chap}"));
+        host.cli.ok_line(&format!("volume attach {volume} --iscsi --shared --gateway {gateway} {chap}"));
     }
     secret
 }
 
 fn round(disk: &mut Nbd, number: u8) {
     assert_eq!(disk.read(0, 4096).expect("answered"), Ok(vec![number - 1; 4096]));
-    disk.write(0, &[number; 4096]).expect("answered").expect("written");
+    disk.must_write(0, &[number; 4096]);
 }
 
 fn connect(address: &str) -> Nbd {
-    Nbd::connect(address, "v").expect("served")
+    Nbd::open(address, "v")
 }
 
 /// Waits until health has this cause, or until it has no problem with the sealing key.
@@ -110,16 +105,16 @@ fn wait_for_trouble(host: &Host, cause: Option<&str>) {
 
 #[test]
 fn a_witness_that_joins_a_running_cluster_stores_no_usable_secret() {
-    let ((mut h1, first), second, mut witness) = (Host::first(), new_address(), Host::new());
+    let ((mut h1, first), second, mut witness) = (Host::first(), free_address(), Host::new());
     let mut h2 = h1.invite("h2", "mds,admin,osd,gateway");
-    ok(&h2, &format!("mds add 2 {second}"));
+    h2.cli.ok_line(&format!("mds add 2 {second}"));
     h2.start("mds");
     serve(&mut h1, "osd-1");
     let nbd = serve(&mut h2, "osd-2");
     h1.wait_for(2, "osd", "up");
-    ok(&h1, "pool create default --stretch");
-    ok(&h1, "volume create v --size 8MiB");
-    ok(&h1, "volume attach v --gateway h2");
+    h1.cli.ok_line("pool create default --stretch");
+    h1.cli.ok_line("volume create v --size 8MiB");
+    h1.cli.ok_line("volume attach v --gateway h2");
     let mut disk = connect(&nbd);
     round(&mut disk, 1);
     let mut secrets = vec![attach_with_chap(&h1, "before")];
@@ -134,13 +129,18 @@ fn a_witness_that_joins_a_running_cluster_stores_no_usable_secret() {
     let unsealed = all_files(&h1.path("mds"));
     assert!(secrets.iter().all(|secret| contains(&unsealed, secret.as_bytes())), "the search finds what is there");
 
-    let token = ok(&h1, "host add w --witness");
-    ok(&witness, &format!("join {} --witness --address {} --dir {}", token.trim(), new_address(), witness.dir()));
+    let token = h1.cli.ok_line("host add w --witness");
+    witness.cli.ok_line(&format!(
+        "join {} --witness --address {} --dir {}",
+        token.trim(),
+        free_address(),
+        witness.dir()
+    ));
     witness.start("mds");
     h1.wait_for(3, "mds", "votes");
     secrets.push(attach_with_chap(&h1, "after"));
     for number in 2..=4 {
-        ok(&h1, "data-path rotate-key");
+        h1.cli.ok_line("data-path rotate-key");
         round(&mut disk, number);
     }
     for request in [
@@ -163,7 +163,7 @@ fn a_witness_that_joins_a_running_cluster_stores_no_usable_secret() {
 
     // Under a new CA, a node without its key file can get the key only from another node.
     let used = keys_of(ask(&h2, "osd", &first, ControlRequest::CapabilityKeys));
-    ok(&h1, "ca replace");
+    h1.cli.ok_line("ca replace");
     let key_file = h2.path("credentials/master-keys");
     h2.daemons.kill("mds");
     std::fs::remove_file(&key_file).expect("saved by the node");
@@ -189,7 +189,7 @@ fn a_witness_that_joins_a_running_cluster_stores_no_usable_secret() {
     witness.daemons.kill("mds");
     // The write-ahead log has all that the witness ever stored, until the database is opened again.
     let mut files = all_files(witness.cli.dir());
-    ok(&witness, &format!("mds backup {0}/state --config {0}/mds.toml", witness.dir()));
+    witness.cli.ok_line(&format!("mds backup {0}/state --config {0}/mds.toml", witness.dir()));
     let state = ClusterState::decode(&std::fs::read(witness.path("state")).expect("written")).expect("a backup");
     let stored = keys_of(state.query(&ControlRequest::CapabilityKeys).expect("a query"));
     assert!(used.iter().all(|key| !stored.contains(key)));
@@ -204,19 +204,18 @@ fn volumes_open_after_the_sealing_key_is_lost_and_targets_stay_closed_until_it_i
     let (mut host, node) = Host::first();
     let nbd = serve(&mut host, "osd-1");
     host.wait_for(1, "osd", "up");
-    ok(&host, "pool create default --replicas 1");
-    ok(&host, "host add w --witness");
-    wait_until("the stored keys have expired", PATIENCE, || {
-        let status = host.cli.json(&["data-path", "status"]);
-        if status["key"].as_u64() >= Some(4) { Ok(()) } else { Err(status.to_string()) }
+    host.cli.ok_line("pool create default --replicas 1");
+    host.cli.ok_line("host add w --witness");
+    host.cli.wait_for("the stored keys have expired", PATIENCE, &["data-path", "status"], |status| {
+        status["key"].as_u64() >= Some(4)
     });
     for (volume, protocol) in [("v", "--nbd"), ("t", "--iscsi --chap me")] {
-        ok(&host, &format!("volume create {volume} --size 8MiB"));
-        ok(&host, &format!("volume attach {volume} {protocol}"));
+        host.cli.ok_line(&format!("volume create {volume} --size 8MiB"));
+        host.cli.ok_line(&format!("volume attach {volume} {protocol}"));
     }
     let mut disk = connect(&nbd);
     round(&mut disk, 1);
-    ok(&host, "ca replace");
+    host.cli.ok_line("ca replace");
 
     let targets = read(&host, &node, TARGETS);
     let (key_file, copy) = (host.path("credentials/master-keys"), host.path("copy"));
@@ -245,9 +244,9 @@ fn secrets_survive_an_interrupted_sealing_a_stolen_ca_and_a_metadata_restore() {
     let ((mut host, node), mut witness) = (Host::first(), Host::new());
     let nbd = serve(&mut host, "osd-1");
     host.wait_for(1, "osd", "up");
-    ok(&host, "pool create default --replicas 1");
-    ok(&host, "volume create v --size 8MiB");
-    ok(&host, "volume attach v");
+    host.cli.ok_line("pool create default --replicas 1");
+    host.cli.ok_line("volume create v --size 8MiB");
+    host.cli.ok_line("volume attach v");
     let mut disk = connect(&nbd);
     round(&mut disk, 1);
     // Each of them is sealed in a transaction of its own.
@@ -263,7 +262,7 @@ fn secrets_survive_an_interrupted_sealing_a_stolen_ca_and_a_metadata_restore() {
 
     let first_revision = |host: &Host| read(host, &node, &format!("{TOKEN_KEY}0"))[0].revision;
     let (unsealed, deadline) = (first_revision(&host), Instant::now() + PATIENCE);
-    let token = ok(&host, "host add w --witness");
+    let token = host.cli.ok_line("host add w --witness");
     // A pause between these requests could miss the whole sealing.
     while first_revision(&host) == unsealed {
         assert!(Instant::now() < deadline, "the sealing has not started");
@@ -271,23 +270,23 @@ fn secrets_survive_an_interrupted_sealing_a_stolen_ca_and_a_metadata_restore() {
     host.daemons.kill("mds");
     let backup = format!("mds backup {0}/state --config {0}/mds.toml", host.dir());
     let count_exposed = |host: &Host| {
-        ok(host, &backup);
+        host.cli.ok_line(&backup);
         let state = ClusterState::decode(&std::fs::read(host.path("state")).expect("written")).expect("a backup");
         state.records_below(TOKEN_KEY).filter(|(_, record)| contains(&record.value, b"the-secret")).count()
     };
     println!("{} of 40 records were unsealed at the crash", count_exposed(&host));
     host.start("mds");
     let join = |witness: &Host, token: &str, options: &str| {
-        ok(witness, &format!("join {} --witness --dir {}{options}", token.trim(), witness.dir()));
+        witness.cli.ok_line(&format!("join {} --witness --dir {}{options}", token.trim(), witness.dir()));
     };
-    join(&witness, &token, &format!(" --address {}", new_address()));
+    join(&witness, &token, &format!(" --address {}", free_address()));
     witness.start("mds");
     host.wait_for(2, "mds", "heard");
     assert_readable(&host);
 
-    ok(&host, "ca replace --stolen --no-wait");
+    host.cli.ok_line("ca replace --stolen --no-wait");
     wait_for_phase(&host.cli, "reissue", &["w"]);
-    join(&witness, &ok(&host, "host add w"), "");
+    join(&witness, &host.cli.ok_line("host add w"), "");
     wait_for_phase(&host.cli, "finished", &[]);
     assert!(!witness.path("credentials/authority.pem").exists());
     round(&mut disk, 2);
@@ -296,8 +295,8 @@ fn secrets_survive_an_interrupted_sealing_a_stolen_ca_and_a_metadata_restore() {
     ["gateway", "osd-1", "mds"].into_iter().for_each(|daemon| host.daemons.kill(daemon));
     assert_eq!(count_exposed(&host), 0);
     std::fs::remove_dir_all(host.path("mds")).expect("ours");
-    ok(&host, &format!("osd survey {0}/disk {0}/survey", host.dir()));
-    ok(&host, &format!("mds restore {0}/state --config {0}/mds.toml --survey {0}/survey", host.dir()));
+    host.cli.ok_line(&format!("osd survey {0}/disk {0}/survey", host.dir()));
+    host.cli.ok_line(&format!("mds restore {0}/state --config {0}/mds.toml --survey {0}/survey", host.dir()));
     ["mds", "osd-1", "gateway"].into_iter().for_each(|daemon| host.start(daemon));
     host.wait_for_log("gateway", "serving");
     assert_readable(&host);
