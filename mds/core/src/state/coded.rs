@@ -76,6 +76,7 @@ impl ClusterState {
         }
     }
 
+    #[cfg(test)]
     pub(super) fn salvaged_pgs(&self) -> Vec<PgId> {
         self.codings.pgs.iter().filter(|(_, coding)| coding.value.is_salvaged).map(|(pg, _)| *pg).collect()
     }

@@ -1,5 +1,5 @@
 //! Bytes of log entries and snapshots: an envelope {magic, version, CRC32C of the rest} around the payload.
-//! From level 5 on the payload is in the [`tagged`] encoding. Lower levels use the positional formats in `released`.
+//! The payload is in the [`tagged`] encoding. The positional formats of 0.1.0 are only read, in `released`.
 
 pub(super) mod compact;
 pub(super) mod placement_v9;
@@ -38,23 +38,11 @@ pub enum FormatError {
     Contents { what: &'static str, source: postcard::DeserializerError<postcard::UnexpectedEnd, Infallible> },
     #[error("{what}: checksum is correct but the contents are not readable: {source}")]
     Tagged { what: &'static str, source: TaggedError },
-    #[error("{what}: checksum is correct but the contents are inconsistent")]
-    Contradiction { what: &'static str },
 }
 
 impl Command {
-    /// In the version of the lowest level that knows it (U1).
     pub fn encode(&self) -> Vec<u8> {
-        self.encode_at(Level::ONE)
-    }
-
-    /// As the log of a cluster at this level stores it.
-    pub fn encode_at(&self, level: Level) -> Vec<u8> {
-        if level.max(self.level()) >= Level::FIVE {
-            return seal_tagged(COMMAND_MAGIC, COMMAND_VERSION, self);
-        }
-        let (version, payload) = released::write_command(self);
-        envelope(COMMAND_MAGIC, version, &payload)
+        seal_tagged(COMMAND_MAGIC, COMMAND_VERSION, self)
     }
 
     pub fn decode(bytes: &[u8]) -> Result<Command, FormatError> {
@@ -63,7 +51,8 @@ impl Command {
             (COMMAND_VERSION, payload) => {
                 tagged::decode(payload).map_err(|source| FormatError::Tagged { what, source })
             }
-            (version, payload) => released::read_command(version, payload),
+            (version, payload) if released::COMMAND_VERSIONS.contains(&version) => released::read_command(payload),
+            _ => Err(FormatError::Outdated { what }),
         }
     }
 }
@@ -71,11 +60,7 @@ impl Command {
 impl ClusterState {
     /// The whole state, for a Raft snapshot.
     pub fn encode(&self) -> Vec<u8> {
-        if self.level >= Level::FIVE {
-            return seal_tagged(SNAPSHOT_MAGIC, SNAPSHOT_VERSION, self);
-        }
-        let (version, payload) = released::write_state(self);
-        envelope(SNAPSHOT_MAGIC, version, &payload)
+        seal_tagged(SNAPSHOT_MAGIC, SNAPSHOT_VERSION, self)
     }
 
     /// Like [`ClusterState::encode`]. A state that contradicts itself must not replace the log that could explain it.
@@ -85,9 +70,11 @@ impl ClusterState {
     }
 
     pub fn decode(bytes: &[u8]) -> Result<ClusterState, FormatError> {
-        let mut state = match open("snapshot", SNAPSHOT_MAGIC, SNAPSHOT_VERSION, bytes)? {
+        let what = "snapshot";
+        let mut state = match open(what, SNAPSHOT_MAGIC, SNAPSHOT_VERSION, bytes)? {
             (SNAPSHOT_VERSION, payload) => ClusterState::decode_tagged(payload)?,
-            (version, payload) => released::read_state(version, payload)?,
+            (released::SNAPSHOT_VERSION, payload) => released::read_state(payload)?,
+            _ => return Err(FormatError::Outdated { what }),
         };
         state.census = state.recount();
         Ok(state)
@@ -106,15 +93,12 @@ impl ClusterState {
 }
 
 pub(crate) fn seal(magic: [u8; 2], version: u16, value: &impl Serialize) -> Vec<u8> {
-    envelope(magic, version, &postcard::to_vec(value).expect("maps, strings and numbers in memory always encode"))
+    let payload = postcard::to_vec(value).expect("maps, strings and numbers in memory always encode");
+    fill_envelope(magic, version, [&[0; ENVELOPE_BYTES], &payload[..]].concat())
 }
 
 fn seal_tagged(magic: [u8; 2], version: u16, value: &impl Serialize) -> Vec<u8> {
     fill_envelope(magic, version, tagged::append(vec![0; ENVELOPE_BYTES], value))
-}
-
-fn envelope(magic: [u8; 2], version: u16, payload: &[u8]) -> Vec<u8> {
-    fill_envelope(magic, version, [&[0; ENVELOPE_BYTES], payload].concat())
 }
 
 /// `bytes` is room for the envelope, followed by the payload.

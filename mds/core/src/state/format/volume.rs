@@ -1,4 +1,4 @@
-//! The stored form of a volume: one flat record with its backing, as every level from 5 on has it.
+//! The stored form of a volume: one flat record with its backing.
 
 use super::compact::{self, CompactQos};
 use crate::state::arrival::Arrival;
@@ -99,7 +99,7 @@ pub(super) struct Past {
 }
 
 impl Past {
-    pub(super) fn of(volume: &Volume) -> Option<Past> {
+    fn of(volume: &Volume) -> Option<Past> {
         (!volume.formers.is_empty()).then(|| Past { stable_id: volume.stable_id, formers: volume.formers.clone() })
     }
 }

@@ -1,6 +1,5 @@
 //! What level 5 adds to the log and to the state.
 
-use super::level_2::hex;
 use super::*;
 use ashlar_types::Level;
 use ashlar_types::history::{DiskMark, Position};

@@ -1,6 +1,5 @@
 //! The bounds and the stored form of the monitoring data.
 
-use super::level_2::hex;
 use super::*;
 use crate::state::{Condition, DaemonRecord, MediaRecord, Notice, Observation};
 use ControlRequest as R;
@@ -75,7 +74,7 @@ fn golden_bytes_of_monitoring() {
     cluster.ask(R::OsdCreate { host: "host".into() }).expect("created");
     let observed = Command::Observed { version: 0, at: 7, observation };
     for command in [observed].into_iter().chain(requests.map(Command::Request)) {
-        let bytes = command.encode_at(Level::FIVE);
+        let bytes = command.encode();
         assert_eq!((command.level(), Command::decode(&bytes)), (Level::FIVE, Ok(command.clone())));
         encoded.push(hex(&bytes));
         cluster.command(command).expect("applied");

@@ -1,6 +1,5 @@
 //! Settings and host maintenance.
 
-use super::level_2::hex;
 use super::*;
 use ControlRequest as R;
 use ashlar_types::operations::SettingChange;
@@ -88,7 +87,7 @@ fn golden_bytes_of_operations() {
     let requests = requests.chain([enter(1), R::MaintenanceExit { host: "host2".into() }]);
     let (mut cluster, mut encoded) = (Cluster::at_level_5(), Vec::new());
     for command in requests.map(Command::Request).chain([Command::ClockReached { now: 1001 }]) {
-        let bytes = command.encode_at(Level::FIVE);
+        let bytes = command.encode();
         assert_eq!((command.level(), Command::decode(&bytes)), (Level::FIVE, Ok(command.clone())));
         encoded.push(hex(&bytes));
         cluster.command(command).expect("applied");

@@ -1,6 +1,5 @@
 //! Barriers that share log entries, and those of small volumes (R24, R25).
 
-use super::level_2::hex;
 use super::*;
 use ashlar_types::control::{Pass, PassReport, RunId, ScheduleId};
 use ashlar_types::{CHUNK_BYTES, ChunkIndex, IdSet};

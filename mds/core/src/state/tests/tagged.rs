@@ -1,6 +1,5 @@
 //! The tagged log and snapshot. The golden files pin the stored names of variants and fields: only add to them.
 
-use super::level_2::hex;
 use super::*;
 use ashlar_types::control::PropertyChange;
 use ashlar_types::mirror::{Mirror, Resync};
@@ -21,21 +20,14 @@ fn level_5_requests() -> Vec<Command> {
     requests.map(Command::Request).to_vec()
 }
 
-/// The golden states of the released levels, raised to level 5.
+/// The golden states of 0.1.0, raised to level 5.
 fn raised_states() -> Vec<ClusterState> {
-    let released = [
-        include_str!("../../../golden/snapshot-v8.hex"),
-        include_str!("../../../golden/snapshot-v9.hex"),
-        include_str!("../../../golden/snapshot-v10.hex"),
-        include_str!("../../../golden/snapshot-v11.hex"),
-    ];
-    let raise = |golden: &str| {
-        let state = ClusterState::decode(&bytes_of(&golden.replace('\n', ""))).expect("readable");
+    let raise = |state| {
         let mut cluster = Cluster { state };
         cluster.ask(ControlRequest::LevelRaise { level: Level::FIVE, force: false }).expect("raised");
         cluster.state
     };
-    let mut states = released.map(raise).to_vec();
+    let mut states = released::states().map(raise).to_vec();
     level_5_requests().into_iter().for_each(|command| {
         let index = states[2].applied() + 1;
         drop(states[2].apply(index, command));
@@ -46,14 +38,13 @@ fn raised_states() -> Vec<ClusterState> {
 #[test]
 fn golden_bytes_of_all_kinds_of_log_entries() {
     let commands = [
-        golden_commands_until_version_9(),
-        golden_commands_of_version_10(),
-        level_2::commands(),
-        level_3::commands(),
+        released::commands_of_version_10(),
+        released::commands_of_version_11(),
+        released::commands_of_version_12(),
         level_5_requests(),
     ]
     .concat();
-    let encoded: Vec<_> = commands.iter().map(|command| hex(&command.encode_at(Level::FIVE))).collect();
+    let encoded: Vec<_> = commands.iter().map(|command| hex(&command.encode())).collect();
     let golden = include_str!("../../../golden/command-v13-all.hex");
     assert!(golden.lines().eq(&encoded), "log entries are not the golden ones:\n{}", encoded.join("\n"));
     for (line, command) in golden.lines().zip(commands) {
@@ -109,7 +100,7 @@ fn golden_bytes_of_the_removal_of_a_gateway() {
     let command = Command::Request(ControlRequest::GatewayRemove { gateway: "host-2".into() });
     let golden = include_str!("../../../golden/gateway-remove.hex").trim_end();
     assert_eq!(command.level(), Level::SIX);
-    assert_eq!(hex(&command.encode_at(Level::SIX)), golden);
+    assert_eq!(hex(&command.encode()), golden);
     assert_eq!(Command::decode(&bytes_of(golden)), Ok(command));
 }
 
@@ -168,7 +159,7 @@ fn with_unknown_field(mut bytes: Vec<u8>, field: &str) -> Vec<u8> {
 #[test]
 fn what_a_newer_binary_has_written_is_refused() {
     let is_unknown = |error| matches!(error, FormatError::Tagged { source: TaggedError::UnknownField(_), .. });
-    let entry = Command::Request(ControlRequest::pool_create(name("p"), 3, None, None)).encode_at(Level::FIVE);
+    let entry = Command::Request(ControlRequest::pool_create(name("p"), 3, None, None)).encode();
     assert!(Command::decode(&with_unknown_field(entry, "min_size")).is_err_and(is_unknown));
     for field in ["labels", "fixed_pgs"] {
         assert!(ClusterState::decode(&with_unknown_field(raised_states()[2].encode(), field)).is_err_and(is_unknown));

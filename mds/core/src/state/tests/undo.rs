@@ -176,6 +176,6 @@ fn golden_bytes_of_the_new_commands() {
     cluster.keep_reserves();
     let id = cluster.put_in_bin("w", None).expect("deleted")[0].id;
     let stored = ashlar_types::tagged::encode(&(&cluster.state.undo, cluster.state.volumes[&id].bin()));
-    let encoded = Vec::from_iter(commands.iter().map(Command::encode).chain([stored]).map(|it| level_2::hex(&it)));
+    let encoded = Vec::from_iter(commands.iter().map(Command::encode).chain([stored]).map(|it| hex(&it)));
     assert!(include_str!("../../../golden/undo.hex").lines().eq(&encoded), "{}", encoded.join("\n"));
 }

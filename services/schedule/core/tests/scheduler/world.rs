@@ -152,7 +152,7 @@ impl World {
             return Ok(ControlReply::Activity(Box::new(self.gateways.borrow().report(state.activity()))));
         }
         state.query(&request).unwrap_or_else(|| {
-            let (index, entry) = (state.applied() + 1, Command::Request(request).encode_at(state.level()));
+            let (index, entry) = (state.applied() + 1, Command::Request(request).encode());
             state.apply(index, Command::decode(&entry).unwrap())
         })
     }

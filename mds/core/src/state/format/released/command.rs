@@ -1,15 +1,13 @@
-//! Converts between commands and the log entries of released versions.
+//! Converts the log entries of the positional versions to commands.
 
 use super::command_v12::{CommandV12 as C, RequestV12 as V};
 use crate::state::Command;
 use ashlar_types::control::ControlRequest as R;
-use ashlar_types::layout::PoolSpec;
 use ashlar_types::records::RecordsChange;
-use ashlar_types::tagged::is_default;
 
-/// Defines both conversions, from the arms for variants that differ and one list of the variants that are alike.
-macro_rules! conversions {
-    ($old:ident, $new:ident, read { $($read:tt)* } write { $($write:tt)* } alike { $($name:ident $fields:tt,)* }) => {
+/// Defines the conversion, from the arms for variants that differ and one list of the variants that are alike.
+macro_rules! conversion {
+    ($old:ident, $new:ident, read { $($read:tt)* } alike { $($name:ident $fields:tt,)* }) => {
         impl From<$old> for $new {
             fn from(old: $old) -> $new {
                 match old {
@@ -18,33 +16,16 @@ macro_rules! conversions {
                 }
             }
         }
-
-        impl $old {
-            /// `None` if no released version can express it.
-            pub(super) fn of(new: $new) -> Option<$old> {
-                Some(match new {
-                    $($write)*
-                    $($new::$name $fields => $old::$name $fields,)*
-                    _ => return None,
-                })
-            }
-        }
     };
 }
 
-conversions! {
+conversion! {
     C, Command,
     read {
         C::Request(request) => Command::Request(request.into()),
         C::Audited { at, by, what, command } => Command::Audited { at, by, what, command: Box::new((*command).into()) },
         C::PoolPlaced { spec, members } => Command::PoolPlaced { spec, code: None, members },
         C::CodedPoolPlaced { spec, code, members } => Command::PoolPlaced { spec, code: Some(code), members },
-    }
-    write {
-        Command::Request(request) => C::Request(V::of(request)?),
-        Command::Audited { at, by, what, command } => C::Audited { at, by, what, command: Box::new(C::of(*command)?) },
-        Command::PoolPlaced { spec, code: None, members } => C::PoolPlaced { spec, members },
-        Command::PoolPlaced { spec, code: Some(code), members } => C::CodedPoolPlaced { spec, code, members },
     }
     alike {
         OsdDown { osd, boot },
@@ -63,7 +44,7 @@ conversions! {
     }
 }
 
-conversions! {
+conversion! {
     V, R,
     read {
         V::PoolCreate { name, replicas, min_size, over_commit } => {
@@ -86,34 +67,6 @@ conversions! {
         V::RecordsChange { conditions, command, put, delete } => {
             let command = command.map(|request| (*request).into());
             R::RecordsChange(Box::new(RecordsChange { conditions, command, put, delete }))
-        }
-    }
-    write {
-        R::PoolCreate { spec, code: Some(code) } => V::PoolCreateCoded { spec, code },
-        R::PoolCreate { spec, code: None } if spec.has_rule() => V::PoolCreateWithRule(spec),
-        R::PoolCreate { spec, code: None } => {
-            let PoolSpec { name, replicas, min_size, over_commit, .. } = *spec;
-            V::PoolCreate { name, replicas, min_size, over_commit }
-        }
-        R::VolumeCreate { name, size, pool, provision, wipe_freed: false } => {
-            V::VolumeCreate { name, size, pool, provision }
-        }
-        R::VolumeCreate { name, size, pool, provision, wipe_freed: true } => {
-            V::VolumeCreateWiping { name, size, pool, provision }
-        }
-        R::Attach { name, gateway, mode, read_only, policy } if is_default(&*policy) => {
-            V::Attach { name, gateway, mode, read_only }
-        }
-        R::Attach { name, gateway, mode, read_only, policy } => {
-            V::AttachWithPolicy { name, gateway, mode, read_only, policy }
-        }
-        R::RecordsChange(change) => {
-            let RecordsChange { conditions, command, put, delete } = *change;
-            let command = match command {
-                Some(request) => Some(Box::new(V::of(request)?)),
-                None => None,
-            };
-            V::RecordsChange { conditions, command, put, delete }
         }
     }
     alike {

@@ -1,4 +1,4 @@
-//! Log entries of versions 5 to 12. Each version appended variants, so one pair of enums describes all of them.
+//! Log entries of versions 10 to 12. Each version appended variants, so one pair of enums describes all of them.
 
 use crate::state::Verdict;
 use ashlar_types::capability::KeyRing;
@@ -15,9 +15,9 @@ use ashlar_types::{
     AttachmentId, BootId, DiskName, Epoch, JobId, LayerId, Level, MdsId, Name, OsdId, PgId, PoolId, Revision,
     SessionId, SnapshotId, VolumeId, WipeId,
 };
-use serde::{Deserialize, Serialize};
+use serde::Deserialize;
 
-#[derive(Serialize, Deserialize)]
+#[derive(Deserialize)]
 pub(super) enum CommandV12 {
     Request(RequestV12),
     OsdDown { osd: OsdId, boot: BootId },
@@ -38,7 +38,7 @@ pub(super) enum CommandV12 {
     CodedPoolPlaced { spec: Box<PoolSpec>, code: Code, members: Vec<Vec<OsdId>> },
 }
 
-#[derive(Serialize, Deserialize)]
+#[derive(Deserialize)]
 pub(super) enum RequestV12 {
     PoolCreate { name: Name, replicas: u8, min_size: Option<u8>, over_commit: Option<OverCommit> },
     PoolList,

@@ -1,42 +1,34 @@
-//! Reads state versions 1 to 11. From version 3 on, each version appended sections to the one before. They keep most
-//! properties of volumes and pools in tables of their own, which are folded into the records here.
+//! Reads state version 11. It keeps most properties of volumes and pools in tables of their own, which are folded into
+//! the records here.
 
 use crate::state::attachment::AttachmentRecord;
 use crate::state::backing::Backing;
 use crate::state::bin::BinRecord;
 use crate::state::format::volume::Past;
-use crate::state::layer::LayerRecord;
 use crate::state::osd::OsdRecord;
 use crate::state::pool::PoolRecord;
 use crate::state::snapshot::SnapshotRecord;
 use crate::state::volume::{Life, Volume};
-use crate::state::{ClusterState, FormatError, NextIds, Revised};
+use crate::state::{ClusterState, FormatError, Revised};
 use ashlar_types::erasure::Coding;
-use ashlar_types::layout::FailureDomain;
-use ashlar_types::{AttachmentId, LayerId, Level};
+use ashlar_types::{AttachmentId, Level};
 use serde::de::DeserializeOwned;
 use std::collections::BTreeMap;
 
 type Result<T> = std::result::Result<T, FormatError>;
 
-const CONTRADICTION: FormatError = FormatError::Contradiction { what: "snapshot" };
-
-pub(in crate::state::format) fn read_state(version: u16, payload: &[u8]) -> Result<ClusterState> {
-    let mut reader = Reader { version, rest: payload };
-    let level = match version {
-        ..=8 => Level::ONE,
-        9 => Level::TWO,
-        10 => Level::THREE,
-        _ => Level::FOUR,
-    };
-    let mut state = ClusterState::at_level(reader.take()?, level);
-    reader.first_sections(&mut state)?;
-    (3..=version).try_for_each(|added_in| reader.appended_sections(added_in, &mut state))?;
+pub(in crate::state::format) fn read_state(payload: &[u8]) -> Result<ClusterState> {
+    let mut reader = Reader { rest: payload };
+    let mut state = ClusterState::at_level(reader.take()?, Level::FOUR);
+    reader.records(&mut state)?;
+    reader.volume_tables(&mut state)?;
+    reader.placement_tables(&mut state)?;
+    reader.export_tables(&mut state)?;
+    reader.codings(&mut state)?;
     Ok(state)
 }
 
 struct Reader<'a> {
-    version: u16,
     rest: &'a [u8],
 }
 
@@ -71,69 +63,42 @@ impl Reader<'_> {
         Ok(())
     }
 
-    fn first_sections(&mut self, state: &mut ClusterState) -> Result<()> {
+    fn records(&mut self, state: &mut ClusterState) -> Result<()> {
         (state.applied, state.view_revision) = self.take()?;
         state.osds = self.map(|reader| {
             let (modified, info, stopped, replaced) = reader.take()?;
             Ok(Revised { modified, value: OsdRecord::new(info, stopped, replaced) })
         })?;
         state.pools = self.map(|reader| {
-            let (modified, info, stored) = reader.take()?;
-            // It could not be chosen before version 8, and a node that applies those pools from the log has `Host`.
-            let domain = if reader.version < 8 { FailureDomain::Host } else { stored };
+            let (modified, info, domain) = reader.take()?;
             Ok(Revised { modified, value: PoolRecord::new(info, domain) })
         })?;
         state.pgs = self.take()?;
         *state.volumes.all_mut() = self.map(Self::volume)?;
-        state.volume_names = self.take()?;
-        state.layers = match self.version {
-            1 => {
-                state.volumes.values().map(|v| (v.backing.top, LayerRecord { volume: v.id(), parent: None })).collect()
-            }
-            _ => self.take()?,
-        };
-        (state.gateways, state.barriers) = self.take()?;
-        let (osd, pool, volume, layer) = self.take()?;
-        let snapshot = if self.version == 1 { 1 } else { self.take()? };
-        let (attachment, session, barrier) = self.take()?;
-        state.next = NextIds { osd, pool, volume, layer, snapshot, attachment, session, barrier };
-        state.scrubs = self.take()?;
+        (state.volume_names, state.layers, state.gateways, state.barriers) = self.take()?;
+        (state.next, state.scrubs, state.merges) = self.take()?;
         Ok(())
     }
 
     fn volume(&mut self) -> Result<Volume> {
-        let (id, name, size, pool, placement_key, stack_revision) = self.take()?;
-        // Version 1 has a list of layers, which always had one entry.
-        if self.version == 1 && self.take::<usize>()? != 1 {
-            return Err(CONTRADICTION);
-        }
-        let top: LayerId = self.take()?;
-        let mut volume = Volume::new(name, size, Backing::new(id, pool, placement_key, top));
-        (volume.backing.stack_revision, volume.backing.settled) = (stack_revision, stack_revision);
-        if self.version >= 2 {
-            volume.snapshots = self.map(|reader| {
-                let (id, name, layer, size, taken_at, revision) = reader.take()?;
-                Ok(SnapshotRecord { id, name, layer, size, taken_at, revision, owner: None, run: None })
-            })?;
-            (volume.backing.retiring, volume.backing.settled) = self.take()?;
-        }
+        let (id, name, size, pool, placement_key, stack_revision, top) = self.take()?;
+        let mut volume =
+            Volume::new(name, size, Backing { stack_revision, ..Backing::new(id, pool, placement_key, top) });
+        volume.snapshots = self.map(|reader| {
+            let (id, name, layer, size, taken_at, revision) = reader.take()?;
+            Ok(SnapshotRecord { id, name, layer, size, taken_at, revision, owner: None, run: None })
+        })?;
+        (volume.backing.retiring, volume.backing.settled) = self.take()?;
         volume.attachments = self.map(Self::attachment)?;
-        (volume.backing.floor, volume.backing.barrier) = self.take()?;
-        if self.version == 1 && volume.backing.floor.closed {
-            volume.backing.retiring.insert(top);
-        }
-        if self.version >= 3 {
-            (volume.backing.origin, volume.backing.clones) = self.take()?;
-            if self.take()? {
-                volume.life = Life::Hidden;
-            }
+        (volume.backing.floor, volume.backing.barrier, volume.backing.origin, volume.backing.clones) = self.take()?;
+        if self.take()? {
+            volume.life = Life::Hidden;
         }
         Ok(volume)
     }
 
     fn attachment(&mut self) -> Result<AttachmentRecord> {
-        let (id, gateway) = self.take()?;
-        let snapshot = if self.version == 1 { None } else { self.take()? };
+        let (id, gateway, snapshot) = self.take()?;
         let (generation, shared, read_only, boot, session, opened, active, replaced) = self.take()?;
         Ok(AttachmentRecord {
             overwrites: false,
@@ -154,63 +119,55 @@ impl Reader<'_> {
         })
     }
 
-    fn appended_sections(&mut self, added_in: u16, state: &mut ClusterState) -> Result<()> {
+    fn volume_tables(&mut self, state: &mut ClusterState) -> Result<()> {
         let (volumes, pools) = (state.volumes.all_mut(), &mut state.pools);
-        match added_in {
-            3 => state.merges = self.take()?,
-            4 => {
-                state.reserves.modified = self.take()?;
-                self.fold(volumes, |volume, reserve| volume.backing.reserve = Some(reserve))?;
-                state.reserves.chunks = self.take()?;
-                self.fold(pools, |pool, ratio| pool.value.over_commit = Some(ratio))?;
-                state.groups = self.take()?;
-            }
-            5 => {
-                state.jobs = self.take()?;
-                self.fold(volumes, |volume, ()| volume.backing.is_eager = true)?;
-                self.fold(volumes, |volume, (deleted_at, expires_at)| {
-                    volume.life = Life::InBin(BinRecord::new(deleted_at, expires_at))
-                })?;
-                self.fold(pools, |pool, seconds| pool.value.retention = seconds)?;
-            }
-            6 => {
-                state.wipes = self.take()?;
-                self.fold(volumes, |volume, mode| volume.mode = Some(mode))?;
-            }
-            7 => {
-                state.records = self.take()?;
-                self.fold(volumes, |volume, ()| volume.wipe_freed = true)?;
-                state.wiping = self.take()?;
-            }
-            8 => state.places = self.take()?,
-            9 => {
-                let _is_level_reached: bool = self.take()?;
-                state.trail = self.take()?;
-                self.fold(&mut state.osds, |osd, class| osd.value.class = Some(class))?;
-                self.fold(pools, |pool, scope| pool.value.scope = scope)?;
-                (state.data_access, state.recovery, state.splits) = self.take()?;
-                self.fold(pools, |pool, count| pool.value.fixed_pgs = Some(count))?;
-            }
-            10 => {
-                let _is_level_reached: bool = self.take()?;
-                let mut attachments: BTreeMap<AttachmentId, _> =
-                    volumes.values_mut().flat_map(|v| v.attachments.values_mut()).map(|a| (a.id, a)).collect();
-                self.fold(&mut attachments, |attachment, policy| attachment.policy = Some(policy))?;
-                self.fold(volumes, |volume, limits| volume.qos.get_or_insert_default().limits = limits)?;
-                self.fold(volumes, |volume, share| volume.qos.get_or_insert_default().share = share)?;
-                state.terms = self.take()?;
-                self.fold(volumes, |volume, past: Past| {
-                    (volume.stable_id, volume.formers) = (past.stable_id, past.formers)
-                })?;
-                state.codings.pgs = self.map(|reader| {
-                    let (modified, code, positions) = reader.take()?;
-                    Ok(Revised { modified, value: Coding { code, positions, is_salvaged: false } })
-                })?;
-                state.codings.modified = self.take()?;
-            }
-            11 => self.fold(&mut state.codings.pgs, |coding, ()| coding.value.is_salvaged = true)?,
-            _ => unreachable!("state version {added_in} is not positional"),
-        }
+        state.reserves.modified = self.take()?;
+        self.fold(volumes, |volume, reserve| volume.backing.reserve = Some(reserve))?;
+        state.reserves.chunks = self.take()?;
+        self.fold(pools, |pool, ratio| pool.value.over_commit = Some(ratio))?;
+        (state.groups, state.jobs) = self.take()?;
+        self.fold(volumes, |volume, ()| volume.backing.is_eager = true)?;
+        self.fold(volumes, |volume, (deleted_at, expires_at)| {
+            volume.life = Life::InBin(BinRecord::new(deleted_at, expires_at))
+        })?;
+        self.fold(pools, |pool, seconds| pool.value.retention = seconds)?;
+        state.wipes = self.take()?;
+        self.fold(volumes, |volume, mode| volume.mode = Some(mode))?;
+        state.records = self.take()?;
+        self.fold(volumes, |volume, ()| volume.wipe_freed = true)?;
+        state.wiping = self.take()?;
         Ok(())
+    }
+
+    fn placement_tables(&mut self, state: &mut ClusterState) -> Result<()> {
+        state.places = self.take()?;
+        let _always_true: bool = self.take()?;
+        state.trail = self.take()?;
+        self.fold(&mut state.osds, |osd, class| osd.value.class = Some(class))?;
+        self.fold(&mut state.pools, |pool, scope| pool.value.scope = scope)?;
+        (state.data_access, state.recovery, state.splits) = self.take()?;
+        self.fold(&mut state.pools, |pool, count| pool.value.fixed_pgs = Some(count))
+    }
+
+    /// Export policies, QoS and former backings.
+    fn export_tables(&mut self, state: &mut ClusterState) -> Result<()> {
+        let volumes = state.volumes.all_mut();
+        let _always_true: bool = self.take()?;
+        let mut attachments: BTreeMap<AttachmentId, _> =
+            volumes.values_mut().flat_map(|v| v.attachments.values_mut()).map(|a| (a.id, a)).collect();
+        self.fold(&mut attachments, |attachment, policy| attachment.policy = Some(policy))?;
+        self.fold(volumes, |volume, limits| volume.qos.get_or_insert_default().limits = limits)?;
+        self.fold(volumes, |volume, share| volume.qos.get_or_insert_default().share = share)?;
+        state.terms = self.take()?;
+        self.fold(volumes, |volume, past: Past| (volume.stable_id, volume.formers) = (past.stable_id, past.formers))
+    }
+
+    fn codings(&mut self, state: &mut ClusterState) -> Result<()> {
+        state.codings.pgs = self.map(|reader| {
+            let (modified, code, positions) = reader.take()?;
+            Ok(Revised { modified, value: Coding { code, positions, is_salvaged: false } })
+        })?;
+        state.codings.modified = self.take()?;
+        self.fold(&mut state.codings.pgs, |coding, ()| coding.value.is_salvaged = true)
     }
 }

@@ -130,7 +130,7 @@ fn golden_bytes_of_the_new_requests() {
         R::OverwriteBegin { name: name("v"), gateway: "g".into() },
     ];
     let commands = requests.map(Command::Request);
-    let encoded = commands.each_ref().map(|command| level_2::hex(&command.encode()));
+    let encoded = commands.each_ref().map(|command| hex(&command.encode()));
     let golden = include_str!("../../../../golden/mirrors-level-7.hex");
     assert!(golden.lines().eq(&encoded), "log entries are not the golden ones:\n{}", encoded.join("\n"));
     assert!(commands.iter().all(|command| command.level() == Level::SEVEN));
