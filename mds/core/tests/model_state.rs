@@ -635,9 +635,7 @@ proptest! {
         let mut watcher = state.view_since(Revision(0));
         for number in numbers {
             let command = if number % 16 == 0 { name_change(number / 16) } else { command(number, &watcher) };
-            if command.level() > level {
-                continue;
-            }
+
             prop_assert_eq!(&Command::decode(&command.encode()).expect("readable"), &command);
             let _ = state.apply(state.applied() + 1, command);
             state.assert_invariants();

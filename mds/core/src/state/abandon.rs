@@ -8,7 +8,7 @@ use super::format::placement_v9::spread;
 use super::{ClusterState, Outcome, not_found, wrong_state};
 use ashlar_types::control::ControlError;
 use ashlar_types::view::PgConfig;
-use ashlar_types::{Level, OsdId, PgId, PoolId, VolumeId};
+use ashlar_types::{OsdId, PgId, PoolId, VolumeId};
 use std::collections::BTreeSet;
 
 impl ClusterState {
@@ -21,8 +21,7 @@ impl ClusterState {
             return Err(wrong_state(format!("{osd} is up; {way}")));
         }
         let undecodable = self.undecodable_without(osd);
-        // Logs from before level 4 hold requests that were refused here, and must be again.
-        if !undecodable.is_empty() && (!accept_data_loss || self.level() < Level::FOUR) {
+        if !undecodable.is_empty() && !accept_data_loss {
             return Err(self.refusal_for(osd, &undecodable));
         }
         if !accept_data_loss {
@@ -66,10 +65,8 @@ impl ClusterState {
             self.raise_floor(volume, |_| {});
         }
         // And it would push layers that are gone to members that have retired them, which take nothing of them.
-        if self.level() >= Level::FOUR {
-            damaged.iter().for_each(|pool| self.retire_the_dead(*pool));
-        }
-        if self.level() >= Level::SEVEN {
+        damaged.iter().for_each(|pool| self.retire_the_dead(*pool));
+        if self.rules().fences_deleted_volumes() {
             damaged.iter().for_each(|pool| self.fence_the_deleted(*pool));
         }
     }
@@ -82,7 +79,7 @@ impl ClusterState {
             (config.pg, config.members.iter().copied().filter(|other| *other != osd).collect(), config.in_sync.clone())
         };
         let changes: Vec<_> = self.pgs.of_member(osd).filter(is_heir).map(without).collect();
-        (!changes.is_empty() && self.level() >= Level::FOUR).then(|| {
+        (!changes.is_empty()).then(|| {
             self.pgs_set_members(changes);
             self.done()
         })
@@ -95,7 +92,6 @@ impl ClusterState {
 
     /// Says what it would cost to insist.
     fn refusal_for(&self, osd: OsdId, undecodable: &[PgId]) -> ControlError {
-        let upgrade = if self.level() < Level::FOUR { "`ashlar upgrade finish` and then " } else { "" };
         let is_last = undecodable.iter().any(|pg| self.pgs[pg].value.in_sync == [osd]);
         let worse = if is_last {
             "; where this OSD was the last in sync, reads may return older data or zeroes instead"
@@ -104,7 +100,7 @@ impl ClusterState {
         };
         wrong_state(format!(
             "{osd} has shards without which {} erasure-coded placement groups cannot be decoded; start it to avoid \
-             data loss. If its disk is permanently lost, {upgrade}`ashlar osd remove {} --force --accept-data-loss` \
+             data loss. If its disk is permanently lost, `ashlar osd remove {} --force --accept-data-loss` \
              continues with the remaining shards: in {}, reads of blocks that cannot be reconstructed will \
              fail{worse}",
             undecodable.len(),
@@ -116,7 +112,7 @@ impl ClusterState {
     /// Outdated shards are worth nothing until a PG has too few others.
     fn check_not_last_resort(&self, osd: OsdId) -> Result<(), ControlError> {
         let waiting: Vec<PgId> = self.pgs.of_member(osd).filter(|c| self.waits_for_shards(c)).map(|c| c.pg).collect();
-        if waiting.is_empty() || self.level() < Level::FOUR {
+        if waiting.is_empty() {
             return Ok(());
         }
         Err(wrong_state(format!(
@@ -221,7 +217,7 @@ impl ClusterState {
         let left = self.pgs[&pg].value.in_sync.iter().copied().find(|osd| !in_sync.contains(osd));
         if in_sync.len() > 1 {
             self.recovery.runners_up.remove(&pg);
-        } else if let Some(left) = left.filter(|_| self.level() >= Level::TWO) {
+        } else if let Some(left) = left {
             self.recovery.runners_up.insert(pg, left);
         }
     }

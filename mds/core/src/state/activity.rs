@@ -3,11 +3,11 @@
 
 use super::ClusterState;
 use ashlar_types::monitoring::ActivityStatus;
-use ashlar_types::{Level, Revision, VolumeId};
+use ashlar_types::{Revision, VolumeId};
 
 impl ClusterState {
     pub(super) fn note_release(&mut self, volume: VolumeId) {
-        if self.level() >= Level::SIX {
+        if self.rules().records_releases() {
             self.volume_mut(volume).released = Revision(self.applied);
         }
     }

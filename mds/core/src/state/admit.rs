@@ -6,9 +6,9 @@
 mod requests;
 
 use super::job::JobRecord;
+use super::rules::Rules;
 use super::volume::Volume;
 use super::{ClusterState, wrong_state};
-use ashlar_types::Level;
 use ashlar_types::control::ControlError;
 use ashlar_types::job::JobKind;
 use ashlar_types::mirror::{Mirror, MirrorRole};
@@ -69,7 +69,7 @@ pub(super) enum Activity {
 }
 
 /// Neither match has a wildcard, so a new operation or condition does not compile until each combination is decided.
-pub(super) fn is_refused(operation: Operation, condition: Condition, level: Level) -> bool {
+pub(super) fn is_refused(operation: Operation, condition: Condition, rules: Rules) -> bool {
     use Operation as O;
     let (by_activity, by_nonpersistence, by_primary, by_standby): (&[Activity], _, _, _) = {
         use Activity::{Arriving, Copying, Flattening, Importing, Overwriting, Shrinking, Zeroing};
@@ -80,14 +80,17 @@ pub(super) fn is_refused(operation: Operation, condition: Condition, level: Leve
             O::Snapshot => (&[], true, false, true),
             // A locked snapshot must not depend on a source, which can be replaced.
             O::Clone | O::Lock => (&[Importing], false, false, false),
-            O::Revert => (&[], true, level < Level::SEVEN, true),
+            O::Revert => (&[], true, !rules.reverts_mirrored_volumes(), true),
             O::Extend => (&[Shrinking], false, false, true),
             O::Shrink => (JOBS, true, true, true),
             O::ShrinkWithoutJob => (&[Shrinking], true, true, true),
             O::Rename => (JOBS, false, true, true),
             O::Delete | O::MakeIndependent => (&[], false, true, true),
             O::Flatten => (JOBS, false, false, false),
-            O::Move => (JOBS, level < Level::SEVEN, level < Level::SIX, level < Level::SIX),
+            O::Move => {
+                let by_mirror = !rules.moves_mirrored_volumes();
+                (JOBS, !rules.moves_nonpersistent_volumes(), by_mirror, by_mirror)
+            }
             O::MakeEager => (&[Flattening, Importing, Shrinking, Arriving], true, false, false),
             O::MakeNonpersistent => (&[Zeroing, Copying], false, true, true),
             O::Mirror => (&[Shrinking, Overwriting], true, true, true),
@@ -166,7 +169,7 @@ impl ClusterState {
         counts: impl Fn(Condition) -> bool,
     ) -> Result<(), ControlError> {
         let refuses =
-            |cause: &Cause| counts(cause.condition()) && is_refused(operation, cause.condition(), self.level());
+            |cause: &Cause| counts(cause.condition()) && is_refused(operation, cause.condition(), self.rules());
         self.causes(volume)
             .find(refuses)
             .map_or(Ok(()), |cause| Err(wrong_state(self.refusal(volume, operation, cause))))
@@ -234,7 +237,7 @@ impl ClusterState {
         if operation == Operation::Mirror {
             return format!("it already belongs to mirror {name}");
         }
-        if is_refused(operation, Condition::Primary, self.level()) {
+        if is_refused(operation, Condition::Primary, self.rules()) {
             return format!("it is mirrored with {peer}; run `ashlar mirror disable {name}` first");
         }
         let way = match mirror.newest().filter(|point| volume.snapshots.contains_key(&point.id.snapshot())) {
@@ -251,6 +254,7 @@ impl ClusterState {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use ashlar_types::Level;
     use std::fmt::Write;
 
     fn table() -> String {
@@ -290,7 +294,8 @@ mod tests {
         let mut text =
             format!("| operation | {} |\n|{}\n", columns.map(|(_, name)| name).join(" | "), " --- |".repeat(11));
         for (operation, name) in rows {
-            let cells = columns.map(|(it, _)| if is_refused(operation, it, Level::NEWEST) { " no |" } else { " |" });
+            let cells =
+                columns.map(|(it, _)| if is_refused(operation, it, Rules(Level::NEWEST)) { " no |" } else { " |" });
             writeln!(text, "| {name} |{}", cells.concat()).expect("a string takes any text");
         }
         text

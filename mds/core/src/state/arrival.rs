@@ -14,7 +14,7 @@ use super::volume::{Life, Volume};
 use super::{ClusterState, limit};
 use ashlar_types::control::{AttachGrant, BaseLayer, ControlError, Provision};
 use ashlar_types::job::{JobKind, Migration};
-use ashlar_types::{AttachmentId, Generation, JobId, LayerId, Level, STACK_LAYERS_MAX, StackRevision, VolumeId};
+use ashlar_types::{AttachmentId, Generation, JobId, LayerId, STACK_LAYERS_MAX, StackRevision, VolumeId};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -498,7 +498,7 @@ impl ClusterState {
     pub(super) fn release_unread_source(&mut self, volume: VolumeId) {
         let record = &self.volumes[&volume];
         let has_lost_tail = record.tail().is_some_and(|(tail, _)| !self.layers.contains_key(&tail));
-        if self.level() >= Level::SEVEN && record.is_hidden() && has_lost_tail {
+        if self.rules().releases_unread_sources() && record.is_hidden() && has_lost_tail {
             self.release_origin(volume);
         }
     }

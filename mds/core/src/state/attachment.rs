@@ -59,7 +59,7 @@ pub(super) struct AttachmentRecord {
     /// `None` for the default.
     #[serde(rename = "po", default, skip_serializing_if = "is_default")]
     pub(super) policy: Option<Box<ExportPolicy>>,
-    /// Its holder replaces the volume's contents, which are incomplete until the attachment ends. From level 7.
+    /// Its holder replaces the volume's contents, which are incomplete until the attachment ends.
     #[serde(rename = "ov", default, skip_serializing_if = "is_default")]
     pub(super) overwrites: bool,
     /// An access list of only `Principal::Local`. Nearly every attachment has one, so it is kept apart from `policy`,

@@ -7,7 +7,7 @@ mod retention;
 pub use describe::AuditChange;
 pub(super) use describe::restore_text;
 
-use super::{ClusterState, Command, Outcome, wrong_state};
+use super::{ClusterState, Command, Outcome};
 use ashlar_types::Level;
 use ashlar_types::audit::{AuditEntry, AuditPage};
 use ashlar_types::control::{ControlError, ControlReply};
@@ -68,17 +68,12 @@ impl ClusterState {
         outcome
     }
 
-    /// Records a change that was made. There is no trail below level 2 (U1).
+    /// Records a change that was made.
     pub(crate) fn note(&mut self, at: u64, by: String, what: String) {
-        if self.level() >= Level::TWO {
-            self.trail.append(self.level(), at, by, what, false);
-        }
+        self.trail.append(self.level(), at, by, what, false);
     }
 
     pub(super) fn audit_list(&self, after: u64) -> Outcome {
-        if self.level() < Level::TWO {
-            return Err(wrong_state("the audit trail requires level 2; run `ashlar upgrade finish`"));
-        }
         let all = &self.trail.entries;
         let entries =
             all.range(all.partition_point(|entry| entry.number <= after)..).take(PAGE_ENTRIES).cloned().collect();

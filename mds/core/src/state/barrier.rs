@@ -7,7 +7,7 @@ use super::volume::Volume;
 use super::{ClusterState, Outcome};
 use ashlar_types::control::PassReport;
 use ashlar_types::view::{Barrier, Floor};
-use ashlar_types::{BootId, IdSet, LayerId, Level, PgId, PoolId, VolumeId};
+use ashlar_types::{BootId, IdSet, LayerId, PgId, PoolId, VolumeId};
 use std::ops::Bound;
 
 impl ClusterState {
@@ -27,7 +27,7 @@ impl ClusterState {
         match replaced {
             Some(replaced) => {
                 retire.extend(&replaced.retire);
-                if self.level() >= Level::SEVEN {
+                if self.rules().inherits_gone_ids() {
                     gone.extend(&replaced.gone);
                 }
             }

@@ -4,7 +4,7 @@
 //! With the default retention of level 8 it does neither, and is expendable (expendable.rs).
 //! B1: who is in the bin has no name and no attachments, and nobody works on it. B2: it expires after it was deleted.
 //! No clock here: who puts one in says when that is, and the leader says what time it is when it purges.
-//! B3: from level 6 on, a step of that clock leaves each entry the time that it had left.
+//! B3: a step of that clock leaves each entry the time that it had left.
 
 use super::volume::{Life, Volume};
 use super::{ClusterState, Outcome, invalid, not_found};
@@ -72,7 +72,7 @@ impl ClusterState {
     /// Whether the leader has to record its time.
     pub(crate) fn is_bin_clock_due(&self, now: u64) -> bool {
         let is_outdated = self.bin_clock.is_none_or(|recorded| recorded.abs_diff(now) >= CLOCK_PERIOD);
-        self.level >= Level::SIX && !(self.census.binned.is_empty() && self.undo.is_empty()) && is_outdated
+        !(self.census.binned.is_empty() && self.undo.is_empty()) && is_outdated
     }
 
     /// B3: the last known time, if the clock has stepped from there to `now`. Nothing may expire until that is recorded.

@@ -74,7 +74,7 @@ pub enum Command {
         #[serde(default, skip_serializing_if = "is_default")]
         hardware: Option<Box<Hardware>>,
     },
-    /// The drives of an OSD that registered below level 6. Ignored if they are known by now.
+    /// The drives of an OSD that registered without them. Ignored if they are known by now.
     OsdHardwareFound { osd: OsdId, hardware: Box<Hardware> },
     /// The leader's clock says `now`, in seconds since 1970: maintenance expires, and scrub windows open or close.
     ClockReached { now: u64 },

@@ -4,7 +4,7 @@
 use super::{ClusterState, Outcome};
 use ashlar_types::control::{CopyOffer, OfferedCopy};
 use ashlar_types::view::PgConfig;
-use ashlar_types::{Epoch, Level, OsdId, PgId, PoolId};
+use ashlar_types::{Epoch, OsdId, PgId, PoolId};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -48,7 +48,7 @@ impl ClusterState {
     pub(super) fn complete_beside(&self, pg: PgId, in_sync: &[OsdId], min_size: u8) -> BTreeSet<OsdId> {
         let is_writable = in_sync.len() >= usize::from(min_size);
         let has_primary = in_sync.iter().any(|osd| self.is_up(*osd));
-        if self.level() < Level::SEVEN || self.coding(pg).is_some() || (is_writable && has_primary) {
+        if !self.rules().tracks_complete_members() || self.coding(pg).is_some() || (is_writable && has_primary) {
             return BTreeSet::new();
         }
         // A member that leaves while it is up may be damaged or outdated.

@@ -3,7 +3,7 @@
 use super::ClusterState;
 use super::volume::Volume;
 use ashlar_types::control::{DiskMode, OriginInfo, Provision};
-use ashlar_types::{LayerId, Level, SnapshotId, StableId, VolumeId};
+use ashlar_types::{LayerId, SnapshotId, StableId, VolumeId};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
@@ -14,7 +14,7 @@ pub(super) struct Moving {
     provision: Provision,
 }
 
-/// Where the volume of a former backing has gone. The clones that stay behind show it as their parent. From level 7.
+/// Where the volume of a former backing has gone. The clones that stay behind show it as their parent.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Successor {
     #[serde(rename = "v")]
@@ -72,7 +72,7 @@ impl ClusterState {
         self.announce_qos(id, &Default::default());
         let provision = provision.unwrap_or(was);
         if provision != Provision::Thin {
-            match was != Provision::Thin && self.level() >= Level::SEVEN {
+            match was != Provision::Thin && self.rules().keeps_reservations_through_moves() {
                 true => self.reserve_in_any_case(id),
                 false => self.reserve_or_stay_thin(id),
             }
@@ -95,7 +95,7 @@ impl ClusterState {
     }
 
     fn name_successor(&mut self, id: VolumeId, former: VolumeId, snapshots: BTreeMap<LayerId, SnapshotId>) {
-        if self.level() < Level::SEVEN {
+        if !self.rules().names_successors() {
             return;
         }
         self.volume_mut(former).backing.successor = Some(Box::new(Successor { volume: id, snapshots }));

@@ -10,7 +10,6 @@ use ashlar_types::{BootId, OsdId, PgId, Revision};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Empty below level 5.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct History {
     /// All eras since the last restore: a disk may return after any number of elections.
@@ -68,7 +67,7 @@ impl ClusterState {
         self.history.marks.keys().copied().filter(|osd| matches!(self.place(*osd).out, None | Some(Out::Silent)))
     }
 
-    /// This state's point in the history. It is the default below level 5.
+    /// This state's point in the history. It is the default before the first era.
     pub fn position(&self) -> Position {
         self.history.eras.last().map(|era| Position { revision: self.view_revision, era: era.id }).unwrap_or_default()
     }

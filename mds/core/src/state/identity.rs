@@ -3,7 +3,7 @@
 
 use super::volume::Volume;
 use super::{ClusterState, mix};
-use ashlar_types::{Level, StableId, VolumeId, VolumeIdentity};
+use ashlar_types::{StableId, VolumeId, VolumeIdentity};
 use serde::{Deserialize, Serialize};
 use std::num::NonZeroU64;
 
@@ -16,9 +16,8 @@ pub(super) struct Seeds {
 }
 
 impl ClusterState {
-    /// Does nothing below level 6 (U1).
     pub(super) fn reseed(&mut self, seed: u64) {
-        if self.level >= Level::SIX {
+        if self.rules().has_identities() {
             self.seeds = Some(Seeds { first: self.seeds.map_or(seed, |seeds| seeds.first), current: seed });
         }
     }

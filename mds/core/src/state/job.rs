@@ -18,7 +18,7 @@ use super::{ClusterState, Outcome, invalid, limit, not_found, unavailable, wrong
 use ashlar_types::control::{BaseLayer, ControlError, Provision};
 use ashlar_types::job::{JobKind, Migration, Shrink};
 use ashlar_types::{
-    AttachmentId, BLOCK_BYTES, BootId, JobId, LayerId, Level, Name, PoolId, SessionId, StackRevision, VolumeId,
+    AttachmentId, BLOCK_BYTES, BootId, JobId, LayerId, Name, PoolId, SessionId, StackRevision, VolumeId,
 };
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
@@ -375,9 +375,7 @@ impl ClusterState {
         let (name, from) = (&volume.name, self.volumes[&origin.volume].backing.pool);
         match self.copy_job_of(volume.id()) {
             Some(next) => format!("wait for {}, which moves the volume on", next.id),
-            None if self.level() < Level::SEVEN => "wait for the job to finish, or run `ashlar upgrade finish` and \
-                                                    then `ashlar volume migrate`"
-                .to_owned(),
+
             None if from == volume.backing.pool => {
                 format!("move it elsewhere with `ashlar volume migrate {name} --pool POOL`")
             }

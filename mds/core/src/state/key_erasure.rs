@@ -4,7 +4,7 @@
 use super::ClusterState;
 use super::volume::Volume;
 use ashlar_types::encryption::{Erasure, ErasureState};
-use ashlar_types::{Level, Name, StableId, VolumeId};
+use ashlar_types::{Name, StableId, VolumeId};
 use std::collections::{BTreeMap, BTreeSet};
 
 const ERASURES_MAX: usize = 10_000;
@@ -31,7 +31,9 @@ impl ClusterState {
         if self.erasures.len() > ERASURES_MAX {
             // Versions are destroyed in order, so a complete erasure goes before a pending one whatever their dates.
             let age = |erasure: &&Erasure| match erasure.state {
-                ErasureState::Pending(version) if self.level() >= Level::SEVEN => (version, erasure.at),
+                ErasureState::Pending(version) if self.rules().forgets_complete_erasures_first() => {
+                    (version, erasure.at)
+                }
                 _ => (0, erasure.at),
             };
             let oldest = self.erasures.values().min_by_key(age).map(|erasure| erasure.stable_id());

@@ -7,14 +7,11 @@
 use super::volume::Volume;
 use super::{ClusterState, limit};
 use ashlar_types::control::ControlError;
-use ashlar_types::{IdSet, LayerId, Level, PoolId, VolumeId};
+use ashlar_types::{IdSet, LayerId, PoolId, VolumeId};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use std::ops::Bound;
 
-/// A PG keeps the gaps between the ids of its pool's layers, 16 bytes each, and sends them in one frame. OSDs of level 6
-/// take smaller frames (docs/decisions/023-volumes-that-are-gone.md).
-const LAYERS_PER_POOL_BELOW_LEVEL_7_MAX: usize = 100_000;
 pub(super) const LAYERS_MAX: usize = 2_000_000;
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -35,9 +32,8 @@ impl ClusterState {
             return Err(limit(format!("cannot add {more} layers to the existing {all} layers: {most}")));
         }
         let in_pool = self.census.layers.of(pool);
-        if self.level() < Level::SEVEN && in_pool + more > LAYERS_PER_POOL_BELOW_LEVEL_7_MAX {
-            let way = "delete snapshots, or finish the upgrade to level 7";
-            let most = format!("a pool can have at most {LAYERS_PER_POOL_BELOW_LEVEL_7_MAX}; {way}");
+        if let Some(most) = self.rules().layers_per_pool_max().filter(|most| in_pool + more > *most) {
+            let most = format!("a pool can have at most {most}");
             return Err(limit(format!("cannot add {more} layers to the {in_pool} layers in the pool: {most}")));
         }
         Ok(())

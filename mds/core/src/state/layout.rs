@@ -43,7 +43,7 @@ impl ClusterState {
             has_expendable: self.has_expendable(),
             deleted_pools: self.deleted_pools.keys().copied().collect(),
             operations: self.operations.value.clone(),
-            level: Some(self.level()).filter(|level| *level >= ashlar_types::Level::SIX),
+            level: Some(self.level()),
         })
     }
 

@@ -2,6 +2,7 @@
 //! U1: the log and the snapshots are what programs of the cluster's level read. So the state that a higher level adds stays at its
 //! default, and the leader proposes no command that [`Command::level`] puts above the cluster's level.
 
+use super::rules::Rules;
 use super::{ClusterState, Command, Outcome};
 use ashlar_types::Level;
 
@@ -16,8 +17,9 @@ impl ClusterState {
         if level <= self.level() {
             return self.unchanged();
         }
+        // A raise may skip levels, and then makes the conversions of all of them.
         let before = std::mem::replace(&mut self.level, level);
-        if before < Level::FIVE && level >= Level::FIVE {
+        if !Rules(before).has_owners() && self.rules().has_owners() {
             self.adopt_owners();
         }
         if before < Level::EIGHT && level >= Level::EIGHT {
@@ -32,39 +34,41 @@ impl ClusterState {
 }
 
 impl Command {
-    /// The lowest level whose programs know this command.
+    /// The lowest level at which a leader may propose this command.
     pub fn level(&self) -> Level {
         use Command as C;
         match self {
             C::Request(request) => request.properties().level,
-            C::Audited { command, .. } => command.level().max(Level::TWO),
-            C::Seeded { command, .. } => command.level().max(Level::SIX),
-            C::BinClock { .. } | C::OsdStarted { hardware: Some(_), .. } | C::OsdHardwareFound { .. } => Level::SIX,
+            C::Audited { command, .. } | C::Seeded { command, .. } => command.level(),
+            C::CertificatesFound { .. } | C::MakeRoom { .. } | C::UndoExpire { .. } => Level::EIGHT,
             C::OsdDown { .. }
             | C::OsdUp { .. }
             | C::Rebalance { .. }
             | C::ReserveJudged(_)
             | C::JobTake { .. }
             | C::BinExpire { .. }
+            | C::BinClock { .. }
+            | C::LockClock { .. }
             | C::PgsMove { .. }
-            | C::OsdSilent { .. } => Level::ONE,
-            C::PoolPlaced { code: None, .. }
+            | C::OsdSilent { .. }
+            | C::PoolPlaced { .. }
             | C::KeysRotate(_)
             | C::FaultsReported { .. }
             | C::FaultsOver { .. }
             | C::MoveJobsDone { .. }
-            | C::PoolGrow { .. } => Level::TWO,
-            C::PoolPlaced { code: Some(_), .. } => Level::THREE,
-            C::CertificatesFound { .. } => Level::EIGHT,
-            C::EraBegin { .. }
+            | C::PoolGrow { .. }
+            | C::EraBegin { .. }
             | C::MarksRecord { .. }
             | C::OsdStarted { .. }
+            | C::OsdHardwareFound { .. }
             | C::ClockReached { .. }
+            | C::Observed { .. }
             | C::MergesDefer { .. }
-            | C::Observed { .. } => Level::FIVE,
-            C::ScrubsSchedule { .. } | C::MergesReview(_) | C::SitesReview(_) => Level::SIX,
-            C::BackupCovers(_) | C::LockClock { .. } | C::PrimariesFollow { .. } => Level::SEVEN,
-            C::MakeRoom { .. } | C::UndoExpire { .. } => Level::EIGHT,
+            | C::ScrubsSchedule { .. }
+            | C::MergesReview(_)
+            | C::SitesReview(_)
+            | C::BackupCovers(_)
+            | C::PrimariesFollow { .. } => Level::SEVEN,
         }
     }
 }

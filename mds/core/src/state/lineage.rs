@@ -5,7 +5,7 @@ use super::volume::Volume;
 use ashlar_types::control::BaseLayer;
 use ashlar_types::lineage::{FormerStack, MoveRecord, OfferRule, StackRecord, TailRecord};
 use ashlar_types::view::{Barrier, Lineage};
-use ashlar_types::{LayerId, Level, StackRevision, VolumeId};
+use ashlar_types::{LayerId, StackRevision, VolumeId};
 use std::collections::BTreeSet;
 
 /// Each further one takes a move that was cancelled after its cutover. A restore reports a longer chain as a loss.
@@ -15,7 +15,9 @@ impl ClusterState {
     /// For a top layer that stops being temporary. A restore would discard it, so no PG may accept a write before it has
     /// stored the new flags, which a new stack revision ensures.
     pub(super) fn renew_lineage(&mut self, volume: VolumeId) {
-        if self.level() >= Level::FIVE && self.volumes.get(&volume).is_some_and(|record| !record.backing.floor.closed) {
+        if self.rules().records_lineages()
+            && self.volumes.get(&volume).is_some_and(|record| !record.backing.floor.closed)
+        {
             let revision = &mut self.volume_mut(volume).backing.stack_revision;
             revision.0 = revision.0.saturating_add(1);
             self.raise_floor(volume, |_| {});
@@ -42,7 +44,7 @@ impl ClusterState {
         let volume = &self.volumes[&barrier.volume];
         // The stack of a deleted or migrated volume does not hold its data.
         let is_gone = volume.is_hidden() || volume.backing.floor.closed;
-        if self.level() < Level::FIVE || is_gone || volume.backing.stack_revision == StackRevision::FIRST {
+        if !self.rules().records_lineages() || is_gone || volume.backing.stack_revision == StackRevision::FIRST {
             return None;
         }
         let (record, rule) =
@@ -66,7 +68,7 @@ impl ClusterState {
     }
 
     fn move_record(&self, barrier: &Barrier, volume: &Volume, has_rule: bool) -> Option<MoveRecord> {
-        if self.level() < Level::SEVEN || volume.stable_id.first_backing() == volume.id() {
+        if !self.rules().records_moves() || volume.stable_id.first_backing() == volume.id() {
             return None;
         }
         // Only a backup from before a move needs its snapshots, and those have the first stack revision.
@@ -120,7 +122,7 @@ impl ClusterState {
 
     /// The conditions under which this service would grant the stack (A3, U2). A migration needs a whole new grant (T1).
     fn offer_rule(&self, volume: &Volume) -> Option<OfferRule> {
-        if self.level() < Level::SIX || self.is_leaving(volume.id()) {
+        if !self.rules().offers_stacks() || self.is_leaving(volume.id()) {
             return None;
         }
         let attachments: Vec<_> = volume.own_attachments().map(|attachment| attachment.id).collect();

@@ -5,7 +5,6 @@
 
 use super::volume_keys::{LOST, PENDING};
 use super::{ClusterState, Outcome, check_text, invalid, limit, not_found, unavailable, wrong_state};
-use ashlar_types::Level;
 use ashlar_types::control::ControlError;
 use ashlar_types::encryption::{KeyStatus, KeyStore, MasterKey, MasterKeyState};
 use serde::{Deserialize, Serialize};
@@ -54,9 +53,6 @@ impl ClusterState {
     }
 
     pub(super) fn check_rotation(&self) -> Result<(), ControlError> {
-        if self.level() < Level::SIX {
-            return Err(wrong_state("encryption needs level 6; upgrade all daemons, then run `ashlar upgrade finish`"));
-        }
         if self.master_keys().filter(|master| master.state != MasterKeyState::Destroyed).count() >= VERSIONS_MAX {
             return Err(limit(format!(
                 "the master key has {VERSIONS_MAX} versions, which is the limit; run `ashlar key destroy` for old ones"

@@ -3,7 +3,7 @@
 //! its revision: whoever still names the layer finds nothing in it, and all of it in the child.
 //! G1: a pending merge is of two layers in use, parent and only child, the parent not a tip; so who reads the parent reads it through the
 //! child. G2: no layer is in two pending merges. G3: a merge of layers that are given up is given up.
-//! From level 6, the leader chooses the merges of a degraded pool (review.rs).
+//! The leader chooses the merges of a degraded pool (review.rs).
 
 mod review;
 
@@ -16,13 +16,13 @@ use super::volume::Volume;
 use super::{ClusterState, Outcome, wrong_state};
 use ashlar_types::control::ControlError;
 use ashlar_types::view::Merge;
-use ashlar_types::{LayerId, Level, Name, PgId, VolumeId};
+use ashlar_types::{LayerId, Name, PgId, VolumeId};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The merges that run at once. Each primary looks at all of them whenever one of its PGs has work.
 const MERGES_MAX: usize = 64;
-/// From level 7, a cluster with many PGs runs more, because each round of views and reports takes longer there.
+/// A cluster with many PGs runs more, because each round of views and reports takes longer there.
 const MERGES_OF_LARGE_CLUSTER_MAX: usize = 128;
 const PGS_PER_MERGE: usize = 8;
 /// Merges that wait for a degraded PG come on top, so that they do not keep all others from starting.
@@ -131,7 +131,7 @@ impl ClusterState {
     }
 
     fn running_merges_max(&self) -> usize {
-        let wanted = if self.level() >= Level::SEVEN { self.pgs.len() / PGS_PER_MERGE } else { 0 };
+        let wanted = if self.rules().scales_merges_with_pgs() { self.pgs.len() / PGS_PER_MERGE } else { 0 };
         wanted.clamp(MERGES_MAX, MERGES_OF_LARGE_CLUSTER_MAX)
     }
 
@@ -168,11 +168,8 @@ impl ClusterState {
     }
 
     fn merges_max(&self) -> usize {
-        match self.level() {
-            level if level >= Level::SEVEN => MERGES_OF_LARGE_CLUSTER_MAX + PAUSED_MERGES_MAX,
-            Level::SIX => MERGES_MAX + PAUSED_MERGES_MAX,
-            _ => MERGES_MAX,
-        }
+        let running = if self.rules().scales_merges_with_pgs() { MERGES_OF_LARGE_CLUSTER_MAX } else { MERGES_MAX };
+        running + if self.rules().reviews_merges() { PAUSED_MERGES_MAX } else { 0 }
     }
 
     /// Pairs of parent and child to be merged now, the newest first: of neighbouring layers that go, each block is moved once then.

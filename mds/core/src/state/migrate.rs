@@ -5,7 +5,7 @@
 //! T1: while a volume is leaving its barrier is pending, nobody is granted it, and it has no snapshots without a copy. So nothing is written in the new pool
 //! while something can still be written in the old one.
 //! T2: sessions and generations go on. Those that were fenced before are never granted the new id, so the new pool needs no barrier
-//! to fence them. From level 7 it gets one all the same, whose lineage tells a restore of the metadata where the volume is.
+//! to fence them. It gets one all the same, whose lineage tells a restore of the metadata where the volume is.
 
 use super::admit::{Condition, Operation};
 use super::job::{check_rate, whole_blocks};
@@ -13,7 +13,7 @@ use super::volume::Volume;
 use super::{ClusterState, Demand, Outcome, clone, limit, wrong_state};
 use ashlar_types::control::{BaseLayer, ControlError, Provision};
 use ashlar_types::job::{JobKind, Migration};
-use ashlar_types::{Level, Name, PoolId, VolumeId};
+use ashlar_types::{Name, PoolId, VolumeId};
 
 impl ClusterState {
     pub(super) fn volume_migrate(
@@ -80,7 +80,7 @@ impl ClusterState {
     /// A job that copies a tail cannot be cancelled. Its way out is another move, which takes the tail along (Q4).
     pub(super) fn can_move_on(&self, volume: &Volume, to: PoolId) -> bool {
         let is_in_tail = volume.tail().is_some() && self.base_of(volume).is_some() && volume.backing.moves_to.is_none();
-        self.level() >= Level::SEVEN && is_in_tail && to != volume.backing.pool
+        self.rules().moves_on_from_tails() && is_in_tail && to != volume.backing.pool
     }
 
     /// T1: the new stack revision is never granted.
@@ -113,9 +113,8 @@ impl ClusterState {
     fn check_leaving(&self, volume: &Volume, migration: Migration) -> Result<(), ControlError> {
         let (name, Migration { pool, provision }) = (&volume.name, migration);
         let refusal = format!("cannot migrate volume {name}");
-        if !volume.snapshots.is_empty() && self.level() < Level::SIX {
-            let way = "run `ashlar upgrade finish`, or delete them first";
-            return Err(wrong_state(format!("{refusal}: its snapshots cannot be migrated below level 6; {way}")));
+        if !volume.snapshots.is_empty() && !self.rules().moves_snapshots() {
+            return Err(wrong_state(format!("{refusal}: it has snapshots")));
         }
         if self.origins(volume).count() >= clone::LEVELS_MAX {
             let most = format!("it has {} ancestors, which is the maximum clone depth", clone::LEVELS_MAX);
@@ -176,7 +175,7 @@ impl ClusterState {
             let added = self.add_volume(moving.volume.name.clone(), origin.size, pool, Some(origin));
             assert!(added == id, "O1: {former} names who stands on it");
             self.put_volume(moving, id, provision, None);
-            if self.level() >= Level::SEVEN {
+            if self.rules().records_moves() {
                 self.renew_lineage(id);
             }
         }

@@ -6,7 +6,7 @@
 //! unordered maps. PG rules: pg.rs, complete.rs. Placement: planner.rs, plan.rs, layout.rs, scope.rs, split.rs. Volumes and fencing: volume.rs, backing.rs, attachment.rs, barrier.rs.
 //! Layers, snapshots and clones: layer.rs, snapshot.rs, group.rs, merge.rs, clone.rs. Scrubs: scrub.rs, scrub_schedule.rs. Space: reserve.rs, usage.rs. Jobs: job.rs, shrink.rs, migrate.rs, arrival.rs, cutover.rs, copy_size.rs.
 //! What may run together: admit.rs. The bin: bin.rs, undo.rs, expendable.rs. Wipes: wipe.rs, wipe_freed.rs. Disk modes: mode.rs. Records of the volume API: records.rs.
-//! Export policies and QoS: terms.rs. The audit trail: audit.rs. Rolling upgrades: level.rs. Rollbacks: history.rs.
+//! Export policies and QoS: terms.rs. The audit trail: audit.rs. Rolling upgrades: level.rs. Old logs: rules.rs. Rollbacks: history.rs.
 //! Locked snapshots: locks.rs. Parents outside the cluster: sources.rs.
 //! Encryption: volume_keys.rs, master_keys.rs, key_erasure.rs. Two sites: stretch.rs, sites.rs.
 
@@ -68,6 +68,7 @@ mod recovery;
 mod redundancy;
 mod reserve;
 mod restore;
+mod rules;
 mod scheduled;
 mod scope;
 mod scrub;
@@ -183,7 +184,6 @@ pub struct ClusterState {
     codings: coded::Codings,
     splits: split::Splits,
     recovery: recovery::Recovery,
-    /// From level 7.
     #[serde(default, skip_serializing_if = "is_default")]
     complete: complete::CompleteCopies,
     scrubs: Scrubs,
@@ -229,10 +229,9 @@ pub struct ClusterState {
     master_keys: master_keys::MasterKeys,
     #[serde(default, skip_serializing_if = "is_default")]
     erasures: key_erasure::Erasures,
-    /// From level 7.
     #[serde(default, skip_serializing_if = "is_default")]
     locks: locks::Locks,
-    /// By their stand-ins. From level 7.
+    /// By their stand-ins.
     #[serde(default, skip_serializing_if = "is_default")]
     sources: BTreeMap<VolumeId, Source>,
 
@@ -248,7 +247,7 @@ pub struct ClusterState {
 
     #[serde(default, skip_serializing_if = "is_default")]
     monitoring: Monitoring,
-    /// Of the newest backup of the metadata. From level 7.
+    /// Of the newest backup of the metadata.
     #[serde(default, skip_serializing_if = "is_default")]
     coverage: Option<Coverage>,
 

@@ -1,5 +1,5 @@
 //! The monitoring data that outlives a leader: known daemons, media errors, events, capacity samples, mutes and the
-//! time of the last backup. Nothing else in the state depends on it, and it is empty below level 5.
+//! time of the last backup. Nothing else in the state depends on it.
 
 mod conditions;
 mod mirrors;
@@ -8,13 +8,13 @@ mod samples;
 
 pub use observation::{Condition, DaemonRecord, MediaRecord, Notice, Observation};
 
-use super::{ClusterState, Outcome, check_text, invalid, limit, not_found, wrong_state};
+use super::{ClusterState, Outcome, check_text, invalid, limit, not_found};
 use ashlar_types::control::{ControlError, ControlReply, ControlRequest};
 use ashlar_types::monitoring::{
     CapacitySample, DaemonId, DaemonKind, EVENT_PAGE_MAX, EVENTS_MAX, Event, EventCursor, EventPage, MUTE_SECONDS_MAX,
     MUTES_MAX, MediaErrors, Mute,
 };
-use ashlar_types::{Level, OsdId, PoolId};
+use ashlar_types::{OsdId, PoolId};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, VecDeque};
 
@@ -123,9 +123,6 @@ impl ClusterState {
     }
 
     pub(super) fn event_list(&self, cursor: EventCursor, limit: u32) -> Outcome {
-        if self.level() < Level::FIVE {
-            return Err(wrong_state("the event history requires level 5; run `ashlar upgrade finish`"));
-        }
         let (all, limit) = (&self.monitoring.events, limit.min(EVENT_PAGE_MAX) as usize);
         let range = match cursor {
             EventCursor::After(number) => all.partition_point(|event| event.number <= number)..all.len(),

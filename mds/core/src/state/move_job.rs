@@ -8,7 +8,7 @@ use ashlar_types::hardware::Drives;
 use ashlar_types::layout::{MoveReason, OsdPlace, Out, PgMove};
 use ashlar_types::recovery::{MoveGoal, MoveJob};
 use ashlar_types::view::{PgConfig, PoolInfo};
-use ashlar_types::{BootId, JobId, Level, OsdId, PgId};
+use ashlar_types::{BootId, JobId, OsdId, PgId};
 use serde::{Deserialize, Serialize};
 use std::cell::LazyCell;
 use std::collections::BTreeSet;
@@ -68,7 +68,7 @@ impl ClusterState {
     }
 
     fn begin_move_job(&mut self, goal: MoveGoal, before: Vec<Setting>) {
-        if self.level() < Level::TWO || self.pgs.is_empty() {
+        if self.pgs.is_empty() {
             return;
         }
         self.end_jobs_like(goal);

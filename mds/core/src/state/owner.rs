@@ -1,4 +1,4 @@
-//! Owners: which volumes belong to tenants of the volume API, from level 5 on (docs/internals/ownership.md).
+//! Owners: which volumes belong to tenants of the volume API (docs/internals/ownership.md).
 //! W1: a volume gets or loses its owner in the log entry that writes or deletes the API's record of it.
 //! W2: any other entry that changes an owned volume also writes a report. The API's transactions require that no record has changed, so
 //! none of them can act on an outdated name, size or quota.
@@ -98,7 +98,7 @@ impl ClusterState {
         delete: &[RecordKey],
     ) -> Result<Claims, ControlError> {
         let mut claims = Claims::default();
-        if self.level() < Level::FIVE {
+        if !self.rules().has_owners() {
             return Ok(claims);
         }
         // While a volume has a report, the names in its records may belong to other volumes.
@@ -180,7 +180,7 @@ impl ClusterState {
         }
     }
 
-    /// Binds the records written below level 5 by name, and reports the volumes that operators have changed since.
+    /// Binds the records of 0.1.0 by name, and reports the volumes that operators have changed since.
     pub(super) fn adopt_owners(&mut self) {
         let in_bin = self.volumes.values().filter(|volume| self.is_in_bin(volume.id()));
         let mut in_bin: BTreeMap<Name, VolumeId> = in_bin.map(|volume| (volume.name.clone(), volume.id())).collect();

@@ -8,7 +8,7 @@ use ashlar_types::control::{ControlError, ControlReply};
 use ashlar_types::layout::{MovePlan, OsdPlace, Out, PgMove, PoolSpec, Scope, Supposition};
 use ashlar_types::split::{PgTarget, parent_of};
 use ashlar_types::view::PgConfig;
-use ashlar_types::{BootId, Epoch, LayerId, Level, Name, OsdId, PgId, PoolId, Revision};
+use ashlar_types::{BootId, Epoch, LayerId, Name, OsdId, PgId, PoolId, Revision};
 use std::borrow::Cow;
 use std::cell::LazyCell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -155,10 +155,7 @@ impl ClusterState {
                 running.extend(self.complete_members(pg).find(|osd| !is_lost(*osd) && self.is_electable(pg, *osd)));
             }
             let left = running.len();
-            let is_waiting = || match self.level() >= Level::SEVEN {
-                true => running.iter().all(|osd| self.awaits_complete_site(pg.pool, *osd, is_lost)),
-                false => self.keeping_complete_site(config, running.clone()).len() > left,
-            };
+            let is_waiting = || running.iter().all(|osd| self.awaits_complete_site(pg.pool, *osd, is_lost));
             if left < self.in_sync_min(pg.pool) || is_waiting() {
                 plan.unavailable.push(config.pg);
             } else if left < usize::from(config.min_size) {

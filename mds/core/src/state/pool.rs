@@ -13,7 +13,7 @@ use std::collections::BTreeMap;
 
 const POOLS_MAX: usize = 256;
 /// A new pool has at most this many PGs, because one log entry places them all.
-pub(super) const FIRST_PGS_MAX: u32 = 4096;
+const FIRST_PGS_MAX: u32 = 4096;
 const REPLICAS_MAX: u8 = 5;
 /// The pool that is meant where a request names none and there are several.
 pub(super) const DEFAULT_POOL: &str = "default";
@@ -71,7 +71,7 @@ impl ClusterState {
         Ok(Command::PoolPlaced { spec: Box::new(spec), code: None, members })
     }
 
-    /// An entry of level 1, which names no members.
+    /// An entry that names no members.
     pub(super) fn pool_create(&mut self, spec: PoolSpec) -> Outcome {
         let osds = self.check_pool(&spec, None)?;
         // The placement of such an entry is frozen, and knows nothing of drives.

@@ -240,7 +240,7 @@ impl ClusterState {
 
     /// Refuses what the log would refuse as well, without an entry that has to be written for it. It may be asked of a state that is not the newest.
     pub(crate) fn check_records_change(&self, change: &RecordsChange) -> Result<(), ControlError> {
-        change.check(self.level).map_err(|error| invalid(error.to_string()))?;
+        change.check(self.rules().record_value_bytes_max()).map_err(|error| invalid(error.to_string()))?;
         match change.conditions.iter().find(|condition| self.records.is_lost(condition)) {
             Some(lost) => Err(ControlError::Conflict(lost.clone())),
             None => Ok(()),
@@ -248,7 +248,7 @@ impl ClusterState {
     }
 
     pub(super) fn records_change(&mut self, change: RecordsChange) -> Outcome {
-        change.check(self.level).map_err(|error| invalid(error.to_string()))?;
+        change.check(self.rules().record_value_bytes_max()).map_err(|error| invalid(error.to_string()))?;
         self.records.check_room(&change)?;
         let revision = Revision(self.applied);
         let RecordsChange { conditions, command, put, delete } = change;

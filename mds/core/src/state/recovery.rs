@@ -7,7 +7,7 @@ use super::move_job::MoveRecord;
 use super::{ClusterState, Outcome};
 use ashlar_types::control::ControlReply;
 use ashlar_types::recovery::{Fault, RecoveryStatus};
-use ashlar_types::{JobId, Level, OsdId, PgId, Revision};
+use ashlar_types::{JobId, OsdId, PgId, Revision};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -34,9 +34,6 @@ pub(super) struct Handicap {
 
 impl ClusterState {
     pub(super) fn faults_reported(&mut self, faults: &[(OsdId, Fault)]) -> Outcome {
-        if self.level() < Level::TWO {
-            return self.unchanged();
-        }
         // Also those known already: the restart of a fitter member may have made one a primary since.
         let mut faulty = BTreeSet::new();
         for report in faults {

@@ -18,7 +18,7 @@ use super::ClusterState;
 use ashlar_types::history::Era;
 use ashlar_types::survey::Survey;
 use ashlar_types::view::Fences;
-use ashlar_types::{CHUNK_BYTES, ClusterId, LayerId, Level, Name, OsdId, PgId, PoolId, VolumeId};
+use ashlar_types::{CHUNK_BYTES, ClusterId, LayerId, Name, OsdId, PgId, PoolId, VolumeId};
 use moves::Moves;
 use stacks::Adopted;
 use std::collections::{BTreeMap, BTreeSet};
@@ -90,8 +90,6 @@ pub enum RestoreError {
     Foreign { osd: OsdId, found: ClusterId, expected: ClusterId },
     #[error("there are two surveys of {0}")]
     Twice(OsdId),
-    #[error("the backup is from before `ashlar upgrade finish`, and {0} has split off since; use a newer one")]
-    Split(PgId),
     #[error(
         "too few shards of {0}, which is erasure-coded, are intact and have a known position; survey all OSDs, or \
          use a backup from after its shards last moved"
@@ -175,7 +173,7 @@ impl ClusterState {
         for target in self.volumes.values().filter(|target| !found.contains(&target.id())) {
             let Some(source) = target.replaces() else { continue };
             let floor = fences.get(&target.backing.pool).and_then(|fences| fences.floors.get(&target.id()));
-            // Only the cutover gives a target a new stack. Below level 7, its lineage does not say whose it is.
+            // Only the cutover gives a target a new stack. Its lineage need not say whose it is.
             if floor.is_some_and(|floor| floor.stack_revision > target.backing.stack_revision)
                 && !found.contains(&source)
                 && !moves.undone.contains(&source)
@@ -241,8 +239,8 @@ impl ClusterState {
                     // The volume of a former backing has findings of its own.
                     _ if is_hidden && moved.contains(&id) => None,
                     Finding::Deleted(_) if is_hidden || moves.lost.contains(&id) => None,
-                    // Below level 7, the disks do not tell a move from a deletion.
-                    Finding::Deleted(name) if self.level() < Level::SEVEN && unknown > 0 => Some(Finding::Gone(name)),
+                    // Without such records, the disks do not tell a move from a deletion.
+                    Finding::Deleted(name) if !self.rules().records_moves() && unknown > 0 => Some(Finding::Gone(name)),
                     other => Some(other),
                 });
             }

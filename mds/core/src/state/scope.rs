@@ -5,7 +5,7 @@ use super::{ClusterState, Outcome, invalid, not_found, wrong_state};
 use ashlar_types::control::ControlError;
 use ashlar_types::layout::{FailureDomain, Scope};
 use ashlar_types::view::OsdInfo;
-use ashlar_types::{BootId, Level, Name, OsdId, PoolId};
+use ashlar_types::{BootId, Name, OsdId, PoolId};
 use std::collections::BTreeMap;
 
 impl ClusterState {
@@ -13,9 +13,9 @@ impl ClusterState {
         if !self.osds.contains_key(&osd) || self.is_removed(osd) {
             return Err(not_found("OSD", osd));
         }
+        let is_removed = class.is_none() && self.rules().remembers_removed_classes();
         let record = &mut self.osds.get_mut(&osd).expect("looked up above").value;
-        record.is_class_removed = class.is_none() && self.level >= Level::SIX;
-        record.class = class;
+        (record.class, record.is_class_removed) = (class, is_removed);
         self.layout_changes();
         self.done()
     }

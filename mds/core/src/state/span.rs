@@ -1,4 +1,4 @@
-//! The PGs that a volume's barriers and merges involve. From level 7, those of a small volume go only to the PGs that have
+//! The PGs that a volume's barriers and merges involve. Those of a small volume go only to the PGs that have
 //! or had its chunks (R25 in docs/internals/replication.md#shared-barriers).
 //! N1: every chunk that a volume has ever had lies within its reach, which never falls.
 //! N2: no grant names a size whose PGs may lack the volume's floor.
@@ -7,7 +7,7 @@ use super::ClusterState;
 use super::volume::Volume;
 use ashlar_types::split::parent_of;
 use ashlar_types::view::{Floor, place_chunk};
-use ashlar_types::{CHUNK_BYTES, ChunkIndex, IdSet, LayerId, Level, PgId, VolumeId};
+use ashlar_types::{CHUNK_BYTES, ChunkIndex, IdSet, LayerId, PgId, VolumeId};
 use serde::{Deserialize, Serialize};
 use std::iter::successors;
 
@@ -34,9 +34,9 @@ pub(super) struct Span {
 
 impl Span {
     /// The span of a new volume, or `None` if it involves all PGs.
-    pub(super) fn new(size: u64, first_pg_count: u32, level: Level) -> Option<Span> {
+    pub(super) fn new(size: u64, first_pg_count: u32) -> Option<Span> {
         let reach = chunks_of(size);
-        (level >= Level::SEVEN && reach != WHOLE_POOL).then_some(Span { reach, covered: reach, first_pg_count })
+        (reach != WHOLE_POOL).then_some(Span { reach, covered: reach, first_pg_count })
     }
 }
 
@@ -124,7 +124,7 @@ impl ClusterState {
     /// Adds the dead ids among the next few layers to those that a barrier retires. A PG hears only of the small volumes
     /// that it serves, so without this its ranges would stay apart after the layers between them are gone.
     pub(super) fn add_dead_layers(&mut self, volume: VolumeId, retire: &mut IdSet<LayerId>) {
-        if self.level() < Level::SEVEN {
+        if !self.rules().has_spans() {
             return;
         }
         let pool = self.volumes[&volume].backing.pool;
@@ -148,7 +148,7 @@ impl ClusterState {
 
     pub(super) fn assert_span(&self, volume: &Volume) {
         let (Some(Span { reach, covered, .. }), name) = (volume.backing.span, &volume.name) else { return };
-        assert!(self.level() >= Level::SEVEN, "U1: {name} has a span only from level 7");
+        assert!(self.rules().has_spans(), "U1: {name} has a span only where the rules allow one");
         assert!(chunks_of(volume.size) <= reach && covered <= reach, "N1: {name} lies within its reach");
         assert!(!volume.is_widening() || volume.backing.barrier.is_some(), "N2: the floor of {name} follows its size");
     }

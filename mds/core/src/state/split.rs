@@ -8,7 +8,7 @@ use super::{ClusterState, Outcome, Revised, changed, invalid};
 use ashlar_types::control::ControlReply;
 use ashlar_types::split::{LAYERS_ASKED_MAX, PgTarget, parent_of};
 use ashlar_types::view::PgConfig;
-use ashlar_types::{Epoch, LayerId, Level, Name, OsdId, PgId, PoolId, Revision};
+use ashlar_types::{Epoch, LayerId, Name, OsdId, PgId, PoolId, Revision};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -19,7 +19,6 @@ const SPLITS_PER_STEP_MAX: u32 = 1024;
 /// What the fullest OSD may hold, in percent of its share.
 const BALANCE_PERCENT: u128 = 103;
 /// No pool grows beyond this by itself, because the barriers and merges of a large volume involve all PGs of its pool.
-/// Below level 7 they cost more, and the limit is that of a new pool.
 const AUTOMATIC_MAX: u32 = 16_384;
 /// An operator may ask for so many times the usual number of PGs. They never merge, so a slip could not be undone.
 const FIXED_FACTOR_MAX: u32 = 8;
@@ -49,9 +48,9 @@ impl ClusterState {
     /// A doubling that has begun is finished: until then some PGs are twice as large as others, and placement counts all alike.
     pub(super) fn pg_target(&self, pool: PoolId, sizes: impl FnOnce() -> Vec<u64>) -> PgTarget {
         let (info, fixed) = (&self.pools[&pool].value.info, self.pools[&pool].value.fixed_pgs);
-        let most = if self.level() >= Level::SEVEN { AUTOMATIC_MAX } else { super::pool::FIRST_PGS_MAX };
-        let may_grow = self.level() >= Level::TWO && info.pg_count < most;
-        let wanted = fixed.or_else(|| may_grow.then(|| pgs_needed(most, &sizes(), info.replicas))).unwrap_or(0);
+        let may_grow = info.pg_count < AUTOMATIC_MAX;
+        let wanted =
+            fixed.or_else(|| may_grow.then(|| pgs_needed(AUTOMATIC_MAX, &sizes(), info.replicas))).unwrap_or(0);
         PgTarget { count: wanted.max(info.pg_count.next_power_of_two()), is_fixed: fixed.is_some() }
     }
 
@@ -161,12 +160,8 @@ impl ClusterState {
         if layers.len() > LAYERS_ASKED_MAX {
             return Err(invalid(format!("a request can name at most {LAYERS_ASKED_MAX} layers, not {}", layers.len())));
         }
-        if self.level() >= Level::SEVEN {
-            let key = |layer| Some(self.volumes[&self.layers.get(layer)?.volume].backing.placement_key);
-            return Ok(ControlReply::LayerKeys(layers.iter().map(|layer| (*layer, key(layer))).collect()));
-        }
-        let volume_of = |layer: &LayerId| (*layer, self.layers.get(layer).map(|record| record.volume));
-        Ok(ControlReply::LayerVolumes(layers.iter().map(volume_of).collect()))
+        let key = |layer| Some(self.volumes[&self.layers.get(layer)?.volume].backing.placement_key);
+        Ok(ControlReply::LayerKeys(layers.iter().map(|layer| (*layer, key(layer))).collect()))
     }
 
     pub(super) fn splits_since(&self, revision: Revision) -> BTreeMap<PgId, Epoch> {

@@ -39,6 +39,7 @@ mod operations;
 mod pages;
 mod pgs;
 mod pool_delete;
+mod raises;
 mod records;
 mod recovery;
 mod redundancy;
@@ -74,7 +75,7 @@ impl Cluster {
 
     /// As 0.2.0 creates it, for comparisons with that release's golden bytes.
     fn at_level_5() -> Cluster {
-        Cluster { state: ClusterState::at_level(ClusterId(7), ashlar_types::Level::FIVE) }
+        Cluster { state: ClusterState::at_level(ClusterId(7), Level(5)) }
     }
 
     /// Makes the state one that a cluster of an earlier level could have.

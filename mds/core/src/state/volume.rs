@@ -16,7 +16,7 @@ use ashlar_types::control::{
 };
 use ashlar_types::owner::Owner;
 use ashlar_types::{
-    AttachmentId, DiskName, LayerId, Level, Name, PoolId, Revision, SECTOR_BYTES, SectorSize, StableId, VolumeId,
+    AttachmentId, DiskName, LayerId, Name, PoolId, Revision, SECTOR_BYTES, SectorSize, StableId, VolumeId,
 };
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -26,8 +26,6 @@ pub(super) const VOLUMES_MAX: usize = 1_000_000;
 /// A PG keeps a floor for each volume of its pool that was ever fenced, and the gaps between their ids. All of it must
 /// fit into one frame of the data protocol (docs/decisions/023-volumes-that-are-gone.md).
 pub(super) const VOLUMES_PER_POOL_MAX: usize = 100_000;
-/// OSDs of level 6 take smaller frames.
-const VOLUMES_PER_POOL_BELOW_LEVEL_7_MAX: usize = 40_000;
 /// 16 PiB: chunk indexes have 32 bits.
 const VOLUME_BYTES_MAX: u64 = 1 << 54;
 
@@ -36,7 +34,7 @@ const VOLUME_BYTES_MAX: u64 = 1 << 54;
 #[serde(into = "StoredVolume", try_from = "StoredVolume")]
 pub(super) struct Volume {
     pub(super) stable_id: StableId,
-    /// `None` for a volume from before level 6, whose identity is derived when it is read.
+    /// `None` for a volume of 0.1.0 or 0.2.0, whose identity is derived when it is read.
     pub(super) identity: Option<NonZeroU64>,
     pub(super) name: Name,
     /// Bytes.
@@ -50,7 +48,7 @@ pub(super) struct Volume {
     pub(super) wipe_freed: bool,
     /// `None` for the default. Boxed, like the owner, because most volumes have none.
     pub(super) qos: Option<Box<CompactQos>>,
-    /// When it last lost a holder or changed its pool. From level 6 on.
+    /// When it last lost a holder or changed its pool.
     pub(super) released: Revision,
     pub(super) owner: Option<Box<Owner>>,
     pub(super) properties: VolumeProperties,
@@ -205,14 +203,11 @@ impl ClusterState {
             )));
         }
         let in_pool = self.census.volumes.of(pool);
-        let (limit_of_pool, way) = match self.level() >= Level::SEVEN {
-            true => (VOLUMES_PER_POOL_MAX, "create another pool"),
-            false => (VOLUMES_PER_POOL_BELOW_LEVEL_7_MAX, "create another pool, or finish the upgrade to level 7"),
-        };
+        let limit_of_pool = self.rules().volumes_per_pool_max();
         if in_pool + more > limit_of_pool {
             self.wait_for_purge(Some(pool))?;
             let kept = self.kept_text(|v| v.backing.pool == pool);
-            let most = format!("a pool can have at most {limit_of_pool}; {way}");
+            let most = format!("a pool can have at most {limit_of_pool}; create another pool");
             let have = format!("there are already {in_pool} volumes in the pool{kept}");
             return Err(limit(format!("{have} and there is no room for {more} more: {most}")));
         }
@@ -233,7 +228,8 @@ impl ClusterState {
         self.next.volume += 1;
         let top = self.add_layer_in(pool, id, None);
         let key = self.new_placement_key(id, pool, size);
-        let (identity, span) = (self.new_identity(id), Span::new(size, self.pg_count(pool), self.level()));
+        let identity = self.new_identity(id);
+        let span = Span::new(size, self.pg_count(pool)).filter(|_| self.rules().has_spans());
         let backing = Backing { origin, span, ..Backing::new(id, pool, key, top) };
         self.census.add_backing(&backing);
         self.volumes.insert(id, Volume { identity, ..Volume::new(name.clone(), size, backing) });

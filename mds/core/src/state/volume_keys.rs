@@ -10,7 +10,7 @@ use super::{ClusterState, Outcome, invalid, not_found, wrong_state};
 use ashlar_types::control::{ControlReply, ControlRequest};
 use ashlar_types::encryption::{EncryptionReply, EncryptionRequest, WrappedKey};
 use ashlar_types::tagged::is_default;
-use ashlar_types::{LayerId, Level, Name, PoolId, StableId, VolumeId, VolumeIdentity};
+use ashlar_types::{LayerId, Name, PoolId, StableId, VolumeId, VolumeIdentity};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -104,7 +104,7 @@ impl ClusterState {
 
     /// Also sets the key that the volume is about to get.
     pub(super) fn set_key_local(&mut self, volume: VolumeId, is_local: bool) {
-        let is_local = is_local && self.level() >= Level::SEVEN;
+        let is_local = is_local && self.rules().tracks_local_keys();
         for id in [volume].into_iter().chain(self.target_of(volume)) {
             self.volume_mut(id).backing.key.iter_mut().for_each(|key| key.is_local = is_local);
         }

@@ -6,7 +6,7 @@
 use super::{ClusterState, Outcome, not_found, unavailable, wrong_state};
 use ashlar_types::control::{ControlError, ControlReply};
 use ashlar_types::wipe::{Wipe, WipeInfo, WipePart, WipeReport, WipeState};
-use ashlar_types::{Level, Name, OsdId, PoolId, VolumeId, WipeId};
+use ashlar_types::{Name, OsdId, PoolId, VolumeId, WipeId};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
@@ -131,21 +131,23 @@ impl ClusterState {
         }
     }
 
-    /// Up to the first that still exists for its user, the nearest first. None below level 7.
+    /// Up to the first that still exists for its user, the nearest first.
     fn deleted_ancestors(&self, volume: VolumeId) -> Vec<(VolumeId, PoolId)> {
         let ancestors = self.origins(&self.volumes[&volume]).map(|origin| &self.volumes[&origin.volume]);
         ancestors
-            .take_while(|it| it.is_hidden() && self.level() >= Level::SEVEN && !self.sources.contains_key(&it.id()))
+            .take_while(|it| {
+                it.is_hidden() && self.rules().wipes_deleted_ancestors() && !self.sources.contains_key(&it.id())
+            })
             .map(|it| (it.id(), it.backing.pool))
             .collect()
     }
 
-    /// The clones for which `volume` is kept, other than `of` and its `own` ids. From level 7, those that keep one of
+    /// The clones for which `volume` is kept, other than `of` and its `own` ids. Those that keep one of
     /// these ids count too.
     fn other_clones(&self, volume: VolumeId, of: VolumeId, own: &[(VolumeId, PoolId)]) -> u64 {
         let clones = self.volumes.get(&volume).into_iter().flat_map(|record| record.backing.clones.values().flatten());
         let count = |clone: &VolumeId| match *clone == of || own.iter().any(|(id, _)| id == clone) {
-            true if self.level() >= Level::SEVEN && self.volumes[clone].is_hidden() => {
+            true if self.rules().wipes_deleted_ancestors() && self.volumes[clone].is_hidden() => {
                 self.other_clones(*clone, of, own)
             }
             true => 0,

@@ -1,11 +1,11 @@
 //! What the leader has decided about merges, from sizes and times that only it knows (node/merge_review.rs).
 //!
-//! A member that is out of sync has to copy whatever is merged without it. So from level 6, a degraded pool begins only
+//! A member that is out of sync has to copy whatever is merged without it. So a degraded pool begins only
 //! the merges that the leader allows, and its degraded PGs pause the others. An outdated decision affects only cost.
 
 use crate::state::{ClusterState, Outcome};
 use ashlar_types::view::Merge;
-use ashlar_types::{LayerId, Level, PoolId, VolumeId};
+use ashlar_types::{LayerId, PoolId, VolumeId};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
@@ -58,7 +58,7 @@ impl ClusterState {
 
     /// Whether the leader chooses the pool's merges, because a member is down, catching up or moving.
     pub(crate) fn needs_review(&self, pool: PoolId) -> bool {
-        self.level() >= Level::SIX && self.pgs.impaired_of_pool(pool).any(|pg| pg.in_sync.len() < pg.members.len())
+        self.rules().reviews_merges() && self.pgs.impaired_of_pool(pool).any(|pg| pg.in_sync.len() < pg.members.len())
     }
 
     /// The pending merges that do not run in the degraded PGs which their pool has.

@@ -7,7 +7,7 @@ use crate::state::volume::Volume;
 use crate::state::{ClusterState, exists, invalid, limit, unavailable, wrong_state};
 use ashlar_types::control::{ControlError, ControlRequest};
 use ashlar_types::mirror::{Member, Mirror, MirrorId, MirrorRole, MirrorSettings, PeerView, Traffic};
-use ashlar_types::{Level, Name, Revision, VolumeId};
+use ashlar_types::{Name, Revision, VolumeId};
 use std::collections::{BTreeMap, BTreeSet};
 
 const MIRRORED_VOLUMES_MAX: usize = 5000;
@@ -110,7 +110,7 @@ impl ClusterState {
         let points = mirror.points.clone();
         for volume in self.release_volumes(&mut mirror, at)? {
             match is_unfinished_copy && self.volumes[&volume].snapshots.is_empty() {
-                true if self.level() < Level::SIX => self.end(volume),
+                true if !self.rules().bins_deleted_replicas() => self.end(volume),
                 true => self.put_replica_in_bin(volume, at),
                 false => {}
             }
@@ -146,10 +146,9 @@ impl ClusterState {
         Ok(())
     }
 
-    /// Below level 6, a pool that keeps nothing in the bin deletes the volume at once.
     pub(super) fn put_replica_in_bin(&mut self, volume: VolumeId, at: u64) {
         let record = &self.volumes[&volume];
-        let needs_retention = self.level() >= Level::SIX && !self.has_set_retention(record.backing.pool);
+        let needs_retention = self.rules().bins_deleted_replicas() && !self.has_set_retention(record.backing.pool);
         let (name, retention) = (record.name.clone(), needs_retention.then_some(ControlRequest::CLEAN_UP_RETENTION));
         self.disown(volume);
         // If the bin refuses the volume, it stays as an ordinary one.

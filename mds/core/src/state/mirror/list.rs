@@ -4,7 +4,7 @@ use super::{check_trouble, volumes_of};
 use crate::state::{ClusterState, Outcome};
 use ashlar_types::control::ControlReply;
 use ashlar_types::mirror::{Mirror, MirrorContact, MirrorId, MirrorList, MirrorQuery};
-use ashlar_types::{Level, Name, Revision};
+use ashlar_types::{Name, Revision};
 use std::collections::BTreeSet;
 
 impl ClusterState {
@@ -23,7 +23,7 @@ impl ClusterState {
             changed: all.iter().map(|mirror| mirror.id).filter(|id| self.mirrors.writable.contains(id)).collect(),
             changed_delay_ms: 0,
             links: self.mirrors.links.values().filter(|link| is_peer(&link.peer)).cloned().collect(),
-            has_level_6: self.level() >= Level::SIX,
+            has_level_6: true,
         })))
     }
 

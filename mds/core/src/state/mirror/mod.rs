@@ -21,7 +21,7 @@ use super::{ClusterState, Outcome, invalid, not_found, wrong_state};
 use ashlar_types::control::ControlError;
 use ashlar_types::mirror::{Link, Mirror, MirrorAction, MirrorChange, MirrorId, MirrorQuery, MirrorRole, PointId};
 use ashlar_types::records::{Condition, RecordKey};
-use ashlar_types::{LayerId, Level, Name, Revision, VolumeId};
+use ashlar_types::{LayerId, Name, Revision, VolumeId};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -235,7 +235,7 @@ impl ClusterState {
                 let layers: Vec<_> = snapshots.into_iter().flatten().map(|snapshot| snapshot.layer).collect();
                 let descends = layers.windows(2).all(|pair| self.joined_chain(volume, pair[1]).any(|it| it == pair[0]));
                 assert!(
-                    descends || self.level() >= Level::SEVEN,
+                    descends || self.rules().reverts_mirrored_volumes(),
                     "M3: only a revert branches the points of {}",
                     mirror.name
                 );

@@ -3,10 +3,10 @@
 use super::{Checked, volumes_of};
 use crate::state::volume::check_size;
 use crate::state::{ClusterState, check_text, invalid, not_found, wrong_state};
+use ashlar_types::Name;
 use ashlar_types::control::ControlError;
 use ashlar_types::export::ExportPolicy;
 use ashlar_types::mirror::{Cursor, Incoming, Mirror, MirrorRole, NewPoint, Resync, Traffic};
-use ashlar_types::{Level, Name};
 use std::collections::BTreeMap;
 
 impl ClusterState {
@@ -144,7 +144,7 @@ impl ClusterState {
     /// a full copy to a clone waits for that move.
     pub(super) fn abort_outdated_transfer(&mut self, mirror: &mut Mirror) {
         let is_outdated = mirror.incoming.as_ref().is_some_and(|it| !it.is_discarded && it.base != mirror.next_base());
-        if self.level() >= Level::SEVEN && is_outdated && mirror.is_flowing() {
+        if self.rules().aborts_transfers_for_moves() && is_outdated && mirror.is_flowing() {
             self.abort_transfer(mirror);
         }
     }

@@ -1,11 +1,10 @@
 //! Mirrors after a restore of the metadata, when the disks may be newer than the points that it names.
 
-use super::{Checked, volumes_of};
-use crate::state::{ClusterState, Finding, wrong_state};
-use ashlar_types::control::ControlRequest;
-use ashlar_types::mirror::{Mirror, MirrorAction, MirrorRole, PeerView};
+use super::volumes_of;
+use crate::state::{ClusterState, Finding};
+use ashlar_types::mirror::{Mirror, MirrorRole, PeerView};
 use ashlar_types::survey::Survey;
-use ashlar_types::{LayerId, Level, Name, STACK_LAYERS_MAX, VolumeId};
+use ashlar_types::{LayerId, Name, STACK_LAYERS_MAX, VolumeId};
 use std::collections::BTreeSet;
 
 impl ClusterState {
@@ -50,7 +49,7 @@ impl ClusterState {
                 mirror.current_at = None;
                 if mirror.role != MirrorRole::Primary {
                     let was_source = mirror.role.is_source() || volumes_of(&mirror).any(|id| writable.contains(&id));
-                    mirror.has_own_writes |= was_source && self.level() >= Level::SIX;
+                    mirror.has_own_writes |= was_source && self.rules().protects_replicas_without_points();
                     mirror.role = MirrorRole::Replica;
                 }
             }
@@ -86,28 +85,9 @@ impl ClusterState {
         }
     }
 
-    /// M8. Log entries below level 6 take a replica without points for an empty one.
+    /// M8
     pub(super) fn protects_data_without_point(&self, mirror: &Mirror) -> bool {
-        self.level() >= Level::SIX && mirror.has_data_without_point()
-    }
-
-    /// M8 below level 6: the leader does not propose the entries that would destroy such data.
-    pub(crate) fn check_restored_replica(&self, request: &ControlRequest) -> Checked {
-        use MirrorAction::{Begin, DeleteReplica, Disable};
-        if let ControlRequest::MirrorChange(change) = request
-            && matches!(change.action, Begin { .. } | DeleteReplica | Disable { .. })
-            && let Some(mirror) = self.mirror(change.id)
-            && self.level() < Level::SIX
-            && mirror.has_data_without_point()
-            && volumes_of(mirror).any(|id| self.volumes[&id].snapshots.is_empty())
-        {
-            return Err(wrong_state(format!(
-                "the replica {} may hold data that is in no point or snapshot, and this step would destroy it below \
-                 level 6; run `ashlar upgrade finish` first",
-                mirror.name
-            )));
-        }
-        Ok(())
+        self.rules().protects_replicas_without_points() && mirror.has_data_without_point()
     }
 
     /// M8: the operator may have deleted the snapshot of the restore as a duplicate of the volume.

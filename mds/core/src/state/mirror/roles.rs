@@ -3,9 +3,9 @@
 use super::lifecycle::check_settings;
 use super::{Checked, check_primary, check_trouble, volumes_of};
 use crate::state::{ClusterState, invalid, not_found, wrong_state};
+use ashlar_types::STACK_LAYERS_MAX;
 use ashlar_types::control::ControlError;
 use ashlar_types::mirror::{Mirror, MirrorRole, MirrorSettings, MirrorState, PeerView, PointId, Resync};
-use ashlar_types::{Level, STACK_LAYERS_MAX};
 
 impl ClusterState {
     /// M5: the final point and the end of all attachments are one log entry.
@@ -103,7 +103,7 @@ impl ClusterState {
             // The source has gone back. If it stays idle, no other transfer will replace this one.
             let is_gone = mirror.incoming.as_ref().is_some_and(|incoming| !peer.points.contains(&incoming.point.id));
             // A first copy is always replaced, and until then shows that the volumes hold nothing else (M8).
-            let must_stay = mirror.points.is_empty() && self.level() >= Level::SIX;
+            let must_stay = mirror.points.is_empty() && self.rules().protects_replicas_without_points();
             if is_gone && !must_stay {
                 self.abort_transfer(mirror);
             }

@@ -2,9 +2,9 @@
 
 use super::{Checked, volumes_of};
 use crate::state::{ClusterState, invalid, wrong_state};
+use ashlar_types::VolumeId;
 use ashlar_types::control::{PropertyChange, VolumeProperties};
 use ashlar_types::mirror::{Member, Mirror, MirrorRole, VolumeSettings};
-use ashlar_types::{Level, VolumeId};
 use std::collections::BTreeMap;
 use std::slice::from_ref;
 
@@ -29,7 +29,7 @@ impl ClusterState {
     }
 
     pub(super) fn read_member_settings(&self, mirror: &mut Mirror) {
-        if self.level() < Level::SIX {
+        if !self.rules().mirrors_settings() {
             return;
         }
         if !mirror.role.is_source() {
@@ -47,7 +47,7 @@ impl ClusterState {
     /// A replica's record names a protection only while its volume has it, or is getting it. The driver then sees the
     /// difference from the source, and applies the setting again before the next transfer.
     fn forget_lost_protection(&self, mirror: &mut Mirror) {
-        for member in mirror.members.iter_mut().filter(|_| self.level() >= Level::SEVEN) {
+        for member in mirror.members.iter_mut().filter(|_| self.rules().forgets_lost_protection()) {
             let Some(volume) = member.volume else { continue };
             member.settings.encrypted &= self.is_encrypted(self.target_of(volume).unwrap_or(volume));
             member.settings.wipe_freed &= self.wipes_freed(volume);
@@ -110,7 +110,7 @@ impl ClusterState {
                 Ok(_) => {}
                 // The refusal would stop the transfer whose end the volume's move waits for.
                 Err(_)
-                    if self.level() >= Level::SEVEN
+                    if self.rules().aborts_transfers_for_moves()
                         && self.is_receiving(volume)
                         && self.target_of(volume).is_some() =>
                 {

@@ -29,7 +29,7 @@ pub struct DaemonRecord {
     pub boot: BootId,
     pub state: DaemonState,
     pub since: u64,
-    /// When it came back from its recent crashes, oldest first. Empty below level 6.
+    /// When it came back from its recent crashes, oldest first.
     #[serde(default, skip_serializing_if = "is_default")]
     pub crashes: Vec<u64>,
 }

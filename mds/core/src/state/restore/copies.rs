@@ -7,7 +7,7 @@ use ashlar_types::layout::Turnover;
 use ashlar_types::split::parent_of;
 use ashlar_types::survey::{PgSurvey, Survey};
 use ashlar_types::view::{Fences, PgConfig, place_chunk};
-use ashlar_types::{BootId, ChunkId, Epoch, Level, OsdId, PgId, PoolId, Revision, Version};
+use ashlar_types::{BootId, ChunkId, Epoch, OsdId, PgId, PoolId, Revision, Version};
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -26,7 +26,7 @@ impl ClusterState {
     ) -> Result<Vec<Finding>, RestoreError> {
         // These members may have missed writes since the backup.
         self.complete.clear();
-        let split = self.restore_splits(surveys)?;
+        let split = self.restore_splits(surveys);
         let mut all = self.copies_by_pg(surveys);
         let (modified, mut findings) = (self.touch_view(), Vec::new());
         for before in self.pgs.values().map(|pg| pg.value.clone()).collect::<Vec<_>>() {
@@ -127,16 +127,13 @@ impl ClusterState {
     }
 
     /// Grows pools as far as any disk has. Returns both halves of each split.
-    fn restore_splits(&mut self, surveys: &[Survey]) -> Result<BTreeSet<PgId>, RestoreError> {
+    fn restore_splits(&mut self, surveys: &[Survey]) -> BTreeSet<PgId> {
         let seen: BTreeSet<PgId> = surveys.iter().flat_map(|survey| survey.pgs.keys().copied()).collect();
         let last: BTreeMap<PoolId, u32> =
             seen.iter().filter(|pg| self.pools.contains_key(&pg.pool)).map(|pg| (pg.pool, pg.index)).collect();
         let mut halves = BTreeSet::new();
         for (pool, last) in last {
             for child in (self.pg_count(pool)..=last).map(|index| PgId { pool, index }) {
-                if self.level() < Level::TWO {
-                    return Err(RestoreError::Split(child));
-                }
                 // X1: a disk that was not surveyed carries it out too, and must not have promised its epoch.
                 let copies = surveys.iter().filter_map(|survey| survey.pgs.get(&parent_of(child)));
                 let known = copies.map(|copy| copy.promised).fold(self.pgs[&parent_of(child)].value.epoch, Epoch::max);
@@ -145,7 +142,7 @@ impl ClusterState {
             }
             self.recount_reserves(pool);
         }
-        Ok(halves)
+        halves
     }
 
     /// An OSD that has yet to carry out a split holds the child within the parent.

@@ -1,9 +1,10 @@
 //! A restore begins a new history, which continues exactly the disks that were surveyed (R13).
 
+use crate::state::rules::Rules;
 use crate::state::{ClusterState, mix};
+use ashlar_types::OsdId;
 use ashlar_types::history::Era;
 use ashlar_types::survey::Survey;
-use ashlar_types::{Level, OsdId};
 use std::collections::BTreeSet;
 
 impl ClusterState {
@@ -11,9 +12,9 @@ impl ClusterState {
     pub(super) fn restore_marks(&mut self, surveys: &[Survey]) -> BTreeSet<OsdId> {
         if surveys.iter().any(|survey| !survey.mark.seen.is_none()) {
             // The upgrade was finished after the backup.
-            self.level_raise(Level::FIVE).expect("raising the level is never refused");
+            self.level_raise(Rules::HISTORY_LEVEL).expect("raising the level is never refused");
         }
-        if self.level() < Level::FIVE {
+        if !self.rules().has_history() {
             return BTreeSet::new();
         }
         let outdated = surveys.iter().filter(|s| s.mark < self.mark_of(s.osd) && !self.is_removed(s.osd));

@@ -148,7 +148,7 @@ fn snapshots_that_outpace_the_copy_are_reported_and_do_not_pile_up() {
 fn below_level_7_a_restore_gives_up_the_copies_and_reports_a_cutover_that_it_lacks() {
     for (layers, has_moved) in [(1, false), (3, true)] {
         let (mut cluster, job) = Cluster::moving();
-        cluster.lower_level(Level::SIX);
+        cluster.lower_level(Level(6));
         let (backup, mut survey) = (cluster.state.clone(), Survey { cluster: ClusterId(7), ..Survey::default() });
         survey.osd = OsdId(1);
         cluster.copy_layers_into(job, layers, &mut survey);

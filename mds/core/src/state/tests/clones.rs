@@ -385,9 +385,9 @@ fn a_full_pool_makes_no_clones_and_deletes_all_the_same() {
     };
     for batch in 0..99 {
         if batch == 39 {
-            let mut older = ClusterState { level: Level::SIX, ..cluster.state.clone() };
+            let mut older = ClusterState { level: Level(6), ..cluster.state.clone() };
             let refused = refusal(apply(&mut older, clones(39_000, 1000)));
-            assert!(refused.ends_with("at most 40000; create another pool, or finish the upgrade to level 7"));
+            assert!(refused.ends_with("at most 40000; create another pool"));
         }
         apply(&mut cluster.state, clones(batch * 1000, 1000)).expect("there is room");
     }

@@ -154,14 +154,6 @@ fn shards_that_are_needed_are_given_up_only_by_who_accepts_the_loss() {
 }
 
 #[test]
-fn below_level_4_shards_that_are_needed_are_never_given_up() {
-    let mut cluster = with_an_outdated_member();
-    cluster.state.level = Level::THREE;
-    let text = refusal(cluster.abandon(2, true));
-    assert!(text.contains("ashlar upgrade finish"), "{text}");
-}
-
-#[test]
 fn a_pg_is_salvaged_until_a_deep_scrub_of_enough_members_finds_nothing() {
     let mut cluster = with_an_outdated_member();
     cluster.abandon(2, true).expect("accepted");

@@ -15,7 +15,7 @@ fn create_seeded(cluster: &mut Cluster, seed: u64, volume: &str) -> VolumeInfo {
     let (name, provision) = (name(volume), Provision::Thin);
     let request = ControlRequest::VolumeCreate { name, size: 1 << 20, pool: None, provision, wipe_freed: false };
     let command = Command::Seeded { seed, command: Box::new(Command::Request(request)) };
-    assert_eq!((command.level(), Command::decode(&command.encode())), (Level::SIX, Ok(command.clone())));
+    assert_eq!(Command::decode(&command.encode()), Ok(command.clone()));
     match cluster.command(command) {
         Ok(ControlReply::Volume(created)) => created,
         other => panic!("{other:?}"),
@@ -77,7 +77,7 @@ fn existing_volumes_get_identities_with_level_6() {
         cluster.volume("v", 1 << 20).expect("created");
         cluster.volume("w", 1 << 20).expect("created");
         assert_eq!((cluster.state.seeds, cluster.show("v").expect("it exists").identity()), (None, None));
-        cluster.ask(ControlRequest::LevelRaise { level: Level::SIX, force: false }).expect("raised");
+        cluster.ask(ControlRequest::LevelRaise { level: Level(6), force: false }).expect("raised");
         cluster
     };
     let mut cluster = raised(1);

@@ -1,7 +1,6 @@
 //! What level 5 adds to the log and to the state.
 
 use super::*;
-use ashlar_types::Level;
 use ashlar_types::history::{DiskMark, Position};
 
 fn commands() -> Vec<Command> {
@@ -31,7 +30,6 @@ fn golden_bytes_of_log_entries() {
     let encoded: Vec<String> = commands().iter().map(|command| hex(&command.encode())).collect();
     assert!(golden.lines().eq(&encoded), "log entries are not the golden ones:\n{}", encoded.join("\n"));
     for (line, command) in golden.lines().zip(commands()) {
-        assert_eq!(command.level(), Level::FIVE, "{command:?}");
         assert_eq!(Command::decode(&bytes_of(line)), Ok(command));
     }
 }

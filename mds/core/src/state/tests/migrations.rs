@@ -115,12 +115,12 @@ fn given_up_while_it_leaves_it_stays_and_given_up_later_it_can_go_on() {
 #[test]
 fn below_level_6_snapshots_are_in_the_way_and_clones_keep_what_they_stand_on() {
     let mut cluster = Cluster::with_two_pools();
-    cluster.lower_level(ashlar_types::Level::FIVE);
+    cluster.lower_level(Level(5));
     cluster.snapshot("v", "s").expect("taken");
     cluster.pass_barriers();
     cluster.ask(ControlRequest::VolumeClone { source: disk("v@s"), names: vec![name("c")], pool: None }).expect("made");
     let text = cluster.migrate("q", None).expect_err("refused").to_string();
-    assert!(text.contains("ashlar upgrade finish"), "{text}");
+    assert!(text.contains("it has snapshots"), "{text}");
     cluster.ask(ControlRequest::SnapshotDelete { volume: name("v"), name: name("s") }).expect("deleted");
     let origin = cluster.show("c").expect("there").origin.expect("a clone").base;
     let job = cluster.migrate("q", None).expect("begun").id;

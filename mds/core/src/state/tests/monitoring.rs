@@ -75,7 +75,7 @@ fn golden_bytes_of_monitoring() {
     let observed = Command::Observed { version: 0, at: 7, observation };
     for command in [observed].into_iter().chain(requests.map(Command::Request)) {
         let bytes = command.encode();
-        assert_eq!((command.level(), Command::decode(&bytes)), (Level::FIVE, Ok(command.clone())));
+        assert_eq!(Command::decode(&bytes), Ok(command.clone()));
         encoded.push(hex(&bytes));
         cluster.command(command).expect("applied");
     }

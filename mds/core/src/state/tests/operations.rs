@@ -88,7 +88,7 @@ fn golden_bytes_of_operations() {
     let (mut cluster, mut encoded) = (Cluster::at_level_5(), Vec::new());
     for command in requests.map(Command::Request).chain([Command::ClockReached { now: 1001 }]) {
         let bytes = command.encode();
-        assert_eq!((command.level(), Command::decode(&bytes)), (Level::FIVE, Ok(command.clone())));
+        assert_eq!(Command::decode(&bytes), Ok(command.clone()));
         encoded.push(hex(&bytes));
         cluster.command(command).expect("applied");
     }

@@ -59,7 +59,7 @@ impl Site {
 
 #[test]
 fn volumes_survive_although_every_layer_of_the_backup_has_expired() {
-    let mut site = Site::new(1, Level::FIVE);
+    let mut site = Site::new(1, Level(5));
     site.snapshot("w", "kept");
     site.snapshot("v", "s0");
     site.snapshot("w", "s0");
@@ -84,7 +84,7 @@ fn volumes_survive_although_every_layer_of_the_backup_has_expired() {
 
 #[test]
 fn a_reverted_volume_does_not_get_the_abandoned_layers() {
-    let mut site = Site::new(1, Level::FIVE);
+    let mut site = Site::new(1, Level(5));
     let backup = site.cluster.state.clone();
     site.snapshot("v", "first");
     site.snapshot("v", "second");
@@ -95,7 +95,7 @@ fn a_reverted_volume_does_not_get_the_abandoned_layers() {
 
 #[test]
 fn a_flattened_clone_no_longer_needs_its_deleted_parent() {
-    let mut site = Site::new(1, Level::FIVE);
+    let mut site = Site::new(1, Level(5));
     site.snapshot("v", "s");
     site.cluster.clone_one("v@s", "c").expect("cloned");
     let job = site.cluster.flatten("c").expect("started").id;
@@ -110,7 +110,7 @@ fn a_flattened_clone_no_longer_needs_its_deleted_parent() {
 
 #[test]
 fn the_empty_stack_of_a_deleted_parent_is_not_taken_for_its_data() {
-    let mut site = Site::new(1, Level::FIVE);
+    let mut site = Site::new(1, Level(5));
     let backup = site.cluster.state.clone();
     site.snapshot("v", "s");
     site.cluster.clone_one("v@s", "c").expect("cloned");
@@ -122,7 +122,7 @@ fn the_empty_stack_of_a_deleted_parent_is_not_taken_for_its_data() {
 #[test]
 fn a_volume_that_has_become_persistent_keeps_its_writes() {
     for (has_base, was_used) in [(false, false), (false, true), (true, false), (true, true)] {
-        let mut site = Site::new(1, Level::FIVE);
+        let mut site = Site::new(1, Level(5));
         if has_base {
             site.snapshot("v", "written");
         }
@@ -141,7 +141,7 @@ fn a_volume_that_has_become_persistent_keeps_its_writes() {
 
 #[test]
 fn a_volume_that_has_become_nonpersistent_returns_to_its_base() {
-    let mut site = Site::new(1, Level::FIVE);
+    let mut site = Site::new(1, Level(5));
     site.snapshot("v", "written");
     let backup = site.cluster.state.clone();
     site.set_mode(DiskMode::IndependentNonpersistent);
@@ -157,7 +157,7 @@ fn version(seq: u8) -> Version {
 
 /// The second and third member have only the upper chunk. Returns whether the first stays in sync with them.
 fn stays_in_sync(first: impl FnOnce(&mut PgSurvey, ChunkId, ChunkId)) -> bool {
-    let mut site = Site::new(3, Level::FIVE);
+    let mut site = Site::new(3, Level(5));
     let backup = site.cluster.state.clone();
     site.snapshot("v", "s");
     let (volume, pg) = (site.show("v"), site.cluster.pg(0).pg);
@@ -213,7 +213,7 @@ fn restore_during_a_merge(level: Level, is_in_backup: bool) -> Vec<Finding> {
 
 #[test]
 fn a_half_done_merge_is_pending_after_a_restore_and_its_snapshot_is_gone() {
-    for level in [Level::FIVE, Level::SIX] {
+    for level in [Level(5), Level(6)] {
         assert_eq!(restore_during_a_merge(level, false), [Finding::Rebuilt(name("v"))]);
         assert_eq!(restore_during_a_merge(level, true), [Finding::LayersGone(name("v"))]);
     }
@@ -221,7 +221,7 @@ fn a_half_done_merge_is_pending_after_a_restore_and_its_snapshot_is_gone() {
 
 #[test]
 fn no_lineage_is_written_below_level_5() {
-    let mut site = Site::new(1, Level::FOUR);
+    let mut site = Site::new(1, Level(4));
     let backup = site.cluster.state.clone();
     site.snapshot("v", "s");
     assert_eq!(site.copy.fences.floors[&VolumeId(1)].lineage, None);

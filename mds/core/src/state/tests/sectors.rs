@@ -19,8 +19,7 @@ fn opens_as_4kn(cluster: &mut Cluster, disk: &str) -> bool {
 }
 
 #[test]
-fn the_sector_size_needs_level_6_and_is_fixed_once_the_volume_is_used() {
-    assert_eq!(set("v", Bytes4096).properties().level, ashlar_types::Level::SIX);
+fn the_sector_size_is_fixed_once_the_volume_is_used() {
     let mut cluster = Cluster::with_volume(1, 1);
     cluster.ask(set("v", Bytes4096)).expect("unused");
     cluster.attach_disk("v", "g").expect("free");

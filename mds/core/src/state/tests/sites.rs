@@ -295,7 +295,7 @@ fn golden_bytes_of_sites() {
     let mut golden = include_str!("../../../golden/sites.hex").lines().map(bytes_of);
     for command in requests.into_iter().chain([review]) {
         let bytes = golden.next().unwrap();
-        assert_eq!((command.level(), &command.encode()), (Level::SIX, &bytes), "{command:?}");
+        assert_eq!(command.encode(), bytes, "{command:?}");
         assert_eq!(Command::decode(&bytes), Ok(command));
     }
     let sites = Sites {

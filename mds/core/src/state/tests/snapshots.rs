@@ -446,7 +446,7 @@ fn a_barrier_lets_osds_offer_the_stack_under_the_conditions_of_a_grant() {
     assert_eq!(rule(&leaving), None);
 
     let mut older = attached(AttachMode::Exclusive);
-    older.lower_level(Level::FIVE);
+    older.lower_level(Level(5));
     older.snapshot("v", "s").expect("taken");
     assert_eq!(rule(&older), None);
 }

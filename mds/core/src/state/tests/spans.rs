@@ -59,7 +59,7 @@ fn a_pg_goes_on_taking_part_after_a_split_has_taken_the_chunks_from_it() {
 
 #[test]
 fn a_volume_from_before_level_7_involves_all_pgs() {
-    let mut cluster = Cluster::with_small_volume(Level::SIX);
+    let mut cluster = Cluster::with_small_volume(Level(6));
     cluster.ask(ControlRequest::LevelRaise { level: Level::SEVEN, force: false }).expect("raised");
     cluster.snapshot("v", "s").expect("taken");
     assert_eq!(cluster.awaited()[0].len(), 128);

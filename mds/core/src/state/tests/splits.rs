@@ -134,11 +134,3 @@ fn a_number_that_is_set_is_checked_and_kept() {
     cluster.set_pgs(None).expect("possible");
     assert_eq!(cluster.grow(100), 64);
 }
-
-#[test]
-fn nothing_splits_while_older_programs_may_run() {
-    let mut cluster = Cluster::with_pool(3, 3);
-    cluster.state.level = Level::ONE;
-    cluster.add_osd(4);
-    assert_eq!(cluster.grow(100), 32);
-}

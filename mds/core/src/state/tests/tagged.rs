@@ -24,7 +24,7 @@ fn level_5_requests() -> Vec<Command> {
 fn raised_states() -> Vec<ClusterState> {
     let raise = |state| {
         let mut cluster = Cluster { state };
-        cluster.ask(ControlRequest::LevelRaise { level: Level::FIVE, force: false }).expect("raised");
+        cluster.ask(ControlRequest::LevelRaise { level: Level(5), force: false }).expect("raised");
         cluster.state
     };
     let mut states = released::states().map(raise).to_vec();
@@ -67,7 +67,6 @@ fn golden_bytes_of_mirrors() {
     let commands: Vec<_> = mirrors::requests().into_iter().map(Command::Request).collect();
     let (mut cluster, mut states) = (Cluster::with_pool(1, 1), Vec::new());
     for command in &commands {
-        assert_eq!(command.level(), Level::FIVE);
         cluster.command(command.clone()).expect("accepted");
         // Together, these states have every optional field.
         let is_rich =
@@ -99,7 +98,6 @@ fn golden_bytes_of_tls_between_hosts() {
 fn golden_bytes_of_the_removal_of_a_gateway() {
     let command = Command::Request(ControlRequest::GatewayRemove { gateway: "host-2".into() });
     let golden = include_str!("../../../golden/gateway-remove.hex").trim_end();
-    assert_eq!(command.level(), Level::SIX);
     assert_eq!(hex(&command.encode()), golden);
     assert_eq!(Command::decode(&bytes_of(golden)), Ok(command));
 }
@@ -172,11 +170,8 @@ fn what_a_newer_binary_has_written_is_refused() {
 }
 
 #[test]
-fn new_requests_need_level_5_also_with_records() {
-    for command in level_5_requests() {
-        assert_eq!(command.level(), Level::FIVE);
-        let Command::Request(request) = command else { unreachable!("all are requests") };
-        let change = RecordsChange { command: Some(request), ..RecordsChange::default() };
-        assert_eq!(ControlRequest::RecordsChange(Box::new(change)).properties().level, Level::FIVE);
-    }
+fn a_command_needs_the_level_of_what_it_wraps() {
+    let change = RecordsChange { command: Some(ControlRequest::DataTlsReset), ..RecordsChange::default() };
+    let command = Box::new(Command::Request(ControlRequest::RecordsChange(Box::new(change))));
+    assert_eq!(Command::Seeded { seed: 1, command }.audited(7, "ann").level(), Level::EIGHT);
 }

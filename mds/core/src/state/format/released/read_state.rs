@@ -7,11 +7,12 @@ use crate::state::bin::BinRecord;
 use crate::state::format::volume::Past;
 use crate::state::osd::OsdRecord;
 use crate::state::pool::PoolRecord;
+use crate::state::rules::FIRST_LEVEL;
 use crate::state::snapshot::SnapshotRecord;
 use crate::state::volume::{Life, Volume};
 use crate::state::{ClusterState, FormatError, Revised};
+use ashlar_types::AttachmentId;
 use ashlar_types::erasure::Coding;
-use ashlar_types::{AttachmentId, Level};
 use serde::de::DeserializeOwned;
 use std::collections::BTreeMap;
 
@@ -19,7 +20,7 @@ type Result<T> = std::result::Result<T, FormatError>;
 
 pub(in crate::state::format) fn read_state(payload: &[u8]) -> Result<ClusterState> {
     let mut reader = Reader { rest: payload };
-    let mut state = ClusterState::at_level(reader.take()?, Level::FOUR);
+    let mut state = ClusterState::at_level(reader.take()?, FIRST_LEVEL);
     reader.records(&mut state)?;
     reader.volume_tables(&mut state)?;
     reader.placement_tables(&mut state)?;

@@ -50,7 +50,7 @@ fn a_reverted_primary_keeps_its_size_and_needs_a_point() {
 #[test]
 fn below_level_7_a_primary_is_not_reverted() {
     let mut side = Side::primary(1);
-    side.0.lower_level(Level::SIX);
+    side.0.lower_level(Level(6));
     side.refuses(revert_to(1), "ashlar mirror disable g");
 }
 

@@ -45,7 +45,6 @@ fn a_resync_that_does_not_fit_lets_the_operator_free_the_diverged_writes() {
 #[test]
 fn a_source_skips_only_an_undelivered_point_that_has_a_successor_and_no_reader() {
     let skip = |id| A::Skip { point: PointId(id) };
-    assert!([skip(1), discard()].iter().all(|action| action.level() == Level::SIX));
     let mut side = Side::primary(4);
     side.run([observe(Replica, 1, &[1]), A::Hold { point: PointId(2), until: NOW + 1 }]);
     for (id, reason) in [(1, "still needs"), (2, "being read"), (4, "still needs"), (5, "does not exist")] {

@@ -55,6 +55,6 @@ fn a_move_does_not_wait_for_a_transfer_that_cannot_go_on() {
 fn below_level_6_a_mirrored_volume_stays() {
     let mut side = Side::primary(0);
     side.0.pool("q", 1).expect("made");
-    side.0.lower_level(ashlar_types::Level::FIVE);
+    side.0.lower_level(Level(5));
     side.refuses(migrate(), "ashlar mirror disable g");
 }

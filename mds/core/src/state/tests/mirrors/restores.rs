@@ -100,11 +100,6 @@ fn a_restored_replica_keeps_its_volumes_when_its_mirror_ends() {
     side.run([observe(Ended, 1, &[])]);
     side.refuses(change(A::DeleteReplica), "may have data");
 
-    let mut older = side.0.state.clone();
-    assert_eq!(older.check_restored_replica(&change(disable.clone()).into()), Ok(()));
-    older.level = Level::FIVE;
-    assert!(older.check_restored_replica(&change(disable.clone()).into()).is_err());
-
     side.run([disable]);
     assert!(side.0.layers() == layers && !side.volume().backing.floor.closed);
 }

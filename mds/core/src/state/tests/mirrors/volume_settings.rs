@@ -28,14 +28,14 @@ fn a_source_publishes_each_change_without_a_point_from_level_6() {
         label("gold"),
     ];
     let (mut side, mut older) = (Side::primary(1), Side::primary(1));
-    older.0.lower_level(Level::FIVE);
+    older.0.lower_level(Level(5));
     let unchanged = older.mirror().clone();
     for request in changes {
         side.0.ask(request.clone()).expect("changed");
         older.0.ask(request).expect("changed");
         assert_eq!((side.mirror().revision, older.mirror()), (Revision(side.0.state.applied()), &unchanged));
     }
-    older.0.ask(R::LevelRaise { level: Level::SIX, force: false }).expect("raised");
+    older.0.ask(R::LevelRaise { level: Level(6), force: false }).expect("raised");
     for member in [&side.mirror().members[0], &older.mirror().members[0]] {
         assert!(member.settings.wipe_freed && member.settings.qos == weight(7) && member.labels.contains_key("gold"));
     }
@@ -45,7 +45,6 @@ fn a_source_publishes_each_change_without_a_point_from_level_6() {
 fn a_replica_is_created_with_the_settings_and_follows_only_their_changes() {
     let first =
         VolumeSettings { wipe_freed: true, qos: weight(7), sector_size: SectorSize::Bytes4096, encrypted: false };
-    assert_eq!(R::from(change(configure("k", first))).properties().level, Level::SIX);
     let mut side = Side(Cluster::with_pool(1, 1));
     side.run([adopt(), observe(Primary, 1, &[1]), configure("k", first)]);
     side.refuses(change(begin_sized(None, 1, &[SIZE + 512; 2])), "do not match the sectors");
