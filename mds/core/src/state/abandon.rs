@@ -58,10 +58,10 @@ impl ClusterState {
     pub(super) fn repeat_barriers(&mut self, damaged: &BTreeSet<PoolId>) {
         // An heir has missed barriers too: it would refuse the present stacks, and serve gateways that are fenced.
         let volumes: Vec<VolumeId> =
-            self.volumes.values().filter(|v| damaged.contains(&v.backing.pool)).map(|v| v.id()).collect();
+            self.backings().values().filter(|v| damaged.contains(&v.pool)).map(|v| v.id).collect();
         for volume in volumes {
             // The retired ids below must reach every PG.
-            self.volume_mut(volume).backing.span = None;
+            self.backing_mut(volume).span = None;
             self.raise_floor(volume, |_| {});
         }
         // And it would push layers that are gone to members that have retired them, which take nothing of them.

@@ -14,11 +14,11 @@ impl ClusterState {
 
     /// Without the gateways' reports, which only the leader has.
     pub fn activity(&self) -> ActivityStatus {
-        let released = self.volumes.values().filter(|volume| volume.released != Revision(0));
+        let released = self.volumes.iter().map(|(backing, description, _)| (backing.id, description.released));
         ActivityStatus {
             revision: Revision(self.applied),
             next_volume: VolumeId(self.next.volume),
-            released: released.map(|volume| (volume.id(), volume.released)).collect(),
+            released: released.filter(|(_, at)| *at != Revision(0)).collect(),
             gateways: self.gateways.keys().map(|name| (name.clone(), None)).collect(),
         }
     }

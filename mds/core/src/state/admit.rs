@@ -179,7 +179,7 @@ impl ClusterState {
     fn causes<'a>(&'a self, volume: &'a Volume) -> impl Iterator<Item = Cause<'a>> {
         let own_job = self.jobs.of(volume.id()).map(|job| match job.kind {
             JobKind::Zero => Cause::Job(Activity::Zeroing, job),
-            JobKind::Flatten if self.stands_on_source(volume) => Cause::Job(Activity::Importing, job),
+            JobKind::Flatten if self.stands_on_source(self.backing_of(volume)) => Cause::Job(Activity::Importing, job),
             JobKind::Flatten => Cause::Job(Activity::Flattening, job),
             JobKind::Shrink(_) => Cause::Job(Activity::Shrinking, job),
             JobKind::Migrate(_) => Cause::Job(Activity::Arriving, job),
@@ -222,7 +222,7 @@ impl ClusterState {
                     JobKind::Migrate(_) => "migrating",
                 };
                 let cancel =
-                    if self.volumes[&job.volume].tail().is_some() { "" } else { ", or cancel it with `job cancel`" };
+                    if self.backing(job.volume).tail().is_some() { "" } else { ", or cancel it with `job cancel`" };
                 format!("volume {name} is {what} ({}); wait for the job to finish{cancel}", job.id)
             }
             Cause::Overwriter(gateway) => format!(

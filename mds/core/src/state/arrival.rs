@@ -1,5 +1,5 @@
 //! Migrates a volume with snapshots, a base, a mirror or a key (docs/decisions/073-migration.md#with-snapshots). The *source* stays
-//! in use while a job copies its frozen layers, oldest first, into a hidden *target* in the new pool. The target takes
+//! in use while a job copies its frozen layers, oldest first, into a *target* backing in the new pool. The target takes
 //! its place at the cutover (migrate.rs), and the job then copies the source's top layer into the *tail*.
 //!
 //! Q1: each copy has the blocks of its layer, and stands on the copy of that layer's parent.
@@ -9,8 +9,9 @@
 //! was being filled from in the tail's place. A tail is frozen, so it has no other blocks.
 
 use super::backing::Backing;
+use super::cutover::Departure;
 use super::job::whole_blocks;
-use super::volume::{Life, Volume};
+use super::volume::{Description, Volume};
 use super::{ClusterState, limit};
 use ashlar_types::control::{AttachGrant, BaseLayer, ControlError, Provision};
 use ashlar_types::job::{JobKind, Migration};
@@ -66,10 +67,10 @@ impl Arrival {
     }
 }
 
-impl Volume {
+impl Backing {
     /// The tail and its future parent.
     pub(super) fn tail(&self) -> Option<(LayerId, Option<LayerId>)> {
-        match self.backing.arrival.as_ref()?.stage {
+        match self.arrival.as_ref()?.stage {
             Stage::Tail { layer, parent } => Some((layer, parent)),
             _ => None,
         }
@@ -77,22 +78,18 @@ impl Volume {
 
     /// The volume that this one will replace at a cutover.
     pub(super) fn replaces(&self) -> Option<VolumeId> {
-        self.backing.arrival.as_ref().filter(|_| self.tail().is_none()).map(|arrival| arrival.source)
+        self.arrival.as_ref().filter(|_| self.tail().is_none()).map(|arrival| arrival.source)
     }
 
     /// The attachment and generation of a target's current or next worker.
     pub(super) fn target_worker(&self) -> Option<(AttachmentId, Generation)> {
-        self.backing
-            .arrival
-            .as_ref()
-            .filter(|_| self.tail().is_none())
-            .map(|arrival| (arrival.attachment, arrival.generation))
+        self.arrival.as_ref().filter(|_| self.tail().is_none()).map(|arrival| (arrival.attachment, arrival.generation))
     }
 
     /// The generation that fences the worker of this volume's job. A target's next worker gets it.
     pub(super) fn next_worker_generation(&mut self) -> Generation {
         let is_target = self.replaces().is_some();
-        self.backing.arrival.as_mut().filter(|_| is_target).map_or(Generation(2), |arrival| {
+        self.arrival.as_mut().filter(|_| is_target).map_or(Generation(2), |arrival| {
             arrival.generation.0 = arrival.generation.0.saturating_add(1);
             arrival.generation
         })
@@ -100,28 +97,28 @@ impl Volume {
 
     /// The layers that a move keeps as they are.
     pub(super) fn arriving_tips(&self) -> impl Iterator<Item = LayerId> + '_ {
-        let copies = self.backing.arrival.iter().flat_map(|arrival| arrival.copies.values().copied());
+        let copies = self.arrival.iter().flat_map(|arrival| arrival.copies.values().copied());
         copies.chain(self.tail().and_then(|(_, parent)| parent))
     }
 
     /// Whether the job of this target waits for a barrier, and needs no worker.
     pub(super) fn is_between_layers(&self) -> bool {
-        self.backing.arrival.as_ref().is_some_and(|arrival| matches!(arrival.stage, Stage::Fencing | Stage::Leaving))
+        self.arrival.as_ref().is_some_and(|arrival| matches!(arrival.stage, Stage::Fencing | Stage::Leaving))
     }
 }
 
 impl ClusterState {
     fn arrival(&self, target: VolumeId) -> &Arrival {
-        self.volumes[&target].backing.arrival.as_ref().expect("the caller looked it up")
+        self.backing(target).arrival.as_ref().expect("the caller looked it up")
     }
 
     fn arrival_mut(&mut self, target: VolumeId) -> &mut Arrival {
-        self.volume_mut(target).backing.arrival.as_mut().expect("the caller looked it up")
+        self.backing_mut(target).arrival.as_mut().expect("the caller looked it up")
     }
 
     /// The target that will replace this volume at a cutover.
     pub(super) fn target_of(&self, source: VolumeId) -> Option<VolumeId> {
-        self.volumes.get(&source)?.backing.moves_to.filter(|target| self.volumes[target].replaces().is_some())
+        self.backings().get(&source)?.moves_to.filter(|target| self.backing(*target).replaces().is_some())
     }
 
     /// The same once the source is leaving.
@@ -130,53 +127,54 @@ impl ClusterState {
     }
 
     /// The layers that go along. Those that only clones read stay with the source.
-    pub(super) fn moving_layers(&self, source: &Volume) -> BTreeSet<LayerId> {
-        let mut layers =
-            self.layers_below(source.snapshots.values().map(|snapshot| snapshot.layer).chain([source.backing.top]));
-        if let Some((tail, _)) = source.tail().filter(|(tail, _)| layers.contains(tail)) {
-            layers.extend(self.joined_chain(source, tail));
+    pub(super) fn moving_layers(&self, source: VolumeId) -> BTreeSet<LayerId> {
+        let (snapshots, backing) = (self.volumes[&source].snapshots.values(), self.backing(source));
+        let mut layers = self.layers_below(snapshots.map(|snapshot| snapshot.layer).chain([backing.top]));
+        if let Some((tail, _)) = backing.tail().filter(|(tail, _)| layers.contains(tail)) {
+            layers.extend(self.joined_chain(backing, tail));
         }
         layers
     }
 
-    /// The volume and the layer that have all blocks of this one (Q3, Q4).
-    pub(super) fn source_of<'a>(&'a self, volume: &'a Volume, layer: LayerId) -> (&'a Volume, LayerId) {
-        match self.base_of(volume).filter(|_| volume.tail().is_some_and(|(tail, _)| tail == layer)) {
-            Some(origin) => (&self.volumes[&origin.volume], origin.layer),
-            None => (volume, layer),
+    /// The backing and the layer that have all blocks of this one (Q3, Q4).
+    pub(super) fn source_of<'a>(&'a self, backing: &'a Backing, layer: LayerId) -> (&'a Backing, LayerId) {
+        match self.base_of(backing).filter(|_| backing.tail().is_some_and(|(tail, _)| tail == layer)) {
+            Some(origin) => (self.backing(origin.volume), origin.layer),
+            None => (backing, layer),
         }
     }
 
     fn joined_parent(&self, volume: VolumeId, layer: LayerId) -> Option<LayerId> {
-        self.joined_chain(&self.volumes[&volume], layer).nth(1)
+        self.joined_chain(self.backing(volume), layer).nth(1)
     }
 
     pub(super) fn check_room_for_copies(&self, source: &Volume, to: Migration) -> Result<(), ControlError> {
-        if self.joined_chain(source, source.backing.top).count() + NEW_LAYERS > STACK_LAYERS_MAX {
+        let backing = self.backing_of(source);
+        if self.joined_chain(backing, backing.top).count() + NEW_LAYERS > STACK_LAYERS_MAX {
             return Err(limit(format!(
                 "cannot migrate volume {}: that takes {NEW_LAYERS} more layers, and a volume can have at most \
                  {STACK_LAYERS_MAX}; delete some of its snapshots",
                 source.name
             )));
         }
-        self.check_room_for_layers(to.pool, self.moving_layers(source).len() + NEW_LAYERS + 1)
+        self.check_room_for_layers(to.pool, self.moving_layers(source.id()).len() + NEW_LAYERS + 1)
     }
 
     /// The caller has checked everything.
     pub(super) fn begin_move(&mut self, source: VolumeId, to: Migration, rate: Option<u64>, encrypts: bool) -> JobId {
-        let Volume { name, size, backing: Backing { top: first_top, .. }, .. } = self.volumes[&source].clone();
-        if self.volumes[&source].tail().is_some() {
+        let (volume, first_top) = (&self.volumes[&source], self.backing(source).top);
+        let (name, size) = (volume.name.clone(), volume.size);
+        if self.backing(source).tail().is_some() {
             // Q4
             self.end_worker(source);
         }
-        let target = self.add_volume(name.clone(), size, to.pool, None);
-        self.volume_names.insert(name, source);
+        let target = self.add_backing(name, size, to.pool, None);
         let arrival = self.new_arrival(source, first_top, Stage::Fencing);
-        let record = self.volume_mut(target);
-        (record.life, record.backing.arrival) = (Life::Hidden, Some(arrival));
+        let backing = self.backing_mut(target);
+        backing.arrival = Some(arrival);
         // The source's snapshots may be larger than the volume, and the volume may grow during the move.
-        record.backing.span = None;
-        self.volume_mut(source).backing.moves_to = Some(target);
+        backing.span = None;
+        self.backing_mut(source).moves_to = Some(target);
         self.inherit_wipe_freed(target, source);
         if encrypts {
             self.give_next_key(source, target);
@@ -206,9 +204,9 @@ impl ClusterState {
     /// Deletes the copies of a volume that has not reached its cutover.
     pub(super) fn give_up_move(&mut self, source: VolumeId) {
         let Some(target) = self.target_of(source) else { return };
-        self.volume_mut(source).backing.moves_to = None;
+        self.backing_mut(source).moves_to = None;
         self.close(target);
-        self.volume_mut(target).backing.arrival = None;
+        self.backing_mut(target).arrival = None;
         self.revise_merges(source);
         self.publish_mirror_settings(source);
     }
@@ -227,13 +225,12 @@ impl ClusterState {
 
     /// Takes the next step, if the volume is a target whose last worker has just been fenced.
     pub(super) fn advance_move(&mut self, target: VolumeId) {
-        let Some(arrival) = self.volumes[&target].backing.arrival.as_deref().filter(|it| it.stage == Stage::Fencing)
-        else {
+        let Some(arrival) = self.backing(target).arrival.as_deref().filter(|it| it.stage == Stage::Fencing) else {
             return;
         };
         let (source, job) = (&self.volumes[&arrival.source], self.jobs.of(target).expect("a target has a job"));
-        let is_next = |layer: &LayerId| *layer != source.backing.top && !arrival.copies.contains_key(layer);
-        let next = self.moving_layers(source).into_iter().find(is_next);
+        let is_next = |layer: &LayerId| *layer != self.backing_of(source).top && !arrival.copies.contains_key(layer);
+        let next = self.moving_layers(source.id()).into_iter().find(is_next);
         let wants_freeze = self.wants_freeze(source, arrival, job.filled());
         let (source, may_leave) = (source.id(), !job.is_paused() && self.cutover_waits_for(target).is_none());
         match next {
@@ -268,7 +265,7 @@ impl ClusterState {
     fn begin_copy(&mut self, target: VolumeId, layer: LayerId) {
         let arrival = self.arrival(target);
         let parent = self.joined_parent(arrival.source, layer).map(|parent| arrival.copies[&parent]);
-        let (source, revision) = (arrival.source, self.volumes[&arrival.source].backing.stack_revision);
+        let (source, revision) = (arrival.source, self.backing(arrival.source).stack_revision);
         let (copy, filled) = (self.add_layer(target, parent), self.restart_copy(target, source));
         let arrival = self.arrival_mut(target);
         arrival.copies.insert(layer, copy);
@@ -277,26 +274,26 @@ impl ClusterState {
 
     /// Starts the job over, and returns what it has written so far. Its range never shrinks, because a layer's zeroes
     /// beyond the volume's end hide data that was copied for a larger snapshot.
-    fn restart_copy(&mut self, target: VolumeId, source: VolumeId) -> u64 {
-        let source = &self.volumes[&source];
-        let largest = source.snapshots.values().map(|snapshot| snapshot.size).fold(source.size, u64::max);
+    fn restart_copy(&mut self, target: VolumeId, volume: VolumeId) -> u64 {
+        let volume = &self.volumes[&volume];
+        let largest = volume.snapshots.values().map(|snapshot| snapshot.size).fold(volume.size, u64::max);
         self.jobs.start_over(target, whole_blocks(largest))
     }
 
     /// Follows a change of the layers of a source or a target.
     pub(super) fn revise_move(&mut self, volume: VolumeId) {
-        if let Some(record) = self.volumes.get(&volume)
-            && record.tail().is_some_and(|(tail, _)| record.backing.retiring.contains(&tail))
+        if let Some(backing) = self.backings().get(&volume)
+            && backing.tail().is_some_and(|(tail, _)| backing.retiring.contains(&tail))
         {
             // A revert, or the detach of a non-persistent volume, has left nothing that needs the source.
             self.skip_rest_of_job(volume);
         }
         if let Some(target) = self.target_of(volume) {
-            let needed = self.moving_layers(&self.volumes[&volume]);
+            let needed = self.moving_layers(volume);
             if self.arrival(target).copies.keys().all(|layer| needed.contains(layer)) {
                 return;
             }
-            let used_before = self.layers_in_use(&self.volumes[&target]);
+            let used_before = self.layers_in_use(target);
             let arrival = self.arrival_mut(target);
             arrival.copies.retain(|layer, _| needed.contains(layer));
             if matches!(arrival.stage, Stage::Copying { layer, .. } if !needed.contains(&layer)) {
@@ -311,62 +308,60 @@ impl ClusterState {
     }
 
     /// Q2, Q3
-    pub(super) fn move_allows_merge(&self, volume: &Volume, from: LayerId, into: LayerId) -> bool {
+    pub(super) fn move_allows_merge(&self, backing: &Backing, from: LayerId, into: LayerId) -> bool {
         let is_allowed = |target: VolumeId| {
             let arrival = self.arrival(target);
-            self.volumes[&target].tail().is_none() && (!arrival.copies.contains_key(&from) || arrival.is_complete(into))
+            self.backing(target).tail().is_none() && (!arrival.copies.contains_key(&from) || arrival.is_complete(into))
         };
-        volume.backing.moves_to.is_none_or(is_allowed) && volume.tail().is_none_or(|(tail, _)| tail != from)
+        backing.moves_to.is_none_or(is_allowed) && backing.tail().is_none_or(|(tail, _)| tail != from)
     }
 
     /// The layer that the worker fills, and the grant for what it copies there. A lowest layer brings the data of a
     /// clone's parent along.
-    pub(super) fn layer_to_copy(&self, target: &Volume, size: u64) -> Option<(LayerId, AttachGrant)> {
-        let arrival = target.backing.arrival.as_ref()?;
+    pub(super) fn layer_to_copy(&self, target: &Backing, size: u64) -> Option<(LayerId, AttachGrant)> {
+        let arrival = target.arrival.as_ref()?;
         let (layer, copy) = match arrival.stage {
             Stage::Copying { layer, .. } => (layer, arrival.copies[&layer]),
-            Stage::Tail { layer, .. } => (target.backing.origin?.layer, layer),
+            Stage::Tail { layer, .. } => (target.origin?.layer, layer),
             Stage::Fencing | Stage::Ready | Stage::Leaving => return None,
         };
-        let (source, layer) = self.source_of(&self.volumes[&arrival.source], layer);
+        let (source, layer) = self.source_of(self.backing(arrival.source), layer);
         let whole = self.unattached_grant(source, layer, size);
         let base = whole.base.filter(|_| whole.layers.len() == 1);
         Some((copy, self.signed(AttachGrant { layers: vec![layer], base, ..whole })))
     }
 
-    pub(super) fn move_waits_for(&self, target: &Volume) -> Option<String> {
-        let arrival = target.backing.arrival.as_ref()?;
-        let source = &self.volumes[&arrival.source];
-        let barrier_of = |volume: &Volume| volume.backing.barrier.map(|barrier| self.waiting_for(barrier));
+    pub(super) fn move_waits_for(&self, target: &Backing) -> Option<String> {
+        let arrival = target.arrival.as_ref()?;
+        let source = self.backing(arrival.source);
+        let barrier_of = |backing: &Backing| backing.barrier.map(|barrier| self.waiting_for(barrier));
         match arrival.stage {
-            Stage::Copying { revision, .. } if source.backing.settled < revision => barrier_of(source),
+            Stage::Copying { revision, .. } if source.settled < revision => barrier_of(source),
             Stage::Copying { layer, .. } => self.is_merging(layer).then(|| "a merge of its next layer".to_owned()),
             Stage::Fencing => barrier_of(target),
-            Stage::Ready => self.cutover_waits_for(target.id()),
+            Stage::Ready => self.cutover_waits_for(target.id),
             Stage::Leaving => barrier_of(source),
             Stage::Tail { .. } => {
-                self.copy_job_of(target.id()).map(|job| format!("{}, which moves the volume on", job.id))
+                self.copy_job_of(target.id).map(|job| format!("{}, which moves the volume on", job.id))
             }
         }
     }
 
     fn cutover_waits_for(&self, target: VolumeId) -> Option<String> {
-        let (record, source) = (&self.volumes[&target], &self.volumes[&self.arrival(target).source]);
+        let (backing, source) = (self.backing(target), self.backing(self.arrival(target).source));
         // Clients wait for every PG of the old pool, and then need those of the new one.
-        if let Some(pool) =
-            [source.backing.pool, record.backing.pool].into_iter().find(|it| self.check_all_serve(*it, "").is_err())
-        {
+        if let Some(pool) = [source.pool, backing.pool].into_iter().find(|it| self.check_all_serve(*it, "").is_err()) {
             return Some(format!("all placement groups of pool {} to accept writes", self.last_pool_name(pool)));
         }
         if self.lacks_key(target) {
             return Some("its new key; see `ashlar key status`".to_owned());
         }
         // The tail would keep a part of it (M2).
-        if self.is_receiving(source.id()) {
+        if self.is_receiving(source.id) {
             return Some("the end of its mirror's transfer".to_owned());
         }
         let mut depths: BTreeMap<LayerId, usize> = BTreeMap::new();
-        for layer in self.layers_in_use(record) {
+        for layer in self.layers_in_use(backing.id) {
             depths.insert(layer, self.layers[&layer].parent.map_or(0, |parent| depths[&parent]) + 1);
         }
         let is_too_deep = depths.values().any(|depth| depth + NEW_LAYERS > STACK_LAYERS_MAX);
@@ -374,11 +369,9 @@ impl ClusterState {
     }
 
     /// Turns a position within one layer into one within the whole move, as if all layers had the same size.
-    pub(super) fn move_position(&self, target: &Volume, position: u64, total: u64) -> u64 {
-        let Some(arrival) = &target.backing.arrival else { return position };
-        let layers_left = || {
-            self.moving_layers(&self.volumes[&arrival.source]).iter().filter(|it| !arrival.is_complete(**it)).count()
-        };
+    pub(super) fn move_position(&self, target: &Backing, position: u64, total: u64) -> u64 {
+        let Some(arrival) = &target.arrival else { return position };
+        let layers_left = || self.moving_layers(arrival.source).iter().filter(|it| !arrival.is_complete(**it)).count();
         let (position, left) = match arrival.stage {
             Stage::Copying { .. } => (position, layers_left()),
             Stage::Fencing | Stage::Ready | Stage::Leaving => (0, layers_left()),
@@ -388,8 +381,8 @@ impl ClusterState {
         u64::try_from((copied * u128::from(total) + u128::from(position)) / (copied + left)).expect("at most the total")
     }
 
-    pub(super) fn move_trouble(&self, target: &Volume) -> Option<String> {
-        let arrival = target.backing.arrival.as_ref().filter(|_| target.replaces().is_some())?;
+    pub(super) fn move_trouble(&self, target: &Backing) -> Option<String> {
+        let arrival = target.arrival.as_ref().filter(|_| target.replaces().is_some())?;
         (arrival.catch_ups > CATCH_UPS_EXPECTED).then(|| {
             "the volume gets new snapshots as fast as they are copied; raise the job's rate, pause the volume's \
              schedules, or raise its mirror's RPO"
@@ -399,63 +392,62 @@ impl ClusterState {
 
     // ---- the cutover, and after it
 
-    /// Gives the target the source's snapshots, and a top layer on a tail that reads from `origin`. Returns the copy of a
-    /// non-persistent volume's base.
-    pub(super) fn take_snapshots_along(&mut self, target: VolumeId, origin: BaseLayer) -> Option<LayerId> {
-        let used_before = self.layers_in_use(&self.volumes[&target]);
+    /// Puts the volume and its snapshots on the target, with a top layer on a tail that reads from `origin`. Returns the
+    /// copy of a non-persistent volume's base.
+    pub(super) fn take_snapshots_along(
+        &mut self,
+        departure: &Departure,
+        target: VolumeId,
+        origin: BaseLayer,
+    ) -> Option<LayerId> {
+        let used_before = self.layers_in_use(target);
         let copies = std::mem::take(&mut self.arrival_mut(target).copies);
-        let mut snapshots = self.volumes[&origin.volume].snapshots.clone();
-        for snapshot in snapshots.values_mut() {
-            (snapshot.layer, snapshot.revision) = (copies[&snapshot.layer], StackRevision::FIRST);
-        }
-        self.move_group_members(origin.volume, target, snapshots.values());
+        self.enter_backing(departure, target, |snapshot| copies[&snapshot.layer]);
         let parent = self.layers[&origin.layer].parent.map(|parent| copies[&parent]);
         let layer = self.add_layer(target, None);
         self.put_top(target, Some(layer));
         self.arrival_mut(target).stage = Stage::Tail { layer, parent };
-        self.restart_copy(target, origin.volume);
-        let record = self.volume_mut(target);
-        (record.snapshots, record.size, record.backing.origin, record.life) =
-            (snapshots, origin.size, Some(origin), Life::Listed);
+        self.restart_copy(target, target);
+        self.backing_mut(target).origin = Some(origin);
         self.retire_unreached(target, &used_before);
-        self.mode_base(origin.volume).map(|base| copies[&base])
+        departure.base.map(|base| copies[&base])
     }
 
     /// Puts a volume that a restore of the metadata has found back where `take_snapshots_along` had left it.
     pub(super) fn resume_tail(&mut self, target: VolumeId, source: VolumeId, parent: Option<LayerId>) {
-        let first_top = self.volumes[&source].backing.top;
-        let layer = self.chain(self.volumes[&target].backing.top).last().expect("a stack has its top");
+        let first_top = self.backing(source).top;
+        let layer = self.chain(self.backing(target).top).last().expect("a stack has its top");
         let arrival = self.new_arrival(source, first_top, Stage::Tail { layer, parent });
-        self.volume_mut(target).backing.arrival = Some(arrival);
-        self.volume_mut(source).backing.moves_to = Some(target);
+        self.backing_mut(target).arrival = Some(arrival);
+        self.backing_mut(source).moves_to = Some(target);
     }
 
     /// Q3: what the stack of `top` reads where none of its layers has a block.
-    pub(super) fn base_below(&self, volume: &Volume, top: LayerId) -> Option<BaseLayer> {
-        self.base_of(volume).filter(|_| volume.tail().is_none_or(|(tail, _)| self.chain(top).last() == Some(tail)))
+    pub(super) fn base_below(&self, backing: &Backing, top: LayerId) -> Option<BaseLayer> {
+        self.base_of(backing).filter(|_| backing.tail().is_none_or(|(tail, _)| self.chain(top).last() == Some(tail)))
     }
 
     /// The same by id, for the mirror simulator, which also reads stacks that nobody would be granted yet.
     pub fn base_of_stack(&self, volume: VolumeId, top: LayerId) -> Option<BaseLayer> {
-        self.base_below(self.volumes.get(&volume)?, top)
+        self.base_below(self.backings().get(&volume)?, top)
     }
 
     /// The stack of `top` as it will be when the tail is complete.
-    pub(super) fn joined_chain(&self, volume: &Volume, top: LayerId) -> impl Iterator<Item = LayerId> + use<'_> {
-        let tail = volume.tail();
+    pub(super) fn joined_chain(&self, backing: &Backing, top: LayerId) -> impl Iterator<Item = LayerId> + use<'_> {
+        let tail = backing.tail();
         std::iter::successors(Some(top), move |layer| {
             self.layers[layer].parent.or(tail.filter(|(tail, _)| tail == layer).and_then(|(_, parent)| parent))
         })
     }
 
     /// Whether some changes of the stack of `top` since layer `above` are still only in the source.
-    pub(super) fn lacks_changes(&self, volume: &Volume, top: LayerId, above: LayerId) -> bool {
-        volume.tail().is_some_and(|(tail, _)| above < tail) && self.base_below(volume, top).is_some()
+    pub(super) fn lacks_changes(&self, backing: &Backing, top: LayerId, above: LayerId) -> bool {
+        backing.tail().is_some_and(|(tail, _)| above < tail) && self.base_below(backing, top).is_some()
     }
 
     /// Q3. The caller gives the volume a new stack revision. A restore may have found another parent on the disks.
     pub(super) fn join_tail(&mut self, volume: VolumeId) {
-        if let Some((tail, parent)) = self.volumes[&volume].tail()
+        if let Some((tail, parent)) = self.backing(volume).tail()
             && let Some(record) = self.layers.get_mut(&tail)
         {
             record.parent = record.parent.or(parent);
@@ -465,19 +457,19 @@ impl ClusterState {
     /// Nobody completes the tail of a volume that is only kept for its clones, so it needs no future parent. Until its own
     /// move has ended, a restore of the metadata may still bring the volume back. The caller retires what is unreached.
     pub(super) fn abandon_tail(&mut self, volume: VolumeId) {
-        let record = &self.volumes[&volume];
-        if !record.is_hidden() || record.backing.moves_to.is_some() {
+        let backing = self.backing(volume);
+        if backing.has_volume() || backing.moves_to.is_some() {
             return;
         }
         self.forget_future_parent(volume);
         // Q4: the moves that this one's has superseded have ended with it.
         let mut later = volume;
-        while let Some(earlier) = self.volumes[&later].backing.origin.map(|origin| &self.volumes[&origin.volume])
-            && earlier.is_hidden()
-            && earlier.backing.moves_to == Some(later)
+        while let Some(earlier) = self.backing(later).origin.map(|origin| self.backing(origin.volume))
+            && !earlier.has_volume()
+            && earlier.moves_to == Some(later)
         {
-            let used_before = self.layers_in_use(earlier);
-            later = earlier.id();
+            let used_before = self.layers_in_use(earlier.id);
+            later = earlier.id;
             self.forget_future_parent(later);
             if self.retire_unreached(later, &used_before) {
                 self.raise_floor(later, |_| {});
@@ -487,7 +479,7 @@ impl ClusterState {
     }
 
     fn forget_future_parent(&mut self, volume: VolumeId) {
-        if let Some(arrival) = &mut self.volume_mut(volume).backing.arrival
+        if let Some(arrival) = &mut self.backing_mut(volume).arrival
             && let Stage::Tail { parent, .. } = &mut arrival.stage
         {
             *parent = None;
@@ -496,52 +488,52 @@ impl ClusterState {
 
     /// Q3: once its tail is dropped, a backing that is only kept for its clones no longer reads the source of its move.
     pub(super) fn release_unread_source(&mut self, volume: VolumeId) {
-        let record = &self.volumes[&volume];
-        let has_lost_tail = record.tail().is_some_and(|(tail, _)| !self.layers.contains_key(&tail));
-        if self.rules().releases_unread_sources() && record.is_hidden() && has_lost_tail {
+        let backing = self.backing(volume);
+        let has_lost_tail = backing.tail().is_some_and(|(tail, _)| !self.layers.contains_key(&tail));
+        if self.rules().releases_unread_sources() && !backing.has_volume() && has_lost_tail {
             self.release_origin(volume);
         }
     }
 
     /// Ends the move, if the volume has one: no stack needs the source any more.
     pub(super) fn end_arrival(&mut self, volume: VolumeId) {
-        if self.volumes[&volume].backing.arrival.is_none() {
+        if self.backing(volume).arrival.is_none() {
             return;
         }
         self.join_tail(volume);
-        let used_before = self.layers_in_use(&self.volumes[&volume]);
-        self.volume_mut(volume).backing.arrival = None;
+        let used_before = self.layers_in_use(volume);
+        self.backing_mut(volume).arrival = None;
         if self.retire_unreached(volume, &used_before) {
             self.raise_floor(volume, |_| {});
         }
     }
 
     pub(super) fn assert_arrivals(&self) {
-        for volume in self.volumes.values() {
-            let (id, name) = (volume.id(), &volume.name);
+        for (backing, Description { name, .. }, _) in self.volumes.iter() {
+            let id = backing.id;
             let is_named = |target| self.arrival(target).source == id;
-            assert!(volume.backing.moves_to.is_none_or(is_named), "the target of {name} names it");
-            let Some(arrival) = &volume.backing.arrival else { continue };
-            let source = &self.volumes[&arrival.source];
-            assert!(source.backing.moves_to == Some(id), "the source of {name} names it");
-            if volume.tail().is_some() {
-                assert!(
-                    volume.backing.origin.is_some_and(|origin| origin.volume == source.id()),
-                    "Q3: {name} has its source"
-                );
+            assert!(backing.moves_to.is_none_or(is_named), "the target of {name} names it");
+            let Some(arrival) = &backing.arrival else { continue };
+            let source = self.backing(arrival.source);
+            assert!(source.moves_to == Some(id), "the source of {name} names it");
+            if backing.tail().is_some() {
+                assert!(backing.origin.is_some_and(|origin| origin.volume == source.id), "Q3: {name} has its source");
                 continue;
             }
-            assert!(volume.is_hidden() && self.is_listed(source) && self.has_job(id), "{name} has not moved yet");
-            assert!(arrival.stage != Stage::Fencing || volume.backing.barrier.is_some(), "{name} waits for a barrier");
+            assert!(
+                !backing.has_volume() && self.listed_volume(source.id).is_some() && self.has_job(id),
+                "{name} has not moved yet"
+            );
+            assert!(arrival.stage != Stage::Fencing || backing.barrier.is_some(), "{name} waits for a barrier");
             for (layer, copy) in &arrival.copies {
-                let parent = self.joined_parent(source.id(), *layer).map(|parent| arrival.copies[&parent]);
+                let parent = self.joined_parent(source.id, *layer).map(|parent| arrival.copies[&parent]);
                 let below = self.chain(*copy).skip(1).find(|below| arrival.copies.values().any(|it| it == below));
                 assert!(below == parent, "Q1: the copy of {layer} stands on that of its parent");
             }
             if arrival.stage == Stage::Leaving {
-                let is_copied = |layer: &LayerId| *layer == source.backing.top || arrival.is_complete(*layer);
-                assert!(self.moving_layers(source).iter().all(is_copied), "T1: only the top of {name} is left");
-                assert!(source.backing.settled < source.backing.stack_revision, "T1: {name} leaves behind a barrier");
+                let is_copied = |layer: &LayerId| *layer == source.top || arrival.is_complete(*layer);
+                assert!(self.moving_layers(source.id).iter().all(is_copied), "T1: only the top of {name} is left");
+                assert!(source.settled < source.stack_revision, "T1: {name} leaves behind a barrier");
             }
         }
     }

@@ -300,6 +300,7 @@ impl ClusterState {
         }
         let session = SessionId(self.next.session);
         self.next.session += 1;
+        let has_floor = self.backing(volume).barrier.is_none();
         let record = self.volumes.get_mut(&volume).expect("looked up above");
         let attachment = record.attachments.get_mut(&id).expect("looked up above");
         if held {
@@ -308,7 +309,7 @@ impl ClusterState {
         attachment.boot = boot;
         attachment.session = session;
         attachment.opened = true;
-        attachment.active = record.backing.barrier.is_none();
+        attachment.active = has_floor;
         self.opened_before(name, gateway, boot).expect("this process holds it now")
     }
 
@@ -337,14 +338,15 @@ impl ClusterState {
 
     /// A3, U2.
     fn grant_if_it_holds(&self, volume: &Volume, attachment: &AttachmentRecord) -> Result<AttachGrant, ControlError> {
+        let backing = self.backing_of(volume);
         if attachment.snapshot.is_none()
             && let Some(waiting_for) = self.cut_waits_for(volume.id())
         {
             return Err(ControlError::Fencing { waiting_for });
         }
         let is_shared = attachment.shared && attachment.snapshot.is_none();
-        let is_widening = volume.is_widening() && attachment.snapshot.is_none();
-        match volume.backing.barrier {
+        let is_widening = backing.is_widening(volume.size) && attachment.snapshot.is_none();
+        match backing.barrier {
             Some(barrier) if !attachment.active || is_shared || is_widening || self.is_leaving(volume.id()) => {
                 Err(ControlError::Fencing { waiting_for: self.waiting_for(barrier) })
             }
@@ -436,12 +438,13 @@ impl ClusterState {
     }
 
     pub(super) fn grant(&self, volume: &Volume, attachment: &AttachmentRecord) -> AttachGrant {
+        let backing = self.backing_of(volume);
         let (top, size) = match attachment.snapshot {
             Some(id) => {
                 let snapshot = volume.snapshot_by_id(id);
                 (snapshot.layer, snapshot.size)
             }
-            None => (volume.backing.top, volume.size),
+            None => (backing.top, volume.size),
         };
         AttachGrant {
             volume: volume.id(),
@@ -450,15 +453,15 @@ impl ClusterState {
             attachment: attachment.id,
             generation: attachment.generation,
             session: attachment.session,
-            pool: volume.backing.pool,
-            placement_key: volume.backing.placement_key,
-            stack_revision: volume.backing.stack_revision,
+            pool: backing.pool,
+            placement_key: backing.placement_key,
+            stack_revision: backing.stack_revision,
             layers: self.stack(top),
             size,
             read_only: attachment.read_only,
             shared: attachment.shared,
             // Of a snapshot of a clone too: it is read through what the clone stands on.
-            base: self.base_below(volume, top),
+            base: self.base_below(backing, top),
             capability: None,
             terms: self.terms_of(volume, attachment),
         }

@@ -4,15 +4,17 @@ use super::arrival::Arrival;
 use super::cutover::Successor;
 use super::reserve::Reserve;
 use super::span::Span;
+use super::volume::Description;
 use super::volume_keys::KeyRecord;
 use ashlar_types::control::BaseLayer;
 use ashlar_types::view::Floor;
-use ashlar_types::{LayerId, PoolId, StackRevision, VolumeId};
+use ashlar_types::{LayerId, PoolId, StableId, StackRevision, VolumeId};
 use std::collections::{BTreeMap, BTreeSet};
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Backing {
     pub(super) id: VolumeId,
+    pub(super) user: User,
     pub(super) pool: PoolId,
     pub(super) placement_key: u64,
     pub(super) stack_revision: StackRevision,
@@ -36,6 +38,8 @@ pub(super) struct Backing {
     pub(super) reserve: Option<Reserve>,
     /// Whether every reserved block is to be written.
     pub(super) is_eager: bool,
+    /// Whether the OSDs overwrite what its layers give up (wipe_freed.rs).
+    pub(super) wipe_freed: bool,
     /// `None` unless it is encrypted. Boxed, like the other rare fields, because a cluster may have a million volumes.
     pub(super) key: Option<Box<KeyRecord>>,
     /// The target into which a move copies these layers.
@@ -46,10 +50,19 @@ pub(super) struct Backing {
     pub(super) successor: Option<Box<Successor>>,
 }
 
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) enum User {
+    Volume(StableId),
+    /// The backing of a deleted parent that clones still read (O3), a former backing, the target of a move, or the
+    /// stand-in of a source. Lists, grants and refusals still describe it as the volume whose data it has.
+    Nobody(Box<Description>),
+}
+
 impl Backing {
-    pub(super) fn new(id: VolumeId, pool: PoolId, placement_key: u64, top: LayerId) -> Backing {
+    pub(super) fn new(id: VolumeId, user: User, pool: PoolId, placement_key: u64, top: LayerId) -> Backing {
         Backing {
             id,
+            user,
             pool,
             placement_key,
             stack_revision: StackRevision::FIRST,
@@ -63,10 +76,15 @@ impl Backing {
             clones: BTreeMap::new(),
             reserve: None,
             is_eager: false,
+            wipe_freed: false,
             key: None,
             moves_to: None,
             arrival: None,
             successor: None,
         }
+    }
+
+    pub(super) fn has_volume(&self) -> bool {
+        matches!(self.user, User::Volume(_))
     }
 }

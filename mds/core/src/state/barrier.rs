@@ -3,27 +3,29 @@
 //! A volume has at most one pending barrier. Where the floor rises meanwhile, a new barrier over all of them takes its place:
 //! its floor includes the old one, and so do the layers to drop, so nothing is forgotten.
 
-use super::volume::Volume;
+use super::backing::Backing;
 use super::{ClusterState, Outcome};
 use ashlar_types::control::PassReport;
 use ashlar_types::view::{Barrier, Floor};
 use ashlar_types::{BootId, IdSet, LayerId, PgId, PoolId, VolumeId};
+use std::collections::BTreeSet;
 use std::ops::Bound;
 
 impl ClusterState {
     /// Raises the floor of a volume and starts the barrier that makes it hold.
     pub(super) fn raise_floor(&mut self, volume: VolumeId, raise: impl FnOnce(&mut Floor)) {
         self.touch_view();
-        let record = self.volumes.get_mut(&volume).expect("the caller looked it up");
-        raise(&mut record.backing.floor);
-        record.backing.floor.stack_revision = record.backing.floor.stack_revision.max(record.backing.stack_revision);
-        record.extend_span();
+        let size = self.describe(self.backing(volume)).size;
+        let backing = self.volumes.backing_mut(volume);
+        raise(&mut backing.floor);
+        backing.floor.stack_revision = backing.floor.stack_revision.max(backing.stack_revision);
+        backing.extend_span(size);
         let id = self.next.barrier;
         self.next.barrier += 1;
-        let replaced = record.backing.barrier.replace(id).and_then(|replaced| self.barriers.remove(&replaced));
-        let floor = record.backing.floor.clone();
+        let replaced = backing.barrier.replace(id).and_then(|replaced| self.barriers.remove(&replaced));
+        let floor = backing.floor.clone();
         let mut gone = if floor.closed { self.ids_gone_with(volume) } else { IdSet::default() };
-        let mut retire = self.retired_ids(&self.volumes[&volume]);
+        let mut retire = self.retired_ids(self.backing(volume));
         match replaced {
             Some(replaced) => {
                 retire.extend(&replaced.retire);
@@ -34,16 +36,15 @@ impl ClusterState {
             None if !retire.is_empty() => self.add_dead_layers(volume, &mut retire),
             None => {}
         }
-        let pgs = self.pgs_of_volume(&self.volumes[&volume]);
+        let pgs = self.pgs_of_volume(self.backing(volume));
         self.barriers.insert(id, Barrier { id, volume, floor, gone, retire, pgs });
     }
 
     /// For PGs that have missed barriers which are passed. Each volume of the pool has a pending one: together these retire all ids that no layer of
     /// the pool has, each the gaps below its own layers, so that none grows with the pool.
     pub(super) fn retire_the_dead(&mut self, pool: PoolId) {
-        let of_pool = self.layers.iter().map(|(id, layer)| (id.0, &self.volumes[&layer.volume]));
-        let mut living: Vec<_> =
-            of_pool.filter(|(_, v)| v.backing.pool == pool).map(|(id, v)| (id, v.backing.barrier)).collect();
+        let of_pool = self.layers.iter().map(|(id, layer)| (id.0, self.backing(layer.volume)));
+        let mut living: Vec<_> = of_pool.filter(|(_, v)| v.pool == pool).map(|(id, v)| (id, v.barrier)).collect();
         living.extend(living.last().map(|(_, barrier)| (self.next.layer, *barrier)));
         let mut first = 1;
         for (id, barrier) in living {
@@ -57,8 +58,8 @@ impl ClusterState {
 
     /// The same for volumes: together, the pending barriers name as gone all ids that no volume of the pool has.
     pub(super) fn fence_the_deleted(&mut self, pool: PoolId) {
-        let of_pool = self.volumes.values().filter(|volume| volume.backing.pool == pool);
-        let mut living: Vec<_> = of_pool.map(|volume| (volume.id().0, volume.backing.barrier)).collect();
+        let of_pool = self.backings().values().filter(|backing| backing.pool == pool);
+        let mut living: Vec<_> = of_pool.map(|backing| (backing.id.0, backing.barrier)).collect();
         living.extend(living.last().map(|(_, barrier)| (self.next.volume, *barrier)));
         let mut first = 1;
         for (id, barrier) in living {
@@ -74,11 +75,11 @@ impl ClusterState {
     /// Told so generously, what PGs keep of the dead are the gaps between the living, however many there were. Those being deleted
     /// count as living: what they still have under way ends with their own barriers.
     fn ids_gone_with(&self, volume: VolumeId) -> IdSet<VolumeId> {
-        let ended = &self.volumes[&volume];
-        let in_pool = |(_, v): &(&VolumeId, &Volume)| v.backing.pool == ended.backing.pool;
-        let before = self.volumes.range(..volume).rfind(in_pool).map_or(0, |(id, _)| id.0);
+        let ended = self.backing(volume);
+        let in_pool = |(_, v): &(&VolumeId, &Backing)| v.pool == ended.pool;
+        let before = self.backings().range(..volume).rfind(in_pool).map_or(0, |(id, _)| id.0);
         let behind = (Bound::Excluded(volume), Bound::Unbounded);
-        let after = self.volumes.range(behind).find(in_pool).map_or(self.next.volume, |(id, _)| id.0);
+        let after = self.backings().range(behind).find(in_pool).map_or(self.next.volume, |(id, _)| id.0);
         IdSet::range(VolumeId(before + 1), VolumeId(after - 1))
     }
 
@@ -128,27 +129,28 @@ impl ClusterState {
     /// deleted volume is gone.
     fn floor_holds(&mut self, volume: VolumeId) {
         self.lineages.remove(&volume);
-        let may_be_repeated = self.has_complete_members(self.volumes[&volume].backing.pool);
-        let record = self.volumes.get_mut(&volume).expect("S2: a barrier's volume exists");
-        record.backing.barrier = None;
-        record.backing.settled = record.backing.floor.stack_revision;
-        record.cover_span();
-        let (is_closed, retired) = (record.backing.floor.closed, std::mem::take(&mut record.backing.retiring));
+        let may_be_repeated = self.has_complete_members(self.backing(volume).pool);
+        let backing = self.volumes.backing_mut(volume);
+        backing.barrier = None;
+        backing.settled = backing.floor.stack_revision;
+        backing.cover_span();
+        let (is_closed, retired) = (backing.floor.closed, std::mem::take(&mut backing.retiring));
         for layer in &retired {
             self.layers.remove(layer);
-            self.census.layers.remove(record.backing.pool);
+            self.census.layers.remove(backing.pool);
         }
         if is_closed {
-            self.remove_volume(volume);
+            self.remove_backing(volume);
             return;
         }
-        for attachment in record.attachments.values_mut() {
+        let mut living = BTreeSet::new();
+        for attachment in self.volumes.get_mut(&volume).into_iter().flat_map(|record| record.attachments.values_mut()) {
             attachment.active = attachment.boot != BootId(0);
+            living.insert(attachment.id);
         }
         // The PGs keep what they were told of ended attachments; here only the living need to be known. A complete
         // member has not been told, and learns of the others when it is elected.
-        let living = &record.attachments;
-        record.backing.floor.generations.retain(|id, _| may_be_repeated || living.contains_key(id));
+        self.backing_mut(volume).floor.generations.retain(|id, _| may_be_repeated || living.contains(id));
         if !retired.is_empty() {
             self.announce_wiping(volume);
         }

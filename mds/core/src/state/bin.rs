@@ -6,7 +6,7 @@
 //! No clock here: who puts one in says when that is, and the leader says what time it is when it purges.
 //! B3: a step of that clock leaves each entry the time that it had left.
 
-use super::volume::{Life, Volume};
+use super::volume::Volume;
 use super::{ClusterState, Outcome, invalid, not_found};
 use ashlar_types::control::{BinInfo, ControlError, ControlReply, Provision};
 use ashlar_types::tagged::is_default;
@@ -44,14 +44,14 @@ impl BinRecord {
 }
 
 impl ClusterState {
-    /// Whether people see it: it is neither in the bin nor kept for its clones alone.
+    /// Whether people see it: it is not in the bin.
     pub(super) fn is_listed(&self, volume: &Volume) -> bool {
-        volume.life == Life::Listed
+        volume.bin.is_none()
     }
 
     /// Being purged it is not in the bin any more, but still without a name.
     fn bin_record(&self, volume: VolumeId) -> Option<&BinRecord> {
-        self.volumes.get(&volume).filter(|record| !record.backing.floor.closed)?.bin()
+        self.volumes.get(&volume)?.bin.as_ref().filter(|_| !self.backing(volume).floor.closed)
     }
 
     /// For a restore: a volume may have been taken out of the bin since the backup, so the operator gets time to
@@ -59,7 +59,8 @@ impl ClusterState {
     pub(super) fn renew_bin(&mut self, now: u64) {
         const GRACE_SECONDS: u64 = 24 * 60 * 60;
         self.follow_bin_clock(now);
-        for record in self.volumes.all_mut().values_mut().filter_map(Volume::bin_mut) {
+        for id in &self.census.binned {
+            let Some(record) = self.volumes.get_mut(id).and_then(|volume| volume.bin.as_mut()) else { continue };
             let grace = record.expires_at.saturating_sub(record.deleted_at).min(GRACE_SECONDS);
             record.expires_at = record.expires_at.max(now.saturating_add(grace));
         }
@@ -102,7 +103,7 @@ impl ClusterState {
     fn advance_bin_clock(&mut self, now: u64) {
         if let Some(before) = self.bin_clock_step(now) {
             for id in &self.census.binned {
-                if let Some(record) = self.volumes.get_mut(id).and_then(Volume::bin_mut) {
+                if let Some(record) = self.volumes.get_mut(id).and_then(|volume| volume.bin.as_mut()) {
                     record.expires_at = now.saturating_add(record.expires_at.saturating_sub(before));
                     record.deleted_at = record.deleted_at.min(now);
                 }
@@ -119,11 +120,11 @@ impl ClusterState {
         self.bin_record(volume).is_some()
     }
 
-    /// It is restored, hidden or gone.
+    /// It is restored or gone.
     pub(super) fn leave_bin(&mut self, volume: VolumeId) {
         if self.census.binned.remove(&volume) {
             self.census.expendable.remove(&volume);
-            self.volume_mut(volume).life = Life::Listed;
+            self.volume_mut(volume).bin = None;
         }
     }
 
@@ -140,8 +141,9 @@ impl ClusterState {
     /// The seconds for which the pool keeps this volume, if it does. A volume that wipes its freed blocks has asked for
     /// its data to be erased promptly, which outweighs a default.
     pub(super) fn retention_for(&self, volume: &Volume) -> Option<u64> {
-        let pool = volume.backing.pool;
-        Some(self.retention_of(pool)).filter(|time| *time > 0 && (self.has_set_retention(pool) || !volume.wipe_freed))
+        let pool = self.backing_of(volume).pool;
+        Some(self.retention_of(pool))
+            .filter(|time| *time > 0 && (self.has_set_retention(pool) || !self.wipes_freed(volume.id())))
     }
 
     pub(super) fn pool_keep_deleted(&mut self, name: &Name, retention: u64) -> Outcome {
@@ -160,10 +162,10 @@ impl ClusterState {
         at: u64,
     ) -> Outcome {
         let volume = self.volume(name)?;
-        if volume.backing.floor.closed {
+        if self.backing_of(volume).floor.closed {
             return self.unchanged();
         }
-        let is_default = retention.is_none() && !self.has_set_retention(volume.backing.pool);
+        let is_default = retention.is_none() && !self.has_set_retention(self.backing_of(volume).pool);
         let retention = match retention.or_else(|| self.retention_for(volume)) {
             Some(0) => return Err(invalid("the retention time in the bin must be at least 1 second")),
             Some(seconds) => check_retention(seconds)?,
@@ -181,7 +183,7 @@ impl ClusterState {
         self.census.binned.insert(id);
         let provision = if is_default { self.provision_of(id) } else { Provision::Thin };
         let record = BinRecord { deleted_at: at, expires_at: at.saturating_add(retention), is_default, provision };
-        self.volume_mut(id).life = Life::InBin(record);
+        self.volume_mut(id).bin = Some(record);
         self.volume_names.remove(name);
         self.give_up_move(id);
         match self.is_leaving(id) {
@@ -206,7 +208,7 @@ impl ClusterState {
 
     fn bin_info(&self, volume: &Volume) -> Option<BinInfo> {
         let bin = self.bin_record(volume.id())?;
-        let pool = self.pools.get(&volume.backing.pool).expect("a pool with volumes is not deleted");
+        let pool = self.pools.get(&self.backing_of(volume).pool).expect("a pool with volumes is not deleted");
         Some(BinInfo {
             id: volume.id(),
             name: volume.name.clone(),
@@ -215,7 +217,7 @@ impl ClusterState {
             deleted_at: bin.deleted_at,
             expires_at: bin.expires_at,
             snapshots: volume.snapshots.len() as u64,
-            clones: volume.clone_count(),
+            clones: self.backing_of(volume).clone_count(),
             volume: Some(Box::new(self.volume_info(volume))),
             own: self.snapshot_infos(volume),
             is_default: bin.is_default,
@@ -233,7 +235,7 @@ impl ClusterState {
     pub(super) fn bin_bytes_of(&self, pool: PoolId) -> u64 {
         let there = self.census.binned.iter().filter(|id| self.bin_record(**id).is_some()).map(|id| &self.volumes[id]);
         there
-            .filter(|volume| volume.backing.pool == pool && !volume.is_expendable())
+            .filter(|volume| self.backing_of(volume).pool == pool && !volume.is_expendable())
             .map(|volume| volume.size)
             .fold(0, u64::saturating_add)
     }
@@ -243,10 +245,10 @@ impl ClusterState {
         let record = self.binned(id)?;
         let name = name.unwrap_or_else(|| record.name.clone());
         self.check_new_name(&name)?;
-        let provision = record.bin().map_or(Provision::Thin, |bin| bin.provision);
+        let provision = record.bin.map_or(Provision::Thin, |bin| bin.provision);
         let record = self.volumes.get_mut(&id).expect("looked up above");
         record.name = name.clone();
-        self.volume_names.insert(name, id);
+        self.volume_names.insert(name, record.stable_id);
         self.leave_bin(id);
         // The data matters more than the reservation, so the volume returns thin if that cannot be had.
         if provision != Provision::Thin && self.check_reserve(self.volumes[&id].size).is_ok() {
@@ -293,7 +295,7 @@ impl ClusterState {
 
     pub(super) fn assert_bin(&self) {
         for volume in self.volumes.values() {
-            let Some(bin) = volume.bin() else { continue };
+            let Some(bin) = volume.bin else { continue };
             let name = &volume.name;
             assert!(volume.attachments.is_empty(), "B1: nobody has {name} while it is in the bin");
             assert!(bin.deleted_at <= bin.expires_at, "B2: {name} expires after it was deleted");

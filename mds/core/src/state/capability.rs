@@ -81,23 +81,23 @@ impl ClusterState {
 
     /// The top layer of a volume changes, and no floor fences who has no attachment: so this grant gives no data.
     pub(super) fn layers_grant(&self, volume: VolumeId, snapshot: Option<SnapshotId>, above: LayerId) -> Outcome {
-        let listed = self.volumes.get(&volume).filter(|record| self.is_listed(record));
-        let record = listed.ok_or_else(|| not_found("volume", volume))?;
+        let record = self.listed_volume(volume).ok_or_else(|| not_found("volume", volume))?;
+        let backing = self.backing_of(record);
         let (top, size) = match snapshot {
-            None => (record.backing.top, record.size),
+            None => (backing.top, record.size),
             Some(id) => {
                 let found = record.snapshots.values().find(|snapshot| snapshot.id == id);
                 found.map(|snapshot| (snapshot.layer, snapshot.size)).ok_or_else(|| not_found("snapshot", id))?
             }
         };
         // A session of the old pool would miss the first writes to the new one.
-        if self.ready_target_of(volume).is_some() || self.lacks_changes(record, top, above) {
+        if self.ready_target_of(volume).is_some() || self.lacks_changes(backing, top, above) {
             return Err(unavailable(format!(
                 "the changes of volume {} cannot be listed until its migration ends; see `ashlar job list`",
                 record.name
             )));
         }
-        let mut grant = AttachGrant { base: None, ..self.unattached_grant(record, top, size) };
+        let mut grant = AttachGrant { base: None, ..self.unattached_grant(backing, top, size) };
         grant.layers.retain(|layer| *layer > above);
         if grant.layers.is_empty() {
             return Err(not_found("layer above", above));
@@ -106,13 +106,15 @@ impl ClusterState {
     }
 
     pub(super) fn snapshot_grant(&self, volume: VolumeId, id: SnapshotId) -> Outcome {
-        let record = self.volumes.get(&volume).ok_or_else(|| not_found("volume", volume))?;
-        let snapshot = record.snapshots.values().find(|snapshot| snapshot.id == id);
+        let backing = self.backings().get(&volume).ok_or_else(|| not_found("volume", volume))?;
+        let snapshot =
+            self.volumes.get(&volume).and_then(|it| it.snapshots.values().find(|snapshot| snapshot.id == id));
         let snapshot = snapshot.ok_or_else(|| not_found("snapshot", id))?;
-        if record.snapshot_state(snapshot) == SnapshotState::Creating {
-            return Err(unavailable(format!("snapshot {}@{} is still being created", record.name, snapshot.name)));
+        if backing.snapshot_state(snapshot) == SnapshotState::Creating {
+            let name = &self.describe(backing).name;
+            return Err(unavailable(format!("snapshot {name}@{} is still being created", snapshot.name)));
         }
-        let grant = self.signed(self.unattached_grant(record, snapshot.layer, snapshot.size));
+        let grant = self.signed(self.unattached_grant(backing, snapshot.layer, snapshot.size));
         Ok(self.granting(volume, ControlReply::Opened(grant)))
     }
 

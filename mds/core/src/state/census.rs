@@ -7,6 +7,7 @@ use super::backing::Backing;
 use super::volume::Volume;
 use super::volume_keys::KeysByVersion;
 use ashlar_types::locality::Slice;
+use ashlar_types::tagged::is_default;
 use ashlar_types::{AttachmentId, PoolId, VolumeId};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -120,21 +121,17 @@ impl Census {
         }
     }
 
-    pub(super) fn add(&mut self, volume: &Volume) {
+    pub(super) fn add_volume(&mut self, volume: &Volume) {
         let id = volume.id();
-        self.add_backing(&volume.backing);
         volume.attachments.values().for_each(|attachment| self.attachments.add(id, attachment));
-        volume.backing.key.iter().for_each(|key| self.keys.insert(key.version(), id));
         for index in self.indexes_of(volume) {
             index.insert(id);
         }
     }
 
-    pub(super) fn remove(&mut self, volume: &Volume) {
+    pub(super) fn remove_volume(&mut self, volume: &Volume) {
         let id = volume.id();
-        self.remove_backing(&volume.backing);
         volume.attachments.values().for_each(|attachment| self.attachments.remove(id, attachment));
-        volume.backing.key.iter().for_each(|key| self.keys.remove(key.version(), id));
         for index in self.indexes_of(volume) {
             index.remove(&id);
         }
@@ -144,11 +141,8 @@ impl Census {
         let all = [
             (&mut self.attached, !volume.attachments.is_empty()),
             (&mut self.overwritten, volume.overwriter().is_some()),
-            (&mut self.binned, volume.bin().is_some()),
+            (&mut self.binned, volume.bin.is_some()),
             (&mut self.expendable, volume.is_expendable()),
-            (&mut self.reserved, volume.backing.reserve.is_some()),
-            (&mut self.wiping, volume.wipe_freed),
-            (&mut self.with_share, volume.qos.as_ref().is_some_and(|qos| qos.share != Default::default())),
         ];
         all.into_iter().filter_map(|(index, is_member)| is_member.then_some(index))
     }
@@ -157,9 +151,17 @@ impl Census {
 impl ClusterState {
     pub(super) fn recount(&self) -> Census {
         let mut census = Census::default();
-        self.volumes.values().for_each(|volume| census.add(volume));
-        for volume in self.layers.values().filter_map(|layer| self.volumes.get(&layer.volume)) {
-            census.layers.add(volume.backing.pool);
+        for (backing, description, volume) in self.volumes.iter() {
+            let (id, has_share) = (backing.id, description.qos.as_ref().is_some_and(|qos| !is_default(&qos.share)));
+            census.add_backing(backing);
+            backing.key.iter().for_each(|key| census.keys.insert(key.version(), id));
+            census.reserved.extend(backing.reserve.map(|_| id));
+            census.wiping.extend(backing.wipe_freed.then_some(id));
+            census.with_share.extend(has_share.then_some(id));
+            volume.into_iter().for_each(|volume| census.add_volume(volume));
+        }
+        for backing in self.layers.values().filter_map(|layer| self.backings().get(&layer.volume)) {
+            census.layers.add(backing.pool);
         }
         census
     }

@@ -36,7 +36,7 @@ impl ClusterState {
     pub fn is_electable(&self, pg: PgId, osd: OsdId) -> bool {
         let Some(copy) = self.complete.get(&pg).and_then(|copies| copies.get(&osd)) else { return false };
         // Without a volume, no barrier could tell the member which layers were deleted.
-        let can_catch_up = || self.volumes.values().any(|volume| volume.backing.pool == pg.pool);
+        let can_catch_up = || self.backings().values().any(|backing| backing.pool == pg.pool);
         self.is_up(osd)
             && !self.pgs[&pg].value.in_sync.iter().any(|member| self.is_up(*member))
             && !self.awaits_complete_site(pg.pool, osd, |_| false)

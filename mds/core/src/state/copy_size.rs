@@ -2,9 +2,10 @@
 //! layer. All sizes are bytes without replicas or parity. The leader compares them with the room (node/room.rs).
 
 use super::ClusterState;
+use super::backing::Backing;
 use super::job::JobRecord;
 use super::usage::bytes;
-use super::volume::Volume;
+use super::volume::Description;
 use ashlar_types::control::{ControlRequest, Provision};
 use ashlar_types::mirror::MirrorAction;
 use ashlar_types::{BLOCK_BYTES, JobId, LayerId, Name, OsdId, PoolId};
@@ -35,14 +36,20 @@ impl ClusterState {
             R::RecordsChange(change) => {
                 return change.command.iter().flat_map(|it| self.requested_copies(it, blocks)).collect();
             }
-            R::VolumeFlatten { name, .. } => idle(name).map(|volume| self.size_of_fill(volume, None, blocks)),
+            R::VolumeFlatten { name, .. } => {
+                idle(name).map(|volume| self.size_of_fill(self.backing_of(volume), None, blocks))
+            }
             R::VolumeMigrate { name, pool, provision, .. } => self.pool_for_volume(Some(pool)).ok().and_then(|to| {
                 let volume = idle(name).or(self.volume(name).ok().filter(|volume| self.can_move_on(volume, to)))?;
                 Some(match self.keeps_backing(volume, to, wants_new_key) {
-                    true => self.size_of_fill(volume, None, blocks),
-                    false => {
-                        self.size_of_move(volume, to, *provision, self.needs_target(volume, to, wants_new_key), blocks)
-                    }
+                    true => self.size_of_fill(self.backing_of(volume), None, blocks),
+                    false => self.size_of_move(
+                        self.backing_of(volume),
+                        to,
+                        *provision,
+                        self.needs_target(volume, to, wants_new_key),
+                        blocks,
+                    ),
                 })
             }),
             R::MirrorChange(change) => {
@@ -52,10 +59,13 @@ impl ClusterState {
                 };
                 let members =
                     mirror.members.iter().zip(settings).filter(|(it, new)| new.encrypted && it.volume.is_some());
-                let plain =
-                    members.filter_map(|(member, _)| idle(&member.name)).filter(|volume| volume.backing.key.is_none());
+                let plain = members
+                    .filter_map(|(member, _)| idle(&member.name))
+                    .filter(|volume| self.backing_of(volume).key.is_none());
                 return plain
-                    .map(|volume| self.size_of_move(volume, volume.backing.pool, None, true, blocks))
+                    .map(|volume| {
+                        self.size_of_move(self.backing_of(volume), self.backing_of(volume).pool, None, true, blocks)
+                    })
                     .collect();
             }
             _ => None,
@@ -70,92 +80,84 @@ impl ClusterState {
     }
 
     fn size_of_job(&self, job: &JobRecord, blocks: &Blocks) -> Option<CopySize> {
-        let (volume, to) = (&self.volumes[&job.volume], job.migration());
-        if let Some((source, to)) = volume.replaces().zip(to) {
-            let mut size = self.size_of_move(&self.volumes[&source], to.pool, to.provision, true, blocks);
-            size.bytes = size.bytes.saturating_sub(self.stored(self.layers_in_use(volume), blocks));
+        let (backing, to) = (self.backing(job.volume), job.migration());
+        if let Some((source, to)) = backing.replaces().zip(to) {
+            let mut size = self.size_of_move(self.backing(source), to.pool, to.provision, true, blocks);
+            size.bytes = size.bytes.saturating_sub(self.stored(self.layers_in_use(backing.id), blocks));
             return Some(size);
         }
-        if let Some(to) = to.filter(|to| to.pool != volume.backing.pool) {
-            return Some(self.size_of_move(volume, to.pool, to.provision, false, blocks));
+        if let Some(to) = to.filter(|to| to.pool != backing.pool) {
+            return Some(self.size_of_move(backing, to.pool, to.provision, false, blocks));
         }
-        self.is_open(job).then(|| self.size_of_fill(volume, Some(job), blocks))
+        self.is_open(job).then(|| self.size_of_fill(backing, Some(job), blocks))
     }
 
     fn size_of_move(
         &self,
-        source: &Volume,
+        source: &Backing,
         pool: PoolId,
         provision: Option<Provision>,
         has_target: bool,
         blocks: &Blocks,
     ) -> CopySize {
-        let layers = self.moving_layers(source).into_iter().map(|layer| self.size_of_layer(source, layer, blocks));
+        let Description { name, size, .. } = self.describe(source);
+        let layers = self.moving_layers(source.id).into_iter().map(|layer| self.size_of_layer(source, layer, blocks));
         let data = layers.fold(0, u64::saturating_add);
-        let is_thick = provision.unwrap_or(self.provision_of(source.id())) != Provision::Thin;
+        let is_thick = provision.unwrap_or(self.provision_of(source.id)) != Provision::Thin;
         // Without a target, all data goes into one top layer, which a reservation covers.
         let bytes = match (has_target, is_thick) {
-            (true, true) => data.saturating_add(source.size),
+            (true, true) => data.saturating_add(*size),
             (true, false) => data,
-            (false, true) => source.size,
-            (false, false) => data.min(source.size),
+            (false, true) => *size,
+            (false, false) => data.min(*size),
         };
-        CopySize {
-            name: source.name.clone(),
-            pool,
-            bytes,
-            is_influx: pool != source.backing.pool,
-            is_before_cutover: has_target,
-        }
+        CopySize { name: name.clone(), pool, bytes, is_influx: pool != source.pool, is_before_cutover: has_target }
     }
 
     /// What a volume still copies from its origin.
-    fn size_of_fill(&self, volume: &Volume, job: Option<&JobRecord>, blocks: &Blocks) -> CopySize {
-        let lowest = self.lowest_layer(volume);
-        let (all, present) = match volume.tail() {
-            Some((tail, _)) => (self.size_of_layer(volume, tail, blocks), self.stored([tail], blocks)),
-            None if lowest == volume.backing.top && volume.backing.reserve.is_some() => (0, 0),
-            None => (self.inherited(volume, blocks), self.stored([lowest], blocks)),
+    fn size_of_fill(&self, backing: &Backing, job: Option<&JobRecord>, blocks: &Blocks) -> CopySize {
+        let lowest = self.lowest_layer(backing);
+        let (all, present) = match backing.tail() {
+            Some((tail, _)) => (self.size_of_layer(backing, tail, blocks), self.stored([tail], blocks)),
+            None if lowest == backing.top && backing.reserve.is_some() => (0, 0),
+            None => (self.inherited(backing, blocks), self.stored([lowest], blocks)),
         };
         // A clone's own blocks may hide as many of its parent's, or none. Assuming that they do refuses no job that fits,
         // and one block for the rest stops the job at the margin.
-        let may_have_more = volume.tail().is_none() && all > job.map_or(0, JobRecord::filled);
+        let may_have_more = backing.tail().is_none() && all > job.map_or(0, JobRecord::filled);
         let data = all.saturating_sub(present).max(u64::from(may_have_more) * u64::from(BLOCK_BYTES));
         // The OSDs have yet to report a new reservation.
-        let asked = if self.is_reserving(volume.id()) { volume.size } else { 0 };
+        let asked = if self.is_reserving(backing.id) { self.describe(backing).size } else { 0 };
         CopySize {
-            name: volume.name.clone(),
-            pool: volume.backing.pool,
+            name: self.describe(backing).name.clone(),
+            pool: backing.pool,
             bytes: data.min(job.map_or(u64::MAX, JobRecord::range_left)).saturating_add(asked),
-            is_influx: volume
-                .backing
-                .origin
-                .is_some_and(|origin| self.volumes[&origin.volume].backing.pool != volume.backing.pool),
+            is_influx: backing.origin.is_some_and(|origin| self.backing(origin.volume).pool != backing.pool),
             is_before_cutover: false,
         }
     }
 
     /// A lowest layer brings the data of a clone's ancestors along.
-    fn size_of_layer(&self, volume: &Volume, layer: LayerId, blocks: &Blocks) -> u64 {
-        let (volume, layer) = self.source_of(volume, layer);
+    fn size_of_layer(&self, backing: &Backing, layer: LayerId, blocks: &Blocks) -> u64 {
+        let (backing, layer) = self.source_of(backing, layer);
         let own = self.stored([layer], blocks);
         let is_lowest = self.layers.get(&layer).is_some_and(|record| record.parent.is_none());
-        match self.base_of(volume).filter(|_| is_lowest && volume.tail().is_none()) {
-            Some(origin) => {
-                own.saturating_add(self.inherited(volume, blocks)).min(origin.size.max(own).max(volume.size))
-            }
+        match self.base_of(backing).filter(|_| is_lowest && backing.tail().is_none()) {
+            Some(origin) => own
+                .saturating_add(self.inherited(backing, blocks))
+                .min(origin.size.max(own).max(self.describe(backing).size)),
             None => own,
         }
     }
 
-    fn inherited(&self, volume: &Volume, blocks: &Blocks) -> u64 {
-        let layers = self.origins(volume).flat_map(|origin| self.chain(origin.layer));
-        self.stored(layers, blocks).min(volume.backing.origin.map_or(0, |origin| origin.size))
+    fn inherited(&self, backing: &Backing, blocks: &Blocks) -> u64 {
+        let layers = self.origins(backing).flat_map(|origin| self.chain(origin.layer));
+        self.stored(layers, blocks).min(backing.origin.map_or(0, |origin| origin.size))
     }
 
     fn stored(&self, layers: impl IntoIterator<Item = LayerId>, blocks: &Blocks) -> u64 {
         let of = |layer| {
-            let pool = self.volumes[&self.layers.get(&layer)?.volume].backing.pool;
+            let pool = self.backing(self.layers.get(&layer)?.volume).pool;
             Some(self.usable_bytes(pool, bytes(*blocks.get(&layer)?)))
         };
         layers.into_iter().filter_map(of).fold(0, u64::saturating_add)
@@ -177,7 +179,7 @@ impl ClusterState {
     pub(crate) fn room_advice(&self, pool: PoolId, job: Option<JobId>) -> (&Name, String) {
         let ways = "delete volumes, empty the bin (`ashlar bin purge --all`)";
         let advice = match job.and_then(|job| self.jobs.get(job)) {
-            Some(job) => format!("{ways}, add OSDs, or {}", self.way_out(job.id, &self.volumes[&job.volume])),
+            Some(job) => format!("{ways}, add OSDs, or {}", self.way_out(job.id, self.backing(job.volume))),
             None => format!("{ways}, or add OSDs"),
         };
         (self.last_pool_name(pool), advice)

@@ -33,11 +33,13 @@ impl ClusterState {
     /// It visits only the volumes that are newer than the backup.
     pub(crate) fn uncovered_volumes(&self) -> impl Iterator<Item = &Name> {
         self.coverage.into_iter().flat_map(move |Coverage { volumes, pools, .. }| {
-            let newer = self.volumes.range(volumes..).map(|(_, volume)| volume);
+            let newer = self.volumes.range(volumes..);
             let moved = newer.filter(move |it| {
-                it.stable_id.first_backing() < volumes && self.is_listed(it) && !it.backing.floor.closed
+                it.stable_id.first_backing() < volumes && self.is_listed(it) && !self.backing_of(it).floor.closed
             });
-            moved.filter(move |it| it.backing.key.is_some() || it.backing.pool >= pools).map(|it| &it.name)
+            moved
+                .filter(move |it| self.backing_of(it).key.is_some() || self.backing_of(it).pool >= pools)
+                .map(|it| &it.name)
         })
     }
 }

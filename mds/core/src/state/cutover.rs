@@ -1,17 +1,24 @@
 //! Gives a volume another backing, both at the cutover of a move and when a restore of the metadata finds one on the disks.
 
 use super::ClusterState;
-use super::volume::Volume;
+use super::snapshot::SnapshotRecord;
 use ashlar_types::control::{DiskMode, OriginInfo, Provision};
-use ashlar_types::{LayerId, SnapshotId, StableId, VolumeId};
+use ashlar_types::{AttachmentId, Generation, LayerId, SnapshotId, StableId, StackRevision, VolumeId};
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
-/// A volume between two backings. It still has a copy of the former one.
-pub(super) struct Moving {
-    pub(super) volume: Volume,
+/// What a volume had on its former backing.
+pub(super) struct Departure {
+    volume: StableId,
+    former: VolumeId,
     mode: DiskMode,
+    /// The layer that it fell back to, if it is non-persistent.
+    pub(super) base: Option<LayerId>,
+    pub(super) layers: BTreeSet<LayerId>,
     provision: Provision,
+    generations: BTreeMap<AttachmentId, Generation>,
+    /// The snapshots that have clones.
+    cloned: BTreeMap<LayerId, SnapshotId>,
 }
 
 /// Where the volume of a former backing has gone. The clones that stay behind show it as their parent.
@@ -24,50 +31,59 @@ pub(super) struct Successor {
 }
 
 impl ClusterState {
-    /// Takes the volume off its backing. A description of that backing stays in its place, which the caller then hides.
-    pub(super) fn take_volume(&mut self, former: VolumeId) -> Moving {
-        let (mode, provision, volume) =
-            (self.mode_of(former), self.provision_of(former), self.volumes[&former].clone());
-        self.replace_volume(former, |left| Volume {
-            stable_id: StableId::of_first(former),
-            formers: BTreeMap::new(),
-            attachments: BTreeMap::new(),
-            owner: None,
-            properties: Default::default(),
-            ..left
-        });
-        Moving { volume, mode, provision }
+    /// Takes the volume off its backing, which the caller then vacates.
+    pub(super) fn leave_backing(&mut self, former: VolumeId) -> Departure {
+        let (volume, backing) = (&self.volumes[&former], self.backing(former));
+        let cloned = volume.snapshots.values().filter(|snapshot| backing.clones.contains_key(&snapshot.layer));
+        let departure = Departure {
+            volume: volume.stable_id,
+            former,
+            mode: self.mode_of(former),
+            base: self.mode_base(former),
+            layers: self.layers_in_use(former),
+            provision: self.provision_of(former),
+            generations: backing.floor.generations.clone(),
+            cloned: cloned.map(|snapshot| (snapshot.layer, snapshot.id)).collect(),
+        };
+        self.census.remove_volume(volume);
+        self.volumes.leave(departure.volume);
+        departure
     }
 
-    /// Makes `id` the backing of the volume. The caller has put the volume's size and snapshots on its new layers there.
-    /// `base` is the layer that the volume falls back to, if it is non-persistent.
-    pub(super) fn put_volume(
+    /// Makes `id` the backing of the volume. `layer_of` gives the layer that a snapshot has there.
+    pub(super) fn enter_backing(
         &mut self,
-        Moving { volume, mode, provision: was }: Moving,
+        departure: &Departure,
+        id: VolumeId,
+        layer_of: impl Fn(&SnapshotRecord) -> LayerId,
+    ) {
+        let volume = self.volumes.enter(departure.volume, id);
+        volume.mode = None;
+        for snapshot in volume.snapshots.values_mut() {
+            (snapshot.layer, snapshot.revision) = (layer_of(snapshot), StackRevision::FIRST);
+        }
+        self.census.add_volume(volume);
+        self.set_wipe_freed(id, self.wipes_freed(departure.former));
+        self.move_group_members(departure.former, id);
+    }
+
+    /// Gives the volume its mode, its reservation and its place in the rest of the state on its new backing.
+    /// `base` is the layer that the volume falls back to, if it is non-persistent.
+    pub(super) fn finish_cutover(
+        &mut self,
+        Departure { former, mode, provision: was, generations, cloned, .. }: Departure,
         id: VolumeId,
         provision: Option<Provision>,
         base: Option<LayerId>,
     ) {
-        let (former, generations) = (volume.id(), volume.backing.floor.generations.clone());
-        let cloned = volume.snapshots.values().filter(|snapshot| volume.backing.clones.contains_key(&snapshot.layer));
-        let cloned = cloned.map(|snapshot| (snapshot.layer, snapshot.id)).collect();
-        self.volume_names.insert(volume.name.clone(), id);
-        self.replace_volume(id, |Volume { backing, size, snapshots, .. }| Volume {
-            backing,
-            size,
-            snapshots,
-            mode: None,
-            ..volume
-        });
         match mode {
             DiskMode::IndependentNonpersistent => self.set_base(id, base),
             other => self.set_mode(id, other),
         }
         self.add_former(id, former);
-        let volume = self.volume_mut(id);
-        volume.formers.remove(&id);
+        self.volume_mut(id).formers.remove(&id);
         // T2
-        volume.backing.floor.generations.extend(generations);
+        self.backing_mut(id).floor.generations.extend(generations);
         self.announce_wiping(id);
         self.announce_qos(id, &Default::default());
         let provision = provision.unwrap_or(was);
@@ -86,30 +102,25 @@ impl ClusterState {
         self.publish_mirror_settings(id);
     }
 
-    fn replace_volume(&mut self, id: VolumeId, replace: impl FnOnce(Volume) -> Volume) {
-        let old = self.volumes.remove(&id).expect("the caller looked it up");
-        self.census.remove(&old);
-        let new = replace(old);
-        self.census.add(&new);
-        self.volumes.insert(id, new);
-    }
-
     fn name_successor(&mut self, id: VolumeId, former: VolumeId, snapshots: BTreeMap<LayerId, SnapshotId>) {
         if !self.rules().names_successors() {
             return;
         }
-        self.volume_mut(former).backing.successor = Some(Box::new(Successor { volume: id, snapshots }));
+        self.backing_mut(former).successor = Some(Box::new(Successor { volume: id, snapshots }));
         for (earlier, _) in self.formers(id).collect::<Vec<_>>() {
-            let successor = self.volumes.get_mut(&earlier).and_then(|record| record.backing.successor.as_mut());
-            successor.into_iter().for_each(|successor| successor.volume = id);
+            if self.backings().contains_key(&earlier) {
+                self.backing_mut(earlier).successor.iter_mut().for_each(|successor| successor.volume = id);
+            }
         }
     }
 
     /// What `clone` was cloned from, if that volume has moved since and still exists.
     pub(super) fn moved_origin(&self, clone: VolumeId, origin: &OriginInfo) -> Option<OriginInfo> {
-        let Successor { volume, snapshots } = self.volumes[&origin.base.volume].backing.successor.as_deref()?;
-        let parent =
-            self.volumes.get(volume).filter(|it| it.id() != clone && self.is_listed(it) && !it.backing.floor.closed)?;
+        let Successor { volume, snapshots } = self.backing(origin.base.volume).successor.as_deref()?;
+        let parent = self
+            .volumes
+            .get(volume)
+            .filter(|it| it.id() != clone && self.is_listed(it) && !self.backing_of(it).floor.closed)?;
         let snapshot = parent.snapshots.values().find(|it| snapshots.get(&origin.base.layer) == Some(&it.id));
         let (volume_name, snapshot) = (parent.name.clone(), snapshot.map(|snapshot| snapshot.name.clone()));
         Some(OriginInfo { base: origin.base, volume_name, snapshot, deleted: false })
@@ -117,10 +128,8 @@ impl ClusterState {
 
     /// The number of the volume's clones that stand on its former backings.
     pub(super) fn clones_left_behind(&self, volume: VolumeId) -> u64 {
-        let formers = self.formers(volume).filter_map(|(former, _)| self.volumes.get(&former));
-        let clones = formers
-            .filter(|former| former.backing.successor.is_some())
-            .flat_map(|it| it.backing.clones.values().flatten());
+        let formers = self.formers(volume).filter_map(|(former, _)| self.backings().get(&former));
+        let clones = formers.filter(|former| former.successor.is_some()).flat_map(|it| it.clones.values().flatten());
         clones.filter(|clone| **clone != volume && self.formers(volume).all(|(own, _)| own != **clone)).count() as u64
     }
 }

@@ -1,6 +1,7 @@
 //! What Ashlar keeps although nobody has asked for it: the volumes in a pool's default bin, and undo snapshots. None of it
 //! may make a write or a request fail, so the leader purges it first (node/pressure.rs).
 
+use super::backing::Backing;
 use super::layer::LAYERS_MAX;
 use super::volume::{VOLUMES_MAX, VOLUMES_PER_POOL_MAX, Volume};
 use super::{ClusterState, Command, Outcome};
@@ -47,7 +48,7 @@ pub(crate) struct Candidates {
 
 impl Volume {
     pub(super) fn is_expendable(&self) -> bool {
-        self.bin().is_some_and(|bin| bin.is_default)
+        self.bin.is_some_and(|bin| bin.is_default)
     }
 }
 
@@ -70,10 +71,10 @@ impl ClusterState {
 
     /// A secure deletion must not wait for the deleted clones of its volume to expire.
     pub(super) fn purge_expendable_clones(&mut self, of: VolumeId) {
-        let Some(volume) = self.volumes.get(&of) else { return };
-        let clones: Vec<VolumeId> = volume.backing.clones.values().flatten().copied().collect();
+        let Some(backing) = self.backings().get(&of) else { return };
+        let clones: Vec<VolumeId> = backing.clones.values().flatten().copied().collect();
         for clone in clones {
-            if self.goes_with_expendable(&self.volumes[&clone]) {
+            if self.goes_with_expendable(self.backing(clone)) {
                 self.purge_expendable_clones(clone);
                 let _ = self.make_room(&[clone], &[]);
             }
@@ -81,34 +82,35 @@ impl ClusterState {
     }
 
     /// Whether nothing is left of the volume once all that is expendable has been purged.
-    fn goes_with_expendable(&self, volume: &Volume) -> bool {
-        volume.backing.floor.closed
-            || (volume.is_expendable() || self.is_kept(volume))
-                && volume.backing.clones.values().flatten().all(|id| self.goes_with_expendable(&self.volumes[id]))
+    fn goes_with_expendable(&self, backing: &Backing) -> bool {
+        backing.floor.closed
+            || (self.census.expendable.contains(&backing.id) || self.is_kept(backing))
+                && backing.clones.values().flatten().all(|id| self.goes_with_expendable(self.backing(*id)))
     }
 
     /// The layers of a volume that only expendable volumes and snapshots read.
-    fn expendable_layers(&self, volume: &Volume) -> BTreeSet<LayerId> {
-        let stays = |clone: &VolumeId| !self.goes_with_expendable(&self.volumes[clone]);
-        let cloned = volume.backing.clones.iter().filter(|(_, clones)| clones.iter().any(stays));
+    fn expendable_layers(&self, backing: &Backing) -> BTreeSet<LayerId> {
+        let stays = |clone: &VolumeId| !self.goes_with_expendable(self.backing(*clone));
+        let cloned = backing.clones.iter().filter(|(_, clones)| clones.iter().any(stays));
         let mut tips: Vec<LayerId> = cloned.map(|(layer, _)| *layer).collect();
-        if !volume.is_expendable() && !self.is_kept(volume) {
-            let lasting = volume.snapshots.values().filter(|snapshot| self.unused_undo(snapshot.id).is_none());
-            tips.extend(lasting.map(|snapshot| snapshot.layer).chain([volume.backing.top]));
-            tips.extend(self.mode_base(volume.id()).into_iter().chain(volume.arriving_tips()));
+        if !self.census.expendable.contains(&backing.id) && !self.is_kept(backing) {
+            let snapshots = self.volumes.get(&backing.id).into_iter().flat_map(|volume| volume.snapshots.values());
+            let lasting = snapshots.filter(|snapshot| self.unused_undo(snapshot.id).is_none());
+            tips.extend(lasting.map(|snapshot| snapshot.layer).chain([backing.top]));
+            tips.extend(self.mode_base(backing.id).into_iter().chain(backing.arriving_tips()));
         }
-        &self.layers_in_use(volume) - &self.layers_below(tips.into_iter())
+        &self.layers_in_use(backing.id) - &self.layers_below(tips.into_iter())
     }
 
     fn expendable_volumes(&self) -> impl Iterator<Item = &Volume> {
-        self.census.expendable.iter().map(|id| &self.volumes[id]).filter(|volume| !volume.backing.floor.closed)
+        self.census.expendable.iter().map(|id| &self.volumes[id]).filter(|volume| !self.backing_of(volume).floor.closed)
     }
 
     /// Visits all that is expendable, and the ancestors of expendable clones.
     pub(crate) fn purge_candidates(&self) -> Candidates {
         let mut known: BTreeMap<VolumeId, BTreeSet<LayerId>> = BTreeMap::new();
-        let mut below = |volume: &Volume, tip: Option<LayerId>| -> Vec<LayerId> {
-            let layers = known.entry(volume.id()).or_insert_with(|| self.expendable_layers(volume));
+        let mut below = |id: VolumeId, tip: Option<LayerId>| -> Vec<LayerId> {
+            let layers = known.entry(id).or_insert_with(|| self.expendable_layers(self.backing(id)));
             match tip {
                 Some(tip) => self.chain(tip).take_while(|layer| layers.contains(layer)).collect(),
                 None => layers.iter().copied().collect(),
@@ -116,20 +118,21 @@ impl ClusterState {
         };
         let mut found = Vec::new();
         for volume in self.expendable_volumes() {
-            let mut layers = below(volume, None);
-            for origin in self.origins(volume) {
-                layers.extend(below(&self.volumes[&origin.volume], Some(origin.layer)));
+            let mut layers = below(volume.id(), None);
+            for origin in self.origins(self.backing_of(volume)) {
+                layers.extend(below(origin.volume, Some(origin.layer)));
             }
-            let candidate = Candidate { what: Expendable::Volume(volume.id()), pool: volume.backing.pool, layers };
-            found.push((volume.bin().map_or(0, |bin| bin.deleted_at), candidate));
+            let candidate =
+                Candidate { what: Expendable::Volume(volume.id()), pool: self.backing_of(volume).pool, layers };
+            found.push((volume.bin.map_or(0, |bin| bin.deleted_at), candidate));
         }
         for (id, record) in &self.undo {
             let Some((volume, snapshot)) = self.unused_undo(*id) else { continue };
-            let mut layers = below(volume, Some(snapshot.layer));
+            let mut layers = below(volume.id(), Some(snapshot.layer));
             if layers.is_empty() {
                 layers.push(snapshot.layer);
             }
-            let candidate = Candidate { what: Expendable::Snapshot(*id), pool: volume.backing.pool, layers };
+            let candidate = Candidate { what: Expendable::Snapshot(*id), pool: self.backing_of(volume).pool, layers };
             found.push((record.kept_at, candidate));
         }
         found.sort_by_key(|(at, candidate)| (*at, candidate.what));
@@ -141,8 +144,8 @@ impl ClusterState {
 
     /// Whether the layer is being dropped or merged, or is gone.
     pub(crate) fn is_being_freed(&self, layer: LayerId) -> bool {
-        let volume = self.volume_of_layer(layer).map(|id| &self.volumes[&id]);
-        volume.is_none_or(|volume| volume.backing.retiring.contains(&layer)) || self.is_merging(layer)
+        let backing = self.volume_of_layer(layer).map(|id| self.backing(id));
+        backing.is_none_or(|backing| backing.retiring.contains(&layer)) || self.is_merging(layer)
     }
 
     /// Whether purging this would help to stay below a limit on volumes, layers or records that is nearly reached.
@@ -150,27 +153,26 @@ impl ClusterState {
         let is_near = |count: usize, most: usize| count > most - most / LIMIT_PARTS;
         is_near(self.layers.len(), LAYERS_MAX)
             || matches!(candidate.what, Expendable::Volume(_))
-                && (is_near(self.volumes.len(), VOLUMES_MAX)
+                && (is_near(self.backings().len(), VOLUMES_MAX)
                     || is_near(self.census.volumes.of(candidate.pool), VOLUMES_PER_POOL_MAX)
                     || self.records.is_near_limit(is_near))
     }
 
     /// Makes the caller of a request that has outrun the leader's purges wait for them, instead of refusing it.
     pub(super) fn wait_for_purge(&self, pool: Option<PoolId>) -> Result<(), ControlError> {
-        let is_there = |id: &VolumeId| pool.is_none_or(|pool| self.volumes[id].backing.pool == pool);
+        let is_there = |id: &VolumeId| pool.is_none_or(|pool| self.backing(*id).pool == pool);
         if self.census.expendable.iter().any(is_there) { Err(ControlError::Busy) } else { Ok(()) }
     }
 
     /// If a pool has volumes, and purges would remove them all, the volumes that are still to be purged for that.
     pub(crate) fn expendable_remains_of(&self, name: &Name) -> Option<Vec<Expendable>> {
         let pool = self.pool_for_volume(Some(name)).ok().filter(|pool| self.census.volumes.of(*pool) > 0)?;
-        let is_there = |volume: &Volume| volume.backing.pool == pool;
-        if !self.volumes.values().filter(|volume| is_there(volume)).all(|volume| self.goes_with_expendable(volume)) {
+        if !self.backings().values().filter(|it| it.pool == pool).all(|backing| self.goes_with_expendable(backing)) {
             return None;
         }
-        let keeps_it = |volume: &&Volume| {
-            is_there(volume) || self.origins(volume).any(|origin| is_there(&self.volumes[&origin.volume]))
-        };
-        Some(self.expendable_volumes().filter(keeps_it).map(|volume| Expendable::Volume(volume.id())).collect())
+        let is_there = |id: VolumeId| self.backing(id).pool == pool;
+        let keeps_it =
+            |id: &VolumeId| is_there(*id) || self.origins(self.backing(*id)).any(|origin| is_there(origin.volume));
+        Some(self.expendable_volumes().map(Volume::id).filter(keeps_it).map(Expendable::Volume).collect())
     }
 }

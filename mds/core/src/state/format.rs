@@ -38,6 +38,8 @@ pub enum FormatError {
     Contents { what: &'static str, source: postcard::DeserializerError<postcard::UnexpectedEnd, Infallible> },
     #[error("{what}: checksum is correct but the contents are not readable: {source}")]
     Tagged { what: &'static str, source: TaggedError },
+    #[error("{what}: checksum is correct but the contents are inconsistent")]
+    Contradiction { what: &'static str },
 }
 
 impl Command {
@@ -76,18 +78,18 @@ impl ClusterState {
             (released::SNAPSHOT_VERSION, payload) => released::read_state(payload)?,
             _ => return Err(FormatError::Outdated { what }),
         };
+        state.volume_names = state.listed_volumes().map(|volume| (volume.name.clone(), volume.stable_id)).collect();
         state.census = state.recount();
         Ok(state)
     }
 
     fn decode_tagged(payload: &[u8]) -> Result<ClusterState, FormatError> {
-        let mut state: ClusterState =
+        let state: ClusterState =
             tagged::decode(payload).map_err(|source| FormatError::Tagged { what: "snapshot", source })?;
         // Later levels keep the format version, and may not have used any of their fields yet.
         if state.level > Level::NEWEST {
             return Err(FormatError::Level(state.level));
         }
-        state.volume_names = state.listed_volumes().map(|volume| (volume.name.clone(), volume.id())).collect();
         Ok(state)
     }
 }

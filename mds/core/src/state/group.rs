@@ -63,7 +63,7 @@ impl ClusterState {
             self.check_snapshot(volume, name)?;
             ids.insert(record.id());
             // As if all were of one pool: so near to a pool's limit that this matters, few of them could be taken one by one either.
-            self.check_room_for_layers(record.backing.pool, volumes.len())?;
+            self.check_room_for_layers(self.backing_of(record).pool, volumes.len())?;
         }
         if ids.is_empty() {
             let names: Vec<&str> = left_out.iter().map(Name::as_str).collect();
@@ -141,14 +141,9 @@ impl ClusterState {
         }
     }
 
-    /// These snapshots of a volume now belong to its successor in another pool.
-    pub(super) fn move_group_members<'a>(
-        &mut self,
-        from: VolumeId,
-        to: VolumeId,
-        snapshots: impl IntoIterator<Item = &'a SnapshotRecord>,
-    ) {
-        for snapshot in snapshots {
+    /// A volume has another backing, on which all its snapshots are available.
+    pub(super) fn move_group_members(&mut self, from: VolumeId, to: VolumeId) {
+        for snapshot in self.volumes[&to].snapshots.values() {
             if let Some(group) = self.groups.by_name.get_mut(&snapshot.name)
                 && group.members.get(&from) == Some(&snapshot.id)
             {
@@ -156,6 +151,7 @@ impl ClusterState {
                 group.members.insert(to, snapshot.id);
             }
         }
+        self.end_cuts();
     }
 
     /// With which others a snapshot was taken.
@@ -192,7 +188,7 @@ impl ClusterState {
     fn unsettled(&self, group: &Name) -> Option<&Volume> {
         let members = self.groups.by_name.get(group)?.members.keys().map(|volume| self.member(group, *volume));
         let is_creating = |(volume, snapshot): &(&Volume, &SnapshotRecord)| {
-            volume.snapshot_state(snapshot) == SnapshotState::Creating
+            self.backing_of(volume).snapshot_state(snapshot) == SnapshotState::Creating
         };
         members.into_iter().find(is_creating).map(|(volume, _)| volume)
     }
@@ -201,7 +197,7 @@ impl ClusterState {
     pub(super) fn cut_waits_for(&self, volume: VolumeId) -> Option<String> {
         let is_in = |group: &&Name| self.groups.by_name[*group].members.contains_key(&volume);
         let unsettled = self.groups.cutting.iter().filter(is_in).find_map(|group| self.unsettled(group))?;
-        unsettled.backing.barrier.map(|barrier| self.waiting_for(barrier))
+        self.backing_of(unsettled).barrier.map(|barrier| self.waiting_for(barrier))
     }
 
     /// U2: the members of the cuts in progress that include this volume.

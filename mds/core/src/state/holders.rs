@@ -19,19 +19,18 @@ impl ClusterState {
     }
 
     pub fn volume_id(&self, name: &Name) -> Option<VolumeId> {
-        self.volume_names.get(name).copied()
+        self.volume_names.get(name).map(|id| self.volumes.by_stable_id(*id).id())
     }
 
     pub fn is_being_deleted(&self, name: &Name) -> bool {
-        self.volume(name).is_ok_and(|volume| volume.backing.floor.closed)
+        self.volume(name).is_ok_and(|volume| self.backing_of(volume).floor.closed)
     }
 
     /// The pool and name of a volume, unless it belongs to a tenant.
     pub fn unowned_volume(&self, volume: VolumeId) -> Option<(PoolId, &Name)> {
-        self.volumes
-            .get(&volume)
-            .filter(|volume| volume.owner.is_none())
-            .map(|volume| (volume.backing.pool, &volume.name))
+        let backing = self.backings().get(&volume)?;
+        let description = self.describe(backing);
+        description.owner.is_none().then_some((backing.pool, &description.name))
     }
 
     pub fn has_session(&self, gateway: &str, volume: &Name, session: SessionId) -> bool {
@@ -61,24 +60,22 @@ impl ClusterState {
 
     /// Whether the gateway uses a clone that stands on this layer, directly or through other clones.
     pub fn stands_on(&self, gateway: &str, volume: VolumeId, layer: LayerId) -> bool {
-        let first = self.volumes.get(&volume).and_then(|volume| volume.backing.clones.get(&layer));
+        let first = self.backings().get(&volume).and_then(|it| it.clones.get(&layer));
         let mut left: Vec<_> = first.into_iter().collect();
         // O1: clones are younger than their origins, so this ends.
         while let Some(clones) = left.pop() {
             if clones.iter().any(|clone| self.uses(gateway, *clone)) {
                 return true;
             }
-            left.extend(
-                clones.iter().filter_map(|clone| self.volumes.get(clone)).flat_map(|c| c.backing.clones.values()),
-            );
+            left.extend(clones.iter().filter_map(|clone| self.backings().get(clone)).flat_map(|c| c.clones.values()));
         }
         false
     }
 
     /// Whether the gateway reads or writes the volume, also as the ancestor of a clone.
     pub fn needs_key(&self, gateway: &str, volume: VolumeId) -> bool {
-        let Some(record) = self.volumes.get(&volume) else { return false };
-        self.uses(gateway, volume) || record.backing.clones.keys().any(|layer| self.stands_on(gateway, volume, *layer))
+        let Some(backing) = self.backings().get(&volume) else { return false };
+        self.uses(gateway, volume) || backing.clones.keys().any(|layer| self.stands_on(gateway, volume, *layer))
     }
 
     /// By an attachment, or for a job.

@@ -1,7 +1,7 @@
 //! The random identities of volumes (docs/internals/control-plane.md#identities). The state machine cannot draw random
 //! numbers, so it derives the identities from seeds that the leader puts into the log.
 
-use super::volume::Volume;
+use super::volume::Description;
 use super::{ClusterState, mix};
 use ashlar_types::{StableId, VolumeId, VolumeIdentity};
 use serde::{Deserialize, Serialize};
@@ -33,7 +33,7 @@ impl ClusterState {
         Some(derive(self.seeds?.current, StableId::of_first(id)))
     }
 
-    pub(super) fn identity_of(&self, volume: &Volume) -> Option<VolumeIdentity> {
+    pub(super) fn identity_of(&self, volume: &Description) -> Option<VolumeIdentity> {
         let identity = volume.identity.or_else(|| Some(derive(self.seeds?.first, volume.stable_id)))?;
         Some(VolumeIdentity(identity.get()))
     }

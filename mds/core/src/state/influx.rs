@@ -33,7 +33,7 @@ impl ClusterState {
     pub(crate) fn check_influx(&self, change: &SiteChange, reports: &Reports) -> Result<(), ControlError> {
         for influx in self.influx(change).iter().flatten() {
             let Influx { pool, zone, osds, .. } = influx;
-            if !self.volumes.values().any(|volume| volume.backing.pool == *pool) {
+            if !self.backings().values().any(|backing| backing.pool == *pool) {
                 continue;
             }
             if self.osds.keys().any(|osd| self.is_up(*osd) && !reports.contains_key(osd)) {

@@ -1,7 +1,7 @@
 //! Jobs fill clones with the data of their bases, and eager volumes with zeroes
 //! (docs/internals/replication.md#layers-and-jobs). A worker is a gateway process with an attachment of its own.
 //!
-//! Z1: a volume has at most one job, and a deleted or hidden one has none. A move's job is its target's (arrival.rs).
+//! Z1: a volume has at most one job, and a deleted one or a former backing has none. A move's job is its target's (arrival.rs).
 //! Z2: a worker is granted its layers only after the barrier that fences the previous workers has passed.
 //! Z3: the lowest layer of a clone is not merged away while the clone is flattened.
 //! Z4: a flattened clone keeps its origin until all its PGs have passed the first stack without it, because older
@@ -13,6 +13,7 @@ mod status;
 mod worker;
 
 use super::admit::Operation;
+use super::backing::Backing;
 use super::volume::Volume;
 use super::{ClusterState, Outcome, invalid, limit, not_found, unavailable, wrong_state};
 use ashlar_types::control::{BaseLayer, ControlError, Provision};
@@ -167,8 +168,8 @@ impl Jobs {
 
 impl ClusterState {
     /// The parent layer that new grants of the volume read from.
-    pub(super) fn base_of(&self, volume: &Volume) -> Option<BaseLayer> {
-        volume.backing.origin.filter(|_| !self.is_flattened(volume.id()))
+    pub(super) fn base_of(&self, backing: &Backing) -> Option<BaseLayer> {
+        backing.origin.filter(|_| !self.is_flattened(backing.id))
     }
 
     fn is_flattened(&self, volume: VolumeId) -> bool {
@@ -177,13 +178,13 @@ impl ClusterState {
     }
 
     pub(super) fn is_eager(&self, volume: VolumeId) -> bool {
-        self.volumes.get(&volume).is_some_and(|record| record.backing.is_eager)
+        self.backings().get(&volume).is_some_and(|backing| backing.is_eager)
     }
 
     /// Z3
     pub(super) fn is_being_filled(&self, volume: VolumeId, layer: LayerId) -> bool {
         let is_flattening = self.jobs.of(volume).is_some_and(|job| job.kind.flattens());
-        is_flattening && self.layers[&layer].parent.is_none() && self.volumes[&volume].backing.arrival.is_none()
+        is_flattening && self.layers[&layer].parent.is_none() && self.backing(volume).arrival.is_none()
     }
 
     /// The job that copies a volume's snapshots before its cutover.
@@ -211,10 +212,11 @@ impl ClusterState {
             return self.job_reply(job.id);
         }
         self.admit(volume, Operation::Flatten)?;
-        let Some(origin) = volume.backing.origin else {
+        let backing = self.backing_of(volume);
+        let Some(origin) = backing.origin else {
             return Err(wrong_state(format!("cannot flatten volume {name}: it is not a clone")));
         };
-        if volume.backing.stack_revision == StackRevision(u32::MAX) {
+        if backing.stack_revision == StackRevision(u32::MAX) {
             return Err(limit(format!("volume {name} has reached the maximum stack revision")));
         }
         self.check_room_for_jobs()?;
@@ -268,7 +270,7 @@ impl ClusterState {
 
     /// Whether a volume can be made eager.
     pub(super) fn check_eager(&self, volume: &Volume) -> Result<(), ControlError> {
-        if self.base_of(volume).is_some() {
+        if self.base_of(self.backing_of(volume)).is_some() {
             let way = "run `volume flatten` first";
             return Err(wrong_state(format!(
                 "volume {} is a clone, and zeroing would hide its parent's data; {way}",
@@ -281,7 +283,7 @@ impl ClusterState {
 
     /// The caller has checked it, and reserves its space.
     pub(super) fn set_eager(&mut self, volume: VolumeId, is_eager: bool) {
-        let was_eager = std::mem::replace(&mut self.volume_mut(volume).backing.is_eager, is_eager);
+        let was_eager = std::mem::replace(&mut self.backing_mut(volume).is_eager, is_eager);
         if !is_eager {
             if was_eager && self.jobs.of(volume).is_some_and(|job| job.kind == JobKind::Zero) {
                 self.drop_job(volume);
@@ -294,7 +296,7 @@ impl ClusterState {
     /// An eager volume has another size or another top layer: what was never written from there on is to be written. Without effect on others.
     /// One that has migrated gets its zeroes when it is flattened: they would hide what it still reads in the old pool.
     pub(super) fn zero_from(&mut self, volume: VolumeId, position: u64) {
-        if !self.is_eager(volume) || self.volumes[&volume].backing.origin.is_some() {
+        if !self.is_eager(volume) || self.backing(volume).origin.is_some() {
             return;
         }
         let total = whole_blocks(self.volumes[&volume].size);
@@ -339,44 +341,44 @@ impl ClusterState {
             self.jobs.all.remove(&volume);
             return self.done();
         }
-        let record = &self.volumes[&volume];
-        if self.external_source(record).is_some() {
+        let backing = self.backing(volume);
+        if self.external_source(backing).is_some() {
             return Err(wrong_state(format!(
                 "cannot cancel {job}: volume {} would depend on its source for good; pause the job, or delete the \
                  volume with all that was written to it",
-                record.name
+                self.describe(backing).name
             )));
         }
-        if record.tail().is_some() {
+        if backing.tail().is_some() {
             return Err(wrong_state(format!(
                 "cannot cancel {job}: volume {} and its snapshots are already in the new pool, and only its last \
                  changes are being copied; {}",
-                record.name,
-                self.way_out(job, record)
+                self.describe(backing).name,
+                self.way_out(job, backing)
             )));
         }
-        if let Some(source) = record.replaces() {
+        if let Some(source) = backing.replaces() {
             self.give_up_move(source);
             return self.done();
         }
         if kind == JobKind::Zero {
             // It has its space reserved all the same.
-            self.volume_mut(volume).backing.is_eager = false;
+            self.backing_mut(volume).is_eager = false;
         }
         self.end_job(job, End::GivenUp);
         self.done()
     }
 
     /// The command with which an operator gets rid of this job of the volume.
-    pub(super) fn way_out(&self, job: JobId, volume: &Volume) -> String {
-        let Some(origin) = volume.backing.origin.filter(|_| volume.tail().is_some()) else {
+    pub(super) fn way_out(&self, job: JobId, backing: &Backing) -> String {
+        let Some(origin) = backing.origin.filter(|_| backing.tail().is_some()) else {
             return format!("run `ashlar job cancel {job}`");
         };
-        let (name, from) = (&volume.name, self.volumes[&origin.volume].backing.pool);
-        match self.copy_job_of(volume.id()) {
+        let (name, from) = (&self.describe(backing).name, self.backing(origin.volume).pool);
+        match self.copy_job_of(backing.id) {
             Some(next) => format!("wait for {}, which moves the volume on", next.id),
 
-            None if from == volume.backing.pool => {
+            None if from == backing.pool => {
                 format!("move it elsewhere with `ashlar volume migrate {name} --pool POOL`")
             }
             None => format!("move it back with `ashlar volume migrate {name} --pool {}`", self.last_pool_name(from)),
@@ -399,13 +401,11 @@ impl ClusterState {
         if self.is_flattened(volume) {
             self.join_tail(volume);
             // Z4
-            let volume = self.volumes.get_mut(&volume).expect("Z1");
-            volume.backing.stack_revision = StackRevision(volume.backing.stack_revision.0 + 1);
-            let id = volume.id();
-            self.raise_floor(id, |_| {});
+            self.backing_mut(volume).stack_revision.0 += 1;
+            self.raise_floor(volume, |_| {});
         }
         self.end_worker(volume);
-        if self.volumes[&volume].backing.barrier.is_none() {
+        if self.backing(volume).barrier.is_none() {
             self.finish_job(volume);
         }
     }
@@ -434,13 +434,13 @@ impl ClusterState {
 
     /// Z4: no PG serves a stack that needs the origin any more.
     pub(super) fn release_origin(&mut self, volume: VolumeId) {
-        let origin = self.volume_mut(volume).backing.origin.take().expect("Z4");
+        let origin = self.backing_mut(volume).origin.take().expect("Z4");
         self.end_arrival(volume);
         self.clone_gone(volume, origin);
         self.zero_from(volume, 0);
     }
 
-    /// The volume is being deleted, or hidden, or needs no job any more.
+    /// The volume is being deleted, has left this backing, or needs no job any more.
     pub(super) fn drop_job(&mut self, volume: VolumeId) {
         self.end_worker(volume);
         self.jobs.all.remove(&volume);
@@ -449,43 +449,40 @@ impl ClusterState {
     pub(super) fn assert_jobs(&self) {
         let mut ids = BTreeSet::new();
         for (id, job) in &self.jobs.all {
-            let volume = self.volumes.get(id).expect("Z1: the volume of a job exists");
+            let backing = self.backings().get(id).expect("Z1: the volume of a job exists");
             assert!(*id == job.volume, "a job is filed where it belongs");
             let id = job.id;
             assert!(ids.insert(id) && id.0 < self.jobs.next, "{id} was given out once");
-            let is_target = volume.replaces().is_some();
+            let is_target = backing.replaces().is_some();
             assert!(
-                !volume.backing.floor.closed && volume.is_hidden() == is_target,
+                !backing.floor.closed && backing.has_volume() != is_target,
                 "Z1: {} has no job any more",
-                volume.name
+                backing.id
             );
             assert!(job.position <= job.total, "{id} is within its volume");
             assert!(job.ending.is_none() || job.worker.is_none(), "what ends has no worker");
-            assert!(job.ending.is_none() || volume.backing.barrier.is_some(), "{id} ends with a barrier");
+            assert!(job.ending.is_none() || backing.barrier.is_some(), "{id} ends with a barrier");
             match &job.kind {
-                JobKind::Flatten => assert!(volume.backing.origin.is_some(), "Z4: {} stands on something", volume.name),
+                JobKind::Flatten => assert!(backing.origin.is_some(), "Z4: {} stands on something", backing.id),
                 JobKind::Migrate(to) => {
-                    let has_arrived = to.pool == volume.backing.pool && !is_target;
-                    assert!(!has_arrived || volume.backing.origin.is_some(), "Z4: {} has left something", volume.name)
+                    let has_arrived = to.pool == backing.pool && !is_target;
+                    assert!(!has_arrived || backing.origin.is_some(), "Z4: {} has left something", backing.id)
                 }
                 JobKind::Zero => assert!(
-                    self.is_eager(volume.id()) || job.ending == Some(End::GivenUp),
+                    self.is_eager(backing.id) || job.ending == Some(End::GivenUp),
                     "zeroes are written to eager volumes"
                 ),
-                JobKind::Shrink(shrink) => self.assert_shrink(volume, shrink),
+                JobKind::Shrink(shrink) => self.assert_shrink(&self.volumes[&backing.id], shrink),
             }
             if let Some(worker) = &job.worker {
                 assert!(worker.attachment.0 < self.next.attachment && worker.session.0 < self.next.session, "A1");
-                assert!(worker.active || volume.backing.barrier.is_some(), "Z2: a worker waits for a floor");
-                assert!(!self.is_in_bin(volume.id()), "B1: nobody works on {} in the bin", volume.name);
-                assert!(
-                    worker.attachment >= volume.backing.floor.oldest_attachment,
-                    "{id}'s worker isn't fenced by its age"
-                );
+                assert!(worker.active || backing.barrier.is_some(), "Z2: a worker waits for a floor");
+                assert!(!self.is_in_bin(backing.id), "B1: nobody works on {} in the bin", backing.id);
+                assert!(worker.attachment >= backing.floor.oldest_attachment, "{id}'s worker isn't fenced by its age");
             }
         }
-        for volume in self.volumes.values().filter(|volume| volume.backing.is_eager).map(Volume::id) {
-            assert!(self.provision_of(volume) == Provision::Eager, "{volume} has its space reserved");
+        for id in self.backings().values().filter(|backing| backing.is_eager).map(|backing| backing.id) {
+            assert!(self.provision_of(id) == Provision::Eager, "{id} has its space reserved");
         }
     }
 }

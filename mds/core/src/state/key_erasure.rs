@@ -2,7 +2,7 @@
 //! backups, so its erasure is complete only when every master key that can have wrapped it is destroyed.
 
 use super::ClusterState;
-use super::volume::Volume;
+use super::backing::Backing;
 use ashlar_types::encryption::{Erasure, ErasureState};
 use ashlar_types::{Name, StableId, VolumeId};
 use std::collections::{BTreeMap, BTreeSet};
@@ -15,7 +15,7 @@ pub(super) type Erasures = BTreeMap<StableId, Erasure>;
 impl ClusterState {
     /// Remembers that a peer may still hold the volume's data, under a key of its own.
     pub(super) fn note_replica(&mut self, volume: VolumeId, peer: &Name) {
-        if let Some(key) = &mut self.volume_mut(volume).backing.key {
+        if let Some(key) = &mut self.backing_mut(volume).key {
             key.peers.insert(peer.clone());
         }
     }
@@ -24,7 +24,7 @@ impl ClusterState {
     pub(super) fn erase_key(&mut self, volume: VolumeId) {
         // A rewrap that is still in the log may have used a newer version than the stored key has.
         let newest = self.master_keys.newest().map(|master| master.version);
-        let erasure = newest.and_then(|newest| self.erasure_of(&self.volumes[&volume], ErasureState::Pending(newest)));
+        let erasure = newest.and_then(|newest| self.erasure_of(self.backing(volume), ErasureState::Pending(newest)));
         self.set_key(volume, None);
         let Some(erasure) = erasure else { return };
         self.erasures.insert(erasure.stable_id(), erasure);
@@ -42,12 +42,13 @@ impl ClusterState {
     }
 
     /// `None` unless the volume has a stored key.
-    fn erasure_of(&self, volume: &Volume, state: ErasureState) -> Option<Erasure> {
-        let key = volume.backing.key.as_ref().filter(|key| key.wrapped.is_some())?;
-        let (id, identity) = key.moved.unwrap_or((StableId::of_first(volume.id()), self.identity_of(volume)));
+    fn erasure_of(&self, backing: &Backing, state: ErasureState) -> Option<Erasure> {
+        let key = backing.key.as_ref().filter(|key| key.wrapped.is_some())?;
+        let description = self.describe(backing);
+        let (id, identity) = key.moved.unwrap_or((StableId::of_first(backing.id), self.identity_of(description)));
         let earlier = self.erasures.get(&id).into_iter().flat_map(|erasure| &erasure.peers);
         let peers = earlier.chain(&key.peers).cloned().collect();
-        let (name, at) = (volume.name.clone(), self.trail.newest_time());
+        let (name, at) = (description.name.clone(), self.trail.newest_time());
         Some(Erasure { first_id: id.first_backing(), identity, name, at, is_deleted: true, state, peers })
     }
 
@@ -56,24 +57,22 @@ impl ClusterState {
         let mut living = BTreeSet::new();
         let newest = self.master_keys.newest().map_or(0, |master| master.version);
         // A plain volume has a record too, if its encryption was cancelled.
-        for volume in self.volumes.values().filter(|volume| volume.backing.key.is_some() || !volume.formers.is_empty())
-        {
-            if !volume.is_hidden() {
-                living.insert(volume.stable_id);
+        for (backing, _, volume) in self.volumes.iter() {
+            if let Some(volume) = volume {
+                living.extend((backing.key.is_some() || !volume.formers.is_empty()).then_some(volume.stable_id));
                 continue;
             }
-            let Some(mut kept) = self.erasure_of(volume, ErasureState::Pending(newest)) else { continue };
+            let Some(mut kept) = self.erasure_of(backing, ErasureState::Pending(newest)) else { continue };
             // A volume that is moving stands on its former self.
-            let clones = volume
-                .backing
+            let clones = backing
                 .clones
                 .values()
                 .flatten()
-                .filter(|clone| self.volumes[clone].stable_id != kept.stable_id());
+                .filter(|clone| self.describe(self.backing(**clone)).stable_id != kept.stable_id());
             if let clones @ 1.. = clones.count() as u64 {
                 kept.state = ErasureState::KeptForClones(clones);
                 all.insert(kept.stable_id(), kept);
-            } else if volume.replaces().is_none()
+            } else if backing.replaces().is_none()
                 && !all.get(&kept.stable_id()).is_some_and(|it| matches!(it.state, ErasureState::KeptForClones(_)))
             {
                 // This key is still stored, so the erasure of an earlier one must not pass for the volume's.

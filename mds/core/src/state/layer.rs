@@ -4,7 +4,7 @@
 //! L1: a parent is older than its child, of the same volume, and frozen: nobody's top. L2: each layer is in the stack of a tip (the top, a
 //! snapshot's layer, one on which clones stand, or the base of a non-persistent volume), or is being retired. L3: a layer that is being retired stays known until its volume's barrier has passed, and is in no stack.
 
-use super::volume::Volume;
+use super::backing::Backing;
 use super::{ClusterState, limit};
 use ashlar_types::control::ControlError;
 use ashlar_types::{IdSet, LayerId, PoolId, VolumeId};
@@ -40,7 +40,7 @@ impl ClusterState {
     }
 
     pub(super) fn add_layer(&mut self, volume: VolumeId, parent: Option<LayerId>) -> LayerId {
-        self.add_layer_in(self.volumes[&volume].backing.pool, volume, parent)
+        self.add_layer_in(self.backing(volume).pool, volume, parent)
     }
 
     /// The same for a volume that is not filed yet.
@@ -64,8 +64,8 @@ impl ClusterState {
     }
 
     /// All layers of a volume that somebody reads.
-    pub(super) fn layers_in_use(&self, volume: &Volume) -> BTreeSet<LayerId> {
-        self.layers_below(self.tips(volume))
+    pub(super) fn layers_in_use(&self, id: VolumeId) -> BTreeSet<LayerId> {
+        self.layers_below(self.tips(id))
     }
 
     /// All layers in the stacks of these.
@@ -85,12 +85,12 @@ impl ClusterState {
     /// The ids of the layers that a volume gives up, and those beside them, as far as no other layer of the pool has them. Told so
     /// generously, what PGs keep of the dead are the gaps between the living, however many there were. Those that other volumes are giving up
     /// count as living: what is still under way to them ends with the barriers of those.
-    pub(super) fn retired_ids(&self, volume: &Volume) -> IdSet<LayerId> {
+    pub(super) fn retired_ids(&self, backing: &Backing) -> IdSet<LayerId> {
         let stays = |(id, layer): &(&LayerId, &LayerRecord)| {
-            self.pool_of(layer) == volume.backing.pool && !volume.backing.retiring.contains(id)
+            self.pool_of(layer) == backing.pool && !backing.retiring.contains(id)
         };
         let mut ids = IdSet::default();
-        for layer in &volume.backing.retiring {
+        for layer in &backing.retiring {
             if ids.contains(*layer) {
                 continue;
             }
@@ -103,6 +103,6 @@ impl ClusterState {
     }
 
     fn pool_of(&self, layer: &LayerRecord) -> PoolId {
-        self.volumes.get(&layer.volume).expect("L1: a layer's volume exists").backing.pool
+        self.backing(layer.volume).pool
     }
 }

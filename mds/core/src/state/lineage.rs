@@ -1,6 +1,7 @@
 //! Describes a volume's stack in each barrier, for a restore of the metadata and for clients that cannot reach this service.
 
 use super::ClusterState;
+use super::backing::Backing;
 use super::volume::Volume;
 use ashlar_types::control::BaseLayer;
 use ashlar_types::lineage::{FormerStack, MoveRecord, OfferRule, StackRecord, TailRecord};
@@ -15,10 +16,9 @@ impl ClusterState {
     /// For a top layer that stops being temporary. A restore would discard it, so no PG may accept a write before it has
     /// stored the new flags, which a new stack revision ensures.
     pub(super) fn renew_lineage(&mut self, volume: VolumeId) {
-        if self.rules().records_lineages()
-            && self.volumes.get(&volume).is_some_and(|record| !record.backing.floor.closed)
+        if self.rules().records_lineages() && self.backings().get(&volume).is_some_and(|backing| !backing.floor.closed)
         {
-            let revision = &mut self.volume_mut(volume).backing.stack_revision;
+            let revision = &mut self.backing_mut(volume).stack_revision;
             revision.0 = revision.0.saturating_add(1);
             self.raise_floor(volume, |_| {});
         }
@@ -41,26 +41,25 @@ impl ClusterState {
     }
 
     fn encode_lineage(&self, barrier: &Barrier) -> Option<Vec<u8>> {
-        let volume = &self.volumes[&barrier.volume];
         // The stack of a deleted or migrated volume does not hold its data.
-        let is_gone = volume.is_hidden() || volume.backing.floor.closed;
-        if !self.rules().records_lineages() || is_gone || volume.backing.stack_revision == StackRevision::FIRST {
+        let volume = self.volumes.get(&barrier.volume)?;
+        let backing = self.backing_of(volume);
+        if !self.rules().records_lineages() || backing.floor.closed || backing.stack_revision == StackRevision::FIRST {
             return None;
         }
-        let (record, rule) =
-            (self.stack_record(barrier, volume, volume.backing.top, volume.size), self.offer_rule(volume));
+        let (record, rule) = (self.stack_record(barrier, backing, backing.top, volume.size), self.offer_rule(volume));
         Some(match self.move_record(barrier, volume, rule.is_some()) {
             Some(moved) => record.encode_with_move(&rule.unwrap_or_default(), &moved),
             None => record.encode(rule.as_ref()),
         })
     }
 
-    fn stack_record(&self, barrier: &Barrier, volume: &Volume, top: LayerId, size: u64) -> StackRecord {
+    fn stack_record(&self, barrier: &Barrier, backing: &Backing, top: LayerId, size: u64) -> StackRecord {
         StackRecord {
             barrier: barrier.id.to_be_bytes(),
-            is_replica: self.is_mirror_replica(volume.id()),
-            is_nonpersistent: self.is_nonpersistent(volume.id()),
-            is_clone: self.base_of(volume).is_some(),
+            is_replica: self.is_mirror_replica(backing.id),
+            is_nonpersistent: self.is_nonpersistent(backing.id),
+            is_clone: self.base_of(backing).is_some(),
             size,
             top,
             steps: self.stack(top).windows(2).map(|pair| pair[0].0 - pair[1].0).collect(),
@@ -71,13 +70,13 @@ impl ClusterState {
         if !self.rules().records_moves() || volume.stable_id.first_backing() == volume.id() {
             return None;
         }
+        let backing = self.backing_of(volume);
         // Only a backup from before a move needs its snapshots, and those have the first stack revision.
         let moved = || volume.snapshots.values().filter(|snapshot| snapshot.revision == StackRevision::FIRST);
-        let tail =
-            volume.tail().filter(|_| self.base_below(volume, volume.backing.top).is_some()).map(|(_, parent)| {
-                TailRecord { parent, size: self.jobs.of(volume.id()).map_or(volume.size, |job| job.total()) }
-            });
-        let stack = self.stack(volume.backing.top);
+        let tail = backing.tail().filter(|_| self.base_below(backing, backing.top).is_some()).map(|(_, parent)| {
+            TailRecord { parent, size: self.jobs.of(volume.id()).map_or(volume.size, |job| job.total()) }
+        });
+        let stack = self.stack(backing.top);
         let depth = |layer: LayerId| stack.binary_search_by(|other| layer.cmp(other)).ok();
         let needed = self.layers_below(moved().map(|snapshot| snapshot.layer).chain(tail.and_then(|it| it.parent)));
         let step = |layer: LayerId| self.layers[&layer].parent.map_or(0, |parent| layer.0 - parent.0);
@@ -88,30 +87,25 @@ impl ClusterState {
         });
         // After a revert in the middle of a move, the stack may not stand on the tail, and then reads no former (Q3).
         let is_former = |base: &BaseLayer| self.formers(volume.id()).any(|(former, _)| former == base.volume);
-        let below = |base: &BaseLayer| self.base_below(&self.volumes[&base.volume], base.layer);
-        let bases = std::iter::successors(self.base_below(volume, volume.backing.top), below);
+        let below = |base: &BaseLayer| self.base_below(self.backing(base.volume), base.layer);
+        let bases = std::iter::successors(self.base_below(backing, backing.top), below);
         let formers = bases.take_while(is_former).take(FORMERS_MAX).map(|base| {
-            let former = &self.volumes[&base.volume];
+            let former = self.backing(base.volume);
             let stack = self.stack_record(barrier, former, base.layer, base.size);
-            FormerStack {
-                volume: former.id(),
-                pool: former.backing.pool,
-                placement_key: former.backing.placement_key,
-                stack,
-            }
+            FormerStack { volume: former.id, pool: former.pool, placement_key: former.placement_key, stack }
         });
         // Until the tail is complete, the stack does not show the base that lies below it.
         let hidden_base = self.mode_base(volume.id()).filter(|base| !stack.contains(base)).map(|base| FormerStack {
             volume: volume.id(),
-            pool: volume.backing.pool,
-            placement_key: volume.backing.placement_key,
-            stack: self.stack_record(barrier, volume, base, volume.size),
+            pool: backing.pool,
+            placement_key: backing.placement_key,
+            stack: self.stack_record(barrier, backing, base, volume.size),
         });
         Some(MoveRecord {
             has_rule,
             stable_id: volume.stable_id,
-            placement_key: volume.backing.placement_key,
-            is_encrypted: volume.backing.key.is_some(),
+            placement_key: backing.placement_key,
+            is_encrypted: backing.key.is_some(),
             base: self.mode_base(volume.id()),
             snapshots: snapshots.collect(),
             formers: hidden_base.into_iter().chain(formers).collect(),

@@ -59,8 +59,9 @@ impl ClusterState {
 
     /// Whether the volume is older than its pool's rule or has outgrown its slice, and a new slice would hold it.
     pub(super) fn would_gain_slice(&self, volume: &Volume) -> bool {
-        !Slice::of_key(volume.backing.placement_key).is_some_and(|slice| slice.holds(volume.size))
-            && self.new_slice(volume.backing.pool, volume.size, 0).is_some_and(|slice| slice.holds(volume.size))
+        let backing = self.backing_of(volume);
+        !Slice::of_key(backing.placement_key).is_some_and(|slice| slice.holds(volume.size))
+            && self.new_slice(backing.pool, volume.size, 0).is_some_and(|slice| slice.holds(volume.size))
     }
 
     /// `None` if the pool is not local, or the volume needs all of it.
@@ -115,7 +116,7 @@ impl ClusterState {
         let with_osds: BTreeSet<&str> = self.osds_for(&scope).map(|osd| osd.host.as_str()).collect();
         let mut votes: BTreeMap<(u32, &str), u64> = BTreeMap::new();
         for (id, slice) in self.slices(pool) {
-            let volume = &self.volumes[id];
+            let Some(volume) = self.volumes.get(id) else { continue };
             let mut hosts = volume.own_attachments().map(|attachment| host_of(&attachment.gateway));
             let Some(host) = hosts.next().filter(|first| with_osds.contains(first) && hosts.all(|it| it == *first))
             else {
@@ -156,9 +157,9 @@ impl ClusterState {
         let info = &self.pools[&pool].value.info;
         let mut claims: BTreeMap<u32, Claim> = BTreeMap::new();
         for (id, slice) in self.slices(pool) {
-            let volume = &self.volumes[id];
-            let stored: u64 = self.layers_in_use(volume).iter().filter_map(|layer| blocks.get(layer)).sum();
-            let reserved = if volume.backing.reserve.is_some() { volume.size } else { 0 };
+            let backing = self.backing(*id);
+            let stored: u64 = self.layers_in_use(backing.id).iter().filter_map(|layer| blocks.get(layer)).sum();
+            let reserved = if backing.reserve.is_some() { self.describe(backing).size } else { 0 };
             // For a volume that has outgrown its slice, this is too much, which only makes moves more cautious.
             let bytes = (stored * u64::from(BLOCK_BYTES) / u64::from(info.replicas)).max(reserved);
             for pg in slice.pgs(info.pg_count) {

@@ -139,10 +139,10 @@ impl ClusterState {
             page.snapshots = self.locks_of(self.volume(name)?).collect();
         } else if !self.locks.held.is_empty() {
             let behind = self.volumes.range((after.map_or(Unbounded, Excluded), Unbounded));
-            for (id, volume) in behind.filter(|(_, volume)| self.is_listed(volume)) {
+            for volume in behind.filter(|volume| self.is_listed(volume)) {
                 page.snapshots.extend(self.locks_of(volume));
                 if page.snapshots.len() >= PAGE_LOCKS {
-                    page.next = Some(*id);
+                    page.next = Some(volume.id());
                     break;
                 }
             }

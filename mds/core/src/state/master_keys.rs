@@ -145,7 +145,7 @@ impl ClusterState {
         KeyStatus {
             versions: self.master_keys().map(|master| (master.clone(), keys.count(master.version))).collect(),
             pending: keys.count(PENDING),
-            lost: keys.of(LOST).map(|volume| self.volumes[&volume].name.clone()).collect(),
+            lost: keys.of(LOST).map(|volume| self.describe(self.backing(volume)).name.clone()).collect(),
             pools: pools.map(|pool| pool.info.name.clone()).collect(),
             rewrapped_at: self.master_keys.rewrapped_at,
             ..KeyStatus::default()

@@ -70,7 +70,7 @@ impl ClusterState {
     }
 
     pub(super) fn drop_snapshot_unreported(&mut self, volume: VolumeId, name: &Name) {
-        let used_before = self.layers_in_use(&self.volumes[&volume]);
+        let used_before = self.layers_in_use(volume);
         let record = self.volumes.get_mut(&volume).expect("the caller looked it up");
         let snapshot = record.snapshots.remove(name).expect("the caller looked it up");
         self.leave_groups(volume, [&snapshot]);
@@ -85,7 +85,7 @@ impl ClusterState {
     pub(super) fn revise_merges(&mut self, volume: VolumeId) {
         self.revise_move(volume);
         // G3
-        let retiring = self.volumes.get(&volume).map(|record| record.backing.retiring.clone()).unwrap_or_default();
+        let retiring = self.backings().get(&volume).map(|backing| backing.retiring.clone()).unwrap_or_default();
         let before = self.merges.pending.len();
         let is_over = |m: &Merge| m.volume == volume && (retiring.contains(&m.from) || retiring.contains(&m.into));
         self.merges.pending.retain(|_, merge| !is_over(merge));
@@ -107,7 +107,7 @@ impl ClusterState {
             let Some(volume) = self.merges.waiting.pop_first() else { return };
             self.reviewed.postponed.remove(&volume);
             let pairs = self.mergeable(volume, |_, _| true);
-            if !pairs.is_empty() && self.needs_review(self.volumes[&volume].backing.pool) {
+            if !pairs.is_empty() && self.needs_review(self.backing(volume).pool) {
                 self.reviewed.postponed.insert(volume);
                 continue;
             }
@@ -138,7 +138,7 @@ impl ClusterState {
     /// Returns its id.
     fn begin_merge(&mut self, volume: VolumeId, from: LayerId, into: LayerId) -> u64 {
         self.touch_view();
-        let pgs = self.pgs_of_volume(&self.volumes[&volume]);
+        let pgs = self.pgs_of_volume(self.backing(volume));
         let id = self.merges.next;
         self.merges.next += 1;
         self.merges.pending.insert(id, Merge::new(id, volume, from, into, pgs));
@@ -148,14 +148,15 @@ impl ClusterState {
     /// Makes a merge pending that the OSDs had begun before a restore. It replaces the planned merges that are in its way.
     pub(super) fn resume_merge(&mut self, from: LayerId, into: LayerId) {
         let Some(volume) = self.layers.get(&into).map(|layer| layer.volume) else { return };
-        let record = &self.volumes[&volume];
-        let children = self.layers_in_use(record).into_iter().filter(|layer| self.layers[layer].parent == Some(from));
+        let backing = self.backing(volume);
+        let children =
+            self.layers_in_use(backing.id).into_iter().filter(|layer| self.layers[layer].parent == Some(from));
         if !children.eq([into])
-            || record.backing.floor.closed
-            || self.tips(record).any(|tip| tip == from)
+            || backing.floor.closed
+            || self.tips(backing.id).any(|tip| tip == from)
             || self.is_merging(from)
             || self.is_being_filled(volume, from)
-            || !self.move_allows_merge(record, from, into)
+            || !self.move_allows_merge(backing, from, into)
         {
             return;
         }
@@ -178,11 +179,11 @@ impl ClusterState {
         volume: VolumeId,
         is_allowed: impl Fn(LayerId, LayerId) -> bool,
     ) -> Vec<(LayerId, LayerId)> {
-        let Some(record) = self.volumes.get(&volume).filter(|record| !record.backing.floor.closed) else {
+        let Some(backing) = self.backings().get(&volume).filter(|backing| !backing.floor.closed) else {
             return Vec::new();
         };
-        let tips: BTreeSet<LayerId> = self.tips(record).collect();
-        let used = self.layers_in_use(record);
+        let tips: BTreeSet<LayerId> = self.tips(backing.id).collect();
+        let used = self.layers_in_use(backing.id);
         let mut children: BTreeMap<LayerId, Vec<LayerId>> = BTreeMap::new();
         for layer in &used {
             if let Some(parent) = self.layers[layer].parent {
@@ -202,7 +203,7 @@ impl ClusterState {
             }
             let Some([child]) = children.get(layer).map(Vec::as_slice) else { continue };
             let is_free = !busy.contains(layer) && !busy.contains(child);
-            if is_free && self.move_allows_merge(record, *layer, *child) && is_allowed(*layer, *child) {
+            if is_free && self.move_allows_merge(backing, *layer, *child) && is_allowed(*layer, *child) {
                 busy.extend([*layer, *child]);
                 pairs.push((*layer, *child));
             }
@@ -217,10 +218,10 @@ impl ClusterState {
 
     /// Whether the lowest layer would be taken apart if it were not being filled (Z3).
     pub(super) fn has_merge_held_back(&self, volume: VolumeId) -> bool {
-        let record = &self.volumes[&volume];
-        let lowest = self.lowest_layer(record);
-        let is_tip = self.tips(record).any(|tip| tip == lowest);
-        let used = self.layers_in_use(record);
+        let backing = self.backing(volume);
+        let lowest = self.lowest_layer(backing);
+        let is_tip = self.tips(backing.id).any(|tip| tip == lowest);
+        let used = self.layers_in_use(backing.id);
         let children = used.iter().filter(|layer| self.layers[layer].parent == Some(lowest)).count();
         !is_tip && children == 1 && !self.is_merging(lowest) && !self.deferred_layers(volume).contains(&lowest)
     }
@@ -251,9 +252,14 @@ impl ClusterState {
     fn take_out_merged(&mut self, volume: VolumeId, from: LayerId, into: LayerId) {
         let below = self.layers[&from].parent;
         self.layers.get_mut(&into).expect("G1").parent = below;
-        self.volumes.get_mut(&volume).expect("G1").backing.retiring.insert(from);
+        self.backing_mut(volume).retiring.insert(from);
         self.raise_floor(volume, |_| {});
         self.revise_merges(volume);
+    }
+
+    /// Plans no merge of the backing until the next change of its layers.
+    pub(super) fn hold_merges(&mut self, id: VolumeId) {
+        self.merges.waiting.remove(&id);
     }
 
     /// A deleted volume has nothing to merge any more.
@@ -268,16 +274,16 @@ impl ClusterState {
         let mut busy = BTreeSet::new();
         assert!(self.merges.pending.len() <= self.merges_max(), "no more merges than are told");
         for (id, merge) in &self.merges.pending {
-            let volume = self.volumes.get(&merge.volume).expect("G1: the volume of a merge exists");
-            let used = self.layers_in_use(volume);
-            let in_use = |layer: &LayerId| used.contains(layer) && !volume.backing.retiring.contains(layer);
+            let backing = self.backings().get(&merge.volume).expect("G1: the volume of a merge exists");
+            let used = self.layers_in_use(backing.id);
+            let in_use = |layer: &LayerId| used.contains(layer) && !backing.retiring.contains(layer);
             assert!(*id == merge.id && *id < self.merges.next, "merge {id} was given out");
-            assert!(!volume.backing.floor.closed, "G3: {} is deleted", volume.name);
+            assert!(!backing.floor.closed, "G3: {} is deleted", backing.id);
             assert!(in_use(&merge.from) && in_use(&merge.into), "G1: both layers of merge {id} are in use");
             assert!(self.layers[&merge.into].parent == Some(merge.from), "G1: merge {id} is of parent and child");
             let children = used.iter().filter(|layer| self.layers[layer].parent == Some(merge.from)).count();
             assert!(children == 1, "G1: merge {id} is into the only child");
-            assert!(self.tips(volume).all(|tip| tip != merge.from), "G1: merge {id} takes no tip apart");
+            assert!(self.tips(backing.id).all(|tip| tip != merge.from), "G1: merge {id} takes no tip apart");
             assert!(busy.insert(merge.from) && busy.insert(merge.into), "G2: merge {id}");
             assert!(!merge.pgs.is_empty(), "a merge that is done is not pending");
         }

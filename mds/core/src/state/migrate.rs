@@ -39,8 +39,8 @@ impl ClusterState {
             self.admit_by(volume, Operation::MakeEager, |condition| condition == Condition::Nonpersistent)?;
         }
         self.check_base(volume, "move")?;
-        // One for leaving and one for being hidden, or one for being flattened.
-        if volume.backing.stack_revision.0 > u32::MAX - 2 {
+        // One for leaving and one for being vacated, or one for being flattened.
+        if self.backing_of(volume).stack_revision.0 > u32::MAX - 2 {
             return Err(limit(format!("volume {name} has reached the maximum stack revision")));
         }
         let id = volume.id();
@@ -66,26 +66,28 @@ impl ClusterState {
 
     /// Whether a migration has nothing to do but to finish an earlier one.
     pub(super) fn keeps_backing(&self, volume: &Volume, to: PoolId, wants_new_key: bool) -> bool {
-        to == volume.backing.pool && !wants_new_key && !self.would_gain_slice(volume)
+        to == self.backing_of(volume).pool && !wants_new_key && !self.would_gain_slice(volume)
     }
 
     /// Whether the volume's layers are copied before its cutover. For an encrypted volume, that lets the new key be stored
     /// before any gateway needs it.
     pub(super) fn needs_target(&self, volume: &Volume, pool: PoolId, wants_new_key: bool) -> bool {
-        let encrypts = wants_new_key || volume.backing.key.is_some() || self.pool_encrypts(pool);
-        let has_layers = !volume.snapshots.is_empty() || volume.tail().is_some() || self.is_nonpersistent(volume.id());
-        encrypts || has_layers || self.is_mirrored(volume.id()) || pool == volume.backing.pool
+        let backing = self.backing_of(volume);
+        let encrypts = wants_new_key || backing.key.is_some() || self.pool_encrypts(pool);
+        let has_layers = !volume.snapshots.is_empty() || backing.tail().is_some() || self.is_nonpersistent(volume.id());
+        encrypts || has_layers || self.is_mirrored(volume.id()) || pool == backing.pool
     }
 
     /// A job that copies a tail cannot be cancelled. Its way out is another move, which takes the tail along (Q4).
     pub(super) fn can_move_on(&self, volume: &Volume, to: PoolId) -> bool {
-        let is_in_tail = volume.tail().is_some() && self.base_of(volume).is_some() && volume.backing.moves_to.is_none();
-        self.rules().moves_on_from_tails() && is_in_tail && to != volume.backing.pool
+        let backing = self.backing_of(volume);
+        let is_in_tail = backing.tail().is_some() && self.base_of(backing).is_some() && backing.moves_to.is_none();
+        self.rules().moves_on_from_tails() && is_in_tail && to != backing.pool
     }
 
     /// T1: the new stack revision is never granted.
     pub(super) fn begin_leaving(&mut self, volume: VolumeId) {
-        let revision = &mut self.volume_mut(volume).backing.stack_revision;
+        let revision = &mut self.backing_mut(volume).stack_revision;
         revision.0 = revision.0.saturating_add(1);
         self.raise_floor(volume, |_| {});
     }
@@ -103,8 +105,7 @@ impl ClusterState {
             let way = format!("use `volume set {name} --provision` to change its provisioning mode");
             return Err(wrong_state(format!("volume {name} is already in pool {pool}; {way}")));
         }
-        volume
-            .backing
+        self.backing_of(volume)
             .origin
             .filter(is_former)
             .ok_or_else(|| wrong_state(format!("volume {name} is already in pool {pool}")))
@@ -116,7 +117,7 @@ impl ClusterState {
         if !volume.snapshots.is_empty() && !self.rules().moves_snapshots() {
             return Err(wrong_state(format!("{refusal}: it has snapshots")));
         }
-        if self.origins(volume).count() >= clone::LEVELS_MAX {
+        if self.origins(self.backing_of(volume)).count() >= clone::LEVELS_MAX {
             let most = format!("it has {} ancestors, which is the maximum clone depth", clone::LEVELS_MAX);
             return Err(limit(format!("{refusal}: {most}; run `volume flatten {name}` first")));
         }
@@ -127,7 +128,7 @@ impl ClusterState {
             self.check_reserve(volume.size)?;
         }
         // Its clients wait for every PG of the old pool, and then need those of the new one.
-        [volume.backing.pool, pool].into_iter().try_for_each(|pool| self.check_all_serve(pool, &refusal))
+        [self.backing_of(volume).pool, pool].into_iter().try_for_each(|pool| self.check_all_serve(pool, &refusal))
     }
 
     /// What has to be kept free in the new pool, if anything.
@@ -152,7 +153,7 @@ impl ClusterState {
     fn leaves_by(&self, volume: VolumeId) -> Option<Migration> {
         let target = self.ready_target_of(volume);
         let migration = self.jobs.of(target.unwrap_or(volume))?.migration()?;
-        (target.is_some() || migration.pool != self.volumes[&volume].backing.pool).then_some(migration)
+        (target.is_some() || migration.pool != self.backing(volume).pool).then_some(migration)
     }
 
     /// The floor of a volume holds: if it is leaving, nothing of it changes in the old pool any more.
@@ -160,21 +161,23 @@ impl ClusterState {
         let Some(Migration { pool, provision }) = self.leaves_by(former) else { return };
         let target = self.ready_target_of(former);
         let id = target.unwrap_or(VolumeId(self.next.volume));
-        let (moving, record) = (self.take_volume(former), self.volume_mut(former));
-        let origin = BaseLayer { volume: former, layer: record.backing.top, size: record.size };
-        record.backing.clones.entry(origin.layer).or_default().insert(id);
+        let origin = BaseLayer { volume: former, layer: self.backing(former).top, size: self.volumes[&former].size };
+        let departure = self.leave_backing(former);
+        self.backing_mut(former).clones.entry(origin.layer).or_default().insert(id);
         if target.is_some() {
-            let base = self.take_snapshots_along(id, origin);
-            self.hide(former);
-            self.put_volume(moving, id, provision, base);
+            let base = self.take_snapshots_along(&departure, id, origin);
+            self.vacate(former, &departure.layers);
+            self.finish_cutover(departure, id, provision, base);
             self.raise_floor(id, |_| {});
             self.revise_merges(id);
         } else {
             self.jobs.hand_over(former, id, whole_blocks(origin.size));
-            self.hide(former);
-            let added = self.add_volume(moving.volume.name.clone(), origin.size, pool, Some(origin));
+            self.vacate(former, &departure.layers);
+            let name = self.describe(self.backing(former)).name.clone();
+            let added = self.add_backing(name, origin.size, pool, Some(origin));
             assert!(added == id, "O1: {former} names who stands on it");
-            self.put_volume(moving, id, provision, None);
+            self.enter_backing(&departure, id, |_| unreachable!("T1: a volume with snapshots has a target"));
+            self.finish_cutover(departure, id, provision, None);
             if self.rules().records_moves() {
                 self.renew_lineage(id);
             }
@@ -183,18 +186,17 @@ impl ClusterState {
     }
 
     pub(super) fn wipe_after_new_key(&mut self, id: VolumeId, former: VolumeId) {
-        let pool = self.volumes[&id].backing.pool;
+        let pool = self.backing(id).pool;
         // The move has encrypted the volume, or its only purpose was a new key.
-        if self.is_encrypted(id) && (!self.is_encrypted(former) || self.volumes[&former].backing.pool == pool) {
+        if self.is_encrypted(id) && (!self.is_encrypted(former) || self.backing(former).pool == pool) {
             self.wipe_formers(id);
         }
     }
 
     /// A wipe of the volume must reach this backing too, even the target of a move that has been given up.
     pub(super) fn add_former(&mut self, volume: VolumeId, former: VolumeId) {
-        let (mut formers, pool) =
-            (std::mem::take(&mut self.volume_mut(volume).formers), self.volumes[&former].backing.pool);
-        formers.retain(|earlier, was_in| *was_in != pool || self.volumes.contains_key(earlier));
+        let (mut formers, pool) = (std::mem::take(&mut self.volume_mut(volume).formers), self.backing(former).pool);
+        formers.retain(|earlier, was_in| *was_in != pool || self.backings().contains_key(earlier));
         formers.insert(former, pool);
         self.volume_mut(volume).formers = formers;
     }
@@ -208,14 +210,15 @@ impl ClusterState {
         for job in self.jobs.all().filter(|job| self.is_leaving(job.volume)) {
             let volume = &self.volumes[&job.volume];
             let name = &volume.name;
-            assert!(volume.backing.settled < volume.backing.stack_revision, "T1: {name} leaves behind a barrier");
+            let backing = self.backing_of(volume);
+            assert!(backing.settled < backing.stack_revision, "T1: {name} leaves behind a barrier");
             let needs_no_copies = volume.snapshots.is_empty() && self.mode_base(volume.id()).is_none();
-            assert!(needs_no_copies || volume.backing.moves_to.is_some(), "T1: all of {name} goes along");
+            assert!(needs_no_copies || backing.moves_to.is_some(), "T1: all of {name} goes along");
             assert!(job.worker.is_none() && !self.is_in_bin(volume.id()), "T1: nobody works on {name} yet");
         }
         for volume in self.volumes.values() {
-            let is_hidden = |former| self.volumes.get(former).is_none_or(Volume::is_hidden);
-            assert!(volume.formers.keys().all(is_hidden), "the former backings of {} are hidden", volume.name);
+            let is_vacant = |former| self.volumes.get(former).is_none();
+            assert!(volume.formers.keys().all(is_vacant), "the former backings of {} have no volume", volume.name);
         }
     }
 }

@@ -119,7 +119,7 @@ use ashlar_types::sites::Sites;
 use ashlar_types::source::Source;
 use ashlar_types::tagged::is_default;
 use ashlar_types::view::{Barrier, ClusterView};
-use ashlar_types::{ClusterId, LayerId, Level, Name, OsdId, PgId, PoolId, Revision, SnapshotId, VolumeId};
+use ashlar_types::{ClusterId, LayerId, Level, Name, OsdId, PgId, PoolId, Revision, SnapshotId, StableId, VolumeId};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
@@ -253,7 +253,7 @@ pub struct ClusterState {
 
     // Derived from the rest.
     #[serde(skip)]
-    volume_names: BTreeMap<Name, VolumeId>,
+    volume_names: BTreeMap<Name, StableId>,
     #[serde(skip)]
     census: Census,
     #[serde(skip)]

@@ -1,7 +1,7 @@
 //! Disk modes (docs/internals/control-plane.md#disk-modes): independent disks are left out of snapshot groups, and what is written to a non-persistent one goes with
 //! the attachment by which it was. Such a volume has a *base*, the layer that was its top when it was made non-persistent, and above that the layer that
 //! its attachment writes. When the attachment ends that layer is given up for a new one, as a revert does it.
-//! M1: only volumes that are there are independent, neither closed nor hidden ones. M2: the top of a non-persistent volume stands on its base, which is a
+//! M1: only volumes that are there are independent, not closed ones. M2: the top of a non-persistent volume stands on its base, which is a
 //! tip (L2); after a move, a layer with earlier writes of the same attachment lies between them until it is merged. One that nobody had ever written has none, no snapshots and no clones: its top stands on nothing. M3: it has one attachment of its own at
 //! most, of which a process may have written into the top: without one the top is empty. M4: nobody writes zeroes to it, and who flattens it fills
 //! what lies below its top.
@@ -70,7 +70,7 @@ impl ClusterState {
             }
             if mode == DiskMode::IndependentNonpersistent {
                 // As snapshot groups do it (group.rs).
-                self.check_room_for_layers(volume.backing.pool, names.len())?;
+                self.check_room_for_layers(self.backing_of(volume).pool, names.len())?;
             }
             ids.push(volume.id());
         }
@@ -121,13 +121,16 @@ impl ClusterState {
     /// As far as the metadata knows: whoever was given it has been fenced, or is to be. A thousand clones that nobody has used yet become
     /// non-persistent without a barrier.
     pub(super) fn was_ever_written(&self, volume: &Volume) -> bool {
-        let is_new = volume.backing.stack_revision == StackRevision(1) && volume.backing.floor == Floor::default();
-        !is_new || volume.backing.barrier.is_some() || !volume.attachments.is_empty() || self.has_job(volume.id())
+        let backing = self.backing_of(volume);
+        let is_new = backing.stack_revision == StackRevision(1) && backing.floor == Floor::default();
+        !is_new || backing.barrier.is_some() || !volume.attachments.is_empty() || self.has_job(volume.id())
     }
 
     /// M3
     pub(super) fn check_stacks_for_attachment(&self, volume: &Volume) -> Result<(), ControlError> {
-        if self.is_nonpersistent(volume.id()) && volume.backing.stack_revision.0 > u32::MAX - STACKS_PER_ATTACHMENT {
+        if self.is_nonpersistent(volume.id())
+            && self.backing_of(volume).stack_revision.0 > u32::MAX - STACKS_PER_ATTACHMENT
+        {
             return Err(limit(format!("volume {} has reached the maximum stack revision", volume.name)));
         }
         Ok(())
@@ -140,7 +143,7 @@ impl ClusterState {
         if !self.is_nonpersistent(volume) {
             return false;
         }
-        let used_before = self.layers_in_use(&self.volumes[&volume]);
+        let used_before = self.layers_in_use(volume);
         self.put_top(volume, self.mode_base(volume));
         self.revise_reserve(volume, false);
         self.retire_unreached(volume, &used_before);
@@ -179,11 +182,6 @@ impl ClusterState {
         self.is_nonpersistent(volume) && self.mode_base(volume).is_none()
     }
 
-    /// It is being deleted, or is kept for its clones alone.
-    pub(super) fn forget_mode(&mut self, volume: VolumeId) {
-        self.volume_mut(volume).mode = None;
-    }
-
     /// Whether the request freezes the top of this volume, so that one that has its space reserved needs as much again.
     pub(crate) fn is_frozen_by_mode(&self, name: &Name, mode: DiskMode) -> bool {
         let becomes_nonpersistent = |volume: &Volume| {
@@ -200,16 +198,17 @@ impl ClusterState {
     }
 
     pub(super) fn assert_modes(&self) {
-        for (id, volume) in self.volumes.iter() {
+        for volume in self.volumes.values() {
             let Some(record) = volume.mode else { continue };
-            let name = &volume.name;
-            assert!(!volume.backing.floor.closed && !volume.is_hidden(), "M1: {name} is there");
+            let (id, name) = (volume.id(), &volume.name);
+            let backing = self.backing_of(volume);
+            assert!(!backing.floor.closed, "M1: {name} is there");
             assert!(record.mode != DiskMode::Dependent, "M1: {name} is not as all are");
             if record.mode != DiskMode::IndependentNonpersistent {
                 assert!(record.base.is_none(), "M2: {name} falls back to nothing");
                 continue;
             }
-            let mut below = self.joined_chain(volume, volume.backing.top).skip(1);
+            let mut below = self.joined_chain(backing, backing.top).skip(1);
             let is_temporary =
                 |layer: &LayerId| !volume.formers.is_empty() && record.base.is_some_and(|base| base < *layer);
             assert!(
@@ -217,16 +216,16 @@ impl ClusterState {
                 "M2: the top of {name} stands on its base"
             );
             match record.base {
-                Some(base) => assert!(self.layers[&base].volume == *id, "M2: the base of {name} is its own"),
+                Some(base) => assert!(self.layers[&base].volume == id, "M2: the base of {name} is its own"),
                 None => {
-                    let is_bare = volume.snapshots.is_empty() && volume.backing.clones.is_empty() && !self.has_job(*id);
+                    let is_bare = volume.snapshots.is_empty() && backing.clones.is_empty() && !self.has_job(id);
                     assert!(is_bare, "M2, M4: {name} stands on nothing, and so does nobody else");
                 }
             }
             let mut own = volume.own_attachments();
             assert!(own.next().is_none_or(|a| !a.shared) && own.next().is_none(), "M3: one has {name}");
             assert!(
-                !self.is_eager(*id) && self.jobs.of(*id).is_none_or(|job| job.kind != JobKind::Zero),
+                !self.is_eager(id) && self.jobs.of(id).is_none_or(|job| job.kind != JobKind::Zero),
                 "M4: nobody writes zeroes to {name}"
             );
         }

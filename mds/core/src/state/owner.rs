@@ -30,8 +30,8 @@ pub(super) struct Claims {
 impl ClusterState {
     /// Marks a volume for a report at the end of the command, if it has an owner.
     pub(super) fn touch_owned(&mut self, volume: VolumeId) {
-        if let Some(owner) = &self.volumes[&volume].owner {
-            self.touched.0.insert(owner.id.clone(), volume);
+        if let Some(id) = self.describe(self.backing(volume)).owner.as_ref().map(|owner| owner.id.clone()) {
+            self.touched.0.insert(id, volume);
         }
     }
 
@@ -46,10 +46,10 @@ impl ClusterState {
     /// Writes the reports of the current command (W2).
     pub(super) fn report_touched(&mut self) {
         for (id, volume) in std::mem::take(&mut self.touched.0) {
-            let event = match self.volumes.get_mut(&volume) {
+            let event = match self.backings().get(&volume) {
                 None => Event::VolumeDeleted,
-                Some(record) if record.is_hidden() || record.backing.floor.closed => {
-                    record.owner = None;
+                Some(backing) if !backing.has_volume() || backing.floor.closed => {
+                    self.volumes.description_mut(volume).owner = None;
                     Event::VolumeDeleted
                 }
                 Some(_) => self.event_of(volume),
@@ -66,7 +66,7 @@ impl ClusterState {
         let claimed = volume.snapshots.iter().filter_map(|(name, of)| Some((of.owner.clone()?, name.clone())));
         Event::VolumeChanged(VolumeFacts {
             name: volume.name.clone(),
-            pool: self.pools[&volume.backing.pool].value.info.name.clone(),
+            pool: self.pools[&self.backing_of(volume).pool].value.info.name.clone(),
             size: gibibytes(volume.size),
             snapshots: claimed.collect(),
         })
@@ -163,8 +163,10 @@ impl ClusterState {
     pub(super) fn apply_claims(&mut self, claims: Claims) {
         self.touched.0.clear();
         for volume in claims.released {
+            if self.backings().contains_key(&volume) {
+                self.volumes.description_mut(volume).owner = None;
+            }
             if let Some(record) = self.volumes.get_mut(&volume) {
-                record.owner = None;
                 record.snapshots.values_mut().for_each(|snapshot| snapshot.owner = None);
             }
         }
@@ -215,8 +217,8 @@ impl ClusterState {
 
     /// Returns the volume that a claim names, unless it is being deleted or has another owner.
     fn claimable(&self, claim: &VolumeClaim) -> Option<&Volume> {
-        let volume = &self.volumes[self.volume_names.get(&claim.cluster_name)?];
-        (!volume.backing.floor.closed && volume.owner.as_ref().is_none_or(|owner| owner.id == claim.id))
+        let volume = self.volumes.by_stable_id(*self.volume_names.get(&claim.cluster_name)?);
+        (!self.backing_of(volume).floor.closed && volume.owner.as_ref().is_none_or(|owner| owner.id == claim.id))
             .then_some(volume)
     }
 
@@ -227,7 +229,8 @@ impl ClusterState {
     }
 
     fn matches_claim(&self, volume: &Volume, claim: &VolumeClaim) -> bool {
-        gibibytes(volume.size) == claim.size && self.pools[&volume.backing.pool].value.info.name.as_str() == claim.pool
+        gibibytes(volume.size) == claim.size
+            && self.pools[&self.backing_of(volume).pool].value.info.name.as_str() == claim.pool
     }
 
     fn bind_volume(&mut self, volume: VolumeId, claim: VolumeClaim) {

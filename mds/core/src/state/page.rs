@@ -9,10 +9,10 @@ use std::ops::Bound::{Excluded, Unbounded};
 impl ClusterState {
     pub(super) fn list_page(&self, query: &ListQuery) -> Outcome {
         let pool = query.pool.as_ref().map(|name| self.pool_for_volume(Some(name))).transpose()?;
-        let in_pool = |volume: &&Volume| pool.is_none_or(|pool| volume.backing.pool == pool);
+        let in_pool = |volume: &&Volume| pool.is_none_or(|pool| self.backing_of(volume).pool == pool);
         let behind = (query.after.map_or(Unbounded, Excluded), Unbounded);
         let limit = query.limit.clamp(1, ListQuery::LIMIT_MAX) as usize;
-        let listed = self.volumes.range(behind).map(|(_, v)| v).filter(in_pool).filter(|v| self.is_listed(v));
+        let listed = self.volumes.range(behind).filter(in_pool).filter(|v| self.is_listed(v));
         let attached = self.census.attached.range(behind).map(|id| &self.volumes[id]).filter(in_pool);
         Ok(match query.kind {
             ListKind::Volumes => page(listed, limit, |volume| vec![self.volume_info(volume)], ControlReply::Volumes),

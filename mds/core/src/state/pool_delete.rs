@@ -1,7 +1,7 @@
 //! Deleting a pool. A tombstone stays for good: views are differences, and an OSD may return after any time with
 //! chunks of the pool. Pool ids are never reused, so a tombstone cannot match a later pool.
 
-use super::volume::Life;
+use super::backing::Backing;
 use super::{ClusterState, Outcome, unavailable, wrong_state};
 use ashlar_types::control::ControlError;
 use ashlar_types::recovery::MoveGoal;
@@ -33,14 +33,14 @@ impl ClusterState {
 
     fn check_pool_unused(&self, pool: PoolId, name: &Name) -> Result<(), ControlError> {
         let refusal = format!("cannot delete pool {name}");
-        let mut volumes = self.volumes.values().filter(|volume| volume.replaces().is_none());
-        if let Some(volume) = volumes.find(|volume| volume.backing.pool == pool && !volume.backing.floor.closed) {
-            let next_step = match volume.life {
-                Life::Hidden => ", which a clone or a migrated volume still reads; flatten or delete that first",
-                Life::InBin(_) => " in the bin; remove it with `ashlar bin purge` first",
-                Life::Listed => "; delete or migrate the pool's volumes first",
+        let is_used = |backing: &Backing| backing.pool == pool && !backing.floor.closed && backing.replaces().is_none();
+        if let Some((_, description, volume)) = self.volumes.iter().find(|(backing, ..)| is_used(backing)) {
+            let next_step = match volume {
+                None => ", which a clone or a migrated volume still reads; flatten or delete that first",
+                Some(volume) if self.is_listed(volume) => "; delete or migrate the pool's volumes first",
+                Some(_) => " in the bin; remove it with `ashlar bin purge` first",
             };
-            return Err(wrong_state(format!("{refusal}: it has volume {}{next_step}", volume.name)));
+            return Err(wrong_state(format!("{refusal}: it has volume {}{next_step}", description.name)));
         }
         if let Some(job) = self.jobs.all().find(|job| job.migration().is_some_and(|to| to.pool == pool)) {
             return Err(wrong_state(format!("{refusal}: {} is migrating a volume to it", job.id)));

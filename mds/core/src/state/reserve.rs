@@ -4,8 +4,8 @@
 //! reserved. V3: a reservation is asked for until the leader has heard of all OSDs whether it is kept; a volume that was made with it cannot be
 //! used before.
 
+use super::backing::Backing;
 use super::command::Verdict;
-use super::volume::Volume;
 use super::{ClusterState, Outcome, invalid, limit, unavailable};
 use ashlar_types::control::{ControlError, ControlReply, OverCommit, Provision, SpaceUse};
 use ashlar_types::view::{Reservations, place_chunk, reserved_blocks};
@@ -49,7 +49,7 @@ pub(crate) type Demand = BTreeMap<OsdId, u64>;
 
 impl ClusterState {
     fn reserve_of(&self, volume: VolumeId) -> Option<Reserve> {
-        self.volumes.get(&volume)?.backing.reserve
+        self.backings().get(&volume)?.reserve
     }
 
     fn all_reserves(&self) -> impl Iterator<Item = (&VolumeId, Reserve)> {
@@ -58,7 +58,7 @@ impl ClusterState {
 
     pub(super) fn reservations_since(&self, revision: Revision) -> Option<Reservations> {
         let reserves = &self.reserves;
-        let tops = self.census.reserved.iter().map(|volume| (*volume, self.volumes[volume].backing.top));
+        let tops = self.census.reserved.iter().map(|volume| (*volume, self.backing(*volume).top));
         (reserves.modified > revision)
             .then(|| Reservations { chunks: reserves.chunks.clone(), volumes: tops.collect() })
     }
@@ -156,10 +156,10 @@ impl ClusterState {
     }
 
     fn set_reserve(&mut self, volume: VolumeId, otherwise: Option<OtherwiseIs>) {
-        if let Some(before) = self.volume_mut(volume).backing.reserve.take() {
+        if let Some(before) = self.backing_mut(volume).reserve.take() {
             self.census.reserved.remove(&volume);
             self.reserves.modified = self.touch_view();
-            for (pg, count) in self.chunks_by_pg(&self.volumes[&volume], before.chunks) {
+            for (pg, count) in self.chunks_by_pg(self.backing(volume), before.chunks) {
                 let reserved = self.reserves.chunks.get_mut(&pg).expect("V1");
                 *reserved -= count;
                 if *reserved == 0 {
@@ -169,22 +169,21 @@ impl ClusterState {
         }
         let Some(otherwise) = otherwise else { return };
         let since = self.touch_view();
-        let record = &self.volumes[&volume];
-        let chunks = chunks_of(record.size);
-        for (pg, count) in self.chunks_by_pg(record, chunks) {
+        let chunks = chunks_of(self.volumes[&volume].size);
+        for (pg, count) in self.chunks_by_pg(self.backing(volume), chunks) {
             *self.reserves.chunks.entry(pg).or_default() += count;
         }
         self.reserves.modified = since;
         self.census.reserved.insert(volume);
-        self.volume_mut(volume).backing.reserve = Some(Reserve { chunks, asked: Some((since, otherwise)) });
+        self.backing_mut(volume).reserve = Some(Reserve { chunks, asked: Some((since, otherwise)) });
     }
 
     /// V1, after PGs have split. Both halves have the same members, so no OSD keeps more or less than before.
     pub(super) fn recount_reserves(&mut self, pool: PoolId) {
         let mut chunks = self.reserves.chunks.clone();
         chunks.retain(|pg, _| pg.pool != pool);
-        for (id, reserve) in self.all_reserves().filter(|(id, _)| self.volumes[id].backing.pool == pool) {
-            for (pg, count) in self.chunks_by_pg(&self.volumes[id], reserve.chunks) {
+        for (id, reserve) in self.all_reserves().filter(|(id, _)| self.backing(**id).pool == pool) {
+            for (pg, count) in self.chunks_by_pg(self.backing(*id), reserve.chunks) {
                 *chunks.entry(pg).or_default() += count;
             }
         }
@@ -194,8 +193,8 @@ impl ClusterState {
         }
     }
 
-    fn chunks_by_pg(&self, volume: &Volume, chunks: u32) -> BTreeMap<PgId, u64> {
-        let (pool, key) = (volume.backing.pool, volume.backing.placement_key);
+    fn chunks_by_pg(&self, backing: &Backing, chunks: u32) -> BTreeMap<PgId, u64> {
+        let (pool, key) = (backing.pool, backing.placement_key);
         let pg_count = self.pools.get(&pool).expect("a pool with volumes is not deleted").value.info.pg_count;
         let mut counts = vec![0u64; pg_count as usize];
         (0..chunks).for_each(|index| counts[place_chunk(key, ChunkIndex(index), pg_count) as usize] += 1);
@@ -207,7 +206,7 @@ impl ClusterState {
     pub(crate) fn asked_reserves(&self) -> impl Iterator<Item = (VolumeId, Revision, BTreeSet<OsdId>)> {
         self.all_reserves().filter_map(|(id, reserve)| {
             let (since, _) = reserve.asked?;
-            let pool = self.volumes[id].backing.pool;
+            let pool = self.backing(*id).pool;
             let members = self.pgs.of_pool(pool).flat_map(|config| &config.members);
             let up = members.copied().filter(|osd| self.is_up(*osd));
             Some((*id, since, up.collect()))
@@ -222,7 +221,7 @@ impl ClusterState {
         };
         match (is_kept, otherwise) {
             (true, _) | (false, OtherwiseIs::Kept) => {
-                self.volume_mut(volume).backing.reserve.as_mut().expect("just seen").asked = None;
+                self.backing_mut(volume).reserve.as_mut().expect("just seen").asked = None;
             }
             (false, OtherwiseIs::Thin) => self.unreserve(volume),
             (false, OtherwiseIs::Gone) => {
@@ -256,18 +255,19 @@ impl ClusterState {
     /// What it takes that an existing volume has so many bytes reserved, beyond what it has reserved; and its top layer.
     pub(crate) fn demand_of_size(&self, name: &Name, size: u64) -> Option<(Demand, LayerId)> {
         let volume = self.volume(name).ok()?;
-        let before = volume.backing.reserve.map_or(0, |reserve| reserve.chunks);
-        let mut demand = self.demand(volume, chunks_of(size.min(RESERVED_BYTES_MAX)));
-        for (osd, blocks) in self.demand(volume, before) {
+        let backing = self.backing_of(volume);
+        let before = backing.reserve.map_or(0, |reserve| reserve.chunks);
+        let mut demand = self.demand(backing, chunks_of(size.min(RESERVED_BYTES_MAX)));
+        for (osd, blocks) in self.demand(backing, before) {
             let left = demand.entry(osd).or_default();
             *left = left.saturating_sub(blocks);
         }
-        Some((demand, volume.backing.top))
+        Some((demand, backing.top))
     }
 
-    fn demand(&self, volume: &Volume, chunks: u32) -> Demand {
+    fn demand(&self, backing: &Backing, chunks: u32) -> Demand {
         let mut demand = Demand::new();
-        for (pg, count) in self.chunks_by_pg(volume, chunks) {
+        for (pg, count) in self.chunks_by_pg(backing, chunks) {
             for osd in &self.pgs[&pg].value.members {
                 *demand.entry(*osd).or_default() += self.blocks_for(pg.pool, count);
             }
@@ -278,7 +278,7 @@ impl ClusterState {
     /// The top layer and the size of a volume that has its space reserved.
     pub(crate) fn reserved_top(&self, name: &Name) -> Option<(LayerId, u64)> {
         let volume = self.volume(name).ok()?;
-        self.census.reserved.contains(&volume.id()).then_some((volume.backing.top, volume.size))
+        self.census.reserved.contains(&volume.id()).then_some((self.backing_of(volume).top, volume.size))
     }
 
     pub(crate) fn snapshot_size(&self, volume: &Name, snapshot: &Name) -> Option<u64> {
@@ -318,21 +318,18 @@ impl ClusterState {
     }
 
     /// Over all members.
-    pub(super) fn reserved_blocks_of(&self, volume: &Volume) -> u64 {
-        let replicas = u64::from(self.pools[&volume.backing.pool].value.info.replicas);
-        volume
-            .backing
-            .reserve
-            .map_or(0, |reserve| self.blocks_for(volume.backing.pool, reserve.chunks.into()) * replicas)
+    pub(super) fn reserved_blocks_of(&self, backing: &Backing) -> u64 {
+        let replicas = u64::from(self.pools[&backing.pool].value.info.replicas);
+        backing.reserve.map_or(0, |reserve| self.blocks_for(backing.pool, reserve.chunks.into()) * replicas)
     }
 
     pub(super) fn assert_reserves(&self) {
         let mut chunks: BTreeMap<PgId, u64> = BTreeMap::new();
         for (id, reserve) in self.all_reserves() {
             let volume = self.volumes.get(id).expect("V2: a volume with a reservation exists");
-            assert!(!volume.backing.floor.closed && !volume.is_hidden(), "V2: {} has nothing reserved", volume.name);
+            assert!(!self.backing_of(volume).floor.closed, "V2: {} has nothing reserved", volume.name);
             assert!(reserve.chunks == chunks_of(volume.size), "all of {} is reserved", volume.name);
-            for (pg, count) in self.chunks_by_pg(volume, reserve.chunks) {
+            for (pg, count) in self.chunks_by_pg(self.backing_of(volume), reserve.chunks) {
                 *chunks.entry(pg).or_default() += count;
             }
         }

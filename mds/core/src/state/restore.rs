@@ -15,6 +15,7 @@ mod survey_file;
 pub use survey_file::{decode_survey, encode_survey};
 
 use super::ClusterState;
+use super::volume::Description;
 use ashlar_types::history::Era;
 use ashlar_types::survey::Survey;
 use ashlar_types::view::Fences;
@@ -141,7 +142,7 @@ impl ClusterState {
         let writable = adopted.iter().filter(|(_, stack)| !stack.record.is_replica).map(|(id, _)| *id).collect();
         self.restore_mirrors(surveys, &findings, &adopted.keys().copied().collect(), &writable, now);
         for id in adopted.into_keys().chain(emptied).collect::<BTreeSet<_>>() {
-            let retired = &fences[&self.volumes[&id].backing.pool].retired;
+            let retired = &fences[&self.backing(id).pool].retired;
             let is_lost = |layer| moves.placeholders.contains(&layer);
             self.drop_deleted_snapshots(id, |layer| {
                 retired.contains(layer) || begun.contains_key(&layer) || is_lost(layer)
@@ -170,11 +171,11 @@ impl ClusterState {
     /// The copies of a move before its cutover may have been merged or deleted since, so none is trusted.
     fn give_up_moves(&mut self, fences: &PoolFences, moves: &mut Moves) {
         let (mut sources, found) = (Vec::new(), moves.ids());
-        for target in self.volumes.values().filter(|target| !found.contains(&target.id())) {
+        for target in self.backings().values().filter(|target| !found.contains(&target.id)) {
             let Some(source) = target.replaces() else { continue };
-            let floor = fences.get(&target.backing.pool).and_then(|fences| fences.floors.get(&target.id()));
+            let floor = fences.get(&target.pool).and_then(|fences| fences.floors.get(&target.id));
             // Only the cutover gives a target a new stack. Its lineage need not say whose it is.
-            if floor.is_some_and(|floor| floor.stack_revision > target.backing.stack_revision)
+            if floor.is_some_and(|floor| floor.stack_revision > target.stack_revision)
                 && !found.contains(&source)
                 && !moves.undone.contains(&source)
             {
@@ -231,14 +232,14 @@ impl ClusterState {
         findings.extend(self.repeat_cutovers(moves));
         adopted.iter().for_each(|(id, stack)| self.settle_adopted(*id, stack));
         let moved = moves.ids();
-        for id in self.volumes.keys().copied().collect::<Vec<_>>() {
-            let Some(fences) = fences.get(&self.volumes[&id].backing.pool) else { continue };
-            let is_hidden = self.volumes[&id].is_hidden();
+        for id in self.backings().keys().copied().collect::<Vec<_>>() {
+            let Some(fences) = fences.get(&self.backing(id).pool) else { continue };
+            let has_volume = self.backing(id).has_volume();
             for finding in self.restore_volume(id, fences, &ends, adopted.contains_key(&id)) {
                 findings.extend(match finding {
                     // The volume of a former backing has findings of its own.
-                    _ if is_hidden && moved.contains(&id) => None,
-                    Finding::Deleted(_) if is_hidden || moves.lost.contains(&id) => None,
+                    _ if !has_volume && moved.contains(&id) => None,
+                    Finding::Deleted(_) if !has_volume || moves.lost.contains(&id) => None,
                     // Without such records, the disks do not tell a move from a deletion.
                     Finding::Deleted(name) if !self.rules().records_moves() && unknown > 0 => Some(Finding::Gone(name)),
                     other => Some(other),
@@ -257,15 +258,16 @@ impl ClusterState {
     /// move intact blocks into them, and lose those long after the restore.
     fn bypass_retired_layers(&mut self, id: VolumeId, fences: &Fences) {
         let is_live = |layer: &LayerId| !fences.retired.contains(*layer);
-        let used = self.layers_in_use(&self.volumes[&id]);
-        if self.volumes[&id].backing.floor.closed || used.iter().all(is_live) {
+        let used = self.layers_in_use(id);
+        if self.backing(id).floor.closed || used.iter().all(is_live) {
             return;
         }
         // A tail that has been merged since had been joined first. One that is still there may be incomplete (Q3).
         let live_below = |state: &ClusterState, layer: LayerId| {
-            let volume = &state.volumes[&id];
-            let is_tail = volume.tail().is_some_and(|(tail, _)| tail == layer) && state.layers[&layer].parent.is_none();
-            let mut stack = state.joined_chain(volume, layer).skip(1).filter(|_| !is_tail);
+            let backing = state.backing(id);
+            let is_tail =
+                backing.tail().is_some_and(|(tail, _)| tail == layer) && state.layers[&layer].parent.is_none();
+            let mut stack = state.joined_chain(backing, layer).skip(1).filter(|_| !is_tail);
             stack.find(|below| is_live(below) || state.mode_base(id) == Some(*below))
         };
         for layer in used.iter().copied().filter(is_live) {
@@ -276,9 +278,9 @@ impl ClusterState {
         if self.retire_unreached(id, &used) {
             self.raise_floor(id, |_| {});
         }
-        let volume = &self.volumes[&id];
-        let (top, size) = (volume.backing.top, volume.size);
-        if !is_live(&top) && !volume.is_hidden() {
+        let backing = self.backing(id);
+        let (top, size) = (backing.top, self.describe(backing).size);
+        if !is_live(&top) && backing.has_volume() {
             // No OSD would serve the volume any more. That happens to a parent that was deleted, and kept for its clones.
             let below = live_below(self, top);
             self.replace_top(id, below, size);
@@ -294,26 +296,26 @@ impl ClusterState {
         ends: &BTreeMap<LayerId, u64>,
         is_adopted: bool,
     ) -> Vec<Finding> {
-        let volume = &self.volumes[&id];
-        let (name, seen) = (volume.name.clone(), fences.floors.get(&id).cloned().unwrap_or_default());
+        let backing = self.backing(id);
+        let Description { name, size, .. } = self.describe(backing);
+        let (name, size, seen) = (name.clone(), *size, fences.floors.get(&id).cloned().unwrap_or_default());
         let is_gone = fences.gone.contains(id) || seen.closed;
-        if volume.backing.floor.closed {
+        if backing.floor.closed {
             return Vec::new();
         }
-        let ended: Vec<_> =
-            volume.attachments.keys().copied().filter(|id| is_gone || *id < seen.oldest_attachment).collect();
+        let attachments = self.volumes.get(&id).into_iter().flat_map(|volume| volume.attachments.keys());
+        let ended: Vec<_> = attachments.copied().filter(|id| is_gone || *id < seen.oldest_attachment).collect();
         let mut findings = Vec::new();
         if is_gone {
             // What is in the bin, or only kept for its clones, goes by itself.
-            if self.is_listed(volume) {
+            if self.listed_volume(id).is_some() {
                 findings.extend(
-                    volume
-                        .backing
+                    backing
                         .clones
                         .values()
                         .flatten()
                         .filter(|clone| !fences.gone.contains(**clone))
-                        .map(|clone| Finding::LayersGone(self.volumes[clone].name.clone())),
+                        .map(|clone| Finding::LayersGone(self.describe(self.backing(*clone)).name.clone())),
                 );
                 self.end_attachments(id, &ended);
                 self.end(id);
@@ -321,42 +323,42 @@ impl ClusterState {
             findings.push(Finding::Deleted(name));
             return findings;
         }
-        let went_back = seen.stack_revision > volume.backing.stack_revision;
-        let is_top_gone = fences.retired.contains(volume.backing.top);
+        let went_back = seen.stack_revision > backing.stack_revision;
+        let is_top_gone = fences.retired.contains(backing.top);
         if is_adopted {
             findings.push(Finding::Rebuilt(name.clone()));
-        } else if self.layers_in_use(volume).iter().any(|layer| fences.retired.contains(*layer)) {
+        } else if self.layers_in_use(backing.id).iter().any(|layer| fences.retired.contains(*layer)) {
             findings.push(Finding::LayersGone(name.clone()));
         } else if went_back {
             findings.push(Finding::WentBack(name.clone()));
         }
-        let end = ends.get(&volume.backing.top).copied().unwrap_or(0);
-        if !is_top_gone && end > volume.size.next_multiple_of(CHUNK_BYTES.into()) {
-            self.volumes.get_mut(&id).expect("looked up above").size = end;
+        let end = ends.get(&backing.top).copied().unwrap_or(0);
+        if !is_top_gone && end > size.next_multiple_of(CHUNK_BYTES.into()) {
+            self.volumes.description_mut(id).size = end;
             self.follow_size(id);
             self.touch_owned(id);
             self.revise_reserve(id, true);
             findings.push(Finding::Extended(name));
         }
-        let record = self.volumes.get_mut(&id).expect("looked up above");
-        let mut is_raised = went_back;
         if went_back {
-            record.backing.stack_revision.0 = seen.stack_revision.0 + 1;
+            self.backing_mut(id).stack_revision.0 = seen.stack_revision.0 + 1;
         }
-        for attachment in record.attachments.values_mut() {
+        let mut raised = BTreeMap::new();
+        for attachment in self.volumes.get_mut(&id).into_iter().flat_map(|volume| volume.attachments.values_mut()) {
             // A process may have had it since, so the next one has to pass a barrier when it ends.
             attachment.opened = true;
             if let Some(generation) = seen.generations.get(&attachment.id).filter(|seen| **seen > attachment.generation)
             {
                 attachment.generation = *generation;
-                record.backing.floor.generations.insert(attachment.id, *generation);
-                is_raised = true;
+                raised.insert(attachment.id, *generation);
             }
         }
-        if is_raised {
-            self.raise_floor(id, |_| {});
+        if went_back || !raised.is_empty() {
+            self.raise_floor(id, |floor| floor.generations.extend(raised));
         }
-        self.end_attachments(id, &ended);
+        if !ended.is_empty() {
+            self.end_attachments(id, &ended);
+        }
         findings
     }
 }

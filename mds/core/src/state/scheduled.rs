@@ -75,7 +75,7 @@ impl ClusterState {
                 taken_at: snapshot.taken_at,
                 size: snapshot.size,
                 layer: snapshot.layer,
-                is_available: volume.snapshot_state(snapshot) == SnapshotState::Available,
+                is_available: self.backing_of(volume).snapshot_state(snapshot) == SnapshotState::Available,
                 is_in_group: self.group_of(volume, snapshot).is_some(),
                 is_in_use: self.is_snapshot_in_use(volume, snapshot),
             }));
@@ -89,17 +89,13 @@ impl ClusterState {
         volumes.iter().map(name).collect()
     }
 
-    fn listed_volume(&self, id: VolumeId) -> Option<&Volume> {
-        self.volumes.get(&id).filter(|volume| self.is_listed(volume))
-    }
-
     pub(super) fn is_snapshot_in_use(&self, volume: &Volume, snapshot: &SnapshotRecord) -> bool {
         let has_dependents = |id: VolumeId| {
             let volume = &self.volumes[&id];
             let snapshot = &volume.snapshots[&snapshot.name];
             snapshot.owner.is_some()
                 || self.is_locked(snapshot)
-                || volume.backing.clones.contains_key(&snapshot.layer)
+                || self.backing_of(volume).clones.contains_key(&snapshot.layer)
                 || self.check_detached(volume, snapshot).is_err()
         };
         match self.group_of(volume, snapshot) {

@@ -223,9 +223,10 @@ impl ClusterState {
     /// How many writable attachments each gateway holds in each stretched pool.
     pub(crate) fn stretched_attachments(&self) -> BTreeMap<(PoolId, &str), usize> {
         let mut counts = BTreeMap::new();
-        for volume in self.volumes.values().filter(|volume| self.is_stretched(volume.backing.pool)) {
+        let attached = self.census.attached.iter().map(|id| &self.volumes[id]);
+        for volume in attached.filter(|volume| self.is_stretched(self.backing_of(volume).pool)) {
             for attachment in volume.attachments.values().filter(|attachment| !attachment.read_only) {
-                *counts.entry((volume.backing.pool, attachment.gateway.as_str())).or_default() += 1;
+                *counts.entry((self.backing_of(volume).pool, attachment.gateway.as_str())).or_default() += 1;
             }
         }
         counts

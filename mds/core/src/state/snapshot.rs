@@ -4,6 +4,7 @@
 //! P1: a snapshot's layer is nobody's top. P2: a snapshot is available once the floor with its revision holds, and stays so.
 
 use super::admit::{Condition, Operation};
+use super::backing::Backing;
 use super::volume::Volume;
 use super::{ClusterState, Outcome, exists, limit, not_found, unavailable, wrong_state};
 use ashlar_types::control::{ControlError, ControlReply, Replacement, RunId, SnapshotInfo, SnapshotState};
@@ -37,15 +38,17 @@ pub(super) struct SnapshotRecord {
     pub(super) run: Option<RunId>,
 }
 
-impl Volume {
+impl Backing {
     /// P2
     pub(super) fn snapshot_state(&self, snapshot: &SnapshotRecord) -> SnapshotState {
-        match snapshot.revision <= self.backing.settled {
+        match snapshot.revision <= self.settled {
             true => SnapshotState::Available,
             false => SnapshotState::Creating,
         }
     }
+}
 
+impl Volume {
     pub(super) fn snapshot(&self, name: &Name) -> Result<&SnapshotRecord, ControlError> {
         let disk = || DiskName { volume: self.name.clone(), snapshot: Some(name.clone()) };
         self.snapshots.get(name).ok_or_else(|| not_found("snapshot", disk()))
@@ -80,7 +83,7 @@ impl ClusterState {
             return Err(wrong_state(format!("{refusal}: the members of a snapshot group share the group's name")));
         }
         // Its creator polls it by name.
-        if record.snapshot_state(snapshot) == SnapshotState::Creating {
+        if self.backing_of(record).snapshot_state(snapshot) == SnapshotState::Creating {
             return Err(unavailable(format!("{refusal}: it is still being created; try again in a moment")));
         }
         self.check_detached(record, snapshot)?;
@@ -111,12 +114,13 @@ impl ClusterState {
     /// Whether the top can be frozen, and another one put on it.
     pub(super) fn check_freeze(&self, volume: &Volume, refusal: &str) -> Result<(), ControlError> {
         self.check_room_on_top(volume, refusal)?;
-        self.check_all_serve(volume.backing.pool, refusal)
+        self.check_all_serve(self.backing_of(volume).pool, refusal)
     }
 
     /// The same, however long the barrier takes.
     pub(super) fn check_room_on_top(&self, volume: &Volume, refusal: &str) -> Result<(), ControlError> {
-        if self.joined_chain(volume, volume.backing.top).count() >= STACK_LAYERS_MAX {
+        let backing = self.backing_of(volume);
+        if self.joined_chain(backing, backing.top).count() >= STACK_LAYERS_MAX {
             let most = format!("it has {STACK_LAYERS_MAX} layers, which is the maximum for a volume");
             return Err(limit(format!("{refusal}: {most}")));
         }
@@ -143,7 +147,7 @@ impl ClusterState {
 
     /// The layer that is frozen now, and the first stack in which it is. The caller has checked that it can, and sees to it that somebody reads it.
     pub(super) fn freeze_top(&mut self, volume: VolumeId) -> (LayerId, StackRevision) {
-        let layer = self.volumes[&volume].backing.top;
+        let layer = self.backing(volume).top;
         let revision = self.put_top(volume, Some(layer));
         self.revise_reserve(volume, true);
         self.raise_floor(volume, |_| {});
@@ -153,9 +157,10 @@ impl ClusterState {
     /// The volume is what its snapshot is. Newer snapshots stay as they are.
     pub(super) fn volume_revert(&mut self, volume: &Name, snapshot: &Name, force: bool) -> Outcome {
         let record = self.open_volume(volume)?;
+        let backing = self.backing_of(record);
         let snapshot = record.snapshot(snapshot)?;
         self.admit(record, Operation::Revert)?;
-        if record.snapshot_state(snapshot) == SnapshotState::Creating {
+        if backing.snapshot_state(snapshot) == SnapshotState::Creating {
             let state = "is still being created; revert to it when it is available";
             return Err(unavailable(format!("snapshot {volume}@{} {state}", snapshot.name)));
         }
@@ -168,9 +173,9 @@ impl ClusterState {
         let (id, size) =
             (record.id(), if self.is_mirrored(record.id()) { snapshot.size.max(record.size) } else { snapshot.size });
         self.check_reserved_size(id, size)?;
-        let (layer, top) = (snapshot.layer, record.backing.top);
+        let (layer, top) = (snapshot.layer, backing.top);
         // Only an undo snapshot can be this deep, because any other had a top layer on it.
-        if self.undo_of(snapshot).is_some() && self.joined_chain(record, layer).count() >= STACK_LAYERS_MAX {
+        if self.undo_of(snapshot).is_some() && self.joined_chain(backing, layer).count() >= STACK_LAYERS_MAX {
             let way = "delete one of the volume's older snapshots first";
             return Err(limit(format!("snapshot {volume}@{} has {STACK_LAYERS_MAX} layers; {way}", snapshot.name)));
         }
@@ -180,7 +185,7 @@ impl ClusterState {
                 let why = "its cutover to another pool is in progress; try again in a moment";
                 return Err(unavailable(format!("cannot revert volume {volume} now: {why}")));
             }
-            let revision = StackRevision(record.backing.stack_revision.0 + 1);
+            let revision = StackRevision(backing.stack_revision.0 + 1);
             self.add_undo(id, top, revision, Replacement::Revert, retention);
         }
         self.replace_top(id, Some(layer), size);
@@ -190,16 +195,13 @@ impl ClusterState {
 
     /// Discards the top layer for an empty one on `parent`, and ends the volume's own attachments.
     pub(super) fn replace_top(&mut self, id: VolumeId, parent: Option<LayerId>, size: u64) {
-        let used_before = self.layers_in_use(&self.volumes[&id]);
+        let used_before = self.layers_in_use(id);
         self.put_top(id, parent);
-        let record = self.volumes.get_mut(&id).expect("looked up above");
-        record.size = size;
+        self.volume_mut(id).size = size;
         self.touch_owned(id);
         self.revise_reserve(id, false);
-        let used_now = self.layers_in_use(&self.volumes[&id]);
-        let record = self.volumes.get_mut(&id).expect("looked up above");
-        record.backing.retiring.extend(used_before.difference(&used_now));
-        let ended: Vec<_> = record.own_attachments().map(|attachment| attachment.id).collect();
+        self.retire_unreached(id, &used_before);
+        let ended: Vec<_> = self.volumes[&id].own_attachments().map(|attachment| attachment.id).collect();
         self.end_attachments(id, &ended);
         self.raise_floor(id, |_| {});
         self.revise_merges(id);
@@ -207,10 +209,10 @@ impl ClusterState {
     }
 
     pub(super) fn check_new_top(&self, volume: &Volume) -> Result<(), ControlError> {
-        if volume.backing.stack_revision == StackRevision(u32::MAX) {
+        if self.backing_of(volume).stack_revision == StackRevision(u32::MAX) {
             return Err(limit(format!("volume {} has reached the maximum stack revision", volume.name)));
         }
-        self.check_room_for_layers(volume.backing.pool, 1)
+        self.check_room_for_layers(self.backing_of(volume).pool, 1)
     }
 
     /// A barrier waits for each PG; one without a primary would hold up the snapshot, and the writes of those who share the volume.
@@ -231,10 +233,10 @@ impl ClusterState {
     /// Gives a volume a new, empty top. The caller has checked that it can, and raises the floor.
     pub(super) fn put_top(&mut self, volume: VolumeId, parent: Option<LayerId>) -> StackRevision {
         let top = self.add_layer(volume, parent);
-        let record = self.volumes.get_mut(&volume).expect("the caller looked it up");
-        record.backing.top = top;
-        record.backing.stack_revision = StackRevision(record.backing.stack_revision.0 + 1);
-        record.backing.stack_revision
+        let backing = self.backing_mut(volume);
+        backing.top = top;
+        backing.stack_revision = StackRevision(backing.stack_revision.0 + 1);
+        backing.stack_revision
     }
 
     pub(super) fn snapshot_show(&self, volume: &Name, name: &Name) -> Outcome {
@@ -266,7 +268,7 @@ impl ClusterState {
             volume_name: volume.name.clone(),
             size: snapshot.size,
             taken_at: snapshot.taken_at,
-            state: volume.snapshot_state(snapshot),
+            state: self.backing_of(volume).snapshot_state(snapshot),
             layers: self.stack(snapshot.layer),
             group: self.group_of(volume, snapshot).cloned(),
             expires_at: self.undo_of(snapshot).map(|record| record.expires_at),

@@ -1,11 +1,12 @@
-//! Volumes whose parent is outside the cluster (docs/internals/sources.md). The parent is a hidden, empty *stand-in*,
+//! Volumes whose parent is outside the cluster (docs/internals/sources.md). The parent is an empty backing, the *stand-in*,
 //! so the rules of clones and of the flatten job apply unchanged. Only its grant differs.
 //!
 //! W1: a stand-in has at most one clone, which has no clones itself and is being flattened until it is deleted. So
 //!     whatever depends on a source has a job that reports it.
 
+use super::backing::Backing;
 use super::job::{check_rate, whole_blocks};
-use super::volume::{Volume, check_size};
+use super::volume::check_size;
 use super::{ClusterState, Outcome, check_text, invalid, wrong_state};
 use ashlar_types::control::{BaseLayer, ControlError, ControlReply};
 use ashlar_types::job::JobKind;
@@ -27,12 +28,11 @@ impl ClusterState {
         self.check_promise(pool, size)?;
         self.check_room_for_jobs()?;
 
-        // The new volume's name is free, and the stand-in gives it back when it is hidden.
-        let (stand_in, id) = (self.add_volume(name.clone(), size, pool, None), VolumeId(self.next.volume));
-        let base = BaseLayer { volume: stand_in, layer: self.volumes[&stand_in].backing.top, size };
-        self.volume_mut(stand_in).backing.clones.insert(base.layer, [id].into());
-        self.hide(stand_in);
-        self.volume_mut(stand_in).name = Name::new("external-source").expect("letters and a hyphen");
+        let label = Name::new("external-source").expect("letters and a hyphen");
+        let (stand_in, id) = (self.add_backing(label, size, pool, None), VolumeId(self.next.volume));
+        let base = BaseLayer { volume: stand_in, layer: self.backing(stand_in).top, size };
+        self.backing_mut(stand_in).clones.insert(base.layer, [id].into());
+        self.keep_for_clones(stand_in);
         self.sources.insert(stand_in, source);
 
         self.add_volume(name, size, pool, Some(base));
@@ -50,7 +50,9 @@ impl ClusterState {
     pub(super) fn source_set(&mut self, name: &Name, source: Source, accept_change: bool) -> Outcome {
         check_source(&source)?;
         let volume = self.open_volume(name)?;
-        let Some(((stand_in, known), job)) = self.external_source(volume).zip(self.jobs.of(volume.id())) else {
+        let Some(((stand_in, known), job)) =
+            self.external_source(self.backing_of(volume)).zip(self.jobs.of(volume.id()))
+        else {
             return Err(wrong_state(format!("volume {name} exists already, and is not being imported")));
         };
         if source.size != known.size {
@@ -70,20 +72,20 @@ impl ClusterState {
     }
 
     /// The source that new grants of the volume read, with its stand-in.
-    pub(super) fn external_source(&self, volume: &Volume) -> Option<(VolumeId, &Source)> {
-        let stand_in = self.base_of(volume)?.volume;
+    pub(super) fn external_source(&self, backing: &Backing) -> Option<(VolumeId, &Source)> {
+        let stand_in = self.base_of(backing)?.volume;
         Some((stand_in, self.sources.get(&stand_in)?))
     }
 
     /// Also while the job is ending: deleting the volume then would drop the job, and leave its clones on the source.
-    pub(super) fn stands_on_source(&self, volume: &Volume) -> bool {
-        volume.backing.origin.is_some_and(|origin| self.sources.contains_key(&origin.volume))
+    pub(super) fn stands_on_source(&self, backing: &Backing) -> bool {
+        backing.origin.is_some_and(|origin| self.sources.contains_key(&origin.volume))
     }
 
     pub(super) fn source_list(&self) -> Outcome {
-        let importing = self.sources.keys().flat_map(|id| self.volumes[id].backing.clones.values().flatten());
-        let list = importing.map(|id| &self.volumes[id]).filter_map(|volume| {
-            let ((_, source), job) = (self.external_source(volume)?, self.jobs.of(volume.id())?);
+        let importing = self.sources.keys().flat_map(|id| self.backing(*id).clones.values().flatten());
+        let list = importing.filter_map(|id| self.volumes.get(id)).filter_map(|volume| {
+            let ((_, source), job) = (self.external_source(self.backing_of(volume))?, self.jobs.of(volume.id())?);
             Some(Importing {
                 volume: volume.stable_id,
                 name: volume.name.clone(),
@@ -97,12 +99,12 @@ impl ClusterState {
     }
 
     pub(super) fn assert_sources(&self) {
-        for stand_in in self.sources.keys().map(|id| &self.volumes[id]) {
-            assert!(stand_in.is_hidden() && stand_in.clone_count() <= 1, "W1: a stand-in has one clone");
-            for clone in stand_in.backing.clones.values().flatten().map(|id| &self.volumes[id]) {
-                let is_copied = clone.backing.floor.closed || self.jobs.of(clone.id()).is_some();
-                assert!(is_copied, "W1: the source of {} is being copied", clone.name);
-                assert!(clone.backing.clones.is_empty(), "W1: {} has no clones", clone.name);
+        for stand_in in self.sources.keys().map(|id| self.backing(*id)) {
+            assert!(!stand_in.has_volume() && stand_in.clone_count() <= 1, "W1: a stand-in has one clone");
+            for clone in stand_in.clones.values().flatten().map(|id| self.backing(*id)) {
+                let is_copied = clone.floor.closed || self.jobs.of(clone.id).is_some();
+                assert!(is_copied, "W1: the source of {} is being copied", clone.id);
+                assert!(clone.clones.is_empty(), "W1: {} has no clones", clone.id);
             }
         }
     }

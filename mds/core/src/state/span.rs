@@ -4,7 +4,8 @@
 //! N2: no grant names a size whose PGs may lack the volume's floor.
 
 use super::ClusterState;
-use super::volume::Volume;
+use super::backing::Backing;
+use super::volume::Description;
 use ashlar_types::split::parent_of;
 use ashlar_types::view::{Floor, place_chunk};
 use ashlar_types::{CHUNK_BYTES, ChunkIndex, IdSet, LayerId, PgId, VolumeId};
@@ -45,40 +46,39 @@ fn chunks_of(size: u64) -> u32 {
     chunks.ok().filter(|chunks| *chunks <= SMALL_CHUNKS_MAX).unwrap_or(WHOLE_POOL)
 }
 
-impl Volume {
+impl Backing {
     /// N1. A closing barrier goes to all PGs, because splits have copied the floor beyond the reach.
-    pub(super) fn extend_span(&mut self) {
-        let needed = if self.backing.floor.closed { WHOLE_POOL } else { chunks_of(self.size) };
-        if let Some(span) = &mut self.backing.span {
+    pub(super) fn extend_span(&mut self, size: u64) {
+        let needed = if self.floor.closed { WHOLE_POOL } else { chunks_of(size) };
+        if let Some(span) = &mut self.span {
             span.reach = span.reach.max(needed);
         }
     }
 
     /// Records that all PGs within the reach hold the floor.
     pub(super) fn cover_span(&mut self) {
-        self.backing.span =
-            self.backing.span.filter(|span| span.reach != WHOLE_POOL).map(|span| Span { covered: span.reach, ..span });
+        self.span = self.span.filter(|span| span.reach != WHOLE_POOL).map(|span| Span { covered: span.reach, ..span });
     }
 
     /// N2: whether the floor is still on its way to the PGs that an extension has added.
-    pub(super) fn is_widening(&self) -> bool {
-        self.backing.span.is_some_and(|span| span.covered < chunks_of(self.size))
+    pub(super) fn is_widening(&self, size: u64) -> bool {
+        self.span.is_some_and(|span| span.covered < chunks_of(size))
     }
 }
 
 impl ClusterState {
     /// The PGs that a barrier or a merge of the volume involves, in order.
-    pub(super) fn pgs_of_volume(&self, volume: &Volume) -> Vec<PgId> {
-        self.pgs_of_chunks(volume, volume.backing.span.map_or(WHOLE_POOL, |span| span.reach))
+    pub(super) fn pgs_of_volume(&self, backing: &Backing) -> Vec<PgId> {
+        self.pgs_of_chunks(backing, backing.span.map_or(WHOLE_POOL, |span| span.reach))
     }
 
-    fn pgs_of_chunks(&self, volume: &Volume, chunks: u32) -> Vec<PgId> {
-        let (pool, pg_count) = (volume.backing.pool, self.pg_count(volume.backing.pool));
+    fn pgs_of_chunks(&self, backing: &Backing, chunks: u32) -> Vec<PgId> {
+        let (pool, pg_count) = (backing.pool, self.pg_count(backing.pool));
         let pg = |index| PgId { pool, index };
-        let Some(span) = volume.backing.span.filter(|_| chunks != WHOLE_POOL) else {
+        let Some(span) = backing.span.filter(|_| chunks != WHOLE_POOL) else {
             return (0..pg_count).map(pg).collect();
         };
-        let place = |chunk| pg(place_chunk(volume.backing.placement_key, ChunkIndex(chunk), pg_count));
+        let place = |chunk| pg(place_chunk(backing.placement_key, ChunkIndex(chunk), pg_count));
         // An OSD that has missed a split leaves the chunks of dead layers in the parent, which must retire them too.
         let with_ancestors =
             |pg| successors(Some(pg), |pg: &PgId| (pg.index >= span.first_pg_count).then(|| parent_of(*pg)));
@@ -90,29 +90,28 @@ impl ClusterState {
 
     /// Sends the floor of a volume that has grown to the PGs that it has gained.
     pub(super) fn follow_size(&mut self, id: VolumeId) {
-        let volume = &self.volumes[&id];
-        let Some(span @ Span { reach, covered, .. }) = volume.backing.span else { return };
-        let (needed, is_pending) = (chunks_of(volume.size), volume.backing.barrier.is_some());
-        let count = |chunks| self.pgs_of_chunks(volume, chunks).len();
+        let backing = self.backing(id);
+        let Some(span @ Span { reach, covered, .. }) = backing.span else { return };
+        let (needed, is_pending) = (chunks_of(self.describe(backing).size), backing.barrier.is_some());
+        let count = |chunks| self.pgs_of_chunks(backing, chunks).len();
         let gains_pgs = |before| needed > before && count(needed) > count(before);
-        let is_covered = volume.backing.floor == Floor::default() || !gains_pgs(covered);
+        let is_covered = backing.floor == Floor::default() || !gains_pgs(covered);
         if !is_covered && (!is_pending || gains_pgs(reach)) {
             return self.raise_floor(id, |_| {});
         }
         let covered = if is_covered { covered.max(needed) } else { covered };
-        self.volume_mut(id).backing.span =
+        self.backing_mut(id).span =
             (covered != WHOLE_POOL).then_some(Span { reach: reach.max(needed), covered, ..span });
     }
 
     /// After a restore, a volume may have chunks that the backup does not know, so all PGs take part from then on.
     pub(super) fn widen_all_spans(&mut self) {
-        let small: Vec<VolumeId> = self.volumes.values().filter(|v| v.backing.span.is_some()).map(|v| v.id()).collect();
+        let small: Vec<VolumeId> = self.backings().values().filter(|v| v.span.is_some()).map(|v| v.id).collect();
         for id in small {
-            let volume = self.volume_mut(id);
-            volume.backing.span = volume.backing.span.map(|span| Span { reach: WHOLE_POOL, ..span });
-            let pgs = self.pgs_of_volume(&self.volumes[&id]);
-            if let Some(barrier) = self.volumes[&id].backing.barrier.and_then(|barrier| self.barriers.get_mut(&barrier))
-            {
+            let backing = self.backing_mut(id);
+            backing.span = backing.span.map(|span| Span { reach: WHOLE_POOL, ..span });
+            let pgs = self.pgs_of_volume(self.backing(id));
+            if let Some(barrier) = self.backing(id).barrier.and_then(|barrier| self.barriers.get_mut(&barrier)) {
                 barrier.pgs.clone_from(&pgs);
             }
             for merge in self.merges.pending.values_mut().filter(|merge| merge.volume == id) {
@@ -127,10 +126,10 @@ impl ClusterState {
         if !self.rules().has_spans() {
             return;
         }
-        let pool = self.volumes[&volume].backing.pool;
+        let pool = self.backing(volume).pool;
         let window: Vec<_> = self.layers.range(LayerId(self.scanned_layer + 1)..).take(LAYERS_PER_SCAN).collect();
         let last = window.get(LAYERS_PER_SCAN - 1).map(|(id, _)| id.0);
-        let layers = window.iter().map(|(id, layer)| (id.0, self.volumes[&layer.volume].backing.pool == pool));
+        let layers = window.iter().map(|(id, layer)| (id.0, self.backing(layer.volume).pool == pool));
         let (mut first, mut foreign) = (self.scanned_layer + 1, 0);
         for (id, ends_gap) in layers.chain([(last.map_or(self.next.layer, |last| last + 1), true)]) {
             if !ends_gap {
@@ -146,10 +145,10 @@ impl ClusterState {
         self.scanned_layer = last.unwrap_or(0);
     }
 
-    pub(super) fn assert_span(&self, volume: &Volume) {
-        let (Some(Span { reach, covered, .. }), name) = (volume.backing.span, &volume.name) else { return };
+    pub(super) fn assert_span(&self, backing: &Backing, Description { name, size, .. }: &Description) {
+        let Some(Span { reach, covered, .. }) = backing.span else { return };
         assert!(self.rules().has_spans(), "U1: {name} has a span only where the rules allow one");
-        assert!(chunks_of(volume.size) <= reach && covered <= reach, "N1: {name} lies within its reach");
-        assert!(!volume.is_widening() || volume.backing.barrier.is_some(), "N2: the floor of {name} follows its size");
+        assert!(chunks_of(*size) <= reach && covered <= reach, "N1: {name} lies within its reach");
+        assert!(!backing.is_widening(*size) || backing.barrier.is_some(), "N2: the floor of {name} follows its size");
     }
 }

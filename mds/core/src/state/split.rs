@@ -160,7 +160,7 @@ impl ClusterState {
         if layers.len() > LAYERS_ASKED_MAX {
             return Err(invalid(format!("a request can name at most {LAYERS_ASKED_MAX} layers, not {}", layers.len())));
         }
-        let key = |layer| Some(self.volumes[&self.layers.get(layer)?.volume].backing.placement_key);
+        let key = |layer| Some(self.backing(self.layers.get(layer)?.volume).placement_key);
         Ok(ControlReply::LayerKeys(layers.iter().map(|layer| (*layer, key(layer))).collect()))
     }
 

@@ -39,7 +39,7 @@ impl ClusterState {
 
     pub(super) fn set_qos(&mut self, volume: VolumeId, qos: &Qos) {
         let (before, Qos { limits, share }) = (self.qos_of(volume), *qos);
-        self.volume_mut(volume).qos = (!is_default(qos)).then(|| Box::new(CompactQos { limits, share }));
+        self.volumes.description_mut(volume).qos = (!is_default(qos)).then(|| Box::new(CompactQos { limits, share }));
         self.announce_qos(volume, &before);
     }
 
@@ -59,7 +59,8 @@ impl ClusterState {
     }
 
     pub(super) fn qos_of(&self, volume: VolumeId) -> Qos {
-        self.volumes[&volume].qos.as_ref().map_or_else(Qos::default, |qos| Qos { limits: qos.limits, share: qos.share })
+        let qos = self.describe(self.backing(volume)).qos.as_ref();
+        qos.map_or_else(Qos::default, |qos| Qos { limits: qos.limits, share: qos.share })
     }
 
     pub(super) fn attachment_set_policy(&mut self, name: &DiskName, id: AttachmentId, policy: ExportPolicy) -> Outcome {
@@ -170,7 +171,7 @@ impl ClusterState {
     }
 
     pub(super) fn shares_since(&self, revision: Revision) -> Option<Shares> {
-        let entry = |volume: &VolumeId| (*volume, (self.volumes[volume].backing.pool, self.qos_of(*volume).share));
+        let entry = |volume: &VolumeId| (*volume, (self.backing(*volume).pool, self.qos_of(*volume).share));
         (self.terms.shares_modified > revision).then(|| self.census.with_share.iter().map(entry).collect())
     }
 }

@@ -81,7 +81,9 @@ impl Cluster {
     /// Makes the state one that a cluster of an earlier level could have.
     fn lower_level(&mut self, level: Level) {
         self.state.level = level;
-        self.state.volumes.all_mut().values_mut().for_each(|volume| volume.backing.span = None);
+        for id in self.state.backings().keys().copied().collect::<Vec<_>>() {
+            self.state.backing_mut(id).span = None;
+        }
     }
 
     /// OSDs 1..=count, all on their own host, started with boot 10 + id.

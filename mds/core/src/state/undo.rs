@@ -50,7 +50,7 @@ impl ClusterState {
             Some(_) => self.check_freeze(volume, &refusal)?,
             None => self.check_room_on_top(volume, &refusal)?,
         }
-        let layer = volume.backing.top;
+        let layer = self.backing_of(volume).top;
         let revision = self.put_top(id, Some(layer));
         // A thick volume stays thick. If its reservation is short, the leader purges the snapshot.
         self.revise_reserve(id, false);
@@ -114,7 +114,7 @@ impl ClusterState {
     fn is_undo_due(&self, id: SnapshotId, now: u64) -> bool {
         let Some((volume, snapshot)) = self.undo_snapshot(id) else { return self.undo.contains_key(&id) };
         let is_in_the_way = || {
-            let stack = || self.chain(volume.backing.top);
+            let stack = || self.chain(self.backing_of(volume).top);
             volume.snapshots.len() + SPARE_LAYERS > STACK_LAYERS_MAX
                 && stack().count() + SPARE_LAYERS > STACK_LAYERS_MAX
                 && stack().any(|layer| layer == snapshot.layer)

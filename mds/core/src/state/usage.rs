@@ -1,7 +1,7 @@
 //! The space that volumes and pools use, given the blocks that OSDs report for each layer.
 
 use super::ClusterState;
-use super::volume::Volume;
+use super::backing::Backing;
 use ashlar_types::control::{ControlError, PoolSpace, SpaceReport, SpaceUse};
 use ashlar_types::{BLOCK_BYTES, LayerId, Name, OsdId, PoolId, Revision, VolumeId};
 use std::collections::{BTreeMap, BTreeSet};
@@ -53,41 +53,40 @@ impl VolumeUsage {
     }
 }
 
-impl Volume {
-    fn is_promised(&self) -> bool {
-        !self.backing.floor.closed && !self.is_expendable() && (!self.is_hidden() || self.replaces().is_some())
-    }
-}
-
 impl ClusterState {
-    pub(super) fn is_kept(&self, volume: &Volume) -> bool {
-        volume.is_hidden() && volume.replaces().is_none() && !self.sources.contains_key(&volume.id())
+    fn is_promised(&self, backing: &Backing) -> bool {
+        let is_used = backing.has_volume() || backing.replaces().is_some();
+        is_used && !backing.floor.closed && !self.census.expendable.contains(&backing.id)
+    }
+
+    pub(super) fn is_kept(&self, backing: &Backing) -> bool {
+        !backing.has_volume() && backing.replaces().is_none() && !self.sources.contains_key(&backing.id)
     }
 
     /// `blocks` has the blocks of each layer on all OSDs together.
     pub(crate) fn volume_usage(&self, id: VolumeId, blocks: &BTreeMap<LayerId, u64>) -> Option<VolumeUsage> {
-        let volume = self.volumes.get(&id)?;
-        let mut parts: Vec<_> = volume.backing.retiring.iter().map(|layer| (*layer, Part::Garbage)).collect();
+        let backing = self.backings().get(&id)?;
+        let mut parts: Vec<_> = backing.retiring.iter().map(|layer| (*layer, Part::Garbage)).collect();
         let mut reserved_bytes = 0;
-        if !volume.backing.floor.closed {
-            let shared: BTreeSet<LayerId> = volume.backing.clones.keys().flat_map(|layer| self.chain(*layer)).collect();
+        if !backing.floor.closed {
+            let shared: BTreeSet<LayerId> = backing.clones.keys().flat_map(|layer| self.chain(*layer)).collect();
             // A snapshot that is taken later freezes neither: it isn't taken of a volume that has a base.
-            let (top, base) = (volume.backing.top, self.mode_base(id));
+            let (top, base) = (backing.top, self.mode_base(id));
             let is_frozen = |layer: &LayerId| *layer != top && Some(*layer) != base && !shared.contains(layer);
-            parts.extend(self.layers_in_use(volume).into_iter().filter(is_frozen).map(|it| (it, Part::Snapshot)));
+            parts.extend(self.layers_in_use(backing.id).into_iter().filter(is_frozen).map(|it| (it, Part::Snapshot)));
             parts.extend(shared.iter().map(|layer| (*layer, Part::Shared)));
             parts.extend([(top, Part::Top)].into_iter().chain(base.map(|base| (base, Part::Base))));
-            reserved_bytes = bytes(self.reserved_blocks_of(volume));
+            reserved_bytes = bytes(self.reserved_blocks_of(backing));
         }
         parts.sort_unstable();
         let mut layers: Vec<LayerId> = parts.iter().map(|(layer, _)| *layer).collect();
         layers.dedup();
         let mut usage = VolumeUsage {
-            pool: volume.backing.pool,
-            size: volume.size,
-            name: self.is_listed(volume).then(|| volume.name.clone()),
-            is_promised: volume.is_promised(),
-            is_kept: self.is_kept(volume),
+            pool: backing.pool,
+            size: self.describe(backing).size,
+            name: self.listed_volume(id).map(|volume| volume.name.clone()),
+            is_promised: self.is_promised(backing),
+            is_kept: self.is_kept(backing),
             blocks: 0,
             parts,
             blocks_by_part: [0; 5],
@@ -99,8 +98,8 @@ impl ClusterState {
 
     /// The sum of the sizes of a pool's volumes. It visits every volume.
     pub(super) fn promised_bytes(&self, pool: PoolId) -> u64 {
-        let promised = self.volumes.values().filter(|volume| volume.backing.pool == pool && volume.is_promised());
-        promised.map(|volume| volume.size).fold(0, u64::saturating_add)
+        let promised = self.volumes.iter().filter(|(backing, ..)| backing.pool == pool && self.is_promised(backing));
+        promised.map(|(_, description, _)| description.size).fold(0, u64::saturating_add)
     }
 
     pub(crate) fn pool_space(&self, pool: PoolId, used: SpaceUse, promised_bytes: u64) -> PoolSpace {
@@ -126,7 +125,7 @@ impl ClusterState {
         let wanted = name.map(|name| self.id_of_volume(name)).transpose()?;
         let mut report = SpaceReport::default();
         let mut pools: BTreeMap<PoolId, SpaceUse> = self.pool_ids().map(|pool| (pool, SpaceUse::default())).collect();
-        for id in self.volumes.keys() {
+        for id in self.backings().keys() {
             let usage = self.volume_usage(*id, blocks).expect("it is listed in the table");
             let of_pool = pools.get_mut(&usage.pool).expect("a pool with volumes is not deleted");
             *of_pool = combine(*of_pool, usage.used(), u64::wrapping_add);

@@ -2,10 +2,9 @@
 
 use super::admit::Operation;
 use super::attachment::AttachmentRecord;
-use super::backing::Backing;
+use super::backing::{Backing, User};
 use super::bin::BinRecord;
 use super::format::compact::CompactQos;
-use super::format::volume::StoredVolume;
 use super::mode::ModeRecord;
 use super::snapshot::SnapshotRecord;
 use super::span::Span;
@@ -18,9 +17,9 @@ use ashlar_types::owner::Owner;
 use ashlar_types::{
     AttachmentId, DiskName, LayerId, Name, PoolId, Revision, SECTOR_BYTES, SectorSize, StableId, VolumeId,
 };
-use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::num::NonZeroU64;
+use std::ops::{Deref, DerefMut};
 
 pub(super) const VOLUMES_MAX: usize = 1_000_000;
 /// A PG keeps a floor for each volume of its pool that was ever fenced, and the gaps between their ids. All of it must
@@ -29,81 +28,85 @@ pub(super) const VOLUMES_PER_POOL_MAX: usize = 100_000;
 /// 16 PiB: chunk indexes have 32 bits.
 const VOLUME_BYTES_MAX: u64 = 1 << 54;
 
-/// A user's volume. All of it but `backing` goes along in a move.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(into = "StoredVolume", try_from = "StoredVolume")]
+/// A user's volume, until it is deleted and its PGs have dropped it, or only its clones need its backing.
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Volume {
+    pub(super) description: Description,
+    /// A closed floor there means that the volume is being deleted.
+    pub(super) backing: VolumeId,
+    /// `None` if it is listed.
+    pub(super) bin: Option<BinRecord>,
+    pub(super) snapshots: BTreeMap<Name, SnapshotRecord>,
+    /// The attachments of the volume and of its snapshots.
+    pub(super) attachments: BTreeMap<AttachmentId, AttachmentRecord>,
+    /// `None` for a dependent disk.
+    pub(super) mode: Option<ModeRecord>,
+}
+
+/// The fields of a volume that a backing without one has too ([`User::Nobody`]).
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct Description {
     pub(super) stable_id: StableId,
     /// `None` for a volume of 0.1.0 or 0.2.0, whose identity is derived when it is read.
     pub(super) identity: Option<NonZeroU64>,
     pub(super) name: Name,
     /// Bytes.
     pub(super) size: u64,
-    pub(super) life: Life,
-    pub(super) snapshots: BTreeMap<Name, SnapshotRecord>,
-    /// The attachments of the volume and of its snapshots.
-    pub(super) attachments: BTreeMap<AttachmentId, AttachmentRecord>,
-    /// `None` for a dependent disk.
-    pub(super) mode: Option<ModeRecord>,
-    pub(super) wipe_freed: bool,
     /// `None` for the default. Boxed, like the owner, because most volumes have none.
     pub(super) qos: Option<Box<CompactQos>>,
     /// When it last lost a holder or changed its pool.
     pub(super) released: Revision,
     pub(super) owner: Option<Box<Owner>>,
     pub(super) properties: VolumeProperties,
-    pub(super) backing: Backing,
     /// Its former backings and the targets of its moves, which a wipe must reach too. Of those that no longer exist, only
     /// the last of each pool is kept: an OSD that knows that this one is gone knows it of the earlier ones.
     pub(super) formers: BTreeMap<VolumeId, PoolId>,
 }
 
-/// In each of these, a closed floor means that the volume is being deleted.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Life {
-    Listed,
-    InBin(BinRecord),
-    /// No user has it. It only describes its backing: a deleted parent that clones still read (O3), a former backing,
-    /// or the target of a move.
-    Hidden,
-}
-
-impl Volume {
-    pub(super) fn new(name: Name, size: u64, backing: Backing) -> Volume {
-        Volume {
-            stable_id: StableId::of_first(backing.id),
+impl Description {
+    pub(super) fn new(backing: VolumeId, name: Name, size: u64) -> Description {
+        Description {
+            stable_id: StableId::of_first(backing),
             identity: None,
             name,
             size,
-            life: Life::Listed,
-            snapshots: BTreeMap::new(),
-            attachments: BTreeMap::new(),
-            mode: None,
-            wipe_freed: false,
             qos: None,
             released: Revision::default(),
             owner: None,
             properties: VolumeProperties::default(),
-            backing,
             formers: BTreeMap::new(),
         }
     }
+}
 
-    /// The id of its backing. The table files volumes under it, because the log and the OSDs' reports name it.
+impl Deref for Volume {
+    type Target = Description;
+
+    fn deref(&self) -> &Description {
+        &self.description
+    }
+}
+
+impl DerefMut for Volume {
+    fn deref_mut(&mut self) -> &mut Description {
+        &mut self.description
+    }
+}
+
+impl Volume {
+    pub(super) fn new(description: Description, backing: VolumeId) -> Volume {
+        Volume { description, backing, bin: None, snapshots: BTreeMap::new(), attachments: BTreeMap::new(), mode: None }
+    }
+
+    /// The id of its backing, by which the log and the OSDs' reports name it.
     pub(super) fn id(&self) -> VolumeId {
-        self.backing.id
+        self.backing
     }
 
-    pub(super) fn is_hidden(&self) -> bool {
-        self.life == Life::Hidden
-    }
-
-    pub(super) fn bin(&self) -> Option<&BinRecord> {
-        if let Life::InBin(bin) = &self.life { Some(bin) } else { None }
-    }
-
-    pub(super) fn bin_mut(&mut self) -> Option<&mut BinRecord> {
-        if let Life::InBin(bin) = &mut self.life { Some(bin) } else { None }
+    /// What its backing keeps when the volume moves on. Its readers keep the volume's share of the OSDs.
+    pub(super) fn description_of_former(&self) -> Description {
+        let (identity, qos, released) = (self.identity, self.qos.clone(), self.released);
+        Description { identity, qos, released, ..Description::new(self.backing, self.name.clone(), self.size) }
     }
 
     /// The attachment through which a restore or an import replaces its contents.
@@ -142,11 +145,11 @@ impl ClusterState {
     /// The layers at which somebody begins to read, each together with the chain below it: the top, those of snapshots, those on which clones
     /// stand, the one that a non-persistent volume falls back to, and those that a move keeps. What no tip reaches is given up (L2); a tip that
     /// is not the top keeps its contents as they are.
-    pub(super) fn tips<'a>(&'a self, volume: &'a Volume) -> impl Iterator<Item = LayerId> + 'a {
-        let snapshots = volume.snapshots.values().map(|snapshot| snapshot.layer);
-        let kept =
-            volume.backing.clones.keys().copied().chain(self.mode_base(volume.id())).chain(volume.arriving_tips());
-        snapshots.chain(kept).chain([volume.backing.top])
+    pub(super) fn tips(&self, id: VolumeId) -> impl Iterator<Item = LayerId> + '_ {
+        let (backing, volume) = (self.backing(id), self.volumes.get(&id));
+        let snapshots = volume.into_iter().flat_map(|volume| volume.snapshots.values()).map(|snapshot| snapshot.layer);
+        let kept = backing.clones.keys().copied().chain(self.mode_base(id)).chain(backing.arriving_tips());
+        snapshots.chain(kept).chain([backing.top])
     }
 
     pub(super) fn volume_create(
@@ -186,14 +189,14 @@ impl ClusterState {
 
     pub(super) fn check_new_name(&self, name: &Name) -> Result<(), ControlError> {
         let Some(id) = self.volume_names.get(name) else { return Ok(()) };
-        let deleting = self.volumes.get(id).is_some_and(|v| v.backing.floor.closed);
+        let deleting = self.backing_of(self.volumes.by_stable_id(*id)).floor.closed;
         Err(exists(if deleting { "volume (being deleted)" } else { "volume" }, name))
     }
 
     /// Whether the cluster and the pool have room for so many more, each with a layer. Those that are kept for their clones count: PGs keep
     /// floors for them as for any.
     pub(super) fn check_room_for_volumes(&self, pool: PoolId, more: usize) -> Result<(), ControlError> {
-        let all = self.volumes.len();
+        let all = self.backings().len();
         if all + more > VOLUMES_MAX {
             self.wait_for_purge(None)?;
             let kept = self.kept_text(|_| true);
@@ -206,7 +209,7 @@ impl ClusterState {
         let limit_of_pool = self.rules().volumes_per_pool_max();
         if in_pool + more > limit_of_pool {
             self.wait_for_purge(Some(pool))?;
-            let kept = self.kept_text(|v| v.backing.pool == pool);
+            let kept = self.kept_text(|backing| backing.pool == pool);
             let most = format!("a pool can have at most {limit_of_pool}; create another pool");
             let have = format!("there are already {in_pool} volumes in the pool{kept}");
             return Err(limit(format!("{have} and there is no room for {more} more: {most}")));
@@ -215,8 +218,9 @@ impl ClusterState {
     }
 
     /// For people who count fewer volumes in the list.
-    fn kept_text(&self, wanted: impl Fn(&Volume) -> bool) -> String {
-        match self.volumes.values().filter(|v| !self.is_listed(v) && wanted(v)).count() {
+    fn kept_text(&self, wanted: impl Fn(&Backing) -> bool) -> String {
+        let unlisted = self.volumes.iter().filter(|(.., volume)| volume.is_none_or(|volume| !self.is_listed(volume)));
+        match unlisted.filter(|(backing, ..)| wanted(backing)).count() {
             0 => String::new(),
             kept => format!(", {kept} of them deleted and kept for their clones or in the bin,"),
         }
@@ -224,44 +228,66 @@ impl ClusterState {
 
     /// A volume of one empty layer. The caller has checked everything.
     pub(super) fn add_volume(&mut self, name: Name, size: u64, pool: PoolId, origin: Option<BaseLayer>) -> VolumeId {
+        let id = self.add_backing(name.clone(), size, pool, origin);
+        let volume = Volume::new(self.describe(self.backing(id)).clone(), id);
+        self.volume_names.insert(name, volume.stable_id);
+        self.volumes.insert_volume(volume);
+        id
+    }
+
+    /// A backing of one empty layer, without a volume.
+    pub(super) fn add_backing(&mut self, name: Name, size: u64, pool: PoolId, origin: Option<BaseLayer>) -> VolumeId {
         let id = VolumeId(self.next.volume);
         self.next.volume += 1;
         let top = self.add_layer_in(pool, id, None);
         let key = self.new_placement_key(id, pool, size);
-        let identity = self.new_identity(id);
+        let description = Description { identity: self.new_identity(id), ..Description::new(id, name, size) };
         let span = Span::new(size, self.pg_count(pool)).filter(|_| self.rules().has_spans());
-        let backing = Backing { origin, span, ..Backing::new(id, pool, key, top) };
+        let backing = Backing { origin, span, ..Backing::new(id, User::Nobody(Box::new(description)), pool, key, top) };
         self.census.add_backing(&backing);
-        self.volumes.insert(id, Volume { identity, ..Volume::new(name.clone(), size, backing) });
-        self.volume_names.insert(name, id);
+        self.volumes.insert_backing(backing);
         id
     }
 
     /// The floor that closed it holds, and its layers are gone.
-    pub(super) fn remove_volume(&mut self, volume: VolumeId) {
-        let is_listed = self.is_listed(&self.volumes[&volume]);
-        self.leave_bin(volume);
-        self.forget_wipe_freed(volume);
-        self.set_qos(volume, &Default::default());
-        self.erase_key(volume);
-        self.sources.remove(&volume);
-        let record = self.volumes.remove(&volume).expect("the caller looked it up");
-        self.census.remove_backing(&record.backing);
-        // The name of one that was hidden or in the bin may be another's by now.
-        if is_listed {
-            self.volume_names.remove(&record.name);
-        }
-        self.begin_wipe(volume);
-        if let Some(origin) = record.backing.origin {
-            self.clone_gone(volume, origin);
+    pub(super) fn remove_backing(&mut self, id: VolumeId) {
+        self.remove_volume(id);
+        self.forget_wipe_freed(id);
+        self.set_qos(id, &Default::default());
+        self.erase_key(id);
+        self.sources.remove(&id);
+        let backing = self.volumes.remove_backing(id);
+        self.census.remove_backing(&backing);
+        self.begin_wipe(id);
+        if let Some(origin) = backing.origin {
+            self.clone_gone(id, origin);
         }
     }
 
+    /// Removes the volume that has this backing, if one has.
+    pub(super) fn remove_volume(&mut self, id: VolumeId) {
+        let Some(volume) = self.volumes.get(&id) else { return };
+        let stable_id = volume.stable_id;
+        // The name of one in the bin may be another's by now.
+        if self.is_listed(volume) {
+            self.volume_names.remove(&volume.name);
+        }
+        self.leave_bin(id);
+        self.volumes.remove_volume(stable_id);
+    }
+
+    pub(super) fn drop_snapshots_and_mode(&mut self, id: VolumeId) {
+        let Some(volume) = self.volumes.get_mut(&id) else { return };
+        volume.mode = None;
+        let snapshots = std::mem::take(&mut volume.snapshots);
+        self.leave_groups(id, snapshots.values());
+    }
+
     /// Closes the volume; its PGs drop its layers as they pass the barrier. Its name is free when the last one has. A volume on which clones
-    /// stand is hidden instead, and closed when the last of them is gone.
+    /// stand goes at once, and its backing is closed when the last of them is gone.
     pub(super) fn volume_delete(&mut self, name: &Name, with_snapshots: bool) -> Outcome {
         let volume = self.volume(name)?;
-        if volume.backing.floor.closed {
+        if self.backing_of(volume).floor.closed {
             return self.unchanged();
         }
         self.check_delete(volume, with_snapshots)?;
@@ -270,10 +296,9 @@ impl ClusterState {
     }
 
     pub(super) fn volume_delete_unused(&mut self, id: VolumeId) -> Outcome {
-        let volume = self.volumes.get(&id).filter(|volume| self.is_listed(volume));
-        let volume = volume.ok_or_else(|| not_found("volume", id))?;
+        let volume = self.listed_volume(id).ok_or_else(|| not_found("volume", id))?;
         let name = volume.name.clone();
-        if !volume.backing.floor.closed && (self.was_ever_written(volume) || volume.owner.is_some()) {
+        if !self.backing_of(volume).floor.closed && (self.was_ever_written(volume) || volume.owner.is_some()) {
             return Err(wrong_state(format!("volume {name} has been used, so it may hold data")));
         }
         self.apply_request(ControlRequest::VolumeDelete { name, with_snapshots: false })
@@ -303,27 +328,25 @@ impl ClusterState {
     /// Deletes a volume for good. The caller has checked that it is free.
     pub(super) fn end(&mut self, volume: VolumeId) {
         self.give_up_move(volume);
-        if self.volumes[&volume].backing.clones.is_empty() {
+        if self.backing(volume).clones.is_empty() {
             self.close(volume);
         } else {
-            self.hide(volume);
+            self.keep_for_clones(volume);
         }
     }
 
-    /// The volume ends: nobody has it or stands on it.
-    pub(super) fn close(&mut self, volume: VolumeId) {
-        self.touch_owned(volume);
-        let layers = self.layers_in_use(&self.volumes[&volume]);
-        let record = self.volumes.get_mut(&volume).expect("the caller looked it up");
-        assert!(record.backing.clones.is_empty(), "O2: nobody stands on {volume}");
-        let snapshots = std::mem::take(&mut record.snapshots);
-        record.backing.retiring.extend(layers);
-        self.leave_groups(volume, snapshots.values());
-        self.raise_floor(volume, |floor| floor.closed = true);
-        self.forget_merges(volume);
-        self.unreserve(volume);
-        self.drop_job(volume);
-        self.forget_mode(volume);
+    /// The backing ends, and its volume with it: nobody has it or stands on it.
+    pub(super) fn close(&mut self, id: VolumeId) {
+        self.touch_owned(id);
+        let layers = self.layers_in_use(id);
+        let backing = self.backing_mut(id);
+        assert!(backing.clones.is_empty(), "O2: nobody stands on {id}");
+        backing.retiring.extend(layers);
+        self.drop_snapshots_and_mode(id);
+        self.raise_floor(id, |floor| floor.closed = true);
+        self.forget_merges(id);
+        self.unreserve(id);
+        self.drop_job(id);
     }
 
     pub(super) fn volume_extend(&mut self, name: &Name, size: u64) -> Outcome {
@@ -337,12 +360,13 @@ impl ClusterState {
                 volume.size
             )));
         }
-        if volume.backing.settled < volume.backing.stack_revision && size > volume.size {
+        let backing = self.backing_of(volume);
+        if backing.settled < backing.stack_revision && size > volume.size {
             // Who still has the old stack could write beyond the snapshot's end into the layer that it freezes.
             let why = "a snapshot or revert is in progress; try again when it is done";
             return Err(unavailable(format!("cannot extend volume {name} now: {why}")));
         }
-        let (id, pool, before, more) = (volume.id(), volume.backing.pool, volume.size, size - volume.size);
+        let (id, pool, before, more) = (volume.id(), backing.pool, volume.size, size - volume.size);
         if more > 0 {
             self.check_promise(pool, more)?;
         }
@@ -392,9 +416,9 @@ impl ClusterState {
         // Gateways export a volume, and renew their grants, by its name.
         self.check_free(volume)?;
         self.admit(volume, Operation::Rename)?;
-        let id = volume.id();
+        let (id, stable_id) = (volume.id(), volume.stable_id);
         self.volume_names.remove(name);
-        self.volume_names.insert(to.clone(), id);
+        self.volume_names.insert(to.clone(), stable_id);
         self.volume_mut(id).name = to;
         self.touch_owned(id);
         Ok(ControlReply::Volume(self.volume_info(&self.volumes[&id])))
@@ -414,7 +438,7 @@ impl ClusterState {
     /// A guest would no longer find a partition table or file system that was written with the other sector size.
     fn check_sector_size(&self, volume: &Volume, sector_size: SectorSize) -> Result<(), ControlError> {
         let name = &volume.name;
-        if self.was_ever_written(volume) || volume.backing.origin.is_some() {
+        if self.was_ever_written(volume) || self.backing_of(volume).origin.is_some() {
             return Err(wrong_state(format!(
                 "cannot change the sector size of volume {name}: it has been used with {}-byte sectors; export it, \
                  and import it with --sector-size {sector_size}",
@@ -438,13 +462,13 @@ impl ClusterState {
 
     pub(super) fn volume(&self, name: &Name) -> Result<&Volume, ControlError> {
         let id = self.volume_names.get(name).ok_or_else(|| not_found("volume", name))?;
-        Ok(self.volumes.get(id).expect("every name leads to a volume"))
+        Ok(self.volumes.by_stable_id(*id))
     }
 
     /// A volume that isn't being deleted.
     pub(super) fn open_volume(&self, name: &Name) -> Result<&Volume, ControlError> {
         let volume = self.volume(name)?;
-        if volume.backing.floor.closed {
+        if self.backing_of(volume).floor.closed {
             return Err(wrong_state(format!("volume {name} is being deleted")));
         }
         Ok(volume)
@@ -459,6 +483,10 @@ impl ClusterState {
         Ok(volume)
     }
 
+    pub(super) fn listed_volume(&self, id: VolumeId) -> Option<&Volume> {
+        self.volumes.get(&id).filter(|volume| self.is_listed(volume))
+    }
+
     /// Those that people see.
     pub(super) fn listed_volumes(&self) -> impl Iterator<Item = &Volume> {
         self.volumes.values().filter(|volume| self.is_listed(volume))
@@ -466,32 +494,33 @@ impl ClusterState {
 
     /// Deleted volumes that are kept for their clones.
     pub fn volumes_kept(&self) -> u64 {
-        self.volumes.values().filter(|volume| self.is_kept(volume)).count() as u64
+        self.backings().values().filter(|backing| self.is_kept(backing)).count() as u64
     }
 
     pub(super) fn volume_info(&self, volume: &Volume) -> VolumeInfo {
-        let state = match (volume.backing.floor.closed, volume.own_attachments().next().is_none()) {
+        let backing = self.backing_of(volume);
+        let state = match (backing.floor.closed, volume.own_attachments().next().is_none()) {
             _ if self.is_being_created(volume.id()) => VolumeState::Creating,
             (true, _) => VolumeState::Deleting,
             (false, true) => VolumeState::Available,
             (false, false) => VolumeState::Attached,
         };
-        let pool = self.pools.get(&volume.backing.pool).expect("a pool with volumes is not deleted");
-        let origin = self.base_of(volume).map(|origin| self.origin_info(origin));
+        let pool = self.pools.get(&backing.pool).expect("a pool with volumes is not deleted");
+        let origin = self.base_of(backing).map(|origin| self.origin_info(origin));
         VolumeInfo {
             id: volume.id(),
             first_id: volume.stable_id.first_backing(),
             name: volume.name.clone(),
             size: volume.size,
-            pool: volume.backing.pool,
+            pool: backing.pool,
             pool_name: pool.value.info.name.clone(),
             state,
-            placement_key: volume.backing.placement_key,
-            stack_revision: volume.backing.stack_revision,
-            layers: self.stack(volume.backing.top),
+            placement_key: backing.placement_key,
+            stack_revision: backing.stack_revision,
+            layers: self.stack(backing.top),
             attachments: self.attachment_infos(volume),
             origin: origin.map(|origin| Box::new(self.moved_origin(volume.id(), &origin).unwrap_or(origin))),
-            clones: volume.clone_count() + self.clones_left_behind(volume.id()),
+            clones: backing.clone_count() + self.clones_left_behind(volume.id()),
             provision: self.provision_of(volume.id()),
             is_reserving: self.is_reserving(volume.id()),
             disk_mode: self.mode_of(volume.id()),
@@ -500,7 +529,7 @@ impl ClusterState {
             owner: volume.owner.clone(),
             properties: Box::new(VolumeProperties {
                 identity: self.identity_of(volume),
-                encrypted: volume.backing.key.is_some(),
+                encrypted: backing.key.is_some(),
                 ..volume.properties.clone()
             }),
         }

@@ -5,7 +5,8 @@
 //! N2: whatever copies or stands on an encrypted volume is encrypted too.
 //! N3: every grant that gives data of an encrypted volume is wrapped in [`ControlReply::Encrypted`].
 
-use super::volume::Volume;
+use super::backing::Backing;
+use super::volume::Description;
 use super::{ClusterState, Outcome, invalid, not_found, wrong_state};
 use ashlar_types::control::{ControlReply, ControlRequest};
 use ashlar_types::encryption::{EncryptionReply, EncryptionRequest, WrappedKey};
@@ -44,7 +45,7 @@ impl KeyRecord {
 
 impl ClusterState {
     pub(super) fn is_encrypted(&self, volume: VolumeId) -> bool {
-        self.volumes[&volume].backing.key.is_some()
+        self.backing(volume).key.is_some()
     }
 
     pub(super) fn pool_encrypts(&self, pool: PoolId) -> bool {
@@ -83,7 +84,7 @@ impl ClusterState {
     /// Keeps the census in step, and returns the previous record.
     pub(super) fn set_key(&mut self, volume: VolumeId, key: Option<Box<KeyRecord>>) -> Option<Box<KeyRecord>> {
         let version = key.as_ref().map(|key| key.version());
-        let old = std::mem::replace(&mut self.volume_mut(volume).backing.key, key);
+        let old = std::mem::replace(&mut self.backing_mut(volume).key, key);
         if let Some(old) = &old {
             self.census.keys.remove(old.version(), volume);
         }
@@ -97,8 +98,7 @@ impl ClusterState {
     pub(super) fn give_next_key(&mut self, source: VolumeId, target: VolumeId) {
         let moved = Some((self.volumes[&source].stable_id, self.identity_of(&self.volumes[&source])));
         self.set_key(target, Some(Box::new(KeyRecord { moved, ..KeyRecord::default() })));
-        let is_local =
-            self.volumes[&source].backing.key.as_ref().map_or(!self.takes_writes(source), |key| key.is_local);
+        let is_local = self.backing(source).key.as_ref().map_or(!self.takes_writes(source), |key| key.is_local);
         self.set_key_local(target, is_local);
     }
 
@@ -106,17 +106,17 @@ impl ClusterState {
     pub(super) fn set_key_local(&mut self, volume: VolumeId, is_local: bool) {
         let is_local = is_local && self.rules().tracks_local_keys();
         for id in [volume].into_iter().chain(self.target_of(volume)) {
-            self.volume_mut(id).backing.key.iter_mut().for_each(|key| key.is_local = is_local);
+            self.backing_mut(id).key.iter_mut().for_each(|key| key.is_local = is_local);
         }
     }
 
     /// Whether the volume's replica has to be encrypted.
     pub(super) fn demands_encryption(&self, volume: VolumeId) -> bool {
-        self.volumes[&volume].backing.key.as_ref().is_some_and(|key| !key.is_local)
+        self.backing(volume).key.as_ref().is_some_and(|key| !key.is_local)
     }
 
     pub(super) fn lacks_key(&self, volume: VolumeId) -> bool {
-        self.volumes[&volume].backing.key.as_ref().is_some_and(|key| key.wrapped.is_none())
+        self.backing(volume).key.as_ref().is_some_and(|key| key.wrapped.is_none())
     }
 
     pub(super) fn pool_encrypt(&mut self, name: &Name, on: bool) -> Outcome {
@@ -129,7 +129,7 @@ impl ClusterState {
     pub(super) fn keys_store(&mut self, keys: Vec<(VolumeId, Option<u32>, WrappedKey)>, at: u64) -> Outcome {
         let newest = self.master_keys.newest().map(|master| master.version);
         for (volume, replaces, wrapped) in keys {
-            let Some(old) = self.volumes.get(&volume).and_then(|record| record.backing.key.clone()) else { continue };
+            let Some(old) = self.backings().get(&volume).and_then(|backing| backing.key.clone()) else { continue };
             if old.version() == replaces.unwrap_or(PENDING) && !old.is_lost && Some(wrapped.version) == newest {
                 self.set_key(volume, Some(Box::new(KeyRecord { wrapped: Some(wrapped), ..*old })));
                 self.master_keys.rewrapped_at = replaces.map(|_| at).or(self.master_keys.rewrapped_at);
@@ -139,14 +139,14 @@ impl ClusterState {
     }
 
     pub(super) fn volume_key(&self, volume: VolumeId) -> Outcome {
-        let record = self.volumes.get(&volume).ok_or_else(|| not_found("volume", volume))?;
-        let reply = match record.backing.key.as_deref() {
+        let backing = self.backings().get(&volume).ok_or_else(|| not_found("volume", volume))?;
+        let reply = match backing.key.as_deref() {
             None => EncryptionReply::Key(None),
             Some(key) if key.is_lost => {
                 return Err(wrong_state(format!(
                     "the key of volume {} is lost, because the metadata was restored from before its creation; restore \
                      a newer metadata backup, or delete the volume",
-                    record.name
+                    self.describe(backing).name
                 )));
             }
             Some(key) => EncryptionReply::Wrapped(key.wrapped.clone().map(|wrapped| {
@@ -167,22 +167,22 @@ impl ClusterState {
         let with_data = written.keys().filter_map(|layer| Some(self.layers.get(layer)?.volume));
         let lost: BTreeSet<VolumeId> = with_data.filter(|volume| self.lacks_key(*volume)).collect();
         let mut names = Vec::new();
-        for volume in lost.into_iter().filter(|volume| !self.volumes[volume].backing.floor.closed).collect::<Vec<_>>() {
+        for volume in lost.into_iter().filter(|volume| !self.backing(*volume).floor.closed).collect::<Vec<_>>() {
             self.set_key(volume, Some(Box::new(KeyRecord { is_lost: true, ..KeyRecord::default() })));
-            names.push(self.volumes[&volume].name.clone());
+            names.push(self.describe(self.backing(volume)).name.clone());
         }
         names
     }
 
     /// The encrypted volumes that a reader of this one needs: itself, its ancestors, and the target of its move.
-    fn keys_for(&self, volume: &Volume) -> impl Iterator<Item = VolumeId> + use<'_> {
-        let own = [Some(volume.id()), self.target_of(volume.id()), volume.replaces()].into_iter().flatten();
-        own.chain(self.origins(volume).map(|origin| origin.volume)).filter(|id| self.is_encrypted(*id))
+    fn keys_for(&self, backing: &Backing) -> impl Iterator<Item = VolumeId> + use<'_> {
+        let own = [Some(backing.id), self.target_of(backing.id), backing.replaces()].into_iter().flatten();
+        own.chain(self.origins(backing).map(|origin| origin.volume)).filter(|id| self.is_encrypted(*id))
     }
 
     /// The volumes whose keys an attachment of this one needs.
     pub fn keys_to_attach(&self, name: &Name) -> Vec<VolumeId> {
-        self.volume(name).map(|volume| self.keys_for(volume).collect()).unwrap_or_default()
+        self.volume(name).map(|volume| self.keys_for(self.backing_of(volume)).collect()).unwrap_or_default()
     }
 
     /// The volumes whose keys must stay available while a key store is down.
@@ -192,7 +192,7 @@ impl ClusterState {
         }
         let busy = self.census.attached.iter().copied().chain(self.jobs.all().map(|job| job.volume));
         let mirrored = self.mirrors().flat_map(|mirror| mirror.members.iter().filter_map(|member| member.volume));
-        busy.chain(mirrored).flat_map(|volume| self.keys_for(&self.volumes[&volume])).collect()
+        busy.chain(mirrored).flat_map(|volume| self.keys_for(self.backing(volume))).collect()
     }
 
     /// The volumes that have no key yet.
@@ -202,8 +202,8 @@ impl ClusterState {
 
     /// The stored keys that this version of the master key wraps, each with its volume's id and name.
     pub fn keys_of_version(&self, version: u32) -> impl Iterator<Item = (VolumeId, &Name, &WrappedKey)> {
-        let volumes = self.census.keys.of(version).map(|volume| &self.volumes[&volume]);
-        volumes.filter_map(|record| Some((record.id(), &record.name, record.backing.key.as_ref()?.wrapped.as_ref()?)))
+        let backings = self.census.keys.of(version).map(|id| self.backing(id));
+        backings.filter_map(|it| Some((it.id, &self.describe(it).name, it.key.as_ref()?.wrapped.as_ref()?)))
     }
 
     pub(super) fn apply_encryption(&mut self, request: EncryptionRequest) -> Outcome {
@@ -238,14 +238,13 @@ impl ClusterState {
     }
 
     pub(super) fn assert_keys(&self) {
-        for volume in self.volumes.values() {
-            let name = &volume.name;
-            let copied = volume.backing.origin.map(|origin| origin.volume).into_iter().chain(volume.replaces());
+        for (backing, Description { name, .. }, _) in self.volumes.iter() {
+            let copied = backing.origin.map(|origin| origin.volume).into_iter().chain(backing.replaces());
             assert!(
-                volume.backing.key.is_some() || copied.into_iter().all(|it| !self.is_encrypted(it)),
+                backing.key.is_some() || copied.into_iter().all(|it| !self.is_encrypted(it)),
                 "N2: {name} is plain"
             );
-            let wrapped = volume.backing.key.as_ref().and_then(|key| key.wrapped.as_ref());
+            let wrapped = backing.key.as_ref().and_then(|key| key.wrapped.as_ref());
             assert!(
                 wrapped.is_none_or(|it| self.master_keys.is_live(it.version)),
                 "the key of {name} can be unwrapped"

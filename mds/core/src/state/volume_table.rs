@@ -1,50 +1,124 @@
-//! The records of all volumes. The table can list those that were changed, so that sums over volumes cost what a command
-//! touches. That list is not a part of the state.
+//! All volumes and all backings. The log and the OSDs name a volume by the id of its backing, so the table finds and orders
+//! volumes by that too.
+//!
+//! The table can list the backings that were changed, so that sums over volumes cost what a command touches. That list is
+//! not a part of the state.
 
-use super::volume::Volume;
-use ashlar_types::VolumeId;
-use serde::{Deserialize, Serialize};
+use super::ClusterState;
+use super::backing::{Backing, User};
+use super::volume::{Description, Volume};
+use ashlar_types::{StableId, VolumeId};
 use std::collections::{BTreeMap, BTreeSet};
-use std::ops::Deref;
+use std::ops::{Index, RangeBounds};
 
-type Records = BTreeMap<VolumeId, Volume>;
-
-#[derive(Clone, Debug, Default, Serialize, Deserialize)]
-#[serde(transparent)]
+#[derive(Clone, Debug, Default)]
 pub(super) struct VolumeTable {
-    records: Records,
+    volumes: BTreeMap<StableId, Volume>,
+    backings: BTreeMap<VolumeId, Backing>,
     /// `None` while nobody asks, so that it cannot grow without a reader.
-    #[serde(skip)]
     changed: Option<BTreeSet<VolumeId>>,
 }
 
 impl VolumeTable {
+    pub(super) fn by_stable_id(&self, id: StableId) -> &Volume {
+        &self.volumes[&id]
+    }
+
+    /// The volume that has this backing, if one has.
+    pub(super) fn get(&self, id: &VolumeId) -> Option<&Volume> {
+        self.user_of(self.backings.get(id)?).1
+    }
+
     pub(super) fn get_mut(&mut self, id: &VolumeId) -> Option<&mut Volume> {
         self.note(*id);
-        self.records.get_mut(id)
+        let User::Volume(volume) = self.backings.get(id)?.user else { return None };
+        self.volumes.get_mut(&volume)
     }
 
-    pub(super) fn insert(&mut self, id: VolumeId, record: Volume) {
+    pub(super) fn backing_mut(&mut self, id: VolumeId) -> &mut Backing {
         self.note(id);
-        self.records.insert(id, record);
+        self.backings.get_mut(&id).expect("the caller looked it up")
     }
 
-    pub(super) fn remove(&mut self, id: &VolumeId) -> Option<Volume> {
-        self.note(*id);
-        self.records.remove(id)
-    }
-
-    /// Counts as a change of every volume.
-    pub(super) fn all_mut(&mut self) -> &mut Records {
-        if let Some(changed) = &mut self.changed {
-            changed.extend(self.records.keys());
+    pub(super) fn description_mut(&mut self, id: VolumeId) -> &mut Description {
+        self.note(id);
+        match &mut self.backings.get_mut(&id).expect("the caller looked it up").user {
+            User::Volume(volume) => self.volumes.get_mut(volume).expect("the volume of a backing exists"),
+            User::Nobody(description) => description,
         }
-        &mut self.records
     }
 
-    /// The next volume that was created, changed or removed. At first, every volume counts as changed.
+    fn user_of<'a>(&'a self, backing: &'a Backing) -> (&'a Description, Option<&'a Volume>) {
+        match &backing.user {
+            User::Volume(id) => {
+                let volume = &self.volumes[id];
+                (&volume.description, Some(volume))
+            }
+            User::Nobody(description) => (description, None),
+        }
+    }
+
+    /// Every backing with its description and its volume.
+    pub(super) fn iter(&self) -> impl Iterator<Item = (&Backing, &Description, Option<&Volume>)> {
+        // The volumes that have never moved are in the order of their backings, and need no search.
+        let mut unmoved = self.volumes.values().filter(|it| it.stable_id.first_backing() == it.backing).peekable();
+        self.backings.values().map(move |backing| {
+            let (description, volume) = match unmoved.next_if(|volume| volume.backing == backing.id) {
+                Some(volume) => (&volume.description, Some(volume)),
+                None => self.user_of(backing),
+            };
+            (backing, description, volume)
+        })
+    }
+
+    pub(super) fn values(&self) -> impl Iterator<Item = &Volume> {
+        self.iter().filter_map(|(_, _, volume)| volume)
+    }
+
+    pub(super) fn range(&self, ids: impl RangeBounds<VolumeId>) -> impl Iterator<Item = &Volume> {
+        self.backings.range(ids).filter_map(|(_, backing)| self.user_of(backing).1)
+    }
+
+    pub(super) fn insert_backing(&mut self, backing: Backing) {
+        self.note(backing.id);
+        self.backings.insert(backing.id, backing);
+    }
+
+    /// Its volume must be gone.
+    pub(super) fn remove_backing(&mut self, id: VolumeId) -> Backing {
+        self.note(id);
+        self.backings.remove(&id).expect("the caller looked it up")
+    }
+
+    /// Returns whether its stable id was free.
+    pub(super) fn insert_volume(&mut self, volume: Volume) -> bool {
+        self.backing_mut(volume.backing).user = User::Volume(volume.stable_id);
+        self.volumes.insert(volume.stable_id, volume).is_none()
+    }
+
+    /// Its backing keeps its description.
+    pub(super) fn remove_volume(&mut self, id: StableId) {
+        let Volume { backing, description, .. } = self.volumes.remove(&id).expect("the caller looked it up");
+        self.backing_mut(backing).user = User::Nobody(Box::new(description));
+    }
+
+    /// Takes a volume off its backing. Only its stable id leads to it until [`VolumeTable::enter`].
+    pub(super) fn leave(&mut self, id: StableId) {
+        let volume = &self.volumes[&id];
+        let (former, description) = (volume.backing, volume.description_of_former());
+        self.backing_mut(former).user = User::Nobody(Box::new(description));
+    }
+
+    pub(super) fn enter(&mut self, id: StableId, backing: VolumeId) -> &mut Volume {
+        self.backing_mut(backing).user = User::Volume(id);
+        let volume = self.volumes.get_mut(&id).expect("it has left its former backing");
+        volume.backing = backing;
+        volume
+    }
+
+    /// The next backing that was created, changed or removed, or whose volume was. At first, all count as changed.
     pub(super) fn pop_changed(&mut self) -> Option<VolumeId> {
-        self.changed.get_or_insert_with(|| self.records.keys().copied().collect()).pop_first()
+        self.changed.get_or_insert_with(|| self.backings.keys().copied().collect()).pop_first()
     }
 
     pub(super) fn stop_listing_changes(&mut self) {
@@ -56,20 +130,52 @@ impl VolumeTable {
             changed.insert(id);
         }
     }
+
+    pub(super) fn assert_linked(&self) {
+        let mut linked = 0;
+        for (backing, volume) in self.iter().filter_map(|(backing, _, volume)| Some((backing, volume?))) {
+            let is_mutual = volume.backing == backing.id && backing.user == User::Volume(volume.stable_id);
+            assert!(is_mutual, "{} and its backing name each other", volume.name);
+            linked += 1;
+        }
+        assert!(linked == self.volumes.len(), "every volume has a backing");
+    }
 }
 
-impl Deref for VolumeTable {
-    type Target = Records;
+impl Index<&VolumeId> for VolumeTable {
+    type Output = Volume;
 
-    fn deref(&self) -> &Records {
-        &self.records
+    fn index(&self, id: &VolumeId) -> &Volume {
+        self.get(id).expect("a volume has this backing")
     }
 }
 
 impl PartialEq for VolumeTable {
     fn eq(&self, other: &VolumeTable) -> bool {
-        self.records == other.records
+        self.volumes == other.volumes && self.backings == other.backings
     }
 }
 
 impl Eq for VolumeTable {}
+
+impl ClusterState {
+    pub(super) fn backings(&self) -> &BTreeMap<VolumeId, Backing> {
+        &self.volumes.backings
+    }
+
+    pub(super) fn backing(&self, id: VolumeId) -> &Backing {
+        &self.volumes.backings[&id]
+    }
+
+    pub(super) fn backing_of(&self, volume: &Volume) -> &Backing {
+        self.backing(volume.backing)
+    }
+
+    pub(super) fn backing_mut(&mut self, id: VolumeId) -> &mut Backing {
+        self.volumes.backing_mut(id)
+    }
+
+    pub(super) fn describe<'a>(&'a self, backing: &'a Backing) -> &'a Description {
+        self.volumes.user_of(backing).0
+    }
+}

@@ -76,7 +76,7 @@ impl ClusterState {
     /// Also of one that is being deleted already.
     pub(super) fn volume_wipe(&mut self, name: &Name, with_snapshots: bool, at: u64) -> Outcome {
         let volume = self.volume(name)?;
-        let (id, is_closed) = (volume.id(), volume.backing.floor.closed);
+        let (id, is_closed) = (volume.id(), self.backing_of(volume).floor.closed);
         if !is_closed {
             self.check_delete(volume, with_snapshots)?;
         }
@@ -92,7 +92,7 @@ impl ClusterState {
     /// an OSD wipes when it knows that a volume has gone from its PGs of one pool.
     fn wipe_after(&mut self, volume: VolumeId, is_closed: bool, at: u64) -> Outcome {
         let mut all: Vec<_> =
-            std::iter::once((volume, self.volumes[&volume].backing.pool)).chain(self.formers(volume)).collect();
+            std::iter::once((volume, self.backing(volume).pool)).chain(self.formers(volume)).collect();
         // The data of deleted ancestors that only this volume reads is its data too.
         for ancestor in self.deleted_ancestors(volume) {
             if !all.contains(&ancestor) && self.other_clones(ancestor.0, volume, &all) == 0 {
@@ -133,21 +133,21 @@ impl ClusterState {
 
     /// Up to the first that still exists for its user, the nearest first.
     fn deleted_ancestors(&self, volume: VolumeId) -> Vec<(VolumeId, PoolId)> {
-        let ancestors = self.origins(&self.volumes[&volume]).map(|origin| &self.volumes[&origin.volume]);
+        let ancestors = self.origins(self.backing(volume)).map(|origin| self.backing(origin.volume));
         ancestors
             .take_while(|it| {
-                it.is_hidden() && self.rules().wipes_deleted_ancestors() && !self.sources.contains_key(&it.id())
+                !it.has_volume() && self.rules().wipes_deleted_ancestors() && !self.sources.contains_key(&it.id)
             })
-            .map(|it| (it.id(), it.backing.pool))
+            .map(|it| (it.id, it.pool))
             .collect()
     }
 
     /// The clones for which `volume` is kept, other than `of` and its `own` ids. Those that keep one of
     /// these ids count too.
     fn other_clones(&self, volume: VolumeId, of: VolumeId, own: &[(VolumeId, PoolId)]) -> u64 {
-        let clones = self.volumes.get(&volume).into_iter().flat_map(|record| record.backing.clones.values().flatten());
+        let clones = self.backings().get(&volume).into_iter().flat_map(|backing| backing.clones.values().flatten());
         let count = |clone: &VolumeId| match *clone == of || own.iter().any(|(id, _)| id == clone) {
-            true if self.rules().wipes_deleted_ancestors() && self.volumes[clone].is_hidden() => {
+            true if self.rules().wipes_deleted_ancestors() && !self.backing(*clone).has_volume() => {
                 self.other_clones(*clone, of, own)
             }
             true => 0,
@@ -167,7 +167,7 @@ impl ClusterState {
             self.wipes.next += 1;
             let (name, clones) = (name.clone(), self.other_clones(volume, of, ids));
             self.wipes.all.insert(id, WipeRecord { id, volume, name, pool, size, asked_at, clones, parts: None });
-            if !self.volumes.contains_key(&volume) {
+            if !self.backings().contains_key(&volume) {
                 self.begin_wipe(volume);
             }
         }
@@ -255,7 +255,7 @@ impl ClusterState {
         let state = match &record.parts {
             Some(_) if record.is_done() => WipeState::Done,
             Some(_) => WipeState::Wiping,
-            None if self.volumes[&record.volume].is_hidden() && record.clones > 0 => WipeState::Kept,
+            None if !self.backing(record.volume).has_volume() && record.clones > 0 => WipeState::Kept,
             None => WipeState::Deleting,
         };
         WipeInfo {
@@ -274,10 +274,9 @@ impl ClusterState {
     pub(super) fn assert_wipes(&self) {
         for (id, record) in &self.wipes.all {
             assert!(*id == record.id && id.0 < self.wipes.next, "{id} is filed where it belongs");
-            let has_volume = self.volumes.contains_key(&record.volume);
-            assert!(has_volume == record.parts.is_none(), "V1: {id} begins when its volume is gone");
-            let is_ending =
-                self.volumes.get(&record.volume).is_none_or(|volume| volume.backing.floor.closed || volume.is_hidden());
+            let has_backing = self.backings().contains_key(&record.volume);
+            assert!(has_backing == record.parts.is_none(), "V1: {id} begins when its volume is gone");
+            let is_ending = self.volumes.get(&record.volume).is_none_or(|volume| self.backing_of(volume).floor.closed);
             assert!(is_ending, "V1: the volume of {id} is deleted");
         }
     }

@@ -24,12 +24,12 @@ pub(super) struct Sweeps {
 
 impl ClusterState {
     pub(super) fn wipes_freed(&self, volume: VolumeId) -> bool {
-        self.volumes.get(&volume).is_some_and(|record| record.wipe_freed)
+        self.backings().get(&volume).is_some_and(|backing| backing.wipe_freed)
     }
 
     /// Returns whether the setting has changed.
-    fn set_wipe_freed(&mut self, volume: VolumeId, on: bool) -> bool {
-        self.volume_mut(volume).wipe_freed = on;
+    pub(super) fn set_wipe_freed(&mut self, volume: VolumeId, on: bool) -> bool {
+        self.backing_mut(volume).wipe_freed = on;
         if on { self.census.wiping.insert(volume) } else { self.census.wiping.remove(&volume) }
     }
 
@@ -42,7 +42,7 @@ impl ClusterState {
         let volumes = names.iter().map(|name| Ok(self.open_volume(name)?.id())).collect::<Result<Vec<_>, _>>()?;
         // What a volume still has in the pool that it left is freed later.
         let formers = volumes.iter().flat_map(|volume| self.formers(*volume)).map(|(former, _)| former);
-        let all: Vec<VolumeId> = formers.filter(|id| self.volumes.contains_key(id)).chain(volumes.clone()).collect();
+        let all: Vec<VolumeId> = formers.filter(|id| self.backings().contains_key(id)).chain(volumes.clone()).collect();
         let is_news = all.iter().any(|volume| self.wipes_freed(*volume) != on);
         // W3
         for volume in &all {

@@ -199,7 +199,7 @@ impl ClusterState {
     }
 
     fn mirror_named(&self, volume: &Name) -> Option<&Mirror> {
-        self.mirror_of(*self.volume_names.get(volume)?)
+        self.mirror_of(self.volume_id(volume)?)
     }
 
     fn admit_by_mirror(&self, volume: &Name, operation: O) -> Checked {

@@ -1,29 +1,30 @@
-//! The stored form of a volume: one flat record with its backing.
+//! The stored form of the volumes: one flat record for each backing, which is `hidden` if no volume has it.
 
 use super::compact::{self, CompactQos};
 use crate::state::arrival::Arrival;
 use crate::state::attachment::AttachmentRecord;
-use crate::state::backing::Backing;
+use crate::state::backing::{Backing, User};
 use crate::state::bin::BinRecord;
 use crate::state::cutover::Successor;
 use crate::state::mode::ModeRecord;
 use crate::state::reserve::Reserve;
 use crate::state::snapshot::SnapshotRecord;
 use crate::state::span::Span;
-use crate::state::volume::{Life, Volume};
+use crate::state::volume::{Description, Volume};
 use crate::state::volume_keys::KeyRecord;
+use crate::state::volume_table::VolumeTable;
 use ashlar_types::control::{BaseLayer, VolumeProperties};
 use ashlar_types::owner::Owner;
 use ashlar_types::tagged::is_default;
 use ashlar_types::view::Floor;
 use ashlar_types::{AttachmentId, LayerId, Name, PoolId, Revision, StableId, StackRevision, VolumeId};
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use std::collections::{BTreeMap, BTreeSet};
 use std::num::NonZeroU64;
 
 /// The field names are short because a snapshot repeats them for up to a million volumes.
 #[derive(Serialize, Deserialize)]
-pub(in crate::state) struct StoredVolume {
+struct StoredVolume {
     #[serde(rename = "i")]
     id: VolumeId,
     #[serde(rename = "y", default, skip_serializing_if = "is_default")]
@@ -98,66 +99,96 @@ pub(super) struct Past {
     pub(super) formers: BTreeMap<VolumeId, PoolId>,
 }
 
-impl Past {
-    fn of(volume: &Volume) -> Option<Past> {
-        (!volume.formers.is_empty()).then(|| Past { stable_id: volume.stable_id, formers: volume.formers.clone() })
+impl Serialize for VolumeTable {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        let store = |(backing, description, volume): (&Backing, &Description, Option<&Volume>)| {
+            (backing.id, StoredVolume::new(backing.clone(), description.clone(), volume))
+        };
+        serializer.collect_map(self.iter().map(store))
     }
 }
 
-impl From<Volume> for StoredVolume {
-    fn from(volume: Volume) -> StoredVolume {
-        let (hidden, bin, past) = (volume.is_hidden(), volume.bin().copied(), Past::of(&volume).map(Box::new));
+impl<'de> Deserialize<'de> for VolumeTable {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<VolumeTable, D::Error> {
+        let stored = BTreeMap::<VolumeId, StoredVolume>::deserialize(deserializer)?;
+        table(stored.into_values().map(Record::from)).ok_or_else(|| serde::de::Error::custom("inconsistent volumes"))
+    }
+}
+
+/// A record as it is read. If it is hidden, only the description of its volume counts.
+pub(super) struct Record {
+    pub(super) backing: Backing,
+    pub(super) volume: Volume,
+    pub(super) is_hidden: bool,
+}
+
+/// `None` if two volumes have one stable id, or a hidden record has what only a volume can have.
+pub(super) fn table(records: impl Iterator<Item = Record>) -> Option<VolumeTable> {
+    let mut table = VolumeTable::default();
+    for Record { backing, volume, is_hidden } in records {
+        let is_consistent = if is_hidden {
+            let Volume { description, bin, snapshots, attachments, mode, .. } = volume;
+            table.insert_backing(Backing { user: User::Nobody(Box::new(description)), ..backing });
+            bin.is_none() && snapshots.is_empty() && attachments.is_empty() && mode.is_none()
+        } else {
+            table.insert_backing(backing);
+            table.insert_volume(volume)
+        };
+        if !is_consistent {
+            return None;
+        }
+    }
+    Some(table)
+}
+
+impl StoredVolume {
+    fn new(backing: Backing, description: Description, volume: Option<&Volume>) -> StoredVolume {
+        let Description { stable_id, identity, name, size, qos, released, owner, properties, formers } = description;
         StoredVolume {
-            id: volume.backing.id,
-            identity: volume.identity,
-            name: volume.name,
-            size: volume.size,
-            pool: volume.backing.pool,
-            placement_key: volume.backing.placement_key,
-            stack_revision: volume.backing.stack_revision,
-            top: volume.backing.top,
-            snapshots: volume.snapshots,
-            retiring: volume.backing.retiring,
-            settled: volume.backing.settled,
-            attachments: volume.attachments,
-            floor: volume.backing.floor,
-            barrier: volume.backing.barrier,
-            span: volume.backing.span,
-            origin: volume.backing.origin,
-            clones: volume.backing.clones,
-            hidden,
-            bin,
-            reserve: volume.backing.reserve,
-            is_eager: volume.backing.is_eager,
-            mode: volume.mode,
-            wipe_freed: volume.wipe_freed,
-            qos: volume.qos,
-            past,
-            released: volume.released,
-            successor: volume.backing.successor,
-            moves_to: volume.backing.moves_to,
-            arrival: volume.backing.arrival,
-            key: volume.backing.key,
-            owner: volume.owner,
-            properties: volume.properties,
+            id: backing.id,
+            identity,
+            name,
+            size,
+            pool: backing.pool,
+            placement_key: backing.placement_key,
+            stack_revision: backing.stack_revision,
+            top: backing.top,
+            snapshots: volume.map(|volume| volume.snapshots.clone()).unwrap_or_default(),
+            retiring: backing.retiring,
+            settled: backing.settled,
+            attachments: volume.map(|volume| volume.attachments.clone()).unwrap_or_default(),
+            floor: backing.floor,
+            barrier: backing.barrier,
+            span: backing.span,
+            origin: backing.origin,
+            clones: backing.clones,
+            hidden: volume.is_none(),
+            bin: volume.and_then(|volume| volume.bin),
+            reserve: backing.reserve,
+            is_eager: backing.is_eager,
+            mode: volume.and_then(|volume| volume.mode),
+            wipe_freed: backing.wipe_freed,
+            qos,
+            past: (!formers.is_empty()).then(|| Box::new(Past { stable_id, formers })),
+            released,
+            successor: backing.successor,
+            moves_to: backing.moves_to,
+            arrival: backing.arrival,
+            key: backing.key,
+            owner,
+            properties,
         }
     }
 }
 
-impl TryFrom<StoredVolume> for Volume {
-    type Error = &'static str;
-
-    fn try_from(stored: StoredVolume) -> Result<Volume, Self::Error> {
-        let life = match (stored.hidden, stored.bin) {
-            (false, None) => Life::Listed,
-            (false, Some(bin)) => Life::InBin(bin),
-            (true, None) => Life::Hidden,
-            (true, Some(_)) => return Err("a volume in the bin is hidden"),
-        };
-        let first = || Past { stable_id: StableId::of_first(stored.id), formers: BTreeMap::new() };
+impl From<StoredVolume> for Record {
+    fn from(stored: StoredVolume) -> Record {
+        let StoredVolume { id, identity, name, size, qos, released, owner, properties, .. } = stored;
+        let first = || Past { stable_id: StableId::of_first(id), formers: BTreeMap::new() };
         let Past { stable_id, formers } = stored.past.map_or_else(first, |past| *past);
         let backing = Backing {
-            id: stored.id,
+            id,
+            user: User::Volume(stable_id),
             pool: stored.pool,
             placement_key: stored.placement_key,
             stack_revision: stored.stack_revision,
@@ -171,27 +202,20 @@ impl TryFrom<StoredVolume> for Volume {
             clones: stored.clones,
             reserve: stored.reserve,
             is_eager: stored.is_eager,
+            wipe_freed: stored.wipe_freed,
             key: stored.key,
             moves_to: stored.moves_to,
             arrival: stored.arrival,
             successor: stored.successor,
         };
-        Ok(Volume {
-            stable_id,
-            life,
-            formers,
-            backing,
-            identity: stored.identity,
-            name: stored.name,
-            size: stored.size,
+        let volume = Volume {
+            description: Description { stable_id, identity, name, size, qos, released, owner, properties, formers },
+            backing: id,
+            bin: stored.bin,
             snapshots: stored.snapshots,
             attachments: stored.attachments,
             mode: stored.mode,
-            wipe_freed: stored.wipe_freed,
-            qos: stored.qos,
-            released: stored.released,
-            owner: stored.owner,
-            properties: stored.properties,
-        })
+        };
+        Record { backing, volume, is_hidden: stored.hidden }
     }
 }

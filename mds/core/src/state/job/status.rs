@@ -26,14 +26,14 @@ impl ClusterState {
             Some(worker) if worker.active => JobState::Running,
             _ => JobState::Waiting,
         };
-        let volume = &self.volumes[&job.volume];
+        let backing = self.backing(job.volume);
         JobInfo {
             id: job.id,
             kind: job.kind,
-            volume: volume.replaces().unwrap_or(volume.id()),
-            volume_name: volume.name.clone(),
+            volume: backing.replaces().unwrap_or(backing.id),
+            volume_name: self.describe(backing).name.clone(),
             state,
-            position: self.move_position(volume, job.position, job.total),
+            position: self.move_position(backing, job.position, job.total),
             total: job.total,
             filled: job.filled(),
             rate: job.rate,
@@ -46,7 +46,7 @@ impl ClusterState {
 
     /// The worker's last error, with what it cannot know: deleted snapshots of a clone free no space while it is flattened.
     fn job_trouble(&self, job: &JobRecord) -> Option<String> {
-        let Some(trouble) = &job.trouble else { return self.move_trouble(&self.volumes[&job.volume]) };
+        let Some(trouble) = &job.trouble else { return self.move_trouble(self.backing(job.volume)) };
         let is_in_the_way = job.kind.flattens() && self.has_merge_held_back(job.volume);
         let also = if is_in_the_way { "; the space of deleted snapshots is freed when this job ends" } else { "" };
         Some(format!("{trouble}{also}"))
@@ -58,7 +58,7 @@ impl ClusterState {
             return None;
         }
         if job.ending.is_some() {
-            return self.volumes[&job.volume].backing.barrier.map(|barrier| self.waiting_for(barrier));
+            return self.backing(job.volume).barrier.map(|barrier| self.waiting_for(barrier));
         }
         if self.is_in_bin(job.volume) {
             return Some("its volume to be restored from the bin".to_owned());

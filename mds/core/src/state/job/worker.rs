@@ -1,7 +1,7 @@
 //! Hands jobs to workers, grants them their layers, and records their progress (Z2).
 
 use super::{End, JobRecord, Worker};
-use crate::state::volume::Volume;
+use crate::state::backing::Backing;
 use crate::state::{ClusterState, Outcome, check_text, invalid, not_found};
 use ashlar_types::control::{AttachGrant, BaseLayer, ControlError, ControlReply};
 use ashlar_types::job::{JobInfo, JobKind, JobWork, LayerCopy};
@@ -17,10 +17,10 @@ impl ClusterState {
     /// Whether the job has work for a worker now.
     pub(in crate::state) fn is_open(&self, job: &JobRecord) -> bool {
         let rests = job.paused || self.is_in_bin(job.volume) || self.is_leaving(job.volume);
-        let volume = &self.volumes[&job.volume];
+        let backing = self.backing(job.volume);
         // Q4
-        let is_superseded = volume.tail().is_some() && volume.backing.moves_to.is_some();
-        job.ending.is_none() && !job.is_shrink() && !rests && !volume.is_between_layers() && !is_superseded
+        let is_superseded = backing.tail().is_some() && backing.moves_to.is_some();
+        job.ending.is_none() && !job.is_shrink() && !rests && !backing.is_between_layers() && !is_superseded
     }
 
     /// `replaces`: the worker that the job had when the leader decided.
@@ -48,12 +48,12 @@ impl ClusterState {
         }
         let volume = record.volume;
         self.end_worker(volume);
-        let shared = self.volumes[&volume].target_worker().map(|(attachment, _)| attachment);
+        let shared = self.backing(volume).target_worker().map(|(attachment, _)| attachment);
         let (attachment, session) =
             (shared.unwrap_or(AttachmentId(self.next.attachment)), SessionId(self.next.session));
         self.next.attachment += 1;
         self.next.session += 1;
-        let active = self.volumes[&volume].backing.barrier.is_none();
+        let active = self.backing(volume).barrier.is_none();
         let record = self.jobs.get_mut(job).expect("looked up above");
         record.worker = Some(Worker { attachment, session, gateway, boot, active });
         Ok(ControlReply::JobTaken(Some((job, session))))
@@ -67,7 +67,7 @@ impl ClusterState {
         let is_shrink = job.is_shrink();
         // A shrink uses the attachment of the volume's clients, which must not be fenced.
         let Some(worker) = job.worker.take().filter(|_| !is_shrink) else { return };
-        let generation = self.volume_mut(volume).next_worker_generation();
+        let generation = self.backing_mut(volume).next_worker_generation();
         self.raise_floor(volume, |floor| {
             floor.generations.insert(worker.attachment, generation);
         });
@@ -85,33 +85,34 @@ impl ClusterState {
         if let Some(waiting_for) = self.job_waits_for(job) {
             return Err(ControlError::Fencing { waiting_for });
         }
-        let volume = &self.volumes[&job.volume];
+        let backing = self.backing(job.volume);
         if job.is_shrink() {
             // The worker gets no grant of its own. It opens its gateway's attachment, as any client does.
+            let volume = &self.volumes[&job.volume];
             let attachment = volume.attachments.get(&worker.attachment).expect("H1");
             let grant = self.grant(volume, attachment);
             return Ok(ControlReply::JobWork(Box::new(JobWork { job: self.job_info(job), grant })));
         }
-        let lowest = self.lowest_layer(volume);
-        let copy = self.layer_to_copy(volume, job.total);
+        let lowest = self.lowest_layer(backing);
+        let copy = self.layer_to_copy(backing, job.total);
         let (layers, base) = match (job.kind, &copy) {
             (_, Some((layer, source))) => {
                 (vec![*layer], Some(BaseLayer { volume: source.volume, layer: source.layers[0], size: job.total }))
             }
-            (JobKind::Flatten | JobKind::Migrate(_), None) => (vec![lowest], volume.backing.origin),
-            (JobKind::Zero, None) => (self.stack(volume.backing.top), None),
+            (JobKind::Flatten | JobKind::Migrate(_), None) => (vec![lowest], backing.origin),
+            (JobKind::Zero, None) => (self.stack(backing.top), None),
             (JobKind::Shrink(_), None) => unreachable!("answered above"),
         };
         let grant = AttachGrant {
-            volume: volume.id(),
-            first_id: volume.stable_id.first_backing(),
-            name: volume.name.clone().into(),
+            volume: backing.id,
+            first_id: self.describe(backing).stable_id.first_backing(),
+            name: self.describe(backing).name.clone().into(),
             attachment: worker.attachment,
-            generation: volume.target_worker().map_or(Generation(1), |(_, generation)| generation),
+            generation: backing.target_worker().map_or(Generation(1), |(_, generation)| generation),
             session: worker.session,
-            pool: volume.backing.pool,
-            placement_key: volume.backing.placement_key,
-            stack_revision: volume.backing.stack_revision,
+            pool: backing.pool,
+            placement_key: backing.placement_key,
+            stack_revision: backing.stack_revision,
             layers,
             size: job.total,
             read_only: false,
@@ -125,24 +126,24 @@ impl ClusterState {
             Some((_, source)) => ControlReply::LayerCopy(Box::new(LayerCopy { work, source })),
             None => ControlReply::JobWork(Box::new(work)),
         };
-        Ok(self.granting(volume.id(), reply))
+        Ok(self.granting(backing.id, reply))
     }
 
-    pub(in crate::state) fn lowest_layer(&self, volume: &Volume) -> LayerId {
-        self.chain(volume.backing.top).last().expect("L2: a volume has a layer")
+    pub(in crate::state) fn lowest_layer(&self, backing: &Backing) -> LayerId {
+        self.chain(backing.top).last().expect("L2: a volume has a layer")
     }
 
     /// What the job's worker has to wait for before it gets a grant.
     pub(super) fn job_waits_for(&self, job: &JobRecord) -> Option<String> {
-        let volume = &self.volumes[&job.volume];
+        let backing = self.backing(job.volume);
         let is_active = job.worker.as_ref().is_none_or(|worker| worker.active);
-        match (job.kind, volume.backing.barrier) {
-            (_, Some(barrier)) if !is_active || self.is_leaving(volume.id()) => Some(self.waiting_for(barrier)),
-            _ if volume.backing.arrival.is_some() => self.move_waits_for(volume),
-            (kind, _) if kind.flattens() && self.is_merging(self.lowest_layer(volume)) => {
+        match (job.kind, backing.barrier) {
+            (_, Some(barrier)) if !is_active || self.is_leaving(backing.id) => Some(self.waiting_for(barrier)),
+            _ if backing.arrival.is_some() => self.move_waits_for(backing),
+            (kind, _) if kind.flattens() && self.is_merging(self.lowest_layer(backing)) => {
                 Some("a merge of its lowest layer".to_owned())
             }
-            (JobKind::Zero, _) if self.is_reserving(volume.id()) => Some("its reservation".to_owned()),
+            (JobKind::Zero, _) if self.is_reserving(backing.id) => Some("its reservation".to_owned()),
             _ => None,
         }
     }
@@ -175,7 +176,7 @@ impl ClusterState {
         let record = self.jobs.get_mut(job).expect("looked up above");
         record.position = record.total;
         let volume = record.volume;
-        match self.volumes[&volume].replaces() {
+        match self.backing(volume).replaces() {
             Some(_) => self.layer_copied(volume),
             None => self.end_job(job, End::Done),
         }

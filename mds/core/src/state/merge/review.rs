@@ -87,12 +87,12 @@ impl ClusterState {
     pub(crate) fn postponed_after(&self, last: VolumeId) -> impl Iterator<Item = (VolumeId, PoolId)> {
         let postponed = &self.reviewed.postponed;
         let ids = postponed.range((Bound::Excluded(last), Bound::Unbounded)).chain(postponed.range(..=last));
-        ids.filter_map(|id| Some((*id, self.volumes.get(id)?.backing.pool)))
+        ids.filter_map(|id| Some((*id, self.backings().get(id)?.pool)))
     }
 
     /// The layers of the volume that are newer than this one.
     pub(crate) fn layers_newer_than(&self, volume: VolumeId, layer: LayerId) -> impl Iterator<Item = LayerId> {
-        let stack = self.volumes.get(&volume).into_iter().flat_map(|record| self.chain(record.backing.top));
+        let stack = self.backings().get(&volume).into_iter().flat_map(|backing| self.chain(backing.top));
         stack.take_while(move |newer| *newer > layer)
     }
 

@@ -24,8 +24,7 @@ impl ClusterState {
     }
 
     fn unmerged_layers(&self, id: VolumeId) -> usize {
-        let volume = &self.volumes[&id];
-        let tips: BTreeSet<_> = self.tips(volume).collect();
-        self.chain(volume.backing.top).filter(|layer| !tips.contains(layer)).count()
+        let tips: BTreeSet<_> = self.tips(id).collect();
+        self.chain(self.backing(id).top).filter(|layer| !tips.contains(layer)).count()
     }
 }

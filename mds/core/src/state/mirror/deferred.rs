@@ -14,7 +14,7 @@ impl ClusterState {
             } else {
                 self.mirrors.deferred.insert(volume, layers);
             }
-            if self.volumes.contains_key(&volume) {
+            if self.backings().contains_key(&volume) {
                 self.revise_merges(volume);
             }
         }
@@ -45,7 +45,7 @@ impl ClusterState {
         let points: BTreeSet<_> = mirror.points.iter().map(|point| point.id.snapshot()).collect();
         let of_users = volume.snapshots.values().filter(|snapshot| !points.contains(&snapshot.name));
         let of_users: BTreeSet<LayerId> = of_users.map(|snapshot| snapshot.layer).collect();
-        let pairs = self.chain(volume.backing.top).skip(1).zip(self.chain(volume.backing.top));
+        let pairs = self.chain(self.backing_of(volume).top).skip(1).zip(self.chain(self.backing_of(volume).top));
         pairs.filter(|(layer, _)| !of_users.contains(layer) && !self.is_merging(*layer)).collect()
     }
 }

@@ -30,10 +30,10 @@ impl ClusterState {
         let mut unsent = UnsentLayers { layers: vec![], pools: BTreeSet::new(), point: point.id, volumes: vec![] };
         for volume in volumes_of(mirror).map(|id| &self.volumes[&id]) {
             let frozen = volume.snapshots.get(&snapshot).filter(|frozen| frozen.size == volume.size)?;
-            let above = self.chain(volume.backing.top).position(|layer| layer == frozen.layer)?;
-            unsent.layers.extend(self.chain(volume.backing.top).take(above));
-            unsent.pools.insert(volume.backing.pool);
-            unsent.volumes.push((volume.id(), volume.backing.top, volume.size));
+            let above = self.chain(self.backing_of(volume).top).position(|layer| layer == frozen.layer)?;
+            unsent.layers.extend(self.chain(self.backing_of(volume).top).take(above));
+            unsent.pools.insert(self.backing_of(volume).pool);
+            unsent.volumes.push((volume.id(), self.backing_of(volume).top, volume.size));
         }
         Some(unsent)
     }
@@ -41,7 +41,7 @@ impl ClusterState {
     /// Whether `unsent` still covers all changes. Under the same top, merges move blocks only among its layers.
     pub(crate) fn has_same_unsent_layers(&self, id: MirrorId, unsent: &UnsentLayers) -> bool {
         let is_same = |(id, top, size): &(VolumeId, LayerId, u64)| {
-            self.volumes.get(id).is_some_and(|volume| (volume.backing.top, volume.size) == (*top, *size))
+            self.volumes.get(id).is_some_and(|volume| (self.backing_of(volume).top, volume.size) == (*top, *size))
         };
         let point = self.mirror(id).and_then(|mirror| mirror.newest());
         point.is_some_and(|point| point.id == unsent.point) && unsent.volumes.iter().all(is_same)

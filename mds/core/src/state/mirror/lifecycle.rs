@@ -148,7 +148,8 @@ impl ClusterState {
 
     pub(super) fn put_replica_in_bin(&mut self, volume: VolumeId, at: u64) {
         let record = &self.volumes[&volume];
-        let needs_retention = self.rules().bins_deleted_replicas() && !self.has_set_retention(record.backing.pool);
+        let needs_retention =
+            self.rules().bins_deleted_replicas() && !self.has_set_retention(self.backing_of(record).pool);
         let (name, retention) = (record.name.clone(), needs_retention.then_some(ControlRequest::CLEAN_UP_RETENTION));
         self.disown(volume);
         // If the bin refuses the volume, it stays as an ordinary one.

@@ -90,7 +90,7 @@ impl ClusterState {
         }));
         if had_volumes {
             // New volumes join the others, wherever an operator has moved those.
-            let last = volumes_of(mirror).last().map(|id| self.last_pool_name(self.volumes[&id].backing.pool).clone());
+            let last = volumes_of(mirror).last().map(|id| self.last_pool_name(self.backing(id).pool).clone());
             self.create_replica_volumes(&mut grown, &sizes, pool.or(last.as_ref()))?;
             self.abort_transfer(mirror);
         }

@@ -225,7 +225,10 @@ impl ClusterState {
                 mirror.role.is_source() && counts.last().is_some_and(|last| *last < mirror.members.len());
             assert!(counts.is_sorted() && !lacks_member, "M9: the points of {} only gain members", mirror.name);
             for (index, volume) in volumes_of(mirror).map(|id| &self.volumes[&id]).enumerate() {
-                assert!(self.is_listed(volume) && !volume.backing.floor.closed, "a mirrored volume is not deleted");
+                assert!(
+                    self.is_listed(volume) && !self.backing_of(volume).floor.closed,
+                    "a mirrored volume is not deleted"
+                );
                 assert!(is_primary || volume.own_attachments().all(|a| Some(&a.gateway) == worker), "M1");
                 let has_writer = is_primary && volume.own_attachments().any(|a| !a.read_only);
                 assert!(!has_writer || self.mirrors.writable.contains(&mirror.id), "M5: a writer is noted");
@@ -233,7 +236,9 @@ impl ClusterState {
                 let is_covered = counts.iter().map(|count| index < *count);
                 assert!(is_covered.eq(snapshots.iter().map(Option::is_some)), "M9: the points of {}", volume.name);
                 let layers: Vec<_> = snapshots.into_iter().flatten().map(|snapshot| snapshot.layer).collect();
-                let descends = layers.windows(2).all(|pair| self.joined_chain(volume, pair[1]).any(|it| it == pair[0]));
+                let descends = layers
+                    .windows(2)
+                    .all(|pair| self.joined_chain(self.backing_of(volume), pair[1]).any(|it| it == pair[0]));
                 assert!(
                     descends || self.rules().reverts_mirrored_volumes(),
                     "M3: only a revert branches the points of {}",

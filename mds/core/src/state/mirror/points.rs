@@ -36,10 +36,10 @@ impl ClusterState {
     /// Whether some PG has yet to pass the barrier that freezes the point.
     pub(super) fn is_unsettled(&self, mirror: &Mirror, point: PointId) -> bool {
         let mut waiting =
-            volumes_of(mirror).map(|id| &self.volumes[&id]).filter(|volume| volume.backing.barrier.is_some());
+            volumes_of(mirror).map(|id| &self.volumes[&id]).filter(|volume| self.backing_of(volume).barrier.is_some());
         waiting.any(|volume| {
             let snapshot = volume.snapshots.get(&point.snapshot());
-            snapshot.is_some_and(|snapshot| volume.snapshot_state(snapshot) == SnapshotState::Creating)
+            snapshot.is_some_and(|snapshot| self.backing_of(volume).snapshot_state(snapshot) == SnapshotState::Creating)
         })
     }
 

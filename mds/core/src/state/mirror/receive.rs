@@ -89,7 +89,7 @@ impl ClusterState {
         let mut growth = BTreeMap::new();
         for (volume, size) in volumes_of(mirror).map(|id| &self.volumes[&id]).zip(&new.point.sizes) {
             // An empty stack of a clone shows its parent instead of zeroes.
-            if volume.backing.origin.is_some()
+            if self.backing_of(volume).origin.is_some()
                 && new.base.is_none_or(|base| !volume.snapshots.contains_key(&base.snapshot()))
             {
                 let name = &volume.name;
@@ -100,7 +100,7 @@ impl ClusterState {
             self.check_new_top(volume)?;
             self.check_reserved_size(volume.id(), *size)?;
             if *size > volume.size {
-                *growth.entry(volume.backing.pool).or_insert(0) += size - volume.size;
+                *growth.entry(self.backing_of(volume).pool).or_insert(0) += size - volume.size;
             }
         }
         growth.into_iter().try_for_each(|(pool, bytes)| self.check_promise(pool, bytes))?;

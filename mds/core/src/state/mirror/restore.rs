@@ -23,8 +23,7 @@ impl ClusterState {
         // The disks have the late writes of these points, or else a finding sets the points aside.
         self.mirrors.unsettled.clear();
         for mut mirror in self.mirrors().cloned().collect::<Vec<_>>() {
-            let is_deleted =
-                |id| self.volumes.get(&id).is_none_or(|volume| volume.is_hidden() || volume.backing.floor.closed);
+            let is_deleted = |id| self.volumes.get(&id).is_none_or(|volume| self.backing_of(volume).floor.closed);
             let has_lost_member = volumes_of(&mirror).any(is_deleted);
             mirror.members.retain(|member| !member.volume.is_some_and(is_deleted));
             if mirror.role != MirrorRole::Primary {
@@ -60,7 +59,7 @@ impl ClusterState {
 
     /// This side may have been promoted after the backup. Its clients' writes are then in the top layers (M6).
     fn restore_tops(&mut self, mirror: &mut Mirror, written: &BTreeSet<LayerId>, now: u64) {
-        if mirror.incoming.is_none() && volumes_of(mirror).any(|id| written.contains(&self.volumes[&id].backing.top)) {
+        if mirror.incoming.is_none() && volumes_of(mirror).any(|id| written.contains(&self.backing(id).top)) {
             self.keep_contents(mirror, now);
             if let Some(newest) = mirror.newest() {
                 self.reset_members(mirror, Some(newest.id), None);
@@ -77,7 +76,7 @@ impl ClusterState {
         self.detach_members(mirror);
         self.keep_contents(mirror, now);
         for id in volumes_of(mirror) {
-            let (stack, size) = (self.stack(self.volumes[&id].backing.top), self.volumes[&id].size);
+            let (stack, size) = (self.stack(self.backing(id).top), self.volumes[&id].size);
             if stack.len() > STACK_LAYERS_MAX {
                 // There is no room above the snapshot.
                 self.replace_top(id, Some(stack[2]), size);
@@ -94,9 +93,9 @@ impl ClusterState {
     pub(super) fn keep_data_without_point(&mut self, mirror: &mut Mirror, now: u64) {
         let equals_a_snapshot = |id: VolumeId| {
             let volume = &self.volumes[&id];
-            let below = self.chain(volume.backing.top).nth(1);
+            let below = self.chain(self.backing_of(volume).top).nth(1);
             let mut lasting = volume.snapshots.values().filter(|it| self.undo_of(it).is_none());
-            lasting.any(|it| Some(it.layer) == below && it.revision == volume.backing.stack_revision)
+            lasting.any(|it| Some(it.layer) == below && it.revision == self.backing_of(volume).stack_revision)
         };
         if self.protects_data_without_point(mirror) && !volumes_of(mirror).all(equals_a_snapshot) {
             self.keep_contents(mirror, now);

@@ -36,8 +36,8 @@ impl ClusterState {
             return self.forget_lost_protection(mirror);
         }
         for member in &mut mirror.members {
-            let Some(volume) = member.volume.map(|id| &self.volumes[&id]) else { continue };
-            let (wipe_freed, sector_size) = (volume.wipe_freed, volume.properties.sector_size);
+            let Some(volume) = member.volume.and_then(|id| self.volumes.get(&id)) else { continue };
+            let (wipe_freed, sector_size) = (self.wipes_freed(volume.id()), volume.properties.sector_size);
             let (qos, encrypted) = (self.qos_of(volume.id()), self.demands_encryption(volume.id()));
             member.settings = VolumeSettings { wipe_freed, qos, sector_size, encrypted };
             member.labels.clone_from(&volume.properties.labels);
@@ -105,7 +105,7 @@ impl ClusterState {
         for (member, settings) in mirror.members.iter().zip(settings) {
             let is_news = settings.encrypted && !member.settings.encrypted;
             let Some(volume) = member.volume.filter(|volume| is_news && !self.is_encrypted(*volume)) else { continue };
-            let pool = self.last_pool_name(self.volumes[&volume].backing.pool).clone();
+            let pool = self.last_pool_name(self.backing(volume).pool).clone();
             match self.volume_migrate(&member.name, &pool, None, None, true) {
                 Ok(_) => {}
                 // The refusal would stop the transfer whose end the volume's move waits for.
@@ -129,7 +129,7 @@ impl ClusterState {
     /// For a replica's volume that has just been created.
     pub(super) fn apply_first_settings(&mut self, volume: VolumeId, member: &Member) {
         let VolumeSettings { wipe_freed, qos, sector_size, encrypted } = member.settings;
-        if encrypted || self.pool_encrypts(self.volumes[&volume].backing.pool) {
+        if encrypted || self.pool_encrypts(self.backing(volume).pool) {
             self.give_key(volume);
             self.set_key_local(volume, !encrypted);
         }

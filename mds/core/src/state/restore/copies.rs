@@ -83,15 +83,12 @@ impl ClusterState {
             copies.retain(|(osd, copy)| config.is_member(*osd) && since(*osd).is_none_or(|e| *e <= copy.promised));
             // A chunk of a frozen layer may be missing because it was merged, and then its member is ahead.
             let is_top = |chunk: ChunkId| {
-                let volume = &self.volumes[&self.layers[&chunk.layer].volume];
+                let backing = self.backing(self.layers[&chunk.layer].volume);
                 let is_unchanged = |fences: &Fences| {
                     !fences.retired.contains(chunk.layer)
-                        && fences
-                            .floors
-                            .get(&volume.id())
-                            .is_none_or(|f| f.stack_revision <= volume.backing.stack_revision)
+                        && fences.floors.get(&backing.id).is_none_or(|f| f.stack_revision <= backing.stack_revision)
                 };
-                volume.backing.top == chunk.layer && copies.iter().all(|(_, copy)| is_unchanged(&copy.fences))
+                backing.top == chunk.layer && copies.iter().all(|(_, copy)| is_unchanged(&copy.fences))
             };
             let decided = copies.iter().flat_map(|(_, copy)| committed(copy));
             for (chunk, version) in decided.filter(|(chunk, _)| self.pg_of(*chunk) == Some(pg)) {
@@ -206,12 +203,9 @@ impl ClusterState {
 
     /// `None`: of a layer that the backup does not know.
     fn pg_of(&self, chunk: ChunkId) -> Option<PgId> {
-        let volume = &self.volumes[&self.layers.get(&chunk.layer)?.volume];
-        let pg_count = self.pools[&volume.backing.pool].value.info.pg_count;
-        Some(PgId {
-            pool: volume.backing.pool,
-            index: place_chunk(volume.backing.placement_key, chunk.index, pg_count),
-        })
+        let backing = self.backing(self.layers.get(&chunk.layer)?.volume);
+        let pg_count = self.pools[&backing.pool].value.info.pg_count;
+        Some(PgId { pool: backing.pool, index: place_chunk(backing.placement_key, chunk.index, pg_count) })
     }
 }
 

@@ -24,8 +24,9 @@ impl ClusterState {
         fences: &PoolFences,
     ) -> BTreeSet<VolumeId> {
         let has_snapshot = |layer: &LayerId| {
-            let volume = &self.volumes[&self.layers.get(layer)?.volume];
-            let is_live = !volume.backing.floor.closed && !fences.get(&volume.backing.pool)?.retired.contains(*layer);
+            let volume = self.volumes.get(&self.layers.get(layer)?.volume)?;
+            let backing = self.backing_of(volume);
+            let is_live = !backing.floor.closed && !fences.get(&backing.pool)?.retired.contains(*layer);
             (is_live && volume.snapshots.values().any(|snapshot| snapshot.layer == *layer)).then_some(volume.id())
         };
         begun.keys().filter_map(has_snapshot).collect()

@@ -4,10 +4,10 @@ use super::branches::Tree;
 use super::stacks::Adopted;
 use super::{Finding, PoolFences};
 use crate::state::ClusterState;
-use crate::state::backing::Backing;
+use crate::state::backing::{Backing, User};
 use crate::state::job::whole_blocks;
 use crate::state::lineage::FORMERS_MAX;
-use crate::state::volume::{Life, Volume};
+use crate::state::volume::{Description, Volume};
 use ashlar_types::control::BaseLayer;
 use ashlar_types::job::{JobKind, Migration};
 use ashlar_types::lineage::{FormerStack, MoveRecord, StackRecord, TailRecord};
@@ -73,7 +73,7 @@ impl ClusterState {
             }
         }
         let mut moves = Moves::default();
-        for volume in self.volumes.values().filter(|volume| !volume.is_hidden() && !volume.backing.floor.closed) {
+        for volume in self.volumes.values().filter(|volume| !self.backing_of(volume).floor.closed) {
             let Some((mut present, mut moved, revision)) = newest.remove(&volume.stable_id) else { continue };
             let hidden_base = moved.formers.first().filter(|it| it.volume == present.volume).map(|it| it.stack.clone());
             // The former backing has all that lasts only if it still has the base that the backup knows.
@@ -117,10 +117,8 @@ impl ClusterState {
             if id < volume.id() || !is_older {
                 break;
             }
-            let is_possible = match self.volumes.get(&id) {
-                Some(known) => {
-                    known.backing.pool == pool && (id == volume.id() || known.replaces() == Some(volume.id()))
-                }
+            let is_possible = match self.backings().get(&id) {
+                Some(known) => known.pool == pool && (id == volume.id() || known.replaces() == Some(volume.id())),
                 None => id.0 >= self.next.volume && self.pools.contains_key(&pool),
             };
             let layers = self.live_layers(id, &stack, fences.get(&pool)?).filter(|_| is_possible)?;
@@ -156,43 +154,39 @@ impl ClusterState {
         for (known, Move { backings, revision, base, snapshots, branches, tail, .. }) in &moves.found {
             adopted.remove(known);
             let (name, size) = (self.volumes[known].name.clone(), self.volumes[known].size);
-            self.volume_mut(*known).backing.moves_to = None;
+            self.backing_mut(*known).moves_to = None;
             let mut used_by_target = BTreeSet::new();
             for (depth, FoundBacking { id, pool, placement_key, stack, layers }) in backings.iter().enumerate() {
-                let used_before = self.volumes.get(id).map(|record| self.layers_in_use(record)).unwrap_or_default();
-                if !self.volumes.contains_key(id) {
-                    let backing = Backing::new(*id, *pool, *placement_key, layers[0]);
-                    self.census.add_backing(&backing);
-                    self.volumes.insert(*id, Volume { life: Life::Hidden, ..Volume::new(name.clone(), size, backing) });
-                }
-                self.link_layers(*id, layers);
-                let record = self.volume_mut(*id);
-                record.backing.arrival.take_if(|_| id != known);
-                match depth.checked_sub(1).map(|above| backings[above].id) {
-                    None => {
-                        (record.backing.top, record.backing.stack_revision, record.size) = (layers[0], *revision, size)
-                    }
-                    Some(above) => {
-                        record.backing.clones.entry(layers[0]).or_default().insert(above);
-                        self.volume_mut(above).backing.origin =
-                            Some(BaseLayer { volume: *id, layer: layers[0], size: stack.size });
-                    }
-                }
-                if depth > 0 {
-                    self.retire_unreached(*id, &used_before);
+                let used_before = if self.backings().contains_key(id) {
+                    self.layers_in_use(*id)
                 } else {
-                    used_by_target = used_before;
+                    let user = User::Nobody(Box::new(Description::new(*id, name.clone(), size)));
+                    let backing = Backing::new(*id, user, *pool, *placement_key, layers[0]);
+                    self.census.add_backing(&backing);
+                    self.volumes.insert_backing(backing);
+                    BTreeSet::new()
+                };
+                self.link_layers(*id, layers);
+                let backing = self.backing_mut(*id);
+                backing.arrival.take_if(|_| id != known);
+                match depth.checked_sub(1).map(|above| backings[above].id) {
+                    None => (backing.top, backing.stack_revision, used_by_target) = (layers[0], *revision, used_before),
+                    Some(above) => {
+                        backing.clones.entry(layers[0]).or_default().insert(above);
+                        self.backing_mut(above).origin =
+                            Some(BaseLayer { volume: *id, layer: layers[0], size: stack.size });
+                        self.retire_unreached(*id, &used_before);
+                    }
                 }
             }
             let id = backings[0].id;
             branches.iter().for_each(|stack| self.link_layers(id, stack));
-            let mut found = self.volumes[known].snapshots.clone();
-            found.retain(|_, snapshot| snapshots.get(&snapshot.id).map(|layer| snapshot.layer = *layer).is_some());
-            self.volume_mut(id).snapshots = found;
             if let Some(tail) = tail {
                 self.resume_tail(id, backings[1].id, tail.parent);
             }
-            self.retire_unreached(id, &used_by_target);
+            // The snapshots become tips only at the cutover. Until then their layers must be neither retired nor merged.
+            self.retire_unreached(id, &(&used_by_target - &self.layers_below(snapshots.values().copied())));
+            self.hold_merges(id);
             adopted.insert(id, Adopted { record: backings[0].stack.clone(), base: *base, has_new_top: true });
         }
     }
@@ -200,37 +194,38 @@ impl ClusterState {
     /// Call this once new ids are above all that the disks show.
     pub(super) fn repeat_cutovers(&mut self, moves: &mut Moves) -> Vec<Finding> {
         let mut findings = Vec::new();
-        for (known, Move { backings, is_encrypted, snapshots: layers, tail, .. }) in &moves.found {
+        for (known, Move { backings, is_encrypted, snapshots, tail, .. }) in &moves.found {
             let (known, id, pool) = (*known, backings[0].id, backings[0].pool);
-            let mut snapshots = self.volumes[&known].snapshots.clone();
-            if snapshots.values().any(|snapshot| !layers.contains_key(&snapshot.id)) {
+            let mut layers = snapshots.clone();
+            let ids = self.volumes[&known].snapshots.values().map(|snapshot| snapshot.id);
+            let lost: Vec<SnapshotId> = ids.filter(|snapshot| !layers.contains_key(snapshot)).collect();
+            if !lost.is_empty() {
                 findings.push(Finding::SnapshotsLost(self.volumes[&known].name.clone()));
             }
-            for snapshot in snapshots.values_mut() {
-                let layer = layers.get(&snapshot.id).copied().unwrap_or_else(|| self.add_layer(id, None));
-                moves.placeholders.extend((!layers.contains_key(&snapshot.id)).then_some(layer));
-                (snapshot.layer, snapshot.revision) = (layer, StackRevision::FIRST);
+            for snapshot in lost {
+                let placeholder = self.add_layer(id, None);
+                moves.placeholders.insert(placeholder);
+                layers.insert(snapshot, placeholder);
             }
-            self.move_group_members(known, id, snapshots.values());
-            self.volume_mut(id).snapshots = snapshots;
             for backing in backings.iter().filter(|backing| backing.id != known) {
                 self.drop_job(backing.id);
                 if *is_encrypted && !self.is_encrypted(backing.id) {
                     self.give_next_key(known, backing.id);
                 }
                 if backing.id != id {
-                    self.hide(backing.id);
+                    self.keep_for_clones(backing.id);
                     self.add_former(known, backing.id);
                 }
             }
             let was_flattened = backings.last().is_some_and(|last| last.id == known && !last.stack.is_clone);
-            if was_flattened && self.volumes[&known].backing.origin.is_some() {
+            if was_flattened && self.backing(known).origin.is_some() {
                 self.drop_job(known);
                 self.release_origin(known);
             }
-            let moving = self.take_volume(known);
-            self.hide(known);
-            if let Some(origin) = self.volumes[&id].backing.origin {
+            let departure = self.leave_backing(known);
+            self.enter_backing(&departure, id, |snapshot| layers[&snapshot.id]);
+            self.vacate(known, &departure.layers);
+            if let Some(origin) = self.backing(id).origin {
                 self.begin_job(
                     JobKind::Migrate(Migration { pool, provision: None }),
                     id,
@@ -239,9 +234,9 @@ impl ClusterState {
                     None,
                 );
             }
-            self.put_volume(moving, id, None, None);
+            self.finish_cutover(departure, id, None, None);
             self.wipe_after_new_key(id, known);
-            if self.volumes[&known].backing.clones.is_empty() {
+            if self.backing(known).clones.is_empty() {
                 self.close(known);
             }
         }

@@ -2,8 +2,8 @@
 
 use super::PoolFences;
 use crate::state::ClusterState;
+use crate::state::backing::Backing;
 use crate::state::layer::LayerRecord;
-use crate::state::volume::Volume;
 use ashlar_types::control::DiskMode;
 use ashlar_types::lineage::{MoveRecord, StackRecord};
 use ashlar_types::view::Fences;
@@ -21,16 +21,16 @@ impl ClusterState {
     /// Links the layers, and starts no barrier: one would retire the layers of other volumes that are still unknown.
     pub(super) fn adopt_stacks(&mut self, fences: &PoolFences) -> BTreeMap<VolumeId, Adopted> {
         let mut adopted = BTreeMap::new();
-        for id in self.volumes.keys().copied().collect::<Vec<_>>() {
-            let volume = &self.volumes[&id];
-            let Some(fences) = fences.get(&volume.backing.pool) else { continue };
-            let Some((record, layers)) = self.newer_stack(volume, fences) else { continue };
-            let (floor, used_before) = (&fences.floors[&id], self.layers_in_use(volume));
+        for id in self.backings().keys().copied().collect::<Vec<_>>() {
+            let backing = self.backing(id);
+            let Some(fences) = fences.get(&backing.pool) else { continue };
+            let Some((record, layers)) = self.newer_stack(backing, fences) else { continue };
+            let (floor, used_before) = (&fences.floors[&id], self.layers_in_use(backing.id));
             let base = floor.lineage.as_ref().and_then(MoveRecord::decode).and_then(|moved| moved.base);
-            adopted.insert(id, Adopted { record, base, has_new_top: layers[0] != volume.backing.top });
+            adopted.insert(id, Adopted { record, base, has_new_top: layers[0] != backing.top });
             self.link_layers(id, &layers);
-            let volume = self.volume_mut(id);
-            (volume.backing.top, volume.backing.stack_revision) = (layers[0], floor.stack_revision);
+            let backing = self.backing_mut(id);
+            (backing.top, backing.stack_revision) = (layers[0], floor.stack_revision);
             self.retire_unreached(id, &used_before);
         }
         adopted
@@ -41,7 +41,7 @@ impl ClusterState {
         for (depth, layer) in layers.iter().enumerate() {
             let parent = layers.get(depth + 1).copied();
             if self.layers.insert(*layer, LayerRecord { volume: id, parent }).is_none() {
-                self.census.layers.add(self.volumes[&id].backing.pool);
+                self.census.layers.add(self.backing(id).pool);
             }
         }
         self.merges.pending.retain(|_, merge| merge.volume != id);
@@ -49,18 +49,18 @@ impl ClusterState {
     }
 
     /// The recorded stack without the layers that have been merged since, if it can replace the volume's.
-    fn newer_stack(&self, volume: &Volume, fences: &Fences) -> Option<(StackRecord, Vec<LayerId>)> {
-        let floor = fences.floors.get(&volume.id())?;
-        if floor.stack_revision <= volume.backing.stack_revision
+    fn newer_stack(&self, backing: &Backing, fences: &Fences) -> Option<(StackRecord, Vec<LayerId>)> {
+        let floor = fences.floors.get(&backing.id)?;
+        if floor.stack_revision <= backing.stack_revision
             || floor.closed
-            || volume.backing.floor.closed
-            || volume.is_hidden()
+            || backing.floor.closed
+            || !backing.has_volume()
         {
             return None;
         }
         let record = StackRecord::decode(floor.lineage.as_ref()?)?;
-        let layers = self.live_layers(volume.id(), &record, fences)?;
-        (record.top >= volume.backing.top && !record.is_unfinished_copy(&layers)).then_some((record, layers))
+        let layers = self.live_layers(backing.id, &record, fences)?;
+        (record.top >= backing.top && !record.is_unfinished_copy(&layers)).then_some((record, layers))
     }
 
     /// The recorded layers that are not retired. `None` if the top is, or if the backup contradicts one.
@@ -73,7 +73,7 @@ impl ClusterState {
     /// Whether the backup allows that this is a layer of the volume.
     pub(super) fn may_own(&self, id: VolumeId, layer: LayerId) -> bool {
         match self.layers.get(&layer) {
-            Some(known) => known.volume == id && !self.volumes[&id].backing.retiring.contains(&layer),
+            Some(known) => known.volume == id && !self.backing(id).retiring.contains(&layer),
             None => layer.0 >= self.next.layer,
         }
     }
@@ -81,13 +81,14 @@ impl ClusterState {
     /// Brings the rest of the volume's record in line with its adopted stack, and tells the PGs.
     pub(super) fn settle_adopted(&mut self, id: VolumeId, adopted: &Adopted) {
         let record = &adopted.record;
+        let revision = &mut self.backing_mut(id).stack_revision;
+        revision.0 = revision.0.saturating_add(1);
         let volume = self.volume_mut(id);
-        volume.backing.stack_revision.0 = volume.backing.stack_revision.0.saturating_add(1);
         // Resizing starts no barrier, so either size may be outdated. The larger one hides no data.
         volume.size = volume.size.max(record.size);
         self.revise_reserve(id, true);
         self.discard_temporary_writes(id, adopted);
-        if self.base_of(&self.volumes[&id]).is_some() && !record.is_clone {
+        if self.base_of(self.backing(id)).is_some() && !record.is_clone {
             self.drop_job(id);
             self.release_origin(id);
         }
@@ -99,11 +100,12 @@ impl ClusterState {
     /// The top layer of a replica or a non-persistent volume must not be merged with the data below it.
     fn discard_temporary_writes(&mut self, id: VolumeId, Adopted { record, base, has_new_top }: &Adopted) {
         let volume = &self.volumes[&id];
-        let mut stack = self.joined_chain(volume, volume.backing.top).skip(1);
+        let backing = self.backing_of(volume);
+        let mut stack = self.joined_chain(backing, backing.top).skip(1);
         let (below, size) = (stack.find(|layer| base.is_none_or(|base| *layer <= base)), volume.size);
         drop(stack);
         if self.is_nonpersistent(id) {
-            let used_before = self.layers_in_use(&self.volumes[&id]);
+            let used_before = self.layers_in_use(id);
             if record.is_nonpersistent {
                 self.set_base(id, below);
             } else {
@@ -119,7 +121,7 @@ impl ClusterState {
 
     /// Removes the snapshots whose layers the OSDs have retired, or begun to merge.
     pub(super) fn drop_deleted_snapshots(&mut self, id: VolumeId, is_deleted: impl Fn(LayerId) -> bool) {
-        let volume = &self.volumes[&id];
+        let Some(volume) = self.volumes.get(&id) else { return };
         let deleted = volume.snapshots.values().filter(|snapshot| is_deleted(snapshot.layer));
         let deleted: BTreeMap<_, _> = deleted.map(|snapshot| (snapshot.id, snapshot.name.clone())).collect();
         let ended = volume.attachments.values().filter(|a| a.snapshot.is_some_and(|id| deleted.contains_key(&id)));

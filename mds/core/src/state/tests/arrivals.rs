@@ -85,7 +85,7 @@ fn the_volume_stays_until_its_frozen_layers_are_copied_and_then_only_its_top_is_
     cluster.changes_since("t").expect("all its changes are in the new pool");
     cluster.do_merges();
     cluster.pass_all_barriers();
-    assert_eq!((cluster.state.volumes.len(), cluster.v().origin, cluster.v().layers.len()), (1, None, 3));
+    assert_eq!((cluster.state.backings().len(), cluster.v().origin, cluster.v().layers.len()), (1, None, 3));
     cluster.ask(ControlRequest::PoolDelete { name: name("p") }).expect("nothing is left there");
 }
 
@@ -111,7 +111,7 @@ fn a_move_that_is_given_up_leaves_nothing_but_a_pool_to_wipe() {
         assert!(refusal(cluster.ask(ControlRequest::PoolDelete { name: name("q") })).contains("migrating a volume"));
         cluster.ask(end).expect("given up");
         cluster.pass_all_barriers();
-        assert_eq!((cluster.jobs(), cluster.state.volumes.len(), cluster.state.layers.len()), (vec![], 1, 3));
+        assert_eq!((cluster.jobs(), cluster.state.backings().len(), cluster.state.layers.len()), (vec![], 1, 3));
         assert_eq!(cluster.state.formers(VolumeId(1)).collect::<Vec<_>>(), [(VolumeId(2), PoolId(2))]);
     }
 }

@@ -156,7 +156,7 @@ fn what_has_expired_is_purged_and_nothing_else() {
     cluster.volume("c", 512).expect("the name of what is being purged is free");
     cluster.pass_barriers();
     assert_eq!(cluster.listed_volumes(), ["a", "c"], "and stays the other volume's");
-    assert_eq!(cluster.state.volumes.len(), 3);
+    assert_eq!(cluster.state.backings().len(), 3);
 }
 
 #[test]
@@ -171,7 +171,7 @@ fn a_purged_volume_takes_its_snapshots_and_layers_along() {
     assert!(matches!(cluster.ask(purge()), Err(ControlError::NotFound { .. })));
     assert!(cluster.restore(id, None).is_err(), "too late");
     cluster.pass_barriers();
-    assert!(cluster.state.layers.is_empty() && cluster.state.volumes.is_empty());
+    assert!(cluster.state.layers.is_empty() && cluster.state.backings().is_empty());
 }
 
 #[test]
@@ -201,7 +201,7 @@ fn clones_go_on_reading_what_is_in_the_bin_and_after_it_was_purged() {
     cluster.ask(ControlRequest::VolumeDelete { name: name("c"), with_snapshots: false }).expect("free");
     cluster.pass_barriers();
     cluster.pass_barriers();
-    assert!(cluster.state.volumes.is_empty());
+    assert!(cluster.state.backings().is_empty());
 }
 
 #[test]
@@ -274,7 +274,7 @@ fn a_volume_whose_space_is_still_being_reserved_is_deleted_for_good() {
     assert!(cluster.put_in_bin("v", Some(60)).expect("free").is_empty());
     assert!(cluster.bin().is_empty());
     cluster.pass_barriers();
-    assert!(cluster.state.volumes.is_empty());
+    assert!(cluster.state.backings().is_empty());
 }
 
 #[test]
@@ -323,7 +323,7 @@ fn purging_begun_by_one_leader_and_begun_again_by_the_next_is_done_once() {
     assert!(cluster.state.bin_expired(NOW + 1, 16).is_empty());
     cluster.pass_barriers();
     cluster.command(expire).expect("never refused");
-    assert!(cluster.state.volumes.is_empty());
+    assert!(cluster.state.backings().is_empty());
     cluster.volume("v", 512).expect("the name was never lost");
 }
 

@@ -67,7 +67,7 @@ impl Cluster {
     }
 
     pub(super) fn assert_nothing_left(&self) {
-        assert!(self.state.volumes.is_empty() && self.state.layers.is_empty(), "{:?}", self.state.volumes);
+        assert!(self.state.backings().is_empty() && self.state.layers.is_empty(), "{:?}", self.state.volumes);
         assert!(self.state.volume_names.is_empty() && self.state.barriers.is_empty());
     }
 

@@ -71,7 +71,7 @@ impl Cluster {
     }
 
     fn floor_fences(&self, work: &JobWork) -> bool {
-        let floor = &self.state.volumes[&work.grant.volume].backing.floor;
+        let floor = &self.state.backing(work.grant.volume).floor;
         floor.fences(work.grant.attachment, work.grant.generation)
     }
 }
@@ -114,7 +114,7 @@ fn a_deleted_origin_goes_with_its_last_clone_that_is_flattened() {
     cluster.pass_barriers();
     assert!(cluster.state.volumes_kept() == 1, "it is closed now");
     cluster.pass_barriers();
-    assert_eq!((cluster.state.volumes_kept(), cluster.state.volumes.len()), (0, 1));
+    assert_eq!((cluster.state.volumes_kept(), cluster.state.backings().len()), (0, 1));
 }
 
 #[test]

@@ -37,7 +37,7 @@ impl Cluster {
             used.insert(OsdId(1), more);
             for volume in self.state.volumes.values() {
                 let pgs = self.pgs_of(volume.name.as_str());
-                blocks.insert(volume.backing.top, 3 * volume.size / 4096);
+                blocks.insert(self.state.backing_of(volume).top, 3 * volume.size / 4096);
                 for osd in pgs.iter().flat_map(|pg| &pg.members) {
                     *used.get_mut(osd).expect("one of five") += volume.size / pgs.len() as u64;
                 }

@@ -52,7 +52,7 @@ fn nobody_is_granted_the_new_pool_before_the_old_one_takes_no_more_writes() {
     assert!(new.volume > old.volume && cluster.state.stands_on("g", base.volume, base.layer));
 
     cluster.copy(job.id);
-    assert_eq!((cluster.state.volumes.len(), cluster.v().origin), (1, None));
+    assert_eq!((cluster.state.backings().len(), cluster.v().origin), (1, None));
     assert_eq!((cluster.v().stable_id(), cluster.v().attachments[0].stable_id()), (StableId(1), StableId(1)));
 }
 

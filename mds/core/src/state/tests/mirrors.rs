@@ -9,6 +9,7 @@ mod roles;
 mod volume_settings;
 
 use super::*;
+use crate::state::backing::Backing;
 use crate::state::volume::Volume;
 use ashlar_types::mirror::MirrorRole::{Demoted, Ended, Primary, Replica};
 use ashlar_types::mirror::{
@@ -158,6 +159,10 @@ impl Side {
 
     fn points(&self) -> Vec<u64> {
         self.mirror().points.iter().map(|point| point.id.0).collect()
+    }
+
+    fn backing(&self) -> &Backing {
+        self.0.state.backing_of(self.volume())
     }
 
     fn volume(&self) -> &Volume {

@@ -377,7 +377,7 @@ fn what_fills_a_nonpersistent_clone_lies_below_what_goes() {
 #[test]
 fn a_volume_that_has_had_all_stacks_can_be_detached_but_not_attached() {
     let mut cluster = Cluster::with_nonpersistent();
-    cluster.state.volumes.get_mut(&VolumeId(1)).expect("is there").backing.stack_revision = StackRevision(u32::MAX - 2);
+    cluster.state.backing_mut(VolumeId(1)).stack_revision = StackRevision(u32::MAX - 2);
     cluster.state.raise_floor(VolumeId(1), |_| {});
     cluster.pass_barriers();
     for revision in [u32::MAX - 1, u32::MAX] {

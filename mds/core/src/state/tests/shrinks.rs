@@ -96,9 +96,9 @@ fn the_gateway_that_has_a_volume_shrinks_it_under_its_own_attachment() {
     cluster.end(work, session(&grant), None).expect("done");
     assert_eq!((cluster.size(), cluster.all_jobs().len()), (HALF, 0));
     assert!(matches!(cluster.end(work, session(&grant), None), Err(ControlError::NotFound { .. })), "said before");
-    let floor = &cluster.state.volumes[&grant.volume].backing.floor;
+    let floor = &cluster.state.backing(grant.volume).floor;
     assert!(!floor.fences(grant.attachment, grant.generation), "its clients go on");
-    assert!(cluster.state.volumes[&grant.volume].backing.barrier.is_none());
+    assert!(cluster.state.backing(grant.volume).barrier.is_none());
 }
 
 fn session_of(job: &JobInfo) -> SessionId {
@@ -195,7 +195,7 @@ fn a_shrink_that_is_given_up_leaves_the_volume_what_it_was() {
     cluster.ask(ControlRequest::JobCancel { job: job.id }).expect("is there");
     assert!(cluster.end(work, session(&grant), None).is_err());
     assert_eq!((cluster.size(), cluster.all_jobs().len()), (1 << 30, 0));
-    let floor = &cluster.state.volumes[&grant.volume].backing.floor;
+    let floor = &cluster.state.backing(grant.volume).floor;
     assert!(!floor.fences(grant.attachment, grant.generation), "its clients go on");
 }
 

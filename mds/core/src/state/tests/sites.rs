@@ -132,9 +132,9 @@ fn a_rule_that_cannot_be_met_or_would_be_broken_is_refused() {
 fn check_room(cluster: &Cluster, change: &SiteChange, reporting: &[u32], mib: u64) -> Result<(), ControlError> {
     let state = &cluster.state;
     let blocks_on = |osd: OsdId| {
-        let layers = state.volumes.values().map(|volume| {
-            let held = state.pgs.of_pool(volume.backing.pool).filter(|config| config.is_member(osd)).count() as u64;
-            (volume.backing.top, 96 * 256 * held / u64::from(state.pg_count(volume.backing.pool)))
+        let layers = state.backings().values().map(|backing| {
+            let held = state.pgs.of_pool(backing.pool).filter(|config| config.is_member(osd)).count() as u64;
+            (backing.top, 96 * 256 * held / u64::from(state.pg_count(backing.pool)))
         });
         (osd, layers.collect())
     };

@@ -49,7 +49,7 @@ fn the_source_is_granted_until_the_job_has_ended_and_leaves_nothing_behind() {
     assert_eq!(grant(&cluster, base), Ok(ControlReply::Source(Box::new(source("old:1", "a")))), "Z4");
     cluster.pass_all_barriers();
     assert!(matches!(grant(&cluster, base), Err(ControlError::NotFound { .. })));
-    assert_eq!((cluster.v().origin, cluster.state.volumes.len(), cluster.state.sources.len()), (None, 1, 0));
+    assert_eq!((cluster.v().origin, cluster.state.backings().len(), cluster.state.sources.len()), (None, 1, 0));
 }
 
 #[test]

@@ -147,7 +147,7 @@ fn one_entry_takes_many_snapshots_and_one_passes_their_barriers() {
     let encoded = [
         hex(&stored[0]),
         hex(&stored[1]),
-        hex(&ashlar_types::tagged::encode(&cluster.state.volumes[&VolumeId(1)].backing.span)),
+        hex(&ashlar_types::tagged::encode(&cluster.state.backing(VolumeId(1)).span)),
     ];
     let golden = include_str!("../../../golden/level-7.hex");
     assert!(golden.lines().eq(&encoded), "the bytes of level 7 are not the golden ones:\n{}", encoded.join("\n"));

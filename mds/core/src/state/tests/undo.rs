@@ -79,7 +79,7 @@ fn only_what_a_default_keeps_is_purged_for_room() {
     assert!(cluster.state.view_since(Revision(0)).layout.expect("whole").has_expendable);
     cluster.command(Expendable::purge([Expendable::Volume(chosen)])).expect("never refused");
     cluster.purge_expendable();
-    assert!(!cluster.state.volumes.contains_key(&default) && cluster.state.is_in_bin(chosen));
+    assert!(!cluster.state.backings().contains_key(&default) && cluster.state.is_in_bin(chosen));
     assert!(cluster.undo_snapshots().is_empty() && !cluster.state.has_expendable());
 }
 
@@ -175,7 +175,7 @@ fn golden_bytes_of_the_new_commands() {
     cluster.lazy("w", 1 << 30).expect("made");
     cluster.keep_reserves();
     let id = cluster.put_in_bin("w", None).expect("deleted")[0].id;
-    let stored = ashlar_types::tagged::encode(&(&cluster.state.undo, cluster.state.volumes[&id].bin()));
+    let stored = ashlar_types::tagged::encode(&(&cluster.state.undo, cluster.state.volumes[&id].bin));
     let encoded = Vec::from_iter(commands.iter().map(Command::encode).chain([stored]).map(|it| hex(&it)));
     assert!(include_str!("../../../golden/undo.hex").lines().eq(&encoded), "{}", encoded.join("\n"));
 }

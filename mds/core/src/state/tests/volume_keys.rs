@@ -266,7 +266,7 @@ fn a_version_that_the_state_knows_is_not_destroyed_as_forgotten() {
 fn stored_names_are_golden() {
     let mut cluster = Cluster::with_encrypted_volume();
     cluster.create_keys();
-    let record = serde_json::to_value(&cluster.state.volumes[&VolumeId(1)].backing.key).expect("encodes");
+    let record = serde_json::to_value(&cluster.state.backing(VolumeId(1)).key).expect("encodes");
     assert_eq!(record, serde_json::json!({"w": {"v": 1, "b": [1]}}));
     let master = serde_json::json!({
         "version": 1, "store": "File", "name": "key-1", "probe": [], "created_at": 0, "is_backed_up": false, "state": "Live",

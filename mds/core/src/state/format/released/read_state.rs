@@ -2,30 +2,32 @@
 //! the records here.
 
 use crate::state::attachment::AttachmentRecord;
-use crate::state::backing::Backing;
+use crate::state::backing::{Backing, User};
 use crate::state::bin::BinRecord;
-use crate::state::format::volume::Past;
+use crate::state::format::volume::{Past, Record, table};
 use crate::state::osd::OsdRecord;
 use crate::state::pool::PoolRecord;
 use crate::state::rules::FIRST_LEVEL;
 use crate::state::snapshot::SnapshotRecord;
-use crate::state::volume::{Life, Volume};
+use crate::state::volume::{Description, Volume};
 use crate::state::{ClusterState, FormatError, Revised};
-use ashlar_types::AttachmentId;
 use ashlar_types::erasure::Coding;
+use ashlar_types::{AttachmentId, Name, VolumeId};
 use serde::de::DeserializeOwned;
 use std::collections::BTreeMap;
 
 type Result<T> = std::result::Result<T, FormatError>;
+type Records = BTreeMap<VolumeId, Record>;
 
 pub(in crate::state::format) fn read_state(payload: &[u8]) -> Result<ClusterState> {
     let mut reader = Reader { rest: payload };
     let mut state = ClusterState::at_level(reader.take()?, FIRST_LEVEL);
-    reader.records(&mut state)?;
-    reader.volume_tables(&mut state)?;
+    let mut records = reader.records(&mut state)?;
+    reader.volume_tables(&mut state, &mut records)?;
     reader.placement_tables(&mut state)?;
-    reader.export_tables(&mut state)?;
+    reader.export_tables(&mut state, &mut records)?;
     reader.codings(&mut state)?;
+    state.volumes = table(records.into_values()).ok_or(FormatError::Contradiction { what: "snapshot" })?;
     Ok(state)
 }
 
@@ -64,7 +66,7 @@ impl Reader<'_> {
         Ok(())
     }
 
-    fn records(&mut self, state: &mut ClusterState) -> Result<()> {
+    fn records(&mut self, state: &mut ClusterState) -> Result<Records> {
         (state.applied, state.view_revision) = self.take()?;
         state.osds = self.map(|reader| {
             let (modified, info, stopped, replaced) = reader.take()?;
@@ -75,27 +77,26 @@ impl Reader<'_> {
             Ok(Revised { modified, value: PoolRecord::new(info, domain) })
         })?;
         state.pgs = self.take()?;
-        *state.volumes.all_mut() = self.map(Self::volume)?;
-        (state.volume_names, state.layers, state.gateways, state.barriers) = self.take()?;
+        let records = self.map(Self::volume)?;
+        let _derived_names: Vec<(Name, VolumeId)> = self.take()?;
+        (state.layers, state.gateways, state.barriers) = self.take()?;
         (state.next, state.scrubs, state.merges) = self.take()?;
-        Ok(())
+        Ok(records)
     }
 
-    fn volume(&mut self) -> Result<Volume> {
+    fn volume(&mut self) -> Result<Record> {
         let (id, name, size, pool, placement_key, stack_revision, top) = self.take()?;
-        let mut volume =
-            Volume::new(name, size, Backing { stack_revision, ..Backing::new(id, pool, placement_key, top) });
+        let mut volume = Volume::new(Description::new(id, name, size), id);
+        let mut backing = Backing::new(id, User::Volume(volume.stable_id), pool, placement_key, top);
+        backing.stack_revision = stack_revision;
         volume.snapshots = self.map(|reader| {
             let (id, name, layer, size, taken_at, revision) = reader.take()?;
             Ok(SnapshotRecord { id, name, layer, size, taken_at, revision, owner: None, run: None })
         })?;
-        (volume.backing.retiring, volume.backing.settled) = self.take()?;
+        (backing.retiring, backing.settled) = self.take()?;
         volume.attachments = self.map(Self::attachment)?;
-        (volume.backing.floor, volume.backing.barrier, volume.backing.origin, volume.backing.clones) = self.take()?;
-        if self.take()? {
-            volume.life = Life::Hidden;
-        }
-        Ok(volume)
+        (backing.floor, backing.barrier, backing.origin, backing.clones) = self.take()?;
+        Ok(Record { backing, volume, is_hidden: self.take()? })
     }
 
     fn attachment(&mut self) -> Result<AttachmentRecord> {
@@ -120,22 +121,22 @@ impl Reader<'_> {
         })
     }
 
-    fn volume_tables(&mut self, state: &mut ClusterState) -> Result<()> {
-        let (volumes, pools) = (state.volumes.all_mut(), &mut state.pools);
+    fn volume_tables(&mut self, state: &mut ClusterState, records: &mut Records) -> Result<()> {
+        let pools = &mut state.pools;
         state.reserves.modified = self.take()?;
-        self.fold(volumes, |volume, reserve| volume.backing.reserve = Some(reserve))?;
+        self.fold(records, |it, reserve| it.backing.reserve = Some(reserve))?;
         state.reserves.chunks = self.take()?;
         self.fold(pools, |pool, ratio| pool.value.over_commit = Some(ratio))?;
         (state.groups, state.jobs) = self.take()?;
-        self.fold(volumes, |volume, ()| volume.backing.is_eager = true)?;
-        self.fold(volumes, |volume, (deleted_at, expires_at)| {
-            volume.life = Life::InBin(BinRecord::new(deleted_at, expires_at))
+        self.fold(records, |it, ()| it.backing.is_eager = true)?;
+        self.fold(records, |it, (deleted_at, expires_at)| {
+            it.volume.bin = Some(BinRecord::new(deleted_at, expires_at))
         })?;
         self.fold(pools, |pool, seconds| pool.value.retention = seconds)?;
         state.wipes = self.take()?;
-        self.fold(volumes, |volume, mode| volume.mode = Some(mode))?;
+        self.fold(records, |it, mode| it.volume.mode = Some(mode))?;
         state.records = self.take()?;
-        self.fold(volumes, |volume, ()| volume.wipe_freed = true)?;
+        self.fold(records, |it, ()| it.backing.wipe_freed = true)?;
         state.wiping = self.take()?;
         Ok(())
     }
@@ -151,16 +152,15 @@ impl Reader<'_> {
     }
 
     /// Export policies, QoS and former backings.
-    fn export_tables(&mut self, state: &mut ClusterState) -> Result<()> {
-        let volumes = state.volumes.all_mut();
+    fn export_tables(&mut self, state: &mut ClusterState, records: &mut Records) -> Result<()> {
         let _always_true: bool = self.take()?;
         let mut attachments: BTreeMap<AttachmentId, _> =
-            volumes.values_mut().flat_map(|v| v.attachments.values_mut()).map(|a| (a.id, a)).collect();
+            records.values_mut().flat_map(|it| it.volume.attachments.values_mut()).map(|a| (a.id, a)).collect();
         self.fold(&mut attachments, |attachment, policy| attachment.policy = Some(policy))?;
-        self.fold(volumes, |volume, limits| volume.qos.get_or_insert_default().limits = limits)?;
-        self.fold(volumes, |volume, share| volume.qos.get_or_insert_default().share = share)?;
+        self.fold(records, |it, limits| it.volume.qos.get_or_insert_default().limits = limits)?;
+        self.fold(records, |it, share| it.volume.qos.get_or_insert_default().share = share)?;
         state.terms = self.take()?;
-        self.fold(volumes, |volume, past: Past| (volume.stable_id, volume.formers) = (past.stable_id, past.formers))
+        self.fold(records, |it, past: Past| (it.volume.stable_id, it.volume.formers) = (past.stable_id, past.formers))
     }
 
     fn codings(&mut self, state: &mut ClusterState) -> Result<()> {

@@ -59,10 +59,10 @@ impl Model {
     fn check(&self) {
         self.disks.iter().for_each(|(text, expected)| self.check_disk(&self.cluster.state, text, expected));
         let state = &self.cluster.state;
-        for volume in state.volumes.values().filter(|volume| volume.is_hidden() && volume.backing.barrier.is_none()) {
+        for backing in state.backings().values().filter(|backing| !backing.has_volume() && backing.barrier.is_none()) {
             assert!(
-                volume.tail().is_none_or(|(tail, _)| state.layers.contains_key(&tail)),
-                "{volume:?} keeps its source"
+                backing.tail().is_none_or(|(tail, _)| state.layers.contains_key(&tail)),
+                "{backing:?} keeps its source"
             );
         }
     }
@@ -70,12 +70,12 @@ impl Model {
     fn check_disk(&self, state: &ClusterState, text: &str, expected: &Blocks) {
         let DiskName { volume, snapshot } = disk(text);
         let volume = state.volume(&volume).expect("there");
-        let top = snapshot.map_or(volume.backing.top, |snapshot| volume.snapshots[&snapshot].layer);
+        let top = snapshot.map_or(state.backing_of(volume).top, |snapshot| volume.snapshots[&snapshot].layer);
         self.check_stack(state, volume, top, expected);
     }
 
     fn check_stack(&self, state: &ClusterState, volume: &Volume, top: LayerId, expected: &Blocks) {
-        let grant = state.unattached_grant(volume, top, volume.size);
+        let grant = state.unattached_grant(state.backing_of(volume), top, volume.size);
         for block in 0..BLOCKS {
             let (found, wanted) = (self.read(state, &grant, block), expected.get(&block).copied());
             assert_eq!(
@@ -106,7 +106,11 @@ impl Model {
             }
             if findings.contains(&Finding::Moved(name("v"))) {
                 let state = &self.cluster.state;
-                assert!(state.origins(real).count() > 4, "{findings:?}: {:?} is now {real:?}", backup.volumes);
+                assert!(
+                    state.origins(state.backing_of(real)).count() > 4,
+                    "{findings:?}: {:?} is now {real:?}",
+                    backup.volumes
+                );
                 continue;
             }
             let restored = state.volume(&name("v")).expect("there");
@@ -117,7 +121,7 @@ impl Model {
             if let Some(base) = self.base.as_ref().filter(|_| real.id() != known) {
                 // An attachment that the backup knows keeps its temporary writes.
                 let kept = state.mode_base(known).filter(|_| restored.id() == known);
-                self.check_stack(&state, restored, kept.unwrap_or(restored.backing.top), base);
+                self.check_stack(&state, restored, kept.unwrap_or(state.backing_of(restored).top), base);
             }
             if restored.id() == known {
                 continue;
@@ -370,11 +374,11 @@ fn every_volume_and_snapshot_keeps_its_contents_through_any_moves() {
             model.cluster.rotate(1);
         }
         for value in 1..400 {
-            let before = model.cluster.state.volume(&name("v")).expect("there").clone();
+            let before = model.cluster.state.backing(model.cluster.v().id).clone();
             let had_tail = before.tail().is_some();
             model.step(value);
             model.check();
-            let has_moved = model.cluster.v().id != before.id();
+            let has_moved = model.cluster.v().id != before.id;
             moves_on += u32::from(has_moved && had_tail);
             nonpersistent += u32::from(has_moved && model.base.is_some());
             if value % 60 == 1 {
@@ -382,7 +386,7 @@ fn every_volume_and_snapshot_keeps_its_contents_through_any_moves() {
             } else if value % 50 == 0 {
                 found += model.check_restores();
             }
-            moves += u32::from(!had_tail && model.cluster.state.volume(&name("v")).expect("there").tail().is_some());
+            moves += u32::from(!had_tail && model.cluster.state.backing(model.cluster.v().id).tail().is_some());
         }
         branched += model.branched;
         drop(model.change_mirror(MirrorAction::Disable { delete_replica: false }));
@@ -393,7 +397,7 @@ fn every_volume_and_snapshot_keeps_its_contents_through_any_moves() {
             cluster.ask(ControlRequest::VolumeDelete { name: name(volume), with_snapshots: true }).expect("free");
         }
         cluster.pass_all_barriers();
-        assert_eq!((cluster.state.volumes.len(), cluster.state.layers.len()), (0, 0), "seed {seed}");
+        assert_eq!((cluster.state.backings().len(), cluster.state.layers.len()), (0, 0), "seed {seed}");
     }
     assert!(branched > 10, "only {branched} transfers after a revert");
     assert!(moves > 60, "only {moves} cutovers with snapshots");

@@ -101,7 +101,7 @@ fn a_member_that_leaves_after_it_has_arrived_keeps_its_data() {
     for steps in [&[A::Promote { force: true, point: Some(PointId(1)) }][..], &back] {
         let mut side = Side::replica();
         side.run([follow(&["v", "w", "x"]), begin_with_x(), commit()]);
-        let state = |side: &Side| side.0.state.stack(side.0.state.volume(&name("x")).expect("it exists").backing.top);
+        let state = |side: &Side| side.0.state.stack(side.0.state.backing(side.0.show("x").expect("it exists").id).top);
         let before = state(&side);
         steps.iter().for_each(|step| side.run([step.clone()]));
         assert_eq!((side.members(), side.points(), state(&side)), (vec!["v", "w"], vec![1], before));

@@ -10,9 +10,9 @@ fn discard() -> A {
 fn a_discarded_transfer_frees_its_layers_and_starts_again_from_the_beginning() {
     let mut side = Side::replica();
     side.run([begin(Some(1), 2), progress(1, 4096)]);
-    let staged = side.volume().backing.top;
+    let staged = side.backing().top;
     side.run([discard()]);
-    assert!(side.volume().backing.retiring.contains(&staged) && side.volume().attachments.is_empty());
+    assert!(side.backing().retiring.contains(&staged) && side.volume().attachments.is_empty());
     assert_eq!((side.points(), side.mirror().incoming.as_ref().map(|it| it.staged_bytes())), (vec![1], Some(0)));
     for late in [progress(1, 8192), commit(), discard()] {
         side.refuses(change(late), "does not exist");
@@ -37,7 +37,7 @@ fn a_resync_that_does_not_fit_lets_the_operator_free_the_diverged_writes() {
     let kept = side.mirror().kept[0].clone();
     assert_eq!((side.points(), side.volume().snapshots[&kept].layer), (vec![1], diverged));
     side.0.ask(ControlRequest::SnapshotDelete { volume: name("v"), name: kept }).expect("an ordinary snapshot");
-    assert!(side.volume().backing.retiring.contains(&diverged));
+    assert!(side.backing().retiring.contains(&diverged));
     side.run([begin(Some(1), 3), commit()]);
     assert_eq!((side.points(), side.mirror().state()), (vec![1, 3], MirrorState::Mirroring));
 }

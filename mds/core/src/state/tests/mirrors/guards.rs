@@ -125,7 +125,7 @@ fn a_taken_name_or_a_full_pool_keeps_a_transfer_from_starting() {
     side.refuses(change(begin(None, 1)), "the name is taken");
     side.refuses(change(promote(true)), "first copy is not complete");
     side.run([A::Disable { delete_replica: false }]);
-    assert!(!side.volume().backing.floor.closed);
+    assert!(!side.backing().floor.closed);
 
     let mut side = Side::replica();
     side.0.ask(R::PoolSet { name: name("p"), over_commit: Some(OverCommit(100)) }).expect("set");

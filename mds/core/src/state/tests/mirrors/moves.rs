@@ -19,7 +19,7 @@ fn a_primary_takes_its_points_along_and_takes_new_ones_meanwhile() {
     assert_eq!(side.mirror().members[0].volume, Some(side.volume().id()));
     side.run([A::Take { point: PointId(3) }]);
     side.0.copy_layer(job);
-    assert_eq!((side.points(), side.volume().backing.pool, side.0.jobs()), (vec![1, 2, 3], PoolId(2), vec![]));
+    assert_eq!((side.points(), side.backing().pool, side.0.jobs()), (vec![1, 2, 3], PoolId(2), vec![]));
     assert_eq!(side.0.state.group_volumes(&PointId(1).snapshot()).count(), 2);
 }
 
@@ -33,7 +33,7 @@ fn a_replica_moves_between_two_transfers() {
     side.0.copy_until_cutover(job);
     side.run([promote(true)]);
     side.0.copy_layer(job);
-    assert_eq!((side.points().last(), side.volume().backing.pool, side.0.jobs()), (Some(&2), PoolId(2), vec![]));
+    assert_eq!((side.points().last(), side.backing().pool, side.0.jobs()), (Some(&2), PoolId(2), vec![]));
 }
 
 #[test]

@@ -7,9 +7,9 @@ use ashlar_types::{ChunkId, ChunkIndex, Seq, Version};
 
 impl Side {
     /// `since` enters what has happened on the disks to the volume `v`.
-    fn restore(&mut self, since: impl FnOnce(&mut PgSurvey, &Volume)) {
+    fn restore(&mut self, since: impl FnOnce(&mut PgSurvey, &Backing)) {
         let mut copy = PgSurvey::default();
-        since(&mut copy, self.volume());
+        since(&mut copy, self.backing());
         let pgs = [(self.0.pg(0).pg, copy)].into();
         let survey = Survey { cluster: ClusterId(7), osd: OsdId(1), pgs, ..Survey::default() };
         self.0.state = self.0.state.clone().restored(&[survey], 1_800_000_000).expect("restored").0;
@@ -37,8 +37,8 @@ impl Side {
     }
 }
 
-fn write_to_top(copy: &mut PgSurvey, volume: &Volume) {
-    copy.committed.insert(ChunkId { layer: volume.backing.top, index: ChunkIndex(0) }, Version::new(Epoch(1), Seq(1)));
+fn write_to_top(copy: &mut PgSurvey, backing: &Backing) {
+    copy.committed.insert(ChunkId { layer: backing.top, index: ChunkIndex(0) }, Version::new(Epoch(1), Seq(1)));
 }
 
 #[test]
@@ -53,7 +53,7 @@ fn an_intact_primary_keeps_its_points_and_counts_as_written() {
 fn a_primary_that_went_back_does_not_overwrite_its_replica() {
     let mut side = Side::primary(1);
     let floor = Floor { stack_revision: StackRevision(9), ..Floor::default() };
-    side.restore(|copy, volume| copy.fences.floors.extend([(volume.id(), floor)]));
+    side.restore(|copy, backing| copy.fences.floors.extend([(backing.id, floor)]));
     side.run([observe(Replica, 1, &[1])]);
     let mirror = side.mirror();
     assert_eq!((mirror.state(), mirror.current_at, mirror.kept.len()), (MirrorState::Diverged, None, 1));
@@ -62,7 +62,7 @@ fn a_primary_that_went_back_does_not_overwrite_its_replica() {
 #[test]
 fn writes_to_a_replica_that_was_promoted_after_the_backup_are_kept() {
     let mut side = Side::replica();
-    let (top, next_id) = (side.volume().backing.top, side.0.state.next.snapshot);
+    let (top, next_id) = (side.backing().top, side.0.state.next.snapshot);
     side.restore(write_to_top);
     let kept = &side.volume().snapshots[&side.mirror().kept[0]];
     assert!(kept.layer == top && kept.id.0 > next_id + 1000, "X1: {kept:?}");
@@ -74,9 +74,9 @@ fn a_partial_transfer_is_discarded_even_if_another_member_is_gone() {
     for is_gone in [false, true] {
         let mut side = Side::replica();
         side.run([begin(Some(1), 2)]);
-        let (staged, other) = (side.volume().backing.top, side.0.show("w").expect("it exists").id);
+        let (staged, other) = (side.backing().top, side.0.show("w").expect("it exists").id);
         side.restore(|copy, _| copy.fences.floors.extend([(other, Floor { closed: is_gone, ..Floor::default() })]));
-        assert!(side.volume().backing.retiring.contains(&staged) && side.volume().attachments.is_empty());
+        assert!(side.backing().retiring.contains(&staged) && side.volume().attachments.is_empty());
         assert_eq!(side.0.state.mirror(ID).is_none(), is_gone);
     }
 }
@@ -101,7 +101,7 @@ fn a_restored_replica_keeps_its_volumes_when_its_mirror_ends() {
     side.refuses(change(A::DeleteReplica), "may have data");
 
     side.run([disable]);
-    assert!(side.0.layers() == layers && !side.volume().backing.floor.closed);
+    assert!(side.0.layers() == layers && !side.backing().floor.closed);
 }
 
 #[test]
@@ -113,7 +113,7 @@ fn a_full_copy_keeps_a_restored_replica_s_data_and_waits_for_a_resync_if_it_was_
     let mut plain = Side::restored_without_snapshots([begin(Some(1), 2), commit()]);
     plain.run([observe(Primary, 1, &[3])]);
     for mut side in [promoted, plain] {
-        let top = side.volume().backing.top;
+        let top = side.backing().top;
         side.run([begin(None, 3), commit()]);
         assert_eq!(side.volume().snapshots[&side.mirror().kept[0]].layer, top);
     }

@@ -48,7 +48,7 @@ fn a_demotion_fences_the_writer_and_takes_the_final_point() {
     let grant = side.0.open("g", 1).expect("opened");
     side.refuses(change(demote(false)), "attached to g");
     side.run([demote(true)]);
-    assert!(side.points() == [1, 50] && side.volume().backing.floor.fences(grant.attachment, grant.generation));
+    assert!(side.points() == [1, 50] && side.backing().floor.fences(grant.attachment, grant.generation));
 }
 
 #[test]
@@ -66,9 +66,9 @@ fn a_partial_transfer_that_cannot_finish_is_discarded() {
     for action in [observe(Primary, 2, &[1]), promote(true), A::Disable { delete_replica: false }] {
         let mut side = Side::replica();
         side.run([begin_sized(Some(1), 2, &[2 * SIZE; 2])]);
-        let staged = side.volume().backing.top;
+        let staged = side.backing().top;
         side.run([action]);
-        assert!(side.volume().backing.retiring.contains(&staged) && side.volume().size == SIZE);
+        assert!(side.backing().retiring.contains(&staged) && side.volume().size == SIZE);
         side.refuses(change(commit()), "does not exist");
     }
 }
@@ -102,9 +102,9 @@ fn deleted_replicas_go_to_the_bin_although_their_pool_keeps_nothing() {
 fn a_transfer_is_never_staged_in_a_layer_that_was_a_primary_s_top() {
     let mut side = Side::replica();
     side.run([promote(true)]);
-    let top = side.volume().backing.top;
+    let top = side.backing().top;
     side.run([demote(false), observe(Primary, 3, &[1, 2]), begin(Some(1), 2)]);
-    assert_ne!(side.volume().backing.top, top);
+    assert_ne!(side.backing().top, top);
 }
 
 #[test]
