@@ -27,8 +27,8 @@ CORES = {
 CORE_TESTS = Files((*CORES, "ashlar-sim-disk"), (*CORES.values(), ".config/")).plus(
     "docs/internals/formats.md", "docs/reference/combinations.md"
 )
-PROCESS_TESTS = PRODUCT | Files(("ashlar-guest", "ashlar-hosts", "ashlar-powerloss"), ("cli/tests/", ".config/"))
-CLUSTER_TESTS = STORAGE | GATEWAY | Files(("ashlar-hosts", "ashlar-ops"), ("cli/tests/process/support/",))
+PROCESS_TESTS = PRODUCT | Files(("ashlar-guest", "ashlar-test-kit", "ashlar-powerloss"), ("cli/tests/", ".config/"))
+CLUSTER_TESTS = STORAGE | GATEWAY | Files(("ashlar-test-kit", "ashlar-ops"), ("cli/tests/process/support/",))
 """What every slow process test watches."""
 OPENSTACK_SUITE = Files(paths=("tests/openstack", "tests/openstack-clients/"))
 OPENSTACK = PRODUCT | OPENSTACK_SUITE
@@ -76,7 +76,7 @@ OWN_STEPS = " | ".join(
     (PLANTS, TWO_SITES, STRETCHED, PARTITIONS, UPGRADE, HEALTH_FAULTS, KEY_SERVERS, NOTIFICATIONS, LONG_SCENARIOS)
 )
 """The tests that are too slow for the gate's queue, or need other servers, and have a heavy step each."""
-PROCESS = "(binary_id(ashlar::process) | binary_id(ashlar::csi))"
+PROCESS = "binary_id(ashlar::process)"
 SLOW_PROCESS_NAMES = (
     "admin_api::roles::every_route_admits",
     "api_kills::whoever_is_killed",
@@ -98,6 +98,8 @@ CODED = (
 # The other tests of this module are about `up` and `down` themselves.
 CODED_LIFECYCLE = "lifecycle::(down_keeps_data|everything_killed)"
 NOT_CODED = (
+    # They create pools of their own.
+    "^csi::",
     # They check the messages of commands and write no block.
     "::mistakes_with_",
     # They kill the only OSD of their cluster.
