@@ -136,7 +136,7 @@ impl MetadataNode {
         if let Err(error) = self.check_room_for_copies(&request).and_then(|()| self.check_worker_has_room(&request)) {
             return self.reply(id, Err(error), actions);
         }
-        if let Err(error) = self.state.check_restored_replica(&request).and_then(|()| self.clear_pool(&request)) {
+        if let Err(error) = self.clear_pool(&request) {
             return self.reply(id, Err(error), actions);
         }
         if self.requests.len() >= REQUESTS_MAX || !self.has_room_for_barriers(&request) {
