@@ -235,7 +235,7 @@ const ALLOWED: &[(&str, &[&str], &[&str])] = &[
     // Tenants know the volume API only by its HTTP interface.
     ("ashlar-tenant", &["ashlar-http-client", "ashlar-types"], &[]),
     ("ashlar-csi", &["ashlar-tenant", "ashlar-types"], &[]),
-    // The API daemon and deployment both write secret files.
+    // Every package that reads a secret or replaces a file does so through this.
     ("ashlar-system", &[], &[]),
     // Hosts both APIs, mirrors and schedules in one process.
     (

@@ -1,4 +1,4 @@
-//! What the API daemon, deployment and the command line need from the operating system of their host.
+//! What the daemons and the command line need from the operating system of their host.
 
 pub mod account;
 pub mod private_file;
