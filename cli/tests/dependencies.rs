@@ -103,6 +103,7 @@ const ALLOWED: &[(&str, &[&str], &[&str])] = &[
             "ashlar-driver-vhost",
             "ashlar-metrics",
             "ashlar-ops",
+            "ashlar-system",
             "ashlar-trust",
             "ashlar-types",
             "ashlar-wire-control",
@@ -175,9 +176,9 @@ const ALLOWED: &[(&str, &[&str], &[&str])] = &[
     ),
     ("ashlar-http-client", &[], &[]),
     // Metadata nodes encrypt their backups as repositories do, and must not link the backup engine.
-    ("ashlar-seal", &[], &[]),
+    ("ashlar-seal", &["ashlar-system"], &[]),
     // Metadata nodes and the command line both use the stores of master keys.
-    ("ashlar-kms", &["ashlar-http-client", "ashlar-seal", "ashlar-types"], &[]),
+    ("ashlar-kms", &["ashlar-http-client", "ashlar-seal", "ashlar-system", "ashlar-types"], &[]),
     // One backup engine serves the volume API, schedules and the command line.
     (
         "ashlar-backup",
@@ -186,6 +187,7 @@ const ALLOWED: &[(&str, &[&str], &[&str])] = &[
             "ashlar-http-client",
             "ashlar-ops",
             "ashlar-seal",
+            "ashlar-system",
             "ashlar-trust",
             "ashlar-types",
             "ashlar-wire-control",
@@ -234,7 +236,7 @@ const ALLOWED: &[(&str, &[&str], &[&str])] = &[
     ("ashlar-upgrade", &["ashlar-health", "ashlar-trust", "ashlar-types", "ashlar-wire-control"], &[]),
     // Tenants know the volume API only by its HTTP interface.
     ("ashlar-tenant", &["ashlar-http-client", "ashlar-types"], &[]),
-    ("ashlar-csi", &["ashlar-tenant", "ashlar-types"], &[]),
+    ("ashlar-csi", &["ashlar-system", "ashlar-tenant", "ashlar-types"], &[]),
     // Every package that reads a secret or replaces a file does so through this.
     ("ashlar-system", &[], &[]),
     // Hosts both APIs, mirrors and schedules in one process.

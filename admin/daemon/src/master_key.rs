@@ -1,7 +1,7 @@
 //! The file with the master key, by which the API seals the keys of encrypted volumes: 64 hexadecimal digits. Without it those volumes can't be read any more.
 
 use crate::error::DaemonError;
-use ashlar_system::{private_file, random};
+use ashlar_system::{private_file, random, secret};
 use ashlar_volume_api::core::secret::seal::MasterKey;
 use std::io::ErrorKind;
 use std::os::unix::fs::PermissionsExt;
@@ -13,7 +13,7 @@ const OTHERS: u32 = 0o007;
 pub fn read(path: &Path) -> Result<MasterKey, DaemonError> {
     let file = |source| DaemonError::File { action: "read the master key", path: path.to_owned(), source };
     let wrong = |reason: &str| DaemonError::Config { path: path.to_owned(), reason: reason.to_owned() };
-    let text = match std::fs::read_to_string(path) {
+    let text = match secret::read(path) {
         Err(error) if error.kind() == ErrorKind::NotFound => {
             return Err(wrong(
                 "the master key (master_key_file) is missing; encrypted volumes need it, so restore it from your \
@@ -25,7 +25,7 @@ pub fn read(path: &Path) -> Result<MasterKey, DaemonError> {
     if path.metadata().map_err(file)?.permissions().mode() & OTHERS != 0 {
         return Err(wrong("the master key is accessible to other users; restrict it with `chmod o=`"));
     }
-    parse(text.trim_start_matches('\u{feff}').trim()).map(|key| MasterKey::new(&key)).ok_or_else(|| {
+    parse(&text).map(|key| MasterKey::new(&key)).ok_or_else(|| {
         wrong("is not a valid master key: expected exactly 64 hexadecimal digits, as printed by `openssl rand -hex 32`")
     })
 }
@@ -70,7 +70,7 @@ mod tests {
         std::fs::set_permissions(&path, PermissionsExt::from_mode(0o644)).expect("ours");
         let open = read(&path).expect_err("open to all").one_line();
         std::fs::set_permissions(&path, PermissionsExt::from_mode(0o600)).expect("ours");
-        std::fs::write(&path, format!("\u{feff}{text}")).expect("ours");
+        std::fs::write(&path, format!("\u{feff} {} \r\n\r\n", text.trim().to_uppercase())).expect("ours");
         assert_eq!(read(&path).expect("readable").name(), name);
         std::fs::write(&path, &text[1..]).expect("ours");
         let short = read(&path).expect_err("too short").one_line();

@@ -350,17 +350,9 @@ fn broker(config: &NotificationsConfig) -> Result<Rabbit, DaemonError> {
     secured.map_err(|source| DaemonError::Start { what: "cannot use TLS for notifications", source: source.into() })
 }
 
-fn read_password(path: &Path) -> Result<String, DaemonError> {
-    let password = std::fs::read_to_string(path).map_err(|source| DaemonError::File {
-        action: "read password",
-        path: path.to_owned(),
-        source,
-    })?;
-    match password.trim_start_matches('\u{feff}').trim_end_matches(['\r', '\n']) {
-        // The file may just have been created, and is read only once.
-        "" => Err(DaemonError::Config { path: path.to_owned(), reason: "is empty".to_owned() }),
-        password => Ok(password.to_owned()),
-    }
+fn read_password(path: &Path) -> Result<Vec<String>, DaemonError> {
+    let failed = |source| DaemonError::File { action: "read password", path: path.to_owned(), source };
+    ashlar_system::secret::read_spellings(path).map_err(failed)
 }
 
 /// How the API's own user signs in.
@@ -388,15 +380,8 @@ mod tests {
         let refusal = || broker(&config).expect_err("incomplete").one_line();
         assert!(refusal().contains("password: No such file"), "{}", refusal());
         std::fs::write(&config.password_file, "").expect("written");
-        assert!(refusal().ends_with("password: is empty"), "{}", refusal());
+        assert!(refusal().ends_with("password: it is empty"), "{}", refusal());
         std::fs::write(&config.password_file, "secret").expect("written");
         assert!(refusal().contains("/ca: "), "{}", refusal());
-    }
-
-    #[test]
-    fn a_byte_order_mark_is_not_part_of_a_password() {
-        let file = tempfile::NamedTempFile::new().expect("a file");
-        std::fs::write(&file, "\u{feff} pass word \r\n").expect("written");
-        assert_eq!(read_password(file.path()).expect("readable"), " pass word ");
     }
 }

@@ -91,7 +91,7 @@ test("set-up names a wrong address, certificate or secret, and stores nothing", 
     ["provider-ca.crt", "credentials/admin.pem", "not signed by a trusted CA"],
     ["provider-ca.crt", "secret.txt", "no -----BEGIN CERTIFICATE-----"],
     ["secret.txt", "- <<<wrong", `rejects the client id "ashlar" or its client secret`],
-    ["secret.txt", "/dev/null", "must hold only the client secret"],
+    ["secret.txt", "/dev/null", "it is empty"],
     ["--client-secret-file secret.txt", "--public-client", "rejects the client id"],
     ["--client-id ashlar", "--client-id other", `rejects the client id "other"`],
   ] as const) {

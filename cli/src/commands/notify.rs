@@ -9,13 +9,11 @@ use ashlar_deploy::progress::explain_wait;
 use ashlar_health::Severity;
 use ashlar_health::text::utc;
 use ashlar_notify::setup::{self, SetupError, Status};
-use ashlar_notify::target::{
-    CA_BYTES_MAX, Channel, Email, Heartbeat, MailTls, SECRET_BYTES_MAX, Secret, Target, Webhook,
-};
+use ashlar_notify::target::{Channel, Email, Heartbeat, MailTls, Secret, Target, Webhook};
+use ashlar_system::secret;
 use ashlar_types::Name;
 use serde::Serialize;
-use std::io::Read;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 const WAITING: &str = "waiting for the API daemon to send a test. It may still do so if you interrupt this command.";
 
@@ -57,19 +55,25 @@ fn define(command: NotifyAddCommand) -> Result<(Target, bool), CliError> {
                 MailTlsArg::Implicit => MailTls::Implicit,
                 MailTlsArg::None => MailTls::None,
             };
-            let password = user.is_some().then(|| secret(password_file, "password")).transpose()?;
+            let password = user.is_some().then(|| read_secret(password_file, "password")).transpose()?;
             (Channel::Email(Email { server, tls, user, password, from, to }), Some(messages), target)
         }
         NotifyAddCommand::Webhook { format, url_file, token_file, chat, messages, target } => {
-            let token = token_file.map(|path| secret(Some(path), "token")).transpose()?;
-            (Channel::Webhook(Webhook { format, url: secret(url_file, "URL")?, token, chat }), Some(messages), target)
+            let token = token_file.map(|path| read_secret(Some(path), "token")).transpose()?;
+            (
+                Channel::Webhook(Webhook { format, url: read_secret(url_file, "URL")?, token, chat }),
+                Some(messages),
+                target,
+            )
         }
         NotifyAddCommand::Heartbeat { url_file, every, target } => {
-            (Channel::Heartbeat(Heartbeat { url: secret(url_file, "URL")?, every: Some(every) }), None, target)
+            (Channel::Heartbeat(Heartbeat { url: read_secret(url_file, "URL")?, every: Some(every) }), None, target)
         }
     };
     let NotifyTargetArgs { target: name, ca_file, replace } = common;
-    let ca = ca_file.map(|path| read(&path, CA_BYTES_MAX)).transpose()?;
+    let ca = ca_file
+        .map(|path| secret::read_text(&path).map_err(|source| CliError::File { action: "read", path, source }))
+        .transpose()?;
     let mut target = Target { name: name.into(), channel, severity: None, delay: None, label: None, ca };
     if let Some(NotifyMessageArgs { severity, delay, label }) = messages {
         let severity = match severity {
@@ -82,26 +86,17 @@ fn define(command: NotifyAddCommand) -> Result<(Target, bool), CliError> {
 }
 
 /// Secrets are no arguments, because other users can see those, and shells remember them.
-fn secret(file: Option<PathBuf>, noun: &str) -> Result<Secret, CliError> {
+fn read_secret(file: Option<PathBuf>, noun: &str) -> Result<Secret, CliError> {
     let text = match file {
         // A secret that was given in place of its file must not appear in the error.
         Some(path) if !path.exists() => {
             let what = format!("the file with the {noun} does not exist; the option takes a path, not the {noun}");
             return Err(CliError::Usage { what });
         }
-        Some(path) => read(&path, 2 * SECRET_BYTES_MAX)?,
+        Some(path) => secret::read(&path).map_err(|source| CliError::File { action: "read", path, source })?,
         None => prompt::secret(noun, &format!("Enter the {noun}:"))?,
     };
-    Ok(Secret(text.trim_start_matches('\u{feff}').trim_end_matches(['\r', '\n']).to_owned()))
-}
-
-fn read(path: &Path, bytes_max: usize) -> Result<String, CliError> {
-    let mut bytes = Vec::new();
-    let read = std::fs::File::open(path).and_then(|file| file.take(bytes_max as u64 + 1).read_to_end(&mut bytes));
-    read.map_err(|source| CliError::File { action: "read", path: path.to_owned(), source })?;
-    let text = String::from_utf8(bytes).ok().filter(|text| text.len() <= bytes_max);
-    let reason = format!("is not UTF-8 text of at most {} KiB", bytes_max >> 10);
-    text.ok_or_else(|| CliError::Config { path: path.to_owned(), reason })
+    Ok(Secret(text))
 }
 
 fn describe(targets: &[Status]) -> String {

@@ -17,7 +17,6 @@ use ashlar_volume_api::service::Service;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use serde::Serialize;
-use std::io::Read;
 use std::path::Path;
 
 const SECRET_BYTES_MAX: usize = 1024;
@@ -143,16 +142,13 @@ fn read_secret(path: &Path) -> Result<String, CliError> {
     if path == Path::new("-") {
         return prompt::secret("client secret", "Enter the client secret:");
     }
-    let mut text = String::new();
-    let read =
-        std::fs::File::open(path).and_then(|file| file.take(2 * SECRET_BYTES_MAX as u64).read_to_string(&mut text));
-    read.map_err(|source| CliError::File { action: "read the client secret", path: path.to_owned(), source })?;
-    let secret = text.trim_start_matches('\u{feff}').trim();
-    if secret.is_empty() || secret.len() > SECRET_BYTES_MAX || secret.contains(char::is_control) {
+    let failed = |source| CliError::File { action: "read the client secret", path: path.to_owned(), source };
+    let secret = ashlar_system::secret::read(path).map_err(failed)?;
+    if secret.len() > SECRET_BYTES_MAX || secret.contains(char::is_control) {
         let reason = format!("must hold only the client secret, as one line of 1 to {SECRET_BYTES_MAX} bytes");
         return Err(CliError::Config { path: path.to_owned(), reason });
     }
-    Ok(secret.to_owned())
+    Ok(secret)
 }
 
 async fn check(settings: &Settings) -> Result<CheckJson, CliError> {

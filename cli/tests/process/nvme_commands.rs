@@ -103,7 +103,7 @@ fn a_key_file_is_read_as_editors_save_it_and_mistakes_are_named() {
     cluster.refuses(&command, "cannot read");
     cluster.refuses(&attach(&["--tls", "--host-nqn", &format!("{ONE:x<135}")]), "at most 134 bytes");
     for (content, reason) in [
-        ("\n".to_owned(), "has no key"),
+        ("\n".to_owned(), "is empty"),
         (format!("{host}\npassword"), "line 2"),
         (format!("{host}\n{host}"), "must differ"),
         (format!("{host}\n{controller}"), "--dhchap-mutual"),

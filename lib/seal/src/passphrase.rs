@@ -2,20 +2,16 @@
 
 use crate::Key;
 use crate::derivation::Derivation;
+use ashlar_system::secret;
 use std::collections::BTreeMap;
-use std::fs::File;
-use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
-use std::{env, fmt};
+use std::{env, fmt, io};
 
 const CHARACTERS_MIN: usize = 12;
 const BYTES_MAX: usize = 1024;
 /// More than the files that a schedule can keep, each of which may have its own salt.
 const KEYS_MAX: usize = 16 << 10;
-
-const TOO_LONG: &str = "is longer than 1024 bytes";
-const NOT_TEXT: &str = "is not UTF-8 text; save it as UTF-8, or encode a binary key with base64";
 
 #[derive(Debug, thiserror::Error)]
 pub enum PassphraseError {
@@ -41,10 +37,8 @@ impl Passphrase {
     }
 
     pub fn read(path: &Path) -> Result<Passphrase, PassphraseError> {
-        let mut bytes = Vec::new();
-        let read = File::open(path).and_then(|file| file.take(BYTES_MAX as u64 + 1).read_to_end(&mut bytes));
-        read.map_err(|source| PassphraseError::File { path: path.to_owned(), source })?;
-        Passphrase::parse(&bytes, format!("the passphrase in {}", path.display()))
+        let text = secret::read(path).map_err(|source| PassphraseError::File { path: path.to_owned(), source })?;
+        Passphrase::parse(text.as_bytes(), format!("the passphrase in {}", path.display()))
     }
 
     /// Reads the file, or else the environment variable if it is set. An empty variable is an error, because a script
@@ -55,7 +49,9 @@ impl Passphrase {
     }
 
     fn parse(bytes: &[u8], origin: String) -> Result<Passphrase, PassphraseError> {
-        let text = line(bytes).map_err(|rule| PassphraseError::Invalid { origin, rule })?;
+        let text = secret::parse(bytes)
+            .and_then(|text| if text.len() > BYTES_MAX { Err("is longer than 1024 bytes") } else { Ok(text) })
+            .map_err(|rule| PassphraseError::Invalid { origin, rule })?;
         Ok(Passphrase { text: text.to_owned(), own: Derivation::fresh(), keys: Mutex::default() })
     }
 
@@ -76,21 +72,6 @@ impl Passphrase {
 impl fmt::Debug for Passphrase {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Passphrase").finish_non_exhaustive()
-    }
-}
-
-fn line(bytes: &[u8]) -> Result<&str, &'static str> {
-    if bytes.len() > BYTES_MAX {
-        return Err(TOO_LONG);
-    }
-    match std::str::from_utf8(bytes).map_err(|_| NOT_TEXT)?.trim_start_matches('\u{feff}').trim() {
-        "" => Err("is empty"),
-        // UTF-16 without a byte-order mark.
-        text if text.contains('\0') => Err(NOT_TEXT),
-        // Using only the first line could make a comment the passphrase.
-        text if text.contains(['\n', '\r']) => Err("has several lines; keep only the passphrase"),
-        text if text.contains(|c: char| c.is_control() && c != '\t') => Err("contains a control character"),
-        text => Ok(text),
     }
 }
 
@@ -119,10 +100,19 @@ impl PassphraseFile {
 mod tests {
     use super::*;
 
+    /// Each file stands with the text from which 0.3.0 and 0.4.0 derived its key.
     #[test]
-    fn what_editors_add_is_not_part_of_the_passphrase() {
-        for text in ["pä ss", "pä ss\n", "\u{feff}pä ss\r\n", "\n  pä ss\t\n\n", "pä ss\u{a0}\r"] {
-            assert_eq!(line(text.as_bytes()), Ok("pä ss"), "{text:?}");
+    fn a_file_gives_the_key_that_it_gave_in_earlier_releases() {
+        let (file, derivation) = (tempfile::NamedTempFile::new().unwrap(), Derivation::fresh());
+        for (contents, text) in [
+            ("pä ss \n", "pä ss"),
+            ("\u{feff}\u{feff} pä  ss\t\r\n\r\n", "pä  ss"),
+            ("\n'pä\tss'\u{a0}\r", "'pä\tss'"),
+            (" \u{feff}pa\u{308}ss\u{200b}", "\u{feff}pa\u{308}ss\u{200b}"),
+        ] {
+            std::fs::write(file.path(), contents).unwrap();
+            let key = Passphrase::read(file.path()).unwrap().key(derivation);
+            assert_eq!(key.expose(), derivation.derive(text).expose(), "{contents:?}");
         }
     }
 
@@ -132,9 +122,6 @@ mod tests {
         for (bytes, rule) in [
             (&b" \n"[..], "is empty"),
             (b"# comment\nhidden\n", "several lines"),
-            (b"hidden\xe4", "not UTF-8"),
-            (b"h\0i\0d\0d\0e\0n\0\n\0", "not UTF-8"),
-            (b"hidden\x1a", "control character"),
             (&b"hidden".repeat(200), "longer than"),
         ] {
             std::fs::write(file.path(), bytes).unwrap();

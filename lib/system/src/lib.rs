@@ -4,6 +4,7 @@ pub mod account;
 pub mod private_file;
 pub mod random;
 pub mod route;
+pub mod secret;
 
 use std::io;
 use std::path::PathBuf;

@@ -13,8 +13,8 @@ use utoipa::ToSchema;
 
 pub const DELAY_DEFAULT: u64 = 30;
 pub const EVERY_DEFAULT: u64 = 60;
-pub const SECRET_BYTES_MAX: usize = 2048;
-pub const CA_BYTES_MAX: usize = 32 << 10;
+const SECRET_BYTES_MAX: usize = 2048;
+const CA_BYTES_MAX: usize = 32 << 10;
 /// Of a delay, and of the period of a heartbeat.
 const SECONDS: RangeInclusive<u64> = 5..=3600;
 const NAME_BYTES_MAX: usize = 64;

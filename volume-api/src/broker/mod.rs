@@ -76,15 +76,17 @@ impl RabbitOptions {
 /// Connects for each delivery. Those are seconds apart, and so there is no idle connection to keep alive or to find dead.
 pub struct Rabbit {
     options: RabbitOptions,
-    password: String,
+    /// The spellings of the password, which are tried in turn.
+    passwords: Vec<String>,
     tls: Option<TlsConnector>,
     /// The index of the host that worked last.
     preferred: AtomicUsize,
 }
 
 impl Rabbit {
-    pub fn new(options: RabbitOptions, password: String) -> Rabbit {
-        Rabbit { options, password, tls: None, preferred: AtomicUsize::new(0) }
+    pub fn new(options: RabbitOptions, passwords: Vec<String>) -> Rabbit {
+        assert!(!passwords.is_empty(), "a password has a spelling");
+        Rabbit { options, passwords, tls: None, preferred: AtomicUsize::new(0) }
     }
 
     /// Without `roots` it trusts the machine's authorities.
@@ -93,6 +95,17 @@ impl Rabbit {
     }
 
     async fn connect(&self, address: &str) -> Result<session::Session, AmqpError> {
+        let (last, others) = self.passwords.split_last().expect("`new` has checked it");
+        for password in others {
+            match self.connect_with(address, password).await {
+                Err(AmqpError::Refused { .. }) => {}
+                connected => return connected,
+            }
+        }
+        self.connect_with(address, last).await
+    }
+
+    async fn connect_with(&self, address: &str, password: &str) -> Result<session::Session, AmqpError> {
         let stream = TcpStream::connect(address).await?;
         stream.set_nodelay(true)?;
         let frames = match &self.tls {
@@ -103,7 +116,7 @@ impl Rabbit {
                 Frames::new(tls.connect(name, stream).await?)
             }
         };
-        session::Session::open(frames, &self.options, &self.password).await
+        session::Session::open(frames, &self.options, password).await
     }
 
     async fn publish_at(&self, address: &str, messages: &[String]) -> Result<(), AmqpError> {

@@ -154,8 +154,18 @@ impl Client {
     }
 
     async fn sign_in(&self) -> Result<Own, AskError> {
+        let mut result = Err(AskError::NoPassword);
+        for password in self.options.password.0.get().into_iter().flatten() {
+            result = self.sign_in_with(password).await;
+            if !matches!(result, Err(AskError::Refused { status: StatusCode::UNAUTHORIZED, .. })) {
+                break;
+            }
+        }
+        result
+    }
+
+    async fn sign_in_with(&self, password: &str) -> Result<Own, AskError> {
         let options = &self.options;
-        let password = options.password.0.get().ok_or(AskError::NoPassword)?;
         let body = json!({ "auth": {
             "identity": { "methods": ["password"], "password": { "user": {
                 "name": options.username, "domain": { "name": options.user_domain }, "password": password } } },

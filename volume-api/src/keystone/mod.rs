@@ -17,12 +17,12 @@ use std::time::{Duration, Instant};
 
 /// The service user's password. It can be provided later, so that the service starts while its file is missing.
 #[derive(Clone, Default)]
-pub struct Password(Arc<OnceLock<String>>);
+pub struct Password(Arc<OnceLock<Vec<String>>>);
 
 impl Password {
-    /// Only the first call has an effect, which all clones see.
-    pub fn provide(&self, password: String) {
-        self.0.get_or_init(|| password);
+    /// Takes the spellings to try in turn. Only the first call has an effect, which all clones see.
+    pub fn provide(&self, spellings: Vec<String>) {
+        self.0.get_or_init(|| spellings);
     }
 }
 
@@ -34,7 +34,7 @@ impl std::fmt::Debug for Password {
 
 impl From<&str> for Password {
     fn from(password: &str) -> Password {
-        Password(Arc::new(password.to_owned().into()))
+        Password(Arc::new(vec![password.to_owned()].into()))
     }
 }
 

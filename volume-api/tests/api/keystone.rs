@@ -3,7 +3,7 @@
 use crate::support::{TestCluster, request};
 use ashlar_volume_api::core::Caller;
 use ashlar_volume_api::http::{Api, Authenticate, app, key_manager_routes};
-use ashlar_volume_api::keystone::{Keystone, KeystoneOptions};
+use ashlar_volume_api::keystone::{Keystone, KeystoneOptions, Password};
 use ashlar_volume_api::service::Service;
 use axum::extract::State;
 use axum::http::{HeaderMap, StatusCode};
@@ -64,6 +64,10 @@ async fn validate(State(counts): State<Arc<Counts>>, headers: HeaderMap) -> Resp
 }
 
 async fn start() -> (Arc<Counts>, Keystone, JoinHandle<()>) {
+    start_with("secret".into()).await
+}
+
+async fn start_with(password: Password) -> (Arc<Counts>, Keystone, JoinHandle<()>) {
     let counts = Arc::new(Counts::default());
     let routes = Router::new().route("/v3/auth/tokens", get(validate).post(sign_in)).with_state(counts.clone());
     let listener = TcpListener::bind("127.0.0.1:0").await.expect("a free port");
@@ -73,7 +77,7 @@ async fn start() -> (Arc<Counts>, Keystone, JoinHandle<()>) {
     let options = KeystoneOptions {
         url,
         username: text("cinder"),
-        password: "secret".into(),
+        password,
         user_domain: text("Default"),
         project: text("service"),
         project_domain: text("Default"),
@@ -106,6 +110,17 @@ async fn of_many_requests_with_a_new_token_one_asks() {
     // Once with a token of its own that had ended, and once more.
     assert_eq!((counts.sign_ins.load(Ordering::SeqCst), counts.questions.load(Ordering::SeqCst)), (2, 2));
     assert_eq!(code(&keystone, "unknown").await, 401);
+}
+
+#[tokio::test]
+async fn any_spelling_of_the_password_signs_in() {
+    for (spellings, expected) in [(["secret ", "secret"], 200), (["secret", "other"], 200), (["other ", "other"], 503)]
+    {
+        let password = Password::default();
+        password.provide(spellings.map(str::to_owned).to_vec());
+        let (_, keystone, _server) = start_with(password).await;
+        assert_eq!(code(&keystone, "good").await, expected, "{spellings:?}");
+    }
 }
 
 #[tokio::test]

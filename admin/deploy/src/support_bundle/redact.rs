@@ -1,5 +1,6 @@
 //! Removes the contents of this host's secret files from a text, and whatever else has the form of a credential.
 
+use ashlar_system::secret;
 use regex::bytes::{Regex, RegexBuilder};
 use serde_json::Value;
 use std::cmp::Reverse;
@@ -22,7 +23,7 @@ impl Redactor {
     pub fn for_files(paths: impl IntoIterator<Item = PathBuf>) -> Redactor {
         let is_small =
             |path: &PathBuf| path.metadata().is_ok_and(|file| file.is_file() && file.len() <= SECRET_FILE_BYTES_MAX);
-        let texts: Vec<_> = paths.into_iter().filter(is_small).flat_map(std::fs::read_to_string).collect();
+        let texts: Vec<_> = paths.into_iter().filter(is_small).flat_map(|path| secret::read_text(&path)).collect();
         Redactor::new(&texts)
     }
 

@@ -3,11 +3,8 @@
 use crate::args::NvmeArgs;
 use crate::error::CliError;
 use ashlar_types::nvme::{HostKeys, Key, KeyKind};
-use std::fs::File;
-use std::io::{self, Read};
 use std::path::Path;
 
-const FILE_BYTES_MAX: u64 = 64 << 10;
 const SHA256_BYTES: usize = 32;
 /// A TLS identity has room for 200 bytes of NQNs, and a subsystem's takes up to 66.
 const TLS_HOST_NQN_BYTES_MAX: usize = 134;
@@ -45,9 +42,9 @@ fn complete(given: Option<Key>, kind: KeyKind, option: &str, is_wanted: bool) ->
 
 /// Errors never quote the file.
 fn read(path: &Path) -> Result<HostKeys, String> {
-    let text = File::open(path).and_then(|file| io::read_to_string(file.take(FILE_BYTES_MAX)));
-    let text = text.map_err(|error| format!("cannot read the keys: {error}"))?;
+    let text = ashlar_system::secret::read_text(path).map_err(|error| format!("cannot read the keys: {error}"))?;
     let mut keys = HostKeys::default();
+    // Files that were concatenated have byte order marks in the middle.
     let lines = text.lines().map(|line| line.trim_start_matches('\u{feff}').trim());
     for (number, line) in (1..).zip(lines).filter(|(_, line)| !line.is_empty()) {
         let key = line.parse().map_err(|error| format!("line {number}: {error}"))?;

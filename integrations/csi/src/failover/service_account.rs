@@ -3,11 +3,13 @@
 use super::Kubernetes;
 use crate::CsiError;
 use crate::api::ApiError;
+use ashlar_system::secret;
 use ashlar_tenant::{Endpoint, SessionError};
 use ashlar_types::error_text::reasons;
 use hyper::Method;
 use serde_json::Value;
-use std::{env, fs};
+use std::env;
+use std::path::Path;
 use tokio::runtime::Handle;
 
 const CA_FILE: &str = "/var/run/secrets/kubernetes.io/serviceaccount/ca.crt";
@@ -38,9 +40,9 @@ impl Kubernetes for ServiceAccount {
     fn send(&self, method: Method, path: &str, body: &Value) -> Result<Value, ApiError> {
         let failed = |message| ApiError { status: None, message };
         // The kubelet replaces the token before it expires.
-        let token =
-            fs::read_to_string(TOKEN_FILE).map_err(|error| failed(format!("cannot read {TOKEN_FILE}: {error}")))?;
-        let bearer = format!("Bearer {}", token.trim());
+        let token = secret::read(Path::new(TOKEN_FILE))
+            .map_err(|error| failed(format!("cannot read {TOKEN_FILE}: {error}")))?;
+        let bearer = format!("Bearer {token}");
         let reply = self.runtime.block_on(self.api.send(&method, path, &[("authorization", &bearer)], body));
         let reply = reply.map_err(|error| match error {
             SessionError::Untrusted { url, cause } => {

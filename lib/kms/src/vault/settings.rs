@@ -1,6 +1,7 @@
 //! Checks the settings of a Vault store, and reads its token.
 
 use crate::KmsError;
+use ashlar_system::secret;
 use ashlar_types::encryption::VaultStore;
 use hyper::header::HeaderValue;
 use std::fs;
@@ -57,15 +58,10 @@ pub(super) fn read_token(path: &Path) -> Result<HeaderValue, KmsError> {
     if !metadata.is_file() || metadata.len() > TOKEN_BYTES_MAX {
         return Err(unusable(&"it is not a regular file of at most 16 KiB"));
     }
-    let bytes = fs::read(path).map_err(|error| unusable(&error))?;
-    let text = String::from_utf8_lossy(&bytes);
-    let token = text.trim_start_matches('\u{feff}').trim();
-    if token.is_empty() {
-        return Err(unusable(&"it is empty"));
-    }
+    let token = secret::read(path).map_err(|error| unusable(&error))?;
     // Vault Agent writes JSON if it is told to wrap or encrypt the token.
     let is_token = token.bytes().all(|byte| byte.is_ascii_graphic()) && !token.starts_with('{');
-    let header = HeaderValue::from_str(token).ok().filter(|_| is_token);
+    let header = HeaderValue::from_str(&token).ok().filter(|_| is_token);
     let mut header = header.ok_or_else(|| unusable(&"it must contain only the token, as UTF-8 text"))?;
     header.set_sensitive(true);
     Ok(header)

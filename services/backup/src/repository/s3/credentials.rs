@@ -2,6 +2,7 @@
 
 use super::S3Error;
 use super::settings::is_header;
+use ashlar_system::secret;
 use object_store::CredentialProvider;
 use object_store::aws::AwsCredential;
 use std::collections::BTreeMap;
@@ -62,8 +63,7 @@ impl CredentialProvider for CredentialsFile {
 }
 
 fn read(path: &Path) -> Result<AwsCredential, S3Error> {
-    let text =
-        std::fs::read_to_string(path).map_err(|source| S3Error::Credentials { path: path.to_owned(), source })?;
+    let text = secret::read_text(path).map_err(|source| S3Error::Credentials { path: path.to_owned(), source })?;
     let credential = parse(&text).ok_or_else(|| S3Error::NoCredentials { path: path.to_owned() })?;
     if !is_header(&credential.key_id) || !credential.token.as_deref().is_none_or(is_header) {
         let setting = "the key id and the session token in `credentials_file`";
