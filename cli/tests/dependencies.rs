@@ -12,7 +12,7 @@ const ALLOWED: &[(&str, &[&str], &[&str])] = &[
     ("ashlar-host-space", &["ashlar-types"], &[]),
     ("ashlar-spare-cores", &["ashlar-types"], &[]),
     ("ashlar-wire", &["ashlar-types"], &[]),
-    ("ashlar-trust", &["ashlar-types"], &[]),
+    ("ashlar-trust", &["ashlar-system", "ashlar-types"], &[]),
     ("ashlar-wire-control", &["ashlar-trust", "ashlar-types"], &[]),
     // Every crate that changes the cluster shares these procedures, so they depend on nothing above the protocol.
     ("ashlar-ops", &["ashlar-trust", "ashlar-types", "ashlar-wire-control"], &[]),
@@ -166,6 +166,7 @@ const ALLOWED: &[(&str, &[&str], &[&str])] = &[
             "ashlar-runner",
             "ashlar-schedule-core",
             "ashlar-schedule-types",
+            "ashlar-system",
             "ashlar-trust",
             "ashlar-types",
             "ashlar-upgrade",

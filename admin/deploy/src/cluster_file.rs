@@ -1,17 +1,17 @@
 //! `cluster.toml`: what a one-machine cluster's folder consists of. `up` writes it, every command reads it.
-//! C1: it is replaced as a whole, by a rename, so that a crash leaves the old or the new one.
+//! It is replaced as a whole, by a rename, so that a crash leaves the old or the new one.
 
 use crate::config::parse_cluster;
 use crate::error::DeployError;
 use crate::keyring::Keyring;
 use crate::layout::{Layout, Service};
 use crate::up::site::Site;
+use ashlar_system::atomic_file::{self, Options};
+use ashlar_system::private_file::create_directories;
 use ashlar_types::nvme::Fabric;
 use ashlar_types::{ClusterId, MdsId, OsdId};
 use serde::{Deserialize, Serialize};
-use std::fs::{self, File};
-use std::io::Write;
-use std::os::unix::fs::OpenOptionsExt;
+use std::fs;
 use std::path::{Path, PathBuf};
 
 const VERSION: u32 = 1;
@@ -251,19 +251,11 @@ pub fn to_toml<T: Serialize>(value: &T) -> String {
     toml::to_string(value).expect("our own structures have a TOML form")
 }
 
-/// Puts `text` in the place of `path`, durably (C1).
+/// Puts `text` in the place of `path`, durably.
 pub fn replace_file(path: &Path, text: &str) -> Result<(), DeployError> {
-    let attempt = || {
-        let folder = path.parent().unwrap_or(Path::new("/"));
-        ashlar_system::private_file::create_directories(folder)?;
-        let fresh = path.with_extension("new");
-        let mut file = File::options().write(true).create(true).truncate(true).mode(0o644).open(&fresh)?;
-        file.write_all(text.as_bytes())?;
-        file.sync_all()?;
-        fs::rename(&fresh, path)?;
-        File::open(folder)?.sync_all()
-    };
-    attempt().map_err(|source| DeployError::File { action: "write", path: path.to_owned(), source })
+    create_directories(atomic_file::directory_of(path))
+        .and_then(|()| atomic_file::replace(path, text.as_bytes(), Options { mode: 0o644, ..Options::PRIVATE }))
+        .map_err(|source| DeployError::File { action: "write", path: path.to_owned(), source })
 }
 
 #[cfg(test)]

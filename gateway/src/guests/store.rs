@@ -2,13 +2,14 @@
 
 use super::process::Process;
 use crate::config::GatewayConfig;
+use ashlar_system::atomic_file::{self, Flush, Options};
 use ashlar_types::DiskName;
 use ashlar_types::tenure::Tenure;
 use rustix::fs::{Mode, OFlags};
 use serde::{Deserialize, Serialize};
 use std::fs::File;
-use std::io::{self, BufReader, Write};
-use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
+use std::io::{self, BufReader};
+use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
 /// A guest that was given a disk, and has not closed it. Other versions read this, so a new field needs a default.
@@ -90,13 +91,11 @@ fn read(path: &Path) -> io::Result<Contents> {
 
 /// Removes the file if there are no `bytes`.
 fn replace(path: &Path, bytes: Option<&[u8]>) -> io::Result<()> {
-    let remove = |path: &Path| match std::fs::remove_file(path) {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
-        removed => removed,
-    };
-    let Some(bytes) = bytes else { return remove(path) };
-    let new = path.with_added_extension("new");
-    remove(&new)?;
-    File::options().write(true).create_new(true).mode(0o600).open(&new)?.write_all(bytes)?;
-    std::fs::rename(new, path)
+    match bytes {
+        Some(bytes) => atomic_file::replace(path, bytes, Options { flush: Flush::Nothing, ..Options::PRIVATE }),
+        None => match std::fs::remove_file(path) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
+            removed => removed,
+        },
+    }
 }

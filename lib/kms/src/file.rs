@@ -3,13 +3,15 @@
 mod text;
 
 use crate::{KmsError, name};
+use ashlar_system::account::{Account, is_root};
+use ashlar_system::atomic_file::{self, Flush, Options, directory_of};
 use ashlar_types::capability::Secret;
 use rustix::fs::{FlockOperation, OFlags, flock};
 use rustix::io::Errno;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File, OpenOptions, Permissions};
-use std::io::{self, Read, Write};
-use std::os::unix::fs::{MetadataExt, OpenOptionsExt, PermissionsExt, fchown};
+use std::io::{self, Read};
+use std::os::unix::fs::{MetadataExt, OpenOptionsExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
@@ -87,21 +89,20 @@ impl KeyFile {
         let target =
             if self.path.is_symlink() { fs::canonicalize(&self.path) } else { std::path::absolute(&self.path) };
         let target = target.map_err(failed)?;
-        // A killed process may have left this file, and a destroyed key must not survive in it.
-        let temporary = sibling(&target, "tmp");
+        // A destroyed key must not survive in what a killed process has left, under today's names or that of 0.4.0.
+        let leftover = sibling(&target, "tmp");
+        ignore_missing(atomic_file::remove_leftovers(directory_of(&target))).map_err(failed)?;
         // Without a change the directory may be read-only.
-        if !is_changed && !temporary.exists() {
+        if !is_changed && !leftover.exists() {
             return sync(&target).map(|()| keys).map_err(failed);
         }
         let _lock = lock(&target).map_err(|source| self.error("lock", source))?;
         let (keys, is_changed) = self.apply(add, remove)?;
-        if temporary.exists() {
-            fs::remove_file(&temporary).map_err(failed)?;
-        }
+        ignore_missing(fs::remove_file(&leftover)).map_err(failed)?;
         if is_changed {
-            let written = write_new(&temporary, &text::format(&keys), &target);
-            let replaced = written.and_then(|()| fs::rename(&temporary, &target));
-            replaced.inspect_err(|_| drop(fs::remove_file(&temporary))).map_err(failed)?;
+            let owner = owner_for(&target).map_err(failed)?;
+            let options = Options { mode: 0o600, ignores_umask: true, owner, flush: Flush::File };
+            atomic_file::replace(&target, text::format(&keys).as_bytes(), options).map_err(failed)?;
         }
         sync(&target).map(|()| keys).map_err(failed)
     }
@@ -134,17 +135,14 @@ fn sibling(target: &Path, extension: &str) -> PathBuf {
     target.with_file_name(format!(".{}.{extension}", target.file_name().unwrap_or_default().display()))
 }
 
-fn directory(target: &Path) -> &Path {
-    target.parent().unwrap_or(target)
-}
-
 /// The lock ends when the result is dropped. It is on a file of its own, because the key file is replaced, and because
 /// commands hold the lock on a configuration directory for a long time.
 fn lock(target: &Path) -> io::Result<File> {
     let mut options = OpenOptions::new();
     options.write(true).create(true).mode(0o600).custom_flags(OFlags::NOFOLLOW.bits() as i32);
     let file = options.open(sibling(target, "lock"))?;
-    make_private(&file, target)?;
+    file.set_permissions(Permissions::from_mode(0o600))?;
+    owner_for(target)?.map(|owner| owner.take(&file)).transpose()?;
     let deadline = Instant::now() + LOCK_TIMEOUT;
     loop {
         match flock(&file, FlockOperation::NonBlockingLockExclusive) {
@@ -155,31 +153,18 @@ fn lock(target: &Path) -> io::Result<File> {
     }
 }
 
-fn write_new(path: &Path, text: &str, target: &Path) -> io::Result<()> {
-    let mut file = OpenOptions::new().write(true).create_new(true).mode(0o600).open(path)?;
-    make_private(&file, target)?;
-    file.write_all(text.as_bytes())?;
-    file.sync_all()
-}
-
-/// Sets mode 600, whatever the umask. What root creates gets the owner of the key file, or else of its directory, so
-/// that the daemons can still open it.
-fn make_private(file: &File, target: &Path) -> io::Result<()> {
-    file.set_permissions(Permissions::from_mode(0o600))?;
-    let (own, model) = (file.metadata()?, fs::metadata(target).or_else(|_| fs::metadata(directory(target)))?);
-    if rustix::process::geteuid().is_root() && (own.uid(), own.gid()) != (model.uid(), model.gid()) {
-        fchown(file, Some(model.uid()), Some(model.gid()))?;
-    }
-    Ok(())
+/// What root creates gets the owner of the key file, or else of its directory, so that the daemons can still open it.
+fn owner_for(target: &Path) -> io::Result<Option<Account>> {
+    let model = fs::metadata(target).or_else(|_| fs::metadata(directory_of(target)))?;
+    Ok(is_root().then(|| Account { uid: model.uid(), gid: model.gid() }))
 }
 
 /// Even an unchanged file needs this, since a user or a killed process may have written it a moment ago.
 fn sync(target: &Path) -> io::Result<()> {
-    for path in [target, directory(target)] {
-        match File::open(path).and_then(|file| file.sync_all()) {
-            Err(error) if error.kind() == io::ErrorKind::NotFound => {}
-            synced => synced?,
-        }
-    }
-    Ok(())
+    let sync = |path| ignore_missing(File::open(path).and_then(|file| file.sync_all()));
+    sync(target).and_then(|()| sync(directory_of(target)))
+}
+
+fn ignore_missing(result: io::Result<()>) -> io::Result<()> {
+    result.or_else(|error| if error.kind() == io::ErrorKind::NotFound { Ok(()) } else { Err(error) })
 }

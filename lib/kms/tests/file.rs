@@ -142,10 +142,12 @@ fn a_link_is_followed_and_a_broken_one_is_not_taken_for_an_empty_file() {
 fn what_a_killed_writer_has_left_is_ignored_and_removed() {
     let (directory, file) = new_file();
     add(&file, "a", 1).unwrap();
-    let leftover = directory.path().join(".master-keys.tmp");
-    fs::write(&leftover, format!("b {}\nc 03", "02".repeat(32))).unwrap();
-    assert_eq!(remove(&file, "b").unwrap(), keys(&[("a", 1)]));
-    assert!(!leftover.exists());
+    for name in [".ashlar-new-AbC123", ".master-keys.tmp"] {
+        let leftover = directory.path().join(name);
+        fs::write(&leftover, format!("b {}\nc 03", "02".repeat(32))).unwrap();
+        assert_eq!(remove(&file, "b").unwrap(), keys(&[("a", 1)]));
+        assert!(!leftover.exists());
+    }
 }
 
 #[test]

@@ -54,7 +54,12 @@ impl Account {
         Some(Account { uid: found.uid(), gid: found.gid() })
     }
 
+    /// Calls `chown` only for a change, because a sandbox or a file system may forbid the call.
     pub fn take(self, file: &File) -> io::Result<()> {
+        let found = file.metadata()?;
+        if (found.uid(), found.gid()) == (self.uid, self.gid) {
+            return Ok(());
+        }
         fchown(file, Some(self.uid), Some(self.gid))
     }
 

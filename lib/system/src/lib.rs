@@ -1,6 +1,7 @@
 //! What the daemons and the command line need from the operating system of their host.
 
 pub mod account;
+pub mod atomic_file;
 pub mod private_file;
 pub mod random;
 pub mod route;

@@ -1,10 +1,10 @@
 //! Keeps the history over restarts. The file has a line with the format and the cluster, a BLAKE3 hash, and the history in postcard.
 
 use super::history::History;
+use ashlar_system::atomic_file::{self, Flush, Options};
 use ashlar_types::ClusterId;
-use std::fs::{self, File};
-use std::io::{self, Read, Write};
-use std::os::unix::fs::OpenOptionsExt;
+use std::fs::File;
+use std::io::{self, Read};
 use std::path::PathBuf;
 
 const MAGIC: &str = "ashlar-history";
@@ -52,14 +52,8 @@ impl HistoryFile {
     }
 
     pub fn write(&self, body: &[u8]) -> io::Result<()> {
-        let mut temporary = self.path.clone().into_os_string();
-        temporary.push(".new");
-        let mut file = File::options().write(true).create(true).truncate(true).mode(0o600).open(&temporary)?;
-        for part in [self.heading.as_bytes(), blake3::hash(body).as_bytes(), body] {
-            file.write_all(part)?;
-        }
-        file.sync_all()?;
-        fs::rename(temporary, &self.path)
+        let contents = [self.heading.as_bytes(), blake3::hash(body).as_bytes(), body].concat();
+        atomic_file::replace(&self.path, &contents, Options { flush: Flush::File, ..Options::PRIVATE })
     }
 }
 
@@ -68,6 +62,7 @@ mod tests {
     use super::*;
     use crate::monitor::device_history::Device;
     use crate::monitor::history::Range;
+    use std::fs;
 
     #[test]
     fn a_history_without_devices_is_still_read() -> io::Result<()> {

@@ -8,10 +8,11 @@ use super::mounts;
 use crate::access::Access;
 use crate::request::is_id;
 use crate::{Result, Target};
+use ashlar_system::atomic_file::{self, Options};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
-use std::fs::{self, DirBuilder, File};
-use std::io::{self, Write};
+use std::fs::{self, DirBuilder};
+use std::io;
 use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 use tonic::Status;
@@ -65,14 +66,8 @@ impl Records {
 
     pub fn save(&self, volume: &str, record: &Record) -> Result<()> {
         let path = self.path(volume)?;
-        let write = || {
-            let draft = path.with_extension("new");
-            let mut file = File::create(&draft)?;
-            file.write_all(&serde_json::to_vec(record)?)?;
-            file.sync_all()?;
-            fs::rename(&draft, &path)?;
-            File::open(&self.0)?.sync_all()
-        };
+        let write =
+            || atomic_file::replace(&path, &serde_json::to_vec(record)?, Options { mode: 0o666, ..Options::PRIVATE });
         write().map_err(cannot("write", &path))
     }
 

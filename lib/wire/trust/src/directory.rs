@@ -1,13 +1,14 @@
 //! The other files beside a process's credentials: those of the host's other roles, and the CA file for HTTPS clients.
 
 use crate::{Credentials, Role, TrustError, pem_file};
+use ashlar_system::atomic_file::directory_of;
 use std::fs::{self, Permissions};
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 
 /// Lists the files `ROLE.pem` and `ROLE-NAME.pem` beside `credentials`, other than that file itself.
 pub fn siblings(credentials: &Path) -> Result<Vec<(Role, PathBuf)>, TrustError> {
-    let directory = pem_file::folder_of(credentials);
+    let directory = directory_of(credentials);
     let failed = |source| TrustError::File { action: "list", path: directory.to_owned(), source };
     let mut found = Vec::new();
     for entry in directory.read_dir().map_err(failed)? {

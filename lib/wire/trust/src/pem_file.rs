@@ -1,12 +1,14 @@
 //! Files with a private key and certificates. Replaced by a rename, so a reader never sees a key with another key's certificate.
 
 use crate::TrustError;
+use ashlar_system::account::Account;
+use ashlar_system::atomic_file::{self, Options, directory_of};
 use base64::Engine;
 use rustix::fs::{FlockOperation, flock};
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivatePkcs8KeyDer};
 use std::fs::{self, DirBuilder, File};
-use std::io::{self, Read, Write};
+use std::io::{self, Read};
 use std::os::unix::fs::{DirBuilderExt, MetadataExt, PermissionsExt, lchown};
 use std::path::Path;
 
@@ -40,8 +42,8 @@ pub(crate) fn decode(
 
 /// Locks the directory of `path`, whose files the daemons of a host update concurrently. `None`: it does not exist yet.
 pub(crate) fn lock(path: &Path) -> Result<Option<File>, TrustError> {
-    let failed = |source| TrustError::File { action: "lock", path: folder_of(path).to_owned(), source };
-    let directory = match File::open(folder_of(path)) {
+    let failed = |source| TrustError::File { action: "lock", path: directory_of(path).to_owned(), source };
+    let directory = match File::open(directory_of(path)) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
         opened => opened.map_err(failed)?,
     };
@@ -63,22 +65,19 @@ pub(crate) fn read(path: &Path) -> Result<Vec<u8>, TrustError> {
 /// Replaces a file that only the owner of its directory can read. Creates the directory if it is missing.
 pub fn write(path: &Path, text: &[u8]) -> Result<(), TrustError> {
     let attempt = || {
-        let folder = folder_of(path);
-        match DirBuilder::new().mode(0o700).create(folder) {
+        let directory = directory_of(path);
+        match DirBuilder::new().mode(0o700).create(directory) {
             Ok(()) => {
-                inherit_owner(folder)?;
-                File::open(folder_of(folder))?.sync_all()?;
+                // What root writes into the daemons' directory must stay readable for them.
+                if let Some(Account { uid, gid }) = Account::inherited_from(directory_of(directory)) {
+                    lchown(directory, Some(uid), Some(gid))?;
+                }
+                File::open(directory_of(directory))?.sync_all()?;
             }
             Err(error) if error.kind() == io::ErrorKind::AlreadyExists => {}
             Err(error) => return Err(error),
         }
-        // With mode 0600, and a name of its own: the OSDs of a host may renew at the same time.
-        let mut fresh = tempfile::NamedTempFile::new_in(folder)?;
-        inherit_owner(fresh.path())?;
-        fresh.write_all(text)?;
-        fresh.as_file().sync_all()?;
-        fresh.persist(path)?;
-        File::open(folder)?.sync_all()
+        atomic_file::replace(path, text, Options { owner: Account::inherited_from(directory), ..Options::PRIVATE })
     };
     attempt().map_err(|source| TrustError::File { action: "write", path: path.to_owned(), source })
 }
@@ -92,17 +91,4 @@ pub fn make_private(path: &Path) -> io::Result<()> {
         return Ok(());
     }
     fs::set_permissions(path, fs::Permissions::from_mode(mode & !0o077))
-}
-
-/// What root writes into the daemons' folder must stay readable for them.
-fn inherit_owner(path: &Path) -> io::Result<()> {
-    let folder = fs::metadata(folder_of(path))?;
-    if fs::symlink_metadata(path)?.uid() == 0 && folder.uid() != 0 {
-        lchown(path, Some(folder.uid()), Some(folder.gid()))?;
-    }
-    Ok(())
-}
-
-pub(crate) fn folder_of(path: &Path) -> &Path {
-    path.parent().filter(|folder| !folder.as_os_str().is_empty()).unwrap_or(Path::new("."))
 }

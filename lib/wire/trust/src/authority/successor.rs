@@ -4,6 +4,7 @@
 use super::{Authority, own_params};
 use crate::replacement::Succession;
 use crate::{Fingerprint, TrustError, pem_file};
+use ashlar_system::atomic_file::directory_of;
 use ashlar_types::ClusterId;
 use rcgen::Issuer;
 use std::path::{Path, PathBuf};
@@ -40,7 +41,7 @@ impl Authority {
     /// Moves a successor's key to `authority.pem`, which destroys the old key. Also deletes the keys of abandoned
     /// replacements. Does nothing if the key has been moved already.
     pub fn promote(&self, credentials: &Path) -> Result<(), TrustError> {
-        let (from, directory) = (successor_path(credentials, self.fingerprint()), pem_file::folder_of(credentials));
+        let (from, directory) = (successor_path(credentials, self.fingerprint()), directory_of(credentials));
         let _lock = pem_file::lock(credentials)?;
         let attempt = || {
             if !from.try_exists()? {
