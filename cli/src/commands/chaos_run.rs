@@ -7,6 +7,7 @@ use ashlar_checker::{Mirror, Options, Report, Verdict};
 use ashlar_deploy::faults::protocol::Kind;
 use ashlar_deploy::faults::{obstacles, permit};
 use ashlar_deploy::place::Place;
+use ashlar_types::format_duration;
 use rustix::fs::Access;
 use serde::Serialize;
 use std::collections::{BTreeMap, BTreeSet};
@@ -105,7 +106,7 @@ pub fn allow(place: Option<Place>, args: &AllowArgs) -> Result<Output, CliError>
         note(&format!("the fault {kind} is not possible at present: {why}"));
     }
     let kinds = Vec::from_iter(permit.faults.iter().map(Kind::to_string)).join(", ");
-    let time = humantime::format_duration(Duration::from_secs(args.seconds));
+    let time = format_duration(args.seconds);
     let json = AllowedJson { faults: permit.faults, until: Some(permit.until), impossible };
     Ok(Output::new(format!("for {time}, this host allows these faults: {kinds}"), json))
 }

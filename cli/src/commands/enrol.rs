@@ -8,8 +8,8 @@ use ashlar_deploy::place::Place;
 use ashlar_deploy::setup::dashboard::Dashboard;
 use ashlar_deploy::setup::enrol::{self, Enrolment, InitOptions, JoinOptions, SiteOptions, start_option};
 use ashlar_deploy::setup::invitations::Invited;
-use ashlar_trust::{JoinToken, Role, span, unix_now};
-use ashlar_types::Name;
+use ashlar_trust::{JoinToken, Role, unix_now};
+use ashlar_types::{Name, rounded_duration};
 use serde::Serialize;
 use std::io::{IsTerminal, Read};
 use std::net::IpAddr;
@@ -101,7 +101,7 @@ fn role_words(roles: &[Role], is_witness: bool) -> String {
 pub(super) fn join_commands(hosts: &[Invited], join_options: &str) -> String {
     let mut text = String::new();
     for Invited { name, roles, expires_at, token, witness } in hosts {
-        let (left, roles) = (span(expires_at.saturating_sub(unix_now())), role_words(roles, *witness));
+        let (left, roles) = (rounded_duration(expires_at.saturating_sub(unix_now())), role_words(roles, *witness));
         let option = if *witness { " --witness" } else { "" };
         text.push_str(&format!("\n\nRun this on {name} within {left}. Keep it secret: it grants the roles {roles}."));
         text.push_str(&format!("\necho {token} | ashlar join -{option}{join_options}"));

@@ -9,9 +9,9 @@ use ashlar_deploy::host::{self, CA_KEY_WARNING, Readdressed, Refreshed, Removed,
 use ashlar_deploy::place::Place;
 use ashlar_deploy::setup::invitations::{Invited, LIFETIME};
 use ashlar_health::text::is_proxmox_disk;
-use ashlar_trust::{Role, span, unix_now};
+use ashlar_trust::{Role, unix_now};
 use ashlar_types::control::AttachmentInfo;
-use ashlar_types::{Name, OsdId};
+use ashlar_types::{Name, OsdId, rounded_duration};
 use serde::Serialize;
 use std::collections::BTreeSet;
 use std::net::IpAddr;
@@ -55,7 +55,9 @@ async fn list(control: &Control) -> Result<Output, CliError> {
         };
         let open = host.invitation.as_ref().filter(|token| token.used_by.is_none());
         let token = open.map_or_else(String::new, |token| match token.expires_at.checked_sub(now) {
-            Some(left) => format!("for {}, {} left", host.describe_roles_in(&token.roles, &pools), span(left)),
+            Some(left) => {
+                format!("for {}, {} left", host.describe_roles_in(&token.roles, &pools), rounded_duration(left))
+            }
             None => "expired".to_owned(),
         });
         let jobs = if host.takes_jobs { "yes" } else { "no" };
@@ -90,7 +92,7 @@ async fn add(control: &Control, args: HostAddArgs) -> Result<Output, CliError> {
     let hypervisor_pools = pool.into_iter().collect();
     let grant = host::Grant { roles: roles.collect(), takes_jobs: jobs, hypervisor_pools, witness };
     let invited = host::add(control.client(), &name, grant, expires).await?;
-    let (left, roles) = (span(expires), granted(control, &invited).await);
+    let (left, roles) = (rounded_duration(expires), granted(control, &invited).await);
     let option = if invited.witness { " --witness" } else { "" };
     note(&format!(
         "Within {left}, paste the token into `ashlar join -{option} --start` on {name}. Keep the token secret: it grants the \
@@ -164,7 +166,7 @@ async fn replace(control: &Control, place: &Place, args: HostReplaceArgs) -> Res
     note(&format!(
         "The old certificates of {name} are revoked. Within {}, paste the token into `ashlar join - --start` on the new \
          machine{disks}. Keep the token secret: it grants the roles {roles}.",
-        span(expires)
+        rounded_duration(expires)
     ));
     Ok(Output::new(invited.token.clone(), invited).failed(failure.map(|error| error.one_line())))
 }
@@ -180,7 +182,7 @@ async fn rename(control: &Control, place: &Place, args: HostRenameArgs) -> Resul
     }
     let token = token.map(|token| token.encode());
     if let Some(token) = &token {
-        let left = span(LIFETIME);
+        let left = rounded_duration(LIFETIME);
         note(&format!(
             "Within {left}, paste the token into `ashlar join - --rename --start` on {old}. Keep the token secret."
         ));

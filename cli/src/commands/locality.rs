@@ -1,12 +1,11 @@
 //! Local pools in `pool` commands, and how much of a volume is local in `volume show`.
 
-use super::pool::span_text;
 use crate::control::Control;
 use crate::error::CliError;
 use ashlar_types::control::{ControlRequest, VolumeInfo};
 use ashlar_types::locality::{LocalPools, Slice};
 use ashlar_types::view::{ClusterView, place_chunk};
-use ashlar_types::{CHUNK_BYTES, ChunkIndex, Name, OsdId, PgId, PoolId};
+use ashlar_types::{CHUNK_BYTES, ChunkIndex, Name, OsdId, PgId, PoolId, format_duration};
 use ashlar_wire_control::{ControlClientError, MetadataService};
 use serde::Serialize;
 use std::collections::BTreeSet;
@@ -16,7 +15,7 @@ use std::fmt;
 pub const DELAY_DEFAULT: u64 = 5 * 60;
 
 pub fn rule(delay: u64) -> String {
-    let when = if delay == 0 { "too".to_owned() } else { format!("after {}", span_text(delay)) };
+    let when = if delay == 0 { "too".to_owned() } else { format!("after {}", format_duration(delay)) };
     format!("primaries follow a volume's gateway, and a replica does {when}")
 }
 

@@ -7,8 +7,8 @@ use crate::control::Control;
 use crate::error::CliError;
 use crate::output::{Output, Table, note};
 use ashlar_mirror_link::{Invitation, Links, Peer, PeerChange, pairing};
-use ashlar_trust::{span, unix_now};
-use ashlar_types::{Name, format_bytes};
+use ashlar_trust::unix_now;
+use ashlar_types::{Name, format_bytes, rounded_duration};
 use serde::Serialize;
 use std::io::IsTerminal;
 
@@ -22,7 +22,7 @@ pub async fn run(control: &Control, command: PeerCommand) -> Result<Output, CliE
                 note(&format!(
                     "On {}, paste the token into `ashlar mirror peer add NAME -` within {}, with a NAME for this cluster. It connects to {}.",
                     pair.peer,
-                    span(expires),
+                    rounded_duration(expires),
                     token.address()
                 ));
             }

@@ -1,12 +1,13 @@
 //! The jobs that move copies between OSDs, as `ashlar job` and `ashlar status` show them.
 
-use super::plan::{count, time_text};
+use super::plan::count;
 use crate::args::JobCommand;
 use crate::control::Control;
 use crate::error::CliError;
 use crate::output::{Output, Table, to_value};
 use ashlar_types::control::ControlRequest;
 use ashlar_types::recovery::{MoveGoal, MoveJob, RecoveryStatus};
+use ashlar_types::rounded_duration;
 use ashlar_types::view::ClusterView;
 use serde::Serialize;
 use serde_json::Value;
@@ -89,7 +90,7 @@ fn percent(job: &MoveJob) -> u64 {
 }
 
 fn time_left(job: &MoveJob) -> Option<String> {
-    job.seconds_left.map(|seconds| time_text(seconds, 1))
+    job.seconds_left.map(rounded_duration)
 }
 
 /// In one line.

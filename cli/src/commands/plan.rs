@@ -7,7 +7,7 @@ pub use ashlar_health::moves::CopyBytes;
 use ashlar_types::control::ControlRequest;
 use ashlar_types::layout::{MovePlan, MoveReason, OsdChange, OsdPlace, Out, PgMove, Supposition};
 use ashlar_types::view::ClusterView;
-use ashlar_types::{OsdId, format_bytes};
+use ashlar_types::{OsdId, format_bytes, rounded_duration};
 use serde::Serialize;
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -203,13 +203,9 @@ pub fn balance_text(balance: Option<f64>) -> String {
     balance.map_or_else(|| "nothing".to_owned(), |balance| format!("{:.2} times its share", rounded(balance)))
 }
 
-/// About how long so many bytes take, in the unit that people would say.
+/// About how long so many bytes take.
 pub fn time_text(bytes: u64, rate: u64) -> String {
-    match bytes / rate.max(1) {
-        seconds @ 0..=119 => format!("{seconds} s"),
-        seconds @ 120..=7199 => format!("{} min", seconds.div_ceil(60)),
-        seconds => format!("{} h", seconds.div_ceil(3600)),
-    }
+    rounded_duration(bytes / rate.max(1))
 }
 
 #[derive(Serialize)]
@@ -281,11 +277,5 @@ pub mod tests {
         assert_eq!(summary.describe_stuck(), None);
         assert_eq!(summary.describe(), "1 copy, about 200B: 1 to balance the OSDs");
         assert_eq!(to_value(summary.json())["reasons"]["balance"], 1);
-    }
-
-    #[test]
-    fn times_are_as_people_say_them() {
-        assert_eq!((time_text(500, 10), time_text(0, 0)), ("50 s".into(), "0 s".into()));
-        assert_eq!((time_text(1210, 10), time_text(72_000, 10)), ("3 min".into(), "2 h".into()));
     }
 }

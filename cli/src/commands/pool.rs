@@ -9,12 +9,12 @@ use crate::placement;
 use ashlar_health::PoolState;
 use ashlar_health::pgs::pool_state;
 use ashlar_health::sites::StretchedPool;
-use ashlar_types::Name;
 use ashlar_types::control::PlacementChange;
 use ashlar_types::erasure::Code;
 use ashlar_types::layout::{FailureDomain, PoolSpec, Scope};
 use ashlar_types::recovery::MoveGoal;
 use ashlar_types::view::{ClusterView, PoolInfo};
+use ashlar_types::{Name, format_duration};
 use serde::Serialize;
 use std::fmt::Write as _;
 
@@ -103,7 +103,7 @@ async fn create(control: &Control, args: PoolCreateArgs) -> Result<Output, CliEr
     }
     let kept = match bin_retention {
         None | Some(0) => String::new(),
-        Some(seconds) => format!("; deleted volumes are kept in the bin for {}", span_text(seconds)),
+        Some(seconds) => format!("; deleted volumes are kept in the bin for {}", format_duration(seconds)),
     };
     let local = local.map(|delay| format!("; {}", locality::rule(delay))).unwrap_or_default();
     let view = control.view().await?;
@@ -213,7 +213,7 @@ async fn set(control: &Control, args: PoolSetArgs) -> Result<Output, CliError> {
     if let Some(seconds) = bin_retention {
         said.push(match seconds {
             0 => format!("deleted volumes of pool {name} are not kept in the bin"),
-            _ => format!("deleted volumes of pool {name} are kept in the bin for {}", span_text(seconds)),
+            _ => format!("deleted volumes of pool {name} are kept in the bin for {}", format_duration(seconds)),
         });
         json.bin_retention = Some(seconds);
     }
@@ -269,13 +269,6 @@ pub(super) fn describe_min_size(pool: &PoolInfo, view: &ClusterView) -> String {
         notes if notes.is_empty() => pool.min_size.to_string(),
         notes => format!("{} ({notes})", pool.min_size),
     }
-}
-
-/// In the largest unit that it is a whole number of.
-pub fn span_text(seconds: u64) -> String {
-    let units = [(24 * 60 * 60, 'd'), (60 * 60, 'h'), (60, 'm')];
-    let unit = units.into_iter().find(|(unit, _)| seconds.is_multiple_of(*unit));
-    unit.map_or_else(|| format!("{seconds}s"), |(unit, letter)| format!("{}{letter}", seconds / unit))
 }
 
 pub fn pool_json(pool: &PoolInfo, view: &ClusterView) -> PoolJson {

@@ -5,12 +5,12 @@ use crate::control::Control;
 use crate::error::CliError;
 use crate::output::{Output, Table};
 use crate::style;
-use ashlar_health::text::{name_some, span};
+use ashlar_health::text::name_some;
 use ashlar_schedule::Service;
 use ashlar_schedule_core::protection;
 use ashlar_schedule_types::protection::{Coverage, Standing};
 use ashlar_trust::unix_now;
-use ashlar_types::Name;
+use ashlar_types::{Name, rounded_duration};
 use serde::Serialize;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -65,8 +65,10 @@ async fn list(service: &Service, names: &BTreeSet<Name>, states: &[StandingArg])
     for volume in &volumes {
         let word = volume.state.word();
         let state = if volume.state == Standing::Lost { style::bad(word) } else { word.to_owned() };
-        let ages = [volume.snapshot_at, volume.backup_at, volume.verified_backup_at, volume.mirror_point_at]
-            .map(|at| at.map_or_else(|| "-".to_owned(), |at| format!("{} ago", span(now.saturating_sub(at)))));
+        let ages =
+            [volume.snapshot_at, volume.backup_at, volume.verified_backup_at, volume.mirror_point_at].map(|at| {
+                at.map_or_else(|| "-".to_owned(), |at| format!("{} ago", rounded_duration(now.saturating_sub(at))))
+            });
         let mut covers: Vec<String> = volume.schedules.iter().map(Name::to_string).collect();
         covers.extend(volume.mirror_peer.iter().map(|peer| format!("mirror with {peer}")));
         let covers = if covers.is_empty() { "-".to_owned() } else { covers.join(", ") };

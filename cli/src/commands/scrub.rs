@@ -8,10 +8,10 @@ use crate::output::Output;
 use crate::transfer::{Progress, Unit};
 use ashlar_health::scrubs::{self, ScrubAge, ScrubSummary};
 use ashlar_health::text::name_some;
-use ashlar_types::PgId;
 use ashlar_types::control::ControlRequest;
 use ashlar_types::scrub::{PgScrub, ScrubReport};
 use ashlar_types::view::ClusterView;
+use ashlar_types::{PgId, rounded_duration};
 use serde::Serialize;
 use std::time::{Duration, Instant};
 
@@ -147,20 +147,11 @@ pub fn summary(view: &ClusterView, now: u64) -> String {
     }
     let oldest = |age: ScrubAge| match (age.never, age.oldest_at) {
         (_, None) => "none yet".to_owned(),
-        (0, Some(at)) => format!("all within {}", span(now.saturating_sub(at))),
+        (0, Some(at)) => format!("the oldest {} ago", rounded_duration(now.saturating_sub(at))),
         (never, _) => format!("{never} PGs never scrubbed"),
     };
     let progress = if to_go > 0 { format!("{to_go} of {pgs} PGs to go ({deep_to_go} deep); ") } else { String::new() };
     format!("{progress}{}; deep: {}", oldest(light), oldest(deep))
-}
-
-fn span(seconds: u64) -> String {
-    match seconds {
-        0..=119 => format!("{seconds} s"),
-        120..=7199 => format!("{} min", seconds.div_ceil(60)),
-        7200..=172_799 => format!("{} h", seconds.div_ceil(3600)),
-        _ => format!("{} d", seconds.div_ceil(86_400)),
-    }
 }
 
 pub fn scrubs_json(view: &ClusterView) -> ScrubsJson {
@@ -310,12 +301,8 @@ mod tests {
     #[test]
     fn status_tells_what_is_to_go_and_how_old_the_last_ones_are() {
         let fresh = PgScrub { wish: None, last: Some(report(1, 0)), last_deep: None };
-        assert_eq!(summary(&view(fresh), 160), "all within 60 s; deep: none yet");
+        assert_eq!(summary(&view(fresh), 160), "the oldest 60 seconds ago; deep: none yet");
         let wished = PgScrub { wish: Some(ScrubWish { number: 2, deep: true }), ..PgScrub::default() };
         assert_eq!(summary(&view(wished), 0), "1 of 1 PGs to go (1 deep); none yet; deep: none yet");
-        assert_eq!(
-            (span(119), span(120), span(7200), span(172_800)),
-            ("119 s".into(), "2 min".into(), "2 h".into(), "2 d".into())
-        );
     }
 }

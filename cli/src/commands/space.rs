@@ -1,11 +1,10 @@
 //! What is used, for what, and what is reserved.
 
-use super::pool;
 use crate::control::Control;
 use crate::error::CliError;
 use crate::output::to_value;
 use ashlar_types::control::{ControlRequest, OsdUsage, PoolSpace, SpaceReport, SpaceUse};
-use ashlar_types::{Name, VolumeId, format_bytes};
+use ashlar_types::{Name, VolumeId, format_bytes, format_duration};
 use ashlar_wire_control::ControlClientError;
 use serde::Serialize;
 use serde_json::Value;
@@ -100,7 +99,7 @@ pub fn describe_pool(space: &PoolSpace, is_stretched: bool) -> String {
     );
     let _ = match space.retention {
         0 => write!(text, "bin         deleted volumes are not kept"),
-        seconds => write!(text, "bin         deleted volumes are kept for {}", pool::span_text(seconds)),
+        seconds => write!(text, "bin         deleted volumes are kept for {}", format_duration(seconds)),
     };
     let _ = match space.in_bin {
         0 => writeln!(text),

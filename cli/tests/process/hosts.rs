@@ -238,7 +238,7 @@ fn a_join_that_is_refused_says_why_and_leaves_the_token_good() {
         says(&refused(&wrong.encode()), answer);
     }
     let off = runtime().block_on(ControlClient::join(&token, unix_now() - 3600));
-    says(&off.expect_err("an hour off").to_string(), "clock is 60 min behind");
+    says(&off.expect_err("an hour off").to_string(), "clock is 60 minutes behind");
     h1.cli.refuses(&["join", &text, "--dir", h1.dir()], "belongs to the host h1");
     h1.cli.refuses(&["init", "--address", &address, "--dir", h1.dir()], "belongs to the host h1");
     wait_past(brief["expires_at"].as_u64().expect("a time"));

@@ -65,7 +65,7 @@ fn a_deep_scrub_compares_every_chunk_and_status_remembers_it() {
         of_pgs.iter().all(|pg| pg["last_deep"]["copies"] == usual_osds() && pg["last_deep"]["ended_at"] != 0),
         "{status}"
     );
-    assert!(cluster.ok(&["status"]).contains("deep: all within"));
+    assert!(cluster.ok(&["status"]).contains("deep: the oldest"));
     let light = cluster.json(&["scrub", "--pool", "default", "--wait"]);
     assert_eq!((&light["chunks"], &light["deep"]), (&Value::from(CHUNKS), &Value::from(false)), "{light}");
     let one = cluster.json(&["scrub", "--pg", "pg.1.0", "--wait"]);

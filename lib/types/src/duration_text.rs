@@ -1,10 +1,10 @@
-//! Durations as people write them, in options, configuration files and requests. `humantime` would read `30M` as months
-//! and `1 2h` as twelve hours.
+//! Durations as people write and read them. The parser is our own, because libraries read `30M` as months and `1 2h` as
+//! twelve hours.
 
 use serde::de::{self, Deserializer, Visitor};
 use std::fmt;
 
-/// The seconds in each unit, and its names. Months have no fixed length.
+/// The seconds in each unit, and its names, from the symbol to the plural. Months have no fixed length.
 const UNITS: [(u64, &[&str]); 6] = [
     (1, &["s", "sec", "secs", "second", "seconds"]),
     (60, &["m", "min", "mins", "minute", "minutes"]),
@@ -67,6 +67,24 @@ pub fn parse_seconds(text: &str) -> Result<u64, DurationError> {
     text.trim().parse().or_else(|_| parse_duration(text))
 }
 
+/// Writes seconds exactly, as [`parse_duration`] reads them, in the largest unit that divides them: `90m`, `7d`.
+pub fn format_duration(seconds: u64) -> String {
+    let (length, names) = largest_unit(|length| seconds >= length && seconds.is_multiple_of(length));
+    format!("{}{}", seconds / length, names[0])
+}
+
+/// Rounds seconds down to the largest unit of which they have at least two: `90 minutes`, `7 days`.
+pub fn rounded_duration(seconds: u64) -> String {
+    let (length, names) = largest_unit(|length| seconds >= 2 * length);
+    let (count, plural) = (seconds / length, names[names.len() - 1]);
+    format!("{count} {}", if count == 1 { plural.trim_end_matches('s') } else { plural })
+}
+
+/// Weeks and years are only read.
+fn largest_unit(fits: impl Fn(u64) -> bool) -> (u64, &'static [&'static str]) {
+    UNITS.into_iter().rfind(|(length, _)| *length <= 86_400 && fits(*length)).unwrap_or(UNITS[0])
+}
+
 fn split_while(text: &str, is_taken: fn(char) -> bool) -> (&str, &str) {
     text.split_at(text.find(|c: char| !is_taken(c)).unwrap_or(text.len()))
 }
@@ -122,6 +140,22 @@ mod tests {
             assert_eq!((parse_duration(text), parse_seconds(text)), (Ok(seconds), Ok(seconds)), "{text}");
         }
         assert_eq!(parse_seconds("600"), Ok(600));
+    }
+
+    #[test]
+    fn durations_are_written_exactly_or_rounded_down() {
+        for (seconds, exact, rounded) in [
+            (0, "0s", "0 seconds"),
+            (1, "1s", "1 second"),
+            (119, "119s", "119 seconds"),
+            (5400, "90m", "90 minutes"),
+            (86_400, "1d", "24 hours"),
+            (1_209_600, "14d", "14 days"),
+            (u64::MAX, "18446744073709551615s", "213503982334601 days"),
+        ] {
+            assert_eq!([format_duration(seconds), rounded_duration(seconds)], [exact, rounded]);
+            assert_eq!(parse_duration(exact), Ok(seconds));
+        }
     }
 
     #[test]

@@ -71,7 +71,9 @@ pub use block_device::{
 pub use busy_poll::BusyPoll;
 pub use checksum::Crc;
 pub use disk_name::DiskName;
-pub use duration_text::{DurationError, deserialize_seconds, parse_duration, parse_seconds};
+pub use duration_text::{
+    DurationError, deserialize_seconds, format_duration, parse_duration, parse_seconds, rounded_duration,
+};
 pub use flat_map::FlatMap;
 pub use geometry::{
     BLOCK_BYTES, BLOCKS_PER_CHUNK, BlockIndex, BlockRange, CHUNK_BYTES, ChunkSlice, SECTOR_BYTES, STACK_LAYERS_MAX,

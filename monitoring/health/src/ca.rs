@@ -1,8 +1,9 @@
 //! An unfinished CA replacement: what it waits for, and what the operator can do. `ashlar ca` uses the same words.
 
-use crate::text::{name_some, span};
+use crate::text::name_some;
 use crate::{Code, Problem, Snapshot};
 use ashlar_trust::replacement::{Phase, Replacement};
+use ashlar_types::rounded_duration;
 
 /// Seconds. Running daemons complete a phase in less than ten.
 const STUCK_AFTER: u64 = 60;
@@ -15,7 +16,7 @@ pub(crate) fn check(snapshot: &Snapshot) -> Option<Problem> {
         true => format!("the CA replacement is in {phase}, and waits for {}", waits_for(replacement)),
         false => format!(
             "the CA replacement has been stuck in {phase} for {}, and waits for {}",
-            span(age),
+            rounded_duration(age),
             waits_for(replacement)
         ),
     };

@@ -34,13 +34,6 @@ pub(crate) fn quote(name: impl Display) -> String {
     }
 }
 
-/// Rounds a duration down to the largest unit of which it has at least two.
-pub fn span(seconds: u64) -> String {
-    let unit = [(DAY, "day"), (HOUR, "hour"), (60, "minute")].into_iter().find(|(length, _)| seconds >= 2 * length);
-    let (length, name) = unit.unwrap_or((1, "second"));
-    count(seconds / length, name)
-}
-
 /// Formats seconds since 1970 like 2026-11-27 08:30:00 UTC. A time beyond the year 9999 is shown as a number.
 pub fn utc(unix: u64) -> String {
     match i64::try_from(unix).ok().and_then(|seconds| Timestamp::from_second(seconds).ok()) {

@@ -3,12 +3,13 @@
 use ashlar_http_client::https::pem::{self, PemError};
 use ashlar_trust::{tls_provider, unix_now, validity};
 use ashlar_types::error_text::reasons;
+use jiff::Timestamp;
 use rustls::pki_types::CertificateDer;
 use rustls::server::ParsedCertificate;
 use rustls::sign::CertifiedKey;
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::time::{Duration, UNIX_EPOCH};
+use std::time::Duration;
 use tokio::sync::watch;
 
 const RELOAD_PERIOD: Duration = Duration::from_secs(1);
@@ -24,9 +25,9 @@ pub(super) enum CertificateError {
     #[error("the private key in {key} does not match the certificate in {certificate}")]
     Mismatch { key: PathBuf, certificate: PathBuf },
     #[error("the certificate in {0} expired at {1}; renew it or check the clock")]
-    Expired(PathBuf, humantime::Timestamp),
+    Expired(PathBuf, Timestamp),
     #[error("the certificate in {0} is not valid until {1}; check the clock")]
-    NotYetValid(PathBuf, humantime::Timestamp),
+    NotYetValid(PathBuf, Timestamp),
 }
 
 #[derive(Clone)]
@@ -84,7 +85,7 @@ impl CertificateFiles {
         };
         // Some CAs deliver the chain root first, but TLS needs the server's certificate first.
         chain[..=leaf].reverse();
-        let date = |seconds| humantime::Timestamp::from(UNIX_EPOCH + Duration::from_secs(seconds));
+        let date = |seconds: u64| Timestamp::from_second(seconds.cast_signed()).unwrap_or(Timestamp::MAX);
         match validity(&chain[0]) {
             Ok((_, end)) if now > end => Err(CertificateError::Expired(self.certificate.clone(), date(end))),
             Ok((start, _)) if now < start => Err(CertificateError::NotYetValid(self.certificate.clone(), date(start))),

@@ -3,9 +3,9 @@
 use super::finding::{Finding, summarize};
 use crate::config::OsdDaemonConfig;
 use crate::installation::{Config, Daemon, Installation};
-use ashlar_trust::{Authority, Credentials, span, unix_now};
+use ashlar_trust::{Authority, Credentials, unix_now};
 use ashlar_types::error_text::reasons;
-use ashlar_types::format_bytes;
+use ashlar_types::{format_bytes, rounded_duration};
 use std::collections::{BTreeMap, BTreeSet};
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
@@ -59,7 +59,7 @@ fn certificate(path: &Path) -> Result<(), Finding> {
     let left = certificate.expires_at.saturating_sub(now);
     // Renewal begins when two thirds are left, so by now it has been failing for a long time.
     if left < certificate.lifetime() / 3 {
-        let message = format!("{} expires in {}", path.display(), span(left));
+        let message = format!("{} expires in {}", path.display(), rounded_duration(left));
         return Err(Finding::warning("certificates", message, "start its daemon, or see in its log why renewal fails"));
     }
     Ok(())

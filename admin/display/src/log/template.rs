@@ -1,7 +1,7 @@
 //! Fills the templates of `actions.txt`, whose header describes them, with the arguments of an audit entry.
 
-use ashlar_types::format_bytes;
 use ashlar_types::qos::Qos;
+use ashlar_types::{format_bytes, format_duration};
 use serde_json::Value;
 
 const LISTED_MAX: usize = 3;
@@ -38,7 +38,7 @@ pub(super) fn show(value: &Value, format: &str) -> Option<String> {
         (Value::Null, _) => return None,
         (Value::Bool(on), _) => if *on { "on" } else { "off" }.to_owned(),
         (Value::Number(number), "bytes") => format_bytes(number.as_u64()?),
-        (Value::Number(number), "seconds") => duration(number.as_u64()?),
+        (Value::Number(number), "seconds") => format_duration(number.as_u64()?),
         (Value::Number(number), "auto") if number.as_u64() == Some(0) => "automatic".to_owned(),
         (Value::String(text), "words") => words(text),
         (Value::String(text), _) => text.clone(),
@@ -107,11 +107,4 @@ pub(super) fn words(identifier: &str) -> String {
         text.push(if matches!(c, '_' | '-') { ' ' } else { c.to_ascii_lowercase() });
     }
     text
-}
-
-/// Uses the largest unit that is exact.
-fn duration(seconds: u64) -> String {
-    let units = [(86_400, "day"), (3600, "hour"), (60, "minute")];
-    let (length, unit) = units.into_iter().find(|(length, _)| seconds.is_multiple_of(*length)).unwrap_or((1, "second"));
-    format!("{} {unit}{}", seconds / length, if seconds == length { "" } else { "s" })
 }

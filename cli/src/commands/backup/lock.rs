@@ -6,12 +6,12 @@ use super::watched;
 use crate::args::backup::LockArgs;
 use crate::args::confirm_lock;
 use crate::commands::lock::describe;
-use crate::commands::pool::span_text;
 use crate::error::CliError;
 use crate::output::{self, Output};
 use ashlar_backup::Backups;
 use ashlar_protect::backup::Reporter;
 use ashlar_trust::unix_now;
+use ashlar_types::format_duration;
 use ashlar_types::lock::{Lock, LockRule};
 use serde::Serialize;
 
@@ -56,7 +56,10 @@ pub async fn policy(
         return Ok(Output::new("the repository has no lock policy", PolicyJson { lock }));
     };
     note_if_directory(opened);
-    Ok(Output::new(format!("every new backup is locked for {} ({mode})", span_text(seconds)), PolicyJson { lock }))
+    Ok(Output::new(
+        format!("every new backup is locked for {} ({mode})", format_duration(seconds)),
+        PolicyJson { lock },
+    ))
 }
 
 pub fn note_if_directory(opened: &Opened) {

@@ -3,16 +3,16 @@
 use super::report::Report;
 use super::runner::Runner;
 use super::select;
-use super::status::{MirrorJson, span};
+use super::status::MirrorJson;
 use crate::args::{MirrorEnableArgs, MirrorSelection};
 use crate::commands::{mirrored, volume_group};
 use crate::control::Control;
 use crate::error::CliError;
 use crate::output::Output;
 use ashlar_protect::mirror::{self as procedures, Change};
-use ashlar_types::Name;
 use ashlar_types::error_text::one_line;
 use ashlar_types::mirror::{MirrorQuery, MirrorRole, MirrorSettings};
+use ashlar_types::{Name, format_duration};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -41,7 +41,7 @@ pub async fn run(control: &Control, args: MirrorEnableArgs) -> Result<Output, Cl
             format!("is queued, so {peer} has not checked the name and the pool yet; see `ashlar mirror status {name}`")
         }
     };
-    let text = format!("{name} is mirrored to {peer} with an RPO of {}; the first copy {copy}", span(rpo));
+    let text = format!("{name} is mirrored to {peer} with an RPO of {}; the first copy {copy}", format_duration(rpo));
     Ok(Output::new(text, MirrorJson::new(mirror, &list)))
 }
 
@@ -66,7 +66,9 @@ pub async fn set(control: &Control, selection: &MirrorSelection, change: Change)
                 let changed = list.mirrors.first().unwrap_or(mirror);
                 let MirrorSettings { rpo_seconds, keep, .. } = changed.settings;
                 report.line(match change {
-                    Change::Settings { .. } => format!("mirror {name} changed: RPO {}, keep {keep}", span(rpo_seconds)),
+                    Change::Settings { .. } => {
+                        format!("mirror {name} changed: RPO {}, keep {keep}", format_duration(rpo_seconds))
+                    }
                     Change::Pause => format!("mirror {name} paused; a failover would lose the writes from now on"),
                     Change::Resume => format!("mirror {name} resumed"),
                 });

@@ -1,14 +1,13 @@
 //! Says what a failover would lose, before anything changes.
 
-use super::status::span;
 use crate::commands::mirrored;
 use crate::commands::time::utc;
 use crate::control::Control;
 use crate::error::CliError;
 use crate::output::note;
 use ashlar_protect::mirror::Loss as Estimate;
-use ashlar_types::format_bytes;
 use ashlar_types::mirror::{Mirror, MirrorId, MirrorQuery, PointId};
+use ashlar_types::{format_bytes, rounded_duration};
 use serde::Serialize;
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -43,7 +42,7 @@ pub async fn announce(
             Some(bytes) => format!("{peer} is up, and counts {} so far", format_bytes(bytes)),
             None => "the amount is unknown".to_owned(),
         };
-        let (time, age) = (utc(loss.since), span(loss.seconds));
+        let (time, age) = (utc(loss.since), rounded_duration(loss.seconds));
         note(&format!("mirror {name}: a failover loses any writes made on {peer} after {time} ({age} ago); {amount}"));
         losses.insert(mirror.id, loss);
     }

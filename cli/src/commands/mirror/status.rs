@@ -10,10 +10,9 @@ use crate::style;
 use ashlar_health::mirrors::{misses_rpo, transferred_bytes};
 use ashlar_mirror::now_ms;
 use ashlar_types::mirror::{Mirror, MirrorList, MirrorQuery, Point, Traffic};
-use ashlar_types::{Name, format_bytes};
+use ashlar_types::{Name, format_bytes, format_duration, rounded_duration};
 use serde::Serialize;
 use std::fmt::{self, Write as _};
-use std::time::Duration;
 
 /// A running API records its contact with a peer several times in this span.
 const SILENCE_MS: u64 = 30_000;
@@ -77,16 +76,12 @@ pub async fn run(control: &Control, name: Option<Name>) -> Result<Output, CliErr
         let MirrorSummary { name, peer, role, state, rpo_seconds, .. } = &shown.summary;
         let words = [name.as_str(), peer.as_str(), role, state].map(str::to_owned);
         let counts = [shown.volumes.len(), shown.points.len()].map(|count| count.to_string());
-        let times = [span(*rpo_seconds), shown.summary.achieved()];
+        let times = [format_duration(*rpo_seconds), shown.summary.achieved()];
         table.row(words.into_iter().chain(times).chain(counts).chain(shown.transfer_bytes.map(format_bytes)));
         let note = advice::trouble(mirror, None).or_else(|| shown.next_step.clone());
         notes.extend(note.map(|note| format!("mirror {name}: {note}")));
     }
     Ok(Output::new(format!("{}\n{}", table.render(), notes.join("\n")), all))
-}
-
-pub fn span(seconds: u64) -> String {
-    humantime::format_duration(Duration::from_secs(seconds)).to_string()
 }
 
 impl MirrorSummary {
@@ -104,7 +99,7 @@ impl MirrorSummary {
     }
 
     fn achieved(&self) -> String {
-        let lag = self.achieved_rpo_seconds.map_or_else(|| "-".to_owned(), span);
+        let lag = self.achieved_rpo_seconds.map_or_else(|| "-".to_owned(), rounded_duration);
         if self.rpo_missed { style::bad(format!("{lag} (missed)")) } else { lag }
     }
 }
@@ -112,7 +107,12 @@ impl MirrorSummary {
 impl fmt::Display for MirrorSummary {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let MirrorSummary { name, peer, role, state, rpo_seconds, .. } = self;
-        write!(f, "{name} with {peer}: {role}, {state}, RPO {}, achieved {}", span(*rpo_seconds), self.achieved())
+        write!(
+            f,
+            "{name} with {peer}: {role}, {state}, RPO {}, achieved {}",
+            format_duration(*rpo_seconds),
+            self.achieved()
+        )
     }
 }
 
@@ -161,7 +161,7 @@ impl<'a> MirrorJson<'a> {
         let contact =
             self.peer_reached_at.map_or_else(|| "not reached yet".to_owned(), |at| format!("reached {}", utc(at)));
         line("peer", &format!("{}, {}, {contact}", summary.peer, self.peer_role.unwrap_or("role unknown")));
-        line("RPO", &format!("{}, achieved {}", span(summary.rpo_seconds), summary.achieved()));
+        line("RPO", &format!("{}, achieved {}", format_duration(summary.rpo_seconds), summary.achieved()));
         line("keep", &self.keep.to_string());
         for PointJson { id, taken_at, on_peer, .. } in &self.points {
             line(

@@ -4,7 +4,6 @@ use super::tiering::{self, PlacementJson, TieringJson};
 use crate::error::CliError;
 use crate::output::{Output, Table};
 use crate::style;
-use ashlar_health::text::span;
 use ashlar_schedule::Service;
 use ashlar_schedule_core::tiering::survey;
 use ashlar_schedule_core::{Selection, reads, select};
@@ -12,7 +11,7 @@ use ashlar_schedule_types::{
     LabelSelector, Moves, Outcome, Policy, Retention, Schedule, State, Stored, Target, Timing, Zone,
 };
 use ashlar_trust::unix_now;
-use ashlar_types::Name;
+use ashlar_types::{Name, rounded_duration};
 use serde::Serialize;
 
 /// Longer lists are complete only in JSON.
@@ -126,7 +125,7 @@ fn describe(schedule: &Schedule, details: &DetailsJson<'_>) -> String {
     }
     lines.extend(schedule.policy.verify.map(|seconds| match seconds {
         0 => ("verify", "in every run".to_owned()),
-        _ => ("verify", format!("every {}", span(seconds))),
+        _ => ("verify", format!("every {}", rounded_duration(seconds))),
     }));
     lines.push(("state", state(schedule)));
     if schedule.state(unix_now()) == State::Overdue {

@@ -1,9 +1,8 @@
 //! The output that only tiering schedules have.
 
-use ashlar_health::text::span;
 use ashlar_schedule_core::tiering::{Placement, Survey, Verdict};
 use ashlar_schedule_types::Tiering;
-use ashlar_types::{Name, format_bytes};
+use ashlar_types::{Name, format_bytes, rounded_duration};
 use serde::Serialize;
 
 pub fn settings(tiering: &Tiering) -> [(&'static str, String); 3] {
@@ -11,7 +10,7 @@ pub fn settings(tiering: &Tiering) -> [(&'static str, String); 3] {
     let rate = rate.map(|rate| format!(", each at up to {}/s", format_bytes(rate))).unwrap_or_default();
     [
         ("fast pool", fast.name.to_string()),
-        ("cheap pool", format!("{}, after {} without I/O", cheap.name, span(*idle_seconds))),
+        ("cheap pool", format!("{}, after {} without I/O", cheap.name, rounded_duration(*idle_seconds))),
         ("moves", format!("{moves_max} at once{rate}")),
     ]
 }
@@ -73,8 +72,10 @@ pub fn placements(survey: &Survey) -> Vec<PlacementJson> {
 
 impl PlacementJson {
     pub fn line(&self) -> String {
-        let idle =
-            self.idle_seconds.map(|seconds| format!(", idle for at least {}", span(seconds))).unwrap_or_default();
+        let idle = self
+            .idle_seconds
+            .map(|seconds| format!(", idle for at least {}", rounded_duration(seconds)))
+            .unwrap_or_default();
         let reason = self.reason.as_ref().map(|reason| format!("; {reason}")).unwrap_or_default();
         format!("{} in pool {}{idle}{reason}", self.volume, self.pool)
     }

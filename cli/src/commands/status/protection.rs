@@ -2,8 +2,9 @@
 
 use crate::style;
 use ashlar_health::mirrors::{self, LinkState, MirrorPeer};
-use ashlar_health::text::{span, utc};
+use ashlar_health::text::utc;
 use ashlar_health::{Snapshot, schedules};
+use ashlar_types::rounded_duration;
 use serde::Serialize;
 use std::collections::BTreeMap;
 use std::fmt::{self, Display};
@@ -56,7 +57,7 @@ fn describe_peer(peer: &MirrorPeer) -> String {
         LinkState::NotRunning => style::warning("mirroring is not running"),
     };
     let mut parts = vec![describe_states(&peer.states), format!("{} primary here", peer.primaries)];
-    parts.extend(peer.lag_seconds_max.map(|lag| format!("achieved RPO {}", span(lag.ceil() as u64))));
+    parts.extend(peer.lag_seconds_max.map(|lag| format!("achieved RPO {}", rounded_duration(lag.ceil() as u64))));
     if peer.rpo_missed > 0 {
         parts.push(style::warning(format!("{} over the RPO", peer.rpo_missed)));
     }

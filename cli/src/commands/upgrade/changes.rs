@@ -1,13 +1,13 @@
 //! What the raise to level 8 changes in a cluster, as sentences for its operator.
 
-use crate::commands::pool::{describe_min_size, span_text};
+use crate::commands::pool::describe_min_size;
 use crate::commands::{identity, key, space};
 use crate::control::Control;
 use crate::error::CliError;
 use ashlar_health::{exposure, safety};
 use ashlar_types::capability::TlsScope;
 use ashlar_types::view::ClusterView;
-use ashlar_types::{Level, PoolId};
+use ashlar_types::{Level, PoolId, format_duration};
 use ashlar_volume_api::core::State;
 use ashlar_volume_api::core::identity::admins::{self, Widened};
 
@@ -37,7 +37,7 @@ pub async fn in_force(control: &Control) -> Result<Vec<String>, CliError> {
     for pool in view.pools.values() {
         let retention = space.pools.iter().find(|(id, _)| *id == pool.id).map_or(0, |(_, space)| space.retention);
         if retention > 0 {
-            let (name, span) = (&pool.name, span_text(retention));
+            let (name, span) = (&pool.name, format_duration(retention));
             changes.push(format!(
                 "Pool {name} keeps deleted volumes, and what a revert or a restore replaces, for {span}."
             ));

@@ -3,9 +3,9 @@
 use crate::control::Control;
 use crate::error::CliError;
 use crate::output::{Output, note};
-use ashlar_health::text::{name_some, span, utc};
+use ashlar_health::text::{name_some, utc};
 use ashlar_trust::unix_now;
-use ashlar_types::VERSION;
+use ashlar_types::{VERSION, rounded_duration};
 use ashlar_upgrade::core::Refusal;
 use ashlar_upgrade::{Upgrade, UpgradeError, UpgradeState, commands, store};
 use ashlar_wire_control::ControlClientError;
@@ -135,7 +135,7 @@ pub fn describe(upgrade: &Upgrade) -> String {
     let mut text =
         format!("the upgrade to {version} {state}, with {} of {total} daemons restarted", restarted(upgrade));
     if let Some(wait) = &upgrade.waiting {
-        let idle = span(unix_now().saturating_sub(*progress_at));
+        let idle = rounded_duration(unix_now().saturating_sub(*progress_at));
         text += &format!("\nit last advanced {idle} ago, and waits for {}", wait.what);
         text += &format!("\n{}: {}", if wait.needs_operator { "what to do" } else { "if that lasts" }, wait.advice);
     }

@@ -1,7 +1,7 @@
 //! What is wrong with a certificate, or with the files of this process.
 
 use crate::{Identity, Role};
-use ashlar_types::ClusterId;
+use ashlar_types::{ClusterId, rounded_duration};
 use rustls::{CertificateError, OtherError};
 use std::io;
 use std::path::PathBuf;
@@ -22,10 +22,10 @@ pub enum Distrust {
     WrongName { holder: Identity, expected: String },
     #[error(
         "the certificate of {holder} expired {} ago; if the clock is right, its host needs a new token and `ashlar join`",
-        span(*.seconds)
+        rounded_duration(*.seconds)
     )]
     Expired { holder: Identity, seconds: u64 },
-    #[error("the certificate of {holder} was issued {} in the future; set the clock", span(*.seconds))]
+    #[error("the certificate of {holder} was issued {} in the future; set the clock", rounded_duration(*.seconds))]
     NotYetValid { holder: Identity, seconds: u64 },
 }
 
@@ -65,15 +65,4 @@ pub enum TrustError {
     Make(#[from] rcgen::Error),
     #[error("cannot get random numbers from the system")]
     Random,
-}
-
-/// A length of time for people, rounded.
-pub fn span(seconds: u64) -> String {
-    let rounded = |unit: u64| seconds.saturating_add(unit / 2) / unit;
-    match seconds {
-        0..120 => format!("{seconds} s"),
-        120..7200 => format!("{} min", rounded(60)),
-        7200..172_800 => format!("{} h", rounded(3600)),
-        _ => format!("{} days", rounded(86_400)),
-    }
 }

@@ -1,8 +1,8 @@
 //! What the cluster keeps of its hosts, as JSON in records (`ashlar_types::records`) that only administrators change. None holds a secret.
 
-use crate::{Fingerprint, Role, span};
+use crate::{Fingerprint, Role};
 use ashlar_types::control::VolumeInfo;
-use ashlar_types::{Name, PoolId};
+use ashlar_types::{Name, PoolId, rounded_duration};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 
@@ -97,13 +97,13 @@ pub enum JoinRefusal {
         "the cluster does not know this token: it is wrong, replaced or revoked; create a new one with `ashlar host add`"
     )]
     Unknown,
-    #[error("the token expired {} ago; create a new one with `ashlar host add`", span(*.seconds))]
+    #[error("the token expired {} ago; create a new one with `ashlar host add`", rounded_duration(*.seconds))]
     Expired { seconds: u64 },
     #[error(
         "the token has been used; create a new one with `ashlar host add`, and run `ashlar host revoke` first if someone else used it"
     )]
     Used,
-    #[error("this host's clock is {} {way} the cluster's; set it and join again with the same token", span(*.seconds))]
+    #[error("this host's clock is {} {way} the cluster's; set it and join again with the same token", rounded_duration(*.seconds))]
     Clock { seconds: u64, way: &'static str },
     #[error("this is not a witness's token; create one with `ashlar host add NAME --witness`")]
     NoWitness,

@@ -29,7 +29,7 @@ pub mod witness;
 pub use authority::{Authority, Issued, Key, LIFETIME_DEFAULT};
 pub use certificate::{Certificate, Fingerprint, unix_now, validity};
 pub use credentials::Credentials;
-pub use error::{Distrust, TrustError, span};
+pub use error::{Distrust, TrustError};
 pub use https_names::{HTTPS_CERTIFICATE, HttpsNames};
 pub use identity::{Identity, Role};
 pub use pem_file::{make_private, write as write_private};

@@ -99,8 +99,8 @@ fn a_clock_that_is_an_hour_off_does_no_harm_and_days_are_named() {
     let (server, now) = (ours.of(Role::Mds), unix_now());
     let issued_at = |at| refusal(&ours.issued_at(Role::Osd, at), &server).map(|refusal| refusal.to_string());
     assert_eq!((issued_at(now + HOUR), issued_at(now - HOUR)), (None, None));
-    assert!(issued_at(now + 72 * HOUR).expect("refused").contains("3 days in the future; set the clock"));
-    assert!(issued_at(now - LIFETIME_DEFAULT - 5 * HOUR).expect("refused").contains("osd:h1 expired 5 h ago"));
+    assert!(issued_at(now + 78 * HOUR).expect("refused").contains("3 days in the future; set the clock"));
+    assert!(issued_at(now - LIFETIME_DEFAULT - 5 * HOUR).expect("refused").contains("osd:h1 expired 5 hours ago"));
 }
 
 #[test]

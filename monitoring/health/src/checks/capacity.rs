@@ -2,10 +2,10 @@
 
 use super::{Context, file_under, remedies};
 use crate::space::NEARLY_FULL_DIVISOR;
-use crate::text::{DAY, span};
+use crate::text::DAY;
 use crate::{Code, PoolHealth, Problem};
 use ashlar_types::control::{OsdUsage, PoolSpace};
-use ashlar_types::{OsdId, PoolId, format_bytes};
+use ashlar_types::{OsdId, PoolId, format_bytes, rounded_duration};
 
 /// Writes fail before free space reaches zero, because primaries take space ahead of their writes.
 const FULL_BYTES: u64 = 8 << 20;
@@ -82,7 +82,7 @@ fn full_pool(cx: &Context, pool: &PoolHealth, full_osds: &[Problem]) -> Option<P
 
 fn filling(cx: &Context, pool: &PoolHealth) -> Option<Problem> {
     let days = pool.full_in_days.filter(|days| *days < FILLING_WARN_DAYS && cx.steadily_filling.contains(&pool.id))?;
-    let what = format!("pool {} will be full in {}", pool.name, span((days * DAY as f64) as u64));
+    let what = format!("pool {} will be full in {}", pool.name, rounded_duration((days * DAY as f64) as u64));
     let growth = format_bytes(pool.growth_per_day?);
     let problem = Problem::new(Code::PoolFilling, &pool.name, what)
         .means(format!("its OSDs take {growth} more each day; writes fail once the first of them is full"));

@@ -2,9 +2,10 @@
 
 use super::{Context, remedies};
 use crate::roster::{CLUSTER_CERTIFICATE as CLUSTER, is_locked_out};
-use crate::text::{DAY, span, utc};
+use crate::text::{DAY, utc};
 use crate::{Code, Problem, Severity};
 use ashlar_types::monitoring::{CertificateInfo, DaemonKind, DaemonState};
+use ashlar_types::rounded_duration;
 use std::collections::BTreeMap;
 
 const WARN_BEFORE: u64 = 14 * DAY;
@@ -61,7 +62,7 @@ fn renewal(cx: &Context, host: &str, has_expired: bool) -> (String, String) {
 fn problem(cx: &Context, host: &str, purpose: &str, end: u64) -> Problem {
     let now = cx.snapshot.monitor.now;
     let when = match end.checked_sub(now) {
-        Some(left) => format!("expires in {}, at {}", span(left), utc(end)),
+        Some(left) => format!("expires in {}, at {}", rounded_duration(left), utc(end)),
         None => format!("expired at {}", utc(end)),
     };
     let what = format!("the {purpose} certificate on host {host} {when}");

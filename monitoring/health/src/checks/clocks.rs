@@ -1,8 +1,9 @@
 //! Hosts whose clocks disagree with the rest of the cluster.
 
-use crate::text::{DAY, span};
+use crate::text::DAY;
 use crate::{Code, Problem};
 use ashlar_types::monitoring::{DaemonState, MonitorStatus};
+use ashlar_types::rounded_duration;
 use std::collections::BTreeMap;
 
 /// Well above the delay of a report on a busy host. The data path does not depend on wall clocks.
@@ -32,10 +33,14 @@ fn median(mut offsets: Vec<i64>) -> Option<i64> {
 
 fn problem(host: &str, skew_ms: i64) -> Problem {
     let (seconds, direction) = ((skew_ms.unsigned_abs() + 500) / 1000, if skew_ms > 0 { "ahead of" } else { "behind" });
-    Problem::new(Code::ClockSkew, host, format!("the clock of host {host} is {} {direction} the others", span(seconds)))
-        .error_if(seconds >= DAY)
-        .means("its logs have wrong times, and tokens, certificates and volumes in the bin may expire early or late")
-        .advice(format!("check time synchronisation on {host} with `timedatectl`"))
-        .command("timedatectl")
-        .on_host(host)
+    Problem::new(
+        Code::ClockSkew,
+        host,
+        format!("the clock of host {host} is {} {direction} the others", rounded_duration(seconds)),
+    )
+    .error_if(seconds >= DAY)
+    .means("its logs have wrong times, and tokens, certificates and volumes in the bin may expire early or late")
+    .advice(format!("check time synchronisation on {host} with `timedatectl`"))
+    .command("timedatectl")
+    .on_host(host)
 }

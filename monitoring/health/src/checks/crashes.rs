@@ -2,9 +2,9 @@
 
 use super::work::first_few;
 use super::{daemons, remedies};
-use crate::text::span;
 use crate::{Code, Problem, Snapshot};
 use ashlar_types::monitoring::{DaemonKind, DaemonState, DaemonStatus};
+use ashlar_types::rounded_duration;
 
 /// Fewer crashes within the hour that the leader remembers can be one incident, or an operator's test of a failover.
 const CRASHES_MIN: usize = 4;
@@ -22,7 +22,8 @@ fn of_daemon(snapshot: &Snapshot, DaemonStatus { id, info, state, .. }: &DaemonS
     if quiet >= QUIET_SECONDS || (*state == DaemonState::Stopped && id.kind != DaemonKind::Osd) {
         return None;
     }
-    let (title, host, times, ago) = (daemons::title(id), daemons::host_title(&info.host), crashes.len(), span(quiet));
+    let (title, host, times, ago) =
+        (daemons::title(id), daemons::host_title(&info.host), crashes.len(), rounded_duration(quiet));
     let what = format!("{title} on {host} keeps crashing: {times} times within an hour, last {ago} ago");
     let means = match id.kind {
         DaemonKind::Osd => "each crash pauses requests, and reduces redundancy until the OSD has caught up",
@@ -34,7 +35,7 @@ fn of_daemon(snapshot: &Snapshot, DaemonStatus { id, info, state, .. }: &DaemonS
         "{} to see why it ends, and look in `dmesg` on {host} for a lack of memory or disk errors; the warning ends \
          after {} without a crash",
         remedies::read_log(snapshot, id),
-        span(QUIET_SECONDS)
+        rounded_duration(QUIET_SECONDS)
     );
     let problem = Problem::new(Code::DaemonCrashing, id, what).means(means).advice(advice);
     Some(problem.command("ashlar doctor").on_osds(id.osd()).on_host(&info.host))

@@ -3,11 +3,11 @@
 use super::remedies::{self, start_command};
 use super::{Context, lockouts, rebuild, sites};
 use crate::roster::{Condition, Daemon, lockout};
-use crate::text::{count, is_proxmox_disk, name_some, quote, span};
+use crate::text::{count, is_proxmox_disk, name_some, quote};
 use crate::{Code, PoolState, Problem, placement};
 use ashlar_types::layout::Out;
 use ashlar_types::monitoring::{DaemonId, DaemonKind, Startup};
-use ashlar_types::{OsdId, format_bytes};
+use ashlar_types::{OsdId, format_bytes, rounded_duration};
 
 pub(super) fn title(id: &DaemonId) -> String {
     match id.kind {
@@ -172,10 +172,13 @@ fn starting(id: &DaemonId, host: &str, startup: &Startup) -> Problem {
         return Problem::new(Code::OsdDown, id, what).advice("check its log to see why it ends");
     }
     if startup.is_stuck() {
-        let what = format!("{id} is hung: its mount on {host} has made no progress for {}", span(startup.idle_seconds));
+        let what = format!(
+            "{id} is hung: its mount on {host} has made no progress for {}",
+            rounded_duration(startup.idle_seconds)
+        );
         return Problem::new(Code::OsdHung, id, what).advice("check its disk in `dmesg`, then restart it");
     }
-    let (bytes, time) = (format_bytes(startup.io_bytes), span(startup.seconds));
+    let (bytes, time) = (format_bytes(startup.io_bytes), rounded_duration(startup.seconds));
     Problem::new(
         Code::OsdStarting,
         id,

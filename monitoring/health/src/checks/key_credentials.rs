@@ -1,7 +1,8 @@
 //! Tokens and client certificates for key servers that are about to expire.
 
-use crate::text::{span, utc};
+use crate::text::utc;
 use crate::{Code, Problem, Snapshot, sites};
+use ashlar_types::rounded_duration;
 
 pub(super) fn check(snapshot: &Snapshot) -> impl Iterator<Item = Problem> {
     snapshot.findings.key_credentials.iter().filter_map(|credential| {
@@ -9,7 +10,7 @@ pub(super) fn check(snapshot: &Snapshot) -> impl Iterator<Item = Problem> {
         let node = snapshot.nodes.iter().find(|node| node.id == credential.node && node.heard)?;
         let (host, end) = (sites::host_of(snapshot, node.id), credential.expires_at);
         let when = match end.checked_sub(snapshot.monitor.now) {
-            Some(left) => format!("expires in {}, at {}", span(left), utc(end)),
+            Some(left) => format!("expires in {}, at {}", rounded_duration(left), utc(end)),
             None => format!("expired at {}", utc(end)),
         };
         let what = format!("{} on {host}: {} {when}", node.id, credential.what);

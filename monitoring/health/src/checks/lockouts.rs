@@ -1,8 +1,8 @@
 //! Describes a wrong clock or a foreign CA that keeps a running daemon from authenticating.
 
 use super::remedies;
-use crate::text::span;
 use ashlar_types::monitoring::{Lockout, LockoutCause};
+use ashlar_types::rounded_duration;
 
 /// Returns the state of the daemon or its host, and the advice.
 pub(super) fn describe(lockout: &Lockout, host: &str) -> (String, String) {
@@ -13,7 +13,7 @@ pub(super) fn describe(lockout: &Lockout, host: &str) -> (String, String) {
         ),
         LockoutCause::Clock { seconds_ahead } => {
             let direction = if seconds_ahead > 0 { "ahead of" } else { "behind" };
-            let offset = span(seconds_ahead.unsigned_abs());
+            let offset = rounded_duration(seconds_ahead.unsigned_abs());
             (
                 format!("the clock of host {host} is {offset} {direction} the metadata leader's"),
                 format!("run `timedatectl` on {host}, and set its clock so that certificates are valid there"),

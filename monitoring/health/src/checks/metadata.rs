@@ -1,9 +1,10 @@
 //! The metadata service as a whole: a missing leader, and the age of the last backup.
 
 use crate::leaders::Answer;
-use crate::text::{DAY, join, span};
+use crate::text::{DAY, join};
 use crate::{Code, Leaderless, Probe, Problem};
 use ashlar_types::monitoring::{MonitorStatus, Summary};
+use ashlar_types::rounded_duration;
 
 /// A week and a day, so that a weekly backup never raises the warning.
 const BACKUP_AGE_MAX: u64 = 8 * DAY;
@@ -91,8 +92,8 @@ pub(super) fn stale_backup(monitor: &MonitorStatus) -> Option<Problem> {
     let age = monitor.now.saturating_sub(monitor.last_backup.or(monitor.recording_since)?);
     (age > BACKUP_AGE_MAX).then(|| {
         let what = match monitor.last_backup {
-            Some(_) => format!("the last backup of the metadata is {} old", span(age)),
-            None => format!("the metadata has not been backed up for at least {}", span(age)),
+            Some(_) => format!("the last backup of the metadata is {} old", rounded_duration(age)),
+            None => format!("the metadata has not been backed up for at least {}", rounded_duration(age)),
         };
         Problem::new(Code::MetadataBackupStale, "", what)
             .means("if all metadata nodes are lost, so is the record of every volume and snapshot that no backup has")

@@ -6,9 +6,10 @@
 use crate::mirrors::{
     LinkState, Shared, awaits_promotion, error, lag_ms, misses_rpo, needs_decision, transferred_bytes,
 };
-use crate::text::{count, name_some, span};
+use crate::text::{count, name_some};
 use crate::{Code, Problem, Snapshot};
 use ashlar_types::mirror::{Mirror, MirrorRole, MirrorState};
+use ashlar_types::rounded_duration;
 
 /// An outage or an error is not reported for this long, unless an RPO is missed.
 const GRACE_SECONDS: u64 = 15;
@@ -56,7 +57,7 @@ fn about(code: Code, mirrors: &[&Mirror], singular: &str, plural: &str) -> Probl
 }
 
 fn outage(Shared { link, state, silent_seconds, mirrors, .. }: &Shared) -> Option<Problem> {
-    let (peer, time, affected) = (&link.peer, span(*silent_seconds), count(mirrors.len() as u64, "mirror"));
+    let (peer, time, affected) = (&link.peer, rounded_duration(*silent_seconds), count(mirrors.len() as u64, "mirror"));
     let means = format!("{affected} had no contact for {time}, which does not stop the primary volumes");
     let problem = match (state, &link.trouble) {
         (LinkState::Unreachable, Some(why)) => {
@@ -86,7 +87,7 @@ fn rpo_missed(mirrors: &[&Mirror], now_ms: u64) -> Option<Problem> {
     let mut late: Vec<&Mirror> = mirrors.iter().copied().filter(|mirror| misses_rpo(mirror, now_ms)).collect();
     late.sort_by_key(|mirror| mirror.current_at);
     let worst = late.first()?;
-    let (lag, rpo) = (span(lag_ms(worst, now_ms)? / 1000), span(worst.settings.rpo_seconds));
+    let (lag, rpo) = (rounded_duration(lag_ms(worst, now_ms)? / 1000), rounded_duration(worst.settings.rpo_seconds));
     let singular = format!("misses its RPO of {rpo}");
     let advice = if worst.is_paused() {
         format!("mirror {0} is paused; run `ashlar mirror resume {0}` on the primary", worst.name)

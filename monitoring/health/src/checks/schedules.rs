@@ -1,9 +1,10 @@
 //! Schedules that fail, do not run or protect nothing, and volumes that have lost their protection.
 
 use super::work::first_few;
-use crate::text::{count, span};
+use crate::text::count;
 use crate::{Code, Problem, Protection};
 use ashlar_schedule_types::{Failure, Schedule, State};
+use ashlar_types::rounded_duration;
 
 pub(super) fn ineffective(protection: &Protection) -> Vec<Problem> {
     // The summary may be older than a schedule's deletion or pause.
@@ -57,7 +58,7 @@ fn describe(code: Code, schedule: &Schedule, now: u64) -> Problem {
     let Schedule { name, target, policy, progress, .. } = schedule;
     let (state, why) = (schedule.state(now).word(), schedule.problem(now).unwrap_or_default());
     let last = match progress.succeeded_at {
-        Some(at) => format!("the last successful run was {} ago", span(now.saturating_sub(at))),
+        Some(at) => format!("the last successful run was {} ago", rounded_duration(now.saturating_sub(at))),
         None => "no run has succeeded yet".to_owned(),
     };
     let effect = if schedule.is_tiering() {

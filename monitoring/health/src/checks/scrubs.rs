@@ -1,12 +1,12 @@
 //! PGs that have gone without a scrub for too long.
 
 use super::Context;
-use crate::text::{name_some, span};
+use crate::text::name_some;
 use crate::{Code, Problem};
-use ashlar_types::PgId;
 use ashlar_types::monitoring::MonitorStatus;
 use ashlar_types::scrub::scrub_overdue_after;
 use ashlar_types::view::{ClusterView, PoolInfo};
+use ashlar_types::{PgId, rounded_duration};
 
 /// The time before a pool was created, or before its cluster was upgraded, does not count.
 pub fn is_scrub_overdue(pg: PgId, deep: bool, view: &ClusterView, monitor: &MonitorStatus) -> bool {
@@ -28,7 +28,7 @@ fn of_pool(cx: &Context, pool: &PoolInfo, deep: bool) -> Option<Problem> {
         [pg] => format!("ashlar scrub{flag} --pg {pg}"),
         _ => format!("ashlar scrub{flag} --pool {}", pool.name),
     };
-    let age = span(scrub_overdue_after(deep));
+    let age = rounded_duration(scrub_overdue_after(deep));
     let what = format!("pool {} has had no {kind} of {} for more than {age}", pool.name, name_some(pgs.iter()));
     let problem = Problem::new(Code::ScrubOverdue, &pool.name, what)
         .means("damaged or differing copies may go unnoticed until the good ones are lost too")

@@ -5,10 +5,10 @@ use super::paths::host_of_daemon;
 use super::work::first_few;
 use super::{Context, file_under, share_an_osd};
 use crate::pgs::is_serving;
-use crate::text::{join, span};
+use crate::text::join;
 use crate::{Code, Problem, Severity, imports};
-use ashlar_types::OsdId;
 use ashlar_types::monitoring::{DaemonId, Stall, StuckVolume};
+use ashlar_types::{OsdId, rounded_duration};
 use std::cmp::Reverse;
 
 /// Adds a problem for each stuck volume, or a symptom if an error among `causes` explains it.
@@ -68,7 +68,7 @@ fn describe<'a>(cx: &Context<'a>, daemon: &'a DaemonId, volume: &StuckVolume) ->
         "requests of volume {} on {} are stuck: the oldest has waited {} for {awaited}",
         volume.name,
         title(daemon),
-        span(seconds)
+        rounded_duration(seconds)
     );
     Problem::new(Code::RequestsStuck, &volume.name, what)
         .error_if(!volume.is_background)

@@ -2,7 +2,7 @@
 //! clock can make all of them expire.
 
 use crate::Zone;
-use crate::timing::short_duration;
+use ashlar_types::format_duration;
 use ashlar_types::lock::LockRule;
 use ashlar_types::tagged::is_default;
 use jiff::ZonedDateTime;
@@ -69,7 +69,7 @@ impl fmt::Display for Retention {
         ];
         let rules = rules.iter().filter(|(count, _)| *count > 0).map(|(count, word)| format!("{count} {word}"));
         let last = (self.last > 0).then(|| format!("last {}", self.last));
-        let lock = self.lock.map(|lock| format!("locked for {} ({})", short_duration(lock.seconds), lock.mode));
+        let lock = self.lock.map(|lock| format!("locked for {} ({})", format_duration(lock.seconds), lock.mode));
         f.write_str(&last.into_iter().chain(rules).chain(lock).collect::<Vec<_>>().join(", "))
     }
 }

@@ -1,6 +1,7 @@
 //! Intervals, cron expressions and time zones.
 
 use crate::Invalid;
+use ashlar_types::format_duration;
 use croner::parser::{CronParser, FixedTimeRule};
 use croner::{CivilDateTime, CronDateTime, CronError, Resolution, Weekday};
 use jiff::tz::{AmbiguousOffset, TimeZone, TimeZoneDatabase};
@@ -119,17 +120,10 @@ fn wrong_field(parser: &CronParser, fields: &[&str]) -> Option<String> {
     })
 }
 
-/// In the largest unit that divides it, such as `90m`.
-pub(crate) fn short_duration(seconds: u64) -> String {
-    let units = [(86_400, 'd'), (3600, 'h'), (60, 'm')];
-    let (size, unit) = units.into_iter().find(|(size, _)| seconds.is_multiple_of(*size)).unwrap_or((1, 's'));
-    format!("{}{unit}", seconds / size)
-}
-
 impl fmt::Display for Timing {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Timing::Every(seconds) => write!(f, "every {}", short_duration(*seconds)),
+            Timing::Every(seconds) => write!(f, "every {}", format_duration(*seconds)),
             Timing::Cron(text) => {
                 let typed = self.expression().unwrap_or_default();
                 // Release 0.2.0 stored such an expression as it was typed, and the schedule keeps its days.
