@@ -210,7 +210,7 @@ impl Rig {
     /// An OSD answers a hello without TLS, if only to deny it, on its own host and on no other.
     fn check_tls_between_hosts(&self) -> Result<()> {
         let (status, osds) = (self.cluster.ask("status")?, self.cluster.ask("osd list")?);
-        let cluster = ClusterId(u128::from_str_radix(status["cluster"].as_str().expect("an id"), 16).expect("hex"));
+        let cluster = status["cluster"].as_str().expect("an id").parse::<ClusterId>().expect("an id");
         let (to, address) = (OsdId(osds[0]["id"].as_u64().expect("an id") as u32), osds[0]["address"].as_str());
         let address: SocketAddr = address.and_then(|address| address.parse().ok()).expect("an address");
         let from = PeerHello::Osd { id: OsdId(99), boot: BootId(9) };

@@ -89,11 +89,10 @@ pub fn write_decided<C: ConfigFile>(path: &Path, fresh: C, decide: impl FnOnce(&
     if config == before { Ok(()) } else { replace_file(path, &to_toml(&config)) }
 }
 
-/// 32 hexadecimal digits.
+/// No cluster has the id 0.
 pub fn parse_cluster(text: &str) -> Result<ClusterId, String> {
-    let is_hex = text.len() == 32 && text.bytes().all(|byte| byte.is_ascii_hexdigit());
-    let id = is_hex.then(|| u128::from_str_radix(text, 16).ok()).flatten();
-    id.filter(|id| *id != 0).map(ClusterId).ok_or_else(|| format!("cluster: {text:?} is not 32 hexadecimal digits"))
+    let id = text.parse::<ClusterId>().ok().filter(|id| id.0 != 0);
+    id.ok_or_else(|| format!("cluster: {text:?} is not 32 hexadecimal digits"))
 }
 
 #[cfg(test)]

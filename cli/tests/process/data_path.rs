@@ -29,7 +29,7 @@ fn round(nbd: &mut Nbd, number: u8) {
 
 /// Until each OSD answers so to a stranger who poses as an OSD, without signature and TLS.
 fn wait_for_answer(cluster: &Cluster, expected: Option<HelloStatus>) {
-    let id = ClusterId(u128::from_str_radix(cluster.status()["cluster"].as_str().expect("an id"), 16).expect("hex"));
+    let id = cluster.status()["cluster"].as_str().expect("an id").parse::<ClusterId>().expect("an id");
     for osd in cluster.json(&["osd", "list"]).as_array().expect("a list") {
         let to = OsdId(osd["id"].as_u64().expect("an id") as u32);
         let from = PeerHello::Osd { id: OsdId(9), boot: BootId(9) };
@@ -77,7 +77,7 @@ fn the_unix_socket_of_an_osd_serves_nobody_without_a_capability() {
     let (table, prefix) = (std::fs::read_to_string("/proc/net/unix").expect("Linux"), format!("@ashlar/{id}/osd.1/"));
     let name = table.split_whitespace().find(|word| word.starts_with(&prefix)).expect("the OSD listens");
     let address = SocketAddr::from_abstract_name(&name[1..]).expect("short");
-    let id = ClusterId(u128::from_str_radix(&id, 16).expect("hex"));
+    let id = id.parse::<ClusterId>().expect("an id");
     let from = PeerHello::Osd { id: OsdId(9), boot: BootId(9) };
     let hello = encode(&Message::Hello(Hello { cluster: id, to: OsdId(1), from, connection: 1 }), id);
     wait_for_answer(&cluster, Some(HelloStatus::Denied));

@@ -17,7 +17,7 @@ pub fn stored_at(level: Level) -> Cluster {
         "id = 1\ncluster = \"{id}\"\ndata_dir = \"{}\"\nlisten = {address}\n[[peers]]\nid = 1\naddress = {address}",
         cluster.dir().join("mds.1/data").display()
     );
-    let state = ClusterState::at_level(ClusterId(u128::from_str_radix(id, 16).expect("hexadecimal")), level);
+    let state = ClusterState::at_level(id.parse::<ClusterId>().expect("an id"), level);
     fs::create_dir(cluster.dir().join("mds.1")).expect("created");
     backup::restore(&toml::from_str(&config).expect("a configuration"), &state).expect("stored");
     cluster

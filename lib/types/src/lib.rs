@@ -83,8 +83,8 @@ pub use histogram::Histogram;
 pub use id_set::{IdSet, Numbered};
 pub use identity::VolumeIdentity;
 pub use ids::{
-    AttachmentId, BootId, ChunkId, ChunkIndex, ClusterId, Generation, JobId, KeyNumber, LayerId, MdsId, OpId, OpNumber,
-    OsdId, PgId, PoolId, Revision, SessionId, SnapshotId, StableId, StackRevision, VolumeId, WipeId,
+    AttachmentId, BootId, ChunkId, ChunkIndex, ClusterId, ClusterIdError, Generation, JobId, KeyNumber, LayerId, MdsId,
+    OpId, OpNumber, OsdId, PgId, PoolId, Revision, SessionId, SnapshotId, StableId, StackRevision, VolumeId, WipeId,
 };
 pub use label::{Label, parse_labels};
 pub use level::Level;

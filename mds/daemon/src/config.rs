@@ -194,9 +194,8 @@ impl MdsConfig {
 }
 
 fn parse_cluster(text: &str) -> Result<ClusterId, ConfigError> {
-    let valid = text.len() == 32 && text.chars().all(|c| c.is_ascii_hexdigit());
-    match u128::from_str_radix(text, 16) {
-        Ok(id) if valid && id != 0 => Ok(ClusterId(id)),
+    match text.parse::<ClusterId>() {
+        Ok(id) if id.0 != 0 => Ok(id),
         _ => Err(ConfigError { key: "cluster", reason: format!("{text:?} must be 32 hexadecimal digits, not all 0") }),
     }
 }

@@ -219,10 +219,7 @@ mod cluster_text {
     }
 
     pub fn deserialize<'de, D: Deserializer<'de>>(from: D) -> Result<ClusterId, D::Error> {
-        let text = String::deserialize(from)?;
-        let is_hex = text.len() == 32 && text.bytes().all(|b| b.is_ascii_hexdigit());
-        let id = is_hex.then(|| u128::from_str_radix(&text, 16).ok()).flatten();
-        id.map(ClusterId).ok_or_else(|| D::Error::custom(format!("{text:?} is not 32 hexadecimal digits")))
+        String::deserialize(from)?.parse().map_err(D::Error::custom)
     }
 }
 

@@ -275,7 +275,7 @@ pub fn directory(cluster: ClusterId, volume: StableId) -> String {
 
 pub(crate) fn parse_directory(name: &str) -> Option<ClusterId> {
     let (cluster, volume) = name.split_once('-')?;
-    let cluster = ClusterId(u128::from_str_radix(cluster, 16).ok()?);
+    let cluster = cluster.parse().ok()?;
     (directory(cluster, StableId(volume.parse().ok()?)) == name).then_some(cluster)
 }
 

@@ -66,7 +66,7 @@ impl Identity {
     pub(crate) fn from_uri(uri: &str) -> Option<Identity> {
         let mut parts = uri.strip_prefix("ashlar://")?.split('/');
         let identity = Identity {
-            cluster: ClusterId(u128::from_str_radix(parts.next()?, 16).ok()?),
+            cluster: parts.next()?.parse().ok()?,
             role: parts.next()?.parse().ok()?,
             name: parts.next()?.parse().ok()?,
             generation: parts.next()?.parse().ok()?,

@@ -37,11 +37,8 @@ impl Identity {
 
     fn parse(der: &CertificateDer<'_>) -> Result<Identity, Error> {
         let parsed = webpki::EndEntityCert::try_from(der).map_err(|_| CertificateError::BadEncoding)?;
-        let id = parsed.valid_uri_names().find_map(|uri| u128::from_str_radix(uri.strip_prefix(URI_PREFIX)?, 16).ok());
-        Ok(Identity {
-            cluster: ClusterId(id.ok_or(CertificateError::InvalidPurpose)?),
-            certificate: Fingerprint::of(der),
-        })
+        let id = parsed.valid_uri_names().find_map(|uri| uri.strip_prefix(URI_PREFIX)?.parse::<ClusterId>().ok());
+        Ok(Identity { cluster: id.ok_or(CertificateError::InvalidPurpose)?, certificate: Fingerprint::of(der) })
     }
 }
 
