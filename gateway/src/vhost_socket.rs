@@ -3,6 +3,7 @@
 use crate::config::SOCKET_PATH_BYTES_MAX;
 use ashlar_driver_vhost::Serial;
 use ashlar_types::{ClusterId, DiskName, StableId};
+use data_encoding::HEXLOWER;
 use ring::digest::{SHA256, digest};
 use std::path::{Path, PathBuf};
 
@@ -25,7 +26,7 @@ pub fn serial(cluster: ClusterId, volume: StableId, name: &DiskName) -> Serial {
 }
 
 pub(crate) fn hash(text: &str) -> String {
-    digest(&SHA256, text.as_bytes()).as_ref().iter().map(|byte| format!("{byte:02x}")).collect()
+    HEXLOWER.encode(digest(&SHA256, text.as_bytes()).as_ref())
 }
 
 #[cfg(test)]

@@ -3,6 +3,7 @@
 use crate::error::DaemonError;
 use ashlar_system::{private_file, random, secret};
 use ashlar_volume_api::core::secret::seal::MasterKey;
+use data_encoding::{HEXLOWER, HEXLOWER_PERMISSIVE};
 use std::io::ErrorKind;
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
@@ -25,20 +26,10 @@ pub fn read(path: &Path) -> Result<MasterKey, DaemonError> {
     if path.metadata().map_err(file)?.permissions().mode() & OTHERS != 0 {
         return Err(wrong("the master key is accessible to other users; restrict it with `chmod o=`"));
     }
-    parse(&text).map(|key| MasterKey::new(&key)).ok_or_else(|| {
+    let key = HEXLOWER_PERMISSIVE.decode(text.as_bytes()).ok().and_then(|key| <[u8; 32]>::try_from(key).ok());
+    key.map(|key| MasterKey::new(&key)).ok_or_else(|| {
         wrong("is not a valid master key: expected exactly 64 hexadecimal digits, as printed by `openssl rand -hex 32`")
     })
-}
-
-fn parse(text: &str) -> Option<[u8; 32]> {
-    let mut key = [0; 32];
-    if text.len() != 64 || !text.bytes().all(|byte| byte.is_ascii_hexdigit()) {
-        return None;
-    }
-    for (at, byte) in key.iter_mut().enumerate() {
-        *byte = u8::from_str_radix(text.get(at * 2..at * 2 + 2)?, 16).ok()?;
-    }
-    Some(key)
 }
 
 /// One that is there stays.
@@ -48,8 +39,7 @@ pub fn make(path: &Path) -> Result<(), DaemonError> {
     }
     let mut key = [0; 32];
     random::fill(&mut key)?;
-    let digits: String = key.iter().map(|byte| format!("{byte:02x}")).collect();
-    Ok(private_file::write(path, &format!("{digits}\n"))?)
+    Ok(private_file::write(path, &(HEXLOWER.encode(&key) + "\n"))?)
 }
 
 #[cfg(test)]

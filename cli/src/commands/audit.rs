@@ -9,9 +9,10 @@ use crate::names::logs;
 use crate::output::{Output, Table, note, to_value};
 use ashlar_display::log::{Filter, audit_mentions, audit_sentence, caller};
 use ashlar_mds::AuditChange;
-use ashlar_types::audit::{AuditEntry, AuditHash, AuditPage, ChainError};
+use ashlar_types::audit::{AuditEntry, AuditPage, ChainError};
 use ashlar_types::control::ControlRequest;
 use ashlar_wire_control::ControlClientError;
+use data_encoding::{HEXLOWER, HEXLOWER_PERMISSIVE};
 use serde::Serialize;
 use serde_json::Value;
 use std::fs::{File, OpenOptions};
@@ -199,7 +200,7 @@ impl Chain {
         let (Some(first), Some(last)) = (self.first, &self.last) else {
             return ("the audit trail is empty".into(), Verified::default());
         };
-        let (last, hash) = (last.number, hex(&last.hash));
+        let (last, hash) = (last.number, HEXLOWER.encode(&last.hash));
         let dropped = self.dropped;
         let mut text = match dropped {
             0 => format!("entries {first} to {last} form an unbroken chain that ends in {hash}"),
@@ -273,7 +274,16 @@ struct Exported<'a> {
 impl Exported<'_> {
     fn of(entry: &AuditEntry) -> Exported<'_> {
         let AuditEntry { number, at, ref by, ref what, refused, previous, hash } = *entry;
-        Exported { number, at, by, what, refused, previous: hex(&previous), hash: hex(&hash), dropped: 0 }
+        Exported {
+            number,
+            at,
+            by,
+            what,
+            refused,
+            previous: HEXLOWER.encode(&previous),
+            hash: HEXLOWER.encode(&hash),
+            dropped: 0,
+        }
     }
 }
 
@@ -300,15 +310,10 @@ fn from_json(line: &[u8]) -> Option<(AuditEntry, u64)> {
     let mut value: Value = serde_json::from_slice(line).ok()?;
     for field in ["previous", "hash"] {
         let digits = value.get(field)?.as_str()?;
-        let bytes = (0..digits.len()).step_by(2).map(|at| u8::from_str_radix(digits.get(at..at + 2)?, 16).ok());
-        value[field] = bytes.collect::<Option<Value>>()?;
+        value[field] = HEXLOWER_PERMISSIVE.decode(digits.as_bytes()).ok()?.into();
     }
     let dropped = value.get("dropped").map_or(Some(0), Value::as_u64)?;
     Some((serde_json::from_value(value).ok()?, dropped))
-}
-
-fn hex(hash: &AuditHash) -> String {
-    hash.iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
 #[cfg(test)]

@@ -11,6 +11,7 @@ use ashlar_kms::{KeyFile, KeyStores};
 use ashlar_mds::backup::ClusterState;
 use ashlar_test_kit::{Cluster, History, MIB, Nbd, missing, run, run_ok, says, skipped, wait_until};
 use ashlar_types::encryption::wrapping_context;
+use data_encoding::HEXLOWER;
 use serde_json::Value;
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -55,10 +56,6 @@ fn metadata(cluster: &Cluster) -> ClusterState {
     ashlar_mds::backup_file::decode(&bytes, None).expect("a backup")
 }
 
-fn hex(bytes: &[u8]) -> String {
-    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
-}
-
 fn files_below(directory: &Path) -> Vec<PathBuf> {
     let entries = std::fs::read_dir(directory).expect("ours").flatten().map(|entry| entry.path());
     entries
@@ -84,7 +81,8 @@ fn marker_or_keys(cluster: &Cluster, volumes: usize) -> regex::bytes::Regex {
         1 + 2 * volumes,
         "each volume has its own key"
     );
-    let forms = keys.iter().flat_map(|key| [key.clone(), hex(key).into(), ashlar_types::tagged::encode(key)]);
+    let forms =
+        keys.iter().flat_map(|key| [key.clone(), HEXLOWER.encode(key).into(), ashlar_types::tagged::encode(key)]);
     // One pattern for each form, in a syntax in which any byte can be written.
     let pattern = |form: Vec<u8>| form[3..].iter().map(|byte| format!("\\x{byte:02x}")).collect::<String>();
     let patterns: Vec<String> = forms.chain([secret(19)]).map(pattern).collect();
@@ -142,7 +140,7 @@ fn a_second_implementation_decrypts_a_raw_block_by_the_documented_format() {
         cluster.path("credentials/master-keys"),
         state.cluster().to_string(),
         volume.0.to_string(),
-        hex(&wrapped.bytes),
+        HEXLOWER.encode(&wrapped.bytes),
         cluster.path("osd.1/disk"),
         "4321".to_owned(),
         "a secret".to_owned(),

@@ -11,6 +11,7 @@ use ashlar_driver_iscsi::{
 };
 use ashlar_types::ClusterId;
 use ashlar_types::iscsi::{IscsiGateway, IscsiLogin, IscsiTarget, unit_id};
+use data_encoding::HEXLOWER;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use tokio::runtime::Handle;
@@ -105,7 +106,7 @@ pub(super) fn groups(target: &IscsiTarget, known: &[IscsiGateway]) -> Vec<PortGr
 
 /// At most 64 characters, and no other volume of any cluster has it.
 fn serial(cluster: ClusterId, target: &IscsiTarget) -> String {
-    unit_id(cluster, target.volume)[3..].iter().map(|byte| format!("{byte:02x}")).collect()
+    HEXLOWER.encode(&unit_id(cluster, target.volume)[3..])
 }
 
 fn credentials(login: &IscsiLogin) -> Credentials {

@@ -2,9 +2,10 @@
 
 use crate::{KmsError, random_secret};
 use ashlar_types::ClusterId;
+use data_encoding::HEXLOWER;
 
 pub(crate) fn fresh(cluster: ClusterId) -> String {
-    prefix(cluster) + &hex(&random_secret().0[..8])
+    prefix(cluster) + &HEXLOWER.encode(&random_secret().0[..8])
 }
 
 /// False for markers, sealing keys, and the keys of other clusters.
@@ -27,8 +28,4 @@ pub(crate) fn marker(name: &str) -> String {
 pub(crate) fn check(name: &str) -> Result<(), KmsError> {
     let is_plain = name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_".contains(&byte));
     if is_plain && (1..=128).contains(&name.len()) { Ok(()) } else { Err(KmsError::InvalidName) }
-}
-
-pub(crate) fn hex(bytes: &[u8]) -> String {
-    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
 }

@@ -4,6 +4,7 @@
 //! [`PAGE_HASHES`] neighbouring pieces. The *manifest* has the magic of its [`Format`], the disk's size in bytes (u64,
 //! little-endian), and the hashes of its pages. A page without data is not stored, and has the hash [`Hash::ZEROES`].
 
+use data_encoding::HEXLOWER;
 use serde::{Deserialize, Serialize};
 use std::fmt;
 use std::str::FromStr;
@@ -60,7 +61,7 @@ impl Hash {
 
 impl fmt::Display for Hash {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.0.iter().try_for_each(|byte| write!(f, "{byte:02x}"))
+        f.write_str(&HEXLOWER.encode(&self.0))
     }
 }
 
@@ -96,16 +97,8 @@ pub enum ManifestError {
 impl FromStr for Hash {
     type Err = ManifestError;
     fn from_str(text: &str) -> Result<Hash, ManifestError> {
-        let wrong = || ManifestError::Hash(text.chars().take(80).collect());
-        let digits = text.as_bytes();
-        if digits.len() != 2 * HASH_BYTES || !digits.iter().all(|d| matches!(d, b'0'..=b'9' | b'a'..=b'f')) {
-            return Err(wrong());
-        }
-        let mut hash = [0; HASH_BYTES];
-        for (byte, at) in hash.iter_mut().zip((0..text.len()).step_by(2)) {
-            *byte = u8::from_str_radix(&text[at..at + 2], 16).map_err(|_| wrong())?;
-        }
-        Ok(Hash(hash))
+        let hash = HEXLOWER.decode(text.as_bytes()).ok().and_then(|bytes| bytes.try_into().ok());
+        hash.map(Hash).ok_or_else(|| ManifestError::Hash(text.chars().take(80).collect()))
     }
 }
 

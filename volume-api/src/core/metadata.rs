@@ -3,6 +3,7 @@
 use super::backup::Backup;
 use super::volume::{Status, check_metadata, check_text};
 use super::{Caller, Document, Draft, Fault, Snapshot, Time, Volume};
+use data_encoding::HEXLOWER;
 use ring::digest::{Context, SHA256};
 use std::collections::BTreeMap;
 
@@ -141,9 +142,5 @@ pub fn tag(metadata: &Metadata) -> String {
         hash.update(&(text.len() as u64).to_le_bytes());
         hash.update(text.as_bytes());
     }
-    hex(hash.finish().as_ref())
-}
-
-pub(crate) fn hex(bytes: &[u8]) -> String {
-    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
+    HEXLOWER.encode(hash.finish().as_ref())
 }

@@ -1,11 +1,11 @@
 //! Volumes that change hands: one project offers, another one takes who was told the key. Of the key only a hash is kept.
 
 use super::listing::{Listed, Value};
-use super::metadata::hex;
 use super::secret::{self, Secret};
 use super::snapshot::Status as SnapshotStatus;
 use super::volume::{self, Status, check_text};
 use super::{Caller, Document, Draft, Fault, Snapshot, Time, Volume, quota};
+use data_encoding::HEXLOWER;
 use ring::digest::{SHA256, digest};
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
@@ -54,7 +54,7 @@ impl Listed for Transfer {
 
 /// Of a random key: there is nothing to guess, so one round is enough. The id makes equal keys differ.
 fn hash(id: &str, key: &str) -> String {
-    hex(digest(&SHA256, format!("{id}\n{key}").as_bytes()).as_ref())
+    HEXLOWER.encode(digest(&SHA256, format!("{id}\n{key}").as_bytes()).as_ref())
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

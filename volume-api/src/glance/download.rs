@@ -1,8 +1,8 @@
 //! An image on its way here, for whoever reads it in a thread.
 
 use crate::core::image::Image;
-use crate::core::metadata::hex;
 use ashlar_http_client::{BodyReader, HttpError};
+use data_encoding::HEXLOWER;
 use hyper::body::Incoming;
 use ring::digest::{Context, SHA256, SHA384, SHA512};
 use std::io::{self, Read};
@@ -49,7 +49,7 @@ impl Download {
         }
         // Decompressors read again at the end, and must get the same answer.
         let Some((algorithm, hash, expected)) = &self.hash else { return Ok(()) };
-        let is_right = hex(hash.clone().finish().as_ref()).eq_ignore_ascii_case(expected);
+        let is_right = HEXLOWER.encode(hash.clone().finish().as_ref()).eq_ignore_ascii_case(expected);
         if is_right { Ok(()) } else { Err(DownloadError::Hash { algorithm }) }
     }
 }

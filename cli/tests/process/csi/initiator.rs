@@ -7,6 +7,7 @@ use ashlar_test_kit::iscsi::{
     READ_10, STAY_IN_SECURITY_STAGE, Session, TO_FULL_FEATURE_PHASE, TO_OPERATIONAL_STAGE, WRITE_10, transfer,
 };
 use ashlar_test_kit::wait_until;
+use data_encoding::{HEXLOWER, HEXLOWER_PERMISSIVE};
 use sha2::{Digest, Sha256};
 use std::io::{self, Write};
 use std::time::Duration;
@@ -73,7 +74,6 @@ fn chap_response(keys: &str, secret: &str) -> String {
     let value = |key: &str| keys.split('\0').find_map(|pair| pair.strip_prefix(key)).unwrap();
     let mut input = vec![value("CHAP_I=").parse::<u8>().unwrap()];
     input.extend(secret.bytes());
-    let hex = value("CHAP_C=0x");
-    input.extend((0..hex.len()).step_by(2).map(|at| u8::from_str_radix(&hex[at..at + 2], 16).unwrap()));
-    Sha256::digest(input).iter().map(|byte| format!("{byte:02x}")).collect()
+    input.extend(HEXLOWER_PERMISSIVE.decode(value("CHAP_C=0x").as_bytes()).unwrap());
+    HEXLOWER.encode(&Sha256::digest(input))
 }

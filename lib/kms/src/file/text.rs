@@ -2,6 +2,7 @@
 
 use crate::name;
 use ashlar_types::capability::Secret;
+use data_encoding::{HEXLOWER, HEXLOWER_PERMISSIVE};
 use std::collections::BTreeMap;
 
 const HEADER: &str = "\
@@ -11,7 +12,7 @@ const HEADER: &str = "\
 ";
 
 pub(super) fn format(keys: &BTreeMap<String, Secret>) -> String {
-    keys.iter().fold(HEADER.to_owned(), |text, (name, key)| text + name + " " + &name::hex(&key.0) + "\n")
+    keys.iter().fold(HEADER.to_owned(), |text, (name, key)| text + name + " " + &HEXLOWER.encode(&key.0) + "\n")
 }
 
 /// Fails with the number of the first bad line and its fault. The line itself may hold a key, and is never quoted.
@@ -45,6 +46,5 @@ fn parse_line(line: &str) -> Result<Option<(&str, Secret)>, &'static str> {
 }
 
 fn parse_key(digits: &str) -> Option<Secret> {
-    let digits: Vec<u8> = digits.chars().map(|digit| Some(digit.to_digit(16)? as u8)).collect::<Option<_>>()?;
-    (digits.len() == 64).then(|| Secret(std::array::from_fn(|at| digits[2 * at] << 4 | digits[2 * at + 1])))
+    HEXLOWER_PERMISSIVE.decode(digits.as_bytes()).ok()?.try_into().ok().map(Secret)
 }

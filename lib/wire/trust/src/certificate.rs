@@ -1,6 +1,7 @@
 //! What is read from an X.509 certificate. Times are seconds since 1970.
 
 use crate::{Distrust, Identity};
+use data_encoding::HEXLOWER;
 use rustls::pki_types::CertificateDer;
 use serde::{Deserialize, Serialize};
 use std::time::{SystemTime, UNIX_EPOCH};
@@ -71,7 +72,7 @@ impl Fingerprint {
 
 impl std::fmt::Display for Fingerprint {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        self.0.iter().try_for_each(|byte| write!(f, "{byte:02x}"))
+        f.write_str(&HEXLOWER.encode(&self.0))
     }
 }
 

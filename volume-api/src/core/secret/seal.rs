@@ -2,9 +2,9 @@
 //! M1: what was sealed as one secret can't be opened as another: its id is authenticated with it.
 //! M2: no nonce is used for two contents: each is computed from id and content, so a change that is computed anew may seal again.
 
-use crate::core::metadata::hex;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
+use data_encoding::HEXLOWER;
 use ring::aead::{AES_256_GCM, Aad, LessSafeKey, NONCE_LEN, Nonce, UnboundKey};
 use ring::hmac;
 use serde::{Deserialize, Serialize};
@@ -25,7 +25,7 @@ impl MasterKey {
         let part = |purpose: &str| hmac::sign(&root, purpose.as_bytes());
         let contents = UnboundKey::new(&AES_256_GCM, part("contents").as_ref()).expect("SHA-256 gives 32 bytes");
         MasterKey {
-            name: hex(&part("name").as_ref()[..8]),
+            name: HEXLOWER.encode(&part("name").as_ref()[..8]),
             contents: LessSafeKey::new(contents),
             nonces: hmac::Key::new(hmac::HMAC_SHA256, part("nonces").as_ref()),
         }
