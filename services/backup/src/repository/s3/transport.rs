@@ -15,8 +15,12 @@ use object_store::client::{
     HttpService,
 };
 use object_store::path::Path;
+use quick_xml::Reader;
+use quick_xml::escape::{EscapeError, unescape};
+use quick_xml::events::Event;
 use std::error::Error;
 use std::io;
+use std::ops::Range;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
@@ -117,9 +121,28 @@ fn retryable(error: &dyn Error) -> HttpError {
     HttpError::new(HttpErrorKind::Request, io::Error::other(reasons(error)))
 }
 
-/// The text of the first element with this name.
+/// The place and the escaped content of each element with this name, up to the first malformed part.
+fn elements<'a>(xml: &'a str, name: &str) -> impl Iterator<Item = (Range<usize>, &'a str)> {
+    // The reader's positions do not count a byte order mark.
+    let text = xml.trim_start_matches('\u{feff}');
+    let (mut reader, at) = (Reader::from_str(text), move |position: u64| xml.len() - text.len() + position as usize);
+    std::iter::from_fn(move || {
+        loop {
+            let start = reader.buffer_position();
+            match reader.read_event().ok()? {
+                Event::Start(tag) if tag.local_name().into_inner() == name => {
+                    let content = reader.read_to_end(tag.name()).ok()?;
+                    return Some((at(start)..at(reader.buffer_position()), &xml[at(content.start)..at(content.end)]));
+                }
+                Event::Eof => return None,
+                _ => {}
+            }
+        }
+    })
+}
+
 fn element<'a>(xml: &'a str, name: &str) -> Option<&'a str> {
-    Some(xml.split_once(&format!("<{name}>"))?.1.split_once('<')?.0)
+    elements(xml, name).next().map(|(_, content)| content)
 }
 
 fn error_code(body: &[u8]) -> &str {
@@ -134,34 +157,28 @@ fn is_out_of_space(status: StatusCode, body: &[u8]) -> bool {
 
 /// `object_store` would take these for complete listings, and a deletion would free the data of the records that they lack.
 fn is_incomplete(listing: &str) -> bool {
-    let is_cut = element(listing, "IsTruncated") == Some("true")
-        && element(listing, "NextContinuationToken").is_none_or(str::is_empty);
-    is_cut || !(listing.contains("ListBucket") || listing.contains("IsTruncated"))
+    match element(listing, "IsTruncated") {
+        Some("true") => element(listing, "NextContinuationToken").is_none_or(str::is_empty),
+        Some(_) => false,
+        // It is another document, or malformed before that element.
+        None => !listing.contains("ListBucket") || listing.contains("<IsTruncated>"),
+    }
 }
 
 /// Drops the entries of a listing that are not valid paths, because `object_store` rejects the whole listing for one
 /// of them. No object of a repository has such a name.
 fn without_invalid_names(listing: &str, entry: &str, field: &str) -> String {
-    let (open, close) = (format!("<{entry}>"), format!("</{entry}>"));
-    let mut parts = listing.split(open.as_str());
-    let mut kept = parts.next().unwrap_or_default().to_owned();
-    for part in parts {
-        match part.split_once(close.as_str()) {
-            Some((fields, rest)) if element(fields, field).is_some_and(is_invalid_name) => kept.push_str(rest),
-            _ => kept.extend([open.as_str(), part]),
-        }
-    }
-    kept
-}
-
-/// `name` is still escaped as XML.
-fn is_invalid_name(name: &str) -> bool {
-    let is_control = |reference: &str| {
-        let number = reference.split(';').next().unwrap_or_default();
-        let code = number.strip_prefix('x').map_or_else(|| number.parse::<u8>(), |hex| u8::from_str_radix(hex, 16));
-        code.is_ok_and(|code| code.is_ascii_control())
+    let is_invalid = |name: &str| match unescape(name) {
+        Ok(name) => Path::parse(name).is_err(),
+        // Any other fault is the server's, and must fail the listing rather than shorten it.
+        Err(error) => matches!(error, EscapeError::InvalidCharRef(_)),
     };
-    Path::parse(name).is_err() || name.split("&#").skip(1).any(is_control)
+    let (mut kept, mut from) = (String::new(), 0);
+    for (place, _) in elements(listing, entry).filter(|(_, fields)| element(fields, field).is_some_and(is_invalid)) {
+        kept.push_str(&listing[from..place.start]);
+        from = place.end;
+    }
+    kept + &listing[from..]
 }
 
 #[cfg(test)]
@@ -227,15 +244,16 @@ mod tests {
         assert!(is_incomplete("<Error><Code>InternalError</Code></Error>") && is_incomplete("<html></html>"));
         assert!(!is_incomplete(&cut("<NextContinuationToken>a</NextContinuationToken>")));
         assert!(!is_incomplete("<ListBucketResult/>"));
+        assert!(is_incomplete("<ListBucketResult><a></b><IsTruncated>true</IsTruncated></ListBucketResult>"));
     }
 
     #[test]
     fn only_names_that_are_no_paths_are_dropped_from_a_listing() {
         let listing = |keys: &[&str]| {
             let entries = keys.iter().map(|key| format!("<Contents><Key>{key}</Key><Size>0</Size></Contents>"));
-            format!("<Result>{}<Next>t</Next></Result>", Vec::from_iter(entries).concat())
+            format!("\u{feff}<Result>\n{}<Next>t</Next></Result>", Vec::from_iter(entries).concat())
         };
-        let all = listing(&["a/Icon&#13;", "a/b", "a//", "a/Icon&#xD;", "it&#39;s/", "a/..", "a/Icon\r"]);
+        let all = listing(&["a/Icon&#13;", "a/b", "a//", "a/Icon&#xD;", "it&#39;s/", "a/..", "a/Icon\r", "&#0;"]);
         assert_eq!(without_invalid_names(&all, "Contents", "Key"), listing(&["a/b", "it&#39;s/"]));
     }
 }
