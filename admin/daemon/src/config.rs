@@ -19,6 +19,7 @@ use ashlar_wire_control::ControlClient;
 use serde::{Deserialize, Serialize};
 use std::net::SocketAddr;
 use std::path::PathBuf;
+use url::{Position, Url};
 
 /// An instance of the volume API. Any number of them may run.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -311,8 +312,11 @@ impl ApiConfig {
 }
 
 fn check_url(field: &str, url: &str) -> Result<(), String> {
-    let rest = url.strip_prefix("http://").or_else(|| url.strip_prefix("https://"));
-    match rest.is_some_and(|rest| !rest.is_empty() && !rest.starts_with('/') && !rest.ends_with('/')) {
+    // `Url` repairs what clients refuse, such as `http:host`, so the text must have the scheme as `Url` writes it.
+    let is_http = Url::parse(url).is_ok_and(|parsed| {
+        matches!(parsed.scheme(), "http" | "https") && url.starts_with(&parsed[..Position::BeforeUsername])
+    });
+    match is_http && !url.contains(":///") && !url.ends_with('/') {
         true => Ok(()),
         false => {
             Err(format!("{field}: {url:?} must be http://HOST:PORT or https://HOST:PORT, without a trailing slash"))
@@ -367,6 +371,8 @@ mod tests {
         assert!(refused(|c, _| c.nova.as_mut().expect("given").url.push('/')).starts_with("nova.url:"));
         assert!(ApiConfig { keystone: None, ..config.clone() }.check().expect_err("refused").starts_with("nova:"));
         assert!(refused(|_, k| k.url = "keystone".into()).starts_with("keystone.url:"));
+        assert!(refused(|_, k| k.url = "http:keystone".into()).starts_with("keystone.url:"));
+        assert!(refused(|_, k| k.url = "http://keystone:port".into()).starts_with("keystone.url:"));
         assert!(refused(|_, k| k.password_file = "x".into()).starts_with("keystone.password_file:"));
         assert!(refused(|_, k| k.remember_seconds = 0).starts_with("keystone.remember_seconds:"));
     }
